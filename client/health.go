@@ -1,11 +1,12 @@
 package client
 
-// Health holds a host's answers to the three questions of an operator. tnode status and the web
+// Health holds a host's answers to the four questions of an operator. tnode status and the web
 // console print them. It is zero in the status of a host of release 0.1.0.
 type Health struct {
 	Serving   Answer `json:"serving"`    // Is it serving?
 	Data      Answer `json:"data"`       // How safe is my data?
 	SwitchOff Answer `json:"switch_off"` // What may I switch off now?
+	Arriving  Answer `json:"arriving"`   // Is data arriving?
 
 	// MayStop names the machines of which any one may be switched off now.
 	MayStop []string `json:"may_stop,omitempty"`

@@ -119,9 +119,16 @@ func (n *Node) findings() ([]alarm.Finding, status.Overview) {
 	case host.Dropped:
 		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, status.Overview{}
 	}
-	o := n.host.Overview()
+	o := n.overview()
 	backups := status.BackupLimits{MaxAge: n.config.BackupMaxAge, FirstWithin: n.config.FirstBackupWithin}
 	return slices.Concat(o.Findings(), compare.Findings(o.View), o.BackupFindings(backups, time.Now())), o
+}
+
+// overview returns the host's Overview with its Arrivals.
+func (n *Node) overview() status.Overview {
+	o := n.host.Overview()
+	o.Arrivals = n.senders.Arrivals()
+	return o
 }
 
 // localFindings returns the problems that only this host can detect. They reach the other hosts

@@ -36,6 +36,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
 
@@ -93,7 +94,7 @@ func (n *Node) build() {
 
 	// Background checks of the replicas.
 	n.lagTracker = &lagTracker{groups: n.groups.Statuses}
-	n.history = &history.Recorder{Gauges: n.historyGauges, Hosts: n.historyHosts, Call: n.net.Call}
+	n.history = &history.Recorder{Gauges: n.historyGauges, Hosts: n.dataHosts, Call: n.net.Call}
 	n.net.Handle(history.Method, n.history.Serve)
 	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
 }
@@ -164,6 +165,9 @@ func (n *Node) buildServices() error {
 	c := n.config
 	memory := statementMemory(c.StatementMemory)
 	cluster := queryCluster{n.host, n.alarms}
+	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call})
+	n.net.Handle(senders.MethodTotals, n.senders.ServeTotals)
+	n.net.Handle(senders.MethodList, n.senders.ServeList)
 	n.streams = pipes.New(pipeHost{cluster, n}, c.EndPoint(), n.log)
 	n.attempts = attempt.New(n.host, n.crashed, n.log)
 	n.engine = query.New(query.Config{
@@ -171,6 +175,7 @@ func (n *Node) buildServices() error {
 		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,
 		GraceClock: n.graceClock,
+		Senders:    n.senders,
 		DiskUsage:  n.diskUsage.Load,
 		Memory:     memory,
 		DropGrace:  c.DropGrace,
@@ -235,9 +240,9 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
-	senders := api.NewSenders(n.server, auth, n.host)
-	influx.Register(n.server, senders, points)
-	remotewrite.Register(n.server, senders, points)
+	collectors := api.NewSenders(n.server, auth, n.host, n.senders)
+	influx.Register(n.server, collectors, points)
+	remotewrite.Register(n.server, collectors, points)
 	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
 	api.RegisterHistory(n.server, auth, n.engine.Access(), n.recentHistory)
@@ -249,7 +254,11 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.engine) // after remote write, whose path has the same prefix
 	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {
-		return influx.WriteLines(ctx, points, s, lines, precision)
+		stored, err := influx.WriteLines(ctx, points, s, lines, precision)
+		if err != nil && !schemaless.IsRejection(err) {
+			n.senders.Failed(s.Sender(s.Database), err)
+		}
+		return stored, err
 	}
 	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.engine.TableSchema, WriteLines: writeLines})
 	api.RegisterChecksums(n.server, auth, n.engine.Backups())

@@ -29,7 +29,7 @@ type statusSource struct{ *Node }
 
 // Cluster implements api.StatusSource.
 func (src statusSource) Cluster(user string) client.Status {
-	s := buildStatus(src.host.Overview(), src.alarms.current(), client.Status{
+	s := buildStatus(src.overview(), src.alarms.current(), client.Status{
 		EndPoint: src.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: src.startTime,
 		Replication: src.streams.CachedStatus().Replication,
 	})
@@ -120,7 +120,7 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 		m := &s.Machines[i]
 		m.Stops, m.Blocks, m.Refuses = maskAll(m.Stops, mask), maskAll(m.Blocks, mask), maskAll(m.Refuses, mask)
 	}
-	for _, a := range []*client.Answer{&s.Health.Serving, &s.Health.Data, &s.Health.SwitchOff} {
+	for _, a := range []*client.Answer{&s.Health.Serving, &s.Health.Data, &s.Health.SwitchOff, &s.Health.Arriving} {
 		a.Text = mask(a.Text)
 	}
 	maskSites(s.Sites, mask)

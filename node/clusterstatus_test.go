@@ -76,7 +76,7 @@ func TestRestrict(t *testing.T) {
 			{Code: string(alarm.StreamStopped), Description: shared.Pipes[0].Note},
 		},
 		Tasks: []client.Task{{Description: text, Waiting: text}}, Replication: shared,
-		Health: client.Health{Serving: client.Answer{Text: text}, Data: client.Answer{Text: text}, SwitchOff: client.Answer{Text: text}},
+		Health: client.Health{Serving: client.Answer{Text: text}, Data: client.Answer{Text: text}, SwitchOff: client.Answer{Text: text}, Arriving: client.Answer{Text: text}},
 	}, v, "joe")
 	if got, _ := json.Marshal(s); strings.Contains(string(got), "secret") || len(s.Databases) != 2 || s.Alarms[0].Description != "dnode 1 has database plant, `***`, DATABASE *** and ***.t" {
 		t.Errorf("got %s", got)

@@ -20,8 +20,8 @@ func (n *Node) historyGauges() client.Sample {
 	return sample
 }
 
-// historyHosts implements history.Recorder.Hosts.
-func (n *Node) historyHosts() (self id.Host, others map[id.Host]id.UUID) {
+// dataHosts implements history.Recorder.Hosts and senders.Config.Hosts.
+func (n *Node) dataHosts() (self id.Host, others map[id.Host]id.UUID) {
 	self, others = n.host.Dnode(), map[id.Host]id.UUID{}
 	for _, d := range n.host.View().CurrentDnodes() {
 		if d.ID != self {

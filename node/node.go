@@ -34,6 +34,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -86,6 +87,7 @@ type Node struct {
 	scrubber     *disk.Scrubber
 	comparer     *compare.Comparer
 	history      *history.Recorder
+	senders      *senders.Table
 	alarms       *alarmMonitor
 	notifier     *notifier
 	net          *peer.Net // connections to other hosts and the arbitrator
@@ -291,6 +293,7 @@ func (n *Node) start() error {
 	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lagTracker.run)
 	n.components.start("history", n.history.Run)
+	n.components.start("senders", n.senders.Run)
 	n.components.start("scrub", n.scrubber.Run)
 	n.components.start("comparison", n.comparer.Run)
 	n.components.start("splitter", n.splitter.Run)

@@ -37,7 +37,7 @@ func (n *Node) servePipes(auth *api.Authenticator) {
 			return receiver.Serve(ctx, g, method, body)
 		})
 	}
-	pipe.Register(n.server, auth, n.engine.Access(), h, n.log)
+	pipe.Register(n.server, auth, n.engine.Access(), h, n.senders, n.log)
 }
 
 // auditPipe writes an audit record for a change of tables that an incoming pipe has made.

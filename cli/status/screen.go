@@ -144,7 +144,7 @@ func (p *page) printScrubs(machines []client.Machine) {
 	}
 }
 
-// printHealth prints the host's three answers.
+// printHealth prints the host's four answers.
 func (p *page) printHealth(s *client.Status) {
 	h := s.Health
 	if h.Serving.Level == client.LevelOK {
@@ -166,6 +166,14 @@ func (p *page) printHealth(s *client.Status) {
 		p.printAnswer("may fail", "nothing", h.SwitchOff)
 	default:
 		p.Field("may fail", h.SwitchOff.Text)
+	}
+
+	switch h.Arriving.Level {
+	case "": // release 0.1.0
+	case client.LevelWarning:
+		p.printAnswer("arriving", strings.ToLower(h.Arriving.Title), h.Arriving)
+	default:
+		p.Field("arriving", h.Arriving.Text)
 	}
 }
 

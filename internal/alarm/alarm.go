@@ -59,6 +59,8 @@ var (
 	ClockJump             = define("CLOCK_JUMP", Warning, sustainedDelay)
 	StreamInterrupted     = define("STREAM_INTERRUPTED", Warning, restartDelay)
 	RunwayLow             = define("RUNWAY_LOW", Warning, failoverDelay)
+	SamplesDiscarded      = define("SAMPLES_DISCARDED", Warning, 0)
+	NoData                = define("NO_DATA", Warning, 0)
 	DiskNearlyFull        = define("DISK_NEARLY_FULL", Warning, 0)
 	CatalogNearlyFull     = define("CATALOG_NEARLY_FULL", Warning, 0)
 	VnodesNearlyFull      = define("VNODES_NEARLY_FULL", Warning, 0)

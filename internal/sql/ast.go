@@ -78,6 +78,7 @@ type CreateDatabase struct {
 	Options      DatabaseOptions
 	Given        []Setting
 	DegradeAfter time.Duration // DEGRADE; see Degrade.After
+	MaxSilence   time.Duration // MAX_SILENCE; see MaxSilence.Limit
 	ReadOnly     bool          // READONLY 1
 	NoReplicate  bool          // REPLICATE 0
 	Restored     bool          // RESTORED: tnode restore is about to fill it
@@ -166,6 +167,7 @@ const (
 	ShowGrants
 	ShowFailovers
 	ShowLeases
+	ShowSenders
 	ShowAlarms
 	ShowTransactions
 	ShowBalancePlan

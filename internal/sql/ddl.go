@@ -95,6 +95,9 @@ func (p *parser) alter() Statement {
 		if p.accept("degrade") {
 			return p.degrade(s.Name)
 		}
+		if p.accept("max_silence") {
+			return &MaxSilence{Database: s.Name, Limit: p.maxSilence()}
+		}
 		if p.accept("readonly") {
 			return &ReadOnly{Database: s.Name, On: p.uint(1) == 1}
 		}
@@ -506,6 +509,8 @@ func (p *parser) databaseClause(s *CreateDatabase) bool {
 	switch {
 	case p.accept("degrade"):
 		s.DegradeAfter = p.degrade(s.Name).After
+	case p.accept("max_silence"):
+		s.MaxSilence = p.maxSilence()
 	case p.accept("readonly"):
 		s.ReadOnly = p.uint(1) == 1
 	case p.accept("replicate"):

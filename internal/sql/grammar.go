@@ -25,8 +25,8 @@ type Topic struct {
 // in this order.
 var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
-	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]...\n    [DEGRADE {NEVER | DEFAULT | duration}] [READONLY {0 | 1}]\n    [REPLICATE {0 | 1}] [RESTORED]",
-	Text: "Only REPLICA, VGROUPS, KEEP, PRECISION, WAL_RETENTION_SIZE, DEGRADE, READONLY, REPLICATE and RESTORED take effect. The other options are accepted for compatibility. " +
+	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]...\n    [DEGRADE {NEVER | DEFAULT | duration}] [READONLY {0 | 1}]\n    [MAX_SILENCE {duration | DEFAULT}] [REPLICATE {0 | 1}] [RESTORED]",
+	Text: "Only REPLICA, VGROUPS, KEEP, PRECISION, WAL_RETENTION_SIZE, DEGRADE, READONLY, MAX_SILENCE, REPLICATE and RESTORED take effect. The other options are accepted for compatibility. " +
 		"DEGRADE and READONLY require a super user. " +
 		"REPLICA is the number of hosts that store each row, VGROUPS the number of shards, KEEP the age at which rows expire " +
 		"(days, or with the unit m, h or d), PRECISION the unit of timestamps. " +
@@ -325,6 +325,12 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "Sets how long writes wait for a second copy before they are acknowledged without it. The second copy must be in another site, or on another host if there are no sites. " +
 		"With DEFAULT they wait for waitReplicaTimeout only. Queries never wait. Backups keep the setting, but pipes do not copy it.",
 	Examples: []string{"ALTER DATABASE plant DEGRADE DEFAULT"},
+}, {
+	Name:   "MAX_SILENCE",
+	Syntax: "ALTER DATABASE db MAX_SILENCE {duration | DEFAULT}",
+	Text: "Raises the alarm NO_DATA when the database has received no row for this long, from any client or pipe. DEFAULT turns the alarm off. " +
+		"Backups keep the setting, but pipes do not copy it.",
+	Examples: []string{"ALTER DATABASE plant MAX_SILENCE 15m"},
 }, {
 	Name:   "SCHEMA OWNER",
 	Syntax: "ALTER DATABASE db SCHEMA OWNER LOCAL",

@@ -148,7 +148,7 @@ func DefaultOptions() (d DatabaseOptions) {
 
 // settings parses a list of database options, and appends them to given. Each may appear at most once.
 func (p *parser) settings(given []Setting) []Setting {
-	for p.tok.kind == word && !p.is("degrade") && !p.is("readonly") && !p.is("replicate") && !p.is("restored") {
+	for p.tok.kind == word && !p.is("degrade") && !p.is("max_silence") && !p.is("readonly") && !p.is("replicate") && !p.is("restored") {
 		if p.skipDatabaseOption() {
 			continue
 		}

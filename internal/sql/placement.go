@@ -73,13 +73,20 @@ func (p *parser) degrade(database string) *Degrade {
 	case p.accept("never"):
 		s.After = DegradeNever
 	default:
-		d := p.duration()
-		s.After, _ = d.Fixed() // zero for months and years
-		if (s.After < time.Second || s.After%time.Second != 0) && p.err == nil {
-			p.fail(errorf(CodeOutOfRange, "Value out of range: DEGRADE %s, want NEVER, DEFAULT or whole seconds, such as 15s", d))
-		}
+		s.After = p.wholeSeconds("DEGRADE", "NEVER, DEFAULT")
 	}
 	return s
+}
+
+// wholeSeconds parses a positive duration. An error names the option, and the keywords that it also accepts.
+func (p *parser) wholeSeconds(option, keywords string) time.Duration {
+	d := p.duration()
+	length, _ := d.Fixed() // zero for months and years
+	valid := length >= time.Second && length%time.Second == 0
+	if !valid && p.err == nil {
+		p.fail(errorf(CodeOutOfRange, "Value out of range: %s %s, want %s or whole seconds, such as 15s", option, d, keywords))
+	}
+	return length
 }
 
 // String implements Statement.

@@ -42,6 +42,7 @@ var shows = []struct {
 	{"alarms", ShowAlarms, RightSysinfo, "", "active alarms"},
 	{"leases", ShowLeases, RightSysinfo, "", "leases, with their holders and tokens"},
 	{"queries", ShowQueries, RightNone, "", "running queries"},
+	{"senders", ShowSenders, RightNone, "", "writers, with rates and rejected samples"},
 	{"transactions", ShowTransactions, RightSysinfo, "", "cluster changes in progress"},
 	{"balance plan", ShowBalancePlan, RightSysinfo, "", "planned moves, with reasons and times"},
 	{"placement", ShowPlacement, RightSysinfo, "", "the site and role of each data host"},

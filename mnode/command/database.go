@@ -29,11 +29,11 @@ type CreateDatabase struct {
 	// Restored is set by tnode restore. The database gets a new meta.RestoreMark, which keeps pipes
 	// from overwriting newer rows in other clusters with the restored ones.
 	Restored bool `json:",omitempty"`
-
-	ExactNames bool `json:",omitzero" level:"2"` // see meta.Database
-	// DegradeAfter and ReadOnly set the fields of meta.Database with the same names.
+	// DegradeAfter, ReadOnly, ExactNames and MaxSilence set the fields of meta.Database with the same names.
 	DegradeAfter time.Duration `json:",omitzero"`
 	ReadOnly     bool          `json:",omitzero"`
+	ExactNames   bool          `json:",omitzero" level:"2"`
+	MaxSilence   time.Duration `json:",omitzero" level:"2"`
 }
 
 // Check returns an error if the database cannot be created, regardless of placement.
@@ -68,7 +68,10 @@ func (c CreateDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	if err := c.Check(v); err != nil {
 		return RejectWith(err)
 	}
-	db := meta.Database{Name: c.Name, Options: c.Options.Canonical(), Created: now, NoReplicate: c.NoReplicate, DegradeAfter: c.DegradeAfter, ReadOnly: c.ReadOnly}
+	db := meta.Database{
+		Name: c.Name, Options: c.Options.Canonical(), Created: now,
+		NoReplicate: c.NoReplicate, DegradeAfter: c.DegradeAfter, ReadOnly: c.ReadOnly, MaxSilence: c.MaxSilence,
+	}
 	if len(c.Hosts) != db.Options.Vgroups || !validPlacement(v, c.Hosts, db.Options.Replica) {
 		return meta.Result{Err: ErrStalePlacement}
 	}
@@ -165,6 +168,16 @@ func (c AlterRetention) apply(v *meta.View, _ time.Time) meta.Result {
 	}
 	db.Options = o.Canonical()
 	return meta.Result{}
+}
+
+// SetMaxSilence sets MAX_SILENCE of a database.
+type SetMaxSilence struct {
+	Database string
+	Limit    time.Duration
+}
+
+func (c SetMaxSilence) apply(v *meta.View, _ time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) { db.MaxSilence = c.Limit })
 }
 
 // NoteBackup records that a complete backup of these databases has just finished. Names

@@ -99,6 +99,8 @@ var kinds = map[kind]Command{
 
 	101: UpdateSpare{},
 
+	105: SetMaxSilence{},
+
 	110: BeginComparison{},
 	111: NoteComparison{},
 	112: NoteDrill{},

@@ -30,6 +30,8 @@ type Database struct {
 	// DegradeAfter is how long writes are refused before they are acknowledged with one copy.
 	// Zero is the default, which never refuses them.
 	DegradeAfter time.Duration `json:",omitzero"`
+	// MaxSilence is how long it may receive no rows without an alarm. Zero means no limit.
+	MaxSilence time.Duration `json:",omitzero" level:"2"`
 
 	// ExactNames is set if the database has no names that release 0.1.0 gave to the keys of collectors:
 	// it was created at level.Second, and by neither a restore nor a pipe.

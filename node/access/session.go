@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 )
 
 // This file defines Session, the identity and defaults of an authenticated client. A protocol
@@ -30,6 +31,11 @@ type Session struct {
 // DatabaseOf returns the database of t, or the session's default if t is unqualified.
 func (s Session) DatabaseOf(t sql.TableName) string {
 	return cmp.Or(t.Database, s.Database)
+}
+
+// Sender identifies the session as a writer to a database.
+func (s Session) Sender(database string) senders.Key {
+	return senders.Key{Account: s.User, Address: s.Address, Database: database}
 }
 
 // Account returns the name under which the session's resources are counted.

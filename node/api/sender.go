@@ -13,6 +13,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 )
 
 // This file has what the endpoints for collectors share. A sender, such as Telegraf or Prometheus,
@@ -37,12 +39,13 @@ type Senders struct {
 	server     *Server
 	auth       *Authenticator
 	metadata   Metadata
+	table      *senders.Table
 	refreshing *semaphore.Weighted // one refresh at a time, because any client can cause one
 }
 
 // NewSenders returns the Senders of a server.
-func NewSenders(server *Server, auth *Authenticator, metadata Metadata) *Senders {
-	return &Senders{server, auth, metadata, semaphore.NewWeighted(1)}
+func NewSenders(server *Server, auth *Authenticator, metadata Metadata, table *senders.Table) *Senders {
+	return &Senders{server, auth, metadata, table, semaphore.NewWeighted(1)}
 }
 
 // Serve authenticates r, and calls serve with its body of at most limit bytes. It fails at once if the
@@ -50,7 +53,42 @@ func NewSenders(server *Server, auth *Authenticator, metadata Metadata) *Senders
 // accounts that were used: this host may have just returned from an outage.
 func (s *Senders) Serve(r *http.Request, limit int64, serve func(access.Session, []byte) error) error {
 	used := s.metadata.View()
-	err := s.serve(r, limit, serve)
+	session, err := s.login(r)
+	if err == nil {
+		err = s.serve(r, session, limit, serve)
+	}
+	return s.confirmDenial(r, used, err)
+}
+
+// ServeWrite is like Serve for a batch for the database with exactly this name. It also records a failure of the
+// whole batch in the list of senders. statusOf returns the HTTP status that the caller sends for an error.
+func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(error) int, serve func(access.Session, []byte) error) error {
+	used := s.metadata.View()
+	session, err := s.login(r)
+	session.Database, session.ExactDatabase = database, true
+	authenticated := err == nil
+	if authenticated {
+		err = s.serve(r, session, MaxBatchBytes, serve)
+	}
+	err = s.confirmDenial(r, used, err)
+	if err == nil || schemaless.IsRejection(err) {
+		return err
+	}
+	key := session.Sender(database)
+	switch status := statusOf(err); {
+	case !authenticated && !s.table.Has(key): // a stranger must not raise an alarm or fill the list
+	case status >= http.StatusInternalServerError:
+		s.table.Deferred(key, err.Error())
+	case status == http.StatusNotFound: // Telegraf creates the database and retries
+		s.table.Refused(key, err.Error())
+	case r.Method == http.MethodPost:
+		s.table.Discarded(key, 1, "whole batch: "+err.Error())
+	}
+	return err
+}
+
+// confirmDenial returns err, or a temporary error if err denies access by accounts that may be outdated.
+func (s *Senders) confirmDenial(r *http.Request, used *meta.View, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -62,17 +100,20 @@ func (s *Senders) Serve(r *http.Request, limit int64, serve func(access.Session,
 	return err
 }
 
-func (s *Senders) serve(r *http.Request, limit int64, serve func(access.Session, []byte) error) error {
-	var session access.Session
-	err := s.server.Available()
+// login authenticates r. After a wrong password, the session still names the claimed account.
+func (s *Senders) login(r *http.Request) (session access.Session, err error) {
+	err = s.server.Available()
 	if err == nil {
 		session, err = s.auth.authenticateSender(r)
 	}
 	if err != nil {
 		defer markWaiting(r.Context())()
 		drainUnread(r)
-		return err
 	}
+	return session, err
+}
+
+func (s *Senders) serve(r *http.Request, session access.Session, limit int64, serve func(access.Session, []byte) error) error {
 	// An account gets half of the budget, and a growing buffer exists twice. A longer body would never fit.
 	body, err := s.server.ReadBodyUpTo(r, session.User, min(limit, s.server.config.MaxQueuedBytes/4-1))
 	if err != nil {
@@ -130,7 +171,7 @@ func SenderStatus(err error) int {
 		return http.StatusForbidden
 	case errors.Is(err, ErrBodyTooLong):
 		return http.StatusRequestEntityTooLarge
-	case errors.Is(err, ErrBody):
+	case errors.Is(err, ErrBody), schemaless.IsRejection(err):
 		return http.StatusBadRequest
 	}
 	return http.StatusServiceUnavailable

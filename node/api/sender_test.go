@@ -125,7 +125,7 @@ func TestSenderIsRefusedOnlyWithCurrentAccounts(t *testing.T) {
 		{leaderMetadata{users: []meta.User{{Name: "app"}}}, "right", 503},
 		{leaderMetadata{err: outcome.ErrWaitTimeout}, "wrong", 503},
 	} {
-		s := NewSenders(newTestServer(t, nil), NewAuthenticator(users, secret, discardLog), c.leader)
+		s := NewSenders(newTestServer(t, nil), NewAuthenticator(users, secret, discardLog), c.leader, nil)
 		err := s.Serve(httptest.NewRequest(http.MethodPost, "/write?u=app&p="+c.password, nil), 1, deny)
 		if got := SenderStatus(err); got != c.want {
 			t.Errorf("%+v: got %d, %v", c, got, err)

@@ -43,6 +43,7 @@ func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion
 		err := read(work)
 		if err == nil {
 			err = w.writeAll(ctx, work)
+			w.recordStored(s, work)
 		}
 		if err == nil {
 			affected := work.storedRows

@@ -25,7 +25,7 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 	defer reserve.release()
 	consumed := false // an Insert can be read only once
 	sent := 0         // attempts that have reached the leaders
-	return w.run(ctx, s, func(work *insertion) error {
+	rows, err := w.run(ctx, s, func(work *insertion) error {
 		if consumed {
 			parsed, err := sql.Parse(q.String())
 			if err != nil {
@@ -41,6 +41,10 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 		sent++
 		return nil
 	})
+	if err != nil {
+		w.senders.Failed(s.Sender(s.DatabaseOf(q.Target().Table)), err)
+	}
+	return rows, err
 }
 
 // readAll parses the rows of all tables in the statement.

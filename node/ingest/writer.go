@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -33,6 +34,7 @@ type Config struct {
 	Router  *route.Router
 	Access  *access.Controller
 	Memory  *memory.Budget
+	Senders *senders.Table
 
 	Statements *memory.Gate  // admission control by size, shared by Write and SQL statements
 	MaxWait    time.Duration // timeout of Writer.Write
@@ -44,6 +46,7 @@ type Writer struct {
 	router     *route.Router
 	access     *access.Controller
 	memory     *memory.Budget
+	senders    *senders.Table
 	statements *memory.Gate
 	maxWait    time.Duration
 
@@ -53,7 +56,7 @@ type Writer struct {
 
 // New returns a Writer. The caller must serve MethodInsert with its HandleInsert.
 func New(c Config) *Writer {
-	return &Writer{cluster: c.Cluster, router: c.Router, access: c.Access, memory: c.Memory, statements: c.Statements, maxWait: c.MaxWait}
+	return &Writer{cluster: c.Cluster, router: c.Router, access: c.Access, memory: c.Memory, senders: c.Senders, statements: c.Statements, maxWait: c.MaxWait}
 }
 
 // MethodInsert is the RPC method that carries the rows for one vgroup to its leader.
@@ -128,6 +131,20 @@ func (w *Writer) writeAll(ctx context.Context, work *insertion) error {
 		work.storedRows += b.storedRows
 	}
 	return worst
+}
+
+// recordStored records the rows that writeAll has stored in each database.
+func (w *Writer) recordStored(s access.Session, work *insertion) {
+	for i := range work.destinations {
+		dest := &work.destinations[i]
+		var rows int64
+		for n := range dest.db.Groups {
+			if r := &work.routes[dest.firstRoute+n]; r.group != 0 && r.batch != noBatch {
+				rows += work.batches[r.batch].storedRows
+			}
+		}
+		w.senders.Stored(s.Sender(dest.db.Name), rows)
+	}
 }
 
 // PartialError reports that an INSERT was stored in only some of its vgroups.

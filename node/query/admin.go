@@ -113,6 +113,8 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.cluster.Exec(ctx, command.SetRole{Dnode: id.Host(q.Dnode), Role: meta.Role(q.Role)})
 	case *sql.DrainSite:
 		return e.cluster.Exec(ctx, command.DrainSite(*q))
+	case *sql.MaxSilence:
+		return e.cluster.Exec(ctx, command.SetMaxSilence(*q))
 	case *sql.Degrade:
 		return e.execEverywhere(ctx, command.SetDegrade(*q))
 

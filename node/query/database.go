@@ -41,7 +41,7 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 	}
 	err = e.cluster.Exec(ctx, command.CreateDatabase{
 		Name: q.Name, Options: databaseOptions(q, all), Owner: s.User,
-		DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, NoReplicate: q.NoReplicate, Restored: q.Restored,
+		DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, MaxSilence: q.MaxSilence, NoReplicate: q.NoReplicate, Restored: q.Restored,
 		ExactNames: !q.Restored && e.cluster.View().Level.Has(level.Second),
 	})
 	if q.IfNotExists && errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}) {
@@ -78,7 +78,7 @@ func createDatabaseText(db meta.Database) string {
 	if !db.Options.Strict {
 		statement += " STRICT 'off'"
 	}
-	q := sql.CreateDatabase{DegradeAfter: db.DegradeAfter, ReadOnly: db.ReadOnly, NoReplicate: db.NoReplicate}
+	q := sql.CreateDatabase{DegradeAfter: db.DegradeAfter, ReadOnly: db.ReadOnly, MaxSilence: db.MaxSilence, NoReplicate: db.NoReplicate}
 	return statement + q.Clauses()
 }
 

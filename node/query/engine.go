@@ -28,6 +28,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -99,6 +100,8 @@ type Config struct {
 	Attempts *attempt.Tracker
 	// TrustClock implements ALTER CLUSTER TRUST CLOCK. It has no default.
 	TrustClock func() error
+	// Senders records the results of writes. Default: a table that knows no other host.
+	Senders *senders.Table
 	// DiskUsage returns the last measurement of this host's disk, or nil. Default: always nil.
 	DiskUsage func() *disk.Usage
 	// Variables are this host's settings. Shared are the settings that must be equal on all hosts.
@@ -121,6 +124,7 @@ type Engine struct {
 	statements *memory.Gate // bytes of memory for parsing statements
 	hashing    *memory.Gate // password hashes, each of which costs a core and 19 MiB
 	describing *memory.Gate // statements that build the definition of a table, up to 2 MiB each
+	listing    *memory.Gate // SHOW SENDERS, up to 2 MiB for each host
 	forwarding *memory.Gate // requests of queries to other hosts
 
 	queries     *queryRegistry
@@ -137,6 +141,9 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	if config.DiskUsage == nil {
 		config.DiskUsage = func() *disk.Usage { return nil }
 	}
+	if config.Senders == nil {
+		config.Senders = senders.New(senders.Config{View: cluster.View, Hosts: func() (id.Host, map[id.Host]id.UUID) { return 0, nil }})
+	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
 	config.PageBytes = cmp.Or(config.PageBytes, route.MaxPageBytes)
 	config.PageDuration = cmp.Or(config.PageDuration, maxPageDuration)
@@ -144,11 +151,14 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	e := &Engine{
 		config: config, cluster: cluster, log: log, router: router, access: access.New(cluster, router, config.MaxWait, log),
 		memory: memory.New(config.Memory, config.MaxWait), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
-		describing: memory.NewGate(64), forwarding: memory.NewGate(maxForwardedReads),
+		describing: memory.NewGate(64), listing: memory.NewGate(4), forwarding: memory.NewGate(maxForwardedReads),
 		cpu: cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
 	}
 	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}
-	e.writer = ingest.New(ingest.Config{Cluster: cluster, Router: router, Access: e.access, Memory: e.memory, Statements: e.statements, MaxWait: config.MaxWait})
+	e.writer = ingest.New(ingest.Config{
+		Cluster: cluster, Router: router, Access: e.access, Memory: e.memory, Statements: e.statements, MaxWait: config.MaxWait,
+		Senders: config.Senders,
+	})
 	limits := backup.Config{MaxWait: config.MaxWait, Memory: e.memory, MaxFrameBytes: config.Memory / 2, Throttle: config.Throttle}
 	e.backups = backup.New(limits, cluster, router, e.access, log)
 	return e
@@ -162,6 +172,9 @@ func (e *Engine) Memory() *memory.Budget { return e.memory }
 
 // Writer returns the writer that runs INSERT, for use by protocols other than SQL.
 func (e *Engine) Writer() *ingest.Writer { return e.writer }
+
+// Senders returns the record of writes, for use by protocols other than SQL.
+func (e *Engine) Senders() *senders.Table { return e.config.Senders }
 
 // Router returns the router to the leaders of vgroups, for use by protocols other than SQL.
 func (e *Engine) Router() *route.Router { return e.router }

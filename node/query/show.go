@@ -79,6 +79,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showQueries(ctx, s)
 	case sql.ShowAlarms:
 		return e.showAlarms(s), nil
+	case sql.ShowSenders:
+		return e.showSenders(ctx, s)
 	case sql.ShowLeases:
 		return e.showLeases(s), nil
 	case sql.ShowUsers:

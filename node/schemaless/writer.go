@@ -2,6 +2,7 @@ package schemaless
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -87,6 +88,13 @@ func (e *RejectedError) Error() string {
 	return fmt.Sprintf("partial write: %s dropped=%d", e.Reason, e.Count)
 }
 
+// IsRejection reports whether err is a *RejectedError. Write has recorded that in the list of
+// senders. The caller records any other error, because its effect depends on the protocol.
+func IsRejection(err error) bool {
+	_, ok := errors.AsType[*RejectedError](err)
+	return ok
+}
+
 // Write calls read to parse a request of the given length, and stores its points in s.Database.
 // It returns the number of points stored. After an error other than a *RejectedError, any subset of
 // the points may be stored, and the sender should repeat the request.
@@ -113,6 +121,9 @@ func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes
 	w.points.WithLabelValues(p.Name, "stored").Add(float64(b.stored))
 	w.points.WithLabelValues(p.Name, "rejected").Add(float64(b.rejected.Count))
 	w.points.WithLabelValues(p.Name, "dropped").Add(float64(b.dropped))
+	senders := w.config.Engine.Senders()
+	senders.Discarded(s.Sender(s.Database), b.dropped, "native histograms and exemplars are not supported: turn off send_native_histograms and send_exemplars")
+	senders.Discarded(s.Sender(s.Database), b.rejected.Count, b.rejected.Reason)
 	if b.rejected.Count == 0 {
 		return b.stored, nil
 	}

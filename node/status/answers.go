@@ -15,17 +15,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
-// This file answers the three questions of an operator. The CLI and the console only print the
+// This file answers the four questions of an operator. The CLI and the console only print the
 // answers. In each function, the first condition that holds is the most important one.
 
 // maxNames limits the names that an answer lists.
 const maxNames = 3
 
-// Health returns the three answers. verdicts is the result of Verdicts.
+// Health returns the four answers. verdicts is the result of Verdicts.
 func (o Overview) Health(verdicts []Verdict, alarms []alarm.Alarm, trend Trend, pipes []client.Pipe) client.Health {
 	h := client.Health{
 		Serving:        o.serving(),
 		Data:           o.dataSafety(alarms, trend, pipes),
+		Arriving:       o.arriving(),
 		OneCopySeconds: o.OneCopyAge().Seconds(),
 		CatchUpSeconds: trend.Remaining.Seconds(),
 	}

@@ -2,7 +2,7 @@
 //
 // [Build] combines the metadata, the hosts' status reports and the local connections into an
 // [Overview], which SHOW DNODES, SHOW VGROUPS and tnode status display. The methods of Overview
-// derive the problems that become alarms, and the three answers of [Overview.Health]. [CheckSafety]
+// derive the problems that become alarms, and the four answers of [Overview.Health]. [CheckSafety]
 // alone decides whether a machine can be lost: from fresh health reports for tnode safe, and from the
 // hosts' background probes for everything else.
 //

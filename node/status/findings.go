@@ -41,6 +41,7 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findUnsafeSites(add)
 	o.findMastersOutside(add)
 	o.findParkedJobs(add)
+	o.findArrivals(add)
 	for _, u := range o.View.Users {
 		if u.Default {
 			add(alarm.DefaultPassword, "user "+u.Name, u.Name+" still has the default password",

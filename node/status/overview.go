@@ -37,6 +37,10 @@ type Overview struct {
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
 	Alive        int           // SHOW CLUSTER ALIVE: 0 no, 1 fully, 2 partly
 
+	// Arrivals has an element for each database, and is set by the caller of Build. The empty name
+	// stands for databases that do not exist, or that the sender may not see.
+	Arrivals map[string]Arrival
+
 	recent    []plan.Report // of the online hosts, unless they are late
 	newGroups []id.Group    // too young for the reports to cover them
 }

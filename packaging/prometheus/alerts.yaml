@@ -101,6 +101,10 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: *alarm
+      - alert: SamplesAreMissing
+        expr: max without (instance) (tnode_alarm{code=~"SAMPLES_DISCARDED|NO_DATA"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
 
       # ---- approaching limits ----
       - alert: DiskSlow

@@ -94,6 +94,7 @@ func All() []command.Command {
 		command.BeginAttempt{Job: 9, Attempt: meta.Attempt{Dnode: 1, Boot: 2, Seq: 3, Part: 4}},
 		command.EndAttempt{Job: 9, Attempt: meta.Attempt{Dnode: 1, Boot: 2, Seq: 3, Part: 4}, End: command.Crashed},
 		command.RestoreUser{User: command.CreateUser{Name: "saved", Hash: testHash}, Grants: []meta.Grant{{Read: true}}},
+		command.SetMaxSilence{Database: "back", Limit: time.Minute},
 		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
 		command.ForgetTables{Database: "back", Tables: []string{"pumps"}, Grace: meta.Grace{Dropped: 5, Until: 6}},
 		command.ReleaseGrants{Database: "back", Table: "pumps", Dropped: 5, Purge: true, As: "copy", Except: []string{"p1"}},

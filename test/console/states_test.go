@@ -50,6 +50,7 @@ func keepWriting(t *testing.T, c *client.Client) {
 func (p tab) expectHealthy() {
 	p.t.Helper()
 	p.expect(".answer.good", "All machines are online", "In sync", "Any one machine")
+	p.expect(".answer.good", "Is data arriving?", "last row arrived")
 }
 
 func TestHostFailure(t *testing.T) {

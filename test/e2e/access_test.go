@@ -126,6 +126,9 @@ func isDenied(t *testing.T, h *process, user, password, statement string) bool {
 	if strings.Contains(answer, "Authentication failure") {
 		t.Fatalf("%s cannot log in: %s", user, answer)
 	}
+	if strings.HasPrefix(answer, `{"code":0,`) { // SHOW SENDERS quotes earlier denials
+		return false
+	}
 	return status == http.StatusForbidden || strings.Contains(answer, "Permission denied: user "+user)
 }
 

@@ -55,6 +55,7 @@ var notFuzzed = map[string]string{
 	"node/host.Host.checkHealth":                   plainJSON,
 	"node/host.Host.BalancePlan":                   plainJSON,
 	"node/host.Host.Lease":                         plainJSON,
+	"node/senders.fetch":                           plainJSON,
 	"cmd/tnode.leaseClient.send":                   plainJSON,
 	"client.Client.ChecksumBetween":                plainJSON,
 	"cli/replica.probeHTTPPort":                    plainJSON,

@@ -40,8 +40,8 @@ type handler struct {
 func Register(server *api.Server, senders *api.Senders, writer *schemaless.Writer) {
 	h := &handler{senders, writer}
 	for _, prefix := range []string{"", "/influxdb/v1"} {
-		server.Handle(prefix+"/write", h.authenticated(api.MaxBatchBytes, h.writeV1))
-		server.Handle(prefix+"/api/v2/write", h.authenticated(api.MaxBatchBytes, h.writeV2))
+		server.Handle(prefix+"/write", http.HandlerFunc(h.writeV1))
+		server.Handle(prefix+"/api/v2/write", http.HandlerFunc(h.writeV2))
 		server.Handle(prefix+"/query", h.authenticated(maxFormBytes, h.query))
 		server.Handle(prefix+"/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { respond(w, nil, nil) }))
 	}
@@ -96,25 +96,24 @@ func statusOf(err error) int {
 	if e, ok := errors.AsType[*statusError](err); ok {
 		return e.status
 	}
-	if _, ok := errors.AsType[*schemaless.RejectedError](err); ok {
-		return http.StatusBadRequest
-	}
 	return api.SenderStatus(err)
 }
 
-func (h *handler) writeV1(r *http.Request, s access.Session, body []byte) (any, error) {
-	s.Database = r.URL.Query().Get("db")
-	err := h.write(r, s, r.URL.Query().Get("rp"), body)
-	if errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) { // on this text, Telegraf creates it and retries
-		err = &statusError{http.StatusNotFound, fmt.Sprintf("database not found: %q", s.Database)}
-	}
-	return nil, err
+func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
+	err := h.senders.ServeWrite(r, h.writer.DatabaseName(r.URL.Query().Get("db")), statusOf, func(s access.Session, body []byte) error {
+		err := h.write(r, s, r.URL.Query().Get("rp"), body)
+		if errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) { // on this text, Telegraf creates it and retries
+			err = &statusError{http.StatusNotFound, fmt.Sprintf("database not found: %q", s.Database)}
+		}
+		return err
+	})
+	respond(w, nil, err)
 }
 
-func (h *handler) writeV2(r *http.Request, s access.Session, body []byte) (any, error) {
-	var policy string
-	s.Database, policy, _ = strings.Cut(r.URL.Query().Get("bucket"), "/")
-	return nil, h.write(r, s, policy, body)
+func (h *handler) writeV2(w http.ResponseWriter, r *http.Request) {
+	database, policy, _ := strings.Cut(r.URL.Query().Get("bucket"), "/")
+	err := h.senders.ServeWrite(r, h.writer.DatabaseName(database), statusOf, func(s access.Session, body []byte) error { return h.write(r, s, policy, body) })
+	respond(w, nil, err)
 }
 
 func (h *handler) write(r *http.Request, s access.Session, policy string, body []byte) error {
@@ -124,7 +123,6 @@ func (h *handler) write(r *http.Request, s access.Session, policy string, body [
 	if err := sql.CheckDatabaseName(s.Database); err != nil {
 		return &statusError{http.StatusBadRequest, "the parameter db or bucket must name a database: " + err.Error()}
 	}
-	s.Database, s.ExactDatabase = h.writer.DatabaseName(s.Database), true
 	if policy != "" && policy != defaultPolicy {
 		return h.rejectPolicy(r.Context(), s, policy, body)
 	}

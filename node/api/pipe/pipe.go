@@ -24,6 +24,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
@@ -54,16 +55,17 @@ type Rights interface {
 }
 
 type handler struct {
-	server *api.Server
-	auth   *api.Authenticator
-	rights Rights
-	host   Host
-	log    *slog.Logger
+	server  *api.Server
+	auth    *api.Authenticator
+	rights  Rights
+	host    Host
+	senders *senders.Table
+	log     *slog.Logger
 }
 
 // Register registers the pipe endpoints on server.
-func Register(server *api.Server, auth *api.Authenticator, rights Rights, host Host, log *slog.Logger) {
-	h := &handler{server, auth, rights, host, log}
+func Register(server *api.Server, auth *api.Authenticator, rights Rights, host Host, table *senders.Table, log *slog.Logger) {
+	h := &handler{server, auth, rights, host, table, log}
 	server.Handle(pipes.PathHandshake, h.endpoint(h.handshake))
 	server.Handle(pipes.PathDeliver, h.endpoint(h.deliver))
 	server.Handle(pipes.PathUsers, h.endpoint(h.importUsers))
@@ -293,7 +295,16 @@ func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (a
 		return nil, err
 	}
 	r.Client = replication.Client{User: s.User, Address: s.Address}
-	return replication.Receiver{Host: h.host}.Deliver(ctx, r)
+	result, err := replication.Receiver{Host: h.host}.Deliver(ctx, r)
+	if err != nil {
+		return result, err // the source keeps the rows, and raises its own alarm
+	}
+	key := s.Sender(r.Database)
+	h.senders.Stored(key, result.Stored)
+	h.senders.Discarded(key, result.TooOld, "pipe: the rows are older than KEEP of this cluster")
+	h.senders.Discarded(key, result.Dropped, "pipe: the table of the rows was dropped")
+	h.senders.Discarded(key, result.Partial, "pipe: the rows were stored without a column that was dropped in this cluster")
+	return result, nil
 }
 
 // importUsers creates those users and grants of a source that this cluster lacks. It ignores

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -78,7 +79,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	Register(server, api.NewAuthenticator(s, nil, discardLog), s, s, discardLog)
+	Register(server, api.NewAuthenticator(s, nil, discardLog), s, s, senders.New(senders.Config{View: s.View}), discardLog)
 	httpServer := httptest.NewServer(server)
 	defer httpServer.Close()
 	for _, c := range []struct {

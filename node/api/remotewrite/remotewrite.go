@@ -41,28 +41,35 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "send a POST", http.StatusMethodNotAllowed)
 		return
 	}
-	// Version 2.0 uses other field numbers, so its requests would appear to be empty.
-	if strings.Contains(r.Header.Get("Content-Type"), "io.prometheus.write.") {
-		http.Error(w, "only remote write 1.0 is supported: set protobuf_message to prometheus.WriteRequest", http.StatusUnsupportedMediaType)
-		return
-	}
 	err := h.write(r)
 	if err == nil {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	status := api.SenderStatus(err)
-	if _, ok := errors.AsType[*schemaless.RejectedError](err); ok || errors.Is(err, errPath) {
-		status = http.StatusBadRequest
-	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	api.WriteSenderHeader(w, status)
+	api.WriteSenderHeader(w, statusOf(err))
 	fmt.Fprintln(w, err)
 }
 
+var errVersion = errors.New("only remote write 1.0 is supported: set protobuf_message to prometheus.WriteRequest")
+
+func statusOf(err error) int {
+	if errors.Is(err, errVersion) {
+		return http.StatusUnsupportedMediaType
+	}
+	if errors.Is(err, errPath) {
+		return http.StatusBadRequest
+	}
+	return api.SenderStatus(err)
+}
+
 func (h *handler) write(r *http.Request) error {
-	return h.senders.Serve(r, api.MaxBatchBytes, func(s access.Session, body []byte) error {
-		s.Database = strings.TrimPrefix(r.URL.Path, path)
+	database := strings.ToLower(strings.TrimPrefix(r.URL.Path, path))
+	return h.senders.ServeWrite(r, database, statusOf, func(s access.Session, body []byte) error {
+		// Version 2.0 uses other field numbers, so its requests would appear to be empty.
+		if strings.Contains(r.Header.Get("Content-Type"), "io.prometheus.write.") {
+			return errVersion
+		}
 		if err := sql.CheckDatabaseName(s.Database); err != nil {
 			return fmt.Errorf("%w: %w", errPath, err)
 		}

@@ -10,7 +10,7 @@ import { alarmCard, answer, badge, card, note, notice, numeric, table } from './
 const maxShownDatabases = 8;
 
 export function overviewPage(root) {
-  const answers = html('div.thirds', { 'aria-live': 'polite' });
+  const answers = html('div.quarters', { 'aria-live': 'polite' });
   const drawing = html('div');
   const details = html('div.stack');
   const footer = html('div.stack');
@@ -24,7 +24,8 @@ export function overviewPage(root) {
     update(answers,
       answer('Is it serving?', present(health.serving)),
       answer('How safe is my data?', present(health.data)),
-      answer('What may I switch off now?', mayFail));
+      answer('What may I switch off now?', mayFail),
+      answer('Is data arriving?', present(health.arriving)));
     update(drawing, diagram(status, Math.max(280, drawing.clientWidth)),
       status.spare_arbitrator && spareLine(status.spare_arbitrator),
       note(`As seen by dnode ${status.dnode}, which serves this page. `,

@@ -1,0 +1,39 @@
+package query
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/senders"
+	"github.com/tarbitrator/tarbitrator/node/status"
+)
+
+// showSenders lists the senders that the account may see.
+func (e *Engine) showSenders(ctx context.Context, s access.Session) (*Result, error) {
+	leave, err := access.Enter(ctx, e.listing, s, 1, "lists of senders")
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	list := e.config.Senders.List(ctx, s.User)
+	now := time.Now()
+	ago := func(age time.Duration) sql.Value {
+		if age == status.Never {
+			return sql.Value{}
+		}
+		return timeOrNull(now.Add(-age))
+	}
+	t := route.NewPart(varchar("user_name", 24), varchar("address", 64), varchar("db_name", 64),
+		column("last_write", sql.TypeTimestamp), column("rows_per_second", sql.TypeDouble),
+		bigint("rejected"), column("last_failure", sql.TypeTimestamp), varchar("last_reason", senders.MaxReasonBytes))
+	for _, x := range list {
+		t.AddRow(text(x.Account), text(x.Address), text(x.Database),
+			ago(x.WriteAge), doubleValue(math.Round(100*x.RowsPerSecond)/100),
+			integer(x.Rejected), ago(x.FailureAge), text(x.Reason))
+	}
+	return resultOf(t), nil
+}

@@ -1,0 +1,193 @@
+package senders
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/status"
+)
+
+// This file combines the records of all hosts. They send each other ages instead of times, so
+// their clocks need not agree.
+
+// The calls between hosts; see docs/internals/format/query.md.
+const (
+	MethodTotals = "senders.totals"
+	MethodList   = "senders.list"
+)
+
+const (
+	// exchangeInterval and fetchTimeout must add up to less than status.ArrivalDelay.
+	exchangeInterval = 2 * time.Second
+	fetchTimeout     = 2 * time.Second
+)
+
+// A Sender is one row of SHOW SENDERS. An age is status.Never if there was no such event.
+type Sender struct {
+	Key
+	WriteAge      time.Duration
+	RowsPerSecond float64
+	Rejected      int64
+	FailureAge    time.Duration
+	Reason        string // of the last failure
+}
+
+// Run exchanges totals with the other hosts and removes expired records, until ctx ends. It returns nil.
+func (t *Table) Run(ctx context.Context) error {
+	for range loop.NowAndEvery(ctx, exchangeInterval) {
+		t.expire()
+		asked := time.Now()
+		t.merge(asked, fetch[map[string]status.Arrival](ctx, t.config, MethodTotals, nil))
+	}
+	return nil
+}
+
+// expire removes idle senders, and keeps totals for exactly the databases that exist.
+func (t *Table) expire() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	for _, l := range t.mu.accounts {
+		for l.Len() > 0 && now.Sub(leastRecent(l).seen) > expiry {
+			t.removeLocked(leastRecent(l))
+		}
+	}
+	current := map[string]*totals{"": t.totalsLocked("", now)}
+	for _, db := range t.config.View().Databases {
+		current[db.Name] = t.totalsLocked(db.Name, now)
+	}
+	t.mu.databases = current
+}
+
+// merge adopts the totals of other hosts. Their ages count from before the call, so an event
+// never becomes more recent by being passed back and forth.
+func (t *Table) merge(asked time.Time, hosts []map[string]status.Arrival) {
+	advance := func(last *time.Time, age time.Duration) {
+		if age < ageOf(*last, asked) {
+			*last = asked.Add(-age)
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, d := range t.mu.databases {
+		d.remoteRate = 0
+		for _, arrivals := range hosts {
+			if a, ok := arrivals[name]; ok {
+				d.remoteRate += a.RowsPerSecond
+				advance(&d.written, a.WriteAge)
+				advance(&d.discarded, a.DiscardAge)
+			}
+		}
+	}
+}
+
+func ageOf(event, now time.Time) time.Duration {
+	if event.IsZero() {
+		return status.Never
+	}
+	return now.Sub(event)
+}
+
+// Arrivals returns the value of status.Overview.Arrivals, without blocking.
+func (t *Table) Arrivals() map[string]status.Arrival { return t.arrivals(true) }
+
+// ServeTotals implements MethodTotals.
+func (t *Table) ServeTotals(context.Context, id.UUID, []byte) ([]byte, error) {
+	active := t.arrivals(false)
+	maps.DeleteFunc(active, func(_ string, a status.Arrival) bool { return min(a.WriteAge, a.DiscardAge) == status.Never })
+	return json.Marshal(active)
+}
+
+func (t *Table) arrivals(withRemoteRate bool) map[string]status.Arrival {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	all := make(map[string]status.Arrival, len(t.mu.databases))
+	for name, d := range t.mu.databases {
+		a := status.Arrival{
+			RowsPerSecond: d.stored.perSecond(now), Watched: now.Sub(d.since),
+			WriteAge: ageOf(d.written, now), DiscardAge: ageOf(d.discarded, now),
+		}
+		if withRemoteRate {
+			a.RowsPerSecond += d.remoteRate
+		}
+		all[name] = a
+	}
+	return all
+}
+
+// List returns the senders of all reachable hosts that an account may see, sorted by their keys. A super
+// user sees all senders, and any other account its own, because a reason can quote a sample.
+func (t *Table) List(ctx context.Context, account string) []Sender {
+	remote := fetch[[]Sender](ctx, t.config, MethodList, []byte(account))
+	merged := map[Key]Sender{}
+	for _, s := range append(slices.Concat(remote...), t.localList(account)...) {
+		if other, ok := merged[s.Key]; ok {
+			s.add(other)
+		}
+		merged[s.Key] = s
+	}
+	return slices.SortedFunc(maps.Values(merged), func(a, b Sender) int {
+		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Address, b.Address), cmp.Compare(a.Database, b.Database))
+	})
+}
+
+// add includes another host's record of the same sender.
+func (s *Sender) add(other Sender) {
+	s.WriteAge = min(s.WriteAge, other.WriteAge)
+	s.RowsPerSecond += other.RowsPerSecond
+	s.Rejected += other.Rejected
+	if other.FailureAge < s.FailureAge {
+		s.FailureAge, s.Reason = other.FailureAge, other.Reason
+	}
+}
+
+// ServeList implements MethodList.
+func (t *Table) ServeList(_ context.Context, _ id.UUID, account []byte) ([]byte, error) {
+	return json.Marshal(t.localList(string(account)))
+}
+
+func (t *Table) localList(account string) (visible []Sender) {
+	viewer, _ := t.config.View().User(account)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	for k, e := range t.mu.senders {
+		if viewer.Super || k.Account == account {
+			visible = append(visible, Sender{
+				Key: k, WriteAge: ageOf(e.stored.last, now), RowsPerSecond: e.stored.perSecond(now),
+				Rejected: e.rejected, FailureAge: ageOf(e.failed, now), Reason: e.reason,
+			})
+		}
+	}
+	return visible
+}
+
+// fetch calls all other hosts in parallel, and decodes their responses. It omits a host whose call
+// fails: that host is offline, which has its own alarm, or runs release 0.1.0.
+func fetch[T any](ctx context.Context, c Config, method string, request []byte) (responses []T) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	var calls sync.WaitGroup
+	var mu sync.Mutex // guards responses
+	_, others := c.Hosts()
+	for _, uuid := range others {
+		calls.Go(func() {
+			var response T
+			if body, err := c.Call(ctx, uuid, method, request); err == nil && json.Unmarshal(body, &response) == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				responses = append(responses, response)
+			}
+		})
+	}
+	calls.Wait()
+	return responses
+}

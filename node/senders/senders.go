@@ -1,0 +1,268 @@
+// Package senders records which clients write to which databases, and which of their samples are
+// not stored. Package status decides what that means for the cluster's health.
+//
+// The host that receives a request records it in memory, in two places:
+//
+//   - The list of senders is for SHOW SENDERS. It is bounded, so it can forget a sender.
+//   - The totals of each database are for alarms. No number of senders displaces them, and the
+//     hosts exchange them, so they outlive the host that recorded them.
+//
+// All ages are measured on the monotonic clock.
+package senders
+
+import (
+	"container/list"
+	"context"
+	"math"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/status"
+)
+
+const (
+	// maxSenders bounds the list. Beyond it, the account with the most senders loses its least
+	// recent one, so every account can keep an equal share.
+	maxSenders = 4096
+	// expiry is how long an idle sender stays listed. It outlasts a long weekend.
+	expiry = 7 * 24 * time.Hour
+	// MaxReasonBytes bounds Sender.Reason.
+	MaxReasonBytes = 300
+
+	// Refusals count as discarded samples once a sender has had minRefusals over at least
+	// minRefusalTime. A person who mistypes a statement corrects it sooner.
+	minRefusals    = 10
+	minRefusalTime = 30 * time.Second
+)
+
+// A Key identifies a sender. The database need not exist.
+type Key struct{ Account, Address, Database string }
+
+// Config connects a Table to its host.
+type Config struct {
+	// View returns the metadata. It must not block.
+	View func() *meta.View
+	// Hosts returns this host's ID and the other data hosts.
+	Hosts func() (self id.Host, others map[id.Host]id.UUID)
+	// Call invokes a method on another host.
+	Call func(ctx context.Context, to id.UUID, method string, request []byte) ([]byte, error)
+}
+
+// A Table holds the records of one host. It is safe for concurrent use.
+type Table struct {
+	config Config
+
+	mu struct {
+		sync.Mutex
+		senders   map[Key]*entry
+		accounts  map[string]*list.List // of *entry, the most recent first; no list is empty
+		databases map[string]*totals    // with the keys of status.Overview.Arrivals
+	}
+}
+
+// entry is the state of one sender.
+type entry struct {
+	key      Key
+	element  *list.Element
+	seen     time.Time
+	stored   meter
+	rejected int64
+	failed   time.Time
+	reason   string
+
+	// The current series of refusals. A pause of status.ArrivalWindow ends it.
+	refusals     int
+	firstRefusal time.Time
+}
+
+// totals is the state of one database.
+type totals struct {
+	since              time.Time // when this host began to watch it
+	stored             meter     // through this host
+	remoteRate         float64   // rows per second through the other hosts
+	written, discarded time.Time // the last times on any host
+}
+
+// New returns an empty Table. The caller must call Run, and serve MethodTotals and MethodList.
+func New(c Config) *Table {
+	t := &Table{config: c}
+	t.mu.senders = map[Key]*entry{}
+	t.mu.accounts = map[string]*list.List{}
+	t.mu.databases = map[string]*totals{}
+	return t
+}
+
+// Stored records durable rows. It allocates nothing for a listed sender.
+func (t *Table) Stored(k Key, rows int64) {
+	if rows == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	t.touchLocked(k, now).stored.add(now, rows)
+	d := t.totalsLocked(k.Database, now)
+	d.stored.add(now, rows)
+	d.written = now
+}
+
+// Discarded records samples that are not stored, and that the sender will not send again.
+func (t *Table) Discarded(k Key, samples int64, reason string) {
+	if samples > 0 {
+		t.fail(k, samples, reason, func(*entry, time.Time) bool { return true })
+	}
+}
+
+// Refused records a request that cannot succeed as it is, but whose sender may correct it. It
+// counts as one rejected sample.
+func (t *Table) Refused(k Key, reason string) { t.fail(k, 1, reason, (*entry).addRefusal) }
+
+// Deferred records a request that has failed for now, and that the sender should repeat.
+func (t *Table) Deferred(k Key, reason string) {
+	t.fail(k, 0, reason, func(*entry, time.Time) bool { return false })
+}
+
+// Failed records the error of a request whose sender receives error codes, as in SQL.
+func (t *Table) Failed(k Key, err error) {
+	if outcome.Of(err) == outcome.Refused {
+		t.Refused(k, err.Error())
+	} else {
+		t.Deferred(k, err.Error())
+	}
+}
+
+// Has reports whether this host lists a sender.
+func (t *Table) Has(k Key) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.mu.senders[k] != nil
+}
+
+// fail records a failure. discards runs under the lock, and reports whether samples are lost.
+func (t *Table) fail(k Key, samples int64, reason string, discards func(*entry, time.Time) bool) {
+	if sql.CheckDatabaseName(k.Database) != nil {
+		k.Database = "" // it could have any length
+	}
+	reason = strings.Clone(printable.Line(reason, MaxReasonBytes-len("...")))
+	database := t.visibleDatabase(k)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	e := t.touchLocked(k, now)
+	if now.Sub(e.failed) > status.ArrivalWindow {
+		e.refusals = 0
+	}
+	e.rejected += samples
+	e.failed, e.reason = now, reason
+	if discards(e, now) {
+		t.totalsLocked(database, now).discarded = now
+	}
+}
+
+// visibleDatabase returns k.Database, or "" if it is missing or hidden from the account. An
+// account can therefore neither raise an alarm for another's database, nor learn that it exists.
+func (t *Table) visibleDatabase(k Key) string {
+	view := t.config.View()
+	account, _ := view.User(k.Account)
+	if _, exists := view.Database(k.Database); exists && account.MaySee(k.Database, "", "") {
+		return k.Database
+	}
+	return ""
+}
+
+// addRefusal counts a refusal, and reports whether the sender evidently does not react to them.
+func (e *entry) addRefusal(now time.Time) bool {
+	if e.refusals == 0 {
+		e.firstRefusal = now
+	}
+	e.refusals++
+	return e.refusals >= minRefusals && now.Sub(e.firstRefusal) >= minRefusalTime
+}
+
+// touchLocked finds or adds a sender, and makes it the most recent one of its account.
+func (t *Table) touchLocked(k Key, now time.Time) *entry {
+	if e := t.mu.senders[k]; e != nil {
+		e.seen = now
+		t.mu.accounts[k.Account].MoveToFront(e.element)
+		return e
+	}
+	if len(t.mu.senders) == maxSenders {
+		t.evictLocked()
+	}
+	// The strings may be parts of a large request.
+	e := &entry{key: Key{strings.Clone(k.Account), strings.Clone(k.Address), strings.Clone(k.Database)}, seen: now}
+	if t.mu.accounts[k.Account] == nil {
+		t.mu.accounts[e.key.Account] = list.New()
+	}
+	e.element = t.mu.accounts[k.Account].PushFront(e)
+	t.mu.senders[e.key] = e
+	return e
+}
+
+// evictLocked removes the least recent sender of the account that has the most.
+func (t *Table) evictLocked() {
+	var largest *list.List
+	for _, l := range t.mu.accounts {
+		if largest == nil || l.Len() > largest.Len() {
+			largest = l
+		}
+	}
+	t.removeLocked(leastRecent(largest))
+}
+
+func leastRecent(l *list.List) *entry {
+	e, _ := l.Back().Value.(*entry)
+	return e
+}
+
+func (t *Table) removeLocked(e *entry) {
+	delete(t.mu.senders, e.key)
+	l := t.mu.accounts[e.key.Account]
+	l.Remove(e.element)
+	if l.Len() == 0 {
+		delete(t.mu.accounts, e.key.Account)
+	}
+}
+
+func (t *Table) totalsLocked(database string, now time.Time) *totals {
+	d := t.mu.databases[database]
+	if d == nil {
+		d = &totals{since: now}
+		t.mu.databases[strings.Clone(database)] = d
+	}
+	return d
+}
+
+// The rate is an exponentially weighted average over rateWindow. A new sender's first batch is
+// spread over minRateTime, a common flush interval of collectors.
+const (
+	rateWindow  = time.Minute
+	minRateTime = 10 * time.Second
+)
+
+// A meter measures a rate of rows. The zero value is ready to use.
+type meter struct {
+	first, last time.Time
+	weighted    float64 // the sum of all rows, each with its weight as of last
+}
+
+func weight(age time.Duration) float64 { return math.Exp(-age.Seconds() / rateWindow.Seconds()) }
+
+func (m *meter) add(now time.Time, rows int64) {
+	if m.first.IsZero() {
+		m.first = now
+	}
+	m.weighted = m.weighted*weight(now.Sub(m.last)) + float64(rows)
+	m.last = now
+}
+
+func (m *meter) perSecond(now time.Time) float64 {
+	seconds := rateWindow.Seconds() * (1 - weight(max(now.Sub(m.first), minRateTime)))
+	return m.weighted * weight(now.Sub(m.last)) / seconds
+}

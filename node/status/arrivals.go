@@ -1,0 +1,101 @@
+package status
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
+)
+
+const (
+	// ArrivalWindow is how long a stored or a discarded sample counts as recent.
+	ArrivalWindow = 10 * time.Minute
+	// ArrivalDelay is how long a host may need to learn of a write through another host.
+	ArrivalDelay = 5 * time.Second
+	// Never is the age of an event that has not been observed.
+	Never time.Duration = math.MaxInt64
+)
+
+// An Arrival describes the writes to one database. Hosts exchange it as JSON.
+type Arrival struct {
+	RowsPerSecond float64
+	WriteAge      time.Duration // of the last stored row
+	DiscardAge    time.Duration // of the last discarded sample
+	Watched       time.Duration `json:"-"` // how long this process has known the database
+}
+
+// unknownDatabase is the alarm object for the empty name in Overview.Arrivals.
+const unknownDatabase = "a missing or forbidden database"
+
+// discarding returns the alarm objects for which samples were discarded recently.
+func (o Overview) discarding() (objects []string) {
+	check := func(database, object string) {
+		if a, ok := o.Arrivals[database]; ok && a.DiscardAge < ArrivalWindow {
+			objects = append(objects, object)
+		}
+	}
+	for _, db := range o.View.Databases {
+		check(db.Name, "database "+db.Name)
+	}
+	check("", unknownDatabase)
+	return objects
+}
+
+// silent returns the alarm objects of the databases that have exceeded their MAX_SILENCE.
+func (o Overview) silent() (objects []string) {
+	for _, db := range o.View.Databases {
+		a := o.Arrivals[db.Name]
+		silence := a.WriteAge
+		if silence == Never {
+			silence = a.Watched
+		}
+		if db.MaxSilence > 0 && silence-ArrivalDelay > db.MaxSilence {
+			objects = append(objects, "database "+db.Name)
+		}
+	}
+	return objects
+}
+
+// findArrivals checks for discarded samples and silent databases. The texts name no sender and no
+// reason, because other accounts read them.
+func (o Overview) findArrivals(add addFinding) {
+	for _, object := range o.discarding() {
+		add(alarm.SamplesDiscarded, object, "samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow),
+			"run SHOW SENDERS as root to see the sender and the reason")
+	}
+	for _, object := range o.silent() {
+		add(alarm.NoData, object, "no row has arrived for longer than its MAX_SILENCE",
+			"run SHOW SENDERS as root to see which sender has stopped, and check it and its network")
+	}
+}
+
+// arriving answers whether data is arriving.
+func (o Overview) arriving() client.Answer {
+	if objects := o.discarding(); len(objects) > 0 {
+		return warning("samples_discarded", "Samples are discarded", "samples for "+printable.List(objects, maxNames)+" were not stored; see SHOW SENDERS")
+	}
+	if objects := o.silent(); len(objects) > 0 {
+		return warning("silent", "Data is missing", "no rows within MAX_SILENCE for "+printable.List(objects, maxNames)+"; see SHOW SENDERS")
+	}
+	age, rate := Never, 0.0
+	for _, a := range o.Arrivals {
+		age = min(age, a.WriteAge)
+		rate += a.RowsPerSecond
+	}
+	last := "the last row arrived " + printable.Duration(age) + " ago"
+	switch {
+	case age < ArrivalWindow && rate >= 2:
+		return good("Arriving", fmt.Sprintf("about %.0f rows per second; %s", rate, last))
+	case age < ArrivalWindow:
+		return good("Arriving", last)
+	case !o.View.Level.Has(level.Second):
+		return notice("not_reported", "Unknown", "no recent rows through this host; hosts of release 0.1.0 do not report theirs")
+	case age == Never:
+		return notice("idle", "No recent rows", "no rows seen since this host started")
+	}
+	return notice("idle", "No recent rows", last)
+}
