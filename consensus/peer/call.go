@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/printable"
@@ -64,6 +65,8 @@ type outgoing struct {
 	body   []byte
 	sent   int  // bytes of body that are already in frames
 	begun  bool // the first chunk is in a frame; an empty body also needs one
+
+	cancelled bool // a frameCancel must follow the last chunk; guarded by conn.mu
 }
 
 func (o *outgoing) hasMoreChunks() bool { return !o.begun || o.sent < len(o.body) }
@@ -163,7 +166,8 @@ func (c *conn) do(ctx context.Context, method string, req []byte) ([]byte, error
 	number := s.mu.last
 	s.mu.pending[number] = answer
 	s.mu.Unlock()
-	c.queueBody(&outgoing{kind: frameRequest, id: number, method: method, body: req})
+	queued := &outgoing{kind: frameRequest, id: number, method: method, body: req}
+	c.queueBody(queued)
 	select {
 	case o := <-answer:
 		if o.err != nil {
@@ -174,7 +178,7 @@ func (c *conn) do(ctx context.Context, method string, req []byte) ([]byte, error
 		s.mu.Lock()
 		delete(s.mu.pending, number)
 		s.mu.Unlock()
-		c.queueControl(control{kind: frameCancel, id: number})
+		c.queueCancel(queued)
 		return nil, fmt.Errorf("call %s: %w", method, context.Cause(ctx))
 	}
 }
@@ -184,6 +188,17 @@ func (c *conn) queueBody(o *outgoing) {
 	c.mu.bodies = append(c.mu.bodies, o)
 	c.startWriterLocked()
 	c.mu.Unlock()
+}
+
+// queueCancel cancels a request after its last chunk. The peer would ignore an earlier frameCancel.
+func (c *conn) queueCancel(o *outgoing) {
+	c.mu.Lock()
+	o.cancelled = true
+	sent := !slices.Contains(c.mu.bodies, o)
+	c.mu.Unlock()
+	if sent {
+		c.queueControl(control{kind: frameCancel, id: o.id})
+	}
 }
 
 func (c *conn) queueControl(s control) {

@@ -545,6 +545,8 @@ func (c *conn) forgetFinished() {
 	for _, o := range c.mu.bodies {
 		if o.hasMoreChunks() {
 			rest = append(rest, o)
+		} else if o.cancelled {
+			c.mu.controls = append(c.mu.controls, control{kind: frameCancel, id: o.id})
 		}
 	}
 	c.mu.bodies = rest

@@ -347,6 +347,32 @@ func TestCalls(t *testing.T) {
 	})
 }
 
+func TestCancelFollowsItsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := linked(t, newFakeNet())
+		time.Sleep(time.Second)
+		for _, size := range []int{0, 8 << 20} {
+			b.takeEvents()
+			ctx, cancel := context.WithCancel(t.Context())
+			if _, err := a.Call(cancelledOnWait{ctx, cancel}, uuidOf(2), "wait", make([]byte, size)); !errors.Is(err, context.Canceled) {
+				t.Fatal(err)
+			}
+			wantEvents(t, b, "handler: context canceled")
+		}
+	})
+}
+
+// cancelledOnWait is a context that ends as soon as a goroutine waits for it.
+type cancelledOnWait struct {
+	context.Context
+	cancel func()
+}
+
+func (c cancelledOnWait) Done() <-chan struct{} {
+	c.cancel()
+	return c.Context.Done()
+}
+
 // A connection that breaks fails the calls on it, on both sides.
 func TestBrokenCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
