@@ -95,17 +95,24 @@ func parseCost(text string) (bytes float64, err error) {
 	return 0, fmt.Errorf("%w: the expression has more than %d tokens", errParameter, maxTokens)
 }
 
-var repeatCount = regexp.MustCompile(`[{,](\d+),?}`)
+// repeatCount matches a count and, if it can apply to another repetition, the end of the group or of
+// the \Q...\E before it.
+var repeatCount = regexp.MustCompile(`([)E]?)\{(?:\d+,)?(\d+),?}`)
 
 // patternCost returns the memory for compiling and matching a regular expression. It does not parse
 // the pattern, because that already expands Unicode classes.
 func patternCost(pattern string) float64 {
 	count := func(s string) float64 { return float64(strings.Count(pattern, s)) }
-	copies := 1.0
+	outer, inner := 1.0, 1.0
 	for _, match := range repeatCount.FindAllStringSubmatch(pattern, -1) {
-		n, _ := strconv.ParseFloat(match[1], 64) // +Inf if it is too large
-		copies = min(copies*max(n, 1), maxRepeat)
+		n, _ := strconv.ParseFloat(match[2], 64) // +Inf if it is too large
+		if match[1] == "" {
+			inner = max(inner, n)
+		} else {
+			outer *= max(n, 1)
+		}
 	}
+	copies := min(outer*inner, maxRepeat)
 	perByte := patternBytes + 32*count("(") // each thread of a match has the positions of all groups
 	return copies * (float64(len(pattern))*perByte + (count(`\p`)+count(`\P`))*classBytes)
 }
@@ -330,7 +337,7 @@ func (e *estimator) call(n *parser.Call, g grid) shape {
 	case "scalar":
 		return shape{series: 1}
 	case "absent", "absent_over_time": // the labels come from the matchers
-		length := float64(len(n.String()))
+		length := float64(n.PosRange.End - n.PosRange.Start)
 		return shape{series: 1, labelBytes: length, valueBytes: length}
 	case "histogram_quantile", "histogram_fraction":
 		s.setLabel("le", 0)

@@ -76,6 +76,10 @@ var affordable = []string{
 	nest("label_replace(", "x", `, "job", "$1$1$1$1", "job", "(.*)")`, 6),
 	nest("label_join(", "x", `, "job", "-", "job", "job")`, 12),
 	nest("abs(", "x", ")", 100),
+	nest("absent(", "x", ")", 600),
+	`x{a!~"` + strings.Repeat(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|`, 8) + `z"}`,
+	`x{a!~"(.{1,30}){1,30}"}`,
+	`x{a!~".{1,30}\\Q\\E{1,30}"}`,
 }
 
 func TestExpensiveQueriesAreRejected(t *testing.T) {
