@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -77,6 +79,7 @@ func (s *selection) pageRequest(fragment *sql.Select) route.PageRequest {
 
 // fetcher returns the function that fetches the pages of a request from the leader of g.
 func (s *selection) fetcher(db meta.Database, g id.Group, first route.PageRequest) exec.Fetch {
+	horizon := s.horizons.of(g, &first)
 	return func(ctx context.Context, m *alloc.Allocator, after *route.Position, bytes int) (_ *route.Page, err error) {
 		defer recoverQuery(s.log, &err)
 		defer alloc.Recover(&err)
@@ -86,10 +89,10 @@ func (s *selection) fetcher(db meta.Database, g id.Group, first route.PageReques
 		}
 		ctx, cancel := s.withMaxWait(ctx)
 		defer cancel()
-		p, err := s.fetchPage(ctx, m, g, &r)
+		p, err := s.fetchAtHorizon(ctx, m, g, &r, horizon)
 		if route.IsSuperseded(err) && s.running.pins.has(db.Groups) {
 			r.After = &route.Position{Time: math.MinInt64} // the start, as a continuation
-			p, err = s.fetchPage(ctx, m, g, &r)
+			p, err = s.fetchAtHorizon(ctx, m, g, &r, horizon)
 		}
 		if err == nil {
 			s.running.pins.add(db.Groups)
@@ -97,6 +100,44 @@ func (s *selection) fetcher(db meta.Database, g id.Group, first route.PageReques
 		}
 		return p, err
 	}
+}
+
+// horizons makes all scans of one table in a plan, such as the branches of a UNION, see the same child
+// tables with the same tags. See route.TableSet. It is safe for concurrent use.
+type horizons struct {
+	oneScan bool     // the slices of a single scan have no tables in common, so they need not agree
+	byScope sync.Map // horizonScope to *atomic.Uint64, which is zero until the first page arrives
+}
+
+type horizonScope struct {
+	group id.Group
+	table string
+	slice int
+}
+
+// of returns the horizon for the pages of r in g.
+func (h *horizons) of(g id.Group, r *route.PageRequest) *atomic.Uint64 {
+	scope := horizonScope{group: g, table: r.Fragment.From.Table.Name}
+	if h.oneScan {
+		scope.slice = r.Slice
+	}
+	horizon, _ := h.byScope.LoadOrStore(scope, new(atomic.Uint64))
+	return horizon.(*atomic.Uint64)
+}
+
+// fetchAtHorizon is fetchPage at a shared horizon. Of concurrent first pages, the fastest sets the
+// horizon, and those with another one are fetched again.
+func (s *selection) fetchAtHorizon(ctx context.Context, m *alloc.Allocator, g id.Group, r *route.PageRequest, horizon *atomic.Uint64) (*route.Page, error) {
+	r.Horizon = horizon.Load()
+	p, err := s.fetchPage(ctx, m, g, r)
+	if err != nil || r.Horizon != 0 {
+		return p, err
+	}
+	horizon.CompareAndSwap(0, p.Horizon)
+	if r.Horizon = horizon.Load(); r.Horizon == p.Horizon {
+		return p, nil
+	}
+	return s.fetchPage(ctx, m, g, r)
 }
 
 // fetchPage runs r on the leader of g. It tries the local replica first.
@@ -172,8 +213,11 @@ func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, 
 	}
 	env.Precision = v.Precision()
 	p, err := retryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
-	if err == nil && p.Next != nil && !e.cluster.View().Level.Has(level.Second) {
-		p.Next.Tables = route.TableSet{}
+	if err == nil && !e.cluster.View().Level.Has(level.Second) {
+		p.Horizon = 0
+		if p.Next != nil {
+			p.Next.Tables = route.TableSet{}
+		}
 	}
 	return p, err
 }

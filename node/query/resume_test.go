@@ -54,7 +54,10 @@ func readInterrupted(t *testing.T, e *Engine, clauses string, interrupt func()) 
 func TestQueryKeepsTagsAcrossPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, e := newPumps(t)
-		for _, clauses := range []string{"", "PARTITION BY site", "WHERE site IN (0, 1, 2, 3, 4)", "WHERE site < 5 ORDER BY ts DESC"} {
+		for _, clauses := range []string{
+			"", "PARTITION BY site", "WHERE site IN (0, 1, 2, 3, 4)", "WHERE site < 5 ORDER BY ts DESC",
+			"WHERE site < 5 UNION ALL " + selectPumps + "WHERE site >= 5",
+		} {
 			for _, site := range []string{"-1", "99"} {
 				want, _ := readInterrupted(t, e, clauses, func() {})
 				got, err := readInterrupted(t, e, clauses, func() {

@@ -54,6 +54,7 @@ type selection struct {
 	// localSchema allows planning with the schema in the local replica. It is cleared once the leader's
 	// schema is used.
 	localSchema bool
+	horizons    *horizons // of the current plan
 }
 
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT. It calls leave, which releases
@@ -148,6 +149,7 @@ func (s *selection) shouldReroute(ctx context.Context, view *meta.View, err erro
 func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec.Node, err error) {
 	ctx, cancel := s.withMaxWait(ctx)
 	defer cancel()
+	s.horizons = &horizons{oneScan: len(names) == 1}
 	tables := map[sql.TableName]*plan.Table{}
 	for _, name := range names {
 		t := tables[name]

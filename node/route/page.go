@@ -19,8 +19,8 @@ const MethodPage = "query.page"
 
 // The first byte of an encoded message.
 const (
-	pageVersion        = 1 // a Page, or a PageRequest below level.Second
-	pageRequestVersion = 2
+	pageVersion1 = 1
+	pageVersion2 = 2 // needs level.Second
 )
 
 // Limits of a PageRequest.
@@ -76,6 +76,8 @@ type PageRequest struct {
 	User, Database string
 	// Schema, unless it is zero, is the Schema.Fingerprint that the table must have.
 	Schema uint64
+	// Horizon, unless it is zero, is the TableSet.Horizon of a first page. Otherwise the leader chooses it.
+	Horizon uint64
 
 	After    *Position     // nil for the first page
 	Bytes    int           // the approximate size of the page
@@ -90,15 +92,16 @@ type Page struct {
 	Rows     int
 	Next     *Position // nil for the last page
 	RowsRead int64     // the stored rows that were evaluated
+	Horizon  uint64    // see TableSet; zero below level.Second, and for a system table
 }
 
 // Encode returns the wire format of r in a cluster of level l. Sizes are in bytes, and other numbers
 // are uvarints. Version 1 ends after the position.
 //
-//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups
+//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon
 //	position = 0 | 1 key table time:8 span:8
 func (r *PageRequest) Encode(l level.Level) []byte {
-	b := []byte{pageVersion}
+	b := []byte{pageVersion1}
 	for _, text := range []string{r.Fragment.String(), r.Time.Zone.String(), r.User, r.Database} {
 		b = unpack.AppendPrefixed(b, text)
 	}
@@ -110,8 +113,9 @@ func (r *PageRequest) Encode(l level.Level) []byte {
 	if !l.Has(level.Second) {
 		return b
 	}
-	b[0] = pageRequestVersion
-	return binary.AppendUvarint(b, uint64(r.Groups))
+	b[0] = pageVersion2
+	b = binary.AppendUvarint(b, uint64(r.Groups))
+	return binary.AppendUvarint(b, r.Horizon)
 }
 
 // PageRequestUser returns the User of an encoded PageRequest, which pays for decoding it. It returns ""
@@ -124,20 +128,26 @@ func PageRequestUser(b []byte) string {
 	return string(r.Bytes(min(r.Uvarint(), MaxNameBytes)))
 }
 
+// pageVersionOf returns the version with which to read b.
+func pageVersionOf(b []byte) byte {
+	if len(b) > 0 && b[0] == pageVersion1 {
+		return pageVersion1
+	}
+	return pageVersion2
+}
+
 // DecodePageRequest decodes the output of PageRequest.Encode, and parses the fragment.
 func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
-	version := byte(pageRequestVersion)
-	if len(b) > 0 && b[0] == pageVersion {
-		version = pageVersion
-	}
+	version := pageVersionOf(b)
 	r := NewReader(b, version)
 	fragment, zone := r.Text(maxFragmentBytes), r.Text(MaxNameBytes)
 	q := &PageRequest{User: r.Text(MaxNameBytes), Database: r.Text(MaxNameBytes)}
 	q.Time.Now = time.Unix(0, int64(r.Uint64()))
 	q.Schema, q.Bytes, q.Duration = r.UpTo(math.MaxUint64), int(r.UpTo(MaxPageBytes)), time.Duration(r.UpTo(math.MaxInt64))
 	q.Slice, q.Slices, q.After = int(r.UpTo(MaxSlices)), int(r.UpTo(MaxSlices)), r.optionalPosition()
-	if version == pageRequestVersion {
+	if version == pageVersion2 {
 		q.Groups = Groups(r.UpTo(uint64(GroupsOfTables)))
+		q.Horizon = r.UpTo(math.MaxUint64)
 	}
 	if err := r.Finish(); err != nil {
 		return nil, err
@@ -154,21 +164,31 @@ func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
 	return q, nil
 }
 
-// Encode returns the wire format of p. Its columns are encoded like those of a Part:
+// Encode returns the wire format of p. Its columns are encoded like those of a Part. A page without
+// a horizon has version 1, which ends after the columns.
 //
-//	page = version:1 position rowsRead:uvarint rows:uvarint columns:uvarint column*
+//	page = version:1 position rowsRead:uvarint rows:uvarint columns:uvarint column* horizon:uvarint
 func (p *Page) Encode() []byte {
 	b := make([]byte, 0, 64+(&Part{Columns: p.Columns}).Bytes())
-	b = appendPosition(append(b, pageVersion), p.Next)
+	b = appendPosition(append(b, pageVersion1), p.Next)
 	b = binary.AppendUvarint(b, uint64(p.RowsRead))
-	return appendColumns(b, p.Columns, p.Rows)
+	b = appendColumns(b, p.Columns, p.Rows)
+	if p.Horizon == 0 {
+		return b
+	}
+	b[0] = pageVersion2
+	return binary.AppendUvarint(b, p.Horizon)
 }
 
 // DecodePage decodes the output of Page.Encode. Its errors wrap ErrBadResponse.
 func DecodePage(b []byte) (*Page, error) {
-	r := NewReader(b, pageVersion)
+	version := pageVersionOf(b)
+	r := NewReader(b, version)
 	p := &Page{Next: r.optionalPosition(), RowsRead: int64(r.UpTo(math.MaxInt64))}
 	p.Columns, p.Rows = r.columns()
+	if version == pageVersion2 {
+		p.Horizon = r.UpTo(math.MaxUint64)
+	}
 	return p, r.Finish()
 }
 

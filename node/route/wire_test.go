@@ -117,7 +117,7 @@ func samplePage() *Page {
 
 func samplePageRequest() *PageRequest {
 	fragment := &sql.Select{Items: []sql.Item{{Expr: &sql.Ref{Name: "v"}}}, From: &sql.Source{Table: sql.TableName{Database: "d", Name: "t"}}}
-	return &PageRequest{Fragment: fragment, Groups: GroupsOfTables, Time: sampleRequest().Time, User: "u", Database: "d", Schema: 1, After: &samplePosition, Bytes: 2, Duration: 3, Slice: 4, Slices: 5}
+	return &PageRequest{Fragment: fragment, Groups: GroupsOfTables, Time: sampleRequest().Time, User: "u", Database: "d", Schema: 1, Horizon: 6, After: &samplePosition, Bytes: 2, Duration: 3, Slice: 4, Slices: 5}
 }
 
 func TestPageFormat(t *testing.T) {
@@ -135,8 +135,9 @@ func TestPageFormat(t *testing.T) {
 
 func TestTableSetFormat(t *testing.T) {
 	page := samplePage()
+	page.Horizon = 1
 	page.Next = &Position{Table: "t", Tables: TableSet{Horizon: 1, Digest: 2}}
-	if p, err := DecodePage(golden.CheckFormat(t, "page_table_set.golden", page.Encode())); err != nil || *p.Next != *page.Next {
+	if p, err := DecodePage(golden.CheckFormat(t, "page_table_set.golden", page.Encode())); err != nil || *p.Next != *page.Next || p.Horizon != 1 {
 		t.Errorf("page decoded as %+v, %v", p, err)
 	}
 }

@@ -150,7 +150,7 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 	if err := cmp.Or(cpu.Yield(ctx), err); err != nil {
 		return nil, err
 	}
-	return &route.Page{Columns: s.out.Columns, Rows: s.out.Rows, Next: s.next, RowsRead: s.rowsRead}, nil
+	return &route.Page{Columns: s.out.Columns, Rows: s.out.Rows, Next: s.next, RowsRead: s.rowsRead, Horizon: uint64(s.horizon)}, nil
 }
 
 func columnsOfFields(fields []Field) []sql.Column {

@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 
@@ -28,7 +29,7 @@ var errTablesChanged = &sql.Error{
 
 // fixHorizon sets s.horizon and s.usedTags.
 func (s *pageScan) fixHorizon() {
-	s.horizon = catalog.ObjectID(s.from.Tables.Horizon)
+	s.horizon = catalog.ObjectID(cmp.Or(s.from.Tables.Horizon, s.request.Horizon))
 	if s.horizon == 0 {
 		s.horizon = catalog.ObjectID(s.src.Vnode.Applied()+1) << catalog.PositionBits
 	}
