@@ -248,6 +248,7 @@ func TestPlanSizeIsLimited(t *testing.T) {
 	for statement, want := range map[string]string{
 		strings.Repeat("SELECT * FROM (", 100) + "SELECT 1" + strings.Repeat(",1", 1000) + strings.Repeat(")", 100): "columns in all",
 		"SELECT 1" + strings.Repeat(", note MATCH 'a'", 65) + " FROM tank":                                          "regular expressions",
+		"SELECT _c0" + strings.Repeat("+_c0", 4000) + " FROM t FULL JOIN t b ON t.ts = b.ts":                        "pseudo columns",
 		"SELECT v" + strings.Repeat("+v", 1000) + " a FROM t ORDER BY a" + strings.Repeat("+a", 1000):               "aliases",
 		"SELECT x" + strings.Repeat(",x", 100) + " FROM (SELECT REPEAT('a', 60000) x)":                              "a row of the result",
 	} {

@@ -138,6 +138,7 @@ func OfGrammar(n int) []string {
 		fmt.Sprintf("SELECT COUNT(*) FROM (SELECT ts, knots, REPEAT(tbname, %d) s FROM ships) a RIGHT JOIN (SELECT ts, REPEAT(tbname, %[1]d) s FROM ships) b ON a.ts = b.ts AND a.s = b.s", n),
 		"SELECT * FROM information_schema.ins_tags WHERE tag_value IN (" + strings.Repeat("LOWER(tag_value),", 4*n) + "'')",
 	}
+	statements = append(statements, ofRowTime(n, 1), ofRowTime(n, 62))
 	for _, operator := range operators {
 		statements = append(statements, inEachPlace(termOf(operator), expr.KindScalar, n)...)
 	}
@@ -147,6 +148,13 @@ func OfGrammar(n int) []string {
 		}
 	}
 	return statements
+}
+
+// ofRowTime returns a statement that repeats _c0, which stands for the long names of all joined queries.
+func ofRowTime(n, queries int) string {
+	query := "(SELECT NOW + /*" + strings.Repeat("x", 480) + "*/ 1s)"
+	joins := list(queries-1, " ", func(i int) string { return fmt.Sprintf("FULL JOIN %s a%d ON TRUE", query, i) })
+	return "SELECT COALESCE(" + strings.Repeat("_c0,", 60*n) + "_rowts) x FROM " + query + " a " + joins + " ORDER BY x"
 }
 
 // inflate returns larger forms of an example, if it is a query.

@@ -45,17 +45,17 @@ type planner struct {
 	randoms int // calls of RAND() in select lists
 
 	// A short statement can expand to a large plan. These counters bound that.
-	columns    int // of all sources and select lists
-	regexps    int // each takes tens of KiB when compiled
-	aliasBytes int // of the expressions that have replaced aliases
+	columns       int // of all sources and select lists
+	regexps       int // each takes tens of KiB when compiled
+	expandedBytes int // see resolver.substitute
 }
 
 // Limits on the size of a plan.
 const (
 	// MaxColumns bounds the columns of all tables, subqueries and select lists of a statement.
-	MaxColumns    = 32_000
-	maxRegexps    = 64
-	maxAliasBytes = 32 << 10
+	MaxColumns       = 32_000
+	maxRegexps       = 64
+	maxExpandedBytes = 32 << 10
 	// maxRowWidth bounds the declared width of a row. It admits the longest literal, and 25 times the
 	// widest row of a super table. One row is the least that a query can hold at a time.
 	maxRowWidth = 2 << 20

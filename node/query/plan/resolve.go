@@ -114,7 +114,7 @@ func (r *resolver) add(e sql.Expr, name string) {
 func (r *resolver) addItem(item sql.Item) {
 	if star, ok := item.Expr.(*sql.Star); ok {
 		for _, f := range r.expand(star, func(f *field) bool { return r.q.Tags && f.perTable() || !r.q.Tags && !f.hidden }) {
-			r.add(f.expr(), f.Name)
+			r.add(r.substitute(f.expr()), f.Name)
 		}
 		return
 	}
@@ -134,7 +134,7 @@ func (r *resolver) addItem(item sql.Item) {
 			addCall(r.expr(arg, inRow), sql.Item{Expr: arg, Text: sql.Brief(arg)}.Name())
 		} else {
 			for _, f := range r.expand(star, func(f *field) bool { return !f.hidden && !f.perTable() }) {
-				addCall(f.expr(), f.Name)
+				addCall(r.substitute(f.expr()), f.Name)
 			}
 		}
 	}
@@ -185,7 +185,7 @@ func (r *resolver) key(e sql.Expr, in clause) sql.Expr {
 	case l.Value.Int < 1 || l.Value.Int > int64(len(r.q.items)):
 		return r.fail(errorf(codePosition, "There is no column %d in a select list of %d", l.Value.Int, len(r.q.items)))
 	}
-	return r.q.items[l.Value.Int-1]
+	return r.substitute(r.q.items[l.Value.Int-1])
 }
 
 // expr resolves an expression, which may be nil.
@@ -250,6 +250,25 @@ func (r *resolver) name(ref *sql.Ref, in clause) (e sql.Expr) {
 	if e == nil {
 		e = r.implicit(ref)
 	}
+	return r.substitute(e)
+}
+
+// substitute accounts for e, which replaces a name, a position or *, and returns it. The uses of e
+// share one tree, but later steps walk and print it once for each use. So each use is charged for its
+// text, and anything larger than a field also counts towards maxExpandedBytes.
+func (r *resolver) substitute(e sql.Expr) sql.Expr {
+	const printCopies = 3 // a buffer, its predecessor while it grows, and the string
+	if r.err != nil {
+		return &sql.Literal{}
+	}
+	size := len(e.String())
+	if _, isField := e.(*sql.Ref); !isField {
+		if r.expandedBytes > maxExpandedBytes {
+			return r.fail(invalid("the aliases, positions and pseudo columns in the statement stand for more than %d KiB of SQL: use a subquery", maxExpandedBytes>>10))
+		}
+		r.expandedBytes += size
+	}
+	r.env.Memory.Charge(printCopies * int64(size))
 	return e
 }
 
@@ -264,10 +283,6 @@ func (r *resolver) alias(ref *sql.Ref) sql.Expr {
 			return r.fail(errorAt(ref.Pos, sql.CodeAmbiguous, "Column ambiguously defined: %s names items %d and %d of the select list: give them different aliases", ref.Name, i+1, j+1))
 		}
 	}
-	if r.aliasBytes > maxAliasBytes {
-		return r.fail(invalid("the aliases in the statement stand for more than %d KiB of SQL: use a subquery", maxAliasBytes>>10))
-	}
-	r.aliasBytes += len(r.q.items[i].String())
 	return r.q.items[i]
 }
 
