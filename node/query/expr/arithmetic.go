@@ -26,16 +26,21 @@ func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
 	case op == sql.OpBitAnd || op == sql.OpBitOr:
 		return env.intArithmetic(bigintType, op, x, y), nil
 	case op == sql.OpSub && a == sql.TypeTimestamp && b == a: // a DOUBLE would round nanosecond timestamps
-		return env.floats(env.intArithmetic(bigintType, op, x, y)), nil
+		difference := env.intArithmetic(bigintType, op, x, y)
+		return env.floats(difference), env.checkExact(e, difference)
 	case (op == sql.OpAdd || op == sql.OpSub) && (a == sql.TypeTimestamp && b.Integer() || a.Integer() && b == sql.TypeTimestamp):
 		return env.intArithmetic(timestampType, op, x, y), nil
 	}
-	return env.binaryFloats(x, y, floatOperators[op]), nil
+	return env.binaryFloats(x, y, floatOperators[op]), env.checkExact(e, x, y)
 }
 
 // numericOperand converts x, an operand of e, to a number.
 func (env *Env) numericOperand(e sql.Expr, x *Expr) (*Expr, error) {
-	x, err := env.convertOperand(e, env.coerce(x, doubleType), sql.TypeDouble)
+	x, err := env.coerceOperand(e, x, doubleType)
+	if err != nil {
+		return nil, err
+	}
+	x, err = env.convertOperand(e, x, sql.TypeDouble)
 	if err == nil && isBytes(x.Column.Type) {
 		x = env.cast(x, doubleType)
 	}
@@ -146,12 +151,16 @@ func intOperator(op sql.Op, a, b int64) (result int64, ok bool) {
 
 // unaryMath implements a function of one number with a DOUBLE result.
 func unaryMath(f func(float64) float64) scalarFunc {
-	return func(c *call) (*Expr, error) { return c.unaryFloats(doubleType, c.args[0], f), nil }
+	return func(c *call) (*Expr, error) {
+		return c.unaryFloats(doubleType, c.args[0], f), c.checkExact(c.source, c.args...)
+	}
 }
 
 // binaryMath implements a function of two numbers with a DOUBLE result.
 func binaryMath(f func(x, y float64) float64) scalarFunc {
-	return func(c *call) (*Expr, error) { return c.binaryFloats(c.args[0], c.args[1], pairwise(f)), nil }
+	return func(c *call) (*Expr, error) {
+		return c.binaryFloats(c.args[0], c.args[1], pairwise(f)), c.checkExact(c.source, c.args...)
+	}
 }
 
 func degrees(x float64) float64 { return x * 180 / math.Pi }

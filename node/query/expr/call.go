@@ -217,7 +217,9 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 	}
 	given := x.Column.Type
 	if p.class.coerceTo.Type != sql.TypeNull {
-		x = c.coerce(x, p.class.coerceTo)
+		if x, err = c.coerceOperand(e, x, p.class.coerceTo); err != nil {
+			return nil, err
+		}
 	}
 	if !p.class.accepts(x.Column.Type) {
 		return nil, invalid(bound.source, sql.CodeArgumentType, "%s is a %s; expected %s", sql.Brief(e), given, p.requirement())

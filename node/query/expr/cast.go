@@ -166,13 +166,22 @@ func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 	var common sql.Column
 	for i := range args {
 		if typed >= 0 && args[i].Column.Type == sql.TypeJSON {
-			args[i] = env.coerce(args[i], fixedType(jsonKind(args[typed].Column.Type)))
+			x, err := env.coerceOperand(e, args[i], fixedType(jsonKind(args[typed].Column.Type)))
+			if err != nil {
+				return common, err
+			}
+			args[i] = x
 		}
 		next, ok := CommonType(common, args[i].Column)
 		if !ok {
 			return common, invalid(e, sql.CodeValueType, "cannot combine %s with %s", common.Type, args[i].Column.Type)
 		}
 		common = next
+	}
+	if common.Type == sql.TypeDouble {
+		if err := env.checkExact(e, args...); err != nil {
+			return common, err
+		}
 	}
 	for i, x := range args {
 		if x.Column.Type != common.Type {

@@ -44,7 +44,7 @@ func (o outcomes) mirror() outcomes { return o&equal | (o&less)<<2 | (o&greater)
 // ex and ey are the syntax trees of x and y, used only in error messages.
 func (env *Env) comparison(op sql.Op, ex sql.Expr, x *Expr, ey sql.Expr, y *Expr) (*Expr, error) {
 	if x.Column.Type == sql.TypeJSON || y.Column.Type == sql.TypeJSON {
-		return env.compareMembers(comparisons[op], x, y), nil
+		return env.compareMembers(comparisons[op], x, y), env.checkComparison(ex, x, y)
 	}
 	x, err := env.convertOperand(ex, x, y.Column.Type)
 	if err != nil {
@@ -53,7 +53,7 @@ func (env *Env) comparison(op sql.Op, ex sql.Expr, x *Expr, ey sql.Expr, y *Expr
 	if y, err = env.convertOperand(ey, y, x.Column.Type); err != nil {
 		return nil, err
 	}
-	return env.compare(comparisons[op], x, y), nil
+	return env.compare(comparisons[op], x, y), env.checkComparison(ex, x, y)
 }
 
 // isNull reports whether x is known to be NULL in every row.
@@ -185,7 +185,7 @@ func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, erro
 	l, isLiteral := e.(*sql.Literal)
 	if !isLiteral {
 		l = &sql.Literal{Value: x.value}
-		if env.StrictText && other.Integer() && math.Abs(x.value.Float) >= 1<<53 {
+		if env.StrictText && other.Storage() == sql.StoreInts && math.Abs(x.value.Float) >= 1<<53 {
 			return nil, invalid(e, sql.CodeValueType, "arithmetic is not exact above 2^53: write the integer itself")
 		}
 	}

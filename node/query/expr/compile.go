@@ -22,7 +22,7 @@ type Env struct {
 	// Memory allocates the plan, its expressions and their buffers.
 	Memory *alloc.Allocator
 	// StrictText makes it an error to use a text that is not constant as a number or a time, a
-	// duration as a number, or the result of inexact arithmetic as an integer.
+	// duration as a number, the result of inexact arithmetic as an integer, or a 64-bit integer as a DOUBLE.
 	StrictText bool
 }
 

@@ -32,6 +32,9 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 			if y, err = c.convertOperand(item, y, x.Column.Type); err != nil {
 				return nil, err
 			}
+			if err := c.checkComparison(e.X, x, y); err != nil {
+				return nil, err
+			}
 			c.Memory.Free(c.Memory.Used() - before) // only the value is kept
 			set.add(y.value)
 			continue

@@ -61,6 +61,14 @@ func (env *Env) coerce(x *Expr, to sql.Column) *Expr {
 	})
 }
 
+// coerceOperand is like coerce for an operand of e, and applies StrictText.
+func (env *Env) coerceOperand(e sql.Expr, x *Expr, to sql.Column) (*Expr, error) {
+	if env.StrictText && x.Column.Type == sql.TypeJSON && isFloat(to.Type) {
+		return nil, inexactError(e)
+	}
+	return env.coerce(x, to), nil
+}
+
 // compareMembers compares operands of which at least one is JSON. The comparison of a JSON value
 // with an SQL value of another kind is NULL.
 func (env *Env) compareMembers(want outcomes, x, y *Expr) *Expr {
