@@ -164,6 +164,7 @@ func commonNumberType(a, b sql.Type) sql.Type {
 func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 	typed := slices.IndexFunc(args, func(x *Expr) bool { return x.Column.Type != sql.TypeJSON && x.Column.Type != sql.TypeNull })
 	var common sql.Column
+	alternatives := alloc.Make[Alternative](env.Memory, len(args))
 	for i := range args {
 		if typed >= 0 && args[i].Column.Type == sql.TypeJSON {
 			x, err := env.coerceOperand(e, args[i], fixedType(jsonKind(args[typed].Column.Type)))
@@ -177,7 +178,9 @@ func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 			return common, invalid(e, sql.CodeValueType, "cannot combine %s with %s", common.Type, args[i].Column.Type)
 		}
 		common = next
+		alternatives[i] = Alternative{args[i].Column.Type, args[i].value}
 	}
+	common = NarrowType(common, alternatives)
 	if common.Type == sql.TypeDouble {
 		if err := env.checkExact(e, args...); err != nil {
 			return common, err

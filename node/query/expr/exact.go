@@ -60,3 +60,36 @@ func comparesRounded(x, y *Expr) bool {
 	}
 	return y.mayRound()
 }
+
+// Alternative is one source of a value: a branch of CASE, or a column of one query of a UNION.
+type Alternative struct {
+	Type     sql.Type
+	Constant sql.Value // NULL unless the value is known
+}
+
+// fits reports whether t, which is BIGINT UNSIGNED or FLOAT, holds every value of a exactly.
+func (a Alternative) fits(t sql.Type) bool {
+	switch v := a.Constant; {
+	case a.Type == t, a.Type == sql.TypeNull:
+		return true
+	case t == sql.TypeUBigInt:
+		isNatural := v.Type.Integer() && v.Int >= 0
+		return isNatural || isUnsigned(a.Type)
+	default:
+		return v.Type.Numeric() && !isLarge(v) && Compare(convertNumber(v, t), v) == 0
+	}
+}
+
+// NarrowType refines common, the CommonType of the alternatives: a constant that fits does not turn
+// a BIGINT UNSIGNED or a FLOAT into a DOUBLE.
+func NarrowType(common sql.Column, alternatives []Alternative) sql.Column {
+	i := slices.IndexFunc(alternatives, func(a Alternative) bool { return a.Type == sql.TypeUBigInt || a.Type == sql.TypeFloat })
+	if i < 0 || common.Type != sql.TypeDouble {
+		return common
+	}
+	t := alternatives[i].Type
+	if slices.ContainsFunc(alternatives, func(a Alternative) bool { return !a.fits(t) }) {
+		return common
+	}
+	return sql.Column{Name: common.Name, Type: t, Length: t.Width()}
+}

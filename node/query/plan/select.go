@@ -20,6 +20,7 @@ import (
 type relation struct {
 	*exec.Node
 	columns []sql.Column // those of Node, with their names
+	items   []sql.Expr   // the expression of each column
 	rowTime              // for a query that uses this one in FROM
 }
 
@@ -70,6 +71,7 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 		q.Tags = false // as in TDengine, a query that uses a column ignores TAGS
 	}
 	r := &relation{rowTime: q.chooseRowTime(kind, nested)}
+	r.items = q.items
 	out := q.output(kind)
 	if r.Node, err = p.compute(q, kind, out); err != nil {
 		return nil, err
@@ -251,6 +253,7 @@ func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 		}
 		queries = append(queries, r)
 	}
+	narrowColumns(columns, queries)
 	t := unionRowTime(queries)
 	if t.hiddenTime {
 		columns = append(columns, queries[0].columns[t.time])
@@ -287,4 +290,18 @@ func commonColumns(columns, next []sql.Column) ([]sql.Column, error) {
 		columns[i], columns[i].Name = common, c.Name
 	}
 	return columns, nil
+}
+
+// narrowColumns applies expr.NarrowType to each column of a UNION.
+func narrowColumns(columns []sql.Column, queries []*relation) {
+	alternatives := make([]expr.Alternative, len(queries))
+	for i := range columns {
+		for j, r := range queries {
+			alternatives[j] = expr.Alternative{Type: r.Columns[i].Type}
+			if l, ok := r.items[i].(*sql.Literal); ok {
+				alternatives[j].Constant = l.Value
+			}
+		}
+		columns[i] = expr.NarrowType(columns[i], alternatives)
+	}
 }
