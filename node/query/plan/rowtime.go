@@ -11,10 +11,11 @@ import (
 // This file tracks the row time: the timestamp that windows, FIRST, DIFF and similar functions follow.
 // For a table it is the first column. For a subquery it is the first of these that exists:
 //
-//  1. The query's own time, if it is selected: the row time of its source, _wstart or _irowts.
-//  2. The first item with exactTime.
-//  3. The query's own time, as a hidden column. DISTINCT and aggregates without windows cannot add one.
-//  4. The first item with truncatedTime.
+//  1. An item with exactTime that takes the name of the source's row time, as in LAST(ts) AS ts.
+//  2. The query's own time, if it is selected: the row time of its source, _wstart or _irowts.
+//  3. The first item with exactTime.
+//  4. The query's own time, as a hidden column. DISTINCT and aggregates without windows cannot add one.
+//  5. The first item with truncatedTime.
 //
 // A column qualifies by its origin, and not by its type. If none does, the functions are refused.
 
@@ -98,7 +99,11 @@ func (q *query) chooseRowTime(kind expr.Kind, mayHide bool) rowTime {
 	}
 	own := q.ownTime(kind)
 	t.time = slices.IndexFunc(q.items, func(e sql.Expr) bool { return own != nil && sql.Equal(e, own) })
+	named := q.namedTime(own, t.timings)
 	switch {
+	case named >= 0:
+		t.time = named
+		return t
 	case t.time >= 0:
 	case slices.Contains(t.timings, exactTime):
 		t.time = slices.Index(t.timings, exactTime)
@@ -115,6 +120,26 @@ func (q *query) chooseRowTime(kind expr.Kind, mayHide bool) rowTime {
 	inOrder := kind != expr.KindScalar || q.src.ordered
 	t.ordered = inOrder && len(q.partitionBy) == 0
 	return t
+}
+
+// namedTime returns the first item with exactTime that has the name of the source's row time. It
+// returns -1 if there is none, or if own is selected under that name.
+func (q *query) namedTime(own sql.Expr, timings []timing) int {
+	f := q.src.fieldOf(q.src.time)
+	if f == nil {
+		return -1
+	}
+	first := -1
+	for i, e := range slices.Backward(q.items) {
+		if q.names[i] != f.Name || timings[i] != exactTime {
+			continue
+		}
+		if own != nil && sql.Equal(e, own) {
+			return -1
+		}
+		first = i
+	}
+	return first
 }
 
 // canHide reports whether own can be a hidden column. It cannot if another value takes its name, as in
