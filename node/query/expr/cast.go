@@ -89,6 +89,11 @@ func leadingNumber(s string) sql.Value {
 		return sql.Value{Type: sql.TypeUBigInt, Int: int64(n)}
 	}
 	f, _ := strconv.ParseFloat(s, 64) // on error, zero or an infinity
+	if isLarge(double(f)) {
+		if n, ok := wholeNumber(&sql.Literal{Value: text(s)}); ok {
+			return n
+		}
+	}
 	return double(max(-math.MaxFloat64, min(f, math.MaxFloat64)))
 }
 
@@ -223,6 +228,9 @@ func compileCast(c *call) (*Expr, error) {
 		from == sql.TypeVarBinary && to.Type != from,
 		to.Type == sql.TypeVarBinary && !isBytes(from) && from != sql.TypeNull:
 		return nil, invalid(c.source, sql.CodeArgumentType, "cannot convert %s to %s", from, to.Type)
+	}
+	if n, ok := ExactInteger(c.source.Args[0], to.Type); ok {
+		return c.cast(c.literal(n), to), nil
 	}
 	return c.cast(c.args[0], to), nil
 }

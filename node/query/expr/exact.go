@@ -93,3 +93,19 @@ func NarrowType(common sql.Column, alternatives []Alternative) sql.Column {
 	}
 	return sql.Column{Name: common.Name, Type: t, Length: t.Width()}
 }
+
+// ExactInteger returns the value of e if it is a literal of a whole number, such as 9007199254740993.0,
+// and the type to is stored as an integer. A conversion by way of DOUBLE would lose the last digits.
+func ExactInteger(e sql.Expr, to sql.Type) (sql.Value, bool) {
+	l, ok := e.(*sql.Literal)
+	if !ok || to.Storage() != sql.StoreInts || !isFloat(l.Value.Type) {
+		return sql.Value{}, false
+	}
+	return wholeNumber(l)
+}
+
+// wholeNumber reads the digits of a number, which may be quoted, as a 64-bit integer if it is one.
+func wholeNumber(l *sql.Literal) (sql.Value, bool) {
+	v, err := sql.TimeContext{}.Comparand(l, sql.TypeBigInt, 0) // the precision applies only to times
+	return v, err == nil && v.Type.Integer()
+}

@@ -298,6 +298,9 @@ func (p *planner) filling(mode sql.Fill, values []sql.Expr, columns []sql.Column
 		if !ok {
 			return f, errorf(sql.CodeValueType, "Invalid value type: FILL takes constants, not %s", sql.Brief(values[i]))
 		}
+		if n, ok := expr.ExactInteger(values[i], columns[target].Type); ok {
+			v = n
+		}
 		converted := expr.Convert(p.env, v, columns[target])
 		if assigned[target] && f.Values[target] != converted {
 			return f, sql.Unsupported("FILL with different values for equal columns")
