@@ -164,7 +164,8 @@ func (p *planner) compute(q *query, kind expr.Kind, out *output) (_ *exec.Node, 
 // otherwise by out.order.
 func (q *query) readRows(out *output) (*exec.Node, error) {
 	r := request{columns: out.columns, where: slices.Concat(q.where, q.having), order: out.order, tags: q.Tags, distinct: q.Distinct}
-	if q.Distinct && q.src.perTable(slices.Concat(r.columns.exprs, r.where)...) && q.src.table.Super {
+	selectsField := contains(func(e sql.Expr) bool { return q.src.fieldOf(e) != nil }, q.items...)
+	if q.Distinct && selectsField && q.src.perTable(slices.Concat(r.columns.exprs, r.where)...) && q.src.table.Super {
 		r.tags = true // DISTINCT of tags includes the tables without rows
 	}
 	if len(out.partition) > 0 {
