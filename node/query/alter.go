@@ -29,15 +29,15 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 	}
 	r.Group, r.ID, r.Database = route.ShardOf(table.Name, db.Groups), e.router.AllocateIDs(1), db.Name
 	r.Piped = e.cluster.View().Piped(db.Name)
+	if _, ok := r.Parsed.(*sql.Delete); ok {
+		return e.runDelete(ctx, s, db, table.Name, r)
+	}
 	p, err := e.fetchPart(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	if !p.Super {
 		return &Result{Affected: p.Affected}, nil
-	}
-	if _, ok := r.Parsed.(*sql.Delete); ok {
-		return e.deleteInAll(ctx, db, table.Name, *r, p.Affected)
 	}
 	var bytes int64 // memory that the change adds to each vgroup's table definitions
 	if q, ok := r.Parsed.(*sql.AlterTable); ok {

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -31,28 +32,47 @@ import (
 // For a single table, its vgroup's leader counts the rows and then deletes them. A super table has
 // rows in every vgroup, so it takes two steps:
 //
-//  1. Every vgroup's leader checks the statement and counts its rows (deleteInAll).
+//  1. Every vgroup's leader checks the statement and counts its rows (deleteOrCount).
 //  2. The mnode sends every vgroup a request to delete them (define.go), and repeats it until it
 //     is answered. Each leader compiles the statement again (deleteOpForDefinition).
 //
 // Counting is separate because applying a DELETE reads no rows. Rows written in between are deleted
 // but not counted. The only shared state is deletePlanCache, which is safe for concurrent use.
 
-// deleteInAll completes a DELETE on a super table after the first vgroup has counted its rows.
-// Nothing is deleted unless all other vgroups also return a count. r is the request that the first
-// vgroup ran, and rows is its count.
-func (e *Engine) deleteInAll(ctx context.Context, db meta.Database, name string, r route.Request, rows int64) (*Result, error) {
-	r.ID = op.StatementID{} // counting needs no statement id
-	others, err := e.fetchParts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
+// runDelete runs a DELETE. It counts as a running query until the mnode stores it as a job.
+func (e *Engine) runDelete(ctx context.Context, s access.Session, db meta.Database, name string, r *route.Request) (*Result, error) {
+	var p *route.Part
+	err := e.queries.track(ctx, s, r.Text, func(ctx context.Context) (err error) {
+		p, err = e.deleteOrCount(ctx, db, *r)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	for _, p := range others {
-		rows += p.Affected
+	result := &Result{Affected: p.Affected}
+	if !p.Super {
+		return result, nil
+	}
+	if err := s.Permit.Check(ctx); err != nil { // track checks only at intervals
+		return nil, err
 	}
 	// Every vgroup must evaluate NOW() and time literals alike, however late its request arrives.
 	at := meta.EvalTime{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
-	return &Result{Affected: rows}, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text)})
+	return result, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text)})
+}
+
+// deleteOrCount deletes the rows of a single table, or counts those of a super table in all vgroups.
+func (e *Engine) deleteOrCount(ctx context.Context, db meta.Database, r route.Request) (*route.Part, error) {
+	first, err := e.fetchPart(ctx, &r)
+	if err != nil || !first.Super {
+		return first, err
+	}
+	r.ID = op.StatementID{} // counting needs no statement id
+	others, err := e.fetchParts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
+	for _, p := range others {
+		first.Affected += p.Affected
+	}
+	return first, causeOr(ctx, err)
 }
 
 // selectDelete returns the operation of a DELETE for one vgroup, with its tables selected. The

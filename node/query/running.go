@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -75,7 +76,7 @@ type runningQuery struct {
 	text      string // truncated
 	textBytes int
 	started   time.Time
-	share     *memory.Share
+	share     *memory.Share // nil for a DELETE, whose parts each have their own
 	rowsRead  atomic.Int64
 	pins      pins
 
@@ -110,11 +111,7 @@ func (r *queryRegistry) begin(ctx context.Context, s access.Session, text string
 // if the query reaches its timeout.
 func (q *runningQuery) compute(ctx context.Context, step func(context.Context) error) error {
 	defer context.AfterFunc(ctx, func() { q.cancel(context.Cause(ctx)) })()
-	if limit := q.registry.config.Timeout; limit > 0 {
-		defer time.AfterFunc(limit-q.busy, func() {
-			q.cancel(&sql.Error{Code: codeTimeout, Text: fmt.Sprintf("Query timed out after %s: narrow the query, or raise queryTimeout", limit)})
-		}).Stop()
-	}
+	defer q.startTimeout()()
 	began := time.Now()
 	func() {
 		defer recoverQuery(q.registry.log, &q.err)
@@ -124,6 +121,38 @@ func (q *runningQuery) compute(ctx context.Context, step func(context.Context) e
 	}()
 	q.busy += time.Since(began)
 	return q.err
+}
+
+// startTimeout cancels the query when the rest of its time has passed, unless stop is called first.
+func (q *runningQuery) startTimeout() (stop func()) {
+	limit := q.registry.config.Timeout
+	if limit <= 0 {
+		return func() {}
+	}
+	timer := time.AfterFunc(limit-q.busy, func() {
+		q.cancel(&sql.Error{Code: codeTimeout, Text: fmt.Sprintf("Query timed out after %s: narrow the query, or raise queryTimeout", limit)})
+	})
+	return func() { timer.Stop() }
+}
+
+// track registers a statement that may write as a query while step runs. Unlike compute, it keeps
+// the deadline of ctx and does not recover from panics.
+func (r *queryRegistry) track(ctx context.Context, s access.Session, text string, step func(context.Context) error) error {
+	q := r.begin(ctx, s, text, nil, nil)
+	defer q.end()
+	defer q.startTimeout()()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(q.ctx, func() { cancel(context.Cause(q.ctx)) })()
+	err := step(ctx)
+	if err == nil || q.ctx.Err() == nil {
+		return err
+	}
+	cause := context.Cause(q.ctx)
+	if outcome.MayHaveTakenEffect(err) { // the code of err would make clients retry
+		return &sql.Error{Code: codeKilled, Text: outcome.Coded(cause).Text + "; the statement may have taken effect"}
+	}
+	return cause
 }
 
 // end cancels and unregisters the query, and logs it if it was slow.
@@ -174,8 +203,12 @@ func (r *queryRegistry) serve(request queriesRequest) *route.Part {
 		if request.Kill != "" {
 			q.cancel(errKilled)
 		}
+		var held sql.Value
+		if q.share != nil {
+			held = integer(q.share.Held())
+		}
 		p.AddRow(text(killID), text(s.User), text(s.Address), text(s.Database), timeOrNull(q.started),
-			integer(time.Since(q.started).Microseconds()), integer(q.rowsRead.Load()), integer(q.share.Held()), text(q.text))
+			integer(time.Since(q.started).Microseconds()), integer(q.rowsRead.Load()), held, text(q.text))
 	}
 	return p
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -440,6 +441,50 @@ func TestLongQueryControl(t *testing.T) {
 		}
 	})
 }
+
+func TestDeleteCanBeStoppedWhileItSelects(t *testing.T) {
+	for _, want := range []string{"KILL QUERY", "queryTimeout", "denied"} {
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := newHostPair(t, 0, 10)
+			revoked := *s.view
+			revoked.Users = append([]meta.User{{Name: "joe", Enabled: true}}, s.view.Users...)
+			granted := revoked
+			granted.Users = slices.Clone(revoked.Users)
+			granted.Users[0].Grants = []meta.Grant{{Database: "d", Write: true}}
+			c := &changingCluster{slowCluster: slowCluster{s}}
+			c.current.Store(&granted)
+			e := New(Config{Boot: 9, Zone: time.UTC, Timeout: 400 * time.Millisecond}, c, slog.New(slog.DiscardHandler))
+			defined, failed := s.defined.Load(), make(chan error)
+			go func() {
+				_, err := e.Run(t.Context(), access.Session{User: "joe"}, []byte("DELETE FROM d.st"))
+				failed <- err
+			}()
+			synctest.Wait()
+			switch want {
+			case "KILL QUERY":
+				killID, _, _ := strings.Cut(run(t, e, "SHOW QUERIES")[0], " ")
+				run(t, e, "KILL QUERY "+killID)
+			case "denied":
+				c.current.Store(&revoked)
+			}
+			if err := <-failed; err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+			if s.defined.Load() != defined || len(run(t, e, "SHOW QUERIES")) > 0 {
+				t.Errorf("%s: the DELETE was stored, or is still listed", want)
+			}
+		})
+	}
+}
+
+// changingCluster is a slowCluster whose View can be replaced while statements run.
+type changingCluster struct {
+	slowCluster
+	current atomic.Pointer[meta.View]
+}
+
+func (c *changingCluster) View() *meta.View                            { return c.current.Load() }
+func (c *changingCluster) Refresh(context.Context) (*meta.View, error) { return c.View(), nil }
 
 // FuzzQuery plans and runs any query on two hosts.
 func FuzzQuery(f *testing.F) {
