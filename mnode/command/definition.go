@@ -147,6 +147,10 @@ func (c EndDefinition) apply(v *meta.View, now time.Time) meta.Result {
 	if c.Park && c.Refusal != nil {
 		markParked(v, d.ID, c.Refusal.Text)
 	}
+	if why := v.Job(d.ID).Parked; why != "" {
+		c.Refusal = meta.Errorf(meta.CodeKilled, "Transaction %d was parked: %s; some vgroups may have deleted their rows. "+
+			"A super user can finish it with RESUME TRANSACTION %[1]d, or discard it with KILL TRANSACTION %[1]d", d.ID, why)
+	}
 	v.Definitions = slices.Delete(v.Definitions, i, i+1)
 	if d.Drop && c.Refusal == nil { // grants must not carry over to a new table of the same name
 		ForgetTables{Database: d.Database, Tables: []string{d.Table}, Grace: d.Grace}.apply(v, now)

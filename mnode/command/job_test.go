@@ -1,6 +1,7 @@
 package command
 
 import (
+	"regexp"
 	"slices"
 	"testing"
 
@@ -83,5 +84,24 @@ func TestParkedDeleteEndsWithItsTable(t *testing.T) {
 	run(EndDefinition{Number: run(Define{Database: "d", Table: "s", Drop: true}).Number})
 	if parked != 1 || len(v.Jobs) != 0 {
 		t.Errorf("%d jobs were parked, and %d remain", parked, len(v.Jobs))
+	}
+}
+
+func TestErrorOfAParkedDeleteNamesTheRemedy(t *testing.T) {
+	for _, cause := range []string{"crashed", "no memory"} {
+		v, run := newCluster()
+		run(deleteRows)
+		d := v.Definitions[0]
+		if cause == "crashed" {
+			run(BeginAttempt{Job: d.ID})
+			run(EndAttempt{Job: d.ID, End: Crashed})
+		} else {
+			run(EndDefinition{Number: d.Number, Refusal: meta.Errorf(1, "no memory"), Park: true})
+		}
+		_, err := v.DefinitionState(d.Number)
+		want := regexp.MustCompile(`parked: .*` + cause + `.*RESUME TRANSACTION \d+,.*KILL TRANSACTION \d+$`)
+		if err == nil || err.Code != meta.CodeKilled || !want.MatchString(err.Text) {
+			t.Errorf("%s: got %v", cause, err)
+		}
 	}
 }
