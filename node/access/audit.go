@@ -231,13 +231,19 @@ func mayHaveChanged(q sql.Statement, err error) bool {
 	if drop, ok := q.(*sql.DropTable); ok && len(drop.Tables) > 1 && code != CodeDenied {
 		return true // some may have been dropped
 	}
+	switch q.(type) {
+	case *sql.Delete, *sql.ResumeTransaction:
+		if code == meta.CodeKilled {
+			return true // some vgroups may have deleted their rows
+		}
+	}
 	return outcome.MayHaveTakenEffect(err) || code == meta.CodeConflict && continuesLater(q)
 }
 
 // continuesLater reports whether the mnode may accept a statement, and finish it once all vgroups are available.
 func continuesLater(q sql.Statement) bool {
 	switch q := q.(type) {
-	case *sql.AlterTable, *sql.ExtendStables, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge:
+	case *sql.AlterTable, *sql.ExtendStables, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge, *sql.ResumeTransaction:
 		return true
 	case *sql.AlterDatabase:
 		return q.KeepMinutes() > 0

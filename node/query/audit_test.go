@@ -45,6 +45,19 @@ func TestAuditLinesAreBounded(t *testing.T) {
 	}
 }
 
+func TestUnfinishedDeleteIsAudited(t *testing.T) {
+	e, log := newAuditedEngine(t)
+	for _, q := range []sql.Statement{&sql.Delete{Table: sql.TableName{Database: "d", Name: "s"}}, &sql.ResumeTransaction{ID: 7}} {
+		for code, want := range map[uint16]bool{meta.CodeKilled: true, meta.CodeConflict: true, access.CodeDenied: false} {
+			log.Reset()
+			e.access.AuditStatement(access.Session{User: "root"}, q, meta.Errorf(code, "failed"))
+			if strings.Contains(log.String(), q.String()) != want {
+				t.Errorf("%s with code %#x: got %q", q, code, log)
+			}
+		}
+	}
+}
+
 // acceptingMnode accepts every command.
 type acceptingMnode struct{ testHost }
 
