@@ -159,16 +159,19 @@ func modeOrNull(m consensus.Mode) sql.Value {
 func (e *Engine) showTransactions(s access.Session) *Result {
 	t := route.NewPart(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
-		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt), column("attempts", sql.TypeInt))
+		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt), column("attempts", sql.TypeInt),
+		varchar("sql", maxShownSQLBytes))
 	o, u, mask := e.cluster.Overview(), e.access.UserOf(s), e.cluster.View().Masker(s.User).Text
+	work := o.View.StoredWork()
 	for _, task := range withParkedJobs(o.Tasks, o.View) {
 		stage, job := "running", o.View.Job(task.ID)
 		if job.Parked != "" {
 			stage = "parked"
+			work[task.ID] = job.Work
 		} else if task.Waiting != "" {
 			stage = "waiting"
 		}
-		var database, stable sql.Value
+		var database, stable, statement sql.Value
 		if g, ok := o.View.Group(task.Group); ok && g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
@@ -178,8 +181,14 @@ func (e *Engine) showTransactions(s access.Session) *Result {
 		if task.Table != "" && u.MaySee(task.Database, task.Table, "") {
 			stable = text(task.Table)
 		}
+		if w := work[task.ID]; w.Kind == meta.JobDelete {
+			task.Since = time.Unix(0, w.Delete.Now)
+			if u.Super { // as in SHOW QUERIES: the statement may be that of another account
+				statement = text(sql.Truncate(string(w.Text), maxShownSQLBytes))
+			}
+		}
 		t.AddRow(idOrNull(task.ID), timeOrNull(task.Since), text(stage), text(task.What), database, stable, integer(int64(job.Failures)), sql.Value{},
-			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode), integer(int64(job.Attempts)))
+			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode), integer(int64(job.Attempts)), statement)
 	}
 	return resultOf(t)
 }

@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -100,6 +101,25 @@ func TestUseInformationSchema(t *testing.T) {
 		}
 		if rows != c.rows || err != nil && code(err) != access.CodeDenied {
 			t.Errorf("%s: %s: got %d rows and %v, want %d rows", c.user, c.statement, rows, err, c.rows)
+		}
+	}
+}
+
+// viewOnlyCluster has an overview without reports of hosts.
+type viewOnlyCluster struct{ testHost }
+
+func (c *viewOnlyCluster) Overview() status.Overview { return status.Overview{View: c.view} }
+
+func TestOnlyASuperUserSeesTheTextOfAParkedDelete(t *testing.T) {
+	const statement = "DELETE FROM s WHERE site = 'x'"
+	e := New(Config{}, &viewOnlyCluster{testHost{view: &meta.View{
+		Users: []meta.User{{Name: "joe", Grants: []meta.Grant{{Read: true}}}, {Name: "root", Super: true}},
+		Jobs:  []meta.Job{{ID: 7, Parked: "crash", Work: meta.Work{Kind: meta.JobDelete, Database: "d", Table: "s", Text: statement}}},
+	}}}, slog.New(slog.DiscardHandler))
+	for user, want := range map[string]string{"root": statement, "joe": ""} {
+		r := e.showTransactions(access.Session{User: user})
+		if got := r.Columns[len(r.Columns)-1].Value(0).Text; got != want {
+			t.Errorf("%s sees %q, want %q", user, got, want)
 		}
 	}
 }

@@ -85,7 +85,7 @@ func (o Overview) findParkedJobs(add addFinding) {
 			what += " of database " + j.Work.Database
 		}
 		add(alarm.JobParked, fmt.Sprint("transaction ", j.ID), what+" is parked: "+j.Parked,
-			fmt.Sprintf("remove the cause and run RESUME TRANSACTION %d, or discard the job with KILL TRANSACTION %[1]d", j.ID))
+			fmt.Sprintf("see SHOW TRANSACTIONS; remove the cause and run RESUME TRANSACTION %d, or discard the job with KILL TRANSACTION %[1]d", j.ID))
 	}
 }
 
