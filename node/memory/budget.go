@@ -428,7 +428,7 @@ const (
 )
 
 func (b *Budget) noMemoryError(why string) error {
-	return &sql.Error{Code: CodeNoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, add a LIMIT, sort by time only, or run fewer statements at once", b.total>>20, why)}
+	return &sql.Error{Code: CodeNoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, select fewer rows or groups, add a LIMIT, sort by time only, run fewer statements at once, or raise statementMemory", b.total>>20, why)}
 }
 
 // busyError returns the retryable error for a statement that timed out waiting for memory.
