@@ -38,8 +38,8 @@ var (
 	// ErrAuthFailed reports well-formed credentials with a wrong user, password or token.
 	// It does not reveal which was wrong.
 	ErrAuthFailed = errors.New("Authentication failure") //nolint:staticcheck // the text is part of the protocol
-	// ErrDefaultPassword reports that a remote client used the publicly known default password.
-	ErrDefaultPassword = fmt.Errorf("%w: the default password is accepted only locally on a data host", ErrAuthFailed)
+	// ErrDefaultPassword reports that a remote client or a web page used the publicly known default password.
+	ErrDefaultPassword = fmt.Errorf("%w: the default password is refused", ErrAuthFailed)
 )
 
 // SetChallenge sets the WWW-Authenticate header of a 401 response, unless it is already set. Many
@@ -261,17 +261,17 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientCo
 	if overSocket(ctx) || !a.users.HasDefaultPassword(user) {
 		return nil
 	}
-	var reason, remedy string
+	var reason, detail string
 	switch {
 	case !conn.local:
-		reason, remedy = "default password from another machine", "on that host, run"
+		reason, detail = "default password from another machine", "from other machines; on a data host, run"
 	case conn.rebound:
-		reason, remedy = "default password with a foreign Host header", "connect to localhost, or run"
+		reason, detail = "default password with a foreign Host header", "with this Host header; connect to localhost, or run"
 	default:
 		return nil
 	}
 	a.log.Warn(msgLoginRefused, "user", user, "from", formatAddress(conn.from), "reason", reason)
-	return fmt.Errorf("%w; %s: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrDefaultPassword, remedy, user)
+	return fmt.Errorf("%w %s: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrDefaultPassword, detail, user)
 }
 
 // compare checks a password against the stored hash, in these steps:

@@ -30,7 +30,7 @@ func TestDefaultPasswordNeedsLoopbackHost(t *testing.T) {
 			header.Set("Origin", "http://"+c.host)
 		}
 		check := func(request string, answer []byte, err error, want bool) {
-			if accepted := !strings.Contains(string(answer), "accepted only locally"); err != nil || accepted != want {
+			if accepted := !strings.Contains(string(answer), "refused with this Host header"); err != nil || accepted != want {
 				t.Errorf("%s with %+v: got %s, %v", request, c, answer, err)
 			}
 		}
