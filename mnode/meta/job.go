@@ -7,7 +7,7 @@ import (
 )
 
 // A Job is the history of stored work that hosts resume by themselves. It keeps work that crashes
-// its host from doing so again (docs/internals/decisions/0052-stored-jobs.md).
+// its host from doing so again (docs/internals/decisions/0051-stored-jobs.md).
 //
 //	           BeginAttempt               its host crashes
 //	stored ───────────────▶ running ───────────────────────▶ parked
