@@ -95,8 +95,10 @@ func (p *planner) planDelete(d meta.Definition, db meta.Database) {
 		}
 	}
 	if end.Refusal != nil && !invalid {
-		end.Refusal = meta.Errorf(end.Refusal.Code, "%s; some vgroups may have deleted their rows", end.Refusal.Text)
 		end.Park = d.ID != 0
+		if !end.Park { // parking adds this code and warning itself
+			end.Refusal = meta.Errorf(meta.CodeKilled, "%s; some vgroups may have deleted their rows", end.Refusal.Text)
+		}
 	}
 	p.addAction(Propose{end})
 }

@@ -34,6 +34,16 @@ func TestDeleteFailsIfAnyVgroupRefuses(t *testing.T) {
 	}
 }
 
+func TestIncompleteDeleteWithoutAJobCountsAsKilled(t *testing.T) {
+	w, d := withStoredDelete(t)
+	w.v.Definitions[0].ID = 0 // as before level.Second
+	w.vgroup(3).done[d.Number] = meta.Errorf(0x070B, "no memory")
+	w.settle(func() bool { return false })
+	if _, refusal := w.v.DefinitionState(d.Number); refusal == nil || refusal.Code != meta.CodeKilled {
+		t.Errorf("got %v", refusal)
+	}
+}
+
 func TestAttemptOfASilentHostExpires(t *testing.T) {
 	w, d := withStoredDelete(t)
 	w.commit(command.BeginAttempt{Job: d.ID, Attempt: meta.Attempt{Dnode: 1, Boot: 1}})
