@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -204,7 +205,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	}
 	if t.Columns == nil {
 		s.localSchema = false
-		if t.Schema, err = s.router.FetchSchema(ctx, db, home, name.Name); err != nil {
+		if t.Schema, err = s.fetchSchema(ctx, db, home, name.Name); err != nil {
 			return nil, 0, s.suggestTable(err, db, name.Name)
 		}
 		s.running.pins.add(db.Groups)
@@ -221,6 +222,15 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		return s.open(db, t, r, leaf)
 	}
 	return t, db.Options.TimeUnit(), nil
+}
+
+// fetchSchema asks the leader of g for a schema. Meanwhile it charges for the widest response.
+func (s *selection) fetchSchema(ctx context.Context, db meta.Database, g id.Group, table string) (route.Schema, error) {
+	response := s.env.Memory.Fork(ctx)
+	defer response.Release()
+	response.Charge(alloc.Size[sql.Values](sql.MaxColumns) + alloc.Size[sql.Column](2*sql.MaxColumns))
+	cpu.Release(ctx)
+	return s.router.FetchSchema(ctx, db, g, table)
 }
 
 // maxSuggestionTables bounds the names that are searched for one that resembles an unknown table.

@@ -185,7 +185,7 @@ func (r *resolver) key(e sql.Expr, in clause) sql.Expr {
 	case l.Value.Int < 1 || l.Value.Int > int64(len(r.q.items)):
 		return r.fail(errorf(codePosition, "There is no column %d in a select list of %d", l.Value.Int, len(r.q.items)))
 	}
-	return r.substitute(r.q.items[l.Value.Int-1])
+	return r.q.items[l.Value.Int-1] // the callers drop repeated items
 }
 
 // expr resolves an expression, which may be nil.
@@ -253,7 +253,7 @@ func (r *resolver) name(ref *sql.Ref, in clause) (e sql.Expr) {
 	return r.substitute(e)
 }
 
-// substitute accounts for e, which replaces a name, a position or *, and returns it. The uses of e
+// substitute accounts for e, which replaces a name or *, and returns it. The uses of e
 // share one tree, but later steps walk and print it once for each use. So each use is charged for its
 // text, and anything larger than a field also counts towards maxExpandedBytes.
 func (r *resolver) substitute(e sql.Expr) sql.Expr {
@@ -264,7 +264,7 @@ func (r *resolver) substitute(e sql.Expr) sql.Expr {
 	size := len(e.String())
 	if _, isField := e.(*sql.Ref); !isField {
 		if r.expandedBytes > maxExpandedBytes {
-			return r.fail(invalid("the aliases, positions and pseudo columns in the statement stand for more than %d KiB of SQL: use a subquery", maxExpandedBytes>>10))
+			return r.fail(invalid("the aliases and pseudo columns in the statement stand for more than %d KiB of SQL: use a subquery", maxExpandedBytes>>10))
 		}
 		r.expandedBytes += size
 	}
