@@ -43,7 +43,7 @@ var shows = []struct {
 	{"leases", ShowLeases, RightSysinfo, "", "leases, with their holders and tokens"},
 	{"queries", ShowQueries, RightNone, "", "running queries"},
 	{"senders", ShowSenders, RightNone, "", "writers, with rates and rejected samples"},
-	{"transactions", ShowTransactions, RightSysinfo, "", "cluster changes and stored jobs that are running, waiting or parked"},
+	{"transactions", ShowTransactions, RightSysinfo, "", "cluster changes and stored jobs"},
 	{"balance plan", ShowBalancePlan, RightSysinfo, "", "planned moves, with reasons and times"},
 	{"placement", ShowPlacement, RightSysinfo, "", "the site and role of each data host"},
 	{"replication mode", ShowReplicationMode, RightSysinfo, "", "whether each database is in sync"},

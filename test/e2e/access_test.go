@@ -166,6 +166,7 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	// TestAccessControlTable checks them separately from the table.
 	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/debug/pprof/": true, "/rest/login/": true, "/rest/sql": true}
 	covered["/ws"] = true
+	covered["ExtendStables"] = true // no client can send it; it needs the rights of its CREATE and ALTER steps
 	covered["/ping"], covered["/influxdb/v1/ping"] = true, true
 	routes := strings.Fields(paths)
 	for _, d := range table {
