@@ -22,6 +22,8 @@ import (
 
 const pairName, victoriaName, influxName = "pair", "VictoriaMetrics", "InfluxDB"
 
+const baselineName = "baseline"
+
 // A system is a running pair, VictoriaMetrics or InfluxDB. It stops when its test ends.
 type system struct {
 	t                        *testing.T
@@ -33,17 +35,29 @@ type system struct {
 
 // startPair starts a pair with an empty database. Requests go to the master of the first vgroup.
 func startPair(t *testing.T, vgroups int) *system {
+	return startPairFrom(t, pairName, programs.Path(""), vgroups)
+}
+
+// startPairFrom is like startPair, with the tnode in binDir.
+func startPairFrom(t *testing.T, name, binDir string, vgroups int) *system {
 	t.Setenv("TZ", "UTC") // for INTERVAL(1d)
-	pair := programs.NewCluster(t, 2).Start()
+	pair := programs.NewCluster(t, 2)
+	for _, h := range pair.Hosts {
+		h.BinDir = binDir
+	}
+	pair.Start()
 	programs.Query(t, pair.Client, fmt.Sprint("CREATE DATABASE d REPLICA 2 KEEP 36500 VGROUPS ", vgroups))
 	pair.AwaitHealthy()
 	master, config := pair.Hosts[pair.Master("d")], client.DefaultConfig()
 	config.Database, config.Timeout = "d", requestTimeout
-	return &system{t, pairName, master.HTTP, sqlPath, pair.Hosts, (*dataset).appendInsert, programs.DialWith(t, config, master)}
+	return &system{t, name, master.HTTP, sqlPath, pair.Hosts, (*dataset).appendInsert, programs.DialWith(t, config, master)}
 }
 
-// startSystems starts a pair and, unless it is disabled, VictoriaMetrics.
+// startSystems starts a pair and the system that the flags compare it with.
 func startSystems(t *testing.T, vgroups int) []*system {
+	if *baseline != "" {
+		return []*system{startPair(t, vgroups), startPairFrom(t, baselineName, *baseline, vgroups)}
+	}
 	if *victoria == "" {
 		return []*system{startPair(t, vgroups)}
 	}

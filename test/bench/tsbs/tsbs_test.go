@@ -17,6 +17,7 @@ import (
 var (
 	suiteList = flag.String("suites", "", "comma-separated suites for TestMeasure, such as devops:100x24; see README.md")
 	victoria  = flag.String("victoria", "victoria-metrics", "the VictoriaMetrics binary; empty measures the pair alone")
+	baseline  = flag.String("baseline", "", "a directory with another build of tnode, to measure in place of VictoriaMetrics")
 	influx    = flag.String("influx", "", "the influxd binary of InfluxDB 1, for the suite lines")
 	only      = flag.String("only", "", "measure only the queries that match this regular expression")
 	budget    = flag.Duration("budget", time.Second, "time for each type of query; each runs between 3 and 101 times")
@@ -69,7 +70,11 @@ func TestMeasure(t *testing.T) {
 			if name == "lines" && *influx != "" {
 				defer r.print(spec, influxName)
 			}
-			defer r.print(spec, victoriaName)
+			other := victoriaName
+			if *baseline != "" {
+				other = baselineName
+			}
+			defer r.print(spec, other)
 			suites[name].run(t, r, sizes)
 		})
 	}
