@@ -125,6 +125,7 @@ func (g *gather) prefetch(ctx context.Context, s *stream) {
 		pending, after := make(chan fetched, 1), s.current.next
 		s.pending = pending
 		g.fetching.Go(func() {
+			growStack()
 			ctx := cpu.Fork(ctx)
 			defer cpu.Release(ctx)
 			pending <- g.request(ctx, s.fetch, after)

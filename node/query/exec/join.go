@@ -62,6 +62,7 @@ var errStopped = errors.New("the consumer needs no more rows")
 func Pull(ctx context.Context, m *alloc.Allocator, n *Node) (next func() (*Batch, error), stop func()) {
 	var err error
 	pull, stop := iter.Pull(func(yield func(*Batch) bool) {
+		growStack()
 		err = n.Run(ctx, m, func(b *Batch) error {
 			if !yield(b) {
 				return errStopped
