@@ -276,6 +276,9 @@ func (cl *cluster) sendFrame(from, to *box, target id.UUID, class peer.Class, me
 	if cl.messagesSent += len(messages); cl.messagesSent > maxMessagesSent {
 		cl.fail("livelock", "more than %d messages were sent in one run", maxMessagesSent)
 	}
+	if a := cl.arbAt(to); a != nil {
+		a.incoming += len(messages)
+	}
 	if line := cl.net.path(from, to).line; line != nil {
 		line.transmit(cl.now, len(peer.AppendMessages(nil, messages)))
 	}

@@ -261,9 +261,9 @@ func partitionScenarios() []scenario {
 		{"quiet", func(cl *cluster) { // R19, R34: a healthy cluster sends its witness few messages
 			cl.setUp(2, 4)
 			cl.run(6 * sec)
-			before := cl.arb().received
+			before := cl.arb().incoming
 			cl.run(20 * sec)
-			if n := cl.arb().received - before; n > (4+2)*5 { // 4 groups, and each of the 2 hosts may ping
+			if n := cl.arb().incoming - before; n > (4+2)*5 { // 4 groups, and each of the 2 hosts may ping
 				cl.fail("R19", "4 groups in sync sent their witness %d messages in 20 s", n)
 			}
 		}},
@@ -400,9 +400,9 @@ func diskScenarios() []scenario {
 			a.slow = 150 * ms
 			cl.load.reads = 0 // each read adds a heartbeat, which does not wait for the disk
 			cl.run(sec)
-			before := a.received
+			before := a.incoming
 			cl.run(4 * sec)
-			if n := a.received - before; n > 200 {
+			if n := a.incoming - before; n > 200 {
 				cl.fail("R12", "a slow witness got %d messages in 4 s", n)
 			}
 			cl.markFault()

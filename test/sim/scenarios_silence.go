@@ -54,9 +54,9 @@ func aloneTraffic(cl *cluster) {
 	f.kill()
 	cl.run(2 * sec)
 	cl.markFault()
-	before := cl.arb().received
+	before := cl.arb().incoming
 	cl.run(4 * sec)
-	if n := cl.arb().received - before; n > 4*10 {
+	if n := cl.arb().incoming - before; n > 4*10 {
 		cl.fail("R49", "a host with 6 idle groups sent its witness %d messages in 4 s", n)
 	}
 	cl.wantLeaderChanges(0)

@@ -40,7 +40,7 @@ type witness struct {
 
 	enrolled map[arbitrator.Key]bool // enrollments that this directory has received
 	removed  bool                    // replaced: never started again
-	received int                     // number of messages, to measure idle traffic
+	incoming int                     // messages sent to it, to measure idle traffic
 }
 
 // newWitness adds an arbitrator with an empty directory.
@@ -142,7 +142,6 @@ func (a *witness) checkStore(list []arbitrator.Record, generation uint64) error 
 
 // receive handles a frame addressed to directory to.
 func (a *witness) receive(from, to id.UUID, messages []peer.Message) {
-	a.received += len(messages)
 	for i := range messages {
 		if m := &messages[i]; m.Kind == peer.KindEnroll && to == a.uuid {
 			a.enrolled[arbitrator.Key{Cluster: clusterID, Group: m.Group, Replica: m.To}] = true
