@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file makes the pages of a scan agree on its tables. Each page lists them anew, so a table whose
+// This file makes the pages of a scan agree on its tables. Each page lists them again, so a table whose
 // tags have changed could move across the position, and be read twice, in part or not at all.
 //
 // The first page therefore fixes a horizon in the vgroup's log. All pages ignore the tables and tag
