@@ -49,6 +49,14 @@ type election struct {
 	scheduled   scheduledCampaign // a campaign that is due later
 	requestedAt time.Duration     // when the arbitrator was last asked for its vote
 	waited      time.Duration     // since then, without stalls of the connection; see campaignInStep
+	request     voteRequest       // the last one to an arbitrator
+}
+
+// voteRequest is a copy of a request for an arbitrator's vote.
+type voteRequest struct {
+	to     id.UUID
+	msg    peer.Message
+	sentAt time.Duration
 }
 
 // canLead reports whether this replica may campaign. During a membership change, both the incoming
@@ -266,6 +274,20 @@ func (m *Machine) extendedTimeout(g *group) time.Duration {
 	return timeout
 }
 
+// repeatVoteRequest asks a slow arbitrator again, as often as a fast one would see a new election.
+// Otherwise a lost request or response would cost the whole voteDelay. A repetition causes no write.
+func (m *Machine) repeatVoteRequest(g *group) {
+	r := &g.election.request
+	if g.role != raft.StateCandidate || id.Term(r.msg.Raft.GetTerm()) != g.term {
+		return
+	}
+	interval := m.conf.election() + m.electionExtension(g)
+	if m.voteDelay(g) > interval && m.now-r.sentAt > interval {
+		r.sentAt = m.now
+		m.out.send(r.to, peer.Beats, r.msg)
+	}
+}
+
 // tickRaft advances the library's clock by one tick. For a leader or candidate with a distant
 // or slow arbitrator it skips some ticks, but a leader still sends a heartbeat on each.
 //
@@ -279,6 +301,7 @@ func (m *Machine) tickRaft(g *group) {
 		m.sendHeartbeats(g)
 		return
 	}
+	m.repeatVoteRequest(g)
 	if m.campaignsInStep(g) {
 		m.campaignInStep(g)
 		return

@@ -301,10 +301,14 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 	default:
 		return // feeds replace appends
 	}
-	m.out.send(to.UUID, peer.Beats, peer.Message{
+	out := peer.Message{
 		Kind: peer.KindRaft, Group: g.id, From: g.self, To: to.Replica, Raft: msg,
 		Lease: msg.GetType() == raftpb.MsgHeartbeat && !m.disk.hung,
-	})
+	}
+	if msg.GetType() == raftpb.MsgVote {
+		g.election.request = voteRequest{to: to.UUID, msg: out, sentAt: m.now}
+	}
+	m.out.send(to.UUID, peer.Beats, out)
 }
 
 // pulse sends the commit index of every group with an idle arbitrator, all in one frame (R19). This
