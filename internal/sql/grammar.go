@@ -99,8 +99,8 @@ var Grammar = []Topic{{
 		"GROUP BY tbname includes empty tables if the query uses no aggregate and no column. Without keys and windows, FIRST and LAST return no row if all aggregates are NULL. " +
 		"Other columns may accompany a single selector, such as MAX or LAST, and then come from its row. " +
 		"Windows and functions such as LAST and DIFF follow the row time, which is the first column of a table. A subquery passes on its row time, _wstart or _irowts, even without selecting it. " +
-		"If it selects _wend, LAST(ts) or ts plus a constant instead, that is the row time. " +
-		"Of several such times, the one with the name of the original row time wins, as in LAST(ts) AS ts. After DISTINCT, UNION without ALL, or an aggregation without windows, " +
+		"To follow _wend, LAST(ts) or ts plus a constant instead, select it AS ts. " +
+		"If a subquery selects only such a time, under another name, then windows and functions that measure time are refused. After DISTINCT, UNION without ALL, or an aggregation without windows, " +
 		"the time must be selected, and may be truncated. No other TIMESTAMP column replaces it. " +
 		"TAGS returns one row for each table, including empty tables, unless the query uses a column; SHOW TABLE TAGS [tag, ...] FROM stable is the same as SELECT TAGS. " +
 		"A statement has at most 128 SELECTs and reads from at most 64 named tables. Hints are ignored.",

@@ -44,8 +44,8 @@ func TestWhichGroupsExist(t *testing.T) {
 func TestRowTime(t *testing.T) {
 	pumpScript(t, `
 		SELECT DIFF(flow) FROM (SELECT serviced, flow FROM p1 ORDER BY serviced) => 1, 2, 4
-		SELECT COUNT(*) FROM (SELECT serviced, ts + 1s FROM p1) INTERVAL(3s) => 1, 2, 1
-		SELECT COUNT(*) FROM (SELECT e FROM (SELECT _wstart, _wend e, COUNT(*) FROM p1 INTERVAL(1s))) INTERVAL(3s) => 1, 2, 1
+		SELECT COUNT(*) FROM (SELECT serviced, ts + 1s AS ts FROM p1) INTERVAL(3s) => 1, 2, 1
+		SELECT COUNT(*) FROM (SELECT e AS ts FROM (SELECT _wstart, _wend e, COUNT(*) FROM p1 INTERVAL(1s))) INTERVAL(3s) => 1, 2, 1
 		SELECT COUNT(*) FROM (SELECT LAST(ts) FROM p1 WHERE ts >= @0000 AND ts < @6000 INTERVAL(1s) FILL(NULL)) INTERVAL(1m) => 6
 		SELECT LAST(n) FROM (SELECT MAX(serviced), SUM(flow) n FROM p1 INTERVAL(3s)) => 8
 		SELECT LAST(n) FROM (SELECT NOW, LAST(ts), SUM(flow) n FROM pumps GROUP BY hall) => 15
@@ -64,6 +64,25 @@ func TestRowTime(t *testing.T) {
 		SELECT COUNT(*) FROM (SELECT serviced, ts FROM p1 UNION ALL SELECT ts, serviced FROM p2) INTERVAL(1s) => 0x0118
 		SELECT LAST(flow) FROM (SELECT DISTINCT serviced FROM p1) a LEFT JOIN p2 b ON a.serviced = b.ts => 0x0118
 		SELECT ELAPSED(serviced) FROM p1 => 0x2802`)
+}
+
+// A further time in a subquery can make the row time ambiguous, but never replaces it unasked.
+func TestAmbiguousRowTime(t *testing.T) {
+	pumpScript(t, `
+		SELECT COUNT(*) FROM (SELECT flow FROM p1) INTERVAL(3s) => 2, 1, 1
+		SELECT COUNT(*) FROM (SELECT ts + 1s, ts FROM p1) INTERVAL(3s) => 2, 1, 1
+		SELECT COUNT(*) FROM (SELECT ts + 1s, flow FROM p1) INTERVAL(3s) => 0x0118
+		SELECT COUNT(*) FROM (SELECT flow FROM (SELECT ts + 1s, flow FROM p1)) INTERVAL(3s) => 0x0118
+		SELECT COUNT(*) FROM (SELECT _c0 FROM (SELECT ts + 1s FROM p1)) INTERVAL(3s) => 0x0118
+		SELECT COUNT(*) FROM (SELECT serviced FROM p2 UNION ALL SELECT ts + 1s FROM p1) INTERVAL(3s) => 0x0118
+		SELECT COUNT(*) FROM (SELECT ts + 1s AS t FROM p1) a FULL JOIN p2 b ON a.t = b.ts INTERVAL(3s) => 0x0118
+		SELECT TWA(n) FROM (SELECT _wend, SUM(flow) n FROM p1 INTERVAL(1s)) => 0x0118
+		SELECT DERIVATIVE(n, 1s, 0) FROM (SELECT LAST(ts), SUM(flow) n FROM p1 INTERVAL(1s)) => 0x0118
+		SELECT DIFF(n) FROM (SELECT _wend, SUM(flow) n FROM p1 INTERVAL(1s)) => 1, 2, 4
+		SELECT LAST(n) FROM (SELECT FIRST(ts), LAST(ts), SUM(flow) n FROM pumps GROUP BY hall) => 0x0118
+		SELECT LAST(n) FROM (SELECT FIRST(ts), LAST(ts) AS ts, SUM(flow) n FROM pumps GROUP BY hall) => 15
+		SELECT LAST(n) FROM (SELECT NOW AS due, 1 AS n) => 0x0118
+		SELECT LAST(n) FROM (SELECT NOW AS due, NOW AS ts, 1 AS n) => 1`)
 }
 
 func TestOrderByEdges(t *testing.T) {

@@ -80,7 +80,7 @@ func (g *generator) withSubquerySource(q query) *query {
 	}
 	columns := slices.Concat([]string{pick(g, "seen", "TIMETRUNCATE(ts, 1h)") + " AS other", "tbname", "site", "rack"}, dataColumns)
 	if usesTime.MatchString(q.String()) {
-		columns = append(columns, "ts")
+		columns = append(columns, "ts + 90m AS later", "ts")
 	}
 	forms := []string{"(%s)", "(SELECT * FROM (%s))"}
 	if q.window.split != nil { // the order of the input does not matter

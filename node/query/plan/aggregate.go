@@ -90,8 +90,10 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 			if len(bound) > 0 && (a.Function.MultiRow || bound[0].Function.MultiRow) {
 				return nil, errorAt(c.Pos, codeMixedFunctions, "Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows", sql.Brief(values[0]), sql.Brief(c))
 			}
-			if (a.NeedsTime || a.NeedsOrder) && src.time == nil {
-				return nil, src.requireTime(sql.Brief(c))
+			if a.NeedsTime || a.NeedsOrder {
+				if err := src.requireTimeFor(c); err != nil {
+					return nil, err
+				}
 			}
 			oneRow = oneRow && a.Function.Selector && (len(bound) == 0 || c.Name == "last_row" && a.Function == bound[0].Function)
 		case f != nil && oneRow:

@@ -11,19 +11,23 @@ import (
 // This file tracks the row time: the timestamp that windows, FIRST, DIFF and similar functions follow.
 // For a table it is the first column. For a subquery it is the first of these that exists:
 //
-//  1. An item with exactTime that takes the name of the source's row time, as in LAST(ts) AS ts.
-//  2. The query's own time, if it is selected: the row time of its source, _wstart or _irowts.
-//  3. The first item with exactTime.
-//  4. The query's own time, as a hidden column. DISTINCT and aggregates without windows cannot add one.
-//  5. The first item with truncatedTime.
+//  1. An item with exactTime that is named ts, or like the source's row time, as in LAST(ts) AS ts.
+//  2. The query's own time: the row time of its source, _wstart or _irowts. If it is not selected,
+//     it becomes a hidden column. DISTINCT and aggregates without windows cannot add one.
+//  3. The only item that derives from the source's row time.
 //
-// A column qualifies by its origin, and not by its type. If none does, the functions are refused.
+// A column qualifies by its origin, and not by its type or position. If none does, the functions are
+// refused. A further item can therefore cause a refusal, but changes an answer only through rule 1.
+
+// timeAlias is the name that declares the row time, whatever the first column of the table is called.
+const timeAlias = "ts"
 
 // timing says how a value derives from the row time. A larger timing is more precise.
 type timing uint8
 
 const (
 	notTime       timing = iota
+	ambiguousTime        // a hidden row time beside a selected time, which the user may mean instead
 	truncatedTime        // different times may have become equal, so their order is lost
 	exactTime            // such as ts, ts + 1h, LAST(ts) or _wend
 )
@@ -43,7 +47,9 @@ func (q *query) timingOf(e sql.Expr) timing {
 		}
 	case *sql.Call:
 		switch {
-		case q.src.isTime(e), isCallOf(e, "_wstart", "_wend", "_irowts"):
+		case q.src.isTime(e):
+			return q.src.timing()
+		case isCallOf(e, "_wstart", "_wend", "_irowts"):
 			return exactTime
 		case len(e.Args) == 0:
 		case isCallOf(e, "timetruncate"):
@@ -105,15 +111,16 @@ func (q *query) chooseRowTime(kind expr.Kind, mayHide bool) rowTime {
 		t.time = named
 		return t
 	case t.time >= 0:
-	case slices.Contains(t.timings, exactTime):
-		t.time = slices.Index(t.timings, exactTime)
-		return t
 	case mayHide && q.canHide(own, t.timings):
 		t.time, t.hiddenTime = len(q.items), true
-		t.timings = append(t.timings, exactTime)
+		hidden := q.timingOf(own)
+		if slices.Contains(t.timings, exactTime) {
+			hidden = ambiguousTime
+		}
+		t.timings = append(t.timings, hidden)
 		q.items, q.names = append(q.items, own), append(q.names, "")
 	default:
-		t.time = slices.Index(t.timings, truncatedTime)
+		t.time = q.onlyTime(t.timings)
 		return t
 	}
 	// Windows, series and the rows of one table are in the order of their own time.
@@ -122,16 +129,31 @@ func (q *query) chooseRowTime(kind expr.Kind, mayHide bool) rowTime {
 	return t
 }
 
-// namedTime returns the first item with exactTime that has the name of the source's row time. It
-// returns -1 if there is none, or if own is selected under that name.
+// onlyTime returns the item that derives from the row time, or -1 if there are none or different ones.
+func (q *query) onlyTime(timings []timing) int {
+	only := -1
+	for i, e := range q.items {
+		switch {
+		case timings[i] == notTime:
+		case only < 0:
+			only = i
+		case !sql.Equal(e, q.items[only]):
+			return -1
+		}
+	}
+	return only
+}
+
+// namedTime returns the first item with exactTime whose name is timeAlias or that of the source's row
+// time. It returns -1 if there is none, or if own is selected under such a name.
 func (q *query) namedTime(own sql.Expr, timings []timing) int {
-	f := q.src.fieldOf(q.src.time)
-	if f == nil {
-		return -1
+	names := []string{timeAlias}
+	if f := q.src.fieldOf(q.src.time); f != nil {
+		names = append(names, f.Name)
 	}
 	first := -1
 	for i, e := range slices.Backward(q.items) {
-		if q.names[i] != f.Name || timings[i] != exactTime {
+		if !slices.Contains(names, q.names[i]) || timings[i] != exactTime {
 			continue
 		}
 		if own != nil && sql.Equal(e, own) {
@@ -161,11 +183,11 @@ func (q *query) canHide(own sql.Expr, timings []timing) bool {
 }
 
 // literalRowTime returns the row time of a SELECT without FROM. Its constants have no origin, so the
-// row has a time only if it states exactly one.
+// row has a time only if it names one.
 func literalRowTime(columns []sql.Column) rowTime {
 	t := rowTime{time: -1, timings: make([]timing, len(columns))}
-	isTimestamp := func(c sql.Column) bool { return c.Type == sql.TypeTimestamp }
-	if i := slices.IndexFunc(columns, isTimestamp); i >= 0 && !slices.ContainsFunc(columns[i+1:], isTimestamp) {
+	isNamed := func(c sql.Column) bool { return c.Name == timeAlias && c.Type == sql.TypeTimestamp }
+	if i := slices.IndexFunc(columns, isNamed); i >= 0 {
 		t.time, t.timings[i] = i, exactTime
 	}
 	return t
@@ -198,6 +220,40 @@ func (s *source) setRowTime(t rowTime) {
 	}
 }
 
+// timing returns ambiguousTime if the row time of s comes from such a field, and otherwise exactTime.
+func (s *source) timing() timing {
+	isAmbiguous := func(e sql.Expr) bool {
+		f := s.fieldOf(e)
+		return f != nil && f.timing == ambiguousTime
+	}
+	if contains(isAmbiguous, s.time) {
+		return ambiguousTime
+	}
+	return exactTime
+}
+
+// requireTime fails unless the rows have one definite timestamp. what names the feature that needs it.
+func (s *source) requireTime(what string) error {
+	if s.time == nil {
+		return invalid("%s needs a timestamp for each row, and FROM provides none or several: in a subquery, "+
+			"select the first column of the table, LAST of it or _wstart AS ts, at the same position in each query of a UNION", what)
+	}
+	if s.timing() == ambiguousTime {
+		return invalid("%s could follow the time that the subquery selects, or the original time of its rows: "+
+			"select the intended one AS ts, as in _wend AS ts", what)
+	}
+	return nil
+}
+
+// requireTimeFor is requireTime for a function. If that needs only the order of the rows, an ambiguous time suffices.
+func (s *source) requireTimeFor(call sql.Expr) error {
+	needsOnlyOrder := isCallOf(call, "first", "last", "last_row", "tail", "unique", "diff", "csum", "mavg", "statecount", "leastsquares")
+	if needsOnlyOrder && s.time != nil {
+		return nil
+	}
+	return s.requireTime(sql.Brief(call))
+}
+
 // setJoinTime sets the row time of a join. A side that may be missing from a row cannot provide it alone.
 func (s *source) setJoinTime(kind sql.JoinKind, left, right *source) {
 	var optional []field
@@ -215,7 +271,9 @@ func (s *source) setJoinTime(kind sql.JoinKind, left, right *source) {
 		s.time = cmp.Or(left.time, right.time)
 	}
 	for i := range optional {
-		optional[i].timing = notTime
+		if optional[i].timing != ambiguousTime {
+			optional[i].timing = notTime
+		}
 	}
 }
 

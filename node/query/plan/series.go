@@ -35,8 +35,10 @@ func (p *planner) series(q *query) (stage, error) {
 	if err := p.env.Err(); err != nil {
 		return stage{}, err
 	}
-	if err := q.src.requireTime(sql.Brief(found.exprs[0])); err != nil {
-		return stage{}, err
+	for _, e := range found.exprs {
+		if err := q.src.requireTimeFor(e); err != nil {
+			return stage{}, err
+		}
 	}
 	r := q.inTimeOrder(q.partitionBy)
 	r.columns.addAll(names.exprs)

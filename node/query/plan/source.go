@@ -105,15 +105,6 @@ func (s *source) isTableName(e sql.Expr) bool {
 	return f != nil && f.Kind == exec.FieldTableName
 }
 
-// requireTime fails if the rows have no timestamp. what names the feature that needs one.
-func (s *source) requireTime(what string) error {
-	if s.time == nil {
-		return invalid("%s needs a timestamp for each row, and FROM provides none: "+
-			"in a subquery, select the first column of the table, LAST of it or _wstart, at the same position in each query of a UNION", what)
-	}
-	return nil
-}
-
 // source plans a FROM clause, which may be nil. joined is true for one side of a join.
 func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	if from == nil {
