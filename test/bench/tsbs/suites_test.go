@@ -68,11 +68,14 @@ func measureLines(t *testing.T, r *report, sizes []int) {
 }
 
 func measureIoT(t *testing.T, r *report, sizes []int) {
-	d, pair := newIoTData(sizes[0], sizes[1], hour/pointsPerHour), startPair(t, defaultVgroups)
-	pair.load(d.readings)
-	pair.load(d.diagnostics)
-	pair.settle()
-	measureQueries(t, r, []*system{pair}, d.queries()...)
+	d := newIoTData(sizes[0], sizes[1], hour/pointsPerHour)
+	pairs := startPairs(t, defaultVgroups)
+	for _, pair := range pairs {
+		pair.load(d.readings)
+		pair.load(d.diagnostics)
+		pair.settle()
+	}
+	measureQueries(t, r, pairs, d.queries()...)
 }
 
 func measureTables(t *testing.T, r *report, sizes []int) {

@@ -53,13 +53,19 @@ func startPairFrom(t *testing.T, name, binDir string, vgroups int) *system {
 	return &system{t, name, master.HTTP, sqlPath, pair.Hosts, (*dataset).appendInsert, programs.DialWith(t, config, master)}
 }
 
+// startPairs starts a pair, and another one of the build in -baseline, if any.
+func startPairs(t *testing.T, vgroups int) []*system {
+	pairs := []*system{startPair(t, vgroups)}
+	if *baseline != "" {
+		pairs = append(pairs, startPairFrom(t, baselineName, *baseline, vgroups))
+	}
+	return pairs
+}
+
 // startSystems starts a pair and the system that the flags compare it with.
 func startSystems(t *testing.T, vgroups int) []*system {
-	if *baseline != "" {
-		return []*system{startPair(t, vgroups), startPairFrom(t, baselineName, *baseline, vgroups)}
-	}
-	if *victoria == "" {
-		return []*system{startPair(t, vgroups)}
+	if *baseline != "" || *victoria == "" {
+		return startPairs(t, vgroups)
 	}
 	path, err := exec.LookPath(*victoria)
 	if err != nil {
