@@ -168,8 +168,8 @@ func (n *Node) buildServices() error {
 	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call})
 	n.net.Handle(senders.MethodTotals, n.senders.ServeTotals)
 	n.net.Handle(senders.MethodList, n.senders.ServeList)
-	n.streams = pipes.New(pipeHost{cluster, n}, c.EndPoint(), n.log)
 	n.attempts = attempt.New(n.host, n.crashed, n.log)
+	n.streams = pipes.New(pipeHost{cluster, n}, n.attempts, c.EndPoint(), n.log)
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
 		Attempts:   n.attempts,

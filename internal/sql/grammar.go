@@ -409,12 +409,12 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "KILL TRANSACTION",
 	Syntax: "KILL TRANSACTION id",
 	Text: "Cancels an operation that has an id in SHOW TRANSACTIONS. Completed replicas are kept; an incomplete one is removed. " +
-		"A DELETE is not undone in the vgroups that have run it. A change of a super table can be cancelled only before its first attempt.",
+		"A DELETE is not undone in the vgroups that have run it. A change of a super table can be cancelled before its first attempt, or when it is parked; it still completes if a vgroup has applied it.",
 	Examples: []string{"KILL TRANSACTION 57"},
 }, {
 	Name:     "RESUME TRANSACTION",
 	Syntax:   "RESUME TRANSACTION id",
-	Text:     "Starts a parked operation again, under a new id. A DELETE keeps its value of NOW, and also deletes the matching rows that were written since.",
+	Text:     "Starts a parked operation again, under a new id unless it is a pipe or a schema change. A DELETE keeps its value of NOW, and also deletes the matching rows that were written since.",
 	Examples: []string{"RESUME TRANSACTION 57"},
 }, {
 	Name:     "ALTER CLUSTER BALANCE",

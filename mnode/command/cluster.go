@@ -92,6 +92,9 @@ var commandLevels = map[kind]level.Level{
 	kindOf(NoteComparison{}):  level.Second,
 	kindOf(NoteDrill{}):       level.Second,
 	kindOf(BeginAttempt{}):    level.Second,
+	kindOf(ResumeJob{}):       level.Second,
+	kindOf(ForgetCrashes{}):   level.Second,
+	kindOf(NumberJob{}):       level.Second,
 	kindOf(EndAttempt{}):      level.Second,
 }
 

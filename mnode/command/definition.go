@@ -147,9 +147,12 @@ func (c EndDefinition) apply(v *meta.View, now time.Time) meta.Result {
 	if c.Park && c.Refusal != nil {
 		markParked(v, d.ID, c.Refusal.Text)
 	}
-	if why := v.Job(d.ID).Parked; why != "" {
+	if why := v.Job(d.ID).Parked; why != "" && d.IsDelete() {
 		c.Refusal = meta.Errorf(meta.CodeKilled, "Transaction %d was parked: %s; some vgroups may have deleted their rows. "+
 			"A super user can finish it with RESUME TRANSACTION %[1]d, or discard it with KILL TRANSACTION %[1]d", d.ID, why)
+	}
+	if d.Cancel && c.Refusal != nil {
+		c.Refusal = meta.Errorf(meta.CodeKilled, "Transaction %d was stopped: an operator canceled it", d.ID)
 	}
 	v.Definitions = slices.Delete(v.Definitions, i, i+1)
 	if d.Drop && c.Refusal == nil { // grants must not carry over to a new table of the same name
@@ -170,6 +173,10 @@ func killDefinition(v *meta.View, d meta.Definition, now time.Time, why string) 
 	switch {
 	case d.IsDelete():
 		text += "; some vgroups may have deleted their rows"
+	case v.Job(d.ID).Crashes > 0 && d.Table != "": // only the first vgroup knows whether it is too late
+		i := slices.IndexFunc(v.Definitions, func(o meta.Definition) bool { return o.ID == d.ID })
+		v.Definitions[i].Cancel = true
+		return ResumeJob{Job: d.ID}.apply(v, now)
 	case v.Job(d.ID).Attempts > 0, d.Table == "": // Define itself has changed KEEP
 		return Reject(meta.CodeConflict, "transaction %d cannot be canceled, because a part of the database may already have the change: "+
 			"it completes once every vgroup has a master; see SHOW TRANSACTIONS", d.ID)

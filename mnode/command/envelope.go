@@ -107,6 +107,9 @@ var kinds = map[kind]Command{
 
 	120: BeginAttempt{},
 	121: EndAttempt{},
+	122: ResumeJob{},
+	123: ForgetCrashes{},
+	124: NumberJob{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.

@@ -12,6 +12,7 @@ import (
 var (
 	deleteRows = Define{Database: "d", Table: "s", Text: "DELETE FROM s", Delete: meta.EvalTime{Now: 1}}
 	alterTable = Define{Database: "d", Table: "s", Text: "ALTER STABLE s", Alter: true}
+	pipeJob    = CreatePipe{Name: "p", Change: PipeChange{All: true, Hosts: []string{"sink:6041"}}}
 )
 
 func TestWhichDeathsParkAJob(t *testing.T) {
@@ -28,7 +29,8 @@ func TestWhichDeathsParkAJob(t *testing.T) {
 		{split, Lost, never}, {split, Crashed, 1},
 		{move, Lost, never}, {move, Crashed, 1},
 		{BeginComparison{}, Lost, never}, {BeginComparison{}, Crashed, 1},
-		{alterTable, Crashed, never},
+		{alterTable, Lost, never}, {alterTable, Crashed, 1},
+		{pipeJob, Lost, never}, {pipeJob, Crashed, 1},
 	} {
 		v, run := newCluster()
 		for _, n := range v.Databases[0].Groups {
@@ -46,9 +48,14 @@ func TestWhichDeathsParkAJob(t *testing.T) {
 			run(BeginAttempt{job, meta.Attempt{Dnode: 1, Boot: boot}})
 			run(EndAttempt{job, meta.Attempt{Dnode: 1, Boot: boot}, c.end})
 		}
-		_, err := Resume(v, job)
+		resume, err := Resume(v, job)
+		_, retries := resume.(ResumeJob)
+		if retries {
+			c.start = resume
+		}
+		cancelled := err == nil && !retries
 		parked, stopped := err == nil, len(v.StoredWork()) == 0
-		if got := v.Job(job); got.Attempts != c.attempts || parked != (c.attempts != never) || stopped != parked {
+		if got := v.Job(job); got.Attempts != c.attempts || parked != (c.attempts != never) || stopped != cancelled {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 		if run(c.start); len(v.ParkedJobs()) > 0 {
@@ -103,5 +110,37 @@ func TestErrorOfAParkedDeleteNamesTheRemedy(t *testing.T) {
 		if err == nil || err.Code != meta.CodeKilled || !want.MatchString(err.Text) {
 			t.Errorf("%s: got %v", cause, err)
 		}
+	}
+}
+
+func TestLateReportOfACrashParksTheJob(t *testing.T) {
+	for _, end := range []AttemptEnd{Returned, Lost, Crashed} {
+		v, run := newCluster()
+		run(deleteRows)
+		job, a := uint64(v.Index), meta.Attempt{Dnode: 1, Boot: 1}
+		run(BeginAttempt{job, a})
+		run(EndAttempt{job, a, Silent})
+		run(EndAttempt{job, a, Silent})
+		if run(BeginAttempt{job, meta.Attempt{Dnode: 1, Boot: 2}}).Err == nil {
+			t.Error("a host began an attempt before it reported the previous one")
+		}
+		run(EndAttempt{job, a, end})
+		if j := v.Job(job); awaitsOperator(j) != (end == Crashed) || j.Failures != 1 || len(j.Expired) > 0 {
+			t.Errorf("end %d: got %+v", end, j)
+		}
+	}
+}
+
+func TestKillOfAJobThatRetries(t *testing.T) {
+	v, run := newCluster()
+	for _, start := range []Command{pipeJob, alterTable} {
+		run(start)
+		job := uint64(v.Index)
+		run(BeginAttempt{Job: job})
+		run(EndAttempt{Job: job, End: Crashed})
+		run(Kill{job})
+	}
+	if !v.Pipes[0].Stopped || !v.Definitions[0].Cancel || len(v.ParkedJobs()) > 0 {
+		t.Errorf("got %+v, %+v and %+v", v.Pipes, v.Definitions, v.Jobs)
 	}
 }

@@ -16,7 +16,10 @@ import (
 type Kill struct{ Number uint64 }
 
 func (c Kill) apply(v *meta.View, now time.Time) meta.Result {
-	if v.Job(c.Number).Parked != "" {
+	switch j := v.Job(c.Number); {
+	case j.Work.Kind == meta.JobPipe:
+		return SwitchPipe{Name: j.Work.Pipe, Stop: true}.apply(v, now)
+	case awaitsOperator(j):
 		removeJob(v, c.Number)
 		return meta.Result{}
 	}

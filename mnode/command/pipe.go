@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -148,6 +149,9 @@ func (c CreatePipe) apply(v *meta.View, now time.Time) meta.Result {
 		return Reject(meta.CodeParameter, "too many pipes: a cluster can have at most %d outgoing pipes. One pipe can replicate many databases, and a sink can forward rows through its own pipes", maxPipes)
 	case err != nil:
 		return RejectWith(err)
+	}
+	if v.Level.Has(level.Second) {
+		p.Job = uint64(v.Index)
 	}
 	v.Pipes = slices.Insert(v.Pipes, i, p)
 	return meta.Result{}

@@ -43,9 +43,10 @@ import (
 //	schema from a pipe      Merge        no Text
 //	repair after recovery   Align        no Text or Table; sent only to Align[0]
 type Definition struct {
-	// ID identifies its Job. It is zero if there is none: below level.Second, for an alignment, and for a
-	// schema change that has been in the trash.
+	// ID identifies its Job. If it is zero, command.NumberJob sets it at level.Second.
 	ID uint64 `json:",omitzero" level:"2"`
+	// Cancel makes the first vgroup reject the statement, unless it has already applied it.
+	Cancel bool `json:",omitzero" level:"2"`
 
 	// The statement and its target.
 	Number   uint64 // never reused; a vgroup applies each number once

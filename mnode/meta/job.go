@@ -2,6 +2,7 @@ package meta
 
 import (
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
@@ -17,12 +18,19 @@ import (
 //	 └──────────── finished, or KILL TRANSACTION ──────────▶ removed
 //
 // The record exists from the first attempt on. To park a job is to cancel its work and to keep the
-// record, so a parked job blocks nothing. Its slices are shared between Views.
+// record, so a parked job blocks nothing. The exception is work that must not wait for an operator
+// (JobKind.Retries): it stays stored, and ResumeJob continues it under the same ID.
+// The slices of a Job are shared between Views.
 type Job struct {
 	ID       uint64    // the log index of the command that stored the work
 	Attempts int       // how many have begun
 	Failures int       `json:",omitzero"` // how many ended with the death of their host
 	Running  []Attempt `json:",omitempty"`
+	Expired  []Attempt `json:",omitempty"` // their hosts went silent, and may still report a crash
+
+	// These fields are set only if the job's kind retries.
+	Crashes int       `json:",omitzero"` // how often it was parked since it last ran without a crash for long
+	Changed time.Time `json:",omitzero"` // when it was last parked or resumed
 
 	Parked string `json:",omitempty"` // the reason; empty unless the job is parked
 	Work   Work   `json:",omitzero"`  // set if the job is parked
@@ -33,8 +41,12 @@ type Attempt struct {
 	Dnode id.Host
 	Boot  uint64   // identifies the process
 	Seq   uint64   // counts its attempts
-	Part  id.Group `json:",omitzero"` // the vgroup that a split copies; otherwise zero
+	Part  id.Group `json:",omitzero"` // the vgroup that a split or a pipe copies; otherwise zero
 }
+
+// Exclusive reports whether other processes must wait for the end of a before they work on the same
+// part of a job of kind k. Any other attempt lasts as long as its job and its process.
+func (a Attempt) Exclusive(k JobKind) bool { return k == JobDelete || a.Part != 0 }
 
 // Work describes what a job does, in enough detail to start it again.
 type Work struct {
@@ -46,6 +58,7 @@ type Work struct {
 	Vgroups  int       `json:",omitzero"`  // after a split
 	Group    id.Group  `json:",omitzero"`  // that is moved
 	Hosts    []id.Host `json:",omitempty"` // after the move
+	Pipe     string    `json:",omitempty"`
 }
 
 // Repeats reports whether w does the work of o again.
@@ -63,20 +76,19 @@ const (
 	JobSplit   JobKind = "split vgroups"
 	JobMove    JobKind = "move vgroup"
 	JobCompare JobKind = "compare replicas"
-	// JobSchema is any Definition other than a DELETE. After its first attempt it is neither parked
-	// nor cancelled, because the vgroups would be left with different schemas.
-	JobSchema JobKind = "change schema"
+	JobSchema  JobKind = "change schema" // any Definition other than a DELETE
+	JobPipe    JobKind = "run pipe"
 )
 
-// FailsOver reports whether another host continues such a job at once if its host dies. Only one
-// process at a time may work on each of its parts. The other kinds need several hosts together.
-func (k JobKind) FailsOver() bool { return k == JobDelete || k == JobSplit }
+// Retries reports whether such a job keeps its work while it is parked, and resumes after a backoff.
+// Collectors and sinks depend on these jobs, and the crash may have had another cause.
+func (k JobKind) Retries() bool { return k == JobSchema || k == JobPipe }
 
-// StoredWork returns the work of all jobs that are not parked, by ID.
+// StoredWork returns the work of all jobs by ID, except the work that parking has cancelled.
 func (v *View) StoredWork() map[uint64]Work {
 	all := map[uint64]Work{}
 	for _, d := range v.Definitions {
-		all[d.ID] = Work{Kind: JobSchema}
+		all[d.ID] = Work{Kind: JobSchema, Database: d.Database, Table: d.Table}
 		if d.IsDelete() {
 			all[d.ID] = Work{Kind: JobDelete, Database: d.Database, Table: d.Table, Text: d.Text, Delete: d.Delete}
 		}
@@ -94,7 +106,12 @@ func (v *View) StoredWork() map[uint64]Work {
 	if v.Comparison.Running {
 		all[v.Comparison.ID] = Work{Kind: JobCompare}
 	}
-	delete(all, 0) // see Definition.ID
+	for _, p := range v.Pipes {
+		if p.RunsAny() {
+			all[p.Job] = Work{Kind: JobPipe, Pipe: p.Name}
+		}
+	}
+	delete(all, 0) // see command.NumberJob
 	return all
 }
 
@@ -104,13 +121,19 @@ func (v *View) Job(n uint64) Job {
 	return j
 }
 
-// ParkedJobs returns the jobs that wait for an operator.
+// ParkedJobs returns the jobs that wait for an operator or for a retry.
 func (v *View) ParkedJobs() []Job {
 	return slices.DeleteFunc(slices.Clone(v.Jobs), func(j Job) bool { return j.Parked == "" })
 }
 
 // Blocks reports whether attempt a of a job must wait for the outcome of another process's attempt.
 func (v *View) Blocks(job uint64, a Attempt) bool {
-	conflicts := func(o Attempt) bool { return o.Part == a.Part && o.Boot != a.Boot }
-	return slices.ContainsFunc(v.Job(job).Running, conflicts) && v.StoredWork()[job].Kind.FailsOver()
+	exclusive := a.Exclusive(v.StoredWork()[job].Kind)
+	j := v.Job(job)
+	predecessor := func(o Attempt) bool { return o.Dnode == a.Dnode && o.Boot != a.Boot }
+	conflicts := func(o Attempt) bool { return exclusive && o.Part == a.Part && o.Boot != a.Boot }
+	return slices.ContainsFunc(j.Unreported(), predecessor) || slices.ContainsFunc(j.Running, conflicts)
 }
+
+// Unreported returns the attempts whose hosts have not reported their end.
+func (j Job) Unreported() []Attempt { return slices.Concat(j.Running, j.Expired) }

@@ -24,6 +24,7 @@ type Pipe struct {
 	// Number identifies the pipe in the logs of both clusters. It is never reused, even after
 	// tnode recover.
 	Number  uint64
+	Job     uint64 `json:",omitzero" level:"2"` // the ID of its Job
 	Created time.Time
 	Sink    PipeSink
 	Known   KnownSink `json:",omitzero"` // the cluster ID and hosts that the sink has advertised
@@ -120,6 +121,9 @@ func ParseDatabaseList(list string) (p Pipe) {
 
 // Runs reports whether the pipe is running for one of its databases.
 func (p Pipe) Runs(database string) bool { return p.Stopped == slices.Contains(p.Except, database) }
+
+// RunsAny reports whether the pipe may be running for any database.
+func (p Pipe) RunsAny() bool { return !p.Stopped || len(p.Except) > 0 }
 
 // MaxSinkHosts is the maximum number of hosts that a pipe stores for its sink.
 const MaxSinkHosts = 16

@@ -113,4 +113,5 @@ type DefinitionRequest struct {
 	Date    meta.Date     `json:",omitzero"`       // orders the statement among those of other clusters
 	Align   []id.Group    `json:",omitempty"`      // replaces Text: vgroups that must agree on their super tables
 	Extend  bool          `json:",omitzero"`       // Text is an sql.ExtendStables
+	Cancel  bool          `json:",omitzero"`       // Definition.Cancel; set only for the first vgroup
 }

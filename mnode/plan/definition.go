@@ -41,6 +41,8 @@ func (p *planner) planDefinitions() {
 			busy[name] = true
 		}
 		switch {
+		case p.view.Job(d.ID).Parked != "":
+			p.addDefinitionTask(d, 0, "it is parked")
 		case d.IsAlign():
 			p.planAlignment(d)
 		case aligning[d.Database]:
@@ -153,6 +155,7 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 		Date:    d.Date,
 		Align:   d.Align,
 		Extend:  len(d.Tables) > 0,
+		Cancel:  d.Cancel && decides,
 	}})
 }
 

@@ -36,9 +36,12 @@ func TestDeleteFailsIfAnyVgroupRefuses(t *testing.T) {
 
 func TestIncompleteDeleteWithoutAJobCountsAsKilled(t *testing.T) {
 	w, d := withStoredDelete(t)
-	w.v.Definitions[0].ID = 0 // as before level.Second
-	w.vgroup(3).done[d.Number] = meta.Errorf(0x070B, "no memory")
-	w.settle(func() bool { return false })
+	d.ID = 0 // as before level.Second
+	db, _ := w.v.Database("d")
+	w.facts.DefinitionResults = map[DefinitionStep]*meta.Error{{d.Number, 2}: nil, {d.Number, 3}: meta.Errorf(0x070B, "no memory")}
+	p := &planner{now: w.now, view: w.v, facts: &w.facts}
+	p.planDelete(d, db)
+	w.commit(p.actions[0].(Propose).Command)
 	if _, refusal := w.v.DefinitionState(d.Number); refusal == nil || refusal.Code != meta.CodeKilled {
 		t.Errorf("got %v", refusal)
 	}
@@ -57,5 +60,42 @@ func TestAttemptOfASilentHostExpires(t *testing.T) {
 		if began := r.Err == nil; began != (silence > restartTimeout) {
 			t.Errorf("another host after %s: %v", silence, r.Error())
 		}
+	}
+}
+
+func TestParkedPipeResumesWithBackoff(t *testing.T) {
+	w, _ := withStoredDelete(t)
+	w.v.Pipes = []meta.Pipe{{Name: "of 0.1.0", Number: 1, Sink: meta.PipeSink{URLs: []string{"http://sink:6041"}}}}
+	w.settle(func() bool { return false })
+	job := w.v.Pipes[0].Job
+	after := func(d time.Duration) meta.Job {
+		p := &planner{now: w.v.Job(job).Changed.Add(d), view: w.v, facts: &w.facts}
+		p.retryJobs()
+		for _, a := range p.actions {
+			w.commit(a.(Propose).Command)
+		}
+		return w.v.Job(job)
+	}
+	for crashes := range 12 {
+		w.commit(command.BeginAttempt{Job: job})
+		w.commit(command.EndAttempt{Job: job, End: command.Crashed})
+		delay := min(15*time.Second<<crashes, time.Hour)
+		if after(delay-1).Parked == "" || after(delay).Parked != "" {
+			t.Fatalf("not parked for %s: %+v", delay, w.v.Jobs)
+		}
+	}
+	if after(probationPeriod-1).Crashes == 0 || after(probationPeriod).Crashes != 0 {
+		t.Errorf("the probation did not end on time: %+v", w.v.Jobs)
+	}
+}
+
+func TestParkedSchemaChangeIsNotSent(t *testing.T) {
+	w, d := withStoredDelete(t)
+	w.v.Definitions[0].Delete = meta.EvalTime{}
+	w.commit(command.BeginAttempt{Job: d.ID})
+	w.commit(command.EndAttempt{Job: d.ID, End: command.Crashed})
+	p := &planner{now: w.now, view: w.v, facts: &w.facts}
+	if p.planDefinitions(); len(p.actions) > 0 {
+		t.Errorf("got %+v", p.actions)
 	}
 }

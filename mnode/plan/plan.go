@@ -53,6 +53,8 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	p.planDefinitions()
 	p.planSplits()
 	p.expireAttempts()
+	p.retryJobs()
+	p.numberJobs()
 	p.dropDnodes()
 	p.drain()
 	p.spread()

@@ -100,11 +100,31 @@ func (t *Tracker) Do(ctx context.Context, job uint64, part id.Group, work func(c
 	}
 }
 
-// Begin records an attempt at a job that does not fail over (meta.JobKind.FailsOver). Such an attempt
+// Begin records an attempt that is not exclusive (meta.Attempt.Exclusive). Such an attempt
 // lasts as long as the job and the process, so further calls do nothing.
 func (t *Tracker) Begin(ctx context.Context, job uint64) error {
 	return t.Do(ctx, job, 0, context.Cause)
 }
+
+// Repeat calls work, which runs until its context ends, as an attempt at a part of a job. It begins a
+// new attempt whenever one ends or cannot be recorded, until ctx ends.
+func (t *Tracker) Repeat(ctx context.Context, job uint64, part id.Group, work func(context.Context)) {
+	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = retryDelay {
+		err := t.Do(ctx, job, part, func(attempt context.Context) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			defer context.AfterFunc(attempt, cancel)()
+			work(ctx)
+			return nil
+		})
+		if err != nil {
+			t.log.Debug("beginning an attempt failed", "job", job, "err", err) // alarms report an unavailable mnode
+		}
+	}
+}
+
+// Crashed reports whether the previous process of this host crashed.
+func (t *Tracker) Crashed() bool { return t.previous == command.Crashed }
 
 // join returns the open attempt for k. If first is set, it is new, and the caller must record it.
 func (t *Tracker) join(k key) (a *attempt, first bool) {
@@ -137,7 +157,15 @@ func (t *Tracker) record(ctx context.Context, job uint64, a meta.Attempt) error 
 		if _, stored := v.StoredWork()[job]; !stored && uint64(v.Index) >= job {
 			return errEnded
 		}
-		if !v.Blocks(job, a) {
+		if v.Job(job).Parked != "" {
+			return errEnded
+		}
+		if v.Blocks(job, a) {
+			// The obstacle may be this host's previous process, and the caller may be Run.
+			if err := t.endAttempts(ctx, false); err != nil {
+				return err
+			}
+		} else {
 			err := t.host.Exec(ctx, command.BeginAttempt{Job: job, Attempt: a})
 			if !errors.Is(err, &meta.Error{Code: meta.CodeConflict}) {
 				return err
@@ -176,7 +204,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 }
 
 // reconcile ends the attempts that are over. It begins those of moves and comparisons, whose work
-// reaches this host through Raft.
+// reaches this host through Raft, and those of pipes, whose streams do not wait for the mnode.
 func (t *Tracker) reconcile(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()
@@ -186,8 +214,8 @@ func (t *Tracker) reconcile(ctx context.Context) error {
 	v := t.host.View()
 	isOwn := func(a meta.Attempt) bool { return a.Boot == t.host.Boot() }
 	for job, w := range v.StoredWork() {
-		takesPart := w.Kind == meta.JobCompare || slices.Contains(w.Hosts, t.host.Dnode())
-		if takesPart && !slices.ContainsFunc(v.Job(job).Running, isOwn) {
+		takesPart := w.Kind == meta.JobCompare || w.Kind == meta.JobPipe || slices.Contains(w.Hosts, t.host.Dnode())
+		if j := v.Job(job); takesPart && j.Parked == "" && !slices.ContainsFunc(j.Running, isOwn) {
 			if err := t.Begin(ctx, job); err != nil {
 				return err
 			}
@@ -201,7 +229,7 @@ func (t *Tracker) endAttempts(ctx context.Context, stopping bool) error {
 	jobs := t.host.View().Jobs // before sweep, so that a new attempt is not taken for an ended one
 	open := t.sweep(stopping)
 	for _, j := range jobs {
-		for _, a := range j.Running {
+		for _, a := range j.Unreported() {
 			if a.Dnode != t.host.Dnode() || open[a] {
 				continue
 			}
@@ -227,7 +255,7 @@ func (t *Tracker) sweep(stopping bool) map[meta.Attempt]bool {
 		over := stopping || a.ctx.Err() != nil
 		select {
 		case <-a.recorded:
-			returned := a.users == 0 && stored[k.job].Kind.FailsOver()
+			returned := a.users == 0 && a.Exclusive(stored[k.job].Kind)
 			revoked := !slices.Contains(t.host.View().Job(k.job).Running, a.Attempt)
 			over = over || returned || revoked
 		default:

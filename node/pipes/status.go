@@ -88,6 +88,10 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 		if p.Runs(database) && waitsForSchemaChange(s.view, database) {
 			streamRow.Note = "waiting for a super table statement to finish before starting: see SHOW TRANSACTIONS"
 		}
+		if p.Runs(database) && isParked(s.view, p) {
+			streamRow.Status = client.PipeInterrupted
+			streamRow.Note = "parked after a crash, and resumes automatically: see SHOW TRANSACTIONS"
+		}
 		row.Streams = append(row.Streams, streamRow)
 		row.Tasks = append(row.Tasks, x.unfinishedTasks(streamRow)...)
 		mostRefusals = max(mostRefusals, x.Refusals)

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/attempt"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -64,6 +65,7 @@ type Key struct {
 // safe for concurrent use.
 type Streams struct {
 	host     Host
+	attempts *attempt.Tracker
 	endPoint string
 	log      *slog.Logger
 	began    time.Time // zero point of the times in the statistics
@@ -99,8 +101,8 @@ type jobKey struct {
 }
 
 // New returns the Streams of the host at endPoint.
-func New(host Host, endPoint string, log *slog.Logger) *Streams {
-	s := &Streams{host: host, endPoint: endPoint, log: log, began: time.Now()}
+func New(host Host, attempts *attempt.Tracker, endPoint string, log *slog.Logger) *Streams {
+	s := &Streams{host: host, attempts: attempts, endPoint: endPoint, log: log, began: time.Now()}
 	s.mu.stats, s.mu.handshakes = map[uint64]*pipeStats{}, map[op.StreamID]handshake{}
 	s.cachedStatus.Store(&CachedStatus{})
 	return s
@@ -122,8 +124,7 @@ func (s *Streams) Run(ctx context.Context) error {
 			s.addJobs(view, db, v, wanted)
 		}
 		for _, p := range view.Pipes {
-			// In a stopped pipe, Except lists the databases that still run.
-			if p.Users && (!p.Stopped || len(p.Except) > 0) && s.host.LeadsMetadata() {
+			if p.Users && p.RunsAny() && !isParked(view, p) && s.host.LeadsMetadata() {
 				wanted[jobKey{Key: Key{Pipe: p.Number}, settings: fmt.Sprint(p.Sink, p.Starts)}] = func(ctx context.Context) { s.exportUsersLoop(ctx, view, p) }
 			}
 		}
@@ -155,18 +156,36 @@ func (s *Streams) addJobs(view *meta.View, db meta.Database, v *vnode.Vnode, wan
 		wanted[jobKey{vnode: v}] = func(ctx context.Context) { s.updatePipesLoop(ctx, v, db.Name) }
 	}
 	for _, p := range pipes {
-		if !p.Runs(db.Name) {
+		if !p.Runs(db.Name) || isParked(view, p) {
 			continue
 		}
 		key := s.jobKeyOf(view, db.Name, v, p)
-		wanted[key] = func(ctx context.Context) { s.runStream(ctx, key, view, db, p) }
+		wanted[key] = func(ctx context.Context) {
+			s.runAttempts(ctx, view, p, key.Group, func(ctx context.Context) { s.runStream(ctx, key, view, db, p) })
+		}
+	}
+}
+
+func isParked(view *meta.View, p meta.Pipe) bool { return view.Job(p.Job).Parked != "" }
+
+// runAttempts runs the stream of p at vgroup g. Normally a stream fails over at once, even without an
+// mnode leader, and the Tracker records the attempt in the background. After a crash, the record comes first.
+func (s *Streams) runAttempts(ctx context.Context, view *meta.View, p meta.Pipe, g id.Group, stream func(context.Context)) {
+	switch {
+	case view.Job(p.Job).Crashes > 0:
+		s.attempts.Repeat(ctx, p.Job, g, stream) // exclusive, so that it cannot crash the next leader too
+	case s.attempts.Crashed():
+		s.attempts.Repeat(ctx, p.Job, 0, stream)
+	default:
+		stream(ctx)
 	}
 }
 
 // jobKeyOf returns the key of the stream of p at vgroup v.
 func (s *Streams) jobKeyOf(view *meta.View, database string, v *vnode.Vnode, p meta.Pipe) jobKey {
 	db, _ := view.Database(database) // after inheriting a restore mark, a stream must repeat its handshake before it delivers
-	return jobKey{Key{p.Number, v.Group()}, v, v.LeaderTerm(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID)}
+	settings := fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID, view.Job(p.Job).Crashes)
+	return jobKey{Key{p.Number, v.Group()}, v, v.LeaderTerm(), s.host.Origin(), settings}
 }
 
 func pipeNumbers(pipes []meta.Pipe) (list []uint64) {

@@ -108,6 +108,11 @@ func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*ro
 	if err != nil {
 		return nil, err
 	}
+	if req.Moment == (meta.EvalTime{}) { // a DELETE records its own attempts
+		if err := e.config.Attempts.Begin(ctx, req.Job); err != nil {
+			return nil, err
+		}
+	}
 	if len(req.Align) > 0 {
 		return &route.Part{}, e.alignStables(ctx, req)
 	}
@@ -118,7 +123,7 @@ func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*ro
 	var change op.Op
 	if q, ok := parsed.(*sql.Delete); ok {
 		change, err = e.deleteOpForDefinition(ctx, v, req, q)
-	} else if err = e.config.Attempts.Begin(ctx, req.Job); err == nil {
+	} else {
 		change, err = opForDefinition(req, parsed)
 	}
 	if err != nil {
@@ -144,6 +149,11 @@ func decodeDefinition(body []byte) (req plan.DefinitionRequest, parsed sql.State
 // opForDefinition returns the operation for a request that is identical in all vgroups.
 func opForDefinition(req plan.DefinitionRequest, parsed sql.Statement) (op.Op, error) {
 	n := op.Numbered{Number: req.Number, Floor: req.Floor}
+	if req.Cancel {
+		// Apply refuses this, because no table was dropped in 1970. That uses up the number, so a delayed
+		// request is refused too. If the number is already used, the vgroup repeats its first outcome.
+		return op.Purge{Name: "cancelled", Dropped: 1, Numbered: n}, nil
+	}
 	switch q := parsed.(type) {
 	case nil: // no SQL: another cluster's version of the super table
 		return op.MergeStable{Definition: req.Merge, Grace: catalog.Grace(req.Grace), Numbered: n}, nil

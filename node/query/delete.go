@@ -242,6 +242,9 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 	}
 	return e.deletePlans.get(plan.DefinitionStep{Number: req.Number, Group: v.Group()}, req.Floor, func() (change op.Delete, err error) {
 		err = e.config.Attempts.Do(ctx, req.Job, 0, func(ctx context.Context) (err error) {
+			if e.cluster.View().Job(req.Job).Failures > 0 { // it may have killed a host that is not back yet
+				ctx = context.WithValue(ctx, restrictedKey{}, true)
+			}
 			change, err = e.selectDelete(ctx, src, q, r)
 			return cmp.Or(context.Cause(ctx), err) // a cancelled attempt is no refusal
 		})

@@ -77,15 +77,21 @@ func (add addFinding) withAction(action string) addFinding {
 	return func(code alarm.Code, object, description, _ string) { add(code, object, description, action) }
 }
 
-// findParkedJobs reports the jobs that wait for an operator.
+// findParkedJobs reports the jobs that wait for an operator or for a retry.
 func (o Overview) findParkedJobs(add addFinding) {
 	for _, j := range o.View.ParkedJobs() {
 		what := fmt.Sprintf("the job %q", j.Work.Kind)
 		if j.Work.Database != "" {
 			what += " of database " + j.Work.Database
 		}
-		add(alarm.JobParked, fmt.Sprint("transaction ", j.ID), what+" is parked: "+j.Parked,
-			fmt.Sprintf("see SHOW TRANSACTIONS; remove the cause and run RESUME TRANSACTION %d, or discard the job with KILL TRANSACTION %[1]d", j.ID))
+		if j.Work.Pipe != "" {
+			what += " of pipe " + j.Work.Pipe
+		}
+		action := "see SHOW TRANSACTIONS; remove the cause and run RESUME TRANSACTION %d, or discard the job with KILL TRANSACTION %[1]d"
+		if j.Work.Kind.Retries() {
+			action = "look for the cause of the crash. The job resumes automatically, or at once with RESUME TRANSACTION %d; KILL TRANSACTION %[1]d stops it"
+		}
+		add(alarm.JobParked, fmt.Sprint("transaction ", j.ID), what+" is parked: "+j.Parked, fmt.Sprintf(action, j.ID))
 	}
 }
 

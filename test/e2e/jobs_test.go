@@ -66,3 +66,28 @@ func TestCrashParksStoredDelete(t *testing.T) {
 	await(t, "the job ends", func() bool { return len(show("id")) == 0 && !strings.Contains(activeAlarms(t, c), "JOB_PARKED") })
 	wantCount(t, c, "d.t1", 0)
 }
+
+// A crash parks a pipe, which resumes without an operator.
+func TestCrashParksPipe(t *testing.T) {
+	t.Parallel()
+	a, source := startSingle(t)
+	b, sink := startSingle(t)
+	query(t, source, "CREATE DATABASE d VGROUPS 1")
+	query(t, source, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
+	query(t, source, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+	parked := func() bool {
+		return slices.Contains(column(t, query(t, source, "SHOW TRANSACTIONS"), "stage"), "parked")
+	}
+	for i, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGABRT} {
+		a.StopWith(signal)
+		awaitServing(t, a.Start())
+		if signal == syscall.SIGABRT {
+			await(t, "the alarm", func() bool { return parked() && strings.Contains(activeAlarms(t, source), "JOB_PARKED") })
+		}
+		insertRows(t, source, i, i+1)
+		await(t, "the row arrives", func() bool { return columnHasOnly(t, sink, "SELECT COUNT(*) AS n FROM d.t", "n", fmt.Sprint(i+1)) })
+		if parked() {
+			t.Fatalf("after %s, a parked pipe has delivered a row", signal)
+		}
+	}
+}
