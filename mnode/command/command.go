@@ -55,6 +55,7 @@ func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result 
 		result = Reject(meta.CodeConflict, "the cluster is not bootstrapped yet")
 	} else {
 		result = e.Command.apply(v, e.At)
+		stopForbiddenDefinitions(v, e.Command, e.At)
 		pruneJobs(v)
 	}
 	if _, forbids := ProhibitionOf(e.Command); forbids && result.Err == nil && v.Level.Has(level.Second) {

@@ -183,3 +183,39 @@ func killDefinition(v *meta.View, d meta.Definition, now time.Time, why string) 
 	}
 	return EndDefinition{Number: d.Number, Refusal: meta.Errorf(meta.CodeKilled, text, d.ID, why)}.apply(v, now)
 }
+
+// stopForbiddenDefinitions runs after c. It parks a DELETE whose account has lost the right to it, and
+// cancels such a schema change unless a vgroup may have applied it.
+func stopForbiddenDefinitions(v *meta.View, c Command, now time.Time) {
+	_, forbids := ProhibitionOf(c)
+	_, requeues := c.(UndropDatabase)
+	if !forbids && !requeues {
+		return
+	}
+	const why = "its account has lost the right to run it"
+	for _, d := range slices.Clone(v.Definitions) {
+		switch {
+		case d.Account == "", d.ID == 0, isStillAllowed(v, d):
+		case d.IsDelete():
+			park(v, d.ID, now, why)
+		case v.Job(d.ID).Attempts == 0:
+			killDefinition(v, d, now, why)
+		}
+	}
+}
+
+// isStillAllowed reports whether the account of d has the least right that its kind of statement needs.
+func isStillAllowed(v *meta.View, d meta.Definition) bool {
+	u, _ := v.User(d.Account)
+	switch {
+	case !u.Enabled:
+		return false
+	case d.IsDelete():
+		return u.MayWrite(d.Database, "", "")
+	case u.MayReplicate(d.Database): // a pipe may have sent it
+		return true
+	case d.Drop, d.InTrash:
+		return u.MayWrite(d.Database, "", "")
+	}
+	return u.MayInsert(d.Database, d.Table, "")
+}

@@ -144,3 +144,24 @@ func TestKillOfAJobThatRetries(t *testing.T) {
 		t.Errorf("got %+v, %+v and %+v", v.Pipes, v.Definitions, v.Jobs)
 	}
 }
+
+func TestStoredStatementsEndWithTheirRights(t *testing.T) {
+	write := meta.Grant{Database: "d", Write: true}
+	for _, prohibition := range []Command{
+		RevokeRights{User: "u", Grant: write}, DropUser{Name: "u"}, AlterUser{Name: "u", Account: Account{Enable: new(false)}},
+	} {
+		v, run := newCluster()
+		for _, name := range []string{"u", "v"} {
+			v.Users = append(v.Users, meta.User{Name: name, Enabled: true, Grants: []meta.Grant{write}})
+			for _, d := range []Define{deleteRows, {Database: "d", Drop: true}, alterTable} {
+				d.Account, d.Table = name, name
+				run(d)
+			}
+			run(BeginAttempt{Job: uint64(v.Index)}) // so the ALTER must complete
+		}
+		run(prohibition)
+		if len(v.Definitions) != 4 || !v.Definitions[0].Alter || len(v.ParkedJobs()) != 1 {
+			t.Errorf("%T: got %+v and %+v", prohibition, v.Definitions, v.Jobs)
+		}
+	}
+}
