@@ -62,12 +62,51 @@ func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result 
 		v.Prohibitions++
 	}
 	if e.Request != (meta.Request{}) && !errors.Is(result.Error(), ErrStalePlacement) {
-		v.Recent = append(v.Recent, meta.CachedResult{Request: e.Request, Result: result})
-		if over := len(v.Recent) - maxRecentResults; over > 0 {
-			v.Recent = slices.Delete(v.Recent, 0, over)
-		}
+		cached := meta.CachedResult{Request: e.Request, Result: result, Account: accountOf(v, e.Command)}
+		v.Recent = appendBounded(v.Recent, cached, maxRecentResults, func(r meta.CachedResult) string { return r.Account })
 	}
 	return result
+}
+
+// accountOf returns the account behind a command that needs no super user, or "".
+func accountOf(v *meta.View, c Command) string {
+	if !v.Level.Has(level.Second) {
+		return ""
+	}
+	switch c := c.(type) {
+	case Define:
+		return c.Account
+	case CreateDatabase:
+		return c.Owner
+	case AlterUser:
+		return c.Name
+	}
+	return ""
+}
+
+// appendBounded appends x to a list of at most limit elements, and evicts one if it is full.
+func appendBounded[T any](list []T, x T, limit int, owner func(T) string) []T {
+	if len(list) >= limit {
+		i := evictionIndex(list, owner(x), owner)
+		list = slices.Delete(list, i, i+1)
+	}
+	return append(list, x)
+}
+
+// evictionIndex selects the element of a full list that makes room for an account: the oldest, or the
+// account's own oldest if it holds half of the list. The account "" has no such limit.
+func evictionIndex[T any](list []T, account string, owner func(T) string) int {
+	held, oldest := 0, 0
+	for i, x := range slices.Backward(list) {
+		if owner(x) == account {
+			held++
+			oldest = i
+		}
+	}
+	if account == "" || 2*held < len(list) {
+		return 0
+	}
+	return oldest
 }
 
 // Reject returns the Result of a command that is rejected with one of the meta.Code constants.

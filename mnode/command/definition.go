@@ -161,8 +161,8 @@ func (c EndDefinition) apply(v *meta.View, now time.Time) meta.Result {
 		v.Jobs = slices.DeleteFunc(v.Jobs, func(j meta.Job) bool { return j.Work.Database == d.Database && j.Work.Table == d.Table })
 	}
 	if c.Refusal != nil {
-		v.Refused = append(v.Refused, meta.RefusedDefinition{Number: c.Number, Err: c.Refusal})
-		v.Refused = slices.Delete(v.Refused, 0, max(0, len(v.Refused)-maxRefusedDefinitions))
+		refused := meta.RefusedDefinition{Number: c.Number, Err: c.Refusal, Account: d.Account}
+		v.Refused = appendBounded(v.Refused, refused, maxRefusedDefinitions, func(r meta.RefusedDefinition) string { return r.Account })
 	}
 	return meta.Result{}
 }

@@ -179,7 +179,8 @@ func markParked(v *meta.View, job uint64, why string) {
 	parked := slices.DeleteFunc(v.ParkedJobs(), func(j meta.Job) bool { return !awaitsOperator(j) })
 	work := v.StoredWork()[job]
 	if len(parked) >= maxParkedJobs && !work.Kind.Retries() {
-		removeJob(v, parked[0].ID)
+		i := evictionIndex(parked, work.Account, func(j meta.Job) string { return j.Work.Account })
+		removeJob(v, parked[i].ID)
 	}
 	j := mutableJob(v, job)
 	j.Parked, j.Work = why, work

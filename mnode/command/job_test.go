@@ -165,3 +165,22 @@ func TestStoredStatementsEndWithTheirRights(t *testing.T) {
 		}
 	}
 }
+
+func TestAccountDoesNotEvictTheOutcomesOfAnother(t *testing.T) {
+	v, run := newCluster()
+	fail := func(account string) (meta.Request, meta.Definition) {
+		request := meta.Request{Boot: 1, Seq: uint64(v.Index)}
+		c := Define{Database: "d", Table: "s", Account: account, Delete: meta.EvalTime{Now: int64(v.Index)}}
+		Envelope{Request: request, Command: c}.Apply(v, v.Index+1, 1)
+		d := v.Definitions[0]
+		run(EndDefinition{Number: d.Number, Refusal: meta.Errorf(1, "failed"), Park: true})
+		return request, d
+	}
+	request, d := fail("modest")
+	for range 2 * maxRecentResults {
+		fail("greedy")
+	}
+	if _, refusal := v.DefinitionState(d.Number); refusal == nil || !v.HasResult(request) || v.Job(d.ID).Parked == "" {
+		t.Errorf("refusal %v, result %t, job %+v", refusal, v.HasResult(request), v.Job(d.ID))
+	}
+}

@@ -139,6 +139,7 @@ type EvalTime struct {
 // RefusedDefinition records why a definition was rejected, so that a waiting caller can read the
 // error after the definition has been removed.
 type RefusedDefinition struct {
-	Number uint64
-	Err    *Error
+	Number  uint64
+	Err     *Error
+	Account string `json:",omitempty" level:"2"` // whose share of the list it occupies
 }

@@ -54,6 +54,7 @@ type Work struct {
 	Database string    `json:",omitempty"`
 	Table    string    `json:",omitempty"`
 	Text     SQL       `json:",omitempty"` // of a DELETE
+	Account  string    `json:",omitempty"` // that sent it
 	Delete   EvalTime  `json:",omitzero"`
 	Vgroups  int       `json:",omitzero"`  // after a split
 	Group    id.Group  `json:",omitzero"`  // that is moved
@@ -90,7 +91,7 @@ func (v *View) StoredWork() map[uint64]Work {
 	for _, d := range v.Definitions {
 		all[d.ID] = Work{Kind: JobSchema, Database: d.Database, Table: d.Table}
 		if d.IsDelete() {
-			all[d.ID] = Work{Kind: JobDelete, Database: d.Database, Table: d.Table, Text: d.Text, Delete: d.Delete}
+			all[d.ID] = Work{Kind: JobDelete, Database: d.Database, Table: d.Table, Text: d.Text, Account: d.Account, Delete: d.Delete}
 		}
 	}
 	for _, db := range v.Databases {

@@ -32,6 +32,7 @@ func (r Result) Error() error {
 type CachedResult struct {
 	Request Request
 	Result  Result
+	Account string `json:",omitempty" level:"2"` // whose share of the list it occupies
 }
 
 // Error codes of the SQL dialect, as returned to clients.
