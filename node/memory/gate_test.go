@@ -45,8 +45,27 @@ func TestGate(t *testing.T) {
 		}
 		cancel(gaveUp)
 		synctest.Wait()
-		if len(g.accounts) != 0 || !g.all.TryAcquire(100) {
+		if len(g.accounts) != 0 || len(g.turns) != 0 || g.free != 100 {
 			t.Errorf("the gate is not empty at the end: %v", g.accounts)
+		}
+	})
+}
+
+func TestBusyAccountsLeaveRoomInAGate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := NewGate(64)
+		for i, account := range []string{"a", "b", "c", "d"} {
+			var admitted atomic.Int64
+			for range 100 {
+				go func() {
+					if _, err := g.Enter(t.Context(), account, 1); err == nil {
+						admitted.Add(1)
+					}
+				}()
+			}
+			if synctest.Wait(); admitted.Load() != 32>>i {
+				t.Errorf("account %s runs %d, want %d", account, admitted.Load(), 32>>i)
+			}
 		}
 	})
 }
