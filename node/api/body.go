@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/klauspost/compress/snappy"
+
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // This file reads request bodies into pooled buffers. A buffer is charged to its account in a
@@ -49,7 +51,7 @@ func poolOf(capacity int) *sync.Pool {
 
 // Body is the body of one request in memory. It counts against its account until it is released.
 type Body struct {
-	budget  *budget
+	budget  *rate.Pool
 	account string
 	buffer  *[]byte // nil before the first grow
 }
@@ -116,10 +118,10 @@ func (b *Body) read(r *http.Request, encoding string, limit int) error {
 		}
 		return b.unsnappy(compressed.Bytes(), limit)
 	case "gzip":
-		if !b.budget.reserve(b.account, gzipBytes) {
+		if !b.budget.Reserve(b.account, gzipBytes) {
 			return ErrOverloaded
 		}
-		defer b.budget.release(b.account, gzipBytes)
+		defer b.budget.Release(b.account, gzipBytes)
 		z, err := gzip.NewReader(http.MaxBytesReader(nil, in, int64(limit))) // any amount of input can decompress to nothing
 		if err != nil {
 			return fmt.Errorf("%w: gzip: %w", ErrBody, err)
@@ -186,7 +188,7 @@ func (b *Body) fill(r io.Reader, announced, limit int) error {
 
 // grow moves the body to a larger buffer, and reports whether the budget allowed that.
 func (b *Body) grow(capacity int) bool {
-	if !b.budget.reserve(b.account, int64(capacity)) {
+	if !b.budget.Reserve(b.account, int64(capacity)) {
 		return false
 	}
 	var next *[]byte
@@ -213,7 +215,7 @@ func (b *Body) Release() {
 	if b.buffer == nil {
 		return
 	}
-	b.budget.release(b.account, int64(cap(*b.buffer)))
+	b.budget.Release(b.account, int64(cap(*b.buffer)))
 	if pool := poolOf(cap(*b.buffer)); pool != nil {
 		pool.Put(b.buffer)
 	}

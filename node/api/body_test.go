@@ -51,8 +51,8 @@ func TestBodyOfAnyLength(t *testing.T) {
 			b.Release()
 		}
 	}
-	if b := s.portBodies; b.free != s.config.MaxQueuedBytes || len(b.held) != 0 {
-		t.Errorf("after all releases %d bytes are free, and accounts hold %v", b.free, b.held)
+	if held := s.portBodies.Used(); held != 0 {
+		t.Errorf("after all releases accounts hold %d bytes", held)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestUnsentBodyHoldsInitialBuffer(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		if held := s.portBodies.held["joe"]; held != clients*initialBufferBytes {
+		if held := s.portBodies.Used(); held != clients*initialBufferBytes {
 			t.Errorf("the clients hold %d bytes, want %d", held, clients*initialBufferBytes)
 		}
 	})
@@ -106,7 +106,7 @@ func TestPartialBodyHoldsInProportion(t *testing.T) {
 		for sent := int64(initialBufferBytes); sent < r.ContentLength; sent += initialBufferBytes {
 			client.Write(make([]byte, initialBufferBytes))
 			synctest.Wait()
-			if held := s.portBodies.held["joe"]; held > maxGrowth*sent {
+			if held := s.portBodies.Used(); held > maxGrowth*sent {
 				t.Fatalf("after %d bytes the client holds %d", sent, held)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // This file manages client connections: their limit, their write deadlines, and each account's
@@ -43,9 +44,9 @@ type clientConn struct {
 	from            netip.Prefix // address as counted by the limiter; invalid for a Unix socket
 	local           bool         // the client is on this machine
 
-	requests *budget // per-account request limit; nil if there is none
-	account  string  // account charged for the current request; used only by its handler
-	rebound  bool    // Server.mayBeRebound of the current request; likewise
+	requests *rate.Pool // per-account request limit; nil if there is none
+	account  string     // account charged for the current request; used only by its handler
+	rebound  bool       // Server.mayBeRebound of the current request; likewise
 
 	loginValid atomic.Pointer[func() bool] // of the current request or Stream; nil before its login
 
@@ -162,7 +163,7 @@ func beginRequest(r *http.Request, account string) error {
 	if c == nil || c.requests == nil || c.account != "" {
 		return nil
 	}
-	if !c.requests.reserve(account, 1) {
+	if !c.requests.Reserve(account, 1) {
 		defer markWaiting(r.Context())()
 		drain(r)
 		return errTooManyRequests
@@ -174,7 +175,7 @@ func beginRequest(r *http.Request, account string) error {
 func (c *clientConn) endRequest() {
 	c.loginValid.Store(nil)
 	if c.account != "" {
-		c.requests.release(c.account, 1)
+		c.requests.Release(c.account, 1)
 		c.account = ""
 	}
 }
@@ -183,7 +184,7 @@ func (c *clientConn) endRequest() {
 type limitedListener struct {
 	net.Listener
 	limiter  *connlimit.Limiter
-	requests *budget
+	requests *rate.Pool
 }
 
 // Accept returns the next connection that the limiter admits. It closes rejected and

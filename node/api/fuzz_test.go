@@ -48,7 +48,7 @@ func FuzzBody(f *testing.F) {
 		case !errors.Is(err, ErrBody) && !errors.Is(err, ErrBodyTooLong):
 			t.Errorf("refused with %v", err)
 		}
-		if held := config.MaxQueuedBytes - s.portBodies.free; held != 0 {
+		if held := s.portBodies.Used(); held != 0 {
 			t.Errorf("%d bytes were not released", held)
 		}
 	})

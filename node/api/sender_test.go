@@ -68,8 +68,8 @@ func TestStatusOfBodies(t *testing.T) {
 			}))
 			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/write", io.MultiReader(strings.NewReader(c.body), iotest.ErrReader(c.end)))
 			r.Header.Set("Content-Encoding", c.encoding)
-			if s.ServeHTTP(w, r); w.Code != c.want || len(s.portBodies.held) > 0 {
-				t.Errorf("%+v, starting %v: got %d, and %v bytes are still reserved", c, starting, w.Code, s.portBodies.held)
+			if s.ServeHTTP(w, r); w.Code != c.want || s.portBodies.Used() > 0 {
+				t.Errorf("%+v, starting %v: got %d, and %v bytes are still reserved", c, starting, w.Code, s.portBodies.Used())
 			}
 		}
 	}

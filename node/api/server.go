@@ -20,6 +20,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // This file defines the HTTP server that all client endpoints share: its limits, its routing and
@@ -59,6 +60,12 @@ func (c Config) Check() error {
 	return nil
 }
 
+// The shares of an account; see rate.WithinShare.
+const (
+	bodyRatio    = 1 // one account gets half of the bytes
+	requestRatio = 7 // one account gets 7/8 of the requests, because many hosts have only one writer
+)
+
 // Server is a host's HTTP server. Handlers register their paths on it.
 //
 // It has its own routing table instead of http.ServeMux, which redirects some paths. A client
@@ -75,8 +82,8 @@ type Server struct {
 	routes        []route      // fixed before Run; the first match wins
 
 	limiter                  *connlimit.Limiter
-	portBodies, socketBodies *budget // in bytes
-	requests                 *budget // authenticated requests in progress on the port
+	portBodies, socketBodies *rate.Pool // in bytes
+	requests                 *rate.Pool // authenticated requests in progress on the port
 	streams                  streamSet
 }
 
@@ -102,8 +109,8 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{config: config, log: log, limiter: connlimit.New(config.MaxConnections)}
-	s.portBodies, s.socketBodies = newBudget(config.MaxQueuedBytes, bodyRatio), newBudget(socketBodyBytes, bodyRatio)
-	s.requests = newBudget(int64(config.MaxConnections), requestRatio)
+	s.portBodies, s.socketBodies = rate.NewPool(config.MaxQueuedBytes, bodyRatio), rate.NewPool(socketBodyBytes, bodyRatio)
+	s.requests = rate.NewPool(int64(config.MaxConnections), requestRatio)
 	s.streams.open = map[*Stream]struct{}{}
 	s.http = &http.Server{
 		Handler:           s,

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
 // A client on the socket in the data directory is root without a password. Listening works over
@@ -75,7 +77,7 @@ func serveSocket(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	s := newTestServer(t, nil)
-	s.portBodies.free = 0 // the socket has its own reserve
+	s.portBodies = rate.NewPool(0, bodyRatio) // the socket has its own reserve
 	auth := NewAuthenticator(newFakeUsers(), secret, discardLog)
 	s.Handle(profilesPath, http.HandlerFunc(serveProfile))
 	s.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

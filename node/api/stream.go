@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -26,7 +27,7 @@ const (
 type Stream struct {
 	request *http.Request
 	conn    *clientConn
-	bodies  *budget
+	bodies  *rate.Pool
 	account string
 
 	ending chan struct{}
@@ -151,7 +152,7 @@ type Charge struct {
 
 // Add increases the charge, or returns ErrOverloaded.
 func (c *Charge) Add(bytes int) error {
-	if !c.Stream.bodies.reserve(c.Stream.account, int64(bytes)) {
+	if !c.Stream.bodies.Reserve(c.Stream.account, int64(bytes)) {
 		return ErrOverloaded
 	}
 	c.bytes += int64(bytes)
@@ -164,7 +165,7 @@ func (c *Charge) Bytes() int { return int(c.bytes) }
 // Release resets the charge to zero.
 func (c *Charge) Release() {
 	if c.bytes != 0 {
-		c.Stream.bodies.release(c.Stream.account, c.bytes)
+		c.Stream.bodies.Release(c.Stream.account, c.bytes)
 		c.bytes = 0
 	}
 }
