@@ -26,6 +26,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Peers:           func() []vnode.Peer { return n.repairPeers(s.Group) },
 		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
 		Level:           func() level.Level { return n.host.View().Level },
+		Account:         host.WriterOf,
 		IsSeries:        schemaless.IsSeries,
 		LogCompacted:    func(after id.Index) bool { return n.logCompacted(s.Group, after) },
 		PeerWithdrawn:   func() bool { return n.peerDisks().Withdrawn[s.Group] },

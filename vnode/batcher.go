@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -23,17 +26,18 @@ import (
 // fewer syncs each statement needs. In measurements, two entries in flight were no faster and
 // sixteen were slower. A single entry in flight also keeps HLC timestamps in log order.
 //
-// Statements are refused if this host is not the leader or the queue is full. The batcher never
-// waits for a leader.
+// Statements are refused if this host is not the leader or their account's share of the queue is full.
+// The batcher never waits for a leader.
 type batcher struct {
-	v *Vnode
+	v     *Vnode
+	bytes *rate.Pool // the encoded size of the queue, by account
 
 	mu struct {
 		sync.Mutex
 		isLeader bool
-		leader   id.UUID       // zero if unknown
-		queue    []*waiter     // statements that are not proposed yet, oldest first
-		bytes    int           // their encoded size, which Config.QueueBytes limits
+		leader   id.UUID   // zero if unknown
+		queue    []*waiter // statements that are not proposed yet, oldest first
+		ids      dedup.Limiter
 		floor    hlc.Timestamp // newest time applied here or received from another cluster; new entries get later ones
 	}
 	wake loop.Waker // signals that the queue may be non-empty
@@ -46,6 +50,7 @@ type batcher struct {
 type waiter struct {
 	wideRows []*op.TableRows // the parts of an insert that submitWideRows must check
 
+	account      string           // set by push
 	statement    []byte           // encoded for the log
 	decodedBytes int              // its size once decompressed, which limits the statements per entry
 	ctx          context.Context  //nolint:containedctx // the waiting caller's; see nextEntry
@@ -58,8 +63,11 @@ type writeResult struct {
 	err error
 }
 
+// queueRatio gives a single account 7/8 of the queue; see rate.WithinShare.
+const queueRatio = 7
+
 func newBatcher(v *Vnode) *batcher {
-	return &batcher{v: v, wake: loop.NewWaker()}
+	return &batcher{v: v, bytes: rate.NewPool(int64(v.cfg.QueueBytes), queueRatio), wake: loop.NewWaker()}
 }
 
 // notLeader returns a *consensus.NotLeaderError unless this host is the leader.
@@ -87,8 +95,9 @@ func (b *batcher) leaderChanged(leader id.UUID, self bool) {
 	err := b.notLeaderLocked()
 	for _, w := range b.mu.queue {
 		w.done <- writeResult{err: err}
+		b.bytes.Release(w.account, int64(len(w.statement)))
 	}
-	b.mu.queue, b.mu.bytes = nil, 0
+	b.mu.queue = nil
 }
 
 // await waits for the outcome of a statement that was queued by push.
@@ -109,10 +118,32 @@ func (b *batcher) await(ctx context.Context, w *waiter) (apply.Outcome, error) {
 	}
 }
 
-// push queues statements, all or none.
+// awaitIDs waits until the account of ctx may add n statement IDs to the dedup window.
+func (b *batcher) awaitIDs(ctx context.Context, n int) error {
+	account := b.v.cfg.Account(ctx)
+	if account == "" {
+		return nil
+	}
+	for n > 0 {
+		step := min(n, dedup.MaxTake)
+		b.mu.Lock()
+		wait := b.mu.ids.Take(time.Now(), account, step)
+		b.mu.Unlock()
+		if wait == 0 {
+			n -= step
+		} else if loop.Pause(ctx, wait) != nil {
+			return consensus.ErrBusy
+		}
+	}
+	return nil
+}
+
+// push queues one or more statements of one caller, all or none.
 func (b *batcher) push(waiters ...*waiter) error {
+	account := b.v.cfg.Account(waiters[0].ctx)
 	size := 0
 	for _, w := range waiters {
+		w.account = account
 		size += len(w.statement)
 	}
 	b.mu.Lock()
@@ -120,11 +151,10 @@ func (b *batcher) push(waiters ...*waiter) error {
 	if err := b.notLeaderLocked(); err != nil {
 		return err
 	}
-	if b.mu.bytes+size > b.v.cfg.QueueBytes {
+	if !b.bytes.Reserve(account, int64(size)) {
 		return consensus.ErrBusy
 	}
 	b.mu.queue = append(b.mu.queue, waiters...)
-	b.mu.bytes += size
 	b.wake.Wake()
 	return nil
 }
@@ -175,7 +205,7 @@ func (b *batcher) nextEntry() []*waiter {
 	for _, w := range b.mu.queue {
 		if w.ctx.Err() != nil {
 			dequeued++
-			b.mu.bytes -= len(w.statement)
+			b.bytes.Release(w.account, int64(len(w.statement)))
 			continue
 		}
 		full := size+len(w.statement) > op.MaxEntryBytes || decoded+w.decodedBytes > op.MaxDecodedBytes
@@ -186,7 +216,7 @@ func (b *batcher) nextEntry() []*waiter {
 			break // a barrier, such as an UNDROP, needs an entry of its own
 		}
 		dequeued++
-		b.mu.bytes -= len(w.statement)
+		b.bytes.Release(w.account, int64(len(w.statement)))
 		size, decoded = size+len(w.statement), decoded+w.decodedBytes
 		w.proposed = true
 		entry = append(entry, w)

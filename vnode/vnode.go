@@ -52,6 +52,9 @@ type Config struct {
 	// QueueBytes limits the size of the statements that wait to be proposed. Further statements
 	// fail with consensus.ErrBusy. Default 64 MiB.
 	QueueBytes int
+	// Account returns the account of a write, which gets a share of the queue and of the statement IDs.
+	// It returns "" for internal writes. If it is nil, all writes are internal.
+	Account func(context.Context) string
 	// ConfirmCopies returns an error unless the applied entries have the copies that the database
 	// requires. Nil means that a commit is always enough.
 	ConfirmCopies func(context.Context) error
@@ -159,6 +162,9 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
 	cfg.Keep = cmp.Or(cfg.Keep, DefaultKeep)
+	if cfg.Account == nil {
+		cfg.Account = func(context.Context) string { return "" }
+	}
 	cfg.QueueBytes = cmp.Or(cfg.QueueBytes, 64<<20)
 	if cfg.Disk == nil {
 		cfg.Disk = store.NewDisk(nil)

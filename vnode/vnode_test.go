@@ -507,3 +507,26 @@ func TestDroppedTablesAreRemoved(t *testing.T) {
 	}
 
 }
+
+func TestAccountCannotFillTheQueue(t *testing.T) {
+	cfg, account := testConfig(t.TempDir()), ""
+	cfg.QueueBytes = 6400
+	cfg.Account = func(context.Context) string { return account }
+	v := &Vnode{cfg: cfg}
+	b := newBatcher(v)
+	for _, empty := range []func(){func() { b.nextEntry() }, func() { b.leaderChanged(id.UUID{}, false) }} {
+		b.leaderChanged(id.UUID{1}, true)
+		for _, account = range []string{"a", "b", "c"} {
+			queued := 0
+			for b.push(&waiter{ctx: t.Context(), statement: make([]byte, 50), done: make(chan writeResult, 1)}) == nil {
+				queued++
+			}
+			if queued == 0 {
+				t.Errorf("no room for account %s", account)
+			}
+		}
+		if empty(); b.bytes.Used() != 0 {
+			t.Errorf("the empty queue holds %d bytes", b.bytes.Used())
+		}
+	}
+}

@@ -42,6 +42,11 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 	if err := v.batcher.notLeader(); err != nil {
 		return out, err
 	}
+	if !s.ID.IsZero() {
+		if err := v.batcher.awaitIDs(ctx, 1); err != nil {
+			return out, err
+		}
+	}
 	// A split moves this vgroup's data to new vgroups. While the last changes are copied, this one is
 	// sealed: it refuses writes, but may reopen. Once the new ones have taken over, it is superseded
 	// permanently, and only answers retries of statements that it has already executed.
@@ -202,6 +207,11 @@ func (v *Vnode) findParent(child *target, using *op.Using, schemaHash catalog.Sc
 // them. The remaining statements were not proposed.
 func (v *Vnode) WriteMany(ctx context.Context, statements []op.Statement) []error {
 	waiters, growth := v.prepareMany(ctx, statements)
+	if len(waiters) > 0 && !statements[0].ID.IsZero() {
+		if err := v.batcher.awaitIDs(ctx, len(waiters)); err != nil {
+			return []error{err}
+		}
+	}
 	release, err := v.ReserveCatalog(growth, false)
 	if err != nil { // some may still fit, or name existing tables
 		return v.writeEach(ctx, statements[:len(waiters)])

@@ -20,7 +20,7 @@ import (
 
 // Limits for the calls on one connection.
 const (
-	maxRunning      = 256       // concurrent incoming calls; more are refused
+	maxRunning      = 512       // concurrent incoming calls; more are refused
 	maxPending      = 4096      // outgoing calls awaiting a response; more are refused
 	maxPartialBytes = 256 << 20 // bytes of partly received bodies; more close the connection
 	maxUnread       = 4096      // bodies and control frames queued for the peer, which awaits at most maxPending responses

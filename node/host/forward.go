@@ -28,7 +28,8 @@ type Handler func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([
 
 const (
 	callPrefix = "group." // + method: [group u32 LE][body] -> reply
-	// writePrefix precedes the method of a client's write, whose body starts with View.Prohibitions (u64 LE).
+	// writePrefix precedes the method of a client's write, whose body starts with View.Prohibitions (u64 LE)
+	// and the length-prefixed user.
 	writePrefix = "write."
 	// attemptTimeout is the timeout of one attempt. CREATE DATABASE may take 20 s. A broken connection
 	// or a leader change ends an attempt much earlier.

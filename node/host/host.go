@@ -201,6 +201,8 @@ type Host struct {
 	handlers handlers
 	inflight inflight.Tracker
 
+	writeCalls sync.Map // the id.UUID of a host to the *rate.Pool of the writes forwarded to it
+
 	workers       *errgroup.Group // set by Run, which waits for them
 	wakeReconcile loop.Waker
 	wakeReport    loop.Waker

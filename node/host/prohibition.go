@@ -16,6 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -34,7 +36,7 @@ import (
 //     A client's write carries the sender's View.Prohibitions, and a leader that knows more rejects
 //     it. Before each attempt, the sender checks that no new prohibition concerns the write.
 //
-// The file keeps no state.
+// A write also carries its account, so that it counts against the shares of that account on the leader.
 
 const (
 	// enforceTimeout is how long a prohibition waits for the leaders. It outlasts an election.
@@ -43,6 +45,10 @@ const (
 	pushTimeout = 500 * time.Millisecond
 	// maxFenceCalls bounds the concurrent calls of one prohibition.
 	maxFenceCalls = 32
+	// maxWriteCalls bounds the writes of clients that are in progress on one other host. A connection carries
+	// 512 calls at a time, and queries and the cluster itself need the rest.
+	maxWriteCalls  = 320
+	writeCallRatio = 7 // see rate.WithinShare
 )
 
 // execProhibition runs c and waits until the leaders enforce it. If they do not, it returns an
@@ -203,6 +209,18 @@ func WithWriter(ctx context.Context, v *meta.View, user string) context.Context 
 	return context.WithValue(ctx, writerKey{}, writer{user, v})
 }
 
+// forwardedUserKey is the context key for the user of a write from another host.
+type forwardedUserKey struct{}
+
+// WriterOf returns the user that was given to WithWriter, on this host or the forwarding one, or "".
+func WriterOf(ctx context.Context) string {
+	if w, ok := ctx.Value(writerKey{}).(writer); ok {
+		return w.user
+	}
+	user, _ := ctx.Value(forwardedUserKey{}).(string)
+	return user
+}
+
 // errProhibited ends a write that has to be authorized again. It may well be allowed still, so the
 // client is told to retry.
 var errProhibited = fmt.Errorf("%w: the account or the database was restricted while the statement waited for a master; send it again", outcome.ErrNotRun)
@@ -233,18 +251,35 @@ func (h *Host) tryAuthorized(ctx context.Context, target id.UUID, g id.Group, me
 	case target == h.Self():
 		return h.try(ctx, target, g, method, body)
 	}
-	return h.tryRemote(ctx, target, g, writePrefix+method, binary.LittleEndian.AppendUint64(nil, v.Prohibitions), body)
+	calls := h.writeCallsTo(target)
+	if !calls.Reserve(w.user, 1) {
+		return nil, peer.ErrBusy
+	}
+	defer calls.Release(w.user, 1)
+	header := binary.LittleEndian.AppendUint64(nil, v.Prohibitions)
+	return h.tryRemote(ctx, target, g, writePrefix+method, unpack.AppendPrefixed(header, w.user), body)
+}
+
+func (h *Host) writeCallsTo(target id.UUID) *rate.Pool {
+	calls, ok := h.writeCalls.Load(target)
+	if !ok {
+		calls, _ = h.writeCalls.LoadOrStore(target, rate.NewPool(maxWriteCalls, writeCallRatio))
+	}
+	return calls.(*rate.Pool)
 }
 
 // rejectStaleWriters wraps fn for the requests of tryAuthorized.
 func (h *Host) rejectStaleWriters(fn Handler) Handler {
 	return func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error) {
-		if len(body) < 8 {
-			return nil, errors.New("read forwarded write: too short")
+		r := unpack.Checked(body)
+		prohibitions := r.Uint64()
+		user := string(r.Bytes(r.Uvarint()))
+		if err := r.Err(); err != nil {
+			return nil, fmt.Errorf("read forwarded write: %w", err)
 		}
-		if binary.LittleEndian.Uint64(body) < h.View().Prohibitions {
+		if prohibitions < h.View().Prohibitions {
 			return nil, fmt.Errorf("%w: the forwarding host lacks the newest access rules", outcome.ErrNotRun)
 		}
-		return fn(ctx, from, g, body[8:])
+		return fn(context.WithValue(ctx, forwardedUserKey{}, user), from, g, r.Rest())
 	}
 }

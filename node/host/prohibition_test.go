@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -147,6 +148,29 @@ func TestStaleHostIsNotElected(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		if b.groups.Read(t.Context(), g) == nil {
 			t.Error("b leads without the prohibition")
+		}
+	})
+}
+
+func TestAccountCannotFillTheCallsToALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b := startPair(t)
+		createDemo(t, a, 2)
+		b.Host.Handle("toy.hold", func(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
+			if WriterOf(ctx) == "greedy" {
+				<-ctx.Done()
+			}
+			return []byte(WriterOf(ctx)), nil
+		})
+		send := func(user string) ([]byte, error) {
+			return a.tryAuthorized(WithWriter(t.Context(), a.View(), user), b.Self(), 0, "toy.hold", nil)
+		}
+		for range 1000 {
+			go send("greedy")
+		}
+		time.Sleep(time.Second)
+		if user, err := send("modest"); string(user) != "modest" {
+			t.Errorf("got %q, %v", user, err)
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -53,7 +54,7 @@ func (e *Engine) fetchPart(ctx context.Context, r *route.Request) (*route.Part, 
 }
 
 // maxForwardedReads bounds the requests that the queries of a host have sent to others. A connection
-// carries 256 calls at a time, and writes need the rest.
+// carries 512 calls at a time, and writes need the rest.
 const maxForwardedReads = 128
 
 // enterForwarding waits until an account may send a further read to another host.
@@ -93,7 +94,7 @@ const forwardedAccount = "forwarded:"
 
 // runForwardedPart calls runPart for another host, with a separate memory reservation.
 func (e *Engine) runForwardedPart(ctx context.Context, r *route.Request) (*route.Part, error) {
-	return withShare(ctx, e, forwardedAccount, len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
+	return withShare(ctx, e, forwardedAccount+host.WriterOf(ctx), len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
 		r.Share = share
 		return e.runPart(ctx, r)
 	})
