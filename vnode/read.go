@@ -81,6 +81,11 @@ func (v *Vnode) RetaggedSince(position catalog.ObjectID) bool {
 	return v.current.Load().Catalog().RetaggedSince(position)
 }
 
+// UndisturbedSince is apply.LiveView.UndisturbedSince.
+func (v *Vnode) UndisturbedSince(s *catalog.Stable, position catalog.ObjectID) bool {
+	return v.current.Load().UndisturbedSince(s, position)
+}
+
 // WithTagsBefore is catalog.Catalog.WithTagsBefore.
 func (v *Vnode) WithTagsBefore(t *catalog.Table, position catalog.ObjectID) *catalog.Table {
 	return v.current.Load().Catalog().WithTagsBefore(t, position)

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // newPumps returns a pair with eight tables of which each takes many pages.
@@ -78,6 +81,8 @@ func TestQueryFailsInsteadOfReadingPartOfATable(t *testing.T) {
 	for _, clauses := range []string{"", "PARTITION BY site"} {
 		for _, changes := range []string{
 			"DROP TABLE p0, p1, p2, p3, p4, p5, p6, p7",
+			"DROP STABLE st; CREATE STABLE st (ts TIMESTAMP, v BIGINT) TAGS (site INT)",
+			"ALTER STABLE st ADD TAG hall INT; ALTER STABLE st DROP TAG site; ALTER STABLE st RENAME TAG hall site",
 			"ALTER STABLE st RENAME TAG site hall; ALTER STABLE st ADD TAG site INT",
 		} {
 			synctest.Test(t, func(t *testing.T) {
@@ -93,6 +98,53 @@ func TestQueryFailsInsteadOfReadingPartOfATable(t *testing.T) {
 			})
 		}
 	}
+}
+
+// expireEmptyTables removes the tables that newHostPair has created.
+func expireEmptyTables(t *testing.T, s *pairHost) {
+	for _, v := range []*vnode.Vnode{s.log.Vnode, s.other.cluster.(*pairHost).log.Vnode} {
+		table := binary.AppendUvarint(nil, uint64(v.Tables()[0].ID))
+		mark, err := v.Propose(t.Context(), op.KindMarkTables, table)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body := binary.AppendUvarint(nil, uint64(mark.Pos))
+		if _, err := v.Propose(t.Context(), op.KindExpireTables, append(body, table...)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestQuerySurvivesExpiry(t *testing.T) {
+	for _, clauses := range []string{"ORDER BY ts", "WHERE site < 5 ORDER BY ts DESC", "PARTITION BY site"} {
+		synctest.Test(t, func(t *testing.T) {
+			s, e := newPumps(t)
+			want, _ := readInterrupted(t, e, clauses, func() {})
+			got, err := readInterrupted(t, e, clauses, func() {
+				expireEmptyTables(t, s)
+				forEachPump(t, e, "INSERT INTO q# USING st TAGS (#) VALUES (NOW, 1, '')")
+				run(t, e, "ALTER STABLE st ADD TAG hall INT")
+			})
+			if err != nil || !slices.Equal(got, want) {
+				t.Errorf("%q: got %d rows, %v; want the same %d as before", clauses, len(got), err, len(want))
+			}
+		})
+	}
+}
+
+func TestQueryFailsWithoutTagHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, e := newPumps(t)
+		run(t, e, "ALTER STABLE st ADD TAG note VARCHAR(16000)")
+		rows, err := readInterrupted(t, e, "WHERE site < 9 ORDER BY ts", func() {
+			for i := range 20 {
+				forEachPump(t, e, fmt.Sprintf("ALTER TABLE p# SET TAG site = 9, note = '%16000d'", i))
+			}
+		})
+		if err == nil || !strings.Contains(err.Error(), "retry the query") {
+			t.Errorf("got %d rows, %v", len(rows), err)
+		}
+	})
 }
 
 // The second branch of the union requests its first pages after the switch.

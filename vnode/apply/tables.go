@@ -68,6 +68,9 @@ func (a *applier) putObject(of catalog.ObjectID, record []byte) []byte {
 func (a *applier) putTable(t *catalog.Table) {
 	a.trackChange(t)
 	t.ShareRecord(a.putObject(t.ID, catalog.AppendTable(nil, t)))
+	if a.state.editor.PutDisturbs(t) {
+		t.Stable.Disturb(a.pos)
+	}
 	a.state.editor.PutTable(t)
 }
 
@@ -96,6 +99,9 @@ func (a *applier) newStable(name string, schema *catalog.Schema) {
 func (a *applier) putStable(s *catalog.Stable, schema *catalog.Schema) {
 	next := *schema
 	next.Revision = a.number
+	if old := s.Schema(); old != nil && !next.KeepsTagsOf(old) {
+		s.Disturb(a.pos)
+	}
 	s.SetSchema(&next)
 	a.putObject(s.ID, catalog.AppendStable(nil, s))
 }

@@ -59,6 +59,11 @@ func (a *applier) moveToTrash(t *catalog.Trashed) {
 }
 
 func (a *applier) putTrashed(t *catalog.Trashed) {
+	if t.Stable != nil {
+		t.Stable.Disturb(a.pos)
+	} else if t.Table.Stable != nil {
+		t.Table.Stable.Disturb(a.pos)
+	}
 	a.state.editor.AddTrashed(t)
 	a.putObject(t.ID(), t.Record())
 }

@@ -116,6 +116,7 @@ func (a *applier) restoreTable(t *catalog.Table, incarnation catalog.Incarnation
 // names other tables have taken meanwhile; the caller moves them to the trash.
 func (a *applier) restoreStable(s *catalog.Stable, incarnation catalog.Incarnation) (displaced []*catalog.Table) {
 	a.setIncarnation(s, incarnation)
+	s.Disturb(a.pos)
 	return a.state.editor.AddStable(s)
 }
 

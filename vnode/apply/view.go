@@ -148,6 +148,13 @@ func (v *LiveView) resolve(q *scan.Query) *scan.Snapshot {
 	return r
 }
 
+// UndisturbedSince reports whether s is known to have had no disturbance (catalog/disturbance.go) at or
+// after a log position.
+func (v *LiveView) UndisturbedSince(s *catalog.Stable, position catalog.ObjectID) bool {
+	recorded := v.openedAt < dedup.Position(position).Index() && v.catalog.Stable(s.Name) == s
+	return recorded && !s.DisturbedSince(position)
+}
+
 // OpenTrashed is OpenQuery for a table in the trash, identified by its name and drop time.
 // The caller closes the store.View.
 func (v *LiveView) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {

@@ -43,6 +43,8 @@ type Stable struct {
 	purged  bool                   // it was removed from the trash permanently; guarded by the catalog's lock
 	// children is the number of its child tables in this vgroup.
 	children atomic.Int64
+	// disturbed is the log position of the last disturbance (disturbance.go). It is not persisted.
+	disturbed atomic.Uint64
 }
 
 // Schema returns the schema of the super table, which all its child tables share.

@@ -20,6 +20,9 @@ import (
 // no longer has. So a position also has a digest of the tables that it depends on, and the next page
 // fails unless it finds the same ones. In table order, that is the table within which the page ended.
 // In time order, it is the tables of all remaining partitions.
+//
+// Expiry changes the digest too, but removes only tables without rows. A page therefore accepts another
+// digest if the vgroup rules out every other cause.
 
 // errTablesChanged has a code that restarts a query, unless the client has already received rows.
 var errTablesChanged = &sql.Error{
@@ -73,10 +76,14 @@ func (s *pageScan) tableSet(lists ...[]*catalog.Table) route.TableSet {
 	return set
 }
 
-// checkResumed returns errTablesChanged unless the page's position depends on exactly these tables.
+// checkResumed returns errTablesChanged unless the page's position depends on exactly these tables,
+// apart from expired ones.
 func (s *pageScan) checkResumed(lists ...[]*catalog.Table) error {
-	if s.from.Tables.Horizon != 0 && s.from.Tables != s.tableSet(lists...) {
-		return errTablesChanged
+	if s.from.Tables.Horizon == 0 || s.from.Tables == s.tableSet(lists...) {
+		return nil
 	}
-	return nil
+	if s.src.Table == nil && s.src.Vnode.UndisturbedSince(s.src.Stable, s.horizon) {
+		return nil
+	}
+	return errTablesChanged
 }
