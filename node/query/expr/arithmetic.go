@@ -31,7 +31,8 @@ func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
 	case (op == sql.OpAdd || op == sql.OpSub) && (a == sql.TypeTimestamp && b.Integer() || a.Integer() && b == sql.TypeTimestamp):
 		return env.intArithmetic(timestampType, op, x, y), nil
 	}
-	return env.binaryFloats(x, y, floatOperators[op]), env.checkExact(e, x, y)
+	result := env.binaryFloats(x, y, floatOperators[op])
+	return result, env.boundResult(e, result, operatorBound(op, x, y), x, y)
 }
 
 // numericOperand converts x, an operand of e, to a number.
@@ -161,6 +162,12 @@ func binaryMath(f func(x, y float64) float64) scalarFunc {
 	return func(c *call) (*Expr, error) {
 		return c.binaryFloats(c.args[0], c.args[1], pairwise(f)), c.checkExact(c.source, c.args...)
 	}
+}
+
+func compilePow(c *call) (*Expr, error) {
+	x, y := c.args[0], c.args[1]
+	result := c.binaryFloats(x, y, pairwise(math.Pow))
+	return result, c.boundResult(c.source, result, math.Pow(x.bound(), y.bound()), x, y)
 }
 
 func degrees(x float64) float64 { return x * 180 / math.Pi }

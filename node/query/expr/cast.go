@@ -232,5 +232,7 @@ func compileCast(c *call) (*Expr, error) {
 	if n, ok := ExactInteger(c.source.Args[0], to.Type); ok {
 		return c.cast(c.literal(n), to), nil
 	}
-	return c.cast(c.args[0], to), nil
+	result := c.cast(c.args[0], to)
+	result.floatBound = 0 // an explicit CAST accepts rounding
+	return result, nil
 }

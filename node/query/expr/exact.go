@@ -39,6 +39,52 @@ func (env *Env) checkExact(e sql.Expr, operands ...*Expr) error {
 	return nil
 }
 
+// bound returns the largest magnitude of a number that is computed from integers and constants. It is
+// zero for a stored float or a CAST to one. A function has the largest bound of its arguments, unless it
+// calls boundResult.
+func (x *Expr) bound() float64 {
+	switch {
+	case x.isConstant:
+		f, _ := Number(x.value)
+		return math.Abs(f)
+	case isFloat(x.Column.Type):
+		return x.floatBound
+	}
+	return math.Ldexp(1, 8*x.Column.Type.Width())
+}
+
+// isApproximate reports whether x comes from a float, of which users expect rounding.
+func (x *Expr) isApproximate() bool { return !x.isConstant && x.bound() == 0 }
+
+// operatorBound returns the bound of "x op y". It takes a divisor that is not constant for an integer.
+func operatorBound(op sql.Op, x, y *Expr) float64 {
+	a, b := x.bound(), y.bound()
+	switch op {
+	case sql.OpMul:
+		return a * b
+	case sql.OpMod:
+		return min(a, b)
+	case sql.OpDiv:
+		if y.isConstant && b != 0 {
+			return a / b
+		}
+		return a
+	}
+	return a + b
+}
+
+// boundResult sets the bound of the result of e, and applies StrictText to it and to the operands.
+func (env *Env) boundResult(e sql.Expr, result *Expr, bound float64, operands ...*Expr) error {
+	result.floatBound = max(bound, 1)
+	if slices.ContainsFunc(operands, (*Expr).isApproximate) {
+		result.floatBound = 0
+	}
+	if env.StrictText && isLarge(double(result.bound())) {
+		return inexactError(e)
+	}
+	return env.checkExact(e, operands...)
+}
+
 // checkComparison applies StrictText to the prepared operands of a comparison.
 func (env *Env) checkComparison(e sql.Expr, x, y *Expr) error {
 	inexact := comparesRounded(x, y) || comparesRounded(y, x)

@@ -24,9 +24,10 @@ type Batch struct {
 type Expr struct {
 	Column sql.Column // the type of the result; Length bounds a text
 
-	eval     func(*Batch) *sql.Values
-	rowBytes int
-	mayMatch blockFilter // nil if block summaries cannot decide the condition
+	eval       func(*Batch) *sql.Values
+	rowBytes   int
+	mayMatch   blockFilter // nil if block summaries cannot decide the condition
+	floatBound float64     // the result of bound for a computed float
 
 	isConstant bool
 	value      sql.Value // if isConstant
@@ -130,7 +131,9 @@ const maxFoldedBytes = 1024
 // constant, the result is folded into a constant.
 func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
 	rowBytes, foldable := bufferBytes(column), len(args) > 0
+	floatBound := 0.0
 	for _, arg := range args {
+		floatBound = max(floatBound, arg.bound())
 		rowBytes += arg.rowBytes
 		foldable = foldable && arg.isConstant
 	}
@@ -141,7 +144,7 @@ func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
 		}
 	}
 	out := env.newBuffer(column)
-	return env.newExpr(Expr{Column: column, rowBytes: rowBytes, eval: func(b *Batch) *sql.Values {
+	return env.newExpr(Expr{Column: column, rowBytes: rowBytes, floatBound: floatBound, eval: func(b *Batch) *sql.Values {
 		out.Reset()
 		if env.isCancelled() {
 			out.AppendNulls(b.Rows)
@@ -220,11 +223,11 @@ func (env *Env) share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error
 		return build(x)
 	}
 	var current *sql.Values
-	body, err := build(env.newExpr(Expr{Column: x.Column, eval: func(*Batch) *sql.Values { return current }}))
+	body, err := build(env.newExpr(Expr{Column: x.Column, floatBound: x.floatBound, eval: func(*Batch) *sql.Values { return current }}))
 	if err != nil {
 		return nil, err
 	}
-	return env.newExpr(Expr{Column: body.Column, rowBytes: x.rowBytes + body.rowBytes, eval: func(b *Batch) *sql.Values {
+	return env.newExpr(Expr{Column: body.Column, rowBytes: x.rowBytes + body.rowBytes, floatBound: body.bound(), eval: func(b *Batch) *sql.Values {
 		current = x.Eval(b)
 		return body.Eval(b)
 	}}), nil

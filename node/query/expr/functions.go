@@ -77,7 +77,7 @@ var sections = []struct {
 		{Name: "mod", params: params{numberX, numberClass.named("y")}, scalar: binaryMath(modulo),
 			Description: "The remainder of x / y, with the sign of x.", Example: "SELECT MOD(litres, 7) FROM well"},
 		{Name: "pow", Aliases: []string{"power"}, params: params{numberX, numberClass.named("y")},
-			scalar:      binaryMath(math.Pow),
+			scalar:      compilePow,
 			Description: "x to the power of y.", Example: "SELECT POW(depth, 2) FROM well"},
 		{Name: "sqrt", params: params{numberX}, scalar: unaryMath(math.Sqrt),
 			Description: "The square root.", Example: "SELECT SQRT(litres) FROM well"},
