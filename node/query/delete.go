@@ -84,7 +84,7 @@ func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r
 		defer alloc.Recover(&err)
 		m := alloc.From(ctx, share)
 		defer m.Release()
-		change, err := compileDelete(ctx, m, src, q, r)
+		change, err := e.compileDelete(ctx, m, src, q, r)
 		if err == nil {
 			change, err = src.Vnode.SelectTables(ctx, change)
 		}
@@ -97,12 +97,13 @@ func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r
 }
 
 // compileDelete compiles a DELETE into the operation for one vgroup.
-func compileDelete(ctx context.Context, m *alloc.Allocator, src *source, q *sql.Delete, r *route.Request) (op.Delete, error) {
+func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *source, q *sql.Delete, r *route.Request) (op.Delete, error) {
 	if err := checkDeleteCondition(q.Where); err != nil {
 		return op.Delete{}, err
 	}
 	// Without StrictText, "site = 0" would match every site that does not start with a number.
 	env := &expr.Env{Time: r.Time, Precision: src.Vnode.Precision(), Memory: m, Database: r.Database, Cancelled: exec.CancelCheck(ctx), StrictText: true}
+	env.LegacyTypes = e.legacyTypes()
 	w, err := queryplan.Where(q.Where, env, &queryplan.Table{Name: q.Table, Schema: src.declaration()}, func(where sql.Expr, scope expr.Scope) error {
 		return checkBoolean(env, where, scope)
 	})

@@ -70,10 +70,13 @@ func (e *Engine) slicesFor(groups []id.Group) int {
 	return max(1, min(e.cpu.Slots()/len(groups), tables/minSliceTables, route.MaxSlices))
 }
 
+// legacyTypes returns expr.Env.LegacyTypes for a new statement.
+func (e *Engine) legacyTypes() bool { return !e.cluster.View().Level.Has(level.Second) }
+
 func (s *selection) pageRequest(fragment *sql.Select) route.PageRequest {
 	return route.PageRequest{
 		Fragment: fragment, Time: s.env.Time, User: s.env.User, Database: s.env.Database,
-		Duration: min(s.config.PageDuration, s.config.MaxWait/8), Slices: 1,
+		Duration: min(s.config.PageDuration, s.config.MaxWait/8), Slices: 1, LegacyTypes: s.env.LegacyTypes,
 	}
 }
 
@@ -207,6 +210,7 @@ func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, 
 	planMemory := m.Fork(ctx)
 	defer planMemory.Release()
 	env := &expr.Env{Time: r.Time, User: r.User, Database: r.Database, Memory: planMemory, Cancelled: exec.CancelCheck(ctx)}
+	env.LegacyTypes = r.LegacyTypes
 	if r.Fragment.From.Table.Database == sql.InformationSchema {
 		p, err := catalogPage(ctx, m, v, env, r)
 		return p, causeOr(ctx, err)

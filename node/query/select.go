@@ -82,7 +82,7 @@ func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sq
 		result.memory = alloc.From(ctx, share)
 		s.env = expr.Env{
 			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database,
-			Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
+			Cancelled: exec.CancelCheck(ctx), Memory: result.memory, LegacyTypes: e.legacyTypes(),
 		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
 			return sql.Locate(err, text)

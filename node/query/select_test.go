@@ -282,6 +282,18 @@ func TestEmptyGroupsOnOtherHost(t *testing.T) {
 	}
 }
 
+// Until all hosts are upgraded, the coordinator and the leaders use the types of 0.1.0.
+func TestTypesFollowLevel(t *testing.T) {
+	s, e := newHostPair(t, 0, 1)
+	const tenth = "IFNULL(CAST(v + 0.1 AS FLOAT), 0)"
+	for l, want := range map[level.Level]int{level.First: 0, level.Second: 2} {
+		s.view.Level = l
+		if got := run(t, e, "SELECT "+tenth+" FROM st WHERE "+tenth+" = 0.1"); len(got) != want {
+			t.Errorf("level %d: got %q, want %d rows", l, got, want)
+		}
+	}
+}
+
 // A short query must not do much work between two checks of its memory and its cancellation.
 func TestWorkBetweenChecksIsBounded(t *testing.T) {
 	const rows = "(SELECT _irowts ts, INTERP(v) v FROM (SELECT CAST(0 AS TIMESTAMP) ts, 1 v) RANGE(0, 4000) EVERY(1a) FILL(PREV))"

@@ -71,6 +71,8 @@ const (
 type PageRequest struct {
 	Fragment *sql.Select // reads one table; its name includes the database
 	Groups   Groups
+	// LegacyTypes is that of the query's expr.Env. It is encoded as version 1, even if the level has risen since.
+	LegacyTypes bool
 	// Time, User and Database are those of the session, for functions such as NOW() and DATABASE().
 	Time           sql.TimeContext
 	User, Database string
@@ -110,7 +112,7 @@ func (r *PageRequest) Encode(l level.Level) []byte {
 		b = binary.AppendUvarint(b, n)
 	}
 	b = appendPosition(b, r.After)
-	if !l.Has(level.Second) {
+	if r.LegacyTypes || !l.Has(level.Second) {
 		return b
 	}
 	b[0] = pageVersion2
@@ -145,6 +147,7 @@ func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
 	q.Time.Now = time.Unix(0, int64(r.Uint64()))
 	q.Schema, q.Bytes, q.Duration = r.UpTo(math.MaxUint64), int(r.UpTo(MaxPageBytes)), time.Duration(r.UpTo(math.MaxInt64))
 	q.Slice, q.Slices, q.After = int(r.UpTo(MaxSlices)), int(r.UpTo(MaxSlices)), r.optionalPosition()
+	q.LegacyTypes = version == pageVersion1
 	if version == pageVersion2 {
 		q.Groups = Groups(r.UpTo(uint64(GroupsOfTables)))
 		q.Horizon = r.UpTo(math.MaxUint64)

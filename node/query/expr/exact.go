@@ -128,9 +128,9 @@ func (a Alternative) fits(t sql.Type) bool {
 
 // NarrowType refines common, the CommonType of the alternatives: a constant that fits does not turn
 // a BIGINT UNSIGNED or a FLOAT into a DOUBLE.
-func NarrowType(common sql.Column, alternatives []Alternative) sql.Column {
+func (env *Env) NarrowType(common sql.Column, alternatives []Alternative) sql.Column {
 	i := slices.IndexFunc(alternatives, func(a Alternative) bool { return a.Type == sql.TypeUBigInt || a.Type == sql.TypeFloat })
-	if i < 0 || common.Type != sql.TypeDouble {
+	if i < 0 || common.Type != sql.TypeDouble || env.LegacyTypes {
 		return common
 	}
 	t := alternatives[i].Type

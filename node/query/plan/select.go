@@ -254,7 +254,7 @@ func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 		}
 		queries = append(queries, r)
 	}
-	narrowColumns(columns, queries)
+	p.narrowColumns(columns, queries)
 	t := unionRowTime(queries)
 	if t.hiddenTime {
 		columns = append(columns, queries[0].columns[t.time])
@@ -293,8 +293,8 @@ func commonColumns(columns, next []sql.Column) ([]sql.Column, error) {
 	return columns, nil
 }
 
-// narrowColumns applies expr.NarrowType to each column of a UNION.
-func narrowColumns(columns []sql.Column, queries []*relation) {
+// narrowColumns applies expr.Env.NarrowType to each column of a UNION.
+func (p *planner) narrowColumns(columns []sql.Column, queries []*relation) {
 	alternatives := make([]expr.Alternative, len(queries))
 	for i := range columns {
 		for j, r := range queries {
@@ -303,6 +303,6 @@ func narrowColumns(columns []sql.Column, queries []*relation) {
 				alternatives[j].Constant = l.Value
 			}
 		}
-		columns[i] = expr.NarrowType(columns[i], alternatives)
+		columns[i] = p.env.NarrowType(columns[i], alternatives)
 	}
 }
