@@ -136,6 +136,7 @@ func (n *Node) buildHost() (err error) {
 		Stale:            n.lineages.Stale,
 		Hints:            n.gossip,
 		Now:              n.clockGuard.Now,
+		ClockSkew:        n.clock.Skew,
 		FillReport:       n.fillReport,
 		Notified:         n.notifier.Notified,
 		Labels:           labels,

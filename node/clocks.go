@@ -12,18 +12,19 @@ import (
 // built from the current metadata for each round of polling.
 
 // hostClocks returns the clocks of the other data hosts that have joined.
-func (n *Node) hostClocks() (list []clock.Remote) {
+func (n *Node) hostClocks() clock.Remotes {
+	clocks := clock.Remotes{}
 	for _, d := range n.host.View().CurrentDnodes() {
 		if !d.UUID.IsZero() && d.UUID != n.host.Self() {
-			list = append(list, func(ctx context.Context) ([]byte, error) { return n.net.Call(ctx, d.UUID, peer.CallClock, nil) })
+			clocks[d.ID] = func(ctx context.Context) ([]byte, error) { return n.net.Call(ctx, d.UUID, peer.CallClock, nil) }
 		}
 	}
-	return list
+	return clocks
 }
 
 // arbitratorClock returns the arbitrator's clock, or nothing if the cluster has no arbitrator. It
 // calls by address, because a host is not always connected to the arbitrator.
-func (n *Node) arbitratorClock() []clock.Remote {
+func (n *Node) arbitratorClock() clock.Remotes {
 	view := n.host.View()
 	at := view.Arbitrator.EndPoint
 	if view.Index == 0 { // the first start
@@ -32,7 +33,7 @@ func (n *Node) arbitratorClock() []clock.Remote {
 	if at == "" {
 		return nil
 	}
-	return []clock.Remote{func(ctx context.Context) ([]byte, error) {
+	return clock.Remotes{0: func(ctx context.Context) ([]byte, error) {
 		return n.net.CallAddr(ctx, at, n.config.Secrets.Enrol, peer.CallClock, nil)
 	}}
 }

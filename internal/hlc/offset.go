@@ -26,15 +26,15 @@ const (
 // A Reading bounds the Offset of a remote clock, as measured by one round trip.
 type Reading struct{ Least, Most Offset }
 
-// nearest returns the value in r that is closest to own, so that a slow response is not mistaken
+// Nearest returns the value in r that is closest to own, so that a slow response is not mistaken
 // for clock skew.
-func (r Reading) nearest(own Offset) Offset { return min(max(own, r.Least), r.Most) }
+func (r Reading) Nearest(own Offset) Offset { return min(max(own, r.Least), r.Most) }
 
 // Confirmed reports whether at least half of the other clocks, and at least one, agree with own.
 func Confirmed(own Offset, others []Reading) bool {
 	agree := 0
 	for _, r := range others {
-		if (r.nearest(own) - own).Abs() <= tolerance {
+		if (r.Nearest(own) - own).Abs() <= tolerance {
 			agree++
 		}
 	}
@@ -68,7 +68,7 @@ func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median
 	}
 	// Two clocks have no majority. The other one wins only if it alone agrees with the last median.
 	if len(others) == 1 {
-		other := others[0].nearest(m.offset)
+		other := others[0].Nearest(m.offset)
 		onlyOwnJumped := m.Correction(own) != 0 && m.Correction(other) == 0
 		if onlyOwnJumped {
 			return Median{known: true, offset: other}
@@ -77,7 +77,7 @@ func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median
 	}
 	votes := []Offset{own}
 	for _, r := range others {
-		votes = append(votes, r.nearest(own))
+		votes = append(votes, r.Nearest(own))
 	}
 	if len(votes)%2 == 0 { // the previous median breaks a tie
 		votes = append(votes, m.offset)
@@ -130,7 +130,7 @@ func (g Guard) Trusted() Offset { return g.trusted }
 // An unconfirmed step back is not trusted. If a clock is set back by a day and later corrected, the
 // correction therefore does not count as a jump.
 func (g Guard) Step(now Offset, others []Reading) Guard {
-	confirms := func(r Reading) bool { return (r.nearest(now) - now).Abs() <= confirmWithin }
+	confirms := func(r Reading) bool { return (r.Nearest(now) - now).Abs() <= confirmWithin }
 	smallStepAhead := now > g.trusted && g.Excess(now) == 0
 	if !g.known || slices.ContainsFunc(others, confirms) || smallStepAhead {
 		return Trusting(now)

@@ -53,7 +53,7 @@ type Report struct {
 	SpareSecret uint32  `json:",omitempty"`
 	// History holds the leader changes that the host has observed and that its View lacks.
 	History consensus.History `json:",omitzero"`
-	// Clock is the host's wall clock time when it made the report.
+	// Clock is the host's wall clock time when it made the report. Only release 0.1.0 reads it.
 	Clock time.Time
 	// Findings are local problems that only the host itself can detect.
 	Findings []alarm.Finding `json:"Found,omitempty"`

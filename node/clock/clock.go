@@ -3,6 +3,7 @@ package clock
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
@@ -30,6 +32,12 @@ const (
 // Remote reads the clock of another machine with peer.CallClock.
 type Remote func(context.Context) ([]byte, error)
 
+// Remotes holds clocks by dnode. The arbitrator has the key zero.
+type Remotes map[id.Host]Remote
+
+// readings holds the results of polling Remotes.
+type readings map[id.Host]hlc.Reading
+
 // Clock is the median of the wall clocks of this host, the other hosts and the arbitrator. HLC
 // timestamps follow it through a Guard. Elections, commits and the order within a log do not
 // depend on it.
@@ -38,13 +46,14 @@ type Remote func(context.Context) ([]byte, error)
 // process's monotonic clock. The correction is the amount that Now adds to the local wall clock.
 type Clock struct {
 	wall       func() time.Time
-	hosts      func() []Remote
-	arbitrator func() []Remote // returns at most one
+	hosts      func() Remotes
+	arbitrator func() Remotes // returns at most one
 	log        *slog.Logger
 	start      time.Time                                     // zero point of the monotonic time
 	onStep     func(median hlc.Offset, others []hlc.Reading) // called by Run before it publishes a median
 
 	median         atomic.Pointer[hlc.Median] // nil until settled
+	lastReadings   atomic.Pointer[readings]   // of each host, however old; written by pollHosts
 	settled        chan struct{}              // closed once there is a median
 	needArbitrator atomic.Bool                // the other hosts do not confirm this clock, so ask the arbitrator
 	correcting     bool                       // the last log message said that a correction applies; owned by Run
@@ -52,11 +61,13 @@ type Clock struct {
 
 // New returns a Clock. wall reads the local wall clock. hosts and arbitrator return the remote
 // clocks to poll in each round. Now blocks until Run has started.
-func New(wall func() time.Time, hosts, arbitrator func() []Remote, log *slog.Logger) *Clock {
-	return &Clock{
+func New(wall func() time.Time, hosts, arbitrator func() Remotes, log *slog.Logger) *Clock {
+	c := &Clock{
 		wall: wall, hosts: hosts, arbitrator: arbitrator, log: log, start: time.Now(), settled: make(chan struct{}),
 		onStep: func(hlc.Offset, []hlc.Reading) {},
 	}
+	c.lastReadings.Store(&readings{})
+	return c
 }
 
 // Now returns the median time. It blocks until the first median is known, at most for the first
@@ -67,6 +78,17 @@ func (c *Clock) Now() time.Time {
 	}
 	now, own := c.readLocal()
 	return now.Add(c.median.Load().Correction(own))
+}
+
+// Skew returns the wall clock of another host minus the local one, or zero if it was never read. It is
+// the smallest difference that the last round trip allows, so a slow link does not look like skew.
+func (c *Clock) Skew(host id.Host) time.Duration {
+	r, ok := (*c.lastReadings.Load())[host]
+	if !ok {
+		return 0
+	}
+	_, own := c.readLocal()
+	return r.Nearest(own) - own
 }
 
 func (c *Clock) readLocal() (time.Time, hlc.Offset) {
@@ -135,7 +157,9 @@ func (c *Clock) step(others []hlc.Reading, elapsed time.Duration) {
 
 func (c *Clock) pollHosts(ctx context.Context, out chan<- []hlc.Reading) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
-		c.poll(ctx, c.hosts(), out)
+		last := maps.Clone(*c.lastReadings.Load())
+		maps.Copy(last, c.poll(ctx, c.hosts(), out))
+		c.lastReadings.Store(&last)
 		pause = hostClockInterval
 		if c.median.Load() == nil {
 			pause = initialClockInterval
@@ -147,7 +171,7 @@ func (c *Clock) pollHosts(ctx context.Context, out chan<- []hlc.Reading) {
 // because the reading would not change the median.
 func (c *Clock) pollArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = arbitratorClockInterval {
-		var clocks []Remote
+		var clocks Remotes
 		if c.needArbitrator.Load() {
 			clocks = c.arbitrator()
 		}
@@ -155,25 +179,29 @@ func (c *Clock) pollArbitrator(ctx context.Context, out chan<- []hlc.Reading) {
 	}
 }
 
-// poll reads the given clocks in parallel and sends the successful readings to out.
-func (c *Clock) poll(ctx context.Context, clocks []Remote, out chan<- []hlc.Reading) {
+// poll reads the given clocks in parallel. It sends the successful readings to out, and returns them.
+func (c *Clock) poll(ctx context.Context, clocks Remotes, out chan<- []hlc.Reading) readings {
 	round, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	readings := make([][]hlc.Reading, len(clocks))
+	var mu sync.Mutex // guards found
+	found := readings{}
 	var all sync.WaitGroup
-	for i, call := range clocks {
+	for host, call := range clocks {
 		all.Go(func() {
 			sent := time.Since(c.start)
 			answer, err := call(round)
 			if remote, parseErr := peer.ParseClock(answer); err == nil && parseErr == nil { // otherwise it is left out
+				mu.Lock()
+				defer mu.Unlock()
 				// The clock was read between the request and the response, which bounds its offset.
-				readings[i] = []hlc.Reading{{Least: remote - time.Since(c.start), Most: remote - sent}}
+				found[host] = hlc.Reading{Least: remote - time.Since(c.start), Most: remote - sent}
 			}
 		})
 	}
 	all.Wait()
 	select {
-	case out <- slices.Concat(readings...):
+	case out <- slices.Collect(maps.Values(found)):
 	case <-ctx.Done():
 	}
+	return found
 }

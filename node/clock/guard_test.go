@@ -15,9 +15,9 @@ import (
 )
 
 // runGuard runs a guard whose wall clock is off by offset, and stops it when check returns.
-func runGuard(t *testing.T, dir string, offset time.Duration, others []Remote, check func(*Guard)) {
+func runGuard(t *testing.T, dir string, offset time.Duration, others Remotes, check func(*Guard)) {
 	log := slog.New(slog.DiscardHandler)
-	c := New(func() time.Time { return time.Now().Add(offset) }, func() []Remote { return nil }, func() []Remote { return others }, log)
+	c := New(func() time.Time { return time.Now().Add(offset) }, func() Remotes { return nil }, func() Remotes { return others }, log)
 	g := NewGuard(c, dir, log)
 	g.timesyncPath = filepath.Join(dir, "synchronized")
 	ctx, stop := context.WithCancel(t.Context())
@@ -36,10 +36,10 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 	const weekend = 60 * time.Hour
 	correct := func(ctx context.Context) ([]byte, error) { return peer.AnswerClock(ctx, peer.Remote{}, nil) }
 	for name, c := range map[string]struct {
-		others  []Remote
+		others  Remotes
 		confirm func(*Guard)
 	}{
-		"arbitrator": {others: []Remote{correct}, confirm: func(*Guard) {}},
+		"arbitrator": {others: Remotes{0: correct}, confirm: func(*Guard) {}},
 		"operator":   {confirm: func(g *Guard) { mustTrust(t, g) }},
 		"pipe":       {confirm: func(g *Guard) { g.Observe(time.Now()) }},
 		"time service": {confirm: func(g *Guard) {

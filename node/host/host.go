@@ -55,6 +55,8 @@ type Config struct {
 	// Stale returns why a directory is rejected as stale (R42), or nil if it is not. It is usually
 	// record.Lineages.Stale. If the field is nil, no directory counts as stale.
 	Stale func(u id.UUID) error
+	// ClockSkew, if not nil, returns the clock of another host minus this host's. See clock.Clock.Skew.
+	ClockSkew func(id.Host) time.Duration
 	// FillReport sets the fields of a report that describe the machine: its disk, DiskPressure,
 	// Quota, Scrub, Findings and the last fields of Health. It must not block. If it is nil, they stay zero.
 	FillReport func(r *plan.Report)

@@ -33,7 +33,7 @@ func (h *Host) Overview() status.Overview {
 		Self: h.Dnode(), Directory: h.Self(), OwnReport: h.Report, LocalStatus: h.groups.Status,
 		Master: h.mnodeLeader(now, v), NoMaster: h.noMaster(now), Reports: h.lastReports(now), ArbitratorAge: h.arbitratorAge(now),
 		Links: h.net.Links(), ForeignHosts: h.foreignHosts.values(), Claims: h.claims.values(),
-		Stale: h.isStale, Gone: h.goneReason, Probed: h.probeResult,
+		Stale: h.isStale, Gone: h.goneReason, Probed: h.probeResult, ClockSkew: h.cfg.ClockSkew,
 	}
 	in.Problems, in.Tasks = h.problemsAndTasks()
 	if last, _ := h.record.Recovery(); last.Done {

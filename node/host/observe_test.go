@@ -26,9 +26,8 @@ func TestAgeOfATask(t *testing.T) {
 	}
 }
 
-// A host shows the findings that the other host reports about itself. Equal clocks show no skew,
-// regardless of the age of the report.
-func TestReportsCarryFindingsAndClock(t *testing.T) {
+// A host shows the findings that the other host reports about itself.
+func TestReportsCarryFindings(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
 		b.kill()
@@ -54,16 +53,6 @@ func TestReportsCarryFindingsAndClock(t *testing.T) {
 		tc.waitFor("a shows that b's disk is full", shown)
 		isFull.Store(false)
 		tc.waitFor("a no longer shows the finding", func() bool { return !shown() })
-		for range 20 {
-			time.Sleep(100 * time.Millisecond)
-			for _, h := range []*testHost{a, b} {
-				for _, d := range h.Overview().Dnodes {
-					if max(d.ClockOffset, -d.ClockOffset) > 20*time.Millisecond {
-						t.Errorf("dnode %d's clock is shown as %v ahead, but the clocks are equal", d.ID, d.ClockOffset)
-					}
-				}
-			}
-		}
 	})
 }
 

@@ -110,9 +110,8 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		}
 		host.online, host.unready = e.assess(in.Interval)
 		host.stale = e.stale
-		if clock := host.report.Clock; host.ready() && !clock.IsZero() {
-			// The time in its report plus the age of the report is what its clock shows now.
-			host.clockOffset = clock.Add(host.age).Sub(in.Now)
+		if host.ready() && in.ClockSkew != nil {
+			host.clockOffset = in.ClockSkew(d.ID)
 		}
 		if d.ID == in.Self {
 			host = hostStatus{report: in.OwnReport(), hasReport: true, online: true, unready: in.OwnUnready}

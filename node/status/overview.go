@@ -70,7 +70,7 @@ type DnodeRow struct {
 	Connected         bool            // it is this host, or is connected to it
 	ReachesArbitrator bool            // it is connected to the arbitrator, and its probes there have not failed
 	Health            core.HostHealth // zero unless it is online
-	ClockOffset       time.Duration   // its clock minus this host's, from its report; zero for this host
+	ClockOffset       time.Duration   // its clock minus this host's; zero for this host
 	Findings          []alarm.Finding // the problems that it reports about itself
 	Scrub             plan.Scrub      // the state of its background check of stored checksums
 	Age               time.Duration   // age of the information; negative if there is none
@@ -167,6 +167,8 @@ type Inputs struct {
 	Stale func(id.UUID) bool
 	// Gone returns why a host appears to have gone after lastContact, or "".
 	Gone func(u id.UUID, lastContact time.Time) string
+	// ClockSkew, if not nil, returns the clock of another host minus this host's. See clock.Clock.Skew.
+	ClockSkew func(id.Host) time.Duration
 	// Probed returns the problem that a call to a disconnected dnode's endpoint found, or zero.
 	Probed func(meta.Dnode) plan.Unready
 }

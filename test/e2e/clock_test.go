@@ -211,3 +211,17 @@ func TestLineTimeAfterOutage(t *testing.T) {
 	checkCells(t, c, "SELECT v FROM d.tank WHERE _ts < NOW - 1d", "1")
 	checkCells(t, c, "SELECT v FROM d.tank WHERE _ts BETWEEN NOW - 1h AND NOW", "2")
 }
+
+// One host sees a clock that is behind, and the other one a clock that is ahead.
+func TestClockSkewAlarm(t *testing.T) {
+	t.Parallel()
+	_, a, b, _ := startPairWithTable(t)
+	bootWithClock(t, b, -time.Minute)
+	for _, host := range []*process{a, b} {
+		c := dial(t, host)
+		await(t, "CLOCK_SKEW is raised", func() bool {
+			s, err := c.Status(t.Context(), host.HTTP)
+			return err == nil && slices.ContainsFunc(s.Alarms, func(x client.Alarm) bool { return x.Code == "CLOCK_SKEW" })
+		})
+	}
+}
