@@ -131,6 +131,7 @@ type Link struct {
 	Silent   bool    // Beats is connected, but received nothing in the last keep-alive interval
 	Secret   uint32  // version of the secret that both sides proved on Beats
 	Version  string  // Config.Version of a connected host, as one printable line; set only on an arbitrator
+	Dialled  string  // the element of Peer.Addrs at which the last connection was made, if any
 	Err      string  // error of the last attempt, while the link is down
 	Cause    error   // the same error, for errors.Is
 	Answered id.UUID // the unexpected directory that answered at the address, if any

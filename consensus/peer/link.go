@@ -60,6 +60,7 @@ type link struct {
 	// Guarded by Net.mu.
 	peer           *Peer              // nil if this side does not dial
 	remote         Remote             // from the last handshake
+	dialled        string             // the address of that connection; empty if the peer dialled
 	conns          [3]*conn           // the current Beats, Bulk and calls connections; nil if absent
 	served         map[*conn]struct{} // conns, and replaced connections that have not ended yet
 	lost           *conn              // the Beats connection that ended, until run has seen it
@@ -82,6 +83,9 @@ func (l *link) statusLocked() Link {
 	s := Link{Remote: l.remote, State: l.state, Cause: l.dialErr, Answered: l.answered, Sent: l.sent, Received: l.received}
 	if l.dialErr != nil {
 		s.Err = l.dialErr.Error()
+	}
+	if l.peer != nil && slices.Contains(l.peer.Addrs, l.dialled) {
+		s.Dialled = l.dialled
 	}
 	s.Remote.Cluster, s.Remote.UUID = l.key.cluster, l.key.uuid
 	for class, c := range l.conns {

@@ -51,6 +51,7 @@ func (n *Net) register(c *conn) bool {
 		l.lost, l.lostErr = nil, nil // the arbitrator closed the connection that c replaces; the link was not lost
 	}
 	l.conns[c.class], l.remote = c, c.remote
+	l.dialled = c.addr
 	if c.class == Beats {
 		dialledArbitrator := !c.accepted() && c.arbitrator
 		provedPreviousSecret := c.secretVersion != self.SecretVersion

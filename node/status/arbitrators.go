@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -52,6 +53,27 @@ func (in *Inputs) arbitratorRows(active *DnodeRow, hosts map[id.Host]hostStatus)
 		}
 	}
 	return rows
+}
+
+// withMovedArbitrators returns v, or a copy with the addresses at which this host has reached the
+// arbitrator and its spare. The metadata adopts a configured address only once all hosts report it.
+func withMovedArbitrators(v *meta.View, links []peer.Link) *meta.View {
+	arb, spare := v.Arbitrator, v.Spare
+	for _, l := range links {
+		switch {
+		case l.Dialled == "":
+		case l.Remote.UUID == arb.UUID:
+			arb.EndPoint = l.Dialled
+		case l.Remote.UUID == spare.UUID:
+			spare.EndPoint = l.Dialled
+		}
+	}
+	if arb.EndPoint == v.Arbitrator.EndPoint && spare.EndPoint == v.Spare.EndPoint {
+		return v
+	}
+	moved := *v
+	moved.Arbitrator, moved.Spare = arb, spare
+	return &moved
 }
 
 // newArbitratorRow returns the row of directory u, which is ready if any host is connected to it.

@@ -174,7 +174,9 @@ type Inputs struct {
 }
 
 // Build returns the cluster's status as seen from the host that supplied in.
+// It replaces in.View if an arbitrator has moved.
 func Build(in *Inputs) Overview {
+	in.View = withMovedArbitrators(in.View, in.Links)
 	v, hosts, links := in.View, in.hostStatuses(), NewLinks(in.Links)
 	o := Overview{View: v, Self: in.Self, Master: in.Master, ForeignHosts: in.ForeignHosts, Claims: in.Claims}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)

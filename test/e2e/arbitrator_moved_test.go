@@ -25,6 +25,9 @@ func TestArbitratorMoved(t *testing.T) {
 	awaitServing(t, a.Start())
 	insertRows(t, c, 1, 2)
 	await(t, "the arbitrator is ready", func() bool { return columnHasOnly(t, c, "SHOW ARBITRATORS", "status", "ready") })
+	if !columnHasOnly(t, c, "SHOW ARBITRATORS", "end_point", moved.Peer) {
+		t.Error("the status does not show the new address")
+	}
 
 	a.StopWith(syscall.SIGTERM)
 	if code, out := runTnode(t, "recover", "-c", a.Conf, "--yes-i-accept-the-loss"); code != 0 {
