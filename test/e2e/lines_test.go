@@ -10,9 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/load"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
@@ -181,19 +180,7 @@ func TestLinesThroughHostWithFastClock(t *testing.T) {
 	checkCells(t, dial(t, pair.Hosts[master]), "SELECT v, w FROM d.m", "2 3") // one millisecond, so one row
 }
 
-// remoteSeries returns a remote write request with one sample. labels alternates names and values.
-func remoteSeries(at time.Time, bits uint64, labels ...string) string {
-	field := func(number protowire.Number, value string) string {
-		return string(protowire.AppendString(protowire.AppendTag(nil, number, protowire.BytesType), value))
-	}
-	var series string
-	for ; len(labels) > 0; labels = labels[2:] {
-		series += field(1, field(1, labels[0])+field(2, labels[1]))
-	}
-	sample := protowire.AppendFixed64(protowire.AppendTag(nil, 1, protowire.Fixed64Type), bits)
-	sample = protowire.AppendVarint(protowire.AppendTag(sample, 2, protowire.VarintType), uint64(at.UnixMilli()))
-	return field(1, series+field(2, string(sample))+field(3, "")) // with an exemplar
-}
+var remoteSeries = load.RemoteSampleWithExemplar
 
 func TestRemoteWrite(t *testing.T) {
 	t.Parallel()

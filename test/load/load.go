@@ -1,5 +1,5 @@
 // Package load writes rows to a cluster in the background of a test, and verifies that all
-// acknowledged rows are stored.
+// acknowledged rows are stored. It also has the requests of collectors.
 package load
 
 import (
