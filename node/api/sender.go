@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -74,9 +75,17 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	if err == nil || schemaless.IsRejection(err) {
 		return err
 	}
+	missing := errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase})
+	if missing && !existsOrInTrash(s.metadata.View(), database) {
+		err = fmt.Errorf("%w: %q; create it, or correct the name", errNoDatabase, database)
+	}
 	key := session.Sender(database)
 	switch status := statusOf(err); {
 	case !authenticated && !s.table.Has(key): // a stranger must not raise an alarm or fill the list
+	case errors.Is(err, errNoDatabase):
+		s.table.Discarded(key, 1, "whole batch: "+err.Error())
+	case missing: // the sender keeps the batch, but only an operator can end its retries
+		s.table.Refused(key, err.Error())
 	case status >= http.StatusInternalServerError:
 		s.table.Deferred(key, err.Error())
 	case status == http.StatusNotFound: // Telegraf creates the database and retries
@@ -85,6 +94,14 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 		s.table.Discarded(key, 1, "whole batch: "+err.Error())
 	}
 	return err
+}
+
+// errNoDatabase is permanent. A database in the trash gets 503 instead, so that UNDROP leaves no gap.
+var errNoDatabase = errors.New("database not found")
+
+func existsOrInTrash(v *meta.View, database string) bool {
+	_, exists := v.Database(database)
+	return exists || slices.ContainsFunc(v.Trash, func(t meta.TrashedDatabase) bool { return t.Name == database })
 }
 
 // confirmDenial returns err, or a temporary error if err denies access by accounts that may be outdated.
@@ -169,6 +186,8 @@ func SenderStatus(err error) int {
 		return http.StatusUnauthorized
 	case f.Code == access.CodeDenied:
 		return http.StatusForbidden
+	case errors.Is(err, errNoDatabase):
+		return http.StatusNotFound
 	case errors.Is(err, ErrBodyTooLong):
 		return http.StatusRequestEntityTooLarge
 	case errors.Is(err, ErrBody), schemaless.IsRejection(err):

@@ -84,7 +84,7 @@ func TestLineProtocol(t *testing.T) {
 	hosts, c := cluster.Hosts, cluster.Client
 	a, create := hosts[0], "/query?q="+url.QueryEscape(`CREATE DATABASE "d"`)
 	checkPost(t, a, "/write?db=d", "m v=1", 404, "database not found")
-	checkPost(t, a, "/api/v2/write?bucket=d", "m v=1", 503, "")
+	checkPost(t, a, "/api/v2/write?bucket=d", "m v=1", 404, "database not found")
 	checkPost(t, a, create, "", 200, `{"results":[{"statement_id":0}]}`)
 	checkPost(t, a, "/influxdb/v1/query", "q=show+databases", 200, `[["d"]]`)
 	checkPost(t, a, "/rest/sql", "SHOW CREATE DATABASE d", 200, "REPLICA 2")
@@ -187,7 +187,7 @@ func TestRemoteWrite(t *testing.T) {
 	const path, stale = "/prometheus/v1/remote_write/d", 0x7ff0000000000002
 	h, c := startSingle(t)
 	one, at := math.Float64bits(1), linesTime
-	checkPost(t, h, path, "", 503, "Database not exist")
+	checkPost(t, h, path, "", 404, "database not found")
 	checkPost(t, h, path+".x", "", 400, "name of a database")
 	query(t, c, "CREATE DATABASE d PRECISION 'us'")
 	checkPost(t, h, path, "\x1a\x00", 204, "") // only metadata

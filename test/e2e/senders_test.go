@@ -75,3 +75,23 @@ func TestDiscardedSamplesRaiseAlarm(t *testing.T) {
 		return !strings.Contains(activeAlarms(t, onB), "NO_DATA")
 	})
 }
+
+// A sender must repeat a batch only while UNDROP can bring its database back.
+func TestWriteToMissingDatabase(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	checkStatus := func(want int) {
+		t.Helper()
+		checkPost(t, h, "/api/v2/write?bucket=d", "m v=1", want, "")
+		checkPost(t, h, "/prometheus/v1/remote_write/d", remoteSeries(linesTime, 0, "a", "1"), want, "")
+	}
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	query(t, c, "DROP DATABASE d")
+	checkStatus(http.StatusServiceUnavailable)
+	if !columnHasOnly(t, c, "SHOW SENDERS", "rejected", "2") {
+		t.Errorf("the refusals do not count towards an alarm: %v", query(t, c, "SHOW SENDERS"))
+	}
+	query(t, c, "PURGE DATABASE d")
+	checkStatus(http.StatusNotFound)
+	await(t, "the alarm is raised", func() bool { return strings.Contains(activeAlarms(t, c), "SAMPLES_DISCARDED a missing") })
+}
