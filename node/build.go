@@ -232,7 +232,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	}, n.log)
 	statements := newTimedRunner(n.history, n.engine)
 	points := schemaless.New(schemaless.Config{
-		Engine: n.engine, View: n.host.View, Observe: statements.observeBatch,
+		Engine: n.engine, View: n.host.View, Observe: statements.observeBatch, CatalogBytes: n.disk.Stores().RecordMemory,
 		MemoryBytes: memory, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
 	}, n.log)
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{

@@ -3,6 +3,7 @@ package schemaless
 import (
 	"fmt"
 	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,20 +12,33 @@ import (
 
 func TestKnownSeriesDoesNotAllocate(t *testing.T) {
 	key, fields := []byte("m,k=v"), []Field{{Key: []byte("s"), Type: sql.TypeVarchar, Text: []byte("text")}}
-	b := &Batch{w: &Writer{known: seriesCache{byKey: map[string]*series{}}}, chunk: chunkPool.Get().(*chunk), chunkBytes: maxChunkBytes}
-	b.w.known.put(&series{key: string(key)})
+	b := &Batch{w: &Writer{known: seriesCache{byKey: map[string]*series{string(key): {key: string(key)}}}}, chunk: chunkPool.Get().(*chunk), chunkBytes: maxChunkBytes}
 	if n := testing.AllocsPerRun(1000, func() { b.SetSeries(key); b.Add(1, 1, time.Second, fields) }); n > 0 || b.rejected.Count > 0 {
 		t.Errorf("got %v allocations for each point, and %v", n, b.rejected)
 	}
 }
 
 func TestSeriesCacheIsBounded(t *testing.T) {
-	c := seriesCache{byKey: map[string]*series{}, freeBytes: 10 * int64((&series{key: "00"}).bytes())}
+	c := seriesCache{byKey: map[string]*series{}, catalogBytes: func() int64 { return 0 }, maxBytes: 10 * int64((&series{key: "00"}).bytes())}
 	for i := range 100 {
 		c.put(&series{key: fmt.Sprintf("%02d", i)})
 	}
 	if len(c.byKey) != 10 || c.get(nil, []byte("99")) == nil || c.get(&Protocol{}, []byte("99")) != nil {
 		t.Errorf("got %v, want 10 series of one protocol, including the last", c.byKey)
+	}
+}
+
+func TestSeriesCacheFollowsCatalog(t *testing.T) {
+	c := seriesCache{byKey: map[string]*series{}, maxBytes: math.MaxInt64}
+	name := strings.Repeat("x", 1<<20)
+	for _, megabytes := range []int{50, 20} {
+		c.catalogBytes = func() int64 { return int64(megabytes) << 20 }
+		for i := range 100 {
+			c.put(&series{key: fmt.Sprint(megabytes, i), exactName: name})
+		}
+		if len(c.byKey) != megabytes-1 {
+			t.Errorf("the cache has %d MiB beside a catalog of %d MiB", len(c.byKey), megabytes)
+		}
 	}
 }
 

@@ -99,10 +99,20 @@ func (s *series) bytes() int { return 192 + len(s.key) + len(s.exactName) + len(
 // seriesCache holds the series that this host has stored, in any database. An entry is only a hint
 // that the table exists. A full cache evicts random entries.
 type seriesCache struct {
-	mu        sync.RWMutex
-	byKey     map[string]*series
-	freeBytes int64
+	maxBytes     int64
+	catalogBytes func() int64
+
+	mu    sync.RWMutex
+	byKey map[string]*series
+	bytes int64
 }
+
+// minCacheBytes is for a host that forwards series, but stores few tables itself.
+const minCacheBytes = 16 << 20
+
+// limit follows the size of the catalog, so that expired series do not accumulate. A table is usually
+// about three times as large as its entry, which leaves room for the tables of other hosts.
+func (c *seriesCache) limit() int64 { return min(c.maxBytes, max(minCacheBytes, c.catalogBytes())) }
 
 // get returns the series of a key, or nil.
 func (c *seriesCache) get(p *Protocol, key []byte) *series {
@@ -120,12 +130,14 @@ func (c *seriesCache) put(s *series) {
 	if c.byKey[s.key] != nil {
 		return
 	}
-	c.freeBytes -= int64(s.bytes())
+	size := int64(s.bytes())
+	target := max(c.limit(), c.bytes-size) // shrink gradually, because readers wait for the lock
+	c.bytes += size
 	for key, other := range c.byKey {
-		if c.freeBytes >= 0 {
+		if c.bytes <= target {
 			break
 		}
-		c.freeBytes += int64(other.bytes())
+		c.bytes -= int64(other.bytes())
 		delete(c.byKey, key)
 	}
 	c.byKey[s.key] = s

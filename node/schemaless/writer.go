@@ -31,6 +31,8 @@ type Config struct {
 	View    func() *meta.View
 	Observe func(ctx context.Context, rows int64, took time.Duration, err error) // receives the result of each Write
 
+	CatalogBytes func() int64 // the memory of this host's tables; it must not block
+
 	MemoryBytes int64         // statementMemory; chunks may use a quarter as much, and the cache of series an eighth
 	MaxWait     time.Duration // bounds each wait for memory or for a leader
 	Replica     int           // the default of CREATE DATABASE
@@ -50,7 +52,7 @@ type Writer struct {
 func New(c Config, log *slog.Logger) *Writer {
 	return &Writer{
 		config: c, log: loglimit.New(log), chunks: memory.NewGate(c.MemoryBytes / 4),
-		known: seriesCache{freeBytes: c.MemoryBytes / 8, byKey: map[string]*series{}},
+		known: seriesCache{maxBytes: c.MemoryBytes / 8, catalogBytes: c.CatalogBytes, byKey: map[string]*series{}},
 		points: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "tnode_ingest_samples_total",
 			Help: "Lines and samples of completed requests: stored, rejected as invalid, or dropped as an unsupported kind.",
