@@ -16,8 +16,8 @@ import (
 type cluster struct{ *programs.Cluster }
 
 // newCluster starts a cluster with the programs in the directory version.
-func newCluster(t *testing.T, version string) *cluster {
-	c := &cluster{programs.NewCluster(t, 2)}
+func newCluster(t *testing.T, version string, config ...string) *cluster {
+	c := &cluster{programs.NewCluster(t, 2, config...)}
 	for _, p := range c.Processes() {
 		p.BinDir = version
 	}

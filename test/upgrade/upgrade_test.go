@@ -37,6 +37,7 @@ func TestRollingUpgrade(t *testing.T) {
 	before, now := buildPrevious(t), programs.Path("")
 	t.Run("arbitrator first", func(t *testing.T) { upgradeArbitratorFirst(t, before, now) })
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
+	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
 }
 
 // upgradeArbitratorFirst follows the guide. Each version leads the other for a while. A downgrade
@@ -130,14 +131,18 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 // sendLines writes to database d as a collector does, and expects a status.
 func (c *cluster) sendLines(h *programs.Process, lines string, want int) {
 	c.T.Helper()
-	programs.AwaitSeen(c.T, fmt.Sprintf("%.50s gets status %d", lines, want), func() (bool, string) {
-		response, err := http.Post("http://"+h.HTTP+"/write?db=d&precision=h&u=root&p=taosdata", "", strings.NewReader(lines))
-		if err != nil {
-			return false, err.Error()
-		}
-		response.Body.Close()
-		return response.StatusCode == want, response.Status
+	c.post(h, "/write?db=d&precision=h", lines, want)
+}
+
+// post repeats a request until it gets the wanted status, and returns the response.
+func (c *cluster) post(h *programs.Process, path, body string, want int) (answer string) {
+	c.T.Helper()
+	programs.AwaitSeen(c.T, fmt.Sprintf("%s with %.50q gets status %d", path, body, want), func() (bool, string) {
+		status, text, err := load.Post(c.T.Context(), h.HTTP, path, body)
+		answer = text
+		return err == nil && status == want, fmt.Sprintf("status %d, %s, %v", status, text, err)
 	})
+	return answer
 }
 
 // A step restarts one machine with the programs in the directory version.
