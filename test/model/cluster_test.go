@@ -22,6 +22,8 @@ type cluster struct {
 	wasSplit bool
 	backups  string    // directory of the series of incremental backups
 	backedUp *database // content at the last backup; nil before the first
+
+	backedUpSamples expectation // of the collector, at the last backup
 }
 
 // startCluster starts the processes, and waits until the cluster is healthy.
@@ -155,7 +157,7 @@ func (c *cluster) toolExits(want int, command string, args ...string) {
 	}
 }
 
-// lines returns the content of a database in the format of database.lines.
+// lines returns the content of a database in the format of database.lines, without the collector's tables.
 func (c *cluster) lines(database string) ([]string, error) {
 	tables, err := c.Client.Query(c.T.Context(), "SHOW "+database+".TABLES")
 	if err != nil {
@@ -164,6 +166,9 @@ func (c *cluster) lines(database string) ([]string, error) {
 	var lines []string
 	queries := map[string]string{"": "SELECT tbname, * FROM " + database + "." + superTable}
 	for _, name := range programs.Column(c.T, tables, "table_name") {
+		if isCollected(name) {
+			continue
+		}
 		lines = append(lines, "table "+name)
 		if slices.Contains(plainNames, name) {
 			queries[name] = "SELECT * FROM " + database + "." + name

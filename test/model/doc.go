@@ -12,6 +12,9 @@
 // layout "sites", the source of a one-way pipe has three hosts in two sites. In
 // "site-sink" the sink has them, and in "site-both" one end of two-way pipes.
 //
+// A collector writes changing series and fields during all steps. ledger_test.go
+// has its oracle. A seed fixes the steps and the batches, but not how they interleave.
+//
 // A new statement or feature joins the test as an entry in a table of steps.
 // Not covered: conflicting writes on two clusters (see test/sim/pipes), and
 // UNDROP of a super table or a database whose name is in use again.

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -58,6 +59,8 @@ func (r *run) join(remote *programs.Cluster, twoWay bool) {
 
 func (r *run) twoWay() bool { return r.owner != nil }
 
+func (r *run) ownsSchema() bool { return !r.twoWay() || r.owner == r.cluster }
+
 // connected reports whether there are pipes and they can deliver.
 func (r *run) connected() bool {
 	return r.remote != nil && !r.stopped && r.remote.serves() && !r.sinkIsBehind()
@@ -103,34 +106,45 @@ func (r *run) resumePipes() {
 	}
 }
 
-// settle ends any outage and waits until the pipes have nothing left to ship.
+// settle ends any outage and waits until the pipes have shipped all earlier steps.
 // Both clusters must then equal the model. Equal content alone would not show
-// that the pipes are idle: a DROP and its UNDROP may both be on their way.
+// that: a DROP and its UNDROP may both be on their way.
 func (r *run) settle() {
 	if r.remote == nil {
 		return
 	}
 	r.endOutage()
-	want, previous := r.db.lines(), ""
+	want := r.db.lines()
 	r.remote.await("d", want)
 	r.await("d", want)
-	// A delivery can give the reverse pipe something to ship, so two polls must agree.
-	programs.AwaitSeen(r.T, "the pipes have nothing left to ship", func() (bool, string) {
-		idle, seen := true, ""
-		for _, c := range r.sources {
-			streams := programs.Query(r.T, c.Client, "SHOW REPLICATION STREAMS")
-			idle = idle && len(streams.Data) > 0
-			for i := range streams.Data {
-				cell := func(column string) string { return streams.Text(i, streams.Index(column)) }
-				idle = idle && cell("status") == "RUNNING" && cell("diff") == "0"
-				seen += fmt.Sprintf("\n%s: %s at %s, diff %s %s", c.name, cell("status"), cell("latest"), cell("diff"), cell("note"))
-			}
-		}
-		idle, previous = idle && seen == previous, seen
-		return idle, seen
-	})
+	// A delivery can give the reverse pipe something to ship, so each pipe gets a second turn.
+	for _, c := range slices.Repeat(r.sources, 2) {
+		c.awaitShipped()
+	}
 	r.remote.check("d", want)
 	r.check("d", want)
+}
+
+// awaitShipped waits until every stream runs, and has passed what is now the end of its log.
+// The streams need not become idle, because the collector keeps writing.
+func (c *cluster) awaitShipped() {
+	ends := map[string]int64{} // by vgroup
+	programs.AwaitSeen(c.T, c.name+": the pipe ships its log", func() (bool, string) {
+		streams := programs.Query(c.T, c.Client, "SHOW REPLICATION STREAMS")
+		shipped := 0
+		for i, vgroup := range programs.Column(c.T, streams, "vgroup_id") {
+			latest, _ := streams.Int(i, streams.Index("latest"))
+			current, known := streams.Int(i, streams.Index("current"))
+			if !known || streams.Text(i, streams.Index("status")) != "RUNNING" {
+				continue
+			}
+			ends[vgroup] = cmp.Or(ends[vgroup], latest)
+			if current >= ends[vgroup] {
+				shipped++
+			}
+		}
+		return shipped > 0 && shipped == len(streams.Data), fmt.Sprint(streams.Data)
+	})
 }
 
 func (r *run) splitRemote() {

@@ -121,6 +121,8 @@ type run struct {
 	newest time.Time   // the latest timestamp in the pool
 	grace  bool        // see layout
 	wrong  *wrongClock // nil if all clocks are right
+
+	collector *collector
 }
 
 func runSteps(t *testing.T, l layout) {
@@ -130,11 +132,13 @@ func runSteps(t *testing.T, l layout) {
 	}
 	defer t.Logf("replay: go test ./test/model -run TestModel/%s -seed %d -steps %d", l.name, seed, count)
 	r := startRun(t, l, seed)
+	r.startCollector(seed)
 	var weighted []func(*run)
-	for _, s := range slices.Concat(commonSteps, l.steps) {
+	for _, s := range slices.Concat(commonSteps, collectorSteps, l.steps) {
 		weighted = append(weighted, slices.Repeat([]func(*run){s.do}, s.weight)...)
 	}
 	for range count {
+		r.collector.hurry()
 		pick(r, weighted)(r)
 		r.verify()
 	}
@@ -145,16 +149,21 @@ func runSteps(t *testing.T, l layout) {
 	r.restoreCopy()
 	r.checkTrash()
 	r.checkDiskUsage()
+	samples := r.collector.expect()
+	r.verifySamples()
 	// Killing each host in turn makes the queries read the other hosts' replicas.
 	for _, c := range r.clusters() {
 		for _, h := range c.Hosts {
 			c.restart()
 			c.kill(h)
 			c.check("d", r.db.lines())
+			r.checkSamples(c, "d", samples)
 		}
 	}
 	r.unblockWrites()
 	r.settle()
+	r.collector.awaitProgress()
+	r.verifySamples()
 }
 
 // startRun starts the clusters of a layout and creates the database d.
@@ -209,6 +218,7 @@ func (r *run) verify() {
 	if r.connected() {
 		r.remote.await("d", r.db.lines())
 	}
+	r.verifySamples()
 }
 
 func pick[T any](r *run, list []T) T { return list[r.IntN(len(list))] }
@@ -360,7 +370,7 @@ func (r *run) alterColumn() {
 
 // execAsOwner runs a statement that only the schema owner accepts, and reports whether it had an effect.
 func (r *run) execAsOwner(format string, args ...any) bool {
-	if r.twoWay() && r.owner != r.cluster {
+	if !r.ownsSchema() {
 		r.refuses("SCHEMA OWNER LOCAL", format, args...)
 		return false
 	}
@@ -471,6 +481,7 @@ func (r *run) undropSuperTableWithNameTaken() {
 // checkTrash fails the test unless SHOW DROPPED TABLES lists the trash of the model.
 func (r *run) checkTrash() {
 	got, want := slices.Sorted(maps.Keys(r.dropped())), slices.Sorted(maps.Keys(r.undroppable()))
+	got = slices.DeleteFunc(got, isCollected)
 	if r.twoWay() { // it also holds tables that were purged only on the other cluster
 		got = without(got, without(got, want))
 	}
@@ -532,10 +543,11 @@ func (r *run) dropAndUndropDatabase() {
 func (r *run) alterKeep() {
 	keep := pick(r, []int{10, 20, 3650})
 	r.settle()
-	for _, c := range r.clusters() {
-		c.exec("ALTER DATABASE d KEEP %d", keep)
-	}
 	r.db.oldest = r.newest.Add(-time.Duration(keep-1) * 24 * time.Hour).UnixMilli()
+	r.removeSamples(func(s sample) bool { return s.ts < r.db.oldest }, "ALTER DATABASE d KEEP %d", keep)
+	if r.remote != nil {
+		r.remote.exec("ALTER DATABASE d KEEP %d", keep)
+	}
 	if !r.grace {
 		for _, t := range r.db.tables {
 			r.db.delete(t, 0, r.db.oldest-1)
@@ -554,6 +566,9 @@ func (r *run) split() {
 }
 
 func (r *run) backup() {
+	if r.cluster == r.collector.home { // the other cluster may lag behind
+		r.backedUpSamples = r.collector.expect()
+	}
 	r.tool("backup", "--database", "d", "--keep", "2", r.backups)
 	r.backedUp = r.db.clone()
 }
@@ -565,6 +580,7 @@ func (r *run) restoreCopy() {
 	}
 	r.tool("restore", "--database", "d", "--as", "restored", r.backups)
 	r.check("restored", r.backedUp.lines())
+	r.checkSamples(r.cluster, "restored", r.backedUpSamples)
 	r.exec("DROP DATABASE restored")
 	if r.grace {
 		r.exec("PURGE DATABASE restored")

@@ -1,0 +1,148 @@
+package model
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// This file has the steps and checks for the collector's tables. A step that removes samples calls
+// removeSamples. A step that brings them back then calls ledger.undo or ledger.merge.
+
+var collectorSteps = []step{
+	{3, withSample((*run).deleteCollected)},
+	{2, withSample((*run).dropCollectedColumn)},
+	{3, withSample((*run).dropCollectedTable)},
+	{1, withSample((*run).dropCollectedStable)},
+	{2, withSample((*run).mergeCollected)},
+}
+
+// withSample gives a step a stored sample, whose table and column therefore exist. Half of the samples are
+// the newest one, whose series is still written. The step runs only on the collector's cluster.
+func withSample(do func(*run, sample)) func(*run) {
+	return func(r *run) {
+		position := min(1, 2*r.Float64())
+		if r.cluster != r.collector.home {
+			return
+		}
+		r.collector.awaitProgress()
+		if stored := r.collector.stored(); len(stored) > 0 {
+			do(r, stored[int(position*float64(len(stored)-1))])
+		}
+	}
+}
+
+// removeSamples runs a statement that removes the matching samples, concurrently with a batch.
+func (r *run) removeSamples(matches func(sample) bool, format string, args ...any) removal {
+	return r.collector.remove(matches, func() {
+		r.collector.hurry()
+		r.exec(format, args...)
+	})
+}
+
+// deleteCollected deletes a range that may include timestamps which the collector has yet to write.
+func (r *run) deleteCollected(at sample) {
+	from, to := at.ts-10, at.ts+10
+	inRange := func(s sample) bool { return s.stable == at.stable && from <= s.ts && s.ts <= to }
+	r.removeSamples(inRange, "DELETE FROM d.%s WHERE _rowts >= %d AND _rowts <= %d", at.stable, from, to)
+}
+
+func (r *run) dropCollectedColumn(at sample) {
+	if at.column == permanentField || !r.ownsSchema() {
+		return
+	}
+	inColumn := func(s sample) bool { return s.stable == at.stable && s.column == at.column }
+	r.removeSamples(inColumn, "ALTER STABLE d.%s DROP COLUMN `%s`", at.stable, at.column)
+}
+
+// dropCollectedTable drops a series, and undoes that unless the collector has created it again.
+func (r *run) dropCollectedTable(at sample) {
+	r.purgeSameName(at.table)
+	drop := r.removeSamples(func(s sample) bool { return s.table == at.table }, "DROP TABLE d.%s", at.table)
+	if !r.grace {
+		return
+	}
+	_, err := r.Client.Exec(r.T.Context(), "UNDROP TABLE d."+at.table)
+	r.T.Logf("%s: UNDROP TABLE d.%s: error %v", r.name, at.table, err)
+	if err == nil {
+		r.collector.undo(drop)
+	} else if !strings.Contains(err.Error(), nameTaken) {
+		r.T.Fatal(err)
+	}
+}
+
+func (r *run) dropCollectedStable(at sample) {
+	r.removeSamples(func(s sample) bool { return s.stable == at.stable }, "DROP STABLE d.%s", at.stable)
+}
+
+// mergeCollected restores a super table of the last backup while the collector writes to it.
+func (r *run) mergeCollected(at sample) {
+	if at.stable != remoteWriteTable { // the others may lack a column of the backup
+		return
+	}
+	restored := func(s sample) bool { return s.stable == at.stable && s.ts >= r.db.oldest }
+	if r.collector.includes(r.backedUpSamples, restored) {
+		r.tool("restore", "--database", "d", "--table", at.stable, "--merge", r.backups)
+		r.collector.merge(r.backedUpSamples, restored)
+	}
+}
+
+// checkSamples fails the test unless a database has the expected samples.
+func (r *run) checkSamples(c *cluster, database string, want expectation) {
+	r.T.Helper()
+	if equal, difference := r.compareSamples(c, database, want); !equal {
+		r.T.Fatalf("%s: database %s differs from what the collector has sent: %s", c.name, database, difference)
+	}
+}
+
+// verifySamples checks the samples that are acknowledged by now. It gives a pipe time to deliver them.
+func (r *run) verifySamples() {
+	want := r.collector.expect()
+	for _, c := range r.clusters() {
+		switch {
+		case !c.serves():
+		case c == r.collector.home:
+			r.checkSamples(c, "d", want)
+		case r.connected():
+			programs.AwaitSeen(r.T, c.name+": the collector's samples arrive", func() (bool, string) { return r.compareSamples(c, "d", want) })
+		}
+	}
+}
+
+func (r *run) compareSamples(c *cluster, database string, want expectation) (equal bool, difference string) {
+	var got []sample
+	for _, stable := range collectedStables {
+		query := "SELECT tbname, * FROM " + database + "." + stable
+		rows, err := c.Client.Query(r.T.Context(), query)
+		if err == nil {
+			got = append(got, r.samplesOf(stable, rows)...)
+		} else if !strings.Contains(err.Error(), "Table does not exist") {
+			return false, fmt.Sprintf("%s: %v", query, err)
+		}
+	}
+	return r.collector.compare(got, want)
+}
+
+// samplesOf returns the values in the result of SELECT tbname, *.
+func (r *run) samplesOf(stable string, rows *client.Rows) (list []sample) {
+	for i, cells := range rows.Data {
+		ts, err := time.Parse(time.RFC3339Nano, rows.Text(i, 1))
+		if err != nil {
+			r.T.Fatal(err)
+		}
+		tags := ""
+		for j := len(cells) - 1; j > 1; j-- { // the tags are the last columns
+			switch name := rows.Columns[j].Name; {
+			case cells[j] == nil:
+			case name == "labels", strings.HasPrefix(name, "tag"):
+				tags += name + "=" + rows.Text(i, j)
+			default:
+				list = append(list, sample{stable, rows.Text(i, 0), tags, name, ts.UnixMilli(), rows.Text(i, j)})
+			}
+		}
+	}
+	return list
+}
