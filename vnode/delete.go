@@ -106,7 +106,18 @@ func (v *Vnode) deleteInBatches(ctx context.Context, cmd op.Delete) (rest op.Del
 	for ; len(cmd.TableIDs) > deleteTablesPerEntry && err == nil; cmd.TableIDs = cmd.TableIDs[deleteTablesPerEntry:] {
 		batch := cmd
 		batch.TableIDs, batch.More = cmd.TableIDs[:deleteTablesPerEntry], true
-		_, err = v.Propose(ctx, op.KindDelete, op.Append(nil, batch))
+		_, err = v.Propose(ctx, op.KindDelete, v.encodeDelete(batch))
 	}
 	return cmd, err
+}
+
+// encodeDelete returns the body of a DELETE. If pipes replicate it, the range is limited to the period
+// that this vgroup retains: a sink may have older rows, which the user has neither seen nor counted.
+// The limit becomes part of the tombstone, so it also holds in a resync and behind a relay.
+func (v *Vnode) encodeDelete(cmd op.Delete) []byte {
+	if piped, _ := v.OutgoingPipes(); piped {
+		retained := v.cfg.retention().RetainedFrom(v.position(), v.trustedTime().Time())
+		cmd.Range.From = max(cmd.Range.From, retained)
+	}
+	return op.Append(nil, cmd)
 }

@@ -292,3 +292,76 @@ func TestTTL(t *testing.T) {
 		a.age(day + time.Minute)
 	}
 }
+
+// Only the sink shows the row at time 1, so no DELETE at the source may remove it.
+func TestSharedDeleteIsLimitedToKeep(t *testing.T) {
+	shipOldRow := func(a, b *site) {
+		a.run(pump(1, 1, 1))
+		a.shipAndConfirm(b)
+		a.age(2 * time.Hour)
+	}
+	for name, prepare := range map[string]func(a, b *site){
+		"expired row": shipOldRow,
+		"expired series": func(a, b *site) {
+			shipOldRow(a, b)
+			wantAfterSweep(t, a.Vnode)
+		},
+		"hidden row": func(a, b *site) {
+			a.run(op.SetKeep{Keep: DefaultKeep})
+			shipOldRow(a, b)
+			a.run(op.SetKeep{Keep: time.Hour, Grace: time.Hour})
+		},
+		"KEEP was extended": func(a, b *site) {
+			shipOldRow(a, b)
+			a.run(op.SetKeep{Keep: DefaultKeep})
+		},
+		"the source never had the row": func(a, b *site) {
+			b.run(createPumps, pump(1, 1, 1))
+			a.age(2 * time.Hour)
+		},
+		"several entries": func(a, b *site) {
+			shipOldRow(a, b)
+			var in op.Insert
+			for i := range deleteTablesPerEntry {
+				rows := a.currentPump().Tables[0]
+				rows.Table = fmt.Sprint("t", i)
+				in.Tables = append(in.Tables, rows)
+			}
+			a.run(in)
+		},
+	} {
+		for _, table := range []string{"p", "st"} {
+			t.Run(name+"/"+table, func(t *testing.T) {
+				a, b := newExpiringSites(t)
+				prepare(a, b)
+				a.run(a.currentPump())
+				a.shipAndConfirm(b)
+				a.run(op.Delete{Table: table, Stable: table == "st", Range: block.Range{}.OrAllTime()})
+				a.shipAndConfirm(b)
+				wantLines(t, scanText(t, a.Vnode, scanRequest{Table: "p"}))
+				wantLines(t, scanText(t, b.Vnode, scanRequest{Table: "p"}), "p 1 1 1")
+			})
+		}
+	}
+}
+
+func TestSharedDeleteCoversVisibleRowsBeyondKeep(t *testing.T) {
+	a, b := newExpiringSites(t)
+	a.run(pump(1, 1, 1))
+	a.shipAndConfirm(b)
+	*a.clock = a.clock.Add(2 * time.Hour) // the log does not have this time yet
+	a.run(op.Delete{Table: "p", Range: block.Range{}.OrAllTime()})
+	wantLines(t, scanText(t, a.Vnode, scanRequest{Table: "p"}))
+}
+
+func TestRepeatedSharedDeleteReplacesItsTombstone(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump(1, 1, 1))
+	a.shipAndConfirm(b)
+	for range 10 {
+		a.run(op.Delete{Table: "p", Range: block.Range{}.OrAllTime()})
+	}
+	if list := catalog.RangeTombstonesOf(a.current.Load().Records(), a.Table("p").Series); len(list) != 1 {
+		t.Errorf("got the tombstones %v, want one", list)
+	}
+}

@@ -293,8 +293,12 @@ func TestRenameResolvesSchemaConflict(t *testing.T) {
 func firstDelivery(t testing.TB) (a, b *site, d delta.Delivery) {
 	a, b = newSites(t)
 	a.must(exchange(a, b))
-	a.run(createPumps, pump(1, 1, 1, 2, 2, 2), renamePumps("v", "w"), op.Delete{Table: "p", Range: block.Range{From: 0, To: testNow.UnixMilli() + 2}},
-		op.CreateTable{Name: "d", Columns: createPumps.Columns}, op.Trash{Name: "d"}, op.CreateTable{Name: "d", Columns: createPumps.Columns}, insertInto("d", 3, 3, 3))
+	a.run(createPumps, pump(1, 1, 1, 2, 2, 2), renamePumps("v", "w"))
+	// The recorded DELETE is one of release 0.1.0, which did not limit it to KEEP.
+	*a.clock = a.clock.Add(time.Second)
+	_, err := a.Propose(t.Context(), op.KindDelete, op.Append(nil, op.Delete{Table: "p", Range: block.Range{From: 0, To: testNow.UnixMilli() + 2}}))
+	a.must(err)
+	a.run(op.CreateTable{Name: "d", Columns: createPumps.Columns}, op.Trash{Name: "d"}, op.CreateTable{Name: "d", Columns: createPumps.Columns}, insertInto("d", 3, 3, 3))
 	to := a.sink(b)
 	batch, err := delta.Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)

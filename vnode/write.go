@@ -156,6 +156,8 @@ func (v *Vnode) prepareBody(cmd op.Op) ([]byte, error) {
 		return op.Append(nil, cmd), nil
 	case op.Alter:
 		return op.Append(nil, cmd), cmd.Check()
+	case op.Delete:
+		return v.encodeDelete(cmd), nil
 	case op.SetKeep:
 		cmd.Wall = v.trustedTime()
 		if v.diskFull() {

@@ -46,7 +46,8 @@ func (r *run) removeSamples(matches func(sample) bool, format string, args ...an
 // deleteCollected deletes a range that may include timestamps which the collector has yet to write.
 func (r *run) deleteCollected(at sample) {
 	from, to := at.ts-10, at.ts+10
-	inRange := func(s sample) bool { return s.stable == at.stable && from <= s.ts && s.ts <= to }
+	first := r.deletedFrom(from)
+	inRange := func(s sample) bool { return s.stable == at.stable && first <= s.ts && s.ts <= to }
 	r.removeSamples(inRange, "DELETE FROM d.%s WHERE _rowts >= %d AND _rowts <= %d", at.stable, from, to)
 }
 

@@ -325,7 +325,7 @@ func (r *run) writeLines() {
 func (r *run) deleteFromTable() {
 	if name, t := r.pickTable(r.db.tables); t != nil {
 		from, to := r.timeRange()
-		r.checkDeleted(r.exec("DELETE FROM d.%s WHERE ts >= %d AND ts <= %d", name, from, to), r.db.delete(t, from, to))
+		r.checkDeleted(r.exec("DELETE FROM d.%s WHERE ts >= %d AND ts <= %d", name, from, to), r.db.delete(t, r.deletedFrom(from), to))
 	}
 }
 
@@ -334,10 +334,18 @@ func (r *run) deleteFromSuperTable() {
 	site, want := r.IntN(sites), 0
 	for _, t := range r.db.tables {
 		if r.db.isChild(t) && t.site == site {
-			want += r.db.delete(t, from, to)
+			want += r.db.delete(t, r.deletedFrom(from), to)
 		}
 	}
 	r.checkDeleted(r.exec("DELETE FROM d.%s WHERE site = %d AND ts >= %d AND ts <= %d", superTable, site, from, to), want)
+}
+
+// deletedFrom returns where a DELETE takes effect. With a pipe, it spares the rows that KEEP hides.
+func (r *run) deletedFrom(from int64) int64 {
+	if r.remote == nil {
+		return from
+	}
+	return max(from, r.db.oldest)
 }
 
 func (r *run) checkDeleted(got, want int) {

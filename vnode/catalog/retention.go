@@ -111,6 +111,22 @@ func (Retention) VisibleFrom(at Applied) int64 {
 	return at.Expiry.VisibleFrom
 }
 
+// RetainedFrom returns the start of the period from which KEEP has removed no row. No visible row is
+// older, even if now is wrong. Unlike VisibleFrom, it does not depend on a row having expired here.
+func (r Retention) RetainedFrom(at Applied, now time.Time) int64 {
+	// Round up, so that the tombstone of a repeated DELETE replaces the previous one entirely.
+	window := r.Window(at)
+	from := r.Precision.Of(now.Add(-r.Keep(at)))
+	from += (window - from%window) % window
+	for _, expired := range at.Expiry.Tombstones { // under an earlier, shorter KEEP
+		from = max(from, expired.To)
+	}
+	if at.Expiry.HasRows {
+		from = min(from, at.Expiry.OldestRow)
+	}
+	return max(from, r.VisibleFrom(at))
+}
+
 // VisibleRange returns span without the timestamps that have expired at a log position.
 func (r Retention) VisibleRange(at Applied, span block.Range) block.Range {
 	span = span.OrAllTime()
