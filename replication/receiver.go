@@ -72,6 +72,8 @@ type vgroupStatus struct {
 	MaxSourceGroup id.Group            `json:"Newest,omitzero"` // highest vgroup ID of the source that has a checkpoint here
 	Lost           hlc.Timestamp       `json:",omitzero"`       // see HandshakeResponse.LostBefore
 	Empty          bool                `json:",omitzero"`       // it has no tables or super tables
+	Origins        []id.Cluster        `json:",omitempty"`      // see HandshakeResponse.Origins
+	KnownPipe      bool                `json:",omitzero"`
 }
 
 // Handshake answers a handshake. It asks every vgroup of the database how much of the source's log it has,
@@ -100,6 +102,8 @@ func (r Receiver) Handshake(ctx context.Context, h HandshakeRequest) (HandshakeR
 		resp.OldestRetained = max(resp.OldestRetained, s.Oldest)
 		resp.LostBefore = append(resp.LostBefore, s.Lost)
 		resp.MaxSourceGroup = max(resp.MaxSourceGroup, s.MaxSourceGroup)
+		resp.Origins = union(resp.Origins, s.Origins)
+		resp.KnownPipe = resp.KnownPipe || s.KnownPipe
 		resp.Empty = s.Empty && (i == 0 || resp.Empty)
 	}
 	resp.Clock = r.Host.Now()
@@ -159,6 +163,10 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of op.StreamID) (v
 	s := vgroupStatus{Checkpoint: v.StreamCheckpoint(of), Oldest: v.OldestWritable(0), Lost: v.LostBefore(), Empty: tables+stables == 0}
 	checkpoints := v.StreamCheckpoints()
 	for stream := range checkpoints {
+		if !slices.Contains(s.Origins, stream.Source) {
+			s.Origins = append(s.Origins, stream.Source)
+		}
+		s.KnownPipe = s.KnownPipe || stream.Pipe == of.Pipe
 		if stream.Source == of.Source {
 			s.MaxSourceGroup = max(s.MaxSourceGroup, stream.Group)
 		}

@@ -49,6 +49,10 @@ type HandshakeRequest struct {
 	To id.Cluster `json:",omitzero"`
 	// Mark identifies the tnode restore, if any, that the source's database descends from.
 	Mark meta.RestoreMark `json:",omitzero"`
+	// Sources lists the clusters that have fed the source's database.
+	Sources []id.Cluster `json:",omitempty"`
+	// Merge asks the sink to accept the stream even if its database has an unrelated source.
+	Merge bool `json:",omitzero"`
 }
 
 // A HandshakeResponse describes the database at the sink, and how much of the stream it has received.
@@ -69,6 +73,11 @@ type HandshakeResponse struct {
 	// MaxSourceGroup is the highest vgroup of the source that has a checkpoint at the sink. If the
 	// source has only lower ones, it was restored to a point before a split.
 	MaxSourceGroup id.Group `json:"Newest,omitzero"`
+
+	// Origins lists the origins that have a checkpoint at the sink, and KnownPipe reports whether the
+	// request's pipe has one. Both are used only at the sink.
+	Origins   []id.Cluster `json:"-"`
+	KnownPipe bool         `json:"-"`
 
 	OneWay bool      `json:",omitzero"` // the sink has no outgoing pipe for the database
 	Empty  bool      `json:"-"`         // the database has no tables or super tables; used only at the sink

@@ -39,6 +39,7 @@ type StartOptions struct {
 	Databases []string // if empty, a new pipe ships all and an existing one keeps its list
 	All       bool     // make an existing pipe ship all databases
 	Users     bool     // also ship users and grants
+	Merge     bool     // also feed databases that have an unrelated source
 	Wait      bool     // wait for the initial sync
 }
 
@@ -270,6 +271,9 @@ func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (
 	accountOpts.All = len(opts.Databases) == 0
 	options, err := accountOpts.planAccount(ctx, &s, to, true)
 	source := pipeOption("source.databases", cmp.Or(quoted(opts.Databases...), "*")) + ", " + pipeOption("source.users", fmt.Sprint(opts.Users))
+	if opts.Merge {
+		options = append(options, pipeOption("sink.merge", "true"))
+	}
 	sink := strings.Join(to.withCA(append(options, urlsOption(p.urls))), ", ")
 	s.statements = []string{fmt.Sprintf("CREATE PIPE %s WITH SOURCE (%s) WITH SINK (%s)", quoted(p.name), source, sink)}
 	return s, err
@@ -282,6 +286,9 @@ func (opts StartOptions) extendStatements(name string) (statements []string) {
 	}
 	if opts.Users {
 		statements = append(statements, (&sql.AlterPipe{Name: name, Source: sql.PipeSource{Users: &opts.Users}}).String())
+	}
+	if opts.Merge {
+		statements = append(statements, modifySink(name, pipeOption("sink.merge", "true")))
 	}
 	return append(statements, (&sql.SwitchPipe{Name: name, Databases: opts.Databases}).String())
 }

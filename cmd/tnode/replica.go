@@ -44,6 +44,7 @@ func replicaCommand() *cli.Command {
 					&cli.StringFlag{Name: "id", Aliases: []string{"i"}, Usage: "`ID` of the pipe to add to; with -t, it can also name a new pipe"},
 					&cli.BoolFlag{Name: "all", Usage: "switch a pipe from a list of databases to all databases"},
 					&cli.BoolFlag{Name: "users", Usage: "also replicate users and their privileges"},
+					&cli.BoolFlag{Name: "merge", Usage: "merge into databases that already have an unrelated source"},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the initial sync"}),
 			}),
 			replicaSubcommand(func(c *cli.Context, t *replica.Tool, args []string) error { return t.Status(c.Context, args) },
@@ -124,7 +125,7 @@ func startReplica(c *cli.Context, t *replica.Tool, databases []string) error {
 	case t.Both && len(t.Sink.Hosts) > 0 && len(t.Source.Hosts) == 0:
 		return usage(c, errors.New("--both requires -f: the address at which the other cluster reaches this one"), false)
 	}
-	return t.Start(c.Context, replica.StartOptions{ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Wait: !c.Bool("no-wait")})
+	return t.Start(c.Context, replica.StartOptions{ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Merge: c.Bool("merge"), Wait: !c.Bool("no-wait")})
 }
 
 func checkReplica(c *cli.Context, t *replica.Tool, args []string) error {

@@ -256,6 +256,7 @@ const (
 	keyUser     = "sink.user"
 	keyPassword = "sink.password"
 	keyCA       = "sink.ssl.ca"
+	keyMerge    = "sink.merge"
 	keyPlugin   = "sink" // ignored; accepted because scripts for other products set it
 )
 
@@ -276,6 +277,7 @@ type PipeSink struct {
 	Hosts          []string // host:port, prefixed with http:// or https:// if a scheme was given
 	User, Password string
 	CA             *string
+	Merge          *bool // also feed a database that has an unrelated source
 }
 
 // HasSinkPassword reports whether text may contain a sink password. The text need not be a valid
@@ -330,8 +332,8 @@ func (p *parser) optionalBool(given map[string]string, key string) *bool {
 }
 
 func (p *parser) pipeSink() PipeSink {
-	given := p.pipeKeys(keyURLs, keyIP, keyPort, keyUser, keyPassword, keyCA, keyPlugin)
-	s := PipeSink{User: given[keyUser], Password: given[keyPassword]}
+	given := p.pipeKeys(keyURLs, keyIP, keyPort, keyUser, keyPassword, keyCA, keyMerge, keyPlugin)
+	s := PipeSink{User: given[keyUser], Password: given[keyPassword], Merge: p.optionalBool(given, keyMerge)}
 	if ca, ok := given[keyCA]; ok {
 		s.CA = &ca
 	}
@@ -393,6 +395,7 @@ func (s PipeSink) String() string {
 	l.add(s.User != "", keyUser, s.User)
 	l.add(s.Password != "", keyPassword, "********")
 	l.add(s.CA != nil, keyCA, *cmp.Or(s.CA, new(string)))
+	l.add(s.Merge != nil, keyMerge, strconv.FormatBool(s.Merge != nil && *s.Merge))
 	return strings.Join(l, ", ")
 }
 
@@ -407,6 +410,7 @@ func pipeKeyTable() [][]string {
 		{keyIP + ", " + keyPort, "the same for one host; default port 6041"},
 		{keyUser + ", " + keyPassword, "sink account; default root, taosdata"},
 		{keyCA, "CA certificates for https, in PEM"},
+		{keyMerge, "'true': merge with unrelated sources"},
 		{keyPlugin, "ignored; accepted for compatibility"},
 	}
 }

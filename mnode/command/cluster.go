@@ -87,6 +87,7 @@ func levelSetBy(c Command) level.Level {
 // commandLevels maps each command that was added after level.First to the level that
 // introduced it. A field that was added later states its level in a struct tag.
 var commandLevels = map[kind]level.Level{
+	kindOf(AddSources{}):      level.Second,
 	kindOf(SetMaxSilence{}):   level.Second,
 	kindOf(BeginComparison{}): level.Second,
 	kindOf(NoteComparison{}):  level.Second,

@@ -92,6 +92,7 @@ var kinds = map[kind]Command{
 	79: SetSchemaOwner{},
 	80: SetReadOnly{},
 	81: InheritRestoreMark{},
+	82: AddSources{},
 	85: AlterRetention{},
 	95: NoteBackup{},
 	96: RestoreUser{},

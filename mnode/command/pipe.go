@@ -39,6 +39,7 @@ type PipeChange struct {
 	User     string   `json:",omitempty"`
 	Password string   `json:",omitempty"`
 	CA       *string  `json:",omitempty"`
+	Merge    *bool    `json:",omitempty" level:"2"`
 
 	Encrypted []byte `json:",omitempty"` // replaces Password before the command reaches the log
 }
@@ -98,6 +99,7 @@ func (c PipeChange) set(p *meta.Pipe) {
 		p.OwnOnly = !*c.Forwarding
 	}
 	p.Users = *cmp.Or(c.Users, &p.Users)
+	p.Merge = *cmp.Or(c.Merge, &p.Merge)
 	s := &p.Sink
 	s.User, s.CA = cmp.Or(c.User, s.User), *cmp.Or(c.CA, &s.CA)
 	if len(c.Hosts) == 0 {
@@ -292,6 +294,26 @@ func (c InheritRestoreMark) apply(v *meta.View, _ time.Time) meta.Result {
 	return changeDatabase(v, c.Database, func(db *meta.Database) {
 		if !db.Restored {
 			db.RestoreMark = meta.RestoreMark{Restored: true, RestoreID: c.RestoreID}
+		}
+	})
+}
+
+// AddSources adds clusters to Database.Sources, up to meta.MaxSources.
+type AddSources struct {
+	Database string
+	Clusters []id.Cluster
+	IfFirst  bool `json:",omitzero"` // do nothing if the database has a source
+}
+
+func (c AddSources) apply(v *meta.View, _ time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) {
+		if c.IfFirst && len(db.Sources) > 0 {
+			return
+		}
+		for _, cluster := range c.Clusters {
+			if len(db.Sources) < meta.MaxSources && !slices.Contains(db.Sources, cluster) {
+				db.Sources = append(slices.Clip(db.Sources), cluster)
+			}
 		}
 	})
 }

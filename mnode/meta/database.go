@@ -26,6 +26,9 @@ type Database struct {
 
 	ReadOnly    bool        `json:",omitzero"` // READONLY 1: only pipes write into it
 	SchemaOwner SchemaOwner `json:",omitzero"` // zero: this cluster; see View.SchemaOwner
+	// Sources lists the clusters whose pipes have fed it, directly or through other clusters. The
+	// slice is shared between Views and must be replaced, not modified.
+	Sources []id.Cluster `json:",omitempty" level:"2"`
 
 	// DegradeAfter is how long writes are refused before they are acknowledged with one copy.
 	// Zero is the default, which never refuses them.
@@ -40,6 +43,9 @@ type Database struct {
 	BackedUp time.Time `json:",omitzero"` // when its last complete backup finished
 	RestoreMark
 }
+
+// MaxSources limits Database.Sources.
+const MaxSources = 256
 
 // RestoreMark keeps a pipe from connecting a database that was restored from a backup to an
 // unrelated copy. Restored rows are new writes, so there they would replace newer values and undo

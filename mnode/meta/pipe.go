@@ -36,6 +36,8 @@ type Pipe struct {
 	OwnOnly bool `json:",omitzero"`
 	// Users makes the sink create the users and grants that it lacks.
 	Users bool `json:",omitzero"`
+	// Merge makes the sink accept the pipe even if a database there has an unrelated source.
+	Merge bool `json:",omitzero" level:"2"`
 
 	// Stopped is set if an operator has stopped the pipe. Except lists the databases in the opposite
 	// state: running although Stopped is set, or stopped although it is not. A stopped pipe keeps

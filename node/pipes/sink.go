@@ -69,13 +69,14 @@ type streamSink struct {
 	key     jobKey
 }
 
-// Handshake adds two current facts about the database to the handshake: the restore that it descends from,
+// Handshake adds current facts about the database to the handshake: its sources, the restore that it descends from,
 // and its schema owner, the one cluster that may drop and rename columns. If the sink is the owner but
 // no longer replicates the database, this cluster takes ownership.
 func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeRequest) (replication.HandshakeResponse, error) {
 	host := s.streams.host
 	db, _ := host.View().Database(h.Database)
 	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
+	h.Sources = db.Sources
 	resp, err := s.client.Handshake(ctx, h)
 	sinkOwnsSchema := resp.Cluster == h.SchemaOwner.Cluster && resp.Cluster != h.Cluster
 	if err == nil && sinkOwnsSchema && resp.OneWay {

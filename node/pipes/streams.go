@@ -184,7 +184,7 @@ func (s *Streams) runAttempts(ctx context.Context, view *meta.View, p meta.Pipe,
 // jobKeyOf returns the key of the stream of p at vgroup v.
 func (s *Streams) jobKeyOf(view *meta.View, database string, v *vnode.Vnode, p meta.Pipe) jobKey {
 	db, _ := view.Database(database) // after inheriting a restore mark, a stream must repeat its handshake before it delivers
-	settings := fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID, view.Job(p.Job).Crashes)
+	settings := fmt.Sprint(database, p.Sink, p.OwnOnly, p.Merge, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID, view.Job(p.Job).Crashes)
 	return jobKey{Key{p.Number, v.Group()}, v, v.LeaderTerm(), s.host.Origin(), settings}
 }
 
@@ -233,7 +233,7 @@ func (s *Streams) runStream(ctx context.Context, key jobKey, view *meta.View, db
 	defer client.Close()
 	sender := replication.NewSender(replication.Config{
 		Handshake: replication.HandshakeRequest{
-			Pipe: p.Name, Cluster: view.Cluster.ID, From: s.endPoint, Database: db.Name, Options: db.Options,
+			Pipe: p.Name, Cluster: view.Cluster.ID, From: s.endPoint, Database: db.Name, Options: db.Options, Merge: p.Merge,
 			Stream: op.StreamID{Source: key.origin, Group: key.Group, Pipe: key.Pipe},
 		},
 		Pipe:  p,

@@ -51,7 +51,7 @@ func pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, e
 	}
 	return command.PipeChange{
 		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,
-		Hosts: sink.Hosts, User: sink.User, Password: sink.Password, CA: sink.CA,
+		Hosts: sink.Hosts, User: sink.User, Password: sink.Password, CA: sink.CA, Merge: sink.Merge,
 	}, nil
 }
 

@@ -98,6 +98,7 @@ func All() []command.Command {
 		command.NumberJob{},
 		command.RestoreUser{User: command.CreateUser{Name: "saved", Hash: testHash}, Grants: []meta.Grant{{Read: true}}},
 		command.SetMaxSilence{Database: "back", Limit: time.Minute},
+		command.AddSources{Database: "back", Clusters: []id.Cluster{7, 8}, IfFirst: true},
 		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
 		command.ForgetTables{Database: "back", Tables: []string{"pumps"}, Grace: meta.Grace{Dropped: 5, Until: 6}},
 		command.ReleaseGrants{Database: "back", Table: "pumps", Dropped: 5, Purge: true, As: "copy", Except: []string{"p1"}},

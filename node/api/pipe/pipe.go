@@ -166,7 +166,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) 
 	if err != nil {
 		return nil, err
 	}
-	if err := h.checkRestored(ctx, s, req, resp.Empty); err != nil {
+	if err := h.admitSource(ctx, s, req, resp); err != nil {
 		return nil, err
 	}
 	h.host.RecordHandshake(req)

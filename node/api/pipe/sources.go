@@ -1,0 +1,88 @@
+package pipe
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/replication"
+)
+
+// Pipes treat all databases that they connect as copies of one. Two independent sources would overwrite
+// and drop each other's tables at the sink, so this file refuses the second. It trusts the handshake:
+// it guards against mistakes, and is no access control. See docs/internals/decisions/0054-pipe-sources.md.
+
+const secondSourceAdvice = "database %[1]s at the sink already has another source, and the two would overwrite and drop each other's tables. " +
+	"To keep them apart, run STOP PIPE `%[2]s` DATABASE `%[1]s` at this source, and replicate a database with a name of its own; tnode restore --as makes the copy. " +
+	"Only if this cluster replaces the other source or has the same data, run ALTER PIPE `%[2]s` MODIFY SINK ('sink.merge'='true'), or tnode replica start --merge. " +
+	"See docs/guides/replication.md"
+
+// admitSource decides whether the sender of a handshake may feed the database, and records it if so.
+func (h *handler) admitSource(ctx context.Context, s access.Session, req replication.HandshakeRequest, resp replication.HandshakeResponse) error {
+	view := h.host.View()
+	if !view.Level.Has(level.Second) {
+		return h.checkRestored(ctx, s, req, resp.Empty)
+	}
+	db, _ := view.Database(req.Database)
+	related := isRelated(view, db, req, resp)
+	first := len(db.Sources) == 0 && len(resp.Origins) == 0
+	mayInherit := related || first
+	if err := h.checkRestored(ctx, s, req, resp.Empty && mayInherit); err != nil {
+		return err
+	}
+	add := command.AddSources{Database: req.Database, Clusters: lineage(req), IfFirst: !related}
+	if related {
+		if err := h.recordSources(ctx, db, add); err != nil { // replication continues while the mnode has no leader
+			h.log.Debug("recording the sources of a database failed", "database", db.Name, "err", err)
+		}
+		return nil
+	}
+	if first {
+		if err := h.host.Exec(ctx, add); err != nil {
+			return fmt.Errorf("record the source of database %s: %w", db.Name, err)
+		}
+		if db, _ = h.host.View().Database(req.Database); slices.Contains(db.Sources, req.Cluster) { // no other cluster was faster
+			return nil
+		}
+	}
+	return fmt.Errorf(secondSourceAdvice, req.Database, req.Pipe)
+}
+
+// lineage returns the sender of a handshake, followed by the clusters that have fed it.
+func lineage(req replication.HandshakeRequest) []id.Cluster {
+	return append([]id.Cluster{req.Cluster}, req.Sources...)
+}
+
+// isRelated reports whether the sender of a handshake has a copy of db, or an operator has said so.
+func isRelated(view *meta.View, db meta.Database, req replication.HandshakeRequest, resp replication.HandshakeResponse) bool {
+	// REPLICATE 1 clears a restore mark, and is the request to merge a restored database.
+	markCleared := req.Mark.RestoreID != 0 && !req.Mark.Restored
+	if req.Merge || markCleared || resp.KnownPipe {
+		return true
+	}
+	// The sources of release 0.1.0 have left only their checkpoints.
+	copies := slices.Concat([]id.Cluster{view.Cluster.ID}, db.Sources, resp.Origins)
+	for _, p := range view.PipesOf(db.Name) {
+		if p.Known.Cluster != 0 {
+			copies = append(copies, p.Known.Cluster)
+		}
+	}
+	theirs := append(lineage(req), req.Stream.Source)
+	return slices.ContainsFunc(theirs, func(c id.Cluster) bool { return slices.Contains(copies, c) })
+}
+
+// recordSources runs add, unless it would not change db.
+func (h *handler) recordSources(ctx context.Context, db meta.Database, add command.AddSources) error {
+	isNew := func(c id.Cluster) bool { return !slices.Contains(db.Sources, c) }
+	if len(db.Sources) >= meta.MaxSources || !slices.ContainsFunc(add.Clusters, isNew) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout/2)
+	defer cancel()
+	return h.host.Exec(ctx, add)
+}
