@@ -40,7 +40,8 @@ type Table struct {
 	// cluster in which it was made.
 	HLCTimes  []hlc.Timestamp
 	Origins   []id.Cluster
-	Continued bool // continues a table that appeared earlier in the backup
+	Continued bool   // continues a table that appeared earlier in the backup
+	TTLDays   uint32 // the option TTL; zero if the table has none
 }
 
 // Frame returns the frame that defines the super table.
@@ -116,11 +117,22 @@ func (f Frame) Stable() (Stable, error) {
 	return s, r.end()
 }
 
+// The flags of an encoded table.
+const (
+	flagContinued = 1 << iota
+	flagTTL       // the TTL follows; release 0.1.0 cannot read it
+)
+
 // append appends the encoding of t, with rows [lo, hi), to dst.
 func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
-	dst = append(dst, 0)
+	var flags byte
 	if continued {
-		dst[len(dst)-1] = 1
+		flags = flagContinued
+	}
+	if t.TTLDays == 0 {
+		dst = append(dst, flags)
+	} else {
+		dst = binary.AppendUvarint(append(dst, flags|flagTTL), uint64(t.TTLDays))
 	}
 	dst = unpack.AppendPrefixed(unpack.AppendPrefixed(dst, t.Name), t.Stable)
 	dst = appendColumns(dst, t.Tags)
@@ -142,7 +154,11 @@ func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
 
 // readTable decodes the output of Table.append.
 func (r *payloadReader) readTable() (t Table) {
-	t.Continued = r.Byte() == 1
+	flags := r.Byte()
+	t.Continued = flags&flagContinued != 0
+	if flags&flagTTL != 0 {
+		t.TTLDays = uint32(r.UpTo(sql.MaxTTLDays))
+	}
 	t.Name, t.Stable, t.Tags = r.Text(maxName), r.Text(maxName), r.readColumns()
 	for _, c := range t.Tags {
 		tag := r.readValues(c, 1)

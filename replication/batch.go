@@ -68,7 +68,7 @@ func (s *Sender) newTransfer() *transfer {
 	t := &transfer{Sender: s, began: s.cfg.Now(), checkpoints: slices.Clone(s.stream.Checkpoints)}
 	t.sink = delta.Sink{
 		Stream: s.cfg.Handshake.Stream, Direct: s.sinkState.DirectSources, OwnOnly: s.cfg.Pipe.OwnOnly,
-		Oldest: s.sinkState.OldestRetained, LostBefore: s.sinkState.LostBefore,
+		Oldest: s.sinkState.OldestRetained, LostBefore: s.sinkState.LostBefore, OmitTTL: !s.sinkState.storesTTL(),
 		VgroupOf: func(name string) int { return meta.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.SendDefinitions,
 	}
 	t.sink.Stream.Sink = s.sinkState.Origin
@@ -117,7 +117,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 		t.finish(s.cfg.Now().Sub(b.FirstHLCTime.Time()))
 	}
 	read := entries[len(entries)-1].Index
-	return Shipped{ScannedIndex: read, LastShipped: b.Last, Omitted: b.Omitted, More: read < latest, Checkpoints: t.checkpoints}, nil
+	return Shipped{ScannedIndex: read, LastShipped: b.Last, Omitted: b.Omitted, OmittedTTL: b.OmittedTTL, More: read < latest, Checkpoints: t.checkpoints}, nil
 }
 
 // setHorizon sends the horizon of a batch to every vgroup of the sink. A batch has a horizon if it
@@ -149,6 +149,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	if err != nil {
 		return e, err
 	}
+	e.OmittedTTL = b.OmittedTTL
 	differ, err := t.deliver(ctx, b)
 	if err == nil && len(differ) > 0 {
 		if b, err = delta.FetchRows(ctx, v, differ, resyncStart, t.sink); err == nil {
@@ -230,6 +231,9 @@ func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.
 		if result.err != nil && (err == nil || FailureOf(result.err).Table != "") {
 			err = result.err // prefer a schema conflict, which may have caused the other failures
 		}
+	}
+	if err == nil && b.OmittedTTL && !t.stream.OmittedTTL {
+		t.cfg.Log.Warn("the TTL of tables is not replicated until all hosts of the sink are upgraded")
 	}
 	return differ, err
 }

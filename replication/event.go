@@ -67,6 +67,7 @@ type (
 		Checkpoints        []op.StreamCheckpoint
 		DirectSources      []id.Cluster // clusters that replicate to both the source and the sink
 		CheckpointNotInLog bool         // a checkpoint names an entry that is not in this log
+		StoresTTL          bool         // the sink accepts the TTL of a table
 	}
 	// ResyncStarted holds the new retention pin.
 	ResyncStarted struct{ Pin apply.RetentionPin }
@@ -77,12 +78,14 @@ type (
 		Omitted      []id.Cluster // clusters whose rows were left out, because they send them directly
 		More         bool         // more entries are waiting
 		Checkpoints  []op.StreamCheckpoint
+		OmittedTTL   bool // see Progress
 	}
 	// Compared reports that the sink has all rows before Cursor.
 	Compared struct {
 		Cursor       delta.Cursor
 		RepairedRows int64 // rows that the sink was missing
 		Checkpoints  []op.StreamCheckpoint
+		OmittedTTL   bool // see Progress
 	}
 	// Confirmed reports that every vgroup of the sink has reached Stream.LastShipped.
 	Confirmed struct{ Checkpoints []op.StreamCheckpoint }

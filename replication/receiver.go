@@ -106,6 +106,7 @@ func (r Receiver) Handshake(ctx context.Context, h HandshakeRequest) (HandshakeR
 		resp.KnownPipe = resp.KnownPipe || s.KnownPipe
 		resp.Empty = s.Empty && (i == 0 || resp.Empty)
 	}
+	resp.Level = view.Level
 	resp.Clock = r.Host.Now()
 	return resp, nil
 }

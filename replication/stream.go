@@ -99,6 +99,7 @@ type Progress struct {
 	Resyncs        uint32   `json:",omitzero"` // resyncs that an operator had requested by then
 	DeliveryCounts []uint64 `json:"Counts"`    // lower bounds of the sink's StreamCheckpoint.Count values
 	Resync         Resync   `json:"Repair,omitzero"`
+	OmittedTTL     bool     `json:",omitzero"` // a table was sent without its TTL, because the sink was not upgraded
 }
 
 // Resync is the state of a resync, which compares all data older than Stream.ResyncStart with the
@@ -244,6 +245,8 @@ func (s *Stream) findResyncCause(e *HandshakeDone) string {
 		return "the source or the sink was recovered, or its vgroups changed"
 	case s.Resyncs != e.Resyncs:
 		return "requested by an operator"
+	case s.OmittedTTL && e.StoresTTL:
+		return "the sink was upgraded, and lacks the TTL of tables"
 	}
 	for i, checkpoint := range e.Checkpoints {
 		if checkpoint.Index == 0 {
@@ -292,6 +295,7 @@ func (s *Stream) onShipped(now time.Duration, e Shipped) {
 	s.setCheckpoints(e.Checkpoints)
 	s.ScannedIndex = e.ScannedIndex
 	s.Omitted = union(s.Omitted, e.Omitted)
+	s.OmittedTTL = s.OmittedTTL || e.OmittedTTL
 	s.pending.compare = true
 	if e.LastShipped.Index > s.LastShipped.Index {
 		s.LastShipped = e.LastShipped
@@ -315,6 +319,7 @@ func (s *Stream) growBatch(now time.Duration) {
 func (s *Stream) onCompared(now time.Duration, e Compared) {
 	s.setCheckpoints(e.Checkpoints)
 	s.growBatch(now)
+	s.OmittedTTL = s.OmittedTTL || e.OmittedTTL
 	r := &s.Resync
 	r.Cursor = e.Cursor
 	r.Found = r.Found || e.RepairedRows > 0

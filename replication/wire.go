@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -82,9 +83,13 @@ type HandshakeResponse struct {
 	OneWay bool      `json:",omitzero"` // the sink has no outgoing pipe for the database
 	Empty  bool      `json:"-"`         // the database has no tables or super tables; used only at the sink
 	Clock  time.Time // the sink's time when it responded
+	// Level is the feature level of the sink. Release 0.1.0 does not send it.
+	Level level.Level `json:",omitzero"`
 	// Hosts holds the URL of each dnode of the sink. An empty URL is currently unknown.
 	Hosts map[id.Host]string `json:",omitempty"`
 }
+
+func (r *HandshakeResponse) storesTTL() bool { return r.Level.Has(level.Second) }
 
 // A DeliveryRequest is a delivery with its destination.
 type DeliveryRequest struct {

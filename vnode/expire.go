@@ -100,10 +100,10 @@ func (v *Vnode) expiredAmong(view *apply.LiveView, ids []catalog.ObjectID) ([]ca
 
 // mayExpire reports whether t is to be removed once it is unused.
 func (v *Vnode) mayExpire(t *catalog.Table) bool {
-	if t.TTLDays != 0 {
+	if t.TTL.Days != 0 {
 		now := min(v.position().RetentionTime, v.trustedTime()) // either may have jumped ahead
 		ageDays := int64(now.Time().Sub(t.Created) / (24 * time.Hour))
-		return ageDays >= int64(t.TTLDays)
+		return ageDays >= int64(t.TTL.Days)
 	}
 	return v.cfg.IsSeries != nil && v.cfg.IsSeries(t)
 }

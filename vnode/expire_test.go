@@ -260,7 +260,7 @@ func TestExpiryDuringSplit(t *testing.T) {
 	wantAfterSweep(t, s.old, "x")
 	s.finish(t, x, 1)
 	wantLines(t, namesOfTables(s.next[0].Tables()), "x")
-	if got := s.next[0].Table("x").TTLDays; got != 7 {
+	if got := s.next[0].Table("x").TTL.Days; got != 7 {
 		t.Errorf("got TTL %d, want 7", got)
 	}
 }

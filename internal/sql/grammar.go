@@ -65,7 +65,7 @@ var Grammar = []Topic{{
 	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes, and must be valid UTF-8 without control characters. " +
 		"TDengine's column options ENCODE, COMPRESS and LEVEL and its table options COMMENT and SMA are accepted and not stored, also for super tables. " +
 		"A table's KEEP is refused unless it is 0. A table with a TTL is removed once it is that many days old and has no rows; " +
-		"unlike in TDengine, only the database's KEEP deletes rows. Pipes and backups do not copy the TTL.",
+		"unlike in TDengine, only the database's KEEP deletes rows.",
 	Examples: []string{"CREATE TABLE notes (ts TIMESTAMP, note NCHAR(200))", "CREATE TABLE p1 USING pumps TAGS ('north')"},
 }, {
 	Name: "INSERT",

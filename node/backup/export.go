@@ -112,6 +112,7 @@ func (x *exporter) scanDays(ctx context.Context, from *scan.Export) ([]format.Da
 // writeTable writes a batch of rows of t or, if v is empty, only its definition.
 func (x *exporter) writeTable(ctx context.Context, t *catalog.Table, v *scan.VersionedRows) error {
 	out := format.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, HLCTimes: v.HLCTimes, Origins: v.Origins, Continued: v.Rows.Len() > 0}
+	out.TTLDays = t.TTL.Days
 	if t.Stable != nil {
 		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Schema().Tags(), t.Tags()
 	}

@@ -35,7 +35,7 @@ import (
 // RestoreRequest is a request to restore one backup frame of tables into a database.
 type RestoreRequest struct {
 	Database  string
-	Overwrite bool   // write every cell and tag, not only the absent cells
+	Overwrite bool   // write every cell, tag and TTL, not only the absent cells
 	Frame     []byte // encoded as in the backup
 }
 
@@ -200,6 +200,11 @@ func (b *Service) handleRestore(ctx context.Context, g id.Group, body []byte) (*
 				return nil, err
 			}
 		}
+		if r.Overwrite {
+			if err := overwriteTTL(ctx, v, t); err != nil {
+				return nil, err
+			}
+		}
 		kept := rowsWithinKeep(t, v)
 		in.Tables, rows = append(in.Tables, kept), rows+int64(kept.Rows.Len())
 	}
@@ -238,6 +243,17 @@ func overwrite(ctx context.Context, v *vnode.Vnode, in op.Insert) error {
 	return nil
 }
 
+// overwriteTTL gives an existing table the TTL of t. It ignores the parts of days, which an incremental
+// backup may have taken from an older one.
+func overwriteTTL(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
+	live := v.Table(t.Name)
+	if t.Continued || live == nil || live.TTL.Days == t.TTLDays {
+		return nil
+	}
+	_, err := v.Write(ctx, op.Statement{Op: op.SetTTL{Table: t.Name, Days: t.TTLDays}})
+	return err
+}
+
 // hasTags reports whether t has exactly the tags of u, in that order.
 func hasTags(t *catalog.Table, u *op.Using) bool {
 	named := func(c sql.Column, name string) bool { return c.Name == name }
@@ -267,7 +283,7 @@ func explainSchemaMismatch(v *vnode.Vnode, database string, tables []format.Tabl
 
 // createPlain creates a table without a super table. It fails if a child table has the name.
 func createPlain(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
-	_, err := v.Write(ctx, op.Statement{Op: op.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}})
+	_, err := v.Write(ctx, op.Statement{Op: op.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true, TTLDays: t.TTLDays}})
 	if errors.Is(err, fault.ErrTableExists) {
 		return fmt.Errorf("restore plain table %s: %w as a child table; drop it, or restore under another name with --as", t.Name, err)
 	}
@@ -286,7 +302,7 @@ func rowsWithinKeep(t *format.Table, v *vnode.Vnode) op.TableRows {
 	}
 	out := op.TableRows{Table: t.Name, Rows: rows}
 	if t.Stable != "" {
-		out.Using = &op.Using{Stable: t.Stable, Tags: t.Values}
+		out.Using = &op.Using{Stable: t.Stable, Tags: t.Values, TTLDays: t.TTLDays}
 		for _, tag := range t.Tags {
 			out.Using.TagNames = append(out.Using.TagNames, tag.Name)
 		}

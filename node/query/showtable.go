@@ -140,7 +140,7 @@ func createStatement(src *source) string {
 	case src.isSuperTable():
 		return fmt.Sprintf("CREATE STABLE `%s` (%s) TAGS (%s)", src.Name, declared(src.Schema.All()), declared(src.Schema.Tags()))
 	case src.Stable == nil:
-		return fmt.Sprintf("CREATE TABLE `%s` (%s)", src.Name, declared(src.Schema.All())) + sql.TTLClause(src.Table.TTLDays)
+		return fmt.Sprintf("CREATE TABLE `%s` (%s)", src.Name, declared(src.Schema.All())) + sql.TTLClause(src.Table.TTL.Days)
 	}
 	var names, values []string
 	for i, tag := range src.Schema.Tags() {
@@ -152,7 +152,7 @@ func createStatement(src *source) string {
 		names, values = append(names, "`"+tag.Name+"`"), append(values, value)
 	}
 	return fmt.Sprintf("CREATE TABLE `%s` USING `%s` (%s) TAGS (%s)", src.Name, src.Stable.Name, strings.Join(names, ", "), strings.Join(values, ", ")) +
-		sql.TTLClause(src.Table.TTLDays)
+		sql.TTLClause(src.Table.TTL.Days)
 }
 
 // tagText formats v as an SQL literal without quotes.

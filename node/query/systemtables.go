@@ -97,7 +97,7 @@ func listStable(t catalogEntry, add func(...sql.Value)) {
 
 func listTable(t catalogEntry, add func(...sql.Value)) {
 	if kind, superTable := t.kind(); t.Table != nil {
-		add(text(t.Name), text(t.database), timeOrNull(t.Table.Created), integer(int64(len(t.Schema.All()))), superTable, integer(int64(t.group)), integer(int64(t.Table.TTLDays)), sql.Value{}, kind)
+		add(text(t.Name), text(t.database), timeOrNull(t.Table.Created), integer(int64(len(t.Schema.All()))), superTable, integer(int64(t.group)), integer(int64(t.Table.TTL.Days)), sql.Value{}, kind)
 	}
 }
 

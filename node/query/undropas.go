@@ -104,6 +104,7 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *
 	t := format.Table{
 		Name: u.As, Stable: route.SuperTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
 		HLCTimes: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
+		TTLDays: batch.Table.TTL.Days,
 	}
 	for i := range t.Tags {
 		t.Values = append(t.Values, batch.Schema.Tag(batch.Table, i))

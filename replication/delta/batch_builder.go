@@ -47,6 +47,8 @@ type Sink struct {
 	Direct []id.Cluster
 	// OwnOnly omits all rows that arrived through another pipe.
 	OwnOnly bool
+	// OmitTTL is set if the sink cannot decode the TTL of a table.
+	OmitTTL bool
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
 	// LostBefore holds, for each vgroup of the sink, when it last reported a possible loss of data. Rows
@@ -69,6 +71,7 @@ type Batch struct {
 	FirstHLCTime hlc.Timestamp
 	Last         op.Position
 	Omitted      []id.Cluster // the origins in Sink.Direct whose rows were omitted
+	OmittedTTL   bool         // Sink.OmitTTL has affected a table
 	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at or
 	// after the DROP, which may be later than Last. The sink stores it, so that the rows are sent
 	// after all if the source loses that part of its log.
@@ -189,6 +192,10 @@ func (x *batchBuilder) describe(vgroup int, t catalog.TableWithSchema, tombstone
 		def = &op.SchemaDef{Schema: t.ReadSchema}
 	}
 	state := x.view.TableState(t.Table, def)
+	if x.OmitTTL && !state.TTL.IsZero() {
+		state.TTL = catalog.TTL{}
+		x.OmittedTTL = true
+	}
 	left := slices.DeleteFunc(state.Tombstones, func(e catalog.RangeTombstone) bool { return e.Index <= tombstonesAfter })
 	for more := true; more; more = len(left) > 0 {
 		p, n := x.writerFor(vgroup), min(len(left), tombstonesPerState)

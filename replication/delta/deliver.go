@@ -105,7 +105,7 @@ type DeliverOptions struct {
 	Piped bool                    // the database has an outgoing pipe
 	Grace catalog.Grace           // how long the tables that the delivery drops stay in the trash
 	Owns  func(table string) bool // reports whether the name hashes to this vgroup
-	// NarrowOnly refuses wide schemas, which a host below level.Second cannot decode.
+	// NarrowOnly refuses wide schemas and TTLs, which a host below level.Second cannot decode.
 	NarrowOnly bool
 	// Define returns once all vgroups of the database have applied an op.MergeStable.
 	// It returns fault.ErrTableExists if a table has the name.
@@ -207,6 +207,11 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 		for _, def := range in.Schemas {
 			if in.NarrowOnly && def.Schema != nil && def.Schema.IsWide() {
 				return fmt.Errorf("super table %s: upgrade all hosts of the sink: %w", def.Name, fault.ErrTableLimit)
+			}
+		}
+		for i := range in.Tables {
+			if t := &in.Tables[i]; in.NarrowOnly && !t.TTL.IsZero() {
+				return fmt.Errorf("%w: table %s has a TTL: upgrade all hosts of the sink", fault.ErrBadStatement, t.Name)
 			}
 		}
 	}

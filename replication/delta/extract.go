@@ -253,6 +253,8 @@ func (x *extraction) addNamedTables(cmd op.Op) {
 		}
 	case op.SetTags:
 		x.addTableState(cmd.Table)
+	case op.SetTTL:
+		x.addTableState(cmd.Table)
 	case op.MergeStable:
 		f, _ := cmd.Parse() // the decoder has validated it
 		x.addTableState(f.Name)

@@ -42,11 +42,11 @@ func Summarize(ctx context.Context, v Source, cursor *Cursor, span block.Range, 
 				sum.Add(summaryOf(s.Identity(), s.Schema(), nil))
 			}
 		}
-		// Each cluster expires its own series, so their definitions count only with their first rows.
+		// Each cluster expires its own series and tables with a TTL, so their definitions count only with their first rows.
 		var deferred Summary
 		scanner.onTable = func(t catalog.TableWithSchema) {
 			deferred = summaryOf(t.Identity(), t.ReadSchema, t.Table)
-			if !t.HasSeriesName() {
+			if !t.HasSeriesName() && t.TTL.Days == 0 {
 				sum.Add(deferred)
 				deferred = Summary{}
 			}

@@ -260,14 +260,14 @@ func (a *applier) applyOp(cmd op.Op) Outcome {
 	case op.CreateStable:
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.createStable(cmd) })
 	case op.CreateTable:
-		o := catalog.Object{Kind: catalog.ObjectPlain, Name: cmd.Name, TTLDays: cmd.TTLDays, Schema: catalog.NewSchema(cmd.Columns, nil, a.pos, a.version.HLCTime)}
+		o := catalog.Object{Kind: catalog.ObjectPlain, Name: cmd.Name, TTL: a.initialTTL(cmd.TTLDays), Schema: catalog.NewSchema(cmd.Columns, nil, a.pos, a.version.HLCTime)}
 		return a.createTable(&o, nil, cmd.IfNotExists)
 	case op.CreateChild:
 		stable := a.stable(cmd.Using.Stable)
 		if code := checkParent(stable, cmd.StableID); code != fault.None {
 			return Outcome{Fault: code}
 		}
-		o := catalog.Object{Kind: catalog.ObjectChild, Name: cmd.Name, TTLDays: cmd.Using.TTLDays, Values: catalog.TagValues{Values: cmd.Using.Tags, Set: a.pos}}
+		o := catalog.Object{Kind: catalog.ObjectChild, Name: cmd.Name, TTL: a.initialTTL(cmd.Using.TTLDays), Values: catalog.TagValues{Values: cmd.Using.Tags, Set: a.pos}}
 		return a.createTable(&o, stable, cmd.IfNotExists)
 	case op.Trash:
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.trash(cmd) })

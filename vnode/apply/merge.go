@@ -101,7 +101,7 @@ func (a *applier) createRemoteTable(remote *op.TableState) {
 	a.pos++ // allocate the table's ID
 	schema := *a.withRetirements(remote.Identity(), remote.Def.Schema, incarnation)
 	schema.Changed = a.pos
-	o := catalog.Object{Name: remote.Name, Created: remote.Created.HLCTime, Schema: &schema, History: catalog.History{Origin: remote.Created.Origin, Incarnation: remote.Incarnation}}
+	o := catalog.Object{Name: remote.Name, Created: remote.Created.HLCTime, TTL: remote.TTL, Schema: &schema, History: catalog.History{Origin: remote.Created.Origin, Incarnation: remote.Incarnation}}
 	t := catalog.NewTable(a.pos, &o, stable)
 	if stable != nil {
 		tags := make([]op.TagState, len(stable.Schema().Tags()))
@@ -121,13 +121,14 @@ func (a *applier) storeTags(t *catalog.Table, tags []op.TagState) {
 	t.SetTags(next)
 }
 
-// applyMerge updates a table that both clusters have with the incarnation, schema, tags and range
+// applyMerge updates a table that both clusters have with the incarnation, TTL, schema, tags and range
 // tombstones that the delivery adds.
 func (a *applier) applyMerge(remote *op.TableState, plan TablePlan) {
 	t := plan.local
-	if merged := t.Incarnation.Merge(remote.Incarnation); merged != t.Incarnation || plan.Next != nil || plan.tags != nil {
+	if plan.changesRecord(remote) {
 		t = t.Clone()
-		t.Incarnation = merged
+		t.Incarnation = t.Incarnation.Merge(remote.Incarnation)
+		t.TTL = t.TTL.Merge(remote.TTL)
 		if plan.Next != nil {
 			plan.Next.Changed = a.pos
 			t.SetSchema(plan.Next)

@@ -124,12 +124,18 @@ func (v *LiveView) planMergeLocked(p TablePlan, remote *op.TableState, at catalo
 	if p.Tombstones != nil && len(known)+len(p.Tombstones) > MaxDeliveredTombstones {
 		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", fault.ErrTooLarge, remote.Name, MaxDeliveredTombstones)
 	}
-	schemaChanged := p.Next != nil
-	incarnationChanged := p.local.Incarnation.Merge(remote.Incarnation) != p.local.Incarnation
-	if schemaChanged || incarnationChanged || p.tags != nil || p.Tombstones != nil {
+	if p.changesRecord(remote) || p.Tombstones != nil {
 		p.Step = StepMerge
 	}
 	return p, nil
+}
+
+// changesRecord reports whether merging remote changes the record of the local table.
+func (p TablePlan) changesRecord(remote *op.TableState) bool {
+	schemaChanged := p.Next != nil
+	incarnationChanged := p.local.Incarnation.Merge(remote.Incarnation) != p.local.Incarnation
+	ttlChanged := p.local.TTL.Merge(remote.TTL) != p.local.TTL
+	return schemaChanged || incarnationChanged || ttlChanged || p.tags != nil
 }
 
 // StablePlan is the next step in merging another cluster's state of a super table.

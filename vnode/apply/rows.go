@@ -97,7 +97,7 @@ func (a *applier) findOrCreateTarget(in *op.InsertTable) *catalog.Table {
 	if t := a.table(in.Name); t != nil {
 		return t
 	}
-	return a.newTable(&catalog.Object{Kind: catalog.ObjectChild, Name: in.Name, TTLDays: in.TTLDays, Values: catalog.TagValues{Values: in.Tags, Set: a.pos}}, a.stable(in.Stable))
+	return a.newTable(&catalog.Object{Kind: catalog.ObjectChild, Name: in.Name, TTL: a.initialTTL(in.TTLDays), Values: catalog.TagValues{Values: in.Tags, Set: a.pos}}, a.stable(in.Stable))
 }
 
 // insertBlock stores one block of a table.

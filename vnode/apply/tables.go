@@ -168,6 +168,14 @@ func (a *applier) alter(cmd op.Alter) Outcome {
 	return Outcome{}
 }
 
+// initialTTL returns the TTL of a table that the current statement creates.
+func (a *applier) initialTTL(days uint32) catalog.TTL {
+	if days == 0 {
+		return catalog.TTL{}
+	}
+	return catalog.TTL{Days: days, SetAt: a.version.HLCTime}
+}
+
 // setTTL applies op.SetTTL.
 func (a *applier) setTTL(cmd op.SetTTL) Outcome {
 	t := a.table(cmd.Table)
@@ -175,7 +183,7 @@ func (a *applier) setTTL(cmd op.SetTTL) Outcome {
 		return Outcome{Fault: fault.NoTable}
 	}
 	t = t.Clone()
-	t.TTLDays = cmd.Days
+	t.TTL = catalog.TTL{Days: cmd.Days, SetAt: max(a.version.HLCTime, t.TTL.SetAt+1)}
 	a.putTable(t)
 	return Outcome{}
 }

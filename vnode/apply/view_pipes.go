@@ -115,7 +115,7 @@ func (v *LiveView) TableState(t *catalog.Table, def *op.SchemaDef) op.TableState
 	records := v.store.Records()
 	return op.TableState{
 		Name: t.Name, Def: def, Incarnation: t.Incarnation, Described: true, TableTombstone: v.tableTombstoneLocked(t.Identity()),
-		Created: v.creation(t), Tags: v.tagStates(t, def.Schema), Tombstones: v.pipes.SharedRangeTombstones(records, t.ID),
+		Created: v.creation(t), TTL: t.TTL, Tags: v.tagStates(t, def.Schema), Tombstones: v.pipes.SharedRangeTombstones(records, t.ID),
 	}
 }
 

@@ -74,7 +74,7 @@ func (it Item) Record(parent ObjectID) []byte {
 		t.Stable = &Stable{Name: it.Stable.Name, Created: it.Stable.Created, Serial: it.Stable.Serial}
 		t.Stable.schema.Store(&schema)
 	} else {
-		t.Table = &Table{Name: it.Table.Name, Created: it.Table.Created, TTLDays: it.Table.TTLDays, History: it.Table.History}
+		t.Table = &Table{Name: it.Table.Name, Created: it.Table.Created, TTL: it.Table.TTL, History: it.Table.History}
 		if t.Table.schema.Store(&schema); it.Stable != nil {
 			t.Table.Stable = &Stable{ID: parent}
 			tags := it.Table.TagValues()

@@ -86,11 +86,11 @@ func AppendTable(dst []byte, t *Table) []byte {
 	if t.Stable != nil {
 		kind = ObjectChild
 	}
-	if t.TTLDays != 0 {
+	if !t.TTL.IsZero() {
 		kind |= hasTTL
 	}
 	dst = binary.BigEndian.AppendUint64(append(dst, objectVersion, kind), uint64(hlc.At(t.Created)))
-	dst = AppendTTL(unpack.AppendPrefixed(dst, t.Name), t.TTLDays)
+	dst = t.TTL.Append(unpack.AppendPrefixed(dst, t.Name))
 	dst = t.Incarnation.Append(binary.AppendUvarint(dst, uint64(t.Origin)))
 	if dst = binary.AppendUvarint(dst, uint64(t.SeriesSince)); t.Stable == nil {
 		return AppendSchema(dst, t.Schema())
@@ -103,7 +103,7 @@ type Object struct {
 	Kind    byte
 	Created hlc.Timestamp
 	Name    string
-	TTLDays uint32    // see Table.TTLDays
+	TTL     TTL       // zero for a super table
 	Serial  uint64    // super tables only; see Stable.Serial
 	Schema  *Schema   // nil for a child
 	History History   // origin and incarnation of a table; zero for a super table
@@ -135,7 +135,7 @@ func PeekObject(src []byte) (Object, error) {
 	o := Object{Kind: d.Byte(), Created: hlc.Timestamp(d.BigUint64()), Name: borrowName(&d)}
 	if o.Kind&hasTTL != 0 {
 		o.Kind &^= hasTTL
-		o.TTLDays = DecodeTTL(&d)
+		o.TTL.Decode(&d)
 	}
 	if o.Kind != ObjectStable {
 		o.History = History{id.Cluster(d.Uvarint()), DecodeIncarnation(&d), hlc.Timestamp(d.Uvarint())}
@@ -168,7 +168,7 @@ func NewStable(of ObjectID, o *Object) *Stable {
 // NewTable returns the table that o describes, as a child of stable unless that is nil. It does not add
 // it to a catalog.
 func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
-	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), TTLDays: o.TTLDays, ID: of, Series: store.Series(of), History: o.History, NewestWrite: neverWritten}
+	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), TTL: o.TTL, ID: of, Series: store.Series(of), History: o.History, NewestWrite: neverWritten}
 	if stable == nil {
 		t.schema.Store(o.Schema)
 	} else if t.tags = o.tags; t.tags == "" {

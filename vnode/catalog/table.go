@@ -70,7 +70,7 @@ type Table struct {
 	Name    string
 	Stable  *Stable // nil for a plain table
 	Created time.Time
-	TTLDays uint32 // unless zero, the age from which the table is removed if it has no rows
+	TTL     TTL
 
 	ID      ObjectID
 	Series  store.Series           // the key of its new rows in the store; normally equal to ID (series.go)
@@ -90,7 +90,7 @@ const neverWritten hlc.Timestamp = 1
 
 // Clone returns a copy of a table for Apply to change. Readers may still use t.
 func (t *Table) Clone() *Table {
-	c := &Table{Name: t.Name, Stable: t.Stable, Created: t.Created, TTLDays: t.TTLDays, ID: t.ID, Series: t.Series, tags: t.tags, History: t.History}
+	c := &Table{Name: t.Name, Stable: t.Stable, Created: t.Created, TTL: t.TTL, ID: t.ID, Series: t.Series, tags: t.tags, History: t.History}
 	c.schema.Store(t.schema.Load())
 	return c
 }

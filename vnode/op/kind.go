@@ -127,7 +127,7 @@ func (k Kind) datable() bool {
 // HasPipeData reports whether a statement may make a change that an outgoing pipe must ship.
 func HasPipeData(kind Kind, body []byte) bool {
 	switch kind {
-	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest, KindMarkTables, KindExpireTables, KindSetTTL:
+	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest, KindMarkTables, KindExpireTables:
 		return false
 	case KindDeliver:
 		d := unpack.Checked(body)

@@ -71,6 +71,7 @@ type TableState struct {
 	// receives rows.
 	Described  bool
 	Created    block.Version
+	TTL        catalog.TTL
 	Tags       []TagState              // in the order of the schema
 	Tombstones catalog.RangeTombstones // some of its replicated DELETEs
 }
@@ -104,7 +105,7 @@ func (p *PipeBatch) Newest() hlc.Timestamp {
 	}
 	for i := range p.Tables {
 		t := &p.Tables[i]
-		newest = max(newest, t.TableTombstone.Newest(), t.Since, t.Generation, t.Created.HLCTime, t.Tombstones.Newest().HLCTime)
+		newest = max(newest, t.TableTombstone.Newest(), t.Since, t.Generation, t.Created.HLCTime, t.TTL.SetAt, t.Tombstones.Newest().HLCTime)
 		for _, tag := range t.Tags {
 			newest = max(newest, tag.Version.HLCTime)
 		}

@@ -63,15 +63,26 @@ func (def *SchemaDef) valid() bool {
 	return def.Schema.Valid() && hasTags == isSuperTable
 }
 
+// The forms of an encoded TableState.
+const (
+	formNamed = iota
+	formDescribed
+	formWithTTL // requires level.Second at the sink
+)
+
 // append encodes the table without its definition. A child that only receives rows is not Described,
 // and omits its creation version, tags and range tombstones.
 func (t *TableState) append(dst []byte) []byte {
 	dst = unpack.AppendPrefixed(dst, t.Name)
 	dst = t.Incarnation.Append(dst)
 	dst = t.TableTombstone.Append(dst)
-	dst = unpack.AppendBool(dst, t.Described)
-	if !t.Described {
-		return dst
+	switch {
+	case !t.Described:
+		return append(dst, formNamed)
+	case t.TTL.IsZero():
+		dst = append(dst, formDescribed)
+	default:
+		dst = t.TTL.Append(append(dst, formWithTTL))
 	}
 	dst = block.AppendVersion(dst, t.Created)
 	for _, tag := range t.Tags {
@@ -82,10 +93,14 @@ func (t *TableState) append(dst []byte) []byte {
 
 // decodeTableState reads the output of TableState.append. def determines the number of tags.
 func decodeTableState(d *unpack.Reader, def *SchemaDef) TableState {
-	t := TableState{Name: catalog.DecodeName(d), Def: def, Incarnation: catalog.DecodeIncarnation(d), TableTombstone: catalog.DecodeTableTombstone(d), Described: d.Byte() != 0}
-	if !t.Described {
+	t := TableState{Name: catalog.DecodeName(d), Def: def, Incarnation: catalog.DecodeIncarnation(d), TableTombstone: catalog.DecodeTableTombstone(d)}
+	switch d.Byte() {
+	case formNamed:
 		return t
+	case formWithTTL:
+		t.TTL.Decode(d)
 	}
+	t.Described = true
 	d.Fail(catalog.CheckName(t.Name))
 	t.Created = block.DecodeVersion(d)
 	if def.Schema != nil {

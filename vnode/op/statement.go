@@ -101,7 +101,7 @@ type (
 		Tags  []sql.Value
 	}
 
-	// SetTTL changes catalog.Table.TTLDays of a plain or child table.
+	// SetTTL changes catalog.Table.TTL.Days of a plain or child table.
 	SetTTL struct {
 		Table string
 		Days  uint32
