@@ -34,13 +34,13 @@ type tableSweep struct {
 
 // beginIfDue reports whether a pass is running or begins now. Passes are as frequent as the expiry of
 // rows. A change of KEEP starts one at once, because it is the remedy for a full catalog.
-func (s *tableSweep) beginIfDue(keep time.Duration) bool {
+func (s *tableSweep) beginIfDue(now time.Time, keep time.Duration) bool {
 	if s.next != 0 {
 		return true
 	}
 	changed := keep != s.keep
 	s.keep = keep
-	return changed || time.Since(s.ended) >= timeUpdateInterval(keep)
+	return changed || now.Sub(s.ended).Abs() >= timeUpdateInterval(keep) // the clock may have been set back
 }
 
 // ExpireTables removes the unused tables of the next page, if this replica leads and a pass is due.
@@ -48,7 +48,7 @@ func (s *tableSweep) beginIfDue(keep time.Duration) bool {
 // The cluster must have level.Second. ExpireTables must not be called concurrently.
 func (v *Vnode) ExpireTables(ctx context.Context) (more bool, err error) {
 	sweep := &v.sweep
-	if v.LeaderTerm() == 0 || v.Sealed() != 0 || !sweep.beginIfDue(v.cfg.retention().KeepOnDisk(v.position())) {
+	if v.LeaderTerm() == 0 || v.Sealed() != 0 || !sweep.beginIfDue(v.now(), v.cfg.retention().KeepOnDisk(v.position())) {
 		return false, nil
 	}
 	err = v.WithView(ctx, func(ctx context.Context, view *apply.LiveView) error {
@@ -57,7 +57,7 @@ func (v *Vnode) ExpireTables(ctx context.Context) (more bool, err error) {
 		if more = len(page) == sweepPageTables; more {
 			sweep.next = page[len(page)-1] + 1
 		} else {
-			sweep.next, sweep.ended = 0, began
+			sweep.next, sweep.ended = 0, v.now()
 		}
 		candidates, err := v.expiredAmong(view, page)
 		switch {

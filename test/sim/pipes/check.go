@@ -42,6 +42,7 @@ func (c contents) read(v *replica) contents {
 	}
 	for _, t := range v.Tables() {
 		define(tableOf(t), t.Schema())
+		c.tables[tableOf(t)] += sql.TTLClause(t.TTL.Days)
 		c.readTable(v, t)
 	}
 	return c
@@ -103,7 +104,7 @@ func (g *group) values(name, field string) valueSet {
 	return found
 }
 
-func (c *cluster) keeps(time int64) bool { return time >= epoch.Add(-c.keep).UnixMilli() }
+func (c *cluster) keeps(time int64) bool { return time >= c.Now().Add(-c.keep).UnixMilli() }
 
 // reaches reports whether pipes lead from c to another cluster, with time within the KEEP of every
 // cluster on the path.
@@ -136,7 +137,7 @@ func (w *world) check() {
 		c.checkAbsent(all[c])
 		for _, o := range w.clusters {
 			if connected = connected && c.joinedWith(o, tagTime); c != o && c.mirrors(o, tagTime) {
-				c.checkEqual(o, all[c], all[o])
+				c.checkEqual(o, w.model.withoutExpired(all[c], all[o]), w.model.withoutExpired(all[o], all[c]))
 			}
 		}
 	}
@@ -223,13 +224,17 @@ func (c *cluster) checkPresent(has contents) {
 func (c *cluster) checkAbsent(has contents) {
 	m := &c.w.model
 	for _, x := range m.writes {
-		if x.cluster == nil || x.lost || !x.cluster.reaches(c, x.time) {
+		if x.cluster == nil || x.lost || !c.mustHave(x) {
+			continue
+		}
+		if x.time == tagTime && m.expired[x.table] {
 			continue
 		}
 		present := slices.ContainsFunc(m.names(x), func(field string) bool {
 			value, ok := has.values[place{x.table, x.time, field}]
 			return ok && !x.newerThan(m.writes[value].version)
 		})
+		c.had[x.value] = present
 		if !present && !m.explains(x, c) {
 			c.w.failf("P4", "%s lacks %s", c, x)
 		}

@@ -191,13 +191,17 @@ func (c *cluster) setTag(name string, n int) {
 
 func (c *cluster) delete(name string, span block.Range) {
 	c.runOnTable(name, func(g *group, o order, stable bool) error {
+		o.Piped, _ = g.master.OutgoingPipes()
+		covered := span
+		if o.Piped && !c.keeps(span.From) {
+			covered.From = timeOf(oldSlots)
+		}
 		var meaning []change
 		for _, t := range g.master.Tables() {
 			if x := tableOf(t); x.name == name || x.stable == name {
-				meaning = append(meaning, change{kind: deleted, table: x, span: span, seen: g.values(x.name, "")})
+				meaning = append(meaning, change{kind: deleted, table: x, span: covered, seen: g.values(x.name, "")})
 			}
 		}
-		o.Piped, _ = g.master.OutgoingPipes()
 		return g.change(o, op.Delete{Table: name, Stable: stable, Range: span, Numbered: o.Numbered}, meaning...)
 	})
 }

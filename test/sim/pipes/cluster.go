@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
@@ -28,9 +29,10 @@ type cluster struct {
 	mnode       definitions
 	view        meta.View
 	backup      *backup
-	failIn      int  // counts down to the stream proposal that is lost
-	needsResync bool // its incoming pipes must resync
-	joined      bool // it has ever been the source or sink of a pipe
+	failIn      int      // counts down to the stream proposal that is lost
+	needsResync bool     // its incoming pipes must resync
+	joined      bool     // it has ever been the source or sink of a pipe
+	had         valueSet // the values that earlier checks have found
 }
 
 // backup holds the logs of a cluster at one point in time.
@@ -40,7 +42,7 @@ type backup struct {
 }
 
 func (w *world) addCluster(name string, vgroups, keepDays int, skew time.Duration) {
-	c := &cluster{w: w, name: name, id: id.Cluster(w.nextSerial()), keep: time.Duration(keepDays) * 24 * time.Hour, skew: skew}
+	c := &cluster{w: w, name: name, id: id.Cluster(w.nextSerial()), keep: time.Duration(keepDays) * 24 * time.Hour, skew: skew, had: valueSet{}}
 	c.origin, c.mnode.c, c.groups = c.id, c, c.newGroups(vgroups)
 	w.clusters = append(w.clusters, c)
 }
@@ -73,6 +75,7 @@ func (c *cluster) Grace() meta.Grace {
 func (c *cluster) View() *meta.View {
 	v := &c.view // reused, because no caller keeps it beyond a step
 	v.Cluster.ID, v.Pipes, v.Definitions = c.id, v.Pipes[:0], v.Definitions[:0]
+	v.Level = level.Newest
 	v.Databases = append(v.Databases[:0], meta.Database{Name: database})
 	for _, g := range c.groups {
 		v.Databases[0].Groups = append(v.Databases[0].Groups, g.id)

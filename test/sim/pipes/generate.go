@@ -30,7 +30,9 @@ const (
 	// exclude them.
 	resyncVerbs = "harm rename mistake undrop cut rollback recover split unpipe"
 	// interleavedVerbs can run while another step is in progress.
-	interleavedVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut"
+	interleavedVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut expire"
+	// expiryVerbs are added to every fourth run, in which the children of s are series.
+	expiryVerbs = "expire expire expire age delete child ttl amid settle"
 )
 
 // themes are sets of verbs that interfere with each other. Half of the runs favor one theme.
@@ -38,6 +40,9 @@ var themes = []string{
 	"trash undrop delete", "add remove rename", "drop create race", "trash undrop add remove", "amid slow act", "tag rename trash",
 	"rollback wait", "fail lose race", "unpipe remove drop", "trash undrop create restore", "harm delete split",
 }
+
+// seriesNames gives two children the names of series.
+var seriesNames = strings.NewReplacer("s1", fmt.Sprintf("t_%032d", 1), "s2", fmt.Sprintf("t_%032d", 2))
 
 // generator generates the script of a seed. It uses few names, so that statements collide.
 type generator struct {
@@ -47,6 +52,7 @@ type generator struct {
 	conflicts              bool     // a name may get two types, or be two kinds of table
 	// oneWriter sends all statements to A, so that one-way sinks must equal it.
 	oneWriter bool
+	expiry    bool // rows and series expire
 	lines     []string
 }
 
@@ -70,8 +76,13 @@ func generate(seed uint64) (_ script, layout string) {
 	if g.IntN(3) == 0 {
 		g.verbs = slices.DeleteFunc(g.verbs, func(verb string) bool { return slices.Contains(strings.Fields(resyncVerbs), verb) })
 	}
+	keepDays := []string{"3650", "3650", "100"}
+	if g.expiry = seed%4 == 0; g.expiry {
+		keepDays = []string{"3650", "3650", "240", "240", "100"}
+		g.verbs = append(g.verbs, strings.Fields(expiryVerbs)...)
+	}
 	for _, c := range g.clusters {
-		g.add("cluster", c, g.pick("1", "1", "2", "2", "3"), g.pick("3650", "3650", "100"), g.pick("0s", "0s", "0s", "3ms", "-2s", "20s", "-25m", "40m"))
+		g.add("cluster", c, g.pick("1", "1", "2", "2", "3"), g.pick(keepDays...), g.pick("0s", "0s", "0s", "3ms", "-2s", "20s", "-25m", "40m"))
 		for _, t := range g.tables {
 			if len(t) == 1 && (c == "A" || !g.oneWriter && g.IntN(3) == 0) {
 				g.add("create", c, t, g.fields(t))
@@ -87,7 +98,11 @@ func generate(seed uint64) (_ script, layout string) {
 		g.add("settle")
 	}
 	g.steps(20 + g.IntN(60))
-	return parse(strings.Join(g.lines, "\n")), l.name
+	text := strings.Join(g.lines, "\n")
+	if g.expiry {
+		text = seriesNames.Replace(text)
+	}
+	return parse(text), l.name
 }
 
 func (g *generator) pick(from ...string) string { return from[g.IntN(len(from))] }
@@ -103,7 +118,7 @@ func (g *generator) steps(n int) {
 func (g *generator) step(verb string) {
 	c, pipe := g.pick(g.clusters...), strings.Join(strings.Split(g.pick(g.pipes...), ""), " ")
 	switch verb {
-	case "settle":
+	case "settle", "age":
 		g.add(verb)
 	case "wait":
 		g.add(verb, g.pick("1s", "6s", "11s", "11s", "11m", "2h", "72h"))
@@ -123,7 +138,7 @@ func (g *generator) step(verb string) {
 	case "fail":
 		g.add(verb, pipe[2:], 1+g.IntN(4))
 		g.add("ship", pipe)
-	case "slow", "spread", "backup", "split":
+	case "slow", "spread", "backup", "split", "expire":
 		g.add(verb, c)
 	case "rollback", "recover":
 		g.around(fmt.Sprint("backup ", c), fmt.Sprint(verb, " ", c))
@@ -207,9 +222,15 @@ func (g *generator) statement(verb, c string) {
 		if g.IntN(4000) == 0 {
 			rows = 5000 // more than one row range of a comparison
 		}
-		g.add(verb, c, table, defined, g.IntN(10), rows, g.pick("255", "255", "255", "1", "2", "5"))
+		slot := g.IntN(10)
+		if g.expiry && g.IntN(4) > 0 { // a single current row keeps its series
+			slot, rows = g.IntN(oldSlots), 1
+		}
+		g.add(verb, c, table, defined, slot, rows, g.pick("255", "255", "255", "1", "2", "5"))
 	case "tag":
 		g.add(verb, c, table, g.IntN(3))
+	case "ttl": // too long to end within a run
+		g.add(verb, c, g.pick("p", "s3", "u1"), g.pick("0", "1000", "2000"))
 	case "delete":
 		g.add(verb, c, name, g.IntN(10), 1+g.IntN(6))
 	case "drop", "trash":

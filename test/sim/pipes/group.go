@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -50,6 +51,8 @@ func (g *group) newDir() string { return must(os.MkdirTemp(g.c.w.dir, "")) }
 
 func (g *group) open(dir string, checkpoint id.Index) *replica {
 	cfg := vnode.Config{Dir: dir, Group: g.id, Cluster: g.c.id, Keep: g.c.keep, Origin: g.c.Origin}
+	cfg.IsSeries = (*catalog.Table).HasSeriesName
+	cfg.LogCompacted = func(after id.Index) bool { return after < g.cut }
 	v := must(vnode.Open(cfg, checkpoint, g, g.c.Now, quiet))
 	go v.Run(ctx) //nolint:errcheck // Close stops Run, which then returns an error
 	v.LeaderChanged(1, id.UUID{}, true)

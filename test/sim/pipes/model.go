@@ -32,6 +32,9 @@ type model struct {
 	// pipe was removed. A one-way sink may then differ from its source.
 	mixed bool
 
+	// expired holds the series that have expired in any cluster, which removes their tags there.
+	expired map[table]bool
+
 	offers     []offer
 	deliveries map[delivery]bool
 }

@@ -20,6 +20,7 @@ type pipe struct {
 	source, sink *cluster
 	link         link
 	senders      map[*group]*sender
+	lastResync   uint64 // the serial number at which one of its streams last started a resync
 }
 
 type sender struct {
@@ -171,6 +172,9 @@ func (p *pipe) run(g *group, acts, entries int) {
 		}
 		s.act, s.entries = e.Action, entries
 		s.Do(ctx, e)
+		if s.act == replication.StartResync {
+			p.lastResync = p.source.w.serial
+		}
 		s.act = replication.Wait
 	}
 }

@@ -89,6 +89,9 @@ func (w *world) do(s step) {
 		w.now += s.duration(1)
 	case "amid": // N STEP: see world.interrupt
 		w.interleaved, w.interleaveIn = s[2:], s.number(1)
+	case "age":
+		w.now = max(w.now, agedTime)
+		w.expireRows()
 	case "settle":
 		w.settle()
 	default:
@@ -116,6 +119,8 @@ func (c *cluster) statement(s step) bool {
 		c.restore(s[2], s.number(4), s.number(5), s.number(6))
 	case "tag": // NUMBER
 		c.setTag(s[2], s.number(3))
+	case "ttl": // DAYS
+		c.setTTL(s[2], s.number(3))
 	case "delete": // SLOT ROWS
 		c.delete(s[2], block.Range{From: timeOf(s.number(3)), To: timeOf(s.number(3) + s.number(4))})
 	case "drop", "trash":
@@ -156,6 +161,8 @@ func (c *cluster) injectFault(s step) bool {
 		group().replaceFromSnapshot()
 	case "cut": // VGROUP
 		group().cut = group().last()
+	case "expire":
+		c.expireTables()
 	case "backup":
 		c.backUp()
 	case "rollback", "recover": // to the backup

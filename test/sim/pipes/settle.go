@@ -20,6 +20,7 @@ func (w *world) settle() {
 		c.mnode.finish()
 		c.notifyGroups()
 	}
+	w.expireRows()
 	for _, p := range w.pipes() {
 		if p.Stopped, p.link.lose = false, ""; p.sink.needsResync {
 			p.Resyncs++

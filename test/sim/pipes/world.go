@@ -31,6 +31,7 @@ type world struct {
 
 	interleaved  step // see interrupt
 	interleaveIn int
+	expiring     bool // cluster.expireTables is running
 
 	trace   io.Writer // nil disables tracing
 	failure atomic.Pointer[failure]
@@ -49,7 +50,7 @@ func newWorld(trace io.Writer) *world {
 	if err != nil {
 		dir = must(os.MkdirTemp("", "simpipes-"))
 	}
-	return &world{dir: dir, trace: trace, serial: 1, model: model{deliveries: map[delivery]bool{}}}
+	return &world{dir: dir, trace: trace, serial: 1, model: model{deliveries: map[delivery]bool{}, expired: map[table]bool{}}}
 }
 
 func (w *world) close() {
