@@ -68,7 +68,7 @@ func (s *Sender) newTransfer() *transfer {
 	t := &transfer{Sender: s, began: s.cfg.Now(), checkpoints: slices.Clone(s.stream.Checkpoints)}
 	t.sink = delta.Sink{
 		Stream: s.cfg.Handshake.Stream, Direct: s.sinkState.DirectSources, OwnOnly: s.cfg.Pipe.OwnOnly,
-		Oldest: s.sinkState.OldestRetained, LostBefore: s.sinkState.LostBefore, OmitTTL: !s.sinkState.storesTTL(),
+		Oldest: s.sinkState.OldestRetained, LostBefore: s.sinkState.LostBefore, NarrowOnly: !s.sinkState.upgraded(),
 		VgroupOf: func(name string) int { return meta.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.SendDefinitions,
 	}
 	t.sink.Stream.Sink = s.sinkState.Origin
@@ -207,6 +207,10 @@ type vgroupResult struct {
 
 // deliver sends b to every vgroup for which it has data, and returns the row ranges that differ.
 func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.RowRange, err error) {
+	if b.TooWide != "" { // release 0.1.0 would report corrupt data, without naming the table
+		return nil, &Failure{Cause: Refused, Table: b.TooWide, Text: fmt.Sprintf(
+			"super table %s has more tags or longer columns than release 0.1.0 allows: upgrade all hosts of the sink", b.TooWide)}
+	}
 	results, slots := make([]vgroupResult, len(b.Payloads)), make(chan struct{}, t.cfg.Parallel)
 	var all sync.WaitGroup
 	for i := range b.Payloads {

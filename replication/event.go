@@ -67,7 +67,7 @@ type (
 		Checkpoints        []op.StreamCheckpoint
 		DirectSources      []id.Cluster // clusters that replicate to both the source and the sink
 		CheckpointNotInLog bool         // a checkpoint names an entry that is not in this log
-		StoresTTL          bool         // the sink accepts the TTL of a table
+		SinkUpgraded       bool         // the sink has level.Second
 	}
 	// ResyncStarted holds the new retention pin.
 	ResyncStarted struct{ Pin apply.RetentionPin }

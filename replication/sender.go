@@ -167,7 +167,7 @@ func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 	inLog, err := s.checkpointsInLog(ctx, resp.Checkpoints, pin)
 	return HandshakeDone{
 		Pin: pin, Progress: progressOf(pin), Fingerprint: s.fingerprint(), Resyncs: s.cfg.Pipe.Resyncs,
-		Checkpoints: resp.Checkpoints, DirectSources: resp.DirectSources, CheckpointNotInLog: !inLog, StoresTTL: resp.storesTTL(),
+		Checkpoints: resp.Checkpoints, DirectSources: resp.DirectSources, CheckpointNotInLog: !inLog, SinkUpgraded: resp.upgraded(),
 	}, err
 }
 

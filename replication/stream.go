@@ -245,7 +245,7 @@ func (s *Stream) findResyncCause(e *HandshakeDone) string {
 		return "the source or the sink was recovered, or its vgroups changed"
 	case s.Resyncs != e.Resyncs:
 		return "requested by an operator"
-	case s.OmittedTTL && e.StoresTTL:
+	case s.OmittedTTL && e.SinkUpgraded:
 		return "the sink was upgraded, and lacks the TTL of tables"
 	}
 	for i, checkpoint := range e.Checkpoints {

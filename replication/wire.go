@@ -89,7 +89,7 @@ type HandshakeResponse struct {
 	Hosts map[id.Host]string `json:",omitempty"`
 }
 
-func (r *HandshakeResponse) storesTTL() bool { return r.Level.Has(level.Second) }
+func (r *HandshakeResponse) upgraded() bool { return r.Level.Has(level.Second) }
 
 // A DeliveryRequest is a delivery with its destination.
 type DeliveryRequest struct {

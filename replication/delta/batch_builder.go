@@ -47,8 +47,8 @@ type Sink struct {
 	Direct []id.Cluster
 	// OwnOnly omits all rows that arrived through another pipe.
 	OwnOnly bool
-	// OmitTTL is set if the sink cannot decode the TTL of a table.
-	OmitTTL bool
+	// NarrowOnly is set if the sink is below level.Second, and can decode neither TTLs nor wide schemas.
+	NarrowOnly bool
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
 	// LostBefore holds, for each vgroup of the sink, when it last reported a possible loss of data. Rows
@@ -71,7 +71,8 @@ type Batch struct {
 	FirstHLCTime hlc.Timestamp
 	Last         op.Position
 	Omitted      []id.Cluster // the origins in Sink.Direct whose rows were omitted
-	OmittedTTL   bool         // Sink.OmitTTL has affected a table
+	OmittedTTL   bool         // a TTL was left out because of Sink.NarrowOnly
+	TooWide      string       // a super table in Payloads that the sink cannot decode, if any
 	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at or
 	// after the DROP, which may be later than Last. The sink stores it, so that the rows are sent
 	// after all if the source loses that part of its log.
@@ -175,6 +176,9 @@ func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 func (x *batchBuilder) stableDefinition(s *catalog.Stable, schema *catalog.Schema) *op.SchemaDef {
 	if x.definitions[schema] == nil {
 		x.definitions[schema] = &op.SchemaDef{Name: s.Name, TableTombstone: x.view.TableTombstone(s.Identity()), Schema: schema}
+		if x.NarrowOnly && schema.IsWide() {
+			x.TooWide = s.Name
+		}
 	}
 	return x.definitions[schema]
 }
@@ -192,7 +196,7 @@ func (x *batchBuilder) describe(vgroup int, t catalog.TableWithSchema, tombstone
 		def = &op.SchemaDef{Schema: t.ReadSchema}
 	}
 	state := x.view.TableState(t.Table, def)
-	if x.OmitTTL && !state.TTL.IsZero() {
+	if x.NarrowOnly && !state.TTL.IsZero() {
 		state.TTL = catalog.TTL{}
 		x.OmittedTTL = true
 	}

@@ -38,6 +38,7 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("arbitrator first", func(t *testing.T) { upgradeArbitratorFirst(t, before, now) })
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
 	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
+	t.Run("sink last", func(t *testing.T) { upgradeSinkLast(t, before, now) })
 }
 
 // upgradeArbitratorFirst follows the guide. Each version leads the other for a while. A downgrade
