@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -119,33 +120,62 @@ func (n *Node) collectDisk(t *api.Scrape) {
 	t.Gauge("tnode_disk_needed_bytes", "Free space below which this host refuses rows.").Sample(float64(n.disk.FullBelowBytes()))
 }
 
-// trashPressure returns the space level for the purger. A host that has withdrawn does not learn of
-// dropped tables, so the other hosts purge them on its behalf.
-func (n *Node) trashPressure() disk.SpaceLevel {
-	if len(n.peerDisks().Withdrawn) > 0 {
-		return disk.SpaceFull
+// peerShortage returns how many bytes another host with a replica of g must free to accept rows, or zero.
+func (n *Node) peerShortage(g id.Group) int64 {
+	space, full := n.peerDisks().Space[g]
+	if !full {
+		return 0
 	}
-	return n.disk.Level()
+	return disk.ShortageOfPeer(space.Disk, space.ReserveBytes)
 }
 
-// trash lists the dropped databases, and the dropped tables of this host's replicas.
+// trashShortage returns how many bytes the purger should free. A host that has withdrawn does not learn
+// of dropped tables or deleted rows, so hosts without a shortage of their own purge them on its behalf.
+func (n *Node) trashShortage() int64 {
+	var peers int64
+	for g := range n.peerDisks().Withdrawn {
+		if g != id.Mnode {
+			peers = max(peers, n.peerShortage(g))
+		}
+	}
+	return cmp.Or(n.disk.Shortage(), peers)
+}
+
+// keepEndsShortage implements vnode.Config.KeepEndsShortage for vgroup g.
+func (n *Node) keepEndsShortage(g id.Group) bool {
+	var hidden int64
+	for _, v := range n.localVnodes() {
+		hidden += v.HiddenByKeepBytes()
+	}
+	ends := func(shortage int64) bool { return shortage > 0 && hidden >= shortage }
+	return ends(n.disk.Shortage()) || ends(n.peerShortage(g))
+}
+
+// trash lists the dropped databases, and the dropped tables and deleted rows of this host's replicas.
 func (n *Node) trash() []disk.TrashItem {
 	leads := func(g id.Group) bool {
 		s, _ := n.groups.Status(g)
 		return s.Role == consensus.RoleMaster
 	}
-	has := func(g id.Group) bool {
-		_, ok := n.host.Shard(g)
-		return ok
-	}
 	tight := n.disk.Level() >= disk.SpaceTight
 	var list []disk.TrashItem
+	indexes := map[sql.Dropped]int{} // a super table is in every vgroup
+	add := func(d sql.Dropped, until int64, led, needsSpace bool, size func(context.Context) (int64, error)) {
+		if _, listed := indexes[d]; !listed {
+			indexes[d] = len(list)
+			list = append(list, disk.TrashItem{Dropped: d, Until: until})
+		}
+		item := &list[indexes[d]]
+		item.IsLeader = item.IsLeader || led
+		if needsSpace {
+			item.Sizes = append(item.Sizes, size)
+		}
+	}
 	view := n.host.View()
 	for _, t := range view.Trash {
 		d := sql.Dropped{Object: sql.TableName{Database: t.Name}, ID: t.Dropped}
-		list = append(list, disk.TrashItem{Dropped: d, Until: t.Until, IsLeader: leads(id.Mnode), Local: tight && slices.ContainsFunc(t.Groups, has)})
+		add(d, t.Until, leads(id.Mnode), tight, func(context.Context) (int64, error) { return n.replicaBytes(t.Groups), nil })
 	}
-	indexes := map[sql.Dropped]int{} // a super table is in every vgroup
 	for _, g := range view.Vgroups("") {
 		v, ok := queryCluster{Host: n.host}.Vnode(g.ID)
 		if !ok || !view.Serves(g) {
@@ -155,13 +185,11 @@ func (n *Node) trash() []disk.TrashItem {
 		needsSpace := tight || n.peerDisks().Withdrawn[g.ID]
 		for _, t := range v.Trashed() {
 			d := sql.Dropped{Object: sql.TableName{Database: g.Database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
-			if i, listed := indexes[d]; listed {
-				list[i].IsLeader = list[i].IsLeader || led
-				list[i].Local = list[i].Local || needsSpace
-				continue
-			}
-			indexes[d] = len(list)
-			list = append(list, disk.TrashItem{Dropped: d, Until: t.Until, IsLeader: led, Local: needsSpace})
+			add(d, t.Until, led, needsSpace, func(ctx context.Context) (int64, error) { return v.TrashedBytes(ctx, t) })
+		}
+		for _, x := range v.Deletions("") {
+			d := sql.Dropped{Object: sql.TableName{Database: g.Database, Name: x.Table}, ID: x.ID, Delete: true}
+			add(d, x.Until, led, needsSpace, func(ctx context.Context) (int64, error) { return v.HeldBytes(ctx, x) })
 		}
 	}
 	// tnode recover may have lost the UNDROP of an item that was dropped before this start.
@@ -171,4 +199,15 @@ func (n *Node) trash() []disk.TrashItem {
 	}
 	slices.SortStableFunc(list, func(a, b disk.TrashItem) int { return cmp.Compare(a.ID, b.ID) })
 	return list
+}
+
+// replicaBytes returns the size of this host's replicas of the vgroups.
+func (n *Node) replicaBytes(groups []id.Group) (bytes int64) {
+	for _, g := range groups {
+		if shard, ok := n.host.Shard(g); ok {
+			stored, _ := shard.(*vnode.Vnode).Size()
+			bytes += int64(stored)
+		}
+	}
+	return bytes
 }

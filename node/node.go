@@ -299,7 +299,7 @@ func (n *Node) start() error {
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)
-	n.components.start("purger", (&disk.Purger{Now: n.clockGuard.Now, Trash: n.trash, SpaceLevel: n.trashPressure, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
+	n.components.start("purger", (&disk.Purger{Now: n.clockGuard.Now, Trash: n.trash, Shortage: n.trashShortage, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
 	n.components.start("late drops", n.watchLateDrops)
 	n.components.start("damage", n.reportDamage)
 	n.components.start("gossip", n.runGossip)

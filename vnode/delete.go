@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file is the leader's part of DELETE, and runs in the caller's goroutine. The leader evaluates
@@ -103,6 +104,9 @@ func (v *Vnode) deleteInBatches(ctx context.Context, cmd op.Delete) (rest op.Del
 	if cmd, err = v.SelectTables(ctx, cmd); err != nil {
 		return cmd, err
 	}
+	if v.coversDamage(cmd) { // such a DELETE is how an operator gives up lost rows
+		cmd.Grace = catalog.Grace{}
+	}
 	for ; len(cmd.TableIDs) > deleteTablesPerEntry && err == nil; cmd.TableIDs = cmd.TableIDs[deleteTablesPerEntry:] {
 		batch := cmd
 		batch.TableIDs, batch.More = cmd.TableIDs[:deleteTablesPerEntry], true
@@ -120,4 +124,22 @@ func (v *Vnode) encodeDelete(cmd op.Delete) []byte {
 		cmd.Range.From = max(cmd.Range.From, retained)
 	}
 	return op.Append(nil, cmd)
+}
+
+// coversDamage reports whether cmd deletes rows that this replica has lost and not repaired.
+func (v *Vnode) coversDamage(cmd op.Delete) bool {
+	s := v.current.Load()
+	damaged := map[store.Series]bool{}
+	for _, d := range s.store.Damage() {
+		for _, lost := range d.Ranges {
+			if lost.From < cmd.Range.To && cmd.Range.From < lost.To {
+				damaged[lost.Series] = true
+			}
+		}
+	}
+	if len(damaged) == 0 {
+		return false
+	}
+	tables, _ := cmd.Targets(s.Catalog())
+	return slices.ContainsFunc(catalog.SeriesOf(s.Records(), tables), func(of store.Series) bool { return damaged[of] })
 }

@@ -286,6 +286,9 @@ func (in *inserter) findTarget(dest *target, rows *op.TableRows) error {
 	dest.Foreign = rows.Origin != 0
 	dest.skipNulls = rows.SkipNulls
 	if t := in.finder.Table(rows.Table); t != nil {
+		if rows.ID != 0 && rows.ID != t.ID {
+			return fmt.Errorf("table %s: %w", rows.Table, fault.ErrSchemaChanged)
+		}
 		dest.ID, dest.schema = t.ID, t.Schema()
 		if t.Stable != nil {
 			dest.Stable = t.Stable.Name

@@ -44,6 +44,10 @@ func (v *Vnode) diskFull() bool {
 	return v.cfg.CheckWriteSpace != nil && v.cfg.CheckWriteSpace() != nil
 }
 
+func (v *Vnode) keepEndsShortage() bool {
+	return v.cfg.KeepEndsShortage == nil || v.cfg.KeepEndsShortage()
+}
+
 // AdvanceRetentionTime writes the current time to the log if this replica leads and one of these holds:
 //
 //   - The log has not recorded KEEP yet.
@@ -88,7 +92,7 @@ func (v *Vnode) stepClock(term id.Term, applied catalog.Applied, elapsed time.Du
 	wallFarAhead := now+hlc.Timestamp(timeUpdateInterval(applied.Expiry.Keep)) < wall
 	if wallFarAhead && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
 		now, mode = wall, op.AgeJump
-	} else if clock.lowDiskFor >= lowDiskDelay {
+	} else if clock.lowDiskFor >= lowDiskDelay && v.keepEndsShortage() {
 		mode = op.AgeLowDisk
 	}
 	// Start the update interval now if this is the first call of the term, or the clock went back.

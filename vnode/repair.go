@@ -63,12 +63,12 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 	}
 	for _, d := range s.store.Damage() {
 		// Keep only the ranges worth fetching: the table still exists, and the rows have neither expired
-		// nor been deleted. Fill without blocks just records the shorter list.
+		// nor been purged. Fill without blocks just records the shorter list.
 		var needed []store.DamagedRange
 		for _, lost := range d.Ranges {
 			_, tableExists := slices.BinarySearch(series, lost.Series)
 			if tableExists && lost.To > applied.StoredRange().From {
-				deleted := catalog.RangeTombstonesOf(records, lost.Series)
+				deleted := catalog.HoldsOf(records, lost.Series).Final
 				expired := applied.Expiry.Tombstones.ForSeries(lost.Series)
 				needed = deleted.Union(expired).AppendUncovered(needed, lost)
 			}

@@ -113,6 +113,8 @@ func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 		v.checkShippedRows(d)
 	case op.KindAdoptTombstones:
 		op.DecodeTombstoneBatch(d)
+	case op.KindAdoptHolds:
+		op.DecodeHoldBatch(d)
 	case op.KindAdoptDrops:
 		op.DecodeDropBatch(d)
 	default:

@@ -67,6 +67,9 @@ type Config struct {
 	// PeerWithdrawn reports whether the group continues without a replica whose disk is full. It must
 	// not block. Nil means never.
 	PeerWithdrawn func() bool
+	// KeepEndsShortage reports whether deleting the rows that KEEP hides would end a shortage of disk
+	// space. Nil means that it always would.
+	KeepEndsShortage func() bool
 	// ReserveCatalog reserves catalog memory on all replicas of this vgroup, or of all vgroups of
 	// its database, until release is called. It fails with a fault.ErrCatalogFull, and must not block.
 	// Nil means no limit.

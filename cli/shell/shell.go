@@ -131,7 +131,7 @@ func question(statement string) string {
 		return fmt.Sprintf("Drop database %s and all its tables?", q.Name)
 	case *sql.Delete:
 		if q.Where == nil {
-			return fmt.Sprintf("Delete all rows of %s? This cannot be undone.", q.Table)
+			return fmt.Sprintf("Delete all rows of %s?", q.Table)
 		}
 	}
 	return ""

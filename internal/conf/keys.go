@@ -96,7 +96,7 @@ func keysOf(c *Config) []key {
 		{name: "walKeepForReplica", field: &c.WALKeepForReplica, defaultValue: "1GiB", min: 64 << 10, max: 1 << 40,
 			doc: "WAL retained per vgroup for an offline replica; a replica that falls further behind receives a snapshot"},
 		{name: "dropGrace", field: &c.DropGrace, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
-			doc: "how long DROP and a shorter KEEP can be undone, unless disk space is low; 0 disables undo"},
+			doc: "how long DROP, DELETE and a shorter KEEP can be undone, unless disk space is low; 0 disables undo"},
 		{name: "maxFutureTime", field: &c.MaxFutureTime, defaultValue: "0", unit: time.Hour, max: 24 * 365 * 100, shared: true,
 			doc: "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
 		{name: "conflictFile", field: &c.ConflictFile, kind: kindPath,

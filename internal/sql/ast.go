@@ -178,6 +178,7 @@ const (
 	ShowCreateStable
 	ShowDroppedDatabases
 	ShowDroppedTables
+	ShowDeletes
 	ShowTags
 	ShowViews
 	ShowPipes

@@ -209,9 +209,15 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:   "DELETE",
 	Syntax: "DELETE FROM [db.]{table | stable} [WHERE condition]",
-	Text: "Deletes rows permanently and returns their number. The condition is one time range, any condition on tags and tbname, or both, joined by AND. " +
+	Text: "Deletes rows and returns their number. UNDELETE can restore them until dropGrace expires. The condition is one time range, any condition on tags and tbname, or both, joined by AND. " +
 		"Every operand of AND, OR and NOT must be boolean: hall = 3 OR 4 is refused. The tables are not dropped.",
 	Examples: []string{"DELETE FROM p1 WHERE ts = '2026-12-22T08:00:00Z'", "DELETE FROM pumps WHERE ts < NOW - 30d AND site = 'south'"},
+}, {
+	Name:   "UNDELETE",
+	Syntax: "UNDELETE FROM [db.]{table | stable} [ID n]",
+	Text: "Undoes the last DELETE that SHOW DELETES lists for that name, or the one with the ID, and returns the number of rows. " +
+		"Values that were written since remain. If some rows cannot be restored, it restores the others and returns an error.",
+	Examples: []string{"UNDELETE FROM p1"},
 }, {
 	Name: "ALTER TABLE",
 	Syntax: "ALTER {TABLE | STABLE} [db.]name {ADD | MODIFY} {COLUMN | TAG} name type\n" +
@@ -243,8 +249,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"UNDROP DATABASE plant", "UNDROP TABLE plant.p2 AS p2_old", "UNDROP TABLE plant.p2"},
 }, {
 	Name:     "PURGE",
-	Syntax:   "PURGE DATABASE db [ID n]\nPURGE {TABLE | STABLE} [db.]table [ID n]",
-	Text:     "Permanently deletes a database or table that SHOW DROPPED lists. It never deletes one that is in use.",
+	Syntax:   "PURGE DATABASE db [ID n]\nPURGE {TABLE | STABLE} [db.]table [ID n]\nPURGE DELETE FROM [db.]{table | stable} [ID n]",
+	Text:     "Permanently deletes a database or table that SHOW DROPPED lists. It never deletes one that is in use. PURGE DELETE discards the deleted rows in the range of a statement that SHOW DELETES lists.",
 	Examples: []string{"PURGE TABLE plant.notes"},
 }, {
 	Name:   "CREATE USER",

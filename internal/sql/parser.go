@@ -276,6 +276,10 @@ func (p *parser) statement() Statement {
 		return p.create()
 	case p.accept("drop"):
 		return p.drop()
+	case p.accept("undelete", "from"):
+		return p.undelete(false)
+	case p.accept("purge", "delete", "from"):
+		return p.undelete(true)
 	case p.accept("undrop"):
 		return p.undrop()
 	case p.accept("purge"):

@@ -22,6 +22,7 @@ var shows = []struct {
 	{"views", ShowViews, RightNone, " [LIKE 'pattern']", "nothing; drivers ask for it"},
 	{"dropped databases", ShowDroppedDatabases, RightSuper, "", "databases that UNDROP can restore"},
 	{"dropped tables", ShowDroppedTables, RightWrite, "", "tables that UNDROP can restore"},
+	{"deletes", ShowDeletes, RightRead, "", "DELETE statements that UNDELETE can undo"},
 	{"dnodes", ShowDnodes, RightSysinfo, "", "the data hosts and the arbitrator"},
 	{"mnodes", ShowMnodes, RightSysinfo, "", "the replicas of the metadata"},
 	{"vgroups", ShowVgroups, RightSysinfo, "", "shards and their replication state"},
@@ -65,7 +66,7 @@ var shows = []struct {
 // inDatabase reports whether k lists the contents of one database and therefore accepts a database
 // prefix, as in SHOW db.TABLES.
 func (k ShowKind) inDatabase() bool {
-	return k == ShowTables || k == ShowStables || k == ShowViews || k == ShowVgroups || k == ShowDroppedTables
+	return k == ShowTables || k == ShowStables || k == ShowViews || k == ShowVgroups || k == ShowDroppedTables || k == ShowDeletes
 }
 
 // show parses the rest of a SHOW statement.

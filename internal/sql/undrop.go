@@ -14,6 +14,7 @@ type Dropped struct {
 	ID     int64     // the ID in SHOW DROPPED; zero if omitted, in which case the name must be unique
 
 	Stable bool // the statement uses STABLE; either keyword matches either kind of table
+	Delete bool // ID is that of a DELETE from Object; only the purger sets this
 }
 
 // UndropOrPurge takes a database or table out of the trash:
@@ -62,6 +63,9 @@ func (p *parser) dropped() (d Dropped) {
 // String returns the clause in SQL syntax.
 func (d Dropped) String() string {
 	id := when(d.ID != 0, fmt.Sprintf(" ID %d", d.ID))
+	if d.Delete {
+		return "DELETE FROM " + d.Object.String() + id
+	}
 	if d.Object.Name == "" {
 		return "DATABASE " + quoteName(d.Object.Database) + id
 	}

@@ -232,6 +232,8 @@ func mayHaveChanged(q sql.Statement, err error) bool {
 		return true // some may have been dropped
 	}
 	switch q.(type) {
+	case *sql.Undelete:
+		return code != CodeDenied // it is not atomic
 	case *sql.Delete, *sql.ResumeTransaction:
 		if code == meta.CodeKilled {
 			return true // some vgroups may have deleted their rows
@@ -270,6 +272,8 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 	switch q := q.(type) {
 	case sql.Change:
 		return []string{objectName(s, q.Target())}
+	case *sql.Undelete:
+		return []string{objectName(s, q.Table)}
 	case *sql.UndropOrPurge:
 		return []string{objectName(s, q.Object)}
 	case *sql.ExtendStables:

@@ -51,9 +51,25 @@ func watermarksFor(size, segment, stores uint64) watermarks {
 	m := watermarks{inFlight: min(max(size/32, 16<<20), 256<<20)}
 	m.below[SpaceNone] = smallFiles + 3*segment // one for the WAL, two to flush its contents
 	m.below[SpaceFull] = m.below[SpaceNone] + stores + m.inFlight
-	m.below[SpaceTight] = m.below[SpaceFull] + 3*m.inFlight // freeing the WAL takes a few seconds
+	m.below[SpaceTight] = m.below[SpaceFull] + m.tightMargin()
 	m.below[SpaceLow] = max(m.below[SpaceTight]*3/2, size/20)
 	return m
+}
+
+// tightMargin returns the distance from SpaceTight to SpaceFull. Freeing the WAL takes a few seconds.
+func (w watermarks) tightMargin() uint64 { return 3 * w.inFlight }
+
+// shortage returns how many bytes must be freed to end a level. It is at least 1.
+func (w watermarks) shortage(level SpaceLevel, free uint64) int64 {
+	return max(1, int64(w.recoveryMark(level))-int64(free))
+}
+
+// ShortageOfPeer is Monitor.Shortage for another host at SpaceFull. reserveBytes is that of its Pressure.
+func ShortageOfPeer(d balance.Disk, reserveBytes uint64) int64 {
+	w := watermarksFor(d.DiskBytes, 0, 0)
+	tight := reserveBytes - reserveBytes/9 // the inverse of recoveryMark
+	w.below[SpaceFull] = tight - min(tight, w.tightMargin())
+	return w.shortage(SpaceFull, d.FreeBytes)
 }
 
 // recoveryMark returns the free bytes at which a level ends. It is above the mark at which it begins;
@@ -206,7 +222,7 @@ func (m *Monitor) logChange(prev SpaceLevel, st diskState) {
 	case prev >= SpaceFull:
 		log.Info("disk space recovered: rows are accepted again")
 	case now == SpaceTight:
-		log.Warn("disk nearly full: deleting WAL retained for offline hosts and pipes, then the trash")
+		log.Warn("disk nearly full: deleting WAL retained for offline hosts and pipes, then the trash if that frees enough")
 	}
 }
 
@@ -218,6 +234,16 @@ func (m *Monitor) state() diskState {
 
 // Level returns the current level. It is SpaceNone while the WAL writer reports a full disk.
 func (m *Monitor) Level() SpaceLevel { return m.state().level() }
+
+// Shortage returns how many bytes must be freed to end SpaceTight or SpaceFull. It returns zero at the
+// other levels: at SpaceNone the WAL could not take a PURGE.
+func (m *Monitor) Shortage() int64 {
+	st := m.state()
+	if level := st.level(); level == SpaceTight || level == SpaceFull {
+		return st.marks.shortage(level, st.disk.FreeBytes)
+	}
+	return 0
+}
 
 // Usage returns the last measured size and free space. Both are zero before the first measurement.
 func (m *Monitor) Usage() balance.Disk { return m.state().disk }

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 )
 
-// This file empties the trash: the dropped databases and tables that UNDROP can still restore. An
+// This file empties the trash: the databases, tables and rows that UNDROP and UNDELETE can restore. An
 // item stays there for a grace period, the setting dropGrace. A purge cannot be undone, so a wrong
 // clock or a brief shortage of space must not cause one. The goroutine of Purger.Run owns all
 // state.
@@ -28,34 +28,34 @@ const (
 	lowSpaceDelay = 5 * time.Second
 )
 
-// Purger purges dropped databases and tables when their grace period expires, or earlier if this
-// host is low on disk space. It removes data only by issuing PURGE.
+// Purger purges the items of the trash when their grace period expires, or earlier if that ends a
+// shortage of disk space. It removes data only by issuing PURGE.
 //
 // The end of a grace period is a wall clock time, which is too early if the clock was behind at the
 // DROP. An item therefore expires only after this process has also seen it in the trash for
 // DropGrace or apply.MinGrace, whichever is shorter, by the monotonic clock.
 type Purger struct {
-	Now        func() hlc.Timestamp // without unconfirmed clock jumps
-	Trash      func() []TrashItem   // oldest drop first
-	SpaceLevel func() SpaceLevel    // the free space level of this host's disk, or of one that it purges for
-	Purge      func(context.Context, sql.Dropped) error
-	Log        *slog.Logger
+	Now      func() hlc.Timestamp // without unconfirmed clock jumps
+	Trash    func() []TrashItem   // oldest drop first
+	Shortage func() int64         // the bytes to free on this host's disk, or on one that it purges for
+	Purge    func(context.Context, sql.Dropped) error
+	Log      *slog.Logger
 
 	DropGrace time.Duration // the configured grace period
 
 	// ---- owned by Run ----
 	countdowns map[sql.Dropped]time.Duration // how much longer each item must be observed
-	lowFor     time.Duration                 // how long disk space has been low since the last purge
-	purged     int                           // items purged for space during this shortage
+	lowFor     time.Duration                 // how long disk space has been low since the trash was last measured
 	failing    map[string]bool               // databases in which a purge failed in the last check
 }
 
-// TrashItem is a database or table in the trash, as seen from this host.
+// TrashItem is a database, a table or a DELETE in the trash, as seen from this host.
 type TrashItem struct {
 	sql.Dropped
 	Until    int64 // end of the grace period, in Unix milliseconds
 	IsLeader bool  // this host leads the group that records it, so its clock decides
-	Local    bool  // it uses space on a disk that SpaceLevel describes
+	// Sizes measure its bytes in each replica that shares the disk of the Shortage.
+	Sizes []func(context.Context) (int64, error)
 	// ExtraGrace means that log entries lost in tnode recover may have undropped it. The operator
 	// gets another full grace period to notice.
 	ExtraGrace bool
@@ -88,27 +88,22 @@ func (p *Purger) Run(ctx context.Context) error {
 // leader: databases before tables, and the oldest first.
 func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Duration) {
 	failed := map[string]bool{}
-	var databases, tables []TrashItem // items that remain and use space on this host
+	var databases, tables []TrashItem // items that remain
 	countdowns := map[sql.Dropped]time.Duration{}
 	for _, item := range p.Trash() {
 		countdowns[item.Dropped] = p.nextCountdown(item, now, elapsed)
 		switch {
 		case item.IsLeader && countdowns[item.Dropped] < 0:
 			p.tryPurge(ctx, item, failed, slog.LevelInfo, "dropGrace expired")
-		case item.Local && item.Object.Name == "":
+		case item.Object.Name == "":
 			databases = append(databases, item)
-		case item.Local:
+		default:
 			tables = append(tables, item)
 		}
 	}
 	candidates := slices.Concat(databases, tables) // databases free their space soonest
-	toPurge := p.updateShortage(elapsed, len(candidates))
-	for _, item := range candidates {
-		if toPurge > 0 && p.tryPurge(ctx, item, failed, slog.LevelWarn, "low disk space") {
-			toPurge--
-			p.lowFor = 0
-			p.purged++
-		}
+	for _, item := range p.chooseForSpace(ctx, candidates, p.updateShortage(elapsed)) {
+		p.tryPurge(ctx, item, failed, slog.LevelWarn, "low disk space")
 	}
 	p.countdowns, p.failing = countdowns, failed
 }
@@ -130,11 +125,11 @@ func (p *Purger) nextCountdown(item TrashItem, now time.Time, elapsed time.Durat
 	return left - elapsed
 }
 
-// tryPurge purges item and reports whether that succeeded. failed holds the databases in which a purge
+// tryPurge purges item. failed holds the databases in which a purge
 // has failed during this check; tryPurge skips those, and adds to them.
-func (p *Purger) tryPurge(ctx context.Context, item TrashItem, failed map[string]bool, level slog.Level, why string) bool {
+func (p *Purger) tryPurge(ctx context.Context, item TrashItem, failed map[string]bool, level slog.Level, why string) {
 	if failed[item.Object.Database] { // each attempt may block waiting for a leader
-		return false
+		return
 	}
 	err := p.Purge(ctx, item.Dropped)
 	failed[item.Object.Database] = err != nil
@@ -143,28 +138,52 @@ func (p *Purger) tryPurge(ctx context.Context, item TrashItem, failed map[string
 	} else if !p.failing[item.Object.Database] && ctx.Err() == nil {
 		p.Log.Warn("purging dropped data failed", "object", item.Dropped, "err", err)
 	}
-	return err == nil
 }
 
-// updateShortage updates lowFor and purged, and returns how many items to purge now for disk space.
-// It returns zero until space has been low for lowSpaceDelay since the last such purge. The rounds
-// of one shortage purge 1, 2, 4, ... items. They grow faster while rows are being rejected, as there
-// is no time for many rounds.
-func (p *Purger) updateShortage(elapsed time.Duration, candidates int) int {
-	const escalation = 30 // on a full disk, the rounds purge 1, 31 and 961 items
-	level := p.SpaceLevel()
+// updateShortage returns how many bytes to free now. That is zero, except after each lowSpaceDelay of
+// a shortage.
+func (p *Purger) updateShortage(elapsed time.Duration) int64 {
+	shortage := p.Shortage()
 	p.lowFor += elapsed
-	if level < SpaceTight || level == SpaceNone { // at SpaceNone the WAL could not take a PURGE
-		p.lowFor = 0
-	}
-	if level < SpaceTight || candidates == 0 {
-		p.purged = 0
-	}
-	switch {
-	case p.lowFor < lowSpaceDelay:
+	if shortage > 0 && p.lowFor < lowSpaceDelay {
 		return 0
-	case level == SpaceFull:
-		return 1 + escalation*p.purged
 	}
-	return 1 + p.purged
+	p.lowFor = 0
+	return shortage
+}
+
+// chooseForSpace returns the first candidates that together free the given bytes, without those that
+// are not needed for it. It returns none if all of them would not suffice.
+func (p *Purger) chooseForSpace(ctx context.Context, candidates []TrashItem, shortage int64) (chosen []TrashItem) {
+	var sizes []int64
+	surplus := -shortage
+	for surplus < 0 {
+		if len(sizes) == len(candidates) {
+			return nil
+		}
+		size := p.measure(ctx, candidates[len(sizes)])
+		sizes = append(sizes, size)
+		surplus += size
+	}
+	for i, size := range slices.Backward(sizes) {
+		if size <= surplus {
+			surplus -= size
+		} else {
+			chosen = append(chosen, candidates[i])
+		}
+	}
+	slices.Reverse(chosen)
+	return chosen
+}
+
+// measure returns the bytes that purging item would free, as far as they can be determined.
+func (p *Purger) measure(ctx context.Context, item TrashItem) (total int64) {
+	for _, size := range item.Sizes {
+		bytes, err := size(ctx)
+		if err != nil {
+			p.Log.Debug("measuring dropped data failed", "object", item.Dropped, "err", err)
+		}
+		total += bytes
+	}
+	return total
 }

@@ -15,7 +15,11 @@ func TestPurger(t *testing.T) {
 	const day = 24 * time.Hour
 	dropped := time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC)
 	database := func(name string, led, here bool) TrashItem {
-		return TrashItem{sql.Dropped{Object: sql.TableName{Database: name}, ID: dropped.UnixMilli()}, dropped.Add(day).UnixMilli(), led, here, name == "recovered"}
+		size := sized(0)
+		if here {
+			size = sized(1 << 30)
+		}
+		return TrashItem{sql.Dropped{Object: sql.TableName{Database: name}, ID: dropped.UnixMilli()}, dropped.Add(day).UnixMilli(), led, size, name == "recovered"}
 	}
 	trash := []TrashItem{database("elsewhere", true, false), database("old", false, true), database("new", false, true), database("recovered", true, false)}
 	p := Purger{Log: slog.New(slog.DiscardHandler), Trash: func() []TrashItem { return slices.Clone(trash) }}
@@ -38,7 +42,9 @@ func TestPurger(t *testing.T) {
 		{"the grace period expires: only the leader purges", day, 11 * time.Minute, SpaceLow, "new recovered"},
 		{"tnode recover adds a second grace period", 2 * day, day, SpaceLow, "new"},
 	} {
-		p.SpaceLevel = func() SpaceLevel { return step.level }
+		var m Monitor
+		m.mu.measured = step.level
+		p.Shortage = m.Shortage
 		for range step.span / purgeInterval {
 			p.purgeDue(t.Context(), dropped.Add(step.clock), purgeInterval)
 		}
@@ -58,7 +64,7 @@ func TestPurgerWaitsForRunningTime(t *testing.T) {
 	for grace, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, day: day, 30 * day: day} {
 		dropped, purged := time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC), false
 		p := Purger{
-			Log: slog.New(slog.DiscardHandler), SpaceLevel: func() SpaceLevel { return SpaceAmple }, DropGrace: grace,
+			Log: slog.New(slog.DiscardHandler), Shortage: func() int64 { return 0 }, DropGrace: grace,
 			Trash: func() []TrashItem {
 				return []TrashItem{{Dropped: sql.Dropped{ID: dropped.UnixMilli()}, Until: dropped.Add(grace).UnixMilli(), IsLeader: true}}
 			},
@@ -74,17 +80,36 @@ func TestPurgerWaitsForRunningTime(t *testing.T) {
 	}
 }
 
-// An operator who drops many small tables to free disk space does not wait one round per table.
-func TestPurgerEscalatesWhileDiskIsFull(t *testing.T) {
-	left := 900
-	p := Purger{
-		Log: slog.New(slog.DiscardHandler), SpaceLevel: func() SpaceLevel { return SpaceFull },
-		Trash: func() []TrashItem { return slices.Repeat([]TrashItem{{Until: 1, Local: true}}, left) },
-		Purge: func(context.Context, sql.Dropped) error { left--; return nil },
-	}
-	for _, want := range []int{899, 868, 0} {
-		if p.purgeDue(t.Context(), time.UnixMilli(0), lowSpaceDelay); left != want {
-			t.Fatalf("got %d tables in the trash, want %d", left, want)
+func sized(bytes int64) []func(context.Context) (int64, error) {
+	return []func(context.Context) (int64, error){func(context.Context) (int64, error) { return bytes, nil }}
+}
+
+func TestPurgerFreesOnlyWhatEndsTheShortage(t *testing.T) {
+	for name, c := range map[string]struct{ sizes, want []int64 }{
+		"too little":              {[]int64{400, 499}, nil},
+		"oldest first":            {[]int64{400, 500, 1000}, []int64{400, 500}},
+		"a small table is spared": {[]int64{1, 0, 1000, 2}, []int64{1000}},
+		"many in one round":       {slices.Repeat([]int64{1}, 1000), slices.Repeat([]int64{1}, 900)},
+	} {
+		var trash []TrashItem
+		for _, size := range c.sizes {
+			trash = append(trash, TrashItem{Dropped: sql.Dropped{ID: size}, Sizes: sized(size)})
 		}
+		var got []int64
+		p := Purger{
+			Log: slog.New(slog.DiscardHandler), Shortage: func() int64 { return 900 }, Trash: func() []TrashItem { return trash },
+			Purge: func(_ context.Context, d sql.Dropped) error { got = append(got, d.ID); return nil },
+		}
+		if p.purgeDue(t.Context(), time.UnixMilli(0), lowSpaceDelay); !slices.Equal(got, c.want) {
+			t.Errorf("%s: purged %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestShortageOfPeerEqualsItsOwn(t *testing.T) {
+	m := NewMonitor(t.TempDir(), 16<<20, func(SpaceLevel) {}, slog.New(slog.DiscardHandler))
+	m.record(70<<20, 1<<30)
+	if got := ShortageOfPeer(m.Usage(), m.Pressure().ReserveBytes); got != m.Shortage() {
+		t.Errorf("got %d bytes, want %d", got, m.Shortage())
 	}
 }

@@ -93,6 +93,7 @@ var table = []row{
 	{err: fault.ErrTableLimit, outcome: Refused, code: 0x0118},
 	{err: fault.ErrNoTag, outcome: Refused, code: 0x036A},
 	{err: fault.ErrNotInTrash, outcome: Refused, code: 0x2603},
+	{err: fault.ErrNoDeletion, outcome: Refused, code: 0x2603},
 	{err: fault.ErrStableInTrash, outcome: Refused, code: 0x0362},
 	{err: fault.ErrNameTaken, outcome: Refused, code: 0x0603},
 	{err: fault.ErrExpiredHere, outcome: Refused, code: 0x060B},

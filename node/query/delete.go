@@ -23,6 +23,7 @@ import (
 	queryplan "github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -42,6 +43,7 @@ import (
 // runDelete runs a DELETE. It counts as a running query until the mnode stores it as a job.
 func (e *Engine) runDelete(ctx context.Context, s access.Session, db meta.Database, name string, r *route.Request) (*Result, error) {
 	var p *route.Part
+	r.Grace = e.deleteGrace()
 	err := e.queries.track(ctx, s, r.Text, func(ctx context.Context) (err error) {
 		p, err = e.deleteOrCount(ctx, db, *r)
 		return err
@@ -58,7 +60,7 @@ func (e *Engine) runDelete(ctx context.Context, s access.Session, db meta.Databa
 	}
 	// Every vgroup must evaluate NOW() and time literals alike, however late its request arrives.
 	at := meta.EvalTime{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
-	return result, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text)})
+	return result, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text), Grace: r.Grace})
 }
 
 // deleteOrCount deletes the rows of a single table, or counts those of a super table in all vgroups.
@@ -88,6 +90,8 @@ func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r
 		if err == nil {
 			change, err = src.Vnode.SelectTables(ctx, change)
 		}
+		change.Grace = catalog.Grace(r.Grace)
+		change.Text = sql.Truncate(r.Text, catalog.MaxDeletionTextBytes)
 		return change, causeOr(ctx, err)
 	}
 	if r.Share != nil {
@@ -240,6 +244,11 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 	r := &route.Request{
 		Account: cmp.Or(req.Account, forwardedAccount), Text: string(req.Text), Database: g.Database,
 		Time: sql.TimeContext{Now: time.Unix(0, req.Moment.Now), Zone: e.router.SenderZone(zone)},
+	}
+	if r.Grace = req.Grace; r.Grace == (meta.Grace{}) { // RESUME TRANSACTION starts a new grace period
+		if fresh := e.deleteGrace(); fresh != (meta.Grace{}) {
+			r.Grace = meta.Grace{Dropped: r.Time.Now.UnixMilli(), Until: fresh.Until}
+		}
 	}
 	return e.deletePlans.get(plan.DefinitionStep{Number: req.Number, Group: v.Group()}, req.Floor, func() (change op.Delete, err error) {
 		err = e.config.Attempts.Do(ctx, req.Job, 0, func(ctx context.Context) (err error) {

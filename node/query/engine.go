@@ -8,6 +8,7 @@ import (
 	"maps"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -126,9 +127,11 @@ type Engine struct {
 	describing *memory.Gate // statements that build the definition of a table, up to 2 MiB each
 	listing    *memory.Gate // SHOW SENDERS, up to 2 MiB for each host
 	forwarding *memory.Gate // requests of queries to other hosts
+	undeleting *memory.Gate // pages of UNDELETE, a few MiB each
 
 	queries     *queryRegistry
 	deletePlans deletePlanCache
+	lastDelete  atomic.Int64 // the ID of the last DELETE
 }
 
 // New returns an Engine. It fills in the defaults of config.
@@ -152,7 +155,8 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 		config: config, cluster: cluster, log: log, router: router, access: access.New(cluster, router, config.MaxWait, log),
 		memory: memory.New(config.Memory, config.MaxWait), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
 		describing: memory.NewGate(64), listing: memory.NewGate(4), forwarding: memory.NewGate(maxForwardedReads),
-		cpu: cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
+		undeleting: memory.NewGate(2),
+		cpu:        cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
 	}
 	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}
 	e.writer = ingest.New(ingest.Config{
@@ -204,6 +208,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		route.MethodMissing:    route.PartHandler(e.router.HandleMissing),
 		route.MethodWritable:   route.PartHandler(e.router.HandleWritable),
 		MethodAlign:            e.handleAlign,
+		methodDeletes:          route.PartHandler(e.handleDeletes),
 	}
 	for _, method := range []string{route.MethodPart, route.MethodPage} {
 		handlers[method+host.Resent] = restricted(handlers[method])
@@ -257,6 +262,8 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	var result *Result
 	if err == nil && selectOf(parsed) != nil {
 		result, err = e.runQuery(ctx, s, parsed, text, leave)
+	} else if q, ok := parsed.(*sql.Undelete); ok && err == nil {
+		result, err = e.runUndelete(ctx, s, *q) // MaxWait applies to each of its pages
 	} else if err == nil {
 		result, err = e.runReserved(waitCtx, s, parsed, text)
 	}

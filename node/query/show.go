@@ -46,6 +46,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showDroppedDatabases(), nil
 	case sql.ShowDroppedTables:
 		return e.showDroppedTables(ctx, s, q)
+	case sql.ShowDeletes:
+		return e.showDeletes(ctx, s, q)
 	case sql.ShowDnodes:
 		return e.showDnodes(), nil
 	case sql.ShowMnodes:

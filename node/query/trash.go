@@ -221,9 +221,12 @@ func trashLookupPart(trashID int64, superTable bool) *route.Part {
 
 func trashIDOf(p *route.Part) int64 { return p.Affected }
 
-// Purge permanently removes a database or table from the trash, like PURGE but without a session.
+// Purge permanently removes a database, a table or deleted rows from the trash, like PURGE but without a session.
 func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
 	defer cancel()
+	if d.Delete {
+		return e.purgeDelete(ctx, sql.Undelete{Table: d.Object, ID: d.ID, Purge: true})
+	}
 	return e.undropOrPurge(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
 }

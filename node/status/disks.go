@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // This file finds the databases whose writes a full or hung disk blocks. The effect depends on the disk:
@@ -40,18 +42,32 @@ func (o Overview) BlockedByDisk() map[id.Host][]string {
 
 // FullMembers lists the vgroups that have a replica on another host whose disk is too full for rows.
 type FullMembers struct {
-	InSync    map[id.Group]id.Host // these reject rows; the value is one such host
-	Withdrawn map[id.Group]bool    // these continue without that replica
+	InSync    map[id.Group]id.Host   // these reject rows; the value is one such host
+	Withdrawn map[id.Group]bool      // these continue without that replica
+	Space     map[id.Group]DiskSpace // the full disk, for each of them
+}
+
+// DiskSpace is the state of a disk, as its host has reported it.
+type DiskSpace struct {
+	balance.Disk
+	ReserveBytes uint64 // see plan.DiskPressure
+}
+
+func spaceOf(r plan.Report) DiskSpace {
+	return DiskSpace{balance.Disk{DiskBytes: r.DiskBytes, FreeBytes: r.FreeBytes}, r.ReserveBytes}
 }
 
 // FullMembers returns the vgroups that the full disks of other hosts affect.
 func (o Overview) FullMembers() FullMembers {
-	full := FullMembers{InSync: map[id.Group]id.Host{}, Withdrawn: map[id.Group]bool{}}
+	full := FullMembers{InSync: map[id.Group]id.Host{}, Withdrawn: map[id.Group]bool{}, Space: map[id.Group]DiskSpace{}}
 	for _, d := range o.Dnodes {
 		if d.ID == o.Self || !d.RefusesRows {
 			continue
 		}
 		for _, g := range o.Groups {
+			if g.hasMember(d.ID) {
+				full.Space[g.Group] = d.Space
+			}
 			if d.stopsRows(g) {
 				full.InSync[g.Group] = d.ID
 			} else if g.hasMember(d.ID) {

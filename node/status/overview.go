@@ -52,6 +52,7 @@ type DnodeRow struct {
 	Vnodes       int
 	Cores        int
 	RefusesRows  bool // its disk is too full for rows, but still takes other log entries
+	Space        DiskSpace
 	Status       DnodeStatus
 	Role         string // "any" for a data host, "arb" for the arbitrator
 	Created      time.Time
@@ -187,6 +188,7 @@ func Build(in *Inputs) Overview {
 		row.Connected = d.ID == in.Self || links.Connected(d.UUID)
 		row.Abandoned = slices.Contains(in.Abandoned, d.UUID)
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
+		row.Space = spaceOf(hosts[d.ID].report)
 		if h := hosts[d.ID]; h.online {
 			row.Health = h.report.HostHealth(v)
 			if in.isRecent(h) {

@@ -375,6 +375,7 @@ func TestInsertPrivilegeDestroysNothing(t *testing.T) {
 	query(t, feeder, "CREATE STABLE d.s (ts TIMESTAMP, v INT, w VARCHAR(9)) TAGS (a INT, b INT)")
 	query(t, feeder, insert)
 	for _, s := range []string{
+		"UNDELETE FROM d.c", "PURGE DELETE FROM d.c", "SHOW d.DELETES",
 		"DELETE FROM d.c", "DROP TABLE d.c", "DROP STABLE d.s", "DROP DATABASE d", "ALTER DATABASE d KEEP 10", "SELECT * FROM d.c",
 		"ALTER STABLE d.s DROP COLUMN v", "ALTER STABLE d.s DROP TAG a", "ALTER STABLE d.s RENAME TAG a z", "ALTER TABLE d.c SET TAG a = 5",
 		"UNDROP TABLE d.c", "PURGE TABLE d.c",

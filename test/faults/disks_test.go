@@ -228,13 +228,15 @@ func (cl *cluster) writeUntilRefused(name string, reasons ...string) {
 // TestTrashPurgedOnLowSpace checks that low disk space purges a dropped database early, before any
 // rows are refused.
 func TestTrashPurgedOnLowSpace(t *testing.T) {
-	cl := newCluster(t, rig.Options{Disks: true})
+	cl := newCluster(t, rig.Options{Disks: true, DiskMB: 512, Memory: true})
 	cl.write(rig.A)
 	master, other := cl.roles()
-	cl.must(cl.SQL(t.Context(), master, "CREATE DATABASE old REPLICA 2 VGROUPS 1"), cl.SQL(t.Context(), master, "DROP DATABASE old"))
+	old := cl.bulk("old")
+	cl.await("rows are added", func() bool { return old.add(master) && old.bytes() >= 64<<20 })
+	cl.must(cl.SQL(t.Context(), master, "DROP DATABASE old"))
 	kept := func() bool { return !strings.Contains(cl.rawResponse(master, "SHOW DROPPED DATABASES"), `"rows":0`) }
 	cl.await("the database is kept", kept)
-	cl.must(cl.FillDisk(other, 460<<20)) // 340 MiB without root's reserve; purging starts below 430, refusing below 260
+	cl.must(cl.FillDisk(other, 140<<20)) // includes 36 MiB that the file system reserves
 	cl.await("the database is purged", func() bool { return !kept() })
 	cl.await("the log gives the reason", func() bool { return cl.Logged(other, "low disk space") })
 	cl.write(master, other)

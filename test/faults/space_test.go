@@ -182,10 +182,15 @@ func TestOneHostFullOfRows(t *testing.T) {
 }
 
 // TestWritesContinueWithoutFullHost leaves the master space for log entries, but not for rows. The
-// other host has ample space, so it must take over.
+// other host has ample space, so it must take over. The trash is too small to help, so it must remain.
 func TestWritesContinueWithoutFullHost(t *testing.T) {
 	cl := newCluster(t, rig.Options{Disks: true, DiskMB: 512, Memory: true})
 	cl.write(rig.A)
+	b := cl.bulk("b")
+	b.add(rig.A)
+	for _, mistake := range []string{"DELETE FROM b.t", "ALTER DATABASE b KEEP 7", "DROP TABLE b.t"} {
+		cl.query(cl.both(), mistake)
+	}
 	full, other := cl.roles()
 	cl.must(cl.FillDisk(full, 96<<20)) // includes 36 MiB that the file system reserves
 	cl.await("the alarm explains that the host has withdrawn", func() bool {
@@ -193,8 +198,14 @@ func TestWritesContinueWithoutFullHost(t *testing.T) {
 	})
 	cl.await("the other host serves alone", func() bool { return cl.all(cl.clientFor(other), "SHOW d.VGROUPS", "mode", "async") })
 	cl.awaitAcceptsRows(full)
+	time.Sleep(6 * time.Second) // the other host considers a purge after five seconds
 	cl.must(cl.UnfillDisk(full))
 	cl.checkIntact()
+	cl.await("the disk alarm clears", func() bool { return !strings.Contains(cl.rawResponse(other, "SHOW ALARMS"), "DISK_") })
+	for _, undo := range []string{"UNDROP TABLE b.t", "ALTER DATABASE b KEEP 3650", "UNDELETE FROM b.t"} {
+		cl.query(cl.clientFor(other), undo)
+	}
+	b.checkCount(other, rig.BulkRows)
 }
 
 // TestFullOfRowsAlone checks that the WAL retained for an offline host is deleted before rows are

@@ -234,6 +234,8 @@ func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 		return a.adoptRows(&d)
 	case kind == op.KindAdoptTombstones:
 		return a.adoptTombstones(&d)
+	case kind == op.KindAdoptHolds:
+		return a.adoptHolds(&d)
 	case kind == op.KindAdoptDrops:
 		return a.adoptDrops(&d)
 	case kind == op.KindSetPipes:
@@ -285,6 +287,8 @@ func (a *applier) applyOp(cmd op.Op) Outcome {
 			return a.delete(cmd)
 		}
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.delete(cmd) })
+	case op.EndDelete:
+		return a.endDelete(cmd)
 	case op.Dated:
 		a.date = cmd.Date
 		return a.applyOp(cmd.Op)

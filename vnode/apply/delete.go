@@ -26,6 +26,7 @@ func (a *applier) delete(cmd op.Delete) Outcome {
 	if !ok {
 		return Outcome{Fault: fault.NoTable}
 	}
+	a.holdRows(cmd, tables)
 	for _, t := range tables {
 		if cmd.Range.From < cmd.Range.To {
 			a.addRangeTombstones(t, catalog.RangeTombstones{{Range: cmd.Range, UpTo: a.version}}, a.state.pipes.HasOutgoing)
@@ -54,12 +55,17 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	s.MarkGarbage()
 }
 
-// putRangeTombstones stores the union of two lists under a key, without the ranges that are older than KEEP.
+// putRangeTombstones stores the union of two lists under a key; see unionOfTombstones.
+func (a *applier) putRangeTombstones(key []byte, list, more catalog.RangeTombstones) {
+	a.state.store.Set(key, a.unionOfTombstones(list, more).Append(nil))
+}
+
+// unionOfTombstones returns the union of two lists, without the ranges that are older than KEEP.
 // It takes linear time, and overwrites list.
 //
 // Both lists are sorted by time. Where ranges overlap, the newer DELETE wins: [0,10) at version 1 and
 // [4,6) at version 2 give [0,4) at 1, [4,6) at 2 and [6,10) at 1.
-func (a *applier) putRangeTombstones(key []byte, list, more catalog.RangeTombstones) {
+func (a *applier) unionOfTombstones(list, more catalog.RangeTombstones) catalog.RangeTombstones {
 	var done catalog.RangeTombstones // the result so far; it precedes list and the rest of more
 	for _, e := range more {
 		first := sort.Search(len(list), func(i int) bool { return list[i].To > e.From })
@@ -72,7 +78,7 @@ func (a *applier) putRangeTombstones(key []byte, list, more catalog.RangeTombsto
 			list[0], done = done[len(done)-1], done[:len(done)-1]
 		}
 	}
-	a.state.store.Set(key, append(done, list...).Overlapping(a.applied.StoredRange().From, math.MaxInt64).Append(nil))
+	return append(done, list...).Overlapping(a.applied.StoredRange().From, math.MaxInt64)
 }
 
 // newSeries applies op.KindNewSeries, which starts a new series for each listed table. The statement

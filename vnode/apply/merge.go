@@ -139,6 +139,7 @@ func (a *applier) applyMerge(remote *op.TableState, plan TablePlan) {
 		a.putTable(t)
 	}
 	if plan.Tombstones != nil {
+		a.addFinal(t, plan.Tombstones)
 		a.addRangeTombstones(t, plan.Tombstones, true)
 	}
 	if plan.Resync {

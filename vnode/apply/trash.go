@@ -115,7 +115,9 @@ func (a *applier) deleteRecords(object catalog.ObjectID) {
 		delete(a.state.owners, series)
 		s.Delete(catalog.SeriesKey(object, catalog.ObjectID(series)))
 		s.Delete(catalog.ObjectKey(catalog.KeyRangeTombstones, catalog.ObjectID(series)))
+		s.Delete(catalog.ObjectKey(catalog.KeyHolds, catalog.ObjectID(series)))
 	}
+	a.removeDeletions(object)
 	s.Delete(catalog.ObjectKey(catalog.KeySharedRangeTombstones, object))
 	s.Delete(catalog.ObjectKey(catalog.KeyObject, object))
 }

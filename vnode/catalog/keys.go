@@ -28,6 +28,11 @@ const (
 	KeyExpiryMark      = 'x' // id: the statement that marked the table (see vnode/apply/expire.go)
 	KeyRangeTombstones = 'z' // series: its range tombstones
 
+	// Records for UNDELETE (deletion.go); they require level.Second.
+	KeyDeletion  = 'd' // id, time: a Deletion
+	KeyHolds     = 'u' // series: its Holds
+	KeyHoldsUsed = 'w' // empty; the vgroup has had a Deletion
+
 	// Records of replication between clusters.
 	KeyTableTombstone        = 'h' // name and kind of a table: its DropRecord, with the table tombstone
 	KeyStreamCheckpoint      = 'i' // incoming stream: how much of its log has arrived

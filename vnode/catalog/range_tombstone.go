@@ -27,7 +27,7 @@ import (
 type RangeTombstone struct {
 	block.Range
 	UpTo  block.Version
-	Index id.Index // of the log entry; files written after it hold no covered value
+	Index id.Index // of the log entry, or of the release of a Hold; later files have only held values of it
 }
 
 // RangeTombstones holds the tombstones of one series. They are sorted by time and do not overlap.

@@ -32,6 +32,7 @@ var (
 		"a plain table, and any table before all hosts are upgraded, may declare 64 KiB of columns and 128 tags of 16 KiB; JSON is allowed only as the sole tag")
 	// Errors of Undrop and Purge.
 	ErrNotInTrash    = errors.New("table is not in the trash: see SHOW DROPPED TABLES; use UNDROP STABLE to restore the child tables of a dropped super table")
+	ErrNoDeletion    = errors.New("no such DELETE can be undone: SHOW DELETES lists those that can, with their tables; otherwise restore the rows from a backup")
 	ErrStableInTrash = errors.New("its super table is also dropped: UNDROP the super table first")
 	ErrNameTaken     = errors.New("another table has that name now: copy the dropped table with UNDROP TABLE ... AS; for a super table, see docs/guides/undo.md")
 	// ErrExpiredHere is returned by Restore for rows that expired here under a shorter KEEP.

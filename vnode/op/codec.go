@@ -53,6 +53,8 @@ func Decode(d *unpack.Reader, kind Kind) Op {
 		return decodeExtendStables(d)
 	case KindDelete:
 		return decodeDelete(d)
+	case KindEndDelete:
+		return decodeEndDelete(d)
 	case KindDated:
 		return decodeDated(d)
 	case KindMergeStable:
@@ -241,6 +243,9 @@ func (op Delete) append(dst []byte) []byte {
 		dst = binary.AppendUvarint(dst, uint64(table-last))
 		last = table
 	}
+	if op.Grace != (catalog.Grace{}) {
+		dst = unpack.AppendPrefixed(catalog.AppendGrace(dst, op.Grace), op.Text)
+	}
 	return dst
 }
 
@@ -257,6 +262,13 @@ func decodeDelete(d *unpack.Reader) (op Delete) {
 	for range d.ListLen(1) {
 		last += catalog.ObjectID(d.Uvarint())
 		op.TableIDs = append(op.TableIDs, last)
+	}
+	if len(d.Rest()) > 0 {
+		op.Grace = catalog.DecodeGrace(d)
+		op.Text = d.PrefixedText()
+		if op.Grace == (catalog.Grace{}) || len(op.Text) > catalog.MaxDeletionTextBytes {
+			d.Invalid("bad grace period of a DELETE")
+		}
 	}
 	return op
 }

@@ -34,6 +34,7 @@ const (
 	KindSetTTL       Kind = 42
 
 	KindExtendStables Kind = 37 // requires level.Second
+	KindEndDelete     Kind = 46 // requires level.Second
 )
 
 // The internal kinds, which have no Op type. See docs/internals/format/split.md and
@@ -53,6 +54,7 @@ const (
 	KindDigest          Kind = 36 // every replica hashes a Slice; requires level.Second
 	KindMarkTables      Kind = 40 // select the candidates for KindExpireTables; requires level.Second
 	KindExpireTables    Kind = 41 // remove the candidates that were not written since; requires level.Second
+	KindAdoptHolds      Kind = 47 // split: ShippedHolds; requires level.Second
 )
 
 // Kind implements Op.
@@ -110,7 +112,8 @@ func (ExtendStables) Kind() Kind { return KindExtendStables }
 // Barrier reports whether statements of this kind are barriers.
 func (k Kind) Barrier() bool {
 	return k == KindTrash || k == KindUndrop || k == KindPurge || k == KindSeal || k == KindAdoptTables || k == KindExtendStables ||
-		k == KindDated || k == KindSetPipes || k == KindPin || k == KindMergeTables || k == KindNewSeries || k == KindDigest
+		k == KindDated || k == KindSetPipes || k == KindPin || k == KindMergeTables || k == KindNewSeries || k == KindDigest ||
+		k == KindAdoptHolds
 }
 
 // IsBarrier reports whether an encoded statement is a barrier.
@@ -127,7 +130,8 @@ func (k Kind) datable() bool {
 // HasPipeData reports whether a statement may make a change that an outgoing pipe must ship.
 func HasPipeData(kind Kind, body []byte) bool {
 	switch kind {
-	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest, KindMarkTables, KindExpireTables:
+	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest, KindMarkTables, KindExpireTables,
+		KindEndDelete, KindAdoptHolds:
 		return false
 	case KindDeliver:
 		d := unpack.Checked(body)

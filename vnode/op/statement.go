@@ -157,7 +157,8 @@ type TableRows struct {
 	HLCTime hlc.Timestamp `json:"Stamp"`
 	Origin  id.Cluster
 
-	SkipNulls bool `json:"-"` // a NULL leaves its cell unchanged
+	SkipNulls bool             `json:"-"` // a NULL leaves its cell unchanged
+	ID        catalog.ObjectID `json:"-"` // if not zero, another table of that name is refused
 }
 
 // Span returns the range [from, to) of t.Rows that belongs to the table.
@@ -206,6 +207,10 @@ type Delete struct {
 	Range      block.Range        // taken literally: the zero Range is empty
 	Rows       int64              // the row count to report, fixed so that retries agree; see vnode.Vnode.CountRowsToDelete
 	Numbered
+
+	// Grace, if not zero, keeps the rows for UNDELETE, and requires level.Second. Text describes the statement.
+	Grace catalog.Grace `json:",omitzero"`
+	Text  string        `json:",omitzero"`
 
 	// The leader sets the remaining fields.
 	Filtered bool               `json:"-"` // Tables has been evaluated

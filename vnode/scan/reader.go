@@ -52,6 +52,9 @@ type Reader struct {
 
 	// SkipNewerThan, if not zero, lets ReadRows skip blocks in which every value is newer than it.
 	SkipNewerThan hlc.Timestamp
+	// Tombstones, if set, replaces the range tombstones of each series, to read held rows. Its result must
+	// include the final ones (catalog.Holds).
+	Tombstones func(store.Records, *catalog.Table, store.Series) catalog.RangeTombstones
 
 	// The current table:
 	span        block.Range
@@ -174,7 +177,9 @@ func (r *Reader) openIterators(t *catalog.Table) {
 			r.sources = append(r.sources, r.view.Reader())
 		}
 		r.iterators = append(r.iterators, seriesIterator{source: r.sources[i], series: of})
-		if !r.simpleView {
+		if r.Tombstones != nil {
+			r.iterators[i].tombstones = r.Tombstones(r.view.Records, t, of)
+		} else if !r.simpleView {
 			r.iterators[i].tombstones = catalog.RangeTombstonesOf(r.view.Records, of)
 		}
 		r.iterators[i].tombstones = r.iterators[i].tombstones.Union(r.expired.ForSeries(of))

@@ -55,7 +55,7 @@ func (s *storeCatalog) setSeries(of store.Series) (err error) {
 		if s.schema, err = s.schemaOf(s.owners.Table(of)); err != nil {
 			return fmt.Errorf("read table %d: %w", of, err)
 		}
-		s.series, s.tombstones = of, catalog.RangeTombstonesOf(s.records, of).Union(s.expired.ForSeries(of))
+		s.series, s.tombstones = of, catalog.HoldsOf(s.records, of).Final.Union(s.expired.ForSeries(of))
 	}
 	return nil
 }

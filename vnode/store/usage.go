@@ -162,3 +162,37 @@ func (f *file) measure(ctx context.Context, ownerOf OwnerFunc) (err error) {
 	f.usage.Store(u)
 	return nil
 }
+
+// SizeBefore returns the size of the files that have a row before ts. The caller must not hold the lock.
+func (s *Store) SizeBefore(ts int64) (bytes int64) {
+	s.Lock()
+	defer s.Unlock()
+	for _, f := range s.files {
+		if f.first < ts {
+			bytes += f.size
+		}
+	}
+	return bytes
+}
+
+// DiskBytesIn is like BytesIn, but includes the block's index entry.
+func (b *Block) DiskBytesIn(span Span) int64 {
+	return int64(b.BytesIn(span)) * (int64(b.Size) + entryBytes) / int64(b.Size)
+}
+
+// WalkBlocks passes the index entries of the series to do. It calls SkipDamage.
+func (v *View) WalkBlocks(ctx context.Context, series []Series, do func(*Block)) error {
+	v.SkipDamage()
+	r := v.Reader()
+	defer r.Close()
+	for _, of := range series {
+		r.Begin(of, AllTime)
+		for b, err := r.Next(); b != nil || err != nil; b, err = r.Next() {
+			if err := cmp.Or(err, ctx.Err()); err != nil {
+				return err
+			}
+			do(b)
+		}
+	}
+	return nil
+}

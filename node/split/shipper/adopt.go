@@ -11,7 +11,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // This file is the receiving side of a split. A Shipper on the old vgroup's leader sends requests
@@ -37,7 +36,7 @@ type Target interface {
 
 // A split's request to a successor is one byte followed by a body; see docs/internals/format/split.md. The
 // byte is one of these queries, or the kind of statement that the body becomes in the successor's
-// log: op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones or op.KindAdoptDrops.
+// log: op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptHolds or op.KindAdoptDrops.
 const (
 	queryItems = 1 // list the tables and super tables
 	queryRows  = 2 // compare the checksums of row ranges
@@ -50,7 +49,7 @@ func Adopt(ctx context.Context, v Target, request []byte) ([]byte, error) {
 	switch kind {
 	case queryItems, queryRows:
 		return handleQuery(ctx, v, kind, &d)
-	case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops:
+	case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops, op.KindAdoptHolds:
 	default:
 		return nil, unpack.Corruptf("unknown split request")
 	}
@@ -95,7 +94,7 @@ func listItems(s *apply.LiveView, after catalog.ObjectID) (response []byte) {
 func compareRows(ctx context.Context, s *apply.LiveView, d *unpack.Reader) (response []byte, err error) {
 	view := s.OpenAll()
 	defer view.Close()
-	r := scan.NewReader(view)
+	r := newReader(view)
 	defer r.Close()
 	for len(d.Rest()) > 0 {
 		want := op.DecodeRangeChecksum(d)

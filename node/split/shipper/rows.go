@@ -46,7 +46,7 @@ const (
 )
 
 func (s *successor) newRowSender(snapshot *apply.SplitSnapshot) *rowSender {
-	return &rowSender{to: s, snapshot: snapshot, reader: scan.NewReader(snapshot.View), builder: scan.Builder{MaxSpan: s.view.Config().Window(snapshot.Applied)}}
+	return &rowSender{to: s, snapshot: snapshot, reader: newReader(snapshot.View), builder: scan.Builder{MaxSpan: s.view.Config().Window(snapshot.Applied)}}
 }
 
 // throttle counts bytes of work, and applies the rate limit after every throttleBytes so that client

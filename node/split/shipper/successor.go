@@ -113,6 +113,9 @@ func (s *successor) shipChanges(ctx context.Context, rows *rowSender, stables, t
 	if err := s.shipTableTombstones(ctx, snapshot); err != nil {
 		return err
 	}
+	if err := s.shipHolds(ctx, snapshot, stables); err != nil {
+		return err
+	}
 	withDeletes := slices.DeleteFunc(slices.Clone(pending), func(it catalog.Item) bool { return !work[it].HasTombstones })
 	if err := s.shipRangeTombstones(ctx, snapshot, withDeletes); err != nil {
 		return err

@@ -19,6 +19,9 @@ import (
 // tombstones only accumulate, and applying one is idempotent. So the first pass sends all of them, and
 // later passes send those of the tables that have changed.
 func (s *successor) shipRangeTombstones(ctx context.Context, snapshot *apply.SplitSnapshot, tables []catalog.Item) error {
+	if err := s.shipHolds(ctx, snapshot, tables); err != nil { // first, or a compaction could discard held rows
+		return err
+	}
 	var out []op.ShippedTombstone
 	for _, it := range tables {
 		if s.remoteIDs[it] == 0 {

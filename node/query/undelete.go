@@ -1,0 +1,312 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file runs SHOW DELETES, UNDELETE and PURGE DELETE. Each vgroup records its part of a DELETE under
+// the same ID. The coordinator merges their lists, and then sends each leader idempotent requests
+// (vnode/undelete.go). No job is stored: after a failure, the user repeats the statement.
+
+// deleteGrace returns the grace period of a DELETE that starts now, or zero if it cannot be undone.
+// Its start is the ID of the DELETE, so it differs from the previous one.
+func (e *Engine) deleteGrace() meta.Grace {
+	if e.config.DropGrace == 0 || !e.cluster.View().Level.Has(level.Second) {
+		return meta.Grace{}
+	}
+	g := e.Grace()
+	for {
+		last := e.lastDelete.Load()
+		if ahead := last - g.Dropped; ahead >= 0 && ahead < time.Minute.Milliseconds() { // further ahead, the clock was wrong
+			g.Dropped = last + 1
+		}
+		if e.lastDelete.CompareAndSwap(last, g.Dropped) {
+			return g
+		}
+	}
+}
+
+// methodDeletes is the RPC method that carries a deletesRequest and returns a deletesResponse, as JSON.
+const methodDeletes = "query.deletes"
+
+type deletesAction string
+
+const (
+	listDeletes deletesAction = "list"
+	restorePage deletesAction = "restore"
+	markUndone  deletesAction = "undone"
+	purgeDelete deletesAction = "purge"
+)
+
+type deletesRequest struct {
+	Action   deletesAction
+	Table    string // empty lists all tables
+	ID       int64  // zero lists all that are not undone
+	Progress vnode.UndeleteProgress
+}
+
+type deletesResponse struct {
+	List     []apply.Deletion
+	Progress vnode.UndeleteProgress
+}
+
+// Encode returns the wire format of r.
+func (r deletesResponse) Encode() []byte {
+	body, _ := json.Marshal(r) // strings, integers and booleans cannot fail
+	return body
+}
+
+// maxListedDeletes bounds a list of deletions. The newest are listed.
+const maxListedDeletes = 1000
+
+// newestDeletes sorts list, oldest first, and returns its end.
+func newestDeletes(list []apply.Deletion) []apply.Deletion {
+	slices.SortStableFunc(list, func(a, b apply.Deletion) int { return cmp.Compare(a.HLCTime, b.HLCTime) })
+	return list[max(0, len(list)-maxListedDeletes):]
+}
+
+// askDeletes runs r on the leader of g. It tries the local replica first.
+func (e *Engine) askDeletes(ctx context.Context, g id.Group, r deletesRequest) (deletesResponse, error) {
+	ctx, cancel := e.withMaxWait(ctx)
+	defer cancel()
+	out, err := e.serveDeletes(ctx, g, r)
+	if err == nil || !route.Forwardable(err) {
+		return out, err
+	}
+	body, err := json.Marshal(r)
+	if err == nil {
+		body, err = e.cluster.Forward(ctx, g, methodDeletes, body)
+	}
+	if err == nil {
+		err = json.Unmarshal(body, &out)
+	}
+	return out, err
+}
+
+func (e *Engine) handleDeletes(ctx context.Context, g id.Group, body []byte) (deletesResponse, error) {
+	var r deletesRequest
+	if err := json.Unmarshal(body, &r); err != nil {
+		return deletesResponse{}, fmt.Errorf("decode %s: %w", methodDeletes, err)
+	}
+	return e.serveDeletes(ctx, g, r)
+}
+
+// serveDeletes runs r on this host's replica of g, which must be the leader.
+func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest) (out deletesResponse, err error) {
+	v, ok := e.cluster.Vnode(g)
+	if !ok {
+		return out, consensus.ErrNoGroup
+	}
+	if err := v.Read(ctx); err != nil {
+		return out, err
+	}
+	list := slices.DeleteFunc(v.Deletions(r.Table), func(x apply.Deletion) bool {
+		if r.ID == 0 {
+			return x.Undone
+		}
+		return x.ID != r.ID
+	})
+	switch {
+	case r.Action == listDeletes:
+		out.List = newestDeletes(list)
+	case len(list) == 0:
+		out.Progress = r.Progress
+		out.Progress.Gaps |= vnode.GapPurged
+		out.Progress.Done = true
+	case r.Action == restorePage:
+		err = withGate(ctx, e.undeleting, access.Session{User: forwardedAccount}, "UNDELETE statements", func() (err error) {
+			out.Progress, err = retryOnSchemaChange(func() (vnode.UndeleteProgress, error) { return v.Undelete(ctx, list[0], r.Progress) })
+			return err
+		})
+	case r.Action == markUndone:
+		err = v.MarkUndone(ctx, list[0])
+	case r.Action == purgeDelete:
+		err = v.PurgeDeletion(ctx, list[0])
+	default:
+		err = sql.Unsupported(methodDeletes + " " + string(r.Action))
+	}
+	return out, err
+}
+
+// listDeletes merges the deletions of vgroups, oldest first. See deletesRequest for table and deleteID.
+func (e *Engine) listDeletes(ctx context.Context, groups []id.Group, table string, deleteID int64) (all []apply.Deletion, _ error) {
+	if !e.cluster.View().Level.Has(level.Second) {
+		return nil, &sql.Error{Code: sql.CodeNotSupported, Text: "a DELETE cannot be undone until all hosts are upgraded: restore the rows from a backup"}
+	}
+	for _, g := range groups {
+		out, err := e.askDeletes(ctx, g, deletesRequest{Action: listDeletes, Table: table, ID: deleteID})
+		if err != nil {
+			return nil, err
+		}
+		for _, x := range out.List {
+			if !slices.ContainsFunc(all, func(y apply.Deletion) bool { return x.ID == y.ID && x.Table == y.Table }) {
+				all = append(all, x)
+			}
+		}
+		all = newestDeletes(all)
+	}
+	return all, nil
+}
+
+var deletesColumns = []sql.Column{
+	varchar("name", catalog.MaxNameBytes), bigint("id"), column("delete_time", sql.TypeTimestamp),
+	column("kept_until", sql.TypeTimestamp), varchar("sql", catalog.MaxDeletionTextBytes),
+}
+
+func (e *Engine) showDeletes(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
+	db, err := e.router.Database(ctx, cmp.Or(q.Database, s.Database))
+	if err != nil {
+		return nil, err
+	}
+	rows := route.NewPart(deletesColumns...)
+	err = withGate(ctx, e.listing, s, "SHOW DELETES statements", func() error {
+		list, err := e.listDeletes(ctx, db.Groups, "", 0)
+		for _, x := range list {
+			rows.AddRow(text(x.Table), integer(x.ID), timestampValue(x.ID), timestampValue(x.Until), text(x.Text))
+		}
+		return err
+	})
+	return resultOf(rows), err
+}
+
+// findDelete sets q.ID if it is zero, and returns the vgroups that the DELETE has affected.
+func (e *Engine) findDelete(ctx context.Context, q *sql.Undelete) ([]id.Group, error) {
+	ctx, cancel := e.withMaxWait(ctx)
+	defer cancel()
+	view, err := e.cluster.Refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range view.Definitions {
+		if d.IsDelete() && d.Database == q.Table.Database && d.Table == q.Table.Name {
+			return nil, wrongTableError("a DELETE from %s is still running: see SHOW TRANSACTIONS, and wait for it or kill it", q.Table)
+		}
+	}
+	db, err := e.router.Database(ctx, q.Table.Database)
+	if err != nil {
+		return nil, err
+	}
+	list, err := e.listDeletes(ctx, db.Groups, q.Table.Name, q.ID)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(list) == 0:
+		return nil, fault.ErrNoDeletion
+	case len(list) > 1 && q.Purge:
+		return nil, wrongTableError("SHOW DELETES lists %d statements for that table. For the oldest, run: %s ID %d", len(list), q, list[0].ID)
+	}
+	last := list[len(list)-1]
+	q.ID = last.ID
+	if last.Super {
+		return db.Groups, nil
+	}
+	return []id.Group{route.ShardOf(last.Table, db.Groups)}, nil
+}
+
+// endDelete sends markUndone or purgeDelete to the vgroups of a DELETE.
+func (e *Engine) endDelete(ctx context.Context, groups []id.Group, q sql.Undelete, action deletesAction) error {
+	errs := make([]error, len(groups))
+	route.FanOut(len(groups), func(i int) {
+		_, errs[i] = e.askDeletes(ctx, groups[i], deletesRequest{Action: action, Table: q.Table.Name, ID: q.ID})
+	})
+	return route.MostSevere(errs)
+}
+
+// purgeDelete runs PURGE DELETE. q must name the database.
+func (e *Engine) purgeDelete(ctx context.Context, q sql.Undelete) error {
+	return e.router.RetryOnReroute(ctx, func() error {
+		groups, err := e.findDelete(ctx, &q)
+		if err != nil {
+			return err
+		}
+		return e.endDelete(ctx, groups, q, purgeDelete)
+	})
+}
+
+// runUndelete runs UNDELETE or PURGE DELETE. UNDELETE counts as a running query, whose rows_read is the
+// number of restored rows. queryTimeout does not apply to it.
+func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undelete) (*Result, error) {
+	ctx = host.WithWriter(ctx, e.cluster.View(), s.User)
+	q.Table.Database = s.DatabaseOf(q.Table)
+	if q.Purge {
+		return &Result{}, e.purgeDelete(ctx, q)
+	}
+	running := e.queries.begin(ctx, s, q.String(), nil, nil)
+	defer running.end()
+	defer context.AfterFunc(ctx, func() { running.cancel(context.Cause(ctx)) })()
+	var started bool
+	err := e.router.RetryOnReroute(running.ctx, func() error {
+		groups, err := e.findDelete(running.ctx, &q)
+		if err != nil {
+			return err
+		}
+		started = true
+		return e.undelete(running.ctx, groups, q, &running.rowsRead)
+	})
+	rows := running.rowsRead.Load()
+	if err != nil && started { // the code of err could make a client retry without the ID
+		err = &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
+			"UNDELETE is incomplete, %d rows were restored: %v. To repeat it, run: %s", rows, causeOr(running.ctx, err), &q)}
+	}
+	return &Result{Affected: rows}, err
+}
+
+// undelete restores the rows of a DELETE, one page at a time, and adds their number to restored.
+func (e *Engine) undelete(ctx context.Context, groups []id.Group, q sql.Undelete, restored *atomic.Int64) error {
+	var gaps vnode.Gaps
+	for _, g := range groups {
+		r := deletesRequest{Action: restorePage, Table: q.Table.Name, ID: q.ID}
+		for !r.Progress.Done {
+			if dnode := e.cluster.Overview().ShortOfSpace(q.Table.Database); dnode != 0 { // more rows could cause a purge of the rest
+				return fmt.Errorf("the disk of dnode %d is nearly full: %s", dnode, disk.RemedyFreeDisk)
+			}
+			out, err := e.askDeletes(ctx, g, r)
+			if err != nil {
+				return err
+			}
+			restored.Add(out.Progress.Rows - r.Progress.Rows)
+			r.Progress = out.Progress
+		}
+		gaps |= r.Progress.Gaps
+	}
+	if gaps != 0 {
+		return gapsError(gaps)
+	}
+	return e.endDelete(ctx, groups, q, markUndone)
+}
+
+func gapsError(gaps vnode.Gaps) error {
+	var reasons []string
+	if gaps&vnode.GapDropped != 0 {
+		reasons = append(reasons, "some child tables are in the trash: UNDROP them")
+	}
+	if gaps&vnode.GapKeep != 0 {
+		reasons = append(reasons, "some rows are older than KEEP: make it longer, or correct the clock")
+	}
+	if gaps&vnode.GapPurged != 0 {
+		reasons = append(reasons, "some rows may have been purged: use tnode restore --merge")
+	}
+	return errors.New(strings.Join(reasons, "; "))
+}

@@ -1,0 +1,95 @@
+package scan
+
+import (
+	"context"
+	"errors"
+	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file reads the rows that a DELETE hides and compaction still keeps (catalog/deletion.go).
+//
+// It merges them with all later writes, and selects the values whose newest version the DELETE covers.
+// A value that was written again is thus never selected, whether or not compaction has discarded it.
+
+const (
+	// deletedPageBytes keeps the rows of a page well within one log statement.
+	deletedPageBytes = 768 << 10
+	// deletedPageValues bounds the work for a page whose rows were mostly written again.
+	deletedPageValues = 4 << 20
+	// The most bytes that a value takes besides its text, and those of a column without values.
+	valueOverhead, columnOverhead = 16, 160
+)
+
+// DeletedPage reads a bounded number of the rows of one DELETE.
+type DeletedPage struct {
+	View     *store.View
+	Deletion catalog.DeletionKey
+	Lost     bool // output: some rows of the tables that were read may have been discarded
+
+	bytes, values int
+}
+
+// Full reports whether the page has reached one of its limits.
+func (p *DeletedPage) Full() bool {
+	return p.bytes >= deletedPageBytes || p.values >= deletedPageValues
+}
+
+// Read returns the deleted rows of t from a timestamp on, with NULL in place of the values that
+// were written since. If the page is full afterwards, the next page must start at next.
+// The schema of t must not change; see catalog.Item.Frozen.
+func (p *DeletedPage) Read(ctx context.Context, t *catalog.Table, from int64) (rows *sql.Rows, next int64, err error) {
+	own, _, lost := catalog.HoldsOf(p.View.Records, store.Series(t.ID)).Around(t, p.Deletion) // the first series has all holds
+	p.Lost = p.Lost || lost
+	r := NewReader(p.View)
+	defer r.Close()
+	r.Tombstones = func(records store.Records, t *catalog.Table, of store.Series) catalog.RangeTombstones {
+		_, others, _ := catalog.HoldsOf(records, of).Around(t, p.Deletion)
+		return others
+	}
+	rows = sql.NewRows(t.Schema().Live(), 0)
+	for _, e := range own.Overlapping(from, math.MaxInt64) {
+		err := r.ReadRows(ctx, t, block.Range{From: max(from, e.From), To: e.To}, func(run RowRun) error {
+			for row := run.Lo; row < run.Hi; row++ {
+				if p.Full() {
+					next = run.Cursor.Values.Timestamps[row]
+					return ErrStop
+				}
+				p.add(rows, run.Cursor, row, e.UpTo)
+			}
+			return nil
+		})
+		if errors.Is(err, ErrStop) {
+			return rows, next, nil
+		}
+		if err != nil {
+			return nil, 0, err
+		}
+	}
+	p.bytes += columnOverhead * len(rows.Columns)
+	return rows, math.MaxInt64, nil
+}
+
+// add appends the values of a row that are not newer than upTo.
+func (p *DeletedPage) add(dst *sql.Rows, c *Cursor, row int, upTo block.Version) {
+	at := dst.Len()
+	if c.Version(row).NewerThan(upTo) {
+		appendAbsentCells(dst, c.Values, row, func(j int) bool { return !c.Versions.Cell(j, row).NewerThan(upTo) })
+	} else {
+		dst.Append(c.Values, row, row+1)
+	}
+	p.values += 1 + len(dst.Columns)
+	if dst.Len() == at {
+		return
+	}
+	p.bytes += valueOverhead * (1 + len(dst.Columns))
+	for j := range dst.Columns {
+		if column := &dst.Columns[j]; len(column.Data) > 0 {
+			p.bytes += len(column.Bytes(at))
+		}
+	}
+}
