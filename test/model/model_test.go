@@ -23,6 +23,8 @@ type table struct {
 	*schema
 	site int           // tag of a child table
 	rows map[int64]row // by timestamp in milliseconds
+
+	deleted map[*deletion]*deletedRows // see undelete_test.go
 }
 
 // A database is the expected content of the database under test.
@@ -41,6 +43,7 @@ func (t *table) write(ts int64, values row) {
 		t.rows[ts] = row{}
 	}
 	maps.Copy(t.rows[ts], values)
+	t.forgetDeleted(ts, values)
 }
 
 // delete removes the rows of t with timestamps in [from, to]. It returns their
@@ -68,7 +71,7 @@ func (d *database) renameColumn(s *schema, old, name string) {
 		if t.schema != s {
 			continue
 		}
-		for _, r := range t.rows {
+		for _, r := range t.liveAndDeletedRows() {
 			if value, ok := r[old]; ok && name != "" {
 				r[name] = value
 			}

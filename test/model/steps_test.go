@@ -92,6 +92,8 @@ var commonSteps = []step{
 	{8, (*run).writeLines},
 	{6, (*run).deleteFromTable},
 	{4, (*run).deleteFromSuperTable},
+	{8, (*run).undelete},
+	{1, (*run).purgeDelete},
 	{8, (*run).alterColumn},
 	{3, (*run).setTag},
 	{6, (*run).dropTable},
@@ -122,6 +124,7 @@ type run struct {
 	grace  bool        // see layout
 	wrong  *wrongClock // nil if all clocks are right
 
+	deletions []*deletion // those that are neither undone nor purged, oldest first
 	collector *collector
 }
 
@@ -325,6 +328,7 @@ func (r *run) writeLines() {
 func (r *run) deleteFromTable() {
 	if name, t := r.pickTable(r.db.tables); t != nil {
 		from, to := r.timeRange()
+		r.newDeletion(name, t, from, to).save(t)
 		r.checkDeleted(r.exec("DELETE FROM d.%s WHERE ts >= %d AND ts <= %d", name, from, to), r.db.delete(t, r.deletedFrom(from), to))
 	}
 }
@@ -332,8 +336,10 @@ func (r *run) deleteFromTable() {
 func (r *run) deleteFromSuperTable() {
 	from, to := r.timeRange()
 	site, want := r.IntN(sites), 0
+	x := r.newDeletion(superTable, nil, from, to)
 	for _, t := range r.db.tables {
 		if r.db.isChild(t) && t.site == site {
+			x.save(t)
 			want += r.db.delete(t, r.deletedFrom(from), to)
 		}
 	}
