@@ -54,3 +54,15 @@ func TestDeleteIsFinalDuringUpgrade(t *testing.T) {
 		}
 	}
 }
+
+func FuzzDeletesRequest(f *testing.F) {
+	f.Add([]byte(`{"Action":"restore","Table":"st","Progress":{"Table":1,"From":-1}}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		g, l := withTrash(t)
+		g.view.Level = level.Second
+		l.mustRun(t, "DELETE FROM st")
+		for group := range g.groups {
+			_, _ = g.engine.handleDeletes(t.Context(), group, body) // it must not panic
+		}
+	})
+}

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"encoding/binary"
 	"errors"
 	"slices"
 
@@ -269,7 +268,8 @@ func (v *LiveView) HeldTables(x Deletion, first catalog.ObjectID, limit int) (id
 		first = max(first, x.Owner)
 	}
 	_ = records.WalkFrom(catalog.ObjectKey(catalog.KeyHolds, first), prefix, func(key, _ []byte) error { // fails only with ErrStop
-		t := v.catalog.Stored(catalog.ObjectID(binary.BigEndian.Uint64(key[1:])))
+		d := unpack.Checked(key[1:])
+		t := v.catalog.Stored(catalog.ObjectID(d.BigUint64()))
 		isOwn := func(h catalog.Hold) bool { return h.Deletion(t) == x.DeletionKey }
 		if t != nil && slices.ContainsFunc(catalog.HoldsOf(records, store.Series(t.ID)).Held, isOwn) {
 			ids = append(ids, t.ID)
