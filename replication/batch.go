@@ -41,7 +41,7 @@ type Counts struct {
 	Bytes           int64 // batch size before compression
 	Sent            int64
 	Filtered        int64 // the sink has them already, or gets them from the cluster that wrote them
-	Skipped         int64 // skipped by an operator
+	Skipped         int64 // skipped by an operator, or held back
 	delta.RowCounts       // what the sink did with the rows: Stored, TooOld, Dropped and so on
 }
 
@@ -75,19 +75,24 @@ func (s *Sender) newTransfer() *transfer {
 	for _, r := range t.checkpoints {
 		t.sink.Applied = append(t.sink.Applied, r.Index)
 	}
-	if len(s.cfg.Skips) > 0 {
+	if held := s.heldTables(); len(held)+len(s.cfg.Skips) > 0 {
 		t.sink.Skips = func(name string, entry id.Index) bool {
-			return slices.ContainsFunc(s.cfg.Skips, func(k meta.Skip) bool { return k.Covers(name, entry) })
+			return held[name] || slices.ContainsFunc(s.cfg.Skips, func(k meta.Skip) bool { return k.Covers(name, entry) })
 		}
 	}
 	return t
+}
+
+// shipsAfter returns the entry after which the next batch starts.
+func (s *Sender) shipsAfter() id.Index {
+	return max(s.stream.ScannedIndex, s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number).RetainAfter)
 }
 
 // ship reads the next committed entries from the log, and delivers their changes as one batch.
 func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	t, v := s.newTransfer(), s.cfg.Vnode
 	latest, _ := v.LastPipeEntry()
-	after := max(s.stream.ScannedIndex, v.RetentionPin(s.cfg.Pipe.Number).RetainAfter)
+	after := s.shipsAfter()
 	entries, err := s.cfg.Committed(ctx, after, s.stream.BatchBytes())
 	if err != nil {
 		return e, err

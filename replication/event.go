@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -37,11 +38,12 @@ const (
 	Compare                    // run the next step of the resync
 	Confirm                    // advance the checkpoints of Effect.Vgroups to Stream.LastShipped
 	SaveProgress               // store Stream.Progress in the retention pin
+	Probe                      // send the definition of the first of Stream.Held
 )
 
 // String returns the name of the action. SHOW REPLICATION TASKS prints those of Ship and Compare.
 func (a Action) String() string {
-	return [...]string{"wait", "handshake", "start-resync", "ship", "compare", "confirm", "save-progress"}[a]
+	return [...]string{"wait", "handshake", "start-resync", "ship", "compare", "confirm", "save-progress", "probe"}[a]
 }
 
 // An Effect is an action with its parameters.
@@ -68,6 +70,8 @@ type (
 		DirectSources      []id.Cluster // clusters that replicate to both the source and the sink
 		CheckpointNotInLog bool         // a checkpoint names an entry that is not in this log
 		SinkUpgraded       bool         // the sink has level.Second
+		MayHold            bool         // see Config.MayHold
+		Skips              []meta.Skip  // see Config.Skips
 	}
 	// ResyncStarted holds the new retention pin.
 	ResyncStarted struct{ Pin apply.RetentionPin }
@@ -87,6 +91,11 @@ type (
 		Checkpoints  []op.StreamCheckpoint
 		OmittedTTL   bool // see Progress
 	}
+	// Probed reports whether the sink still refuses a held table.
+	Probed struct {
+		Refusal     *Failure // nil if the conflict has ended
+		Checkpoints []op.StreamCheckpoint
+	}
 	// Confirmed reports that every vgroup of the sink has reached Stream.LastShipped.
 	Confirmed struct{ Checkpoints []op.StreamCheckpoint }
 	// ProgressSaved reports that the retention pin has been advanced to Stream.LastShipped.
@@ -97,6 +106,7 @@ func (HandshakeDone) event() {}
 func (ResyncStarted) event() {}
 func (Shipped) event()       {}
 func (Compared) event()      {}
+func (Probed) event()        {}
 func (Confirmed) event()     {}
 func (ProgressSaved) event() {}
 func (*Failure) event()      {}

@@ -48,6 +48,9 @@ type Config struct {
 	Now func() time.Time
 	// ObserveClock, if not nil, receives the sink's time after each handshake.
 	ObserveClock func(time.Time)
+	// MayHold reports whether all hosts can read Progress.Held (level.Second). Until then, a schema
+	// conflict stops the stream.
+	MayHold func() bool
 	// Parallel limits concurrent deliveries to the vgroups of the sink. The default is 8.
 	Parallel int
 	// Done, if set, is called after each batch that had data for a pipe. It must not block.
@@ -122,6 +125,8 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 		s.event, err = s.ship(ctx)
 	case Compare:
 		s.event, err = s.compare(ctx)
+	case Probe:
+		s.event, err = s.probe(ctx)
 	case Confirm:
 		s.event, err = s.confirm(ctx, e.Vgroups)
 	case SaveProgress:
@@ -168,6 +173,7 @@ func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 	return HandshakeDone{
 		Pin: pin, Progress: progressOf(pin), Fingerprint: s.fingerprint(), Resyncs: s.cfg.Pipe.Resyncs,
 		Checkpoints: resp.Checkpoints, DirectSources: resp.DirectSources, CheckpointNotInLog: !inLog, SinkUpgraded: resp.upgraded(),
+		MayHold: s.cfg.MayHold(), Skips: s.cfg.Skips,
 	}, err
 }
 

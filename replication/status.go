@@ -30,6 +30,9 @@ type Status struct {
 	Failure  Failure       `json:",omitzero"` // zero if the stream is healthy
 	Failing  time.Duration `json:",omitzero"` // duration of the failure as of the last attempt
 	Refusals int           `json:",omitzero"` // attempts that the sink has refused during this failure
+	// Held counts the tables that are held back. If it is set, Failure is the conflict of one of them, and
+	// the other tables are replicated.
+	Held int `json:",omitzero"`
 	// Skip is the range of entries that an operator could exclude from replication to get the stream
 	// past a refusal. It is zero if that would not help.
 	Skip meta.Skip `json:",omitzero"`
@@ -42,7 +45,9 @@ func (s *Status) Stopped() bool { return s.Refusals >= MaxRefusals }
 func StatusOf(v *vnode.Vnode, pipe uint64) Status {
 	pin := v.RetentionPin(pipe)
 	progress := progressOf(pin)
-	return Status{Current: pin.RetainAfter, Joined: progress.Fingerprint != "", Resync: progress.Resync}.refreshed(v)
+	s := Status{Current: pin.RetainAfter, Joined: progress.Fingerprint != "", Resync: progress.Resync}
+	s.showHolds(&progress)
+	return s.refreshed(v)
 }
 
 // Status returns the status as of the stream's last step. It is safe for concurrent use.
@@ -63,6 +68,10 @@ func (s Status) refreshed(v *vnode.Vnode) Status {
 func (s *Sender) publishStatus(now time.Duration) {
 	stream, retry := &s.stream, &s.stream.Retry
 	next := Status{Current: stream.ScannedIndex, Joined: true, Resync: stream.Resync}
+	next.showHolds(&stream.Progress)
+	if next.Held > 0 {
+		next.Skip = s.skipFor(next.Failure, stream.Held[next.Held-1].First)
+	}
 	if stream.ResyncStart.Index == 0 { // the stream has not loaded its pin yet
 		next = StatusOf(s.cfg.Vnode, s.cfg.Pipe.Number)
 	}
@@ -75,20 +84,27 @@ func (s *Sender) publishStatus(now time.Duration) {
 	transient := retry.Cause == Stale || retry.Cause == UnknownTable
 	if retry.Tries > 2 || retry.Tries > 0 && !transient {
 		next.Failure, next.Failing, next.Refusals = retry.Failure, now-retry.Since, retry.Refusals
+		next.Held, next.Skip = 0, meta.Skip{}
 	}
 	// Suggest entries to exclude only if the sink refused the last batch. In a resync, only a single
 	// table can be excluded.
 	if retry.Cause == Refused && retry.Action == s.lastTask.Action && (retry.Action == Ship || retry.Table != "") {
-		next.Skip = meta.Skip{
-			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Handshake.Database, Group: s.cfg.Vnode.Group(),
-			Table: retry.Table, First: s.lastTask.First, Last: s.lastTask.Last.Index, Reason: retry.Text,
-		}
-		if retry.Table != "" { // later rows of the table would stop the stream again
-			next.Skip.Last = s.cfg.Vnode.Applied()
-		}
+		next.Skip = s.skipFor(retry.Failure, s.lastTask.First)
 	}
 	s.status.Store(&next)
 	s.logChanges(next)
+}
+
+// skipFor returns the entries from first on that an operator could skip after a refusal.
+func (s *Sender) skipFor(refusal Failure, first id.Index) meta.Skip {
+	k := meta.Skip{
+		Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Handshake.Database, Group: s.cfg.Vnode.Group(),
+		Table: refusal.Table, First: first, Last: s.lastTask.Last.Index, Reason: refusal.Text,
+	}
+	if refusal.Table != "" { // later rows of the table would be refused again
+		k.Last = s.cfg.Vnode.Applied()
+	}
+	return k
 }
 
 // failureLogDelay is how long a failure must last to be logged. It is longer than an election at the sink.

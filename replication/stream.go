@@ -99,7 +99,9 @@ type Progress struct {
 	Resyncs        uint32   `json:",omitzero"` // resyncs that an operator had requested by then
 	DeliveryCounts []uint64 `json:"Counts"`    // lower bounds of the sink's StreamCheckpoint.Count values
 	Resync         Resync   `json:"Repair,omitzero"`
-	OmittedTTL     bool     `json:",omitzero"` // a table was sent without its TTL, because the sink was not upgraded
+	OmittedTTL     bool     `json:",omitzero"`  // a table was sent without its TTL, because the sink was not upgraded
+	Held           []Hold   `json:",omitempty"` // see hold.go
+	Conflict       string   `json:",omitempty"` // why the sink refuses the last of Held
 }
 
 // Resync is the state of a resync, which compares all data older than Stream.ResyncStart with the
@@ -120,7 +122,7 @@ type pendingActions struct {
 }
 
 // dueTimes holds the earliest time for each action. backoffEnd delays them all.
-type dueTimes struct{ backoffEnd, handshake, ship, confirm, heartbeat time.Duration }
+type dueTimes struct{ backoffEnd, handshake, ship, confirm, heartbeat, probe time.Duration }
 
 // RetryState describes an action that failed and has not succeeded since. It is zero if there is none.
 type RetryState struct {
@@ -165,6 +167,9 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	if _, failed := event.(*Failure); !failed && s.last.Action == s.Retry.Action {
 		s.Retry = RetryState{}
 	}
+	if s.last.Action == Probe {
+		s.due.probe = now + probeInterval
+	}
 	switch e := event.(type) {
 	case HandshakeDone:
 		s.onHandshake(now, e)
@@ -174,6 +179,8 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		s.onShipped(now, e)
 	case Compared:
 		s.onCompared(now, e)
+	case Probed:
+		s.onProbed(e)
 	case Confirmed:
 		s.onConfirmed(now, e)
 	case ProgressSaved:
@@ -185,7 +192,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 			// An outdated pin only retains more of the log, so keep shipping and save later.
 			s.pending.confirm, s.pending.saveProgress, s.due.confirm = true, false, now+confirmInterval
 		} else {
-			s.onFailure(now, e)
+			s.onFailure(now, latest, e)
 		}
 	}
 	s.last = s.next(now, latest)
@@ -225,6 +232,7 @@ func (s *Stream) onHandshake(now time.Duration, e HandshakeDone) {
 	}
 	s.Phase = Shipping
 	s.setCheckpoints(e.Checkpoints)
+	s.releaseSkipped(now, e.Skips)
 	// Skip the entries that every vgroup of the sink already has, for example from a former leader.
 	least := slices.MinFunc(e.Checkpoints, func(a, b op.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
 	if least.Index > s.ScannedIndex {
@@ -352,7 +360,7 @@ func (s *Stream) onConfirmed(now time.Duration, e Confirmed) {
 }
 
 // onFailure records a failure and schedules a new handshake after an exponential backoff.
-func (s *Stream) onFailure(now time.Duration, f *Failure) {
+func (s *Stream) onFailure(now time.Duration, latest id.Index, f *Failure) {
 	retry := &s.Retry
 	if retry.Tries == 0 {
 		retry.Since = now
@@ -364,7 +372,7 @@ func (s *Stream) onFailure(now time.Duration, f *Failure) {
 	retry.SendDefinitions = sentDefinitions || f.Cause == UnknownTable || f.Table != ""
 	s.pending.compare = false // keep shipping the log even if the resync fails
 	s.Phase = Handshaking     // some deliveries may have been applied
-	wasBatch := retry.Action == Ship || retry.Action == Compare
+	wasBatch := retry.Action == Ship || retry.Action == Compare || retry.Action == Probe
 	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(retry.Tries - 1)
 	switch {
 	case f.Cause == Gap && wasBatch: // the log cannot supply the data
@@ -374,6 +382,9 @@ func (s *Stream) onFailure(now time.Duration, f *Failure) {
 		*retry = RetryState{}
 		pause = minBackoff
 	case retry.SendDefinitions && !sentDefinitions: // the definitions may resolve the failure
+		pause = 0
+	case wasBatch && s.mayHold(f):
+		s.hold(now, latest, f)
 		pause = 0
 	case f.Cause == Refused:
 		retry.Refusals = min(retry.Refusals+1, MaxRefusals)
@@ -405,6 +416,8 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 		return Effect{Action: SaveProgress}
 	case s.pending.confirm && now >= s.due.confirm:
 		return s.confirm(s.LastShipped.Index)
+	case len(s.Held) > 0 && now >= s.due.probe:
+		return Effect{Action: Probe}
 	case s.Resync.Pass > 0 && (s.pending.compare || !shipDue):
 		return Effect{Action: Compare}
 	case shipDue:

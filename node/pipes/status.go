@@ -255,6 +255,9 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 		return "if the sink was reinstalled, or the account was dropped or changed there, run " + reconnectCommand(p, false)
 	}
 	next := "fix the cause, then run " + startStatement(p, database) + " or wait a minute"
+	if x.Held > 0 {
+		next = fmt.Sprintf("tables held back: %d; all others are replicated. Resolve the conflict, and the missing rows follow automatically", x.Held)
+	}
 	if x.Skip.First != 0 {
 		skip := sql.SkipPipe{Name: p.Name, Vgroup: uint64(x.Group), Index: uint64(x.Skip.First)}
 		return next + ". Only if the sink does not need these rows, run " + skip.String()

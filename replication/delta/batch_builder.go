@@ -57,7 +57,7 @@ type Sink struct {
 	// Describe includes the full state of every table that has rows in the batch, and of every
 	// dropped super table.
 	Describe bool
-	// Skips, if set, reports whether an operator has excluded a table or super table from an entry.
+	// Skips, if set, reports whether a table or super table is left out of an entry.
 	Skips func(name string, entry id.Index) bool
 	// Cache, if set, is the table cache that the stream's previous batch used.
 	Cache *TableCache

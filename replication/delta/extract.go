@@ -61,6 +61,21 @@ func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Bat
 	return x.end(after)
 }
 
+// Describe builds a batch with only the current state of one table or super table, even if to.Skips
+// excludes it. It returns fault.ErrGap as Extract does.
+func Describe(v Source, name string, after id.Index, to Sink) (*Batch, error) {
+	view, release, err := v.View()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	to.Skips, to.Describe = nil, true
+	x := newBatchBuilder(view, to)
+	x.isResync = true // the state belongs to no entry
+	x.addTableState(name)
+	return x.end(after)
+}
+
 // extraction holds the state of one call of Extract.
 type extraction struct {
 	*batchBuilder                // provides the fields of Sink (input) and Batch (output)

@@ -27,11 +27,10 @@ func TestRefusals(t *testing.T) {
 	})
 	step(t, "D12 stopped after 30 refusals", func(t *testing.T) {
 		a.awaitRows(t, showStreams, "db_name=ship", "state=ENABLED", "refusals=(1|2)?[1-9]/30")
-		for _, db := range []string{"plant", "ship"} {
-			a.awaitRows(t, showStreams, "db_name="+db, "state=STOPPED", "refusals=30/30")
-		}
+		a.awaitRows(t, showStreams, "db_name=ship", "state=STOPPED", "refusals=30/30")
+		a.awaitRows(t, showStreams, "db_name=plant", "state=ENABLED", "note=.*tables held back: 1.*")
 		a.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED")
-		a.replica(t, 0, "status").want(t, 2, "status=stopped", "note=refused 30/30.*START PIPE p.*")
+		a.replica(t, 0, "status").want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
 	})
 	step(t, "D27 after a fix and a restart, the failed task runs again", func(t *testing.T) {
 		b.run(t, "GRANT REPLICATE ON ship.* TO mirror")
@@ -59,4 +58,36 @@ func TestRefusals(t *testing.T) {
 		a.replica(t, 0, "remove p --force")
 		a.show(t, "SHOW REPLICATION SKIPS").want(t, 1)
 	})
+}
+
+// TestConflictHoldsOnlyItsTable gives a field two types, and a key two roles, while the pipes are stopped.
+func TestConflictHoldsOnlyItsTable(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	b.create(t, "d", "VGROUPS 3")
+	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.stopPipe(t)
+	b.stopPipe(t)
+	a.writeLines(t, "pump,n=1 flow=1i\nvalve,n=1,hall=x v=1")
+	b.writeLines(t, "pump,n=2 flow=1.5\nvalve,n=2 v=1,hall=7")
+	a.run(t, "START PIPE p")
+	b.run(t, "START PIPE p")
+	a.writeLines(t, "pump,n=3 flow=2i")
+	a.write(t, "d", 0, 100)
+	b.awaitCount(t, "d", 100)
+
+	a.kill()
+	a.boot(t)
+	for _, s := range []*site{a, b} {
+		s.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED", "description=a table of database d.*conflicting types.*")
+	}
+	a.show(t, showStreams).want(t, 0, "status=RUNNING")
+
+	a.run(t, "ALTER STABLE d.pump RENAME COLUMN flow flow_int", "ALTER STABLE d.valve RENAME TAG hall hall__tag")
+	for _, s := range []*site{a, b} {
+		s.awaitRows(t, "SELECT SUM(flow) AS x, SUM(flow_int) AS y FROM d.pump", "x=1.5", "y=3")
+		s.awaitRows(t, "SELECT COUNT(*) AS n FROM d.valve", "n=2")
+	}
+	settle(t, a, b)
 }
