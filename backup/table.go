@@ -18,8 +18,7 @@ import (
 // This file encodes and decodes the payloads of KindStable and KindTables frames. A KindTables
 // payload has the counts of its tables and rows, followed by the tables, compressed with DEFLATE.
 // Each table carries its own columns and tags, so a frame can be decoded without any other.
-// values.go encodes the columns. Table.Clip restricts a decoded table to a time range, and
-// Stable.Merge combines two schemas of a super table.
+// values.go encodes the columns. Table.Clip restricts a decoded table to a time range.
 
 // Stable is the definition of a super table.
 type Stable struct {
@@ -65,6 +64,24 @@ func (t *Table) Clip(from, to int64) {
 		rows.Append(t.Rows, lo, lo+n)
 	}
 	t.Rows, t.HLCTimes, t.Origins = rows, t.HLCTimes[lo:lo+n], t.Origins[lo:lo+n]
+}
+
+// Remove removes the marked rows, and returns their number. It does not change shared slices.
+func (t *Table) Remove(marked sql.Bitmap) (removed int) {
+	if len(marked) == 0 {
+		return 0
+	}
+	old := *t
+	t.Rows = sql.NewRows(t.Columns()[1:], 0)
+	t.HLCTimes, t.Origins = nil, nil
+	for row := range old.Rows.Len() {
+		if !marked.Get(row) {
+			t.Rows.Append(old.Rows, row, row+1)
+			t.HLCTimes = append(t.HLCTimes, old.HLCTimes[row])
+			t.Origins = append(t.Origins, old.Origins[row])
+		}
+	}
+	return old.Rows.Len() - t.Rows.Len()
 }
 
 // Limits for decoding. The row count needs no limit of its own: each value takes at least one byte,
@@ -246,25 +263,4 @@ func inflate(packed []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrCorrupt, len(raw), unexpectedEOF(err))
 	}
 	return raw, nil
-}
-
-// Merge merges the schema of o into s. It adds the columns and tags that s lacks, and widens those
-// that have the same type and a greater length in o. It returns the alterations that make the same
-// changes to a table.
-func (s *Stable) Merge(o Stable) (steps []sql.Alteration) {
-	merge := func(has, wanted []sql.Column, tag bool) []sql.Column {
-		has = slices.Clone(has)
-		for _, c := range wanted {
-			switch i := slices.IndexFunc(has, func(h sql.Column) bool { return h.Name == c.Name }); {
-			case i < 0:
-				has, steps = append(has, c), append(steps, sql.Alteration{Action: sql.AlterAdd, Tag: tag, Column: c})
-			case has[i].Type == c.Type && has[i].Length < c.Length:
-				has[i], steps = c, append(steps, sql.Alteration{Action: sql.AlterModify, Tag: tag, Column: c})
-			}
-		}
-		return has
-	}
-	s.Columns = merge(s.Columns, o.Columns[min(1, len(o.Columns)):], false) // the timestamp column is matched by position
-	s.Tags = merge(s.Tags, o.Tags, true)
-	return steps
 }

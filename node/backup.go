@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -27,9 +28,9 @@ type backupService struct {
 // Restore refuses rows once a host of the database has raised DISK_NEARLY_FULL. That is well
 // before the host purges its trash or refuses ordinary writes. The error is not temporary,
 // so the tool stops.
-func (b backupService) Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (int64, error) {
+func (b backupService) Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (format.Report, error) {
 	if d := b.overview().ShortOfSpace(r.Database); d != 0 {
-		return 0, &outcome.CodedError{Code: outcome.Uncoded, Text: fmt.Sprintf(
+		return format.Report{}, &outcome.CodedError{Code: outcome.Uncoded, Text: fmt.Sprintf(
 			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}
 	}
 	return b.Service.Restore(ctx, s, r)

@@ -8,11 +8,12 @@ import (
 	"maps"
 	"net/url"
 	"slices"
-	"sync/atomic"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -21,37 +22,40 @@ import (
 // restores one vgroup at a time. As in SQL, a "stable" is a super table.
 //
 // The goroutine of Restore owns the restoreState. Up to maxInFlight other goroutines send frames and
-// change only restoreState.stored. They all finish before the next vgroup begins.
+// only call record. They all finish before the next vgroup begins.
 
 // restoreState is the state of one call of Restore.
 type restoreState struct {
 	tool         *Tool
 	selection    Selection
-	ready        map[string]bool                  // target databases known to exist, by their name in the cluster
-	created      map[string]bool                  // those of ready that this restore has created
-	failed       map[string]error                 // databases that could not be created, by their name in the backup
-	defined      map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
-	vgroups      []backup.PartSummary             // restored vgroups
-	found        map[string]bool                  // names in Selection.Tables found so far
-	degrade      []*sql.Degrade                   // statements for setDegrade
-	lacksDegrade map[string]*sql.Degrade          // the same for existing databases, which are only printed
+	ready        map[string]bool          // target databases known to exist, by their name in the cluster
+	precisions   map[string]sql.Precision // of the target databases that existed before
+	failed       map[string]error         // databases that could not be created, by their name in the backup
+	defined      map[sql.TableName]bool   // super tables known to exist in the cluster
+	vgroups      []backup.PartSummary     // restored vgroups
+	found        map[string]bool          // names in Selection.Tables found so far
+	degrade      []*sql.Degrade           // statements for setDegrade
+	lacksDegrade map[string]*sql.Degrade  // the same for existing databases, which are only printed
 
-	tables, rows uint64        // totals sent to the cluster
-	stored       atomic.Uint64 // the sent rows that the cluster stored; it skips those older than KEEP
+	tables, rows uint64 // totals sent to the cluster
+
+	mu      sync.Mutex      // guards the next two fields while senders run
+	report  backup.Report   // of all frames; rows older than KEEP are not in it
+	changes map[string]bool // the statements that have extended schemas
 
 	// State of the current vgroup.
 	skip      bool                     // its database is not selected, or could not be created
 	stables   map[string]backup.Stable // super tables as the backup defines them, by name
 	database  string                   // target database
 	apiPath   string                   // where frames are posted
-	precision sql.Precision            // of the target database
+	precision sql.Precision            // of the backup
 	senders   *errgroup.Group          // the goroutines that post frames; nil between vgroups
 	sendCtx   context.Context          //nolint:containedctx // the context of senders
 }
 
 // Restore restores a backup. If the backup lacks some of the chosen data or has damaged files, or
-// a database cannot be created, Restore restores the rest and returns an error that lists the
-// missing data.
+// a database cannot be created, or rows do not fit, Restore restores the rest and returns an error
+// that lists the missing data.
 func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	in, err := t.open(from, sel)
 	if err != nil {
@@ -60,10 +64,13 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	defer in.close()
 	r := &restoreState{
 		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, lacksDegrade: map[string]*sql.Degrade{}, found: map[string]bool{},
-		created: map[string]bool{}, defined: map[sql.TableName]*backup.Stable{}, failed: map[string]error{},
+		precisions: map[string]sql.Precision{}, changes: map[string]bool{}, defined: map[sql.TableName]bool{}, failed: map[string]error{},
 	}
 	missingErr := func() error {
 		err := incompleteError(in.missing, "To fill the gaps, restore another backup with --merge.")
+		if conflicts := r.report.Err(); conflicts != nil {
+			err = errors.Join(err, fmt.Errorf("%w\nRENAME the conflicting column or tag and repeat the restore, or use --as to restore under another name", conflicts))
+		}
 		for _, name := range slices.Sorted(maps.Keys(r.failed)) {
 			err = errors.Join(err, fmt.Errorf("skipped database %s: %w", name, r.failed[name]))
 		}
@@ -76,7 +83,10 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	}
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
 	r.setDegrade(ctx)
-	stored := r.stored.Load()
+	for _, statement := range slices.Sorted(maps.Keys(r.changes)) {
+		t.printf("Schema changed: %s", statement)
+	}
+	stored := uint64(r.report.Rows)
 	allDatabasesFailed := len(r.failed) > 0 && len(r.ready) == 0
 	if err != nil || allDatabasesFailed {
 		if len(r.ready) > 0 {
@@ -96,8 +106,8 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	if sel.Merge {
 		t.printf("The count includes rows that already existed; their values were kept.")
 	}
-	if stored < r.rows {
-		t.printf("Skipped %s older than KEEP: to get all rows, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatRows(r.rows-stored))
+	if withinKeep := stored + uint64(r.report.Misfits); withinKeep < r.rows {
+		t.printf("Skipped %s older than KEEP: to get all rows, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatRows(r.rows-withinKeep))
 	}
 	return missingErr()
 }
@@ -162,7 +172,7 @@ func (r *restoreState) restoreRows(ctx context.Context, f backup.Frame, vgroup b
 	if r.sendCtx.Err() != nil { // an earlier frame has failed, or ctx has ended
 		return r.wait()
 	}
-	if r.selection.filters() {
+	if r.selection.filters() || r.rescales() {
 		var err error
 		if f, err = r.filterFrame(ctx, f); err != nil || f.Kind == 0 {
 			return err
@@ -185,14 +195,21 @@ func (r *restoreState) send(ctx context.Context, f backup.Frame) error {
 		return fmt.Errorf("restore database %s: %w", r.database, err)
 	}
 	defer resp.Close()
-	var stored struct {
-		Rows uint64 `json:"rows"`
-	}
-	if err := json.NewDecoder(resp).Decode(&stored); err != nil {
+	var report backup.Report
+	if err := json.NewDecoder(resp).Decode(&report); err != nil {
 		return fmt.Errorf("read the number of restored rows: %w", err)
 	}
-	r.stored.Add(stored.Rows)
+	r.record(report)
 	return nil
+}
+
+func (r *restoreState) record(report backup.Report) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.report.Add(report)
+	for _, statement := range report.Changes {
+		r.changes[statement] = true
+	}
 }
 
 // markIfSelected reports whether name is in Selection.Tables, and records it as found if so.
@@ -203,7 +220,7 @@ func (r *restoreState) markIfSelected(name string) bool {
 }
 
 // filterFrame returns a frame with the chosen tables and rows of f, or the zero Frame if there are
-// none. It also creates their super tables.
+// none. It also creates their super tables, and converts timestamps.
 func (r *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.Frame, error) {
 	tables, err := f.Tables()
 	if err != nil {
@@ -221,10 +238,22 @@ func (r *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.
 			}
 		}
 	}
+	if r.rescales() {
+		var inexact backup.Report
+		tables, inexact = backup.Rescale(tables, r.precision, r.precisions[r.database], r.database)
+		r.rows += uint64(inexact.Misfits)
+		r.record(inexact)
+	}
 	if len(tables) == 0 {
 		return backup.Frame{}, nil
 	}
 	return backup.Pack(tables)
+}
+
+// rescales reports whether the current database has another precision than its backup.
+func (r *restoreState) rescales() bool {
+	live, existed := r.precisions[r.database]
+	return existed && live != r.precision
 }
 
 // wait waits for the frames in flight and returns the first error.
@@ -258,9 +287,9 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 		return ctx.Err()
 	}
 	r.database, r.ready[q.Name], r.precision = q.Name, true, q.Options.Precision
-	r.apiPath = "/api/v1/restore/" + url.PathEscape(r.database)
+	r.apiPath = "/api/v1/restore/" + url.PathEscape(r.database) + "?partial"
 	if r.selection.Overwrite {
-		r.apiPath += "?overwrite"
+		r.apiPath += "&overwrite"
 	}
 	r.senders, r.sendCtx = errgroup.WithContext(ctx)
 	r.senders.SetLimit(maxInFlight)
@@ -270,30 +299,21 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 // ensureStable creates a super table if necessary. Every vgroup repeats all super tables of its database.
 func (r *restoreState) ensureStable(ctx context.Context, s backup.Stable) error {
 	name := sql.TableName{Database: r.database, Name: s.Name}
-	if r.defined[name] != nil {
-		return r.mergeSchema(ctx, name, s)
+	if r.defined[name] {
+		return nil
 	}
+	r.defined[name] = true
 	q := sql.CreateTable{Table: name, Columns: s.Columns, Tags: s.Tags, IfNotExists: true}
-	if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
+	_, err := r.tool.client.Exec(ctx, q.String())
+	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeTableExists {
+		var conflict backup.Report
+		conflict.Reject(name, 0, err)
+		r.record(conflict)
+	} else if err != nil {
 		return fmt.Errorf("super table %s: %w", name, err)
 	}
-	r.defined[name] = &s
 	return nil
 }
 
-// mergeSchema merges s, the definition in a later vgroup, into an existing super table. The two
-// differ if the table was altered during the backup. It changes nothing in a database that existed
-// before the restore, because its writers rely on the columns.
-func (r *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s backup.Stable) error {
-	if !r.created[name.Database] {
-		return nil
-	}
-	for _, step := range r.defined[name].Merge(s) {
-		q := &sql.AlterTable{Table: name, Stable: true, Alteration: step}
-		r.tool.printf("%s was altered while the backup was taken: %s", name, q)
-		if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
-			return fmt.Errorf("super table %s: %w", name, err)
-		}
-	}
-	return nil
-}
+// codeTableExists is the server's error code for a name that a table has.
+const codeTableExists = 0x0603

@@ -55,10 +55,7 @@ func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (
 	if !ok {
 		return true, fmt.Errorf("read the options of database %s: %w: use the cluster's version of tnode", q.Name, err)
 	}
-	// Timestamps are integers, so a different precision would change their meaning.
-	if existing.Options.Precision != q.Options.Precision {
-		return true, fmt.Errorf("database %s has precision %s, but the backup has %s: use --as to restore under another name", q.Name, existing.Options.Precision, q.Options.Precision)
-	}
+	r.precisions[q.Name] = existing.Options.Precision
 	// An interrupted restore has not set DEGRADE, but an operator may also have removed it.
 	if q.DegradeAfter != 0 && existing.DegradeAfter == 0 {
 		r.lacksDegrade[q.Name] = &sql.Degrade{Database: q.Name, After: q.DegradeAfter}
@@ -119,7 +116,6 @@ func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error 
 	degrade := &sql.Degrade{Database: q.Name, After: q.DegradeAfter}
 	q.DegradeAfter = 0 // see setDegrade
 	_, err := r.tool.client.Exec(ctx, q.String())
-	r.created[q.Name] = err == nil
 	if err == nil && degrade.After != 0 {
 		r.degrade = append(r.degrade, degrade)
 	}

@@ -1,6 +1,7 @@
 package fit
 
 import (
+	"fmt"
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -39,4 +40,9 @@ func integerOf(x float64) (uint64, bool) {
 		return uint64(int64(x)), true
 	}
 	return uint64(x), true
+}
+
+// InexactError reports a value for which Number has failed.
+func InexactError(column sql.Column, from sql.Type) error {
+	return fmt.Errorf("field type conflict: %q is %s, which cannot hold this %s exactly", column.Name, column.Type, from)
 }

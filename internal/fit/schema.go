@@ -1,16 +1,35 @@
 // Package fit decides how rows fit a super table: which columns and tags must be added or widened,
 // which numbers are converted, and which rows can never be stored. It does no I/O, and the cost of
 // checking a row does not depend on the width of the table.
+//
+// Ingest calls Schema.Extend for each point. Restore and UNDROP call Schema.Adopt for each table. Pipes
+// use only SameType and Widens: they convert and rename nothing, because both clusters must end up equal.
 package fit
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"math/bits"
 	"slices"
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
+
+// SameType reports whether two columns differ at most in their name and their text length.
+func SameType(a, b sql.Column) bool {
+	if a.Type == sql.TypeDecimal && a.Length != b.Length {
+		return false
+	}
+	return a.Type == b.Type && a.Scale == b.Scale
+}
+
+// Widens reports whether to is a longer text column of the same type as from. Length zero is unlimited.
+func Widens(from, to sql.Column) bool {
+	isText := from.Type.Storage() == sql.StoreBytes && from.Type != sql.TypeDecimal
+	return isText && from.Type == to.Type && cmp.Or(to.Length, math.MaxInt) > cmp.Or(from.Length, math.MaxInt)
+}
 
 // A Schema is a super table with its planned changes.
 type Schema struct {
@@ -143,7 +162,7 @@ func (l *List) growth(c sql.Column) int {
 	switch {
 	case !ok:
 		return c.MaxBytes()
-	case c.Type.Storage() == sql.StoreBytes:
+	case Widens(l.planned[i], c):
 		return max(0, c.MaxBytes()-l.planned[i].MaxBytes())
 	}
 	return 0
@@ -164,7 +183,7 @@ func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err erro
 	count, spareBytes := len(l.planned), l.freeBytes
 	for _, c := range needed {
 		switch i, ok := l.byName[c.Name]; {
-		case ok && l.planned[i].Type != c.Type:
+		case ok && !SameType(l.planned[i], c):
 			return 0, fmt.Errorf("%s type conflict: %q is %s, not %s", l.Kind(), c.Name, l.planned[i].Type, c.Type)
 		case !ok && other.Has(c.Name):
 			return 0, fmt.Errorf("%q is a %s, not a %s", c.Name, other.Kind(), l.Kind())

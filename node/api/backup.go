@@ -31,7 +31,7 @@ type Archiver interface {
 	RestoreUser(ctx context.Context, s access.Session, u format.User) error
 	NoteBackup(ctx context.Context, s access.Session, databases []string) error
 	Backup(ctx context.Context, s access.Session, g id.Group, known format.DigestSet, to io.Writer, interrupt func()) error
-	Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (rows int64, err error)
+	Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (format.Report, error)
 }
 
 // backupHandler serves the paths of tnode backup and tnode restore.
@@ -47,7 +47,7 @@ type backupHandler struct {
 //	POST /api/v1/backup/done                    records a complete backup; one database per line
 //	GET  /api/v1/backup?database=a&database=b   lists the vgroups to back up, as JSON
 //	POST /api/v1/backup/7                       exports a vgroup, skipping the day digests in the body
-//	POST /api/v1/restore/a[?overwrite]          restores one frame of tables
+//	POST /api/v1/restore/a[?overwrite&partial]  restores one frame of tables
 func RegisterBackups(server *Server, auth *Authenticator, archiver Archiver, disk func() format.Disk) {
 	h := &backupHandler{server, archiver, disk}
 	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, h.listShards))
@@ -164,10 +164,16 @@ func (h *backupHandler) restore(w http.ResponseWriter, r *http.Request, s access
 	defer body.Release()
 	request := backup.RestoreRequest{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
 	request.Overwrite = r.URL.Query().Has("overwrite")
-	rows, err := h.archiver.Restore(r.Context(), s, request)
+	report, err := h.archiver.Restore(r.Context(), s, request)
+	if err == nil && !r.URL.Query().Has("partial") { // the client would overlook the conflicts
+		err = report.Err()
+	}
 	if err != nil {
 		return err
 	}
-	writeJSON(w, map[string]any{"code": 0, "rows": rows})
+	writeJSON(w, struct {
+		Code int `json:"code"`
+		format.Report
+	}{Report: report})
 	return nil
 }

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +26,7 @@ import (
 // This file restores tables from a backup, one frame (a unit of the backup format) at a time. The
 // receiving host sends the whole frame to each vgroup that holds one of its tables, and the leader
 // picks out its own tables by the hash of their names. A restore can be repeated safely, so its
-// writes have no statement IDs. UNDROP TABLE ... AS uses the same path (RestoreAuthorized).
+// writes have no statement IDs. An UNDROP that copies rows uses the same path (RestoreAuthorized).
 //
 // A plain table has no super table. A cell is the value of one column in one row. KEEP is the
 // retention period of the database; older rows are skipped.
@@ -43,14 +42,14 @@ type RestoreRequest struct {
 // rows takes four bytes there, and about 200 as a sql.Values.
 const restoreFactor = 64
 
-// Restore writes the tables of one frame of a backup. It may be repeated. It returns the number
-// of rows within KEEP, including those that the database already had.
-func (b *Service) Restore(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
+// Restore writes the tables of one frame of a backup. It may be repeated. It extends the schemas
+// where necessary (fit.go). Rows that cannot fit cause no error, so the caller must check the report.
+func (b *Service) Restore(ctx context.Context, s access.Session, r RestoreRequest) (format.Report, error) {
 	ctx = host.WithWriter(ctx, b.cluster.View(), s.User)
 	on := sql.TableName{Database: r.Database}
 	needs := []sql.Permission{{Right: sql.RightReplicate, On: on}, {Right: sql.RightWrite, On: on}} // READONLY refuses the second
 	if err := b.access.Allow(ctx, s, access.RequestName("restore of "+r.Database), needs...); err != nil {
-		return 0, err
+		return format.Report{}, err
 	}
 	action := "restore --merge"
 	if r.Overwrite {
@@ -61,28 +60,26 @@ func (b *Service) Restore(ctx context.Context, s access.Session, r RestoreReques
 }
 
 // RestoreAuthorized is Restore for a caller that has checked the rights.
-func (b *Service) RestoreAuthorized(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
+func (b *Service) RestoreAuthorized(ctx context.Context, s access.Session, r RestoreRequest) (format.Report, error) {
+	waitCtx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := b.access.EnterAudited(ctx, b.transfers, s, transferKinds)
+	leave, err := b.access.EnterAudited(waitCtx, b.transfers, s, transferKinds)
 	if err != nil {
-		return 0, err
+		return format.Report{}, err
 	}
 	defer leave()
 	frame, err := format.DecodeFrame(r.Frame)
 	if err != nil {
-		return 0, err
+		return format.Report{}, err
 	}
-	share, err := b.config.Memory.Begin(ctx, s.Account(), min(memory.InitialShareBytes+restoreFactor*int64(frame.UnpackedBytes()), b.config.MaxFrameBytes), nil)
+	share, err := b.config.Memory.Begin(waitCtx, s.Account(), min(memory.InitialShareBytes+restoreFactor*int64(frame.UnpackedBytes()), b.config.MaxFrameBytes), nil)
 	if err != nil {
-		return 0, err
+		return format.Report{}, err
 	}
 	defer share.Release()
-	err = b.router.RetryOnReroute(ctx, func() (err error) {
-		rows, err = b.restoreFrame(ctx, s, r)
-		return err
-	})
-	return rows, err
+	f := &fitter{Service: b, session: s, request: r}
+	err = f.restore(ctx)
+	return f.report, err
 }
 
 // restoreFrame makes one attempt: it sends the frame to each vgroup that holds one of its tables,
@@ -217,7 +214,7 @@ func (b *Service) handleRestore(ctx context.Context, g id.Group, body []byte) (*
 		err = v.Restore(ctx, in.Tables)
 	}
 	if err != nil {
-		return nil, explainSchemaMismatch(v, db.Name, tables, err)
+		return nil, err
 	}
 	return &route.Part{Affected: rows}, nil
 }
@@ -229,7 +226,10 @@ func overwrite(ctx context.Context, v *vnode.Vnode, in op.Insert) error {
 	}
 	var changes []op.Statement
 	for _, t := range in.Tables {
-		if live := v.Table(t.Table); live != nil && t.Using != nil && !hasTags(live, t.Using) {
+		if t.Using == nil || len(t.Using.Tags) == 0 {
+			continue
+		}
+		if live := v.Table(t.Table); live != nil && !hasTags(live, t.Using) {
 			changes = append(changes, op.Statement{Op: op.SetTags{Table: t.Table, Names: t.Using.TagNames, Tags: t.Using.Tags}})
 		}
 	}
@@ -260,27 +260,6 @@ func hasTags(t *catalog.Table, u *op.Using) bool {
 	return slices.Equal(t.Tags(), u.Tags) && slices.EqualFunc(t.Schema().Tags(), u.TagNames, named)
 }
 
-// explainSchemaMismatch adds a remedy to err if it reports a mismatch between a table in the backup
-// and the current schema.
-func explainSchemaMismatch(v *vnode.Vnode, database string, tables []format.Table, err error) error {
-	mismatches := []error{fault.ErrNoColumn, fault.ErrNoTag, fault.ErrTooLong, fault.ErrWrongType}
-	if !slices.ContainsFunc(mismatches, func(mismatch error) bool { return errors.Is(err, mismatch) }) {
-		return err
-	}
-	err = fmt.Errorf("%w: the table was altered since the backup; use --as to restore the backup under another name", err)
-	for i := range tables {
-		t := &tables[i]
-		name := sql.TableName{Database: database, Name: cmp.Or(t.Stable, t.Name)}
-		if schema := route.SchemaIn(v, name.Name); schema != nil {
-			current := format.Stable{Columns: schema.All(), Tags: schema.Tags()}
-			if steps := current.Merge(format.Stable{Columns: t.Columns(), Tags: t.Tags}); len(steps) > 0 {
-				return fmt.Errorf("%w. Or make the schema match and restore again: undo any RENAME, otherwise run %s", err, &sql.AlterTable{Table: name, Alteration: steps[0]})
-			}
-		}
-	}
-	return err
-}
-
 // createPlain creates a table without a super table. It fails if a child table has the name.
 func createPlain(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
 	_, err := v.Write(ctx, op.Statement{Op: op.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true, TTLDays: t.TTLDays}})
@@ -303,6 +282,7 @@ func rowsWithinKeep(t *format.Table, v *vnode.Vnode) op.TableRows {
 	out := op.TableRows{Table: t.Name, Rows: rows}
 	if t.Stable != "" {
 		out.Using = &op.Using{Stable: t.Stable, Tags: t.Values, TTLDays: t.TTLDays}
+		out.Using.TagNames = []string{} // nil would stand for all tags
 		for _, tag := range t.Tags {
 			out.Using.TagNames = append(out.Using.TagNames, tag.Name)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -35,6 +36,9 @@ type Config struct {
 	MaxFrameBytes int64          // the most memory that is reserved for restoring one frame
 	// Throttle blocks until the given number of bytes may be read. If it is nil, there is no limit.
 	Throttle func(ctx context.Context, bytes int) error
+	// Extend runs statements that create, add or widen, in s.Database. It ignores those that a concurrent
+	// change has made redundant.
+	Extend func(ctx context.Context, s access.Session, steps []sql.Statement) error
 }
 
 // Service serves backups, restores and checksums. It is safe for concurrent use.

@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -116,3 +117,9 @@ func (e *NoMasterError) Error() string {
 
 // Unwrap returns the error of the last attempt.
 func (e *NoMasterError) Unwrap() error { return e.Err }
+
+// HasCodeOf reports whether err has the code of one of targets. Errors from other hosts can only be
+// compared by code.
+func HasCodeOf(err error, targets ...error) bool {
+	return err != nil && slices.ContainsFunc(targets, func(target error) bool { return Coded(err).Code == Coded(target).Code })
+}

@@ -163,7 +163,7 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 		Cluster: cluster, Router: router, Access: e.access, Memory: e.memory, Statements: e.statements, MaxWait: config.MaxWait,
 		Senders: config.Senders,
 	})
-	limits := backup.Config{MaxWait: config.MaxWait, Memory: e.memory, MaxFrameBytes: config.Memory / 2, Throttle: config.Throttle}
+	limits := backup.Config{MaxWait: config.MaxWait, Memory: e.memory, MaxFrameBytes: config.Memory / 2, Throttle: config.Throttle, Extend: e.extendSchemas}
 	e.backups = backup.New(limits, cluster, router, e.access, log)
 	return e
 }

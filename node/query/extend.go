@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -10,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -53,6 +55,30 @@ func (e *Engine) ExtendStables(ctx context.Context, s access.Session, q *sql.Ext
 		}
 	}
 	return nil
+}
+
+// extendSchemas implements backup.Config.Extend. Unlike ExtendStables, it also accepts plain tables and a
+// cluster that is not upgraded yet. The steps are parsed again, because their names are untrusted.
+func (e *Engine) extendSchemas(ctx context.Context, s access.Session, steps []sql.Statement) error {
+	together := &sql.ExtendStables{}
+	for _, step := range steps {
+		if _, err := sql.Parse(step.String()); err != nil {
+			return err
+		}
+		alter, isAlter := step.(*sql.AlterTable)
+		isPlain := isAlter && !alter.Stable
+		if !isPlain && e.cluster.View().Level.Has(level.Second) {
+			together.Steps = append(together.Steps, step)
+			continue
+		}
+		result, err := e.Run(ctx, s, []byte(step.String()))
+		if err == nil {
+			result.Close()
+		} else if !outcome.HasCodeOf(err, fault.ErrColumnExists, fault.ErrNotWider) {
+			return err
+		}
+	}
+	return e.ExtendStables(ctx, s, together)
 }
 
 func stepsInOneDefinition(steps []sql.Statement) (n int) {

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -40,7 +41,9 @@ func (e *Engine) undropAs(ctx context.Context, s access.Session, db meta.Databas
 	for {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
-			_, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
+			var report format.Report
+			report, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
+			err = cmp.Or(err, report.Err())
 			// Even a failed write may have created the table, unless there was no memory for new tables.
 			copyMayExist = copyMayExist || err == nil || outcome.Coded(err).Code != meta.CodeOutOfMemory
 		}

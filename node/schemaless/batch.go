@@ -129,12 +129,12 @@ func (b *Batch) flush() error {
 			points, refusals = points[n:], 0
 		case n > 1 && isTooLarge(err): // sparse rows expand in a wide table
 			maxBytes /= 2
-		case hasCodeOf(err, fault.ErrTooLarge): // together with the stored fields of its row
+		case outcome.HasCodeOf(err, fault.ErrTooLarge): // together with the stored fields of its row
 			b.rejectPoint(&points[0], err)
 			points, maxBytes = points[1:], min(b.chunkBytes, ingest.MaxWriteBytes)
 		case !mayBlamePoints(err), refusals == route.MaxAttempts:
 			return err
-		case hasCodeOf(err, fault.ErrCatalogFull):
+		case outcome.HasCodeOf(err, fault.ErrCatalogFull):
 			before := len(points)
 			if points, err = b.shedNewSeries(points, err); err != nil {
 				return err
@@ -156,7 +156,7 @@ func (b *Batch) flush() error {
 
 // isTooLarge reports whether a write exceeded the size of a statement, or statementMemory.
 func isTooLarge(err error) bool {
-	return hasCodeOf(err, fault.ErrTooLarge) || codeOf(err) == memory.CodeNoMemory
+	return outcome.HasCodeOf(err, fault.ErrTooLarge) || codeOf(err) == memory.CodeNoMemory
 }
 
 // mayBlamePoints reports whether changing a schema or rejecting some points could remove the cause of err.
@@ -182,10 +182,10 @@ func (b *Batch) handleRefusal(points []point, refusal error, first bool) ([]poin
 	rejected := func(p point) bool { return p.layout == nil }
 	err := b.askLeaders(func(ctx context.Context, db meta.Database) error { return b.rejectOutOfRange(ctx, db, points) })
 	points = slices.DeleteFunc(points, rejected)
-	if err != nil || hasCodeOf(refusal, fault.ErrOutOfRange) {
+	if err != nil || outcome.HasCodeOf(refusal, fault.ErrOutOfRange) {
 		return points, err
 	}
-	if hasCodeOf(refusal, fault.ErrOtherStable, fault.ErrStableExists) {
+	if outcome.HasCodeOf(refusal, fault.ErrOtherStable, fault.ErrStableExists) {
 		if err := b.rejectTakenNames(points); err != nil {
 			return nil, err
 		}

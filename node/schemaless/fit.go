@@ -38,7 +38,7 @@ func (b *Batch) fitEarly(points []point) error {
 		if t.legacyName != "" {
 			return !b.db.ExactNames
 		}
-		return t.exactName == metricsTable && !b.protocol.JSONTag
+		return t.exactName == fit.MetricsTable && !b.protocol.JSONTag
 	}
 	if !b.w.needsFitting(b.db.Name).Load() && !slices.ContainsFunc(b.chunk.tables, ambiguous) {
 		return nil
@@ -70,7 +70,7 @@ func (b *Batch) fitSchemas(points []point, optimistic bool) error {
 			return nil
 		case err == nil:
 			pending = rest
-		case hasCodeOf(err, fault.ErrCatalogFull):
+		case outcome.HasCodeOf(err, fault.ErrCatalogFull):
 			f.catalogFull = err
 		case !f.local || outcome.Of(err) != outcome.Refused:
 			return err
@@ -123,7 +123,7 @@ func (f *fitter) rejectMisfits(t *target) error {
 func (f *fitter) change(list []sql.Statement) error {
 	if len(list) > 0 && f.upgraded() {
 		err := f.w.config.Engine.ExtendStables(f.ctx, f.session, &sql.ExtendStables{Steps: list})
-		if f.local || !hasCodeOf(err, fault.ErrTableLimit) {
+		if f.local || !outcome.HasCodeOf(err, fault.ErrTableLimit) {
 			return err
 		}
 	}
@@ -134,10 +134,10 @@ func (f *fitter) change(list []sql.Statement) error {
 			continue
 		}
 		switch err := f.w.run(f.ctx, f.session, q); {
-		case isAlter && hasCodeOf(err, fault.ErrTableLimit):
+		case isAlter && outcome.HasCodeOf(err, fault.ErrTableLimit):
 			full = alter.Table
 			f.overLimit[full.Name] = append(f.overLimit[full.Name], alter.Alteration)
-		case err != nil && !hasCodeOf(err, fault.ErrColumnExists, fault.ErrNotWider):
+		case err != nil && !outcome.HasCodeOf(err, fault.ErrColumnExists, fault.ErrNotWider):
 			return err
 		}
 	}
@@ -194,8 +194,8 @@ func (f *fitter) targetOf(table *chunkTable) (*target, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case table.exactName == metricsTable && exact.stored.Super && exact.hasJSONTag() != f.protocol.JSONTag:
-		return f.target(alternateName(metricsTable, f.protocol.Name))
+	case table.exactName == fit.MetricsTable && exact.stored.Super && exact.hasJSONTag() != f.protocol.JSONTag:
+		return f.target(fit.AlternateName(fit.MetricsTable, f.protocol.Name))
 	case table.legacyName == "":
 		return exact, nil
 	}
@@ -245,7 +245,7 @@ func (f *fitter) readSchema(name string) (s route.Schema, err error) {
 	}
 	err = f.askLeaders(func(ctx context.Context, db meta.Database) error {
 		s, err = f.w.config.Engine.Router().FetchSchema(ctx, db, route.ShardOf(name, db.Groups), name)
-		if hasCodeOf(err, fault.ErrNoTable) {
+		if outcome.HasCodeOf(err, fault.ErrNoTable) {
 			return nil
 		}
 		return err

@@ -1,11 +1,8 @@
 package schemaless
 
 import (
-	"crypto/md5"
-	"encoding/hex"
 	"regexp"
 	"strings"
-	"unicode"
 
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -30,12 +27,6 @@ const (
 	createLegacy               // they are also created, because a host may still run 0.1.0
 )
 
-const (
-	maxColumnNameBytes = 64
-	placeholderTag     = "_tag_null" // TDengine's name for the tag of a measurement without tags
-	metricsTable       = "metrics"   // of remote write, and also a valid measurement
-)
-
 var (
 	generatedSuffix = regexp.MustCompile(`__(field|tag|influx|remote_write|[0-9a-f]{16})$`)
 	childTableName  = regexp.MustCompile(`^t_[0-9a-f]{32}$`)
@@ -44,7 +35,7 @@ var (
 // superTableName returns the exact name of a measurement.
 func superTableName(measurement string) string {
 	if childTableName.MatchString(measurement) {
-		return hashedName(measurement, catalog.MaxNameBytes)
+		return fit.HashedName(measurement, catalog.MaxNameBytes)
 	}
 	return exactName(measurement, catalog.MaxNameBytes)
 }
@@ -55,12 +46,12 @@ func columnName(key string) string {
 	case "tbname":
 		return "tbname_"
 	case "tbname_", "__name__":
-		return hashedName(key, maxColumnNameBytes)
+		return fit.HashedName(key, fit.MaxNameBytes)
 	}
-	return exactName(key, maxColumnNameBytes)
+	return exactName(key, fit.MaxNameBytes)
 }
 
-// exactName spells out the dots in key. It falls back to hashedName if the result is invalid, or could
+// exactName spells out the dots in key. It falls back to fit.HashedName if the result is invalid, or could
 // be the name of another key.
 func exactName(key string, maxBytes int) string {
 	name := strings.ReplaceAll(key, ".", "_dot_")
@@ -71,37 +62,12 @@ func exactName(key string, maxBytes int) string {
 	default:
 		return name
 	}
-	return hashedName(key, maxBytes)
-}
-
-// hashedName returns the start of key, without invalid characters, and a hash of the whole.
-func hashedName(key string, maxBytes int) string {
-	start := strings.Map(func(r rune) rune {
-		if r == '.' || r == '`' || unicode.IsControl(r) {
-			return '_'
-		}
-		return r
-	}, key)
-	suffix := "__" + hashOf(key)
-	return sql.Truncate(start, maxBytes-len(suffix)) + suffix
-}
-
-func hashOf(key string) string {
-	sum := md5.Sum([]byte(key))
-	return hex.EncodeToString(sum[:8])
-}
-
-// alternateName returns the alternate of an exact name. generatedSuffix must list the role.
-func alternateName(exact, role string) string {
-	if name := exact + "__" + role; len(name) <= maxColumnNameBytes {
-		return name
-	}
-	return hashedName(exact+"\n"+role, maxColumnNameBytes) // no key has a newline
+	return fit.HashedName(key, maxBytes)
 }
 
 // IsRemoteWriteName reports whether remote write may store its series in a super table of this name.
 func IsRemoteWriteName(superTable string) bool {
-	return superTable == metricsTable || superTable == metricsTable+"__remote_write"
+	return superTable == fit.MetricsTable || superTable == fit.MetricsTable+"__remote_write"
 }
 
 // LabelName returns the PromQL label for a tag. A label cannot conflict with a column, so it has the exact
@@ -117,7 +83,7 @@ func LabelName(tag string, columns []sql.Column) string {
 func legacyName(key string, maxBytes int) string {
 	name := strings.ReplaceAll(key, ".", "_")
 	if len(name) > maxBytes {
-		suffix := "_" + hashOf(key)
+		suffix := "_" + fit.HashOf(key)
 		name = sql.Truncate(name, maxBytes-len(suffix)) + suffix
 	}
 	if sql.CheckTableName(name) != nil {
@@ -132,13 +98,10 @@ func (n naming) nameKeys(keys []string, list *fit.List, taken func(name string) 
 	names := make([]string, len(keys))
 	var missing []int
 	for i, key := range keys {
-		if names[i] = columnName(key); list.Has(names[i]) && !taken(names[i]) {
-			continue
-		}
-		if alternate := alternateName(names[i], list.Kind()); taken(names[i]) || list.Has(alternate) {
-			names[i] = alternate
-		}
-		if !list.HasStored(names[i]) {
+		exact := columnName(key)
+		names[i] = list.NameFor(exact, taken(exact))
+		hasExact := names[i] == exact && list.Has(exact)
+		if !hasExact && !list.HasStored(names[i]) {
 			missing = append(missing, i)
 		}
 	}
@@ -150,12 +113,12 @@ func (n naming) nameKeys(keys []string, list *fit.List, taken func(name string) 
 		used[name] = true
 	}
 	for _, i := range missing {
-		legacy := legacyName(keys[i], maxColumnNameBytes)
+		legacy := legacyName(keys[i], fit.MaxNameBytes)
 		if legacy == "tbname" {
 			legacy += "_"
 		}
 		if taken(legacy) && list.Kind() == "field" {
-			legacy = legacyName(legacy+"_field", maxColumnNameBytes)
+			legacy = legacyName(legacy+"_field", fit.MaxNameBytes)
 		}
 		wanted := n == createLegacy || list.HasStored(legacy)
 		if wanted && legacy != "" && !taken(legacy) && !used[legacy] {

@@ -16,7 +16,7 @@ func TestDistinctKeysHaveDistinctNames(t *testing.T) {
 		for _, b := range parts {
 			for _, c := range parts {
 				name := columnName(a + b + c)
-				for _, key := range []string{a + b + c, name, alternateName(name, "tag")} {
+				for _, key := range []string{a + b + c, name, fit.AlternateName(name, "tag")} {
 					keys[key] = true
 				}
 			}
@@ -25,7 +25,7 @@ func TestDistinctKeysHaveDistinctNames(t *testing.T) {
 	owners := map[string]string{}
 	for key := range keys {
 		exact := columnName(key)
-		for _, name := range []string{exact, alternateName(exact, "tag"), alternateName(exact, "field")} {
+		for _, name := range []string{exact, fit.AlternateName(exact, "tag"), fit.AlternateName(exact, "field")} {
 			if err := sql.CheckColumnName(name); err != nil || owners[name] != "" {
 				t.Fatalf("%q has the name %q: %v; other key: %q", key, name, err, owners[name])
 			}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -89,7 +90,7 @@ func (s *series) tags() (keys []string, values []sql.Value) {
 
 // mayBelongTo reports whether superTable is one of the names of the series' super table.
 func (s *series) mayBelongTo(superTable string) bool {
-	names := []string{s.exactName, s.legacyName, alternateName(s.exactName, s.protocol.Name)}
+	names := []string{s.exactName, s.legacyName, fit.AlternateName(s.exactName, s.protocol.Name)}
 	return superTable != "" && slices.Contains(names, superTable)
 }
 

@@ -2,7 +2,6 @@ package schemaless
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/fit"
@@ -71,7 +70,7 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 		switch {
 		case column.Type != from && !l.nulls.Get(i):
 			if _, exact := fit.Number(value, from, column.Type); !exact {
-				return fmt.Errorf("field type conflict: %q is %s, which cannot hold this %s exactly", column.Name, column.Type, from)
+				return fit.InexactError(*column, from)
 			}
 		case from.Storage() == sql.StoreBytes:
 			t.needed = append(t.needed, sql.Column{Name: column.Name, Type: from, Length: fit.Length(from, c.text(value))})
@@ -115,7 +114,7 @@ func (t *target) fitLayout(sent *layout, newTags []string) *layout {
 	list := &t.schema.Columns
 	taken := func(name string) bool {
 		isTime := name == list.Planned()[0].Name
-		return isTime || name == placeholderTag || t.schema.Tags.Has(name) || slices.Contains(newTags, name)
+		return isTime || name == fit.PlaceholderTag || t.schema.Tags.Has(name) || slices.Contains(newTags, name)
 	}
 	l := *sent
 	l.columns = make([]sql.Column, len(sent.columns))
@@ -143,7 +142,7 @@ func (t *target) statements() (list []sql.Statement) {
 	}
 	q := &sql.CreateTable{Table: t.name, IfNotExists: true, Columns: t.schema.Columns.Planned(), Tags: t.schema.Tags.Planned()}
 	if len(q.Tags) == 0 { // a super table needs a tag
-		q.Tags = []sql.Column{{Name: placeholderTag, Type: sql.TypeNChar, Length: 1}}
+		q.Tags = []sql.Column{{Name: fit.PlaceholderTag, Type: sql.TypeNChar, Length: 1}}
 	}
 	return []sql.Statement{q}
 }

@@ -71,7 +71,7 @@ func (w *Writer) needsFitting(database string) *atomic.Bool {
 
 // A Protocol describes how one kind of request maps to tables.
 type Protocol struct {
-	Name       string // for metrics, the log and alternateName
+	Name       string // for metrics, the log and fit.AlternateName
 	Item       string // what a position in a request counts, such as "line"
 	TimeColumn string // of new super tables
 	JSONTag    bool   // its series have a single tag of type JSON
@@ -216,9 +216,4 @@ func codeOf(err error) (code uint16) {
 		code, _ = outcome.Describe(err)
 	}
 	return code
-}
-
-// hasCodeOf reports whether err has the code of one of targets.
-func hasCodeOf(err error, targets ...error) bool {
-	return slices.ContainsFunc(targets, func(target error) bool { return codeOf(err) == codeOf(target) })
 }

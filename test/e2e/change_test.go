@@ -49,7 +49,6 @@ func TestDeleteAndAlter(t *testing.T) {
 	wantCount(t, c, "d.pumps", 10)
 
 	restore := []string{"restore", "-h", a.HTTP, "--merge", dir}
-	checkTnodeFails(t, "undo any RENAME, otherwise run ALTER TABLE d.pumps ADD COLUMN n BIGINT", restore...)
 	query(t, dial(t, a), "ALTER STABLE d.pumps RENAME COLUMN m n")
 	mustRunTnode(t, restore...)
 	wantCount(t, c, "d.pumps", 24)

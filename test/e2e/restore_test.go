@@ -58,7 +58,8 @@ func TestRestoreTargetsAndReports(t *testing.T) {
 	})
 	t.Run("another precision", func(t *testing.T) {
 		query(t, c, "CREATE DATABASE fine VGROUPS 1 PRECISION 'us'")
-		checkTnodeFails(t, "precision", restore("-d", "a", "--as", "fine", "--merge")...)
+		mustRunTnode(t, restore("-d", "a", "--as", "fine", "--merge")...)
+		wantCount(t, c, "fine.t WHERE ts > NOW - 25d AND ts < NOW", 2)
 	})
 	t.Run("rows older than KEEP", func(t *testing.T) {
 		query(t, c, "CREATE DATABASE brief VGROUPS 1 KEEP 10")

@@ -104,18 +104,6 @@ func (d *database) createLike(name string, t *table, child bool) *table {
 	return created
 }
 
-// accepts reports whether d has every column of one table of a backup.
-func (d *database) accepts(backup *database, name string) bool {
-	saved := backup.tables[name]
-	columns := saved.columns
-	if backup.isChild(saved) {
-		columns = d.super.columns
-	} else if t := d.tables[name]; t != nil {
-		columns = t.columns
-	}
-	return len(without(saved.columns, columns)) == 0
-}
-
 // merge copies a table of a backup or of the trash to name. It adds missing rows
 // and sets the cells that were never written to the saved values, except for
 // NULLs. It skips the rows that are older than KEEP.
@@ -124,6 +112,7 @@ func (d *database) merge(name string, saved *table, child bool) {
 	if t == nil {
 		t = d.createLike(name, saved, child)
 	}
+	t.columns = append(t.columns, without(saved.columns, t.columns)...)
 	for ts, r := range saved.rows {
 		if ts < d.oldest {
 			continue

@@ -602,7 +602,7 @@ func (r *run) restoreCopy() {
 }
 
 // restoreMerge restores one table of the last backup into the live database. If
-// the table has lost a column since, the restore must fail and change nothing.
+// the table has lost a column since, the restore adds it again.
 func (r *run) restoreMerge() {
 	if r.backedUp == nil {
 		return
@@ -612,10 +612,6 @@ func (r *run) restoreMerge() {
 		return
 	}
 	args := []string{"--database", "d", "--table", name, "--merge", r.backups}
-	if !r.db.accepts(r.backedUp, name) {
-		r.toolExits(1, "restore", args...)
-		return
-	}
 	r.tool("restore", args...)
 	r.db.merge(name, t, r.backedUp.isChild(t))
 }

@@ -3,6 +3,7 @@ package catalog
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -39,7 +40,7 @@ func (s *Schema) WithAlteration(x sql.Alteration) (*Schema, fault.Code) {
 		refusal = next.drop(c.Name, x.Tag)
 	case x.Action == sql.AlterRename:
 		c.Name = x.NewName
-	case *c == x.Column, widens(*c, x.Column): // MODIFY
+	case *c == x.Column, fit.Widens(*c, x.Column): // MODIFY
 		*c = x.Column
 	default:
 		refusal = fault.NotWider
@@ -63,7 +64,7 @@ func (s *Schema) Extend(columns, tags []sql.Column, now hlc.Timestamp) (_ *Schem
 			case !known:
 				indexes[c.Name] = len(fields)
 				fields = append(fields, Field{c, role, newIncarnation(c.Name)})
-			case fields[i].Role == role && widens(fields[i].Column, c):
+			case fields[i].Role == role && fit.Widens(fields[i].Column, c):
 				fields[i].Column = c
 			}
 		}
@@ -117,9 +118,4 @@ func (s *Schema) drop(name string, tag bool) fault.Code {
 		s.Columns[i].Dropped = s.Version
 	}
 	return fault.None
-}
-
-// widens reports whether to is a longer text column of the same type as from.
-func widens(from, to sql.Column) bool {
-	return from.Type == to.Type && from.Type.Storage() == sql.StoreBytes && from.Type != sql.TypeDecimal && MaxTextSize(to) > MaxTextSize(from)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -114,7 +115,7 @@ func mergeFields(local, incoming []Field) (merged []Field, reason string) {
 		default:
 			merged[i].Incarnation = merged[i].Merge(f.Incarnation)
 			merged[i].Span = 0 // only UNDROP needs it, and a field cannot be undropped
-			if widens(merged[i].Column, f.Column) {
+			if fit.Widens(merged[i].Column, f.Column) {
 				merged[i].Column = f.Column
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -63,7 +64,7 @@ type Field struct {
 
 // sameDefinition reports whether two fields differ at most in their incarnation and their text length.
 func (f Field) sameDefinition(o Field) bool {
-	return f.Name == o.Name && f.Role == o.Role && f.Type == o.Type && f.Scale == o.Scale && (f.Type != sql.TypeDecimal || f.Length == o.Length)
+	return f.Name == o.Name && f.Role == o.Role && fit.SameType(f.Column, o.Column)
 }
 
 // Retirement records a replicated DROP or RENAME of a field. For a Retirement r, r.Name and r.Since
