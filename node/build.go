@@ -173,6 +173,7 @@ func (n *Node) buildServices() error {
 	n.streams = pipes.New(pipeHost{cluster, n}, n.attempts, c.EndPoint(), n.log)
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
+		AnyVnode:   cluster.anyVnode,
 		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,
 		GraceClock: n.graceClock,

@@ -51,8 +51,16 @@ type queryCluster struct {
 // Vnode returns this host's replica of g, if it has one that serves clients. A replica in the
 // trash does not, even if the forwarding host's View still lists its database.
 func (c queryCluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
+	if c.View().InTrash(g) {
+		return nil, false
+	}
+	return c.anyVnode(g)
+}
+
+// anyVnode is Vnode including the trash.
+func (c queryCluster) anyVnode(g id.Group) (*vnode.Vnode, bool) {
 	s, ok := c.Shard(g)
-	if !ok || c.View().InTrash(g) {
+	if !ok {
 		return nil, false
 	}
 	return s.(*vnode.Vnode), true // openShard returns no other type

@@ -207,9 +207,7 @@ func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int6
 		if err != nil {
 			return err
 		}
-		defer in.View.Close()
-		out = TrashedRows{Table: in.Tables[0], Schema: in.Schema}
-		out.Rows, out.More, err = in.FirstBatch(ctx)
+		out, err = firstBatch(ctx, in)
 		return err
 	})
 	return out, err

@@ -245,7 +245,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "UNDROP",
 	Syntax: "UNDROP DATABASE db [ID n] [AS name]\nUNDROP TABLE [db.]table [ID n] [AS name]\nUNDROP STABLE [db.]table [ID n]",
 	Text: "Restores a database or table that SHOW DROPPED lists, with its rows and grants. ID selects one if several had that name. " +
-		"A name that is in use is refused. UNDROP TABLE ... AS copies the table to a new name, and leaves the dropped one in the trash.",
+		"If the name is in use again, the rows are merged into the object that has it. UNDROP TABLE ... AS copies the table to a new name, and leaves the dropped one in the trash.",
 	Examples: []string{"UNDROP DATABASE plant", "UNDROP TABLE plant.p2 AS p2_old", "UNDROP TABLE plant.p2"},
 }, {
 	Name:     "PURGE",

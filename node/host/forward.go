@@ -94,7 +94,7 @@ func (h *Host) checkMember(from id.UUID, method string) error {
 // ctx ends. It retries attempts that had no effect, and also attempts with an unknown outcome. The
 // body of a write must therefore contain an ID by which the leader detects duplicates (R46).
 func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
-	s := leaderSearch{h: h, group: g}
+	s := leaderSearch{h: h, group: g, readsTrash: method == MethodReadTrash}
 	wait := minForwardBackoff
 	for {
 		changed := h.groups.Changed()
@@ -170,6 +170,9 @@ func (h *Host) tryRemote(ctx context.Context, target id.UUID, g id.Group, method
 	return nil, err
 }
 
+// MethodReadTrash reads dropped rows. It is the only method that is forwarded to a dropped database.
+const MethodReadTrash = "query.trash"
+
 // leaderSearch finds the leader of one group for one request.
 type leaderSearch struct {
 	h           *Host
@@ -177,6 +180,7 @@ type leaderSearch struct {
 	hint        id.UUID // the leader named by the last NotLeaderError
 	triedCached id.UUID // the cached leader that has already been tried
 	attempts    int     // position of the round robin
+	readsTrash  bool    // the request is a MethodReadTrash
 	mayHaveRun  bool    // an attempt had an unknown outcome
 	last        error   // of the last attempt that could be retried
 }
@@ -216,7 +220,8 @@ func (s *leaderSearch) dropped() bool {
 	g, known := v.Group(s.group)
 	dropping := known && g.State == meta.Dropping
 	removed := !known && s.group < v.NextGroup // a higher ID may belong to a group that is newer than v
-	return s.group != id.Mnode && (dropping || v.InTrash(s.group) || removed)
+	trashed := v.InTrash(s.group) && !s.readsTrash
+	return s.group != id.Mnode && (dropping || trashed || removed)
 }
 
 // droppedError returns the error for a request to a dropped group.

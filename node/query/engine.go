@@ -31,6 +31,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // This file defines the Engine, of which a host has one, and the path that every statement takes:
@@ -95,6 +96,8 @@ type Config struct {
 	// Reserve sets aside catalog memory for tables in vgroup g, or in all vgroups of its database,
 	// until release is called. Default: no limit.
 	Reserve func(g id.Group, bytes int64, allGroups bool) (release func(), err error)
+	// AnyVnode is Cluster.Vnode, but includes dropped databases. Default: Cluster.Vnode.
+	AnyVnode func(id.Group) (*vnode.Vnode, bool)
 	// Pipes serves the statements about replication streams. It has no default.
 	Pipes Pipes
 	// Attempts records the work on definitions that have a job ID. It has no default.
@@ -140,6 +143,9 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	config.Zone = cmp.Or(config.Zone, time.Local)
 	if config.GraceClock == nil {
 		config.GraceClock = func() (time.Duration, hlc.Timestamp) { return 0, hlc.At(time.Now()) }
+	}
+	if config.AnyVnode == nil {
+		config.AnyVnode = cluster.Vnode
 	}
 	if config.DiskUsage == nil {
 		config.DiskUsage = func() *disk.Usage { return nil }
@@ -207,6 +213,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
 		route.MethodMissing:    route.PartHandler(e.router.HandleMissing),
 		route.MethodWritable:   route.PartHandler(e.router.HandleWritable),
+		host.MethodReadTrash:   e.serveTrashPage,
 		MethodAlign:            e.handleAlign,
 		methodDeletes:          route.PartHandler(e.handleDeletes),
 	}
@@ -252,12 +259,14 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	needs := parsed.Permissions()
 	s.Permit = e.access.NewPermit(s, needs...)
 	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, needs...) })
+	endChange := func() {}
 	if err == nil {
 		done, err := e.access.AdmitChange(waitCtx, s, parsed)
 		if err != nil {
 			return nil, err
 		}
-		defer done()
+		endChange = sync.OnceFunc(done)
+		defer endChange()
 	}
 	var result *Result
 	if err == nil && selectOf(parsed) != nil {
@@ -266,6 +275,12 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		result, err = e.runUndelete(ctx, s, *q) // MaxWait applies to each of its pages
 	} else if err == nil {
 		result, err = e.runReserved(waitCtx, s, parsed, text)
+	}
+	if u, ok := parsed.(*sql.UndropOrPurge); ok && e.mayMerge(u, err) {
+		// A merge has no time limit, and runs statements of its own.
+		endChange()
+		leave()
+		result, err = e.undropMerge(ctx, s, *u, err)
 	}
 	if err == nil && !result.IsRowCount() {
 		result.permit = s.Permit

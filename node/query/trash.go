@@ -32,6 +32,7 @@ import (
 //	table             send the statement to the vgroup that the name hashes to
 //	table, with AS    copy the rows to a new table (undropas.go)
 //	super table       have the mnode apply the statement in all vgroups, or in none
+//	the name is used  copy the rows to the object that has the name (undropmerge.go)
 
 // Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
 func (e *Engine) Grace() meta.Grace {

@@ -202,3 +202,13 @@ func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
 		UNDROP STABLE first => 0
 		UNDROP STABLE first => 0x2603`)
 }
+
+func FuzzTrashMessages(f *testing.F) {
+	f.Add([]byte(`{"Table":"t","Dropped":1,"From":{"Table":2,"Time":3},"Frame":{"Kind":3,"Payload":"AAAA"}}`))
+	f.Fuzz(func(_ *testing.T, body []byte) {
+		decodeTrashMessage[trashPageRequest](body)
+		if page, err := decodeTrashMessage[trashPage](body); err == nil {
+			page.Frame.Tables()
+		}
+	})
+}

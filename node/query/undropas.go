@@ -31,7 +31,7 @@ import (
 // progress, so an interrupted copy cannot resume: the user must drop it and start again.
 
 var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of a super table does not take AS. " +
-	"To keep the rows of both, follow the steps in docs/guides/undo.md"}
+	"Without AS, it merges the rows into the super table that has its name: see docs/guides/undo.md"}
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As. Writing the first batch
 // creates that table. Once it may exist, an error asks the user to drop the partial copy.
@@ -65,10 +65,8 @@ func (e *Engine) undropAs(ctx context.Context, s access.Session, db meta.Databas
 // It fails if a disk is nearly full, if the new name is taken before the first batch, or if the new
 // table has been dropped since.
 func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrPurge, after *route.ScanPosition) (p *route.Part, err error) {
-	// On a fuller disk, the host would purge the table that is being copied.
-	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
-		return nil, fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
-			"Do not DROP a table meanwhile, because a full disk empties the trash", d)
+	if err := e.checkSpaceForCopy(database); err != nil {
+		return nil, err
 	}
 	switch _, exists, err := e.router.CurrentSuperTable(ctx, database, u.As); {
 	case err != nil:
@@ -103,15 +101,8 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *
 	if err != nil {
 		return nil, err
 	}
-	n := batch.Rows.Len()
-	t := format.Table{
-		Name: u.As, Stable: route.SuperTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
-		HLCTimes: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
-		TTLDays: batch.Table.TTL.Days,
-	}
-	for i := range t.Tags {
-		t.Values = append(t.Values, batch.Schema.Tag(batch.Table, i))
-	}
+	t := savedTable(batch)
+	t.Name = u.As
 	frame, err := format.Pack([]format.Table{t})
 	if err != nil {
 		return nil, err
@@ -119,7 +110,31 @@ func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *
 	p := route.NewPart(varchar("frame", 0))
 	p.AddRow(text(string(frame.Append(nil))))
 	if batch.More {
-		p.More = &route.ScanPosition{Time: batch.Rows.Timestamps[n-1]}
+		p.More = &route.ScanPosition{Time: batch.Rows.Timestamps[batch.Rows.Len()-1]}
 	}
 	return p, nil
+}
+
+// savedTable converts a batch to the backup format.
+func savedTable(batch vnode.TrashedRows) format.Table {
+	n := batch.Rows.Len()
+	t := format.Table{
+		Name: batch.Table.Name, Stable: route.SuperTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
+		HLCTimes: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
+		TTLDays: batch.Table.TTL.Days,
+	}
+	for i := range t.Tags {
+		t.Values = append(t.Values, batch.Schema.Tag(batch.Table, i))
+	}
+	return t
+}
+
+// checkSpaceForCopy fails if a disk is nearly full. On a fuller one, the host would purge the rows that
+// are being copied.
+func (e *Engine) checkSpaceForCopy(database string) error {
+	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
+		return fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
+			"Do not DROP a table meanwhile, because a full disk empties the trash", d)
+	}
+	return nil
 }

@@ -55,20 +55,20 @@ func TestUndrop(t *testing.T) {
 	writePumpRound(t, c, 3)
 
 	a.StopWith(syscall.SIGKILL)
-	checkRejected(t, onB, "UNDROP STABLE d.pumps", 0x0603, "another table has that name")
-	wantCount(t, onB, "d.pumps", 8)
+	query(t, onB, "UNDROP STABLE d.pumps") // a merge, without the p1 that was dropped earlier
+	wantCount(t, onB, "d.pumps", 8+15)
 	old, _ := query(t, onB, "SHOW d.DROPPED TABLES").Int(1, 2)
 	query(t, onB, "DROP STABLE d.pumps")
 	query(t, onB, fmt.Sprint("UNDROP STABLE d.pumps ID ", old))
 	wantCount(t, onB, "d.pumps", 15)
-	checkRejected(t, onB, "UNDROP TABLE d.p1", 0x0603, "another table has that name")
 	query(t, onB, "UNDROP TABLE d.p1 AS p1_old")
 	query(t, onB, "PURGE TABLE d.p1")
 	query(t, onB, "PURGE STABLE d.pumps") // the new one
 	wantCount(t, onB, "d.pumps", 16)
 
 	query(t, onB, "CREATE TABLE d.t (ts TIMESTAMP, other DOUBLE)")
-	checkRejected(t, onB, "UNDROP TABLE d.t", 0x0603, "another table has that name")
+	query(t, onB, "UNDROP TABLE d.t")
+	wantCount(t, onB, "d.t WHERE other IS NULL", 5)
 	query(t, onB, "DROP TABLE d.t")
 	checkRejected(t, onB, "UNDROP TABLE d.t", 0x0118, "2 dropped objects have that name")
 	first, _ := query(t, onB, "SHOW d.DROPPED TABLES").Int(0, 2)
@@ -80,7 +80,7 @@ func TestUndrop(t *testing.T) {
 	b.StopWith(syscall.SIGKILL)
 	awaitServing(t, b.Start())
 	awaitServing(t, a.Start())
-	query(t, c, "CREATE DATABASE d REPLICA 2")
+	query(t, c, "CREATE DATABASE d REPLICA 2 KEEP 30")
 	checkRejected(t, c, "SELECT * FROM d.t", 0x2603, "")
 	checkRejected(t, c, "UNDROP DATABASE d", 0x0381, "UNDROP DATABASE d AS d_old")
 	query(t, c, "UNDROP DATABASE d AS d_old")

@@ -433,12 +433,15 @@ func (r *run) undroppable() map[string]*table {
 	return tables
 }
 
-// nameTaken is part of the error for an UNDROP onto a name that is in use.
+// nameTaken is part of the error for an UNDROP onto the name of another kind of table.
 const nameTaken = "another table has that name"
 
 func (r *run) undropTable() {
 	switch name, t := r.pickTable(r.undroppable()); {
 	case t == nil:
+	case r.db.tables[name] != nil && r.db.isChild(r.db.tables[name]) == r.db.isChild(t):
+		r.exec("UNDROP TABLE d.%s", name)
+		r.db.merge(name, t, r.db.isChild(t))
 	case r.db.tables[name] != nil:
 		r.refuses(nameTaken, "UNDROP TABLE d.%s", name)
 	default:

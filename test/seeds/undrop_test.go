@@ -185,3 +185,18 @@ func TestDeleteRightAfterUndropDatabase(t *testing.T) {
 		b.awaitCount(t, "d", 7-i)
 	}
 }
+
+func TestUndropMergeReachesTheSink(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	a.writeLines(t, "pump,n=1 v=1,rare=1i\npump,n=2 v=2")
+	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.run(t, "DROP STABLE d.pump")
+	a.writeLines(t, "pump,n=1 v=4")
+	a.run(t, "UNDROP STABLE d.pump")
+	settle(t, a, b)
+	for _, s := range []*site{a, b} {
+		s.awaitRows(t, "SELECT SUM(v) AS x, SUM(rare) AS y FROM d.pump", "x=7", "y=1")
+	}
+}

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"iter"
 	"maps"
 	"math"
 	"slices"
@@ -167,10 +168,30 @@ func (v *LiveView) OpenTrashed(name string, dropped int64, span block.Range) (*s
 	if of := t.Table.Stable; of != nil && v.catalog.Stable(of.Name) != of {
 		return nil, fault.ErrStableInTrash
 	}
-	r := &scan.Snapshot{Tables: []*catalog.Table{t.Table}, Schema: t.Table.Schema(), Span: v.cfg.VisibleRange(v.Applied(), span)}
+	return v.openStoredLocked(t.Table, span), nil
+}
+
+// OpenStored is OpenTrashed for any table that has not been purged.
+func (v *LiveView) OpenStored(table catalog.ObjectID, span block.Range) (*scan.Snapshot, error) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	t := v.catalog.Stored(table)
+	if t == nil {
+		return nil, fault.ErrNotInTrash
+	}
+	return v.openStoredLocked(t, span), nil
+}
+
+// ObjectsFrom yields the IDs of tables and super tables in ascending order, including dropped ones.
+func (v *LiveView) ObjectsFrom(first catalog.ObjectID) iter.Seq[catalog.ObjectID] {
+	return objectsFrom(v.Records(), first)
+}
+
+func (v *LiveView) openStoredLocked(t *catalog.Table, span block.Range) *scan.Snapshot {
+	r := &scan.Snapshot{Tables: []*catalog.Table{t}, Schema: t.Schema(), Span: v.cfg.VisibleRange(v.Applied(), span)}
 	r.Columns = r.Schema.LiveColumns()
 	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), r.Tables), store.Span(r.Span))
-	return r, nil
+	return r
 }
 
 // OpenWrittenAfter opens the series of t that may have an HLC timestamp above limit. The caller

@@ -93,6 +93,20 @@ func (c *Catalog) FindTrashed(name string, dropped int64) *Trashed {
 	return c.lastTrashed(func(t *Trashed) bool { return t.Name == name && t.Dropped == dropped })
 }
 
+// DroppedWith reports whether a drop has hidden the table with an ID. nil stands for the drop of the database.
+func (c *Catalog) DroppedWith(table ObjectID, drop *Trashed) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	t := c.byID[table]
+	switch {
+	case drop == nil:
+		return visible(t) != nil
+	case drop.Table != nil:
+		return drop.Table.ID == table
+	}
+	return t != nil && t.Stable != nil && t.Stable.ID == drop.Stable.ID
+}
+
 // RevivedBy returns this cluster's copy of a table or super table that another cluster has
 // undropped, or nil. parent is the super table of a child.
 func (c *Catalog) RevivedBy(ident Identity, parent *Stable, i Incarnation) *Trashed {

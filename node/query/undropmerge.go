@@ -1,0 +1,316 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	format "github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file runs an UNDROP whose name is in use again, usually because a collector has recreated it.
+// The host that received the statement reads the dropped object page by page, and restores each page
+// like a frame of a backup. Writers continue, and their values win.
+//
+// The dropped object stays in the trash, and no progress is stored. A merge fills only absent cells, so
+// the user repeats the statement after an interruption.
+
+// mayMerge reports whether an UNDROP may have failed only because its name is in use.
+func (e *Engine) mayMerge(u *sql.UndropOrPurge, err error) bool {
+	if u.Purge || u.As != "" || !e.cluster.View().Level.Has(level.Second) {
+		return false
+	}
+	return outcome.HasCodeOf(err, fault.ErrNameTaken, fault.ErrStableInTrash, &meta.Error{Code: meta.CodeDatabaseExists})
+}
+
+// A trashMerge is the state of one statement.
+type trashMerge struct {
+	*Engine
+	session  access.Session
+	undrop   sql.UndropOrPurge
+	from, to meta.Database // equal unless a database is merged
+	super    bool          // a super table is merged
+	begun    bool          // rows may have been copied
+	report   format.Report
+}
+
+// undropMerge merges a dropped object into the one that has its name, and returns the number of rows.
+// It returns refusal, the error of the ordinary UNDROP, if the two are of different kinds.
+func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.UndropOrPurge, refusal error) (*Result, error) {
+	ctx = host.WithWriter(ctx, e.cluster.View(), s.User)
+	s.Database, s.ExactDatabase = s.DatabaseOf(u.Object), true
+	m := &trashMerge{Engine: e, session: s, undrop: u}
+	err := e.router.RetryOnReroute(ctx, func() error { return m.run(ctx) })
+	switch {
+	case err != nil && m.begun:
+		return nil, unfinishedError(err, "some rows may be merged: repeat the UNDROP to merge the rest")
+	case outcome.HasCodeOf(err, fault.ErrNameTaken):
+		return nil, refusal
+	case err != nil:
+		return nil, err
+	case m.report.Err() != nil:
+		return nil, unfinishedError(m.report.Err(), "all other rows are merged. RENAME the conflicting column or tag and repeat the UNDROP, or see docs/guides/undo.md")
+	}
+	return &Result{Affected: m.report.Rows}, nil
+}
+
+func (m *trashMerge) run(ctx context.Context) error {
+	m.report = format.Report{}
+	waitCtx, cancel := m.withMaxWait(ctx)
+	defer cancel()
+	var err error
+	if m.to, err = m.router.Database(waitCtx, m.session.Database); err != nil {
+		return err
+	}
+	if m.undrop.Object.Name == "" {
+		return m.mergeDatabase(ctx)
+	}
+	return m.mergeTable(ctx)
+}
+
+// mergeTable starts with the vgroup of the name, which knows the kind of table and its ID.
+func (m *trashMerge) mergeTable(ctx context.Context) error {
+	m.from = m.to
+	home := route.ShardOf(m.undrop.Object.Name, m.from.Groups)
+	if err := m.copyGroup(ctx, home); err != nil {
+		return err
+	}
+	for _, g := range m.from.Groups {
+		if !m.super || g == home {
+			continue
+		}
+		if err := m.copyGroup(ctx, g); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := m.withMaxWait(ctx)
+	defer cancel()
+	return m.releaseGrants(ctx, m.to, m.undrop)
+}
+
+func (m *trashMerge) mergeDatabase(ctx context.Context) error {
+	view := m.cluster.View()
+	i := slices.IndexFunc(view.Trash, func(t meta.TrashedDatabase) bool { return matchesDropped(m.undrop, t.Name, t.Dropped) })
+	if i < 0 {
+		return meta.NotInTrash(m.to.Name)
+	}
+	m.from = view.Trash[i].Database
+	if err := m.checkDatabase(view); err != nil {
+		return &meta.Error{Code: meta.CodeDatabaseExists, Text: fmt.Sprintf("Database already exists: %s, and %v, or run UNDROP DATABASE %[1]s AS %[1]s_old", m.to.Name, err)}
+	}
+	for _, g := range m.from.Groups {
+		if err := m.copyGroup(ctx, g); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := m.withMaxWait(ctx)
+	defer cancel()
+	for _, saved := range m.savedGrants(m.cluster.View()) {
+		if err := m.cluster.Exec(ctx, command.GrantRights{User: saved.User, Grant: saved.Grant}); err != nil {
+			return fmt.Errorf("restore the grants of %s: %w", saved.User, err)
+		}
+	}
+	return nil
+}
+
+// savedGrants returns the grants that ended with the drop of the database.
+func (m *trashMerge) savedGrants(view *meta.View) []meta.SavedGrant {
+	return slices.DeleteFunc(slices.Clone(view.SavedGrants), func(s meta.SavedGrant) bool { return !s.WithDatabase || !s.In(m.from) })
+}
+
+// checkDatabase refuses a merge that would omit old rows, or expose them. Any account with CREATEDB
+// may have taken the name.
+func (m *trashMerge) checkDatabase(view *meta.View) error {
+	if keep := m.from.Options.KeepMinutes; m.to.Options.KeepMinutes < keep {
+		return fmt.Errorf("its KEEP is shorter: run ALTER DATABASE %s KEEP %dm first", m.to.Name, keep)
+	}
+	if m.from.NoReplicate && len(view.PipesOf(m.to.Name)) > 0 {
+		return errors.New("a pipe would ship rows that had REPLICATE 0: set that option first")
+	}
+	saved := m.savedGrants(view)
+	for _, user := range view.Users {
+		before := user
+		before.Grants = slices.DeleteFunc(slices.Clone(user.Grants), func(g meta.Grant) bool { return g.Database != "" })
+		for _, s := range saved {
+			if s.User == user.Name {
+				before.Grants = append(before.Grants, s.Grant)
+			}
+		}
+		for _, g := range user.Grants {
+			if user.MayRead(m.to.Name, g.Table, g.Of) && !before.MayRead(m.to.Name, g.Table, g.Of) {
+				return fmt.Errorf("user %s may read it, but could not read the dropped one: REVOKE that first", user.Name)
+			}
+		}
+	}
+	return nil
+}
+
+func (m *trashMerge) copyGroup(ctx context.Context, g id.Group) error {
+	for next := (&vnode.TrashCursor{}); next != nil; {
+		page, err := m.fetchPage(ctx, g, *next)
+		if err != nil {
+			return err
+		}
+		m.begun = true
+		m.undrop.ID, m.super = cmp.Or(m.undrop.ID, page.Dropped), page.Super
+		if g != m.from.Groups[0] { // every vgroup has all super tables
+			page.Stables = nil
+		}
+		if err := m.restorePage(ctx, page); err != nil {
+			return err
+		}
+		next = page.Next
+	}
+	return nil
+}
+
+// fetchPage checks that the merge may continue, and reads a page from the leader of g.
+func (m *trashMerge) fetchPage(ctx context.Context, g id.Group, from vnode.TrashCursor) (page trashPage, _ error) {
+	ctx, cancel := m.withMaxWait(ctx)
+	defer cancel()
+	// READONLY refuses the added permission.
+	needs := append(m.undrop.Permissions(), sql.Permission{Right: sql.RightWrite, On: sql.TableName{Database: m.to.Name}})
+	if err := m.access.Allow(ctx, m.session, &m.undrop, needs...); err != nil {
+		return page, err
+	}
+	if db, _ := m.cluster.View().Database(m.to.Name); !db.Created.Equal(m.to.Created) {
+		return page, fmt.Errorf("database %s was dropped during the merge", m.to.Name)
+	}
+	if err := m.checkSpaceForCopy(m.to.Name); err != nil {
+		return page, err
+	}
+	body, err := json.Marshal(trashPageRequest{Table: m.undrop.Object.Name, Dropped: m.undrop.ID, From: from})
+	if err != nil {
+		return page, err
+	}
+	if body, err = m.cluster.Forward(ctx, g, host.MethodReadTrash, body); err != nil {
+		return page, err
+	}
+	return decodeTrashMessage[trashPage](body)
+}
+
+func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
+	for _, s := range page.Stables {
+		name := sql.TableName{Database: m.to.Name, Name: s.Name}
+		err := m.extendSchemas(ctx, m.session, []sql.Statement{&sql.CreateTable{Table: name, IfNotExists: true, Columns: s.Columns, Tags: s.Tags}})
+		if outcome.HasCodeOf(err, fault.ErrTableExists) {
+			m.report.Reject(name, 0, err)
+		} else if err != nil {
+			return err
+		}
+	}
+	if from, to := m.from.Options.TimeUnit(), m.to.Options.TimeUnit(); from != to {
+		tables, err := page.Frame.Tables()
+		if err != nil {
+			return err
+		}
+		tables, inexact := format.Rescale(tables, from, to, m.to.Name)
+		m.report.Add(inexact)
+		if page.Frame, err = format.Pack(tables); err != nil {
+			return err
+		}
+	}
+	report, err := m.backups.RestoreAuthorized(ctx, m.session, backup.RestoreRequest{Database: m.to.Name, Frame: page.Frame.Append(nil)})
+	m.report.Add(report)
+	return err
+}
+
+// trashPageRequest is the request of host.MethodReadTrash, in JSON.
+type trashPageRequest struct {
+	Table   string // or super table; empty for a dropped database
+	Dropped int64  // its ID in the trash; zero if the name must be unique
+	From    vnode.TrashCursor
+}
+
+// trashPage is the response.
+type trashPage struct {
+	Dropped int64
+	Super   bool
+	Stables []format.Stable
+	Frame   format.Frame
+	Next    *vnode.TrashCursor
+}
+
+func decodeTrashMessage[T trashPageRequest | trashPage](body []byte) (message T, _ error) {
+	if err := json.Unmarshal(body, &message); err != nil {
+		return message, fmt.Errorf("decode %T: %w", message, err)
+	}
+	return message, nil
+}
+
+func (e *Engine) serveTrashPage(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+	r, err := decodeTrashMessage[trashPageRequest](body)
+	if err != nil {
+		return nil, err
+	}
+	v, ok := e.config.AnyVnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	page, err := readTrashPage(ctx, v, r)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(page)
+}
+
+// readTrashPage runs on the leader. It returns fault.ErrNameTaken if there is nothing to merge into.
+func readTrashPage(ctx context.Context, v *vnode.Vnode, r trashPageRequest) (page trashPage, err error) {
+	if err := v.Read(ctx); err != nil {
+		return page, err
+	}
+	var dropped *catalog.Trashed
+	if r.Table != "" {
+		dropped, err = findTrashed(v, sql.UndropOrPurge{Dropped: sql.Dropped{Object: sql.TableName{Name: r.Table}, ID: r.Dropped}})
+		if err != nil {
+			return page, err
+		}
+		if !hasSuccessor(v, dropped) {
+			return page, fault.ErrNameTaken
+		}
+		page.Dropped, page.Super = dropped.Dropped, dropped.Stable != nil
+	}
+	read, err := v.ReadTrashPage(ctx, dropped, r.From)
+	if err != nil {
+		return page, err
+	}
+	for _, s := range read.Stables {
+		page.Stables = append(page.Stables, format.Stable{Name: s.Name, Columns: s.Schema().All(), Tags: s.Schema().Tags()})
+	}
+	var tables []format.Table
+	for _, batch := range read.Tables {
+		tables = append(tables, savedTable(batch))
+	}
+	page.Next = read.Next
+	page.Frame, err = format.Pack(tables)
+	return page, err
+}
+
+// hasSuccessor reports whether a table of the same kind has the name of a dropped one. For a child whose
+// name is free, a successor of its super table is enough.
+func hasSuccessor(v *vnode.Vnode, dropped *catalog.Trashed) bool {
+	if dropped.Stable != nil {
+		return v.Stable(dropped.Name) != nil
+	}
+	if live := v.Table(dropped.Name); live != nil {
+		return live.Identity() == dropped.Table.Identity()
+	}
+	return dropped.Table.Hidden() && v.Stable(dropped.Table.Stable.Name) != nil
+}
