@@ -47,8 +47,8 @@
 //   - P2. The resulting data depends on the set of deliveries, not on their order, repetition or
 //     batching.
 //   - P3. Each vgroup of the sink applies entries in order and at most once.
-//   - P4. A checkpoint never skips an entry that affects its vgroup. Only committed entries leave a
-//     cluster.
+//   - P4. A checkpoint never skips an entry that affects its vgroup, except for tables that are
+//     recorded as held (hold.go) or skipped. Only committed entries leave a cluster.
 //   - P5. Shipping never sends rows to a cluster that is already on their replication path.
 //   - P6. A pinned log is compacted only if it exceeds its budget or the disk is full. The stream
 //     then resyncs.
