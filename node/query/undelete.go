@@ -245,30 +245,36 @@ func (e *Engine) purgeDelete(ctx context.Context, q sql.Undelete) error {
 	})
 }
 
-// runUndelete runs UNDELETE or PURGE DELETE. UNDELETE counts as a running query, whose rows_read is the
-// number of restored rows. queryTimeout does not apply to it.
+// runCopy runs a long statement that copies rows, and returns the number that work has counted. SHOW QUERIES
+// has that number in rows_read, and KILL QUERY cancels work. queryTimeout does not apply.
+// work is called again if a split replaces the vgroups.
+func (e *Engine) runCopy(ctx context.Context, s access.Session, q sql.Statement, work func(context.Context, *atomic.Int64) error) (rows int64, _ error) {
+	running := e.queries.begin(ctx, s, q.String(), nil, nil)
+	defer running.end()
+	defer context.AfterFunc(ctx, func() { running.cancel(context.Cause(ctx)) })()
+	err := e.router.RetryOnReroute(running.ctx, func() error { return work(running.ctx, &running.rowsRead) })
+	return running.rowsRead.Load(), causeOr(running.ctx, err)
+}
+
+// runUndelete runs UNDELETE or PURGE DELETE.
 func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undelete) (*Result, error) {
 	ctx = host.WithWriter(ctx, e.cluster.View(), s.User)
 	q.Table.Database = s.DatabaseOf(q.Table)
 	if q.Purge {
 		return &Result{}, e.purgeDelete(ctx, q)
 	}
-	running := e.queries.begin(ctx, s, q.String(), nil, nil)
-	defer running.end()
-	defer context.AfterFunc(ctx, func() { running.cancel(context.Cause(ctx)) })()
 	var started bool
-	err := e.router.RetryOnReroute(running.ctx, func() error {
-		groups, err := e.findDelete(running.ctx, &q)
+	rows, err := e.runCopy(ctx, s, &q, func(ctx context.Context, restored *atomic.Int64) error {
+		groups, err := e.findDelete(ctx, &q)
 		if err != nil {
 			return err
 		}
 		started = true
-		return e.undelete(running.ctx, groups, q, &running.rowsRead)
+		return e.undelete(ctx, groups, q, restored)
 	})
-	rows := running.rowsRead.Load()
 	if err != nil && started { // the code of err could make a client retry without the ID
 		err = &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
-			"UNDELETE is incomplete, %d rows were restored: %v. To repeat it, run: %s", rows, causeOr(running.ctx, err), &q)}
+			"UNDELETE is incomplete, %d rows were restored: %v. To repeat it, run: %s", rows, err, &q)}
 	}
 	return &Result{Affected: rows}, err
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -49,6 +50,7 @@ type trashMerge struct {
 	super    bool          // a super table is merged
 	begun    bool          // rows may have been copied
 	report   format.Report
+	copied   *atomic.Int64 // the progress in SHOW QUERIES
 }
 
 // undropMerge merges a dropped object into the one that has its name, and returns the number of rows.
@@ -57,7 +59,10 @@ func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.Undrop
 	ctx = host.WithWriter(ctx, e.cluster.View(), s.User)
 	s.Database, s.ExactDatabase = s.DatabaseOf(u.Object), true
 	m := &trashMerge{Engine: e, session: s, undrop: u}
-	err := e.router.RetryOnReroute(ctx, func() error { return m.run(ctx) })
+	_, err := e.runCopy(ctx, s, &u, func(ctx context.Context, copied *atomic.Int64) error {
+		m.copied = copied
+		return m.run(ctx)
+	})
 	switch {
 	case err != nil && m.begun:
 		return nil, unfinishedError(err, "some rows may be merged: repeat the UNDROP to merge the rest")
@@ -229,6 +234,7 @@ func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
 	}
 	report, err := m.backups.RestoreAuthorized(ctx, m.session, backup.RestoreRequest{Database: m.to.Name, Frame: page.Frame.Append(nil)})
 	m.report.Add(report)
+	m.copied.Add(report.Rows)
 	return err
 }
 
