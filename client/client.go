@@ -26,7 +26,8 @@ type Config struct {
 	Database   string        // database for unqualified table names; default none
 	TryTimeout time.Duration // initial timeout of one attempt, if it can be retried on another host; default 2 s
 	// Timeout limits a statement, including all retries. For a Stream, it limits the wait for the
-	// first row and then each read. The default is 30 s.
+	// first row and then each read. The default is 30 s. UNDELETE and UNDROP may run
+	// for as long as their host responds to each ping within this time.
 	Timeout     time.Duration
 	Unreachable time.Duration // how long to retry while no host accepts a connection; default 30 s
 	Connections int           // idle connections kept per host; default 64
@@ -69,8 +70,9 @@ func (c Config) Check() error {
 
 // Client runs statements. It is safe for concurrent use.
 type Client struct {
-	config Config
-	http   *http.Client
+	config    Config
+	http      *http.Client
+	unlimited *http.Client // like http, without a timeout for the response header
 	// primary routes to EndPoints only; anyCluster also includes the secondary cluster. Without a
 	// secondary cluster they are the same route.
 	primary, anyCluster *route
@@ -90,14 +92,19 @@ func New(config Config) (*Client, error) {
 	if second := config.Reconnect.Secondary; len(second) > 0 {
 		either = newRoute(config.EndPoints, second)
 	}
-	return &Client{config: config, primary: first, anyCluster: either, http: &http.Client{Transport: &http.Transport{
-		DialContext:           dial,
-		TLSClientConfig:       config.TLS,
-		MaxIdleConnsPerHost:   config.Connections,
-		IdleConnTimeout:       5 * time.Minute,
-		DisableCompression:    true,
-		ResponseHeaderTimeout: config.Timeout,
-	}}}, nil
+	unlimited := &http.Transport{
+		DialContext:         dial,
+		TLSClientConfig:     config.TLS,
+		MaxIdleConnsPerHost: config.Connections,
+		IdleConnTimeout:     5 * time.Minute,
+		DisableCompression:  true,
+	}
+	limited := unlimited.Clone()
+	limited.ResponseHeaderTimeout = config.Timeout
+	return &Client{
+		config: config, primary: first, anyCluster: either,
+		http: &http.Client{Transport: limited}, unlimited: &http.Client{Transport: unlimited},
+	}, nil
 }
 
 // EndPoint returns the element of Config.EndPoints that the client currently uses. After a
@@ -108,7 +115,10 @@ func (c *Client) EndPoint() string {
 }
 
 // Close closes idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() {
+	c.http.CloseIdleConnections()
+	c.unlimited.CloseIdleConnections()
+}
 
 // Exec runs a statement like Query and returns the number of affected rows. It returns zero for a
 // query.
@@ -149,7 +159,7 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 	retry := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
 	for {
 		host, at := r.current()
-		err := c.attempt(ctx, host, &retry, consume)
+		err := c.attempt(ctx, caller, host, &retry, consume)
 		if err == nil {
 			r.resetFailures(at)
 			return nil
@@ -169,7 +179,7 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 }
 
 // attempt sends the statement of retry to one host, and passes the response to consume.
-func (c *Client) attempt(ctx context.Context, host string, retry *retryState, consume func(*exchange) error) error {
+func (c *Client) attempt(ctx, caller context.Context, host string, retry *retryState, consume func(*exchange) error) error {
 	if retry.needsServingHost() {
 		if err := c.Ping(ctx, host); errors.As(err, new(*Error)) {
 			return fmt.Errorf("%w: %s", errUnsent, err.Error()) // an *Error would count as the statement's result
@@ -181,7 +191,13 @@ func (c *Client) attempt(ctx context.Context, host string, retry *retryState, co
 			return fmt.Errorf("%w: %w", errUnsent, err)
 		}
 	}
-	x, err := c.startExchange(ctx, host, retry.statement, retry.attemptTimeout())
+	var x *exchange
+	var err error
+	if copiesRows(retry.statement) {
+		x, err = c.startCopy(caller, host, retry.statement)
+	} else {
+		x, err = c.startExchange(ctx, host, retry.statement, retry.attemptTimeout())
+	}
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,11 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 		cancel()
 	})
 	r.resetWatchdog()
-	resp, err := c.http.Do(req) //nolint:bodyclose // closed by r.close
+	httpClient := c.http
+	if ctx.Value(unlimitedKey{}) != nil {
+		httpClient = c.unlimited
+	}
+	resp, err := httpClient.Do(req) //nolint:bodyclose // closed by r.close
 	if err != nil {
 		r.close()
 		if isTLSError(err) {

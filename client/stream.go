@@ -52,7 +52,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		s.exchange = x
 		return nil
 	})
-	if !timer.Stop() && err == nil { // the timeout fired just as the attempt succeeded
+	if !timer.Stop() && err == nil && !copiesRows(statement) { // the timeout fired just as the attempt succeeded
 		s.Close()
 		err = fmt.Errorf("no host responded in time: %w", context.DeadlineExceeded)
 	}
