@@ -79,6 +79,10 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	if missing && !existsOrInTrash(s.metadata.View(), database) {
 		err = fmt.Errorf("%w: %q; create it, or correct the name", errNoDatabase, database)
 	}
+	if statusOf(err) == http.StatusForbidden && hasGrantInTrash(used, session.User, database) {
+		missing = true
+		err = fmt.Errorf("database %s was dropped with the grant of user %s: run UNDROP DATABASE, or stop the sender", database, session.User)
+	}
 	key := session.Sender(database)
 	switch status := statusOf(err); {
 	case !authenticated && !s.table.Has(key): // a stranger must not raise an alarm or fill the list
@@ -102,6 +106,16 @@ var errNoDatabase = errors.New("database not found")
 func existsOrInTrash(v *meta.View, database string) bool {
 	_, exists := v.Database(database)
 	return exists || slices.ContainsFunc(v.Trash, func(t meta.TrashedDatabase) bool { return t.Name == database })
+}
+
+// hasGrantInTrash reports whether UNDROP DATABASE would restore a right to insert that the user lacks now.
+func hasGrantInTrash(v *meta.View, user, database string) bool {
+	account, _ := v.User(user)
+	return slices.ContainsFunc(v.SavedGrants, func(s meta.SavedGrant) bool {
+		matches := s.WithDatabase && s.User == user && s.Database == database
+		inserts := s.Insert || s.Write
+		return matches && inserts && !account.MayInsert(database, s.Table, s.Of)
+	})
 }
 
 // confirmDenial returns err, or a temporary error if err denies access by accounts that may be outdated.

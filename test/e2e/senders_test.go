@@ -95,3 +95,36 @@ func TestWriteToMissingDatabase(t *testing.T) {
 	checkStatus(http.StatusNotFound)
 	await(t, "the alarm is raised", func() bool { return strings.Contains(activeAlarms(t, c), "SAMPLES_DISCARDED a missing") })
 }
+
+// DROP DATABASE takes the grants of a collector into the trash. Status 403 would make it discard its batches.
+func TestWriteWithGrantInTrash(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	checkStatus := func(user string, want int) {
+		t.Helper()
+		login := "u=" + user + "&p=password-1"
+		checkPost(t, h, "/write?db=d&"+login, "m v=1", want, "")
+		checkPost(t, h, "/api/v2/write?bucket=d&"+login, "m v=1", want, "")
+		checkPost(t, h, "/prometheus/v1/remote_write/d?"+login, remoteSeries(linesTime, 0, "a", "1"), want, "")
+	}
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	for user, right := range map[string]string{"feeder": "INSERT", "writer": "WRITE", "reader": "READ"} {
+		query(t, c, "CREATE USER "+user+" PASS 'password-1'")
+		query(t, c, "GRANT "+right+" ON d.* TO "+user)
+	}
+	query(t, c, "DROP DATABASE d")
+	checkStatus("feeder", http.StatusServiceUnavailable)
+	checkStatus("writer", http.StatusServiceUnavailable)
+	checkStatus("reader", http.StatusForbidden)
+	query(t, c, "REVOKE WRITE ON d.* FROM writer")
+	checkStatus("writer", http.StatusForbidden)
+
+	query(t, c, "UNDROP DATABASE d")
+	checkStatus("feeder", http.StatusNoContent)
+
+	query(t, c, "DROP DATABASE d")
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	checkStatus("feeder", http.StatusServiceUnavailable) // a merging UNDROP restores the grant too
+	query(t, c, "PURGE DATABASE d")
+	checkStatus("feeder", http.StatusForbidden)
+}
