@@ -159,8 +159,10 @@ func (m *trashMerge) checkDatabase(view *meta.View) error {
 			}
 		}
 		for _, g := range user.Grants {
-			if user.MayRead(m.to.Name, g.Table, g.Of) && !before.MayRead(m.to.Name, g.Table, g.Of) {
-				return fmt.Errorf("user %s may read it, but could not read the dropped one: REVOKE that first", user.Name)
+			reads := g.Database == m.to.Name && g.Allows()&sql.Read != 0
+			if reads && !before.MayRead(m.to.Name, g.Table, g.Of) {
+				revoke := &sql.Revoke{Privilege: sql.Read, On: sql.Scope{Database: g.Database, Table: g.Table}, User: user.Name}
+				return fmt.Errorf("user %s may read it, but could not read the dropped one: run %s first", user.Name, revoke)
 			}
 		}
 	}
