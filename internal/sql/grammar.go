@@ -99,9 +99,9 @@ var Grammar = []Topic{{
 		"GROUP BY tbname includes empty tables if the query uses no aggregate and no column. Without keys and windows, FIRST and LAST return no row if all aggregates are NULL. " +
 		"Other columns may accompany a single selector, such as MAX or LAST, and then come from its row. " +
 		"Windows and functions such as LAST and DIFF follow the row time, which is the first column of a table. A subquery passes on its row time, _wstart or _irowts, even without selecting it. " +
-		"To follow _wend, LAST(ts) or ts plus a constant instead, select it AS ts. " +
+		"To follow _wend, LAST(ts) or ts plus a constant instead, select it AS ts, and omit the original time. " +
 		"If a subquery selects only such a time, under another name, then windows and functions that measure time are refused. After DISTINCT, UNION without ALL, or an aggregation without windows, " +
-		"the time must be selected, and may be truncated. No other TIMESTAMP column replaces it. " +
+		"the time must be selected, under any name, and may be truncated. No other TIMESTAMP column replaces it. " +
 		"TAGS returns one row for each table, including empty tables, unless the query uses a column; SHOW TABLE TAGS [tag, ...] FROM stable is the same as SELECT TAGS. " +
 		"A statement has at most 128 SELECTs and reads from at most 64 named tables. Hints are ignored.",
 	Examples: []string{
@@ -109,6 +109,7 @@ var Grammar = []Topic{{
 		"SELECT tbname, LAST(flow) FROM pumps GROUP BY tbname",
 		"SELECT TAGS tbname, site FROM pumps",
 		"SELECT MAX(mean) FROM (SELECT AVG(flow) AS mean FROM pumps GROUP BY site)",
+		"SELECT _wstart, MAX(mean) FROM (SELECT _wstart, AVG(flow) AS mean FROM pumps INTERVAL(1m)) INTERVAL(1h)",
 	},
 	Unsupported: []string{"SELECT * FROM p1 WHERE flow > (SELECT AVG(flow) FROM p1)"},
 }, {
