@@ -256,7 +256,8 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 	}
 	next := "fix the cause, then run " + startStatement(p, database) + " or wait a minute"
 	if x.Held > 0 {
-		next = fmt.Sprintf("tables held back: %d; all others are replicated. Resolve the conflict, and the missing rows follow automatically", x.Held)
+		next = fmt.Sprintf("tables held back: %d; all others are replicated. "+
+			"If a collector writes the column, rename it on the side that does not have the collector's type. The missing rows then follow automatically", x.Held)
 	}
 	if x.Skip.First != 0 {
 		skip := sql.SkipPipe{Name: p.Name, Vgroup: uint64(x.Group), Index: uint64(x.Skip.First)}

@@ -140,11 +140,14 @@ func (m *trashMerge) savedGrants(view *meta.View) []meta.SavedGrant {
 	return slices.DeleteFunc(slices.Clone(view.SavedGrants), func(s meta.SavedGrant) bool { return !s.WithDatabase || !s.In(m.from) })
 }
 
-// checkDatabase refuses a merge that would omit old rows, or expose them. Any account with CREATEDB
+// checkDatabase refuses a merge that would omit old rows, keep fewer copies of them, or expose them. Any account with CREATEDB
 // may have taken the name.
 func (m *trashMerge) checkDatabase(view *meta.View) error {
 	if keep := m.from.Options.KeepMinutes; m.to.Options.KeepMinutes < keep {
 		return fmt.Errorf("its KEEP is shorter: run ALTER DATABASE %s KEEP %dm first", m.to.Name, keep)
+	}
+	if replicas := m.from.Options.Replica; m.to.Options.Replica < replicas {
+		return fmt.Errorf("it has fewer replicas: run ALTER DATABASE %s REPLICA %d first", m.to.Name, replicas)
 	}
 	if m.from.NoReplicate && len(view.PipesOf(m.to.Name)) > 0 {
 		return errors.New("a pipe would ship rows that had REPLICATE 0: set that option first")

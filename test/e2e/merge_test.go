@@ -75,6 +75,8 @@ clash,n=3 v=3,note="x" @`
 	wantCount(t, dialAs(t, b, "ann", "a long password 1"), "d.pump", 21)
 	query(t, c, "GRANT READ ON d.pump TO eve")
 	checkRejected(t, c, undrop, 0x0381, "run REVOKE READ ON d.pump FROM eve first")
+	query(t, c, "ALTER DATABASE d REPLICA 1")
+	checkRejected(t, c, undrop, 0x0381, "run ALTER DATABASE d REPLICA 2 first")
 }
 
 // TestUndropMergesAcrossFailover merges a super table of many pages while a host is killed.
