@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -25,7 +26,7 @@ type Gaps uint8
 // The reasons.
 const (
 	GapPurged  Gaps = 1 << iota // the rows may have been discarded
-	GapDropped                  // their child table is in the trash
+	GapDropped                  // their child table is in the trash, and was not created again
 	GapKeep                     // a shorter KEEP or a wrong clock refuses them
 )
 
@@ -57,41 +58,45 @@ func (v *Vnode) Deletions(table string) []apply.Deletion {
 
 // Undelete restores the next page of the values that x has deleted and that were not written since.
 // It is idempotent. It returns the errors of Write and Visit, or fault.ErrNoDeletion after a purge.
-func (v *Vnode) Undelete(ctx context.Context, x apply.Deletion, at UndeleteProgress) (next UndeleteProgress, _ error) {
+//
+// It does not write the rows of tables that were dropped and created again, because the new schema may
+// differ. It returns them, and the caller must merge them before it continues with next.
+func (v *Vnode) Undelete(ctx context.Context, x apply.Deletion, at UndeleteProgress) (next UndeleteProgress, toMerge []TrashedRows, _ error) {
 	reserved, err := v.Propose(ctx, op.KindNewSeries, nil) // see CommitNoOp
 	if err != nil {
-		return at, err
+		return at, nil, err
 	}
 	var page []op.TableRows
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
 		next = at
-		page, err = v.readDeleted(ctx, view, x, &next)
+		page, toMerge, err = v.readDeleted(ctx, view, x, &next)
 		return err
 	})
 	if err != nil || len(page) == 0 {
-		return next, err
+		return next, toMerge, err
 	}
 	for i := range page {
 		page[i].HLCTime, page[i].Origin = reserved.Version.HLCTime, reserved.Version.Origin
 	}
 	written, err := v.Write(ctx, op.Statement{Op: op.Insert{Tables: page}})
 	next.Rows += written.Rows
-	return next, err
+	return next, toMerge, err
 }
 
 // readDeleted returns the page that starts at p, and advances p.
-func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.Deletion, p *UndeleteProgress) (out []op.TableRows, _ error) {
+func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.Deletion, p *UndeleteProgress) (out []op.TableRows, toMerge []TrashedRows, _ error) {
 	ids := view.HeldTables(x, p.Table, undeletePageTables)
-	tables, stored := view.OpenTables(ids)
+	tables, dropped, stored := view.OpenHeld(ids)
 	defer stored.Close()
 	current, ok := catalog.FindDeletion(stored.Records, x.DeletionKey)
 	if !ok {
-		return nil, fault.ErrNoDeletion
+		return nil, nil, fault.ErrNoDeletion
 	}
 	if current.Incomplete {
 		p.Gaps |= GapPurged
 	}
 	page := scan.DeletedPage{View: stored, Deletion: x.DeletionKey}
+	var mergeBytes int64 // includes tags, unlike the page
 	for _, of := range ids {
 		if of != p.Table {
 			p.Table, p.From = of, math.MinInt64
@@ -100,20 +105,28 @@ func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.D
 			p.Gaps |= GapDropped
 			continue
 		}
-		rows, err := v.readDeletedTable(ctx, &page, catalog.WithCurrentSchema(tables[of]).Frozen(), p)
+		t := catalog.WithCurrentSchema(tables[of])
+		rows, err := v.readDeletedTable(ctx, &page, t.Frozen(), p)
 		if err != nil {
-			return nil, fmt.Errorf("read the deleted rows of table %s: %w", rows.Table, err)
+			return nil, nil, fmt.Errorf("read the deleted rows of table %s: %w", rows.Table, err)
 		}
-		if rows.From < rows.To {
+		switch {
+		case rows.From == rows.To:
+		case dropped[of]:
+			batch := TrashedRows{Table: t.Table, Schema: t.ReadSchema, Rows: sql.NewRows(t.ReadSchema.Live(), 0)}
+			batch.Rows.Append(rows.Rows, rows.From, rows.To)
+			toMerge = append(toMerge, batch)
+			mergeBytes += batch.bytes()
+		default:
 			out = append(out, rows)
 		}
-		if page.Full() {
-			return out, nil
+		if page.Full() || mergeBytes >= trashPageBytes {
+			return out, toMerge, nil
 		}
 	}
 	p.Table, p.From = p.Table+1, math.MinInt64
 	p.Done = len(ids) < undeletePageTables
-	return out, nil
+	return out, toMerge, nil
 }
 
 // readDeletedTable is the part of readDeleted for one table.

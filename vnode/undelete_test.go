@@ -35,7 +35,7 @@ func wantUndelete(t testing.TB, v *Vnode, deleteID, rows int64, gaps Gaps) (page
 	var p UndeleteProgress
 	for ; !p.Done; pages++ {
 		var err error
-		p, err = v.Undelete(t.Context(), deletionOf(t, v, deleteID), p)
+		p, _, err = v.Undelete(t.Context(), deletionOf(t, v, deleteID), p)
 		must(t, err)
 	}
 	if p.Rows != rows || p.Gaps != gaps {

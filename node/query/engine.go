@@ -272,7 +272,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if err == nil && selectOf(parsed) != nil {
 		result, err = e.runQuery(ctx, s, parsed, text, leave)
 	} else if q, ok := parsed.(*sql.Undelete); ok && err == nil {
-		result, err = e.runUndelete(ctx, s, *q) // MaxWait applies to each of its pages
+		result, err = e.runUndelete(ctx, s, *q, endChange) // MaxWait applies to each of its pages
 	} else if err == nil {
 		result, err = e.runReserved(waitCtx, s, parsed, text)
 	}

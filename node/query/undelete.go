@@ -11,12 +11,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -70,6 +72,7 @@ type deletesRequest struct {
 type deletesResponse struct {
 	List     []apply.Deletion
 	Progress vnode.UndeleteProgress
+	ToMerge  []byte // a frame with the rows of tables that were dropped and created again
 }
 
 // Encode returns the wire format of r.
@@ -137,7 +140,7 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 		out.Progress.Done = true
 	case r.Action == restorePage:
 		err = withGate(ctx, e.undeleting, access.Session{User: forwardedAccount}, "UNDELETE statements", func() (err error) {
-			out.Progress, err = retryOnSchemaChange(func() (vnode.UndeleteProgress, error) { return v.Undelete(ctx, list[0], r.Progress) })
+			out, err = retryOnSchemaChange(func() (deletesResponse, error) { return undeletePage(ctx, v, list[0], r.Progress) })
 			return err
 		})
 	case r.Action == markUndone:
@@ -148,6 +151,15 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 		err = sql.Unsupported(methodDeletes + " " + string(r.Action))
 	}
 	return out, err
+}
+
+func undeletePage(ctx context.Context, v *vnode.Vnode, x apply.Deletion, at vnode.UndeleteProgress) (deletesResponse, error) {
+	next, toMerge, err := v.Undelete(ctx, x, at)
+	if err != nil || len(toMerge) == 0 {
+		return deletesResponse{Progress: next}, err
+	}
+	frame, err := packTrashed(toMerge)
+	return deletesResponse{Progress: next, ToMerge: frame.Append(nil)}, err
 }
 
 // listDeletes merges the deletions of vgroups, oldest first. See deletesRequest for table and deleteID.
@@ -257,7 +269,8 @@ func (e *Engine) runCopy(ctx context.Context, s access.Session, q sql.Statement,
 }
 
 // runUndelete runs UNDELETE or PURGE DELETE.
-func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undelete) (*Result, error) {
+// It calls endChange to leave the gate of schema changes before it merges rows.
+func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undelete, endChange func()) (*Result, error) {
 	ctx = host.WithWriter(ctx, e.cluster.View(), s.User)
 	q.Table.Database = s.DatabaseOf(q.Table)
 	if q.Purge {
@@ -270,7 +283,7 @@ func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undele
 			return err
 		}
 		started = true
-		return e.undelete(ctx, groups, q, restored)
+		return e.undelete(ctx, s, groups, q, restored, endChange)
 	})
 	if err != nil && started { // the code of err could make a client retry without the ID
 		err = &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
@@ -280,7 +293,8 @@ func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undele
 }
 
 // undelete restores the rows of a DELETE, one page at a time, and adds their number to restored.
-func (e *Engine) undelete(ctx context.Context, groups []id.Group, q sql.Undelete, restored *atomic.Int64) error {
+func (e *Engine) undelete(ctx context.Context, s access.Session, groups []id.Group, q sql.Undelete, restored *atomic.Int64, endChange func()) error {
+	var merged format.Report
 	var gaps vnode.Gaps
 	for _, g := range groups {
 		r := deletesRequest{Action: restorePage, Table: q.Table.Name, ID: q.ID}
@@ -294,13 +308,38 @@ func (e *Engine) undelete(ctx context.Context, groups []id.Group, q sql.Undelete
 			}
 			restored.Add(out.Progress.Rows - r.Progress.Rows)
 			r.Progress = out.Progress
+			if out.ToMerge == nil {
+				continue
+			}
+			endChange() // a merge runs statements of its own
+			report, err := e.mergeUndeleted(ctx, s, q, out.ToMerge)
+			if err != nil {
+				return err
+			}
+			restored.Add(report.Rows)
+			merged.Add(report)
 		}
 		gaps |= r.Progress.Gaps
 	}
 	if gaps != 0 {
 		return gapsError(gaps)
 	}
+	if err := merged.Err(); err != nil {
+		return fmt.Errorf("%w: RENAME the conflicting column or tag", err)
+	}
 	return e.endDelete(ctx, groups, q, markUndone)
+}
+
+// mergeUndeleted restores deleted rows from the trash. It needs the rights of UNDROP, because the new
+// tables may have other readers.
+func (e *Engine) mergeUndeleted(ctx context.Context, s access.Session, q sql.Undelete, frame []byte) (format.Report, error) {
+	waitCtx, cancel := e.withMaxWait(ctx)
+	defer cancel()
+	undrop := sql.UndropOrPurge{Dropped: sql.Dropped{Object: q.Table}}
+	if err := e.access.Allow(waitCtx, s, &q, undrop.Permissions()...); err != nil {
+		return format.Report{}, err
+	}
+	return e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: q.Table.Database, Frame: frame})
 }
 
 func gapsError(gaps vnode.Gaps) error {

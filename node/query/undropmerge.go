@@ -305,13 +305,17 @@ func readTrashPage(ctx context.Context, v *vnode.Vnode, r trashPageRequest) (pag
 	for _, s := range read.Stables {
 		page.Stables = append(page.Stables, format.Stable{Name: s.Name, Columns: s.Schema().All(), Tags: s.Schema().Tags()})
 	}
+	page.Next = read.Next
+	page.Frame, err = packTrashed(read.Tables)
+	return page, err
+}
+
+func packTrashed(batches []vnode.TrashedRows) (format.Frame, error) {
 	var tables []format.Table
-	for _, batch := range read.Tables {
+	for _, batch := range batches {
 		tables = append(tables, savedTable(batch))
 	}
-	page.Next = read.Next
-	page.Frame, err = format.Pack(tables)
-	return page, err
+	return format.Pack(tables)
 }
 
 // hasSuccessor reports whether a table of the same kind has the name of a dropped one. For a child whose

@@ -140,12 +140,15 @@ func (r *run) purgeUnmodelledTrash() {
 
 // undelete restores the rows of x. It returns their number, and part of the error if some are missing.
 func (d *database) undelete(x *deletion) (restored int, gap string) {
-	for _, t := range d.trash {
-		if t.deleted[x] != nil {
+	recreated := map[*table]string{}
+	for name, t := range d.trash {
+		if live := d.tables[name]; live != nil && d.isChild(live) {
+			recreated[t] = name
+		} else if t.deleted[x] != nil {
 			gap = "in the trash"
 		}
 	}
-	for _, t := range d.tables {
+	for _, t := range slices.AppendSeq(slices.Collect(maps.Values(d.tables)), maps.Keys(recreated)) {
 		saved := t.deleted[x]
 		if saved == nil {
 			continue
@@ -159,6 +162,9 @@ func (d *database) undelete(x *deletion) (restored int, gap string) {
 			case len(values) == 0 && saved.rewritten[ts]:
 			case ts < d.oldest:
 				gap = "older than KEEP"
+			case recreated[t] != "":
+				d.merge(recreated[t], &table{schema: t.schema, rows: map[int64]row{ts: values}}, true)
+				restored++
 			default:
 				t.write(ts, maps.Clone(values))
 				restored++

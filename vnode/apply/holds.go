@@ -2,6 +2,7 @@ package apply
 
 import (
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -237,11 +238,14 @@ type Deletion struct {
 }
 
 // Deletions returns the deletions of a table or super table, or of all if name is empty. It omits those
-// of dropped tables.
+// of dropped tables, except of a super table that was created again.
 func (v *LiveView) Deletions(name string) (list []Deletion) {
 	owner := v.objectNamed(name)
 	if name != "" && owner == 0 {
 		return nil
+	}
+	if v.catalog.Stable(name) != nil {
+		owner = 0 // dropped super tables may have had the name
 	}
 	all := catalog.DeletionsOf(v.Records(), owner)
 	if len(all) == 0 {
@@ -251,11 +255,39 @@ func (v *LiveView) Deletions(name string) (list []Deletion) {
 	for _, x := range all {
 		if t := v.catalog.TableByID(x.Owner); t != nil {
 			list = append(list, Deletion{Deletion: x, Table: t.Name})
-		} else if s := stables[x.Owner]; s != nil && !s.IsDropped() {
+		} else if s := stables[x.Owner]; s != nil && v.catalog.Stable(s.Name) != nil {
 			list = append(list, Deletion{Deletion: x, Table: s.Name, Super: true})
 		}
 	}
-	return list
+	return slices.DeleteFunc(list, func(x Deletion) bool { return name != "" && x.Table != name })
+}
+
+// OpenHeld opens the rows of the tables among ids that UNDELETE can restore: the visible ones, and the
+// dropped ones that were created again. It reports the latter in dropped. The caller closes the store.View.
+func (v *LiveView) OpenHeld(ids []catalog.ObjectID) (tables map[catalog.ObjectID]*catalog.Table, dropped map[catalog.ObjectID]bool, _ *store.View) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	tables = map[catalog.ObjectID]*catalog.Table{}
+	dropped = map[catalog.ObjectID]bool{}
+	for _, of := range ids {
+		if t := v.catalog.TableByID(of); t != nil {
+			tables[of] = t
+		} else if t := v.catalog.Stored(of); t != nil && v.isRecreated(t) {
+			tables[of] = t
+			dropped[of] = true
+		}
+	}
+	series := catalog.SeriesOf(v.store.Records(), slices.Collect(maps.Values(tables)))
+	return tables, dropped, v.store.View(series, store.AllTime)
+}
+
+// isRecreated reports whether a dropped table, or the super table that it was dropped with, exists again.
+func (v *LiveView) isRecreated(t *catalog.Table) bool {
+	if t.Hidden() && v.catalog.DroppedWith(t.ID, &catalog.Trashed{Stable: t.Stable}) {
+		return v.catalog.Stable(t.Stable.Name) != nil
+	}
+	live := v.catalog.Table(t.Name)
+	return live != nil && live.Identity() == t.Identity()
 }
 
 // HeldTables returns up to limit tables, live or in the trash, that have a hold of x. It returns them in
