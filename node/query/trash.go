@@ -190,6 +190,8 @@ func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route
 	switch {
 	case p.Super && u.As != "":
 		return nil, errUndropStableAs
+	case p.Super && e.mayMerge(&u, fault.ErrNameTaken) && isRespelled(v, trashed):
+		return nil, fault.ErrNameTaken // an ordinary UNDROP would leave every active series in the trash
 	case p.Super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(trashed.Stable) > maxDisplaced:
 		return nil, errNamesInUse
 	case p.Super || u.ID == 0: // lookup only

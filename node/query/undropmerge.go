@@ -11,6 +11,7 @@ import (
 
 	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -180,7 +181,7 @@ func (m *trashMerge) copyGroup(ctx context.Context, g id.Group) error {
 		}
 		m.begun = true
 		m.undrop.ID, m.super = cmp.Or(m.undrop.ID, page.Dropped), page.Super
-		if g != m.from.Groups[0] { // every vgroup has all super tables
+		if !m.super && g != m.from.Groups[0] { // every vgroup has all super tables
 			page.Stables = nil
 		}
 		if err := m.restorePage(ctx, page); err != nil {
@@ -302,6 +303,9 @@ func readTrashPage(ctx context.Context, v *vnode.Vnode, r trashPageRequest) (pag
 	if err != nil {
 		return page, err
 	}
+	if page.Super && v.Stable(dropped.Name) == nil { // it returns even if its successor gets all rows
+		read.Stables = append(read.Stables, dropped.Stable)
+	}
 	for _, s := range read.Stables {
 		page.Stables = append(page.Stables, format.Stable{Name: s.Name, Columns: s.Schema().All(), Tags: s.Schema().Tags()})
 	}
@@ -318,14 +322,22 @@ func packTrashed(batches []vnode.TrashedRows) (format.Frame, error) {
 	return format.Pack(tables)
 }
 
+// isRespelled reports whether a super table was created after the drop of another, possibly for the same
+// measurement. A collector recreates the a_b of release 0.1.0 as a_dot_b, with the same names of children.
+func isRespelled(v *vnode.Vnode, dropped *catalog.Trashed) bool {
+	return slices.ContainsFunc(v.Stables(), func(s *catalog.Stable) bool {
+		return s.ID > dropped.Pos && s.Name != dropped.Name && fit.MayBeSameMeasurement(s.Name, dropped.Name)
+	})
+}
+
 // hasSuccessor reports whether a table of the same kind has the name of a dropped one. For a child whose
 // name is free, a successor of its super table is enough.
 func hasSuccessor(v *vnode.Vnode, dropped *catalog.Trashed) bool {
 	if dropped.Stable != nil {
-		return v.Stable(dropped.Name) != nil
+		return v.Stable(dropped.Name) != nil || isRespelled(v, dropped)
 	}
 	if live := v.Table(dropped.Name); live != nil {
-		return live.Identity() == dropped.Table.Identity()
+		return fit.MayBeSameMeasurement(route.SuperTableName(live), route.SuperTableName(dropped.Table))
 	}
 	return dropped.Table.Hidden() && v.Stable(dropped.Table.Stable.Name) != nil
 }
