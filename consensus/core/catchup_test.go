@@ -1,9 +1,12 @@
 package core
 
 import (
+	"slices"
 	"testing"
 	"testing/cryptotest"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 )
 
 // newPair returns two hosts that replicate group 2, with a as the leader.
@@ -58,5 +61,34 @@ func TestNothingIsSentTwice(t *testing.T) {
 	}
 	if cl.sent != count*size {
 		t.Errorf("%d bytes were sent for %d", cl.sent, count*size)
+	}
+}
+
+// The library repeats an unanswered probe after every heartbeat. On a slow link, those copies would
+// take the bandwidth that the replica needs to catch up.
+func TestLargeProbeIsNotRepeatedEveryTick(t *testing.T) {
+	const size = 512 << 10
+	for _, reconnects := range []bool{false, true} {
+		cl, a, b := newPair(t)
+		cl.offline["b"] = true
+		cl.write(a, 2, size)
+		cl.offline["b"], cl.sent = false, 0
+		cl.wire = func(msgs []peer.Message) []peer.Message {
+			return slices.DeleteFunc(slices.Clone(msgs), func(m peer.Message) bool { return len(m.Raft.GetEntries()) > 0 })
+		}
+		cl.run(2 * time.Second)
+		if cl.sent == 0 || cl.sent > 2*size {
+			t.Errorf("%d bytes were sent for %d", cl.sent, 2*size)
+		}
+		cl.wire = nil
+		wait := 3 * time.Second
+		if reconnects {
+			a.inbox = append(a.inbox, Link{Peer: b.uuid, State: peer.LinkUp})
+			wait = 500 * time.Millisecond
+		}
+		cl.run(wait)
+		if got := b.log.Bytes(2); got < 2*size {
+			t.Errorf("%s after the loss, b has %d bytes of %d", wait, got, 2*size)
+		}
 	}
 }

@@ -22,6 +22,7 @@ type leadership struct {
 	newBytes  uint64                          // proposed, and not yet counted in backlog
 	proposed  []proposedBytes                 // uncommitted proposals, counted in Machine.uncommitted
 	progress  map[id.Replica]tracker.Progress // copy of the library's replication state of each member
+	probing   map[id.Replica]sentAppend       // see admitAppend
 	heard     map[id.Replica]time.Duration    // last response in this term (R15)
 
 	// The arbitrator (engagement.go, feed.go).

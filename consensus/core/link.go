@@ -34,6 +34,7 @@ type link struct {
 	awaitedSince time.Duration // the first host heartbeat sent after heardAt, if it is later than that
 
 	connected   bool           // according to the last Link event
+	changedAt   time.Duration  // the time of that event
 	legacy      bool           // it runs release 0.1.0
 	probe       prober         // see probe.go
 	witnessSync time.Duration  // the sync time that an arbitrator has last reported
@@ -90,6 +91,7 @@ func (m *Machine) sendGoodbye() {
 func (m *Machine) linkChanged(e Link) {
 	l := m.peer(e.Peer)
 	l.connected = e.State == peer.LinkUp
+	l.changedAt = m.now
 	l.probe.dueAt = m.now
 	if l.probe.result == ProbePassed {
 		m.setProbeResult(e.Peer, ProbeUntested)

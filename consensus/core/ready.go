@@ -210,6 +210,7 @@ func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
 		engagement: newEngagement(m.conf, m.now), lastIndex: g.log.last.Index,
 		heard: map[id.Replica]time.Duration{}, notReady: map[id.Replica]time.Duration{}, progress: map[id.Replica]tracker.Progress{},
+		probing:    map[id.Replica]sentAppend{},
 		catchingUp: map[id.Replica]catchUp{},
 	}
 	for r, mem := range g.conf.members {
