@@ -88,6 +88,10 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 		if p.Runs(database) && waitsForSchemaChange(s.view, database) {
 			streamRow.Note = "waiting for a super table statement to finish before starting: see SHOW TRANSACTIONS"
 		}
+		if dnode := s.awaitedHost(p, &x); p.Runs(database) && dnode != 0 {
+			streamRow.Note = fmt.Sprintf("waiting for dnode %d, the previous master, to report whether the pipe has crashed it again. "+
+				"To continue at once, run %s and then %s", dnode, &sql.SwitchPipe{Name: p.Name, Stop: true}, startStatement(p))
+		}
 		if p.Runs(database) && isParked(s.view, p) {
 			streamRow.Status = client.PipeInterrupted
 			streamRow.Note = "parked after a crash, and resumes automatically: see SHOW TRANSACTIONS"
@@ -110,6 +114,20 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 	row.MaxRefusals = replication.MaxRefusals
 	row.Note = s.pipeNote(p, &row, stats.Users)
 	return row
+}
+
+// awaitedHost returns the other host whose attempt keeps a leader from starting its stream, or zero.
+// See Streams.runAttempts.
+func (s clusterStatus) awaitedHost(p meta.Pipe, x *streamReport) id.Host {
+	if x.Term == 0 || x.Sink != 0 {
+		return 0
+	}
+	for _, a := range s.view.Job(p.Job).Running {
+		if d, _ := s.view.Dnode(a.Dnode); a.Part == x.Group && d.EndPoint != x.From {
+			return a.Dnode
+		}
+	}
+	return 0
 }
 
 // mergedStats sums the statistics of all hosts for p. The newest task is first.

@@ -149,3 +149,18 @@ func TestMeterHasWindowsAndBounds(t *testing.T) {
 		t.Errorf("it keeps %d buckets and %d tasks", n, len(m.tasks))
 	}
 }
+
+// After a recent crash, a stream waits minutes for its previous master. The sink is not at fault.
+func TestStreamNamesTheHostThatItWaitsFor(t *testing.T) {
+	view, x := twoDatabases(), inSync(3)
+	x.Sink = 0
+	view.Pipes[0].Job = 7
+	view.Dnodes = []meta.Dnode{{ID: 1, EndPoint: x.From}, {ID: 2, EndPoint: "a2:6030"}}
+	for holder, want := range map[id.Host]string{1: "connecting to the sink", 2: "waiting for dnode 2"} {
+		view.Jobs = []meta.Job{{ID: 7, Crashes: 1, Running: []meta.Attempt{{Dnode: holder, Part: 3}}}}
+		s := newClusterStatus(view, []report{{Streams: []streamReport{inSync(2), x}}})
+		if got := s.replication(noon).Pipes[0].Note; !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
