@@ -131,6 +131,7 @@ type Engine struct {
 	listing    *memory.Gate // SHOW SENDERS, up to 2 MiB for each host
 	forwarding *memory.Gate // requests of queries to other hosts
 	undeleting *memory.Gate // pages of UNDELETE, a few MiB each
+	merging    *memory.Gate // pages of an UNDROP that merges, likewise
 
 	queries     *queryRegistry
 	deletePlans deletePlanCache
@@ -162,6 +163,7 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 		memory: memory.New(config.Memory, config.MaxWait), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
 		describing: memory.NewGate(64), listing: memory.NewGate(4), forwarding: memory.NewGate(maxForwardedReads),
 		undeleting: memory.NewGate(2),
+		merging:    memory.NewGate(2),
 		cpu:        cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
 	}
 	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}

@@ -175,21 +175,29 @@ func (m *trashMerge) checkDatabase(view *meta.View) error {
 
 func (m *trashMerge) copyGroup(ctx context.Context, g id.Group) error {
 	for next := (&vnode.TrashCursor{}); next != nil; {
-		page, err := m.fetchPage(ctx, g, *next)
+		err := withGate(ctx, m.merging, m.session, "UNDROP statements", func() (err error) {
+			next, err = m.copyPage(ctx, g, *next)
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		m.begun = true
-		m.undrop.ID, m.super = cmp.Or(m.undrop.ID, page.Dropped), page.Super
-		if !m.super && g != m.from.Groups[0] { // every vgroup has all super tables
-			page.Stables = nil
-		}
-		if err := m.restorePage(ctx, page); err != nil {
-			return err
-		}
-		next = page.Next
 	}
 	return nil
+}
+
+// copyPage merges one page, and returns the start of the next one or nil.
+func (m *trashMerge) copyPage(ctx context.Context, g id.Group, from vnode.TrashCursor) (*vnode.TrashCursor, error) {
+	page, err := m.fetchPage(ctx, g, from)
+	if err != nil {
+		return nil, err
+	}
+	m.begun = true
+	m.undrop.ID, m.super = cmp.Or(m.undrop.ID, page.Dropped), page.Super
+	if !m.super && g != m.from.Groups[0] { // every vgroup has all super tables
+		page.Stables = nil
+	}
+	return page.Next, m.restorePage(ctx, page)
 }
 
 // fetchPage checks that the merge may continue, and reads a page from the leader of g.
