@@ -139,7 +139,7 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 		out.Progress.Gaps |= vnode.GapPurged
 		out.Progress.Done = true
 	case r.Action == restorePage:
-		err = withGate(ctx, e.undeleting, access.Session{User: forwardedAccount}, "UNDELETE statements", func() (err error) {
+		err = withGate(ctx, e.undeleting, access.Session{User: forwardedAccount + host.WriterOf(ctx)}, "UNDELETE statements", func() (err error) {
 			out, err = retryOnSchemaChange(func() (deletesResponse, error) { return undeletePage(ctx, v, list[0], r.Progress) })
 			return err
 		})
