@@ -53,7 +53,7 @@ func (p *planner) expireAttempts() {
 	stored := p.view.StoredWork()
 	for _, j := range p.view.Jobs {
 		timeout := restartTimeout
-		if j.Crashes > 0 {
+		if j.Crashes > 1 { // a single crash may have had any cause
 			timeout = probationRestartTimeout
 		}
 		for _, a := range j.Unreported() {

@@ -63,6 +63,19 @@ func TestAttemptOfASilentHostExpires(t *testing.T) {
 	}
 }
 
+func TestLongWaitNeedsRepeatedCrashes(t *testing.T) {
+	for crashes, wantExpired := range map[int]bool{1: true, 2: false} {
+		w, d := withStoredDelete(t)
+		w.commit(command.BeginAttempt{Job: d.ID, Attempt: meta.Attempt{Dnode: 1, Boot: 1}})
+		w.v.Jobs[0].Crashes = crashes
+		p := &planner{now: w.now.Add(2 * restartTimeout), view: w.v, facts: &w.facts}
+		p.expireAttempts()
+		if expired := len(p.actions) > 0; expired != wantExpired {
+			t.Errorf("after %d crashes: got %v", crashes, p.actions)
+		}
+	}
+}
+
 func TestParkedPipeResumesWithBackoff(t *testing.T) {
 	w, _ := withStoredDelete(t)
 	w.v.Pipes = []meta.Pipe{{Name: "of 0.1.0", Number: 1, Sink: meta.PipeSink{URLs: []string{"http://sink:6041"}}}}
