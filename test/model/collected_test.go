@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -10,13 +11,15 @@ import (
 )
 
 // This file has the steps and checks for the collector's tables. A step that removes samples calls
-// removeSamples. A step that brings them back then calls ledger.undo or ledger.merge.
+// removeSamples. A step that brings them back calls undoRemoval or ledger.merge.
 
 var collectorSteps = []step{
 	{3, withSample((*run).deleteCollected)},
+	{5, (*run).undeleteCollected},
 	{2, withSample((*run).dropCollectedColumn)},
 	{3, withSample((*run).dropCollectedTable)},
 	{1, withSample((*run).dropCollectedStable)},
+	{3, withSample((*run).dropAndUndropCollectedStable)},
 	{2, withSample((*run).mergeCollected)},
 }
 
@@ -43,47 +46,96 @@ func (r *run) removeSamples(matches func(sample) bool, format string, args ...an
 	})
 }
 
+// undoRemoval runs a statement that brings removed samples back, concurrently with a batch.
+func (r *run) undoRemoval(id removal, format string, args ...any) {
+	r.collector.hurry()
+	r.exec(format, args...)
+	r.collector.undo(id)
+}
+
+// A sampleDeletion is a DELETE from a super table of the collector that UNDELETE must undo completely.
+type sampleDeletion struct {
+	removal
+	stable, id string
+}
+
 // deleteCollected deletes a range that may include timestamps which the collector has yet to write.
 func (r *run) deleteCollected(at sample) {
 	from, to := at.ts-10, at.ts+10
 	first := r.deletedFrom(from)
 	inRange := func(s sample) bool { return s.stable == at.stable && first <= s.ts && s.ts <= to }
-	r.removeSamples(inRange, "DELETE FROM d.%s WHERE _rowts >= %d AND _rowts <= %d", at.stable, from, to)
+	deleted := r.removeSamples(inRange, "DELETE FROM d.%s WHERE _rowts >= %d AND _rowts <= %d", at.stable, from, to)
+	if !r.grace {
+		return
+	}
+	ids := r.deleteIDs(at.stable)
+	if len(ids) == 0 {
+		r.T.Fatalf("SHOW DELETES has no statement for %s", at.stable)
+	}
+	r.sampleDeletions = append(r.sampleDeletions, sampleDeletion{deleted, at.stable, ids[len(ids)-1]})
+}
+
+func (r *run) undeleteCollected() {
+	position := r.Float64() // always drawn, because the number of deletions depends on timing
+	if r.cluster != r.collector.home || len(r.sampleDeletions) == 0 {
+		return
+	}
+	i := int(position * float64(len(r.sampleDeletions)))
+	x := r.sampleDeletions[i]
+	r.sampleDeletions = slices.Delete(r.sampleDeletions, i, i+1)
+	r.undoRemoval(x.removal, "UNDELETE FROM d.%s ID %s", x.stable, x.id)
+}
+
+// abandonDeletions leaves the deletions from a super table in effect. A DROP takes deleted samples
+// along, which the ledger does not track.
+func (r *run) abandonDeletions(stable string) {
+	r.sampleDeletions = slices.DeleteFunc(r.sampleDeletions, func(x sampleDeletion) bool { return x.stable == stable })
 }
 
 func (r *run) dropCollectedColumn(at sample) {
 	if at.column == permanentField || !r.ownsSchema() {
 		return
 	}
+	r.abandonDeletions(at.stable)
 	inColumn := func(s sample) bool { return s.stable == at.stable && s.column == at.column }
 	r.removeSamples(inColumn, "ALTER STABLE d.%s DROP COLUMN `%s`", at.stable, at.column)
 }
 
-// dropCollectedTable drops a series, and undoes that unless the collector has created it again.
+// dropCollectedTable drops a series and undoes that. The collector may have created it again.
 func (r *run) dropCollectedTable(at sample) {
+	r.abandonDeletions(at.stable)
 	r.purgeSameName(at.table)
 	drop := r.removeSamples(func(s sample) bool { return s.table == at.table }, "DROP TABLE d.%s", at.table)
-	if !r.grace {
-		return
-	}
-	_, err := r.Client.Exec(r.T.Context(), "UNDROP TABLE d."+at.table)
-	r.T.Logf("%s: UNDROP TABLE d.%s: error %v", r.name, at.table, err)
-	if err == nil {
-		r.collector.undo(drop)
-	} else if !strings.Contains(err.Error(), nameTaken) {
-		r.T.Fatal(err)
+	if r.grace {
+		r.undoRemoval(drop, "UNDROP TABLE d.%s", at.table)
 	}
 }
 
-func (r *run) dropCollectedStable(at sample) {
-	r.removeSamples(func(s sample) bool { return s.stable == at.stable }, "DROP STABLE d.%s", at.stable)
+func (r *run) dropCollectedStable(at sample) { r.removeStable(at.stable) }
+
+func (r *run) removeStable(name string) removal {
+	r.abandonDeletions(name)
+	r.purgeSameName(name)
+	return r.removeSamples(func(s sample) bool { return s.stable == name }, "DROP STABLE d.%s", name)
+}
+
+// dropAndUndropCollectedStable runs UNDROP after the collector has created the super table again, or
+// while it does so.
+func (r *run) dropAndUndropCollectedStable(at sample) {
+	if !r.grace {
+		return
+	}
+	drop := r.removeStable(at.stable)
+	if r.IntN(3) > 0 {
+		for !r.collector.includes(r.collector.expect(), func(s sample) bool { return s.stable == at.stable }) {
+			r.collector.awaitProgress()
+		}
+	}
+	r.undoRemoval(drop, "UNDROP STABLE d.%s", at.stable)
 }
 
 // mergeCollected restores a super table of the last backup while the collector writes to it.
 func (r *run) mergeCollected(at sample) {
-	if at.stable != remoteWriteTable { // the others may lack a column of the backup
-		return
-	}
 	restored := func(s sample) bool { return s.stable == at.stable && s.ts >= r.db.oldest }
 	if r.collector.includes(r.backedUpSamples, restored) {
 		r.tool("restore", "--database", "d", "--table", at.stable, "--merge", r.backups)

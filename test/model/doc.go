@@ -17,5 +17,5 @@
 //
 // A new statement or feature joins the test as an entry in a table of steps.
 // Not covered: conflicting writes on two clusters (see test/sim/pipes), and
-// UNDROP of a super table or a database whose name is in use again.
+// UNDROP of a database whose name is in use again.
 package model

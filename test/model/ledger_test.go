@@ -114,11 +114,11 @@ func (l *ledger) stored() (list []sample) {
 	return list
 }
 
-// includes reports whether a backup must have some matching sample.
-func (l *ledger) includes(backup expectation, matches func(sample) bool) bool {
+// includes reports whether an expectation requires some matching sample.
+func (l *ledger) includes(want expectation, matches func(sample) bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i, p := range backup {
+	for i, p := range want {
 		if p == present && matches(l.entries[i].sample) {
 			return true
 		}

@@ -125,7 +125,9 @@ type run struct {
 	wrong  *wrongClock // nil if all clocks are right
 
 	deletions []*deletion // those that are neither undone nor purged, oldest first
-	collector *collector
+
+	collector       *collector
+	sampleDeletions []sampleDeletion
 }
 
 func runSteps(t *testing.T, l layout) {

@@ -77,6 +77,17 @@ func (t *table) liveAndDeletedRows() []row {
 	return rows
 }
 
+// deleteIDs returns the IDs that SHOW DELETES lists for a table or super table, oldest first.
+func (r *run) deleteIDs(name string) (ids []string) {
+	rows := programs.Query(r.T, r.Client, "SHOW d.DELETES")
+	for i := range rows.Data {
+		if rows.Text(i, rows.Index("name")) == name {
+			ids = append(ids, rows.Text(i, rows.Index("id")))
+		}
+	}
+	return ids
+}
+
 // pickDeletion checks SHOW DELETES for the name of a random deletion, and returns one of its deletions
 // with its ID. It returns nil if there is none.
 func (r *run) pickDeletion() (x *deletion, id string, last bool) {
@@ -88,15 +99,9 @@ func (r *run) pickDeletion() (x *deletion, id string, last bool) {
 		name = pick(r, listed).name
 	}
 	listed = slices.DeleteFunc(listed, func(x *deletion) bool { return x.name != name })
-	var ids []string
-	rows := programs.Query(r.T, r.Client, "SHOW d.DELETES")
-	for i := range rows.Data {
-		if rows.Text(i, rows.Index("name")) == name {
-			ids = append(ids, rows.Text(i, rows.Index("id")))
-		}
-	}
+	ids := r.deleteIDs(name)
 	if len(ids) != len(listed) {
-		r.T.Fatalf("SHOW DELETES has %v, want %d statements for %s", rows.Data, len(listed), name)
+		r.T.Fatalf("SHOW DELETES has %v, want %d statements for %s", ids, len(listed), name)
 	}
 	if len(listed) == 0 {
 		r.refuses("SHOW DELETES", "UNDELETE FROM d.%s", name)
