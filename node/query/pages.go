@@ -33,7 +33,7 @@ import (
 const maxPageDuration = time.Second
 
 // open returns a function that fetches pages for each vgroup with matching tables.
-func (s *selection) open(db meta.Database, t *plan.Table, r route.PageRequest, leaf *exec.Leaf) (fetches []exec.Fetch) {
+func (s *selection) open(db meta.Database, t *plan.Table, r route.PageRequest, leaf *exec.Leaf, missing missingColumns) (fetches []exec.Fetch) {
 	names := leaf.Names
 	if !t.Super {
 		names = []string{t.Name.Name}
@@ -48,7 +48,9 @@ func (s *selection) open(db meta.Database, t *plan.Table, r route.PageRequest, l
 	} else if leaf.Aggregation != nil && leaf.TagMatches == nil {
 		r.Slices = s.slicesFor(groups)
 	}
+	fragment := r.Fragment
 	for _, g := range groups {
+		r.Fragment = withNulls(fragment, missing[g])
 		for r.Slice = range r.Slices {
 			fetches = append(fetches, s.fetcher(db, g, r))
 		}

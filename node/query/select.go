@@ -55,7 +55,9 @@ type selection struct {
 	// localSchema allows planning with the schema in the local replica. It is cleared once the leader's
 	// schema is used.
 	localSchema bool
-	horizons    *horizons // of the current plan
+	// mixedSchemas allows the schemas of the vgroups to differ; see mixedschemas.go.
+	mixedSchemas bool
+	horizons     *horizons // of the current plan
 }
 
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT. It calls leave, which releases
@@ -132,6 +134,8 @@ func (s *selection) startWithRetries(ctx context.Context, tables []sql.TableName
 			s.localSchema = false
 		case altered && try < route.MaxAttempts-1 && loop.Pause(ctx, alterBackoff<<try) == nil:
 			try++
+		case altered && !s.mixedSchemas:
+			s.mixedSchemas = true
 		case altered:
 			return exec.ErrAltered
 		case !s.shouldReroute(ctx, view, err):
@@ -210,16 +214,23 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		}
 		s.running.pins.add(db.Groups)
 	}
+	var missing missingColumns
+	if s.mixedSchemas && t.Super {
+		if missing, err = s.uniteSchemas(ctx, db, t); err != nil {
+			return nil, 0, err
+		}
+	}
 	if len(t.Columns) == 0 {
 		return nil, 0, route.ErrBadResponse
 	}
 	t.Open = func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, star bool) []exec.Fetch {
 		r := s.pageRequest(fragment)
 		r.Groups = groups
-		if s.localSchema || star { // every vgroup must have exactly this schema
+		needsAllColumns := star && !s.mixedSchemas
+		if s.localSchema || needsAllColumns { // every vgroup must have exactly this schema
 			r.Schema = t.Fingerprint()
 		}
-		return s.open(db, t, r, leaf)
+		return s.open(db, t, r, leaf, missing)
 	}
 	return t, db.Options.TimeUnit(), nil
 }

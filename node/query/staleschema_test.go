@@ -318,6 +318,32 @@ func TestSelectWhileOneGroupIsBehind(t *testing.T) {
 	}
 }
 
+// A collector has extended a super table, but one group serves only reads, as with DEGRADE NEVER.
+func TestSelectWhileExtensionWaitsForOneGroup(t *testing.T) {
+	for ahead := range 2 {
+		l := newTestHost(t, nil)
+		l.mustRun(t, "CREATE TABLE st (ts TIMESTAMP, a INT) TAGS (x VARCHAR(1))")
+		now := time.Now().UnixMilli()
+		l.mustRun(t, fmt.Sprintf("INSERT INTO t USING st TAGS ('t') VALUES (%d, 1) w USING st TAGS ('w') VALUES (%[1]d, 2)", now))
+		groups := l.view.Databases[0].Groups
+		for i, change := range []meta.SQL{"ADD COLUMN b INT", "ADD TAG y NCHAR(16)", "MODIFY TAG x VARCHAR(9)"} {
+			d := command.Define{Text: "ALTER STABLE st " + change}
+			if err := applyOrder(t.Context(), l.engine, groups[ahead], 10+uint64(i), d); err != nil {
+				t.Fatal(err)
+			}
+		}
+		table := map[bool]string{true: "t", false: "w"}[route.ShardOf("t", groups) == groups[ahead]]
+		l.mustRun(t, fmt.Sprintf("INSERT INTO %s (ts, b) VALUES (%d, 7); ALTER TABLE %[1]s SET TAG y = 'new'", table, now))
+		r, err := newTestHost(t, l).run("SELECT * FROM st ORDER BY a") // forwards the fragments
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := lines(r); r.Rows != 2 || !strings.Contains(got, " 7 "+table+" new") {
+			t.Errorf("got %q, want both rows, with the new column and tag of %s", got, table)
+		}
+	}
+}
+
 // withCluster returns an engine with the configuration of e that runs on another cluster.
 func withCluster(e *Engine, c Cluster) *Engine {
 	config := e.config
