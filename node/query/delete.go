@@ -250,6 +250,9 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 			r.Grace = meta.Grace{Dropped: r.Time.Now.UnixMilli(), Until: fresh.Until}
 		}
 	}
+	if r.Grace != (meta.Grace{}) {
+		r.Grace.Dropped = superTableDeleteID(r.Grace.Dropped, req.Number)
+	}
 	return e.deletePlans.get(plan.DefinitionStep{Number: req.Number, Group: v.Group()}, req.Floor, func() (change op.Delete, err error) {
 		err = e.config.Attempts.Do(ctx, req.Job, 0, func(ctx context.Context) (err error) {
 			if e.cluster.View().Job(req.Job).Failures > 0 { // it may have killed a host that is not back yet

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -135,7 +134,6 @@ type Engine struct {
 
 	queries     *queryRegistry
 	deletePlans deletePlanCache
-	lastDelete  atomic.Int64 // the ID of the last DELETE
 }
 
 // New returns an Engine. It fills in the defaults of config.

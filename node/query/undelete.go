@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -33,21 +32,20 @@ import (
 // (vnode/undelete.go). No job is stored: after a failure, the user repeats the statement.
 
 // deleteGrace returns the grace period of a DELETE that starts now, or zero if it cannot be undone.
-// Its start is the ID of the DELETE, so it differs from the previous one.
+// Its start becomes the ID of the DELETE. Clocks can repeat a time, so Apply adjusts it for a single
+// table, and superTableDeleteID for a super table.
 func (e *Engine) deleteGrace() meta.Grace {
 	if e.config.DropGrace == 0 || !e.cluster.View().Level.Has(level.Second) {
 		return meta.Grace{}
 	}
-	g := e.Grace()
-	for {
-		last := e.lastDelete.Load()
-		if ahead := last - g.Dropped; ahead >= 0 && ahead < time.Minute.Milliseconds() { // further ahead, the clock was wrong
-			g.Dropped = last + 1
-		}
-		if e.lastDelete.CompareAndSwap(last, g.Dropped) {
-			return g
-		}
-	}
+	return e.Grace()
+}
+
+// superTableDeleteID replaces the milliseconds of a start time with the last digits of the statement's
+// definition number. All vgroups get the same ID, and any 1,000 consecutive definitions get different ones.
+func superTableDeleteID(startMillis int64, definition uint64) int64 {
+	const millisPerSecond = 1000
+	return startMillis - (startMillis-int64(definition))%millisPerSecond // never after the start
 }
 
 // methodDeletes is the RPC method that carries a deletesRequest and returns a deletesResponse, as JSON.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/status"
@@ -32,6 +33,22 @@ func TestUndelete(t *testing.T) {
 		DELETE FROM tank => 2
 		PURGE DELETE FROM tank => 0
 		UNDELETE FROM tank => 0x2603`)
+}
+
+// Two hosts may read the same time, and so may one host that restarts with a wrong clock.
+func TestDeletesAtTheSameTimeStayApart(t *testing.T) {
+	for table, rows := range map[string]int{"st": 4, "tank": 2} {
+		l := newSampleLeader(t)
+		l.view.Level = level.Second
+		now := hlc.At(time.Now())
+		l.engine.config.DropGrace = time.Hour
+		l.engine.config.GraceClock = func() (time.Duration, hlc.Timestamp) { return 0, now }
+		for range 2 {
+			l.engine = withCluster(l.engine, l)
+			l.mustRun(t, "DELETE FROM "+table)
+		}
+		l.script(t, fmt.Sprintf("UNDELETE FROM %s => 0\nUNDELETE FROM %[1]s => %d", table, rows))
+	}
 }
 
 func TestUndeleteSurvivesLostResponses(t *testing.T) {

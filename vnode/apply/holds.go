@@ -48,6 +48,10 @@ func (a *applier) holdRows(cmd op.Delete, tables []*catalog.Table) {
 	}
 	s := a.state.store
 	key := catalog.DeletionKey{Owner: a.state.objectNamed(cmd.Table), ID: hold.ID}
+	for !cmd.Stable && s.Records().Get(key.Bytes()) != nil { // another DELETE had the same time
+		key.ID++
+	}
+	hold.ID = key.ID
 	before, _ := catalog.FindDeletion(s.Records(), key) // a large DELETE takes several entries
 	a.putDeletion(catalog.Deletion{DeletionKey: key, Until: cmd.Grace.Until, HLCTime: a.version.HLCTime, Text: cmd.Text, Incomplete: before.Incomplete})
 	for _, t := range tables {

@@ -21,7 +21,7 @@ import (
 // DeletionKey identifies a DELETE within a vgroup.
 type DeletionKey struct {
 	Owner ObjectID // the table or super table that the statement named
-	ID    int64    // the time of the statement in Unix milliseconds; the same in all vgroups
+	ID    int64    // the time of the statement in Unix milliseconds, to within a second; the same in all vgroups
 }
 
 // Bytes returns the key of the Deletion's record.
