@@ -30,6 +30,8 @@ type site struct {
 	log   *testLog
 	clock *time.Time
 
+	firstLevel bool // it receives deliveries as release 0.1.0 does
+
 	conflicts []delta.Conflict // the conflicts passed to SaveConflicts
 	counted   int64            // the conflicts that deliveries have reported
 }
@@ -82,7 +84,7 @@ func (s *site) deliver(d delta.Delivery) (delta.DeliveryResult, error) {
 		s.conflicts = append(s.conflicts, rows...)
 		return nil
 	}
-	done, err := delta.Deliver(s.t.Context(), s, d, delta.DeliverOptions{Grace: grace, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
+	done, err := delta.Deliver(s.t.Context(), s, d, delta.DeliverOptions{Grace: grace, NarrowOnly: s.firstLevel, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
 		_, err := s.Write(ctx, op.Statement{Op: op.MergeStable{Definition: definition, Grace: grace}})
 		return err
 	}})
@@ -320,6 +322,7 @@ func TestDeliveryTakesEffectOnce(t *testing.T) {
 // valid in all later versions.
 func TestPipeGolden(t *testing.T) {
 	a, b, d := firstDelivery(t)
+	b.firstLevel = true
 	d.Payload = golden.CheckFormat(t, "parcel.golden", d.Payload)
 	before := len(b.log.entries)
 	if _, err := b.deliver(d); err != nil || a.text() != b.text() {

@@ -216,6 +216,20 @@ func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int6
 // HidesNewerRows reports whether t has rows that were written more than margin after its DROP.
 // That happens if the DROP came from another cluster and arrived late. It reads block indexes only.
 func (v *Vnode) HidesNewerRows(t *catalog.Trashed, margin time.Duration) (bool, error) {
+	limit := t.SharedAt + hlc.Timestamp(margin)
+	return v.hidesBlock(t, limit, func(*store.Block) bool { return true })
+}
+
+// HidesOlderRows reports whether a replicated DROP has hidden rows that were older than age, and are
+// within KEEP. It reads block indexes only.
+func (v *Vnode) HidesOlderRows(t *catalog.Trashed, age time.Duration) (bool, error) {
+	from := v.OldestWritable(0)
+	to := v.cfg.Precision.Of(t.SharedAt.Time().Add(-age))
+	return v.hidesBlock(t, 0, func(b *store.Block) bool { return max(b.First, from) < min(b.Last+1, to) })
+}
+
+// hidesBlock reports whether a replicated DROP has hidden a matching block that was written after limit.
+func (v *Vnode) hidesBlock(t *catalog.Trashed, limit hlc.Timestamp, matches func(*store.Block) bool) (bool, error) {
 	st, err := v.acquireState()
 	if err != nil {
 		return false, err
@@ -224,7 +238,6 @@ func (v *Vnode) HidesNewerRows(t *catalog.Trashed, margin time.Duration) (bool, 
 	if t.SharedAt == 0 { // the DROP is local to this cluster
 		return false, nil
 	}
-	limit := t.SharedAt + hlc.Timestamp(margin)
 	view, series := st.OpenWrittenAfter(t, limit)
 	defer view.Close()
 	view.SkipDamage()
@@ -233,8 +246,11 @@ func (v *Vnode) HidesNewerRows(t *catalog.Trashed, margin time.Duration) (bool, 
 	for _, of := range series {
 		r.Begin(of, store.AllTime)
 		for b, err := r.Next(); b != nil || err != nil; b, err = r.Next() {
-			if err != nil || b.HLCTime > limit {
-				return err == nil, err
+			if err != nil {
+				return false, err
+			}
+			if b.HLCTime > limit && matches(b) {
+				return true, nil
 			}
 		}
 	}

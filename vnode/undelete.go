@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -69,7 +70,7 @@ func (v *Vnode) Undelete(ctx context.Context, x apply.Deletion, at UndeleteProgr
 	var page []op.TableRows
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
 		next = at
-		page, toMerge, err = v.readDeleted(ctx, view, x, &next)
+		page, toMerge, err = v.readDeleted(ctx, view, x, nil, &next)
 		return err
 	})
 	if err != nil || len(page) == 0 {
@@ -83,8 +84,21 @@ func (v *Vnode) Undelete(ctx context.Context, x apply.Deletion, at UndeleteProgr
 	return next, toMerge, err
 }
 
-// readDeleted returns the page that starts at p, and advances p.
-func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.Deletion, p *UndeleteProgress) (out []op.TableRows, toMerge []TrashedRows, _ error) {
+// HidesValues reports whether Undelete would restore a value whose version matches. It works on any
+// replica, and may read all rows in the range of x.
+func (v *Vnode) HidesValues(ctx context.Context, x apply.Deletion, matches func(block.Version) bool) (found bool, err error) {
+	for p := (UndeleteProgress{}); !p.Done && !found && err == nil; {
+		err = v.WithView(ctx, func(ctx context.Context, view *apply.LiveView) error {
+			page, toMerge, err := v.readDeleted(ctx, view, x, matches, &p)
+			found = len(page)+len(toMerge) > 0
+			return err
+		})
+	}
+	return found, err
+}
+
+// readDeleted returns the page that starts at p, and advances p. See scan.DeletedPage for only.
+func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.Deletion, only func(block.Version) bool, p *UndeleteProgress) (out []op.TableRows, toMerge []TrashedRows, _ error) {
 	ids := view.HeldTables(x, p.Table, undeletePageTables)
 	tables, dropped, stored := view.OpenHeld(ids)
 	defer stored.Close()
@@ -95,7 +109,7 @@ func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.D
 	if current.Incomplete {
 		p.Gaps |= GapPurged
 	}
-	page := scan.DeletedPage{View: stored, Deletion: x.DeletionKey}
+	page := scan.DeletedPage{View: stored, Deletion: x.DeletionKey, Only: only}
 	var mergeBytes int64 // includes tags, unlike the page
 	for _, of := range ids {
 		if of != p.Table {

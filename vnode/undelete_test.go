@@ -185,3 +185,18 @@ func TestHeldRowsAreRepaired(t *testing.T) {
 		wantUndelete(p, p.a, 1, rows, 0)
 	})
 }
+
+// The source cannot restore a row that only the sink had.
+func TestUndeleteAtTheSink(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump(1, 1, 1))
+	a.must(exchange(a, b))
+	b.run(pump(2, 2, 2))
+	a.run(heldDelete(1, 0, 9))
+	wantUndelete(t, a.Vnode, 1, 1, 0)
+	wantOnBoth(t, a, b, "p 1 1 1")
+	flushAndCompact(t, b.Vnode)
+	b.restart()
+	wantUndelete(t, b.Vnode, b.Deletions("st")[0].ID, 1, 0)
+	wantOnBoth(t, a, b, "p 1 1 1, p 2 2 2")
+}

@@ -103,7 +103,7 @@ func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 		return nil // only numbers, which this process has encoded
 	case op.KindDeliver:
 		v.measureDelivery(d)
-	case op.KindMergeTables:
+	case op.KindMergeTables, op.KindMergeUndoable:
 		catalog.DecodeGrace(d)
 		v.decodePipeBatch(d)
 		return d.Err()

@@ -103,9 +103,10 @@ func (c *RowCounts) Add(o RowCounts) {
 // DeliverOptions connects Deliver to the cluster of the receiving vgroup.
 type DeliverOptions struct {
 	Piped bool                    // the database has an outgoing pipe
-	Grace catalog.Grace           // how long the tables that the delivery drops stay in the trash
+	Grace catalog.Grace           // how long the DROPs and DELETEs of the delivery can be undone
 	Owns  func(table string) bool // reports whether the name hashes to this vgroup
 	// NarrowOnly refuses wide schemas and TTLs, which a host below level.Second cannot decode.
+	// It also makes DELETEs final.
 	NarrowOnly bool
 	// Define returns once all vgroups of the database have applied an op.MergeStable.
 	// It returns fault.ErrTableExists if a table has the name.
@@ -324,7 +325,11 @@ func (in *deliveryState) proposeRound(ctx context.Context, round *mergeRound) er
 	}
 	defer release()
 	round.audited.report(in.Audit)
-	return in.propose(ctx, op.KindMergeTables, round.tables.Encode(catalog.AppendGrace(nil, in.Grace)))
+	kind := op.KindMergeUndoable
+	if in.NarrowOnly || in.Grace == (catalog.Grace{}) {
+		kind = op.KindMergeTables
+	}
+	return in.propose(ctx, kind, round.tables.Encode(catalog.AppendGrace(nil, in.Grace)))
 }
 
 // plan returns the next merge step for a table. It fails if the table must be created and the disk

@@ -110,7 +110,7 @@ func (x *extraction) add(e consensus.Entry) error {
 			x.addInsert(&statement, block.Version{HLCTime: header.First + hlc.Timestamp(i), Origin: header.Origin}, next)
 		case op.KindDeliver:
 			x.forward(&statement)
-		case op.KindMergeTables:
+		case op.KindMergeTables, op.KindMergeUndoable:
 			catalog.DecodeGrace(&statement)
 			for _, t := range op.DecodePipeBatch(&statement).Tables {
 				x.addTableState(t.Name)

@@ -12,7 +12,7 @@ import (
 
 // A deletion is one DELETE statement.
 type deletion struct {
-	cluster  *cluster // the only one that can undo it
+	cluster  *cluster // the one that ran it
 	name     string
 	owner    *table // nil for the super table
 	from, to int64
@@ -34,7 +34,7 @@ func (r *run) newDeletion(name string, owner *table, from, to int64) *deletion {
 	return x
 }
 
-// save records the rows of t that x is about to remove. For the other cluster, x is final at once.
+// save records the rows of t that x is about to remove.
 func (x *deletion) save(t *table) {
 	if x.from > x.to {
 		return
@@ -45,14 +45,13 @@ func (x *deletion) save(t *table) {
 		t.deleted = map[*deletion]*deletedRows{}
 	}
 	t.deleted[x] = saved
-	x.discardEarlier(t, func(c *cluster) bool { return c != x.cluster })
 }
 
-// discardEarlier removes the range of x from the earlier deletions of t in some clusters.
-func (x *deletion) discardEarlier(t *table, in func(*cluster) bool) {
+// discardEarlier removes the range of x from the earlier deletions of t in its cluster.
+func (x *deletion) discardEarlier(t *table) {
 	for y, saved := range t.deleted {
 		overlaps := y.from <= x.to && x.from <= y.to
-		if overlaps && in(y.cluster) && saved.order < t.deleted[x].order {
+		if overlaps && y.cluster == x.cluster && saved.order < t.deleted[x].order {
 			saved.purged = true
 			maps.DeleteFunc(saved.rows, func(ts int64, _ row) bool { return x.from <= ts && ts <= x.to })
 		}
@@ -81,7 +80,7 @@ func (t *table) liveAndDeletedRows() []row {
 func (r *run) deleteIDs(name string) (ids []string) {
 	rows := programs.Query(r.T, r.Client, "SHOW d.DELETES")
 	for i := range rows.Data {
-		if rows.Text(i, rows.Index("name")) == name {
+		if rows.Text(i, rows.Index("name")) == name && rows.Text(i, rows.Index("sql")) != deliveredDelete {
 			ids = append(ids, rows.Text(i, rows.Index("id")))
 		}
 	}
@@ -100,15 +99,18 @@ func (r *run) pickDeletion() (x *deletion, id string, last bool) {
 	}
 	listed = slices.DeleteFunc(listed, func(x *deletion) bool { return x.name != name })
 	ids := r.deleteIDs(name)
+	delivered := r.lastDeleteIsDelivered(name)
 	if len(ids) != len(listed) {
 		r.T.Fatalf("SHOW DELETES has %v, want %d statements for %s", ids, len(listed), name)
 	}
 	if len(listed) == 0 {
-		r.refuses("SHOW DELETES", "UNDELETE FROM d.%s", name)
+		if !delivered {
+			r.refuses("SHOW DELETES", "UNDELETE FROM d.%s", name)
+		}
 		return nil, "", false
 	}
 	i := r.IntN(len(listed))
-	return listed[i], ids[i], i == len(listed)-1
+	return listed[i], ids[i], i == len(listed)-1 && !delivered
 }
 
 func (r *run) undelete() {
@@ -188,7 +190,7 @@ func (r *run) purgeDelete() {
 	r.refuses("SHOW DELETES", "UNDELETE FROM d.%s ID %s", x.name, id)
 	for _, t := range slices.AppendSeq(slices.Collect(maps.Values(r.db.tables)), maps.Values(r.db.trash)) {
 		if t.deleted[x] != nil {
-			x.discardEarlier(t, func(c *cluster) bool { return c == x.cluster })
+			x.discardEarlier(t)
 		}
 	}
 	r.removeDeletion(x)
@@ -196,4 +198,17 @@ func (r *run) purgeDelete() {
 
 func (r *run) removeDeletion(x *deletion) {
 	r.deletions = slices.DeleteFunc(r.deletions, func(y *deletion) bool { return y == x })
+}
+
+// deliveredDelete marks the lines of SHOW DELETES that came through a pipe. The model does not undo them.
+const deliveredDelete = "(from another cluster)"
+
+func (r *run) lastDeleteIsDelivered(name string) (delivered bool) {
+	rows := programs.Query(r.T, r.Client, "SHOW d.DELETES")
+	for i := range rows.Data {
+		if rows.Text(i, rows.Index("name")) == name {
+			delivered = rows.Text(i, rows.Index("sql")) == deliveredDelete
+		}
+	}
+	return delivered
 }

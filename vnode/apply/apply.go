@@ -242,8 +242,8 @@ func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 		return a.applySetPipes(&d)
 	case kind == op.KindPin:
 		return a.applyPin(&d)
-	case kind == op.KindMergeTables:
-		return a.mergeTables(&d)
+	case kind == op.KindMergeTables, kind == op.KindMergeUndoable:
+		return a.mergeTables(&d, kind == op.KindMergeUndoable)
 	case kind == op.KindNewSeries:
 		return a.newSeries(&d)
 	case kind == op.KindDeliver:

@@ -1,9 +1,11 @@
 package apply
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -72,6 +74,57 @@ func (a *applier) holdRows(cmd op.Delete, tables []*catalog.Table) {
 	}
 }
 
+// maxDeliveredHolds bounds the work of Apply for one table of a delivery. Older tombstones are final.
+const maxDeliveredHolds = 64
+
+// holdDelivered is holdRows for the range tombstones of another cluster. They do not identify their
+// statement, and its version differs between vgroups. The tombstones of one second in a plain table or
+// super table therefore form one Deletion, which has the same ID in all vgroups.
+func (a *applier) holdDelivered(t *catalog.Table, tombstones catalog.RangeTombstones, grace catalog.Grace) {
+	if len(tombstones) == 0 {
+		return
+	}
+	s := a.state.store
+	if len(tombstones)+len(catalog.RangeTombstonesOf(s.Records(), store.Series(t.ID))) > maxFinalTombstones {
+		a.addFinal(t, tombstones)
+		return
+	}
+	held, final := newestTombstones(tombstones, maxDeliveredHolds)
+	holds := make([]catalog.Hold, len(held))
+	for i, e := range held {
+		second := e.UpTo.HLCTime.Time().Truncate(time.Second)
+		holds[i] = catalog.Hold{ID: second.UnixMilli(), Super: t.Stable != nil, Range: e.Range, UpTo: e.UpTo}
+		key := holds[i].Deletion(t)
+		before, _ := catalog.FindDeletion(s.Records(), key)
+		a.putDeletion(catalog.Deletion{
+			DeletionKey: key, Until: grace.Until, HLCTime: a.version.HLCTime,
+			Text: cmp.Or(before.Text, "(from another cluster)"), Incomplete: before.Incomplete, Delivered: true,
+		})
+	}
+	for _, series := range catalog.AppendSeries(nil, s.Records(), t.ID) {
+		h := catalog.HoldsOf(s.Records(), series)
+		for _, hold := range holds {
+			at := len(h.Held)
+			for at > 0 && h.Held[at-1].UpTo.NewerThan(hold.UpTo) {
+				at--
+			}
+			h.Held = slices.Insert(h.Held, at, hold)
+		}
+		h.Final = a.unionOfTombstones(h.Final, final)
+		a.putHolds(series, h)
+	}
+	a.limitHolds(t)
+}
+
+// newestTombstones returns the n newest elements of list, and the others in their original order.
+func newestTombstones(list catalog.RangeTombstones, n int) (newest []catalog.RangeTombstone, others catalog.RangeTombstones) {
+	list = slices.Clone(list)
+	slices.SortStableFunc(list, func(x, y catalog.RangeTombstone) int { return cmp.Compare(x.UpTo.HLCTime, y.UpTo.HLCTime) })
+	others = list[:max(0, len(list)-n)]
+	slices.SortFunc(others, func(x, y catalog.RangeTombstone) int { return cmp.Compare(x.From, y.From) })
+	return list[len(others):], others
+}
+
 // addFinal records range tombstones of t that cannot be undone here.
 func (a *applier) addFinal(t *catalog.Table, more catalog.RangeTombstones) {
 	s := a.state.store
@@ -93,8 +146,12 @@ func (a *applier) limitHolds(t *catalog.Table) {
 	if len(h.Final) > maxFinalTombstones {
 		excess = len(h.Held)
 	}
+	released := map[catalog.DeletionKey]bool{}
 	for _, hold := range h.Held[:excess] {
-		a.release(t, hold.Deletion(t))
+		if key := hold.Deletion(t); !released[key] {
+			a.release(t, key)
+			released[key] = true
+		}
 	}
 }
 

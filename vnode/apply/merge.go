@@ -34,7 +34,7 @@ import (
 // mergeTables merges the table definitions of a delivery. It must be alone in its
 // log entry, because the tables that it creates use the object ids after its own.
 // It stops after MaxMergeBytes of work; the leader proposes the rest again.
-func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
+func (a *applier) mergeTables(d *unpack.Reader, undoable bool) (Outcome, error) {
 	grace, batch := catalog.DecodeGrace(d), op.DecodePipeBatch(d)
 	if err := d.End(); err != nil {
 		return Outcome{}, err
@@ -44,7 +44,7 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 	a.applied.HLCTime = max(a.applied.HLCTime, batch.Newest())
 	for i, work := 0, 0; i < len(batch.Tables) && work < MaxMergeBytes; i++ {
 		if batch.Tables[i].Described { // otherwise the batch only names the table
-			work += a.mergeTable(&batch.Tables[i], grace)
+			work += a.mergeTable(&batch.Tables[i], grace, undoable)
 		}
 	}
 	return Outcome{}, nil
@@ -53,7 +53,7 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 // mergeTable runs each merge step at most once, in order. It stops if the remote table is
 // incompatible with the local catalog. The leader detects that, and any remaining work, when it plans
 // again. mergeTable returns the work of the largest step, which counts towards MaxMergeBytes.
-func (a *applier) mergeTable(remote *op.TableState, grace catalog.Grace) (work int) {
+func (a *applier) mergeTable(remote *op.TableState, grace catalog.Grace, undoable bool) (work int) {
 	for done := StepNone; done < StepMerge; {
 		plan, err := a.state.planTableLocked(remote, a.applied)
 		work = max(work, plan.Work)
@@ -67,6 +67,12 @@ func (a *applier) mergeTable(remote *op.TableState, grace catalog.Grace) (work i
 		case StepCreate:
 			a.createRemoteTable(remote)
 		default:
+			isNew := plan.local.ID == a.pos // it has no rows to hold
+			if undoable && !isNew {
+				a.holdDelivered(plan.local, plan.Tombstones, grace)
+			} else if plan.Tombstones != nil {
+				a.addFinal(plan.local, plan.Tombstones)
+			}
 			a.applyMerge(remote, plan)
 		}
 	}
@@ -139,7 +145,6 @@ func (a *applier) applyMerge(remote *op.TableState, plan TablePlan) {
 		a.putTable(t)
 	}
 	if plan.Tombstones != nil {
-		a.addFinal(t, plan.Tombstones)
 		a.addRangeTombstones(t, plan.Tombstones, true)
 	}
 	if plan.Resync {

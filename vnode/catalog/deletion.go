@@ -40,6 +40,7 @@ type Deletion struct {
 	Text       string        // the start of the statement
 	Undone     bool          // UNDELETE has restored all its rows
 	Incomplete bool          // some of its holds were released
+	Delivered  bool          `json:",omitzero"` // it came through a pipe; ID is rounded down to a second
 }
 
 const deletionVersion = 1
@@ -52,7 +53,11 @@ func (x Deletion) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(x.HLCTime))
 	dst = unpack.AppendPrefixed(dst, x.Text)
 	dst = unpack.AppendBool(dst, x.Undone)
-	return unpack.AppendBool(dst, x.Incomplete)
+	dst = unpack.AppendBool(dst, x.Incomplete)
+	if x.Delivered {
+		dst = append(dst, 1)
+	}
+	return dst
 }
 
 // ParseDeletion decodes the output of Deletion.Append.
@@ -66,6 +71,7 @@ func ParseDeletion(record []byte) (x Deletion, _ error) {
 	x.Text = d.PrefixedText()
 	x.Undone = d.Byte() != 0
 	x.Incomplete = d.Byte() != 0
+	x.Delivered = len(d.Rest()) > 0 && d.Byte() != 0
 	return x, d.End()
 }
 

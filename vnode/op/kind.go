@@ -55,6 +55,7 @@ const (
 	KindMarkTables      Kind = 40 // select the candidates for KindExpireTables; requires level.Second
 	KindExpireTables    Kind = 41 // remove the candidates that were not written since; requires level.Second
 	KindAdoptHolds      Kind = 47 // split: ShippedHolds; requires level.Second
+	KindMergeUndoable   Kind = 49 // KindMergeTables that keeps deleted rows for UNDELETE; requires level.Second
 )
 
 // Kind implements Op.
@@ -113,7 +114,7 @@ func (ExtendStables) Kind() Kind { return KindExtendStables }
 func (k Kind) Barrier() bool {
 	return k == KindTrash || k == KindUndrop || k == KindPurge || k == KindSeal || k == KindAdoptTables || k == KindExtendStables ||
 		k == KindDated || k == KindSetPipes || k == KindPin || k == KindMergeTables || k == KindNewSeries || k == KindDigest ||
-		k == KindAdoptHolds
+		k == KindAdoptHolds || k == KindMergeUndoable
 }
 
 // IsBarrier reports whether an encoded statement is a barrier.

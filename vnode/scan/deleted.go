@@ -29,7 +29,8 @@ const (
 type DeletedPage struct {
 	View     *store.View
 	Deletion catalog.DeletionKey
-	Lost     bool // output: some rows of the tables that were read may have been discarded
+	Only     func(block.Version) bool // if set, selects the values by version
+	Lost     bool                     // output: some rows of the tables that were read may have been discarded
 
 	bytes, values int
 }
@@ -77,8 +78,9 @@ func (p *DeletedPage) Read(ctx context.Context, t *catalog.Table, from int64) (r
 // add appends the values of a row that are not newer than upTo.
 func (p *DeletedPage) add(dst *sql.Rows, c *Cursor, row int, upTo block.Version) {
 	at := dst.Len()
-	if c.Version(row).NewerThan(upTo) {
-		appendAbsentCells(dst, c.Values, row, func(j int) bool { return !c.Versions.Cell(j, row).NewerThan(upTo) })
+	selects := func(v block.Version) bool { return !v.NewerThan(upTo) && (p.Only == nil || p.Only(v)) }
+	if !selects(c.Version(row)) {
+		appendAbsentCells(dst, c.Values, row, func(j int) bool { return selects(c.Versions.Cell(j, row)) })
 	} else {
 		dst.Append(c.Values, row, row+1)
 	}
