@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -51,18 +52,41 @@ type handshake struct {
 	Cluster    id.Cluster
 	At         time.Time
 	Database   string
+
+	keepMinutes int64 // KEEP at the source
 }
 
 // RecordHandshake records a handshake from an authorized stream of another cluster.
 func (s *Streams) RecordHandshake(h replication.HandshakeRequest) {
 	h.Stream.Sink = s.host.Origin()
-	hs := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
+	hs := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName), h.Options.KeepMinutes}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.mu.handshakes) >= maxHandshakes {
 		clear(s.mu.handshakes)
 	}
 	s.mu.handshakes[h.Stream] = hs
+}
+
+// SourceKeep returns the KEEP of the cluster that feeds db, if that is shorter than the KEEP of db. It
+// returns zero otherwise, or if this host has had no handshake. Of several sources, the shortest counts.
+func (s *Streams) SourceKeep(db meta.Database) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	latest := map[id.Cluster]handshake{}
+	for _, hs := range s.mu.handshakes {
+		if hs.Database == db.Name && hs.At.After(latest[hs.Cluster].At) {
+			latest[hs.Cluster] = hs
+		}
+	}
+	shortest := db.Options.KeepMinutes
+	for _, hs := range latest {
+		shortest = min(shortest, hs.keepMinutes)
+	}
+	if shortest == db.Options.KeepMinutes {
+		return 0
+	}
+	return time.Duration(shortest) * time.Minute
 }
 
 // incomingCheckpoints lists the streams that have delivered to v. origin is this cluster's current ID

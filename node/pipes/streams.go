@@ -184,8 +184,8 @@ func (s *Streams) runAttempts(ctx context.Context, view *meta.View, p meta.Pipe,
 
 // jobKeyOf returns the key of the stream of p at vgroup v.
 func (s *Streams) jobKeyOf(view *meta.View, database string, v *vnode.Vnode, p meta.Pipe) jobKey {
-	db, _ := view.Database(database) // after inheriting a restore mark, a stream must repeat its handshake before it delivers
-	settings := fmt.Sprint(database, p.Sink, p.OwnOnly, p.Merge, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID, view.Job(p.Job).Crashes)
+	db, _ := view.Database(database) // with a new restore mark or KEEP, a stream must repeat its handshake before it delivers
+	settings := fmt.Sprint(database, p.Sink, p.OwnOnly, p.Merge, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID, db.Options.KeepMinutes, view.Job(p.Job).Crashes)
 	return jobKey{Key{p.Number, v.Group()}, v, v.LeaderTerm(), s.host.Origin(), settings}
 }
 

@@ -47,3 +47,46 @@ func TestLateDropAlarm(t *testing.T) {
 		b.show(t, "SHOW d.DROPPED TABLES").want(t, 2, "name=m0|m2")
 	})
 }
+
+// TestUnseenRowsAlarm removes rows that only the sink has, undoes that at the source, and follows the
+// alarm's advice at the sink.
+func TestUnseenRowsAlarm(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	a.write(t, "d", 0, 8)
+	a.run(t, "CREATE DATABASE e VGROUPS 1", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "INSERT INTO e.t VALUES (NOW - 100d, 1)")
+	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	settle(t, a, b)
+
+	const code = "code=DROP_HID_NEWER_ROWS"
+	advice := func(db, verb string) string {
+		alarm := b.awaitRows(t, "SHOW ALARMS", code, "object=database "+db)
+		return regexp.MustCompile(verb + ` \S+ \S+ ID \d+`).FindString(alarm.cell("action"))
+	}
+	// This DELETE must not raise the alarm, because both clusters have the row.
+	b.run(t, "CREATE TABLE d.seen (ts TIMESTAMP, v INT)", "INSERT INTO d.seen VALUES (NOW, 1)")
+	settle(t, a, b)
+	a.run(t, "DELETE FROM d.seen")
+	b.awaitRows(t, "SHOW d.DELETES", "name=seen")
+
+	a.run(t, "ALTER DATABASE e KEEP 50d", "DROP TABLE e.t", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "UNDROP TABLE e.t")
+	settle(t, a, b)
+	undrop, purge := advice("e", "UNDROP"), advice("e", "PURGE")
+	b.show(t, "SHOW ALARMS").want(t, 0, code, "object=database d")
+	b.run(t, "PURGE DELETE FROM d.seen")
+
+	b.stopPipe(t)
+	b.run(t, "INSERT INTO d.m1 VALUES (NOW, 1)", undrop, purge)
+	b.show(t, "SELECT v FROM e.t").want(t, 1, "v=1")
+	cleared := func(l listing) bool { return len(l.where(code)) == 0 }
+	b.await(t, "SHOW ALARMS", "no hidden rows", cleared)
+
+	a.run(t, "DELETE FROM d.meters", "UNDELETE FROM d.meters")
+	undelete := advice("d", "UNDELETE")
+	b.run(t, "START PIPE p")
+	converge(t, a, b, "d", 8)
+	b.run(t, undelete)
+	converge(t, a, b, "d", 9)
+	b.await(t, "SHOW ALARMS", "no hidden rows", cleared)
+}
