@@ -80,7 +80,7 @@ func TestRestoreRefusesAnotherSuperTable(t *testing.T) {
 	run("DROP TABLE d.plain, d.child", "CREATE STABLE d.guest (ts TIMESTAMP, v INT) TAGS (k INT)",
 		"CREATE TABLE d.plain USING d.guest TAGS (1) d.child USING d.guest TAGS (2)")
 	for _, table := range []string{"plain", "child"} {
-		checkTnodeFails(t, "already exists", "restore", "-h", h.HTTP, "--merge", "--table", table, saved)
+		checkTnodeFails(t, "has that name", "restore", "-h", h.HTTP, "--merge", "--table", table, saved)
 	}
 	if rows := query(t, root, "SELECT * FROM d.guest").Data; len(rows) > 0 {
 		t.Errorf("d.guest has %v", rows)

@@ -204,7 +204,7 @@ func TestAdviceAfterFailedOverwrite(t *testing.T) {
 	query(t, c, "INSERT INTO d.t VALUES (NOW, 1, 2)")
 	dir := filepath.Join(t.TempDir(), "backup")
 	mustRunTnode(t, "backup", "-h", a.HTTP, dir)
-	query(t, c, "ALTER TABLE d.t DROP COLUMN w")
+	query(t, c, "ALTER DATABASE d READONLY 1")
 	checkTnodeFails(t, "run it again with --overwrite", "restore", "-h", a.HTTP, "--overwrite", dir)
 	checkTnodeFails(t, "run it again with --merge", "restore", "-h", a.HTTP, "--merge", dir)
 }

@@ -103,9 +103,22 @@ func TestWriteWithGrantInTrash(t *testing.T) {
 	checkStatus := func(user string, want int) {
 		t.Helper()
 		login := "u=" + user + "&p=password-1"
-		checkPost(t, h, "/write?db=d&"+login, "m v=1", want, "")
-		checkPost(t, h, "/api/v2/write?bucket=d&"+login, "m v=1", want, "")
-		checkPost(t, h, "/prometheus/v1/remote_write/d?"+login, remoteSeries(linesTime, 0, "a", "1"), want, "")
+		for path, body := range map[string]string{
+			"/write?db=d&":                   "m v=1",
+			"/api/v2/write?bucket=d&":        "m v=1",
+			"/prometheus/v1/remote_write/d?": remoteSeries(linesTime, 0, "a", "1"),
+		} {
+			await(t, "the host has confirmed its accounts", func() bool {
+				status, answer, err := httpRequest(h, http.MethodPost, path+login, "", "", body)
+				if strings.Contains(answer, "may be out of date") {
+					return false
+				}
+				if status != want {
+					t.Errorf("%s as %s: got %d %s, %v; want %d", path, user, status, answer, err, want)
+				}
+				return true
+			})
+		}
 	}
 	query(t, c, "CREATE DATABASE d VGROUPS 1")
 	for user, right := range map[string]string{"feeder": "INSERT", "writer": "WRITE", "reader": "READ"} {
