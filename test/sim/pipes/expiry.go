@@ -81,3 +81,14 @@ func (m *model) withoutExpired(c, other contents) contents {
 	maps.DeleteFunc(c.values, func(at place, _ int) bool { return at.time == tagTime && slices.Contains(gone, at.table) })
 	return c
 }
+
+// mayConflict reports whether a lasting conflict about a name is legitimate. A single writer causes one
+// only by reusing the name of an expired series for another kind of table, because expiry is local.
+func (m *model) mayConflict(name string) bool {
+	for t := range m.expired {
+		if t.name == name {
+			return true
+		}
+	}
+	return m.writer == nil
+}

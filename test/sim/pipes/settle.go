@@ -67,7 +67,7 @@ func (w *world) quiesce() {
 			w.failf("rest", "the streams do not become quiescent; %v reports %+v", p, status)
 		case status.Failure.Cause == replication.ClockAhead:
 			w.now += 5 * time.Minute
-		case status.Failure.Table != "" && n%3 == 2 && w.model.writer == nil: // one writer causes no lasting conflict
+		case status.Failure.Table != "" && n%3 == 2 && w.model.mayConflict(status.Failure.Table):
 			p.followAdvice(status.Failure, n+len(p.sink.groups))
 		}
 	}
