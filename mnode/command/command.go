@@ -93,7 +93,7 @@ func appendBounded[T any](list []T, x T, limit int, owner func(T) string) []T {
 	return append(list, x)
 }
 
-// evictionIndex selects the element of a full list that makes room for an account: the oldest, or the
+// evictionIndex selects the element of a full list to evict for an account: the oldest, or the
 // account's own oldest if it holds half of the list. The account "" has no such limit.
 func evictionIndex[T any](list []T, account string, owner func(T) string) int {
 	held, oldest := 0, 0

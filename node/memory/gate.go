@@ -13,7 +13,7 @@ import (
 // Budget, it never aborts work.
 //
 // An account holds no more than it leaves free: half of the capacity if it is alone, and a second
-// account half of the rest. An account that holds nothing needs only room for its work, and goes before
+// account half of the rest. An account that holds nothing needs only enough free capacity, and goes before
 // the others. The work of one account is admitted in order of arrival.
 //
 // The number of client connections bounds the queues. A Gate is safe for concurrent use.

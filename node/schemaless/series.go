@@ -112,7 +112,7 @@ type seriesCache struct {
 const minCacheBytes = 16 << 20
 
 // limit follows the size of the catalog, so that expired series do not accumulate. A table is usually
-// about three times as large as its entry, which leaves room for the tables of other hosts.
+// about three times as large as its entry, which also covers the tables of other hosts.
 func (c *seriesCache) limit() int64 { return min(c.maxBytes, max(minCacheBytes, c.catalogBytes())) }
 
 // get returns the series of a key, or nil.

@@ -14,7 +14,7 @@ import (
 // Queries do not read them: a range tombstone is never taken back.
 //
 // A Deletion describes one DELETE, and belongs to the table or super table that the statement named.
-// Each affected series has a Holds record, which tells compaction what it may discard meanwhile.
+// Each affected series has a Holds record, which defines what compaction may discard meanwhile.
 //
 // Invariant: every Hold has a Deletion, whose purge releases it.
 

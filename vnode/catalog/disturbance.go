@@ -1,6 +1,6 @@
 package catalog
 
-// This file lets a query of many pages tell expiry from the changes that could falsify its result.
+// This file lets a query of many pages distinguish expiry from the changes that could falsify its result.
 //
 // A super table is disturbed when it or a child enters or leaves the trash, or when the name of a tag
 // gets another value for a child. New children, new tags, changes of columns and expiry do not disturb it.
