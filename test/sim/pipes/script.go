@@ -167,6 +167,7 @@ func (c *cluster) injectFault(s step) bool {
 		c.backUp()
 	case "rollback", "recover": // to the backup
 		c.rollBack(s[0] == "recover")
+		c.w.expireRows() // the copy may predate "age", and its DELETEs would then cover the old slots
 	case "harm": // STATEMENT: an accidental removal in a cluster without outgoing pipes; settle resyncs it
 		if len(c.pipes) == 0 && c != c.w.model.writer {
 			c.needsResync = c.statement(s[2:])
