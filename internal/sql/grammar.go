@@ -109,7 +109,7 @@ var Grammar = []Topic{{
 		"SELECT tbname, LAST(flow) FROM pumps GROUP BY tbname",
 		"SELECT TAGS tbname, site FROM pumps",
 		"SELECT MAX(mean) FROM (SELECT AVG(flow) AS mean FROM pumps GROUP BY site)",
-		"SELECT _wstart, MAX(mean) FROM (SELECT AVG(flow) AS mean FROM pumps INTERVAL(1m)) INTERVAL(1h)",
+		"SELECT MAX(f) FROM (SELECT AVG(flow) f FROM p1 INTERVAL(1m)) INTERVAL(1h)",
 	},
 	Unsupported: []string{"SELECT * FROM p1 WHERE flow > (SELECT AVG(flow) FROM p1)"},
 }, {
