@@ -317,6 +317,12 @@ func creation(cl *cluster) {
 		cl.createVgroup(id.Group(n + 2))
 	}
 	cl.heal()
+	// A power cut may have undone a Form. A real host repeats it whenever it compares its replicas with the metadata.
+	for _, g := range cl.groups {
+		for _, h := range cl.hosts {
+			h.post(core.Form{Group: g.id})
+		}
+	}
 	cl.wantService(2 * sec)
 	cl.wantArbitratorIdle(6 * sec)
 }
