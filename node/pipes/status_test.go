@@ -97,10 +97,10 @@ func twoReports() []report {
 	master.Term, master.Latest = 3, 940
 	return []report{{
 		Streams: []streamReport{master}, Pipes: map[uint64]pipeReport{1: {Totals: Totals{Tasks: 1, Seconds: 1}}},
-		Incoming: []incomingCheckpoint{{from, "d", 9, noon}}, Handshakes: []handshake{{from, "ba", "b2:6030", 8, noon, "d"}},
+		Incoming: []incomingCheckpoint{{from, "d", 9, noon}}, Handshakes: []handshake{{from, "ba", "b2:6030", 8, noon, "d", 0}},
 	}, {
 		Streams: []streamReport{deposed}, Pipes: map[uint64]pipeReport{1: {Totals: Totals{Tasks: 3, Seconds: 1}}},
-		Incoming: []incomingCheckpoint{{from, "d", 7, noon}}, Handshakes: []handshake{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour), "d"}},
+		Incoming: []incomingCheckpoint{{from, "d", 7, noon}}, Handshakes: []handshake{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour), "d", 0}},
 	}}
 }
 
