@@ -96,7 +96,8 @@ func (w *removalWatch) observePipes(v *vnode.Vnode, database string, pipes []met
 			shipped = at
 		}
 	}
-	if now.Sub(shipped) < backlogMargin {
+	isFirst := w.currentAt.IsZero() // a new pipe has not confirmed anything yet
+	if isFirst || now.Sub(shipped) < backlogMargin {
 		w.currentAt = now
 	}
 	// The pin of an idle vgroup is old too, until its next write is confirmed.
