@@ -44,7 +44,7 @@ test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases
 	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
-	$(GO) test -vet=off -timeout 30m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
+	$(GO) test -vet=off -timeout 30m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/requirements ./test/model $(SLOWEST) ./...
 
 # The dot hides the installed files from the go command and from test/lint.
 clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // TestElectedTenThousandTimes elects a host repeatedly without a commit, so that its log ends with

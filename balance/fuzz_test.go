@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // randomCluster returns a cluster whose hosts and groups are numbered from 1. Group 1 is the

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 func TestSnapshotTransfer(t *testing.T) {

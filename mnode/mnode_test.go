@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
 )
 
 func TestUnknownCommandsStopTheReplica(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
 )
 
 // transferSnapshot sends a snapshot of from to the replica to, labeled with the given index. It

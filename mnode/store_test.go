@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/test/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
 )
 
 // On a full disk, a checkpoint keeps the old file and returns consensus.ErrDiskFull, which does not

@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/status"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // The status shows every consequence of the second host being offline.

@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/host"
-	"github.com/tarbitrator/tarbitrator/test/docs"
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 )
 
 // writeAlertScript creates an alertCommand that runs the given shell lines. The returned function

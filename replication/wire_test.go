@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )

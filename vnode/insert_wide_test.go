@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 

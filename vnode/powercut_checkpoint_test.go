@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/test/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
 )
 
 // checkpointDir is the environment variable that makes TestPowerCutAtCheckpoint run as the child

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/test/powercut"
-	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"

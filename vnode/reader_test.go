@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )

@@ -14,8 +14,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/test/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 )

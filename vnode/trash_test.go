@@ -9,8 +9,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"

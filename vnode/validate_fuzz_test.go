@@ -7,7 +7,7 @@ import (
 	"math"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"

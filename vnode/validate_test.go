@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"

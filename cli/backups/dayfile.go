@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 

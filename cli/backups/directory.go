@@ -11,7 +11,7 @@ import (
 	"regexp"
 	"syscall"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"

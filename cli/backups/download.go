@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 )
 
 // This file downloads one vgroup, and reuses the days that are already on disk. For example, Monday

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 )
 
 // This file reads one vgroup from a backup directory, and recovers as much as possible if files are

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 )
 
 // This file implements tnode backup. It downloads one vgroup at a time and writes the manifest

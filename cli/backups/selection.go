@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 

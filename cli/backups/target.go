@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 )
 
 // This file implements tnode restore --users, which restores the accounts in the manifest of a

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/tty"
+	"github.com/tarbitrator/tarbitrator/test/support/tty"
 )
 
 // openTerminal opens a pseudo-terminal. screen records everything that is written to user.

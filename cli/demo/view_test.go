@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // recoveredView returns the view after the master was killed and restarted.

@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
-	"github.com/tarbitrator/tarbitrator/test/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
 // TestFaults reproduces each fault and checks the level and text of the finding.

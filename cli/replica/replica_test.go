@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// Tests that need running clusters are in test/seeds. This file covers states that are hard to
+// Tests that need running clusters are in test/requirements. This file covers states that are hard to
 // produce on demand in a real cluster.
 
 func TestCompareContents(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 func TestPipesOnTheScreen(t *testing.T) {

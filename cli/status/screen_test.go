@@ -15,7 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 var at = time.Date(2026, 5, 1, 14, 2, 11, 0, time.UTC)

@@ -8,8 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
-	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/test/manual"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/manual"
 )
 
 const packaging = "../../../packaging/tarbitrator/"

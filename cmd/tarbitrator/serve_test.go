@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // After a stale data directory is reinitialized, the arbitrator listens again, possibly long after

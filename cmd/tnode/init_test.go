@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
-	"github.com/tarbitrator/tarbitrator/test/tty"
+	"github.com/tarbitrator/tarbitrator/test/support/tty"
 )
 
 // The same command runs on both hosts. It detects which host this machine is, and preserves the

@@ -3,8 +3,8 @@ package main
 import (
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/test/manual"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/manual"
 )
 
 const packaging = "../../../packaging/tnode/"

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tarbitrator/tarbitrator/test/tty"
+	"github.com/tarbitrator/tarbitrator/test/support/tty"
 )
 
 // A password is not echoed. Ctrl-C at the prompt ends the program and restores echo.

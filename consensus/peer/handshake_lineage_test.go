@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // peerRecords holds a member's records of its peers, and the rejections that it has received.

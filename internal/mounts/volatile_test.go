@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
 func TestStorageKinds(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
 const dirKey = "BECOME_THE_OWNER_OF"

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // findInSource returns the first submatch of each match of pattern in this package's non-test code.

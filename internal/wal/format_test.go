@@ -6,7 +6,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // goldenLog creates a log with a record of every kind: entries in an older segment, entries that

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/test/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
 )
 
 var cycles = flag.Int("cycles", 6, "how often the power is cut")

@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // TestTornTail corrupts each byte of the last batch, which was never synced. The log must open

@@ -11,7 +11,7 @@
 //     log during an upgrade.
 //
 // To add a command, declare it next to its apply method, number it in kinds, state its feature
-// level in commandLevels, and add a sample to test/commandtest.
+// level in commandLevels, and add a sample to test/support/commandtest.
 //
 // Tags such as R40 cite docs/internals/quorum.md.
 package command

@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/commandtest"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 func TestEveryKindIsTestedAndRoundTrips(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // testLoad holds the load and the injected faults for balancing tests.

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
 )
 
 // FuzzReport checks that no report causes a panic when it is formatted or passed to Next.

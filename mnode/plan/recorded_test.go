@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
 )
 
 // The effect of a command is part of the log format: an old log is replayed after an upgrade, and

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // newPairWithSpare returns a running pair to which a spare was added, one host at a time.

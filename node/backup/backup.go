@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"

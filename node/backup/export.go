@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"

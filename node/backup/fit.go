@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"

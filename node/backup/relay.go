@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"

@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"testing"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // During an upgrade, hosts of two versions exchange statements, rows and responses, so messages

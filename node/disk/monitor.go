@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // newAuditedEngine returns a leader of the database d with the account joe, and its audit log.

@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
-	"github.com/tarbitrator/tarbitrator/test/hostile"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/hostile"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // liveBytes collects garbage, and returns the size of all objects and stacks.

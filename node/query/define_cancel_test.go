@@ -5,7 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/test/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/test/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )

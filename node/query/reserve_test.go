@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // leaveUnread starts a statement count times and reads no result. It returns the number of

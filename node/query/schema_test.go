@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"

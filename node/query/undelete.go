@@ -10,8 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/consensus"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	format "github.com/tarbitrator/tarbitrator/backup"
+	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"

@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // pairState is what the hosts of a pair report. Host a leads the metadata and database d.

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // recoveryTimeout is how long a healed cluster may take to accept writes, and to bring its

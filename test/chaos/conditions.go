@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // role identifies a machine by its function at the start of a round.

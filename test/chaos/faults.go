@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/powercut"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // fault is a named fault. Its do function injects it and returns a function that heals it.

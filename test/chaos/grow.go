@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // growScenario runs a cluster of two to four data hosts. An operator acts, and as soon as a replica

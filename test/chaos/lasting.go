@@ -9,7 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/status"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // lastingScenario checks the product's own monitoring under conditions that last for a whole round.

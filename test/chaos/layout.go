@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // layout is an operator's view of a cluster at one moment. Hosts are identified by machine name.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // pair is the scenario with a fixed pair of data hosts under full load.

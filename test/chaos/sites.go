@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // This file holds the scenario of -sites: one cluster with two data hosts in each of two sites, and

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // spaceScenario runs a pair with small disks under a flow of rows that are kept for a minute. Disk

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // twoPairRun is a run of two pairs with pipes in both directions. They have three databases:

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // This file tests TDengine's Java and Python drivers, which use the WebSocket protocol.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // maxClientDelay is how long a client may take to start, or to notice a failure and retry.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // This file sends generated lines to InfluxDB 1 and to a pair, and compares what they store. The names

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // TestPrometheus runs the example while the master is killed. Prometheus's own storage is the oracle.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // feedReadings starts c, and writes distinct readings to its standard input. stop ends the input, and

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // The overview must not be more optimistic than the cluster, whatever is drained or hidden.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/go-rod/rod/lib/proto"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var costVgroups = flag.Int("cost-vgroups", 0, "run TestMeasureCost with this many vgroups")

@@ -9,8 +9,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/test/programs"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // This file puts clusters into each state that an operator must recognize. Tests that create a rig

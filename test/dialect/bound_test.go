@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/test/programs"
-	"github.com/tarbitrator/tarbitrator/test/wstest"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
 // boundValues has, for each type, a value as a literal and as a driver binds it, and a close neighbour.

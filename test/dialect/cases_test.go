@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }

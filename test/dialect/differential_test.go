@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
-	"github.com/tarbitrator/tarbitrator/test/resultset"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/resultset"
 )
 
 var (

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/test/resultset"
+	"github.com/tarbitrator/tarbitrator/test/support/resultset"
 )
 
 // A row maps names of columns and tags to cells, as package resultset defines them.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/test/resultset"
+	"github.com/tarbitrator/tarbitrator/test/support/resultset"
 )
 
 // A source is the text of a FROM clause and its rows. The rows of tables are in time order.

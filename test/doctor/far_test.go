@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // farAddress reaches a machine's own ports through a high-latency link.

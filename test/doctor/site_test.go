@@ -12,8 +12,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
-	"github.com/tarbitrator/tarbitrator/test/programs"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/test/prereq"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // activeAlarms returns the code and object of each alarm that a host shows.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/tarbitrator/tarbitrator/test/load"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/load"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // tableInVgroup creates a table of d in the i-th of its n vgroups.

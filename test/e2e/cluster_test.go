@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 func TestMain(m *testing.M) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
 func TestConfigurationSetsDatabaseDefaults(t *testing.T) {

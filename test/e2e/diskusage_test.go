@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // awaitDiskUsage waits until SHOW DISK USAGE has the wanted rows for a dnode. A row is written as

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // enrolImpostor enrols a cluster with an arbitrary ID and end point, as any peer can at an

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // delayProxy is a TCP proxy that simulates a distant process by adding latency in both directions.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/load"
+	"github.com/tarbitrator/tarbitrator/test/support/load"
 )
 
 var (

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // TestDocumentedStatements checks that a host runs the examples in help and docs/reference/sql.md, and

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // startWithThreeDays starts a host with one vgroup. For N from 1 to 3, the table pN has a row on

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // largeCluster is a cluster of more than two data hosts. It has one database for each possible

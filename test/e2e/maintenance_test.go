@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // TestMaintenance follows docs/guides/maintenance.md#take-a-host-down-for-maintenance, with a second operator on the other host. It

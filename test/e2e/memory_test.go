@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // TestStatementsShareMemory checks that a host with little memory survives 200 concurrent INSERTs

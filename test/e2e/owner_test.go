@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
-	"github.com/tarbitrator/tarbitrator/test/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
 // TestRootPreservesFileOwner runs a host, an arbitrator and a tool as root in directories of the

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/wstest"
+	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
 // The limits of the smaller host bound both hosts, whichever leads a vgroup.

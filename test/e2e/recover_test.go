@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // rejectsWrites reports whether an INSERT on a host fails or takes more than three seconds.

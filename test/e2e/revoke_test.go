@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/test/wstest"
+	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
 // sendUnread sends a request of the account app without its last held bytes, and reads nothing.

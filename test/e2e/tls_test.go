@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/docs"
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 )
 
 // TestTLSGuide runs the commands in docs/guides/tls-and-passwords.md#enable-tls for the host name localhost, and connects

@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
-	"github.com/tarbitrator/tarbitrator/test/wstest"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
 // TestWebSocketResend checks which repeated requests are stored once, and which are not duplicates.

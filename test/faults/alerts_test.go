@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/prereq"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // TestFaultsFireTheirAlerts monitors a cluster with a real Prometheus and the rules in packaging.

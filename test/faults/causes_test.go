@@ -10,8 +10,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/powercut"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var rounds = flag.Int("rounds", 1, "how many times TestCauses injects each fault")

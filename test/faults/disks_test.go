@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/powercut"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // nearlyFull is less free space than a host needs for its WAL and its stores.

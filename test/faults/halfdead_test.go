@@ -3,7 +3,7 @@ package faults
 import (
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // TestDDLWithHalfDeadMachine runs the statements that work with a dead machine, while one machine

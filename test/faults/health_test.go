@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/cli/status"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // promisePeriod is how long monitoring may report OK for a pair that cannot lose a machine.

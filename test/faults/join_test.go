@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // TestHostsWithAJoinKey gives all hosts the same joinKey, as scripts do. CREATE DNODE then needs no

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var leaseRounds = flag.Int("lease-rounds", 1, "how often TestLeases repeats its faults; -v prints the takeover times")

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // smallDisks configures disks that fill up after a few seconds of writes.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/powercut"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 func (cl *cluster) kill(names ...string) {

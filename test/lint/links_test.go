@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/docs"
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 )
 
 var (

@@ -3,7 +3,7 @@ package model
 import (
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // clockOffsets are the errors of a wrong clock. The model ignores them: the

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/load"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/load"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // A collector writes to database d of one cluster for a whole run, and no step pauses it. It alternates

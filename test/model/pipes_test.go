@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // With pipes, a run has two clusters and one model. The steps send

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // UNDELETE must restore the values that one DELETE has removed, unless they were written since.

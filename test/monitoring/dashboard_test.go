@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/prereq"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // grafanaDashboard is the part of Grafana's dashboard format that the tests check.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/prereq"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }

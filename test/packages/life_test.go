@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/load"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/load"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var seed = flag.Uint64("seed", rand.Uint64(), "seed for the order in which machines boot after a power cut")

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // machines is the three machines of a cluster. Each is a container that runs its own systemd. Their

@@ -4,8 +4,8 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/test/docs"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // block is a shell code block on a page of the manual.

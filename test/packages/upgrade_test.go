@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/load"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/load"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // TestUpgrade replaces the packages on one machine after another under a write load. A modified

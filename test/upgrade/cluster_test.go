@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // cluster is a pair and its arbitrator. Each keeps its directory and its address across versions.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/test/load"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/load"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // collectedLines have names that the previous release changed, shortened or merged. # is the number of the round.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // awaitText waits until the result of a statement contains want.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/test/load"
-	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/load"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 var long = flag.Bool("long", false, "build the previous version and upgrade from it")

@@ -3,7 +3,7 @@ package apply
 import (
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // TestProgressGolden pins the format of the progress file.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
-	"github.com/tarbitrator/tarbitrator/test/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
 // render returns the complete response that the handler would send for r.

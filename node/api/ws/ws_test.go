@@ -21,7 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/test/wstest"
+	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
 // testHost is a real server with a fake engine. Every account has the password "secret". Clients appear

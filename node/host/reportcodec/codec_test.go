@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // fill gives every field of v that JSON encodes a nonzero value. Numbers count up from last.

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/bench/steady"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var (

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/bench/steady"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // measureWithBackgroundLoad measures with both hosts in sync, first without and then with a

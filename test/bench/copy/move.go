@@ -11,7 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/bench/steady"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // withThirdHost configures the rig so that C is the host that receives the snapshots.

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/bench/sender"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var (

@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/test/bench/sender"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var (

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // Leader waits until one host leads all vgroups of database d and all are in sync. vgroups is their

@@ -22,7 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/sites"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var (

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // Prepare starts a cluster with the database d and the tables of a load.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // A hypervisor occasionally steals a virtual machine's CPUs, for 10 ms up to seconds. That makes the

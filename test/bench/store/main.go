@@ -20,7 +20,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 const allRows = "single,singles,batch,wide,using,longest,create,autocreate"

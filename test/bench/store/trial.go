@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/bench/sender"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // trial is one run of a contender, starting from an empty directory.

@@ -2,5 +2,5 @@
 // the results against the generated data. With -suites it also measures the pair beside
 // VictoriaMetrics; README.md describes the suites.
 //
-// It is a test package so that it can start its processes with test/programs, which needs no root.
+// It is a test package so that it can start its processes with test/support/programs, which needs no root.
 package tsbs

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/programs"
-	"github.com/tarbitrator/tarbitrator/test/resultset"
-	"github.com/tarbitrator/tarbitrator/test/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/resultset"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 const pairName, victoriaName, influxName = "pair", "VictoriaMetrics", "InfluxDB"

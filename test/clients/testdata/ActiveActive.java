@@ -1,5 +1,5 @@
 // An application that is configured for TDengine's active-active mode. It writes until its input
-// has a line. The comments name the requirements of test/seeds.
+// has a line. The comments name the requirements of test/requirements.
 
 import com.taosdata.jdbc.TSDBDriver;
 import java.sql.*;

@@ -1,0 +1,306 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
+)
+
+var pumps = Stable{
+	Name:    "pumps",
+	Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}, {Name: "flow", Type: sql.TypeDouble, Length: 8}},
+	Tags:    []sql.Column{{Name: "site", Type: sql.TypeNChar, Length: 20}, {Name: "n", Type: sql.TypeInt, Length: 4}},
+}
+
+func testShard(group id.Group) Shard {
+	return Shard{
+		Database: "plant", Options: "REPLICA 2 VGROUPS 2 KEEP 3650d DURATION 10d PRECISION 'ms'", Group: group, Cluster: 77,
+		Index: 1234, HLCTime: 1_700_000_000_000_000_000, Taken: time.Unix(1_700_000_000, 0).UTC(), Version: "0.1.0",
+	}
+}
+
+// randomTable returns a table with a column of every type and random values, some of them NULL.
+func randomTable(name string, rows int, r *rand.Rand) Table {
+	t := Table{Name: name, Time: pumps.Columns[0], Rows: &sql.Rows{}}
+	var columns []sql.Column
+	for typ := sql.TypeBool; typ <= sql.TypeGeometry; typ++ {
+		if typ.Storage() != sql.StoreNone {
+			columns = append(columns, sql.Column{Name: fmt.Sprint("c ", typ), Type: typ, Length: max(typ.Width(), 20)})
+		}
+	}
+	t.Rows = sql.NewRows(columns, rows)
+	for i := range rows {
+		t.Rows.Timestamps = append(t.Rows.Timestamps, 1_700_000_000_000+int64(i)*1000+r.Int64N(3))
+		t.HLCTimes = append(t.HLCTimes, hlc.Timestamp(1_700_000_000_000_000_000+r.Int64N(1e12)))
+		t.Origins = append(t.Origins, id.Cluster(1+r.Uint64N(2)*math.MaxUint64/2))
+		for c := range t.Rows.Columns {
+			v := &t.Rows.Columns[c]
+			switch {
+			case r.IntN(5) == 0:
+				v.AppendNull()
+			case v.Type == sql.TypeFloat:
+				v.AppendValue(sql.Value{Type: v.Type, Float: float64(float32(r.IntN(1e5)) / 100)})
+			case v.Type.Storage() == sql.StoreFloats:
+				v.AppendValue(sql.Value{Type: v.Type, Float: [...]float64{r.NormFloat64(), 0.1, math.Inf(1), math.Copysign(0, -1)}[r.IntN(1+i%4)]})
+			case v.Type.Storage() == sql.StoreInts:
+				v.AppendValue(sql.Value{Type: v.Type, Int: int64(r.Uint64())})
+			default:
+				v.AppendValue(sql.Value{Type: v.Type, Text: strings.Repeat("\xff\x00ab", r.IntN(5))})
+			}
+		}
+	}
+	return t
+}
+
+// encodePart returns the part of a vgroup with these tables, followed by one day part per table.
+func encodePart(t testing.TB, s Shard, tables ...Table) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	w, err := NewWriter(&b, s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Stable(&pumps); err != nil {
+		t.Fatal(err)
+	}
+	var days []Day // one for each table
+	for i, empty := range tables {
+		days = append(days, Day{Number: int64(i - 1), Rows: uint64(empty.Rows.Len()), Digest: Digest{byte(s.Group), byte(i)}})
+		var columns []sql.Column
+		for _, c := range empty.Rows.Columns {
+			columns = append(columns, c.Column)
+		}
+		empty.Rows = sql.NewRows(columns, 0)
+		if _, err := w.Table(&empty); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := errors.Join(w.Flush(), w.Flush(), w.EndPart(days...)); err != nil {
+		t.Fatal(err)
+	}
+	for i, rows := range tables {
+		rows.Continued = true
+		begun := w.BeginDay(days[i])
+		_, err := w.Table(&rows)
+		if err := errors.Join(begun, err, w.EndPart()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return b.Bytes()
+}
+
+// readAll reads a backup to its end and returns its tables, each with all of its rows.
+func readAll(from io.Reader) (r *Reader, tables []Table, hasManifest bool, err error) {
+	r = NewReader(from)
+	for {
+		f, err := r.Next()
+		if errors.Is(err, io.EOF) {
+			return r, tables, hasManifest, nil
+		}
+		if err != nil {
+			return r, tables, hasManifest, err
+		}
+		switch f.Kind {
+		case KindManifest:
+			hasManifest = true
+		case KindStable:
+			_, err = f.Stable()
+		case KindTables:
+			var more []Table
+			more, err = f.Tables()
+			for _, t := range more {
+				if !t.Continued {
+					tables = append(tables, t)
+					continue
+				}
+				at := slices.IndexFunc(tables, func(o Table) bool { return o.Name == t.Name })
+				if at < 0 {
+					return r, tables, hasManifest, fmt.Errorf("rows of %s before its definition", t.Name)
+				}
+				last := &tables[at]
+				last.Rows.Append(t.Rows, 0, t.Rows.Len())
+				last.HLCTimes, last.Origins = append(last.HLCTimes, t.HLCTimes...), append(last.Origins, t.Origins...)
+			}
+		}
+		if err != nil {
+			return r, tables, hasManifest, err
+		}
+	}
+}
+
+func sampleBackup(t testing.TB) (b []byte, tables []Table) {
+	r := rand.New(rand.NewPCG(1, 2))
+	child := Table{
+		Name: "p1", Stable: "pumps", Tags: pumps.Tags, Values: []sql.Value{{Type: sql.TypeNChar, Text: "Köln"}, {}}, Time: pumps.Columns[0],
+		Rows: sql.NewRows(pumps.Columns[1:], 0),
+	}
+	tables = []Table{randomTable("one", 20, r), child, randomTable("two", 3, r)}
+	b = append(encodePart(t, testShard(2), tables[:2]...), encodePart(t, testShard(3), tables[2])...)
+	read := NewReader(bytes.NewReader(b))
+	for {
+		if _, err := read.Next(); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			t.Fatal(err)
+		}
+	}
+	b, err := Manifest{Parts: read.finished, Taken: time.Unix(1_700_000_100, 0).UTC()}.Append(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b, tables
+}
+
+func checkTablesEqual(t *testing.T, got, want []Table) {
+	t.Helper()
+	if len(got) != len(want) {
+		t.Fatalf("%d tables, want %d", len(got), len(want))
+	}
+	for i := range got {
+		g, w := &got[i], &want[i]
+		if g.Name != w.Name || g.Stable != w.Stable || !reflect.DeepEqual(g.Values, w.Values) || g.Rows.Len() != w.Rows.Len() {
+			t.Fatalf("table %s of %s with tags %v and %d rows, want %s of %s with %v and %d",
+				g.Name, g.Stable, g.Values, g.Rows.Len(), w.Name, w.Stable, w.Values, w.Rows.Len())
+		}
+		for row := range w.Rows.Len() {
+			if g.Rows.Timestamps[row] != w.Rows.Timestamps[row] || g.HLCTimes[row] != w.HLCTimes[row] || g.Origins[row] != w.Origins[row] {
+				t.Fatalf("row %d of %s has another time or version", row, g.Name)
+			}
+			for c := range w.Rows.Columns {
+				g, w := g.Rows.Columns[c].Value(row), w.Rows.Columns[c].Value(row)
+				if math.Float64bits(g.Float) != math.Float64bits(w.Float) || g.Type != w.Type || g.Int != w.Int || g.Text != w.Text {
+					t.Fatalf("row %d, column %d: %v, want %v", row, c, g, w)
+				}
+			}
+		}
+	}
+}
+
+func TestRoundTrip(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	want := []Table{randomTable("empty", 0, r), randomTable("long", 20_000, r), randomTable("short", 1, r)}
+	read, got, _, err := readAll(bytes.NewReader(encodePart(t, testShard(2), want...)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkTablesEqual(t, got, want)
+	if p := read.Summary(); p.Tables != 3 || p.Rows != 20_001 || p.Shard != testShard(2) {
+		t.Errorf("the part is %+v", p)
+	}
+}
+
+// TestPack checks that tables survive a round trip through a single frame.
+func TestPack(t *testing.T) {
+	_, want := sampleBackup(t)
+	f, err := Pack(want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := f.Tables()
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkTablesEqual(t, got, want)
+}
+
+// TestReadOlderFormats checks that backups written by earlier versions remain readable.
+func TestReadOlderFormats(t *testing.T) {
+	_, want := sampleBackup(t)
+	for _, name := range []string{"first", "days"} {
+		b, err := os.ReadFile("testdata/" + name + ".backup")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, got, hasManifest, err := readAll(bytes.NewReader(b))
+		if err != nil || !hasManifest {
+			t.Fatalf("%s: manifest read: %v, error: %v", name, hasManifest, err)
+		}
+		checkTablesEqual(t, got, want)
+	}
+}
+
+// TestIncompleteBackupIsRejected checks that a backup is not accepted as complete if it is
+// truncated, or if parts are missing or swapped.
+func TestIncompleteBackupIsRejected(t *testing.T) {
+	b, _ := sampleBackup(t)
+	for _, n := range sample.Of(t, 0, uint64(len(b))) {
+		if _, _, hasManifest, err := readAll(bytes.NewReader(b[:n])); hasManifest || err != nil && !errors.Is(err, ErrTruncated) {
+			t.Fatalf("the first %d of %d bytes: manifest read: %v, error: %v", n, len(b), hasManifest, err)
+		}
+	}
+	parts := bytes.Split(b, []byte(magic))
+	for from := 1; from < len(parts); from++ {
+		for to := from + 1; to < len(parts); to++ {
+			without, swapped := slices.Delete(slices.Clone(parts), from, to), slices.Clone(parts)
+			swapped[from], swapped[to] = swapped[to], swapped[from]
+			for _, corrupt := range [][][]byte{without, swapped} {
+				if _, _, hasManifest, err := readAll(bytes.NewReader(bytes.Join(corrupt, []byte(magic)))); !errors.Is(err, ErrCorrupt) {
+					t.Errorf("parts %d to %d missing or swapped: manifest read: %v, error: %v", from, to, hasManifest, err)
+				}
+			}
+		}
+	}
+}
+
+// TestCorruptionIsDetected checks that a flipped bit in any byte causes an error.
+func TestCorruptionIsDetected(t *testing.T) {
+	b, _ := sampleBackup(t)
+	for _, n := range sample.Of(t, 0, uint64(len(b))) {
+		b[n] ^= 4
+		if _, _, _, err := readAll(bytes.NewReader(b)); err == nil {
+			t.Fatalf("corruption of byte %d was not detected", n)
+		}
+		b[n] ^= 4
+	}
+}
+
+// FuzzRead checks that the decoders do not panic on arbitrary input, and that a decoded table is
+// consistent and can be encoded again.
+func FuzzRead(f *testing.F) {
+	b, tables := sampleBackup(f)
+	f.Add(b, byte(0))
+	raw := tables[0].append(nil, 0, 20, false)
+	f.Add(raw, byte(KindTables))
+	f.Add(pumps.append(nil), byte(KindStable))
+	f.Fuzz(func(t *testing.T, b []byte, kind byte) {
+		_, _, _, _ = readAll(bytes.NewReader(b))
+		_, _ = DecodeFrame(b)
+		_, _ = DecodeManifest(b)
+		_, _ = DecodeDigestSet(b)
+		_, _ = DecodeUser(b)
+		_, _ = ReadPart(bytes.NewReader(b), func(Frame, PartSummary) error { return nil })
+		frame := Frame{Kind(kind), b}
+		_, _ = frame.Shard()
+		_, _ = frame.Manifest()
+		_, _ = frame.Stable()
+		_, _ = frame.Tables()
+		r := newPayloadReader(b)
+		table := r.readTable()
+		if r.Err() != nil {
+			return
+		}
+		for row := range table.Rows.Len() {
+			for c := range table.Rows.Columns {
+				table.Rows.Columns[c].Value(row)
+			}
+		}
+		again := newPayloadReader(table.append(nil, 0, table.Rows.Len(), table.Continued))
+		if again.readTable(); again.end() != nil {
+			t.Fatalf("decoded table does not round-trip: %v", again.Err())
+		}
+	})
+}

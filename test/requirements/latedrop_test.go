@@ -1,0 +1,92 @@
+package requirements
+
+import (
+	"regexp"
+	"testing"
+	"time"
+)
+
+// TestLateDropAlarm delivers DROPs after an outage of two minutes, and follows the alarm's advice.
+func TestLateDropAlarm(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	a.write(t, "d", 0, 8)
+	a.create(t, "e", "VGROUPS 2")
+	a.write(t, "e", 0, 8)
+	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.stopPipe(t)
+	a.run(t, "DROP TABLE d.m0, d.m1, d.m2", "DROP STABLE e.meters")
+	b.run(t, "INSERT INTO d.m0 VALUES (NOW, 1)") // within the margin
+	for _, s := range []*site{a, b} {
+		s.Stop()
+		s.SetClock(2 * time.Minute)
+		s.boot(t)
+	}
+	b.run(t, "INSERT INTO d.m1 VALUES (NOW, 1) e.m5 VALUES (NOW, 1)")
+	a.run(t, "START PIPE p")
+
+	const code = "code=DROP_HID_NEWER_ROWS"
+	advice := func(t *testing.T, db, table, verb string) string {
+		t.Helper()
+		alarm := b.awaitRows(t, "SHOW ALARMS", code, "object=database "+db, "description=a DROP of "+db+"."+table+" that was run at 20.* kept until 20.*")
+		return regexp.MustCompile(verb + ` S?TABLE \S+ ID \d+`).FindString(alarm.cell("action"))
+	}
+	step(t, "it is raised, also after a restart", func(t *testing.T) {
+		advice(t, "d", "m1", "PURGE")
+		settle(t, a, b)
+		b.Stop()
+		b.boot(t)
+		advice(t, "d", "m1", "PURGE")
+		a.show(t, "SHOW ALARMS").want(t, 0, code)
+	})
+	step(t, "UNDROP and PURGE clear it", func(t *testing.T) {
+		b.run(t, advice(t, "d", "m1", "PURGE"), advice(t, "e", "meters", "UNDROP"))
+		converge(t, a, b, "e", 9)
+		b.await(t, "SHOW ALARMS", "no late DROP", func(l listing) bool { return len(l.where(code)) == 0 })
+		b.show(t, "SHOW d.DROPPED TABLES").want(t, 2, "name=m0|m2")
+	})
+}
+
+// TestUnseenRowsAlarm removes rows that only the sink has, undoes that at the source, and follows the
+// alarm's advice at the sink.
+func TestUnseenRowsAlarm(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	a.write(t, "d", 0, 8)
+	a.run(t, "CREATE DATABASE e VGROUPS 1", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "INSERT INTO e.t VALUES (NOW - 100d, 1)")
+	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	settle(t, a, b)
+
+	const code = "code=DROP_HID_NEWER_ROWS"
+	advice := func(db, verb string) string {
+		alarm := b.awaitRows(t, "SHOW ALARMS", code, "object=database "+db)
+		return regexp.MustCompile(verb + ` \S+ \S+ ID \d+`).FindString(alarm.cell("action"))
+	}
+	// This DELETE must not raise the alarm, because both clusters have the row.
+	b.run(t, "CREATE TABLE d.seen (ts TIMESTAMP, v INT)", "INSERT INTO d.seen VALUES (NOW, 1)")
+	settle(t, a, b)
+	a.run(t, "DELETE FROM d.seen")
+	b.awaitRows(t, "SHOW d.DELETES", "name=seen")
+
+	a.run(t, "ALTER DATABASE e KEEP 50d", "DROP TABLE e.t", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "UNDROP TABLE e.t")
+	settle(t, a, b)
+	undrop, purge := advice("e", "UNDROP"), advice("e", "PURGE")
+	b.show(t, "SHOW ALARMS").want(t, 0, code, "object=database d")
+	b.run(t, "PURGE DELETE FROM d.seen")
+
+	b.stopPipe(t)
+	b.run(t, "INSERT INTO d.m1 VALUES (NOW, 1)", undrop, purge)
+	b.show(t, "SELECT v FROM e.t").want(t, 1, "v=1")
+	cleared := func(l listing) bool { return len(l.where(code)) == 0 }
+	b.await(t, "SHOW ALARMS", "no hidden rows", cleared)
+
+	a.run(t, "DELETE FROM d.meters", "UNDELETE FROM d.meters")
+	undelete := advice("d", "UNDELETE")
+	b.run(t, "START PIPE p")
+	converge(t, a, b, "d", 8)
+	b.run(t, undelete)
+	converge(t, a, b, "d", 9)
+	b.await(t, "SHOW ALARMS", "no hidden rows", cleared)
+}

@@ -1,0 +1,93 @@
+package requirements
+
+import (
+	"testing"
+)
+
+// TestRefusals makes the sink reject one database for a missing privilege and another for a schema
+// conflict. Both happen at the same time, because 30 refusals take 15 s.
+func TestRefusals(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	for _, db := range []string{"plant", "ship"} {
+		a.create(t, db, "VGROUPS 1")
+		b.create(t, db, "VGROUPS 1")
+	}
+	b.run(t, `CREATE USER mirror PASS 'it\'s a long one' SYSINFO 0`, "GRANT REPLICATE ON plant.* TO mirror", "GRANT REPLICATE ON ship.* TO mirror")
+	a.replica(t, 0, "start -i p -t "+b.Peer+" --sink-user mirror --sink-password-file "+writeFile(t, a.Dir, "password", "it's a long one"))
+	a.replica(t, 0, "start -t "+b.Peer) // as root, which must not become the pipe's account
+	b.run(t, "REVOKE REPLICATE ON ship.* FROM mirror", "ALTER STABLE plant.meters ADD COLUMN level DOUBLE")
+	a.run(t, "ALTER STABLE plant.meters ADD COLUMN level INT")
+	a.write(t, "ship", 0, 100)
+	a.write(t, "plant", 0, 100)
+	a.run(t, "CREATE TABLE plant.notes (ts TIMESTAMP, v INT)", "INSERT INTO plant.notes VALUES (NOW, 1)")
+
+	step(t, "D10 the account needs the privilege", func(t *testing.T) {
+		a.awaitRows(t, "SHOW REPLICATION TASKS", "db_name=ship", "state=FAILED", "details=.*GRANT REPLICATE ON ship.*")
+	})
+	step(t, "D12 stopped after 30 refusals", func(t *testing.T) {
+		a.awaitRows(t, showStreams, "db_name=ship", "state=ENABLED", "refusals=(1|2)?[1-9]/30")
+		a.awaitRows(t, showStreams, "db_name=ship", "state=STOPPED", "refusals=30/30")
+		a.awaitRows(t, showStreams, "db_name=plant", "state=ENABLED", "note=.*tables held back: 1.*")
+		a.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED")
+		a.replica(t, 0, "status").want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
+	})
+	step(t, "D27 after a fix and a restart, the failed task runs again", func(t *testing.T) {
+		b.run(t, "GRANT REPLICATE ON ship.* TO mirror")
+		a.replica(t, 0, "restart p ship")
+		converge(t, a, b, "ship", 100)
+	})
+	step(t, "D28 a skipped task is listed, and replication continues", func(t *testing.T) {
+		a.replica(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Pipe p is kept")
+		task := a.replica(t, 0, "status").want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").cell("task")
+		a.replica(t, 1, "skip p 99-1")
+		a.replica(t, 0, "skip p "+task)
+		b.awaitRows(t, "SELECT v FROM plant.notes", "v=1")
+		settle(t, a)
+		b.show(t, "SELECT v FROM plant.meters").want(t, 0)
+		skip := a.show(t, "SHOW REPLICATION SKIPS").want(t, 1, "task="+task, "state=SKIPPED", "user=root")
+		a.show(t, skip.cell("export")).want(t, 100)
+	})
+	step(t, "the advice of check recovers the skipped rows", func(t *testing.T) {
+		advice := a.replica(t, 1, "check --fix", "SKIPPED").want(t, 1, "subject=table plant.meters", "at=.*"+b.HTTP)
+		a.show(t, showStreams).want(t, 2, "status=RUNNING") // a resync would have hit the conflict
+		b.run(t, advice.cell("statement"))
+		a.run(t, "ALTER STABLE plant.meters ADD COLUMN level_2 DOUBLE") // there is no reverse pipe
+		settle(t, a)
+		a.replica(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").want(t, 1, "subject=rows of plant", "verdict=equal", "description=101 rows.*")
+		a.replica(t, 0, "remove p --force")
+		a.show(t, "SHOW REPLICATION SKIPS").want(t, 1)
+	})
+}
+
+// TestConflictHoldsOnlyItsTable gives a field two types, and a key two roles, while the pipes are stopped.
+func TestConflictHoldsOnlyItsTable(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	b.create(t, "d", "VGROUPS 3")
+	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.stopPipe(t)
+	b.stopPipe(t)
+	a.writeLines(t, "pump,n=1 flow=1i\nvalve,n=1,hall=x v=1")
+	b.writeLines(t, "pump,n=2 flow=1.5\nvalve,n=2 v=1,hall=7")
+	a.run(t, "START PIPE p")
+	b.run(t, "START PIPE p")
+	a.writeLines(t, "pump,n=3 flow=2i")
+	a.write(t, "d", 0, 100)
+	b.awaitCount(t, "d", 100)
+
+	a.kill()
+	a.boot(t)
+	for _, s := range []*site{a, b} {
+		s.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED", "description=a table of database d.*conflicting types.*")
+	}
+	a.show(t, showStreams).want(t, 0, "status=RUNNING")
+
+	a.run(t, "ALTER STABLE d.pump RENAME COLUMN flow flow_int", "ALTER STABLE d.valve RENAME TAG hall hall__tag")
+	for _, s := range []*site{a, b} {
+		s.awaitRows(t, "SELECT SUM(flow) AS x, SUM(flow_int) AS y FROM d.pump", "x=1.5", "y=3")
+		s.awaitRows(t, "SELECT COUNT(*) AS n FROM d.valve", "n=2")
+	}
+	settle(t, a, b)
+}

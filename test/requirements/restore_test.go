@@ -1,0 +1,252 @@
+package requirements
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// backUp takes a backup and returns its directory.
+func (s *site) backUp(t *testing.T) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "backup")
+	tnode(t, 0, "backup -h "+s.HTTP+" "+dir)
+	return dir
+}
+
+// TestRestoreOverHealthyClusterIsRefused loses a database on one of two joined clusters,
+// and follows the advice of the refusal.
+func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 1")
+	a.write(t, "d", 0, 8)
+	a.replica(t, 0, "start --both -i p -t "+b.Peer)
+	backup := a.backUp(t)
+	b.run(t, "ALTER DATABASE d SCHEMA OWNER LOCAL", "ALTER TABLE d.m0 SET TAG k = 99", "ALTER STABLE d.meters RENAME COLUMN v litres")
+	settle(t, a, b)
+	a.run(t, "DROP DATABASE d")
+
+	for _, option := range []string{"", "--merge", "--overwrite"} {
+		tnode(t, 1, fmt.Sprint("restore -h ", a.HTTP, " ", option, " ", backup), "pipe p would replicate", "CREATE DATABASE d ", "tnode replica start -f")
+	}
+	a.show(t, "SHOW DATABASES").want(t, 0)
+	tnode(t, 0, "restore -h "+a.HTTP+" --as old "+backup)
+	a.run(t, "CREATE DATABASE d VGROUPS 1")
+	b.replica(t, 0, "start -t "+a.Peer+" d")
+	converge(t, a, b, "d", 8)
+
+	// The backup has the old column name, which comes back beside the new one.
+	tnode(t, 0, "restore -h "+a.HTTP+" --merge "+backup, "Schema changed: ALTER STABLE d.meters ADD COLUMN v")
+	settle(t, a, b)
+	for _, s := range []*site{a, b} {
+		s.show(t, "SELECT k FROM d.m0").want(t, 1, "k=99")
+		s.show(t, "SELECT ts FROM d.meters WHERE v = litres").want(t, 8)
+	}
+}
+
+// TestPipedNameWithComma checks that no tool takes one database for two.
+func TestPipedNameWithComma(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.run(t, "CREATE DATABASE `hall,east` VGROUPS 1")
+	b.run(t, "CREATE DATABASE hall VGROUPS 1")
+	backup := a.backUp(t)
+	tnode(t, 0, "restore --merge -h "+a.HTTP+" "+backup)
+	a.replica(t, 0, "start -i p -t "+b.Peer+" hall,east")
+	a.run(t, "DROP DATABASE `hall,east`")
+	tnode(t, 1, "restore -h "+a.HTTP+" "+backup, "pipe p would replicate")
+	if _, err := programs.Dial(t, a.Process).Exec(t.Context(), "CREATE DATABASE `hall,east` RESTORED"); err == nil {
+		t.Error("the server leaves the check to tnode restore")
+	}
+
+	a.run(t, "CREATE DATABASE other VGROUPS 1")
+	a.replica(t, 0, "start -i p -t "+b.Peer+" other")
+	b.show(t, "SHOW GRANTS").want(t, 0, "db_name=hall")
+}
+
+// TestRestoredSourceIsRefusedByItsStandby loses a source, restores its backup on a new
+// cluster and joins that to the old standby. Each database follows one remedy.
+func TestRestoredSourceIsRefusedByItsStandby(t *testing.T) {
+	t.Parallel()
+	a, standby := twoSites(t)
+	databases := []string{"resync", "wins"}
+	for _, db := range databases {
+		a.create(t, db, "VGROUPS 2")
+		a.write(t, db, 0, 80)
+	}
+	backup := a.backUp(t)
+	for _, db := range databases {
+		a.run(t, "ALTER TABLE "+db+".m1 SET TAG k = 99", "DELETE FROM "+db+".m0")
+	}
+	a.replica(t, 0, "start -i p -t "+standby.Peer)
+	settle(t, a)
+	a.kill()
+
+	c, _ := twoSites(t)
+	tnode(t, 0, "restore -h "+c.HTTP+" "+backup)
+	c.replica(t, 1, "start -i p -t "+standby.Peer, "restored from a backup", "tnode replica start -f", "REPLICATE 1")
+	for _, db := range databases {
+		standby.awaitCount(t, db, 70)
+		standby.show(t, "SELECT DISTINCT k FROM "+db+".m1").want(t, 1, "k=99")
+	}
+
+	c.run(t, "ALTER DATABASE wins REPLICATE 1", "DROP DATABASE resync", "CREATE DATABASE resync")
+	standby.replica(t, 0, "start -t "+c.Peer+" resync")
+	converge(t, c, standby, "wins", 80)
+	converge(t, c, standby, "resync", 70)
+	c.show(t, "SELECT DISTINCT k FROM resync.m1").want(t, 1, "k=99")
+}
+
+// TestRestoredSourceFillsEmptySink checks that the restore mark does not stop pipes to a
+// sink that lacked the database, or the pipe back.
+func TestRestoredSourceFillsEmptySink(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	a.write(t, "d", 0, 8)
+	backup := a.backUp(t)
+	a.run(t, "DROP DATABASE d")
+	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
+	a.replica(t, 0, "start -i p -t "+b.Peer)
+	converge(t, a, b, "d", 8)
+
+	a.run(t, "DROP PIPE p")
+	for _, s := range []*site{a, b} {
+		s.kill()
+		s.boot(t)
+	}
+	a.write(t, "d", 8, 16)
+	b.write(t, "d", 16, 24)
+	a.replica(t, 0, "start --both -i p -t "+b.Peer)
+	converge(t, a, b, "d", 24)
+}
+
+// outdatedBackup fills database d with 80 rows, backs it up, and then deletes 10 of them.
+func (s *site) outdatedBackup(t *testing.T) string {
+	t.Helper()
+	s.create(t, "d", "VGROUPS 2")
+	s.write(t, "d", 0, 80)
+	backup := s.backUp(t)
+	s.run(t, "DELETE FROM d.m0")
+	return backup
+}
+
+// TestRestoreMarkIgnoresClocks restores while the clock is a day behind, so that the
+// restored database seems older than that of the standby.
+func TestRestoreMarkIgnoresClocks(t *testing.T) {
+	t.Parallel()
+	a, standby := twoSites(t)
+	backup := standby.outdatedBackup(t)
+	a.kill()
+	a.SetClock(-24 * time.Hour)
+	a.boot(t)
+	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
+	a.kill()
+	a.SetClock(0)
+	a.boot(t)
+	a.replica(t, 1, "start -i p -t "+standby.Peer, "restored from a backup at the source")
+	standby.awaitCount(t, "d", 70)
+}
+
+// TestRestoreMarkIsInherited ships a restored database through an empty cluster, whose
+// pipe to the old standby is already running.
+func TestRestoreMarkIsInherited(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	standby, _ := twoSites(t)
+	tnode(t, 0, "restore -h "+a.HTTP+" "+standby.outdatedBackup(t))
+	b.run(t, "CREATE DATABASE d")
+	b.replica(t, 0, "start -i onward -t "+standby.Peer)
+	a.replica(t, 0, "start -i p -t "+b.Peer)
+	b.awaitCount(t, "d", 80)
+	b.replica(t, 1, "start -i onward", "restored from a backup at the source")
+	standby.awaitCount(t, "d", 70)
+}
+
+// TestRestoredSinkIsRefused seeds a standby from a backup, and follows the advice of the refusal.
+func TestRestoredSinkIsRefused(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	tnode(t, 0, "restore -h "+b.HTTP+" "+a.outdatedBackup(t))
+	a.replica(t, 1, "start -i p -t "+b.Peer, "restored from a backup at the sink")
+	b.run(t, "DROP DATABASE d", "CREATE DATABASE d")
+	a.replica(t, 0, "start -t "+b.Peer+" d")
+	converge(t, a, b, "d", 70)
+}
+
+// TestRestoreMarkAllowsFailback clears the mark on one of two clusters that share it.
+// Pipes in both directions must still run.
+func TestRestoreMarkAllowsFailback(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	backup := a.outdatedBackup(t)
+	a.run(t, "DROP DATABASE d")
+	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
+	b.run(t, "CREATE DATABASE d")
+	b.replica(t, 0, "start --both -i p -t "+a.Peer) // the empty side starts the handshake
+	converge(t, a, b, "d", 80)
+
+	b.run(t, "DROP PIPE p")
+	a.run(t, "ALTER DATABASE d REPLICATE 0", "ALTER DATABASE d REPLICATE 1")
+	a.write(t, "d", 80, 88)
+	b.write(t, "d", 88, 96)
+	b.replica(t, 0, "start -i back -t "+a.Peer)
+	converge(t, a, b, "d", 96)
+}
+
+// TestRestoredRowsReachBothClusters restores after a wrong statement has been shipped,
+// while replication is paused or after it was.
+func TestRestoredRowsReachBothClusters(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		direction, harm string
+		paused          bool // during the restore
+	}{
+		"two-way DROP":   {"--both", "DROP TABLE d.m0", true},
+		"one-way DROP":   {"", "DROP TABLE d.m0", true},
+		"one-way DELETE": {"", "DELETE FROM d.m0", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a, b := twoSites(t)
+			a.create(t, "d", "VGROUPS 1")
+			a.write(t, "d", 0, 80)
+			backup := a.backUp(t)
+			a.replica(t, 0, "start -i p -t "+b.Peer+" "+c.direction)
+			a.run(t, c.harm)
+			b.awaitCount(t, "d", 70)
+			a.run(t, "ALTER DATABASE d REPLICATE 0")
+			if !c.paused {
+				a.run(t, "ALTER DATABASE d REPLICATE 1")
+			}
+			tnode(t, 0, "restore --merge -h "+a.HTTP+" "+backup)
+			a.run(t, "ALTER DATABASE d REPLICATE 1")
+			a.replica(t, 0, "restart "+c.direction)
+			converge(t, a, b, "d", 80)
+		})
+	}
+}
+
+// TestOverwriteRestoresTags follows "After a wrong SET TAG or DROP TAG" in docs/guides/undo.md.
+func TestOverwriteRestoresTags(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.create(t, "d", "VGROUPS 2")
+	a.run(t, "ALTER STABLE d.meters ADD TAG hall INT")
+	a.write(t, "d", 0, 8)
+	a.replica(t, 0, "start -i p -t "+b.Peer)
+	backup := a.backUp(t)
+	a.run(t, "ALTER STABLE d.meters DROP TAG k", "ALTER STABLE d.meters ADD TAG k INT", "ALTER TABLE d.m3 SET TAG hall = 99",
+		fmt.Sprintf("INSERT INTO d.m3 VALUES (%d, 42)", yesterday+3))
+	const m3 = "SELECT k, hall IS NULL AS unset, v FROM d.m3"
+
+	tnode(t, 0, "restore -h "+a.HTTP+" --merge "+backup)
+	a.show(t, m3).want(t, 1, "unset=false", "v=42")
+	tnode(t, 0, "restore -h "+a.HTTP+" --database d --table meters --overwrite --to 1971-01-01 "+backup)
+	a.show(t, m3).want(t, 1, "k=3", "unset=true", "v=42")
+	converge(t, a, b, "d", 8)
+}
