@@ -23,14 +23,14 @@ var layerRow = regexp.MustCompile(`(?m)^ {4}[ \d]{2} {2}[a-z]\S+`)
 // A name that ends in /... stands for a whole subtree, whose packages may import each other.
 type layers map[string]int
 
-// readLayers reads the table in ARCHITECTURE.md, so that the page cannot differ from the code.
+// readLayers reads the table in docs/internals/layers.md, so that the page cannot differ from the code.
 func readLayers(t *testing.T) layers {
 	t.Helper()
-	page, err := os.ReadFile("../../ARCHITECTURE.md")
+	page, err := os.ReadFile("../../docs/internals/layers.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table, _ := strings.Cut(string(page), "## Layers")
+	_, table, _ := strings.Cut(string(page), "# Layers")
 	found, layer := layers{}, 0
 	for _, row := range layerRow.FindAllString(table, -1) {
 		fields := strings.Fields(row)
@@ -125,7 +125,7 @@ func TestImportsPointDown(t *testing.T) {
 		}
 		importer, ok := table.position(p.ImportPath)
 		if !ok {
-			t.Errorf("%s is in no layer: add it to ARCHITECTURE.md", p.ImportPath)
+			t.Errorf("%s is in no layer: add it to docs/internals/layers.md", p.ImportPath)
 			continue
 		}
 		for _, imp := range p.Imports {
