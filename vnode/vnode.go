@@ -233,11 +233,24 @@ func (v *Vnode) Run(ctx context.Context) error {
 	defer cancel()
 	defer context.AfterFunc(v.stopped, cancel)()
 	var workers sync.WaitGroup
-	workers.Go(func() { v.batcher.run(ctx) })
+	workers.Go(func() { v.RunProposals(ctx) })
 	workers.Go(func() { v.runStore(ctx) })
 	workers.Go(func() { v.removeOldStates(ctx) })
 	workers.Wait()
 	return context.Cause(ctx)
+}
+
+// RunProposals is the part of Run that proposes queued statements. It returns when ctx ends. A test
+// that must decide when the store is flushed calls RunProposals and FlushAndCompact instead of Run.
+func (v *Vnode) RunProposals(ctx context.Context) { v.batcher.run(ctx) }
+
+// FlushAndCompact flushes the store, and runs all pending compactions. It is for tests that do not call Run.
+func (v *Vnode) FlushAndCompact(ctx context.Context) error {
+	s := v.current.Load().store
+	if err := s.Flush(ctx); err != nil {
+		return err
+	}
+	return s.Compact(ctx)
 }
 
 // runStore flushes, compacts and repairs the current state. It switches to the new state after
