@@ -19,10 +19,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-func alterPumps(action sql.AlterAction, tag bool, name string) op.Alter {
-	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: action, Tag: tag, Column: intColumn(name)}}
-}
-
 // An insert is encoded before several ALTERs and applied after them.
 func TestInsertAcrossAlters(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
@@ -91,10 +87,6 @@ func TestChangesGolden(t *testing.T) {
 
 var sampleTombstoneBatch = op.TombstoneBatch{FencingToken: op.FencingToken{Round: 1, Term: 2, Sequence: 3}, Tombstones: []op.ShippedTombstone{{Table: 6, Range: block.Range{From: -7, To: 8}, UpTo: block.Version{HLCTime: 9, Origin: 10}, Shared: true}}}
 
-func addColumn(table string, stable bool, c sql.Column) op.Alter {
-	return op.Alter{Name: table, Stable: stable, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}}
-}
-
 // BenchmarkManyChildren measures how long a statement about 100,000 children blocks their vgroup.
 func BenchmarkManyChildren(b *testing.B) {
 	v, _ := leader(b, testConfig(b.TempDir()))
@@ -134,9 +126,9 @@ func TestDeleteOfManyTables(t *testing.T) {
 		in.Tables[i].Table = fmt.Sprint("p", i)
 	}
 	writeEach(t, v, createPumps, in)
-	cmd, before := op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime(), Numbered: op.Numbered{Number: 7}}, len(l.entries)
+	cmd, before := op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime(), Numbered: op.Numbered{Number: 7}}, len(l.Entries)
 	write(t, v, cmd)
-	if rows, entries := mustDigest(t, v).Rows, len(l.entries)-before; rows != 0 || entries != 3 {
+	if rows, entries := mustDigest(t, v).Rows, len(l.Entries)-before; rows != 0 || entries != 3 {
 		t.Errorf("got %d rows after %d entries, want 0 after 3", rows, entries)
 	}
 	writeEach(t, v, in, cmd)

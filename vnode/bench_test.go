@@ -45,7 +45,7 @@ func benchVnode(b *testing.B, n int) (*Vnode, *testLog) {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = v.Close() })
-	l.v = v
+	l.Replica = v
 	lead(b, v)
 	write(b, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 	for i := range n {
@@ -59,7 +59,7 @@ func BenchmarkApply(b *testing.B) {
 		b.Run(fmt.Sprintf("%dx%drows", c.perEntry, c.rows), func(b *testing.B) {
 			v, l := benchVnode(b, 100)
 			const entries = 200
-			next, at := id.Index(len(l.entries)+1), testNow.UnixMilli()
+			next, at := id.Index(len(l.Entries)+1), testNow.UnixMilli()
 			for b.Loop() {
 				b.StopTimer()
 				list := benchEntries(v, next, at, entries, c.perEntry, 100, c.rows)
@@ -85,7 +85,7 @@ func BenchmarkWrite(b *testing.B) {
 		b.Run(fmt.Sprintf("%drows", rows), func(b *testing.B) {
 			v, l := benchVnode(b, 64)
 			var callers sync.WaitGroup
-			before := len(l.entries)
+			before := len(l.Entries)
 			for c := range 64 {
 				callers.Go(func() {
 					name := fmt.Sprint("d", c)
@@ -106,7 +106,7 @@ func BenchmarkWrite(b *testing.B) {
 			}
 			callers.Wait()
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "stmts/s")
-			b.ReportMetric(float64(b.N)/float64(len(l.entries)-before), "stmts/entry")
+			b.ReportMetric(float64(b.N)/float64(len(l.Entries)-before), "stmts/entry")
 		})
 	}
 }

@@ -17,14 +17,14 @@ import (
 func TestReadConcurrentWithAlter(t *testing.T) {
 	for name, read := range map[string]func(v *Vnode, pick func(*catalog.Table) bool) (int64, error){
 		"scan": func(v *Vnode, pick func(*catalog.Table) bool) (rows int64, err error) {
-			err = scanRows(t.Context(), v, scanRequest{Table: "st", Tables: pick}, func(_ *catalog.Table, r *sql.Rows) error {
+			err = scanRows(t, v, scanRequest{Table: "st", Tables: pick}, func(_ *catalog.Table, r *sql.Rows) error {
 				rows += int64(r.Len())
 				return nil
 			})
 			return rows, err
 		},
 		"count": func(v *Vnode, pick func(*catalog.Table) bool) (int64, error) {
-			return v.countRows(t.Context(), scanRequest{Table: "st", Tables: pick, Columns: []string{"v"}}.query(v))
+			return v.countRows(t.Context(), scanRequest{Table: "st", Tables: pick, Columns: []string{"v"}}.Query(t, v))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

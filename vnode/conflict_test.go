@@ -17,16 +17,16 @@ import (
 
 // conflictLines returns the conflicts that the site has saved, one per line.
 func (s *site) conflictLines() (lines []string) {
-	s.t.Helper()
-	for _, r := range s.conflicts {
+	s.T.Helper()
+	for _, r := range s.Conflicts {
 		line := fmt.Sprint(r.Table, " ", r.Values[0].Int-testNow.UnixMilli())
 		for i, v := range r.Values[1:] {
 			line += " " + r.Columns[1+i] + "=" + valueText(v)
 		}
 		lines = append(lines, line)
 	}
-	if s.counted != int64(len(lines)) {
-		s.t.Errorf("%d conflicts were counted, but %q were saved", s.counted, lines)
+	if s.Counted != int64(len(lines)) {
+		s.T.Errorf("%d conflicts were counted, but %q were saved", s.Counted, lines)
 	}
 	return lines
 }
@@ -65,7 +65,7 @@ func TestConflictsAreCountedOnce(t *testing.T) {
 					a.must(b.ship(a))
 				case "from files":
 					flushAndCompact(t, b.Vnode)
-					b.restart()
+					b.Restart()
 				case "by a comparison":
 					a.must(a.SetPipes(t.Context(), []uint64{2})) // releases the log, which forces a resync
 				}
@@ -93,13 +93,13 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, pump(1, 1, 1), createSensor("own"))
 	a.must(exchange(a, b))
-	b.restart()
+	b.Restart()
 	partial := pump(3, 3, 3)
 	partial.Tables[0].Rows.Columns = partial.Tables[0].Rows.Columns[:1]
 	a.run(pump(2, 2, 2), partial, insertInto("own", 2, 2, 2))
 	b.run(insertInto("own", 3, 3, 3))
-	to := a.sink(b)
-	batch, err := delta.Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
+	to := a.Sink(b.Site)
+	batch, err := delta.Extract(a, to.Applied[0], a.Log.Entries[to.Applied[0]:], to)
 	a.must(err)
 	targets, view, err := b.current.Load().FindDestinations(op.DecodePipeBatch(new(unpack.Checked(batch.Payloads[0][0].Bytes))), false, true)
 	b.must(err)
@@ -133,12 +133,12 @@ func TestBatchWithUnquotableNameIsRejected(t *testing.T) {
 		a.must(exchange(a, b))
 		a.run(op.CreateStable{Name: "super", Columns: tableColumns(intColumn("column"), intColumn("v")), Tags: createPumps.Tags}, createSensor("table"),
 			op.Alter{Name: "super", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: "v"}, NewName: "renamed"}})
-		to := a.sink(b)
-		batch, err := delta.Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
+		to := a.Sink(b.Site)
+		batch, err := delta.Extract(a, to.Applied[0], a.Log.Entries[to.Applied[0]:], to)
 		a.must(err)
 		payload := &batch.Payloads[0][0].Bytes
 		(*payload)[bytes.LastIndex(*payload, []byte(name))] = '`'
-		if _, err := a.send(b, batch, 0); err == nil || len(b.Tables())+len(b.Stables()) > 0 {
+		if _, err := a.Send(b.Site, batch, 0); err == nil || len(b.Tables())+len(b.Stables()) > 0 {
 			t.Errorf("a back quote in %q: got %v", name, err)
 		}
 	}

@@ -44,8 +44,8 @@ func TestSliceDigestsAgree(t *testing.T) {
 					must(t, follower.Close())
 					follower = openTest(t, cfg, nil)
 				}
-				applyInBatches(t, g.rng, follower, l.entries[applied:])
-				applied = len(l.entries)
+				applyInBatches(t, g.rng, follower, l.Entries[applied:])
+				applied = len(l.Entries)
 				stop := loop.Go(t.Context(), follower.current.Load().runDigests)
 				got, err := follower.SliceDigest(t.Context(), out.Pos)
 				stop()

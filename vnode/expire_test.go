@@ -29,20 +29,20 @@ func newExpiringSites(t *testing.T) (short, long *site) {
 
 // age lets time pass, and expires rows.
 func (s *site) age(d time.Duration) {
-	*s.clock = s.clock.Add(d)
-	_, err := s.Propose(s.t.Context(), op.KindAge, op.AppendAge(hlc.At(*s.clock), op.AgeSteady))
+	*s.Clock = s.Clock.Add(d)
+	_, err := s.Propose(s.T.Context(), op.KindAge, op.AppendAge(hlc.At(*s.Clock), op.AgeSteady))
 	s.must(err)
 }
 
 // currentPump returns an insert into p with the current time.
 func (s *site) currentPump() op.Insert {
-	return pump(float64(s.clock.Sub(testNow).Milliseconds()), 2, 2)
+	return pump(float64(s.Clock.Sub(testNow).Milliseconds()), 2, 2)
 }
 
 // shipAndConfirm ships the log, and releases it.
 func (s *site) shipAndConfirm(to *site) {
 	s.must(s.ship(to))
-	s.must(s.AdvancePin(s.t.Context(), 1, to.StreamCheckpoint(s.sink(to).Stream).Position, nil))
+	s.must(s.AdvancePin(s.T.Context(), 1, to.StreamCheckpoint(s.Sink(to.Site).Stream).Position, nil))
 }
 
 // wantAfterSweep makes one pass of ExpireTables, and checks which tables remain.
@@ -109,7 +109,7 @@ func TestExpirySparesChangedTable(t *testing.T) {
 			mark, err := a.Propose(t.Context(), op.KindMarkTables, appendIDs(nil, table))
 			must(t, err)
 			a.run(c.between...)
-			a.restart()
+			a.Restart()
 			copied := openTest(t, testConfig(t.TempDir()), nil)
 			incoming := mustReceive(t, copied, 1, a.Applied())
 			finishTransfer(t, mustSnapshot(t, a.Vnode), incoming)
@@ -121,7 +121,7 @@ func TestExpirySparesChangedTable(t *testing.T) {
 				t.Errorf("the table exists: %v", exists)
 			}
 			for _, follower := range []*Vnode{copied, openTest(t, testConfig(t.TempDir()), nil)} {
-				catchUp(t, follower, a.log)
+				catchUp(t, follower, a.Log)
 				wantSame(t, follower, a.Vnode)
 			}
 		})
@@ -163,7 +163,7 @@ func TestHiddenRowsKeepTheirTable(t *testing.T) {
 	a.run(op.SetKeep{Keep: time.Hour})
 
 	const year = 365 * 24 * time.Hour
-	*a.clock = a.clock.Add(year)
+	*a.Clock = a.Clock.Add(year)
 	for _, confirmed := range []bool{false, true} {
 		a.cfg.ClockConfirmed = func() bool { return confirmed }
 		must(t, a.AdvanceRetentionTime(t.Context(), time.Second))
@@ -179,7 +179,7 @@ func TestExpiryAtSource(t *testing.T) {
 	a.run(pump(1, 1, 1))
 	a.age(2 * time.Hour)
 	wantAfterSweep(t, a.Vnode, "p") // the sink lacks the row
-	a.restart()
+	a.Restart()
 	wantAfterSweep(t, a.Vnode, "p")
 	a.shipAndConfirm(b)
 	wantAfterSweep(t, a.Vnode)
@@ -227,15 +227,15 @@ func TestSharedDeleteKeepsTable(t *testing.T) {
 
 func TestSummaryOmitsEmptySeries(t *testing.T) {
 	a, _ := newExpiringSites(t)
-	without := a.summary()
+	without := a.Summary()
 	in := pump(1, 1, 1)
 	in.Tables[0].Table = "t_5674733529a38572948e6d500eacb850"
 	a.run(in)
-	if got := a.summary().Tables; got != 2 {
+	if got := a.Summary().Tables; got != 2 {
 		t.Errorf("got %d tables, want 2", got)
 	}
 	a.age(2 * time.Hour)
-	if got := a.summary(); got != without {
+	if got := a.Summary(); got != without {
 		t.Errorf("got %+v, want %+v", got, without)
 	}
 }
@@ -249,18 +249,18 @@ func TestExpiryDuringRestore(t *testing.T) {
 
 func TestExpiryDuringSplit(t *testing.T) {
 	s := newTestSplit(t, 1)
-	s.old.cfg.IsSeries = isChild
-	writeEach(t, s.old, op.SetKeep{Keep: time.Hour}, createPumps, pump(1, 1, 1))
-	writeEach(t, s.old, createSensor("x"), op.SetTTL{Table: "x", Days: 7})
-	x := s.shipper()
+	s.Old.cfg.IsSeries = isChild
+	writeEach(t, s.Old, op.SetKeep{Keep: time.Hour}, createPumps, pump(1, 1, 1))
+	writeEach(t, s.Old, createSensor("x"), op.SetTTL{Table: "x", Days: 7})
+	x := s.Shipper()
 	defer x.Close()
 	_, err := x.Pass(t.Context(), 1)
 	must(t, err)
-	ageTo(t, s.old, testNow.Add(2*time.Hour))
-	wantAfterSweep(t, s.old, "x")
-	s.finish(t, x, 1)
-	wantLines(t, namesOfTables(s.next[0].Tables()), "x")
-	if got := s.next[0].Table("x").TTL.Days; got != 7 {
+	ageTo(t, s.Old, testNow.Add(2*time.Hour))
+	wantAfterSweep(t, s.Old, "x")
+	s.Finish(t, x, 1)
+	wantLines(t, namesOfTables(s.Next[0].Tables()), "x")
+	if got := s.Next[0].Table("x").TTL.Days; got != 7 {
 		t.Errorf("got TTL %d, want 7", got)
 	}
 }
@@ -286,7 +286,7 @@ func TestTTL(t *testing.T) {
 		a.cfg.Level = nil
 		a.run(cmd)
 	}
-	a.restart()
+	a.Restart()
 	for _, want := range []string{"altered child kept p plain", "altered kept p", "kept p", "kept"} {
 		wantAfterSweep(t, a.Vnode, want)
 		a.age(day + time.Minute)
@@ -349,7 +349,7 @@ func TestSharedDeleteCoversVisibleRowsBeyondKeep(t *testing.T) {
 	a, b := newExpiringSites(t)
 	a.run(pump(1, 1, 1))
 	a.shipAndConfirm(b)
-	*a.clock = a.clock.Add(2 * time.Hour) // the log does not have this time yet
+	*a.Clock = a.Clock.Add(2 * time.Hour) // the log does not have this time yet
 	a.run(op.Delete{Table: "p", Range: block.Range{}.OrAllTime()})
 	wantLines(t, scanText(t, a.Vnode, scanRequest{Table: "p"}))
 }

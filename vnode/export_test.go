@@ -1,7 +1,6 @@
 package vnode
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,52 +9,9 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
-
-// exported holds the result of an export.
-type exported struct {
-	days   []scan.Day
-	tables map[string][]string // a line for each row, with its version
-}
-
-// export reads a whole export. It calls hook after the export has been opened.
-func export(t testing.TB, v *Vnode, hook func()) exported {
-	t.Helper()
-	got := exported{tables: map[string][]string{}}
-	err := v.Export(t.Context(), func(ctx context.Context, e *scan.Export) (err error) {
-		hook()
-		for _, table := range e.Tables {
-			got.tables[table.Name] = nil
-		}
-		got.days, err = e.Days(ctx, func(int) error { return nil })
-		for _, d := range got.days {
-			rows := uint64(0)
-			err := e.Rows(ctx, d.Number, func(table *catalog.Table, r *scan.VersionedRows) error {
-				for i, ts := range r.Rows.Timestamps {
-					line := fmt.Sprint(ts, " ", block.Version{HLCTime: r.HLCTimes[i], Origin: r.Origins[i]})
-					for c := range r.Rows.Columns {
-						line += " " + valueText(r.Rows.Columns[c].Value(i))
-					}
-					got.tables[table.Name] = append(got.tables[table.Name], line)
-					rows++
-				}
-				return nil
-			})
-			if err != nil || rows != d.Rows {
-				t.Errorf("day %d has %d rows, want %d: %v", d.Number, rows, d.Rows, err)
-			}
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return got
-}
 
 // sensorLeader returns a leader with a super table, and a USING clause for its children.
 func sensorLeader(t *testing.T, cfg Config) (*Vnode, *op.Using) {
@@ -75,8 +31,8 @@ func TestExport(t *testing.T) {
 		write(t, v, op.Trash{Name: "plain"})
 		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "a", Rows: numbers(4, 4, 4)}, {Table: "b", Using: using, Rows: numbers(4, 4, 4)}}})
 	})
-	if len(e.tables) != 3 || len(e.tables["plain"]) != 1 || len(e.tables["a"]) != 3 {
-		t.Errorf("got %v, want empty, plain with a row and a with three", e.tables)
+	if len(e.Tables) != 3 || len(e.Tables["plain"]) != 1 || len(e.Tables["a"]) != 3 {
+		t.Errorf("got %v, want empty, plain with a row and a with three", e.Tables)
 	}
 }
 
@@ -116,7 +72,7 @@ func TestDigestsOfDays(t *testing.T) {
 		for _, cmd := range step.ops {
 			write(t, v, cmd)
 		}
-		days := export(t, v, func() {}).days
+		days := export(t, v, func() {}).Days
 		var changed []int64
 		for _, d := range days {
 			if !slices.ContainsFunc(before, func(o scan.Day) bool { return o.Digest == d.Digest }) {
@@ -127,7 +83,7 @@ func TestDigestsOfDays(t *testing.T) {
 			t.Errorf("%s: days %v have changed, want %v", step.name, changed, step.changed)
 		}
 		flushAndCompact(t, v)
-		if before = export(t, v, func() {}).days; !slices.Equal(before, days) {
+		if before = export(t, v, func() {}).Days; !slices.Equal(before, days) {
 			t.Errorf("%s: compaction changed the days", step.name)
 		}
 	}
@@ -139,7 +95,7 @@ func TestDayDigestCoversValues(t *testing.T) {
 		v, using := sensorLeader(t, testConfig(t.TempDir()))
 		rows := op.TableRows{Table: "a", Using: using, Rows: numbers(1, value, 1), HLCTime: hlc.At(testNow.Add(-time.Hour)), Origin: testCluster}
 		write(t, v, op.Insert{Tables: []op.TableRows{rows}})
-		return export(t, v, func() {}).days[0].Digest
+		return export(t, v, func() {}).Days[0].Digest
 	}
 	one, again, two := digest(1), digest(1), digest(2)
 	if one != again || one == two {
@@ -153,10 +109,10 @@ func TestPartlyExpiredDay(t *testing.T) {
 	cfg.Keep = 24 * time.Hour
 	v, using := sensorLeader(t, cfg)
 	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "a", Using: using, Rows: numbers(60e3-dayMillis, 1, 1, 7200e3-dayMillis, 2, 2, 0, 3, 3)}}})
-	before := export(t, v, func() {}).days
+	before := export(t, v, func() {}).Days
 	ageTo(t, v, testNow.Add(30*time.Minute))
 	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "a", Rows: numbers(dayMillis, 5, 5)}}})
-	after := export(t, v, func() {}).days
+	after := export(t, v, func() {}).Days
 	if before[0].Rows != 2 || after[0].Rows != 1 || after[0].Digest == before[0].Digest || after[1] != before[1] {
 		t.Errorf("the days were %v and are %v", before, after)
 	}
@@ -166,8 +122,8 @@ func TestPartlyExpiredDay(t *testing.T) {
 func (g *generator) checkExport(v *Vnode) {
 	g.t.Helper()
 	e := export(g.t, v, func() {})
-	if len(e.tables) != len(g.tables) {
-		g.t.Fatalf("%d tables exported, want %d", len(e.tables), len(g.tables))
+	if len(e.Tables) != len(g.tables) {
+		g.t.Fatalf("%d tables exported, want %d", len(e.Tables), len(g.tables))
 	}
 	for name, rows := range g.tables {
 		var want []string
@@ -178,8 +134,8 @@ func (g *generator) checkExport(v *Vnode) {
 			}
 			want = append(want, line)
 		}
-		if i := firstDifference(e.tables[name], want); i >= 0 {
-			g.t.Fatalf("export of table %s: %d rows, want %d, first difference at %d", name, len(e.tables[name]), len(want), i)
+		if i := firstDifference(e.Tables[name], want); i >= 0 {
+			g.t.Fatalf("export of table %s: %d rows, want %d, first difference at %d", name, len(e.Tables[name]), len(want), i)
 		}
 	}
 }

@@ -6,39 +6,15 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-func intColumn(name string) sql.Column { return sql.Column{Name: name, Type: sql.TypeInt} }
-
-func ints(list ...int64) (values []sql.Value) {
-	for _, n := range list {
-		values = append(values, sql.Value{Type: sql.TypeInt, Int: n})
-	}
-	return values
-}
-
 // noChange uses a log entry and changes nothing.
 var noChange = op.Trash{Name: "missing", IfExists: true}
-
-var createPumps = op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{intColumn("x"), intColumn("y")}}
-
-// pump returns an insert into the child table p, which it creates if necessary.
-func pump(triples ...float64) op.Insert {
-	in := insertInto("p", triples...)
-	in.Tables[0].Using = &op.Using{Stable: "st", Tags: ints(1, 2)}
-	return in
-}
-
-func writeEach(t testing.TB, v *Vnode, ops ...op.Op) {
-	t.Helper()
-	for _, cmd := range ops {
-		write(t, v, cmd)
-	}
-}
 
 func restore(t testing.TB, v *Vnode, in op.Op) {
 	t.Helper()
@@ -74,10 +50,10 @@ func TestOlderWriteDoesNotResurrectData(t *testing.T) {
 			b.run(pump(9, 9, 9), op.SetTags{Table: "p", Names: []string{"x"}, Tags: ints(9)})
 			a.run(c.ops...)
 			successor, _ := newSites(t)
-			split := testSplit{old: a.Vnode, next: []*Vnode{successor.Vnode}, requests: make([][][]byte, 1)}
-			_, err := split.shipper().Pass(t.Context(), 1)
+			split := vtest.SplitInto(a.Vnode, successor.Vnode)
+			_, err := split.Shipper().Pass(t.Context(), 1)
 			a.must(err)
-			a.restart()
+			a.Restart()
 			for i, s := range []*site{a, successor} { // first from the log, then by a resync
 				b.must(b.ship(s))
 				if got := fmt.Sprint(len(s.Tables()), scanText(t, s.Vnode, scanRequest{Table: "st"})); got != c.want {
@@ -90,16 +66,16 @@ func TestOlderWriteDoesNotResurrectData(t *testing.T) {
 
 func TestRestoreRecoversDeletedRows(t *testing.T) {
 	s := newTestSplit(t, 1)
-	v, all := s.old, op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}
+	v, all := s.Old, op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}
 	monday, tuesday := pump(1, 1, 1, 2, 1, 1, 3, 1, 1), pump(2, 2, 2)
 	want := func(lines ...string) {
 		t.Helper()
 		flushAndCompact(t, v)
-		if _, err := s.shipper().Pass(t.Context(), 1); err != nil {
+		if _, err := s.Shipper().Pass(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
 		wantLines(t, scanText(t, v, scanRequest{Table: "p"}), lines...)
-		wantLines(t, scanText(t, s.next[0], scanRequest{Table: "p"}), lines...)
+		wantLines(t, scanText(t, s.Next[0], scanRequest{Table: "p"}), lines...)
 	}
 	writeEach(t, v, createPumps, pump(4, 4, 4), all, pump(3, 3, 3))
 	restore(t, v, tuesday)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -52,13 +53,6 @@ func (a *agingLeader) advance(d time.Duration) {
 			a.t.Fatal(err)
 		}
 	}
-}
-
-// ageTo writes a time to the log, as AdvanceRetentionTime does.
-func ageTo(t *testing.T, v *Vnode, now time.Time) {
-	t.Helper()
-	_, err := v.Propose(t.Context(), op.KindAge, op.AppendAge(hlc.At(now), op.AgeSteady))
-	must(t, err)
 }
 
 func wantRowCount(t *testing.T, v *Vnode, want int) {
@@ -145,8 +139,8 @@ func TestKeepChanges(t *testing.T) {
 	a.advance(2 * time.Hour)
 	write(t, a.Vnode, insertInto("x", -11*60_000, 1, 1))
 	next, _ := leader(t, hourKeepConfig(t))
-	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
-	s.finish(t, s.shipper(), 1)
+	s := vtest.SplitInto(a.Vnode, next)
+	s.Finish(t, s.Shipper(), 1)
 	want := a.position().Expiry
 	if err := a.Close(); err != nil {
 		t.Fatal(err)
@@ -171,15 +165,15 @@ func TestShorterKeepIsUndone(t *testing.T) {
 	write(t, a.Vnode, minutes(12, 9))
 	a.advance(time.Minute)
 	next, _ := leader(t, hourKeepConfig(t))
-	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
+	s := vtest.SplitInto(a.Vnode, next)
 	flushAndCompact(t, a.Vnode)
 	want := a.position().Expiry
 	must(t, a.Close())
-	s.old = openTest(t, cfg, a.log)
-	a.log.v = s.old
-	lead(t, s.old)
-	wantExpiry(t, s.old, want)
-	s.finish(t, s.shipper(), 1)
+	s.Old = openTest(t, cfg, a.log)
+	a.log.Replica = s.Old
+	lead(t, s.Old)
+	wantExpiry(t, s.Old, want)
+	s.Finish(t, s.Shipper(), 1)
 	flushAndCompact(t, next)
 	wantRowCount(t, next, 9)
 	write(t, next, op.SetKeep{Keep: 2 * time.Hour, Grace: time.Hour})
@@ -274,8 +268,8 @@ func TestLongerKeepAfterExpiry(t *testing.T) {
 func TestLongerKeepDuringSplit(t *testing.T) {
 	a := newAgingLeader(t, hourKeepConfig(t))
 	next, _ := leader(t, hourKeepConfig(t))
-	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
-	x := s.shipper()
+	s := vtest.SplitInto(a.Vnode, next)
+	x := s.Shipper()
 	pass := func(ops ...op.Op) {
 		for _, cmd := range ops {
 			write(t, a.Vnode, cmd)
@@ -286,7 +280,7 @@ func TestLongerKeepDuringSplit(t *testing.T) {
 	}
 	pass(op.SetKeep{Keep: 30 * time.Minute})
 	pass(op.SetKeep{Keep: 10 * time.Minute}, op.SetKeep{Keep: DefaultKeep}, insertInto("x", -6_000_000, 1, 1))
-	s.finish(t, x, 1)
+	s.Finish(t, x, 1)
 	wantRowCount(t, next, 11)
 }
 
@@ -297,7 +291,7 @@ func TestLongerKeepAtSink(t *testing.T) {
 	a.run(createPumps, pump(-3_600_000, 1, 1), pump(0, 2, 2))
 	a.must(exchange(a, b))
 	a.run(pump(-3_500_000, 3, 3))
-	*a.clock = a.clock.Add(time.Second)
+	*a.Clock = a.Clock.Add(time.Second)
 	writeEach(t, b.Vnode, op.SetKeep{Keep: time.Minute}, op.SetKeep{Keep: DefaultKeep})
 	backup := pump(-3_600_000, 9, 9)
 	if err := b.Restore(t.Context(), backup.Tables); !errors.Is(err, fault.ErrExpiredHere) {
@@ -308,9 +302,9 @@ func TestLongerKeepAtSink(t *testing.T) {
 	restore(t, b.Vnode, backup)
 	flushAndCompact(t, b.Vnode)
 	split := newTestSplit(t, 1)
-	split.old = b.Vnode
-	split.finish(t, split.shipper(), 1)
-	for _, v := range []*Vnode{a.Vnode, b.Vnode, split.next[0]} {
+	split.Old = b.Vnode
+	split.Finish(t, split.Shipper(), 1)
+	for _, v := range []*Vnode{a.Vnode, b.Vnode, split.Next[0]} {
 		wantLines(t, scanText(t, v, scanRequest{Table: "p"}), "p -3600000 1 1", "p -3500000 3 3", "p -3400000 4 4", "p 0 2 2")
 	}
 }
@@ -322,7 +316,7 @@ func TestCorrectedClockAtSink(t *testing.T) {
 	a.run(createPumps, pump(0, 1, 1))
 	a.must(exchange(a, b))
 	ahead := 20 * 365 * 24 * time.Hour
-	b.now = func() time.Time { return b.clock.Add(ahead) }
+	b.now = func() time.Time { return b.Clock.Add(ahead) }
 	_, err := b.Propose(t.Context(), op.KindAge, op.AppendAge(hlc.At(b.now()), op.AgeJump))
 	must(t, err)
 	a.run(pump(1, 2, 2))

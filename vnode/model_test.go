@@ -2,7 +2,6 @@ package vnode
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -372,7 +371,7 @@ func minMaxFirstLast(values []block.Scalar) [4]block.Scalar {
 // Summaries and rows together must cover the rows of the model once, in order.
 func (g *generator) checkVisit(v *Vnode, req scanRequest) {
 	g.t.Helper()
-	q := req.query(v)
+	q := req.Query(g.t, v)
 	rng := rand.New(rand.NewPCG(g.rng.Uint64(), 0)) // the number of draws depends on the layout of blocks
 	q.FirstRows = rng.IntN(3)
 	q.Columns = slices.DeleteFunc(q.Columns, func(string) bool { return rng.IntN(3) == 0 })
@@ -437,23 +436,6 @@ func (g *generator) checkSummary(q scan.Query, b *scan.Summary, times []int64) {
 	}
 }
 
-// flushAndCompact flushes v and runs all pending compactions.
-func flushAndCompact(t testing.TB, v *Vnode) {
-	t.Helper()
-	s := v.current.Load().store
-	must(t, s.Flush(context.Background()))
-	must(t, s.Compact(context.Background()))
-}
-
-func mustDigest(t testing.TB, v *Vnode) scan.Digest {
-	t.Helper()
-	d, err := v.Digest(context.Background())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return d
-}
-
 // TestModel compares a shard with the model while it is compacted at random moments. It also checks
 // replicas that apply the same log in other batches and with other compactions, including after a
 // replay, a crash and a snapshot transfer.
@@ -483,7 +465,7 @@ func TestModel(t *testing.T) {
 
 			cfg := g.config()
 			follower := openTest(t, cfg, nil)
-			applyInBatches(t, g.rng, follower, l.entries)
+			applyInBatches(t, g.rng, follower, l.Entries)
 			if got := mustDigest(t, follower); got != want {
 				t.Errorf("a follower has %+v, want %+v", got, want)
 			}
@@ -491,16 +473,16 @@ func TestModel(t *testing.T) {
 				t.Fatal(err)
 			}
 			follower = openTest(t, cfg, nil)
-			from := g.rng.IntN(len(l.entries))
-			applyInBatches(t, g.rng, follower, l.entries[from:])
+			from := g.rng.IntN(len(l.Entries))
+			applyInBatches(t, g.rng, follower, l.Entries[from:])
 			if got := mustDigest(t, follower); got != want {
 				t.Errorf("replayed from %d: %+v, want %+v", from, got, want)
 			}
 			g.check(follower)
 			for range 2 {
-				testKill(t, g, l.entries, want)
+				testKill(t, g, l.Entries, want)
 			}
-			testSnapshotTransfer(t, g, l.entries, want)
+			testSnapshotTransfer(t, g, l.Entries, want)
 		})
 	}
 }

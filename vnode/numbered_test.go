@@ -61,9 +61,9 @@ func TestNumbered(t *testing.T) {
 
 	want := mustDigest(t, v)
 	again := openTest(t, testConfig(t.TempDir()), nil)
-	for _, from := range []int{0, 0, 3, len(l.entries) - 2} { // the later replays start on a state that has all entries
-		for i := from; i < len(l.entries); i++ {
-			if _, err := again.Apply([]consensus.Entry{l.entries[i]}); err != nil {
+	for _, from := range []int{0, 0, 3, len(l.Entries) - 2} { // the later replays start on a state that has all entries
+		for i := from; i < len(l.Entries); i++ {
+			if _, err := again.Apply([]consensus.Entry{l.Entries[i]}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -23,21 +23,6 @@ func checkpoint(v *Vnode) (id.Index, error) {
 	return v.Checkpoint(context.Background())
 }
 
-// countBlocks flushes and compacts a replica, and returns the number of blocks in its files.
-func countBlocks(t testing.TB, v *Vnode) (n int) {
-	t.Helper()
-	flushAndCompact(t, v)
-	dump := v.current.Load().OpenAll().Dump()
-	defer dump.Close()
-	must(t, dump.Walk(t.Context(), nil, func(key, _ []byte) error {
-		if key[0] == 2 { // docs/internals/format/store.md
-			n++
-		}
-		return nil
-	}))
-	return n
-}
-
 // longBytes is the size at which a block counts as large.
 const longBytes = 4 << 10
 

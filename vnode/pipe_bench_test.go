@@ -35,19 +35,19 @@ func benchmarkPipe(b *testing.B, both bool) {
 	var source, sink time.Duration
 	var cache delta.TableCache
 	for b.Loop() {
-		after := len(from.log.entries)
+		after := len(from.Log.Entries)
 		for n := range statements {
 			write(from, float64(2*(after+n)))
 		}
 		if both {
 			write(to, float64(2*after+1))
 		}
-		target, began := from.sink(to), time.Now()
+		target, began := from.Sink(to.Site), time.Now()
 		target.Describe, target.Cache = false, &cache
-		batch, err := delta.Extract(from, id.Index(after), from.log.entries[after:], target)
+		batch, err := delta.Extract(from, id.Index(after), from.Log.Entries[after:], target)
 		from.must(err)
 		extracted := time.Now()
-		_, err = from.send(to, batch, 0)
+		_, err = from.Send(to.Site, batch, 0)
 		to.must(err)
 		source, sink = source+extracted.Sub(began), sink+time.Since(extracted)
 	}

@@ -1,17 +1,13 @@
 package vnode
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
@@ -22,161 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
-
-// site is a cluster with one vgroup, for tests of pipes. All sites of a test share a clock.
-type site struct {
-	*Vnode
-	t     testing.TB
-	log   *testLog
-	clock *time.Time
-
-	firstLevel bool // it receives deliveries as release 0.1.0 does
-
-	conflicts []delta.Conflict // the conflicts passed to SaveConflicts
-	counted   int64            // the conflicts that deliveries have reported
-}
-
-// newSites returns two clusters that have no pipes yet.
-func newSites(t testing.TB) (a, b *site) {
-	clock := testNow
-	open := func(cluster id.Cluster) *site {
-		cfg := testConfig(t.TempDir())
-		cfg.Cluster = cluster
-		s := &site{t: t, clock: &clock}
-		s.Vnode, s.log = leader(t, cfg)
-		s.now = func() time.Time { return clock }
-		return s
-	}
-	return open(testCluster), open(testCluster + 1)
-}
-
-// run runs statements, each a second after the last one of any site.
-func (s *site) run(ops ...op.Op) {
-	s.t.Helper()
-	for _, cmd := range ops {
-		*s.clock = s.clock.Add(time.Second)
-		piped, _ := s.OutgoingPipes()
-		write(s.t, s.Vnode, op.Date{HLCTime: hlc.At(*s.clock), Piped: piped}.Wrap(cmd))
-	}
-}
-
-// restart closes the replica, and opens it again.
-func (s *site) restart() {
-	s.must(s.Close())
-	now := s.now
-	s.Vnode = openTest(s.t, s.cfg, s.log)
-	s.log.v, s.now = s.Vnode, now
-	lead(s.t, s.Vnode)
-}
-
-func (s *site) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-}
-
-func ownsAll(string) bool { return true }
-
-func (s *site) deliver(d delta.Delivery) (delta.DeliveryResult, error) {
-	grace := catalog.Grace{Dropped: s.clock.UnixMilli(), Until: s.clock.UnixMilli() + 1}
-	keep := func(rows []delta.Conflict) error {
-		s.conflicts = append(s.conflicts, rows...)
-		return nil
-	}
-	done, err := delta.Deliver(s.t.Context(), s, d, delta.DeliverOptions{Grace: grace, NarrowOnly: s.firstLevel, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
-		_, err := s.Write(ctx, op.Statement{Op: op.MergeStable{Definition: definition, Grace: grace}})
-		return err
-	}})
-	s.counted += done.Conflicts
-	return done, err
-}
-
-func (s *site) sink(to *site) delta.Sink {
-	stream := op.StreamID{Source: s.cfg.Cluster, Sink: to.cfg.Cluster, Group: s.Group(), Pipe: 1}
-	return delta.Sink{Stream: stream, Applied: []id.Index{to.StreamCheckpoint(stream).Index}, VgroupOf: func(string) int { return 0 }, Oldest: math.MinInt64, Describe: true}
-}
-
-func (s *site) send(to *site, b *delta.Batch, cut hlc.Timestamp) (differ []delta.RowRange, _ error) {
-	stream := s.sink(to).Stream
-	for _, p := range append(b.Payloads[0], delta.Payload{}) {
-		d := delta.Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), ResyncCutoff: cut, Payload: p.Bytes}
-		if p.Bytes == nil {
-			d.Position = cmp.Or(b.Last, d.Position)
-		}
-		done, err := to.deliver(d)
-		if err != nil {
-			return nil, err
-		}
-		for _, n := range done.Differ {
-			differ = append(differ, p.Ranges[n])
-		}
-	}
-	return differ, nil
-}
-
-// ship sends another site the changes that it lacks, from the log if possible or else by a resync.
-func (s *site) ship(to *site) error {
-	ctx, after := s.t.Context(), s.sink(to).Applied[0]
-	b, err := delta.Extract(s, after, s.log.entries[after:], s.sink(to))
-	if err == nil {
-		_, err = s.send(to, b, 0)
-		return err
-	}
-	pin, err := s.StartResync(ctx, 1, false)
-	s.must(err)
-	_, err = s.send(to, &delta.Batch{Payloads: make([][]delta.Payload, 1), Last: pin.Confirmed}, 0)
-	for at := (delta.Cursor{}); !at.End && err == nil; {
-		b, _, err = delta.ResyncStep(ctx, s, &at, pin.Confirmed, 1, s.sink(to))
-		s.must(err)
-		var differ []delta.RowRange
-		if differ, err = s.send(to, b, pin.Confirmed.HLCTime); err == nil {
-			b, err = delta.FetchRows(ctx, s, differ, pin.Confirmed, s.sink(to))
-			s.must(err)
-			_, err = s.send(to, b, pin.Confirmed.HLCTime)
-		}
-	}
-	return err
-}
-
-// exchange ships in both directions, often enough to deliver the changes that deliveries cause.
-func exchange(a, b *site) (err error) {
-	for range 4 {
-		err = errors.Join(a.ship(b), b.ship(a))
-	}
-	return err
-}
-
-func (s *site) summary() (sum delta.Summary) {
-	for at := (delta.Cursor{}); !at.End; {
-		part, err := delta.Summarize(s.t.Context(), s, &at, block.Range{}.OrAllTime(), 1, ownsAll)
-		s.must(err)
-		sum.Add(part)
-	}
-	return sum
-}
-
-// text formats all tables with their tags and rows. Columns are sorted by name.
-func (s *site) text() string {
-	checkTagIndex(s.t, s.Vnode)
-	var lines []string
-	for _, t := range s.Tables() {
-		var columns, tags []string
-		for _, c := range t.Schema().Live() {
-			columns = append(columns, c.Name)
-		}
-		for i, c := range t.Schema().Tags() {
-			tags = append(tags, c.Name+"="+valueText(t.Tags()[i]))
-		}
-		slices.Sort(columns)
-		lines = append(lines, fmt.Sprint(columns, tags, scanText(s.t, s.Vnode, scanRequest{Table: t.Name, Columns: columns})))
-	}
-	return strings.Join(lines, "; ")
-}
-
-func renamePumps(from, to string) op.Op {
-	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
-}
 
 // Both sites start with the same row. While they are disconnected, A runs statements, then B, and
 // then A again.
@@ -222,12 +63,12 @@ func TestSitesConverge(t *testing.T) {
 				a.run(c.a...)
 				b.run(c.b...)
 				a.run(c.late...)
-				if a.restart(); first == "B" {
+				if a.Restart(); first == "B" {
 					a, b = b, a
 				}
 				a.must(exchange(a, b))
-				if !strings.EqualFold(a.text(), c.want) || a.text() != b.text() || a.summary() != b.summary() {
-					t.Errorf("got\n%s, %v and\n%s, %v, want\n%s", a.text(), a.summary(), b.text(), b.summary(), c.want)
+				if !strings.EqualFold(a.Text(), c.want) || a.Text() != b.Text() || a.Summary() != b.Summary() {
+					t.Errorf("got\n%s, %v and\n%s, %v, want\n%s", a.Text(), a.Summary(), b.Text(), b.Summary(), c.want)
 				}
 			})
 		}
@@ -238,10 +79,10 @@ func TestJoiningRemovesNothing(t *testing.T) {
 	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
-		want := a.text()
+		want := a.Text()
 		b.run(createPumps, pump(), removal)
-		if a.must(exchange(b, a)); a.text() != want || b.text() != want {
-			t.Errorf("after %+v: got %s and %s, want %s", removal, a.text(), b.text(), want)
+		if a.must(exchange(b, a)); a.Text() != want || b.Text() != want {
+			t.Errorf("after %+v: got %s and %s, want %s", removal, a.Text(), b.Text(), want)
 		}
 	}
 }
@@ -260,8 +101,8 @@ func TestDeletePickedBeforeFirstPipe(t *testing.T) {
 	}
 	a.run(cmd)
 	a.must(exchange(a, b))
-	if want := "[n v] [x=1 y=2] []"; a.text() != want || b.text() != want {
-		t.Errorf("got %s and %s, want %s", a.text(), b.text(), want)
+	if want := "[n v] [x=1 y=2] []"; a.Text() != want || b.Text() != want {
+		t.Errorf("got %s and %s, want %s", a.Text(), b.Text(), want)
 	}
 }
 
@@ -291,29 +132,13 @@ func TestRenameResolvesSchemaConflict(t *testing.T) {
 	wantLines(t, scanText(t, b.Vnode, scanRequest{Table: "p", Columns: []string{"v"}}), "p 1 1")
 }
 
-// firstDelivery returns a delivery for an empty sink, with definitions, tables, tombstones and rows.
-func firstDelivery(t testing.TB) (a, b *site, d delta.Delivery) {
-	a, b = newSites(t)
-	a.must(exchange(a, b))
-	a.run(createPumps, pump(1, 1, 1, 2, 2, 2), renamePumps("v", "w"))
-	// The recorded DELETE is one of release 0.1.0, which did not limit it to KEEP.
-	*a.clock = a.clock.Add(time.Second)
-	_, err := a.Propose(t.Context(), op.KindDelete, op.Append(nil, op.Delete{Table: "p", Range: block.Range{From: 0, To: testNow.UnixMilli() + 2}}))
-	a.must(err)
-	a.run(op.CreateTable{Name: "d", Columns: createPumps.Columns}, op.Trash{Name: "d"}, op.CreateTable{Name: "d", Columns: createPumps.Columns}, insertInto("d", 3, 3, 3))
-	to := a.sink(b)
-	batch, err := delta.Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
-	a.must(err)
-	return a, b, delta.Delivery{Stream: to.Stream, StreamCheckpoint: op.StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Last}, Payload: batch.Payloads[0][0].Bytes}
-}
-
 func TestDeliveryTakesEffectOnce(t *testing.T) {
 	_, b, d := firstDelivery(t)
-	if done, err := b.deliver(d); err != nil || done.Stored != 3 {
+	if done, err := b.Deliver(d); err != nil || done.Stored != 3 {
 		t.Fatalf("got %+v, %v", done, err)
 	}
-	b.restart()
-	if _, err := b.deliver(d); !errors.Is(err, fault.ErrStaleDelivery) {
+	b.Restart()
+	if _, err := b.Deliver(d); !errors.Is(err, fault.ErrStaleDelivery) {
 		t.Errorf("a second time: got %v", err)
 	}
 }
@@ -322,14 +147,14 @@ func TestDeliveryTakesEffectOnce(t *testing.T) {
 // valid in all later versions.
 func TestPipeGolden(t *testing.T) {
 	a, b, d := firstDelivery(t)
-	b.firstLevel = true
+	b.FirstLevel = true
 	d.Payload = golden.CheckFormat(t, "parcel.golden", d.Payload)
-	before := len(b.log.entries)
-	if _, err := b.deliver(d); err != nil || a.text() != b.text() {
-		t.Errorf("got %s, %v, want %s", b.text(), err, a.text())
+	before := len(b.Log.Entries)
+	if _, err := b.Deliver(d); err != nil || a.Text() != b.Text() {
+		t.Errorf("got %s, %v, want %s", b.Text(), err, a.Text())
 	}
-	list := fmt.Appendf(nil, "summary: %+v\n", b.summary())
-	for _, e := range b.log.entries[before:] {
+	list := fmt.Appendf(nil, "summary: %+v\n", b.Summary())
+	for _, e := range b.Log.Entries[before:] {
 		list = fmt.Appendf(list, "entry: %x\n", e.Data)
 	}
 	b.must(b.current.Load().Records().Walk(nil, func(key, value []byte) error {
@@ -341,8 +166,8 @@ func TestPipeGolden(t *testing.T) {
 
 func TestDeliveryFarAheadIsRefused(t *testing.T) {
 	_, b, d := firstDelivery(t)
-	*b.clock = b.clock.Add(-2 * maxAhead)
-	if _, err := b.deliver(d); !errors.Is(err, fault.ErrAhead) || len(b.Stables()) > 0 {
+	*b.Clock = b.Clock.Add(-2 * maxAhead)
+	if _, err := b.Deliver(d); !errors.Is(err, fault.ErrAhead) || len(b.Stables()) > 0 {
 		t.Errorf("got %v", err)
 	}
 }
@@ -371,15 +196,15 @@ func FuzzDeliver(f *testing.F) {
 			d.ResyncCutoff = math.MaxUint64
 		}
 		applied := 0
-		b.log.after = func(n int) error { applied = n; return nil }
-		if _, err := b.deliver(d); applied != len(b.log.entries) {
+		b.Log.After = func(n int) error { applied = n; return nil }
+		if _, err := b.Deliver(d); applied != len(b.Log.Entries) {
 			t.Fatalf("an entry has stopped the replica: %v", err)
 		} else if err != nil && applied == 0 {
 			return
 		}
-		before := b.summary()
-		if b.restart(); b.summary() != before {
-			t.Errorf("after a restart: got %v, want %v", b.summary(), before)
+		before := b.Summary()
+		if b.Restart(); b.Summary() != before {
+			t.Errorf("after a restart: got %v, want %v", b.Summary(), before)
 		}
 	})
 }
@@ -395,11 +220,11 @@ func TestUndropShowsEachClustersOwnCopy(t *testing.T) {
 		a.run(drop)
 		b.run(pump(3, 3, 3))
 		a.must(a.ship(b))
-		if b.text() != "" {
-			t.Errorf("after %+v: got %s, want no table", drop, b.text())
+		if b.Text() != "" {
+			t.Errorf("after %+v: got %s, want no table", drop, b.Text())
 		}
 		flushAndCompact(t, b.Vnode)
-		b.restart()
+		b.Restart()
 		a.run(op.Undrop{Name: drop.Name, Dropped: 1})
 		if err := a.ship(b); errors.Is(err, fault.ErrStaleDelivery) { // the UNDROP has made b request a resync
 			a.must(a.ship(b))
@@ -418,8 +243,8 @@ func TestUndropStableLeavesDroppedChildInTrash(t *testing.T) {
 	a.must(exchange(a, b))
 	b.run(op.Undrop{Name: "st", Dropped: b.Trashed()[0].Dropped})
 	a.must(exchange(a, b))
-	if a.text() != "" || b.text() != "" || len(a.Stables()) != 1 || len(b.Trashed()) != 1 {
-		t.Errorf("got %q and %q with %d tables in the trash, want p in the trash", a.text(), b.text(), len(b.Trashed()))
+	if a.Text() != "" || b.Text() != "" || len(a.Stables()) != 1 || len(b.Trashed()) != 1 {
+		t.Errorf("got %q and %q with %d tables in the trash, want p in the trash", a.Text(), b.Text(), len(b.Trashed()))
 	}
 }
 
@@ -436,8 +261,8 @@ func TestResyncRefillsSink(t *testing.T) {
 			a.must(a.SetPipes(t.Context(), []uint64{2})) // releases the log, which forces a resync
 			a.must(a.ship(b))
 			flushAndCompact(t, b.Vnode)
-			if b.restart(); b.text() != a.text() || b.summary() != a.summary() {
-				t.Errorf("after %+v: got %s, want %s", removal, b.text(), a.text())
+			if b.Restart(); b.Text() != a.Text() || b.Summary() != a.Summary() {
+				t.Errorf("after %+v: got %s, want %s", removal, b.Text(), a.Text())
 			}
 		}
 	}
@@ -448,11 +273,11 @@ func TestRemovalsFromBeforeAPipeStayLocal(t *testing.T) {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
 		a.must(exchange(a, b))
-		want := a.text()
+		want := a.Text()
 		b.run(removal)
 		b.must(b.SetPipes(t.Context(), nil))
-		if a.must(exchange(b, a)); a.text() != want || b.text() != want {
-			t.Errorf("after %+v: got %s and %s, want %s", removal, a.text(), b.text(), want)
+		if a.must(exchange(b, a)); a.Text() != want || b.Text() != want {
+			t.Errorf("after %+v: got %s and %s, want %s", removal, a.Text(), b.Text(), want)
 		}
 	}
 }
@@ -465,7 +290,7 @@ func TestInventedStreams(t *testing.T) {
 	deliver := func() {
 		pipe++
 		stream := op.StreamID{Source: testCluster, Sink: b.cfg.Cluster, Group: 2, Pipe: pipe}
-		_, err := b.deliver(delta.Delivery{Stream: stream, StreamCheckpoint: op.StreamCheckpoint{Count: b.StreamCheckpoint(stream).Count, Omitted: []id.Cluster{7}}})
+		_, err := b.Deliver(delta.Delivery{Stream: stream, StreamCheckpoint: op.StreamCheckpoint{Count: b.StreamCheckpoint(stream).Count, Omitted: []id.Cluster{7}}})
 		b.must(err)
 	}
 	first := testing.AllocsPerRun(100, deliver)
@@ -501,10 +326,10 @@ func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
 		a.run(pump(2, 2, 2), pump(3, 3, 3, 4, 4, 4))
 		a.run(c.source...)
 		b.run(c.sink...)
-		sink := a.sink(b)
-		batch, err := delta.Extract(a, sink.Applied[0], a.log.entries[sink.Applied[0]:], sink)
+		sink := a.Sink(b.Site)
+		batch, err := delta.Extract(a, sink.Applied[0], a.Log.Entries[sink.Applied[0]:], sink)
 		a.must(err)
-		done, err := b.deliver(delta.Delivery{Stream: sink.Stream, StreamCheckpoint: b.StreamCheckpoint(sink.Stream), Payload: batch.Payloads[0][0].Bytes})
+		done, err := b.Deliver(delta.Delivery{Stream: sink.Stream, StreamCheckpoint: b.StreamCheckpoint(sink.Stream), Payload: batch.Payloads[0][0].Bytes})
 		if err != nil || done.RowCounts != c.want {
 			t.Errorf("%s: got %+v, %v, want %+v", c.name, done.RowCounts, err, c.want)
 		}

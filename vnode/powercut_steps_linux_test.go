@@ -106,7 +106,7 @@ func atEachStep(t *testing.T, try func(c *storeTask, n int) (step string)) {
 // run runs the task on a fresh copy of the files, injects a fault at step n, and kills the replica.
 func (c *storeTask) run(n int, strike powercut.Strike) (step string, durable id.Index, err error) {
 	must(c, os.RemoveAll(c.cfg.Dir))
-	must(c, os.CopyFS(c.cfg.Dir, os.DirFS(c.healthy.v.cfg.Dir)))
+	must(c, os.CopyFS(c.cfg.Dir, os.DirFS(c.healthy.Replica.(*Vnode).cfg.Dir)))
 	v := c.start(0)
 	if c.corrupted {
 		modifyFile(c, rowFiles(c, v)[0], flipAt(100))
@@ -129,13 +129,13 @@ func (c *storeTask) start(durable id.Index) *Vnode {
 		c.Fatalf("entry %d was durable, but the applied index is %d", durable, v.Applied())
 	}
 	catchUp(c, v, c.healthy)
-	wantSame(c, v, c.healthy.v)
+	wantSame(c, v, c.healthy.Replica.(*Vnode))
 	return v
 }
 
 // finish completes the task, and checks that no extra row files are left.
 func (c *storeTask) finish(v *Vnode) {
-	wantHealthy(c, v, c.healthy.v)
+	wantHealthy(c, v, c.healthy.Replica.(*Vnode))
 	if got := rowFiles(c, v); len(got) != c.files {
 		c.Fatalf("files %v, want %d", got, c.files)
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -41,14 +40,6 @@ func insertUsing(table string, tags []sql.Value) op.Insert {
 	return op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: tags}, Rows: pump(1, 1, 1).Tables[0].Rows}}}
 }
 
-func liveHeap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC() // empties the sync.Pools
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 // The estimate covers the real heap without wasting half of the limit. The reservations
 // cover the estimate, and a restart arrives at the same estimate.
 func TestCatalogBytesMatchHeap(t *testing.T) {
@@ -82,8 +73,8 @@ func TestCatalogBytesMatchHeap(t *testing.T) {
 				}
 			}
 			checkTagIndex(t, s.Vnode) // builds the index of every tag
-			clear(s.log.entries)
-			s.log.entries = nil
+			clear(s.Log.Entries)
+			s.Log.Entries = nil
 			heap = liveHeap() - heap
 			estimate := s.CatalogBytes() - before
 			t.Logf("per table: heap %d, estimate %d", heap/int64(c.tables), estimate/int64(c.tables))
@@ -94,7 +85,7 @@ func TestCatalogBytesMatchHeap(t *testing.T) {
 				t.Errorf("reserved and released %d bytes, want %d", reserved, estimate)
 			}
 			s.cfg.ReserveCatalog = refuseAll
-			s.restart()
+			s.Restart()
 			if own, host := s.CatalogBytes()-before, s.cfg.Disk.RecordMemory()-before; own != estimate || host != estimate {
 				t.Errorf("after a restart the replica has %d bytes and the host %d, want %d", own, host, estimate)
 			}
@@ -148,11 +139,11 @@ func TestStatementsAtCatalogLimit(t *testing.T) {
 		{op.Trash{Name: "old", Grace: catalog.Grace{Dropped: 3, Until: 4}}, nil},
 		{op.Purge{Name: "old", Dropped: 3}, nil},
 	} {
-		entries := len(s.log.entries)
+		entries := len(s.Log.Entries)
 		if _, err := s.Write(t.Context(), op.Statement{Op: c.op}); !errors.Is(err, c.want) {
 			t.Errorf("%+v: got %v, want %v", c.op, err, c.want)
 		}
-		if c.want != nil && len(s.log.entries) != entries {
+		if c.want != nil && len(s.Log.Entries) != entries {
 			t.Errorf("%+v was refused, but proposed", c.op)
 		}
 	}
@@ -198,8 +189,8 @@ func TestPipeWaitsAtCatalogLimit(t *testing.T) {
 			}
 			b.cfg.ReserveCatalog = nil
 			a.must(a.ship(b))
-			if a.text() != b.text() || len(a.Stables()) != len(b.Stables()) {
-				t.Errorf("the sink has %s, want %s", b.text(), a.text())
+			if a.Text() != b.Text() || len(a.Stables()) != len(b.Stables()) {
+				t.Errorf("the sink has %s, want %s", b.Text(), a.Text())
 			}
 		})
 	}

@@ -65,7 +65,7 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 			}
 			for name, req := range map[string]scanRequest{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
 				check(name, func(sample func(int64) error) error {
-					return scanRows(t.Context(), v, req, func(_ *catalog.Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
+					return scanRows(t, v, req, func(_ *catalog.Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
 				})
 			}
 			view, table := v.current.Load().OpenAll(), v.Table("t")
@@ -156,7 +156,7 @@ func TestAddedColumnsDoNotInflateTails(t *testing.T) {
 		t.Errorf("the first row was rewritten with schema version %d", version)
 	}
 	count := 0
-	err = scanRows(t.Context(), v, scanRequest{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
+	err = scanRows(t, v, scanRequest{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
 		count += rows.Len()
 		return nil
 	})

@@ -28,7 +28,7 @@ func peerOf(v *Vnode) Peer {
 func flushNow(t testing.TB, v *Vnode) { must(t, v.current.Load().store.Flush(t.Context())) }
 
 func catchUp(t testing.TB, v *Vnode, l *testLog) {
-	_, err := v.Apply(l.entries[v.Applied():])
+	_, err := v.Apply(l.Entries[v.Applied():])
 	must(t, err)
 }
 
@@ -117,13 +117,13 @@ func (p *replicaPair) kill() {
 	p.a.Abandon()
 	must(p, p.a.Close())
 	p.a = openTest(p, p.a.cfg, p.log)
-	p.log.v = p.a
+	p.log.Replica = p.a
 	catchUp(p, p.a, p.log)
 	lead(p, p.a)
 }
 
 func (p *replicaPair) read(table string, span block.Range) error {
-	return scanRows(p.Context(), p.a, scanRequest{Table: table, Range: span}, func(*catalog.Table, *sql.Rows) error { return nil })
+	return scanRows(p, p.a, scanRequest{Table: table, Range: span}, func(*catalog.Table, *sql.Rows) error { return nil })
 }
 
 var corruptions = map[string]func([]byte) []byte{

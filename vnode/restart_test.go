@@ -114,19 +114,19 @@ func TestInsertIsAtomic(t *testing.T) {
 	var v *Vnode
 	l := &testLog{}
 	v = openTest(t, testConfig(t.TempDir()), l)
-	l.v = v
+	l.Replica = v
 	go func() { _ = v.Run(t.Context()) }()
 	v.LeaderChanged(1, id.UUID{1}, true)
 	for _, name := range []string{"a", "b"} {
 		write(t, v, op.CreateTable{Name: name, Columns: tableColumns(sensorColumns...)})
 	}
-	l.fail = func(n int) error { // commit the drop just before the insert's entry
-		l.fail = nil
+	l.Fail = func(n int) error { // commit the drop just before the insert's entry
+		l.Fail = nil
 		cmd := op.Trash{Name: "a"}
 		head := op.EntryHeader{First: v.position().HLCTime + 1, Origin: testCluster, Count: 1}
 		data := op.AppendStatement(op.AppendEntryHeader(nil, head), cmd.Kind(), op.StatementID{}, op.Append(nil, cmd))
 		e := consensus.Entry{Index: id.Index(n), Term: 1, Data: data}
-		l.entries = append(l.entries, e)
+		l.Entries = append(l.Entries, e)
 		_, err := v.Apply([]consensus.Entry{e})
 		return err
 	}

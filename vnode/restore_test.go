@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-func (s *site) rows() []string { return scanText(s.t, s.Vnode, scanRequest{Table: "p"}) }
+func (s *site) rows() []string { return scanText(s.T, s.Vnode, scanRequest{Table: "p"}) }
 
 // withNull sets some columns of the first row of an insert to NULL.
 func withNull(in op.Insert, columns ...int) op.Insert {
@@ -29,7 +29,7 @@ func wantOnBoth(t *testing.T, a, b *site, want string) {
 	t.Helper()
 	a.must(exchange(a, b))
 	flushAndCompact(t, b.Vnode)
-	if got := strings.Join(a.rows(), ", "); !strings.EqualFold(got, want) || a.text() != b.text() || a.summary() != b.summary() {
+	if got := strings.Join(a.rows(), ", "); !strings.EqualFold(got, want) || a.Text() != b.Text() || a.Summary() != b.Summary() {
 		t.Errorf("got %s, and %s on the other site; want %s", got, b.rows(), want)
 	}
 }
@@ -58,9 +58,9 @@ func TestRestoreFillsOnlyAbsentCells(t *testing.T) {
 				a.must(exchange(a, b))
 			}
 			restore(t, a.Vnode, c.backup)
-			once := a.summary()
-			a.restart()
-			if restore(t, a.Vnode, c.backup); a.summary() != once {
+			once := a.Summary()
+			a.Restart()
+			if restore(t, a.Vnode, c.backup); a.Summary() != once {
 				t.Error("repeating the restore changed the rows")
 			}
 			wantOnBoth(t, a, b, c.want)

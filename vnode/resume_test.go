@@ -67,10 +67,3 @@ func TestSnapshotRefetchesUnrecordedFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 }
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // TestRun runs writers, readers, checkpoints, digests and the store's background work concurrently,
@@ -19,7 +20,7 @@ import (
 func TestRun(t *testing.T) {
 	l := &testLog{}
 	v := openTest(t, testConfig(t.TempDir()), l)
-	l.v = v
+	l.Replica = v
 	var running sync.WaitGroup
 	running.Go(func() {
 		if err := v.Run(t.Context()); !errors.Is(err, context.Canceled) {
@@ -54,7 +55,7 @@ func TestRun(t *testing.T) {
 			_, err1 := v.Digest(t.Context())
 			_, err2 := checkpoint(v)
 			values := map[string]int64{} // all rows of a table have the same value
-			err3 := scanRows(t.Context(), v, scanRequest{Table: "st", Columns: []string{"n"}}, func(table *catalog.Table, rows *sql.Rows) error {
+			err3 := scanRows(t, v, scanRequest{Table: "st", Columns: []string{"n"}}, func(table *catalog.Table, rows *sql.Rows) error {
 				for i, n := range rows.Columns[0].Ints {
 					if want, ok := values[table.Name]; ok && n != want || rows.Columns[0].Nulls.Get(i) {
 						return fmt.Errorf("table %s: got %v, want %d", table.Name, rows.Columns[0].Value(i), want)
@@ -75,6 +76,7 @@ func TestRun(t *testing.T) {
 	if d := mustDigest(t, v); d.Rows != writers*each {
 		t.Errorf("got %d rows, want %d", d.Rows, writers*each)
 	}
+	query := scanRequest{Table: "st"}.Query(t, v)
 	if err := v.Close(); err != nil {
 		t.Error(err)
 	}
@@ -82,7 +84,7 @@ func TestRun(t *testing.T) {
 	if _, err := v.Write(t.Context(), op.Statement{Op: noChange}); err == nil {
 		t.Error("a closed replica accepted a statement")
 	}
-	if err := scanRows(t.Context(), v, scanRequest{Table: "st"}, nil); !errors.Is(err, fault.ErrClosed) {
+	if err := v.Visit(t.Context(), query, scan.Visitor{}); !errors.Is(err, fault.ErrClosed) {
 		t.Errorf("scan of a closed replica: got %v", err)
 	}
 	if blocks := countBlocks(t, openTest(t, v.cfg, nil)); blocks >= writers*each/2 {

@@ -27,7 +27,7 @@ func closedReplica(t testing.TB) (cfg Config, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.v = v
+	l.Replica = v
 	lead(t, v)
 	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
 	for i := range 20 {

@@ -11,13 +11,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-func namesOfTables(tables []*catalog.Table) (names []string) {
-	for _, t := range tables {
-		names = append(names, t.Name)
-	}
-	return names
-}
-
 // checkListings compares the ordered lists of tables with the model, and checks the tag index.
 func (g *generator) checkListings(v *Vnode) {
 	g.t.Helper()
@@ -33,32 +26,6 @@ func (g *generator) checkListings(v *Vnode) {
 		}
 	}
 	checkTagIndex(g.t, v)
-}
-
-// checkTagIndex looks up every value of every tag, and compares the result with a full scan.
-func checkTagIndex(t testing.TB, v *Vnode) {
-	t.Helper()
-	for _, s := range v.Stables() {
-		schema := s.Schema()
-		for i, tag := range schema.Tags() {
-			byValue := map[sql.Value][]*catalog.Table{}
-			for child := range v.SelectChildren(s, catalog.Selection{}) {
-				if value := schema.Tag(child, i); !value.IsNull() {
-					byValue[value] = append(byValue[value], v.Table(child.Name))
-				}
-			}
-			for value, want := range byValue {
-				got := slices.DeleteFunc(selectByTag(v, s, tag.Name, value), func(child *catalog.Table) bool { return schema.Tag(child, i) != value })
-				if !slices.Equal(got, want) {
-					t.Fatalf("%s with %s = %v: got %v, want %v", s.Name, tag.Name, value, namesOfTables(got), namesOfTables(want))
-				}
-			}
-		}
-	}
-}
-
-func selectByTag(v *Vnode, s *catalog.Stable, tag string, value sql.Value) []*catalog.Table {
-	return slices.Collect(v.SelectChildren(s, catalog.Selection{Tags: []catalog.TagMatch{{Tag: tag, Values: []sql.Value{value}}}}))
 }
 
 // BenchmarkLargeCatalog measures 100,000 tables with ten tags like those of TSBS.

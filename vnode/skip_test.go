@@ -17,19 +17,19 @@ import (
 
 // appendBadEntry appends an entry whose first statement inserts a row into d, and whose second cannot be applied.
 func appendBadEntry(s *site) consensus.Entry {
-	good, err := s.prepare(s.t.Context(), op.Statement{Op: insertInto("d", 9, 9, 9)})
+	good, err := s.prepare(s.T.Context(), op.Statement{Op: insertInto("d", 9, 9, 9)})
 	s.must(err)
 	data := op.AppendEntryHeader(nil, op.EntryHeader{First: s.position().HLCTime + 1, Origin: s.cfg.Cluster, Count: 2})
 	data = op.AppendStatement(append(data, good.statement...), op.KindTrash, op.StatementID{}, nil)
-	e := consensus.Entry{Index: id.Index(len(s.log.entries) + 1), Term: 1, Data: data}
-	s.log.entries = append(s.log.entries, e)
+	e := consensus.Entry{Index: id.Index(len(s.Log.Entries) + 1), Term: 1, Data: data}
+	s.Log.Entries = append(s.Log.Entries, e)
 	return e
 }
 
 // replay restarts a site and applies its log.
 func (s *site) replay() error {
-	s.restart()
-	_, err := s.Apply(s.log.entries)
+	s.Restart()
+	_, err := s.Apply(s.Log.Entries)
 	return err
 }
 
@@ -60,16 +60,16 @@ func TestSkipEntry(t *testing.T) {
 	}
 	a.must(a.replay())
 	a.run(insertInto("d", 2, 2, 2))
-	a.restart()
+	a.Restart()
 	a.run(insertInto("d", 3, 3, 3))
-	if _, err := delta.Extract(a, bad.Index-1, a.log.entries[bad.Index-1:], a.sink(b)); !errors.Is(err, fault.ErrGap) {
+	if _, err := delta.Extract(a, bad.Index-1, a.Log.Entries[bad.Index-1:], a.Sink(b.Site)); !errors.Is(err, fault.ErrGap) {
 		t.Errorf("a pipe got %v, want %v", err, fault.ErrGap)
 	}
 	a.must(a.ship(b))
 
 	follower := openTest(t, testConfig(t.TempDir()), nil)
 	follower.skips[bad.Index] = true
-	_, err := follower.Apply(a.log.entries)
+	_, err := follower.Apply(a.Log.Entries)
 	a.must(err)
 	for _, v := range []*Vnode{a.Vnode, b.Vnode, follower} {
 		wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
@@ -87,7 +87,7 @@ func TestReplicasThatSkipDifferentlyStop(t *testing.T) {
 			a.must(a.replay())
 		}
 		a.run(insertInto("d", 2, 2, 2))
-		_, err := follower.Apply(a.log.entries)
+		_, err := follower.Apply(a.Log.Entries)
 		if wantApplyError(t, err, 3); !errors.Is(err, apply.ErrSkipsDiffer) {
 			t.Errorf("got %v, want %v", err, apply.ErrSkipsDiffer)
 		}
@@ -98,10 +98,10 @@ func TestPanicInApplyNamesTheEntry(t *testing.T) {
 	a, _ := newSites(t)
 	a.run(createSensor("d"), insertInto("d", 1, 1, 1))
 	follower := openTest(t, testConfig(t.TempDir()), nil)
-	_, err := follower.Apply(a.log.entries[:1])
+	_, err := follower.Apply(a.Log.Entries[:1])
 	a.must(err)
 	follower.Table("d").SetSchema(nil)
-	_, err = follower.Apply(a.log.entries[1:])
+	_, err = follower.Apply(a.Log.Entries[1:])
 	wantApplyError(t, err, 2)
 	_, err = SkipEntry(follower.cfg.Dir, 2)
 	a.must(err)

@@ -176,7 +176,7 @@ func TestSnapshotIncludesDedupWindow(t *testing.T) {
 	if _, err := v.Write(t.Context(), once); err != nil { // the client repeats it
 		t.Fatal(err)
 	}
-	applyInBatches(t, rand.New(rand.NewPCG(1, 1)), to, l.entries[2:])
+	applyInBatches(t, rand.New(rand.NewPCG(1, 1)), to, l.Entries[2:])
 	wantLines(t, scanText(t, to, scanRequest{Table: "d"}), "d 1 2 2")
 	if _, known := to.Outcome(once.ID); !known {
 		t.Error("the statement is not in the receiver's dedup window")
@@ -427,7 +427,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 	old := mustSnapshot(t, to)
 	was := mustDigest(t, to)
 	read := func(first func()) (rows int64, err error) {
-		err = scanRows(t.Context(), to, scanRequest{Table: "st"}, func(_ *catalog.Table, r *sql.Rows) error {
+		err = scanRows(t, to, scanRequest{Table: "st"}, func(_ *catalog.Table, r *sql.Rows) error {
 			if rows == 0 {
 				first()
 			}

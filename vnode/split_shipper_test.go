@@ -1,89 +1,23 @@
 package vnode
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"sync"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
-
-// testSplit is a vgroup and its successors, connected by a network that delivers each request twice.
-type testSplit struct {
-	old  *Vnode
-	log  *testLog
-	next []*Vnode
-	logs []*testLog
-
-	throttleErr error // the result of shipper.Route.Throttle
-
-	mu        sync.Mutex
-	requests  [][][]byte // by successor, including lost requests
-	failAfter int        // decremented by each request; the one that makes it zero is lost
-}
-
-var errNetwork = errors.New("wire is broken")
-
-func newTestSplit(t testing.TB, successors int) *testSplit {
-	s := &testSplit{requests: make([][][]byte, successors)}
-	s.old, s.log = leader(t, testConfig(t.TempDir()))
-	for range successors {
-		v, l := leader(t, testConfig(t.TempDir()))
-		s.next, s.logs = append(s.next, v), append(s.logs, l)
-	}
-	return s
-}
-
-func (s *testSplit) of(table string) int { return int(table[len(table)-1]) % len(s.next) }
-
-func (s *testSplit) shipper() *shipper.Shipper {
-	return shipper.New(s.old, shipper.Route{Successors: len(s.next), SuccessorOf: s.of, Send: s.send, Throttle: func(context.Context, int) error { return s.throttleErr }})
-}
-
-func (s *testSplit) send(ctx context.Context, to int, request []byte) ([]byte, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.requests[to] = append(s.requests[to], request)
-	if s.failAfter--; s.failAfter == 0 {
-		return nil, errNetwork
-	}
-	ctx = context.WithoutCancel(ctx)
-	if _, err := shipper.Adopt(ctx, s.next[to], request); err != nil {
-		return nil, err
-	}
-	return shipper.Adopt(ctx, s.next[to], request)
-}
-
-// redeliver sends a random earlier request to each successor again.
-func (s *testSplit) redeliver(ctx context.Context, rng *rand.Rand) {
-	for to, list := range s.requests {
-		if len(list) > 0 {
-			_, _ = shipper.Adopt(ctx, s.next[to], list[rng.IntN(len(list))])
-		}
-	}
-}
-
-func (s *testSplit) finish(t testing.TB, x *shipper.Shipper, round uint64) {
-	t.Helper()
-	if err := s.old.Seal(t.Context(), round); err != nil {
-		t.Fatal(err)
-	}
-	if final, err := x.Pass(t.Context(), round); !final {
-		t.Fatalf("the pass under the seal is not final: %v", err)
-	}
-}
 
 // contents returns the rows and versions of all tables of the replicas, including the trash. The
 // keys are the encoded table records.
@@ -127,67 +61,59 @@ func TestShippingModel(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			s := newTestSplit(t, 1+int(seed%2))
-			g, x := newGenerator(t, seed, s.old), s.shipper()
+			g, x := newGenerator(t, seed, s.Old), s.Shipper()
 			step := g.stepTrash
 			if seed%4 >= 2 {
 				step = g.step
 			}
 			for range 12 {
-				s.failAfter = g.rng.IntN(16)
-				if _, err := x.Pass(t.Context(), 1); errors.Is(err, errNetwork) {
+				s.FailAfter = g.rng.IntN(16)
+				if _, err := x.Pass(t.Context(), 1); errors.Is(err, vtest.ErrNetwork) {
 					x.Close()
-					s.old.LeaderChanged(s.old.LeaderTerm()+id.Term(g.rng.IntN(2)), id.UUID{1}, true)
-					x = s.shipper()
-				} else if err != nil || !maps.Equal(contents(t, s.next...), contents(t, s.old)) {
+					s.Old.LeaderChanged(s.Old.LeaderTerm()+id.Term(g.rng.IntN(2)), id.UUID{1}, true)
+					x = s.Shipper()
+				} else if err != nil || !maps.Equal(contents(t, s.Next...), contents(t, s.Old)) {
 					t.Fatalf("after a pass the successors differ: %v", err)
 				}
 				for range 20 {
 					step()
 				}
-				flushAndCompact(t, s.old)
-				s.redeliver(t.Context(), g.rng)
+				flushAndCompact(t, s.Old)
+				s.Redeliver(t.Context(), g.rng)
 			}
-			s.failAfter = 0
-			s.finish(t, x, 2)
-			if !maps.Equal(contents(t, s.next...), contents(t, s.old)) {
+			s.FailAfter = 0
+			s.Finish(t, x, 2)
+			if !maps.Equal(contents(t, s.Next...), contents(t, s.Old)) {
 				t.Fatal("in the end the successors differ")
 			}
-			if len(s.next) > 1 {
+			if len(s.Next) > 1 {
 				return
 			}
-			g.v = s.next[0]
+			g.v = s.Next[0]
 			for range 60 {
 				step()
 			}
-			s.redeliver(t.Context(), g.rng)
+			s.Redeliver(t.Context(), g.rng)
 			g.check(g.v)
-			testKill(t, g, s.logs[0].entries, mustDigest(t, g.v))
+			testKill(t, g, s.Logs[0].Entries, mustDigest(t, g.v))
 		})
 	}
-}
-
-func insertInto(table string, triples ...float64) op.Insert {
-	return op.Insert{Tables: []op.TableRows{{Table: table, Rows: numbers(triples...)}}}
-}
-
-func createSensor(name string) op.Op {
-	return op.CreateTable{Name: name, Columns: tableColumns(sensorColumns...)}
 }
 
 // A new Shipper sends only the missing rows, and the pass under the seal reads only the new ones.
 func TestShippingResumes(t *testing.T) {
 	s, rng := newTestSplit(t, 1), rand.New(rand.NewPCG(1, 1))
-	write(t, s.old, createSensor("t"))
+	write(t, s.Old, createSensor("t"))
 	for encoded := range 25 {
 		var triples []float64
 		for row := range block.TargetRows {
 			triples = append(triples, float64(encoded*block.TargetRows+row), rng.Float64(), 1)
 		}
-		write(t, s.old, insertInto("t", triples...))
+		write(t, s.Old, insertInto("t", triples...))
 	}
-	first, second := s.shipper(), s.shipper()
-	s.failAfter = 9
-	if _, err := first.Pass(t.Context(), 1); !errors.Is(err, errNetwork) {
+	first, second := s.Shipper(), s.Shipper()
+	s.FailAfter = 9
+	if _, err := first.Pass(t.Context(), 1); !errors.Is(err, vtest.ErrNetwork) {
 		t.Fatal(err)
 	}
 	first.Close()
@@ -197,11 +123,11 @@ func TestShippingResumes(t *testing.T) {
 	if before, after := sentBytes(first), sentBytes(second); after == 0 || after > before/2 {
 		t.Errorf("%d bytes were sent before the interruption, and %d after it", before, after)
 	}
-	write(t, s.old, insertInto("t", 0, 1, 2))
-	write(t, s.old, insertInto("t", 1e6, 1, 2))
-	s.throttleErr = errors.New("it reads old rows")
-	s.finish(t, second, 2)
-	if got, want := mustDigest(t, s.next[0]), mustDigest(t, s.old); got.Sum != want.Sum {
+	write(t, s.Old, insertInto("t", 0, 1, 2))
+	write(t, s.Old, insertInto("t", 1e6, 1, 2))
+	s.ThrottleErr = errors.New("it reads old rows")
+	s.Finish(t, second, 2)
+	if got, want := mustDigest(t, s.Next[0]), mustDigest(t, s.Old); got.Sum != want.Sum {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -210,21 +136,21 @@ func TestShippingResumes(t *testing.T) {
 // Shipper is still running.
 func TestSuccessorTakesOver(t *testing.T) {
 	s := newTestSplit(t, 1)
-	next, ahead := s.next[0], insertInto("t", 1, 1, 1)
+	next, ahead := s.Next[0], insertInto("t", 1, 1, 1)
 	ahead.Tables[0].HLCTime, ahead.Tables[0].Origin = hlc.At(testNow.Add(maxAhead/2)), 9
 	for _, cmd := range []op.Op{
 		createSensor("t"), ahead, insertInto("t", 2, 2, 2), op.Trash{Name: "t", Grace: catalog.Grace{Dropped: 1, Until: 2}},
 		createSensor("t"), insertInto("t", 1, 3, 3), insertInto("t", 4, 4, 4),
 	} {
-		write(t, s.old, cmd)
+		write(t, s.Old, cmd)
 	}
-	s.finish(t, s.shipper(), 1)
-	golden.CheckFormat(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().Records().Get([]byte{catalog.KeySplit})))
+	s.Finish(t, s.Shipper(), 1)
+	golden.CheckFormat(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.Requests[0], next.current.Load().Records().Get([]byte{catalog.KeySplit})))
 	wantLines(t, scanText(t, next, scanRequest{Table: "t"}), "t 1 3 3", "t 4 4 4")
 	writeEach(t, next, op.Trash{Name: "t"}, op.Undrop{Name: "t", Dropped: 1})
 	write(t, next, insertInto("t", 1, 5, 5))
-	s.old.LeaderChanged(2, id.UUID{1}, true)
-	if _, err := s.shipper().Pass(t.Context(), 1); !errors.Is(err, fault.StaleBatch.Err()) {
+	s.Old.LeaderChanged(2, id.UUID{1}, true)
+	if _, err := s.Shipper().Pass(t.Context(), 1); !errors.Is(err, fault.StaleBatch.Err()) {
 		t.Errorf("pass of a stale leader after the switch: got %v, want %v", err, fault.StaleBatch.Err())
 	}
 	wantLines(t, scanText(t, next, scanRequest{Table: "t"}), "t 1 5 5", "t 2 2 2")
@@ -251,7 +177,7 @@ func TestSeal(t *testing.T) {
 	want("the statement again", create(1), nil)
 	want("the next seal, and a late unseal", errors.Join(v.Seal(ctx, 3), v.Unseal(ctx, 1), v.Close()), nil)
 	v = openTest(t, cfg, l)
-	l.v = v
+	l.Replica = v
 	lead(t, v)
 	want("read after a restart", v.Read(ctx), fault.ErrSealed)
 	v.Supersede()
@@ -263,18 +189,18 @@ func TestSeal(t *testing.T) {
 // FuzzAdopt checks that no request makes Apply fail on the successor.
 func FuzzAdopt(f *testing.F) {
 	s := newTestSplit(f, 1)
-	write(f, s.old, createSensor("t"))
-	write(f, s.old, insertInto("t", 1, 1, 1, 2, 2, 2))
+	write(f, s.Old, createSensor("t"))
+	write(f, s.Old, insertInto("t", 1, 1, 1, 2, 2, 2))
 	for range 2 {
-		if _, err := s.shipper().Pass(f.Context(), 1); err != nil {
+		if _, err := s.Shipper().Pass(f.Context(), 1); err != nil {
 			f.Fatal(err)
 		}
 	}
-	for _, request := range s.requests[0] {
+	for _, request := range s.Requests[0] {
 		f.Add(request)
 	}
 	f.Fuzz(func(t *testing.T, request []byte) {
-		if _, err := shipper.Adopt(t.Context(), s.next[0], request); int(s.next[0].Applied()) != len(s.logs[0].entries) {
+		if _, err := shipper.Adopt(t.Context(), s.Next[0], request); int(s.Next[0].Applied()) != len(s.Logs[0].Entries) {
 			t.Fatalf("an entry is in the log and cannot be applied: %v", err)
 		}
 	})
@@ -284,26 +210,26 @@ func FuzzAdopt(f *testing.F) {
 // tables, 1,000 of which have a new row.
 func BenchmarkSealedPass(b *testing.B) {
 	s := newTestSplit(b, 2)
-	write(b, s.old, op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...)})
+	write(b, s.Old, op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...)})
 	thousand := func(n int, at float64) {
 		var in op.Insert
 		for i := range 1000 {
 			in.Tables = append(in.Tables, op.TableRows{Table: fmt.Sprint("t", n*1000+i), Using: &op.Using{Stable: "s"}, Rows: numbers(at, 1, 1)})
 		}
-		write(b, s.old, in)
+		write(b, s.Old, in)
 	}
 	for n := range 100 {
 		thousand(n, 0)
 	}
-	x, round := s.shipper(), uint64(1)
-	s.finish(b, x, round)
+	x, round := s.Shipper(), uint64(1)
+	s.Finish(b, x, round)
 	for b.Loop() {
-		if err := s.old.Unseal(b.Context(), round); err != nil {
+		if err := s.Old.Unseal(b.Context(), round); err != nil {
 			b.Fatal(err)
 		}
 		round++
 		thousand(0, float64(round))
-		s.finish(b, x, round)
+		s.Finish(b, x, round)
 	}
 }
 

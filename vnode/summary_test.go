@@ -49,15 +49,15 @@ func TestDigestCoversRowsAndDefinitions(t *testing.T) {
 func TestSplitComparesValues(t *testing.T) {
 	for _, value := range []float64{1, 2} {
 		s := newTestSplit(t, 1)
-		write(t, s.old, createSensor("t"))
-		first := s.shipper()
+		write(t, s.Old, createSensor("t"))
+		first := s.Shipper()
 		_, err := first.Pass(t.Context(), 1)
 		must(t, err)
 		first.Close()
-		write(t, s.old, versionedInsert(numbers(1, 1, 1), time.Hour))
-		write(t, s.next[0], versionedInsert(numbers(1, value, 1), time.Hour))
-		second := s.shipper()
-		s.finish(t, second, 1)
+		write(t, s.Old, versionedInsert(numbers(1, 1, 1), time.Hour))
+		write(t, s.Next[0], versionedInsert(numbers(1, value, 1), time.Hour))
+		second := s.Shipper()
+		s.Finish(t, second, 1)
 		if _, _, sent := second.Progress(); (sent > 0) != (value != 1) {
 			t.Errorf("the old vgroup has 1 and the successor %v: sent %d bytes", value, sent)
 		}
@@ -73,11 +73,11 @@ func BenchmarkChecksum(b *testing.B) {
 	}
 	for i := range 100 {
 		name := fmt.Sprint("t", i)
-		write(b, s.old, createSensor(name))
-		write(b, s.old, insertInto(name, triples...))
+		write(b, s.Old, createSensor(name))
+		write(b, s.Old, insertInto(name, triples...))
 	}
 	resume := func(b *testing.B) {
-		x := s.shipper()
+		x := s.Shipper()
 		defer x.Close()
 		_, err := x.Pass(b.Context(), 1)
 		must(b, err)
@@ -85,7 +85,7 @@ func BenchmarkChecksum(b *testing.B) {
 	resume(b)
 	b.Run("digest", func(b *testing.B) {
 		for b.Loop() {
-			mustDigest(b, s.old)
+			mustDigest(b, s.Old)
 		}
 	})
 	b.Run("resumed split", func(b *testing.B) {

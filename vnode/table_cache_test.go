@@ -20,7 +20,7 @@ func TestTableCacheDoesNotChangeBatches(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	var cache delta.TableCache
 	for round := range 200 {
-		after := id.Index(len(a.log.entries))
+		after := id.Index(len(a.Log.Entries))
 		for range 3 {
 			in := insertInto("d", 1, 1, 1)
 			for _, n := range random.Perm(6)[:4] {
@@ -39,14 +39,14 @@ func TestTableCacheDoesNotChangeBatches(t *testing.T) {
 				a.run(op.SetTags{Table: in.Tables[1].Table, Names: []string{"x"}, Tags: ints(5)})
 			}
 		}
-		to := a.sink(b)
+		to := a.Sink(b.Site)
 		to.Applied, to.Describe = []id.Index{after + id.Index(random.IntN(2)), after, after}[:1+round/10%3], random.IntN(8) == 0
 		to.VgroupOf = func(name string) int { return int(name[len(name)-1]) % len(to.Applied) }
 		uncached := to
 		to.Cache, uncached.Skips = &cache, func(string, id.Index) bool { return false }
-		got, err := delta.Extract(a, after, a.log.entries[after:], to)
+		got, err := delta.Extract(a, after, a.Log.Entries[after:], to)
 		a.must(err)
-		if want, err := delta.Extract(a, after, a.log.entries[after:], uncached); err != nil || !reflect.DeepEqual(got, want) {
+		if want, err := delta.Extract(a, after, a.Log.Entries[after:], uncached); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("round %d: got %v, want %v, %v", round, got, want, err)
 		}
 	}

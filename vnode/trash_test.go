@@ -191,12 +191,12 @@ func TestUndropInterrupted(t *testing.T) {
 		t.Fatalf("got %d tables with %d rows, want 3 with 30", want.Tables, want.Rows)
 	}
 	follower := openTest(t, testConfig(t.TempDir()), nil)
-	for at := range l.entries {
-		_, err := follower.Apply(l.entries[at : at+1])
+	for at := range l.Entries {
+		_, err := follower.Apply(l.Entries[at : at+1])
 		must(t, err)
 		flushAndCompact(t, follower)
 		withCrashCopy(t, follower, 0, func(recovered *Vnode) {
-			_, err := recovered.Apply(l.entries)
+			_, err := recovered.Apply(l.Entries)
 			must(t, err)
 			flushAndCompact(t, recovered)
 			if got := mustDigest(t, recovered); got != want || len(recovered.Trashed()) > 0 {
@@ -250,7 +250,7 @@ func TestPurgeDeletesRecordsGradually(t *testing.T) {
 		if tables, _ := a.Counts(); records != want || tables != 0 || countBlocks(t, a.Vnode) != 0 {
 			t.Errorf("got %d records, %d tables and %d blocks, want %d records only", records, tables, countBlocks(t, a.Vnode), want)
 		}
-		a.restart()
+		a.Restart()
 		a.run(noChange)
 	}
 }

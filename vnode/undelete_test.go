@@ -72,7 +72,7 @@ func TestUndelete(t *testing.T) {
 				a.must(exchange(a, b))
 				if compact {
 					flushAndCompact(t, a.Vnode)
-					a.restart()
+					a.Restart()
 				}
 				wantUndelete(t, a.Vnode, 1, c.rows, c.gaps)
 				wantUndelete(t, a.Vnode, 1, 0, c.gaps)
@@ -114,7 +114,7 @@ func TestUndeleteAfterSnapshot(t *testing.T) {
 	sendChunks(t, from, to, math.MaxInt)
 	finishTransfer(t, from, to)
 	must(t, rebuilt.Install(v.position().Index))
-	log.v = rebuilt
+	log.Replica = rebuilt
 	lead(t, rebuilt)
 	if pages := wantUndelete(t, rebuilt, 1, rows+tables, 0); pages < 4 {
 		t.Errorf("got %d pages, want at least 4", pages)
@@ -125,14 +125,14 @@ func TestUndeleteAfterSnapshot(t *testing.T) {
 
 func TestUndeleteAfterSplit(t *testing.T) {
 	s := newTestSplit(t, 1)
-	next, x := s.next[0], s.shipper()
+	next, x := s.Next[0], s.Shipper()
 	defer x.Close()
-	writeEach(t, s.old, createPumps, pump(1, 1, 1, 2, 2, 2, 3, 3, 3), heldDelete(1, 1, 2), heldDelete(2, 2, 3))
+	writeEach(t, s.Old, createPumps, pump(1, 1, 1, 2, 2, 2, 3, 3, 3), heldDelete(1, 1, 2), heldDelete(2, 2, 3))
 	_, err := x.Pass(t.Context(), 1)
 	must(t, err)
-	must(t, s.old.PurgeDeletion(t.Context(), deletionOf(t, s.old, 1)))
-	writeEach(t, s.old, pump(4, 4, 4), heldDelete(3, 0, 9))
-	s.finish(t, x, 2)
+	must(t, s.Old.PurgeDeletion(t.Context(), deletionOf(t, s.Old, 1)))
+	writeEach(t, s.Old, pump(4, 4, 4), heldDelete(3, 0, 9))
+	s.Finish(t, x, 2)
 	flushAndCompact(t, next)
 	if list := next.Deletions(""); len(list) != 2 {
 		t.Errorf("got %v, want the two that were not purged", list)
@@ -196,7 +196,7 @@ func TestUndeleteAtTheSink(t *testing.T) {
 	wantUndelete(t, a.Vnode, 1, 1, 0)
 	wantOnBoth(t, a, b, "p 1 1 1")
 	flushAndCompact(t, b.Vnode)
-	b.restart()
+	b.Restart()
 	wantUndelete(t, b.Vnode, b.Deletions("st")[0].ID, 1, 0)
 	wantOnBoth(t, a, b, "p 1 1 1, p 2 2 2")
 }

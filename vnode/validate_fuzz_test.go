@@ -46,8 +46,7 @@ func mixedRows(n int) *sql.Rows {
 // fuzzTarget returns a vgroup that has a super table and a table with rows.
 func fuzzTarget(t testing.TB) *site {
 	clock := testNow
-	s := &site{t: t, clock: &clock}
-	s.Vnode, s.log = leader(t, testConfig(t.TempDir()))
+	s := newSite(t, testCluster, &clock)
 	s.run(createPumps, op.CreateTable{Name: "t", Columns: tableColumns(mixedColumns...)}, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: mixedRows(5)}}})
 	return s
 }
@@ -85,26 +84,26 @@ func restoreFrame(s *site, payload []byte, overwrite bool) error {
 			for _, tag := range t.Tags {
 				rows.Using.TagNames = append(rows.Using.TagNames, tag.Name)
 			}
-		} else if _, err := s.Write(s.t.Context(), op.Statement{Op: op.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}}); err != nil {
+		} else if _, err := s.Write(s.T.Context(), op.Statement{Op: op.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}}); err != nil {
 			return err
 		}
 		in.Tables = append(in.Tables, rows)
 	}
 	if !overwrite {
-		return s.Restore(s.t.Context(), in.Tables)
+		return s.Restore(s.T.Context(), in.Tables)
 	}
-	_, err = s.Write(s.t.Context(), op.Statement{Op: in})
+	_, err = s.Write(s.T.Context(), op.Statement{Op: in})
 	return err
 }
 
 func (s *site) deliverFrom(source uint8, input []byte) (err error) {
 	switch source % fuzzSources {
 	case fromPipe:
-		_, err = s.deliver(delta.Delivery{Payload: input})
+		_, err = s.Deliver(delta.Delivery{Payload: input})
 	case fromResync:
-		_, err = s.deliver(delta.Delivery{Payload: input, ResyncCutoff: math.MaxUint64})
+		_, err = s.Deliver(delta.Delivery{Payload: input, ResyncCutoff: math.MaxUint64})
 	case fromSplit:
-		_, err = shipper.Adopt(s.t.Context(), s, input)
+		_, err = shipper.Adopt(s.T.Context(), s, input)
 	default:
 		err = restoreFrame(s, input, source%fuzzSources == fromOverwrite)
 	}
@@ -131,16 +130,16 @@ func FuzzValidator(f *testing.F) {
 	f.Fuzz(func(t *testing.T, source uint8, input []byte) {
 		s := fuzzTarget(t)
 		defer func() { s.Abandon() }()
-		prepared := len(s.log.entries)
+		prepared := len(s.Log.Entries)
 		total := allocated(func() {
-			if err := s.deliverFrom(source, input); int(s.Applied()) != len(s.log.entries) {
+			if err := s.deliverFrom(source, input); int(s.Applied()) != len(s.Log.Entries) {
 				t.Fatalf("an entry is in the log and cannot be applied: %v", err)
-			} else if len(s.log.entries) == prepared {
+			} else if len(s.Log.Entries) == prepared {
 				return
 			}
 			want := mustDigest(t, s.Vnode)
 			flushAndCompact(t, s.Vnode)
-			if s.restart(); mustDigest(t, s.Vnode) != want {
+			if s.Restart(); mustDigest(t, s.Vnode) != want {
 				t.Error("a flush and a restart have changed the rows")
 			}
 		})

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -46,27 +47,6 @@ func insertUnchecked(t *testing.T, v *Vnode, table string, row *sql.Rows) error 
 }
 
 var longText = sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 8000}
-
-// repeated returns n rows with the same value in column c. They begin first milliseconds
-// after testNow, and are step milliseconds apart.
-func repeated(c sql.Column, v sql.Value, n int, first, step int64) *sql.Rows {
-	rows := sql.NewRows([]sql.Column{c}, n)
-	v.Type = c.Type
-	for i := range int64(n) {
-		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli()+first+i*step)
-		rows.Columns[0].AppendValue(v)
-	}
-	return rows
-}
-
-// widestColumns returns the columns of a table with catalog.MaxColumns columns.
-func widestColumns() []sql.Column {
-	columns := tableColumns()
-	for len(columns) < catalog.MaxColumns {
-		columns = append(columns, sql.Column{Name: fmt.Sprint("c", len(columns)), Type: sql.TypeBigInt, Length: 8})
-	}
-	return columns
-}
 
 // blockOf encodes rows as the first columns of a schema with the given number of columns. It
 // ignores the size limits of a block.
@@ -109,9 +89,9 @@ func allocated(f func()) uint64 {
 // wantRefused checks that send fails, and that it adds nothing to the log.
 func wantRefused(t *testing.T, s *site, source string, send func() error) {
 	t.Helper()
-	before := len(s.log.entries)
-	if err := send(); err == nil || len(s.log.entries) != before {
-		t.Errorf("%s: got %v and %d entries, want a refusal and none", source, err, len(s.log.entries)-before)
+	before := len(s.Log.Entries)
+	if err := send(); err == nil || len(s.Log.Entries) != before {
+		t.Errorf("%s: got %v and %d entries, want a refusal and none", source, err, len(s.Log.Entries)-before)
 	}
 }
 
@@ -119,12 +99,12 @@ func wantRefused(t *testing.T, s *site, source string, send func() error) {
 func wantBlocksRefused(t *testing.T, columns []sql.Column, blocks ...[]byte) (sink *site) {
 	t.Helper()
 	_, sink = newSites(t)
-	_, err := sink.deliver(craftedDelivery(columns, []string{"t"}))
+	_, err := sink.Deliver(craftedDelivery(columns, []string{"t"}))
 	must(t, err)
 	wantRefused(t, sink, "pipe", func() error {
 		d := craftedDelivery(columns, []string{"t"}, blocks...)
 		d.Count = 1
-		_, err := sink.deliver(d)
+		_, err := sink.Deliver(d)
 		return err
 	})
 	wantRefused(t, sink, "split", func() error {
@@ -192,7 +172,7 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 			_, err := s.Write(t.Context(), op.Statement{Op: op.CreateTable{Name: name, Columns: columns}})
 			return err
 		})
-		wantRefused(t, s, name+": pipe", func() error { _, err := s.deliver(craftedDelivery(columns, []string{name})); return err })
+		wantRefused(t, s, name+": pipe", func() error { _, err := s.Deliver(craftedDelivery(columns, []string{name})); return err })
 		wantRefused(t, s, name+": split", func() error {
 			record := catalog.AppendTable(nil, catalog.NewTable(1, &catalog.Object{Name: name, Schema: catalog.NewSchema(columns, nil, 0, 1)}, nil))
 			_, err := shipper.Adopt(t.Context(), s, (&op.CatalogBatch{FencingToken: op.FencingToken{Round: 1}, Add: [][]byte{record}}).Append([]byte{byte(op.KindAdoptTables)}))
@@ -263,7 +243,7 @@ func TestDecodedSizeIsBoundedBeforeDecoding(t *testing.T) {
 	for i := range 200 {
 		names = append(names, fmt.Sprint("t", i))
 	}
-	wantRefused(t, s, "shared definition", func() error { _, err := s.deliver(craftedDelivery(wide, names)); return err })
+	wantRefused(t, s, "shared definition", func() error { _, err := s.Deliver(craftedDelivery(wide, names)); return err })
 }
 
 // Each entry is within the limits, but a flush decodes all blocks that overlap at once. So the
@@ -276,7 +256,7 @@ func TestOverlappingBlocksFillTheHead(t *testing.T) {
 		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(longText, text, 32, i%20*1000+i/20, 20)}}})
 	}
 	replica := openTest(t, testConfig(t.TempDir()), nil)
-	_, err := replica.Apply(l.entries)
+	_, err := replica.Apply(l.Entries)
 	must(t, err)
 	if durable, err := replica.Checkpoint(t.Context()); durable == 0 || err != nil {
 		t.Errorf("got checkpoint %d, %v after %d MiB of overlapping blocks, want a flush", durable, err, blocks*32*8000>>20)
@@ -310,16 +290,16 @@ func TestSendersStayWithinTheDecodedLimit(t *testing.T) {
 	a.must(a.ship(b))
 	check("log", b.Vnode)
 	s := newTestSplit(t, 1)
-	s.old = a.Vnode
-	s.finish(t, s.shipper(), 1)
-	check("split", s.next[0])
+	s.Old = a.Vnode
+	s.Finish(t, s.Shipper(), 1)
+	check("split", s.Next[0])
 }
 
 func TestLongBlockIsSplitForWiderSink(t *testing.T) {
 	_, s := newSites(t)
 	wide := widestColumns()
 	s.run(op.CreateTable{Name: "t", Columns: wide})
-	done, err := s.deliver(craftedDelivery(wide[:2], []string{"t"}, blockOf(repeated(wide[1], sql.Value{Int: 7}, 400, 0, 1), 1)))
+	done, err := s.Deliver(craftedDelivery(wide[:2], []string{"t"}, blockOf(repeated(wide[1], sql.Value{Int: 7}, 400, 0, 1), 1)))
 	if got := scanText(t, s.Vnode, scanRequest{Table: "t", Columns: []string{"c1"}}); err != nil || done.Stored != 400 || len(got) != 400 || got[399] != "t 399 7" {
 		t.Errorf("got %+v, %v and %d rows, want 400", done, err, len(got))
 	}
@@ -357,7 +337,7 @@ func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
 		_, sink := newSites(t)
 		bytes := allocated(func() {
 			wantRefused(t, sink, name, func() error {
-				_, err := sink.deliver(delta.Delivery{Payload: batch})
+				_, err := sink.Deliver(delta.Delivery{Payload: batch})
 				return err
 			})
 		})
@@ -372,7 +352,7 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	sample.SkipBulk(t)
 	_, sink := newSites(t)
 	const mentions = 40
-	_, err := sink.deliver(delta.Delivery{Payload: describedAs(retiredSchema(widestColumns()[:catalog.MaxColumns-2*mentions], catalog.MaxRetirements))})
+	_, err := sink.Deliver(delta.Delivery{Payload: describedAs(retiredSchema(widestColumns()[:catalog.MaxColumns-2*mentions], catalog.MaxRetirements))})
 	must(t, err)
 	var narrow []*catalog.Schema
 	for i := range mentions {
@@ -385,7 +365,7 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	if merged := width() - before; err != nil || merged == 0 || merged > mentions/4 {
 		t.Errorf("one entry merged %d of %d definitions: %v", merged, mentions, err)
 	}
-	_, err = sink.deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: 1}, Payload: describedAs(narrow...)})
+	_, err = sink.Deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: 1}, Payload: describedAs(narrow...)})
 	if merged := width() - before; err != nil || merged != mentions {
 		t.Errorf("the delivery merged %d of %d definitions: %v", merged, mentions, err)
 	}
@@ -401,9 +381,9 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 	})
 	var actions []string
 	audit := func(action string, tables []string) { actions = append(actions, fmt.Sprint(action, tables)) }
-	_, err := sink.deliver(craftedDelivery(widestColumns()[:2], []string{"t"}))
+	_, err := sink.Deliver(craftedDelivery(widestColumns()[:2], []string{"t"}))
 	must(t, err)
-	_, err = delta.Deliver(t.Context(), sink, delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: 1}, Payload: p.Encode(nil)}, delta.DeliverOptions{Owns: ownsAll, Audit: audit})
+	_, err = delta.Deliver(t.Context(), sink, delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: 1}, Payload: p.Encode(nil)}, delta.DeliverOptions{Owns: vtest.OwnsAll, Audit: audit})
 	if err != nil || !slices.Equal(actions, []string{"delete from[t]"}) {
 		t.Errorf("got %q, %v, want the DELETE", actions, err)
 	}
@@ -413,7 +393,7 @@ func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 	sample.SkipBulk(t)
 	_, sink := newSites(t)
 	now, columns := block.Version{HLCTime: hlc.At(testNow), Origin: testCluster + 5}, widestColumns()[:2]
-	_, err := sink.deliver(craftedDelivery(columns, []string{"t"}))
+	_, err := sink.Deliver(craftedDelivery(columns, []string{"t"}))
 	must(t, err)
 	var deliveries uint64
 	deliver := func(first, n int64) error { // every second millisecond, so that no two ranges merge
@@ -425,7 +405,7 @@ func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 		var p op.PipeBatchWriter
 		p.AddTable(&op.TableState{Name: "t", Def: &op.SchemaDef{Schema: retiredSchema(columns, 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true, Tombstones: list})
 		deliveries++
-		_, err := sink.deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: deliveries}, Payload: p.Encode(nil)})
+		_, err := sink.Deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: deliveries}, Payload: p.Encode(nil)})
 		return err
 	}
 	const step = apply.MaxDeliveredTombstones / 16

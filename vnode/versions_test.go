@@ -25,11 +25,6 @@ func deleteUpTo(t *testing.T, v *Vnode, table string, span block.Range, upTo blo
 	must(t, err)
 }
 
-// onlyColumn returns rows with only the given column.
-func onlyColumn(column int, rows *sql.Rows) *sql.Rows {
-	return &sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[column : column+1]}
-}
-
 func TestNullIsNotAbsent(t *testing.T) {
 	want := []string{"d 1 5 1", "d 2 NULL 2"}
 	v, _ := leader(t, testConfig(t.TempDir()))

@@ -72,7 +72,7 @@ func benchmarkScans(b *testing.B, v *Vnode) {
 		{"1table1hour", scanRequest{Table: "g7", Range: hour}},
 	} {
 		c.req.Table = cmp.Or(c.req.Table, "gauges")
-		q, visitor := c.req.query(v), scan.Visitor{Rows: func(*sql.Rows) error { return nil }}
+		q, visitor := c.req.Query(b, v), scan.Visitor{Rows: func(*sql.Rows) error { return nil }}
 		if q.FirstRows > 0 {
 			visitor.Rows = func(*sql.Rows) error { return scan.ErrStop }
 		}

@@ -1,66 +1,18 @@
 package vnode
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
-
-// scanRequest describes a scan by the name of a table or super table.
-type scanRequest struct {
-	Table      string
-	Tables     func(*catalog.Table) bool // nil selects all children
-	Columns    []string                  // nil selects all
-	Range      block.Range
-	Descending bool
-	Limit      int // rows per table; zero means all
-}
-
-// query lists the tables of req, in order of name, and its columns.
-func (req scanRequest) query(v *Vnode) scan.Query {
-	tables, schema := v.current.Load().Catalog().Targets(req.Table)
-	tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return req.Tables != nil && !req.Tables(t) })
-	slices.SortFunc(tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
-	q := scan.Query{Name: req.Table, Tables: tables, Columns: req.Columns, Range: req.Range, Descending: req.Descending, FirstRows: req.Limit}
-	if req.Columns == nil && schema != nil {
-		for _, c := range schema.Live() {
-			q.Columns = append(q.Columns, c.Name)
-		}
-	}
-	return q
-}
-
-// scanRows passes the rows that req selects to yield.
-func scanRows(ctx context.Context, v *Vnode, req scanRequest, yield func(*catalog.Table, *sql.Rows) error) error {
-	q, table, left := req.query(v), 0, 0
-	return v.Visit(ctx, q, scan.Visitor{
-		Table: func(i int) block.Range {
-			table, left = i, cmp.Or(req.Limit, math.MaxInt)
-			return block.Range{}.OrAllTime()
-		},
-		Rows: func(rows *sql.Rows) error {
-			if rows.Len() < left {
-				left -= rows.Len()
-				return yield(q.Tables[table], rows)
-			}
-			last := scan.EmptyLike(rows)
-			last.Append(rows, 0, left)
-			return cmp.Or(yield(q.Tables[table], last), scan.ErrStop)
-		},
-	})
-}
 
 func TestVisitFollowsTableList(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
@@ -103,7 +55,7 @@ func TestVisitRepeatsNoCallbackAfterRepair(t *testing.T) {
 				}
 				seen[key] = true
 			}
-			must(p, p.a.Visit(p.Context(), scanRequest{Table: "st", Columns: []string{}, Descending: descending}.query(p.a), scan.Visitor{
+			must(p, p.a.Visit(p.Context(), scanRequest{Table: "st", Columns: []string{}, Descending: descending}.Query(p, p.a), scan.Visitor{
 				Table: func(i int) block.Range { table = i; once("start", 0); return block.Range{}.OrAllTime() },
 				Block: func(b *scan.Summary) bool { once("summary", b.First); return false },
 				Rows:  func(r *sql.Rows) error { rows += int64(r.Len()); return nil },
@@ -138,7 +90,7 @@ func TestVisitBetweenSmallInserts(t *testing.T) {
 		insert(0)
 		before, rows := len(want), 0
 		count := func(r *sql.Rows) error { rows += r.Len(); return nil }
-		q := scanRequest{Table: "t", Descending: rng.IntN(2) == 0}.query(v)
+		q := scanRequest{Table: "t", Descending: rng.IntN(2) == 0}.Query(t, v)
 		if err := v.Visit(t.Context(), q, scan.Visitor{Table: insert, Rows: count}); err != nil || rows != before {
 			t.Fatalf("got %d rows, %v, want the %d that preceded the scan", rows, err, before)
 		}
@@ -152,7 +104,7 @@ func TestVisitSummarizesUnflushedRows(t *testing.T) {
 	const rows = 60 // too few for Apply to pack them
 	v, summarized := loadGauges(t, 1, rows, 1), 0
 	for _, descending := range []bool{false, true} {
-		must(t, v.Visit(t.Context(), scanRequest{Table: "g0", Descending: descending}.query(v), scan.Visitor{
+		must(t, v.Visit(t.Context(), scanRequest{Table: "g0", Descending: descending}.Query(t, v), scan.Visitor{
 			Block: func(b *scan.Summary) bool { summarized += b.Rows; return b.Columns[0].HasValues },
 			Rows:  func(*sql.Rows) error { return errors.New("rows were decoded") },
 		}))

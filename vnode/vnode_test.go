@@ -3,9 +3,6 @@ package vnode
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
-	"sync"
 	"testing"
 	"time"
 
@@ -13,157 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
-
-const (
-	testCluster id.Cluster = 7
-	testGroup   id.Group   = 2
-)
-
-// testNow is the wall clock of tests.
-var testNow = time.Date(2026, 11, 21, 10, 0, 0, 0, time.UTC)
-
-// testLog is the log of a group with one member. It stores each entry and applies it immediately.
-type testLog struct {
-	mu      sync.Mutex
-	v       *Vnode
-	entries []consensus.Entry
-	fail    func(n int) error // called before entry n (from 1) is appended
-	after   func(n int) error // called after entry n is applied
-}
-
-func (l *testLog) Propose(_ context.Context, group id.Group, data []byte) (any, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	n := len(l.entries) + 1
-	if l.fail != nil {
-		if err := l.fail(n); err != nil {
-			return nil, err
-		}
-	}
-	e := consensus.Entry{Index: id.Index(n), Term: 1, Data: data}
-	l.entries = append(l.entries, e)
-	results, err := l.v.Apply([]consensus.Entry{e})
-	if err != nil {
-		return nil, err
-	}
-	if l.after != nil {
-		if err := l.after(n); err != nil {
-			return nil, err
-		}
-	}
-	return results[0], nil
-}
-
-func (l *testLog) Read(context.Context, id.Group) error { return nil }
-
-func testConfig(dir string) Config {
-	return Config{Dir: dir, Group: testGroup, Cluster: testCluster}
-}
-
-// openTest opens a replica without starting its background work.
-func openTest(t testing.TB, cfg Config, rep Replicator) *Vnode {
-	t.Helper()
-	v, err := Open(cfg, 0, rep, func() time.Time { return testNow }, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := v.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return v
-}
-
-// leader opens a replica that leads a group of one member and accepts statements.
-func leader(t testing.TB, cfg Config) (*Vnode, *testLog) {
-	t.Helper()
-	l := &testLog{}
-	v := openTest(t, cfg, l)
-	l.v = v
-	lead(t, v)
-	return v, l
-}
-
-// lead makes v the leader. It starts the batcher, but no other background work.
-func lead(t testing.TB, v *Vnode) {
-	t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { v.batcher.run(ctx) })
-	t.Cleanup(func() { cancel(); running.Wait() })
-	v.LeaderChanged(1, id.UUID{1}, true)
-}
-
-func write(t testing.TB, v *Vnode, cmd op.Op) op.Result {
-	t.Helper()
-	r, err := v.Write(t.Context(), op.Statement{Op: cmd})
-	if err != nil {
-		t.Fatalf("%#v: %v", cmd, err)
-	}
-	return r
-}
-
-var (
-	sensorColumns = testrows.SensorColumns
-	tableColumns  = testrows.TableColumns
-)
-
-// numbers returns rows (ts, v DOUBLE, n INT) built from triples. ts is relative to testNow.
-func numbers(triples ...float64) *sql.Rows {
-	r := sql.NewRows(sensorColumns, len(triples)/3)
-	for i := 0; i < len(triples); i += 3 {
-		r.Timestamps = append(r.Timestamps, testNow.UnixMilli()+int64(triples[i]))
-		r.Columns[0].Floats = append(r.Columns[0].Floats, triples[i+1])
-		r.Columns[1].Ints = append(r.Columns[1].Ints, int64(triples[i+2]))
-	}
-	return r
-}
-
-// scanText returns the result of a scan, one line per row, with timestamps relative to testNow.
-func scanText(t testing.TB, v *Vnode, req scanRequest) []string {
-	t.Helper()
-	var lines []string
-	err := scanRows(t.Context(), v, req, func(table *catalog.Table, rows *sql.Rows) error {
-		for i, ts := range rows.Timestamps {
-			line := fmt.Sprintf("%s %d", table.Name, ts-testNow.UnixMilli())
-			for j := range rows.Columns {
-				line += " " + valueText(rows.Columns[j].Value(i))
-			}
-			lines = append(lines, line)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return lines
-}
-
-func valueText(v sql.Value) string {
-	switch {
-	case v.IsNull():
-		return "NULL"
-	case v.Type.Storage() == sql.StoreFloats:
-		return fmt.Sprint(v.Float)
-	case v.Type.Storage() == sql.StoreInts:
-		return fmt.Sprint(v.Int)
-	}
-	return v.Text
-}
-
-func wantLines(t testing.TB, got []string, want ...string) {
-	t.Helper()
-	if fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Errorf("got\n%q, want\n%q", got, want)
-	}
-}
 
 func TestWriteAndScan(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
@@ -329,7 +180,7 @@ func TestStatementIDsSurvive(t *testing.T) {
 	v = openTest(t, cfg, l)
 	now := testNow
 	v.now = func() time.Time { return now }
-	l.v = v
+	l.Replica = v
 	lead(t, v)
 	if _, err := v.Write(t.Context(), insert(0, 0)); err != nil {
 		t.Fatal(err)
@@ -366,12 +217,12 @@ func TestWaitingStatements(t *testing.T) {
 		return op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(x, x, 0)}}}}
 	}
 	hang, hanging := make(chan struct{}), make(chan struct{})
-	l.after = func(int) error { close(hanging); <-hang; return nil }
+	l.After = func(int) error { close(hanging); <-hang; return nil }
 	ctx, cancel := context.WithCancelCause(t.Context())
 	errs := make(chan error, 3)
 	go func() { _, err := v.Write(ctx, insert(1)); errs <- err }()
 	<-hanging
-	l.after = nil
+	l.After = nil
 	gone, cancelGone := context.WithCancel(t.Context())
 	cancelGone()
 	if _, err := v.Write(gone, insert(2)); !errors.Is(err, context.Canceled) || errors.Is(err, consensus.ErrUnknownOutcome) {
@@ -408,7 +259,7 @@ func TestBatching(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
 	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	hang, hanging := make(chan struct{}), make(chan struct{})
-	l.after = func(n int) error {
+	l.After = func(n int) error {
 		if n == 2 {
 			close(hanging)
 			<-hang
@@ -437,8 +288,8 @@ func TestBatching(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if len(l.entries) != 3 {
-		t.Errorf("got %d entries, want 3", len(l.entries))
+	if len(l.Entries) != 3 {
+		t.Errorf("got %d entries, want 3", len(l.Entries))
 	}
 	if got := len(scanText(t, v, scanRequest{Table: "d"})); got != writers+1 {
 		t.Errorf("got %d rows, want %d", got, writers+1)

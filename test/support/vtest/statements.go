@@ -1,0 +1,93 @@
+package vtest
+
+import (
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// Numbers returns rows (ts, v DOUBLE, n INT) built from triples. ts is relative to Now.
+func Numbers(triples ...float64) *sql.Rows {
+	r := sql.NewRows(testrows.SensorColumns, len(triples)/3)
+	for i := 0; i < len(triples); i += 3 {
+		r.Timestamps = append(r.Timestamps, Now.UnixMilli()+int64(triples[i]))
+		r.Columns[0].Floats = append(r.Columns[0].Floats, triples[i+1])
+		r.Columns[1].Ints = append(r.Columns[1].Ints, int64(triples[i+2]))
+	}
+	return r
+}
+
+// OnlyColumn returns rows with only the given column.
+func OnlyColumn(column int, rows *sql.Rows) *sql.Rows {
+	return &sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[column : column+1]}
+}
+
+// Repeated returns n rows with the same value in column c. They begin first milliseconds
+// after Now, and are step milliseconds apart.
+func Repeated(c sql.Column, v sql.Value, n int, first, step int64) *sql.Rows {
+	rows := sql.NewRows([]sql.Column{c}, n)
+	v.Type = c.Type
+	for i := range int64(n) {
+		rows.Timestamps = append(rows.Timestamps, Now.UnixMilli()+first+i*step)
+		rows.Columns[0].AppendValue(v)
+	}
+	return rows
+}
+
+// WidestColumns returns the columns of a table with catalog.MaxColumns columns.
+func WidestColumns() []sql.Column {
+	columns := testrows.TableColumns()
+	for len(columns) < catalog.MaxColumns {
+		columns = append(columns, sql.Column{Name: fmt.Sprint("c", len(columns)), Type: sql.TypeBigInt, Length: 8})
+	}
+	return columns
+}
+
+// IntColumn returns a column of type INT.
+func IntColumn(name string) sql.Column { return sql.Column{Name: name, Type: sql.TypeInt} }
+
+// Ints returns values of type INT.
+func Ints(list ...int64) (values []sql.Value) {
+	for _, n := range list {
+		values = append(values, sql.Value{Type: sql.TypeInt, Int: n})
+	}
+	return values
+}
+
+// CreateSensor creates a plain table for Numbers.
+func CreateSensor(name string) op.Op {
+	return op.CreateTable{Name: name, Columns: testrows.TableColumns(testrows.SensorColumns...)}
+}
+
+// InsertInto inserts Numbers into a table.
+func InsertInto(table string, triples ...float64) op.Insert {
+	return op.Insert{Tables: []op.TableRows{{Table: table, Rows: Numbers(triples...)}}}
+}
+
+// CreatePumps creates the super table st for Numbers, with the tags x and y.
+var CreatePumps = op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []sql.Column{IntColumn("x"), IntColumn("y")}}
+
+// Pump returns an insert into the child table p, which it creates if necessary.
+func Pump(triples ...float64) op.Insert {
+	in := InsertInto("p", triples...)
+	in.Tables[0].Using = &op.Using{Stable: "st", Tags: Ints(1, 2)}
+	return in
+}
+
+// AlterPumps changes an INT column or tag of st.
+func AlterPumps(action sql.AlterAction, tag bool, name string) op.Alter {
+	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: action, Tag: tag, Column: IntColumn(name)}}
+}
+
+// AddColumn adds a column to a table or super table.
+func AddColumn(table string, stable bool, c sql.Column) op.Alter {
+	return op.Alter{Name: table, Stable: stable, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}}
+}
+
+// RenamePumps renames a column of st.
+func RenamePumps(from, to string) op.Op {
+	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
+}
