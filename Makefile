@@ -170,7 +170,7 @@ test-packages: ## install, crash, upgrade and remove the packages on three machi
 	$(AS_ROOT) packaging/test
 
 bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, snapshots, a backup, pipes, the arbitrator's cost, 300 power cuts, planted bugs (root, an idle machine)
-	$(GO) test -run xxx -bench . -benchtime 1s ./balance ./internal/sql ./internal/wal ./consensus ./vnode ./vnode/block ./node/api/rest
+	$(GO) test -run xxx -bench . -benchtime 1s ./balance ./internal/sql ./internal/wal ./consensus ./vnode ./vnode/block ./vnode/scan ./replication/delta ./node/split/shipper ./node/api/rest
 	$(GO) build -o bin/bench/ ./test/bench/...
 	bin/bench/consensus
 	bin/bench/consensus -groups 16

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -62,7 +63,8 @@ func TestSliceDigestsAgree(t *testing.T) {
 func TestSlicesCoverEveryRow(t *testing.T) {
 	const tables, rows = 3, 4
 	digests := func(changed int) (list []scan.SliceDigest) {
-		v, using := sensorLeader(t, testConfig(t.TempDir()))
+		v, _ := leader(t, testConfig(t.TempDir()))
+		using := vtest.CreateSensors(t, v)
 		defer loop.Go(t.Context(), v.current.Load().runDigests)()
 		for i := range tables * rows {
 			name, value := fmt.Sprint("t", i/rows), 1.0

@@ -36,6 +36,7 @@ var (
 	checkTagIndex   = vtest.CheckTagIndex
 	countBlocks     = vtest.CountBlocks
 	createSensor    = vtest.CreateSensor
+	deleteUpTo      = vtest.DeleteUpTo
 	export          = vtest.Export
 	flushAndCompact = vtest.FlushAndCompact
 	insertInto      = vtest.InsertInto
@@ -49,7 +50,6 @@ var (
 	numbers         = vtest.Numbers
 	onlyColumn      = vtest.OnlyColumn
 	pump            = vtest.Pump
-	renamePumps     = vtest.RenamePumps
 	repeated        = vtest.Repeated
 	scanRows        = vtest.ScanRows
 	scanText        = vtest.ScanText

@@ -527,3 +527,25 @@ func (g *generator) config() Config {
 	cfg.Disk.SetLowSpace(g.rng.IntN(2) == 0)
 	return cfg
 }
+
+// checkExport compares an export with the model.
+func (g *generator) checkExport(v *Vnode) {
+	g.t.Helper()
+	e := export(g.t, v, func() {})
+	if len(e.Tables) != len(g.tables) {
+		g.t.Fatalf("%d tables exported, want %d", len(e.Tables), len(g.tables))
+	}
+	for name, rows := range g.tables {
+		var want []string
+		for _, ts := range slices.Sorted(maps.Keys(rows)) {
+			line := fmt.Sprint(ts, " ", rows[ts].v)
+			for _, c := range g.columnsOf(name) {
+				line += " " + valueText(rows[ts].values[c.Name])
+			}
+			want = append(want, line)
+		}
+		if i := firstDifference(e.Tables[name], want); i >= 0 {
+			g.t.Fatalf("export of table %s: %d rows, want %d, first difference at %d", name, len(e.Tables[name]), len(want), i)
+		}
+	}
+}

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 func peerOf(v *Vnode) Peer {
@@ -340,4 +341,28 @@ func TestCompactionDetectsDamage(t *testing.T) {
 		catchUp(p, p.b, p.log)
 		wantHealthy(p, p.a, p.b)
 	})
+}
+
+func TestVisitRepeatsNoCallbackAfterRepair(t *testing.T) {
+	for _, descending := range []bool{false, true} {
+		withReplicaPair(t, func(p *replicaPair) {
+			p.corrupt("block")
+			seen, table, rows := map[string]bool{}, 0, int64(0)
+			once := func(event string, ts int64) {
+				key := fmt.Sprintf("table %d: %s at %d", table, event, ts)
+				if seen[key] {
+					p.Errorf("%s was repeated", key)
+				}
+				seen[key] = true
+			}
+			must(p, p.a.Visit(p.Context(), scanRequest{Table: "st", Columns: []string{}, Descending: descending}.Query(p, p.a), scan.Visitor{
+				Table: func(i int) block.Range { table = i; once("start", 0); return block.Range{}.OrAllTime() },
+				Block: func(b *scan.Summary) bool { once("summary", b.First); return false },
+				Rows:  func(r *sql.Rows) error { rows += int64(r.Len()); return nil },
+			}))
+			if want := mustDigest(p, p.b).Rows; rows != want {
+				p.Errorf("got %d rows, want %d", rows, want)
+			}
+		})
+	}
 }

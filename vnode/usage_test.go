@@ -7,11 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 func TestUsage(t *testing.T) {
-	v, using := sensorLeader(t, testConfig(t.TempDir()))
+	v, _ := leader(t, testConfig(t.TempDir()))
+	using := vtest.CreateSensors(t, v)
 	later := time.Now().Add(time.Hour)
 	check := func(when string, readUntil time.Time, rows, stableRows int64, incomplete bool) {
 		t.Helper()

@@ -381,3 +381,11 @@ func TestAccountCannotFillTheQueue(t *testing.T) {
 		}
 	}
 }
+
+// checkpoint flushes a replica and returns its checkpoint.
+func checkpoint(v *Vnode) (id.Index, error) {
+	if err := v.current.Load().store.Flush(context.Background()); err != nil {
+		return 0, err
+	}
+	return v.Checkpoint(context.Background())
+}

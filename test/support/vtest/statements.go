@@ -2,9 +2,13 @@ package vtest
 
 import (
 	"fmt"
+	"testing"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -90,4 +94,23 @@ func AddColumn(table string, stable bool, c sql.Column) op.Alter {
 // RenamePumps renames a column of st.
 func RenamePumps(from, to string) op.Op {
 	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
+}
+
+// VersionedInsert inserts rows into table t with a fixed version.
+func VersionedInsert(rows *sql.Rows, age time.Duration) op.Insert {
+	return op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows, HLCTime: hlc.At(Now.Add(-age)), Origin: Cluster}}}
+}
+
+// CreateSensors creates the super table st for Numbers in v, and returns a USING clause for its children.
+func CreateSensors(t testing.TB, v Replica) *op.Using {
+	t.Helper()
+	Write(t, v, op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []sql.Column{IntColumn("x")}})
+	return &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+}
+
+// DeleteUpTo adds a range tombstone with the given version to a table, as a split would.
+func DeleteUpTo(t testing.TB, v Replica, table string, span block.Range, upTo block.Version) {
+	batch := op.TombstoneBatch{FencingToken: op.FencingToken{Round: 1}, Tombstones: []op.ShippedTombstone{{Table: v.Table(table).ID, Range: span.OrAllTime(), UpTo: upTo}}}
+	_, err := v.Propose(t.Context(), op.KindAdoptTombstones, batch.Append(nil))
+	Must(t, err)
 }

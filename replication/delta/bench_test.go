@@ -1,4 +1,4 @@
-package vnode
+package delta_test
 
 import (
 	"fmt"
@@ -8,6 +8,9 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -15,23 +18,23 @@ import (
 // with one row for each of 4,000 tables.
 func BenchmarkPipe(b *testing.B) {
 	b.Run("one writes", func(b *testing.B) { benchmarkPipe(b, false) })
-	b.Run("both write", func(b *testing.B) { benchmarkPipe(b, true) }) // each row is looked up: see replication/delta/conflict.go
+	b.Run("both write", func(b *testing.B) { benchmarkPipe(b, true) }) // each row is looked up: see conflict.go
 }
 
 func benchmarkPipe(b *testing.B, both bool) {
 	const tables, statements = 4000, 2
-	from, to := newSites(b)
-	write := func(at *site, ts float64) {
+	from, to := replica.NewSites(b, vnode.Config{})
+	write := func(at *vtest.Site, ts float64) {
 		var in op.Insert
 		for i := range tables {
-			in.Tables = append(in.Tables, pump(ts, float64(rand.IntN(9999))/100, float64(i)).Tables...)
+			in.Tables = append(in.Tables, vtest.Pump(ts, float64(rand.IntN(9999))/100, float64(i)).Tables...)
 			in.Tables[i].Table = fmt.Sprint("pump", i)
 		}
-		at.run(in)
+		at.Exec(in)
 	}
-	from.run(createPumps)
+	from.Exec(vtest.CreatePumps)
 	write(from, 0)
-	from.must(exchange(from, to))
+	from.Must(vtest.Exchange(from, to))
 	var source, sink time.Duration
 	var cache delta.TableCache
 	for b.Loop() {
@@ -42,13 +45,13 @@ func benchmarkPipe(b *testing.B, both bool) {
 		if both {
 			write(to, float64(2*after+1))
 		}
-		target, began := from.Sink(to.Site), time.Now()
+		target, began := from.Sink(to), time.Now()
 		target.Describe, target.Cache = false, &cache
 		batch, err := delta.Extract(from, id.Index(after), from.Log.Entries[after:], target)
-		from.must(err)
+		from.Must(err)
 		extracted := time.Now()
-		_, err = from.Send(to.Site, batch, 0)
-		to.must(err)
+		_, err = from.Send(to, batch, 0)
+		to.Must(err)
 		source, sink = source+extracted.Sub(began), sink+time.Since(extracted)
 	}
 	b.ReportMetric(float64(source)/float64(b.N*tables*statements), "source-ns/row")

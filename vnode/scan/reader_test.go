@@ -1,4 +1,4 @@
-package vnode
+package scan_test
 
 import (
 	"errors"
@@ -9,7 +9,11 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -18,10 +22,10 @@ import (
 )
 
 // addColumns adds columns to table t and returns their names, the last one first.
-func addColumns(t *testing.T, v *Vnode, columns []sql.Column) (names []string) {
+func addColumns(t *testing.T, v *vnode.Vnode, columns []sql.Column) (names []string) {
 	t.Helper()
 	for _, c := range columns {
-		write(t, v, op.Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}})
+		vtest.Write(t, v, op.Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}})
 		names = append(names, c.Name)
 	}
 	slices.Reverse(names)
@@ -32,30 +36,30 @@ func addColumns(t *testing.T, v *Vnode, columns []sql.Column) (names []string) {
 // are added later must not multiply the memory that is needed to read it.
 func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 	sample.SkipBulk(t)
-	wide := widestColumns()[:1024]
+	wide := vtest.WidestColumns()[:1024]
 	for name, c := range map[string]struct{ blocks, rows int64 }{
 		"one block":          {1, block.TargetRows},
 		"overlapping blocks": {scan.MaxUnmergedBlocks - 2, 512},
 		"folded blocks":      {2000, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
-			v, _ := leader(t, testConfig(t.TempDir()))
-			write(t, v, op.CreateTable{Name: "t", Columns: wide[:2]})
+			v, _ := replica.Leader(t, vnode.Config{})
+			vtest.Write(t, v, op.CreateTable{Name: "t", Columns: wide[:2]})
 			for i := range c.blocks {
-				write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, int(c.rows), i, c.blocks)}}})
+				vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[1], sql.Value{Int: i}, int(c.rows), i, c.blocks)}}})
 			}
 			reversed := append(addColumns(t, v, wide[2:]), wide[1].Name)
 			for i := range int64(2 * scan.MaxUnmergedBlocks) { // these are folded with the old blocks
-				write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(wide[len(wide)-1], sql.Value{Int: i}, 2, c.blocks, 1+i)}}})
+				vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[len(wide)-1], sql.Value{Int: i}, 2, c.blocks, 1+i)}}})
 			}
 			// Each reader calls sample with its results. sample stops it once all blocks are open.
 			check := func(name string, read func(sample func(last int64) error) error) {
-				before, peak := liveHeap(), int64(0)
+				before, peak := vtest.LiveHeap(), int64(0)
 				err := read(func(last int64) error {
-					if last < testNow.UnixMilli()+c.blocks {
+					if last < vtest.Now.UnixMilli()+c.blocks {
 						return nil
 					}
-					peak = liveHeap() - before
+					peak = vtest.LiveHeap() - before
 					return errSampled
 				})
 				t.Logf("%s: %d MiB", name, peak>>20)
@@ -63,12 +67,12 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 					t.Errorf("%s: got %v with %d MiB of live heap, want at most 48 MiB", name, err, peak>>20)
 				}
 			}
-			for name, req := range map[string]scanRequest{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
+			for name, req := range map[string]vtest.ScanRequest{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
 				check(name, func(sample func(int64) error) error {
-					return scanRows(t, v, req, func(_ *catalog.Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
+					return vtest.ScanRows(t, v, req, func(_ *catalog.Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
 				})
 			}
-			view, table := v.current.Load().OpenAll(), v.Table("t")
+			view, table := vtest.LiveView(t, v).OpenAll(), v.Table("t")
 			defer view.Close()
 			check("export", func(sample func(int64) error) error {
 				e := scan.NewReader(view)
@@ -89,25 +93,25 @@ var errSampled = errors.New("heap sampled")
 // Blocks of many widths overlap, overwrite each other, are partly deleted, and are folded.
 func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 	sample.SkipBulk(t)
-	v, _ := leader(t, testConfig(t.TempDir()))
-	columns, random := widestColumns()[1:40], rand.New(rand.NewPCG(1, 2))
-	write(t, v, op.CreateTable{Name: "t", Columns: tableColumns(columns[0])})
+	v, _ := replica.Leader(t, vnode.Config{})
+	columns, random := vtest.WidestColumns()[1:40], rand.New(rand.NewPCG(1, 2))
+	vtest.Write(t, v, op.CreateTable{Name: "t", Columns: testrows.TableColumns(columns[0])})
 	names, model := []string{columns[0].Name}, map[int64]map[string]sql.Value{}
 	for i := range int64(16 * len(columns)) {
 		if i > 0 && i%16 == 0 {
 			names = append(names, addColumns(t, v, columns[len(names):][:1])...)
 		}
 		c, value := columns[random.IntN(len(names))], sql.Value{Type: sql.TypeBigInt, Int: i}
-		rows := repeated(c, value, 150, random.Int64N(50), 1+random.Int64N(20))
-		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows}}})
+		rows := vtest.Repeated(c, value, 150, random.Int64N(50), 1+random.Int64N(20))
+		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows}}})
 		for _, ts := range rows.Timestamps {
 			if model[ts] == nil {
 				model[ts] = map[string]sql.Value{}
 			}
 			model[ts][c.Name] = value
 		}
-		if from := testNow.UnixMilli() + 3*i; i%50 == 0 {
-			write(t, v, op.Delete{Table: "t", Range: block.Range{From: from, To: from + 20}})
+		if from := vtest.Now.UnixMilli() + 3*i; i%50 == 0 {
+			vtest.Write(t, v, op.Delete{Table: "t", Range: block.Range{From: from, To: from + 20}})
 			maps.DeleteFunc(model, func(ts int64, _ map[string]sql.Value) bool { return from <= ts && ts < from+20 })
 		}
 	}
@@ -116,17 +120,17 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 			random.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 			var want []string
 			for _, ts := range slices.Sorted(maps.Keys(model)) {
-				line := fmt.Sprint("t ", ts-testNow.UnixMilli())
+				line := fmt.Sprint("t ", ts-vtest.Now.UnixMilli())
 				for _, name := range names[:n] {
-					line += " " + valueText(model[ts][name])
+					line += " " + vtest.ValueText(model[ts][name])
 				}
 				want = append(want, line)
 			}
-			if got := scanText(t, v, scanRequest{Table: "t", Columns: names[:n]}); !slices.Equal(got, want) {
+			if got := vtest.ScanText(t, v, vtest.ScanRequest{Table: "t", Columns: names[:n]}); !slices.Equal(got, want) {
 				t.Errorf("columns %v: the %d rows differ from the %d of the model", names[:n], len(got), len(want))
 			}
 		}
-		flushAndCompact(t, v)
+		vtest.FlushAndCompact(t, v)
 	}
 }
 
@@ -134,16 +138,16 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 // INSERT could make it do so for thousands of child tables.
 func TestAddedColumnsDoNotInflateTails(t *testing.T) {
 	const narrowRows, rows = 60, 400 // a tail is packed after 64 to 320 rows
-	v, _ := leader(t, testConfig(t.TempDir()))
-	wide := widestColumns()[:256]
-	write(t, v, op.CreateTable{Name: "t", Columns: wide[:2]})
+	v, _ := replica.Leader(t, vnode.Config{})
+	wide := vtest.WidestColumns()[:256]
+	vtest.Write(t, v, op.CreateTable{Name: "t", Columns: wide[:2]})
 	for i := range int64(rows) {
 		if i == narrowRows {
 			addColumns(t, v, wide[2:])
 		}
-		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, 1, i, 1)}}})
+		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Repeated(wide[1], sql.Value{Int: i}, 1, i, 1)}}})
 	}
-	view := v.current.Load().OpenAll()
+	view := vtest.LiveView(t, v).OpenAll()
 	defer view.Close()
 	source := view.Reader()
 	defer source.Close()
@@ -156,7 +160,7 @@ func TestAddedColumnsDoNotInflateTails(t *testing.T) {
 		t.Errorf("the first row was rewritten with schema version %d", version)
 	}
 	count := 0
-	err = scanRows(t, v, scanRequest{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
+	err = vtest.ScanRows(t, v, vtest.ScanRequest{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
 		count += rows.Len()
 		return nil
 	})

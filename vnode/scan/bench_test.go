@@ -1,4 +1,4 @@
-package vnode
+package scan_test
 
 import (
 	"cmp"
@@ -9,6 +9,10 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -18,28 +22,28 @@ const gaugeInterval = 10_000 // milliseconds between the rows of a table
 
 // loadGauges writes rows to children of the super table "gauges", perInsert rows to each table at a
 // time. Its ten BIGINT columns are random walks, as in the TSBS benchmark.
-func loadGauges(t testing.TB, tables, rows, perInsert int) *Vnode {
-	v, _ := leader(t, testConfig(t.TempDir()))
+func loadGauges(t testing.TB, tables, rows, perInsert int) *vnode.Vnode {
+	v, _ := replica.Leader(t, vnode.Config{})
 	columns := make([]sql.Column, 10)
 	for j := range columns {
 		columns[j] = sql.Column{Name: fmt.Sprint("f", j), Type: sql.TypeBigInt}
 	}
-	write(t, v, op.CreateStable{Name: "gauges", Columns: tableColumns(columns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	vtest.Write(t, v, op.CreateStable{Name: "gauges", Columns: testrows.TableColumns(columns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 	batch, values := sql.NewRows(columns, perInsert), make([]int64, len(columns))
 	var insert op.Insert
 	for i := range tables {
-		write(t, v, op.CreateChild{Name: fmt.Sprint("g", i), Using: op.Using{Stable: "gauges", Tags: []sql.Value{{}}}})
+		vtest.Write(t, v, op.CreateChild{Name: fmt.Sprint("g", i), Using: op.Using{Stable: "gauges", Tags: []sql.Value{{}}}})
 		insert.Tables = append(insert.Tables, op.TableRows{Table: fmt.Sprint("g", i), Rows: batch})
 	}
 	rng := rand.New(rand.NewPCG(1, 1))
 	for row := range rows {
-		batch.Timestamps = append(batch.Timestamps, testNow.UnixMilli()-int64(rows-row)*gaugeInterval)
+		batch.Timestamps = append(batch.Timestamps, vtest.Now.UnixMilli()-int64(rows-row)*gaugeInterval)
 		for j := range columns {
 			values[j] = min(max(values[j]+rng.Int64N(7)-3, 0), 100)
 			batch.Columns[j].Ints = append(batch.Columns[j].Ints, values[j])
 		}
 		if batch.Len() == perInsert {
-			write(t, v, insert)
+			vtest.Write(t, v, insert)
 			batch.Reset()
 		}
 	}
@@ -52,24 +56,24 @@ func BenchmarkVisit(b *testing.B) {
 		b.Run(fmt.Sprintf("%dx%dby%d", c.tables, c.rows, c.perInsert), func(b *testing.B) {
 			v := loadGauges(b, c.tables, c.rows, c.perInsert)
 			b.Run("head", func(b *testing.B) { benchmarkScans(b, v) })
-			flushAndCompact(b, v)
+			vtest.FlushAndCompact(b, v)
 			b.Run("files", func(b *testing.B) { benchmarkScans(b, v) })
 		})
 	}
 }
 
-func benchmarkScans(b *testing.B, v *Vnode) {
-	hour := block.Range{From: testNow.UnixMilli() - 400*gaugeInterval, To: testNow.UnixMilli() - 40*gaugeInterval}
+func benchmarkScans(b *testing.B, v *vnode.Vnode) {
+	hour := block.Range{From: vtest.Now.UnixMilli() - 400*gaugeInterval, To: vtest.Now.UnixMilli() - 40*gaugeInterval}
 	for _, c := range []struct {
 		name string
-		req  scanRequest
+		req  vtest.ScanRequest
 	}{
-		{"last", scanRequest{Descending: true, Limit: 1}},
-		{"first", scanRequest{Columns: []string{"f0"}, Limit: 1}},
-		{"1column", scanRequest{Columns: []string{"f0"}}},
-		{"10columns", scanRequest{}},
-		{"descending", scanRequest{Descending: true}},
-		{"1table1hour", scanRequest{Table: "g7", Range: hour}},
+		{"last", vtest.ScanRequest{Descending: true, Limit: 1}},
+		{"first", vtest.ScanRequest{Columns: []string{"f0"}, Limit: 1}},
+		{"1column", vtest.ScanRequest{Columns: []string{"f0"}}},
+		{"10columns", vtest.ScanRequest{}},
+		{"descending", vtest.ScanRequest{Descending: true}},
+		{"1table1hour", vtest.ScanRequest{Table: "g7", Range: hour}},
 	} {
 		c.req.Table = cmp.Or(c.req.Table, "gauges")
 		q, visitor := c.req.Query(b, v), scan.Visitor{Rows: func(*sql.Rows) error { return nil }}
@@ -79,7 +83,7 @@ func benchmarkScans(b *testing.B, v *Vnode) {
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			start := cpuTime(b)
-			must(b, v.Visit(b.Context(), q, visitor)) // may compact the tails
+			vtest.Must(b, v.Visit(b.Context(), q, visitor)) // may compact the tails
 			warm := cpuTime(b)
 			for b.Loop() {
 				if err := v.Visit(b.Context(), q, visitor); err != nil {

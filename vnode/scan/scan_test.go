@@ -1,4 +1,4 @@
-package vnode
+package scan_test
 
 import (
 	"errors"
@@ -8,6 +8,10 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -15,62 +19,38 @@ import (
 )
 
 func TestVisitFollowsTableList(t *testing.T) {
-	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	q := scan.Query{Name: "st", Range: block.Range{From: 1, To: testNow.UnixMilli() + 3}}
+	v, _ := replica.Leader(t, vnode.Config{})
+	vtest.Write(t, v, op.CreateStable{Name: "st", Columns: testrows.TableColumns(testrows.SensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	q := scan.Query{Name: "st", Range: block.Range{From: 1, To: vtest.Now.UnixMilli() + 3}}
 	for _, name := range []string{"z", "dropped", "skipped", "a"} {
 		using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
-		write(t, v, op.Insert{Tables: []op.TableRows{{Table: name, Using: using, Rows: numbers(1, 1, 1, 2, 2, 2, 3, 3, 3)}}})
+		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: name, Using: using, Rows: vtest.Numbers(1, 1, 1, 2, 2, 2, 3, 3, 3)}}})
 		q.Tables = append(q.Tables, v.Table(name))
 	}
-	write(t, v, op.Trash{Name: "dropped"})
+	vtest.Write(t, v, op.Trash{Name: "dropped"})
 	var got []string
-	must(t, v.Visit(t.Context(), q, scan.Visitor{
+	vtest.Must(t, v.Visit(t.Context(), q, scan.Visitor{
 		Table: func(i int) block.Range {
 			if got = append(got, q.Tables[i].Name); q.Tables[i].Name == "skipped" {
 				return block.Range{}
 			}
-			return block.Range{From: testNow.UnixMilli() + 2, To: math.MaxInt64}
+			return block.Range{From: vtest.Now.UnixMilli() + 2, To: math.MaxInt64}
 		},
 		Rows: func(rows *sql.Rows) error {
-			got = append(got, fmt.Sprint(rows.Len(), " at ", rows.Timestamps[0]-testNow.UnixMilli()))
+			got = append(got, fmt.Sprint(rows.Len(), " at ", rows.Timestamps[0]-vtest.Now.UnixMilli()))
 			return scan.ErrStop
 		},
 	}))
-	wantLines(t, got, "z", "1 at 2", "skipped", "a", "1 at 2")
+	vtest.WantLines(t, got, "z", "1 at 2", "skipped", "a", "1 at 2")
 	if err := v.Visit(t.Context(), scan.Query{Name: "dropped", Tables: q.Tables[1:2]}, scan.Visitor{}); !errors.Is(err, fault.ErrNoTable) {
 		t.Errorf("got %v, want ErrNoTable", err)
 	}
 }
 
-func TestVisitRepeatsNoCallbackAfterRepair(t *testing.T) {
-	for _, descending := range []bool{false, true} {
-		withReplicaPair(t, func(p *replicaPair) {
-			p.corrupt("block")
-			seen, table, rows := map[string]bool{}, 0, int64(0)
-			once := func(event string, ts int64) {
-				key := fmt.Sprintf("table %d: %s at %d", table, event, ts)
-				if seen[key] {
-					p.Errorf("%s was repeated", key)
-				}
-				seen[key] = true
-			}
-			must(p, p.a.Visit(p.Context(), scanRequest{Table: "st", Columns: []string{}, Descending: descending}.Query(p, p.a), scan.Visitor{
-				Table: func(i int) block.Range { table = i; once("start", 0); return block.Range{}.OrAllTime() },
-				Block: func(b *scan.Summary) bool { once("summary", b.First); return false },
-				Rows:  func(r *sql.Rows) error { rows += int64(r.Len()); return nil },
-			}))
-			if want := mustDigest(p, p.b).Rows; rows != want {
-				p.Errorf("got %d rows, want %d", rows, want)
-			}
-		})
-	}
-}
-
 // Scans compact the tail of a table while further rows arrive, some of which overwrite earlier ones.
 func TestVisitBetweenSmallInserts(t *testing.T) {
-	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, createSensor("t"))
+	v, _ := replica.Leader(t, vnode.Config{})
+	vtest.Write(t, v, vtest.CreateSensor("t"))
 	rng := rand.New(rand.NewPCG(2, 2))
 	var want []string
 	insert := func(int) block.Range {
@@ -82,7 +62,7 @@ func TestVisitBetweenSmallInserts(t *testing.T) {
 				want = append(want, "")
 			}
 			want[ts] = fmt.Sprint("t ", ts, ts, n)
-			write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: numbers(float64(ts), float64(ts), float64(n))}}})
+			vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: vtest.Numbers(float64(ts), float64(ts), float64(n))}}})
 		}
 		return block.Range{}.OrAllTime()
 	}
@@ -90,12 +70,12 @@ func TestVisitBetweenSmallInserts(t *testing.T) {
 		insert(0)
 		before, rows := len(want), 0
 		count := func(r *sql.Rows) error { rows += r.Len(); return nil }
-		q := scanRequest{Table: "t", Descending: rng.IntN(2) == 0}.Query(t, v)
+		q := vtest.ScanRequest{Table: "t", Descending: rng.IntN(2) == 0}.Query(t, v)
 		if err := v.Visit(t.Context(), q, scan.Visitor{Table: insert, Rows: count}); err != nil || rows != before {
 			t.Fatalf("got %d rows, %v, want the %d that preceded the scan", rows, err, before)
 		}
-		wantLines(t, scanText(t, v, scanRequest{Table: "t", Descending: true, Limit: 1}), want[len(want)-1])
-		wantLines(t, scanText(t, v, scanRequest{Table: "t"}), want...)
+		vtest.WantLines(t, vtest.ScanText(t, v, vtest.ScanRequest{Table: "t", Descending: true, Limit: 1}), want[len(want)-1])
+		vtest.WantLines(t, vtest.ScanText(t, v, vtest.ScanRequest{Table: "t"}), want...)
 	}
 }
 
@@ -104,7 +84,7 @@ func TestVisitSummarizesUnflushedRows(t *testing.T) {
 	const rows = 60 // too few for Apply to pack them
 	v, summarized := loadGauges(t, 1, rows, 1), 0
 	for _, descending := range []bool{false, true} {
-		must(t, v.Visit(t.Context(), scanRequest{Table: "g0", Descending: descending}.Query(t, v), scan.Visitor{
+		vtest.Must(t, v.Visit(t.Context(), vtest.ScanRequest{Table: "g0", Descending: descending}.Query(t, v), scan.Visitor{
 			Block: func(b *scan.Summary) bool { summarized += b.Rows; return b.Columns[0].HasValues },
 			Rows:  func(*sql.Rows) error { return errors.New("rows were decoded") },
 		}))

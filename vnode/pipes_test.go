@@ -1,0 +1,79 @@
+package vnode
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// A DELETE that selected its tables before the first pipe was created must remove the rows at the
+// source and at the sink.
+func TestDeletePickedBeforeFirstPipe(t *testing.T) {
+	a, b := newSites(t)
+	cmd := op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime(), Tables: func(*catalog.Table) bool { return true }}
+	a.run(createPumps, pump(1, 1, 1), cmd, pump(2, 2, 2))
+	cmd, err := a.SelectTables(t.Context(), cmd)
+	a.must(err)
+	a.must(exchange(a, b))
+	if n, err := a.CountRowsToDelete(t.Context(), cmd); n != 1 || err != nil {
+		t.Errorf("Count: got %d, %v, want 1", n, err)
+	}
+	a.run(cmd)
+	a.must(exchange(a, b))
+	if want := "[n v] [x=1 y=2] []"; a.Text() != want || b.Text() != want {
+		t.Errorf("got %s and %s, want %s", a.Text(), b.Text(), want)
+	}
+}
+
+func TestDeliveryFarAheadIsRefused(t *testing.T) {
+	_, b, d := firstDelivery(t)
+	*b.Clock = b.Clock.Add(-2 * maxAhead)
+	if _, err := b.Deliver(d); !errors.Is(err, fault.ErrAhead) || len(b.Stables()) > 0 {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestIdleGroupPinsNoLog(t *testing.T) {
+	a, _, d := firstDelivery(t)
+	a.must(a.AdvancePin(t.Context(), 1, d.Position, nil))
+	a.run(op.SetKeep{Keep: time.Hour})
+	idle := a.Applied()
+	a.run(insertInto("d", 4, 4, 4), op.SetKeep{Keep: time.Hour})
+	if after, held := a.LogPin(); !held || after != idle {
+		t.Errorf("the log is pinned after %d (%t), want %d", after, held, idle)
+	}
+}
+
+// A sender can invent stream ids. Their checkpoints must stay few, and must not slow down Apply.
+func TestInventedStreams(t *testing.T) {
+	sample.SkipBulk(t)
+	_, b := newSites(t)
+	var pipe uint64
+	deliver := func() {
+		pipe++
+		stream := op.StreamID{Source: testCluster, Sink: b.cfg.Cluster, Group: 2, Pipe: pipe}
+		_, err := b.Deliver(delta.Delivery{Stream: stream, StreamCheckpoint: op.StreamCheckpoint{Count: b.StreamCheckpoint(stream).Count, Omitted: []id.Cluster{7}}})
+		b.must(err)
+	}
+	first := testing.AllocsPerRun(100, deliver)
+	for range 4000 {
+		deliver()
+	}
+	if n := len(b.StreamCheckpoints()); n == 0 || n > 4096 {
+		t.Errorf("got %d checkpoints, want 1 to 4096", n)
+	}
+	for range 1000 {
+		deliver()
+	}
+	if later := testing.AllocsPerRun(100, deliver); later > first+100 {
+		t.Errorf("a new stream takes %v allocations, the first ones took %v", later, first)
+	}
+}

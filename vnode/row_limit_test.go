@@ -1,0 +1,68 @@
+package vnode
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// A row that just fits into a block can be read after it was compacted with the rows that it
+// overwrites.
+func TestLongestRow(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	blob := blobColumn("b")
+	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(blob)})
+	put := func(size int) error {
+		rows := sql.NewRows([]sql.Column{blob}, 1)
+		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli())
+		rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeBlob, Text: strings.Repeat("a", size)})
+		return insertUnchecked(t, v, "x", rows)
+	}
+	for range 8 {
+		if err := put(1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	size := block.MaxBytes
+	for err := put(size); err != nil; err = put(size) {
+		if !errors.Is(err, fault.ErrTooLarge) {
+			t.Fatal(err)
+		}
+		size--
+	}
+	flushAndCompact(t, v)
+	if got := scanText(t, v, scanRequest{Table: "x"}); len(got) != 1 || len(got[0]) != len("x 0 ")+size {
+		t.Errorf("got %.20q, want a row of %d bytes", got, size)
+	}
+}
+
+// A row that partial writes have made larger than a block can still be read and dumped for a
+// snapshot.
+func TestRowLongerThanABlock(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	blobs := []sql.Column{blobColumn("a"), blobColumn("b"), blobColumn("c")}
+	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(blobs...)})
+	for i, c := range blobs {
+		rows := sql.NewRows(blobs[i:i+1], 1)
+		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli())
+		rows.Columns[0].AppendText(strings.Repeat(c.Name, block.MaxBytes-13))
+		must(t, insertUnchecked(t, v, "x", rows))
+	}
+	want := mustDigest(t, v)
+	if flushAndCompact(t, v); mustDigest(t, v) != want {
+		t.Error("a flush has changed the row")
+	}
+	dump := v.current.Load().OpenAll().Dump()
+	defer dump.Close()
+	must(t, dump.Walk(t.Context(), nil, func(_, value []byte) error {
+		if len(value) > block.MaxBytes+100 {
+			t.Errorf("a block of %d bytes", len(value))
+		}
+		return nil
+	}))
+}
