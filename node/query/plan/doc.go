@@ -20,6 +20,7 @@
 //	SELECT max(v), min(v) FROM d.meters WHERE v > 0 PARTITION BY site
 //
 // The coordinator alone decides which groups exist (groups.go), and sends that beside the text.
+// The files in testdata/plans show the plans of many more queries, by topic.
 //
 // Invariant: the coordinator and the leaders compile a fragment with the same function, [Leaf], so
 // they agree on the columns and order of its pages.
