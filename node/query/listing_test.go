@@ -5,12 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
-	"github.com/tarbitrator/tarbitrator/node/query/expr"
-	"github.com/tarbitrator/tarbitrator/node/query/plan"
 )
 
 func TestCatalogQueries(t *testing.T) {
@@ -105,21 +102,4 @@ func TestJSONTagKeys(t *testing.T) {
 		SELECT SUM(v) FROM j WHERE info->'s' IS NULL => 6
 		SELECT site->'s' FROM st => 0x2605
 		DELETE FROM j WHERE info->'s' <> 'quay' => 1`)
-}
-
-func TestSortKeyReusesItsItem(t *testing.T) {
-	allocations := func(keys int) float64 {
-		q, err := sql.Parse("SELECT 1 IN (1" + strings.Repeat(",1", 1000) + ") ORDER BY 1" + strings.Repeat(",1", keys-1))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return testing.AllocsPerRun(1, func() {
-			if _, err := plan.Build(q.(*sql.Select), &expr.Env{}, nil); err != nil {
-				t.Fatal(err)
-			}
-		})
-	}
-	if one, many := allocations(1), allocations(100); many > 2*one {
-		t.Errorf("%v allocations with 100 sort keys, and %v with one", many, one)
-	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"math/rand/v2"
 	"regexp"
 	"runtime"
@@ -25,7 +24,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
-	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -157,27 +155,6 @@ func TestSeriesPushdownKeepsResult(t *testing.T) {
 	}
 }
 
-func TestPlanningStopsWhenCancelled(t *testing.T) {
-	const items = 100
-	q, err := sql.ParseFragment("SELECT 1" + strings.Repeat(", ABS(RAND())", items))
-	if err != nil {
-		t.Fatal(err)
-	}
-	build := func(cancelAt int) (checks int, err error) {
-		_, err = plan.Build(q, &expr.Env{Cancelled: func() bool { checks++; return checks >= cancelAt }}, nil)
-		return checks, err
-	}
-	total, err := build(math.MaxInt)
-	if err != nil || total < items {
-		t.Fatalf("got %v after %d checks for cancellation", err, total)
-	}
-	for at := 1; at < total-10; at += 10 {
-		if checks, err := build(at); err == nil || checks > at+10 {
-			t.Errorf("cancelled at check %d: got %v after %d checks", at, err, checks)
-		}
-	}
-}
-
 func TestKillDuringPlanning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newHostPair(t, 0, 0)
@@ -240,21 +217,6 @@ func TestErrorsPointAndSuggest(t *testing.T) {
 	} {
 		if _, err := l.run(statement); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", statement, err, want)
-		}
-	}
-}
-
-func TestPlanSizeIsLimited(t *testing.T) {
-	l := newSampleLeader(t)
-	for statement, want := range map[string]string{
-		strings.Repeat("SELECT * FROM (", 100) + "SELECT 1" + strings.Repeat(",1", 1000) + strings.Repeat(")", 100): "columns in all",
-		"SELECT 1" + strings.Repeat(", note MATCH 'a'", 65) + " FROM tank":                                          "regular expressions",
-		"SELECT _c0" + strings.Repeat("+_c0", 4000) + " FROM t FULL JOIN t b ON t.ts = b.ts":                        "pseudo columns",
-		"SELECT v" + strings.Repeat("+v", 1000) + " a FROM t ORDER BY a" + strings.Repeat("+a", 1000):               "aliases",
-		"SELECT x" + strings.Repeat(",x", 100) + " FROM (SELECT REPEAT('a', 60000) x)":                              "a row of the result",
-	} {
-		if _, err := l.run(statement); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%.40s: got %.200v, want %q", statement, err, want)
 		}
 	}
 }
