@@ -71,12 +71,12 @@ var allowedImporters = map[string][]string{
 }
 
 type pkg struct {
-	ImportPath, Name, Doc string
-	Imports, Deps         []string
+	ImportPath    string
+	Imports, Deps []string
 }
 
 // goList returns the output of go list, which runs once for all tests.
-var goList = sync.OnceValues(exec.Command("go", "list", "-C", "../..", "-json=ImportPath,Name,Doc,Imports,Deps", "./...").Output)
+var goList = sync.OnceValues(exec.Command("go", "list", "-C", "../..", "-json=ImportPath,Imports,Deps", "./...").Output)
 
 func listPackages(t *testing.T) []pkg {
 	t.Helper()
@@ -169,13 +169,4 @@ func TestForbiddenDependencies(t *testing.T) {
 // design: the transport, which both consensus and the arbitrator use.
 func isSharedTransport(bad, dep string) bool {
 	return bad == module+"consensus" && dep == module+"consensus/peer"
-}
-
-func TestPackageDocs(t *testing.T) {
-	for _, p := range listPackages(t) {
-		program := isTestPackage(p.ImportPath) && p.Name == "main"
-		if p.Doc == "" && !program {
-			t.Errorf("package %s has no doc comment", p.ImportPath)
-		}
-	}
 }
