@@ -95,7 +95,7 @@ func (n *Node) build() {
 	// Background checks of the replicas.
 	n.lagTracker = &lagTracker{groups: n.groups.Statuses}
 	n.history = &history.Recorder{Gauges: n.historyGauges, Hosts: n.dataHosts, Call: n.net.Call}
-	n.net.Handle(history.Method, n.history.Serve)
+	n.net.Handle(history.Method.Serve(n.history.Serve))
 	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
 }
 
@@ -167,8 +167,8 @@ func (n *Node) buildServices() error {
 	memory := statementMemory(c.StatementMemory)
 	cluster := queryCluster{n.host, n.alarms}
 	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call})
-	n.net.Handle(senders.MethodTotals, n.senders.ServeTotals)
-	n.net.Handle(senders.MethodList, n.senders.ServeList)
+	n.net.Handle(senders.MethodTotals.Serve(n.senders.ServeTotals))
+	n.net.Handle(senders.MethodList.Serve(n.senders.ServeList))
 	n.attempts = attempt.New(n.host, n.crashed, n.log)
 	n.streams = pipes.New(pipeHost{cluster, n}, n.attempts, c.EndPoint(), n.log)
 	n.engine = query.New(query.Config{
@@ -203,8 +203,8 @@ func (n *Node) buildServices() error {
 	n.host.Handle(methodRepair, n.serveRepair)
 	n.host.Handle(methodDeleted, n.serveDeleted)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
-	n.host.Handle(compare.MethodSlice, n.comparer.ServeSlice)
-	n.host.Handle(compare.MethodDigest, n.comparer.ServeDigest)
+	n.host.Handle(compare.MethodSlice.Serve(n.comparer.ServeSlice))
+	n.host.Handle(compare.MethodDigest.Serve(n.comparer.ServeDigest))
 	return n.buildHTTPServer(memory)
 }
 

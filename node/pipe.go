@@ -29,7 +29,7 @@ import (
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{queryCluster{Host: n.host}, n}
 	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
-	n.host.Handle(pipes.MethodReport, n.streams.Serve)
+	n.host.Handle(pipes.MethodReport.Serve(n.streams.Serve))
 	for _, method := range []string{replication.MethodCheckpoint, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 			updateGrants := h.watchGrants(g) // a batch may drop tables; see pipedrops.go

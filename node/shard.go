@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -26,7 +27,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Peers:            func() []vnode.Peer { return n.repairPeers(s.Group) },
 		CheckWriteSpace:  func() error { return n.admitRows(s.Group) },
 		Level:            func() level.Level { return n.host.View().Level },
-		Account:          host.WriterOf,
+		Account:          rpc.WriterOf,
 		IsSeries:         schemaless.IsSeries,
 		LogCompacted:     func(after id.Index) bool { return n.logCompacted(s.Group, after) },
 		PeerWithdrawn:    func() bool { return n.peerDisks().Withdrawn[s.Group] },

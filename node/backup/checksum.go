@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -66,15 +65,8 @@ func (b *Service) Checksum(ctx context.Context, s access.Session, r ChecksumRequ
 	if groupIndex < 0 {
 		return page, noVgroupError(fmt.Sprintf("the vgroups of database %s changed while its checksum was computed: request it again", db.Name))
 	}
-	body, err := json.Marshal(r)
-	if err == nil {
-		body, err = b.cluster.Forward(ctx, r.From.Group, methodChecksum, body)
-	}
-	if err != nil {
+	if page, err = methodChecksum.Call(ctx, b.cluster.Forward, r.From.Group, r); err != nil {
 		return page, err
-	}
-	if err := json.Unmarshal(body, &page); err != nil {
-		return page, fmt.Errorf("read the checksum of vgroup %d: %w", r.From.Group, err)
 	}
 	if page.Next.Cursor.End {
 		page.Next = ChecksumPosition{}
@@ -86,14 +78,10 @@ func (b *Service) Checksum(ctx context.Context, s access.Session, r ChecksumRequ
 }
 
 // handleChecksum reads a page of a group that this host leads.
-func (b *Service) handleChecksum(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	var r ChecksumRequest
-	if err := json.Unmarshal(body, &r); err != nil {
-		return nil, fmt.Errorf("read %s: %w", methodChecksum, err)
-	}
+func (b *Service) handleChecksum(ctx context.Context, g id.Group, r ChecksumRequest) (ChecksumPage, error) {
 	v, ok := b.cluster.Vnode(g)
 	if !ok {
-		return nil, consensus.ErrNoGroup
+		return ChecksumPage{}, consensus.ErrNoGroup
 	}
 	db, _ := b.cluster.View().Database(r.Database)
 	groups, err := route.Siblings(db, g)
@@ -101,7 +89,7 @@ func (b *Service) handleChecksum(ctx context.Context, _ id.UUID, g id.Group, bod
 		err = v.Read(ctx) // the barrier for linearizable reads
 	}
 	if err != nil {
-		return nil, err
+		return ChecksumPage{}, err
 	}
 	page := ChecksumPage{Next: r.From}
 	// Every vgroup has a copy of each super table, but only one may count it.
@@ -110,8 +98,5 @@ func (b *Service) handleChecksum(ctx context.Context, _ id.UUID, g id.Group, bod
 	if err == nil && !page.Next.Cursor.End && b.config.Throttle != nil {
 		err = b.config.Throttle(ctx, checksumPageBytes)
 	}
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(page)
+	return page, err
 }

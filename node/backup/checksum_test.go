@@ -13,7 +13,7 @@ func FuzzChecksum(f *testing.F) {
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		_, e := newService(t, 3)
-		_, _ = e.handleChecksum(t.Context(), id.UUID{}, 2, body)
+		_, _ = e.Handlers()[string(methodChecksum)](t.Context(), id.UUID{}, 2, body)
 		var r ChecksumRequest
 		if json.Unmarshal(body, &r) != nil {
 			return

@@ -13,10 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -45,7 +45,7 @@ const restoreFactor = 64
 // Restore writes the tables of one frame of a backup. It may be repeated. It extends the schemas
 // where necessary (fit.go). Rows that cannot fit cause no error, so the caller must check the report.
 func (b *Service) Restore(ctx context.Context, s access.Session, r RestoreRequest) (format.Report, error) {
-	ctx = host.WithWriter(ctx, b.cluster.View(), s.User)
+	ctx = rpc.WithWriter(ctx, b.cluster.View(), s.User)
 	on := sql.TableName{Database: r.Database}
 	needs := []sql.Permission{{Right: sql.RightReplicate, On: on}, {Right: sql.RightWrite, On: on}} // READONLY refuses the second
 	if err := b.access.Allow(ctx, s, access.RequestName("restore of "+r.Database), needs...); err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -63,18 +63,21 @@ func New(config Config, cluster Cluster, router *route.Router, rights *access.Co
 
 // The RPC methods between hosts. Their names are part of the wire protocol.
 const (
-	methodNewest   = "query.newest"  // the latest HLC timestamp of a group
-	MethodRelay    = "query.relay"   // a chunk of a group's backup
-	MethodRestore  = "query.restore" // tables of a backup, for one group
-	methodChecksum = "query.summary" // a page of the checksum of a group
+	methodNewest  = "query.newest"  // the latest HLC timestamp of a group
+	MethodRelay   = "query.relay"   // a chunk of a group's backup
+	MethodRestore = "query.restore" // tables of a backup, for one group
 )
 
+// methodChecksum returns a page of the checksum of a group.
+const methodChecksum rpc.JSON[ChecksumRequest, ChecksumPage] = "query.summary"
+
 // Handlers returns the handlers for RPCs from other hosts, by method name.
-func (b *Service) Handlers() map[string]host.Handler {
-	return map[string]host.Handler{
-		methodNewest:   route.PartHandler(b.handleNewest),
-		MethodRelay:    b.handleRelay,
-		MethodRestore:  route.PartHandler(b.handleRestore),
-		methodChecksum: b.handleChecksum,
+func (b *Service) Handlers() rpc.Handlers {
+	handlers := rpc.Handlers{
+		methodNewest:  route.PartHandler(b.handleNewest),
+		MethodRelay:   b.handleRelay,
+		MethodRestore: route.PartHandler(b.handleRestore),
 	}
+	handlers.Add(methodChecksum.Serve(b.handleChecksum))
+	return handlers
 }

@@ -11,7 +11,6 @@ package compare
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -24,15 +23,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-// The methods between hosts. Requests and responses are JSON.
+// The methods between hosts.
 const (
-	MethodSlice  = "vgroup.slice"  // scan.SliceStart -> log position, to the leader
-	MethodDigest = "vgroup.digest" // log position -> scan.SliceDigest, to any replica
+	// MethodSlice asks the leader to have all replicas hash a slice. It returns the log position of that request.
+	MethodSlice rpc.JSON[scan.SliceStart, catalog.ObjectID] = "vgroup.slice"
+	// MethodDigest asks any replica for its digest at such a position.
+	MethodDigest rpc.JSON[catalog.ObjectID, scan.SliceDigest] = "vgroup.digest"
 )
 
 const (
@@ -168,11 +170,8 @@ func (c *Comparer) compareSlice(ctx context.Context, note *command.NoteCompariso
 	if len(members) < 2 {
 		return errNotInSync
 	}
-	start, err := json.Marshal(scan.SliceStart{Table: catalog.ObjectID(note.Progress.Table), From: note.Progress.From})
-	if err != nil {
-		return err
-	}
-	pos, err := c.Cluster.Forward(ctx, g.ID, MethodSlice, start)
+	start := scan.SliceStart{Table: catalog.ObjectID(note.Progress.Table), From: note.Progress.From}
+	pos, err := MethodSlice.Call(ctx, c.Cluster.Forward, g.ID, start)
 	if err != nil {
 		return err
 	}
@@ -192,17 +191,11 @@ func (c *Comparer) compareSlice(ctx context.Context, note *command.NoteCompariso
 	return nil
 }
 
-func (c *Comparer) fetchDigest(ctx context.Context, from id.UUID, g id.Group, pos []byte) (d scan.SliceDigest, err error) {
-	var reply []byte
+func (c *Comparer) fetchDigest(ctx context.Context, from id.UUID, g id.Group, pos catalog.ObjectID) (scan.SliceDigest, error) {
 	if from == c.Cluster.Self() {
-		reply, err = c.ServeDigest(ctx, from, g, pos)
-	} else {
-		reply, err = c.Cluster.Ask(ctx, from, g, MethodDigest, pos)
+		return c.ServeDigest(ctx, g, pos)
 	}
-	if err == nil {
-		err = json.Unmarshal(reply, &d)
-	}
-	return d, err
+	return MethodDigest.Ask(ctx, c.Cluster.Ask, from, g, pos)
 }
 
 // note stores n with the time since the previous note.
@@ -219,43 +212,27 @@ func (c *Comparer) exec(ctx context.Context, cmd command.Command) error {
 }
 
 // ServeSlice serves MethodSlice. It refuses while a replica is offline or catching up.
-func (c *Comparer) ServeSlice(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	var start scan.SliceStart
-	if err := json.Unmarshal(body, &start); err != nil {
-		return nil, fmt.Errorf("read the start of a slice: %w", err)
-	}
+func (c *Comparer) ServeSlice(ctx context.Context, g id.Group, start scan.SliceStart) (catalog.ObjectID, error) {
 	v, ok := c.Cluster.Vnode(g)
 	if !ok {
-		return nil, consensus.ErrNoGroup
+		return 0, consensus.ErrNoGroup
 	}
 	if err := v.CheckLeader(); err != nil {
-		return nil, err
+		return 0, err
 	}
 	if s, _ := c.Status(g); s.Mode != consensus.ModeSync {
-		return nil, errNotInSync
+		return 0, errNotInSync
 	}
-	pos, err := v.ProposeDigest(ctx, start)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(pos)
+	return v.ProposeDigest(ctx, start)
 }
 
 // ServeDigest serves MethodDigest.
-func (c *Comparer) ServeDigest(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	var pos catalog.ObjectID
-	if err := json.Unmarshal(body, &pos); err != nil {
-		return nil, fmt.Errorf("read the position of a digest: %w", err)
-	}
+func (c *Comparer) ServeDigest(ctx context.Context, g id.Group, pos catalog.ObjectID) (scan.SliceDigest, error) {
 	v, ok := c.Cluster.Vnode(g)
 	if !ok {
-		return nil, consensus.ErrNoGroup
+		return scan.SliceDigest{}, consensus.ErrNoGroup
 	}
 	ctx, cancel := context.WithTimeout(ctx, sliceTimeout)
 	defer cancel()
-	digest, err := v.SliceDigest(ctx, pos)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(digest)
+	return v.SliceDigest(ctx, pos)
 }

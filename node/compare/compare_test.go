@@ -53,16 +53,19 @@ func (f *fakeCluster) Exec(_ context.Context, c command.Command) error {
 	return command.Envelope{At: time.Now(), Command: c}.Apply(f.view, f.view.Index+1, 1).Error()
 }
 
-func (f *fakeCluster) Forward(ctx context.Context, _ id.Group, _ string, start []byte) ([]byte, error) {
+// Forward returns the slice's first table as its log position.
+func (f *fakeCluster) Forward(ctx context.Context, _ id.Group, _ string, body []byte) ([]byte, error) {
 	if f.offline {
 		return nil, errNotInSync
 	}
-	return start, loop.Pause(ctx, time.Second)
+	start, _ := MethodSlice.DecodeRequest(body)
+	pos, _ := json.Marshal(start.Table)
+	return pos, loop.Pause(ctx, time.Second)
 }
 
-func (f *fakeCluster) Ask(_ context.Context, _ id.UUID, _ id.Group, _ string, start []byte) ([]byte, error) {
+func (f *fakeCluster) Ask(_ context.Context, _ id.UUID, _ id.Group, _ string, pos []byte) ([]byte, error) {
 	var d scan.SliceDigest
-	json.Unmarshal(start, &d.Next)
+	json.Unmarshal(pos, &d.Next.Table)
 	d.Next.Table = (d.Next.Table + 1) % 100
 	return json.Marshal(d)
 }
@@ -121,24 +124,29 @@ func TestNoPassWithOlderRelease(t *testing.T) {
 
 func (f *fakeCluster) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
 
-// echoCluster answers each request with its body.
-type echoCluster struct{ *fakeCluster }
+// fixedCluster answers each request with the same response.
+type fixedCluster struct {
+	*fakeCluster
+	response []byte
+}
 
-func (echoCluster) Ask(_ context.Context, _ id.UUID, _ id.Group, _ string, body []byte) ([]byte, error) {
-	return body, nil
+func (c fixedCluster) Ask(context.Context, id.UUID, id.Group, string, []byte) ([]byte, error) {
+	return c.response, nil
 }
 
 func FuzzMessages(f *testing.F) {
 	f.Add([]byte(`{"Tables":[{"ID":1,"Name":"t","Sum":2}],"Next":{"Table":1,"From":3}}`))
 	f.Add([]byte(`7`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		c := &Comparer{Cluster: echoCluster{newFakeCluster()}}
-		_, sliceErr := c.ServeSlice(t.Context(), id.UUID{}, 2, body)
-		_, digestErr := c.ServeDigest(t.Context(), id.UUID{}, 2, body)
+		c := &Comparer{Cluster: fixedCluster{newFakeCluster(), body}}
+		_, serveSlice := MethodSlice.Serve(c.ServeSlice)
+		_, serveDigest := MethodDigest.Serve(c.ServeDigest)
+		_, sliceErr := serveSlice(t.Context(), id.UUID{}, 2, body)
+		_, digestErr := serveDigest(t.Context(), id.UUID{}, 2, body)
 		if sliceErr == nil || digestErr == nil {
 			t.Error("a host without the replica has answered")
 		}
-		d, _ := c.fetchDigest(t.Context(), id.UUID{}, 2, body)
+		d, _ := c.fetchDigest(t.Context(), id.UUID{}, 2, 7)
 		if _, differ := d.FirstDifference(d); differ {
 			t.Errorf("%+v differs from itself", d)
 		}

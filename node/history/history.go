@@ -7,7 +7,6 @@ package history
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
@@ -16,10 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
-// Method is the call between hosts that returns the latest client.Sample as JSON. It has no body.
-const Method = "history.sample"
+// Method asks another host for its latest sample.
+const Method rpc.Direct[rpc.None, client.Sample] = "history.sample"
 
 const (
 	interval     = 5 * time.Second
@@ -34,7 +34,7 @@ type Recorder struct {
 	// Hosts returns this host's ID, which is zero until it has joined, and the other data hosts.
 	Hosts func() (self id.Host, others map[id.Host]id.UUID)
 	// Call invokes a method on another host.
-	Call func(ctx context.Context, to id.UUID, method string, request []byte) ([]byte, error)
+	Call rpc.CallFunc
 
 	mu struct {
 		sync.Mutex
@@ -98,8 +98,7 @@ func (r *Recorder) fetch(ctx context.Context, hosts map[id.Host]id.UUID) map[uin
 	samples := map[uint32]client.Sample{}
 	for host, uuid := range hosts {
 		calls.Go(func() {
-			var s client.Sample
-			if response, err := r.Call(ctx, uuid, Method, nil); err == nil && json.Unmarshal(response, &s) == nil {
+			if s, err := Method.Call(ctx, r.Call, uuid, rpc.None{}); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				samples[uint32(host)] = s
@@ -120,13 +119,13 @@ func (r *Recorder) add(p client.HistoryPoint) {
 }
 
 // Serve implements Method.
-func (r *Recorder) Serve(context.Context, id.UUID, []byte) ([]byte, error) {
+func (r *Recorder) Serve(context.Context, rpc.None) (client.Sample, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.latest == nil {
-		return nil, errors.New("no sample has been taken yet")
+		return client.Sample{}, errors.New("no sample has been taken yet")
 	}
-	return json.Marshal(r.mu.latest)
+	return *r.mu.latest, nil
 }
 
 // Points returns the history, oldest first. The caller must not change the maps. Times are derived

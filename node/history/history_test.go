@@ -27,7 +27,8 @@ func TestHistoryOutlivesTheOtherHost(t *testing.T) {
 					<-ctx.Done()
 					return nil, ctx.Err()
 				}
-				return other.Serve(ctx, to, nil)
+				_, serve := Method.Serve(other.Serve)
+				return serve(ctx, to, nil)
 			},
 		}
 		r.ObserveWrite(1, time.Second)

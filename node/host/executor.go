@@ -3,9 +3,7 @@ package host
 import (
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
-	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -13,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file performs the actions that the mnode leader has planned: it changes a group's members,
@@ -39,20 +38,12 @@ func (h *Host) masterConfig() mnode.MasterConfig {
 // ChangeMembers calls leader directly, without retries. If leadership has changed, the mnode
 // leader's next planning round uses the new one.
 func (m masterExecutor) ChangeMembers(ctx context.Context, leader id.UUID, g id.Group, c consensus.Change) error {
-	body, err := json.Marshal(c)
-	if err != nil {
-		return fmt.Errorf("change members of group %d: %w", g, err)
-	}
-	_, err = m.try(ctx, leader, g, methodChange, body)
+	_, err := methodChange.Ask(ctx, m.try, leader, g, c)
 	return err
 }
 
-func (h *Host) serveChange(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	var c consensus.Change
-	if err := json.Unmarshal(body, &c); err != nil {
-		return nil, fmt.Errorf("read change of members: %w", err)
-	}
-	return nil, h.groups.ChangeMembers(ctx, g, c)
+func (h *Host) serveChange(ctx context.Context, g id.Group, c consensus.Change) (rpc.None, error) {
+	return rpc.None{}, h.groups.ChangeMembers(ctx, g, c)
 }
 
 // Transfer asks leader to transfer leadership. Like ChangeMembers, it does not retry.
@@ -68,18 +59,10 @@ func (h *Host) serveTransfer(ctx context.Context, _ id.UUID, g id.Group, body []
 	return nil, h.groups.Transfer(ctx, g, id.Replica(binary.LittleEndian.Uint64(body)))
 }
 
-// MethodDefine asks a vgroup's leader to execute a plan.DefinitionRequest. The response is empty, or an
-// error with a code.
-const MethodDefine = "vgroup.define"
-
 // Define applies a change of a super table in vgroup g. The first result is a final refusal by the
 // vgroup. The second is any other failure, after which the request may be repeated.
 func (m masterExecutor) Define(ctx context.Context, g id.Group, request plan.DefinitionRequest) (*meta.Error, error) {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return nil, fmt.Errorf("define a super table in vgroup %d: %w", g, err)
-	}
-	_, err = m.Forward(ctx, g, MethodDefine, body)
+	_, err := rpc.MethodDefine.Call(ctx, m.Forward, g, request)
 	var refusal interface{ SQLCode() uint16 }
 	if errors.As(err, &refusal) && outcome.Of(err) == outcome.Refused {
 		return &meta.Error{Code: refusal.SQLCode(), Text: err.Error()}, nil

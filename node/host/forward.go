@@ -15,16 +15,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file forwards a request to the leader of a group, which may be this host. Forward runs in
 // the caller's goroutine, with its own leaderSearch, and retries until it finds the leader. inflight.go
 // cancels an attempt whose target no longer leads. R46 is a rule of docs/internals/quorum.md.
-
-// A Handler runs a forwarded request on the leader of group g. It must return a
-// *consensus.NotLeaderError if this host is not the leader. from is the forwarding host, which may
-// be this one. An error with an SQLCode method reaches the caller with its code and text.
-type Handler func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error)
 
 const (
 	callPrefix = "group." // + method: [group u32 LE][body] -> reply
@@ -41,12 +37,12 @@ const (
 // handlers maps methods to their Handlers. It does not change once Run has started.
 type handlers struct {
 	mu sync.Mutex
-	m  map[string]Handler
+	m  rpc.Handlers
 }
 
-func (h *handlers) init() { h.m = map[string]Handler{} }
+func (h *handlers) init() { h.m = rpc.Handlers{} }
 
-func (h *handlers) get(method string) Handler {
+func (h *handlers) get(method string) rpc.Handler {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.m[method]
@@ -54,7 +50,7 @@ func (h *handlers) get(method string) Handler {
 
 // Handle registers a method that Forward can reach on every host. It must be
 // called before the network runs.
-func (h *Host) Handle(method string, fn Handler) {
+func (h *Host) Handle(method string, fn rpc.Handler) {
 	h.handlers.mu.Lock()
 	h.handlers.m[method] = fn
 	h.handlers.mu.Unlock()
@@ -63,7 +59,7 @@ func (h *Host) Handle(method string, fn Handler) {
 }
 
 // handleRemote serves a method for the other members.
-func (h *Host) handleRemote(method string, fn Handler) {
+func (h *Host) handleRemote(method string, fn rpc.Handler) {
 	h.net.Handle(callPrefix+method, func(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
 		if len(req) < 4 {
 			return nil, fmt.Errorf("call %s: request of %d bytes is too short", method, len(req))
@@ -94,7 +90,7 @@ func (h *Host) checkMember(from id.UUID, method string) error {
 // ctx ends. It retries attempts that had no effect, and also attempts with an unknown outcome. The
 // body of a write must therefore contain an ID by which the leader detects duplicates (R46).
 func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
-	s := leaderSearch{h: h, group: g, readsTrash: method == MethodReadTrash}
+	s := leaderSearch{h: h, group: g, readsTrash: method == rpc.MethodReadTrash}
 	wait := minForwardBackoff
 	for {
 		changed := h.groups.Changed()
@@ -170,9 +166,6 @@ func (h *Host) tryRemote(ctx context.Context, target id.UUID, g id.Group, method
 	return nil, err
 }
 
-// MethodReadTrash reads dropped rows. It is the only method that is forwarded to a dropped database.
-const MethodReadTrash = "query.trash"
-
 // leaderSearch finds the leader of one group for one request.
 type leaderSearch struct {
 	h           *Host
@@ -180,24 +173,20 @@ type leaderSearch struct {
 	hint        id.UUID // the leader named by the last NotLeaderError
 	triedCached id.UUID // the cached leader that has already been tried
 	attempts    int     // position of the round robin
-	readsTrash  bool    // the request is a MethodReadTrash
+	readsTrash  bool    // the request is an rpc.MethodReadTrash
 	mayHaveRun  bool    // an attempt had an unknown outcome
 	last        error   // of the last attempt that could be retried
 }
 
-// Resent is the suffix of a method's variant for requests whose earlier attempt had an unknown outcome.
-// That attempt may have killed its host. Forward calls the variant if one is registered.
-const Resent = ".resent"
-
 // methodFor returns the method for the next attempt.
 func (s *leaderSearch) methodFor(target id.UUID, method string) string {
-	if !s.mayHaveRun || s.h.handlers.get(method+Resent) == nil {
+	if !s.mayHaveRun || s.h.handlers.get(method+rpc.Resent) == nil {
 		return method
 	}
 	if target != s.h.Self() && !s.h.View().Level.Has(level.Second) {
 		return method
 	}
-	return method + Resent
+	return method + rpc.Resent
 }
 
 // members returns the host UUIDs of the group's data members. If the View has no mnode members
@@ -289,7 +278,7 @@ func (s *leaderSearch) retry(err error) bool {
 // so the error directs the client to another host.
 func (s *leaderSearch) finalError(method string, err error) error {
 	switch {
-	case method == methodReport, method == methodJoin, !errors.Is(err, &outcome.CodedError{Code: meta.CodeRefused}):
+	case method == methodReport, method == string(methodJoin), !errors.Is(err, &outcome.CodedError{Code: meta.CodeRefused}):
 		return err
 	case s.mayHaveRun:
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // A busy error means only that this attempt had no effect. If an earlier attempt may have run, the
@@ -57,7 +58,7 @@ func TestRetryAfterUnknownOutcomeUsesResentVariant(t *testing.T) {
 			h.Handle("fatal", func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
 				return nil, consensus.ErrUnknownOutcome
 			})
-			h.Handle("fatal"+Resent, func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) { return []byte("resent"), nil })
+			h.Handle("fatal"+rpc.Resent, func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) { return []byte("resent"), nil })
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()

@@ -79,7 +79,7 @@ func FuzzCalls(f *testing.F) {
 			if method == callPush {
 				continue // called last, because the pushed View may remove all members
 			}
-			if method == callPrefix+methodHealthCheck {
+			if method == callPrefix+string(methodHealthCheck) {
 				continue // it ignores the body, and would wait for groups that are not running
 			}
 			req, forwarded := body, strings.HasPrefix(method, callPrefix)

@@ -3,7 +3,6 @@ package host
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"sync"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -19,11 +19,8 @@ import (
 // host, and status.CheckSafety evaluates them. The check keeps no state, and does not drain or
 // reserve the machine.
 
-const (
-	methodHealthCheck = "host.rollcall" // nothing -> core.HealthReport, to any host
-	// safetyCallTimeout is the timeout of each call to another host: its health check plus network time.
-	safetyCallTimeout = core.HealthCheckTimeout + time.Second
-)
+// safetyCallTimeout is the timeout of each call to another host: its health check plus network time.
+const safetyCallTimeout = core.HealthCheckTimeout + time.Second
 
 // Safe checks whether a machine, or a site if one is named, can be switched off now. A positive
 // verdict relies only on information gathered during the call. The only errors are those of
@@ -69,8 +66,7 @@ func (h *Host) checkHealth(ctx context.Context, v *meta.View) core.HealthReports
 	var calls sync.WaitGroup
 	for _, d := range v.CurrentDnodes() {
 		calls.Go(func() {
-			var report core.HealthReport
-			if reply, err := h.try(ctx, d.UUID, 0, methodHealthCheck, nil); err == nil && json.Unmarshal(reply, &report) == nil {
+			if report, err := methodHealthCheck.Ask(ctx, h.try, d.UUID, 0, rpc.None{}); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				reports[d.UUID] = report
@@ -82,16 +78,16 @@ func (h *Host) checkHealth(ctx context.Context, v *meta.View) core.HealthReports
 }
 
 // serveHealthCheck runs the groups' health check, and adds what only this host knows.
-func (h *Host) serveHealthCheck(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
+func (h *Host) serveHealthCheck(ctx context.Context, _ id.Group, _ rpc.None) (core.HealthReport, error) {
 	report, err := h.groups.CheckHealth(ctx)
 	if err != nil {
-		return nil, err
+		return core.HealthReport{}, err
 	}
 	own := h.Report().Health
 	own.Unfit = cmp.Or(own.Unfit, report.Unfit)
 	own.Links = report.Links
 	report.HostHealth = own
-	return json.Marshal(report)
+	return report, nil
 }
 
 // unfit returns the part of core.HostHealth.Unfit that the groups do not know.

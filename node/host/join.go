@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file holds both sides of joining a cluster. A new host has no cluster secret, so it repeats
@@ -255,11 +256,7 @@ func (h *Host) handleJoin(ctx context.Context, from peer.Remote, body []byte) ([
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	vouched := from.Keyed || from.Local && meta.Loopback(q.EndPoint)
-	body, err := json.Marshal(joinForward{q.EndPoint, from.UUID, vouched, q.Level})
-	if err != nil {
-		return nil, fmt.Errorf("forward join: %w", err)
-	}
-	reply, err := h.Forward(ctx, id.Mnode, methodJoin, body)
+	reply, err := methodJoin.Call(ctx, h.Forward, id.Mnode, joinForward{q.EndPoint, from.UUID, vouched, q.Level})
 	var refusal interface {
 		error
 		SQLCode() uint16
@@ -271,11 +268,7 @@ func (h *Host) handleJoin(ctx context.Context, from peer.Remote, body []byte) ([
 }
 
 // serveJoin handles a forwarded join request on the mnode leader.
-func (h *Host) serveJoin(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {
-	var q joinForward
-	if err := json.Unmarshal(body, &q); err != nil {
-		return nil, fmt.Errorf("read join: %w", err)
-	}
+func (h *Host) serveJoin(ctx context.Context, _ id.Group, q joinForward) (rpc.Raw, error) {
 	m, err := h.requireMnode()
 	if err != nil {
 		return nil, err

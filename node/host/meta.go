@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file sends commands to the leader of the metadata group (the mnode). exec is the sender, and
@@ -151,9 +152,9 @@ func (h *Host) CreateDatabase(ctx context.Context, name string, o meta.Options, 
 // has no leader, it returns an error with code meta.CodeConflict, and the statement continues in
 // the background.
 func (h *Host) Define(ctx context.Context, d command.Define) error {
-	if w, ok := ctx.Value(writerKey{}).(writer); ok && w.view.Level.Has(level.Second) {
-		if u, _ := w.view.User(w.user); !u.Super {
-			d.Account = w.user
+	if w, ok := rpc.LocalWriter(ctx); ok && w.View.Level.Has(level.Second) {
+		if u, _ := w.View.User(w.User); !u.Super {
+			d.Account = w.User
 		}
 	}
 	return h.Exec(ctx, d)
@@ -191,25 +192,14 @@ func (h *Host) AlterUser(ctx context.Context, name, password string, a command.A
 }
 
 // BalancePlan returns the moves that the mnode leader plans for load balancing.
-func (h *Host) BalancePlan(ctx context.Context) (rows []plan.BalanceRow, err error) {
-	reply, err := h.Forward(ctx, id.Mnode, methodPlan, nil)
-	if err != nil {
-		return nil, err
-	}
-	if err := json.Unmarshal(reply, &rows); err != nil {
-		return nil, fmt.Errorf("read the mnode's plan: %w", err)
-	}
-	return rows, nil
+func (h *Host) BalancePlan(ctx context.Context) ([]plan.BalanceRow, error) {
+	return methodPlan.Call(ctx, h.Forward, id.Mnode, rpc.None{})
 }
 
-func (h *Host) servePlan(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
+func (h *Host) servePlan(ctx context.Context, _ id.Group, _ rpc.None) ([]plan.BalanceRow, error) {
 	m, err := h.requireMnode()
 	if err != nil {
 		return nil, err
 	}
-	rows, err := m.BalancePlan(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(rows)
+	return m.BalancePlan(ctx)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file makes a prohibition, such as DROP USER or READONLY 1, take effect before it is
@@ -195,46 +196,20 @@ func (h *Host) serveFence(ctx context.Context, _ id.UUID, g id.Group, _ []byte) 
 	return nil, h.groups.Read(ctx, g)
 }
 
-// A writer is the client of a write, with the View in which its request was authorized.
-type writer struct {
-	user string
-	view *meta.View
-}
-
-type writerKey struct{}
-
-// WithWriter marks the requests that Forward sends with the returned context as writes of a user.
-// v must not be newer than the View that authorizes them.
-func WithWriter(ctx context.Context, v *meta.View, user string) context.Context {
-	return context.WithValue(ctx, writerKey{}, writer{user, v})
-}
-
-// forwardedUserKey is the context key for the user of a write from another host.
-type forwardedUserKey struct{}
-
-// WriterOf returns the user that was given to WithWriter, on this host or the forwarding one, or "".
-func WriterOf(ctx context.Context) string {
-	if w, ok := ctx.Value(writerKey{}).(writer); ok {
-		return w.user
-	}
-	user, _ := ctx.Value(forwardedUserKey{}).(string)
-	return user
-}
-
 // errProhibited ends a write that has to be authorized again. It may well be allowed still, so the
 // client is told to retry.
 var errProhibited = fmt.Errorf("%w: the account or the database was restricted while the statement waited for a master; send it again", outcome.ErrNotRun)
 
-// restrictedBy reports whether v has a new prohibition for w's account, or for the database of g.
-func (w writer) restrictedBy(v *meta.View, g id.Group) bool {
-	if v.Prohibitions == w.view.Prohibitions {
+// isRestricted reports whether v has a new prohibition for w's account, or for the database of g.
+func isRestricted(w rpc.Writer, v *meta.View, g id.Group) bool {
+	if v.Prohibitions == w.View.Prohibitions {
 		return false
 	}
-	user, _ := v.User(w.user)
-	userBefore, _ := w.view.User(w.user)
+	user, _ := v.User(w.User)
+	userBefore, _ := w.View.User(w.User)
 	group, _ := v.Group(g)
 	db, _ := v.Database(group.Database)
-	dbBefore, _ := w.view.Database(group.Database)
+	dbBefore, _ := w.View.Database(group.Database)
 	becameReadOnly := db.ReadOnly && !dbBefore.ReadOnly
 	return becameReadOnly || !user.Retains(userBefore)
 }
@@ -242,22 +217,22 @@ func (w writer) restrictedBy(v *meta.View, g id.Group) bool {
 // tryAuthorized is like try, but subjects a client's write to the prohibitions that either host knows.
 func (h *Host) tryAuthorized(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error) {
 	v := h.View()
-	w, isWrite := ctx.Value(writerKey{}).(writer)
+	w, isWrite := rpc.LocalWriter(ctx)
 	switch {
 	case !isWrite, method == methodView, !v.Level.Has(level.Second):
 		return h.try(ctx, target, g, method, body)
-	case w.restrictedBy(v, g):
+	case isRestricted(w, v, g):
 		return nil, errProhibited
 	case target == h.Self():
 		return h.try(ctx, target, g, method, body)
 	}
 	calls := h.writeCallsTo(target)
-	if !calls.Reserve(w.user, 1) {
+	if !calls.Reserve(w.User, 1) {
 		return nil, peer.ErrBusy
 	}
-	defer calls.Release(w.user, 1)
+	defer calls.Release(w.User, 1)
 	header := binary.LittleEndian.AppendUint64(nil, v.Prohibitions)
-	return h.tryRemote(ctx, target, g, writePrefix+method, unpack.AppendPrefixed(header, w.user), body)
+	return h.tryRemote(ctx, target, g, writePrefix+method, unpack.AppendPrefixed(header, w.User), body)
 }
 
 func (h *Host) writeCallsTo(target id.UUID) *rate.Pool {
@@ -269,7 +244,7 @@ func (h *Host) writeCallsTo(target id.UUID) *rate.Pool {
 }
 
 // rejectStaleWriters wraps fn for the requests of tryAuthorized.
-func (h *Host) rejectStaleWriters(fn Handler) Handler {
+func (h *Host) rejectStaleWriters(fn rpc.Handler) rpc.Handler {
 	return func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error) {
 		r := unpack.Checked(body)
 		prohibitions := r.Uint64()
@@ -280,6 +255,6 @@ func (h *Host) rejectStaleWriters(fn Handler) Handler {
 		if prohibitions < h.View().Prohibitions {
 			return nil, fmt.Errorf("%w: the forwarding host lacks the newest access rules", outcome.ErrNotRun)
 		}
-		return fn(context.WithValue(ctx, forwardedUserKey{}, user), from, g, r.Rest())
+		return fn(rpc.WithForwardedUser(ctx, user), from, g, r.Rest())
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 func (s *fakeShard) CommitNoOp(context.Context) error { return errors.ErrUnsupported }
@@ -105,10 +106,10 @@ func TestStaleHostCannotForwardForbiddenWrite(t *testing.T) {
 		}
 		stale := c.View()
 		time.AfterFunc(time.Second, func() { tc.setCut(addrA, addrC, false) })
-		if _, err := c.Forward(WithWriter(t.Context(), stale, "pump"), g, "toy.write", []byte("forbidden")); !errors.Is(err, errProhibited) {
+		if _, err := c.Forward(rpc.WithWriter(t.Context(), stale, "pump"), g, "toy.write", []byte("forbidden")); !errors.Is(err, errProhibited) {
 			t.Errorf("got %v and the rows %q, want %v", err, rows(b, g), errProhibited)
 		}
-		_, err := c.Forward(WithWriter(t.Context(), stale, "root"), g, "toy.write", []byte("another user"))
+		_, err := c.Forward(rpc.WithWriter(t.Context(), stale, "root"), g, "toy.write", []byte("another user"))
 		if _, forAll := rule.(command.SetReadOnly); forAll != (err != nil) {
 			t.Errorf("write of another user: got %v", err)
 		}
@@ -157,13 +158,13 @@ func TestAccountCannotFillTheCallsToALeader(t *testing.T) {
 		_, a, b := startPair(t)
 		createDemo(t, a, 2)
 		b.Host.Handle("toy.hold", func(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
-			if WriterOf(ctx) == "greedy" {
+			if rpc.WriterOf(ctx) == "greedy" {
 				<-ctx.Done()
 			}
-			return []byte(WriterOf(ctx)), nil
+			return []byte(rpc.WriterOf(ctx)), nil
 		})
 		send := func(user string) ([]byte, error) {
-			return a.tryAuthorized(WithWriter(t.Context(), a.View(), user), b.Self(), 0, "toy.hold", nil)
+			return a.tryAuthorized(rpc.WithWriter(t.Context(), a.View(), user), b.Self(), 0, "toy.hold", nil)
 		}
 		for range 1000 {
 			go send("greedy")

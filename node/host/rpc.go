@@ -1,5 +1,13 @@
 package host
 
+import (
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/lease"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
+)
+
 // This file registers the RPCs that a Host serves. Their names are part of the wire protocol. There
 // are two layers. A call is the transport's plain request and response between two machines. A
 // method is a call that adds a group ID, a check that the sender is a member, and errors that show
@@ -9,21 +17,32 @@ package host
 //	call     Net.Handle, HandleAll    Net.Call, CallAddr        a machine
 //	method   Host.Handle              Host.Forward, Ask, try    a group; usually its leader
 
-// The methods for managing metadata and groups. Unless noted, the mnode leader serves them.
+// The methods with formats of their own. Unless noted, the mnode leader serves them.
 // Each comment gives the purpose, then request -> response.
 const (
 	methodExec       = "mnode.exec"      // change the metadata: [index of the caller's View][envelope] -> execResponse
 	methodView       = "mnode.view"      // refresh a View: [index of the caller's View] -> View, empty if not newer
 	methodReport     = "mnode.report"    // report a host's status: plan.Report -> mnode.ReportResponse
-	methodPlan       = "mnode.plan"      // list the balancing plan: nothing -> list of plan.BalanceRow
-	methodLease      = "mnode.lease"     // acquire, renew or release a lease: lease.Request -> lease.Reply
-	methodJoin       = "cluster.join"    // admit a host: joinForward -> joinResponse
-	methodChange     = "group.change"    // change a group's members: consensus.Change, to the leader of the group
 	methodTransfer   = "group.transfer"  // transfer leadership: replica u64, to the leader of the group
 	methodLeads      = "group.leads"     // find the leader: empty; any host but the group's leader rejects it
 	methodFence      = "group.fence"     // prove leadership with a new log entry: empty, to the leader of a vgroup
 	methodOwnReport  = "host.ownreport"  // get status without an mnode leader: nothing -> the receiver's status report, to any host
 	methodCachedView = "host.cachedview" // replace a missing View: nothing -> the receiver's View, to any host
+)
+
+// The methods that use JSON.
+const (
+	// methodPlan asks the mnode leader for the balancing plan.
+	methodPlan rpc.JSON[rpc.None, []plan.BalanceRow] = "mnode.plan"
+	// methodLease acquires, renews or releases a lease at the mnode leader.
+	methodLease rpc.JSON[lease.Request, lease.Reply] = "mnode.lease"
+	// methodJoin asks the mnode leader to admit a host. The response is a joinResponse, which the
+	// caller passes on without decoding it.
+	methodJoin rpc.JSON[joinForward, rpc.Raw] = "cluster.join"
+	// methodChange asks the leader of a group to change its members.
+	methodChange rpc.JSON[consensus.Change, rpc.None] = "group.change"
+	// methodHealthCheck asks any host to check its health now.
+	methodHealthCheck rpc.JSON[rpc.None, core.HealthReport] = "host.rollcall"
 )
 
 // callPush carries a View to any host, from the mnode leader or after a prohibition.
@@ -34,18 +53,18 @@ func (h *Host) registerCalls() {
 	h.net.HandleAll(callLookup, h.handleLookup)
 	h.net.HandleAll(callJoin, h.handleJoin)
 	h.net.Handle(callPush, h.servePush)
-	h.Handle(methodJoin, h.serveJoin)
+	h.Handle(methodJoin.Serve(h.serveJoin))
 	h.Handle(methodExec, h.serveExec)
 	h.Handle(methodView, h.serveView)
 	h.Handle(methodOwnReport, h.serveOwnReport)
 	h.Handle(methodCachedView, h.serveCachedView)
 	h.Handle(methodReport, h.serveReport)
-	h.Handle(methodPlan, h.servePlan)
-	h.Handle(methodLease, h.serveLease)
-	h.Handle(methodChange, h.serveChange)
+	h.Handle(methodPlan.Serve(h.servePlan))
+	h.Handle(methodLease.Serve(h.serveLease))
+	h.Handle(methodChange.Serve(h.serveChange))
 	h.Handle(methodTransfer, h.serveTransfer)
 	h.Handle(methodLeads, h.serveLeads)
 	h.Handle(methodFence, h.serveFence)
-	h.Handle(methodHealthCheck, h.serveHealthCheck)
+	h.Handle(methodHealthCheck.Serve(h.serveHealthCheck))
 	h.Handle(methodDiscard, serveDiscard)
 }

@@ -6,8 +6,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -87,7 +87,7 @@ func (w *Writer) Write(ctx context.Context, s access.Session, database string, t
 		return 0, err
 	}
 	s.Database = database
-	ctx = host.WithWriter(ctx, w.cluster.View(), s.User)
+	ctx = rpc.WithWriter(ctx, w.cluster.View(), s.User)
 	ctx, cancel := context.WithTimeoutCause(ctx, w.maxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	leave, err := access.Enter(ctx, w.statements, s, InsertCost(bytes), "statements (statementMemory)")

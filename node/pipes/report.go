@@ -2,7 +2,6 @@ package pipes
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -31,9 +31,8 @@ import (
 // ClusterStatus and RefusedEntries only read. PropagateChanges sends the same request for its side
 // effect, which makes all hosts act on a changed pipe.
 
-// MethodReport is the RPC method that returns a host's pipe status. The request is a reportRequest
-// and the response a report, both in JSON.
-const MethodReport = "pipe.report"
+// MethodReport asks any host for its pipe status.
+const MethodReport rpc.JSON[reportRequest, report] = "pipe.report"
 
 const (
 	// A host has confirmTimeout to confirm its leadership and reportTimeout to respond.
@@ -88,19 +87,8 @@ type pipeReport struct {
 }
 
 // Serve is the handler of MethodReport.
-func (s *Streams) Serve(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {
-	q, err := decode[reportRequest](body)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(s.report(ctx, q))
-}
-
-func decode[T reportRequest | report](b []byte) (v T, _ error) {
-	if err := json.Unmarshal(b, &v); err != nil {
-		return *new(T), fmt.Errorf("read %T: %w", v, err)
-	}
-	return v, nil
+func (s *Streams) Serve(ctx context.Context, _ id.Group, q reportRequest) (report, error) {
+	return s.report(ctx, q), nil
 }
 
 // report builds this host's report. If q.View is set, it omits the vgroups whose leadership it
@@ -202,14 +190,7 @@ func (s *Streams) gather(ctx context.Context, q reportRequest) []report {
 }
 
 func (s *Streams) fetchReport(ctx context.Context, host id.UUID, q reportRequest) (report, error) {
-	body, err := json.Marshal(q)
-	if err == nil {
-		body, err = s.host.Ask(ctx, host, 0, MethodReport, body)
-	}
-	if err != nil {
-		return report{}, err
-	}
-	return decode[report](body)
+	return MethodReport.Ask(ctx, s.host.Ask, host, 0, q)
 }
 
 // ClusterStatus returns the replication status of the whole cluster, with metrics for the given window, or

@@ -122,7 +122,10 @@ func FuzzReport(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, _ := decode[report](b)
+		var r report
+		if json.Unmarshal(b, &r) != nil {
+			r = report{}
+		}
 		s := newClusterStatus(twoDatabases(), []report{r})
 		if rows := s.replication(noon).Pipes[0].Streams; len(rows) != 2 {
 			t.Errorf("got %v and %v", rows, s.findings(noon, nil))

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -28,10 +29,10 @@ import (
 // No progress is stored here. After a failure the mnode repeats its request, so every step must be
 // idempotent.
 
-// MethodAlign is the RPC method for one step in aligning the super tables of a vgroup.
-const MethodAlign = "query.align"
+// methodAlign runs one step in aligning the super tables of a vgroup. See handleAlign for the response.
+const methodAlign rpc.JSON[alignRequest, rpc.Raw] = "query.align"
 
-// alignRequest is the request of MethodAlign.
+// alignRequest is the request of methodAlign.
 type alignRequest struct {
 	Date op.Date // the mnode's timestamp for the change, the same in all vgroups
 	Op   op.AlignStable
@@ -69,10 +70,9 @@ func (e *Engine) alignStables(ctx context.Context, request plan.DefinitionReques
 // sendAlignStep sends step to each vgroup in turn. If the step has no State, element i of the result
 // lists the encoded super tables of groups[i].
 func (e *Engine) sendAlignStep(ctx context.Context, groups []id.Group, step alignRequest) ([][][]byte, error) {
-	body, _ := json.Marshal(step) // numbers and bytes always encode
 	records := make([][][]byte, len(groups))
 	for i, g := range groups {
-		reply, err := e.cluster.Forward(ctx, g, MethodAlign, body)
+		reply, err := methodAlign.Call(ctx, e.cluster.Forward, g, step)
 		if err == nil && step.Op.State == nil {
 			err = json.Unmarshal(reply, &records[i])
 		}
@@ -85,11 +85,7 @@ func (e *Engine) sendAlignStep(ctx context.Context, groups []id.Group, step alig
 
 // handleAlign applies one step of an alignment to a vgroup that this host leads. If the request has
 // no State, the response is a JSON list of the vgroup's encoded super tables.
-func (e *Engine) handleAlign(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	var a alignRequest
-	if err := json.Unmarshal(body, &a); err != nil {
-		return nil, fmt.Errorf("read alignment: %w", err)
-	}
+func (e *Engine) handleAlign(ctx context.Context, g id.Group, a alignRequest) (rpc.Raw, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup

@@ -15,9 +15,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
@@ -27,7 +27,7 @@ type alignHost struct {
 	piped  bool
 	behind id.Group // gets no definitions; zero: all groups do
 	calls  int      // Forward fails once this counts down to zero; negative: never
-	sent   [][]byte // the bodies of MethodAlign
+	sent   [][]byte // the bodies of methodAlign
 }
 
 func newAlignHost(t *testing.T) *alignHost {
@@ -45,7 +45,7 @@ func (s *alignHost) Forward(ctx context.Context, g id.Group, method string, body
 	if s.calls--; s.calls == -1 {
 		return nil, outcome.ErrNotRun
 	}
-	if method == MethodAlign {
+	if method == string(methodAlign) {
 		s.sent = append(s.sent, body)
 	}
 	return s.engine.Handlers()[method](ctx, id.UUID{}, g, body)
@@ -54,7 +54,7 @@ func (s *alignHost) Forward(ctx context.Context, g id.Group, method string, body
 func (s *alignHost) order(ctx context.Context, g id.Group, o plan.DefinitionRequest) error {
 	body, err := json.Marshal(o)
 	if err == nil {
-		_, err = s.engine.Handlers()[host.MethodDefine](ctx, id.UUID{}, g, body)
+		_, err = s.engine.Handlers()[string(rpc.MethodDefine)](ctx, id.UUID{}, g, body)
 	}
 	return err
 }
@@ -188,7 +188,7 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 	want, kept = s.stables(ahead)
 	for _, body := range s.sent { // delayed duplicates
 		for g := range s.groups {
-			if _, err := s.engine.handleAlign(t.Context(), id.UUID{}, g, body); err != nil {
+			if _, err := s.engine.Handlers()[string(methodAlign)](t.Context(), id.UUID{}, g, body); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -2,9 +2,7 @@ package query
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -17,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -135,8 +134,8 @@ func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*ro
 
 // decodeDefinition decodes a request and parses its statement, if it has one.
 func decodeDefinition(body []byte) (req plan.DefinitionRequest, parsed sql.Statement, err error) {
-	if err := json.Unmarshal(body, &req); err != nil {
-		return req, nil, fmt.Errorf("decode request from the mnode: %w", err)
+	if req, err = rpc.MethodDefine.DecodeRequest(body); err != nil {
+		return req, nil, err
 	}
 	if req.Extend {
 		parsed, err = sql.ParseExtendStables(string(req.Text))

@@ -23,11 +23,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/disk"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -194,8 +194,8 @@ func (e *Engine) Backups() *backup.Service { return e.backups }
 
 // Handlers returns the handlers for RPCs from other hosts, by method name: those of the Engine, and
 // those of its writer, router and backup service.
-func (e *Engine) Handlers() map[string]host.Handler {
-	handlers := map[string]host.Handler{
+func (e *Engine) Handlers() rpc.Handlers {
+	handlers := rpc.Handlers{
 		route.MethodPart: route.PartHandler(func(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
 			r, err := route.DecodeRequest(body)
 			if err != nil {
@@ -204,21 +204,21 @@ func (e *Engine) Handlers() map[string]host.Handler {
 			r.Group, r.Time.Zone = g, e.router.SenderZone(r.Time.Zone)
 			return e.runForwardedPart(ctx, r)
 		}),
-		route.MethodPage:       route.PartHandler(e.handlePage),
-		methodQueries:          route.PartHandler(e.queries.handle),
-		methodVariables:        route.PartHandler(e.handleVariables),
-		methodDiskUsage:        route.PartHandler(e.handleDiskUsage),
-		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
-		host.MethodDefine:      route.PartHandler(e.handleDefine),
-		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
-		route.MethodMissing:    route.PartHandler(e.router.HandleMissing),
-		route.MethodWritable:   route.PartHandler(e.router.HandleWritable),
-		host.MethodReadTrash:   e.serveTrashPage,
-		MethodAlign:            e.handleAlign,
-		methodDeletes:          route.PartHandler(e.handleDeletes),
+		route.MethodPage:         route.PartHandler(e.handlePage),
+		string(methodQueries):    route.PartHandler(e.queries.handle),
+		string(methodVariables):  route.PartHandler(e.handleVariables),
+		string(methodDiskUsage):  route.PartHandler(e.handleDiskUsage),
+		ingest.MethodInsert:      route.PartHandler(e.writer.HandleInsert),
+		string(rpc.MethodDefine): route.PartHandler(e.handleDefine),
+		route.MethodSuperTable:   route.PartHandler(e.router.HandleSuperTable),
+		route.MethodMissing:      route.PartHandler(e.router.HandleMissing),
+		route.MethodWritable:     route.PartHandler(e.router.HandleWritable),
+		string(methodDeletes):    route.PartHandler(e.handleDeletes),
 	}
+	handlers.Add(methodReadTrash.Serve(e.serveTrashPage))
+	handlers.Add(methodAlign.Serve(e.handleAlign))
 	for _, method := range []string{route.MethodPart, route.MethodPage} {
-		handlers[method+host.Resent] = restricted(handlers[method])
+		handlers[method+rpc.Resent] = restricted(handlers[method])
 	}
 	maps.Copy(handlers, e.backups.Handlers())
 	return handlers
@@ -254,7 +254,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		defer cancel()
 	}
 	if !onlyReads(parsed) {
-		waitCtx = host.WithWriter(waitCtx, e.cluster.View(), s.User)
+		waitCtx = rpc.WithWriter(waitCtx, e.cluster.View(), s.User)
 	}
 	needs := parsed.Permissions()
 	s.Permit = e.access.NewPermit(s, needs...)

@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -32,7 +32,7 @@ const (
 func (e *Engine) ExtendStables(ctx context.Context, s access.Session, q *sql.ExtendStables) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait+ddlExtraWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	ctx = host.WithWriter(ctx, e.cluster.View(), s.User)
+	ctx = rpc.WithWriter(ctx, e.cluster.View(), s.User)
 	db, err := e.router.Database(ctx, s.Database)
 	if err != nil {
 		return err

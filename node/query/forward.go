@@ -9,10 +9,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file takes a statement from the coordinator, the host that received it, to the leaders of
@@ -94,7 +94,7 @@ const forwardedAccount = "forwarded:"
 
 // runForwardedPart calls runPart for another host, with a separate memory reservation.
 func (e *Engine) runForwardedPart(ctx context.Context, r *route.Request) (*route.Part, error) {
-	return withShare(ctx, e, forwardedAccount+host.WriterOf(ctx), len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
+	return withShare(ctx, e, forwardedAccount+rpc.WriterOf(ctx), len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
 		r.Share = share
 		return e.runPart(ctx, r)
 	})

@@ -8,10 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // A statement reserves memory before it allocates it, in two steps:
@@ -129,7 +129,7 @@ func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, 
 type restrictedKey struct{}
 
 // restricted returns a variant of h whose requests get a small budget from withShare.
-func restricted(h host.Handler) host.Handler {
+func restricted(h rpc.Handler) rpc.Handler {
 	return func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error) {
 		return h(context.WithValue(ctx, restrictedKey{}, true), from, g, body)
 	}

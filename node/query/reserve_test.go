@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
@@ -129,7 +129,7 @@ type resendingCluster struct{ *pairHost }
 
 func (c resendingCluster) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	if method == route.MethodPage || method == route.MethodPart {
-		method += host.Resent
+		method += rpc.Resent
 	}
 	return c.pairHost.Forward(ctx, g, method, body)
 }

@@ -3,7 +3,6 @@ package query
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file tracks the queries that this host coordinates, for SHOW QUERIES, KILL QUERY, the query
@@ -170,8 +170,8 @@ func (q *runningQuery) end() {
 	}
 }
 
-// methodQueries is the RPC method that carries a queriesRequest and returns the matching queries.
-const methodQueries = "query.running"
+// methodQueries asks any host for the matching queries. The response is a route.Part.
+const methodQueries rpc.JSON[queriesRequest, rpc.Raw] = "query.running"
 
 // queriesRequest selects running queries of one host.
 type queriesRequest struct {
@@ -215,9 +215,9 @@ func (r *queryRegistry) serve(request queriesRequest) *route.Part {
 
 // handle serves methodQueries.
 func (r *queryRegistry) handle(_ context.Context, _ id.Group, body []byte) (*route.Part, error) {
-	var request queriesRequest
-	if err := json.Unmarshal(body, &request); err != nil {
-		return nil, fmt.Errorf("list queries: %w", err)
+	request, err := methodQueries.DecodeRequest(body)
+	if err != nil {
+		return nil, err
 	}
 	return r.serve(request), nil
 }
@@ -239,7 +239,7 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 	defer cancel()
 	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool { return d.Dropped || d.UUID.IsZero() || d.UUID == e.cluster.Self() })
 	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
-	route.FanOut(len(hosts), func(i int) { parts[i], errs[i] = e.askHost(ctx, hosts[i].UUID, methodQueries, request) })
+	route.FanOut(len(hosts), func(i int) { parts[i], errs[i] = askHost(ctx, e.cluster.Ask, hosts[i].UUID, methodQueries, request) })
 	for i, p := range parts {
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("dnode %d did not answer: %w", hosts[i].ID, errs[i])
@@ -252,12 +252,9 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 	return all, errors.Join(errs...)
 }
 
-// askHost sends request to another host as JSON, and returns the rows of the response.
-func (e *Engine) askHost(ctx context.Context, host id.UUID, method string, request any) (*route.Part, error) {
-	body, err := json.Marshal(request)
-	if err == nil {
-		body, err = e.cluster.Ask(ctx, host, 0, method, body)
-	}
+// askHost calls a method on another host, and returns the rows of the response.
+func askHost[Request any](ctx context.Context, ask rpc.AskFunc, host id.UUID, method rpc.JSON[Request, rpc.Raw], request Request) (*route.Part, error) {
+	body, err := method.Ask(ctx, ask, host, 0, request)
 	if err != nil {
 		return nil, err
 	}

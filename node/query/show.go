@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -191,8 +192,8 @@ func (e *Engine) localVariables() *route.Part {
 	return variablesPart(effectiveVariables(e.config.Variables, e.cluster.View().Balance.Switch))
 }
 
-// methodVariables is the RPC method that returns a host's rows of SHOW VARIABLES.
-const methodVariables = "query.variables"
+// methodVariables is the RPC method that returns a host's rows of SHOW VARIABLES. The request is null.
+const methodVariables rpc.JSON[any, rpc.Raw] = "query.variables"
 
 func (e *Engine) handleVariables(context.Context, id.Group, []byte) (*route.Part, error) {
 	return e.localVariables(), nil
@@ -210,7 +211,7 @@ func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result,
 		if hosts[i].UUID == e.cluster.Self() {
 			parts[i] = e.localVariables()
 		} else {
-			parts[i], errs[i] = e.askHost(ctx, hosts[i].UUID, methodVariables, nil)
+			parts[i], errs[i] = askHost(ctx, e.cluster.Ask, hosts[i].UUID, methodVariables, nil)
 		}
 	})
 	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, variableColumns...)...)

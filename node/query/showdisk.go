@@ -11,14 +11,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file answers SHOW DISK USAGE. Each host returns its last measurement, so no leader is needed.
 // The coordinator removes the rows that the account may not see.
 
-// methodDiskUsage asks any host for its rows, with diskUsageColumns. The request is ignored.
-const methodDiskUsage = "query.diskusage"
+// methodDiskUsage asks any host for its rows, with diskUsageColumns. The request is null.
+const methodDiskUsage rpc.JSON[any, rpc.Raw] = "query.diskusage"
 
 var diskUsageColumns = []sql.Column{
 	varchar("kind", 11), databaseName, varchar("stable_name", 192), bigint("bytes"), bigint("rows"), column("days_until_full", sql.TypeDouble),
@@ -67,7 +68,7 @@ func (e *Engine) showDiskUsage(ctx context.Context, s access.Session) *Result {
 		if d.UUID == e.cluster.Self() {
 			parts[i], errs[i] = e.handleDiskUsage(ctx, 0, nil)
 		} else if !d.UUID.IsZero() {
-			calls.Go(func() { parts[i], errs[i] = e.askHost(ctx, d.UUID, methodDiskUsage, nil) })
+			calls.Go(func() { parts[i], errs[i] = askHost(ctx, e.cluster.Ask, d.UUID, methodDiskUsage, nil) })
 		}
 	}
 	calls.Wait()

@@ -18,10 +18,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -76,7 +76,7 @@ func applyOrder(ctx context.Context, leader *Engine, g id.Group, number uint64, 
 	if err != nil {
 		return err
 	}
-	_, err = leader.Handlers()[host.MethodDefine](ctx, id.UUID{}, g, body)
+	_, err = leader.Handlers()[string(rpc.MethodDefine)](ctx, id.UUID{}, g, body)
 	return err
 }
 

@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -206,8 +207,9 @@ func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
 func FuzzTrashMessages(f *testing.F) {
 	f.Add([]byte(`{"Table":"t","Dropped":1,"From":{"Table":2,"Time":3},"Frame":{"Kind":3,"Payload":"AAAA"}}`))
 	f.Fuzz(func(_ *testing.T, body []byte) {
-		decodeTrashMessage[trashPageRequest](body)
-		if page, err := decodeTrashMessage[trashPage](body); err == nil {
+		methodReadTrash.DecodeRequest(body)
+		var page trashPage
+		if json.Unmarshal(body, &page) == nil {
 			page.Frame.Tables()
 		}
 	})

@@ -19,8 +19,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/disk"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -48,8 +48,8 @@ func superTableDeleteID(startMillis int64, definition uint64) int64 {
 	return startMillis - (startMillis-int64(definition))%millisPerSecond // never after the start
 }
 
-// methodDeletes is the RPC method that carries a deletesRequest and returns a deletesResponse, as JSON.
-const methodDeletes = "query.deletes"
+// methodDeletes lists, undoes or purges the deletions of a vgroup, on its leader.
+const methodDeletes rpc.JSON[deletesRequest, deletesResponse] = "query.deletes"
 
 type deletesAction string
 
@@ -96,20 +96,13 @@ func (e *Engine) askDeletes(ctx context.Context, g id.Group, r deletesRequest) (
 	if err == nil || !route.Forwardable(err) {
 		return out, err
 	}
-	body, err := json.Marshal(r)
-	if err == nil {
-		body, err = e.cluster.Forward(ctx, g, methodDeletes, body)
-	}
-	if err == nil {
-		err = json.Unmarshal(body, &out)
-	}
-	return out, err
+	return methodDeletes.Call(ctx, e.cluster.Forward, g, r)
 }
 
 func (e *Engine) handleDeletes(ctx context.Context, g id.Group, body []byte) (deletesResponse, error) {
-	var r deletesRequest
-	if err := json.Unmarshal(body, &r); err != nil {
-		return deletesResponse{}, fmt.Errorf("decode %s: %w", methodDeletes, err)
+	r, err := methodDeletes.DecodeRequest(body)
+	if err != nil {
+		return deletesResponse{}, err
 	}
 	return e.serveDeletes(ctx, g, r)
 }
@@ -137,7 +130,7 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 		out.Progress.Gaps |= vnode.GapPurged
 		out.Progress.Done = true
 	case r.Action == restorePage:
-		err = withGate(ctx, e.undeleting, access.Session{User: forwardedAccount + host.WriterOf(ctx)}, "UNDELETE statements", func() (err error) {
+		err = withGate(ctx, e.undeleting, access.Session{User: forwardedAccount + rpc.WriterOf(ctx)}, "UNDELETE statements", func() (err error) {
 			out, err = retryOnSchemaChange(func() (deletesResponse, error) { return undeletePage(ctx, v, list[0], r.Progress) })
 			return err
 		})
@@ -146,7 +139,7 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 	case r.Action == purgeDelete:
 		err = v.PurgeDeletion(ctx, list[0])
 	default:
-		err = sql.Unsupported(methodDeletes + " " + string(r.Action))
+		err = sql.Unsupported(string(methodDeletes) + " " + string(r.Action))
 	}
 	return out, err
 }
@@ -269,7 +262,7 @@ func (e *Engine) runCopy(ctx context.Context, s access.Session, q sql.Statement,
 // runUndelete runs UNDELETE or PURGE DELETE.
 // It calls endChange to leave the gate of schema changes before it merges rows.
 func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undelete, endChange func()) (*Result, error) {
-	ctx = host.WithWriter(ctx, e.cluster.View(), s.User)
+	ctx = rpc.WithWriter(ctx, e.cluster.View(), s.User)
 	q.Table.Database = s.DatabaseOf(q.Table)
 	if q.Purge {
 		return &Result{}, e.purgeDelete(ctx, q)

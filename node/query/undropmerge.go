@@ -3,7 +3,6 @@ package query
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,9 +18,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -57,7 +56,7 @@ type trashMerge struct {
 // undropMerge merges a dropped object into the one that has its name, and returns the number of rows.
 // It returns refusal, the error of the ordinary UNDROP, if the two are of different kinds.
 func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.UndropOrPurge, refusal error) (*Result, error) {
-	ctx = host.WithWriter(ctx, e.cluster.View(), s.User)
+	ctx = rpc.WithWriter(ctx, e.cluster.View(), s.User)
 	s.Database, s.ExactDatabase = s.DatabaseOf(u.Object), true
 	m := &trashMerge{Engine: e, session: s, undrop: u}
 	_, err := e.runCopy(ctx, s, &u, func(ctx context.Context, copied *atomic.Int64) error {
@@ -215,14 +214,7 @@ func (m *trashMerge) fetchPage(ctx context.Context, g id.Group, from vnode.Trash
 	if err := m.checkSpaceForCopy(m.to.Name); err != nil {
 		return page, err
 	}
-	body, err := json.Marshal(trashPageRequest{Table: m.undrop.Object.Name, Dropped: m.undrop.ID, From: from})
-	if err != nil {
-		return page, err
-	}
-	if body, err = m.cluster.Forward(ctx, g, host.MethodReadTrash, body); err != nil {
-		return page, err
-	}
-	return decodeTrashMessage[trashPage](body)
+	return methodReadTrash.Call(ctx, m.cluster.Forward, g, trashPageRequest{Table: m.undrop.Object.Name, Dropped: m.undrop.ID, From: from})
 }
 
 func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
@@ -252,7 +244,9 @@ func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
 	return err
 }
 
-// trashPageRequest is the request of host.MethodReadTrash, in JSON.
+const methodReadTrash rpc.JSON[trashPageRequest, trashPage] = rpc.MethodReadTrash
+
+// trashPageRequest is the request of methodReadTrash.
 type trashPageRequest struct {
 	Table   string // or super table; empty for a dropped database
 	Dropped int64  // its ID in the trash; zero if the name must be unique
@@ -268,27 +262,12 @@ type trashPage struct {
 	Next    *vnode.TrashCursor
 }
 
-func decodeTrashMessage[T trashPageRequest | trashPage](body []byte) (message T, _ error) {
-	if err := json.Unmarshal(body, &message); err != nil {
-		return message, fmt.Errorf("decode %T: %w", message, err)
-	}
-	return message, nil
-}
-
-func (e *Engine) serveTrashPage(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-	r, err := decodeTrashMessage[trashPageRequest](body)
-	if err != nil {
-		return nil, err
-	}
+func (e *Engine) serveTrashPage(ctx context.Context, g id.Group, r trashPageRequest) (trashPage, error) {
 	v, ok := e.config.AnyVnode(g)
 	if !ok {
-		return nil, consensus.ErrNoGroup
+		return trashPage{}, consensus.ErrNoGroup
 	}
-	page, err := readTrashPage(ctx, v, r)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(page)
+	return readTrashPage(ctx, v, r)
 }
 
 // readTrashPage runs on the leader. It returns fault.ErrNameTaken if there is nothing to merge into.

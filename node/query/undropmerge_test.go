@@ -11,7 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // stalledTrashGateway counts the requests for pages of the trash, and never answers them.
@@ -21,7 +21,7 @@ type stalledTrashGateway struct {
 }
 
 func (g *stalledTrashGateway) Forward(ctx context.Context, to id.Group, method string, body []byte) ([]byte, error) {
-	if method != host.MethodReadTrash {
+	if method != rpc.MethodReadTrash {
 		return g.trashGateway.Forward(ctx, to, method, body)
 	}
 	g.reads.Add(1)

@@ -6,8 +6,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file builds the response of a vgroup's leader to a request that another host has forwarded.
@@ -32,7 +32,7 @@ var errResponseTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid param
 //	any other error                  that error, which tells the sender how it may retry
 //
 // A Page is handled like a Part.
-func PartHandler[P interface{ Encode() []byte }](run func(context.Context, id.Group, []byte) (P, error)) host.Handler {
+func PartHandler[P interface{ Encode() []byte }](run func(context.Context, id.Group, []byte) (P, error)) rpc.Handler {
 	return func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 		p, err := run(ctx, g, body)
 		var response []byte

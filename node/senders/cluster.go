@@ -3,14 +3,13 @@ package senders
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -19,8 +18,8 @@ import (
 
 // The calls between hosts; see docs/internals/format/query.md.
 const (
-	MethodTotals = "senders.totals"
-	MethodList   = "senders.list"
+	MethodTotals rpc.Direct[rpc.None, map[string]status.Arrival] = "senders.totals"
+	MethodList   rpc.Direct[rpc.Raw, []Sender]                   = "senders.list" // the request is the name of an account
 )
 
 const (
@@ -44,7 +43,7 @@ func (t *Table) Run(ctx context.Context) error {
 	for range loop.NowAndEvery(ctx, exchangeInterval) {
 		t.expire()
 		asked := time.Now()
-		t.merge(asked, fetch[map[string]status.Arrival](ctx, t.config, MethodTotals, nil))
+		t.merge(asked, fetch(ctx, t.config, MethodTotals, rpc.None{}))
 	}
 	return nil
 }
@@ -99,10 +98,10 @@ func ageOf(event, now time.Time) time.Duration {
 func (t *Table) Arrivals() map[string]status.Arrival { return t.arrivals(true) }
 
 // ServeTotals implements MethodTotals.
-func (t *Table) ServeTotals(context.Context, id.UUID, []byte) ([]byte, error) {
+func (t *Table) ServeTotals(context.Context, rpc.None) (map[string]status.Arrival, error) {
 	active := t.arrivals(false)
 	maps.DeleteFunc(active, func(_ string, a status.Arrival) bool { return min(a.WriteAge, a.DiscardAge) == status.Never })
-	return json.Marshal(active)
+	return active, nil
 }
 
 func (t *Table) arrivals(withRemoteRate bool) map[string]status.Arrival {
@@ -126,7 +125,7 @@ func (t *Table) arrivals(withRemoteRate bool) map[string]status.Arrival {
 // List returns the senders of all reachable hosts that an account may see, sorted by their keys. A super
 // user sees all senders, and any other account its own, because a reason can quote a sample.
 func (t *Table) List(ctx context.Context, account string) []Sender {
-	remote := fetch[[]Sender](ctx, t.config, MethodList, []byte(account))
+	remote := fetch(ctx, t.config, MethodList, rpc.Raw(account))
 	merged := map[Key]Sender{}
 	for _, s := range append(slices.Concat(remote...), t.localList(account)...) {
 		if other, ok := merged[s.Key]; ok {
@@ -150,8 +149,8 @@ func (s *Sender) add(other Sender) {
 }
 
 // ServeList implements MethodList.
-func (t *Table) ServeList(_ context.Context, _ id.UUID, account []byte) ([]byte, error) {
-	return json.Marshal(t.localList(string(account)))
+func (t *Table) ServeList(_ context.Context, account rpc.Raw) ([]Sender, error) {
+	return t.localList(string(account)), nil
 }
 
 func (t *Table) localList(account string) (visible []Sender) {
@@ -172,7 +171,7 @@ func (t *Table) localList(account string) (visible []Sender) {
 
 // fetch calls all other hosts in parallel, and decodes their responses. It omits a host whose call
 // fails: that host is offline, which has its own alarm, or runs release 0.1.0.
-func fetch[T any](ctx context.Context, c Config, method string, request []byte) (responses []T) {
+func fetch[Request, Response any](ctx context.Context, c Config, method rpc.Direct[Request, Response], request Request) (responses []Response) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	var calls sync.WaitGroup
@@ -180,8 +179,7 @@ func fetch[T any](ctx context.Context, c Config, method string, request []byte) 
 	_, others := c.Hosts()
 	for _, uuid := range others {
 		calls.Go(func() {
-			var response T
-			if body, err := c.Call(ctx, uuid, method, request); err == nil && json.Unmarshal(body, &response) == nil {
+			if response, err := method.Call(ctx, c.Call, uuid, request); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				responses = append(responses, response)

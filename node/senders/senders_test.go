@@ -29,10 +29,11 @@ func newPair() (a, b *Table) {
 			Hosts: func() (id.Host, map[id.Host]id.UUID) { return 1, map[id.Host]id.UUID{2: {}} },
 			Call: func(ctx context.Context, to id.UUID, method string, request []byte) ([]byte, error) {
 				defer time.Sleep(time.Second / 2)
-				if method == MethodList {
-					return tables[1-i].ServeList(ctx, to, request)
+				name, serve := MethodList.Serve(tables[1-i].ServeList)
+				if method != name {
+					_, serve = MethodTotals.Serve(tables[1-i].ServeTotals)
 				}
-				return tables[1-i].ServeTotals(ctx, to, request)
+				return serve(ctx, to, request)
 			},
 		})
 	}

@@ -20,10 +20,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/replication"
 )
@@ -286,7 +286,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 
 // deliver authorizes one batch of a stream and applies it.
 func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (any, error) {
-	ctx = host.WithWriter(ctx, h.host.View(), s.User)
+	ctx = rpc.WithWriter(ctx, h.host.View(), s.User)
 	r, err := replication.DecodeDeliveryRequest(body)
 	if err == nil {
 		err = h.checkReplicate(ctx, s, r.Database)
