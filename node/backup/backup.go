@@ -206,15 +206,12 @@ func noVgroupError(reason string) error {
 func (b *Service) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, errBehind)
 	defer cancel()
-	err := v.Read(ctx)
-	if err == nil || !route.Forwardable(err) {
-		return err
-	}
-	p, err := b.router.Forward(ctx, v.Group(), methodNewest, nil, err)
+	local := func() (*route.Part, error) { return newestPart(ctx, v) }
+	p, err := b.router.Call(ctx, v.Group(), methodNewest, local, func() []byte { return nil })
 	if err != nil {
 		return err
 	}
-	leaderNewest := hlc.Timestamp(p.Affected) // handleNewest returns a timestamp here, not a row count
+	leaderNewest := hlc.Timestamp(p.Affected) // newestPart returns a timestamp here, not a row count
 	for v.AppliedHLCTime() < leaderNewest {
 		if loop.Pause(ctx, 10*time.Millisecond) != nil {
 			return context.Cause(ctx)
@@ -225,12 +222,17 @@ func (b *Service) catchUp(ctx context.Context, v *vnode.Vnode) error {
 
 var errBehind = noVgroupError("the replica on this host is behind; try another host")
 
-// handleNewest returns the latest HLC timestamp of g in Part.Affected. This host must lead g.
+// handleNewest serves methodNewest.
 func (b *Service) handleNewest(ctx context.Context, g id.Group, _ []byte) (*route.Part, error) {
 	v, ok := b.cluster.Vnode(g)
 	if !ok {
 		return nil, noVgroupError("this host has no replica")
 	}
+	return newestPart(ctx, v)
+}
+
+// newestPart returns the latest HLC timestamp of v in Part.Affected. v must be the leader.
+func newestPart(ctx context.Context, v *vnode.Vnode) (*route.Part, error) {
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}

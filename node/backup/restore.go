@@ -124,10 +124,8 @@ func (b *Service) restoreFrame(ctx context.Context, s access.Session, r RestoreR
 // restoreGroup restores the tables of r that belong to g, locally or on the leader of g.
 func (b *Service) restoreGroup(ctx context.Context, g id.Group, r *RestoreRequest) (int64, error) {
 	body := r.encode()
-	p, err := b.handleRestore(ctx, g, body)
-	if err != nil && route.Forwardable(err) {
-		p, err = b.router.Forward(ctx, g, MethodRestore, body, err)
-	}
+	local := func() (*route.Part, error) { return b.handleRestore(ctx, g, body) }
+	p, err := b.router.Call(ctx, g, MethodRestore, local, func() []byte { return body })
 	if err != nil {
 		return 0, err
 	}

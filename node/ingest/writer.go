@@ -69,15 +69,8 @@ func (w *Writer) writeBatch(ctx context.Context, b *batch) (int64, error) {
 	if stmtID.IsZero() {
 		stmtID = w.router.AllocateIDs(1)
 	}
-	var localErr error
-	if v, ok := w.cluster.Vnode(b.group); ok {
-		var result op.Result
-		result, localErr = v.Write(ctx, op.Statement{ID: stmtID, Op: op.Insert{Tables: b.tables}})
-		if localErr == nil || !route.Forwardable(localErr) {
-			return result.Rows, localErr
-		}
-	}
-	p, err := w.router.Forward(ctx, b.group, MethodInsert, encodeInsert(stmtID, b), localErr)
+	local := func() (*route.Part, error) { return w.writeLocal(ctx, b.group, stmtID, b) }
+	p, err := w.router.Call(ctx, b.group, MethodInsert, local, func() []byte { return encodeInsert(stmtID, b) })
 	if err != nil {
 		return 0, err
 	}
@@ -90,6 +83,11 @@ func (w *Writer) HandleInsert(ctx context.Context, g id.Group, body []byte) (*ro
 	if err != nil {
 		return nil, err
 	}
+	return w.writeLocal(ctx, g, stmtID, b)
+}
+
+// writeLocal stores b in this host's replica of g.
+func (w *Writer) writeLocal(ctx context.Context, g id.Group, stmtID op.StatementID, b *batch) (*route.Part, error) {
 	v, ok := w.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup

@@ -30,24 +30,28 @@ import (
 
 // fetchPart runs r on the leader of its vgroup. It tries the local replica first.
 func (e *Engine) fetchPart(ctx context.Context, r *route.Request) (*route.Part, error) {
-	p, err := e.runPart(ctx, r)
-	if err == nil || !route.Forwardable(err) {
-		return p, err
-	}
+	return route.LocalFirst(
+		func() (*route.Part, error) { return e.runPart(ctx, r) },
+		func(localErr error) (*route.Part, error) { return e.forwardPart(ctx, r, localErr) })
+}
+
+// forwardPart sends r to the leader of its vgroup, after the local attempt has failed with localErr.
+func (e *Engine) forwardPart(ctx context.Context, r *route.Request, localErr error) (*route.Part, error) {
 	if r.Share == nil {
-		return e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), err)
+		return e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), localErr)
 	}
 	buffers := 2 * int64(exec.PageBytes+len(r.Text)) // twice: encoded and decoded
 	if err := r.Share.Take(ctx, buffers); err != nil {
 		return nil, err
 	}
 	defer r.Share.Return(buffers)
-	leave, gateErr := e.enterForwarding(ctx, r.Account)
-	if gateErr != nil {
-		return nil, gateErr
+	leave, err := e.enterForwarding(ctx, r.Account)
+	if err != nil {
+		return nil, err
 	}
 	defer leave()
-	if p, err = e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), err); err != nil {
+	p, err := e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), localErr)
+	if err != nil {
 		return nil, err
 	}
 	return p, r.Share.Take(ctx, int64(p.Bytes()))

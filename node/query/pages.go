@@ -147,10 +147,18 @@ func (s *selection) fetchAtHorizon(ctx context.Context, m *alloc.Allocator, g id
 
 // fetchPage runs r on the leader of g. It tries the local replica first.
 func (s *selection) fetchPage(ctx context.Context, m *alloc.Allocator, g id.Group, r *route.PageRequest) (*route.Page, error) {
-	p, err := s.localPage(ctx, m, g, r)
-	if err == nil || !route.Forwardable(err) || errors.Is(err, context.Canceled) && ctx.Err() != nil {
-		return p, err
-	}
+	return route.LocalFirst(
+		func() (*route.Page, error) { return s.localPage(ctx, m, g, r) },
+		func(localErr error) (*route.Page, error) {
+			if errors.Is(localErr, context.Canceled) && ctx.Err() != nil {
+				return nil, localErr
+			}
+			return s.forwardPage(ctx, m, g, r)
+		})
+}
+
+// forwardPage sends r to the leader of g.
+func (s *selection) forwardPage(ctx context.Context, m *alloc.Allocator, g id.Group, r *route.PageRequest) (*route.Page, error) {
 	buffers := m.Fork(ctx)
 	defer buffers.Release()
 	buffers.Charge(2 * int64(r.Bytes+s.running.textBytes)) // twice: encoded and decoded
@@ -164,7 +172,8 @@ func (s *selection) fetchPage(ctx context.Context, m *alloc.Allocator, g id.Grou
 	if err != nil {
 		return nil, err
 	}
-	if p, err = route.DecodePage(response); err != nil {
+	p, err := route.DecodePage(response)
+	if err != nil {
 		return nil, err
 	}
 	buffers.Release()

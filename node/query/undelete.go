@@ -92,11 +92,9 @@ func newestDeletes(list []apply.Deletion) []apply.Deletion {
 func (e *Engine) askDeletes(ctx context.Context, g id.Group, r deletesRequest) (deletesResponse, error) {
 	ctx, cancel := e.withMaxWait(ctx)
 	defer cancel()
-	out, err := e.serveDeletes(ctx, g, r)
-	if err == nil || !route.Forwardable(err) {
-		return out, err
-	}
-	return methodDeletes.Call(ctx, e.cluster.Forward, g, r)
+	return route.LocalFirst(
+		func() (deletesResponse, error) { return e.serveDeletes(ctx, g, r) },
+		func(error) (deletesResponse, error) { return methodDeletes.Call(ctx, e.cluster.Forward, g, r) })
 }
 
 func (e *Engine) handleDeletes(ctx context.Context, g id.Group, body []byte) (deletesResponse, error) {

@@ -48,16 +48,18 @@ func (s Schema) Fingerprint() uint64 {
 
 // FetchSchema fetches a table's schema from the leader of g.
 func (r *Router) FetchSchema(ctx context.Context, db meta.Database, g id.Group, table string) (Schema, error) {
-	var p *Part
-	err := consensus.ErrNoGroup // without a local replica, this error causes forwarding
-	if v, ok := r.cluster.Vnode(g); ok {
-		p, err = DescribePart(ctx, v, table)
+	local := func() (*Part, error) {
+		v, ok := r.cluster.Vnode(g)
+		if !ok {
+			return nil, consensus.ErrNoGroup
+		}
+		return DescribePart(ctx, v, table)
 	}
-	if err != nil && Forwardable(err) {
+	p, err := r.Call(ctx, g, MethodPart, local, func() []byte {
 		describe := &sql.Describe{Table: sql.TableName{Database: db.Name, Name: table}}
 		req := &Request{Database: db.Name, Time: sql.TimeContext{Zone: r.zone}, Text: describe.String()}
-		p, err = r.Forward(ctx, g, MethodPart, req.Encode(), err)
-	}
+		return req.Encode()
+	})
 	if err != nil {
 		return Schema{}, err
 	}

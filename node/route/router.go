@@ -127,11 +127,23 @@ func (r *Router) UsableReplica(n id.Group) (*vnode.Vnode, bool) {
 	return v, ok && (!joins || r.cluster.UpToDate(n))
 }
 
-// Forwardable reports whether a request that failed locally with err should be sent to the
-// leader. That includes unknown outcomes, which the leader may be able to resolve.
-func Forwardable(err error) bool {
-	o := outcome.Of(err)
-	return o == outcome.Elsewhere || o == outcome.Unknown
+// LocalFirst returns the result of local, which uses this host's replica, unless it fails in a way that
+// the leader may not. It then returns the result of forward, which receives that error. Unknown
+// outcomes are forwarded too, because the leader may be able to resolve them.
+func LocalFirst[T any](local func() (T, error), forward func(localErr error) (T, error)) (T, error) {
+	result, err := local()
+	if err == nil {
+		return result, nil
+	}
+	if o := outcome.Of(err); o == outcome.Elsewhere || o == outcome.Unknown {
+		return forward(err)
+	}
+	return result, err
+}
+
+// Call combines LocalFirst and Forward. It calls encode only if it forwards the request.
+func (r *Router) Call(ctx context.Context, g id.Group, method string, local func() (*Part, error), encode func() []byte) (*Part, error) {
+	return LocalFirst(local, func(localErr error) (*Part, error) { return r.Forward(ctx, g, method, encode(), localErr) })
 }
 
 // Forward sends a request to the leader of g under its original id. first is the error of the
