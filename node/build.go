@@ -145,7 +145,8 @@ func (n *Node) buildHost() (err error) {
 	n.net.Handle(callGossip, n.gossip.serveInfo)
 	n.net.Handle(recovery.Method, n.serveRecover)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
-	n.net.HandleAll(probe.Method, probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}.Answer)
+	probed := probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}
+	n.net.HandleAll(probe.Method, func(ctx context.Context, _ peer.Remote, body []byte) ([]byte, error) { return probed.Answer(ctx, body) })
 	return err
 }
 

@@ -118,7 +118,7 @@ func startProbeServer(t *testing.T, h probe.Host) string {
 		t.Fatal(err)
 	}
 	n := peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, slog.New(slog.DiscardHandler))
-	n.HandleAll(probe.Method, h.Answer)
+	n.HandleAll(probe.Method, func(ctx context.Context, _ peer.Remote, body []byte) ([]byte, error) { return h.Answer(ctx, body) })
 	var running sync.WaitGroup
 	running.Go(func() { _ = n.Run(t.Context(), l) })
 	t.Cleanup(running.Wait)

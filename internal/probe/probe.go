@@ -17,7 +17,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
@@ -74,11 +73,11 @@ type Host struct {
 	Now     func() time.Time
 }
 
-// Answer is the handler for Method.
+// Answer serves Method.
 //
 // Invariant: it connects only to addresses in its own configuration. The call is unauthenticated,
 // and must not allow scanning a network through this host.
-func (h Host) Answer(ctx context.Context, _ peer.Remote, body []byte) ([]byte, error) {
+func (h Host) Answer(ctx context.Context, body []byte) ([]byte, error) {
 	var q Request
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("read %s: %w", Method, err)

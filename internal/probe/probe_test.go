@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
@@ -24,7 +23,7 @@ func FuzzAnswer(f *testing.F) {
 	f.Fuzz(func(t *testing.T, request string) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // so that no packet is sent
-		body, err := h.Answer(ctx, peer.Remote{}, []byte(request))
+		body, err := h.Answer(ctx, []byte(request))
 		if err != nil {
 			return
 		}
