@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -305,7 +306,7 @@ func (r *restoreState) ensureStable(ctx context.Context, s backup.Stable) error 
 	r.defined[name] = true
 	q := sql.CreateTable{Table: name, Columns: s.Columns, Tags: s.Tags, IfNotExists: true}
 	_, err := r.tool.client.Exec(ctx, q.String())
-	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeTableExists {
+	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == errcode.TableExists {
 		var conflict backup.Report
 		conflict.Reject(name, 0, err)
 		r.record(conflict)
@@ -314,6 +315,3 @@ func (r *restoreState) ensureStable(ctx context.Context, s backup.Stable) error 
 	}
 	return nil
 }
-
-// codeTableExists is the server's error code for a name that a table has.
-const codeTableExists = 0x0603

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -104,9 +105,6 @@ If the other cluster has the data, resync from it:
   tnode replica start -f OTHER_HOST -t THIS_HOST %[1]s
 If neither cluster has it, repeat this restore with --merge. To read the backup only, use --as`
 
-// codeFewDnodes is the server's error code for a database with more replicas than there are hosts.
-const codeFewDnodes = 0x0334
-
 // create creates a database, unless it exists and the restore may use it. It modifies q.
 func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error {
 	if found, err := r.checkTarget(ctx, q); found || err != nil {
@@ -119,7 +117,7 @@ func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error 
 	if err == nil && degrade.After != 0 {
 		r.degrade = append(r.degrade, degrade)
 	}
-	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeFewDnodes {
+	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == errcode.OutOfDnodes {
 		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one replica", q.Name, err)
 	}
 	return err

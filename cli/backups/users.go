@@ -9,13 +9,11 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file implements tnode restore --users, which restores the accounts in the manifest of a
 // backup.
-
-// codeUserExists is the server's error code for a user name that is taken.
-const codeUserExists = 0x0350
 
 // RestoreUsers creates the users of a backup that the cluster lacks, with their grants. It never
 // changes an existing user, and it restores no rows.
@@ -57,7 +55,7 @@ func (t *Tool) restoreUser(ctx context.Context, u backup.User, missing func(back
 		return err
 	}
 	resp, err := t.client.Post(ctx, "/api/v1/restore-user", body)
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == codeUserExists {
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == errcode.UserExists {
 		t.printf("User %s exists and is unchanged.", u.Name)
 		return nil
 	} else if err != nil {

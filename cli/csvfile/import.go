@@ -15,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -34,9 +35,9 @@ const (
 // lineFaults lists the error codes that blame a row. Any other error stops the import.
 var lineFaults = []sql.Code{
 	sql.CodeValue, sql.CodeValueTooLong, sql.CodeTooLong,
-	0x060B, // the timestamp is older than KEEP, or too far in the future
-	0x061D, // tbname is a table that does not belong to the super table
-	0x0360, // tbname is a super table
+	errcode.Timestamp,    // the timestamp is older than KEEP, or too far in the future
+	errcode.OtherStable,  // tbname is a table that does not belong to the super table
+	errcode.StableExists, // tbname is a super table
 }
 
 // importer is the state of one call of Import.

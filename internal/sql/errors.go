@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file defines the errors for invalid statements, with the numeric codes that TDengine's
@@ -15,43 +17,43 @@ type Code uint16
 
 // The error codes of this package.
 const (
-	CodeNotSupported    Code = 0x0100 // a TDengine feature that this version does not support
-	CodeInvalid         Code = 0x0118
-	CodeOperand         Code = 0x0200 // an operand of the wrong type
-	CodeValue           Code = 0x0216 // a value that does not fit its column
-	CodeTooLong         Code = 0x0219 // the statement is too long
-	CodeOutOfRange      Code = 0x0224 // a number is out of range
-	CodeNoFunction      Code = 0x0374
-	CodeSyntax          Code = 0x2600
-	CodeIncomplete      Code = 0x2601
-	CodeColumnName      Code = 0x2602
-	CodeAmbiguous       Code = 0x2604 // a name that matches several columns
-	CodeValueType       Code = 0x2605
-	CodeAggregateHere   Code = 0x2608 // an aggregate in a place that does not allow one
-	CodeNotGrouped      Code = 0x260C // an ungrouped column mixed with aggregates
-	CodeTagCount        Code = 0x260D
-	CodeNameTooLong     Code = 0x2610 // a user name or password is too long
-	CodeNoPassword      Code = 0x2611
-	CodePort            Code = 0x2612
-	CodeEndPoint        Code = 0x2613
-	CodeNoDatabase      Code = 0x2616 // neither the table name nor the request specifies a database
-	CodeIdentifier      Code = 0x2617
-	CodeDatabaseOpt     Code = 0x2619
-	CodeGroupInterval   Code = 0x2624 // GROUP BY together with INTERVAL
-	CodeSliding         Code = 0x2631 // SLIDING wider than its window
-	CodeUnionColumns    Code = 0x2634 // the branches of a UNION have different columns
-	CodeFillRange       Code = 0x263B // FILL without a bounded time range
-	CodeDuplicateColumn Code = 0x263C
-	CodeColumnCount     Code = 0x263F // more or fewer values than columns
-	CodeFirstColumn     Code = 0x2641 // the first column is not a TIMESTAMP
-	CodeValueTooLong    Code = 0x2653
-	CodeDeleteWhere     Code = 0x2655 // a condition that DELETE does not support
-	CodeNoWindow        Code = 0x2658 // _wstart or a similar column without a window
-	CodeArgumentCount   Code = 0x2801
-	CodeArgumentType    Code = 0x2802 // a function argument of the wrong type
-	CodeArgumentValue   Code = 0x2803
-	CodeDuplicateTime   Code = 0x2805 // a function that needs distinct timestamps got equal ones
-	CodeArgumentRange   Code = 0x2811
+	CodeNotSupported    Code = errcode.NotSupported // a TDengine feature that this version does not support
+	CodeInvalid         Code = errcode.Invalid
+	CodeOperand         Code = errcode.Operand    // an operand of the wrong type
+	CodeValue           Code = errcode.Value      // a value that does not fit its column
+	CodeTooLong         Code = errcode.TooLong    // the statement is too long
+	CodeOutOfRange      Code = errcode.OutOfRange // a number is out of range
+	CodeNoFunction      Code = errcode.NoFunction
+	CodeSyntax          Code = errcode.Syntax
+	CodeIncomplete      Code = errcode.Incomplete
+	CodeColumnName      Code = errcode.ColumnName
+	CodeAmbiguous       Code = errcode.Ambiguous // a name that matches several columns
+	CodeValueType       Code = errcode.ValueType
+	CodeAggregateHere   Code = errcode.AggregateHere // an aggregate in a place that does not allow one
+	CodeNotGrouped      Code = errcode.NotGrouped    // an ungrouped column mixed with aggregates
+	CodeTagCount        Code = errcode.TagCount
+	CodeNameTooLong     Code = errcode.NameTooLong // a user name or password is too long
+	CodeNoPassword      Code = errcode.NoPassword
+	CodePort            Code = errcode.Port
+	CodeEndPoint        Code = errcode.EndPoint
+	CodeNoDatabase      Code = errcode.DatabaseNotChosen // neither the table name nor the request specifies a database
+	CodeIdentifier      Code = errcode.Identifier
+	CodeDatabaseOpt     Code = errcode.DatabaseOpt
+	CodeGroupInterval   Code = errcode.GroupInterval // GROUP BY together with INTERVAL
+	CodeSliding         Code = errcode.Sliding       // SLIDING wider than its window
+	CodeUnionColumns    Code = errcode.UnionColumns  // the branches of a UNION have different columns
+	CodeFillRange       Code = errcode.FillRange     // FILL without a bounded time range
+	CodeDuplicateColumn Code = errcode.DuplicateColumn
+	CodeColumnCount     Code = errcode.ColumnCount // more or fewer values than columns
+	CodeFirstColumn     Code = errcode.FirstColumn // the first column is not a TIMESTAMP
+	CodeValueTooLong    Code = errcode.ValueTooLong
+	CodeDeleteWhere     Code = errcode.DeleteWhere // a condition that DELETE does not support
+	CodeNoWindow        Code = errcode.NoWindow    // _wstart or a similar column without a window
+	CodeArgumentCount   Code = errcode.ArgumentCount
+	CodeArgumentType    Code = errcode.ArgumentType // a function argument of the wrong type
+	CodeArgumentValue   Code = errcode.ArgumentValue
+	CodeDuplicateTime   Code = errcode.DuplicateTime // a function that needs distinct timestamps got equal ones
+	CodeArgumentRange   Code = errcode.ArgumentRange
 )
 
 // Error describes an invalid statement with a numeric code and a message. All errors that this

@@ -2,6 +2,8 @@ package meta
 
 import (
 	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file defines the outcome of a metadata command and the errors that clients see. Recent
@@ -37,27 +39,27 @@ type CachedResult struct {
 
 // Error codes of the SQL dialect, as returned to clients.
 const (
-	CodeParameter      = 0x0118 // invalid name, end point or other parameter
-	CodeDnodeExists    = 0x0330
-	CodeNoDnode        = 0x0331
-	CodeNoVgroup       = 0x0332
-	CodeMnodeMaster    = 0x0333
-	CodeOutOfDnodes    = 0x0334
-	CodeUserExists     = 0x0350
-	CodeInvalidUser    = 0x0351
-	CodeInvalidPass    = 0x0352
-	CodeAuthFailure    = 0x0357
-	CodeDatabaseExists = 0x0381
-	CodeOptions        = 0x0382
-	CodeNoDatabase     = 0x0388
-	CodeCreating       = 0x0396
-	CodeOutOfMemory    = 0x03B1 // a host has reached catalogMemory
-	CodeReplica        = 0x03B7
-	CodeOutOfVnodes    = 0x03BA // a host has reached supportVnodes
-	CodeNoTransaction  = 0x03D1
-	CodeKilled         = 0x022D // the statement was cancelled or parked
-	CodeConflict       = 0x03D3
-	CodeRefused        = 0x0408 // the host is not admitted to the cluster
+	CodeParameter      = errcode.Invalid // invalid name, end point or other parameter
+	CodeDnodeExists    = errcode.DnodeExists
+	CodeNoDnode        = errcode.NoDnode
+	CodeNoVgroup       = errcode.NoVgroup
+	CodeMnodeMaster    = errcode.MnodeMaster
+	CodeOutOfDnodes    = errcode.OutOfDnodes
+	CodeUserExists     = errcode.UserExists
+	CodeInvalidUser    = errcode.InvalidUser
+	CodeInvalidPass    = errcode.InvalidPass
+	CodeAuthFailure    = errcode.AuthFailure
+	CodeDatabaseExists = errcode.DatabaseExists
+	CodeOptions        = errcode.Options
+	CodeNoDatabase     = errcode.NoDatabase
+	CodeCreating       = errcode.Creating
+	CodeOutOfMemory    = errcode.CatalogFull // a host has reached catalogMemory
+	CodeReplica        = errcode.Replica
+	CodeOutOfVnodes    = errcode.OutOfVnodes // a host has reached supportVnodes
+	CodeNoTransaction  = errcode.NoTransaction
+	CodeKilled         = errcode.Killed // the statement was cancelled or parked
+	CodeConflict       = errcode.Conflict
+	CodeRefused        = errcode.NotAdmitted // the host is not admitted to the cluster
 )
 
 // An Error is a rejection with a code that clients understand. As the result of a command, it is

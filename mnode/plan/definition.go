@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -108,8 +109,7 @@ func (p *planner) planDelete(d meta.Definition, db meta.Database) {
 // isInvalidStatement reports whether a statement does not match the schema, for example because its
 // table or a tag is gone. TDengine's codes for that are those of its parser, and one of its mnode.
 func isInvalidStatement(refusal *meta.Error) bool {
-	const parserCodes, codeNoStable = 0x2600, 0x0362
-	return refusal.Code&0xFF00 == parserCodes || refusal.Code == codeNoStable
+	return errcode.FromParser(refusal.Code) || refusal.Code == errcode.NoStable
 }
 
 // sendToRemaining sends d to the vgroups that have not answered it, and reports whether all have.

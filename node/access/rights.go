@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -15,7 +16,7 @@ import (
 // to query a vgroup's leader. In identifiers, "stable" means super table.
 
 // CodeDenied is the error code for a missing permission.
-const CodeDenied = 0x2644
+const CodeDenied = errcode.Denied
 
 // Before a host denies a request, it refreshes its metadata in case the right was just granted
 // through another host. These constants bound the duration and the rate of such refreshes.

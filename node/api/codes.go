@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -21,10 +22,10 @@ type Failure struct {
 
 // Error codes that are used by more than one package.
 const (
-	CodeOutOfService = 0x0020
-	CodeTooLong      = 0x0219
-	CodeAuthFailure  = 0x0357
-	CodeUnreadable   = 0x1121
+	CodeOutOfService = errcode.OutOfService
+	CodeTooLong      = errcode.TooLong
+	CodeAuthFailure  = errcode.AuthFailure
+	CodeUnreadable   = errcode.Unreadable
 	CodeUncoded      = outcome.Uncoded
 )
 
@@ -44,10 +45,10 @@ var requestErrors = []struct {
 	text   string // empty: the error's own
 	status int    // zero: 200
 }{
-	{err: ErrNoAuth, code: 0x1105, status: http.StatusUnauthorized},
-	{err: ErrAuthScheme, code: 0x1122, status: http.StatusUnauthorized},
-	{err: ErrAuthBasic, code: 0x1124, status: http.StatusUnauthorized},
-	{err: ErrAuthTaosd, code: 0x1125, status: http.StatusUnauthorized},
+	{err: ErrNoAuth, code: errcode.NoAuth, status: http.StatusUnauthorized},
+	{err: ErrAuthScheme, code: errcode.AuthScheme, status: http.StatusUnauthorized},
+	{err: ErrAuthBasic, code: errcode.AuthBasic, status: http.StatusUnauthorized},
+	{err: ErrAuthTaosd, code: errcode.AuthTaosd, status: http.StatusUnauthorized},
 	{err: ErrAuthFailed, code: CodeAuthFailure}, // the text includes the reason if that does not help an attacker
 	{err: ErrBodyTooLong, code: CodeTooLong, text: "SQL statement too long: at most 1 MiB"},
 	{err: ErrBody, code: CodeUnreadable, status: http.StatusBadRequest},
@@ -55,7 +56,7 @@ var requestErrors = []struct {
 }
 
 // Describe maps err to the code, text and HTTP status that a client receives. An error
-// without a code gets 0xFFFF and keeps its text.
+// without a code gets errcode.Uncoded and keeps its text.
 func Describe(err error) Failure {
 	for _, r := range requestErrors {
 		if errors.Is(err, r.err) {
@@ -72,15 +73,16 @@ func Describe(err error) Failure {
 
 // strictStatus returns the HTTP status for an SQL error code if httpCodeServerError is set.
 func strictStatus(code uint16) int {
-	switch {
-	case code == 0x0216 || code == 0x021B || code == 0x2600 || code == 0x060B || code == 0x0224 || code == 0x263B: // invalid statement or value
+	switch code {
+	case errcode.Value, errcode.LineSyntax, errcode.Syntax, errcode.Timestamp, errcode.OutOfRange, errcode.FillRange:
 		return http.StatusBadRequest
-	case code >= 0x0350 && code <= 0x0357: // user and authentication errors
-		return http.StatusUnauthorized
-	case code == CodeOutOfService:
+	case CodeOutOfService:
 		return http.StatusForbidden
-	case code == outcome.CodeCutOff:
+	case outcome.CodeCutOff:
 		return http.StatusBadGateway
+	}
+	if code >= errcode.UserExists && code <= errcode.AuthFailure { // all errors of accounts and authentication
+		return http.StatusUnauthorized
 	}
 	return http.StatusInternalServerError
 }

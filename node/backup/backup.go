@@ -10,6 +10,7 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -198,8 +199,7 @@ func (b *Service) databaseOf(g id.Group) (meta.Database, error) {
 
 // noVgroupError returns a "Vgroup does not exist" error. Another host may be able to serve the request.
 func noVgroupError(reason string) error {
-	const codeNoVgroup = 0x0332
-	return &sql.Error{Code: codeNoVgroup, Text: "Vgroup does not exist: " + reason}
+	return &sql.Error{Code: errcode.NoVgroup, Text: "Vgroup does not exist: " + reason}
 }
 
 // catchUp waits until v has applied all writes that were acknowledged before the call.

@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -422,9 +423,9 @@ func (s *Share) Aborted() error {
 // The error codes of refusals.
 const (
 	// CodeNoMemory means that a statement needs more memory than it can get.
-	CodeNoMemory = 0x070B
+	CodeNoMemory = errcode.NoMemory
 	// CodeBusy means that a statement timed out waiting for memory, was not run, and may be retried.
-	CodeBusy = 0x0917
+	CodeBusy = errcode.Busy
 )
 
 func (b *Budget) noMemoryError(why string) error {

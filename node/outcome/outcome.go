@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -56,10 +57,10 @@ func Of(err error) Outcome {
 func MayHaveTakenEffect(err error) bool { return err != nil && Of(err) == Unknown }
 
 // Uncoded is the code of errors that have none.
-const Uncoded = 0xFFFF
+const Uncoded = errcode.Uncoded
 
 // CodeCutOff is the code of errors from a host that cannot reach the rest of its cluster.
-const CodeCutOff = 0x000B
+const CodeCutOff = errcode.CutOff
 
 // A CodedError is an error with a client-visible code. Coded errors from other hosts are decoded to
 // this type.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -29,17 +30,9 @@ import (
 // timeout and the slow query log. The timeout and the log count the time that the cluster works on a
 // query, and not the time that its client takes to read the result.
 
-// The error codes of TDengine for these conditions.
-const (
-	codeInternal    = 0x0110
-	codeKilled      = 0x022D
-	codeTimeout     = 0x022C
-	codeNoSuchQuery = 0x030C
-)
+var errKilled = &sql.Error{Code: errcode.Killed, Text: "Query killed: it was stopped by KILL QUERY"}
 
-var errKilled = &sql.Error{Code: codeKilled, Text: "Query killed: it was stopped by KILL QUERY"}
-
-var errInternal = &sql.Error{Code: codeInternal, Text: "Internal error: the query failed because of a bug; please report it with the log of tnode"}
+var errInternal = &sql.Error{Code: errcode.Internal, Text: "Internal error: the query failed because of a bug; please report it with the log of tnode"}
 
 var errColumnTooLong = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the query must hold more than 2 GiB of one column: narrow the time range or add a LIMIT"}
 
@@ -130,7 +123,7 @@ func (q *runningQuery) startTimeout() (stop func()) {
 		return func() {}
 	}
 	timer := time.AfterFunc(limit-q.busy, func() {
-		q.cancel(&sql.Error{Code: codeTimeout, Text: fmt.Sprintf("Query timed out after %s: narrow the query, or raise queryTimeout", limit)})
+		q.cancel(&sql.Error{Code: errcode.QueryTimeout, Text: fmt.Sprintf("Query timed out after %s: narrow the query, or raise queryTimeout", limit)})
 	})
 	return func() { timer.Stop() }
 }
@@ -150,7 +143,7 @@ func (r *queryRegistry) track(ctx context.Context, s access.Session, text string
 	}
 	cause := context.Cause(q.ctx)
 	if outcome.MayHaveTakenEffect(err) { // the code of err would make clients retry
-		return &sql.Error{Code: codeKilled, Text: outcome.Coded(cause).Text + "; the statement may have taken effect"}
+		return &sql.Error{Code: errcode.Killed, Text: outcome.Coded(cause).Text + "; the statement may have taken effect"}
 	}
 	return cause
 }
@@ -275,7 +268,7 @@ func (e *Engine) showQueries(ctx context.Context, s access.Session) (result *Res
 
 // killQuery cancels a query on any host.
 func (e *Engine) killQuery(ctx context.Context, s access.Session, q *sql.KillQuery) error {
-	notFound := &sql.Error{Code: codeNoSuchQuery, Text: "Invalid query id: no such query of yours is running; SHOW QUERIES lists each kill_id"}
+	notFound := &sql.Error{Code: errcode.NoQuery, Text: "Invalid query id: no such query of yours is running; SHOW QUERIES lists each kill_id"}
 	if q.ID == "" {
 		return notFound
 	}

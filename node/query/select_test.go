@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -165,7 +166,7 @@ func TestKillDuringPlanning(t *testing.T) {
 		synctest.Wait() // the planner waits for the schema
 		killID, _, _ := strings.Cut(run(t, e, "SHOW QUERIES")[0], " ")
 		run(t, e, "KILL QUERY "+killID)
-		if err := <-failed; err == nil || outcome.Coded(err).Code != codeKilled {
+		if err := <-failed; err == nil || outcome.Coded(err).Code != errcode.Killed {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -401,13 +402,13 @@ func TestLongQueryControl(t *testing.T) {
 			t.Error("another account killed the query")
 		}
 		run(t, e, "KILL QUERY "+killID)
-		if err := <-failed; err == nil || outcome.Coded(err).Code != codeKilled {
+		if err := <-failed; err == nil || outcome.Coded(err).Code != errcode.Killed {
 			t.Errorf("after KILL QUERY: got %v", err)
 		}
 
 		e.config.Timeout = 4 * time.Second
 		go runInBackground()
-		if err := <-failed; err == nil || outcome.Coded(err).Code != codeTimeout {
+		if err := <-failed; err == nil || outcome.Coded(err).Code != errcode.QueryTimeout {
 			t.Errorf("after the timeout: got %v", err)
 		}
 		if left := run(t, e, "SHOW QUERIES"); len(left) > 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -102,7 +103,7 @@ func SchemaIn(v *vnode.Vnode, name string) *catalog.Schema {
 
 // NoTableError returns the client's error for a table that does not exist.
 func NoTableError(name string) error {
-	return &sql.Error{Code: 0x2603, Text: "Table does not exist: " + name}
+	return &sql.Error{Code: errcode.NoTable, Text: "Table does not exist: " + name}
 }
 
 // LookupSuperTable reports whether a table or super table exists, and returns its super table, if any.

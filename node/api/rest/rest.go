@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -19,15 +20,6 @@ import (
 // This file serves the two endpoints of TDengine's REST protocol: /rest/sql runs one statement, and
 // /rest/login issues a token. A Handler is immutable, and authenticates a request before it reads
 // the body. The numeric error codes are part of the protocol.
-
-// Error codes that the handler chooses itself. The others come from api.Describe.
-const (
-	codeLoginFailed  = 0x0003
-	codeEmptyRequest = 0x1106
-	codeNoStatement  = 0x1107
-	codeBadLoginPath = 0x110A
-	codeBadParameter = 0xFFFF
-)
 
 // Runner executes statements. For a long result, Run returns the first page. Later pages are
 // fetched while the response is written, and fetching them can fail.
@@ -73,7 +65,7 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	}
 	p, err := parseParams(r)
 	if err != nil {
-		h.sendCode(w, http.StatusBadRequest, codeBadParameter, err.Error())
+		h.sendCode(w, http.StatusBadRequest, errcode.Uncoded, err.Error())
 		return
 	}
 	session, err := h.auth.Authenticate(r)
@@ -90,10 +82,10 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	statement := bytes.TrimSpace(body.Bytes())
 	switch {
 	case len(body.Bytes()) == 0:
-		h.sendCode(w, http.StatusBadRequest, codeEmptyRequest, "request is empty")
+		h.sendCode(w, http.StatusBadRequest, errcode.EmptyRequest, "request is empty")
 		return
 	case len(statement) == 0:
-		h.sendCode(w, http.StatusBadRequest, codeNoStatement, "no sql input")
+		h.sendCode(w, http.StatusBadRequest, errcode.NoStatement, "no sql input")
 		return
 	}
 	session.Database, session.Zone = database, p.literalZone
@@ -132,19 +124,19 @@ func (h *Handler) serveLogin(w http.ResponseWriter, r *http.Request) {
 	}
 	user, password, err := loginPath(r.URL.EscapedPath())
 	if err != nil {
-		h.sendCode(w, http.StatusBadRequest, codeBadLoginPath, err.Error())
+		h.sendCode(w, http.StatusBadRequest, errcode.BadLoginPath, err.Error())
 		return
 	}
 	if err := h.auth.Check(r.Context(), user, password); errors.Is(err, api.ErrOverloaded) {
 		h.fail(w, err, time.Now())
 		return
 	} else if err != nil {
-		h.sendCode(w, http.StatusUnauthorized, codeLoginFailed, err.Error())
+		h.sendCode(w, http.StatusUnauthorized, errcode.LoginFailed, err.Error())
 		return
 	}
 	token, err := h.auth.Token(r.Context(), user)
 	if err != nil {
-		h.sendCode(w, http.StatusUnauthorized, codeLoginFailed, err.Error())
+		h.sendCode(w, http.StatusUnauthorized, errcode.LoginFailed, err.Error())
 		return
 	}
 	h.sendCode(w, http.StatusOK, 0, token)

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -31,13 +32,6 @@ type Grid struct {
 // MaxOverlap bounds the number of windows that contain one row.
 const MaxOverlap = 1000
 
-// TDengine's codes for invalid arguments of INTERVAL and SLIDING.
-const (
-	codeWidth  sql.Code = 0x2615
-	codeOffset sql.Code = 0x262F
-	codeStep   sql.Code = 0x2632
-)
-
 func outOfRange(code sql.Code, format string, args ...any) error {
 	return &sql.Error{Code: code, Text: "Value out of range: " + fmt.Sprintf(format, args...)}
 }
@@ -53,7 +47,7 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 		return monthGrid(months, w.Offset, env), nil
 	}
 	if _, ok := w.Offset.Months(); ok {
-		return nil, outOfRange(codeOffset, "an offset of %s needs an INTERVAL of months or years", w.Offset)
+		return nil, outOfRange(errcode.IntervalOffset, "an offset of %s needs an INTERVAL of months or years", w.Offset)
 	}
 	g, p, zone := &Grid{}, env.Precision, env.Time.Zone
 	g.width, _ = w.Width.Ticks(p)
@@ -63,11 +57,11 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 	}
 	switch {
 	case g.width <= 0:
-		return nil, outOfRange(codeWidth, "INTERVAL of %s is finer than the database's precision", w.Width)
+		return nil, outOfRange(errcode.IntervalWidth, "INTERVAL of %s is finer than the database's precision", w.Width)
 	case g.offset >= g.width:
-		return nil, outOfRange(codeOffset, "the offset %s must be shorter than INTERVAL(%s)", w.Offset, w.Width)
+		return nil, outOfRange(errcode.IntervalOffset, "the offset %s must be shorter than INTERVAL(%s)", w.Offset, w.Width)
 	case g.step <= 0 || g.step > g.width || g.width/g.step > MaxOverlap:
-		return nil, outOfRange(codeStep, "SLIDING(%s) must be between 1/%d of INTERVAL(%s) and all of it", w.Sliding, MaxOverlap, w.Width)
+		return nil, outOfRange(errcode.SlidingStep, "SLIDING(%s) must be between 1/%d of INTERVAL(%s) and all of it", w.Sliding, MaxOverlap, w.Width)
 	}
 	if w.Width.Unit == 'd' || w.Width.Unit == 'w' {
 		// A position is a wall-clock time, in which all days are equally long.

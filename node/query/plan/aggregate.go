@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -31,7 +32,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	values.addAll(q.addImpliedKeys(keys, names.exprs))
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
 	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == sql.CodeNotGrouped && len(q.groupBy) > 0 {
-		e.Code = codeNotInGroupBy
+		e.Code = errcode.NotInGroupBy
 	}
 	if err == nil && state != nil {
 		values.add(state)
@@ -53,7 +54,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		return out, err
 	}
 	if bound[0].Function.MultiRow {
-		return stage{}, errorf(codeFillFunction, "FILL cannot be used with %s, which returns several rows", sql.Brief(values.exprs[0]))
+		return stage{}, errorf(errcode.FillFunction, "FILL cannot be used with %s, which returns several rows", sql.Brief(values.exprs[0]))
 	}
 	return p.fill(q, out, keys.exprs, a.Grid)
 }
@@ -82,13 +83,13 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 		switch f := src.fieldOf(e); {
 		case isCall && kindOf(c) == expr.KindAggregate:
 			if calls(expr.KindAggregate, c.Args...) {
-				return nil, errorAt(c.Pos, codeNestedAggregate, "Aggregate functions do not support nesting: %s: use a subquery", sql.Brief(c))
+				return nil, errorAt(c.Pos, errcode.NestedAggregate, "Aggregate functions do not support nesting: %s: use a subquery", sql.Brief(c))
 			}
 			if a, err = env.BindAggregate(c, src.scope); err != nil {
 				return nil, err
 			}
 			if len(bound) > 0 && (a.Function.MultiRow || bound[0].Function.MultiRow) {
-				return nil, errorAt(c.Pos, codeMixedFunctions, "Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows", sql.Brief(values[0]), sql.Brief(c))
+				return nil, errorAt(c.Pos, errcode.MixedFunctions, "Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows", sql.Brief(values[0]), sql.Brief(c))
 			}
 			if a.NeedsTime || a.NeedsOrder {
 				if err := src.requireTimeFor(c); err != nil {
@@ -237,14 +238,14 @@ func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
 	switch w.Kind {
 	case sql.WindowSession:
 		if s.Gap, fixed = w.Gap.Ticks(p.env.Precision); !fixed {
-			return nil, errorf(codeSessionGap, "The gap of SESSION cannot be in months or years")
+			return nil, errorf(errcode.SessionGap, "The gap of SESSION cannot be in months or years")
 		}
 		if !q.src.isTime(q.windowInputs[0]) {
-			return nil, errorf(codeSessionColumn, "SESSION takes the timestamp column, not %s", sql.Brief(w.Column))
+			return nil, errorf(errcode.SessionColumn, "SESSION takes the timestamp column, not %s", sql.Brief(w.Column))
 		}
 	case sql.WindowState:
 		if f := q.src.fieldOf(q.windowInputs[0]); f != nil && f.Type.Storage() == sql.StoreFloats {
-			return nil, errorf(codeStateType, "STATE_WINDOW takes no %s column: use CAST or CASE", f.Type)
+			return nil, errorf(errcode.StateType, "STATE_WINDOW takes no %s column: use CAST or CASE", f.Type)
 		}
 		s.Inputs = inputs.addAll(q.windowInputs)
 	case sql.WindowEvent:

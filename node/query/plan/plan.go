@@ -61,20 +61,6 @@ const (
 	maxRowWidth = 2 << 20
 )
 
-// TDengine's codes for the errors that only the planner reports.
-const (
-	codePosition        sql.Code = 0x2609 // ORDER BY or GROUP BY a position that does not exist
-	codeNotInGroupBy    sql.Code = 0x260A
-	codeNestedAggregate sql.Code = 0x2627
-	codeStateType       sql.Code = 0x2628
-	codeSessionGap      sql.Code = 0x262B
-	codeSessionColumn   sql.Code = 0x262C
-	codeSLimit          sql.Code = 0x2638 // SLIMIT without partitions
-	codeMixedFunctions  sql.Code = 0x264F
-	codeFillFunction    sql.Code = 0x2657
-	codeInterpClause    sql.Code = 0x265D
-)
-
 func errorf(code sql.Code, format string, args ...any) *sql.Error {
 	return &sql.Error{Code: code, Text: fmt.Sprintf(format, args...)}
 }

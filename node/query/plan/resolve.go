@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -183,7 +184,7 @@ func (r *resolver) key(e sql.Expr, in clause) sql.Expr {
 	case !ok || l.Value.Type != sql.TypeBigInt:
 		return r.expr(e, in)
 	case l.Value.Int < 1 || l.Value.Int > int64(len(r.q.items)):
-		return r.fail(errorf(codePosition, "There is no column %d in a select list of %d", l.Value.Int, len(r.q.items)))
+		return r.fail(errorf(errcode.Position, "There is no column %d in a select list of %d", l.Value.Int, len(r.q.items)))
 	}
 	return r.q.items[l.Value.Int-1] // the callers drop repeated items
 }

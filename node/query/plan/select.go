@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -101,12 +102,12 @@ func (q *query) kind() (expr.Kind, error) {
 			continue
 		}
 		if kind != expr.KindScalar {
-			return 0, errorf(codeMixedFunctions, "Illegal use of a function: a SELECT can have only one of aggregation, series functions such as DIFF, and INTERP: move one into a subquery")
+			return 0, errorf(errcode.MixedFunctions, "Illegal use of a function: a SELECT can have only one of aggregation, series functions such as DIFF, and INTERP: move one into a subquery")
 		}
 		kind = k
 	}
 	if q.SLimit != nil && len(q.partitionBy)+len(q.groupBy) == 0 {
-		return 0, errorf(codeSLimit, "SLIMIT needs PARTITION BY or GROUP BY")
+		return 0, errorf(errcode.SLimit, "SLIMIT needs PARTITION BY or GROUP BY")
 	}
 	if q.Tags && (kind != expr.KindScalar || q.src.table == nil) {
 		return 0, sql.Unsupported("SELECT TAGS with aggregates, or from anything but one table,")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -81,7 +82,7 @@ func (p *planner) interp(q *query) (stage, error) {
 	keys := listOf(p.env.Memory, q.partitionBy)
 	found, names := dissect(p.env, q.results(), expr.KindInterp, keys)
 	if q.Interp == nil || len(found.exprs) == 0 {
-		return stage{}, errorf(codeInterpClause, "INTERP(column) and RANGE(...) EVERY(...) FILL(...) must be used together")
+		return stage{}, errorf(errcode.InterpClause, "INTERP(column) and RANGE(...) EVERY(...) FILL(...) must be used together")
 	}
 	if rest := q.addImpliedKeys(keys, names.exprs); len(rest) > 0 {
 		return stage{}, notGrouped(rest[0])
