@@ -12,7 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file serves the checksum of a database, which the URL calls a summary. The handler only

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file maps an error to the code, text and HTTP status that a client receives. The codes are
@@ -38,7 +38,7 @@ type partialError interface {
 }
 
 // requestErrors lists the errors that reject a request before it is parsed. Statement errors
-// are in the table in node/outcome.
+// are in the table of package outcome.
 var requestErrors = []struct {
 	err    error
 	code   uint16

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/node/cpu"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file lets a Share pay for the allocations of its statement, as an alloc.Budget. The Share grows

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // garbledLeader runs every request, and returns a response that cannot be decoded.
