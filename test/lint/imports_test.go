@@ -146,6 +146,39 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
+// folderOrder matches the line of docs/internals/layers.md that orders the top-level folders.
+var folderOrder = regexp.MustCompile(`(?m)^ {4}[a-z ]+( > [a-z ]+)+$`)
+
+// The layers alone would allow two top-level folders to import each other.
+func TestFoldersImportDown(t *testing.T) {
+	page, err := os.ReadFile("../../docs/internals/layers.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	depth := map[string]int{} // 1 is the top; 0 means unlisted
+	for i, folders := range strings.Split(string(folderOrder.Find(page)), ">") {
+		for folder := range strings.FieldsSeq(folders) {
+			depth[folder] = i + 1
+		}
+	}
+	for _, p := range listPackages(t) {
+		if isTestPackage(p.ImportPath) {
+			continue
+		}
+		from, _, _ := strings.Cut(p.ImportPath, "/")
+		if depth[from] == 0 {
+			t.Errorf("%s is missing from the order of folders in docs/internals/layers.md", from)
+		}
+		for _, imp := range p.Imports {
+			name, ours := strings.CutPrefix(imp, module)
+			to, _, _ := strings.Cut(name, "/")
+			if ours && to != from && depth[to] <= depth[from] {
+				t.Errorf("%s must not import %s: the folder %s is not below %s", p.ImportPath, name, to, from)
+			}
+		}
+	}
+}
+
 func TestForbiddenDependencies(t *testing.T) {
 	for _, p := range listPackages(t) {
 		for _, bad := range forbiddenDeps[p.ImportPath] {
