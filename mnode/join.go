@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -29,7 +30,7 @@ func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 	d, taken := v.DnodeAt(endPoint)
 	if taken && !d.UUID.IsZero() && d.UUID != u {
 		if d, running := m.dnodeRunning(d.ID); running {
-			return meta.Dnode{}, nil, meta.Errorf(meta.CodeRefused, "%s", EndPointTakenMessage(d.ID, d.EndPoint))
+			return meta.Dnode{}, nil, meta.Errorf(errcode.NotAdmitted, "%s", EndPointTakenMessage(d.ID, d.EndPoint))
 		}
 	}
 	if refusal := admit.Check(v); refusal != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -200,7 +201,7 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 		r, _ := s.Exec(t.Context(), meta.Request{}, command.DropUser{Name: "u"}) // the executor's error is irrelevant here
 		return r
 	}
-	if r := exec(); !errors.Is(r.Error(), &meta.Error{Code: meta.CodeConflict}) || len(out.proposed) > 0 {
+	if r := exec(); !errors.Is(r.Error(), &meta.Error{Code: errcode.Conflict}) || len(out.proposed) > 0 {
 		t.Errorf("at level 0: got %v and %d proposals, want a refusal", r.Error(), len(out.proposed))
 	}
 	if got := command.RequiredLevel(command.SetLevel{Level: level.Newest}); got != level.None {
@@ -210,11 +211,11 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 	if exec(); len(out.proposed) != 1 {
 		t.Error("the level has risen, and the command is not proposed")
 	}
-	if _, _, err := s.Join(t.Context(), "b:6030", uuidB, true, level.None); !errors.Is(err, &meta.Error{Code: meta.CodeRefused}) {
+	if _, _, err := s.Join(t.Context(), "b:6030", uuidB, true, level.None); !errors.Is(err, &meta.Error{Code: errcode.NotAdmitted}) {
 		t.Errorf("join with an older binary: got %v, want a refusal", err)
 	}
 	report := plan.Report{Dnode: 1, UUID: uuidA, EndPoint: "a:6030"}
-	if _, err := s.Report(report); !errors.Is(err, &meta.Error{Code: meta.CodeRefused}) {
+	if _, err := s.Report(report); !errors.Is(err, &meta.Error{Code: errcode.NotAdmitted}) {
 		t.Errorf("report with an older binary: got %v, want a refusal", err)
 	}
 	if r := s.DnodeProblems(); len(r) == 0 || r[0].Reason != plan.OutdatedBinaryReason {

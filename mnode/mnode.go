@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -181,8 +182,8 @@ func Bootstrap(ctx context.Context, log Proposer, c command.BootstrapCluster) er
 	if err != nil {
 		return fmt.Errorf("bootstrap the cluster: %w", err)
 	}
-	// CodeConflict means that the cluster is already bootstrapped.
-	if result.Err != nil && !errors.Is(result.Err, &meta.Error{Code: meta.CodeConflict}) {
+	// errcode.Conflict means that the cluster is already bootstrapped.
+	if result.Err != nil && !errors.Is(result.Err, &meta.Error{Code: errcode.Conflict}) {
 		return fmt.Errorf("bootstrap the cluster: %w", result.Err)
 	}
 	return nil

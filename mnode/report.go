@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -65,7 +66,7 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 		if created, found := v.DnodeAt(r.EndPoint); found && created.UUID.IsZero() && !created.Restoring && d.Dropped {
 			m.updateFacts(func(f *plan.Facts) { f.RefusedJoins[created.ID] = now })
 		}
-		return ReportResponse{}, meta.Errorf(meta.CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), nonMemberReason(v, r))
+		return ReportResponse{}, meta.Errorf(errcode.NotAdmitted, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), nonMemberReason(v, r))
 	}
 	if refusal := m.checkHostLevel(d.EndPoint, r.Level); refusal != nil {
 		return ReportResponse{}, refusal
@@ -198,5 +199,5 @@ func (m *Master) checkHostLevel(endPoint string, hostLevel level.Level) *meta.Er
 	if !logged {
 		m.log.Error("host rejected: "+plan.OutdatedBinaryReason+", and restart it", "end_point", endPoint, "host_level", hostLevel, "cluster_level", current)
 	}
-	return meta.Errorf(meta.CodeRefused, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, hostLevel, current)
+	return meta.Errorf(errcode.NotAdmitted, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, hostLevel, current)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -43,11 +44,11 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 		request = meta.Request{} // they are idempotent, and would displace the results of statements
 	case command.DropDnode:
 		if d, ok := m.mnode.View().Dnode(x.Dnode); ok && d.UUID == m.cfg.Self {
-			return command.Reject(meta.CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
+			return command.Reject(errcode.MnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
 		}
 	case command.RestoreDnode:
 		if d, running := m.dnodeRunning(x.Dnode); running {
-			return command.Reject(meta.CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
+			return command.Reject(errcode.Conflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
 		}
 		if err := command.CheckRestorable(m.mnode.View(), x.Dnode); err != nil {
 			return meta.Result{Err: err}, nil
@@ -72,7 +73,7 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 		return m.setArbitrator(ctx, request, x.EndPoint)
 	case command.BootstrapCluster, command.AddMember, command.SetVoters, command.ForgetMember, command.FormGroup, command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup, command.RemoveDnode, command.KeepDnode, command.MarkOffline, command.NoteFailover, command.Recover, command.EndSecret, command.SetLevel, command.EndMove, command.EndRound, command.EndSwitchover, command.SwapLease,
 		command.ForgetCrashes, command.NumberJob:
-		return command.Reject(meta.CodeParameter, "Invalid parameters: %T is an internal command", c), nil
+		return command.Reject(errcode.Invalid, "Invalid parameters: %T is an internal command", c), nil
 	}
 	return m.propose(ctx, request, command.EncryptPipePassword(m.mnode.View().Cluster, c))
 }
@@ -110,7 +111,7 @@ func (m *Master) propose(ctx context.Context, request meta.Request, c command.Co
 
 // RejectLevel returns the result of a statement that needs a higher feature level than the cluster has.
 func RejectLevel(need, current level.Level) meta.Result {
-	return command.Reject(meta.CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; the level rises once every data host is online with the new version", need, current)
+	return command.Reject(errcode.Conflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; the level rises once every data host is online with the new version", need, current)
 }
 
 // proposalTime returns the proposal time of c. The time of a Define becomes an HLC timestamp that other
@@ -143,7 +144,7 @@ func (m *Master) setArbitrator(ctx context.Context, request meta.Request, endPoi
 		defer cancel()
 		u, err := m.executor.ProbeArbitrator(ctx, endPoint)
 		if err != nil {
-			return command.Reject(meta.CodeConflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
+			return command.Reject(errcode.Conflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
 		}
 		set.UUID = u
 	}
@@ -175,7 +176,7 @@ func (m *Master) define(ctx context.Context, request meta.Request, c command.Def
 		}
 		before, reason := answers, m.defineWaitReason(c)
 		if answers = m.countAnswers(result.Number); answers == before || reason != "" {
-			return result, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
+			return result, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
 				strings.TrimSuffix(c.Database+"."+c.Table, "."), reason)
 		}
 	}
@@ -307,12 +308,12 @@ func (m *Master) awaitDnodes(ctx context.Context, c command.CreateDatabase) erro
 		v := m.mnode.View()
 		unjoined = unjoinedDnodes(v)
 		missing := c.Options.Replica - len(v.EligibleHosts())
-		if !errors.Is(c.Check(v), &meta.Error{Code: meta.CodeOutOfDnodes}) || len(unjoined) < missing {
+		if !errors.Is(c.Check(v), &meta.Error{Code: errcode.OutOfDnodes}) || len(unjoined) < missing {
 			return nil
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d; not reported yet: %s; check that tnode is running there",
+		return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %d for REPLICA %d; not reported yet: %s; check that tnode is running there",
 			c.Options.Replica, c.Options.Replica, strings.Join(unjoined, ", "))
 	}
 	return fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
@@ -342,7 +343,7 @@ func (m *Master) awaitInService(ctx context.Context, database string) error {
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return meta.Errorf(meta.CodeCreating, "Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s", database, m.createWaitReason(m.mnode.View(), database))
+		return meta.Errorf(errcode.Creating, "Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s", database, m.createWaitReason(m.mnode.View(), database))
 	}
 	return fmt.Errorf("create database %s: %w", database, ctx.Err())
 }

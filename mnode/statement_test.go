@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -130,7 +131,7 @@ func TestCreateDatabaseWithinSupportVnodes(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range uint64(8) {
 			all.Go(func() {
-				if err := create(2+i, fmt.Sprint("d", i)); err != nil && !errors.Is(err, &meta.Error{Code: meta.CodeOutOfVnodes}) {
+				if err := create(2+i, fmt.Sprint("d", i)); err != nil && !errors.Is(err, &meta.Error{Code: errcode.OutOfVnodes}) {
 					t.Error(err)
 				}
 			})
@@ -142,8 +143,8 @@ func TestCreateDatabaseWithinSupportVnodes(t *testing.T) {
 		if err := create(1, "first"); err != nil {
 			t.Errorf("repetition: %v", err)
 		}
-		if err := create(20, "first"); !errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}) {
-			t.Errorf("existing database: got %v, want CodeDatabaseExists", err)
+		if err := create(20, "first"); !errors.Is(err, &meta.Error{Code: errcode.DatabaseExists}) {
+			t.Errorf("existing database: got %v, want errcode.DatabaseExists", err)
 		}
 	})
 }
@@ -152,7 +153,7 @@ func TestInternalCommandsAreRejected(t *testing.T) {
 	s := &Master{mnode: &Mnode{}, cfg: MasterConfig{Self: uuidA}}
 	s.mnode.mu.leads = true
 	for _, c := range []command.Command{command.Recover{MetadataHost: 2}, command.NoteFailover{}} {
-		if r, err := s.Exec(t.Context(), meta.Request{}, c); err != nil || !errors.Is(r.Error(), &meta.Error{Code: meta.CodeParameter}) {
+		if r, err := s.Exec(t.Context(), meta.Request{}, c); err != nil || !errors.Is(r.Error(), &meta.Error{Code: errcode.Invalid}) {
 			t.Errorf("a client may send %T: %v, %v", c, r, err)
 		}
 	}

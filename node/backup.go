@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -30,7 +31,7 @@ type backupService struct {
 // so the tool stops.
 func (b backupService) Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (format.Report, error) {
 	if d := b.overview().ShortOfSpace(r.Database); d != 0 {
-		return format.Report{}, &outcome.CodedError{Code: outcome.Uncoded, Text: fmt.Sprintf(
+		return format.Report{}, &outcome.CodedError{Code: errcode.Uncoded, Text: fmt.Sprintf(
 			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}
 	}
 	return b.Service.Restore(ctx, s, r)

@@ -12,7 +12,6 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -55,12 +54,6 @@ func Of(err error) Outcome {
 
 // MayHaveTakenEffect reports whether a statement that failed with err may still have taken effect.
 func MayHaveTakenEffect(err error) bool { return err != nil && Of(err) == Unknown }
-
-// Uncoded is the code of errors that have none.
-const Uncoded = errcode.Uncoded
-
-// CodeCutOff is the code of errors from a host that cannot reach the rest of its cluster.
-const CodeCutOff = errcode.CutOff
 
 // A CodedError is an error with a client-visible code. Coded errors from other hosts are decoded to
 // this type.

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -23,8 +24,8 @@ func allErrors() []error {
 		&consensus.NotLeaderError{Group: 3, Leader: id.UUID{1}},
 		&NoMasterError{Group: 3, Err: consensus.ErrNoGroup},
 		&NoMasterError{Group: 3, CutOff: true, Err: consensus.ErrNoGroup},
-		&meta.Error{Code: meta.CodeNoDatabase, Text: "Database not exist"},
-		&sql.Error{Code: sql.CodeSyntax, Text: "syntax error"},
+		&meta.Error{Code: errcode.NoDatabase, Text: "Database not exist"},
+		&sql.Error{Code: errcode.Syntax, Text: "syntax error"},
 		&sql.Error{Code: 0x0917, Text: "no memory now"},
 		errors.New("anything else"),
 	}

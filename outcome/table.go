@@ -36,7 +36,7 @@ type row struct {
 	match   func(error) error // replaces err for typed errors: returns the match in a chain
 	outcome Outcome
 	reply   reply  // encoding between hosts; zero sends code and text
-	code    uint16 // for clients; zero means Uncoded
+	code    uint16 // for clients; zero means errcode.Uncoded
 	text    string // for clients, with "%v" for the match; empty uses err.Error()
 }
 
@@ -56,7 +56,7 @@ const (
 var table = []row{
 	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: errcode.UnknownOutcome, text: "outcome unknown: the statement may or may not have been stored; retry it if it is safe to run twice"},
 	{err: consensus.ErrOneCopy, outcome: Elsewhere, reply: replyOneCopy, code: errcode.OutOfService, text: unavailable + consensus.ErrOneCopy.Error()},
-	{match: cutOff, outcome: Elsewhere, reply: replyNotRun, code: CodeCutOff, text: "Unable to establish connection: %v"},
+	{match: cutOff, outcome: Elsewhere, reply: replyNotRun, code: errcode.CutOff, text: "Unable to establish connection: %v"},
 	{match: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: errcode.OutOfService, text: unavailable + "%v"},
 	{match: typed[*sql.Error], text: "%v"}, // this row and the next take the outcome from the error's code
 	{match: typed[coded]},                  // any error with an SQLCode method
@@ -185,5 +185,5 @@ func Describe(err error) (code uint16, text string) {
 	if r.text != "" && r.outcome == Unknown && errors.Is(err, consensus.ErrOneCopy) { // a retry alone does not help
 		text += "; " + consensus.ErrOneCopy.Error()
 	}
-	return cmp.Or(r.code, Uncoded), text
+	return cmp.Or(r.code, errcode.Uncoded), text
 }

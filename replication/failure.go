@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -53,9 +53,9 @@ func FailureOf(err error) *Failure {
 		f.Cause = UnknownTable
 	case errors.Is(err, fault.ErrAhead):
 		f.Cause = ClockAhead
-	case errors.Is(err, fault.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == meta.CodeConflict:
+	case errors.Is(err, fault.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == errcode.Conflict:
 		f.Cause = Stale
-	case code == meta.CodeOutOfMemory, code == meta.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source
+	case code == errcode.CatalogFull, code == errcode.OutOfVnodes: // the text names a dnode of the sink but is shown at the source
 		f.Cause, f.Text = Refused, "at the sink: "+f.Text
 	case errors.Is(err, consensus.ErrOneCopy): // Sender.Do handles that of the source
 		f.Text = "at the sink: " + f.Text

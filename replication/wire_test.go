@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -101,7 +102,7 @@ func FuzzHandshakeRequest(f *testing.F) {
 
 // The error text is shown at the source, whose dnodes have the same numbers as the sink's.
 func TestSinkLimitErrorNamesSink(t *testing.T) {
-	for _, err := range []error{fault.ErrCatalogFull, &meta.Error{Code: meta.CodeOutOfVnodes, Text: "dnode 1 is full"}} {
+	for _, err := range []error{fault.ErrCatalogFull, &meta.Error{Code: errcode.OutOfVnodes, Text: "dnode 1 is full"}} {
 		want := Failure{Cause: Refused, Text: "at the sink: " + err.Error()}
 		if got := FailureOf(FailureOf(err)); *got != want {
 			t.Errorf("got %+v, want %+v", *got, want)

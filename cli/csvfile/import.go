@@ -34,7 +34,7 @@ const (
 
 // lineFaults lists the error codes that blame a row. Any other error stops the import.
 var lineFaults = []sql.Code{
-	sql.CodeValue, sql.CodeValueTooLong, sql.CodeTooLong,
+	errcode.Value, errcode.ValueTooLong, errcode.TooLong,
 	errcode.Timestamp,    // the timestamp is older than KEEP, or too far in the future
 	errcode.OtherStable,  // tbname is a table that does not belong to the super table
 	errcode.StableExists, // tbname is a super table

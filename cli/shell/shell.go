@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/edit"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -208,7 +209,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 	}
 	start := time.Now()
 	rows, err := s.client.Stream(ctx, statement)
-	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == int(sql.CodeNoDatabase) {
+	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == int(errcode.DatabaseNotChosen) {
 		return fmt.Errorf("%w: select one with USE; SHOW DATABASES lists them", err)
 	}
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file implements tnode drill: it moves all masters to the other site or host, and then back.
@@ -153,7 +153,7 @@ func (t siteHandover) restore(ctx context.Context, site string) error {
 // removeDatabase drops the drill's database, if it exists, and deletes it from the trash.
 func (t *Tool) removeDatabase(ctx context.Context, suffix string) error {
 	for _, statement := range []string{"DROP DATABASE drill_" + suffix, "PURGE DATABASE drill_" + suffix} {
-		if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(meta.CodeNoDatabase)) {
+		if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(errcode.NoDatabase)) {
 			return fmt.Errorf("remove the drill's database: %w; run %s", err, statement)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // fakeTool returns a tool whose first host is down. The second host answers with handler.
@@ -54,7 +54,7 @@ func TestAttach(t *testing.T) {
 			tool := fakeTool(t, func(w http.ResponseWriter, r *http.Request) {
 				if statement, _ := io.ReadAll(r.Body); len(statement) > 0 {
 					killed.Store(string(statement) == "KILL TRANSACTION 7")
-					fmt.Fprintf(w, `{"code":%d,"desc":"Transaction not exist"}`, meta.CodeNoTransaction)
+					fmt.Fprintf(w, `{"code":%d,"desc":"Transaction not exist"}`, errcode.NoTransaction)
 					return
 				}
 				n := min(int(requests.Add(1)), len(c.records)) - 1

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file starts a switchover, which makes the other site primary and moves all leaders there.
@@ -94,7 +94,7 @@ func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began ti
 			t.print("done", fmt.Sprintf("site %s is primary; its hosts led all groups after %d ms", to, took.Milliseconds()))
 			return took, nil
 		case ctx.Err() != nil:
-			if err := t.exec(detached, fmt.Sprint("KILL TRANSACTION ", s.Number)); err != nil && !hasCode(err, int(meta.CodeNoTransaction)) {
+			if err := t.exec(detached, fmt.Sprint("KILL TRANSACTION ", s.Number)); err != nil && !hasCode(err, int(errcode.NoTransaction)) {
 				return 0, fmt.Errorf("roll back switchover %d, which may still be running: %w", s.Number, err)
 			}
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/holder"
 )
@@ -64,7 +64,7 @@ func runWithLease(c *cli.Context) error {
 // endsLeaseRun reports whether the command has ended, or the request can never succeed.
 func endsLeaseRun(err error) bool {
 	if e, ok := errors.AsType[*client.Error](err); ok {
-		return e.Code == client.CodeAuthFailure || e.Code == client.CodeDenied || e.Code == meta.CodeParameter
+		return e.Code == client.CodeAuthFailure || e.Code == client.CodeDenied || e.Code == errcode.Invalid
 	}
 	_, exited := errors.AsType[*holder.ExitError](err)
 	return exited

@@ -1,6 +1,10 @@
 package sql
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+)
 
 // This file parses and prints the statements for users and grants, which ast.go declares. Errors
 // and String never include a password.
@@ -75,7 +79,7 @@ func (p *parser) privilege(preposition string) *Grant {
 	p.expect("on")
 	on := p.scope()
 	if privileges&Replication != 0 && on.Table != "" {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: REPLICATE applies to whole databases: use ON %s", Scope{Database: on.Database}))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: REPLICATE applies to whole databases: use ON %s", Scope{Database: on.Database}))
 	}
 	if p.is("with") {
 		p.fail(Unsupported("a privilege with a condition"))
@@ -93,7 +97,7 @@ func (p *parser) scope() Scope {
 	}
 	s := Scope{Database: p.ident(MaxDatabaseName)}
 	if p.err == nil && !p.isSymbol(".") {
-		p.fail(errorf(CodeSyntax, "syntax error after ON %s: want %s.* or %s.table", quoteName(s.Database), quoteName(s.Database), quoteName(s.Database)))
+		p.fail(errorf(errcode.Syntax, "syntax error after ON %s: want %s.* or %s.table", quoteName(s.Database), quoteName(s.Database), quoteName(s.Database)))
 	}
 	p.expectSymbol(".")
 	if !p.acceptSymbol("*") {
@@ -105,7 +109,7 @@ func (p *parser) scope() Scope {
 // userName parses a user name.
 func (p *parser) userName() string {
 	if len(p.tok.text) > maxUserName {
-		p.fail(errorf(CodeNameTooLong, "Name or password too long: user %s: %d bytes, at most %d", clip(p.tok.text), len(p.tok.text), maxUserName))
+		p.fail(errorf(errcode.NameTooLong, "Name or password too long: user %s: %d bytes, at most %d", clip(p.tok.text), len(p.tok.text), maxUserName))
 	}
 	return p.ident(maxUserName)
 }
@@ -114,17 +118,17 @@ func (p *parser) userName() string {
 func (p *parser) password() string {
 	p.expect("pass")
 	if p.tok.kind != text && p.err == nil && p.tok.kind != end {
-		p.fail(errorf(CodeSyntax, "syntax error after PASS: the password must be in quotes"))
+		p.fail(errorf(errcode.Syntax, "syntax error after PASS: the password must be in quotes"))
 	}
 	s := p.stringLit()
 	switch {
 	case p.err != nil:
 	case s == "":
-		p.fail(errorf(CodeNoPassword, "Password can not be empty"))
+		p.fail(errorf(errcode.NoPassword, "Password can not be empty"))
 	case len(s) > maxPassword:
-		p.fail(errorf(CodeNameTooLong, "Name or password too long: password of %d bytes, at most %d", len(s), maxPassword))
+		p.fail(errorf(errcode.NameTooLong, "Name or password too long: password of %d bytes, at most %d", len(s), maxPassword))
 	case len(s) < minPassword:
-		p.fail(errorf(CodeInvalid, "Invalid parameters: password of %d bytes, at least %d", len(s), minPassword))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: password of %d bytes, at least %d", len(s), minPassword))
 	}
 	return s
 }

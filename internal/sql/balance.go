@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file holds the statements that control the placement of replicas and leaders, and those that
@@ -49,7 +51,7 @@ func (p *parser) balance() Statement {
 		s.Database = p.ident(MaxDatabaseName)
 	case p.accept("on"):
 		if s.Vgroup = p.id(); s.Vgroup == 0 && p.err == nil {
-			p.fail(errorf(CodeOutOfRange, "Value out of range: there is no vgroup 0"))
+			p.fail(errorf(errcode.OutOfRange, "Value out of range: there is no vgroup 0"))
 		}
 	}
 	return s
@@ -86,7 +88,7 @@ func (p *parser) alterAllDnodes() Statement {
 	}
 	setting = strings.Join(strings.Fields(fold(setting)), " ")
 	if setting != "balance 0" && setting != "balance 1" && p.err == nil {
-		p.fail(errorf(CodeNotSupported, "ALTER ALL DNODES of anything but 'balance 0' and 'balance 1' is not supported in this version"))
+		p.fail(errorf(errcode.NotSupported, "ALTER ALL DNODES of anything but 'balance 0' and 'balance 1' is not supported in this version"))
 	}
 	return &AlterBalance{On: setting == "balance 1"}
 }
@@ -102,12 +104,12 @@ func (p *parser) alterDnode() Statement {
 	}
 	if p.is("drain") || p.is("undrain") {
 		if n == 0 {
-			p.fail(errorf(CodeOutOfRange, "Value out of range: dnodes are numbered from 1; for the arbitrator, run ALTER ARBITRATOR"))
+			p.fail(errorf(errcode.OutOfRange, "Value out of range: dnodes are numbered from 1; for the arbitrator, run ALTER ARBITRATOR"))
 		}
 		return p.drain(n)
 	}
 	if p.err == nil {
-		p.fail(errorf(CodeNotSupported, "ALTER DNODE of anything but LABELS, ROLE, DRAIN and UNDRAIN is not supported in this version"))
+		p.fail(errorf(errcode.NotSupported, "ALTER DNODE of anything but LABELS, ROLE, DRAIN and UNDRAIN is not supported in this version"))
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package sql
 import (
 	"math"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file holds the buffers into which insert.go parses the rows of an INSERT. Each batch has a
@@ -147,16 +149,16 @@ func columnIndexes(table []Column, names []string) ([]int, error) {
 	for k, name := range names {
 		i := find(name)
 		if i < 0 {
-			return nil, errorf(CodeColumnName, "Invalid column name: %s", name)
+			return nil, errorf(errcode.ColumnName, "Invalid column name: %s", name)
 		}
 		if seen.Get(i) {
-			return nil, errorf(CodeColumnName, "Invalid column name: %s appears twice", name)
+			return nil, errorf(errcode.ColumnName, "Invalid column name: %s appears twice", name)
 		}
 		seen.Set(i)
 		indexes[k] = i
 	}
 	if !seen.Get(0) {
-		return nil, errorf(CodeColumnName, "Invalid column name: %s, the timestamp, must be among the columns", table[0].Name)
+		return nil, errorf(errcode.ColumnName, "Invalid column name: %s, the timestamp, must be among the columns", table[0].Name)
 	}
 	return indexes, nil
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file holds the rules for valid names, columns and values. The parser applies them to
@@ -26,15 +28,15 @@ func CheckUserName(name string) error { return checkName(name, maxUserName) }
 func checkName(name string, limit int) error {
 	switch {
 	case name == "" || strings.Contains(name, "."):
-		return errorf(CodeIdentifier, "Invalid identifier name: `%s`: a name cannot be empty or contain a dot", clip(name))
+		return errorf(errcode.Identifier, "Invalid identifier name: `%s`: a name cannot be empty or contain a dot", clip(name))
 	case !utf8.ValidString(name): // names are stored and sent as JSON, which would alter invalid UTF-8
-		return errorf(CodeIdentifier, "Invalid identifier name: %q is not valid UTF-8: convert the statement to UTF-8", clip(name))
+		return errorf(errcode.Identifier, "Invalid identifier name: %q is not valid UTF-8: convert the statement to UTF-8", clip(name))
 	case strings.ContainsFunc(name, unicode.IsControl): // names are printed, sometimes one per line
-		return errorf(CodeIdentifier, "Invalid identifier name: %q has a control character", clip(name))
+		return errorf(errcode.Identifier, "Invalid identifier name: %q has a control character", clip(name))
 	case strings.Contains(name, "`"):
-		return errorf(CodeIdentifier, "Invalid identifier name: %q has a back quote", clip(name))
+		return errorf(errcode.Identifier, "Invalid identifier name: %q has a back quote", clip(name))
 	case len(name) > limit:
-		return errorf(CodeIdentifier, "Invalid identifier name: %s: %d bytes, at most %d", clip(name), len(name), limit)
+		return errorf(errcode.Identifier, "Invalid identifier name: %s: %d bytes, at most %d", clip(name), len(name), limit)
 	}
 	return nil
 }
@@ -58,10 +60,10 @@ func (t Type) lengthRange() (minLength, maxLength int) {
 // CREATE TABLE cannot declare.
 func (c Column) CheckType() error {
 	if !c.Type.Valid() || c.Type.Storage() == StoreNone {
-		return errorf(CodeNotSupported, "columns of type %s are not supported in this version", c.Type)
+		return errorf(errcode.NotSupported, "columns of type %s are not supported in this version", c.Type)
 	}
 	if minLength, maxLength := c.Type.lengthRange(); c.Length < minLength || c.Length > maxLength || c.Scale != 0 {
-		return errorf(CodeOutOfRange, "Value out of range: %s with length %d and scale %d", c.Type, c.Length, c.Scale)
+		return errorf(errcode.OutOfRange, "Value out of range: %s with length %d and scale %d", c.Type, c.Length, c.Scale)
 	}
 	return nil
 }
@@ -84,20 +86,20 @@ func (c *Column) CheckText(text []byte) error {
 	case TypeVarchar, TypeVarBinary, TypeGeometry:
 	case TypeNChar:
 		if !utf8.Valid(text) {
-			return errorf(CodeValueType, "Invalid value type: not valid UTF-8 for %s", c.Declaration())
+			return errorf(errcode.ValueType, "Invalid value type: not valid UTF-8 for %s", c.Declaration())
 		}
 		if length > c.Length {
 			length = utf8.RuneCount(text)
 		}
 	case TypeJSON:
 		if !json.Valid(text) || !utf8.Valid(text) {
-			return errorf(CodeValueType, "Invalid value type: not valid JSON in UTF-8")
+			return errorf(errcode.ValueType, "Invalid value type: not valid JSON in UTF-8")
 		}
 	default:
-		return errorf(CodeNotSupported, "values of type %s are not supported in this version", c.Type)
+		return errorf(errcode.NotSupported, "values of type %s are not supported in this version", c.Type)
 	}
 	if length > c.Length {
-		return errorf(CodeValueTooLong, "Value too long for column/tag: %s: %d, at most %d", c.Name, length, c.Length)
+		return errorf(errcode.ValueTooLong, "Value too long for column/tag: %s: %d, at most %d", c.Name, length, c.Length)
 	}
 	return nil
 }
@@ -108,9 +110,9 @@ func (c *Column) CheckValue(v Value) error {
 	case s == StoreBytes:
 		return c.CheckText([]byte(v.Text))
 	case s == StoreInts && !c.Type.HoldsInt(v.Int):
-		return errorf(CodeOutOfRange, "Value out of range: %d does not fit into %s", v.Int, c.Declaration())
+		return errorf(errcode.OutOfRange, "Value out of range: %d does not fit into %s", v.Int, c.Declaration())
 	case s == StoreFloats && !c.Type.HoldsFloat(v.Float):
-		return errorf(CodeOutOfRange, "Value out of range: %v does not fit into %s", v.Float, c.Declaration())
+		return errorf(errcode.OutOfRange, "Value out of range: %v does not fit into %s", v.Float, c.Declaration())
 	}
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 	"math/big"
 	"slices"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file converts the constants of a statement to the type of a column or tag. Tag values and
@@ -29,7 +31,7 @@ func (tc TimeContext) Scalar(e Expr, c Column, p Precision) (Value, error) {
 		ts, err := tc.Time(e, p)
 		return Value{Type: TypeTimestamp, Int: ts}, err
 	}
-	return Value{}, errorf(CodeValueType, "Invalid value type: %s is not a constant (%s)", clip(e.String()), c.Name)
+	return Value{}, errorf(errcode.ValueType, "Invalid value type: %s is not a constant (%s)", clip(e.String()), c.Name)
 }
 
 // Comparand converts l for a comparison with values of type other. If INSERT stores l in a column of
@@ -55,7 +57,7 @@ func (tc TimeContext) Comparand(l *Literal, other Type, p Precision) (Value, err
 	}
 	n, err := numeric(v, c)
 	if err != nil {
-		return Value{}, errorf(CodeValueType, "Invalid value type: %s: not a number", v)
+		return Value{}, errorf(errcode.ValueType, "Invalid value type: %s: not a number", v)
 	}
 	if other.Storage() == StoreInts && n.Type.Storage() == StoreFloats {
 		return integerComparand(n, v)
@@ -78,7 +80,7 @@ func integerComparand(n Value, v constant) (Value, error) {
 	case whole:
 		return rounded, nil
 	case n.Float == math.Trunc(n.Float):
-		return Value{}, errorf(CodeOutOfRange, "Value out of range: %s is too large to have a fraction: write an integer", v)
+		return Value{}, errorf(errcode.OutOfRange, "Value out of range: %s is too large to have a fraction: write an integer", v)
 	}
 	return n, nil
 }
@@ -115,7 +117,7 @@ func (tc TimeContext) TagValues(u Using, tags []Column, p Precision) ([]Value, e
 // CheckDatabase returns an error if u names another database than that of its child table.
 func (u *Using) CheckDatabase(database string, child TableName) error {
 	if u.Table.Database != "" && u.Table.Database != database {
-		return errorf(CodeInvalid, "Invalid parameters: %s is not in the same database as %s", u.Table, child)
+		return errorf(errcode.Invalid, "Invalid parameters: %s is not in the same database as %s", u.Table, child)
 	}
 	return nil
 }
@@ -123,7 +125,7 @@ func (u *Using) CheckDatabase(database string, child TableName) error {
 // AppendTagValues is like TagValues but appends the values to dst.
 func (tc TimeContext) AppendTagValues(dst []Value, u *Using, tags []Column, p Precision) ([]Value, error) {
 	if len(u.Tags) == 0 && len(u.Values) != len(tags) {
-		return nil, errorf(CodeTagCount, "Tags number not matched: %d values for %d tags of %s", len(u.Values), len(tags), u.Table)
+		return nil, errorf(errcode.TagCount, "Tags number not matched: %d values for %d tags of %s", len(u.Values), len(tags), u.Table)
 	}
 	first := len(dst)
 	for range tags {
@@ -134,10 +136,10 @@ func (tc TimeContext) AppendTagValues(dst []Value, u *Using, tags []Column, p Pr
 		if len(u.Tags) > 0 {
 			at = indexOf(tags, u.Tags[i])
 			if at < 0 {
-				return nil, errorf(CodeColumnName, "Invalid column name: %s is not a tag of %s", u.Tags[i], u.Table)
+				return nil, errorf(errcode.ColumnName, "Invalid column name: %s is not a tag of %s", u.Tags[i], u.Table)
 			}
 			if slices.Contains(u.Tags[:i], u.Tags[i]) {
-				return nil, errorf(CodeColumnName, "Invalid column name: %s appears twice", tags[at].Name)
+				return nil, errorf(errcode.ColumnName, "Invalid column name: %s appears twice", tags[at].Name)
 			}
 		}
 		v, err := tc.Scalar(e, tags[at], p)
@@ -167,10 +169,10 @@ func (v constant) String() string {
 }
 
 // valueCode maps the code of an error about a value to be stored. Clients expect the single code
-// CodeValue for both type and range errors.
+// errcode.Value for both type and range errors.
 func valueCode(c Code) Code {
-	if c == CodeValueType || c == CodeOutOfRange {
-		return CodeValue
+	if c == errcode.ValueType || c == errcode.OutOfRange {
+		return errcode.Value
 	}
 	return c
 }
@@ -210,11 +212,11 @@ func (tc TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) 
 
 // mismatch returns the error for a v that cannot be converted to the type of c.
 func mismatch(v constant, c *Column) error {
-	return errorf(CodeValueType, "Invalid value type: %s is not a %s", v, c.Declaration())
+	return errorf(errcode.ValueType, "Invalid value type: %s is not a %s", v, c.Declaration())
 }
 
 func outOfRange(v constant, c *Column) error {
-	return errorf(CodeOutOfRange, "Value out of range: %s does not fit into %s", v, c.Declaration())
+	return errorf(errcode.OutOfRange, "Value out of range: %s does not fit into %s", v, c.Declaration())
 }
 
 // coerceTime converts an integer, NOW or TODAY to a TIMESTAMP.
@@ -325,8 +327,8 @@ func coerceJSON(v constant, c *Column) (Value, error) {
 		return Value{}, nil
 	}
 	err := c.CheckText([]byte(v.Text))
-	if trimmed[0] != '{' || codeOf(err) == CodeValueType {
-		return Value{}, errorf(CodeValueType, "Invalid value type: %s is not a JSON object", v)
+	if trimmed[0] != '{' || codeOf(err) == errcode.ValueType {
+		return Value{}, errorf(errcode.ValueType, "Invalid value type: %s is not a JSON object", v)
 	}
 	if err != nil {
 		return Value{}, err

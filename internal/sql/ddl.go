@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file dispatches CREATE, DROP and ALTER, and parses the statements for dnodes, databases and
@@ -111,7 +113,7 @@ func (p *parser) alter() Statement {
 		}
 		for _, g := range s.Given {
 			if optionsByName[g.Option].fixed {
-				p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s is fixed when a database is created", g.Option))
+				p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s is fixed when a database is created", g.Option))
 			}
 		}
 		p.applySettings(DefaultOptions(), s.Given) // checks the options against each other
@@ -165,7 +167,7 @@ func (p *parser) id() uint32 { return uint32(p.uint(1<<31 - 1)) }
 func (p *parser) restoreDnode() Statement {
 	s := &RestoreDnode{ID: p.id()}
 	if s.ID == 0 && p.err == nil {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: dnodes are numbered from 1"))
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: dnodes are numbered from 1"))
 	}
 	s.Proof = p.proof()
 	return s
@@ -206,7 +208,7 @@ func (p *parser) dropDnode() Statement {
 		}
 	}
 	if s.ID == 0 && s.EndPoint.Host == "" && p.err == nil {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: dnodes are numbered from 1"))
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: dnodes are numbered from 1"))
 	}
 	s.Force = p.accept("force")
 	s.Unsafe = p.accept("unsafe")
@@ -232,7 +234,7 @@ func (p *parser) endPoint() EndPoint {
 	if ep.Port == 0 && p.accept("port") {
 		n := p.uint(1<<16 - 1)
 		if n == 0 {
-			p.fail(errorf(CodePort, "Port should be an integer from 1 to 65535"))
+			p.fail(errorf(errcode.Port, "Port should be an integer from 1 to 65535"))
 		}
 		ep.Port = uint16(n)
 	}
@@ -268,14 +270,14 @@ func parseEndPoint(s string) (EndPoint, error) {
 	}
 	bad := name == "" || len(host) > maxHost || address(name) != name || strings.ContainsAny(name, ":[]")
 	if bad {
-		return EndPoint{}, errorf(CodeEndPoint, "Endpoint should be in the format of 'fqdn:port': '%s'", clip(s))
+		return EndPoint{}, errorf(errcode.EndPoint, "Endpoint should be in the format of 'fqdn:port': '%s'", clip(s))
 	}
 	if port == "" {
 		return EndPoint{Host: strings.ToLower(host)}, nil
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil || n == 0 {
-		return EndPoint{}, errorf(CodePort, "Port should be an integer from 1 to 65535: '%s'", clip(s))
+		return EndPoint{}, errorf(errcode.Port, "Port should be an integer from 1 to 65535: '%s'", clip(s))
 	}
 	return EndPoint{Host: strings.ToLower(host), Port: uint16(n)}, nil
 }
@@ -349,7 +351,7 @@ func (p *parser) usingAt() (u Using, values int) {
 	u.Values = commaList(p, p.expr)
 	p.expectSymbol(")")
 	if len(u.Tags) > 0 && len(u.Tags) != len(u.Values) && p.err == nil {
-		p.fail(errorf(CodeTagCount, "Tags number not matched: %d values for %d tags", len(u.Values), len(u.Tags)))
+		p.fail(errorf(errcode.TagCount, "Tags number not matched: %d values for %d tags", len(u.Values), len(u.Tags)))
 	}
 	return u, values
 }
@@ -361,7 +363,7 @@ func (p *parser) columns(limit int) []Column {
 	for p.acceptSymbol(",") {
 		list = append(list, p.column())
 		if len(list) > limit {
-			p.fail(errorf(CodeInvalid, "Invalid parameters: more than %d columns or tags", limit))
+			p.fail(errorf(errcode.Invalid, "Invalid parameters: more than %d columns or tags", limit))
 		}
 	}
 	p.expectSymbol(")")
@@ -372,7 +374,7 @@ func (p *parser) column() Column {
 	name := p.ident(maxColumnName)
 	c := p.columnType(name)
 	if p.skipColumnOptions(); p.is("primary") {
-		p.fail(errorf(CodeNotSupported, "PRIMARY KEY is not supported in this version: the timestamp is the key"))
+		p.fail(errorf(errcode.NotSupported, "PRIMARY KEY is not supported in this version: the timestamp is the key"))
 	}
 	p.unsupported("", []string{"composite key"})
 	p.unsupported("the column option ", []string{"comment"})
@@ -420,7 +422,7 @@ func (p *parser) length(limit uint64) int {
 	p.expectSymbol("(")
 	n := p.uint(limit)
 	if n == 0 && p.err == nil {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: length 0, at least 1"))
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: length 0, at least 1"))
 	}
 	p.expectSymbol(")")
 	return int(n)
@@ -442,21 +444,21 @@ func (c Column) MaxBytes() int {
 // CheckTable returns an error if CREATE would refuse a table with these columns and tags.
 func CheckTable(columns, tags []Column) error {
 	if columns[0].Type != TypeTimestamp {
-		return errorf(CodeFirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", columns[0])
+		return errorf(errcode.FirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", columns[0])
 	}
 	seen := make(map[string]bool, len(columns)+len(tags))
 	for i, c := range slices.Concat(columns, tags) {
 		tag := i >= len(columns)
 		switch {
 		case seen[c.Name]:
-			return errorf(CodeDuplicateColumn, "Duplicated column names: %s appears twice", c.Name)
+			return errorf(errcode.DuplicateColumn, "Duplicated column names: %s appears twice", c.Name)
 		case c.Type == TypeJSON && (!tag || len(tags) > 1):
-			return errorf(CodeInvalid, "Invalid parameters: %s: JSON is allowed only as the single tag of a super table", c.Name)
+			return errorf(errcode.Invalid, "Invalid parameters: %s: JSON is allowed only as the single tag of a super table", c.Name)
 		}
 		seen[c.Name] = true
 	}
 	if rowBytes := DeclaredBytes(columns); len(tags) == 0 && rowBytes > NarrowRowBytes {
-		return errorf(CodeInvalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, NarrowRowBytes)
+		return errorf(errcode.Invalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, NarrowRowBytes)
 	}
 	return nil
 }

@@ -12,49 +12,8 @@ import (
 // This file defines the errors for invalid statements, with the numeric codes that TDengine's
 // clients expect.
 
-// Code is the error code that clients see. It is the low 16 bits of TDengine's code.
+// Code is the error code that clients see. Package errcode lists the values.
 type Code uint16
-
-// The error codes of this package.
-const (
-	CodeNotSupported    Code = errcode.NotSupported // a TDengine feature that this version does not support
-	CodeInvalid         Code = errcode.Invalid
-	CodeOperand         Code = errcode.Operand    // an operand of the wrong type
-	CodeValue           Code = errcode.Value      // a value that does not fit its column
-	CodeTooLong         Code = errcode.TooLong    // the statement is too long
-	CodeOutOfRange      Code = errcode.OutOfRange // a number is out of range
-	CodeNoFunction      Code = errcode.NoFunction
-	CodeSyntax          Code = errcode.Syntax
-	CodeIncomplete      Code = errcode.Incomplete
-	CodeColumnName      Code = errcode.ColumnName
-	CodeAmbiguous       Code = errcode.Ambiguous // a name that matches several columns
-	CodeValueType       Code = errcode.ValueType
-	CodeAggregateHere   Code = errcode.AggregateHere // an aggregate in a place that does not allow one
-	CodeNotGrouped      Code = errcode.NotGrouped    // an ungrouped column mixed with aggregates
-	CodeTagCount        Code = errcode.TagCount
-	CodeNameTooLong     Code = errcode.NameTooLong // a user name or password is too long
-	CodeNoPassword      Code = errcode.NoPassword
-	CodePort            Code = errcode.Port
-	CodeEndPoint        Code = errcode.EndPoint
-	CodeNoDatabase      Code = errcode.DatabaseNotChosen // neither the table name nor the request specifies a database
-	CodeIdentifier      Code = errcode.Identifier
-	CodeDatabaseOpt     Code = errcode.DatabaseOpt
-	CodeGroupInterval   Code = errcode.GroupInterval // GROUP BY together with INTERVAL
-	CodeSliding         Code = errcode.Sliding       // SLIDING wider than its window
-	CodeUnionColumns    Code = errcode.UnionColumns  // the branches of a UNION have different columns
-	CodeFillRange       Code = errcode.FillRange     // FILL without a bounded time range
-	CodeDuplicateColumn Code = errcode.DuplicateColumn
-	CodeColumnCount     Code = errcode.ColumnCount // more or fewer values than columns
-	CodeFirstColumn     Code = errcode.FirstColumn // the first column is not a TIMESTAMP
-	CodeValueTooLong    Code = errcode.ValueTooLong
-	CodeDeleteWhere     Code = errcode.DeleteWhere // a condition that DELETE does not support
-	CodeNoWindow        Code = errcode.NoWindow    // _wstart or a similar column without a window
-	CodeArgumentCount   Code = errcode.ArgumentCount
-	CodeArgumentType    Code = errcode.ArgumentType // a function argument of the wrong type
-	CodeArgumentValue   Code = errcode.ArgumentValue
-	CodeDuplicateTime   Code = errcode.DuplicateTime // a function that needs distinct timestamps got equal ones
-	CodeArgumentRange   Code = errcode.ArgumentRange
-)
 
 // Error describes an invalid statement with a numeric code and a message. All errors that this
 // package returns have type *Error.
@@ -118,5 +77,5 @@ func Truncate(s string, limit int) string {
 
 // Unsupported returns the error for a feature of TDengine that this version lacks.
 func Unsupported(feature string) error {
-	return &Error{Code: CodeNotSupported, Text: feature + " is not supported in this version"}
+	return &Error{Code: errcode.NotSupported, Text: feature + " is not supported in this version"}
 }

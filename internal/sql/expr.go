@@ -1,5 +1,7 @@
 package sql
 
+import "github.com/tarbitrator/tarbitrator/internal/errcode"
+
 // This file declares the expression tree and parses it by recursive descent. There is one method
 // for each precedence level, from the lowest to the highest: expr (OR), conjunction (AND), negation
 // (NOT), condition (comparisons), bitwise, sum, product, signed and primary. The parser checks
@@ -445,7 +447,7 @@ func (p *parser) ref() Expr {
 		return &Star{Table: name}
 	}
 	if p.tok.isName() && p.beforeDot() {
-		p.fail(errorf(CodeNotSupported, "db.table.column is not supported in this version: write table.column"))
+		p.fail(errorf(errcode.NotSupported, "db.table.column is not supported in this version: write table.column"))
 	}
 	return p.keyOf(&Ref{Table: name, Name: p.ident(maxColumnName), Pos: pos})
 }
@@ -467,7 +469,7 @@ func (p *parser) keys(key func() Expr) []Expr {
 
 func (p *parser) countKeys(n int) {
 	if n > p.scaled(maxKeys) && p.err == nil {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: more than %d expressions to group or sort by", p.scaled(maxKeys)))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: more than %d expressions to group or sort by", p.scaled(maxKeys)))
 	}
 }
 
@@ -478,7 +480,7 @@ func (p *parser) unary(op Op, x Expr) Expr { return p.counted(&Unary{Op: op, X: 
 // counted counts e against maxOperators and returns it. It records an error if the limit is exceeded.
 func (p *parser) counted(e Expr) Expr {
 	if p.operators++; p.operators > p.scaled(maxOperators) {
-		p.fail(errorf(CodeSyntax, "more than %d operators and calls in one statement", p.scaled(maxOperators)))
+		p.fail(errorf(errcode.Syntax, "more than %d operators and calls in one statement", p.scaled(maxOperators)))
 	}
 	return e
 }

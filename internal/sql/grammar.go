@@ -16,7 +16,7 @@ type Topic struct {
 	// Table, if not nil, returns a table whose first row is the header.
 	Table    func() [][]string
 	Examples []string
-	// Unsupported lists example statements that this version refuses with CodeNotSupported.
+	// Unsupported lists example statements that this version refuses with errcode.NotSupported.
 	Unsupported []string
 }
 

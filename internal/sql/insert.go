@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file parses INSERT directly into columns, without a syntax tree. For each table, Next parses
@@ -92,7 +94,7 @@ func (s *Insert) Next() bool {
 func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches) (rows *Rows, first int, err error) {
 	s.unread = false
 	if s.super != nil && len(s.super.tags) == 0 {
-		s.p.fail(errorf(CodeColumnName, "Invalid column name: tbname: %s is not a super table", s.super.using.Table))
+		s.p.fail(errorf(errcode.ColumnName, "Invalid column name: tbname: %s is not a super table", s.super.using.Table))
 		return nil, 0, s.Err()
 	}
 	b, planErr := into.batchFor(table, s.target.Columns)
@@ -224,14 +226,14 @@ func (r *reader) parseValue(dst *slot, i int) int {
 	first := p.tok
 	v := r.parseConstant()
 	if p.err != nil {
-		if code := codeOf(p.err); code != CodeSyntax && code != CodeIncomplete {
+		if code := codeOf(p.err); code != errcode.Syntax && code != errcode.Incomplete {
 			p.err = r.annotate(p.err, dst)
 		}
 		return -1
 	}
 	v, err := r.timeCtx.coerce(constant{v, p.src[first.pos:max(first.pos, p.last)]}, dst.column, r.precision)
 	if err == nil && dst.values == nil && v.IsNull() {
-		err = errorf(CodeValueType, "Invalid value type: the timestamp cannot be NULL")
+		err = errorf(errcode.ValueType, "Invalid value type: the timestamp cannot be NULL")
 	}
 	for err == nil && v.Type == TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
 		minus := p.isSymbol("-")
@@ -281,7 +283,7 @@ func (r *reader) rowNumber() int {
 	return n - r.first + 1
 }
 
-var errValueExpression = errorf(CodeNotSupported, "an expression in VALUES is not supported in this version: use a constant, or INSERT ... SELECT")
+var errValueExpression = errorf(errcode.NotSupported, "an expression in VALUES is not supported in this version: use a constant, or INSERT ... SELECT")
 
 // badDelimiter records the error for a wrong delimiter after the value that began at first.
 func (r *reader) badDelimiter(first token, dst *slot) {
@@ -295,7 +297,7 @@ func (r *reader) badDelimiter(first token, dst *slot) {
 		if p.isSymbol(",") {
 			fewOrMany = "many"
 		}
-		p.fail(errorf(CodeColumnCount, "Illegal number of columns: too %s values in row %d, for %d columns, at \"%s\"",
+		p.fail(errorf(errcode.ColumnCount, "Illegal number of columns: too %s values in row %d, for %d columns, at \"%s\"",
 			fewOrMany, r.rowNumber(), len(r.plan), clip(p.src[first.pos:])))
 		return
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // everyType has a column of every type that rows can hold.
@@ -226,7 +228,7 @@ func TestInsertValues(t *testing.T) {
 			var got string
 			if e := (*Error)(nil); errors.As(err, &e) {
 				got = fmt.Sprintf("0x%04X", uint16(e.Code))
-				if e.Code != CodeSyntax && !strings.Contains(e.Text, "row 1, column "+tt.column) {
+				if e.Code != errcode.Syntax && !strings.Contains(e.Text, "row 1, column "+tt.column) {
 					t.Errorf("error does not name the row and column: %s", e.Text)
 				}
 			} else {

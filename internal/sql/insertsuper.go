@@ -3,6 +3,8 @@ package sql
 import (
 	"cmp"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file parses the form of INSERT in which each row names its child table:
@@ -97,7 +99,7 @@ func (c *superClause) scanGroup(p *parser) {
 		p.expectSymbol(")")
 	}
 	if len(c.offsets) != len(c.names) {
-		p.fail(errorf(CodeColumnCount, "Illegal number of columns: row %d must have %d values", c.row, len(c.names)))
+		p.fail(errorf(errcode.ColumnCount, "Illegal number of columns: row %d must have %d values", c.row, len(c.names)))
 	}
 }
 
@@ -119,7 +121,7 @@ func (p *parser) skipValue() {
 func (c *superClause) readChild(r reader) {
 	p := r.p
 	if len(c.columns) == 0 {
-		p.fail(errorf(CodeColumnName, "Invalid column name: the timestamp must be among the columns"))
+		p.fail(errorf(errcode.ColumnName, "Invalid column name: the timestamp must be among the columns"))
 	}
 	r.first -= c.row - 1 // errors count rows from the start of the clause
 	c.readTags(p)

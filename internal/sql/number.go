@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"math"
 	"strconv"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file converts the text of numbers to values. parseNumber handles every number token. fastInt
@@ -120,12 +122,12 @@ func parseNumber(t token, minus bool) (Value, error) {
 		case err == nil && !minus:
 			return Value{Type: TypeUBigInt, Int: int64(u)}, nil
 		case base != 10:
-			return Value{}, errorf(CodeSyntax, "syntax error near \"%s\": not a number of at most 64 bits", clip(t.text))
+			return Value{}, errorf(errcode.Syntax, "syntax error near \"%s\": not a number of at most 64 bits", clip(t.text))
 		}
 	}
 	f, err := strconv.ParseFloat(t.text, 64)
 	if err != nil {
-		return Value{}, errorf(CodeOutOfRange, "Value out of range: %s", clip(t.text))
+		return Value{}, errorf(errcode.OutOfRange, "Value out of range: %s", clip(t.text))
 	}
 	if minus {
 		f = -f

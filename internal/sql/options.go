@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file parses and validates the options of CREATE DATABASE and ALTER DATABASE. The options
@@ -155,7 +157,7 @@ func (p *parser) settings(given []Setting) []Setting {
 		written := fold(p.tok.text)
 		if written == "update" {
 			// None of TDengine 2.x's three modes matches what INSERT does here.
-			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: UPDATE is not supported: "+
+			p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: UPDATE is not supported: "+
 				"a row with an existing timestamp always replaces the columns that it names, also with NULL; remove the option"))
 			return nil
 		}
@@ -166,7 +168,7 @@ func (p *parser) settings(given []Setting) []Setting {
 			return nil
 		}
 		if slices.ContainsFunc(given, func(s Setting) bool { return s.Option == o.name() }) {
-			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s appears twice", o.name()))
+			p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s appears twice", o.name()))
 			return nil
 		}
 		p.advance()
@@ -188,7 +190,7 @@ func (p *parser) setting(o *option, written string) Setting {
 		}
 		s.Text = fold(s.Text)
 		if !slices.Contains(strings.Fields(o.choices), s.Text) {
-			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s '%s': must be one of %s", written, clip(s.Text), o.choices))
+			p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s '%s': must be one of %s", written, clip(s.Text), o.choices))
 		}
 	case o.name() == "keep":
 		s.Ints = []int64{p.minutes(o, written)}
@@ -213,7 +215,7 @@ func (p *parser) optionInt(o *option) int64 {
 		if minus {
 			written = "-" + written
 		}
-		p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s %s: must be %d to %d", o.name(), clip(written), o.min, o.max))
+		p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s %s: must be %d to %d", o.name(), clip(written), o.min, o.max))
 	}
 	return v.Int
 }
@@ -246,7 +248,7 @@ func (p *parser) minutes(o *option, written string) int64 {
 		return 0
 	}
 	if p.err == nil && (n < o.min || n > o.max) {
-		p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s %s: must be %s to %s", written, clip(value), formatMinutes(o.min), formatMinutes(o.max)))
+		p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s %s: must be %s to %s", written, clip(value), formatMinutes(o.min), formatMinutes(o.max)))
 	}
 	return n
 }
@@ -272,23 +274,23 @@ func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	for _, s := range given {
 		o := optionsByName[s.Option]
 		if o == nil || o.form != formText && len(s.Ints) == 0 {
-			return base, errorf(CodeDatabaseOpt, "Invalid database option: %s", clip(s.Option))
+			return base, errorf(errcode.DatabaseOpt, "Invalid database option: %s", clip(s.Option))
 		}
 		base.set(s)
 	}
 	keep := base.KeepMinutes
 	if keep[1] < keep[0] || keep[2] < keep[1] {
-		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one", formatKeep(keep))
+		return base, errorf(errcode.DatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one", formatKeep(keep))
 	}
 	if !hasOption(given, "duration") {
 		base.DurationMinutes = min(base.DurationMinutes, keep[0])
 	}
 	if keep[0] < base.DurationMinutes {
-		return base, errorf(CodeDatabaseOpt, "Invalid database option: keep %s: must be at least duration %s", formatKeep(keep), formatMinutes(base.DurationMinutes))
+		return base, errorf(errcode.DatabaseOpt, "Invalid database option: keep %s: must be at least duration %s", formatKeep(keep), formatMinutes(base.DurationMinutes))
 	}
 	// Without REPLICA, the count comes from the server's configuration, so the server checks again.
 	if hasOption(given, "replica") && base.Quorum > base.Replica {
-		return base, errorf(CodeDatabaseOpt, "Invalid database option: quorum %d: must be at most replica %d", base.Quorum, base.Replica)
+		return base, errorf(errcode.DatabaseOpt, "Invalid database option: quorum %d: must be at most replica %d", base.Quorum, base.Replica)
 	}
 	return base, nil
 }
@@ -339,7 +341,7 @@ func (p *parser) skipDatabaseOption() bool {
 	p.unsupported("database option ", []string{"retentions"})
 	if p.accept("encrypt_algorithm") {
 		if fold(p.stringLit()) != "none" {
-			p.fail(errorf(CodeNotSupported, "ENCRYPT_ALGORITHM is not supported in this version: leave it out and encrypt the disk"))
+			p.fail(errorf(errcode.NotSupported, "ENCRYPT_ALGORITHM is not supported in this version: leave it out and encrypt the disk"))
 		}
 		return true
 	}
@@ -366,7 +368,7 @@ func (p *parser) skipColumnOptions() {
 // MaxTTLDays is the largest TTL of a table, as in TDengine.
 const MaxTTLDays = math.MaxInt32
 
-var errStableTTL = errorf(CodeNotSupported, "TTL of a super table is not supported in this version: set it on the child tables")
+var errStableTTL = errorf(errcode.NotSupported, "TTL of a super table is not supported in this version: set it on the child tables")
 
 // TTLClause returns the option TTL with a leading space, or nothing for zero.
 func TTLClause(days uint32) string { return when(days != 0, fmt.Sprint(" TTL ", days)) }
@@ -387,7 +389,7 @@ func (p *parser) tableOptions() (ttlDays uint32, hasTTL bool) {
 			hasTTL = true
 		case name == "keep" && (p.tok.kind == integer || p.tok.kind == span):
 			if p.tok.text != "0" {
-				p.fail(errorf(CodeNotSupported, "table option %s is not supported in this version: leave it out and set KEEP on the database", before.tok.text))
+				p.fail(errorf(errcode.NotSupported, "table option %s is not supported in this version: leave it out and set KEEP on the database", before.tok.text))
 			}
 			p.advance()
 		default:

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"unicode/utf8"
 	"unsafe"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file holds the entry point, Parse, the dispatch on a statement's first keyword, and the
@@ -29,7 +31,7 @@ const (
 // The result may contain substrings of statement, so retaining it retains the whole text.
 func Parse(statement string) (Statement, error) {
 	if len(statement) > MaxStatement {
-		return nil, errorf(CodeTooLong, "SQL statement too long: %d bytes, at most %d", len(statement), MaxStatement)
+		return nil, errorf(errcode.TooLong, "SQL statement too long: %d bytes, at most %d", len(statement), MaxStatement)
 	}
 	p := newParser(statement)
 	var s Statement
@@ -58,7 +60,7 @@ const (
 // than Parse.
 func ParseFragment(text string) (*Select, error) {
 	if len(text) > maxFragment {
-		return nil, errorf(CodeTooLong, "SQL statement too long: a query fragment has %d bytes, at most %d", len(text), maxFragment)
+		return nil, errorf(errcode.TooLong, "SQL statement too long: a query fragment has %d bytes, at most %d", len(text), maxFragment)
 	}
 	p := newParser(text)
 	p.fragment = true
@@ -112,7 +114,7 @@ func (p *parser) scaled(limit int) int {
 // nest counts one level of recursion against maxNesting. The caller must call unnest.
 func (p *parser) nest(construct string) {
 	if p.nesting++; p.nesting > p.scaled(maxNesting) {
-		p.fail(errorf(CodeSyntax, "%s is nested more than %d deep", construct, p.scaled(maxNesting)))
+		p.fail(errorf(errcode.Syntax, "%s is nested more than %d deep", construct, p.scaled(maxNesting)))
 	}
 }
 
@@ -144,7 +146,7 @@ func (p *parser) unexpected() {
 		rest = trimmed
 	}
 	if p.tok.kind == end || rest == ";" && p.last == 0 {
-		p.fail(errorf(CodeIncomplete, "Incomplete SQL statement"))
+		p.fail(errorf(errcode.Incomplete, "Incomplete SQL statement"))
 		return
 	}
 	near := p.withoutPassword(clip(rest))
@@ -152,7 +154,7 @@ func (p *parser) unexpected() {
 	if strings.HasPrefix(near, p.tok.text) { // a hint must not reveal a hidden word
 		message += p.keywordHint()
 	}
-	p.fail(Locate(&Error{Code: CodeSyntax, Text: message, Pos: p.tok.pos + 1}, p.src))
+	p.fail(Locate(&Error{Code: errcode.Syntax, Text: message, Pos: p.tok.pos + 1}, p.src))
 }
 
 // withoutPassword shortens near, which starts at the current token, so that it cannot contain a
@@ -419,7 +421,7 @@ func (p *parser) tableName() TableName {
 		return TableName{Name: name}
 	}
 	if len(name) > MaxDatabaseName {
-		p.fail(errorf(CodeIdentifier, "Invalid identifier name: %s: %d bytes, at most %d", clip(name), len(name), MaxDatabaseName))
+		p.fail(errorf(errcode.Identifier, "Invalid identifier name: %s: %d bytes, at most %d", clip(name), len(name), MaxDatabaseName))
 	}
 	return TableName{Database: name, Name: p.ident(maxTableName)}
 }
@@ -465,7 +467,7 @@ func (p *parser) stringLit() string {
 func (p *parser) utf8Lit() string {
 	s := p.stringLit()
 	if !utf8.ValidString(s) {
-		p.fail(errorf(CodeSyntax, "syntax error: a quoted setting is not valid UTF-8: convert the statement to UTF-8"))
+		p.fail(errorf(errcode.Syntax, "syntax error: a quoted setting is not valid UTF-8: convert the statement to UTF-8"))
 	}
 	return s
 }
@@ -480,7 +482,7 @@ func (p *parser) uint(limit uint64) uint64 {
 	v := p.number(false)
 	n := uint64(v.Int)
 	if v.Type == TypeDouble || n > limit {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: %s, at most %d", clip(written), limit))
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: %s, at most %d", clip(written), limit))
 		return 0
 	}
 	return n

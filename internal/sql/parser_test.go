@@ -10,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/cockroachdb/datadriven"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // TestStatements runs the scripts in testdata. Each input line is a statement, and the expected
@@ -159,40 +161,40 @@ func TestLimits(t *testing.T) {
 		code      Code // zero if the statement is valid
 	}{
 		{"1 MiB", "SELECT '" + strings.Repeat("x", MaxStatement-9) + "'", 0},
-		{"more than 1 MiB", "SELECT '" + strings.Repeat("x", MaxStatement-8) + "'", CodeTooLong},
+		{"more than 1 MiB", "SELECT '" + strings.Repeat("x", MaxStatement-8) + "'", errcode.TooLong},
 		{"4096 columns", "CREATE TABLE t (ts TIMESTAMP" + columns(4095) + ")", 0},
-		{"4097 columns", "CREATE TABLE t (ts TIMESTAMP" + columns(4096) + ")", CodeInvalid},
-		{"1025 tags", "CREATE TABLE t (ts TIMESTAMP, v INT) TAGS (x INT" + columns(1024) + ")", CodeInvalid},
+		{"4097 columns", "CREATE TABLE t (ts TIMESTAMP" + columns(4096) + ")", errcode.Invalid},
+		{"1025 tags", "CREATE TABLE t (ts TIMESTAMP, v INT) TAGS (x INT" + columns(1024) + ")", errcode.Invalid},
 		{"database name", "USE " + strings.Repeat("d", 64), 0},
-		{"long database name", "USE " + strings.Repeat("d", 65), CodeIdentifier},
+		{"long database name", "USE " + strings.Repeat("d", 65), errcode.Identifier},
 		{"table name", "DESCRIBE " + strings.Repeat("d", 64) + "." + strings.Repeat("t", 192), 0},
-		{"long table name", "DESCRIBE d." + strings.Repeat("t", 193), CodeIdentifier},
-		{"long database name before a table", "DESCRIBE " + strings.Repeat("d", 65) + ".t", CodeIdentifier},
-		{"column name", "CREATE TABLE t (" + strings.Repeat("c", 65) + " TIMESTAMP)", CodeIdentifier},
-		{"user name", "DROP USER " + strings.Repeat("u", 24), CodeNameTooLong},
+		{"long table name", "DESCRIBE d." + strings.Repeat("t", 193), errcode.Identifier},
+		{"long database name before a table", "DESCRIBE " + strings.Repeat("d", 65) + ".t", errcode.Identifier},
+		{"column name", "CREATE TABLE t (" + strings.Repeat("c", 65) + " TIMESTAMP)", errcode.Identifier},
+		{"user name", "DROP USER " + strings.Repeat("u", 24), errcode.NameTooLong},
 		{"password", "CREATE USER u PASS '" + strings.Repeat("p", 255) + "'", 0},
-		{"long password", "CREATE USER u PASS '" + strings.Repeat("p", 256) + "'", CodeNameTooLong},
-		{"short password", "CREATE USER u PASS '1234567'", CodeInvalid},
-		{"row bytes", "CREATE TABLE t (ts TIMESTAMP, a VARCHAR(40000), b VARCHAR(30000))", CodeInvalid},
+		{"long password", "CREATE USER u PASS '" + strings.Repeat("p", 256) + "'", errcode.NameTooLong},
+		{"short password", "CREATE USER u PASS '1234567'", errcode.Invalid},
+		{"row bytes", "CREATE TABLE t (ts TIMESTAMP, a VARCHAR(40000), b VARCHAR(30000))", errcode.Invalid},
 		{"nesting", "SELECT " + strings.Repeat("(", 490) + "1" + strings.Repeat(")", 490), 0},
-		{"deep nesting", "SELECT " + strings.Repeat("(", 500_000) + "1", CodeSyntax},
-		{"deep negation", "SELECT * FROM t WHERE " + strings.Repeat("NOT ", 200_000) + "a", CodeSyntax},
-		{"deep minus", "SELECT " + strings.Repeat("- ", 400_000) + "a", CodeSyntax},
-		{"deep subquery", strings.Repeat("SELECT * FROM (", 60_000), CodeSyntax},
-		{"many keys", "SELECT 1 FROM t ORDER BY a" + strings.Repeat(", a", 256), CodeInvalid},
-		{"many operators", "SELECT * FROM t WHERE a = 1" + strings.Repeat(" OR a = 1", 6000), CodeSyntax},
+		{"deep nesting", "SELECT " + strings.Repeat("(", 500_000) + "1", errcode.Syntax},
+		{"deep negation", "SELECT * FROM t WHERE " + strings.Repeat("NOT ", 200_000) + "a", errcode.Syntax},
+		{"deep minus", "SELECT " + strings.Repeat("- ", 400_000) + "a", errcode.Syntax},
+		{"deep subquery", strings.Repeat("SELECT * FROM (", 60_000), errcode.Syntax},
+		{"many keys", "SELECT 1 FROM t ORDER BY a" + strings.Repeat(", a", 256), errcode.Invalid},
+		{"many operators", "SELECT * FROM t WHERE a = 1" + strings.Repeat(" OR a = 1", 6000), errcode.Syntax},
 		{"64 tables", "SELECT 1 FROM t" + strings.Repeat(", t", 63), 0},
-		{"65 tables", "SELECT 1 FROM t" + strings.Repeat(" JOIN t", 64), CodeSyntax},
+		{"65 tables", "SELECT 1 FROM t" + strings.Repeat(" JOIN t", 64), errcode.Syntax},
 		{"128 SELECTs", "SELECT 1" + strings.Repeat(" UNION SELECT 1", 127), 0},
-		{"129 SELECTs", "SELECT 1" + strings.Repeat(" UNION SELECT 1", 128), CodeSyntax},
-		{"deep join", "SELECT 1 FROM " + strings.Repeat("(", 500_000), CodeSyntax},
-		{"deep branch", strings.Repeat("(", 500_000), CodeSyntax},
-		{"deep POSITION", "SELECT " + strings.Repeat("position(", 100_000), CodeSyntax},
-		{"deep CASE", "SELECT " + strings.Repeat("CASE ", 100_000), CodeSyntax},
-		{"long CASE", "SELECT CASE" + strings.Repeat(" WHEN a THEN 1", 10_001) + " END", CodeSyntax},
+		{"129 SELECTs", "SELECT 1" + strings.Repeat(" UNION SELECT 1", 128), errcode.Syntax},
+		{"deep join", "SELECT 1 FROM " + strings.Repeat("(", 500_000), errcode.Syntax},
+		{"deep branch", strings.Repeat("(", 500_000), errcode.Syntax},
+		{"deep POSITION", "SELECT " + strings.Repeat("position(", 100_000), errcode.Syntax},
+		{"deep CASE", "SELECT " + strings.Repeat("CASE ", 100_000), errcode.Syntax},
+		{"long CASE", "SELECT CASE" + strings.Repeat(" WHEN a THEN 1", 10_001) + " END", errcode.Syntax},
 		{"4096 results", "SELECT 1" + strings.Repeat(",1", 4095), 0},
-		{"4097 results", "SELECT 1" + strings.Repeat(",1", 4096), CodeInvalid},
-		{"long list of columns", "SELECT * FROM t WHERE 1 IN (a" + strings.Repeat(",a", 10_000) + ")", CodeSyntax},
+		{"4097 results", "SELECT 1" + strings.Repeat(",1", 4096), errcode.Invalid},
+		{"long list of columns", "SELECT * FROM t WHERE 1 IN (a" + strings.Repeat(",a", 10_000) + ")", errcode.Syntax},
 		{"long list", "SELECT * FROM t WHERE a IN (1" + strings.Repeat(",1", 200_000) + ")", 0},
 	}
 	for _, tt := range tests {
@@ -402,8 +404,8 @@ func TestUnsupportedStatements(t *testing.T) {
 		"SHOW TRANSACTION 1",
 		"SHOW VARIABLES LIKE 'a%'",
 	} {
-		if _, _, err := readAll(statement); codeOf(err) != CodeNotSupported {
-			t.Errorf("%s: got %v, want CodeNotSupported", statement, err)
+		if _, _, err := readAll(statement); codeOf(err) != errcode.NotSupported {
+			t.Errorf("%s: got %v, want errcode.NotSupported", statement, err)
 		}
 	}
 }

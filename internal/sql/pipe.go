@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file holds the statements that manage pipes, which replicate databases to another cluster
@@ -87,7 +89,7 @@ func (p *parser) createPipe() Statement {
 	}
 	p.expect("with", "sink")
 	if s.Sink = p.pipeSink(); len(s.Sink.Hosts) == 0 {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: name a host of the other cluster: WITH SINK ('%s'='host:%d')", keyURLs, httpPort))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: name a host of the other cluster: WITH SINK ('%s'='host:%d')", keyURLs, httpPort))
 	}
 	return s
 }
@@ -105,7 +107,7 @@ func (p *parser) alterPipe() Statement {
 		s.Source = p.pipeSource(p.pipeKeys(keyForwarding, keyUsers))
 	case p.accept("modify", "sink"):
 		if s.Sink = p.pipeSink(); s.Sink.String() == "" {
-			p.fail(errorf(CodeInvalid, "Invalid parameters: MODIFY SINK names nothing to change"))
+			p.fail(errorf(errcode.Invalid, "Invalid parameters: MODIFY SINK names nothing to change"))
 		}
 	default:
 		p.unexpected()
@@ -130,7 +132,7 @@ func (p *parser) skipPipe() Statement {
 	vgroup, badVgroup := strconv.ParseUint(before, 10, 64)
 	index, badIndex := strconv.ParseUint(after, 10, 64)
 	if badVgroup != nil || badIndex != nil {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: name the task as in SHOW REPLICATION TASKS, such as '2-938'"))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: name the task as in SHOW REPLICATION TASKS, such as '2-938'"))
 	}
 	return &SkipPipe{Name: name, Vgroup: vgroup, Index: index}
 }
@@ -146,7 +148,7 @@ func (p *parser) lastSpan() Duration {
 	}
 	d := p.duration()
 	if length, _ := d.Fixed(); length < time.Second || length > PipeMetricsRetention {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: LAST takes 1s to 1d; without it, the totals since the hosts started are shown"))
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: LAST takes 1s to 1d; without it, the totals since the hosts started are shown"))
 	}
 	return d
 }
@@ -288,7 +290,7 @@ func HasSinkPassword(text string) bool { return strings.Contains(fold(text), key
 func (p *parser) pipeKeys(known ...string) map[string]string {
 	want := func(is bool) {
 		if !is {
-			p.fail(errorf(CodeSyntax, "syntax error at byte %d: want ('key'='value', ...), both in quotes", p.tok.pos+1))
+			p.fail(errorf(errcode.Syntax, "syntax error at byte %d: want ('key'='value', ...), both in quotes", p.tok.pos+1))
 		}
 	}
 	given := map[string]string{}
@@ -298,7 +300,7 @@ func (p *parser) pipeKeys(known ...string) map[string]string {
 		key := fold(p.stringLit())
 		want(p.acceptSymbol("=") && p.tok.kind == text)
 		if _, twice := given[key]; twice || !slices.Contains(known, key) {
-			p.fail(errorf(CodeInvalid, "Invalid parameters: key '%s': want '%s', each at most once", clip(address(key)), strings.Join(known, "', '")))
+			p.fail(errorf(errcode.Invalid, "Invalid parameters: key '%s': want '%s', each at most once", clip(address(key)), strings.Join(known, "', '")))
 		}
 		given[key] = p.utf8Lit()
 	}
@@ -312,7 +314,7 @@ func (p *parser) pipeSource(given map[string]string) PipeSource {
 		list := newParser(names)
 		s.Databases = list.databases()
 		if list.finish(); list.err != nil {
-			p.fail(errorf(CodeInvalid, "Invalid parameters: '%s' must be '*' or a comma-separated list of database names, quoted as in SQL", keyDatabases))
+			p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be '*' or a comma-separated list of database names, quoted as in SQL", keyDatabases))
 		}
 	}
 	return s
@@ -326,7 +328,7 @@ func (p *parser) optionalBool(given map[string]string, key string) *bool {
 	}
 	is, err := strconv.ParseBool(value)
 	if err != nil {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: '%s' must be 'true' or 'false'", key))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be 'true' or 'false'", key))
 	}
 	return &is
 }
@@ -360,10 +362,10 @@ func (p *parser) sinkHost(written string) string {
 	at, err := parseEndPoint(rest)
 	switch {
 	case err != nil:
-		p.fail(errorf(CodeEndPoint, "Endpoint should be in the format of 'fqdn:port': a sink host may also be 'https://fqdn:port'; set its account with '%s' and '%s'",
+		p.fail(errorf(errcode.EndPoint, "Endpoint should be in the format of 'fqdn:port': a sink host may also be 'https://fqdn:port'; set its account with '%s' and '%s'",
 			keyUser, keyPassword))
 	case at.Port == peerPort && scheme == "":
-		p.fail(errorf(CodeInvalid, "Invalid parameters: port %d is for traffic within a cluster, and a pipe needs the sink's HTTP port, %d by default. "+
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: port %d is for traffic within a cluster, and a pipe needs the sink's HTTP port, %d by default. "+
 			"If the sink does serve HTTP on that port, write '%s'='http://%s'", peerPort, httpPort, keyURLs, at))
 	}
 	at.Port = cmp.Or(at.Port, httpPort)

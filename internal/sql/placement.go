@@ -6,6 +6,8 @@ import (
 	"math"
 	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file holds the statements about sites, the roles of dnodes and the option DEGRADE. All of
@@ -84,7 +86,7 @@ func (p *parser) wholeSeconds(option, keywords string) time.Duration {
 	length, _ := d.Fixed() // zero for months and years
 	valid := length >= time.Second && length%time.Second == 0
 	if !valid && p.err == nil {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: %s %s, want %s or whole seconds, such as 15s", option, d, keywords))
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: %s %s, want %s or whole seconds, such as 15s", option, d, keywords))
 	}
 	return length
 }

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file finds the placeholders (?) of a prepared statement, and replaces them with values. The
@@ -75,8 +77,8 @@ func ParsePrepared(statement string) (*Prepared, error) {
 }
 
 var (
-	errBoundTooLong = errorf(CodeTooLong, "SQL statement too long: at most %d bytes, including bound values", MaxStatement)
-	errPlaceholder  = errorf(CodeSyntax, "syntax error: a placeholder can only stand for a value, or for the table of an INSERT")
+	errBoundTooLong = errorf(errcode.TooLong, "SQL statement too long: at most %d bytes, including bound values", MaxStatement)
+	errPlaceholder  = errorf(errcode.Syntax, "syntax error: a placeholder can only stand for a value, or for the table of an INSERT")
 	errManyTables   = Unsupported("a prepared INSERT that names several tables")
 )
 
@@ -84,7 +86,7 @@ var (
 func (s *Prepared) add(p *parser, param Param) {
 	param.to = p.pos
 	if s.Params = append(s.Params, param); len(s.Params) > MaxParams {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: more than %d placeholders", MaxParams))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: more than %d placeholders", MaxParams))
 	}
 	p.advance()
 }
@@ -223,9 +225,9 @@ func (s *Prepared) Resolve(columns, tags []Column) error {
 		}
 		switch {
 		case at < 0:
-			return errorf(CodeColumnName, "Invalid column name: %s", param.Name)
+			return errorf(errcode.ColumnName, "Invalid column name: %s", param.Name)
 		case at >= len(list):
-			return errorf(CodeColumnCount, "Illegal number of columns: too many values for %s", s.Schema)
+			return errorf(errcode.ColumnCount, "Illegal number of columns: too many values for %s", s.Schema)
 		}
 		param.Column = list[at]
 	}
@@ -304,7 +306,7 @@ func (s *Prepared) boundTable(name string) (TableName, error) {
 	t := p.tableName()
 	t.Database = cmp.Or(t.Database, s.database)
 	if p.err != nil || p.last != len(name) || s.database != "" && t.Database != s.database {
-		return t, errorf(CodeIdentifier, "Invalid identifier name: %q does not name a table in the statement's database", clip(name))
+		return t, errorf(errcode.Identifier, "Invalid identifier name: %q does not name a table in the statement's database", clip(name))
 	}
 	return t, nil
 }

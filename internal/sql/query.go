@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file parses queries, and names the columns of their results. window.go parses the window
@@ -56,7 +58,7 @@ func (p *parser) branch() *Select {
 	}
 	p.expect("select")
 	if p.selects++; p.selects > maxSelects {
-		p.fail(errorf(CodeSyntax, "more than %d SELECTs in one statement", maxSelects))
+		p.fail(errorf(errcode.Syntax, "more than %d SELECTs in one statement", maxSelects))
 	}
 	s := &Select{Distinct: !p.acceptModifier("all") && p.accept("distinct"), Tags: p.accept("tags")}
 	s.Items = p.items()
@@ -91,7 +93,7 @@ func (p *parser) filtersAndGroups(s *Select) {
 		s.Having = p.expr()
 	}
 	if s.Window != nil && s.GroupBy != nil {
-		p.fail(errorf(CodeGroupInterval, "GROUP BY and WINDOW-clause can't be used together"))
+		p.fail(errorf(errcode.GroupInterval, "GROUP BY and WINDOW-clause can't be used together"))
 	}
 }
 
@@ -152,7 +154,7 @@ func (p *parser) items() []Item {
 		items = append(items, p.item())
 	}
 	if len(items) > limit {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: more than %d columns in a result", limit))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: more than %d columns in a result", limit))
 	}
 	return items
 }
@@ -176,7 +178,7 @@ const maxItemText = 512
 func (p *parser) alias() string {
 	if p.accept("as") || p.tok.kind == quoted {
 		if p.tok.kind == text {
-			p.fail(errorf(CodeNotSupported, "a string as an alias is not supported in this version: use backquotes"))
+			p.fail(errorf(errcode.NotSupported, "a string as an alias is not supported in this version: use backquotes"))
 		}
 		return p.ident(maxColumnName)
 	}
@@ -250,7 +252,7 @@ func (p *parser) source() *Source {
 		return s
 	}
 	if p.tables++; p.tables > maxTables {
-		p.fail(errorf(CodeSyntax, "more than %d tables in one query", maxTables))
+		p.fail(errorf(errcode.Syntax, "more than %d tables in one query", maxTables))
 	}
 	return &Source{Table: p.tableName(), Alias: p.alias()}
 }

@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // querySeeds returns the lines of the script that covers every clause of a query.
@@ -56,8 +58,8 @@ func TestFragmentLimits(t *testing.T) {
 	} {
 		mustParseFragment(t, mustParseFragment(t, text).String())
 	}
-	if _, err := ParseFragment(strings.Repeat(" ", maxFragment+1)); codeOf(err) != CodeTooLong {
-		t.Errorf("got %v, want CodeTooLong", err)
+	if _, err := ParseFragment(strings.Repeat(" ", maxFragment+1)); codeOf(err) != errcode.TooLong {
+		t.Errorf("got %v, want errcode.TooLong", err)
 	}
 }
 
@@ -100,7 +102,7 @@ func TestEqualAndRewrite(t *testing.T) {
 func TestLocate(t *testing.T) {
 	const text = "SELECT\n '東京', rpn"
 	ref := mustParseFragment(t, text).Items[1].Expr.(*Ref)
-	err := Locate(Locate(&Error{Code: CodeColumnName, Text: "rpn", Pos: ref.Pos}, text), text)
+	err := Locate(Locate(&Error{Code: errcode.ColumnName, Text: "rpn", Pos: ref.Pos}, text), text)
 	if got, want := describe(err), "0x2602 rpn (line 2, column 8)"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -126,7 +128,7 @@ func TestUnsupportedIsNotASyntaxError(t *testing.T) {
 		"SHOW RSMAS", "SHOW CREATE RSMA r", "SHOW RETENTIONS", "SHOW SCANS", "SHOW SSMIGRATES", "SHOW VIRTUAL STABLES",
 		"SCAN DATABASE d", "ROLLUP DATABASE d", "SYNCDB d REPLICA",
 	} {
-		if _, err := Parse(text); codeOf(err) != CodeNotSupported {
+		if _, err := Parse(text); codeOf(err) != errcode.NotSupported {
 			t.Errorf("%s: got %v", text, err)
 		}
 	}

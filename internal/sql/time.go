@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file parses times and durations, and evaluates constant time expressions such as NOW - 1h. A
@@ -32,7 +34,7 @@ func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
 		if ts, err := strconv.ParseInt(s, 10, 64); err == nil && len(s) >= minEpochDigits {
 			return ts, nil
 		}
-		return 0, errorf(CodeValueType, "Invalid value type: '%s' is not a time", clip(s))
+		return 0, errorf(errcode.ValueType, "Invalid value type: '%s' is not a time", clip(s))
 	}
 	return toTimestamp(t, p)
 }
@@ -44,7 +46,7 @@ const minEpochDigits = 10
 // int64.
 func toTimestamp(t time.Time, p Precision) (int64, error) {
 	if p == Nanosecond && (t.Before(firstNano) || t.After(lastNano)) {
-		return 0, errorf(CodeOutOfRange, "Value out of range: %s does not fit into a 64-bit nanosecond timestamp", t.Format(time.RFC3339))
+		return 0, errorf(errcode.OutOfRange, "Value out of range: %s does not fit into a 64-bit nanosecond timestamp", t.Format(time.RFC3339))
 	}
 	return p.Of(t), nil
 }
@@ -245,7 +247,7 @@ func (tc TimeContext) Time(e Expr, p Precision) (int64, error) {
 		}
 		return tc.Add(base, d, e.Op == OpSub, p)
 	}
-	return 0, errorf(CodeValueType, "Invalid value type: %s is not a time", clip(e.String()))
+	return 0, errorf(errcode.ValueType, "Invalid value type: %s is not a time", clip(e.String()))
 }
 
 // Add adds d to the timestamp base, or subtracts d if minus is set. base and the result are in
@@ -262,7 +264,7 @@ func (tc TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int6
 	}
 	sum := base + ticks
 	if (sum > base) != (ticks > 0) && ticks != 0 { // the sum has wrapped around
-		return 0, errorf(CodeOutOfRange, "Value out of range: timestamp %d shifted by %s", base, d)
+		return 0, errorf(errcode.OutOfRange, "Value out of range: timestamp %d shifted by %s", base, d)
 	}
 	return sum, nil
 }
@@ -337,7 +339,7 @@ func (p *parser) duration() Duration {
 	}
 	d, ok := parseDuration(p.tok.text)
 	if !ok {
-		p.fail(errorf(CodeSyntax, "syntax error near \"%s\": not a duration of at most 292 years", clip(p.tok.text)))
+		p.fail(errorf(errcode.Syntax, "syntax error near \"%s\": not a duration of at most 292 years", clip(p.tok.text)))
 		return Duration{}
 	}
 	p.advance()

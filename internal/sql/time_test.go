@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 func TestParseTime(t *testing.T) {
@@ -68,7 +70,7 @@ func TestParseTime(t *testing.T) {
 		ts, err := ParseTime(tt.text, tt.zone, tt.p)
 		got := tt.p.Time(ts).Format(time.RFC3339Nano)
 		if e := (*Error)(nil); errors.As(err, &e) {
-			got = map[Code]string{CodeValueType: "not a time", CodeOutOfRange: "out of range"}[e.Code]
+			got = map[Code]string{errcode.ValueType: "not a time", errcode.OutOfRange: "out of range"}[e.Code]
 		}
 		if got != tt.want {
 			t.Errorf("%q in %s: got %s, want %s", tt.text, tt.p, got, tt.want)
@@ -93,16 +95,16 @@ func TestTimeContextTime(t *testing.T) {
 		{"1000 - 1u", Nanosecond, 0, 0},
 		{"-1000", Millisecond, -1000, 0},
 		{"now + 1n", Millisecond, 1714552200123 + 31*86400_000, 0},
-		{"now * 2", Millisecond, 0, CodeValueType},
-		{"now + 1", Millisecond, 0, CodeValueType},
-		{"1h + now", Millisecond, 0, CodeValueType},
-		{"now(1)", Millisecond, 0, CodeValueType},
-		{"ts", Millisecond, 0, CodeValueType},
-		{"NULL", Millisecond, 0, CodeValueType},
-		{"1.5", Millisecond, 0, CodeValueType},
-		{"'x'", Millisecond, 0, CodeValueType},
-		{"9223372036854775807 + 1a", Millisecond, 0, CodeOutOfRange},
-		{"-9223372036854775808 - 1a", Millisecond, 0, CodeOutOfRange},
+		{"now * 2", Millisecond, 0, errcode.ValueType},
+		{"now + 1", Millisecond, 0, errcode.ValueType},
+		{"1h + now", Millisecond, 0, errcode.ValueType},
+		{"now(1)", Millisecond, 0, errcode.ValueType},
+		{"ts", Millisecond, 0, errcode.ValueType},
+		{"NULL", Millisecond, 0, errcode.ValueType},
+		{"1.5", Millisecond, 0, errcode.ValueType},
+		{"'x'", Millisecond, 0, errcode.ValueType},
+		{"9223372036854775807 + 1a", Millisecond, 0, errcode.OutOfRange},
+		{"-9223372036854775808 - 1a", Millisecond, 0, errcode.OutOfRange},
 	}
 	for _, tt := range tests {
 		s, err := Parse("SELECT " + tt.sql)

@@ -1,6 +1,10 @@
 package sql
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+)
 
 // This file accepts values that already have a type, from protocols other than SQL. They are
 // checked by the rules of INSERT but never converted: a value must be NULL or have its column's
@@ -16,7 +20,7 @@ func (s *Batches) AppendTyped(table []Column, names []string, values []Value) (r
 	}
 	width := len(b.plan)
 	if len(values) == 0 || len(values)%width != 0 {
-		return nil, 0, errorf(CodeColumnCount, "Illegal number of columns: %d values for rows of %d columns", len(values), width)
+		return nil, 0, errorf(errcode.ColumnCount, "Illegal number of columns: %d values for rows of %d columns", len(values), width)
 	}
 	first = b.rows.Len()
 	for i, v := range values {
@@ -36,7 +40,7 @@ func (s *slot) appendTyped(v Value) error {
 	case s.values != nil:
 		s.values.AppendValue(v)
 	case v.IsNull():
-		return errorf(CodeValueType, "Invalid value type: the timestamp cannot be NULL")
+		return errorf(errcode.ValueType, "Invalid value type: the timestamp cannot be NULL")
 	default:
 		*s.ints = append(*s.ints, v.Int)
 	}
@@ -47,17 +51,17 @@ func (s *slot) appendTyped(v Value) error {
 // values[i].
 func AppendTypedTags(dst []Value, tags []Column, names []string, values []Value) ([]Value, error) {
 	if len(names) != len(values) {
-		return nil, errorf(CodeTagCount, "Tags number not matched: %d values for %d tags", len(values), len(names))
+		return nil, errorf(errcode.TagCount, "Tags number not matched: %d values for %d tags", len(values), len(names))
 	}
 	first := len(dst)
 	dst = append(dst, make([]Value, len(tags))...)
 	for i, name := range names {
 		at := indexOf(tags, name)
 		if at < 0 {
-			return nil, errorf(CodeColumnName, "Invalid column name: %s is not a tag", clip(name))
+			return nil, errorf(errcode.ColumnName, "Invalid column name: %s is not a tag", clip(name))
 		}
 		if slices.Contains(names[:i], name) {
-			return nil, errorf(CodeColumnName, "Invalid column name: %s appears twice", name)
+			return nil, errorf(errcode.ColumnName, "Invalid column name: %s appears twice", name)
 		}
 		if err := checkTyped(&tags[at], values[i]); err != nil {
 			return nil, errorf(valueCode(codeOf(err)), "%s (%s)", err, name)
@@ -72,7 +76,7 @@ func checkTyped(c *Column, v Value) error {
 	case v.IsNull():
 		return nil
 	case v.Type != c.Type:
-		return errorf(CodeValueType, "Invalid value type: a %s is not a %s", v.Type, c.Declaration())
+		return errorf(errcode.ValueType, "Invalid value type: a %s is not a %s", v.Type, c.Declaration())
 	case c.Type.Storage() == StoreNone:
 		return Unsupported("a value of type " + c.Type.String())
 	}

@@ -3,6 +3,8 @@ package sql
 import (
 	"fmt"
 	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file holds UNDROP and PURGE. A dropped database or table stays in the trash until dropGrace
@@ -37,7 +39,7 @@ func (p *parser) undrop() Statement {
 	default:
 		as := p.tableName()
 		if s.As = as.Name; as.Database != "" && as.Database != s.Object.Database {
-			p.fail(errorf(CodeInvalid, "Invalid parameters: UNDROP cannot move a table to another database: write AS %s", quoteName(as.Name)))
+			p.fail(errorf(errcode.Invalid, "Invalid parameters: UNDROP cannot move a table to another database: write AS %s", quoteName(as.Name)))
 		}
 	}
 	return s

@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file parses and prints the window clauses of a query, and RANGE ... EVERY ... FILL.
@@ -45,13 +47,13 @@ func (p *parser) interval() *Window {
 	sliding, _ := w.Sliding.Fixed()
 	width, fixed := w.Width.Fixed()
 	if fixed && sliding > width || w.Sliding.Unit == w.Width.Unit && w.Sliding.N > w.Width.N {
-		p.fail(errorf(CodeSliding, "SLIDING(%s) is wider than INTERVAL(%s)", w.Sliding, w.Width))
+		p.fail(errorf(errcode.Sliding, "SLIDING(%s) is wider than INTERVAL(%s)", w.Sliding, w.Width))
 	}
 	if p.accept("fill") {
 		w.Fill, w.Values = p.fill()
 	}
 	if w.Fill == FillNear {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: FILL(NEAR) applies only to INTERP"))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: FILL(NEAR) applies only to INTERP"))
 	}
 	return w
 }
@@ -84,7 +86,7 @@ func (p *parser) countWindow() *Window {
 		p.fail(Unsupported("COUNT_WINDOW with columns"))
 	}
 	if w.Step < 1 || w.Step > w.Count {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: %s: the step must be between 1 and the count", w))
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: %s: the step must be between 1 and the count", w))
 	}
 	return w
 }
@@ -134,7 +136,7 @@ func (p *parser) windowDuration() Duration {
 // nonzero returns d, the argument of a clause. It records an error if d has length zero.
 func (p *parser) nonzero(clause string, d Duration) Duration {
 	if d.N == 0 {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: %s(%s)", clause, d))
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: %s(%s)", clause, d))
 	}
 	return d
 }

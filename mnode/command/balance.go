@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -47,13 +48,13 @@ func (c BeginRound) apply(v *meta.View, now time.Time) meta.Result {
 	automatic := c.Reason != ""
 	switch {
 	case c.Database != "" && !known:
-		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Database)
+		return Reject(errcode.NoDatabase, "Database not exist: %s", c.Database)
 	case c.Group != 0 && mutableGroup(v, c.Group) == nil:
-		return Reject(meta.CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	case len(v.EligibleHosts()) < balance.MinHosts:
-		return Reject(meta.CodeOutOfDnodes, "more dnodes are needed: %s", TooFewHosts)
+		return Reject(errcode.OutOfDnodes, "more dnodes are needed: %s", TooFewHosts)
 	case automatic && (v.Balance.Round.InProgress() || v.Balance.Switch == meta.BalanceOff):
-		return Reject(meta.CodeConflict, "balancing is already in progress or is disabled")
+		return Reject(errcode.Conflict, "balancing is already in progress or is disabled")
 	}
 	v.Balance = meta.Balance{Switch: v.Balance.Switch, Round: meta.BalanceRound{Number: uint64(v.Index), Since: now, Scope: c.Scope, Reason: c.Reason}}
 	return meta.Result{Number: uint64(v.Index)}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -33,7 +34,7 @@ func (c BootstrapCluster) apply(v *meta.View, now time.Time) meta.Result {
 		if v.Cluster.ID == c.Cluster { // retried after a crash
 			return meta.Result{Number: uint64(c.Cluster)}
 		}
-		return Reject(meta.CodeConflict, "already bootstrapped as cluster %d", v.Cluster.ID)
+		return Reject(errcode.Conflict, "already bootstrapped as cluster %d", v.Cluster.ID)
 	}
 	v.Level = c.Level
 	v.Cluster = meta.Cluster{ID: c.Cluster, Name: c.Name, Secret: c.Secret, Created: now}
@@ -126,9 +127,9 @@ type EndSecret struct{ Number uint32 }
 func (c ChangeSecret) apply(v *meta.View, _ time.Time) meta.Result {
 	switch cluster := &v.Cluster; {
 	case c.Secret == peer.Secret{}:
-		return Reject(meta.CodeParameter, "Invalid parameters: the secret must not be all zeros")
+		return Reject(errcode.Invalid, "Invalid parameters: the secret must not be all zeros")
 	case cluster.Former != peer.Secret{}:
-		return Reject(meta.CodeConflict, "a secret change is already in progress: SHOW TRANSACTIONS shows what it is waiting for")
+		return Reject(errcode.Conflict, "a secret change is already in progress: SHOW TRANSACTIONS shows what it is waiting for")
 	default:
 		cluster.Secret, cluster.Former = c.Secret, cluster.Secret
 		cluster.SecretNumber++
@@ -139,7 +140,7 @@ func (c ChangeSecret) apply(v *meta.View, _ time.Time) meta.Result {
 
 func (c EndSecret) apply(v *meta.View, _ time.Time) meta.Result {
 	if c.Number != v.Cluster.SecretNumber {
-		return Reject(meta.CodeConflict, "secret %d is not the newest", c.Number)
+		return Reject(errcode.Conflict, "secret %d is not the newest", c.Number)
 	}
 	v.Cluster.Former = peer.Secret{}
 	return meta.Result{Number: uint64(c.Number)}

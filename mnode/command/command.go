@@ -7,6 +7,7 @@ import (
 	"sort"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -52,7 +53,7 @@ func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result 
 	}
 	var result meta.Result
 	if _, first := e.Command.(BootstrapCluster); v.Cluster.ID == 0 && !first {
-		result = Reject(meta.CodeConflict, "the cluster is not bootstrapped yet")
+		result = Reject(errcode.Conflict, "the cluster is not bootstrapped yet")
 	} else {
 		result = e.Command.apply(v, e.At)
 		stopForbiddenDefinitions(v, e.Command, e.At)
@@ -115,12 +116,12 @@ func Reject(code uint16, format string, args ...any) meta.Result {
 }
 
 // RejectWith returns the Result of a command that is rejected with err. An error that is not a
-// *meta.Error gets meta.CodeParameter.
+// *meta.Error gets errcode.Invalid.
 func RejectWith(err error) meta.Result {
 	if e, ok := err.(*meta.Error); ok { //nolint:errorlint // meta.Errorf returns an unwrapped *Error
 		return meta.Result{Err: e}
 	}
-	return Reject(meta.CodeParameter, "%v", err)
+	return Reject(errcode.Invalid, "%v", err)
 }
 
 // mutableDnode returns the data host inside v, or nil if there is none.

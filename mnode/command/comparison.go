@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -16,7 +17,7 @@ type BeginComparison struct{}
 
 func (BeginComparison) apply(v *meta.View, _ time.Time) meta.Result {
 	if len(v.ComparableGroups()) == 0 {
-		return Reject(meta.CodeConflict, "there is nothing to compare: no database has two replicas; see SHOW DATABASES")
+		return Reject(errcode.Conflict, "there is nothing to compare: no database has two replicas; see SHOW DATABASES")
 	}
 	v.Comparison.Pass++
 	v.Comparison.Running = true

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -45,13 +46,13 @@ func (c CreateDatabase) Check(v *meta.View) error {
 		return err
 	}
 	if c.DegradeAfter != 0 && c.Options.Replica < 2 {
-		return meta.Errorf(meta.CodeReplica, "Invalid replica: DEGRADE requires two copies of each write: use REPLICA 2")
+		return meta.Errorf(errcode.Replica, "Invalid replica: DEGRADE requires two copies of each write: use REPLICA 2")
 	}
 	if _, taken := v.Database(c.Name); taken {
-		return meta.Errorf(meta.CodeDatabaseExists, "Database already exists: %s", c.Name)
+		return meta.Errorf(errcode.DatabaseExists, "Database already exists: %s", c.Name)
 	}
 	if len(v.Databases) >= maxDatabases || len(v.Groups)+c.Options.Vgroups > maxGroups {
-		return meta.Errorf(meta.CodeOptions, "Invalid database options: too many databases or vgroups")
+		return meta.Errorf(errcode.Options, "Invalid database options: too many databases or vgroups")
 	}
 	return checkHostCount(v, c.Options.Replica)
 }
@@ -59,7 +60,7 @@ func (c CreateDatabase) Check(v *meta.View) error {
 // checkHostCount returns an error if the cluster has too few hosts for this number of replicas.
 func checkHostCount(v *meta.View, replicas int) error {
 	if n := len(v.EligibleHosts()); n < replicas {
-		return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %d for REPLICA %d, there are %d", replicas, replicas, n)
+		return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %d for REPLICA %d, there are %d", replicas, replicas, n)
 	}
 	return nil
 }
@@ -100,7 +101,7 @@ func addDatabase(v *meta.View, db meta.Database) {
 func changeDatabase(v *meta.View, name string, change func(*meta.Database)) meta.Result {
 	db := mutableDatabase(v, name)
 	if db == nil {
-		return Reject(meta.CodeNoDatabase, "Database not exist: %s", name)
+		return Reject(errcode.NoDatabase, "Database not exist: %s", name)
 	}
 	change(db)
 	return meta.Result{}
@@ -116,7 +117,7 @@ type AlterReplica struct {
 func (c AlterReplica) apply(v *meta.View, _ time.Time) meta.Result {
 	db := mutableDatabase(v, c.Name)
 	if db == nil {
-		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
+		return Reject(errcode.NoDatabase, "Database not exist: %s", c.Name)
 	}
 	options := db.Options
 	options.Replica, options.ImplicitReplica = c.Replica, false
@@ -127,7 +128,7 @@ func (c AlterReplica) apply(v *meta.View, _ time.Time) meta.Result {
 		return RejectWith(err)
 	}
 	if c.Replica < 2 && db.DegradeAfter != 0 {
-		return Reject(meta.CodeReplica, "Invalid replica: %s requires two copies of each write: run ALTER DATABASE %[1]s DEGRADE DEFAULT first", c.Name)
+		return Reject(errcode.Replica, "Invalid replica: %s requires two copies of each write: run ALTER DATABASE %[1]s DEGRADE DEFAULT first", c.Name)
 	}
 	db.Options = options
 	return meta.Result{}
@@ -138,7 +139,7 @@ func alterKeep(v *meta.View, database string, minutes int64) error {
 	db := mutableDatabase(v, database)
 	o := db.Options
 	if minutes < meta.MinutesPerDay && o.KeepMinutes >= meta.MinutesPerDay { // "6m" meant as six months would delete everything
-		return meta.Errorf(meta.CodeOptions, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: specify at least 1 day", minutes, database)
+		return meta.Errorf(errcode.Options, "Invalid database options: KEEP of %d minutes would remove nearly all rows of %s: specify at least 1 day", minutes, database)
 	}
 	o.FirstKeepMinutes = cmp.Or(o.FirstKeepMinutes, o.KeepMinutes)
 	o.KeepMinutes, o.DurationMinutes = minutes, min(o.DurationMinutes, minutes) // CREATE DATABASE requires DURATION <= KEEP
@@ -158,7 +159,7 @@ type AlterRetention struct {
 func (c AlterRetention) apply(v *meta.View, _ time.Time) meta.Result {
 	db := mutableDatabase(v, c.Name)
 	if db == nil {
-		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
+		return Reject(errcode.NoDatabase, "Database not exist: %s", c.Name)
 	}
 	o := db.Options
 	o.Others = slices.DeleteFunc(slices.Clone(o.Others), func(x meta.Option) bool { return x.Name == meta.OptionRetention })
@@ -202,7 +203,7 @@ type DropDatabase struct {
 func (c DropDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Name == c.Name })
 	if i < 0 {
-		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
+		return Reject(errcode.NoDatabase, "Database not exist: %s", c.Name)
 	}
 	endSplit(v, &v.Databases[i])
 	db, kept := v.Databases[i], meta.Grace{}

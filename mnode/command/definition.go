@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
@@ -56,7 +57,7 @@ type Define struct {
 func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	db, ok := v.Database(c.Database)
 	if !ok {
-		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Database)
+		return Reject(errcode.NoDatabase, "Database not exist: %s", c.Database)
 	}
 	if db.Grown { // the requesting host may have used the vgroup count from before a split
 		c.First = meta.Shard(c.Table, len(db.Groups))
@@ -65,13 +66,13 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 		return meta.Result{Err: errTablesMoved}
 	}
 	if c.First < 0 || c.First >= len(db.Groups) {
-		return Reject(meta.CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
+		return Reject(errcode.Invalid, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
 	if number, ok := c.pendingDuplicate(v); ok {
 		return meta.Result{Number: number}
 	}
 	if !c.fits(v.Definitions) {
-		return Reject(meta.CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
+		return Reject(errcode.Conflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
 	}
 	// The database's KEEP option changes now; the vgroups follow when they apply the definition.
 	if c.KeepMinutes != 0 {
@@ -113,7 +114,7 @@ func (c Define) fits(queue []meta.Definition) bool {
 }
 
 // errTablesMoved refuses a definition of several tables if no single vgroup can check their names.
-var errTablesMoved = meta.Errorf(meta.CodeConflict, "the database was split during a change of its super tables: retry")
+var errTablesMoved = meta.Errorf(errcode.Conflict, "the database was split during a change of its super tables: retry")
 
 // pendingDuplicate returns the number of the newest pending statement on the same table, and whether
 // c repeats that statement.
@@ -148,11 +149,11 @@ func (c EndDefinition) apply(v *meta.View, now time.Time) meta.Result {
 		markParked(v, d.ID, c.Refusal.Text)
 	}
 	if why := v.Job(d.ID).Parked; why != "" && d.IsDelete() {
-		c.Refusal = meta.Errorf(meta.CodeKilled, "Transaction %d was parked: %s; some vgroups may have deleted their rows. "+
+		c.Refusal = meta.Errorf(errcode.Killed, "Transaction %d was parked: %s; some vgroups may have deleted their rows. "+
 			"A super user can finish it with RESUME TRANSACTION %[1]d, or discard it with KILL TRANSACTION %[1]d", d.ID, why)
 	}
 	if d.Cancel && c.Refusal != nil {
-		c.Refusal = meta.Errorf(meta.CodeKilled, "Transaction %d was stopped: an operator canceled it", d.ID)
+		c.Refusal = meta.Errorf(errcode.Killed, "Transaction %d was stopped: an operator canceled it", d.ID)
 	}
 	v.Definitions = slices.Delete(v.Definitions, i, i+1)
 	if d.Drop && c.Refusal == nil { // grants must not carry over to a new table of the same name
@@ -178,10 +179,10 @@ func killDefinition(v *meta.View, d meta.Definition, now time.Time, why string) 
 		v.Definitions[i].Cancel = true
 		return ResumeJob{Job: d.ID}.apply(v, now)
 	case v.Job(d.ID).Attempts > 0, d.Table == "": // Define itself has changed KEEP
-		return Reject(meta.CodeConflict, "transaction %d cannot be canceled, because a part of the database may already have the change: "+
+		return Reject(errcode.Conflict, "transaction %d cannot be canceled, because a part of the database may already have the change: "+
 			"it completes once every vgroup has a master; see SHOW TRANSACTIONS", d.ID)
 	}
-	return EndDefinition{Number: d.Number, Refusal: meta.Errorf(meta.CodeKilled, text, d.ID, why)}.apply(v, now)
+	return EndDefinition{Number: d.Number, Refusal: meta.Errorf(errcode.Killed, text, d.ID, why)}.apply(v, now)
 }
 
 // stopForbiddenDefinitions runs after c. It parks a DELETE whose account has lost the right to it, and

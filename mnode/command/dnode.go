@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -28,7 +29,7 @@ import (
 func CheckEndPoint(endPoint string) error {
 	i := strings.LastIndexByte(endPoint, ':')
 	if i < 1 || i == len(endPoint)-1 || len(endPoint) > meta.MaxEndPoint || strings.ContainsAny(endPoint, " \t\n\x00'\"") {
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: endpoint %q, want host:port", endPoint)
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: endpoint %q, want host:port", endPoint)
 	}
 	return nil
 }
@@ -53,10 +54,10 @@ func (c CreateDnode) apply(v *meta.View, now time.Time) meta.Result {
 			mutableDnode(v, d.ID).Proof = proof
 			return meta.Result{Number: uint64(d.ID)}
 		}
-		return Reject(meta.CodeDnodeExists, "Dnode already exists: %s is dnode %d", c.EndPoint, d.ID)
+		return Reject(errcode.DnodeExists, "Dnode already exists: %s is dnode %d", c.EndPoint, d.ID)
 	}
 	if len(v.Dnodes) >= maxDnodes {
-		return Reject(meta.CodeOutOfDnodes, "too many dnodes: %d were created", len(v.Dnodes))
+		return Reject(errcode.OutOfDnodes, "too many dnodes: %d were created", len(v.Dnodes))
 	}
 	acknowledgeRemovalAt(v, c.EndPoint)
 	d := meta.Dnode{ID: v.NextDnode, EndPoint: c.EndPoint, Proof: proof, Created: now}
@@ -74,23 +75,23 @@ type AdmitDnode struct {
 
 func (c AdmitDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if c.UUID.IsZero() {
-		return Reject(meta.CodeParameter, "Invalid parameters: the host has no directory ID")
+		return Reject(errcode.Invalid, "Invalid parameters: the host has no directory ID")
 	}
 	if d, ok := v.DnodeOf(c.UUID); ok {
 		switch {
 		case d.Dropped:
-			return Reject(meta.CodeRefused, "dnode %d was %s", d.ID, d.DroppedMessage(c.EndPoint))
+			return Reject(errcode.NotAdmitted, "dnode %d was %s", d.ID, d.DroppedMessage(c.EndPoint))
 		case d.EndPoint != c.EndPoint:
-			return Reject(meta.CodeRefused, "this directory is dnode %d at %s", d.ID, d.EndPoint)
+			return Reject(errcode.NotAdmitted, "this directory is dnode %d at %s", d.ID, d.EndPoint)
 		}
 		return meta.Result{Number: uint64(d.ID)}
 	}
 	d, ok := v.DnodeAt(c.EndPoint)
 	if !ok {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: run CREATE DNODE '%s'%s", c.EndPoint, meta.ProofClause(c.EndPoint, c.UUID))
+		return Reject(errcode.NoDnode, "Dnode does not exist: run CREATE DNODE '%s'%s", c.EndPoint, meta.ProofClause(c.EndPoint, c.UUID))
 	}
 	if !d.UUID.IsZero() && !d.Restoring {
-		return Reject(meta.CodeRefused, "%s", v.MissingDirectoryMessage(d, c.UUID))
+		return Reject(errcode.NotAdmitted, "%s", v.MissingDirectoryMessage(d, c.UUID))
 	}
 	if err := checkAdmission(d, c.UUID, c.Vouched); err != nil {
 		return RejectWith(err)
@@ -107,9 +108,9 @@ func (c AdmitDnode) Check(v *meta.View) *meta.Error { return c.apply(v.Clone(), 
 func checkAdmission(d meta.Dnode, u id.UUID, vouched bool) error {
 	switch {
 	case d.Proof != "" && !strings.HasPrefix(u.String(), d.Proof):
-		return meta.Errorf(meta.CodeRefused, "dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement", d.ID, d.EndPoint, meta.Proof(u))
+		return meta.Errorf(errcode.NotAdmitted, "dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement", d.ID, d.EndPoint, meta.Proof(u))
 	case d.Proof == "" && !vouched:
-		return meta.Errorf(meta.CodeNoDnode, "dnode %d was created without the proof of its directory", d.ID)
+		return meta.Errorf(errcode.NoDnode, "dnode %d was created without the proof of its directory", d.ID)
 	}
 	return nil
 }
@@ -126,7 +127,7 @@ func (c MoveDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	}
 	d, ok := v.DnodeOf(c.UUID)
 	if !ok || d.Dropped {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: no member has directory %s", c.UUID.Short())
+		return Reject(errcode.NoDnode, "Dnode does not exist: no member has directory %s", c.UUID.Short())
 	}
 	// Two dnodes never share an end point. The previous holder of this one must have moved too,
 	// so it gets the vacated end point until it reports its new one.
@@ -152,7 +153,7 @@ func (c DropDnode) apply(v *meta.View, _ time.Time) meta.Result {
 		return meta.Result{Number: uint64(d.ID)}
 	}
 	if !ok || d.Dropped {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	after := v.Clone()
 	mutableDnode(after, d.ID).Dropping = true
@@ -178,14 +179,14 @@ func CheckDroppable(v *meta.View, d meta.Dnode) (trashErr error) {
 		}
 		switch {
 		case g.ID == id.Mnode && len(others) == 0:
-			return meta.Errorf(meta.CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d is the only one", d.ID)
+			return meta.Errorf(errcode.MnodeMaster, "Cannot drop mnode which is leader: dnode %d is the only one", d.ID)
 		case len(others) < v.DesiredReplicas(g) && v.InTrash(g.ID):
 			trashErr = dnodeNeededError(v.TrashedWith(g.ID), d.ID)
 		case len(others) < v.DesiredReplicas(g) && here:
-			return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and run RESTORE DNODE %d",
+			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and run RESTORE DNODE %d",
 				g.ID, d.ID, d.ID)
 		case len(others) < v.DesiredReplicas(g):
-			return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped", v.DesiredReplicas(g), g.ID)
+			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped", v.DesiredReplicas(g), g.ID)
 		}
 	}
 	return trashErr // reported last, so that the operator purges only if that suffices
@@ -197,10 +198,10 @@ type RemoveDnode struct{ Dnode id.Host }
 func (c RemoveDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	d, ok := v.Dnode(c.Dnode)
 	if !ok || d.Dropped || !d.Dropping {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d is not being dropped", c.Dnode)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d is not being dropped", c.Dnode)
 	}
 	if g, busy := v.GroupOn(d.ID); busy {
-		return Reject(meta.CodeConflict, "dnode %d still holds a replica of group %d", d.ID, g)
+		return Reject(errcode.Conflict, "dnode %d still holds a replica of group %d", d.ID, g)
 	}
 	p := mutableDnode(v, d.ID)
 	p.Dropped, p.Dropping, p.Restoring = true, false, false
@@ -219,11 +220,11 @@ func (c RestoreDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	d, ok := v.Dnode(c.Dnode)
 	switch {
 	case !ok || d.Dropped:
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	case d.Dropping:
-		return Reject(meta.CodeConflict, "dnode %d is being dropped: run CREATE DNODE '%s' after the drop has finished", d.ID, d.EndPoint)
+		return Reject(errcode.Conflict, "dnode %d is being dropped: run CREATE DNODE '%s' after the drop has finished", d.ID, d.EndPoint)
 	case d.UUID.IsZero():
-		return Reject(meta.CodeConflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
+		return Reject(errcode.Conflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
 	}
 	proof, err := meta.ParseProof(c.Proof)
 	if c.Proof != "" && err != nil { // the proof is optional
@@ -239,7 +240,7 @@ type KeepDnode struct{ Dnode id.Host }
 
 func (c KeepDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	mutableDnode(v, c.Dnode).Restoring = false
 	return meta.Result{Number: uint64(c.Dnode)}
@@ -254,7 +255,7 @@ type MarkOffline struct {
 
 func (c MarkOffline) apply(v *meta.View, _ time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	mutableDnode(v, c.Dnode).OfflineSince = c.Since
 	return meta.Result{Number: uint64(c.Dnode)}
@@ -272,7 +273,7 @@ func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 		case v.InTrash(g.ID):
 			trashErr = dnodeNeededError(v.TrashedWith(g.ID), n)
 		default:
-			return meta.Errorf(meta.CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s DIRECTORY, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
+			return meta.Errorf(errcode.Conflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s DIRECTORY, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
 				n, g.Database)
 		}
 	}
@@ -282,7 +283,7 @@ func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 // dnodeNeededError returns the error for dropping or restoring a dnode that t depends on. The message includes
 // the ID of the drop, because a live database may have the same name.
 func dnodeNeededError(t *meta.TrashedDatabase, n id.Host) *meta.Error {
-	return meta.Errorf(meta.CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
+	return meta.Errorf(errcode.Conflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
 		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
 }
 
@@ -307,7 +308,7 @@ func (c SetLabels) Check(v *meta.View) error { return c.apply(v.Clone(), time.Ti
 
 func (c SetLabels) apply(v *meta.View, _ time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	after := v.Clone()
 	d := mutableDnode(after, c.Dnode)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -25,7 +26,7 @@ func (c DrainMachine) apply(v *meta.View, now time.Time) meta.Result {
 	case v.Drain == meta.Drain{}:
 		v.Drain = meta.Drain{Dnode: c.Dnode, Since: now}
 	case !v.Drained(c.Dnode):
-		return Reject(meta.CodeConflict, "%s", v.Drain.ConflictMessage())
+		return Reject(errcode.Conflict, "%s", v.Drain.ConflictMessage())
 	}
 	return meta.Result{Number: uint64(c.Dnode)}
 }
@@ -38,7 +39,7 @@ func (c UndrainMachine) apply(v *meta.View, _ time.Time) meta.Result {
 		return RejectWith(err)
 	}
 	if site := v.Drain.Site; site != "" && v.Drained(c.Dnode) {
-		return Reject(meta.CodeConflict, "dnode %d is drained with its whole site: run tnode undrain --site %s", c.Dnode, site)
+		return Reject(errcode.Conflict, "dnode %d is drained with its whole site: run tnode undrain --site %s", c.Dnode, site)
 	}
 	undrain(v, c.Dnode)
 	return meta.Result{Number: uint64(c.Dnode)}
@@ -55,9 +56,9 @@ func undrain(v *meta.View, n id.Host) {
 func checkMachine(v *meta.View, n id.Host) error {
 	switch d, known := v.Dnode(n); {
 	case n == 0 && v.Arbitrator.EndPoint == "":
-		return meta.Errorf(meta.CodeNoDnode, "this cluster has no arbitrator: SHOW DNODES lists its machines")
+		return meta.Errorf(errcode.NoDnode, "this cluster has no arbitrator: SHOW DNODES lists its machines")
 	case n != 0 && (!known || d.Dropped):
-		return meta.Errorf(meta.CodeNoDnode, "Dnode does not exist: %d", n)
+		return meta.Errorf(errcode.NoDnode, "Dnode does not exist: %d", n)
 	}
 	return nil
 }
@@ -74,10 +75,10 @@ func (c DrainSite) apply(v *meta.View, now time.Time) meta.Result {
 	case drained && c.Undo:
 		v.Drain = meta.Drain{}
 	case !slices.Contains(v.Sites(), c.Site):
-		return Reject(meta.CodeParameter, "Invalid parameters: site %.40q has no host that can vote: see SHOW PLACEMENT", c.Site)
+		return Reject(errcode.Invalid, "Invalid parameters: site %.40q has no host that can vote: see SHOW PLACEMENT", c.Site)
 	case drained || c.Undo:
 	case v.Drain != meta.Drain{}:
-		return Reject(meta.CodeConflict, "%s", v.Drain.ConflictMessage())
+		return Reject(errcode.Conflict, "%s", v.Drain.ConflictMessage())
 	default:
 		v.Drain = meta.Drain{Site: c.Site, Since: now}
 	}

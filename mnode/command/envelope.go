@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -138,7 +139,7 @@ func (e Envelope) Encode() ([]byte, error) {
 		return nil, fmt.Errorf("encode command %d: %w", kindOf(e.Command), err)
 	}
 	if len(body) > maxEntryBytes-HeaderBytes {
-		return nil, meta.Errorf(meta.CodeParameter, "statement too large: %d bytes of metadata, at most %d", len(body), maxEntryBytes)
+		return nil, meta.Errorf(errcode.Invalid, "statement too large: %d bytes of metadata, at most %d", len(body), maxEntryBytes)
 	}
 	b := make([]byte, 0, HeaderBytes+len(body))
 	b = append(b, commandVersion, byte(kindOf(e.Command)))

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -41,18 +42,18 @@ func (c GrantRights) apply(v *meta.View, _ time.Time) meta.Result {
 	invalidOnTable := scope.Table != "" && (scope.Database == "" || c.Replicate)
 	switch {
 	case u == nil:
-		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.User)
+		return Reject(errcode.InvalidUser, "Invalid user: %s", c.User)
 	case c.Privileges() == 0, invalidOnTable, strings.ContainsRune(c.Database+c.Table, 0):
-		return Reject(meta.CodeParameter, "Invalid parameters: the grant has no privileges, or is not valid on %s", scope)
+		return Reject(errcode.Invalid, "Invalid parameters: the grant has no privileges, or is not valid on %s", scope)
 	case c.Database != "" && !databaseExists:
-		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Database)
+		return Reject(errcode.NoDatabase, "Database not exist: %s", c.Database)
 	case u.Super:
 		return meta.Result{} // a superuser already has all privileges
 	}
 	i, found := slices.BinarySearchFunc(u.Grants, scope, meta.CompareGrants)
 	if !found {
 		if countGrants(v) >= maxGrants {
-			return Reject(meta.CodeInvalidUser, "too many grants: there are %d; grant whole databases instead of tables", maxGrants)
+			return Reject(errcode.InvalidUser, "too many grants: there are %d; grant whole databases instead of tables", maxGrants)
 		}
 		u.Grants = slices.Insert(u.Grants, i, scope)
 	}
@@ -93,15 +94,15 @@ func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 	u := mutableUser(v, c.User)
 	switch {
 	case u == nil:
-		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.User)
+		return Reject(errcode.InvalidUser, "Invalid user: %s", c.User)
 	case u.Super:
-		return Reject(meta.CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.User)
+		return Reject(errcode.InvalidUser, "Invalid user: %s is a super user and always has all privileges", c.User)
 	}
 	scope := meta.Grant{Database: c.Database, Table: c.Table}
 	for _, g := range u.Grants {
 		wider := !g.Within(scope) && g.Covers(c.Database, c.Table, c.Of)
 		if wider && g.Allows()&c.revoked() != 0 {
-			return Reject(meta.CodeConflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
+			return Reject(errcode.Conflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
 		}
 	}
 	for i := range u.Grants {

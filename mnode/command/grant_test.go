@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -57,11 +58,11 @@ func TestGrantsAndRevokes(t *testing.T) {
 			grant(on(read, "plant", "p1", "pumps")), grant(on(read, "plant", "pumps", "")), revoke(on(all, "plant", "", "")),
 		}, "- - - -", 0},
 		{"revoke on a super table covers its child tables", []Command{grant(on(read, "plant", "p1", "pumps")), revoke(on(read, "plant", "pumps", ""))}, "- - - -", 0},
-		{"revoke under a database grant is rejected", []Command{grant(on(read, "plant", "", "")), revoke(on(read, "plant", "p1", "pumps"))}, "rs rs rs -", meta.CodeConflict},
-		{"revoke under a super table grant is rejected", []Command{grant(on(read, "plant", "pumps", "")), revoke(on(read, "plant", "p1", "pumps"))}, "s rs rs -", meta.CodeConflict},
-		{"no such database", []Command{grant(on(read, "plan", "", ""))}, "- - - -", meta.CodeNoDatabase},
-		{"a grant of nothing", []Command{grant(on(meta.Grant{}, "plant", "", ""))}, "- - - -", meta.CodeParameter},
-		{"no such user", []Command{GrantRights{User: "jo", Grant: read}}, "- - - -", meta.CodeInvalidUser},
+		{"revoke under a database grant is rejected", []Command{grant(on(read, "plant", "", "")), revoke(on(read, "plant", "p1", "pumps"))}, "rs rs rs -", errcode.Conflict},
+		{"revoke under a super table grant is rejected", []Command{grant(on(read, "plant", "pumps", "")), revoke(on(read, "plant", "p1", "pumps"))}, "s rs rs -", errcode.Conflict},
+		{"no such database", []Command{grant(on(read, "plan", "", ""))}, "- - - -", errcode.NoDatabase},
+		{"a grant of nothing", []Command{grant(on(meta.Grant{}, "plant", "", ""))}, "- - - -", errcode.Invalid},
+		{"no such user", []Command{GrantRights{User: "jo", Grant: read}}, "- - - -", errcode.InvalidUser},
 		{"database dropped and recreated", []Command{
 			grant(on(all, "plant", "", "")), DropDatabase{Name: "plant"}, onFirstDnode("plant", ""),
 		}, "- - - -", 0},

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -69,10 +70,10 @@ type PlaceGroup struct {
 func (c PlaceGroup) apply(v *meta.View, now time.Time) meta.Result {
 	old := mutableGroup(v, c.Group)
 	if old == nil || old.Epoch != c.Epoch || old.State != meta.Creating {
-		return Reject(meta.CodeNoVgroup, "Vgroup does not exist: %d of epoch %d is not being created", c.Group, c.Epoch)
+		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d of epoch %d is not being created", c.Group, c.Epoch)
 	}
 	if len(v.Groups) >= maxGroups {
-		return Reject(meta.CodeOptions, "Invalid database options: too many vgroups")
+		return Reject(errcode.Options, "Invalid database options: too many vgroups")
 	}
 	db := mutableDatabase(v, old.Database)
 	if !validPlacement(v, [][]id.Host{c.Hosts}, db.Options.Replica) {
@@ -103,9 +104,9 @@ func (c FormGroup) apply(v *meta.View, _ time.Time) meta.Result {
 	g := mutableGroup(v, c.Group)
 	switch {
 	case g == nil || g.Epoch != c.Epoch || g.State == meta.Dropping:
-		return Reject(meta.CodeNoVgroup, "Vgroup does not exist: %d of epoch %d", c.Group, c.Epoch)
+		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d of epoch %d", c.Group, c.Epoch)
 	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID.IsZero() }):
-		return Reject(meta.CodeConflict, "vgroup %d: the arbitrator has never responded", c.Group)
+		return Reject(errcode.Conflict, "vgroup %d: the arbitrator has never responded", c.Group)
 	}
 	g.State = meta.Formed
 	if db := mutableDatabase(v, g.Database); db != nil {
@@ -123,7 +124,7 @@ type RemoveGroup struct {
 func (c RemoveGroup) apply(v *meta.View, _ time.Time) meta.Result {
 	g := mutableGroup(v, c.Group)
 	if g == nil || g.Epoch != c.Epoch || g.State != meta.Dropping {
-		return Reject(meta.CodeNoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
+		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
 	}
 	deferRetirement(v, g.ID, g.Members...)
 	v.Groups = slices.DeleteFunc(v.Groups, func(x meta.Group) bool { return x.ID == c.Group })
@@ -144,7 +145,7 @@ type AddMember struct {
 func (c AddMember) apply(v *meta.View, now time.Time) meta.Result {
 	g := mutableGroup(v, c.Group)
 	if g == nil || g.State != meta.Formed {
-		return Reject(meta.CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
 	witness := c.Dnode == 0
 	for _, m := range g.Members {
@@ -155,13 +156,13 @@ func (c AddMember) apply(v *meta.View, now time.Time) meta.Result {
 	d, known := v.Dnode(c.Dnode)
 	switch {
 	case c.As != 0 && c.As != g.NextReplica:
-		return Reject(meta.CodeConflict, "group %d: replica %d is already assigned to another member", c.Group, c.As)
+		return Reject(errcode.Conflict, "group %d: replica %d is already assigned to another member", c.Group, c.As)
 	case c.UUID.IsZero(), witness && c.UUID != v.Arbitrator.UUID:
-		return Reject(meta.CodeConflict, "group %d: this is not the arbitrator's directory", c.Group)
+		return Reject(errcode.Conflict, "group %d: this is not the arbitrator's directory", c.Group)
 	case !witness && (!known || d.Dropped || d.Dropping || d.UUID != c.UUID):
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	case !witness && slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == c.Dnode && !v.DirectoryLost(m) }):
-		return Reject(meta.CodeConflict, "dnode %d has a replica of group %d", c.Dnode, c.Group)
+		return Reject(errcode.Conflict, "dnode %d has a replica of group %d", c.Dnode, c.Group)
 	}
 	m := meta.Member{Replica: g.NextReplica, Dnode: c.Dnode, UUID: c.UUID, Witness: witness, Joining: true, Learner: d.Learner, Created: now}
 	g.NextReplica++
@@ -179,15 +180,15 @@ type SetVoters struct {
 func (c SetVoters) apply(v *meta.View, _ time.Time) meta.Result {
 	g := mutableGroup(v, c.Group)
 	if g == nil || g.State != meta.Formed {
-		return Reject(meta.CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
 	for _, r := range c.Voters {
 		if !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Replica == r && !m.Leaving }) {
-			return Reject(meta.CodeConflict, "group %d has no replica %d", c.Group, r)
+			return Reject(errcode.Conflict, "group %d has no replica %d", c.Group, r)
 		}
 	}
 	if !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return !m.Witness && slices.Contains(c.Voters, m.Replica) }) {
-		return Reject(meta.CodeConflict, "group %d needs a data replica", c.Group)
+		return Reject(errcode.Conflict, "group %d needs a data replica", c.Group)
 	}
 	for i := range g.Members {
 		m := &g.Members[i]
@@ -210,14 +211,14 @@ type ForgetMember struct {
 func (c ForgetMember) apply(v *meta.View, _ time.Time) meta.Result {
 	g := mutableGroup(v, c.Group)
 	if g == nil {
-		return Reject(meta.CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
 	i := slices.IndexFunc(g.Members, func(m meta.Member) bool { return m.Replica == c.Replica })
 	if i < 0 {
 		return meta.Result{} // duplicate command
 	}
 	if m := g.Members[i]; !m.Leaving && !m.Joining {
-		return Reject(meta.CodeConflict, "replica %d of group %d is a voter", c.Replica, c.Group)
+		return Reject(errcode.Conflict, "replica %d of group %d is a voter", c.Replica, c.Group)
 	}
 	deferRetirement(v, g.ID, g.Members[i])
 	g.Members = slices.Delete(g.Members, i, i+1)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -27,13 +28,13 @@ type BeginAttempt struct {
 
 func (c BeginAttempt) apply(v *meta.View, _ time.Time) meta.Result {
 	if _, stored := v.StoredWork()[c.Job]; !stored {
-		return Reject(meta.CodeNoTransaction, "transaction %d has ended", c.Job)
+		return Reject(errcode.NoTransaction, "transaction %d has ended", c.Job)
 	}
 	if v.Job(c.Job).Parked != "" {
-		return Reject(meta.CodeConflict, "transaction %d is parked", c.Job)
+		return Reject(errcode.Conflict, "transaction %d is parked", c.Job)
 	}
 	if v.Blocks(c.Job, c.Attempt) {
-		return Reject(meta.CodeConflict, "another host is working on transaction %d", c.Job)
+		return Reject(errcode.Conflict, "another host is working on transaction %d", c.Job)
 	}
 	if j := mutableJob(v, c.Job); !slices.Contains(j.Running, c.Attempt) {
 		j.Attempts++
@@ -170,7 +171,7 @@ func Resume(v *meta.View, job uint64) (Command, error) {
 	case meta.JobSchema, meta.JobPipe:
 		return ResumeJob{Job: job}, nil
 	}
-	return nil, meta.Errorf(meta.CodeNoTransaction, "Transaction not exist: %d is not parked; see SHOW TRANSACTIONS", job)
+	return nil, meta.Errorf(errcode.NoTransaction, "Transaction not exist: %d is not parked; see SHOW TRANSACTIONS", job)
 }
 
 // markParked copies the work of a job into its record. The caller must then end that work,

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -107,7 +108,7 @@ func TestErrorOfAParkedDeleteNamesTheRemedy(t *testing.T) {
 		}
 		_, err := v.DefinitionState(d.Number)
 		want := regexp.MustCompile(`parked: .*` + cause + `.*RESUME TRANSACTION \d+,.*KILL TRANSACTION \d+$`)
-		if err == nil || err.Code != meta.CodeKilled || !want.MatchString(err.Text) {
+		if err == nil || err.Code != errcode.Killed || !want.MatchString(err.Text) {
 			t.Errorf("%s: got %v", cause, err)
 		}
 	}

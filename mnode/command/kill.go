@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -39,7 +40,7 @@ func (c Kill) cancel(v *meta.View, now time.Time, why string) meta.Result {
 		}
 	}
 	if !killed {
-		return Reject(meta.CodeNoTransaction, "Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled", c.Number)
+		return Reject(errcode.NoTransaction, "Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled", c.Number)
 	}
 	return meta.Result{}
 }

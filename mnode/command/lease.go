@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
@@ -46,7 +47,7 @@ func (c SwapLease) CheckLimit(v *meta.View) error {
 		limit /= 2
 	}
 	if c.Previous == 0 && len(v.Leases) >= limit {
-		return meta.Errorf(meta.CodeConflict, "too many leases: %d are held; see SHOW LEASES", len(v.Leases))
+		return meta.Errorf(errcode.Conflict, "too many leases: %d are held; see SHOW LEASES", len(v.Leases))
 	}
 	u, isAccount := v.User(c.Holder.User)
 	if c.Previous != 0 || !isAccount || u.Super || !v.Level.Has(level.Second) {
@@ -59,7 +60,7 @@ func (c SwapLease) CheckLimit(v *meta.View) error {
 		}
 	}
 	if !rate.WithinShare(held+1, limit-len(v.Leases)-1, 1) {
-		return meta.Errorf(meta.CodeConflict, "too many leases: user %s holds %d, which is its share; see SHOW LEASES", u.Name, held)
+		return meta.Errorf(errcode.Conflict, "too many leases: user %s holds %d, which is its share; see SHOW LEASES", u.Name, held)
 	}
 	return nil
 }

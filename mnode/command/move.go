@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -36,24 +37,24 @@ func (c MoveGroup) Check(v *meta.View) error {
 	g, ok := v.Group(c.Group)
 	switch {
 	case !ok || g.State == meta.Dropping:
-		return meta.Errorf(meta.CodeNoVgroup, "Vgroup does not exist: %d", c.Group)
+		return meta.Errorf(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	case g.IsMoving():
-		return meta.Errorf(meta.CodeConflict, "vgroup %d is being moved: wait for the move to finish, or run KILL TRANSACTION %d", g.ID, g.Move.Number)
+		return meta.Errorf(errcode.Conflict, "vgroup %d is being moved: wait for the move to finish, or run KILL TRANSACTION %d", g.ID, g.Move.Number)
 	case !v.MembersStable(g):
-		return meta.Errorf(meta.CodeConflict, "the members of vgroup %d are changing: wait until SHOW TRANSACTIONS no longer lists it", g.ID)
+		return meta.Errorf(errcode.Conflict, "the members of vgroup %d are changing: wait until SHOW TRANSACTIONS no longer lists it", g.ID)
 	case len(c.Hosts) != len(g.DataMembers()):
-		return meta.Errorf(meta.CodeReplica, "vgroup %d has %d replicas: specify a DNODE for each, including those that do not move", g.ID, len(g.DataMembers()))
+		return meta.Errorf(errcode.Replica, "vgroup %d has %d replicas: specify a DNODE for each, including those that do not move", g.ID, len(g.DataMembers()))
 	case c.Round != 0 && c.planOutdated(v, g):
-		return meta.Errorf(meta.CodeConflict, "the plan for vgroup %d is out of date", g.ID)
+		return meta.Errorf(errcode.Conflict, "the plan for vgroup %d is out of date", g.ID)
 	}
 	for i, n := range c.Hosts {
 		switch d, ok := v.Dnode(n); {
 		case !ok || d.Dropped:
-			return meta.Errorf(meta.CodeNoDnode, "Dnode does not exist: %d", n)
+			return meta.Errorf(errcode.NoDnode, "Dnode does not exist: %d", n)
 		case !d.CanHoldReplicas():
-			return meta.Errorf(meta.CodeConflict, "dnode %d is a learner, is being dropped or has never joined: choose another dnode", n)
+			return meta.Errorf(errcode.Conflict, "dnode %d is a learner, is being dropped or has never joined: choose another dnode", n)
 		case slices.Contains(c.Hosts[:i], n):
-			return meta.Errorf(meta.CodeParameter, "Invalid parameters: dnode %d is listed twice, but can hold only one replica of a vgroup", n)
+			return meta.Errorf(errcode.Invalid, "Invalid parameters: dnode %d is listed twice, but can hold only one replica of a vgroup", n)
 		}
 	}
 	return nil

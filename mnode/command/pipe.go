@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -64,15 +65,15 @@ func checkPipe(p meta.Pipe) error {
 	s, invalid := p.Sink, func(name string) bool { return name == "" || len(name) > sql.MaxDatabaseName }
 	switch {
 	case invalid(p.Name) || slices.ContainsFunc(p.Databases, invalid):
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: pipe and database names must be 1 to %d bytes long", sql.MaxDatabaseName)
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: pipe and database names must be 1 to %d bytes long", sql.MaxDatabaseName)
 	case max(len(p.Databases), len(p.Except)) > maxPipeDatabases:
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: a pipe can list at most %d databases: replicate all databases, and exclude some with ALTER DATABASE ... REPLICATE 0", maxPipeDatabases)
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: a pipe can list at most %d databases: replicate all databases, and exclude some with ALTER DATABASE ... REPLICATE 0", maxPipeDatabases)
 	case len(s.URLs) == 0 || len(s.URLs) > meta.MaxSinkHosts:
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: %d sink hosts, want 1 to %d", len(s.URLs), meta.MaxSinkHosts)
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: %d sink hosts, want 1 to %d", len(s.URLs), meta.MaxSinkHosts)
 	case len(strings.Join(s.URLs, ""))+len(s.User)+len(s.Password)+len(s.Encrypted)+len(s.CA) > maxSinkBytes:
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: the hosts, account and certificates of a sink must not exceed %d bytes", maxSinkBytes)
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: the hosts, account and certificates of a sink must not exceed %d bytes", maxSinkBytes)
 	case s.CA != "" && slices.ContainsFunc(s.URLs, func(url string) bool { return strings.HasPrefix(url, "http://") }):
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: 'sink.ssl.ca' is set, but connections to http:// hosts are not encrypted. Also set 'sink.node-urls' with https://, or set 'sink.ssl.ca'=''")
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: 'sink.ssl.ca' is set, but connections to http:// hosts are not encrypted. Also set 'sink.node-urls' with https://, or set 'sink.ssl.ca'=''")
 	}
 	return nil
 }
@@ -83,7 +84,7 @@ func (c PipeChange) setPassword(p *meta.Pipe, cluster meta.Cluster) error {
 	case len(c.Encrypted) > 0:
 		password := cluster.DecryptPassword(c.Encrypted)
 		if password == "" {
-			return meta.Errorf(meta.CodeConflict, "the cluster secret changed while storing the password of pipe %s: retry the statement", p.Name)
+			return meta.Errorf(errcode.Conflict, "the cluster secret changed while storing the password of pipe %s: retry the statement", p.Name)
 		}
 		p.Sink.Password, p.Sink.Encrypted = "", cluster.EncryptPassword(password)
 	case c.Password != "": // an entry from before passwords were encrypted
@@ -146,9 +147,9 @@ func (c CreatePipe) apply(v *meta.View, now time.Time) meta.Result {
 	case taken && c.Lenient:
 		return meta.Result{}
 	case taken:
-		return Reject(meta.CodeParameter, "Pipe already exists: %s. Use ALTER PIPE to change it", c.Name)
+		return Reject(errcode.Invalid, "Pipe already exists: %s. Use ALTER PIPE to change it", c.Name)
 	case len(v.Pipes) >= maxPipes:
-		return Reject(meta.CodeParameter, "too many pipes: a cluster can have at most %d outgoing pipes. One pipe can replicate many databases, and a sink can forward rows through its own pipes", maxPipes)
+		return Reject(errcode.Invalid, "too many pipes: a cluster can have at most %d outgoing pipes. One pipe can replicate many databases, and a sink can forward rows through its own pipes", maxPipes)
 	case err != nil:
 		return RejectWith(err)
 	}
@@ -179,7 +180,7 @@ func (c AlterPipe) apply(v *meta.View, _ time.Time) meta.Result {
 	c.Change.set(&p)
 	sinkChanged := !slices.Equal(p.Sink.URLs, before.URLs) || p.Sink.User != before.User || p.Sink.CA != before.CA
 	if sinkChanged && c.Change.Password == "" && len(c.Change.Encrypted) == 0 {
-		return Reject(meta.CodeParameter, "Invalid parameters: pipe %s needs its password again when the hosts, user or CA of its sink change. "+
+		return Reject(errcode.Invalid, "Invalid parameters: pipe %s needs its password again when the hosts, user or CA of its sink change. "+
 			"Add 'sink.password', or run tnode replica start with --sink-user", c.Name)
 	}
 	return changePipe(v, c.Name, func(stored *meta.Pipe) { *stored = p })
@@ -208,7 +209,7 @@ func (c SwitchPipe) apply(v *meta.View, _ time.Time) meta.Result {
 	}
 	for _, name := range c.Databases {
 		if _, exists := v.Database(name); !p.Selects(name) || !exists && !slices.Contains(p.Databases, name) {
-			return Reject(meta.CodeNoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists its databases", p.Name, name)
+			return Reject(errcode.NoDatabase, "Database not exist: pipe %s has no database %s. SHOW REPLICATION STREAMS lists its databases", p.Name, name)
 		}
 	}
 	return changePipe(v, c.Name, func(p *meta.Pipe) {
@@ -259,11 +260,11 @@ func (c SkipEntries) apply(v *meta.View, now time.Time) meta.Result {
 	case err != nil:
 		return RejectWith(err)
 	case p.Number != s.Number || s.First == 0 || s.First > s.Last:
-		return Reject(meta.CodeParameter, "Invalid parameters: pipe %s has no such task: see SHOW REPLICATION TASKS", s.Pipe)
+		return Reject(errcode.Invalid, "Invalid parameters: pipe %s has no such task: see SHOW REPLICATION TASKS", s.Pipe)
 	case slices.ContainsFunc(v.Skips, has):
 		return meta.Result{}
 	case len(v.Skips) >= maxSkips:
-		return Reject(meta.CodeParameter, "too many skips: the limit is %d, and skips never expire. Fix the cause at the sink instead", maxSkips)
+		return Reject(errcode.Invalid, "too many skips: the limit is %d, and skips never expire. Fix the cause at the sink instead", maxSkips)
 	}
 	s.At, s.Reason = now, strings.ToValidUTF8(s.Reason[:min(len(s.Reason), maxSkipReason)], "")
 	v.Skips = append(v.Skips, s)

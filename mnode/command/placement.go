@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -30,7 +31,7 @@ type SetPlacement struct{ Placement meta.Placement }
 
 func (c SetPlacement) apply(v *meta.View, _ time.Time) meta.Result {
 	if s := v.Switchover; s.Moving {
-		return Reject(meta.CodeConflict, "a switchover to site %s is in progress: wait for it, or run KILL TRANSACTION %d", s.To, s.Number)
+		return Reject(errcode.Conflict, "a switchover to site %s is in progress: wait for it, or run KILL TRANSACTION %d", s.To, s.Number)
 	}
 	after := v.Clone()
 	after.Placement = c.Placement
@@ -60,7 +61,7 @@ type SetRole struct {
 
 func (c SetRole) apply(v *meta.View, now time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
 	p := v.Placement
 	p.Rules = slices.DeleteFunc(slices.Clone(p.Rules), func(r meta.Rule) bool { return r.Dnode == c.Dnode })
@@ -88,20 +89,20 @@ func markLearners(v *meta.View) {
 // before a learner joins.
 func checkRules(v *meta.View) error {
 	if n := len(v.Placement.Rules); n > maxRules {
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: %d placement rules, at most %d", n, maxRules)
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: %d placement rules, at most %d", n, maxRules)
 	}
 	for i, r := range v.Placement.Rules {
 		labels := meta.Labels{Site: r.Site, Rack: r.Rack}
 		parsed, err := meta.ParseLabels(labels.String())
 		switch {
 		case r.Role != meta.Voter && r.Role != meta.Follower && r.Role != meta.Learner:
-			return meta.Errorf(meta.CodeParameter, "Invalid parameters: rule %d has the role %.40q, want voter, follower or learner", i+1, r.Role)
+			return meta.Errorf(errcode.Invalid, "Invalid parameters: rule %d has the role %.40q, want voter, follower or learner", i+1, r.Role)
 		case r == meta.Rule{Role: r.Role}:
-			return meta.Errorf(meta.CodeParameter, "Invalid parameters: rule %d needs a dnode, dc or rack", i+1)
+			return meta.Errorf(errcode.Invalid, "Invalid parameters: rule %d needs a dnode, dc or rack", i+1)
 		case err != nil || parsed != labels:
-			return meta.Errorf(meta.CodeParameter, "Invalid parameters: dc and rack of rule %d must have up to 32 lower-case letters, digits, dots and dashes", i+1)
+			return meta.Errorf(errcode.Invalid, "Invalid parameters: dc and rack of rule %d must have up to 32 lower-case letters, digits, dots and dashes", i+1)
 		case r.Dnode >= v.NextDnode:
-			return meta.Errorf(meta.CodeNoDnode, "Dnode does not exist: %d, in rule %d", r.Dnode, i+1)
+			return meta.Errorf(errcode.NoDnode, "Dnode does not exist: %d, in rule %d", r.Dnode, i+1)
 		}
 	}
 	return nil
@@ -125,11 +126,11 @@ func checkVoterHosts(before, after *meta.View) error {
 			name, need = "the metadata", min(len(g.DataMembers()), 2)
 		}
 		if len(hosts) < need {
-			return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %s needs %d that are not learners, and %d would remain", name, need, len(hosts))
+			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %s needs %d that are not learners, and %d would remain", name, need, len(hosts))
 		}
 		for _, site := range sites {
 			if len(sites) == 2 && !before.UnevenAcrossSites(g) && inSite[site] < need/2 {
-				return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %s needs %d in site %s, not counting learners, and %d would remain", name, need/2, site, inSite[site])
+				return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %s needs %d in site %s, not counting learners, and %d would remain", name, need/2, site, inSite[site])
 			}
 		}
 	}
@@ -141,19 +142,19 @@ func checkVoterHosts(before, after *meta.View) error {
 func checkLeaderHosts(v *meta.View) error {
 	p, voters := v.Placement, 0
 	if p.Primary != "" && !slices.Contains(v.Sites(), p.Primary) {
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: site %.40q has no host that can vote: see SHOW PLACEMENT", p.Primary)
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: site %.40q has no host that can vote: see SHOW PLACEMENT", p.Primary)
 	}
 	for _, d := range v.Dnodes {
 		if !d.CanHoldReplicas() || p.Role(d) != meta.Voter {
 			continue
 		}
 		if p.Outside(d) {
-			return meta.Errorf(meta.CodeConflict, "a rule makes dnode %d a voter outside the primary site %s: remove it with ALTER DNODE %[1]d ROLE DEFAULT or tnode placement apply", d.ID, p.Primary)
+			return meta.Errorf(errcode.Conflict, "a rule makes dnode %d a voter outside the primary site %s: remove it with ALTER DNODE %[1]d ROLE DEFAULT or tnode placement apply", d.ID, p.Primary)
 		}
 		voters++
 	}
 	if voters == 0 {
-		return meta.Errorf(meta.CodeConflict, "no host would have the role voter: remove a follower or learner rule; see tnode placement show")
+		return meta.Errorf(errcode.Conflict, "no host would have the role voter: remove a follower or learner rule; see tnode placement show")
 	}
 	return nil
 }
@@ -176,7 +177,7 @@ func checkSitesRemain(before, after *meta.View) error {
 			}
 		}
 		if remedy != "" {
-			return meta.Errorf(meta.CodeConflict, "site %s is still needed, and would lose its last voting host: first add another host there, or %s", site, remedy)
+			return meta.Errorf(errcode.Conflict, "site %s is still needed, and would lose its last voting host: first add another host there, or %s", site, remedy)
 		}
 	}
 	return nil
@@ -195,9 +196,9 @@ func (c BeginSwitchover) apply(v *meta.View, now time.Time) meta.Result {
 	case s.Moving && s.To == c.To:
 		return meta.Result{Number: s.Number}
 	case c.To == "":
-		return Reject(meta.CodeParameter, "Invalid parameters: a switchover needs the name of a site")
+		return Reject(errcode.Invalid, "Invalid parameters: a switchover needs the name of a site")
 	case from == "":
-		return Reject(meta.CodeConflict, "the cluster has no primary site to switch from: set one with ALTER CLUSTER PRIMARY SITE")
+		return Reject(errcode.Conflict, "the cluster has no primary site to switch from: set one with ALTER CLUSTER PRIMARY SITE")
 	}
 	if result := (SetPrimarySite{c.To}).apply(v, now); result.Err != nil {
 		return result
@@ -239,7 +240,7 @@ type SetDegrade struct {
 
 func (c SetDegrade) apply(v *meta.View, _ time.Time) meta.Result {
 	if db, ok := v.Database(c.Database); ok && c.After != 0 && db.Options.Replica < 2 {
-		return Reject(meta.CodeReplica, "Invalid replica: %s has one replica, so it could never store a second copy: run ALTER DATABASE %[1]s REPLICA 2 first", c.Database)
+		return Reject(errcode.Replica, "Invalid replica: %s has one replica, so it could never store a second copy: run ALTER DATABASE %[1]s REPLICA 2 first", c.Database)
 	}
 	return changeDatabase(v, c.Database, func(db *meta.Database) { db.DegradeAfter = c.After })
 }

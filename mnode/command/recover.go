@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -50,7 +51,7 @@ const groupIDGap = 10000
 // apply validates all chosen replicas first, so a rejected command changes nothing.
 func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
 	if d, ok := v.Dnode(c.MetadataHost); !ok || d.Dropped {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.MetadataHost)
+		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.MetadataHost)
 	}
 	for _, r := range c.Replicas {
 		if err := checkRenumber(v, cmp.Or(r.Dnode, c.MetadataHost), r); err != nil {

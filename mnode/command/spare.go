@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -28,7 +29,7 @@ type UpdateSpare struct {
 func (c UpdateSpare) apply(v *meta.View, _ time.Time) meta.Result {
 	s := &v.Spare
 	if s.EndPoint == "" || s.EndPoint != c.EndPoint {
-		return Reject(meta.CodeConflict, "%s is not the spare arbitrator", c.EndPoint)
+		return Reject(errcode.Conflict, "%s is not the spare arbitrator", c.EndPoint)
 	}
 	if s.UUID != c.UUID {
 		s.UUID, s.Unretired = c.UUID, []peer.WitnessReplica{TrialWitness}

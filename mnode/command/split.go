@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -30,22 +31,22 @@ func (c SplitDatabase) Check(v *meta.View) (needed bool, err *meta.Error) {
 	current := len(db.Groups)
 	switch {
 	case !ok:
-		return false, meta.Errorf(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
+		return false, meta.Errorf(errcode.NoDatabase, "Database not exist: %s", c.Name)
 	case db.Split.BeforeSwitch() && c.Vgroups != len(db.Split.Groups):
-		return false, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s is being split into %d vgroups; see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION", c.Name, len(db.Split.Groups))
+		return false, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: %s is being split into %d vgroups; see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION", c.Name, len(db.Split.Groups))
 	case db.Split.BeforeSwitch(), c.Vgroups == current:
 		return false, nil
 	case c.Vgroups < current || c.Vgroups%current != 0 || c.Vgroups > meta.MaxVgroups:
-		return false, meta.Errorf(meta.CodeOptions, "Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d", c.Vgroups, current, c.Name, meta.MaxVgroups)
+		return false, meta.Errorf(errcode.Options, "Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d", c.Vgroups, current, c.Name, meta.MaxVgroups)
 	case db.Split.Phase == meta.Switched:
-		return false, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s has just been split; retry when SHOW TRANSACTIONS is empty", c.Name)
+		return false, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: %s has just been split; retry when SHOW TRANSACTIONS is empty", c.Name)
 	case !db.Ready:
-		return false, meta.Errorf(meta.CodeCreating, "Database in creating status: %s", c.Name)
+		return false, meta.Errorf(errcode.Creating, "Database in creating status: %s", c.Name)
 	case len(v.Groups)+c.Vgroups > maxGroups:
-		return false, meta.Errorf(meta.CodeOptions, "Invalid database options: too many vgroups")
+		return false, meta.Errorf(errcode.Options, "Invalid database options: too many vgroups")
 	}
 	if i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.BeforeSwitch() }); i >= 0 { // two splits would count on the same disk space
-		return false, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s is being split, and only one database can be split at a time; see SHOW TRANSACTIONS", v.Databases[i].Name)
+		return false, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: %s is being split, and only one database can be split at a time; see SHOW TRANSACTIONS", v.Databases[i].Name)
 	}
 	return true, nil
 }
@@ -79,7 +80,7 @@ type StepSplit struct {
 func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 	db := mutableDatabase(v, c.Name)
 	if db == nil || db.Split.Phase == meta.NoSplit || db.Split.Round != c.Round {
-		return Reject(meta.CodeConflict, "database %s is not in round %d of a split", c.Name, c.Round)
+		return Reject(errcode.Conflict, "database %s is not in round %d of a split", c.Name, c.Round)
 	}
 	switch from := db.Split.Phase; {
 	case c.To == meta.NoSplit:
@@ -102,7 +103,7 @@ func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 			}
 		}
 	default:
-		return Reject(meta.CodeConflict, "the split of %s cannot go from phase %d to %d now", c.Name, from, c.To)
+		return Reject(errcode.Conflict, "the split of %s cannot go from phase %d to %d now", c.Name, from, c.To)
 	}
 	nextSplitRound(v, db, c.To, now)
 	return meta.Result{}

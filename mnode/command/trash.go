@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -77,7 +78,7 @@ func (c UndropDatabase) apply(v *meta.View, now time.Time) meta.Result {
 		return RejectWith(err)
 	}
 	if _, taken := v.Database(c.As); taken {
-		return Reject(meta.CodeDatabaseExists, "Database already exists: %s; restore the dropped database under another name: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
+		return Reject(errcode.DatabaseExists, "Database already exists: %s; restore the dropped database under another name: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
 	}
 	t := v.Trash[i]
 	v.Trash = slices.Delete(v.Trash, i, i+1)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -40,17 +41,17 @@ type CreateUser struct {
 
 func (c CreateUser) apply(v *meta.View, now time.Time) meta.Result {
 	if c.Name == "" || len(c.Name) > maxUser || strings.ContainsAny(c.Name, ":\x00") {
-		return Reject(meta.CodeInvalidUser, "Invalid user: %q, want 1 to %d bytes without a colon", c.Name, maxUser)
+		return Reject(errcode.InvalidUser, "Invalid user: %q, want 1 to %d bytes without a colon", c.Name, maxUser)
 	}
 	if err := meta.CheckHash(c.Hash); err != nil {
-		return Reject(meta.CodeInvalidPass, "%v", err)
+		return Reject(errcode.InvalidPass, "%v", err)
 	}
 	i, taken := slices.BinarySearchFunc(v.Users, c.Name, func(u meta.User, n string) int { return cmp.Compare(u.Name, n) })
 	if taken {
-		return Reject(meta.CodeUserExists, "User already exists: %s", c.Name)
+		return Reject(errcode.UserExists, "User already exists: %s", c.Name)
 	}
 	if len(v.Users) >= maxUsers {
-		return Reject(meta.CodeInvalidUser, "too many users: there are %d", len(v.Users))
+		return Reject(errcode.InvalidUser, "too many users: there are %d", len(v.Users))
 	}
 	u := meta.User{Name: c.Name, Hash: c.Hash, Created: now, Default: c.Default, Enabled: true, Sysinfo: true}
 	c.Account.set(&u)
@@ -71,14 +72,14 @@ type AlterUser struct {
 func (c AlterUser) apply(v *meta.View, _ time.Time) meta.Result {
 	u := mutableUser(v, c.Name)
 	if u == nil {
-		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.Name)
+		return Reject(errcode.InvalidUser, "Invalid user: %s", c.Name)
 	}
 	if u.Super && c.Account != (Account{}) {
-		return Reject(meta.CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.Name)
+		return Reject(errcode.InvalidUser, "Invalid user: %s is a super user and always has all privileges", c.Name)
 	}
 	if c.Hash != "" {
 		if err := meta.CheckHash(c.Hash); err != nil {
-			return Reject(meta.CodeInvalidPass, "%v", err)
+			return Reject(errcode.InvalidPass, "%v", err)
 		}
 		u.Hash, u.Default = c.Hash, c.Default
 	}
@@ -96,9 +97,9 @@ func (c DropUser) apply(v *meta.View, now time.Time) meta.Result {
 	i := slices.IndexFunc(v.Users, func(u meta.User) bool { return u.Name == c.Name })
 	switch {
 	case i < 0:
-		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.Name)
+		return Reject(errcode.InvalidUser, "Invalid user: %s", c.Name)
 	case v.Users[i].Super:
-		return Reject(meta.CodeInvalidUser, "Invalid user: %s cannot be dropped", c.Name)
+		return Reject(errcode.InvalidUser, "Invalid user: %s cannot be dropped", c.Name)
 	}
 	addGrantTombstone(v, v.Users[i], meta.Grant{}, now)
 	v.Users = slices.Delete(v.Users, i, i+1)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -146,5 +147,5 @@ type TrashedDatabase struct {
 
 // NotInTrash returns the error for an UNDROP or PURGE of a database that is not in the trash.
 func NotInTrash(name string) *Error {
-	return Errorf(CodeNoDatabase, "Database not exist: no matching dropped database %s is in the trash: see SHOW DROPPED DATABASES", name)
+	return Errorf(errcode.NoDatabase, "Database not exist: no matching dropped database %s is in the trash: see SHOW DROPPED DATABASES", name)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -93,7 +94,7 @@ type Labels struct {
 func ParseLabels(text string) (Labels, error) {
 	site, rack, err := conf.ParseLabels(text)
 	if err != nil {
-		return Labels{}, Errorf(CodeParameter, "Invalid parameters: %v", err)
+		return Labels{}, Errorf(errcode.Invalid, "Invalid parameters: %v", err)
 	}
 	return Labels{Site: site, Rack: rack}, nil
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -78,19 +79,19 @@ func (o Options) Other(name string) (string, bool) {
 func (o Options) Check() error {
 	switch {
 	case o.Replica < 1 || o.Replica > MaxReplica:
-		return Errorf(CodeReplica, "Invalid replica: REPLICA %d, want 1 to %d", o.Replica, MaxReplica)
+		return Errorf(errcode.Replica, "Invalid replica: REPLICA %d, want 1 to %d", o.Replica, MaxReplica)
 	case o.Vgroups < 1 || o.Vgroups > MaxVgroups:
-		return Errorf(CodeOptions, "Invalid database options: VGROUPS %d, want 1 to %d", o.Vgroups, MaxVgroups)
+		return Errorf(errcode.Options, "Invalid database options: VGROUPS %d, want 1 to %d", o.Vgroups, MaxVgroups)
 	case o.KeepMinutes < minKeepMinutes || o.KeepMinutes > maxKeepMinutes:
-		return Errorf(CodeOptions, "Invalid database options: KEEP %s, want 1 minute to 365000 days", FormatMinutes(o.KeepMinutes))
+		return Errorf(errcode.Options, "Invalid database options: KEEP %s, want 1 minute to 365000 days", FormatMinutes(o.KeepMinutes))
 	case o.Precision != "ms" && o.Precision != "us" && o.Precision != "ns":
-		return Errorf(CodeOptions, "Invalid database options: PRECISION %q, want 'ms', 'us' or 'ns'", o.Precision)
+		return Errorf(errcode.Options, "Invalid database options: PRECISION %q, want 'ms', 'us' or 'ns'", o.Precision)
 	case len(o.Others) > maxOthers:
-		return Errorf(CodeOptions, "Invalid database options: %d options, at most %d", len(o.Others), maxOthers)
+		return Errorf(errcode.Options, "Invalid database options: %d options, at most %d", len(o.Others), maxOthers)
 	}
 	for _, x := range o.Others {
 		if len(x.Name) > maxOptionBytes || len(x.Value) > maxOptionBytes {
-			return Errorf(CodeOptions, "Invalid database options: an option is longer than %d bytes", maxOptionBytes)
+			return Errorf(errcode.Options, "Invalid database options: an option is longer than %d bytes", maxOptionBytes)
 		}
 	}
 	return nil
@@ -109,10 +110,10 @@ var reserved = []string{"information_schema", "performance_schema"}
 // forbidden character.
 func CheckDatabaseName(name string) error {
 	if slices.ContainsFunc(reserved, func(r string) bool { return strings.EqualFold(r, name) }) {
-		return Errorf(CodeOptions, "Invalid database options: name %s is reserved", name)
+		return Errorf(errcode.Options, "Invalid database options: name %s is reserved", name)
 	}
 	if name == "" || len(name) > maxDatabaseNameBytes || strings.ContainsAny(name, "./`\x00") {
-		return Errorf(CodeOptions, "Invalid database options: name %q, want 1 to %d bytes without dots, slashes or backquotes", name, maxDatabaseNameBytes)
+		return Errorf(errcode.Options, "Invalid database options: name %q, want 1 to %d bytes without dots, slashes or backquotes", name, maxDatabaseNameBytes)
 	}
 	return nil
 }

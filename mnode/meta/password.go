@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/crypto/argon2"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // This file hashes the passwords of accounts with argon2id. Commands and Views hold only the hash,
@@ -36,7 +38,7 @@ const (
 // HashPassword returns the salted hash of a password in PHC form.
 func HashPassword(password string) (string, error) {
 	if len(password) < minPassword || len(password) > maxPassword {
-		return "", Errorf(CodeInvalidPass, "Invalid password: want %d to %d bytes", minPassword, maxPassword)
+		return "", Errorf(errcode.InvalidPass, "Invalid password: want %d to %d bytes", minPassword, maxPassword)
 	}
 	salt := make([]byte, saltBytes)
 	rand.Read(salt) // never fails (crypto/rand, Go 1.24)

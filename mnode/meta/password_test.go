@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 func TestPasswords(t *testing.T) {
@@ -16,7 +18,7 @@ func TestPasswords(t *testing.T) {
 		t.Errorf("right password: got %v", err)
 	}
 	for _, c := range [][2]string{{"root", "taosdatb"}, {"root", ""}, {"boot", "taosdata"}, {"shut", "taosdata"}, {"", ""}, {"root", strings.Repeat("x", 1000)}} {
-		if _, err := v.VerifyPassword(c[0], c[1]); !errors.Is(err, &Error{Code: CodeAuthFailure}) {
+		if _, err := v.VerifyPassword(c[0], c[1]); !errors.Is(err, &Error{Code: errcode.AuthFailure}) {
 			t.Errorf("%q with %q: got %v, want an authentication failure", c[0], c[1], err)
 		}
 	}

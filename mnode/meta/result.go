@@ -1,10 +1,6 @@
 package meta
 
-import (
-	"fmt"
-
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
-)
+import "fmt"
 
 // This file defines the outcome of a metadata command and the errors that clients see. Recent
 // outcomes are stored in the View, so that any host can answer a retried request.
@@ -37,31 +33,6 @@ type CachedResult struct {
 	Account string `json:",omitempty" level:"2"` // whose share of the list it occupies
 }
 
-// Error codes of the SQL dialect, as returned to clients.
-const (
-	CodeParameter      = errcode.Invalid // invalid name, end point or other parameter
-	CodeDnodeExists    = errcode.DnodeExists
-	CodeNoDnode        = errcode.NoDnode
-	CodeNoVgroup       = errcode.NoVgroup
-	CodeMnodeMaster    = errcode.MnodeMaster
-	CodeOutOfDnodes    = errcode.OutOfDnodes
-	CodeUserExists     = errcode.UserExists
-	CodeInvalidUser    = errcode.InvalidUser
-	CodeInvalidPass    = errcode.InvalidPass
-	CodeAuthFailure    = errcode.AuthFailure
-	CodeDatabaseExists = errcode.DatabaseExists
-	CodeOptions        = errcode.Options
-	CodeNoDatabase     = errcode.NoDatabase
-	CodeCreating       = errcode.Creating
-	CodeOutOfMemory    = errcode.CatalogFull // a host has reached catalogMemory
-	CodeReplica        = errcode.Replica
-	CodeOutOfVnodes    = errcode.OutOfVnodes // a host has reached supportVnodes
-	CodeNoTransaction  = errcode.NoTransaction
-	CodeKilled         = errcode.Killed // the statement was cancelled or parked
-	CodeConflict       = errcode.Conflict
-	CodeRefused        = errcode.NotAdmitted // the host is not admitted to the cluster
-)
-
 // An Error is a rejection with a code that clients understand. As the result of a command, it is
 // the same on every host and means that nothing was changed.
 type Error struct {
@@ -78,7 +49,7 @@ func (e *Error) Is(target error) bool {
 	return ok && t.Code == e.Code
 }
 
-// Errorf returns an Error with one of the Code constants and a formatted message.
+// Errorf returns an Error with a code of package errcode and a formatted message.
 func Errorf(code uint16, format string, args ...any) *Error {
 	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -95,9 +96,9 @@ func (v *View) Pipe(name string) (Pipe, error) {
 	case found:
 		return v.Pipes[i], nil
 	case len(v.Pipes) == 0:
-		return Pipe{}, Errorf(CodeParameter, "Pipe does not exist: %s. %s", name, NoPipes)
+		return Pipe{}, Errorf(errcode.Invalid, "Pipe does not exist: %s. %s", name, NoPipes)
 	}
-	return Pipe{}, Errorf(CodeParameter, "Pipe does not exist: %s. SHOW PIPES lists the outgoing pipes of this cluster", name)
+	return Pipe{}, Errorf(errcode.Invalid, "Pipe does not exist: %s. SHOW PIPES lists the outgoing pipes of this cluster", name)
 }
 
 // PipeIndex returns the index of the named pipe in v.Pipes, or its insertion point and false.

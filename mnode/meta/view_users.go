@@ -4,6 +4,7 @@ import (
 	"crypto/subtle"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"golang.org/x/crypto/argon2"
@@ -16,7 +17,7 @@ import (
 // VerifyPassword checks a password and returns the account. It takes about 20 ms of CPU even if the user
 // does not exist, so that timing does not reveal valid names.
 func (v *View) VerifyPassword(user, password string) (User, error) {
-	denied := Errorf(CodeAuthFailure, "Authentication failure")
+	denied := Errorf(errcode.AuthFailure, "Authentication failure")
 	u, known := v.User(user)
 	h, err := parseHash(u.Hash)
 	if err != nil {

@@ -100,7 +100,7 @@ func (p *planner) planDelete(d meta.Definition, db meta.Database) {
 	if end.Refusal != nil && !invalid {
 		end.Park = d.ID != 0
 		if !end.Park { // parking adds this code and warning itself
-			end.Refusal = meta.Errorf(meta.CodeKilled, "%s; some vgroups may have deleted their rows", end.Refusal.Text)
+			end.Refusal = meta.Errorf(errcode.Killed, "%s; some vgroups may have deleted their rows", end.Refusal.Text)
 		}
 	}
 	p.addAction(Propose{end})

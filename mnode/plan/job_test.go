@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -42,7 +43,7 @@ func TestIncompleteDeleteWithoutAJobCountsAsKilled(t *testing.T) {
 	p := &planner{now: w.now, view: w.v, facts: &w.facts}
 	p.planDelete(d, db)
 	w.commit(p.actions[0].(Propose).Command)
-	if _, refusal := w.v.DefinitionState(d.Number); refusal == nil || refusal.Code != meta.CodeKilled {
+	if _, refusal := w.v.DefinitionState(d.Number); refusal == nil || refusal.Code != errcode.Killed {
 		t.Errorf("got %v", refusal)
 	}
 }

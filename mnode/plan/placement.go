@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -57,7 +58,7 @@ func (f *Facts) checkVnodeShare(v *meta.View, account string, n id.Host, total i
 	if rate.WithinShare(held, limit-total, vnodeShareRatio) {
 		return nil
 	}
-	return meta.Errorf(meta.CodeOutOfVnodes, "Vnodes exhausted: user %s would have %d vgroups on dnode %d, which exceeds its share of supportVnodes (%d): "+
+	return meta.Errorf(errcode.OutOfVnodes, "Vnodes exhausted: user %s would have %d vgroups on dnode %d, which exceeds its share of supportVnodes (%d): "+
 		"use fewer VGROUPS, create the database as root, or raise supportVnodes", account, held, n, limit)
 }
 
@@ -77,7 +78,7 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 		}
 	}
 	if why != "" {
-		return nil, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s cannot be split now: %s", c.Name, why)
+		return nil, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: %s cannot be split now: %s", c.Name, why)
 	}
 	p, splitFactor := f.placer(v, hosts), uint64(c.Vgroups/len(db.Groups))
 	var shares []balance.Size
@@ -101,7 +102,7 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 		added, getsVgroup := addedBytes[n]
 		need := added*3/2 + splitReserve(f.Hosts[n].Report.DiskPressure, p.replicaCounts[n]) // headroom for uneven tables and compaction
 		if free := f.Hosts[n].Report.FreeBytes; getsVgroup && free > 0 && free < need {
-			return nil, meta.Errorf(meta.CodeConflict, "not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
+			return nil, meta.Errorf(errcode.Conflict, "not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
 				c.Name, n, need>>20, free>>20)
 		}
 	}
@@ -130,7 +131,7 @@ func (f *Facts) checkSplitCatalog(db meta.Database, places [][]id.Host) error {
 	}
 	for _, n := range slices.Sorted(maps.Keys(added)) {
 		if q := f.quota(n); q.MaxCatalogBytes > 0 && q.CatalogTotal()+added[n] > q.MaxCatalogBytes {
-			return meta.Errorf(meta.CodeOutOfMemory, "not enough memory to split %s: until the split ends dnode %d needs %d MiB for tables, and its catalogMemory is %d MiB: "+
+			return meta.Errorf(errcode.CatalogFull, "not enough memory to split %s: until the split ends dnode %d needs %d MiB for tables, and its catalogMemory is %d MiB: "+
 				"raise catalogMemory, or add a host; see docs/reference/limitations.md#limits-on-tables-and-vgroups", db.Name, n, (q.CatalogTotal()+added[n])>>20+1, q.MaxCatalogBytes>>20)
 		}
 	}
@@ -148,16 +149,16 @@ func CheckMoveFeasible(c command.MoveGroup, now time.Time, v *meta.View, f *Fact
 	for _, n := range c.Hosts {
 		switch d, _ := v.Dnode(n); {
 		case f.silenceOf(now, d) > maxMissedReports*f.Interval || f.Hosts[n].Reason != "":
-			return meta.Errorf(meta.CodeConflict, "dnode %d is not ready: see SHOW DNODES", n)
+			return meta.Errorf(errcode.Conflict, "dnode %d is not ready: see SHOW DNODES", n)
 		case slices.Contains(current.Hosts, n):
 		case v.Drained(n):
-			return meta.Errorf(meta.CodeConflict, "dnode %d is drained: choose another dnode, or run tnode undrain %d", n, n)
+			return meta.Errorf(errcode.Conflict, "dnode %d is drained: choose another dnode, or run tnode undrain %d", n, n)
 		case f.disk(n).Full(current.Bytes):
-			return meta.Errorf(meta.CodeConflict, "with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: choose another dnode", current.Bytes/1e6, g.ID, n, balance.FullPercent)
+			return meta.Errorf(errcode.Conflict, "with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: choose another dnode", current.Bytes/1e6, g.ID, n, balance.FullPercent)
 		}
 	}
 	if l := f.layout(v); l.Crowding(c.Hosts) > l.Crowding(current.Hosts) {
-		return meta.Errorf(meta.CodeConflict, "replicas of vgroup %d would share a rack or site and could be lost together: choose other dnodes, or correct their LABELS", g.ID)
+		return meta.Errorf(errcode.Conflict, "replicas of vgroup %d would share a rack or site and could be lost together: choose other dnodes, or correct their LABELS", g.ID)
 	}
 	return nil
 }
@@ -184,7 +185,7 @@ func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
 	belowLimit := slices.DeleteFunc(slices.Clone(p.hosts), full)
 	if len(belowLimit) < min(replicas, len(p.hosts)) {
 		n := p.hosts[slices.IndexFunc(p.hosts, full)]
-		return nil, meta.Errorf(meta.CodeOutOfVnodes, "Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
+		return nil, meta.Errorf(errcode.OutOfVnodes, "Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
 			"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see docs/reference/limitations.md#limits-on-tables-and-vgroups", n, p.facts.quota(n).MaxVnodes)
 	}
 	chosen := p.layout.Place(g, replicas, candidates(belowLimit))

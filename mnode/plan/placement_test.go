@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -80,8 +81,8 @@ func TestTrashCountsTowardsSupportVnodes(t *testing.T) {
 	f := Facts{Hosts: map[id.Host]ReceivedReport{1: {Report: Report{Quota: Quota{MaxVnodes: w.v.Vnodes(1)}}}}}
 	next := command.CreateDatabase{Name: "next", Options: meta.DefaultOptions()}
 	w.commit(command.DropDatabase{Name: "d", Grace: meta.Grace{Dropped: 1, Until: 2}})
-	if _, err := PlaceDatabase(next, w.v, &f, []id.Host{1}); !errors.Is(err, &meta.Error{Code: meta.CodeOutOfVnodes}) {
-		t.Errorf("after DROP: got %v, want CodeOutOfVnodes", err)
+	if _, err := PlaceDatabase(next, w.v, &f, []id.Host{1}); !errors.Is(err, &meta.Error{Code: errcode.OutOfVnodes}) {
+		t.Errorf("after DROP: got %v, want errcode.OutOfVnodes", err)
 	}
 	w.commit(command.PurgeDatabase{Name: "d", Dropped: 1})
 	if _, err := PlaceDatabase(next, w.v, &f, []id.Host{1}); err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -44,7 +45,7 @@ func CheckSwitchover(c command.BeginSwitchover, now time.Time, v *meta.View, f *
 		}
 	}
 	if why != "" {
-		return meta.Errorf(meta.CodeConflict, "cannot switch over to site %s: %s; see tnode status", c.To, why)
+		return meta.Errorf(errcode.Conflict, "cannot switch over to site %s: %s; see tnode status", c.To, why)
 	}
 	return nil
 }

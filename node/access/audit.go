@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
@@ -228,18 +228,18 @@ func (c *Controller) AuditStatement(s Session, q sql.Statement, err error) {
 // mayHaveChanged reports whether a failed statement may still have had an effect.
 func mayHaveChanged(q sql.Statement, err error) bool {
 	code := outcome.Coded(err).Code
-	if drop, ok := q.(*sql.DropTable); ok && len(drop.Tables) > 1 && code != CodeDenied {
+	if drop, ok := q.(*sql.DropTable); ok && len(drop.Tables) > 1 && code != errcode.Denied {
 		return true // some may have been dropped
 	}
 	switch q.(type) {
 	case *sql.Undelete:
-		return code != CodeDenied // it is not atomic
+		return code != errcode.Denied // it is not atomic
 	case *sql.Delete, *sql.ResumeTransaction:
-		if code == meta.CodeKilled {
+		if code == errcode.Killed {
 			return true // some vgroups may have deleted their rows
 		}
 	}
-	return outcome.MayHaveTakenEffect(err) || code == meta.CodeConflict && continuesLater(q)
+	return outcome.MayHaveTakenEffect(err) || code == errcode.Conflict && continuesLater(q)
 }
 
 // continuesLater reports whether the mnode may accept a statement, and finish it once all vgroups are available.

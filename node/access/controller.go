@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -81,13 +82,13 @@ func (c *Controller) AdmitChange(ctx context.Context, s Session, q sql.Statement
 }
 
 // Enter waits until g admits a request of the session's account. The caller must call leave when it
-// is done. A timeout becomes an error with memory.CodeBusy, which means that nothing was run and
+// is done. A timeout becomes an error with errcode.Busy, which means that nothing was run and
 // that the client may retry. description names the gate's work in that error, as in "queries". The
 // text starts with "Sync write stall" even for a query, because that is TDengine's text for the
 // code.
 func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, description string) (leave func(), err error) {
 	if leave, err = g.Enter(ctx, s.Account(), cost); errors.Is(err, outcome.ErrWaitTimeout) {
-		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + description + " in progress: try again"}
+		err = &sql.Error{Code: errcode.Busy, Text: "Sync write stall: the host or the account has too many " + description + " in progress: try again"}
 	}
 	return leave, err
 }
@@ -105,7 +106,7 @@ func (c *Controller) awaitAudit(ctx context.Context, s Session, bytes int) (rele
 		return release, nil
 	case <-ctx.Done():
 		release()
-		return nil, &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the account makes changes faster than the audit log allows: try again later"}
+		return nil, &sql.Error{Code: errcode.Busy, Text: "Sync write stall: the account makes changes faster than the audit log allows: try again later"}
 	}
 }
 

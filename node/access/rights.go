@@ -15,9 +15,6 @@ import (
 // child tables. Only the vgroups record which super table a table belongs to, so a check may have
 // to query a vgroup's leader. In identifiers, "stable" means super table.
 
-// CodeDenied is the error code for a missing permission.
-const CodeDenied = errcode.Denied
-
 // Before a host denies a request, it refreshes its metadata in case the right was just granted
 // through another host. These constants bound the duration and the rate of such refreshes.
 const (
@@ -119,7 +116,7 @@ func (e *denial) Unwrap() error {
 	if e.request != "" {
 		text += ": " + e.request
 	}
-	return &sql.Error{Code: CodeDenied, Text: text}
+	return &sql.Error{Code: errcode.Denied, Text: text}
 }
 
 // ReadOnlyError refuses a write to a read-only database. It has the code of a missing right.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -49,7 +50,7 @@ func TestAllowRefreshesBeforeDenying(t *testing.T) {
 	c.view, c.newest, c.refreshes = withGrants(), nil, 0
 	e = newController(c, slog.New(slog.DiscardHandler))
 	for range 100 {
-		if err := e.Allow(t.Context(), joe, what, read); code(err) != CodeDenied {
+		if err := e.Allow(t.Context(), joe, what, read); code(err) != errcode.Denied {
 			t.Fatalf("got %v, want a refusal", err)
 		}
 	}
@@ -67,11 +68,11 @@ func TestAllow(t *testing.T) {
 		want                 sql.Code
 	}{
 		{"the database of the session", "joe", "plant", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, 0},
-		{"another database", "joe", "ship", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, CodeDenied},
-		{"no database", "joe", "", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, sql.CodeNoDatabase},
-		{"zero permission", "joe", "plant", sql.Permission{}, CodeDenied},
-		{"unknown right", "joe", "plant", sql.Permission{Right: 99}, CodeDenied},
-		{"nobody", "ann", "plant", sql.Permission{Right: sql.RightNone}, CodeDenied},
+		{"another database", "joe", "ship", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, errcode.Denied},
+		{"no database", "joe", "", sql.Permission{Right: sql.RightRead, On: sql.TableName{Name: "pumps"}}, errcode.DatabaseNotChosen},
+		{"zero permission", "joe", "plant", sql.Permission{}, errcode.Denied},
+		{"unknown right", "joe", "plant", sql.Permission{Right: 99}, errcode.Denied},
+		{"nobody", "ann", "plant", sql.Permission{Right: sql.RightNone}, errcode.Denied},
 		{"root", "root", "", sql.Permission{}, 0},
 	} {
 		if got := code(e.Allow(t.Context(), Session{User: x.user, Database: x.database}, &sql.Show{}, x.need)); got != x.want {

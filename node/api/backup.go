@@ -9,6 +9,7 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
@@ -100,7 +101,7 @@ func (h *backupHandler) recordBackup(ctx context.Context, s access.Session, body
 func (h *backupHandler) restoreUser(ctx context.Context, s access.Session, body []byte) error {
 	u, err := format.DecodeUser(body)
 	if err != nil {
-		return &outcome.CodedError{Code: CodeUnreadable, Text: err.Error()}
+		return &outcome.CodedError{Code: errcode.Unreadable, Text: err.Error()}
 	}
 	return h.archiver.RestoreUser(ctx, s, u)
 }
@@ -124,7 +125,7 @@ func (w *flushWriter) Write(b []byte) (int, error) {
 func parseUint(text string, bits int) (uint64, error) {
 	n, err := strconv.ParseUint(text, 10, bits)
 	if err != nil {
-		return 0, &outcome.CodedError{Code: CodeUnreadable, Text: "invalid number in backup request: " + strconv.Quote(text)}
+		return 0, &outcome.CodedError{Code: errcode.Unreadable, Text: "invalid number in backup request: " + strconv.Quote(text)}
 	}
 	return n, nil
 }
@@ -141,7 +142,7 @@ func (h *backupHandler) exportVgroup(w http.ResponseWriter, r *http.Request, s a
 	defer body.Release() // held until the end to account for the memory of known
 	known, err := format.DecodeDigestSet(body.Bytes())
 	if err != nil {
-		return &outcome.CodedError{Code: CodeUnreadable, Text: err.Error()}
+		return &outcome.CodedError{Code: errcode.Unreadable, Text: err.Error()}
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	to, control := &flushWriter{ResponseWriter: w}, http.NewResponseController(w)

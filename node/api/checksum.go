@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strconv"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -35,7 +36,7 @@ func RegisterChecksums(server *Server, auth *Authenticator, source ChecksumSourc
 	server.Handle("/api/v1/summary", auth.guard(http.MethodGet, func(w http.ResponseWriter, r *http.Request, s access.Session) error {
 		request, err := checksumRequest(r.URL.Query())
 		if err != nil {
-			return &outcome.CodedError{Code: CodeUnreadable, Text: "oldest and before must be numeric timestamps, and from must be the next token of the previous page: " + err.Error()}
+			return &outcome.CodedError{Code: errcode.Unreadable, Text: "oldest and before must be numeric timestamps, and from must be the next token of the previous page: " + err.Error()}
 		}
 		page, err := source.Checksum(r.Context(), s, request)
 		if err != nil {

@@ -20,15 +20,6 @@ type Failure struct {
 	StrictStatus int // HTTP status if httpCodeServerError is set
 }
 
-// Error codes that are used by more than one package.
-const (
-	CodeOutOfService = errcode.OutOfService
-	CodeTooLong      = errcode.TooLong
-	CodeAuthFailure  = errcode.AuthFailure
-	CodeUnreadable   = errcode.Unreadable
-	CodeUncoded      = outcome.Uncoded
-)
-
 // partialError is implemented by the errors of statements that were partly stored. Describe
 // always includes Stored in the text.
 type partialError interface {
@@ -49,10 +40,10 @@ var requestErrors = []struct {
 	{err: ErrAuthScheme, code: errcode.AuthScheme, status: http.StatusUnauthorized},
 	{err: ErrAuthBasic, code: errcode.AuthBasic, status: http.StatusUnauthorized},
 	{err: ErrAuthTaosd, code: errcode.AuthTaosd, status: http.StatusUnauthorized},
-	{err: ErrAuthFailed, code: CodeAuthFailure}, // the text includes the reason if that does not help an attacker
-	{err: ErrBodyTooLong, code: CodeTooLong, text: "SQL statement too long: at most 1 MiB"},
-	{err: ErrBody, code: CodeUnreadable, status: http.StatusBadRequest},
-	{err: ErrOverloaded, code: CodeUncoded, status: http.StatusServiceUnavailable},
+	{err: ErrAuthFailed, code: errcode.AuthFailure}, // the text includes the reason if that does not help an attacker
+	{err: ErrBodyTooLong, code: errcode.TooLong, text: "SQL statement too long: at most 1 MiB"},
+	{err: ErrBody, code: errcode.Unreadable, status: http.StatusBadRequest},
+	{err: ErrOverloaded, code: errcode.Uncoded, status: http.StatusServiceUnavailable},
 }
 
 // Describe maps err to the code, text and HTTP status that a client receives. An error
@@ -76,9 +67,9 @@ func strictStatus(code uint16) int {
 	switch code {
 	case errcode.Value, errcode.LineSyntax, errcode.Syntax, errcode.Timestamp, errcode.OutOfRange, errcode.FillRange:
 		return http.StatusBadRequest
-	case CodeOutOfService:
+	case errcode.OutOfService:
 		return http.StatusForbidden
-	case outcome.CodeCutOff:
+	case errcode.CutOff:
 		return http.StatusBadGateway
 	}
 	if code >= errcode.UserExists && code <= errcode.AuthFailure { // all errors of accounts and authentication

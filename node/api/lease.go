@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -41,13 +41,13 @@ func RegisterLeases(server *Server, auth *Authenticator, rights AuditedRights, s
 		}
 		request, err := readLeaseRequest(r.Body, s.User)
 		if err != nil {
-			writeFailure(w, Failure{Code: meta.CodeParameter, Text: err.Error(), Status: http.StatusBadRequest})
+			writeFailure(w, Failure{Code: errcode.Invalid, Text: err.Error(), Status: http.StatusBadRequest})
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), 2*request.Holder.Duration)
 		defer cancel()
 		if err := rights.Allow(ctx, s, access.RequestName("lease "+request.Name), leasePermission(request.Name)); err != nil {
-			writeFailure(w, Failure{Code: access.CodeDenied, Text: err.Error(), Status: http.StatusForbidden})
+			writeFailure(w, Failure{Code: errcode.Denied, Text: err.Error(), Status: http.StatusForbidden})
 			return
 		}
 		reply, err := send(ctx, request)

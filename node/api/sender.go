@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -75,7 +76,7 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	if err == nil || schemaless.IsRejection(err) {
 		return err
 	}
-	missing := errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase})
+	missing := errors.Is(err, &meta.Error{Code: errcode.NoDatabase})
 	if missing && !existsOrInTrash(s.metadata.View(), database) {
 		err = fmt.Errorf("%w: %q; create it, or correct the name", errNoDatabase, database)
 	}
@@ -198,7 +199,7 @@ func SenderStatus(err error) int {
 		return http.StatusServiceUnavailable
 	case f.Status == http.StatusUnauthorized, errors.Is(err, ErrAuthFailed):
 		return http.StatusUnauthorized
-	case f.Code == access.CodeDenied:
+	case f.Code == errcode.Denied:
 		return http.StatusForbidden
 	case errors.Is(err, errNoDatabase):
 		return http.StatusNotFound

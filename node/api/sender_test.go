@@ -14,6 +14,7 @@ import (
 	"testing/iotest"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -23,7 +24,7 @@ import (
 func TestSenderStatus(t *testing.T) {
 	for want, errs := range map[int][]error{
 		401: {ErrNoAuth, ErrAuthBasic, ErrAuthFailed, ErrDefaultPassword},
-		403: {&outcome.CodedError{Code: access.CodeDenied}},
+		403: {&outcome.CodedError{Code: errcode.Denied}},
 		503: {
 			&TooManyGuessesError{}, ErrOverloaded, &outcome.NoMasterError{}, consensus.ErrUnknownOutcome, consensus.ErrDiskFull,
 			fault.ErrCatalogFull, fault.ErrSchemaChanged, context.Canceled, errors.New("unknown"),
@@ -113,7 +114,7 @@ func (m leaderMetadata) Refresh(context.Context) (*meta.View, error) {
 func TestSenderIsRefusedOnlyWithCurrentAccounts(t *testing.T) {
 	users := newFakeUsers()
 	users.set("app", "right")
-	deny := func(access.Session, []byte) error { return &outcome.CodedError{Code: access.CodeDenied} }
+	deny := func(access.Session, []byte) error { return &outcome.CodedError{Code: errcode.Denied} }
 	for _, c := range []struct {
 		leader   leaderMetadata
 		password string

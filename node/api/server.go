@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
@@ -340,7 +341,7 @@ func (s *Server) bufferBody(r *http.Request) *Body {
 
 // writeUnavailable sends status 503 with the reason, and its SQL code if it has one.
 func writeUnavailable(w http.ResponseWriter, reason error) {
-	f := Failure{Code: CodeOutOfService, Text: reason.Error(), Status: http.StatusServiceUnavailable}
+	f := Failure{Code: errcode.OutOfService, Text: reason.Error(), Status: http.StatusServiceUnavailable}
 	if own, ok := errors.AsType[codedError](reason); ok {
 		f.Code = own.SQLCode()
 	}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -167,7 +168,7 @@ func (t *Tracker) record(ctx context.Context, job uint64, a meta.Attempt) error 
 			}
 		} else {
 			err := t.host.Exec(ctx, command.BeginAttempt{Job: job, Attempt: a})
-			if !errors.Is(err, &meta.Error{Code: meta.CodeConflict}) {
+			if !errors.Is(err, &meta.Error{Code: errcode.Conflict}) {
 				return err
 			}
 		}

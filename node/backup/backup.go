@@ -139,7 +139,7 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 	}
 	permit := b.access.NewPermit(s, backupPermission(db.Name))
 	if b.allowBackup(ctx, s, db.Name) != nil { // that error would reveal the database's name
-		return &sql.Error{Code: access.CodeDenied, Text: fmt.Sprintf("Permission denied: user %s has no READ on the database of vgroup %d: backup", s.User, g)}
+		return &sql.Error{Code: errcode.Denied, Text: fmt.Sprintf("Permission denied: user %s has no READ on the database of vgroup %d: backup", s.User, g)}
 	}
 	waitCtx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()

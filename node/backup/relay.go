@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -44,7 +45,7 @@ type relayedExport struct {
 	last []byte     // previous chunk, kept for retries
 }
 
-var errRelay = &sql.Error{Code: outcome.Uncoded, Text: "the master of the vgroup changed or timed out: the backup of this vgroup must start again"}
+var errRelay = &sql.Error{Code: errcode.Uncoded, Text: "the master of the vgroup changed or timed out: the backup of this vgroup must start again"}
 
 // relay copies the backup of g from its leader to the writer. A random key identifies the export
 // at the leader. The messages, with sizes in bytes, are:

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -122,7 +123,7 @@ func (g *Guard) ObserveSink(t time.Time) {
 func (g *Guard) Trust() error {
 	if g.Excess() > 0 && int64(time.Since(g.clock.start)) < g.refuseTrustUntil.Load() {
 		// HLC timestamps never decrease, so a wrong confirmation would stop the pipe for the length of the jump.
-		return &sql.Error{Code: sql.CodeOutOfRange, Text: "TRUST CLOCK refused: the sink of a pipe shows a much earlier time than this host; " +
+		return &sql.Error{Code: errcode.OutOfRange, Text: "TRUST CLOCK refused: the sink of a pipe shows a much earlier time than this host; " +
 			"correct the wrong clock, or run STOP PIPE and try again after a minute"}
 	}
 	g.Observe(g.clock.Now())

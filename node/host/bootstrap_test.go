@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -27,7 +28,7 @@ func TestWipedFirstHostDoesNotBootstrap(t *testing.T) {
 			}
 			a.wipe(5)
 			tc.waitFor("the host shows the statement to run", func() bool {
-				return errors.Is(a.Readiness().Err(), &meta.Error{Code: meta.CodeNoDnode}) && strings.Contains(a.Readiness().Err().Error(), "check that the disk of dataDir is mounted") &&
+				return errors.Is(a.Readiness().Err(), &meta.Error{Code: errcode.NoDnode}) && strings.Contains(a.Readiness().Err().Error(), "check that the disk of dataDir is mounted") &&
 					strings.Contains(a.Readiness().Err().Error(), "RESTORE DNODE 1 PROOF '"+meta.Proof(a.Self())+"' on b:6030")
 			})
 			time.Sleep(5 * time.Second)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -116,7 +117,7 @@ func (c *chaos) statements(seed uint64, stop <-chan struct{}) {
 		var known *meta.Error
 		var coded *outcome.CodedError
 		err := h.CreateDatabase(ctx, name, twoReplicas(1+rng.IntN(2)), "")
-		if err == nil || errors.As(err, &known) && known.Code == meta.CodeCreating {
+		if err == nil || errors.As(err, &known) && known.Code == errcode.Creating {
 			c.alive[name] = true
 		} else if errors.As(err, &known) || errors.As(err, &coded) {
 			c.t.Errorf("create %s: %v", name, err)

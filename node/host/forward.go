@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
@@ -81,7 +82,7 @@ func (h *Host) checkMember(from id.UUID, method string) error {
 	case method == methodReport, known && !d.Dropped:
 		return nil
 	case known:
-		return &outcome.CodedError{Code: meta.CodeRefused, Text: fmt.Sprintf("dnode %d was dropped", d.ID)}
+		return &outcome.CodedError{Code: errcode.NotAdmitted, Text: fmt.Sprintf("dnode %d was dropped", d.ID)}
 	}
 	return fmt.Errorf("%w: data directory %s is not in this host's metadata yet", outcome.ErrNotRun, from.Short())
 }
@@ -278,7 +279,7 @@ func (s *leaderSearch) retry(err error) bool {
 // so the error directs the client to another host.
 func (s *leaderSearch) finalError(method string, err error) error {
 	switch {
-	case method == methodReport, method == string(methodJoin), !errors.Is(err, &outcome.CodedError{Code: meta.CodeRefused}):
+	case method == methodReport, method == string(methodJoin), !errors.Is(err, &outcome.CodedError{Code: errcode.NotAdmitted}):
 		return err
 	case s.mayHaveRun:
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)

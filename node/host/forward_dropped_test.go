@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
@@ -44,8 +44,8 @@ func TestForwardOfDroppedHost(t *testing.T) {
 			t.Errorf("after an attempt that may have run: got %v, want an unknown outcome", err)
 		}
 		_, err := c.Forward(t.Context(), id.Mnode, methodView, make([]byte, 8))
-		if err == nil || outcome.Coded(err).Code != meta.CodeNoDnode {
-			t.Errorf("on the first attempt: got %#v, want code %#x", err, meta.CodeNoDnode)
+		if err == nil || outcome.Coded(err).Code != errcode.NoDnode {
+			t.Errorf("on the first attempt: got %#v, want code %#x", err, errcode.NoDnode)
 		}
 	})
 }

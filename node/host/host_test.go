@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -60,7 +61,7 @@ func TestCreateAndDropDatabase(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
 		createDemo(t, b, 2)
-		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}) {
+		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, &meta.Error{Code: errcode.DatabaseExists}) {
 			t.Errorf("created twice: got %v", err)
 		}
 		db, ok := b.View().Database("demo")
@@ -100,7 +101,7 @@ func TestDatabaseWaitsForANewDnode(t *testing.T) {
 		a, b := tc.addHost(addrA, 1), tc.addHost(addrB, 2)
 		a.start()
 		tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
-		outOfDnodes := &meta.Error{Code: meta.CodeOutOfDnodes}
+		outOfDnodes := &meta.Error{Code: errcode.OutOfDnodes}
 		start := time.Now()
 		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, outOfDnodes) || time.Since(start) > time.Second {
 			t.Fatalf("with no pending dnode: got %v after %v", err, time.Since(start))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
@@ -190,7 +191,7 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 	}
 	logged[addr] = text
 	switch refused, ok := errors.AsType[*peer.CallError](err); {
-	case ok && refused.Code == meta.CodeNoDnode:
+	case ok && refused.Code == errcode.NoDnode:
 		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run %s on %s", h.cfg.EndPoint, h.createDnodeStatement(), addr)
 		h.setWaiting(Unadmitted, text)
 		log.Warn("this host is not in the cluster yet", "run", h.createDnodeStatement(), "on", addr)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -137,19 +138,19 @@ func (h *Host) checkProof(endPoint, proof string) error {
 	if proof != "" || h.cfg.JoinKey != (peer.Secret{}) || meta.Loopback(endPoint) {
 		return nil
 	}
-	return &outcome.CodedError{Code: meta.CodeParameter, Text: fmt.Sprintf(
+	return &outcome.CodedError{Code: errcode.Invalid, Text: fmt.Sprintf(
 		"Invalid parameters: PROOF '...' is missing, which proves that the host at %s is yours: start tnode there with an empty dataDir; its log and tnode status there print the whole statement (or give all hosts the same joinKey)", endPoint)}
 }
 
 // CreateDatabase creates a database and returns once it is usable. After 20 s it returns an error
-// with code meta.CodeCreating, and the creation continues in the background. The owner, if any,
+// with code errcode.Creating, and the creation continues in the background. The owner, if any,
 // is granted READ, WRITE and REPLICATE on the database.
 func (h *Host) CreateDatabase(ctx context.Context, name string, o meta.Options, owner string) error {
 	return h.Exec(ctx, command.CreateDatabase{Name: name, Options: o, Owner: owner})
 }
 
 // Define runs a super table statement in all vgroups of a database, and waits for them. If one
-// has no leader, it returns an error with code meta.CodeConflict, and the statement continues in
+// has no leader, it returns an error with code errcode.Conflict, and the statement continues in
 // the background.
 func (h *Host) Define(ctx context.Context, d command.Define) error {
 	if w, ok := rpc.LocalWriter(ctx); ok && w.View.Level.Has(level.Second) {

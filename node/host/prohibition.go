@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -108,7 +109,7 @@ func notEnforcedError(v *meta.View, groups []meta.Group, informed map[id.UUID]bo
 			names = append(names, fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint))
 		}
 	}
-	return meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: the statement was recorded, but is not in force on %s, "+
+	return meta.Errorf(errcode.Conflict, "Conflict transaction not completed: the statement was recorded, but is not in force on %s, "+
 		"which cannot be reached and may be master of vgroup %d. It takes effect there when the connection is restored; see tnode status",
 		strings.Join(names, ", "), groups[0].ID)
 }

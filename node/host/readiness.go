@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -60,7 +61,7 @@ func (s ReadyState) String() string {
 }
 
 // Err returns the error for clients, or nil if the host serves. In the states Unadmitted and
-// Dropped, which need an operator, the error has the code meta.CodeNoDnode.
+// Dropped, which need an operator, the error has the code errcode.NoDnode.
 func (r Readiness) Err() error {
 	text := r.Description
 	if r.Action != "" {
@@ -70,7 +71,7 @@ func (r Readiness) Err() error {
 	case Serving:
 		return nil
 	case Unadmitted, Dropped:
-		return &outcome.CodedError{Code: meta.CodeNoDnode, Text: text}
+		return &outcome.CodedError{Code: errcode.NoDnode, Text: text}
 	}
 	return errors.New(text)
 }
@@ -200,7 +201,7 @@ func (h *Host) ReachesMaster() error {
 	if reaches {
 		return nil
 	}
-	return &outcome.CodedError{Code: outcome.CodeCutOff, Text: "this host cannot reach any master: use another host, and see tnode status"}
+	return &outcome.CodedError{Code: errcode.CutOff, Text: "this host cannot reach any master: use another host, and see tnode status"}
 }
 
 // decisiveGroups returns the running groups. It omits vgroups with one replica if there are others,

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -84,7 +85,7 @@ func TestAwaitReady(t *testing.T) {
 			t.Errorf("starting, and then it serves: got %v after %v, want nil after 2 s", err, took)
 		}
 		h.readiness.step(func(r Readiness) Readiness { return r.reported("it was dropped") })
-		if _, err := await(t.Context()); !errors.Is(err, &meta.Error{Code: meta.CodeNoDnode}) {
+		if _, err := await(t.Context()); !errors.Is(err, &meta.Error{Code: errcode.NoDnode}) {
 			t.Errorf("dropped: got %v, want the code of a dnode that does not exist", err)
 		}
 	})

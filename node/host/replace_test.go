@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -50,7 +51,7 @@ func TestRestoredHost(t *testing.T) {
 		db := createDemo(t, a, 1)
 		g := db.Groups[0]
 		write(t, a, g, "one")
-		refused := &meta.Error{Code: meta.CodeConflict}
+		refused := &meta.Error{Code: errcode.Conflict}
 		if err := a.RestoreDnode(t.Context(), 2, ""); !errors.Is(err, refused) {
 			t.Errorf("restore of a running host: got %v, want 0x%04X", err, refused.Code)
 		}
@@ -60,7 +61,7 @@ func TestRestoredHost(t *testing.T) {
 			d := a.Overview().Dnodes[1]
 			return d.Status == status.DnodeOffline && d.Cause == plan.NewDirectory
 		})
-		if err := a.DropDnode(t.Context(), 2); !errors.Is(err, &meta.Error{Code: meta.CodeOutOfDnodes}) || !strings.Contains(err.Error(), "RESTORE DNODE 2") {
+		if err := a.DropDnode(t.Context(), 2); !errors.Is(err, &meta.Error{Code: errcode.OutOfDnodes}) || !strings.Contains(err.Error(), "RESTORE DNODE 2") {
 			t.Errorf("drop of the only other host: got %v, want 0x0334 and RESTORE", err)
 		}
 		write(t, a, g, "two")
@@ -245,7 +246,7 @@ func TestDropMovesReplicas(t *testing.T) {
 			}
 		}
 		master := a.Overview().Master
-		if err := a.DropDnode(t.Context(), master); !errors.Is(err, &meta.Error{Code: meta.CodeMnodeMaster}) {
+		if err := a.DropDnode(t.Context(), master); !errors.Is(err, &meta.Error{Code: errcode.MnodeMaster}) {
 			t.Errorf("drop of the mnode master: got %v, want 0x0333", err)
 		}
 		gone := id.Host(2)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -78,7 +79,7 @@ func (h *Host) updateReadiness(err error) {
 	switch {
 	case err == nil:
 		h.readiness.step(func(r Readiness) Readiness { return r.reported("") })
-	case errors.As(err, &coded) && coded.SQLCode() == meta.CodeRefused:
+	case errors.As(err, &coded) && coded.SQLCode() == errcode.NotAdmitted:
 		h.readiness.step(func(r Readiness) Readiness { return r.reported(err.Error()) })
 	}
 }

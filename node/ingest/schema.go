@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -41,7 +42,7 @@ func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.G
 	table, tableErr := w.router.FetchSchema(ctx, db, g, target.Table.Name)
 	if target.Using == nil {
 		if tableErr == nil && table.Super {
-			return route.Schema{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + target.Table.Name +
+			return route.Schema{}, &sql.Error{Code: errcode.Operand, Text: "Invalid operation: " + target.Table.Name +
 				" is a super table: insert into a child table, or add tbname to the column list"}
 		}
 		return table, tableErr

@@ -8,6 +8,7 @@ import (
 	"runtime/metrics"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -104,7 +105,7 @@ func (b *Budget) shed(heap, usableBytes int64) (aborted int) {
 			limit = usableBytes / 100 * abortAllPercent
 		}
 		if heap > limit && s.aborted == nil {
-			s.abortLocked(&sql.Error{Code: CodeNoMemory, Text: fmt.Sprintf(
+			s.abortLocked(&sql.Error{Code: errcode.NoMemory, Text: fmt.Sprintf(
 				"Query buffer limit has reached: the host uses %d of its %d MiB of memory. Narrow the query, run fewer at once, or lower statementMemory",
 				heap>>20, usableBytes>>20)})
 			aborted++

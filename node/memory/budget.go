@@ -131,7 +131,7 @@ func (b *Budget) Begin(ctx context.Context, account string, want int64, abort co
 const InitialShareBytes = 256 << 10
 
 // Grow reserves want more bytes, blocking until they are available or ctx ends. It returns an
-// *sql.Error if the share would exceed the whole budget or was aborted, or with CodeBusy if ctx ends
+// *sql.Error if the share would exceed the whole budget or was aborted, or with errcode.Busy if ctx ends
 // with outcome.ErrWaitTimeout. It is safe for concurrent use.
 func (s *Share) Grow(ctx context.Context, want int64) error {
 	b := s.budget
@@ -420,19 +420,11 @@ func (s *Share) Aborted() error {
 	return s.aborted
 }
 
-// The error codes of refusals.
-const (
-	// CodeNoMemory means that a statement needs more memory than it can get.
-	CodeNoMemory = errcode.NoMemory
-	// CodeBusy means that a statement timed out waiting for memory, was not run, and may be retried.
-	CodeBusy = errcode.Busy
-)
-
 func (b *Budget) noMemoryError(why string) error {
-	return &sql.Error{Code: CodeNoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, select fewer rows or groups, add a LIMIT, sort by time only, run fewer statements at once, or raise statementMemory", b.total>>20, why)}
+	return &sql.Error{Code: errcode.NoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, select fewer rows or groups, add a LIMIT, sort by time only, run fewer statements at once, or raise statementMemory", b.total>>20, why)}
 }
 
 // busyError returns the retryable error for a statement that timed out waiting for memory.
 func (b *Budget) busyError() error {
-	return &sql.Error{Code: CodeBusy, Text: fmt.Sprintf("Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
+	return &sql.Error{Code: errcode.Busy, Text: fmt.Sprintf("Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
 }

@@ -11,13 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 func isNoMemory(err error) bool {
 	var refusal *sql.Error
-	return errors.As(err, &refusal) && refusal.Code == CodeNoMemory && strings.Contains(err.Error(), "statementMemory")
+	return errors.As(err, &refusal) && refusal.Code == errcode.NoMemory && strings.Contains(err.Error(), "statementMemory")
 }
 
 // Statements queue for memory in order, but a running statement has priority over new ones.

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -55,7 +56,7 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.createDatabase(ctx, s, q)
 	case *sql.DropDatabase:
 		err := e.cluster.Exec(ctx, command.DropDatabase{Name: q.Name, Grace: e.Grace()})
-		if q.IfExists && errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) {
+		if q.IfExists && errors.Is(err, &meta.Error{Code: errcode.NoDatabase}) {
 			return nil
 		}
 		return err
@@ -154,7 +155,7 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 func (e *Engine) alterPlacement(ctx context.Context, q *sql.AlterPlacement) error {
 	var c command.SetPlacement
 	if err := meta.DecodeStrict([]byte(q.JSON), &c.Placement); err != nil {
-		return meta.Errorf(meta.CodeParameter, "Invalid parameters: placement: %.200s; tnode placement show prints the expected format", err)
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: placement: %.200s; tnode placement show prints the expected format", err)
 	}
 	return e.cluster.Exec(ctx, c)
 }
@@ -180,7 +181,7 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 	at := endPoint(q.EndPoint, conf.DefaultPort)
 	d, ok := v.DnodeAt(at)
 	if !ok {
-		return &meta.Error{Code: meta.CodeNoDnode, Text: "Dnode does not exist: " + at}
+		return &meta.Error{Code: errcode.NoDnode, Text: "Dnode does not exist: " + at}
 	}
 	return e.cluster.DropDnode(ctx, d.ID)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -91,7 +92,7 @@ func (e *Engine) changePart(ctx context.Context, v *vnode.Vnode, table sql.Table
 }
 
 func wrongTableError(format string, args ...any) error {
-	return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + fmt.Sprintf(format, args...)}
+	return &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: " + fmt.Sprintf(format, args...)}
 }
 
 // alterOp returns the operation for an ALTER TABLE, or an error if it does not suit the kind of

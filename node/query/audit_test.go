@@ -12,6 +12,7 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -48,7 +49,7 @@ func TestAuditLinesAreBounded(t *testing.T) {
 func TestUnfinishedDeleteIsAudited(t *testing.T) {
 	e, log := newAuditedEngine(t)
 	for _, q := range []sql.Statement{&sql.Delete{Table: sql.TableName{Database: "d", Name: "s"}}, &sql.ResumeTransaction{ID: 7}} {
-		for code, want := range map[uint16]bool{meta.CodeKilled: true, meta.CodeConflict: true, access.CodeDenied: false} {
+		for code, want := range map[uint16]bool{errcode.Killed: true, errcode.Conflict: true, errcode.Denied: false} {
 			log.Reset()
 			e.access.AuditStatement(access.Session{User: "root"}, q, meta.Errorf(code, "failed"))
 			if strings.Contains(log.String(), q.String()) != want {
@@ -182,7 +183,7 @@ func TestSchemaChangesAreLimitedPerAccount(t *testing.T) {
 		send := func(user string, n int) int64 {
 			for range n {
 				clients.Go(func() {
-					if _, err := e.Run(t.Context(), access.Session{User: user}, []byte("DROP STABLE d.s")); err == nil || outcome.Coded(err).Code == access.CodeDenied {
+					if _, err := e.Run(t.Context(), access.Session{User: user}, []byte("DROP STABLE d.s")); err == nil || outcome.Coded(err).Code == errcode.Denied {
 						t.Errorf("got %v, want a timeout", err)
 					}
 				})

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -54,7 +55,7 @@ func showSystemTables(ctx context.Context, q *sql.Show) (*Result, error) {
 func (s *selection) clusterTable(ctx context.Context, name sql.TableName) (*plan.Table, error) {
 	show := &sql.Show{Kind: clusterTables[name.Name]}
 	if show.Kind == 0 {
-		return nil, &sql.Error{Code: sql.CodeNotSupported, Text: sql.Unsupported(name.String()).Error() + sql.Suggest(name.Name, systemTableNames())}
+		return nil, &sql.Error{Code: errcode.NotSupported, Text: sql.Unsupported(name.String()).Error() + sql.Suggest(name.Name, systemTableNames())}
 	}
 	if err := s.access.Allow(ctx, s.session, selectOf(s.parsed), show.Permissions()...); err != nil {
 		return nil, err

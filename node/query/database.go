@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -25,13 +26,13 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 	// Of KEEP a,b,c only the last value counts. "6m" is easily meant as six months, so a KEEP below
 	// a day must be confirmed by naming DURATION too.
 	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !q.HasOption("duration") {
-		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
+		return &sql.Error{Code: errcode.DatabaseOpt, Text: fmt.Sprintf(
 			"Invalid database option: KEEP is only %d minutes (m is minutes, not months); if that is intended, add DURATION 1m", keep)}
 	}
 	// tnode restore checks this first, but its account may not see the databases of the pipes.
 	selected := slices.ContainsFunc(e.cluster.View().Pipes, func(p meta.Pipe) bool { return p.Selects(q.Name) })
 	if q.Restored && selected && !q.NoReplicate {
-		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
+		return &sql.Error{Code: errcode.DatabaseOpt, Text: fmt.Sprintf(
 			"Invalid database option: a pipe would replicate the backup of %s over newer data: restore it under another name with --as", q.Name)}
 	}
 	// The options in the statement (q.Given) override this host's configured defaults.
@@ -44,7 +45,7 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 		DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, MaxSilence: q.MaxSilence, NoReplicate: q.NoReplicate, Restored: q.Restored,
 		ExactNames: !q.Restored && e.cluster.View().Level.Has(level.Second),
 	})
-	if q.IfNotExists && errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}) {
+	if q.IfNotExists && errors.Is(err, &meta.Error{Code: errcode.DatabaseExists}) {
 		_, err = e.router.Database(ctx, q.Name)
 	}
 	return err
@@ -105,7 +106,7 @@ func CheckOptions(o meta.Options) error {
 			return nil
 		}
 	}
-	return &sql.Error{Code: sql.CodeDatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot set these options"}
+	return &sql.Error{Code: errcode.DatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot set these options"}
 }
 
 // alterDatabase runs ALTER DATABASE, which changes one option at a time. Each vgroup enforces KEEP

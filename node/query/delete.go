@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -115,7 +116,7 @@ func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *sou
 		return op.Delete{}, err
 	}
 	if w.Filter != nil { // a condition that would have to be tested on each row
-		return op.Delete{}, &sql.Error{Code: sql.CodeDeleteWhere, Text: fmt.Sprintf(
+		return op.Delete{}, &sql.Error{Code: errcode.DeleteWhere, Text: fmt.Sprintf(
 			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
 				"find the timestamps with SELECT, and delete each range separately", src.Schema.Time.Name)}
 	}
@@ -142,7 +143,7 @@ func checkBoolean(env *expr.Env, where sql.Expr, scope expr.Scope) error {
 			return err
 		}
 		if o.Column.Type != sql.TypeBool && o.Column.Type != sql.TypeJSON { // only a JSON true counts as true
-			return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE: " + sql.Brief(e) +
+			return &sql.Error{Code: errcode.DeleteWhere, Text: "DELETE: " + sql.Brief(e) +
 				" is not a boolean condition: write a comparison on each side of AND and OR, or use IN (a, b)"}
 		}
 	}
@@ -183,9 +184,9 @@ func checkDeleteCondition(e sql.Expr) error {
 	})
 	switch {
 	case callsUser: // the request to a vgroup leader does not include the user
-		return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the user name instead"}
+		return &sql.Error{Code: errcode.DeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the user name instead"}
 	case hasString && !hasName:
-		return &sql.Error{Code: sql.CodeDeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes enclose a string; write a name unquoted or in backticks"}
+		return &sql.Error{Code: errcode.DeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes enclose a string; write a name unquoted or in backticks"}
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -228,7 +229,7 @@ func (e *Engine) Handlers() rpc.Handlers {
 // and abandons the statement when ctx is done. The caller must close the result.
 func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*Result, error) {
 	if len(s.Database) > sql.MaxDatabaseName {
-		return nil, &sql.Error{Code: sql.CodeIdentifier, Text: fmt.Sprintf(
+		return nil, &sql.Error{Code: errcode.Identifier, Text: fmt.Sprintf(
 			"Invalid identifier name: the default database has %d bytes, at most %d", len(s.Database), sql.MaxDatabaseName)}
 	}
 	waitCtx, cancel := e.withMaxWait(ctx)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -70,7 +71,7 @@ func TestInsertChecksRightsPerTable(t *testing.T) {
 	l.engine = withCluster(l.engine, caughtUp{l})
 	for user, second := range map[string]string{"u1": "d.t1", "u2": "e.t1"} {
 		_, err := l.engine.Run(context.Background(), access.Session{User: user}, []byte("INSERT INTO d.t0 VALUES (NOW, 1) "+second+" VALUES (NOW, 1)"))
-		if code(err) != access.CodeDenied || !strings.Contains(err.Error(), "WRITE on "+second) {
+		if code(err) != errcode.Denied || !strings.Contains(err.Error(), "WRITE on "+second) {
 			t.Errorf("%s: got %v, want to be denied %s", user, err, second)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -79,12 +80,12 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 		w.names = all
 	}
 	if len(w.names) != len(result.Columns) {
-		return nil, &sql.Error{Code: sql.CodeColumnCount, Text: fmt.Sprintf("Illegal number of columns: the query returns %d for the %d of %s", len(result.Columns), len(w.names), q.Table.Name)}
+		return nil, &sql.Error{Code: errcode.ColumnCount, Text: fmt.Sprintf("Illegal number of columns: the query returns %d for the %d of %s", len(result.Columns), len(w.names), q.Table.Name)}
 	}
 	for _, name := range w.names {
 		i := slices.Index(all, name)
 		if i < 0 {
-			return nil, &sql.Error{Code: sql.CodeColumnName, Text: "Invalid column name: " + name + sql.Suggest(name, all)}
+			return nil, &sql.Error{Code: errcode.ColumnName, Text: "Invalid column name: " + name + sql.Suggest(name, all)}
 		}
 		w.columns = append(w.columns, schema.Columns[i])
 	}

@@ -3,6 +3,7 @@ package query
 import (
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
@@ -26,7 +27,7 @@ func TestInsertByTbnameChecksEachTable(t *testing.T) {
 	for table, allowed := range map[string]bool{"t": true, "w": false, "fresh": false, "tank": false} {
 		statement := "INSERT INTO d.st (tbname, ts) VALUES ('t', NOW) ('" + table + "', NOW)"
 		_, err := withCluster(l.engine, caughtUp{l}).Run(t.Context(), access.Session{User: "u"}, []byte(statement))
-		if allowed && err != nil || !allowed && code(err) != access.CodeDenied {
+		if allowed && err != nil || !allowed && code(err) != errcode.Denied {
 			t.Errorf("%s: got %v", table, err)
 		}
 	}

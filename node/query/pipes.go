@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -47,7 +48,7 @@ func (e *Engine) execEverywhere(ctx context.Context, c command.Command) error {
 // pipeChange converts the options of CREATE PIPE or ALTER PIPE for the mnode.
 func pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, error) {
 	if ca := sink.CA; ca != nil && *ca != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(*ca)) {
-		return command.PipeChange{}, &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name"}
+		return command.PipeChange{}, &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name"}
 	}
 	return command.PipeChange{
 		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,
@@ -79,6 +80,6 @@ func (e *Engine) skipPipeTask(ctx context.Context, s access.Session, q *sql.Skip
 	case slices.ContainsFunc(view.Skips, matchesTask):
 		return nil
 	}
-	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
+	return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
 		"Invalid parameters: task '%d-%d' of pipe %s has not failed, or skipping would not help: see SHOW REPLICATION TASKS for the statement to run", q.Vgroup, q.Index, p.Name)}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -66,8 +67,8 @@ func TestUsingNeedsTheSuperTable(t *testing.T) {
 	}})
 	for clause, want := range map[string]sql.Code{
 		"mine USING granted": 0, "fresh USING granted": 0, "shared USING secret": 0,
-		"mine USING secret": access.CodeDenied, "mine USING nosuch": access.CodeDenied, "granted USING secret": access.CodeDenied,
-		"dropped USING secret": access.CodeDenied, "other USING secret": access.CodeDenied,
+		"mine USING secret": errcode.Denied, "mine USING nosuch": errcode.Denied, "granted USING secret": errcode.Denied,
+		"dropped USING secret": errcode.Denied, "other USING secret": errcode.Denied,
 	} {
 		for _, statement := range []string{"INSERT INTO " + clause + " TAGS (1) VALUES (NOW, 1)", "CREATE TABLE IF NOT EXISTS " + clause + " TAGS (1)"} {
 			_, err := e.Run(t.Context(), access.Session{User: "joe", Database: "d"}, []byte(statement))

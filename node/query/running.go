@@ -34,7 +34,7 @@ var errKilled = &sql.Error{Code: errcode.Killed, Text: "Query killed: it was sto
 
 var errInternal = &sql.Error{Code: errcode.Internal, Text: "Internal error: the query failed because of a bug; please report it with the log of tnode"}
 
-var errColumnTooLong = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the query must hold more than 2 GiB of one column: narrow the time range or add a LIMIT"}
+var errColumnTooLong = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: the query must hold more than 2 GiB of one column: narrow the time range or add a LIMIT"}
 
 // recoverQuery, when deferred, turns a panic into errInternal. A query only reads, so a bug in it
 // need not stop the host.

@@ -495,7 +495,7 @@ func checkRunsSafely(t *testing.T, e *Engine, statement string) (valid bool) {
 	t.Helper()
 	r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))
 	if err != nil {
-		if errors.Is(err, errInternal) || errors.Is(err, exec.ErrAltered) || outcome.Coded(err).Code == uint16(sql.CodeSyntax) {
+		if errors.Is(err, errInternal) || errors.Is(err, exec.ErrAltered) || outcome.Coded(err).Code == uint16(errcode.Syntax) {
 			t.Errorf("%s: %v", statement, err)
 		}
 		return false

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -225,7 +226,7 @@ func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result,
 		}
 	}
 	if only != 0 && t.Rows == 0 {
-		return nil, &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf("dnode %d does not exist or did not answer: see SHOW DNODES", only)}
+		return nil, &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf("dnode %d does not exist or did not answer: see SHOW DNODES", only)}
 	}
 	return resultOf(t), nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -99,7 +100,7 @@ func TestUseInformationSchema(t *testing.T) {
 			rows = r.Rows
 			r.Close()
 		}
-		if rows != c.rows || err != nil && code(err) != access.CodeDenied {
+		if rows != c.rows || err != nil && code(err) != errcode.Denied {
 			t.Errorf("%s: %s: got %d rows and %v, want %d rows", c.user, c.statement, rows, err, c.rows)
 		}
 	}

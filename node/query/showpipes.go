@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -34,7 +35,7 @@ var (
 func (e *Engine) showReplication(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
 	view, u := e.cluster.View(), e.access.UserOf(s)
 	if len(view.Pipes) == 0 && (q.Kind == sql.ShowReplicationTasks || q.Kind == sql.ShowReplicationMetrics) {
-		return nil, &meta.Error{Code: meta.CodeParameter, Text: meta.NoPipes}
+		return nil, &meta.Error{Code: errcode.Invalid, Text: meta.NoPipes}
 	}
 	maySee := func(database string) bool { return u.MaySee(database, "", "") }
 	survey := func() client.Replication {

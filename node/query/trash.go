@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -69,7 +70,7 @@ func matchesDropped(u sql.UndropOrPurge, name string, dropped int64) bool {
 // ambiguousError reports that u matches n dropped objects, and suggests the id of the last.
 func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 	u.ID = last
-	return &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
+	return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
 		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s", n, list, &u)}
 }
 
@@ -100,7 +101,7 @@ func (e *Engine) undropOrPurge(ctx context.Context, s access.Session, u sql.Undr
 
 // unfinishedError reports a statement that has failed after it took effect in part.
 func unfinishedError(cause error, state string) error {
-	return &meta.Error{Code: meta.CodeConflict, Text: fmt.Sprintf("Conflict transaction not completed: %v; %s", cause, state)}
+	return &meta.Error{Code: errcode.Conflict, Text: fmt.Sprintf("Conflict transaction not completed: %v; %s", cause, state)}
 }
 
 // undropOrPurgeTable undrops or purges a table or super table, and returns its id.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -154,7 +155,7 @@ func undeletePage(ctx context.Context, v *vnode.Vnode, x apply.Deletion, at vnod
 // listDeletes merges the deletions of vgroups, oldest first. See deletesRequest for table and deleteID.
 func (e *Engine) listDeletes(ctx context.Context, groups []id.Group, table string, deleteID int64) (all []apply.Deletion, _ error) {
 	if !e.cluster.View().Level.Has(level.Second) {
-		return nil, &sql.Error{Code: sql.CodeNotSupported, Text: "a DELETE cannot be undone until all hosts are upgraded: restore the rows from a backup"}
+		return nil, &sql.Error{Code: errcode.NotSupported, Text: "a DELETE cannot be undone until all hosts are upgraded: restore the rows from a backup"}
 	}
 	for _, g := range groups {
 		out, err := e.askDeletes(ctx, g, deletesRequest{Action: listDeletes, Table: table, ID: deleteID})
@@ -275,7 +276,7 @@ func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undele
 		return e.undelete(ctx, s, groups, q, restored, endChange)
 	})
 	if err != nil && started { // the code of err could make a client retry without the ID
-		err = &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
+		err = &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
 			"UNDELETE is incomplete, %d rows were restored: %v. To repeat it, run: %s", rows, err, &q)}
 	}
 	return &Result{Affected: rows}, err

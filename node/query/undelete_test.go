@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -64,7 +64,7 @@ func TestDeleteIsFinalDuringUpgrade(t *testing.T) {
 	g.engine.config.DropGrace = time.Hour
 	g.view.Level = level.First
 	l.mustRun(t, "DELETE FROM tank; DELETE FROM st")
-	l.script(t, fmt.Sprintf("UNDELETE FROM st => 0x%04X", sql.CodeNotSupported))
+	l.script(t, fmt.Sprintf("UNDELETE FROM st => 0x%04X", errcode.NotSupported))
 	for _, r := range g.groups {
 		if list := r.v.Deletions(""); len(list) > 0 {
 			t.Errorf("got %v, want no records", list)

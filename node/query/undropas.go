@@ -7,6 +7,7 @@ import (
 	"math"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -30,7 +31,7 @@ import (
 // The dropped table stays in the trash, unchanged. Only the statement's goroutine knows the
 // progress, so an interrupted copy cannot resume: the user must drop it and start again.
 
-var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of a super table does not take AS. " +
+var errUndropStableAs = &sql.Error{Code: errcode.NotSupported, Text: "UNDROP of a super table does not take AS. " +
 	"Without AS, it merges the rows into the super table that has its name: see docs/guides/undo.md"}
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As. Writing the first batch
@@ -45,7 +46,7 @@ func (e *Engine) undropAs(ctx context.Context, s access.Session, db meta.Databas
 			report, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
 			err = cmp.Or(err, report.Err())
 			// Even a failed write may have created the table, unless there was no memory for new tables.
-			copyMayExist = copyMayExist || err == nil || outcome.Coded(err).Code != meta.CodeOutOfMemory
+			copyMayExist = copyMayExist || err == nil || outcome.Coded(err).Code != errcode.CatalogFull
 		}
 		if err != nil && copyMayExist {
 			return unfinishedError(causeOr(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -38,7 +39,7 @@ func (e *Engine) mayMerge(u *sql.UndropOrPurge, err error) bool {
 	if u.Purge || u.As != "" || !e.cluster.View().Level.Has(level.Second) {
 		return false
 	}
-	return outcome.HasCodeOf(err, fault.ErrNameTaken, fault.ErrStableInTrash, &meta.Error{Code: meta.CodeDatabaseExists})
+	return outcome.HasCodeOf(err, fault.ErrNameTaken, fault.ErrStableInTrash, &meta.Error{Code: errcode.DatabaseExists})
 }
 
 // A trashMerge is the state of one statement.
@@ -118,7 +119,7 @@ func (m *trashMerge) mergeDatabase(ctx context.Context) error {
 	}
 	m.from = view.Trash[i].Database
 	if err := m.checkDatabase(view); err != nil {
-		return &meta.Error{Code: meta.CodeDatabaseExists, Text: fmt.Sprintf("Database already exists: %s, and %v, or run UNDROP DATABASE %[1]s AS %[1]s_old", m.to.Name, err)}
+		return &meta.Error{Code: errcode.DatabaseExists, Text: fmt.Sprintf("Database already exists: %s, and %v, or run UNDROP DATABASE %[1]s AS %[1]s_old", m.to.Name, err)}
 	}
 	for _, g := range m.from.Groups {
 		if err := m.copyGroup(ctx, g); err != nil {

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
@@ -72,7 +72,7 @@ func TestWriteChecksRights(t *testing.T) {
 		meta.User{Name: "u4", Grants: []meta.Grant{{Database: "d", Table: "m", Write: true}}})
 	for _, user := range []string{"unknown", "u1", "u2", "u3"} {
 		_, err := l.write(user, meterRow("t", 1), meterRow("w", 2))
-		if code(err) != access.CodeDenied || !strings.Contains(log.String(), `"permission denied" user=`+user) {
+		if code(err) != errcode.Denied || !strings.Contains(log.String(), `"permission denied" user=`+user) {
 			t.Errorf("%s: got %v, want a denial that is logged in:\n%s", user, err, &log)
 		}
 	}
@@ -83,7 +83,7 @@ func TestWriteChecksRights(t *testing.T) {
 		}
 	}
 	l.view.Databases[0].ReadOnly = true
-	if _, err := l.write("root", meterRow("t", 1)); code(err) != access.CodeDenied {
+	if _, err := l.write("root", meterRow("t", 1)); code(err) != errcode.Denied {
 		t.Errorf("read-only database: got %v, want a denial", err)
 	}
 }
@@ -192,7 +192,7 @@ func TestWriteSharesStatementMemory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := l.write("root", meterRow("t", 1)); code(err) != memory.CodeBusy {
+		if _, err := l.write("root", meterRow("t", 1)); code(err) != errcode.Busy {
 			t.Errorf("behind other statements: got %v, want a stall", err)
 		}
 		leave()

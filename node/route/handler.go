@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -20,7 +21,7 @@ import (
 const MaxResponseBytes = peer.MaxBody - 1<<10
 
 // errResponseTooLarge suggests more vgroups because each then holds fewer tables and returns less.
-var errResponseTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the result of one vgroup exceeds 32 MiB: " +
+var errResponseTooLarge = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: the result of one vgroup exceeds 32 MiB: " +
 	"narrow the statement with LIKE or WHERE, or split the database with ALTER DATABASE ... VGROUPS"}
 
 // PartHandler returns an RPC handler that calls run with the vgroup and the body of a request.

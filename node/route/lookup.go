@@ -111,7 +111,7 @@ func NoTableError(name string) error {
 // replica may still have a dropped table of that name.
 func (r *Router) LookupSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
 	db, err := r.Database(ctx, database)
-	if errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) {
+	if errors.Is(err, &meta.Error{Code: errcode.NoDatabase}) {
 		return "", false, nil
 	}
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -81,7 +82,7 @@ func (r *Router) SenderZone(zone *time.Location) *time.Location {
 // refreshes the metadata from the mnode leader before it reports an error.
 func (r *Router) Database(ctx context.Context, name string) (meta.Database, error) {
 	if name == "" {
-		return meta.Database{}, &sql.Error{Code: sql.CodeNoDatabase, Text: "Database not specified"}
+		return meta.Database{}, &sql.Error{Code: errcode.DatabaseNotChosen, Text: "Database not specified"}
 	}
 	db, ok := r.cluster.View().Database(name)
 	if ok && db.Ready {
@@ -94,9 +95,9 @@ func (r *Router) Database(ctx context.Context, name string) (meta.Database, erro
 	}
 	switch {
 	case !ok:
-		return meta.Database{}, &meta.Error{Code: meta.CodeNoDatabase, Text: "Database not exist: " + name}
+		return meta.Database{}, &meta.Error{Code: errcode.NoDatabase, Text: "Database not exist: " + name}
 	case len(db.Groups) == 0:
-		return meta.Database{}, &meta.Error{Code: meta.CodeCreating, Text: "Database in creating status: " + name}
+		return meta.Database{}, &meta.Error{Code: errcode.Creating, Text: "Database in creating status: " + name}
 	}
 	return db, nil
 }

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -156,12 +156,12 @@ func (b *Batch) flush() error {
 
 // isTooLarge reports whether a write exceeded the size of a statement, or statementMemory.
 func isTooLarge(err error) bool {
-	return outcome.HasCodeOf(err, fault.ErrTooLarge) || codeOf(err) == memory.CodeNoMemory
+	return outcome.HasCodeOf(err, fault.ErrTooLarge) || codeOf(err) == errcode.NoMemory
 }
 
 // mayBlamePoints reports whether changing a schema or rejecting some points could remove the cause of err.
 func mayBlamePoints(err error) bool {
-	return outcome.Of(err) == outcome.Refused && codeOf(err) != access.CodeDenied
+	return outcome.Of(err) == outcome.Refused && codeOf(err) != errcode.Denied
 }
 
 var retryBackoff = rate.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}

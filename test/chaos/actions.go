@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // action is something that an operator does. It starts when all members are ready, with a fresh
@@ -82,9 +82,9 @@ func (g *growScenario) add(ctx context.Context) error {
 	if err := errors.Join(g.Kill(name), g.Wipe(name), g.Configure(name, g.members[0], g.members[1]), g.Start(name)); err != nil {
 		return err
 	}
-	err = g.execWithRetry(ctx, fmt.Sprintf("CREATE DNODE '%s'", g.PeerEndPoint(name)), meta.CodeDnodeExists)
+	err = g.execWithRetry(ctx, fmt.Sprintf("CREATE DNODE '%s'", g.PeerEndPoint(name)), errcode.DnodeExists)
 	g.members, g.running = append(g.members, name), append(without(g.running, name), name)
-	if refusedWith(err, meta.CodeDnodeExists) {
+	if refusedWith(err, errcode.DnodeExists) {
 		return nil // an earlier attempt succeeded
 	}
 	return err
@@ -100,8 +100,8 @@ func (g *growScenario) drop(ctx context.Context) error {
 
 func (g *growScenario) dropHost(ctx context.Context, name string) error {
 	logf("dropping %s", name)
-	err := g.execWithRetry(ctx, "DROP DNODE "+g.layout.dnodes[name].id, meta.CodeNoDnode, meta.CodeMnodeMaster)
-	if err != nil && !refusedWith(err, meta.CodeNoDnode) { // CodeNoDnode: an earlier attempt succeeded
+	err := g.execWithRetry(ctx, "DROP DNODE "+g.layout.dnodes[name].id, errcode.NoDnode, errcode.MnodeMaster)
+	if err != nil && !refusedWith(err, errcode.NoDnode) { // errcode.NoDnode: an earlier attempt succeeded
 		return err
 	}
 	g.members = without(g.members, name)
@@ -165,7 +165,7 @@ func (g *growScenario) redistribute(ctx context.Context) error {
 	first := pick(g.random, without(g.members, x.hosts...))
 	second := pick(g.random, without(g.members, first))
 	statement := fmt.Sprintf("REDISTRIBUTE VGROUP %d DNODE %s DNODE %s", x.id, g.layout.dnodes[first].id, g.layout.dnodes[second].id)
-	return g.execWithRetry(ctx, statement, meta.CodeConflict, meta.CodeNoVgroup)
+	return g.execWithRetry(ctx, statement, errcode.Conflict, errcode.NoVgroup)
 }
 
 // killTransaction cancels a move or a balancing round. If none is running, it starts a move first.
@@ -187,7 +187,7 @@ func (g *growScenario) killTransaction(ctx context.Context) error {
 		}
 	}
 	g.pause(ctx, 300*time.Millisecond)
-	return g.execWithRetry(ctx, "KILL TRANSACTION "+pick(g.random, tasks)["id"], meta.CodeNoTransaction)
+	return g.execWithRetry(ctx, "KILL TRANSACTION "+pick(g.random, tasks)["id"], errcode.NoTransaction)
 }
 
 // split doubles the vgroups of a database whose rows are checked, at most once per database. The
@@ -201,5 +201,5 @@ func (g *growScenario) split(ctx context.Context) error {
 		return err
 	}
 	defer g.pause(ctx, 3*time.Second)
-	return g.execWithRetry(ctx, fmt.Sprintf("ALTER DATABASE %s VGROUPS %d", name, 2*initialVgroups), meta.CodeConflict, meta.CodeOptions)
+	return g.execWithRetry(ctx, fmt.Sprintf("ALTER DATABASE %s VGROUPS %d", name, 2*initialVgroups), errcode.Conflict, errcode.Options)
 }

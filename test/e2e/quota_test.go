@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
@@ -27,7 +27,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 		return err != nil
 	}
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	if !refused(meta.CodeOutOfVnodes, "CREATE DATABASE e REPLICA 2") {
+	if !refused(errcode.OutOfVnodes, "CREATE DATABASE e REPLICA 2") {
 		t.Error("dnode 2 got more than two vgroups")
 	}
 	const stable = "d.s (ts TIMESTAMP, v INT) TAGS (site VARCHAR(160))"
@@ -42,7 +42,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 		}
 		return s
 	}
-	for n := 0; !refused(meta.CodeOutOfMemory, create(n, 100)); n += 100 {
+	for n := 0; !refused(errcode.CatalogFull, create(n, 100)); n += 100 {
 		if n > 2200 { // each table takes more than 1,000 bytes
 			t.Fatalf("%d tables were accepted", n)
 		}
@@ -52,7 +52,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 		wide += fmt.Sprintf(", c%d INT", i)
 	}
 	wide += ") TAGS (t INT)"
-	if !refused(meta.CodeOutOfMemory, wide) {
+	if !refused(errcode.CatalogFull, wide) {
 		t.Error("a super table was accepted at the limit")
 	}
 	query(t, c, "CREATE STABLE IF NOT EXISTS "+strings.Replace(wide, "CREATE STABLE d.wide", "d.s", 1))
@@ -61,7 +61,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 
 	query(t, c, "DROP STABLE d.s")
 	query(t, c, "PURGE STABLE d.s")
-	await(t, "the purge frees the memory", func() bool { return !refused(meta.CodeOutOfMemory, wide) })
+	await(t, "the purge frees the memory", func() bool { return !refused(errcode.CatalogFull, wide) })
 }
 
 func TestOneAccountLeavesVgroupsAndTables(t *testing.T) {
@@ -78,9 +78,9 @@ func TestOneAccountLeavesVgroupsAndTables(t *testing.T) {
 			t.Fatalf("%.30s: %s", format, r.Message)
 		}
 	}
-	exhaust("CREATE DATABASE d%d VGROUPS 1", meta.CodeOutOfVnodes)
+	exhaust("CREATE DATABASE d%d VGROUPS 1", errcode.OutOfVnodes)
 	query(t, root, "CREATE DATABASE other VGROUPS 1")
 	columns := " (ts TIMESTAMP, " + formatList(50, "c# INT") + ")"
-	exhaust("CREATE TABLE d0.t%d"+columns, meta.CodeOutOfMemory)
+	exhaust("CREATE TABLE d0.t%d"+columns, errcode.CatalogFull)
 	query(t, root, "CREATE TABLE other.t1000"+columns)
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
@@ -52,7 +52,7 @@ func TestLostRightsEndRunningRequests(t *testing.T) {
 	}
 	query(t, root, "REVOKE READ ON d.st FROM app")
 	for _, id := range []uint64{rows, tags} {
-		if r := c.Fetch(id); r.Code != access.CodeDenied {
+		if r := c.Fetch(id); r.Code != errcode.Denied {
 			t.Errorf("result %d after REVOKE: got %#x %s", id, r.Code, r.Message)
 		}
 	}

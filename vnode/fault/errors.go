@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -151,7 +152,7 @@ func (c Code) Err() error {
 // ValueError converts an error of package sql about a value to ErrTooLong or ErrWrongType.
 func ValueError(err error) error {
 	refusal := ErrWrongType
-	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == sql.CodeValueTooLong {
+	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == errcode.ValueTooLong {
 		refusal = ErrTooLong
 	}
 	return WithDetail(refusal, err)

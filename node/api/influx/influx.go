@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -102,7 +103,7 @@ func statusOf(err error) int {
 func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
 	err := h.senders.ServeWrite(r, h.writer.DatabaseName(r.URL.Query().Get("db")), statusOf, func(s access.Session, body []byte) error {
 		err := h.write(r, s, r.URL.Query().Get("rp"), body)
-		if errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) { // on this text, Telegraf creates it and retries
+		if errors.Is(err, &meta.Error{Code: errcode.NoDatabase}) { // on this text, Telegraf creates it and retries
 			err = &statusError{http.StatusNotFound, fmt.Sprintf("database not found: %q", s.Database)}
 		}
 		return err

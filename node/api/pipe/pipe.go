@@ -14,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -278,7 +279,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	switch err = h.host.CreateDatabase(ctx, name, o, owner); {
 	case err == nil:
 		h.rights.AuditChange(s, "pipe: create database with "+o.String(), name)
-	case errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}), errors.Is(err, &meta.Error{Code: meta.CodeCreating}): // by another stream
+	case errors.Is(err, &meta.Error{Code: errcode.DatabaseExists}), errors.Is(err, &meta.Error{Code: errcode.Creating}): // by another stream
 		_, err = h.host.Refresh(ctx)
 	}
 	return err

@@ -14,10 +14,9 @@ import (
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
@@ -34,11 +33,11 @@ func writeError(w http.ResponseWriter, err error) {
 	case status != http.StatusServiceUnavailable: // credentials, rights or the body
 	case errors.Is(err, errParameter):
 		status = http.StatusBadRequest
-	case errors.Is(err, errNoPath), code == uint16(meta.CodeNoDatabase):
+	case errors.Is(err, errNoPath), code == uint16(errcode.NoDatabase):
 		status, kind = http.StatusNotFound, "not_found"
 	case errors.Is(err, context.DeadlineExceeded):
 		kind = "timeout"
-	case outcome.Of(err) != outcome.Refused, code == memory.CodeBusy, errors.Is(err, api.ErrOverloaded), errors.Is(err, api.ErrAuthFailed):
+	case outcome.Of(err) != outcome.Refused, code == errcode.Busy, errors.Is(err, api.ErrOverloaded), errors.Is(err, api.ErrAuthFailed):
 		kind = "unavailable"
 	default:
 		status, kind = http.StatusUnprocessableEntity, "execution"

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -148,7 +149,7 @@ func TestErrorsOfTheSQLLayer(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"syntax", &sql.Error{Code: sql.CodeSyntax, Text: `syntax error near "x"`}, 400, `{"code":9728,"desc":"syntax error near \"x\"","timing":`},
+		{"syntax", &sql.Error{Code: errcode.Syntax, Text: `syntax error near "x"`}, 400, `{"code":9728,"desc":"syntax error near \"x\"","timing":`},
 		{"no master", noMaster, 403, `{"code":32,"desc":"some vnode/qnode/mnode(s) out of service`},
 		{"unknown outcome", consensus.ErrUnknownOutcome, 500, `{"code":2307,"desc":"outcome unknown`},
 		{"anything else", errors.New("what"), 500, `{"code":65535,"desc":"what","timing":`},

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
@@ -127,7 +128,7 @@ func (c *conn) insertLines(ctx context.Context, req *request, out *response) (er
 	case req.Args.TTL != 0:
 		return sql.Unsupported("a TTL for tables")
 	case c.session.Database == "":
-		return &sql.Error{Code: sql.CodeNoDatabase, Text: "Database not specified"}
+		return &sql.Error{Code: errcode.DatabaseNotChosen, Text: "Database not specified"}
 	}
 	out.AffectedRows, err = c.backend.WriteLines(ctx, c.session, []byte(req.Args.Data), req.Args.Precision)
 	out.TotalRows = out.AffectedRows

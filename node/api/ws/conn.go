@@ -16,6 +16,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -151,7 +152,7 @@ func (c *conn) serve(ctx context.Context) {
 	}
 }
 
-var errMessageTooLong = &sql.Error{Code: sql.CodeTooLong, Text: "message too long: at most 16 MiB; send smaller batches"}
+var errMessageTooLong = &sql.Error{Code: errcode.TooLong, Text: "message too long: at most 16 MiB; send smaller batches"}
 
 // read returns the next message. It calls cancel if the message arrives too slowly.
 func (c *conn) read(ctx context.Context, cancel func()) (m message, err error) {

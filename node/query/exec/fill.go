@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -19,7 +20,7 @@ import (
 const maxFilledRows = 10_000_000
 
 func tooManyFilledRows(what string) error {
-	return &sql.Error{Code: sql.CodeFillRange, Text: fmt.Sprintf(
+	return &sql.Error{Code: errcode.FillRange, Text: fmt.Sprintf(
 		"Invalid time range for FILL: it has more than %d %s: narrow the range or use a longer step", maxFilledRows, what)}
 }
 
@@ -82,7 +83,7 @@ func Fill(in, required *Node, keys int, grid *Grid, span block.Range, f Filling)
 		return in, nil
 	}
 	if span.From == math.MinInt64 || span.To == math.MaxInt64 {
-		return nil, &sql.Error{Code: sql.CodeFillRange, Text: "Invalid time range for FILL: WHERE must give both a start and an end time"}
+		return nil, &sql.Error{Code: errcode.FillRange, Text: "Invalid time range for FILL: WHERE must give both a start and an end time"}
 	}
 	first, errFirst := grid.paneOf(span.From)
 	last, errLast := grid.paneOf(span.To - 1)
@@ -291,7 +292,7 @@ func (p *interpolator) add(b *Batch, from, to int, begins bool) error {
 		}
 		after := rowRef{b, row}
 		if ts := after.value(p.Time); ts == before.value(p.Time) && (p.done < p.count || ts.Int <= p.To) {
-			return &sql.Error{Code: sql.CodeDuplicateTime, Text: "Duplicate timestamps not allowed in INTERP: add PARTITION BY tbname"}
+			return &sql.Error{Code: errcode.DuplicateTime, Text: "Duplicate timestamps not allowed in INTERP: add PARTITION BY tbname"}
 		}
 		if err := p.emitUntil(before, after); err != nil {
 			return err

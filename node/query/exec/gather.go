@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -19,7 +20,7 @@ import (
 type Fetch func(ctx context.Context, m *alloc.Allocator, after *route.Position, pageBytes int) (*route.Page, error)
 
 // ErrAltered reports that the pages of a query do not have the columns that it was planned with.
-var ErrAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
+var ErrAltered = &sql.Error{Code: errcode.Invalid, Text: "the table was altered while the query ran; retry the query"}
 
 const (
 	// PageBytes is the usual size of a page.

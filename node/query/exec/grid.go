@@ -122,7 +122,7 @@ func (g *Grid) paneOf(ts int64) (pane, error) {
 		p.start, p.end = max(p.start, g.end(p.first-1)), min(p.end, g.end(p.first))
 	}
 	if !p.contains(ts) {
-		return pane{}, outOfRange(sql.CodeOutOfRange, "the window around timestamp %d exceeds the range of TIMESTAMP", ts)
+		return pane{}, outOfRange(errcode.OutOfRange, "the window around timestamp %d exceeds the range of TIMESTAMP", ts)
 	}
 	return p, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -148,13 +149,13 @@ func (p param) requirement() string {
 func (p param) check(x *Expr) sql.Code {
 	switch {
 	case p.isConstant && !x.isConstant:
-		return sql.CodeArgumentType
+		return errcode.ArgumentType
 	case p.isConstant && x.isNull() && (!p.isOptional || p.class != integerClass):
-		return sql.CodeArgumentType
+		return errcode.ArgumentType
 	case p.low != p.high && (asFloat(x.value) < p.low || asFloat(x.value) > p.high):
-		return sql.CodeArgumentRange
+		return errcode.ArgumentRange
 	case p.choices != nil && !slices.Contains(p.choices, strings.ToLower(formatValue(x.value))):
-		return sql.CodeArgumentValue
+		return errcode.ArgumentValue
 	}
 	return 0
 }
@@ -184,12 +185,12 @@ func (c *compiler) bind(e *sql.Call, kind Kind) (*call, error) {
 		return nil, noFunctionError(e)
 	}
 	if f.Kind != kind {
-		return nil, errorAt(e, sql.CodeAggregateHere, "Illegal use of an aggregate: "+sql.Brief(e)+" is not allowed here")
+		return nil, errorAt(e, errcode.AggregateHere, "Illegal use of an aggregate: "+sql.Brief(e)+" is not allowed here")
 	}
 	if least, most := f.params.arity(); len(e.Args) < least {
-		return nil, invalid(e, sql.CodeArgumentCount, "expected %s", f.Signature())
+		return nil, invalid(e, errcode.ArgumentCount, "expected %s", f.Signature())
 	} else if len(e.Args) > most {
-		return nil, invalid(e, sql.CodeArgumentCount, "%s takes at most %d", f.Signature(), most)
+		return nil, invalid(e, errcode.ArgumentCount, "%s takes at most %d", f.Signature(), most)
 	}
 	bound := alloc.New(c.Memory, call{Env: c.Env, function: f, source: e})
 	for i, arg := range e.Args {
@@ -209,7 +210,7 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 	}
 	switch e.(type) {
 	case *sql.Star, sql.Duration:
-		return nil, invalid(bound.source, sql.CodeArgumentType, "%s cannot be %s", p.name, e)
+		return nil, invalid(bound.source, errcode.ArgumentType, "%s cannot be %s", p.name, e)
 	}
 	x, err := c.compile(e)
 	if err != nil {
@@ -222,7 +223,7 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 		}
 	}
 	if !p.class.accepts(x.Column.Type) {
-		return nil, invalid(bound.source, sql.CodeArgumentType, "%s is a %s; expected %s", sql.Brief(e), given, p.requirement())
+		return nil, invalid(bound.source, errcode.ArgumentType, "%s is a %s; expected %s", sql.Brief(e), given, p.requirement())
 	}
 	if code := p.check(x); code != 0 {
 		return nil, invalid(bound.source, code, "%s must be %s", p.name, p.requirement())
@@ -286,17 +287,17 @@ func compileDatabase(c *call) (*Expr, error) {
 }
 
 func (c *call) invalidValue(format string, args ...any) error {
-	return invalid(c.source, sql.CodeArgumentValue, format, args...)
+	return invalid(c.source, errcode.ArgumentValue, format, args...)
 }
 
 func (c *call) duplicateTime(ts int64) error {
-	return invalid(c.source, sql.CodeDuplicateTime, "two rows have the time %s; add PARTITION BY tbname", c.localTime(ts).Format(time.RFC3339Nano))
+	return invalid(c.source, errcode.DuplicateTime, "two rows have the time %s; add PARTITION BY tbname", c.localTime(ts).Format(time.RFC3339Nano))
 }
 
 // noFunctionError returns the error for an unsupported or unknown function.
 func noFunctionError(e *sql.Call) error {
 	if slices.Contains(unsupportedFunctions, e.Name) {
-		return errorAt(e, sql.CodeNotSupported, sql.Unsupported("function "+e.Name+"()").Error())
+		return errorAt(e, errcode.NotSupported, sql.Unsupported("function "+e.Name+"()").Error())
 	}
-	return errorAt(e, sql.CodeNoFunction, "Function does not exist: "+e.Name+"()"+sql.Suggest(e.Name, slices.Sorted(maps.Keys(functionsByName))))
+	return errorAt(e, errcode.NoFunction, "Function does not exist: "+e.Name+"()"+sql.Suggest(e.Name, slices.Sorted(maps.Keys(functionsByName))))
 }

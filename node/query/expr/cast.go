@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -180,7 +181,7 @@ func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 		}
 		next, ok := CommonType(common, args[i].Column)
 		if !ok {
-			return common, invalid(e, sql.CodeValueType, "cannot combine %s with %s", common.Type, args[i].Column.Type)
+			return common, invalid(e, errcode.ValueType, "cannot combine %s with %s", common.Type, args[i].Column.Type)
 		}
 		common = next
 		alternatives[i] = Alternative{args[i].Column.Type, args[i].value}
@@ -227,7 +228,7 @@ func compileCast(c *call) (*Expr, error) {
 	case to.Type == sql.TypeJSON,
 		from == sql.TypeVarBinary && to.Type != from,
 		to.Type == sql.TypeVarBinary && !isBytes(from) && from != sql.TypeNull:
-		return nil, invalid(c.source, sql.CodeArgumentType, "cannot convert %s to %s", from, to.Type)
+		return nil, invalid(c.source, errcode.ArgumentType, "cannot convert %s to %s", from, to.Type)
 	}
 	if n, ok := ExactInteger(c.source.Args[0], to.Type); ok {
 		return c.cast(c.literal(n), to), nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -180,13 +181,13 @@ func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, erro
 	case !x.isConstant:
 		return x, nil
 	case parsesText && len(x.value.Text) > maxRereadBytes:
-		return nil, invalid(e, sql.CodeValueType, "too long for a number or a time")
+		return nil, invalid(e, errcode.ValueType, "too long for a number or a time")
 	}
 	l, isLiteral := e.(*sql.Literal)
 	if !isLiteral {
 		l = &sql.Literal{Value: x.value}
 		if env.StrictText && other.Storage() == sql.StoreInts && math.Abs(x.value.Float) >= 1<<53 {
-			return nil, invalid(e, sql.CodeValueType, "arithmetic is not exact above 2^53: write the integer itself")
+			return nil, invalid(e, errcode.ValueType, "arithmetic is not exact above 2^53: write the integer itself")
 		}
 	}
 	v, err := env.Time.Comparand(l, other, env.Precision)
@@ -207,7 +208,7 @@ func (env *Env) convertsText(x *Expr) bool {
 func (env *Env) convertText(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
 	switch {
 	case !env.convertsText(x):
-		return nil, invalid(e, sql.CodeValueType, "%s is not implicitly converted to %s here", x.Column.Type, other)
+		return nil, invalid(e, errcode.ValueType, "%s is not implicitly converted to %s here", x.Column.Type, other)
 	case other == sql.TypeTimestamp || other == sql.TypeFloat:
 		return env.cast(x, fixedType(other)), nil
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -102,7 +103,7 @@ func (c *compiler) compileAll(list ...sql.Expr) (compiled []*Expr, err error) {
 func (c *compiler) compileOperator(e sql.Expr) (*Expr, error) {
 	switch e := e.(type) {
 	case *sql.Ref:
-		return nil, errorAt(e, sql.CodeColumnName, "Invalid column name: "+sql.Brief(e))
+		return nil, errorAt(e, errcode.ColumnName, "Invalid column name: "+sql.Brief(e))
 	case *sql.Call:
 		bound, err := c.bind(e, KindScalar)
 		if err != nil {
@@ -230,13 +231,13 @@ func errorAt(e sql.Expr, code sql.Code, message string) error {
 
 // errorTitles holds the words with which the message for a code starts.
 var errorTitles = map[sql.Code]string{
-	sql.CodeValueType:     "Invalid value type",
-	sql.CodeOperand:       "Invalid operation",
-	sql.CodeArgumentCount: "Invalid number of parameters",
-	sql.CodeArgumentType:  "Invalid parameter data type",
-	sql.CodeArgumentValue: "Invalid parameter value",
-	sql.CodeArgumentRange: "Invalid parameter range",
-	sql.CodeDuplicateTime: "Duplicate timestamps not allowed",
+	errcode.ValueType:     "Invalid value type",
+	errcode.Operand:       "Invalid operation",
+	errcode.ArgumentCount: "Invalid number of parameters",
+	errcode.ArgumentType:  "Invalid parameter data type",
+	errcode.ArgumentValue: "Invalid parameter value",
+	errcode.ArgumentRange: "Invalid parameter range",
+	errcode.DuplicateTime: "Duplicate timestamps not allowed",
 }
 
 // invalid returns an error that quotes e and gives a reason.

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -27,7 +28,7 @@ func (x *Expr) mayRound() bool {
 }
 
 func inexactError(e sql.Expr) error {
-	return invalid(e, sql.CodeValueType, "it is evaluated as a DOUBLE, which is not exact above 2^53: "+
+	return invalid(e, errcode.ValueType, "it is evaluated as a DOUBLE, which is not exact above 2^53: "+
 		"compare the tag itself with an integer, or CAST it to DOUBLE to accept rounding")
 }
 

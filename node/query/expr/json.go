@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -17,7 +18,7 @@ import (
 // jsonKey compiles x->y and x CONTAINS y. x->y is NULL if the key is missing or null.
 func (env *Env) jsonKey(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	if x.Column.Type != sql.TypeJSON || y.Column.Type != sql.TypeVarchar {
-		return nil, invalid(e, sql.CodeValueType, "%s takes a JSON tag and a string", e.Op)
+		return nil, invalid(e, errcode.ValueType, "%s takes a JSON tag and a string", e.Op)
 	}
 	var tag, key, raw sql.Value // the last lookup: all rows of a table have the same tag
 	member := func(v []sql.Value) string {

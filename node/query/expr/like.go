@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -20,10 +21,10 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	args := []*Expr{c.coerce(x, varcharType(0)), c.coerce(y, varcharType(0))}
 	for _, arg := range args {
 		if t := arg.Column.Type; !isText(t) {
-			return nil, invalid(e, sql.CodeOperand, "%s requires text, not %s", e.Op, t)
+			return nil, invalid(e, errcode.Operand, "%s requires text, not %s", e.Op, t)
 		}
 		if n := len(arg.value.Text); n > maxRereadBytes {
-			return nil, errorAt(e, sql.CodeOperand, fmt.Sprintf("Invalid operation: a %s constant has %d bytes, at most %d", e.Op, n, maxRereadBytes))
+			return nil, errorAt(e, errcode.Operand, fmt.Sprintf("Invalid operation: a %s constant has %d bytes, at most %d", e.Op, n, maxRereadBytes))
 		}
 	}
 	if e.Op == sql.OpLike || e.Op == sql.OpNotLike {
@@ -38,7 +39,7 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	}
 	re, err := c.compileRegexp(args[1])
 	if err != nil {
-		return nil, invalid(e, sql.CodeOperand, "%v", err)
+		return nil, invalid(e, errcode.Operand, "%v", err)
 	}
 	return c.strict(boolType, args, func(v []sql.Value) sql.Value {
 		return sql.Bool(re.MatchString(v[0].Text) == (e.Op == sql.OpMatch))

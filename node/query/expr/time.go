@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -38,7 +39,7 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 		return c.arithmetic(e, e.Op, x, y)
 	}
 	if x.Column.Type != sql.TypeTimestamp {
-		return nil, invalid(e, sql.CodeValueType, "a duration can only be added to or subtracted from a time or a number")
+		return nil, invalid(e, errcode.ValueType, "a duration can only be added to or subtracted from a time or a number")
 	}
 	if x.isConstant && !x.isNull() {
 		ts, err := c.Time.Add(x.value.Int, d, e.Op == sql.OpSub, c.Precision)
@@ -60,7 +61,7 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 func (env *Env) durationAsNumber(d sql.Duration) (*Expr, error) {
 	ticks, fixed := d.Ticks(env.Precision)
 	if !fixed || env.StrictText { // DELETE ... WHERE ts > 1h would delete all rows
-		return nil, invalid(d, sql.CodeValueType, "this duration must be added to or subtracted from a time, as in NOW - %s", d)
+		return nil, invalid(d, errcode.ValueType, "this duration must be added to or subtracted from a time, as in NOW - %s", d)
 	}
 	return env.literal(integer(ticks)), nil
 }

@@ -31,7 +31,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	}
 	values.addAll(q.addImpliedKeys(keys, names.exprs))
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
-	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == sql.CodeNotGrouped && len(q.groupBy) > 0 {
+	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == errcode.NotGrouped && len(q.groupBy) > 0 {
 		e.Code = errcode.NotInGroupBy
 	}
 	if err == nil && state != nil {
@@ -108,7 +108,7 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 }
 
 func notGrouped(e sql.Expr) error {
-	err := errorf(sql.CodeNotGrouped, "Not a single-group group function: %s must be used in an aggregate or appear in GROUP BY or PARTITION BY", sql.Brief(e))
+	err := errorf(errcode.NotGrouped, "Not a single-group group function: %s must be used in an aggregate or appear in GROUP BY or PARTITION BY", sql.Brief(e))
 	if r, ok := e.(*sql.Ref); ok {
 		err.Pos = r.Pos
 	}
@@ -293,13 +293,13 @@ func (p *planner) fill(q *query, in stage, keys []sql.Expr, grid *exec.Grid) (st
 func (p *planner) filling(mode sql.Fill, values []sql.Expr, columns []sql.Column, targets []int) (exec.Filling, error) {
 	f := exec.Filling{Mode: mode, Values: make([]sql.Value, len(columns))}
 	if len(values) > 0 && len(values) != len(targets) {
-		return f, errorf(sql.CodeValueType, "Filled values number mismatch: FILL has %d values for %d columns", len(values), len(targets))
+		return f, errorf(errcode.ValueType, "Filled values number mismatch: FILL has %d values for %d columns", len(values), len(targets))
 	}
 	assigned := map[int]bool{}
 	for i, target := range targets[:len(values)] {
 		v, ok := constant(p.env, values[i])
 		if !ok {
-			return f, errorf(sql.CodeValueType, "Invalid value type: FILL takes constants, not %s", sql.Brief(values[i]))
+			return f, errorf(errcode.ValueType, "Invalid value type: FILL takes constants, not %s", sql.Brief(values[i]))
 		}
 		if n, ok := expr.ExactInteger(values[i], columns[target].Type); ok {
 			v = n

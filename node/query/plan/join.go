@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -33,7 +34,7 @@ func (p *planner) join(j *sql.Join) (*source, error) {
 	}
 	for _, f := range right.fields {
 		if _, taken := left.byRef[f.ref]; taken {
-			return nil, errorf(sql.CodeAmbiguous, "Not unique table/alias: %s: give each table of the join its own alias", f.ref.table)
+			return nil, errorf(errcode.Ambiguous, "Not unique table/alias: %s: give each table of the join its own alias", f.ref.table)
 		}
 	}
 	p.env.Memory.Charge(alloc.Size[field](len(left.fields) + len(right.fields)))

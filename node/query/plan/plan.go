@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -66,7 +67,7 @@ func errorf(code sql.Code, format string, args ...any) *sql.Error {
 }
 
 func invalid(format string, args ...any) error {
-	return errorf(sql.CodeInvalid, "Invalid parameters: "+format, args...)
+	return errorf(errcode.Invalid, "Invalid parameters: "+format, args...)
 }
 
 // errorAt is like errorf, and points at a position in the statement.

@@ -159,7 +159,7 @@ func (r *resolver) expand(star *sql.Star, include func(*field) bool) (fields []*
 		}
 	}
 	if len(fields) == 0 {
-		r.fail(errorf(sql.CodeColumnName, "Invalid column name: %s", star))
+		r.fail(errorf(errcode.ColumnName, "Invalid column name: %s", star))
 	}
 	return fields
 }
@@ -281,7 +281,7 @@ func (r *resolver) alias(ref *sql.Ref) sql.Expr {
 	}
 	for j := i + 1; j < len(r.q.names); j++ {
 		if r.q.names[j] == ref.Name && !sql.Equal(r.q.items[i], r.q.items[j]) {
-			return r.fail(errorAt(ref.Pos, sql.CodeAmbiguous, "Column ambiguously defined: %s names items %d and %d of the select list: give them different aliases", ref.Name, i+1, j+1))
+			return r.fail(errorAt(ref.Pos, errcode.Ambiguous, "Column ambiguously defined: %s names items %d and %d of the select list: give them different aliases", ref.Name, i+1, j+1))
 		}
 	}
 	return r.q.items[i]
@@ -313,7 +313,7 @@ func (r *resolver) field(ref *sql.Ref) sql.Expr {
 			continue
 		}
 		if found != nil {
-			return r.fail(errorAt(ref.Pos, sql.CodeAmbiguous, "Column ambiguously defined: %s: prefix it with its table, or give the columns different aliases", ref.Name))
+			return r.fail(errorAt(ref.Pos, errcode.Ambiguous, "Column ambiguously defined: %s: prefix it with its table, or give the columns different aliases", ref.Name))
 		}
 		found = f
 	}
@@ -330,7 +330,7 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	src, span := r.q.src, r.q.span
 	bound := func(n int64, known bool, t sql.Type) sql.Expr {
 		if !r.spanKnown {
-			return r.fail(errorAt(ref.Pos, sql.CodeNoWindow, "Invalid pseudo column: %s is not allowed in WHERE or ON", ref.Name))
+			return r.fail(errorAt(ref.Pos, errcode.NoWindow, "Invalid pseudo column: %s is not allowed in WHERE or ON", ref.Name))
 		}
 		value := integer(n)
 		if !known {
@@ -355,9 +355,9 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	case "_qduration":
 		return bound(span.To-1-span.From, span.From != math.MinInt64 && span.To != math.MaxInt64, sql.TypeBigInt)
 	case "_wstart", "_wend", "_wduration":
-		return r.fail(errorAt(ref.Pos, sql.CodeNoWindow, "Invalid window pseudo column: %s needs INTERVAL or another window, and is not allowed in WHERE or in an aggregate", ref.Name))
+		return r.fail(errorAt(ref.Pos, errcode.NoWindow, "Invalid window pseudo column: %s needs INTERVAL or another window, and is not allowed in WHERE or in an aggregate", ref.Name))
 	case "_irowts", "_isfilled":
-		return r.fail(errorAt(ref.Pos, sql.CodeNoWindow, "Invalid pseudo column: %s needs INTERP with RANGE", ref.Name))
+		return r.fail(errorAt(ref.Pos, errcode.NoWindow, "Invalid pseudo column: %s needs INTERP with RANGE", ref.Name))
 	case "_irowts_origin":
 		return r.fail(sql.Unsupported(ref.Name))
 	}
@@ -367,5 +367,5 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 			known = append(known, f.Name)
 		}
 	}
-	return r.fail(errorAt(ref.Pos, sql.CodeColumnName, "Invalid column name: %s%s", ref, sql.Suggest(ref.Name, known)))
+	return r.fail(errorAt(ref.Pos, errcode.ColumnName, "Invalid column name: %s%s", ref, sql.Suggest(ref.Name, known)))
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -281,7 +282,7 @@ func (s *source) setJoinTime(kind sql.JoinKind, left, right *source) {
 func (q *query) checkElapsed(aggregates []*expr.Aggregate) error {
 	for _, a := range aggregates {
 		if a.Function.Name == "elapsed" && q.timingOf(a.Args[0]) == notTime {
-			return errorf(sql.CodeArgumentType, "Invalid parameter data type: elapsed() takes the timestamp of the rows, not %s: use SPREAD", sql.Brief(a.Args[0]))
+			return errorf(errcode.ArgumentType, "Invalid parameter data type: elapsed() takes the timestamp of the rows, not %s: use SPREAD", sql.Brief(a.Args[0]))
 		}
 	}
 	return nil

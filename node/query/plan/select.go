@@ -282,12 +282,12 @@ func commonColumns(columns, next []sql.Column) ([]sql.Column, error) {
 		return next, nil
 	}
 	if len(next) != len(columns) {
-		return nil, errorf(sql.CodeUnionColumns, "Query block has incorrect number of result columns: the queries of a UNION have %d and %d", len(columns), len(next))
+		return nil, errorf(errcode.UnionColumns, "Query block has incorrect number of result columns: the queries of a UNION have %d and %d", len(columns), len(next))
 	}
 	for i, c := range columns {
 		common, ok := expr.CommonType(c, next[i])
 		if !ok {
-			return nil, errorf(sql.CodeValueType, "Invalid value type: column %d of a UNION is both %s and %s: use CAST", i+1, c.Type, next[i].Type)
+			return nil, errorf(errcode.ValueType, "Invalid value type: column %d of a UNION is both %s and %s: use CAST", i+1, c.Type, next[i].Type)
 		}
 		columns[i], columns[i].Name = common, c.Name
 	}

@@ -175,14 +175,14 @@ func (p *planner) instants(clause *sql.Interp) (*exec.Interpolation, error) {
 // interpArguments checks INTERP(value [, ignore_nulls]).
 func (p *planner) interpArguments(c *sql.Call) (value sql.Expr, skipNull bool, err error) {
 	if len(c.Args) == 0 || len(c.Args) > 2 {
-		return nil, false, errorAt(c.Pos, sql.CodeArgumentCount, "Invalid number of parameters: interp() takes one or two arguments")
+		return nil, false, errorAt(c.Pos, errcode.ArgumentCount, "Invalid number of parameters: interp() takes one or two arguments")
 	}
 	if len(c.Args) == 1 {
 		return c.Args[0], false, nil
 	}
 	option, _ := constant(p.env, c.Args[1])
 	if option.Type != sql.TypeBigInt || option.Int != 0 && option.Int != 1 {
-		return nil, false, errorAt(c.Pos, sql.CodeArgumentValue, "Invalid parameter value: the second argument of interp() must be 0 or 1")
+		return nil, false, errorAt(c.Pos, errcode.ArgumentValue, "Invalid parameter value: the second argument of interp() must be 0 or 1")
 	}
 	return c.Args[0], option.Int == 1, nil
 }

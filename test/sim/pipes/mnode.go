@@ -3,6 +3,7 @@ package main
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -31,7 +32,7 @@ type order struct {
 	lenient bool // set for every vgroup but the first
 }
 
-var errUnfinished = &meta.Error{Code: meta.CodeConflict}
+var errUnfinished = &meta.Error{Code: errcode.Conflict}
 
 func (m *definitions) define(name string, run func(*group, order) error) error {
 	c := m.c
