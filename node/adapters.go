@@ -4,18 +4,22 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"net"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file adapts a Node to the interfaces of the HTTP server (node/api): account lookup for
-// authentication, and the list of local replicas. The adapters have no state and run in the
-// goroutines of HTTP requests. They read this host's copy of the metadata, which may lag slightly.
+// authentication, the list of local replicas, and the status. The adapters have no state and run in
+// the goroutines of HTTP requests. They read this host's copy of the metadata, which may lag slightly.
 // Node.url gives the server's address.
 
 // users looks up accounts in this host's View.
@@ -93,4 +97,48 @@ func (n *Node) url() string {
 		return "https://" + at
 	}
 	return "http://" + at
+}
+
+// maxFailoversShown is the number of recent leader changes that the status shows.
+const maxFailoversShown = 5
+
+// statusSource supplies the cluster summary for api.RegisterStatus and api.RegisterSafetyCheck.
+type statusSource struct{ *Node }
+
+// Cluster implements api.StatusSource.
+func (src statusSource) Cluster(user string) client.Status {
+	s := src.overview().Summary(src.alarms.current(), client.Status{
+		EndPoint: src.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: src.startTime,
+		Replication: src.streams.CachedStatus().Replication,
+	})
+	failovers := src.host.Failovers()
+	s.Failovers = status.FailoverRows(failovers[:min(len(failovers), maxFailoversShown)])
+	return status.Restrict(s, src.host.View(), user)
+}
+
+// ReplicationMode implements api.StatusSource.
+func (src statusSource) ReplicationMode(user string) client.ReplicationMode {
+	return src.host.Overview().ReplicationMode(user)
+}
+
+// Safe implements api.SafetyChecker.
+func (src statusSource) Safe(ctx context.Context, user, machine, site string) (status.Verdict, error) {
+	v, err := src.host.Safe(ctx, machine, site)
+	return v.MaskedFor(src.host.View(), user), err
+}
+
+// CheckSwitchover implements api.SafetyChecker.
+func (src statusSource) CheckSwitchover(ctx context.Context, user, to string) ([]client.Check, error) {
+	primary := src.host.View().Placement.Primary
+	if primary == "" {
+		return nil, errors.New("the cluster has no primary site: set one with ALTER CLUSTER PRIMARY SITE")
+	}
+	if to == "" {
+		return nil, errors.New("no site was given to switch over to")
+	}
+	verdict, err := src.Safe(ctx, user, "", primary)
+	if err != nil {
+		return nil, err
+	}
+	return src.host.Overview().SwitchoverChecks(to, verdict), nil
 }

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
@@ -32,27 +31,17 @@ type alarmMonitor struct {
 	check        func() ([]alarm.Finding, status.Overview)
 	electionTime time.Duration // the longest expected duration of an election
 	log          *slog.Logger
-	state        atomic.Pointer[alarmState]
-}
-
-// alarmState is the immutable result of one alarm check.
-type alarmState struct {
-	alarms []alarm.Alarm // most urgent first
-	// mode is the replication mode of the least safe group, and since is when this process
-	// first observed it.
-	mode  consensus.Mode
-	since time.Time
-	trend status.Trend
+	state        atomic.Pointer[status.AlarmState]
 }
 
 // Alarms returns the active alarms, most urgent first.
-func (a *alarmMonitor) Alarms() []alarm.Alarm { return a.current().alarms }
+func (a *alarmMonitor) Alarms() []alarm.Alarm { return a.current().Alarms }
 
-func (a *alarmMonitor) current() alarmState {
+func (a *alarmMonitor) current() status.AlarmState {
 	if o := a.state.Load(); o != nil {
 		return *o
 	}
-	return alarmState{}
+	return status.AlarmState{}
 }
 
 // run checks for alarms every alarmInterval until ctx ends.
@@ -66,9 +55,9 @@ func (a *alarmMonitor) run(ctx context.Context) error {
 		for _, c := range board.Step(now, found) {
 			a.logChange(now, c)
 		}
-		next := &alarmState{alarms: board.Raised(), mode: mode, since: now, trend: catchUp.Step(now, overview)}
-		if prev := a.state.Load(); prev != nil && prev.mode == mode {
-			next.since = prev.since
+		next := &status.AlarmState{Alarms: board.Raised(), Mode: mode, Since: now, Trend: catchUp.Step(now, overview)}
+		if prev := a.state.Load(); prev != nil && prev.Mode == mode {
+			next.Since = prev.Since
 		}
 		a.state.Store(next)
 	}
@@ -186,7 +175,7 @@ func (n *Node) volatileFindings() (found []alarm.Finding) {
 // name returns this host's name for use in alarms.
 func (n *Node) name() string {
 	if d := n.host.Dnode(); d != 0 {
-		return dnodeName(d)
+		return status.DnodeName(d)
 	}
 	return "this host"
 }

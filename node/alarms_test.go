@@ -44,8 +44,8 @@ func TestAlarmsAreLoggedOnce(t *testing.T) {
 		if got := scrape(); strings.Contains(got, "HOST_OFFLINE") || !strings.Contains(got, `tnode_alarms{level="warning"} 0`) {
 			t.Errorf("metrics of a healthy cluster:\n%s", got)
 		}
-		if o := a.current(); o.mode != consensus.ModeSync || time.Since(o.since) < 59*time.Second {
-			t.Errorf("mode %v since %v", o.mode, o.since)
+		if o := a.current(); o.Mode != consensus.ModeSync || time.Since(o.Since) < 59*time.Second {
+			t.Errorf("mode %v since %v", o.Mode, o.Since)
 		}
 		offline.Store(true)
 		time.Sleep(time.Hour)

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file formats one alert and runs the operator's program (the setting alertCommand) to deliver
@@ -55,7 +56,7 @@ func newAlertMessage(changes []alarm.Change, from id.Host) alertMessage {
 	c := changes[0]
 	m := alertMessage{
 		State: "cleared", Code: string(c.Code), Object: sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
-		Description: "the alarm has cleared", Action: "nothing", From: dnodeName(from),
+		Description: "the alarm has cleared", Action: "nothing", From: status.DnodeName(from),
 	}
 	if c.Raised {
 		m.State, m.Description, m.Action = "raised", sanitize(c.Description), sanitize(c.Action)

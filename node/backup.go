@@ -32,7 +32,7 @@ type backupService struct {
 func (b backupService) Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (format.Report, error) {
 	if d := b.overview().ShortOfSpace(r.Database); d != 0 {
 		return format.Report{}, &outcome.CodedError{Code: errcode.Uncoded, Text: fmt.Sprintf(
-			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}
+			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", status.DnodeName(d), disk.RemedyFreeDisk)}
 	}
 	return b.Service.Restore(ctx, s, r)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file handles a divergence: two hosts have committed different entries (R53 in
@@ -65,7 +66,7 @@ func (n *Node) divergedFindings() []alarm.Finding {
 		return nil
 	}
 	return []alarm.Finding{{
-		Code: alarm.Diverged, Object: dnodeName(d.ID), Action: divergedAction,
+		Code: alarm.Diverged, Object: status.DnodeName(d.ID), Action: divergedAction,
 		Description: fmt.Sprintf("%s has diverged from %s: there were two masters, and its writes of that time are missing here", d.EndPoint, n.name()),
 	}}
 }

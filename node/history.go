@@ -4,6 +4,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file connects the history.Recorder to the other components. It keeps no state.
@@ -33,5 +34,5 @@ func (n *Node) dataHosts() (self id.Host, others map[id.Host]id.UUID) {
 
 // recentHistory returns the response to GET /api/v1/history.
 func (n *Node) recentHistory() client.History {
-	return client.History{Points: n.history.Points(), Failovers: failoverRows(n.host.Failovers())}
+	return client.History{Points: n.history.Points(), Failovers: status.FailoverRows(n.host.Failovers())}
 }

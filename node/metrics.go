@@ -48,7 +48,7 @@ func (n *Node) collectRisk(t *api.Scrape) {
 		t.Sample(oneIf(len(v.Stops) > 0), "machine", status.ObjectName(v.Dnode))
 	}
 	t.Gauge("tnode_one_copy_age_seconds", "Age of the oldest acknowledged write that lacks its second copy; 0 if there is none.").Sample(o.OneCopyAge().Seconds())
-	t.Gauge("tnode_catch_up_seconds", "Estimated time until that copy exists; +Inf if the follower is not gaining.").Sample(n.alarms.current().trend.Seconds())
+	t.Gauge("tnode_catch_up_seconds", "Estimated time until that copy exists; +Inf if the follower is not gaining.").Sample(n.alarms.current().Trend.Seconds())
 	t.Gauge("tnode_arbitrator_sync_seconds", "Duration of the arbitrator's last sync, or of slower ones that recur.").Sample(n.groups.Health().Links[o.View.Arbitrator.UUID].SyncTime.Seconds())
 	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
 	for _, s := range n.groups.Statuses() {

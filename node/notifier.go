@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file decides when this host sends an alert, which notifies the operator that an alarm was
@@ -89,7 +90,7 @@ func (n *notifier) sendPending(ctx context.Context) bool {
 	if n.command != "" {
 		if !n.leaderSince.IsZero() && now.Sub(n.leaderSince) >= alertLeaderDelay {
 			raised := slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
-				return a.Code == alarm.AlertFails && a.Object == dnodeName(duty.Self) // a successful send would disprove this alarm
+				return a.Code == alarm.AlertFails && a.Object == status.DnodeName(duty.Self) // a successful send would disprove this alarm
 			})
 			attempted = n.send(ctx, &n.ledger, raised)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -29,7 +30,7 @@ func (n *Node) repairPeers(g id.Group) (list []vnode.Peer) {
 		list = append(list, func(ctx context.Context, request []byte) ([]byte, error) {
 			answer, err := n.host.Ask(ctx, m.UUID, g, methodRepair, request)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", dnodeName(m.Dnode), err)
+				return nil, fmt.Errorf("%s: %w", status.DnodeName(m.Dnode), err)
 			}
 			return answer, nil
 		})

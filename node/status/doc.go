@@ -4,7 +4,7 @@
 // [Overview], which SHOW DNODES, SHOW VGROUPS and tnode status display. The methods of Overview
 // derive the problems that become alarms, and the four answers of [Overview.Health]. [CheckSafety]
 // alone decides whether a machine can be lost: from fresh health reports for tnode safe, and from the
-// hosts' background probes for everything else.
+// hosts' background probes for everything else. [Overview.Summary] converts the results for the HTTP API.
 //
 // The package has no goroutine, clock or I/O; node/host collects its inputs. An Overview can
 // be seconds old, and two hosts can disagree. Elections and commits never depend on it.

@@ -1,10 +1,8 @@
-package node
+package status
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -14,33 +12,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
-// This file converts this host's view of the cluster (status.Overview) into the client.Status that
-// tnode status prints. It keeps no state and runs in the goroutine of the HTTP request. Before a
-// response is sent, the names of databases that the account may not see are removed or masked.
+// This file converts this host's view of the cluster (Overview) into the client.Status that tnode status
+// prints. Before a response is sent, the names of databases that the account may not see are removed
+// or masked.
 
-// statusSource supplies the cluster summary for api.RegisterStatus and api.RegisterSafetyCheck.
-type statusSource struct{ *Node }
-
-// Cluster implements api.StatusSource.
-func (src statusSource) Cluster(user string) client.Status {
-	s := buildStatus(src.overview(), src.alarms.current(), client.Status{
-		EndPoint: src.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: src.startTime,
-		Replication: src.streams.CachedStatus().Replication,
-	})
-	failovers := src.host.Failovers()
-	s.Failovers = failoverRows(failovers[:min(len(failovers), maxFailoversShown)])
-	return restrict(s, src.host.View(), user)
+// AlarmState is the immutable result of one alarm check.
+type AlarmState struct {
+	Alarms []alarm.Alarm // most urgent first
+	// Mode is the replication mode of the least safe group, and Since is when this process
+	// first observed it.
+	Mode  consensus.Mode
+	Since time.Time
+	Trend Trend
 }
 
-// ReplicationMode implements api.StatusSource.
-func (src statusSource) ReplicationMode(user string) client.ReplicationMode {
-	o := src.host.Overview()
+// ReplicationMode returns the replication mode and the sites, with the texts masked for user.
+func (o Overview) ReplicationMode(user string) client.ReplicationMode {
 	r, mask := o.Replication(), o.View.Masker(user).Text
 	m := client.ReplicationMode{
 		State: r.Mode.String(), Progress: r.Progress, SlowestGroup: uint32(r.Slowest), Groups: r.Groups,
@@ -52,7 +43,7 @@ func (src statusSource) ReplicationMode(user string) client.ReplicationMode {
 	return m
 }
 
-func siteRows(o status.Overview) []client.Site {
+func siteRows(o Overview) []client.Site {
 	list := []client.Site{}
 	for _, s := range o.Sites() {
 		site := client.Site{
@@ -76,28 +67,12 @@ func maskSites(sites []client.Site, mask func(string) string) {
 	}
 }
 
-// Safe implements api.SafetyChecker.
-func (src statusSource) Safe(ctx context.Context, user, machine, site string) (status.Verdict, error) {
-	v, err := src.host.Safe(ctx, machine, site)
-	v.Blocks = maskAll(v.Blocks, src.host.View().Masker(user).Name)
-	v.Reasons = maskAll(v.Reasons, src.host.View().Masker(user).Text)
-	return v, err
-}
-
-// CheckSwitchover implements api.SafetyChecker.
-func (src statusSource) CheckSwitchover(ctx context.Context, user, to string) ([]client.Check, error) {
-	primary := src.host.View().Placement.Primary
-	if primary == "" {
-		return nil, errors.New("the cluster has no primary site: set one with ALTER CLUSTER PRIMARY SITE")
-	}
-	if to == "" {
-		return nil, errors.New("no site was given to switch over to")
-	}
-	verdict, err := src.Safe(ctx, user, "", primary)
-	if err != nil {
-		return nil, err
-	}
-	return src.host.Overview().SwitchoverChecks(to, verdict), nil
+// MaskedFor returns v without the names of the databases that user may not see.
+func (v Verdict) MaskedFor(view *meta.View, user string) Verdict {
+	masker := view.Masker(user)
+	v.Blocks = maskAll(v.Blocks, masker.Name)
+	v.Reasons = maskAll(v.Reasons, masker.Text)
+	return v
 }
 
 func maskAll(texts []string, mask func(string) string) (masked []string) {
@@ -107,9 +82,9 @@ func maskAll(texts []string, mask func(string) string) (masked []string) {
 	return slices.Compact(masked)
 }
 
-// restrict removes from s the rows about databases that user may not see, and masks their names
+// Restrict removes from s the rows about databases that user may not see, and masks their names
 // in texts. Alarms stay, so that monitoring sees the same health with every account.
-func restrict(s client.Status, v *meta.View, user string) client.Status {
+func Restrict(s client.Status, v *meta.View, user string) client.Status {
 	account, _ := v.User(user)
 	hidden := func(database string) bool { return database != "" && !account.MaySee(database, "", "") }
 	masker := v.Masker(user)
@@ -165,30 +140,28 @@ func sumHidden(databases []client.Database, hidden func(name string) bool) (sum 
 	return sum
 }
 
-// maxFailoversShown is the number of recent leader changes that the status shows.
-const maxFailoversShown = 5
-
-func failoverRows(all []meta.Failover) []client.Failover {
+// FailoverRows converts leader changes for the status and the history.
+func FailoverRows(all []meta.Failover) []client.Failover {
 	list := []client.Failover{}
 	for _, f := range all {
 		_, detection, firstWrite := f.Times()
 		c := client.Failover{
-			At: f.At, To: dnodeName(f.To), Cause: f.Cause.String(), Info: f.Info(), Milliseconds: (f.Detection + f.Vote).Milliseconds(),
+			At: f.At, To: DnodeName(f.To), Cause: f.Cause.String(), Info: f.Info(), Milliseconds: (f.Detection + f.Vote).Milliseconds(),
 			DetectionMilliseconds: detection.Milliseconds(), VoteMilliseconds: f.Vote.Milliseconds(), FirstWriteMilliseconds: firstWrite.Milliseconds(),
 		}
 		if f.From != 0 {
-			c.From = dnodeName(f.From)
+			c.From = DnodeName(f.From)
 		}
 		list = append(list, c)
 	}
 	return list
 }
 
-// dnodeName returns the display name of a data host.
-func dnodeName(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
+// DnodeName returns the display name of a data host.
+func DnodeName(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
 
-// buildStatus adds cluster-wide information to s, which describes only this host.
-func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.Status {
+// Summary adds cluster-wide information to s, which describes only this host.
+func (o Overview) Summary(alarms AlarmState, s client.Status) client.Status {
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Level = int(o.View.Level)
 	s.Comparing = o.View.Comparison.Running
@@ -199,11 +172,11 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 	// or async), the current mode has just begun.
 	mode := o.WorstMode()
 	s.Mode, s.ModeSince = mode.String(), s.At
-	if alarms.mode == mode && !alarms.since.IsZero() {
-		s.ModeSince = alarms.since
+	if alarms.Mode == mode && !alarms.Since.IsZero() {
+		s.ModeSince = alarms.Since
 	}
 	verdicts := o.Verdicts()
-	s.Health = o.Health(verdicts, alarms.alarms, alarms.trend, s.Pipes)
+	s.Health = o.Health(verdicts, alarms.Alarms, alarms.Trend, s.Pipes)
 	s.Machines = machineRows(o, verdicts)
 	s.Sites = siteRows(o)
 	s.Databases = databaseRows(o)
@@ -212,7 +185,7 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 	}
 	s.Tasks = taskRows(o.Tasks)
 	s.Alarms = []client.Alarm{} // not null in JSON
-	for _, a := range alarms.alarms {
+	for _, a := range alarms.Alarms {
 		s.Alarms = append(s.Alarms, client.Alarm{
 			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Since: a.Since, Description: a.Description, Action: a.Action,
 		})
@@ -221,8 +194,8 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 }
 
 // machineRows lists the data hosts and the arbitrator.
-func machineRows(o status.Overview, verdicts []status.Verdict) []client.Machine {
-	without := map[id.Host]status.Verdict{} // ID 0 stands for the arbitrator
+func machineRows(o Overview, verdicts []Verdict) []client.Machine {
+	without := map[id.Host]Verdict{} // ID 0 stands for the arbitrator
 	for _, v := range verdicts {
 		without[v.Dnode] = v
 	}
@@ -236,7 +209,7 @@ func machineRows(o status.Overview, verdicts []status.Verdict) []client.Machine 
 	list := []client.Machine{}
 	for _, d := range o.Dnodes {
 		m := client.Machine{
-			Name: dnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
+			Name: DnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
 			Stops: without[d.ID].Stops, Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
 			Scrub: client.Scrub(d.Scrub), Learner: d.Learner, Blocks: without[d.ID].BlockedObjects(), Condition: o.Condition(d), CatchingUp: o.CatchingUp(d),
 			Dnode: uint32(d.ID), URL: d.URL, Connected: d.Connected, ReachesArbitrator: d.ReachesArbitrator,
@@ -263,7 +236,7 @@ func machineRows(o status.Overview, verdicts []status.Verdict) []client.Machine 
 }
 
 // diskReason returns why a running host cannot store new data, with a remedy, or "".
-func diskReason(d status.DnodeRow) string {
+func diskReason(d DnodeRow) string {
 	for _, f := range d.Findings {
 		switch f.Code {
 		case alarm.DiskFull:
@@ -287,7 +260,7 @@ func taskRows(all []plan.Task) []client.Task {
 		case t.Group != 0:
 			object = fmt.Sprintf("vgroup %d", t.Group)
 		case t.Dnode != 0:
-			object = dnodeName(t.Dnode)
+			object = DnodeName(t.Dnode)
 		}
 		list = append(list, client.Task{Object: object, Description: t.What, Waiting: t.Waiting, Since: t.Since})
 	}
@@ -295,11 +268,11 @@ func taskRows(all []plan.Task) []client.Task {
 }
 
 // databaseRows aggregates the groups of each database. The first row is the metadata group.
-func databaseRows(o status.Overview) []client.Database {
+func databaseRows(o Overview) []client.Database {
 	list := []client.Database{}
 	modes := map[string]consensus.Mode{}
 	states := map[string]consensus.ArbitratorState{}
-	for _, g := range append([]status.GroupRow{o.Metadata}, o.Groups...) {
+	for _, g := range append([]GroupRow{o.Metadata}, o.Groups...) {
 		i := slices.IndexFunc(list, func(d client.Database) bool { return d.Name == g.Database })
 		if i < 0 {
 			i = len(list)
@@ -320,7 +293,7 @@ func databaseRows(o status.Overview) []client.Database {
 				continue
 			}
 			d.Led++
-			if name := dnodeName(m.Dnode); !slices.Contains(d.Masters, name) {
+			if name := DnodeName(m.Dnode); !slices.Contains(d.Masters, name) {
 				d.Masters = append(d.Masters, name)
 			}
 		}

@@ -1,4 +1,4 @@
-package node
+package status
 
 import (
 	"encoding/json"
@@ -12,39 +12,38 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 // The status shows every consequence of the second host being offline.
-func TestBuildStatus(t *testing.T) {
+func TestSummary(t *testing.T) {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	members := []meta.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
-	async := func(g id.Group, database string) status.GroupRow {
-		return status.GroupRow{Group: g, Database: database, Status: meta.Formed, Mode: consensus.ModeAsync, Arbitrator: consensus.ArbitratorEngaged, Members: []status.MemberRow{
+	async := func(g id.Group, database string) GroupRow {
+		return GroupRow{Group: g, Database: database, Status: meta.Formed, Mode: consensus.ModeAsync, Arbitrator: consensus.ArbitratorEngaged, Members: []MemberRow{
 			{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2},
 		}}
 	}
-	alone := status.GroupRow{Group: 4, Database: "plant", Status: meta.Formed, Mode: consensus.ModeSync, Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}
-	o := status.Overview{
-		Self: 1, Alive: 2, Metadata: async(id.Mnode, ""), Groups: []status.GroupRow{async(3, "plant"), alone},
+	alone := GroupRow{Group: 4, Database: "plant", Status: meta.Formed, Mode: consensus.ModeSync, Members: []MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}
+	o := Overview{
+		Self: 1, Alive: 2, Metadata: async(id.Mnode, ""), Groups: []GroupRow{async(3, "plant"), alone},
 		View: &meta.View{
 			Cluster: meta.Cluster{ID: 7}, Arbitrator: meta.Arbitrator{EndPoint: "w:6042"}, Dnodes: []meta.Dnode{{ID: 1}, {ID: 2}},
 			Groups: []meta.Group{{ID: id.Mnode, State: meta.Formed, Members: members}, {ID: 3, Database: "plant", State: meta.Formed, Members: members}},
 		},
-		Dnodes: []status.DnodeRow{
-			{ID: 1, EndPoint: "a:6030", Status: status.DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: status.DnodeOffline, Unready: plan.Unready{Reason: "status msg timeout"}, Age: time.Minute},
+		Dnodes: []DnodeRow{
+			{ID: 1, EndPoint: "a:6030", Status: DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: DnodeOffline, Unready: plan.Unready{Reason: "status msg timeout"}, Age: time.Minute},
 		},
 		Tasks: []plan.Task{
 			{Group: 3, What: "add replica", Waiting: "dnode 2 has 7 of 100 entries", Since: at}, {Group: id.Mnode, What: "change members", Since: at},
 		},
-		Arbitrator: &status.DnodeRow{EndPoint: "w:6042", Status: status.DnodeReady},
+		Arbitrator: &DnodeRow{EndPoint: "w:6042", Status: DnodeReady},
 	}
-	state := alarmState{mode: consensus.ModeAsync, since: at.Add(-time.Minute), alarms: []alarm.Alarm{
+	state := AlarmState{Mode: consensus.ModeAsync, Since: at.Add(-time.Minute), Alarms: []alarm.Alarm{
 		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", Description: "some are away", Action: "bring them back"}, Level: alarm.Warning, Since: at},
 	}}
-	built := buildStatus(o, state, client.Status{EndPoint: "a:6030", At: at, Started: at})
-	built.Failovers = failoverRows([]meta.Failover{{
+	built := o.Summary(state, client.Status{EndPoint: "a:6030", At: at, Started: at})
+	built.Failovers = FailoverRows([]meta.Failover{{
 		At: at, From: 2, To: 1, Cause: consensus.CauseKilled, Detection: 120 * time.Millisecond, Vote: 10 * time.Millisecond,
 	}})
 	got, err := json.MarshalIndent(built, "", " ")
@@ -65,10 +64,10 @@ func TestRestrict(t *testing.T) {
 		PipeHealth: client.PipeHealth{Note: "the sink refuses secret-1 and old secret"}, Databases: []string{"*", name},
 		Streams: []client.PipeStream{{Database: name}}, Tasks: []client.PipeTask{{Database: name}},
 	}}}
-	unsaved := status.Overview{View: &meta.View{Databases: []meta.Database{{Name: name}}}}
-	overdue := unsaved.BackupFindings(status.BackupLimits{MaxAge: time.Hour}, time.Now())[0]
+	unsaved := Overview{View: &meta.View{Databases: []meta.Database{{Name: name}}}}
+	overdue := unsaved.BackupFindings(BackupLimits{MaxAge: time.Hour}, time.Now())[0]
 	before, _ := json.Marshal(shared)
-	s := restrict(client.Status{
+	s := Restrict(client.Status{
 		Databases: []client.Database{{}, {Name: "plant"}, {Name: name}}, Machines: []client.Machine{{Stops: []string{text}, Refuses: []string{text}}},
 		Alarms: []client.Alarm{
 			{Object: text, Description: text, Action: text},
@@ -95,7 +94,7 @@ func TestRestrictKeepsOrdinaryWords(t *testing.T) {
 				Code: string(code), Object: "arbitrator", Description: "dnode 2 at a.example.com has database " + name,
 				Action: "check its log; see docs/guides/disks.md",
 			}
-			got := restrict(client.Status{Alarms: []client.Alarm{a}}, v, "joe").Alarms[0]
+			got := Restrict(client.Status{Alarms: []client.Alarm{a}}, v, "joe").Alarms[0]
 			a.Description = "dnode 2 at a.example.com has database ***"
 			if got != a {
 				t.Errorf("hidden database %q: got %+v", name, got)
