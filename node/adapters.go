@@ -107,7 +107,7 @@ type statusSource struct{ *Node }
 
 // Cluster implements api.StatusSource.
 func (src statusSource) Cluster(user string) client.Status {
-	s := src.overview().Summary(src.alarms.current(), client.Status{
+	s := src.overview().Summary(src.alarms.State(), client.Status{
 		EndPoint: src.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: src.startTime,
 		Replication: src.streams.CachedStatus().Replication,
 	})

@@ -1,99 +1,20 @@
 package node
 
 import (
-	"context"
-	"log/slog"
+	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
-// This file raises and clears alarms. A finding is a problem seen in one check, and an alarm is a
-// finding that has lasted long enough. The alarmMonitor checks in its own goroutine, and publishes
-// the active alarms through an atomic pointer. The methods of Node gather the findings of all
-// components. notifier.go sends the alerts.
-
-// alarmInterval is the interval between alarm checks.
-const alarmInterval = time.Second
-
-// alarmMonitor polls for findings, logs each alarm when it is raised or cleared, and publishes the
-// active alarms. The check function supplies the findings; alarm.Board decides how long a finding
-// must last to become an alarm.
-type alarmMonitor struct {
-	check        func() ([]alarm.Finding, status.Overview)
-	electionTime time.Duration // the longest expected duration of an election
-	log          *slog.Logger
-	state        atomic.Pointer[status.AlarmState]
-}
-
-// Alarms returns the active alarms, most urgent first.
-func (a *alarmMonitor) Alarms() []alarm.Alarm { return a.current().Alarms }
-
-func (a *alarmMonitor) current() status.AlarmState {
-	if o := a.state.Load(); o != nil {
-		return *o
-	}
-	return status.AlarmState{}
-}
-
-// run checks for alarms every alarmInterval until ctx ends.
-func (a *alarmMonitor) run(ctx context.Context) error {
-	board := alarm.Board{MaxElectionTime: a.electionTime}
-	var catchUp status.CatchUp
-	for range loop.NowAndEvery(ctx, alarmInterval) {
-		now := time.Now()
-		found, overview := a.check()
-		mode := overview.WorstMode()
-		for _, c := range board.Step(now, found) {
-			a.logChange(now, c)
-		}
-		next := &status.AlarmState{Alarms: board.Raised(), Mode: mode, Since: now, Trend: catchUp.Step(now, overview)}
-		if prev := a.state.Load(); prev != nil && prev.Mode == mode {
-			next.Since = prev.Since
-		}
-		a.state.Store(next)
-	}
-	return nil
-}
-
-// logChange logs that an alarm was raised or cleared.
-func (a *alarmMonitor) logChange(now time.Time, c alarm.Change) {
-	if !c.Raised {
-		a.log.Info("alarm cleared", "code", c.Code, "object", c.Object, "duration", now.Sub(c.Since).Round(time.Second))
-		return
-	}
-	log := a.log.Info
-	switch c.Level {
-	case alarm.Critical:
-		log = a.log.Error
-	case alarm.Warning:
-		log = a.log.Warn
-	}
-	log("alarm raised", "code", c.Code, "object", c.Object, "description", c.Description, "action", c.Action)
-}
-
-// collect writes the alarms as metrics.
-func (a *alarmMonitor) collect(t *api.Scrape) {
-	list := a.Alarms()
-	t.Gauge("tnode_alarm", "1 for each active alarm; docs/reference/alarms.md explains the codes.")
-	count := map[alarm.Level]int{}
-	for _, x := range list {
-		count[x.Level]++
-		t.Sample(1, "code", string(x.Code), "level", x.Level.String(), "object", x.Object)
-	}
-	t.Gauge("tnode_alarms", "Active alarms, by level.")
-	for _, level := range []alarm.Level{alarm.Critical, alarm.Warning, alarm.Notice} {
-		t.Sample(float64(count[level]), "level", level.String())
-	}
-}
+// This file gathers the findings of all components, for the alarms (node/alerts) and for this host's
+// status report. It keeps no state.
 
 // findings returns the cluster's current problems and its status as seen from this host.
 // A host that was dropped, or has a stale data directory, reports only that condition.
@@ -123,7 +44,7 @@ func (n *Node) overview() status.Overview {
 // localFindings returns the problems that only this host can detect. They reach the other hosts
 // in its status report.
 func (n *Node) localFindings() []alarm.Finding {
-	found := slices.Concat(n.spaceFindings(), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
+	found := slices.Concat(n.spaceFindings(), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.Findings(n.name()), n.streams.CachedStatus().Findings)
 	found = append(found, quotaFindings(n.name(), n.limits, n.catalogQuota.used(), n.vnodeCount())...)
 	found = append(found, n.divergedFindings()...)
 	found = append(found, n.volatileFindings()...)
@@ -178,4 +99,21 @@ func (n *Node) name() string {
 		return status.DnodeName(d)
 	}
 	return "this host"
+}
+
+// alertDuty returns which host is responsible for alert notifications. A host with a stale data
+// directory does not track the mnode leader.
+func (n *Node) alertDuty() host.AlertDuty {
+	if n.isStale() {
+		return host.AlertDuty{Self: n.host.Dnode()}
+	}
+	return n.host.AlertDuty()
+}
+
+// nameOf returns the display name of the host with UUID u.
+func (n *Node) nameOf(u id.UUID) string {
+	if d, ok := n.host.View().DnodeOf(u); ok {
+		return fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint)
+	}
+	return u.Short()
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/console"
 	"github.com/tarbitrator/tarbitrator/node/api/influx"
@@ -82,9 +83,8 @@ func (n *Node) build() {
 
 	// Alarms and their notifications.
 	n.net.Handle(methodDiverged, n.serveDiverged)
-	n.alarms = &alarmMonitor{check: n.findings, electionTime: 2*c.ElectionTimeout + alarmInterval, log: log}
-	n.notifier = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.alertDuty}
-	n.notifier.ledger.MaxElectionTime, n.notifier.leaderlessLedger.MaxElectionTime = n.alarms.electionTime, n.alarms.electionTime
+	n.alarms = &alerts.Monitor{Check: n.findings, ElectionTime: 2*c.ElectionTimeout + alerts.CheckInterval, Log: log}
+	n.notifier = alerts.NewNotifier(c.AlertCommand, n.alarms, n.alertDuty, log)
 
 	// The Raft groups.
 	n.groups = consensus.New(groupConfig(c.Config), identity.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
@@ -93,7 +93,7 @@ func (n *Node) build() {
 	}
 
 	// Background checks of the replicas.
-	n.lagTracker = &lagTracker{groups: n.groups.Statuses}
+	n.lagTracker = &alerts.LagTracker{Groups: n.groups.Statuses}
 	n.history = &history.Recorder{Gauges: n.historyGauges, Hosts: n.dataHosts, Call: n.net.Call}
 	n.net.Handle(history.Method.Serve(n.history.Serve))
 	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
@@ -238,7 +238,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 		MemoryBytes: memory, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
 	}, n.log)
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{
-		n.collectHost, n.alarms.collect, statements.collect,
+		n.collectHost, n.collectAlarms, statements.collect,
 		n.collectDisk, n.collectDiskUsage, n.collectQuota, n.collectRisk, n.collectScrub, n.collectSelfTests,
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})

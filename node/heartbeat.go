@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
@@ -25,7 +26,7 @@ const maxTickDelay = 5 * time.Second
 // consensus loop, but keeps sending heartbeats so that it stays up to report its state.
 func (n *Node) heartbeat() {
 	if n.config.Heartbeat != nil && (n.isStale() || n.groups.SinceTick() < maxTickDelay) {
-		n.config.Heartbeat(sanitize(n.activity()))
+		n.config.Heartbeat(alerts.Sanitize(n.activity()))
 	}
 }
 

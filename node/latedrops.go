@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -41,7 +42,7 @@ const (
 // watchLateDrops maintains n.lateDrops, which has at most one finding for each database.
 func (n *Node) watchLateDrops(ctx context.Context) error {
 	var watches map[id.Group]removalWatch
-	for loop.Tick(ctx, alarmInterval) == nil {
+	for loop.Tick(ctx, alerts.CheckInterval) == nil {
 		var found []alarm.Finding
 		view := n.host.View()
 		next := map[id.Group]removalWatch{}
@@ -105,7 +106,7 @@ func (w *removalWatch) observePipes(v *vnode.Vnode, database string, pipes []met
 		if shipped.After(w.backlogTo) {
 			w.backlogFrom = shipped
 		}
-		w.backlogTo = now.Add(alarmInterval)
+		w.backlogTo = now.Add(alerts.CheckInterval)
 	}
 }
 

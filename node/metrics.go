@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -36,6 +37,21 @@ func (n *Node) collectHost(t *api.Scrape) {
 	per(t.Gauge("tnode_group_faulty", "1 if the replica is stopped and needs operator action."), func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
 }
 
+// collectAlarms writes the alarms as metrics.
+func (n *Node) collectAlarms(t *api.Scrape) {
+	list := n.alarms.Alarms()
+	t.Gauge("tnode_alarm", "1 for each active alarm; docs/reference/alarms.md explains the codes.")
+	count := map[alarm.Level]int{}
+	for _, x := range list {
+		count[x.Level]++
+		t.Sample(1, "code", string(x.Code), "level", x.Level.String(), "object", x.Object)
+	}
+	t.Gauge("tnode_alarms", "Active alarms, by level.")
+	for _, level := range []alarm.Level{alarm.Critical, alarm.Warning, alarm.Notice} {
+		t.Sample(float64(count[level]), "level", level.String())
+	}
+}
+
 // collectRisk writes the metrics about the effect of the next failure.
 func (n *Node) collectRisk(t *api.Scrape) {
 	if n.isStale() {
@@ -48,7 +64,7 @@ func (n *Node) collectRisk(t *api.Scrape) {
 		t.Sample(oneIf(len(v.Stops) > 0), "machine", status.ObjectName(v.Dnode))
 	}
 	t.Gauge("tnode_one_copy_age_seconds", "Age of the oldest acknowledged write that lacks its second copy; 0 if there is none.").Sample(o.OneCopyAge().Seconds())
-	t.Gauge("tnode_catch_up_seconds", "Estimated time until that copy exists; +Inf if the follower is not gaining.").Sample(n.alarms.current().Trend.Seconds())
+	t.Gauge("tnode_catch_up_seconds", "Estimated time until that copy exists; +Inf if the follower is not gaining.").Sample(n.alarms.State().Trend.Seconds())
 	t.Gauge("tnode_arbitrator_sync_seconds", "Duration of the arbitrator's last sync, or of slower ones that recur.").Sample(n.groups.Health().Links[o.View.Arbitrator.UUID].SyncTime.Seconds())
 	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
 	for _, s := range n.groups.Statuses() {

@@ -7,14 +7,20 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 type runnerFunc func(statement string) error
@@ -77,4 +83,36 @@ func TestLag(t *testing.T) {
 	if got := lag(s); got != 30 {
 		t.Errorf("got %d, want 30", got)
 	}
+}
+
+// The metrics show an alarm while it is active.
+func TestAlarmMetrics(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var offline atomic.Bool
+		log := slog.New(slog.DiscardHandler)
+		n := &Node{alarms: &alerts.Monitor{Log: log, Check: func() ([]alarm.Finding, status.Overview) {
+			if !offline.Load() {
+				return nil, status.Overview{}
+			}
+			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2"}}, status.Overview{}
+		}}}
+		metrics := api.Metrics(log, api.Collectors{n.collectAlarms})
+		scrape := func() string {
+			w := httptest.NewRecorder()
+			metrics.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+			return w.Body.String()
+		}
+		go n.alarms.Run(t.Context())
+
+		time.Sleep(time.Minute)
+		if got := scrape(); strings.Contains(got, "HOST_OFFLINE") || !strings.Contains(got, `tnode_alarms{level="warning"} 0`) {
+			t.Errorf("metrics of a healthy cluster:\n%s", got)
+		}
+		offline.Store(true)
+		time.Sleep(time.Hour)
+		if got := scrape(); !strings.Contains(got, `tnode_alarm{code="HOST_OFFLINE",level="warning",object="dnode 2"} 1`) ||
+			!strings.Contains(got, `tnode_alarms{level="warning"} 1`) {
+			t.Errorf("the metrics do not show the alarm:\n%s", got)
+		}
+	})
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/attempt"
 	"github.com/tarbitrator/tarbitrator/node/clock"
@@ -78,18 +79,18 @@ type Node struct {
 	disk     *disk.Monitor
 
 	// The services and their limits.
-	limits       plan.Quota     // the most replicas and catalog memory that this host accepts
-	catalogQuota *catalogQuota  // enforces the limit on catalog memory
-	clock        *clock.Clock   // the median of the cluster's clocks
-	clockGuard   *clock.Guard   // clock, without unconfirmed jumps ahead
-	lagTracker   *lagTracker    // warns at shutdown if other hosts lack committed entries
-	address      checkedAddress // the service address
+	limits       plan.Quota         // the most replicas and catalog memory that this host accepts
+	catalogQuota *catalogQuota      // enforces the limit on catalog memory
+	clock        *clock.Clock       // the median of the cluster's clocks
+	clockGuard   *clock.Guard       // clock, without unconfirmed jumps ahead
+	lagTracker   *alerts.LagTracker // warns at shutdown if other hosts lack committed entries
+	address      checkedAddress     // the service address
 	scrubber     *disk.Scrubber
 	comparer     *compare.Comparer
 	history      *history.Recorder
 	senders      *senders.Table
-	alarms       *alarmMonitor
-	notifier     *notifier
+	alarms       *alerts.Monitor
+	notifier     *alerts.Notifier
 	net          *peer.Net // connections to other hosts and the arbitrator
 	addressBook  *addressBook
 	groups       *consensus.Host // runs Raft for all local replicas
@@ -291,7 +292,7 @@ func (n *Node) start() error {
 	n.components.start("table expiry", n.expireTables)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
-	n.components.start("last holder", n.lagTracker.run)
+	n.components.start("last holder", n.lagTracker.Run)
 	n.components.start("history", n.history.Run)
 	n.components.start("senders", n.senders.Run)
 	n.components.start("scrub", n.scrubber.Run)
@@ -303,8 +304,8 @@ func (n *Node) start() error {
 	n.components.start("late drops", n.watchLateDrops)
 	n.components.start("damage", n.reportDamage)
 	n.components.start("gossip", n.runGossip)
-	n.components.start("alarms", n.alarms.run)
-	n.components.start("notifier", n.notifier.run)
+	n.components.start("alarms", n.alarms.Run)
+	n.components.start("notifier", n.notifier.Run)
 	n.components.start("http", n.runHTTP)
 	if n.config.ServiceAddress != "" {
 		n.components.start("service address", n.holdServiceAddress)
@@ -366,7 +367,7 @@ func (n *Node) shutDown(ctx context.Context) {
 		if err := n.groups.HandOver(context.WithoutCancel(ctx)); err != nil {
 			n.log.Info("leader transfer failed at shutdown; some groups have no master until another host is back", "err", err)
 		}
-		n.lagTracker.warn(n.log, n.nameOf)
+		n.lagTracker.Warn(n.log, n.nameOf)
 	}
 	n.components.stop()
 	n.close()

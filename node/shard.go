@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -46,7 +47,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 // queryCluster adapts a host to the interface that node/query needs.
 type queryCluster struct {
 	*host.Host
-	*alarmMonitor
+	*alerts.Monitor
 }
 
 // Vnode returns this host's replica of g, if it has one that serves clients. A replica in the

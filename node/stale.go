@@ -159,8 +159,8 @@ func (n *Node) startStale(r staleRejection) {
 	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.start("network", n.runNet)
 	n.components.start("clock", n.clock.Run)
-	n.components.start("alarms", n.alarms.run)
-	n.components.start("notifier", n.notifier.run)
+	n.components.start("alarms", n.alarms.Run)
+	n.components.start("notifier", n.notifier.Run)
 	n.components.start("http", n.runHTTP)
 	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }

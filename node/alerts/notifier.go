@@ -1,4 +1,4 @@
-package node
+package alerts
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 )
 
 // This file decides when this host sends an alert, which notifies the operator that an alarm was
-// raised or cleared. A ledger (alarm.Ledger) records the alerts that have been sent. The notifier's
+// raised or cleared. A ledger (alarm.Ledger) records the alerts that have been sent. The Notifier's
 // goroutine owns the ledgers, so a slow alertCommand does not delay the alarm checks.
 
 // alertLeaderDelay is how long this host must have been the mnode leader before it sends alerts. Until
@@ -24,13 +24,13 @@ import (
 // sending alerts.
 const alertLeaderDelay = 5 * time.Second
 
-// notifier sends alert notifications by running the operator's alertCommand. Normally only the
+// Notifier sends alert notifications by running the operator's alertCommand. Normally only the
 // mnode leader sends them. If there is no leader, each host sends an alert about that.
 //
 // The leader includes the list of notified alarms in its responses to status reports, so the next
 // leader sends only new changes. Delivery is at least once: if a leader dies within statusInterval
 // of sending an alert, the alert is repeated, and alarm.Ledger keeps unsent changes pending.
-type notifier struct {
+type Notifier struct {
 	command alertCommand // empty disables notifications
 	log     *slog.Logger
 	alarms  func() []alarm.Alarm  // returns the active alarms
@@ -39,24 +39,33 @@ type notifier struct {
 	notified atomic.Pointer[[]alarm.Notified] // snapshot of ledger, for the other hosts
 	failure  atomic.Pointer[string]           // why alerts cannot be sent; nil if they can
 
-	// ---- owned by run ----
+	// ---- owned by Run ----
 	ledger           alarm.Ledger // alerts that the mnode leader sends
 	leaderlessLedger alarm.Ledger // alerts that this host sends while there is no leader
 	leaderSince      time.Time    // when this host became the mnode leader; zero if it is not
 	adoptedAt        time.Time    // time of the last list of another leader that was copied into ledger
 }
 
+// NewNotifier returns a Notifier that runs command for the alarms of m, or sends nothing if command is
+// empty. duty returns the mnode leader, and its last known list of sent alerts.
+func NewNotifier(command string, m *Monitor, duty func() host.AlertDuty, log *slog.Logger) *Notifier {
+	n := &Notifier{command: alertCommand(command), log: log, alarms: m.Alarms, duty: duty}
+	n.ledger.MaxElectionTime = m.ElectionTime
+	n.leaderlessLedger.MaxElectionTime = m.ElectionTime
+	return n
+}
+
 // Notified returns the notified alarms in this host's copy of the mnode leader's ledger.
-func (n *notifier) Notified() []alarm.Notified {
+func (n *Notifier) Notified() []alarm.Notified {
 	if notified := n.notified.Load(); notified != nil {
 		return *notified
 	}
 	return nil
 }
 
-// run sends notifications until ctx ends.
-func (n *notifier) run(ctx context.Context) error {
-	for range loop.NowAndEvery(ctx, alarmInterval) {
+// Run sends notifications until ctx ends.
+func (n *Notifier) Run(ctx context.Context) error {
+	for range loop.NowAndEvery(ctx, CheckInterval) {
 		for n.sendPending(ctx) && ctx.Err() == nil { // sending can be slow, so check again at once
 		}
 	}
@@ -72,7 +81,7 @@ func (n *notifier) run(ctx context.Context) error {
 //  4. Send the next alert of leaderlessLedger. While there is a leader, that ledger is given no
 //     alarms, so it only announces that its earlier ones have cleared.
 //  5. Publish ledger for the other hosts.
-func (n *notifier) sendPending(ctx context.Context) bool {
+func (n *Notifier) sendPending(ctx context.Context) bool {
 	now := time.Now()
 	duty := n.duty()
 	active := n.alarms()
@@ -108,7 +117,7 @@ func (n *notifier) sendPending(ctx context.Context) bool {
 }
 
 // send sends the most urgent pending notification of l, and reports whether there was one.
-func (n *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm) bool {
+func (n *Notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Alarm) bool {
 	next := l.Next(time.Now(), raised)
 	if len(next) == 0 {
 		return false
@@ -132,7 +141,7 @@ func (n *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Ala
 
 // updateFailure updates n.failure. Every host verifies that the command is executable, so that a
 // problem shows before the host has to send an alert.
-func (n *notifier) updateFailure() {
+func (n *Notifier) updateFailure() {
 	if err := unix.Access(string(n.command), unix.X_OK); err != nil {
 		why := "cannot be run: " + err.Error()
 		if prev := n.failure.Swap(&why); prev == nil {
@@ -149,8 +158,8 @@ func (n *notifier) updateFailure() {
 	}
 }
 
-// findings returns an AlertFails finding for the named host if it cannot send alerts.
-func (n *notifier) findings(host string) []alarm.Finding {
+// Findings returns an AlertFails finding for the named host if it cannot send alerts.
+func (n *Notifier) Findings(host string) []alarm.Finding {
 	why := n.failure.Load()
 	if why == nil {
 		return nil
@@ -159,13 +168,4 @@ func (n *notifier) findings(host string) []alarm.Finding {
 		Code: alarm.AlertFails, Object: host, Description: "this host cannot send alerts: alertCommand " + string(n.command) + " " + *why,
 		Action: "check the log of that host, and run the command manually as the user that runs tnode",
 	}}
-}
-
-// alertDuty returns which host is responsible for alert notifications. A host with a stale data
-// directory does not track the mnode leader.
-func (n *Node) alertDuty() host.AlertDuty {
-	if n.isStale() {
-		return host.AlertDuty{Self: n.host.Dnode()}
-	}
-	return n.host.AlertDuty()
 }

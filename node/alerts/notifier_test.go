@@ -1,4 +1,4 @@
-package node
+package alerts
 
 import (
 	"context"
@@ -37,7 +37,7 @@ type notifierPair struct {
 	sync.Mutex
 	master    id.Host
 	alarms    []alarm.Alarm
-	notifiers [3]*notifier // by dnode
+	notifiers [3]*Notifier // by dnode
 }
 
 func (p *notifierPair) set(master id.Host, codes ...alarm.Code) {
@@ -52,7 +52,7 @@ func (p *notifierPair) set(master id.Host, codes ...alarm.Code) {
 func startNotifiers(ctx context.Context, command alertCommand) *notifierPair {
 	p := &notifierPair{}
 	for self := id.Host(1); self <= 2; self++ {
-		p.notifiers[self] = &notifier{
+		p.notifiers[self] = &Notifier{
 			command: command, log: slog.New(slog.DiscardHandler),
 			alarms: func() []alarm.Alarm {
 				p.Lock()
@@ -71,7 +71,7 @@ func startNotifiers(ctx context.Context, command alertCommand) *notifierPair {
 		}
 	}
 	for _, t := range p.notifiers[1:] {
-		go t.run(ctx)
+		go t.Run(ctx)
 	}
 	return p
 }
@@ -124,7 +124,7 @@ func TestAlertCommandFails(t *testing.T) {
 		p := startNotifiers(ctx, command)
 		p.set(1, alarm.HostOffline)
 		time.Sleep(time.Minute)
-		found := p.notifiers[1].findings("dnode 1")
+		found := p.notifiers[1].Findings("dnode 1")
 		if len(found) != 1 || found[0].Code != alarm.AlertFails || !strings.Contains(found[0].Description, "exit status 3") {
 			t.Errorf("found %+v", found)
 		}
@@ -132,14 +132,14 @@ func TestAlertCommandFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(6 * time.Minute)
-		if found := p.notifiers[1].findings("dnode 1"); len(found) > 0 || received() != "HOST_OFFLINE" {
+		if found := p.notifiers[1].Findings("dnode 1"); len(found) > 0 || received() != "HOST_OFFLINE" {
 			t.Errorf("received %q, found %+v", received(), found)
 		}
 		if err := os.Remove(string(command)); err != nil { // the host that sends no alerts must notice this too
 			t.Fatal(err)
 		}
-		time.Sleep(2 * alarmInterval)
-		if found := p.notifiers[2].findings("dnode 2"); len(found) != 1 || !strings.Contains(found[0].Description, "no such file") {
+		time.Sleep(2 * CheckInterval)
+		if found := p.notifiers[2].Findings("dnode 2"); len(found) != 1 || !strings.Contains(found[0].Description, "no such file") {
 			t.Errorf("found %+v", found)
 		}
 		stop()
@@ -234,7 +234,7 @@ func TestAlertExamples(t *testing.T) {
 // two checks.
 func TestNotifierAdoptsPreviousLeaderState(t *testing.T) {
 	duty := host.AlertDuty{Master: 2, Self: 2, Notified: []alarm.Notified{{Code: alarm.DefaultPassword}}, NotifiedAt: time.Now()}
-	next := &notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() host.AlertDuty { return duty }}
+	next := &Notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() host.AlertDuty { return duty }}
 	if next.sendPending(t.Context()); len(next.Notified()) != 1 {
 		t.Errorf("Notified() = %v, want %v", next.Notified(), duty.Notified)
 	}

@@ -1,8 +1,7 @@
-package node
+package alerts
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -15,17 +14,18 @@ import (
 )
 
 // This file warns at shutdown if this host holds committed entries that other hosts lack, so that
-// the operator knows which host to start first. One goroutine samples the groups, and Node.shutDown
-// logs the warning; lagTracker.mu guards the samples.
+// the operator knows which host to start first. One goroutine samples the groups, and another
+// logs the warning; LagTracker.mu guards the samples.
 
-// lagTracker records which replicas lacked committed entries when this host last led their
+// LagTracker records which replicas lacked committed entries when this host last led their
 // groups. If this host stops in that state, the others wait for it, so it must be started first.
 //
 // The information is kept after a group loses its quorum, which happens when the two hosts of a
 // pair are stopped one after the other.
-type lagTracker struct {
-	groups func() []consensus.Status
-	mu     struct {
+type LagTracker struct {
+	Groups func() []consensus.Status
+
+	mu struct {
 		sync.Mutex
 		behind map[id.Group][]id.UUID
 	}
@@ -35,16 +35,16 @@ type lagTracker struct {
 // detect the loss of its quorum.
 const sampleInterval = 100 * time.Millisecond
 
-// run samples the groups until ctx ends.
-func (l *lagTracker) run(ctx context.Context) error {
+// Run samples the groups until ctx ends.
+func (l *LagTracker) Run(ctx context.Context) error {
 	for range loop.NowAndEvery(ctx, sampleInterval) {
-		l.update(l.groups())
+		l.update(l.Groups())
 	}
 	return nil
 }
 
 // update records the current status of the groups.
-func (l *lagTracker) update(groups []consensus.Status) {
+func (l *LagTracker) update(groups []consensus.Status) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.behind == nil {
@@ -72,7 +72,7 @@ func laggingReplicas(s *consensus.Status) (behind []id.UUID) {
 
 // laggingNames returns the names of the replicas that lack entries, sorted, and the number of
 // groups in which one does.
-func (l *lagTracker) laggingNames(name func(id.UUID) string) (names []string, groups int) {
+func (l *LagTracker) laggingNames(name func(id.UUID) string) (names []string, groups int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, list := range l.mu.behind {
@@ -87,22 +87,14 @@ func (l *lagTracker) laggingNames(name func(id.UUID) string) (names []string, gr
 	return slices.Compact(names), groups
 }
 
-// warn logs a warning if this host must be started first. It is called at shutdown, after the
+// Warn logs a warning if this host must be started first. It is called at shutdown, after the
 // leader transfers.
-func (l *lagTracker) warn(log *slog.Logger, name func(id.UUID) string) {
-	l.update(l.groups())
+func (l *LagTracker) Warn(log *slog.Logger, name func(id.UUID) string) {
+	l.update(l.Groups())
 	names, groups := l.laggingNames(name)
 	if len(names) == 0 {
 		return
 	}
 	log.Warn("start this host first: it has rows that other hosts lack, and they will wait for it",
 		"others", strings.Join(names, ", "), "groups", groups)
-}
-
-// nameOf returns the display name of the host with UUID u.
-func (n *Node) nameOf(u id.UUID) string {
-	if d, ok := n.host.View().DnodeOf(u); ok {
-		return fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint)
-	}
-	return u.Short()
 }

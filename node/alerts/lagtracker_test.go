@@ -1,4 +1,4 @@
-package node
+package alerts
 
 import (
 	"bytes"
@@ -41,13 +41,13 @@ func TestStartThisHostFirst(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var now []consensus.Status
-			l := &lagTracker{groups: func() []consensus.Status { return now }}
+			l := &LagTracker{Groups: func() []consensus.Status { return now }}
 			for _, s := range c.seen {
 				now = []consensus.Status{s}
 				l.update(now)
 			}
 			var logged bytes.Buffer
-			l.warn(slog.New(slog.NewTextHandler(&logged, nil)), func(u id.UUID) string {
+			l.Warn(slog.New(slog.NewTextHandler(&logged, nil)), func(u id.UUID) string {
 				if u != other {
 					t.Errorf("it waits for %s", u.Short())
 				}

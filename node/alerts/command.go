@@ -1,4 +1,4 @@
-package node
+package alerts
 
 import (
 	"bytes"
@@ -55,19 +55,19 @@ type alertMessage struct {
 func newAlertMessage(changes []alarm.Change, from id.Host) alertMessage {
 	c := changes[0]
 	m := alertMessage{
-		State: "cleared", Code: string(c.Code), Object: sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
+		State: "cleared", Code: string(c.Code), Object: Sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
 		Description: "the alarm has cleared", Action: "nothing", From: status.DnodeName(from),
 	}
 	if c.Raised {
-		m.State, m.Description, m.Action = "raised", sanitize(c.Description), sanitize(c.Action)
+		m.State, m.Description, m.Action = "raised", Sanitize(c.Description), Sanitize(c.Action)
 	}
 	m.Subject = fmt.Sprintf("%s: %s %s (%s)", m.State, m.Code, m.Object, m.Level)
 	return m
 }
 
-// sanitize returns s as one printable line of at most maxAlertTextBytes bytes. This prevents mail header
+// Sanitize returns s as one printable line of at most maxAlertTextBytes bytes. This prevents mail header
 // injection, since some names come from other machines.
-func sanitize(s string) string {
+func Sanitize(s string) string {
 	s = printable.Replace(s, ' ')
 	return strings.ToValidUTF8(s[:min(len(s), maxAlertTextBytes)], "")
 }

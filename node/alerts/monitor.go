@@ -1,0 +1,73 @@
+package alerts
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/status"
+)
+
+// CheckInterval is the interval between alarm checks.
+const CheckInterval = time.Second
+
+// Monitor polls for findings, logs each alarm when it is raised or cleared, and publishes the
+// active alarms. Check supplies the findings; alarm.Board decides how long a finding
+// must last to become an alarm.
+type Monitor struct {
+	Check        func() ([]alarm.Finding, status.Overview)
+	ElectionTime time.Duration // the longest expected duration of an election
+	Log          *slog.Logger
+
+	state atomic.Pointer[status.AlarmState]
+}
+
+// Alarms returns the active alarms, most urgent first.
+func (m *Monitor) Alarms() []alarm.Alarm { return m.State().Alarms }
+
+// State returns the result of the last check. It is safe for concurrent use.
+func (m *Monitor) State() status.AlarmState {
+	if o := m.state.Load(); o != nil {
+		return *o
+	}
+	return status.AlarmState{}
+}
+
+// Run checks for alarms every CheckInterval until ctx ends.
+func (m *Monitor) Run(ctx context.Context) error {
+	board := alarm.Board{MaxElectionTime: m.ElectionTime}
+	var catchUp status.CatchUp
+	for range loop.NowAndEvery(ctx, CheckInterval) {
+		now := time.Now()
+		found, overview := m.Check()
+		mode := overview.WorstMode()
+		for _, c := range board.Step(now, found) {
+			m.logChange(now, c)
+		}
+		next := &status.AlarmState{Alarms: board.Raised(), Mode: mode, Since: now, Trend: catchUp.Step(now, overview)}
+		if prev := m.state.Load(); prev != nil && prev.Mode == mode {
+			next.Since = prev.Since
+		}
+		m.state.Store(next)
+	}
+	return nil
+}
+
+// logChange logs that an alarm was raised or cleared.
+func (m *Monitor) logChange(now time.Time, c alarm.Change) {
+	if !c.Raised {
+		m.Log.Info("alarm cleared", "code", c.Code, "object", c.Object, "duration", now.Sub(c.Since).Round(time.Second))
+		return
+	}
+	log := m.Log.Info
+	switch c.Level {
+	case alarm.Critical:
+		log = m.Log.Error
+	case alarm.Warning:
+		log = m.Log.Warn
+	}
+	log("alarm raised", "code", c.Code, "object", c.Object, "description", c.Description, "action", c.Action)
+}
