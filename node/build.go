@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/addressbook"
 	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/console"
@@ -31,6 +32,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/gossip"
 	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
@@ -61,7 +63,8 @@ func (n *Node) build() {
 	n.storage = mounts.WarnIfVolatile(c.DataDir, log)
 
 	// The transport to the other hosts and the arbitrator.
-	n.addressBook = openAddressBook(c.DataDir, log)
+	n.addressBook = addressbook.Open(c.DataDir, log)
+	n.gossip = gossip.New(c.Config, n.gossipPorts, log)
 	n.net = peer.NewNet(peer.Config{
 		Key:               identity.Key,
 		Addr:              c.EndPoint(),
@@ -73,7 +76,7 @@ func (n *Node) build() {
 		OnSequence:        n.lineages.ObserveSequence,
 		OnFrame:           n.receive,
 		OnLink:            n.onLinkChange,
-		Dial:              n.addressBook.dial,
+		Dial:              n.addressBook.Dial,
 	}, identity.Peer(), log)
 
 	// The cluster's time, and protection against clock jumps.
@@ -142,7 +145,7 @@ func (n *Node) buildHost() (err error) {
 		Labels:           labels,
 		Balance:          plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
-	n.net.Handle(callGossip, n.gossip.serveInfo)
+	n.net.Handle(gossip.MethodInfo, n.gossip.Serve)
 	n.net.Handle(recovery.Method, n.serveRecover)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
 	probed := probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}

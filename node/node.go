@@ -23,12 +23,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/addressbook"
 	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/attempt"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/gossip"
 	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
@@ -92,7 +94,8 @@ type Node struct {
 	alarms       *alerts.Monitor
 	notifier     *alerts.Notifier
 	net          *peer.Net // connections to other hosts and the arbitrator
-	addressBook  *addressBook
+	addressBook  *addressbook.Book
+	gossip       *gossip.Gossip
 	groups       *consensus.Host // runs Raft for all local replicas
 	host         *host.Host      // joins the cluster, and creates and removes those replicas
 	engine       *query.Engine   // executes SQL
@@ -121,7 +124,7 @@ type Node struct {
 	peers, http  net.Listener      // serverPort and httpPort
 	socket       *api.Socket       // nil if it could not be created
 	certificates *api.Certificates // nil if client connections do not use TLS
-	gossip       *gossip
+	gossipPorts  *membership.Ports
 }
 
 // Run runs a host until ctx ends, then transfers leadership of its groups and stops. It
@@ -188,11 +191,9 @@ func (n *Node) open() error {
 			return err
 		}
 	}
-	ports, err := membership.Listen(c.Listen(c.GossipPort))
-	if err != nil {
+	if n.gossipPorts, err = membership.Listen(c.Listen(c.GossipPort)); err != nil {
 		return conf.ListenError(err, "gossipPort", "bind") // the error names the port and its configuration key
 	}
-	n.gossip = newGossip(c.Config, ports, n.log)
 	if n.record, err = record.Open(c.DataDir); err != nil {
 		return err
 	}
@@ -236,8 +237,8 @@ func (n *Node) close() {
 			n.log.Info("removing the local socket failed; it remains in the data directory until the next start", "err", err)
 		}
 	}
-	if n.gossip != nil {
-		n.gossip.ports.Close()
+	if n.gossipPorts != nil {
+		n.gossipPorts.Close()
 	}
 	if n.wal != nil {
 		if err := n.wal.Close(); err != nil {
@@ -274,7 +275,7 @@ func (n *Node) start() error {
 	n.components.start("GC tuning", n.tuneGC)
 	n.components.start("heap backstop", n.watchHeap)
 	n.components.start("WAL", n.writer.Run)
-	n.components.start("address book", n.addressBook.run)
+	n.components.start("address book", n.addressBook.Run)
 	n.components.start("network", n.runNet)
 	n.components.start("lineages", func(ctx context.Context) error {
 		return n.lineages.Run(ctx, n.wal.LastDataSequence, n.net.AnnounceSequence)
@@ -314,6 +315,10 @@ func (n *Node) start() error {
 }
 
 func (n *Node) runNet(ctx context.Context) error { return n.net.Run(ctx, n.peers) }
+
+func (n *Node) runGossip(ctx context.Context) error {
+	return n.gossip.Run(ctx, n.host, n.net, n.record)
+}
 
 func (n *Node) runHTTP(ctx context.Context) error {
 	if n.socket == nil {

@@ -145,7 +145,7 @@ func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 	} else if r.Host == 0 { // an arbitrator
 		n.acceptedBy.Store(&r.UUID)
 	}
-	n.gossip.onLinkChange(r, s)
+	n.gossip.OnLinkChange(r, s)
 	if !n.isStale() {
 		n.groups.LinkChanged(r, s)
 	}

@@ -49,7 +49,7 @@ var notFuzzed = map[string]string{
 	"cli/backups.restoreState.send":                plainJSON,
 	"cmd/tnode.setPassword":                        plainJSON,
 	"cli/demo.process.traffic":                     plainJSON,
-	"node.Node.fetchGossipInfo":                    plainJSON,
+	"node/gossip.Gossip.fetchInfo":                 plainJSON,
 	"node/recovery.StoppedHost.identifyArbitrator": plainJSON,
 	"node/recovery.StoppedHost.call":               plainJSON,
 	"cmd/tnode.leaseClient.send":                   plainJSON,

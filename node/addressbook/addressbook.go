@@ -1,4 +1,6 @@
-package node
+// Package addressbook keeps a cluster connected while DNS is down, by remembering the IP address of
+// each peer. The transport's goroutines update the addresses under Book.mu, and one goroutine saves them.
+package addressbook
 
 import (
 	"context"
@@ -16,20 +18,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file keeps a cluster connected while DNS is down, by remembering the IP address of each
-// peer. The transport's goroutines update the addresses under addressBook.mu, and one goroutine
-// saves them.
-
 // maxAddresses bounds the address book. Further end points are not remembered.
 const maxAddresses = 1024
 
 var addressesMagic = checkfile.Magic([]byte("TARADDR1"))
 
-// addressBook dials other machines and remembers their IP addresses on disk, so
+// Book dials other machines and remembers their IP addresses on disk, so
 // that a host can reconnect or restart while DNS is down. A stale address is
 // harmless, because the handshake authenticates the peer. It is safe for
 // concurrent use.
-type addressBook struct {
+type Book struct {
 	path    string
 	log     *slog.Logger
 	lookup  func(ctx context.Context, name string) ([]string, error)
@@ -40,10 +38,10 @@ type addressBook struct {
 	last map[string]string // "name:port" to the "ip:port" of the last connection
 }
 
-// openAddressBook reads the address book in dataDir. A missing or damaged file
+// Open reads the address book in dataDir. A missing or damaged file
 // gives an empty one.
-func openAddressBook(dataDir string, log *slog.Logger) *addressBook {
-	b := &addressBook{
+func Open(dataDir string, log *slog.Logger) *Book {
+	b := &Book{
 		path: filepath.Join(dataDir, "addresses"), log: log, changed: loop.NewWaker(), last: map[string]string{},
 		lookup: net.DefaultResolver.LookupHost, connect: new(net.Dialer).DialContext,
 	}
@@ -59,8 +57,8 @@ func openAddressBook(dataDir string, log *slog.Logger) *addressBook {
 	return b
 }
 
-// dial connects to endPoint, or to its last address if its name does not resolve.
-func (b *addressBook) dial(ctx context.Context, endPoint string) (net.Conn, error) {
+// Dial connects to endPoint, or to its last address if its name does not resolve.
+func (b *Book) Dial(ctx context.Context, endPoint string) (net.Conn, error) {
 	b.mu.Lock()
 	last := b.last[endPoint]
 	b.mu.Unlock()
@@ -84,7 +82,7 @@ func (b *addressBook) dial(ctx context.Context, endPoint string) (net.Conn, erro
 
 // resolve checks that endPoint's name resolves. It uses at most half of the time
 // until ctx's deadline, so that a silent name server leaves time to connect.
-func (b *addressBook) resolve(ctx context.Context, endPoint string) error {
+func (b *Book) resolve(ctx context.Context, endPoint string) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
@@ -97,7 +95,7 @@ func (b *addressBook) resolve(ctx context.Context, endPoint string) error {
 	return err
 }
 
-func (b *addressBook) remember(endPoint, address string) {
+func (b *Book) remember(endPoint, address string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	last, known := b.last[endPoint]
@@ -107,9 +105,9 @@ func (b *addressBook) remember(endPoint, address string) {
 	}
 }
 
-// run saves the addresses after each change until ctx ends. Saving is separate
-// from dial so that a slow disk does not delay connections.
-func (b *addressBook) run(ctx context.Context) error {
+// Run saves the addresses after each change until ctx ends. Saving is separate
+// from Dial so that a slow disk does not delay connections.
+func (b *Book) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():

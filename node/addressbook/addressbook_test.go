@@ -1,4 +1,4 @@
-package node
+package addressbook
 
 import (
 	"context"
@@ -67,10 +67,10 @@ func TestAddressBookSurvivesRestartWithoutDNS(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			book := openAddressBook(dir, slog.New(slog.DiscardHandler))
+			book := Open(dir, slog.New(slog.DiscardHandler))
 			book.lookup, book.connect = step.network.lookup, step.network.connect
-			go book.run(ctx)
-			_, err := book.dial(ctx, "peer:6030")
+			go book.Run(ctx)
+			_, err := book.Dial(ctx, "peer:6030")
 			var dns *net.DNSError
 			if step.connects && err != nil || !step.connects && !errors.As(err, &dns) {
 				t.Errorf("step %d, %+v: got error %v", i, step, err)
@@ -89,6 +89,6 @@ func FuzzOpenAddressBook(f *testing.F) {
 		if err := checkfile.Write(filepath.Join(dir, "addresses"), addressesMagic, content); err != nil {
 			t.Fatal(err)
 		}
-		openAddressBook(dir, slog.New(slog.DiscardHandler)).remember("peer:6030", "10.0.0.2:6030")
+		Open(dir, slog.New(slog.DiscardHandler)).remember("peer:6030", "10.0.0.2:6030")
 	})
 }

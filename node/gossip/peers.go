@@ -1,4 +1,4 @@
-package node
+package gossip
 
 import (
 	"context"
@@ -18,16 +18,16 @@ import (
 
 // This file supplies gossip with its keys and with the addresses of the other hosts. The metadata
 // lists those hosts, but not their gossip ports. So this host asks each connected peer
-// (callGossip), and asks again when that peer restarts. The reply includes a fingerprint of the
+// (MethodInfo), and asks again when that peer restarts. The reply includes a fingerprint of the
 // peer's key, which distinguishes a wrong gossipKey from a blocked port.
 //
-// One goroutine runs updateGossipPeers. gossip.mu guards the replies.
+// One goroutine runs updatePeers. Gossip.mu guards the replies.
 
-// callGossip asks a connected host for its gossip port and key fingerprint. The request is
+// MethodInfo asks a connected host for its gossip port and key fingerprint. The request is
 // empty and the response is a gossipInfo.
-const callGossip = "gossip.place"
+const MethodInfo = "gossip.place"
 
-// Backoff and timeout of callGossip, which is retried until the host answers.
+// Backoff and timeout of MethodInfo, which is retried until the host answers.
 const (
 	minGossipBackoff  = 250 * time.Millisecond // doubled up to maxGossipBackoff
 	maxGossipBackoff  = 15 * time.Second
@@ -39,7 +39,7 @@ type gossipInfo struct {
 	Fingerprint string `json:"Print"` // fingerprint of the gossip key
 }
 
-// gossipReply is a host's response to callGossip. It is valid only for the process that start
+// gossipReply is a host's response to MethodInfo. It is valid only for the process that start
 // identifies.
 type gossipReply struct {
 	start       peer.Start
@@ -47,8 +47,8 @@ type gossipReply struct {
 	keyMismatch bool // it uses a key that this host does not accept
 }
 
-// serveInfo handles callGossip.
-func (g *gossip) serveInfo(context.Context, id.UUID, []byte) ([]byte, error) {
+// Serve handles MethodInfo.
+func (g *Gossip) Serve(context.Context, id.UUID, []byte) ([]byte, error) {
 	keys := g.keys.Load()
 	if keys == nil {
 		return nil, fmt.Errorf("gossip has not started on this host yet")
@@ -56,22 +56,22 @@ func (g *gossip) serveInfo(context.Context, id.UUID, []byte) ([]byte, error) {
 	return json.Marshal(gossipInfo{Port: g.config.GossipPort, Fingerprint: keys.newest.Fingerprint()})
 }
 
-// updateGossipPeers keeps m's keys and peer list up to date, and asks connected hosts for their
+// updatePeers keeps m's keys and peer list up to date, and asks connected hosts for their
 // gossip ports.
-func (n *Node) updateGossipPeers(ctx context.Context, m *membership.Gossip) {
+func (g *Gossip) updatePeers(ctx context.Context, m *membership.Gossip, h Host, net *peer.Net) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	wait := minGossipBackoff
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		changed := n.host.Watch()
-		links := n.net.Links()
-		n.gossip.useKeys(m, n.gossip.keysOf(n.host.Secrets()))
-		m.SetExpected(n.gossip.expectedHosts(n.host.View(), n.host.Self(), links, n.host.Addrs))
-		if pending := n.gossip.pendingHosts(links); len(pending) > 0 {
+		changed := h.Watch()
+		links := net.Links()
+		g.useKeys(m, g.keysOf(h.Secrets()))
+		m.SetExpected(g.expectedHosts(h.View(), h.Self(), links, h.Addrs))
+		if pending := g.pendingHosts(links); len(pending) > 0 {
 			for _, r := range pending {
-				calls.Go(func() { n.fetchGossipInfo(ctx, r) })
+				calls.Go(func() { g.fetchInfo(ctx, net, r) })
 			}
 			calls.Wait() // at most gossipCallTimeout
 			timer.Reset(wait)
@@ -83,7 +83,7 @@ func (n *Node) updateGossipPeers(ctx context.Context, m *membership.Gossip) {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-n.gossip.wake:
+		case <-g.wake:
 		case <-timer.C:
 		}
 	}
@@ -102,7 +102,7 @@ func (k *gossipKeys) accepts(fingerprint string) bool {
 }
 
 // keysOf returns the configured gossip key, or else keys derived from the cluster secrets.
-func (g *gossip) keysOf(secret, former peer.Secret) *gossipKeys {
+func (g *Gossip) keysOf(secret, former peer.Secret) *gossipKeys {
 	if own, set := g.config.GossipSecret(); set {
 		return &gossipKeys{newest: own}
 	}
@@ -115,7 +115,7 @@ func (g *gossip) keysOf(secret, former peer.Secret) *gossipKeys {
 
 // useKeys switches to the given keys. If the key for sending has changed, it discards all
 // replies, so that every host is asked again.
-func (g *gossip) useKeys(m *membership.Gossip, keys *gossipKeys) {
+func (g *Gossip) useKeys(m *membership.Gossip, keys *gossipKeys) {
 	if err := m.UseKeys(keys.newest, keys.others...); err != nil {
 		g.log.Error("switching to the new gossip key failed; SHOW DNODES may lag", "err", err)
 	}
@@ -126,23 +126,23 @@ func (g *gossip) useKeys(m *membership.Gossip, keys *gossipKeys) {
 	}
 }
 
-// fetchGossipInfo sends callGossip to one connected host and records the response.
-func (n *Node) fetchGossipInfo(ctx context.Context, r peer.Remote) {
+// fetchInfo sends MethodInfo to one connected host and records the response.
+func (g *Gossip) fetchInfo(ctx context.Context, net *peer.Net, r peer.Remote) {
 	ctx, cancel := context.WithTimeout(ctx, gossipCallTimeout)
 	defer cancel()
-	reply, err := n.net.Call(ctx, r.UUID, callGossip, nil)
+	reply, err := net.Call(ctx, r.UUID, MethodInfo, nil)
 	if err != nil {
-		return // updateGossipPeers retries
+		return // updatePeers retries
 	}
 	var info gossipInfo
 	if err := json.Unmarshal(reply, &info); err != nil {
-		n.log.Warn("decoding a host's gossip port failed", "host", r.Host, "err", err)
+		g.log.Warn("decoding a host's gossip port failed", "host", r.Host, "err", err)
 	}
-	n.gossip.recordReply(r, info)
+	g.recordReply(r, info)
 }
 
-// recordReply records a callGossip response, and logs when a key mismatch begins or ends.
-func (g *gossip) recordReply(r peer.Remote, info gossipInfo) {
+// recordReply records a MethodInfo response, and logs when a key mismatch begins or ends.
+func (g *Gossip) recordReply(r peer.Remote, info gossipInfo) {
 	now := gossipReply{start: r.Start, info: info, keyMismatch: !g.keys.Load().accepts(info.Fingerprint)}
 	g.mu.Lock()
 	prev := g.mu.replies[r.UUID]
@@ -158,7 +158,7 @@ func (g *gossip) recordReply(r peer.Remote, info gossipInfo) {
 }
 
 // pendingHosts lists the connected hosts that have not answered since their start.
-func (g *gossip) pendingHosts(links []peer.Link) (pending []peer.Remote) {
+func (g *Gossip) pendingHosts(links []peer.Link) (pending []peer.Remote) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range links {
@@ -171,7 +171,7 @@ func (g *gossip) pendingHosts(links []peer.Link) (pending []peer.Remote) {
 
 // expectedHosts returns the other dnodes with their candidate gossip addresses. The endPoints
 // function returns the endpoints at which a dnode may be dialled.
-func (g *gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, endPoints func(meta.Dnode) []string) []membership.ExpectedHost {
+func (g *Gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, endPoints func(meta.Dnode) []string) []membership.ExpectedHost {
 	up := map[id.UUID]peer.Remote{}
 	for _, l := range links {
 		if l.State == peer.LinkUp {
@@ -202,6 +202,6 @@ func (g *gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, en
 }
 
 // candidateAddrs returns the candidate gossip addresses of a host with the given endpoint.
-func (g *gossip) candidateAddrs(endPoint string, port uint16) []string {
+func (g *Gossip) candidateAddrs(endPoint string, port uint16) []string {
 	return membership.AddrsFor(endPoint, port, g.config.GossipPort)
 }

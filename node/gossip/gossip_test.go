@@ -1,4 +1,4 @@
-package node
+package gossip
 
 import (
 	"bytes"
@@ -15,8 +15,8 @@ import (
 )
 
 // testGossip returns the gossip state of dnode 1, without starting gossip.
-func testGossip(log *bytes.Buffer) *gossip {
-	g := newGossip(conf.Config{GossipPort: 7000}, nil, slog.New(slog.NewTextHandler(log, nil)))
+func testGossip(log *bytes.Buffer) *Gossip {
+	g := New(conf.Config{GossipPort: 7000}, nil, slog.New(slog.NewTextHandler(log, nil)))
 	g.keys.Store(&gossipKeys{newest: membership.Key{1}})
 	return g
 }
@@ -89,7 +89,7 @@ func TestGoneByConnection(t *testing.T) {
 		state peer.LinkState
 		want  string
 	}{{peer.LinkUp, ""}, {peer.LinkDown, ""}, {peer.LinkRefused, "its process has exited"}, {peer.LinkUp, ""}} {
-		g.onLinkChange(r, step.state)
+		g.OnLinkChange(r, step.state)
 		since, why := g.Gone(r.UUID)
 		if why != step.want || since.IsZero() != (why == "") {
 			t.Errorf("%v: gone since %v because %q, want %q", step.state, since, why, step.want)
@@ -105,7 +105,7 @@ func TestGossipIgnoresClone(t *testing.T) {
 		left uint64
 		want string
 	}{{peer.LinkUp, 1, "it was stopped"}, {peer.LinkUp, 2, ""}, {peer.LinkDown, 2, "it was stopped"}} {
-		g.onLinkChange(remote, c.link)
+		g.OnLinkChange(remote, c.link)
 		if got := g.goneReason(membership.Host{UUID: remote.UUID, Start: c.left, State: membership.Left}); got != c.want {
 			t.Errorf("start 1 is %s, start %d has left: got %q, want %q", c.link, c.left, got, c.want)
 		}
