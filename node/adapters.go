@@ -59,7 +59,7 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 	account, _ := view.User(user)
 	list := []api.Vnode{} // not null in JSON
 	for _, s := range n.groups.Statuses() {
-		v, ok := queryCluster{n.host, n.alarms}.Vnode(s.Group)
+		v, ok := vnodeHost{n.host}.Vnode(s.Group)
 		g, _ := view.Group(s.Group)
 		if !ok || !account.MaySee(g.Database, "", "") || view.InTrash(s.Group) && !account.Super {
 			continue

@@ -45,7 +45,7 @@ func (n *Node) overview() status.Overview {
 // in its status report.
 func (n *Node) localFindings() []alarm.Finding {
 	found := slices.Concat(n.spaceFindings(), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.Findings(n.name()), n.streams.CachedStatus().Findings)
-	found = append(found, quotaFindings(n.name(), n.limits, n.catalogQuota.used(), n.vnodeCount())...)
+	found = append(found, n.quota.Findings(n.name())...)
 	found = append(found, n.divergedFindings()...)
 	found = append(found, n.volatileFindings()...)
 	found = append(found, serviceAddressFindings(n.config.ServiceAddress, n.host.View().Leases)...)

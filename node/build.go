@@ -37,6 +37,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/quota"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/node/senders"
@@ -44,9 +45,10 @@ import (
 )
 
 // This file creates the components of a Node and connects them to each other, from the bottom up:
-// build (WAL writer, network, clocks and Raft), buildHost (membership and replicas), and
-// buildServices (SQL, pipes, splits and HTTP). The goroutine of Run calls each once, before any component
-// starts. A callback may therefore refer to a component that is created later.
+// build (WAL writer, network, clocks and Raft), buildHost (membership and replicas),
+// buildMaintenance (limits, disk space and repair) and buildServices (SQL, pipes, splits and HTTP).
+// The goroutine of Run calls each once, before any component starts. A callback may therefore refer
+// to a component that is created later.
 
 // build creates the components that n.host needs, and those that monitor it. It starts none of them.
 func (n *Node) build() {
@@ -59,7 +61,6 @@ func (n *Node) build() {
 		Full: n.disk.SetWALFull,
 		Log:  log,
 	})
-	n.buildQuota()
 	n.storage = mounts.WarnIfVolatile(c.DataDir, log)
 
 	// The transport to the other hosts and the arbitrator.
@@ -99,7 +100,6 @@ func (n *Node) build() {
 	n.lagTracker = &alerts.LagTracker{Groups: n.groups.Statuses}
 	n.history = &history.Recorder{Gauges: n.historyGauges, Hosts: n.dataHosts, Call: n.net.Call}
 	n.net.Handle(history.Method.Serve(n.history.Serve))
-	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
 }
 
 // groupConfig derives the consensus configuration from the user's settings.
@@ -158,10 +158,17 @@ func (n *Node) fillReport(r *plan.Report) {
 	usage := n.disk.Usage()
 	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
 	r.UnwritableFor = max(r.UnwritableFor, n.groups.DiskHung())
-	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
+	r.Quota, r.Scrub, r.Findings = n.quota.Report(), n.scrubProgress(), n.localFindings()
 	r.PinnedSplits = n.engine.PinnedSplits()
 	n.reportServiceAddress(&r.Health)
 	r.Health.Diverged = n.divergedPeer().UUID
+}
+
+// buildMaintenance creates the components that look after this host's replicas. n.host must exist.
+func (n *Node) buildMaintenance() {
+	c, h, log := n.config, vnodeHost{n.host}, n.log
+	n.quota = quota.New(c.Config, usableMemory("/"), h, n.disk.Stores().RecordMemory)
+	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: h.Vnodes, Log: log}
 }
 
 // buildServices creates the SQL engine, the pipes, the splitter and the HTTP server, and registers their
@@ -169,15 +176,15 @@ func (n *Node) fillReport(r *plan.Report) {
 func (n *Node) buildServices() error {
 	c := n.config
 	memory := statementMemory(c.StatementMemory)
-	cluster := queryCluster{n.host, n.alarms}
+	cluster := queryCluster{vnodeHost{n.host}, n.alarms}
 	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call})
 	n.net.Handle(senders.MethodTotals.Serve(n.senders.ServeTotals))
 	n.net.Handle(senders.MethodList.Serve(n.senders.ServeList))
 	n.attempts = attempt.New(n.host, n.crashed, n.log)
-	n.streams = pipes.New(pipeHost{cluster, n}, n.attempts, c.EndPoint(), n.log)
+	n.streams = pipes.New(pipeHost{cluster.vnodeHost, n}, n.attempts, c.EndPoint(), n.log)
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
-		AnyVnode:   cluster.anyVnode,
+		AnyVnode:   cluster.AnyVnode,
 		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,
 		GraceClock: n.graceClock,
@@ -186,7 +193,7 @@ func (n *Node) buildServices() error {
 		Memory:     memory,
 		DropGrace:  c.DropGrace,
 		Throttle:   n.groups.Throttle,
-		Reserve:    n.reserveCatalog,
+		Reserve:    n.quota.Reserve,
 		MaxWait:    c.MaxRetryWaitTime,
 		Timeout:    c.QueryTimeout,
 		SlowQuery:  c.SlowLogThreshold,

@@ -15,7 +15,7 @@ const damageInterval = 5 * time.Second
 func (n *Node) reportDamage(ctx context.Context) error {
 	for loop.Pause(ctx, damageInterval) == nil {
 		damaged := false
-		for _, v := range n.localVnodes() {
+		for _, v := range (vnodeHost{n.host}).Vnodes() {
 			damaged = damaged || v.Damage().Ranges > 0
 		}
 		n.groups.DiskDamaged(damaged)

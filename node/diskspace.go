@@ -144,7 +144,7 @@ func (n *Node) trashShortage() int64 {
 // keepEndsShortage implements vnode.Config.KeepEndsShortage for vgroup g.
 func (n *Node) keepEndsShortage(g id.Group) bool {
 	var hidden int64
-	for _, v := range n.localVnodes() {
+	for _, v := range (vnodeHost{n.host}).Vnodes() {
 		hidden += v.HiddenByKeepBytes()
 	}
 	ends := func(shortage int64) bool { return shortage > 0 && hidden >= shortage }
@@ -177,7 +177,7 @@ func (n *Node) trash() []disk.TrashItem {
 		add(d, t.Until, leads(id.Mnode), tight, func(context.Context) (int64, error) { return n.replicaBytes(t.Groups), nil })
 	}
 	for _, g := range view.Vgroups("") {
-		v, ok := queryCluster{Host: n.host}.Vnode(g.ID)
+		v, ok := vnodeHost{n.host}.Vnode(g.ID)
 		if !ok || !view.Serves(g) {
 			continue
 		}

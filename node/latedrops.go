@@ -48,7 +48,7 @@ func (n *Node) watchLateDrops(ctx context.Context) error {
 		next := map[id.Group]removalWatch{}
 		reported := map[string]bool{}
 		for _, g := range view.Vgroups("") {
-			v, ok := queryCluster{Host: n.host}.Vnode(g.ID)
+			v, ok := vnodeHost{n.host}.Vnode(g.ID)
 			if !ok || !view.Serves(g) {
 				continue
 			}

@@ -18,7 +18,7 @@ import (
 )
 
 // This file derives the limits for statement memory, the Go heap and client connections from the
-// resources that the operating system grants to this process. quota.go has the limits on tables and
+// resources that the operating system grants to this process. node/quota has the limits on tables and
 // replicas.
 
 // minStatementMemory is the minimum memory budget for statements, in bytes.
@@ -90,7 +90,7 @@ func (n *Node) tuneGC(ctx context.Context) error {
 	current := defaultGCPercent
 	for range loop.NowAndEvery(ctx, tuneGCInterval) {
 		percent := defaultGCPercent
-		if n.catalogQuota.used() >= largeCatalogBytes && os.Getenv("GOGC") == "" {
+		if n.quota.CatalogBytes() >= largeCatalogBytes && os.Getenv("GOGC") == "" {
 			percent = largeCatalogGCPercent
 		}
 		if percent != current {

@@ -52,6 +52,14 @@ func (n *Node) collectAlarms(t *api.Scrape) {
 	}
 }
 
+// collectQuota writes the use of the limits on tables and replicas.
+func (n *Node) collectQuota(t *api.Scrape) {
+	t.Gauge("tnode_catalog_bytes", "Estimated memory of the tables on this host, including the trash.").Sample(float64(n.quota.CatalogBytes()))
+	t.Gauge("tnode_catalog_limit_bytes", "Limit of tnode_catalog_bytes (catalogMemory).").Sample(float64(n.quota.Limits().MaxCatalogBytes))
+	t.Gauge("tnode_vnodes", "Vgroup replicas on this host, including the trash.").Sample(float64(n.quota.Vnodes()))
+	t.Gauge("tnode_vnodes_limit", "Limit of tnode_vnodes (supportVnodes).").Sample(float64(n.quota.Limits().MaxVnodes))
+}
+
 // collectRisk writes the metrics about the effect of the next failure.
 func (n *Node) collectRisk(t *api.Scrape) {
 	if n.isStale() {

@@ -22,7 +22,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/addressbook"
 	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -36,6 +35,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/quota"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
@@ -81,29 +81,28 @@ type Node struct {
 	disk     *disk.Monitor
 
 	// The services and their limits.
-	limits       plan.Quota         // the most replicas and catalog memory that this host accepts
-	catalogQuota *catalogQuota      // enforces the limit on catalog memory
-	clock        *clock.Clock       // the median of the cluster's clocks
-	clockGuard   *clock.Guard       // clock, without unconfirmed jumps ahead
-	lagTracker   *alerts.LagTracker // warns at shutdown if other hosts lack committed entries
-	address      checkedAddress     // the service address
-	scrubber     *disk.Scrubber
-	comparer     *compare.Comparer
-	history      *history.Recorder
-	senders      *senders.Table
-	alarms       *alerts.Monitor
-	notifier     *alerts.Notifier
-	net          *peer.Net // connections to other hosts and the arbitrator
-	addressBook  *addressbook.Book
-	gossip       *gossip.Gossip
-	groups       *consensus.Host // runs Raft for all local replicas
-	host         *host.Host      // joins the cluster, and creates and removes those replicas
-	engine       *query.Engine   // executes SQL
-	splitter     *split.Splitter
-	attempts     *attempt.Tracker // of stored jobs
-	streams      *pipes.Streams   // replication to other clusters
-	server       *api.Server
-	components   *components // starts and stops the goroutines of the above
+	quota       *quota.Quota       // limits the replicas and the catalog memory
+	clock       *clock.Clock       // the median of the cluster's clocks
+	clockGuard  *clock.Guard       // clock, without unconfirmed jumps ahead
+	lagTracker  *alerts.LagTracker // warns at shutdown if other hosts lack committed entries
+	address     checkedAddress     // the service address
+	scrubber    *disk.Scrubber
+	comparer    *compare.Comparer
+	history     *history.Recorder
+	senders     *senders.Table
+	alarms      *alerts.Monitor
+	notifier    *alerts.Notifier
+	net         *peer.Net // connections to other hosts and the arbitrator
+	addressBook *addressbook.Book
+	gossip      *gossip.Gossip
+	groups      *consensus.Host // runs Raft for all local replicas
+	host        *host.Host      // joins the cluster, and creates and removes those replicas
+	engine      *query.Engine   // executes SQL
+	splitter    *split.Splitter
+	attempts    *attempt.Tracker // of stored jobs
+	streams     *pipes.Streams   // replication to other clusters
+	server      *api.Server
+	components  *components // starts and stops the goroutines of the above
 
 	retainedWALs  atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
 	lateDrops     atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
@@ -259,6 +258,7 @@ func (n *Node) start() error {
 	if err := n.buildHost(); err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
+	n.buildMaintenance()
 	if err := n.buildServices(); err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}

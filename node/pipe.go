@@ -27,7 +27,7 @@ import (
 // hosts' requests for the status of this host's streams. A batch arrives over HTTP at any host
 // (node/api/pipe), which forwards it to the leaders of the receiving vgroups (receiver.Serve).
 func (n *Node) servePipes(auth *api.Authenticator) {
-	h := pipeHost{queryCluster{Host: n.host}, n}
+	h := pipeHost{vnodeHost{n.host}, n}
 	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
 	n.host.Handle(pipes.MethodReport.Serve(n.streams.Serve))
 	for _, method := range []string{replication.MethodCheckpoint, replication.MethodDeliver} {
@@ -51,7 +51,7 @@ func (n *Node) auditPipe(by replication.Client, database, action string, tables 
 
 // pipeHost adapts a Node to the host interfaces of a pipe's source and sink.
 type pipeHost struct {
-	queryCluster
+	vnodeHost
 	node *Node
 }
 

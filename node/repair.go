@@ -48,7 +48,7 @@ func (n *Node) serveRepair(_ context.Context, _ id.UUID, g id.Group, request []b
 
 // damageFindings returns a finding for each local replica with damaged files.
 func (n *Node) damageFindings() (found []alarm.Finding) {
-	for _, v := range n.localVnodes() {
+	for _, v := range (vnodeHost{n.host}).Vnodes() {
 		if d := v.Damage(); d.Problem != "" {
 			g, _ := n.host.View().Group(v.Group())
 			f := alarm.Finding{Code: alarm.DiskDamaged, Object: fmt.Sprintf("vgroup %d on %s", v.Group(), n.name())}

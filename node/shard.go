@@ -35,7 +35,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		KeepEndsShortage: func() bool { return n.keepEndsShortage(s.Group) },
 		ConfirmCopies:    func(ctx context.Context) error { return n.groups.ConfirmCopies(ctx, s.Group) },
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
-			return n.reserveCatalog(s.Group, bytes, allGroups)
+			return n.quota.Reserve(s.Group, bytes, allGroups)
 		},
 	}, s.Checkpoint, n.groups, n.clock.Now, n.log)
 	if err != nil {
@@ -44,28 +44,40 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	return v, nil
 }
 
+// vnodeHost is a host whose replicas have their concrete type. Most components reach the host through it.
+type vnodeHost struct{ *host.Host }
+
 // queryCluster adapts a host to the interface that node/query needs.
 type queryCluster struct {
-	*host.Host
+	vnodeHost
 	*alerts.Monitor
 }
 
 // Vnode returns this host's replica of g, if it has one that serves clients. A replica in the
 // trash does not, even if the forwarding host's View still lists its database.
-func (c queryCluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
-	if c.View().InTrash(g) {
+func (h vnodeHost) Vnode(g id.Group) (*vnode.Vnode, bool) {
+	if h.View().InTrash(g) {
 		return nil, false
 	}
-	return c.anyVnode(g)
+	return h.AnyVnode(g)
 }
 
-// anyVnode is Vnode including the trash.
-func (c queryCluster) anyVnode(g id.Group) (*vnode.Vnode, bool) {
-	s, ok := c.Shard(g)
+// AnyVnode is Vnode including the trash.
+func (h vnodeHost) AnyVnode(g id.Group) (*vnode.Vnode, bool) {
+	s, ok := h.Shard(g)
 	if !ok {
 		return nil, false
 	}
 	return s.(*vnode.Vnode), true // openShard returns no other type
+}
+
+// Vnodes returns the local replicas, including those in the trash, sorted by group.
+func (h vnodeHost) Vnodes() []*vnode.Vnode {
+	var list []*vnode.Vnode
+	for _, shard := range h.Shards() {
+		list = append(list, shard.(*vnode.Vnode)) // openShard returns no other type
+	}
+	return list
 }
 
 const (
@@ -109,7 +121,7 @@ func (n *Node) expireTables(ctx context.Context) error {
 	for loop.Tick(ctx, expiryInterval) == nil {
 		for more := true; more && ctx.Err() == nil; {
 			more = false
-			for _, v := range n.localVnodes() {
+			for _, v := range (vnodeHost{n.host}).Vnodes() {
 				more = n.expireNextTables(ctx, v) || more
 			}
 		}
@@ -132,15 +144,6 @@ func (n *Node) expireNextTables(ctx context.Context, v *vnode.Vnode) (more bool)
 		return false
 	}
 	return more
-}
-
-// localVnodes returns the local replicas, sorted by group.
-func (n *Node) localVnodes() []*vnode.Vnode {
-	var list []*vnode.Vnode
-	for _, shard := range n.host.Shards() {
-		list = append(list, shard.(*vnode.Vnode)) // openShard returns no other type
-	}
-	return list
 }
 
 // deleteOrphans frees the memory of orphans, the child tables of purged super tables, in the vgroups

@@ -1,4 +1,13 @@
-package node
+// Package quota keeps a host from running out of memory because clients create too many tables or
+// databases. Two settings limit them, and each raises an alarm at 80%:
+//
+//   - catalogMemory limits the catalog: the memory for the table definitions of all local replicas,
+//     including those in the trash. [Quota.Reserve] refuses a statement that would exceed it.
+//   - supportVnodes limits the number of local replicas. This package only reports that limit.
+//
+// Statements reserve catalog memory from their own goroutines, after refreshing any outdated
+// estimates of the other hosts' catalogs. catalogQuota.mu guards both.
+package quota
 
 import (
 	"cmp"
@@ -13,20 +22,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
-
-// This file keeps a host from running out of memory because clients create too many tables or
-// databases. Two settings limit them, and each raises an alarm at 80%:
-//
-//   - catalogMemory limits the catalog: the memory for the table definitions of all local replicas,
-//     including those in the trash. catalogQuota refuses a statement that would exceed it.
-//   - supportVnodes limits the number of local replicas. This file only reports that limit.
-//
-// Statements reserve catalog memory from their own goroutines, after refreshing any outdated
-// estimates of the other hosts' catalogs. catalogQuota.mu guards both.
 
 const (
 	// catalogDivisor gives the catalog an eighth of the usable memory by default. The garbage
@@ -216,29 +214,47 @@ func quotaFindings(host string, limits plan.Quota, catalogBytes int64, vnodes in
 	return found
 }
 
-// buildQuota sets the limits of this host.
-func (n *Node) buildQuota() {
-	n.limits = quotaLimits(n.config.Config, usableMemory("/"))
-	n.catalogQuota = &catalogQuota{
-		limit: n.limits.MaxCatalogBytes, used: n.disk.Stores().RecordMemory, reserved: map[id.Host]int64{},
-		reportDelay: 2*n.config.StatusInterval + quotaInterval, // to the mnode master, and from there to this host
-	}
+// Host is the interface to the host that has the Quota.
+type Host interface {
+	View() *meta.View
+	Dnode() id.Host
+	// Quotas returns the last Report of each host.
+	Quotas() map[id.Host]plan.Quota
+	Vnodes() []*vnode.Vnode
 }
 
-// reserveCatalog reserves bytes in the catalog of a vgroup, or of every vgroup of its database.
-func (n *Node) reserveCatalog(group id.Group, bytes int64, allGroups bool) (release func(), err error) {
-	view := n.host.View()
+// Quota holds the limits of one host, and enforces them. It is safe for concurrent use.
+type Quota struct {
+	host    Host
+	limits  plan.Quota
+	catalog *catalogQuota
+}
+
+// New returns the Quota of a host that may use usableBytes of memory. catalogBytes returns the
+// current size of its catalog.
+func New(c conf.Config, usableBytes int64, h Host, catalogBytes func() int64) *Quota {
+	limits := quotaLimits(c, usableBytes)
+	return &Quota{host: h, limits: limits, catalog: &catalogQuota{
+		limit: limits.MaxCatalogBytes, used: catalogBytes, reserved: map[id.Host]int64{},
+		reportDelay: 2*c.StatusInterval + quotaInterval, // to the mnode master, and from there to this host
+	}}
+}
+
+// Reserve reserves bytes in the catalog of a vgroup, or of every vgroup of its database,
+// until release is called. It returns a fault.ErrCatalogFull if they do not fit.
+func (q *Quota) Reserve(group id.Group, bytes int64, allGroups bool) (release func(), err error) {
+	view := q.host.View()
 	g, ok := view.Group(group)
 	groups := []meta.Group{g}
 	if ok && allGroups {
 		groups = view.Vgroups(g.Database)
 	}
-	n.refreshQuotas()
-	release, err = n.catalogQuota.reserve(n.host.Dnode(), groups, bytes)
+	q.refresh()
+	release, err = q.catalog.reserve(q.host.Dnode(), groups, bytes)
 	if err != nil {
 		return nil, err
 	}
-	if err := n.checkCatalogShare(view, g.Database, groups); err != nil {
+	if err := q.checkCatalogShare(view, g.Database, groups); err != nil {
 		release()
 		return nil, err
 	}
@@ -247,12 +263,12 @@ func (n *Node) reserveCatalog(group id.Group, bytes int64, allGroups bool) (rele
 
 // checkCatalogShare returns an error if a database leaves the others too little catalog memory on a
 // host of the groups. Tables have no owner, so the database stands for the accounts that write to it.
-func (n *Node) checkCatalogShare(view *meta.View, database string, groups []meta.Group) error {
-	host, free, limit := n.catalogQuota.fullest(n.host.Dnode(), groups)
+func (q *Quota) checkCatalogShare(view *meta.View, database string, groups []meta.Group) error {
+	host, free, limit := q.catalog.fullest(q.host.Dnode(), groups)
 	if len(view.Databases) < 2 || rate.WithinShare(limit-free, free, catalogShareRatio) {
 		return nil
 	}
-	own, reported := n.quotaReport().CatalogBytes, n.host.Quotas()[host].CatalogBytes
+	own, reported := q.Report().CatalogBytes, q.host.Quotas()[host].CatalogBytes
 	var held int64
 	for _, g := range view.Vgroups(database) {
 		if _, there := g.MemberOnDnode(host); there {
@@ -266,32 +282,38 @@ func (n *Node) checkCatalogShare(view *meta.View, database string, groups []meta
 		fault.ErrCatalogFull, database, float64(held)/(1<<20), limit>>20, host, catalogRemedy)
 }
 
-// quotaReport returns the limits of this host, and the catalog size of each of its replicas.
-func (n *Node) quotaReport() plan.Quota {
-	q := n.limits
-	q.CatalogBytes = make(map[id.Group]int64, len(n.groups.Statuses()))
-	for g, shard := range n.host.Shards() {
-		q.CatalogBytes[g] = shard.(*vnode.Vnode).CatalogBytes()
+// Report returns the limits of this host, and the catalog size of each of its replicas.
+func (q *Quota) Report() plan.Quota {
+	vnodes := q.host.Vnodes()
+	report := q.limits
+	report.CatalogBytes = make(map[id.Group]int64, len(vnodes))
+	for _, v := range vnodes {
+		report.CatalogBytes[v.Group()] = v.CatalogBytes()
 	}
-	return q
+	return report
 }
 
-// refreshQuotas updates the estimates of the other hosts' catalogs if they are older than quotaInterval.
-func (n *Node) refreshQuotas() {
-	last := &n.catalogQuota.refreshed
+// refresh updates the estimates of the other hosts' catalogs if they are older than quotaInterval.
+func (q *Quota) refresh() {
+	last := &q.catalog.refreshed
 	last.Lock()
 	defer last.Unlock()
 	if time.Since(last.at) >= quotaInterval {
 		last.at = time.Now()
-		n.catalogQuota.update(n.host.View().Groups, n.quotaReport().CatalogBytes, n.host.Quotas())
+		q.catalog.update(q.host.View().Groups, q.Report().CatalogBytes, q.host.Quotas())
 	}
 }
 
-func (n *Node) vnodeCount() int { return n.host.View().Vnodes(n.host.Dnode()) }
-
-func (n *Node) collectQuota(t *api.Scrape) {
-	t.Gauge("tnode_catalog_bytes", "Estimated memory of the tables on this host, including the trash.").Sample(float64(n.catalogQuota.used()))
-	t.Gauge("tnode_catalog_limit_bytes", "Limit of tnode_catalog_bytes (catalogMemory).").Sample(float64(n.limits.MaxCatalogBytes))
-	t.Gauge("tnode_vnodes", "Vgroup replicas on this host, including the trash.").Sample(float64(n.vnodeCount()))
-	t.Gauge("tnode_vnodes_limit", "Limit of tnode_vnodes (supportVnodes).").Sample(float64(n.limits.MaxVnodes))
+// Findings returns the limits that the named host has nearly reached.
+func (q *Quota) Findings(host string) []alarm.Finding {
+	return quotaFindings(host, q.limits, q.CatalogBytes(), q.Vnodes())
 }
+
+// Limits returns the most replicas and catalog memory that this host accepts.
+func (q *Quota) Limits() plan.Quota { return q.limits }
+
+// CatalogBytes returns the current size of this host's catalog.
+func (q *Quota) CatalogBytes() int64 { return q.catalog.used() }
+
+// Vnodes returns the number of replicas that the metadata places on this host.
+func (q *Quota) Vnodes() int { return q.host.View().Vnodes(q.host.Dnode()) }
