@@ -44,7 +44,7 @@ func (n *Node) overview() status.Overview {
 // localFindings returns the problems that only this host can detect. They reach the other hosts
 // in its status report.
 func (n *Node) localFindings() []alarm.Finding {
-	found := slices.Concat(n.spaceFindings(), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.Findings(n.name()), n.streams.CachedStatus().Findings)
+	found := slices.Concat(n.withdrawer.Findings(n.name()), n.repairer.Findings(n.name()), n.clockGuard.Findings(n.name()), n.notifier.Findings(n.name()), n.streams.CachedStatus().Findings)
 	found = append(found, n.quota.Findings(n.name())...)
 	found = append(found, n.divergedFindings()...)
 	found = append(found, n.volatileFindings()...)

@@ -169,6 +169,26 @@ func (n *Node) buildMaintenance() {
 	c, h, log := n.config, vnodeHost{n.host}, n.log
 	n.quota = quota.New(c.Config, usableMemory("/"), h, n.disk.Stores().RecordMemory)
 	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: h.Vnodes, Log: log}
+	n.space = &disk.ClusterSpace{Monitor: n.disk, Host: h}
+	n.withdrawer = &disk.Withdrawer{Monitor: n.disk, Host: h, Groups: n.groups, Log: log}
+	n.diskUsage = &disk.UsageMeter{Monitor: n.disk, Host: h}
+	n.pruner = &disk.Pruner{Monitor: n.disk, Host: h, Log: log}
+	n.host.Handle(disk.MethodDeleted, n.pruner.Serve)
+	n.repairer = &disk.Repairer{Host: h, Groups: n.groups}
+	n.host.Handle(disk.MethodRepair, n.repairer.Serve)
+}
+
+// spaceChanged passes a new level of free space on to the Raft groups and the other hosts. From
+// SpaceTight on, each group keeps only keepBytes of its log for replicas that are behind. At
+// SpaceNone, the groups accept no entries on this host.
+func (n *Node) spaceChanged(now disk.SpaceLevel) {
+	var keepBytes uint64
+	if now >= disk.SpaceTight { // half a segment in total, which the WAL occupies anyway
+		keepBytes = n.disk.SegmentBytes() / 2 / uint64(len(n.wal.Groups())+1)
+	}
+	n.groups.DiskTight(keepBytes)
+	n.groups.DiskSpace(now == disk.SpaceNone)
+	n.host.ReportSoon()
 }
 
 // buildServices creates the SQL engine, the pipes, the splitter and the HTTP server, and registers their
@@ -189,7 +209,7 @@ func (n *Node) buildServices() error {
 		TrustClock: n.clockGuard.Trust,
 		GraceClock: n.graceClock,
 		Senders:    n.senders,
-		DiskUsage:  n.diskUsage.Load,
+		DiskUsage:  n.diskUsage.Last,
 		Memory:     memory,
 		DropGrace:  c.DropGrace,
 		Throttle:   n.groups.Throttle,
@@ -211,12 +231,22 @@ func (n *Node) buildServices() error {
 	}
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
-	n.host.Handle(methodRepair, n.serveRepair)
-	n.host.Handle(methodDeleted, n.serveDeleted)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
 	n.host.Handle(compare.MethodSlice.Serve(n.comparer.ServeSlice))
 	n.host.Handle(compare.MethodDigest.Serve(n.comparer.ServeDigest))
 	return n.buildHTTPServer(memory)
+}
+
+// newPurger returns the task that empties the trash. n.engine must exist.
+func (n *Node) newPurger() *disk.Purger {
+	recovered := func() bool {
+		_, survived := n.record.Recovery()
+		return survived
+	}
+	trash := &disk.Trash{Space: n.space, Host: vnodeHost{n.host}, Groups: n.groups, Recovered: recovered, Started: n.startTime}
+	return &disk.Purger{
+		Now: n.clockGuard.Now, Trash: trash.List, Shortage: n.space.TrashShortage, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace,
+	}
 }
 
 // graceClock implements query.Config.GraceClock. It reads the excess first. In the other order, an

@@ -60,6 +60,13 @@ func (n *Node) collectQuota(t *api.Scrape) {
 	t.Gauge("tnode_vnodes_limit", "Limit of tnode_vnodes (supportVnodes).").Sample(float64(n.quota.Limits().MaxVnodes))
 }
 
+// collectSelfTests writes when the comparison of replicas and the drill last passed.
+func (n *Node) collectSelfTests(t *api.Scrape) {
+	v := n.host.View()
+	t.Gauge("tnode_comparison_pass_time_seconds", "End time of the last comparison that found all replicas equal; 0 if there was none.").Sample(float64(max(0, v.Comparison.Passed.Unix())))
+	t.Gauge("tnode_drill_pass_time_seconds", "End time of the last successful tnode drill; 0 if there was none.").Sample(float64(max(0, v.DrillPassed.Unix())))
+}
+
 // collectRisk writes the metrics about the effect of the next failure.
 func (n *Node) collectRisk(t *api.Scrape) {
 	if n.isStale() {

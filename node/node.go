@@ -39,7 +39,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/recovery"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file is the life cycle of a data host. runNode calls open (ports, data directory and WAL),
@@ -80,13 +79,20 @@ type Node struct {
 	writer   *wal.Writer // appends to wal for all groups
 	disk     *disk.Monitor
 
-	// The services and their limits.
-	quota       *quota.Quota       // limits the replicas and the catalog memory
+	// The maintenance of the replicas.
+	quota      *quota.Quota // limits the replicas and the catalog memory
+	space      *disk.ClusterSpace
+	withdrawer *disk.Withdrawer
+	diskUsage  *disk.UsageMeter
+	pruner     *disk.Pruner
+	scrubber   *disk.Scrubber
+	repairer   *disk.Repairer
+
+	// The services.
 	clock       *clock.Clock       // the median of the cluster's clocks
 	clockGuard  *clock.Guard       // clock, without unconfirmed jumps ahead
 	lagTracker  *alerts.LagTracker // warns at shutdown if other hosts lack committed entries
 	address     checkedAddress     // the service address
-	scrubber    *disk.Scrubber
 	comparer    *compare.Comparer
 	history     *history.Recorder
 	senders     *senders.Table
@@ -104,11 +110,8 @@ type Node struct {
 	server      *api.Server
 	components  *components // starts and stops the goroutines of the above
 
-	retainedWALs  atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
-	lateDrops     atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
-	fullDiskPeers atomic.Pointer[status.FullMembers]       // written by watchPeerDisks
-	diskUsage     atomic.Pointer[disk.Usage]               // nil before the first measurement (diskusage.go)
-	withdrawn     atomic.Bool                              // some vgroups continue without this host; written by withdrawWhileFull
+	retainedWALs atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
+	lateDrops    atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
 
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
@@ -286,10 +289,10 @@ func (n *Node) start() error {
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("attempts", n.attempts.Run)
-	n.components.start("peer disk space", n.watchPeerDisks)
-	n.components.start("own disk space", n.withdrawWhileFull)
-	n.components.start("prune", n.pruneWhileBehind)
-	n.components.start("disk usage", n.watchDiskUsage)
+	n.components.start("peer disk space", n.space.Run)
+	n.components.start("own disk space", n.withdrawer.Run)
+	n.components.start("prune", n.pruner.Run)
+	n.components.start("disk usage", n.diskUsage.Run)
 	n.components.start("table expiry", n.expireTables)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
@@ -301,9 +304,9 @@ func (n *Node) start() error {
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)
-	n.components.start("purger", (&disk.Purger{Now: n.clockGuard.Now, Trash: n.trash, Shortage: n.trashShortage, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
+	n.components.start("purger", n.newPurger().Run)
 	n.components.start("late drops", n.watchLateDrops)
-	n.components.start("damage", n.reportDamage)
+	n.components.start("damage", n.repairer.Run)
 	n.components.start("gossip", n.runGossip)
 	n.components.start("alarms", n.alarms.Run)
 	n.components.start("notifier", n.notifier.Run)

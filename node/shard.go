@@ -25,14 +25,14 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: s.Options.TimeUnit(), Keep: s.Options.FirstKeep(),
 		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
-		Peers:            func() []vnode.Peer { return n.repairPeers(s.Group) },
-		CheckWriteSpace:  func() error { return n.admitRows(s.Group) },
+		Peers:            func() []vnode.Peer { return n.repairer.Peers(s.Group) },
+		CheckWriteSpace:  func() error { return n.space.AdmitRows(s.Group) },
 		Level:            func() level.Level { return n.host.View().Level },
 		Account:          rpc.WriterOf,
 		IsSeries:         schemaless.IsSeries,
 		LogCompacted:     func(after id.Index) bool { return n.logCompacted(s.Group, after) },
-		PeerWithdrawn:    func() bool { return n.peerDisks().Withdrawn[s.Group] },
-		KeepEndsShortage: func() bool { return n.keepEndsShortage(s.Group) },
+		PeerWithdrawn:    func() bool { return n.space.Withdrawn(s.Group) },
+		KeepEndsShortage: func() bool { return n.space.KeepEndsShortage(s.Group) },
 		ConfirmCopies:    func(ctx context.Context) error { return n.groups.ConfirmCopies(ctx, s.Group) },
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
 			return n.quota.Reserve(s.Group, bytes, allGroups)
