@@ -50,9 +50,7 @@ func (n *Node) localFindings() []alarm.Finding {
 	found = append(found, n.volatileFindings()...)
 	found = append(found, serviceAddressFindings(n.config.ServiceAddress, n.host.View().Leases)...)
 	found = append(found, n.address.findings(n.name())...)
-	if late := n.lateDrops.Load(); late != nil {
-		found = append(found, *late...)
-	}
+	found = append(found, n.lateDrops.Findings()...)
 	if n.certificates != nil {
 		found = append(found, n.certificates.Findings(n.name())...)
 	}

@@ -202,6 +202,11 @@ func (n *Node) buildServices() error {
 	n.net.Handle(senders.MethodList.Serve(n.senders.ServeList))
 	n.attempts = attempt.New(n.host, n.crashed, n.log)
 	n.streams = pipes.New(pipeHost{cluster.vnodeHost, n}, n.attempts, c.EndPoint(), n.log)
+	n.lateDrops = &pipes.LateDrops{Streams: n.streams}
+	n.retention = &pipes.Retention{
+		WAL: n.wal, View: n.host.View, Vnodes: cluster.Vnodes, RetainAtMost: n.groups.RetainAtMost,
+		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
+	}
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
 		AnyVnode:   cluster.AnyVnode,

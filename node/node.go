@@ -13,7 +13,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
@@ -107,11 +106,10 @@ type Node struct {
 	splitter    *split.Splitter
 	attempts    *attempt.Tracker // of stored jobs
 	streams     *pipes.Streams   // replication to other clusters
+	retention   *pipes.Retention
+	lateDrops   *pipes.LateDrops
 	server      *api.Server
 	components  *components // starts and stops the goroutines of the above
-
-	retainedWALs atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
-	lateDrops    atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
 
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
@@ -302,10 +300,10 @@ func (n *Node) start() error {
 	n.components.start("scrub", n.scrubber.Run)
 	n.components.start("comparison", n.comparer.Run)
 	n.components.start("splitter", n.splitter.Run)
-	n.components.start("WAL retention", n.watchRetainedWAL)
+	n.components.start("WAL retention", n.retention.Run)
 	n.components.start("pipes", n.streams.Run)
 	n.components.start("purger", n.newPurger().Run)
-	n.components.start("late drops", n.watchLateDrops)
+	n.components.start("late drops", n.lateDrops.Run)
 	n.components.start("damage", n.repairer.Run)
 	n.components.start("gossip", n.runGossip)
 	n.components.start("alarms", n.alarms.Run)

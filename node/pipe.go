@@ -29,10 +29,11 @@ import (
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{vnodeHost{n.host}, n}
 	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
+	grants := &pipes.GrantUpdater{Host: h, RestoreGrants: n.engine.RestoreGrants, Log: n.log}
 	n.host.Handle(pipes.MethodReport.Serve(n.streams.Serve))
 	for _, method := range []string{replication.MethodCheckpoint, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-			updateGrants := h.watchGrants(g) // a batch may drop tables; see pipedrops.go
+			updateGrants := grants.Watch(g) // a batch may drop tables
 			defer updateGrants(ctx)
 			return receiver.Serve(ctx, g, method, body)
 		})
@@ -73,6 +74,10 @@ func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, byt
 		return nil, fmt.Errorf("%w: the WAL was truncated at its size limit (WAL_RETENTION_SIZE) or to reclaim disk space, or no host that has the entries is reachable", fault.ErrGap)
 	}
 	return entries, err
+}
+
+func (h pipeHost) RetentionBudget(g id.Group, after id.Index) pipes.RetentionBudget {
+	return h.node.retention.Budget(g, after)
 }
 
 func (h pipeHost) RecordHandshake(req replication.HandshakeRequest) {

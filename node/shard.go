@@ -30,7 +30,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Level:            func() level.Level { return n.host.View().Level },
 		Account:          rpc.WriterOf,
 		IsSeries:         schemaless.IsSeries,
-		LogCompacted:     func(after id.Index) bool { return n.logCompacted(s.Group, after) },
+		LogCompacted:     func(after id.Index) bool { return n.retention.LogCompacted(s.Group, after) },
 		PeerWithdrawn:    func() bool { return n.space.Withdrawn(s.Group) },
 		KeepEndsShortage: func() bool { return n.space.KeepEndsShortage(s.Group) },
 		ConfirmCopies:    func(ctx context.Context) error { return n.groups.ConfirmCopies(ctx, s.Group) },

@@ -1,8 +1,9 @@
-package node
+package pipes
 
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -11,7 +12,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -29,9 +29,11 @@ import (
 //
 // The alarm lets an operator UNDROP or UNDELETE the rows before they are purged.
 //
-// The goroutine of watchLateDrops owns each removalWatch, and is the only writer of Node.lateDrops.
+// The goroutine of LateDrops.Run owns each removalWatch.
 
 const (
+	// lateDropInterval is the interval between checks.
+	lateDropInterval = time.Second
 	// lateDropMargin is how long a DROP or DELETE may take to arrive from another cluster. Rows that
 	// are written in that time raise no alarm: a busy table always gets some.
 	lateDropMargin = time.Minute
@@ -39,24 +41,41 @@ const (
 	backlogMargin = 15 * time.Second
 )
 
-// watchLateDrops maintains n.lateDrops, which has at most one finding for each database.
-func (n *Node) watchLateDrops(ctx context.Context) error {
+// LateDrops finds the DROPs and DELETEs of other clusters that have hidden rows of this one.
+type LateDrops struct {
+	Streams *Streams
+
+	found atomic.Pointer[[]alarm.Finding] // immutable; written by Run
+}
+
+// Findings returns the result of the last check, with at most one finding for each database. It is
+// safe for concurrent use.
+func (l *LateDrops) Findings() []alarm.Finding {
+	if found := l.found.Load(); found != nil {
+		return *found
+	}
+	return nil
+}
+
+// Run checks this host's replicas until ctx ends.
+func (l *LateDrops) Run(ctx context.Context) error {
+	host := l.Streams.host
 	var watches map[id.Group]removalWatch
-	for loop.Tick(ctx, alerts.CheckInterval) == nil {
+	for loop.Tick(ctx, lateDropInterval) == nil {
 		var found []alarm.Finding
-		view := n.host.View()
+		view := host.View()
 		next := map[id.Group]removalWatch{}
 		reported := map[string]bool{}
 		for _, g := range view.Vgroups("") {
-			v, ok := vnodeHost{n.host}.Vnode(g.ID)
+			v, ok := host.Vnode(g.ID)
 			if !ok || !view.Serves(g) {
 				continue
 			}
 			db, _ := view.Database(g.Database)
 			w := watches[g.ID]
 			w.observePipes(v, db.Name, view.PipesOf(db.Name))
-			list := w.checkDrops(v, db.Name, n.streams.SourceKeep(db))
-			list = append(list, w.checkDeletes(ctx, v, db.Name, n.host.Origin())...)
+			list := w.checkDrops(v, db.Name, l.Streams.SourceKeep(db))
+			list = append(list, w.checkDeletes(ctx, v, db.Name, host.Origin())...)
 			next[g.ID] = w
 			if len(list) > 0 && !reported[db.Name] {
 				found = append(found, list[0])
@@ -64,7 +83,7 @@ func (n *Node) watchLateDrops(ctx context.Context) error {
 			}
 		}
 		watches = next
-		n.lateDrops.Store(&found)
+		l.found.Store(&found)
 	}
 	return nil
 }
@@ -106,7 +125,7 @@ func (w *removalWatch) observePipes(v *vnode.Vnode, database string, pipes []met
 		if shipped.After(w.backlogTo) {
 			w.backlogFrom = shipped
 		}
-		w.backlogTo = now.Add(alerts.CheckInterval)
+		w.backlogTo = now.Add(lateDropInterval)
 	}
 }
 

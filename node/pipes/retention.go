@@ -1,15 +1,16 @@
-package node
+package pipes
 
 import (
 	"context"
 	"errors"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/node/pipes"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -18,9 +19,8 @@ import (
 // vgroup has a budget for pinned bytes (WAL_RETENTION_SIZE). Beyond it the log is compacted anyway,
 // and the pipe must resync, that is, compare the stored rows of both clusters.
 //
-// watchRetainedWAL applies the budgets and samples the growth of each log. From the samples,
-// RetentionBudget estimates how long an operator has to repair the pipe. Only the goroutine of
-// watchRetainedWAL writes them, and it publishes them as an immutable map, Node.retainedWALs.
+// Retention.Run applies the budgets and samples the growth of each log. From the samples,
+// Retention.Budget estimates how long an operator has to repair the pipe.
 
 const (
 	// retentionInterval is the interval at which the WAL retained for pipes is measured and its budgets
@@ -53,69 +53,80 @@ func (r retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time
 	return r
 }
 
-// watchRetainedWAL runs until ctx ends. Every retentionInterval, it does three things for each
+// Retention limits the WAL that this host keeps for pipes. It is safe for concurrent use.
+type Retention struct {
+	WAL       *wal.Log
+	View      func() *meta.View
+	Vnodes    func() []*vnode.Vnode
+	DiskBytes func() uint64 // the size of the WAL's disk
+	// RetainAtMost passes a budget to a Raft group.
+	RetainAtMost func(g id.Group, bytes uint64)
+
+	samples atomic.Pointer[map[id.Group]retainedWAL] // immutable; written by Run
+}
+
+// Run runs until ctx ends. Every retentionInterval, it does three things for each
 // replica whose log is pinned by a pipe:
 //
 //  1. It passes the budget to the Raft group, which enforces it by compacting the log.
 //  2. It requests a flush if the pinned entries that are not yet flushed exceed the budget on their
 //     own, because the log can be compacted only up to the last flush.
-//  3. It samples the pinned bytes for n.retainedWALs.
-func (n *Node) watchRetainedWAL(ctx context.Context) error {
+//  3. It samples the pinned bytes for Budget.
+func (r *Retention) Run(ctx context.Context) error {
 	var previous map[id.Group]retainedWAL
 	for last := time.Now(); loop.Tick(ctx, retentionInterval) == nil; last = time.Now() {
 		samples := map[id.Group]retainedWAL{}
-		for g, shard := range n.host.Shards() {
-			v := shard.(*vnode.Vnode) // openShard returns no other type
+		for _, v := range r.Vnodes() {
+			g := v.Group()
 			pinnedAfter, pinned := v.LogPin()
-			budget, known := n.walBudget(g)
+			budget, known := r.walBudget(g)
 			if !pinned || !known {
 				continue
 			}
-			n.groups.RetainAtMost(g, budget)
-			v.FlushIf(func(flushed id.Index) bool { return n.wal.Pinned(g, max(pinnedAfter, flushed)) > budget })
-			sample := retainedWAL{applied: v.Applied(), bytes: n.wal.Pinned(g, pinnedAfter)}
+			r.RetainAtMost(g, budget)
+			v.FlushIf(func(flushed id.Index) bool { return r.WAL.Pinned(g, max(pinnedAfter, flushed)) > budget })
+			sample := retainedWAL{applied: v.Applied(), bytes: r.WAL.Pinned(g, pinnedAfter)}
 			if prev, ok := previous[g]; ok {
-				sample = prev.next(sample.applied, sample.bytes, n.wal.Pinned(g, prev.applied), time.Since(last))
+				sample = prev.next(sample.applied, sample.bytes, r.WAL.Pinned(g, prev.applied), time.Since(last))
 			}
 			samples[g] = sample
 		}
 		previous = samples
-		n.retainedWALs.Store(&samples)
+		r.samples.Store(&samples)
 	}
 	return nil
 }
 
 // walBudget returns how many bytes of WAL group g may pin for pipes on this host, and whether
 // the View contains g.
-func (n *Node) walBudget(g id.Group) (bytes uint64, known bool) {
-	view := n.host.View()
+func (r *Retention) walBudget(g id.Group) (bytes uint64, known bool) {
+	view := r.View()
 	group, known := view.Group(g)
 	db, _ := view.Database(group.Database) // a database in the trash accepts no rows, so any budget works
-	return db.Options.RetentionBytes(n.disk.Usage().DiskBytes), known
+	return db.Options.RetentionBytes(r.DiskBytes()), known
 }
 
-// logCompacted reports whether the WAL has discarded the entry of g that follows an index.
-func (n *Node) logCompacted(g id.Group, after id.Index) bool {
-	_, err := n.wal.Term(g, after)
+// LogCompacted reports whether the WAL has discarded the entry of g that follows an index.
+func (r *Retention) LogCompacted(g id.Group, after id.Index) bool {
+	_, err := r.WAL.Term(g, after)
 	return errors.Is(err, wal.ErrCompacted)
 }
 
-// RetentionBudget returns the retention budget that remains on this host for a stream that needs the
+// Budget returns the retention budget that remains on this host for a stream that needs the
 // entries after the given index. It does not block.
 //
 // For example, with a budget of 1,000 MiB, 400 MiB pinned and a growth of 1 MiB/s, LeftBytes is
 // 600 MiB and Time is ten minutes. Time is zero if nothing is written or the budget is unlimited.
 // Both are zero if the entries have already been compacted.
-func (h pipeHost) RetentionBudget(g id.Group, after id.Index) (r pipes.RetentionBudget) {
-	n := h.node
-	r.BudgetBytes, _ = n.walBudget(g)
-	if n.logCompacted(g, after) {
-		return r
+func (r *Retention) Budget(g id.Group, after id.Index) (b RetentionBudget) {
+	b.BudgetBytes, _ = r.walBudget(g)
+	if r.LogCompacted(g, after) {
+		return b
 	}
-	r.LeftBytes = r.BudgetBytes - min(r.BudgetBytes, n.wal.Pinned(g, after))
-	if samples := n.retainedWALs.Load(); samples != nil && (*samples)[g].bytesPerSecond > 0 && r.BudgetBytes != math.MaxInt64 {
-		secondsLeft := float64(r.LeftBytes) / (*samples)[g].bytesPerSecond
-		r.Time = time.Duration(min(secondsLeft, maxRetentionEstimate.Seconds()) * float64(time.Second))
+	b.LeftBytes = b.BudgetBytes - min(b.BudgetBytes, r.WAL.Pinned(g, after))
+	if samples := r.samples.Load(); samples != nil && (*samples)[g].bytesPerSecond > 0 && b.BudgetBytes != math.MaxInt64 {
+		secondsLeft := float64(b.LeftBytes) / (*samples)[g].bytesPerSecond
+		b.Time = time.Duration(min(secondsLeft, maxRetentionEstimate.Seconds()) * float64(time.Second))
 	}
-	return r
+	return b
 }
