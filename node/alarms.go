@@ -48,8 +48,7 @@ func (n *Node) localFindings() []alarm.Finding {
 	found = append(found, n.quota.Findings(n.name())...)
 	found = append(found, n.divergedFindings()...)
 	found = append(found, n.volatileFindings()...)
-	found = append(found, serviceAddressFindings(n.config.ServiceAddress, n.host.View().Leases)...)
-	found = append(found, n.address.findings(n.name())...)
+	found = append(found, n.address.Findings(n.name())...)
 	found = append(found, n.lateDrops.Findings()...)
 	if n.certificates != nil {
 		found = append(found, n.certificates.Findings(n.name())...)

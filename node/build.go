@@ -1,5 +1,6 @@
 package node
 
+
 import (
 	"cmp"
 	"context"
@@ -34,6 +35,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/gossip"
 	"github.com/tarbitrator/tarbitrator/node/history"
+	"github.com/tarbitrator/tarbitrator/node/holder"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -160,7 +162,7 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.UnwritableFor = max(r.UnwritableFor, n.groups.DiskHung())
 	r.Quota, r.Scrub, r.Findings = n.quota.Report(), n.scrubProgress(), n.localFindings()
 	r.PinnedSplits = n.engine.PinnedSplits()
-	n.reportServiceAddress(&r.Health)
+	n.address.Report(&r.Health)
 	r.Health.Diverged = n.divergedPeer().UUID
 }
 
@@ -200,6 +202,7 @@ func (n *Node) buildServices() error {
 	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call})
 	n.net.Handle(senders.MethodTotals.Serve(n.senders.ServeTotals))
 	n.net.Handle(senders.MethodList.Serve(n.senders.ServeList))
+	n.address = &holder.ServiceAddress{Config: c.Config, Host: n.host, Log: n.log}
 	n.attempts = attempt.New(n.host, n.crashed, n.log)
 	n.streams = pipes.New(pipeHost{cluster.vnodeHost, n}, n.attempts, c.EndPoint(), n.log)
 	n.lateDrops = &pipes.LateDrops{Streams: n.streams}

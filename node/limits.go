@@ -10,11 +10,8 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // This file derives the limits for statement memory, the Go heap and client connections from the
@@ -47,57 +44,6 @@ func LimitHeap() {
 // watchHeap aborts statements while the heap is close to the usable memory, until ctx ends.
 func (n *Node) watchHeap(ctx context.Context) error {
 	n.engine.Memory().WatchHeap(ctx, usableMemory("/"), n.log)
-	return nil
-}
-
-// By default the heap may grow to twice its live size. A large catalog is most of the live heap and
-// produces no garbage, so the host then trades CPU time for memory.
-const (
-	largeCatalogBytes     = 512 << 20
-	largeCatalogGCPercent = 40
-	defaultGCPercent      = 100
-	tuneGCInterval        = 10 * time.Second
-)
-
-const (
-	startupGCPercent = 400
-	// maxStartupPriority limits prioritizeStartup, because the replicas that are open already apply writes.
-	maxStartupPriority = time.Minute
-)
-
-// prioritizeStartup reduces background work, and blocks until the host has opened its replicas.
-// Opening produces little garbage, so frequent collections would only mark the same tables again.
-// Compaction begins with a scan that looks up every table, and would slow the remaining replicas.
-func (n *Node) prioritizeStartup(ctx context.Context) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(startupGCPercent)
-		defer debug.SetGCPercent(defaultGCPercent)
-	}
-	resume := n.disk.Stores().PauseCompaction()
-	defer resume()
-	select {
-	case <-n.host.Started():
-		// Collect before the heap target drops. Otherwise the first statements would have to assist.
-		debug.FreeOSMemory()
-	case <-time.After(maxStartupPriority):
-	case <-ctx.Done():
-	}
-}
-
-// tuneGC adapts the garbage collector to the size of the catalog until ctx ends, unless GOGC is set.
-func (n *Node) tuneGC(ctx context.Context) error {
-	n.prioritizeStartup(ctx)
-	current := defaultGCPercent
-	for range loop.NowAndEvery(ctx, tuneGCInterval) {
-		percent := defaultGCPercent
-		if n.quota.CatalogBytes() >= largeCatalogBytes && os.Getenv("GOGC") == "" {
-			percent = largeCatalogGCPercent
-		}
-		if percent != current {
-			debug.SetGCPercent(percent)
-			current = percent
-		}
-	}
 	return nil
 }
 

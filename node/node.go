@@ -28,10 +28,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/expiry"
 	"github.com/tarbitrator/tarbitrator/node/gossip"
 	"github.com/tarbitrator/tarbitrator/node/history"
+	"github.com/tarbitrator/tarbitrator/node/holder"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/quota"
@@ -91,7 +94,7 @@ type Node struct {
 	clock       *clock.Clock       // the median of the cluster's clocks
 	clockGuard  *clock.Guard       // clock, without unconfirmed jumps ahead
 	lagTracker  *alerts.LagTracker // warns at shutdown if other hosts lack committed entries
-	address     checkedAddress     // the service address
+	address     *holder.ServiceAddress
 	comparer    *compare.Comparer
 	history     *history.Recorder
 	senders     *senders.Table
@@ -273,7 +276,8 @@ func (n *Node) start() error {
 		return nil
 	}
 	n.disk.Refresh() // measure before the first row is accepted
-	n.components.start("GC tuning", n.tuneGC)
+	tuner := memory.GCTuner{Started: n.host.Started(), CatalogBytes: n.quota.CatalogBytes, PauseCompaction: n.disk.Stores().PauseCompaction}
+	n.components.start("GC tuning", tuner.Run)
 	n.components.start("heap backstop", n.watchHeap)
 	n.components.start("WAL", n.writer.Run)
 	n.components.start("address book", n.addressBook.Run)
@@ -291,9 +295,9 @@ func (n *Node) start() error {
 	n.components.start("own disk space", n.withdrawer.Run)
 	n.components.start("prune", n.pruner.Run)
 	n.components.start("disk usage", n.diskUsage.Run)
-	n.components.start("table expiry", n.expireTables)
-	n.components.start("orphans", n.deleteOrphans)
-	n.components.start("keep", n.expireRows)
+	n.components.start("table expiry", expiry.Tables{Host: vnodeHost{n.host}, Log: n.log}.Run)
+	n.components.start("orphans", expiry.Orphans{Host: vnodeHost{n.host}, Log: n.log}.Run)
+	n.components.start("keep", expiry.Rows{Host: vnodeHost{n.host}, Log: n.log}.Run)
 	n.components.start("last holder", n.lagTracker.Run)
 	n.components.start("history", n.history.Run)
 	n.components.start("senders", n.senders.Run)
@@ -310,7 +314,7 @@ func (n *Node) start() error {
 	n.components.start("notifier", n.notifier.Run)
 	n.components.start("http", n.runHTTP)
 	if n.config.ServiceAddress != "" {
-		n.components.start("service address", n.holdServiceAddress)
+		n.components.start("service address", n.address.Run)
 	}
 	return nil
 }

@@ -2,12 +2,9 @@ package node
 
 import (
 	"context"
-	"sync"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -16,8 +13,7 @@ import (
 )
 
 // This file connects the host to its vnodes, the local replicas of database shards, which node/host
-// knows only as host.Shard. It opens them and looks them up for statements. Three goroutines visit
-// them periodically, to expire old rows and unused tables, and to free the memory of purged tables.
+// knows only as host.Shard. It opens them, and looks them up for the other components.
 // node/host owns the set of vnodes.
 
 // openShard opens a replica for node/host.
@@ -78,86 +74,4 @@ func (h vnodeHost) Vnodes() []*vnode.Vnode {
 		list = append(list, shard.(*vnode.Vnode)) // openShard returns no other type
 	}
 	return list
-}
-
-const (
-	// expiryInterval is the interval between calls of Vnode.AdvanceRetentionTime. Few of the calls
-	// write a log entry.
-	expiryInterval = time.Second
-	// expiryTimeout is how long one pass of expireRows waits for groups that can't commit.
-	expiryTimeout = 5 * time.Second
-)
-
-// expireRows advances each replica's retention (KEEP) time, so that rows expire even without writes.
-// It skips the new vgroups of a split until they serve, because the old vgroups determine the age
-// of their rows.
-func (n *Node) expireRows(ctx context.Context) error {
-	for last := time.Now(); loop.Tick(ctx, expiryInterval) == nil; {
-		elapsed := time.Since(last)
-		last = last.Add(elapsed)
-		round, cancel := context.WithTimeout(ctx, expiryTimeout)
-		var all sync.WaitGroup
-		view := n.host.View()
-		for number, shard := range n.host.Shards() {
-			v := shard.(*vnode.Vnode)
-			if g, ok := view.Group(number); !ok || v.LeaderTerm() == 0 || !view.Serves(g) && !view.InTrash(number) {
-				continue
-			}
-			all.Go(func() {
-				if err := v.AdvanceRetentionTime(round, elapsed); err != nil {
-					n.log.Debug("advancing the retention (KEEP) time failed; retrying in the next round", "group", number, "err", err)
-				}
-			})
-		}
-		all.Wait()
-		cancel()
-	}
-	return nil
-}
-
-// expireTables removes unused tables from the vgroups that this host leads. The vgroups take turns
-// page by page, which limits the load on the log.
-func (n *Node) expireTables(ctx context.Context) error {
-	for loop.Tick(ctx, expiryInterval) == nil {
-		for more := true; more && ctx.Err() == nil; {
-			more = false
-			for _, v := range (vnodeHost{n.host}).Vnodes() {
-				more = n.expireNextTables(ctx, v) || more
-			}
-		}
-	}
-	return nil
-}
-
-// expireNextTables gives v one turn, and reports whether it needs another. It skips the new vgroups of
-// a split, which receive their tables before their rows.
-func (n *Node) expireNextTables(ctx context.Context, v *vnode.Vnode) (more bool) {
-	view := n.host.View()
-	if g, ok := view.Group(v.Group()); !ok || !view.Serves(g) || !view.Level.Has(level.Second) {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
-	defer cancel()
-	more, err := v.ExpireTables(ctx)
-	if err != nil {
-		n.log.Debug("expiring tables failed; retrying in the next pass", "group", v.Group(), "err", err)
-		return false
-	}
-	return more
-}
-
-// deleteOrphans frees the memory of orphans, the child tables of purged super tables, in the vgroups
-// that this host leads. It takes one vgroup at a time, which limits the load on the log.
-func (n *Node) deleteOrphans(ctx context.Context) error {
-	const interval = time.Second
-	for loop.Tick(ctx, interval) == nil {
-		for g, shard := range n.host.Shards() {
-			turn, cancel := context.WithTimeout(ctx, interval)
-			if err := shard.(*vnode.Vnode).DeleteOrphans(turn); err != nil {
-				n.log.Debug("purged tables remain in memory until the next round", "group", g, "err", err)
-			}
-			cancel()
-		}
-	}
-	return nil
 }

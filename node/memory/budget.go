@@ -3,7 +3,7 @@
 //
 // A Budget belongs to a host, and a Share of it to one statement. The Share pays for the statement's
 // allocators (package alloc). A Work ties a Share to the lifetime of the statement's goroutines.
-// WatchHeap is the backstop for memory that was not charged.
+// WatchHeap is the backstop for memory that was not charged, and a GCTuner paces the garbage collector.
 package memory
 
 import (

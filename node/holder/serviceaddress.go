@@ -1,8 +1,9 @@
-package node
+package holder
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"strings"
 	"sync/atomic"
@@ -10,30 +11,54 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
-	"github.com/tarbitrator/tarbitrator/node/holder"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// holdServiceAddress competes for the configured virtual IP address until ctx ends.
-func (n *Node) holdServiceAddress(ctx context.Context) error {
-	prefix, err := netip.ParsePrefix(n.config.ServiceAddress)
+// Host is the interface to the data host that competes for a ServiceAddress.
+type Host interface {
+	// Started is closed once the host is a member of a cluster.
+	Started() <-chan struct{}
+	View() *meta.View
+	Lease(ctx context.Context, r lease.Request) (lease.Reply, error)
+}
+
+// ServiceAddress is a data host's claim to the virtual IP address of the setting serviceAddress. Any
+// goroutine may call Findings and Report, also if no address is configured.
+type ServiceAddress struct {
+	Config conf.Config
+	Host   Host
+	Log    *slog.Logger
+
+	address checkedAddress
+}
+
+// Run competes for the address until ctx ends.
+func (s *ServiceAddress) Run(ctx context.Context) error {
+	prefix, err := netip.ParsePrefix(s.Config.ServiceAddress)
 	if err != nil {
 		return err
 	}
-	n.address.Resource, err = holder.NewAddress(prefix)
+	s.address.Resource, err = NewAddress(prefix)
 	if err != nil {
 		return err
 	}
 	select {
-	case <-n.host.Started():
+	case <-s.Host.Started():
 	case <-ctx.Done():
 	}
-	self := lease.Holder{Duration: n.config.ServiceAddressLease, Process: n.config.EndPoint()}
-	candidate := holder.Candidate{
+	self := lease.Holder{Duration: s.Config.ServiceAddressLease, Process: s.Config.EndPoint()}
+	candidate := Candidate{
 		Request:  lease.Request{Name: lease.AddressPrefix + prefix.Addr().String(), Holder: self},
-		Resource: &n.address, Send: n.host.Lease, Fatal: func(error) bool { return false }, Log: n.log,
+		Resource: &s.address, Send: s.Host.Lease, Fatal: func(error) bool { return false }, Log: s.Log,
 	}
 	return candidate.Run(ctx)
+}
+
+// Findings reports if no host has the address, or if this host, which is named host, could not take it.
+func (s *ServiceAddress) Findings(host string) []alarm.Finding {
+	return append(serviceAddressFindings(s.Config.ServiceAddress, s.Host.View().Leases), s.address.findings(host)...)
 }
 
 // serviceAddressFindings reports a configured service address that has none of the leases.
@@ -51,11 +76,11 @@ func serviceAddressFindings(setting string, leases []lease.Record) []alarm.Findi
 // checkedAddress remembers whether this host could take the service address. A candidate checks that
 // several times a second, also while another host has the address.
 type checkedAddress struct {
-	holder.Resource
+	Resource
 	lastCheck atomic.Pointer[error]
 }
 
-// Check implements holder.Resource.
+// Check implements Resource.
 func (a *checkedAddress) Check() error {
 	err := a.Resource.Check()
 	a.lastCheck.Store(&err)
@@ -82,15 +107,15 @@ func (a *checkedAddress) findings(host string) []alarm.Finding {
 	}}
 }
 
-// reportServiceAddress sets the fields of h that concern the service address.
-func (n *Node) reportServiceAddress(h *core.HostHealth) {
-	address, _, _ := strings.Cut(n.config.ServiceAddress, "/")
+// Report sets the fields of h that concern the service address.
+func (s *ServiceAddress) Report(h *core.HostHealth) {
+	address, _, _ := strings.Cut(s.Config.ServiceAddress, "/")
 	if address == "" {
 		return
 	}
-	h.ServiceAddress = fmt.Sprintf("%s:%d", address, n.config.HTTPPort)
-	h.AddressProblem = n.address.problem()
-	h.LeaseProblem = leaseProblem(n.config.ServiceAddressLease, h.Links[n.host.View().Arbitrator.UUID].RTT)
+	h.ServiceAddress = fmt.Sprintf("%s:%d", address, s.Config.HTTPPort)
+	h.AddressProblem = s.address.problem()
+	h.LeaseProblem = leaseProblem(s.Config.ServiceAddressLease, h.Links[s.Host.View().Arbitrator.UUID].RTT)
 }
 
 // leaseProblem returns a remedy if renewals that wait for the arbitrator would be too late, or "".
