@@ -1,6 +1,5 @@
 package node
 
-
 import (
 	"cmp"
 	"context"
@@ -30,6 +29,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/api/ws"
 	"github.com/tarbitrator/tarbitrator/node/attempt"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
@@ -37,10 +37,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/holder"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/quota"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
@@ -197,7 +200,7 @@ func (n *Node) spaceChanged(now disk.SpaceLevel) {
 // endpoints and their calls between hosts. n.host must exist.
 func (n *Node) buildServices() error {
 	c := n.config
-	memory := statementMemory(c.StatementMemory)
+	memoryBytes := statementMemory(c.StatementMemory)
 	cluster := queryCluster{vnodeHost{n.host}, n.alarms}
 	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call})
 	n.net.Handle(senders.MethodTotals.Serve(n.senders.ServeTotals))
@@ -210,17 +213,15 @@ func (n *Node) buildServices() error {
 		WAL: n.wal, View: n.host.View, Vnodes: cluster.Vnodes, RetainAtMost: n.groups.RetainAtMost,
 		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
 	}
-	n.engine = query.New(query.Config{
+	n.buildEngine(cluster, query.Config{
 		Pipes:      n.streams,
 		AnyVnode:   cluster.AnyVnode,
 		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,
 		GraceClock: n.graceClock,
-		Senders:    n.senders,
 		DiskUsage:  n.diskUsage.Last,
-		Memory:     memory,
+		Memory:     memoryBytes,
 		DropGrace:  c.DropGrace,
-		Throttle:   n.groups.Throttle,
 		Reserve:    n.quota.Reserve,
 		MaxWait:    c.MaxRetryWaitTime,
 		Timeout:    c.QueryTimeout,
@@ -233,16 +234,37 @@ func (n *Node) buildServices() error {
 			{Option: "replica", Ints: []int64{int64(c.Replica)}},
 			{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
 		},
-	}, cluster, n.log)
-	for method, h := range n.engine.Handlers() {
-		n.host.Handle(method, h)
-	}
+	})
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
 	n.host.Handle(compare.MethodSlice.Serve(n.comparer.ServeSlice))
 	n.host.Handle(compare.MethodDigest.Serve(n.comparer.ServeDigest))
-	return n.buildHTTPServer(memory)
+	return n.buildHTTPServer(memoryBytes)
+}
+
+// buildEngine creates n.engine and the services that it shares with the other endpoints.
+func (n *Node) buildEngine(cluster queryCluster, config query.Config) {
+	c := config.WithDefaults()
+	statements := memory.NewGate(c.Memory / 2)
+	n.memory = memory.New(c.Memory, c.MaxWait)
+	n.router = route.New(cluster, c.Zone, c.Boot)
+	n.access = access.New(cluster, n.router, c.MaxWait, n.log)
+	n.ingest = ingest.New(ingest.Config{
+		Cluster: cluster, Router: n.router, Access: n.access, Memory: n.memory, Senders: n.senders, Statements: statements, MaxWait: c.MaxWait,
+	})
+	n.backups = backup.New(backup.Config{
+		MaxWait: c.MaxWait, Memory: n.memory, MaxFrameBytes: c.Memory / 2, Throttle: n.groups.Throttle,
+		Extend: func(ctx context.Context, s access.Session, steps []sql.Statement) error {
+			return n.engine.ExtendSchemas(ctx, s, steps)
+		},
+	}, cluster, n.router, n.access, n.log)
+	n.engine = query.New(c, cluster, query.Services{
+		Router: n.router, Access: n.access, Writer: n.ingest, Backups: n.backups, Senders: n.senders, Memory: n.memory, Statements: statements,
+	}, n.log)
+	for method, h := range n.engine.Handlers() {
+		n.host.Handle(method, h)
+	}
 }
 
 // newPurger returns the task that empties the trash. n.engine must exist.
@@ -263,14 +285,14 @@ func (n *Node) graceClock() (excess time.Duration, trusted hlc.Timestamp) {
 	return n.clockGuard.Excess(), n.clockGuard.Trusted()
 }
 
-// buildHTTPServer creates n.server and registers its endpoints. memory is the budget of all
-// statements, in bytes.
-func (n *Node) buildHTTPServer(memory int64) (err error) {
+// buildHTTPServer creates n.server and registers its endpoints. memoryBytes is the budget of all
+// statements.
+func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	c := n.config
 	httpConfig := api.DefaultConfig()
 	httpConfig.Certificates = n.certificates
 	httpConfig.FQDN = c.FQDN
-	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memory/2)
+	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memoryBytes/2)
 	affordable := int(usableMemory("/") / 2 / connectionBytes) // connections may use half of the memory
 	httpConfig.MaxConnections = clientConnLimit(min(httpConfig.MaxConnections, affordable), n.log)
 	if n.server, err = api.New(httpConfig, n.log); err != nil {
@@ -282,8 +304,9 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	}, n.log)
 	statements := newTimedRunner(n.history, n.engine)
 	points := schemaless.New(schemaless.Config{
-		Engine: n.engine, View: n.host.View, Observe: statements.observeBatch, CatalogBytes: n.disk.Stores().RecordMemory,
-		MemoryBytes: memory, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
+		Engine: n.engine, Writer: n.ingest, Router: n.router, Access: n.access, Senders: n.senders,
+		View: n.host.View, Observe: statements.observeBatch, CatalogBytes: n.disk.Stores().RecordMemory,
+		MemoryBytes: memoryBytes, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
 	}, n.log)
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{
 		n.collectHost, n.collectAlarms, statements.collect,
@@ -294,14 +317,14 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	collectors := api.NewSenders(n.server, auth, n.host, n.senders)
 	influx.Register(n.server, collectors, points)
 	remotewrite.Register(n.server, collectors, points)
-	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
-	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
-	api.RegisterHistory(n.server, auth, n.engine.Access(), n.recentHistory)
+	api.RegisterStatus(n.server, auth, n.access, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
+	api.RegisterSafetyCheck(n.server, auth, n.access, statusSource{n})
+	api.RegisterHistory(n.server, auth, n.access, n.recentHistory)
 	api.RegisterLogin(n.server, auth)
 	console.Register(n.server)
-	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
-	api.RegisterLeases(n.server, auth, n.engine.Access(), n.host.Lease)
-	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
+	api.RegisterSiteLinks(n.server, auth, n.access, n.host.MeasureSiteLinks)
+	api.RegisterLeases(n.server, auth, n.access, n.host.Lease)
+	api.RegisterBackups(n.server, auth, backupService{n.backups, n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.engine) // after remote write, whose path has the same prefix
 	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {
@@ -312,7 +335,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 		return stored, err
 	}
 	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.engine.TableSchema, WriteLines: writeLines})
-	api.RegisterChecksums(n.server, auth, n.engine.Backups())
+	api.RegisterChecksums(n.server, auth, n.backups)
 	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil

@@ -21,10 +21,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/addressbook"
 	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/attempt"
+	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
@@ -34,11 +36,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/holder"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/quota"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
@@ -105,7 +109,12 @@ type Node struct {
 	gossip      *gossip.Gossip
 	groups      *consensus.Host // runs Raft for all local replicas
 	host        *host.Host      // joins the cluster, and creates and removes those replicas
-	engine      *query.Engine   // executes SQL
+	memory      *memory.Budget  // of all statements
+	router      *route.Router
+	access      *access.Controller
+	ingest      *ingest.Writer
+	backups     *backup.Service
+	engine      *query.Engine // executes SQL
 	splitter    *split.Splitter
 	attempts    *attempt.Tracker // of stored jobs
 	streams     *pipes.Streams   // replication to other clusters

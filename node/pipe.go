@@ -38,7 +38,7 @@ func (n *Node) servePipes(auth *api.Authenticator) {
 			return receiver.Serve(ctx, g, method, body)
 		})
 	}
-	pipe.Register(n.server, auth, n.engine.Access(), h, n.senders, n.log)
+	pipe.Register(n.server, auth, n.access, h, n.senders, n.log)
 }
 
 // auditPipe writes an audit record for a change of tables that an incoming pipe has made.
@@ -47,7 +47,7 @@ func (n *Node) auditPipe(by replication.Client, database, action string, tables 
 	for i, name := range tables {
 		objects[i] = sql.TableName{Database: database, Name: name}.String()
 	}
-	n.engine.Access().AuditChange(access.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
+	n.access.AuditChange(access.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
 }
 
 // pipeHost adapts a Node to the host interfaces of a pipe's source and sink.

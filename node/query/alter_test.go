@@ -187,7 +187,7 @@ func (r *retryingHost) Forward(ctx context.Context, g id.Group, method string, b
 func TestRepeatedChangeRunsOnce(t *testing.T) {
 	leader := newSampleLeader(t)
 	r := &retryingHost{replicalessHost{testHost: newTestHost(t, leader)}, func() { leader.mustRun(t, "INSERT INTO tank (ts, v) VALUES (TODAY(), 9)") }}
-	r.view, r.engine = leader.view, New(Config{Boot: 77}, r, slog.New(slog.DiscardHandler))
+	r.view, r.engine = leader.view, newEngine(Config{Boot: 77}, r, slog.New(slog.DiscardHandler))
 	r.script(t, "ALTER TABLE tank DROP COLUMN note => 0\nDELETE FROM tank => 3")
 	leader.script(t, "SELECT v FROM tank => 9")
 }
@@ -197,7 +197,7 @@ func TestRepeatedChangeRunsOnce(t *testing.T) {
 func TestInsertManyTablesWithStaleSchemas(t *testing.T) {
 	leader := newSampleLeader(t)
 	behind, b := newTestHost(t, leader), &replicalessHost{testHost: newTestHost(t, leader)}
-	b.engine = New(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
+	b.engine = newEngine(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
 	insert := func(each string) string {
 		s := "INSERT INTO"
 		for i := range 3 * route.MaxAttempts {
@@ -227,7 +227,7 @@ func TestSelectWaitsForAnAlter(t *testing.T) {
 			alter(3)
 		}
 	}}
-	r.engine = New(Config{Boot: 77}, r, slog.New(slog.DiscardHandler))
+	r.engine = newEngine(Config{Boot: 77}, r, slog.New(slog.DiscardHandler))
 	if got, err := r.run("SELECT * FROM st"); err != nil || len(got.Columns) != 5 {
 		t.Errorf("got %+v, %v, want five columns", got, err)
 	}

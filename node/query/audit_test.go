@@ -27,7 +27,7 @@ import (
 func newAuditedEngine(t *testing.T) (*Engine, *bytes.Buffer) {
 	l, log := newTestHost(t, nil), &bytes.Buffer{}
 	l.view.Users = []meta.User{{Name: "joe", Enabled: true, Grants: []meta.Grant{{Database: "d", Read: true, Write: true, Replicate: true}}}, {Name: "root", Super: true}}
-	l.engine = New(l.engine.config, l, slog.New(slog.NewTextHandler(log, nil)))
+	l.engine = newEngine(l.engine.config, l, slog.New(slog.NewTextHandler(log, nil)))
 	return l.engine, log
 }
 
@@ -70,7 +70,7 @@ func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
 		var log bytes.Buffer
 		joe := meta.User{Name: "joe", Enabled: true, CreateDB: true, Grants: []meta.Grant{{Read: true, Write: true, Replicate: true}}}
 		cluster := &acceptingMnode{testHost{view: &meta.View{Users: []meta.User{joe, {Name: "root", Super: true}}}}}
-		e := New(Config{}, cluster, slog.New(slog.NewTextHandler(&log, nil)))
+		e := newEngine(Config{}, cluster, slog.New(slog.NewTextHandler(&log, nil)))
 		statement := []byte("CREATE DATABASE d COMMENT '" + strings.Repeat("\x01", 1000) + "'")
 		flood := func(user string) (took time.Duration) {
 			log.Reset()
@@ -178,7 +178,7 @@ func TestSchemaChangesAreLimitedPerAccount(t *testing.T) {
 			Users:     []meta.User{{Name: "ann", Enabled: true, Grants: all}, {Name: "joe", Enabled: true, Grants: all}},
 			Databases: []meta.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}},
 		}}}
-		e := New(Config{}, cluster, slog.New(slog.DiscardHandler))
+		e := newEngine(Config{}, cluster, slog.New(slog.DiscardHandler))
 		var clients sync.WaitGroup
 		send := func(user string, n int) int64 {
 			for range n {

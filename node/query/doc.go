@@ -5,7 +5,7 @@
 // reserves memory and sends a request to the leader of each vgroup involved. The leader returns
 // a partial result, called a part. Functions such as showPart and tablesPart run on the leader.
 //
-// The Engine creates the components that it shares with other endpoints: node/route reaches the
+// The Engine is given the [Services] that it shares with other endpoints: node/route reaches the
 // leaders, node/access checks rights, node/ingest runs INSERT, and node/backup serves backups.
 //
 // The package stores nothing durably. Replicated state lives in mnode and vnode, and node/host

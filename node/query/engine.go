@@ -90,9 +90,6 @@ type Config struct {
 	// GraceClock returns the last trusted time, at which a grace period starts, and how far the clock
 	// is ahead of it while a jump is unconfirmed. The default is no jump and time.Now.
 	GraceClock func() (jump time.Duration, start hlc.Timestamp)
-	// Throttle is the rate limiter for backups: it blocks until the given number of bytes may be
-	// read. Default: no limit.
-	Throttle func(ctx context.Context, bytes int) error
 	// Reserve sets aside catalog memory for tables in vgroup g, or in all vgroups of its database,
 	// until release is called. Default: no limit.
 	Reserve func(g id.Group, bytes int64, allGroups bool) (release func(), err error)
@@ -104,12 +101,31 @@ type Config struct {
 	Attempts *attempt.Tracker
 	// TrustClock implements ALTER CLUSTER TRUST CLOCK. It has no default.
 	TrustClock func() error
-	// Senders records the results of writes. Default: a table that knows no other host.
-	Senders *senders.Table
 	// DiskUsage returns the last measurement of this host's disk, or nil. Default: always nil.
 	DiskUsage func() *disk.Usage
 	// Variables are this host's settings. Shared are the settings that must be equal on all hosts.
 	Variables, Shared []conf.Variable
+}
+
+// WithDefaults returns c with the defaults of its limits and its zone. The Services need the same values.
+func (c Config) WithDefaults() Config {
+	c.MaxWait = cmp.Or(c.MaxWait, 20*time.Second)
+	c.Zone = cmp.Or(c.Zone, time.Local)
+	c.Memory = cmp.Or(c.Memory, 1<<30)
+	c.PageBytes = cmp.Or(c.PageBytes, route.MaxPageBytes)
+	c.PageDuration = cmp.Or(c.PageDuration, maxPageDuration)
+	return c
+}
+
+// Services are the components that an Engine shares with the other endpoints of its host. All are required.
+type Services struct {
+	Router     *route.Router
+	Access     *access.Controller
+	Writer     *ingest.Writer
+	Backups    *backup.Service // its Config.Extend is Engine.ExtendSchemas
+	Senders    *senders.Table
+	Memory     *memory.Budget // of Config.Memory bytes
+	Statements *memory.Gate   // bytes of memory for parsing statements
 }
 
 // Engine executes statements. It is safe for concurrent use.
@@ -121,6 +137,7 @@ type Engine struct {
 	access  *access.Controller
 	writer  *ingest.Writer
 	backups *backup.Service
+	senders *senders.Table
 	memory  *memory.Budget // for the data that statements read and return
 	cpu     *cpu.Scheduler
 
@@ -138,9 +155,8 @@ type Engine struct {
 }
 
 // New returns an Engine. It fills in the defaults of config.
-func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
-	config.MaxWait = cmp.Or(config.MaxWait, 20*time.Second)
-	config.Zone = cmp.Or(config.Zone, time.Local)
+func New(config Config, cluster Cluster, s Services, log *slog.Logger) *Engine {
+	config = config.WithDefaults()
 	if config.GraceClock == nil {
 		config.GraceClock = func() (time.Duration, hlc.Timestamp) { return 0, hlc.At(time.Now()) }
 	}
@@ -150,48 +166,21 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	if config.DiskUsage == nil {
 		config.DiskUsage = func() *disk.Usage { return nil }
 	}
-	if config.Senders == nil {
-		config.Senders = senders.New(senders.Config{View: cluster.View, Hosts: func() (id.Host, map[id.Host]id.UUID) { return 0, nil }})
-	}
-	config.Memory = cmp.Or(config.Memory, 1<<30)
-	config.PageBytes = cmp.Or(config.PageBytes, route.MaxPageBytes)
-	config.PageDuration = cmp.Or(config.PageDuration, maxPageDuration)
-	router := route.New(cluster, config.Zone, config.Boot)
 	e := &Engine{
-		config: config, cluster: cluster, log: log, router: router, access: access.New(cluster, router, config.MaxWait, log),
-		memory: memory.New(config.Memory, config.MaxWait), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
-		describing: memory.NewGate(64), listing: memory.NewGate(4), forwarding: memory.NewGate(maxForwardedReads),
+		config: config, cluster: cluster, log: log,
+		router: s.Router, access: s.Access, writer: s.Writer, backups: s.Backups,
+		senders: s.Senders, memory: s.Memory, statements: s.Statements,
+		hashing:    memory.NewGate(2),
+		describing: memory.NewGate(64),
+		listing:    memory.NewGate(4),
+		forwarding: memory.NewGate(maxForwardedReads),
 		undeleting: memory.NewGate(2),
 		merging:    memory.NewGate(2),
 		cpu:        cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
 	}
 	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}
-	e.writer = ingest.New(ingest.Config{
-		Cluster: cluster, Router: router, Access: e.access, Memory: e.memory, Statements: e.statements, MaxWait: config.MaxWait,
-		Senders: config.Senders,
-	})
-	limits := backup.Config{MaxWait: config.MaxWait, Memory: e.memory, MaxFrameBytes: config.Memory / 2, Throttle: config.Throttle, Extend: e.extendSchemas}
-	e.backups = backup.New(limits, cluster, router, e.access, log)
 	return e
 }
-
-// Access returns the controller that authorizes statements, for use by other endpoints.
-func (e *Engine) Access() *access.Controller { return e.access }
-
-// Memory returns the budget of all statements.
-func (e *Engine) Memory() *memory.Budget { return e.memory }
-
-// Writer returns the writer that runs INSERT, for use by protocols other than SQL.
-func (e *Engine) Writer() *ingest.Writer { return e.writer }
-
-// Senders returns the record of writes, for use by protocols other than SQL.
-func (e *Engine) Senders() *senders.Table { return e.config.Senders }
-
-// Router returns the router to the leaders of vgroups, for use by protocols other than SQL.
-func (e *Engine) Router() *route.Router { return e.router }
-
-// Backups returns the service for backups, restores and checksums.
-func (e *Engine) Backups() *backup.Service { return e.backups }
 
 // Handlers returns the handlers for RPCs from other hosts, by method name: those of the Engine, and
 // those of its writer, router and backup service.

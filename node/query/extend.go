@@ -57,9 +57,9 @@ func (e *Engine) ExtendStables(ctx context.Context, s access.Session, q *sql.Ext
 	return nil
 }
 
-// extendSchemas implements backup.Config.Extend. Unlike ExtendStables, it also accepts plain tables and a
+// ExtendSchemas implements backup.Config.Extend. Unlike ExtendStables, it also accepts plain tables and a
 // cluster that is not upgraded yet. The steps are parsed again, because their names are untrusted.
-func (e *Engine) extendSchemas(ctx context.Context, s access.Session, steps []sql.Statement) error {
+func (e *Engine) ExtendSchemas(ctx context.Context, s access.Session, steps []sql.Statement) error {
 	together := &sql.ExtendStables{}
 	for _, step := range steps {
 		if _, err := sql.Parse(step.String()); err != nil {

@@ -81,7 +81,7 @@ func TestLocalUnknownOutcomeIsReported(t *testing.T) {
 	l := &leaderlessGroup{applyLimit: 1}
 	l.open(t)
 	view := &meta.View{Users: []meta.User{{Name: "root", Super: true}}, Databases: []meta.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}}}
-	e := New(Config{Boot: 2}, &isolatedHost{leaderlessGroup: l, view: view}, slog.New(slog.DiscardHandler))
+	e := newEngine(Config{Boot: 2}, &isolatedHost{leaderlessGroup: l, view: view}, slog.New(slog.DiscardHandler))
 	_, err := e.Run(t.Context(), access.Session{User: "root"}, []byte("INSERT INTO d.t VALUES (NOW, 1)"))
 	if !errors.Is(err, consensus.ErrUnknownOutcome) {
 		t.Errorf("got %v, want an unknown outcome", err)

@@ -78,7 +78,7 @@ func newHostPair(t testing.TB, memory int64, rows int) (*pairHost, *Engine) {
 	var engines [2]*Engine
 	for i := range both {
 		s := &pairHost{view: view, group: id.Group(2 + i), log: replica.Open(t, id.Group(2+i))}
-		both[i], engines[i] = s, New(Config{Boot: uint64(1 + i), Memory: memory, Zone: time.UTC}, s, slog.New(slog.DiscardHandler))
+		both[i], engines[i] = s, newEngine(Config{Boot: uint64(1 + i), Memory: memory, Zone: time.UTC}, s, slog.New(slog.DiscardHandler))
 	}
 	both[0].other, both[1].other = engines[1], engines[0]
 	e := engines[0]

@@ -65,7 +65,7 @@ func TestRepeatedTryIsDoneOnce(t *testing.T) {
 				}
 				others := 0
 				coordinator := &lostResponseHost{testHost: behind, beforeRetry: func() { leader.mustRun(t, c.meanwhile); others++ }}
-				behind.engine = New(Config{Boot: 4, Zone: time.UTC}, coordinator, slog.New(slog.DiscardHandler))
+				behind.engine = newEngine(Config{Boot: 4, Zone: time.UTC}, coordinator, slog.New(slog.DiscardHandler))
 				if _, err := behind.run(c.statement); err != nil || others != 1 {
 					t.Fatalf("%s: got %v after %d retries, want 1", c.statement, err, others)
 				}

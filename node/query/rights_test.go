@@ -39,7 +39,7 @@ func TestSuperTableLookupIgnoresStaleReplica(t *testing.T) {
 	l := &leaderlessGroup{applyLimit: 9}
 	l.open(t)
 	a := &isolatedHost{leaderlessGroup: l, view: &meta.View{Databases: []meta.Database{{Name: "plant", Ready: true, Groups: []id.Group{2}}}}}
-	e := New(Config{}, a, slog.New(slog.DiscardHandler))
+	e := newEngine(Config{}, a, slog.New(slog.DiscardHandler))
 	if _, exists, err := e.router.LookupSuperTable(t.Context(), "plant", "t"); exists || err == nil {
 		t.Errorf("lagging replica: got %v, %v, want an error", exists, err)
 	}
@@ -61,7 +61,7 @@ func TestUsingNeedsTheSuperTable(t *testing.T) {
 		"CREATE TABLE mine USING granted TAGS (1) shared USING secret TAGS (1)")
 	l := newTestHost(t, leader)
 	l.catchUp(t)
-	e := New(Config{Boot: 78}, currentHost{l}, slog.New(slog.DiscardHandler))
+	e := newEngine(Config{Boot: 78}, currentHost{l}, slog.New(slog.DiscardHandler))
 	l.view.Users = slices.Insert(l.view.Users, 0, meta.User{Name: "joe", Grants: []meta.Grant{
 		{Database: "d", Table: "dropped", Write: true}, {Database: "d", Table: "granted", Write: true}, {Database: "d", Table: "shared", Of: "secret", Write: true},
 	}})

@@ -35,7 +35,7 @@ func (b *replicalessHost) Forward(ctx context.Context, g id.Group, method string
 func TestSchemasAreCached(t *testing.T) {
 	leader := newTestHost(t, nil)
 	b := &replicalessHost{testHost: newTestHost(t, leader)}
-	b.engine = New(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
+	b.engine = newEngine(Config{Boot: 77}, b, slog.New(slog.DiscardHandler))
 	for _, step := range []struct {
 		on        *testHost
 		statement string
@@ -79,7 +79,7 @@ func TestUsingAnotherSuperTable(t *testing.T) {
 	current, behind := newTestHost(t, leader), newTestHost(t, leader)
 	current.catchUp(t)
 	noReplica := &replicalessHost{testHost: newTestHost(t, leader)}
-	noReplica.engine = New(Config{Boot: 77}, noReplica, slog.New(slog.DiscardHandler))
+	noReplica.engine = newEngine(Config{Boot: 77}, noReplica, slog.New(slog.DiscardHandler))
 	for _, host := range []*testHost{leader, current, behind, noReplica.testHost} {
 		// t and w are in different groups.
 		host.script(t, `

@@ -159,7 +159,7 @@ func TestSeriesPushdownKeepsResult(t *testing.T) {
 func TestKillDuringPlanning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newHostPair(t, 0, 0)
-		e := New(Config{Boot: 9}, slowCluster{s}, slog.New(slog.DiscardHandler))
+		e := newEngine(Config{Boot: 9}, slowCluster{s}, slog.New(slog.DiscardHandler))
 		remote := strings.Trim(run(t, e, "SELECT TAGS tbname FROM st WHERE site = 1")[0], "'")
 		failed := make(chan error)
 		go func() { _, _, err := queryAll(t, e, "EXPLAIN SELECT v FROM "+remote); failed <- err }()
@@ -232,7 +232,7 @@ func TestCountWithTagsOfOneTable(t *testing.T) {
 func TestEmptyGroupsOnOtherHost(t *testing.T) {
 	s, _ := newHostPair(t, 0, 1)
 	var version byte
-	e := New(Config{MaxWait: time.Minute}, spyCluster{s, func(body []byte) { version = body[0] }}, slog.New(slog.DiscardHandler))
+	e := newEngine(Config{MaxWait: time.Minute}, spyCluster{s, func(body []byte) { version = body[0] }}, slog.New(slog.DiscardHandler))
 	for _, l := range []level.Level{level.First, level.Second} {
 		s.view.Level = l
 		got := run(t, e, "SELECT COUNT(*) FROM st WHERE v < 0 GROUP BY tbname")
@@ -261,7 +261,7 @@ func TestTypesFollowLevel(t *testing.T) {
 func TestWorkBetweenChecksIsBounded(t *testing.T) {
 	const rows = "(SELECT _irowts ts, INTERP(v) v FROM (SELECT CAST(0 AS TIMESTAMP) ts, 1 v) RANGE(0, 4000) EVERY(1a) FILL(PREV))"
 	s, _ := newHostPair(t, 0, 0)
-	e := New(Config{MaxWait: time.Minute, Memory: 64 << 20}, s, slog.New(slog.DiscardHandler))
+	e := newEngine(Config{MaxWait: time.Minute, Memory: 64 << 20}, s, slog.New(slog.DiscardHandler))
 	for _, statement := range []string{
 		`SELECT HISTOGRAM(1, 'linear_bin', '{"start":0,"width":1,"count":1000}', 0) FROM (SELECT 1) PARTITION BY REPEAT('a', 65000), REPEAT('b', 65000)`,
 		"SELECT MODE(ts) FROM " + rows + " INTERVAL(1000d) SLIDING(1d)",
@@ -293,7 +293,7 @@ func TestConditionsSeeOnlyPermittedRows(t *testing.T) {
 	s.view.Users = append(s.view.Users, meta.User{Name: "user", Grants: []meta.Grant{{Database: "d", Table: "cc", Read: true}}})
 	for user, want := range map[string]bool{"root": true, "user": false} {
 		sent := false
-		e := New(Config{MaxWait: time.Minute}, spyCluster{s, func(body []byte) { sent = sent || strings.Contains(string(body), "guess") }}, slog.New(slog.DiscardHandler))
+		e := newEngine(Config{MaxWait: time.Minute}, spyCluster{s, func(body []byte) { sent = sent || strings.Contains(string(body), "guess") }}, slog.New(slog.DiscardHandler))
 		r, err := e.Run(t.Context(), access.Session{User: user}, []byte("SELECT * FROM information_schema.ins_tags WHERE tag_value LIKE 'guess%'"))
 		if err != nil {
 			t.Fatal(err)
@@ -307,7 +307,7 @@ func TestConditionsSeeOnlyPermittedRows(t *testing.T) {
 func TestPanicEndsOnlyItsQuery(t *testing.T) {
 	s, _ := newHostPair(t, 0, 1)
 	var log strings.Builder
-	e := New(Config{MaxWait: time.Minute}, spyCluster{s, func([]byte) { panic("planted") }}, slog.New(slog.NewTextHandler(&log, nil)))
+	e := newEngine(Config{MaxWait: time.Minute}, spyCluster{s, func([]byte) { panic("planted") }}, slog.New(slog.NewTextHandler(&log, nil)))
 	if _, _, err := queryAll(t, e, "SELECT * FROM st"); !errors.Is(err, errInternal) || !strings.Contains(log.String(), "planted") {
 		t.Errorf("got %v, and the log %q", err, &log)
 	}
@@ -384,7 +384,7 @@ func TestLongQueryControl(t *testing.T) {
 		s, _ := newHostPair(t, 0, 40_000)
 		s.view.Users = append([]meta.User{{Name: "nobody"}}, s.view.Users...)
 		var log strings.Builder
-		e := New(Config{Boot: 9, MaxWait: 3 * time.Second, SlowQuery: 5 * time.Second, PageBytes: 1}, slowCluster{s}, slog.New(slog.NewTextHandler(&log, nil)))
+		e := newEngine(Config{Boot: 9, MaxWait: 3 * time.Second, SlowQuery: 5 * time.Second, PageBytes: 1}, slowCluster{s}, slog.New(slog.NewTextHandler(&log, nil)))
 		if run(t, e, statement); !strings.Contains(log.String(), `msg="slow query" user=root`) {
 			t.Errorf("a query that outlasted MaxWait was not logged: %s", &log)
 		}
@@ -428,7 +428,7 @@ func TestDeleteCanBeStoppedWhileItSelects(t *testing.T) {
 			granted.Users[0].Grants = []meta.Grant{{Database: "d", Write: true}}
 			c := &changingCluster{slowCluster: slowCluster{s}}
 			c.current.Store(&granted)
-			e := New(Config{Boot: 9, Zone: time.UTC, Timeout: 400 * time.Millisecond}, c, slog.New(slog.DiscardHandler))
+			e := newEngine(Config{Boot: 9, Zone: time.UTC, Timeout: 400 * time.Millisecond}, c, slog.New(slog.DiscardHandler))
 			defined, failed := s.defined.Load(), make(chan error)
 			go func() {
 				_, err := e.Run(t.Context(), access.Session{User: "joe"}, []byte("DELETE FROM d.st"))

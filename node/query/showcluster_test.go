@@ -113,7 +113,7 @@ func (c *viewOnlyCluster) Overview() status.Overview { return status.Overview{Vi
 
 func TestOnlyASuperUserSeesTheTextOfAParkedDelete(t *testing.T) {
 	const statement = "DELETE FROM s WHERE site = 'x'"
-	e := New(Config{}, &viewOnlyCluster{testHost{view: &meta.View{
+	e := newEngine(Config{}, &viewOnlyCluster{testHost{view: &meta.View{
 		Users: []meta.User{{Name: "joe", Grants: []meta.Grant{{Read: true}}}, {Name: "root", Super: true}},
 		Jobs:  []meta.Job{{ID: 7, Parked: "crash", Work: meta.Work{Kind: meta.JobDelete, Database: "d", Table: "s", Text: statement}}},
 	}}}, slog.New(slog.DiscardHandler))

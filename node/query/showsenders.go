@@ -19,7 +19,7 @@ func (e *Engine) showSenders(ctx context.Context, s access.Session) (*Result, er
 		return nil, err
 	}
 	defer leave()
-	list := e.config.Senders.List(ctx, s.User)
+	list := e.senders.List(ctx, s.User)
 	now := time.Now()
 	ago := func(age time.Duration) sql.Value {
 		if age == status.Never {

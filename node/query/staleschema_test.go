@@ -141,7 +141,7 @@ func newTestHostWith(t *testing.T, leader *testHost, options meta.Options) *test
 	if leader != nil {
 		config.Boot++
 	}
-	l.engine = New(config, l, slog.New(slog.DiscardHandler))
+	l.engine = newEngine(config, l, slog.New(slog.DiscardHandler))
 	return l
 }
 
@@ -348,5 +348,5 @@ func TestSelectWhileExtensionWaitsForOneGroup(t *testing.T) {
 func withCluster(e *Engine, c Cluster) *Engine {
 	config := e.config
 	config.Boot += 100 // statement ids must not repeat
-	return New(config, c, e.log)
+	return newEngine(config, c, e.log)
 }

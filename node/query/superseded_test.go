@@ -54,7 +54,7 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 	l.view.Databases[0].Groups = []id.Group{2}
 	l.mustRun(t, "CREATE TABLE st (ts TIMESTAMP, a INT) TAGS (x INT); CREATE TABLE t USING st TAGS (1)")
 	h = &staleHost{testHost: l, known: l.view}
-	gateway := New(Config{Boot: 9, Zone: time.UTC}, h, slog.New(slog.DiscardHandler))
+	gateway := newEngine(Config{Boot: 9, Zone: time.UTC}, h, slog.New(slog.DiscardHandler))
 	run = func(statement string) string {
 		t.Helper()
 		r, err := gateway.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))

@@ -60,7 +60,7 @@ func (g *trashGateway) Forward(ctx context.Context, to id.Group, method string, 
 // through it.
 func withTrash(t *testing.T) (*trashGateway, *testHost) {
 	g := &trashGateway{testHost: newSampleLeader(t)}
-	return g, &testHost{engine: New(Config{Boot: 9, Zone: time.UTC, DropGrace: time.Hour}, g, slog.New(slog.DiscardHandler))}
+	return g, &testHost{engine: newEngine(Config{Boot: 9, Zone: time.UTC, DropGrace: time.Hour}, g, slog.New(slog.DiscardHandler))}
 }
 
 // Grants that outlived a dropped table would apply to the next table of that name.

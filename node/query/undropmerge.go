@@ -221,7 +221,7 @@ func (m *trashMerge) fetchPage(ctx context.Context, g id.Group, from vnode.Trash
 func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
 	for _, s := range page.Stables {
 		name := sql.TableName{Database: m.to.Name, Name: s.Name}
-		err := m.extendSchemas(ctx, m.session, []sql.Statement{&sql.CreateTable{Table: name, IfNotExists: true, Columns: s.Columns, Tags: s.Tags}})
+		err := m.ExtendSchemas(ctx, m.session, []sql.Statement{&sql.CreateTable{Table: name, IfNotExists: true, Columns: s.Columns, Tags: s.Tags}})
 		if outcome.HasCodeOf(err, fault.ErrTableExists) {
 			m.report.Reject(name, 0, err)
 		} else if err != nil {

@@ -35,7 +35,7 @@ func meterRow(table string, n int64) ingest.TableRows {
 }
 
 func (l *testHost) write(user string, tables ...ingest.TableRows) (int64, error) {
-	return l.engine.Writer().Write(context.Background(), access.Session{User: user}, "d", tables)
+	return l.engine.writer.Write(context.Background(), access.Session{User: user}, "d", tables)
 }
 
 func TestWriteCreatesChildTables(t *testing.T) {
@@ -64,7 +64,7 @@ func TestWriteChecksRights(t *testing.T) {
 	leader.mustRun(t, meters+"; CREATE TABLE t USING m TAGS (1, 'a')")
 	l := newTestHost(t, leader)
 	var log bytes.Buffer
-	l.engine = New(l.engine.config, caughtUp{l}, slog.New(slog.NewTextHandler(&log, nil)))
+	l.engine = newEngine(l.engine.config, caughtUp{l}, slog.New(slog.NewTextHandler(&log, nil)))
 	l.view.Users = append(l.view.Users,
 		meta.User{Name: "u1"},
 		meta.User{Name: "u2", Grants: []meta.Grant{{Database: "d", Read: true}}},
@@ -187,7 +187,7 @@ func TestWriteSharesStatementMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestHost(t, nil)
 		l.mustRun(t, meters)
-		l.engine = New(Config{Boot: 9, Memory: 4 << 20}, l, l.engine.log)
+		l.engine = newEngine(Config{Boot: 9, Memory: 4 << 20}, l, l.engine.log)
 		leave, err := l.engine.statements.Enter(t.Context(), "root", math.MaxInt64)
 		if err != nil {
 			t.Fatal(err)

@@ -122,7 +122,7 @@ func (b *Batch) flush() error {
 	}
 	for refusals := 0; len(points) > 0; {
 		list, n := b.chunk.nextWrite(points, maxBytes)
-		_, err := b.w.config.Engine.Writer().Write(b.ctx, b.session, b.session.Database, list)
+		_, err := b.w.config.Writer.Write(b.ctx, b.session, b.session.Database, list)
 		switch {
 		case err == nil:
 			b.markStored(points[:n])
@@ -211,7 +211,7 @@ func (b *Batch) withMaxWait() (context.Context, context.CancelFunc) {
 func (b *Batch) askLeaders(ask func(context.Context, meta.Database) error) error {
 	ctx, cancel := b.withMaxWait()
 	defer cancel()
-	router := b.w.config.Engine.Router()
+	router := b.w.config.Router
 	return router.RetryOnReroute(ctx, func() error {
 		db, err := router.Database(ctx, b.session.Database)
 		if err != nil {
@@ -236,7 +236,7 @@ func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points [
 		g := route.ShardOf(b.chunk.tables[p.tableIndex].table, db.Groups)
 		r, ok := byGroup[g]
 		if !ok {
-			if r.oldest, r.newest, err = b.w.config.Engine.Router().FetchWritable(ctx, g); err != nil {
+			if r.oldest, r.newest, err = b.w.config.Router.FetchWritable(ctx, g); err != nil {
 				return err
 			}
 			r.reason = fmt.Errorf("timestamp out of range: KEEP and maxFutureTime allow %s to %s; check the precision and the sender's clock",
@@ -257,7 +257,7 @@ func (b *Batch) rejectTakenNames(points []point) error {
 	for i, p := range points {
 		if t := &b.chunk.tables[p.tableIndex]; i == 0 || p.tableIndex != points[i-1].tableIndex {
 			ctx, cancel := b.withMaxWait()
-			super, exists, err := b.w.config.Engine.Router().CurrentSuperTable(ctx, b.session.Database, t.table)
+			super, exists, err := b.w.config.Router.CurrentSuperTable(ctx, b.session.Database, t.table)
 			cancel()
 			if err != nil {
 				return err

@@ -109,7 +109,7 @@ func (f *fitter) rejectMisfits(t *target) error {
 	defer cancel()
 	child := f.chunk.tables[t.points[0].tableIndex].table
 	needs := sql.Permission{Right: sql.RightInsert, On: sql.TableName{Name: child}, Stable: t.name.Name}
-	if err := f.w.config.Engine.Access().Allow(ctx, f.session, writeRequest, needs); err != nil {
+	if err := f.w.config.Access.Allow(ctx, f.session, writeRequest, needs); err != nil {
 		return err
 	}
 	for _, m := range t.misfits {
@@ -244,7 +244,7 @@ func (f *fitter) readSchema(name string) (s route.Schema, err error) {
 		}
 	}
 	err = f.askLeaders(func(ctx context.Context, db meta.Database) error {
-		s, err = f.w.config.Engine.Router().FetchSchema(ctx, db, route.ShardOf(name, db.Groups), name)
+		s, err = f.w.config.Router.FetchSchema(ctx, db, route.ShardOf(name, db.Groups), name)
 		if outcome.HasCodeOf(err, fault.ErrNoTable) {
 			return nil
 		}
@@ -258,7 +258,7 @@ func (f *fitter) localSchema(name string) (_ route.Schema, ok bool) {
 	groups := f.db.Groups
 	home := meta.Shard(name, len(groups)) // only this vgroup would have a table of that name
 	for i := range groups {
-		v, ok := f.w.config.Engine.Router().UsableReplica(groups[(home+i)%len(groups)])
+		v, ok := f.w.config.Router.UsableReplica(groups[(home+i)%len(groups)])
 		if !ok {
 			continue
 		}
@@ -272,7 +272,7 @@ func (f *fitter) localSchema(name string) (_ route.Schema, ok bool) {
 
 // localParent returns the super table of a child table on this host, or "".
 func (f *fitter) localParent(child string) string {
-	if v, ok := f.w.config.Engine.Router().UsableReplica(route.ShardOf(child, f.db.Groups)); ok {
+	if v, ok := f.w.config.Router.UsableReplica(route.ShardOf(child, f.db.Groups)); ok {
 		if t := v.Table(child); t != nil {
 			return route.SuperTableName(t)
 		}

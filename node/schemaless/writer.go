@@ -17,8 +17,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
@@ -28,6 +31,11 @@ import (
 // Config connects a Writer to its host. All fields are required.
 type Config struct {
 	Engine  *query.Engine
+	Writer  *ingest.Writer
+	Router  *route.Router
+	Access  *access.Controller
+	Senders *senders.Table
+
 	View    func() *meta.View
 	Observe func(ctx context.Context, rows int64, took time.Duration, err error) // receives the result of each Write
 
@@ -123,7 +131,7 @@ func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes
 	w.points.WithLabelValues(p.Name, "stored").Add(float64(b.stored))
 	w.points.WithLabelValues(p.Name, "rejected").Add(float64(b.rejected.Count))
 	w.points.WithLabelValues(p.Name, "dropped").Add(float64(b.dropped))
-	senders := w.config.Engine.Senders()
+	senders := w.config.Senders
 	senders.Discarded(s.Sender(s.Database), b.dropped, "native histograms and exemplars are not supported: turn off send_native_histograms and send_exemplars")
 	senders.Discarded(s.Sender(s.Database), b.rejected.Count, b.rejected.Reason)
 	if b.rejected.Count == 0 {
@@ -139,7 +147,7 @@ func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes
 func (w *Writer) admit(b *Batch) (leave func(), err error) {
 	ctx, cancel := b.withMaxWait()
 	defer cancel()
-	s, rights := b.session, w.config.Engine.Access()
+	s, rights := b.session, w.config.Access
 	inserts := func(g meta.Grant) bool {
 		writes := g.Insert || g.Write
 		return writes && g.Database == s.Database
@@ -149,7 +157,7 @@ func (w *Writer) admit(b *Batch) (leave func(), err error) {
 			return nil, err
 		}
 	}
-	db, err := w.config.Engine.Router().Database(ctx, s.Database)
+	db, err := w.config.Router.Database(ctx, s.Database)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +169,7 @@ const writeRequest = access.RequestName("write samples")
 
 // Databases returns the names of the databases that the account may see.
 func (w *Writer) Databases(s access.Session) (names []string) {
-	u := w.config.Engine.Access().UserOf(s)
+	u := w.config.Access.UserOf(s)
 	for _, db := range w.config.View().Databases {
 		if u.MaySee(db.Name, "", "") {
 			names = append(names, db.Name)

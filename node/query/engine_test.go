@@ -1,0 +1,36 @@
+package query
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/senders"
+)
+
+// newEngine returns an Engine with Services of its own, assembled as in node/build.go. Its table of
+// senders knows no other host.
+func newEngine(config Config, cluster Cluster, log *slog.Logger) (e *Engine) {
+	c := config.WithDefaults()
+	s := Services{
+		Router:     route.New(cluster, c.Zone, c.Boot),
+		Senders:    senders.New(senders.Config{View: cluster.View, Hosts: func() (id.Host, map[id.Host]id.UUID) { return 0, nil }}),
+		Memory:     memory.New(c.Memory, c.MaxWait),
+		Statements: memory.NewGate(c.Memory / 2),
+	}
+	s.Access = access.New(cluster, s.Router, c.MaxWait, log)
+	s.Writer = ingest.New(ingest.Config{
+		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: s.Senders, Statements: s.Statements, MaxWait: c.MaxWait,
+	})
+	extend := func(ctx context.Context, session access.Session, steps []sql.Statement) error {
+		return e.ExtendSchemas(ctx, session, steps)
+	}
+	s.Backups = backup.New(backup.Config{MaxWait: c.MaxWait, Memory: s.Memory, MaxFrameBytes: c.Memory / 2, Extend: extend}, cluster, s.Router, s.Access, log)
+	return New(c, cluster, s, log)
+}
