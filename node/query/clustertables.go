@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
+	"github.com/tarbitrator/tarbitrator/node/query/show"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -25,10 +26,7 @@ var clusterTables = map[string]sql.ShowKind{
 	"ins_vnodes": sql.ShowVnodes, "ins_dnode_variables": sql.ShowDnodeVariables,
 }
 
-var (
-	renamedColumns = map[string]string{"end_point": "endpoint", "offline reason": "note", "vgId": "vgroup_id"}
-	renamedRoles   = map[string]string{"master": "leader", "slave": "follower"}
-)
+var renamedColumns = map[string]string{"end_point": "endpoint", "offline reason": "note", "vgId": "vgroup_id"}
 
 // systemTableNames returns the sorted names of all tables of information_schema.
 func systemTableNames() []string {
@@ -53,20 +51,20 @@ func showSystemTables(ctx context.Context, q *sql.Show) (*Result, error) {
 
 // clusterTable returns one of clusterTables, with its current rows.
 func (s *selection) clusterTable(ctx context.Context, name sql.TableName) (*plan.Table, error) {
-	show := &sql.Show{Kind: clusterTables[name.Name]}
-	if show.Kind == 0 {
+	q := &sql.Show{Kind: clusterTables[name.Name]}
+	if q.Kind == 0 {
 		return nil, &sql.Error{Code: errcode.NotSupported, Text: sql.Unsupported(name.String()).Error() + sql.Suggest(name.Name, systemTableNames())}
 	}
-	if err := s.access.Allow(ctx, s.session, selectOf(s.parsed), show.Permissions()...); err != nil {
+	if err := s.access.Allow(ctx, s.session, selectOf(s.parsed), q.Permissions()...); err != nil {
 		return nil, err
 	}
 	session := s.session
 	session.Database = "" // SHOW VGROUPS would list only the default database
-	shown, err := s.show(ctx, session, show, "")
+	shown, err := s.show(ctx, session, q, "")
 	if err != nil {
 		return nil, err
 	}
-	p := inVersion3Terms(show.Kind, &route.Part{Columns: shown.Columns, Rows: shown.Rows})
+	p := inVersion3Terms(q.Kind, &route.Part{Columns: shown.Columns, Rows: shown.Rows})
 	t := &plan.Table{Schema: route.Schema{Columns: route.Declarations(p.Columns)}}
 	t.List = func([]sql.Expr) *exec.Node { return exec.Values(&exec.Batch{Columns: p.Columns, Rows: p.Rows}) }
 	s.env.Memory.Charge(int64(p.Bytes()))
@@ -90,7 +88,7 @@ func inVersion3Terms(kind sql.ShowKind, shown *route.Part) *route.Part {
 		status := text("ready")
 		for i, v := range row {
 			if name := columns[i].Name; name == "role" || strings.HasSuffix(name, "_status") {
-				if row[i].Text = cmp.Or(renamedRoles[v.Text], v.Text); v.Text == "offline" {
+				if row[i].Text = show.Version3Role(v.Text); v.Text == "offline" {
 					status = v
 				}
 			}

@@ -10,15 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/attempt"
 	"github.com/tarbitrator/tarbitrator/node/backup"
@@ -26,10 +23,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/show"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/senders"
-	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -46,21 +43,9 @@ import (
 // except Vnode, which depends on the host's concrete shard type.
 type Cluster interface {
 	route.Cluster
+	show.Cluster
 
-	// Self identifies this host.
-	Self() id.UUID
-	// Ask calls a method once on another host.
-	Ask(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error)
-	// Overview returns the last known state of the cluster without blocking.
-	Overview() status.Overview
-	// Failovers returns the leader changes, newest first, without blocking.
-	Failovers() []meta.Failover
-	// BalancePlan returns the moves that the mnode leader has planned.
-	BalancePlan(ctx context.Context) ([]plan.BalanceRow, error)
-	// Alarms returns the active alarms, most urgent first, without blocking.
-	Alarms() []alarm.Alarm
-
-	// The remaining methods change the metadata. Each waits until this host's View includes
+	// These methods change the metadata. Each waits until this host's View includes
 	// the change.
 	Exec(ctx context.Context, c command.Command) error
 	CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error)
@@ -137,7 +122,7 @@ type Engine struct {
 	access  *access.Controller
 	writer  *ingest.Writer
 	backups *backup.Service
-	senders *senders.Table
+	lister  *show.Lister
 	memory  *memory.Budget // for the data that statements read and return
 	cpu     *cpu.Scheduler
 
@@ -169,7 +154,7 @@ func New(config Config, cluster Cluster, s Services, log *slog.Logger) *Engine {
 	e := &Engine{
 		config: config, cluster: cluster, log: log,
 		router: s.Router, access: s.Access, writer: s.Writer, backups: s.Backups,
-		senders: s.Senders, memory: s.Memory, statements: s.Statements,
+		memory: s.Memory, statements: s.Statements,
 		hashing:    memory.NewGate(2),
 		describing: memory.NewGate(64),
 		listing:    memory.NewGate(4),
@@ -178,6 +163,10 @@ func New(config Config, cluster Cluster, s Services, log *slog.Logger) *Engine {
 		merging:    memory.NewGate(2),
 		cpu:        cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
 	}
+	e.lister = show.New(show.Config{
+		Cluster: cluster, Router: s.Router, Access: s.Access, Pipes: config.Pipes, Senders: s.Senders,
+		Listing: e.listing, DiskUsage: config.DiskUsage, Log: log,
+	})
 	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}
 	return e
 }
@@ -194,16 +183,16 @@ func (e *Engine) Handlers() rpc.Handlers {
 			r.Group, r.Time.Zone = g, e.router.SenderZone(r.Time.Zone)
 			return e.runForwardedPart(ctx, r)
 		}),
-		route.MethodPage:         route.PartHandler(e.handlePage),
-		string(methodQueries):    route.PartHandler(e.queries.handle),
-		string(methodVariables):  route.PartHandler(e.handleVariables),
-		string(methodDiskUsage):  route.PartHandler(e.handleDiskUsage),
-		ingest.MethodInsert:      route.PartHandler(e.writer.HandleInsert),
-		string(rpc.MethodDefine): route.PartHandler(e.handleDefine),
-		route.MethodSuperTable:   route.PartHandler(e.router.HandleSuperTable),
-		route.MethodMissing:      route.PartHandler(e.router.HandleMissing),
-		route.MethodWritable:     route.PartHandler(e.router.HandleWritable),
-		string(methodDeletes):    route.PartHandler(e.handleDeletes),
+		route.MethodPage:             route.PartHandler(e.handlePage),
+		string(methodQueries):        route.PartHandler(e.queries.handle),
+		string(methodVariables):      route.PartHandler(e.handleVariables),
+		string(show.MethodDiskUsage): route.PartHandler(e.lister.HandleDiskUsage),
+		ingest.MethodInsert:          route.PartHandler(e.writer.HandleInsert),
+		string(rpc.MethodDefine):     route.PartHandler(e.handleDefine),
+		route.MethodSuperTable:       route.PartHandler(e.router.HandleSuperTable),
+		route.MethodMissing:          route.PartHandler(e.router.HandleMissing),
+		route.MethodWritable:         route.PartHandler(e.router.HandleWritable),
+		string(methodDeletes):        route.PartHandler(e.handleDeletes),
 	}
 	handlers.Add(methodReadTrash.Serve(e.serveTrashPage))
 	handlers.Add(methodAlign.Serve(e.handleAlign))

@@ -5,15 +5,14 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
-	"time"
 
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/query/show"
 )
 
 // This file has the helpers of admin.go for CREATE, ALTER, START, STOP, DROP and SKIP PIPE. A pipe
@@ -25,9 +24,7 @@ import (
 
 // Pipes queries all hosts about their streams. It skips hosts that do not respond promptly.
 type Pipes interface {
-	// ClusterStatus returns the replication status, with metrics for the given window, or for all time
-	// if window is zero. It includes finished tasks if tasks is true.
-	ClusterStatus(ctx context.Context, window time.Duration, tasks bool) client.Replication
+	show.Pipes
 	// PropagateChanges returns once all responsive hosts replicate according to this host's metadata.
 	PropagateChanges(ctx context.Context)
 	// RefusedEntries returns the Skip that would unblock a stream whose sink rejects entries, or the

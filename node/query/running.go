@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/show"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -47,9 +48,6 @@ func recoverQuery(log *slog.Logger, err *error) {
 		*err = errColumnTooLong
 	}
 }
-
-// maxShownSQLBytes bounds the text of a statement in SHOW QUERIES and in the log.
-const maxShownSQLBytes = 1024
 
 // queryRegistry is the set of running queries. It is safe for concurrent use.
 type queryRegistry struct {
@@ -86,7 +84,7 @@ type runningQuery struct {
 
 // begin registers a query. w is nil if share is that of a Task. The caller must call end.
 func (r *queryRegistry) begin(ctx context.Context, s access.Session, text string, w *memory.Work, share *memory.Share) *runningQuery {
-	q := &runningQuery{registry: r, session: s, text: sql.Truncate(text, maxShownSQLBytes), textBytes: len(text), started: time.Now(), share: share}
+	q := &runningQuery{registry: r, session: s, text: sql.Truncate(text, show.MaxSQLBytes), textBytes: len(text), started: time.Now(), share: share}
 	if w != nil {
 		q.ctx, q.cancel = w.Context()
 	} else {
@@ -174,7 +172,7 @@ type queriesRequest struct {
 
 var queryColumns = []sql.Column{
 	varchar("kill_id", 40), varchar("user", 24), varchar("client", 64), varchar("db", sql.MaxDatabaseName), column("create_time", sql.TypeTimestamp),
-	bigint("exec_usec"), bigint("rows_read"), bigint("memory_bytes"), varchar("sql", maxShownSQLBytes),
+	bigint("exec_usec"), bigint("rows_read"), bigint("memory_bytes"), varchar("sql", show.MaxSQLBytes),
 }
 
 // maxShownQueries bounds the rows of SHOW QUERIES from each host. The oldest queries are shown.
@@ -215,9 +213,6 @@ func (r *queryRegistry) handle(_ context.Context, _ id.Group, body []byte) (*rou
 	return r.serve(request), nil
 }
 
-// askHostTimeout is how long SHOW and KILL QUERY wait for another host.
-const askHostTimeout = 2 * time.Second
-
 // clusterQueries lists, or kills, the queries that the session may see: its own account's, or all for
 // the superuser. unreachable reports the hosts that did not answer.
 func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill string) (all *route.Part, unreachable error) {
@@ -228,11 +223,13 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 	if all = e.queries.serve(request); kill != "" && all.Rows > 0 {
 		return all, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askHostTimeout)
+	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
 	defer cancel()
 	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool { return d.Dropped || d.UUID.IsZero() || d.UUID == e.cluster.Self() })
 	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
-	route.FanOut(len(hosts), func(i int) { parts[i], errs[i] = askHost(ctx, e.cluster.Ask, hosts[i].UUID, methodQueries, request) })
+	route.FanOut(len(hosts), func(i int) {
+		parts[i], errs[i] = route.AskHost(ctx, e.cluster.Ask, hosts[i].UUID, methodQueries, request)
+	})
 	for i, p := range parts {
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("dnode %d did not answer: %w", hosts[i].ID, errs[i])
@@ -243,15 +240,6 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 		}
 	}
 	return all, errors.Join(errs...)
-}
-
-// askHost calls a method on another host, and returns the rows of the response.
-func askHost[Request any](ctx context.Context, ask rpc.AskFunc, host id.UUID, method rpc.JSON[Request, rpc.Raw], request Request) (*route.Part, error) {
-	body, err := method.Ask(ctx, ask, host, 0, request)
-	if err != nil {
-		return nil, err
-	}
-	return route.DecodePart(body)
 }
 
 // showQueries lists the queries of all reachable hosts.

@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
@@ -19,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/query/show"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -26,9 +25,8 @@ import (
 )
 
 // This file dispatches SHOW, and lists databases, users, variables and tables. Statements about the
-// cluster's state are in showcluster.go, those about pipes in showpipes.go, and those about one
-// table in showtable.go. SHOW changes nothing. Lists of databases, users and tables omit the rows
-// that the account may not see.
+// cluster's state are in node/query/show, and those about one table in showtable.go. SHOW changes
+// nothing. Lists of databases, users and tables omit the rows that the account may not see.
 
 // show runs SHOW. Cluster information mostly comes from this host's own state, without
 // waiting for a leader. Table information comes from the vgroup leaders.
@@ -36,8 +34,6 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 	switch q.Kind {
 	case sql.ShowDatabases:
 		return e.showDatabases(s), nil
-	case sql.ShowClusterDatabases:
-		return e.showClusterDatabases(s), nil
 	case sql.ShowTables, sql.ShowStables:
 		return e.withWork(ctx, s, len(text), func(ctx context.Context, w *memory.Work) (*Result, error) {
 			return e.showTables(ctx, s, q, text, w.Share)
@@ -50,43 +46,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showDroppedTables(ctx, s, q)
 	case sql.ShowDeletes:
 		return e.showDeletes(ctx, s, q)
-	case sql.ShowDnodes:
-		return e.showDnodes(), nil
-	case sql.ShowMnodes:
-		return e.showMnodes(), nil
-	case sql.ShowVgroups:
-		return e.showVgroups(ctx, s, q)
-	case sql.ShowVnodes:
-		return e.showVnodes(s, id.Host(q.Dnode)), nil
-	case sql.ShowDiskUsage:
-		return e.showDiskUsage(ctx, s), nil
-	case sql.ShowClusterAlive:
-		return e.showAlive(), nil
-	case sql.ShowTransactions:
-		return e.showTransactions(s), nil
-	case sql.ShowBalancePlan:
-		return e.showBalancePlan(ctx, s)
-	case sql.ShowCluster:
-		return e.showCluster(), nil
-	case sql.ShowReplicationMode:
-		return e.showReplicationMode(s), nil
-	case sql.ShowArbitrators:
-		return e.showArbitrators(), nil
-	case sql.ShowPlacement:
-		return e.showPlacement(), nil
-	case sql.ShowFailovers:
-		return e.showFailovers(), nil
-	case sql.ShowPipes, sql.ShowReplicationStreams, sql.ShowReplicationTasks, sql.ShowReplicationMetrics,
-		sql.ShowReplicationSkips, sql.ShowReplicationDatabases, sql.ShowReplicationSources:
-		return e.showReplication(ctx, s, q)
 	case sql.ShowQueries:
 		return e.showQueries(ctx, s)
-	case sql.ShowAlarms:
-		return e.showAlarms(s), nil
-	case sql.ShowSenders:
-		return e.showSenders(ctx, s)
-	case sql.ShowLeases:
-		return e.showLeases(s), nil
 	case sql.ShowUsers:
 		return e.showUsers(s), nil
 	case sql.ShowGrants:
@@ -102,52 +63,20 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 	case sql.ShowCreateDatabase:
 		return e.showCreateDatabase(ctx, q)
 	}
-	return nil, sql.Unsupported(q.String())
-}
-
-// databasesOf returns the databases that the user may see.
-func (e *Engine) databasesOf(s access.Session) []meta.Database {
-	u := e.access.UserOf(s)
-	return slices.DeleteFunc(slices.Clone(e.cluster.View().Databases), func(db meta.Database) bool { return !u.MaySee(db.Name, "", "") })
+	p, err := e.lister.Show(ctx, s, q)
+	if err != nil {
+		return nil, err
+	}
+	return resultOf(p), nil
 }
 
 // showDatabases returns only names, because Grafana joins all columns of a row into one name.
 func (e *Engine) showDatabases(s access.Session) *Result {
 	t := route.NewPart(varchar("name", 64))
-	for _, db := range e.databasesOf(s) {
+	for _, db := range e.lister.Databases(s) {
 		t.AddRow(text(db.Name))
 	}
 	return resultOf(t)
-}
-
-// showClusterDatabases returns the detailed database list for operators.
-func (e *Engine) showClusterDatabases(s access.Session) *Result {
-	t := route.NewPart(varchar("name", 64), column("create_time", sql.TypeTimestamp), column("vgroups", sql.TypeInt),
-		column("ntables", sql.TypeBigInt), column("replica", sql.TypeTinyInt), varchar("strict", 4), varchar("duration", 10),
-		varchar("keep", 32), varchar("precision", 2), varchar("status", 10), replicateColumn)
-	tables := e.tableCounts()
-	for _, db := range e.databasesOf(s) {
-		o, status := db.Options, "ready"
-		if !db.Ready {
-			status = "creating"
-		}
-		var n int64
-		for _, g := range db.Groups {
-			n += tables[g]
-		}
-		keep := meta.FormatMinutes(o.KeepMinutes)
-		t.AddRow(text(db.Name), timeOrNull(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
-			text(onOff(o.Strict)), text(meta.FormatMinutes(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
-			text(o.Precision), text(status), zeroOrOne(!db.NoReplicate))
-	}
-	return resultOf(t)
-}
-
-func onOff(b bool) string {
-	if b {
-		return "on"
-	}
-	return "off"
 }
 
 func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, error) {
@@ -166,16 +95,6 @@ func (e *Engine) showUsers(s access.Session) *Result {
 	for _, u := range e.visibleUsers(s) {
 		t.AddRow(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB), timeOrNull(u.Created), zeroOrOne(u.ImportUsers))
 	}
-	return resultOf(t)
-}
-
-func (e *Engine) showCluster() *Result {
-	v := e.cluster.View()
-	c := v.Cluster
-	t := route.NewPart(column("id", sql.TypeBigInt), varchar("name", 64), column("uptime", sql.TypeInt),
-		column("create_time", sql.TypeTimestamp), varchar("version", 10), column("level", sql.TypeInt))
-	t.AddRow(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), timeOrNull(c.Created),
-		text(strings.SplitN(expr.ServerVersion, "-", 2)[0]), integer(int64(v.Level)))
 	return resultOf(t)
 }
 
@@ -202,7 +121,7 @@ func (e *Engine) handleVariables(context.Context, id.Group, []byte) (*route.Part
 
 // showDnodeVariables lists the settings of one dnode or, if only is zero, of all that answer.
 func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, askHostTimeout)
+	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
 	defer cancel()
 	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool {
 		return d.Dropped || d.UUID.IsZero() || only != 0 && d.ID != only
@@ -212,7 +131,7 @@ func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result,
 		if hosts[i].UUID == e.cluster.Self() {
 			parts[i] = e.localVariables()
 		} else {
-			parts[i], errs[i] = askHost(ctx, e.cluster.Ask, hosts[i].UUID, methodVariables, nil)
+			parts[i], errs[i] = route.AskHost(ctx, e.cluster.Ask, hosts[i].UUID, methodVariables, nil)
 		}
 	})
 	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, variableColumns...)...)
@@ -310,4 +229,18 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 		}
 	}
 	return t, context.Cause(ctx)
+}
+
+// effectiveVariables returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
+func effectiveVariables(list []conf.Variable, s meta.BalanceSetting) []conf.Variable {
+	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })
+	if i < 0 || s == meta.BalanceAsConfigured {
+		return list
+	}
+	list = slices.Clone(list)
+	list[i].Value, list[i].Info = "0", "set by ALTER CLUSTER BALANCE; the value in this host's configuration is "+list[i].Value
+	if s == meta.BalanceOn {
+		list[i].Value = "1"
+	}
+	return list
 }

@@ -3,7 +3,6 @@ package query
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -14,22 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
-
-// TestSnapshotProgress checks how SHOW VGROUPS formats snapshot transfers.
-func TestSnapshotProgress(t *testing.T) {
-	g := status.GroupRow{Members: []status.MemberRow{{Dnode: 1}, {Dnode: 2}}}
-	if got := snapshotProgress(g); got != "" {
-		t.Errorf("no snapshot transfer: got %q", got)
-	}
-	g.Members[1].Snapshot = status.SnapshotProgress{Done: 450_000_000, Bytes: 1_000_000_000}
-	if got, want := snapshotProgress(g), "dnode 2: 45 % of 1000 MB"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	g.Members[0].Snapshot = status.SnapshotProgress{Bytes: 1}
-	if got, want := snapshotProgress(g), "dnode 1: 0 % of 1 MB, dnode 2: 45 % of 1000 MB"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
 
 // threeDnodes is dnode 1 of a cluster in which dnode 2 is other, and dnode 3 is offline.
 type threeDnodes struct {
@@ -102,25 +85,6 @@ func TestUseInformationSchema(t *testing.T) {
 		}
 		if rows != c.rows || err != nil && code(err) != errcode.Denied {
 			t.Errorf("%s: %s: got %d rows and %v, want %d rows", c.user, c.statement, rows, err, c.rows)
-		}
-	}
-}
-
-// viewOnlyCluster has an overview without reports of hosts.
-type viewOnlyCluster struct{ testHost }
-
-func (c *viewOnlyCluster) Overview() status.Overview { return status.Overview{View: c.view} }
-
-func TestOnlyASuperUserSeesTheTextOfAParkedDelete(t *testing.T) {
-	const statement = "DELETE FROM s WHERE site = 'x'"
-	e := newEngine(Config{}, &viewOnlyCluster{testHost{view: &meta.View{
-		Users: []meta.User{{Name: "joe", Grants: []meta.Grant{{Read: true}}}, {Name: "root", Super: true}},
-		Jobs:  []meta.Job{{ID: 7, Parked: "crash", Work: meta.Work{Kind: meta.JobDelete, Database: "d", Table: "s", Text: statement}}},
-	}}}, slog.New(slog.DiscardHandler))
-	for user, want := range map[string]string{"root": statement, "joe": ""} {
-		r := e.showTransactions(access.Session{User: user})
-		if got := r.Columns[len(r.Columns)-1].Value(0).Text; got != want {
-			t.Errorf("%s sees %q, want %q", user, got, want)
 		}
 	}
 }

@@ -216,7 +216,7 @@ func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.
 		return exec.NewNode("Scan "+name.String(), columns, func(ctx context.Context, m *alloc.Allocator, emit exec.Emit) error {
 			// Skip the databases that the conditions exclude, without contacting their leaders.
 			names, byName := route.NewPart(databaseName), map[string]meta.Database{}
-			for _, db := range s.databasesOf(s.session) {
+			for _, db := range s.lister.Databases(s.session) {
 				if db.Ready && system.rows != nil {
 					names.AddRow(text(db.Name))
 					byName[db.Name] = db

@@ -3,7 +3,6 @@ package query
 import (
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -17,8 +16,6 @@ func integer(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n}
 
 func timestampValue(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
 
-func doubleValue(f float64) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: f} }
-
 // timeOrNull returns t as a TIMESTAMP in milliseconds, or NULL for the zero time.
 func timeOrNull(t time.Time) sql.Value {
 	if t.IsZero() {
@@ -28,21 +25,6 @@ func timeOrNull(t time.Time) sql.Value {
 }
 
 func zeroOrOne(b bool) sql.Value { return integer(sql.Bool(b).Int) }
-
-func integerOrNull(n *int64) sql.Value {
-	if n == nil {
-		return sql.Value{}
-	}
-	return integer(*n)
-}
-
-// idOrNull returns an id as a value, or NULL for the zero id.
-func idOrNull[N id.Group | id.Host | uint64](n N) sql.Value {
-	if n == 0 {
-		return sql.Value{}
-	}
-	return integer(int64(n))
-}
 
 func varchar(name string, length int) sql.Column {
 	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}

@@ -13,7 +13,7 @@ import (
 
 // This file builds the response of a vgroup's leader to a request that another host has forwarded.
 // A vgroup is one shard of a database, and a Part is its share of a statement's result: rows,
-// or a count of the rows written. The file keeps no state.
+// or a count of the rows written. AskHost reads such a response. The file keeps no state.
 //
 // Invariant: an encoded Part is sent only if it fits into one message. It is never truncated.
 
@@ -47,4 +47,13 @@ func PartHandler[P interface{ Encode() []byte }](run func(context.Context, id.Gr
 		}
 		return response, err
 	}
+}
+
+// AskHost calls a method on another host, and returns the rows of the response.
+func AskHost[Request any](ctx context.Context, ask rpc.AskFunc, host id.UUID, method rpc.JSON[Request, rpc.Raw], request Request) (*Part, error) {
+	body, err := method.Ask(ctx, ask, host, 0, request)
+	if err != nil {
+		return nil, err
+	}
+	return DecodePart(body)
 }

@@ -1,4 +1,4 @@
-package query
+package show
 
 import (
 	"context"
@@ -18,16 +18,16 @@ import (
 // This file answers SHOW DISK USAGE. Each host returns its last measurement, so no leader is needed.
 // The coordinator removes the rows that the account may not see.
 
-// methodDiskUsage asks any host for its rows, with diskUsageColumns. The request is null.
-const methodDiskUsage rpc.JSON[any, rpc.Raw] = "query.diskusage"
+// MethodDiskUsage asks any host for its rows, with diskUsageColumns. The request is null.
+const MethodDiskUsage rpc.JSON[any, rpc.Raw] = "query.diskusage"
 
 var diskUsageColumns = []sql.Column{
 	varchar("kind", 11), databaseName, varchar("stable_name", 192), bigint("bytes"), bigint("rows"), column("days_until_full", sql.TypeDouble),
 }
 
-// handleDiskUsage serves methodDiskUsage.
-func (e *Engine) handleDiskUsage(context.Context, id.Group, []byte) (*route.Part, error) {
-	u := e.config.DiskUsage()
+// HandleDiskUsage serves MethodDiskUsage.
+func (l *Lister) HandleDiskUsage(context.Context, id.Group, []byte) (*route.Part, error) {
+	u := l.config.DiskUsage()
 	if u == nil {
 		return nil, errors.New("disk usage has not been measured yet")
 	}
@@ -58,26 +58,26 @@ func (e *Engine) handleDiskUsage(context.Context, id.Group, []byte) (*route.Part
 }
 
 // showDiskUsage lists the disk usage of all data hosts.
-func (e *Engine) showDiskUsage(ctx context.Context, s access.Session) *Result {
-	ctx, cancel := context.WithTimeout(ctx, askHostTimeout)
+func (l *Lister) showDiskUsage(ctx context.Context, s access.Session) *route.Part {
+	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
-	hosts := e.cluster.View().CurrentDnodes()
+	hosts := l.config.Cluster.View().CurrentDnodes()
 	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
 	var calls sync.WaitGroup // not route.FanOut, in which silent hosts could use up the time of the others
 	for i, d := range hosts {
-		if d.UUID == e.cluster.Self() {
-			parts[i], errs[i] = e.handleDiskUsage(ctx, 0, nil)
+		if d.UUID == l.config.Cluster.Self() {
+			parts[i], errs[i] = l.HandleDiskUsage(ctx, 0, nil)
 		} else if !d.UUID.IsZero() {
-			calls.Go(func() { parts[i], errs[i] = askHost(ctx, e.cluster.Ask, d.UUID, methodDiskUsage, nil) })
+			calls.Go(func() { parts[i], errs[i] = route.AskHost(ctx, l.config.Cluster.Ask, d.UUID, MethodDiskUsage, nil) })
 		}
 	}
 	calls.Wait()
 	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, diskUsageColumns...)...)
-	user := e.access.UserOf(s)
+	user := l.config.Access.UserOf(s)
 	for i, p := range parts {
 		dnode := integer(int64(hosts[i].ID))
 		if errs[i] != nil || p == nil || len(p.Columns) < len(diskUsageColumns) {
-			e.log.Debug("listing the disk usage of a host failed", "dnode", hosts[i].ID, "err", errs[i])
+			l.config.Log.Debug("listing the disk usage of a host failed", "dnode", hosts[i].ID, "err", errs[i])
 			t.AddRow(dnode, text("unreachable"), sql.Value{}, sql.Value{}, integer(0))
 			continue
 		}
@@ -87,5 +87,5 @@ func (e *Engine) showDiskUsage(ctx context.Context, s access.Session) *Result {
 			}
 		}
 	}
-	return resultOf(t)
+	return t
 }

@@ -1,4 +1,4 @@
-package query
+package show
 
 import (
 	"context"
@@ -32,20 +32,20 @@ var (
 
 // showReplication answers SHOW PIPES and SHOW REPLICATION, without the rows about databases that the
 // account may not see.
-func (e *Engine) showReplication(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
-	view, u := e.cluster.View(), e.access.UserOf(s)
+func (l *Lister) showReplication(ctx context.Context, s access.Session, q *sql.Show) (*route.Part, error) {
+	view, u := l.config.Cluster.View(), l.config.Access.UserOf(s)
 	if len(view.Pipes) == 0 && (q.Kind == sql.ShowReplicationTasks || q.Kind == sql.ShowReplicationMetrics) {
 		return nil, &meta.Error{Code: errcode.Invalid, Text: meta.NoPipes}
 	}
 	maySee := func(database string) bool { return u.MaySee(database, "", "") }
 	survey := func() client.Replication {
 		window, _ := q.Last.Fixed()
-		return e.config.Pipes.ClusterStatus(ctx, window, q.Kind == sql.ShowReplicationTasks)
+		return l.config.Pipes.ClusterStatus(ctx, window, q.Kind == sql.ShowReplicationTasks)
 	}
 	var t *route.Part
 	switch q.Kind {
 	case sql.ShowReplicationDatabases:
-		t = listReplicated(view, e.databasesOf(s))
+		t = listReplicated(view, l.Databases(s))
 	case sql.ShowReplicationSkips:
 		t = listSkips(view.Skips, maySee)
 	case sql.ShowReplicationSources:
@@ -59,7 +59,7 @@ func (e *Engine) showReplication(ctx context.Context, s access.Session, q *sql.S
 	default:
 		t = listPipes(survey().Pipes, view, u)
 	}
-	return resultOf(t), nil
+	return t, nil
 }
 
 // listPipes shows the account at the sink only to a super user, and masks the databases that u may not see.

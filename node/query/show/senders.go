@@ -1,4 +1,4 @@
-package query
+package show
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 )
 
 // showSenders lists the senders that the account may see.
-func (e *Engine) showSenders(ctx context.Context, s access.Session) (*Result, error) {
-	leave, err := access.Enter(ctx, e.listing, s, 1, "lists of senders")
+func (l *Lister) showSenders(ctx context.Context, s access.Session) (*route.Part, error) {
+	leave, err := access.Enter(ctx, l.config.Listing, s, 1, "lists of senders")
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	list := e.senders.List(ctx, s.User)
+	list := l.config.Senders.List(ctx, s.User)
 	now := time.Now()
 	ago := func(age time.Duration) sql.Value {
 		if age == status.Never {
@@ -35,5 +35,5 @@ func (e *Engine) showSenders(ctx context.Context, s access.Session) (*Result, er
 			ago(x.WriteAge), doubleValue(math.Round(100*x.RowsPerSecond)/100),
 			integer(x.Rejected), ago(x.FailureAge), text(x.Reason))
 	}
-	return resultOf(t), nil
+	return t, nil
 }

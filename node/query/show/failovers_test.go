@@ -1,4 +1,4 @@
-package query
+package show
 
 import (
 	"testing"
@@ -47,7 +47,7 @@ func TestFailoverColumns(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := map[string]string{}
-			for _, v := range (&Engine{cluster: failoverCluster{Failover: c.change}}).showFailovers().Columns {
+			for _, v := range New(Config{Cluster: failoverCluster{Failover: c.change}}).showFailovers().Columns {
 				got[v.Name] = v.Value(0).SQL()
 			}
 			for column, want := range c.want {

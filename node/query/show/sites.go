@@ -1,4 +1,4 @@
-package query
+package show
 
 import (
 	"fmt"
@@ -10,16 +10,16 @@ import (
 )
 
 // This file answers the SHOW statements about sites. It keeps no state. Like those in
-// showcluster.go, they use this host's last known state, so that they work without a leader.
+// cluster.go, they use this host's last known state, so that they work without a leader.
 
 // showReplicationMode lists the metadata, and then the databases that the account may see.
-func (e *Engine) showReplicationMode(s access.Session) *Result {
+func (l *Lister) showReplicationMode(s access.Session) *route.Part {
 	t := route.NewPart(varchar("db_name", 64), varchar("mode", 12), column("progress", sql.TypeInt),
 		column("slowest_vgroup", sql.TypeInt), varchar("degrade", 16))
 	add := func(name string, r status.Replication, degrade sql.Value) {
 		t.AddRow(text(name), modeOrNull(r.Mode), integer(int64(100*r.Progress)), idOrNull(r.Slowest), degrade)
 	}
-	o, u := e.cluster.Overview(), e.access.UserOf(s)
+	o, u := l.config.Cluster.Overview(), l.config.Access.UserOf(s)
 	byDatabase := o.ReplicationByDatabase()
 	add("(metadata)", byDatabase[""], sql.Value{})
 	for _, db := range o.View.Databases {
@@ -27,14 +27,14 @@ func (e *Engine) showReplicationMode(s access.Session) *Result {
 			add(db.Name, byDatabase[db.Name], text(sql.FormatDegrade(db.DegradeAfter)))
 		}
 	}
-	return resultOf(t)
+	return t
 }
 
 // showPlacement lists the data hosts. The counts include the metadata.
-func (e *Engine) showPlacement() *Result {
+func (l *Lister) showPlacement() *route.Part {
 	t := route.NewPart(column("dnode", sql.TypeSmallInt), varchar("end_point", 134), varchar("site", 64), varchar("rack", 64),
 		varchar("role", 8), column("masters", sql.TypeInt), varchar("up_to_date", 24))
-	o := e.cluster.Overview()
+	o := l.config.Cluster.Overview()
 	masters := o.Masters()
 	for _, d := range o.View.CurrentDnodes() {
 		var upToDate sql.Value
@@ -45,5 +45,5 @@ func (e *Engine) showPlacement() *Result {
 		t.AddRow(integer(int64(d.ID)), text(d.EndPoint), text(d.Labels.Site), text(d.Labels.Rack),
 			text(string(o.View.Placement.Role(d))), integer(int64(masters[d.ID])), upToDate)
 	}
-	return resultOf(t)
+	return t
 }

@@ -1,4 +1,4 @@
-package query
+package show
 
 import (
 	"github.com/tarbitrator/tarbitrator/internal/lease"
@@ -9,15 +9,15 @@ import (
 
 // showLeases lists the leases in this host's metadata, oldest first. It omits those of databases
 // that the account may not see.
-func (e *Engine) showLeases(s access.Session) *Result {
+func (l *Lister) showLeases(s access.Session) *route.Part {
 	t := route.NewPart(varchar("name", 129), varchar("holder", 300), varchar("user", 24), column("token", sql.TypeBigInt),
 		column("duration_ms", sql.TypeInt), column("since", sql.TypeTimestamp))
-	u := e.access.UserOf(s)
-	for _, l := range e.cluster.View().Leases {
-		if database := lease.Database(l.Name); database == "" || u.MaySee(database, "", "") {
-			t.AddRow(text(l.Name), text(l.Holder.Process), text(l.Holder.User), integer(int64(l.Token)),
-				integer(l.Holder.Duration.Milliseconds()), timeOrNull(l.Since))
+	u := l.config.Access.UserOf(s)
+	for _, x := range l.config.Cluster.View().Leases {
+		if database := lease.Database(x.Name); database == "" || u.MaySee(database, "", "") {
+			t.AddRow(text(x.Name), text(x.Holder.Process), text(x.Holder.User), integer(int64(x.Token)),
+				integer(x.Holder.Duration.Milliseconds()), timeOrNull(x.Since))
 		}
 	}
-	return resultOf(t)
+	return t
 }

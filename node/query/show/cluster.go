@@ -1,4 +1,4 @@
-package query
+package show
 
 import (
 	"cmp"
@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -37,8 +37,8 @@ func formatAge(age time.Duration) sql.Value {
 
 var seenColumn = varchar("seen", 16)
 
-func (e *Engine) showDnodes() *Result {
-	o := e.cluster.Overview()
+func (l *Lister) showDnodes() *route.Part {
+	o := l.config.Cluster.Overview()
 	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), column("vnodes", sql.TypeSmallInt),
 		column("cores", sql.TypeSmallInt), varchar("status", 10), varchar("role", 5), column("create_time", sql.TypeTimestamp),
 		varchar("offline reason", 1024), varchar("version", 64), seenColumn, varchar("labels", 80))
@@ -58,42 +58,42 @@ func (e *Engine) showDnodes() *Result {
 		row.Reason = cmp.Or(row.Reason, "-")
 		add(&row)
 	}
-	return resultOf(t)
+	return t
 }
 
-func (e *Engine) showArbitrators() *Result {
+func (l *Lister) showArbitrators() *route.Part {
 	t := route.NewPart(varchar("end_point", 134), varchar("role", 6), varchar("status", 10), column("votes", sql.TypeInt),
 		varchar("connected_dnodes", 1024), varchar("directory", 8), varchar("reason", 1024))
-	for _, a := range e.cluster.Overview().Arbitrators {
+	for _, a := range l.config.Cluster.Overview().Arbitrators {
 		t.AddRow(text(a.EndPoint), text(a.Role), text(a.Status.String()), integer(int64(a.Groups)),
 			text(strings.Trim(fmt.Sprint(a.Connected), "[]")), text(a.UUID.Short()), text(a.Reason))
 	}
-	return resultOf(t)
+	return t
 }
 
-func (e *Engine) showMnodes() *Result {
+func (l *Lister) showMnodes() *route.Part {
 	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
 		column("create_time", sql.TypeTimestamp), seenColumn)
-	for _, m := range e.cluster.Overview().Mnodes {
+	for _, m := range l.config.Cluster.Overview().Mnodes {
 		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), timeOrNull(m.Created), formatAge(m.Age))
 	}
-	return resultOf(t)
+	return t
 }
 
 // showVgroups lists the groups of a database, or of all.
-func (e *Engine) showVgroups(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
+func (l *Lister) showVgroups(ctx context.Context, s access.Session, q *sql.Show) (*route.Part, error) {
 	name := cmp.Or(q.Database, s.Database)
 	if name != "" {
-		if _, known := e.cluster.View().Database(name); !known {
-			if _, err := e.router.Database(ctx, name); err != nil {
+		if _, known := l.config.Cluster.View().Database(name); !known {
+			if _, err := l.config.Router.Database(ctx, name); err != nil {
 				return nil, err
 			}
 		}
 	}
 	var rows []status.GroupRow
 	replicas := 1
-	u := e.access.UserOf(s)
-	for _, g := range e.cluster.Overview().Groups {
+	u := l.config.Access.UserOf(s)
+	for _, g := range l.config.Cluster.Overview().Groups {
 		if (name == "" || g.Database == name) && u.MaySee(g.Database, "", "") {
 			rows = append(rows, g)
 			replicas = max(replicas, len(g.Members))
@@ -115,26 +115,31 @@ func (e *Engine) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 		}
 		t.AddRow(append(row, modeOrNull(g.EffectiveMode()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
 	}
-	return resultOf(t), nil
+	return t, nil
 }
 
 // showVnodes lists the replicas on one dnode or, if only is zero, on all. The columns and roles are
 // those of TDengine 3. The two times are not recorded, and are always NULL.
-func (e *Engine) showVnodes(s access.Session, only id.Host) *Result {
+func (l *Lister) showVnodes(s access.Session, only id.Host) *route.Part {
 	t := route.NewPart(column("dnode_id", sql.TypeInt), column("vgroup_id", sql.TypeInt), databaseName, varchar("status", 9),
 		column("role_time", sql.TypeTimestamp), column("start_time", sql.TypeTimestamp), column("restored", sql.TypeBool))
-	u := e.access.UserOf(s)
-	for _, g := range e.cluster.Overview().Groups {
+	u := l.config.Access.UserOf(s)
+	for _, g := range l.config.Cluster.Overview().Groups {
 		for _, m := range slices.Concat(g.Members, g.Learners) {
 			if (only == 0 || m.Dnode == only) && u.MaySee(g.Database, "", "") {
 				role, upToDate := m.Role.String(), m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave
-				t.AddRow(integer(int64(m.Dnode)), integer(int64(g.Group)), text(g.Database), text(cmp.Or(renamedRoles[role], role)),
+				t.AddRow(integer(int64(m.Dnode)), integer(int64(g.Group)), text(g.Database), text(Version3Role(role)),
 					sql.Value{}, sql.Value{}, sql.Bool(upToDate))
 			}
 		}
 	}
-	return resultOf(t)
+	return t
 }
+
+var renamedRoles = map[string]string{"master": "leader", "slave": "follower"}
+
+// Version3Role returns the name that TDengine 3 has for a role of TDengine 2.
+func Version3Role(role string) string { return cmp.Or(renamedRoles[role], role) }
 
 // snapshotProgress describes the progress of snapshot transfers to the replicas of g.
 func snapshotProgress(g status.GroupRow) string {
@@ -156,12 +161,12 @@ func modeOrNull(m consensus.Mode) sql.Value {
 }
 
 // showTransactions lists the cluster changes in progress and the reason that each is waiting.
-func (e *Engine) showTransactions(s access.Session) *Result {
+func (l *Lister) showTransactions(s access.Session) *route.Part {
 	t := route.NewPart(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
 		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt), column("attempts", sql.TypeInt),
-		varchar("sql", maxShownSQLBytes))
-	o, u, mask := e.cluster.Overview(), e.access.UserOf(s), e.cluster.View().Masker(s.User).Text
+		varchar("sql", MaxSQLBytes))
+	o, u, mask := l.config.Cluster.Overview(), l.config.Access.UserOf(s), l.config.Cluster.View().Masker(s.User).Text
 	work := o.View.StoredWork()
 	for _, task := range withParkedJobs(o.Tasks, o.View) {
 		stage, job := "running", o.View.Job(task.ID)
@@ -184,13 +189,13 @@ func (e *Engine) showTransactions(s access.Session) *Result {
 		if w := work[task.ID]; w.Kind == meta.JobDelete {
 			task.Since = time.Unix(0, w.Delete.Now)
 			if u.Super { // as in SHOW QUERIES: the statement may be that of another account
-				statement = text(sql.Truncate(string(w.Text), maxShownSQLBytes))
+				statement = text(sql.Truncate(string(w.Text), MaxSQLBytes))
 			}
 		}
 		t.AddRow(idOrNull(task.ID), timeOrNull(task.Since), text(stage), text(task.What), database, stable, integer(int64(job.Failures)), sql.Value{},
 			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode), integer(int64(job.Attempts)), statement)
 	}
-	return resultOf(t)
+	return t
 }
 
 // withParkedJobs returns the reported tasks and one for each parked job. It replaces the tasks that were
@@ -204,46 +209,46 @@ func withParkedJobs(reported []plan.Task, v *meta.View) []plan.Task {
 	return tasks
 }
 
-func (e *Engine) showAlive() *Result {
+func (l *Lister) showAlive() *route.Part {
 	t := route.NewPart(column("status", sql.TypeInt))
-	t.AddRow(integer(int64(e.cluster.Overview().Alive)))
-	return resultOf(t)
+	t.AddRow(integer(int64(l.config.Cluster.Overview().Alive)))
+	return t
 }
 
 // tableCounts returns the number of tables in each vgroup.
-func (e *Engine) tableCounts() map[id.Group]int64 {
+func (l *Lister) tableCounts() map[id.Group]int64 {
 	counts := map[id.Group]int64{}
-	for _, g := range e.cluster.Overview().Groups {
+	for _, g := range l.config.Cluster.Overview().Groups {
 		counts[g.Group] = g.Tables
 	}
 	return counts
 }
 
 // showAlarms runs SHOW ALARMS, which TDengine does not have.
-func (e *Engine) showAlarms(s access.Session) *Result {
+func (l *Lister) showAlarms(s access.Session) *route.Part {
 	t := route.NewPart(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
 		varchar("description", 512), varchar("action", 512))
-	masker := e.cluster.View().Masker(s.User)
-	for _, a := range e.cluster.Alarms() {
+	masker := l.config.Cluster.View().Masker(s.User)
+	for _, a := range l.config.Cluster.Alarms() {
 		mask := masker.ForAlarm(a.Code)
 		t.AddRow(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), timeOrNull(a.Since), text(mask(a.Description)), text(mask(a.Action)))
 	}
-	return resultOf(t)
+	return t
 }
 
 // showFailovers lists the changes of master, the newest first.
-func (e *Engine) showFailovers() *Result {
+func (l *Lister) showFailovers() *route.Part {
 	t := route.NewPart(column("time", sql.TypeTimestamp), column("from_dnode", sql.TypeSmallInt), column("to_dnode", sql.TypeSmallInt),
 		varchar("cause", 16), column("vgId", sql.TypeInt), column("groups", sql.TypeInt), column("last_contact", sql.TypeTimestamp),
 		column("detection_ms", sql.TypeBigInt), column("vote_ms", sql.TypeBigInt), column("first_write_ms", sql.TypeBigInt),
 		varchar("mode", 12), varchar("info", 256))
-	for _, f := range e.cluster.Failovers() {
+	for _, f := range l.config.Cluster.Failovers() {
 		lastContact, detection, write := f.Times()
 		t.AddRow(timeOrNull(f.At), idOrNull(f.From), idOrNull(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
 			integer(int64(f.Groups)), timeOrNull(lastContact), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
 			firstWrite(write), modeOrNull(f.Mode), text(f.Info()))
 	}
-	return resultOf(t)
+	return t
 }
 
 // firstWrite returns d in milliseconds, or NULL if there has been no write yet.
@@ -255,15 +260,15 @@ func firstWrite(d time.Duration) sql.Value {
 }
 
 // showBalancePlan fetches the plan from the mnode leader, the only host that has it.
-func (e *Engine) showBalancePlan(ctx context.Context, s access.Session) (*Result, error) {
-	rows, err := e.cluster.BalancePlan(ctx)
+func (l *Lister) showBalancePlan(ctx context.Context, s access.Session) (*route.Part, error) {
+	rows, err := l.config.Cluster.BalancePlan(ctx)
 	if err != nil {
 		return nil, err
 	}
 	t := route.NewPart(varchar("kind", 8), column("vgroup_id", sql.TypeInt), varchar("db_name", 64), column("from_dnode", sql.TypeSmallInt),
 		column("to_dnode", sql.TypeSmallInt), column("bytes", sql.TypeBigInt), varchar("from_load", 16), varchar("to_load", 16),
 		varchar("reason", 256), varchar("status", 256))
-	v, u, mask := e.cluster.View(), e.access.UserOf(s), e.cluster.View().Masker(s.User).Text
+	v, u, mask := l.config.Cluster.View(), l.config.Access.UserOf(s), l.config.Cluster.View().Masker(s.User).Text
 	for _, r := range rows {
 		var database sql.Value
 		if g, _ := v.Group(r.Group); g.Database != "" && u.MaySee(g.Database, "", "") {
@@ -272,19 +277,45 @@ func (e *Engine) showBalancePlan(ctx context.Context, s access.Session) (*Result
 		t.AddRow(text(r.Kind), idOrNull(r.Group), database, idOrNull(r.From), idOrNull(r.To), integer(int64(r.Bytes)),
 			text(r.FromLoad), text(r.ToLoad), text(mask(r.Reason)), text(mask(r.Status)))
 	}
-	return resultOf(t), nil
+	return t, nil
 }
 
-// effectiveVariables returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
-func effectiveVariables(list []conf.Variable, s meta.BalanceSetting) []conf.Variable {
-	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })
-	if i < 0 || s == meta.BalanceAsConfigured {
-		return list
+func (l *Lister) showCluster() *route.Part {
+	v := l.config.Cluster.View()
+	c := v.Cluster
+	t := route.NewPart(column("id", sql.TypeBigInt), varchar("name", 64), column("uptime", sql.TypeInt),
+		column("create_time", sql.TypeTimestamp), varchar("version", 10), column("level", sql.TypeInt))
+	t.AddRow(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), timeOrNull(c.Created),
+		text(strings.SplitN(expr.ServerVersion, "-", 2)[0]), integer(int64(v.Level)))
+	return t
+}
+
+// showClusterDatabases returns the detailed database list for operators.
+func (l *Lister) showClusterDatabases(s access.Session) *route.Part {
+	t := route.NewPart(varchar("name", 64), column("create_time", sql.TypeTimestamp), column("vgroups", sql.TypeInt),
+		column("ntables", sql.TypeBigInt), column("replica", sql.TypeTinyInt), varchar("strict", 4), varchar("duration", 10),
+		varchar("keep", 32), varchar("precision", 2), varchar("status", 10), replicateColumn)
+	tables := l.tableCounts()
+	for _, db := range l.Databases(s) {
+		o, status := db.Options, "ready"
+		if !db.Ready {
+			status = "creating"
+		}
+		var n int64
+		for _, g := range db.Groups {
+			n += tables[g]
+		}
+		keep := meta.FormatMinutes(o.KeepMinutes)
+		t.AddRow(text(db.Name), timeOrNull(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
+			text(onOff(o.Strict)), text(meta.FormatMinutes(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
+			text(o.Precision), text(status), zeroOrOne(!db.NoReplicate))
 	}
-	list = slices.Clone(list)
-	list[i].Value, list[i].Info = "0", "set by ALTER CLUSTER BALANCE; the value in this host's configuration is "+list[i].Value
-	if s == meta.BalanceOn {
-		list[i].Value = "1"
+	return t
+}
+
+func onOff(b bool) string {
+	if b {
+		return "on"
 	}
-	return list
+	return "off"
 }
