@@ -200,3 +200,20 @@ func TestUndeleteAtTheSink(t *testing.T) {
 	wantUndelete(t, b.Vnode, b.Deletions("st")[0].ID, 1, 0)
 	wantOnBoth(t, a, b, "p 1 1 1, p 2 2 2")
 }
+
+func TestUndeleteReportsPurgedChild(t *testing.T) {
+	for name, drop := range map[string][]op.Op{
+		"PURGE":           {op.Trash{Name: "p", Grace: catalog.Grace{Dropped: 1, Until: 2}}, op.Purge{Name: "p", Dropped: 1}},
+		"no grace period": {op.Trash{Name: "p"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, _ := newSites(t)
+			a.run(createPumps, pump(1, 1, 1), heldDelete(1, 0, 9))
+			a.run(drop...)
+			a.run(pump(2, 2, 2), heldDelete(2, 0, 9))
+			a.Restart()
+			wantUndelete(t, a.Vnode, 1, 0, GapPurged)
+			wantUndelete(t, a.Vnode, 2, 1, 0)
+		})
+	}
+}

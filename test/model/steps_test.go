@@ -425,6 +425,11 @@ func (r *run) purgeSameName(name string) {
 		r.remote.purge(name)
 	}
 	r.purge(name)
+	if t := r.db.trash[name]; t != nil {
+		for x := range t.deleted {
+			x.childPurged = true
+		}
+	}
 	delete(r.db.trash, name)
 }
 

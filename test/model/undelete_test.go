@@ -16,6 +16,8 @@ type deletion struct {
 	name     string
 	owner    *table // nil for the super table
 	from, to int64
+
+	childPurged bool // a table was purged with its deleted rows
 }
 
 // deletedRows holds what a deletion has removed from one table.
@@ -27,7 +29,7 @@ type deletedRows struct {
 }
 
 func (r *run) newDeletion(name string, owner *table, from, to int64) *deletion {
-	x := &deletion{r.cluster, name, owner, r.deletedFrom(from), to}
+	x := &deletion{cluster: r.cluster, name: name, owner: owner, from: r.deletedFrom(from), to: to}
 	if r.grace {
 		r.deletions = append(r.deletions, x)
 	}
@@ -147,6 +149,9 @@ func (r *run) purgeUnmodelledTrash() {
 
 // undelete restores the rows of x. It returns their number, and part of the error if some are missing.
 func (d *database) undelete(x *deletion) (restored int, gap string) {
+	if x.childPurged {
+		gap = "purged"
+	}
 	recreated := map[*table]string{}
 	for name, t := range d.trash {
 		if live := d.tables[name]; live != nil && d.isChild(live) {

@@ -174,11 +174,25 @@ func (a *applier) release(t *catalog.Table, key catalog.DeletionKey) {
 	}
 	if key.Owner == t.ID {
 		s.Delete(key.Bytes())
-	} else if x, ok := catalog.FindDeletion(s.Records(), key); ok && !x.Incomplete {
+	} else {
+		a.markIncomplete(key)
+	}
+	a.state.changes.recordTombstone(t.ID)
+}
+
+// markIncomplete records that UNDELETE can no longer restore all rows of a DELETE.
+func (a *applier) markIncomplete(key catalog.DeletionKey) {
+	if x, ok := catalog.FindDeletion(a.state.store.Records(), key); ok && !x.Incomplete {
 		x.Incomplete = true
 		a.putDeletion(x)
 	}
-	a.state.changes.recordTombstone(t.ID)
+}
+
+// abandonHolds marks the deletions whose rows are purged together with t.
+func (a *applier) abandonHolds(t *catalog.Table) {
+	for _, hold := range catalog.HoldsOf(a.state.store.Records(), store.Series(t.ID)).Held { // the first series has all holds
+		a.markIncomplete(hold.Deletion(t))
+	}
 }
 
 // renewTombstones gives the range tombstones that overlap span the index of this entry. Compaction

@@ -90,6 +90,9 @@ func (a *applier) purge(cmd op.Purge) Outcome {
 // purgeTrashed removes a table or super table permanently. The records of a super table's
 // children become orphans, which later entries delete.
 func (a *applier) purgeTrashed(t *catalog.Trashed) {
+	if t.Table != nil {
+		a.abandonHolds(t.Table)
+	}
 	a.state.editor.Purge(t)
 	a.deleteRecords(t.ID())
 	a.catalogChanged = true

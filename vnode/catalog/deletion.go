@@ -39,7 +39,7 @@ type Deletion struct {
 	HLCTime    hlc.Timestamp // of its last log entry; unlike ID, it gives the order under a wrong clock
 	Text       string        // the start of the statement
 	Undone     bool          // UNDELETE has restored all its rows
-	Incomplete bool          // some of its holds were released
+	Incomplete bool          // some of its holds were released, or purged with their table
 	Delivered  bool          `json:",omitzero"` // it came through a pipe; ID is rounded down to a second
 }
 
