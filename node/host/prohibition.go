@@ -56,14 +56,19 @@ const (
 // execProhibition runs c and waits until the leaders enforce it. If they do not, it returns an
 // error that names the hosts that lack it. The command stays in the metadata in that case.
 func (h *Host) execProhibition(ctx context.Context, c command.Command, p command.Prohibition) error {
+	_, drops := c.(command.DropDatabase)
 	groups := groupsInService(h.View(), p.Database)
 	if p.StopsLog { // fence while that is still possible
 		exposed, _ := h.enforce(ctx, groups)
-		if _, drops := c.(command.DropDatabase); drops { // its leaders may be gone afterwards
+		if drops { // its leaders may be gone afterwards
 			groups = exposed
 		}
 	}
-	if _, err := h.exec(ctx, c); err != nil {
+	_, err := h.exec(ctx, c)
+	switch {
+	case drops && errors.Is(err, &meta.Error{Code: errcode.NoDatabase}): // IF EXISTS makes that a success
+		groups = droppedGroups(h.View(), p.Database)
+	case err != nil:
 		return err
 	}
 	if current := groupsInService(h.View(), p.Database); len(current) > 0 {
@@ -72,7 +77,7 @@ func (h *Host) execProhibition(ctx context.Context, c command.Command, p command
 	if exposed, informed := h.enforce(ctx, groups); len(exposed) > 0 {
 		return notEnforcedError(h.View(), exposed, informed)
 	}
-	return nil
+	return err
 }
 
 // groupsInService returns the vgroups of a database, or of all databases if the name is empty.
@@ -84,6 +89,25 @@ func groupsInService(v *meta.View, database string) (list []meta.Group) {
 		}
 	}
 	return list
+}
+
+// droppedGroups returns the vgroups that a host may still serve if it has missed the drop of a database:
+// those in the trash, or else those that are not removed from all hosts yet.
+func droppedGroups(v *meta.View, database string) []meta.Group {
+	var trashed, dropping []meta.Group
+	for _, g := range v.Groups {
+		switch {
+		case g.Database != database:
+		case v.InTrash(g.ID):
+			trashed = append(trashed, g)
+		case g.State == meta.Dropping:
+			dropping = append(dropping, g)
+		}
+	}
+	if len(trashed) > 0 {
+		return trashed
+	}
+	return dropping
 }
 
 // enforce waits until only hosts with this host's View can lead the groups, for at most enforceTimeout.

@@ -3,11 +3,13 @@ package host
 import (
 	"context"
 	"errors"
+	"math"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -30,6 +32,7 @@ func prohibitions(t *testing.T) map[string]command.Command {
 		"read-only":     command.SetReadOnly{Database: "demo", On: true},
 		"degrade":       command.SetDegrade{Database: "demo", After: time.Hour},
 		"drop database": command.DropDatabase{Name: "demo"},
+		"into trash":    command.DropDatabase{Name: "demo", Grace: meta.Grace{Dropped: 1, Until: math.MaxInt64}},
 	}
 }
 
@@ -64,6 +67,47 @@ func TestProhibitionNamesUnreachableLeader(t *testing.T) {
 		tc.setCut(addrA, addrC, true)
 		if err := a.Exec(t.Context(), rule); err == nil || !strings.Contains(err.Error(), "dnode 3 ("+c.addr+")") {
 			t.Errorf("got %v, want an error that names dnode 3", err)
+		}
+	})
+}
+
+// The repeated command changes nothing. DROP DATABASE IF EXISTS takes a missing database for a success.
+func TestRepeatedProhibitionWaitsForLeaders(t *testing.T) {
+	eachProhibition(t, func(t *testing.T, rule command.Command) {
+		tc, a, _, _ := startSingleMnode(t)
+		createDemo(t, a, 3)
+		createPump(t, a)
+		succeeds := func() bool {
+			err := a.Exec(t.Context(), rule)
+			return err == nil || errors.Is(err, &meta.Error{Code: errcode.NoDatabase})
+		}
+		tc.setCut(addrA, addrB, true)
+		tc.setCut(addrA, addrC, true)
+		for attempt := range 2 {
+			if succeeds() {
+				t.Errorf("attempt %d succeeded during the cut", attempt)
+			}
+		}
+		tc.setCut(addrA, addrB, false)
+		tc.setCut(addrA, addrC, false)
+		if _, alwaysFails := rule.(command.DropUser); !alwaysFails && !succeeds() {
+			t.Error("it fails after the cut")
+		}
+	})
+}
+
+func TestRepeatedDropIgnoresDeadHost(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		_, a, b := startPair(t)
+		createDemo(t, a, 2)
+		a.kill()
+		drop := prohibitions(t)["into trash"]
+		if err := b.Exec(t.Context(), drop); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		if err := b.Exec(t.Context(), drop); !errors.Is(err, &meta.Error{Code: errcode.NoDatabase}) {
+			t.Errorf("got %v, want a missing database", err)
 		}
 	})
 }
