@@ -49,6 +49,7 @@ type batcher struct {
 // waiter is a validated statement that is queued or in flight.
 type waiter struct {
 	wideRows []*op.TableRows // the parts of an insert that submitWideRows must check
+	lostTags []op.SetTags    // see lost_tags.go
 
 	account      string           // set by push
 	statement    []byte           // encoded for the log

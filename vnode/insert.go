@@ -36,6 +36,7 @@ type inserter struct {
 	last           arrangement     // reused while consecutive tables share their Rows and schema
 	decodedBytes   int             // of the blocks so far; see validate.go
 	wideRows       []*op.TableRows // see row_limit.go
+	lostTags       []op.SetTags    // see lost_tags.go
 	*insertBuffers                 // the output (body) and scratch memory, borrowed from a pool
 }
 
@@ -105,6 +106,7 @@ func (v *Vnode) prepareInsert(ctx context.Context, id op.StatementID, cmd op.Ins
 	w, err := newWaiter(ctx, op.KindInsert, id, in.body, in.decodedBytes)
 	if err == nil {
 		w.wideRows = in.wideRows
+		w.lostTags = in.lostTags
 	}
 	return w, err
 }
@@ -292,6 +294,9 @@ func (in *inserter) findTarget(dest *target, rows *op.TableRows) error {
 		dest.ID, dest.schema = t.ID, t.Schema()
 		if t.Stable != nil {
 			dest.Stable = t.Stable.Name
+		}
+		if rows.Using != nil && dest.schema.HasDroppedTags() {
+			in.findLostTags(t, dest.schema, rows.Using)
 		}
 		return dest.checkUsing(rows)
 	}

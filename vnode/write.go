@@ -69,6 +69,9 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 		return v.resultAtCatalogLimit(ctx, s, err)
 	}
 	defer release()
+	if err := v.restoreLostTags(ctx, w.lostTags); err != nil {
+		return out, err
+	}
 	if len(w.wideRows) > 0 {
 		return v.submitWideRows(ctx, s.ID, w)
 	}

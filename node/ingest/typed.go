@@ -25,7 +25,7 @@ type TableRows struct {
 
 	// If SuperTable is set, a missing table is created as its child. It gets TagValues[i] for the
 	// tag TagNames[i], and NULL for all other tags. An existing table must be a child of
-	// SuperTable, and keeps its tags.
+	// SuperTable, and keeps its tags, except that a series regains what it has lost to DROP TAG.
 	SuperTable string
 	TagNames   []string
 	TagValues  []sql.Value

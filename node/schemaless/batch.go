@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -117,6 +118,7 @@ func convertTime(ts int64, from, to time.Duration) (int64, error) {
 func (b *Batch) flush() error {
 	defer b.chunk.reset()
 	points, maxBytes := b.chunk.groupByTable(), min(b.chunkBytes, ingest.MaxWriteBytes)
+	b.resendLostTags()
 	if err := b.fitEarly(points); err != nil {
 		return err
 	}
@@ -150,6 +152,31 @@ func (b *Batch) flush() error {
 				return err
 			}
 		}
+	}
+	return nil
+}
+
+// resendLostTags sends the tags of the known series that have lost one to DROP TAG. The tag is then added
+// again, and the leader restores its value. Only series with a replica on this host are detected.
+func (b *Batch) resendLostTags() {
+	intact := map[string]bool{} // the super tables without dropped tags
+	for i := range b.chunk.tables {
+		table := &b.chunk.tables[i]
+		if !table.exists || intact[table.exactName] {
+			continue
+		}
+		if t := b.localTable(table.table); t != nil {
+			schema := t.Schema()
+			intact[table.exactName] = !schema.HasDroppedTags()
+			table.exists = len(schema.LostTagValues(t)) == 0
+		}
+	}
+}
+
+// localTable returns a table from this host's replica of its vgroup, or nil.
+func (b *Batch) localTable(name string) *catalog.Table {
+	if v, ok := b.w.config.Router.UsableReplica(route.ShardOf(name, b.db.Groups)); ok {
+		return v.Table(name)
 	}
 	return nil
 }

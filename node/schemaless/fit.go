@@ -272,10 +272,8 @@ func (f *fitter) localSchema(name string) (_ route.Schema, ok bool) {
 
 // localParent returns the super table of a child table on this host, or "".
 func (f *fitter) localParent(child string) string {
-	if v, ok := f.w.config.Router.UsableReplica(route.ShardOf(child, f.db.Groups)); ok {
-		if t := v.Table(child); t != nil {
-			return route.SuperTableName(t)
-		}
+	if t := f.localTable(child); t != nil {
+		return route.SuperTableName(t)
 	}
 	return ""
 }

@@ -134,3 +134,31 @@ func TestWideSuperTable(t *testing.T) {
 	expectExit(t, 0, "Imported 224 rows", csvArgs("import", h.HTTP, "imported.w", csv))
 	awaitCopy(c, "imported")
 }
+
+// A collector keeps sending a dropped tag, which is all that tells its series apart.
+func TestDroppedTagReturns(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPair(t)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
+	const lines = "link,src=a,dst=a v=1 @\nlink,src=a,dst=b v=2 @\nlink,src=a v=3 @"
+	const tags = "SELECT src, dst FROM d.link ORDER BY v"
+	for _, h := range []*process{a, b} { // one of them forwards
+		checkLines(t, h, lines, 0)
+		for _, tag := range []string{"dst", "src"} {
+			query(t, c, "ALTER STABLE d.link DROP TAG "+tag)
+			awaitInSync(t, c)
+			checkLines(t, h, lines, 0)
+			checkCells(t, c, tags, "a a a b a NULL")
+		}
+	}
+
+	child := query(t, c, "SELECT tbname FROM d.link WHERE dst = 'b'").Text(0, 0)
+	query(t, c, "ALTER TABLE d."+child+" SET TAG dst = 'renamed'")
+	checkLines(t, a, lines, 0)
+	checkCells(t, c, tags, "a a a renamed a NULL")
+
+	query(t, c, "ALTER STABLE d.link DROP TAG dst")
+	query(t, c, "ALTER STABLE d.link ADD TAG dst NCHAR(16)")
+	query(t, c, "INSERT INTO d."+child+" USING d.link (dst) TAGS ('forged') VALUES (NOW, 2)")
+	wantCount(t, c, "d.link WHERE dst IS NOT NULL", 0)
+}

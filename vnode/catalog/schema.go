@@ -136,6 +136,9 @@ func (s *Schema) Tags() []sql.Column { return s.tags }
 // Slots returns the number of tag slots, including those of dropped tags.
 func (s *Schema) Slots() int { return len(s.tags) + len(s.droppedSlots) }
 
+// HasDroppedTags reports whether a tag was ever dropped.
+func (s *Schema) HasDroppedTags() bool { return len(s.droppedSlots) > 0 }
+
 // Slot returns the slot of Tags()[i].
 func (s *Schema) Slot(i int) int {
 	for _, vacant := range s.droppedSlots {

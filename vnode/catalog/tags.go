@@ -3,6 +3,7 @@ package catalog
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 	"unsafe"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -20,6 +21,30 @@ type TagValues struct {
 	// Versions holds the time and cluster of each write, by slot. A zero or missing element means that
 	// the value was set when the table was created.
 	Versions []block.Version
+}
+
+// LostTagValues returns the values of t's dropped tags that were not set again in another tag. It returns
+// none unless t has the name of a series, whose tags are its identity. s must be the schema of t.
+func (s *Schema) LostTagValues(t *Table) (lost []sql.Value) {
+	if !s.HasDroppedTags() || !t.HasSeriesName() {
+		return nil
+	}
+	tags := t.TagValues()
+	for _, slot := range s.droppedSlots {
+		if slot < len(tags.Values) && !tags.Values[slot].IsNull() {
+			lost = append(lost, tags.Values[slot])
+		}
+	}
+	for slot, value := range tags.Values {
+		wasSet := slot < len(tags.Versions) && tags.Versions[slot] != (block.Version{})
+		if !wasSet || slices.Contains(s.droppedSlots, slot) {
+			continue
+		}
+		if i := slices.Index(lost, value); i >= 0 {
+			lost = slices.Delete(lost, i, i+1)
+		}
+	}
+	return lost
 }
 
 // encodedTags is a valid encoding of TagValues, as at the end of a live child table's record. It is
