@@ -20,6 +20,9 @@ import (
 //
 // Invariant: no step starts while the cluster is degraded (balanceBlocker). The code only reads the
 // metadata (View) and the master's observations (Facts).
+//
+// A leader moves only between voters that consensus/core/preference.go finds equal, or it would move
+// back. Package balance compares ranks and drains, and balanceBlocker waits out the other differences.
 
 const taskBalance = "balance"
 

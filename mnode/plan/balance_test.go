@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -24,6 +25,7 @@ type testLoad struct {
 	usage            map[id.Group]Usage
 	full             id.Host     // host whose disk is full
 	slow             id.Host     // host whose learners never catch up
+	slowDisk         id.Host     // host that reports DISK_SLOW
 	broken           id.Host     // host that cannot create replicas
 	rejectsTransfers id.Host     // host that rejects leader transfers
 	crash            func() bool // passed to settle by runFor
@@ -34,6 +36,9 @@ func (l *testLoad) addTo(r *Report) {
 	r.Balance, r.DiskBytes, r.FreeBytes = l.on, 1000<<30, 900<<30
 	if r.Dnode == l.full {
 		r.FreeBytes = 50 << 30
+	}
+	if r.Dnode == l.slowDisk {
+		r.Findings = append(r.Findings, alarm.Finding{Code: alarm.DiskSlow})
 	}
 	if r.Dnode == l.broken {
 		r.Groups = nil
@@ -108,7 +113,8 @@ func (w *testCluster) runBalanceCommand(d *datadriven.TestData) string {
 		for g := group; g <= max(group, id.Group(number("to"))); g++ {
 			w.load.usage[g] = Usage{Bytes: number("gib") << 30, WrittenPerSecond: number("kibs") << 10}
 		}
-	case "trouble": // trouble [full=N] [slow=N] [refuses=N] [broken=N]
+	case "trouble": // trouble [full=N] [slow=N] [refuses=N] [broken=N] [slow-disk=N]
+		w.load.slowDisk = id.Host(number("slow-disk"))
 		w.load.broken = id.Host(number("broken"))
 		w.load.full, w.load.slow, w.load.rejectsTransfers = id.Host(number("full")), id.Host(number("slow")), id.Host(number("refuses"))
 	case "pass": // pass <time> [steps]: without steps, print only actions about moves
