@@ -85,6 +85,8 @@ func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took ti
 	switch err := call(ctx, at, enrolKey, "cluster.lookup", map[string]string{"end_point": h.Config.EndPoint()}, &answer); {
 	case errors.Is(err, peer.ErrNeedsKey), errors.Is(err, peer.ErrOtherKey):
 		return Finding{"keys", h.keyLevel(), "this host and the arbitrator at " + at + " do not have the same enrolment key", "use the same key file for enrolKey on this host and --enrol-key on the arbitrator"}
+	case errors.Is(err, errLargePackets):
+		return wrongMTU("arbitrator", at)
 	case err != nil:
 		return critical("arbitrator", "correct arbitrator in the configuration, or run tarbitrator doctor on that machine", "%s does not respond as an arbitrator: %v", at, err)
 	case answer.Witness == "":

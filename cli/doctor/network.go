@@ -15,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/probe"
 )
 
 // This file checks name resolution and the local ports of a data host. It also has the network
@@ -126,20 +127,57 @@ func roundTrip(ctx context.Context, endPoint string) (best time.Duration, err er
 	return best, nil
 }
 
-// call sends a request to a host or an arbitrator as an unauthenticated peer. Unless key is zero,
-// both sides prove that they have it.
+// errLargePackets means that a call gets a response only if its packets are small.
+var errLargePackets = errors.New("large packets are lost")
+
+// wrongMTU returns the finding for errLargePackets.
+func wrongMTU(check, endPoint string) Finding {
+	return critical(check, "set the same MTU on both machines and everything between them, or lower it on both (ip link set DEVICE mtu 1280)",
+		"the network to or from %s loses large packets, but passes small ones: its MTU is wrong", endPoint)
+}
+
+// call sends a large request to a host or an arbitrator as an unauthenticated peer. Unless key is zero,
+// both sides prove that they have it. A call that stalls is repeated with small packets, which tells a
+// wrong MTU from a frozen process.
 func call(ctx context.Context, endPoint string, key peer.Secret, method string, request, answer any) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a handshake takes several round trips
-	defer cancel()
 	body, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
-	unauthenticated := peer.NewNet(peer.Config{Key: peer.NewKey()}, peer.Identity{}, slog.New(slog.DiscardHandler))
-	if body, err = unauthenticated.CallAddr(ctx, endPoint, key, method, body); err != nil {
+	body = probe.Pad(body)
+	try := func(dialer net.Dialer) (response []byte, stalled bool, err error) {
+		ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a handshake takes several round trips
+		defer cancel()
+		dial := func(ctx context.Context, address string) (net.Conn, error) {
+			return dialer.DialContext(ctx, "tcp", address)
+		}
+		unauthenticated := peer.NewNet(peer.Config{Key: peer.NewKey(), Dial: dial}, peer.Identity{}, slog.New(slog.DiscardHandler))
+		began := time.Now()
+		response, err = unauthenticated.CallAddr(ctx, endPoint, key, method, body)
+		return response, err != nil && time.Since(began) > requestTimeout, err
+	}
+	response, stalled, err := try(net.Dialer{})
+	if stalled {
+		if _, stalled, _ = try(net.Dialer{Control: useSmallPackets}); !stalled && ctx.Err() == nil {
+			return errLargePackets
+		}
+	}
+	if err != nil {
 		return err
 	}
-	return json.Unmarshal(body, answer)
+	return json.Unmarshal(response, answer)
+}
+
+// smallSegmentBytes fits into the smallest packet that every IPv4 host must accept (RFC 9293).
+const smallSegmentBytes = 536
+
+// useSmallPackets limits the segments of a TCP connection in both directions.
+func useSmallPackets(_, _ string, c syscall.RawConn) error {
+	var setErr error
+	err := c.Control(func(fd uintptr) {
+		setErr = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, smallSegmentBytes)
+	})
+	return errors.Join(err, setErr)
 }
 
 // otherHosts returns the end points of the other configured data hosts.

@@ -37,6 +37,8 @@ func (h Host) checkOtherHost(ctx context.Context, endPoint string, joinKey peer.
 		err = call(ctx, endPoint, peer.Secret{}, probe.Method, request, &a)
 	}
 	switch {
+	case errors.Is(err, errLargePackets):
+		return append(list, wrongMTU("other host", endPoint))
 	case errors.Is(err, peer.ErrNoMethod):
 		return append(list, warning("other host", "upgrade it, or correct firstEp and secondEp", "%s is an older tnode, or an arbitrator: the reverse connection, its clock and its keys were not checked", endPoint))
 	case err != nil:

@@ -6,6 +6,7 @@
 package probe
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -26,6 +27,15 @@ const Method = "host.probe"
 
 // dialTimeout is the timeout for connecting back to the caller. It allows for one lost packet.
 const dialTimeout = 2 * time.Second
+
+// PaddedBytes exceeds a jumbo frame. A request of this size gets a response of this size, so that the
+// call tests the MTU in both directions.
+const PaddedBytes = 9000
+
+// Pad appends spaces to a JSON text until it has PaddedBytes.
+func Pad(text []byte) []byte {
+	return append(text, bytes.Repeat([]byte{' '}, max(0, PaddedBytes-len(text)))...)
+}
 
 // A Request describes the calling host. None of its fields is authenticated.
 type Request struct {
@@ -88,7 +98,11 @@ func (h Host) Answer(ctx context.Context, body []byte) ([]byte, error) {
 		a.DifferingKeys, a.DialBacks = differingKeys(settings(c), q.Settings), dial(ctx, addresses)
 	}
 	a.Time = h.Now() // last, so that it is only half a round trip old when it arrives
-	return json.Marshal(a)
+	response, err := json.Marshal(a)
+	if err == nil && len(body) >= PaddedBytes {
+		response = Pad(response)
+	}
+	return response, err
 }
 
 // addressesOf returns those addresses of the caller that this host's configuration contains.

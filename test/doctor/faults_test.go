@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // firewall makes a machine drop or reject incoming TCP packets for a port.
@@ -141,4 +142,21 @@ func TestFileLimit(t *testing.T) {
 	s.awaitFinding(a, "critical", "open file limit is 1024,")
 	// Root in a container lacks CAP_SYS_RESOURCE, and differs from the service's user and group.
 	s.awaitFinding(a, "critical", "open file limit is 1024,", "setpriv", "--regid=1", "--clear-groups", "--bounding-set=-sys_resource")
+}
+
+// TestWrongMTU drops large packets in one direction at a time.
+func TestWrongMTU(t *testing.T) {
+	s := newSite(t)
+	s.start(w, a)
+	for _, c := range []struct{ from, to, endPoint string }{
+		{b, a, s.PeerEndPoint(a)}, {a, b, s.PeerEndPoint(a)}, {b, w, s.Address(w) + ":6042"},
+	} {
+		s.must(s.Degrade(c.from, []string{c.to}, rig.Line{MaxPacketBytes: 1400}))
+		s.awaitFinding(b, "critical", c.endPoint+" loses large packets")
+		s.must(s.RestoreLines())
+	}
+	s.must(s.Freeze(a))
+	if _, printed := s.runDoctor(b); strings.Contains(printed, "large packets") {
+		t.Errorf("a frozen host is taken for a wrong MTU:\n%s", printed)
+	}
 }
