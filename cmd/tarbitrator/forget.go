@@ -61,7 +61,7 @@ func forgetCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 		Action: func(c *cli.Context) error {
 			cluster, err := parseClusterID(c.Args().First())
 			if err != nil || c.NArg() != 1 {
-				return usageError("expected one cluster ID from tarbitrator fleet; flags must come first")
+				return usageError("expected one cluster ID from tarbitrator fleet")
 			}
 			conf, err := target(c)
 			if err != nil {

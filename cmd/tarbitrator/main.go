@@ -22,6 +22,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/journal"
@@ -45,7 +46,8 @@ func main() {
 
 // run executes the command line args and returns the exit code.
 func run(ctx context.Context, args []string) int {
-	err := app().RunContext(ctx, args)
+	a := app()
+	err := a.RunContext(ctx, cmdline.FlagsFirst(a, args))
 	if err == nil {
 		return 0
 	}
@@ -109,7 +111,7 @@ func app() *cli.App {
 				return status(c.Context, c.App.Writer, conf.http)
 			}),
 		}, fleetCommand(usage, portFlag, httpFlag), forgetCommand(usage, portFlag, httpFlag, dirFlag),
-			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage)},
+			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage), cmdline.VersionCommand(usage)},
 	}
 }
 

@@ -26,7 +26,7 @@ func backupCommand() *cli.Command {
 	return &cli.Command{
 		Name: "backup", Usage: "back up a running cluster to a new directory, or to standard output (-)",
 		ArgsUsage:   "DIR|-",
-		Description: "Flags must come before DIR. To resume an interrupted backup, run the same command again.",
+		Description: "To resume an interrupted backup, run the same command again.",
 		Flags: append(hostFlags(),
 			databaseFlag("back up only this `DATABASE`; can be repeated"),
 			&cli.StringFlag{Name: "base", Usage: "share the files of unchanged days with the `EARLIER` backup; each backup remains complete on its own"},
@@ -84,7 +84,7 @@ func restoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "restore", Usage: "restore a backup into a cluster; - reads standard input",
 		ArgsUsage:   "DIR|FILE|-",
-		Description: "Flags must come before DIR. An existing database is changed only with --merge or --overwrite.",
+		Description: "An existing database is changed only with --merge or --overwrite.",
 		Flags: append(hostFlags(),
 			databaseFlag("restore only this `DATABASE`; can be repeated"),
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only this `TABLE`, or all child tables if it is a super table; can be repeated"},
@@ -149,7 +149,7 @@ func timeRange(c *cli.Context) (from, to time.Time, err error) {
 // onlyArgument returns the command's single argument, or a usage error.
 func onlyArgument(c *cli.Context) (string, error) {
 	if c.NArg() != 1 {
-		return "", usage(c, errors.New("expected one directory or \"-\"; flags must come first"), false)
+		return "", usage(c, errors.New("expected one directory or \"-\""), false)
 	}
 	return c.Args().First(), nil
 }

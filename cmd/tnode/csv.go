@@ -29,7 +29,7 @@ func importCommand() *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "insert the lines of a CSV file into an existing table", ArgsUsage: "FILE",
 		Description: "The first line names the columns; for a super table, also tbname and the tags.\n" +
-			"Flags must come before FILE. To resume an interrupted import, run the same command again.\n" +
+			"To resume an interrupted import, run the same command again.\n" +
 			"The exit code is 4 if some lines were rejected and all others were stored.",
 		Flags: csvFlags(
 			&cli.StringFlag{Name: "timezone", Value: "UTC", Usage: "time `ZONE` of times without an offset, such as Europe/Berlin"},
@@ -59,7 +59,7 @@ func importCommand() *cli.Command {
 func exportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "export", Usage: "write the rows of a table to a CSV file", ArgsUsage: "FILE",
-		Description: "Flags must come before FILE, which appears only when it is complete. To resume an interrupted\n" +
+		Description: "FILE appears only when it is complete. To resume an interrupted\n" +
 			"export, run the same command again. For a query or standard output, use tnode sql --format csv.",
 		Flags: csvFlags(
 			&cli.StringFlag{Name: "from", Usage: "export only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
@@ -93,7 +93,7 @@ func csvJob(c *cli.Context) (job csvfile.Job, err error) {
 	}
 	switch {
 	case c.NArg() != 1 || job.Path == "" || job.Path == "-":
-		err = errors.New("expected the name of one file; flags must come first")
+		err = errors.New("expected the name of one file")
 	case job.Table.Database == "" || job.Table.Name == "":
 		err = errors.New("--database and --table are required")
 	case job.Format.Delimiter == 0:

@@ -53,7 +53,7 @@ func initCommand() *cli.Command {
 				}
 			}
 			if i := slices.IndexFunc(hosts, func(h string) bool { return strings.HasPrefix(h, "-") }); i >= 0 {
-				return usage(c, fmt.Errorf("flag %s must come before the hosts", hosts[i]), false)
+				return usage(c, fmt.Errorf("expected a host name, got %q", hosts[i]), false)
 			}
 			if len(hosts) > 2 {
 				return usage(c, fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with CREATE DNODE", strings.Join(hosts[2:], ", ")), false)

@@ -23,10 +23,7 @@ func TestInit(t *testing.T) {
 	if err := os.WriteFile(path, []byte("# ours\ndebugFlag 135\nfqdn old\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "203.0.113.1", machine, "--set", "dataDir=/srv/rows"}); code != exitUsage {
-		t.Errorf("flag after the hosts: exit code %d, want %d", code, exitUsage)
-	}
-	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "--labels", "dc=a,rack=1", "--set", "dataDir=/srv/rows", "203.0.113.1", machine}); code != 0 {
+	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "--labels", "dc=a,rack=1", "203.0.113.1", machine, "--set", "dataDir=/srv/rows"}); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
 	b, err := os.ReadFile(path)

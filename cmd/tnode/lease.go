@@ -36,7 +36,7 @@ func leaseCommand() *cli.Command {
 func runWithLease(c *cli.Context) error {
 	args := c.Args().Slice()
 	if len(args) < 3 || args[1] != "--" {
-		return usage(c, errors.New("expected NAME -- COMMAND; flags must come first"), false)
+		return usage(c, errors.New("expected NAME -- COMMAND"), false)
 	}
 	machine, _ := os.Hostname() // only for display
 	request := lease.Request{Name: args[0], Holder: lease.Holder{Session: 1, Duration: c.Duration("duration"), Process: fmt.Sprintf("%s, pid %d", machine, os.Getpid())}}

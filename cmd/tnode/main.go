@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/internal/logqueue"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -54,12 +55,12 @@ func run(ctx context.Context, args []string) int {
 func runApp(ctx context.Context, a *cli.App, args []string) error {
 	last := len(args) - 1
 	if last < 1 || args[last] != "-h" {
-		return a.RunContext(ctx, args)
+		return a.RunContext(ctx, cmdline.FlagsFirst(a, args))
 	}
 	command := &cli.Command{Subcommands: a.Commands}
 	for _, name := range args[1:last] {
 		if command = command.Command(name); command == nil {
-			return a.RunContext(ctx, args)
+			return a.RunContext(ctx, cmdline.FlagsFirst(a, args))
 		}
 	}
 	if err := a.RunContext(ctx, append(slices.Clone(args[:last]), "--help")); err != nil {
@@ -81,7 +82,7 @@ func app() *cli.App {
 	app := &cli.App{
 		Name: "tnode", Usage: "a data host of a time-series cluster for two servers",
 		Version: version.Build(), HideHelpCommand: true,
-		Commands:       []*cli.Command{initCommand(), doctorCommand(), startCommand(), sqlCommand(), demoCommand(), demoWriterCommand(), statusCommand(), safeCommand(), drainCommand(), undrainCommand(), switchoverCommand(), placementCommand(), drillCommand(), backupCommand(), restoreCommand(), importCommand(), exportCommand(), replicaCommand(), leaseCommand(), recoverCommand(), salvageCommand(), skipEntryCommand(), passwordCommand()},
+		Commands:       []*cli.Command{initCommand(), doctorCommand(), startCommand(), sqlCommand(), demoCommand(), demoWriterCommand(), statusCommand(), safeCommand(), drainCommand(), undrainCommand(), switchoverCommand(), placementCommand(), drillCommand(), backupCommand(), restoreCommand(), importCommand(), exportCommand(), replicaCommand(), leaseCommand(), recoverCommand(), salvageCommand(), skipEntryCommand(), passwordCommand(), cmdline.VersionCommand(usage)},
 		ExitErrHandler: func(*cli.Context, error) {}, // run chooses the exit code
 		OnUsageError:   usage,
 		Action: func(c *cli.Context) error {

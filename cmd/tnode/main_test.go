@@ -29,3 +29,42 @@ func TestShortHelpFlag(t *testing.T) {
 	}
 	visit([]string{"tnode"}, &cli.Command{Subcommands: app().Commands})
 }
+
+// output runs a command line, and returns what the parser has printed, followed by the error.
+func output(t *testing.T, line string) string {
+	var out strings.Builder
+	a := app()
+	a.HelpName, a.Writer = "tnode", &out
+	if err := runApp(t.Context(), a, strings.Fields("tnode "+line)); err != nil {
+		out.WriteString(err.Error())
+	}
+	return out.String()
+}
+
+func TestFlagsAfterArguments(t *testing.T) {
+	for line, want := range map[string]string{
+		"backup dir --keep 0":                     "--keep must be at least 1",
+		"backup - --keep 1":                       "require a directory",
+		"backup verify dir --help":                "tnode backup verify - ",
+		"restore - --merge --overwrite":           "mutually exclusive",
+		"drain 1 --site a":                        "either a machine or --site",
+		"safe 1 -h":                               "flag needs an argument: -h",
+		"safe 1 -pSECRET":                         "--password-file",
+		"export file -d plant":                    "--database and --table are required",
+		"salvage file -c /nonexistent":            "/nonexistent",
+		"replica start plant --all -t b":          "either databases or --all",
+		"lease run job --duration 1h -- sleep -h": "duration",
+		"lease run job sleep -u 1":                "expected NAME -- COMMAND",
+		"bakup dir --keep 1":                      "unknown command: bakup",
+	} {
+		if got := output(t, line); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q in it", line, got, want)
+		}
+	}
+}
+
+func TestVersionCommand(t *testing.T) {
+	if got, want := output(t, "version"), output(t, "--version"); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -14,7 +14,7 @@ import (
 // This file defines the flags of tnode safe, tnode drain and tnode undrain. Package cli/maintenance
 // does the work.
 
-const machineHelp = "MACHINE is a dnode number, an endpoint, a host name, or arbitrator. Flags must come before it.\n"
+const machineHelp = "MACHINE is a dnode number, an endpoint, a host name, or arbitrator.\n"
 
 func maintenanceFlags() []cli.Flag {
 	return append(hostFlags(), &cli.StringFlag{Name: "site", Usage: "instead of MACHINE, all data hosts of this `SITE`"})
@@ -64,7 +64,7 @@ func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 			return usage(c, errors.New("expected either a machine or --site, not both"), false)
 		}
 		if site == "" && c.NArg() != 1 {
-			return usage(c, errors.New("expected one machine: a dnode number, a host name, or arbitrator; flags must come first"), false)
+			return usage(c, errors.New("expected one machine: a dnode number, a host name, or arbitrator"), false)
 		}
 		config, err := connectionConfig(c)
 		if err != nil {

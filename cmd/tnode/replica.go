@@ -84,14 +84,7 @@ func replicaSubcommand(act replicaAction, command *cli.Command) *cli.Command {
 	command.Flags = slices.Concat([]cli.Flag{from}, command.Flags, []cli.Flag{asJSON}, hostFlags())
 	hideBoolDefaults(command.Flags)
 	command.OnUsageError, command.HideHelpCommand = hostUsage, true
-	command.Action = func(c *cli.Context) error {
-		args, err := argumentsAmongFlags(c)
-		if err != nil {
-			return hostUsage(c, err, true)
-		}
-		if c.Bool("help") {
-			return cli.ShowSubcommandHelp(c)
-		}
+	command.Action = func(c *cli.Context) (err error) {
 		t := &replica.Tool{Both: c.Bool("both"), AnyOrder: c.Bool("any-order"), JSON: c.Bool("json"), Out: printable.NewWriter(os.Stdout), Log: printable.NewWriter(os.Stderr)}
 		defer t.Close()
 		if t.Source, err = sourceAccess(c); err != nil {
@@ -100,7 +93,7 @@ func replicaSubcommand(act replicaAction, command *cli.Command) *cli.Command {
 		if t.Sink, err = sinkAccess(c, t.Source.Config); err != nil {
 			return err
 		}
-		if err = act(c, t, args); errors.Is(err, replica.ErrUnreachable) {
+		if err = act(c, t, c.Args().Slice()); errors.Is(err, replica.ErrUnreachable) {
 			return &exitError{exitUnreachable, err}
 		}
 		return err
@@ -226,33 +219,4 @@ func readCAFile(file string) (string, error) {
 	}
 	pem, err := os.ReadFile(file)
 	return string(pem), err
-}
-
-// argumentsAmongFlags parses flags that follow a positional argument, as in "remove ID --force".
-// It returns the positional arguments.
-func argumentsAmongFlags(c *cli.Context) (args []string, _ error) {
-	for rest := c.Args().Slice(); len(rest) > 0; rest = rest[1:] {
-		if !strings.HasPrefix(rest[0], "-") {
-			args = append(args, rest[0])
-			continue
-		}
-		name, value, hasValue := strings.Cut(strings.TrimLeft(rest[0], "-"), "=")
-		i := slices.IndexFunc(c.Command.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
-		if i < 0 {
-			return nil, fmt.Errorf("flag provided but not defined: -%s", name)
-		}
-		switch _, isSwitch := c.Command.Flags[i].(*cli.BoolFlag); {
-		case hasValue:
-		case isSwitch:
-			value = "true"
-		case len(rest) == 1:
-			return nil, fmt.Errorf("flag needs an argument: -%s", name)
-		default:
-			value, rest = rest[1], rest[1:]
-		}
-		if err := c.Set(c.Command.Flags[i].Names()[0], value); err != nil {
-			return nil, fmt.Errorf("invalid value for -%s: %w", name, err)
-		}
-	}
-	return args, nil
 }

@@ -26,7 +26,7 @@ func salvageCommand() *cli.Command {
 		},
 		Action: func(c *cli.Context) error {
 			if c.NArg() != 1 || c.Args().First() == "-" {
-				return usage(c, errors.New("expected the name of one file; flags must come first"), false)
+				return usage(c, errors.New("expected the name of one file"), false)
 			}
 			config, _, err := readConfig(c.String("config"))
 			if err != nil {

@@ -59,7 +59,7 @@ func placementCommand() *cli.Command {
 			Flags: flags, OnUsageError: hostUsage, HideHelpCommand: true,
 			Action: sitesAction(connectionConfig, func(c *cli.Context, t *sites.Tool) error {
 				if c.NArg() != 1 {
-					return usage(c, errors.New("expected one file; flags must come first"), false)
+					return usage(c, errors.New("expected one file"), false)
 				}
 				json, err := os.ReadFile(c.Args().First())
 				if err != nil {
