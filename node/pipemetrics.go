@@ -33,7 +33,7 @@ func (n *Node) collectPipes(t *api.Scrape) {
 		}
 	}
 	per("tnode_pipe_diff_entries", "Entries of a vgroup's log that the sink lacks.", func(x client.PipeStream) *int64 { return new(int64(x.Diff)) })
-	per("tnode_pipe_refusals", "Consecutive refusals by the sink; at 30 the stream is stopped.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
+	per("tnode_pipe_refusals", "Consecutive refusals by the sink; at 30 the pipe stops replicating this vgroup.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
 	per("tnode_pipe_runway_seconds", "How long the WAL can be retained at the current write rate.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
 	per("tnode_pipe_resync_percent", "Progress of the current resync pass, while one is running.", func(x client.PipeStream) *int64 { return x.ResyncPercent })
 	connected := 0
@@ -42,7 +42,7 @@ func (n *Node) collectPipes(t *api.Scrape) {
 			connected++
 		}
 	}
-	t.Gauge("tnode_pipe_sources", "Streams of other clusters that are connected to this one.").Sample(float64(connected))
+	t.Gauge("tnode_pipe_sources", "Vgroups of other clusters that are connected to this one through a pipe.").Sample(float64(connected))
 }
 
 // collectPipeTotals writes the pipe counters of this host.

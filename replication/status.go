@@ -117,17 +117,17 @@ func (s *Sender) logChanges(status Status) {
 	}
 	switch was := s.lastLogged; {
 	case status.Stopped() && !was.Stopped():
-		s.cfg.Log.Error("stream stopped, retrying once a minute: see SHOW PIPES", "refusals", status.Refusals, "err", status.Failure.Text)
+		s.cfg.Log.Error("pipe stopped, retrying once a minute: see SHOW PIPES", "refusals", status.Refusals, "err", status.Failure.Text)
 	case status.Failure.Cause != "" && status.Failure.Cause != was.Failure.Cause:
-		s.cfg.Log.Warn("stream interrupted", "index", status.Current, "err", status.Failure.Text)
+		s.cfg.Log.Warn("pipe interrupted", "index", status.Current, "err", status.Failure.Text)
 	case status.Failure.Cause == "" && was.Failure.Cause != "":
-		s.cfg.Log.Info("stream resumed", "index", status.Current)
+		s.cfg.Log.Info("pipe resumed", "index", status.Current)
 	}
 	switch was := s.lastLogged.Resync; {
 	case status.Resync.Pass > 0 && was.Pass == 0:
-		s.cfg.Log.Info("stream resync started", "reason", status.Resync.Why)
+		s.cfg.Log.Info("pipe resync started", "reason", status.Resync.Why)
 	case status.Resync.Pass == 0 && was.Pass > 0:
-		s.cfg.Log.Info("stream resync finished", "resynced_rows", status.Resync.RepairedRows)
+		s.cfg.Log.Info("pipe resync finished", "resynced_rows", status.Resync.RepairedRows)
 	}
 	s.lastLogged = status
 }

@@ -77,7 +77,7 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 			return nil
 		}
 	}
-	return errors.New("replication continues: tnode replica status shows its progress")
+	return errors.New("replication continues: tnode pipe status shows its progress")
 }
 
 // backlog maps each stream (pipe, sink, vgroup) to the end of its log when the stream was first

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file drives tnode replica check. It reads both clusters, passes the data to a comparison
+// This file drives tnode pipe check. It reads both clusters, passes the data to a comparison
 // (compare.go), and prints the findings. With --fix, it runs the safe remedies and compares again.
 // A remedy is a statement that removes a difference. It is safe if it removes no data and grants no
 // privilege. In every array of two, side 0 is the source and side 1 is the sink.

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// This file connects tnode replica to a cluster: the source of a pipe, or its sink, which receives
+// This file connects tnode pipe to a cluster: the source of a pipe, or its sink, which receives
 // the data. Each error names the cluster that failed and a remedy.
 
 // Access holds the addresses and credentials of one cluster, as given on the command line.

@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
-// This file has the rules of tnode replica check: which differences between two clusters matter,
+// This file has the rules of tnode pipe check: which differences between two clusters matter,
 // and which statement fixes each. For example, a user that the sink lacks yields a finding with the
 // remedy CREATE USER. It covers settings, users, databases and table definitions; comparerows.go
 // covers the rows.

@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// This file compares the rows of a database in two clusters, for tnode replica check. The clusters
+// This file compares the rows of a database in two clusters, for tnode pipe check. The clusters
 // do not compute their checksums at the same instant, and rows arrive and expire meanwhile. So the
 // rows are split by timestamp:
 //
@@ -110,7 +110,7 @@ func (c *comparison) compareContents(db string, sides [2]contents, t streamSampl
 	case verdict == Undecided:
 		c.add(verdict, subject, remedy{}, "%s, while writes were in progress: check again, with writers paused if necessary", sizes)
 	case t.pipes[0] == "" && t.pipes[1] == "":
-		c.add(Note, subject, remedy{}, "%s: tnode replica start --both merges them", sizes)
+		c.add(Note, subject, remedy{}, "%s: tnode pipe start --both merges them", sizes)
 	default:
 		return c.proposeResyncs(subject, sizes, t.pipes)
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// This file explains why a database still differs after tnode replica check --fix has resynced it.
+// This file explains why a database still differs after tnode pipe check --fix has resynced it.
 // Checksums do not identify the table, so it compares the tables one by one to find a cause and a
 // remedy. In every array of two, side 0 is the source cluster and side 1 is the sink.
 //
@@ -120,7 +120,7 @@ func (c *comparison) explainTable(db, name string, sides [2]tableSet, pipeFrom [
 
 // adviceForSinkOnlyData returns advice for data that only the sink has.
 func (c *comparison) adviceForSinkOnlyData(db string, pipeFrom [2]string) string {
-	const merge = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode replica start --both. If the source is right, "
+	const merge = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode pipe start --both. If the source is right, "
 	switch {
 	case pipeFrom[1] != "":
 		return "check again; if the difference remains, write the right data again"

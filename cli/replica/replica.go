@@ -1,5 +1,5 @@
-// Package replica implements tnode replica, which creates, monitors and controls pipes between
-// clusters, and compares their data. The command calls a pipe a "replica", as TDengine does.
+// Package replica implements tnode pipe, which creates, monitors and controls pipes between
+// clusters, and compares their data.
 //
 // The package keeps no state. It works through SQL statements and checksum requests.
 package replica
@@ -24,8 +24,10 @@ type Tool struct {
 	// only as a note. No statement can fix the order.
 	AnyOrder bool
 	JSON     bool
-	Out      io.Writer // results
-	Log      io.Writer // progress and remarks
+	// OldColumns names the column of pipe IDs "replica", as TDengine and release 0.1.0 do.
+	OldColumns bool
+	Out        io.Writer // results
+	Log        io.Writer // progress and remarks
 
 	opened []*cluster // all connections made so far
 }
@@ -76,7 +78,7 @@ func (c *cluster) pipesTo(ctx context.Context, sink *cluster) ([]pipe, error) {
 // pick returns the pipes with the given ids, or all pipes if ids is empty.
 func pick(all []pipe, ids []string) ([]pipe, error) {
 	if len(all) == 0 {
-		return nil, errors.New("replication is not enabled: this cluster has no outgoing pipe. Create one with tnode replica start -f SOURCE -t SINK")
+		return nil, errors.New("replication is not enabled: this cluster has no outgoing pipe. Create one with tnode pipe start -f SOURCE -t SINK")
 	}
 	known := namesOf(all)
 	for _, id := range ids {
@@ -186,7 +188,7 @@ func (s pipeChange) run(ctx context.Context) error {
 
 // applyChanges runs changes until one fails, and prints the result of each completed change.
 func (t *Tool) applyChanges(ctx context.Context, changes []pipeChange) (err error) {
-	done := newTable("replica", "source", "sink", "result")
+	done := newTable(t.idColumn(), "source", "sink", "result")
 	for _, s := range changes {
 		if err = s.run(ctx); err != nil {
 			break
@@ -211,7 +213,7 @@ func (t *Tool) applyChanges(ctx context.Context, changes []pipeChange) (err erro
 func (t *Tool) Stop(ctx context.Context, ids, databases []string) error {
 	err := t.switchPipes(ctx, ids, sql.SwitchPipe{Stop: true, Databases: databases}, "stopped")
 	if err == nil {
-		fmt.Fprintln(t.Log, "tnode replica restart resumes from this position. The WAL is retained up to WAL_RETENTION_SIZE; beyond that, a resync will compare all rows.")
+		fmt.Fprintln(t.Log, "tnode pipe restart resumes from this position. The WAL is retained up to WAL_RETENTION_SIZE; beyond that, a resync will compare all rows.")
 	}
 	return err
 }
@@ -253,7 +255,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	var changes []pipeChange
 	for _, p := range slices.Backward(pipes) { // the forward pipe is needed to find the reverse one, so drop it last
 		if p.state != "DISABLED" && !force {
-			return fmt.Errorf("pipe %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff shows its backlog", p.name, p.source.name)
+			return fmt.Errorf("pipe %s at %s is not paused: run tnode pipe stop %[1]s first, or add --force. tnode pipe diff shows its backlog", p.name, p.source.name)
 		}
 		changes = append(changes, pipeChange{pipe: p, result: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
 	}
@@ -273,7 +275,7 @@ func (t *Tool) Skip(ctx context.Context, id, task string) error {
 	}
 	statement := "SKIP PIPE " + quoted(id) + " TASK " + literal(task)
 	if err = t.applyChanges(ctx, []pipeChange{{pipe: pipes[0], result: "skipped " + task, statements: []string{statement}}}); err == nil {
-		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. Once the cause is fixed, tnode replica check --fix sends them.")
+		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. Once the cause is fixed, tnode pipe check --fix sends them.")
 	}
 	return err
 }

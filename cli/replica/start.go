@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file implements tnode replica start, which makes a pipe replicate databases from a source
+// This file implements tnode pipe start, which makes a pipe replicate databases from a source
 // cluster to a sink cluster. The arguments select the planner:
 //
 //	start -f a -t b db          planBySink creates or updates the pipe from a to b
@@ -84,7 +84,7 @@ func (t *Tool) awaitCopiedUsers(ctx context.Context, pipes []pipe, opts StartOpt
 			continue
 		}
 		if !p.awaitUsers(ctx, sink, shipsAll) {
-			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode replica check lists them.\n", sink.name)
+			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode pipe check lists them.\n", sink.name)
 		}
 	}
 }

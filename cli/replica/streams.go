@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// This file shows how far pipes have replicated. It implements tnode replica status (Status) and
-// tnode replica diff (Diff). It changes nothing in either cluster, and keeps no state.
+// This file shows how far pipes have replicated. It implements tnode pipe status (Status) and
+// tnode pipe diff (Diff). It changes nothing in either cluster, and keeps no state.
 //
 // Both read SHOW REPLICATION STREAMS at the source. That has one row, a record, for each
 // stream: one vgroup in one pipe. Its column "latest" is the end of the vgroup's log, "current" is
@@ -80,14 +80,13 @@ func (f databaseStreams) sum(column string) (n int) {
 	return n
 }
 
-// Status prints a row for each database of the pipes in ids. Empty ids means all pipes. The column
-// "replica" holds the name of the pipe.
+// Status prints a row for each database of the pipes in ids. Empty ids means all pipes.
 func (t *Tool) Status(ctx context.Context, ids []string) error {
 	pipes, err := t.choose(ctx, ids)
 	if err != nil {
 		return err
 	}
-	result := newTable("replica", "task", "source", "sink", "database", "status", "note")
+	result := newTable(t.idColumn(), "task", "source", "sink", "database", "status", "note")
 	for _, p := range pipes {
 		replicated, err := readStreams(ctx, []pipe{p}, nil)
 		if err != nil {
@@ -125,10 +124,10 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	}
 	for _, db := range databases {
 		if !slices.ContainsFunc(replicated, func(f databaseStreams) bool { return f.database == db }) {
-			return fmt.Errorf("pipe %s does not replicate database %s: tnode replica status lists its databases", pipes[0].name, db)
+			return fmt.Errorf("pipe %s does not replicate database %s: tnode pipe status lists its databases", pipes[0].name, db)
 		}
 	}
-	result := newTable("replica", "database", "source", "sink", "vgroup_id", "current", "latest", "diff")
+	result := newTable(t.idColumn(), "database", "source", "sink", "vgroup_id", "current", "latest", "diff")
 	for _, f := range replicated {
 		for _, r := range f.streams {
 			result.add(f.name, f.database, r["source"], strings.Join(f.urls, ","), number(r["vgroup_id"]), number(r["current"]), number(r["latest"]), number(r["diff"]))

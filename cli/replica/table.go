@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// This file prints the result of a tnode replica subcommand as a table or as JSON.
+// This file prints the result of a tnode pipe subcommand as a table or as JSON.
 
 // table is an in-memory result that shell.Table can print.
 type table struct {
@@ -52,6 +52,14 @@ func (t *Tool) print(result *table) {
 	out.SetIndent("", "  ")
 	out.SetEscapeHTML(false)
 	out.Encode(objects) //nolint:errcheck // a failure means that the reader is gone
+}
+
+// idColumn returns the name of the column of pipe IDs.
+func (t *Tool) idColumn() string {
+	if t.OldColumns {
+		return "replica"
+	}
+	return "pipe"
 }
 
 // number returns text as a numeric cell, or NULL if text is empty.

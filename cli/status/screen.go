@@ -343,7 +343,7 @@ const maxSourceIdle = 7 * 24 * time.Hour
 
 // printSources prints a row for each incoming pipe. The streams of a pipe must be adjacent in list.
 func (p *page) printSources(list []client.PipeSource) {
-	rows := [][]string{{"incoming pipe", "from", "streams connected", "last delivery"}}
+	rows := [][]string{{"incoming pipe", "from", "vgroups connected", "last delivery"}}
 	for len(list) > 0 {
 		newest, connected := list[0], 0
 		for ; len(list) > 0 && list[0].Pipe == newest.Pipe && list[0].Cluster == newest.Cluster; list = list[1:] {

@@ -82,7 +82,7 @@ func app() *cli.App {
 	app := &cli.App{
 		Name: "tnode", Usage: "a data host of a time-series cluster for two servers",
 		Version: version.Build(), HideHelpCommand: true,
-		Commands:       []*cli.Command{initCommand(), doctorCommand(), startCommand(), sqlCommand(), demoCommand(), demoWriterCommand(), statusCommand(), safeCommand(), drainCommand(), undrainCommand(), switchoverCommand(), placementCommand(), drillCommand(), backupCommand(), restoreCommand(), importCommand(), exportCommand(), replicaCommand(), leaseCommand(), recoverCommand(), salvageCommand(), skipEntryCommand(), passwordCommand(), cmdline.VersionCommand(usage)},
+		Commands:       []*cli.Command{initCommand(), doctorCommand(), startCommand(), sqlCommand(), demoCommand(), demoWriterCommand(), statusCommand(), safeCommand(), drainCommand(), undrainCommand(), switchoverCommand(), placementCommand(), drillCommand(), backupCommand(), restoreCommand(), importCommand(), exportCommand(), pipeCommand(), leaseCommand(), recoverCommand(), salvageCommand(), skipEntryCommand(), passwordCommand(), cmdline.VersionCommand(usage)},
 		ExitErrHandler: func(*cli.Context, error) {}, // run chooses the exit code
 		OnUsageError:   usage,
 		Action: func(c *cli.Context) error {

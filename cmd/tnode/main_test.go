@@ -52,6 +52,7 @@ func TestFlagsAfterArguments(t *testing.T) {
 		"safe 1 -pSECRET":                         "--password-file",
 		"export file -d plant":                    "--database and --table are required",
 		"salvage file -c /nonexistent":            "/nonexistent",
+		"pipe start plant --all -t b":             "either databases or --all",
 		"replica start plant --all -t b":          "either databases or --all",
 		"lease run job --duration 1h -- sleep -h": "duration",
 		"lease run job sleep -u 1":                "expected NAME -- COMMAND",

@@ -16,23 +16,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
-// This file defines the subcommands and flags of tnode replica, and builds the credentials for the
-// source and the sink. Package cli/replica does the work. As in TDengine, the command
-// calls a pipe between two clusters a "replica"; it does not manage the replicas of a vgroup.
+// This file defines the subcommands and flags of tnode pipe, and builds the credentials for the
+// source and the sink. Package cli/replica does the work.
 
-// exitUndecided is the exit code of tnode replica check when concurrent writes prevent a verdict.
+// pipeAlias is the name of tnode pipe in TDengine and in release 0.1.0. Scripts depend on it.
+const pipeAlias = "replica"
+
+// exitUndecided is the exit code of tnode pipe check when concurrent writes prevent a verdict.
 const exitUndecided = 4
 
-func replicaCommand() *cli.Command {
+func pipeCommand() *cli.Command {
 	both := func(more ...cli.Flag) []cli.Flag {
 		return slices.Concat(more, []cli.Flag{&cli.BoolFlag{Name: "both", Usage: "also apply to the opposite direction"}}, sinkFlags())
 	}
 	return &cli.Command{
-		Name: "replica", Usage: "replicate databases to another cluster, in one direction or both", ArgsUsage: "COMMAND", HideHelpCommand: true,
+		Name: "pipe", Aliases: []string{pipeAlias},
+		Usage: "replicate databases to another cluster, in one direction or both", ArgsUsage: "COMMAND", HideHelpCommand: true,
 		Description: "These commands manage pipes; ID is the name of a pipe. They connect to the pipe's source:\nthe host on this machine, or the one given with -f.",
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
-				return usage(c, errors.New("unknown command: replica "+c.Args().First()), false)
+				return usage(c, errors.New("unknown command: pipe "+c.Args().First()), false)
 			}
 			return cli.ShowSubcommandHelp(c)
 		},
@@ -77,7 +80,7 @@ const pipeArgsUsage = "[ID [DATABASE...]]"
 
 type replicaAction func(c *cli.Context, t *replica.Tool, args []string) error
 
-// replicaSubcommand adds the flags and setup that all tnode replica subcommands share to command.
+// replicaSubcommand adds the flags and setup that all tnode pipe subcommands share to command.
 func replicaSubcommand(act replicaAction, command *cli.Command) *cli.Command {
 	from := &cli.StringFlag{Name: "from", Aliases: []string{"f"}, Usage: "comma-separated `HOSTS` of the source: a:6030, a:6041 or https://a:6041"}
 	asJSON := &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"}
@@ -86,6 +89,7 @@ func replicaSubcommand(act replicaAction, command *cli.Command) *cli.Command {
 	command.OnUsageError, command.HideHelpCommand = hostUsage, true
 	command.Action = func(c *cli.Context) (err error) {
 		t := &replica.Tool{Both: c.Bool("both"), AnyOrder: c.Bool("any-order"), JSON: c.Bool("json"), Out: printable.NewWriter(os.Stdout), Log: printable.NewWriter(os.Stderr)}
+		t.OldColumns = c.Lineage()[2].Args().First() == pipeAlias // the lineage is subcommand, pipe, tnode
 		defer t.Close()
 		if t.Source, err = sourceAccess(c); err != nil {
 			return err
@@ -135,14 +139,14 @@ func checkReplica(c *cli.Context, t *replica.Tool, args []string) error {
 
 func skipTask(c *cli.Context, t *replica.Tool, args []string) error {
 	if len(args) != 2 {
-		return usage(c, errors.New("expected a pipe ID and a task, as shown by tnode replica status"), false)
+		return usage(c, errors.New("expected a pipe ID and a task, as shown by tnode pipe status"), false)
 	}
 	return t.Skip(c.Context, args[0], args[1])
 }
 
 func removeReplica(c *cli.Context, t *replica.Tool, args []string) error {
 	if len(args) != 1 {
-		return usage(c, errors.New("expected one pipe ID, as shown by tnode replica status"), false)
+		return usage(c, errors.New("expected one pipe ID, as shown by tnode pipe status"), false)
 	}
 	return t.Remove(c.Context, args[0], c.Bool("force"))
 }

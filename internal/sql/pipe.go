@@ -234,7 +234,7 @@ func (*ReadOnly) Permissions() []Permission { return superUserOnly }
 
 var pipeAccount = regexp.MustCompile(`^pipe_[0-9a-f]{12}_[0-9a-f]{4}$`)
 
-// PipeAccountPrefix returns the name prefix of the accounts that tnode replica start creates on the
+// PipeAccountPrefix returns the name prefix of the accounts that tnode pipe start creates on the
 // sink for one pipe of one source cluster. A full name is the prefix and four hexadecimal digits.
 func PipeAccountPrefix(cluster, pipe string) string {
 	sum := sha256.Sum256([]byte(cluster + "/" + pipe))
@@ -242,7 +242,7 @@ func PipeAccountPrefix(cluster, pipe string) string {
 }
 
 // IsPipeAccount reports whether name has the form described at PipeAccountPrefix. Such accounts are
-// local to one cluster: pipes do not copy them, and tnode replica check does not compare them.
+// local to one cluster: pipes do not copy them, and tnode pipe check does not compare them.
 func IsPipeAccount(name string) bool { return pipeAccount.MatchString(name) }
 
 // The keys of WITH SOURCE and WITH SINK. Errors do not quote their values, because a value could be

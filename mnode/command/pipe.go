@@ -181,7 +181,7 @@ func (c AlterPipe) apply(v *meta.View, _ time.Time) meta.Result {
 	sinkChanged := !slices.Equal(p.Sink.URLs, before.URLs) || p.Sink.User != before.User || p.Sink.CA != before.CA
 	if sinkChanged && c.Change.Password == "" && len(c.Change.Encrypted) == 0 {
 		return Reject(errcode.Invalid, "Invalid parameters: pipe %s needs its password again when the hosts, user or CA of its sink change. "+
-			"Add 'sink.password', or run tnode replica start with --sink-user", c.Name)
+			"Add 'sink.password', or run tnode pipe start with --sink-user", c.Name)
 	}
 	return changePipe(v, c.Name, func(stored *meta.Pipe) { *stored = p })
 }

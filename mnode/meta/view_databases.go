@@ -88,7 +88,7 @@ func (v *View) DefinitionState(number uint64) (unfinished bool, refusal *Error) 
 
 // NoPipes is the message for a pipe statement in a cluster without pipes.
 const NoPipes = "Replication is not enabled: this cluster has no outgoing pipes. " +
-	"Create one with tnode replica start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')"
+	"Create one with tnode pipe start, or CREATE PIPE name WITH SINK ('sink.node-urls'='host:6041')"
 
 // Pipe returns the pipe with this name, or a user-facing error if there is none.
 func (v *View) Pipe(name string) (Pipe, error) {

@@ -287,10 +287,10 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 const clockAdvice = "check time synchronization (NTP) on both clusters: if both write the same row, the cluster whose clock is ahead wins"
 
 // reconnectCommand returns the command that gives a pipe new credentials and, if its sink has moved,
-// a new address. ALTER PIPE cannot do that: tnode replica start may have created the pipe's account,
+// a new address. ALTER PIPE cannot do that: tnode pipe start may have created the pipe's account,
 // with a password that the operator does not know.
 func reconnectCommand(p meta.Pipe, moved bool) string {
-	command, user := "tnode replica start -i "+p.Name, p.Sink.User
+	command, user := "tnode pipe start -i "+p.Name, p.Sink.User
 	if moved && p.Sink.Secure() {
 		command += " -t https://HOST:PORT"
 	} else if moved {

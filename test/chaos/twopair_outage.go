@@ -68,7 +68,7 @@ func (j *twoPairRun) firstOutage(ctx context.Context) error {
 	return errors.New("no stream detected a WAL truncation and resynced rows")
 }
 
-var resyncedRowsLine = regexp.MustCompile(`stream resync finished.* resynced_rows=(\d+)`)
+var resyncedRowsLine = regexp.MustCompile(`pipe resync finished.* resynced_rows=(\d+)`)
 
 // countResyncs reads the hosts' logs. It counts how often a stream of database d found its WAL
 // truncated, and how many rows the resyncs delivered.
@@ -100,4 +100,4 @@ func (p *twoPairStats) countLogLine(line string) {
 	}
 }
 
-var walTruncatedLine = regexp.MustCompile(`stream resync started.*(was truncated|the sink's position is not in the WAL)`)
+var walTruncatedLine = regexp.MustCompile(`pipe resync started.*(was truncated|the sink's position is not in the WAL)`)

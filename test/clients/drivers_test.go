@@ -101,7 +101,7 @@ func TestDriverActiveActive(t *testing.T) {
 
 	programs.Query(t, a.Client, "DELETE FROM plant.meters")
 	b := startPair(t)
-	if code, out := programs.Run(t, "", "tnode", "replica", "start", "-f", "http://"+a.Hosts[0].HTTP, "-t", "http://"+b.Hosts[0].HTTP, "--both", "--users"); code != 0 {
+	if code, out := programs.Run(t, "", "tnode", "pipe", "start", "-f", "http://"+a.Hosts[0].HTTP, "-t", "http://"+b.Hosts[0].HTTP, "--both", "--users"); code != 0 {
 		t.Fatal(out)
 	}
 	programs.Await(t, "the account is replicated", func() bool {

@@ -205,7 +205,7 @@ func TestPipeAndFleet(t *testing.T) {
 	p.logIn("root", "taosdata").expect("main", "shore", "running")
 	programs.Query(t, sink.Client, "CREATE DATABASE refused PRECISION 'ns'")
 	programs.Query(t, c.Client, "CREATE DATABASE refused REPLICA 2")
-	p.expect("main", "pipe shore is interrupted", "Streams of plant are still running")
+	p.expect("main", "pipe shore is interrupted", "still running for plant")
 	programs.Query(t, c.Client, "DROP DATABASE refused")
 	p.expect(".answer.good", "In sync")
 	sink.Hosts[0].StopWith(syscall.SIGKILL)

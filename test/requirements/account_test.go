@@ -21,13 +21,13 @@ func TestDedicatedAccount(t *testing.T) {
 		return name
 	}
 
-	a.replica(t, 0, "start -i p -t "+b.Peer+" plant")
+	a.pipe(t, 0, "start -i p -t "+b.Peer+" plant")
 	first := account(t, "createdb=0", "importusers=0")
 	b.show(t, "SHOW GRANTS").want(t, 1, "user_name="+first).want(t, 1, "privilege=replicate", "db_name=plant")
 
 	step(t, "more databases and users need more privileges, but no new password", func(t *testing.T) {
 		a.run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann", "GRANT WRITE ON *.* TO ann")
-		a.replica(t, 0, "start -i p --users ship")
+		a.pipe(t, 0, "start -i p --users ship")
 		converge(t, a, b, "ship", 10)
 		if name := account(t, "createdb=1", "importusers=1"); name != first {
 			t.Errorf("got the account %s, want %s", name, first)
@@ -36,7 +36,7 @@ func TestDedicatedAccount(t *testing.T) {
 		b.show(t, "SHOW GRANTS").want(t, 1, "user_name=ann") // *.* would cover payroll
 	})
 	step(t, "a renewal replaces the account", func(t *testing.T) {
-		a.replica(t, 0, "start -i p --sink-user root")
+		a.pipe(t, 0, "start -i p --sink-user root")
 		if account(t, "createdb=0", "importusers=1") == first {
 			t.Error("the pipe still has its first account")
 		}
@@ -44,7 +44,7 @@ func TestDedicatedAccount(t *testing.T) {
 		converge(t, a, b, "ship", 20)
 	})
 	step(t, "the account is dropped with the pipe", func(t *testing.T) {
-		a.replica(t, 0, "remove p --force --both")
+		a.pipe(t, 0, "remove p --force --both")
 		b.show(t, "SHOW USERS").want(t, 0, "name=pipe_.*")
 	})
 }
@@ -59,7 +59,7 @@ func TestStartWaitsForGrants(t *testing.T) {
 		a.create(t, db, "VGROUPS 1")
 		a.run(t, "GRANT READ ON "+db+".* TO ann")
 	}
-	out := checkCommand(t, command(t, "sh", "-c", "tnode replica start --users -c "+a.Conf+" -t "+b.Peer+" 2>&1"), 0)
+	out := checkCommand(t, command(t, "sh", "-c", "tnode pipe start --users -c "+a.Conf+" -t "+b.Peer+" 2>&1"), 0)
 	b.show(t, "SHOW GRANTS").want(t, 3, "user_name=ann")
 	if strings.Contains(out, "still lacks") {
 		t.Error("it waited for the grant on log, which is not shipped")
@@ -71,10 +71,10 @@ func TestAccountsOverSocket(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.create(t, "plant", "VGROUPS 1")
-	a.replica(t, 0, "start -i p --both -t "+b.Peer)
-	tnode(t, 0, "replica start -i p --both --users -c "+a.Conf)
+	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
+	tnode(t, 0, "pipe start -i p --both --users -c "+a.Conf)
 	a.show(t, "SHOW USERS").want(t, 1, "name=pipe_.*", "importusers=1")
-	tnode(t, 0, "replica remove p --both --force -c "+a.Conf)
+	tnode(t, 0, "pipe remove p --both --force -c "+a.Conf)
 	for _, s := range []*site{a, b} {
 		s.show(t, "SHOW USERS").want(t, 0, "name=pipe_.*")
 	}
@@ -86,7 +86,7 @@ func TestReplacedAccountIsReported(t *testing.T) {
 	b.run(t, "CREATE USER mirror PASS 'a long one'")
 	mirror := " --sink-user mirror --sink-password-file " + writeFile(t, a.Dir, "password", "a long one")
 	for _, sink := range []string{"", " -t " + b.Peer} {
-		a.replica(t, 0, "start -i p --sink-user root -t "+b.Peer)
-		a.replica(t, 0, "start -i p"+sink+mirror, "DROP USER "+a.show(t, "SHOW PIPES").cell("sink_user"))
+		a.pipe(t, 0, "start -i p --sink-user root -t "+b.Peer)
+		a.pipe(t, 0, "start -i p"+sink+mirror, "DROP USER "+a.show(t, "SHOW PIPES").cell("sink_user"))
 	}
 }

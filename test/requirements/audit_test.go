@@ -13,7 +13,7 @@ func TestPipeAndRestoreAreAudited(t *testing.T) {
 	a.create(t, "d", "VGROUPS 2")
 	a.write(t, "d", 0, 8)
 	backup := a.backUp(t)
-	a.replica(t, 0, "start -i p -t "+b.Peer)
+	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	a.run(t, "DROP TABLE d.m3", "CREATE TABLE d.plain (ts TIMESTAMP, v INT)")
 	tnode(t, 0, "restore -h "+b.HTTP+" --as copy "+backup)
 	by := `msg="client change applied" user=` + a.show(t, "SHOW PIPES").cell("sink_user") + " from=127.0.0.1 "

@@ -23,7 +23,7 @@ func TestCheck(t *testing.T) {
 
 	var found listing
 	step(t, "C10 D11 configuration", func(t *testing.T) {
-		found = a.replica(t, 1, "check -t "+b.Peer)
+		found = a.pipe(t, 1, "check -t "+b.Peer)
 		found.want(t, 1, "subject=setting.*").want(t, 1, "verdict=differs", `description=.*Asia/Tokyo \(\+0900\) at `+b.Peer)
 	})
 	step(t, "B19 databases, options, tables, users and privileges", func(t *testing.T) {
@@ -34,26 +34,26 @@ func TestCheck(t *testing.T) {
 		found.want(t, 2, "subject=user ann")
 	})
 	step(t, "fix creates missing objects and prints the other statements", func(t *testing.T) {
-		left := a.replica(t, 1, "check --fix -t "+b.Peer)
+		left := a.pipe(t, 1, "check --fix -t "+b.Peer)
 		left.want(t, 0, "subject=database ship")
 		for _, f := range left.want(t, 2, "subject=user ann") {
 			b.run(t, strings.Replace(client.Text(f["statement"]), "<password>", "'another one'", 1))
 		}
-		tnode(t, 1, "replica check -c "+a.Conf+" -t "+b.Peer, "the same accounts and privileges", "run manually at "+b.Peer+": ALTER DATABASE plant KEEP 100d;")
+		tnode(t, 1, "pipe check -c "+a.Conf+" -t "+b.Peer, "the same accounts and privileges", "run manually at "+b.Peer+": ALTER DATABASE plant KEEP 100d;")
 	})
 	step(t, "C8 an immutable option is rejected with an explanation", func(t *testing.T) {
 		found.want(t, 1, "subject=database fine", "verdict=differs", "description=PRECISION.*")
-		a.replica(t, 1, "start -i p -t "+b.Peer, "PRECISION 'ns' at the source and 'ms' at the sink", "ALTER DATABASE fine REPLICATE 0")
+		a.pipe(t, 1, "start -i p -t "+b.Peer, "PRECISION 'ns' at the source and 'ms' at the sink", "ALTER DATABASE fine REPLICATE 0")
 		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", b.HTTP, "-s", "ALTER DATABASE fine PRECISION 'ns'"), 1, "precision is fixed")
 		a.run(t, "ALTER DATABASE fine REPLICATE 0")
 		settle(t, a)
 	})
 	step(t, "only rows within the shorter KEEP are compared", func(t *testing.T) {
-		a.replica(t, 0, "check").want(t, 1, "subject=rows of plant", "verdict=equal", "description=100 rows in 10 tables")
+		a.pipe(t, 0, "check").want(t, 1, "subject=rows of plant", "verdict=equal", "description=100 rows in 10 tables")
 	})
 	step(t, "a value written at the sink is found, and fix leaves it", func(t *testing.T) {
 		b.run(t, fmt.Sprintf("INSERT INTO plant.m0 VALUES (%d, 7)", yesterday))
-		left := a.replica(t, 1, "check p plant --fix").want(t, 2, "verdict=differs", "statement=")
+		left := a.pipe(t, 1, "check p plant --fix").want(t, 2, "verdict=differs", "statement=")
 		left.want(t, 1, "description=100 rows.*no reverse pipe from.*")
 		left.want(t, 1, "description=.*the sink has newer values.*")
 		b.show(t, "SELECT v FROM plant.m0").want(t, 1, "v=7")
@@ -61,7 +61,7 @@ func TestCheck(t *testing.T) {
 	step(t, "fix names the tables that it cannot repair", func(t *testing.T) {
 		b.run(t, "INSERT INTO plant.m1 VALUES (NOW - 1h, 1)", "INSERT INTO plant.notes (ts) VALUES (NOW - 1h)",
 			"ALTER TABLE plant.m2 SET TAG k = 99", "CREATE TABLE plant.extra USING plant.meters TAGS (9)")
-		left := a.replica(t, 1, "check p plant --fix").want(t, 5, "verdict=differs", "statement=")
+		left := a.pipe(t, 1, "check p plant --fix").want(t, 5, "verdict=differs", "statement=")
 		left.want(t, 2, "subject=table plant.(m1|notes)", "description=.*the sink has rows that the source lacks.*")
 		left.want(t, 1, "subject=table plant.m2", "description=.*k=2.*k=99.*SET TAG")
 		left.want(t, 1, "subject=table plant.extra", "description=only at .*"+b.HTTP+".*")

@@ -17,7 +17,7 @@ func TestPipesAndBackupsCarryExpiry(t *testing.T) {
 	}
 	a.run(t, "CREATE DATABASE d VGROUPS 2", "CREATE STABLE d.s (ts TIMESTAMP, v INT) TAGS (k INT)", "CREATE TABLE d.plain (ts TIMESTAMP, v INT) TTL 3")
 	a.writeLines(t, fmt.Sprint("oven,batch=1 v=1 ", time.Now().Add(-72*time.Hour).UnixMilli()))
-	tnode(t, 0, fmt.Sprintf("replica start -f http://%s -t http://%s --both d", a.HTTP, b.HTTP))
+	tnode(t, 0, fmt.Sprintf("pipe start -f http://%s -t http://%s --both d", a.HTTP, b.HTTP))
 	a.run(t, "INSERT INTO d.child USING d.s TAGS (1) TTL 4 VALUES (NOW, 1)")
 	awaitTTL(b, "d", "plain", 3)
 	awaitTTL(b, "d", "child", 4)

@@ -174,8 +174,8 @@ func (g *guide) conflict(t *testing.T) {
 	g.follow(t, "Resolve a schema conflict")
 	settle(t, b, a)
 	password := filepath.Join(g.dir, "root.txt")
-	a.replica(t, 1, "check --password-file "+password, "the source password is not sent to it", "--sink-password-file")
-	a.replica(t, 1, "check --fix twin plant -t "+b.Peer+" --password-file "+password).want(t, 1, "verdict=differs").want(t, 1, "description=.*--any-order.*")
+	a.pipe(t, 1, "check --password-file "+password, "the source password is not sent to it", "--sink-password-file")
+	a.pipe(t, 1, "check --fix twin plant -t "+b.Peer+" --password-file "+password).want(t, 1, "verdict=differs").want(t, 1, "description=.*--any-order.*")
 	converge(t, a, b, "plant", 202)
 	for _, s := range []*site{a, b} {
 		s.show(t, "SELECT SUM(level) AS x, SUM(level_2) AS y FROM plant.meters").want(t, 1, "x=2.5", "y=1")
@@ -190,7 +190,7 @@ func TestExamples(t *testing.T) {
 		checkCommand(t, command(t, examples+"source.sh", b.HTTP, writeFile(t, a.Dir, "password", "taosdata"), "-h", a.HTTP), 0, "1210000")
 		settle(t, a)
 		checkCommand(t, command(t, examples+"sink.sh", "-h", b.HTTP), 0, "price", "1210000")
-		a.replica(t, 0, "check").want(t, 1, "verdict=equal", "description=1210000 rows in 5001 tables")
+		a.pipe(t, 0, "check").want(t, 1, "verdict=equal", "description=1210000 rows in 5001 tables")
 	})
 	step(t, "B23 over https", func(t *testing.T) {
 		cert, key := filepath.Join(b.Dir, "crt"), filepath.Join(b.Dir, "key")
@@ -200,7 +200,7 @@ func TestExamples(t *testing.T) {
 		b.Configure("tlsCert "+cert, "tlsKey "+key)
 		b.Start()
 		programs.Await(t, "the sink serves", func() bool { return b.CountLog("msg=serving") == 2 })
-		a.replica(t, 3, "start -t https://"+b.HTTP, "unknown authority", "--sink-ca")
-		a.replica(t, 0, "start -t https://"+b.HTTP+" --sink-ca "+cert, "Running").want(t, 1, "replica=example", "sink=https://"+b.HTTP)
+		a.pipe(t, 3, "start -t https://"+b.HTTP, "unknown authority", "--sink-ca")
+		a.pipe(t, 0, "start -t https://"+b.HTTP+" --sink-ca "+cert, "Running").want(t, 1, "pipe=example", "sink=https://"+b.HTTP)
 	})
 }

@@ -14,7 +14,7 @@ func TestLateDropAlarm(t *testing.T) {
 	a.write(t, "d", 0, 8)
 	a.create(t, "e", "VGROUPS 2")
 	a.write(t, "e", 0, 8)
-	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
 	a.stopPipe(t)
 	a.run(t, "DROP TABLE d.m0, d.m1, d.m2", "DROP STABLE e.meters")
 	b.run(t, "INSERT INTO d.m0 VALUES (NOW, 1)") // within the margin
@@ -56,7 +56,7 @@ func TestUnseenRowsAlarm(t *testing.T) {
 	a.create(t, "d", "VGROUPS 2")
 	a.write(t, "d", 0, 8)
 	a.run(t, "CREATE DATABASE e VGROUPS 1", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "INSERT INTO e.t VALUES (NOW - 100d, 1)")
-	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
 	settle(t, a, b)
 
 	const code = "code=DROP_HID_NEWER_ROWS"

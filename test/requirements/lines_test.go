@@ -15,12 +15,12 @@ func TestLinesOnBothSides(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.create(t, "d", "VGROUPS 2")
-	a.replica(t, 0, "start --both -i p -t "+b.Peer)
+	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
 	b.awaitCount(t, "d", 0)
 	const rounds = 8
 	for round := range rounds {
 		if command := map[int]string{0: "stop --both", rounds / 2: "restart --both"}[round]; command != "" {
-			a.replica(t, 0, command)
+			a.pipe(t, 0, command)
 		}
 		var both sync.WaitGroup
 		for i, s := range []*site{a, b} {

@@ -184,7 +184,7 @@ func testOutages(t *testing.T, a, b *site) {
 		b.Configure("bind 127.0.0.2", "fqdn 127.0.0.2", "firstEp "+b.Peer)
 		b = siteOf(t, b.Start()).ready(t)
 		a.write(t, "plant", 20_000, 20_100)
-		a.replica(t, 0, "start --both -t "+b.Peer).want(t, 2, "replica=ab|ba")
+		a.pipe(t, 0, "start --both -t "+b.Peer).want(t, 2, "pipe=ab|ba")
 		converge(t, a, b, "plant", 20_100)
 	})
 }

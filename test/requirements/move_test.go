@@ -26,11 +26,11 @@ func TestStartForgetsOldAddress(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.create(t, "plant", "VGROUPS 1")
-	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
 	old := b.HTTP
 	b.changeHTTPPort(t)
-	a.replica(t, 0, "check -t http://"+old+",http://"+b.HTTP, "with http://"+b.HTTP+".")
-	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.pipe(t, 0, "check -t http://"+old+",http://"+b.HTTP, "with http://"+b.HTTP+".")
+	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
 	a.show(t, "SHOW PIPES").want(t, 1, "sink=http://"+b.HTTP)
 }
 
@@ -39,16 +39,16 @@ func TestAdviceForLostSink(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.create(t, "plant", "VGROUPS 1")
-	a.replica(t, 0, "start -i p -t "+b.Peer)
+	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	password, rows := writeFile(t, a.Dir, "password", "taosdata"), 0
 	follow := func(t *testing.T, failure string) {
 		t.Helper()
 		a.write(t, "plant", rows, rows+10)
 		rows += 10
 		note := a.awaitRows(t, showStreams, "note=.*"+failure+".*").cell("note")
-		advice := regexp.MustCompile(`tnode (replica start .* --sink-password)$`).FindStringSubmatch(note)
+		advice := regexp.MustCompile(`tnode (pipe start .* --sink-password)$`).FindStringSubmatch(note)
 		if advice == nil {
-			t.Fatalf("got the note %q, want a tnode replica start", note)
+			t.Fatalf("got the note %q, want a tnode pipe start", note)
 		}
 		// There is no terminal to ask for the password.
 		tnode(t, 0, strings.Replace(advice[1], "HOST:PORT", b.HTTP, 1)+"-file "+password+" -c "+a.Conf)
@@ -74,11 +74,11 @@ func TestAdviceForLostSink(t *testing.T) {
 	step(t, "reinstalled at another address", func(t *testing.T) {
 		b.changeHTTPPort(t)
 		reinstall(t)
-		a.replica(t, 1, "start -i p -t "+b.Peer, "choose another id", "--sink-user root")
+		a.pipe(t, 1, "start -i p -t "+b.Peer, "choose another id", "--sink-user root")
 		follow(t, "no answer")
 	})
 	step(t, "a running pipe keeps its sink", func(t *testing.T) {
 		other := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t)
-		a.replica(t, 1, "start -i p --sink-user root -t "+other.Peer, "choose another id")
+		a.pipe(t, 1, "start -i p --sink-user root -t "+other.Peer, "choose another id")
 	})
 }

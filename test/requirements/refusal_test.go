@@ -14,8 +14,8 @@ func TestRefusals(t *testing.T) {
 		b.create(t, db, "VGROUPS 1")
 	}
 	b.run(t, `CREATE USER mirror PASS 'it\'s a long one' SYSINFO 0`, "GRANT REPLICATE ON plant.* TO mirror", "GRANT REPLICATE ON ship.* TO mirror")
-	a.replica(t, 0, "start -i p -t "+b.Peer+" --sink-user mirror --sink-password-file "+writeFile(t, a.Dir, "password", "it's a long one"))
-	a.replica(t, 0, "start -t "+b.Peer) // as root, which must not become the pipe's account
+	a.pipe(t, 0, "start -i p -t "+b.Peer+" --sink-user mirror --sink-password-file "+writeFile(t, a.Dir, "password", "it's a long one"))
+	a.pipe(t, 0, "start -t "+b.Peer) // as root, which must not become the pipe's account
 	b.run(t, "REVOKE REPLICATE ON ship.* FROM mirror", "ALTER STABLE plant.meters ADD COLUMN level DOUBLE")
 	a.run(t, "ALTER STABLE plant.meters ADD COLUMN level INT")
 	a.write(t, "ship", 0, 100)
@@ -30,18 +30,18 @@ func TestRefusals(t *testing.T) {
 		a.awaitRows(t, showStreams, "db_name=ship", "state=STOPPED", "refusals=30/30")
 		a.awaitRows(t, showStreams, "db_name=plant", "state=ENABLED", "note=.*tables held back: 1.*")
 		a.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED")
-		a.replica(t, 0, "status").want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
+		a.pipe(t, 0, "status").want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
 	})
 	step(t, "D27 after a fix and a restart, the failed task runs again", func(t *testing.T) {
 		b.run(t, "GRANT REPLICATE ON ship.* TO mirror")
-		a.replica(t, 0, "restart p ship")
+		a.pipe(t, 0, "restart p ship")
 		converge(t, a, b, "ship", 100)
 	})
 	step(t, "D28 a skipped task is listed, and replication continues", func(t *testing.T) {
-		a.replica(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Pipe p is kept")
-		task := a.replica(t, 0, "status").want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").cell("task")
-		a.replica(t, 1, "skip p 99-1")
-		a.replica(t, 0, "skip p "+task)
+		a.pipe(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Pipe p is kept")
+		task := a.pipe(t, 0, "status").want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").cell("task")
+		a.pipe(t, 1, "skip p 99-1")
+		a.pipe(t, 0, "skip p "+task)
 		b.awaitRows(t, "SELECT v FROM plant.notes", "v=1")
 		settle(t, a)
 		b.show(t, "SELECT v FROM plant.meters").want(t, 0)
@@ -49,13 +49,13 @@ func TestRefusals(t *testing.T) {
 		a.show(t, skip.cell("export")).want(t, 100)
 	})
 	step(t, "the advice of check recovers the skipped rows", func(t *testing.T) {
-		advice := a.replica(t, 1, "check --fix", "SKIPPED").want(t, 1, "subject=table plant.meters", "at=.*"+b.HTTP)
+		advice := a.pipe(t, 1, "check --fix", "SKIPPED").want(t, 1, "subject=table plant.meters", "at=.*"+b.HTTP)
 		a.show(t, showStreams).want(t, 2, "status=RUNNING") // a resync would have hit the conflict
 		b.run(t, advice.cell("statement"))
 		a.run(t, "ALTER STABLE plant.meters ADD COLUMN level_2 DOUBLE") // there is no reverse pipe
 		settle(t, a)
-		a.replica(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").want(t, 1, "subject=rows of plant", "verdict=equal", "description=101 rows.*")
-		a.replica(t, 0, "remove p --force")
+		a.pipe(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").want(t, 1, "subject=rows of plant", "verdict=equal", "description=101 rows.*")
+		a.pipe(t, 0, "remove p --force")
 		a.show(t, "SHOW REPLICATION SKIPS").want(t, 1)
 	})
 }
@@ -66,7 +66,7 @@ func TestConflictHoldsOnlyItsTable(t *testing.T) {
 	a, b := twoSites(t)
 	a.create(t, "d", "VGROUPS 2")
 	b.create(t, "d", "VGROUPS 3")
-	a.replica(t, 0, "start -i p --both -t "+b.Peer)
+	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
 	a.stopPipe(t)
 	b.stopPipe(t)
 	a.writeLines(t, "pump,n=1 flow=1i\nvalve,n=1,hall=x v=1")

@@ -24,19 +24,19 @@ func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
 	a, b := twoSites(t)
 	a.create(t, "d", "VGROUPS 1")
 	a.write(t, "d", 0, 8)
-	a.replica(t, 0, "start --both -i p -t "+b.Peer)
+	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
 	backup := a.backUp(t)
 	b.run(t, "ALTER DATABASE d SCHEMA OWNER LOCAL", "ALTER TABLE d.m0 SET TAG k = 99", "ALTER STABLE d.meters RENAME COLUMN v litres")
 	settle(t, a, b)
 	a.run(t, "DROP DATABASE d")
 
 	for _, option := range []string{"", "--merge", "--overwrite"} {
-		tnode(t, 1, fmt.Sprint("restore -h ", a.HTTP, " ", option, " ", backup), "pipe p would replicate", "CREATE DATABASE d ", "tnode replica start -f")
+		tnode(t, 1, fmt.Sprint("restore -h ", a.HTTP, " ", option, " ", backup), "pipe p would replicate", "CREATE DATABASE d ", "tnode pipe start -f")
 	}
 	a.show(t, "SHOW DATABASES").want(t, 0)
 	tnode(t, 0, "restore -h "+a.HTTP+" --as old "+backup)
 	a.run(t, "CREATE DATABASE d VGROUPS 1")
-	b.replica(t, 0, "start -t "+a.Peer+" d")
+	b.pipe(t, 0, "start -t "+a.Peer+" d")
 	converge(t, a, b, "d", 8)
 
 	// The backup has the old column name, which comes back beside the new one.
@@ -56,7 +56,7 @@ func TestPipedNameWithComma(t *testing.T) {
 	b.run(t, "CREATE DATABASE hall VGROUPS 1")
 	backup := a.backUp(t)
 	tnode(t, 0, "restore --merge -h "+a.HTTP+" "+backup)
-	a.replica(t, 0, "start -i p -t "+b.Peer+" hall,east")
+	a.pipe(t, 0, "start -i p -t "+b.Peer+" hall,east")
 	a.run(t, "DROP DATABASE `hall,east`")
 	tnode(t, 1, "restore -h "+a.HTTP+" "+backup, "pipe p would replicate")
 	if _, err := programs.Dial(t, a.Process).Exec(t.Context(), "CREATE DATABASE `hall,east` RESTORED"); err == nil {
@@ -64,7 +64,7 @@ func TestPipedNameWithComma(t *testing.T) {
 	}
 
 	a.run(t, "CREATE DATABASE other VGROUPS 1")
-	a.replica(t, 0, "start -i p -t "+b.Peer+" other")
+	a.pipe(t, 0, "start -i p -t "+b.Peer+" other")
 	b.show(t, "SHOW GRANTS").want(t, 0, "db_name=hall")
 }
 
@@ -82,20 +82,20 @@ func TestRestoredSourceIsRefusedByItsStandby(t *testing.T) {
 	for _, db := range databases {
 		a.run(t, "ALTER TABLE "+db+".m1 SET TAG k = 99", "DELETE FROM "+db+".m0")
 	}
-	a.replica(t, 0, "start -i p -t "+standby.Peer)
+	a.pipe(t, 0, "start -i p -t "+standby.Peer)
 	settle(t, a)
 	a.kill()
 
 	c, _ := twoSites(t)
 	tnode(t, 0, "restore -h "+c.HTTP+" "+backup)
-	c.replica(t, 1, "start -i p -t "+standby.Peer, "restored from a backup", "tnode replica start -f", "REPLICATE 1")
+	c.pipe(t, 1, "start -i p -t "+standby.Peer, "restored from a backup", "tnode pipe start -f", "REPLICATE 1")
 	for _, db := range databases {
 		standby.awaitCount(t, db, 70)
 		standby.show(t, "SELECT DISTINCT k FROM "+db+".m1").want(t, 1, "k=99")
 	}
 
 	c.run(t, "ALTER DATABASE wins REPLICATE 1", "DROP DATABASE resync", "CREATE DATABASE resync")
-	standby.replica(t, 0, "start -t "+c.Peer+" resync")
+	standby.pipe(t, 0, "start -t "+c.Peer+" resync")
 	converge(t, c, standby, "wins", 80)
 	converge(t, c, standby, "resync", 70)
 	c.show(t, "SELECT DISTINCT k FROM resync.m1").want(t, 1, "k=99")
@@ -111,7 +111,7 @@ func TestRestoredSourceFillsEmptySink(t *testing.T) {
 	backup := a.backUp(t)
 	a.run(t, "DROP DATABASE d")
 	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
-	a.replica(t, 0, "start -i p -t "+b.Peer)
+	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	converge(t, a, b, "d", 8)
 
 	a.run(t, "DROP PIPE p")
@@ -121,7 +121,7 @@ func TestRestoredSourceFillsEmptySink(t *testing.T) {
 	}
 	a.write(t, "d", 8, 16)
 	b.write(t, "d", 16, 24)
-	a.replica(t, 0, "start --both -i p -t "+b.Peer)
+	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
 	converge(t, a, b, "d", 24)
 }
 
@@ -148,7 +148,7 @@ func TestRestoreMarkIgnoresClocks(t *testing.T) {
 	a.kill()
 	a.SetClock(0)
 	a.boot(t)
-	a.replica(t, 1, "start -i p -t "+standby.Peer, "restored from a backup at the source")
+	a.pipe(t, 1, "start -i p -t "+standby.Peer, "restored from a backup at the source")
 	standby.awaitCount(t, "d", 70)
 }
 
@@ -160,10 +160,10 @@ func TestRestoreMarkIsInherited(t *testing.T) {
 	standby, _ := twoSites(t)
 	tnode(t, 0, "restore -h "+a.HTTP+" "+standby.outdatedBackup(t))
 	b.run(t, "CREATE DATABASE d")
-	b.replica(t, 0, "start -i onward -t "+standby.Peer)
-	a.replica(t, 0, "start -i p -t "+b.Peer)
+	b.pipe(t, 0, "start -i onward -t "+standby.Peer)
+	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	b.awaitCount(t, "d", 80)
-	b.replica(t, 1, "start -i onward", "restored from a backup at the source")
+	b.pipe(t, 1, "start -i onward", "restored from a backup at the source")
 	standby.awaitCount(t, "d", 70)
 }
 
@@ -172,9 +172,9 @@ func TestRestoredSinkIsRefused(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	tnode(t, 0, "restore -h "+b.HTTP+" "+a.outdatedBackup(t))
-	a.replica(t, 1, "start -i p -t "+b.Peer, "restored from a backup at the sink")
+	a.pipe(t, 1, "start -i p -t "+b.Peer, "restored from a backup at the sink")
 	b.run(t, "DROP DATABASE d", "CREATE DATABASE d")
-	a.replica(t, 0, "start -t "+b.Peer+" d")
+	a.pipe(t, 0, "start -t "+b.Peer+" d")
 	converge(t, a, b, "d", 70)
 }
 
@@ -187,14 +187,14 @@ func TestRestoreMarkAllowsFailback(t *testing.T) {
 	a.run(t, "DROP DATABASE d")
 	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
 	b.run(t, "CREATE DATABASE d")
-	b.replica(t, 0, "start --both -i p -t "+a.Peer) // the empty side starts the handshake
+	b.pipe(t, 0, "start --both -i p -t "+a.Peer) // the empty side starts the handshake
 	converge(t, a, b, "d", 80)
 
 	b.run(t, "DROP PIPE p")
 	a.run(t, "ALTER DATABASE d REPLICATE 0", "ALTER DATABASE d REPLICATE 1")
 	a.write(t, "d", 80, 88)
 	b.write(t, "d", 88, 96)
-	b.replica(t, 0, "start -i back -t "+a.Peer)
+	b.pipe(t, 0, "start -i back -t "+a.Peer)
 	converge(t, a, b, "d", 96)
 }
 
@@ -216,7 +216,7 @@ func TestRestoredRowsReachBothClusters(t *testing.T) {
 			a.create(t, "d", "VGROUPS 1")
 			a.write(t, "d", 0, 80)
 			backup := a.backUp(t)
-			a.replica(t, 0, "start -i p -t "+b.Peer+" "+c.direction)
+			a.pipe(t, 0, "start -i p -t "+b.Peer+" "+c.direction)
 			a.run(t, c.harm)
 			b.awaitCount(t, "d", 70)
 			a.run(t, "ALTER DATABASE d REPLICATE 0")
@@ -225,7 +225,7 @@ func TestRestoredRowsReachBothClusters(t *testing.T) {
 			}
 			tnode(t, 0, "restore --merge -h "+a.HTTP+" "+backup)
 			a.run(t, "ALTER DATABASE d REPLICATE 1")
-			a.replica(t, 0, "restart "+c.direction)
+			a.pipe(t, 0, "restart "+c.direction)
 			converge(t, a, b, "d", 80)
 		})
 	}
@@ -238,7 +238,7 @@ func TestOverwriteRestoresTags(t *testing.T) {
 	a.create(t, "d", "VGROUPS 2")
 	a.run(t, "ALTER STABLE d.meters ADD TAG hall INT")
 	a.write(t, "d", 0, 8)
-	a.replica(t, 0, "start -i p -t "+b.Peer)
+	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	backup := a.backUp(t)
 	a.run(t, "ALTER STABLE d.meters DROP TAG k", "ALTER STABLE d.meters ADD TAG k INT", "ALTER TABLE d.m3 SET TAG hall = 99",
 		fmt.Sprintf("INSERT INTO d.m3 VALUES (%d, 42)", yesterday+3))

@@ -24,11 +24,11 @@ func TestSchemaOwner(t *testing.T) {
 	a.create(t, "d", "VGROUPS 2")
 	a.run(t, "ALTER STABLE d.meters ADD COLUMN berth VARCHAR(40)", "ALTER STABLE d.meters ADD TAG flag INT", "CREATE TABLE d.plain (ts TIMESTAMP, x INT, y INT)")
 	a.write(t, "d", 0, 1)
-	a.replica(t, 0, "start --both -i p -t "+b.Peer)
+	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
 	b.awaitRows(t, show, "schema_owner="+a.Peer+".*")
 
 	step(t, "the other side refuses, also with stopped pipes and after a restart", func(t *testing.T) {
-		a.replica(t, 0, "stop --both")
+		a.pipe(t, 0, "stop --both")
 		b.kill()
 		b.boot(t)
 		for _, change := range []string{
@@ -49,7 +49,7 @@ func TestSchemaOwner(t *testing.T) {
 			s.run(t, string(statement))
 		}
 		insert(a, 1)
-		a.replica(t, 0, "restart --both")
+		a.pipe(t, 0, "restart --both")
 		b.awaitRows(t, "DESCRIBE d.meters", "field=berth", "length=8")
 		insert(b, 51)
 		converge(t, a, b, "d", 101)

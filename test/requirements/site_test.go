@@ -92,7 +92,7 @@ func (s *site) write(t *testing.T, db string, from, to int) {
 	s.run(t, string(insert))
 }
 
-// listing is a query result, or the --json output of tnode replica.
+// listing is a query result, or the --json output of tnode pipe.
 type listing []map[string]any
 
 // where returns the rows that meet all conditions. Each condition has the form column=pattern.
@@ -223,10 +223,10 @@ func tnode(t *testing.T, code int, args string, words ...string) string {
 	return checkCommand(t, command(t, programs.Path("tnode"), strings.Fields(args)...), code, words...)
 }
 
-// replica runs tnode replica with this site as the source.
-func (s *site) replica(t *testing.T, code int, args string, words ...string) (l listing) {
+// pipe runs tnode pipe with this site as the source.
+func (s *site) pipe(t *testing.T, code int, args string, words ...string) (l listing) {
 	t.Helper()
-	out := tnode(t, code, "replica "+args+" --json -f "+s.Peer, words...)
+	out := tnode(t, code, "pipe "+args+" --json -f "+s.Peer, words...)
 	d := json.NewDecoder(strings.NewReader(out))
 	d.UseNumber()
 	if err := d.Decode(&l); err != nil && (code == 0 || out != "") {

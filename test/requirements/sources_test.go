@@ -12,7 +12,7 @@ func TestSecondSourceIsRefused(t *testing.T) {
 	shore, standby := twoSites(t)
 	start := func(from, to *site, flags string, code int, words ...string) {
 		t.Helper()
-		tnode(t, code, fmt.Sprintf("replica start -f http://%s -t http://%s %s d", from.HTTP, to.HTTP, flags), words...)
+		tnode(t, code, fmt.Sprintf("pipe start -f http://%s -t http://%s %s d", from.HTTP, to.HTTP, flags), words...)
 	}
 	for name, ship := range map[string]*site{"a": a, "b": b} {
 		ship.run(t, "CREATE DATABASE d VGROUPS 2", "CREATE STABLE d.pumps (ts TIMESTAMP, v INT) TAGS (ship VARCHAR(8))",

@@ -20,7 +20,7 @@ func TestReadOnlyStandby(t *testing.T) {
 	password := " --password-file " + g.dir + "/root.txt "
 	a.create(t, "plant", "VGROUPS 1")
 	a.write(t, "plant", 0, 20)
-	a.replica(t, 0, "start -i p -t "+b.Peer+password)
+	a.pipe(t, 0, "start -i p -t "+b.Peer+password)
 	b.run(t, "CREATE DATABASE own VGROUPS 1", "CREATE TABLE own.t (ts TIMESTAMP, v INT)")
 	g.follow(t, "Make it read-only", "readonly")
 	b.kill()
@@ -74,14 +74,14 @@ func (s *site) revertAfter(t *testing.T, do func()) {
 	s.boot(t)
 }
 
-// fix runs tnode replica check --fix until it has a verdict, and checks the exit code.
+// fix runs tnode pipe check --fix until it has a verdict, and checks the exit code.
 // There is no verdict while a stream compares rows, which a restart or an UNDROP starts.
 func (s *site) fix(t *testing.T, code int) (l listing) {
 	t.Helper()
 	const undecided = 4
 	programs.AwaitSeen(t, "check --fix has a verdict", func() (bool, string) {
 		settle(t, s)
-		cmd := command(t, programs.Path("tnode"), "replica", "check", "--fix", "--json", "-f", s.Peer)
+		cmd := command(t, programs.Path("tnode"), "pipe", "check", "--fix", "--json", "-f", s.Peer)
 		out, err := cmd.Output()
 		got := cmd.ProcessState.ExitCode()
 		if got != undecided && (got != code || json.Unmarshal(out, &l) != nil) {
@@ -93,13 +93,13 @@ func (s *site) fix(t *testing.T, code int) (l listing) {
 }
 
 // TestFixRefillsStandby makes a one-way standby differ from its source, and follows the
-// advice of tnode replica check --fix. The source's rows and tags must never change.
+// advice of tnode pipe check --fix. The source's rows and tags must never change.
 func TestFixRefillsStandby(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.create(t, "d", "VGROUPS 2")
 	a.write(t, "d", 0, 20)
-	a.replica(t, 0, "start -i p -t "+b.Peer)
+	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	const all = "SELECT tbname, * FROM d.meters ORDER BY ts"
 	original := fmt.Sprint(a.show(t, all))
 	refill := func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestFixRefillsStandby(t *testing.T) {
 
 	step(t, "after a wrong DELETE", func(t *testing.T) {
 		b.run(t, "DELETE FROM d.meters")
-		a.replica(t, 1, "check")
+		a.pipe(t, 1, "check")
 		refill(t)
 	})
 	step(t, "a row that only the standby has is discarded", func(t *testing.T) {
@@ -167,8 +167,8 @@ func TestFixRefillsStandby(t *testing.T) {
 	}
 	step(t, "a row that only the standby has is kept", func(t *testing.T) {
 		b.run(t, ownRow)
-		advice(t, "d.m0", ".*merge both sides with tnode replica start --both.*")
-		a.replica(t, 0, "start --both -t "+b.Peer)
+		advice(t, "d.m0", ".*merge both sides with tnode pipe start --both.*")
+		a.pipe(t, 0, "start --both -t "+b.Peer)
 		converge(t, a, b, "d", 21)
 	})
 }
@@ -180,8 +180,8 @@ func TestFixRefillsRelay(t *testing.T) {
 	last := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t)
 	a.create(t, "d", "VGROUPS 1")
 	a.write(t, "d", 0, 20)
-	a.replica(t, 0, "start -t "+b.Peer)
-	b.replica(t, 0, "start -t "+last.Peer)
+	a.pipe(t, 0, "start -t "+b.Peer)
+	b.pipe(t, 0, "start -t "+last.Peer)
 
 	b.run(t, "DROP TABLE d.m1", fmt.Sprintf("INSERT INTO d.m0 VALUES (%d, 1)", yesterday-1))
 	converge(t, b, last, "d", 18)

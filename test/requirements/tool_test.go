@@ -22,40 +22,40 @@ func TestReplicaCommands(t *testing.T) {
 
 func testStartCommand(t *testing.T, a, b *site) (id string) {
 	step(t, "D26 the error says what to configure", func(t *testing.T) {
-		a.replica(t, 1, "status", "replication is not enabled", "tnode replica start")
+		a.pipe(t, 1, "status", "replication is not enabled", "tnode pipe start")
 		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "-s", "START PIPE p"), 1, "Replication is not enabled", "CREATE PIPE")
 	})
 	step(t, "B21 start needs both sides", func(t *testing.T) {
 		closedPort := programs.LocalAddr(programs.FreePort(t))
-		a.replica(t, 2, "start", "specify the sink cluster with -t")
-		a.replica(t, 3, "start -t "+closedPort, "the sink "+closedPort+" is unreachable")
-		tnode(t, 3, "replica start -f "+closedPort+" -t "+b.Peer, "the source "+closedPort+" is unreachable")
-		a.replica(t, 1, "start -t "+a.HTTP, "belong to the same cluster")
-		a.replica(t, 1, "start -t "+b.Peer+" plnat", "no database plnat")
-		a.replica(t, 1, "start -t "+b.Peer+" --sink-password-file "+writeFile(t, a.Dir, "wrong", "wrong"), "rejected the login of root", "--sink-password")
+		a.pipe(t, 2, "start", "specify the sink cluster with -t")
+		a.pipe(t, 3, "start -t "+closedPort, "the sink "+closedPort+" is unreachable")
+		tnode(t, 3, "pipe start -f "+closedPort+" -t "+b.Peer, "the source "+closedPort+" is unreachable")
+		a.pipe(t, 1, "start -t "+a.HTTP, "belong to the same cluster")
+		a.pipe(t, 1, "start -t "+b.Peer+" plnat", "no database plnat")
+		a.pipe(t, 1, "start -t "+b.Peer+" --sink-password-file "+writeFile(t, a.Dir, "wrong", "wrong"), "rejected the login of root", "--sink-password")
 		a.show(t, "SHOW PIPES").want(t, 0)
 	})
 	step(t, "B21 B26 start prints an ID and runs the initial sync", func(t *testing.T) {
-		id = a.replica(t, 0, "start -t "+b.Peer+" plant", "copied 100 rows").want(t, 1, "replica=[a-z]{4,8}", "result=created").cell("replica")
+		id = a.pipe(t, 0, "start -t "+b.Peer+" plant", "copied 100 rows").want(t, 1, "pipe=[a-z]{4,8}", "result=created").cell("pipe")
 		b.show(t, "SELECT COUNT(*) AS n FROM plant.meters").want(t, 1, "n=100")
 		b.show(t, "SHOW DATABASES").want(t, 1)
 	})
-	step(t, "B23 B25 any form of the address finds that replica", func(t *testing.T) {
+	step(t, "B23 B25 any form of the address finds that pipe", func(t *testing.T) {
 		for _, sink := range []string{b.Peer, b.HTTP, "http://" + b.HTTP, programs.LocalAddr(programs.FreePort(t)) + "," + b.Peer} {
-			a.replica(t, 0, "start -t "+sink+" plant").want(t, 1, "replica="+id, "result=started")
+			a.pipe(t, 0, "start -t "+sink+" plant").want(t, 1, "pipe="+id, "result=started")
 		}
 		a.show(t, "SHOW PIPES").want(t, 1).want(t, 1, "sink=http://"+b.HTTP, "databases=plant")
 	})
 	step(t, "B24 start -i adds a database", func(t *testing.T) {
-		a.replica(t, 0, "start -i "+id+" ship")
-		a.replica(t, 0, "start -i "+id+" ship")
-		a.replica(t, 0, "status "+id).want(t, 2)
+		a.pipe(t, 0, "start -i "+id+" ship")
+		a.pipe(t, 0, "start -i "+id+" ship")
+		a.pipe(t, 0, "status "+id).want(t, 2)
 		converge(t, a, b, "ship", 100)
-		a.replica(t, 1, "start -i nosuch ship", "it has "+id)
+		a.pipe(t, 1, "start -i nosuch ship", "it has "+id)
 	})
 	step(t, "B22 D13 all but log and audit, also later ones", func(t *testing.T) {
-		a.replica(t, 0, "start --no-wait -t "+b.Peer, "replicates only plant", "--all")
-		a.replica(t, 0, "start --all -t "+b.Peer)
+		a.pipe(t, 0, "start --no-wait -t "+b.Peer, "replicates only plant", "--all")
+		a.pipe(t, 0, "start --all -t "+b.Peer)
 		a.run(t, "CREATE DATABASE later VGROUPS 1")
 		settle(t, a)
 		b.show(t, "SHOW DATABASES").want(t, 3).want(t, 3, "name=plant|ship|later")
@@ -64,7 +64,7 @@ func testStartCommand(t *testing.T, a, b *site) (id string) {
 		a.show(t, "SHOW REPLICATION DATABASES").want(t, 1, "db_name=later", "enabled=1", "pipes="+id)
 		a.run(t, "ALTER DATABASE later REPLICATE 0")
 		a.show(t, "SHOW REPLICATION DATABASES").want(t, 3, "enabled=0")
-		a.replica(t, 0, "status").want(t, 0, "database=later")
+		a.pipe(t, 0, "status").want(t, 0, "database=later")
 		a.run(t, "CREATE TABLE later.t (ts TIMESTAMP, v INT)", "ALTER DATABASE later REPLICATE 1")
 		b.awaitRows(t, "SHOW later.TABLES", "table_name=t")
 		settle(t, a)
@@ -75,17 +75,19 @@ func testStartCommand(t *testing.T, a, b *site) (id string) {
 func testControlCommands(t *testing.T, a, b *site, id string) {
 	step(t, "B27 B30 the columns", func(t *testing.T) {
 		for verb, want := range map[string]string{
-			"status": "replica task source sink database status note", "diff": "replica database source sink vgroup_id current latest diff",
+			"replica status": "replica task source sink database status note", // as in TDengine and in release 0.1.0
+			"replica diff":   "replica database source sink vgroup_id current latest diff",
+			"pipe status":    "pipe task source sink database status note",
 		} {
-			head := strings.Split(tnode(t, 0, "replica "+verb+" -c "+a.Conf+" "+id), "\n")[1]
+			head := strings.Split(tnode(t, 0, verb+" -c "+a.Conf+" "+id), "\n")[1]
 			if got := strings.Join(strings.Fields(strings.ReplaceAll(head, "│", "")), " "); got != want {
 				t.Errorf("%s: got %q, want %q", verb, got, want)
 			}
 		}
 	})
 	step(t, "B28 D23 stop keeps the position, and warns", func(t *testing.T) {
-		a.replica(t, 0, "stop "+id+" ship", "WAL_RETENTION_SIZE")
-		a.replica(t, 0, "status").want(t, 1, "status=paused").want(t, 1, "database=ship")
+		a.pipe(t, 0, "stop "+id+" ship", "WAL_RETENTION_SIZE")
+		a.pipe(t, 0, "status").want(t, 1, "status=paused").want(t, 1, "database=ship")
 		rows := 100
 		programs.Await(t, "new rows are no longer shipped", func() bool { // The host takes a moment to stop the stream.
 			a.write(t, "ship", rows, rows+1)
@@ -95,10 +97,10 @@ func testControlCommands(t *testing.T, a, b *site, id string) {
 			return len(b.show(t, fmt.Sprintf("SELECT v FROM ship.meters WHERE ts >= %d", yesterday+int64(rows-5)))) == 0
 		})
 		a.write(t, "ship", rows, 1000)
-		a.replica(t, 0, "diff "+id+" ship", "is paused").want(t, 1).want(t, 1, "diff="+positive)
+		a.pipe(t, 0, "diff "+id+" ship", "is paused").want(t, 1).want(t, 1, "diff="+positive)
 	})
 	step(t, "B29 D25 restart resumes from that position", func(t *testing.T) {
-		a.replica(t, 0, "restart "+id+" ship")
+		a.pipe(t, 0, "restart "+id+" ship")
 		converge(t, a, b, "ship", 1000)
 		a.show(t, showStreams).want(t, 1, "db_name=ship", "state=ENABLED", "resynced_rows=100") // All of these rows are from the initial sync.
 	})
@@ -109,13 +111,13 @@ func testControlCommands(t *testing.T, a, b *site, id string) {
 			a.write(t, "ship", 1000+n, 1001+n)
 		}
 		a.awaitRows(t, showStreams, "db_name=ship", "note=no answer.*")
-		a.replica(t, 0, "status").want(t, 1, "database=ship", "status=interrupted", "note=no answer from http://"+b.HTTP+".*")
-		a.replica(t, 0, "diff "+id+" ship").want(t, 1, "diff=[2-9]")
-		a.replica(t, 3, "check", "is unreachable")
+		a.pipe(t, 0, "status").want(t, 1, "database=ship", "status=interrupted", "note=no answer from http://"+b.HTTP+".*")
+		a.pipe(t, 0, "diff "+id+" ship").want(t, 1, "diff=[2-9]")
+		a.pipe(t, 3, "check", "is unreachable")
 		b.boot(t)
-		a.replica(t, 0, "restart")
+		a.pipe(t, 0, "restart")
 		settle(t, a)
-		diff := a.replica(t, 0, "diff "+id+" ship")
+		diff := a.pipe(t, 0, "diff "+id+" ship")
 		diff.want(t, 1, "diff=0", "current="+diff.cell("latest"))
 	})
 }
@@ -129,17 +131,17 @@ func testLimitAndRemove(t *testing.T, a, b *site, id string) {
 		if _, err := a.client.Exec(t.Context(), fmt.Sprintf(create, 17)); !strings.Contains(fmt.Sprint(err), "at most 16") {
 			t.Errorf("got %v, want the limit", err)
 		}
-		a.replica(t, 0, "stop")
+		a.pipe(t, 0, "stop")
 		a.show(t, "SHOW PIPES").want(t, 16, "state=DISABLED")
-		a.replica(t, 0, "restart")
+		a.pipe(t, 0, "restart")
 		a.show(t, "SHOW PIPES").want(t, 16, "state=ENABLED")
 	})
 	step(t, "B31 remove after stop, or by force", func(t *testing.T) {
-		a.replica(t, 1, "remove "+id, "--force")
-		a.replica(t, 0, "stop "+id)
-		a.replica(t, 0, "remove "+id).want(t, 1, "result=removed")
-		a.replica(t, 0, "remove "+id, "nothing to remove")
-		a.replica(t, 0, "remove p2 --force")
+		a.pipe(t, 1, "remove "+id, "--force")
+		a.pipe(t, 0, "stop "+id)
+		a.pipe(t, 0, "remove "+id).want(t, 1, "result=removed")
+		a.pipe(t, 0, "remove "+id, "nothing to remove")
+		a.pipe(t, 0, "remove p2 --force")
 		a.show(t, "SHOW PIPES").want(t, 14).want(t, 0, "name=p2|"+id)
 		converge(t, a, b, "ship", 1002)
 	})

@@ -19,7 +19,7 @@ import (
 
 const secondSourceAdvice = "database %[1]s at the sink already has another source, and the two would overwrite and drop each other's tables. " +
 	"To keep them apart, run STOP PIPE `%[2]s` DATABASE `%[1]s` at this source, and replicate a database with a name of its own; tnode restore --as makes the copy. " +
-	"Only if this cluster replaces the other source or has the same data, run ALTER PIPE `%[2]s` MODIFY SINK ('sink.merge'='true'), or tnode replica start --merge. " +
+	"Only if this cluster replaces the other source or has the same data, run ALTER PIPE `%[2]s` MODIFY SINK ('sink.merge'='true'), or tnode pipe start --merge. " +
 	"See docs/guides/replication.md"
 
 // admitSource decides whether the sender of a handshake may feed the database, and records it if so.

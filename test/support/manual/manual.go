@@ -132,7 +132,7 @@ func Completion(app *cli.App) []byte {
 	b.WriteString("\tlocal words cur=${COMP_WORDS[COMP_CWORD]}\n\tcase \" ${COMP_WORDS[*]:1:COMP_CWORD-1} \" in\n")
 	offer := func(after string, words []string) {
 		anywhere := "*"
-		if len(app.Flags) == 0 { // the command must come first, so "replica start" does not match "start"
+		if len(app.Flags) == 0 { // the command must come first, so "pipe start" does not match "start"
 			anywhere = ""
 		}
 		fmt.Fprintf(&b, "\t%s\" %s \"*) words=%q ;;\n", anywhere, after, strings.Join(words, " "))

@@ -81,7 +81,7 @@ function taskCard(status, recovery) {
 /** A pipe has the state of its worst stream. This note names the databases that it still replicates. */
 function runningStreamsNote({ status, streams = [] }) {
   const databases = new Set(streams.filter((s) => s.status === 'RUNNING').map((s) => s.database));
-  return status !== 'RUNNING' && databases.size > 0 && note(`Streams of ${format.list([...databases])} are still running.`);
+  return status !== 'RUNNING' && databases.size > 0 && note(`The pipe is still running for ${format.list([...databases])}.`);
 }
 
 /** Returns the card of the outgoing pipes. */
@@ -108,5 +108,5 @@ function sourceCard({ sources, at }) {
       delivered > 0 ? `${format.elapsed(delivered, at)} ago` : 'unknown',
     ];
   });
-  return card('Pipes from other clusters', table(['Pipe', 'From', 'Streams connected', 'Last delivery'], rows));
+  return card('Pipes from other clusters', table(['Pipe', 'From', 'Vgroups connected', 'Last delivery'], rows));
 }
