@@ -84,7 +84,7 @@ func restoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "restore", Usage: "restore a backup into a cluster; - reads standard input",
 		ArgsUsage:   "DIR|FILE|-",
-		Description: "An existing database is changed only with --merge or --overwrite.",
+		Description: "An existing database is changed only with --merge or --overwrite." + whichRecovery,
 		Flags: append(hostFlags(),
 			databaseFlag("restore only this `DATABASE`; can be repeated"),
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only this `TABLE`, or all child tables if it is a super table; can be repeated"},

@@ -79,12 +79,13 @@ func app() *cli.App {
 	cli.VersionPrinter = func(c *cli.Context) {
 		fmt.Fprintf(c.App.Writer, "tnode %s %s/%s, server version %s\n", version.Build(), runtime.GOOS, runtime.GOARCH, expr.ServerVersion)
 	}
+	groups := commandGroups()
 	app := &cli.App{
 		Name: "tnode", Usage: "a data host of a time-series cluster for two servers",
 		Version: version.Build(), HideHelpCommand: true,
-		Commands:       []*cli.Command{initCommand(), doctorCommand(), startCommand(), sqlCommand(), demoCommand(), demoWriterCommand(), statusCommand(), safeCommand(), drainCommand(), undrainCommand(), switchoverCommand(), placementCommand(), drillCommand(), backupCommand(), restoreCommand(), importCommand(), exportCommand(), pipeCommand(), leaseCommand(), recoverCommand(), salvageCommand(), skipEntryCommand(), passwordCommand(), cmdline.VersionCommand(usage)},
-		ExitErrHandler: func(*cli.Context, error) {}, // run chooses the exit code
-		OnUsageError:   usage,
+		CustomAppHelpTemplate: appHelp(groups),
+		ExitErrHandler:        func(*cli.Context, error) {}, // run chooses the exit code
+		OnUsageError:          usage,
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() && c.Args().First() != "help" {
 				return usage(c, fmt.Errorf("unknown command: %s", c.Args().First()), false)
@@ -94,6 +95,9 @@ func app() *cli.App {
 			}
 			return cli.ShowAppHelp(c)
 		},
+	}
+	for _, g := range groups {
+		app.Commands = append(app.Commands, g.commands...)
 	}
 	for _, command := range app.Commands {
 		if command.OnUsageError == nil {

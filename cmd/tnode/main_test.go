@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 func TestShortHelpFlag(t *testing.T) {
@@ -67,5 +69,18 @@ func TestFlagsAfterArguments(t *testing.T) {
 func TestVersionCommand(t *testing.T) {
 	if got, want := output(t, "version"), output(t, "--version"); got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestHelp(t *testing.T) {
+	golden.Check(t, "help.golden", []byte(output(t, "--help")))
+	similar := []string{"restore", "recover", "salvage"}
+	for _, command := range similar {
+		help := output(t, command+" --help")
+		for _, other := range similar {
+			if !strings.Contains(help, "tnode "+other+" ") {
+				t.Errorf("the help of %s does not mention %s:\n%s", command, other, help)
+			}
+		}
 	}
 }

@@ -31,7 +31,7 @@ import (
 func recoverCommand() *cli.Command {
 	return &cli.Command{
 		Name: "recover", Usage: "continue with the surviving data hosts when the others are permanently lost",
-		Description: "Run it on one stopped host, while all other surviving hosts are running. Shows which data is kept and which is lost, and asks for confirmation before changing anything.",
+		Description: "Run it on one stopped host, while all other surviving hosts are running. Shows which data is kept and which is lost, and asks for confirmation before changing anything." + whichRecovery,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 			&cli.BoolFlag{Name: "yes-i-accept-the-loss", Usage: "do not ask for confirmation; for scripts"},

@@ -19,7 +19,7 @@ import (
 func salvageCommand() *cli.Command {
 	return &cli.Command{
 		Name: "salvage", Usage: "save the rows of a diverged or abandoned host to a backup file", ArgsUsage: "FILE",
-		Description: "Run it on the stopped host. FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks.",
+		Description: "Run it on the stopped host. FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks." + whichRecovery,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 			&cli.StringSliceFlag{Name: "database", Aliases: []string{"d"}, Usage: "save only this `DATABASE`; may be repeated"},

@@ -219,7 +219,7 @@ func TestCommandLine(t *testing.T) {
 		want string
 	}{
 		{"version", []string{"-V"}, 0, "3.3.6.0"},
-		{"help", []string{"help"}, 0, "COMMANDS"},
+		{"help", []string{"help"}, 0, "Get started:"},
 		{"help for a command", []string{"help", "restore"}, 0, "--merge"},
 		{"no such command", []string{"begin"}, 2, "unknown command"},
 		{"no such flag", []string{"sql", "--nosuch"}, 2, "nosuch"},
