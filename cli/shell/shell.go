@@ -68,7 +68,7 @@ func (s *Shell) Interact(ctx context.Context) error {
 	}
 	rows, err := s.client.Query(ctx, "SELECT SERVER_VERSION()")
 	if err != nil {
-		return err
+		return s.explain(ctx, err)
 	}
 	fmt.Fprintf(printable.NewWriter(s.out), "Connected to %s, version %s.\nStatements end with a semicolon. Enter help for help, or exit to quit.\n", strings.Join(s.config.EndPoints, ", "), rows.Text(0, 0))
 	// Ctrl-C during a statement cancels the caller's context, but must not end the prompt.
@@ -213,7 +213,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 		return fmt.Errorf("%w: select one with USE; SHOW DATABASES lists them", err)
 	}
 	if err != nil {
-		return err
+		return s.explain(ctx, err)
 	}
 	defer rows.Close()
 	parsed, _ := sql.Parse(statement) // the host accepted it; a newer host may support more syntax

@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/shell"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -156,7 +157,7 @@ func withExitCode(err error) error {
 		return err
 	case errors.Is(err, client.ErrTLS):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption; if the host requires a client certificate, add --cert and --key", err)}
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(*shell.UnavailableError)):
 		return &exitError{exitUnreachable, err}
 	case errors.As(err, &unreachable):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: is tnode running there? Use -h and -P to select another host", err)}
