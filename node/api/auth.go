@@ -18,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
@@ -184,8 +185,12 @@ func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *ht
 			return
 		}
 		f := Describe(err)
-		if f.Status == http.StatusUnauthorized {
+		switch { // only /rest/ follows TDengine, which refuses with status 200
+		case f.Status == http.StatusUnauthorized, f.Code == errcode.AuthFailure:
+			f.Status = http.StatusUnauthorized
 			SetChallenge(w)
+		case f.Code == errcode.Denied:
+			f.Status = http.StatusForbidden
 		}
 		writeFailure(w, f)
 	})

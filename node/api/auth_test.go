@@ -6,12 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // fakeUsers implements Users with trivial hashes, and counts the password comparisons.
@@ -301,4 +307,27 @@ func TestTokensAreLogged(t *testing.T) {
 			t.Error("the log is not rate limited")
 		}
 	})
+}
+
+// Scripts that run curl --fail must not take a refusal for a backup.
+func TestGuardRefusesWithHTTPStatus(t *testing.T) {
+	a := NewAuthenticator(newFakeUsers(), secret, discardLog)
+	handler := a.guard(http.MethodGet, func(http.ResponseWriter, *http.Request, access.Session) error {
+		return &outcome.CodedError{Code: errcode.Denied, Text: "Permission denied"}
+	})
+	token, err := a.Token(t.Context(), "root")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for header, want := range map[string]string{
+		"Taosd " + token:    `403 {"code":9796,`,
+		basic("root:wrong"): `401 {"code":855,`,
+	} {
+		r, w := httptest.NewRequest(http.MethodGet, "/api/v1/backup", nil), httptest.NewRecorder()
+		r.Header.Set("Authorization", header)
+		handler.ServeHTTP(w, r)
+		if got := fmt.Sprint(w.Code, " ", w.Body); !strings.HasPrefix(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
 }

@@ -222,7 +222,7 @@ func TestOneAccountCannotOccupyAllConnections(t *testing.T) {
 	}))
 	addr := run(t, s)
 	send := func(path, credential string) net.Conn {
-		return dialAndSend(t, addr, "GET "+path+" HTTP/1.1\r\nHost: x\r\nAuthorization: "+basic(credential)+"\r\n\r\n")
+		return dialAndSend(t, addr, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\nAuthorization: "+basic(credential)+"\r\n\r\n")
 	}
 	expect := func(c net.Conn, want int) {
 		t.Helper()

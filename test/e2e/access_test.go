@@ -129,7 +129,10 @@ func isDenied(t *testing.T, h *process, user, password, statement string) bool {
 	if strings.HasPrefix(answer, `{"code":0,`) { // SHOW SENDERS quotes earlier denials
 		return false
 	}
-	return status == http.StatusForbidden || strings.Contains(answer, "Permission denied: user "+user)
+	if keepsStatusOK := path == "/rest/sql/" || strings.HasPrefix(path, "/pipe/"); keepsStatusOK {
+		return strings.Contains(answer, "Permission denied: user "+user)
+	}
+	return status == http.StatusForbidden
 }
 
 // requestBodies holds the bodies for paths that parse the body before they check privileges.
