@@ -54,11 +54,18 @@ func (l *Ledger) clearDelay() time.Duration { return 2*sustainedDelay + l.MaxEle
 
 // Next returns the changes for the next notification, or none if nothing is due. Changes with the
 // same code and texts are returned together. raised holds the active alarms that need attention,
-// the most urgent first. Alarms of level Notice are ignored.
+// the most urgent first. Alarms of level Notice are ignored, and an effect is not notified while its cause is.
 func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 	l.update(now, raised)
+	codes := map[Code]bool{} // a cause counts until its end has been notified
+	for key := range l.entries {
+		codes[key.code] = true
+	}
 	var list []Change
 	for _, entry := range l.entries {
+		if !entry.notified && (entry.Code.hasCauseIn(codes) || entry.awaitsCause(now)) {
+			continue
+		}
 		active := entry.clearedAt.IsZero()
 		upToDate := entry.notified == active
 		clearedRecently := entry.notified && now.Sub(entry.clearedAt) < l.clearDelay()
@@ -75,6 +82,12 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 		return compare(a.Alarm, b.Alarm)
 	})
 	return slices.DeleteFunc(list, func(c Change) bool { return !sameText(c, list[0]) })
+}
+
+// awaitsCause reports whether the alarm is so new that its cause may not be raised yet. A group
+// continues without a silent host seconds before that host counts as offline.
+func (e *ledgerEntry) awaitsCause(now time.Time) bool {
+	return slices.Contains(causes[e.Code], HostOffline) && now.Sub(e.Since) < sustainedDelay
 }
 
 func sameText(a, b Change) bool {

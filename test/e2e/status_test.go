@@ -50,7 +50,12 @@ func TestStatus(t *testing.T) {
 		t.Errorf("--check: exit code %d\n%s", code, out)
 	}
 	b.StopWith(syscall.SIGKILL)
-	shows("the other host is offline", "degraded", "async", "may fail  nothing", "HOST_OFFLINE dnode 2", "ASYNC database plant")
+	shows("the other host is offline", "degraded", "async", "may fail  nothing", "HOST_OFFLINE dnode 2")
+	onA := programs.Dial(t, a)
+	await(t, "the consequence is raised", func() bool { return strings.Contains(activeAlarms(t, onA), "ASYNC database plant") })
+	if _, out := statusOf(t, a); strings.Contains(out, "ASYNC") {
+		t.Errorf("the status shows a consequence beside its cause:\n%s", out)
+	}
 	code, out := statusOf(t, a, "--json")
 	var s client.Status
 	if err := json.Unmarshal([]byte(out), &s); err != nil || code != 0 || s.Dnode != 1 || s.Service != "degraded" || s.Mode != "async" {

@@ -1,0 +1,33 @@
+package alarm
+
+import "slices"
+
+// This file has the one rule by which people get a single alarm for a single fault: an alarm is left out
+// while its cause is raised. The rule applies to the status and to notifications. Metrics, SHOW ALARMS
+// and the log have every alarm, so alert rules can match any code.
+
+// causes lists, for each code that is usually a consequence, the codes that explain it.
+//
+// Invariant: a cause is more urgent than its effect. The most urgent alarm is therefore never left
+// out, and the overall level never drops.
+var causes = map[Code][]Code{
+	HostOffline:           {CutOff},
+	ArbitratorUnreachable: {CutOff},
+	Async:                 {HostOffline, RemovalBlocked, StaleDirectory, Faulty, DiskFull, DiskHung, DiskSlow},
+	OneCopy:               {DiskFull, DiskHung, DiskSlow},
+	MastersOutside:        {HostOffline, RemovalBlocked},
+}
+
+// hasCauseIn reports whether one of the codes explains an alarm with code c.
+func (c Code) hasCauseIn(codes map[Code]bool) bool {
+	return slices.ContainsFunc(causes[c], func(cause Code) bool { return codes[cause] })
+}
+
+// WithoutEffects returns the alarms of raised that no other one explains, in the same order.
+func WithoutEffects(raised []Alarm) []Alarm {
+	codes := map[Code]bool{}
+	for _, a := range raised {
+		codes[a.Code] = true
+	}
+	return slices.DeleteFunc(slices.Clone(raised), func(a Alarm) bool { return a.Code.hasCauseIn(codes) })
+}
