@@ -111,6 +111,7 @@ type Alarm struct {
 	Code        string    `json:"code"`
 	Level       string    `json:"level"` // critical, warning, notice
 	Object      string    `json:"object"`
+	Title       string    `json:"title,omitempty"` // Object with its address, if it is a data host or a replica
 	Since       time.Time `json:"since"`
 	Description string    `json:"description"`
 	Action      string    `json:"action"`

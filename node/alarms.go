@@ -19,15 +19,16 @@ import (
 // findings returns the cluster's current problems and its status as seen from this host.
 // A host that was dropped, or has a stale data directory, reports only that condition.
 func (n *Node) findings() ([]alarm.Finding, status.Overview) {
+	title := status.HostTitle(n.name(), n.config.EndPoint())
 	switch r := n.host.Readiness(); r.State {
 	case host.Stale:
 		code := alarm.StaleDirectory
 		if n.diverged.Load() {
 			code = alarm.Diverged
 		}
-		return []alarm.Finding{{Code: code, Object: n.name(), Description: r.Description, Action: r.Action}}, status.Overview{}
+		return []alarm.Finding{{Code: code, Object: n.name(), Title: title, Description: r.Description, Action: r.Action}}, status.Overview{}
 	case host.Dropped:
-		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, status.Overview{}
+		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Title: title, Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, status.Overview{}
 	}
 	o := n.overview()
 	backups := status.BackupLimits{MaxAge: n.config.BackupMaxAge, FirstWithin: n.config.FirstBackupWithin}

@@ -294,7 +294,7 @@ func (p *page) printAlarms(list []client.Alarm) {
 const maxShownObjects = 3
 
 // GroupAlarms merges the alarms that differ only in their object and start time.
-// A group takes the position and the start time of its first alarm.
+// A group takes the position and the start time of its first alarm. Its Object lists their titles.
 func GroupAlarms(list []client.Alarm) []client.Alarm {
 	key := func(a client.Alarm) [3]string { return [3]string{a.Code, a.Description, a.Action} }
 	var groups []client.Alarm
@@ -303,7 +303,7 @@ func GroupAlarms(list []client.Alarm) []client.Alarm {
 		if objects[key(a)] == nil {
 			groups = append(groups, a)
 		}
-		objects[key(a)] = append(objects[key(a)], a.Object)
+		objects[key(a)] = append(objects[key(a)], cmp.Or(a.Title, a.Object))
 	}
 	for i, a := range groups {
 		slices.Sort(objects[key(a)])

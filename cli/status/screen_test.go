@@ -60,7 +60,7 @@ func TestScreen(t *testing.T) {
 		{"well", func(*client.Status) {}},
 		{"other_away", func(s *client.Status) {
 			s.Service, s.Mode, s.ModeSince = "degraded", "async", at.Add(-12*time.Second)
-			s.Health = impaired("dnode 2 is offline; all databases have a master", "offline replicas are missing new rows; the oldest write with one copy is 12 s old")
+			s.Health = impaired("dnode 2 (b.example.com:6030) is offline; all databases have a master", "offline replicas are missing new rows; the oldest write with one copy is 12 s old")
 			s.Machines[1].State, s.Machines[1].Reason, s.Machines[1].SeenSeconds = "offline", "status msg timeout", 12
 			for i := range s.Databases {
 				s.Databases[i].Mode = "async"
@@ -71,7 +71,7 @@ func TestScreen(t *testing.T) {
 			}
 			s.Alarms = []client.Alarm{
 				{
-					Code: "HOST_OFFLINE", Level: "warning", Object: "dnode 2", Since: at.Add(-10 * time.Second),
+					Code: "HOST_OFFLINE", Level: "warning", Object: "dnode 2", Title: "dnode 2 (b.example.com:6030)", Since: at.Add(-10 * time.Second),
 					Description: "b.example.com:6030 is offline: status msg timeout", Action: "start tnode there; if it runs, look at its log and at the network between the hosts",
 				},
 				{

@@ -147,7 +147,13 @@ type Finding struct {
 	Object      string `json:"object"` // the affected object: "dnode 2", "arbitrator", "database plant", ...
 	Description string `json:"what"`   // the problem, as one sentence without a full stop
 	Action      string `json:"next"`   // the remedy, in the same form
+	// Title is Object with the address of its host, or empty. Object identifies the alarm, and stays
+	// the same for scripts. Each host adds the titles itself.
+	Title string `json:"-"`
 }
+
+// Headline returns the affected object as people should see it.
+func (f Finding) Headline() string { return cmp.Or(f.Title, f.Object) }
 
 // Limits for the texts of an alarm. The longest legitimate text quotes 2,000 characters
 // from the sink of a pipe.
@@ -161,6 +167,7 @@ func (f Finding) sanitized() Finding {
 	return Finding{
 		Code:        Code(printable.Line(string(f.Code), maxObjectBytes)),
 		Object:      printable.Line(f.Object, maxObjectBytes),
+		Title:       printable.Line(f.Title, maxObjectBytes),
 		Description: printable.Line(f.Description, maxTextBytes),
 		Action:      printable.Line(f.Action, maxTextBytes),
 	}

@@ -114,6 +114,7 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 		if !entry.clearedAt.IsZero() { // raised again, so cancel the pending notification that it cleared
 			entry.clearedAt, entry.due, entry.backoff = time.Time{}, time.Time{}, 0
 		}
+		entry.Title = a.Title // an adopted entry has none
 		if !entry.notified {
 			entry.Alarm = a
 		}

@@ -61,7 +61,7 @@ func newAlertMessage(changes []alarm.Change, from id.Host) alertMessage {
 	if c.Raised {
 		m.State, m.Description, m.Action = "raised", Sanitize(c.Description), Sanitize(c.Action)
 	}
-	m.Subject = fmt.Sprintf("%s: %s %s (%s)", m.State, m.Code, m.Object, m.Level)
+	m.Subject = fmt.Sprintf("%s: %s %s (%s)", m.State, m.Code, Sanitize(joinNames(changes, alarm.Change.Headline)), m.Level)
 	return m
 }
 
@@ -74,13 +74,17 @@ func Sanitize(s string) string {
 
 // joinObjects returns a comma-separated list of the objects that the changes affect.
 func joinObjects(changes []alarm.Change) string {
+	return joinNames(changes, func(c alarm.Change) string { return c.Object })
+}
+
+func joinNames(changes []alarm.Change, name func(alarm.Change) string) string {
 	var names []string
 	for i, c := range changes {
 		if i == maxAlertObjects {
 			names = append(names, fmt.Sprintf("and %d more", len(changes)-i))
 			break
 		}
-		names = append(names, c.Object)
+		names = append(names, name(c))
 	}
 	return strings.Join(names, ", ")
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -56,9 +57,9 @@ func (o Overview) serving() client.Answer {
 	for _, d := range o.machineRows() {
 		switch c := o.Condition(d); c.Level {
 		case client.LevelCritical:
-			impaired = append(impaired, ObjectName(d.ID)+" is offline")
+			impaired = append(impaired, o.title(d.ID)+" is offline")
 		case client.LevelWarning:
-			impaired = append(impaired, fmt.Sprintf("%s (%s)", ObjectName(d.ID), c.Title))
+			impaired = append(impaired, o.title(d.ID)+": "+c.Title)
 		}
 	}
 	if a, ok := o.Spare(); ok && o.SpareCondition(a).Level == client.LevelCritical {
@@ -91,7 +92,7 @@ func (o Overview) refusals() (list []string) {
 	}
 	byDisk := o.BlockedByDisk()
 	for _, n := range slices.Sorted(maps.Keys(byDisk)) {
-		list = append(list, fmt.Sprintf("dnode %d rejects writes to %s (its disk is full or hangs)", n, printable.List(byDisk[n], maxNames)))
+		list = append(list, fmt.Sprintf("%s rejects writes to %s (its disk is full or hangs)", o.title(n), printable.List(byDisk[n], maxNames)))
 	}
 	return list
 }
@@ -149,7 +150,7 @@ func (o Overview) CatchingUp(d DnodeRow) bool {
 func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.Pipe) client.Answer {
 	for _, a := range alarms {
 		if a.Code == alarm.Diverged || a.Code == alarm.DiskDamaged || a.Code == alarm.ReplicasDiffer {
-			return critical("copies_differ", "Copies differ", fmt.Sprintf("the copies differ; follow the alarm %s of %s", a.Code, a.Object))
+			return critical("copies_differ", "Copies differ", fmt.Sprintf("the copies differ; follow the alarm %s of %s", a.Code, a.Headline()))
 		}
 	}
 	stored, missing := "all its replicas", "offline replicas are missing new rows"
@@ -195,18 +196,19 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 
 // switchOff answers which single machine may stop next, and also returns their names.
 func (o Overview) switchOff(verdicts []Verdict) (_ client.Answer, may []string) {
-	var needed []string
+	var needed, titles []string
 	for _, v := range slices.Concat(verdicts, o.drainedSite()) {
 		switch {
 		case v.Drained && !v.Safe():
-			return critical("drained_but_needed", "Nothing", "drained, but needed now: "+v.explain()), nil
+			return critical("drained_but_needed", "Nothing", v.name(o.title)+" is drained, but needed now "+v.obstacle()), nil
 		case !v.Safe():
-			needed = append(needed, v.explain())
+			needed = append(needed, v.name(ObjectName)+" "+v.obstacle())
 		case v.Site == "":
 			may = append(may, ObjectName(v.Dnode))
+			titles = append(titles, o.title(v.Dnode))
 		}
 	}
-	anyOne := strings.Join(may, " or ")
+	anyOne := strings.Join(titles, " or ")
 	survivable := slices.IndexFunc(verdicts, func(v Verdict) bool { return len(v.Stops) == 0 && len(v.Reasons) > 0 })
 	switch {
 	case o.Alive == 0:
@@ -216,9 +218,9 @@ func (o Overview) switchOff(verdicts []Verdict) (_ client.Answer, may []string) 
 	case len(may) == 0:
 		return warning("no_redundancy", "Nothing", "the next machine that fails may stop service"), nil
 	case o.View.Drain != meta.Drain{}:
-		return notice("drained", "Maintenance in progress", "only "+anyOne+" (drained); keep the others running"), may
+		return notice("drained", "Maintenance in progress", "only "+anyOne+", which is drained; keep the others running"), may
 	case len(needed) > 0:
-		return warning("some_needed", "Only "+anyOne, anyOne+"; not "+strings.Join(needed, ", not ")), may
+		return warning("some_needed", "Only "+strings.Join(may, " or "), anyOne+"; not "+strings.Join(needed, ", not ")), may
 	}
 	title := "Any one machine"
 	essential := func(s SiteRow) bool { return s.Offline || len(s.Stops)+len(s.Blocks) > 0 }
@@ -238,17 +240,21 @@ func (o Overview) drainedSite() []Verdict {
 	return []Verdict{CheckSafety(o.View, o.Master != 0, o.healthReports(), Target{Site: site}, 0)}
 }
 
-// explain returns the name of a target that is not safe to switch off, with a short reason.
-func (v Verdict) explain() string {
-	name := ObjectName(v.Dnode)
+// name returns the name of the target, using machineName unless it is a site.
+func (v Verdict) name(machineName func(id.Host) string) string {
 	if v.Site != "" {
-		name = "site " + v.Site
+		return "site " + v.Site
 	}
+	return machineName(v.Dnode)
+}
+
+// obstacle returns a short reason, in parentheses, why the target is not safe to switch off.
+func (v Verdict) obstacle() string {
 	switch {
 	case len(v.Stops) > 0:
-		return name + " (stops " + printable.List(v.Stops, 2) + ")"
+		return "(stops " + printable.List(v.Stops, 2) + ")"
 	case len(v.Blocks) > 0:
-		return name + " (DEGRADE blocks writes to " + printable.List(v.BlockedObjects(), 2) + ")"
+		return "(DEGRADE blocks writes to " + printable.List(v.BlockedObjects(), 2) + ")"
 	}
-	return name + " (see tnode safe)"
+	return "(see tnode safe)"
 }

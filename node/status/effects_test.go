@@ -17,29 +17,29 @@ func TestOneCauseGivesOneAlarm(t *testing.T) {
 		fault func(*Overview)
 		want  string
 	}{
-		{"a dead host", (*Overview).otherDies, "HOST_OFFLINE dnode 2"},
+		{"a dead host", (*Overview).otherDies, "HOST_OFFLINE dnode 2 (b:6030)"},
 		{"a dead arbitrator", func(o *Overview) { o.Arbitrator.Status = DnodeOffline }, "ARBITRATOR_UNREACHABLE arbitrator"},
 		{"this host's cable is pulled", func(o *Overview) {
 			o.otherDies()
 			o.Arbitrator.Status = DnodeOffline
 			o.noMaster()
-		}, "CUT_OFF dnode 1"},
+		}, "CUT_OFF dnode 1 (a:6030)"},
 		{"a full disk", func(o *Overview) {
 			async(o)
 			o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskFull, Object: "dnode 2"}}
-		}, "DISK_FULL dnode 2"},
+		}, "DISK_FULL dnode 2 (b:6030)"},
 		{"a stopped replica", func(o *Overview) {
 			o.Groups[0].Mode, o.Groups[0].Members[1].Fault = consensus.ModeAsync, "bad block"
-		}, "FAULTY vgroup 2 on dnode 2"},
+		}, "FAULTY vgroup 2 on dnode 2 (b:6030)"},
 		{"an effect without a known cause", async, "ASYNC database plant, ASYNC metadata"},
 		{"an effect that is worse than its cause", func(o *Overview) {
 			o.otherDies()
 			o.noMaster()
-		}, "NO_MASTER cluster, HOST_OFFLINE dnode 2"},
+		}, "NO_MASTER cluster, HOST_OFFLINE dnode 2 (b:6030)"},
 		{"two causes", func(o *Overview) {
 			o.otherDies()
 			o.View.Users[0].Default = true
-		}, "HOST_OFFLINE dnode 2, DEFAULT_PASSWORD user root"},
+		}, "HOST_OFFLINE dnode 2 (b:6030), DEFAULT_PASSWORD user root"},
 	} {
 		o := healthy()
 		c.fault(o)
@@ -48,7 +48,7 @@ func TestOneCauseGivesOneAlarm(t *testing.T) {
 		board.Step(time.Unix(60, 0), o.Findings())
 		var got []string
 		for _, a := range alarm.WithoutEffects(board.Raised()) {
-			got = append(got, string(a.Code)+" "+a.Object)
+			got = append(got, string(a.Code)+" "+a.Headline())
 		}
 		if got := strings.Join(got, ", "); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)

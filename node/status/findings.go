@@ -53,6 +53,7 @@ func (o Overview) Findings() []alarm.Finding {
 	}
 	o.findNoFailover(out, add)
 	adviseDiverged(out)
+	o.addTitles(out)
 	return out
 }
 
@@ -215,7 +216,7 @@ func (o Overview) offlineMachines() []string {
 	var names []string
 	for _, d := range o.Dnodes {
 		if d.Status == DnodeOffline && !d.Learner && !d.Abandoned {
-			names = append(names, fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint))
+			names = append(names, o.title(d.ID))
 		}
 	}
 	if a := o.Arbitrator; a != nil && a.Status != DnodeReady {
@@ -232,7 +233,7 @@ func (o Overview) findReplicas(add addFinding) {
 	for _, g := range o.allGroups() {
 		for _, m := range slices.Concat(g.Members, g.Learners) {
 			if m.Fault != "" {
-				add(alarm.Faulty, fmt.Sprintf("vgroup %d on dnode %d", g.Group, m.Dnode), "this replica is stopped: "+m.Fault, adviseFaulty(g, m))
+				add(alarm.Faulty, replicaObject(g, m), "this replica is stopped: "+m.Fault, adviseFaulty(g, m))
 			}
 		}
 		object := alarmObject(g)
@@ -338,6 +339,11 @@ func alarmObject(g GroupRow) string {
 		return "metadata"
 	}
 	return "database " + g.Database
+}
+
+// replicaObject returns the alarm object for one replica.
+func replicaObject(g GroupRow, m MemberRow) string {
+	return fmt.Sprintf("vgroup %d on dnode %d", g.Group, m.Dnode)
 }
 
 // hasLeader reports whether the group has a leader.

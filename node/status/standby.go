@@ -84,6 +84,40 @@ func ObjectName(n id.Host) string {
 	return meta.MachineName(n)
 }
 
+// HostTitle adds the address of a data host to name, which ends in that host's ObjectName. All
+// headlines use it, because few operators remember which machine has which number.
+func HostTitle(name, endPoint string) string { return name + " (" + endPoint + ")" }
+
+// title returns the name of a machine in headlines.
+func (o Overview) title(n id.Host) string {
+	for _, d := range o.Dnodes {
+		if d.ID == n {
+			return HostTitle(ObjectName(n), d.EndPoint)
+		}
+	}
+	return ObjectName(n)
+}
+
+// addTitles sets the Title of the findings about a data host or one of its replicas.
+func (o Overview) addTitles(found []alarm.Finding) {
+	endPoints := map[string]string{} // by alarm object
+	for _, d := range o.Dnodes {
+		endPoints[ObjectName(d.ID)] = d.EndPoint
+	}
+	for _, g := range o.allGroups() {
+		for _, m := range slices.Concat(g.Members, g.Learners) {
+			if m.Fault != "" {
+				endPoints[replicaObject(g, m)] = endPoints[ObjectName(m.Dnode)]
+			}
+		}
+	}
+	for i, f := range found {
+		if endPoint := endPoints[f.Object]; endPoint != "" {
+			found[i].Title = HostTitle(f.Object, endPoint)
+		}
+	}
+}
+
 // failoverAlarms lists the alarms that name a cause of a lost failover. None of them is a mere notice.
 var failoverAlarms = []alarm.Code{
 	alarm.Diverged, alarm.NoMaster, alarm.CutOff, alarm.StaleDirectory, alarm.Faulty,

@@ -187,7 +187,7 @@ func (o Overview) Summary(alarms AlarmState, s client.Status) client.Status {
 	s.Alarms = []client.Alarm{} // not null in JSON
 	for _, a := range alarm.WithoutEffects(alarms.Alarms) {
 		s.Alarms = append(s.Alarms, client.Alarm{
-			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Since: a.Since, Description: a.Description, Action: a.Action,
+			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Title: a.Title, Since: a.Since, Description: a.Description, Action: a.Action,
 		})
 	}
 	return s

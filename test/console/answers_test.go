@@ -28,7 +28,7 @@ func TestAnswersAreNotOptimistic(t *testing.T) {
 	p := open(t, c.Hosts[0].HTTP).logIn("watcher", "a long password")
 	p.expect(".answer", "Maintenance in progress")
 	programs.Query(t, c.Client, "UNDROP DATABASE secret")
-	p.expect(".answer", "One copy only", "Nothing", "Drained, but needed now: dnode 2")
+	p.expect(".answer", "One copy only", "Nothing", "dnode 2 ("+c.Hosts[1].Peer+") is drained, but needed now")
 
 	p.press("Operations")
 	p.press("Can I reboot? arbitrator")

@@ -74,7 +74,7 @@ func TestAlertCommand(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	command, output := filepath.Join(dir, "notify"), filepath.Join(dir, "alerts")
-	if err := os.WriteFile(command, []byte("#!/bin/sh\necho \"$ALERT_FROM $ALERT_STATE $ALERT_CODE $ALERT_OBJECT\" >>"+output+"\n"), 0o755); err != nil {
+	if err := os.WriteFile(command, []byte("#!/bin/sh\necho \"$ALERT_FROM $ALERT_STATE $ALERT_CODE $ALERT_OBJECT; $ALERT_SUBJECT\" >>"+output+"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	hasLine := func(line string) bool {
@@ -85,7 +85,9 @@ func TestAlertCommand(t *testing.T) {
 	await(t, "the master sends the password alert", func() bool { return hasLine("dnode 1 raised DEFAULT_PASSWORD user root") })
 	awaitIdle(t, c) // lets the other host learn that the alert was sent
 	a.StopWith(syscall.SIGKILL)
-	await(t, "the new master reports the old one offline", func() bool { return hasLine("dnode 2 raised HOST_OFFLINE dnode 1") })
+	await(t, "the new master reports the old one offline", func() bool {
+		return hasLine("dnode 2 raised HOST_OFFLINE dnode 1; raised: HOST_OFFLINE dnode 1 (" + a.Peer + ") (warning)")
+	})
 	if hasLine("dnode 2 raised DEFAULT_PASSWORD") {
 		t.Error("the new master repeated the password alert")
 	}

@@ -50,7 +50,7 @@ func TestStatus(t *testing.T) {
 		t.Errorf("--check: exit code %d\n%s", code, out)
 	}
 	b.StopWith(syscall.SIGKILL)
-	shows("the other host is offline", "degraded", "async", "may fail  nothing", "HOST_OFFLINE dnode 2")
+	shows("the other host is offline", "degraded", "async", "may fail  nothing", "dnode 2 ("+b.Peer+") is offline", "HOST_OFFLINE dnode 2 ("+b.Peer+")")
 	onA := programs.Dial(t, a)
 	await(t, "the consequence is raised", func() bool { return strings.Contains(activeAlarms(t, onA), "ASYNC database plant") })
 	if _, out := statusOf(t, a); strings.Contains(out, "ASYNC") {

@@ -40,7 +40,7 @@ export function alarmCard(alarms) {
     const [{ code, level, description, action, since }] = group;
     return html('article.alarm', null,
       html('h3', null, badge({ critical: 'bad', warning: 'warn' }[level] ?? 'info', level), code,
-        html('span.muted', null, format.list(group.map((a) => a.object)), since && `, since ${format.time(since)}`)),
+        html('span.muted', null, format.list(group.map((a) => a.title ?? a.object)), since && `, since ${format.time(since)}`)),
       html('p', null, description),
       html('p.remedy', null, html('b', null, 'What to do: '), action));
   };

@@ -88,15 +88,18 @@ async function checkSafety(target) {
   return { passed: verdict.safe, content: verdictNotice(target, verdict) };
 }
 
+/** Returns the name of a machine with its address, or the name of a site. */
+const title = ({ name, address }) => (address ? `${name} (${address})` : name);
+
 /** Shows whether the target may be switched off. */
 export function checkDialog(target, signal) {
-  openDialog(signal, { title: `Can I reboot ${target.name}?`, explanation: 'This check changes nothing.', check: () => checkSafety(target) });
+  openDialog(signal, { title: `Can I reboot ${title(target)}?`, explanation: 'This check changes nothing.', check: () => checkSafety(target) });
 }
 
 /** Offers to drain the target if that is safe, and then shows the progress. */
 export function drainDialog(target, signal) {
   openDialog(signal, {
-    title: `Drain ${target.name}`,
+    title: `Drain ${title(target)}`,
     explanation: 'Its masters move to other hosts, and other operators see that it is under maintenance.',
     async check() {
       const { passed, content } = await checkSafety(target);
@@ -116,7 +119,7 @@ export function drainDialog(target, signal) {
 /** Offers to end the drain of the target. */
 export function undrainDialog(target, signal) {
   openDialog(signal, {
-    title: `Undrain ${target.name}`,
+    title: `Undrain ${title(target)}`,
     explanation: 'This ends its maintenance.',
     check: async () => ({ passed: true }),
     action: 'Undrain',

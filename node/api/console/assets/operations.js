@@ -34,7 +34,7 @@ function maintenanceButtons(target, drained, signal) {
 
 function machineCard({ machines, sites = [] }, signal) {
   const rows = machines.map((m) => {
-    const target = { name: m.name, parameter: `host=${m.dnode ?? 'arbitrator'}`, sql: m.dnode ? `DNODE ${m.dnode}` : 'ARBITRATOR' };
+    const target = { name: m.name, address: m.end_point, parameter: `host=${m.dnode ?? 'arbitrator'}`, sql: m.dnode ? `DNODE ${m.dnode}` : 'ARBITRATOR' };
     const drainedSite = sites.find((s) => s.drained_since && s.dnodes.includes(m.dnode));
     return [
       [html('b', null, m.name), note(m.end_point)],
