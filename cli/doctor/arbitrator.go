@@ -107,6 +107,6 @@ func OnThisMachine(ctx context.Context, endPoint string) bool {
 
 // SharedMachine returns the finding that the arbitrator shares a machine with dataHost.
 func SharedMachine(dataHost string) Finding {
-	return critical("arbitrator", "move it to a third machine: docs/guides/replace-hardware.md#replace-the-arbitrator",
+	return critical("arbitrator", "move it to a third machine: docs/guides/replace-arbitrator.md",
 		"it runs on the machine of data host %s: if that machine fails, two of three votes are lost and service stops", hostOf(dataHost))
 }

@@ -198,7 +198,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name: "SHOW",
 	Text: "Lists the objects that the account may see. SHOW NORMAL TABLES lists only tables without a super table, SHOW CHILD TABLES the others. " +
-		"SHOW DISK USAGE has the columns dnode_id, kind, db_name, stable_name, bytes, rows and days_until_full; see docs/guides/disks.md.",
+		"SHOW DISK USAGE has the columns dnode_id, kind, db_name, stable_name, bytes, rows and days_until_full; see docs/reference/disk-space.md.",
 	Table:       showTable,
 	Examples:    []string{"SHOW plant.TABLES LIKE 'p%'"},
 	Unsupported: []string{"SHOW ARBGROUPS"},

@@ -204,7 +204,7 @@ func processGroupAlive(group string) bool {
 // TestAlertExamples runs the example scripts in the manual, with fake sendmail and curl programs
 // that record their input.
 func TestAlertExamples(t *testing.T) {
-	blocks := strings.Split(docs.Read(t, "guides/monitoring.md#alert-notifications"), "```sh\n")[1:]
+	blocks := strings.Split(docs.Read(t, "guides/alerts.md"), "```sh\n")[1:]
 	if len(blocks) != 3 {
 		t.Fatalf("%d examples, want 3", len(blocks))
 	}

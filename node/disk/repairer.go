@@ -96,15 +96,15 @@ func explainDamage(d vnode.Damage, database string, singleReplica bool) (descrip
 	switch {
 	case !singleReplica && d.SnapshotBlocked:
 		action = "the other host is waiting for a snapshot from this one, so waiting does not help. It may have the only good rows, and the snapshot will replace them: " +
-			"save its data directory before you delete anything; see docs/guides/disks.md#each-host-waits-for-the-other"
+			"save its data directory before you delete anything; see docs/guides/damaged-disk.md#each-host-waits-for-the-other"
 	case !singleReplica:
 		action = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. " +
-			"If no host has them, see docs/guides/disks.md#a-disk-has-changed-or-lost-rows"
+			"If no host has them, see docs/guides/damaged-disk.md"
 	case l.Dropped:
 		action = "nothing: the table is dropped, and this alarm clears when it is purged (SHOW DROPPED TABLES)"
 	default:
 		action = fmt.Sprintf("there is no other replica of this vgroup. If the disk does not recover, give up that range and restore it from a backup "+
-			"(docs/guides/disks.md#a-disk-has-changed-or-lost-rows): DELETE FROM `%s`.`%s` WHERE `%s` >= '%s' AND `%s` <= '%s'", database, l.Table, l.Time, l.First, l.Time, l.Last)
+			"(docs/guides/damaged-disk.md#delete-and-restore-a-damaged-range): DELETE FROM `%s`.`%s` WHERE `%s` >= '%s' AND `%s` <= '%s'", database, l.Table, l.Time, l.First, l.Time, l.Last)
 	}
 	return description, action
 }

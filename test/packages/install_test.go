@@ -65,7 +65,7 @@ func TestManual(t *testing.T) {
 	}
 	b.follow(b.page("guides/monitoring.md#routine-checks")...)
 
-	b.follow(b.page("guides/maintenance.md#change-the-name-or-address-of-a-host")...)
+	b.follow(b.page("guides/rename-host.md")...)
 	b.awaitHealthy(clients)
 	b.awaitOutput(rig.A, "tnode sql -s 'SHOW DNODES'", "b2.example.com:6030")
 	b.checkAlertCommand(clients)
@@ -114,14 +114,14 @@ func (b *machines) followArbitrator(clients *client.Client) {
 	b.awaitHealthy(clients)
 }
 
-// mistake matches the DROP statement that backup.md assumes before a block.
+// mistake matches the DROP statement that restore.md assumes before a block.
 var mistake = regexp.MustCompile("After `(DROP [^`]+)`[^`]*$")
 
 func (b *machines) followBackup(clients *client.Client) {
 	// There is no fourth machine, so replace ssh with a script that runs the command locally.
 	b.sh(rig.A, `printf '#!/bin/sh\nexec sh -c "$2"\n' >/usr/bin/ssh; chmod +x /usr/bin/ssh`)
 	mistakes := 0
-	for _, k := range b.page("guides/backup.md") {
+	for _, k := range append(b.page("guides/backup.md"), b.page("guides/restore.md")...) {
 		if m := mistake.FindStringSubmatch(k.intro); m != nil {
 			must(b.t, clients, m[1])
 			mistakes++

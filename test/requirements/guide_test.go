@@ -24,10 +24,19 @@ type guide struct {
 	blocks map[string][]string // blocks not yet run, by section heading
 }
 
+var pipeGuides = []string{
+	"guides/replication.md",
+	"guides/replication-operations.md",
+	"guides/replicated-schema.md",
+	"guides/compare-clusters.md",
+	"guides/pipe-accounts.md",
+	"guides/standby.md",
+}
+
 func newGuide(t *testing.T) *guide {
 	g := &guide{dir: t.TempDir(), blocks: map[string][]string{}}
 	g.a, g.b = twoSites(t)
-	for _, page := range []string{"guides/replication.md", "guides/replication-operations.md"} {
+	for _, page := range pipeGuides {
 		for _, section := range regexp.MustCompile(`\n##+ `).Split(docs.Read(t, page), -1) {
 			heading, _, _ := strings.Cut(section, "\n")
 			for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
@@ -106,7 +115,7 @@ func TestGuides(t *testing.T) {
 		g.await(t, "Start replication", "running", "100 rows")
 		g.follow(t, "Check the status", a.Peer, b.Peer)
 		g.follow(t, "Check the lag", "lag_ms")
-		g.follow(t, "Compare the clusters", "100 rows")
+		g.follow(t, "Compare and repair", "100 rows")
 	})
 	step(t, "one side down", func(t *testing.T) {
 		g.follow(t, "Take one cluster offline")
@@ -136,10 +145,10 @@ func TestGuides(t *testing.T) {
 		g.follow(t, "Drop or rename a column", "local")
 	})
 	step(t, "a dedicated account, and removing the pipes", func(t *testing.T) {
-		g.follow(t, "Pipe accounts")
+		g.follow(t, "Create an account manually")
 		a.awaitRows(t, "SHOW GRANTS", "user_name=mirror") // otherwise check would report a difference
 		b.awaitRows(t, "SHOW GRANTS", "user_name=ann")
-		g.follow(t, "Pipe accounts", "Running")
+		g.follow(t, "Create an account manually", "Running")
 		a.create(t, "later", "") // the pipe's account creates it at the sink
 		b.awaitRows(t, "SHOW DATABASES", "name=later")
 		a.write(t, "later", 0, 1)

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// TestReadOnlyStandby follows docs/guides/replication-operations.md#run-a-read-only-standby.
+// TestReadOnlyStandby follows docs/guides/standby.md.
 func TestReadOnlyStandby(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t)

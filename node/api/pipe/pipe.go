@@ -178,7 +178,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) 
 
 const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]s, which could replace newer data of the other cluster. " +
 	"To keep one cluster's data, on the other one stop writes, run tnode backup, DROP DATABASE %[1]s and CREATE it empty; then run tnode pipe start -f KEPT_HOST -t EMPTY_HOST %[1]s. " +
-	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. See docs/guides/backup.md"
+	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. See docs/guides/restore-with-pipes.md"
 
 // checkRestored keeps rows from an old backup from replacing newer rows in the other cluster. A
 // restored database carries a restore mark, and the handshake fails unless the marks of source and
