@@ -18,13 +18,14 @@ type Expr interface {
 
 // Ref names a column, a tag or a pseudo column such as tbname or _wstart.
 type Ref struct {
-	Table string // the t in t.c; empty if the name is unqualified
-	Name  string
-	Pos   int // 1-based byte offset in the statement; 0 if the node was not parsed
+	Database string // the d in d.t.c; usually empty
+	Table    string // the t in t.c; empty if the name is unqualified
+	Name     string
+	Pos      int // 1-based byte offset in the statement; 0 if the node was not parsed
 }
 
-// Star is * or t.*.
-type Star struct{ Table string }
+// Star is *, t.* or d.t.*.
+type Star struct{ Database, Table string }
 
 // Literal is a constant. Its type is NULL, BOOL, BIGINT, DOUBLE or VARCHAR, or BIGINT UNSIGNED for
 // an integer too large for BIGINT.
@@ -436,20 +437,22 @@ func (p *parser) argument() Expr {
 	return p.expr()
 }
 
-// ref parses c, t.c or t.*.
+// ref parses c, [d.]t.c or [d.]t.*.
 func (p *parser) ref() Expr {
 	pos := p.tok.pos + 1
 	name := p.ident(maxTableName)
 	if !p.acceptSymbol(".") {
 		return p.keyOf(&Ref{Name: name, Pos: pos})
 	}
-	if p.acceptSymbol("*") {
-		return &Star{Table: name}
-	}
+	database := ""
 	if p.tok.isName() && p.beforeDot() {
-		p.fail(errorf(errcode.NotSupported, "db.table.column is not supported in this version: write table.column"))
+		database, name = name, p.ident(maxTableName)
+		p.advance()
 	}
-	return p.keyOf(&Ref{Table: name, Name: p.ident(maxColumnName), Pos: pos})
+	if p.acceptSymbol("*") {
+		return &Star{Database: database, Table: name}
+	}
+	return p.keyOf(&Ref{Database: database, Table: name, Name: p.ident(maxColumnName), Pos: pos})
 }
 
 // keyOf parses an optional ->'key' after r.

@@ -95,17 +95,21 @@ func appendOperand(b []byte, e Expr, minLevel int) []byte {
 }
 
 func (r *Ref) print(b []byte) []byte {
-	if r.Table != "" {
-		b = append(b, quoteOperand(r.Table)+"."...)
-	}
-	return append(b, quoteOperand(r.Name)...)
+	return append(appendQualifiers(b, r.Database, r.Table), quoteOperand(r.Name)...)
 }
 
 func (s *Star) print(b []byte) []byte {
-	if s.Table != "" {
-		b = append(b, quoteOperand(s.Table)+"."...)
+	return append(appendQualifiers(b, s.Database, s.Table), '*')
+}
+
+// appendQualifiers appends each name that is not empty, with a dot.
+func appendQualifiers(b []byte, names ...string) []byte {
+	for _, name := range names {
+		if name != "" {
+			b = append(b, quoteOperand(name)+"."...)
+		}
 	}
-	return append(b, '*')
+	return b
 }
 
 func (l *Literal) print(b []byte) []byte {

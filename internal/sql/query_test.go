@@ -119,7 +119,7 @@ func TestSuggest(t *testing.T) {
 
 func TestUnsupportedIsNotASyntaxError(t *testing.T) {
 	for _, text := range []string{
-		"SELECT d.t.v FROM d.t", "SELECT d.t.* FROM d.t", "SELECT v AS 'x' FROM t", "SELECT 1 WHERE 1 = 1",
+		"SELECT v AS 'x' FROM t", "SELECT 1 WHERE 1 = 1",
 		"(SELECT v FROM t) ORDER BY v", "SELECT v FROM t WHERE v ISNULL", "SELECT v FROM t WHERE v = ?",
 		"SELECT INTERP(v) FROM t EVERY(1s)", "SELECT COUNT(*) FROM t STATE_WINDOW(v, 1)",
 		"SELECT COUNT(*) FROM t INTERVAL(1s) FILL(PREV) SURROUND(1h, 0)",

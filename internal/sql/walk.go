@@ -92,10 +92,10 @@ func Equal(a, b Expr) bool {
 	switch a := a.(type) {
 	case *Ref:
 		b, ok := b.(*Ref)
-		return ok && a.Table == b.Table && a.Name == b.Name
+		return ok && a.Database == b.Database && a.Table == b.Table && a.Name == b.Name
 	case *Star:
 		b, ok := b.(*Star)
-		return ok && a.Table == b.Table
+		return ok && *a == *b
 	case *Literal:
 		b, ok := b.(*Literal)
 		return ok && a.Value == b.Value && math.Signbit(a.Value.Float) == math.Signbit(b.Value.Float)

@@ -304,7 +304,8 @@ func (b *leafBuilder) readFromOneEnd(items []sql.Expr) {
 // range and the filters of the leaf. check is called first, with the resolved condition and a scope
 // that gives the types of its names.
 func Where(condition sql.Expr, env *expr.Env, t *Table, check func(sql.Expr, expr.Scope) error) (*exec.Leaf, error) {
-	src := tableSource(env.Memory, t, []string{t.Name.Name}, "")
+	full := sql.TableName{Database: cmp.Or(t.Name.Database, env.Database), Name: t.Name.Name}
+	src := tableSource(env.Memory, t, []sql.TableName{{Name: t.Name.Name}, full}, "")
 	q, err := (&planner{env: env}).resolve(&sql.Select{Where: condition}, src)
 	if err == nil {
 		err = check(and(q.where), src.scope)

@@ -154,7 +154,7 @@ func takesColumnList(c *sql.Call) bool {
 func (r *resolver) expand(star *sql.Star, include func(*field) bool) (fields []*field) {
 	r.star = true
 	for i := range r.q.src.fields {
-		if f := &r.q.src.fields[i]; include(f) && f.hasQualifier(star.Table) {
+		if f := &r.q.src.fields[i]; include(f) && f.hasQualifier(star.Database, star.Table) {
 			fields = append(fields, f)
 		}
 	}
@@ -164,8 +164,8 @@ func (r *resolver) expand(star *sql.Star, include func(*field) bool) (fields []*
 	return fields
 }
 
-func (f *field) hasQualifier(table string) bool {
-	return table == "" || slices.Contains(f.qualifiers, table)
+func (f *field) hasQualifier(database, table string) bool {
+	return table == "" || slices.Contains(f.qualifiers, sql.TableName{Database: database, Name: table})
 }
 
 // keys resolves GROUP BY or PARTITION BY, and drops repeated keys.
@@ -309,7 +309,7 @@ func (r *resolver) field(ref *sql.Ref) sql.Expr {
 	var found *field
 	for i := range s.fields {
 		f := &s.fields[i]
-		if f.Name != ref.Name || !f.hasQualifier(ref.Table) {
+		if f.Name != ref.Name || !f.hasQualifier(ref.Database, ref.Table) {
 			continue
 		}
 		if found != nil {
@@ -344,7 +344,7 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 			return src.time
 		}
 		for i := range src.fields {
-			if f := &src.fields[i]; f.hasQualifier(ref.Table) && (f.Kind == exec.FieldTime || src.isTime(f.expr())) {
+			if f := &src.fields[i]; f.hasQualifier(ref.Database, ref.Table) && (f.Kind == exec.FieldTime || src.isTime(f.expr())) {
 				return f.expr()
 			}
 		}
@@ -363,7 +363,7 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	}
 	var known []string
 	for i := range src.fields {
-		if f := &src.fields[i]; f.hasQualifier(ref.Table) {
+		if f := &src.fields[i]; f.hasQualifier(ref.Database, ref.Table) {
 			known = append(known, f.Name)
 		}
 	}

@@ -16,9 +16,9 @@ import (
 // field is a column, tag or pseudo column of a source.
 type field struct {
 	exec.Field
-	qualifiers []string // the names that may precede it, as in t.c
-	ref        fieldRef // identifies it in resolved expressions
-	hidden     bool     // * omits it
+	qualifiers []sql.TableName // the names that may precede it, as in t.c and d.t.c
+	ref        fieldRef        // identifies it in resolved expressions
+	hidden     bool            // * omits it
 	timing     timing
 }
 
@@ -110,12 +110,17 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	if from == nil {
 		return p.derived(nil, nil, "", func([]sql.Expr) *exec.Node { return exec.Values(&exec.Batch{Rows: 1}) }), nil
 	}
-	qualifiers, prefix := []string{from.Alias, from.Table.Name}, ""
+	qualifiers, prefix := []sql.TableName{{Name: from.Alias}, {Name: from.Table.Name}}, ""
 	if joined {
 		prefix = cmp.Or(from.Alias, from.Table.Name, fmt.Sprint("subquery ", p.columns))
-		qualifiers = []string{prefix}
+		qualifiers = []sql.TableName{{Name: prefix}}
 	}
-	switch t := p.tables[from.Table]; {
+	t := p.tables[from.Table]
+	hiddenByAlias := joined && from.Alias != ""
+	if t != nil && !hiddenByAlias {
+		qualifiers = append(qualifiers, t.Name)
+	}
+	switch {
 	case from.Join != nil:
 		s, err = p.join(from.Join)
 	case from.Query != nil:
@@ -133,7 +138,7 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 }
 
 // tableSource returns the source for a stored table, without its read function.
-func tableSource(m *alloc.Allocator, t *Table, qualifiers []string, prefix string) *source {
+func tableSource(m *alloc.Allocator, t *Table, qualifiers []sql.TableName, prefix string) *source {
 	fields := alloc.Make[field](m, 1+len(t.Columns)+len(t.Tags))[:0]
 	add := func(kind exec.FieldKind, hidden bool, columns ...sql.Column) {
 		for i, c := range columns {
@@ -154,7 +159,7 @@ func tableSource(m *alloc.Allocator, t *Table, qualifiers []string, prefix strin
 }
 
 // subquery returns the source for a query in FROM.
-func (p *planner) subquery(q *sql.Select, qualifiers []string, prefix string) (*source, error) {
+func (p *planner) subquery(q *sql.Select, qualifiers []sql.TableName, prefix string) (*source, error) {
 	r, err := p.query(q, true)
 	if err != nil {
 		return nil, err
@@ -165,7 +170,7 @@ func (p *planner) subquery(q *sql.Select, qualifiers []string, prefix string) (*
 }
 
 // derived returns a source for rows that the coordinator has. rows is as for Table.List.
-func (p *planner) derived(columns []sql.Column, qualifiers []string, prefix string, rows func([]sql.Expr) *exec.Node) *source {
+func (p *planner) derived(columns []sql.Column, qualifiers []sql.TableName, prefix string, rows func([]sql.Expr) *exec.Node) *source {
 	fields := alloc.Make[field](p.env.Memory, len(columns))
 	for i, c := range columns {
 		fields[i] = field{Field: exec.Field{Column: c, Kind: exec.FieldColumn}, qualifiers: qualifiers, ref: fieldRef{prefix, c.Name}}
