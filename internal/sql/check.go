@@ -59,6 +59,9 @@ func (t Type) lengthRange() (minLength, maxLength int) {
 // CheckType returns an error if c has a type that cannot be stored, or a length that
 // CREATE TABLE cannot declare.
 func (c Column) CheckType() error {
+	if c.Type == TypeDecimal {
+		return ErrDecimal
+	}
 	if !c.Type.Valid() || c.Type.Storage() == StoreNone {
 		return errorf(errcode.NotSupported, "columns of type %s are not supported in this version", c.Type)
 	}

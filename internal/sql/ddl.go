@@ -407,7 +407,9 @@ func (p *parser) columnType(name string) Column {
 	case TypeVarchar, TypeNChar, TypeVarBinary, TypeGeometry:
 		c.Length = p.length(uint64(c.Length))
 	case TypeDecimal:
-		p.expectSymbol("(")
+		if !p.acceptSymbol("(") {
+			p.fail(ErrDecimal)
+		}
 		c.Length = int(p.uint(38))
 		if p.acceptSymbol(",") {
 			c.Scale = int(p.uint(uint64(c.Length)))

@@ -3,6 +3,7 @@ package sql
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -78,4 +79,32 @@ func Truncate(s string, limit int) string {
 // Unsupported returns the error for a feature of TDengine that this version lacks.
 func Unsupported(feature string) error {
 	return &Error{Code: errcode.NotSupported, Text: feature + " is not supported in this version"}
+}
+
+// UnsupportedUse is like Unsupported, and names the alternative.
+func UnsupportedUse(feature, alternative string) error {
+	return &Error{Code: errcode.NotSupported, Text: Unsupported(feature).Error() + ": " + alternative}
+}
+
+const insteadOfSubscriptions = "there are no subscriptions; poll with SELECT ... WHERE ts > the last timestamp that was read"
+
+// The errors for features that a client can request in several ways.
+var (
+	ErrSubscriptions = UnsupportedUse("a consumer of topics", insteadOfSubscriptions)
+	ErrOpenTSDB      = UnsupportedUse("the OpenTSDB protocol", "send InfluxDB line protocol; Telegraf can convert to it")
+	ErrDecimal       = UnsupportedUse("the type DECIMAL", "use DOUBLE, or BIGINT in the smallest unit for exact values")
+)
+
+// subscriptionWords are the keywords and system tables that belong to subscriptions.
+var subscriptionWords = []string{
+	"topic", "topics", "consumer group", "consumers", "subscribe", "subscriptions", "ins_topics", "ins_subscriptions", "perf_consumers",
+}
+
+// UnsupportedWord is like Unsupported for a feature that a keyword or a system table identifies. It
+// names the alternative if there is one.
+func UnsupportedWord(feature, word string) error {
+	if slices.Contains(subscriptionWords, word) {
+		return UnsupportedUse(feature, insteadOfSubscriptions)
+	}
+	return Unsupported(feature)
 }

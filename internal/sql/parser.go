@@ -356,7 +356,7 @@ var (
 func (p *parser) unsupported(before string, phrases []string) {
 	for _, phrase := range phrases {
 		if first, second, _ := strings.Cut(phrase, " "); p.is(first) && (second == "" || p.peek().is(second)) {
-			p.fail(Unsupported(before + strings.ToUpper(phrase)))
+			p.fail(UnsupportedWord(before+strings.ToUpper(phrase), phrase))
 			return
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -37,8 +36,19 @@ type Param struct {
 	Column // the column or tag that receives the value, once Resolve has found it
 	Kind   ParamKind
 
-	from, to int // the text that the value replaces
-	position int // in its list of tag values or column values
+	from, to int  // the text that the value replaces
+	clause   int  // its index in Prepared.clauses; negative if no table precedes it
+	position int  // in its list of tag values or column values; negative outside such a list
+	isTag    bool // that list has tag values
+	isTable  bool // it is the table after INTO, or of a later clause of the INSERT
+}
+
+// A clause is a table that a statement changes, with the text up to the next one.
+type clause struct {
+	schema TableName // the table that declares its columns; Name is empty if only a value names it
+
+	// The offsets in the statement at which it omits its list of tags or columns; zero if it does not.
+	tagsAt, columnsAt int
 }
 
 // Prepared is a statement with placeholders. It consists of a head and, if it is an INSERT, a row.
@@ -46,18 +56,20 @@ type Param struct {
 //
 //	INSERT INTO ? USING st TAGS (?) VALUES (?, ?)
 //	            └───────── head ─────────┘ └ row ┘
+//
+// Drivers bind only one table name to a statement. An INSERT that names several tables therefore has an
+// empty head, and all its placeholders are of the kind ParamColumn.
 type Prepared struct {
-	Params []Param
-	Insert bool      // the statement is INSERT ... VALUES
-	Schema TableName // the table whose columns an INSERT uses; Name is empty if only a value names it
+	Params    []Param
+	Insert    bool      // the statement is INSERT ... VALUES
+	Update    bool      // the statement changes rows or tables, and returns only a row count
+	Precision Precision // of the changed tables, once Resolve has found them
 
 	src            string
-	evaluates      bool   // the statement is a query or a DELETE, in which a value may be any expression
-	head, row, end int    // offsets in src
-	database       string // of a table that a value names
-
-	// The offsets in src at which an INSERT omits its list of tags or columns; zero if it does not.
-	tagsAt, columnsAt int
+	clauses        []clause // empty unless Update is set
+	oneTable       bool     // the statement is an INSERT whose rows all go to the same table
+	evaluates      bool     // the statement is a query or a DELETE, in which a value may be any expression
+	head, row, end int      // offsets in src
 }
 
 // ParsePrepared finds the placeholders of a statement. Most syntax errors are detected only later,
@@ -68,10 +80,20 @@ func ParsePrepared(statement string) (*Prepared, error) {
 	}
 	p := newParser(statement)
 	s := &Prepared{src: statement, row: len(statement), end: len(statement)}
+	s.Update = slices.ContainsFunc([]string{"insert", "delete", "create", "alter", "drop"}, p.is)
 	if s.Insert = p.accept("insert", "into") && !p.beforeInsertSelect(); s.Insert {
 		s.scanInsert(&p)
 	} else {
 		s.scanQuery(&p)
+	}
+	s.oneTable = s.Insert && len(s.clauses) == 1 && s.Count(ParamTable) <= 1
+	if !s.oneTable {
+		for i := range s.Params {
+			s.Params[i].Kind = ParamColumn
+		}
+	}
+	if s.Insert && !s.oneTable {
+		s.row = s.head
 	}
 	return s, p.err
 }
@@ -79,12 +101,12 @@ func ParsePrepared(statement string) (*Prepared, error) {
 var (
 	errBoundTooLong = errorf(errcode.TooLong, "SQL statement too long: at most %d bytes, including bound values", MaxStatement)
 	errPlaceholder  = errorf(errcode.Syntax, "syntax error: a placeholder can only stand for a value, or for the table of an INSERT")
-	errManyTables   = Unsupported("a prepared INSERT that names several tables")
+	errPrecisions   = Unsupported("a prepared statement for databases with different precisions")
 )
 
 // add consumes the current token, which is the placeholder of param.
 func (s *Prepared) add(p *parser, param Param) {
-	param.to = p.pos
+	param.to, param.clause = p.pos, len(s.clauses)-1
 	if s.Params = append(s.Params, param); len(s.Params) > MaxParams {
 		p.fail(errorf(errcode.Invalid, "Invalid parameters: more than %d placeholders", MaxParams))
 	}
@@ -101,14 +123,21 @@ func (s *Prepared) scanQuery(p *parser) {
 	// keyDepth is the depth of parentheses within a BY list, and negative outside. A key must not be a
 	// placeholder, because an integer there would select a column.
 	keyDepth, beginsKey, allowed := -1, false, false
-	for p.tok.kind != end {
+	var compared comparison
+	for inWhere := false; p.tok.kind != end; {
+		inWhere = inWhere || p.is("where") // FROM is then part of a function, such as TRIM
+		if s.Update && !inWhere && s.scanChangedTable(p) {
+			allowed = false
+			continue
+		}
 		s.evaluates = s.evaluates || p.is("select") || p.is("where")
+		compared.observe(p)
 		switch {
 		case p.isSymbol("?"):
 			if !allowed {
 				p.fail(errPlaceholder)
 			}
-			s.add(p, Param{Kind: ParamColumn, from: p.tok.pos})
+			s.add(p, Param{Column: Column{Name: compared.column}, Kind: ParamColumn, from: p.tok.pos, position: -1})
 			allowed = false
 			continue
 		case p.is("by"):
@@ -127,54 +156,90 @@ func (s *Prepared) scanQuery(p *parser) {
 	}
 }
 
+// scanChangedTable consumes a clause that names the table for the following placeholders, and reports
+// whether one came next.
+func (s *Prepared) scanChangedTable(p *parser) bool {
+	if p.is("using") && !s.evaluates { // of a CREATE TABLE
+		s.addClause(p)
+		s.scanUsing(p)
+		return true
+	}
+	namesTable := p.peek().isName() && (p.accept("from") || p.accept("join"))
+	if namesTable || p.accept("alter", "table") {
+		s.addClause(p).schema = p.tableName()
+		return true
+	}
+	return false
+}
+
+func (s *Prepared) addClause(p *parser) *clause {
+	if s.clauses = append(s.clauses, clause{}); len(s.clauses) > MaxParams {
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: a prepared statement names more than %d tables", MaxParams))
+	}
+	return &s.clauses[len(s.clauses)-1]
+}
+
 func (s *Prepared) scanInsert(p *parser) {
-	s.scanTable(p)
-	var columns, tags []string
+	s.head = p.tok.pos
+	for more := true; more && p.err == nil; more = p.tok.isName() || p.isSymbol("?") {
+		s.scanClause(p)
+	}
+	s.end = p.last
+	p.finish()
+}
+
+// scanClause consumes one table of an INSERT with its rows.
+func (s *Prepared) scanClause(p *parser) {
+	c := s.addClause(p)
+	s.scanTable(p, c)
+	var columns []string
 	for p.err == nil && !p.is("values") {
 		if p.isSymbol("(") {
 			columns = p.idents(maxColumnName)
-			continue
-		}
-		p.expect("using")
-		s.Schema = p.tableName()
-		s.database = cmp.Or(s.database, s.Schema.Database)
-		if p.isSymbol("(") {
-			tags = p.idents(maxColumnName)
 		} else {
-			s.tagsAt = p.tok.pos
+			s.scanUsing(p)
 		}
-		p.expect("tags")
-		s.scanValues(p, ParamTag, tags)
-		p.tableOptions()
 	}
 	if columns == nil {
-		s.columnsAt = p.tok.pos
+		c.columnsAt = p.tok.pos
 	}
 	p.expect("values")
-	s.Schema.Database, s.row = s.database, p.last
+	s.row = p.last
 	s.scanValues(p, ParamColumn, columns)
 	for p.acceptSymbol(","); p.isSymbol("("); p.acceptSymbol(",") {
 		s.scanValues(p, ParamColumn, columns)
 	}
-	s.end = p.last
-	if p.tok.isName() || p.isSymbol("?") || s.Count(ParamTable) > 1 {
-		p.fail(errManyTables)
-	}
-	p.finish()
 }
 
 // scanTable consumes [db.]name or [db.]?.
-func (s *Prepared) scanTable(p *parser) {
-	s.head = p.tok.pos
+func (s *Prepared) scanTable(p *parser, c *clause) {
+	from := p.tok.pos
 	if p.beforeDot() {
-		s.database = p.ident(MaxDatabaseName)
+		c.schema.Database = p.ident(MaxDatabaseName)
 		p.advance()
 	}
 	if p.isSymbol("?") {
-		s.add(p, Param{Column: tbnameColumn, Kind: ParamTable, from: s.head})
+		s.add(p, Param{Column: tbnameColumn, Kind: ParamTable, from: from, isTable: true})
 	} else {
-		s.Schema.Name = p.ident(maxTableName)
+		c.schema.Name = p.ident(maxTableName)
 	}
+}
+
+// scanUsing consumes the USING of the last clause, with its tag values.
+func (s *Prepared) scanUsing(p *parser) {
+	c := &s.clauses[len(s.clauses)-1]
+	p.expect("using")
+	stable := p.tableName()
+	c.schema = TableName{Database: cmp.Or(c.schema.Database, stable.Database), Name: stable.Name}
+	var tags []string
+	if p.isSymbol("(") {
+		tags = p.idents(maxColumnName)
+	} else {
+		c.tagsAt = p.tok.pos
+	}
+	p.expect("tags")
+	s.scanValues(p, ParamTag, tags)
+	p.tableOptions()
 }
 
 var tbnameColumn = Column{Name: "tbname", Type: TypeVarchar, Length: maxTableName}
@@ -184,7 +249,7 @@ func (s *Prepared) scanValues(p *parser, kind ParamKind, names []string) {
 	p.expectSymbol("(")
 	for i := 0; i == 0 || p.acceptSymbol(","); i++ {
 		if p.isSymbol("?") {
-			param := Param{Kind: kind, from: p.tok.pos, position: i}
+			param := Param{Kind: kind, from: p.tok.pos, position: i, isTag: kind == ParamTag}
 			if i < len(names) {
 				param.Name = names[i]
 			}
@@ -208,55 +273,23 @@ func (s *Prepared) Count(kind ParamKind) (n int) {
 	return n
 }
 
-// Resolve completes the Params of an INSERT from the columns and tags of s.Schema. It adds their
-// names to a statement that omits them, so that a later ALTER cannot move a value to another column.
-func (s *Prepared) Resolve(columns, tags []Column) error {
-	for i := range s.Params {
-		param, list := &s.Params[i], columns
-		if param.Kind == ParamTable {
-			continue
-		}
-		if param.Kind == ParamTag || indexOf(tags, param.Name) >= 0 {
-			param.Kind, list = ParamTag, tags
-		}
-		at := param.position
-		if param.Name != "" {
-			at = indexOf(list, param.Name)
-		}
-		switch {
-		case at < 0:
-			return errorf(errcode.ColumnName, "Invalid column name: %s", param.Name)
-		case at >= len(list):
-			return errorf(errcode.ColumnCount, "Illegal number of columns: too many values for %s", s.Schema)
-		}
-		param.Column = list[at]
-	}
-	s.insertNames(s.columnsAt, columns) // the later offset first
-	s.insertNames(s.tagsAt, tags)
-	s.columnsAt, s.tagsAt = 0, 0
-	return nil
+// Bytes returns the memory of s without its Params.
+func (s *Prepared) Bytes() int {
+	const clauseBytes = 128 // with spare capacity
+	return len(s.src) + clauseBytes*len(s.clauses)
 }
 
-// insertNames inserts a list of names into the head at the given offset, unless that is zero.
-func (s *Prepared) insertNames(at int, columns []Column) {
-	if at == 0 || len(columns) == 0 {
-		return
+// boundTable returns the table that name denotes if it is bound to param.
+func (s *Prepared) boundTable(param *Param, name string) (TableName, error) {
+	database := s.clauses[param.clause].schema.Database
+	p := newParser(name)
+	t := p.tableName()
+	t.Database = cmp.Or(t.Database, database)
+	if p.err != nil || p.last != len(name) || database != "" && t.Database != database {
+		return t, errorf(errcode.Identifier, "Invalid identifier name: %q does not name a table in the statement's database", clip(name))
 	}
-	names := make([]string, len(columns))
-	for i, c := range columns {
-		names[i] = (&Ref{Name: c.Name}).String()
-	}
-	list := "(" + strings.Join(names, ",") + ") "
-	s.src, s.row, s.end = s.src[:at]+list+s.src[at:], s.row+len(list), s.end+len(list)
-	for i := range s.Params {
-		if param := &s.Params[i]; param.from >= at {
-			param.from, param.to = param.from+len(list), param.to+len(list)
-		}
-	}
+	return t, nil
 }
-
-// Len returns the length of the statement in bytes.
-func (s *Prepared) Len() int { return len(s.src) }
 
 // AppendHead appends the head to dst, and begins the statement if dst is empty. values has an element
 // for each of Params.
@@ -283,8 +316,8 @@ func (s *Prepared) appendBound(dst []byte, from, to int, values []Value) ([]byte
 		if len(dst)+len(values[i].Text) > MaxStatement {
 			return nil, errBoundTooLong
 		}
-		if param.from == s.head { // the table after INTO
-			table, err := s.boundTable(values[i].Text)
+		if param.isTable {
+			table, err := s.boundTable(param, values[i].Text)
 			if err != nil {
 				return nil, err
 			}
@@ -300,17 +333,6 @@ func (s *Prepared) appendBound(dst []byte, from, to int, values []Value) ([]byte
 	return append(dst, s.src[from:to]...), nil
 }
 
-// boundTable parses a table name that was bound to a placeholder.
-func (s *Prepared) boundTable(name string) (TableName, error) {
-	p := newParser(name)
-	t := p.tableName()
-	t.Database = cmp.Or(t.Database, s.database)
-	if p.err != nil || p.last != len(name) || s.database != "" && t.Database != s.database {
-		return t, errorf(errcode.Identifier, "Invalid identifier name: %q does not name a table in the statement's database", clip(name))
-	}
-	return t, nil
-}
-
 // appendValue appends v as a constant that has its exact value. A FLOAT or TIMESTAMP in an expression
 // also states its type, which therefore reaches every host that parses the text. target is the type of
 // the column that stores v, if known. NaN and the infinities cannot be stored, and become NULL.
@@ -322,7 +344,7 @@ func (s *Prepared) appendValue(dst []byte, v Value, target Type) []byte {
 	case math.IsNaN(v.Float) || math.IsInf(v.Float, 0):
 		return append(dst, "NULL"...)
 	case v.Type == TypeTimestamp && !s.Insert:
-		return fmt.Appendf(dst, "TIMESTAMP '%s'", boundTime(v.Int).Format(time.RFC3339Nano))
+		return fmt.Appendf(dst, "TIMESTAMP '%s'", BoundPrecision(v.Int).Time(v.Int).Format(time.RFC3339Nano))
 	case v.Type.Storage() != StoreFloats:
 		return append(dst, v.SQL()...)
 	case toText:
@@ -335,15 +357,15 @@ func (s *Prepared) appendValue(dst []byte, v Value, target Type) []byte {
 	return strconv.AppendFloat(dst, v.Float, 'e', -1, 64)
 }
 
-// boundTime interprets a timestamp that is bound outside INSERT ... VALUES. The protocol does not carry
-// its unit: Java always sends milliseconds, and Python what the application chose. The magnitude gives
-// the unit for all milliseconds up to the year 5138, and for the other units from 1974 on.
-func boundTime(ts int64) time.Time {
+// BoundPrecision returns the unit of a timestamp that is bound outside INSERT ... VALUES. The protocol
+// does not carry it: in a query, Java sends milliseconds, and Python what the application chose. The
+// magnitude gives the unit for all milliseconds up to the year 5138, and for the other units from 1974 on.
+func BoundPrecision(ts int64) Precision {
 	switch {
 	case -1e14 < ts && ts < 1e14:
-		return Millisecond.Time(ts)
+		return Millisecond
 	case -1e17 < ts && ts < 1e17:
-		return Microsecond.Time(ts)
+		return Microsecond
 	}
-	return Nanosecond.Time(ts)
+	return Nanosecond
 }

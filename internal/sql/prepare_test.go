@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"fmt"
 	"math"
 	"strings"
 	"testing"
@@ -44,7 +45,9 @@ func TestPrepared(t *testing.T) {
 		{"INSERT INTO ? VALUES (?)", str("t VALUES (1) u"), "does not name a table"},
 		{"INSERT INTO ? VALUES (?)", str("t --"), "does not name a table"},
 		{"INSERT INTO st (tbname, ts) VALUES (?,?)", str("t"), "( 't', NULL)"},
-		{"INSERT INTO t VALUES (?) u VALUES (?)", minus, "several tables"},
+		{"INSERT INTO t VALUES (?) u VALUES (?)", minus, "INSERT INTO t VALUES ( -1) u VALUES ( NULL)"},
+		{"INSERT INTO t VALUES (1)e.? VALUES (2)", str("U"), "t VALUES (1)e.u  VALUES (2)"},
+		{"INSERT INTO t VALUES (1) ? VALUES (2)", str("u VALUES (3) v"), "does not name a table"},
 	} {
 		got, err := bindAll(c.statement, c.value)
 		if err != nil {
@@ -54,6 +57,67 @@ func TestPrepared(t *testing.T) {
 			t.Errorf("%.80s: got %.200s, want %s", c.statement, got, c.want)
 		}
 	}
+}
+
+// testSchema describes every table. Those of the database "nano" have another precision.
+func testSchema(name TableName) (columns, tags []Column, p Precision, err error) {
+	if name.Database == "nano" {
+		p = Nanosecond
+	}
+	columns = []Column{{Name: "ts", Type: TypeTimestamp}, {Name: "v", Type: TypeDouble}}
+	return columns, []Column{{Name: "site", Type: TypeInt}}, p, nil
+}
+
+func TestResolve(t *testing.T) {
+	for statement, want := range map[string]string{ // the kind and type of each placeholder, or the error
+		"INSERT INTO ? USING s TAGS (?) VALUES (NOW, ?)":                         "4 VARCHAR, 2 INT, 1 DOUBLE",
+		"INSERT INTO s (tbname, site, ts) VALUES (?, ?, ?)":                      "4 VARCHAR, 2 INT, 1 TIMESTAMP",
+		"INSERT INTO s (tbname, site, ts) VALUES (?, ?, NOW), (?, 1, ?)":         "1 VARCHAR, 1 INT, 1 VARCHAR, 1 TIMESTAMP",
+		"INSERT INTO a USING s TAGS (?) VALUES (?, 1) ? VALUES (?) b VALUES (?)": "1 INT, 1 TIMESTAMP, 1 VARCHAR, 1 NULL, 1 TIMESTAMP",
+		"INSERT INTO a VALUES (?) nano.b VALUES (?)":                             "different precisions",
+		"INSERT INTO a VALUES (?) b VALUES (1, 2, ?)":                            "too many values for b",
+		"INSERT INTO a (w) VALUES (?)":                                           "Invalid column name: w",
+		"DELETE FROM s WHERE _c0 BETWEEN ? AND ? AND s.site NOT IN (1, ?)":       "1 TIMESTAMP, 1 TIMESTAMP, 1 INT",
+		"DELETE FROM s WHERE tbname = ? AND ? < ts AND POW(site, ?) = ?":         "1 VARCHAR, 1 NULL, 1 NULL, 1 NULL",
+		"ALTER TABLE a SET TAG `site` = ?":                                       "1 INT",
+		"CREATE TABLE a USING s TAGS (?) b USING s (site) TAGS (?)":              "1 INT, 1 INT",
+		"INSERT INTO a SELECT ts, ? FROM b WHERE v >= ?":                         "1 NULL, 1 DOUBLE",
+		"SELECT v FROM a WHERE v > ?":                                            "1 NULL",
+	} {
+		p, err := ParsePrepared(statement)
+		if err == nil {
+			err = p.Resolve(testSchema)
+		}
+		var got []string
+		for _, param := range p.Params {
+			got = append(got, fmt.Sprint(param.Kind, " ", param.Type))
+		}
+		if strings.Join(got, ", ") != want && !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, %v; want %s", statement, got, err, want)
+		}
+	}
+}
+
+// FuzzResolve checks that Resolve adds only lists of names to a statement.
+func FuzzResolve(f *testing.F) {
+	f.Add("INSERT INTO a USING s TAGS(?)VALUES(?, 1)b VALUES (?,?)")
+	f.Add("CREATE TABLE a USING s TAGS (?)")
+	withoutNames := strings.NewReplacer("(ts,v) ", "", "(site) ", "").Replace
+	f.Fuzz(func(t *testing.T, statement string) {
+		want, err := bindAll(statement)
+		if err != nil {
+			return
+		}
+		p, _ := ParsePrepared(statement)
+		if p.Resolve(testSchema) != nil {
+			return
+		}
+		values := make([]Value, len(p.Params))
+		got, _ := p.AppendHead(nil, values)
+		if got, _ = p.AppendRow(got, values); withoutNames(string(got)) != withoutNames(want) {
+			t.Fatalf("got %q, want %q", got, want)
+		}
+	})
 }
 
 // FuzzParsePrepared checks that a bound string changes no token but its own.

@@ -232,6 +232,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+	if err := unsupportedPath(r.URL.Path); err != nil {
+		http.Error(w, err.Error(), http.StatusNotImplemented)
+		return
+	}
 	http.Error(w, "no such path: "+r.URL.Path+"\navailable paths: "+strings.Join(s.paths(), " "), http.StatusNotFound)
 }
 

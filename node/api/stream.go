@@ -162,6 +162,12 @@ func (c *Charge) Add(bytes int) error {
 // Bytes returns the size of the charge.
 func (c *Charge) Bytes() int { return int(c.bytes) }
 
+// MoveTo adds the charge to another one of the same Stream, and resets it to zero.
+func (c *Charge) MoveTo(other *Charge) {
+	other.bytes += c.bytes
+	c.bytes = 0
+}
+
 // Release resets the charge to zero.
 func (c *Charge) Release() {
 	if c.bytes != 0 {

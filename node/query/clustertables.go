@@ -53,7 +53,7 @@ func showSystemTables(ctx context.Context, q *sql.Show) (*Result, error) {
 func (s *selection) clusterTable(ctx context.Context, name sql.TableName) (*plan.Table, error) {
 	q := &sql.Show{Kind: clusterTables[name.Name]}
 	if q.Kind == 0 {
-		return nil, &sql.Error{Code: errcode.NotSupported, Text: sql.Unsupported(name.String()).Error() + sql.Suggest(name.Name, systemTableNames())}
+		return nil, &sql.Error{Code: errcode.NotSupported, Text: sql.UnsupportedWord(name.String(), name.Name).Error() + sql.Suggest(name.Name, systemTableNames())}
 	}
 	if err := s.access.Allow(ctx, s.session, selectOf(s.parsed), q.Permissions()...); err != nil {
 		return nil, err

@@ -193,7 +193,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		return t, sql.Millisecond, err
 	}
 	if name.Database == "performance_schema" {
-		return nil, 0, sql.Unsupported("database " + name.Database)
+		return nil, 0, sql.UnsupportedWord("database "+name.Database, name.Name)
 	}
 	db, err := s.router.Database(ctx, name.Database)
 	if err != nil {

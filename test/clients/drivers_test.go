@@ -15,8 +15,11 @@ import (
 
 const createPlant = "CREATE DATABASE plant REPLICA 2"
 
-func (p pair) java(args ...string) *programs.Process {
-	return p.command("java", append([]string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", installed("jdbc/*")}, args...)...)
+func (p pair) java(args ...string) *programs.Process { return p.javaWith("jdbc", args...) }
+
+// javaWith prepares a Java program with one of the installed versions of the driver.
+func (p pair) javaWith(driver string, args ...string) *programs.Process {
+	return p.command("java", append([]string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", installed(driver + "/*")}, args...)...)
 }
 
 func (p pair) python(args ...string) *programs.Process {
@@ -85,6 +88,22 @@ func TestDriverFeatures(t *testing.T) {
 				t.Error("the program has failed")
 			}
 		})
+	}
+}
+
+// TestDriverVersions runs the same prepared statements with each version of the JDBC driver.
+func TestDriverVersions(t *testing.T) {
+	t.Parallel()
+	p := startPair(t)
+	var started []*programs.Process
+	for _, driver := range []string{"jdbc32", "jdbc34", "jdbc"} {
+		programs.Query(t, p.Client, "CREATE DATABASE "+driver+" REPLICA 2")
+		started = append(started, p.javaWith(driver, "testdata/Prepared.java", driver).Start())
+	}
+	for _, program := range started {
+		if program.Wait(maxClientDelay); !strings.Contains(program.Output(), "passed\n") {
+			t.Errorf("%v has failed", program.Args)
+		}
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/api/ws"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
@@ -89,6 +90,9 @@ func TestAccessControlTable(t *testing.T) {
 			if _, path, _ := asRequest(ask); refused && path == "/rest/sql/" {
 				if r := wstest.Login(t, h.HTTP, user, password).Query(1, ask); !strings.Contains(r.Message, "Permission denied") {
 					t.Errorf("%s, %s: got %+v over WebSocket, want a refusal", user, ask, r)
+				}
+				if r := wstest.Login(t, h.HTTP, user, password).Call("query", wstest.Args{"sql": ask}); !strings.Contains(r.Message, "Permission denied") {
+					t.Errorf("%s, %s: got %+v for a text query, want a refusal", user, ask, r)
 				}
 			}
 			if strings.HasPrefix(ask, "ALTER USER "+user+" PASS") {
@@ -168,7 +172,9 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	// Access to these paths does not depend on the account, or they stand for all statements.
 	// TestAccessControlTable checks them separately from the table.
 	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/debug/pprof/": true, "/rest/login/": true, "/rest/sql": true}
-	covered["/ws"] = true
+	for _, path := range ws.Paths {
+		covered[path] = true
+	}
 	covered["ExtendStables"] = true // no client can send it; it needs the rights of its CREATE and ALTER steps
 	covered["/ping"], covered["/influxdb/v1/ping"] = true, true
 	routes := strings.Fields(paths)

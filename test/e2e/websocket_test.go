@@ -79,6 +79,11 @@ func TestWebSocketSession(t *testing.T) {
 	statement := expect(c.Prepare("INSERT INTO t VALUES (NOW, ?)"), "").StmtID
 	c.Bind(statement, wstest.BigInts(1))
 	expect(c.Call("stmt2_exec", wstest.Args{"stmt_id": statement}), "Permission denied")
+	expect(c.BindBlock(statement, wstest.BigIntBlock(1)), "")
+	expect(c.Call("exec", wstest.Args{"stmt_id": statement}), "Permission denied")
+	expect(c.Call("prepare", wstest.Args{"stmt_id": statement, "sql": "INSERT INTO ? VALUES (NOW, ?)"}), "")
+	expect(c.Call("set_table_name", wstest.Args{"stmt_id": statement, "name": "d.t"}), "")
+	expect(c.Call("get_col_fields", wstest.Args{"stmt_id": statement}), "Permission denied")
 	expect(c.Call("insert", wstest.Args{"protocol": 1, "data": "m v=1"}), "Permission denied")
 
 	result := expect(c.Query(1, "SELECT * FROM t"), "").ID
@@ -100,12 +105,14 @@ func TestWebSocketSession(t *testing.T) {
 func holdWebSocketMemory(t *testing.T, h *process) (stop func()) {
 	var open []wstest.Conn
 	values, wide := wstest.BigInts(make([]int64, 400_000)...), fill("SELECT ?", ",?", "")
+	block := wstest.BigIntBlock(make([]int64, 400_000)...)
 	for range 50 {
 		c := wstest.Login(t, h.HTTP, "app", "something")
 		c.Query(1, "SELECT s FROM d.long LIMIT 5")
 		statement := c.Prepare("INSERT INTO d.narrow VALUES (NOW, ?)").StmtID
-		for range 12 { // 2 GiB in all, unless the host refuses
-			if c.Bind(statement, values).Code != 0 {
+		c.Call("fetch", wstest.Args{"id": c.Call("query", wstest.Args{"sql": "SELECT s FROM d.long LIMIT 5"}).ID})
+		for range 12 { // 4 GiB in all, unless the host refuses
+			if c.Bind(statement, values).Code != 0 || c.BindBlock(statement, block).Code != 0 {
 				break
 			}
 		}
@@ -143,5 +150,39 @@ func TestPreparedInsertKeepsItsTarget(t *testing.T) {
 	query(t, root, "ALTER STABLE d.s DROP COLUMN a")
 	if message := execute(); !strings.Contains(message, "Invalid column name") {
 		t.Errorf("after its column was dropped, the statement got %q", message)
+	}
+}
+
+// TestNotSupported checks that each way to request a missing feature gets an error with the alternative.
+func TestNotSupported(t *testing.T) {
+	t.Parallel()
+	h, root := startSingle(t)
+	query(t, root, "CREATE DATABASE d")
+	c := wstest.Login(t, h.HTTP, "root", "taosdata")
+	send := func(request string) string {
+		if action, ok := strings.CutPrefix(request, "action "); ok {
+			return c.Call(action, wstest.Args{"protocol": 2}).Message
+		}
+		if !strings.HasPrefix(request, "/") {
+			return c.Query(1, request).Message
+		}
+		_, answer, err := httpRequest(h, "POST", request, "root", "taosdata", "")
+		return fmt.Sprint(answer, err)
+	}
+	for alternative, requests := range map[string][]string{
+		"poll with SELECT": {
+			"CREATE TOPIC t AS DATABASE d", "DROP TOPIC t", "DROP CONSUMER GROUP g ON t", "SHOW TOPICS", "SHOW CONSUMERS",
+			"SHOW SUBSCRIPTIONS", "GRANT SUBSCRIBE ON t TO root", "SELECT * FROM information_schema.ins_topics", "action subscribe", "action poll",
+		},
+		"line protocol": {"action insert", "/opentsdb/v1/put/json/d", "/api/put"},
+		"remote write":  {"/v1/metrics", "/api/v1/otlp/v1/metrics"},
+		"/rest/sql":     {"/api/v2/query"},
+		"use DOUBLE":    {"CREATE TABLE d.t (ts TIMESTAMP, v DECIMAL(9, 2))", "CREATE TABLE d.t (ts TIMESTAMP, v DECIMAL)", "SELECT CAST(1 AS DECIMAL(9))"},
+	} {
+		for _, request := range requests {
+			if got := send(request); !strings.Contains(got, "not supported") || !strings.Contains(got, alternative) {
+				t.Errorf("%s: got %q, want a refusal that names %q", request, got, alternative)
+			}
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,6 +24,8 @@ func (c *conn) execute(ctx context.Context, req *request, out *response) error {
 		return nil
 	case req.Action == "conn":
 		return c.login(ctx, req)
+	case slices.Contains(subscriptionActions, req.Action):
+		return sql.ErrSubscriptions
 	case c.session.User == "":
 		return errors.New("server not connected")
 	}
@@ -32,26 +35,40 @@ func (c *conn) execute(ctx context.Context, req *request, out *response) error {
 	switch req.Action {
 	case "options_connection":
 		return c.setOptions(req)
+	case "get_current_db", "get_server_info":
+		out.Database, out.Info = c.session.Database, version
+		return nil
 	case "binary_query":
-		if c.requestIDs.admit(req.Args.ReqID) {
-			ctx = c.withRequestKey(ctx, req.Args.ReqID, 0, req.payload)
-		}
-		return c.run(ctx, req.payload, out)
+		return c.query(ctx, req.Args.ReqID, req.payload, out)
 	case actionFetch:
 		return c.fetch(ctx, req.Args.ID, out)
+	case "query":
+		return c.query(ctx, req.Args.ReqID, []byte(req.Args.SQL), out)
+	case "fetch":
+		return c.advance(ctx, req.Args.ID, out)
+	case actionFetchBlock:
+		return c.takeBlock(req.Args.ID, out)
+	case "num_fields":
+		return c.countFields(req.Args.ResultID, out)
 	case "free_result":
 		c.freeResult(req.Args.ID)
 		return nil
 	case "insert":
 		return c.insertLines(ctx, req, out)
-	case "init":
-		return errors.New("the old statement API is not supported: use stmt2")
-	case "stmt2_init":
+	case "stmt2_init", "init":
 		return c.newStatement(out)
-	case "stmt2_prepare", "stmt2_bind", "stmt2_exec", "stmt2_result", "stmt2_close":
+	case "stmt2_prepare", "stmt2_bind", "stmt2_exec", "stmt2_result", "stmt2_close",
+		"prepare", "set_table_name", "set_tags", "bind", "add_batch", "exec", "use_result", "close",
+		"get_col_fields", "get_tag_fields", "stmt_num_params", "stmt_get_param":
 		return c.executeOnStatement(ctx, req, out)
 	}
 	return fmt.Errorf("unknown action %q", req.Action)
+}
+
+// subscriptionActions are the requests of a consumer. It sends no "conn", because "subscribe" has the password.
+var subscriptionActions = []string{
+	"subscribe", "unsubscribe", "poll", "commit", "commit_offset", "committed", "position", "seek", "assignment", "list_topics",
+	"fetch_raw", "fetch_raw_data", "fetch_json_meta",
 }
 
 func (c *conn) login(ctx context.Context, req *request) error {
@@ -124,7 +141,7 @@ func (c *conn) insertLines(ctx context.Context, req *request, out *response) (er
 	const protocolInflux = 1
 	switch {
 	case req.Args.Protocol != protocolInflux:
-		return sql.Unsupported("the OpenTSDB protocol")
+		return sql.ErrOpenTSDB
 	case req.Args.TTL != 0:
 		return sql.Unsupported("a TTL for tables")
 	case c.session.Database == "":
@@ -133,6 +150,14 @@ func (c *conn) insertLines(ctx context.Context, req *request, out *response) (er
 	out.AffectedRows, err = c.backend.WriteLines(ctx, c.session, []byte(req.Args.Data), req.Args.Precision)
 	out.TotalRows = out.AffectedRows
 	return err
+}
+
+// query runs a statement that is not prepared.
+func (c *conn) query(ctx context.Context, requestID uint64, text []byte, out *response) error {
+	if c.requestIDs.admit(requestID) {
+		ctx = c.withRequestKey(ctx, requestID, 0, text)
+	}
+	return c.run(ctx, text, out)
 }
 
 // run executes a statement. It adds the affected rows to out, or opens a result.

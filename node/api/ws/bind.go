@@ -144,10 +144,23 @@ func (v *vector) next() (sql.Value, error) {
 	switch {
 	case null:
 		return sql.Value{}, nil
-	case cmp.Or(v.data.Err(), v.lengths.Err()) != nil || v.typ.Storage() == sql.StoreNone:
+	case v.typ.Storage() == sql.StoreNone:
+		return sql.Value{}, checkBoundType(v.typ)
+	case cmp.Or(v.data.Err(), v.lengths.Err()) != nil:
 		return sql.Value{}, errBindFormat
 	}
 	return valueOf(v.typ, raw), nil
+}
+
+// checkBoundType returns an error if no column can store a value of type t.
+func checkBoundType(t sql.Type) error {
+	switch {
+	case t == sql.TypeDecimal:
+		return sql.ErrDecimal
+	case !t.Valid() || t.Storage() == sql.StoreNone:
+		return errBindFormat
+	}
+	return nil
 }
 
 func valueOf(t sql.Type, raw []byte) sql.Value {

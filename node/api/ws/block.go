@@ -71,6 +71,14 @@ func encodeBlock(columns []sql.Values, from, to, capacity int) (b []byte, err er
 	return b, nil
 }
 
+// describeBlock returns the number of rows and the declared lengths of the columns of an encoded block.
+func describeBlock(b []byte) (rows uint32, lengths []int) {
+	for i := range int(le.Uint32(b[12:])) {
+		lengths = append(lengths, int(le.Uint32(b[blockHeaderBytes+5*i+1:])))
+	}
+	return le.Uint32(b[8:]), lengths
+}
+
 func appendFixed(b []byte, v *sql.Values, from, to int) []byte {
 	bitmap, width := len(b), v.Type.Width()
 	b = append(b, make([]byte, (to-from+7)/8)...)

@@ -1,4 +1,4 @@
-// Package ws serves TDengine's WebSocket protocol at /ws, which its Java and Python drivers use.
+// Package ws serves TDengine's WebSocket protocol at /ws, which its drivers use.
 // docs/reference/websocket.md describes the messages and the limits.
 //
 // A connection runs its requests one at a time, in the goroutine of its HTTP handler, which owns all
@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"time"
 
@@ -35,6 +36,7 @@ const (
 	maxQueued         = 32 // messages; a full queue stops the reader
 	maxResults        = 256
 	maxStatements     = 1024
+	maxFirstStatement = 1 << 48 // JavaScript needs IDs below 2⁵³
 )
 
 // Backend executes requests. All fields are required.
@@ -47,9 +49,13 @@ type Backend struct {
 	WriteLines func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error)
 }
 
-// Register serves /ws on a server.
+// Paths all serve the same protocol. Older drivers use one path for each kind of request. A consumer
+// connects to /rest/tmq, and can show an error only after the connection has been accepted.
+var Paths = []string{"/ws", "/rest/ws", "/rest/stmt", "/rest/schemaless", "/rest/tmq"}
+
+// Register serves Paths on a server.
 func Register(server *api.Server, auth *api.Authenticator, backend Backend) {
-	server.Handle("/ws", server.StreamHandler(func(w http.ResponseWriter, r *http.Request, stream *api.Stream) {
+	handler := server.StreamHandler(func(w http.ResponseWriter, r *http.Request, stream *api.Stream) {
 		// The default options decline compression, and refuse web pages of another origin.
 		socket, err := websocket.Accept(w, r, nil)
 		if err != nil {
@@ -58,12 +64,16 @@ func Register(server *api.Server, auth *api.Authenticator, backend Backend) {
 		c := &conn{
 			backend: backend, auth: auth, stream: stream, socket: socket,
 			results: map[uint64]*cursor{}, statements: map[uint64]*statement{},
+			lastStatement: rand.Uint64N(maxFirstStatement),
 		}
 		defer c.close()
 		if c.awaitLogin(r.Context()) {
 			c.serve(r.Context())
 		}
-	}))
+	})
+	for _, path := range Paths {
+		server.Handle(path, handler)
+	}
 }
 
 // conn is the state of one connection.
@@ -75,9 +85,12 @@ type conn struct {
 
 	session    access.Session // User is empty before the login
 	requestIDs requestIDs
-	lastID     uint64 // of results and statements
-	results    map[uint64]*cursor
-	statements map[uint64]*statement
+	lastResult uint64
+	// lastStatement starts at a random number. After a reconnect, older drivers still use their earlier
+	// IDs, which must not select another statement.
+	lastStatement uint64
+	results       map[uint64]*cursor
+	statements    map[uint64]*statement
 }
 
 func (c *conn) close() {
@@ -195,7 +208,8 @@ func (c *conn) answer(ctx context.Context, m message) error {
 		err = c.execute(ctx, req, out)
 	}
 	// A cancelled request gets no response, so that the driver resends it to another host.
-	if ctx.Err() != nil || req.Action == "free_result" {
+	// Drivers do not read a response to free_result or close.
+	if ctx.Err() != nil || req.Action == "free_result" || req.Action == "close" {
 		return ctx.Err()
 	}
 	if err != nil {

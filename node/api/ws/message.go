@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"time"
 	"unicode/utf8"
@@ -27,29 +28,35 @@ var le = binary.LittleEndian
 
 // The kinds of binary requests.
 const (
-	kindQuery = 6
-	kindFetch = 7
-	kindBind  = 9
+	kindTags    = 1 // of the older statement API, like kindColumns
+	kindColumns = 2
+	kindQuery   = 6
+	kindFetch   = 7
+	kindBind    = 9
 )
 
 const (
-	actionFetch    = "fetch_raw_block"
-	maxActionBytes = 64
-	jsonFactor     = 3 // decoding a text request copies its strings this often
+	actionFetch      = "fetch_raw_block"
+	actionFetchBlock = "fetch_block"
+	maxActionBytes   = 64
+	jsonFactor       = 3 // decoding a text request copies its strings this often
 )
 
 // request is a text or binary request. Each action uses only a few of the arguments.
 type request struct {
 	Action string
 	Args   struct {
-		ReqID  uint64 `json:"req_id"`
-		ID     uint64 // of a result
-		StmtID uint64 `json:"stmt_id"`
+		ReqID    uint64 `json:"req_id"`
+		ID       uint64 // of a result
+		StmtID   uint64 `json:"stmt_id"`
+		ResultID uint64 `json:"result_id"`
 
 		User, Password, DB, TZ string
 		Protocol, TTL          int
 		Precision, Data        string
-		SQL                    string
+		SQL, Name              string
+		Index                  int
+		Tags, Columns          json.RawMessage
 		Options                [8]struct { // an array bounds the memory; TDengine has fewer options
 			Option int
 			Value  string
@@ -63,7 +70,7 @@ var errMalformed = errors.New("unmarshal request error")
 // decodeRequest decodes m. After an error, the request holds the fields that could be decoded.
 //
 // A binary request begins with three uint64s: the request ID, the ID of a result or statement, and the
-// kind. A uint16 version follows.
+// kind. A uint16 version follows, except in the older statement API.
 func decodeRequest(m message) (*request, error) {
 	req := &request{}
 	if m.kind == websocket.MessageText {
@@ -78,7 +85,15 @@ func decodeRequest(m message) (*request, error) {
 	}
 	r := unpack.From(m.data)
 	req.Args.ReqID = r.Uint64()
-	id, kind, format := r.Uint64(), r.Uint64(), r.Next(2)
+	id, kind := r.Uint64(), r.Uint64()
+	if kind == kindTags || kind == kindColumns {
+		req.Action, req.Args.StmtID, req.payload = "bind", id, r.Rest()
+		if kind == kindTags {
+			req.Action = "set_tags"
+		}
+		return req, m.err
+	}
+	format := r.Next(2)
 	switch kind {
 	case kindQuery:
 		req.Action, req.payload = "binary_query", r.Bytes(uint64(r.Uint32()))
@@ -88,6 +103,10 @@ func decodeRequest(m message) (*request, error) {
 		req.Action, req.Args.StmtID = "stmt2_bind", id
 		r.Uint32() // a column index; drivers always bind all columns
 		req.payload = r.Rest()
+	default:
+		if r.Err() == nil {
+			return req, sql.Unsupported(fmt.Sprint("the binary request ", kind))
+		}
 	}
 	if r.Err() != nil || le.Uint16(format) != 1 {
 		return req, cmp.Or(m.err, errMalformed)
@@ -119,8 +138,21 @@ type response struct {
 
 	StmtID   uint64  `json:"stmt_id"`
 	IsInsert bool    `json:"is_insert"`
-	Fields   []field `json:"fields,omitempty"`
+	Fields   []field `json:"fields,omitzero"`
 	Affected int64   `json:"affected"`
+
+	// The older requests need these fields.
+	Completed    bool     `json:"completed"`
+	Rows         uint32   `json:"rows"`
+	BlockLengths []int    `json:"lengths,omitempty"`
+	ResultID     uint64   `json:"result_id"`
+	NumFields    int      `json:"num_fields"`
+	NumParams    int      `json:"num_params"`
+	Index        int      `json:"index"`
+	DataType     sql.Type `json:"data_type"`
+	Length       int      `json:"length"`
+	Database     string   `json:"db"`
+	Info         string   `json:"info,omitempty"`
 
 	block  []byte     // the rows of a fetch; nil after the last block
 	charge api.Charge // memory that the request needs until the response is sent
@@ -139,6 +171,10 @@ type field struct {
 func (r *response) send(ctx context.Context, socket *websocket.Conn) error {
 	if r.Action == actionFetch {
 		return socket.Write(ctx, websocket.MessageBinary, r.encodeFetch())
+	}
+	if r.Action == actionFetchBlock && r.Code == 0 {
+		header := le.AppendUint64(le.AppendUint64(nil, uint64(r.Timing)), r.ID)
+		return socket.Write(ctx, websocket.MessageBinary, append(header, r.block...))
 	}
 	text, err := json.Marshal(r)
 	if err != nil {

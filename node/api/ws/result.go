@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -28,6 +29,11 @@ const columnBytes = 256
 // A cursor is an open result. It has a lock because an aborted query must release its memory at once,
 // even if the connection is idle or is itself waiting for that memory.
 type cursor struct {
+	// Only the connection's goroutine uses these fields.
+	fetched     bool
+	block       []byte // between fetch and fetch_block
+	blockCharge api.Charge
+
 	mu     sync.Mutex
 	result *query.Result // nil once closed
 	row    int           // the first unsent row of the current page
@@ -37,7 +43,7 @@ type cursor struct {
 }
 
 func newCursor(result *query.Result, stream *api.Stream) *cursor {
-	r := &cursor{result: result, charge: api.Charge{Stream: stream}}
+	r := &cursor{result: result, charge: api.Charge{Stream: stream}, blockCharge: api.Charge{Stream: stream}}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.idle = time.AfterFunc(resultIdleTimeout, r.expire)
@@ -46,6 +52,9 @@ func newCursor(result *query.Result, stream *api.Stream) *cursor {
 
 // openResult takes ownership of result, and describes it in out.
 func (c *conn) openResult(ctx context.Context, result *query.Result, out *response) error {
+	if len(c.results) >= maxResults {
+		c.freeOldestUnread()
+	}
 	r := newCursor(result, c.stream)
 	err := r.charge.Add(result.UnreservedBytes() + columnBytes*len(result.Columns))
 	if len(c.results) >= maxResults {
@@ -55,10 +64,22 @@ func (c *conn) openResult(ctx context.Context, result *query.Result, out *respon
 		r.close()
 		return err
 	}
-	c.lastID++
-	out.ID, c.results[c.lastID] = c.lastID, r
+	c.lastResult++
+	out.ID, c.results[c.lastResult] = c.lastResult, r
 	result.OnEnd(func() { r.abort(ctx) })
 	return r.describe(out)
+}
+
+// freeOldestUnread frees the oldest result that was never fetched, if there is one. JDBC up to 3.4 does
+// not free such results, so the test query of a connection pool would make its connection unusable.
+func (c *conn) freeOldestUnread() {
+	oldest := uint64(math.MaxUint64)
+	for id, r := range c.results {
+		if !r.fetched {
+			oldest = min(oldest, id)
+		}
+	}
+	c.freeResult(oldest)
 }
 
 func (c *conn) freeResult(id uint64) {
@@ -74,6 +95,8 @@ func (c *conn) fetch(ctx context.Context, id uint64, out *response) (err error) 
 	if r == nil {
 		return errNoResult
 	}
+	r.fetched = true
+	r.dropBlock()
 	if out.block, err = r.nextBlock(ctx, &out.charge); out.block == nil {
 		c.freeResult(id)
 	}
@@ -125,8 +148,14 @@ func (r *cursor) nextBlock(ctx context.Context, charge *api.Charge) ([]byte, err
 	return encodeBlock(r.result.Columns, from, to, size)
 }
 
+func (r *cursor) dropBlock() {
+	r.block = nil
+	r.blockCharge.Release()
+}
+
 // close releases the result. It is idempotent.
 func (r *cursor) close() {
+	r.dropBlock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closeLocked(errNoResult)

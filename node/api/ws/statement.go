@@ -2,17 +2,19 @@ package ws
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
-// This file implements prepared statements (stmt2):
+// This file implements prepared statements. oldstatement.go maps the older API to the same steps.
 //
 //	init ─▶ prepare ─▶ bind, once or more ─▶ exec ─▶ result, for a query ─▶ close
 //	                     ▲                     │
@@ -27,13 +29,22 @@ var (
 
 // statement is a prepared statement.
 type statement struct {
-	prepared *sql.Prepared // nil until prepare succeeds
-	database string        // the default database at that time
-	bindings [][]byte      // the payloads of the binds since the last exec
-	result   uint64        // the result of the last exec, until the client asks for it
+	prepared  *sql.Prepared // nil until prepare succeeds
+	database  string        // the default database at that time
+	described bool          // the client has received the types and the precision of the placeholders
+	table     boundTable    // used only by the older API
+	bindings  []bindFunc    // the binds since the last exec
+
+	// The outcome of the last exec.
+	result   uint64 // zero once the client owns the result
+	counted  bool   // it has returned a row count
+	affected int64
 
 	preparedCharge, bindingsCharge api.Charge
 }
+
+// A bindFunc decodes the values of one bind, and calls emit for each row.
+type bindFunc func(emit rowFunc) error
 
 func (s *statement) unbind() {
 	s.bindings = nil
@@ -42,7 +53,8 @@ func (s *statement) unbind() {
 
 func (s *statement) close() {
 	s.unbind()
-	s.prepared = nil
+	s.prepared, s.described, s.counted = nil, false, false
+	s.table.reset()
 	s.preparedCharge.Release()
 }
 
@@ -50,34 +62,49 @@ func (c *conn) newStatement(out *response) error {
 	if len(c.statements) >= maxStatements {
 		return fmt.Errorf("the connection has %d prepared statements: close those that are no longer needed", maxStatements)
 	}
-	c.lastID++
+	c.lastStatement++
 	empty := api.Charge{Stream: c.stream}
-	out.StmtID, c.statements[c.lastID] = c.lastID, &statement{preparedCharge: empty, bindingsCharge: empty}
+	out.StmtID = c.lastStatement
+	c.statements[out.StmtID] = &statement{table: boundTable{charge: empty}, preparedCharge: empty, bindingsCharge: empty}
 	return nil
 }
 
 // executeOnStatement performs a request that names a statement.
 func (c *conn) executeOnStatement(ctx context.Context, req *request, out *response) error {
 	s := c.statements[req.Args.StmtID]
-	switch {
-	case s == nil:
+	if s == nil {
 		return errNoStatement
-	case req.Action == "stmt2_prepare":
-		return c.prepare(ctx, s, req.Args.SQL, out)
-	case req.Action == "stmt2_bind":
-		return s.bind(req.payload)
-	case req.Action == "stmt2_exec":
-		return c.exec(ctx, s, req.Args.ReqID, out)
-	case req.Action == "stmt2_close":
+	}
+	switch req.Action {
+	case "stmt2_prepare", "prepare":
+		if err := c.prepare(ctx, s, req.Args.SQL, out); err != nil || req.Action == "prepare" {
+			return err
+		}
+		if s.described = out.IsInsert; s.described {
+			out.Fields = describeParams(s.prepared, anyParam)
+		}
+		return nil
+	case "stmt2_close", "close":
 		c.freeResult(s.result)
 		s.close()
 		delete(c.statements, req.Args.StmtID)
 		return nil
-	case c.results[s.result] == nil:
-		return errNoResult
+	case "stmt2_result", "use_result":
+		return c.useResult(ctx, s, out)
 	}
-	out.ID, s.result = s.result, 0
-	return c.results[out.ID].describe(out)
+	if s.prepared == nil {
+		return errNotBound
+	}
+	switch req.Action {
+	case "stmt2_bind":
+		return s.bind(req.payload, 0, func(data []byte, emit rowFunc) error { return decodeBinding(data, s.prepared, emit) })
+	case "stmt2_exec":
+		return c.exec(ctx, s, req.Args.ReqID, out)
+	case "exec":
+		// It is not deduplicated: Java uses one request ID for all executions of a statement.
+		return c.exec(ctx, s, 0, out)
+	}
+	return c.executeOld(ctx, s, req, out)
 }
 
 func (c *conn) prepare(ctx context.Context, s *statement, text string, out *response) error {
@@ -89,57 +116,65 @@ func (c *conn) prepare(ctx context.Context, s *statement, text string, out *resp
 	if err := s.preparedCharge.Add(len(text) + 2*columnBytes*min(strings.Count(text, "?"), sql.MaxParams)); err != nil {
 		return err
 	}
+	s.database = c.session.Database
 	p, err := sql.ParsePrepared(text)
-	if err == nil && p.Insert {
-		out.Fields, err = c.resolveFields(ctx, p)
+	if err == nil {
+		err = p.Resolve(c.schemaFunc(ctx, s))
 	}
 	if err == nil {
-		err = s.preparedCharge.Add(p.Len() - len(text))
+		err = s.preparedCharge.Add(p.Bytes() - len(text))
 	}
 	if err != nil {
 		s.close()
 		return err
 	}
-	s.database = c.session.Database
-	s.prepared, out.IsInsert, out.FieldsCount = p, p.Insert, len(p.Params)
+	// Drivers execute only an "insert" as an update, and need the types of its placeholders for that.
+	out.IsInsert = p.Insert || p.Update && p.Typed()
+	s.prepared, out.FieldsCount = p, len(p.Params)
 	return nil
 }
 
-// resolveFields looks up the table of an INSERT, and describes its placeholders.
-func (c *conn) resolveFields(ctx context.Context, p *sql.Prepared) (fields []field, err error) {
-	var schema route.Schema
-	var precision sql.Precision
-	if p.Schema.Name != "" {
-		if schema, precision, err = c.backend.Schema(ctx, c.session, p.Schema); err != nil {
-			return nil, err
-		}
-		if err := p.Resolve(schema.Columns, schema.Tags); err != nil {
-			return nil, err
-		}
+// schemaFunc returns a function that looks up the tables of s.
+func (c *conn) schemaFunc(ctx context.Context, s *statement) sql.SchemaFunc {
+	session := c.session
+	session.Database = cmp.Or(s.database, session.Database)
+	return func(name sql.TableName) (columns, tags []sql.Column, p sql.Precision, err error) {
+		schema, p, err := c.backend.Schema(ctx, session, name)
+		return schema.Columns, schema.Tags, p, err
 	}
-	for _, param := range p.Params {
-		fields = append(fields, field{Name: param.Name, Type: param.Type, Precision: precision, Bytes: param.DisplayLength(), Kind: param.Kind})
-	}
-	return fields, nil
 }
 
-func (s *statement) bind(payload []byte) error {
-	const overheadBytes = 64 // of an element of s.bindings
-	if s.prepared == nil {
-		return errNotBound
+func anyParam(sql.ParamKind) bool { return true }
+
+// describeParams describes the placeholders of some kinds. The result is not nil.
+func describeParams(p *sql.Prepared, include func(sql.ParamKind) bool) []field {
+	fields := []field{}
+	for _, param := range p.Params {
+		if include(param.Kind) {
+			fields = append(fields, field{Name: param.Name, Type: param.Type, Precision: p.Precision, Bytes: param.DisplayLength(), Kind: param.Kind})
+		}
 	}
-	if err := s.bindingsCharge.Add(len(payload) + overheadBytes); err != nil {
+	return fields
+}
+
+// bind keeps a copy of payload for decode, which exec calls. decode itself holds extraBytes of memory.
+func (s *statement) bind(payload []byte, extraBytes int, decode func([]byte, rowFunc) error) error {
+	const overheadBytes = 192 // of an element of s.bindings
+	if err := s.bindingsCharge.Add(len(payload) + extraBytes + overheadBytes); err != nil {
 		return err
 	}
-	s.bindings = append(s.bindings, bytes.Clone(payload))
+	data := bytes.Clone(payload)
+	s.bindings = append(s.bindings, func(emit rowFunc) error { return decode(data, emit) })
 	return nil
 }
 
 // exec runs s with its bound values, and discards them.
 func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *response) (err error) {
 	defer s.unbind()
+	out.ID = 0 // the request may name any result
 	c.freeResult(s.result)
-	if s.prepared == nil || len(s.bindings) == 0 && len(s.prepared.Params) > 0 {
+	s.counted = false
+	if len(s.bindings) == 0 && len(s.prepared.Params) > 0 {
 		return errNotBound
 	}
 	if current := c.session.Database; s.database != "" && s.database != current {
@@ -147,18 +182,45 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 		defer func() { c.session.Database = current }()
 	}
 	part, deduplicate := 0, c.requestIDs.admit(requestID)
-	b := batch{prepared: s.prepared, charge: &out.charge, run: func(text []byte) error {
+	b := batch{statement: s, charge: &out.charge, run: func(text []byte) error {
 		if part++; deduplicate {
 			return c.run(c.withRequestKey(ctx, requestID, part, text), text, out)
 		}
 		return c.run(ctx, text, out)
 	}}
-	err = b.runAll(s.bindings)
+	err = b.runAll()
 	s.result, out.Affected = out.ID, out.AffectedRows
-	if err != nil && out.Affected > 0 {
-		failure := api.Describe(err)
-		return &sql.Error{Code: sql.Code(failure.Code), Text: fmt.Sprintf("%s; %d earlier rows of this batch were stored", failure.Text, out.Affected)}
+	s.counted, s.affected = err == nil && out.IsUpdate, out.Affected
+	switch {
+	case err == nil || !out.IsUpdate:
+		return err
+	case s.prepared.Insert:
+		return withNote(err, "%d earlier rows of this batch were stored", out.Affected)
 	}
+	return withNote(err, "earlier statements of this batch were executed, and affected %d rows", out.Affected)
+}
+
+// withNote appends a remark to the text of err, and keeps its code.
+func withNote(err error, format string, args ...any) error {
+	failure := api.Describe(err)
+	return &sql.Error{Code: sql.Code(failure.Code), Text: failure.Text + "; " + fmt.Sprintf(format, args...)}
+}
+
+// useResult describes the result of the last exec. A row count is presented as a result with one value,
+// because a driver asks for a result after every statement that was not announced as an insert.
+func (c *conn) useResult(ctx context.Context, s *statement, out *response) (err error) {
+	switch {
+	case s.counted:
+		count := sql.Values{Column: sql.Column{Name: "affected_rows", Type: sql.TypeBigInt}, Ints: []int64{s.affected}}
+		err = c.openResult(ctx, &query.Result{Columns: []sql.Values{count}, Rows: 1}, out)
+		s.result, s.counted = out.ID, false // s frees it, because an application that expects no result does not
+	case c.results[s.result] == nil:
+		return errNoResult
+	default:
+		out.ID, s.result = s.result, 0
+		err = c.results[out.ID].describe(out)
+	}
+	out.ResultID = out.ID
 	return err
 }
 
@@ -167,18 +229,19 @@ const partBytes = sql.MaxStatement / 2
 
 // A batch turns bound rows into statements, and runs them.
 type batch struct {
-	prepared *sql.Prepared
-	run      func(text []byte) error
-	text     []byte      // the statement so far
-	charge   *api.Charge // for text
+	*statement
+	run    func(text []byte) error
+	text   []byte      // the statement so far
+	charge *api.Charge // for text
 }
 
-func (b *batch) runAll(bindings [][]byte) (err error) {
+func (b *batch) runAll() (err error) {
 	if len(b.prepared.Params) == 0 {
-		bindings, err = nil, b.addRow(nil, true)
-	}
-	for i := 0; i < len(bindings) && err == nil; i++ {
-		err = decodeBinding(bindings[i], b.prepared, b.addRow)
+		err = b.addRow(nil, true)
+	} else {
+		for i := 0; i < len(b.bindings) && err == nil; i++ {
+			err = b.bindings[i](b.addRow)
+		}
 	}
 	if err != nil || len(b.text) == 0 {
 		return err
@@ -188,10 +251,14 @@ func (b *batch) runAll(bindings [][]byte) (err error) {
 
 // addRow is a rowFunc.
 func (b *batch) addRow(values []sql.Value, first bool) (err error) {
+	if err := b.checkTimestamps(values); err != nil {
+		return err
+	}
+	needsOwnStatement := !b.prepared.Insert && len(b.text) > 0
 	switch {
-	case !b.prepared.Insert && len(b.text) > 0:
-		return errBindCount // only an INSERT takes several rows
-	case len(b.text) >= partBytes:
+	case needsOwnStatement && !b.prepared.Update:
+		return errBindCount // a query takes only one row
+	case needsOwnStatement, len(b.text) >= partBytes:
 		if err := b.run(b.text); err != nil {
 			return err
 		}
@@ -206,4 +273,20 @@ func (b *batch) addRow(values []sql.Value, first bool) (err error) {
 		err = b.charge.Add(cap(b.text) - b.charge.Bytes())
 	}
 	return err
+}
+
+// checkTimestamps rejects a timestamp whose unit is ambiguous. Outside an INSERT, the magnitude gives the
+// unit. A driver that knows the precision sends a time before 1974 as a number that suggests a coarser
+// unit, and a DELETE would then remove the rows of other years.
+func (b *batch) checkTimestamps(values []sql.Value) error {
+	if b.prepared.Insert || !b.described {
+		return nil
+	}
+	for _, v := range values {
+		if v.Type == sql.TypeTimestamp && v.Int != 0 && sql.BoundPrecision(v.Int) < b.prepared.Precision {
+			return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
+				"Invalid parameters: the unit of the timestamp %d is ambiguous: bind it in %s, and write a time before 1974 into the statement", v.Int, b.prepared.Precision)}
+		}
+	}
+	return nil
 }

@@ -133,7 +133,7 @@ func TestLogin(t *testing.T) {
 	c = h.login()
 	expect(t, c.Call("conn", nil), "duplicate connections")
 	expect(t, c.Call("options_connection", wstest.Args{"options": []wstest.Args{{"option": 1, "value": nil}}}), "")
-	expect(t, c.Call("subscribe", nil), "unknown action")
+	expect(t, c.Call("nonsense", nil), "unknown action")
 }
 
 func TestRefusedUpgrades(t *testing.T) {
@@ -194,22 +194,25 @@ func TestConnectionLimit(t *testing.T) {
 
 func TestResults(t *testing.T) {
 	c := startHost(t).login()
+	unread := c.Query(1, "SELECT 1").ID
 	id := c.Query(1, "SELECT 1").ID
+	first := c.Fetch(id)
 	for range maxResults - 1 {
-		expect(t, c.Query(1, "SELECT 1"), "")
+		c.Fetch(expect(t, c.Query(1, "SELECT 1"), "").ID)
 	}
+	expect(t, c.Fetch(unread), "result is nil")
 	expect(t, c.Query(1, "SELECT 1"), "open results")
 	want := `01000000 5f000000 02000000 03000000 00000080 0000000000000000
 		09 08000000 04 04000000 0a 10000000 10000000 08000000 06000000
 		00 00c8a06a85010000 e8cba06a85010000  40 07000000 00000000  00000000 ffffffff 0400 e9000000`
-	for _, want := range []string{want, ""} {
-		if got := hex.EncodeToString(expect(t, c.Fetch(id), "").Block); got != strings.Join(strings.Fields(want), "") {
+	for want, r := range map[string]wstest.Response{want: first, "": c.Fetch(id)} {
+		if got := hex.EncodeToString(expect(t, r, "").Block); got != strings.Join(strings.Fields(want), "") {
 			t.Errorf("got block %s, want %s", got, want)
 		}
 	}
 	expect(t, c.Fetch(id), "result is nil")
-	expect(t, c.Query(1, "SELECT 1"), "")
-	c.Write(t.Context(), websocket.MessageText, []byte(`{"action":"free_result","args":{"id":2}}`))
+	c.Fetch(expect(t, c.Query(1, "SELECT 1"), "").ID)
+	c.Write(t.Context(), websocket.MessageText, []byte(`{"action":"free_result","args":{"id":3}}`))
 	if r := expect(t, c.Query(1<<63+1, "SELECT 1"), ""); r.ReqID != 1<<63+1 {
 		t.Errorf("got request ID %d", r.ReqID)
 	}
@@ -270,6 +273,25 @@ func FuzzDecodeBinding(f *testing.F) {
 			_, err := p.AppendHead(nil, values)
 			return err
 		})
+	})
+}
+
+func FuzzDecodeColumns(f *testing.F) {
+	f.Add(wstest.BigIntBlock(1, 2))
+	f.Add(wstest.Pack([]uint32{1, 0, 2, 1, 0, 0, 0}, byte(10), []uint32{0, 6, 0, 1<<32 - 1}, uint16(4), uint32(0xe9)))
+	f.Add([]byte(`[[1, null], ["a", {"b": 2.5}]]`))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		for _, decode := range []func([]byte, int) ([]valueReader, int, error){decodeBlock, decodeJSONColumns, decodeJSONTags} {
+			columns, rows, _ := decode(data, 4)
+			if rows > len(data) {
+				t.Fatal("more rows than bytes")
+			}
+			for _, column := range columns {
+				for range rows {
+					column.next()
+				}
+			}
+		}
 	})
 }
 

@@ -223,7 +223,9 @@ func compileCast(c *call) (*Expr, error) {
 	switch {
 	case to.Type == sql.TypeNull:
 		return nil, c.invalidValue("expected CAST(x AS type)")
-	case to.Type == sql.TypeDecimal || to.Type == sql.TypeGeometry || to.Type == sql.TypeBlob:
+	case to.Type == sql.TypeDecimal:
+		return nil, sql.ErrDecimal
+	case to.Type == sql.TypeGeometry || to.Type == sql.TypeBlob:
 		return nil, sql.Unsupported("CAST to " + to.Type.String())
 	case to.Type == sql.TypeJSON,
 		from == sql.TypeVarBinary && to.Type != from,

@@ -5,6 +5,7 @@ import os
 import secrets
 import select
 import socket
+import time
 
 import pandas
 import sqlalchemy
@@ -78,7 +79,13 @@ equal(list(query.result_set()), [(2,)])
 fails(lambda: c.query("SELECT * FROM missing"), "does not exist")
 fails(lambda: other.stmt2_statement().prepare("INSERT INTO missing VALUES (?, ?)"), "does not exist")
 fails(lambda: taosws.connect(f"ws://root:wrong@{hosts[0]}"), "Authentication failure")
-fails(taosws.connect(f"ws://root:taosdata@{hosts[0]}").statement, "stmt2")
+consumer = {"td.connect.ip": "127.0.0.1", "td.connect.port": hosts[0].split(":")[1], "td.connect.websocket.scheme": "ws", "group.id": "g"}
+fails(lambda: taosws.Consumer(consumer).subscribe(["news"]), "there are no subscriptions")
+
+delete = other.stmt2_statement()
+delete.prepare("DELETE FROM log WHERE ts < ?")
+delete.bind([taosws.stmt2_bind_param_view(table_name="", tags=None, columns=[taosws.nanos_timestamps_to_column([10**18])])])
+equal(delete.execute(), 0)
 
 engine = sqlalchemy.create_engine(f"taosws://root:taosdata@{hosts[0]}/plant")
 inspector = sqlalchemy.inspect(engine)
@@ -87,7 +94,21 @@ equal(inspector.get_table_names("plant"), ["log"])
 equal([column["name"] for column in inspector.get_columns("log", "plant")], ["ts", "n", "note"])
 equal(list(c.query("SHOW plant.VIEWS")) + list(c.query("SELECT * FROM information_schema.INS_INDEXES WHERE table_name = 'log'")), [])
 equal(list(pandas.read_sql_table("log", engine)["n"]), [1, 3, 2, 2])
+equal(list(pandas.read_sql_table("log", engine, schema="plant")["n"]), [1, 3, 2, 2])  # it sends db.table.column
 
 c.schemaless_insert(["cpu,host=a used=1.5"], taosws.PySchemalessProtocol.Line, taosws.PySchemalessPrecision.Millisecond, 0, 1)
 equal(list(c.query("SELECT host, used FROM cpu")), [("a", 1.5)])
+
+c.execute("CREATE STABLE pumps (ts TIMESTAMP, n INT UNSIGNED, note NCHAR(8)) TAGS (site VARCHAR(8), height DOUBLE, active BOOL)")
+old = taosws.connect(f"ws://root:taosdata@{hosts[0]}/plant").statement()
+old.prepare("INSERT INTO ? USING pumps TAGS (?, ?, ?) VALUES (?, ?, ?)")
+for site in "north", "south":
+    old.set_tbname(site)
+    old.set_tags([taosws.varchar_to_tag(site), taosws.double_to_tag(1.5), taosws.bool_to_tag(None)])
+    times = taosws.nanos_timestamps_to_column([time.time_ns() - 10**9, time.time_ns()])
+    old.bind_param([times, taosws.unsigned_ints_to_column([2**32 - 1, None]), taosws.nchar_to_column([None, "温度"])])
+    old.add_batch()
+equal(old.execute(), 4)
+old.close()
+equal(list(c.query("SELECT n, note, site, height, active FROM south")), [(2**32 - 1, None, "south", 1.5, None), (None, "温度", "south", 1.5, None)])
 print("passed")

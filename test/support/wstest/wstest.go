@@ -89,6 +89,17 @@ func BigInts(values ...int64) []byte {
 	return Pack([]uint32{49 + 9*n, 1, 0, 1, 0, 0, 28, 17 + 9*n, 17 + 9*n, 5, n}, make([]byte, n+1), 8*n, values)
 }
 
+// BindBlock binds a raw block to a statement of the older API.
+func (c Conn) BindBlock(id uint64, block []byte) Response {
+	return c.callBinary(Pack([]uint64{0, id, 2}, block))
+}
+
+// BigIntBlock encodes a raw block with one column.
+func BigIntBlock(values ...int64) []byte {
+	n := uint32(len(values))
+	return Pack([]uint32{1, 0, n, 1, 0, 0, 0}, byte(5), []uint32{8, 8 * n}, make([]byte, (n+7)/8), values)
+}
+
 // Pack concatenates the little-endian encodings of fixed-size values and of slices of them.
 func Pack(values ...any) (b []byte) {
 	for _, v := range values {
