@@ -211,7 +211,7 @@ func parseQuery(form string) (create string, err error) {
 	}
 	match := createDatabase.FindStringSubmatch(params.Get("q"))
 	if match == nil {
-		return "", errors.New("InfluxQL is limited to CREATE DATABASE without options and SHOW DATABASES: send SQL to /rest/sql")
+		return "", errors.New("InfluxQL is not supported, except CREATE DATABASE without options and SHOW DATABASES: send SQL to /rest/sql")
 	}
 	create = strings.Trim(match[1], `"`)
 	return create, cmp.Or(sql.CheckDatabaseName(create), meta.CheckDatabaseName(create))
