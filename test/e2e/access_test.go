@@ -17,7 +17,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/api/ws"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
@@ -172,7 +171,7 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	// Access to these paths does not depend on the account, or they stand for all statements.
 	// TestAccessControlTable checks them separately from the table.
 	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/debug/pprof/": true, "/rest/login/": true, "/rest/sql": true}
-	for _, path := range ws.Paths {
+	for _, path := range []string{"/ws", "/rest/ws", "/rest/stmt", "/rest/schemaless", "/rest/tmq"} {
 		covered[path] = true
 	}
 	covered["ExtendStables"] = true // no client can send it; it needs the rights of its CREATE and ALTER steps

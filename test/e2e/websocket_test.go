@@ -186,3 +186,15 @@ func TestNotSupported(t *testing.T) {
 		}
 	}
 }
+
+func TestColumnWithDatabase(t *testing.T) {
+	t.Parallel()
+	h, root := startSingle(t)
+	for _, s := range []string{"CREATE DATABASE d", "CREATE TABLE d.t (ts TIMESTAMP, v INT)", "INSERT INTO d.t VALUES (NOW - 1h, 1) (NOW, 2)", "DELETE FROM d.t WHERE d.t.ts < NOW - 1m"} {
+		query(t, root, s)
+	}
+	checkCells(t, root, "SELECT d.t.v FROM d.t", "2")
+	if r := wstest.Login(t, h.HTTP, "root", "taosdata").Query(1, "SELECT e.t.v FROM d.t"); !strings.Contains(r.Message, "Invalid column name") {
+		t.Errorf("a column of another database got %+v", r)
+	}
+}

@@ -49,11 +49,8 @@ type Backend struct {
 	WriteLines func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error)
 }
 
-// Paths all serve the same protocol. Older drivers use one path for each kind of request. A consumer
-// connects to /rest/tmq, and can show an error only after the connection has been accepted.
-var Paths = []string{"/ws", "/rest/ws", "/rest/stmt", "/rest/schemaless", "/rest/tmq"}
-
-// Register serves Paths on a server.
+// Register serves the protocol at /ws, and at the paths of older drivers. A consumer connects to
+// /rest/tmq, and can show an error only after the connection has been accepted.
 func Register(server *api.Server, auth *api.Authenticator, backend Backend) {
 	handler := server.StreamHandler(func(w http.ResponseWriter, r *http.Request, stream *api.Stream) {
 		// The default options decline compression, and refuse web pages of another origin.
@@ -71,9 +68,11 @@ func Register(server *api.Server, auth *api.Authenticator, backend Backend) {
 			c.serve(r.Context())
 		}
 	})
-	for _, path := range Paths {
-		server.Handle(path, handler)
-	}
+	server.Handle("/ws", handler)
+	server.Handle("/rest/ws", handler)
+	server.Handle("/rest/stmt", handler)
+	server.Handle("/rest/schemaless", handler)
+	server.Handle("/rest/tmq", handler)
 }
 
 // conn is the state of one connection.

@@ -288,7 +288,12 @@ func FuzzDecodeColumns(f *testing.F) {
 			}
 			for _, column := range columns {
 				for range rows {
-					column.next()
+					switch c := column.(type) { // test/lint does not follow calls of an interface
+					case *blockColumn:
+						c.next()
+					case *jsonColumn:
+						c.next()
+					}
 				}
 			}
 		}
