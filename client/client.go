@@ -152,6 +152,13 @@ func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 // retry policy ends the attempts. If consume returns an error, it must close the exchange. caller
 // is the caller's context, and ctx is that context with the statement timeout applied.
 func (c *Client) run(ctx, caller context.Context, statement string, consume func(*exchange) error) error {
+	return c.failOver(ctx, caller, statement, func(host string, retry *retryState) error {
+		return c.attempt(ctx, caller, host, retry, consume)
+	})
+}
+
+// failOver calls attempt for one host after another, under the retry policy of statement.
+func (c *Client) failOver(ctx, caller context.Context, statement string, attempt func(host string, retry *retryState) error) error {
 	r := c.primary
 	if forEitherCluster(statement) {
 		r = c.anyCluster
@@ -159,7 +166,10 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 	retry := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
 	for {
 		host, at := r.current()
-		err := c.attempt(ctx, caller, host, &retry, consume)
+		err := c.probe(ctx, host, &retry)
+		if err == nil {
+			err = attempt(host, &retry)
+		}
 		if err == nil {
 			r.resetFailures(at)
 			return nil
@@ -178,8 +188,8 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 	}
 }
 
-// attempt sends the statement of retry to one host, and passes the response to consume.
-func (c *Client) attempt(ctx, caller context.Context, host string, retry *retryState, consume func(*exchange) error) error {
+// probe checks host before an attempt, if the retry policy asks for that.
+func (c *Client) probe(ctx context.Context, host string, retry *retryState) error {
 	if retry.needsServingHost() {
 		if err := c.Ping(ctx, host); errors.As(err, new(*Error)) {
 			return fmt.Errorf("%w: %s", errUnsent, err.Error()) // an *Error would count as the statement's result
@@ -191,6 +201,11 @@ func (c *Client) attempt(ctx, caller context.Context, host string, retry *retryS
 			return fmt.Errorf("%w: %w", errUnsent, err)
 		}
 	}
+	return nil
+}
+
+// attempt sends the statement of retry to one host, and passes the response to consume.
+func (c *Client) attempt(ctx, caller context.Context, host string, retry *retryState, consume func(*exchange) error) error {
 	var x *exchange
 	var err error
 	if copiesRows(retry.statement) {

@@ -45,8 +45,13 @@ type Error struct {
 	Text string
 }
 
-// Error returns the server's message and its code in hexadecimal.
-func (e *Error) Error() string { return fmt.Sprintf("%s (0x%04X)", e.Text, e.Code) }
+// Error returns the server's message and its code in hexadecimal, if it has one.
+func (e *Error) Error() string {
+	if e.Code == 0 {
+		return e.Text
+	}
+	return fmt.Sprintf("%s (0x%04X)", e.Text, e.Code)
+}
 
 // Temporary reports whether the same statement may succeed a moment later or on
 // another host. It does not imply that a retry is safe: see Repeatable.

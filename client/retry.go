@@ -10,7 +10,7 @@ import (
 )
 
 // This file is the retry policy for statements: whether to retry after an error, after which delay,
-// and with which timeout. Each call of Client.run owns one retryState.
+// and with which timeout. Each call of Client.failOver owns one retryState.
 //
 // Invariant: a statement that may already have run is sent again only if it is Repeatable.
 
@@ -27,7 +27,7 @@ type retryState struct {
 	failed         int             // number of failed attempts
 	mayHaveRun     bool            // a failed attempt may have run the statement
 	reached        bool            // at least one host accepted a connection
-	hostSlow       bool            // set by Client.run: the last attempt timed out, but its host responds to pings
+	hostSlow       bool            // set by Client.failOver: the last attempt timed out, but its host responds to pings
 	crashedHosts   int             // number of hosts that went down while running the statement
 	justCrashed    bool            // the last attempt added one to crashedHosts
 	timedOut       map[string]bool // hosts that received the statement and timed out

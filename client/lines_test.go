@@ -1,0 +1,51 @@
+package client
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"testing"
+)
+
+func respondWithStatus(status int, body string) func(http.ResponseWriter, *http.Request) {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(status)
+		io.WriteString(w, body)
+	}
+}
+
+func TestWriteLinesFailsOver(t *testing.T) {
+	for name, first := range map[string]string{
+		"refused connection": closedPort(t),
+		"connection lost":    serve(t, hangUp).addr(),
+		"no master":          serve(t, respondWithStatus(503, `{"error":"no master"}`)).addr(),
+	} {
+		good := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if got, want := r.URL.String(), "/write?db=Plant+1&precision=ms"; got != want {
+				t.Errorf("%s: got %s, want %s", name, got, want)
+			}
+			w.WriteHeader(http.StatusNoContent)
+		})
+		rejection, err := dial(t, first, good.addr()).WriteLines(t.Context(), "Plant 1", "ms", []byte("m v=1 1\n"))
+		if err != nil || rejection != (Rejection{}) || good.requests.Load() != 1 {
+			t.Errorf("%s: got %v, %v after %d requests to the second host", name, rejection, err, good.requests.Load())
+		}
+	}
+}
+
+func TestWriteLinesDoesNotRetryRejections(t *testing.T) {
+	partial := serve(t, respondWithStatus(400, `{"error":"partial write: line 7: m: field type conflict dropped=2"}`))
+	rejection, err := dial(t, partial.addr()).WriteLines(t.Context(), "d", "ns", nil)
+	if want := (Rejection{Count: 2, Line: 7, Reason: "m: field type conflict"}); err != nil || rejection != want {
+		t.Errorf("got %v, %v; want %v", rejection, err, want)
+	}
+
+	missing := serve(t, respondWithStatus(404, `{"error":"database not found"}`))
+	_, err = dial(t, missing.addr()).WriteLines(t.Context(), "d", "ns", nil)
+	if !errors.As(err, new(*Error)) || err.Error() != "database not found" {
+		t.Errorf("got %v, want the server's error", err)
+	}
+	if n := partial.requests.Load() + missing.requests.Load(); n != 2 {
+		t.Errorf("got %d requests, want 2", n)
+	}
+}
