@@ -187,6 +187,12 @@ var ignoredKeys = words(`
 	uDebugFlag qDebugFlag wDebugFlag sdbDebugFlag cqDebugFlag tqDebugFlag fsDebugFlag udfDebugFlag smaDebugFlag
 	idxDebugFlag tdbDebugFlag metaDebugFlag stDebugFlag sndDebugFlag monDebugFlag mnodeDebugFlag
 	httpDebugFlag mqttDebugFlag monitorDebugFlag arbDebugFlag simDebugFlag balanceDebugFlag syncDebugFlag
+	queryRsmaTolerance smlDataFormat ratioOfVnodeStreamThreads numOfQnodeFetchThreads rpcQueueMemoryAllowed
+	dnodeNopLoop keepTimeOffset tcpConnTimeout syncCheckInterval monitorReplica smlTagNullName maxWildCardsLength
+	maxRegexStringLen httpKeepAlive stream defaultJSONStrType walFlushSize flowctrl adjustMaster topicBinaryLen
+	telegrafUseFieldNum deadLockKillQuery clientMerge shortcutFlag probeSeconds probeKillSeconds probeInterval
+	lossyColumns fPrecision dPrecision maxRange range ratioOfQueryThreads tsRatioOfQueryCores tableMetaKeepTimer
+	tscEnableRecordSql
 `)
 
 // words maps the lower-case form of each word to its spelling.
