@@ -1,15 +1,23 @@
 // Package csvfile implements tnode import and tnode export, which copy rows between one table and a
-// CSV file. docs/guides/csv.md describes the file format.
+// CSV file. Import also reads line protocol. docs/guides/csv.md describes the file formats.
 //
-// Both commands use only SQL, so the rights and limits of the account apply. Each appends to one
+// Both commands are ordinary clients, so the rights and limits of the account apply. Each appends to one
 // output file: the exported rows, or the rejected lines. A checkpoint records the length of that file
 // together with the position in the input. After a crash, the command truncates the output to the
 // checkpoint and continues from there. An import then repeats at most one batch, which is harmless,
 // because a row replaces the row with the same timestamp.
+//
+// An import reads its input several times, with bounded memory:
+//
+//  1. to verify it, and to compute the checksum that identifies it (input.go);
+//  2. with --create, to infer the types of the columns (infer.go);
+//  3. until a line shows that the flags fit the file (prepare.go);
+//  4. to store the lines (import.go), and to count the distinct rows among them (summary.go).
 package csvfile
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -22,8 +30,8 @@ import (
 // Job holds the arguments that Import and Export share.
 type Job struct {
 	Client    *client.Client
-	Table     sql.TableName // must include the database
-	Path      string        // of the CSV file
+	Table     sql.TableName // must include the database; has no name for line protocol
+	Path      string        // of the file; Import also accepts Stdin
 	Format    Format
 	Overwrite bool      // replace an existing output file
 	Restart   bool      // discard the progress of an interrupted run
@@ -37,8 +45,18 @@ const tbname = "tbname"
 type schema struct {
 	columns []sql.Column // for a super table: tbname, the columns and the tags
 	key     int          // index of the row's timestamp in columns
+	tags    int          // the number of tags
 	super   bool
 	created string // distinguishes the table from one of the same name in the past or in another cluster
+}
+
+// newSchema returns the schema of a super table, or of another table if there are no tags.
+func newSchema(columns, tags []sql.Column) schema {
+	if len(tags) == 0 {
+		return schema{columns: columns}
+	}
+	name := sql.Column{Name: tbname, Type: sql.TypeNChar}
+	return schema{columns: slices.Concat([]sql.Column{name}, columns, tags), key: 1, tags: len(tags), super: true}
 }
 
 // fetchSchema returns the schema of j.Table. It needs only READ or INSERT on the table.
@@ -48,7 +66,7 @@ func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 		return s, err
 	}
 	defer rows.Close()
-	var tags []sql.Column
+	var columns, tags []sql.Column
 	for rows.Next() {
 		switch c, isTag := parseColumn(rows.Row()); {
 		case c.Type == sql.TypeNull:
@@ -58,15 +76,18 @@ func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 		case isTag:
 			tags = append(tags, c)
 		default:
-			s.columns = append(s.columns, c)
+			columns = append(columns, c)
 		}
 	}
 	if err := rows.Err(); err != nil {
 		return s, err
 	}
-	if s.created, s.super, err = j.findTable(ctx); s.super {
-		s.columns, s.key = slices.Concat([]sql.Column{{Name: tbname, Type: sql.TypeNChar}}, s.columns, tags), 1
+	created, super, err := j.findTable(ctx)
+	if !super {
+		tags = nil // those of a child table are not part of its rows
 	}
+	s = newSchema(columns, tags)
+	s.created = created
 	return s, err
 }
 
@@ -85,6 +106,8 @@ func parseColumn(row []any) (c sql.Column, isTag bool) {
 	return c, row[3] == "TAG"
 }
 
+var errNoTable = errors.New("not a stored table")
+
 // findTable returns the creation time of j.Table, and whether it is a super table.
 func (j *Job) findTable(ctx context.Context) (created string, super bool, err error) {
 	for _, kind := range []string{"stable", "table"} {
@@ -97,7 +120,7 @@ func (j *Job) findTable(ctx context.Context) (created string, super bool, err er
 			return rows.Text(0, 0), kind == "stable", nil
 		}
 	}
-	return "", false, fmt.Errorf("%s is not a stored table", j.Table)
+	return "", false, fmt.Errorf("%s is %w", j.Table, errNoTable)
 }
 
 func quoteText(s string) string { return sql.Value{Type: sql.TypeVarchar, Text: s}.SQL() }

@@ -20,7 +20,7 @@ import (
 var comma = Format{Delimiter: ','}
 
 func readAll(t *testing.T, text string) (records []record) {
-	r := newReader(strings.NewReader(text), comma)
+	r := newReader(strings.NewReader(text), comma, CSV)
 	for rec, err := r.next(); err == nil; rec, err = r.next() {
 		records = append(records, rec)
 	}
@@ -68,10 +68,20 @@ func FuzzRecord(f *testing.F) {
 		readAll(t, text)
 		want := []Field{{Text: text}, {Null: true}, {Text: text}}
 		line := string(comma.AppendRecord(nil, want))
-		if got := readAll(t, line); len(line) < maxRecordBytes && (len(got) != 1 || !slices.Equal(got[0].fields, want)) {
+		sameValue := func(a, b Field) bool { return a.Text == b.Text && a.Null == b.Null }
+		if got := readAll(t, line); len(line) < maxRecordBytes && (len(got) != 1 || !slices.EqualFunc(got[0].fields, want, sameValue)) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	})
+}
+
+// literal converts a field for a database in milliseconds. It returns "" with an error.
+func literal(f Format, text string, c sql.Column, zone *time.Location) (string, error) {
+	v, err := cellReader{format: f, times: testTimes("", zone)}.value(&row{}, Field{Text: text}, c)
+	if err != nil {
+		return "", err
+	}
+	return v.SQL(), nil
 }
 
 // No field can become anything but one constant.
@@ -83,7 +93,7 @@ func FuzzLiteral(f *testing.F) {
 		decodeCheckpoint([]byte(text))
 		c, _ := parseColumn([]any{"c", typeName, "100", ""})
 		comma.exportField(c, []any{text})
-		literal, err := comma.literal(Field{Text: text}, c, time.UTC)
+		literal, err := literal(comma, text, c, time.UTC)
 		if err != nil {
 			return
 		}
@@ -101,16 +111,17 @@ func FuzzLiteral(f *testing.F) {
 func TestLiteral(t *testing.T) {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	for typ, cases := range map[sql.Type]map[string]string{ // "" means rejected
-		sql.TypeTinyInt: {" 7 ": "7", "7,0": "7", "7,5": "", "128": "", "1.000": "", "1--": "", "null": null},
-		sql.TypeFloat:   {"1,5": "1.5e+00", "1.500": "", "NaN": "", "inf": "", "1e39": ""},
+		sql.TypeTinyInt: {" 7 ": "7", "7,0": "7", "7,5": "", "128": "", "1.000": "", "1--": "", "null": "NULL"},
+		sql.TypeFloat:   {"1,5": "1.5e+00", "1.500": "", "NaN": "", "inf": "", "1e39": "", "1_0": "", "0x1p2": ""},
 		sql.TypeTimestamp: {
-			"2026-07-01 08:00": "'2026-07-01T06:00:00Z'", "1700000000000": "'1700000000000'", "46204": "", "now": "",
-			"2026-03-29 02:30": "", "2026-10-25 02:30": "", "2026-10-25 03:00": "'2026-10-25T02:00:00Z'",
-			"2026-10-25 02:30:00+02:00": "'2026-10-25T00:30:00Z'",
+			"2026-07-01 08:00": "1782885600000", "1700000000000": "1700000000000", "46204": "", "now": "",
+			"2026-03-29 02:30": "", "2026-10-25 02:30": "", "2026-10-25 03:00": "1792893600000",
+			"2026-10-25 02:30:00+02:00": "1792888200000",
+			"9223372036854775807":       "9223372036854775807", "1700000000000000": "", "20261201080000123": "", // only an export's extremes
 		},
 	} {
 		for text, want := range cases {
-			if got, err := (Format{DecimalComma: true}).literal(Field{Text: text}, sql.Column{Type: typ}, berlin); got != want || (err != nil) != (want == "") {
+			if got, err := literal(Format{DecimalComma: true}, text, sql.Column{Type: typ}, berlin); got != want || (err != nil) != (want == "") {
 				t.Errorf("%s %q: got %q and %v, want %q", typ, text, got, err, want)
 			}
 		}

@@ -27,6 +27,8 @@ func (f Format) String() string {
 type Field struct {
 	Text string
 	Null bool
+
+	quoted bool // in the file that it was read from
 }
 
 // AppendRecord appends fields and a line feed to b.
@@ -74,14 +76,37 @@ type record struct {
 // reader splits a file into records. A malformed record ends with its first line, so that one stray
 // quote does not hide the lines after it.
 type reader struct {
-	in        *bufio.Reader
-	delimiter byte
-	offset    int64 // the bytes consumed
-	lines     int64 // the line feeds consumed
+	in     *bufio.Reader
+	split  splitFunc
+	offset int64 // the bytes consumed
+	lines  int64 // the line feeds consumed
 }
 
-func newReader(in io.Reader, f Format) *reader {
-	return &reader{in: bufio.NewReaderSize(in, maxRecordBytes), delimiter: f.Delimiter}
+// splitFunc parses the record at the start of data. n is the number of bytes that it examined.
+type splitFunc func(data []byte) (fields []Field, n int, err error)
+
+func newReader(in io.Reader, f Format, syntax Syntax) *reader {
+	split := func(data []byte) ([]Field, int, error) { return parseRecord(data, f.Delimiter, syntax) }
+	if syntax == LineProtocol {
+		split = splitLine
+	}
+	return &reader{in: bufio.NewReaderSize(in, maxRecordBytes), split: split}
+}
+
+// each calls visit for the remaining records, until it returns false or an error.
+func (r *reader) each(visit func(record) (more bool, err error)) error {
+	for {
+		rec, err := r.next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if more, err := visit(rec); !more || err != nil {
+			return err
+		}
+	}
 }
 
 // next returns the next record, or io.EOF.
@@ -90,13 +115,13 @@ func (r *reader) next() (record, error) {
 		r.consume(start)
 	}
 	data, _ := r.in.Peek(r.in.Buffered()) // cannot fail
-	fields, n, fault := parseRecord(data, r.delimiter)
+	fields, n, fault := r.split(data)
 	if n == len(data) { // the record may continue
 		var err error
 		if data, err = r.in.Peek(maxRecordBytes); err != nil && (len(data) == 0 || !errors.Is(err, io.EOF)) {
 			return record{}, err
 		}
-		if fields, n, fault = parseRecord(data, r.delimiter); fault == nil && n == maxRecordBytes {
+		if fields, n, fault = r.split(data); fault == nil && n == maxRecordBytes {
 			fault = errLongLine
 		}
 	}
@@ -129,10 +154,13 @@ func (r *reader) skipLine(fault error) (record, error) {
 	return rec, err
 }
 
-// parseRecord parses the record at the start of data. n is the number of bytes that it examined.
-func parseRecord(data []byte, delimiter byte) (fields []Field, n int, err error) {
+// parseRecord is the splitFunc of CSV.
+func parseRecord(data []byte, delimiter byte, syntax Syntax) (fields []Field, n int, err error) {
 	for len(fields) < maxFields {
 		quoted, closed := quotedPrefix(data[n:])
+		if syntax == Taos && bytes.HasPrefix(data[n:], []byte("'")) {
+			quoted, closed = singleQuotedPrefix(data[n:], delimiter)
+		}
 		if !closed {
 			return nil, len(data), errOpenQuote
 		}
@@ -149,7 +177,11 @@ func parseRecord(data []byte, delimiter byte) (fields []Field, n int, err error)
 		case quoted == nil:
 			fields = append(fields, Field{Text: string(bare), Null: len(bare) == 0})
 		case len(bare) == 0:
-			fields = append(fields, Field{Text: strings.ReplaceAll(string(quoted[1:len(quoted)-1]), `""`, `"`)})
+			text := string(quoted[1 : len(quoted)-1])
+			if quoted[0] == '"' {
+				text = strings.ReplaceAll(text, `""`, `"`)
+			}
+			fields = append(fields, Field{Text: text, quoted: true})
 		default:
 			return nil, n, errAfterQuote
 		}
@@ -171,4 +203,20 @@ func quotedPrefix(data []byte) (quoted []byte, closed bool) {
 		n += length + len(`""`)
 	}
 	return quoted, true
+}
+
+// singleQuotedPrefix is quotedPrefix for the single quotes of TDengine 2, which escapes nothing. The text
+// ends at the first quote before a delimiter or the end of a line.
+func singleQuotedPrefix(data []byte, delimiter byte) (quoted []byte, closed bool) {
+	for n := 1; ; {
+		length := bytes.IndexByte(data[n:], '\'')
+		if length < 0 {
+			return nil, false
+		}
+		n += length + 1
+		rest := bytes.TrimPrefix(data[n:], []byte("\r"))
+		if len(rest) == 0 || rest[0] == delimiter || rest[0] == '\n' {
+			return data[:n], true
+		}
+	}
 }

@@ -1,27 +1,29 @@
 package csvfile
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // ErrRejected means that an import has finished, and has stored all lines but the rejected ones.
 var ErrRejected = errors.New("rejected")
+
+var errTooManyRejects = fmt.Errorf("the import has stopped, because its rejected lines exceed %d MiB", maxCompressedRejectBytes>>20)
 
 const (
 	// A batch ends when it reaches either limit.
@@ -30,202 +32,327 @@ const (
 
 	retryTimeout = time.Minute
 	retryPause   = 200 * time.Millisecond
+
+	// maxCompressedRejectBytes keeps a small gzip file from filling the disk with rejected lines.
+	maxCompressedRejectBytes = 256 << 20
+
+	previewRows = 5
 )
 
-// lineFaults lists the error codes that blame a row. Any other error stops the import.
-var lineFaults = []sql.Code{
-	errcode.Value, errcode.ValueTooLong, errcode.TooLong,
-	errcode.Timestamp,    // the timestamp is older than KEEP, or too far in the future
-	errcode.OtherStable,  // tbname is a table that does not belong to the super table
-	errcode.StableExists, // tbname is a super table
+// codec converts and sends the records of one Syntax.
+type codec interface {
+	// skips reports whether a record has no data, like an empty line.
+	skips(record) bool
+	// convert sets the fields of a row from its record, or returns the reason to reject it.
+	convert(*row) error
+	// send stores the concatenated values of rows. If the host blames any row, send returns a fault,
+	// and the other rows may or may not be stored.
+	send(ctx context.Context, values string) (fault, err error)
+	// preview formats valid rows as a table with headings.
+	preview([]*row) [][]string
+	// duplicateAdvice explains what happens to lines with the same table and timestamp.
+	duplicateAdvice() string
 }
 
 // importer is the state of one call of Import.
 type importer struct {
 	Job
-	zone    *time.Location
-	file    *os.File
-	opened  os.FileInfo // of file, at the start
-	reader  *reader
-	columns []sql.Column // in the order of the header
-	key     string       // the name of the timestamp column
-	prefix  string       // an INSERT up to its rows
-	out     *output      // the rejected lines
+	Options
+	in      *input
+	summary summary
+	out     *output // the rejected lines; nil in a dry run
+
+	// prepare sets these fields.
+	db    database
+	times timeReader
+	cells cellReader
+	codec codec
 }
 
-// row is a record with its values in SQL syntax. They are empty if the record is invalid.
+// row is a converted record.
 type row struct {
 	record
-	values string
-	table  string // its tbname, if any
+	values  string // in the syntax of the request; empty if the record is invalid
+	table   string // its child table, if any
+	tags    uint64 // a hash of its tags, unless they determine the table
+	time    int64  // in the precision of the database
+	hasTime bool
+
+	truncated, local bool // as in timestamp, for any time in the row
+	nullText         bool // a text is the word NULL without quotes
 }
 
-// Import inserts the lines of j.Path into an existing table. Times without an offset are in zone. It
-// writes the lines that cannot be stored to the file rejects, and then returns ErrRejected.
-func Import(ctx context.Context, j Job, zone *time.Location, rejects string) (err error) {
-	m := &importer{Job: j, zone: zone}
-	if err := m.openInput(rejects); err != nil {
+// setTime sets the timestamp of r.
+func (r *row) setTime(ts timestamp) {
+	r.time, r.hasTime = ts.ticks, true
+	r.noteTime(ts)
+}
+
+func (r *row) noteTime(ts timestamp) {
+	r.truncated = r.truncated || ts.truncated
+	r.local = r.local || ts.local
+}
+
+// describeFault returns the fault of r for the terminal.
+func (r *row) describeFault() error {
+	return fmt.Errorf("line %d: %s", r.line, screen.Printable(r.fault.Error()))
+}
+
+// Import stores the lines of j.Path, and prints a summary. It writes the lines that cannot be stored to
+// the file o.Rejects, and then returns ErrRejected. o must pass Check.
+func Import(ctx context.Context, j Job, o Options) (err error) {
+	m := &importer{Job: j, Options: o}
+	m.summary.keys = keySorter{rejects: o.Rejects, runKeys: runKeys}
+	defer m.summary.keys.close()
+	if m.in, err = openInput(ctx, j.Path, o.Rejects); err != nil {
 		return err
 	}
-	defer m.file.Close()
-	s, err := j.fetchSchema(ctx)
+	defer m.in.file.Close()
+	created, err := m.prepare(ctx)
 	if err != nil {
 		return err
 	}
-	if err := m.readHeader(s); err != nil {
-		return fmt.Errorf("read the header of %s: %w", j.Path, err)
+	if o.DryRun {
+		return m.dryRun(ctx)
 	}
-	sum, err := checksum(j.Path, m.opened.Size())
-	if err != nil {
-		return err
-	}
-	m.out, err = j.openOutput(rejects, identity{
-		Arguments: fmt.Sprintf("import %s, %s, time zone %s", j.Table, j.Format, zone),
-		Table:     s.created,
-		Input:     fmt.Sprintf("%d %08x", m.opened.Size(), sum),
+	m.out, err = j.openOutput(o.Rejects, identity{
+		Arguments: fmt.Sprintf("import %s, %s, %s", m.target(), j.Format, o.describe()),
+		Table:     created,
+		Input:     fmt.Sprintf("%d %08x", m.in.size, m.in.crc),
 	})
 	if err != nil {
 		return err
 	}
 	defer m.out.close()
-	if err := m.run(ctx); err != nil {
-		return fmt.Errorf("the import is incomplete; the same command resumes it: %w", err)
-	}
-	fmt.Fprintf(j.Log, "Imported %s into %s.\n", screen.Count(m.out.Rows, "row"), j.Table)
-	if m.out.Rejected > 0 {
-		return fmt.Errorf("%w %s: see %s", ErrRejected, screen.Count(m.out.Rejected, "line"), rejects)
-	}
-	return nil
-}
-
-func (m *importer) openInput(rejects string) (err error) {
-	if m.opened, err = os.Stat(m.Path); err != nil {
+	report, err := m.run(ctx)
+	if errors.Is(err, errTooManyRejects) {
 		return err
 	}
-	switch other, _ := os.Stat(rejects); { // openOutput reports an error
-	case !m.opened.Mode().IsRegular():
-		return fmt.Errorf("%s is not a regular file", m.Path)
-	case strings.HasSuffix(m.Path, partialSuffix):
-		return fmt.Errorf("%s is an incomplete export: run tnode export again to finish it", m.Path)
-	case os.SameFile(m.opened, other):
-		return errors.New("--rejects names the file to import")
+	if err != nil {
+		return fmt.Errorf("the import is incomplete; the same command resumes it: %w", err)
 	}
-	m.file, err = os.Open(m.Path)
-	return err
-}
-
-// readHeader matches the first record with the columns of s.
-func (m *importer) readHeader(s schema) error {
-	m.reader = newReader(m.file, m.Format)
-	header, err := m.reader.next()
-	switch {
-	case errors.Is(err, io.EOF):
-		return errors.New("the file is empty")
-	case !utf8.ValidString(header.text):
-		return errors.New("the file is not in UTF-8: save it as CSV UTF-8, or convert it with iconv")
-	case err != nil || header.fault != nil:
-		return errors.Join(err, header.fault)
+	fmt.Fprint(j.Log, report)
+	if m.out.Rejected > 0 {
+		return fmt.Errorf("%w %s: see %s", ErrRejected, screen.Count(m.out.Rejected, "line"), o.Rejects)
 	}
-	var names []string
-	for _, f := range header.fields {
-		i := findColumn(s.columns, f.Text)
-		if i < 0 {
-			return fmt.Errorf("%s has no column %.80q: check --delimiter, and that the first line names the columns", m.Table, f.Text)
-		}
-		if slices.Contains(m.columns, s.columns[i]) {
-			return fmt.Errorf("column %q appears twice", f.Text)
-		}
-		m.columns, names = append(m.columns, s.columns[i]), append(names, quoteName(s.columns[i].Name))
-	}
-	for _, required := range s.columns[:s.key+1] {
-		if !slices.Contains(m.columns, required) {
-			return fmt.Errorf("column %q is missing", required.Name)
-		}
-	}
-	m.key = s.columns[s.key].Name
-	m.prefix = fmt.Sprintf("INSERT INTO %s (%s) VALUES ", m.Table, strings.Join(names, ","))
 	return nil
 }
 
-// findColumn returns the index of a column, or -1. It ignores case and outer spaces if no name
-// matches exactly.
-func findColumn(columns []sql.Column, name string) int {
-	if i := slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name }); i >= 0 {
-		return i
+// target names the table, or the database of line protocol.
+func (m *importer) target() string {
+	if m.Syntax == LineProtocol {
+		return quoteName(m.Table.Database)
 	}
-	return slices.IndexFunc(columns, func(c sql.Column) bool { return strings.EqualFold(c.Name, strings.TrimSpace(name)) })
+	return m.Table.String()
 }
 
-// run stores the batches after the checkpoint. It sends one at a time, so that the later of two
-// lines with the same timestamp wins.
-func (m *importer) run(ctx context.Context) error {
-	if o := m.out; o.Offset > 0 {
-		m.reader = newReader(io.NewSectionReader(m.file, o.Offset, m.opened.Size()-o.Offset), m.Format)
-		m.reader.offset, m.reader.lines = o.Offset, o.Lines
+// openReader returns a reader at the start of the input, after --skip-lines.
+func (m *importer) openReader(ctx context.Context) (*reader, error) {
+	content, err := m.in.open(ctx)
+	if err != nil {
+		return nil, err
 	}
-	for m.reader.offset < m.opened.Size() {
-		batch, err := m.readBatch()
-		if err != nil {
-			return err
-		}
-		// The host looks up a table once for each run of its rows.
-		byTable := slices.SortedFunc(slices.Values(batch), func(a, b *row) int {
-			return cmp.Or(strings.Compare(a.table, b.table), cmp.Compare(a.line, b.line))
-		})
-		if err := m.store(ctx, byTable); err != nil {
-			return err
-		}
-		if err := m.commit(batch); err != nil {
-			return err
+	r := newReader(content, m.Format, m.Syntax)
+	for r.lines < int64(m.SkipLines) && r.offset < m.in.size {
+		if rec, err := r.skipLine(nil); err != nil || rec.text == "" {
+			return nil, cmp.Or(err, io.ErrUnexpectedEOF)
 		}
 	}
-	return m.out.finish()
+	return r, nil
 }
 
-// readBatch reads and converts the next records. It skips those without any value.
-func (m *importer) readBatch() (batch []*row, _ error) {
-	for size := 0; size < batchBytes && len(batch) < batchRecords && m.reader.offset < m.opened.Size(); {
-		rec, err := m.reader.next()
-		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", m.Path, err)
+// openRows returns a reader after the header.
+func (m *importer) openRows(ctx context.Context) (*reader, error) {
+	r, err := m.openReader(ctx)
+	if err == nil && m.Syntax != LineProtocol && m.Header == "" {
+		_, err = r.next()
+	}
+	return r, err
+}
+
+// eachRecord calls visit for the records that have data, until it returns false or an error.
+func (m *importer) eachRecord(ctx context.Context, visit func(record) (more bool, err error)) error {
+	r, err := m.openRows(ctx)
+	if err != nil {
+		return err
+	}
+	return r.each(func(rec record) (bool, error) {
+		if m.skips(rec) {
+			return true, nil
 		}
-		r := &row{record: rec}
-		if r.fault == nil {
-			if !slices.ContainsFunc(r.fields, func(f Field) bool { return !f.Null }) {
-				continue
+		return visit(rec)
+	})
+}
+
+func (m *importer) skips(rec record) bool { return rec.fault == nil && m.codec.skips(rec) }
+
+// newRow converts rec. It rejects an expired row itself, because the host would need two requests for each.
+func (m *importer) newRow(rec record) *row {
+	r := &row{record: rec}
+	if r.fault == nil {
+		r.fault = m.codec.convert(r)
+	}
+	if r.fault != nil || m.db.keep == 0 {
+		return r
+	}
+	if oldest := m.db.now.Add(-m.db.keep); m.db.precision.Time(r.time).Before(oldest) {
+		r.values = ""
+		r.fault = fmt.Errorf("%s is older than KEEP, which starts at %s: raise it with ALTER DATABASE",
+			m.formatTime(r.time), oldest.In(m.times.zone).Format(time.DateTime))
+	}
+	return r
+}
+
+// dryRun prints the first rows and the summary. It cannot predict the lines that only the host rejects.
+func (m *importer) dryRun(ctx context.Context) error {
+	var first []*row
+	var firstFault error
+	var rejected int64
+	err := m.eachRecord(ctx, func(rec record) (bool, error) {
+		r := m.newRow(rec)
+		if r.fault != nil {
+			if rejected++; rejected == 1 {
+				firstFault = r.describeFault()
 			}
-			r.fault = m.convert(r)
+			return true, nil
 		}
-		batch, size = append(batch, r), size+max(len(r.text), len(r.values))
-	}
-	now, err := m.file.Stat()
-	if err == nil && (now.Size() != m.opened.Size() || !now.ModTime().Equal(m.opened.ModTime())) {
-		err = fmt.Errorf("%s was modified while it was being read", m.Path)
-	}
-	return batch, err
-}
-
-// convert sets the values and the table of r from its fields.
-func (m *importer) convert(r *row) (err error) {
-	if len(r.fields) != len(m.columns) {
-		return fmt.Errorf("found %s, expected %d", screen.Count(len(r.fields), "field"), len(m.columns))
-	}
-	literals := make([]string, len(r.fields))
-	for i, c := range m.columns {
-		switch literals[i], err = m.Format.literal(r.fields[i], c, m.zone); {
-		case err != nil:
-			return fmt.Errorf("%s: %w", c.Name, err)
-		case c.Name == m.key && literals[i] == null:
-			return fmt.Errorf("%s: the timestamp is missing", c.Name)
-		case c.Name == tbname:
-			r.table = r.fields[i].Text
+		if len(first) < previewRows {
+			first = append(first, r)
 		}
+		return true, m.summary.add(r)
+	})
+	if err != nil {
+		return err
 	}
-	r.values = "(" + strings.Join(literals, ",") + ")"
+	report, err := m.report("Would import")
+	if err != nil {
+		return err
+	}
+	var page screen.Page
+	page.Table(m.codec.preview(first))
+	fmt.Fprintf(m.Log, "%s\n%s", page.String(), report)
+	if rejected > 0 {
+		return fmt.Errorf("%s would be %w, such as %w", screen.Count(rejected, "line"), ErrRejected, firstFault)
+	}
 	return nil
 }
 
-// store inserts the valid rows. If the host blames a row, store finds it by bisection and sets its fault.
+// run stores the batches after the checkpoint, and returns the summary. It sends one batch at a time, so
+// that the later of two lines with the same timestamp wins.
+func (m *importer) run(ctx context.Context) (report string, err error) {
+	r, err := m.openRows(ctx)
+	if err != nil {
+		return "", err
+	}
+	if err := m.replay(r); err != nil {
+		return "", err
+	}
+	for r.offset < m.in.size {
+		if m.in.compressed && m.out.OutputBytes > maxCompressedRejectBytes {
+			return "", fmt.Errorf("%w: see %s; to import the file anyway, decompress it first", errTooManyRejects, m.out.file.Name())
+		}
+		batch, err := m.readBatch(r)
+		if err != nil {
+			return "", err
+		}
+		if err := m.store(ctx, m.sendOrder(batch)); err != nil {
+			return "", err
+		}
+		if m.out.Table == "" { // line protocol has found an empty database
+			if m.out.Table, err = m.fetchFirstCreated(ctx); err != nil {
+				return "", err
+			}
+		}
+		if err := m.commit(batch, r); err != nil {
+			return "", err
+		}
+	}
+	if report, err = m.report("Imported"); err != nil {
+		return "", err
+	}
+	return report, m.out.finish()
+}
+
+// replay advances r to the checkpoint, and adds the lines that earlier runs have stored to the summary.
+func (m *importer) replay(r *reader) error {
+	if m.out.Offset == 0 {
+		return nil
+	}
+	f, err := os.Open(m.out.currentName())
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	rejects := bufio.NewReader(f)
+	var rejected int64 // the next rejected line
+	for r.offset < m.out.Offset {
+		rec, err := r.next()
+		for err == nil && rejected < rec.line {
+			rejected, err = parseRejectedLine(rejects)
+		}
+		if err != nil {
+			return err
+		}
+		if rec.line == rejected || m.skips(rec) {
+			continue
+		}
+		if row := m.newRow(rec); row.fault == nil {
+			if err := m.summary.add(row); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// parseRejectedLine consumes one record of the rejected lines, which may exceed maxRecordBytes, and
+// returns the number at its start. That is 0 for the header, and math.MaxInt64 after the last record.
+func parseRejectedLine(in *bufio.Reader) (int64, error) {
+	start, _ := in.Peek(len("9223372036854775807")) // ReadByte reports an error
+	line, _ := strconv.ParseInt(leadingDigits(string(start), len(start)), 10, 64)
+	for quoted := false; ; {
+		switch b, err := in.ReadByte(); {
+		case errors.Is(err, io.EOF):
+			return math.MaxInt64, nil
+		case err != nil:
+			return 0, err
+		case b == '"':
+			quoted = !quoted
+		case b == '\n' && !quoted:
+			return line, nil
+		}
+	}
+}
+
+// readBatch reads and converts the next records.
+func (m *importer) readBatch(r *reader) (batch []*row, _ error) {
+	for size := 0; size < batchBytes && len(batch) < batchRecords && r.offset < m.in.size; {
+		rec, err := r.next()
+		if err != nil {
+			return nil, cmp.Or(m.in.checkUnchanged(), fmt.Errorf("read %s: %w", m.in.name, err))
+		}
+		if m.skips(rec) {
+			continue
+		}
+		row := m.newRow(rec)
+		batch = append(batch, row)
+		size += max(len(row.text), len(row.values))
+	}
+	return batch, m.in.checkUnchanged()
+}
+
+// sendOrder groups the rows of an INSERT by table, because the host looks up a table once for each run
+// of its rows. Line protocol keeps its order, in which the first value of a field decides its type.
+func (m *importer) sendOrder(batch []*row) []*row {
+	if m.Syntax == LineProtocol {
+		return batch
+	}
+	return slices.SortedFunc(slices.Values(batch), func(a, b *row) int {
+		return cmp.Or(strings.Compare(a.table, b.table), cmp.Compare(a.line, b.line))
+	})
+}
+
+// store sends the valid rows. If the host blames a row, store finds it by bisection and sets its fault.
 func (m *importer) store(ctx context.Context, rows []*row) error {
 	var values strings.Builder
 	for _, r := range rows {
@@ -234,13 +361,12 @@ func (m *importer) store(ctx context.Context, rows []*row) error {
 	if values.Len() == 0 {
 		return nil
 	}
-	err := m.insert(ctx, m.prefix+values.String())
-	refused, ok := errors.AsType[*client.Error](err)
-	if !ok || !slices.Contains(lineFaults, sql.Code(refused.Code)) {
+	fault, err := m.codec.send(ctx, values.String())
+	if fault == nil {
 		return err
 	}
 	if len(rows) == 1 {
-		rows[0].fault = refused
+		rows[0].fault = fault
 		return nil
 	}
 	if err := m.store(ctx, rows[:len(rows)/2]); err != nil {
@@ -261,11 +387,14 @@ func (m *importer) insert(ctx context.Context, statement string) error {
 }
 
 // commit records the rejected lines of a stored batch, and moves the checkpoint past it.
-func (m *importer) commit(batch []*row) error {
+func (m *importer) commit(batch []*row, read *reader) error {
 	o := m.out
 	for _, r := range batch {
 		if r.fault == nil {
 			o.Rows++
+			if err := m.summary.add(r); err != nil {
+				return err
+			}
 			continue
 		}
 		if o.Rejected++; o.Rejected == 1 {
@@ -275,7 +404,7 @@ func (m *importer) commit(batch []*row) error {
 			{Text: strconv.FormatInt(r.line, 10)}, {Text: r.fault.Error()}, {Text: strings.TrimRight(r.text, "\r\n")},
 		})
 	}
-	o.Offset, o.Lines = m.reader.offset, m.reader.lines
-	o.progress("%d%%: %d rows, %d rejected", 100*o.Offset/m.opened.Size(), o.Rows, o.Rejected)
+	o.Offset, o.Lines = read.offset, read.lines
+	o.progress("%d%%: %d lines, %d rejected", 100*o.Offset/m.in.size, o.Rows, o.Rejected)
 	return o.commit()
 }

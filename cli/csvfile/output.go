@@ -118,10 +118,7 @@ func (o *output) resume() error {
 		return errors.New("the table was altered or created again, or is in another cluster")
 	}
 	o.checkpoint = saved
-	name := o.file.Name()
-	if o.renamed() {
-		name = o.path
-	}
+	name := o.currentName()
 	if sum, err := checksum(name, o.OutputBytes); err != nil || sum != o.OutputCRC {
 		return cmp.Or(err, fmt.Errorf("%s has changed", name))
 	}
@@ -148,6 +145,14 @@ func (o *output) isEmpty() bool {
 
 // renamed reports whether an earlier run was interrupted after it gave the output its final name.
 func (o *output) renamed() bool { return o.Done && o.OutputBytes > 0 && o.isEmpty() }
+
+// currentName returns the name of the file that holds the committed bytes.
+func (o *output) currentName() string {
+	if o.renamed() {
+		return o.path
+	}
+	return o.file.Name()
+}
 
 // checkFinalName returns an error if o.path exists and must not be replaced.
 func (o *output) checkFinalName() error {

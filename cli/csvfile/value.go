@@ -4,17 +4,16 @@ import (
 	"cmp"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file converts the cells of a result to fields, and fields to SQL literals, without loss.
+// This file converts the cells of a result to fields, and fields to SQL values, without loss.
 
 // maxVarcharBytes is the largest length that a type can declare.
 const maxVarcharBytes = 65517
@@ -61,30 +60,65 @@ func (f Format) exportField(c sql.Column, cells []any) (Field, error) {
 	return Field{Text: text}, nil
 }
 
-const null = "NULL"
+// cellReader converts fields to values.
+type cellReader struct {
+	format Format
+	times  timeReader
+	nulls  []string
+}
 
-// literal converts a field to an SQL literal for column c. Times without an offset are in zone.
-func (f Format) literal(field Field, c sql.Column, zone *time.Location) (string, error) {
+// isNull reports whether f means NULL in a column of type t. A text in quotes never does.
+func (c cellReader) isNull(f Field, t sql.Type) bool {
+	trimmed := strings.TrimSpace(f.Text)
+	isMarker := slices.Contains(c.nulls, trimmed)
+	switch {
+	case f.Null:
+		return true
+	case t.Storage() == sql.StoreBytes:
+		return isMarker && !f.quoted
+	}
+	return isMarker || trimmed == "" || isNullWord(trimmed)
+}
+
+// value converts a field of r for an INSERT into column. It notes in r what the summary should mention.
+func (c cellReader) value(r *row, field Field, column sql.Column) (sql.Value, error) {
+	text := sql.Value{Type: sql.TypeVarchar, Text: field.Text}
 	trimmed := strings.TrimSpace(field.Text)
 	switch {
-	case c.Name == tbname:
-		return quoteText(field.Text), sql.CheckTableName(field.Text)
-	case field.Null:
-		return null, nil
-	case c.Type.Storage() == sql.StoreBytes:
-		v := sql.Value{Type: sql.TypeVarchar, Text: field.Text}
-		_, err := sql.TimeContext{}.Scalar(&sql.Literal{Value: v}, c, sql.Nanosecond)
-		return v.SQL(), err
-	case trimmed == "" || isNullWord(trimmed):
-		return null, nil
-	case c.Type == sql.TypeTimestamp:
-		return timeLiteral(trimmed, zone)
+	case column.Name == tbname:
+		return text, sql.CheckTableName(field.Text)
+	case c.isNull(field, column.Type):
+		return sql.Value{}, nil
+	case column.Type.Storage() == sql.StoreBytes:
+		if field.Text == "NULL" && !field.quoted {
+			r.nullText = true
+		}
+		_, err := sql.TimeContext{}.Scalar(&sql.Literal{Value: text}, column, sql.Nanosecond)
+		return text, err
+	case column.Type == sql.TypeTimestamp:
+		ts, err := c.times.readValue(trimmed)
+		r.noteTime(ts)
+		return sql.Value{Type: sql.TypeTimestamp, Int: ts.ticks}, err
 	}
-	v, err := f.parseNumber(trimmed, c.Type)
-	if cmp.Or(err, c.CheckValue(v)) != nil {
-		return "", fmt.Errorf("'%.40s' is not a valid %s", trimmed, c.Type)
+	v, err := c.format.parseNumber(trimmed, column.Type)
+	if cmp.Or(err, column.CheckValue(v)) != nil {
+		return v, fmt.Errorf("'%.40s' is not a valid %s%s", trimmed, column.Type, c.numberAdvice(trimmed))
 	}
-	return v.SQL(), nil
+	return v, nil
+}
+
+// commonNulls lists, in lower case, what other programs write for a missing number.
+var commonNulls = []string{"na", "n/a", "#n/a", "nan", "none", "nil", `\n`, "-", "?"}
+
+// numberAdvice names the flag that would make s valid, if there is one.
+func (c cellReader) numberAdvice(s string) string {
+	switch {
+	case slices.Contains(commonNulls, strings.ToLower(s)):
+		return fmt.Sprintf(": if it means no value, use --null '%s'", s)
+	case isDecimal(s) && strings.Contains(s, ",") && !c.format.DecimalComma:
+		return ": if it has a decimal comma, use --decimal-comma"
+	}
+	return ""
 }
 
 // swapSeparators makes a point invalid in a file with decimal commas, where it separates thousands.
@@ -107,51 +141,10 @@ func (f Format) parseNumber(s string, t sql.Type) (v sql.Value, err error) {
 		return sql.Value{Type: t, Int: int64(u)}, err
 	case t.Integer():
 		v.Int, err = strconv.ParseInt(s, 10, 64)
+	case strings.ContainsAny(s, "_xX"): // ParseFloat accepts the literals of Go
+		err = strconv.ErrSyntax
 	default:
 		v.Float, err = strconv.ParseFloat(s, 8*t.Width())
 	}
 	return v, err
-}
-
-var errClockChange = errors.New("the time zone skips or repeats this time: add an offset such as +01:00")
-
-// timeLiteral converts a time to a literal that does not depend on a zone. The host applies the
-// precision of the database.
-func timeLiteral(s string, zone *time.Location) (string, error) {
-	t, err := parseTime(s, zone)
-	if err != nil {
-		return "", err
-	}
-	if !strings.ContainsAny(s[1:], "-T") { // an integer
-		return quoteText(s), nil
-	}
-	if strings.ContainsAny(s, ":T") && !isUnique(s, t.In(zone)) {
-		return "", errClockChange
-	}
-	return quoteText(t.Format(time.RFC3339Nano)), nil
-}
-
-// parseTime parses s in the finest precision that can hold it, and returns a time in UTC.
-func parseTime(s string, zone *time.Location) (time.Time, error) {
-	if ts, err := sql.ParseTime(s, zone, sql.Nanosecond); err == nil {
-		return sql.Nanosecond.Time(ts), nil
-	}
-	ts, err := sql.ParseTime(s, zone, sql.Microsecond)
-	return sql.Microsecond.Time(ts), err
-}
-
-// isUnique reports whether s, which was parsed as t, names exactly one instant in the zone of t.
-// Otherwise the rows of two different hours could replace each other.
-func isUnique(s string, t time.Time) bool {
-	offsetAt := func(at time.Time) int {
-		_, offset := at.In(t.Location()).Zone()
-		return offset
-	}
-	before, after := offsetAt(t.Add(-24*time.Hour)), offsetAt(t.Add(24*time.Hour))
-	if before == after {
-		return true
-	}
-	a, _ := parseTime(s, time.FixedZone("", before)) // s is valid
-	b, _ := parseTime(s, time.FixedZone("", after))
-	return a.Equal(b) || (offsetAt(a) == before) != (offsetAt(b) == after)
 }

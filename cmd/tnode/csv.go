@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"time"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -27,33 +27,85 @@ func csvFlags(more ...cli.Flag) []cli.Flag {
 
 func importCommand() *cli.Command {
 	return &cli.Command{
-		Name: "import", Usage: "insert the lines of a CSV file into an existing table", ArgsUsage: "FILE",
-		Description: "The first line names the columns; for a super table, also tbname and the tags.\n" +
+		Name: "import", Usage: "insert the lines of a CSV or line protocol file", ArgsUsage: "FILE",
+		Description: "The first line of a CSV file names the columns. FILE may be compressed with gzip, and - is standard input.\n" +
 			"To resume an interrupted import, run the same command again.\n" +
 			"The exit code is 4 if some lines were rejected and all others were stored.",
 		Flags: csvFlags(
-			&cli.StringFlag{Name: "timezone", Value: "UTC", Usage: "time `ZONE` of times without an offset, such as Europe/Berlin"},
-			&cli.StringFlag{Name: "rejects", DefaultText: "FILE.rejected", Usage: "write rejected lines to `PATH`, and keep the checkpoint next to it"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "read the whole file, show the schema, the first rows and the summary, and store nothing"},
+			&cli.BoolFlag{Name: "create", Usage: "create the table from the columns of the file, unless it exists"},
+			&cli.StringFlag{Name: "tags", Usage: "with --create, make a super table with these comma-separated `COLUMNS` as its tags"},
+			&cli.StringFlag{Name: "format", Value: string(csvfile.CSV), Usage: "`FORMAT` of the file: csv, taos (CSV from TDengine's shell), or lp (line protocol, without --table)"},
+			&cli.StringFlag{Name: "time-column", Usage: "`COLUMN` with the time, or several that are joined by spaces, such as Date,Time"},
+			&cli.StringFlag{Name: "time-format", Usage: "`FORMAT` of times other than ISO 8601: s, ms, us or ns for Unix time, or a pattern such as '%d.%m.%Y %H:%M:%S'"},
+			&cli.StringFlag{Name: "timezone", Value: "UTC", Usage: "time `ZONE` of times without an offset, such as Europe/Berlin or +01:00"},
+			&cli.GenericFlag{Name: "null", Value: new(textList), Usage: "`TEXT` that means no value, such as NA; repeat the flag for several"},
+			&cli.StringFlag{Name: "skip-columns", Usage: "comma-separated `COLUMNS` to omit"},
+			&cli.IntFlag{Name: "skip-lines", Usage: "ignore the first `N` lines"},
+			&cli.StringFlag{Name: "header", Usage: "comma-separated `NAMES` of the columns, if no line names them"},
+			&cli.StringFlag{Name: "rejects", DefaultText: "FILE.rejected", Usage: "write rejected lines to `PATH`, and keep the checkpoint and temporary files next to it"},
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing file of rejected lines"},
 		),
 		OnUsageError: hostUsage,
 		Action: func(c *cli.Context) error {
-			zone, err := time.LoadLocation(c.String("timezone"))
+			options, err := importOptions(c)
 			if err != nil {
-				return usage(c, fmt.Errorf("--timezone: %w", err), false)
+				return usage(c, err, false)
 			}
-			job, err := csvJob(c)
+			job, err := csvJob(c, options.Syntax)
 			if err != nil {
 				return err
 			}
 			defer job.Client.Close()
-			err = csvfile.Import(c.Context, job, zone, cmp.Or(c.String("rejects"), job.Path+".rejected"))
+			if options.DryRun {
+				job.Log = os.Stdout
+			}
+			err = csvfile.Import(c.Context, job, options)
 			if errors.Is(err, csvfile.ErrRejected) {
 				return &exitError{exitRejected, err}
 			}
 			return withExitCode(err)
 		},
 	}
+}
+
+// textList is a flag that may be repeated. Unlike cli.StringSlice, it does not split -999,0 at the comma.
+type textList []string
+
+func (l *textList) Set(s string) error {
+	*l = append(*l, s)
+	return nil
+}
+
+func (l *textList) String() string { return strings.Join(*l, " ") }
+
+func importOptions(c *cli.Context) (o csvfile.Options, err error) {
+	list := func(flag string) []string {
+		return strings.FieldsFunc(c.String(flag), func(r rune) bool { return r == ',' })
+	}
+	name := c.Args().First()
+	if name == csvfile.Stdin {
+		name = "stdin"
+	}
+	o = csvfile.Options{
+		Syntax:      csvfile.Syntax(c.String("format")),
+		TimeFormat:  c.String("time-format"),
+		TimeColumns: list("time-column"),
+		SkipColumns: list("skip-columns"),
+		Nulls:       *c.Generic("null").(*textList),
+		Header:      c.String("header"),
+		SkipLines:   c.Int("skip-lines"),
+		Create:      c.Bool("create"),
+		Tags:        list("tags"),
+		DryRun:      c.Bool("dry-run"),
+		Rejects:     cmp.Or(c.String("rejects"), name+".rejected"),
+	}
+	if c.IsSet("timezone") {
+		if o.Zone, err = csvfile.ParseZone(c.String("timezone")); err != nil {
+			return o, fmt.Errorf("--timezone: %w", err)
+		}
+	}
+	return o, o.Check()
 }
 
 func exportCommand() *cli.Command {
@@ -72,7 +124,10 @@ func exportCommand() *cli.Command {
 			if err != nil {
 				return usage(c, err, false)
 			}
-			job, err := csvJob(c)
+			if c.Args().First() == csvfile.Stdin {
+				return usage(c, errors.New("expected the name of a file; for standard output, use tnode sql --format csv"), false)
+			}
+			job, err := csvJob(c, csvfile.CSV)
 			if err != nil {
 				return err
 			}
@@ -85,15 +140,19 @@ func exportCommand() *cli.Command {
 var delimiters = map[string]byte{",": ',', ";": ';', "|": '|', "tab": '\t', "\t": '\t'}
 
 // csvJob reads csvFlags and connects. The caller must close the job's client.
-func csvJob(c *cli.Context) (job csvfile.Job, err error) {
+func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, err error) {
 	job = csvfile.Job{
 		Table:  sql.TableName{Database: c.String("database"), Name: c.String("table")},
 		Format: csvfile.Format{Delimiter: delimiters[c.String("delimiter")], DecimalComma: c.Bool("decimal-comma")},
 		Path:   c.Args().First(), Overwrite: c.Bool("overwrite"), Restart: c.Bool("restart"), Log: os.Stderr,
 	}
 	switch {
-	case c.NArg() != 1 || job.Path == "" || job.Path == "-":
+	case c.NArg() != 1 || job.Path == "":
 		err = errors.New("expected the name of one file")
+	case syntax == csvfile.LineProtocol && job.Table.Database != "" && job.Table.Name == "":
+		err = sql.CheckDatabaseName(job.Table.Database)
+	case syntax == csvfile.LineProtocol:
+		err = errors.New("line protocol needs --database, and no --table")
 	case job.Table.Database == "" || job.Table.Name == "":
 		err = errors.New("--database and --table are required")
 	case job.Format.Delimiter == 0:

@@ -127,13 +127,14 @@ func stallingProxy(t *testing.T, host string, budget int64) (_ *httptest.Server,
 	stalled = new(atomic.Bool)
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		request, _ := http.NewRequest(r.Method, "http://"+host+r.URL.Path, bytes.NewReader(body))
+		request, _ := http.NewRequest(r.Method, "http://"+host+r.URL.RequestURI(), bytes.NewReader(body))
 		request.Header = r.Header
 		response, err := http.DefaultClient.Do(request)
 		if err != nil {
 			panic(http.ErrAbortHandler)
 		}
 		defer response.Body.Close()
+		w.WriteHeader(response.StatusCode)
 		if n, _ := io.CopyN(w, response.Body, budget-used.Add(int64(len(body)))); used.Add(n) >= budget {
 			stalled.Store(true)
 			<-r.Context().Done()

@@ -1,0 +1,204 @@
+package csvfile
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file decides, without I/O, which column of a table each field of a CSV file belongs to.
+
+// header describes the fields of a file. All its integers are indexes of fields.
+type header struct {
+	texts []string // as in the file
+	names []string // distinct names that SQL can spell
+	time  []int    // joined by spaces, these fields are the time of a row
+	kept  []int    // all other fields that are not skipped
+}
+
+// newHeader checks the first record, and applies --skip-columns and --time-column.
+func newHeader(rec record, o Options) (h header, err error) {
+	switch {
+	case !utf8.ValidString(rec.text) || strings.Contains(rec.text, "\x00"):
+		return h, errors.New("the file is not in UTF-8: save it as CSV UTF-8, or convert it with iconv")
+	case rec.fault != nil:
+		return h, rec.fault
+	case strings.Contains(strings.ReplaceAll(rec.text, "\r\n", ""), "\r"):
+		return h, errors.New(`lines end in CR alone: convert them with tr '\r' '\n'`)
+	}
+	taken := map[string]bool{}
+	for i, f := range rec.fields {
+		h.texts = append(h.texts, f.Text)
+		h.names = append(h.names, freeName(plainName(f.Text, i), taken))
+		taken[h.names[i]] = true
+	}
+	if len(h.texts) == 1 {
+		if err := checkDelimiter(h.texts[0]); err != nil {
+			return h, err
+		}
+	}
+	skipped, err := h.find("--skip-columns", o.SkipColumns)
+	if err != nil {
+		return h, err
+	}
+	if h.time, err = h.find("--time-column", o.TimeColumns); err != nil {
+		return h, err
+	}
+	for i := range h.texts {
+		if !slices.Contains(skipped, i) && !slices.Contains(h.time, i) {
+			h.kept = append(h.kept, i)
+		}
+	}
+	return h, nil
+}
+
+// checkDelimiter returns an error if the only field of a header seems to be several.
+func checkDelimiter(text string) error {
+	if strings.HasPrefix(text, "sep=") || strings.HasPrefix(text, "#") {
+		return fmt.Errorf("%.40q does not name columns: use --skip-lines", text)
+	}
+	if i := strings.IndexAny(text, ",;|\t"); i >= 0 {
+		return fmt.Errorf("found only one column: use --delimiter '%s'", strings.ReplaceAll(text[i:i+1], "\t", "tab"))
+	}
+	return nil
+}
+
+var superscripts = strings.NewReplacer("²", "2", "³", "3")
+
+// plainName returns the name for the field with the index i: "Flow (m³/h)" becomes flow_m3_h.
+func plainName(text string, i int) string {
+	words := strings.FieldsFunc(superscripts.Replace(strings.ToLower(text)), func(r rune) bool {
+		return !unicode.In(r, unicode.Letter, unicode.Mark, unicode.Digit)
+	})
+	if len(words) == 0 {
+		return fmt.Sprint("column", i+1)
+	}
+	return sql.Truncate(strings.Join(words, "_"), fit.MaxNameBytes-len("_8192"))
+}
+
+// freeName returns the first of name, name_2, name_3 and so on that is not taken.
+func freeName(name string, taken map[string]bool) string {
+	free := name
+	for n := 2; taken[free]; n++ {
+		free = fmt.Sprint(name, "_", n)
+	}
+	return free
+}
+
+// find returns the fields that the values of a flag name.
+func (h *header) find(flag string, values []string) (fields []int, _ error) {
+	for _, value := range values {
+		i := slices.Index(h.texts, value)
+		if i < 0 {
+			i = slices.Index(h.names, plainName(value, -1))
+		}
+		if i < 0 {
+			return nil, fmt.Errorf("%s: the file has no column %q, only %.300s", flag, value, strings.Join(h.names, ", "))
+		}
+		fields = append(fields, i)
+	}
+	return fields, nil
+}
+
+var (
+	timeNames = []string{"ts", "time", "timestamp", "date", "datetime", "date_time"}
+	timeOfDay = regexp.MustCompile(`^\d\d?:\d\d`)
+	dateStart = regexp.MustCompile(`^(\d{4}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{4})`)
+)
+
+// selectTime sets h.time unless --time-column has. It takes the field that is named like the timestamp
+// of the table, or else the only one that looks like a time by its name or by its value in sample.
+// columns starts with the timestamp.
+func (h *header) selectTime(columns []sql.Column, sample []Field) error {
+	if len(h.time) > 0 {
+		return nil
+	}
+	var candidates []int
+	for _, i := range h.kept {
+		column := findColumn(columns, h.texts[i], nil)
+		if column < 0 {
+			column = findColumn(columns, h.names[i], nil)
+		}
+		if column == 0 {
+			candidates = []int{i}
+			break
+		}
+		value := ""
+		if i < len(sample) {
+			value = strings.TrimSpace(sample[i].Text)
+		}
+		looksLikeTime := slices.Contains(timeNames, h.names[i]) || timeOfDay.MatchString(value) || dateStart.MatchString(value)
+		if column < 0 && looksLikeTime {
+			candidates = append(candidates, i)
+		}
+	}
+	switch len(candidates) {
+	case 0:
+		return fmt.Errorf("column %q is missing: name the column with the time in --time-column; if the first line does not name the columns, use --header or --skip-lines", columns[0].Name)
+	case 1:
+		h.time = candidates
+		h.kept = slices.DeleteFunc(h.kept, func(i int) bool { return i == candidates[0] })
+		return nil
+	}
+	return fmt.Errorf("several columns may hold the time: name one, or a date and a time of day, as in --time-column %s,%s",
+		h.names[candidates[0]], h.names[candidates[1]])
+}
+
+// checkNames returns an error if the header is a row of data, which would otherwise be lost.
+func (h *header) checkNames() error {
+	text := strings.TrimSpace(h.texts[h.time[0]])
+	isNumericTime := isDecimal(text) && len(text) >= len("20260301")
+	if isNumericTime || dateStart.MatchString(text) {
+		return fmt.Errorf("%.40q is not the name of a column: if the file has no header, supply one with --header", text)
+	}
+	return nil
+}
+
+// findColumn returns the index of a column that is not taken, or -1. It ignores case and outer spaces if
+// no name matches exactly.
+func findColumn(columns []sql.Column, name string, taken map[string]bool) int {
+	if i := slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name && !taken[c.Name] }); i >= 0 {
+		return i
+	}
+	name = strings.TrimSpace(name)
+	return slices.IndexFunc(columns, func(c sql.Column) bool { return strings.EqualFold(c.Name, name) && !taken[c.Name] })
+}
+
+// binding assigns a field to a column.
+type binding struct {
+	sql.Column
+	field int
+	isTag bool
+}
+
+// bind finds the column of each kept field: by its text, or else by the name that --create gives it.
+func (h *header) bind(s schema) (bindings []binding, _ error) {
+	taken := map[string]bool{s.columns[s.key].Name: true}
+	for _, field := range h.kept {
+		text := h.texts[field]
+		i := findColumn(s.columns, text, taken)
+		if i < 0 {
+			i = findColumn(s.columns, freeName(plainName(text, field), taken), taken)
+		}
+		if i < 0 && findColumn(s.columns, text, nil) >= 0 {
+			return nil, fmt.Errorf("column %q appears twice: omit one with --skip-columns %s", text, h.names[field])
+		}
+		if i < 0 {
+			return nil, fmt.Errorf("the table has no column %.80q: omit it with --skip-columns %s, or rename all columns with --header and --skip-lines 1", text, h.names[field])
+		}
+		taken[s.columns[i].Name] = true
+		bindings = append(bindings, binding{Column: s.columns[i], field: field, isTag: i >= len(s.columns)-s.tags})
+	}
+	hasTag := slices.ContainsFunc(bindings, func(b binding) bool { return b.isTag })
+	if s.super && !taken[tbname] && !hasTag {
+		return nil, errors.New(`column "tbname" is missing: a super table needs it, or a tag, to select the child table`)
+	}
+	return bindings, nil
+}

@@ -1,0 +1,178 @@
+package csvfile
+
+import (
+	"bufio"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Stdin is the path that stands for standard input.
+const Stdin = "-"
+
+const gzipMagic = "\x1f\x8b"
+
+// input is the file of an import. It can be read many times, so standard input is first copied to a
+// temporary file.
+type input struct {
+	name       string // for messages
+	file       *os.File
+	opened     os.FileInfo // of file, at the start
+	compressed bool
+	size       int64  // after decompression
+	crc        uint32 // after decompression
+}
+
+// openInput opens path and reads it once. A damaged or truncated gzip file therefore fails before any
+// of its lines is stored. The caller must close the input's file.
+func openInput(ctx context.Context, path, rejects string) (in *input, err error) {
+	in = &input{name: path}
+	if path == Stdin {
+		in.name = "standard input"
+		in.file, err = copyStdin(ctx, rejects)
+	} else {
+		in.file, err = openRegular(path, rejects)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := in.measure(ctx); err != nil {
+		in.file.Close()
+		return nil, fmt.Errorf("read %s: %w", in.name, err)
+	}
+	return in, nil
+}
+
+func openRegular(path, rejects string) (*os.File, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	switch other, _ := os.Stat(rejects); { // openOutput reports an error
+	case !info.Mode().IsRegular():
+		return nil, fmt.Errorf("%s is not a regular file: to read standard input, name the file -", path)
+	case strings.HasSuffix(path, partialSuffix):
+		return nil, fmt.Errorf("%s is an incomplete export: run tnode export again to finish it", path)
+	case os.SameFile(info, other):
+		return nil, errors.New("--rejects names the file to import")
+	}
+	return os.Open(path)
+}
+
+// createTemp returns a file without a name, in the directory of rejects. The system's directory for
+// temporary files is often in memory.
+func createTemp(rejects string) (*os.File, error) {
+	f, err := os.CreateTemp(filepath.Dir(rejects), ".tnode-import-")
+	if err != nil {
+		return nil, fmt.Errorf("create a temporary file: %w; use --rejects to select another directory", err)
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+func copyStdin(ctx context.Context, rejects string) (*os.File, error) {
+	f, err := createTemp(rejects)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := io.Copy(f, cancellable{ctx, stdinReader{}}); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("copy standard input to a temporary file: %w", err)
+	}
+	return f, nil
+}
+
+// stdinReader reads standard input. It returns no bytes if none arrive soon, because a signal does
+// not interrupt a blocked read.
+type stdinReader struct{}
+
+func (stdinReader) Read(b []byte) (int, error) {
+	const timeoutMillis = 200
+	ready, err := unix.Poll([]unix.PollFd{{Fd: int32(unix.Stdin), Events: unix.POLLIN}}, timeoutMillis)
+	switch {
+	case errors.Is(err, unix.EINTR):
+		return 0, nil
+	case err != nil || ready == 0:
+		return 0, err
+	}
+	return os.Stdin.Read(b)
+}
+
+// cancellable is a reader that fails once ctx is done.
+type cancellable struct {
+	ctx context.Context
+	io.Reader
+}
+
+func (c cancellable) Read(b []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return c.Reader.Read(b)
+}
+
+// measure sets the fields that describe the content of the file.
+func (in *input) measure(ctx context.Context) (err error) {
+	if in.opened, err = in.file.Stat(); err != nil {
+		return err
+	}
+	start := make([]byte, len(gzipMagic))
+	if _, err := in.file.ReadAt(start, 0); err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	in.compressed = string(start) == gzipMagic
+	sum := crc32.NewIEEE()
+	content, err := in.open(ctx)
+	if err == nil {
+		in.size, err = io.Copy(sum, content)
+	}
+	in.crc = sum.Sum32()
+	if err != nil && in.compressed && ctx.Err() == nil {
+		return fmt.Errorf("the gzip data is truncated or damaged (%w): copy the file again", err)
+	}
+	return err
+}
+
+// open returns the decompressed content, from its start.
+func (in *input) open(ctx context.Context) (io.Reader, error) {
+	var content io.Reader = io.NewSectionReader(in.file, 0, in.opened.Size())
+	if in.compressed {
+		var err error
+		if content, err = gzip.NewReader(bufio.NewReaderSize(content, 64<<10)); err != nil {
+			return nil, err
+		}
+	}
+	return cancellable{ctx, content}, nil
+}
+
+// endsMidLine reports whether an uncompressed input lacks its final line feed.
+func (in *input) endsMidLine() bool {
+	if in.compressed || in.size == 0 {
+		return false
+	}
+	last := make([]byte, 1)
+	_, err := in.file.ReadAt(last, in.size-1)
+	return err != nil || last[0] != '\n'
+}
+
+func (in *input) checkUnchanged() error {
+	now, err := in.file.Stat()
+	if err != nil {
+		return err
+	}
+	if now.Size() != in.opened.Size() || !now.ModTime().Equal(in.opened.ModTime()) {
+		return fmt.Errorf("%s was modified while it was being read", in.name)
+	}
+	return nil
+}

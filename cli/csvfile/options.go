@@ -1,0 +1,81 @@
+package csvfile
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Syntax is the kind of file to import.
+type Syntax string
+
+// The values of --format.
+const (
+	CSV          Syntax = "csv"
+	Taos         Syntax = "taos" // the CSV that TDengine's shell writes
+	LineProtocol Syntax = "lp"
+)
+
+// Options holds the arguments of Import that Export lacks. Columns are named as in the header.
+type Options struct {
+	Syntax      Syntax
+	Zone        *time.Location // of times without an offset; nil means UTC, with a note in the summary
+	TimeFormat  string         // s, ms, us, ns, or a pattern in the syntax of strptime
+	TimeColumns []string       // joined by spaces, their values are the time of a row
+	SkipColumns []string
+	Nulls       []string // values that mean NULL
+	Header      string   // the header of a file that has none
+	SkipLines   int      // at the start of the file
+
+	Create bool     // create the table, unless it exists
+	Tags   []string // the tags of the table to create
+	DryRun bool     // describe the import instead of running it
+
+	Rejects string // the path of the rejected lines
+}
+
+// Check returns an error if o is invalid.
+func (o Options) Check() error {
+	hasPattern := timeReader{format: o.TimeFormat}.hasPattern()
+	namesColumns := len(o.TimeColumns)+len(o.SkipColumns)+len(o.Nulls)+len(o.Header) > 0
+	switch {
+	case !slices.Contains([]Syntax{CSV, Taos, LineProtocol}, o.Syntax):
+		return errors.New("--format must be csv, taos or lp")
+	case o.SkipLines < 0:
+		return errors.New("--skip-lines must not be negative")
+	case len(o.Tags) > 0 && !o.Create:
+		return errors.New("--tags needs --create; an existing super table already has its tags")
+	case o.Syntax != LineProtocol:
+	case namesColumns || o.Create:
+		return errors.New("line protocol names its own tables and columns: omit --create, --header, --null, --skip-columns and --time-column")
+	case hasPattern:
+		return errors.New("for line protocol, --time-format must be s, ms, us or ns")
+	}
+	if hasPattern {
+		if err := checkPattern(o.TimeFormat); err != nil {
+			return fmt.Errorf("--time-format: %w", err)
+		}
+	}
+	return nil
+}
+
+// describe returns the options that must be unchanged for an import to resume. It omits those that are
+// not set, so that the checkpoints of release 0.1.0 stay valid.
+func (o Options) describe() string {
+	text := fmt.Sprintf("time zone %s", cmp.Or(o.Zone, time.UTC))
+	add := func(isSet bool, name string, value any) {
+		if isSet {
+			text += fmt.Sprintf(", %s %q", name, value)
+		}
+	}
+	add(o.Syntax != CSV, "format", o.Syntax)
+	add(o.TimeFormat != "", "time format", o.TimeFormat)
+	add(len(o.TimeColumns) > 0, "time columns", o.TimeColumns)
+	add(len(o.SkipColumns) > 0, "skipped columns", o.SkipColumns)
+	add(len(o.Nulls) > 0, "null", o.Nulls)
+	add(o.Header != "", "header", o.Header)
+	add(o.SkipLines > 0, "skipped lines", fmt.Sprint(o.SkipLines))
+	return text
+}

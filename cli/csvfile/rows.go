@@ -1,0 +1,182 @@
+package csvfile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
+)
+
+// lineFaults lists the error codes that blame a row. Any other error stops the import.
+var lineFaults = []sql.Code{
+	errcode.Value, errcode.ValueTooLong, errcode.TooLong,
+	errcode.Timestamp,    // the timestamp is older than KEEP, or too far in the future
+	errcode.OtherStable,  // tbname is a table that does not belong to the super table
+	errcode.StableExists, // tbname is a super table
+}
+
+// csvCodec is the codec that turns the records of a CSV file into an INSERT.
+type csvCodec struct {
+	*importer
+	header header
+
+	// setSchema sets these fields.
+	schema      schema
+	bindings    []binding
+	derivesName bool   // the tags of a row determine its child table
+	prefix      string // an INSERT up to its rows
+}
+
+func (c *csvCodec) setSchema(s schema) (err error) {
+	c.schema = s
+	if c.bindings, err = c.header.bind(s); err != nil {
+		return fmt.Errorf("match the header of %s with %s: %w", c.in.name, c.Table, err)
+	}
+	names := []string{quoteName(s.columns[s.key].Name)}
+	c.derivesName = s.super
+	for _, b := range c.bindings {
+		names = append(names, quoteName(b.Name))
+		if b.Name == tbname {
+			c.derivesName = false
+		}
+	}
+	if c.derivesName {
+		names = append(names, quoteName(tbname))
+	}
+	c.prefix = fmt.Sprintf("INSERT INTO %s (%s) VALUES ", c.Table, strings.Join(names, ","))
+	return nil
+}
+
+func (c *csvCodec) skips(rec record) bool {
+	return !slices.ContainsFunc(rec.fields, func(f Field) bool { return !f.Null })
+}
+
+// timeText checks the number of fields, and returns the text of their time.
+func (c *csvCodec) timeText(fields []Field) (string, error) {
+	if len(fields) != len(c.header.texts) {
+		return "", fmt.Errorf("found %s, expected %d", screen.Count(len(fields), "field"), len(c.header.texts))
+	}
+	parts := make([]string, 0, 2)
+	for _, i := range c.header.time {
+		if c.cells.isNull(fields[i], sql.TypeTimestamp) {
+			return "", fmt.Errorf("%s: the timestamp is missing", c.header.names[i])
+		}
+		parts = append(parts, strings.TrimSpace(fields[i].Text))
+	}
+	return strings.Join(parts, " "), nil
+}
+
+// readTime sets the time of r.
+func (c *csvCodec) readTime(r *row) error {
+	text, err := c.timeText(r.fields)
+	if err != nil {
+		return err
+	}
+	ts, err := c.times.read(text)
+	if err != nil {
+		return fmt.Errorf("%s: %w", c.header.names[c.header.time[0]], err)
+	}
+	r.setTime(ts)
+	return nil
+}
+
+func (c *csvCodec) convert(r *row) error {
+	if err := c.readTime(r); err != nil {
+		return err
+	}
+	literals := append(make([]string, 0, len(c.bindings)+2), strconv.FormatInt(r.time, 10))
+	var labels []schemaless.Label
+	tags := xxhash.New()
+	for _, b := range c.bindings {
+		v, err := c.cells.value(r, r.fields[b.field], b.Column)
+		if err != nil {
+			return fmt.Errorf("%s: %w", b.Name, err)
+		}
+		literal := v.SQL()
+		literals = append(literals, literal)
+		switch {
+		case b.Name == tbname:
+			r.table = v.Text
+		case b.isTag && !c.derivesName:
+			_, _ = tags.WriteString(literal + ",") // cannot fail
+		case b.isTag && !v.IsNull():
+			labels = append(labels, schemaless.Label{Name: b.Name, Value: plainText(v)})
+		}
+	}
+	r.tags = tags.Sum64()
+	if c.derivesName {
+		var err error
+		// This is the table that line protocol would use for these tags.
+		if r.table, err = schemaless.TableName(c.Table.Name, labels); err != nil {
+			return err
+		}
+		literals = append(literals, quoteText(r.table))
+	}
+	r.values = "(" + strings.Join(literals, ",") + ")"
+	return nil
+}
+
+// plainText formats v without the quotes and exponents of SQL. It is part of the names of child tables.
+func plainText(v sql.Value) string {
+	switch v.Type.Storage() {
+	case sql.StoreBytes:
+		return v.Text
+	case sql.StoreFloats:
+		return strconv.FormatFloat(v.Float, 'f', -1, 8*v.Type.Width())
+	}
+	return v.SQL()
+}
+
+func (c *csvCodec) send(ctx context.Context, values string) (fault, err error) {
+	err = c.insert(ctx, c.prefix+values)
+	refused, ok := errors.AsType[*client.Error](err)
+	if ok && slices.Contains(lineFaults, sql.Code(refused.Code)) {
+		return refused, nil
+	}
+	return nil, err
+}
+
+func (c *csvCodec) preview(rows []*row) [][]string {
+	key := c.schema.columns[c.schema.key]
+	table := [][]string{{key.Name}, {key.Declaration()}}
+	for _, b := range c.bindings {
+		kind := b.Declaration()
+		if b.isTag {
+			kind += " TAG"
+		} else if b.Name == tbname {
+			kind = ""
+		}
+		table[0] = append(table[0], b.Name)
+		table[1] = append(table[1], kind)
+	}
+	for _, r := range rows {
+		cells := []string{c.formatTime(r.time)}
+		for _, b := range c.bindings {
+			v, _ := c.cells.value(r, r.fields[b.field], b.Column) // convert has accepted it
+			text := plainText(v)
+			if v.Type == sql.TypeTimestamp {
+				text = c.formatTime(v.Int)
+			}
+			cells = append(cells, fmt.Sprintf("%.40s", text))
+		}
+		table = append(table, cells)
+	}
+	return table
+}
+
+func (c *csvCodec) duplicateAdvice() string {
+	if c.schema.super {
+		return "The later line replaces the earlier one of its child table."
+	}
+	return "The later line replaces the earlier one. Several devices need a super table: see --create and --tags."
+}

@@ -1,0 +1,293 @@
+package csvfile
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file converts the times of a file to timestamps. Without --time-format, it accepts only text
+// that has one plausible meaning. For other text, the error lists the formats that would fit.
+
+// units holds the values of --time-format that mean Unix time.
+var units = map[string]time.Duration{"s": time.Second, "ms": time.Millisecond, "us": time.Microsecond, "ns": time.Nanosecond}
+
+// A number needs no --time-format if it lies between firstPlausible and a year from now, in the default
+// unit. Within that range, the number of digits rules out every other unit, and dates such as
+// 20261201080000.
+var firstPlausible = time.Unix(1e9, 0) // 2001-09-09
+
+var (
+	errNotTime  = errors.New("not a time")
+	errSwapped  = errors.New("day and month seem to be swapped")
+	errRange    = errors.New("the time is outside the range of the database: check --time-format")
+	errSkipped  = errors.New("the time zone skips this time: if the source ignores daylight saving time, use a fixed offset, such as --timezone +01:00")
+	errRepeated = errors.New("the time zone repeats this time: add its offset, or import the line with a fixed one, such as --timezone +01:00")
+)
+
+// ParseZone parses the value of --timezone: a name such as Europe/Berlin, or an offset such as +01:00.
+func ParseZone(s string) (*time.Location, error) {
+	if t, err := time.Parse("-07:00", s); err == nil {
+		_, offset := t.Zone()
+		return time.FixedZone(s, offset), nil
+	}
+	return time.LoadLocation(s)
+}
+
+// timestamp is a time in the precision of the database.
+type timestamp struct {
+	ticks     int64
+	truncated bool // the text was more precise
+	local     bool // the text had no offset
+}
+
+// timeReader converts times. All its fields except format are required.
+type timeReader struct {
+	format      string // empty, a key of units, or a pattern
+	zone        *time.Location
+	precision   sql.Precision
+	defaultUnit time.Duration // of a number, if format is empty
+	now         time.Time
+}
+
+func (t timeReader) hasPattern() bool { return t.format != "" && units[t.format] == 0 }
+
+// read converts the time of a row. s has no outer spaces.
+func (t timeReader) read(s string) (timestamp, error) {
+	ts, err := t.convert(s)
+	if errors.Is(err, errNotTime) {
+		err = t.explain(s)
+	}
+	return ts, err
+}
+
+// readValue converts a value of any other TIMESTAMP column. It also accepts all that Export writes.
+func (t timeReader) readValue(s string) (timestamp, error) {
+	ts, err := t.read(s)
+	if err == nil {
+		return ts, nil
+	}
+	if !isDecimal(s) {
+		if ts, isoErr := t.convertISO(s); isoErr == nil {
+			return ts, nil
+		}
+		return ts, err
+	}
+	ticks, numberErr := strconv.ParseInt(s, 10, 64)
+	isExtreme := numberErr == nil && !hasFourDigitYear(t.precision.Time(ticks))
+	switch {
+	case isExtreme && t.format == t.precision.String():
+	case isExtreme && t.format == "" && len(t.fittingFormats(s)) == 0:
+	default:
+		return ts, err
+	}
+	return timestamp{ticks: ticks}, nil
+}
+
+func hasFourDigitYear(at time.Time) bool { return at.Year() >= 0 && at.Year() <= 9999 }
+
+// convert is read without the cost of an explanation: it returns errNotTime if s has another format.
+func (t timeReader) convert(s string) (timestamp, error) {
+	if t.hasPattern() {
+		iso, ok := parsePattern(t.format, s)
+		if !ok {
+			return timestamp{}, errNotTime
+		}
+		return t.convertISO(iso)
+	}
+	if !isDecimal(s) {
+		return t.convertISO(s)
+	}
+	if unit := units[t.format]; unit != 0 {
+		at, ok := parseUnixTime(s, unit)
+		if !ok {
+			return timestamp{}, errRange
+		}
+		return t.timestampOf(at)
+	}
+	at, ok := parseUnixTime(s, t.defaultUnit)
+	if !ok || at.Before(firstPlausible) || at.After(t.now.AddDate(1, 0, 0)) {
+		return timestamp{}, errNotTime
+	}
+	return t.timestampOf(at)
+}
+
+var oneHourEast = time.FixedZone("", 3600)
+
+// convertISO converts the forms of ISO 8601 that SQL accepts. s must not be a number.
+func (t timeReader) convertISO(s string) (timestamp, error) {
+	at, err := parseTime(s, time.UTC)
+	if err != nil {
+		return timestamp{}, errNotTime
+	}
+	shifted, _ := parseTime(s, oneHourEast) // s is valid
+	local := !shifted.Equal(at)
+	if local && t.zone != time.UTC {
+		at, _ = parseTime(s, t.zone)
+		if err := checkUnique(s, at.In(t.zone)); err != nil {
+			return timestamp{}, err
+		}
+	}
+	ts, err := t.timestampOf(at)
+	ts.local = local
+	return ts, err
+}
+
+func (t timeReader) timestampOf(at time.Time) (timestamp, error) {
+	ticks := t.precision.Of(at)
+	lost := at.Sub(t.precision.Time(ticks))
+	if lost.Abs() >= t.precision.Unit() { // ticks has overflowed
+		return timestamp{}, errRange
+	}
+	return timestamp{ticks: ticks, truncated: lost != 0}, nil
+}
+
+// parseTime parses s in the finest precision that can hold it, and returns a time in UTC.
+func parseTime(s string, zone *time.Location) (time.Time, error) {
+	if ts, err := sql.ParseTime(s, zone, sql.Nanosecond); err == nil {
+		return sql.Nanosecond.Time(ts), nil
+	}
+	ts, err := sql.ParseTime(s, zone, sql.Microsecond)
+	return sql.Microsecond.Time(ts), err
+}
+
+// checkUnique returns an error unless the local time s, which was parsed as t, names exactly one
+// instant in the zone of t. Otherwise the rows of two different hours could replace each other.
+func checkUnique(s string, t time.Time) error {
+	offsetAt := func(at time.Time) int {
+		_, offset := at.In(t.Location()).Zone()
+		return offset
+	}
+	before := offsetAt(t.Add(-24 * time.Hour))
+	after := offsetAt(t.Add(24 * time.Hour))
+	isDate := !strings.ContainsAny(s, ":T") // it means the first instant of the day
+	if before == after || isDate {
+		return nil
+	}
+	a, _ := parseTime(s, time.FixedZone("", before)) // s is valid
+	b, _ := parseTime(s, time.FixedZone("", after))
+	switch existsBefore, existsAfter := offsetAt(a) == before, offsetAt(b) == after; {
+	case existsBefore != existsAfter:
+		return nil
+	case existsBefore:
+		return errRepeated
+	}
+	return errSkipped
+}
+
+const digits = "0123456789"
+
+// leadingDigits returns the digits at the start of s, but at most limit.
+func leadingDigits(s string, limit int) string {
+	n := 0
+	for n < min(limit, len(s)) && s[n] >= '0' && s[n] <= '9' {
+		n++
+	}
+	return s[:n]
+}
+
+func isDigits(s string) bool { return s != "" && leadingDigits(s, len(s)) == s }
+
+func withoutSign(s string) string {
+	if strings.HasPrefix(s, "-") || strings.HasPrefix(s, "+") {
+		return s[1:]
+	}
+	return s
+}
+
+// cutFraction splits a number at its decimal point or comma.
+func cutFraction(s string) (whole, fraction string, found bool) {
+	if i := strings.IndexAny(s, ".,"); i >= 0 {
+		return s[:i], s[i+1:], true
+	}
+	return s, "", false
+}
+
+// isDecimal reports whether s is a number without an exponent.
+func isDecimal(s string) bool {
+	whole, fraction, found := cutFraction(withoutSign(s))
+	return isDigits(whole) && (!found || isDigits(fraction))
+}
+
+// parseUnixTime converts s, for which isDecimal holds, without rounding it to a float. It returns false
+// if the year does not have four digits.
+func parseUnixTime(s string, unit time.Duration) (time.Time, bool) {
+	const maxSeconds = 1e12 // beyond the year 9999, and far from an overflow
+	whole, fraction, _ := cutFraction(s)
+	n, err := strconv.ParseInt(whole, 10, 64)
+	perSecond := int64(time.Second / unit)
+	seconds := n / perSecond
+	if err != nil || seconds > maxSeconds || seconds < -maxSeconds {
+		return time.Time{}, false
+	}
+	var nanos int64
+	for _, digit := range fraction {
+		unit /= 10
+		nanos += int64(digit-'0') * int64(unit)
+	}
+	if s[0] == '-' {
+		nanos = -nanos
+	}
+	at := time.Unix(seconds, n%perSecond*(1e9/perSecond)+nanos).UTC()
+	return at, hasFourDigitYear(at)
+}
+
+var swapDayAndMonth = strings.NewReplacer("%d", "%m", "%m", "%d")
+
+// explain returns the error for an s that does not have the format of t.
+func (t timeReader) explain(s string) error {
+	if t.hasPattern() {
+		swapped := t
+		swapped.format = swapDayAndMonth.Replace(t.format)
+		if _, err := swapped.convert(s); err == nil {
+			return fmt.Errorf("%w in %.40q: use --time-format '%s'", errSwapped, s, swapped.format)
+		}
+	}
+	switch formats := t.fittingFormats(s); {
+	case len(formats) > 0:
+		return fmt.Errorf("%.40q needs --time-format %s", s, strings.Join(formats, " or "))
+	case strings.HasPrefix(s, "'"):
+		return fmt.Errorf("%.40q is in single quotes: for a file from TDengine, use --format taos", s)
+	case t.hasPattern():
+		return fmt.Errorf("%.40q is not a time of the format '%s'", s, t.format)
+	}
+	return fmt.Errorf("%.40q is not a time such as 2026-03-01 08:00:00: describe other forms with --time-format", s)
+}
+
+// commonFormats lists the values of --time-format that errors suggest.
+var commonFormats = func() []string {
+	formats := []string{"s", "ms", "us", "ns", "%Y%m%d", "%Y%m%d%H", "%Y%m%d%H%M", "%Y%m%d%H%M%S", "%Y%m%d%H%M%S%f"}
+	for _, date := range []string{"%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%Y/%m/%d", "%d-%m-%Y", "%m-%d-%Y", "%d-%b-%Y"} {
+		for _, clock := range []string{"", " %H:%M", " %H:%M:%S", " %H.%M.%S", " %I:%M %p", " %I:%M:%S %p"} {
+			formats = append(formats, date+clock)
+		}
+	}
+	return formats
+}()
+
+// fittingFormats describes the common formats in which s is a likely time, each with that time.
+func (t timeReader) fittingFormats(s string) (found []string) {
+	if !strings.ContainsAny(s, digits) {
+		return nil
+	}
+	for _, format := range commonFormats {
+		other := timeReader{format: format, zone: time.UTC, precision: sql.Millisecond}
+		firstYear := 1900
+		if !other.hasPattern() {
+			firstYear = 1980 // a number in too small a unit is a time in the 1970s
+		}
+		if !other.hasPattern() && !isDecimal(s) {
+			continue
+		}
+		ts, err := other.convert(s)
+		at := other.precision.Time(ts.ticks)
+		if err == nil && at.Year() >= firstYear && at.Year() < t.now.Year()+100 {
+			found = append(found, fmt.Sprintf("'%s' (%s)", format, at.Format("2 January 2006")))
+		}
+	}
+	return found
+}

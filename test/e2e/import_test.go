@@ -1,0 +1,234 @@
+package e2e
+
+import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// importFile writes content to a file, and returns its path.
+func importFile(t *testing.T, content string) string {
+	path := filepath.Join(t.TempDir(), "in")
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func gzipped(text string) string {
+	var b bytes.Buffer
+	w := gzip.NewWriter(&b)
+	w.Write([]byte(text))
+	w.Close()
+	return b.String()
+}
+
+func expectImported(t *testing.T, c *client.Client, statement, want string) {
+	t.Helper()
+	if got := fmt.Sprint(query(t, c, statement).Data); got != want {
+		t.Errorf("%s:\n got %s\nwant %s", statement, got, want)
+	}
+}
+
+// An import stores each line at its time, or says that it has not.
+func TestImportDoesNotMisread(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	const both = "[[2026-12-01T08:00:00.000Z] [2026-12-01T09:00:00.000Z]]"
+	for table, test := range map[string]struct{ lines, format string }{
+		"unix_seconds":  {"1796112000,p1,1.5\n1796115600,p1,1.5\n", "s"},
+		"compact_times": {"20261201080000,p1,1.5\n20261201090000,p1,1.5\n", "%Y%m%d%H%M%S"},
+		"three_pumps":   {lines: "2026-12-01 09:00,p1,1\n2026-12-01 08:00,p1,1\n2026-12-01 09:00,p2,1\n2026-12-01 09:00,p3,1\n"},
+	} {
+		t.Run(table, func(t *testing.T) {
+			query(t, c, "CREATE TABLE d."+table+" (ts TIMESTAMP, pump VARCHAR(8), flow DOUBLE)")
+			file := importFile(t, "ts,pump,flow\n"+test.lines)
+			want := "Imported 2 rows into d." + table + ", from 2026-12-01T08:00:00Z to 2026-12-01T09:00:00Z.\n"
+			if test.format == "" {
+				want += "Warning: 2 lines with a duplicate timestamp, such as lines 2 and 4."
+			} else {
+				expectExit(t, 1, "needs --time-format '"+test.format+"'", csvArgs("import", h.HTTP, "d."+table, file))
+				expectImported(t, c, "SELECT ts FROM d."+table, "[]")
+			}
+			expectExit(t, 0, want, csvArgs("import", h.HTTP, "d."+table, "--timezone", "UTC", "--time-format", test.format, file))
+			expectImported(t, c, "SELECT ts FROM d."+table, both)
+		})
+	}
+}
+
+func TestImportForeignFiles(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	run := func(code int, text, table, content string, flags ...string) {
+		t.Helper()
+		expectExit(t, code, text, csvArgs("import", h.HTTP, "d."+table, append(flags, importFile(t, content))...))
+	}
+
+	excel := "\ufeffsep=;\r\nDate;Time;Pump;Flow (m³/h);Row\r\n" +
+		"25.10.2026;03:00;a;1;1\r\n25.10.2026;01:00;a;-999,0;2\r\n25.10.2026;01:00;b;0;3\r\n25.10.2026;02:30;b;2;4\r\n26.10.2026;01:00;b;2,5;5\r\n"
+	flags := []string{
+		"--skip-lines", "1", "--delimiter", ";", "--decimal-comma", "--null", "-999,0", "--null", "NA", "--skip-columns", "Row",
+		"--time-column", "Date,Time", "--time-format", "%d.%m.%Y %H:%M", "--timezone", "Europe/Berlin",
+	}
+	create := append([]string{"--create", "--tags", "Pump"}, flags...)
+	run(4, "(ts TIMESTAMP, flow_m3_h DOUBLE) TAGS (pump VARCHAR(16));", "excel", excel, append(create, "--dry-run")...)
+	expectImported(t, c, "SHOW d.STABLES", "[]")
+	run(4, "Imported 4 rows", "excel", gzipped(excel), create...)
+	run(4, "Imported 4 rows", "excel", excel, flags...)
+	expectImported(t, c, "SELECT pump, ts, flow_m3_h FROM d.excel ORDER BY pump, ts",
+		"[[a 2026-10-24T23:00:00.000Z <nil>] [a 2026-10-25T02:00:00.000Z 1] [b 2026-10-24T23:00:00.000Z 0] [b 2026-10-26T00:00:00.000Z 2.5]]")
+
+	const plain = "time,pump,v\n2026-12-01 08:00:00.0001,a,1\n"
+	run(1, "--create", "plain", plain)
+	run(1, "truncated or damaged", "plain", gzipped(plain)[:30], "--create")
+	run(1, "--null 'NA'", "plain", plain+"2026-12-02,a,NA\n", "--create")
+	run(0, "1 line with a time that is truncated", "plain", plain, "--create")
+	run(1, "drop the table", "plain", plain, "--create", "--tags", "pump")
+	run(0, "are read as UTC", "plain", "2026-12-02,2\n", "--header", "ts,v")
+	run(1, "older than KEEP", "plain", "ts,v\n1900-01-01,1\n")
+	run(1, "appears twice", "plain", "ts,v,v\n2026-12-02,1,2\n")
+	if _, out := programs.Run(t, "ts,v\n2026-12-02,2", "tnode", csvArgs("import", h.HTTP, "d.plain", "--rejects", t.TempDir()+"/r", "-")...); !strings.Contains(out, "last line") {
+		t.Errorf("a pipe that ends in the middle of a line: got %q, want a warning", out)
+	}
+	expectImported(t, c, "SELECT * FROM d.plain", "[[2026-12-01T08:00:00.000Z a 1] [2026-12-02T00:00:00.000Z <nil> 2]]")
+
+	query(t, c, "CREATE STABLE d.taos (ts TIMESTAMP, v FLOAT, note NCHAR(20)) TAGS (n INT)")
+	const taos2 = "tbname,ts,v,note,n\n'a','1796112000000',1.50000,'it's, \"x\"',1\n'a','1796112000001',NULL,NULL,1\n"
+	const taos3 = "tbname,ts,v,note,n\r\n\"b\",\"1796112000000\",           1.5000000,\"NULL\",2\r\n\"b\",\"1796112000001\",NULL,NULL,2\r\n"
+	run(0, "1 line with the word NULL", "taos", taos3)
+	run(0, "Imported 2 rows", "taos", taos2, "--format", "taos")
+	run(0, "Imported 2 rows", "taos", taos3, "--format", "taos")
+	expectImported(t, c, "SELECT tbname, v, note FROM d.taos ORDER BY tbname, ts", `[[a 1.5 it's, "x"] [a <nil> <nil>] [b 1.5 NULL] [b <nil> <nil>]]`)
+	run(0, "1 table whose tags change", "taos", "tbname,ts,n\nc,2026-12-01,1\nc,2026-12-02,2\n")
+}
+
+func TestImportLineProtocol(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE `Plant` VGROUPS 1 KEEP 36500d")
+	args := func(rest ...string) []string {
+		return append([]string{"import", "-h", h.HTTP, "-d", "Plant", "--format", "lp"}, rest...)
+	}
+	export := strings.Join([]string{
+		"# DDL", "CREATE DATABASE plant WITH NAME autogen", "# DML", "# CONTEXT-DATABASE:plant", "# CONTEXT-RETENTION-POLICY:autogen",
+		"m,a=1,b=2 v=1.5 1796112000", `m,a=1,b=2 s="open 1796112001`, "m,b=2,a=1 s=\"two\nlines\" 1796112000",
+		"m,a=1,b=2 v=true 1796112002", "m,a=1,b=2 v=2", "m,a=2,b=2 v=3 1796112000",
+	}, "\n")
+	file := importFile(t, export)
+	expectExit(t, 1, "needs --time-format 's'", args(file))
+	expectExit(t, 1, "retention policy", args("--time-format", "s", importFile(t, export+"\n# CONTEXT-RETENTION-POLICY:week\n")))
+	expectExit(t, 4, "Imported 2 rows", args("--time-format", "s", file))
+	checkRejectedLines(t, file, "7", "10", "11")
+	expectImported(t, c, "SELECT a, v, s FROM `Plant`.m ORDER BY a", "[[1 1.5 two\nlines] [2 3 <nil>]]")
+
+	// A CSV file without tbname uses the child tables of line protocol.
+	expectExit(t, 0, "Imported 1 row", csvArgs("import", h.HTTP, "Plant.m", importFile(t, "time,b,a,v\n2026-12-02,2,1,4\n")))
+	expectImported(t, c, "SELECT COUNT(*) FROM `Plant`.m GROUP BY tbname ORDER BY 1", "[[1] [2]]")
+}
+
+// killStalledImport starts an import, and kills it after it has sent 1.5 MiB.
+func killStalledImport(t *testing.T, h *process, stdin string, args func(host string) []string) {
+	proxy, stalled := stallingProxy(t, h.HTTP, 3<<19)
+	tool := exec.CommandContext(t.Context(), programs.Path("tnode"), args(proxy.Listener.Addr().String())...)
+	tool.Stdin = strings.NewReader(stdin)
+	if err := tool.Start(); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "the import stalls", stalled.Load)
+	tool.Process.Kill()
+	tool.Wait()
+}
+
+// A resumed import counts the rows of both runs. The input is compressed, and comes from a pipe.
+func TestImportResumesStandardInput(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	query(t, c, "CREATE TABLE d.taken (ts TIMESTAMP, v INT)")
+	text := "tbname,ts,note,n\ntaken,1796112000,x,1\ntaken,1796112000,x,1\n" // only the host rejects these lines
+	for i := range 2000 {
+		text += fmt.Sprintf("t,%d,n%0999d,1\n", 1796112000+i%1999, i)
+	}
+	input := gzipped(text)
+	rejects := filepath.Join(t.TempDir(), "in")
+	args := func(host string) []string {
+		return csvArgs("import", host, "d.s", "--create", "--tags", "n", "--time-format", "s", "--rejects", rejects+".rejected", "-")
+	}
+	killStalledImport(t, h, input, args)
+
+	if code, out := programs.Run(t, gzipped(text+"\n"), "tnode", args(h.HTTP)...); code != 1 || !strings.Contains(out, "has changed") {
+		t.Errorf("other input: exit code %d and %q", code, out)
+	}
+	code, out := programs.Run(t, input, "tnode", args(h.HTTP)...)
+	for _, want := range []string{"Resuming", "Imported 1999 rows", "from 2026-12-01T08:00:00Z", "1 line with a duplicate timestamp, such as lines 4 and 2003"} {
+		if code != 4 || !strings.Contains(out, want) {
+			t.Errorf("exit code %d and %q, want 4 and %q", code, out, want)
+		}
+	}
+	checkRejectedLines(t, rejects, "2", "3")
+	expectImported(t, c, "SELECT COUNT(*) FROM d.s", "[[1999]]")
+	if files, _ := os.ReadDir(filepath.Dir(rejects)); len(files) != 1 {
+		t.Errorf("the import has left %v", files)
+	}
+}
+
+// Line protocol resumes only in the database that has its first lines, also for an account without SYSINFO.
+func TestImportResumesLineProtocol(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE USER writer PASS 'taosdata1' SYSINFO 0")
+	var text strings.Builder
+	for i := range 2000 {
+		fmt.Fprintf(&text, "m s=\"%01000d\" %d\n", i, time.Date(2026, 12, 1, 0, 0, i, 0, time.UTC).UnixNano())
+	}
+	file, password := importFile(t, text.String()), importFile(t, "taosdata1")
+	args := func(host string) []string {
+		return []string{"import", "-h", host, "-u", "writer", "--password-file", password, "-d", "d", "--format", "lp", file}
+	}
+	createDatabase := func() {
+		query(t, c, "DROP DATABASE IF EXISTS d")
+		query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+		query(t, c, "GRANT INSERT ON d.* TO writer")
+	}
+	createDatabase()
+	killStalledImport(t, h, "", args)
+	expectExit(t, 0, "Resuming", args(h.HTTP))
+	expectImported(t, c, "SELECT COUNT(*) FROM d.m", "[[2000]]")
+	createDatabase()
+	killStalledImport(t, h, "", args)
+	createDatabase()
+	expectExit(t, 1, "created again", args(h.HTTP))
+}
+
+// The checkpoint has the texts that release 0.1.0 wrote.
+func TestImportResumesFirstRelease(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
+	done := fmt.Sprintf("ts,v\n%d,1\n", time.Now().UnixMilli()-1000)
+	text := done + fmt.Sprintf("%d,2\n", time.Now().UnixMilli())
+	file := importFile(t, text)
+	created := query(t, c, "SELECT create_time FROM information_schema.ins_tables WHERE db_name = 'd'").Text(0, 0)
+	checkpoint := fmt.Appendf(nil, `{"Arguments":"import d.t, delimiter ',', decimal comma false, time zone UTC","Table":%q,"Input":"%d %08x",`+
+		`"OutputBytes":0,"OutputCRC":0,"Rows":1,"Done":false,"Offset":%d,"Lines":2,"Rejected":0,"LastTable":"","LastTime":""}`,
+		created, len(text), crc32.ChecksumIEEE([]byte(text)), len(done))
+	if err := checkfile.Write(file+".rejected.checkpoint", checkfile.Magic([]byte("TCSVCP01")), checkpoint); err != nil {
+		t.Fatal(err)
+	}
+	expectExit(t, 0, "Imported 2 rows", csvArgs("import", h.HTTP, "d.t", file))
+	expectImported(t, c, "SELECT v FROM d.t", "[[2]]")
+}
