@@ -38,7 +38,7 @@ func (c *Client) WriteLines(ctx context.Context, database, precision string, lin
 }
 
 // partialWrite matches the response to a batch with rejected lines. The protocol has only this text.
-var partialWrite = regexp.MustCompile(`(?s)^partial write: line (\d{1,9}): (.*) dropped=(\d{1,9})$`)
+var partialWrite = regexp.MustCompile(`(?s)^partial write: line (\d{1,9}): (.*) dropped=([1-9]\d{0,8})$`)
 
 // lineErrorCodes maps the statuses of the line protocol to error codes. Other statuses have no code.
 var lineErrorCodes = map[int]int{
@@ -58,13 +58,18 @@ func (c *Client) postLines(ctx context.Context, host, path string, lines []byte,
 	if err != nil || r.status == http.StatusNoContent {
 		return Rejection{}, r.translateError(err)
 	}
+	return parseLinesError(host, r.status, body)
+}
+
+// parseLinesError returns either the Rejection or the error of a response other than 204.
+func parseLinesError(host string, status int, body []byte) (Rejection, error) {
 	var response struct{ Error string }
 	if json.Unmarshal(body, &response) != nil || response.Error == "" {
-		response.Error = fmt.Sprintf("%s responded with status %d: %.200q", host, r.status, body)
+		response.Error = fmt.Sprintf("%s responded with status %d: %.200q", host, status, body)
 	}
 	match := partialWrite.FindStringSubmatch(response.Error)
-	if r.status != http.StatusBadRequest || match == nil {
-		return Rejection{}, &Error{Code: lineErrorCodes[r.status], Text: response.Error}
+	if status != http.StatusBadRequest || match == nil {
+		return Rejection{}, &Error{Code: lineErrorCodes[status], Text: response.Error}
 	}
 	line, _ := strconv.Atoi(match[1]) // nine digits always fit
 	count, _ := strconv.Atoi(match[3])

@@ -49,3 +49,14 @@ func TestWriteLinesDoesNotRetryRejections(t *testing.T) {
 		t.Errorf("got %d requests, want 2", n)
 	}
 }
+
+func FuzzLinesError(f *testing.F) {
+	f.Add(400, []byte(`{"error":"partial write: line 7: reason dropped=2"}`))
+	f.Add(400, []byte(`{"error":"partial write: line 7: reason dropped=0"}`))
+	f.Add(200, []byte("<html>"))
+	f.Fuzz(func(t *testing.T, status int, body []byte) {
+		if rejection, err := parseLinesError("host", status, body); err == nil && rejection.Count <= 0 {
+			t.Errorf("status %d with %q counts as a complete write", status, body)
+		}
+	})
+}
