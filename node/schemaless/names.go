@@ -79,6 +79,32 @@ func LabelName(tag string, columns []sql.Column) string {
 	return tag
 }
 
+// SuperTableNames returns the names that the super table of a measurement may have, the exact name
+// first. Its lines go to the first that exists and does not belong to remote write. The caller must
+// allow for a legacy name that belongs to another measurement.
+func SuperTableNames(measurement string) []string {
+	exact := superTableName(measurement)
+	if exact == fit.MetricsTable {
+		return []string{exact, fit.AlternateName(exact, "influx")}
+	}
+	if legacy := legacyName(measurement, catalog.MaxNameBytes); legacy != "" && legacy != exact {
+		return []string{exact, legacy}
+	}
+	return []string{exact}
+}
+
+// FieldColumns returns the column name for each of the distinct field keys of a measurement. columns,
+// which starts with the timestamp, and tags are those of its super table. A column need not exist yet.
+func FieldColumns(keys []string, columns, tags []sql.Column) []string {
+	schema := fit.New(columns, tags, true)
+	return keepLegacy.nameKeys(keys, &schema.Columns, func(name string) bool { return isTimeOrTag(schema, name) })
+}
+
+// isTimeOrTag reports whether a field cannot have the name.
+func isTimeOrTag(s *fit.Schema, name string) bool {
+	return name == s.Columns.Planned()[0].Name || name == fit.PlaceholderTag || s.Tags.Has(name)
+}
+
 // legacyName returns the name that release 0.1.0 gave to key, or "" if it rejected the key.
 func legacyName(key string, maxBytes int) string {
 	name := strings.ReplaceAll(key, ".", "_")

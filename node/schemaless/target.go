@@ -112,10 +112,7 @@ func (t *target) fitTags(table *chunkTable) (names []string, tags []sql.Column) 
 // fitLayout returns sent with the names and types of the schema. newTags are about to be added to it.
 func (t *target) fitLayout(sent *layout, newTags []string) *layout {
 	list := &t.schema.Columns
-	taken := func(name string) bool {
-		isTime := name == list.Planned()[0].Name
-		return isTime || name == fit.PlaceholderTag || t.schema.Tags.Has(name) || slices.Contains(newTags, name)
-	}
+	taken := func(name string) bool { return isTimeOrTag(t.schema, name) || slices.Contains(newTags, name) }
 	l := *sent
 	l.columns = make([]sql.Column, len(sent.columns))
 	for i, name := range t.naming.nameKeys(sent.keys, list, taken) {
