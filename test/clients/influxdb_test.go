@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/influxdb"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -23,21 +24,6 @@ import (
 // must have the same values, grouped into the same tables, rows and columns.
 
 var linesSeed = flag.Uint64("lines-seed", 1, "seed of TestAgainstInfluxDB")
-
-const influxConfig = `
-reporting-enabled = false
-bind-address = "%s"
-[http]
-  bind-address = "%s"
-  log-enabled = false
-[meta]
-  dir = "%[3]s/meta"
-[data]
-  dir = "%[3]s/data"
-  wal-dir = "%[3]s/wal"
-[monitor]
-  store-enabled = false
-`
 
 // similarNames are escaped for a line. Each serves as a measurement, a tag key and a field key.
 var similarNames = []string{
@@ -199,10 +185,7 @@ func TestAgainstInfluxDB(t *testing.T) {
 	t.Parallel()
 	t.Logf("replay with: go test ./test/clients -run TestAgainstInfluxDB -lines-seed %d", *linesSeed)
 	p := startPair(t, "CREATE DATABASE d REPLICA 2 PRECISION 'ns'")
-	influx := p.command("influxd")
-	config := fmt.Sprintf(influxConfig, programs.LocalAddr(programs.FreePort(t)), influx.HTTP, t.TempDir())
-	influx.Args = []string{"run", "-config", tempConfig(t, config)}
-	influx.Start()
+	influx := influxdb.Start(t, "root", "taosdata")
 	defer influx.Stop()
 	postInflux(t, influx.HTTP, "/query?q=CREATE+DATABASE+d", "")
 
