@@ -24,7 +24,7 @@ const (
 	exitFailed      = 1
 	exitUsage       = 2
 	exitUnreachable = 3
-	exitRejected    = 4 // tnode import has finished, but rejected some lines
+	exitRejected    = 4 // tnode import or migrate has finished, but rejected some lines
 )
 
 func main() {

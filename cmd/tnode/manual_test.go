@@ -20,7 +20,7 @@ func TestManual(t *testing.T) {
 		}},
 		manual.Section{Title: "Exit status", Terms: [][2]string{
 			{"0", "success"}, {"1", "failure"}, {"2", "usage error"}, {"3", "no host is reachable"},
-			{"4", "tnode import rejected some lines and stored all others"},
+			{"4", "tnode import or tnode migrate rejected some lines and stored all others"},
 		}},
 	))
 	golden.Check(t, packaging+"completion", manual.Completion(app()))

@@ -1,0 +1,128 @@
+package migrate
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+)
+
+// This file keeps the list of copied units. docs/internals/format/migrate.md describes the file.
+
+var checkpointMagic = checkfile.Magic([]byte("TMIGCP01"))
+
+type checkpoint struct {
+	Databases map[string]*copiedDatabase // by the name in the target
+
+	path     string
+	changed  bool
+	nextSave time.Time
+}
+
+type copiedDatabase struct {
+	Source  string                     // ADDRESS/DATABASE/POLICY
+	Created string                     // distinguishes it from a dropped database, or one of another cluster
+	Units   map[string]map[int64]int64 // the number of values, by quoted measurement and span.first
+}
+
+// readCheckpoint returns an empty checkpoint if the file does not exist.
+func readCheckpoint(path string) (*checkpoint, error) {
+	c := &checkpoint{Databases: map[string]*copiedDatabase{}, path: path}
+	content, err := checkfile.Read(path, checkpointMagic)
+	if err == nil {
+		err = c.decode(content)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read checkpoint %s: %w; remove it to copy everything again", path, err)
+	}
+	return c, nil
+}
+
+func (c *checkpoint) decode(content []byte) error {
+	if err := json.Unmarshal(content, c); err != nil {
+		return err
+	}
+	if c.Databases == nil {
+		return checkfile.ErrCorrupt
+	}
+	for _, db := range c.Databases {
+		if db == nil || db.Units == nil {
+			return checkfile.ErrCorrupt
+		}
+	}
+	return nil
+}
+
+// bind must precede the other calls for p. It forgets the units of a database that no longer exists.
+// It fails if the database has received another source, whose points could be overwritten (M4).
+func (c *checkpoint) bind(s Source, p *policy) error {
+	source := s.String() + "/" + p.name
+	db := c.Databases[p.database]
+	if db == nil || db.Created != p.created || db.Created == "" {
+		c.Databases[p.database] = &copiedDatabase{Source: source, Created: p.created, Units: map[string]map[int64]int64{}}
+	} else if db.Source != source {
+		return fmt.Errorf("database %s was copied from %q, not from %q: choose another with --database, or remove %s to merge them", p.database, db.Source, source, c.path)
+	}
+	return nil
+}
+
+// unitsOf returns the units of the measurement's database, and its key in them.
+func (c *checkpoint) unitsOf(m *measurement) (map[string]map[int64]int64, string) {
+	return c.Databases[m.policy.database].Units, strconv.Quote(m.name) // JSON would alter invalid UTF-8
+}
+
+func (c *checkpoint) has(m *measurement, u unit) bool {
+	units, key := c.unitsOf(m)
+	return units[key][u.first] == u.values
+}
+
+func (c *checkpoint) add(m *measurement, u unit) {
+	units, key := c.unitsOf(m)
+	if units[key] == nil {
+		units[key] = map[int64]int64{}
+	}
+	units[key][u.first] = u.values
+	c.changed = true
+}
+
+func (c *checkpoint) remove(m *measurement, u unit) {
+	units, key := c.unitsOf(m)
+	delete(units[key], u.first)
+	c.changed = true
+}
+
+// forget removes all units of m.
+func (c *checkpoint) forget(m *measurement) {
+	units, key := c.unitsOf(m)
+	delete(units, key)
+}
+
+// save writes the file.
+func (c *checkpoint) save() error {
+	content, err := json.Marshal(c)
+	if err == nil {
+		err = checkfile.Write(c.path, checkpointMagic, content)
+	}
+	if err != nil {
+		return fmt.Errorf("write checkpoint: %w; choose another path with --checkpoint", err)
+	}
+	c.changed = false
+	return nil
+}
+
+// savePauseFactor limits saving to 2% of the time, however large the file and slow the disk.
+const savePauseFactor = 50
+
+func (c *checkpoint) saveIfDue() error {
+	began := time.Now()
+	if !c.changed || began.Before(c.nextSave) {
+		return nil
+	}
+	err := c.save()
+	c.nextSave = time.Now().Add(savePauseFactor * time.Since(began))
+	return err
+}

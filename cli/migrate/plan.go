@@ -1,0 +1,267 @@
+package migrate
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
+)
+
+// This file makes and prints the plan, which is immutable once prepare has returned.
+
+// A policy is a retention policy of the source, and the database that receives it.
+type policy struct {
+	name          string
+	isDefault     bool
+	retention     time.Duration // zero if it is unlimited
+	shardDuration time.Duration
+	shardGroups   []span
+	measurements  []*measurement // those that have values
+
+	database string
+	created  string // the creation time of the database; empty if it does not exist
+}
+
+// A measurement is one of a policy, and the super table that receives it.
+type measurement struct {
+	policy *policy
+	name   string
+	fields map[string]*field // by key
+	units  []unit            // in ascending order
+
+	superTable string
+	timeColumn string                // empty if the super table does not exist
+	columns    map[string]sql.Column // the existing ones, by the key that place returns
+}
+
+// A field has one type in each shard group of the source.
+type field struct {
+	key    string
+	types  []sql.Type
+	column sql.Type // of the existing column, or else the newest of types
+}
+
+// A unit is the part of a measurement that lies in one day and one shard group; see overlap.go.
+type unit struct {
+	span
+	values int64 // by the source's count
+}
+
+// maxUnits keeps the plan and the checkpoint below about 100 MB.
+const maxUnits = 500_000
+
+// place returns the key under which a value is written, and converts the value to the type of that
+// column. A field keeps its key for the values of one type, and for integers that this type holds
+// exactly. Other values move to KEY_TYPE. Floats all move, so that 2.0 stays with 2.5.
+func (m *measurement) place(key string, v value) (string, value) {
+	f := m.fields[key]
+	if f == nil || f.column == v.typ { // nil if the field is newer than the plan
+		return key, v
+	}
+	if v.typ.Integer() && f.column.Numeric() {
+		if bits, exact := fit.Number(v.bits, v.typ, f.column); exact {
+			return key, value{typ: f.column, bits: bits}
+		}
+	}
+	return m.movedKey(key, v.typ), v
+}
+
+func (m *measurement) movedKey(key string, typ sql.Type) string {
+	moved := key + "_" + typeNames[typ]
+	for m.fields[moved] != nil {
+		moved += "_"
+	}
+	return moved
+}
+
+func (m *measurement) sortedKeys() []string { return slices.Sorted(maps.Keys(m.fields)) }
+
+// prepare reads the checkpoint, the source and the target, and changes none of them.
+func prepare(ctx context.Context, j Job) (_ *migration, err error) {
+	m := &migration{Job: j}
+	if m.checkpoint, err = readCheckpoint(j.Checkpoint); err != nil {
+		return nil, err
+	}
+	policies, err := j.Source.policies(ctx)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(j.Log, "Counting the values in %s\n", j.Source)
+	for _, p := range policies {
+		if err := m.countPolicy(ctx, p); err != nil {
+			return nil, err
+		}
+		if len(p.measurements) == 0 {
+			continue
+		}
+		if err := m.inspectTarget(ctx, p); err != nil {
+			return nil, err
+		}
+		m.policies = append(m.policies, p)
+	}
+	return m, nil
+}
+
+// countPolicy sets the measurements of p, with their units.
+func (m *migration) countPolicy(ctx context.Context, p *policy) error {
+	all, err := m.Source.measurements(ctx, p)
+	if err != nil {
+		return err
+	}
+	spans := disjoint(p.shardGroups, nanoseconds(m.Since))
+	printed := time.Now()
+	for i, each := range all {
+		for _, within := range spans {
+			units, err := m.Source.count(ctx, each, within)
+			if err != nil {
+				return err
+			}
+			if m.unitCount += len(units); m.unitCount > maxUnits {
+				return fmt.Errorf("the measurements have more than %d days of data in total: limit them with --since", maxUnits)
+			}
+			each.units = append(each.units, units...)
+			if time.Since(printed) >= progressInterval {
+				printed = time.Now()
+				fmt.Fprintf(m.Log, "Counting measurement %d of %d in retention policy %q, at %s\n", i+1, len(all), p.name, date(within.first))
+			}
+		}
+		if len(each.units) > 0 {
+			p.measurements = append(p.measurements, each)
+		}
+	}
+	return nil
+}
+
+// disjoint cuts the groups at each other's ends, and returns the pieces from since onwards in
+// ascending order. Shard groups can overlap after their duration was changed.
+func disjoint(groups []span, since int64) (pieces []span) {
+	var cuts []int64
+	for _, g := range groups {
+		cuts = append(cuts, max(g.first, since), max(g.last+1, since))
+	}
+	slices.Sort(cuts)
+	cuts = slices.Compact(cuts)
+	for i := 1; i < len(cuts); i++ {
+		piece := span{cuts[i-1], cuts[i] - 1}
+		if slices.ContainsFunc(groups, func(g span) bool { return g.contains(piece) }) {
+			pieces = append(pieces, piece)
+		}
+	}
+	return pieces
+}
+
+func (s span) contains(other span) bool { return s.first <= other.first && other.last <= s.last }
+
+// chooseTypes sets the column type of each field of each, and its existing columns. columns and tags
+// are those of its super table, if that exists. An existing column decides, so that all runs agree (M3).
+func (m *migration) chooseTypes(ctx context.Context, each *measurement, columns, tags []sql.Column) (err error) {
+	keys := each.sortedKeys()
+	for _, key := range each.sortedKeys() {
+		for _, typ := range each.fields[key].types {
+			keys = append(keys, each.movedKey(key, typ))
+		}
+	}
+	each.columns = map[string]sql.Column{}
+	if len(columns) > 0 {
+		each.timeColumn = columns[0].Name
+		for i, name := range schemaless.FieldColumns(keys, columns, tags) {
+			if at := slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name }); at > 0 {
+				each.columns[keys[i]] = columns[at]
+			}
+		}
+	}
+	for _, f := range each.fields {
+		switch column, exists := each.columns[f.key]; {
+		case exists:
+			f.column = column.Type
+		case len(f.types) == 1:
+			f.column = f.types[0]
+		default:
+			if f.column, err = m.Source.newestType(ctx, each, f); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// measurements returns those of all policies.
+func (m *migration) measurements() (list []*measurement) {
+	for _, p := range m.policies {
+		list = append(list, p.measurements...)
+	}
+	return list
+}
+
+// pending returns the units of each that need to be copied.
+func (m *migration) pending(each *measurement) []unit {
+	return slices.DeleteFunc(slices.Clone(each.units), func(u unit) bool { return m.checkpoint.has(each, u) })
+}
+
+func countValues(units []unit) (n int64) {
+	for _, u := range units {
+		n += u.values
+	}
+	return n
+}
+
+// totals returns the number of all values, and of those that need to be copied.
+func (m *migration) totals() (all, pending int64) {
+	for _, each := range m.measurements() {
+		all += countValues(each.units)
+		pending += countValues(m.pending(each))
+	}
+	return all, pending
+}
+
+func (m *migration) printPlan() {
+	var page screen.Page
+	for _, p := range m.policies {
+		state := "existing"
+		if p.created == "" {
+			state = fmt.Sprintf("new, KEEP %dd", p.keepDays())
+		}
+		page.Printf("Retention policy %q goes to database %s (%s).\n", p.name, p.database, state)
+		for _, each := range p.measurements {
+			var fields []string
+			for _, key := range each.sortedKeys() {
+				fields = append(fields, fmt.Sprintf("%s %s", printable.Escape(key), each.fields[key].column))
+			}
+			first, last := each.units[0], each.units[len(each.units)-1]
+			page.Printf("  %s: %s from %s to %s\n", each.table(), screen.Count(countValues(each.units), "value"), date(first.first), date(last.first))
+			page.Wrapped("    ", strings.Join(fields, ", "))
+		}
+		page.Printf("\n")
+	}
+	fmt.Fprint(m.Out, page.String())
+	m.printNotes()
+	all, pending := m.totals()
+	fmt.Fprintf(m.Out, "%d of %d values need to be copied. Nothing was changed.\n", pending, all)
+}
+
+// printNotes names the values that place moves.
+func (m *migration) printNotes() {
+	for _, each := range m.measurements() {
+		for _, key := range each.sortedKeys() {
+			f := each.fields[key]
+			for _, typ := range f.types {
+				if typ == f.column {
+					continue
+				}
+				which := typeNames[typ] + " values"
+				if typ.Integer() && f.column.Numeric() {
+					which += " that do not fit exactly"
+				}
+				fmt.Fprintf(m.Out, "Field %q of %s is %s. Its %s go to %q.\n", key, each.table(), f.column, which, each.movedKey(key, typ))
+			}
+		}
+	}
+}

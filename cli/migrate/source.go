@@ -1,0 +1,287 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file has all requests to InfluxDB. Each is a GET with a SHOW or SELECT (M1).
+
+// Source is a database of InfluxDB 1.x.
+type Source struct {
+	Address, Database string
+	User, Password    string // sent only in the header Authorization
+	TLS               bool
+}
+
+// ParseSource parses influxdb://[USER@]HOST[:PORT]/DATABASE, or influxdbs:// for TLS. Its errors omit
+// the text, which may contain a password.
+func ParseSource(text string) (Source, error) {
+	errForm := errors.New("expected influxdb://[USER@]HOST[:PORT]/DATABASE, or influxdbs:// for TLS")
+	u, err := url.Parse(text)
+	if err != nil {
+		return Source{}, errForm
+	}
+	if _, has := u.User.Password(); has {
+		return Source{}, errors.New("a password in the address is visible to other users: use --from-password or --from-password-file")
+	}
+	s := Source{
+		Address:  net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "8086")),
+		Database: strings.TrimPrefix(u.Path, "/"), User: u.User.Username(), TLS: u.Scheme == "influxdbs",
+	}
+	knownScheme := s.TLS || u.Scheme == "influxdb"
+	hasExtras := u.RawQuery != "" || u.Fragment != "" || strings.Contains(s.Database, "/")
+	if !knownScheme || hasExtras || u.Hostname() == "" || s.Database == "" {
+		return Source{}, errForm
+	}
+	return s, nil
+}
+
+// String omits the credentials.
+func (s Source) String() string { return s.Address + "/" + s.Database }
+
+const (
+	messagePack = "application/x-msgpack"
+	// sourceTimeout limits each wait for the source. It sends nothing while it counts a shard.
+	sourceTimeout = 30 * time.Minute
+)
+
+// query runs one statement, and passes its rows to onRow as they arrive. It returns an error of onRow unchanged.
+func (s Source) query(ctx context.Context, statement string, onRow rowFunc) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watchdog := time.AfterFunc(sourceTimeout, func() { cancel(fmt.Errorf("no response for %s", sourceTimeout)) })
+	defer watchdog.Stop()
+	var rowErr error
+	body, err := s.send(ctx, statement)
+	if err == nil {
+		defer body.Close()
+		err = decodeResponse(watchedReader{body, watchdog}, func(s *series, row []value) error {
+			rowErr = onRow(s, row)
+			return rowErr
+		})
+	}
+	if err == nil || rowErr != nil {
+		return rowErr
+	}
+	// The cause is not wrapped: a caller would take a network error for one of the target.
+	return fmt.Errorf("query InfluxDB at %s: %.200s: %s", s.Address, statement, cmp.Or(context.Cause(ctx), err).Error())
+}
+
+type watchedReader struct {
+	io.Reader
+	watchdog *time.Timer
+}
+
+func (r watchedReader) Read(b []byte) (int, error) {
+	r.watchdog.Reset(sourceTimeout)
+	return r.Reader.Read(b)
+}
+
+// send returns the body of a successful response. The caller must close it.
+func (s Source) send(ctx context.Context, statement string) (io.ReadCloser, error) {
+	parameters := url.Values{"db": {s.Database}, "q": {statement}, "epoch": {"ns"}, "chunked": {"true"}}
+	u := url.URL{Scheme: "http", Host: s.Address, Path: "/query", RawQuery: parameters.Encode()}
+	if s.TLS {
+		u.Scheme = "https"
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Accept", messagePack)
+	request.Header.Set("Accept-Encoding", "identity") // compression would slow the source down
+	if s.User != "" {
+		request.SetBasicAuth(s.User, s.Password)
+	}
+	response, err := http.DefaultTransport.RoundTrip(request) // follows no redirect
+	if err != nil {
+		return nil, err
+	}
+	contentType := response.Header.Get("Content-Type")
+	if response.StatusCode == http.StatusOK && contentType == messagePack {
+		return response.Body, nil
+	}
+	defer response.Body.Close()
+	switch {
+	case response.StatusCode == http.StatusUnauthorized, response.StatusCode == http.StatusForbidden:
+		return nil, fmt.Errorf("%s: name an administrator, as in influxdb://admin@%s, and add --from-password", response.Status, s)
+	case contentType == messagePack:
+		return nil, cmp.Or(decodeResponse(response.Body, func(*series, []value) error { return nil }), errors.New(response.Status))
+	}
+	return nil, fmt.Errorf("%s with content type %q: the source must be InfluxDB 1.4 to 1.8", response.Status, contentType)
+}
+
+// show runs a SHOW statement. It passes the name of each row's series, and the texts of the named columns.
+func (s Source) show(ctx context.Context, statement string, columns []string, onRow func(name string, texts []string) error) error {
+	return s.query(ctx, statement, func(head *series, row []value) error {
+		texts := make([]string, len(columns))
+		for i, column := range columns {
+			at := slices.Index(head.columns, column)
+			if at < 0 {
+				return fmt.Errorf("query InfluxDB at %s: %s: the result has no column %s", s.Address, statement, column)
+			}
+			texts[i] = row[at].text
+			if row[at].typ == sql.TypeBool {
+				texts[i] = fmt.Sprint(row[at].bits == 1)
+			}
+		}
+		return onRow(head.name, texts)
+	})
+}
+
+var identifierEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
+
+// identifier quotes a name for InfluxQL.
+func identifier(name string) string { return `"` + identifierEscaper.Replace(name) + `"` }
+
+// A span is a range of nanoseconds since 1970 that includes both ends.
+type span struct{ first, last int64 }
+
+func (s span) condition() string { return fmt.Sprintf("time >= %d AND time <= %d", s.first, s.last) }
+
+const day = 24 * time.Hour
+
+// nanoseconds converts t, which it limits to the times that InfluxDB accepts.
+func nanoseconds(t time.Time) int64 {
+	return min(max(int64(t.Sub(time.Unix(0, 0))), math.MinInt64+2), math.MaxInt64-1) // Sub saturates
+}
+
+// policies returns the retention policies with their shard groups.
+func (s Source) policies(ctx context.Context) (list []*policy, err error) {
+	columns := []string{"name", "duration", "shardGroupDuration", "default"}
+	err = s.show(ctx, "SHOW RETENTION POLICIES", columns, func(_ string, texts []string) error {
+		p := &policy{name: texts[0], isDefault: texts[3] == "true"}
+		list = append(list, p)
+		return p.parseDurations(texts[1], texts[2])
+	})
+	if err != nil {
+		return nil, err
+	}
+	columns = []string{"database", "retention_policy", "start_time", "end_time"}
+	return list, s.show(ctx, "SHOW SHARD GROUPS", columns, func(_ string, texts []string) error {
+		at := slices.IndexFunc(list, func(p *policy) bool { return p.name == texts[1] })
+		if texts[0] != s.Database || at < 0 {
+			return nil
+		}
+		return list[at].parseShardGroup(texts[2], texts[3])
+	})
+}
+
+func (p *policy) parseDurations(retention, shardGroup string) (err error) {
+	if p.retention, err = time.ParseDuration(retention); err == nil {
+		p.shardDuration, err = time.ParseDuration(shardGroup)
+	}
+	if err != nil {
+		return fmt.Errorf("read retention policy %q: %w", p.name, err)
+	}
+	return nil
+}
+
+func (p *policy) parseShardGroup(start, end string) error {
+	from, fromErr := time.Parse(time.RFC3339, start)
+	to, toErr := time.Parse(time.RFC3339, end)
+	if err := cmp.Or(fromErr, toErr); err != nil {
+		return fmt.Errorf("read the shard groups of retention policy %q: %w", p.name, err)
+	}
+	p.shardGroups = append(p.shardGroups, span{nanoseconds(from), nanoseconds(to.Add(-1))})
+	return nil
+}
+
+// fieldTypes maps the types of InfluxDB to those of columns, and typeNames is its inverse.
+var (
+	fieldTypes = map[string]sql.Type{"float": sql.TypeDouble, "integer": sql.TypeBigInt, "unsigned": sql.TypeUBigInt, "string": sql.TypeVarchar, "boolean": sql.TypeBool}
+	typeNames  = map[sql.Type]string{sql.TypeDouble: "float", sql.TypeBigInt: "integer", sql.TypeUBigInt: "unsigned", sql.TypeVarchar: "string", sql.TypeBool: "boolean"}
+)
+
+// maxFields limits the fields of all measurements of a retention policy.
+const maxFields = 200_000
+
+// measurements returns the measurements of p with their fields.
+func (s Source) measurements(ctx context.Context, p *policy) (list []*measurement, err error) {
+	statement := "SHOW FIELD KEYS FROM " + identifier(p.name) + "./.*/"
+	fields := 0
+	err = s.show(ctx, statement, []string{"fieldKey", "fieldType"}, func(name string, texts []string) error {
+		if fields++; fields > maxFields {
+			return fmt.Errorf("retention policy %q has more than %d fields: drop the measurements that you do not need", p.name, maxFields)
+		}
+		typ, known := fieldTypes[texts[1]]
+		if !known {
+			return fmt.Errorf("field %q of measurement %q has the unsupported type %q", texts[0], name, texts[1])
+		}
+		if len(list) == 0 || list[len(list)-1].name != name {
+			list = append(list, &measurement{policy: p, name: name, fields: map[string]*field{}})
+		}
+		m := list[len(list)-1]
+		if m.fields[texts[0]] == nil {
+			m.fields[texts[0]] = &field{key: texts[0]}
+		}
+		f := m.fields[texts[0]]
+		f.types = append(f.types, typ)
+		return nil
+	})
+	return list, err
+}
+
+// from returns the clauses that select the points of m in a span.
+func (m *measurement) from(within span) string {
+	return fmt.Sprintf("FROM %s.%s WHERE %s", identifier(m.policy.name), identifier(m.name), within.condition())
+}
+
+// count returns the units of m in a span that have values, in ascending order.
+func (s Source) count(ctx context.Context, m *measurement, within span) (units []unit, err error) {
+	selected := "COUNT(*)"
+	if m.mayMixTypes(within) {
+		selected = m.typedFields().counts()
+	}
+	statement := "SELECT " + selected + " " + m.from(within) + " GROUP BY time(1d) fill(none)"
+	err = s.query(ctx, statement, func(_ *series, row []value) error {
+		midnight := time.Unix(0, int64(row[0].bits))
+		u := unit{span: span{max(within.first, nanoseconds(midnight)), min(within.last, nanoseconds(midnight.Add(day-1)))}}
+		for _, v := range row[1:] {
+			u.values += int64(v.bits)
+		}
+		if u.values > 0 {
+			units = append(units, u)
+		}
+		return nil
+	})
+	return units, err
+}
+
+// newestType returns the type of a field in the newest unit that has a value of it.
+func (s Source) newestType(ctx context.Context, m *measurement, f *field) (typ sql.Type, err error) {
+	for _, u := range slices.Backward(m.units) {
+		statement := fmt.Sprintf("SELECT %s::field %s LIMIT 1", identifier(f.key), m.from(u.span))
+		err := s.query(ctx, statement, func(_ *series, row []value) error {
+			typ = row[len(row)-1].typ
+			return nil
+		})
+		if err != nil || typ != sql.TypeNull {
+			return typ, err
+		}
+	}
+	return f.types[0], nil
+}
+
+// read passes the points of a unit to onRow, series by series. The first column is the time.
+func (s Source) read(ctx context.Context, m *measurement, u unit, onRow rowFunc) error {
+	selected := "*::field"
+	if m.mayMixTypes(u.span) {
+		fields := m.typedFields()
+		selected, onRow = fields.selection(), fields.merging(onRow)
+	}
+	return s.query(ctx, "SELECT "+selected+" "+m.from(u.span)+" GROUP BY *", onRow)
+}
