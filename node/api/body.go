@@ -118,6 +118,9 @@ func (b *Body) read(r *http.Request, encoding string, limit int) error {
 		}
 		return b.unsnappy(compressed.Bytes(), limit)
 	case "gzip":
+		if r.ContentLength == 0 { // InfluxDB's Python client sets the header on every request
+			return b.fill(in, 0, limit)
+		}
 		if !b.budget.Reserve(b.account, gzipBytes) {
 			return ErrOverloaded
 		}

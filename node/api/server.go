@@ -289,7 +289,11 @@ func (s *Server) Available() (err error) {
 // isHealthCheck reports whether the client uses the response to r to choose a host. That applies to
 // pings, and to the opening of a WebSocket.
 func isHealthCheck(r *http.Request) bool {
-	return r.Method != http.MethodPost && strings.HasSuffix(r.URL.Path, "/ping") || strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
+	if strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
+		return true
+	}
+	isPing := strings.HasSuffix(r.URL.Path, "/ping") || strings.HasSuffix(r.URL.Path, "/health")
+	return isPing && r.Method != http.MethodPost
 }
 
 // codedError is implemented by errors that carry an SQL error code.

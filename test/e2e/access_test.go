@@ -99,7 +99,7 @@ func TestAccessControlTable(t *testing.T) {
 			}
 		}
 	}
-	for path, want := range map[string]int{"/rest/sql": 401, "/api/v1/status": 401, "/api/v1/vnodes": 401, "/metrics": 200, "/-/ping": 200, "/ping": 204, "/influxdb/v1/ping": 204, "/debug/pprof/": 403} {
+	for path, want := range map[string]int{"/rest/sql": 401, "/api/v1/status": 401, "/api/v1/vnodes": 401, "/metrics": 200, "/-/ping": 200, "/ping": 204, "/influxdb/v1/ping": 204, "/health": 200, "/influxdb/v1/health": 200, "/debug/pprof/": 403} {
 		resp, err := http.Post("http://"+h.HTTP+path, "", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -176,6 +176,7 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	}
 	covered["ExtendStables"] = true // no client can send it; it needs the rights of its CREATE and ALTER steps
 	covered["/ping"], covered["/influxdb/v1/ping"] = true, true
+	covered["/health"], covered["/influxdb/v1/health"] = true, true
 	routes := strings.Fields(paths)
 	for _, d := range table {
 		_, path, body := asRequest(strings.ReplaceAll(d.statement, "$me", "joe"))

@@ -3,6 +3,7 @@ package e2e
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"math"
 	"net/http"
 	"net/url"
@@ -217,4 +218,32 @@ func TestKeyNamedTbname(t *testing.T) {
 	checkLines(t, h, "c,k=1 v=3 @\nc,tbname=z v=4 @\nf tbname=1 @", 0)
 	checkPost(t, h, fmt.Sprint("/prometheus/d/api/v1/query?query=sum(c_v)&time=", linesTime.Unix()), "", 200, `"7"`)
 	checkPost(t, h, "/prometheus/d/api/v1/label/__name__/values", "", 200, `["c_v","f_tbname_"]`)
+}
+
+// Senders make these requests before their first write, and give up unless they get status 200.
+func TestInfluxDBHandshakes(t *testing.T) {
+	t.Parallel()
+	h, _ := startSingle(t)
+	for _, tc := range []struct{ sender, method, path, encoding, want string }{
+		{"Tasmota", http.MethodGet, "/ping?verbose=true", "", `{"version":"1.8.10"}`},
+		{"Proxmox", http.MethodGet, "/health", "", `"status":"pass"`},
+		{"influx -import", http.MethodPost, "/query?u=root&p=taosdata&q=CREATE+DATABASE+tanks+WITH+NAME+autogen", "", `"statement_id":0`},
+		{"Python with gzip=True", http.MethodGet, "/query?u=root&p=taosdata&q=SHOW+DATABASES", "gzip", `[["tanks"]]`},
+	} {
+		request, err := http.NewRequest(tc.method, "http://"+h.HTTP+tc.path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		request.Header.Set("Content-Encoding", tc.encoding)
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer, err := io.ReadAll(response.Body)
+		response.Body.Close()
+		if err != nil || response.StatusCode != http.StatusOK || !strings.Contains(string(answer), tc.want) {
+			t.Errorf("%s: got %s %s, %v; want %s", tc.sender, response.Status, answer, err, tc.want)
+		}
+	}
+	checkPost(t, h, "/query", "q=CREATE+DATABASE+tanks+WITH+NAME+hourly", 400, "a database of its own")
 }

@@ -44,8 +44,22 @@ func Register(server *api.Server, senders *api.Senders, writer *schemaless.Write
 		server.Handle(prefix+"/write", http.HandlerFunc(h.writeV1))
 		server.Handle(prefix+"/api/v2/write", http.HandlerFunc(h.writeV2))
 		server.Handle(prefix+"/query", h.authenticated(maxFormBytes, h.query))
-		server.Handle(prefix+"/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { respond(w, nil, nil) }))
+		server.Handle(prefix+"/ping", http.HandlerFunc(ping))
+		server.Handle(prefix+"/health", http.HandlerFunc(health))
 	}
+}
+
+// ping and health need no account. The server answers them itself, with 503, while the host cannot serve.
+func ping(w http.ResponseWriter, r *http.Request) {
+	if verbose := r.URL.Query().Get("verbose"); verbose == "" || verbose == "0" || verbose == "false" {
+		respond(w, nil, nil)
+		return
+	}
+	respond(w, map[string]string{"version": version}, nil)
+}
+
+func health(w http.ResponseWriter, _ *http.Request) {
+	respond(w, map[string]any{"name": "influxdb", "status": "pass", "message": "ready for writes", "checks": []any{}, "version": version}, nil)
 }
 
 // authenticated returns a handler that authenticates a request and responds with the result of serve.
@@ -175,7 +189,7 @@ func WriteLines(ctx context.Context, w *schemaless.Writer, s access.Session, lin
 }
 
 var (
-	createDatabase = regexp.MustCompile(`(?i)^\s*CREATE\s+DATABASE\s+("[^"\\]+"|\w+)[\s;]*$`)
+	createDatabase = regexp.MustCompile(`(?i)^\s*CREATE\s+DATABASE\s+("[^"\\]+"|\w+)(?:\s+WITH\s+NAME\s+("[^"\\]+"|\w+))?[\s;]*$`)
 	showDatabases  = regexp.MustCompile(`(?i)^\s*SHOW\s+DATABASES[\s;]*$`)
 )
 
@@ -212,6 +226,9 @@ func parseQuery(form string) (create string, err error) {
 	match := createDatabase.FindStringSubmatch(params.Get("q"))
 	if match == nil {
 		return "", errors.New("InfluxQL is not supported, except CREATE DATABASE without options and SHOW DATABASES: send SQL to /rest/sql")
+	}
+	if policy := strings.Trim(match[2], `"`); policy != "" && policy != defaultPolicy {
+		return "", fmt.Errorf("retention policy %.64q cannot be created: give it a database of its own, as tnode migrate does", policy)
 	}
 	create = strings.Trim(match[1], `"`)
 	return create, cmp.Or(sql.CheckDatabaseName(create), meta.CheckDatabaseName(create))
