@@ -146,6 +146,15 @@ func (l *List) TypeFor(name string, t sql.Type) sql.Type {
 	return t
 }
 
+// TagTypeFor returns the type in which the named tag stores a collector's value of type t. A VARCHAR
+// holds any NCHAR, so lines can reach a super table that was created in SQL.
+func (l *List) TagTypeFor(name string, t sql.Type) sql.Type {
+	if i, ok := l.byName[name]; ok && t == sql.TypeNChar && l.planned[i].Type == sql.TypeVarchar {
+		return sql.TypeVarchar
+	}
+	return t
+}
+
 // Kind returns "field" or "tag".
 func (l *List) Kind() string {
 	if l.tags {

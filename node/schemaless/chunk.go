@@ -66,6 +66,8 @@ type chunkTable struct {
 	confirmed  bool     // the table was seen as a child of superTable
 	nullTags   int32    // the tags of superTable that it lacks, if known
 	tagNames   []string // nil stands for the exact names
+
+	varcharTags []int // the indexes of its tags that are VARCHAR in superTable; set with tagNames
 }
 
 // A layout is a list of fields that many points share.
@@ -240,6 +242,9 @@ func (t *chunkTable) emptyRows(from int) ingest.TableRows {
 	rows.TagNames, rows.TagValues = t.tags()
 	if t.tagNames != nil {
 		rows.TagNames = t.tagNames
+		for _, i := range t.varcharTags {
+			rows.TagValues[i].Type = sql.TypeVarchar
+		}
 		return rows
 	}
 	for i, key := range rows.TagNames {

@@ -86,7 +86,12 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 		c.fitted = append(c.fitted, l)
 	}
 	if tagNames != nil {
-		table.tagNames = tagNames
+		table.tagNames, table.varcharTags = tagNames, nil
+		for i, tag := range tags {
+			if tag.Type == sql.TypeVarchar {
+				table.varcharTags = append(table.varcharTags, i)
+			}
+		}
 		table.nullTags = int32(len(t.schema.Tags.Planned()) - len(tags))
 	}
 	p.layout, t.lastFitted = l, table
@@ -101,8 +106,10 @@ func (t *target) fitTags(table *chunkTable) (names []string, tags []sql.Column) 
 	names = t.naming.nameKeys(keys, &t.schema.Tags, t.schema.Columns.Has)
 	tags = make([]sql.Column, len(values))
 	for i, v := range values {
-		tags[i] = sql.Column{Name: names[i], Type: v.Type, Length: fit.Length(v.Type, []byte(v.Text))}
-		if names[i] != keys[i] && names[i] != columnName(keys[i]) {
+		typ := t.schema.Tags.TagTypeFor(names[i], v.Type)
+		tags[i] = sql.Column{Name: names[i], Type: typ, Length: fit.Length(typ, []byte(v.Text))}
+		renamed := names[i] != keys[i] && names[i] != columnName(keys[i])
+		if renamed || typ != v.Type {
 			t.adapted = true
 		}
 	}

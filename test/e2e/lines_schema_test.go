@@ -162,3 +162,14 @@ func TestDroppedTagReturns(t *testing.T) {
 	query(t, c, "INSERT INTO d."+child+" USING d.link (dst) TAGS ('forged') VALUES (NOW, 2)")
 	wantCount(t, c, "d.link WHERE dst IS NOT NULL", 0)
 }
+
+func TestLinesReachSuperTableFromSQL(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 2")
+	query(t, c, "CREATE STABLE d.pump (ts TIMESTAMP, bar DOUBLE) TAGS (site VARCHAR(4), hall NCHAR(4), line INT)")
+	checkLines(t, h, "pump,site=quay,hall=é bar=1 @", 0)
+	checkLines(t, h, "pump,site=éééé,new=x bar=2 @\npump,site=quay,hall=é bar=3 @", 0) // four characters, but eight bytes
+	checkLines(t, h, "pump,site=mill bar=4 @\npump,line=1 bar=5 @", 1)
+	checkCells(t, c, "SELECT bar, site, hall FROM d.pump ORDER BY bar", "2 éééé NULL 3 quay é 4 mill NULL")
+}
