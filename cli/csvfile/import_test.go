@@ -70,6 +70,8 @@ func TestInfer(t *testing.T) {
 		{file: column("NaN", "NaN", "1.5"), want: `line 2 has "NaN" among numbers`},
 		{file: column("NA", "1.5"), options: Options{Nulls: []string{"NA"}}, want: "v DOUBLE"},
 		{file: column("1", `"1,5"`), want: "use --decimal-comma"},
+		{file: column("1", `"1,234.5"`), want: "without units and thousands separators"},
+		{file: column("1", "-5 bar"), want: "without units and thousands separators"},
 		{file: column("K\xf6ln"), want: "line 2 of"},
 		{file: "ts,v\ns,m/s\n" + day + ",1", want: "v BIGINT"},
 		{file: ",Flow (m³/h),T,t,TS ,\n" + day + ",1,1,1,1,", options: Options{TimeColumns: []string{"column1"}},

@@ -154,6 +154,8 @@ func (p *profile) doubt() error {
 		return fmt.Errorf("line %d has %q: if that is a decimal comma, use --decimal-comma", p.otherNumber.line, p.otherNumber.text)
 	case p.otherNumber.line > 0:
 		return fmt.Errorf("line %d has %q: if that is a decimal point, omit --decimal-comma", p.otherNumber.line, p.otherNumber.text)
+	case strings.ContainsAny(p.word.text, digits): // --null would discard a measurement
+		return fmt.Errorf("line %d has %q among numbers: export the file without units and thousands separators", p.word.line, p.word.text)
 	case words > 0:
 		return fmt.Errorf("line %d has %q among numbers: if that means no value, use --null '%[2]s'", p.word.line, screen.Printable(p.word.text))
 	}
