@@ -16,6 +16,10 @@ func Suggest(name string, known []string) string {
 	folded := fold(name)
 	best, maxEdits := "", min(len(name)/3, 2)
 	for _, k := range known {
+		if k == "_"+folded { // the timestamp of a collector's table is _ts
+			best = k
+			break
+		}
 		for k != name && withinEdits(folded, fold(k), maxEdits) {
 			best = k
 			maxEdits--
