@@ -107,7 +107,8 @@ func (c *comparison) compareUsers() {
 	for _, name := range keysOf(a, b) {
 		if side := slices.Index([]string{a[name], b[name]}, ""); side >= 0 {
 			create := fmt.Sprintf("CREATE USER %s PASS <password> %s", quoted(name), cmp.Or(a[name], b[name]))
-			c.add(c.clientVisible(), "user "+name, remedy{side: side, statement: create}, "missing at %s", c.sides[side].host)
+			c.add(c.clientVisible(), "user "+name, remedy{side: side, statement: create},
+				"missing at %s; a pipe with --users replicates a new user within seconds, unless it was dropped there", c.sides[side].host)
 			c.addAlternative("DROP USER " + quoted(name))
 		} else if a[name] != b[name] {
 			c.add(c.clientVisible(), "user "+name, remedy{side: 1, statement: "ALTER USER " + quoted(name) + " " + a[name]}, "%s", c.formatBoth(a[name], b[name]))
