@@ -177,7 +177,7 @@ func (f Finding) sanitized() Finding {
 type Alarm struct {
 	Finding
 	Level Level
-	Since time.Time // when it was first seen
+	Since time.Time // when this occurrence was first seen
 }
 
 // IsDiskFailure reports whether the finding is a disk that is full, hung, slow or damaged.
@@ -232,11 +232,16 @@ func (s *trackedFinding) lingers() bool {
 	return s.returns >= flapReturns && slices.Contains([]Code{Async, OneCopy, NoFailover, ArbitratorUnreachable}, s.finding.Code)
 }
 
-// resume records that the finding is back after an absence.
-func (s *trackedFinding) resume(absence, delay time.Duration) {
+// resume records that the finding is back after an absence. After a long one it is a new occurrence
+// with its own start time, unless the alarm has stayed raised.
+func (s *trackedFinding) resume(now time.Time, absence, delay time.Duration) {
 	s.returns++
-	if absence > 2*delay {
-		s.seenFor = min(s.seenFor, delay) / 2
+	if absence <= 2*delay {
+		return
+	}
+	s.seenFor = min(s.seenFor, delay) / 2
+	if !s.raised {
+		s.since = now
 	}
 }
 
@@ -266,7 +271,7 @@ func (b *Board) Step(now time.Time, found []Finding) []Change {
 			s = &trackedFinding{since: now}
 		} else {
 			if absence := b.steppedAt.Sub(s.seenAt); absence > 0 {
-				s.resume(absence, b.raiseDelay(f.Code))
+				s.resume(now, absence, b.raiseDelay(f.Code))
 			}
 			s.seenFor += now.Sub(b.steppedAt)
 		}

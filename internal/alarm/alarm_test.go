@@ -138,3 +138,18 @@ func TestRareFindingsDoNotAddUp(t *testing.T) {
 		}
 	}
 }
+
+// An outage that begins soon after another one has its own start time.
+func TestSecondOutageHasItsOwnStart(t *testing.T) {
+	var b Board
+	for second := range 25 {
+		var found []Finding
+		if second < 5 || second >= 20 {
+			found = []Finding{{Code: HostOffline, Object: "dnode 2"}}
+		}
+		b.Step(time.Unix(int64(second), 0), found)
+	}
+	if got := b.Raised(); len(got) != 1 || got[0].Since.Unix() != 20 {
+		t.Errorf("got %v, want one alarm since second 20", got)
+	}
+}
