@@ -18,6 +18,10 @@ var causes = map[Code][]Code{
 	MastersOutside:        {HostOffline, RemovalBlocked},
 }
 
+// mayBeCause reports whether an alarm about the object can explain another one. The arbitrator stores
+// no rows, so its disk or directory is never the reason for a missing copy.
+func mayBeCause(object string) bool { return object != "arbitrator" }
+
 // hasCauseIn reports whether one of the codes explains an alarm with code c.
 func (c Code) hasCauseIn(codes map[Code]bool) bool {
 	return slices.ContainsFunc(causes[c], func(cause Code) bool { return codes[cause] })
@@ -27,7 +31,9 @@ func (c Code) hasCauseIn(codes map[Code]bool) bool {
 func WithoutEffects(raised []Alarm) []Alarm {
 	codes := map[Code]bool{}
 	for _, a := range raised {
-		codes[a.Code] = true
+		if mayBeCause(a.Object) {
+			codes[a.Code] = true
+		}
 	}
 	return slices.DeleteFunc(slices.Clone(raised), func(a Alarm) bool { return a.Code.hasCauseIn(codes) })
 }

@@ -44,3 +44,13 @@ func TestEffectsAreNotNotified(t *testing.T) {
 		want(t, p.advance(20), "false HOST_OFFLINE dnode 2; false ASYNC database d")
 	})
 }
+
+// The arbitrator stores no rows, so its problems never explain a missing copy.
+func TestArbitratorHidesNoAlarm(t *testing.T) {
+	stale, async := raisedAlarm(StaleDirectory, "arbitrator", "x"), raisedAlarm(Async, "database d", "y")
+	if got := WithoutEffects([]Alarm{stale, async}); len(got) != 2 {
+		t.Errorf("the status shows %v, want both alarms", got)
+	}
+	p := fakeNotifier{now: time.Unix(1000, 0)}
+	want(t, p.advance(0, stale, async), "true STALE_DIRECTORY arbitrator; true ASYNC database d")
+}

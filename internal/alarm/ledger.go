@@ -59,7 +59,9 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 	l.update(now, raised)
 	codes := map[Code]bool{} // a cause counts until its end has been notified
 	for key := range l.entries {
-		codes[key.code] = true
+		if mayBeCause(key.object) {
+			codes[key.code] = true
+		}
 	}
 	var list []Change
 	for _, entry := range l.entries {
