@@ -120,6 +120,24 @@ func (p *parser) delete() Statement {
 	return s
 }
 
+// WithoutDatabase returns text, from which s was parsed, with spaces in place of each "database." that
+// precedes a table.column in the condition. Everything else keeps its spelling and its position.
+func (s *Delete) WithoutDatabase(text, database string) string {
+	edited := []byte(text)
+	Walk(s.Where, func(e Expr) bool {
+		if ref, ok := e.(*Ref); ok && ref.Database == database {
+			l := lexer{src: text, pos: ref.Pos - 1}
+			l.next() // the database
+			l.next() // the dot
+			for i := ref.Pos - 1; i < l.pos; i++ {
+				edited[i] = ' '
+			}
+		}
+		return true
+	})
+	return string(edited)
+}
+
 // String returns the clause in SQL syntax.
 func (a Alteration) String() string {
 	out := alterWords[a.Action] + when(a.Tag, " TAG ") + when(!a.Tag, " COLUMN ")

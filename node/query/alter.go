@@ -30,7 +30,10 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 	}
 	r.Group, r.ID, r.Database = route.ShardOf(table.Name, db.Groups), e.router.AllocateIDs(1), db.Name
 	r.Piped = e.cluster.View().Piped(db.Name)
-	if _, ok := r.Parsed.(*sql.Delete); ok {
+	if q, ok := r.Parsed.(*sql.Delete); ok {
+		// Leaders parse this text, and version 0.1.0 rejects db.table.column. Any version refuses the
+		// name of another database before the mnode stores the text.
+		r.Text = q.WithoutDatabase(r.Text, db.Name)
 		return e.runDelete(ctx, s, db, table.Name, r)
 	}
 	p, err := e.fetchPart(ctx, r)

@@ -2,6 +2,8 @@ package query
 
 import (
 	"fmt"
+	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,6 +71,33 @@ func TestDeleteIsFinalDuringUpgrade(t *testing.T) {
 		if list := r.v.Deletions(""); len(list) > 0 {
 			t.Errorf("got %v, want no records", list)
 		}
+	}
+}
+
+// A leader parses the text that it is sent, and version 0.1.0 rejects db.table.column. A vgroup
+// records that same text.
+func TestDeleteIsSentWithoutDatabaseQualifiers(t *testing.T) {
+	l := newSampleLeader(t)
+	l.engine.config.DropGrace = time.Hour
+	l.view.Level = level.Second
+	l.script(t, `
+		DELETE FROM st WHERE other.st.site = 'mill' => 0x2602
+		DELETE FROM st WHERE d.tank.site = 'mill' => 0x2602
+		DELETE FROM d.st WHERE`+"`d`"+`.st.site IN ('mill', 'd.st') AND D /* . */ . st.ts < NOW - 1h => 1
+		DELETE FROM tank WHERE d.tank.ts < NOW - 1h => 1
+		SELECT v FROM st ORDER BY v => 3, 4, 6`)
+	texts := map[string]bool{}
+	for _, r := range l.groups {
+		for _, deletion := range r.v.Deletions("") {
+			texts[strings.Join(strings.Fields(deletion.Text), " ")] = true
+		}
+	}
+	want := map[string]bool{
+		"DELETE FROM d.st WHERE st.site IN ('mill', 'd.st') AND st.ts < NOW - 1h": true,
+		"DELETE FROM tank WHERE tank.ts < NOW - 1h":                               true,
+	}
+	if !maps.Equal(texts, want) {
+		t.Errorf("got %v, want %v", texts, want)
 	}
 }
 
