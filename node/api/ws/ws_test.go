@@ -1,9 +1,11 @@
 package ws
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -56,6 +58,8 @@ func (h *testHost) run(ctx context.Context, _ access.Session, text []byte) (*que
 		defer h.blocked.Add(-1)
 		<-ctx.Done()
 		return nil, ctx.Err()
+	case strings.HasPrefix(s, "DELETE"):
+		return &query.Result{Affected: 42}, nil
 	case len(s) > sql.MaxStatement || strings.Contains(s, "-1"):
 		return nil, errors.New("refused")
 	case strings.HasPrefix(s, "INSERT"):
@@ -68,8 +72,17 @@ func (h *testHost) run(ctx context.Context, _ access.Session, text []byte) (*que
 	}}, nil
 }
 
-func oneColumn(context.Context, access.Session, sql.TableName) (route.Schema, sql.Precision, error) {
-	return route.Schema{Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}}, sql.Millisecond, nil
+// testSchema gives every table one column, except the super table st. The database us has microseconds.
+func testSchema(_ context.Context, _ access.Session, name sql.TableName) (route.Schema, sql.Precision, error) {
+	schema := route.Schema{Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}}
+	if name.Name == "st" {
+		schema.Columns = append(schema.Columns, sql.Column{Name: "v", Type: sql.TypeDouble})
+		schema.Tags = []sql.Column{{Name: "line", Type: sql.TypeInt}}
+	}
+	if name.Database == "us" {
+		return schema, sql.Microsecond, nil
+	}
+	return schema, sql.Millisecond, nil
 }
 
 const testConnections = 8
@@ -90,7 +103,7 @@ func startHost(t *testing.T) *testHost {
 		}
 		return nil
 	})
-	Register(server, api.NewAuthenticator(h, nil, log), Backend{Run: h.run, Schema: oneColumn})
+	Register(server, api.NewAuthenticator(h, nil, log), Backend{Run: h.run, Schema: testSchema})
 	h.stop = loop.Go(t.Context(), func(ctx context.Context) { server.Run(ctx, h) })
 	t.Cleanup(h.stop)
 	return h
@@ -245,6 +258,85 @@ func TestStatements(t *testing.T) {
 		expect(t, c.Call("stmt2_init", nil), "")
 	}
 	expect(t, c.Call("stmt2_init", nil), "prepared statements")
+}
+
+// A timestamp that is read in another unit would make a DELETE remove the rows of other years.
+func TestAmbiguousTimestamps(t *testing.T) {
+	c := startHost(t).login()
+	const ms1972, ms2026, ms9999, ambiguous = 63072000000, 1767225600000, 253402214400000, "ambiguous"
+	for _, tc := range []struct {
+		prepare, statement string
+		value              int64
+		message            string
+	}{
+		{"stmt2_prepare", "DELETE FROM us.t WHERE ts < ?", 1000 * ms2026, ""},
+		{"stmt2_prepare", "DELETE FROM us.t WHERE ts > ?", 0, ""},
+		{"stmt2_prepare", "DELETE FROM us.t WHERE ts < ?", 1000 * ms1972, ambiguous},
+		{"stmt2_prepare", "DELETE FROM us.t WHERE ts > ?", 1000 * ms9999, ambiguous},
+		{"stmt2_prepare", "DELETE FROM ms.t WHERE ts < ?", ms1972, ""},
+		{"stmt2_prepare", "DELETE FROM ms.t WHERE ts > ?", ms9999, ambiguous},
+		{"stmt2_prepare", "DELETE FROM ms.t WHERE ? < ts", ms9999, ambiguous},
+		{"stmt2_prepare", "INSERT INTO us.t VALUES (?)", 1000 * ms1972, ""},
+		{"stmt2_prepare", "SELECT * FROM ms.t WHERE ts > ?", 1000 * ms2026, ""},
+		{"prepare", "DELETE FROM us.t WHERE ts < ?", ms2026, ""}, // the driver does not know the precision
+		{"prepare", "DELETE FROM ms.t WHERE ts > ?", ms9999, ambiguous},
+	} {
+		id := c.Call("init", nil).StmtID
+		expect(t, c.Call(tc.prepare, wstest.Args{"stmt_id": id, "sql": tc.statement}), "")
+		expect(t, c.Bind(id, wstest.Timestamps(tc.value)), "")
+		r := c.Call("stmt2_exec", wstest.Args{"stmt_id": id})
+		if (r.Code == 0) != (tc.message == "") || !strings.Contains(r.Message, tc.message) {
+			t.Errorf("%+v: got %#x %q", tc, r.Code, r.Message)
+		}
+	}
+}
+
+func TestUseResult(t *testing.T) {
+	c := startHost(t).login()
+	id := c.Call("init", nil).StmtID
+	args := wstest.Args{"stmt_id": id}
+	execute := func(statement string) (result uint64) {
+		expect(t, c.Call("prepare", wstest.Args{"stmt_id": id, "sql": statement}), "")
+		expect(t, c.Call("use_result", args), "result is nil")
+		expect(t, c.BindBlock(id, wstest.BigIntBlock(1)), "")
+		expect(t, c.Call("exec", args), "")
+		return expect(t, c.Call("use_result", args), "").ResultID
+	}
+	rows := execute("SELECT * FROM t WHERE ts > ?")
+	expect(t, c.Call("use_result", args), "result is nil") // the client owns it now
+	count := execute("DELETE FROM t WHERE ts > ?")
+	if got := expect(t, c.Fetch(count), "").Block; !bytes.HasSuffix(got, wstest.Pack(int64(42))) {
+		t.Errorf("the row count is the block %x", got)
+	}
+	expect(t, c.Call("stmt2_close", args), "")
+	expect(t, c.Fetch(count), "result is nil")
+	if got, want := expect(t, c.Fetch(rows), "").Block, c.Fetch(c.Query(1, "SELECT 1").ID).Block; !bytes.Equal(got, want) {
+		t.Errorf("got block %x, want %x", got, want)
+	}
+}
+
+func TestFieldsOfPlaceholders(t *testing.T) {
+	c := startHost(t).login()
+	id := c.Call("init", nil).StmtID
+	args := wstest.Args{"stmt_id": id}
+	check := func(action, want string) {
+		t.Helper()
+		if got := fmt.Sprint(expect(t, c.Call(action, args), "").Fields); got != want {
+			t.Errorf("%s: got %s, want %s", action, got, want)
+		}
+	}
+	expect(t, c.Call("prepare", wstest.Args{"stmt_id": id, "sql": "INSERT INTO ? USING us.st TAGS (?) (v, ts) VALUES (?, ?)"}), "")
+	check("get_col_fields", "[{tbname 8 1} {line 4 1} {v 7 1} {ts 9 1}]")
+	expect(t, c.Call("set_table_name", wstest.Args{"stmt_id": id, "name": "t"}), "")
+	check("get_col_fields", "[{v 7 1} {ts 9 1}]")
+	check("get_tag_fields", "[{line 4 1}]")
+
+	expect(t, c.Call("prepare", wstest.Args{"stmt_id": id, "sql": "INSERT INTO ? VALUES (?)"}), "")
+	expect(t, c.Call("get_col_fields", args), "types of the placeholders are unknown")
+	for name, want := range map[string]string{"us.t": "[{ts 9 1}]", "ms.t": "[{ts 9 0}]"} {
+		expect(t, c.Call("set_table_name", wstest.Args{"stmt_id": id, "name": name}), "")
+		check("get_col_fields", want)
+	}
 }
 
 func FuzzDecodeRequest(f *testing.F) {

@@ -23,8 +23,17 @@ type Response struct {
 	ID           uint64
 	ReqID        uint64 `json:"req_id"`
 	StmtID       uint64 `json:"stmt_id"`
+	ResultID     uint64 `json:"result_id"`
 	AffectedRows int    `json:"affected_rows"`
+	Fields       []Field
 	Block        []byte // of a fetch; nil at the end
+}
+
+// Field describes a placeholder.
+type Field struct {
+	Name      string
+	Type      int `json:"field_type"`
+	Precision int
 }
 
 // Closed is the Code of a Response if the connection was closed instead.
@@ -84,9 +93,14 @@ func (c Conn) Bind(id uint64, values []byte) Response {
 }
 
 // BigInts encodes values for a statement that has one placeholder.
-func BigInts(values ...int64) []byte {
+func BigInts(values ...int64) []byte { return vector(5, values) }
+
+// Timestamps is like BigInts for the type TIMESTAMP.
+func Timestamps(values ...int64) []byte { return vector(9, values) }
+
+func vector(typ uint32, values []int64) []byte {
 	n := uint32(len(values))
-	return Pack([]uint32{49 + 9*n, 1, 0, 1, 0, 0, 28, 17 + 9*n, 17 + 9*n, 5, n}, make([]byte, n+1), 8*n, values)
+	return Pack([]uint32{49 + 9*n, 1, 0, 1, 0, 0, 28, 17 + 9*n, 17 + 9*n, typ, n}, make([]byte, n+1), 8*n, values)
 }
 
 // BindBlock binds a raw block to a statement of the older API.
