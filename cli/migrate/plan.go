@@ -40,6 +40,8 @@ type measurement struct {
 	superTable string
 	timeColumn string                // empty if the super table does not exist
 	columns    map[string]sql.Column // the existing ones, by the key that place returns
+
+	storedColumns, storedTags []sql.Column // all those of the super table
 }
 
 // A field has one type in each shard group of the source.
@@ -170,6 +172,7 @@ func (m *migration) chooseTypes(ctx context.Context, each *measurement, columns,
 		}
 	}
 	each.columns = map[string]sql.Column{}
+	each.storedColumns, each.storedTags = columns, tags
 	if len(columns) > 0 {
 		each.timeColumn = columns[0].Name
 		for i, name := range schemaless.FieldColumns(keys, columns, tags) {

@@ -1,12 +1,12 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"crypto/md5"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -20,8 +20,7 @@ import (
 )
 
 // This file looks up every value of the source in the target. Checksums of units would be faster, but
-// would differ wherever collectors have already written to the target. Tags are compared through the
-// name of the child table, which is their hash.
+// would differ wherever collectors have already written to the target. tags.go compares the tags.
 
 // maxExamples limits the differing units that Verify prints.
 const maxExamples = 20
@@ -113,7 +112,7 @@ func (v *verifier) compare(ctx context.Context, b *batch) (comparison, error) {
 	return comparison{}, fmt.Errorf("read %s of %s: %w", b.measurement.table(), date(b.unit.first), err)
 }
 
-// A lookup finds the cells of one batch with one query.
+// A lookup finds the cells of one batch with one query, and their tags with another.
 type lookup struct {
 	*batch
 	tables  map[string]map[int64]int // the index of each point, by child table and time
@@ -121,6 +120,10 @@ type lookup struct {
 	keys    []string       // of the cells whose column exists
 	indexOf map[string]int // in keys
 	states  []cellState    // for each cell
+
+	series     map[string]*series  // by child table
+	tagFaults  map[string]tagFault // by child table
+	tagExample string              // of a fault that has affected a cell
 }
 
 type cellState uint8
@@ -134,7 +137,7 @@ const (
 func newLookup(b *batch) *lookup {
 	l := &lookup{
 		batch: b, tables: map[string]map[int64]int{}, times: span{math.MaxInt64, math.MinInt64},
-		indexOf: map[string]int{}, states: make([]cellState, len(b.cells)),
+		indexOf: map[string]int{}, states: make([]cellState, len(b.cells)), series: map[string]*series{},
 	}
 	var points map[int64]int
 	for i, p := range b.points {
@@ -161,6 +164,7 @@ func (l *lookup) pointsOf(s *series) map[int64]int {
 	}
 	if l.tables[table] == nil {
 		l.tables[table] = map[int64]int{}
+		l.series[table] = s
 	}
 	return l.tables[table]
 }
@@ -179,14 +183,17 @@ func (l *lookup) statement() string {
 		}
 		selected = append(selected, expression)
 	}
-	return fmt.Sprintf("SELECT %s FROM %s WHERE tbname IN ('%s') AND %s BETWEEN %d AND %d", strings.Join(selected, ", "),
-		m.table(), strings.Join(slices.Collect(maps.Keys(l.tables)), "','"), at, l.times.first, l.times.last)
+	return fmt.Sprintf("SELECT %s FROM %s WHERE %s AND %s BETWEEN %d AND %d", strings.Join(selected, ", "),
+		m.table(), l.tableCondition(), at, l.times.first, l.times.last)
 }
 
 // run sets l.states.
 func (l *lookup) run(ctx context.Context, c *client.Client) error {
 	if len(l.keys) == 0 || len(l.tables) == 0 {
 		return nil
+	}
+	if err := l.compareTags(ctx, c); err != nil {
+		return err
 	}
 	rows, err := c.Stream(ctx, l.statement())
 	if err != nil {
@@ -210,15 +217,20 @@ func (l *lookup) match(row []any) error {
 	if err != nil {
 		return err
 	}
-	index, ok := l.tables[client.Text(row[0])][at]
+	table := client.Text(row[0])
+	index, ok := l.tables[table][at]
 	if !ok {
 		return nil
 	}
+	fault, wrongTags := l.tagFaults[table]
 	for i := l.points[index].from; i < l.points[index].to; i++ {
 		column, exists := l.indexOf[l.cells[i].key]
 		switch {
 		case !exists || row[2+column] == nil:
 			l.states[i] = cellMissing
+		case wrongTags:
+			l.states[i] = fault.state
+			l.tagExample = fault.example
 		case l.cells[i].equals(client.Text(row[2+column])):
 			l.states[i] = cellEqual
 		default:
@@ -256,6 +268,7 @@ func (l *lookup) result() (c comparison) {
 			case cellDifferent:
 				c.different++
 			}
+			c.example = cmp.Or(c.example, l.tagExample)
 			if c.example == "" {
 				key, _ := seriesKey(l.measurement.name, p.series)
 				c.example = fmt.Sprintf("%.100q of %.200q at %s", l.cells[i].key, key, time.Unix(0, p.time).UTC().Format(time.RFC3339Nano))

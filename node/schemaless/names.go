@@ -100,6 +100,12 @@ func FieldColumns(keys []string, columns, tags []sql.Column) []string {
 	return keepLegacy.nameKeys(keys, &schema.Columns, func(name string) bool { return isTimeOrTag(schema, name) })
 }
 
+// TagColumns is like FieldColumns for the tag keys of one series.
+func TagColumns(keys []string, columns, tags []sql.Column) []string {
+	schema := fit.New(columns, tags, true)
+	return keepLegacy.nameKeys(keys, &schema.Tags, schema.Columns.Has)
+}
+
 // isTimeOrTag reports whether a field cannot have the name.
 func isTimeOrTag(s *fit.Schema, name string) bool {
 	return name == s.Columns.Planned()[0].Name || name == fit.PlaceholderTag || s.Tags.Has(name)
