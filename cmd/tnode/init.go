@@ -22,6 +22,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/node/holder"
 )
 
 // This file implements tnode init, which writes the names of the cluster's machines to the
@@ -35,6 +36,7 @@ func initCommand() *cli.Command {
 			"The command detects which host this machine is. Without arguments, it prompts for the hosts.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
+			&cli.StringFlag{Name: "service-address", Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; clients connect to it, and it moves to the other host in a failover"},
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
 			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by both data hosts, which then admit each other automatically"},
 			&cli.StringFlag{Name: "labels", Usage: "`LABELS` of this host, such as dc=a,rack=1; dc names its site"},
@@ -79,6 +81,13 @@ func initSettings(c *cli.Context, hosts []string, arbitrator string) ([]conf.Set
 			settings = append(settings, s)
 		}
 	}
+	if c.IsSet("service-address") {
+		address := c.String("service-address")
+		if err := checkServiceAddress(c.Context, address, append(strings.Split(arbitrator, ","), hosts...)); err != nil {
+			return nil, &exitError{exitUsage, fmt.Errorf("nothing was written: --service-address: %w", err)}
+		}
+		settings = append(settings, conf.Setting{Key: "serviceAddress", Value: address})
+	}
 	hasFQDN := false
 	for _, line := range c.StringSlice("set") {
 		key, value, _ := strings.Cut(line, "=")
@@ -93,6 +102,32 @@ func initSettings(c *cli.Context, hosts []string, arbitrator string) ([]conf.Set
 		settings = append(settings, conf.Setting{Key: "fqdn", Value: own})
 	}
 	return settings, nil
+}
+
+// checkServiceAddress returns an error if this machine could not take address, or if it belongs to
+// one of the cluster's machines.
+func checkServiceAddress(ctx context.Context, address string, machines []string) error {
+	prefix, err := conf.ParseServiceAddress(address)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	wanted := []net.Addr{&net.IPNet{IP: prefix.Addr().AsSlice()}}
+	for _, machine := range machines {
+		if name := withoutPort(machine); resolvesTo(ctx, name, wanted) {
+			return fmt.Errorf("%s is the address of %s: choose an unused one", prefix.Addr(), name)
+		}
+	}
+	return holder.CheckAddress(prefix)
+}
+
+// withoutPort returns the host of host[:port].
+func withoutPort(endPoint string) string {
+	if host, _, err := net.SplitHostPort(endPoint); err == nil {
+		return host
+	}
+	return endPoint
 }
 
 // askHosts prompts for the data hosts, and for the arbitrator unless a flag names it.
@@ -135,9 +170,7 @@ func localHostName(ctx context.Context, hosts []string) (string, error) {
 	}
 	var own []string
 	for _, host := range hosts {
-		if name, _, err := net.SplitHostPort(host); err == nil {
-			host = name
-		}
+		host = withoutPort(host)
 		if strings.EqualFold(host, machine) || resolvesTo(ctx, host, addresses) {
 			own = append(own, host)
 		}
@@ -194,9 +227,15 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 		if strings.EqualFold(s.Key, "gossipKey") { // a secret
 			value = "(set)"
 		}
-		fmt.Fprintf(c.App.Writer, "%-12s %s\n", s.Key, value)
+		fmt.Fprintf(c.App.Writer, "%-14s %s\n", s.Key, value)
 	}
 	fmt.Fprintf(c.App.Writer, "Saved to %s. Next, run systemctl enable --now tnoded, or tnode start.\nRun tnode doctor to check for problems.\n", path)
+	switch {
+	case c.IsSet("service-address"): // the reload runs the generator that grants the capabilities; enable includes one
+		fmt.Fprintln(c.App.Writer, "If tnoded is already running, run systemctl daemon-reload && systemctl restart tnoded.")
+	case config.SecondEp != "" && config.ServiceAddress == "":
+		fmt.Fprintln(c.App.Writer, "Recommended: add --service-address with an unused address of the hosts' subnet, such as 10.0.0.50/24.\nClients then need only that address, and recover faster when a host loses power.")
+	}
 	return nil
 }
 

@@ -67,6 +67,46 @@ func TestInitSetsReplicaOnlyForAPairWithoutOne(t *testing.T) {
 	}
 }
 
+// runInit runs tnode init in a process of its own. It returns the output and the service address
+// that was written.
+func runInit(t *testing.T, args ...string) (output, serviceAddress string) {
+	path := filepath.Join(t.TempDir(), "tnode.cfg")
+	tool := exec.Command(os.Args[0], append([]string{"init", "-c", path}, args...)...)
+	tool.Env = append(os.Environ(), "RUN_AS_TNODE=1")
+	out, _ := tool.CombinedOutput()  // the output names any failure
+	config, _, _ := readConfig(path) // empty if nothing was written
+	return string(out), config.ServiceAddress
+}
+
+func TestInitRecommendsServiceAddressToAPair(t *testing.T) {
+	for args, want := range map[string]bool{
+		"127.0.0.1 203.0.113.1": true,
+		"127.0.0.1":             false,
+		"--set serviceAddress=203.0.113.50/24 127.0.0.1 203.0.113.1": false,
+	} {
+		out, _ := runInit(t, strings.Fields(args)...)
+		if !strings.Contains(out, "Saved to") || strings.Contains(out, "--service-address") != want {
+			t.Errorf("%s: want a recommendation: %t, got\n%s", args, want, out)
+		}
+	}
+}
+
+// test/clients has the cases that need an interface in the subnet.
+func TestInitRefusesServiceAddress(t *testing.T) {
+	for address, want := range map[string]string{
+		"":                "with the prefix length",
+		"203.0.113.50":    "with the prefix length",
+		"203.0.113.1/24":  "is the address of 203.0.113.1",
+		"203.0.113.3/24":  "is the address of 203.0.113.3",
+		"203.0.113.50/24": "no interface is in the subnet 203.0.113.0/24",
+	} {
+		out, written := runInit(t, "--service-address", address, "-a", "203.0.113.3", "127.0.0.1", "203.0.113.1:6030")
+		if written != "" || !strings.Contains(out, want) {
+			t.Errorf("%q: wrote %q, want an error with %q, got\n%s", address, written, want, out)
+		}
+	}
+}
+
 // On a terminal, init prompts for the hosts if the command line names none.
 func TestInitPrompts(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tnode.cfg")

@@ -135,10 +135,8 @@ func (k *key) parseString(value string) (string, error) {
 		}
 		return filepath.Clean(value), nil
 	case kindPrefix:
-		if p, err := netip.ParsePrefix(value); err != nil || !p.Addr().Is4() || !p.Addr().IsGlobalUnicast() || p == p.Masked() {
-			return "", fmt.Errorf("%q is not an IPv4 address with the prefix length of its subnet, such as 10.0.0.50/24", value)
-		}
-		return value, nil
+		_, err := ParseServiceAddress(value)
+		return value, err
 	case kindLabels:
 		_, _, err := ParseLabels(value)
 		return value, err
@@ -147,6 +145,15 @@ func (k *key) parseString(value string) (string, error) {
 		return value, err
 	}
 	return ZoneName(value)
+}
+
+// ParseServiceAddress parses a value of the key serviceAddress.
+func ParseServiceAddress(value string) (netip.Prefix, error) {
+	p, err := netip.ParsePrefix(value)
+	if err != nil || !p.Addr().Is4() || !p.Addr().IsGlobalUnicast() || p == p.Masked() {
+		return netip.Prefix{}, fmt.Errorf("%q is not an IPv4 address with the prefix length of its subnet, such as 10.0.0.50/24", value)
+	}
+	return p, nil
 }
 
 // ParseKey decodes a secret key from hexadecimal, or from standard or URL-safe base64 with or without

@@ -53,6 +53,13 @@ func NewAddress(prefix netip.Prefix) (Resource, error) {
 	return &address{prefix: prefix}, nil
 }
 
+// CheckAddress returns an error if no interface of this machine could take the address. It needs no
+// capabilities.
+func CheckAddress(prefix netip.Prefix) error {
+	_, err := (&address{prefix: prefix}).findInterface()
+	return err
+}
+
 func (a *address) Check() error {
 	index, err := a.findInterface()
 	if err != nil {

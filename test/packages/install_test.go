@@ -68,7 +68,19 @@ func TestManual(t *testing.T) {
 	b.follow(b.page("guides/rename-host.md")...)
 	b.awaitHealthy(clients)
 	b.awaitOutput(rig.A, "tnode sql -s 'SHOW DNODES'", "b2.example.com:6030")
+	b.checkServiceAddress(clients)
 	b.checkAlertCommand(clients)
+}
+
+// checkServiceAddress checks that both commands that tnode init suggests give the service the
+// capabilities for the address. Without them it does not start.
+func (b *machines) checkServiceAddress(clients *client.Client) {
+	configure := "tnode init --service-address " + b.ServiceAddress() + "/24 --arbitrator w.example.com a.example.com b2.example.com"
+	b.sh(rig.A, "systemctl disable --now tnoded; "+configure+"; systemctl enable --now tnoded")
+	b.wait("the service address on a", func() bool { return b.HasServiceAddress(rig.A) })
+	b.awaitHealthy(clients)
+	b.sh(rig.B, configure+"; systemctl daemon-reload && systemctl restart tnoded")
+	b.awaitHealthy(clients)
 }
 
 // checkServices checks the units with systemd's tools.
