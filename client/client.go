@@ -78,12 +78,18 @@ type Client struct {
 	primary, anyCluster *route
 }
 
+// keepAlive detects a host that lost power after it had received a request. TCP then has nothing to
+// retransmit, and an attempt that cannot be retried elsewhere would wait for Config.Timeout. If the
+// service address has moved, its new holder resets the connection at the next probe. A host that is
+// only slow still answers the probes.
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 10}
+
 // New returns a client, or an error if config is invalid. It does not connect to any host.
 func New(config Config) (*Client, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
-	dial := (&net.Dialer{Timeout: config.TryTimeout}).DialContext
+	dial := (&net.Dialer{Timeout: config.TryTimeout, KeepAliveConfig: keepAlive}).DialContext
 	if config.Dial != nil {
 		dial = func(ctx context.Context, _, endPoint string) (net.Conn, error) { return config.Dial(ctx, endPoint) }
 	}

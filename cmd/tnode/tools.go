@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -37,6 +38,9 @@ func sqlCommand() *cli.Command {
 				return err
 			}
 			config.Database, config.PingFirst = c.String("database"), true
+			if c.IsSet("host") {
+				config.Unreachable = addressTakeoverTime
+			}
 			if err := readReconnect(c, &config.Reconnect); err != nil {
 				return usage(c, fmt.Errorf("--reconnect: %w", err), false)
 			}
@@ -48,6 +52,10 @@ func sqlCommand() *cli.Command {
 		},
 	}
 }
+
+// addressTakeoverTime is how long the shell keeps trying to connect to a host given with -h. That may
+// be a service address, which no host has for about three seconds after a failure.
+const addressTakeoverTime = 5 * time.Second
 
 // historyFile is the name of the shell's history in the home directory.
 const historyFile = ".tnode_history"
