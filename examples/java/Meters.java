@@ -2,43 +2,71 @@
 // See docs/guides/java.md.
 
 import java.sql.*;
+import java.util.concurrent.ForkJoinPool;
 
 public class Meters {
+    static final String[] HOSTS = {System.getenv("TNODE_HOST1"), System.getenv("TNODE_HOST2")};
+    static int host;
+    static Connection connection;
+    static PreparedStatement insert;
+
     public static void main(String[] args) throws Exception {
-        String url = "jdbc:TAOS-WS://" + System.getenv("TNODE_HOST1") + "," + System.getenv("TNODE_HOST2") + "/plant"
-                + "?enableAutoReconnect=true&reconnectIntervalMs=200&messageWaitTimeout=5000&retryTimes=10"
-                + "&healthCheckInitInterval=1&healthCheckMaxInterval=2&healthCheckRecoveryInterval=1";
-        try (Connection c = DriverManager.getConnection(url, System.getenv("TNODE_USER"), System.getenv("TNODE_PASSWORD"));
-                Statement s = c.createStatement()) {
-            s.execute("CREATE STABLE IF NOT EXISTS meters (ts TIMESTAMP, volts DOUBLE) TAGS (site VARCHAR(16))");
-            Timestamp start = new Timestamp(System.currentTimeMillis());
-            System.out.println("wrote " + write(c) + " rows");
-            read(c, start);
-        }
+        Timestamp start = new Timestamp(System.currentTimeMillis());
+        int rows = 0;
+        do {
+            write(new Timestamp(System.currentTimeMillis()));
+            rows += 10;
+            Thread.sleep(100);
+        } while (System.in.available() == 0);
+        System.out.println("wrote " + rows + " rows");
+        read(start);
+        connection.close();
     }
 
-    // If a host fails, the driver sends the batch to the other one. The rows carry
-    // their own timestamps, so a batch that arrives twice is stored once.
-    static int write(Connection c) throws Exception {
-        int rows = 0;
-        try (PreparedStatement insert = c.prepareStatement("INSERT INTO ? USING meters TAGS (?) VALUES (?, ?)")) {
-            while (System.in.available() == 0) {
+    // A host that has lost power never answers. Keep messageWaitTimeout above your slowest statement.
+    // Without retryTimes=1, executeBatch reports success after a timeout, and the batch is lost.
+    static void connect() throws SQLException {
+        String url = "jdbc:TAOS-WS://" + HOSTS[host] + "/plant?messageWaitTimeout=3000&httpConnectTimeout=3000&retryTimes=1";
+        connection = DriverManager.getConnection(url, System.getenv("TNODE_USER"), System.getenv("TNODE_PASSWORD"));
+        connection.createStatement().execute("CREATE STABLE IF NOT EXISTS meters (ts TIMESTAMP, volts DOUBLE) TAGS (site VARCHAR(16))");
+        insert = connection.prepareStatement("INSERT INTO ? USING meters TAGS (?) VALUES (?, ?)");
+    }
+
+    // Returns when the readings are durable. They carry their own timestamp, so a retry stores them once.
+    static void write(Timestamp now) throws Exception {
+        long deadline = System.currentTimeMillis() + 60_000;
+        while (true) {
+            try {
+                if (connection == null) connect();
                 for (int meter = 0; meter < 10; meter++) {
                     insert.setString(1, "meter" + meter);
                     insert.setString(2, meter < 5 ? "north" : "south");
-                    insert.setTimestamp(3, new Timestamp(System.currentTimeMillis()));
+                    insert.setTimestamp(3, now);
                     insert.setDouble(4, 225 + meter);
                     insert.addBatch();
                 }
-                rows += insert.executeBatch().length;
-                Thread.sleep(100);
+                insert.executeBatch();
+                return;
+            } catch (SQLException | NullPointerException e) { // the driver throws the latter if a handshake times out
+                if (System.currentTimeMillis() > deadline) throw e;
+                System.err.println("retrying: " + e.getMessage());
+                switchHost();
+                Thread.sleep(200);
             }
         }
-        return rows;
     }
 
-    static void read(Connection c, Timestamp start) throws SQLException {
-        try (PreparedStatement query = c.prepareStatement(
+    // After a timeout, the driver would keep using the dead connection. Closing it waits
+    // for further timeouts, so that happens in the background.
+    static void switchHost() {
+        Connection dead = connection;
+        if (dead != null) ForkJoinPool.commonPool().submit(() -> { dead.close(); return null; });
+        connection = null;
+        host = 1 - host;
+    }
+
+    static void read(Timestamp start) throws SQLException {
+        try (PreparedStatement query = connection.prepareStatement(
                 "SELECT site, COUNT(*), AVG(volts) FROM meters WHERE ts >= ? GROUP BY site ORDER BY site")) {
             query.setTimestamp(1, start);
             try (ResultSet r = query.executeQuery()) {

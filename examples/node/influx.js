@@ -3,27 +3,25 @@ const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { InfluxDB } = require("influx");
 
+// A host that has lost power never answers, so only the timeout ends a request to it.
+// Given both hosts, the client would keep returning to that one, so each has its own client.
 const { TNODE_HOST1, TNODE_HOST2, TNODE_USER, TNODE_PASSWORD } = process.env;
-const db = new InfluxDB({
-  hosts: [TNODE_HOST1, TNODE_HOST2].map((address) => {
-    const [host, port] = address.split(":");
-    return { host, port };
-  }),
-  username: TNODE_USER,
-  password: TNODE_PASSWORD,
-  database: "sensors",
+const clients = [TNODE_HOST1, TNODE_HOST2].map((address) => {
+  const [host, port] = address.split(":");
+  const pool = { requestTimeout: 3000, maxRetries: 0 };
+  return new InfluxDB({ host, port, pool, username: TNODE_USER, password: TNODE_PASSWORD, database: "sensors" });
 });
 
-// write returns when the points are durable. The client tries both hosts by
-// itself, but gives up if both fail, as they can during a failover.
+// write returns when the points are durable.
 async function write(points) {
   for (;;) {
     try {
-      return await db.writePoints(points, { precision: "ms" });
+      return await clients[0].writePoints(points, { precision: "ms" });
     } catch (error) {
       if (error.res?.statusCode < 500) throw error; // a retry cannot succeed
       console.error(`retrying: ${error.message}`);
-      await sleep(500);
+      clients.reverse();
+      await sleep(200);
     }
   }
 }

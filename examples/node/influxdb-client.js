@@ -5,9 +5,10 @@ const { InfluxDB, Point } = require("@influxdata/influxdb-client");
 
 // The client takes one URL, so there is a writer for each host. Background
 // flushes and retries are off, so that flush reports every failure.
+// A host that has lost power never answers, so only the timeout ends a request to it.
 const { TNODE_HOST1, TNODE_HOST2, TNODE_USER, TNODE_PASSWORD } = process.env;
 const writers = [TNODE_HOST1, TNODE_HOST2].map((address) => {
-  const db = new InfluxDB({ url: `http://${address}`, token: `${TNODE_USER}:${TNODE_PASSWORD}` });
+  const db = new InfluxDB({ url: `http://${address}`, token: `${TNODE_USER}:${TNODE_PASSWORD}`, timeout: 3000 });
   return db.getWriteApi("", "sensors", "ms", { flushInterval: 0, maxRetries: 0 });
 });
 
@@ -20,8 +21,9 @@ async function write(points) {
       return await writers[0].flush();
     } catch (error) {
       if (error.statusCode < 500) throw error; // a retry cannot succeed
+      console.error(`retrying: ${error.message}`);
       writers.reverse();
-      await sleep(500);
+      await sleep(200);
     }
   }
 }
@@ -34,6 +36,7 @@ async function main() {
     count++;
   }
   console.log(`readings stored: ${count}`);
+  process.exit(); // the client leaves a connection open after a timeout
 }
 
 main();

@@ -4,6 +4,7 @@ See docs/guides/python.md.
 """
 
 import os
+import sys
 import threading
 import time
 from urllib.parse import quote
@@ -12,37 +13,60 @@ import pandas
 import sqlalchemy
 import taosws
 
-hosts = f"{os.environ['TNODE_HOST1']},{os.environ['TNODE_HOST2']}"
+hosts = [os.environ["TNODE_HOST1"], os.environ["TNODE_HOST2"]]
 login = f"{os.environ['TNODE_USER']}:{quote(os.environ['TNODE_PASSWORD'], safe='')}"
+insert = None  # a prepared statement on hosts[0]
 
 
 def connect():
-    # If a host fails, the driver reconnects and sends its request to the other one.
-    return taosws.connect(f"ws://{login}@{hosts}/plant?conn_retries=1")
+    # A host that has lost power never answers. Keep read_timeout above your slowest statement.
+    return taosws.connect(f"ws://{login}@{hosts[0]}/plant?read_timeout=3&conn_timeout=3&conn_retries=0")
 
 
-def reading(meter):
+def prepare():
+    connection = connect()
+    connection.execute("CREATE STABLE IF NOT EXISTS meters (ts TIMESTAMP, volts DOUBLE) TAGS (site VARCHAR(16))")
+    statement = connection.stmt2_statement()
+    statement.prepare("INSERT INTO ? USING meters TAGS (?) VALUES (?, ?)")
+    return statement
+
+
+def write(now):
+    """Returns when the readings are durable. They carry their own timestamp, so a retry stores them once."""
+    global insert
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            insert = insert or prepare()
+            insert.bind([reading(meter, now) for meter in range(10)])
+            insert.execute()
+            return
+        except taosws.Error as error:
+            if time.monotonic() > deadline:
+                raise
+            print("retrying:", error, file=sys.stderr)
+            insert = None  # after a timeout, the driver would keep using the dead connection
+            hosts.reverse()
+            time.sleep(0.2)
+
+
+def reading(meter, now):
     return taosws.stmt2_bind_param_view(
         table_name=f"meter{meter}",
         tags=[taosws.varchar_to_tag("north" if meter < 5 else "south")],
         columns=[
-            taosws.millis_timestamps_to_column([time.time_ns() // 1_000_000]),
+            taosws.millis_timestamps_to_column([now]),
             taosws.doubles_to_column([225.0 + meter]),
         ],
     )
 
 
-connection = connect()
-connection.execute("CREATE STABLE IF NOT EXISTS meters (ts TIMESTAMP, volts DOUBLE) TAGS (site VARCHAR(16))")
-insert = connection.stmt2_statement()
-insert.prepare("INSERT INTO ? USING meters TAGS (?) VALUES (?, ?)")
-
 keyboard = threading.Thread(target=input, daemon=True)
 keyboard.start()
 rows, start = 0, time.time_ns() // 1_000_000
 while keyboard.is_alive():
-    insert.bind([reading(meter) for meter in range(10)])
-    rows += insert.execute()
+    write(time.time_ns() // 1_000_000)
+    rows += 10
     time.sleep(0.1)
 print(f"wrote {rows} rows")
 
