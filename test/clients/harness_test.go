@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // maxClientDelay is how long a client may take to start, or to notice a failure and retry.
@@ -19,6 +21,13 @@ func TestMain(m *testing.M) {
 	if os.Getenv("CLIENTS_DIR") == "" {
 		fmt.Println(`skipped: CLIENTS_DIR is not set; run "make clients"`)
 		return
+	}
+	if _, inside := rig.Inside(); !inside && os.Geteuid() == 0 { // for TestPowerCut
+		code, err := rig.Enter(context.Background())
+		if err == nil {
+			os.Exit(code)
+		}
+		fmt.Println("running without network namespaces:", err)
 	}
 	os.Exit(programs.Main(m, "../.."))
 }
@@ -30,12 +39,15 @@ func installed(name string) string { return filepath.Join(os.Getenv("CLIENTS_DIR
 func example(name string) string { return filepath.Join("../../examples", name) }
 
 // A pair is two data hosts and an arbitrator.
-type pair struct{ *programs.Cluster }
+type pair struct {
+	*programs.Cluster
+	password string // of root
+}
 
 // startPair starts a pair, runs the statements, and waits until the pair is healthy.
 func startPair(t *testing.T, statements ...string) pair {
 	t.Helper()
-	p := pair{programs.NewCluster(t, 2).Start()}
+	p := pair{programs.NewCluster(t, 2).Start(), "taosdata"}
 	for _, statement := range statements {
 		programs.Query(t, p.Client, statement)
 	}
@@ -53,7 +65,7 @@ func (p pair) command(program string, args ...string) *programs.Process {
 	}
 	c := programs.NewExternal(p.T, path)
 	c.Args = args
-	c.Env = []string{"TNODE_HOST1=" + p.Hosts[0].HTTP, "TNODE_HOST2=" + p.Hosts[1].HTTP, "TNODE_USER=root", "TNODE_PASSWORD=taosdata"}
+	c.Env = []string{"TNODE_HOST1=" + p.Hosts[0].HTTP, "TNODE_HOST2=" + p.Hosts[1].HTTP, "TNODE_USER=root", "TNODE_PASSWORD=" + p.password}
 	return c
 }
 

@@ -104,24 +104,36 @@ func TestNode(t *testing.T) {
 func TestMQTT(t *testing.T) {
 	t.Parallel()
 	p := startPair(t, "CREATE DATABASE telegraf REPLICA 2 PRECISION 'ns'")
-	broker := p.command(installed("mosquitto/env/sbin/mosquitto"))
+	broker, agent, stop := p.startMQTT(example("telegraf/influxdb_v2.conf"))
+	p.killEachHost("telegraf", "pumps")
+	p.awaitProgress("in receiving messages", func() int { return broker.CountLog("Sending PUBLISH") })
+	agent.StopWith(syscall.SIGKILL)
+	agent.Start()
+	p.awaitReadings("telegraf", stop())
+}
+
+// startMQTT starts a broker, and Telegraf with the given output file. It publishes readings until stop
+// is called, as feedReadings does.
+func (p pair) startMQTT(output string) (broker, agent *programs.Process, stop func() []string) {
+	t := p.T
+	broker = p.command(installed("mosquitto/env/sbin/mosquitto"))
 	host, port, _ := strings.Cut(broker.HTTP, ":")
 	config := fmt.Sprintf("include_dir %s\nlistener %s %s\nallow_anonymous true\nlog_type all\n", example("mosquitto"), port, host)
 	broker.Args = []string{"-c", tempConfig(t, config)}
 	awaitOutput(t, broker.Start(), " running")
 
-	agent := p.telegraf(example("telegraf/mqtt.conf"), example("telegraf/influxdb_v2.conf"))
+	agent = p.telegraf(example("telegraf/mqtt.conf"), output)
 	agent.Env = append(agent.Env, "MQTT_BROKER="+broker.HTTP)
 	agent.Start()
 	awaitOutput(t, broker, "Sending SUBACK")
-	stop := feedReadings(t, p.command(installed("mosquitto/env/bin/mosquitto_pub"), "-h", host, "-p", port, "-t", "plant/pumps", "-q", "1", "-l"))
-	p.killEachHost("telegraf", "pumps")
-	p.awaitProgress("in receiving messages", func() int { return broker.CountLog("Sending PUBLISH") })
-	agent.StopWith(syscall.SIGKILL)
-	agent.Start()
-	sent := stop()
-	programs.AwaitAfter(t, maxClientDelay, "exactly the published readings are stored", func() (bool, string) {
-		stored := p.storedReadings("telegraf")
+	return broker, agent, feedReadings(t, p.command(installed("mosquitto/env/bin/mosquitto_pub"), "-h", host, "-p", port, "-t", "plant/pumps", "-q", "1", "-l"))
+}
+
+// awaitReadings waits until database has exactly the readings that were sent.
+func (p pair) awaitReadings(database string, sent []string) {
+	p.T.Helper()
+	programs.AwaitAfter(p.T, maxClientDelay, database+" has exactly the readings that were sent", func() (bool, string) {
+		stored := p.storedReadings(database)
 		return slices.Equal(stored, sent), fmt.Sprintf("%d of %d", len(stored), len(sent))
 	})
 }

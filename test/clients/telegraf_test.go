@@ -58,14 +58,20 @@ func TestTelegraf(t *testing.T) {
 			p := startPair(t, setup...)
 			agent := p.telegraf(example("telegraf/host.conf"), example("telegraf/"+output+".conf"), tempConfig(t, printMetrics)).Start()
 			p.killEachHost("telegraf", "cpu")
-			p.awaitProgress("in printing metrics", func() int { return len(printedMetrics(t, agent)) })
-			missing := printedMetrics(t, agent)
-			programs.AwaitAfter(t, maxClientDelay, "every metric is stored", func() (bool, string) {
-				missing = slices.DeleteFunc(missing, p.hasMetric)
-				return len(missing) == 0, fmt.Sprint("missing: ", missing)
-			})
+			p.awaitMetrics("telegraf", agent)
 		})
 	}
+}
+
+// awaitMetrics waits until database has every metric that agent has collected so far.
+func (p pair) awaitMetrics(database string, agent *programs.Process) {
+	p.T.Helper()
+	p.awaitProgress("in printing metrics", func() int { return len(printedMetrics(p.T, agent)) })
+	missing := printedMetrics(p.T, agent)
+	programs.AwaitAfter(p.T, maxClientDelay, "every metric is stored", func() (bool, string) {
+		missing = slices.DeleteFunc(missing, func(m telegrafMetric) bool { return p.hasMetric(database, m) })
+		return len(missing) == 0, fmt.Sprint("missing: ", missing)
+	})
 }
 
 // printedMetrics returns the metrics that the output printMetrics has received so far.
@@ -85,10 +91,10 @@ func printedMetrics(t *testing.T, agent *programs.Process) (metrics []telegrafMe
 }
 
 // hasMetric reports whether a row has the timestamp and all tags and fields of m.
-func (p pair) hasMetric(m telegrafMetric) bool {
+func (p pair) hasMetric(database string, m telegrafMetric) bool {
 	want := maps.Clone(m.Fields)
 	maps.Copy(want, m.Tags)
-	rows := programs.Query(p.T, p.Client, fmt.Sprintf("SELECT * FROM telegraf.`%s` WHERE _ts = '%s'", m.Name, m.Timestamp))
+	rows := programs.Query(p.T, p.Client, fmt.Sprintf("SELECT * FROM %s.`%s` WHERE _ts = '%s'", database, m.Name, m.Timestamp))
 	return slices.ContainsFunc(rows.Data, func(row []any) bool {
 		equal := 0
 		for i, column := range rows.Columns {
