@@ -42,7 +42,11 @@ var powerCutClients = []struct {
 func startWriters(p pair, suffix string) (writers []*writer) {
 	for _, c := range powerCutClients {
 		database := c.id + "_" + suffix
-		programs.Query(p.T, p.Client, "CREATE DATABASE "+database+" REPLICA 2 VGROUPS 1")
+		create := "CREATE DATABASE " + database + " REPLICA 2 VGROUPS 1"
+		if strings.HasPrefix(c.id, "telegraf") {
+			create += " PRECISION 'ns'"
+		}
+		programs.Query(p.T, p.Client, create)
 		w := c.start(p, database)
 		w.database, w.progress = database, p.rowCount(database+"."+w.table)
 		writers = append(writers, w)
@@ -139,7 +143,11 @@ func (p pair) promptWriter(database string) *writer {
 
 func (p pair) telegrafWriter(database, output string) *writer {
 	output = p.exampleFor(database, "telegraf/"+output, `"telegraf"`)
-	agent := p.telegraf(example("telegraf/host.conf"), output, tempConfig(p.T, printMetrics)).Start()
+	inputs, err := os.ReadFile(example("telegraf/host.conf"))
+	must(p.T, err)
+	// After a pause, Telegraf collects twice in one second. With rounded timestamps, one sample would replace the other.
+	exact := strings.Replace(string(inputs), "[agent]", "[agent]\nprecision = '1ns'", 1)
+	agent := p.telegraf(tempConfig(p.T, exact), output, tempConfig(p.T, printMetrics)).Start()
 	return &writer{process: agent, table: "cpu", check: func() { p.awaitMetrics(database, agent) }}
 }
 
