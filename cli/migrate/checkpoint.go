@@ -27,6 +27,7 @@ type copiedDatabase struct {
 	Source  string                     // ADDRESS/DATABASE/POLICY
 	Created string                     // distinguishes it from a dropped database, or one of another cluster
 	Units   map[string]map[int64]int64 // the number of values, by quoted measurement and span.first
+	Tables  map[string]string          `json:",omitempty"` // the creation time of the super table that has those units
 }
 
 // readCheckpoint returns an empty checkpoint if the file does not exist.
@@ -95,10 +96,24 @@ func (c *checkpoint) remove(m *measurement, u unit) {
 	c.changed = true
 }
 
-// forget removes all units of m.
-func (c *checkpoint) forget(m *measurement) {
+// tableCreated returns the last argument of bindTable for m.
+func (c *checkpoint) tableCreated(m *measurement) string {
+	_, key := c.unitsOf(m)
+	return c.Databases[m.policy.database].Tables[key]
+}
+
+// bindTable records the creation time of the super table of m, which is empty if it does not exist. It
+// forgets the units of a super table that was dropped, even if a collector has created it again.
+func (c *checkpoint) bindTable(m *measurement, created string) {
 	units, key := c.unitsOf(m)
-	delete(units, key)
+	if created == "" || created != c.tableCreated(m) {
+		delete(units, key)
+	}
+	db := c.Databases[m.policy.database]
+	if db.Tables == nil {
+		db.Tables = map[string]string{}
+	}
+	db.Tables[key] = created
 }
 
 // save writes the file.

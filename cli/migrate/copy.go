@@ -138,6 +138,9 @@ func (c *copier) finish(ctx context.Context, b *batch, rejected []line) error {
 		}
 	}
 	if b.last {
+		if err := c.bindNewTable(ctx, b.measurement); err != nil {
+			return err
+		}
 		if c.unitRejected {
 			c.checkpoint.remove(b.measurement, b.unit)
 		} else {
@@ -153,6 +156,19 @@ func (c *copier) finish(ctx context.Context, b *batch, rejected []line) error {
 		c.disksChecked = time.Now()
 	}
 	return c.checkpoint.saveIfDue()
+}
+
+// bindNewTable adds the super table of m to the checkpoint, if this run has created it.
+func (c *copier) bindNewTable(ctx context.Context, m *measurement) error {
+	if c.checkpoint.tableCreated(m) != "" {
+		return nil
+	}
+	created, err := c.listSuperTables(ctx, m.policy)
+	if err != nil {
+		return err
+	}
+	c.checkpoint.bindTable(m, created[m.superTable])
+	return nil
 }
 
 // recordRejected appends lines to the file. A comment with the database and the reason precedes them.

@@ -42,20 +42,31 @@ func (m *migration) inspectTarget(ctx context.Context, p *policy) error {
 	if err := m.checkpoint.bind(m.Source, p); err != nil {
 		m.obstacles = append(m.obstacles, err)
 	}
-	superTables := map[string]bool{}
+	var superTables map[string]string
 	if p.created != "" {
-		if err := m.checkOptions(ctx, p); err != nil {
+		err := m.checkOptions(ctx, p)
+		if err != nil {
 			return err
 		}
-		rows, err := m.Client.Query(ctx, (&sql.Show{Kind: sql.ShowStables, Database: p.database}).String())
-		if err != nil {
-			return fmt.Errorf("list the super tables of database %s: %w", p.database, err)
-		}
-		for row := range rows.Data {
-			superTables[rows.Text(row, 0)] = true
+		if superTables, err = m.listSuperTables(ctx, p); err != nil {
+			return err
 		}
 	}
 	return m.inspectSuperTables(ctx, p, superTables)
+}
+
+// listSuperTables returns the creation time of each super table in the database of p.
+func (m *migration) listSuperTables(ctx context.Context, p *policy) (map[string]string, error) {
+	database := sql.Value{Type: sql.TypeVarchar, Text: p.database}
+	rows, err := m.Client.Query(ctx, "SELECT stable_name, create_time FROM information_schema.ins_stables WHERE db_name = "+database.SQL())
+	if err != nil {
+		return nil, fmt.Errorf("list the super tables of database %s: %w", p.database, err)
+	}
+	created := map[string]string{}
+	for row := range rows.Data {
+		created[rows.Text(row, 0)] = rows.Text(row, 1)
+	}
+	return created, nil
 }
 
 // findDatabase sets p.created.
@@ -120,7 +131,7 @@ func (p *policy) keepDays() int64 {
 }
 
 // inspectSuperTables finds the super table of each measurement of p among the existing ones.
-func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing map[string]bool) error {
+func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing map[string]string) error {
 	exactNames := map[string]bool{}
 	for _, each := range p.measurements {
 		exactNames[schemaless.SuperTableNames(each.name)[0]] = true
@@ -131,7 +142,7 @@ func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing 
 		each.superTable = names[0]
 		for i, name := range names {
 			ofAnother := i > 0 && exactNames[name]
-			if !existing[name] || ofAnother {
+			if existing[name] == "" || ofAnother {
 				continue
 			}
 			c, t, err := m.describe(ctx, sql.TableName{Database: p.database, Name: name})
@@ -144,9 +155,7 @@ func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing 
 			}
 			each.superTable = names[len(names)-1]
 		}
-		if columns == nil { // it may have been dropped
-			m.checkpoint.forget(each)
-		}
+		m.checkpoint.bindTable(each, existing[each.superTable])
 		if err := m.chooseTypes(ctx, each, columns, tags); err != nil {
 			return err
 		}

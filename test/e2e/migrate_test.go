@@ -305,6 +305,22 @@ func (m *migration) checkValues() {
 	}
 }
 
+func TestMigrateAfterCollectorRecreatedTable(t *testing.T) {
+	t.Parallel()
+	m := newMigration(t)
+	m.influx.Exec("CREATE DATABASE plant")
+	m.influx.Write("plant", "", "pump,id=p1 v=1 5")
+	m.expect(m.begin(0), 0, "Copied 1 value")
+	m.expect(m.begin(0), 0, "Copied 0 values")
+
+	programs.Query(t, m.Client, "DROP STABLE plant.pump")
+	if _, err := m.Client.WriteLines(t.Context(), "plant", "ns", []byte("pump,id=p1 v=2")); err != nil {
+		t.Fatal(err)
+	}
+	m.expect(m.begin(0), 0, "Copied 1 value")
+	m.expect(m.begin(0, "--verify"), 0, "All are equal")
+}
+
 // A child table keeps its name when its tags change, so the name does not vouch for them.
 func TestMigrateVerifiesTags(t *testing.T) {
 	t.Parallel()
