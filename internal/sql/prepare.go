@@ -359,12 +359,13 @@ func (s *Prepared) appendValue(dst []byte, v Value, target Type) []byte {
 
 // BoundPrecision returns the unit of a timestamp that is bound outside INSERT ... VALUES. The protocol
 // does not carry it: in a query, Java sends milliseconds, and Python what the application chose. The
-// magnitude gives the unit for all milliseconds up to the year 5138, and for the other units from 1974 on.
+// magnitude gives the unit for all milliseconds through the year 9999, which programs use for an open
+// end, and for the other units from 1979 on.
 func BoundPrecision(ts int64) Precision {
 	switch {
-	case -1e14 < ts && ts < 1e14:
+	case -2.6e14 < ts && ts < 2.6e14:
 		return Millisecond
-	case -1e17 < ts && ts < 1e17:
+	case -2.6e17 < ts && ts < 2.6e17:
 		return Microsecond
 	}
 	return Nanosecond

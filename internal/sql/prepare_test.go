@@ -139,3 +139,15 @@ func FuzzParsePrepared(f *testing.F) {
 		}
 	})
 }
+
+// Programs bind the end of the year 9999 for a range without an end.
+func TestBoundPrecision(t *testing.T) {
+	const ms1979, ms9999 = 283996800000, 253402300799999
+	for ts, want := range map[int64]Precision{
+		ms1979: Millisecond, ms9999: Millisecond, 1e3 * ms1979: Microsecond, 1e3 * ms9999: Microsecond, 1e6 * ms1979: Nanosecond,
+	} {
+		if got := BoundPrecision(ts); got != want {
+			t.Errorf("BoundPrecision(%d) = %s, want %s", ts, got, want)
+		}
+	}
+}

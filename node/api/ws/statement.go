@@ -277,8 +277,8 @@ func (b *batch) addRow(values []sql.Value, first bool) (err error) {
 
 // checkTimestamps rejects a timestamp whose unit is ambiguous, because a DELETE would then remove the
 // rows of other years. Outside an INSERT, the magnitude gives the unit. A driver that knows the precision
-// sends a time before 1974 as a number that suggests a coarser unit. Every driver sends a time after
-// 5138, such as 9999-12-31 for an open end, as a number that suggests a finer unit.
+// sends a time before 1979 as a number that suggests a coarser unit. Every driver sends a time after
+// the year 9999 as a number that suggests a finer unit.
 func (b *batch) checkTimestamps(values []sql.Value) error {
 	if b.prepared.Insert || !b.prepared.Update {
 		return nil
@@ -289,7 +289,7 @@ func (b *batch) checkTimestamps(values []sql.Value) error {
 		}
 		if unit := sql.BoundPrecision(v.Int); unit > b.prepared.Precision || unit < b.prepared.Precision && b.described {
 			return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
-				"Invalid parameters: the unit of the timestamp %d is ambiguous: bind it in %s, and write a time before 1974 or after 5138 into the statement", v.Int, b.prepared.Precision)}
+				"Invalid parameters: the unit of the timestamp %d is ambiguous: bind it in %s, and write a time before 1979 or after 9999 into the statement", v.Int, b.prepared.Precision)}
 		}
 	}
 	return nil

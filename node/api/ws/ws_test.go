@@ -272,14 +272,14 @@ func TestAmbiguousTimestamps(t *testing.T) {
 		{"stmt2_prepare", "DELETE FROM us.t WHERE ts < ?", 1000 * ms2026, ""},
 		{"stmt2_prepare", "DELETE FROM us.t WHERE ts > ?", 0, ""},
 		{"stmt2_prepare", "DELETE FROM us.t WHERE ts < ?", 1000 * ms1972, ambiguous},
-		{"stmt2_prepare", "DELETE FROM us.t WHERE ts > ?", 1000 * ms9999, ambiguous},
+		{"stmt2_prepare", "DELETE FROM us.t WHERE ts > ?", 2000 * ms9999, ambiguous},
 		{"stmt2_prepare", "DELETE FROM ms.t WHERE ts < ?", ms1972, ""},
-		{"stmt2_prepare", "DELETE FROM ms.t WHERE ts > ?", ms9999, ambiguous},
-		{"stmt2_prepare", "DELETE FROM ms.t WHERE ? < ts", ms9999, ambiguous},
+		{"stmt2_prepare", "DELETE FROM ms.t WHERE ts > ?", 2 * ms9999, ambiguous},
+		{"stmt2_prepare", "DELETE FROM ms.t WHERE ? < ts", 2 * ms9999, ambiguous},
 		{"stmt2_prepare", "INSERT INTO us.t VALUES (?)", 1000 * ms1972, ""},
 		{"stmt2_prepare", "SELECT * FROM ms.t WHERE ts > ?", 1000 * ms2026, ""},
 		{"prepare", "DELETE FROM us.t WHERE ts < ?", ms2026, ""}, // the driver does not know the precision
-		{"prepare", "DELETE FROM ms.t WHERE ts > ?", ms9999, ambiguous},
+		{"prepare", "DELETE FROM ms.t WHERE ts > ?", 2 * ms9999, ambiguous},
 	} {
 		id := c.Call("init", nil).StmtID
 		expect(t, c.Call(tc.prepare, wstest.Args{"stmt_id": id, "sql": tc.statement}), "")
