@@ -20,8 +20,16 @@ $(WITH_PROGRAMS): build
 MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
 test e2e race clients upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
+# "make help" lists the targets in three groups. A target that is in neither of these tests faults.
+DAILY   := help|build|demo[a-z-]*|test|e2e|lint|race|check|clients|console|promqltest
+RELEASE := upgrade|bench|screenshot|deb rpm|install|test-packages|release
+TARGETS  = grep -hE '^[a-z0-9 -]+:.* \#\# ' $(MAKEFILE_LIST)
+FORMAT   = sed 's/^/  /; s/:.*\#\# /\t/' | expand -t 18
+
 help: ## list targets
-	@grep -hE '^[a-z-]+:.* ## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
+	@echo "Daily work:";  $(TARGETS) | grep -E  '^($(DAILY)):' | $(FORMAT)
+	@echo "Faults:";      $(TARGETS) | grep -Ev '^($(DAILY)|$(RELEASE)):' | $(FORMAT)
+	@echo "Releases:";    $(TARGETS) | grep -E  '^($(RELEASE)):' | $(FORMAT)
 
 build: ## bin/tnode and bin/tarbitrator
 	$(GO) build -trimpath -ldflags "-X github.com/tarbitrator/tarbitrator/internal/version.build=$(BUILD)" -o bin/ ./cmd/...
