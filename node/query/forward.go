@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -118,8 +117,6 @@ func (e *Engine) runPart(ctx context.Context, r *route.Request) (*route.Part, er
 		}
 	}
 	switch q := r.Parsed.(type) {
-	case *sql.Select:
-		return nil, &sql.Error{Code: errcode.NotSupported, Text: "the master of this table runs a newer version, with another protocol for queries: finish the upgrade of all hosts"}
 	case *sql.Describe:
 		return route.DescribePart(ctx, v, q.Table.Name)
 	case *sql.Show:
