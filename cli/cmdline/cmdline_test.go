@@ -27,7 +27,7 @@ func TestFlagsFirst(t *testing.T) {
 		"copy,dir,-s":                   "flag needs an argument: -s",
 		"copy,dir,--typo":               "flag provided but not defined: -typo",
 		"copy,dir,--help":               "copies a directory",
-		"cpoy,dir,--force":              `tool s="" force=false ["cpoy" "dir" "--force"]`,
+		"cppy,dir,--force":              `tool s="" force=false ["cppy" "dir" "--force"]`,
 	} {
 		var out strings.Builder
 		show := func(c *cli.Context) error {

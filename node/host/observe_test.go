@@ -41,7 +41,9 @@ func TestReportsCarryFindings(t *testing.T) {
 			}
 		}
 		b.start()
-		shown := func() bool { return slices.Contains(a.Overview().Findings(), full) }
+		titled := full
+		titled.Title = "dnode 2 (" + addrB + ")"
+		shown := func() bool { return slices.Contains(a.Overview().Findings(), titled) }
 		tc.waitFor("b is back", func() bool {
 			o := a.Overview()
 			return o.Dnodes[1].Status == status.DnodeReady && o.WorstMode() == consensus.ModeSync
