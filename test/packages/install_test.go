@@ -78,7 +78,7 @@ func (b *machines) checkServiceAddress(clients *client.Client) {
 	configure := "tnode init --service-address " + b.ServiceAddress() + "/24 --arbitrator w.example.com a.example.com b2.example.com"
 	b.sh(rig.A, "systemctl disable --now tnoded; "+configure+"; systemctl enable --now tnoded")
 	b.wait("the service address on a", func() bool { return b.HasServiceAddress(rig.A) })
-	b.awaitHealthy(clients)
+	// The cluster is not healthy until the second host can take the address too.
 	b.sh(rig.B, configure+"; systemctl daemon-reload && systemctl restart tnoded")
 	b.awaitHealthy(clients)
 }
