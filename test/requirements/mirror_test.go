@@ -84,6 +84,7 @@ func testMirroring(t *testing.T, a, b *site) {
 		a.write(t, "plant", 0, 1)
 		settle(t, a, b)
 		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=1", "stored_rows=1")
+		b.awaitRows(t, "SHOW REPLICATION METRICS", "filtered_rows=1") // settle does not wait for the stream's counters
 		b.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=0", "filtered_rows=1")
 	})
 	step(t, "D19 D20 D21 tasks and stream positions", func(t *testing.T) {
