@@ -69,6 +69,11 @@ type Values struct {
 	Data   []byte
 	Nulls  Bitmap // the rows that are NULL; empty if there are none
 
+	// Codes is a dictionary encoding of a StoreBytes column, beside the texts themselves: rows with
+	// equal codes have equal values, or are all NULL. It lets a query work once for each code. It is
+	// valid only if HasCodes is true, so appending a value without a code invalidates it.
+	Codes []uint8
+
 	// Memory, if set, allocates the slices. They must then grow only through it, or through the
 	// methods of Values, which panic as package alloc describes.
 	Memory *alloc.Allocator
@@ -76,6 +81,9 @@ type Values struct {
 
 // Len returns the number of values, including NULLs.
 func (v *Values) Len() int { return max(len(v.Ints), len(v.Floats), len(v.Ends)) }
+
+// HasCodes reports whether v has values, and a code for each.
+func (v *Values) HasCodes() bool { return len(v.Codes) > 0 && len(v.Codes) == len(v.Ends) }
 
 // Bytes returns value i of a StoreBytes column. The slice is valid until v is modified.
 func (v *Values) Bytes(i int) []byte {
@@ -112,6 +120,20 @@ func (v *Values) AppendBytes(b []byte) {
 func (v *Values) AppendText(s string) {
 	v.Data = append(alloc.Grow(v.Memory, v.Data, len(s)), s...)
 	v.Ends = append(alloc.Grow(v.Memory, v.Ends, 1), uint32(len(v.Data)))
+}
+
+// AppendCopies appends n copies of a value to a column of StoreBytes.
+func (v *Values) AppendCopies(b []byte, n int) {
+	end := uint32(len(v.Data))
+	data := alloc.Extend(v.Memory, &v.Data, n*len(b))
+	for done := copy(data, b); done < len(data); {
+		done += copy(data[done:], data[:done])
+	}
+	ends := alloc.Extend(v.Memory, &v.Ends, n)
+	for i := range ends {
+		end += uint32(len(b))
+		ends[i] = end
+	}
 }
 
 // AppendInt appends a value to a column of StoreInts.
@@ -176,23 +198,38 @@ func (v *Values) Append(src *Values, from, to int) {
 	case StoreFloats:
 		v.Floats = append(alloc.Grow(v.Memory, v.Floats, to-from), src.Floats[from:to]...)
 	case StoreBytes:
-		for i := from; i < to; i++ {
-			v.AppendBytes(src.Bytes(i))
-		}
+		v.appendTexts(src, from, to)
 	default:
 		v.AppendNulls(to - from)
+	}
+}
+
+func (v *Values) appendTexts(src *Values, from, to int) {
+	if from >= to {
+		return
+	}
+	if len(v.Ends) == 0 && src.HasCodes() {
+		v.Codes = append(alloc.Grow(v.Memory, v.Codes, to-from), src.Codes[from:to]...)
+	}
+	start := src.Ends[from] - uint32(len(src.Bytes(from)))
+	shift := uint32(len(v.Data)) - start // modulo 2^32
+	data := src.Data[start:src.Ends[to-1]]
+	v.Data = append(alloc.Grow(v.Memory, v.Data, len(data)), data...)
+	ends := alloc.Extend(v.Memory, &v.Ends, to-from)
+	for i, end := range src.Ends[from:to] {
+		ends[i] = end + shift
 	}
 }
 
 // Reset empties v and keeps its column and its memory.
 func (v *Values) Reset() {
 	v.Ints, v.Floats, v.Ends, v.Data = v.Ints[:0], v.Floats[:0], v.Ends[:0], v.Data[:0]
-	v.Nulls = v.Nulls[:0]
+	v.Nulls, v.Codes = v.Nulls[:0], v.Codes[:0]
 }
 
 // Size returns the bytes that the slices of v occupy.
 func (v *Values) Size() int64 {
-	return 8*int64(cap(v.Ints)+cap(v.Floats)+cap(v.Nulls)) + 4*int64(cap(v.Ends)) + int64(cap(v.Data))
+	return 8*int64(cap(v.Ints)+cap(v.Floats)+cap(v.Nulls)) + 4*int64(cap(v.Ends)) + int64(cap(v.Data)+cap(v.Codes))
 }
 
 func (v *Values) grow(capacity int) {

@@ -385,3 +385,30 @@ func TestNewerBlockReturnsErrNewer(t *testing.T) {
 		t.Errorf("got %v, want ErrNewer", err)
 	}
 }
+
+func TestDictionaryCodes(t *testing.T) {
+	columns := []sql.Column{{Name: "note", Type: sql.TypeVarchar, Length: 8}}
+	rows := sql.NewRows(columns, 0)
+	values := []sql.Value{{Type: sql.TypeVarchar, Text: "水位"}, {}, {Type: sql.TypeVarchar}, {Type: sql.TypeVarchar, Text: "low"}}
+	for i := range 200 {
+		rows.Timestamps = append(rows.Timestamps, int64(i))
+		rows.Columns[0].AppendValue(values[i*i/50%len(values)])
+	}
+	got, _, err := decodeAll(encode(rows, &RowVersions{}), columns)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := sameRows(got, rows); err != nil {
+		t.Fatal(err)
+	}
+	v, byCode := &got.Columns[0], map[uint8]sql.Value{}
+	for row, code := range v.Codes {
+		if other, seen := byCode[code]; seen && other != v.Value(row) {
+			t.Errorf("code %d stands for %s and %s", code, other.SQL(), v.Value(row).SQL())
+		}
+		byCode[code] = v.Value(row)
+	}
+	if !v.HasCodes() || len(byCode) != len(values) {
+		t.Errorf("%d rows have %d different codes", len(v.Codes), len(byCode))
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -318,19 +319,8 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint
 			dec.texts = append(dec.texts, d.Next(int(n)))
 		}
 	case codecDictionary:
-		distinct := make([][]byte, d.ListLen(1))
-		for i := range distinct {
-			distinct[i] = d.Prefixed()
-		}
-		decodeInts(d, dec.ints)
-		for _, n := range dec.ints {
-			if n < 0 || n >= int64(len(distinct)) || dec.expandedBytes > maxTextBytes {
-				d.Invalid("dictionary index out of range, or decoded text too large")
-				return
-			}
-			dec.texts = append(dec.texts, distinct[n])
-			dec.expandedBytes += len(distinct[n])
-		}
+		dec.decodeDictionary(d, v, rows, nonNull)
+		return
 	default:
 		d.Invalid("unknown text codec")
 		return
@@ -343,6 +333,39 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint
 			next++
 		}
 		v.AppendBytes(text)
+	}
+}
+
+// decodeDictionary is decodeTextColumn for codecDictionary. It also sets v.Codes.
+func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *sql.Values, rows, nonNull int) {
+	texts := make([][]byte, 1+d.ListLen(1)) // code 0 stands for NULL
+	for i := range texts[1:] {
+		texts[1+i] = d.Prefixed()
+	}
+	dec.ints = Resize(dec.ints, rows)
+	codes, expanded := dec.ints, dec.expandedBytes
+	decodeInts(d, codes[:nonNull])
+	for i, n := range codes[:nonNull] {
+		if n < 0 || n >= int64(len(texts)-1) || expanded > maxTextBytes {
+			d.Invalid("dictionary index out of range, or decoded text too large")
+			return
+		}
+		codes[i] = n + 1
+		expanded += len(texts[n+1])
+	}
+	dec.expandedBytes = expanded
+	spreadOverNulls(codes, nonNull, v.Nulls)
+	for from, to := 0, 0; from < rows; from = to {
+		for to < rows && codes[to] == codes[from] {
+			to++
+		}
+		v.AppendCopies(texts[codes[from]], to-from)
+	}
+	if len(texts) <= 1+math.MaxUint8 {
+		narrow := alloc.Extend(v.Memory, &v.Codes, rows)
+		for i, code := range codes {
+			narrow[i] = uint8(code)
+		}
 	}
 }
 

@@ -64,7 +64,8 @@ func (env *Env) CompileCondition(e sql.Expr, s Scope) (*Expr, error) {
 type compiler struct {
 	*Env
 	scope   Scope
-	regexps int // regular expressions compiled so far
+	regexps int        // regular expressions compiled so far
+	reads   dependency // of the part of the current subexpression that has been compiled
 }
 
 func (c *compiler) compile(e sql.Expr) (*Expr, error) {
@@ -83,11 +84,19 @@ func (c *compiler) compile(e sql.Expr) (*Expr, error) {
 			return nil, err
 		}
 		if index >= 0 {
+			c.reads = c.reads.with(dependencyOn(index, column))
 			return c.input(index, column), nil
 		}
 	}
 	c.Memory.Charge(frameBytes)
-	return c.compileOperator(e)
+	before := c.reads
+	c.reads = onNothing
+	x, err := c.compileOperator(e)
+	if index, ok := c.reads.textColumn(); ok && err == nil {
+		x = c.perCode(x, index)
+	}
+	c.reads = c.reads.with(before)
+	return x, err
 }
 
 func (c *compiler) compileAll(list ...sql.Expr) (compiled []*Expr, err error) {
@@ -108,6 +117,9 @@ func (c *compiler) compileOperator(e sql.Expr) (*Expr, error) {
 		bound, err := c.bind(e, KindScalar)
 		if err != nil {
 			return nil, err
+		}
+		if e.Name == "rand" {
+			c.reads = onRow
 		}
 		return bound.function.scalar(bound)
 	case *sql.Unary:

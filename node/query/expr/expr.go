@@ -18,6 +18,8 @@ import (
 type Batch struct {
 	Columns []sql.Values
 	Rows    int
+
+	only *sql.Values // if set, it stands for every column; see perCode
 }
 
 // Expr is a compiled scalar expression.
@@ -94,7 +96,12 @@ func (env *Env) newBuffer(column sql.Column) *sql.Values {
 
 // input returns the node that reads a column of the batch.
 func (env *Env) input(index int, column sql.Column) *Expr {
-	return env.newExpr(Expr{Column: column, isInput: true, index: index, eval: func(b *Batch) *sql.Values { return &b.Columns[index] }})
+	return env.newExpr(Expr{Column: column, isInput: true, index: index, eval: func(b *Batch) *sql.Values {
+		if b.only != nil {
+			return b.only
+		}
+		return &b.Columns[index]
+	}})
 }
 
 // constant returns the node for v, which is NULL or has the type of column.

@@ -110,7 +110,7 @@ func textBytes(c sql.Column) int {
 }
 
 // Gather appends the given rows of src to dst, which has the same storage class.
-func Gather(dst, src *sql.Values, rows []int32) {
+func Gather[Row int32 | uint8](dst, src *sql.Values, rows []Row) {
 	if len(src.Nulls) > 0 {
 		at := dst.Len()
 		for i, row := range rows {
@@ -125,17 +125,31 @@ func Gather(dst, src *sql.Values, rows []int32) {
 	case sql.StoreFloats:
 		gather(alloc.Extend(dst.Memory, &dst.Floats, len(rows)), src.Floats, rows)
 	case sql.StoreBytes:
-		for _, row := range rows {
-			dst.AppendBytes(src.Bytes(int(row)))
-		}
+		gatherTexts(dst, src, rows)
 	default:
 		dst.AppendNulls(len(rows))
 	}
 }
 
-func gather[T number](dst, src []T, rows []int32) {
+func gather[T any, Row int32 | uint8](dst, src []T, rows []Row) {
 	for i, row := range rows {
 		dst[i] = src[row]
+	}
+}
+
+func gatherTexts[Row int32 | uint8](dst, src *sql.Values, rows []Row) {
+	if len(dst.Ends) == 0 && src.HasCodes() {
+		gather(alloc.Extend(dst.Memory, &dst.Codes, len(rows)), src.Codes, rows)
+	}
+	for from, to := 0, 0; from < len(rows); from = to {
+		for to < len(rows) && rows[to] == rows[from] {
+			to++
+		}
+		if text := src.Bytes(int(rows[from])); to-from == 1 {
+			dst.AppendBytes(text)
+		} else {
+			dst.AppendCopies(text, to-from)
+		}
 	}
 }
 
@@ -147,9 +161,10 @@ func Repeat(dst *sql.Values, v sql.Value, n int) {
 	case sql.StoreFloats:
 		fill(alloc.Extend(dst.Memory, &dst.Floats, n), v.Float)
 	case sql.StoreBytes:
-		for range n {
-			dst.AppendText(v.Text)
+		if len(dst.Ends) == 0 {
+			clear(alloc.Extend(dst.Memory, &dst.Codes, n))
 		}
+		dst.AppendCopies([]byte(v.Text), n)
 	default:
 		dst.AppendNulls(n)
 	}
