@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -201,4 +202,32 @@ func FuzzSketchState(f *testing.F) {
 		counter.Merge(state, runs)
 		_ = counter.AppendResult(&sql.Values{Column: sql.Column{Type: sql.TypeBigInt}}, 0)
 	})
+}
+
+func TestSelectRankAgreesWithSort(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	special := []float64{math.NaN(), math.Inf(1), math.Inf(-1), 0, math.Copysign(0, -1), -1.5, math.SmallestNonzeroFloat64}
+	for n := 1; n < 60; n++ {
+		values := make([]float64, n)
+		for i := range values {
+			if values[i] = random.NormFloat64(); random.IntN(3) < n%4 {
+				values[i] = special[random.IntN(len(special))]
+			}
+		}
+		sorted := slices.Sorted(slices.Values(values))
+		for _, rank := range random.Perm(n) {
+			selectRank(values, rank, nil)
+			slices.Sort(values[:rank])
+			slices.Sort(values[rank+1:])
+			if slices.Compare(values, sorted) != 0 {
+				t.Fatalf("rank %d: got %v, want %v", rank, values, sorted)
+			}
+			random.Shuffle(n, func(i, j int) { values[i], values[j] = values[j], values[i] })
+		}
+	}
+	checks := 0
+	selectRank(make([]float64, 4*valuesPerCancelCheck), 1, func() bool { checks++; return true })
+	if checks != 1 {
+		t.Errorf("%d checks for cancellation, of which the first should have ended the selection", checks)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,18 +49,23 @@ func bindPercentile(c *call, a *Aggregate) error {
 }
 
 func (a *percentiles) Add(_ []int64, args []sql.Values, runs []Run) error {
-	for group, i := range eachRow(runs, args[0].Nulls) {
-		a.groups[group] = alloc.Append(a.memory, a.groups[group], floatAt(&args[0], i))
+	for r := range denseRuns(runs, args[0].Nulls) {
+		copyAsFloats(alloc.Extend(a.memory, &a.groups[r.Group], int(r.To-r.From)), &args[0], int(r.From))
 	}
 	return nil
 }
 
 func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
 	values := a.groups[group]
-	Sort(values, a.env.isCancelled, cmp.Compare)
 	at := func(percent *Expr) float64 {
 		index, fraction := math.Modf(asFloat(percent.value) * float64(len(values)-1) / 100)
-		return interpolate(values[int(index)], values[min(int(index)+1, len(values)-1)], fraction)
+		rank := int(index)
+		selectRank(values, rank, a.env.isCancelled)
+		if rank == len(values)-1 {
+			return interpolate(values[rank], values[rank], fraction)
+		}
+		selectRank(values[rank+1:], 0, a.env.isCancelled)
+		return interpolate(values[rank], values[rank+1], fraction)
 	}
 	switch {
 	case len(values) == 0:
@@ -74,6 +80,48 @@ func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
 		dst.AppendText("[" + strings.Join(list, ", ") + "]")
 	}
 	return nil
+}
+
+// selectRank moves the value that sorting would put at index rank there, with no larger value before it
+// and no smaller one behind it. NaN is the smallest. It returns early if cancelled returns true.
+//
+// It is quickselect. Random pivots make the expected time linear for every input.
+func selectRank(values []float64, rank int, cancelled func() bool) {
+	for len(values) > 1 {
+		pivot := FloatKey(values[rand.IntN(len(values))])
+		smaller, ok := partition(values, pivot, cancelled)
+		if !ok {
+			return
+		}
+		if rank < smaller {
+			values = values[:smaller]
+			continue
+		}
+		equals, ok := partition(values[smaller:], pivot+1, cancelled)
+		if !ok || rank < smaller+equals {
+			return
+		}
+		values, rank = values[smaller+equals:], rank-smaller-equals
+	}
+}
+
+// valuesPerCancelCheck is about 0.1 ms of partitioning.
+const valuesPerCancelCheck = 1 << 15
+
+// partition moves the values whose FloatKey is below bound to the front, and returns their number. ok
+// is false if it was cancelled.
+func partition(values []float64, bound int64, cancelled func() bool) (n int, ok bool) {
+	for from := 0; from < len(values); from += valuesPerCancelCheck {
+		if from > 0 && cancelled() {
+			return 0, false
+		}
+		for i := from; i < min(from+valuesPerCancelCheck, len(values)); i++ {
+			v := values[i]
+			values[i], values[n] = values[n], v // in any case, because a branch would be mispredicted
+			n += int(bit(FloatKey(v) < bound))
+		}
+	}
+	return n, true
 }
 
 // maxBins bounds the finite bins of a histogram, as in TDengine.

@@ -84,6 +84,22 @@ func floatAt(v *sql.Values, row int) float64 {
 	return float64(v.Ints[row])
 }
 
+// copyAsFloats fills dst with floatAt of the rows of v that begin at from.
+func copyAsFloats(dst []float64, v *sql.Values, from int) {
+	switch v.Type {
+	case sql.TypeFloat, sql.TypeDouble:
+		copy(dst, v.Floats[from:])
+	case sql.TypeUBigInt:
+		for i, n := range v.Ints[from:][:len(dst)] {
+			dst[i] = float64(uint64(n))
+		}
+	default:
+		for i, n := range v.Ints[from:][:len(dst)] {
+			dst[i] = float64(n)
+		}
+	}
+}
+
 // asCount converts a number to a count or a position. It saturates far beyond the length of any text.
 func asCount(v sql.Value) int {
 	const limit = 1 << 29
@@ -170,7 +186,7 @@ func Repeat(dst *sql.Values, v sql.Value, n int) {
 	}
 }
 
-func fill[T number](dst []T, v T) {
+func fill[T any](dst []T, v T) {
 	for i := range dst {
 		dst[i] = v
 	}
@@ -236,15 +252,17 @@ func appendIntKey(dst []byte, n int64) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(n)^1<<63)
 }
 
-// appendFloatKey relies on IEEE 754: non-negative floats sort like their bit patterns.
-func appendFloatKey(dst []byte, f float64) []byte {
-	key := int64(math.Float64bits(math.Abs(f)))
+func appendFloatKey(dst []byte, f float64) []byte { return appendIntKey(dst, FloatKey(f)) }
+
+// FloatKey returns an integer that sorts like f. NaN is the smallest, and -0 equals 0. It relies on
+// IEEE 754: non-negative floats sort like their bit patterns.
+func FloatKey(f float64) int64 {
 	if math.IsNaN(f) {
-		key = math.MinInt64
-	} else if f < 0 {
-		key = -key
+		return math.MinInt64
 	}
-	return appendIntKey(dst, key)
+	pattern := int64(math.Float64bits(f))
+	sign := pattern >> 63 // 0 or -1
+	return (pattern&math.MaxInt64 ^ sign) - sign
 }
 
 // appendTextKey escapes each zero byte as 00 FF, and ends the text with 00 00.
