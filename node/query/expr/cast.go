@@ -211,9 +211,7 @@ func (env *Env) floats(x *Expr) *Expr {
 	}
 	return env.node(doubleType, []*Expr{x}, func(out *sql.Values, b *Batch) {
 		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
-		for i := range dst {
-			dst[i] = floatAt(v, i)
-		}
+		copyAsFloats(dst, v, 0)
 		copyNulls(out, v)
 	})
 }

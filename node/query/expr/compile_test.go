@@ -252,3 +252,19 @@ func TestCancellationInterruptsABatch(t *testing.T) {
 		t.Errorf("got %d rows with %d bytes", v.Len(), len(v.Data))
 	}
 }
+
+func TestConditionalsOfColumns(t *testing.T) {
+	for s, want := range map[string]string{
+		"CASE WHEN litres > 50 THEN depth WHEN litres > 35 THEN f ELSE 7 END": "2.4 7 -0 7 10 13",
+		"CASE WHEN depth > 11 THEN litres WHEN litres > 40 THEN big END":      "40 NULL 9223372036854775807 NULL 0 52",
+		"IF(depth >= 12, n, mark)":  "'水位' 'Tür' 'low' 'low' 'low' 'ab'",
+		"COALESCE(f, depth)":        "2.4 2.7 -0 0 10 -0.29",
+		"COALESCE(NULL, litres, 7)": "40 7 44 30 52 52",
+		"COALESCE(mark, n)":         "'full' 'full' 'low' 'low' 'low' 'ab'",
+		"COALESCE(litres, NULL)":    "40 NULL 44 30 52 52",
+	} {
+		if got := show(well().run(parse(s))); got != want {
+			t.Errorf("%s: got %s, want %s", s, got, want)
+		}
+	}
+}

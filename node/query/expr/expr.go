@@ -47,16 +47,19 @@ type summaries = func(index int) *scan.ColumnSummary
 // valid until the next evaluation.
 func (x *Expr) Eval(b *Batch) *sql.Values { return x.eval(b) }
 
-// Matches appends to dst the rows of b for which x is true. x must come from CompileCondition, and dst
-// should have room for all rows.
-func (x *Expr) Matches(b *Batch, dst []int32) []int32 {
+// Matches returns the rows of b for which x is true. x must come from CompileCondition. The result
+// reuses buffer, which should have room for all rows.
+func (x *Expr) Matches(b *Batch, buffer []int32) []int32 {
 	v := x.Eval(b)
-	for i, is := range v.Ints {
-		if is != 0 && !v.Nulls.Get(i) {
-			dst = append(dst, int32(i))
-		}
+	rows, n := slices.Grow(buffer[:0], len(v.Ints))[:len(v.Ints)], 0
+	for i, is := range v.Ints { // without a branch, which would often be mispredicted
+		rows[n] = int32(i)
+		n += int(bit(is != 0))
 	}
-	return dst
+	if len(v.Nulls) == 0 {
+		return rows[:n]
+	}
+	return slices.DeleteFunc(rows[:n], func(row int32) bool { return v.Nulls.Get(int(row)) })
 }
 
 // Constant returns the value of x, if x was folded into a constant.
@@ -216,8 +219,10 @@ func borrow(v *sql.Values, row int) sql.Value {
 // strict is like perValue, but yields NULL without calling f if an argument is NULL.
 func (env *Env) strict(column sql.Column, args []*Expr, f valueFunc) *Expr {
 	return env.perValue(column, args, func(v []sql.Value) sql.Value {
-		if slices.ContainsFunc(v, sql.Value.IsNull) {
-			return sql.Value{}
+		for i := range v {
+			if v[i].Type == sql.TypeNull {
+				return sql.Value{}
+			}
 		}
 		return f(v)
 	})

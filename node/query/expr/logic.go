@@ -1,7 +1,6 @@
 package expr
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -33,8 +32,9 @@ func (env *Env) logical(op sql.Op, x, y *Expr) *Expr {
 	result := env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
 		left, right := x.Eval(b), y.Eval(b)
 		dst := alloc.Extend(out.Memory, &out.Ints, b.Rows)
+		xs, ys, isOr := left.Ints[:len(dst)], right.Ints[:len(dst)], decisive
 		for i := range dst {
-			dst[i] = left.Ints[i]&right.Ints[i] | decisive&(left.Ints[i]|right.Ints[i])
+			dst[i] = xs[i]&ys[i] | isOr&(xs[i]|ys[i])
 		}
 		if len(left.Nulls)+len(right.Nulls) == 0 {
 			return
@@ -85,21 +85,61 @@ func (env *Env) choose(e sql.Expr, conditions, results []*Expr) (*Expr, error) {
 	for i, x := range conditions {
 		conditions[i] = env.condition(x)
 	}
+	return env.pickAmong(column, conditions, results, func(picks []int32, values []*sql.Values) {
+		for j, v := range slices.Backward(values[:len(conditions)]) {
+			for i, is := range v.Ints[:len(picks)] {
+				isTrue := bit(is != 0) &^ bit(v.Nulls.Get(i))
+				picks[i] += (int32(j) - picks[i]) * int32(isTrue) // without a branch
+			}
+		}
+	}), nil
+}
+
+// pickAmong returns a node that takes each row from one of results, which have the type of column.
+// decide receives the values of conditions and then of results. It sets the index of each row's result
+// in picks, which is preset to the last.
+func (env *Env) pickAmong(column sql.Column, conditions, results []*Expr, decide func(picks []int32, values []*sql.Values)) *Expr {
 	args := slices.Concat(conditions, results)
 	values := alloc.Make[*sql.Values](env.Memory, len(args))
-	tests, branches := values[:len(conditions)], values[len(conditions):]
+	var picks []int32
 	return env.node(column, args, func(out *sql.Values, b *Batch) {
 		for j, arg := range args {
 			values[j] = arg.Eval(b)
 		}
-		for i := range b.Rows {
-			j := 0
-			for j < len(tests) && (tests[j].Ints[i] == 0 || tests[j].Nulls.Get(i)) {
-				j++
-			}
-			out.Append(branches[j], i, i+1)
+		picks = picks[:0]
+		fill(alloc.Extend(out.Memory, &picks, b.Rows), int32(len(results)-1))
+		decide(picks, values)
+		appendPicked(out, values[len(conditions):], picks)
+	})
+}
+
+// appendPicked sets row i of out, which is empty, to row i of values[picks[i]].
+func appendPicked(out *sql.Values, values []*sql.Values, picks []int32) {
+	switch out.Type.Storage() {
+	case sql.StoreInts:
+		dst := alloc.Extend(out.Memory, &out.Ints, len(picks))
+		for i, j := range picks {
+			dst[i] = values[j].Ints[i]
 		}
-	}), nil
+	case sql.StoreFloats:
+		dst := alloc.Extend(out.Memory, &out.Floats, len(picks))
+		for i, j := range picks {
+			dst[i] = values[j].Floats[i]
+		}
+	default:
+		for i, j := range picks {
+			out.Append(values[j], i, i+1)
+		}
+		return
+	}
+	if !slices.ContainsFunc(values, func(v *sql.Values) bool { return len(v.Nulls) > 0 }) {
+		return
+	}
+	for i, j := range picks {
+		if values[j].Nulls.Get(i) {
+			out.SetNull(i)
+		}
+	}
 }
 
 func compileIf(c *call) (*Expr, error) { return c.choose(c.source, c.args[:1], c.args[1:]) }
@@ -127,7 +167,15 @@ func compileCoalesce(c *call) (*Expr, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.perValue(column, c.args, func(v []sql.Value) sql.Value { return cmp.Or(v...) }), nil
+	return c.pickAmong(column, nil, c.args, func(picks []int32, values []*sql.Values) {
+		for j, v := range slices.Backward(values) {
+			for i := range picks {
+				if !v.Nulls.Get(i) {
+					picks[i] = int32(j)
+				}
+			}
+		}
+	}), nil
 }
 
 // extremeArgument implements GREATEST and LEAST.
