@@ -3,7 +3,6 @@ package exec
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -127,31 +126,30 @@ type groupTable struct {
 	scratch *alloc.Allocator // for buffers that do not grow with the groups
 	byPane  bool             // group by the panes of Grid, and not by its windows
 
-	keys       *Batch   // a row for each partition
-	encoded    []string // the same keys, encoded
-	partitions map[string]int64
+	partitions *keyTable
 	// windowKeyBytes is the size of the keys in a page, which repeats the key for each window.
 	windowKeyBytes int64
 
 	groups       []group           // without windows, indexed by partition
 	byID         map[groupID]int32 // indexes groups; findGroup brings it up to date before using it
-	maxWindow    []int64           // the highest window number of each partition
+	latest       []int32           // with Grid, the group with the highest window in each partition, or -1
 	lastGroup    int32             // the last result of groupOf
 	pane         pane              // the last pane used
 	sequence     sequenceState
 	accumulators []expr.Accumulator
 
-	runs     []expr.Run
-	maxRuns  int // bounds runs
-	splitter splitter
-	key      []byte
-	inputs   []sql.Values
+	runs    []expr.Run
+	maxRuns int // bounds runs
+	keyRuns runFinder
+	key     []byte
+	rows    []int32
+	inputs  []sql.Values
 }
 
 func newGroupTable(a *Aggregation, keys []sql.Column, m, scratch *alloc.Allocator) *groupTable {
 	t := &groupTable{
-		Aggregation: a, memory: m, scratch: scratch, splitter: splitter{memory: scratch, keys: a.Keys},
-		keys: NewBatch(m, keys), partitions: map[string]int64{}, byID: map[groupID]int32{},
+		Aggregation: a, memory: m, scratch: scratch, keyRuns: runFinder{memory: scratch},
+		partitions: newKeyTable(m, scratch, keys), byID: map[groupID]int32{},
 	}
 	width := 0
 	for _, c := range a.Calls {
@@ -162,25 +160,19 @@ func newGroupTable(a *Aggregation, keys []sql.Column, m, scratch *alloc.Allocato
 	return t
 }
 
-// partitionOf returns the partition with the key in the given columns of a row. It creates the
-// partition if necessary.
-func (t *groupTable) partitionOf(b *Batch, columns []int, row int) int64 {
-	t.key = appendKey(t.scratch, t.key[:0], b, columns, row)
-	if p, ok := t.partitions[string(t.key)]; ok {
-		return p
+// partitionsOf returns the partition of each of the rows, whose keys are in the given columns. It
+// creates the missing partitions. The result is valid until the next call.
+func (t *groupTable) partitionsOf(b *Batch, columns []int, rows []int32) []int32 {
+	known := t.partitions.keys.Rows
+	partitions := t.partitions.add(b, columns, rows)
+	for p := known; p < t.partitions.keys.Rows; p++ {
+		if t.Grid != nil {
+			t.latest = alloc.Append(t.memory, t.latest, -1)
+		} else if t.Sequence == nil {
+			t.groups = alloc.Append(t.memory, t.groups, group{groupID: groupID{partition: int64(p)}})
+		}
 	}
-	p, key := int64(len(t.encoded)), alloc.String(t.memory, t.key)
-	alloc.Put(t.memory, t.partitions, key, p)
-	t.encoded = alloc.Append(t.memory, t.encoded, key)
-	for i, c := range columns {
-		t.keys.Columns[i].Append(&b.Columns[c], row, row+1)
-	}
-	t.keys.Rows++
-	t.maxWindow = alloc.Append(t.memory, t.maxWindow, math.MinInt64)
-	if t.Grid == nil && t.Sequence == nil {
-		t.groups = alloc.Append(t.memory, t.groups, group{groupID: groupID{partition: p}})
-	}
-	return p
+	return partitions
 }
 
 // groupOf returns the index of a group of the Grid, and creates the group if necessary.
@@ -196,9 +188,11 @@ func (t *groupTable) groupOf(id groupID) int32 {
 			g.start, g.end = t.Grid.start(id.window), t.Grid.end(id.window)
 		}
 		index = int32(len(t.groups))
-		t.windowKeyBytes += int64(len(t.encoded[id.partition]))
+		t.windowKeyBytes += rowBytes(t.partitions.keys, int(id.partition))
 		t.groups = alloc.Append(t.memory, t.groups, g)
-		t.maxWindow[id.partition] = max(t.maxWindow[id.partition], id.window)
+		if latest := &t.latest[id.partition]; *latest < 0 || id.window > t.groups[*latest].window {
+			*latest = index
+		}
 	}
 	t.lastGroup = index
 	return index
@@ -206,10 +200,14 @@ func (t *groupTable) groupOf(id groupID) int32 {
 
 // findGroup looks up a group. Rows that arrive in time order never need the map.
 func (t *groupTable) findGroup(id groupID) (index int32, ok bool) {
-	if id.window > t.maxWindow[id.partition] {
+	latest := t.latest[id.partition]
+	if latest < 0 || id.window > t.groups[latest].window {
 		return 0, false
 	}
-	if last := len(t.groups) - 1; last >= 0 && t.groups[last].groupID == id {
+	if id.window == t.groups[latest].window {
+		return latest, true
+	}
+	if last := len(t.groups) - 1; t.groups[last].groupID == id {
 		return int32(last), true
 	}
 	for i := len(t.byID); i < len(t.groups); i++ {
@@ -221,24 +219,23 @@ func (t *groupTable) findGroup(id groupID) (index int32, ok bool) {
 
 // add adds the rows of b to the partitions of their keys.
 func (t *groupTable) add(ctx context.Context, b *Batch) error {
-	err := t.splitter.split(b, func(from, to int, begins bool) error {
-		if begins {
-			t.sequence = sequenceState{firstGroup: len(t.groups), state: t.sequence.state[:0]}
+	bounds := t.keyRuns.find(b, t.Keys)
+	for i, partition := range t.partitionsOf(b, t.Keys, bounds[:len(bounds)-1]) {
+		if t.Sequence != nil && partition != t.sequence.partition {
+			t.sequence = sequenceState{partition: partition, firstGroup: len(t.groups), state: t.sequence.state[:0]}
 		}
-		return t.assign(ctx, t.partitionOf(b, t.Keys, from), b, from, to)
-	})
-	if err != nil {
-		return err
+		if err := t.assign(ctx, int64(partition), b, int(bounds[i]), int(bounds[i+1])); err != nil {
+			return err
+		}
 	}
 	return t.flush(ctx, b)
 }
 
 // addKeys creates an empty group for each row of keys that has no group yet.
 func (t *groupTable) addKeys(keys *Batch) error {
-	columns := Indexes(0, len(keys.Columns))
-	for row := range keys.Rows {
-		t.partitionOf(keys, columns, row)
-	}
+	rows := rowNumbers(t.scratch, keys.Rows)
+	defer alloc.Drop(t.scratch, rows)
+	t.partitionsOf(keys, Indexes(0, len(keys.Columns)), rows)
 	return nil
 }
 
@@ -349,13 +346,13 @@ func (t *groupTable) growAccumulators() {
 
 // appendStates appends a row for each group to out: its keys, its start and the states of the calls.
 func (t *groupTable) appendStates(out *Batch) {
-	keys := len(t.keys.Columns)
+	keys := len(t.partitions.keys.Columns)
 	partitions := alloc.Make[int32](t.scratch, len(t.groups))
 	starts := alloc.Extend(out.Columns[keys].Memory, &out.Columns[keys].Ints, len(t.groups))
 	for i, g := range t.groups {
 		partitions[i], starts[i] = int32(g.partition), g.start
 	}
-	appendRows(&Batch{Columns: out.Columns[:keys]}, t.keys, partitions)
+	appendRows(&Batch{Columns: out.Columns[:keys]}, t.partitions.keys, partitions)
 	out.Rows = len(t.groups)
 	states := out.Columns[keys+1:]
 	for i, acc := range t.accumulators {
@@ -367,58 +364,107 @@ func (t *groupTable) appendStates(out *Batch) {
 
 // sortedGroups returns the indexes of the groups that are in the result, by key and window.
 func (t *groupTable) sortedGroups(ctx context.Context) []int32 {
-	order := rowNumbers(t.scratch, len(t.groups))
+	keys := t.partitions.keys
+	byKey := make([]SortKey, len(keys.Columns))
+	for i := range byKey {
+		byKey[i].Column = i
+	}
+	partitions := SortedRows(ctx, t.scratch, keys, byKey)
+	if t.Grid == nil && t.Sequence == nil {
+		return partitions
+	}
+	// A counting sort by partition leaves the windows of each in the order of their creation, which
+	// is usually the right one.
+	order, next := alloc.Make[int32](t.scratch, len(t.groups)), alloc.Make[int32](t.scratch, keys.Rows)
+	for i := range t.groups {
+		next[t.groups[i].partition]++
+	}
+	total := int32(0)
+	for _, p := range partitions {
+		next[p], total = total, total+next[p]
+	}
+	for i := range t.groups {
+		at := &next[t.groups[i].partition]
+		order[*at] = int32(i)
+		*at++
+	}
+	from, cancelled := int32(0), CancelCheck(ctx)
+	for _, p := range partitions {
+		if cancelled() {
+			break
+		}
+		expr.Sort(order[from:next[p]], cancelled, func(i, j int32) int { return cmp.Compare(t.groups[i].window, t.groups[j].window) })
+		from = next[p]
+	}
 	if t.Sequence != nil {
 		order = slices.DeleteFunc(order, func(i int32) bool { return !t.Sequence.complete(&t.groups[i]) })
 	}
-	expr.Sort(order, CancelCheck(ctx), func(i, j int32) int {
-		a, b := &t.groups[i], &t.groups[j]
-		if a.partition == b.partition {
-			return cmp.Compare(a.window, b.window)
-		}
-		return cmp.Compare(t.encoded[a.partition], t.encoded[b.partition])
-	})
 	return order
 }
 
 // emitResults emits the output of Aggregate.
 func (t *groupTable) emitResults(ctx context.Context, out *builder) error {
-	order, keys := t.sortedGroups(ctx), len(t.keys.Columns)
+	order, keys := t.sortedGroups(ctx), len(t.partitions.keys.Columns)
 	t.growAccumulators()
 	for _, acc := range t.accumulators {
 		if e, ok := acc.(expr.Extender); ok && t.Grid != nil {
 			t.extend(e, order)
 		}
 	}
-	outKeys, outResults := &Batch{Columns: out.Columns[:keys]}, &Batch{Columns: out.Columns[keys+len(WindowColumns):]}
-	endRow := func(g *group) error {
-		Append(outKeys, t.keys, int(g.partition), int(g.partition)+1)
-		appendWindow(out.Columns[keys:], g.start, g.end)
-		return out.added(1)
+	if t.Calls[0].Function.MultiRow {
+		return t.emitRowsOfGroups(order, out)
 	}
-	results, endGroup := outResults, endRow
-	if t.Calls[0].Function.MultiRow { // the rows of one group, each with its keys, may not fit in a batch
-		results = NewBatch(t.scratch, route.Declarations(outResults.Columns))
-		endGroup = func(g *group) (err error) {
-			for row := 0; row < results.Columns[0].Len() && err == nil; row++ {
-				Append(outResults, results, row, row+1)
-				err = endRow(g)
+	results := out.Columns[keys+len(WindowColumns):]
+	for groups := range slices.Chunk(order, out.maxRows) {
+		t.appendGroups(out.Batch, groups)
+		for i, acc := range t.accumulators {
+			for _, index := range groups {
+				if err := acc.AppendResult(&results[i], index); err != nil {
+					return err
+				}
 			}
-			Reset(results)
+		}
+		out.Rows = len(groups)
+		if err := out.flush(); err != nil {
 			return err
 		}
 	}
-	for _, index := range order {
+	return nil
+}
+
+// emitRowsOfGroups is emitResults for a function such as TOP. The rows of one group, each with its keys,
+// may not fit in a batch.
+func (t *groupTable) emitRowsOfGroups(order []int32, out *builder) error {
+	outResults := &Batch{Columns: out.Columns[len(t.partitions.keys.Columns)+len(WindowColumns):]}
+	results := NewBatch(t.scratch, route.Declarations(outResults.Columns))
+	for at, index := range order {
+		Reset(results)
 		for i, acc := range t.accumulators {
 			if err := acc.AppendResult(&results.Columns[i], index); err != nil {
 				return err
 			}
 		}
-		if err := endGroup(&t.groups[index]); err != nil {
-			return err
+		for row := range results.Columns[0].Len() {
+			t.appendGroups(out.Batch, order[at:at+1])
+			Append(outResults, results, row, row+1)
+			if err := out.added(1); err != nil {
+				return err
+			}
 		}
 	}
 	return out.flush()
+}
+
+// appendGroups appends the keys and the WindowColumns of some groups to the first columns of out.
+func (t *groupTable) appendGroups(out *Batch, groups []int32) {
+	keys := t.partitions.keys
+	t.rows = alloc.Grow(t.scratch, t.rows[:0], len(groups))
+	for _, index := range groups {
+		g := &t.groups[index]
+		t.rows = append(t.rows, int32(g.partition))
+		appendWindow(out.Columns[len(keys.Columns):], g.start, g.end)
+	}
+	appendRows(&Batch{Columns: out.Columns[:len(keys.Columns)]}, keys, t.rows)
 }
 
 // extend passes the neighbors of each window to a function that interpolates, such as TWA.

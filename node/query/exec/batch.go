@@ -1,7 +1,6 @@
 package exec
 
 import (
-	"bytes"
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -80,6 +79,16 @@ func Bytes(b *Batch) (n int64) {
 	return n
 }
 
+// rowBytes returns the size of the values in one row of b, or slightly more.
+func rowBytes(b *Batch, row int) (n int64) {
+	for i := range b.Columns {
+		if n += 9; len(b.Columns[i].Ends) > 0 { // a number or an offset, and a bit for NULL
+			n += int64(len(b.Columns[i].Bytes(row)))
+		}
+	}
+	return n
+}
+
 // runInSteps runs in, and divides its batches for a consumer that needs width bytes for each row.
 func runInSteps(ctx context.Context, m *alloc.Allocator, in *Node, width int, emit Emit) error {
 	width += RowWidth(in.Columns)
@@ -130,41 +139,6 @@ func appendKey(m *alloc.Allocator, dst []byte, b *Batch, columns []int, row int)
 		dst = expr.AppendKey(m, dst, &b.Columns[c], row)
 	}
 	return dst
-}
-
-// splitter finds the places where the partition key changes in a stream of batches.
-type splitter struct {
-	memory        *alloc.Allocator
-	keys          []int
-	started       bool
-	current, next []byte
-}
-
-// split calls visit for each range of rows with equal keys. begins is false if the range continues
-// the last one of the previous batch. During the call, s.current is the encoded key.
-func (s *splitter) split(b *Batch, visit func(from, to int, begins bool) error) error {
-	for from := 0; from < b.Rows; {
-		begins := s.differs(b, from) || !s.started
-		s.current, s.next, s.started = s.next, s.current, true
-		to := from + 1
-		if len(s.keys) == 0 {
-			to = b.Rows
-		}
-		for to < b.Rows && !s.differs(b, to) {
-			to++
-		}
-		if err := visit(from, to, begins); err != nil {
-			return err
-		}
-		from = to
-	}
-	return nil
-}
-
-// differs encodes the key of a row into s.next, and compares it with the current key.
-func (s *splitter) differs(b *Batch, row int) bool {
-	s.next = appendKey(s.memory, s.next[:0], b, s.keys, row)
-	return !bytes.Equal(s.next, s.current)
 }
 
 // Indexes returns the n integers that begin with first.

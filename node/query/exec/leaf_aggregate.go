@@ -94,7 +94,7 @@ func (a *pageAggregation) beginTable(i int) block.Range {
 // partitionOf returns the partition of the current table, which has index i.
 func (a *pageAggregation) partitionOf(i int) int64 {
 	if a.partition < 0 {
-		a.partition = a.groups.partitionOf(a.keys, a.keyColumns, i)
+		a.partition = int64(a.groups.partitionsOf(a.keys, a.keyColumns, []int32{int32(i)})[0])
 	}
 	return a.partition
 }

@@ -120,17 +120,15 @@ func Filter(in *Node, condition *expr.Expr) *Node {
 func Distinct(in *Node) *Node {
 	return NewNode("Distinct", in.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		s, all := newSelection(m, in.Columns), Indexes(0, len(in.Columns))
-		seen := map[string]struct{}{}
-		var key []byte
+		seen, runs := newKeyTable(m, m, in.Columns), runFinder{memory: m}
 		return in.Run(ctx, m, func(b *Batch) error {
 			s.reset(b)
-			for row := range b.Rows {
-				key = appendKey(m, key[:0], b, all, row)
-				if _, ok := seen[string(key)]; ok {
-					continue
+			bounds, next := runs.find(b, all), int32(seen.keys.Rows)
+			for i, number := range seen.add(b, all, bounds[:len(bounds)-1]) {
+				if number == next { // the key is new
+					s.rows = append(s.rows, bounds[i])
+					next++
 				}
-				alloc.Put(m, seen, alloc.String(m, key), struct{}{})
-				s.rows = append(s.rows, int32(row))
 			}
 			return emit(s.of(b))
 		})

@@ -22,6 +22,7 @@ type Sequence struct {
 // sequenceState is the progress of a Sequence in the current partition. The current window is always
 // the last group of the table.
 type sequenceState struct {
+	partition  int32
 	firstGroup int    // the index of the partition's first group
 	open       bool   // the current window may take more rows
 	state      []byte // the encoded state of the current state window
