@@ -175,7 +175,9 @@ func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
 // sorted returns the collected rows that are before the end, in order. Tables are read in name order
 // and the sort is stable, so the time is the only sort key.
 func (m *timeMerge) sorted() []int32 {
-	return slices.DeleteFunc(radixOrder(m.memory, m.times), func(row int32) bool {
+	neverCancelled := func() bool { return false } // a page has few rows
+	order := radixSort(m.memory, rowNumbers(m.memory, len(m.times)), m.times, neverCancelled)
+	return slices.DeleteFunc(order, func(row int32) bool {
 		return m.times[row] > m.end.Time || m.times[row] == m.end.Time && m.tables[row].Name >= m.end.Table
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"sort"
 
@@ -28,11 +29,7 @@ func Sort(in *Node, keys []SortKey, limit int) *Node {
 		err := in.Run(ctx, m, func(b *Batch) error {
 			if trimmed { // only a row before the last one kept can be in the result
 				candidates.reset(b)
-				for row := range b.Rows {
-					if compareRows(keys, b, row, all, limit-1) < 0 {
-						candidates.rows = append(candidates.rows, int32(row))
-					}
-				}
+				candidates.rows = appendRowsBefore(candidates.rows, keys, b, all, limit-1)
 				b = candidates.of(b)
 			}
 			if Append(all, b, 0, b.Rows); limit > 0 && all.Rows/2 > limit {
@@ -59,6 +56,26 @@ func Sort(in *Node, keys []SortKey, limit int) *Node {
 		}
 		return nil
 	}, in)
+}
+
+// appendRowsBefore appends to dst the rows of b that sort before a row of other.
+func appendRowsBefore(dst []int32, keys []SortKey, b, other *Batch, row int) []int32 {
+	first := keys[0]
+	x, y := &b.Columns[first.Column], &other.Columns[first.Column]
+	quick := isFixedSize(x) && len(x.Nulls) == 0 && !y.Nulls.Get(row)
+	var bound int64
+	if quick {
+		bound = sortValue(y, row, first.Desc)
+	}
+	for i := range b.Rows {
+		if quick && sortValue(x, i, first.Desc) > bound {
+			continue
+		}
+		if compareRows(keys, b, i, other, row) < 0 {
+			dst = append(dst, int32(i))
+		}
+	}
+	return dst
 }
 
 // Merge returns the rows of both inputs in the order of keys. It streams sorted, which must be in that
@@ -105,11 +122,59 @@ func Merge(sorted, extra *Node, keys []SortKey) *Node {
 // SortedRows returns the row numbers of b in a stable order by keys. If ctx ends, it returns early
 // with an arbitrary order.
 func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKey) []int32 {
-	order := rowNumbers(m, b.Rows)
-	expr.Sort(order, CancelCheck(ctx), func(i, j int32) int {
-		return cmp.Or(compareRows(keys, b, int(i), b, int(j)), int(i-j))
-	})
+	order, cancelled := rowNumbers(m, b.Rows), CancelCheck(ctx)
+	hasText := slices.ContainsFunc(keys, func(k SortKey) bool { return !isFixedSize(&b.Columns[k.Column]) })
+	if hasText || b.Rows < minRadixRows {
+		expr.Sort(order, cancelled, func(i, j int32) int {
+			return cmp.Or(compareRows(keys, b, int(i), b, int(j)), int(i-j))
+		})
+		return order
+	}
+	values := alloc.Make[int64](m, b.Rows)
+	defer alloc.Drop(m, values)
+	for _, k := range slices.Backward(keys) { // each sort is stable, so the first key is sorted last
+		v := &b.Columns[k.Column]
+		for row := range values {
+			if values[row] = 0; !v.Nulls.Get(row) {
+				values[row] = sortValue(v, row, k.Desc)
+			}
+		}
+		order = radixSort(m, order, values, cancelled)
+		if len(v.Nulls) == 0 {
+			continue
+		}
+		nullsLast := k.NullsLargest != k.Desc
+		for row := range values {
+			if values[row] = 0; v.Nulls.Get(row) == nullsLast {
+				values[row] = 1
+			}
+		}
+		order = radixSort(m, order, values, cancelled)
+	}
 	return order
+}
+
+// minRadixRows is the number of rows from which a radix sort is faster than comparisons.
+const minRadixRows = 128
+
+func isFixedSize(v *sql.Values) bool {
+	return v.Type.Storage() == sql.StoreInts || v.Type.Storage() == sql.StoreFloats
+}
+
+// sortValue returns an integer that sorts like a value of a fixed size that is not NULL.
+func sortValue(v *sql.Values, row int, desc bool) (n int64) {
+	switch {
+	case len(v.Floats) > 0:
+		n = expr.FloatKey(v.Floats[row])
+	case v.Type == sql.TypeUBigInt:
+		n = v.Ints[row] ^ math.MinInt64
+	default:
+		n = v.Ints[row]
+	}
+	if desc {
+		return ^n
+	}
+	return n
 }
 
 func rowNumbers(m *alloc.Allocator, n int) []int32 {
@@ -158,11 +223,14 @@ func compareValues(x *sql.Values, i int, y *sql.Values, j int) int {
 	return bytes.Compare(x.Bytes(i), y.Bytes(j))
 }
 
-// radixOrder returns the indexes of values in a stable ascending order. It makes one pass for each
-// byte of the distance between the smallest and the largest value.
-func radixOrder(m *alloc.Allocator, values []int64) []int32 {
-	order := rowNumbers(m, len(values))
-	if slices.IsSorted(values) {
+// rowsPerCancelCheck is about 0.2 ms of a radix sort.
+const rowsPerCancelCheck = 1 << 15
+
+// radixSort returns order, which has each index of values once, sorted by those values. Equal values keep
+// their order. It makes one pass for each byte of the distance between the smallest and the largest value.
+// order must come from m, and is consumed. If cancelled returns true, the order is arbitrary.
+func radixSort(m *alloc.Allocator, order []int32, values []int64, cancelled func() bool) []int32 {
+	if slices.IsSortedFunc(order, func(i, j int32) int { return cmp.Compare(values[i], values[j]) }) {
 		return order
 	}
 	next, low := alloc.Make[int32](m, len(values)), slices.Min(values)
@@ -176,10 +244,15 @@ func radixOrder(m *alloc.Allocator, values []int64) []int32 {
 		for digit, count := range starts {
 			starts[digit], total = total, total+count
 		}
-		for _, i := range order {
-			digit := byte((values[i] - low) >> shift)
-			next[starts[digit]] = i
-			starts[digit]++
+		for rows := range slices.Chunk(order, rowsPerCancelCheck) {
+			if cancelled() {
+				return order
+			}
+			for _, i := range rows {
+				digit := byte((values[i] - low) >> shift)
+				next[starts[digit]] = i
+				starts[digit]++
+			}
 		}
 		order, next = next, order
 	}
