@@ -184,8 +184,8 @@ func (g *gather) concatenate(ctx context.Context, streams []*stream, rotate bool
 
 // merge emits the rows of sorted streams in order. Of equal rows, that of the earlier stream is first.
 func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, emit Emit) error {
-	before := func(a, b *stream) bool {
-		order := compareRows(keys, &a.current.Batch, a.row, &b.current.Batch, b.row)
+	before := func(a *stream, row int, b *stream) bool {
+		order := compareRows(keys, &a.current.Batch, row, &b.current.Batch, b.row)
 		return order < 0 || order == 0 && a.index < b.index
 	}
 	var queue []*stream // the streams that have rows; the one with the first row is last
@@ -195,7 +195,7 @@ func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, e
 				return err
 			}
 		}
-		queue = slices.Insert(queue, sort.Search(len(queue), func(i int) bool { return before(queue[i], s) }), s)
+		queue = slices.Insert(queue, sort.Search(len(queue), func(i int) bool { return before(queue[i], queue[i].row, s) }), s)
 		return nil
 	}
 	for _, s := range streams[1:] {
@@ -211,8 +211,9 @@ func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, e
 		s := queue[len(queue)-1]
 		queue = queue[:len(queue)-1]
 		from, end := s.row, min(s.current.Rows, s.row+out.maxRows-out.Rows)
-		for s.row++; s.row < end && (len(queue) == 0 || before(s, queue[len(queue)-1])); {
-			s.row++
+		s.row = end
+		if len(queue) > 0 {
+			s.row = gallop(from+1, end, func(row int) bool { return !before(s, row, queue[len(queue)-1]) })
 		}
 		Append(out.Batch, &s.current.Batch, from, s.row)
 		if err := out.added(0); err != nil {
@@ -223,4 +224,17 @@ func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, e
 		}
 	}
 	return out.flush()
+}
+
+// gallop is like sort.Search for the range [from, to). Its cost is the logarithm of the distance between
+// from and the result, so it suits short runs as well as long ones.
+func gallop(from, to int, found func(int) bool) int {
+	for step := 1; from < to; step *= 2 {
+		last := min(from+step, to) - 1
+		if found(last) {
+			return from + sort.Search(last-from, func(i int) bool { return found(from + i) })
+		}
+		from = last + 1
+	}
+	return to
 }
