@@ -1,12 +1,10 @@
 package exec
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"iter"
 	"slices"
-	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
@@ -32,21 +30,24 @@ func Join(left, right JoinInput, condition *expr.Expr) *Node {
 		next, stop := Pull(ctx, m, right.Node)
 		defer stop()
 		j := &joiner{left: left, right: right, condition: condition, memory: m, next: next, input: &Batch{},
-			group: NewBatch(m, right.Columns), pair: NewBatch(m, columns), out: newBuilder(m, columns, emit)}
-		err := j.nextGroup(ctx)
+			group: NewBatch(m, right.Columns), keys: newKeyTable(m, m, pick(right.Columns, right.Keys)),
+			pair: NewBatch(m, columns), out: newBuilder(m, columns, emit)}
+		err := j.nextGroup()
 		if err != nil {
 			return err
 		}
+		runs, time := runFinder{memory: m}, []int{left.Time}
 		err = left.Run(ctx, m, func(b *Batch) error {
-			for row := range b.Rows {
-				if err := j.joinRow(ctx, rowRef{b, row}); err != nil {
+			bounds := runs.find(b, time)
+			for i, to := range bounds[1:] {
+				if err := j.joinRows(ctx, b, int(bounds[i]), int(to)); err != nil {
 					return err
 				}
 			}
 			return nil
 		})
 		for err == nil && right.Outer && j.group.Rows > 0 {
-			err = j.nextGroup(ctx)
+			err = j.nextGroup()
 		}
 		if err != nil {
 			return err
@@ -86,18 +87,22 @@ type joiner struct {
 	input *Batch                 // its current batch; nil at its end
 	row   int                    // the next row of input
 
-	group   *Batch   // the right rows with the current timestamp; empty at the end
-	keys    []string // the encoded keys of each row of group
-	byKey   []int32  // the rows of group that can have a partner, sorted by key
-	matched []bool
+	group   *Batch    // the right rows with the current timestamp; empty at the end
+	keys    *keyTable // their keys
+	first   []int32   // for each key, its first row in group that can have a partner, or noRow
+	sameKey []int32   // for each row, the next such row with the same key, or noRow
+	matched []bool    // for each row
 
-	key  []byte
-	pair *Batch // one pair of rows, on which condition is tested
-	out  *builder
+	rows                []int32 // buffer
+	leftRows, rightRows []int32 // the pairs that have not been added to out yet
+	pair                *Batch  // one pair of rows, on which condition is tested
+	out                 *builder
 }
 
+const noRow = -1
+
 // nextGroup finishes the current group of right rows, and reads the next one.
-func (j *joiner) nextGroup(ctx context.Context) (err error) {
+func (j *joiner) nextGroup() (err error) {
 	for row, matched := range j.matched {
 		if j.right.Outer && !matched {
 			if err := j.emit(rowRef{}, rowRef{j.group, row}); err != nil {
@@ -106,11 +111,8 @@ func (j *joiner) nextGroup(ctx context.Context) (err error) {
 		}
 	}
 	Reset(j.group)
-	for _, key := range j.keys {
-		j.memory.Free(int64(len(key)))
-	}
-	clear(j.keys)
-	j.keys, j.byKey, j.matched = j.keys[:0], j.byKey[:0], j.matched[:0]
+	j.keys.reset()
+	j.first, j.sameKey, j.matched = j.first[:0], j.sameKey[:0], j.matched[:0]
 	for j.input != nil {
 		if j.row == j.input.Rows {
 			if j.input, err = j.next(); err != nil {
@@ -119,81 +121,122 @@ func (j *joiner) nextGroup(ctx context.Context) (err error) {
 			j.row = 0
 			continue
 		}
-		if j.group.Rows > 0 && compareRows([]SortKey{{Column: j.right.Time}}, j.input, j.row, j.group, 0) != 0 {
+		times := &j.input.Columns[j.right.Time]
+		if j.group.Rows > 0 && !equalValues(times, j.row, &j.group.Columns[j.right.Time], 0) {
 			break
 		}
-		if j.encodeKey(&j.right, rowRef{j.input, j.row}) {
-			j.byKey = alloc.Append(j.memory, j.byKey, int32(j.group.Rows))
+		from := j.row
+		j.row = gallop(from+1, j.input.Rows, func(row int) bool { return !equalValues(times, row, times, from) })
+		Append(j.group, j.input, from, j.row)
+		for _, key := range j.keys.add(j.input, j.right.Keys, j.rowRange(from, j.row)) {
+			j.sameKey = alloc.Append(j.memory, j.sameKey, key) // until linkRows
 		}
-		j.keys = alloc.Append(j.memory, j.keys, alloc.String(j.memory, j.key))
-		j.matched = alloc.Append(j.memory, j.matched, false)
-		Append(j.group, j.input, j.row, j.row+1)
-		j.row++
 	}
-	expr.Sort(j.byKey, CancelCheck(ctx), func(a, b int32) int { return cmp.Or(j.compareKey(a, j.keys[b]), int(a-b)) })
+	j.linkRows()
 	return nil
 }
 
-func (j *joiner) compareKey(row int32, key string) int { return strings.Compare(j.keys[row], key) }
-
-// encodeKey sets j.key to the keys of a row. It returns false if a NULL rules out any partner.
-func (j *joiner) encodeKey(side *JoinInput, r rowRef) bool {
-	j.key = appendKey(j.memory, j.key[:0], r.Batch, side.Keys, r.row)
-	isNull := func(column int) bool { return r.Columns[column].Nulls.Get(r.row) }
-	return !isNull(side.Time) && !slices.ContainsFunc(side.Keys, isNull)
-}
-
-// candidates returns the rows of j.group with the time and keys of a left row. It first advances the
-// right side to that time.
-func (j *joiner) candidates(ctx context.Context, left rowRef) ([]int32, error) {
-	if left.Columns[j.left.Time].Nulls.Get(left.row) {
-		return nil, nil
+// linkRows completes a new group. On entry, j.sameKey has the key of each row.
+func (j *joiner) linkRows() {
+	clear(alloc.Extend(j.memory, &j.matched, j.group.Rows))
+	for key := range alloc.Extend(j.memory, &j.first, j.keys.keys.Rows) {
+		j.first[key] = noRow
 	}
-	ts, times := left.Columns[j.left.Time].Ints[left.row], &j.group.Columns[j.right.Time]
-	for j.group.Rows > 0 && (times.Nulls.Get(0) || times.Ints[0] < ts) {
-		if err := j.nextGroup(ctx); err != nil {
-			return nil, err
+	for row, key := range slices.Backward(j.sameKey) {
+		if !hasNull(j.group, j.right.Keys, row) {
+			j.sameKey[row], j.first[key] = j.first[key], int32(row)
 		}
 	}
-	if j.group.Rows == 0 || times.Ints[0] != ts || !j.encodeKey(&j.left, left) {
-		return nil, nil
-	}
-	key := string(j.key)
-	from, _ := slices.BinarySearchFunc(j.byKey, key, j.compareKey)
-	to := from
-	for to < len(j.byKey) && j.keys[j.byKey[to]] == key {
-		to++
-	}
-	return j.byKey[from:to], nil
 }
 
-// joinRow emits the output for one left row.
-func (j *joiner) joinRow(ctx context.Context, left rowRef) error {
-	rows, err := j.candidates(ctx, left)
+// rowRange returns the numbers [from, to). The result is valid until the next call.
+func (j *joiner) rowRange(from, to int) []int32 {
+	j.rows = alloc.Grow(j.memory, j.rows[:0], to-from)
+	for row := from; row < to; row++ {
+		j.rows = append(j.rows, int32(row))
+	}
+	return j.rows
+}
+
+// seek advances the right side to the time of a left row, and reports whether it has that time.
+func (j *joiner) seek(b *Batch, row int) (bool, error) {
+	if b.Columns[j.left.Time].Nulls.Get(row) {
+		return false, nil
+	}
+	ts, times := b.Columns[j.left.Time].Ints[row], &j.group.Columns[j.right.Time]
+	for j.group.Rows > 0 && (times.Nulls.Get(0) || times.Ints[0] < ts) {
+		if err := j.nextGroup(); err != nil {
+			return false, err
+		}
+	}
+	return j.group.Rows > 0 && times.Ints[0] == ts, nil
+}
+
+// joinRows emits the output for the left rows [from, to) of b, which have the same time.
+func (j *joiner) joinRows(ctx context.Context, b *Batch, from, to int) error {
+	hasTime, err := j.seek(b, from)
 	if err != nil {
 		return err
 	}
-	found := false
-	for _, row := range rows {
-		right := rowRef{j.group, int(row)}
-		if ctx.Err() != nil || !j.accepts(left, right) {
-			continue
+	var keys []int32
+	if hasTime {
+		keys = j.keys.find(b, j.left.Keys, j.rowRange(from, to))
+	}
+	for row := from; row < to; row++ {
+		partner := int32(noRow)
+		if hasTime && keys[row-from] >= 0 {
+			partner = j.first[keys[row-from]]
 		}
-		found, j.matched[row] = true, true
-		if err := j.emit(left, right); err != nil {
+		if err := j.joinRow(ctx, rowRef{b, row}, partner); err != nil {
 			return err
 		}
 	}
-	if !found && j.left.Outer {
-		return j.emit(left, rowRef{})
+	return j.emitPairs(b)
+}
+
+// joinRow pairs a left row with the rows of j.group that have its key, of which partner is the first.
+func (j *joiner) joinRow(ctx context.Context, left rowRef, partner int32) error {
+	found := false
+	for ; partner != noRow; partner = j.sameKey[partner] {
+		if j.condition != nil {
+			if err := cpu.Yield(ctx); err != nil {
+				return err
+			}
+			if !j.accepts(left, rowRef{j.group, int(partner)}) {
+				continue
+			}
+		}
+		found, j.matched[partner] = true, true
+		j.leftRows = alloc.Append(j.memory, j.leftRows, int32(left.row))
+		j.rightRows = alloc.Append(j.memory, j.rightRows, partner)
+		if j.out.Rows+len(j.leftRows) >= j.out.maxRows {
+			if err := j.emitPairs(left.Batch); err != nil {
+				return err
+			}
+		}
 	}
-	return cpu.Yield(ctx)
+	if found || !j.left.Outer {
+		return nil
+	}
+	if err := j.emitPairs(left.Batch); err != nil {
+		return err
+	}
+	return j.emit(left, rowRef{})
+}
+
+// emitPairs adds the pending pairs to the output.
+func (j *joiner) emitPairs(left *Batch) error {
+	n, split := len(j.leftRows), len(j.left.Columns)
+	if n == 0 {
+		return nil
+	}
+	appendRows(&Batch{Columns: j.out.Columns[:split]}, left, j.leftRows)
+	appendRows(&Batch{Columns: j.out.Columns[split:]}, j.group, j.rightRows)
+	j.leftRows, j.rightRows = j.leftRows[:0], j.rightRows[:0]
+	return j.out.added(n)
 }
 
 func (j *joiner) accepts(left, right rowRef) bool {
-	if j.condition == nil {
-		return true
-	}
 	Reset(j.pair)
 	j.appendPair(j.pair, left, right)
 	return j.condition.Eval(j.pair).Value(0).Int != 0
