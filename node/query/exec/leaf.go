@@ -38,6 +38,8 @@ type Field struct {
 	sql.Column
 	Kind  FieldKind
 	Index int // in the tags of the schema, or in Leaf.Stored
+	// FilterOnly means that only Leaf.Filter reads the field.
+	FilterOnly bool
 }
 
 // Leaf is a query of one table or super table within one vgroup.
@@ -136,6 +138,7 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 		in:    *NewBatch(scratch, fields), copies: NewBatch(scratch, fields), selection: newSelection(scratch, fields),
 		outputs: Batch{Columns: alloc.Make[sql.Values](scratch, len(l.Outputs))},
 	}
+	s.selection.omits = func(field int) bool { return l.Fields[field].FilterOnly }
 	s.fixHorizon()
 	var err error
 	switch {

@@ -80,6 +80,8 @@ type selection struct {
 	memory *alloc.Allocator
 	rows   []int32 // in ascending order
 	out    *Batch
+	// omits, if set, reports whether a column is not needed in the result, and may be left empty.
+	omits func(column int) bool
 }
 
 func newSelection(m *alloc.Allocator, columns []sql.Column) *selection {
@@ -95,7 +97,12 @@ func (s *selection) of(b *Batch) *Batch {
 		return b
 	}
 	Reset(s.out)
-	appendRows(s.out, b, s.rows)
+	for i := range s.out.Columns {
+		if s.omits == nil || !s.omits(i) {
+			expr.Gather(&s.out.Columns[i], &b.Columns[i], s.rows)
+		}
+	}
+	s.out.Rows = len(s.rows)
 	return s.out
 }
 

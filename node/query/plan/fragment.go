@@ -148,6 +148,7 @@ func (b *leafBuilder) scopeOver(list *[]exec.Field) expr.Scope {
 			alloc.Put(b.env.Memory, indexes, f, len(*list))
 			*list = alloc.Append(b.env.Memory, *list, used)
 		}
+		(*list)[indexes[f]].FilterOnly = false
 		return indexes[f], f.Column, nil
 	}
 }
@@ -190,6 +191,9 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 	}
 	if onRows != nil && err == nil {
 		b.Filter, err = b.env.CompileCondition(and(onRows), b.rowScope)
+	}
+	for i := range b.Fields { // until an output uses them
+		b.Fields[i].FilterOnly = true
 	}
 	return err
 }
