@@ -156,7 +156,8 @@ func (b *leafBuilder) scopeOver(list *[]exec.Field) expr.Scope {
 // Leaf compiles a fragment for a table with the given schema.
 func Leaf(f *sql.Select, groups route.Groups, env *expr.Env, schema route.Schema) (*exec.Leaf, error) {
 	b := newLeafBuilder(env, tableSource(env.Memory, &Table{Schema: schema}, nil, ""))
-	err := b.compileWhere(conjuncts(nil, f.Where))
+	conditions := conjuncts(nil, f.Where)
+	err := b.compileWhere(conditions)
 	if err != nil {
 		return nil, err
 	}
@@ -169,6 +170,7 @@ func Leaf(f *sql.Select, groups route.Groups, env *expr.Env, schema route.Schema
 	} else {
 		err = b.compileRows(f, items)
 	}
+	b.Range = intersect(b.Range, listedRange(env, b.src, conditions)) // only now, because AUTO uses b.Range
 	return b.Leaf, cmp.Or(err, checkWidth(b.Columns))
 }
 

@@ -154,9 +154,8 @@ func (s *joinSide) typeOf(env *expr.Env, e sql.Expr) sql.Type {
 
 // shareTimeRange limits one side to the time range of the other, outside which it has no partners.
 func (p *planner) shareTimeRange(from, to *joinSide) {
-	span, _, err := splitTimeRange(p.env, &source{time: from.key}, from.where)
-	if err == nil && span != allTime && span.From < span.To && !to.outer { // reading from reports the error
-		to.where = append(to.where, &sql.Between{X: to.key, Low: integer(span.From), High: integer(span.To - 1)})
+	if !to.outer {
+		to.where = appendWithin(to.where, to.key, impliedRange(p.env, from.key, from.where))
 	}
 }
 

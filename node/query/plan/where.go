@@ -60,6 +60,54 @@ func splitTimeRange(env *expr.Env, src *source, conditions []sql.Expr) (span blo
 	return span, rest, nil
 }
 
+// listedRange returns a range that contains the timestamps that conditions such as "ts IN (...)" allow.
+// It only narrows a scan. Unlike the result of splitTimeRange, it does not define _qstart, FILL or AUTO.
+func listedRange(env *expr.Env, src *source, conditions []sql.Expr) block.Range {
+	span := allTime
+	for _, c := range conditions {
+		if !contains(src.isTime, c) {
+			continue
+		}
+		subject, literals := alternatives(env.Memory, c, nil)
+		if src.isTime(subject) {
+			span = intersect(span, rangeOfLiterals(env, literals))
+		}
+		alloc.Drop(env.Memory, literals)
+	}
+	return span
+}
+
+// rangeOfLiterals returns the smallest range with all literals, or allTime if one is not a timestamp.
+func rangeOfLiterals(env *expr.Env, literals []*sql.Literal) block.Range {
+	span := block.Range{From: math.MaxInt64, To: math.MinInt64}
+	for _, l := range literals {
+		one, _, err := comparedRange(env, sql.OpEq, l)
+		if err != nil { // compiling the condition reports it
+			return allTime
+		}
+		span = block.Range{From: min(span.From, one.From), To: max(span.To, one.To)}
+	}
+	return span
+}
+
+// impliedRange returns a range outside which the timestamp ts fails one of the conditions.
+func impliedRange(env *expr.Env, ts sql.Expr, conditions []sql.Expr) block.Range {
+	src := &source{time: ts}
+	span, _, err := splitTimeRange(env, src, conditions)
+	if err != nil { // compiling the conditions reports it
+		return allTime
+	}
+	return intersect(span, listedRange(env, src, conditions))
+}
+
+// appendWithin appends the condition that ts lies in span, unless that is empty or all time.
+func appendWithin(conditions []sql.Expr, ts sql.Expr, span block.Range) []sql.Expr {
+	if span == allTime || span.From >= span.To {
+		return conditions
+	}
+	return append(conditions, &sql.Between{X: ts, Low: integer(span.From), High: integer(span.To - 1)})
+}
+
 // mirrored maps a comparison operator to its equivalent with swapped operands.
 var mirrored = map[sql.Op]sql.Op{
 	sql.OpEq: sql.OpEq, sql.OpLt: sql.OpGt, sql.OpLe: sql.OpGe, sql.OpGt: sql.OpLt, sql.OpGe: sql.OpLe,
