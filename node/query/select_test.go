@@ -125,7 +125,7 @@ func TestRowsRead(t *testing.T) {
 	})
 }
 
-// Limits and ranges are not pushed into a subquery, so it gives the result of reading all rows.
+// Nothing is pushed into a subquery with LIMIT, so it gives the result of reading all rows.
 func TestSeriesPushdownKeepsResult(t *testing.T) {
 	_, e := newHostPair(t, 0, 0)
 	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 8, 100)
@@ -133,7 +133,7 @@ func TestSeriesPushdownKeepsResult(t *testing.T) {
 	check := func(items, clauses string) {
 		for _, from := range []string{"%s WHERE tbname = 'r1'", "%s PARTITION BY tbname", "%s WHERE s > 's0' PARTITION BY site, tbname"} {
 			format := "SELECT " + items + " FROM " + from + " " + clauses
-			got, want := run(t, e, fmt.Sprintf(format, "st")), run(t, e, fmt.Sprintf(format, "(SELECT *, tbname FROM st)"))
+			got, want := run(t, e, fmt.Sprintf(format, "st")), run(t, e, fmt.Sprintf(format, "(SELECT *, tbname FROM st LIMIT 1000000)"))
 			if !slices.Equal(got, want) {
 				t.Errorf("%s: got %q, want %q", format, got, want)
 			}

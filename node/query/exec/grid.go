@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // Grid is the set of time windows of an INTERVAL clause. Windows are numbered, and window 0 starts
@@ -125,6 +126,18 @@ func (g *Grid) paneOf(ts int64) (pane, error) {
 		return pane{}, outOfRange(errcode.OutOfRange, "the window around timestamp %d exceeds the range of TIMESTAMP", ts)
 	}
 	return p, nil
+}
+
+// Cover returns a range that contains all windows that start within starts.
+func (g *Grid) Cover(starts block.Range) block.Range {
+	if starts.From >= starts.To || starts.To == math.MaxInt64 {
+		return starts
+	}
+	p, err := g.paneOf(starts.To - 1)
+	if err != nil || g.end(p.last) < starts.To { // an overflow
+		return block.Range{From: starts.From, To: math.MaxInt64}
+	}
+	return block.Range{From: starts.From, To: g.end(p.last)}
 }
 
 // advance moves p to the next pane if that contains ts and can be found without a division.

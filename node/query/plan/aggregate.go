@@ -149,6 +149,9 @@ func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*exp
 	if err != nil {
 		return nil, nil, err
 	}
+	if grid != nil && q.Window.Fill == sql.FillNone && !q.Window.AutoOffset && !interpolates(bound) {
+		q.separateWindows = grid
+	}
 	inSequence := q.Window != nil && grid == nil
 	partial := q.src.table != nil && !inSequence && mergeable(bound)
 	groups := route.GroupsOfRows

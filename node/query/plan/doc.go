@@ -7,6 +7,7 @@
 //  2. Names, aliases and * are replaced by the fields of that source (resolve.go).
 //  3. The source is asked for a list of expressions, filtered and in a given order. A stored table
 //     sends that request to its leaders (fragment.go). Other sources filter, project and sort.
+//     A subquery first takes over the conditions that it can, and drops unused columns (pushdown.go).
 //  4. Aggregates, series functions or INTERP are computed from those columns (aggregate.go,
 //     series.go), and the select list from their results.
 //  5. DISTINCT, ORDER BY and the limits are applied (select.go).

@@ -46,9 +46,10 @@ type planner struct {
 	randoms int // calls of RAND() in select lists
 
 	// A short statement can expand to a large plan. These counters bound that.
-	columns       int // of all sources and select lists
-	regexps       int // each takes tens of KiB when compiled
-	expandedBytes int // see resolver.substitute
+	columns        int // of all sources and select lists
+	regexps        int // each takes tens of KiB when compiled
+	expandedBytes  int // see resolver.substitute
+	replannedBytes int // see mayReplan
 }
 
 // Limits on the size of a plan.

@@ -33,6 +33,11 @@ type query struct {
 	groupBy       []sql.Expr
 	orderBy       []sql.Expr // the expression of each element of OrderBy
 	windowInputs  []sql.Expr // the column or the conditions of the window clause
+
+	// Planning sets these fields.
+	kind expr.Kind
+	// separateWindows are the windows of INTERVAL, if each depends only on the rows within it.
+	separateWindows *exec.Grid
 }
 
 // pseudoColumns returns the resolved expressions for columns that an operator produces.

@@ -23,6 +23,8 @@ type relation struct {
 	columns []sql.Column // those of Node, with their names
 	items   []sql.Expr   // the expression of each column
 	rowTime              // for a query that uses this one in FROM
+	// narrow plans the relation again, for a reader that needs only a part of it. It replaces Node.
+	narrow func(demand) (narrowed, error)
 }
 
 // selected returns the columns without a hidden row time.
@@ -64,20 +66,19 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	if err != nil {
 		return nil, err
 	}
-	kind, err := q.kind()
-	if err != nil {
+	if q.kind, err = q.findKind(); err != nil {
 		return nil, err
 	}
 	if q.Tags && !src.perTable(slices.Concat(q.results(), q.where, q.partitionBy)...) {
 		q.Tags = false // as in TDengine, a query that uses a column ignores TAGS
 	}
-	r := &relation{rowTime: q.chooseRowTime(kind, nested)}
+	r := &relation{rowTime: q.chooseRowTime(q.kind, nested)}
 	r.items = q.items
-	out := q.output(kind)
-	if r.Node, err = p.compute(q, kind, out); err != nil {
+	var out *output
+	if r.Node, out, err = p.build(q); err != nil {
 		return nil, err
 	}
-	r.Node = q.finish(r.Node, out, kind == expr.KindScalar)
+	r.narrow = func(d demand) (narrowed, error) { return p.narrow(q, r.Node, d) }
 	r.columns = slices.Clone(r.Columns)
 	for i := range r.columns {
 		r.columns[i].Name = q.names[i]
@@ -88,13 +89,26 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	return r, checkWidth(r.columns)
 }
 
+// build returns the operators that compute the items of q.
+func (p *planner) build(q *query) (*exec.Node, *output, error) {
+	out := q.output(q.kind)
+	n, err := p.compute(q, q.kind, out)
+	if err != nil {
+		return nil, nil, err
+	}
+	return q.finish(n, out, q.keepsRows()), out, nil
+}
+
+// keepsRows reports whether each row of the result comes from one row of the source, and from no other.
+func (q *query) keepsRows() bool { return q.kind == expr.KindScalar }
+
 // results returns the expressions that are evaluated for the rows of the result.
 func (q *query) results() []sql.Expr {
 	return listOf(q.src.memory, q.items, q.having, q.orderBy).exprs
 }
 
-// kind returns the kind of function that determines how the query is computed.
-func (q *query) kind() (expr.Kind, error) {
+// findKind returns the kind of function that determines how the query is computed.
+func (q *query) findKind() (expr.Kind, error) {
 	kind, all := expr.KindScalar, slices.Concat(q.items, q.having, q.orderBy)
 	for _, k := range []expr.Kind{expr.KindAggregate, expr.KindSeries, expr.KindInterp} {
 		implied := k == expr.KindAggregate && (q.Window != nil || len(q.groupBy) > 0) || k == expr.KindInterp && q.Interp != nil
@@ -260,18 +274,7 @@ func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 	if t.hiddenTime {
 		columns = append(columns, queries[0].columns[t.time])
 	}
-	var inputs []*exec.Node
-	for _, r := range queries {
-		inputs = append(inputs, exec.Pick(r.Node, exec.Indexes(0, len(columns))))
-	}
-	if distinct > 0 {
-		inputs = append([]*exec.Node{exec.Distinct(exec.Union(p.env, columns, inputs[:distinct]...))}, inputs[distinct:]...)
-	}
-	all := inputs[0]
-	if len(inputs) > 1 {
-		all = exec.Union(p.env, columns, inputs...)
-	}
-	src := p.derived(columns, nil, "", func([]sql.Expr) *exec.Node { return all })
+	src := p.derived(columns, nil, "", func(d demand) (narrowed, error) { return p.unite(queries, columns, distinct, d) })
 	src.setRowTime(t)
 	return p.selectFrom(&sql.Select{Items: []sql.Item{{Expr: &sql.Star{}}}, OrderBy: s.OrderBy, SLimit: s.SLimit, Limit: s.Limit}, src, nested)
 }

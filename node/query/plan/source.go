@@ -11,7 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file turns a FROM clause into a source, which has named fields and can be read once.
+// This file turns a FROM clause into a source, which has named fields. Of the operators that
+// reading a subquery returns, only one may run.
 
 // field is a column, tag or pseudo column of a source.
 type field struct {
@@ -69,12 +70,20 @@ func newSource(m *alloc.Allocator, fields []field) *source {
 
 // fieldOf returns the field that a resolved expression names, or nil if it names none.
 func (s *source) fieldOf(e sql.Expr) *field {
-	if r, ok := e.(*sql.Ref); ok {
-		if i, ok := s.byRef[fieldRef{r.Table, r.Name}]; ok {
-			return &s.fields[i]
-		}
+	if i := s.indexOf(e); i >= 0 {
+		return &s.fields[i]
 	}
 	return nil
+}
+
+// indexOf is like fieldOf, but returns an index in s.fields, or -1.
+func (s *source) indexOf(e sql.Expr) int {
+	if r, ok := e.(*sql.Ref); ok {
+		if i, ok := s.byRef[fieldRef{r.Table, r.Name}]; ok {
+			return i
+		}
+	}
+	return -1
 }
 
 // scope gives the types of the fields. What is compiled with it must not be evaluated.
@@ -108,7 +117,7 @@ func (s *source) isTableName(e sql.Expr) bool {
 // source plans a FROM clause, which may be nil. joined is true for one side of a join.
 func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	if from == nil {
-		return p.derived(nil, nil, "", func([]sql.Expr) *exec.Node { return exec.Values(&exec.Batch{Rows: 1}) }), nil
+		return p.derived(nil, nil, "", func(demand) (narrowed, error) { return whole(exec.Values(&exec.Batch{Rows: 1})), nil }), nil
 	}
 	qualifiers, prefix := []sql.TableName{{Name: from.Alias}, {Name: from.Table.Name}}, ""
 	if joined {
@@ -126,7 +135,7 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	case from.Query != nil:
 		s, err = p.subquery(from.Query, qualifiers, prefix)
 	case t.List != nil:
-		s = p.derived(t.Columns, qualifiers, prefix, t.List)
+		s = p.derived(t.Columns, qualifiers, prefix, func(d demand) (narrowed, error) { return whole(t.List(unqualified(d.where))), nil })
 	default:
 		s = tableSource(p.env.Memory, t, qualifiers, prefix)
 		s.read = func(r request) (*exec.Node, error) { return p.readTable(s, r) }
@@ -164,21 +173,25 @@ func (p *planner) subquery(q *sql.Select, qualifiers []sql.TableName, prefix str
 	if err != nil {
 		return nil, err
 	}
-	s := p.derived(r.columns, qualifiers, prefix, func([]sql.Expr) *exec.Node { return r.Node })
+	s := p.derived(r.columns, qualifiers, prefix, r.narrow)
 	s.setRowTime(r.rowTime)
 	return s, nil
 }
 
-// derived returns a source for rows that the coordinator has. rows is as for Table.List.
-func (p *planner) derived(columns []sql.Column, qualifiers []sql.TableName, prefix string, rows func([]sql.Expr) *exec.Node) *source {
+// derived returns a source for rows that the coordinator has.
+func (p *planner) derived(columns []sql.Column, qualifiers []sql.TableName, prefix string, rows func(demand) (narrowed, error)) *source {
 	fields := alloc.Make[field](p.env.Memory, len(columns))
 	for i, c := range columns {
 		fields[i] = field{Field: exec.Field{Column: c, Kind: exec.FieldColumn}, qualifiers: qualifiers, ref: fieldRef{prefix, c.Name}}
 	}
 	s := newSource(p.env.Memory, fields)
 	s.read = func(r request) (*exec.Node, error) {
-		in := stage{rows(unqualified(r.where)), listOf(p.env.Memory)}
-		for i := range s.fields {
+		n, err := rows(s.demandOf(r))
+		if err != nil {
+			return nil, err
+		}
+		in := stage{n.Node, listOf(p.env.Memory)}
+		for _, i := range n.columns {
 			in.holds.add(s.fields[i].expr())
 		}
 		if s.ordered {
