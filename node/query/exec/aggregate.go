@@ -130,7 +130,7 @@ type groupTable struct {
 	// windowKeyBytes is the size of the keys in a page, which repeats the key for each window.
 	windowKeyBytes int64
 
-	groups       []group           // without windows, indexed by partition
+	groups       []group           // empty without windows; see group
 	byID         map[groupID]int32 // indexes groups; findGroup brings it up to date before using it
 	latest       []int32           // with Grid, the group with the highest window in each partition, or -1
 	lastGroup    int32             // the last result of groupOf
@@ -160,17 +160,30 @@ func newGroupTable(a *Aggregation, keys []sql.Column, m, scratch *alloc.Allocato
 	return t
 }
 
+func (t *groupTable) hasWindows() bool { return t.Grid != nil || t.Sequence != nil }
+
+// groupCount returns the number of groups.
+func (t *groupTable) groupCount() int {
+	if t.hasWindows() {
+		return len(t.groups)
+	}
+	return t.partitions.keys.Rows
+}
+
+// group returns the group with an index. Without windows, that is the number of its partition.
+func (t *groupTable) group(index int32) group {
+	if t.hasWindows() {
+		return t.groups[index]
+	}
+	return group{groupID: groupID{partition: int64(index)}}
+}
+
 // partitionsOf returns the partition of each of the rows, whose keys are in the given columns. It
 // creates the missing partitions. The result is valid until the next call.
 func (t *groupTable) partitionsOf(b *Batch, columns []int, rows []int32) []int32 {
-	known := t.partitions.keys.Rows
 	partitions := t.partitions.add(b, columns, rows)
-	for p := known; p < t.partitions.keys.Rows; p++ {
-		if t.Grid != nil {
-			t.latest = alloc.Append(t.memory, t.latest, -1)
-		} else if t.Sequence == nil {
-			t.groups = alloc.Append(t.memory, t.groups, group{groupID: groupID{partition: int64(p)}})
-		}
+	for t.Grid != nil && len(t.latest) < t.partitions.keys.Rows {
+		t.latest = alloc.Append(t.memory, t.latest, -1)
 	}
 	return partitions
 }
@@ -220,7 +233,15 @@ func (t *groupTable) findGroup(id groupID) (index int32, ok bool) {
 // add adds the rows of b to the partitions of their keys.
 func (t *groupTable) add(ctx context.Context, b *Batch) error {
 	bounds := t.keyRuns.find(b, t.Keys)
-	for i, partition := range t.partitionsOf(b, t.Keys, bounds[:len(bounds)-1]) {
+	partitions := t.partitionsOf(b, t.Keys, bounds[:len(bounds)-1])
+	if !t.hasWindows() { // each partition is one group
+		runs := alloc.Extend(t.scratch, &t.runs, len(partitions))
+		for i, partition := range partitions {
+			runs[i] = expr.Run{Group: partition, From: bounds[i], To: bounds[i+1]}
+		}
+		return t.flush(ctx, b)
+	}
+	for i, partition := range partitions {
 		if t.Sequence != nil && partition != t.sequence.partition {
 			t.sequence = sequenceState{partition: partition, firstGroup: len(t.groups), state: t.sequence.state[:0]}
 		}
@@ -322,7 +343,7 @@ func (t *groupTable) accumulate(ctx context.Context, b *Batch, runs []expr.Run) 
 		for _, c := range t.Calls[i].Inputs {
 			t.inputs = append(t.inputs, b.Columns[c])
 		}
-		acc.Grow(len(t.groups))
+		acc.Grow(t.groupCount())
 		if t.Partial {
 			acc.(expr.Merger).Merge(t.inputs, runs)
 		} else if err := acc.Add(b.Columns[t.Time].Ints, t.inputs, runs); err != nil {
@@ -340,20 +361,21 @@ func (t *groupTable) accumulate(ctx context.Context, b *Batch, runs []expr.Run) 
 // growAccumulators gives each group an empty state, if it has none yet.
 func (t *groupTable) growAccumulators() {
 	for _, acc := range t.accumulators {
-		acc.Grow(len(t.groups))
+		acc.Grow(t.groupCount())
 	}
 }
 
 // appendStates appends a row for each group to out: its keys, its start and the states of the calls.
 func (t *groupTable) appendStates(out *Batch) {
 	keys := len(t.partitions.keys.Columns)
-	partitions := alloc.Make[int32](t.scratch, len(t.groups))
-	starts := alloc.Extend(out.Columns[keys].Memory, &out.Columns[keys].Ints, len(t.groups))
-	for i, g := range t.groups {
+	partitions := alloc.Make[int32](t.scratch, t.groupCount())
+	starts := alloc.Extend(out.Columns[keys].Memory, &out.Columns[keys].Ints, t.groupCount())
+	for i := range partitions {
+		g := t.group(int32(i))
 		partitions[i], starts[i] = int32(g.partition), g.start
 	}
 	appendRows(&Batch{Columns: out.Columns[:keys]}, t.partitions.keys, partitions)
-	out.Rows = len(t.groups)
+	out.Rows = t.groupCount()
 	states := out.Columns[keys+1:]
 	for i, acc := range t.accumulators {
 		n := len(t.Calls[i].State)
@@ -370,7 +392,7 @@ func (t *groupTable) sortedGroups(ctx context.Context) []int32 {
 		byKey[i].Column = i
 	}
 	partitions := SortedRows(ctx, t.scratch, keys, byKey)
-	if t.Grid == nil && t.Sequence == nil {
+	if !t.hasWindows() {
 		return partitions
 	}
 	// A counting sort by partition leaves the windows of each in the order of their creation, which
@@ -460,7 +482,7 @@ func (t *groupTable) appendGroups(out *Batch, groups []int32) {
 	keys := t.partitions.keys
 	t.rows = alloc.Grow(t.scratch, t.rows[:0], len(groups))
 	for _, index := range groups {
-		g := &t.groups[index]
+		g := t.group(index)
 		t.rows = append(t.rows, int32(g.partition))
 		appendWindow(out.Columns[len(keys.Columns):], g.start, g.end)
 	}

@@ -199,6 +199,10 @@ func slotsFor(keys int) int { return 4 << bits.Len(uint(keys)) / 2 }
 // is valid until the next call of add or find.
 func (t *keyTable) add(b *Batch, columns []int, rows []int32) []int32 {
 	numbers := t.hash(b, columns, rows)
+	if len(columns) == 1 && isPlainInts(&b.Columns[columns[0]]) && len(t.keys.Columns[0].Nulls) == 0 {
+		t.addInts(b.Columns[columns[0]].Ints, rows, numbers)
+		return numbers
+	}
 	for i, row := range rows {
 		if 2*t.keys.Rows >= len(t.slots) {
 			t.grow()
@@ -215,6 +219,36 @@ func (t *keyTable) add(b *Batch, columns []int, rows []int32) []int32 {
 		numbers[i] = slot.next - 1
 	}
 	return numbers
+}
+
+func isPlainInts(v *sql.Values) bool { return len(v.Ints) > 0 && len(v.Nulls) == 0 }
+
+// addInts is the loop of add for the most common key, one integer that is not NULL.
+func (t *keyTable) addInts(values []int64, rows, numbers []int32) {
+	keys, next := &t.keys.Columns[0], int32(0)
+	for i, row := range rows {
+		v := values[row]
+		// One table after another often has the same keys in the same order, such as its timestamps.
+		if int(next) < len(keys.Ints) && keys.Ints[next] == v {
+			numbers[i] = next
+			next++
+			continue
+		}
+		if 2*t.keys.Rows >= len(t.slots) {
+			t.grow()
+		}
+		hash, mask := uint32(t.hashes[i]), uint32(len(t.slots)-1)
+		slot := &t.slots[hash&mask]
+		for at := hash + 1; slot.next != 0 && (slot.hash != hash || keys.Ints[slot.next-1] != v); at++ {
+			slot = &t.slots[at&mask]
+		}
+		if slot.next == 0 {
+			keys.AppendInt(v)
+			t.keys.Rows++
+			*slot = keySlot{hash, int32(t.keys.Rows)}
+		}
+		numbers[i], next = slot.next-1, slot.next
+	}
 }
 
 // find is like add, but returns -1 for a new key. The table must not be empty.
@@ -270,7 +304,7 @@ func (t *keyTable) hash(b *Batch, columns []int, rows []int32) (numbers []int32)
 	}
 	for _, c := range columns {
 		v := &b.Columns[c]
-		if len(v.Ints) > 0 && len(v.Nulls) == 0 {
+		if isPlainInts(v) {
 			for i, row := range rows {
 				hashes[i] = mix(hashes[i], uint64(v.Ints[row]))
 			}
