@@ -62,20 +62,32 @@ func Sort(in *Node, keys []SortKey, limit int) *Node {
 func appendRowsBefore(dst []int32, keys []SortKey, b, other *Batch, row int) []int32 {
 	first := keys[0]
 	x, y := &b.Columns[first.Column], &other.Columns[first.Column]
-	quick := isFixedSize(x) && len(x.Nulls) == 0 && !y.Nulls.Get(row)
-	var bound int64
-	if quick {
-		bound = sortValue(y, row, first.Desc)
-	}
-	for i := range b.Rows {
-		if quick && sortValue(x, i, first.Desc) > bound {
-			continue
+	typed := len(x.Nulls) == 0 && !y.Nulls.Get(row) && x.Type != sql.TypeUBigInt
+	for i := 0; i < b.Rows; i++ {
+		if typed && len(x.Ints) > 0 {
+			i += countAfter(x.Ints[i:b.Rows], y.Ints[row], first.Desc)
+		} else if typed && len(x.Floats) > 0 {
+			i += countAfter(x.Floats[i:b.Rows], y.Floats[row], first.Desc)
 		}
-		if compareRows(keys, b, i, other, row) < 0 {
+		if i < b.Rows && compareRows(keys, b, i, other, row) < 0 {
 			dst = append(dst, int32(i))
 		}
 	}
 	return dst
+}
+
+// countAfter returns the number of leading values that sort after bound. It stops at a NaN.
+func countAfter[T int64 | float64](values []T, bound T, desc bool) (n int) {
+	if desc {
+		for n < len(values) && values[n] < bound {
+			n++
+		}
+		return n
+	}
+	for n < len(values) && values[n] > bound {
+		n++
+	}
+	return n
 }
 
 // Merge returns the rows of both inputs in the order of keys. It streams sorted, which must be in that
