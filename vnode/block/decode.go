@@ -338,34 +338,35 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint
 
 // decodeDictionary is decodeTextColumn for codecDictionary. It also sets v.Codes.
 func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *sql.Values, rows, nonNull int) {
-	texts := make([][]byte, 1+d.ListLen(1)) // code 0 stands for NULL
-	for i := range texts[1:] {
-		texts[1+i] = d.Prefixed()
+	texts := make([][]byte, d.ListLen(1))
+	for i := range texts {
+		texts[i] = d.Prefixed()
 	}
-	dec.ints = Resize(dec.ints, rows)
-	codes, expanded := dec.ints, dec.expandedBytes
-	decodeInts(d, codes[:nonNull])
-	for i, n := range codes[:nonNull] {
-		if n < 0 || n >= int64(len(texts)-1) || expanded > maxTextBytes {
+	indexes := dec.ints[:nonNull]
+	decodeInts(d, indexes)
+	codes := alloc.Extend(v.Memory, &v.Codes, rows)
+	for row := 0; row < rows; {
+		if v.Nulls.Get(row) {
+			v.AppendBytes(nil)
+			codes[row] = math.MaxUint8
+			row++
+			continue
+		}
+		index, n := indexes[0], 0 // the next n rows have this index
+		for n < len(indexes) && indexes[n] == index && !v.Nulls.Get(row+n) {
+			codes[row+n] = uint8(index)
+			n++
+		}
+		if index < 0 || index >= int64(len(texts)) || int64(dec.expandedBytes)+int64(n-1)*int64(len(texts[index])) > maxTextBytes {
 			d.Invalid("dictionary index out of range, or decoded text too large")
 			return
 		}
-		codes[i] = n + 1
-		expanded += len(texts[n+1])
+		v.AppendCopies(texts[index], n)
+		dec.expandedBytes += n * len(texts[index])
+		indexes, row = indexes[n:], row+n
 	}
-	dec.expandedBytes = expanded
-	spreadOverNulls(codes, nonNull, v.Nulls)
-	for from, to := 0, 0; from < rows; from = to {
-		for to < rows && codes[to] == codes[from] {
-			to++
-		}
-		v.AppendCopies(texts[codes[from]], to-from)
-	}
-	if len(texts) <= 1+math.MaxUint8 {
-		narrow := alloc.Extend(v.Memory, &v.Codes, rows)
-		for i, code := range codes {
-			narrow[i] = uint8(code)
-		}
+	if len(texts) > math.MaxUint8 { // the format allows that, although no encoder writes it
+		v.Codes = v.Codes[:0]
 	}
 }
 
