@@ -55,19 +55,29 @@ func convertNumber(v sql.Value, to sql.Type) sql.Value {
 		}
 		return sql.Value{}
 	}
-	n, unused := wrapInt(v), 64-8*to.Width()
-	if isUnsigned(to) {
-		return sql.Value{Type: to, Int: int64(uint64(n) << unused >> unused)}
-	}
-	return sql.Value{Type: to, Int: n << unused >> unused}
+	return sql.Value{Type: to, Int: lowBits(wrapInt(v), 64-8*to.Width(), isUnsigned(to))}
 }
 
-// wrapInt returns the integer part of a number, modulo 2^64. A float outside both 64-bit ranges
-// saturates, because Go's conversion would depend on the processor.
+// lowBits wraps n around to a narrower integer type.
+func lowBits(n int64, unusedBits int, unsigned bool) int64 {
+	if unsigned {
+		return int64(uint64(n) << unusedBits >> unusedBits)
+	}
+	return n << unusedBits >> unusedBits
+}
+
+// wrapInt returns the integer part of a number, modulo 2^64.
 func wrapInt(v sql.Value) int64 {
-	switch f := v.Float; {
-	case !isFloat(v.Type):
-		return v.Int
+	if isFloat(v.Type) {
+		return wrapFloat(v.Float)
+	}
+	return v.Int
+}
+
+// wrapFloat is wrapInt for a float. One outside both 64-bit ranges saturates, because Go's conversion
+// would depend on the processor.
+func wrapFloat(f float64) int64 {
+	switch {
 	case f >= 1<<64:
 		return math.MaxInt64
 	case f >= 1<<63:
@@ -201,7 +211,29 @@ func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 }
 
 func (env *Env) cast(x *Expr, to sql.Column) *Expr {
+	switch from := x.Column.Type; {
+	case from.Integer() && to.Type == sql.TypeDouble:
+		return env.floats(x)
+	case from.Numeric() && to.Type.Integer():
+		return env.castToInteger(x, to)
+	}
 	return env.strict(to, []*Expr{x}, func(v []sql.Value) sql.Value { return Convert(env, v[0], to) })
+}
+
+// castToInteger is cast from a number to an integer.
+func (env *Env) castToInteger(x *Expr, to sql.Column) *Expr {
+	return env.node(to, []*Expr{x}, func(out *sql.Values, b *Batch) {
+		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows)
+		copy(dst, v.Ints)
+		for i, f := range v.Floats {
+			dst[i] = wrapFloat(f)
+		}
+		unusedBits, unsigned := 64-8*to.Type.Width(), isUnsigned(to.Type)
+		for i, n := range dst {
+			dst[i] = lowBits(n, unusedBits, unsigned)
+		}
+		copyNulls(out, v)
+	})
 }
 
 // floats returns the number x in a form that is stored as float64.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -266,5 +267,31 @@ func TestConditionalsOfColumns(t *testing.T) {
 		if got := show(well().run(parse(s))); got != want {
 			t.Errorf("%s: got %s, want %s", s, got, want)
 		}
+	}
+}
+
+func TestCastOfColumnsAgreesWithConvert(t *testing.T) {
+	b := well()
+	special := sql.Values{Column: doubleType, Floats: []float64{math.NaN(), math.Inf(1), -1e30, 1 << 63, -300.7, 70000.5}}
+	special.Name = "special"
+	b.Columns = append(b.Columns, special)
+	for _, v := range b.Columns {
+		for _, to := range []string{"TINYINT", "SMALLINT UNSIGNED", "INT", "BIGINT", "BIGINT UNSIGNED", "DOUBLE"} {
+			got := &b.eval(parse("CAST(" + v.Name + " AS " + to + ")"))[0]
+			for row := range b.Rows {
+				if want := Convert(testEnv(), v.Value(row), got.Column); got.Value(row).SQL() != want.SQL() {
+					t.Errorf("%s as %s: got %s, want %s", v.Value(row).SQL(), to, got.Value(row).SQL(), want.SQL())
+				}
+			}
+		}
+	}
+}
+
+func TestInAfterAnEqualRow(t *testing.T) {
+	v := sql.Values{Column: bigintType, Ints: []int64{0, 0, 0, 5, 5, 0}, Nulls: sql.Bitmap{0b100001}}
+	v.Name = "n"
+	b := &Batch{Columns: []sql.Values{v}, Rows: v.Len()}
+	if got, want := show(b.run(parse("n IN (0, 7)"))), "NULL true true false false NULL"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -66,9 +66,12 @@ func (env *Env) inSet(x *Expr, set *valueSet) *Expr {
 		return env.null(boolType)
 	}
 	result := env.node(boolType, []*Expr{x}, func(out *sql.Values, b *Batch) {
-		v := x.Eval(b)
+		v, found := x.Eval(b), false
 		for i := range alloc.Extend(out.Memory, &out.Ints, b.Rows) {
-			found := set.has(v, i)
+			repeats := i > 0 && len(v.Ints) > 0 && v.Ints[i] == v.Ints[i-1] && !v.Nulls.Get(i-1)
+			if !repeats {
+				found = set.has(v, i)
+			}
 			if out.Ints[i] = bit(found); !found && set.null {
 				out.SetNull(i)
 			}
