@@ -219,11 +219,28 @@ func rounding(round func(float64) float64) scalarFunc {
 			return c.unaryFloats(x.Column, x, round), nil
 		case len(c.args) == 1:
 			return x, nil
+		case float && c.args[1].isConstant && !c.args[1].isNull():
+			return c.roundFloats(x, c.args[1], round), nil
 		case float:
 			return c.apply(x.Column, func(v []sql.Value) sql.Value { return roundFloat(v[0], asCount(v[1]), round) })
 		}
 		return c.apply(x.Column, func(v []sql.Value) sql.Value { return roundInt(v[0], asCount(v[1]), round) })
 	}
+}
+
+// roundFloats applies roundFloat with a constant number of digits.
+func (env *Env) roundFloats(x, constant *Expr, round func(float64) float64) *Expr {
+	digits := asCount(constant.value)
+	return env.node(x.Column, []*Expr{x, constant}, func(out *sql.Values, b *Batch) {
+		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
+		for i, f := range v.Floats {
+			result := roundFloat(sql.Value{Type: v.Type, Float: f}, digits, round)
+			if dst[i] = result.Float; result.IsNull() {
+				out.SetNull(i)
+			}
+		}
+		copyNulls(out, v)
+	})
 }
 
 func roundFloat(v sql.Value, digits int, round func(float64) float64) sql.Value {

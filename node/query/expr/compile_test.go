@@ -295,3 +295,14 @@ func TestInAfterAnEqualRow(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestRoundingToConstantDigits(t *testing.T) {
+	b := well()
+	b.Columns[1].Floats = []float64{math.NaN(), math.Copysign(0, -1), 0, -0.04, 1.7e308, 12.55}
+	for _, call := range []string{"ROUND(depth, 1%s)", "ROUND(depth, -308%s)", "TRUNCATE(f, 1%s)", "ROUND(f, 0%s)"} {
+		got, want := show(b.run(parse(fmt.Sprintf(call, "")))), show(b.run(parse(fmt.Sprintf(call, " | (ts & 0)"))))
+		if got != want {
+			t.Errorf("%s: got %s, want %s", call, got, want)
+		}
+	}
+}
