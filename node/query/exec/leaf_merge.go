@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -148,15 +149,16 @@ func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) erro
 func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
 	m.earliest = min(m.earliest, last)
 	timeColumn := m.Order[len(m.Order)-1].Column // it follows the partition keys
-	for _, ts := range b.Columns[timeColumn].Ints {
-		if ts = m.scanTime(ts); ts >= m.end.Time {
-			break
-		}
-		m.earliest = min(m.earliest, ts)
-		m.times = alloc.Append(m.memory, m.times, ts)
-		m.tables = alloc.Append(m.memory, m.tables, t)
+	times := b.Columns[timeColumn].Ints
+	n := sort.Search(len(times), func(i int) bool { return m.scanTime(times[i]) >= m.end.Time })
+	scanTimes, tables := alloc.Extend(m.memory, &m.times, n), alloc.Extend(m.memory, &m.tables, n)
+	for i, ts := range times[:n] {
+		scanTimes[i], tables[i] = m.scanTime(ts), t
 	}
-	Append(m.rows, b, 0, len(m.times)-m.rows.Rows)
+	if n > 0 {
+		m.earliest = min(m.earliest, scanTimes[0])
+	}
+	Append(m.rows, b, 0, n)
 	if m.Limit > 0 && m.rows.Rows/2 > m.Limit {
 		m.keepFirst(m.Limit)
 	}
