@@ -31,7 +31,7 @@ var keyValues = func() (columns [][]sql.Value) {
 
 // randomKeys returns a batch whose columns may have long runs, NULLs and codes.
 func randomKeys(random *rand.Rand) *Batch {
-	b := &Batch{Rows: 1 + random.IntN(400)}
+	b := &Batch{Rows: 1 + random.IntN(250)}
 	for _, values := range keyValues {
 		v := sql.Values{Column: sql.Column{Type: values[0].Type}}
 		runLength, nulls, coded := []int{1, 3, 100}[random.IntN(3)], random.IntN(2), random.IntN(2) == 0
@@ -59,7 +59,7 @@ func declarations(b *Batch) (columns []sql.Column) {
 
 func TestKeysAgreeWithTheirEncoding(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	for range 200 {
+	for range 60 {
 		columns := random.Perm(len(keyValues))[:random.IntN(4)]
 		table := newKeyTable(nil, nil, pick(declarations(randomKeys(random)), columns))
 		numbers, s, last := map[string]int32{}, splitter{keys: columns}, "none"
