@@ -270,6 +270,7 @@ type tableReader struct {
 
 // read scans tables, and skips the blocks in which no row can pass the filter.
 func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableReader) error {
+	s.chargeDecoded(&sql.Rows{}) // the columns of the buffers exist before the first row
 	current, step := 0, batchRows(s.width)
 	visitor := scan.Visitor{
 		Table: func(i int) block.Range {
@@ -306,7 +307,7 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 // chargeDecoded charges the buffers of the storage engine, which it recycles between queries and so
 // allocates itself. They hold the largest batch so far three times: encoded, decoded and copied.
 func (s *pageScan) chargeDecoded(rows *sql.Rows) {
-	bytes := alloc.Size[int64](rows.Len()) + alloc.Size[sql.Values](len(rows.Columns))
+	bytes := alloc.Size[int64](rows.Len()) + alloc.Size[sql.Values](len(s.Stored))
 	for i := range rows.Columns {
 		bytes += rows.Columns[i].Size()
 	}
