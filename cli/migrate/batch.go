@@ -75,6 +75,7 @@ type pipeline[R any] struct {
 	finish  func(*batch, R) error
 
 	running []*task[R] // the oldest first
+	spare   *batch     // the last finished one, whose memory newBatch reuses
 }
 
 type task[R any] struct {
@@ -103,16 +104,26 @@ func (p *pipeline[R]) run(ctx context.Context, measurements []*measurement, unit
 	return p.finishUntil(0)
 }
 
-func (p *pipeline[R]) readUnit(ctx context.Context, m *measurement, u unit) error {
+func (p *pipeline[R]) newBatch(m *measurement, u unit) *batch {
 	b := &batch{measurement: m, unit: u}
+	if old := p.spare; old != nil {
+		clear(old.points)
+		clear(old.cells)
+		b.points, b.cells = old.points[:0], old.cells[:0]
+		p.spare = nil
+	}
+	return b
+}
+
+func (p *pipeline[R]) readUnit(ctx context.Context, m *measurement, u unit) error {
+	b := p.newBatch(m, u)
 	var values int64
 	err := p.source.read(ctx, m, u, func(s *series, row []value) error {
 		if b.bytes >= batchBytes {
-			full := b
-			b = &batch{measurement: m, unit: u, points: make([]point, 0, len(full.points)), cells: make([]cell, 0, len(full.cells))}
-			if err := p.start(ctx, full); err != nil {
+			if err := p.start(ctx, b); err != nil {
 				return err
 			}
+			b = p.newBatch(m, u)
 		}
 		values += int64(b.add(s, row))
 		return nil
@@ -164,6 +175,7 @@ func (p *pipeline[R]) finishUntil(n int) error {
 		if err := p.finish(t.batch, t.result); err != nil {
 			return err
 		}
+		p.spare = t.batch
 	}
 	return nil
 }
