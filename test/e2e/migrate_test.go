@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/influxdb"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // This file moves a database from a real InfluxDB to a pair.
@@ -60,7 +61,8 @@ type migration struct {
 	start  time.Time
 
 	mu      sync.Mutex
-	reads   []*http.Request // the requests for points of the current run
+	queries []*http.Request // of the current run
+	reads   int             // the number of those that ask for points
 	pauseAt int             // the read that waits until resume is closed, from 1
 	paused  chan struct{}
 	resume  chan struct{}
@@ -89,12 +91,14 @@ func (m *migration) observe(r *http.Request) {
 	if r.Method != http.MethodGet || !readOnlyInfluxQL.MatchString(statement) || strings.Contains(r.RequestURI, influxPassword) {
 		m.T.Errorf("the tool sent %s %s", r.Method, r.RequestURI)
 	}
-	if !strings.HasSuffix(statement, "GROUP BY *") {
-		return
-	}
 	m.mu.Lock()
-	m.reads = append(m.reads, r.Clone(m.T.Context()))
-	pause, paused, resume := len(m.reads) == m.pauseAt, m.paused, m.resume
+	m.queries = append(m.queries, r.Clone(m.T.Context()))
+	pause := false
+	if strings.HasSuffix(statement, "GROUP BY *") {
+		m.reads++
+		pause = m.reads == m.pauseAt
+	}
+	paused, resume := m.paused, m.resume
 	m.mu.Unlock()
 	if pause {
 		close(paused)
@@ -153,7 +157,8 @@ type migrateRun struct {
 func (m *migration) begin(pauseAt int, flags ...string) *migrateRun {
 	m.T.Helper()
 	m.mu.Lock()
-	m.reads, m.pauseAt, m.paused, m.resume = nil, pauseAt, make(chan struct{}), make(chan struct{})
+	m.queries, m.reads = nil, 0
+	m.pauseAt, m.paused, m.resume = pauseAt, make(chan struct{}), make(chan struct{})
 	m.mu.Unlock()
 	args := []string{"migrate", "-h", m.Hosts[0].HTTP + "," + m.Hosts[1].HTTP, "--from-password-file", m.secret, "--from", sourceURL(m.proxy.Listener.Addr().String())}
 	r := &migrateRun{Cmd: exec.CommandContext(m.T.Context(), programs.Path("tnode"), append(args, flags...)...), exited: make(chan struct{})}
@@ -239,26 +244,43 @@ func (r *migrateRun) peakBytes() (peak float64) {
 	}
 }
 
-// measure runs the tool without the proxy, logs its rate, and checks its memory.
+// cpuTime returns the total CPU time of processes.
+func (m *migration) cpuTime(processes ...*programs.Process) (total time.Duration) {
+	for _, p := range processes {
+		used, err := rig.ProcessCPUTime(p.Cmd.Process.Pid)
+		if err != nil {
+			m.T.Fatal(err)
+		}
+		total += used
+	}
+	return total
+}
+
+// measure runs the tool without the proxy, logs its rate, and checks its memory. It also logs CPU times,
+// because the programs slow each other down if they share too few processors.
 func (m *migration) measure(what string, flags ...string) {
 	m.T.Helper()
+	source, hosts := m.cpuTime(m.influx.Process), m.cpuTime(m.Hosts...)
 	began := time.Now()
 	r := m.begin(0, append(flags, "--from", sourceURL(m.influx.HTTP), "--database", "timed")...)
 	peak := r.peakBytes()
 	m.T.Logf("%s: %.0f points a second, including the plan; peak RSS %.0f MB", what, float64(*migratePoints)/time.Since(began).Seconds(), peak/1e6)
+	m.T.Logf("%s: CPU time of InfluxDB %.2f s, of the tool %.2f s, of both hosts %.2f s", what, (m.cpuTime(m.influx.Process) - source).Seconds(),
+		(r.ProcessState.UserTime() + r.ProcessState.SystemTime()).Seconds(), (m.cpuTime(m.Hosts...) - hosts).Seconds())
 	m.expect(r, 0)
 	if peak == 0 || peak > maxMigrateBytes {
 		m.T.Errorf("%s: peak RSS %.0f bytes, want at most %.0f", what, peak, maxMigrateBytes)
 	}
 }
 
-// measureSource repeats the reads of the last run, and discards their results.
+// measureSource repeats the queries of the last run, including those of its plan, and discards their results.
 func (m *migration) measureSource() {
 	m.mu.Lock()
-	reads := m.reads
+	queries := m.queries
 	m.mu.Unlock()
+	source := m.cpuTime(m.influx.Process)
 	began := time.Now()
-	for _, r := range reads {
+	for _, r := range queries {
 		r.RequestURI, r.URL.Scheme, r.URL.Host = "", "http", m.influx.HTTP
 		response, err := http.DefaultClient.Do(r)
 		if err != nil {
@@ -270,7 +292,8 @@ func (m *migration) measureSource() {
 			m.T.Fatal(response.Status, err)
 		}
 	}
-	m.T.Logf("InfluxDB alone: %.0f points a second, in %d queries", float64(*migratePoints)/time.Since(began).Seconds(), len(reads))
+	m.T.Logf("InfluxDB alone: %.0f points a second, in %d queries; CPU time %.2f s",
+		float64(*migratePoints)/time.Since(began).Seconds(), len(queries), (m.cpuTime(m.influx.Process) - source).Seconds())
 }
 
 // checkValues does not rely on the tool's own comparison.
@@ -368,14 +391,13 @@ func TestMigrateFromInfluxDB(t *testing.T) {
 	programs.Await(t, "the tool reads on", func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		return len(m.reads) > 8
+		return m.reads > 8
 	})
 	master.StopWith(syscall.SIGKILL)
 	m.expect(r, 0, `\. [1-9]\d* were copied earlier`)
 	master.Start()
 	m.expect(m.begin(0, "--verify"), 0, `^Counting.*\n(Compared .* left\n)*Compared \d+ values in .*\. All are equal\.\n$`)
 	m.AwaitHealthy()
-	m.measureSource()
 	m.checkValues()
 
 	m.influx.Write("plant", "", "old,late=yes v=3 5")
@@ -391,10 +413,11 @@ func TestMigrateFromInfluxDB(t *testing.T) {
 	m.expect(m.begin(0, "--verify"), 0, "All are equal", "plant.old has 1 value more than the source")
 	m.expectRows("SELECT MIN(serial) FROM plant.`Boiler`", fmt.Sprint(firstSerial-1))
 
-	m.expect(m.begin(0, "--since", "1970-01-01", "--database", "recent", "--plan"), 0, "recent.old: 2 values from 1970-01-01")
-
+	m.measureSource() // the last run has verified, so it has read every point
 	m.measure("copy")
 	m.measure("verify", "--verify")
+
+	m.expect(m.begin(0, "--since", "1970-01-01", "--database", "recent", "--plan"), 0, "recent.old: 2 values from 1970-01-01")
 
 	// A dropped super table is copied again. Points that cannot be stored are listed by every run.
 	programs.Query(t, m.Client, "DROP STABLE plant.old")
