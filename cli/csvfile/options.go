@@ -29,6 +29,8 @@ type Options struct {
 	Header      string   // the header of a file that has none
 	SkipLines   int      // at the start of the file
 
+	AllowUnlikelyTimes bool // accept a number that another TimeFormat would make a more likely time
+
 	Create bool     // create the table, unless it exists
 	Tags   []string // the tags of the table to create
 	DryRun bool     // describe the import instead of running it
@@ -72,6 +74,7 @@ func (o Options) describe() string {
 	}
 	add(o.Syntax != CSV, "format", o.Syntax)
 	add(o.TimeFormat != "", "time format", o.TimeFormat)
+	add(o.AllowUnlikelyTimes, "unlikely times", "allowed")
 	add(len(o.TimeColumns) > 0, "time columns", o.TimeColumns)
 	add(len(o.SkipColumns) > 0, "skipped columns", o.SkipColumns)
 	add(len(o.Nulls) > 0, "null", o.Nulls)

@@ -69,7 +69,7 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 	}
 	m.times = timeReader{
 		format: m.TimeFormat, zone: cmp.Or(m.Zone, time.UTC), now: m.db.now,
-		precision: m.db.precision, defaultUnit: m.db.precision.Unit(),
+		precision: m.db.precision, defaultUnit: m.db.precision.Unit(), allowUnlikely: m.AllowUnlikelyTimes,
 	}
 	if m.Syntax == LineProtocol {
 		m.times.defaultUnit = time.Nanosecond

@@ -45,13 +45,15 @@ type timestamp struct {
 	local     bool // the text had no offset
 }
 
-// timeReader converts times. All its fields except format are required.
+// timeReader converts times. All its fields except format and allowUnlikely are required.
 type timeReader struct {
 	format      string // empty, a key of units, or a pattern
 	zone        *time.Location
 	precision   sql.Precision
 	defaultUnit time.Duration // of a number, if format is empty
 	now         time.Time
+
+	allowUnlikely bool // skip checkUnit
 }
 
 func (t timeReader) hasPattern() bool { return t.format != "" && units[t.format] == 0 }
@@ -60,9 +62,26 @@ func (t timeReader) hasPattern() bool { return t.format != "" && units[t.format]
 func (t timeReader) read(s string) (timestamp, error) {
 	ts, err := t.convert(s)
 	if errors.Is(err, errNotTime) {
-		err = t.explain(s)
+		return ts, t.explain(s)
+	}
+	if err == nil && units[t.format] != 0 && !t.allowUnlikely {
+		err = t.checkUnit(s, t.precision.Time(ts.ticks))
 	}
 	return ts, err
+}
+
+// checkUnit returns an error if the unit of --time-format makes the number s the unlikely time at, while
+// another format makes it a likely one. Seconds that are read as milliseconds lie in January 1970.
+func (t timeReader) checkUnit(s string, at time.Time) error {
+	if t.isLikely(at) || !isDecimal(s) {
+		return nil
+	}
+	formats := t.fittingFormats(s)
+	if len(formats) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%.40q as '%s' is %s: use --time-format %s, or confirm it with --allow-unlikely-times",
+		s, t.format, at.Format(longDate), strings.Join(formats, " or "))
 }
 
 // readValue converts a value of any other TIMESTAMP column. It also accepts all that Export writes.
@@ -269,24 +288,31 @@ var commonFormats = func() []string {
 	return formats
 }()
 
+const longDate = "2 January 2006"
+
+// isLikely reports whether the result at suggests that the format of t is the right one.
+func (t timeReader) isLikely(at time.Time) bool {
+	firstYear := 1900
+	if !t.hasPattern() {
+		firstYear = 1980 // a number in too small a unit is a time in the 1970s
+	}
+	return at.Year() >= firstYear && at.Year() < t.now.Year()+100
+}
+
 // fittingFormats describes the common formats in which s is a likely time, each with that time.
 func (t timeReader) fittingFormats(s string) (found []string) {
 	if !strings.ContainsAny(s, digits) {
 		return nil
 	}
 	for _, format := range commonFormats {
-		other := timeReader{format: format, zone: time.UTC, precision: sql.Millisecond}
-		firstYear := 1900
-		if !other.hasPattern() {
-			firstYear = 1980 // a number in too small a unit is a time in the 1970s
-		}
+		other := timeReader{format: format, zone: time.UTC, precision: sql.Millisecond, now: t.now}
 		if !other.hasPattern() && !isDecimal(s) {
 			continue
 		}
 		ts, err := other.convert(s)
 		at := other.precision.Time(ts.ticks)
-		if err == nil && at.Year() >= firstYear && at.Year() < t.now.Year()+100 {
-			found = append(found, fmt.Sprintf("'%s' (%s)", format, at.Format("2 January 2006")))
+		if err == nil && other.isLikely(at) {
+			found = append(found, fmt.Sprintf("'%s' (%s)", format, at.Format(longDate)))
 		}
 	}
 	return found

@@ -38,6 +38,7 @@ func importCommand() *cli.Command {
 			&cli.StringFlag{Name: "format", Value: string(csvfile.CSV), Usage: "`FORMAT` of the file: csv, taos (CSV from TDengine's shell), or lp (line protocol, without --table)"},
 			&cli.StringFlag{Name: "time-column", Usage: "`COLUMN` with the time, or several that are joined by spaces, such as Date,Time"},
 			&cli.StringFlag{Name: "time-format", Usage: "`FORMAT` of times other than ISO 8601: s, ms, us or ns for Unix time, or a pattern such as '%d.%m.%Y %H:%M:%S'"},
+			&cli.BoolFlag{Name: "allow-unlikely-times", Usage: "accept a Unix time that seems to have another unit than --time-format, such as one in January 1970"},
 			&cli.StringFlag{Name: "timezone", Value: "UTC", Usage: "time `ZONE` of times without an offset, such as Europe/Berlin or +01:00"},
 			&cli.GenericFlag{Name: "null", Value: new(textList), Usage: "`TEXT` that means no value, such as NA; repeat the flag for several"},
 			&cli.StringFlag{Name: "skip-columns", Usage: "comma-separated `COLUMNS` to omit"},
@@ -99,6 +100,8 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 		Tags:        list("tags"),
 		DryRun:      c.Bool("dry-run"),
 		Rejects:     cmp.Or(c.String("rejects"), name+".rejected"),
+
+		AllowUnlikelyTimes: c.Bool("allow-unlikely-times"),
 	}
 	if c.IsSet("timezone") {
 		if o.Zone, err = csvfile.ParseZone(c.String("timezone")); err != nil {

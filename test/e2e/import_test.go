@@ -68,6 +68,18 @@ func TestImportDoesNotMisread(t *testing.T) {
 	}
 }
 
+func TestImportWithWrongUnit(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
+	file := importFile(t, "ts,v\n1796112000,1\n")
+	expectExit(t, 1, "use --time-format 's'", csvArgs("import", h.HTTP, "d.t", "--time-format", "ms", file))
+	expectImported(t, c, "SELECT ts FROM d.t", "[]")
+	expectExit(t, 0, "Imported 1 row", csvArgs("import", h.HTTP, "d.t", "--time-format", "ms", "--allow-unlikely-times", file))
+	expectImported(t, c, "SELECT ts FROM d.t", "[[1970-01-21T18:55:12.000Z]]")
+}
+
 func TestImportForeignFiles(t *testing.T) {
 	t.Parallel()
 	h, c := startSingle(t)
