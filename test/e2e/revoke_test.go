@@ -46,6 +46,7 @@ func TestLostRightsEndRunningRequests(t *testing.T) {
 	}
 	c := wstest.Login(t, b.HTTP, "app", "something")
 	rows, tags := c.Query(1, "SELECT * FROM d.t").ID, c.Query(2, "SELECT * FROM information_schema.ins_tags").ID
+	textResult := c.Call("query", wstest.Args{"sql": "SELECT * FROM d.t"}).ID
 	query(t, root, "REVOKE READ ON d.other FROM app")
 	if r := c.Fetch(rows); r.Block == nil {
 		t.Errorf("after an unrelated REVOKE: %s", r.Message)
@@ -55,6 +56,9 @@ func TestLostRightsEndRunningRequests(t *testing.T) {
 		if r := c.Fetch(id); r.Code != errcode.Denied {
 			t.Errorf("result %d after REVOKE: got %#x %s", id, r.Code, r.Message)
 		}
+	}
+	if r := c.Call("fetch", wstest.Args{"id": textResult}); r.Code != errcode.Denied {
+		t.Errorf("the result of a text query after REVOKE: got %#x %s", r.Code, r.Message)
 	}
 
 	for i, change := range []string{"REVOKE READ ON d.* FROM app", "ALTER USER app PASS 'something'", "ALTER USER app ENABLE 0", "DROP USER app"} {

@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -84,6 +86,7 @@ func TestWebSocketSession(t *testing.T) {
 	expect(c.Call("prepare", wstest.Args{"stmt_id": statement, "sql": "INSERT INTO ? VALUES (NOW, ?)"}), "")
 	expect(c.Call("set_table_name", wstest.Args{"stmt_id": statement, "name": "d.t"}), "")
 	expect(c.Call("get_col_fields", wstest.Args{"stmt_id": statement}), "Permission denied")
+	expect(c.Call("get_tag_fields", wstest.Args{"stmt_id": statement}), "Permission denied")
 	expect(c.Call("insert", wstest.Args{"protocol": 1, "data": "m v=1"}), "Permission denied")
 
 	result := expect(c.Query(1, "SELECT * FROM t"), "").ID
@@ -124,6 +127,26 @@ func holdWebSocketMemory(t *testing.T, h *process) (stop func()) {
 			c.CloseNow()
 		}
 	}
+}
+
+// sendWebSocketJSON sends long JSON arrays as the tags and columns of the older statement API, on 50
+// connections at once. The host may refuse any of these requests.
+func sendWebSocketJSON(t *testing.T, h *process) (stop func()) {
+	zeros := json.RawMessage(fill("[0", ",0", "]"))
+	var all sync.WaitGroup
+	for range 50 {
+		c := wstest.Login(t, h.HTTP, "app", "something")
+		statement := c.Prepare("INSERT INTO ? USING d.tagged (t0) TAGS (?) VALUES (NOW, ?)").StmtID
+		all.Go(func() {
+			defer c.CloseNow()
+			c.Call("set_table_name", wstest.Args{"stmt_id": statement, "name": "d.c"})
+			c.Call("set_tags", wstest.Args{"stmt_id": statement, "tags": zeros})
+			c.Call("bind", wstest.Args{"stmt_id": statement, "columns": []json.RawMessage{zeros}})
+			c.Call("exec", wstest.Args{"stmt_id": statement})
+		})
+	}
+	all.Wait()
+	return func() {}
 }
 
 func TestPreparedInsertKeepsItsTarget(t *testing.T) {

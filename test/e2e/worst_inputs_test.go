@@ -65,6 +65,7 @@ func worstInputs(t *testing.T) []attack {
 		{name: "many headers", connections: 4000, path: rest, headers: headers.String(), body: "x", unfinished: true},
 		{name: "unfinished bodies", connections: 600, user: "nobody", path: rest, body: fill("", " ", ""), unfinished: true},
 		{name: "WebSocket state", custom: holdWebSocketMemory},
+		{name: "WebSocket JSON values", custom: sendWebSocketJSON},
 		{name: "new passwords", connections: 100, user: "changer", path: rest, body: "ALTER USER changer PASS 'something'"},
 		{name: "select list", connections: 100, user: "nobody", path: rest, body: fill("SELECT 1", ",1", "")},
 		{name: "long database name", connections: 100, user: "nobody", path: rest + strings.Repeat("d", 15_000), body: "SELECT " + formatList(4096, "DATABASE()")},
