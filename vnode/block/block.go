@@ -30,6 +30,7 @@ const (
 	flagOneRow      = 0x10 // a single row, without directory
 	flagRowVersions = 0x20 // each row has its own version: a compacted block
 	flagNulls       = 0x40 // one row only: some column is NULL
+	flagCompact     = 0x80 // the block may use the encodings of compact.go and levels.go
 
 	// MaxRows bounds the decoder's allocations for a block.
 	MaxRows = 1 << 13
@@ -55,6 +56,11 @@ const (
 	codecAllNull    = 7 // all NULL
 	codecAbsent     = 8 // all absent
 
+	// Only in compact blocks:
+	codecDecimals32 = 9  // doubles as decimals that are rounded to 32 bits
+	codecBits       = 10 // doubles as the integers with their bits
+	codecLevels     = 11 // distinct doubles, indexes
+
 	// A column's directory entry starts with one byte: the codec in the bits of codecMask, and these
 	// flags.
 	codecMask             = 0x0f
@@ -67,6 +73,8 @@ const (
 //
 //	header │ directory │ timestamps │ row versions, if any │ one body for each column
 //	header │ bitmaps of absent and NULL columns, if any │ values       (OneRow)
+//
+// In a compact block, the timestamps and row versions precede the directory; see SharedSections.
 type Header struct {
 	SchemaVersion  uint32 // determines the columns of the block
 	Rows           int
@@ -74,10 +82,12 @@ type Header struct {
 	OneRow         bool
 	HasRowVersions bool // the rows come from several writes, so each stores its Version
 	Partial        bool // some values may be absent, or older than their row
+	Compact        bool // written for a file, with the smaller encodings of feature level 2
 	nulls          bool // OneRow only: the bitmap of NULL columns is present
 
 	size          int    // of the whole block, in bytes
-	Body          []byte // the bytes after the header
+	Body          []byte // the bytes after the header, and after leading
+	leading       []byte // Compact only: the timestamps and row versions
 	versionsBytes int    // length of the encoded row versions
 	timesBytes    int    // length of the encoded timestamps
 }
@@ -96,6 +106,7 @@ func ParseHeader(src []byte) (Header, error) {
 		OneRow:         flags&flagOneRow != 0,
 		HasRowVersions: flags&flagRowVersions != 0,
 		Partial:        flags&formatMask == formatPartial,
+		Compact:        flags&flagCompact != 0,
 		nulls:          flags&flagNulls != 0,
 	}
 	if h.OneRow && h.HasRowVersions { // never written: the format has no field for the version
@@ -122,8 +133,22 @@ func ParseHeader(src []byte) (Header, error) {
 	if d.Err() == nil && (h.Last < h.First || schema == 0 || schema > 1<<31) {
 		return Header{}, unpack.Corruptf("invalid block header: schema version %d, timestamps %d to %d", schema, h.First, h.Last)
 	}
+	if h.Compact {
+		h.leading = d.Next(h.timesBytes + h.versionsBytes)
+	}
 	h.size, h.Body = len(src), d.Rest()
 	return h, d.Err()
+}
+
+// SharedSections is the store.SectionsFunc of blocks. It returns the bounds of the timestamps and the row
+// versions of a compact block. Other blocks share nothing, so their files stay readable by release 0.1.0.
+func SharedSections(src []byte) (from, mid, to int) {
+	h, err := ParseHeader(src)
+	if err != nil || !h.Compact {
+		return 0, 0, 0
+	}
+	to = len(src) - len(h.Body)
+	return to - len(h.leading), to - h.versionsBytes, to
 }
 
 // ColumnHeader is the entry of one column in a block's directory.
@@ -148,6 +173,7 @@ type directory struct {
 	// Set by locateSections.
 	times    []byte
 	versions []byte
+	compact  bool // Header.Compact
 }
 
 // parse decodes the directory that follows h. columns are the columns of the block's schema
@@ -194,8 +220,12 @@ func (dir *directory) parseEntries(h *Header, columns []sql.Column, count int, n
 // locateSections finds the timestamps, versions and column bodies of the block. Call parse first.
 func (dir *directory) locateSections(h *Header) error {
 	d := unpack.Checked(dir.rest)
-	dir.times = d.Next(h.timesBytes)
-	dir.versions = d.Next(h.versionsBytes)
+	if dir.compact = h.Compact; h.Compact {
+		dir.times, dir.versions = h.leading[:h.timesBytes], h.leading[h.timesBytes:]
+	} else {
+		dir.times = d.Next(h.timesBytes)
+		dir.versions = d.Next(h.versionsBytes)
+	}
 	for i := range dir.columns {
 		dir.columns[i].body = d.Next(dir.columns[i].size)
 	}

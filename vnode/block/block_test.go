@@ -240,6 +240,7 @@ func FuzzBlock(f *testing.F) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	for i := range 12 {
 		f.Add(encode(randomRows(rng, 1+i*i), nil))
+		f.Add(encodeCompact(shapedRows(rng, 2+2*i*i)))
 	}
 	f.Fuzz(func(t *testing.T, src []byte) {
 		h, _ := ParseHeader(src)

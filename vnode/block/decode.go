@@ -23,6 +23,10 @@ type Decoder struct {
 	floats        []float64
 	texts         [][]byte
 	expandedBytes int // bytes of text expanded from dictionaries in the current block
+
+	// For compact blocks:
+	lists   listScratch
+	huffman *huffmanScratch // nil until it is needed
 }
 
 // Projection maps the columns of a block to the columns of the decoded rows.
@@ -162,7 +166,7 @@ func (dec *Decoder) decodeColumns(dst *sql.Rows, versions *RowVersions, columns 
 // decodeTimes fills dst with the timestamps of the block that was parsed last.
 func (dec *Decoder) decodeTimes(dst []int64, h *Header) error {
 	d := unpack.Checked(dec.dir.times)
-	decodeDeltas(&d, dst, h.First)
+	dec.decodeDeltas(&d, dst, h.First)
 	if len(dst) > 1 && dst[len(dst)-1] != h.Last {
 		d.Invalid("last timestamp does not match the block header")
 	}
@@ -173,13 +177,13 @@ func (dec *Decoder) decodeTimes(dst []int64, h *Header) error {
 func (dec *Decoder) decodeVersions(dst *RowVersions, rows int) error {
 	d := unpack.Checked(dec.dir.versions)
 	dst.hlcTimes, dst.origins = Resize(dst.hlcTimes, rows), Resize(dst.origins, rows)
-	decodeDeltas(&d, dst.hlcTimes, d.Varint())
+	dec.decodeDeltas(&d, dst.hlcTimes, d.Varint())
 	dec.ints = Resize(dec.ints, rows)
-	decodeInts(&d, dec.ints)
+	dec.decodeInts(&d, dec.ints)
 	for i, low := range dec.ints {
 		dst.hlcTimes[i] = dst.hlcTimes[i]<<HLCShift | low
 	}
-	decodeInts(&d, dst.origins)
+	dec.decodeInts(&d, dst.origins)
 	return d.End()
 }
 
@@ -213,7 +217,7 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 	switch stored.Storage() {
 	case sql.StoreInts:
 		v.Ints = Resize(v.Ints, rows)
-		decodeIntColumn(&d, v.Ints[:nonNull], c.codec, need)
+		dec.decodeIntColumn(&d, v.Ints[:nonNull], c.codec, need)
 		spreadOverNulls(v.Ints, nonNull, v.Nulls)
 	case sql.StoreFloats:
 		v.Floats = Resize(v.Floats, rows)
@@ -225,21 +229,31 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 	return d.End()
 }
 
-func decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8, need rowRange) {
+func (dec *Decoder) decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8, need rowRange) {
 	switch codec {
 	case codecInts:
-		decodeIntsIn(d, dst, need)
+		dec.decodeIntsIn(d, dst, need)
 	case codecDeltas:
-		decodeDeltasIn(d, dst, d.Varint(), need)
+		dec.decodeDeltasIn(d, dst, d.Varint(), need)
 	default:
 		d.Invalid("unknown integer codec")
 	}
 }
 
 func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type, need rowRange) {
+	if codec >= codecDecimals32 && !dec.dir.compact {
+		d.Invalid("unexpected floating-point codec")
+		return
+	}
 	switch codec {
 	case codecDecimals:
 		dec.decodeDecimals(d, dst, t == sql.TypeFloat, need)
+	case codecDecimals32:
+		dec.decodeDecimals(d, dst, true, need)
+	case codecBits:
+		dec.decodeBits(d, dst, need)
+	case codecLevels:
+		dec.decodeLevels(d, dst, need)
 	case codecGorilla:
 		if err := decodeGorilla(dst, d.Next(len(d.Rest()))); err != nil {
 			d.Invalid(err.Error())
@@ -249,7 +263,7 @@ func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uin
 	}
 }
 
-// decodeDecimals decodes the output of appendDecimals. isFloat32 is true for a FLOAT column.
+// decodeDecimals decodes the output of appendDecimals. isFloat32 rounds the values to 32 bits.
 func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bool, need rowRange) {
 	flags := d.Byte()
 	digits := int(flags &^ (hasExceptions | decimalDeltas))
@@ -260,9 +274,9 @@ func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bo
 	scaled := Resize(dec.ints, len(dst))
 	dec.ints = scaled
 	if flags&decimalDeltas != 0 {
-		decodeDeltasIn(d, scaled, d.Varint(), need)
+		dec.decodeDeltasIn(d, scaled, d.Varint(), need)
 	} else {
-		decodeIntsIn(d, scaled, need)
+		dec.decodeIntsIn(d, scaled, need)
 	}
 	if d.Err() != nil {
 		return
@@ -310,7 +324,7 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint
 	dec.texts = dec.texts[:0]
 	switch codec {
 	case codecTexts:
-		decodeInts(d, dec.ints)
+		dec.decodeInts(d, dec.ints)
 		for _, n := range dec.ints {
 			if n < 0 || n > int64(len(d.Rest())) {
 				d.Invalid("text length exceeds the remaining data")
@@ -343,7 +357,7 @@ func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *sql.Values, rows, nonN
 		texts[i] = d.Prefixed()
 	}
 	indexes := dec.ints[:nonNull]
-	decodeInts(d, indexes)
+	dec.decodeInts(d, indexes)
 	codes := alloc.Extend(v.Memory, &v.Codes, rows)
 	for row := 0; row < rows; {
 		if v.Nulls.Get(row) {

@@ -21,12 +21,21 @@ import (
 // Encoder encodes rows into blocks. It holds only scratch memory. The header of a block contains the
 // lengths of later sections, so directory and bodies are built first and then copied after it.
 type Encoder struct {
+	// Compact allows the encodings of compact blocks (compact.go, levels.go). They are smaller, take longer
+	// to write, and need feature level 2.
+	Compact bool
+
 	deltas    []int64          // differences between neighbouring values, or dictionary indexes
 	ints      []int64          // the integers that are about to be packed
 	floats    []float64        // the values of a column without its NULLs
 	directory []byte           // the codec, size and aggregates of each column so far
 	bodies    []byte           // the encoded timestamps, row versions and columns so far
 	dictIndex map[string]int64 // dictionary index of each text
+
+	// For compact blocks:
+	lists            listScratch
+	huffman          *huffmanScratch // nil until it is needed
+	distinct, levels distinctSet     // of a list of integers, and of a column of doubles
 }
 
 // Append appends rows [from, to) as one block. There must be 1 to MaxRows rows, with
@@ -69,6 +78,9 @@ func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to 
 	if hasRowVersions {
 		flags |= flagRowVersions
 	}
+	if e.Compact {
+		flags |= flagCompact
+	}
 	dst = append(dst, flags)
 	dst = binary.AppendUvarint(dst, uint64(schema))
 	dst = binary.AppendUvarint(dst, uint64(n))
@@ -78,8 +90,13 @@ func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to 
 	if hasRowVersions {
 		dst = binary.AppendUvarint(dst, uint64(versionsBytes))
 	}
+	leading := 0 // the bytes that precede the directory
+	if e.Compact {
+		leading = timesBytes + versionsBytes
+	}
+	dst = append(dst, e.bodies[:leading]...)
 	dst = append(dst, e.directory...)
-	return append(dst, e.bodies...)
+	return append(dst, e.bodies[leading:]...)
 }
 
 // HLCShift is the bit at which HLC timestamps are split for encoding. The leader rounds the
@@ -100,9 +117,9 @@ func (e *Encoder) appendRowVersions(dst []byte, s *RowVersions) []byte {
 	for _, hlcTime := range s.hlcTimes {
 		half = append(half, hlcTime&(1<<HLCShift-1))
 	}
-	dst = appendInts(dst, half)
+	dst = e.appendInts(dst, half)
 	e.ints = half
-	return appendInts(dst, s.origins)
+	return e.appendInts(dst, s.origins)
 }
 
 // appendValues appends column j to the directory and to the bodies.
@@ -195,6 +212,10 @@ func (e *Encoder) appendIntColumn(values []int64, aggregates []byte, t sql.Type)
 // appendIntsOrDeltas appends values, which lie in [low, high], directly or as deltas, whichever
 // takes fewer bits. It returns the codec that it used.
 func (e *Encoder) appendIntsOrDeltas(values []int64, low, high int64) (codec byte) {
+	if e.Compact && len(values) >= minCompactValues { // the list itself may hold differences
+		e.bodies = e.appendInts(e.bodies, values)
+		return codecInts
+	}
 	if len(values) > 2 && uint64(high-low) > 1 {
 		deltas := e.deltasOf(values)
 		down, up := minMax(deltas)
@@ -215,11 +236,16 @@ func (e *Encoder) appendFloatColumn(values []float64, aggregates []byte, isFloat
 		aggregates, _ = appendFloatAggregate(aggregates, values)
 	}
 	at := len(e.bodies)
-	if e.appendDecimals(values, isFloat32) && len(e.bodies)-at < len(values)*8 {
-		return codecDecimals, aggregates
+	codec = codecDecimals
+	if !e.appendDecimals(values, isFloat32) || len(e.bodies)-at >= len(values)*8 {
+		codec, e.bodies = codecGorilla, appendGorilla(e.bodies[:at], values)
 	}
-	e.bodies = appendGorilla(e.bodies[:at], values)
-	return codecGorilla, aggregates
+	// The first byte of decimals is their number of digits, and is larger if there are exceptions.
+	isShortDecimal := codec == codecDecimals && e.bodies[at] <= shortDecimalDigits
+	if e.Compact && len(values) >= minCompactValues && !isShortDecimal {
+		codec = e.shrinkFloats(values, at, codec, isFloat32)
+	}
+	return codec, aggregates
 }
 
 // digitsOf returns the smallest number of decimal places, not less than minDigits, that represents
@@ -338,7 +364,7 @@ func (e *Encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
 	if total > 0 && len(lengths) >= AggregateRows && e.appendDictionary(v, from, to) {
 		return codecDictionary
 	}
-	e.bodies = appendInts(e.bodies, lengths)
+	e.bodies = e.appendInts(e.bodies, lengths)
 	for i := from; i < to; i++ {
 		if !v.Nulls.Get(i) {
 			e.bodies = append(e.bodies, v.Bytes(i)...)
@@ -378,7 +404,7 @@ func (e *Encoder) appendDictionary(v *sql.Values, from, to int) bool {
 	for _, text := range distinct {
 		e.bodies = unpack.AppendPrefixed(e.bodies, text)
 	}
-	e.bodies = appendInts(e.bodies, codes)
+	e.bodies = e.appendInts(e.bodies, codes)
 	return true
 }
 

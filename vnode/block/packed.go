@@ -29,8 +29,8 @@ const (
 	exceptionBytes = 3
 )
 
-// appendInts appends values as packed integers. values must not be empty.
-func appendInts(dst []byte, values []int64) []byte {
+// appendPacked appends values as packed integers. values must not be empty.
+func appendPacked(dst []byte, values []int64) []byte {
 	low, high := minMax(values)
 	return appendPackedInts(dst, values, low, uint64(high-low))
 }
@@ -49,7 +49,7 @@ func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []b
 	maxWidth := bits.Len64(spread)
 	width, exceptions := maxWidth, 0
 	if maxWidth > 1 && len(values) > 4 {
-		width, exceptions = bestWidth(values, base, maxWidth)
+		width, exceptions, _ = bestWidth(values, base, maxWidth)
 	}
 	if width > maxPackedWidth {
 		width, exceptions = 64, 0
@@ -76,15 +76,15 @@ func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []b
 	return dst
 }
 
-// bestWidth returns the bit width with the shortest encoding, and the number of exceptions at
-// that width. maxWidth is the width of the largest difference.
-func bestWidth(values []int64, base int64, maxWidth int) (width, exceptions int) {
+// bestWidth returns the bit width with the shortest encoding, the number of exceptions at that
+// width, and the estimated size in bytes. maxWidth is the width of the largest difference.
+func bestWidth(values []int64, base int64, maxWidth int) (width, exceptions, best int) {
 	var byLength [65]int
 	for _, v := range values {
 		byLength[bits.Len64(uint64(v-base))]++
 	}
 	width = maxWidth
-	best := packedBytes(len(values), maxWidth)
+	best = packedBytes(len(values), maxWidth)
 	above := 0
 	for w := maxWidth - 1; w >= 0; w-- {
 		above += byLength[w+1]
@@ -94,19 +94,15 @@ func bestWidth(values []int64, base int64, maxWidth int) (width, exceptions int)
 			best, width, exceptions = size, w, above
 		}
 	}
-	return width, exceptions
+	return width, exceptions, best
 }
-
-// decodeInts fills dst with packed integers.
-func decodeInts(d *unpack.Reader, dst []int64) { decodeIntsIn(d, dst, rowRange{0, len(dst)}) }
 
 // rowRange is the indexes [lo, hi) of the values that the caller needs. A function that takes one
 // consumes its whole input, but leaves the other values of its output unspecified.
 type rowRange struct{ lo, hi int }
 
-// decodeIntsIn is decodeInts for a range of dst.
-func decodeIntsIn(d *unpack.Reader, dst []int64, need rowRange) {
-	flags := d.Byte()
+// decodePackedInts fills a range of dst with packed integers. The caller has read their first byte, flags.
+func decodePackedInts(d *unpack.Reader, flags byte, dst []int64, need rowRange) {
 	width := int(flags &^ hasExceptions)
 	base := d.Varint()
 	if width > maxPackedWidth && width != 64 {
@@ -140,7 +136,7 @@ func (e *Encoder) appendDeltas(dst []byte, values []int64) []byte {
 	if len(values) == 1 {
 		return dst
 	}
-	return appendInts(dst, e.deltasOf(values))
+	return e.appendInts(dst, e.deltasOf(values))
 }
 
 // deltasOf returns the differences between neighbouring values. The result uses a buffer of e.
@@ -154,12 +150,12 @@ func (e *Encoder) deltasOf(values []int64) []int64 {
 }
 
 // decodeDeltas fills dst, which is not empty, with first and the values that appendDeltas has encoded.
-func decodeDeltas(d *unpack.Reader, dst []int64, first int64) {
-	decodeDeltasIn(d, dst, first, rowRange{0, len(dst)})
+func (dec *Decoder) decodeDeltas(d *unpack.Reader, dst []int64, first int64) {
+	dec.decodeDeltasIn(d, dst, first, rowRange{0, len(dst)})
 }
 
 // decodeDeltasIn is decodeDeltas for a range of dst, which is not empty.
-func decodeDeltasIn(d *unpack.Reader, dst []int64, first int64, need rowRange) {
+func (dec *Decoder) decodeDeltasIn(d *unpack.Reader, dst []int64, first int64, need rowRange) {
 	dst[0] = first
 	if len(dst) == 1 {
 		return
@@ -169,7 +165,7 @@ func decodeDeltasIn(d *unpack.Reader, dst []int64, first int64, need rowRange) {
 		fillSequence(dst[:need.hi], first, d.Varint())
 		return
 	}
-	decodeIntsIn(d, dst[1:], rowRange{0, need.hi - 1})
+	dec.decodeIntsIn(d, dst[1:], rowRange{0, max(need.hi-1, 0)})
 	prefixSums(dst[:need.hi])
 }
 

@@ -112,7 +112,7 @@ func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err e
 	dec.ints = Resize(dec.ints, rows)
 	if c.hasCellVersions {
 		for range 3 { // skip the versions, which appendCellVersions writes as three lists
-			decodeInts(&d, dec.ints)
+			dec.decodeInts(&d, dec.ints)
 		}
 	}
 	if c.Nulls > 0 {
@@ -123,7 +123,7 @@ func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err e
 		dec.texts[i] = d.Prefixed()
 	}
 	indexes := dec.ints[:rows-c.Nulls]
-	decodeInts(&d, indexes)
+	dec.decodeInts(&d, indexes)
 	for _, n := range indexes {
 		if d.Err() != nil || uint64(n) >= uint64(len(dec.texts)) {
 			d.Invalid("dictionary index out of range")

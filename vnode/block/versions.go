@@ -193,7 +193,7 @@ func (e *Encoder) appendCellVersions(dst []byte, s *RowVersions, j int) []byte {
 			origins[row] = int64(v.Origin ^ rowVersion.Origin)
 		}
 	}
-	return appendInts(appendInts(appendInts(dst, ages), counters), origins)
+	return e.appendInts(e.appendInts(e.appendInts(dst, ages), counters), origins)
 }
 
 // decodeCellVersions decodes the output of appendCellVersions in place: the slice holds the versions of the rows on
@@ -201,9 +201,9 @@ func (e *Encoder) appendCellVersions(dst []byte, s *RowVersions, j int) []byte {
 func (dec *Decoder) decodeCellVersions(d *unpack.Reader, cells []Version) {
 	dec.ints = Resize(dec.ints, 3*len(cells))
 	ages, counters, origins := thirds(dec.ints)
-	decodeInts(d, ages)
-	decodeInts(d, counters)
-	decodeInts(d, origins)
+	dec.decodeInts(d, ages)
+	dec.decodeInts(d, counters)
+	dec.decodeInts(d, origins)
 	for row, rowVersion := range cells {
 		cells[row] = Absent
 		if ages[row] != 0 {
