@@ -16,6 +16,14 @@ import (
 // knows only as host.Shard. It opens them, and looks them up for the other components.
 // node/host owns the set of vnodes.
 
+// featureLevel returns the cluster's feature level, or level.None while the host has no metadata.
+func (n *Node) featureLevel() level.Level {
+	if v := n.host.View(); v != nil {
+		return v.Level
+	}
+	return level.None
+}
+
 // openShard opens a replica for node/host.
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
@@ -23,7 +31,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
 		Peers:            func() []vnode.Peer { return n.repairer.Peers(s.Group) },
 		CheckWriteSpace:  func() error { return n.space.AdmitRows(s.Group) },
-		Level:            func() level.Level { return n.host.View().Level },
+		Level:            n.featureLevel,
 		Account:          rpc.WriterOf,
 		IsSeries:         schemaless.IsSeries,
 		LogCompacted:     func(after id.Index) bool { return n.retention.LogCompacted(s.Group, after) },

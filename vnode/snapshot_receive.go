@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
@@ -75,7 +76,7 @@ func (r *snapshotReceiver) resume() error {
 	if p.Snapshot != r.Snapshot || p.Meta.Index != r.Meta.Index {
 		return statedir.ErrNoPartialSnapshot
 	}
-	r.loader, err = store.NewLoader(r.dir, r.v.cfg.Disk, p.Files)
+	r.loader, err = store.NewLoader(r.dir, r.v.cfg.Disk, block.SharedSections, p.Files)
 	if err = errors.Join(err, r.hash.UnmarshalBinary(p.HashState)); err != nil { // not worth repairing: fetch it again
 		r.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", r.Meta.Index, "err", err)
 		return statedir.ErrNoPartialSnapshot
@@ -93,7 +94,7 @@ func (r *snapshotReceiver) begin() (err error) {
 		return err
 	}
 	r.hash.Reset()
-	r.loader, err = store.NewLoader(r.dir, r.v.cfg.Disk, nil)
+	r.loader, err = store.NewLoader(r.dir, r.v.cfg.Disk, block.SharedSections, nil)
 	return err
 }
 

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -54,8 +56,13 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	s.digests.wake = loop.NewWaker()
 	s.use.snapshots = make(map[*snapshot]struct{})
 	keep := s.cfg.retention()
-	storeCatalog := func(records store.Records) (store.Catalog, error) { return scan.NewStoreCatalog(keep, records) }
-	if s.store, err = store.Open(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: storeCatalog, Log: s.log, RecordMemory: catalog.RecordMemory}); err != nil {
+	storeCatalog := func(records store.Records) (store.Catalog, error) {
+		return scan.NewStoreCatalog(keep, records, s.cfg.hasLevel(level.Second))
+	}
+	s.store, err = store.Open(store.Config{
+		Dir: dir, Disk: s.cfg.Disk, Catalog: storeCatalog, Log: s.log, RecordMemory: catalog.RecordMemory, Sections: block.SharedSections,
+	})
+	if err != nil {
 		return nil, err
 	}
 	if s.State, err = apply.Load(apply.Config{Group: s.cfg.Group, Cluster: s.cfg.Cluster, Retention: keep}, s.store, start, s.log); err != nil {

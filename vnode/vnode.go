@@ -98,6 +98,9 @@ type Config struct {
 // DefaultKeep is the retention period of a database that does not set one.
 const DefaultKeep = 3650 * 24 * time.Hour
 
+// hasLevel reports whether the cluster has a feature level.
+func (c *Config) hasLevel(l level.Level) bool { return c.Level == nil || c.Level().Has(l) }
+
 // Check validates c and returns all problems, combined with errors.Join.
 func (c Config) Check() error {
 	var errs []error

@@ -134,7 +134,7 @@ func (v *Vnode) prepare(ctx context.Context, s op.Statement) (*waiter, error) {
 	if err := v.CheckSpace(s.Op); err != nil {
 		return nil, err
 	}
-	if v.cfg.Level != nil && !v.cfg.Level().Has(level.Second) && op.HasTTL(s.Op) {
+	if !v.cfg.hasLevel(level.Second) && op.HasTTL(s.Op) {
 		return nil, fmt.Errorf("%w: TTL requires feature level %d: upgrade all hosts first", fault.ErrBadStatement, level.Second)
 	}
 	if cmd, ok := s.Op.(op.Insert); ok {

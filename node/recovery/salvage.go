@@ -79,7 +79,7 @@ func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, g co
 	cluster := h.record.Identity().Cluster
 	v, err := vnode.Open(vnode.Config{
 		Dir: host.ReplicaDir(h.config.DataDir, g.Group), Group: g.Group, Cluster: cluster,
-		Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep(),
+		Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep(), Level: h.record.Level,
 	}, g.Checkpoint, nil, time.Now, h.log)
 	if err != nil {
 		return format.PartSummary{}, err

@@ -71,6 +71,25 @@ const notNull = 0x9e3779b97f4a7c15
 // time returns the timestamp of the next row.
 func (c *Cursor) time() int64 { return c.Values.Timestamps[c.nextRow] }
 
+// replaces reports whether a row of c overwrites every value of a row of older. Each is n rows after the next
+// row of its block.
+func (c *Cursor) replaces(older *Cursor, n int) bool {
+	row, olderRow := c.nextRow+n, older.nextRow+n
+	if olderRow >= older.endRow || c.Values.Timestamps[row] != older.Values.Timestamps[olderRow] {
+		return false
+	}
+	version := c.Version(row)
+	if c.width() != older.width() || !version.NewerThan(older.Version(olderRow)) {
+		return false
+	}
+	for j, cells := range c.Versions.Cells {
+		if len(cells) > 0 && cells[row] != version && older.Versions.Cell(j, olderRow) != block.Absent {
+			return false
+		}
+	}
+	return true
+}
+
 // maxFree bounds how many cursors, row buffers and column mappings a reader keeps for reuse.
 const maxFree = 64
 

@@ -10,7 +10,8 @@
 //   - [Builder], [Packer] and [NewStoreCatalog] rewrite rows as large blocks.
 //
 // The caller opens and closes the view. Only a Scanner takes the store's lock, briefly, through
-// [store.View.CompactTail]. None of the types is safe for concurrent use.
+// [store.View.CompactTail] and [store.View.MergeHead].
+// None of the types is safe for concurrent use.
 //
 // Invariant: the rows that are read do not depend on the order in which blocks arrived, or on how
 // they were compacted.

@@ -1,6 +1,9 @@
 package scan
 
 import (
+	"math"
+	"slices"
+
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -85,7 +88,7 @@ func (b *Builder) Flush() error {
 	}
 	defer b.rows.Reset()
 	defer b.versions.Reset()
-	at := block.Boundaries(b.rows, len(b.rows.Columns), b.MaxSpan)
+	at := b.boundaries()
 	for i, hi := range at[1:] {
 		lo := at[i]
 		own, oldest := b.versions.Slice(lo, hi)
@@ -101,6 +104,22 @@ func (b *Builder) Flush() error {
 		}
 	}
 	return nil
+}
+
+// boundaries is block.Boundaries for the buffered rows. Compact blocks also end with their time window.
+// Otherwise late rows could overlap a block in a file of the next window, and no compaction would merge them.
+func (b *Builder) boundaries() []int {
+	if !b.enc.Compact {
+		return block.Boundaries(b.rows, len(b.rows.Columns), b.MaxSpan)
+	}
+	at, times := block.Boundaries(b.rows, len(b.rows.Columns), math.MaxInt64), b.rows.Timestamps
+	for row := 0; row < len(times); {
+		n, _ := slices.BinarySearch(times[row:], store.WindowOf(times[row], b.MaxSpan).To)
+		row += max(n, 1)
+		at = append(at, row)
+	}
+	slices.Sort(at)
+	return slices.Compact(at)
 }
 
 // emitBlock emits the most recently encoded block, which holds rows [lo, hi).
@@ -173,6 +192,19 @@ func allLive(rows []store.Row, span block.Range, tombstones catalog.RangeTombsto
 	return first >= span.From && last < span.To && len(tombstones.Overlapping(first, last)) == 0
 }
 
+// isFinished reports whether a loaded block is emitted unchanged. A compact block has a table for each
+// column, so it is combined with its neighbours until it is half full. Rows that arrive slowly thus end
+// up in blocks as large as those of a bulk load.
+func (p *Packer) isFinished(c *Cursor) bool {
+	if !p.b.enc.Compact || c.Header.OneRow || c.mapping.missingColumns { // added columns could multiply the work
+		return c.Large()
+	}
+	if !c.Header.Compact {
+		return false
+	}
+	return c.Rows >= block.TargetRows/2 || p.b.dec.SizeOf(c.Data, p.b.schema).Bytes >= block.TargetBytes/2
+}
+
 // add passes a run to the builder, and avoids decoding or copying it where possible.
 func (p *Packer) add(r RowRun) error {
 	c := r.Cursor
@@ -182,7 +214,7 @@ func (p *Packer) add(r RowRun) error {
 	switch err := p.r.load(c); {
 	case err != nil:
 		return err
-	case c.Large(): // already large; emit it unchanged
+	case p.isFinished(c):
 		if err := p.b.Flush(); err != nil {
 			return err
 		}

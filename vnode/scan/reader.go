@@ -295,6 +295,9 @@ func (r *Reader) activate(c *Cursor) error {
 		return err
 	}
 	r.merged = true
+	if len(r.active) > 0 {
+		store.NoteOverlap(&c.Block, &r.active[0].Block)
+	}
 	c.mapping = nil // a column mapping can be much larger than a narrow cursor
 	if c.tombstones != nil {
 		r.applyTombstones(c)
@@ -388,6 +391,12 @@ func (r *Reader) takeEarliest(width int) RowRun {
 		newest.nextRow += 1 + more
 		return RowRun{Cursor: newest, Lo: lo, Hi: newest.nextRow}
 	}
+	if n := r.countResent(newest); n > 0 {
+		for _, c := range r.taken {
+			c.nextRow += n
+		}
+		return RowRun{Cursor: newest, Lo: newest.nextRow - n, Hi: newest.nextRow}
+	}
 	// Several blocks have this timestamp. The newest row wins as a whole, unless it omits a column or
 	// another row has the same version. Then the rows are combined column by column.
 	row := RowRun{Cursor: newest, Lo: newest.nextRow, Hi: newest.nextRow + 1}
@@ -404,6 +413,20 @@ func (r *Reader) takeEarliest(width int) RowRun {
 		c.nextRow++
 	}
 	return row
+}
+
+// countResent returns the number of consecutive rows of newest, one of r.taken, that replace the next rows
+// of all the others. Rows that were sent again thus form one run.
+func (r *Reader) countResent(newest *Cursor) (n int) {
+	limit := r.runLimit()
+	for ; n < min(newest.endRow-newest.nextRow, block.MaxRows) && newest.Values.Timestamps[newest.nextRow+n] < limit; n++ {
+		for _, c := range r.taken {
+			if c != newest && !newest.replaces(c, n) {
+				return n
+			}
+		}
+	}
+	return n
 }
 
 // byTime is a min-heap of cursors, ordered by the timestamp of their next row.

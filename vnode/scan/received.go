@@ -41,6 +41,9 @@ func NewConvertingReader(remote, own *catalog.Schema) *Reader {
 func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Cursor, err error) {
 	c = r.acquire()
 	c.Block, c.Header = store.Block{First: h.First, HLCTime: newest.HLCTime, Origin: newest.Origin}, *h
+	if h.Compact { // it would reach the log, which older hosts and the sinks of pipes must be able to read
+		return c, unpack.Corruptf("compact block outside a file")
+	}
 	if c.mapping, err = r.mappingFor(h.SchemaVersion); err != nil {
 		return c, err
 	}

@@ -113,10 +113,13 @@ func (s *Scanner) scanTable(ctx context.Context, t *catalog.Table, span block.Ra
 const maxCompactedColumns = 64
 
 // read passes the runs of the current table in span to take. It first combines the short blocks that
-// recent inserts have left in that range.
+// recent inserts have left in that range, and the unflushed blocks that overlap.
 func (s *Scanner) read(ctx context.Context, span block.Range, take func(RowRun) error) error {
 	if len(s.reader.schema.Live()) <= maxCompactedColumns {
 		for _, it := range s.reader.iterators {
+			if err := s.reader.view.MergeHead(it.series, s.packTail); err != nil {
+				return err
+			}
 			if err := s.reader.view.CompactTail(it.series, store.Span(span), s.packTail); err != nil {
 				return err
 			}

@@ -30,18 +30,19 @@ type storeCatalog struct {
 	tombstones catalog.RangeTombstones
 }
 
-// NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records.
-func NewStoreCatalog(c catalog.Retention, records store.Records) (store.Catalog, error) {
-	return newStoreCatalog(c, records)
+// NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records. If compact
+// is true, it writes compact blocks, which every host of the cluster must be able to read.
+func NewStoreCatalog(c catalog.Retention, records store.Records, compact bool) (store.Catalog, error) {
+	return newStoreCatalog(c, records, compact)
 }
 
-func newStoreCatalog(c catalog.Retention, records store.Records) (*storeCatalog, error) {
+func newStoreCatalog(c catalog.Retention, records store.Records, compact bool) (*storeCatalog, error) {
 	at, err := catalog.ReadApplied(records)
 	if err != nil {
 		return nil, err
 	}
 	s := &storeCatalog{records: records, retained: at.StoredRange(), expired: at.Expiry.Tombstones, stables: map[catalog.ObjectID]*catalog.Schema{}}
-	s.b.MaxSpan = c.Window(at)
+	s.b.MaxSpan, s.b.enc.Compact = c.Window(at), compact
 	s.owners, err = catalog.ReadSeriesOwners(records)
 	return s, err
 }
@@ -100,7 +101,7 @@ func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.B
 // Deleted reports for each range whether a compaction of records would discard all its values. The
 // records must include the creation of each series, because an unknown one counts as purged.
 func Deleted(c catalog.Retention, records store.Records, ranges []store.DamagedRange) ([]bool, error) {
-	s, err := newStoreCatalog(c, records)
+	s, err := newStoreCatalog(c, records, false)
 	if err != nil {
 		return nil, err
 	}

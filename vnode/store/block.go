@@ -31,7 +31,7 @@ type Block struct {
 	Series      Series
 	First, Last int64 // timestamps of the first and the last row
 	Rows        int
-	Size        int           // of Data, in bytes
+	Size        int           // of Data, in bytes; until Reader.Load, without the sections that it shares
 	HLCTime     hlc.Timestamp // HLC timestamp of the newest value
 	Origin      id.Cluster    // the cluster in which the newest value was first written
 	MinHLCTime  hlc.Timestamp // lower bound of the values' HLC timestamps

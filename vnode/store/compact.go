@@ -19,7 +19,7 @@ import (
 //  1. Remove the files in which all rows have expired.
 //  2. Rewrite a file that has much garbage: rows that were deleted or dropped, or have expired. An
 //     occasional scan of the files' indexes estimates the garbage.
-//  3. Merge files of one time window, so that reads open fewer files.
+//  3. Merge files of one time window, so that reads open fewer files and merge fewer blocks.
 //
 // policy.go holds the thresholds. Compaction uses the tables and tombstones of the last flush
 // (Store.saved), never newer ones, because a restart returns to that state.
@@ -29,12 +29,13 @@ import (
 
 // garbageScan is the result of the last scan for garbage in the files.
 type garbageScan struct {
-	garbage  map[*file]int64 // bytes per file; nil before the first scan
-	index    id.Index        // log index as of which the scan ran
-	lowSpace bool            // disk space was low during the scan
-	ended    time.Time
-	took     time.Duration
-	noWorkAt *generation // Store.saved when no work was left; compaction is skipped until a flush or scan
+	garbage      map[*file]int64 // bytes per file; nil before the first scan
+	index        id.Index        // log index as of which the scan ran
+	lowSpace     bool            // disk space was low during the scan
+	ended        time.Time
+	took         time.Duration
+	noWorkAt     *generation // Store.saved when no work was left; compaction is skipped until a flush or scan
+	overlapBytes int64       // of all files at the last step; a change also ends that pause
 }
 
 const (
@@ -81,11 +82,13 @@ func (s *Store) compactOnce(t *fileio.Throttle) (did bool, err error) {
 	s.Unlock()
 	lowSpace := s.cfg.Disk.lowSpace.Load()
 	scanDue := s.garbageScan.isDue(saved, lowSpace)
-	// If the last step found no work, only a flush or a new scan can change that.
-	if len(files) == 0 || s.garbageScan.noWorkAt == saved && !scanDue {
+	// If the last step found no work, only a flush, a new scan or a read of overlapping blocks can change that.
+	overlapBytes := overlapBytesOf(files)
+	unchanged := s.garbageScan.noWorkAt == saved && s.garbageScan.overlapBytes == overlapBytes
+	if len(files) == 0 || unchanged && !scanDue {
 		return false, nil
 	}
-	s.garbageScan.noWorkAt = nil
+	s.garbageScan.noWorkAt, s.garbageScan.overlapBytes = nil, overlapBytes
 	catalog, err := s.cfg.Catalog(saved.records)
 	if err != nil {
 		return false, err

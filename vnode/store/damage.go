@@ -146,6 +146,9 @@ func (f *file) trailer() region {
 // isPageList reports whether p is the page list or the trailer, without which no block can be located.
 func (p *region) isPageList() bool { return p.maxSeries == math.MaxUint64 }
 
+// isBlock reports whether p is a block. No other region that is read has an HLC timestamp.
+func (p *region) isBlock() bool { return p.hlcTime != 0 }
+
 // readError returns the error for a failed read of p. If cause proves damage, it also marks the file.
 func (c *fileCursor) readError(p region, cause error) error {
 	if !provesDamage(cause) {

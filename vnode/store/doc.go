@@ -37,7 +37,8 @@
 // # Compaction
 //
 // Compaction removes expired files, merges the files of one window, and rewrites a file that has
-// many deleted or expired rows. [Store.Run] has one goroutine for it and one for flushes. All
+// many deleted or expired rows. Files whose blocks overlap are merged sooner if they are read
+// (overlap.go). [Store.Run] has one goroutine for compaction and one for flushes. All
 // stores of a host share a [Disk], which bounds their unflushed data, reserves disk space before
 // files are written, and lets one store compact at a time.
 //

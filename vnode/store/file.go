@@ -48,11 +48,12 @@ type fileInfo struct {
 // file is a reference-counted row file. Views may still use it after the store has replaced it.
 type file struct {
 	fileInfo
-	path        string
-	refs        atomic.Int32                 // references from the manifest and views; removed at zero
-	cachedPages atomic.Pointer[[]page]       // nil until first read
-	usage       atomic.Pointer[Usage[Owner]] // nil until measured
-	health                                   // the damage that readers have found in it
+	path         string
+	refs         atomic.Int32                 // references from the manifest and views; removed at zero
+	cachedPages  atomic.Pointer[[]page]       // nil until first read
+	usage        atomic.Pointer[Usage[Owner]] // nil until measured
+	overlapBytes atomic.Int64                 // of its blocks that readers have merged with those of other files (overlap.go)
+	health                                    // the damage that readers have found in it
 }
 
 func newFile(dir string, info fileInfo) *file {
@@ -140,6 +141,7 @@ type writer struct {
 	limit      int64         // size in bytes at which a file is finished
 	template   fileInfo      // supplies window, asOf and firstNumber (zero: the file's own number)
 	done       []*file       // the finished files
+	sharing    sharing       // replaces repeated sections of blocks
 
 	// The current file:
 	out      *fileio.Output // nil if no file is open
@@ -161,6 +163,9 @@ func (w *writer) add(b *Block) error {
 	if b.Series < w.previous.series || b.Series == w.previous.series && b.First < w.previous.first {
 		return fmt.Errorf("%w: blocks out of order: block %d of series %d follows block %d of series %d", ErrCorrupt, b.First, b.Series, w.previous.first, w.previous.series)
 	}
+	stored := *b
+	stored.Data = w.sharing.encode(b.Data, w.out.Size())
+	stored.Size, b = len(stored.Data), &stored
 	if w.count == 0 {
 		w.page, w.previous = b.region(), base{}
 	}
@@ -181,6 +186,7 @@ func (w *writer) add(b *Block) error {
 
 func (w *writer) begin(b *Block) (err error) {
 	w.info, w.list, w.previous = w.template, w.list[:0], base{}
+	w.sharing.forget()
 	w.info.number, w.info.first, w.info.last = w.nextNumber(), b.First, b.Last
 	if w.info.firstNumber == 0 {
 		w.info.firstNumber = w.info.number

@@ -138,7 +138,7 @@ func FuzzCopy(f *testing.F) {
 	f.Add(key, append(someBlock.appendEntry([]byte{0, 0}, base{}), someBlock.Data...), key)
 	f.Fuzz(func(t *testing.T, key, value, after []byte) {
 		cfg := Config{Dir: t.TempDir(), Disk: NewDisk(nil), Log: slog.Default(), Catalog: func(Records) (Catalog, error) { return noCatalog{}, nil }}
-		l, err := NewLoader(cfg.Dir, cfg.Disk, nil)
+		l, err := NewLoader(cfg.Dir, cfg.Disk, nil, nil)
 		if err != nil || l.Add([]byte{dumpStart}, []byte{dumpVersion}) != nil {
 			t.Fatal("no loader", err)
 		}

@@ -21,6 +21,7 @@ import (
 //	     └─ any other block ───────────────────────────┴──▶ blocks
 //
 // A query that finds many blocks in a tail combines them within the tail; see View.CompactTail.
+// One that finds many overlapping blocks merges them; see View.MergeHead.
 //
 // Add also increases the weight of the head, an estimate in bytes of what it costs in log space,
 // replay and memory. The weight determines when the head is flushed.
@@ -36,9 +37,11 @@ type memSeries struct {
 	olderSpan Span // covers all blocks but the last overlapLookback
 	// disorder is the most by which a block starts before the end of an earlier one.
 	// Invariant: blocks[i].Last <= blocks[j].First + disorder for all i < j.
-	disorder      uint64
-	rowsUntilPack int32 // rows until the tail is packed
-	shared        bool  // a view references the tail
+	disorder        uint64
+	rows            int   // in blocks
+	overlappingRows int   // in the blocks that overlapped earlier ones when they were added
+	rowsUntilPack   int32 // rows until the tail is packed
+	shared          bool  // a view references the tail
 }
 
 const (
@@ -138,7 +141,9 @@ func (x *memSeries) add(b *Block) (weight int64) {
 		x.disorder = max(x.disorder, excess(o.Last, b.First))
 		overlaps = overlaps || o.First <= b.Last && b.First <= o.Last
 	}
+	x.rows += b.Rows
 	if overlaps {
+		x.overlappingRows += b.Rows
 		weight = int64(max(overlapWeight*b.Rows, b.Decoded.Bytes))
 	}
 	// b displaces the oldest of the recent blocks. Extend the span to cover that block.

@@ -82,3 +82,32 @@ func TestCompactTailKeepsLaterBlocks(t *testing.T) {
 		}
 	}
 }
+
+// MergeHead keeps the blocks that were added after the view was opened, and changes no other view.
+func TestMergeHeadKeepsLaterBlocks(t *testing.T) {
+	x := &memSeries{}
+	s := &Store{contents: contents{head: head{1: x}}}
+	var views []*View
+	for i := range int64(3) {
+		x.add(blockAt(i, 100))
+		x.tail.add(blockAt(200+i, 1))
+		shared := *x
+		views = append(views, &View{store: s, heads: []head{{1: &shared}}})
+	}
+	for i, view := range views { // the first has no overlap, and the last is out of date by then
+		pack := func(_ *Reader, _ Series, emit func(*Block) error) error { return emit(blockAt(int64(-i), 150)) }
+		if err := view.MergeHead(1, pack); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for r, want := range map[*Reader][]int64{
+		views[0].Reader():              {0, 200},
+		views[1].Reader():              {-1},
+		views[2].Reader():              {-2},
+		newReader([]head{s.head}, nil): {-1, 2, 202},
+	} {
+		if got := firstTimestamps(t, r, AllTime); !slices.Equal(got, want) {
+			t.Errorf("got blocks at %v, want %v", got, want)
+		}
+	}
+}

@@ -30,8 +30,8 @@ type Loader struct {
 }
 
 // NewLoader starts a load in the empty directory dir, or resumes one if resumeState is a result of
-// Loader.Sync.
-func NewLoader(dir string, disk *Disk, resumeState []byte) (*Loader, error) {
+// Loader.Sync. sections is as in Config.
+func NewLoader(dir string, disk *Disk, sections SectionsFunc, resumeState []byte) (*Loader, error) {
 	var m manifest
 	if len(resumeState) > 0 {
 		var err error
@@ -44,6 +44,7 @@ func NewLoader(dir string, disk *Disk, resumeState []byte) (*Loader, error) {
 		err = errors.Join(err, os.Remove(path))
 	}
 	w := &writer{dir: dir, limit: disk.maxFileBytes(), done: m.open(dir), nextNumber: func() uint64 { highest++; return highest }}
+	w.sharing.sections = sections
 	for _, f := range w.done {
 		_, missing := os.Stat(f.path)
 		err = errors.Join(err, missing)

@@ -12,8 +12,8 @@ import (
 // that expired rows can be removed as whole files. Within a window, compaction is size-tiered. The
 // functions do no I/O and change no shared state.
 
-// windowOf returns the time window that contains ts.
-func windowOf(ts, width int64) Span {
+// WindowOf returns the time window that contains ts.
+func WindowOf(ts, width int64) Span {
 	from := ts - (ts%width+width)%width // rounds down for a negative ts too
 	return Span{From: from, To: min(from, math.MaxInt64-width) + width}
 }
@@ -29,7 +29,7 @@ const maxFilesPerFlush = 8
 func intoWindows(blocks []*Block, width int64) []*plannedFile {
 	sizes := map[Span]int{}
 	for _, b := range blocks {
-		sizes[windowOf(b.Last, width)] += b.Size
+		sizes[WindowOf(b.Last, width)] += b.Size
 	}
 	largest := slices.SortedFunc(maps.Keys(sizes), func(a, b Span) int {
 		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a.From, b.From))
@@ -43,7 +43,7 @@ func intoWindows(blocks []*Block, width int64) []*plannedFile {
 	}
 	for _, b := range blocks {
 		r := planned[len(planned)-1]
-		if i := slices.Index(largest[:len(planned)], windowOf(b.Last, width)); i >= 0 {
+		if i := slices.Index(largest[:len(planned)], WindowOf(b.Last, width)); i >= 0 {
 			r = planned[i]
 		}
 		r.blocks, r.bytes = append(r.blocks, b), r.bytes+int64(b.Size)+entryBytes
@@ -94,14 +94,21 @@ func byAge(a, b *file) int {
 // worthMerging returns the longest prefix of files that is worth merging. It stops at a damaged file,
 // or at limit bytes. The inputs together must be four times as large as the largest of them, which
 // bounds write amplification. In a cold window this is the last merge, so 4/3 as large is enough.
+// Files with overlapping blocks are also worth it once readers have merged as many bytes as they have.
 func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 	var bytes, sum, largest int64 // sum and largest count each file as at least smallFile
+	var overlapBytes int64
 	for i, f := range files {
 		if bytes += f.size; bytes > limit || f.damaged.Load() {
 			break
 		}
 		sum, largest = sum+max(f.size, smallFile), max(largest, f.size, smallFile)
 		if i+1 >= minMergeFiles && 4*largest <= sum || cold && 4*largest <= 3*sum {
+			some = files[:i+1]
+		}
+		overlapBytes += f.overlapBytes.Load()
+		bothEndsOverlap := i > 0 && files[0].overlapBytes.Load() > 0 && f.overlapBytes.Load() > 0
+		if bothEndsOverlap && overlapBytes >= bytes {
 			some = files[:i+1]
 		}
 	}

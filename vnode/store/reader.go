@@ -252,12 +252,14 @@ func (r *Reader) activateNextFile(next *Block) error {
 	return nil
 }
 
-// Load sets the Data of b, a block from r, reading it into *memory if necessary. It returns a
+// Load sets the Data and Size of b, a block from r, reading it into *memory if necessary. It returns a
 // *DamageError if the data is damaged.
 func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 	if b.Data == nil {
-		*memory, err = b.cursor.read(b.region(), *memory)
-		b.Data = *memory
+		*memory, err = b.cursor.readBlock(b.region(), *memory)
+		if b.Data = *memory; err == nil {
+			b.Size = len(b.Data)
+		}
 	}
 	return err
 }

@@ -177,9 +177,12 @@ func (s *Store) Reread(d Damage) bool {
 	defer r.Close()
 	for _, p := range l.regions {
 		var err error
-		if p.isPageList() {
+		switch {
+		case p.isPageList():
 			_, err = r.files[0].readList()
-		} else {
+		case p.isBlock():
+			_, err = r.files[0].readBlock(p, nil)
+		default:
 			_, err = r.files[0].read(p, nil)
 		}
 		if err != nil {

@@ -114,7 +114,11 @@ func (c *fileCursor) verifyBlocks(pauseAt func(offset int64) error) (err error) 
 			bufferedEnd = min(p.offset+int64(max(p.size, fileio.ReadChunkBytes)), c.pageList[c.pageIndex].offset)
 			c.fetch(p.offset, int(bufferedEnd-p.offset))
 		}
-		if memory, err = c.read(p, memory); unlessDamage(err) != nil {
+		read := c.read
+		if c.damaged.Load() { // otherwise the sections that it shares have just been verified
+			read = c.readBlock
+		}
+		if memory, err = read(p, memory); unlessDamage(err) != nil {
 			return err
 		}
 	}

@@ -35,7 +35,7 @@ import (
 // Readers use a View, a point-in-time copy of this state (reader.go). A file that compaction has
 // replaced stays on disk until the last View that uses it is closed.
 
-// Config configures a store. All fields but RecordMemory are required.
+// Config configures a store. All fields but RecordMemory and Sections are required.
 type Config struct {
 	Dir     string // must exist; unrelated files in it are ignored
 	Disk    *Disk
@@ -44,6 +44,8 @@ type Config struct {
 	// RecordMemory estimates the heap bytes of a record, including any data that the caller
 	// derives from it. It must depend only on its arguments. If nil, nothing is counted.
 	RecordMemory func(key, value []byte) int64
+	// Sections finds the parts of a block that a file stores only once. If nil, there are none.
+	Sections SectionsFunc
 }
 
 // A Store holds the blocks and records of one replica. The goroutine that applies the log holds
@@ -231,7 +233,10 @@ func (s *Store) Close() {
 }
 
 func (s *Store) newWriter(template fileInfo) *writer {
-	return &writer{dir: s.cfg.Dir, template: template, limit: s.cfg.Disk.maxFileBytes(), nextNumber: func() uint64 { return s.lastFileNumber.Add(1) }}
+	return &writer{
+		dir: s.cfg.Dir, template: template, limit: s.cfg.Disk.maxFileBytes(), sharing: sharing{sections: s.cfg.Sections},
+		nextNumber: func() uint64 { return s.lastFileNumber.Add(1) },
+	}
 }
 
 // release drops one reference to each file and schedules unreferenced files for removal.

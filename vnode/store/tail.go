@@ -171,12 +171,22 @@ func (s *Store) replaceTail(series Series, old, compacted tail) {
 	s.Lock()
 	defer s.Unlock()
 	x := s.head[series]
-	if x == nil || x.tail.base != old.base || !bytes.HasPrefix(x.tail.bytes, old.bytes) {
+	if x == nil || !x.tail.startsWith(&old) {
 		return
 	}
-	added := tail{bytes: x.tail.bytes[len(old.bytes):], base: old.base, last: x.tail.last, unordered: true}
-	for _, b := range added.appendBlocks(nil, AllTime) {
-		compacted.add(&b)
-	}
+	compacted.addAfter(&x.tail, len(old.bytes))
 	x.tail, x.shared = compacted, true
+}
+
+// startsWith reports whether the first blocks of t are those of old.
+func (t *tail) startsWith(old *tail) bool {
+	return len(old.bytes) == 0 || t.base == old.base && bytes.HasPrefix(t.bytes, old.bytes)
+}
+
+// addAfter adds the blocks of src that follow an offset in its bytes.
+func (t *tail) addAfter(src *tail, offset int) {
+	added := tail{bytes: src.bytes[offset:], base: src.base, last: src.last, unordered: true}
+	for _, b := range added.appendBlocks(nil, AllTime) {
+		t.add(&b)
+	}
 }
