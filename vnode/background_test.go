@@ -37,6 +37,7 @@ func fillBlocks(t *testing.T, v *Vnode, blocks int) {
 		rows := testrows.Noisy(1000)
 		for i := range rows.Timestamps {
 			rows.Timestamps[i] = testNow.UnixMilli() + int64(v.Applied())*1000 + int64(i)
+			rows.Columns[0].Floats[i] += float64(v.Applied()) / 1000 // repeated values would compress
 		}
 		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows}}})
 	}

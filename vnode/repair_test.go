@@ -77,7 +77,8 @@ type replicaPair struct {
 	partitioned bool // a cannot reach b
 }
 
-const pairTables, pairRows = 70, 40_000 // t0 has pairRows rows, more than one repair response holds; the others have 20
+// t0 has pairRows rows, more than one repair response holds; the others have 20. Each half of t0 fills whole blocks.
+const pairTables, pairRows = 70, 10 * block.TargetRows
 
 func withReplicaPair(t *testing.T, test func(*replicaPair)) {
 	synctest.Test(t, func(t *testing.T) {
