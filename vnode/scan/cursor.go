@@ -71,15 +71,28 @@ const notNull = 0x9e3779b97f4a7c15
 // time returns the timestamp of the next row.
 func (c *Cursor) time() int64 { return c.Values.Timestamps[c.nextRow] }
 
+// hasColumnsOf reports whether two decoded blocks have the same columns.
+func (c *Cursor) hasColumnsOf(other *Cursor) bool {
+	if c.width() != other.width() {
+		return false
+	}
+	for j := range c.Values.Columns {
+		if c.Values.Columns[j].Name != other.Values.Columns[j].Name {
+			return false
+		}
+	}
+	return true
+}
+
 // replaces reports whether a row of c overwrites every value of a row of older. Each is n rows after the next
-// row of its block.
+// row of its block. The cursors must have the same columns.
 func (c *Cursor) replaces(older *Cursor, n int) bool {
 	row, olderRow := c.nextRow+n, older.nextRow+n
 	if olderRow >= older.endRow || c.Values.Timestamps[row] != older.Values.Timestamps[olderRow] {
 		return false
 	}
 	version := c.Version(row)
-	if c.width() != older.width() || !version.NewerThan(older.Version(olderRow)) {
+	if !version.NewerThan(older.Version(olderRow)) {
 		return false
 	}
 	for j, cells := range c.Versions.Cells {

@@ -418,6 +418,11 @@ func (r *Reader) takeEarliest(width int) RowRun {
 // countResent returns the number of consecutive rows of newest, one of r.taken, that replace the next rows
 // of all the others. Rows that were sent again thus form one run.
 func (r *Reader) countResent(newest *Cursor) (n int) {
+	for _, c := range r.taken {
+		if c != newest && !newest.hasColumnsOf(c) {
+			return 0
+		}
+	}
 	limit := r.runLimit()
 	for ; n < min(newest.endRow-newest.nextRow, block.MaxRows) && newest.Values.Timestamps[newest.nextRow+n] < limit; n++ {
 		for _, c := range r.taken {
