@@ -214,7 +214,7 @@ type vgroupResult struct {
 func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.RowRange, err error) {
 	if b.TooWide != "" { // release 0.1.0 would report corrupt data, without naming the table
 		return nil, &Failure{Cause: Refused, Table: b.TooWide, Text: fmt.Sprintf(
-			"super table %s has more tags or longer columns than release 0.1.0 allows: upgrade all hosts of the sink", b.TooWide)}
+			"super table %s has more tags, or more or longer columns, than release 0.1.0 allows: upgrade all hosts of the sink", b.TooWide)}
 	}
 	results, slots := make([]vgroupResult, len(b.Payloads)), make(chan struct{}, t.cfg.Parallel)
 	var all sync.WaitGroup

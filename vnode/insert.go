@@ -33,6 +33,7 @@ type inserter struct {
 	oldestAllowed  int64           // the smallest accepted timestamp
 	newestAllowed  int64           // the largest accepted timestamp
 	window         int64           // the longest time span of a block
+	allowSparse    bool            // see block.Target
 	last           arrangement     // reused while consecutive tables share their Rows and schema
 	decodedBytes   int             // of the blocks so far; see validate.go
 	wideRows       []*op.TableRows // see row_limit.go
@@ -77,7 +78,7 @@ func (v *Vnode) newInserter(tables []op.TableRows) inserter {
 	memory, _ := insertBufferPool.Get().(*insertBuffers)
 	memory.body = memory.body[:0]
 	return inserter{
-		v: v, finder: v.Finder(), tables: tables, insertBuffers: memory,
+		v: v, finder: v.Finder(), tables: tables, insertBuffers: memory, allowSparse: v.cfg.allowSparse(),
 		oldestAllowed: v.OldestWritable(0), newestAllowed: v.NewestWritable(), window: v.cfg.retention().Window(v.position()),
 	}
 }
@@ -178,7 +179,7 @@ func (in *inserter) appendRow(dest *target, rows *block.SparseRows, row int) err
 	}
 	dest.Blocks = 1
 	header := op.AppendInsertTable(in.body, &dest.InsertTable)
-	in.body = block.AppendOneRow(append(header, 0), rows, len(dest.schema.Live()), row, dest.schema.Version)
+	in.body = block.AppendRowFor(append(header, 0), dest.schema.BlockTarget(in.allowSparse), rows, row)
 	encoded := in.body[len(header)+1:]
 	if len(encoded) < 0x80 {
 		in.body[len(header)] = byte(len(encoded))
@@ -220,7 +221,7 @@ func (in *inserter) arrange(s *catalog.Schema, t *op.TableRows) (*block.SparseRo
 		return nil, fault.ErrSchemaChanged
 	}
 	if in.last.batch != t.Rows || in.last.schema != s {
-		rows, err := block.ArrangeRows(s.Live(), t.Rows)
+		rows, err := block.ArrangeRows(s.Live(), s.IndexInLive, t.Rows)
 		if err != nil {
 			return nil, err
 		}
@@ -239,7 +240,7 @@ func (in *inserter) sortAndAppend(dest *target, all block.SparseRows) error {
 		all.OmitNulls()
 	}
 	all.SortByTime()
-	return in.appendBlocks(dest, &all, block.Boundaries(all.Rows, len(dest.schema.Live()), in.window))
+	return in.appendBlocks(dest, &all, dest.schema.BlockTarget(in.allowSparse).Boundaries(all.Rows, in.window))
 }
 
 // appendBlocks appends a table whose rows are in ascending order, with one block between each pair of
@@ -255,7 +256,7 @@ func (in *inserter) appendBlocks(dest *target, all *block.SparseRows, boundaries
 	in.body = op.AppendInsertTable(in.body, &dest.InsertTable)
 	for i := range dest.Blocks {
 		from, to := boundaries[i], boundaries[i+1]
-		in.block = in.AppendSparseRows(in.block[:0], all, len(dest.schema.Live()), from, to, dest.schema.Version, all.AbsentVersions(from, to))
+		in.block = in.AppendFor(in.block[:0], dest.schema.BlockTarget(in.allowSparse), all, from, to, all.AbsentVersions(from, to))
 		if err := in.appendBlock(to - from); err != nil {
 			return err
 		}

@@ -65,7 +65,7 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.State, err = apply.Load(apply.Config{Group: s.cfg.Group, Cluster: s.cfg.Cluster, Retention: keep}, s.store, start, s.log); err != nil {
+	if s.State, err = apply.Load(apply.Config{Group: s.cfg.Group, Cluster: s.cfg.Cluster, Retention: keep, AllowSparse: s.cfg.allowSparse}, s.store, start, s.log); err != nil {
 		s.close()
 		return nil, fmt.Errorf("open state in %s: %w", dir, err)
 	}

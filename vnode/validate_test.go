@@ -34,7 +34,7 @@ func insertUnchecked(t *testing.T, v *Vnode, table string, row *sql.Rows) error 
 	in, p := v.newInserter(nil), target{}
 	defer in.release()
 	must(t, in.findTarget(&p, &op.TableRows{Table: table}))
-	rows, err := block.ArrangeRows(p.schema.Live(), row)
+	rows, err := block.ArrangeRows(p.schema.Live(), p.schema.IndexInLive, row)
 	must(t, err)
 	in.body = append(in.body, 1)
 	if err := in.sortAndAppend(&p, rows); err != nil {
@@ -228,7 +228,7 @@ func TestDecodedSizeIsBoundedBeforeDecoding(t *testing.T) {
 		blocks  [][]byte
 	}{
 		"dictionary":        {tableColumns(longText), [][]byte{blockOf(repeated(longText, text, 2000, 0, 1), 1)}},
-		"absent columns":    {wide, [][]byte{blockOf(repeated(wide[1], sql.Value{}, block.MaxRows, 0, 1), catalog.MaxColumns-1)}},
+		"absent columns":    {wide, [][]byte{blockOf(repeated(wide[1], sql.Value{}, block.MaxRows, 0, 1), sql.NarrowColumns-1)}},
 		"many dictionaries": {tableColumns(longText), slices.Repeat([][]byte{blockOf(repeated(longText, sql.Value{Text: text.Text[:50]}, 4096, 0, 1), 1)}, 200)},
 		"many constants":    {wide[:2], slices.Repeat([][]byte{blockOf(repeated(wide[1], sql.Value{}, block.MaxRows, 0, 1), 1)}, 1000)},
 	} {
@@ -352,7 +352,7 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	sample.SkipBulk(t)
 	_, sink := newSites(t)
 	const mentions = 40
-	_, err := sink.Deliver(delta.Delivery{Payload: describedAs(retiredSchema(widestColumns()[:catalog.MaxColumns-2*mentions], catalog.MaxRetirements))})
+	_, err := sink.Deliver(delta.Delivery{Payload: describedAs(retiredSchema(widestColumns()[:sql.NarrowColumns-2*mentions], catalog.MaxRetirements))})
 	must(t, err)
 	var narrow []*catalog.Schema
 	for i := range mentions {

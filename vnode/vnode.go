@@ -353,6 +353,9 @@ func (c *Config) retention() catalog.Retention {
 	return catalog.Retention{Precision: c.Precision, InitialKeep: c.Keep}
 }
 
+// allowSparse reports whether all hosts of the cluster can read sparse blocks.
+func (c *Config) allowSparse() bool { return c.hasLevel(level.Second) }
+
 // Now returns the wall clock of this host.
 func (v *Vnode) Now() time.Time { return v.now() }
 

@@ -42,32 +42,61 @@ type Schema struct {
 type List struct {
 	tags      bool
 	stored    []sql.Column
-	planned   []sql.Column // starts with stored, possibly widened
-	byName    map[string]int
+	planned   []sql.Column     // starts with stored, possibly widened; shares its memory until the first change
+	finder    sql.ColumnFinder // finds the stored columns; may be nil
+	byName    map[string]int   // the columns that finder lacks
+	freeText  int              // that remains of sql.MaxDeclarationBytes
 	maxCount  int
 	freeBytes int // that can be declared before the schema is wide; negative afterwards
 	allowWide bool
+	changing  bool // beginChanges has run; until then, freeBytes and freeText ignore the stored columns
 }
 
 // New returns a Schema without changes. columns starts with the timestamp. allowWide says whether the
 // schema may become wide (sql.IsWide).
 func New(columns, tags []sql.Column, allowWide bool) *Schema {
+	return NewIndexed(columns, nil, tags, allowWide)
+}
+
+// NewIndexed is like New. If finder is not nil, it saves building an index of the columns.
+func NewIndexed(columns []sql.Column, finder sql.ColumnFinder, tags []sql.Column, allowWide bool) *Schema {
 	s := &Schema{
-		Columns: List{stored: columns, maxCount: sql.MaxColumns, freeBytes: sql.NarrowRowBytes},
+		Columns: List{stored: columns, finder: finder, maxCount: sql.NarrowColumns, freeBytes: sql.NarrowRowBytes},
 		Tags:    List{stored: tags, maxCount: sql.NarrowTags, freeBytes: sql.NarrowTagBytes, tags: true},
 	}
 	if allowWide {
-		s.Tags.maxCount = sql.MaxTags
+		s.Columns.maxCount, s.Tags.maxCount = sql.MaxColumns, sql.MaxTags
 	}
 	for _, l := range []*List{&s.Columns, &s.Tags} {
-		l.allowWide = allowWide
-		l.byName = make(map[string]int, len(l.stored))
-		l.planned = make([]sql.Column, 0, len(l.stored))
-		for _, c := range l.stored {
-			l.put(c)
+		l.allowWide, l.planned, l.byName = allowWide, l.stored, map[string]int{}
+		if l.finder == nil {
+			for i, c := range l.stored {
+				l.byName[c.Name] = i
+			}
 		}
 	}
 	return s
+}
+
+// index returns the index in l.planned of the column with a name.
+func (l *List) index(name string) (i int, ok bool) {
+	if i, ok = l.byName[name]; ok || l.finder == nil {
+		return i, ok
+	}
+	i = sql.FindColumn(l.stored, l.finder, name)
+	return i, i >= 0
+}
+
+// beginChanges copies and measures the stored columns, once. Rows that fit already do not need that.
+func (l *List) beginChanges() {
+	if l.changing {
+		return
+	}
+	l.changing, l.planned, l.freeText = true, slices.Clone(l.stored), sql.MaxDeclarationBytes
+	for _, c := range l.stored {
+		l.freeBytes -= c.MaxBytes()
+		l.freeText -= c.DeclarationBytes()
+	}
 }
 
 // LearnLimit takes an alteration that the leader has refused as over a limit. If a new column seems to
@@ -77,6 +106,7 @@ func (s *Schema) LearnLimit(refused sql.Alteration) {
 	if refused.Tag {
 		l = &s.Tags
 	}
+	l.beginChanges()
 	isNew := refused.Action == sql.AlterAdd && !l.Has(refused.Column.Name)
 	if isNew && l.allows(l.freeBytes-l.growth(refused.Column)) {
 		l.maxCount = len(l.planned)
@@ -106,6 +136,9 @@ func (s *Schema) Extend(columns, tags []sql.Column) error {
 // Alterations returns the changes that turn the stored schema into the planned one.
 func (s *Schema) Alterations() (list []sql.Alteration) {
 	for _, l := range []*List{&s.Columns, &s.Tags} {
+		if !l.changing {
+			continue
+		}
 		for i, c := range l.planned {
 			switch {
 			case i >= len(l.stored):
@@ -123,7 +156,7 @@ func (l *List) Planned() []sql.Column { return l.planned }
 
 // Has reports whether a stored or planned column has the name.
 func (l *List) Has(name string) bool {
-	_, ok := l.byName[name]
+	_, ok := l.index(name)
 	return ok
 }
 
@@ -133,14 +166,14 @@ func (l *List) hasAll(columns []sql.Column) bool {
 
 // HasStored reports whether a stored column has the name.
 func (l *List) HasStored(name string) bool {
-	i, ok := l.byName[name]
+	i, ok := l.index(name)
 	return ok && i < len(l.stored)
 }
 
 // TypeFor returns the type in which the named column stores a value of type t. If that differs from t,
 // the value must pass Number.
 func (l *List) TypeFor(name string, t sql.Type) sql.Type {
-	if i, ok := l.byName[name]; ok && t.Numeric() && l.planned[i].Type.Numeric() {
+	if i, ok := l.index(name); ok && t.Numeric() && l.planned[i].Type.Numeric() {
 		return l.planned[i].Type
 	}
 	return t
@@ -149,7 +182,7 @@ func (l *List) TypeFor(name string, t sql.Type) sql.Type {
 // TagTypeFor returns the type in which the named tag stores a collector's value of type t. A VARCHAR
 // holds any NCHAR, so lines can reach a super table that was created in SQL.
 func (l *List) TagTypeFor(name string, t sql.Type) sql.Type {
-	if i, ok := l.byName[name]; ok && t == sql.TypeNChar && l.planned[i].Type == sql.TypeVarchar {
+	if i, ok := l.index(name); ok && t == sql.TypeNChar && l.planned[i].Type == sql.TypeVarchar {
 		return sql.TypeVarchar
 	}
 	return t
@@ -167,7 +200,7 @@ func (l *List) allows(freeBytes int) bool { return freeBytes >= 0 || l.allowWide
 
 // growth returns the bytes that l needs in addition to hold c.
 func (l *List) growth(c sql.Column) int {
-	i, ok := l.byName[c.Name]
+	i, ok := l.index(c.Name)
 	switch {
 	case !ok:
 		return c.MaxBytes()
@@ -179,19 +212,24 @@ func (l *List) growth(c sql.Column) int {
 
 // put adds a column, or replaces it with a wider one.
 func (l *List) put(c sql.Column) {
+	l.beginChanges()
 	l.freeBytes -= l.growth(c)
-	if i, ok := l.byName[c.Name]; ok {
+	if i, ok := l.index(c.Name); ok {
 		l.planned[i] = c
 	} else {
+		l.freeText -= c.DeclarationBytes()
 		l.byName[c.Name], l.planned = len(l.planned), append(l.planned, c)
 	}
 }
 
 // check returns the bytes that would stay free if l held the needed columns, or why it cannot hold them.
 func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err error) {
-	count, spareBytes := len(l.planned), l.freeBytes
+	if slices.ContainsFunc(needed, func(c sql.Column) bool { return !l.Has(c.Name) || l.growth(c) > 0 }) {
+		l.beginChanges()
+	}
+	count, spareBytes, spareText := len(l.planned), l.freeBytes, l.freeText
 	for _, c := range needed {
-		switch i, ok := l.byName[c.Name]; {
+		switch i, ok := l.index(c.Name); {
 		case ok && !SameType(l.planned[i], c):
 			return 0, fmt.Errorf("%s type conflict: %q is %s, not %s", l.Kind(), c.Name, l.planned[i].Type, c.Type)
 		case !ok && other.Has(c.Name):
@@ -200,8 +238,10 @@ func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err erro
 			return 0, fmt.Errorf("tag %q cannot be added, because a JSON tag must be the only one", c.Name)
 		case !ok:
 			count++
+			spareText -= c.DeclarationBytes()
 		}
-		if spareBytes -= l.growth(c); !l.allows(spareBytes) || count > l.maxCount || c.CheckType() != nil {
+		spareBytes -= l.growth(c)
+		if !l.allows(spareBytes) || count > l.maxCount || spareText < 0 || c.CheckType() != nil {
 			return 0, fmt.Errorf("%s %q of type %s exceeds the limits of a table", l.Kind(), c.Name, c.Declaration())
 		}
 	}

@@ -15,8 +15,28 @@ import (
 // each of many tables uses no more memory than many rows for one table. The zero value is empty
 // and ready to use.
 type Batches struct {
+	// Finder, if set, finds the columns of the table that is read next, instead of a linear search.
+	Finder ColumnFinder
+
 	all  []*batch // all[:used] are in use; the rest are kept for reuse
 	used int
+}
+
+// A ColumnFinder finds the columns of a table by name.
+type ColumnFinder interface {
+	// IndexInLive returns the index of a column among those after the timestamp, or -1.
+	IndexInLive(name string) int
+}
+
+// FindColumn returns the index in table of the column with a name, or -1. finder may be nil.
+func FindColumn(table []Column, finder ColumnFinder, name string) int {
+	if finder == nil || table[0].Name == name {
+		return indexOf(table, name)
+	}
+	if i := finder.IndexInLive(name); i >= 0 {
+		return i + 1
+	}
+	return -1
 }
 
 // batch holds the rows of tables that have the same schema and the same column list in the INSERT.
@@ -37,6 +57,7 @@ const maxCachedBatches = 64
 
 // Reset empties the batches and keeps their memory.
 func (s *Batches) Reset() {
+	s.Finder = nil
 	for _, b := range s.all[:s.used] {
 		b.names = nil // the names would keep the statement text alive
 	}
@@ -62,7 +83,7 @@ func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 	b := s.all[s.used]
 	b.table, b.names = table, names
 	s.used++
-	return b, b.makePlan()
+	return b, b.makePlan(s.Finder)
 }
 
 // slot is the destination of the values at one position in the value groups of an INSERT.
@@ -79,7 +100,7 @@ type slot struct {
 }
 
 // makePlan initializes b.rows and builds one slot for each position in a value group.
-func (b *batch) makePlan() error {
+func (b *batch) makePlan(finder ColumnFinder) error {
 	table, rows := b.table, &b.rows
 	b.plan = slices.Grow(b.plan[:0], max(len(b.names), 1))
 	if len(b.names) == 0 {
@@ -88,7 +109,7 @@ func (b *batch) makePlan() error {
 		for i := range table {
 			b.plan = append(b.plan, newSlot(&table[i], i-1, rows))
 		}
-	} else if err := b.planNamed(); err != nil {
+	} else if err := b.planNamed(finder); err != nil {
 		return err
 	}
 	for i := range b.plan {
@@ -99,9 +120,9 @@ func (b *batch) makePlan() error {
 }
 
 // planNamed builds the slots for an INSERT that has a column list.
-func (b *batch) planNamed() error {
+func (b *batch) planNamed(finder ColumnFinder) error {
 	table, rows := b.table, &b.rows
-	indexes, err := columnIndexes(table, b.names)
+	indexes, err := columnIndexes(table, finder, b.names)
 	if err != nil {
 		return err
 	}
@@ -130,9 +151,9 @@ const maxLinearNames = 16
 
 // columnIndexes returns the index in table of each named column. It returns an error if a name is
 // unknown or repeated, or if the timestamp column is missing.
-func columnIndexes(table []Column, names []string) ([]int, error) {
-	find := func(name string) int { return indexOf(table, name) }
-	if len(names) > maxLinearNames {
+func columnIndexes(table []Column, finder ColumnFinder, names []string) ([]int, error) {
+	find := func(name string) int { return FindColumn(table, finder, name) }
+	if finder == nil && len(names) > maxLinearNames {
 		at := make(map[string]int, len(table))
 		for i, c := range table {
 			at[c.Name] = i

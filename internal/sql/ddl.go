@@ -14,10 +14,14 @@ import (
 
 // Limits on the schema of a table.
 const (
-	MaxColumns = 4096
+	MaxColumns = 1 << 15
 	MaxTags    = 1024
+	// MaxDeclarationBytes bounds the sum of Column.DeclarationBytes, so that CREATE fits into a statement.
+	// A table with NarrowColumns cannot reach it.
+	MaxDeclarationBytes = 960 << 10
 
-	// A schema that exceeds one of these three limits is wide; see IsWide.
+	// A schema that exceeds one of these four limits is wide; see IsWide.
+	NarrowColumns  = 4096
 	NarrowTags     = 128
 	NarrowRowBytes = 64 << 10
 	NarrowTagBytes = maxTagBytes
@@ -448,6 +452,10 @@ func CheckTable(columns, tags []Column) error {
 	if columns[0].Type != TypeTimestamp {
 		return errorf(errcode.FirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", columns[0])
 	}
+	declarationBytes := 0
+	for _, c := range columns {
+		declarationBytes += c.DeclarationBytes()
+	}
 	seen := make(map[string]bool, len(columns)+len(tags))
 	for i, c := range slices.Concat(columns, tags) {
 		tag := i >= len(columns)
@@ -459,10 +467,25 @@ func CheckTable(columns, tags []Column) error {
 		}
 		seen[c.Name] = true
 	}
+	if len(tags) == 0 && len(columns) > NarrowColumns {
+		return errorf(errcode.Invalid, "Invalid parameters: %d columns, at most %d: only a super table may have more", len(columns), NarrowColumns)
+	}
+	if declarationBytes > MaxDeclarationBytes {
+		return errorf(errcode.Invalid, "Invalid parameters: the names and types of the columns take %d bytes, at most %d: use shorter names", declarationBytes, MaxDeclarationBytes)
+	}
 	if rowBytes := DeclaredBytes(columns); len(tags) == 0 && rowBytes > NarrowRowBytes {
 		return errorf(errcode.Invalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, NarrowRowBytes)
 	}
 	return nil
+}
+
+// DeclarationBytes returns an upper bound of the length of c in the column list of a CREATE statement.
+func (c Column) DeclarationBytes() int {
+	n := len(c.Name) + len("`` , ") + len(c.Type.String())
+	if c.Type.Storage() == StoreBytes || c.Type == TypeDecimal {
+		n += len("(38, 38)")
+	}
+	return n
 }
 
 // DeclaredBytes returns the sum of the MaxBytes of columns.
@@ -476,7 +499,8 @@ func DeclaredBytes(columns []Column) (bytes int) {
 // IsWide reports whether a schema exceeds the limits of TDengine and of release 0.1.0. Only a super
 // table may, because each of its children may use other columns and tags. It needs level.Second.
 func IsWide(columns, tags []Column) bool {
-	return len(tags) > NarrowTags || DeclaredBytes(tags) > NarrowTagBytes || DeclaredBytes(columns) > NarrowRowBytes
+	tooMany := len(columns) > NarrowColumns || len(tags) > NarrowTags
+	return tooMany || DeclaredBytes(tags) > NarrowTagBytes || DeclaredBytes(columns) > NarrowRowBytes
 }
 
 // dropTable parses the rest of DROP TABLE or DROP STABLE.

@@ -319,7 +319,7 @@ func printTarget(t *Target) string {
 // table is.
 func TestInsertStoresOnlyNamedColumns(t *testing.T) {
 	wide := []Column{{Name: "ts", Type: TypeTimestamp}}
-	for i := range MaxColumns - 1 {
+	for i := range NarrowColumns - 1 {
 		wide = append(wide, Column{Name: fmt.Sprint("c", i), Type: TypeBigInt})
 	}
 	for _, c := range []struct {

@@ -53,7 +53,7 @@ func Parse(statement string) (Statement, error) {
 // stars and aliases, and printing adds spaces and escapes.
 const (
 	maxFragment    = 8 << 20 // bytes
-	fragmentFactor = 4       // multiplies the limits on operators, nesting, items and keys
+	fragmentFactor = 4       // multiplies the limits on operators, nesting and keys
 )
 
 // ParseFragment parses a query that the planner has printed for another host. It has higher limits

@@ -149,7 +149,10 @@ func (p *parser) insertSelect() Statement {
 
 // items parses the select list.
 func (p *parser) items() []Item {
-	items, limit := []Item{p.item()}, p.scaled(MaxColumns)
+	items, limit := []Item{p.item()}, NarrowColumns
+	if p.fragment {
+		limit = MaxColumns + MaxTags // an expanded *
+	}
 	for len(items) <= limit && p.acceptSymbol(",") {
 		items = append(items, p.item())
 	}

@@ -52,7 +52,7 @@ func FuzzParseFragment(f *testing.F) {
 
 func TestFragmentLimits(t *testing.T) {
 	for _, text := range []string{
-		"SELECT 1" + strings.Repeat(", 1", MaxColumns),
+		"SELECT 1" + strings.Repeat(", 1", NarrowColumns),
 		"SELECT " + strings.Repeat("- ", 2*maxOperators) + "a",
 		"SELECT '" + strings.Repeat("x", MaxStatement) + "'",
 	} {

@@ -136,6 +136,42 @@ func (s *Select) Tables() []TableName {
 	return tables
 }
 
+// Exprs calls visit for the expression of each clause of s and of its subqueries. Some may be nil.
+func (s *Select) Exprs(visit func(Expr)) {
+	for _, item := range s.Items {
+		visit(item.Expr)
+	}
+	for _, o := range s.OrderBy {
+		visit(o.Expr)
+	}
+	lists := [][]Expr{{s.Where, s.Having}, s.PartitionBy, s.GroupBy}
+	if w := s.Window; w != nil {
+		lists = append(lists, w.Values, []Expr{w.Column, w.Start, w.End})
+	}
+	if i := s.Interp; i != nil {
+		lists = append(lists, i.Values, []Expr{i.From, i.To})
+	}
+	for _, e := range slices.Concat(lists...) {
+		visit(e)
+	}
+	s.From.exprs(visit)
+	for _, u := range s.Unions {
+		u.Query.Exprs(visit)
+	}
+}
+
+func (s *Source) exprs(visit func(Expr)) {
+	switch {
+	case s == nil:
+	case s.Join != nil:
+		visit(s.Join.On)
+		s.Join.Left.exprs(visit)
+		s.Join.Right.exprs(visit)
+	case s.Query != nil:
+		s.Query.Exprs(visit)
+	}
+}
+
 func (s *Source) tables() []TableName {
 	switch {
 	case s == nil:

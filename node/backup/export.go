@@ -84,7 +84,11 @@ func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err
 		}
 	}
 	for _, t := range from.Tables {
-		if err := x.writeTable(ctx, t, &scan.VersionedRows{Rows: sql.NewRows(t.Schema().Live(), 0)}); err != nil {
+		columns := t.Schema().Live()
+		if t.Stable != nil && t.Schema().HasManyColumns() {
+			columns = columns[:1] // the super table has the others
+		}
+		if err := x.writeTable(ctx, t, &scan.VersionedRows{Rows: sql.NewRows(columns, 0)}); err != nil {
 			return err
 		}
 	}

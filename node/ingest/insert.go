@@ -87,7 +87,7 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 	ref.group = vgroup.group
 	if !ref.fetched && !ref.borrowed && !ref.stored {
 		if local := vgroup.localSchema(target); local != nil {
-			ref.schema.Hash, ref.schema.Columns, ref.schema.Tags = local.Hash(), local.All(), local.Tags()
+			ref.schema = route.SchemaOf(local, false)
 		} else {
 			ref.schema, err = w.remoteSchema(ctx, &dest.db, vgroup, target)
 		}

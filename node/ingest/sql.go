@@ -69,6 +69,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 	}
 	p := &work.tableRefs[n]
 	q.SetTags(p.schema.Tags)
+	work.rows.Finder = p.schema.Finder()
 	t := op.TableRows{Table: target.Table.Name, SchemaHash: p.schema.Hash}
 	if t.Rows, t.From, err = q.Read(p.schema.Columns, m, to.precision, &work.rows); err != nil {
 		return err

@@ -165,6 +165,7 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 	schema := &ref.schema
 	t := op.TableRows{Table: from.Table, SchemaHash: schema.Hash, Rows: from.Rows, From: from.From, To: from.To}
 	if t.Rows == nil {
+		work.rows.Finder = schema.Finder()
 		if t.Rows, t.From, err = work.rows.AppendTyped(schema.Columns, from.Columns, from.Values); err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // A vgroup that serves only reads, as with DEGRADE NEVER, cannot add the columns and tags that a
@@ -20,6 +21,7 @@ type missingColumns map[id.Group][]sql.Column
 
 // uniteSchemas gives the super table t the columns and tags of all vgroups.
 func (s *selection) uniteSchemas(ctx context.Context, db meta.Database, t *plan.Table) (missingColumns, error) {
+	t.Schema = route.Schema{Columns: t.Columns, Tags: t.Tags, Super: t.Super} // it will differ from the local schema
 	columnCounts, tagCounts := map[id.Group]int{}, map[id.Group]int{}
 	for _, g := range db.Groups {
 		other, err := s.fetchSchema(ctx, db, g, t.Name.Name)

@@ -235,11 +235,18 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	return t, db.Options.TimeUnit(), nil
 }
 
-// fetchSchema asks the leader of g for a schema. Meanwhile it charges for the widest response.
+// fetchSchema asks the leader of g for a schema. Meanwhile it charges for the widest response of a
+// narrow table, or for the schema on this host if that is wider.
 func (s *selection) fetchSchema(ctx context.Context, db meta.Database, g id.Group, table string) (route.Schema, error) {
 	response := s.env.Memory.Fork(ctx)
 	defer response.Release()
-	response.Charge(alloc.Size[sql.Values](sql.MaxColumns) + alloc.Size[sql.Column](2*sql.MaxColumns))
+	columns := sql.NarrowColumns
+	if v, ok := s.cluster.Vnode(g); ok {
+		if local := route.SchemaIn(v, table); local != nil {
+			columns = max(columns, len(local.All()))
+		}
+	}
+	response.Charge(alloc.Size[sql.Values](columns) + alloc.Size[sql.Column](2*columns))
 	cpu.Release(ctx)
 	return s.router.FetchSchema(ctx, db, g, table)
 }

@@ -26,5 +26,5 @@ func (s *source) isSuperTable() bool { return s.Table == nil }
 
 // declaration returns the columns and tags in the form that the planner takes.
 func (s *source) declaration() route.Schema {
-	return route.Schema{Columns: s.Schema.All(), Tags: s.Schema.Tags(), Super: s.isSuperTable()}
+	return route.SchemaOf(s.Schema, s.isSuperTable())
 }

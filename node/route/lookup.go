@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -39,12 +37,29 @@ type Schema struct {
 	Columns []sql.Column
 	Tags    []sql.Column
 	Super   bool // it is a super table
+
+	local *catalog.Schema // what the fields were taken from, if anything; it has faster lookups
 }
 
-// Fingerprint returns a nonzero hash of everything in s that the plan of a query depends on. Unlike
-// Hash, it is equal in all vgroups.
+// SchemaOf returns the newest version of a schema of this host. The caller must not change its columns or tags.
+func SchemaOf(s *catalog.Schema, super bool) Schema {
+	return Schema{Hash: s.Hash(), Columns: s.All(), Tags: s.Tags(), Super: super, local: s}
+}
+
+// Finder returns an index of s.Columns, or nil if there is none.
+func (s Schema) Finder() sql.ColumnFinder {
+	if s.local == nil || !s.local.HasManyColumns() {
+		return nil
+	}
+	return s.local
+}
+
+// Fingerprint returns the catalog.PlanHash of s.
 func (s Schema) Fingerprint() uint64 {
-	return xxhash.Sum64(catalog.AppendColumns(catalog.AppendColumns([]byte{Flag(s.Super, 1)}, s.Columns), s.Tags)) | 1
+	if s.local != nil {
+		return s.local.PlanHash(s.Super)
+	}
+	return catalog.PlanHash(s.Super, s.Columns, s.Tags)
 }
 
 // FetchSchema fetches a table's schema from the leader of g.

@@ -227,7 +227,7 @@ func (f *fitter) target(name string) (*target, error) {
 		stored.Columns = []sql.Column{{Name: f.protocol.TimeColumn, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}}
 		delete(f.overLimit, name)
 	}
-	t.schema = fit.New(stored.Columns, stored.Tags, f.upgraded())
+	t.schema = fit.NewIndexed(stored.Columns, stored.Finder(), stored.Tags, f.upgraded())
 	t.schema.Full = f.catalogFull
 	for _, refused := range f.overLimit[name] {
 		t.schema.LearnLimit(refused)
@@ -263,7 +263,7 @@ func (f *fitter) localSchema(name string) (_ route.Schema, ok bool) {
 			continue
 		}
 		if s := route.SchemaIn(v, name); s != nil {
-			return route.Schema{Columns: s.All(), Tags: s.Tags(), Super: v.Table(name) == nil}, true
+			return route.SchemaOf(s, v.Table(name) == nil), true
 		}
 		return route.Schema{}, true
 	}

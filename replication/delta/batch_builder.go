@@ -3,6 +3,8 @@ package delta
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"math"
 	"slices"
 	"sync"
 
@@ -13,6 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // The cluster that receives a pipe's rows, the sink, has its own table IDs and may have another number
@@ -47,7 +51,7 @@ type Sink struct {
 	Direct []id.Cluster
 	// OwnOnly omits all rows that arrived through another pipe.
 	OwnOnly bool
-	// NarrowOnly is set if the sink is below level.Second, and can decode neither TTLs nor wide schemas.
+	// NarrowOnly is set if the sink is below level.Second, and cannot decode TTLs, wide schemas or sparse blocks.
 	NarrowOnly bool
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
@@ -105,6 +109,11 @@ type batchBuilder struct {
 	definitions map[*catalog.Schema]*op.SchemaDef // the schemas of super tables; see stableDefinition
 	added       map[string]bool                   // names that addTableState has already added
 	dec         block.Decoder                     // measures the decoded size of blocks
+	dense       struct {                          // converts sparse blocks for a sink that is NarrowOnly
+		reader  scan.Reader
+		builder scan.Builder
+		err     error // the first failure
+	}
 }
 
 func newBatchBuilder(view *apply.LiveView, to Sink) *batchBuilder {
@@ -160,6 +169,9 @@ func (x *batchBuilder) finishPayload(vgroup int) {
 func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 	for vgroup := range x.open {
 		x.finishPayload(vgroup)
+	}
+	if x.dense.err != nil {
+		return nil, x.dense.err
 	}
 	last, ok := x.view.CanShip(x.Stream.Pipe, after)
 	if !ok {
@@ -236,10 +248,45 @@ func (x *batchBuilder) addChildByName(p *payloadWriter, child *cachedTable, sche
 }
 
 func (x *batchBuilder) addBlock(vgroup int, t catalog.TableWithSchema, b op.PipedBlock) {
+	if x.needsDense(b.Block) && !t.ReadSchema.IsWide() { // a wide schema fails the batch; see TooWide
+		x.dense.err = cmp.Or(x.dense.err, x.addAsDense(vgroup, t, b))
+		return
+	}
 	p, n := x.writerForTable(vgroup, t)
 	p.AddBlock(n, &b)
 	p.DecodedBytes += x.dec.SizeOf(b.Block, t.ReadSchema).Bytes
 	x.Rows += int64(b.Header.Rows)
+}
+
+// needsDense reports whether the sink cannot decode a block because it is sparse.
+func (x *batchBuilder) needsDense(encoded []byte) bool {
+	return x.NarrowOnly && len(encoded) > 0 && block.IsSparse(encoded)
+}
+
+// addAsDense adds the rows of a sparse block as dense blocks.
+func (x *batchBuilder) addAsDense(vgroup int, t catalog.TableWithSchema, b op.PipedBlock) error {
+	if err := b.Header.Parse(b.Block); err != nil {
+		return err
+	}
+	reader, builder := &x.dense.reader, &x.dense.builder
+	reader.SelectAllColumns(t.ReadSchema)
+	c, err := reader.DecodeReceived(&b.Header, b.Newest)
+	defer reader.Release(c)
+	if err != nil {
+		return fmt.Errorf("convert a block of table %s for the sink: %w", t.Name, err)
+	}
+	builder.MaxSpan = math.MaxInt64
+	builder.Begin(store.Series(t.ID), t.ReadSchema, x.blockAdder(vgroup, t, b.Path))
+	return cmp.Or(builder.AddIf(scan.RowRun{Cursor: c, Hi: b.Header.Rows}, func(int) bool { return true }), builder.Flush())
+}
+
+// blockAdder returns a callback for a scan.Builder that adds its blocks to the batch.
+func (x *batchBuilder) blockAdder(vgroup int, t catalog.TableWithSchema, path []id.Cluster) func(*store.Block) error {
+	return func(b *store.Block) error {
+		shipped := op.ShippedBlock{Newest: block.VersionOf(b), Block: b.Data, Header: block.Header{Rows: b.Rows}}
+		x.addBlock(vgroup, t, op.PipedBlock{ShippedBlock: shipped, Path: path})
+		return nil
+	}
 }
 
 // addTableState adds the current state of a name: its table tombstones, and its table or super table.

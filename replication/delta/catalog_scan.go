@@ -115,7 +115,7 @@ func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t c
 	} else {
 		scanner.onTable(t)
 	}
-	sum, rowRange := scan.NewRowHasher(t.Name, t.ReadSchema, scanner.resyncStart.HLCTime), block.Range{}
+	sum, rowRange := scan.NewRowHasher(t.Name, scanner.resyncStart.HLCTime), block.Range{}
 	// end reports the current row range, unless it is empty, and starts the next.
 	end := func() {
 		if sum.RowSum != (block.RowSum{}) {

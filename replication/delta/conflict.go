@@ -91,9 +91,9 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 	lost := Conflict{Table: to.Table.Name, Written: c.Version(row).HLCTime.Time()}
 	for j := range c.Values.Columns {
 		v, winner := c.Versions.Cell(j, row), deleted
-		if local != nil && local.Versions.Cell(j, localRow) != block.Absent {
-			winner = local.Versions.Cell(j, localRow)
-			if local.ValueHash(j, localRow) == c.ValueHash(j, row) { // for example, a client retried its INSERT here
+		if k, stored := localCell(c, j, local, localRow); stored != block.Absent {
+			winner = stored
+			if local.ValueHash(k, localRow) == c.ValueHash(j, row) { // for example, a client retried its INSERT here
 				continue
 			}
 		}
@@ -119,6 +119,17 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 		return nil
 	}
 	return x.flushConflicts()
+}
+
+// localCell returns the index in local of a column of the delivered block c, and the version of its
+// value in a local row. That is block.Absent if local is nil or lacks the column.
+func localCell(c *scan.Cursor, column int, local *scan.Cursor, localRow int) (int, block.Version) {
+	if local != nil {
+		if k, ok := c.ColumnIn(local, column); ok {
+			return k, local.Versions.Cell(k, localRow)
+		}
+	}
+	return 0, block.Absent
 }
 
 func (x *translation) flushConflicts() error {

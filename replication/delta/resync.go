@@ -95,7 +95,7 @@ func FetchRows(ctx context.Context, v Source, ranges []RowRange, resyncStart op.
 		}
 		tables, rows := view.OpenTables(ids)
 		defer rows.Close()
-		from, blocks := scan.NewReader(rows), &scan.Builder{MaxSpan: view.Config().Window(view.Applied())}
+		from, blocks := scan.NewReader(rows), &scan.Builder{MaxSpan: view.Config().Window(view.Applied()), AllowSparse: !to.NarrowOnly}
 		from.SkipNewerThan = resyncStart.HLCTime
 		defer from.Close()
 		for _, rowRange := range ranges {
@@ -115,10 +115,7 @@ func FetchRows(ctx context.Context, v Source, ranges []RowRange, resyncStart op.
 // resyncStart. Newer rows are sent from the log.
 func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, blocks *scan.Builder, t catalog.TableWithSchema, span block.Range, cutoff hlc.Timestamp) error {
 	path := resyncPath(x.view.Applied().HLCTime, x.Stream.Source)
-	blocks.Begin(store.Series(t.ID), t.ReadSchema, func(b *store.Block) error {
-		x.addBlock(x.VgroupOf(t.Name), t, op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: block.VersionOf(b), Block: b.Data, Header: block.Header{Rows: b.Rows}}, Path: path})
-		return nil
-	})
+	blocks.Begin(store.Series(t.ID), t.ReadSchema, x.blockAdder(x.VgroupOf(t.Name), t, path))
 	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.RowRun) error {
 		return blocks.AddIf(r, func(row int) bool { return !r.Cursor.Versions.AllNewerThan(row, cutoff) })
 	})

@@ -76,6 +76,7 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 		accepted:      block.Range{From: in.leader.OldestWritable(0), To: catalog.MaxTimestamp(in.view.Config().Precision) + 1},
 	}
 	x.build.MaxSpan = in.view.Config().Window(in.view.Applied())
+	x.build.AllowSparse = !in.NarrowOnly
 	targets, view, err := in.view.FindDestinations(in.PipeBatch, in.isResync(), !in.LaterPass)
 	if err != nil {
 		return nil, err
@@ -147,7 +148,7 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 	if x.totalBytes > maxTranslatedBytes {
 		return fmt.Errorf("%w: the rows of one delivery exceed %d MiB when converted to the sink's schema", fault.ErrTooLarge, maxTranslatedBytes>>20)
 	}
-	if limit := maxBlockValues / len(to.Schema.All()); b.Header.Rows > limit {
+	if limit := maxBlockValues / len(to.Schema.All()); b.Header.Rows > limit && !b.Header.Sparse {
 		return x.translateInChunks(ctx, b, to.From.Remote, limit/2)
 	}
 	path := b.Path
@@ -180,7 +181,7 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 	return x.emitNeededRows(ctx, b, c, path, mayConflict)
 }
 
-// translateInChunks translates a block in chunks of the given number of rows. The local table has more
+// translateInChunks translates a block in chunks of the given number of rows. It is dense, the local table has more
 // columns, and the whole block would need too much memory with them.
 func (x *translation) translateInChunks(ctx context.Context, b *op.PipedBlock, remote *catalog.Schema, rows int) error {
 	var r scan.Reader
@@ -224,11 +225,13 @@ func (x *translation) emitNeededRows(ctx context.Context, b *op.PipedBlock, c *s
 			return err
 		}
 	}
-	if slices.Contains(x.keepRow, false) || !c.NeedsNoConversion() || b.Header.Last-b.Header.First > x.build.MaxSpan {
-		return x.rebuild(c, to, path)
+	if !slices.Contains(x.keepRow, false) && b.Header.Last-b.Header.First <= x.build.MaxSpan {
+		if encoded, ok := c.Relabel(b.Block, to.Schema.BlockTarget(x.build.AllowSparse)); ok {
+			x.emit(to, path, b.Newest, encoded, b.Header.Rows)
+			return nil
+		}
 	}
-	x.emit(to, path, b.Newest, block.WithSchema(b.Block, to.Schema.Version), b.Header.Rows)
-	return nil
+	return x.rebuild(c, to, path)
 }
 
 // canCopyRow is a fast path. It reports whether a block is one plain row that needs no conversion.
@@ -236,7 +239,7 @@ func (x *translation) canCopyRow(b *op.PipedBlock, to *apply.Destination) bool {
 	if !block.IsPlainRow(b.Block) || x.isResync() || b.Header.First < x.accepted.From || b.Header.First >= x.accepted.To {
 		return false
 	}
-	return x.readerFor(to.From).NeedsNoConversion(b.Header.SchemaVersion) && block.ValidPlainRow(b.Header.Body, to.Schema.Live())
+	return x.readerFor(to.From).NeedsNoConversion(&b.Header) && block.ValidPlainRow(b.Header.Body, to.Schema.Live())
 }
 
 // freeReaders drops all readers to free their buffers.
@@ -260,10 +263,11 @@ func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *app
 		}
 		isNew := wins(c.Version(row), local.Version(localRow))
 		for j := range c.Values.Columns {
-			v, stored := c.Versions.Cell(j, row), local.Versions.Cell(j, localRow)
+			v := c.Versions.Cell(j, row)
+			k, stored := localCell(c, j, local, localRow)
 			// If the versions are equal, the value with the larger hash wins.
 			tied := v == stored && wins(v, block.Absent)
-			isNew = isNew || wins(v, stored) || tied && c.ValueHash(j, row) > local.ValueHash(j, localRow)
+			isNew = isNew || wins(v, stored) || tied && c.ValueHash(j, row) > local.ValueHash(k, localRow)
 		}
 		x.keepRow[row] = x.keepRow[row] && isNew
 	}

@@ -142,27 +142,28 @@ func (a *applier) packTail(r *store.Reader, series store.Series, emit func(*stor
 	if err := checkTailWidth(r, series, schema); err != nil {
 		return err
 	}
+	s.tails.AllowSparse = s.cfg.AllowSparse()
 	return s.tails.PackAll(r, series, schema, s.cfg.Window(a.applied), emit)
 }
 
 // maxTailWidening is the number of columns that packing may add to the rows of a tail.
 const maxTailWidening = 64
 
-// checkTailWidth returns store.ErrKeepTail if many columns were added since a block of the tail
-// was written. Packing would take time and memory that the size of the log does not bound.
+// checkTailWidth returns store.ErrKeepTail if many columns were added since a dense block of the tail
+// was written. Packing could take time and memory that the size of the log does not bound.
 func checkTailWidth(r *store.Reader, series store.Series, s *catalog.Schema) error {
 	if len(s.Live()) <= maxTailWidening || s.Version == 1 {
 		return nil
 	}
-	live := s.LiveColumns()
-	added := uint64(live[len(live)-1-maxTailWidening].Added) // columns are in the order of their addition
+	ids := s.LiveIDs()
+	added := uint64(s.Columns[ids[len(ids)-1-maxTailWidening]-1].Added) // columns are in the order of their addition
 	r.Begin(series, store.AllTime)
 	for {
 		b, err := r.Next()
 		if b == nil || err != nil {
 			return err
 		}
-		if version, _ := block.SchemaVersion(b.Data); version < added {
+		if version, _ := block.SchemaVersion(b.Data); version < added && !block.IsSparse(b.Data) {
 			return store.ErrKeepTail
 		}
 	}

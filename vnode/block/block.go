@@ -25,7 +25,8 @@ const (
 	// The first byte of a block has the format number in the bits of formatMask, and the flags below.
 	formatComplete = 1 // every row was written as a whole
 	formatPartial  = 2 // values may be absent, or older than their row
-	formatMask     = 0x0f
+	formatMask     = 0x07
+	formatSparse   = 0x08 // the block lists its columns (sparse.go); release 0.1.0 reads this bit as part of the number
 
 	flagOneRow      = 0x10 // a single row, without directory
 	flagRowVersions = 0x20 // each row has its own version: a compacted block
@@ -85,6 +86,9 @@ type Header struct {
 	Compact        bool // written for a file, with the smaller encodings of feature level 2
 	nulls          bool // OneRow only: the bitmap of NULL columns is present
 
+	Sparse     bool   // the block has only the columns in ColumnList; Partial refers to those
+	ColumnList []byte // encoded; see ListedColumns
+
 	size          int    // of the whole block, in bytes
 	Body          []byte // the bytes after the header, and after leading
 	leading       []byte // Compact only: the timestamps and row versions
@@ -114,6 +118,9 @@ func ParseHeader(src []byte) (Header, error) {
 	}
 	schema := d.Uvarint()
 	h.SchemaVersion = uint32(schema)
+	if h.Sparse = flags&formatSparse != 0; h.Sparse {
+		h.ColumnList = d.Prefixed()
+	}
 	if h.OneRow {
 		h.First = d.Varint()
 		h.Last = h.First

@@ -5,8 +5,8 @@
 //
 // An [Encoder] turns rows into a block, [ParseHeader] reads its time range and row count, and a
 // [Decoder] returns its rows or measures their decoded size. Every value has a [Version], by which
-// package scan merges overlapping blocks. A block does not name its columns. It records a schema
-// version, and the caller supplies the columns of that version.
+// package scan merges overlapping blocks. A block records a schema version, and the caller supplies
+// the columns of that version. A sparse block has only some of them, and lists their IDs.
 //
 // The package is pure. Encoders and Decoders hold only scratch memory, and each belongs to one
 // goroutine.

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"math"
 	"math/bits"
-	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -130,7 +129,7 @@ func (e *Encoder) appendRowVersions(dst []byte, s *RowVersions) []byte {
 func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersions, j int) {
 	nulls := countNulls(v.Nulls, from, to)
 	bodyStart, cellVersions := len(e.bodies), versions.Column(j)
-	if len(cellVersions) > 0 && !slices.ContainsFunc(cellVersions, func(v Version) bool { return v != Absent }) {
+	if allAbsent(cellVersions) {
 		e.appendAbsent(1, nulls)
 		return
 	}

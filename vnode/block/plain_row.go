@@ -1,6 +1,7 @@
 package block
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
 
@@ -80,12 +81,18 @@ func ValidPlainRow(body []byte, columns []sql.Column) bool {
 	return d.Err() == nil && len(d.Rest()) == 0
 }
 
-// DecodePlainRows appends rows to dst and versions, which are empty, if all are plain rows of the
-// given schema version. Otherwise it leaves both empty and returns false.
-func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, schema uint32, origin id.Cluster) (ok bool) {
+// DecodePlainRows appends rows to dst and versions, which are empty. dst has the columns of the first row.
+// All rows must be plain apart from a column list, and have the same schema version and list. Otherwise
+// it leaves dst and versions empty and returns false.
+func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, origin id.Cluster) (ok bool) {
+	prefix := plainPrefix(rows[0].Data)
+	if prefix == nil {
+		return false
+	}
 	for i := range rows {
-		version, _, body := CutPlainRow(rows[i].Data)
-		if body == nil || version != schema || !appendPlainValues(dst.Columns, body) {
+		rest, same := bytes.CutPrefix(rows[i].Data, prefix)
+		_, timeBytes := unpack.Uvarint(rest)
+		if !same || timeBytes <= 0 || !appendPlainValues(dst.Columns, rest[timeBytes:]) {
 			dst.Reset()
 			versions.Reset()
 			return false
@@ -94,6 +101,21 @@ func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, sch
 		versions.Add(Version{rows[i].HLCTime, origin})
 	}
 	return true
+}
+
+// plainPrefix returns the bytes before the timestamp of a block that is a plain row apart from any column
+// list. It returns nil for any other block.
+func plainPrefix(block []byte) []byte {
+	d := unpack.Checked(block)
+	flags := d.Byte()
+	d.Uvarint()
+	if flags&formatSparse != 0 {
+		d.Prefixed()
+	}
+	if flags&^formatSparse != plainRow || d.Err() != nil {
+		return nil
+	}
+	return block[:len(block)-len(d.Rest())]
 }
 
 // appendPlainValues appends the body of a plain row to columns, and reports whether it is well formed.

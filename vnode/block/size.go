@@ -43,6 +43,8 @@ type Schema interface {
 	Latest() (version uint32, columns []sql.Column)
 	// ColumnsAt returns the columns of a schema version.
 	ColumnsAt(version uint32) ([]sql.Column, error)
+	// ColumnAt returns the column with an ID, and whether a schema version has it.
+	ColumnAt(version uint32, id uint16) (sql.Column, bool)
 }
 
 // Measure returns the decoded size of an untrusted block. It returns fault.ErrTooLarge if minRowBytes
@@ -54,7 +56,7 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 	if h.OneRow {
 		return size, nil
 	}
-	columns, err := s.ColumnsAt(h.SchemaVersion)
+	columns, err := h.columns(s)
 	if err != nil {
 		return size, err
 	}
@@ -147,7 +149,7 @@ func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	isText := func(c sql.Column) bool { return c.Type.Storage() == sql.StoreBytes }
 	// Only a text column with at least AggregateRows rows can have a dictionary.
 	latest, columns := s.Latest()
-	hasAllColumns := h.SchemaVersion == latest && !h.Partial
+	hasAllColumns := h.SchemaVersion == latest && !h.Partial && !h.Sparse
 	if hasAllColumns && (h.Rows < AggregateRows || !slices.ContainsFunc(columns, isText)) {
 		return store.DecodedSize{Bytes: baseDecodedSize(&h, len(columns))}
 	}

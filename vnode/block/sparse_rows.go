@@ -24,8 +24,9 @@ type SparseRows struct {
 }
 
 // ArrangeRows sorts the columns of rows into the order of schema, the columns of their table, and checks
-// their types and row counts. If rows already has all columns in order, it is used unchanged.
-func ArrangeRows(schema []sql.Column, rows *sql.Rows) (SparseRows, error) {
+// their types and row counts. If rows already has all columns in order, it is used unchanged. indexOf
+// returns the index in schema of a name, or -1.
+func ArrangeRows(schema []sql.Column, indexOf func(name string) int, rows *sql.Rows) (SparseRows, error) {
 	same := len(schema) == len(rows.Columns)
 	for i := range rows.Columns {
 		same = same && rows.Columns[i].Name == schema[i].Name && rows.Columns[i].Len() == rows.Len()
@@ -33,7 +34,7 @@ func ArrangeRows(schema []sql.Column, rows *sql.Rows) (SparseRows, error) {
 	p := SparseRows{Rows: rows}
 	if !same {
 		var err error
-		if p, err = selectColumns(schema, rows); err != nil {
+		if p, err = selectColumns(indexOf, rows); err != nil {
 			return p, err
 		}
 	}
@@ -46,34 +47,36 @@ func ArrangeRows(schema []sql.Column, rows *sql.Rows) (SparseRows, error) {
 }
 
 // selectColumns finds the schema index of each column that has values.
-func selectColumns(schema []sql.Column, rows *sql.Rows) (SparseRows, error) {
-	type found struct{ schemaIndex, column int }
-	all := make([]found, 0, len(rows.Columns))
-	next, seen := 0, sql.Bitmap(nil) // columns usually arrive in schema order
+func selectColumns(indexOf func(name string) int, rows *sql.Rows) (SparseRows, error) {
+	indexes, usable := make([]int, len(rows.Columns)), true
 	for i := range rows.Columns {
 		c := &rows.Columns[i]
-		named := func(w sql.Column) bool { return w.Name == c.Name }
-		at := slices.IndexFunc(schema[next:], named)
-		if at >= 0 {
-			at += next
-		} else if at = slices.IndexFunc(schema[:next], named); at < 0 {
+		if indexes[i] = indexOf(c.Name); indexes[i] < 0 {
 			return SparseRows{}, fmt.Errorf("%w: %s", fault.ErrNoColumn, c.Name)
 		}
-		if next = at + 1; seen.Get(at) {
+		inOrder := i == 0 || indexes[i-1] < indexes[i]
+		usable = usable && inOrder && c.Len() > 0
+	}
+	if usable {
+		return SparseRows{Rows: rows, Indexes: indexes}, nil
+	}
+	order := make([]int, len(indexes))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(a, b int) int { return indexes[a] - indexes[b] })
+	p := SparseRows{
+		Rows:    &sql.Rows{Timestamps: rows.Timestamps, Columns: make([]sql.Values, 0, len(order))},
+		Indexes: make([]int, 0, len(order)),
+	}
+	for n, i := range order {
+		c := &rows.Columns[i]
+		if n > 0 && indexes[order[n-1]] == indexes[i] {
 			return SparseRows{}, fmt.Errorf("column %s is specified twice: %w", c.Name, fault.ErrBadStatement)
 		}
-		seen.Set(at)
 		if c.Len() > 0 {
-			all = append(all, found{at, i})
+			p.Indexes, p.Rows.Columns = append(p.Indexes, indexes[i]), append(p.Rows.Columns, *c)
 		}
-	}
-	slices.SortFunc(all, func(a, b found) int { return a.schemaIndex - b.schemaIndex })
-	p := SparseRows{
-		Rows:    &sql.Rows{Timestamps: rows.Timestamps, Columns: make([]sql.Values, len(all))},
-		Indexes: make([]int, len(all)),
-	}
-	for i, f := range all {
-		p.Indexes[i], p.Rows.Columns[i] = f.schemaIndex, rows.Columns[f.column]
 	}
 	return p, nil
 }
@@ -205,21 +208,22 @@ func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 	if len(list) == 1 {
 		return list[0], nil
 	}
-	named := make([]bool, len(schema))
+	var schemaIndexes []int
 	rows, values := 0, 0
 	for i := range list {
-		for c := range list[i].Rows.Columns {
-			named[list[i].schemaIndex(c)] = true
+		if i == 0 || len(list[i].Rows.Columns) != len(list[i-1].Rows.Columns) || !slices.Equal(list[i].Indexes, list[i-1].Indexes) {
+			for c := range list[i].Rows.Columns {
+				schemaIndexes = append(schemaIndexes, list[i].schemaIndex(c))
+			}
 		}
 		rows += list[i].Rows.Len()
 		values += list[i].Rows.Len() * len(list[i].Rows.Columns)
 	}
-	var schemaIndexes []int
-	var columns []sql.Column
-	for at, isNamed := range named {
-		if isNamed {
-			schemaIndexes, columns = append(schemaIndexes, at), append(columns, schema[at])
-		}
+	slices.Sort(schemaIndexes)
+	schemaIndexes = slices.Compact(schemaIndexes)
+	columns := make([]sql.Column, len(schemaIndexes))
+	for i, at := range schemaIndexes {
+		columns[i] = schema[at]
 	}
 	if nulls := rows*len(schemaIndexes) - values; nulls > freeNulls+nullsPerValue*values {
 		return SparseRows{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", fault.ErrTooLarge, rows, len(schemaIndexes))

@@ -58,7 +58,7 @@ func TestSparseRowsKeepTheirValues(t *testing.T) {
 	live := columns[1:]
 	for range 2000 {
 		first := randomSparseRows(r, live, 0, 1+r.IntN(20))
-		p, err := ArrangeRows(live, first)
+		p, err := ArrangeRows(live, indexIn(live), first)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +66,7 @@ func TestSparseRowsKeepTheirValues(t *testing.T) {
 		appendWithNulls(full, first)
 		if r.IntN(2) == 0 {
 			second := randomSparseRows(r, live, 1000, 1+r.IntN(20))
-			o, err := ArrangeRows(live, second)
+			o, err := ArrangeRows(live, indexIn(live), second)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,7 +96,7 @@ func TestNullPaddingIsBounded(t *testing.T) {
 	var all []SparseRows
 	for i := range 4000 {
 		rows := &sql.Rows{Timestamps: []int64{int64(i)}, Columns: []sql.Values{{Column: live[i], Ints: []int64{1}}}}
-		p, err := ArrangeRows(live, rows)
+		p, err := ArrangeRows(live, indexIn(live), rows)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -107,5 +107,11 @@ func TestNullPaddingIsBounded(t *testing.T) {
 	}
 	if _, err := ConcatRows(all[:200], live); err != nil {
 		t.Errorf("200 rows: %v", err)
+	}
+}
+
+func indexIn(columns []sql.Column) func(string) int {
+	return func(name string) int {
+		return slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name })
 	}
 }

@@ -83,6 +83,12 @@ func (rv *RowVersions) Column(j int) []Version {
 	return nil
 }
 
+// SetColumn makes cells the versions of the values of column j. It does not copy them.
+func (rv *RowVersions) SetColumn(j int, cells []Version) {
+	rv.EnsureCells(j, 0)
+	rv.Cells[j] = cells
+}
+
 // Cell returns the version of a value.
 func (rv *RowVersions) Cell(j, row int) Version {
 	if cells := rv.Column(j); len(cells) > 0 {

@@ -15,8 +15,8 @@ import (
 
 // The limits of a table.
 const (
-	// MaxColumns limits the columns of a table, including the timestamp.
-	MaxColumns = 4096
+	// MaxColumns limits the columns of a super table, including the timestamp.
+	MaxColumns = sql.MaxColumns
 	// MaxTags bounds the tags of a super table.
 	MaxTags = sql.MaxTags
 	// MaxNameBytes bounds every name.
@@ -89,11 +89,11 @@ func CheckTagBytes(values []sql.Value) error {
 	return nil
 }
 
-// IsWide reports whether s needs level.Second; see sql.IsWide.
-func (s *Schema) IsWide() bool { return sql.IsWide(s.all, s.tags) }
+// IsWide reports whether s needs level.Second; see sql.IsWide. Dropped columns count too.
+func (s *Schema) IsWide() bool { return s.wide }
 
 // MayExceedRowLimit reports whether the declared lengths allow a row above MaxRowTextBytes.
-func (s *Schema) MayExceedRowLimit() bool { return s.rowBytes > MaxRowTextBytes }
+func (s *Schema) MayExceedRowLimit() bool { return s.textBytes > MaxRowTextBytes }
 
 // Valid reports whether CREATE and ALTER could have produced s. It validates received schemas.
 // A slot is a tag's index in TagValues.Values; a dropped tag keeps its slot.
@@ -116,7 +116,15 @@ func (s *Schema) Valid() bool {
 // withinLimits reports whether CREATE would accept the schema. A restore must be able to
 // recreate every table.
 func (s *Schema) withinLimits() bool {
-	return len(s.Columns) < MaxColumns && len(s.tags) <= MaxTags && s.Slots() <= MaxTagSlots &&
+	declarationBytes := 0 // dropped columns count too, because the schema's record keeps them
+	for i := range s.Columns {
+		declarationBytes += s.Columns[i].DeclarationBytes()
+	}
+	maxColumns := MaxColumns
+	if len(s.tags) == 0 {
+		maxColumns = sql.NarrowColumns
+	}
+	return len(s.Columns) < maxColumns && declarationBytes <= sql.MaxDeclarationBytes && len(s.tags) <= MaxTags && s.Slots() <= MaxTagSlots &&
 		len(s.Naming.Retired) <= MaxRetirements && sql.CheckTable(s.all, s.tags) == nil
 }
 

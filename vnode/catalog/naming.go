@@ -90,7 +90,7 @@ func (r Retirement) covers(f Field) bool {
 type Retirements []Retirement
 
 // MaxRetirements bounds the DROPs and RENAMEs of one table while it has pipes.
-const MaxRetirements = MaxColumns
+const MaxRetirements = 4096
 
 // fields returns the timestamp, the columns and the tags, in that order.
 func (s *Schema) fields() []Field {

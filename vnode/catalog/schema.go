@@ -4,12 +4,14 @@ import (
 	"hash/fnv"
 	"iter"
 	"slices"
+	"sync"
 
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // This file defines the Schema of a table: its columns and tags. Queries read schemas concurrently with
@@ -45,7 +47,10 @@ type Schema struct {
 
 	Changed      ObjectID     // log position of the statement that last changed the schema
 	all          []sql.Column // cache of Time followed by the live Columns
-	rowBytes     int          // the declared size of all
+	ids          []uint16     // of the live Columns
+	textBytes    int          // the declared size of the texts among them
+	wide         bool         // see IsWide
+	lazy         *lazyFields  // nil unless HasManyColumns
 	layout       uint64       // hash of all and tags; see Hash
 	tags         []sql.Column // super tables only
 	droppedSlots []int        // the indexes in TagValues.Values of dropped tags, ascending
@@ -68,6 +73,9 @@ type SchemaHash uint64
 
 // Hash returns the SchemaHash of the newest version.
 func (s *Schema) Hash() SchemaHash { return SchemaHash(s.layout ^ uint64(s.Changed)) }
+
+// ColumnsHash returns a hash of the columns and tags, in order.
+func (s *Schema) ColumnsHash() uint64 { return s.layout }
 
 // Matches reports whether data that was laid out for the schema with hash h is valid for s.
 func (h SchemaHash) Matches(s *Schema) bool { return h == 0 || h == s.Hash() }
@@ -96,11 +104,18 @@ func (s *Schema) VersionColumns(version uint32) iter.Seq[Column] {
 func (s *Schema) complete() *Schema {
 	s.all = make([]sql.Column, 1, 1+len(s.Columns))
 	s.all[0] = s.Time
+	s.ids, s.lazy, s.textBytes = make([]uint16, 0, len(s.Columns)), nil, 0
 	for c := range s.VersionColumns(s.Version) {
-		s.all = append(s.all, c.Column)
+		s.all, s.ids = append(s.all, c.Column), append(s.ids, c.ID)
+		if c.Type.Storage() == sql.StoreBytes {
+			s.textBytes += c.MaxBytes()
+		}
 	}
+	if s.HasManyColumns() {
+		s.lazy = &lazyFields{}
+	}
+	s.wide = len(s.Columns) >= sql.NarrowColumns || sql.IsWide(s.all, s.tags)
 	s.all = slices.Clip(s.all)
-	s.rowBytes = sql.DeclaredBytes(s.all)
 	h := fnv.New64a()
 	h.Write(AppendColumns(AppendColumns(nil, s.all), s.tags))
 	s.layout = h.Sum64()
@@ -110,9 +125,71 @@ func (s *Schema) complete() *Schema {
 // LiveColumns is like Live but includes the column IDs.
 func (s *Schema) LiveColumns() []Column { return slices.Collect(s.VersionColumns(s.Version)) }
 
+// LiveIDs returns the ID of each of Live. The caller must not modify the result.
+func (s *Schema) LiveIDs() []uint16 { return s.ids }
+
+// BlockTarget returns the description of s for a block.Encoder.
+func (s *Schema) BlockTarget(allowSparse bool) block.Target {
+	return block.Target{SchemaVersion: s.Version, IDs: s.ids, AllowSparse: allowSparse}
+}
+
+// ManyColumns is the width up to which it is cheap to visit all columns for each child table.
+const ManyColumns = 64
+
+// HasManyColumns reports whether work for one child table must not depend on the number of columns.
+func (s *Schema) HasManyColumns() bool { return len(s.ids) > ManyColumns }
+
+// lazyFields caches what would take time for each use of a schema with many columns. It is filled on
+// first use, because most decoded schemas never need it.
+type lazyFields struct {
+	once       sync.Once
+	indexes    map[string]uint16 // in Live, by name
+	planHashes map[bool]uint64   // by the argument of PlanHash
+}
+
+func (s *Schema) lazyFields() *lazyFields {
+	l := s.lazy
+	l.once.Do(func() {
+		l.indexes = make(map[string]uint16, len(s.ids))
+		for i, c := range s.Live() {
+			l.indexes[c.Name] = uint16(i)
+		}
+		l.planHashes = map[bool]uint64{false: PlanHash(false, s.all, s.tags), true: PlanHash(true, s.all, s.tags)}
+	})
+	return l
+}
+
+// PlanHash returns a nonzero hash of everything that the plan of a query depends on. Unlike a
+// SchemaHash, it is equal in all vgroups. columns starts with the timestamp.
+func PlanHash(isSuperTable bool, columns, tags []sql.Column) uint64 {
+	return xxhash.Sum64(AppendColumns(AppendColumns(unpack.AppendBool(nil, isSuperTable), columns), tags)) | 1
+}
+
+// PlanHash returns the PlanHash of the newest version.
+func (s *Schema) PlanHash(isSuperTable bool) uint64 {
+	if s.lazy == nil {
+		return PlanHash(isSuperTable, s.all, s.tags)
+	}
+	return s.lazyFields().planHashes[isSuperTable]
+}
+
+// IndexInLive returns the index in Live of the column with a name, or -1. It takes constant time.
+func (s *Schema) IndexInLive(name string) int {
+	if s.lazy == nil {
+		return IndexOf(s.Live(), name)
+	}
+	if i, ok := s.lazyFields().indexes[name]; ok {
+		return int(i)
+	}
+	return -1
+}
+
 // LiveIndex returns the index in s.Columns of the live column with a name, or -1.
 func (s *Schema) LiveIndex(name string) int {
-	return slices.IndexFunc(s.Columns, func(c Column) bool { return c.Name == name && c.in(s.Version) })
+	if i := s.IndexInLive(name); i >= 0 {
+		return int(s.ids[i]) - 1
+	}
+	return -1
 }
 
 // NewSchema returns version 1 of a table's schema. columns starts with the timestamp.
@@ -169,18 +246,40 @@ func (s *Schema) ColumnsAt(version uint32) (columns []sql.Column, err error) {
 	return columns, nil
 }
 
+// ColumnAt implements block.Schema.
+func (s *Schema) ColumnAt(version uint32, id uint16) (_ sql.Column, ok bool) {
+	if id == 0 || int(id) > len(s.Columns) || version > s.Version {
+		return sql.Column{}, false
+	}
+	c := &s.Columns[id-1]
+	return c.Column, c.in(version)
+}
+
 // Latest returns s.Version and s.Live(). It implements block.Schema.
 func (s *Schema) Latest() (version uint32, columns []sql.Column) { return s.Version, s.Live() }
 
 // DefinitionSum returns a checksum of the identity, columns and tags of a table, which does not depend
 // on their order. It includes the tag values of t, unless that is nil.
 func (s *Schema) DefinitionSum(ident Identity, t *Table) (sum uint64) {
-	for i, f := range s.fields() {
-		text := append(AppendColumn(ident.Key(), f.Column), byte(f.Role))
-		if f.Role == RoleTag && t != nil {
-			text = AppendValue(text, s.Tag(t, i-len(s.all)))
+	for i, c := range s.tags {
+		text := append(AppendColumn(ident.Key(), c), byte(RoleTag))
+		if t != nil {
+			text = AppendValue(text, s.Tag(t, i))
 		}
 		sum += xxhash.Sum64(text)
+	}
+	if t != nil && len(s.all) > sql.NarrowColumns {
+		return sum // that of the super table covers the columns; release 0.1.0 has no such table
+	}
+	text := ident.Key()
+	for i, c := range s.all {
+		role := RoleColumn
+		if i == 0 {
+			role = RoleTime
+		}
+		field := append(AppendColumn(text, c), byte(role))
+		sum += xxhash.Sum64(field)
+		text = field[:len(text)] // keeps the buffer
 	}
 	return sum
 }

@@ -60,7 +60,10 @@ func (w *PipeBatchWriter) size() int {
 
 // Full reports whether the batch has reached a limit, so that the caller must start another.
 func (w *PipeBatchWriter) Full() bool {
-	return w.size() >= fullPipeBatchBytes || w.DecodedBytes >= FullDecodedBytes || w.blocks.count >= MaxPipeBatchBlocks ||
+	// The schema of a wide super table may fill a batch alone. It still leaves room for some rows.
+	mostlyOneSchema := w.schemas.count == 1 && w.size()-len(w.schemas.bytes) < fullPipeBatchBytes/4
+	tooLong := w.size() >= fullPipeBatchBytes && !mostlyOneSchema
+	return tooLong || w.DecodedBytes >= FullDecodedBytes || w.blocks.count >= MaxPipeBatchBlocks ||
 		max(w.schemas.count, w.tables.count, w.checksums.count) >= maxPipeBatchItems
 }
 

@@ -24,7 +24,8 @@ type RowHasher struct {
 	block.RowSum               // the result so far: Rows and Sum
 	cut          hlc.Timestamp // cutoff time: later writes are excluded, so a changing table can be compared
 	table        uint64        // hash of the table name
-	columns      []uint64      // hashes of the column names
+	columns      []uint64      // hashes of the column names of the last run
+	layout       *layout       // of that run
 }
 
 // AllVersions is the cut that excludes no version.
@@ -38,7 +39,7 @@ func (r *Reader) Checksum(ctx context.Context, t *catalog.Table, span block.Rang
 // ChecksumUpTo is like Checksum, but excludes the versions after cut. It stops early once it has
 // counted more than maxRows rows.
 func (r *Reader) ChecksumUpTo(ctx context.Context, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp, maxRows uint64) (block.RowSum, error) {
-	s := NewRowHasher(t.Name, t.ReadSchema, cut)
+	s := NewRowHasher(t.Name, cut)
 	err := r.ReadRows(ctx, t.Frozen(), span, func(x RowRun) error {
 		if s.Add(x); s.Rows > maxRows {
 			return ErrStop
@@ -52,18 +53,20 @@ func (r *Reader) ChecksumUpTo(ctx context.Context, t catalog.TableWithSchema, sp
 }
 
 // NewRowHasher returns a hasher that excludes the versions after cut. The rows passed to Add must
-// have all live columns of s.
-func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher {
-	x := &RowHasher{cut: cut, table: xxhash.Sum64String(table)}
-	for _, c := range s.Live() {
-		x.columns = append(x.columns, xxhash.Sum64String(c.Name))
-	}
-	return x
+// come from Reader.ReadRows, with one schema.
+func NewRowHasher(table string, cut hlc.Timestamp) *RowHasher {
+	return &RowHasher{cut: cut, table: xxhash.Sum64String(table)}
 }
 
 // Add adds the rows [r.Lo, r.Hi) of a decoded block to the checksum. The hashes are summed, so the
 // order of the calls does not matter.
 func (h *RowHasher) Add(r RowRun) {
+	if c := r.Cursor; c.layout != h.layout || c.width() != len(h.columns) {
+		h.layout, h.columns = c.layout, h.columns[:0]
+		for j := range c.Values.Columns {
+			h.columns = append(h.columns, xxhash.Sum64String(c.Values.Columns[j].Name))
+		}
+	}
 	for row, versions := r.Lo, &r.Cursor.Versions; row < r.Hi; row++ {
 		rowKey := Mix(h.table + uint64(r.Cursor.Values.Timestamps[row]))
 		if v := versions.At(row); v.HLCTime <= h.cut {

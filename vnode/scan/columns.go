@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"bytes"
 	"cmp"
 	"math/bits"
 	"slices"
@@ -11,104 +12,122 @@ import (
 )
 
 // This file maps the columns of a stored block to the wanted columns, those that the caller of a
-// Reader has selected. For example, a block was written when its table had the columns with IDs 1 and 2.
-// More were added since, and the caller wants 9, 2, 7, 1, 8. Cursor.Values has one of two layouts:
+// Reader has selected. A sparse block lists the IDs of its columns. A dense one has those of its schema
+// version. For example, a block has the columns with IDs 1 and 2, and the caller wants 9, 2, 7, 1, 8:
 //
-//	full     9 2 7 1 8   all wanted columns, in the caller's order; 9, 7 and 8 are NULL
-//	narrow   1 2         only the first few wanted columns, in order of ID
+//	layout      1 3   the block is decoded into two columns, which are the wanted ones 1 and 3
+//	projection  1 0   those are columns 1 and 0 of the block
 //
-// The narrow layout saves the memory of the NULLs, which matters if the table now has 2,000 columns.
-// It loses no value, because a column that is added later gets a higher ID. The Reader owns the
-// mappings, one for each schema version.
-//
-// decodeRun converts narrow rows to full ones, a chunk at a time. A run (RowRun) is consecutive live
-// rows of one block.
-//
-// A column has three indexes: blockColumn in the stored block, wantedColumn in the caller's order, and
-// rank in order of ID. A Cursor holds one block while it is read. Its Versions are unrelated to schema
-// versions: they record when and in which cluster each value was written.
+// The cost of a sparse block's mapping depends only on the columns that it lists. The Reader owns the
+// mappings, and caches the latest ones.
 
-// columnMapping maps the columns of one schema version to the wanted columns.
+// columnMapping maps the columns of a block to the wanted columns.
 type columnMapping struct {
-	schemaVersion  uint32
-	columns        []sql.Column     // the columns of that version
-	full           block.Projection // the position in columns of each wanted column
-	narrow         block.Projection // the same for the narrow layout; equals full if that would save little
-	missingColumns bool             // the schema version lacks some wanted column
+	// The blocks that it applies to:
+	schemaVersion uint32
+	sparse        bool
+	columnList    []byte
+
+	columns        []sql.Column     // the columns of those blocks
+	layout         *layout          // the columns that they are decoded into
+	projection     block.Projection // the position in columns of each column of layout
+	missingColumns bool             // the blocks lack some column of layout
 }
 
-// mappingFor returns the column mapping for the blocks of a schema version, and caches it.
-func (r *Reader) mappingFor(schemaVersion uint32) (*columnMapping, error) {
-	for _, mapping := range r.mappings {
-		if mapping.schemaVersion == schemaVersion {
-			return mapping, nil
+// mappingFor returns the column mapping for a block, and caches it.
+func (r *Reader) mappingFor(h *block.Header) (*columnMapping, error) {
+	for _, m := range slices.Backward(r.mappings) {
+		if m.schemaVersion == h.SchemaVersion && m.sparse == h.Sparse && bytes.Equal(m.columnList, h.ColumnList) {
+			return m, nil
 		}
 	}
-	if schemaVersion > r.schema.Version {
-		return nil, unpack.Corruptf("unknown schema version %d", schemaVersion)
+	if h.SchemaVersion > r.schema.Version {
+		return nil, unpack.Corruptf("unknown schema version %d", h.SchemaVersion)
 	}
-	mapping, from := &columnMapping{schemaVersion: schemaVersion}, slices.Repeat([]int{-1}, len(r.ids))
-	var ids []uint16 // ascending
-	for c := range r.schema.VersionColumns(schemaVersion) {
-		mapping.columns, ids = append(mapping.columns, c.Column), append(ids, c.ID)
+	m := &columnMapping{schemaVersion: h.SchemaVersion, sparse: h.Sparse, columnList: bytes.Clone(h.ColumnList)}
+	var ids []uint16 // of m.columns, ascending
+	if h.Sparse {
+		var err error
+		if ids, m.columns, err = h.ListedColumns(r.schema); err != nil {
+			return nil, err
+		}
+		m.layout = r.sparseLayout(ids)
+	} else {
+		for c := range r.schema.VersionColumns(h.SchemaVersion) {
+			m.columns, ids = append(m.columns, c.Column), append(ids, c.ID)
+		}
+		m.layout = r.denseLayout(ids)
 	}
-	for wantedColumn, wanted := range r.ids {
-		if blockColumn, found := slices.BinarySearch(ids, wanted); found {
-			from[wantedColumn] = blockColumn
+	from := make([]int, len(m.layout.columnsOf(r.wanted)))
+	for j := range from {
+		var found bool
+		if from[j], found = slices.BinarySearch(ids, r.ids[m.layout.wantedIndex(j)]); !found {
+			from[j], m.missingColumns = -1, true
 		}
 	}
-	mapping.full, mapping.missingColumns = block.Project(from, len(mapping.columns)), slices.Contains(from, -1)
-	mapping.narrow = mapping.full
-	if mapping.missingColumns {
-		mapping.narrow = r.narrowProjection(mapping.full)
-	}
+	m.projection = block.Project(from, len(m.columns))
 	if len(r.mappings) == maxFree { // the cache is full
 		r.mappings = nil
 	}
-	r.mappings = append(r.mappings, mapping)
-	return mapping, nil
+	r.mappings = append(r.mappings, m)
+	return m, nil
 }
 
-// narrowProjection returns the projection for cursors of blocks that lack some wanted columns. Its width
-// is rounded up to a power of two, so that a reader has cursors of only a few widths.
-//
-// For example, the caller wants the columns with IDs 9, 2, 7, 1, 8, and the block has only 1 and 2:
-//
-//	r.byID  1 2 7 8 9   the wanted columns, sorted by ID
-//	r.rank  4 1 2 0 3   the position in r.byID of 9, 2, 7, 1, 8
-//	result  1 2         the prefix of r.byID that covers the block
-func (r *Reader) narrowProjection(full block.Projection) block.Projection {
-	if r.rank == nil {
-		order := make([]int, len(r.ids))
-		for wantedColumn := range order {
-			order[wantedColumn] = wantedColumn
-		}
-		slices.SortFunc(order, func(a, b int) int { return cmp.Compare(r.ids[a], r.ids[b]) })
-		r.rank = make([]int, len(order))
-		for rank, wantedColumn := range order {
-			r.rank[wantedColumn], r.byID = rank, append(r.byID, r.wanted[wantedColumn])
+// sparseLayout returns the layout for a sparse block with the given columns.
+func (r *Reader) sparseLayout(ids []uint16) *layout {
+	indexes := make([]int, 0, len(ids))
+	for _, id := range ids {
+		if rank, found := slices.BinarySearch(r.sortedIDs, id); found {
+			indexes = append(indexes, r.wantedAt(rank))
 		}
 	}
-	from, width := make([]int, len(r.ids)), 0
-	for wantedColumn, blockColumn := range full.From {
-		from[r.rank[wantedColumn]] = blockColumn
-		if blockColumn >= 0 {
-			width = max(width, 1<<bits.Len(uint(r.rank[wantedColumn]))) // the smallest power of two above the rank
-		}
-	}
-	if 2*width >= len(from) { // the saving is not worth the copy in decodeRun
-		return full
-	}
-	return block.Project(from[:width], len(full.To))
+	slices.Sort(indexes)
+	return newLayout(r.wanted, indexes)
 }
 
-// columnIndex returns the index in src of a column of dst, and whether src has that column. Either dst
-// has all wanted columns, or both have the same width.
-func (r *Reader) columnIndex(dst, src *Cursor, column int) (int, bool) {
-	if src.width() != dst.width() {
-		column = r.rank[column]
+// denseLayout returns the layout for a dense block with the given columns: the wanted columns with the
+// lowest IDs, because a column that is added later gets a higher one. Their number is rounded up to a
+// power of two, so that the blocks of many schema versions have few layouts, and mergeActive can merge them.
+func (r *Reader) denseLayout(ids []uint16) *layout {
+	width := 0
+	for _, id := range slices.Backward(ids) {
+		if rank, found := slices.BinarySearch(r.sortedIDs, id); found {
+			width = 1 << bits.Len(uint(rank)) // the smallest power of two above the rank
+			break
+		}
 	}
-	return column, column < src.width()
+	indexes := make([]int, min(width, len(r.wanted)))
+	for rank := range indexes {
+		indexes[rank] = r.wantedAt(rank)
+	}
+	slices.Sort(indexes)
+	return newLayout(r.wanted, indexes)
+}
+
+// sortIDs sets s.sortedIDs and s.byID from s.ids.
+func (s *selection) sortIDs() {
+	s.sortedIDs = s.ids
+	if slices.IsSorted(s.ids) {
+		return
+	}
+	s.sortedIDs, s.byID = slices.Sorted(slices.Values(s.ids)), make([]int, len(s.ids))
+	for i := range s.byID {
+		s.byID[i] = i
+	}
+	slices.SortFunc(s.byID, func(a, b int) int { return cmp.Compare(s.ids[a], s.ids[b]) })
+}
+
+// wantedAt returns the index of the wanted column whose ID is s.sortedIDs[rank].
+func (s *selection) wantedAt(rank int) int {
+	if s.byID == nil {
+		return rank
+	}
+	return s.byID[rank]
+}
+
+// matchesLayout reports whether the blocks have the columns of m.layout, in their order, and no others.
+func (m *columnMapping) matchesLayout() bool {
+	return !m.missingColumns && len(m.columns) == len(m.projection.From) && slices.IsSorted(m.projection.From)
 }
 
 // decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
@@ -116,28 +135,14 @@ func (r *Reader) columnIndex(dst, src *Cursor, column int) (int, bool) {
 func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
 	src := run.Cursor
 	err := r.decode(src)
-	if err == nil && src.width() == len(r.wanted) {
+	if err == nil && src.layout == nil {
 		return take(run)
 	}
 	for run.Lo < run.Hi && err == nil {
-		n := min(run.Hi-run.Lo, 1+maxUnmergedValues/len(r.wanted))
-		full := r.acquireScratch(len(r.wanted))
-		full.Block, full.Values.Timestamps = src.Block, append(full.Values.Timestamps, src.Values.Timestamps[run.Lo:run.Lo+n]...)
-		for row := range n {
-			full.Versions.Add(src.Version(run.Lo + row))
-		}
-		for wantedColumn := range full.Values.Columns {
-			srcColumn, ok := r.columnIndex(full, src, wantedColumn)
-			if !ok {
-				full.Values.Columns[wantedColumn].AppendNulls(n)
-				clear(full.Versions.EnsureCells(wantedColumn, n)) // the zero block.Version is block.Absent
-				continue
-			}
-			full.Values.Columns[wantedColumn].Append(&src.Values.Columns[srcColumn], run.Lo, run.Lo+n)
-			if cells := src.Versions.Column(srcColumn); len(cells) > 0 {
-				copy(full.Versions.EnsureCells(wantedColumn, n), cells[run.Lo:])
-			}
-		}
+		n := min(run.Hi-run.Lo, paddedRows(len(r.wanted)))
+		full := r.acquireScratch(nil)
+		full.Block = src.Block
+		appendRun(full.Values, &full.Versions, nil, RowRun{Cursor: src, Lo: run.Lo, Hi: run.Lo + n})
 		err = take(RowRun{Cursor: full, Hi: n})
 		r.Release(full)
 		run.Lo += n

@@ -29,7 +29,7 @@ import (
 // Cursor is a reader's handle on one block. It starts with the block's index entry. The bytes are
 // loaded, and the rows decoded, on demand.
 //
-// If the block lacks most of the wanted columns, Values omits them. The cursor is then narrow (columns.go).
+// If the block lacks most of the wanted columns, Values omits them. The cursor is then narrow (layout.go).
 type Cursor struct {
 	store.Block                         // the index entry (First, Last, Rows), and Data once it is loaded
 	source      *store.Reader           // loads Data
@@ -40,6 +40,7 @@ type Cursor struct {
 	mapping *columnMapping // maps the block's columns to the wanted ones; nil until it is loaded
 
 	Values          *sql.Rows         // the wanted columns, or fewer if narrow; nil until decoded
+	layout          *layout           // which columns those are
 	Versions        block.RowVersions // the version of each row and value in Values
 	nextRow, endRow int               // rows [nextRow, endRow) have not been returned yet
 }
@@ -49,6 +50,15 @@ func (c *Cursor) width() int { return len(c.Values.Columns) }
 
 // Version returns the version of a row of a decoded block.
 func (c *Cursor) Version(row int) block.Version { return c.Versions.At(row) }
+
+// ColumnIn returns the index in other.Values of a column of c.Values. ok is false if other lacks it, so
+// that it is absent there. Both cursors must have the same wanted columns.
+func (c *Cursor) ColumnIn(other *Cursor, column int) (_ int, ok bool) {
+	if c.layout == other.layout {
+		return column, true
+	}
+	return other.layout.find(c.layout.wantedIndex(column))
+}
 
 // ValueHash returns a hash of a value of a decoded block. If two values have equal versions, the
 // larger hash wins. That happens if two clusters have renamed different columns to the same name.
@@ -115,16 +125,20 @@ func (r *Reader) acquire() *Cursor {
 	return &Cursor{}
 }
 
-// acquireRows gives a cursor empty rows of the given width.
-func (r *Reader) acquireRows(c *Cursor, width int) {
-	columns := r.wanted
-	if width < len(columns) {
-		columns, c.Versions.Cells = r.byID[:width], nil // do not keep the memory of a wider cursor
+// acquireRows gives a cursor empty rows with a layout.
+func (r *Reader) acquireRows(c *Cursor, l *layout) {
+	columns := l.columnsOf(r.wanted)
+	if c.layout = l; l != nil {
+		c.Versions.Cells = nil // do not keep the memory of a wider cursor
 	}
 	for i, rows := range slices.Backward(r.freeRows) {
-		if len(rows.Columns) == width {
+		if len(rows.Columns) == len(columns) {
 			c.Values, r.freeRows = rows, slices.Delete(r.freeRows, i, i+1)
-			rows.Reset()
+			if l == nil {
+				rows.Reset()
+			} else {
+				rows.Init(columns)
+			}
 			return
 		}
 	}
@@ -132,9 +146,9 @@ func (r *Reader) acquireRows(c *Cursor, width int) {
 }
 
 // acquireScratch returns a cursor without a block, for assembling rows.
-func (r *Reader) acquireScratch(width int) *Cursor {
+func (r *Reader) acquireScratch(l *layout) *Cursor {
 	c := r.acquire()
-	r.acquireRows(c, width)
+	r.acquireRows(c, l)
 	c.Versions.Reset()
 	return c
 }
@@ -163,7 +177,7 @@ func (r *Reader) load(c *Cursor) error {
 		err = unpack.Corruptf("block has %d rows, but the index lists %d", c.Header.Rows, c.Rows)
 	}
 	if err == nil {
-		c.mapping, err = r.mappingFor(c.Header.SchemaVersion)
+		c.mapping, err = r.mappingFor(&c.Header)
 	}
 	return c.wrapError(err)
 }
@@ -184,14 +198,9 @@ func (r *Reader) decode(c *Cursor) error {
 	if err := r.load(c); err != nil {
 		return err
 	}
-	return r.decodeAs(c, c.mapping.narrow)
-}
-
-// decodeAs decodes a loaded block with one of the projections of its column mapping.
-func (r *Reader) decodeAs(c *Cursor, p block.Projection) error {
-	r.acquireRows(c, len(p.From))
+	r.acquireRows(c, c.mapping.layout)
 	c.Versions.All = block.VersionOf(&c.Block)
-	return c.wrapError(r.dec.Decode(c.Values, &c.Versions, &c.Header, c.mapping.columns, p))
+	return c.wrapError(r.dec.Decode(c.Values, &c.Versions, &c.Header, c.mapping.columns, c.mapping.projection))
 }
 
 // applyTombstones removes from a decoded block the rows and values that its range tombstones cover.
@@ -200,7 +209,7 @@ func (r *Reader) decodeAs(c *Cursor, p block.Projection) error {
 // ranges are copied unchanged. A row inside one survives only if it was written again later, and
 // then keeps only the later values.
 func (r *Reader) applyTombstones(c *Cursor) {
-	kept, times, row := r.acquireScratch(c.width()), c.Values.Timestamps, 0
+	kept, times, row := r.acquireScratch(c.layout), c.Values.Timestamps, 0
 	keepUntil := func(end int) {
 		kept.Values.Append(c.Values, row, end)
 		kept.Versions.Append(&c.Versions, row, end)
@@ -223,7 +232,7 @@ func (r *Reader) applyTombstones(c *Cursor) {
 }
 
 // combine merges the current rows of sources, which have the same timestamp, and appends the result
-// to dst. newest is the source with the newest row. Each column gets its newest
+// to dst, whose layout covers theirs. newest is the source with the newest row. Each column gets its newest
 // value, or none if that is not newer than deletedUpTo. For example, with value@version:
 //
 //	source 1  a=1@10  b=2@10
@@ -233,27 +242,35 @@ func (r *Reader) combine(dst, newest *Cursor, sources []*Cursor, deletedUpTo blo
 	row, rowVersion := dst.Values.Len(), newest.Version(newest.nextRow)
 	dst.Values.Timestamps = append(dst.Values.Timestamps, newest.time())
 	dst.Versions.Add(rowVersion)
-	for j := range dst.Values.Columns {
-		best, bestColumn, bestVersion := newest, 0, block.Absent
-		for _, src := range sources {
-			k, ok := r.columnIndex(dst, src, j)
-			if !ok {
-				continue
+	winners := block.Resize(r.winners, dst.width())
+	for _, src := range sources {
+		for k := range src.Values.Columns {
+			j, _ := src.ColumnIn(dst, k)
+			best, version := &winners[j], src.Versions.Cell(k, src.nextRow)
+			tied := version == best.version && version != block.Absent
+			if version.NewerThan(best.version) || tied && src.ValueHash(k, src.nextRow) > best.source.ValueHash(best.column, best.source.nextRow) {
+				*best = winner{src, k, version}
 			}
-			version := src.Versions.Cell(k, src.nextRow)
-			tied := version == bestVersion && bestVersion != block.Absent
-			if version.NewerThan(bestVersion) || tied && src.ValueHash(k, src.nextRow) > best.ValueHash(bestColumn, best.nextRow) {
-				best, bestColumn, bestVersion = src, k, version
-			}
-		}
-		if bestVersion.NewerThan(deletedUpTo) {
-			dst.Values.Columns[j].Append(&best.Values.Columns[bestColumn], best.nextRow, best.nextRow+1)
-		} else {
-			bestVersion = block.Absent
-			dst.Values.Columns[j].AppendNull()
-		}
-		if bestVersion != rowVersion {
-			dst.Versions.EnsureCells(j, row+1)[row] = bestVersion
 		}
 	}
+	for j, best := range winners {
+		if best.version.NewerThan(deletedUpTo) {
+			dst.Values.Columns[j].Append(&best.source.Values.Columns[best.column], best.source.nextRow, best.source.nextRow+1)
+		} else {
+			best.version = block.Absent
+			dst.Values.Columns[j].AppendNull()
+		}
+		if best.version != rowVersion {
+			dst.Versions.EnsureCells(j, row+1)[row] = best.version
+		}
+	}
+	clear(winners)
+	r.winners = winners
+}
+
+// winner is the newest value of a column that combine has seen so far.
+type winner struct {
+	source  *Cursor
+	column  int // in source.Values
+	version block.Version
 }

@@ -53,8 +53,9 @@ func (p *DeletedPage) Read(ctx context.Context, t *catalog.Table, from int64) (r
 		return others
 	}
 	rows = sql.NewRows(t.Schema().Live(), 0)
+	r.SelectAllColumns(t.Schema())
 	for _, e := range own.Overlapping(from, math.MaxInt64) {
-		err := r.ReadRows(ctx, t, block.Range{From: max(from, e.From), To: e.To}, func(run RowRun) error {
+		err := r.readDecoded(ctx, t, block.Range{From: max(from, e.From), To: e.To}, func(run RowRun) error {
 			for row := run.Lo; row < run.Hi; row++ {
 				if p.Full() {
 					next = run.Cursor.Values.Timestamps[row]

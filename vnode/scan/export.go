@@ -69,7 +69,8 @@ type VersionedRows struct {
 }
 
 // Rows passes the rows of one day to take, table by table and in timestamp order. Days must be
-// called first. The rows are valid until take returns.
+// called first. The rows are valid until take returns. If a super table has many columns, they may omit
+// the absent ones.
 func (e *Export) Rows(ctx context.Context, day int64, take func(*catalog.Table, *VersionedRows) error) error {
 	span := block.Range{From: max(day*e.dayLength, e.visible.From), To: (day + 1) * e.dayLength}
 	b := &exportBatch{take: take}
@@ -93,18 +94,39 @@ func (e *Export) Rows(ctx context.Context, day int64, take func(*catalog.Table, 
 type exportBatch struct {
 	VersionedRows
 	table   *catalog.Table
+	layout  *layout // of Rows
 	maxRows int
 	take    func(*catalog.Table, *VersionedRows) error
 }
 
 func (b *exportBatch) begin(t *catalog.Table) {
-	if schema := t.Schema(); b.table == nil || schema != b.table.Schema() {
-		b.Rows, b.maxRows = sql.NewRows(schema.Live(), 0), batchRows(schema.Live())
+	if b.table == nil || t.Schema() != b.table.Schema() {
+		b.Rows = nil
 	}
 	b.table = t
 }
 
+// setLayout flushes the batch, unless it already has the columns in which a run with layout l is exported.
+func (b *exportBatch) setLayout(l *layout) error {
+	live := b.table.Schema().Live()
+	if b.table.Stable == nil || !b.table.Schema().HasManyColumns() {
+		l = nil
+	} else if l != nil && len(l.columns) == 0 {
+		l = newLayout(live, []int{0}) // a table in a backup needs a column
+	}
+	if b.Rows != nil && b.layout.compare(l) == 0 {
+		return nil
+	}
+	err := b.flush()
+	columns := l.columnsOf(live)
+	b.Rows, b.layout, b.maxRows = sql.NewRows(columns, 0), l, batchRows(columns)
+	return err
+}
+
 func (b *exportBatch) add(r RowRun) error {
+	if err := b.setLayout(r.Cursor.layout); err != nil {
+		return err
+	}
 	for r.Lo < r.Hi {
 		if b.Rows.Len() == b.maxRows {
 			if err := b.flush(); err != nil {
@@ -112,7 +134,7 @@ func (b *exportBatch) add(r RowRun) error {
 			}
 		}
 		hi := min(r.Hi, r.Lo+b.maxRows-b.Rows.Len())
-		b.Rows.Append(r.Cursor.Values, r.Lo, hi)
+		appendValues(b.Rows, b.layout, RowRun{Cursor: r.Cursor, Lo: r.Lo, Hi: hi})
 		for ; r.Lo < hi; r.Lo++ {
 			v := r.Cursor.Version(r.Lo)
 			b.HLCTimes, b.Origins = append(b.HLCTimes, v.HLCTime), append(b.Origins, v.Origin)
@@ -122,7 +144,7 @@ func (b *exportBatch) add(r RowRun) error {
 }
 
 func (b *exportBatch) flush() error {
-	if b.Rows.Len() == 0 {
+	if b.Rows == nil || b.Rows.Len() == 0 {
 		return nil
 	}
 	err := b.take(b.table, &b.VersionedRows)
@@ -197,7 +219,7 @@ func (s *dayScan) begin(t *catalog.Table, span *block.Range) {
 	for _, n := range []uint64{uint64(s.export.cluster), uint64(s.export.group), uint64(t.ID), uint64(t.Schema().Hash())} {
 		b = binary.AppendUvarint(b, n)
 	}
-	s.definition, s.tableSpan, s.sum = appendDefinition(b, t, t.Schema()), span, NewRowHasher(t.Name, t.Schema(), AllVersions)
+	s.definition, s.tableSpan, s.sum = appendDefinition(b, t, t.Schema(), catalog.ManyColumns), span, NewRowHasher(t.Name, AllVersions)
 }
 
 // add splits a run at day boundaries and adds each part to the checksum of its day.
@@ -261,16 +283,22 @@ func (e *Export) Digest(ctx context.Context) (sum Digest, _ error) {
 		if err != nil {
 			return sum, fmt.Errorf("checksum of group %d: %w", e.group, err)
 		}
-		hash.Write(unpack.AppendPrefixed(rows.Append(nil), appendDefinition(nil, t, t.Schema())))
+		definition := appendDefinition(nil, t, t.Schema(), sql.NarrowColumns) // as in release 0.1.0, for any table that it can have
+		hash.Write(unpack.AppendPrefixed(rows.Append(nil), definition))
 		sum.Rows += int64(rows.Rows)
 	}
 	sum.Applied, sum.Tables, sum.Sum = e.Index, len(e.Tables), [sha256.Size]byte(hash.Sum(nil))
 	return sum, nil
 }
 
-// appendDefinition appends the name, columns and tags of a table.
-func appendDefinition(dst []byte, t *catalog.Table, s *catalog.Schema) []byte {
-	dst = catalog.AppendColumns(unpack.AppendPrefixed(dst, t.Name), s.All())
+// appendDefinition appends the name, columns and tags of a table. If it has more than maxListed columns,
+// it appends their hash instead, which all children of a super table share.
+func appendDefinition(dst []byte, t *catalog.Table, s *catalog.Schema, maxListed int) []byte {
+	if dst = unpack.AppendPrefixed(dst, t.Name); len(s.All()) > maxListed {
+		dst = binary.AppendUvarint(dst, s.ColumnsHash())
+	} else {
+		dst = catalog.AppendColumns(dst, s.All())
+	}
 	if t.Stable != nil {
 		dst = catalog.AppendColumns(unpack.AppendPrefixed(dst, t.Stable.Name), s.Tags())
 		dst = catalog.AppendValues(dst, t.TagsIn(s))

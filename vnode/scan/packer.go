@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -22,11 +23,15 @@ import (
 // Builder combines runs (consecutive rows of a decoded block) into large blocks. For each table, call
 // Begin, add the runs in ascending time order, and call Flush. Every value keeps its version.
 type Builder struct {
-	MaxSpan  int64 // the longest time span of a block
+	MaxSpan     int64 // the longest time span of a block
+	AllowSparse bool  // see block.Target
+
 	schema   *catalog.Schema
 	emit     func(*store.Block) error // receives each finished block
 	block    store.Block              // reused for the calls of emit
-	rows     *sql.Rows                // buffered rows that are not encoded yet
+	rows     sql.Rows                 // buffered rows that are not encoded yet
+	layout   *layout                  // their columns, among the live ones
+	values   int                      // their values, without those that the Builder has added as padding
 	versions block.RowVersions        // their versions
 	enc      block.Encoder
 	encoded  []byte        // the last block that enc has encoded
@@ -34,24 +39,64 @@ type Builder struct {
 }
 
 // Begin starts the blocks of a series, the ID under which the store keeps a table's rows. The runs must
-// have all current columns of schema. emit must copy a block that it wants to keep.
+// come from a Reader that wants all live columns of schema. emit must copy a block that it wants to keep.
 func (b *Builder) Begin(of store.Series, schema *catalog.Schema, emit func(*store.Block) error) {
 	if schema != b.schema {
-		b.schema, b.rows = schema, sql.NewRows(schema.Live(), 0)
+		b.schema, b.rows = schema, sql.Rows{}
 	}
 	b.block.Series, b.emit = of, emit
+}
+
+// Rows with different layouts are padded with absent values. A Builder that may write sparse blocks
+// allows freePadding of them, plus paddingPerValue for each value, and otherwise starts a new block.
+const (
+	freePadding     = 1024
+	paddingPerValue = 16
+)
+
+// prepare makes b.layout cover the layout of the next rows, and counts their values. It may flush.
+func (b *Builder) prepare(l *layout, rows int) error {
+	live := b.schema.Live()
+	if !b.AllowSparse {
+		l = nil
+	}
+	values := rows * len(l.columnsOf(live))
+	if b.rows.Len() > 0 {
+		both := union(live, b.layout, l)
+		padded := (b.rows.Len() + rows) * len(both.columnsOf(live))
+		if b.values += values; padded <= freePadding+paddingPerValue*b.values {
+			if both != b.layout {
+				addColumns(&b.rows, &b.versions, live, b.layout, both)
+				b.layout = both
+			}
+			return nil
+		}
+		if err := b.Flush(); err != nil {
+			return err
+		}
+	}
+	if columns := l.columnsOf(live); l != b.layout || len(columns) != len(b.rows.Columns) {
+		b.rows.Init(columns)
+	}
+	b.layout, b.values = l, values
+	return nil
 }
 
 // add appends the rows of a decoded run.
 func (b *Builder) add(r RowRun) error {
 	for r.Lo < r.Hi {
-		hi := min(r.Hi, r.Lo+block.TargetRows-b.rows.Len())
-		b.rows.Append(r.Cursor.Values, r.Lo, hi)
-		b.versions.Append(&r.Cursor.Versions, r.Lo, hi)
+		n := min(r.Hi-r.Lo, block.TargetRows-b.rows.Len())
+		if err := b.prepare(r.Cursor.layout, n); err != nil {
+			return err
+		}
+		if width := len(b.rows.Columns); width > r.Cursor.width() {
+			n = min(n, paddedRows(width))
+		}
+		appendRun(&b.rows, &b.versions, b.layout, RowRun{Cursor: r.Cursor, Lo: r.Lo, Hi: r.Lo + n})
 		if err := b.flushIfFull(); err != nil {
 			return err
 		}
-		r.Lo = hi
+		r.Lo += n
 	}
 	return nil
 }
@@ -88,11 +133,12 @@ func (b *Builder) Flush() error {
 	}
 	defer b.rows.Reset()
 	defer b.versions.Reset()
-	at := b.boundaries()
+	target := b.schema.BlockTarget(b.AllowSparse)
+	at := b.boundaries(target)
 	for i, hi := range at[1:] {
 		lo := at[i]
 		own, oldest := b.versions.Slice(lo, hi)
-		b.encoded = b.enc.Append(b.encoded[:0], b.rows, lo, hi, b.schema.Version, &own)
+		b.encoded = b.enc.AppendFor(b.encoded[:0], target, b.layout.sparse(&b.rows), lo, hi, &own)
 		var err error
 		if hi-lo == 1 && len(b.encoded) > block.MaxBytes {
 			err = b.emitSplitRow(lo)
@@ -108,11 +154,11 @@ func (b *Builder) Flush() error {
 
 // boundaries is block.Boundaries for the buffered rows. Compact blocks also end with their time window.
 // Otherwise late rows could overlap a block in a file of the next window, and no compaction would merge them.
-func (b *Builder) boundaries() []int {
+func (b *Builder) boundaries(t block.Target) []int {
 	if !b.enc.Compact {
-		return block.Boundaries(b.rows, len(b.rows.Columns), b.MaxSpan)
+		return t.Boundaries(&b.rows, b.MaxSpan)
 	}
-	at, times := block.Boundaries(b.rows, len(b.rows.Columns), math.MaxInt64), b.rows.Timestamps
+	at, times := t.Boundaries(&b.rows, math.MaxInt64), b.rows.Timestamps
 	for row := 0; row < len(times); {
 		n, _ := slices.BinarySearch(times[row:], store.WindowOf(times[row], b.MaxSpan).To)
 		row += max(n, 1)
@@ -135,15 +181,15 @@ func (b *Builder) emitBlock(lo, hi int, newest block.Version, oldest hlc.Timesta
 // emitSplitRow emits a row that is too large for one block. It emits one block with only the row's
 // timestamp and version, and one for each value.
 func (b *Builder) emitSplitRow(row int) error {
-	emit := func(columns []sql.Values, column int, v block.Version) error {
-		p := block.SparseRows{Rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, Indexes: []int{column}}
-		b.encoded = block.AppendOneRow(b.encoded[:0], &p, len(b.rows.Columns), row, b.schema.Version)
+	emit := func(columns []sql.Values, indexes []int, v block.Version) error {
+		p := block.SparseRows{Rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, Indexes: indexes}
+		b.encoded = block.AppendRowFor(b.encoded[:0], b.schema.BlockTarget(b.AllowSparse), &p, row)
 		return b.emitBlock(row, row+1, v, v.HLCTime)
 	}
-	err := emit(nil, 0, b.versions.At(row))
+	err := emit(nil, nil, b.versions.At(row))
 	for j := range b.rows.Columns {
 		if v := b.versions.Cell(j, row); v != block.Absent && err == nil {
-			err = emit(b.rows.Columns[j:j+1], j, v)
+			err = emit(b.rows.Columns[j:j+1], []int{b.layout.wantedIndex(j)}, v)
 		}
 	}
 	return err
@@ -151,6 +197,8 @@ func (b *Builder) emitSplitRow(row int) error {
 
 // Packer rewrites the rows of one series at a time into large blocks. See store.Packer.
 type Packer struct {
+	AllowSparse bool // see block.Target
+
 	r Reader
 	b Builder
 }
@@ -170,17 +218,31 @@ func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schem
 // pack emits the live rows of a series in a range.
 func (p *Packer) pack(from seriesIterator, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
 	p.r.SelectAllColumns(schema)
+	p.b.AllowSparse = p.AllowSparse
 	p.b.Begin(from.series, schema, emit)
 	// Fast path: the series has only one-row blocks, all in span and none deleted. They need no merging,
 	// and are decoded directly into the builder.
 	single, origin := from.source.SingleRows(from.series)
-	if allLive(single, span, from.tombstones) && block.DecodePlainRows(p.b.rows, &p.b.versions, single, schema.Version, origin) {
+	if allLive(single, span, from.tombstones) && p.addPlainRows(single, origin) {
 		return p.b.Flush()
 	}
 	if err := p.r.readSeries(from, span, p.add); err != nil {
 		return err
 	}
 	return p.b.Flush()
+}
+
+// addPlainRows decodes rows into the empty builder, if all are plain and have the same columns.
+func (p *Packer) addPlainRows(rows []store.Row, origin id.Cluster) (ok bool) {
+	var h block.Header
+	if h.Parse(rows[0].Data) != nil {
+		return false // the general path reports the error
+	}
+	m, err := p.r.mappingFor(&h)
+	if err != nil || !m.matchesLayout() || p.b.prepare(m.layout, len(rows)) != nil || p.b.layout != m.layout {
+		return false
+	}
+	return block.DecodePlainRows(&p.b.rows, &p.b.versions, rows, origin)
 }
 
 // allLive reports whether the sorted rows are not empty, lie within span, and overlap no tombstone.
@@ -209,7 +271,7 @@ func (p *Packer) isFinished(c *Cursor) bool {
 func (p *Packer) add(r RowRun) error {
 	c := r.Cursor
 	if !r.whole {
-		return p.r.decodeRun(r, p.b.add)
+		return p.b.add(r)
 	}
 	switch err := p.r.load(c); {
 	case err != nil:
@@ -220,11 +282,19 @@ func (p *Packer) add(r RowRun) error {
 		}
 		return p.b.emit(&c.Block)
 	case c.Header.OneRow && !c.Header.Partial && !c.mapping.missingColumns: // decode directly into the builder
-		p.b.versions.Add(block.VersionOf(&c.Block))
-		if err := block.DecodeOneRow(p.b.rows, nil, &c.Header, c.mapping.columns, c.mapping.full); err != nil {
-			return c.wrapError(err)
+		if err := p.b.prepare(c.mapping.layout, 1); err != nil {
+			return err
 		}
-		return p.b.flushIfFull()
+		if p.b.layout.compare(c.mapping.layout) == 0 {
+			p.b.versions.Add(block.VersionOf(&c.Block))
+			if err := block.DecodeOneRow(&p.b.rows, nil, &c.Header, c.mapping.columns, c.mapping.projection); err != nil {
+				return c.wrapError(err)
+			}
+			return p.b.flushIfFull()
+		}
 	}
-	return p.r.decodeRun(r, p.b.add)
+	if err := p.r.decode(c); err != nil {
+		return err
+	}
+	return p.b.add(r)
 }

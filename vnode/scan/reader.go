@@ -3,7 +3,6 @@ package scan
 import (
 	"container/heap"
 	"context"
-	"maps"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -71,9 +70,10 @@ type selection struct {
 	schema      *catalog.Schema
 	wanted      []sql.Column     // the columns that the caller selected, in its order
 	ids         []uint16         // IDs of the wanted columns
-	byID        []sql.Column     // wanted, in order of ID; nil until a block lacks a column
-	rank        []int            // the index in byID of each wanted column
-	mappings    []*columnMapping // cached column mappings, one for each schema version read
+	sortedIDs   []uint16         // ids, ascending
+	byID        []int            // the index in ids of each of sortedIDs; nil if they are equal
+	mappings    []*columnMapping // cached column mappings
+	winners     []winner         // scratch of combine; all are zero between calls
 	dec         block.Decoder
 	freeCursors []*Cursor   // released cursors, for reuse
 	freeRows    []*sql.Rows // row buffers of released cursors
@@ -117,18 +117,26 @@ func (r *Reader) Close() {
 
 // SelectColumns selects the columns that runs contain, for all tables with schema s.
 func (r *Reader) SelectColumns(s *catalog.Schema, columns []catalog.Column) {
-	r.selection = selection{schema: s, dec: r.dec}
-	for _, c := range columns {
-		r.wanted, r.ids = append(r.wanted, c.Column), append(r.ids, c.ID)
+	wanted, ids := make([]sql.Column, len(columns)), make([]uint16, len(columns))
+	for i, c := range columns {
+		wanted[i], ids[i] = c.Column, c.ID
 	}
-	r.ahead, r.active, r.taken = nil, nil, nil // these cursors have the previous columns
+	r.setSelection(selection{schema: s, wanted: wanted, ids: ids})
+	r.sortIDs()
 }
 
-// SelectAllColumns selects all live columns of a schema. It keeps its memory if it has that schema already.
+// SelectAllColumns selects all live columns of a schema, in constant time. It keeps its memory if it has
+// that schema already.
 func (r *Reader) SelectAllColumns(s *catalog.Schema) {
 	if s != r.schema {
-		r.SelectColumns(s, s.LiveColumns())
+		r.setSelection(selection{schema: s, wanted: s.Live(), ids: s.LiveIDs(), sortedIDs: s.LiveIDs()})
 	}
+}
+
+func (r *Reader) setSelection(s selection) {
+	s.dec = r.dec
+	r.selection = s
+	r.ahead, r.active, r.taken = nil, nil, nil // these cursors have the previous columns
 }
 
 // readTable passes the runs of a table in a range to take, until take fails or ctx ends.
@@ -273,7 +281,7 @@ func (r *Reader) next() (_ RowRun, ok bool, err error) {
 	if len(r.active) == 0 {
 		return RowRun{}, false, nil
 	}
-	return r.takeEarliest(len(r.wanted)), true, nil
+	return r.takeEarliest(), true, nil
 }
 
 // runLimit returns the earliest timestamp of r.ahead and the active blocks, or the end of the range
@@ -328,25 +336,27 @@ func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) }
 func (r *Reader) sizeInValues(c *Cursor) int { return (c.Values.Len() + 8) * (1 + c.width()) }
 
 // mergeActive frees the memory of overwritten rows by merging the active blocks. It merges only blocks with
-// the same number of decoded columns (width), so that no row is padded with NULLs.
+// the same layout, so that no row is padded with NULLs.
 //
 // If the result has n values, n more must be decoded before the next mergeActive. Otherwise blocks that
 // interleave without overwriting each other would be copied again for every new block.
 func (r *Reader) mergeActive() {
-	byWidth, ahead := map[int]byTime{}, r.ahead
-	for _, c := range r.active {
-		byWidth[c.width()] = append(byWidth[c.width()], c)
-	}
+	left, ahead := r.active, r.ahead
+	slices.SortStableFunc(left, func(a, b *Cursor) int { return a.layout.compare(b.layout) })
 	var results byTime
-	// takeEarliest does the merging. Give it one width at a time, and no next block to stop at.
+	// takeEarliest does the merging. Give it one layout at a time, and no next block to stop at.
 	r.ahead, r.mergeBudget = nil, 0
-	for _, width := range slices.Sorted(maps.Keys(byWidth)) {
-		r.active = byWidth[width]
+	for len(left) > 0 {
+		n := 1
+		for n < len(left) && left[n].layout.compare(left[0].layout) == 0 {
+			n++
+		}
+		r.active, left = left[:n:n], left[n:]
 		heap.Init(&r.active)
-		merged := r.acquireScratch(width)
+		merged := r.acquireScratch(r.active[0].layout)
 		merged.Block = r.active[0].Block
 		for len(r.active) > 0 {
-			run := r.takeEarliest(width)
+			run := r.takeEarliest()
 			merged.Values.Append(run.Cursor.Values, run.Lo, run.Hi)
 			merged.Versions.Append(&run.Cursor.Versions, run.Lo, run.Hi)
 			r.requeueTaken()
@@ -375,8 +385,8 @@ func (r *Reader) requeue(c *Cursor) {
 }
 
 // takeEarliest returns the run that begins with the earliest row of the active blocks. A row that
-// combines several blocks gets the given width. A run has at most block.MaxRows rows.
-func (r *Reader) takeEarliest(width int) RowRun {
+// combines several blocks has the columns of all of them. A run has at most block.MaxRows rows.
+func (r *Reader) takeEarliest() RowRun {
 	newest := r.active[0]
 	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
 		c := r.active[0]
@@ -401,10 +411,14 @@ func (r *Reader) takeEarliest(width int) RowRun {
 	// another row has the same version. Then the rows are combined column by column.
 	row := RowRun{Cursor: newest, Lo: newest.nextRow, Hi: newest.nextRow + 1}
 	mayContribute := func(c *Cursor) bool {
-		return c.width() > newest.width() || c != newest && c.Version(c.nextRow) == newest.Version(newest.nextRow)
+		return !newest.layout.covers(c.layout) || c != newest && c.Version(c.nextRow) == newest.Version(newest.nextRow)
 	}
 	if !newest.Versions.Complete(newest.nextRow) || slices.ContainsFunc(r.taken, mayContribute) {
-		c := r.acquireScratch(width)
+		layouts := make([]*layout, 0, 8)
+		for _, c := range r.taken {
+			layouts = append(layouts, c.layout)
+		}
+		c := r.acquireScratch(union(r.wanted, layouts...))
 		r.combine(c, newest, r.taken, block.Absent)
 		c.Block, c.nextRow, c.endRow = newest.Block, 0, 1
 		row, r.taken = RowRun{Cursor: c, Hi: 1}, append(r.taken, c)
@@ -451,13 +465,17 @@ func (h *byTime) Pop() any {
 	return last
 }
 
-// ReadRows passes the rows of a table in a range to take, decoded and with all live columns.
+// ReadRows passes the rows of a table in a range to take, decoded. A run has all live columns, except
+// that it may omit absent ones; see Cursor.ColumnIn.
 func (r *Reader) ReadRows(ctx context.Context, t *catalog.Table, span block.Range, take func(RowRun) error) error {
 	r.SelectAllColumns(t.Schema())
 	return r.readTable(ctx, t, span, func(x RowRun) error {
 		if x.whole && r.SkipNewerThan != 0 && x.Cursor.MinHLCTime > r.SkipNewerThan {
 			return nil
 		}
-		return r.decodeRun(x, take)
+		if err := r.decode(x.Cursor); err != nil {
+			return err
+		}
+		return take(x)
 	})
 }

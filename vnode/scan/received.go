@@ -1,8 +1,6 @@
 package scan
 
 import (
-	"slices"
-
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -44,13 +42,13 @@ func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Curso
 	if h.Compact { // it would reach the log, which older hosts and the sinks of pipes must be able to read
 		return c, unpack.Corruptf("compact block outside a file")
 	}
-	if c.mapping, err = r.mappingFor(h.SchemaVersion); err != nil {
+	if c.mapping, err = r.mappingFor(h); err != nil {
 		return c, err
 	}
-	if err := r.decodeAs(c, c.mapping.full); err != nil || h.OneRow {
+	if err := r.decode(c); err != nil || h.OneRow {
 		return c, err
 	}
-	for j, blockColumn := range c.mapping.full.From {
+	for j, blockColumn := range c.mapping.projection.From {
 		if blockColumn >= 0 && !r.dec.AggregatesMatch(blockColumn, &c.Values.Columns[j]) {
 			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.Values.Columns[j].Name)
 		}
@@ -64,18 +62,23 @@ func (r *Reader) ReceivedValues(c *Cursor, size int) int {
 	return r.sizeInValues(c) + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.mapping.columns)
 }
 
-// NeedsNoConversion reports whether the blocks of a schema version have exactly the wanted columns, in their order.
-func (r *Reader) NeedsNoConversion(schema uint32) bool {
-	p, err := r.mappingFor(schema)
-	return err == nil && p.needsNoConversion()
+// NeedsNoConversion reports whether a dense block has exactly the wanted columns, in their order.
+func (r *Reader) NeedsNoConversion(h *block.Header) bool {
+	m, err := r.mappingFor(h)
+	return err == nil && m.layout == nil && m.matchesLayout()
 }
 
-// NeedsNoConversion reports whether a result of DecodeReceived was encoded with exactly the wanted columns, in their order.
-func (c *Cursor) NeedsNoConversion() bool { return c.mapping.needsNoConversion() }
-
-// needsNoConversion reports whether a block has the wanted columns, in their order, and no others.
-func (p *columnMapping) needsNoConversion() bool {
-	return !p.missingColumns && len(p.columns) == len(p.full.From) && slices.IsSorted(p.full.From)
+// Relabel returns the block that c was decoded from by DecodeReceived, as a block of the table whose live
+// columns are the wanted ones. ok is false if the columns differ, so that the rows must be encoded again.
+func (c *Cursor) Relabel(encoded []byte, t block.Target) (_ []byte, ok bool) {
+	switch {
+	case !c.mapping.matchesLayout():
+	case !c.Header.Sparse && c.layout == nil:
+		return block.WithSchema(encoded, t.SchemaVersion), true
+	case c.Header.Sparse && c.layout != nil && t.AllowSparse:
+		return block.WithColumns(encoded, t, c.layout.indexes), true
+	}
+	return nil, false
 }
 
 // CheckBlock checks a block from another process, which is decoded into the columns of s.
@@ -84,7 +87,7 @@ func CheckBlock(c *Cursor, s *catalog.Schema, maxTimestamp int64) error {
 	if err := CheckRows(c, maxTimestamp); err != nil {
 		return err
 	}
-	return (&block.SparseRows{Rows: c.Values}).CheckValues(s.Live(), 0, c.Values.Len())
+	return c.layout.sparse(c.Values).CheckValues(s.Live(), 0, c.Values.Len())
 }
 
 // CheckRows checks the timestamps and versions of a decoded block.

@@ -54,17 +54,19 @@ func (s *Slice) Digest(ctx context.Context) (d SliceDigest, _ error) {
 		if t.ID == s.Start.Table {
 			span.From = max(span.From, s.Start.From)
 		}
-		weight := rowWeight(t.ReadSchema)
-		maxRows := max(1, budget/weight)
-		sum := NewRowHasher(t.Name, t.ReadSchema, AllVersions)
+		sum := NewRowHasher(t.Name, AllVersions)
 		err := r.ReadRows(ctx, t.Frozen(), span, func(x RowRun) error {
-			room := maxRows - sum.Rows
-			if uint64(x.Hi-x.Lo) <= room {
-				sum.Add(x)
+			end := x.Hi
+			for x.Hi = x.Lo; x.Hi < end; x.Hi++ { // the end must not depend on the bounds of blocks
+				weight, isFirst := rowWeight(x.Cursor, x.Hi), sum.Rows == 0 && x.Hi == x.Lo
+				if weight > budget && !isFirst {
+					break
+				}
+				budget -= min(budget, weight)
+			}
+			if sum.Add(x); x.Hi == end {
 				return nil
 			}
-			x.Hi = x.Lo + int(room) // the end must not depend on the bounds of blocks
-			sum.Add(x)
 			d.Next = SliceStart{Table: t.ID, From: x.Cursor.Values.Timestamps[x.Hi]}
 			return ErrStop
 		})
@@ -72,12 +74,11 @@ func (s *Slice) Digest(ctx context.Context) (d SliceDigest, _ error) {
 		if err != nil && !full {
 			return d, fmt.Errorf("checksum of table %s: %w", t.Name, err)
 		}
-		hashed := appendDefinition(sum.RowSum.Append(nil), t.Table, t.ReadSchema)
+		hashed := appendDefinition(sum.RowSum.Append(nil), t.Table, t.ReadSchema, catalog.ManyColumns)
 		d.Tables = append(d.Tables, TableDigest{ID: t.ID, Name: t.Name, Sum: xxhash.Sum64(hashed)})
 		if full {
 			return d, nil
 		}
-		budget -= min(budget, sum.Rows*weight)
 	}
 	if s.Last < math.MaxUint64 {
 		d.Next = SliceStart{Table: s.Last + 1, From: math.MinInt64}
@@ -85,12 +86,15 @@ func (s *Slice) Digest(ctx context.Context) (d SliceDigest, _ error) {
 	return d, nil
 }
 
-// rowWeight returns how many values a row counts as. It is part of the format of op.KindDigest.
-func rowWeight(s *catalog.Schema) uint64 {
+// rowWeight returns how many values a row counts as. It is part of the format of op.KindDigest. Absent
+// values are free, so the result does not depend on which columns the row's block has.
+func rowWeight(c *Cursor, row int) uint64 {
 	const bytesPerValue = 256
 	weight := uint64(1)
-	for _, c := range s.Live() {
-		weight += 1 + uint64(c.Length)/bytesPerValue
+	for j := range c.Values.Columns {
+		if c.Versions.Cell(j, row) != block.Absent {
+			weight += 1 + uint64(c.Values.Columns[j].Length)/bytesPerValue
+		}
 	}
 	return weight
 }

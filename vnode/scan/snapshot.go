@@ -39,15 +39,7 @@ func (s *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, col
 		return fmt.Errorf("table %s: %w", name, fault.ErrSchemaChanged)
 	}
 	s.Columns = make([]catalog.Column, 0, len(columns))
-	var rest []catalog.Column // the columns that SELECT * would name next
-	if len(columns) == len(s.Schema.Live()) {
-		rest = s.Schema.LiveColumns()
-	}
 	for _, wanted := range columns {
-		if len(rest) > 0 && rest[0].Name == wanted { // avoids a search for each column
-			s.Columns, rest = append(s.Columns, rest[0]), rest[1:]
-			continue
-		}
 		i := s.Schema.LiveIndex(wanted)
 		if i < 0 {
 			return fmt.Errorf("%w: %s of %s", fault.ErrNoColumn, wanted, name)

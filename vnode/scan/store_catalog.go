@@ -31,7 +31,7 @@ type storeCatalog struct {
 }
 
 // NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records. If compact
-// is true, it writes compact blocks, which every host of the cluster must be able to read.
+// is true, it writes compact and sparse blocks, which every host of the cluster must be able to read.
 func NewStoreCatalog(c catalog.Retention, records store.Records, compact bool) (store.Catalog, error) {
 	return newStoreCatalog(c, records, compact)
 }
@@ -43,6 +43,7 @@ func newStoreCatalog(c catalog.Retention, records store.Records, compact bool) (
 	}
 	s := &storeCatalog{records: records, retained: at.StoredRange(), expired: at.Expiry.Tombstones, stables: map[catalog.ObjectID]*catalog.Schema{}}
 	s.b.MaxSpan, s.b.enc.Compact = c.Window(at), compact
+	s.AllowSparse = compact
 	s.owners, err = catalog.ReadSeriesOwners(records)
 	return s, err
 }

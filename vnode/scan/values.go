@@ -57,16 +57,22 @@ func (r *Reader) summarize(c *Cursor, dst *Summary) error {
 	if err := r.load(c); err != nil {
 		return err
 	}
-	columns, err := r.dec.ParseDirectory(&c.Header, c.mapping.columns, 1+slices.Max(c.mapping.full.From))
+	from, count := c.mapping.projection.From, 0
+	if len(from) > 0 {
+		count = 1 + slices.Max(from)
+	}
+	columns, err := r.dec.ParseDirectory(&c.Header, c.mapping.columns, count)
 	if err != nil {
 		return c.wrapError(err)
 	}
-	for j, blockColumn := range c.mapping.full.From {
-		out := &dst.Columns[j]
-		*out = ColumnSummary{Nulls: c.Rows}
+	for j := range dst.Columns {
+		dst.Columns[j] = ColumnSummary{Nulls: c.Rows}
+	}
+	for j, blockColumn := range from {
 		if blockColumn < 0 {
 			continue
 		}
+		out := &dst.Columns[c.mapping.layout.wantedIndex(j)]
 		h := &columns[blockColumn]
 		out.Nulls, out.HasValues = h.Nulls, h.HasAggregates
 		if h.HasAggregates {
@@ -86,8 +92,8 @@ func (r *Reader) decodeValues(run RowRun, take func(RowRun) error) error {
 	if err := r.load(c); err != nil {
 		return err
 	}
-	r.acquireRows(c, len(c.mapping.narrow.From))
-	lo, hi, err := r.dec.DecodeRange(c.Values, &c.Versions, &c.Header, c.mapping.columns, c.mapping.narrow, r.span)
+	r.acquireRows(c, c.mapping.layout)
+	lo, hi, err := r.dec.DecodeRange(c.Values, &c.Versions, &c.Header, c.mapping.columns, c.mapping.projection, r.span)
 	if err != nil {
 		return c.wrapError(err)
 	}

@@ -155,7 +155,7 @@ func (b *leafBuilder) scopeOver(list *[]exec.Field) expr.Scope {
 
 // Leaf compiles a fragment for a table with the given schema.
 func Leaf(f *sql.Select, groups route.Groups, env *expr.Env, schema route.Schema) (*exec.Leaf, error) {
-	b := newLeafBuilder(env, tableSource(env.Memory, &Table{Schema: schema}, nil, ""))
+	b := newLeafBuilder(env, tableSource(env.Memory, &Table{Schema: schema}, f, nil, ""))
 	conditions := conjuncts(nil, f.Where)
 	err := b.compileWhere(conditions)
 	if err != nil {
@@ -311,8 +311,9 @@ func (b *leafBuilder) readFromOneEnd(items []sql.Expr) {
 // that gives the types of its names.
 func Where(condition sql.Expr, env *expr.Env, t *Table, check func(sql.Expr, expr.Scope) error) (*exec.Leaf, error) {
 	full := sql.TableName{Database: cmp.Or(t.Name.Database, env.Database), Name: t.Name.Name}
-	src := tableSource(env.Memory, t, []sql.TableName{{Name: t.Name.Name}, full}, "")
-	q, err := (&planner{env: env}).resolve(&sql.Select{Where: condition}, src)
+	statement := &sql.Select{Where: condition}
+	src := tableSource(env.Memory, t, statement, []sql.TableName{{Name: t.Name.Name}, full}, "")
+	q, err := (&planner{env: env}).resolve(statement, src)
 	if err == nil {
 		err = check(and(q.where), src.scope)
 	}

@@ -28,7 +28,7 @@ type Table struct {
 // Build plans q. tables has an entry for each name in q.Tables(). The columns of the result have the
 // names that the client sees. Unless the query is cancelled, all errors are of type *sql.Error.
 func Build(q *sql.Select, env *expr.Env, tables map[sql.TableName]*Table) (*exec.Node, error) {
-	r, err := (&planner{env: env, tables: tables}).query(q, false)
+	r, err := (&planner{env: env, tables: tables, statement: q}).query(q, false)
 	if err != nil {
 		return nil, err
 	}
@@ -39,9 +39,10 @@ func Build(q *sql.Select, env *expr.Env, tables map[sql.TableName]*Table) (*exec
 
 // planner is the state of one call of Build.
 type planner struct {
-	env    *expr.Env
-	tables map[sql.TableName]*Table
-	star   bool // a * has been expanded
+	env       *expr.Env
+	tables    map[sql.TableName]*Table
+	statement *sql.Select // the whole query
+	star      bool        // a * has been expanded
 
 	randoms int // calls of RAND() in select lists
 
@@ -50,11 +51,13 @@ type planner struct {
 	regexps        int // each takes tens of KiB when compiled
 	expandedBytes  int // see resolver.substitute
 	replannedBytes int // see mayReplan
+	extraColumns   int // that the widest source has beyond sql.NarrowColumns; they raise the limits
 }
 
 // Limits on the size of a plan.
 const (
 	// MaxColumns bounds the columns of all tables, subqueries and select lists of a statement.
+	// It is higher for a statement that reads all columns of a wide super table.
 	MaxColumns       = 32_000
 	maxRegexps       = 64
 	maxExpandedBytes = 32 << 10
@@ -79,8 +82,10 @@ func errorAt(pos int, code sql.Code, format string, args ...any) error {
 }
 
 func (p *planner) countColumns(n int) error {
-	if p.columns += n; p.columns > MaxColumns {
-		return invalid("the tables and subqueries of the statement have more than %d columns in all", MaxColumns)
+	const uses = 4 // the table, SELECT *, and a query of that
+	limit := MaxColumns + uses*p.extraColumns
+	if p.columns += n; p.columns > limit {
+		return invalid("the tables and subqueries of the statement have more than %d columns in all", limit)
 	}
 	return nil
 }

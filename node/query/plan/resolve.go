@@ -108,7 +108,7 @@ func (r *resolver) fail(err error) sql.Expr {
 }
 
 func (r *resolver) add(e sql.Expr, name string) {
-	if limit := sql.MaxColumns + catalog.MaxTags; len(r.q.items) == limit { // the most that * can yield
+	if limit := sql.NarrowColumns + r.extraColumns + catalog.MaxTags; len(r.q.items) == limit { // the most that * can yield
 		r.fail(invalid("more than %d columns in a result", limit))
 	}
 	r.env.Memory.Charge(copyBytes(e) + int64(len(name)))
@@ -370,6 +370,11 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	for i := range src.fields {
 		if f := &src.fields[i]; f.hasQualifier(ref.Database, ref.Table) {
 			known = append(known, f.Name)
+		}
+	}
+	if src.omitsColumns {
+		for _, c := range src.table.Columns {
+			known = append(known, c.Name)
 		}
 	}
 	return r.fail(errorAt(ref.Pos, errcode.ColumnName, "Invalid column name: %s%s", ref, sql.Suggest(ref.Name, known)))

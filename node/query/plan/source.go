@@ -37,10 +37,11 @@ type source struct {
 	fields []field
 	byRef  map[fieldRef]int
 
-	time    sql.Expr // the timestamp of a row; nil if there is none
-	ordered bool     // the rows are in time order without a request for that
-	table   *Table   // set for a stored table
-	read    func(request) (*exec.Node, error)
+	time         sql.Expr // the timestamp of a row; nil if there is none
+	ordered      bool     // the rows are in time order without a request for that
+	table        *Table   // set for a stored table
+	omitsColumns bool     // fields has only those columns of table that the statement names
+	read         func(request) (*exec.Node, error)
 }
 
 // request says which rows and values to read from a source. Its expressions are resolved.
@@ -137,7 +138,8 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	case t.List != nil:
 		s = p.derived(t.Columns, qualifiers, prefix, func(d demand) (narrowed, error) { return whole(t.List(unqualified(d.where))), nil })
 	default:
-		s = tableSource(p.env.Memory, t, qualifiers, prefix)
+		s = tableSource(p.env.Memory, t, p.statement, qualifiers, prefix)
+		p.extraColumns = max(p.extraColumns, len(s.fields)-len(t.Tags)-1-sql.NarrowColumns)
 		s.read = func(r request) (*exec.Node, error) { return p.readTable(s, r) }
 	}
 	if err != nil {
@@ -146,9 +148,60 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	return s, p.countColumns(len(s.fields))
 }
 
-// tableSource returns the source for a stored table, without its read function.
-func tableSource(m *alloc.Allocator, t *Table, qualifiers []sql.TableName, prefix string) *source {
-	fields := alloc.Make[field](m, 1+len(t.Columns)+len(t.Tags))[:0]
+// usedColumns returns the columns of t that a statement may refer to, without the timestamp. It omits
+// others only if t has many, so that planning does not depend on their number.
+func usedColumns(m *alloc.Allocator, t *Table, statement *sql.Select) []sql.Column {
+	finder := t.Finder()
+	if finder == nil {
+		return t.Columns[1:]
+	}
+	var indexes []int
+	use := func(name string) {
+		if i := finder.IndexInLive(name); i >= 0 {
+			indexes = alloc.Append(m, indexes, 1+i)
+		}
+	}
+	use("tbname") // it hides the pseudo column
+	star := false
+	statement.Exprs(func(e sql.Expr) {
+		sql.Walk(e, func(e sql.Expr) bool {
+			switch e := e.(type) {
+			case *sql.Star:
+				star = true
+			case *sql.Ref:
+				use(e.Name)
+			case *sql.Call:
+				use(e.Name) // _name() may stand for a column
+				return !countsRows(e)
+			}
+			return true
+		})
+	})
+	if star {
+		return t.Columns[1:]
+	}
+	slices.Sort(indexes)
+	indexes = slices.Compact(indexes)
+	columns := alloc.Make[sql.Column](m, len(indexes))
+	for j, i := range indexes {
+		columns[j] = t.Columns[i]
+	}
+	return columns
+}
+
+// countsRows reports whether c is COUNT(*).
+func countsRows(c *sql.Call) bool {
+	if c.Name != "count" || len(c.Args) != 1 {
+		return false
+	}
+	_, star := c.Args[0].(*sql.Star)
+	return star
+}
+
+// tableSource returns the source for a stored table of a statement, without its read function.
+func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers []sql.TableName, prefix string) *source {
+	used := usedColumns(m, t, statement)
+	fields := alloc.Make[field](m, 2+len(used)+len(t.Tags))[:0]
 	add := func(kind exec.FieldKind, hidden bool, columns ...sql.Column) {
 		for i, c := range columns {
 			fields = append(fields, field{exec.Field{Column: c, Kind: kind, Index: i}, qualifiers, fieldRef{prefix, c.Name}, hidden, notTime})
@@ -156,14 +209,15 @@ func tableSource(m *alloc.Allocator, t *Table, qualifiers []sql.TableName, prefi
 	}
 	add(exec.FieldTime, false, t.Columns[0])
 	fields[0].timing = exactTime
-	add(exec.FieldColumn, false, t.Columns[1:]...)
+	add(exec.FieldColumn, false, used...)
 	add(exec.FieldTag, !t.Super, t.Tags...)
 	if !slices.ContainsFunc(fields, func(f field) bool { return f.Name == "tbname" }) {
 		name := sql.Column{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes}
-		fields = slices.Insert(fields, len(t.Columns), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
+		fields = slices.Insert(fields, 1+len(used), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
 	}
 	s := newSource(m, fields)
 	s.table, s.time, s.ordered = t, fields[0].expr(), !t.Super
+	s.omitsColumns = 1+len(used) < len(t.Columns)
 	return s
 }
 

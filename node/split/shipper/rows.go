@@ -46,7 +46,9 @@ const (
 )
 
 func (s *successor) newRowSender(snapshot *apply.SplitSnapshot) *rowSender {
-	return &rowSender{to: s, snapshot: snapshot, reader: newReader(snapshot.View), builder: scan.Builder{MaxSpan: s.view.Config().Window(snapshot.Applied)}}
+	cfg := s.view.Config()
+	builder := scan.Builder{MaxSpan: cfg.Window(snapshot.Applied), AllowSparse: cfg.AllowSparse()}
+	return &rowSender{to: s, snapshot: snapshot, reader: newReader(snapshot.View), builder: builder}
 }
 
 // throttle counts bytes of work, and applies the rate limit after every throttleBytes so that client
@@ -133,7 +135,7 @@ func (rs *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item)
 		if rs.to.remoteIDs[it] == 0 { // the successor lacks the table, so all its rows will be sent
 			continue
 		}
-		s, span := scan.NewRowHasher(it.Table.Name, it.Schema, scan.AllVersions), block.Range{}
+		s, span := scan.NewRowHasher(it.Table.Name, scan.AllVersions), block.Range{}
 		err := rs.reader.ReadRows(ctx, it.Frozen(), rs.snapshot.StoredRange(), func(r scan.RowRun) error {
 			if s.Rows >= scan.ChecksumRows {
 				if err := c.add(ctx, it, span, s); err != nil {

@@ -9,7 +9,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -41,10 +40,10 @@ func Repeated(c sql.Column, v sql.Value, n int, first, step int64) *sql.Rows {
 	return rows
 }
 
-// WidestColumns returns the columns of a table with catalog.MaxColumns columns.
+// WidestColumns returns the columns of a table with sql.NarrowColumns columns.
 func WidestColumns() []sql.Column {
 	columns := testrows.TableColumns()
-	for len(columns) < catalog.MaxColumns {
+	for len(columns) < sql.NarrowColumns {
 		columns = append(columns, sql.Column{Name: fmt.Sprint("c", len(columns)), Type: sql.TypeBigInt, Length: 8})
 	}
 	return columns

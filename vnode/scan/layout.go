@@ -1,0 +1,160 @@
+package scan
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+)
+
+// A super table may have 20,000 columns, of which each child table uses a few. Decoded rows therefore
+// hold only some of the wanted columns, those that the caller of a Reader has selected. The others are
+// absent. This file defines that subset, and copies rows from one subset to a larger one.
+
+// A layout is a subset of the wanted columns. The nil layout is full: it has all of them. Any other is
+// narrow, and has less than half. Layouts are immutable.
+type layout struct {
+	indexes []int        // among the wanted columns, ascending; not nil
+	columns []sql.Column // the wanted column for each index
+}
+
+// newLayout returns a layout that has at least the given ascending indexes of wanted.
+func newLayout(wanted []sql.Column, indexes []int) *layout {
+	if 2*len(indexes) >= len(wanted) { // the saving is not worth the copy in decodeRun
+		return nil
+	}
+	l := &layout{indexes: indexes, columns: make([]sql.Column, len(indexes))}
+	if indexes == nil {
+		l.indexes = []int{}
+	}
+	for j, i := range indexes {
+		l.columns[j] = wanted[i]
+	}
+	return l
+}
+
+// columnsOf returns the columns of l.
+func (l *layout) columnsOf(wanted []sql.Column) []sql.Column {
+	if l == nil {
+		return wanted
+	}
+	return l.columns
+}
+
+// sparse returns rows, which have the layout l, with the index of each column among the wanted ones.
+func (l *layout) sparse(rows *sql.Rows) *block.SparseRows {
+	if l == nil {
+		return &block.SparseRows{Rows: rows}
+	}
+	return &block.SparseRows{Rows: rows, Indexes: l.indexes}
+}
+
+// wantedIndex returns the index among the wanted columns of column j of l.
+func (l *layout) wantedIndex(j int) int {
+	if l == nil {
+		return j
+	}
+	return l.indexes[j]
+}
+
+// find is the inverse of wantedIndex. ok is false if l lacks the column.
+func (l *layout) find(wanted int) (j int, ok bool) {
+	if l == nil {
+		return wanted, true
+	}
+	return slices.BinarySearch(l.indexes, wanted)
+}
+
+// compare orders layouts, the full one first. It returns zero if they have the same columns.
+func (l *layout) compare(o *layout) int {
+	switch {
+	case l == o:
+		return 0
+	case l == nil:
+		return -1
+	case o == nil:
+		return 1
+	}
+	return slices.Compare(l.indexes, o.indexes)
+}
+
+// covers reports whether l has all columns of o.
+func (l *layout) covers(o *layout) bool {
+	if l == nil || l == o {
+		return true
+	}
+	lacks := func(wanted int) bool {
+		_, ok := l.find(wanted)
+		return !ok
+	}
+	return o != nil && !slices.ContainsFunc(o.indexes, lacks)
+}
+
+// union returns a layout that covers all the given ones. It is the first if that covers the others.
+func union(wanted []sql.Column, layouts ...*layout) *layout {
+	first := layouts[0]
+	if !slices.ContainsFunc(layouts[1:], func(l *layout) bool { return !first.covers(l) }) {
+		return first
+	}
+	var indexes []int
+	for _, l := range layouts {
+		if l == nil {
+			return nil
+		}
+		indexes = append(indexes, l.indexes...)
+	}
+	slices.Sort(indexes)
+	return newLayout(wanted, slices.Compact(indexes))
+}
+
+// appendValues appends a decoded run to rows, whose layout covers that of the run.
+func appendValues(rows *sql.Rows, to *layout, run RowRun) {
+	src := run.Cursor
+	rows.Timestamps = append(rows.Timestamps, src.Values.Timestamps[run.Lo:run.Hi]...)
+	for j := range rows.Columns {
+		if k, ok := src.layout.find(to.wantedIndex(j)); ok {
+			rows.Columns[j].Append(&src.Values.Columns[k], run.Lo, run.Hi)
+		} else {
+			rows.Columns[j].AppendNulls(run.Hi - run.Lo)
+		}
+	}
+}
+
+// appendRun is like appendValues, and also appends the versions.
+func appendRun(rows *sql.Rows, versions *block.RowVersions, to *layout, run RowRun) {
+	src, at := run.Cursor, rows.Len()
+	appendValues(rows, to, run)
+	if src.width() == len(rows.Columns) {
+		versions.Append(&src.Versions, run.Lo, run.Hi)
+		return
+	}
+	for row := run.Lo; row < run.Hi; row++ {
+		versions.Add(src.Version(row))
+	}
+	for j := range rows.Columns {
+		if k, ok := src.layout.find(to.wantedIndex(j)); !ok {
+			clear(versions.EnsureCells(j, rows.Len())[at:]) // the zero block.Version is block.Absent
+		} else if cells := src.Versions.Column(k); len(cells) > 0 {
+			copy(versions.EnsureCells(j, rows.Len())[at:], cells[run.Lo:run.Hi])
+		}
+	}
+}
+
+// addColumns changes the layout of rows and versions to one that covers it. It copies no values.
+func addColumns(rows *sql.Rows, versions *block.RowVersions, wanted []sql.Column, from, to *layout) {
+	old, oldVersions := rows.Columns, *versions
+	rows.Columns, versions.Cells = make([]sql.Values, len(to.columnsOf(wanted))), nil
+	for j, c := range to.columnsOf(wanted) {
+		if k, ok := from.find(to.wantedIndex(j)); ok {
+			rows.Columns[j] = old[k]
+			versions.SetColumn(j, oldVersions.Column(k))
+		} else {
+			rows.Columns[j].Column = c
+			rows.Columns[j].AppendNulls(rows.Len())
+			versions.SetColumn(j, make([]block.Version, rows.Len())) // all are block.Absent
+		}
+	}
+}
+
+// paddedRows returns how many rows of the given width may be padded with absent values at once.
+func paddedRows(width int) int { return 1 + maxUnmergedValues/max(width, 1) }
