@@ -35,6 +35,7 @@ type inserter struct {
 	window         int64           // the longest time span of a block
 	allowSparse    bool            // see block.Target
 	last           arrangement     // reused while consecutive tables share their Rows and schema
+	nextColumn     int             // follows the highest index that indexInLive has returned
 	decodedBytes   int             // of the blocks so far; see validate.go
 	wideRows       []*op.TableRows // see row_limit.go
 	lostTags       []op.SetTags    // see lost_tags.go
@@ -221,7 +222,7 @@ func (in *inserter) arrange(s *catalog.Schema, t *op.TableRows) (*block.SparseRo
 		return nil, fault.ErrSchemaChanged
 	}
 	if in.last.batch != t.Rows || in.last.schema != s {
-		rows, err := block.ArrangeRows(s.Live(), s.IndexInLive, t.Rows)
+		rows, err := block.ArrangeRows(s.Live(), func(name string) int { return in.indexInLive(s, name) }, t.Rows)
 		if err != nil {
 			return nil, err
 		}
@@ -232,6 +233,17 @@ func (in *inserter) arrange(s *catalog.Schema, t *op.TableRows) (*block.SparseRo
 	}
 	from, to := t.Span()
 	return &in.last.SparseRows, in.last.CheckValues(s.Live(), from, to)
+}
+
+// indexInLive is s.IndexInLive. Senders tend to name columns in the order in which they were added, so it
+// first tries the next one, which saves the cache misses of a large map.
+func (in *inserter) indexInLive(s *catalog.Schema, name string) int {
+	i := in.nextColumn
+	if i >= len(s.Live()) || s.Live()[i].Name != name {
+		i = s.IndexInLive(name)
+	}
+	in.nextColumn = max(in.nextColumn, i+1)
+	return i
 }
 
 // sortAndAppend sorts the rows of a table and appends them.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -33,10 +34,10 @@ const maxAhead = time.Hour
 // AdmitBatch decodes and validates the payload of a delivery. owns reports whether a table belongs
 // to this vgroup. All later statements of this leader get larger HLC timestamps than the batch has,
 // so AdmitBatch returns fault.ErrAhead if those are too far in the future.
-func (v *Vnode) AdmitBatch(payload []byte, owns func(table string) bool) (*op.PipeBatch, error) {
+func (v *Vnode) AdmitBatch(source id.Cluster, payload []byte, owns func(table string) bool) (*op.PipeBatch, error) {
 	d, x := unpack.Checked(payload), v.newValidator()
 	defer x.release()
-	in := x.decodePipeBatch(&d)
+	in := x.decodePipeBatch(&d, &op.KnownSchemas{Cache: &v.pipeSchemas, Source: source})
 	if err := d.End(); err != nil {
 		return nil, err
 	}

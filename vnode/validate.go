@@ -105,7 +105,7 @@ func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 		v.measureDelivery(d)
 	case op.KindMergeTables, op.KindMergeUndoable:
 		catalog.DecodeGrace(d)
-		v.decodePipeBatch(d)
+		v.decodePipeBatch(d, nil)
 		return d.Err()
 	case op.KindAdoptTables:
 		v.checkShippedTables(d)
@@ -144,8 +144,8 @@ func (v *validator) measureDelivery(d *unpack.Reader) {
 }
 
 // decodePipeBatch decodes a batch from another cluster, and bounds its decoded size.
-func (v *validator) decodePipeBatch(d *unpack.Reader) *op.PipeBatch {
-	p := op.DecodePipeBatch(d)
+func (v *validator) decodePipeBatch(d *unpack.Reader, known *op.KnownSchemas) *op.PipeBatch {
+	p := op.DecodeDeliveredBatch(d, known)
 	d.Fail(v.add(p.DecodedBytes))
 	blocks := unpack.Checked(p.Blocks)
 	for b := (op.PipedBlock{}); d.Err() == nil && op.DecodePipedBytes(&blocks, &b); {

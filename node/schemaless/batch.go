@@ -125,6 +125,7 @@ func (b *Batch) flush() error {
 	for refusals := 0; len(points) > 0; {
 		list, n := b.chunk.nextWrite(points, maxBytes)
 		_, err := b.w.config.Writer.Write(b.ctx, b.session, b.session.Database, list)
+		b.chunk.lent = err != nil
 		switch {
 		case err == nil:
 			b.markStored(points[:n])

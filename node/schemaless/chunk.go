@@ -1,6 +1,7 @@
 package schemaless
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -40,7 +41,10 @@ type chunk struct {
 	tables    []chunkTable
 	byName    map[string]int32   // indexes in tables
 	layouts   map[string]*layout // by signature
+	sent      []*layout          // the values of layouts
 	fitted    []*layout          // made from those in layouts; see fit.go
+	spare     []*layout          // small layouts of earlier chunks, for their memory
+	lent      bool               // a failed write may still be reading the rows of the layouts
 	newSeries map[string]*series // those missing from the Writer's cache, by key
 
 	signature []byte  // scratch of layoutOf
@@ -83,6 +87,8 @@ type layout struct {
 	// The state of one call of nextWrite.
 	points int
 	rows   *sql.Rows
+
+	spareRows *sql.Rows // from an earlier chunk; nil once it is in use
 }
 
 var chunkPool = sync.Pool{New: func() any {
@@ -94,10 +100,35 @@ func (c *chunk) reset() {
 	clear(c.sorted)
 	clear(c.tables)
 	clear(c.byName)
+	c.keepSpareLayouts()
 	clear(c.layouts)
 	clear(c.newSeries)
 	c.fitted = nil
 	c.bytes, c.points, c.sorted, c.values, c.texts, c.tables = 0, c.points[:0], c.sorted[:0], c.values[:0], c.texts[:0], c.tables[:0]
+}
+
+// A sender with a field key for each sensor has as many layouts as points. A chunk therefore reuses
+// layouts and their rows, if they are within these limits.
+const (
+	maxSpareFields    = 8
+	maxSparePoints    = 8
+	maxSpareTextBytes = 256
+)
+
+// keepSpareLayouts replaces c.spare with the small layouts of the chunk.
+func (c *chunk) keepSpareLayouts() {
+	if len(c.sent) == 0 {
+		return
+	}
+	c.spare = slices.Delete(c.spare, 0, len(c.spare))
+	hasLongText := func(v sql.Values) bool { return cap(v.Data) > maxSpareTextBytes }
+	for _, l := range c.sent {
+		small := l.rows != nil && len(l.columns) <= maxSpareFields && l.points <= maxSparePoints
+		if small && !c.lent && !slices.ContainsFunc(l.rows.Columns, hasLongText) {
+			c.spare = append(c.spare, l)
+		}
+	}
+	c.sent, c.lent = slices.Delete(c.sent, 0, len(c.sent)), false
 }
 
 func (c *chunk) release() {
@@ -128,34 +159,61 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 	c.signature = signature
 	l := c.layouts[string(signature)]
 	if l == nil {
-		l = newLayout(fields)
-		c.layouts[string(signature)] = l
+		owned := string(signature)
+		l = c.newLayout(owned, fields)
+		c.layouts[owned], c.sent = l, append(c.sent, l)
 		c.bytes += len(signature) + columnBytes*len(fields)
 	}
 	return l, nil
 }
 
 // newLayout returns a layout with exact names. If a key is repeated, its last value wins, as in InfluxDB.
-func newLayout(fields []Field) *layout {
-	keys, last := make([]string, len(fields)), make(map[string]int, len(fields))
-	for i, f := range fields {
-		keys[i] = string(f.Key)
-		last[keys[i]] = i
+// The keys are substrings of signature.
+func (c *chunk) newLayout(signature string, fields []Field) (l *layout) {
+	if n := len(c.spare) - 1; n >= 0 {
+		l = c.spare[n]
+		c.spare = slices.Delete(c.spare, n, n+1)
+		*l = layout{columns: l.columns[:0], keys: l.keys[:0], offsets: l.offsets[:0], spareRows: l.rows}
+	} else {
+		l = &layout{columns: make([]sql.Column, 0, len(fields)), keys: make([]string, 0, len(fields)), offsets: make([]int, 0, len(fields))}
 	}
-	l := &layout{columns: make([]sql.Column, 0, len(last)), keys: keys[:0], offsets: make([]int, 0, len(last))}
 	l.sent = l
-	for i, f := range fields {
-		if last[keys[i]] != i {
+	isRepeated := repeatedKeys(fields)
+	for i := range fields {
+		const headerBytes = 4
+		f := &fields[i]
+		key := signature[headerBytes:][:len(f.Key)]
+		if signature = signature[headerBytes+len(key):]; isRepeated.Get(i) {
 			continue
 		}
 		if f.Null {
 			l.nulls.Set(len(l.columns))
 		}
-		l.columns = append(l.columns, sql.Column{Name: columnName(keys[i]), Type: f.Type, Length: f.Type.Width()})
-		l.keys = append(l.keys, keys[i])
+		l.columns = append(l.columns, sql.Column{Name: columnName(key), Type: f.Type, Length: f.Type.Width()})
+		l.keys = append(l.keys, key)
 		l.offsets = append(l.offsets, i)
 	}
 	return l
+}
+
+// repeatedKeys marks the fields whose key appears again later.
+func repeatedKeys(fields []Field) (repeated sql.Bitmap) {
+	if len(fields) <= maxSpareFields { // faster than a map
+		for i := range fields {
+			if slices.ContainsFunc(fields[i+1:], func(f Field) bool { return bytes.Equal(f.Key, fields[i].Key) }) {
+				repeated.Set(i)
+			}
+		}
+		return repeated
+	}
+	last := make(map[string]int, len(fields))
+	for i := range fields {
+		if earlier, ok := last[string(fields[i].Key)]; ok {
+			repeated.Set(earlier)
+		}
+		last[string(fields[i].Key)] = i
+	}
+	return repeated
 }
 
 // add appends a point of t. p must have its time, layout and position.
@@ -206,7 +264,7 @@ func (c *chunk) groupByTable() []point {
 // into maxBytes, and at least one. Adjacent points with the same table and layout form one element
 // of list, and all points with the same layout share their sql.Rows.
 func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows, n int) {
-	for _, l := range c.layouts {
+	for _, l := range c.sent {
 		l.points, l.rows = 0, nil
 	}
 	for _, l := range c.fitted {
@@ -256,7 +314,12 @@ func (t *chunkTable) emptyRows(from int) ingest.TableRows {
 // appendRows appends points of one layout to the rows of that layout, and returns those rows.
 func (c *chunk) appendRows(points []point) *sql.Rows {
 	l := points[0].layout
-	if l.rows == nil {
+	switch {
+	case l.rows != nil:
+	case l.spareRows != nil:
+		l.rows, l.spareRows = l.spareRows, nil
+		l.rows.Init(l.columns)
+	default:
 		l.rows = sql.NewRows(l.columns, l.points)
 	}
 	for _, p := range points {

@@ -121,6 +121,7 @@ func (t *target) fitLayout(sent *layout, newTags []string) *layout {
 	list := &t.schema.Columns
 	taken := func(name string) bool { return isTimeOrTag(t.schema, name) || slices.Contains(newTags, name) }
 	l := *sent
+	l.spareRows = nil
 	l.columns = make([]sql.Column, len(sent.columns))
 	for i, name := range t.naming.nameKeys(sent.keys, list, taken) {
 		typ := list.TypeFor(name, sent.columns[i].Type)

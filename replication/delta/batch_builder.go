@@ -107,6 +107,7 @@ type batchBuilder struct {
 
 	open        []*payloadWriter                  // the unfinished payload of each sink vgroup, or nil
 	definitions map[*catalog.Schema]*op.SchemaDef // the schemas of super tables; see stableDefinition
+	references  map[*op.SchemaDef]*op.SchemaDef   // for some of definitions; see childDefinition
 	added       map[string]bool                   // names that addTableState has already added
 	dec         block.Decoder                     // measures the decoded size of blocks
 	dense       struct {                          // converts sparse blocks for a sink that is NarrowOnly
@@ -122,6 +123,7 @@ func newBatchBuilder(view *apply.LiveView, to Sink) *batchBuilder {
 	return &batchBuilder{
 		Sink: to, Batch: Batch{Payloads: make([][]Payload, len(to.Applied))}, view: view,
 		open: make([]*payloadWriter, len(to.Applied)), definitions: map[*catalog.Schema]*op.SchemaDef{}, added: map[string]bool{},
+		references: map[*op.SchemaDef]*op.SchemaDef{},
 	}
 }
 
@@ -240,11 +242,28 @@ func (x *batchBuilder) writerForTable(vgroup int, t catalog.TableWithSchema) (*p
 // addChildByName adds a child table to a payload by name, without its full state.
 func (x *batchBuilder) addChildByName(p *payloadWriter, child *cachedTable, schema *catalog.Schema) {
 	if p.child.schema != schema {
-		p.child.schema, p.child.definition = schema, p.AddSchema(x.stableDefinition(child.stable, schema))
+		p.child.schema, p.child.definition = schema, p.AddSchema(x.childDefinition(p, child, schema))
 	}
 	child.payload = p.serial
 	child.number = p.AddChildRef(p.child.definition, child.name, child.incarnation, child.tombstone)
 	child.schema = schema
+}
+
+// childDefinition returns the definition for a child that is added to p by name. It is a reference if
+// an earlier payload had the schema, and p does not have it in full.
+func (x *batchBuilder) childDefinition(p *payloadWriter, child *cachedTable, schema *catalog.Schema) *op.SchemaDef {
+	def := x.stableDefinition(child.stable, schema)
+	if x.NarrowOnly || p.HasSchema(def) {
+		return def
+	}
+	digest := x.Cache.referenceTo(def, child.vgroup)
+	if digest == (op.SchemaDigest{}) {
+		return def
+	}
+	if x.references[def] == nil {
+		x.references[def] = &op.SchemaDef{Name: def.Name, TableTombstone: def.TableTombstone, Schema: schema, Reference: digest}
+	}
+	return x.references[def]
 }
 
 func (x *batchBuilder) addBlock(vgroup int, t catalog.TableWithSchema, b op.PipedBlock) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -48,7 +49,7 @@ type Leader interface {
 	// These decide whether the leader admits a write. They do not change the replicated state.
 	CheckLeader() error
 	Superseded() bool
-	AdmitBatch(payload []byte, owns func(table string) bool) (*op.PipeBatch, error)
+	AdmitBatch(source id.Cluster, payload []byte, owns func(table string) bool) (*op.PipeBatch, error)
 	CheckSpace(cmd op.Op) error
 	ReserveCatalog(bytes int64, allGroups bool) (release func(), err error)
 	OldestWritable(in time.Duration) int64
@@ -202,7 +203,7 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 		return unpack.Corruptf("too many omitted origins: %d", len(in.Omitted))
 	}
 	if len(in.Payload) > 0 {
-		if in.PipeBatch, err = in.leader.AdmitBatch(in.Payload, in.Owns); err != nil {
+		if in.PipeBatch, err = in.leader.AdmitBatch(in.Stream.Source, in.Payload, in.Owns); err != nil {
 			return err
 		}
 		for _, def := range in.Schemas {
@@ -310,7 +311,11 @@ func (in *deliveryState) planRound(round *mergeRound) error {
 		default:
 			round.tables.AddTable(table)
 			round.workBytes += plan.Work
-			round.growthBytes += plan.Growth(table, in.view.Catalog().Stable(table.Def.Name))
+			stable := in.view.Catalog().Stable(table.Def.Name)
+			round.growthBytes += plan.Growth(table, stable)
+			if stable != nil && plan.Step == apply.StepCreate {
+				table.Def.Match(stable.Schema()) // as Apply does, so that only the first child counts this work
+			}
 			round.audited.addTable(table, plan)
 		}
 	}

@@ -1,8 +1,10 @@
 package delta
 
 import (
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file speeds up log shipping for the common insert with one row for each of many tables. The
@@ -15,13 +17,48 @@ import (
 //
 // Invariant: at the start of a batch it holds only tables that are in the catalog, which also
 // bounds its size. The cache therefore does not affect the contents of a batch, except that a
-// concurrent drop is treated as if it came after the batch.
+// concurrent drop is treated as if it came after the batch, and that a long schema is sent only once.
 type TableCache struct {
 	validFor tableCacheKey
 	entries  []cachedTable            // in order of first use
 	indexes  map[catalog.ObjectID]int // index of each table in entries
 	next     int                      // the index after the last entry found
 	payloads uint64                   // payloads started so far; provides their serial numbers
+
+	sent        map[string]*sentSchema // by the name of the super table; see op.SchemaCache
+	sentColumns int                    // the total of their schemas
+}
+
+// sentSchema is the last schema of a super table that the stream has put into a batch in full.
+type sentSchema struct {
+	schema  *catalog.Schema
+	digest  op.SchemaDigest
+	vgroups sql.Bitmap // of the sink, that it was sent to
+}
+
+// referenceTo returns the digest that can stand for def in a payload for a vgroup of the sink. If it
+// returns zero, the caller must send def in full.
+func (c *TableCache) referenceTo(def *op.SchemaDef, vgroup int) op.SchemaDigest {
+	if !def.MayBeReferenced() {
+		return op.SchemaDigest{}
+	}
+	s := c.sent[def.Name]
+	if s == nil || s.schema != def.Schema {
+		total := c.sentColumns + len(def.Schema.Columns)
+		if s != nil {
+			total -= len(s.schema.Columns)
+		}
+		if total > op.MaxReferencedColumns {
+			return op.SchemaDigest{}
+		}
+		s = &sentSchema{schema: def.Schema, digest: op.DigestOf(def.Schema)}
+		c.sent[def.Name], c.sentColumns = s, total
+	}
+	if s.vgroups.Get(vgroup) {
+		return s.digest
+	}
+	s.vgroups.Set(vgroup)
+	return op.SchemaDigest{}
 }
 
 // tableCacheKey holds everything that cached entries depend on. A change invalidates the cache.
@@ -50,7 +87,7 @@ type cachedTable struct {
 func (c *TableCache) begin(tables *catalog.Catalog, vgroups int) {
 	if key := (tableCacheKey{tables, tables.RemovalCount(), vgroups}); key != c.validFor {
 		clear(c.entries)
-		*c = TableCache{validFor: key, entries: c.entries[:0], indexes: make(map[catalog.ObjectID]int, len(c.entries))}
+		*c = TableCache{validFor: key, entries: c.entries[:0], indexes: make(map[catalog.ObjectID]int, len(c.entries)), sent: map[string]*sentSchema{}}
 	}
 }
 

@@ -16,6 +16,8 @@ const (
 	// MaxMergeBytes bounds the work of merging a delivery's tables in one entry. See
 	// TablePlan.Work.
 	MaxMergeBytes = 4 << 20
+	// maxMatchWork leaves room for tables after the widest schemas. Those of release 0.1.0 stay below it.
+	maxMatchWork = MaxMergeBytes * 5 / 8
 	// MaxDeliveredTombstones is the number of range tombstones beyond which a table accepts no more
 	// from pipes.
 	MaxDeliveredTombstones = 1 << 20
@@ -26,7 +28,7 @@ const (
 func (v *LiveView) schemaMatchWork(remote *op.TableState, local *catalog.Table) int {
 	switch parent := v.catalog.Stable(remote.Def.Name); {
 	case parent != nil && remote.Def.MatchedSchema != parent.Schema():
-		return parent.Schema().DecodedBytes() + remote.Def.Schema.DecodedBytes()
+		return min(parent.Schema().DecodedBytes()+remote.Def.Schema.DecodedBytes(), maxMatchWork)
 	case parent == nil && local != nil:
 		return local.Schema().DecodedBytes()
 	}

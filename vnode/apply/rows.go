@@ -15,7 +15,7 @@ import (
 // This file applies INSERT. The leader has already encoded each table's rows as blocks, and they go
 // from the log into the store unchanged. There are two paths with the same result:
 //
-//   - Fast: every table exists and gets one complete row (singleRows, then insertSingle).
+//   - Fast: every table exists and gets one row (singleRows, then insertSingle).
 //   - General: checkInsert checks all tables first, because an earlier entry may have dropped one.
 //     insert then creates the missing child tables and stores the blocks.
 //
@@ -183,12 +183,12 @@ type rowTarget struct {
 }
 
 // decode reads the n tables of an insert. It reports whether each is given by ID and receives one
-// plain row (see block.IsPlainRow).
+// row (see block.CutOneRow).
 func (s *singleRows) decode(body []byte, n int) bool {
 	s.rows, s.targets = block.Resize(s.rows, n), block.Resize(s.targets, n)
 	for i := range n {
 		table, encoded, rest := op.CutSingleBlock(body)
-		version, time, values := block.CutPlainRow(encoded)
+		version, time, values := block.CutOneRow(encoded)
 		if values == nil {
 			return false
 		}

@@ -31,9 +31,26 @@ func CutPlainRow(block []byte) (schema uint32, time int64, body []byte) {
 	if len(block) == 0 || block[0] != plainRow {
 		return 0, 0, nil
 	}
+	return CutOneRow(block)
+}
+
+// CutOneRow is like CutPlainRow, but also accepts a row with NULL or absent values. Its body starts
+// with their bitmaps.
+func CutOneRow(block []byte) (schema uint32, time int64, body []byte) {
+	if len(block) == 0 {
+		return 0, 0, nil
+	}
+	if kind := block[0] &^ (flagNulls | formatSparse); kind != plainRow && kind != formatPartial|flagOneRow {
+		return 0, 0, nil
+	}
 	version, at := SchemaVersion(block)
 	if version == 0 || version > 1<<31 {
 		return 0, 0, nil
+	}
+	if IsSparse(block) {
+		d := unpack.Checked(block[at:])
+		d.Prefixed() // after an error, no timestamp is left
+		at = len(block) - len(d.Rest())
 	}
 	zigzag, n := unpack.Uvarint(block[at:])
 	if n <= 0 {

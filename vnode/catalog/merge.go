@@ -65,12 +65,18 @@ type SchemaMerge struct {
 // Invariant: the set of fields does not depend on the order in which schemas are merged. Only
 // their positions in the table do.
 func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
+	if s.knownMatch(remote) != nil {
+		return SchemaMerge{}, nil
+	}
 	local, retired := s.fields(), s.Naming.Retired.with(remote.Naming.Retired)
 	kept, incoming := retired.resolve(local), retired.resolve(remote.fields())
 	merged, conflict := mergeFields(kept, incoming)
 	newlyRetired := len(retired) > len(s.Naming.Retired)
 	incarnation := s.Incarnation.Merge(remote.Incarnation)
 	if conflict == "" && slices.Equal(merged, local) && !newlyRetired && incarnation == s.Incarnation {
+		if remote.lazy != nil {
+			remote.lazy.match.Store(&schemaMatch{s, remote, s.RemoteIndexes(remote)})
+		}
 		return SchemaMerge{}, nil
 	}
 	next := s.withFields(merged)
@@ -86,6 +92,24 @@ func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
 	mayMisplaceRows := newlyRetired && !s.Naming.Retired.onlyDropsFollow(remote.Naming.Retired, kept)
 	// They are also at risk if a RENAME is withheld: not applied, because its new name is taken.
 	return SchemaMerge{Next: next, Resync: mayMisplaceRows || slices.ContainsFunc(incoming, retired.withheld)}, nil
+}
+
+// schemaMatch records that merging remote into local changes nothing. Each delivery of a pipe checks
+// that several times, so the result is cached for a schema with many columns.
+type schemaMatch struct {
+	local, remote *Schema
+	remoteIndexes []int
+}
+
+// knownMatch returns the cached match of s and remote, or nil.
+func (s *Schema) knownMatch(remote *Schema) *schemaMatch {
+	if remote.lazy == nil {
+		return nil
+	}
+	if m := remote.lazy.match.Load(); m != nil && m.local == s && m.remote == remote { // copies share lazy
+		return m
+	}
+	return nil
 }
 
 // sizeConflict returns why next is too small or too large to replace s, or "" if it is neither.
@@ -171,8 +195,11 @@ func (s *Schema) withFields(fields []Field) *Schema {
 }
 
 // RemoteIndexes returns, for each field of s, the index of the same field in another cluster's
-// schema, or -1 if that schema lacks it.
+// schema, or -1 if that schema lacks it. The caller must not modify the result.
 func (s *Schema) RemoteIndexes(remote *Schema) []int {
+	if m := s.knownMatch(remote); m != nil {
+		return m.remoteIndexes
+	}
 	incoming := s.Naming.Retired.resolve(remote.fields())
 	local, indexes := s.fields(), indexByName(incoming)
 	from := slices.Repeat([]int{-1}, len(local))

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -145,6 +146,8 @@ type lazyFields struct {
 	once       sync.Once
 	indexes    map[string]uint16 // in Live, by name
 	planHashes map[bool]uint64   // by the argument of PlanHash
+
+	match atomic.Pointer[schemaMatch] // only for the schema of another cluster
 }
 
 func (s *Schema) lazyFields() *lazyFields {

@@ -351,7 +351,7 @@ func decodeMergeStable(d *unpack.Reader) (op MergeStable) {
 // Parse decodes and validates op.Definition, the encoded state of a super table.
 func (op MergeStable) Parse() (*SchemaDef, error) {
 	d := unpack.Checked(op.Definition)
-	def := decodeSchemaDef(&d)
+	def := decodeSchemaDef(&d, nil)
 	return def, cmp.Or(d.End(), catalog.CheckName(def.Name))
 }
 

@@ -53,6 +53,9 @@ type SchemaDef struct {
 	catalog.TableTombstone                 // the tombstone of the super table
 	Schema                 *catalog.Schema // nil if the table does not exist
 
+	// Reference, if not zero, is encoded in place of Schema. It requires level.Second at the sink.
+	Reference SchemaDigest
+
 	fieldMatch // used only at the sink
 }
 

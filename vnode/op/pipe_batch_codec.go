@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file encodes the elements of a PipeBatch (pipe_batch.go), and decodes a whole batch. It keeps no
@@ -27,25 +28,49 @@ func DecodeRangeChecksum(d *unpack.Reader) RangeChecksum {
 	return RangeChecksum{d.Uvarint(), block.Range{From: d.Varint(), To: d.Varint()}, block.RowSum{Rows: d.Uvarint(), Sum: d.BigUint64()}}
 }
 
+// The forms of an encoded SchemaDef.
+const (
+	schemaMissing = iota
+	schemaInFull
+	schemaByReference
+)
+
 // Append appends the definition in the form that a batch and MergeStable carry.
 func (def *SchemaDef) Append(dst []byte) []byte {
-	dst = unpack.AppendBool(def.TableTombstone.Append(unpack.AppendPrefixed(dst, def.Name)), def.Schema != nil)
-	if def.Schema == nil {
-		return dst
+	dst = def.TableTombstone.Append(unpack.AppendPrefixed(dst, def.Name))
+	switch {
+	case def.Schema == nil:
+		return append(dst, schemaMissing)
+	case def.Reference != SchemaDigest{}:
+		return append(append(dst, schemaByReference), def.Reference[:]...)
 	}
-	schema := *def.Schema
+	return appendSharedSchema(append(dst, schemaInFull), def.Schema)
+}
+
+func appendSharedSchema(dst []byte, s *catalog.Schema) []byte {
+	schema := *s
 	schema.Changed = 0 // all vgroups must encode a super table identically
 	return catalog.AppendSchema(dst, &schema)
 }
 
-// decodeSchemaDef reads the output of SchemaDef.Append.
-func decodeSchemaDef(d *unpack.Reader) *SchemaDef {
+// decodeSchemaDef reads the output of SchemaDef.Append. If known is nil, it rejects a reference.
+func decodeSchemaDef(d *unpack.Reader, known *KnownSchemas) *SchemaDef {
 	def := &SchemaDef{Name: d.PrefixedText(), TableTombstone: catalog.DecodeTableTombstone(d)}
-	if d.Byte() != 0 {
+	form, encoded := d.Byte(), d.Rest()
+	if form == schemaByReference && known != nil {
+		if def.Schema = known.find(def.Name, d.Next(len(def.Reference))); def.Schema == nil {
+			d.Fail(fault.ErrUndescribed)
+		}
+		return def
+	}
+	if form != schemaMissing {
 		def.Schema = catalog.DecodeSchema(d)
 	}
-	if d.Err() == nil && !def.valid() {
+	if d.Err() == nil && (form > schemaInFull || !def.valid()) {
 		d.Invalid("invalid table definition")
+	}
+	if d.Err() == nil && known != nil && def.MayBeReferenced() {
+		known.add(def, encoded[:len(encoded)-len(d.Rest())])
 	}
 	return def
 }
@@ -120,7 +145,11 @@ func decodeTableState(d *unpack.Reader, def *SchemaDef) TableState {
 //
 // A batch is a version byte, three counted lists (definitions, tables and checksums), and then blocks
 // up to the end. A table refers to its definition by index, as checksums and blocks do to their table.
-func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
+func DecodePipeBatch(d *unpack.Reader) *PipeBatch { return DecodeDeliveredBatch(d, nil) }
+
+// DecodeDeliveredBatch is like DecodePipeBatch, and also resolves references to the schemas of earlier
+// batches. It fails with fault.ErrUndescribed if known lacks one. It adds the new schemas to known.
+func DecodeDeliveredBatch(d *unpack.Reader, known *KnownSchemas) *PipeBatch {
 	p := &PipeBatch{}
 	if v := d.Byte(); d.Err() == nil {
 		d.Fail(unpack.CheckVersion("batch", v, pipeBatchVersion))
@@ -143,7 +172,7 @@ func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
 		d.Fail(CheckDecoded(p.DecodedBytes))
 	}
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		p.Schemas = append(p.Schemas, decodeSchemaDef(d))
+		p.Schemas = append(p.Schemas, decodeSchemaDef(d, known))
 		addDecodedBytes(p.Schemas[len(p.Schemas)-1].Schema.DecodedBytes())
 	}
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {

@@ -81,6 +81,12 @@ func (w *PipeBatchWriter) AddSchema(def *SchemaDef) int {
 	return n
 }
 
+// HasSchema reports whether def was added.
+func (w *PipeBatchWriter) HasSchema(def *SchemaDef) bool {
+	_, ok := w.schemaIndexes[def]
+	return ok
+}
+
 // AddTable adds a table and returns its index.
 func (w *PipeBatchWriter) AddTable(t *TableState) int {
 	w.DecodedBytes += t.DecodedBytes()

@@ -26,12 +26,17 @@ func (def *SchemaDef) Live(lastDrop catalog.TableTombstone, local *catalog.Stabl
 	return def.Schema != nil && lastDrop.Admits(def.Schema.Incarnation, here)
 }
 
+// Match matches the columns and tags of def with those of a local schema, unless it already has.
+func (def *SchemaDef) Match(schema *catalog.Schema) {
+	if def.MatchedSchema != schema {
+		def.MatchedSchema, def.remoteIndexes = schema, schema.RemoteIndexes(def.Schema)
+	}
+}
+
 // MergeTags overwrites each element of tags for which t has a newer, valid value. It reports
 // whether any changed.
 func (t *TableState) MergeTags(schema *catalog.Schema, tags []TagState) (changed bool) {
-	if t.Def.MatchedSchema != schema {
-		t.Def.MatchedSchema, t.Def.remoteIndexes = schema, schema.RemoteIndexes(t.Def.Schema)
-	}
+	t.Def.Match(schema)
 	// Both sides of remoteIndexes count the columns first and then the tags, so skip the columns.
 	for i, from := range t.Def.remoteIndexes[len(schema.All()):] {
 		if from < 0 {

@@ -21,16 +21,16 @@ import (
 // NewConvertingReader returns a reader that decodes blocks written with another cluster's schema, remote,
 // into the columns of the local schema, own.
 func NewConvertingReader(remote, own *catalog.Schema) *Reader {
-	columns, incoming := own.LiveColumns(), remote.LiveColumns()
 	// Give each local column the ID that it has in remote. ID 0 matches no column, so it reads as
 	// absent. Index 0 of RemoteIndexes is the timestamp.
+	ids := make([]uint16, len(own.Live()))
 	for i, from := range own.RemoteIndexes(remote)[1:len(own.All())] {
-		if columns[i].ID = 0; from > 0 {
-			columns[i].ID = incoming[from-1].ID
+		if from > 0 {
+			ids[i] = remote.LiveIDs()[from-1]
 		}
 	}
-	r := &Reader{}
-	r.SelectColumns(remote, columns)
+	r := &Reader{selection: selection{schema: remote, wanted: own.Live(), ids: ids}}
+	r.sortIDs()
 	return r
 }
 
