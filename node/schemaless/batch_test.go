@@ -42,6 +42,38 @@ func TestSeriesCacheFollowsCatalog(t *testing.T) {
 	}
 }
 
+// With a field key for each sensor, every point has its own layout.
+func TestLayoutsAreReused(t *testing.T) {
+	const sensors = 100
+	c, s := chunkPool.New().(*chunk), &series{table: "t"}
+	fields := make([][]Field, sensors)
+	for i := range fields {
+		fields[i] = []Field{{Key: fmt.Append(nil, "pump", i), Type: sql.TypeBigInt, Bits: uint64(i)}}
+	}
+	write := func() *sql.Rows {
+		for i := range fields {
+			l, _ := c.layoutOf(fields[i])
+			c.add(chunkTable{series: s, exists: true}, point{layout: l}, fields[i])
+		}
+		list, _ := c.nextWrite(c.groupByTable(), math.MaxInt)
+		for i := range list {
+			if v := &list[i].Rows.Columns[0]; v.Name != string(fields[i][0].Key) || v.Len() != 1 || v.Ints[0] != int64(i) {
+				t.Fatalf("point %d became %+v", i, v)
+			}
+		}
+		return list[0].Rows
+	}
+	if n := testing.AllocsPerRun(10, func() { write(); c.reset() }); n > 2*sensors {
+		t.Errorf("got %v allocations for %d points, want about one for each", n, sensors)
+	}
+	lent := write()
+	c.lent = true
+	c.reset()
+	if write(); lent.Columns[0].Name != "pump0" {
+		t.Error("the rows of a failed write were reused")
+	}
+}
+
 func TestConvertTime(t *testing.T) {
 	for ts, want := range map[int64]int64{1999: 1, -1: -1, -1000: -1, -1001: -2} {
 		if got, err := convertTime(ts, time.Microsecond, time.Millisecond); got != want || err != nil {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -112,7 +113,7 @@ func TestLineProtocol(t *testing.T) {
 		query(t, c, "CREATE TABLE d.t_0cc175b9c0f1b6a831c399e269772661 (ts TIMESTAMP, v DOUBLE)") // the child of "a"
 		bad := []string{
 			"n", `n s="open`, "n v=NaN", "n v=9007199254740993i", `n v="1"`, ",k=1 v=1", "n,k=1,k=2 v=1", "n,k=\xff v=1",
-			"n v=1 1", "n v=1 9000000000000000000", "plain v=1", "a v=1", "n," + formatList(1025, "t#=1") + " v=1", "n " + formatList(4095, "c#=1"),
+			"n v=1 1", "n v=1 9000000000000000000", "plain v=1", "a v=1", "n," + formatList(1025, "t#=1") + " v=1", "n " + formatList(4096, "c#=1"),
 			"n,k=" + strings.Repeat("x", 17_000) + " v=1", `n s="` + strings.Repeat("x", 66_000) + `"`,
 		}
 		for i, line := range bad {
@@ -127,6 +128,9 @@ func TestLineProtocol(t *testing.T) {
 	})
 	t.Run("wide tables", func(t *testing.T) {
 		checkLines(t, a, "wide "+formatList(4095, "c#=1")+" @", 0)
+		for i, fields := range append(slices.Repeat([]int{4095}, 7), 7) { // up to 32,767
+			checkLines(t, a, "wide "+formatList(fields, fmt.Sprintf("more%d_#=1", i))+" @", 0)
+		}
 		checkLines(t, a, formatLines(1000, "wide c#=2 @"), 0)
 		query(t, c, "ALTER STABLE d.wide DROP COLUMN c0") // it still counts towards the limit
 		checkLines(t, a, "wide new=1 @\nwide,k=1 c999=3 @", 1)

@@ -312,10 +312,11 @@ func (r *Reader) activate(c *Cursor) error {
 	}
 	c.nextRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
 	c.endRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
-	r.requeue(c)
+	size := r.sizeInValues(c)
+	r.requeue(c) // releases c if it has no row in the range
 	if len(r.active) < MaxUnmergedBlocks {
 		r.mergeBudget = max(r.mergeBudget, maxUnmergedValues)
-	} else if r.mergeBudget -= r.sizeInValues(c); r.mergeBudget < 0 {
+	} else if r.mergeBudget -= size; r.mergeBudget < 0 {
 		r.mergeActive()
 	}
 	return nil

@@ -35,7 +35,7 @@ type parser struct {
 
 var (
 	errNoFields      = errors.New("unable to parse: expected field=value")
-	errTooManyFields = fmt.Errorf("more than %d fields", sql.MaxColumns-1)
+	errTooManyFields = fmt.Errorf("more than %d fields", sql.NarrowColumns-1)
 	errTimestamp     = errors.New("unable to parse: expected an integer timestamp and the end of the line")
 )
 
@@ -115,7 +115,7 @@ func (p *parser) parseLine() error {
 	p.key, _, _ = cut(line, ' ')
 	p.rest, p.fields = p.rest[len(p.key):], p.fields[:0]
 	for p.skipBlanks(); ; p.rest = p.rest[1:] {
-		if len(p.fields) == sql.MaxColumns-1 {
+		if len(p.fields) == sql.NarrowColumns-1 {
 			return errTooManyFields
 		}
 		p.fields = append(p.fields, schemaless.Field{})

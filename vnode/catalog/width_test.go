@@ -1,0 +1,39 @@
+package catalog
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+func TestLimitsOfWidth(t *testing.T) {
+	tags := []sql.Column{{Name: "id", Type: sql.TypeInt}}
+	for _, c := range []struct {
+		columns, nameBytes int
+		tags               []sql.Column
+		ok, wide           bool
+	}{
+		{sql.NarrowColumns, MaxNameBytes, tags, true, false},
+		{sql.NarrowColumns + 1, 5, tags, true, true},
+		{sql.NarrowColumns + 1, 5, nil, false, true},
+		{20_000, 38, tags, true, true},
+		{20_000, 39, tags, false, true},
+		{MaxColumns, 5, tags, true, true},
+		{MaxColumns + 1, 5, tags, false, true},
+	} {
+		columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}}
+		for i := range c.columns - 1 {
+			columns = append(columns, sql.Column{Name: fmt.Sprintf("%0*d", c.nameBytes, i), Type: sql.TypeDouble, Length: 8})
+		}
+		s, ok := NewSchema(columns[:2], c.tags, 1, 1).Extend(columns[2:], nil, 2)
+		created := CheckColumns(columns, c.tags) == nil
+		if ok != c.ok || created != c.ok || s.IsWide() != c.wide {
+			t.Errorf("%+v: extended %t, created %t, wide %t", c, ok, created, s.IsWide())
+		}
+		text := (&sql.CreateTable{Table: sql.TableName{Name: "s"}, Columns: columns, Tags: c.tags}).String()
+		if ok && len(text) > sql.MaxStatement {
+			t.Errorf("%+v: a restore would need a CREATE of %d bytes", c, len(text))
+		}
+	}
+}
