@@ -95,11 +95,23 @@ func (it Item) Record(parent ObjectID) []byte {
 // Fingerprint is the first 16 bytes of a SHA-256 hash.
 type Fingerprint [16]byte
 
-// Fingerprint returns a hash that is equal for an item and its copy in a successor. Tables with
+// Fingerprints computes the fingerprints of items. It caches those of super tables with many columns.
+type Fingerprints map[Item]Fingerprint
+
+// Of returns a hash that is equal for an item and its copy in a successor. Tables with
 // the same name differ in their creation time.
-func (it Item) Fingerprint() Fingerprint {
+func (f Fingerprints) Of(it Item) Fingerprint {
 	record := it.Record(0)
-	if it.Table != nil && it.Stable != nil {
+	switch {
+	case it.Table == nil, it.Stable == nil:
+	case it.Schema.HasManyColumns():
+		parent, ok := f[it.Parent()]
+		if !ok {
+			parent = f.Of(it.Parent())
+			f[it.Parent()] = parent
+		}
+		record = append(record, parent[:]...)
+	default:
 		record = append(record, it.Parent().Record(0)...)
 	}
 	sum := sha256.Sum256(record)

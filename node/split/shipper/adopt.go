@@ -82,8 +82,9 @@ const maxListedItems = 1 << 16
 func listItems(s *apply.LiveView, after catalog.ObjectID) (response []byte) {
 	list := slices.DeleteFunc(s.Items(), func(it catalog.Item) bool { return it.ID() <= after })
 	slices.SortFunc(list, func(a, b catalog.Item) int { return cmp.Compare(a.ID(), b.ID()) })
+	fingerprints := catalog.Fingerprints{}
 	for _, it := range list[:min(len(list), maxListedItems)] {
-		sum := it.Fingerprint()
+		sum := fingerprints.Of(it)
 		response = append(binary.AppendUvarint(response, uint64(it.ID())), sum[:]...)
 	}
 	return response

@@ -166,8 +166,9 @@ func (s *successor) findCopiedItems(ctx context.Context, snapshot *apply.SplitSn
 		more = len(response) > 0
 	}
 	s.remoteIDs = make(map[catalog.Item]catalog.ObjectID, len(items))
+	fingerprints := catalog.Fingerprints{}
 	for _, it := range items {
-		if sum := it.Fingerprint(); remote[sum] != 0 {
+		if sum := fingerprints.Of(it); remote[sum] != 0 {
 			s.remoteIDs[it] = remote[sum]
 			delete(remote, sum)
 		}
