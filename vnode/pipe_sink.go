@@ -37,7 +37,7 @@ const maxAhead = time.Hour
 func (v *Vnode) AdmitBatch(source id.Cluster, payload []byte, owns func(table string) bool) (*op.PipeBatch, error) {
 	d, x := unpack.Checked(payload), v.newValidator()
 	defer x.release()
-	in := x.decodePipeBatch(&d, &op.KnownSchemas{Cache: &v.pipeSchemas, Source: source})
+	in := x.decodePipeBatch(&d, sourceSchemas{&v.pipeSchemas, source})
 	if err := d.End(); err != nil {
 		return nil, err
 	}

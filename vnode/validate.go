@@ -144,7 +144,7 @@ func (v *validator) measureDelivery(d *unpack.Reader) {
 }
 
 // decodePipeBatch decodes a batch from another cluster, and bounds its decoded size.
-func (v *validator) decodePipeBatch(d *unpack.Reader, known *op.KnownSchemas) *op.PipeBatch {
+func (v *validator) decodePipeBatch(d *unpack.Reader, known op.KnownSchemas) *op.PipeBatch {
 	p := op.DecodeDeliveredBatch(d, known)
 	d.Fail(v.add(p.DecodedBytes))
 	blocks := unpack.Checked(p.Blocks)

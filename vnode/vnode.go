@@ -18,7 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
-	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
@@ -136,8 +135,8 @@ type Vnode struct {
 	dirs    *statedir.Dirs
 	skips   map[id.Index]bool // entries that Apply skips; fixed after Open
 
-	wideInsert  chan struct{}  // semaphore of submitWideRows
-	pipeSchemas op.SchemaCache // for AdmitBatch
+	wideInsert  chan struct{} // semaphore of submitWideRows
+	pipeSchemas schemaCache   // for AdmitBatch
 
 	current      atomic.Pointer[state] // replaced by Install
 	appliedBytes atomic.Uint64         // written by Apply

@@ -25,7 +25,7 @@ type TableCache struct {
 	next     int                      // the index after the last entry found
 	payloads uint64                   // payloads started so far; provides their serial numbers
 
-	sent        map[string]*sentSchema // by the name of the super table; see op.SchemaCache
+	sent        map[string]*sentSchema // by the name of the super table; see op.KnownSchemas
 	sentColumns int                    // the total of their schemas
 }
 

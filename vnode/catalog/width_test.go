@@ -14,7 +14,7 @@ func TestLimitsOfWidth(t *testing.T) {
 		tags               []sql.Column
 		ok, wide           bool
 	}{
-		{sql.NarrowColumns, MaxNameBytes, tags, true, false},
+		{sql.NarrowColumns, 64, tags, true, false},
 		{sql.NarrowColumns + 1, 5, tags, true, true},
 		{sql.NarrowColumns + 1, 5, nil, false, true},
 		{20_000, 38, tags, true, true},

@@ -1,6 +1,7 @@
 package op
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -54,11 +55,13 @@ func appendSharedSchema(dst []byte, s *catalog.Schema) []byte {
 }
 
 // decodeSchemaDef reads the output of SchemaDef.Append. If known is nil, it rejects a reference.
-func decodeSchemaDef(d *unpack.Reader, known *KnownSchemas) *SchemaDef {
+func decodeSchemaDef(d *unpack.Reader, known KnownSchemas) *SchemaDef {
 	def := &SchemaDef{Name: d.PrefixedText(), TableTombstone: catalog.DecodeTableTombstone(d)}
 	form, encoded := d.Byte(), d.Rest()
 	if form == schemaByReference && known != nil {
-		if def.Schema = known.find(def.Name, d.Next(len(def.Reference))); def.Schema == nil {
+		var digest SchemaDigest
+		copy(digest[:], d.Next(len(digest)))
+		if def.Schema = known.Find(def.Name, digest); def.Schema == nil {
 			d.Fail(fault.ErrUndescribed)
 		}
 		return def
@@ -70,7 +73,7 @@ func decodeSchemaDef(d *unpack.Reader, known *KnownSchemas) *SchemaDef {
 		d.Invalid("invalid table definition")
 	}
 	if d.Err() == nil && known != nil && def.MayBeReferenced() {
-		known.add(def, encoded[:len(encoded)-len(d.Rest())])
+		known.Add(def.Name, sha256.Sum256(encoded[:len(encoded)-len(d.Rest())]), def.Schema)
 	}
 	return def
 }
@@ -149,7 +152,7 @@ func DecodePipeBatch(d *unpack.Reader) *PipeBatch { return DecodeDeliveredBatch(
 
 // DecodeDeliveredBatch is like DecodePipeBatch, and also resolves references to the schemas of earlier
 // batches. It fails with fault.ErrUndescribed if known lacks one. It adds the new schemas to known.
-func DecodeDeliveredBatch(d *unpack.Reader, known *KnownSchemas) *PipeBatch {
+func DecodeDeliveredBatch(d *unpack.Reader, known KnownSchemas) *PipeBatch {
 	p := &PipeBatch{}
 	if v := d.Byte(); d.Err() == nil {
 		d.Fail(unpack.CheckVersion("batch", v, pipeBatchVersion))
