@@ -1,6 +1,10 @@
 package sql
 
-import "github.com/tarbitrator/tarbitrator/internal/alloc"
+import (
+	"math/bits"
+
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
+)
 
 // This file defines the columnar form of rows that the parser, the storage engine and queries
 // share. None of these types has a lock.
@@ -142,6 +146,21 @@ func (v *Values) AppendInt(n int64) { v.Ints = append(alloc.Grow(v.Memory, v.Int
 // AppendFloat appends a value to a column of StoreFloats.
 func (v *Values) AppendFloat(f float64) { v.Floats = append(alloc.Grow(v.Memory, v.Floats, 1), f) }
 
+// appendNullBits marks the next rows of v as NULL where the rows [from, to) are in nulls. It copies up to
+// a word at a time.
+func (v *Values) appendNullBits(nulls Bitmap, from, to int) {
+	to = min(to, 64*len(nulls))
+	for at := v.Len(); from < to; {
+		n := min(64-from&63, 64-at&63, to-from)
+		if word := nulls[from>>6] >> (from & 63) & (1<<n - 1); word != 0 {
+			v.SetNull(at + bits.TrailingZeros64(word)) // grows the bitmap
+			v.Nulls[at>>6] |= word << (at & 63)
+		}
+		from += n
+		at += n
+	}
+}
+
 // SetNull adds a row to v.Nulls.
 func (v *Values) SetNull(row int) {
 	v.Nulls = alloc.Grow(v.Memory, v.Nulls, row>>6+1-len(v.Nulls))
@@ -163,8 +182,22 @@ func (v *Values) AppendNull() {
 
 // AppendNulls appends n NULLs.
 func (v *Values) AppendNulls(n int) {
-	for range n {
-		v.AppendNull()
+	for at, end := v.Len(), v.Len()+n; at < end; {
+		count := min(64-at&63, end-at)
+		v.SetNull(at) // grows the bitmap
+		v.Nulls[at>>6] |= (1<<count - 1) << (at & 63)
+		at += count
+	}
+	switch v.Type.Storage() {
+	case StoreInts:
+		clear(alloc.Extend(v.Memory, &v.Ints, n))
+	case StoreFloats:
+		clear(alloc.Extend(v.Memory, &v.Floats, n))
+	default:
+		ends := alloc.Extend(v.Memory, &v.Ends, n)
+		for i := range ends {
+			ends[i] = uint32(len(v.Data))
+		}
 	}
 }
 
@@ -184,14 +217,7 @@ func (v *Values) AppendValue(x Value) {
 
 // Append appends values [from, to) of src, which must have the same type.
 func (v *Values) Append(src *Values, from, to int) {
-	if len(src.Nulls) > 0 {
-		at := v.Len()
-		for i := from; i < to; i++ {
-			if src.Nulls.Get(i) {
-				v.SetNull(at + i - from)
-			}
-		}
-	}
+	v.appendNullBits(src.Nulls, from, to)
 	switch v.Type.Storage() {
 	case StoreInts:
 		v.Ints = append(alloc.Grow(v.Memory, v.Ints, to-from), src.Ints[from:to]...)
