@@ -23,11 +23,9 @@ func (env *Env) jsonKey(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	var tag, key, raw sql.Value // the last lookup: all rows of a table have the same tag
 	member := func(v []sql.Value) string {
 		if v[0].Text != tag.Text || v[1].Text != key.Text {
-			var object map[string]json.RawMessage
 			Keep(env.Memory, &tag, text(strings.Clone(v[0].Text)))
 			Keep(env.Memory, &key, text(strings.Clone(v[1].Text)))
-			_ = json.Unmarshal([]byte(tag.Text), &object) // a non-object has no keys
-			Keep(env.Memory, &raw, text(string(object[key.Text])))
+			Keep(env.Memory, &raw, text(sql.MemberOf(tag.Text, key.Text)))
 		}
 		return raw.Text
 	}
@@ -112,6 +110,9 @@ func jsonKind(t sql.Type) sql.Type {
 
 // jsonScalar parses a JSON scalar. It returns NULL for arrays and objects.
 func jsonScalar(raw string) sql.Value {
+	if s, ok := sql.JSONText(raw); ok {
+		return text(s)
+	}
 	if n, err := strconv.ParseInt(raw, 10, 64); err == nil {
 		return integer(n)
 	}
