@@ -18,6 +18,7 @@ import (
 type Selection struct {
 	From string     // the first name, inclusive
 	Tags []TagMatch // a table must satisfy all of them
+	Omit *Omission  // may be nil
 }
 
 // TagMatch is the condition that a tag, or a member of a JSON tag, has one of several values.
@@ -46,6 +47,9 @@ func (c *Catalog) openChildren(s *Stable, sel Selection) *cursor {
 		if l, ok := newLookup(schema, m); ok {
 			cur.lookups = append(cur.lookups, l)
 		}
+	}
+	if sel.Omit != nil {
+		cur.omitter = &omitter{Omission: sel.Omit}
 	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -95,6 +99,7 @@ func (c *Catalog) openAll(from string) (cursors []*cursor) {
 type cursor struct {
 	catalog *Catalog
 	lookups []lookup
+	omitter *omitter   // may be nil
 	list    *tableList // nil after the last page
 	from    sortKey    // where the next page starts
 	page    []*Table   // the unread part of the current page
@@ -102,7 +107,7 @@ type cursor struct {
 }
 
 const (
-	// pageTables is the size of a page without lookups. With lookups, a page is the matches of a segment.
+	// pageTables is the size of a page without lookups or an omitter. Otherwise a page is the matches of a segment.
 	pageTables = 128
 	// minIndexedTables is the size of the smallest segment whose index is worth its memory.
 	minIndexedTables = 32
@@ -116,7 +121,11 @@ func (c *cursor) next() *Table {
 			continue
 		}
 		t := c.page[0]
-		if c.page = c.page[1:]; c.last == nil || t.Name != c.last.Name { // the table may have been created again
+		c.page = c.page[1:]
+		if c.omitter != nil && c.omitter.omits(t) {
+			continue
+		}
+		if c.last == nil || t.Name != c.last.Name { // the table may have been created again
 			c.last = t
 			return t
 		}
@@ -131,7 +140,7 @@ func (c *cursor) readPage() {
 	s := c.list.segments[i]
 	end := len(s.tables)
 	switch {
-	case len(c.lookups) == 0 && at+pageTables < end:
+	case len(c.lookups) == 0 && c.omitter == nil && at+pageTables < end:
 		end = at + pageTables
 		c.from = s.tables[end].sortKey()
 	case i+1 < len(c.list.segments):
@@ -148,9 +157,15 @@ func (c *cursor) readPage() {
 	default:
 		unindexed = &segment{tables: slices.Clone(s.tables), version: s.version, index: map[int]postings{}}
 	}
+	if c.omitter != nil {
+		c.omitter.begin(s)
+	}
 	c.catalog.mu.RUnlock()
 	if unindexed != nil {
 		c.buildIndex(s, unindexed, at)
+	}
+	if c.omitter != nil && len(c.page) > 0 {
+		c.omitter.prepare(c.catalog, s)
 	}
 }
 

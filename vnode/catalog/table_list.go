@@ -21,6 +21,13 @@ type segment struct {
 	tables  []*Table         // sorted; fewer than segmentTables
 	version uint64           // counts the changes of tables
 	index   map[int]postings // by tag slot; only the slots that queries have used
+
+	dictionaries map[dictionaryKey]*dictionary // of the current version (tag_dictionary.go)
+}
+
+func (s *segment) changed() {
+	s.version++
+	s.dictionaries = nil
 }
 
 const (
@@ -66,7 +73,7 @@ func (l *tableList) seek(key sortKey) (i, at int) {
 func (l *tableList) insert(t *Table) {
 	i, at := l.seek(t.sortKey())
 	s := l.segments[i]
-	s.version++
+	s.changed()
 	s.tables = slices.Insert(s.tables, at, t)
 	for slot, p := range s.index {
 		s.index[slot] = p.insert(at, t.tags.value(slot))
@@ -82,7 +89,7 @@ func (l *tableList) insert(t *Table) {
 func (l *tableList) remove(t *Table) {
 	i, at := l.seek(t.sortKey())
 	s := l.segments[i]
-	s.version++
+	s.changed()
 	s.tables = slices.Delete(s.tables, at, at+1)
 	for slot, p := range s.index {
 		s.index[slot] = p.remove(at)
