@@ -23,6 +23,12 @@ const (
 	pageVersion2 = 2 // needs level.Second
 )
 
+// The first byte of the extension with which a request of version 2 may end.
+const (
+	withSampling = 1
+	withTagHint  = 2
+)
+
 // Limits of a PageRequest.
 const (
 	MaxPageBytes     = 4 << 20
@@ -80,6 +86,9 @@ type PageRequest struct {
 	Schema uint64
 	// Horizon, unless it is zero, is the TableSet.Horizon of a first page. Otherwise the leader chooses it.
 	Horizon uint64
+	// Sampling, if set, replaces the rows of the fragment. It excludes LegacyTypes.
+	Sampling *Sampling
+	TagHint  *TagHint // may be nil; it excludes Sampling
 
 	After    *Position     // nil for the first page
 	Bytes    int           // the approximate size of the page
@@ -100,7 +109,7 @@ type Page struct {
 // Encode returns the wire format of r in a cluster of level l. Sizes are in bytes, and other numbers
 // are uvarints. Version 1 ends after the position.
 //
-//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon
+//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon [1 sampling | 2 tagHint]
 //	position = 0 | 1 key table time:8 span:8
 func (r *PageRequest) Encode(l level.Level) []byte {
 	b := []byte{pageVersion1}
@@ -117,7 +126,14 @@ func (r *PageRequest) Encode(l level.Level) []byte {
 	}
 	b[0] = pageVersion2
 	b = binary.AppendUvarint(b, uint64(r.Groups))
-	return binary.AppendUvarint(b, r.Horizon)
+	b = binary.AppendUvarint(b, r.Horizon)
+	switch {
+	case r.Sampling != nil:
+		return appendSampling(append(b, withSampling), r.Sampling)
+	case r.TagHint != nil:
+		return appendTagHint(append(b, withTagHint), r.TagHint)
+	}
+	return b
 }
 
 // PageRequestUser returns the User of an encoded PageRequest, which pays for decoding it. It returns ""
@@ -151,6 +167,7 @@ func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
 	if version == pageVersion2 {
 		q.Groups = Groups(r.UpTo(uint64(GroupsOfTables)))
 		q.Horizon = r.UpTo(math.MaxUint64)
+		r.optionalExtension(q)
 	}
 	if err := r.Finish(); err != nil {
 		return nil, err
@@ -165,6 +182,20 @@ func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
 		return nil, fmt.Errorf("%w: a fragment without FROM", ErrBadResponse)
 	}
 	return q, nil
+}
+
+func (r *Reader) optionalExtension(q *PageRequest) {
+	if len(r.Rest()) == 0 {
+		return
+	}
+	switch r.Byte() {
+	case withSampling:
+		q.Sampling = r.sampling()
+	case withTagHint:
+		q.TagHint = r.tagHint()
+	default:
+		r.Reject("extension")
+	}
 }
 
 // Encode returns the wire format of p. Its columns are encoded like those of a Part. A page without

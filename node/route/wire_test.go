@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"math"
+	"reflect"
 	"runtime"
 	"strings"
 	"testing"
@@ -133,6 +134,30 @@ func TestPageFormat(t *testing.T) {
 	}
 }
 
+// sampleExtensions returns requests with each extension, by the name of their recording.
+func sampleExtensions() map[string]*PageRequest {
+	sampled, hinted := samplePageRequest(), samplePageRequest()
+	sampled.Sampling = &Sampling{Tables: []string{"a", "b"}, First: -1, Last: 2, Step: 3, Range: 4, Function: "f", Argument: 0.5, Offset: -6}
+	hinted.TagHint = &TagHint{Tag: "t", Key: "k", Prefix: "p", Distinct: true}
+	return map[string]*PageRequest{"page_request_sampling.golden": sampled, "page_request_tag_hint.golden": hinted}
+}
+
+func TestPageExtensionFormat(t *testing.T) {
+	for name, want := range sampleExtensions() {
+		got, err := DecodePageRequest(golden.CheckFormat(t, name, want.Encode(level.Second)))
+		if err != nil || !reflect.DeepEqual(got.Sampling, want.Sampling) || !reflect.DeepEqual(got.TagHint, want.TagHint) {
+			t.Errorf("%s decoded as %+v, %v", name, got, err)
+		}
+	}
+	for _, s := range []Sampling{{}, {Step: 1, Range: -1}, {Step: 1, First: math.MinInt64}, {Step: 1, Tables: []string{"b", "a"}}} {
+		r := samplePageRequest()
+		r.Sampling = &s
+		if _, err := DecodePageRequest(r.Encode(level.Second)); err == nil {
+			t.Errorf("%+v was accepted", s)
+		}
+	}
+}
+
 func TestTableSetFormat(t *testing.T) {
 	page := samplePage()
 	page.Horizon = 1
@@ -147,6 +172,9 @@ func FuzzPage(f *testing.F) {
 	f.Add(samplePage().Encode())
 	f.Add(samplePageRequest().Encode(level.First))
 	f.Add(samplePageRequest().Encode(level.Second))
+	for _, r := range sampleExtensions() {
+		f.Add(r.Encode(level.Second))
+	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p, err := DecodePage(b); err == nil {
 			if _, err := DecodePage(p.Encode()); err != nil {

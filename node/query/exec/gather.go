@@ -53,7 +53,7 @@ func Gather(leaf *Leaf, sources []Fetch) *Node {
 			return g.merge(ctx, streams, leaf.Order, emit)
 		}
 		// Plain rows keep one order, so that LIMIT with OFFSET can page through them.
-		return g.concatenate(ctx, streams, leaf.Aggregation != nil || len(leaf.TopBy) > 0, emit)
+		return g.concatenate(ctx, streams, leaf.Aggregation != nil || leaf.Reducer != nil || len(leaf.TopBy) > 0, emit)
 	})
 }
 

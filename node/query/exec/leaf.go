@@ -19,8 +19,8 @@ import (
 )
 
 // This file runs the part of a query that is pushed down to the leader of a vgroup. It reads rows
-// one table after another. leaf_tables.go lists the tables, leaf_merge.go merges them by time, and
-// leaf_aggregate.go computes partial aggregates.
+// one table after another. leaf_tables.go lists the tables, leaf_merge.go merges them by time,
+// leaf_aggregate.go computes partial aggregates, and leaf_reduce.go runs a Reducer.
 
 // FieldKind says where the values of a Field come from.
 type FieldKind uint8
@@ -83,6 +83,9 @@ type Leaf struct {
 	// each output in NotNull has had a value.
 	FirstValues bool
 	NotNull     []int
+
+	// Reducer, if set, replaces the rows of each table. Its input is Outputs. It serves one page.
+	Reducer Reducer
 }
 
 // Source is a table or super table in a local replica.
@@ -109,6 +112,9 @@ type pageScan struct {
 	deadline time.Time
 	horizon  catalog.ObjectID // see leaf_resume.go
 	usedTags []int            // the tags that the leaf reads
+
+	omission     *catalog.Omission  // nil without a hint; see leaf_hint.go
+	listedValues map[sql.Value]bool // nil unless the hint asks for distinct values
 
 	out      *Batch
 	next     *route.Position // where the page has ended, if rows may follow
@@ -139,10 +145,16 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 		outputs: Batch{Columns: alloc.Make[sql.Values](scratch, len(l.Outputs))},
 	}
 	s.selection.omits = func(field int) bool { return l.Fields[field].FilterOnly }
+	if l.Reducer != nil { // it bounds its own output
+		s.width = RowWidth(fields) + evalWidth(l.Outputs...)
+	}
 	s.fixHorizon()
+	s.applyTagHint()
 	var err error
 	switch {
 	case l.Range.From >= l.Range.To && !l.EmptyGroups:
+	case l.Reducer != nil:
+		err = s.reduce(ctx)
 	case l.Aggregation != nil:
 		err = s.aggregate(ctx)
 	case l.MergesTables:

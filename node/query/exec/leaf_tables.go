@@ -59,11 +59,11 @@ func (s *pageScan) candidates(from string) iter.Seq[*catalog.Table] {
 	case s.src.Table != nil:
 		return slices.Values([]*catalog.Table{s.src.Table})
 	case s.Names == nil:
-		matches := s.TagMatches
+		selection := catalog.Selection{From: from, Tags: s.TagMatches, Omit: s.omission}
 		if s.src.Vnode.RetaggedSince(s.horizon) { // the index has only the current values
-			matches = nil
+			selection = catalog.Selection{From: from}
 		}
-		return s.src.Vnode.SelectChildren(s.src.Stable, catalog.Selection{From: from, Tags: matches})
+		return s.src.Vnode.SelectChildren(s.src.Stable, selection)
 	}
 	first, _ := slices.BinarySearch(s.Names, from)
 	return func(yield func(*catalog.Table) bool) {
@@ -105,6 +105,7 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 		if err := cpu.Yield(ctx); err != nil || len(tables) == 0 {
 			return err
 		}
+		s.markListed(tables)
 		return visit(tables, eval(keys, s.TableKeys, b))
 	}
 	var chunk []*catalog.Table

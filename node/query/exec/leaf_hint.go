@@ -1,0 +1,43 @@
+package exec
+
+import (
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file applies the route.TagHint of a request to the tables of its page.
+
+// applyTagHint sets s.omission if the request has a hint for one of the tags.
+func (s *pageScan) applyTagHint() {
+	hint := s.request.TagHint
+	if hint == nil || !s.TagsOnly {
+		return
+	}
+	tag := catalog.IndexOf(s.src.Schema.Tags(), hint.Tag)
+	if tag < 0 {
+		return
+	}
+	if hint.Distinct {
+		s.listedValues = map[sql.Value]bool{}
+	}
+	s.omission = &catalog.Omission{Schema: s.src.Schema, Tag: tag, Key: hint.Key, Omits: func(v sql.Value) bool {
+		isText := v.Type == sql.TypeVarchar || v.Type == sql.TypeNChar
+		if isText && !strings.HasPrefix(v.Text, hint.Prefix) {
+			return true
+		}
+		return s.listedValues[v]
+	}}
+}
+
+// markListed records the values of tables that have passed the filter.
+func (s *pageScan) markListed(tables []*catalog.Table) {
+	if s.listedValues == nil {
+		return
+	}
+	for _, t := range tables {
+		alloc.Put(s.scratch, s.listedValues, s.omission.ValueOf(t), true)
+	}
+}
