@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
+	"github.com/tarbitrator/tarbitrator/node/query/samples"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -51,6 +52,9 @@ func (s *selection) open(db meta.Database, t *plan.Table, r route.PageRequest, l
 	fragment := r.Fragment
 	for _, g := range groups {
 		r.Fragment = withNulls(fragment, missing[g])
+		if leaf.Reducer != nil {
+			r.Sampling = s.sampling.In(g, db.Groups)
+		}
 		for r.Slice = range r.Slices {
 			fetches = append(fetches, s.fetcher(db, g, r))
 		}
@@ -79,6 +83,7 @@ func (s *selection) pageRequest(fragment *sql.Select) route.PageRequest {
 	return route.PageRequest{
 		Fragment: fragment, Time: s.env.Time, User: s.env.User, Database: s.env.Database,
 		Duration: min(s.config.PageDuration, s.config.MaxWait/8), Slices: 1, LegacyTypes: s.env.LegacyTypes,
+		TagHint: s.tagHint,
 	}
 }
 
@@ -249,6 +254,11 @@ func tablePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *exp
 	leaf, err := plan.Leaf(r.Fragment, r.Groups, env, src.declaration())
 	if err != nil { // the coordinator has compiled the same fragment
 		return nil, causeOr(ctx, fault.ErrSchemaChanged)
+	}
+	if r.Sampling != nil {
+		if err := samples.Attach(env.Memory, leaf, *r.Sampling, env.Precision); err != nil {
+			return nil, err
+		}
 	}
 	return leaf.Page(ctx, m, exec.Source(*src), r)
 }

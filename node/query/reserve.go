@@ -51,7 +51,7 @@ func (e *Engine) admit(ctx context.Context, s access.Session, statement []byte) 
 	cost := parseCost(len(statement))
 	if sql.IsInsert(statement) {
 		cost = ingest.InsertCost(len(statement))
-	} else if len(statement) <= shortStatementBytes || ctx.Value(taskKey{}) != nil { // a Task has reserved the memory
+	} else if len(statement) <= shortStatementBytes {
 		return func() {}, nil
 	}
 	return access.Enter(ctx, e.statements, s, cost, "statements (statementMemory)")

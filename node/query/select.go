@@ -58,38 +58,40 @@ type selection struct {
 	// mixedSchemas allows the schemas of the vgroups to differ; see mixedschemas.go.
 	mixedSchemas bool
 	horizons     *horizons // of the current plan
+
+	sampling *route.Sampling // of Task.Sample
+	tagHint  *route.TagHint  // of Task.Select
 }
 
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT. It calls leave, which releases
 // the memory for parsing, once the statement has memory of its own.
 func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sql.Statement, text string, leave func()) (*Result, error) {
-	tables, result := selectOf(parsed).Tables(), &Result{}
-	s := &selection{Engine: e, session: session, parsed: parsed, localSchema: len(tables) == 1}
 	ctx = e.cpu.Begin(ctx, session.Account())
-	var share *memory.Share
-	if task, ok := ctx.Value(taskKey{}).(*Task); ok {
-		share = task.share
-	} else {
-		waitCtx, cancel := e.withMaxWait(ctx)
-		w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
-		if cancel(); err != nil {
-			return nil, err
-		}
-		result.work, share = w, w.Share
+	waitCtx, cancel := e.withMaxWait(ctx)
+	w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
+	if cancel(); err != nil {
+		return nil, err
 	}
 	leave()
-	s.running = e.queries.begin(ctx, session, text, result.work, share)
-	result.query = s.running
+	return (&selection{Engine: e, session: session, parsed: parsed}).execute(ctx, text, w, w.Share)
+}
+
+// execute computes the first page of the statement. w is nil if share is that of a Task.
+func (s *selection) execute(ctx context.Context, text string, w *memory.Work, share *memory.Share) (*Result, error) {
+	session, tables := s.session, selectOf(s.parsed).Tables()
+	s.localSchema = len(tables) == 1
+	s.running = s.queries.begin(ctx, session, text, w, share)
+	result := &Result{work: w, query: s.running}
 	err := s.running.compute(ctx, func(ctx context.Context) error {
 		result.memory = alloc.From(ctx, share)
 		s.env = expr.Env{
 			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database,
-			Cancelled: exec.CancelCheck(ctx), Memory: result.memory, LegacyTypes: e.legacyTypes(),
+			Cancelled: exec.CancelCheck(ctx), Memory: result.memory, LegacyTypes: s.legacyTypes(),
 		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
 			return sql.Locate(err, text)
 		}
-		if q, ok := parsed.(*sql.InsertSelect); ok {
+		if q, ok := s.parsed.(*sql.InsertSelect); ok {
 			return s.insertResult(ctx, q, result)
 		}
 		return nil
@@ -177,6 +179,9 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 			return nil, err
 		}
 		s.env.Precision = db.Options.TimeUnit()
+	}
+	if s.sampling != nil {
+		return s.planSampling(tables[names[0]])
 	}
 	root, err = plan.Build(selectOf(s.parsed), &s.env, tables)
 	if q, ok := s.parsed.(*sql.Explain); ok && err == nil {

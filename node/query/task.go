@@ -2,12 +2,16 @@ package query
 
 import (
 	"context"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
+	"github.com/tarbitrator/tarbitrator/node/query/samples"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -24,9 +28,6 @@ type Task struct {
 	session access.Session
 	share   *memory.Share
 }
-
-// taskKey is the context key of the *Task that a statement belongs to.
-type taskKey struct{}
 
 // RunTask calls run with a new Task, which text describes. The user needs READ on the database or
 // on one of its super tables. The result has no rows, and holds the task's memory until it is closed.
@@ -107,17 +108,47 @@ func (t *Task) Schema(ctx context.Context, superTable string) (schema route.Sche
 	return schema, err
 }
 
-// Select runs a SELECT, and calls visit for each page of its result. visit may call Select.
-func (t *Task) Select(ctx context.Context, statement string, visit func(page *Result) error) (err error) {
+// Select runs a query, and calls visit for each page of its result. visit may use t. A SELECT TAGS may
+// have a hint, which is otherwise nil.
+func (t *Task) Select(ctx context.Context, q *sql.Select, hint *route.TagHint, visit func(page *Result) error) error {
+	return t.read(ctx, &selection{parsed: q, tagHint: hint}, visit)
+}
+
+// Sample is like Select, but its result has samples.Columns. q is a fragment (see package plan) that
+// selects the input of package samples from one super table, and whose condition is a time range.
+// s has at least one table.
+func (t *Task) Sample(ctx context.Context, q *sql.Select, s route.Sampling, visit func(page *Result) error) error {
+	return t.read(ctx, &selection{parsed: q, sampling: &s}, visit)
+}
+
+// sampledTableBytes is the memory for a table of a Sampling in the requests, without its name.
+const sampledTableBytes = 256
+
+// read authorizes and runs s, which needs no engine and no session yet.
+func (t *Task) read(ctx context.Context, s *selection, visit func(page *Result) error) (err error) {
 	defer alloc.Recover(&err)
-	parsing := t.Memory.Fork(ctx)
-	defer parsing.Release()
-	parsing.Charge(t.engine.firstShare(len(statement)))
-	result, err := t.engine.Run(context.WithValue(ctx, taskKey{}, t), t.session, []byte(statement))
+	s.Engine, s.session = t.engine, t.session
+	text := s.parsed.String()
+	tree := t.Memory.Fork(ctx)
+	defer tree.Release()
+	tree.Charge(s.firstShare(len(text)))
+	if s.sampling != nil {
+		for _, name := range s.sampling.Tables {
+			tree.Charge(sampledTableBytes + 2*int64(len(name)))
+		}
+	}
+	needs := s.parsed.Permissions()
+	s.session.Permit = s.access.NewPermit(s.session, needs...)
+	if err := t.retry(ctx, func(ctx context.Context) error { return s.access.Allow(ctx, s.session, s.parsed, needs...) }); err != nil {
+		return err
+	}
+	result, err := s.execute(ctx, text, nil, t.share)
 	if err != nil {
 		return err
 	}
 	defer result.Close()
+	result.permit = s.session.Permit
+	err = result.Err(ctx)
 	for more := true; more && err == nil; {
 		if err := cpu.Yield(ctx); err != nil {
 			return err
@@ -127,4 +158,32 @@ func (t *Task) Select(ctx context.Context, statement string, visit func(page *Re
 		}
 	}
 	return err
+}
+
+// planSampling returns the operators of Task.Sample. Below level.Second, a leader may run release 0.1.0.
+// All leaders then return rows, and the coordinator reduces them.
+func (s *selection) planSampling(t *plan.Table) (*exec.Node, error) {
+	fragment := *selectOf(s.parsed)
+	fragment.From = &sql.Source{Table: t.Name}
+	atLeaders := !s.env.LegacyTypes
+	if !atLeaders {
+		names := &sql.In{X: &sql.Ref{Name: "tbname"}}
+		for _, name := range s.sampling.Tables {
+			names.List = append(names.List, &sql.Literal{Value: text(name)})
+		}
+		fragment.Items = append(slices.Clip(fragment.Items), sql.Item{Expr: names.X})
+		fragment.Where = &sql.Binary{Op: sql.OpAnd, X: fragment.Where, Y: names}
+	}
+	leaf, err := plan.Leaf(&fragment, route.GroupsOfRows, &s.env, t.Schema)
+	if err == nil && atLeaders {
+		err = samples.Attach(s.env.Memory, leaf, *s.sampling, s.env.Precision)
+	}
+	if err != nil {
+		return nil, err
+	}
+	root := exec.Gather(leaf, t.Open(&fragment, route.GroupsOfRows, leaf, false))
+	if atLeaders {
+		return root, nil
+	}
+	return samples.Reduce(root, *s.sampling, s.env.Precision), nil
 }

@@ -20,6 +20,7 @@ import (
 // windows of one series, nor within label_replace and label_join. Its only extension point is a global
 // table of functions, which receive no context. So a function finds its request through its arguments,
 // and ends the evaluation as the engine's own functions do, by panicking with an error.
+// The same table lets a function pass on the results that the leaders have computed for it (hints.go).
 
 // runningCalls maps the address of a call's first argument to its *runningCall.
 var runningCalls sync.Map
@@ -42,10 +43,15 @@ var relabelFunction = &parser.Function{Name: "relabel", ReturnType: parser.Value
 func installFunctions() {
 	const minCheckedPoints = 16 // for a smaller window, the check would cost more than the function
 	for name, original := range promql.FunctionCalls {
-		if f := parser.Functions[name]; f == nil || !slices.Contains(f.ArgTypes, parser.ValueTypeMatrix) {
+		f := parser.Functions[name]
+		if f == nil || !slices.Contains(f.ArgTypes, parser.ValueTypeMatrix) {
 			continue
 		}
+		windowArg := slices.Index(f.ArgTypes, parser.ValueTypeMatrix)
 		promql.FunctionCalls[name] = func(in []promql.Vector, window promql.Matrix, args parser.Expressions, h *promql.EvalNodeHelper) (promql.Vector, annotations.Annotations) {
+			if isComputed(args[windowArg]) {
+				return append(h.Out, promql.Sample{F: window[0].Floats[0].F}), nil
+			}
 			if len(window) > 0 && len(window[0].Floats) >= minCheckedPoints {
 				if c, ok := runningCalls.Load(&args[0]); ok {
 					c.(*runningCall).stopIfCancelled()
@@ -58,6 +64,17 @@ func installFunctions() {
 		c, _ := runningCalls.Load(&args[0])
 		return c.(*runningCall).relabel(h.Out, in[0]), nil
 	}
+}
+
+// isComputed reports whether the leaders have already applied a function to its argument e. The call stays
+// in the expression, because the engine also derives labels and annotations from its name.
+func isComputed(e parser.Expr) bool {
+	window, ok := e.(*parser.MatrixSelector)
+	if !ok {
+		return false
+	}
+	set, ok := window.VectorSelector.(*parser.VectorSelector).UnexpandedSeriesSet.(*seriesSet)
+	return ok && set.computed
 }
 
 // calls holds the function calls of one query.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/query/samples"
 )
 
 // This file estimates the memory that Prometheus's parser and engine will need. The engine limits only
@@ -44,8 +45,6 @@ const (
 	maxTokens     = 2048 // also bounds the depth of recursion
 	maxRepeat     = 1000 // package regexp rejects a larger product of nested counts
 	maxLabelBytes = 1 << 20
-	// maxWindowPoints bounds the work of a function on one series.
-	maxWindowPoints = 5e8
 	// maxMatchSteps bounds the instructions of a pattern times the bytes that label_replace matches.
 	// That takes several seconds in the worst case.
 	maxMatchSteps = 1e9
@@ -54,7 +53,6 @@ const (
 var (
 	errLongLabels = errors.New("the labels of a series could exceed 1 MiB: use fewer calls of label_replace and label_join")
 	errSlowMatch  = errors.New("a regular expression could take too long: use a simpler pattern, or select fewer series")
-	errWindows    = errors.New("a function would visit more than 500 million points of one series: use a shorter range or a longer step")
 )
 
 // counter charges estimates. It returns a refusal as an error, because Prometheus's engine would
@@ -243,9 +241,7 @@ func (e *estimator) visit(node parser.Expr, g grid) shape {
 // window accounts for a function that reads the given number of points at each step.
 func (e *estimator) window(points float64, g grid) {
 	e.bytes += points * stepBytes
-	if points*g.steps() > maxWindowPoints {
-		e.err = errWindows
-	}
+	e.err = cmp.Or(samples.CheckWindows(g.steps(), points), e.err)
 }
 
 // largestWindow returns the largest number of points that one series has within a duration.

@@ -130,7 +130,7 @@ func FuzzMatcher(f *testing.F) {
 		if value == "" || len(name+value) > maxConditionBytes/4 {
 			return
 		}
-		text := metrics.selectChildren([]matcher{{Matcher: labels.MustNewMatcher(labels.MatchEqual, name, value)}})
+		text := metrics.selectChildren([]matcher{{Matcher: labels.MustNewMatcher(labels.MatchEqual, name, value)}}).String()
 		parsed, err := sql.Parse(text)
 		if err != nil {
 			t.Fatalf("%q: %v", text, err)

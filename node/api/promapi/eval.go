@@ -12,7 +12,8 @@ import (
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/prometheus/prometheus/storage"
-	"github.com/prometheus/prometheus/util/annotations"
+
+	"github.com/tarbitrator/tarbitrator/node/query/samples"
 )
 
 // This file connects Prometheus's engine to a request.
@@ -56,6 +57,7 @@ func (r *request) evaluate(ctx context.Context, isRange bool) (response, error) 
 		return response{}, err
 	}
 	defer source.calls.unregister()
+	source.hints = findHints(source.statement)
 	source.unread = len(parser.ExtractSelectors(source.statement.Expr))
 	if err := source.reserveOnceRead(ctx); err != nil {
 		return response{}, err
@@ -89,14 +91,22 @@ type querier struct {
 	request   *request
 	statement *parser.EvalStmt
 	calls     calls
+	hints     map[*labels.Matcher]hint
 	fail      context.CancelCauseFunc
 	unread    int                       // the number of calls of Select to come
 	selected  map[*labels.Matcher]shape // by the selector's first matcher
 }
 
 // Select implements storage.Querier.
-func (q *querier) Select(_ context.Context, _ bool, hints *storage.SelectHints, matchers ...*labels.Matcher) storage.SeriesSet {
-	series, err := q.request.readSeries(q.ctx, matchers, hints.Start, hints.End)
+func (q *querier) Select(_ context.Context, _ bool, bounds *storage.SelectHints, matchers ...*labels.Matcher) storage.SeriesSet {
+	h, ok := q.hints[matchers[0]]
+	if !ok {
+		h.Sampling = samples.All(bounds.Start, bounds.End)
+	}
+	if h.window != nil { // each window now has only the function's result, which installFunctions passes on
+		h.window.Range = time.Millisecond
+	}
+	series, err := q.request.readSeries(q.ctx, matchers, span{bounds.Start, bounds.End}, h.Sampling)
 	if err == nil {
 		q.selected[matchers[0]] = shapeOf(series)
 		q.unread--
@@ -106,7 +116,7 @@ func (q *querier) Select(_ context.Context, _ bool, hints *storage.SelectHints, 
 		q.fail(err) // otherwise the engine would first evaluate other operands
 		return storage.ErrSeriesSet(err)
 	}
-	return &seriesSet{series: series}
+	return &seriesSet{series: series, computed: h.window != nil}
 }
 
 // reserveOnceRead reserves the memory for the evaluation if all selectors have been read.
@@ -121,18 +131,3 @@ func (q *querier) reserveOnceRead(ctx context.Context) error {
 	q.calls.register() // after evalCost, which needs the original names
 	return q.request.kept.add(ctx, bytes)
 }
-
-// seriesSet implements storage.SeriesSet for a slice.
-type seriesSet struct {
-	series []promql.Series
-	next   int
-}
-
-func (s *seriesSet) Next() bool {
-	s.next++
-	return s.next <= len(s.series)
-}
-
-func (s *seriesSet) At() storage.Series                { return promql.NewStorageSeries(s.series[s.next-1]) }
-func (s *seriesSet) Err() error                        { return nil }
-func (s *seriesSet) Warnings() annotations.Annotations { return nil }

@@ -38,6 +38,7 @@ type pattern struct {
 	re           *regexp.Regexp
 	stepsPerByte int      // bounds the work of a match
 	values       []string // all texts that match, sorted; nil if unknown
+	prefix       string   // with which they all start
 }
 
 // patterns holds the regular expressions of a request.
@@ -70,7 +71,8 @@ func (ps *patterns) compile(ctx context.Context, text string) (*pattern, error) 
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errParameter, err)
 	}
-	return &pattern{re: re, stepsPerByte: len(program.Inst) * program.NumCap}, nil
+	prefix, _ := program.Prefix()
+	return &pattern{re: re, stepsPerByte: len(program.Inst) * program.NumCap, prefix: prefix}, nil
 }
 
 // listValues returns the sorted texts that a simple pattern such as (a|b) matches, and otherwise nil.

@@ -1,8 +1,9 @@
 // Package promapi serves the HTTP query API of Prometheus at /prometheus/{db}/api/v1/.
 //
 // Each request is a query.Task, which provides grants, failover and memory. Prometheus's own engine
-// evaluates PromQL (eval.go) on series that are read with SQL (read.go, table.go). That engine does
-// not account for its memory, so a request reserves an estimate in advance (cost.go).
+// evaluates PromQL (eval.go). The leaders of the vgroups first reduce each series to the points that the
+// engine needs (hints.go, read.go). table.go maps tables to series, and lists.go lists their labels.
+// The engine does not account for its memory, so a request reserves an estimate in advance (cost.go).
 // Parts of it cannot be cancelled, and are replaced (pattern.go, calls.go).
 package promapi
 
@@ -11,27 +12,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/prometheus/common/model"
-	"github.com/prometheus/prometheus/model/labels"
 
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/query/samples"
 )
 
 // Limits of a request.
 const (
 	maxFormBytes  = 64 << 10
 	maxParameters = 256
-	maxSeconds    = 9e9 // of times and durations, which the engine holds as nanoseconds
+	maxSeconds    = samples.MaxMillis / 1000 // of times and durations, which the engine holds as nanoseconds
 )
 
 // engineVersion is the Prometheus release in go.mod. Grafana selects features by it.
@@ -81,18 +81,23 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(p.timeout, math.MaxInt64))
 	defer cancel()
 	session.Database = database
-	var answer response
-	result, err := h.engine.RunTask(ctx, session, "PromQL: "+cmp.Or(p.query, endpoint), func(ctx context.Context, t *query.Task) (err error) {
-		q := &request{params: p, task: t, kept: counter{t.Memory}, tables: map[string]*table{}}
-		answer, err = q.dispatch(ctx, endpoint)
-		return err
-	})
+	answer, result, err := h.answer(ctx, session, endpoint, p)
 	if err != nil {
 		return err
 	}
 	defer result.Close()
 	answer.send(w, result, p.limit)
 	return nil
+}
+
+// answer computes a response. The result holds its memory until the caller closes it.
+func (h *handler) answer(ctx context.Context, s access.Session, endpoint string, p params) (answer response, result *query.Result, err error) {
+	result, err = h.engine.RunTask(ctx, s, "PromQL: "+cmp.Or(p.query, endpoint), func(ctx context.Context, t *query.Task) (err error) {
+		q := &request{params: p, task: t, kept: counter{t.Memory}, tables: map[string]*table{}}
+		answer, err = q.dispatch(ctx, endpoint)
+		return err
+	})
+	return answer, result, err
 }
 
 // params holds the parameters of all endpoints. A missing one is zero.
@@ -174,7 +179,7 @@ func (r *request) dispatch(ctx context.Context, endpoint string) (response, erro
 	case "series":
 		return r.listSeries(ctx)
 	case "labels":
-		return r.listDistinct(ctx, func(l labels.Label) string { return l.Name })
+		return r.listNames(ctx)
 	case "status/buildinfo":
 		return response{data: map[string]string{"version": engineVersion}}, nil
 	case "metadata": // Grafana asks for this and the next two, which are not stored
@@ -189,41 +194,5 @@ func (r *request) dispatch(ctx context.Context, endpoint string) (response, erro
 	if !hasPrefix || !hasSuffix {
 		return response{}, errNoPath
 	}
-	name = model.UnescapeName(name, model.ValueEncodingEscaping)
-	return r.listDistinct(ctx, func(l labels.Label) string {
-		if l.Name != name {
-			return ""
-		}
-		return l.Value
-	})
-}
-
-// listSeries returns the label sets of the matching series.
-func (r *request) listSeries(ctx context.Context) (response, error) {
-	if len(r.selectors) == 0 {
-		return response{}, fmt.Errorf(`%w "match[]": it is missing`, errParameter)
-	}
-	var found []labels.Labels
-	err := r.visitLabels(ctx, func(set labels.Labels) error {
-		found = append(found, set)
-		return r.kept.add(ctx, entryBytes+float64(set.ByteSize()))
-	})
-	slices.SortFunc(found, labels.Compare)
-	return response{data: slices.CompactFunc(found, labels.Equal)}, err
-}
-
-// listDistinct returns the distinct non-empty results of pick for the labels of the matching series.
-func (r *request) listDistinct(ctx context.Context, pick func(labels.Label) string) (response, error) {
-	found := map[string]bool{}
-	err := r.visitLabels(ctx, func(set labels.Labels) error {
-		return set.Validate(func(l labels.Label) error {
-			text := pick(l)
-			if text == "" || found[text] {
-				return nil
-			}
-			found[strings.Clone(text)] = true
-			return r.kept.add(ctx, entryBytes+float64(len(text)))
-		})
-	})
-	return response{data: slices.Sorted(maps.Keys(found))}, err
+	return r.listValues(ctx, model.UnescapeName(name, model.ValueEncodingEscaping))
 }

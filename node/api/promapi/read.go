@@ -1,12 +1,10 @@
 package promapi
 
 import (
-	"cmp"
 	"context"
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/model/labels"
@@ -14,46 +12,29 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/query/samples"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
 // This file reads series in two steps. One query lists the child tables that the tag index selects,
-// and all matchers are tested on their labels. Further queries read the matching tables by name. So
-// labels are transferred once for each series, and no rows are read in vain. Time ranges are in
-// milliseconds, and include both ends.
+// and all matchers are tested on their labels. Further queries read the points of the matching tables by
+// name. So labels are transferred once for each series, and no rows are read in vain.
 
-// maxChunkTables bounds the table names in one statement.
-const maxChunkTables = 500
+// span is a time range in milliseconds, which includes both ends.
+type span struct{ from, to int64 }
 
-// chunk is a set of matching series: each of the metrics in each of the child tables.
-type chunk struct {
-	table     *table
-	metrics   []metric
-	children  map[string]labels.Labels // by table name
-	precision sql.Precision
+// candidates is a page of the child tables of one super table that may match a selector.
+type candidates struct {
+	table    *table
+	metrics  []metric // those that match
+	matchers []matcher
+	page     *query.Result // of selectChildren
 }
 
-// labelsOf returns the labels of one series.
-func (c *chunk) labelsOf(child string, m metric) labels.Labels {
-	return m.withName(labels.NewBuilder(c.children[child]))
-}
-
-// selectRows returns a query for tbname and items in a time range.
-func (c *chunk) selectRows(items string, from, to int64) string {
-	var names []string
-	for name := range c.children {
-		names = append(names, literal(name))
-	}
-	ticks := func(ms int64) int64 {
-		return c.precision.Of(time.UnixMilli(min(max(ms, -1000*maxSeconds), 1000*maxSeconds)))
-	}
-	return fmt.Sprintf("SELECT tbname, %s FROM %s WHERE %s BETWEEN %d AND %d AND tbname IN (%s)",
-		items, c.table.sqlName, c.table.sqlTime, ticks(from), ticks(to+1)-1, strings.Join(names, ","))
-}
-
-// visitChunks passes all series that match to visit, which must not keep the chunk.
-func (r *request) visitChunks(ctx context.Context, selector []*labels.Matcher, visit func(*chunk) error) error {
-	matchers := r.patterns.resolve(selector)
+// visitCandidates passes all tables that may match to visit, which must not keep the page. If distinct
+// names a label, it may omit all but one of the tables that have the same value of it, matching or not.
+func (r *request) visitCandidates(ctx context.Context, matchers []matcher, distinct string, visit func(*candidates) error) error {
 	for _, name := range r.task.SuperTables {
 		if !mayHold(name, matchers) {
 			continue
@@ -62,7 +43,7 @@ func (r *request) visitChunks(ctx context.Context, selector []*labels.Matcher, v
 		if err != nil {
 			return err
 		}
-		c := &chunk{table: t, children: map[string]labels.Labels{}}
+		c := &candidates{table: t, matchers: matchers}
 		for _, m := range t.metrics {
 			rejects := func(x matcher) bool { return x.Name == model.MetricNameLabel && !x.matches(ctx, m.name) }
 			if t.remoteWrite || !slices.ContainsFunc(matchers, rejects) {
@@ -72,7 +53,15 @@ func (r *request) visitChunks(ctx context.Context, selector []*labels.Matcher, v
 		if len(c.metrics) == 0 {
 			continue
 		}
-		err = r.task.Select(ctx, t.selectChildren(matchers), func(page *query.Result) error { return r.filterPage(ctx, page, c, matchers, visit) })
+		hint := t.prefixHint(matchers)
+		if h := t.tagHint(distinct); distinct != "" && h != nil {
+			h.Distinct = true
+			hint = h
+		}
+		err = r.task.Select(ctx, t.selectChildren(matchers), hint, func(page *query.Result) error {
+			c.page = page
+			return visit(c)
+		})
 		if err != nil {
 			return err
 		}
@@ -102,41 +91,84 @@ func (r *request) lookUp(ctx context.Context, name string) (*table, error) {
 	return r.tables[name], nil
 }
 
-// filterPage fills c with the matching tables in a page of selectChildren, and visits it each time.
-func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, matchers []matcher, visit func(*chunk) error) error {
-	used, b := counter{r.task.Memory.Fork(ctx)}, labels.NewBuilder(labels.EmptyLabels())
+// match resets b to the labels of the first metric in a row, and reports whether they match.
+func (c *candidates) match(ctx context.Context, b *labels.Builder, row int) bool {
+	c.table.setLabels(b, c.page.Columns, row)
+	c.metrics[0].setName(b)
+	for _, m := range c.matchers { // the label of distinctSeries selects one table
+		if m.Name == tableLabel && m.Type == labels.MatchEqual && m.Value == string(c.page.Columns[0].Bytes(row)) {
+			b.Set(tableLabel, m.Value)
+		}
+	}
+	return !slices.ContainsFunc(c.matchers, func(m matcher) bool { return !m.matches(ctx, b.Get(m.Name)) })
+}
+
+// chunk is a set of matching series: each of the metrics in each of the child tables.
+type chunk struct {
+	*candidates
+	children map[string]labels.Labels // of the first metric, by table name
+}
+
+// labelsOf returns the labels of one series.
+func (c *chunk) labelsOf(child string, m metric) labels.Labels {
+	if m.name == c.metrics[0].name {
+		return c.children[child]
+	}
+	b := labels.NewBuilder(c.children[child])
+	m.setName(b)
+	return b.Labels()
+}
+
+// during returns the conditions for a time range.
+func (c *chunk) during(times span) []sql.Expr {
+	return []sql.Expr{
+		&sql.Binary{Op: sql.OpGe, X: c.table.time, Y: intLiteral(samples.Timestamp(times.from, c.page.Precision))},
+		&sql.Binary{Op: sql.OpLt, X: c.table.time, Y: intLiteral(samples.Timestamp(times.to+1, c.page.Precision))},
+	}
+}
+
+// A rowFilter decides whether a matching table with the labels in b is needed.
+type rowFilter func(b *labels.Builder) bool
+
+func allRows(*labels.Builder) bool { return true }
+
+// visitChunks passes the tables that match and are needed to visit, which must not keep the chunk.
+func (r *request) visitChunks(ctx context.Context, from *candidates, needed rowFilter, visit func(*chunk) error) error {
+	used := counter{r.task.Memory.Fork(ctx)}
 	defer used.Release()
-	c.precision = page.Precision
-	for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
-		c.table.setLabels(b, page.Columns, row)
-		for _, m := range matchers { // the label of distinctSeries selects one table
-			if m.Name == tableLabel && m.Type == labels.MatchEqual && m.Value == string(page.Columns[0].Bytes(row)) {
-				b.Set(tableLabel, m.Value)
-			}
+	c := &chunk{from, map[string]labels.Labels{}}
+	b := labels.NewBuilder(labels.EmptyLabels())
+	for row := 0; row < c.page.Rows && ctx.Err() == nil; row++ {
+		if !c.match(ctx, b, row) || !needed(b) {
+			continue
 		}
-		set := c.metrics[0].withName(b)
-		if !slices.ContainsFunc(matchers, func(m matcher) bool { return !m.matches(ctx, set.Get(m.Name)) }) {
-			if err := used.add(ctx, entryBytes+float64(set.ByteSize())); err != nil {
-				return err
-			}
-			c.children[page.Columns[0].Value(row).Text] = set
+		set := b.Labels()
+		if err := used.add(ctx, entryBytes+float64(set.ByteSize())); err != nil {
+			return err
 		}
-		if len(c.children) == maxChunkTables || row == page.Rows-1 && len(c.children) > 0 {
+		c.children[c.page.Columns[0].Value(row).Text] = set
+		if len(c.children) == route.MaxSampledTables {
 			if err := visit(c); err != nil {
 				return err
 			}
 			clear(c.children)
 		}
 	}
-	return ctx.Err()
+	if len(c.children) == 0 || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return visit(c)
 }
 
-// readSeries returns the matching series that have samples in a time range, sorted by their labels.
-func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, from, to int64) ([]promql.Series, error) {
+// readSeries returns the matching series that have points, sorted by their labels. The points are
+// computed from the samples within times.
+func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, times span, s route.Sampling) ([]promql.Series, error) {
 	var all []tableSeries
-	err := r.visitChunks(ctx, matchers, func(c *chunk) error {
+	readChunk := func(c *chunk) error {
+		s.Tables = slices.Sorted(maps.Keys(c.children))
 		for _, m := range c.metrics {
-			found, err := r.readPoints(ctx, c.selectRows(c.table.sqlTime+", "+strings.Join(m.sqlColumns, ", "), from, to))
+			items := append([]sql.Expr{c.table.time}, m.columns...)
+			found, err := r.readPoints(ctx, c.table.selectWhere(items, c.during(times)), s)
 			if err != nil {
 				return err
 			}
@@ -145,12 +177,27 @@ func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, fr
 				if err := r.kept.add(ctx, seriesBytes+float64(set.ByteSize())); err != nil {
 					return err
 				}
-				all = append(all, tableSeries{promql.Series{Metric: set, Floats: *points}, child})
+				all = append(all, tableSeries{promql.Series{Metric: set, Floats: points}, child})
 			}
 		}
 		return nil
+	}
+	err := r.visitCandidates(ctx, r.patterns.resolve(matchers), "", func(c *candidates) error {
+		return r.visitChunks(ctx, c, allRows, readChunk)
 	})
 	return distinctSeries(all), err
+}
+
+// readPoints returns the points of a query's tables by their names.
+func (r *request) readPoints(ctx context.Context, q *sql.Select, s route.Sampling) (map[string][]promql.FPoint, error) {
+	found := map[string][]promql.FPoint{}
+	return found, r.task.Sample(ctx, q, s, func(page *query.Result) error {
+		for row := range page.Rows {
+			child := page.Columns[0].Value(row).Text
+			found[child] = samples.AppendPoints(r.kept.Allocator, found[child], page.Columns[1].Bytes(row))
+		}
+		return nil
+	})
 }
 
 // A tableSeries is a series and its child table.
@@ -174,86 +221,4 @@ func distinctSeries(all []tableSeries) []promql.Series {
 	}
 	slices.SortFunc(list, func(a, b promql.Series) int { return labels.Compare(a.Metric, b.Metric) })
 	return list
-}
-
-// readPoints runs a query for tbname, the timestamp and a metric. It returns the points by table name.
-// A scan returns the rows of each table in time order.
-func (r *request) readPoints(ctx context.Context, statement string) (map[string]*[]promql.FPoint, error) {
-	found := map[string]*[]promql.FPoint{}
-	return found, r.task.Select(ctx, statement, func(page *query.Result) error {
-		if err := r.kept.add(ctx, float64(page.Rows)*pointBytes); err != nil {
-			return err
-		}
-		for row := range page.Rows {
-			value, ok := sampleValue(page.Columns[2:], row)
-			if !ok {
-				continue
-			}
-			child := page.Columns[0].Bytes(row)
-			p := promql.FPoint{T: page.Precision.Time(page.Columns[1].Ints[row]).UnixMilli(), F: value}
-			if points := found[string(child)]; points == nil {
-				found[string(child)] = &[]promql.FPoint{p}
-			} else if last := &(*points)[len(*points)-1]; last.T == p.T {
-				*last = p // the last value of a millisecond wins
-			} else {
-				*points = append(*points, p)
-			}
-		}
-		return nil
-	})
-}
-
-// visitLabels calls visit for the series that match each of the request's selectors, or for all
-// series if it has none.
-func (r *request) visitLabels(ctx context.Context, visit func(labels.Labels) error) error {
-	for i := range r.selectors {
-		if err := r.prepareParsing(ctx, &r.selectors[i]); err != nil {
-			return err
-		}
-	}
-	selectors, err := promParser.ParseMetricSelectors(r.selectors)
-	if err != nil {
-		return fmt.Errorf(`%w "match[]": %w`, errParameter, err)
-	}
-	if len(selectors) == 0 {
-		selectors = append(selectors, nil)
-	}
-	for _, matchers := range selectors {
-		if err := r.visitChunks(ctx, matchers, func(c *chunk) error { return r.visitActive(ctx, c, visit) }); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// maxListedMetrics bounds the metrics in one statement of visitActive.
-const maxListedMetrics = 64
-
-// visitActive calls visit for those series of c that have a sample in the request's time range.
-func (r *request) visitActive(ctx context.Context, c *chunk, visit func(labels.Labels) error) error {
-	end := cmp.Or(r.end, time.Unix(maxSeconds, 0))
-	for metrics := range slices.Chunk(c.metrics, maxListedMetrics) {
-		var items []string
-		for _, m := range metrics {
-			items = append(items, m.lastSample())
-		}
-		statement := c.selectRows(strings.Join(items, ", "), r.start.UnixMilli(), end.UnixMilli()) + " GROUP BY tbname"
-		err := r.task.Select(ctx, statement, func(page *query.Result) error {
-			for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
-				for i, m := range metrics {
-					if page.Columns[1+i].Nulls.Get(row) {
-						continue
-					}
-					if err := visit(c.labelsOf(page.Columns[0].Value(row).Text, m)); err != nil {
-						return err
-					}
-				}
-			}
-			return ctx.Err()
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

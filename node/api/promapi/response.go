@@ -160,7 +160,12 @@ func (e *encoder) point(p promql.FPoint) {
 	if size := math.Abs(p.F); size >= 1e21 || size > 0 && size < 1e-6 {
 		format = 'e'
 	}
-	b := strconv.AppendFloat(append(e.out.AvailableBuffer(), '['), float64(p.T)/1000, 'f', -1, 64)
+	b := append(e.out.AvailableBuffer(), '[')
+	if p.T%1000 == 0 {
+		b = strconv.AppendInt(b, p.T/1000, 10)
+	} else {
+		b = strconv.AppendFloat(b, float64(p.T)/1000, 'f', -1, 64)
+	}
 	b = strconv.AppendFloat(append(b, `,"`...), p.F, format, -1, 64)
 	_, _ = e.out.Write(append(b, `"]`...))
 }

@@ -3,23 +3,24 @@ package promapi
 import (
 	"encoding/json"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/model/labels"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/samples"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
-// This file maps a super table to metrics and labels, and matchers to SQL. It does no I/O.
+// This file maps a super table to metrics and labels, and matchers to queries. It does no I/O.
 
 const tableLabel = "tbname"
+
+var tableName = column("tbname")
 
 // hashedName matches the names that the ingest protocols derive from a table's tags. Other tables may
 // have equal tags, so their series also get tableLabel.
@@ -27,41 +28,59 @@ var hashedName = regexp.MustCompile(`^t_[0-9a-f]{32}$`)
 
 // table is a super table.
 type table struct {
-	sqlName, sqlTime string
-	tags             []sql.Column
-	labelNames       []string // by tag
-	metrics          []metric
-	remoteWrite      bool
+	name        string
+	time        sql.Expr
+	tags        []sql.Column
+	labelNames  []string // by tag
+	metrics     []metric
+	remoteWrite bool
 }
 
 // metric is a numeric column.
 type metric struct {
-	name       string   // empty for remote write, which stores the name as a label
-	sqlColumns []string // the column, which for remote write is followed by bits
+	name    string     // empty for remote write, which stores the name as a label
+	columns []sql.Expr // the column, which for remote write is followed by bits
 }
 
 // lastSample returns an aggregate that is NULL unless m has a sample. It ends a scan at the newest one.
-func (m metric) lastSample() string {
-	if len(m.sqlColumns) == 1 {
-		return "LAST(" + m.sqlColumns[0] + ")"
+func (m metric) lastSample() sql.Expr {
+	if len(m.columns) == 1 {
+		return &sql.Call{Name: "last", Args: m.columns}
 	}
-	return "LAST(COALESCE(" + strings.Join(m.sqlColumns, ", ") + "))"
+	return &sql.Call{Name: "last", Args: []sql.Expr{&sql.Call{Name: "coalesce", Args: m.columns}}}
 }
 
-// withName returns the labels in b with the name of m.
-func (m metric) withName(b *labels.Builder) labels.Labels {
+// setName adds the name of m to the labels of a table.
+func (m metric) setName(b *labels.Builder) {
 	if m.name != "" {
 		b.Set(model.MetricNameLabel, m.name)
 	}
-	return b.Labels()
 }
 
-func quote(column string) string { return (&sql.Ref{Name: column}).String() }
+func column(name string) sql.Expr { return &sql.Ref{Name: name} }
 
-func literal(text string) string { return sql.Value{Type: sql.TypeVarchar, Text: text}.SQL() }
+func textLiteral(s string) sql.Expr {
+	return &sql.Literal{Value: sql.Value{Type: sql.TypeVarchar, Text: s}}
+}
+
+func intLiteral(n int64) sql.Expr {
+	return &sql.Literal{Value: sql.Value{Type: sql.TypeBigInt, Int: n}}
+}
+
+// join combines operands with an operator. It returns nil if there are none.
+func join(op sql.Op, operands []sql.Expr) sql.Expr {
+	if len(operands) == 0 {
+		return nil
+	}
+	joined := operands[0]
+	for _, e := range operands[1:] {
+		joined = &sql.Binary{Op: op, X: joined, Y: e}
+	}
+	return joined
+}
 
 func newTable(name string, schema route.Schema) *table {
-	t := &table{sqlName: sql.TableName{Name: name}.String(), sqlTime: quote(schema.Columns[0].Name), tags: schema.Tags}
+	t := &table{name: name, time: column(schema.Columns[0].Name), tags: schema.Tags}
 	for _, tag := range schema.Tags {
 		t.labelNames = append(t.labelNames, schemaless.LabelName(tag.Name, schema.Columns))
 	}
@@ -73,13 +92,13 @@ func newTable(name string, schema route.Schema) *table {
 	case slices.ContainsFunc(slices.Concat(schema.Columns, schema.Tags), func(c sql.Column) bool { return c.Name == tableLabel }):
 		// SQL cannot select the names of its child tables, so it has no metrics.
 	case t.remoteWrite && has("bits", sql.TypeUBigInt):
-		t.metrics = []metric{{sqlColumns: []string{"v", "bits"}}}
+		t.metrics = []metric{{columns: []sql.Expr{column("v"), column("bits")}}}
 	case t.remoteWrite: // as TDengine creates it
-		t.metrics = []metric{{sqlColumns: []string{"v"}}}
+		t.metrics = []metric{{columns: []sql.Expr{column("v")}}}
 	default:
 		for _, c := range schema.Columns {
-			if c.Type.Numeric() || c.Type == sql.TypeBool {
-				t.metrics = append(t.metrics, metric{name + "_" + c.Name, []string{quote(c.Name)}})
+			if samples.IsValue(c.Type) {
+				t.metrics = append(t.metrics, metric{name + "_" + c.Name, []sql.Expr{column(c.Name)}})
 			}
 		}
 	}
@@ -95,63 +114,99 @@ const (
 	maxConditionBytes = 32 << 10
 )
 
-// selectChildren returns a query for the names and tags of the child tables that may match.
-func (t *table) selectChildren(matchers []matcher) string {
-	items := []string{"tbname"}
-	for _, tag := range t.tags {
-		items = append(items, quote(tag.Name))
+// selectWhere returns a query of t with the conjunction of the conditions.
+func (t *table) selectWhere(items, conditions []sql.Expr) *sql.Select {
+	q := &sql.Select{From: &sql.Source{Table: sql.TableName{Name: t.name}}, Where: join(sql.OpAnd, conditions)}
+	for _, e := range items {
+		q.Items = append(q.Items, sql.Item{Expr: e})
 	}
-	var conditions []string
+	return q
+}
+
+// selectChildren returns a query for the names and tags of the child tables that may match.
+func (t *table) selectChildren(matchers []matcher) *sql.Select {
+	items := []sql.Expr{tableName}
+	for _, tag := range t.tags {
+		items = append(items, column(tag.Name))
+	}
+	var conditions []sql.Expr
 	for _, m := range matchers {
-		if c := t.condition(m); c != "" && len(c) <= maxConditionBytes && len(conditions) < maxConditions {
+		if c := t.condition(m); c != nil && len(c.String()) <= maxConditionBytes && len(conditions) < maxConditions {
 			conditions = append(conditions, c)
 		}
 	}
-	statement := "SELECT TAGS " + strings.Join(items, ", ") + " FROM " + t.sqlName
-	if len(conditions) == 0 {
-		return statement
-	}
-	return statement + " WHERE " + strings.Join(conditions, " AND ")
+	q := t.selectWhere(items, conditions)
+	q.Tags = true
+	return q
 }
 
-// condition returns a condition for the tag index that holds for all tables that match m, or "".
-func (t *table) condition(m matcher) string {
+// condition returns a condition for the tag index that holds for all tables that match m, or nil.
+func (t *table) condition(m matcher) sql.Expr {
 	if m.Name == tableLabel && m.Type == labels.MatchEqual && hashedName.MatchString(m.Value) {
-		return "tbname = " + literal(m.Value)
+		return &sql.Binary{Op: sql.OpEq, X: tableName, Y: textLiteral(m.Value)}
+	}
+	values := m.acceptedValues()
+	if len(values) > maxAlternatives {
+		return nil
 	}
 	operand, typ := t.operand(m.Name)
-	var list []string
-	for _, v := range m.acceptedValues() {
+	var alternatives []sql.Expr
+	for _, v := range values {
+		equals := &sql.Binary{Op: sql.OpEq, X: operand}
 		switch n, err := strconv.ParseInt(v, 10, 64); {
 		case v == "": // matches a missing label
-			return ""
+			return nil
 		case typ.Integer() && err == nil:
-			list = append(list, strconv.FormatInt(n, 10))
+			equals.Y = intLiteral(n)
 		case typ == sql.TypeVarchar, typ == sql.TypeNChar,
 			typ == sql.TypeJSON && (t.remoteWrite || !json.Valid([]byte(v))): // "1" may be stored as a number
-			list = append(list, literal(v))
+			equals.Y = textLiteral(v)
 		default:
-			return ""
+			return nil
 		}
+		alternatives = append(alternatives, equals)
 	}
-	if len(list) == 0 || len(list) > maxAlternatives {
-		return ""
-	}
-	return "(" + operand + " = " + strings.Join(list, " OR "+operand+" = ") + ")" // IN does not take JSON
+	return join(sql.OpOr, alternatives) // IN does not take JSON
 }
 
 // operand returns the SQL expression for a label and its type, or TypeNull if there is none.
-func (t *table) operand(label string) (string, sql.Type) {
+func (t *table) operand(label string) (sql.Expr, sql.Type) {
 	switch i := slices.Index(t.labelNames, label); {
 	case !t.remoteWrite && label == model.MetricNameLabel:
 	case !t.remoteWrite && label == tableLabel:
-		return "tbname", sql.TypeVarchar
+		return tableName, sql.TypeVarchar
 	case t.hasJSONTag():
-		return quote(t.tags[0].Name) + "->" + literal(label), sql.TypeJSON
+		return &sql.Binary{Op: sql.OpKey, X: column(t.tags[0].Name), Y: textLiteral(label)}, sql.TypeJSON
 	case i >= 0:
-		return quote(t.tags[i].Name), t.tags[i].Type
+		return column(t.tags[i].Name), t.tags[i].Type
 	}
-	return "", sql.TypeNull
+	return nil, sql.TypeNull
+}
+
+// tagHint returns a hint about the value of a label that omits no table yet, or nil if there can be none.
+func (t *table) tagHint(label string) *route.TagHint {
+	operand, _ := t.operand(label)
+	switch ref, isTag := operand.(*sql.Ref); {
+	case operand == nil, label == tableLabel, len(label) > route.MaxNameBytes:
+		return nil
+	case isTag:
+		return &route.TagHint{Tag: ref.Name}
+	}
+	return &route.TagHint{Tag: t.tags[0].Name, Key: label}
+}
+
+// prefixHint returns a hint that omits tables by the literal start of a pattern, or nil.
+func (t *table) prefixHint(matchers []matcher) *route.TagHint {
+	for _, m := range matchers {
+		if m.Type != labels.MatchRegexp || m.pattern.prefix == "" {
+			continue
+		}
+		if h := t.tagHint(m.Name); h != nil {
+			h.Prefix = sql.Truncate(m.pattern.prefix, route.MaxNameBytes)
+			return h
+		}
+	}
+	return nil
 }
 
 // setLabels resets b to the labels of a row of selectChildren. NULL and empty tags are omitted.
@@ -177,28 +232,12 @@ func (t *table) setLabels(b *labels.Builder, columns []sql.Values, row int) {
 
 // decodeMembers sets a label for each member of a JSON object.
 func decodeMembers(b *labels.Builder, object string) {
-	var members map[string]json.RawMessage
-	_ = json.Unmarshal([]byte(object), &members) // other JSON values have no members
-	for name, raw := range members {
-		var value string
-		if json.Unmarshal(raw, &value) != nil {
-			value = string(raw)
+	var buffer [16]sql.Member
+	for _, m := range sql.AppendMembers(buffer[:0], object) {
+		value, isText := sql.JSONText(m.Raw)
+		if !isText && m.Raw != "null" {
+			value = m.Raw
 		}
-		b.Set(name, value)
-	}
-}
-
-// sampleValue returns the value in a row of a metric's sqlColumns, and false if it has none.
-func sampleValue(columns []sql.Values, row int) (float64, bool) {
-	switch v := columns[0].Value(row); {
-	case v.IsNull() && len(columns) > 1:
-		bits := columns[1].Value(row)
-		return math.Float64frombits(uint64(bits.Int)), !bits.IsNull()
-	case v.Type == sql.TypeUBigInt:
-		return float64(uint64(v.Int)), true
-	case v.Type.Storage() == sql.StoreInts:
-		return float64(v.Int), true
-	default:
-		return v.Float, !v.IsNull()
+		b.Set(m.Name, value)
 	}
 }

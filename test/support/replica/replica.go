@@ -38,9 +38,16 @@ func (s *Single) Read(context.Context, id.Group) error { return nil }
 // Open returns the leader of the group g. The test's cleanup closes it.
 func Open(t testing.TB, g id.Group) *Single {
 	t.Helper()
+	return OpenWith(t, vnode.Config{Group: g})
+}
+
+// OpenWith is like Open for a configuration. It sets the directory and the cluster.
+func OpenWith(t testing.TB, cfg vnode.Config) *Single {
+	t.Helper()
+	cfg.Dir, cfg.Cluster = t.TempDir(), 7
 	s := &Single{}
 	var err error
-	s.Vnode, err = vnode.Open(vnode.Config{Dir: t.TempDir(), Group: g, Cluster: 7}, 0, s, time.Now, slog.New(slog.DiscardHandler))
+	s.Vnode, err = vnode.Open(cfg, 0, s, time.Now, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
