@@ -298,6 +298,7 @@ func (n *Node) start() error {
 	n.components.start("clock guard", n.clockGuard.Run)
 	n.components.start("groups", n.groups.Run)
 	n.components.start("disk space", n.disk.Run)
+	n.components.start("WAL budget", disk.LogBudget{Monitor: n.disk, WAL: n.wal, GroupBytes: n.config.WALKeepForReplica}.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("attempts", n.attempts.Run)
 	n.components.start("peer disk space", n.space.Run)

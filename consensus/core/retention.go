@@ -56,10 +56,24 @@ func (m *Machine) compactTo(g *group, allowed id.Index) {
 	if to <= g.log.start.Index {
 		return
 	}
+	m.reportOvertaken(g, to)
 	g.log.compact(to)
 	m.unpinCompacted(g)
 	g.writes.compactTo = to
 	m.writeLazily(g)
+}
+
+// reportOvertaken logs the members that can catch up from the log of a leader now, but not after it is
+// compacted up to the index to.
+func (m *Machine) reportOvertaken(g *group, to id.Index) {
+	if !g.leading() {
+		return
+	}
+	for _, r := range g.conf.dataMembers() {
+		if match := g.match(r); r != g.self && g.log.start.Index <= match && match < to {
+			m.out.report(g.id, false, "WAL retained for a replica was truncated: it will receive a snapshot", "replica", r)
+		}
+	}
 }
 
 // lowOnDisk reports whether freeing disk space takes priority over lagging readers.

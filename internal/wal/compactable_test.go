@@ -62,3 +62,30 @@ func TestCompactableIndex(t *testing.T) {
 		t.Error("CompactableIndex is not 0 when keeping all entries, or for an unknown group")
 	}
 }
+
+// All groups together retain the newest segments that fit into the limit, whether that is disk space or the
+// memory of the index.
+func TestLimitRetention(t *testing.T) {
+	const segment, keepAll = 64 << 10, 1 << 40
+	for name, c := range map[string]struct {
+		limit    func(*wal.Log)
+		min, max uint64 // segments
+	}{
+		"disk":     {func(l *wal.Log) { l.LimitRetention(10 * segment) }, 10, 12},
+		"no space": {func(l *wal.Log) { l.LimitRetention(0) }, 3, 5},
+		"index":    {func(l *wal.Log) { l.LimitRetentionExtents(80) }, 6, 12},
+		"ample":    {func(l *wal.Log) { l.LimitRetention(keepAll) }, 40, 60},
+	} {
+		l := open(t, waltest.NewDisk(1), wal.Options{SegmentBytes: segment})
+		for at := id.Index(1); at <= 4000; at += 10 {
+			c.limit(l)
+			put(t, l,
+				wal.Op{Group: 1, Entries: run(at, 10, 1, 500), Compact: l.CompactableIndex(1, keepAll)},
+				wal.Op{Group: 2, Entries: run(at, 10, 1, 200), Compact: l.CompactableIndex(2, keepAll)})
+			maintain(t, l)
+		}
+		if got := l.RetainedBytes() / segment; got < c.min || got > c.max {
+			t.Errorf("%s: %d segments are retained, want %d to %d", name, got, c.min, c.max)
+		}
+	}
+}

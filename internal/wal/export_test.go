@@ -45,3 +45,6 @@ func Reseal(b []byte) {
 		off += int(size)
 	}
 }
+
+// LimitRetentionExtents is LimitRetention with a limit for the index instead of the disk.
+func (l *Log) LimitRetentionExtents(extents int) { l.limitRetention(1<<62, extents) }

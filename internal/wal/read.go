@@ -35,7 +35,7 @@ func (l *Log) Term(g id.Group, index id.Index) (id.Term, error) {
 }
 
 // CompactableIndex returns the last entry of a group that can be compacted while keeping keepBytes bytes of
-// its log, or zero if there is none. It does no I/O.
+// its log, or zero if there is none. It keeps less if the limit of LimitRetention requires that. It does no I/O.
 func (l *Log) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -43,7 +43,7 @@ func (l *Log) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	if state == nil || keepBytes > math.MaxInt64 {
 		return 0
 	}
-	return state.index.compactableIndex(int64(keepBytes))
+	return max(state.index.compactableIndex(int64(keepBytes)), state.index.lastBefore(l.mu.horizon))
 }
 
 // Entries returns a group's entries in [lo, hi), limited to maxBytes bytes of data. It returns the
