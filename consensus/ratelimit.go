@@ -15,8 +15,13 @@ import (
 
 const (
 	// minSnapshotRate is the minimum transfer rate in bytes per second, however slow writes are. It
-	// ensures that every transfer ends: a terabyte takes at most six days.
+	// ensures that every transfer ends: a terabyte takes at most six days. On a slower link, linkPause
+	// applies too.
 	minSnapshotRate = 2e6
+	// ordinaryRate is the maximum rate in bytes per second, except for snapshots of under-replicated data.
+	ordinaryRate = 30e6
+	// maxLinkPause limits linkPause, because a long round trip may also be due to a lost connection.
+	maxLinkPause = time.Second
 	// rateWindow is the interval at which the rate is adjusted. Most writes take far less.
 	rateWindow = 500 * time.Millisecond
 	// rateDecrease multiplies the rate after a window in which writes were too slow.
@@ -34,12 +39,12 @@ const (
 
 // rateProfile sets how much a snapshot transfer may slow down writes.
 type rateProfile struct {
-	initial, increase float64 // initial rate and increase per good window, as fractions of the maximum
+	initial, increase float64 // initial rate and increase per good window, as fractions of ordinaryRate
 	tolerance         float64 // accepted write latency, as a multiple of the baseline
 }
 
 var (
-	// urgentProfile is for under-replicated data. It goes from the minimum to the maximum rate in
+	// urgentProfile is for under-replicated data. It goes from the minimum to ordinaryRate in
 	// about ten seconds.
 	urgentProfile = rateProfile{initial: 0.25, increase: 0.05, tolerance: 1.5}
 	// backgroundProfile is for a move, during which no data is at risk. It must keep p99 latency
@@ -58,19 +63,23 @@ var (
 // queued behind it, and the measure does not depend on the number of writes.
 //
 // Between the minimum and the maximum, the rate increases additively and decreases
-// multiplicatively (AIMD), so it keeps returning to a rate that the writes tolerate.
+// multiplicatively (AIMD), so it keeps returning to a rate that the writes tolerate. Above
+// ordinaryRate it increases by a fraction of itself, and stays within twice the measured throughput.
+// A limit far above the speed of the link would take too long to fall.
 type rateLimiter struct {
 	bytesPerSecond uint64 // maximum rate
 
 	mu struct {
 		sync.Mutex
-		bucket   rate.Bucket // its burst size is rateCredit
-		rate     float64     // bytes per second; zero if no transfer has started
-		profile  rateProfile // of the most urgent transfer
-		urgentAt time.Time   // time of the last request with urgentProfile
-		sent     time.Time   // when the last byte was sent
-		window   struct {
+		bucket    rate.Bucket // its burst size is rateCredit
+		rate      float64     // bytes per second; zero if no transfer has started
+		profile   rateProfile // of the most urgent transfer
+		urgentAt  time.Time   // time of the last request with urgentProfile
+		sent      time.Time   // when the last byte was sent
+		exhausted bool        // writes were too slow in the last window, and the rate is at its minimum
+		window    struct {
 			since        time.Time
+			chunkBytes   float64 // passed to takeChunk
 			sum, squares float64 // of the write durations, in seconds
 		}
 		baseline struct {
@@ -103,6 +112,27 @@ func (l *rateLimiter) take(n int, profile rateProfile) time.Duration {
 	l.mu.bucket.Take(now, time.Duration(float64(n)/l.mu.rate*float64(time.Second)))
 	l.mu.sent = now.Add(delay)
 	return delay
+}
+
+// takeChunk is take for a chunk of a snapshot.
+func (l *rateLimiter) takeChunk(n int, profile rateProfile) time.Duration {
+	delay := l.take(n, profile)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.window.chunkBytes += float64(n)
+	return delay
+}
+
+// linkPause returns the least delay before the next response to a receiver. roundTrip is the time from
+// the previous response to its next request. The minimum rate can saturate a slow link, so a transfer that
+// still slows down writes leaves the link idle for half of the time.
+func (l *rateLimiter) linkPause(roundTrip time.Duration) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.mu.exhausted {
+		return 0
+	}
+	return min(roundTrip, maxLinkPause)
 }
 
 // profileFor returns the profile for a snapshot of a group that this host leads. It is
@@ -154,7 +184,9 @@ func (l *rateLimiter) adjustLocked(now time.Time) {
 	if w.sum > 0 {
 		wait = w.squares / 2 / w.sum
 	}
+	throughput := w.chunkBytes / now.Sub(w.since).Seconds()
 	w.since, w.sum, w.squares = now, 0, 0
+	w.chunkBytes, l.mu.exhausted = 0, false
 	switch {
 	case now.Sub(l.mu.sent) >= baselineDelay:
 		// No transfer is running, so this window shows the normal write latency.
@@ -165,14 +197,25 @@ func (l *rateLimiter) adjustLocked(now time.Time) {
 		}
 	case l.mu.rate == 0: // take sets the rate when the next transfer starts
 	case wait == 0: // no writes to yield to
-		l.mu.rate = min(l.mu.rate+urgentProfile.increase*l.maxRate(), l.maxRate())
+		l.increaseLocked(urgentProfile.increase, throughput)
 	case baseline.windows == 0: // no baseline yet
 		l.mu.rate = l.initialRate(urgentProfile)
 	case wait > l.mu.profile.tolerance*l.baselineLocked():
 		l.mu.rate = max(l.mu.rate*rateDecrease, l.minRate())
+		l.mu.exhausted = l.mu.rate == l.minRate()
 	default:
-		l.mu.rate = min(l.mu.rate+l.mu.profile.increase*l.maxRate(), l.maxRate())
+		l.increaseLocked(l.mu.profile.increase, throughput)
 	}
+}
+
+// increaseLocked raises the rate after a good window, in which snapshots were sent with the given throughput.
+func (l *rateLimiter) increaseLocked(fraction, throughput float64) {
+	ceiling := l.ordinaryRate()
+	if l.mu.profile == urgentProfile {
+		ceiling = min(max(ceiling, 2*throughput), l.maxRate())
+	}
+	step := fraction * max(l.mu.rate, l.ordinaryRate())
+	l.mu.rate = min(l.mu.rate+step, ceiling)
 }
 
 // baselineLocked returns the baseline latency. It uses the median, so that a single stall in the
@@ -184,8 +227,9 @@ func (l *rateLimiter) baselineLocked() float64 {
 	return waits[n/2]
 }
 
-func (l *rateLimiter) maxRate() float64 { return float64(l.bytesPerSecond) }
-func (l *rateLimiter) minRate() float64 { return min(minSnapshotRate, l.maxRate()) }
+func (l *rateLimiter) maxRate() float64      { return float64(l.bytesPerSecond) }
+func (l *rateLimiter) ordinaryRate() float64 { return min(ordinaryRate, l.maxRate()) }
+func (l *rateLimiter) minRate() float64      { return min(minSnapshotRate, l.maxRate()) }
 func (l *rateLimiter) initialRate(profile rateProfile) float64 {
-	return max(profile.initial*l.maxRate(), l.minRate())
+	return max(profile.initial*l.ordinaryRate(), l.minRate())
 }

@@ -41,7 +41,7 @@ func TestRateLimiter(t *testing.T) {
 }
 
 // A short round trip does not lower a receiver's rate. A receiver with a long round trip gets at
-// most one full response per round trip.
+// most one response per round trip, which has the chunks that rateCredit allows.
 func TestRateWithDistantReceiver(t *testing.T) {
 	const n = 64 << 10
 	for _, test := range []struct {
@@ -50,7 +50,7 @@ func TestRateWithDistantReceiver(t *testing.T) {
 	}{
 		{0, urgentProfile.initial * testMaxRate},
 		{10 * time.Millisecond, urgentProfile.initial * testMaxRate},
-		{time.Second, maxResponseBytes},
+		{time.Second, 4 * n},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
@@ -219,6 +219,55 @@ func TestBackgroundProfileYieldsSooner(t *testing.T) {
 		}), testMaxRate)
 		p.want("after that", p.transfers(time.Minute, always(2800*time.Microsecond)), minSnapshotRate)
 	})
+}
+
+// overLink sends chunks as serveRead does, over a link of the given speed, while writes have the given
+// latency. It returns the mean rate over the second half of two minutes.
+func (p *limiterTest) overLink(linkBytesPerSecond float64, latency time.Duration) (bytesPerSecond float64) {
+	const n, half = 64 << 10, time.Minute
+	var roundTrip time.Duration
+	sent := 0
+	for start := time.Now(); time.Since(start) < 2*half; {
+		size, wait := 0, time.Duration(0)
+		for ; size < maxResponseBytes && wait <= 0; size += n {
+			wait = p.takeChunk(n, cmp.Or(p.profile, urgentProfile))
+		}
+		time.Sleep(max(wait, p.linkPause(roundTrip)))
+		roundTrip = time.Duration(float64(size) / linkBytesPerSecond * float64(time.Second))
+		time.Sleep(roundTrip)
+		p.observeWrite(latency)
+		if time.Since(start) > half {
+			sent += size
+		}
+	}
+	return float64(sent) / half.Seconds()
+}
+
+// A transfer uses the whole link if writes do not suffer, and otherwise at most half of a slow one.
+func TestRateFollowsLink(t *testing.T) {
+	const usual, slow = 2 * time.Millisecond, 50 * time.Millisecond
+	for name, c := range map[string]struct {
+		limit      uint64
+		profile    rateProfile
+		link, want float64
+		latency    time.Duration
+	}{
+		"idle link":            {1 << 30, urgentProfile, 120e6, 120e6, usual},
+		"configured limit":     {50e6, urgentProfile, 120e6, 50e6, usual},
+		"move":                 {1 << 30, backgroundProfile, 120e6, ordinaryRate, usual},
+		"busy link":            {1 << 30, urgentProfile, 120e6, minSnapshotRate, slow},
+		"idle link, 10 Mbit/s": {1 << 30, urgentProfile, 1.25e6, 1.25e6, usual},
+		"busy link, 10 Mbit/s": {1 << 30, urgentProfile, 1.25e6, 1.25e6 / 2, slow},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &limiterTest{t: t, profile: c.profile, rateLimiter: rateLimiter{bytesPerSecond: c.limit}}
+			p.writes(30*time.Second, usual)
+			p.want(name, p.overLink(c.link, c.latency), c.want)
+			if ceiling := max(ordinaryRate, 2.1*c.link); p.mu.rate > ceiling {
+				t.Errorf("%s: the limit has grown to %.0f MB/s", name, p.mu.rate/1e6)
+			}
+		})
+	}
 }
 
 func TestProfileFor(t *testing.T) {
