@@ -144,6 +144,9 @@ var (
 	ErrLost = errors.New("proposal lost to another leader")
 )
 
+// A SnapshotBase describes the state that the receiver of a snapshot has; see core.SnapshotBase.
+type SnapshotBase = core.SnapshotBase
+
 // A SnapshotID identifies one opening of a snapshot on one host. Chunks with different IDs must
 // not be combined.
 type SnapshotID [16]byte
@@ -167,6 +170,15 @@ type Snapshotter interface {
 	// finished snapshot if that matches the WAL's checkpoint, and otherwise keeps its old state.
 	// A finished snapshot below the checkpoint is stale: the replica caught up from the log.
 	Install(index id.Index) error
+}
+
+// An IncrementalSnapshotter is a Snapshotter whose snapshots can omit what the receiver already has.
+type IncrementalSnapshotter interface {
+	// SnapshotBase describes the durable state. A snapshot for that base can be received for as long as
+	// the state only advances through the log. It may run concurrently with Apply.
+	SnapshotBase(ctx context.Context) (SnapshotBase, error)
+	// SnapshotSince is like Snapshot, for the replica that has returned base.
+	SnapshotSince(base SnapshotBase) (Snapshot, error)
 }
 
 // A Snapshot is the state of one replica at one index. Its methods are called by one goroutine at

@@ -45,7 +45,11 @@ func fromCallError(err error) error {
 type openRequest struct {
 	group id.Group
 	above id.Index
+	base  SnapshotBase // empty below level.Second
 }
+
+// maxBaseBytes limits the size of a SnapshotBase.
+const maxBaseBytes = 1 << 10
 
 // openResponse is the response to openRequest.
 type openResponse struct {
@@ -71,12 +75,13 @@ type chunkList struct {
 type chunk struct{ data, next []byte }
 
 func (o openRequest) encode() []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(o.group)), uint64(o.above))
+	return append(appendUvarints(nil, uint64(o.group), uint64(o.above)), o.base...)
 }
 
 func decodeOpenRequest(b []byte) (openRequest, error) {
 	d := unpack.From(b)
 	o := openRequest{group: id.Group(d.Uvarint()), above: id.Index(d.Uvarint())}
+	o.base = SnapshotBase(d.Bytes(min(uint64(len(d.Rest())), maxBaseBytes)))
 	return o, d.End()
 }
 

@@ -88,7 +88,11 @@ func (h *Host) downloadSnapshot(ctx context.Context, f core.Fetch) (SnapshotMeta
 	if meta, ok := r.finishedSnapshot(f); ok {
 		return meta, nil
 	}
-	resp, err := h.fetchCall(ctx, f.From, callOpenSnapshot, openRequest{group: f.Group, above: f.Above}.encode(), 0)
+	base, err := r.snapshotBase(ctx, f)
+	if err != nil {
+		return SnapshotMeta{}, fmt.Errorf("prepare for a snapshot: %w", err)
+	}
+	resp, err := h.fetchCall(ctx, f.From, callOpenSnapshot, openRequest{group: f.Group, above: f.Above, base: base}.encode(), 0)
 	if err != nil {
 		return SnapshotMeta{}, err
 	}
@@ -113,6 +117,20 @@ func (h *Host) downloadSnapshot(ctx context.Context, f core.Fetch) (SnapshotMeta
 		return SnapshotMeta{}, err
 	}
 	return o.meta, nil
+}
+
+// snapshotBase describes what a snapshot for this replica may omit.
+func (r *replica) snapshotBase(ctx context.Context, f core.Fetch) (base SnapshotBase, err error) {
+	if !f.SameLog {
+		return "", nil
+	}
+	err = r.guarded(func(sm Snapshotter) (err error) {
+		if incremental, ok := sm.(IncrementalSnapshotter); ok {
+			base, err = incremental.SnapshotBase(ctx)
+		}
+		return err
+	})
+	return base, err
 }
 
 // finishedSnapshot returns the metadata of a snapshot that an earlier Fetch completed, if it

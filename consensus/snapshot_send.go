@@ -37,7 +37,9 @@ const (
 	idleCheckInterval = time.Second
 	// maxResponseBytes is the size at which a response to copy.read is cut off. Only one call is in
 	// flight at a time, so it also limits the transfer per round trip.
-	maxResponseBytes = 256 << 10
+	maxResponseBytes = 1 << 20
+	// maxResponseTime also cuts off a response. An incremental snapshot may read much and yield little.
+	maxResponseTime = time.Second
 )
 
 // outgoingSnapshot is a local snapshot that another host is fetching. It stays open after the last
@@ -50,16 +52,18 @@ type outgoingSnapshot struct {
 	openResponse // provides snapshot (its ID), meta and bytes
 	replica      *replica
 	receiver     id.UUID
-	progress     *progress   // byte count for status output
-	pinner       SpacePinner // snap, if it can keep deleted data on disk; otherwise nil
+	base         SnapshotBase // of the request that opened it
+	progress     *progress    // byte count for status output
+	pinner       SpacePinner  // snap, if it can keep deleted data on disk; otherwise nil
 
 	// sem is a cancellable lock for snap. It holds a token while snap is unused.
 	sem chan struct{}
 
 	// ---- guarded by sem ----
-	snap      Snapshot // nil once closed
-	furthest  []byte   // position after the furthest chunk read
-	restarted bool     // the receiver has requested the first chunk again
+	snap        Snapshot  // nil once closed
+	furthest    []byte    // position after the furthest chunk read
+	respondedAt time.Time // when the last read ended; zero before the first
+	restarted   bool      // the receiver has requested the first chunk again
 
 	mu struct {
 		sync.Mutex
@@ -149,7 +153,7 @@ func (h *Host) Methods() map[string]peer.Handler {
 	}
 }
 
-// serveOpen opens a snapshot for from, or returns the one that it is already fetching.
+// serveOpen opens a snapshot for from, or returns the one that it is already fetching with the same base.
 func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
 	o, err := decodeOpenRequest(req)
 	if err != nil {
@@ -159,13 +163,13 @@ func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	if r == nil {
 		return nil, core.ErrNoGroup
 	}
-	if s := r.outgoingFor(from); s != nil && s.meta.Index > o.above {
+	if s := r.outgoingFor(from); s != nil && s.meta.Index > o.above && s.base == o.base {
 		if ended, _ := s.state(); !ended {
 			return s.encode(), nil
 		}
 	}
 	ticket, out := h.replies.register(r)
-	if !h.inbox.put(core.RequestSnapshot{Group: o.group, For: from, Above: o.above, Ticket: ticket}) {
+	if !h.inbox.put(core.RequestSnapshot{Group: o.group, For: from, Above: o.above, Base: o.base, Ticket: ticket}) {
 		h.replies.take(ticket)
 		return nil, core.ErrStopped
 	}
@@ -205,13 +209,17 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 	defer r.busy.RUnlock()
 	var snap Snapshot
 	err := r.guarded(func(sm Snapshotter) (err error) {
-		snap, err = sm.Snapshot()
+		if incremental, ok := sm.(IncrementalSnapshotter); ok {
+			snap, err = incremental.SnapshotSince(c.Base)
+		} else {
+			snap, err = sm.Snapshot()
+		}
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open a snapshot of group %d: %w", c.Group, err)
 	}
-	s := &outgoingSnapshot{replica: r, receiver: c.For, snap: snap, sem: make(chan struct{}, 1)}
+	s := &outgoingSnapshot{replica: r, receiver: c.For, base: c.Base, snap: snap, sem: make(chan struct{}, 1)}
 	s.meta, s.bytes = c.Meta, snap.Bytes()
 	s.pinner, _ = snap.(SpacePinner)
 	rand.Read(s.snapshot[:]) // never fails (crypto/rand, Go 1.24)
@@ -227,7 +235,7 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 			w.host.log.Error("snapshot did not close cleanly", "group", c.Group, "err", err)
 		}
 	}
-	w.host.log.Info("snapshot upload started", "group", c.Group, "peer", c.For.Short(), "index", c.Meta.Index, "bytes", s.bytes)
+	w.host.log.Info("snapshot upload started", "group", c.Group, "peer", c.For.Short(), "index", c.Meta.Index, "bytes", s.bytes, "incremental", c.Base != "")
 	return s, nil
 }
 
@@ -260,7 +268,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
 		// A request for the first chunk after earlier reads means that the receiver started over.
 		s.restarted = s.restarted || len(a.after) == 0 && s.furthest != nil
-		wait := time.Duration(0)
+		wait, began := time.Duration(0), time.Now()
 		for n := 0; n < maxResponseBytes && wait <= 0; {
 			advancing := bytes.Equal(a.after, s.furthest) // false if the receiver rereads chunks that it lost
 			if advancing {
@@ -280,9 +288,17 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 			p.list = append(p.list, chunk{data: data, next: next})
 			n, a.after = n+len(data), next
 			s.progress.add(len(data))
-			wait = h.limiter.take(len(data), profileFor(status))
+			wait = h.limiter.takeChunk(len(data), profileFor(status))
+			if time.Since(began) >= maxResponseTime {
+				break
+			}
 		}
-		return loop.Pause(ctx, wait)
+		if !s.respondedAt.IsZero() {
+			wait = max(wait, h.limiter.linkPause(began.Sub(s.respondedAt)))
+		}
+		err := loop.Pause(ctx, wait)
+		s.respondedAt = time.Now()
+		return err
 	})
 	if err != nil {
 		return nil, toCallError(err)
@@ -320,7 +336,7 @@ func (h *Host) dismiss(e core.Dismiss) {
 		s.end(e.Err)
 		return
 	}
-	log.Info("snapshot upload finished")
+	log.Info("snapshot upload finished", "sent_bytes", s.progress.done.Load())
 	s.end(core.ErrNoSnapshot)
 }
 

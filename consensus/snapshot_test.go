@@ -393,6 +393,7 @@ func TestSnapshotMessagesGolden(t *testing.T) {
 		{"at", readRequest{group: 2, snapshot: SnapshotID{7}, after: []byte("key")}.encode()},
 		{"pieces", chunkList{list: []chunk{{[]byte("abc"), []byte("k")}, {nil, []byte("l")}}}.encode()},
 		{"last pieces", chunkList{list: []chunk{{[]byte("abc"), []byte("k")}}, end: true}.encode()},
+		{"open with a base", openRequest{group: 2, above: 70, base: "base"}.encode()},
 	} {
 		fmt.Fprintf(&got, "%s %x\n", body.name, body.bytes)
 	}

@@ -482,7 +482,9 @@ func TestModel(t *testing.T) {
 			for range 2 {
 				testKill(t, g, l.Entries, want)
 			}
-			testSnapshotTransfer(t, g, l.Entries, want)
+			for _, incremental := range []bool{false, true, true} {
+				testSnapshotTransfer(t, g, l.Entries, want, incremental)
+			}
 		})
 	}
 }

@@ -214,3 +214,53 @@ func TestPowerCutUnderAReader(t *testing.T) {
 		t.Errorf("got %v, want ErrDiskFailure", err)
 	}
 }
+
+// Whichever system call of an incremental snapshot is the last before the power cut, the replica has its old
+// rows and can complete the transfer.
+func TestPowerCutAtEachSnapshotStep(t *testing.T) {
+	powercut.Trace()
+	sender, _ := leader(t, testConfig(t.TempDir()))
+	write(t, sender, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	fillBlocks(t, sender, 2)
+	flushNow(t, sender)
+	old, oldDigest := t.TempDir(), mustDigest(t, sender)
+	must(t, os.CopyFS(old, os.DirFS(sender.cfg.Dir)))
+	fillBlocks(t, sender, 2)
+	flushNow(t, sender)
+	index := sender.Applied()
+	for _, how := range []powercut.Mode{powercut.NoLogFlush, powercut.LogFlush} {
+		volume := powercut.NewVolume(t, 16)
+		cfg := testConfig(filepath.Join(volume.Dir(), "v"))
+		var steps []string
+		for len(steps) == 0 || steps[len(steps)-1] != "" {
+			must(t, os.RemoveAll(cfg.Dir))
+			must(t, os.CopyFS(cfg.Dir, os.DirFS(old)))
+			v := openAt(t, cfg, oldDigest.Applied)
+			from := snapshotFor(t, sender, v)
+			volume.Sync()
+			var err error
+			steps = append(steps, volume.AtStep(len(steps), powercut.Strike{How: how}, func() { _, err = tryTransfer(t, from, v, index) }))
+			v.Abandon()
+			must(t, v.Close())
+			volume.Restore()
+
+			v = openAt(t, cfg, oldDigest.Applied)
+			if got := mustDigest(t, v); got != oldDigest {
+				t.Fatalf("%s after %v: got %+v, want %+v", how, steps, got, oldDigest)
+			}
+			if _, finished := v.Finished(); !finished && err == nil {
+				t.Fatalf("%s after %v: the finished snapshot is lost", how, steps)
+			} else if !finished {
+				finishTransfer(t, from, mustReceive(t, v, 1, index))
+			}
+			must(t, v.Install(index))
+			must(t, v.removeState(v.nextEnded()))
+			must(t, v.dirs.RemoveDiscarded(t.Context()))
+			wantHealthy(t, v, sender)
+			must(t, v.Close())
+		}
+		if !slices.Contains(steps, "link") {
+			t.Errorf("no file was linked in %v", steps)
+		}
+	}
+}

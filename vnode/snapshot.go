@@ -21,11 +21,13 @@ import (
 // uses snapshot_receive.go and snapshot_install.go. docs/internals/snapshots.md describes the protocol.
 //
 // A snapshot is a sequence of key-value pairs in strictly ascending key order (store.Dump), split
-// into chunks. A transfer can therefore resume after any key.
+// into chunks. A transfer can therefore resume after any key. It omits the rows that the receiver has,
+// if the receiver has described them in a base (snapshot_base.go).
 
 var (
-	_ consensus.Snapshotter = (*Vnode)(nil)
-	_ consensus.SpacePinner = (*snapshot)(nil)
+	_ consensus.Snapshotter            = (*Vnode)(nil)
+	_ consensus.IncrementalSnapshotter = (*Vnode)(nil)
+	_ consensus.SpacePinner            = (*snapshot)(nil)
 )
 
 // snapshot is a point-in-time view of the store. Apply, flushes and compactions run concurrently
@@ -43,9 +45,16 @@ type snapshot struct {
 	size  uint64        // the store's size when the snapshot was opened
 }
 
-// Snapshot implements consensus.Snapshotter. It fails while rows are lost to disk damage, because the
-// receiver would get an incomplete copy.
-func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
+// Snapshot implements consensus.Snapshotter.
+func (v *Vnode) Snapshot() (consensus.Snapshot, error) { return v.SnapshotSince("") }
+
+// SnapshotSince implements consensus.IncrementalSnapshotter. It fails while rows are lost to disk damage,
+// because the receiver would get an incomplete copy.
+func (v *Vnode) SnapshotSince(encoded consensus.SnapshotBase) (consensus.Snapshot, error) {
+	base, err := parseSnapshotBase(encoded)
+	if err != nil {
+		return nil, err
+	}
 	s, err := v.acquireState()
 	if err != nil {
 		return nil, err
@@ -55,7 +64,10 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 		s.repairs.snapshotBlocked.Store(true)
 		return nil, err
 	}
-	n := &snapshot{state: s, index: s.Applied().Index, size: s.store.Size(), dump: s.OpenAll().Dump(), sum: runningDigest{hash: sha256.New()}}
+	if base.skips != s.Applied().Skips { // the replicas have not applied the same entries (skip.go)
+		base = snapshotBase{}
+	}
+	n := &snapshot{state: s, index: s.Applied().Index, size: s.store.Size(), dump: s.OpenAll().DumpSince(base.Base), sum: runningDigest{hash: sha256.New()}}
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.snapshots[n] = struct{}{}
@@ -105,6 +117,9 @@ func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 		chunk = appendPair(chunk, key, value)
 		s.sum.add(next, key, chunk[at:])
 		next = append(next[:0], key...)
+		if store.EndsRun(key) {
+			return scan.ErrStop
+		}
 		return nil
 	})
 	switch {

@@ -20,7 +20,8 @@ import (
 )
 
 // This file receives a snapshot (snapshot.go) into a directory of its own, and does not touch the
-// current state. A progress file records the durable part, so a transfer can resume after a
+// current state. If the snapshot has a base, the directory shares the row files of that state.
+// A progress file records the durable part, so a transfer can resume after a
 // restart. A snapshot is marked as finished only after its checksum matches and it opens as a
 // state.
 //
@@ -172,7 +173,7 @@ func (r *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
 	if err := r.sync(); err != nil { // the progress file identifies a finished snapshot too
 		return err
 	}
-	err := errors.Join(r.loader.Finish(ctx, r.Meta.Index), r.closeLoader())
+	err := errors.Join(r.finishStore(ctx), r.closeLoader())
 	if err == nil {
 		err = r.check()
 	}
@@ -182,6 +183,18 @@ func (r *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
 		return err
 	}
 	return r.v.dirs.MarkFinished(r.Meta)
+}
+
+// finishStore turns the received data, and the current row files if it has a base, into a store.
+func (r *snapshotReceiver) finishStore(ctx context.Context) error {
+	return r.v.withState(ctx, func(ctx context.Context, s *state) error {
+		err := r.loader.Finish(ctx, r.Meta.Index, s.store)
+		if errors.Is(err, store.ErrNoLinks) {
+			s.noLinks.Store(true)
+			return fmt.Errorf("%w (the next attempt fetches all rows)", err)
+		}
+		return err
+	})
 }
 
 // check verifies that the snapshot can be opened as a state. Once the log refers to it, there is

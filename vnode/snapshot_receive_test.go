@@ -58,6 +58,11 @@ func FuzzPiece(f *testing.F) {
 // transfer. Each copy must open with the state that belongs to the log's checkpoint, and must be
 // able to complete the transfer.
 func TestCrashAtEverySnapshotStep(t *testing.T) {
+	t.Run("complete", func(t *testing.T) { testCrashAtEverySnapshotStep(t, false) })
+	t.Run("incremental", func(t *testing.T) { testCrashAtEverySnapshotStep(t, true) })
+}
+
+func testCrashAtEverySnapshotStep(t *testing.T, incremental bool) {
 	const old, index = 60, 110
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
@@ -66,6 +71,9 @@ func TestCrashAtEverySnapshotStep(t *testing.T) {
 	applyCuts(t, v, 1, old)
 	if _, err := checkpoint(v); err != nil {
 		t.Fatal(err)
+	}
+	if incremental {
+		n = snapshotFor(t, from, v)
 	}
 	want := map[id.Index]scan.Digest{old: mustDigest(t, v), index: mustDigest(t, from)}
 	after := func(step string, checkpoints ...id.Index) {

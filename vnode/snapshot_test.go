@@ -41,7 +41,20 @@ func openAt(t testing.TB, cfg Config, checkpointed id.Index) *Vnode {
 
 func mustSnapshot(t testing.TB, v *Vnode) consensus.Snapshot {
 	t.Helper()
-	n, err := v.Snapshot()
+	return mustSnapshotSince(t, v, "")
+}
+
+// snapshotFor opens an incremental snapshot of from for the receiver to.
+func snapshotFor(t testing.TB, from, to *Vnode) consensus.Snapshot {
+	t.Helper()
+	base, err := to.SnapshotBase(t.Context())
+	must(t, err)
+	return mustSnapshotSince(t, from, base)
+}
+
+func mustSnapshotSince(t testing.TB, v *Vnode, base consensus.SnapshotBase) consensus.Snapshot {
+	t.Helper()
+	n, err := v.SnapshotSince(base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,16 +115,26 @@ func finishTransfer(t testing.TB, from consensus.Snapshot, to consensus.Incoming
 // testSnapshotTransfer sends a snapshot, taken after some entries, to a replica that has applied no
 // more than those. The transfer is interrupted and the receiver restarts, while the sender applies
 // further entries. The receiver then applies the rest of the log.
-func testSnapshotTransfer(t *testing.T, g *generator, entries []consensus.Entry, want scan.Digest) {
+func testSnapshotTransfer(t *testing.T, g *generator, entries []consensus.Entry, want scan.Digest, incremental bool) {
 	t.Helper()
 	has, sent := g.rng.IntN(len(entries)), 1+g.rng.IntN(len(entries)-1)
 	has = min(has, sent)
 	sender := openTest(t, g.config(), nil)
 	applyInBatches(t, g.rng, sender, entries[:sent])
-	from := mustSnapshot(t, sender)
+	if g.rng.IntN(2) == 0 {
+		must(t, sender.Close())
+		sender = openTest(t, sender.cfg, nil)
+	}
 	cfg := g.config()
 	receiver := openTest(t, cfg, nil)
 	applyInBatches(t, g.rng, receiver, entries[:has])
+	from := mustSnapshot(t, sender)
+	if incremental {
+		from = snapshotFor(t, sender, receiver)
+		more := g.rng.IntN(1 + min(sent-has, 10)) // the receiver may advance beyond its base
+		applyInBatches(t, g.rng, receiver, entries[has:has+more])
+		has += more
+	}
 	index := id.Index(min(sent+g.rng.IntN(3), len(entries))) // entries without data for Apply
 	later := entries[sent:]
 	for done := false; !done; {

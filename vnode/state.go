@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -36,6 +37,7 @@ type state struct {
 
 	repairs repairs
 	digests digests
+	noLinks atomic.Bool // linking the store's files has failed, so the next snapshot must be complete
 
 	lifetime context.Context // cancelled by end, with the reason as its cause
 	cancel   context.CancelCauseFunc
@@ -61,6 +63,7 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	}
 	s.store, err = store.Open(store.Config{
 		Dir: dir, Disk: s.cfg.Disk, Catalog: storeCatalog, Log: s.log, RecordMemory: catalog.RecordMemory, Sections: block.SharedSections,
+		LoadedAt: start, HasLevel: s.cfg.hasLevel,
 	})
 	if err != nil {
 		return nil, err

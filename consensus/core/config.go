@@ -21,14 +21,15 @@ type Config struct {
 	MaxHostUncommittedBytes uint64 // all groups together; default 64 MiB (R11b)
 
 	// KeepForReplicaBytes is how much of a group's log is retained for a lagging replica.
-	// A replica that lags further receives a snapshot. Default 1 GiB.
+	// A replica that lags further receives a snapshot. Default 8 GiB. The WAL may keep less, if all
+	// groups together exceed its limit (wal.Log.LimitRetention).
 	KeepForReplicaBytes uint64
 	// CatchUpTimeout is how long the log is retained beyond KeepForReplicaBytes for a member that
 	// is catching up after a snapshot but makes no progress. A new leader retains the log equally
 	// long for members that have not responded yet. Default 1 min.
 	CatchUpTimeout time.Duration
 	// SnapshotBytesPerSecond limits the total rate at which this host sends snapshots. The host
-	// throttles further while snapshots slow down writes. Default 30 MB/s.
+	// throttles further while snapshots slow down writes. Default 1 GiB/s.
 	SnapshotBytesPerSecond uint64
 }
 
@@ -41,7 +42,7 @@ func DefaultConfig() Config {
 		PulseInterval: 5 * time.Second,
 		HungAfter:     500 * time.Millisecond, StableFor: 5 * time.Second,
 		MaxUncommittedBytes: 32 << 20, MaxHostUncommittedBytes: 64 << 20,
-		KeepForReplicaBytes: 1 << 30, CatchUpTimeout: time.Minute, SnapshotBytesPerSecond: 30_000_000,
+		KeepForReplicaBytes: 8 << 30, CatchUpTimeout: time.Minute, SnapshotBytesPerSecond: 1 << 30,
 	}
 }
 

@@ -111,6 +111,21 @@ func (g *group) attachTerms(msg *raftpb.Message) bool {
 	return true
 }
 
+// sharesLog reports whether the sender of offer is known to have had every entry that this replica may have
+// applied. checkTerms only finds no conflict, which is also its result if the histories do not overlap.
+func (g *group) sharesLog(offer *raftpb.Message) bool {
+	if len(offer.GetContext()) == 0 { // this replica has acknowledged entries of that leader (attachTerms)
+		return true
+	}
+	last := max(g.commit(), g.replayTo)
+	term, err := g.log.term(last)
+	if err != nil {
+		return false
+	}
+	theirs, err := terms.Decode(offer.GetContext())
+	return err == nil && theirs.Reaches(term, last)
+}
+
 // checkTerms reports whether msg may be passed to Raft. If msg proves a divergence, it stops all
 // groups, because the others may have diverged too.
 func (m *Machine) checkTerms(g *group, from id.UUID, msg *raftpb.Message) bool {

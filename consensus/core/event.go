@@ -150,6 +150,7 @@ type (
 		Group  id.Group
 		For    id.UUID
 		Above  id.Index
+		Base   SnapshotBase
 		Ticket uint64
 	}
 
@@ -260,6 +261,7 @@ type (
 		Group  id.Group
 		Ticket uint64
 		For    id.UUID
+		Base   SnapshotBase // of the RequestSnapshot
 		Meta   SnapshotMeta
 	}
 
@@ -289,6 +291,9 @@ type (
 		// A snapshot is useless if its index is not above Above (it has nothing new) or is
 		// below LogStart (the leader's log does not continue from it).
 		Above, LogStart id.Index
+		// SameLog means that this replica's state is known to come from entries of the leader's log.
+		// Otherwise the snapshot must be complete, and reuse nothing of that state.
+		SameLog bool
 	}
 
 	// AbortFetch aborts the Fetch of Group, because the leader's log no longer continues from the

@@ -83,6 +83,10 @@ type SnapshotMeta struct {
 	Record []byte
 }
 
+// A SnapshotBase describes the state that the receiver of a snapshot has, so that the snapshot can omit it.
+// Only state machines interpret its bytes. It is empty if the snapshot must be complete.
+type SnapshotBase string
+
 // Check validates a SnapshotMeta received from another host.
 func (s SnapshotMeta) Check() error {
 	if _, err := decodeConf(s.Record); err != nil {
@@ -120,7 +124,7 @@ func (m *Machine) handleOffer(g *group, from id.UUID, msg *raftpb.Message) {
 		return
 	}
 	if g.role == raft.StateFollower && g.leader == id.Replica(msg.GetFrom()) && uint64(g.raftTerm()) == msg.GetTerm() {
-		m.fetch(g, from, logStart.Index)
+		m.fetch(g, from, msg)
 	}
 }
 
@@ -165,11 +169,11 @@ func (m *Machine) stepSnapshot(g *group, msg *raftpb.Message, at wal.Position, c
 	m.drain(g)
 }
 
-// fetch starts fetching a snapshot from a host whose log starts after logStart, unless MaxFetches
+// fetch starts fetching a snapshot from the host that sent offer, unless MaxFetches
 // are running. The mnode is exempt from the limit: its state is small, and the cluster could
 // otherwise wait hours for its metadata behind the vgroups. It does nothing during another
 // transfer for g, a backoff or a shutdown, or while the disk is full.
-func (m *Machine) fetch(g *group, from id.UUID, logStart id.Index) {
+func (m *Machine) fetch(g *group, from id.UUID, offer *raftpb.Message) {
 	if g.inbound.state != inboundNone || m.full || m.stopping || m.now < g.inbound.retryAt {
 		return
 	}
@@ -178,7 +182,10 @@ func (m *Machine) fetch(g *group, from id.UUID, logStart id.Index) {
 	}
 	m.attempts++
 	g.inbound.state, g.inbound.attempt = inboundFetching, m.attempts
-	m.out.responses = append(m.out.responses, Fetch{Group: g.id, Attempt: m.attempts, From: from, Above: max(g.commit(), g.inbound.rejected), LogStart: logStart})
+	m.out.responses = append(m.out.responses, Fetch{
+		Group: g.id, Attempt: m.attempts, From: from,
+		Above: max(g.commit(), g.inbound.rejected), LogStart: id.Index(offer.GetIndex()), SameLog: g.sharesLog(offer),
+	})
 }
 
 func (m *Machine) vgroupFetches() (n int) {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
@@ -382,5 +383,35 @@ func TestNoTransferToSnapshotReceiver(t *testing.T) {
 	g.progress[2] = tracker.Progress{State: tracker.StateSnapshot}
 	if got, _ := m.successor(g); got != 0 {
 		t.Errorf("transfer target %d, want none", got)
+	}
+}
+
+// A snapshot may reuse the replica's state only if the leader is known to have had its entries.
+func TestFetchNeedsSameLog(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+	s := newCluster(t)
+	s.form(2, []string{"a", "b"})
+	s.run(time.Second)
+	b := s.host("b")
+	g := b.m.groups[2]
+	term, commit := g.raftTerm(), g.commit()
+	for name, c := range map[string]struct {
+		leader terms.History
+		want   bool
+	}{
+		"entries were acknowledged": {nil, true},
+		"the term is known":         {terms.History{{Term: term, First: 2, Last: commit}, {Term: term + 1, First: 50, Last: 99}}, true},
+		"its end is unknown":        {terms.History{{Term: term, First: 1, Last: commit - 1}}, false},
+		"the term is forgotten":     {terms.History{{Term: term + 70, First: 50, Last: 99}}, false},
+	} {
+		offer := &raftpb.Message{}
+		if c.leader != nil {
+			offer.Context = c.leader.Encode()
+		}
+		g.inbound, b.m.out.responses = inbound{}, nil
+		b.m.fetch(g, s.host("a").uuid, offer)
+		if got := only[Fetch](b.m.out.responses); len(got) != 1 || got[0].SameLog != c.want {
+			t.Errorf("%s: got %+v, want SameLog %t", name, got, c.want)
+		}
 	}
 }

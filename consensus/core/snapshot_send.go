@@ -100,7 +100,7 @@ func (m *Machine) requestSnapshot(e RequestSnapshot) {
 	}
 	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool { return p.group == g && p.by == e.For })
 	m.pins = append(m.pins, snapshotPin{group: g, by: e.For, index: meta.Index})
-	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Meta: meta})
+	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Base: e.Base, Meta: meta})
 }
 
 // checkSnapshotRequest returns the snapshot that e.For may read. The leader need not have committed

@@ -63,6 +63,11 @@ func (h History) Compare(other History) error {
 	return nil
 }
 
+// Reaches reports whether term is known to have continued at least up to index.
+func (h History) Reaches(term id.Term, index id.Index) bool {
+	return slices.ContainsFunc(h, func(s Span) bool { return s.Term == term && s.Last >= index })
+}
+
 // overruns reports whether s is an earlier term than next, but does not end before next begins.
 func (s Span) overruns(next Span) bool {
 	return s.Term < next.Term && next.First != 0 && s.Last >= next.First

@@ -132,6 +132,7 @@ func (a *applier) putRows(t *catalog.Table, v block.Version, oldest hlc.Timestam
 	}
 	a.trackNewestWrite(t, v)
 	a.trackOldestRow(h.First)
+	a.trackBackdated(oldest)
 	return a.state.store.Add(&b, a.packTail)
 }
 
@@ -225,8 +226,17 @@ func (a *applier) insertSingle(s *singleRows) (Outcome, error) {
 			changes.RecordRows(s.targets[i].id, block.Range{From: r.Time, To: r.Time + 1}, a.version.HLCTime)
 		}
 	}
+	a.trackBackdated(a.version.HLCTime)
 	err := a.state.store.AddRows(s.rows, a.version.HLCTime, a.version.Origin, a.packTail)
 	return Outcome{Result: op.Result{Rows: int64(len(s.rows))}}, err
+}
+
+// trackBackdated must be called for all stored values, with a lower bound of their HLC timestamps.
+// Otherwise an incremental snapshot could omit them (vnode/store/incremental.go).
+func (a *applier) trackBackdated(oldest hlc.Timestamp) {
+	if oldest <= a.applied.HLCTime {
+		a.state.store.MarkBackdated(oldest)
+	}
 }
 
 // trackNewestWrite updates t.NewestWrite for a row or range tombstone with the version v. A pipe uses

@@ -3,6 +3,7 @@ package scan
 import (
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -97,6 +98,25 @@ func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.B
 		return err
 	}
 	return s.pack(seriesIterator{source: r, series: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
+}
+
+// PackSince implements store.Catalog. No value is newer than its row, so it selects rows by their version.
+func (s *storeCatalog) PackSince(r *store.Reader, of store.Series, oldest hlc.Timestamp, emit func(*store.Block) error) error {
+	if err := s.setSeries(of); err != nil || s.schema == nil {
+		return err
+	}
+	s.r.SelectAllColumns(s.schema)
+	s.b.Begin(of, s.schema, emit)
+	addNewer := func(x RowRun) error {
+		return s.b.AddIf(x, func(row int) bool { return x.Cursor.Version(row).HLCTime >= oldest })
+	}
+	err := s.r.readSeries(seriesIterator{source: r, series: of}, block.Range{}.OrAllTime(), func(x RowRun) error {
+		return s.r.decodeRun(x, addNewer)
+	})
+	if err != nil {
+		return err
+	}
+	return s.b.Flush()
 }
 
 // Deleted reports for each range whether a compaction of records would discard all its values. The

@@ -114,6 +114,8 @@ type Catalog interface {
 	Garbage(b *Block, after id.Index) (int, error)
 	// Pack emits the rows of a series in large blocks, without the deleted and expired ones.
 	Pack(r *Reader, series Series, emit func(*Block) error) error
+	// PackSince emits the rows of a series that have a value with the HLC timestamp oldest or a later one.
+	PackSince(r *Reader, series Series, oldest hlc.Timestamp, emit func(*Block) error) error
 }
 
 // A Packer reads a series and emits its rows in time order, in as few blocks as it can. The Data

@@ -46,8 +46,8 @@
 //
 // When a read or [Store.Scrub] finds a bad checksum, the affected rows become a [DamagedRange].
 // Reads of that range fail, and other reads continue. The caller fetches the rows from another
-// replica and passes them to [Store.Fill]. A [Dump] and a [Loader] copy a whole store to another
-// host.
+// replica and passes them to [Store.Fill]. A [Dump] and a [Loader] copy a store to another
+// host, or only what that host lacks.
 //
 // Files are immutable and never memory-mapped, so a full or failing disk causes an error and not
 // a signal. docs/internals/format/store.md describes the format.

@@ -17,34 +17,53 @@ import (
 // A snapshot of a store is transferred as key-value pairs, in key order:
 //
 //	key                           value
-//	dumpStart                     dumpVersion
+//	dumpStart                     dumpVersion, or dumpIncremental and the index of the base
+//	dumpBlock, run                nothing; the earlier runs are complete (only with a base)
 //	dumpBlock, run, block number  the run's time window, the block's index entry, and its data
 //	the key of a record           its value, such as a table definition
 //
 // Record keys start with a letter, so they sort last. The last key received is enough to resume.
+// A snapshot with a base omits the rows that the receiver has (incremental.go).
 const (
-	dumpStart     = 1
-	dumpBlock     = 2
-	dumpVersion   = 1
-	blockKeyBytes = 1 + 4 + 4
+	dumpStart       = 1
+	dumpBlock       = 2
+	dumpVersion     = 1
+	dumpIncremental = 2
+	runKeyBytes     = 1 + 4
+	blockKeyBytes   = runKeyBytes + 4
 )
 
-// A Dump serializes a View of the whole store for transfer to another host. It is not safe for
+// A Dump serializes a View of all series for transfer to another host. It is not safe for
 // concurrent use.
 type Dump struct {
 	view        *View
-	reader      *Reader  // reads the files, oldest first
+	selected    selection
+	reader      *Reader  // reads the selected files, oldest first
+	catalog     Catalog  // nil until trim needs it
 	packedHeads *packing // combines the unflushed rows into blocks; nil until Walk reaches them
 	data        []byte   // reused buffer
 	key, value  []byte   // reused buffers
 }
 
-// Dump returns a Dump of v. Closing the Dump closes v.
-func (v *View) Dump() *Dump {
-	r := newReader(nil, slices.SortedFunc(slices.Values(v.files), byAge)).skipping(v.losses)
-	r.sequential = true
-	return &Dump{view: v, reader: r}
+// Dump returns a Dump with all rows of v. Closing the Dump closes v.
+func (v *View) Dump() *Dump { return v.DumpSince(Base{}) }
+
+// DumpSince is like Dump, for a receiver that has the rows of since.
+func (v *View) DumpSince(since Base) *Dump {
+	d := &Dump{view: v}
+	if since.Index > 0 {
+		d.selected = selection{after: since.Index, oldest: v.backdated.oldestAfter(since), loadedAt: v.store.cfg.LoadedAt}
+	}
+	files := slices.SortedFunc(slices.Values(v.files), byAge)
+	files = slices.DeleteFunc(files, func(f *file) bool { return !d.selected.hasFile(f) })
+	d.reader = newReader(nil, files).skipping(v.losses)
+	d.reader.sequential = true
+	return d
 }
+
+// EndsRun reports whether the pair with this key only marks the end of a run. Walk may have read the
+// index of a whole file to reach it, so a caller that limits its time should pause here.
+func EndsRun(key []byte) bool { return len(key) == runKeyBytes && key[0] == dumpBlock }
 
 // Close closes the dump and its view. It may be called more than once.
 func (d *Dump) Close() {
@@ -52,9 +71,12 @@ func (d *Dump) Close() {
 	d.view.Close()
 }
 
-// Bytes returns the approximate size of the dump.
+// Bytes returns the approximate size of the dump. With a base, the dump may be much smaller.
 func (d *Dump) Bytes() uint64 {
-	all := sizeOf(d.view.files) + d.view.DiskBytes()
+	all := d.view.DiskBytes()
+	for i := range d.reader.files {
+		all += d.reader.files[i].size
+	}
 	for _, h := range d.view.heads {
 		for _, x := range h {
 			all += int64(len(x.tail.bytes) / 2)
@@ -76,19 +98,20 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	var run, n int // resume at block n of this run
 	switch {
 	case len(after) == 0:
-		if err := do([]byte{dumpStart}, []byte{dumpVersion}); err != nil {
+		if err := do([]byte{dumpStart}, d.header()); err != nil {
 			return err
 		}
 	case after[0] > dumpBlock:
 		return d.view.WalkFrom(append(bytes.Clone(after), 0), nil, do)
 	case len(after) == blockKeyBytes:
 		run, n = int(binary.BigEndian.Uint32(after[1:])), int(binary.BigEndian.Uint32(after[5:]))+1
+	case len(after) == runKeyBytes:
+		run = int(binary.BigEndian.Uint32(after[1:]))
 	case len(after) > 1:
 		return fmt.Errorf("%w: invalid snapshot position %x", ErrCorrupt, after)
 	}
-	files := d.reader.files
-	for ; run < len(files); run, n = run+1, 0 {
-		if err := files[run].eachBlock(n, func(n int, b *Block) error { return d.emit(run, n, files[run].window, b, do) }); err != nil {
+	for ; run < len(d.reader.files); run, n = run+1, 0 {
+		if err := d.walkFile(run, n, do); err != nil {
 			return err
 		}
 	}
@@ -96,6 +119,62 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 		return err
 	}
 	return d.view.Walk(nil, do)
+}
+
+// header returns the value of the first pair.
+func (d *Dump) header() []byte {
+	if d.selected.after == 0 {
+		return []byte{dumpVersion}
+	}
+	return binary.AppendUvarint([]byte{dumpIncremental}, uint64(d.selected.after))
+}
+
+// walkFile emits the selected blocks of a file, from block number first on.
+func (d *Dump) walkFile(run, first int, do func(key, value []byte) error) error {
+	f := &d.reader.files[run]
+	// Trimming keeps the blocks sorted only if they do not overlap. That holds unless a Loader wrote the file.
+	mayTrim := f.asOf != 0
+	err := f.eachBlock(first, func(n int, b *Block) (err error) {
+		if !d.selected.hasBlock(b) {
+			return nil
+		}
+		if mayTrim && b.MinHLCTime < d.selected.oldest {
+			if b, err = d.trim(b); b == nil || err != nil {
+				return err
+			}
+		}
+		return d.emit(run, n, f.window, b, do)
+	})
+	if err != nil || d.selected.after == 0 {
+		return err
+	}
+	return do(binary.BigEndian.AppendUint32([]byte{dumpBlock}, uint32(run+1)), nil)
+}
+
+// trim returns b without the rows that the receiver has, or nil if none is left. It returns b itself
+// unless the remaining rows form one smaller block.
+func (d *Dump) trim(b *Block) (_ *Block, err error) {
+	if d.catalog == nil {
+		if d.catalog, err = d.view.store.cfg.Catalog(d.view.Records); err != nil {
+			return nil, err
+		}
+	}
+	if err := d.reader.Load(b, &d.data); err != nil {
+		return nil, err
+	}
+	var parts []Block
+	only := newReader([]head{{b.Series: {blocks: []Block{*b}}}}, nil)
+	err = d.catalog.PackSince(only, b.Series, d.selected.oldest, func(part *Block) error {
+		parts = append(parts, part.clone())
+		return nil
+	})
+	switch {
+	case err != nil || len(parts) == 0:
+		return nil, err
+	case len(parts) == 1 && parts[0].Size < b.Size:
+		return &parts[0], nil
+	}
+	return b, nil
 }
 
 // walkHeads emits the heads as one run. It combines their tails (short blocks, mostly single rows)
@@ -116,7 +195,9 @@ func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []b
 		if n >= len(d.packedHeads.blocks) {
 			break
 		}
-		err = d.emit(run, n, Span{}, d.packedHeads.blocks[n], do)
+		if b := d.packedHeads.blocks[n]; d.selected.hasBlock(b) {
+			err = d.emit(run, n, Span{}, b, do)
+		}
 	}
 	return err
 }

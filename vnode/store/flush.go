@@ -31,6 +31,7 @@ type generation struct {
 	head         head     // nil in Store.saved, whose rows are in files
 	records      Records
 	losses       losses      // the known disk damage when the head was frozen
+	backdated    backdatings // as of index
 	weight       int64       // the head's size in the log plus an allowance for replay, in bytes
 	rows         int64       // added to the head
 	recordFiles  recordFiles // the files that hold records; set by save
@@ -150,7 +151,10 @@ func (s *Store) freeze() *generation {
 	s.Lock()
 	defer s.Unlock()
 	if p := &s.pending; s.frozen == nil && p.weight > 0 && !p.uncommitted {
-		s.frozen = &generation{index: p.index, lastDeletion: p.lastDeletion, head: s.head, records: s.records.Snapshot(), losses: s.losses, weight: p.weight, rows: p.rows}
+		s.frozen = &generation{
+			index: p.index, lastDeletion: p.lastDeletion, head: s.head, records: s.records.Snapshot(),
+			losses: s.losses, backdated: s.backdated, weight: p.weight, rows: p.rows,
+		}
 		s.head, p.weight, p.decodedBytes, p.rows, p.urgent = head{}, 0, 0, 0, false
 	}
 	return s.frozen

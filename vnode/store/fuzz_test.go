@@ -23,6 +23,7 @@ func FuzzIndexes(f *testing.F) {
 	p := someBlock.region()
 	f.Add(p.append(nil))
 	f.Add([]byte{2, 3, 4, 9, 2})
+	f.Add([]byte{1, 5, 7, 0, 9, 2})
 	f.Add(append(someBlock.appendEntry(nil, base{}), 1, 2, 3, 4))
 	f.Add((&manifest{index: 9, records: recordFiles{base: 2}, files: []fileInfo{{number: 1, size: 99, first: -1}}}).append(nil))
 	f.Fuzz(func(t *testing.T, src []byte) {
@@ -31,9 +32,11 @@ func FuzzIndexes(f *testing.F) {
 				t.Errorf("got %+v, %v, want %+v", again, err, m)
 			}
 		}
-		if m, err := decodeManifest(checkfile.Encode(deltaManifestMagic, src)); err == nil {
-			if again, err := decodeManifest(m.encode()); err != nil || !reflect.DeepEqual(again, m) {
-				t.Errorf("got %+v, %v, want %+v", again, err, m)
+		for _, magic := range []checkfile.Magic{deltaManifestMagic, backdatedManifestMagic} {
+			if m, err := decodeManifest(checkfile.Encode(magic, src)); err == nil {
+				if again, err := decodeManifest(m.encode()); err != nil || !reflect.DeepEqual(again, m) {
+					t.Errorf("got %+v, %v, want %+v", again, err, m)
+				}
 			}
 		}
 		parts, _ := parsePages(src)
@@ -149,7 +152,7 @@ func FuzzCopy(f *testing.F) {
 		if key[0] == dumpBlock {
 			value = withShortestVarints(value)
 		}
-		if err := l.Finish(t.Context(), 1); err != nil {
+		if err := l.Finish(t.Context(), 1, nil); err != nil {
 			t.Fatal(err)
 		}
 		s, err := Open(cfg)

@@ -24,8 +24,9 @@ import (
 type Loader struct {
 	disk    *Disk
 	w       *writer
-	begun   bool   // the first pair, which holds the format version, has been received
-	run     uint32 // run of the current file
+	begun   bool     // the first pair, which holds the format version, has been received
+	base    id.Index // the entry up to which the snapshot omits rows; zero if it is complete
+	run     uint32   // run of the current file
 	records kv.Editor
 }
 
@@ -49,7 +50,7 @@ func NewLoader(dir string, disk *Disk, sections SectionsFunc, resumeState []byte
 		_, missing := os.Stat(f.path)
 		err = errors.Join(err, missing)
 	}
-	return &Loader{disk: disk, w: w, begun: len(resumeState) > 0, records: kv.New()}, err
+	return &Loader{disk: disk, w: w, begun: len(resumeState) > 0, base: m.index, records: kv.New()}, err
 }
 
 // EndsFile reports whether the pair with this key ends the current file. A Sync before such a
@@ -67,8 +68,11 @@ func (l *Loader) Add(key, value []byte) error {
 		}
 	}
 	switch {
-	case !l.begun && bytes.Equal(key, []byte{dumpStart}) && bytes.Equal(value, []byte{dumpVersion}):
-		l.begun = true
+	case !l.begun && bytes.Equal(key, []byte{dumpStart}):
+		if l.base, l.begun = parseDumpHeader(value); l.begun {
+			return nil
+		}
+	case l.base > 0 && EndsRun(key) && len(value) == 0:
 		return nil
 	case l.begun && len(key) > 0 && key[0] > dumpBlock:
 		l.records.Set(key, value)
@@ -85,6 +89,19 @@ func (l *Loader) Add(key, value []byte) error {
 	return fmt.Errorf("%w: invalid snapshot key %.40x", ErrCorrupt, key)
 }
 
+// parseDumpHeader decodes the output of Dump.header.
+func parseDumpHeader(value []byte) (base id.Index, ok bool) {
+	r := unpack.From(value)
+	switch r.Byte() {
+	case dumpVersion:
+	case dumpIncremental:
+		base = id.Index(r.Uvarint())
+	default:
+		return 0, false
+	}
+	return base, r.End() == nil
+}
+
 // Sync syncs the added data, but not the directory, and returns the state that NewLoader needs to
 // resume from this point. It returns nil once records have been added; they are fetched again.
 func (l *Loader) Sync() (resumeState []byte, err error) {
@@ -94,11 +111,13 @@ func (l *Loader) Sync() (resumeState []byte, err error) {
 	if err := l.w.finishFile(); err != nil {
 		return nil, err
 	}
-	return (&manifest{files: infos(l.w.done)}).append(nil), nil
+	return (&manifest{index: l.base, files: infos(l.w.done)}).append(nil), nil
 }
 
-// Finish verifies the written files and durably installs them as the store as of index.
-func (l *Loader) Finish(ctx context.Context, index id.Index) error {
+// Finish verifies the written files and durably installs them as the store as of index. If the
+// snapshot has a base, the new store shares the row files of current, the receiver's store. Finish does
+// not change current.
+func (l *Loader) Finish(ctx context.Context, index id.Index, current *Store) error {
 	if err := l.w.finishFile(); err != nil {
 		return err
 	}
@@ -112,6 +131,18 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 		}
 	}
 	m := manifest{index: index, records: recordFiles{base: l.w.nextNumber()}, files: infos(l.w.done)}
+	if l.base > 0 {
+		// The links take the numbers after those of the received files, but must sort as older (byAge).
+		linked, highest, err := current.linkFiles(l.w.dir, l.base, index, m.records.base)
+		if err != nil {
+			return err
+		}
+		for i := range m.files {
+			m.files[i].firstNumber += highest
+		}
+		m.files = append(m.files, linked...)
+		m.records.base += highest + 1
+	}
 	if err := writeRecords(numberedPath(l.w.dir, m.records.base, recordsSuffix), kv.Delta{To: l.records.Map}, t); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -29,8 +30,9 @@ import (
 const manifestName = "store.manifest"
 
 var (
-	manifestMagic      = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
-	deltaManifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '2'}
+	manifestMagic          = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
+	deltaManifestMagic     = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '2'}
+	backdatedManifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '3'} // needs level.Second
 )
 
 // manifest lists the files that make up the store.
@@ -38,9 +40,12 @@ type manifest struct {
 	index   id.Index // the files contain exactly the entries up to this index
 	records recordFiles
 	files   []fileInfo
+
+	hasBackdated bool        // false in the first two versions of the format, which omit backdated
+	backdated    backdatings // as of index
 }
 
-// append appends all fields but the delta files. parseManifest reads them.
+// append appends the fields of the first version of the format. parseManifest reads them.
 func (m *manifest) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.records.base)
 	for _, f := range m.files {
@@ -69,37 +74,48 @@ func parseManifest(src []byte) (manifest, error) {
 	return m, nil
 }
 
-// encode returns the manifest file. Without delta files, it has the first version of the format.
+// encode returns the manifest file. It has the oldest version of the format that can hold m.
 func (m *manifest) encode() []byte {
-	if len(m.records.deltas) == 0 {
+	magic := deltaManifestMagic
+	var content []byte
+	if m.hasBackdated {
+		magic, content = backdatedManifestMagic, m.backdated.append(nil)
+	} else if len(m.records.deltas) == 0 {
 		return checkfile.Encode(manifestMagic, m.append(nil))
 	}
-	content := binary.AppendUvarint(nil, uint64(len(m.records.deltas)))
+	content = binary.AppendUvarint(content, uint64(len(m.records.deltas)))
 	for _, number := range m.records.deltas {
 		content = binary.AppendUvarint(content, number)
 	}
-	return checkfile.Encode(deltaManifestMagic, m.append(content))
+	return checkfile.Encode(magic, m.append(content))
 }
 
 // decodeManifest reads the output of encode. The error wraps ErrDamaged if the checksum fails.
 func decodeManifest(file []byte) (manifest, error) {
 	magic := manifestMagic
-	if bytes.HasPrefix(file, deltaManifestMagic[:]) {
-		magic = deltaManifestMagic
+	for _, later := range []checkfile.Magic{deltaManifestMagic, backdatedManifestMagic} {
+		if bytes.HasPrefix(file, later[:]) {
+			magic = later
+		}
 	}
 	content, err := checkfile.Decode(magic, file)
 	if err != nil {
 		return manifest{}, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	r := unpack.Checked(content)
+	var backdated backdatings
+	if magic == backdatedManifestMagic {
+		backdated = readBackdatings(&r)
+	}
 	var deltas []uint64
-	if magic == deltaManifestMagic {
+	if magic != manifestMagic {
 		for range r.ListLen(1) {
 			deltas = append(deltas, r.Uvarint())
 		}
 	}
 	m, err := parseManifest(r.Rest())
 	m.records.deltas = deltas
+	m.hasBackdated, m.backdated = magic == backdatedManifestMagic, backdated
 	return m, cmp.Or(r.Err(), err)
 }
 
@@ -195,6 +211,9 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 	slices.SortFunc(files, byFirst)
 	next := cmp.Or(flushed, previous)
 	m := manifest{index: next.index, records: next.recordFiles, files: infos(files)}
+	if s.cfg.HasLevel != nil && s.cfg.HasLevel(level.Second) {
+		m.hasBackdated, m.backdated = true, next.backdated
+	}
 	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
 		return err // the next Open finds the orphans
 	} else if err != nil {

@@ -22,15 +22,16 @@ type View struct {
 	headCopy *headCopy // the memory of heads[0]
 	files    []*file   // sorted by first timestamp
 
-	losses     losses  // the known disk damage in files
-	skipDamage bool    // readers omit lost rows instead of failing
-	tailReader *Reader // scratch memory of CompactTail
+	backdated  backdatings // as of that entry
+	losses     losses      // the known disk damage in files
+	skipDamage bool        // readers omit lost rows instead of failing
+	tailReader *Reader     // scratch memory of CompactTail
 }
 
 // View returns a view of the given series in span, or of all series if series is nil. The caller
 // holds the store's lock.
 func (s *Store) View(series []Series, span Span) *View {
-	v := &View{Records: s.records.Snapshot(), store: s, losses: s.losses}
+	v := &View{Records: s.records.Snapshot(), store: s, backdated: s.backdated, losses: s.losses}
 	v.headCopy = s.copyHead(series)
 	v.heads = []head{v.headCopy.head}
 	if s.frozen != nil {

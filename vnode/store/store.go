@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
@@ -35,7 +37,7 @@ import (
 // Readers use a View, a point-in-time copy of this state (reader.go). A file that compaction has
 // replaced stays on disk until the last View that uses it is closed.
 
-// Config configures a store. All fields but RecordMemory and Sections are required.
+// Config configures a store. Dir, Disk, Catalog and Log are required.
 type Config struct {
 	Dir     string // must exist; unrelated files in it are ignored
 	Disk    *Disk
@@ -46,6 +48,11 @@ type Config struct {
 	RecordMemory func(key, value []byte) int64
 	// Sections finds the parts of a block that a file stores only once. If nil, there are none.
 	Sections SectionsFunc
+	// LoadedAt is the index of the snapshot from which a Loader built the store, or zero.
+	LoadedAt id.Index
+	// HasLevel reports whether the cluster has a feature level, which selects the format of the manifest.
+	// It must not block. Nil means that it has only level.First.
+	HasLevel func(level.Level) bool
 }
 
 // A Store holds the blocks and records of one replica. The goroutine that applies the log holds
@@ -81,6 +88,7 @@ type contents struct {
 	saved       *generation // the log index and records of the last successful flush
 	files       []*file     // the files in the manifest, by first timestamp; copy-on-write
 	losses      losses      // the known disk damage in files (damage.go)
+	backdated   backdatings // as of the last Commit (incremental.go)
 	damagedBase uint64      // recordFiles.base of the files in which a scrub last found damage
 	flushErr    error       // error of the last flush
 	tailReader  Reader      // scratch memory for combining short blocks (head.go)
@@ -100,9 +108,11 @@ type pending struct {
 	urgent              bool      // FlushSoon or a repair has requested a flush
 
 	// State since the last Commit:
-	uncommitted bool  // there are uncommitted changes
-	hasGarbage  bool  // MarkGarbage was called
-	extraWeight int64 // weight of the added blocks, beyond their size in the log
+	uncommitted     bool          // there are uncommitted changes
+	hasGarbage      bool          // MarkGarbage was called
+	extraWeight     int64         // weight of the added blocks, beyond their size in the log
+	hasBackdated    bool          // MarkBackdated was called
+	oldestBackdated hlc.Timestamp // its smallest argument
 }
 
 // Open opens the store in cfg.Dir, or starts an empty one. It writes nothing and reads no rows.
@@ -125,7 +135,11 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s.lastFileNumber.Store(highest)
 	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldestRetained: math.MinInt64, reportedRecordBytes: s.records.DiskBytes()}
-	s.saved = &generation{index: m.index, records: s.records.Snapshot(), recordFiles: m.records}
+	s.backdated = m.backdated
+	if !m.hasBackdated { // any entry so far may have backdated values
+		s.backdated = backdatings{{index: m.index}}
+	}
+	s.saved = &generation{index: m.index, records: s.records.Snapshot(), recordFiles: m.records, backdated: s.backdated}
 	s.loadMarkers()
 	cfg.Disk.recordDiskBytes.Add(s.records.DiskBytes())
 	return s, s.records.Walk(nil, func(key, value []byte) error {
@@ -148,6 +162,10 @@ func (s *Store) Commit(index id.Index, entriesWeight, oldestRetained int64) {
 	}
 	if p.hasGarbage {
 		p.lastDeletion = index
+	}
+	if p.hasBackdated {
+		s.backdated = s.backdated.with(backdating{index: index, oldest: p.oldestBackdated})
+		p.hasBackdated = false
 	}
 	weight := entriesWeight + p.extraWeight
 	d.unflushedWeight.Add(weight)

@@ -32,7 +32,7 @@ type traceRequest struct {
 const traceRequestEnv = "POWERCUT_ORDER"
 
 // AtStep runs work and injects strike just before the n-th system call (counting from 0) with which
-// this goroutine creates, writes, syncs, renames or removes a file. It returns the name of that
+// this goroutine creates, writes, syncs, links, renames or removes a file. It returns the name of that
 // step. If there are fewer steps, it injects the fault after work and returns "".
 //
 // Another process traces the calls with ptrace(2), so the code under test needs no hooks and any
@@ -140,6 +140,8 @@ func (o *traceRequest) isDue(c syscallInfo) (name string, due bool) {
 		name = "sync"
 	case n == unix.SYS_RENAMEAT, n == unix.SYS_RENAMEAT2:
 		name = "rename"
+	case n == unix.SYS_LINKAT:
+		name = "link"
 	case n == unix.SYS_UNLINKAT:
 		name = "remove"
 	default:

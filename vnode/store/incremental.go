@@ -1,0 +1,169 @@
+package store
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file lets a snapshot omit the rows that its receiver already has. Replicas flush and compact
+// independently, so their files cannot be compared. But they apply the same log: a receiver at entry B,
+// the base, lacks only what later entries have stored. A snapshot at entry S therefore consists of:
+//
+//   - the sender's records, which include every deletion;
+//   - the sender's blocks that may hold a value from an entry after B (selection);
+//   - the receiver's own row files, as hard links (linkFiles).
+//
+// Invariant: every value that an entry in (B, S] has stored is sent, unless the sender has discarded it
+// because it was overwritten, deleted or expired by entry S. No value from an entry after S is included.
+//
+// The result is a state that the receiver could have reached from the log, apart from duplicates and the
+// layout of blocks. Neither affects a read.
+//
+// Two tests prove that a value comes from an entry up to B:
+//
+//  1. Its file was written as of such an entry.
+//  2. Its HLC timestamp is at most that of entry B, and is older than all that was backdated after B.
+//
+// An entry backdates a value if it stores it with an HLC timestamp that the log has already reached.
+// Pipes and splits do so. A late row is not backdated: only its timestamp column is old.
+
+// A Base describes the rows that the receiver of a snapshot has. The zero Base stands for no rows.
+type Base struct {
+	Index   id.Index      // its files contain exactly the entries up to this index
+	HLCTime hlc.Timestamp // the largest HLC timestamp that the log had reached by then
+}
+
+// A backdating states that entries up to index may have backdated values, but none to before oldest.
+type backdating struct {
+	index  id.Index
+	oldest hlc.Timestamp
+}
+
+// backdatings summarizes all entries that have backdated values. Both fields ascend, and each element
+// covers the entries after its predecessor. It is copy-on-write.
+type backdatings []backdating
+
+// maxBackdatings bounds the list. With this many, an element covers at most about half as many entries as
+// have followed it.
+const maxBackdatings = 128
+
+// with returns the list with a newer element.
+func (l backdatings) with(x backdating) backdatings {
+	for len(l) > 0 && l[len(l)-1].oldest >= x.oldest {
+		l = l[:len(l)-1]
+	}
+	l = append(slices.Clip(l), x)
+	if len(l) <= maxBackdatings {
+		return l
+	}
+	// Merge the two neighbours that cover the fewest entries relative to their age.
+	best, bestShare := 0, math.Inf(1)
+	var previous id.Index
+	for i := range len(l) - 1 {
+		end := l[i+1].index
+		if share := float64(end-previous) / float64(x.index-end+1); share < bestShare {
+			best, bestShare = i, share
+		}
+		previous = l[i].index
+	}
+	l[best+1].oldest = l[best].oldest
+	return slices.Delete(l, best, best+1)
+}
+
+// oldestAfter returns a lower bound for the HLC timestamps of the values that entries after base have stored.
+func (l backdatings) oldestAfter(base Base) hlc.Timestamp {
+	for _, x := range l {
+		if x.index > base.Index {
+			return min(x.oldest, base.HLCTime+1)
+		}
+	}
+	return base.HLCTime + 1
+}
+
+func (l backdatings) append(dst []byte) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(l)))
+	for _, x := range l {
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(x.index)), uint64(x.oldest))
+	}
+	return dst
+}
+
+func readBackdatings(r *unpack.Reader) (l backdatings) {
+	for range r.ListLen(2) {
+		l = append(l, backdating{index: id.Index(r.Uvarint()), oldest: hlc.Timestamp(r.Uvarint())})
+	}
+	return l
+}
+
+// MarkBackdated notes that the current batch stores values whose HLC timestamps an earlier entry may
+// have reached. oldest is a lower bound for them. The caller holds the lock.
+func (s *Store) MarkBackdated(oldest hlc.Timestamp) {
+	p := &s.pending
+	if !p.hasBackdated || oldest < p.oldestBackdated {
+		p.hasBackdated, p.oldestBackdated = true, oldest
+	}
+}
+
+// Saved returns the log index and the records of the last flush.
+func (s *Store) Saved() (id.Index, Records) {
+	s.Lock()
+	defer s.Unlock()
+	return s.saved.index, s.saved.records
+}
+
+// selection selects the files and blocks that may hold values from entries after a base. The zero value
+// selects all.
+type selection struct {
+	after    id.Index      // the index of the base
+	oldest   hlc.Timestamp // no such value is older
+	loadedAt id.Index      // Config.LoadedAt of the sender
+}
+
+func (s selection) hasFile(f *file) bool {
+	asOf := cmp.Or(f.asOf, s.loadedAt, math.MaxUint64)
+	return asOf > s.after
+}
+
+func (s selection) hasBlock(b *Block) bool { return b.HLCTime >= s.oldest }
+
+// ErrNoLinks means that a Loader cannot reuse the receiver's files, and needs a snapshot without a base.
+var ErrNoLinks = errors.New("existing row files cannot be linked")
+
+// linkFiles creates hard links to the row files of s in dir. It fails unless those files are as of an
+// entry from first to last. It adds offset to their numbers. highest is the highest number that s has used.
+//
+// A damaged or missing file is taken over as it is. The new store repairs it, as s would have.
+func (s *Store) linkFiles(dir string, first, last id.Index, offset uint64) (linked []fileInfo, highest uint64, _ error) {
+	s.Lock()
+	v, index := s.View([]Series{}, AllTime), s.saved.index
+	s.Unlock()
+	defer v.Close()
+	if index < first || index > last {
+		return nil, 0, fmt.Errorf("%w: the snapshot needs row files as of an entry from %d to %d, but they are as of entry %d", ErrCorrupt, first, last, index)
+	}
+	for _, f := range v.files {
+		info := f.fileInfo
+		info.number += offset
+		for _, suffix := range []string{rowsSuffix, markerSuffix} {
+			err := os.Link(numberedPath(s.cfg.Dir, f.number, suffix), numberedPath(dir, info.number, suffix))
+			switch {
+			case IsShortage(err):
+				return nil, 0, err
+			case err != nil && !errors.Is(err, fs.ErrNotExist):
+				return nil, 0, fmt.Errorf("%w: %w", ErrNoLinks, err)
+			}
+		}
+		linked = append(linked, info)
+	}
+	return linked, s.lastFileNumber.Load(), nil
+}
