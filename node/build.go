@@ -111,6 +111,7 @@ func (n *Node) build() {
 func groupConfig(c conf.Config) consensus.Config {
 	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)
 	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, c.ElectionTimeout/2), c.WALKeepForReplica
+	g.SnapshotBytesPerSecond = c.SnapshotRate
 	return g
 }
 

@@ -57,7 +57,8 @@ type Config struct {
 	WaitReplicaTimeout time.Duration
 	ElectionTimeout    time.Duration // time without contact from a leader before an election; default 500 ms
 	FailoverTimeout    time.Duration // the same if the leader's whole host is silent; default 0, which means half of ElectionTimeout
-	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica; default 1 GiB
+	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica, at most; default 8 GiB
+	SnapshotRate       uint64        // bytes per second at which snapshots are sent, at most; default 1 GiB
 	DropGrace          time.Duration // how long a drop can be undone; default 1 day
 	MaxFutureTime      time.Duration // how far ahead an inserted timestamp may be; default 0, no limit
 	ScrubInterval      time.Duration // interval between scrubs of all stored data, 0 to disable; default 1 day
