@@ -7,7 +7,8 @@
 // acknowledged, so the number of their rows is known.
 //
 // A round injects several faults: processes are killed, stopped and frozen, links fail in one or
-// both directions, and disks hang, fill up and lose power. After everything is healed, each data
+// both directions, and disks hang, fill up and lose power. A host stays offline until it needs a
+// snapshot, and either side fails during the transfer. After everything is healed, each data
 // host must hold exactly the acknowledged rows in its local replicas, with equal digests at an
 // equal applied index.
 //

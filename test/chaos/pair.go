@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -23,7 +24,7 @@ func (pair) serving() []string { return []string{rig.A, rig.B} }
 func (p pair) injectFaults(ctx context.Context, _ int) (string, error) {
 	var names []string
 	for range *faultsPerRound {
-		f, err := p.nextFault(pairFaults())
+		f, err := p.nextFault(append(pairFaults(), absenceFaults()...))
 		if err == nil {
 			names = append(names, f.String())
 			err = p.injectAndHeal(ctx, f)
@@ -63,6 +64,9 @@ func (p pair) vacuous() error {
 	if c.completed < minCompleted || c.unknownWrites < minUnknown || p.faults < minFaults || len(p.kinds) < minKinds {
 		return fmt.Errorf("vacuous: wanted at least %d completed operations, %d writes of unknown outcome, %d faults of %d kinds",
 			minCompleted, minUnknown, minFaults, minKinds)
+	}
+	if !p.Logged(rig.A, incrementalSnapshot) && !p.Logged(rig.B, incrementalSnapshot) {
+		return errors.New("vacuous: no host has sent an incremental snapshot")
 	}
 	return nil
 }

@@ -4,12 +4,15 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // TestSnapshotAfterLongAbsence keeps a host offline for longer than the WAL is retained, and kills
@@ -37,6 +40,41 @@ func TestSnapshotAfterLongAbsence(t *testing.T) {
 	if n, _ := rows.Int(0, 0); n != int64(load.written) {
 		t.Errorf("%d rows, %d were acknowledged", n, load.written)
 	}
+}
+
+// TestReturningHostReceivesWhatItMissed keeps a host offline for longer than the WAL is retained. Its
+// snapshot must not contain the history, even though the other host has restarted.
+func TestReturningHostReceivesWhatItMissed(t *testing.T) {
+	t.Parallel()
+	const history, missed, bytesPerWrite = 150, 10, 200 * 220
+	_, a, b, c := startPairWithShortWAL(t)
+	load := newRandomWriter(t, c)
+	for range history {
+		load.write(t)
+	}
+	awaitInSync(t, c)
+	b.StopWith(syscall.SIGTERM)
+	for range missed {
+		load.write(t)
+	}
+	query(t, c, "INSERT INTO d.t VALUES (1700000000001, -1, 'late')")
+	query(t, c, "DELETE FROM d.t WHERE ts > 1700000000001 AND ts <= 1700000000101")
+	// If a has just become the master, it retains its WAL for a minute.
+	programs.AwaitAfter(t, time.Minute, "the WAL is truncated", func() (bool, string) { return a.CountLog(programs.SnapshotNeeded) > 0, "" })
+	a.StopWith(syscall.SIGTERM)
+	a.Start()
+	b.Start()
+	finished := regexp.MustCompile(`snapshot upload finished.* group=2 .*sent_bytes=(\d+)`)
+	var match []string
+	await(t, "the snapshot is sent", func() bool {
+		match = finished.FindStringSubmatch(a.Output())
+		return match != nil
+	})
+	if sent, _ := strconv.Atoi(match[1]); sent > 2*missed*bytesPerWrite {
+		t.Errorf("%d bytes were sent for %d missed bytes", sent, missed*bytesPerWrite)
+	}
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, uint64(load.written-100))
 }
 
 // TestBothReturnAfterALongAbsence restarts a host that needs a snapshot, and a host that died right

@@ -12,6 +12,8 @@
 // layout "sites", the source of a one-way pipe has three hosts in two sites. In
 // "site-sink" the sink has them, and in "site-both" one end of two-way pipes.
 //
+// In the layout "pair", a host returns so late that it needs a snapshot.
+//
 // A collector writes changing series and fields during all steps. ledger_test.go
 // has its oracle. A seed fixes the steps and the batches, but not how they interleave.
 //

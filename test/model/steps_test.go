@@ -28,18 +28,19 @@ func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }
 
 // A layout describes the clusters of a run.
 type layout struct {
-	name  string
-	hosts int
-	grace bool     // if false, dropGrace is 0: DROP and a shorter KEEP are final
-	pipes int      // 1 for a pipe to a second cluster, 2 for a pipe back as well
-	sites []string // the initial site of each host, if there are sites
-	sink  bool     // the sites belong to the second cluster
-	steps []step   // in addition to commonSteps
+	name    string
+	hosts   int
+	grace   bool     // if false, dropGrace is 0: DROP and a shorter KEEP are final
+	pipes   int      // 1 for a pipe to a second cluster, 2 for a pipe back as well
+	sites   []string // the initial site of each host, if there are sites
+	sink    bool     // the sites belong to the second cluster
+	absence bool     // halfway through, a host of the pair is offline for longer than the WAL is retained
+	steps   []step   // in addition to commonSteps
 }
 
 var layouts = []layout{
 	{name: "single", hosts: 1, grace: true},
-	{name: "pair", hosts: 2, grace: true},
+	{name: "pair", hosts: 2, grace: true, absence: true},
 	{name: "three", hosts: 3, grace: true},
 	{name: "nograce", hosts: 2},
 	{name: "one-way", hosts: 1, grace: true, pipes: 1, steps: oneWaySteps},
@@ -142,7 +143,10 @@ func runSteps(t *testing.T, l layout) {
 	for _, s := range slices.Concat(commonSteps, collectorSteps, l.steps) {
 		weighted = append(weighted, slices.Repeat([]func(*run){s.do}, s.weight)...)
 	}
-	for range count {
+	for i := range count {
+		if l.absence && i == count/2 {
+			r.longAbsence()
+		}
 		r.collector.hurry()
 		pick(r, weighted)(r)
 		r.verify()
@@ -176,6 +180,9 @@ func startRun(t *testing.T, l layout, seed uint64) *run {
 	var config []string
 	if !l.grace {
 		config = []string{"dropGrace 0"}
+	}
+	if l.absence {
+		config = append(config, shortWAL)
 	}
 	var processes *programs.Cluster
 	if l.sites != nil && !l.sink {

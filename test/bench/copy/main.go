@@ -9,6 +9,8 @@
 // in memory, because the disks of virtual machines stall for longer than anything measured here.
 // With -disk the sender writes to the real disk.
 //
+// A snapshot omits what the host already has, so all data is replaced during the outage.
+//
 // With -missed the outage is shorter, and the host catches up from the WAL.
 //
 // With -move there is no outage. A third host joins, and each vgroup moves a replica to it.
@@ -64,7 +66,7 @@ func run(ctx context.Context) (err error) {
 	}
 	options := rig.Options{Bin: *bin, Disks: true, DiskMB: diskMB(), Memory: !*disk && *background == 0, Isolated: rig.B}
 	if *missed == 0 {
-		options.Config = []string{"walKeepForReplica 64KiB"}
+		options.Config = []string{"walKeepForReplica 64KiB", "dropGrace 0"}
 	}
 	if *move || *grow {
 		if err := withThirdHost(&options, dir); err != nil {
@@ -181,13 +183,10 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 	if _, err := r.Terminate(rig.B); err != nil {
 		return one, err
 	}
-	if *missed > 0 {
-		if err := fill(ctx, r.EndPoint(rig.A), *missed<<20); err != nil {
-			return one, err
-		}
-		time.Sleep(compactionDelay)
+	if err := writeMissedRows(ctx, r); err != nil {
+		return one, err
 	}
-	time.Sleep(steady.SettleTime)
+	time.Sleep(compactionDelay + steady.SettleTime)
 	if one.alone, err = l.Watch(r, []string{rig.A, rig.Arbitrator}, func() error { return l.Wait(*window) }); err != nil {
 		return one, err
 	}
@@ -215,6 +214,19 @@ func measure(ctx context.Context, r *rig.Rig) (one round, err error) {
 	}
 	one.after, err = l.Watch(r, rig.AllMachines, func() error { return l.Wait(*window) })
 	return one, err
+}
+
+// writeMissedRows writes the rows that B must fetch. Without -missed, they replace all data.
+func writeMissedRows(ctx context.Context, r *rig.Rig) error {
+	if *missed > 0 {
+		return fill(ctx, r.EndPoint(rig.A), *missed<<20)
+	}
+	for i := range tables {
+		if err := r.SQL(ctx, rig.A, fmt.Sprintf("DELETE FROM d.f%d", i)); err != nil {
+			return err
+		}
+	}
+	return fill(ctx, r.EndPoint(rig.A), *stateMB<<20)
 }
 
 // snapshotsInstalled returns the number of snapshots that B has installed so far.

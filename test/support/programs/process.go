@@ -162,6 +162,9 @@ func (p *Process) Output() string {
 	return string(b)
 }
 
+// SnapshotNeeded is the message that a master logs when it discards WAL entries that a replica lacks.
+const SnapshotNeeded = "WAL retained for a replica was truncated"
+
 // waitTimeout is generous, because test machines are often busy.
 const waitTimeout = 30 * time.Second
 
