@@ -263,6 +263,7 @@ func TestIncrementalSnapshotOntoDamage(t *testing.T) {
 func TestSnapshotIsCompleteIfSkipsDiffer(t *testing.T) {
 	a := newAbsence(t, testConfig(t.TempDir()))
 	a.tick(1)
+	flushNow(t, a.stays)
 	a.away.skips = map[id.Index]bool{a.stays.Applied(): true}
 	catchUp(t, a.away, a.log)
 	a.tick(1)

@@ -1,8 +1,11 @@
 package main
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +44,10 @@ func afterAbsence(away, stays string, next func(*cluster) (func() error, error))
 			_, err := cl.Terminate(away)
 			return err
 		}
-		err := cl.untilLogged(stays, programs.SnapshotNeeded, stop)
+		err := cl.awaitSync(stays) // otherwise stays may be unable to serve alone
+		if err == nil {
+			err = cl.untilLogged(stays, programs.SnapshotNeeded, stop)
+		}
 		if err == nil {
 			err = cl.untilLogged(stays, incrementalSnapshot, func() error { return cl.Start(away) })
 		}
@@ -51,6 +57,18 @@ func afterAbsence(away, stays string, next func(*cluster) (func() error, error))
 		time.Sleep(time.Duration(cl.random.Int64N(int64(transferTime))))
 		return next(cl)
 	}
+}
+
+// awaitSync waits until a host reports that the vgroups of the writers are in sync.
+func (cl *cluster) awaitSync(name string) error {
+	ctx := context.Background() // await has a timeout
+	return await(ctx, recoveryTimeout, func() error {
+		rows, err := query(ctx, cl.load.longTimeoutClient(), cl.EndPoint(name), "SHOW d.VGROUPS")
+		if slices.ContainsFunc(rows, func(r row) bool { return r["mode"] != "sync" }) {
+			return fmt.Errorf("the vgroups are not in sync: %v", rows)
+		}
+		return err
+	})
 }
 
 // incrementalSnapshot ends the message that a master logs when it begins to send such a snapshot.
