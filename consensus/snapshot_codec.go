@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/klauspost/compress/s2"
+
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -133,9 +135,44 @@ func (l chunkList) encode() []byte {
 	return b
 }
 
+const (
+	// compressedMark starts a response to copy.read that continues with the S2 block of a plain response.
+	compressedMark = 2
+	// maxCompressedBytes limits the size of that plain response.
+	maxCompressedBytes = 2 * maxResponseBytes
+)
+
+// compressChunks compresses an encoded chunkList, if that makes it smaller. The blocks of different
+// tables repeat timestamps and write times, which their files store only once. It needs level.Second.
+func compressChunks(plain []byte) []byte {
+	if len(plain) > maxCompressedBytes {
+		return plain
+	}
+	compressed := s2.Encode(nil, plain)
+	if 1+len(compressed) >= len(plain) {
+		return plain
+	}
+	return append([]byte{compressedMark}, compressed...)
+}
+
+// decompressChunks is the inverse of compressChunks.
+func decompressChunks(b []byte) ([]byte, error) {
+	if len(b) == 0 || b[0] != compressedMark {
+		return b, nil
+	}
+	if size, err := s2.DecodedLen(b[1:]); err != nil || size > maxCompressedBytes {
+		return nil, errors.New("compressed snapshot chunks have an invalid size")
+	}
+	return s2.Decode(nil, b[1:])
+}
+
 // decodeChunks decodes and validates a response. Every position in the result is non-empty, and
 // so is usable in the next request.
 func decodeChunks(b []byte) (chunkList, error) {
+	b, err := decompressChunks(b)
+	if err != nil {
+		return chunkList{}, err
+	}
 	d := unpack.From(b)
 	p := chunkList{end: d.Flags(1) != 0}
 	for len(d.Rest()) > 0 {

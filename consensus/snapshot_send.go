@@ -303,6 +303,9 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	if err != nil {
 		return nil, toCallError(err)
 	}
+	if s.base != "" { // the receiver has level.Second
+		return compressChunks(p.encode()), nil
+	}
 	return p.encode(), nil
 }
 

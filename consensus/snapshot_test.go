@@ -400,6 +400,18 @@ func TestSnapshotMessagesGolden(t *testing.T) {
 	golden.CheckFormat(t, "copy.golden", []byte(got.String()))
 }
 
+func TestCompressedChunks(t *testing.T) {
+	data := strings.Repeat("write times", 1000)
+	compressed := compressChunks(chunkList{list: []chunk{{[]byte(data), []byte("k")}}}.encode())
+	got, err := decodeChunks(compressed)
+	if err != nil || string(got.list[0].data) != data || len(compressed) > len(data)/10 {
+		t.Errorf("got %v from %d bytes", err, len(compressed))
+	}
+	if _, err := decodeChunks([]byte{compressedMark, 0xff, 0xff, 0xff, 0x7f}); err == nil {
+		t.Error("a response of 256 MiB was accepted")
+	}
+}
+
 // FuzzCopyBodies checks that the snapshot decoders never panic, and that accepted input survives a
 // round trip.
 func FuzzCopyBodies(f *testing.F) {
@@ -407,6 +419,7 @@ func FuzzCopyBodies(f *testing.F) {
 	f.Add(openResponse{snapshot: SnapshotID{1}, meta: SnapshotMeta{Index: 9, Term: 2, Record: exampleRecord(f)}, bytes: 100}.encode())
 	f.Add(readRequest{group: 2, snapshot: SnapshotID{7}, after: []byte("k")}.encode())
 	f.Add(chunkList{list: []chunk{{[]byte("abc"), []byte("k")}}, end: true}.encode())
+	f.Add(compressChunks(chunkList{list: []chunk{{make([]byte, 100), []byte("k")}}}.encode()))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if o, err := decodeOpenRequest(b); err == nil {
