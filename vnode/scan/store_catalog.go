@@ -106,6 +106,7 @@ func (s *storeCatalog) PackSince(r *store.Reader, of store.Series, oldest hlc.Ti
 		return err
 	}
 	s.r.SelectAllColumns(s.schema)
+	s.b.AllowSparse = s.AllowSparse
 	s.b.Begin(of, s.schema, emit)
 	addNewer := func(x RowRun) error {
 		return s.b.AddIf(x, func(row int) bool { return x.Cursor.Version(row).HLCTime >= oldest })
