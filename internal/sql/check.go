@@ -25,8 +25,20 @@ func CheckDatabaseName(name string) error { return checkName(name, MaxDatabaseNa
 // CheckUserName returns an error if name is not a valid user name.
 func CheckUserName(name string) error { return checkName(name, maxUserName) }
 
+// isPlainName reports whether name has only printable ASCII characters, and no dot or back quote.
+func isPlainName(name string) bool {
+	for i := range len(name) {
+		if c := name[i]; c < ' ' || c > '~' || c == '.' || c == '`' {
+			return false
+		}
+	}
+	return name != ""
+}
+
 func checkName(name string, limit int) error {
 	switch {
+	case len(name) <= limit && isPlainName(name): // one pass, because a write has a name for each row
+		return nil
 	case name == "" || strings.Contains(name, "."):
 		return errorf(errcode.Identifier, "Invalid identifier name: `%s`: a name cannot be empty or contain a dot", clip(name))
 	case !utf8.ValidString(name): // names are stored and sent as JSON, which would alter invalid UTF-8
