@@ -1,6 +1,7 @@
 package remotewrite
 
 import (
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"math"
@@ -41,7 +42,19 @@ type message struct {
 	bytes  []byte
 }
 
+// next moves to the next field, and reports whether there is one.
 func (m *message) next() bool {
+	// Most fields are labels and samples, whose tag and length take one byte each.
+	if b := m.rest; len(b) >= 2 && (uint64(b[0]) == seriesLabel || uint64(b[0]) == seriesSample) && b[1] < 0x80 {
+		if end := 2 + int(b[1]); end <= len(b) {
+			m.tag, m.bytes, m.rest = uint64(b[0]), b[2:end], b[end:]
+			return true
+		}
+	}
+	return m.nextOfAnyKind()
+}
+
+func (m *message) nextOfAnyKind() bool {
 	field, kind, tagBytes := protowire.ConsumeTag(m.rest)
 	if tagBytes < 0 {
 		return false
@@ -99,11 +112,15 @@ func decodeRequest(body []byte, b batch) error {
 
 func (d *decoder) decodeSeries(encoded []byte) error {
 	m, from, to := message{rest: encoded}, 0, 0 // the labels are in encoded[from:to]
-	for m.next() {
+	others := encoded                           // without the labels at its start
+	for leading := true; m.next(); {
 		if end := len(encoded) - len(m.rest); m.tag == seriesLabel {
 			to = end
 		} else if from == to {
 			from, to = end, end
+		}
+		if leading = leading && m.tag == seriesLabel; leading {
+			others = m.rest
 		}
 	}
 	if len(m.rest) > 0 {
@@ -111,7 +128,7 @@ func (d *decoder) decodeSeries(encoded []byte) error {
 		return nil
 	}
 	d.batch.SetSeries(encoded[from:to])
-	for m.rest = encoded; m.next(); {
+	for m.rest = others; m.next(); {
 		switch m.tag {
 		case seriesSample:
 			if err := d.decodeSample(m.bytes); err != nil {
@@ -124,8 +141,14 @@ func (d *decoder) decodeSeries(encoded []byte) error {
 	return nil
 }
 
-func (d *decoder) decodeSample(encoded []byte) error {
-	var value, ts uint64
+// parseSample returns the bits of a sample's value and its timestamp, and reports whether it is well formed.
+func parseSample(encoded []byte) (value, ts uint64, ok bool) {
+	const timeOffset = 1 + 8 + 1 // in the usual encoding: tag, value, tag, timestamp
+	if len(encoded) > timeOffset && uint64(encoded[0]) == sampleValue && uint64(encoded[timeOffset-1]) == sampleTime {
+		if ts, n := protowire.ConsumeVarint(encoded[timeOffset:]); timeOffset+n == len(encoded) {
+			return binary.LittleEndian.Uint64(encoded[1:]), ts, true
+		}
+	}
 	m := message{rest: encoded}
 	for m.next() {
 		switch m.tag {
@@ -135,7 +158,12 @@ func (d *decoder) decodeSample(encoded []byte) error {
 			ts = m.number
 		}
 	}
-	if len(m.rest) > 0 {
+	return value, ts, len(m.rest) == 0
+}
+
+func (d *decoder) decodeSample(encoded []byte) error {
+	value, ts, ok := parseSample(encoded)
+	if !ok {
 		d.batch.Reject(d.position, errMalformed)
 		return nil
 	}

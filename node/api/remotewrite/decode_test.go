@@ -2,6 +2,7 @@ package remotewrite
 
 import (
 	"encoding/json"
+	"reflect"
 	"testing"
 	"time"
 
@@ -42,5 +43,25 @@ func FuzzDecodeRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		checkedBatch{t}.SetSeries(body)
 		decodeRequest(body, checkedBatch{t})
+	})
+}
+
+// The shortcuts for the usual encodings give the results of the general code.
+func FuzzShortcuts(f *testing.F) {
+	for _, seed := range []string{"\x0a\x01ab", "\x12\x81\x00a", "\x0912345678\x10\x81\x01\x10\x02"} {
+		for end := range len(seed) + 1 {
+			f.Add([]byte(seed[:end]))
+		}
+	}
+	f.Fuzz(func(t *testing.T, encoded []byte) {
+		got, want := message{rest: encoded}, message{rest: encoded}
+		if got.next() != want.nextOfAnyKind() || !reflect.DeepEqual(got, want) {
+			t.Errorf("got field %+v, want %+v", got, want)
+		}
+		value, ts, ok := parseSample(encoded)
+		wantValue, wantTime, wantOK := parseSample(append([]byte("\x18\x00"), encoded...)) // after an unknown field
+		if value != wantValue || ts != wantTime || ok != wantOK {
+			t.Errorf("got sample %x, %d, %v, want %x, %d, %v", value, ts, ok, wantValue, wantTime, wantOK)
+		}
 	})
 }
