@@ -3,6 +3,7 @@ package schemaless
 import (
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -10,26 +11,59 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+func newCache(maxBytes int) seriesCache {
+	return seriesCache{byKey: map[string]*cacheEntry{}, catalogBytes: func() int64 { return 0 }, maxBytes: int64(maxBytes)}
+}
+
 func TestKnownSeriesDoesNotAllocate(t *testing.T) {
 	key, fields := []byte("m,k=v"), []Field{{Key: []byte("s"), Type: sql.TypeVarchar, Text: []byte("text")}}
-	b := &Batch{w: &Writer{known: seriesCache{byKey: map[string]*series{string(key): {key: string(key)}}}}, chunk: chunkPool.Get().(*chunk), chunkBytes: maxChunkBytes}
+	b := &Batch{w: &Writer{known: newCache(minCacheBytes)}, chunk: chunkPool.Get().(*chunk), chunkBytes: maxChunkBytes}
+	b.w.known.put(&series{key: string(key)})
 	if n := testing.AllocsPerRun(1000, func() { b.SetSeries(key); b.Add(1, 1, time.Second, fields) }); n > 0 || b.rejected.Count > 0 {
 		t.Errorf("got %v allocations for each point, and %v", n, b.rejected)
 	}
 }
 
 func TestSeriesCacheIsBounded(t *testing.T) {
-	c := seriesCache{byKey: map[string]*series{}, catalogBytes: func() int64 { return 0 }, maxBytes: 10 * int64((&series{key: "00"}).bytes())}
+	c := newCache(10 * (&series{key: "00"}).bytes())
 	for i := range 100 {
 		c.put(&series{key: fmt.Sprintf("%02d", i)})
 	}
-	if len(c.byKey) != 10 || c.get(nil, []byte("99")) == nil || c.get(&Protocol{}, []byte("99")) != nil {
+	last, _ := c.get(nil, []byte("99"), nil)
+	foreign, _ := c.get(&Protocol{}, []byte("99"), nil)
+	if len(c.byKey) != 10 || last == nil || foreign != nil {
 		t.Errorf("got %v, want 10 series of one protocol, including the last", c.byKey)
 	}
 }
 
+// A predicted lookup gives the answer of the map, and an evicted entry keeps nothing in memory.
+func TestSeriesCachePrediction(t *testing.T) {
+	c := newCache(4 * (&series{key: "0"}).bytes())
+	random := rand.New(rand.NewPCG(1, 1))
+	var previous *cacheEntry
+	seen := map[*cacheEntry]string{}
+	for range 2000 {
+		key := fmt.Sprint(random.IntN(6))
+		var s *series
+		s, previous = c.get(nil, []byte(key), previous)
+		switch e := c.byKey[key]; {
+		case e == nil && s == nil:
+			c.put(&series{key: key})
+		case e == nil || s == nil || s.key != key || previous != e:
+			t.Fatalf("key %s: got %+v, but the map has %+v", key, s, e)
+		default:
+			seen[e] = key
+		}
+	}
+	for e, key := range seen {
+		if c.byKey[key] != e && (e.series.Load() != nil || e.next.Load() != nil) {
+			t.Fatalf("an evicted entry of key %s is not empty", key)
+		}
+	}
+}
+
 func TestSeriesCacheFollowsCatalog(t *testing.T) {
-	c := seriesCache{byKey: map[string]*series{}, maxBytes: math.MaxInt64}
+	c := newCache(math.MaxInt)
 	name := strings.Repeat("x", 1<<20)
 	for _, megabytes := range []int{50, 20} {
 		c.catalogBytes = func() int64 { return int64(megabytes) << 20 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/fit"
@@ -94,8 +95,8 @@ func (s *series) mayBelongTo(superTable string) bool {
 	return superTable != "" && slices.Contains(names, superTable)
 }
 
-// bytes returns the memory of s and of its entry in a map.
-func (s *series) bytes() int { return 192 + len(s.key) + len(s.exactName) + len(s.legacyName) }
+// bytes returns the memory of s and of its place in the cache.
+func (s *series) bytes() int { return 224 + len(s.key) + len(s.exactName) + len(s.legacyName) }
 
 // seriesCache holds the series that this host has stored, in any database. An entry is only a hint
 // that the table exists. A full cache evicts random entries.
@@ -104,8 +105,29 @@ type seriesCache struct {
 	catalogBytes func() int64
 
 	mu    sync.RWMutex
-	byKey map[string]*series
+	byKey map[string]*cacheEntry
 	bytes int64
+}
+
+// A cacheEntry records which entry was looked up after it. A collector sends its series in the same
+// order each time, so most lookups need neither the lock nor the map; catalog.Finder does the same.
+//
+// Invariant: both fields of an evicted entry are nil, so an entry keeps at most one empty entry in
+// memory. They are written with seriesCache.mu held, at least for reading.
+type cacheEntry struct {
+	series atomic.Pointer[series]
+	next   atomic.Pointer[cacheEntry]
+}
+
+// seriesOf returns the series of e if that has the given protocol and key, and otherwise nil. e may be nil.
+func (e *cacheEntry) seriesOf(p *Protocol, key []byte) *series {
+	if e == nil {
+		return nil
+	}
+	if s := e.series.Load(); s != nil && s.protocol == p && s.key == string(key) {
+		return s
+	}
+	return nil
 }
 
 // minCacheBytes is for a host that forwards series, but stores few tables itself.
@@ -115,14 +137,26 @@ const minCacheBytes = 16 << 20
 // about three times as large as its entry, which also covers the tables of other hosts.
 func (c *seriesCache) limit() int64 { return min(c.maxBytes, max(minCacheBytes, c.catalogBytes())) }
 
-// get returns the series of a key, or nil.
-func (c *seriesCache) get(p *Protocol, key []byte) *series {
+// get returns the series of a key and its entry. previous is the entry from the caller's last call, or
+// nil. If the key is unknown, get returns nil and previous.
+func (c *seriesCache) get(p *Protocol, key []byte, previous *cacheEntry) (*series, *cacheEntry) {
+	if previous != nil {
+		next := previous.next.Load()
+		if s := next.seriesOf(p, key); s != nil {
+			return s, next
+		}
+	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if s := c.byKey[string(key)]; s != nil && s.protocol == p {
-		return s
+	e := c.byKey[string(key)]
+	s := e.seriesOf(p, key)
+	if s == nil {
+		return nil, previous
 	}
-	return nil
+	if previous != nil && previous.series.Load() != nil {
+		previous.next.Store(e)
+	}
+	return s, e
 }
 
 func (c *seriesCache) put(s *series) {
@@ -138,8 +172,11 @@ func (c *seriesCache) put(s *series) {
 		if c.bytes <= target {
 			break
 		}
-		c.bytes -= int64(other.bytes())
+		c.bytes -= int64(other.series.Swap(nil).bytes())
+		other.next.Store(nil)
 		delete(c.byKey, key)
 	}
-	c.byKey[s.key] = s
+	e := &cacheEntry{}
+	e.series.Store(s)
+	c.byKey[s.key] = e
 }
