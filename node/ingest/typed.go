@@ -50,18 +50,9 @@ const MaxWriteBytes = sql.MaxStatement
 
 // Bytes returns the size of t, which is close to its length in an INSERT.
 func (t *TableRows) Bytes() int {
-	const valueBytes = 8
 	n := len(t.Table) + len(t.SuperTable)
-	for _, names := range [][]string{t.TagNames, t.Columns} {
-		for _, name := range names {
-			n += len(name) + len(",")
-		}
-	}
-	for _, values := range [][]sql.Value{t.TagValues, t.Values} {
-		for i := range values {
-			n += valueBytes + len(values[i].Text)
-		}
-	}
+	n += sizeOfNames(t.TagNames) + sizeOfValues(t.TagValues)
+	n += sizeOfNames(t.Columns) + sizeOfValues(t.Values)
 	if t.Rows == nil {
 		return n
 	}
@@ -71,6 +62,22 @@ func (t *TableRows) Bytes() int {
 		}
 	}
 	return n + valueBytes*(t.To-t.From)*(1+len(t.Rows.Columns))
+}
+
+const valueBytes = 8
+
+func sizeOfNames(names []string) (n int) {
+	for _, name := range names {
+		n += len(name) + len(",")
+	}
+	return n
+}
+
+func sizeOfValues(values []sql.Value) (n int) {
+	for i := range values {
+		n += valueBytes + len(values[i].Text)
+	}
+	return n
 }
 
 // Write stores rows in tables of a database, and returns the number of rows. A table may appear
@@ -121,7 +128,9 @@ func checkRequest(database string, tables []TableRows) (bytes int, err error) {
 	for i := range tables {
 		t := &tables[i]
 		err := sql.CheckTableName(t.Table)
-		if err == nil && (t.SuperTable != "" || len(t.TagNames)+len(t.TagValues) > 0) { // tags need a super table
+		checked := i > 0 && t.SuperTable != "" && t.SuperTable == tables[i-1].SuperTable
+		needsSuperTable := t.SuperTable != "" || len(t.TagNames)+len(t.TagValues) > 0
+		if err == nil && needsSuperTable && !checked {
 			err = sql.CheckTableName(t.SuperTable)
 		}
 		if err != nil {

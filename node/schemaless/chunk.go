@@ -47,8 +47,9 @@ type chunk struct {
 	lent      bool               // a failed write may still be reading the rows of the layouts
 	newSeries map[string]*series // those missing from the Writer's cache, by key
 
-	signature []byte  // scratch of layoutOf
-	sorted    []point // scratch of groupByTable
+	signature []byte             // scratch of layoutOf
+	sorted    []point            // scratch of groupByTable
+	write     []ingest.TableRows // the last result of nextWrite
 }
 
 type point struct {
@@ -99,6 +100,7 @@ func (c *chunk) reset() {
 	clear(c.points)
 	clear(c.sorted)
 	clear(c.tables)
+	c.clearWrite()
 	clear(c.byName)
 	c.keepSpareLayouts()
 	clear(c.layouts)
@@ -129,6 +131,11 @@ func (c *chunk) keepSpareLayouts() {
 		}
 	}
 	c.sent, c.lent = slices.Delete(c.sent, 0, len(c.sent)), false
+}
+
+func (c *chunk) clearWrite() {
+	clear(c.write)
+	c.write = c.write[:0]
 }
 
 func (c *chunk) release() {
@@ -262,7 +269,7 @@ func (c *chunk) groupByTable() []point {
 
 // nextWrite converts the first n points, which must be grouped by table. It takes as many as fit
 // into maxBytes, and at least one. Adjacent points with the same table and layout form one element
-// of list, and all points with the same layout share their sql.Rows.
+// of list, and all points with the same layout share their sql.Rows. list is valid until the next call.
 func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows, n int) {
 	for _, l := range c.sent {
 		l.points, l.rows = 0, nil
@@ -270,15 +277,19 @@ func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows
 	for _, l := range c.fitted {
 		l.points, l.rows = 0, nil
 	}
-	list = make([]ingest.TableRows, 0, min(len(points), len(c.tables)))
+	c.clearWrite()
+	list = slices.Grow(c.write, min(len(points), len(c.tables)))
 	for ; n < len(points); n++ {
 		p, listed := &points[n], len(list)
 		if n == 0 || p.tableIndex != points[n-1].tableIndex || p.layout != points[n-1].layout {
-			list = append(list, c.tables[p.tableIndex].emptyRows(p.layout.points))
-			maxBytes -= list[listed].Bytes() + nullTagBytes*int(c.tables[p.tableIndex].nullTags)
+			t := &c.tables[p.tableIndex]
+			list = append(list, ingest.TableRows{})
+			t.describe(&list[listed])
+			list[listed].From = p.layout.points
+			maxBytes -= list[listed].Bytes() + nullTagBytes*int(t.nullTags)
 		}
 		if maxBytes -= int(p.bytes); maxBytes < 0 && n > 0 {
-			list = list[:listed]
+			list = slices.Delete(list, listed, len(list))
 			break
 		}
 		p.layout.points++
@@ -288,14 +299,15 @@ func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows
 		count := list[i].To - list[i].From
 		list[i].Rows, points = c.appendRows(points[:count]), points[count:]
 	}
+	c.write = list
 	return list, n
 }
 
-// emptyRows returns an element of a write whose rows will start at index from.
-func (t *chunkTable) emptyRows(from int) ingest.TableRows {
-	rows := ingest.TableRows{Table: t.table, SuperTable: t.superTable, TagsOmitted: t.exists, From: from}
+// describe sets the names and tags of an element of a write.
+func (t *chunkTable) describe(rows *ingest.TableRows) {
+	rows.Table, rows.SuperTable, rows.TagsOmitted = t.table, t.superTable, t.exists
 	if t.exists {
-		return rows
+		return
 	}
 	rows.TagNames, rows.TagValues = t.tags()
 	if t.tagNames != nil {
@@ -303,12 +315,11 @@ func (t *chunkTable) emptyRows(from int) ingest.TableRows {
 		for _, i := range t.varcharTags {
 			rows.TagValues[i].Type = sql.TypeVarchar
 		}
-		return rows
+		return
 	}
 	for i, key := range rows.TagNames {
 		rows.TagNames[i] = columnName(key)
 	}
-	return rows
 }
 
 // appendRows appends points of one layout to the rows of that layout, and returns those rows.
