@@ -48,6 +48,7 @@ func (t *tail) add(b *Block) {
 		t.unordered = true
 	}
 	t.last, t.lastOffset, t.fragments = max(t.last, b.Last), uint32(len(t.bytes)), min(t.fragments+1, maxFragments)
+	t.reserve(rowHeaderBytes + len(b.Data))
 	if b.Rows > 1 || b.Origin != t.base.origin || b.MinHLCTime != b.HLCTime {
 		t.bytes = append(b.appendEntry(append(t.bytes, 0, 0), t.base), b.Data...)
 		return
@@ -55,6 +56,15 @@ func (t *tail) add(b *Block) {
 	dst := binary.LittleEndian.AppendUint16(t.bytes, uint16(b.Size))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(b.First))
 	t.bytes = append(binary.LittleEndian.AppendUint64(dst, uint64(b.HLCTime)), b.Data...)
+}
+
+// reserve makes room for n more bytes. It starts with room for a few rows and then doubles, because append
+// would allocate a dozen buffers for each series in each head. Large tails grow as append decides.
+func (t *tail) reserve(n int) {
+	const minBytes, maxDoubledBytes = 128, 4 << 10
+	if needed := len(t.bytes) + n; needed > cap(t.bytes) && cap(t.bytes) <= maxDoubledBytes {
+		t.bytes = append(make([]byte, 0, max(needed, minBytes, 2*cap(t.bytes))), t.bytes...)
+	}
 }
 
 // cutRow decodes the row at the start of rest and returns the remaining bytes. If the row's Data
