@@ -172,58 +172,51 @@ func checkTailWidth(r *store.Reader, series store.Series, s *catalog.Schema) err
 
 // singleRows is a decoded insert with one row for each table. Its slices are parallel.
 type singleRows struct {
-	rows    []store.SeriesRow
-	targets []rowTarget
-}
-
-// rowTarget is the table that receives one of the singleRows.
-type rowTarget struct {
-	id            catalog.ObjectID
-	schemaVersion uint32         // of the row
-	table         *catalog.Table // set by findTables
+	rows           []store.SeriesRow
+	ids            []catalog.ObjectID
+	schemaVersions []uint32         // of the rows
+	tables         []*catalog.Table // set by findTables
 }
 
 // decode reads the n tables of an insert. It reports whether each is given by ID and receives one
 // row (see block.CutOneRow).
 func (s *singleRows) decode(body []byte, n int) bool {
-	s.rows, s.targets = block.Resize(s.rows, n), block.Resize(s.targets, n)
+	s.rows, s.tables = block.Resize(s.rows, n), block.Resize(s.tables, n)
+	s.ids, s.schemaVersions = block.Resize(s.ids, n), block.Resize(s.schemaVersions, n)
 	for i := range n {
 		table, encoded, rest := op.CutSingleBlock(body)
 		version, time, values := block.CutOneRow(encoded)
 		if values == nil {
 			return false
 		}
-		s.targets[i].id, s.targets[i].schemaVersion = table, version
+		s.ids[i], s.schemaVersions[i] = table, version
 		s.rows[i].Time, s.rows[i].Data = time, encoded
 		body = rest
 	}
 	return n > 0 && len(body) == 0
 }
 
-// findTables reports whether every table exists and has the schema version of its row. The two
-// loops are short, so that the processor can overlap the cache misses of several tables.
+// findTables reports whether every table exists and has the schema version of its row.
 func (s *singleRows) findTables(c catalog.Editor) bool {
-	for i := range s.targets {
-		s.targets[i].table = c.Lookup(s.targets[i].id)
-	}
-	for i, t := range s.targets {
-		if t.table == nil || t.table.Schema().Version != t.schemaVersion {
+	c.LookupAll(s.tables, s.ids)
+	for i, t := range s.tables {
+		if t == nil || t.Schema().Version != s.schemaVersions[i] {
 			return false
 		}
-		s.rows[i].Series = t.table.Series
+		s.rows[i].Series = t.Series
 	}
 	return true
 }
 
 // insertSingle stores rows whose tables have been found.
 func (a *applier) insertSingle(s *singleRows) (Outcome, error) {
-	for i, t := range s.targets {
-		a.trackNewestWrite(t.table, a.version)
+	for i, t := range s.tables {
+		a.trackNewestWrite(t, a.version)
 		a.trackOldestRow(s.rows[i].Time)
 	}
 	if changes := a.state.changes; changes != nil {
 		for i, r := range s.rows {
-			changes.RecordRows(s.targets[i].id, block.Range{From: r.Time, To: r.Time + 1}, a.version.HLCTime)
+			changes.RecordRows(s.ids[i], block.Range{From: r.Time, To: r.Time + 1}, a.version.HLCTime)
 		}
 	}
 	a.trackBackdated(a.version.HLCTime)

@@ -13,6 +13,7 @@ type Finder struct {
 }
 
 // finderHint is the part of a Table that Finders share. They write it with Catalog.mu read-locked.
+// Apply writes it without the lock.
 type finderHint struct {
 	// next is the table that was last looked up after this one.
 	//
@@ -29,13 +30,19 @@ func (c *Catalog) Finder() Finder { return Finder{catalog: c} }
 
 // Table returns the same result as Catalog.Table.
 func (f *Finder) Table(name string) *Table {
-	if f.last != nil {
-		if t := f.last.hint.next.Load(); t != nil && t.Name == name && f.isCurrent(t) {
-			f.last = t
-			return t
-		}
+	if t := f.predicted(); t != nil && t.Name == name && f.isCurrent(t) {
+		f.last = t
+		return t
 	}
 	return f.lookUp(name)
+}
+
+// predicted returns the table that last followed the previous result, or nil.
+func (f *Finder) predicted() *Table {
+	if f.last == nil {
+		return nil
+	}
+	return f.last.hint.next.Load()
 }
 
 // isCurrent reports whether no table was hidden or replaced since a Finder last found t in the index.
@@ -47,15 +54,41 @@ func (f *Finder) lookUp(name string) *Table {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	t := visible(c.tables[name])
-	if t == nil {
-		return nil
+	if t != nil {
+		f.recordLocked(t)
 	}
+	return t
+}
+
+// recordLocked records a visible table as the successor of the previous result.
+func (f *Finder) recordLocked(t *Table) {
 	if !f.isCurrent(t) {
-		t.hint.foundAt.Store(c.RemovalCount())
+		t.hint.foundAt.Store(f.catalog.RemovalCount())
 	}
 	if f.last != nil && f.isCurrent(f.last) {
 		f.last.hint.next.Store(t)
 	}
 	f.last = t
-	return t
+}
+
+// LookupAll sets tables[i] to Lookup(ids[i]). It makes the same predictions as a Finder. It records the
+// wrong ones in a second loop, because an atomic store keeps the processor from overlapping cache misses.
+func (c Editor) LookupAll(tables []*Table, ids []ObjectID) {
+	f, mispredicted := c.Finder(), false
+	for i, of := range ids {
+		t := f.predicted()
+		if t == nil || t.ID != of || !f.isCurrent(t) {
+			t, mispredicted = c.Lookup(of), i > 0
+		}
+		tables[i], f.last = t, t
+	}
+	if !mispredicted {
+		return
+	}
+	f.last = nil
+	for _, t := range tables {
+		if t != nil {
+			f.recordLocked(t)
+		}
+	}
 }
