@@ -163,9 +163,14 @@ func (b *Batch) flush() error {
 // again, and the leader restores its value. Only series with a replica on this host are detected.
 func (b *Batch) resendLostTags() {
 	intact := map[string]bool{} // the super tables without dropped tags
+	lastIntact := ""
 	for i := range b.chunk.tables {
 		table := &b.chunk.tables[i]
-		if !table.exists || intact[table.exactName] {
+		if !table.exists || table.exactName == lastIntact {
+			continue
+		}
+		if intact[table.exactName] {
+			lastIntact = table.exactName
 			continue
 		}
 		if t := b.localTable(table.table); t != nil {

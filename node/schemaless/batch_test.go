@@ -24,6 +24,20 @@ func TestKnownSeriesDoesNotAllocate(t *testing.T) {
 	}
 }
 
+// Distinct keys may name one table, and distinct tables may have one hash.
+func TestChunkListsEachTableOnce(t *testing.T) {
+	c := chunkPool.Get().(*chunk)
+	defer c.release()
+	const tables = 10_000
+	for i := range 2 * tables {
+		n := i % tables
+		c.add(chunkTable{series: &series{key: fmt.Sprint(i), table: fmt.Sprint(n), tableHash: uint32(n / 2 * 7919)}}, point{}, nil)
+		if got := c.points[i].tableIndex; int(got) != n {
+			t.Fatalf("point %d has table %d, want %d", i, got, n)
+		}
+	}
+}
+
 func TestSeriesCacheIsBounded(t *testing.T) {
 	c := newCache(10 * (&series{key: "00"}).bytes())
 	for i := range 100 {

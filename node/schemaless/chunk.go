@@ -39,7 +39,7 @@ type chunk struct {
 	values    []uint64 // Field.Bits, or the place of a text within texts: offset<<32 | length
 	texts     []byte
 	tables    []chunkTable
-	byName    map[string]int32   // indexes in tables
+	byName    []int32            // hash table by name: 1 + an index in tables, or 0 if the slot is free
 	layouts   map[string]*layout // by signature
 	sent      []*layout          // the values of layouts
 	fitted    []*layout          // made from those in layouts; see fit.go
@@ -93,7 +93,7 @@ type layout struct {
 }
 
 var chunkPool = sync.Pool{New: func() any {
-	return &chunk{byName: map[string]int32{}, layouts: map[string]*layout{}, newSeries: map[string]*series{}}
+	return &chunk{layouts: map[string]*layout{}, newSeries: map[string]*series{}}
 }}
 
 func (c *chunk) reset() {
@@ -101,8 +101,8 @@ func (c *chunk) reset() {
 	clear(c.sorted)
 	clear(c.tables)
 	c.clearWrite()
-	clear(c.byName)
 	c.keepSpareLayouts()
+	c.byName = c.byName[:0]
 	clear(c.layouts)
 	clear(c.newSeries)
 	c.fitted = nil
@@ -225,16 +225,20 @@ func repeatedKeys(fields []Field) (repeated sql.Bitmap) {
 
 // add appends a point of t. p must have its time, layout and position.
 func (c *chunk) add(t chunkTable, p point, fields []Field) {
-	var ok bool
-	if p.tableIndex, ok = c.byName[t.table]; !ok {
-		p.tableIndex = int32(len(c.tables))
+	if 2*len(c.tables) >= len(c.byName) {
+		c.growByName()
+	}
+	slot := c.slotOf(t.series)
+	if *slot == 0 {
 		t.superTable = t.exactName
-		c.byName[t.table], c.tables = p.tableIndex, append(c.tables, t)
+		c.tables = append(c.tables, t)
+		*slot = int32(len(c.tables))
 		c.bytes += t.bytes() / 4 // it is never copied, so it needs less than chunkMemoryFactor
 		if !t.exists {
 			c.newSeries[t.key] = t.series
 		}
 	}
+	p.tableIndex = *slot - 1
 	p.values, p.bytes = int32(len(c.values)), int32(valueBytes*(1+len(fields)))
 	for i := range fields {
 		value := fields[i].Bits
@@ -248,6 +252,29 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 	c.tables[p.tableIndex].points++
 	c.points = append(c.points, p)
 	c.bytes += pointBytes + int(p.bytes)
+}
+
+// slotOf returns the slot of byName that has the table of s, or else the free slot for it. With hashes that
+// are known already, linear probing takes a fraction of the time of a map.
+func (c *chunk) slotOf(s *series) *int32 {
+	for at := s.tableHash; ; at++ {
+		slot := &c.byName[at&uint32(len(c.byName)-1)]
+		if *slot == 0 {
+			return slot
+		}
+		if other := c.tables[*slot-1].series; other.tableHash == s.tableHash && other.table == s.table {
+			return slot
+		}
+	}
+}
+
+// growByName enlarges byName. Its length is a power of two.
+func (c *chunk) growByName() {
+	const minSlots = 4096 // enough for the default batches of Telegraf and Prometheus
+	c.byName = append(c.byName[:0], make([]int32, max(minSlots, 4*len(c.byName)))...)
+	for i := range c.tables {
+		*c.slotOf(c.tables[i].series) = int32(i + 1)
+	}
 }
 
 // text returns the text of an element of c.values.

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"slices"
 	"strings"
 	"sync"
@@ -61,8 +62,12 @@ const maxKeyBytes = 64 << 10
 type series struct {
 	protocol              *Protocol
 	key, table            string
+	tableHash             uint32
 	exactName, legacyName string // of its super table; legacyName is empty unless it differs
 }
+
+// tableSeed is random, so that a sender cannot choose series whose hashes collide.
+var tableSeed = maphash.MakeSeed()
 
 func newSeries(p *Protocol, key []byte) (*series, error) {
 	if len(key) > maxKeyBytes {
@@ -80,6 +85,11 @@ func newSeries(p *Protocol, key []byte) (*series, error) {
 	if s.exactName != parsed.SuperTable {
 		s.legacyName = legacyName(parsed.SuperTable, catalog.MaxNameBytes)
 	}
+	s.tableHash = uint32(maphash.String(tableSeed, s.table))
+	// Each point reads all three names, so one allocation saves two cache misses.
+	names := s.key + s.table + s.exactName
+	s.key, names = names[:len(s.key)], names[len(s.key):]
+	s.table, s.exactName = names[:len(s.table)], names[len(s.table):]
 	return s, catalog.CheckTagBytes(parsed.TagValues)
 }
 
