@@ -167,8 +167,13 @@ func (p *parser) parseValue(f *schemaless.Field) bool {
 		f.Type = sql.TypeNChar
 		return p.parseString(f, b[2:]) && utf8.Valid(f.Text)
 	}
-	if i, n := parseInt(b); n > 0 && n+1 < len(b) && b[n] == 'i' && valueEnds[b[n+1]] { // the most common case
+	// The most common cases are an integer and a short decimal number.
+	if i, n := parseInt(b); n > 0 && n+1 < len(b) && b[n] == 'i' && valueEnds[b[n+1]] {
 		f.Type, f.Bits, p.rest = sql.TypeBigInt, uint64(i), b[n+1:]
+		return true
+	}
+	if x, n := parseShortDecimal(b); n > 0 && n < len(b) && valueEnds[b[n]] {
+		f.Type, f.Bits, p.rest = sql.TypeDouble, math.Float64bits(x), b[n:]
 		return true
 	}
 	n := valueEnds.index(b)
@@ -216,6 +221,40 @@ func parseInt(b []byte) (value int64, n int) {
 		return 0, 0
 	}
 	return int64(u) * int64(1-2*sign), n
+}
+
+// parseShortDecimal parses the digits at the start of b, with an optional minus sign and decimal point,
+// and returns their length. That is zero if there are none, or more than 15. Up to that length, the digits
+// and the power of ten are exact as float64, so their quotient is correctly rounded.
+func parseShortDecimal(b []byte) (value float64, n int) {
+	const maxDigits = 15
+	negative := len(b) > 0 && b[0] == '-'
+	if negative {
+		n = 1
+	}
+	var mantissa int64
+	digits, point := 0, -1 // point is the number of digits before the decimal point
+	for ; n < len(b); n++ {
+		if digit := b[n] - '0'; digit <= 9 {
+			mantissa = 10*mantissa + int64(digit)
+			digits++
+		} else if b[n] == '.' && point < 0 {
+			point = digits
+		} else {
+			break
+		}
+	}
+	if digits == 0 || digits > maxDigits {
+		return 0, 0
+	}
+	value = float64(mantissa)
+	if point >= 0 {
+		value /= math.Pow10(digits - point)
+	}
+	if negative {
+		value = -value
+	}
+	return value, n
 }
 
 // maxNumberBytes allows any float64 without an exponent.

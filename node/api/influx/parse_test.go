@@ -5,6 +5,7 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -139,6 +140,18 @@ func FuzzParseQuery(f *testing.F) {
 			if err != nil || q.(*sql.CreateDatabase).Name != name {
 				t.Errorf("name %q becomes %v, %v", name, q, err)
 			}
+		}
+	})
+}
+
+func FuzzShortDecimal(f *testing.F) {
+	for _, seed := range []string{"-0", "-0.0", "0.3", ".5", "5.", ".", "-", "1.2.3", "49.97", ".999999999999999", "9.007199254740993", "96.48064786969077"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		got, n := parseShortDecimal([]byte(text))
+		if want, err := strconv.ParseFloat(text[:n], 64); n > 0 && (err != nil || math.Float64bits(got) != math.Float64bits(want)) {
+			t.Errorf("%q: got %v, want %v, %v", text[:n], got, want, err)
 		}
 	})
 }
