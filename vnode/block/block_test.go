@@ -343,14 +343,23 @@ func FuzzSingleRow(f *testing.F) {
 			f.Add(row[:end])
 		}
 	}
-	valuesOf := func(c []sql.Values) string { return fmt.Sprint(c[0].Ints, c[1].Floats, string(c[2].Data)) }
+	for nulls := range byte(8) {
+		f.Add([]byte{plainRow | flagNulls, 1, 9, nulls, 1, 0, 0})
+		f.Add([]byte{plainRow | flagNulls, 1, 9, nulls, 1, 0})
+	}
+	valuesOf := func(c []sql.Values) string {
+		return fmt.Sprint(c[0].Ints, c[1].Floats, string(c[2].Data), c[0].Nulls, c[1].Nulls, c[2].Nulls)
+	}
 	f.Fuzz(func(t *testing.T, block []byte) {
 		head := Header{HasRowVersions: true, timesBytes: 1} // left over from an earlier block
 		want, wrong := ParseHeader(block)
 		if err := head.Parse(block); (err == nil) != (wrong == nil) || !reflect.DeepEqual(head, want) {
 			t.Fatalf("got %+v, %v, want %+v, %v", head, err, want, wrong)
 		}
-		if wrong != nil || block[0] != plainRow {
+		if schema, time, body := CutOneRow(block); body != nil && (wrong != nil || schema != want.SchemaVersion || time != want.First || !want.OneRow) {
+			t.Errorf("got one row of schema version %d at %d, want %+v, %v", schema, time, want, wrong)
+		}
+		if wrong != nil || block[0]&^flagNulls != plainRow {
 			return
 		}
 		if version, _ := SchemaVersion(block); version != uint64(head.SchemaVersion) {
@@ -362,13 +371,13 @@ func FuzzSingleRow(f *testing.F) {
 		}
 		err := DecodeOneRow(&rows, nil, &head, columns, Project([]int{0, 1, 2}, 3))
 		fast := sql.NewRows(columns, 0).Columns
-		if ok := appendPlainValues(fast, head.Body); ok != (err == nil) || ok && valuesOf(fast) != valuesOf(rows.Columns) {
+		if ok := appendRowValues(fast, block[0], head.Body); ok != (err == nil) || ok && valuesOf(fast) != valuesOf(rows.Columns) {
 			t.Errorf("values: got %v, %v, want %v, %v", valuesOf(fast), ok, valuesOf(rows.Columns), err)
 		}
 		for i := 0; i < len(columns) && err == nil; i++ {
 			_, err = columns[i].CheckValues(&rows.Columns[i], 0, 1)
 		}
-		if got := ValidPlainRow(head.Body, columns); got != (err == nil) {
+		if got := ValidPlainRow(head.Body, columns); IsPlainRow(block) && got != (err == nil) {
 			t.Errorf("fits: got %v of %+v, %v", got, rows, err)
 		}
 	})

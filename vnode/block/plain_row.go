@@ -99,17 +99,19 @@ func ValidPlainRow(body []byte, columns []sql.Column) bool {
 }
 
 // DecodePlainRows appends rows to dst and versions, which are empty. dst has the columns of the first row.
-// All rows must be plain apart from a column list, and have the same schema version and list. Otherwise
-// it leaves dst and versions empty and returns false.
+// All rows must be plain apart from NULLs and a column list, and have the same schema version and list.
+// Otherwise it leaves dst and versions empty and returns false.
 func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, origin id.Cluster) (ok bool) {
 	prefix := plainPrefix(rows[0].Data)
 	if prefix == nil {
 		return false
 	}
 	for i := range rows {
-		rest, same := bytes.CutPrefix(rows[i].Data, prefix)
+		flags := rows[i].Data[0]
+		rest, same := bytes.CutPrefix(rows[i].Data[1:], prefix[1:])
+		same = same && flags|flagNulls == prefix[0]|flagNulls
 		_, timeBytes := unpack.Uvarint(rest)
-		if !same || timeBytes <= 0 || !appendPlainValues(dst.Columns, rest[timeBytes:]) {
+		if !same || timeBytes <= 0 || !appendRowValues(dst.Columns, flags, rest[timeBytes:]) {
 			dst.Reset()
 			versions.Reset()
 			return false
@@ -120,8 +122,8 @@ func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, ori
 	return true
 }
 
-// plainPrefix returns the bytes before the timestamp of a block that is a plain row apart from any column
-// list. It returns nil for any other block.
+// plainPrefix returns the bytes before the timestamp of a block that is a plain row apart from NULLs and
+// any column list. It returns nil for any other block.
 func plainPrefix(block []byte) []byte {
 	d := unpack.Checked(block)
 	flags := d.Byte()
@@ -129,17 +131,30 @@ func plainPrefix(block []byte) []byte {
 	if flags&formatSparse != 0 {
 		d.Prefixed()
 	}
-	if flags&^formatSparse != plainRow || d.Err() != nil {
+	if flags&^(formatSparse|flagNulls) != plainRow || d.Err() != nil {
 		return nil
 	}
 	return block[:len(block)-len(d.Rest())]
 }
 
-// appendPlainValues appends the body of a plain row to columns, and reports whether it is well formed.
-// Every replica runs it for every row, so it avoids the overhead of an unpack.Reader.
-func appendPlainValues(columns []sql.Values, body []byte) bool {
+// appendRowValues appends the body of a single row to columns, and reports whether it is well formed.
+// flags is the first byte of its block, which must have no absent values. Every replica runs it for every
+// row, so it avoids the overhead of an unpack.Reader.
+func appendRowValues(columns []sql.Values, flags byte, body []byte) bool {
+	nullBytes := 0
+	if flags&flagNulls != 0 {
+		nullBytes = (len(columns) + 7) / 8
+	}
+	if nullBytes > len(body) {
+		return false
+	}
+	nulls, body := body[:nullBytes], body[nullBytes:]
 	for i := range columns {
 		c := &columns[i]
+		if hasBit(nulls, i) {
+			c.AppendNull()
+			continue
+		}
 		storage, digits := c.Type.Storage(), 0
 		if storage == sql.StoreFloats && len(body) > 0 {
 			digits, body = int(body[0]), body[1:]
