@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// A Finder agrees with Catalog.Table while tables are created, replaced, dropped and restored, and it
-// leaves no link in a table that has left the catalog.
+// A Finder agrees with Catalog.Table, and LookupAll with Lookup, while tables are created, replaced,
+// dropped and restored. They leave no link in a table that has left the catalog.
 func TestFinderMatchesTable(t *testing.T) {
 	const names = 6
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -16,6 +16,7 @@ func TestFinderMatchesTable(t *testing.T) {
 	stable.SetSchema(&Schema{})
 	c.AddStable(stable)
 	var removed []*Table
+	var ids []ObjectID // of all tables so far
 	drop := func(table *Table) {
 		c.AddTrashed(&Trashed{Name: table.Name, Table: table})
 		removed = append(removed, table)
@@ -30,6 +31,7 @@ func TestFinderMatchesTable(t *testing.T) {
 				table.Stable = stable
 			}
 			c.PutTable(table)
+			ids = append(ids, table.ID)
 		case action == 0:
 			drop(table)
 		case action == 1:
@@ -48,10 +50,24 @@ func TestFinderMatchesTable(t *testing.T) {
 		if got, want := finder.Table(name), c.Table(name); got != want {
 			t.Fatalf("step %d, table %s: got %p, want %p", step, name, got, want)
 		}
+		if step%7 == 0 {
+			checkLookupAll(t, c, ids[max(0, len(ids)-2*names):])
+		}
 	}
 	for _, table := range removed {
 		if table.hint.next.Load() != nil {
 			t.Fatalf("removed table %d keeps its successor in memory", table.ID)
+		}
+	}
+}
+
+func checkLookupAll(t *testing.T, c Editor, ids []ObjectID) {
+	t.Helper()
+	tables := make([]*Table, len(ids))
+	c.LookupAll(tables, ids)
+	for i, of := range ids {
+		if want := c.Lookup(of); tables[i] != want {
+			t.Fatalf("table %d: got %p, want %p", of, tables[i], want)
 		}
 	}
 }
