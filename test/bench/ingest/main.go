@@ -5,6 +5,8 @@
 // The client shares the machine with the cluster, so it is as cheap as possible: it writes raw
 // requests on persistent connections. The table shows each process's CPU time per statement. Below
 // it is the sync latency of this machine's disk, which is needed to interpret the results.
+//
+// With -sensors, it measures the CPU time, memory and disk writes of a steady load instead.
 package main
 
 import (
@@ -33,6 +35,9 @@ var (
 	only    = flag.String("only", "", "measure only the cases whose name contains this")
 	config  = flag.String("config", "", "a line for the configuration of both hosts")
 	pause   = flag.Duration("pause", 0, "before the first measurement, print process ids and wait (for a profiler)")
+
+	sensors  = flag.Duration("sensors", 0, "instead of the cases, measure the cost of 10,000 sensors that report for this long")
+	backfill = flag.Bool("backfill", false, "with -sensors, send past readings without pauses")
 )
 
 // load is one benchmark case: the number of connections, the size of a statement, and the host.
@@ -79,6 +84,9 @@ func run(ctx context.Context) (err error) {
 		time.Sleep(*pause)
 	}
 	b := bench{rig: r, leader: leader, other: other}
+	if *sensors > 0 {
+		return b.measureSensors(ctx, dir)
+	}
 	fmt.Printf("%-24s %10s %9s %9s   CPU us per statement of\n", "", "rows/s", "p50", "p99")
 	fmt.Printf("%-24s %10s %9s %9s %8s %8s %8s %8s\n", "", "", "", "", "leader", "other", "arbitr.", "client")
 	for _, l := range loads {

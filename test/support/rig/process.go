@@ -159,6 +159,12 @@ func (r *Rig) ResidentBytes(name string) (uint64, error) {
 	return resident, err
 }
 
+// WrittenBytes returns how much a machine's process has written to disks, in whole pages. It does not
+// include the journal of the file system.
+func (r *Rig) WrittenBytes(name string) (uint64, error) {
+	return procValue(fmt.Sprintf("/proc/%d/io", r.Pid(name)), "write_bytes: %d")
+}
+
 // Memory returns the resident set size of a process and its anonymous part, in bytes. The rest
 // consists of file pages, which the kernel can reclaim.
 func Memory(pid int) (resident, own uint64, err error) {
@@ -177,7 +183,11 @@ func PeakMemory(pid int) (uint64, error) {
 
 // procStatusValue returns the number in the line of /proc/PID/status that matches the format line.
 func procStatusValue(pid int, line string) (uint64, error) {
-	path := fmt.Sprintf("/proc/%d/status", pid)
+	return procValue(fmt.Sprintf("/proc/%d/status", pid), line)
+}
+
+// procValue is like procStatusValue, for any file.
+func procValue(path, line string) (uint64, error) {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return 0, err // the error includes the path

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
+)
+
+// This file measures what a plant costs each host, for the sizing page. A collector sends one request
+// each second, with the readings of a tenth of the sensors.
+
+const (
+	sensorCount     = 10_000
+	sensorInterval  = 10 * time.Second
+	requestLines    = 1000 // the default of Telegraf
+	requestInterval = sensorInterval * requestLines / sensorCount
+	maxJitterMillis = 20
+
+	startUpTime = 30 * time.Second // a new host fills its first WAL segments with zeros
+)
+
+// A plant has sensors whose values drift slowly, and are reported with two decimals.
+type plant struct {
+	client *client.Client
+	random *rand.Rand
+	values [sensorCount]float64
+	next   int       // the sensor that reports next
+	clock  time.Time // of the next request
+	rows   int64     // stored so far
+}
+
+// report sends the requests for length of the plant's time. It never gets ahead of the wall clock.
+func (p *plant) report(ctx context.Context, length time.Duration) error {
+	var body []byte
+	for range length / requestInterval {
+		body = body[:0]
+		for range requestLines {
+			p.values[p.next] += 0.03 * p.random.NormFloat64()
+			at := p.clock.UnixMilli() + p.random.Int64N(maxJitterMillis)
+			body = fmt.Appendf(body, "plant,hall=h%d,sensor=s%05d value=%.2f %d\n", p.next%20, p.next, 50+p.values[p.next], at)
+			p.next = (p.next + 1) % sensorCount
+		}
+		if err := loop.Pause(ctx, time.Until(p.clock)); err != nil {
+			return err
+		}
+		rejected, err := p.client.WriteLines(ctx, "d", "ms", body)
+		if err != nil {
+			return fmt.Errorf("write lines: %w", err)
+		}
+		if rejected != (client.Rejection{}) {
+			return fmt.Errorf("lines were rejected: %v", rejected)
+		}
+		p.rows += requestLines
+		p.clock = p.clock.Add(requestInterval)
+	}
+	return nil
+}
+
+// usage is what a process has used since it started.
+type usage struct {
+	cpu                     time.Duration
+	writtenBytes, peakBytes uint64
+}
+
+func usageOf(r *rig.Rig, names []string) ([]usage, error) {
+	all := make([]usage, len(names))
+	for i, name := range names {
+		var cpuErr, diskErr, memoryErr error
+		all[i].cpu, cpuErr = r.CPUTime(name)
+		all[i].writtenBytes, diskErr = r.WrittenBytes(name)
+		all[i].peakBytes, memoryErr = rig.PeakMemory(r.Pid(name))
+		if err := errors.Join(cpuErr, diskErr, memoryErr); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// measureSensors runs a plant for the duration in the flag -sensors. dir is the directory of the rig.
+func (b *bench) measureSensors(ctx context.Context, dir string) error {
+	c, err := b.rig.Client(b.leader)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := loop.Pause(ctx, startUpTime); err != nil {
+		return err
+	}
+	p := &plant{client: c, random: rand.New(rand.NewPCG(1, 1)), clock: time.Now()}
+	if *backfill {
+		p.clock = p.clock.Add(-*sensors - sensorInterval)
+	}
+	if err := p.report(ctx, sensorInterval); err != nil { // creates the tables
+		return err
+	}
+	names := []string{b.leader, b.other, rig.Arbitrator}
+	before, err := usageOf(b.rig, names)
+	if err != nil {
+		return err
+	}
+	if err := p.report(ctx, *sensors); err != nil {
+		return err
+	}
+	after, err := usageOf(b.rig, names)
+	if err != nil {
+		return err
+	}
+	days := sensors.Hours() / 24
+	fmt.Printf("%d sensors, each every %v, for %v\n", sensorCount, sensorInterval, *sensors)
+	fmt.Printf("%-12s %14s %16s %20s\n", "", "CPU, s a day", "peak memory, MB", "written, MB a day")
+	for i, role := range []string{"leader", "other", "arbitrator"} {
+		cpu, written := after[i].cpu-before[i].cpu, after[i].writtenBytes-before[i].writtenBytes
+		fmt.Printf("%-12s %14.0f %16.0f %20.0f\n", role, cpu.Seconds()/days, float64(after[i].peakBytes)/1e6, float64(written)/1e6/days)
+	}
+	if _, err := b.rig.Terminate(b.other); err != nil { // a clean stop flushes all rows
+		return err
+	}
+	stored, err := rowFileBytes(filepath.Join(dir, b.other))
+	if err != nil {
+		return err
+	}
+	fmt.Printf("stored: %.2f bytes for each of %d rows\n", float64(stored)/float64(p.rows), p.rows)
+	return nil
+}
+
+// rowFileBytes returns the size of the row files in a data directory.
+func rowFileBytes(dir string) (total int64, err error) {
+	err = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(path) != ".rows" {
+			return err
+		}
+		info, err := entry.Info()
+		if err == nil {
+			total += info.Size()
+		}
+		return err
+	})
+	return total, err
+}
