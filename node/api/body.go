@@ -49,6 +49,16 @@ func poolOf(capacity int) *sync.Pool {
 	return nil
 }
 
+// pooledCapacity rounds a length up to the capacity of a pooled buffer, if there is such a pool.
+func pooledCapacity(length int) int {
+	for i := range buffers {
+		if capacity := initialBufferBytes << i; capacity >= length {
+			return capacity
+		}
+	}
+	return length
+}
+
 // Body is the body of one request in memory. It counts against its account until it is released.
 type Body struct {
 	budget  *rate.Pool
@@ -156,7 +166,7 @@ func (b *Body) unsnappy(compressed []byte, limit int) error {
 	case err != nil:
 	case n > limit:
 		return ErrBodyTooLong
-	case !b.grow(n):
+	case !b.grow(min(pooledCapacity(n), limit)):
 		return ErrOverloaded
 	default:
 		*b.buffer = (*b.buffer)[:n]
