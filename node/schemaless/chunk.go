@@ -47,9 +47,10 @@ type chunk struct {
 	lent      bool               // a failed write may still be reading the rows of the layouts
 	newSeries map[string]*series // those missing from the Writer's cache, by key
 
-	signature []byte             // scratch of layoutOf
-	sorted    []point            // scratch of groupByTable
-	write     []ingest.TableRows // the last result of nextWrite
+	lastLayout *layout            // the last result of layoutOf
+	signature  []byte             // scratch of layoutOf
+	sorted     []point            // scratch of groupByTable
+	write      []ingest.TableRows // the last result of nextWrite
 }
 
 type point struct {
@@ -77,6 +78,8 @@ type chunkTable struct {
 
 // A layout is a list of fields that many points share.
 type layout struct {
+	signature string // of the fields as they were sent; see layoutOf
+
 	columns []sql.Column
 	keys    []string   // by column
 	offsets []int      // by column: the index of its value among those of a point
@@ -105,7 +108,7 @@ func (c *chunk) reset() {
 	c.byName = c.byName[:0]
 	clear(c.layouts)
 	clear(c.newSeries)
-	c.fitted = nil
+	c.fitted, c.lastLayout = nil, nil
 	c.bytes, c.points, c.sorted, c.values, c.texts, c.tables = 0, c.points[:0], c.sorted[:0], c.values[:0], c.texts[:0], c.tables[:0]
 }
 
@@ -164,13 +167,18 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 		signature = append(binary.LittleEndian.AppendUint32(signature, header), f.Key...)
 	}
 	c.signature = signature
+	if l := c.lastLayout; l != nil && l.signature == string(signature) {
+		return l, nil
+	}
 	l := c.layouts[string(signature)]
 	if l == nil {
 		owned := string(signature)
 		l = c.newLayout(owned, fields)
+		l.signature = owned
 		c.layouts[owned], c.sent = l, append(c.sent, l)
 		c.bytes += len(signature) + columnBytes*len(fields)
 	}
+	c.lastLayout = l
 	return l, nil
 }
 
@@ -322,9 +330,9 @@ func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows
 		p.layout.points++
 		list[len(list)-1].To = p.layout.points
 	}
+	c.fillRows(points[:n])
 	for i := range list {
-		count := list[i].To - list[i].From
-		list[i].Rows, points = c.appendRows(points[:count]), points[count:]
+		list[i].Rows, points = points[0].layout.rows, points[list[i].To-list[i].From:]
 	}
 	c.write = list
 	return list, n
@@ -349,8 +357,20 @@ func (t *chunkTable) describe(rows *ingest.TableRows) {
 	}
 }
 
-// appendRows appends points of one layout to the rows of that layout, and returns those rows.
-func (c *chunk) appendRows(points []point) *sql.Rows {
+// fillRows appends each point to the rows of its layout.
+func (c *chunk) fillRows(points []point) {
+	for len(points) > 0 {
+		n := 1
+		for n < len(points) && points[n].layout == points[0].layout {
+			n++
+		}
+		c.appendRows(points[:n])
+		points = points[n:]
+	}
+}
+
+// appendRows appends points of one layout to the rows of that layout.
+func (c *chunk) appendRows(points []point) {
 	l := points[0].layout
 	switch {
 	case l.rows != nil:
@@ -385,7 +405,6 @@ func (c *chunk) appendRows(points []point) *sql.Rows {
 			}
 		}
 	}
-	return l.rows
 }
 
 // appendConverted appends a number that target.fitPoint has found to fit.
