@@ -160,6 +160,11 @@ func HoldsOf(records store.Records, of store.Series) Holds {
 	return h
 }
 
+// HasTombstones reports whether HoldsOf may return anything for some series.
+func HasTombstones(records store.Records) bool {
+	return HasRecords(records, KeyHolds) || HasRecords(records, KeyRangeTombstones)
+}
+
 // Around returns the tombstones of one DELETE on t, and those whose rows stay deleted when it is undone:
 // the final ones, and those of earlier statements. lost reports that some of its rows may be gone.
 func (h Holds) Around(t *Table, key DeletionKey) (own, others RangeTombstones, lost bool) {

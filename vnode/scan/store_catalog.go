@@ -25,6 +25,8 @@ type storeCatalog struct {
 	owners   catalog.SeriesOwners                 // finds the table of a series
 	stables  map[catalog.ObjectID]*catalog.Schema // cache of super table schemas
 
+	hasDeletions bool // some series has range tombstones or holds
+
 	// The current series:
 	series     store.Series
 	schema     *catalog.Schema // nil if the table was purged
@@ -46,6 +48,7 @@ func newStoreCatalog(c catalog.Retention, records store.Records, compact bool) (
 	s.b.MaxSpan, s.b.enc.Compact = c.Window(at), compact
 	s.AllowSparse = compact
 	s.owners, err = catalog.ReadSeriesOwners(records)
+	s.hasDeletions = catalog.HasTombstones(records)
 	return s, err
 }
 
@@ -58,7 +61,11 @@ func (s *storeCatalog) setSeries(of store.Series) (err error) {
 		if s.schema, err = s.schemaOf(s.owners.Table(of)); err != nil {
 			return fmt.Errorf("read table %d: %w", of, err)
 		}
-		s.series, s.tombstones = of, catalog.HoldsOf(s.records, of).Final.Union(s.expired.ForSeries(of))
+		var deleted catalog.RangeTombstones
+		if s.hasDeletions {
+			deleted = catalog.HoldsOf(s.records, of).Final
+		}
+		s.series, s.tombstones = of, deleted.Union(s.expired.ForSeries(of))
 	}
 	return nil
 }
