@@ -1,9 +1,7 @@
 package apply
 
 import (
-	"cmp"
 	"math"
-	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -60,7 +58,7 @@ type Changes map[catalog.ObjectID]*TableChanges
 
 // TableChanges describes a superset of the changed rows of one table.
 type TableChanges struct {
-	Spans         []block.Range // sorted and disjoint
+	Spans         block.Ranges
 	Oldest        hlc.Timestamp // lower bound of the rows' HLC timestamps
 	HasTombstones bool          // the table has new range tombstones to ship
 }
@@ -81,21 +79,7 @@ func (c Changes) RecordRows(table catalog.ObjectID, span block.Range, hlcTime hl
 		c[table] = x
 	}
 	x.Oldest = min(x.Oldest, hlcTime)
-	at, _ := slices.BinarySearchFunc(x.Spans, span, func(a, b block.Range) int { return cmp.Compare(a.From, b.From) })
-	x.Spans = slices.Insert(x.Spans, at, span)
-	for len(x.Spans) > 1 {
-		nearest := 0
-		for i := range len(x.Spans) - 1 {
-			if x.gap(i) < x.gap(nearest) {
-				nearest = i
-			}
-		}
-		if len(x.Spans) <= maxSpans && x.gap(nearest) > 0 {
-			return
-		}
-		x.Spans[nearest].To = max(x.Spans[nearest].To, x.Spans[nearest+1].To)
-		x.Spans = slices.Delete(x.Spans, nearest+1, nearest+2)
-	}
+	x.Spans = x.Spans.Add(span).Limit(maxSpans)
 }
 
 // recordTombstone records that a table has a new range tombstone.
@@ -107,10 +91,4 @@ func (c Changes) recordTombstone(table catalog.ObjectID) {
 		c[table] = &TableChanges{Oldest: math.MaxUint64}
 	}
 	c[table].HasTombstones = true
-}
-
-// gap returns the distance between span i and the next, or zero if they touch or overlap.
-func (c *TableChanges) gap(i int) uint64 {
-	end := c.Spans[i].To
-	return uint64(max(c.Spans[i+1].From, end)) - uint64(end)
 }

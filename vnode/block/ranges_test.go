@@ -1,0 +1,49 @@
+package block
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// TestRanges compares a Ranges with a bit set.
+func TestRanges(t *testing.T) {
+	bitsOf := func(s Ranges) (bits uint64) {
+		for i, r := range s {
+			if r.From >= r.To || i > 0 && s[i-1].To >= r.From {
+				t.Fatalf("%v is not sorted and disjoint", s)
+			}
+			bits |= 1<<r.To - 1<<r.From
+		}
+		return bits
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 500 {
+		var s Ranges
+		var want uint64
+		for range 10 {
+			from := random.Int64N(56)
+			to := from + random.Int64N(7)
+			s = s.Add(Range{From: from, To: to})
+			want |= 1<<to - 1<<from
+			if bitsOf(s) != want {
+				t.Fatalf("got %v, want the bits %b", s, want)
+			}
+		}
+		if part := s.Within(10, 30); bitsOf(part) != want&(1<<30-1<<10) {
+			t.Fatalf("%v within [10, 30) is %v", s, part)
+		}
+		d := unpack.Checked(s.Append(nil))
+		if got := DecodeRanges(&d, 10); !slices.Equal(got, s) || d.End() != nil {
+			t.Fatalf("%v decodes as %v, %v", s, got, d.End())
+		}
+		if s = s.Limit(2); len(s) > 2 || bitsOf(s)&want != want {
+			t.Fatalf("%v has too many ranges, or lacks some of the bits %b", s, want)
+		}
+	}
+	if got := (Ranges{{0, 1}, {10, 11}, {13, 14}}).Limit(2); !slices.Equal(got, Ranges{{0, 1}, {10, 14}}) {
+		t.Errorf("Limit gives %v, and not the merger of the closest ranges", got)
+	}
+}
