@@ -124,6 +124,19 @@ func (t *Tracker) Repeat(ctx context.Context, job uint64, part id.Group, work fu
 	}
 }
 
+// RunPart runs work, the part of a job at vgroup g, until ctx ends. Normally it fails over at once, even
+// without an mnode leader, and Run records the attempt in the background. After a crash, the record comes first.
+func (t *Tracker) RunPart(ctx context.Context, view *meta.View, job uint64, g id.Group, work func(context.Context)) {
+	switch {
+	case view.Job(job).Crashes > 0:
+		t.Repeat(ctx, job, g, work) // exclusive, so that it cannot crash the next leader too
+	case t.Crashed():
+		t.Repeat(ctx, job, 0, work)
+	default:
+		work(ctx)
+	}
+}
+
 // Crashed reports whether the previous process of this host crashed.
 func (t *Tracker) Crashed() bool { return t.previous == command.Crashed }
 

@@ -162,25 +162,12 @@ func (s *Streams) addJobs(view *meta.View, db meta.Database, v *vnode.Vnode, wan
 		}
 		key := s.jobKeyOf(view, db.Name, v, p)
 		wanted[key] = func(ctx context.Context) {
-			s.runAttempts(ctx, view, p, key.Group, func(ctx context.Context) { s.runStream(ctx, key, view, db, p) })
+			s.attempts.RunPart(ctx, view, p.Job, key.Group, func(ctx context.Context) { s.runStream(ctx, key, view, db, p) })
 		}
 	}
 }
 
 func isParked(view *meta.View, p meta.Pipe) bool { return view.Job(p.Job).Parked != "" }
-
-// runAttempts runs the stream of p at vgroup g. Normally a stream fails over at once, even without an
-// mnode leader, and the Tracker records the attempt in the background. After a crash, the record comes first.
-func (s *Streams) runAttempts(ctx context.Context, view *meta.View, p meta.Pipe, g id.Group, stream func(context.Context)) {
-	switch {
-	case view.Job(p.Job).Crashes > 0:
-		s.attempts.Repeat(ctx, p.Job, g, stream) // exclusive, so that it cannot crash the next leader too
-	case s.attempts.Crashed():
-		s.attempts.Repeat(ctx, p.Job, 0, stream)
-	default:
-		stream(ctx)
-	}
-}
 
 // jobKeyOf returns the key of the stream of p at vgroup v.
 func (s *Streams) jobKeyOf(view *meta.View, database string, v *vnode.Vnode, p meta.Pipe) jobKey {
