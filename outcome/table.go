@@ -105,6 +105,7 @@ var table = []row{
 	{err: fault.ErrTooLarge, outcome: Refused, code: errcode.TooLong},
 	{err: fault.ErrBadStatement, outcome: Refused, code: errcode.Invalid},
 	{err: fault.ErrStaleDelivery, outcome: Refused, code: errcode.Conflict},
+	{err: fault.ErrFenced, outcome: Refused, code: errcode.Invalid},
 	{err: fault.ErrGap, outcome: Refused},
 	{err: fault.ErrUndescribed, outcome: Refused},
 	{err: fault.ErrAhead, outcome: Refused},

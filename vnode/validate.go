@@ -117,6 +117,10 @@ func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 		op.DecodeHoldBatch(d)
 	case op.KindAdoptDrops:
 		op.DecodeDropBatch(d)
+	case op.KindRollup:
+		op.DecodeRollupStep(d)
+	case op.KindFence:
+		op.DecodeFence(d)
 	default:
 		cmd := op.Decode(d, kind)
 		if err := d.End(); err != nil {

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -41,4 +42,23 @@ func (i *insertion) deriveIDs(ctx context.Context, attempt int) {
 		sum := sha256.Sum256(input)
 		i.batches[n].id = op.StatementID{Boot: binary.BigEndian.Uint64(sum[:]), Seq: binary.BigEndian.Uint64(sum[8:])}
 	}
+}
+
+type statementIDsContext struct{}
+
+// WithStatementIDs returns a context in which each batch for a vgroup gets its ID from next, which
+// must be safe for concurrent use.
+func WithStatementIDs(ctx context.Context, next func(id.Group) op.StatementID) context.Context {
+	return context.WithValue(ctx, statementIDsContext{}, next)
+}
+
+// idOf returns the statement ID for an attempt to store b.
+func (w *Writer) idOf(ctx context.Context, b *batch) op.StatementID {
+	if !b.id.IsZero() {
+		return b.id
+	}
+	if next, ok := ctx.Value(statementIDsContext{}).(func(id.Group) op.StatementID); ok {
+		return next(b.group)
+	}
+	return w.router.AllocateIDs(1)
 }

@@ -29,6 +29,7 @@ type TableRows struct {
 	SuperTable string
 	TagNames   []string
 	TagValues  []sql.Value
+	TTLDays    uint32 // of a table that is created
 	// TagsOmitted saves the cost of the tags of a child table that should exist. If it is missing
 	// or has just been altered, Write fails, and the caller must try again with the tags.
 	TagsOmitted bool
@@ -186,6 +187,7 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 			return err
 		}
 		t.Using = work.using(from.SuperTable, first)
+		t.Using.TTLDays = from.TTLDays
 	}
 	work.add(r, t, n)
 	return nil

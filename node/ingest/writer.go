@@ -65,10 +65,7 @@ const MethodInsert = "query.insert"
 // writeBatch stores one vgroup's batch, locally if this host is the leader and otherwise by
 // forwarding it. It retries under the same id until the outcome is known or ctx is done.
 func (w *Writer) writeBatch(ctx context.Context, b *batch) (int64, error) {
-	stmtID := b.id
-	if stmtID.IsZero() {
-		stmtID = w.router.AllocateIDs(1)
-	}
+	stmtID := w.idOf(ctx, b)
 	local := func() (*route.Part, error) { return w.writeLocal(ctx, b.group, stmtID, b) }
 	p, err := w.router.Call(ctx, b.group, MethodInsert, local, func() []byte { return encodeInsert(stmtID, b) })
 	if err != nil {

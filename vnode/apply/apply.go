@@ -30,7 +30,7 @@ import (
 type Outcome struct {
 	Result  op.Result
 	Fault   fault.Code
-	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split, or of a KindDigest or KindMarkTables
+	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split, or of a KindDigest, KindMarkTables, KindRollup or KindFence
 	Version block.Version    // the statement's HLC timestamp and origin cluster; set by the proposer, not by Apply
 }
 
@@ -108,6 +108,7 @@ func (a *applier) commit(weight int) {
 	if a.catalogChanged {
 		s.catalogChanges.Add(1)
 	}
+	s.rollups.save(s.store)
 	if s.pipes.Used {
 		s.store.Set([]byte{catalog.KeyPipeState}, s.pipes.append(nil))
 		s.publishPipeState()
@@ -155,7 +156,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 				continue
 			}
 		}
-		out, err := a.applyStatement(kind, body)
+		out, err := a.applyStatement(kind, stmtID, body)
 		if err != nil {
 			return nil, fmt.Errorf("statement %d: %w", i, err)
 		}
@@ -208,7 +209,7 @@ const maxDedupDeletes = 256
 
 // applyStatement applies one statement. If the statement is refused, the outcome has a fault. An
 // error is a failure of Apply itself, such as an entry that this version cannot decode.
-func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
+func (a *applier) applyStatement(kind op.Kind, stmtID op.StatementID, body []byte) (Outcome, error) {
 	d := unpack.Checked(body)
 	switch {
 	case kind.Barrier() && a.header.Count > 1:
@@ -217,6 +218,8 @@ func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 		return a.seal(&d)
 	case a.state.split.Load().sealed: // a split blocks all writes while it copies the last changes
 		return Outcome{Fault: fault.Sealed}, nil
+	case a.isFencedOff(stmtID):
+		return Outcome{Fault: fault.Fenced}, nil
 	case kind == op.KindInsert:
 		return a.insert(&d)
 	case kind == op.KindAge:
@@ -248,6 +251,10 @@ func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 		return a.newSeries(&d)
 	case kind == op.KindDeliver:
 		return a.deliver(&d)
+	case kind == op.KindRollup:
+		return a.stepRollup(&d)
+	case kind == op.KindFence:
+		return a.fence(&d)
 	}
 	cmd := op.Decode(&d, kind)
 	if err := d.End(); err != nil {

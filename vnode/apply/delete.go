@@ -52,6 +52,7 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	}
 	a.trackNewestWrite(t, more.Newest())
 	a.state.changes.recordTombstone(t.ID)
+	a.markDeleted(t, more)
 	s.MarkGarbage()
 }
 

@@ -35,7 +35,8 @@
 // expire (keep.go), and removes tables that have no rows left (expire.go).
 // A pipe from another cluster merges tables (merge.go), and stores rows together
 // with its checkpoint (pipe_sink.go). An outgoing pipe pins the log (pipe_source.go). A split seals
-// the old vgroup and fills the new ones (split.go).
+// the old vgroup and fills the new ones (split.go). A rollup keeps a record of the changed time
+// ranges (rollup.go).
 //
 // # Concurrency
 //

@@ -45,7 +45,8 @@ func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 	keepOnDisk := max(cfg.KeepOnDisk(a.applied), cmd.Keep)
 	switch oldKeep := cfg.Keep(a.applied); {
 	case cmd.Keep > oldKeep:
-		a.forceResync() // make pipes resync: they have skipped the rows that were too old
+		a.forceResync()               // make pipes resync: they have skipped the rows that were too old
+		a.markRevealed(block.Range{}) // even if no row was hidden
 	case cmd.Grace == 0:
 		keepOnDisk = cmd.Keep
 	case cmd.Keep < oldKeep:
@@ -84,6 +85,9 @@ func (a *applier) updateExpiry(keep, keepOnDisk time.Duration, now hlc.Timestamp
 			return max(floor, ts)
 		}
 		return floor
+	}
+	if visibleFrom, was := bound(keep), a.state.cfg.VisibleFrom(a.applied); visibleFrom < was {
+		a.markRevealed(block.Range{From: visibleFrom, To: was})
 	}
 	expiry.Keep, expiry.VisibleFrom = keep, bound(keep)
 	expiry.KeepOnDisk, expiry.StoredFrom = keepOnDisk, bound(keepOnDisk)

@@ -141,6 +141,7 @@ func (a *applier) applyMerge(remote *op.TableState, plan TablePlan) {
 		}
 		if plan.tags != nil {
 			a.storeTags(t, plan.tags)
+			a.markTags(t.Stable)
 		}
 		a.putTable(t)
 	}

@@ -133,6 +133,7 @@ func (a *applier) putRows(t *catalog.Table, v block.Version, oldest hlc.Timestam
 	a.trackNewestWrite(t, v)
 	a.trackOldestRow(h.First)
 	a.trackBackdated(oldest)
+	a.markRows(t, h.First, h.Last)
 	return a.state.store.Add(&b, a.packTail)
 }
 
@@ -213,6 +214,7 @@ func (a *applier) insertSingle(s *singleRows) (Outcome, error) {
 	for i, t := range s.tables {
 		a.trackNewestWrite(t, a.version)
 		a.trackOldestRow(s.rows[i].Time)
+		a.markRows(t, s.rows[i].Time, s.rows[i].Time)
 	}
 	if changes := a.state.changes; changes != nil {
 		for i, r := range s.rows {

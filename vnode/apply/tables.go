@@ -102,6 +102,7 @@ func (a *applier) putStable(s *catalog.Stable, schema *catalog.Schema) {
 	if old := s.Schema(); old != nil && !next.KeepsTagsOf(old) {
 		s.Disturb(a.pos)
 	}
+	a.markAltered(s, &next)
 	s.SetSchema(&next)
 	a.putObject(s.ID, catalog.AppendStable(nil, s))
 }
@@ -251,5 +252,6 @@ func (a *applier) setTags(cmd op.SetTags) Outcome {
 	t = t.Clone() // a running query that selected the table by its tags keeps the old values
 	t.SetTags(next)
 	a.putTable(t)
+	a.markTags(t.Stable)
 	return Outcome{}
 }

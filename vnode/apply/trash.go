@@ -121,6 +121,7 @@ func (a *applier) deleteRecords(object catalog.ObjectID) {
 		s.Delete(catalog.ObjectKey(catalog.KeyHolds, catalog.ObjectID(series)))
 	}
 	a.removeDeletions(object)
+	a.deleteFences(object)
 	s.Delete(catalog.ObjectKey(catalog.KeySharedRangeTombstones, object))
 	s.Delete(catalog.ObjectKey(catalog.KeyObject, object))
 }

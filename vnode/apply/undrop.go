@@ -109,6 +109,7 @@ func (a *applier) restoreTable(t *catalog.Table, incarnation catalog.Incarnation
 	t = t.Clone()
 	t.Incarnation = t.Incarnation.AfterUndrop(incarnation)
 	a.putTable(t)
+	a.markAllTime(t.Stable)
 	a.forceResync()
 }
 
@@ -125,6 +126,7 @@ func (a *applier) setIncarnation(s *catalog.Stable, incarnation catalog.Incarnat
 	schema := *s.Schema()
 	schema.Incarnation = schema.Incarnation.AfterUndrop(incarnation)
 	a.putStable(s, &schema)
+	a.markAllTime(s)
 	a.forceResync()
 }
 

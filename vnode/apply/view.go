@@ -49,6 +49,7 @@ type LiveView struct {
 	// Guarded by the store's lock:
 	changes Changes   // where rows were written since a split's last pass; nil outside a split
 	pipes   PipeState // the state of replication to other clusters
+	rollups rollups   // the changes that rollups have yet to compute, and their fencing tokens
 }
 
 // Config returns the settings that the state was loaded with.

@@ -33,6 +33,10 @@ const (
 	KeyHolds     = 'u' // series: its Holds
 	KeyHoldsUsed = 'w' // empty; the vgroup has had a Deletion
 
+	// Records of rollups (vnode/apply/rollup.go); they require level.Second.
+	KeyRollup = 'R' // rollup: the time ranges that it has yet to compute
+	KeyFence  = 'F' // id: the fencing tokens for writes into a super table
+
 	// Records of replication between clusters.
 	KeyTableTombstone        = 'h' // name and kind of a table: its DropRecord, with the table tombstone
 	KeyStreamCheckpoint      = 'i' // incoming stream: how much of its log has arrived

@@ -83,6 +83,21 @@ func DecodeExpiry(d *unpack.Reader) (e Expiry) {
 	return e
 }
 
+// IncompleteBefore returns the timestamp below which KEEP hides rows, or has deleted rows after the time
+// since. It is math.MinInt64 if there is none.
+func (e Expiry) IncompleteBefore(since hlc.Timestamp) int64 {
+	if e.Keep == 0 {
+		return math.MinInt64
+	}
+	before := e.VisibleFrom
+	for _, expired := range e.Tombstones { // under an earlier, shorter KEEP
+		if expired.UpTo.HLCTime >= since {
+			before = max(before, expired.To)
+		}
+	}
+	return before
+}
+
 // GraceEnds reports whether a grace period is running and has to end.
 func (e Expiry) GraceEnds(now hlc.Timestamp, lowDisk bool) bool {
 	return e.KeepOnDisk > e.Keep && (lowDisk || now >= e.GraceEnd)

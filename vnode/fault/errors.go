@@ -74,6 +74,9 @@ var (
 	// future and later local writes would inherit them.
 	ErrAhead = errors.New("the source's HLC timestamps are more than an hour ahead")
 
+	// ErrFenced means that a statement belongs to a pass of a rollup that a later pass has replaced.
+	ErrFenced = errors.New("another pass of the stream has taken over")
+
 	// ErrCorrupt means that stored or received bytes are malformed.
 	ErrCorrupt = store.ErrCorrupt
 	// ErrDamaged means that a disk returned different data than was written.
@@ -117,6 +120,7 @@ const (
 	TableLimit
 	_ // unused
 	StaleDelivery
+	Fenced
 )
 
 var codeErrors = [...]error{
@@ -139,6 +143,7 @@ var codeErrors = [...]error{
 	NotWider:      ErrNotWider,
 	TableLimit:    ErrTableLimit,
 	StaleDelivery: ErrStaleDelivery,
+	Fenced:        ErrFenced,
 }
 
 // Err returns the error for the caller, or nil for None.

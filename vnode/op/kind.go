@@ -56,6 +56,8 @@ const (
 	KindExpireTables    Kind = 41 // remove the candidates that were not written since; requires level.Second
 	KindAdoptHolds      Kind = 47 // split: ShippedHolds; requires level.Second
 	KindMergeUndoable   Kind = 49 // KindMergeTables that keeps deleted rows for UNDELETE; requires level.Second
+	KindRollup          Kind = 60 // rollup source: a RollupStep; requires level.Second
+	KindFence           Kind = 61 // rollup target: a Fence; requires level.Second
 )
 
 // Kind implements Op.
@@ -107,14 +109,14 @@ func (AlignStable) Kind() Kind { return KindAlignStable }
 func (ExtendStables) Kind() Kind { return KindExtendStables }
 
 // A barrier is a statement that must be alone in its log entry. Barriers are the statements about
-// the trash, those that change the state of a split or of the outgoing pipes, Dated statements,
+// the trash, those that change the state of a split, a rollup or the outgoing pipes, Dated statements,
 // KindDigest, and those that allocate a number of object ids that is not known in advance.
 
 // Barrier reports whether statements of this kind are barriers.
 func (k Kind) Barrier() bool {
 	return k == KindTrash || k == KindUndrop || k == KindPurge || k == KindSeal || k == KindAdoptTables || k == KindExtendStables ||
 		k == KindDated || k == KindSetPipes || k == KindPin || k == KindMergeTables || k == KindNewSeries || k == KindDigest ||
-		k == KindAdoptHolds || k == KindMergeUndoable
+		k == KindAdoptHolds || k == KindMergeUndoable || k == KindRollup || k == KindFence
 }
 
 // IsBarrier reports whether an encoded statement is a barrier.
@@ -132,7 +134,7 @@ func (k Kind) datable() bool {
 func HasPipeData(kind Kind, body []byte) bool {
 	switch kind {
 	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest, KindMarkTables, KindExpireTables,
-		KindEndDelete, KindAdoptHolds:
+		KindEndDelete, KindAdoptHolds, KindRollup, KindFence:
 		return false
 	case KindDeliver:
 		d := unpack.Checked(body)

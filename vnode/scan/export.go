@@ -29,6 +29,7 @@ import (
 type Export struct {
 	Index   id.Index
 	HLCTime hlc.Timestamp     // no row is newer
+	Expiry  catalog.Expiry    // which rows KEEP has taken
 	Stables []*catalog.Stable // by name
 	Tables  []*catalog.Table  // oldest first
 
@@ -53,7 +54,7 @@ func NewExport(view *store.View, cluster id.Cluster, group id.Group, keep catalo
 		return nil, err
 	}
 	return &Export{
-		Index: at.Index, HLCTime: at.HLCTime, Tables: tables.All(), Stables: tables.Stables(),
+		Index: at.Index, HLCTime: at.HLCTime, Expiry: at.Expiry, Tables: tables.All(), Stables: tables.Stables(),
 		r: NewReader(view), cluster: cluster, group: group, dayLength: int64(24 * time.Hour / keep.Precision.Unit()), visible: keep.VisibleRange(at, block.Range{}),
 	}, nil
 }

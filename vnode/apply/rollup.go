@@ -1,0 +1,332 @@
+package apply
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file has the replicated state of rollups, whose passes run in package node/rollup. A vgroup of
+// the source records the time ranges in which its rows have changed:
+//
+//	           a write                RollupBegin              RollupFinish
+//	computed ───────────▶ marked ───────────────────▶ taken ─────────────────▶ computed
+//
+// Invariant: a timestamp at which a row has changed stays marked or taken until a pass that began
+// after the change has finished it. A new leader therefore repeats the work of a failed one.
+//
+// A vgroup of the target records the current fencing tokens (op.Fence).
+//
+// Only Apply changes this state, under the store's lock.
+
+// Changed describes a superset of the changes to the tables of a super table.
+type Changed struct {
+	Rows block.Ranges
+	Tags bool // the tags of a table have changed
+}
+
+// Union returns all changes of c and o.
+func (c Changed) Union(o Changed) Changed {
+	return Changed{Rows: slices.Clone(c.Rows).Union(o.Rows).Limit(op.MaxRollupRanges), Tags: c.Tags || o.Tags}
+}
+
+func (c Changed) append(dst []byte) []byte { return unpack.AppendBool(c.Rows.Append(dst), c.Tags) }
+
+func decodeChanged(d *unpack.Reader) Changed {
+	return Changed{Rows: block.DecodeRanges(d, op.MaxRollupRanges), Tags: d.Byte() != 0}
+}
+
+// RollupState is the state of one rollup in a vgroup of its source.
+type RollupState struct {
+	op.RollupSource
+	Marked Changed  // since the last pass began
+	Taken  Changed  // before that, and not computed yet
+	Pass   id.Index // the entry that began the last pass
+
+	dirty bool // the record is out of date; commit stores it
+}
+
+// maxMarkedRanges bounds the cost of marking a row.
+const maxMarkedRanges = 16
+
+const rollupVersion = 1
+
+// append appends the record. See docs/internals/format/vnode.md.
+func (r *RollupState) append(dst []byte) []byte {
+	dst = r.RollupSource.Append(append(dst, rollupVersion))
+	dst = r.Taken.append(r.Marked.append(dst))
+	return binary.AppendUvarint(dst, uint64(r.Pass))
+}
+
+// rollups holds the decoded records of rollups and fences.
+type rollups struct {
+	all      []*RollupState
+	bySource map[string][]*RollupState
+	// readers caches bySource for the super table of the last write.
+	lastStable *catalog.Stable
+	readers    []*RollupState
+
+	fences map[catalog.ObjectID][]id.Index // by super table, a token for each shard; zero is none
+}
+
+func (r *rollups) load(records store.Records) error {
+	err := catalog.WalkObjects(records, []byte{catalog.KeyRollup}, func(_ catalog.ObjectID, record []byte) error {
+		d := unpack.Checked(record)
+		d.Fail(unpack.CheckVersion("rollup record", d.Byte(), rollupVersion))
+		r.all = append(r.all, &RollupState{RollupSource: op.DecodeRollupSource(&d), Marked: decodeChanged(&d), Taken: decodeChanged(&d), Pass: id.Index(d.Uvarint())})
+		return d.End()
+	})
+	r.reindex()
+	r.fences = map[catalog.ObjectID][]id.Index{}
+	return errors.Join(err, catalog.WalkObjects(records, []byte{catalog.KeyFence}, func(stable catalog.ObjectID, record []byte) error {
+		d := unpack.Checked(record)
+		for len(d.Rest()) > 0 {
+			r.fences[stable] = append(r.fences[stable], id.Index(d.Uvarint()))
+		}
+		return d.End()
+	}))
+}
+
+func (r *rollups) reindex() {
+	r.lastStable, r.readers = nil, nil
+	r.bySource = map[string][]*RollupState{}
+	for _, x := range r.all {
+		r.bySource[x.Stable] = append(r.bySource[x.Stable], x)
+	}
+}
+
+// reading returns the rollups that read s, which is nil for a plain table.
+func (r *rollups) reading(s *catalog.Stable) []*RollupState {
+	if s == nil || len(r.all) == 0 {
+		return nil
+	}
+	if s != r.lastStable {
+		r.lastStable, r.readers = s, r.bySource[s.Name]
+	}
+	return r.readers
+}
+
+func rollupKey(rollup uint64) []byte {
+	return catalog.ObjectKey(catalog.KeyRollup, catalog.ObjectID(rollup))
+}
+
+// save stores the records that have changed.
+func (r *rollups) save(to *store.Store) {
+	for _, x := range r.all {
+		if x.dirty {
+			to.Set(rollupKey(x.ID), x.append(nil))
+			x.dirty = false
+		}
+	}
+}
+
+// Rollups returns a copy of the state of all rollups that read this vgroup.
+func (v *LiveView) Rollups() (list []RollupState) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	for _, r := range v.rollups.all {
+		list = append(list, r.clone())
+	}
+	return list
+}
+
+// Rollup returns a copy of the state of one rollup, or the zero value if it is not registered.
+func (v *LiveView) Rollup(rollup uint64) RollupState {
+	v.store.Lock()
+	defer v.store.Unlock()
+	if i := v.rollups.indexOf(rollup); i >= 0 {
+		return v.rollups.all[i].clone()
+	}
+	return RollupState{}
+}
+
+func (r *rollups) indexOf(rollup uint64) int {
+	return slices.IndexFunc(r.all, func(x *RollupState) bool { return x.ID == rollup })
+}
+
+func (r *RollupState) clone() RollupState {
+	c := *r
+	c.Marked.Rows = slices.Clone(r.Marked.Rows)
+	c.Taken.Rows = slices.Clone(r.Taken.Rows)
+	return c
+}
+
+// stepRollup applies op.KindRollup.
+func (a *applier) stepRollup(d *unpack.Reader) (Outcome, error) {
+	step := op.DecodeRollupStep(d)
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	all := &a.state.rollups
+	i := all.indexOf(step.ID)
+	switch step.Action {
+	case op.RollupRegister, op.RollupForget:
+		if i >= 0 {
+			all.all = slices.Delete(all.all, i, i+1)
+			a.state.store.Delete(rollupKey(step.ID))
+		}
+		if step.Action == op.RollupRegister {
+			everything := Changed{Rows: block.Ranges{allTime}, Tags: true}
+			all.all = append(all.all, &RollupState{RollupSource: step.RollupSource, Marked: everything, dirty: true})
+		}
+		all.reindex()
+		return Outcome{}, nil
+	}
+	if i < 0 || step.Action == op.RollupFinish && step.Pass != all.all[i].Pass {
+		return Outcome{Fault: fault.Fenced}, nil
+	}
+	r := all.all[i]
+	r.dirty = true
+	if step.Action == op.RollupFinish {
+		r.Taken = Changed{Rows: step.Rest}
+		return Outcome{}, nil
+	}
+	r.Taken = r.Taken.Union(r.Marked)
+	r.Marked = Changed{}
+	r.Pass = a.index()
+	return Outcome{Pos: a.pos}, nil
+}
+
+var allTime = block.Range{}.OrAllTime()
+
+func (r *RollupState) mark(span block.Range) {
+	r.Marked.Rows = r.Marked.Rows.Add(span).Limit(maxMarkedRanges)
+	r.dirty = true
+}
+
+// markRows marks the timestamps from first to last, at which t has received rows. It rounds them to
+// whole seconds, so that nearly all rows of a live stream are marked already.
+func (a *applier) markRows(t *catalog.Table, first, last int64) {
+	for _, r := range a.state.rollups.reading(t.Stable) {
+		if r.hasMarked(first, last) {
+			continue
+		}
+		second := int64(time.Second / a.state.cfg.Precision.Unit())
+		span := block.Range{From: first, To: last + 1}
+		if first >= 0 && last < math.MaxInt64-second {
+			span = block.Range{From: first - first%second, To: last - last%second + second}
+		}
+		r.mark(span)
+	}
+}
+
+func (r *RollupState) hasMarked(first, last int64) bool {
+	for _, span := range slices.Backward(r.Marked.Rows) {
+		if span.From <= first {
+			return last < span.To
+		}
+	}
+	return false
+}
+
+// markDeleted marks the ranges of new tombstones of t. The rows around them, which matter to a rollup
+// that interpolates, may be at any distance.
+func (a *applier) markDeleted(t *catalog.Table, tombstones catalog.RangeTombstones) {
+	for _, r := range a.state.rollups.reading(t.Stable) {
+		if r.Interpolates {
+			r.mark(allTime)
+			continue
+		}
+		for _, e := range tombstones {
+			r.mark(e.Range)
+		}
+	}
+}
+
+// markAllTime marks all rows of s, which may be nil.
+func (a *applier) markAllTime(s *catalog.Stable) {
+	for _, r := range a.state.rollups.reading(s) {
+		r.mark(allTime)
+	}
+}
+
+// markTags records that a tag of s or of one of its tables has changed.
+func (a *applier) markTags(s *catalog.Stable) {
+	for _, r := range a.state.rollups.reading(s) {
+		r.Marked.Tags = true
+		r.dirty = true
+	}
+}
+
+// markAltered marks the effects of a new schema of s. Added and widened columns change no result.
+func (a *applier) markAltered(s *catalog.Stable, next *catalog.Schema) {
+	old := s.Schema()
+	if old == nil || len(a.state.rollups.reading(s)) == 0 {
+		return
+	}
+	if !next.KeepsTagsOf(old) {
+		a.markTags(s)
+	}
+	before, after := old.LiveColumns(), next.LiveColumns()
+	same := func(x, y catalog.Column) bool { return x.ID == y.ID && x.Name == y.Name }
+	if len(after) < len(before) || !slices.EqualFunc(before, after[:len(before)], same) {
+		a.markAllTime(s)
+	}
+}
+
+// markRevealed marks rows that KEEP had hidden, for all rollups. A pass may have read without them. A
+// rollup that interpolates has also finished the marks of frozen windows, which may thaw now.
+func (a *applier) markRevealed(span block.Range) {
+	for _, r := range a.state.rollups.all {
+		r.mark(span)
+		if r.Interpolates {
+			r.mark(allTime)
+		}
+	}
+}
+
+// fence applies op.KindFence.
+func (a *applier) fence(d *unpack.Reader) (Outcome, error) {
+	f := op.DecodeFence(d)
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	s := a.stable(f.Stable)
+	if s == nil {
+		return Outcome{Fault: fault.NoStable}, nil
+	}
+	tokens := a.state.rollups.fences[s.ID]
+	if len(tokens) != f.Shards {
+		tokens = make([]id.Index, f.Shards)
+	}
+	tokens[f.Shard] = a.index()
+	a.state.rollups.fences[s.ID] = tokens
+	var record []byte
+	for _, token := range tokens {
+		record = binary.AppendUvarint(record, uint64(token))
+	}
+	a.state.store.Set(catalog.ObjectKey(catalog.KeyFence, s.ID), record)
+	return Outcome{Pos: a.pos}, nil
+}
+
+// isFencedOff reports whether a statement carries a fencing token that is not current.
+func (a *applier) isFencedOff(stmtID op.StatementID) bool {
+	token, fenced := stmtID.Token()
+	if !fenced {
+		return false
+	}
+	for _, tokens := range a.state.rollups.fences {
+		if token != 0 && slices.Contains(tokens, token) {
+			return false
+		}
+	}
+	return true
+}
+
+// deleteFences revokes the tokens of a super table that has left the catalog.
+func (a *applier) deleteFences(stable catalog.ObjectID) {
+	if a.state.rollups.fences[stable] != nil {
+		delete(a.state.rollups.fences, stable)
+		a.state.store.Delete(catalog.ObjectKey(catalog.KeyFence, stable))
+	}
+}
