@@ -51,6 +51,7 @@ func (n *Node) localFindings() []alarm.Finding {
 	found = append(found, n.volatileFindings()...)
 	found = append(found, n.address.Findings(n.name())...)
 	found = append(found, n.lateDrops.Findings()...)
+	found = append(found, n.rollups.Findings()...)
 	if n.certificates != nil {
 		found = append(found, n.certificates.Findings(n.name())...)
 	}

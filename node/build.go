@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"maps"
 	"runtime"
 	"time"
 
@@ -43,6 +44,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/quota"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/rollup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/node/senders"
@@ -215,7 +217,10 @@ func (n *Node) buildServices() error {
 		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
 	}
 	n.buildEngine(cluster, query.Config{
-		Pipes:      n.streams,
+		Pipes: n.streams,
+		Rollups: func(ctx context.Context, s access.Session, q sql.Statement) (*route.Part, error) {
+			return n.rollups.Execute(ctx, s, q)
+		},
 		AnyVnode:   cluster.AnyVnode,
 		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,
@@ -263,7 +268,13 @@ func (n *Node) buildEngine(cluster queryCluster, config query.Config) {
 	n.engine = query.New(c, cluster, query.Services{
 		Router: n.router, Access: n.access, Writer: n.ingest, Backups: n.backups, Senders: n.senders, Memory: n.memory, Statements: statements,
 	}, n.log)
-	for method, h := range n.engine.Handlers() {
+	n.rollups = rollup.New(rollup.Config{
+		Host: cluster, Engine: n.engine, Router: n.router, Access: n.access, Writer: n.ingest, Attempts: n.attempts,
+		Now: n.clock.Now, Zone: c.Zone, MaxWait: c.MaxWait, Log: n.log,
+	})
+	handlers := n.engine.Handlers()
+	maps.Copy(handlers, n.rollups.Handlers())
+	for method, h := range handlers {
 		n.host.Handle(method, h)
 	}
 }

@@ -42,6 +42,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/quota"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/rollup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
@@ -118,6 +119,7 @@ type Node struct {
 	splitter    *split.Splitter
 	attempts    *attempt.Tracker // of stored jobs
 	streams     *pipes.Streams   // replication to other clusters
+	rollups     *rollup.Service
 	retention   *pipes.Retention
 	lateDrops   *pipes.LateDrops
 	server      *api.Server
@@ -316,6 +318,7 @@ func (n *Node) start() error {
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.retention.Run)
 	n.components.start("pipes", n.streams.Run)
+	n.components.start("rollups", n.rollups.Run)
 	n.components.start("purger", n.newPurger().Run)
 	n.components.start("late drops", n.lateDrops.Run)
 	n.components.start("damage", n.repairer.Run)

@@ -75,6 +75,7 @@ var (
 	NoBackup              = define("NO_BACKUP", Warning, 0)
 	BackupOverdue         = define("BACKUP_OVERDUE", Warning, 0)
 	ComparisonOverdue     = define("COMPARISON_OVERDUE", Warning, 0)
+	RollupFailing         = define("ROLLUP_FAILING", Warning, sustainedDelay)
 	JobParked             = define("JOB_PARKED", Warning, 0)
 	SyncRecover           = define("SYNC_RECOVER", Notice, sustainedDelay)
 	UnverifiedClaim       = define("UNVERIFIED_CLAIM", Notice, 0)

@@ -65,6 +65,8 @@ const (
 	Replica        = 0x03B7 // an invalid number of replicas
 	OutOfVnodes    = 0x03BA // a host has reached supportVnodes
 	NoTransaction  = 0x03D1
+	StreamExists   = 0x03F0
+	NoStream       = 0x03F1
 	NotAdmitted    = 0x0408 // the host is not admitted to the cluster
 )
 

@@ -168,6 +168,7 @@ const (
 	ShowFailovers
 	ShowLeases
 	ShowSenders
+	ShowStreams
 	ShowAlarms
 	ShowTransactions
 	ShowBalancePlan

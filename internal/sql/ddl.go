@@ -57,6 +57,8 @@ func (p *parser) create() Statement {
 		return p.createUser()
 	case p.accept("pipe"):
 		return p.createPipe()
+	case p.accept("stream"):
+		return p.createStream()
 	}
 	p.unsupported("CREATE ", unsupportedCreate)
 	p.unexpected()
@@ -84,6 +86,8 @@ func (p *parser) drop() Statement {
 		return &DropUser{Name: p.userName()}
 	case p.accept("pipe"):
 		return &DropPipe{IfExists: p.accept("if", "exists"), Name: p.ident(MaxPipeName)}
+	case p.accept("stream"):
+		return &DropStream{IfExists: p.accept("if", "exists"), Name: p.ident(MaxStreamName)}
 	}
 	p.unsupported("DROP ", unsupportedCreate)
 	p.unexpected()

@@ -87,6 +87,30 @@ var Grammar = []Topic{{
 	Text:     "Writes the result of a query to an existing table. The columns are matched by position, and must include the timestamp. A value that does not fit its column is an error. The statement is not atomic: after an error, the rows written so far remain.",
 	Examples: []string{"INSERT INTO p2 (ts, flow) SELECT _wstart, AVG(flow) FROM p1 INTERVAL(1h)"},
 }, {
+	Name: "CREATE STREAM",
+	Syntax: `CREATE STREAM [IF NOT EXISTS] stream
+  [TRIGGER {WINDOW_CLOSE | MAX_DELAY duration}]
+  [FILL_HISTORY 1] [IGNORE EXPIRED 0] [IGNORE UPDATE 0]
+  [OWNER user] [TIMEZONE 'zone'] [FROZEN BEFORE 'time']
+  INTO [db.]stable [SUBTABLE(CONCAT('prefix', tbname [, 'suffix']))]
+  AS SELECT _wstart, aggregate [AS name], ... FROM [db.]stable
+  [WHERE condition] PARTITION BY tbname INTERVAL(duration [, offset])`,
+	Text: "Keeps a super table, the target, equal to the result of the query. Existing, late and corrected rows always count, so WATERMARK and DELETE_MARK are refused. " +
+		"The target is created if necessary. It has the tags of the source, and a table for each source table, named stable_tbname unless SUBTABLE is given. " +
+		"A window is written once it has closed by the clock; MAX_DELAY also writes the open window that often. " +
+		"A window is frozen, and never written, if it starts before the oldest time that the source's KEEP retains, or before FROZEN BEFORE. " +
+		"A stream never deletes: a window that has lost all its rows keeps its result. " +
+		"The query may use columns and any aggregate with one result, but no tag, and no function such as NOW. Both databases need the same PRECISION, and a KEEP of two windows, or three with TWA or ELAPSED. " +
+		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. Only a super user may name another account. " +
+		"TIMEZONE applies to windows of days or longer, and defaults to that of the connection. A cluster can have 256 streams, and an ordinary account 64. See docs/guides/rollups.md.",
+	Examples:    []string{"CREATE STREAM hourly INTO pumps_1h AS\n  SELECT _wstart, AVG(flow) AS flow FROM pumps PARTITION BY tbname INTERVAL(1h)"},
+	Unsupported: []string{"CREATE STREAM sites INTO sites_1h AS\n  SELECT _wstart, AVG(flow) FROM pumps PARTITION BY site INTERVAL(1h)"},
+}, {
+	Name:     "DROP STREAM",
+	Syntax:   "DROP STREAM [IF EXISTS] stream",
+	Text:     "Removes a stream, and keeps its target. Only its owner or a super user may do that. A stream also goes to the trash with the database that it reads.",
+	Examples: []string{"DROP STREAM hourly"},
+}, {
 	Name: "SELECT",
 	Syntax: `SELECT [ALL | DISTINCT] [TAGS] {* | expression [[AS] name]}, ...
   [FROM {[db.]table | (query)} [[AS] name]] [WHERE condition]

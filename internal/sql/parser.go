@@ -337,14 +337,14 @@ var (
 	}
 	unsupportedCreate = []string{
 		"account", "aggregate function", "anode", "bnode", "consumer group", "encrypt_key", "function", "index", "mount",
-		"or replace", "qnode", "recursive tsma", "rsma", "sma", "snode", "stream", "topic", "tsma", "view", "vtable",
+		"or replace", "qnode", "recursive tsma", "rsma", "sma", "snode", "topic", "tsma", "view", "vtable",
 	}
 	unsupportedAlter = []string{"account", "cluster", "local", "rsma", "topic", "vgroup", "vnode", "vtable"}
 	unsupportedShow  = []string{
 		"accounts", "alive", "anodes", "apps", "bnodes", "cluster machines", "compact", "compacts", "configs",
 		"connections", "consumers", "create rsma", "create view", "create vtable", "disk_info", "encryptions", "functions",
 		"grants full", "grants logs", "indexes", "licences", "modules", "mounts", "qnodes",
-		"retentions", "rsmas", "scans", "scores", "snodes", "ssmigrates", "streams",
+		"retentions", "rsmas", "scans", "scores", "snodes", "ssmigrates",
 		"subscriptions", "system databases", "table distributed", "topics", "transaction", "tsmas", "users full",
 		"virtual", "vtables",
 	}

@@ -44,6 +44,7 @@ var shows = []struct {
 	{"leases", ShowLeases, RightSysinfo, "", "leases, with their holders and tokens"},
 	{"queries", ShowQueries, RightNone, "", "running queries"},
 	{"senders", ShowSenders, RightNone, "", "writers, with rates and rejected samples"},
+	{"streams", ShowStreams, RightNone, "", "streams, with their lag and errors"},
 	{"transactions", ShowTransactions, RightSysinfo, "", "cluster changes and stored jobs"},
 	{"balance plan", ShowBalancePlan, RightSysinfo, "", "planned moves, with reasons and times"},
 	{"placement", ShowPlacement, RightSysinfo, "", "the site and role of each data host"},

@@ -98,6 +98,8 @@ var commandLevels = map[kind]level.Level{
 	kindOf(ForgetCrashes{}):   level.Second,
 	kindOf(NumberJob{}):       level.Second,
 	kindOf(EndAttempt{}):      level.Second,
+	kindOf(CreateRollup{}):    level.Second,
+	kindOf(DropRollup{}):      level.Second,
 }
 
 // RequiredLevel returns the minimum feature level at which c may be proposed.

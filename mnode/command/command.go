@@ -79,6 +79,10 @@ func accountOf(v *meta.View, c Command) string {
 		return c.Account
 	case CreateDatabase:
 		return c.Owner
+	case CreateRollup:
+		return c.Account
+	case DropRollup:
+		return c.Account
 	case AlterUser:
 		return c.Name
 	}

@@ -112,6 +112,9 @@ var kinds = map[kind]Command{
 	122: ResumeJob{},
 	123: ForgetCrashes{},
 	124: NumberJob{},
+
+	140: CreateRollup{},
+	141: DropRollup{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.

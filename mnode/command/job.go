@@ -168,7 +168,7 @@ func Resume(v *meta.View, job uint64) (Command, error) {
 		return MoveGroup{Group: w.Group, Hosts: w.Hosts, Reason: "RESUME TRANSACTION"}, nil
 	case meta.JobCompare:
 		return BeginComparison{}, nil
-	case meta.JobSchema, meta.JobPipe:
+	case meta.JobSchema, meta.JobPipe, meta.JobRollup:
 		return ResumeJob{Job: job}, nil
 	}
 	return nil, meta.Errorf(errcode.NoTransaction, "Transaction not exist: %d is not parked; see SHOW TRANSACTIONS", job)

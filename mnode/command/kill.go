@@ -20,6 +20,9 @@ func (c Kill) apply(v *meta.View, now time.Time) meta.Result {
 	switch j := v.Job(c.Number); {
 	case j.Work.Kind == meta.JobPipe:
 		return SwitchPipe{Name: j.Work.Pipe, Stop: true}.apply(v, now)
+	case j.Work.Kind == meta.JobRollup:
+		removeRollup(v, c.Number)
+		return meta.Result{}
 	case awaitsOperator(j):
 		removeJob(v, c.Number)
 		return meta.Result{}

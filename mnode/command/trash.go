@@ -84,7 +84,11 @@ func (c UndropDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	v.Trash = slices.Delete(v.Trash, i, i+1)
 	db := t.Database
 	db.Name, db.NoReplicate = c.As, db.NoReplicate || c.As != c.Name // as with restore --as, pipes skip a renamed copy
+	db.Rollups = nil
 	addDatabase(v, db)
+	if c.As == c.Name {
+		restoreRollups(v, t.Rollups)
+	}
 	restoreDatabaseGrants(v, t, c.As, now)
 	for _, n := range t.Groups {
 		mutableGroup(v, n).Database = c.As

@@ -41,6 +41,10 @@ type Database struct {
 	// it was created at level.Second, and by neither a restore nor a pipe.
 	ExactNames bool `json:",omitzero" level:"2"`
 
+	// Rollups are those that read it, oldest first. The slice is shared between Views and must be
+	// replaced, not modified.
+	Rollups []Rollup `json:",omitempty" level:"2"`
+
 	BackedUp time.Time `json:",omitzero"` // when its last complete backup finished
 	RestoreMark
 }

@@ -41,7 +41,7 @@ type Attempt struct {
 	Dnode id.Host
 	Boot  uint64   // identifies the process
 	Seq   uint64   // counts its attempts
-	Part  id.Group `json:",omitzero"` // the vgroup that a split or a pipe copies; otherwise zero
+	Part  id.Group `json:",omitzero"` // the vgroup that a split or a pipe copies, or a rollup reads; otherwise zero
 }
 
 // Exclusive reports whether other processes must wait for the end of a before they work on the same
@@ -79,11 +79,12 @@ const (
 	JobCompare JobKind = "compare replicas"
 	JobSchema  JobKind = "change schema" // any Definition other than a DELETE
 	JobPipe    JobKind = "run pipe"
+	JobRollup  JobKind = "run stream"
 )
 
 // Retries reports whether such a job keeps its work while it is parked, and resumes after a backoff.
-// Collectors and sinks depend on these jobs, and the crash may have had another cause.
-func (k JobKind) Retries() bool { return k == JobSchema || k == JobPipe }
+// Collectors, sinks and summaries depend on these jobs, and the crash may have had another cause.
+func (k JobKind) Retries() bool { return k == JobSchema || k == JobPipe || k == JobRollup }
 
 // StoredWork returns the work of all jobs by ID, except the work that parking has cancelled.
 func (v *View) StoredWork() map[uint64]Work {
@@ -97,6 +98,9 @@ func (v *View) StoredWork() map[uint64]Work {
 	for _, db := range v.Databases {
 		if db.Split.BeforeSwitch() {
 			all[db.Split.Epoch] = Work{Kind: JobSplit, Database: db.Name, Vgroups: len(db.Split.Groups)}
+		}
+		for _, r := range db.Rollups {
+			all[r.ID] = Work{Kind: JobRollup, Database: db.Name, Table: r.Source.Name}
 		}
 	}
 	for _, g := range v.Groups {

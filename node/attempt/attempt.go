@@ -218,7 +218,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 }
 
 // reconcile ends the attempts that are over. It begins those of moves and comparisons, whose work
-// reaches this host through Raft, and those of pipes, whose streams do not wait for the mnode.
+// reaches this host through Raft, and those of pipes and rollups, which do not wait for the mnode.
 func (t *Tracker) reconcile(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()
@@ -228,7 +228,7 @@ func (t *Tracker) reconcile(ctx context.Context) error {
 	v := t.host.View()
 	isOwn := func(a meta.Attempt) bool { return a.Boot == t.host.Boot() }
 	for job, w := range v.StoredWork() {
-		takesPart := w.Kind == meta.JobCompare || w.Kind == meta.JobPipe || slices.Contains(w.Hosts, t.host.Dnode())
+		takesPart := w.Kind == meta.JobCompare || w.Kind == meta.JobPipe || w.Kind == meta.JobRollup || slices.Contains(w.Hosts, t.host.Dnode())
 		if j := v.Job(job); takesPart && j.Parked == "" && !slices.ContainsFunc(j.Running, isOwn) {
 			if err := t.Begin(ctx, job); err != nil {
 				return err

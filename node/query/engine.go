@@ -82,6 +82,8 @@ type Config struct {
 	AnyVnode func(id.Group) (*vnode.Vnode, bool)
 	// Pipes serves the statements about replication streams. It has no default.
 	Pipes Pipes
+	// Rollups runs CREATE STREAM, DROP STREAM and SHOW STREAMS. Only SHOW has a result. It has no default.
+	Rollups func(context.Context, access.Session, sql.Statement) (*route.Part, error)
 	// Attempts records the work on definitions that have a job ID. It has no default.
 	Attempts *attempt.Tracker
 	// TrustClock implements ALTER CLUSTER TRUST CLOCK. It has no default.
@@ -130,7 +132,7 @@ type Engine struct {
 	statements *memory.Gate // bytes of memory for parsing statements
 	hashing    *memory.Gate // password hashes, each of which costs a core and 19 MiB
 	describing *memory.Gate // statements that build the definition of a table, up to 2 MiB each
-	listing    *memory.Gate // SHOW SENDERS, up to 2 MiB for each host
+	listing    *memory.Gate // SHOW SENDERS and SHOW STREAMS, up to 2 MiB for each host
 	forwarding *memory.Gate // requests of queries to other hosts
 	undeleting *memory.Gate // pages of UNDELETE, a few MiB each
 	merging    *memory.Gate // pages of an UNDROP that merges, likewise
@@ -252,6 +254,11 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		result, err = e.runQuery(ctx, s, parsed, text, leave)
 	} else if q, ok := parsed.(*sql.Undelete); ok && err == nil {
 		result, err = e.runUndelete(ctx, s, *q, endChange) // MaxWait applies to each of its pages
+	} else if _, ok := parsed.(*sql.CreateStream); ok && err == nil {
+		endChange() // it runs statements of its own
+		leave()
+		result = &Result{}
+		_, err = e.config.Rollups(ctx, s, parsed)
 	} else if err == nil {
 		result, err = e.runReserved(waitCtx, s, parsed, text)
 	}
@@ -308,6 +315,9 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 	case *sql.Insert:
 		rows, err := e.writer.Insert(ctx, s, q, moment)
 		return &Result{Affected: rows}, err
+	case *sql.DropStream:
+		_, err := e.config.Rollups(ctx, s, q)
+		return &Result{}, err
 	case *sql.KillQuery:
 		return &Result{}, e.killQuery(ctx, s, q)
 	case *sql.Use:

@@ -48,6 +48,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showDeletes(ctx, s, q)
 	case sql.ShowQueries:
 		return e.showQueries(ctx, s)
+	case sql.ShowStreams:
+		return e.showStreams(ctx, s, q)
 	case sql.ShowUsers:
 		return e.showUsers(s), nil
 	case sql.ShowGrants:
@@ -68,6 +70,17 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return nil, err
 	}
 	return resultOf(p), nil
+}
+
+func (e *Engine) showStreams(ctx context.Context, s access.Session, q *sql.Show) (result *Result, err error) {
+	err = withGate(ctx, e.listing, s, "lists of streams", func() error {
+		p, err := e.config.Rollups(ctx, s, q)
+		if err == nil {
+			result = resultOf(p)
+		}
+		return err
+	})
+	return result, err
 }
 
 // showDatabases returns only names, because Grafana joins all columns of a row into one name.

@@ -151,6 +151,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code=~"NO_BACKUP|BACKUP_OVERDUE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
+      - alert: RollupFailing
+        expr: max without (instance) (tnode_alarm{code="ROLLUP_FAILING"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: JobParked
         expr: max without (instance) (tnode_alarm{code="JOB_PARKED"}) == 1
         labels: {severity: warning}

@@ -97,6 +97,12 @@ func monthGrid(months int64, offset sql.Duration, env *expr.Env) *Grid {
 // Overlaps reports whether a row can be in more than one window.
 func (g *Grid) Overlaps() bool { return g.step < g.width }
 
+// Bounds returns the start and the end of the last window that starts at or before ts.
+func (g *Grid) Bounds(ts int64) (start, end int64) {
+	window := g.lastWindow(ts)
+	return g.start(window), g.end(window)
+}
+
 func (g *Grid) start(window int64) int64 { return g.at(window*g.step + g.offset) }
 func (g *Grid) end(window int64) int64   { return g.at(window*g.step + g.offset + g.width) }
 

@@ -28,13 +28,14 @@ const (
 
 // Function describes an SQL function. It is read-only.
 type Function struct {
-	Name        string // lower case
-	Aliases     []string
-	Kind        Kind
-	Selector    bool // each result comes from one input row
-	MultiRow    bool // an aggregate with any number of results for a group
-	Description string
-	Example     string // a SELECT over the table of ExampleSetup
+	Name         string // lower case
+	Aliases      []string
+	Kind         Kind
+	Selector     bool // each result comes from one input row
+	MultiRow     bool // an aggregate with any number of results for a group
+	Interpolates bool // an aggregate whose accumulator is an Extender
+	Description  string
+	Example      string // a SELECT over the table of ExampleSetup
 
 	params params
 	// The implementation. The field that is set determines Kind.

@@ -291,10 +291,10 @@ var sections = []struct {
 			aggregate:   bindLeastSquares,
 			Description: "The regression line, as a text. The values lie at start, start + step and so on.",
 			Example:     "SELECT LEASTSQUARES(litres, 0, 1) FROM well"},
-		{Name: "twa", params: params{numberX}, aggregate: bindTWA,
+		{Name: "twa", Interpolates: true, params: params{numberX}, aggregate: bindTWA,
 			Description: "The time-weighted average. With INTERVAL, values are interpolated at the bounds of the window.",
 			Example:     "SELECT TWA(depth) FROM well"},
-		{Name: "elapsed", params: params{timestampClass.named("ts"), timeUnit.optional()}, aggregate: bindElapsed,
+		{Name: "elapsed", Interpolates: true, params: params{timestampClass.named("ts"), timeUnit.optional()}, aggregate: bindElapsed,
 			Description: "The time from the first row to the last. With INTERVAL, it reaches each bound of the window that has rows" +
 				" beyond it.",
 			Example: "SELECT ELAPSED(ts, 1m) FROM well"},

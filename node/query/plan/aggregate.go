@@ -205,10 +205,7 @@ func (p *planner) grid(q *query, bound []*expr.Aggregate) (*exec.Grid, error) {
 
 // interpolates reports whether the result of a window depends on the neighboring windows.
 func interpolates(bound []*expr.Aggregate) bool {
-	return slices.ContainsFunc(bound, func(a *expr.Aggregate) bool {
-		_, ok := a.New(nil).(expr.Extender)
-		return ok
-	})
+	return slices.ContainsFunc(bound, func(a *expr.Aggregate) bool { return a.Function.Interpolates })
 }
 
 // aggregateFragment returns the fragment that computes partial states. independent means that the

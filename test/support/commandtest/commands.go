@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -98,6 +99,8 @@ func All() []command.Command {
 		command.NumberJob{},
 		command.RestoreUser{User: command.CreateUser{Name: "saved", Hash: testHash}, Grants: []meta.Grant{{Read: true}}},
 		command.SetMaxSilence{Database: "back", Limit: time.Minute},
+		command.CreateRollup{Rollup: meta.Rollup{Name: "hourly", Owner: "root", Source: sql.TableName{Database: "back", Name: "a"}, Target: sql.TableName{Database: "back", Name: "b"}, Text: "CREATE STREAM"}},
+		command.DropRollup{ID: 1},
 		command.AddSources{Database: "back", Clusters: []id.Cluster{7, 8}, IfFirst: true},
 		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
 		command.ForgetTables{Database: "back", Tables: []string{"pumps"}, Grace: meta.Grace{Dropped: 5, Until: 6}},

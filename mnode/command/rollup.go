@@ -1,0 +1,106 @@
+package command
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the commands about rollups. They keep two invariants: a super table is the target
+// of at most one rollup, and no chain of rollups leads back to its source.
+
+const (
+	maxRollups        = 256
+	maxAccountRollups = 64 // for an owner that is not a super user
+)
+
+// CreateRollup stores a rollup. It sets the fields ID and Created.
+type CreateRollup struct {
+	Rollup  meta.Rollup
+	Account string `json:",omitempty"` // the sender; empty for a super user
+}
+
+func (c CreateRollup) apply(v *meta.View, now time.Time) meta.Result {
+	r := c.Rollup
+	r.ID, r.Created = uint64(v.Index), now
+	if err := CheckRollup(v, r); err != nil {
+		return RejectWith(err)
+	}
+	addRollup(v, r)
+	return meta.Result{Number: r.ID}
+}
+
+// CheckRollup returns an error if r cannot be added to v.
+func CheckRollup(v *meta.View, r meta.Rollup) error {
+	if _, taken := v.Rollup(r.Name); taken {
+		return meta.Errorf(errcode.StreamExists, "Stream already exists: %s", r.Name)
+	}
+	if _, ok := v.Database(r.Source.Database); !ok {
+		return meta.Errorf(errcode.NoDatabase, "Database not exist: %s", r.Source.Database)
+	}
+	all, owned := v.Rollups(), 0
+	for _, o := range all {
+		if o.Target == r.Target {
+			return meta.Errorf(errcode.Invalid, "Invalid parameters: another stream writes into %s: choose another target", r.Target)
+		}
+		if o.Owner == r.Owner {
+			owned++
+		}
+	}
+	owner, _ := v.User(r.Owner)
+	exceedsShare := owned >= maxAccountRollups && !owner.Super
+	if len(all) >= maxRollups || exceedsShare {
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: a cluster has at most %d streams, and an ordinary account %d: drop one first", maxRollups, maxAccountRollups)
+	}
+	// Each table has at most one writer, so the tables from which the source derives form a chain.
+	for table := r.Source; table != r.Target; {
+		i := slices.IndexFunc(all, func(o meta.Rollup) bool { return o.Target == table })
+		if i < 0 {
+			return nil
+		}
+		table = all[i].Source
+		all = slices.Delete(all, i, i+1)
+	}
+	return meta.Errorf(errcode.Invalid, "Invalid parameters: the stream would read its own results, directly or through other streams: choose a target other than %s", r.Target)
+}
+
+func addRollup(v *meta.View, r meta.Rollup) {
+	db := mutableDatabase(v, r.Source.Database)
+	db.Rollups = append(slices.Clip(db.Rollups), r)
+}
+
+// restoreRollups adds the rollups of a database that has left the trash, except those whose name or
+// target another rollup has taken meanwhile.
+func restoreRollups(v *meta.View, list []meta.Rollup) {
+	for _, r := range list {
+		if CheckRollup(v, r) == nil {
+			addRollup(v, r)
+		}
+	}
+}
+
+// DropRollup removes a rollup, if it exists. Its target remains.
+type DropRollup struct {
+	ID      uint64
+	Account string `json:",omitempty"` // the sender; empty for a super user
+}
+
+func (c DropRollup) apply(v *meta.View, _ time.Time) meta.Result {
+	removeRollup(v, c.ID)
+	return meta.Result{}
+}
+
+func removeRollup(v *meta.View, rollup uint64) {
+	for i := range v.Databases {
+		db := &v.Databases[i]
+		var kept []meta.Rollup
+		for _, r := range db.Rollups {
+			if r.ID != rollup {
+				kept = append(kept, r)
+			}
+		}
+		db.Rollups = kept
+	}
+}

@@ -1,0 +1,46 @@
+package meta
+
+import (
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// A Rollup keeps a super table equal to a query of another one. SQL calls it a stream. Its record is
+// part of the database that it reads, so it goes to the trash with that database.
+type Rollup struct {
+	ID      uint64 // the log index of its creation, which also identifies its Job
+	Name    string // unique in the cluster
+	Owner   string // the account with whose rights it runs
+	Created time.Time
+
+	Source, Target sql.TableName
+	Text           SQL // the complete statement, with qualified tables and a time zone
+}
+
+// Rollups returns the rollups of all databases, except those in the trash.
+func (v *View) Rollups() (all []Rollup) {
+	for _, db := range v.Databases {
+		all = append(all, db.Rollups...)
+	}
+	return all
+}
+
+// Rollup returns the rollup of this name.
+func (v *View) Rollup(name string) (Rollup, bool) {
+	return find(v.Rollups(), func(r Rollup) bool { return r.Name == name })
+}
+
+// Statement parses r.Text.
+func (r Rollup) Statement() (*sql.CreateStream, error) {
+	parsed, err := sql.Parse(string(r.Text))
+	if err != nil {
+		return nil, err
+	}
+	q, ok := parsed.(*sql.CreateStream)
+	if !ok {
+		return nil, Errorf(errcode.Invalid, "Invalid parameters: the text of stream %s is no CREATE STREAM", r.Name)
+	}
+	return q, nil
+}

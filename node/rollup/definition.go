@@ -1,0 +1,253 @@
+package rollup
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file compiles a CREATE STREAM, and builds the queries of a pass from it. It performs no I/O.
+
+// A definition is a compiled rollup. It is immutable.
+type definition struct {
+	*sql.CreateStream
+	grid
+	source    sql.TableName
+	precision sql.Precision
+	session   access.Session // of the owner
+	// interpolated lists the arguments of TWA and ELAPSED, whose result depends on the nearest value on
+	// each side of the window.
+	interpolated []sql.Expr
+	columns      []string // the names that the query uses
+}
+
+// sessionFunctions are the functions whose result does not follow from the rows.
+var sessionFunctions = []string{"now", "today", "rand", "database", "current_user", "server_version", "server_status"}
+
+// compile checks the parts of q that do not depend on the schemas. q must have qualified tables, an
+// owner and a zone. local is the zone that the name "Local" stands for.
+func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location) (*definition, error) {
+	zone, err := time.LoadLocation(q.Zone)
+	if err != nil {
+		return nil, invalid("unknown time zone %.64q: use a name such as Europe/Berlin", q.Zone)
+	}
+	if zone == time.Local {
+		zone = local
+	}
+	d := &definition{CreateStream: q, source: q.Query.From.Table, precision: precision}
+	d.session = access.Session{User: q.Owner, Address: "stream " + q.Name, Database: q.Target.Database, ExactDatabase: true, Zone: zone}
+	env := &expr.Env{Time: sql.TimeContext{Zone: zone}, Precision: precision}
+	if d.grid.Grid, err = exec.NewGrid(q.Query.Window, env, math.MinInt64); err != nil {
+		return nil, err
+	}
+	visit := func(e sql.Expr) bool {
+		if err == nil {
+			err = d.inspect(e)
+		}
+		c, isCall := e.(*sql.Call)
+		return !isCall || !isCountAll(c)
+	}
+	for _, item := range q.Query.Items {
+		sql.Walk(item.Expr, visit)
+	}
+	sql.Walk(q.Query.Where, visit)
+	return d, err
+}
+
+func isCountAll(c *sql.Call) bool {
+	return c.Name == "count" && len(c.Args) == 1 && sql.Equal(c.Args[0], &sql.Star{})
+}
+
+// inspect checks one node of an expression, and records its columns and interpolated values.
+func (d *definition) inspect(e sql.Expr) error {
+	switch e := e.(type) {
+	case *sql.Star:
+		return sql.UnsupportedInStream("* outside COUNT(*)", "name each column")
+	case *sql.Ref:
+		if slices.Contains([]string{"_qstart", "_qend", "_qduration"}, e.Name) {
+			return sql.UnsupportedInStream(e.Name, "a stream has no time range; use _wstart, _wend or _wduration")
+		}
+		d.columns = append(d.columns, e.Name)
+	case *sql.Call:
+		switch f := expr.Lookup(e.Name); {
+		case f == nil: // the planner reports it
+		case slices.Contains(sessionFunctions, f.Name):
+			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "the result of a window must depend only on its rows")
+		case f.MultiRow:
+			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "a window must have one row of results")
+		case f.Interpolates && len(e.Args) > 0:
+			d.interpolated = append(d.interpolated, e.Args[0])
+		}
+	}
+	return nil
+}
+
+// checkSource refuses a source that the rollup cannot read.
+func (d *definition) checkSource(tags []sql.Column) error {
+	if len(tags) == 0 {
+		return sql.UnsupportedInStream("a source that is not a super table", "select from a super table; WHERE tbname = 'name' picks one table")
+	}
+	for _, tag := range tags {
+		if slices.Contains(d.columns, tag.Name) {
+			return sql.UnsupportedInStream("the tag "+tag.Name, "tags can change, and the target has them all; use them when you query the target")
+		}
+	}
+	return nil
+}
+
+// checkDatabases refuses the databases that the rollup cannot read or write.
+func (d *definition) checkDatabases(source, target meta.Database, now time.Time) error {
+	open := d.window(d.precision.Of(now))
+	width := time.Duration(open.To-open.From) * d.precision.Unit()
+	needed := 2
+	if len(d.interpolated) > 0 {
+		needed++ // see firstUnfrozen
+	}
+	switch {
+	case target.Options.TimeUnit() != d.precision:
+		return sql.UnsupportedInStream("a target with another PRECISION", "create its database with that of database "+source.Name)
+	case len(target.Sources) > 0 && !target.NoReplicate:
+		return invalid("a pipe writes into database %s: choose a target in a database with REPLICATE 0, so that each cluster computes its own", target.Name)
+	}
+	for _, db := range []meta.Database{source, target} {
+		if meta.KeepOf(db.Options.KeepMinutes)/time.Duration(needed) < width {
+			return invalid("the KEEP of database %s is shorter than %d windows of %s: lengthen it, or summarize the target of a stream with a shorter INTERVAL", db.Name, needed, d.Query.Window.Width)
+		}
+	}
+	return nil
+}
+
+// firstUnfrozen returns the start of the first window that lacks no rows if those before edge are missing.
+func (d *definition) firstUnfrozen(edge int64) int64 {
+	if !d.FrozenBefore.IsZero() {
+		edge = max(edge, d.precision.Of(d.FrozenBefore))
+	}
+	start := d.ceil(edge)
+	if len(d.interpolated) > 0 { // the result also needs the previous window
+		start = d.window(start).To
+	}
+	return start
+}
+
+// childName returns the name of the table that holds the results of a source table.
+func (d *definition) childName(table string) string {
+	name := d.Target.Name + "_" + table
+	if d.Subtable != nil {
+		name = d.Subtable.Prefix + table + d.Subtable.Suffix
+	}
+	if len(name) > catalog.MaxNameBytes {
+		return fit.HashedName(name, catalog.MaxNameBytes)
+	}
+	return name
+}
+
+var (
+	tbname  = &sql.Ref{Name: "tbname"}
+	rowTime = &sql.Ref{Name: "_rowts"}
+)
+
+// results returns the rollup's query for some tables and a time range. tbname is its last column.
+func (d *definition) results(tables []string, span block.Range) *sql.Select {
+	q := *d.Query
+	q.Items = append(slices.Clip(q.Items), sql.Item{Expr: tbname})
+	q.Where = restrict(q.Where, tables, span)
+	return &q
+}
+
+// stored returns the query for the rows of the target, in the form of results.
+func (d *definition) stored(columns, children []string, span block.Range) *sql.Select {
+	q := &sql.Select{From: &sql.Source{Table: d.Target}, Where: restrict(nil, children, span)}
+	for _, name := range columns {
+		q.Items = append(q.Items, sql.Item{Expr: &sql.Ref{Name: name}})
+	}
+	q.Items = append(q.Items, sql.Item{Expr: tbname})
+	return q
+}
+
+// outermost returns the query for the time of each table's first or last value in span, and its name.
+// function is "first" or "last". filter may be nil.
+func (d *definition) outermost(function string, value, filter sql.Expr, tables []string, span block.Range) *sql.Select {
+	return &sql.Select{
+		Items:       []sql.Item{{Expr: rowTime}, {Expr: &sql.Call{Name: function, Args: []sql.Expr{value}}}, {Expr: tbname}},
+		From:        d.Query.From,
+		Where:       restrict(filter, tables, span),
+		PartitionBy: []sql.Expr{tbname},
+	}
+}
+
+// restrict returns filter, which may be nil, with conditions for the tables and the time range.
+func restrict(filter sql.Expr, tables []string, span block.Range) sql.Expr {
+	names := &sql.In{X: tbname}
+	for _, name := range tables {
+		names.List = append(names.List, &sql.Literal{Value: text(name)})
+	}
+	var all sql.Expr = names
+	and := func(e sql.Expr) { all = &sql.Binary{Op: sql.OpAnd, X: all, Y: e} }
+	if span.From != math.MinInt64 {
+		and(&sql.Binary{Op: sql.OpGe, X: rowTime, Y: &sql.Literal{Value: integer(span.From)}})
+	}
+	if span.To != math.MaxInt64 {
+		and(&sql.Binary{Op: sql.OpLt, X: rowTime, Y: &sql.Literal{Value: integer(span.To)}})
+	}
+	if filter != nil {
+		and(filter)
+	}
+	return all
+}
+
+func text(s string) sql.Value   { return sql.Value{Type: sql.TypeVarchar, Text: s} }
+func integer(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
+
+func invalid(format string, args ...any) error {
+	return meta.Errorf(errcode.Invalid, "Invalid parameters: "+format, args...)
+}
+
+// grid has the arithmetic of a rollup's windows.
+type grid struct{ *exec.Grid }
+
+// window returns the window that contains ts.
+func (g grid) window(ts int64) block.Range {
+	from, to := g.Bounds(ts)
+	return block.Range{From: from, To: to}
+}
+
+// ceil returns the start of the first window that starts at or after ts.
+func (g grid) ceil(ts int64) int64 { return g.window(ts - 1).To }
+
+// align returns the windows that overlap ranges.
+func (g grid) align(ranges block.Ranges) (aligned block.Ranges) {
+	for _, r := range ranges {
+		aligned = aligned.Add(block.Range{From: g.window(r.From).From, To: g.ceil(r.To)})
+	}
+	return aligned
+}
+
+// lastWindows returns up to limit windows at the end of an aligned range, and their number.
+func (g grid) lastWindows(r block.Range, limit int) (part block.Range, n int) {
+	part = block.Range{From: r.To, To: r.To}
+	for ; n < limit && part.From > r.From; n++ {
+		part.From = g.window(part.From - 1).From
+	}
+	return part, n
+}
+
+// count returns the number of windows in aligned ranges. It is an estimate if their lengths differ.
+func (g grid) count(ranges block.Ranges) (n int64) {
+	for _, r := range ranges {
+		w := g.window(r.From)
+		width := w.To - w.From
+		n += (r.To - r.From + width/2) / width
+	}
+	return n
+}

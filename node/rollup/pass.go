@@ -1,0 +1,301 @@
+package rollup
+
+import (
+	"context"
+	"iter"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file runs one pass; doc.go lists its steps. A pass names its tables in each query. That confines
+// the query to the pass's vgroup, and bounds its memory.
+
+const (
+	// maxResults bounds the rows of the target that a pass compares at a time, to about 3 MiB of hashes.
+	maxResults = 1 << 16
+	// keptRanges bounds each of the three parts of the ranges that a pass leaves: frozen, due and future.
+	keptRanges = op.MaxRollupRanges / 4
+)
+
+// A pass belongs to the goroutine of its job.
+type pass struct {
+	*job
+	target *target
+	bounds block.Range // the windows that it may write
+	names  []string    // of the source's tables in this vgroup, in ascending order
+	byName map[string]*catalog.Table
+}
+
+// run computes the newest changed windows that end at or before to. backlog reports that more are due.
+func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, err error) {
+	if p.target, err = p.service.openTarget(ctx, p.definition, p.session); err != nil {
+		return false, err
+	}
+	number, err := p.propose(ctx, op.RollupStep{Action: op.RollupBegin})
+	if err != nil {
+		return false, err
+	}
+	if err := p.target.fence(ctx, p.shard); err != nil {
+		return false, err
+	}
+	state, err := p.confirmedState(ctx)
+	if err != nil {
+		return false, err
+	}
+	if err := p.listTables(ctx); err != nil {
+		return false, err
+	}
+	p.bounds = block.Range{From: min(p.closedWindows(state, now).From, to), To: to}
+	from := min(p.relevantWindows(state, now).From, p.bounds.From)
+	taken := state.Taken.Rows
+	due, err := p.computeNewest(ctx, p.align(taken.Within(from, to)))
+	if err != nil {
+		return false, err
+	}
+	if state.Taken.Tags {
+		if err := p.copyTags(ctx, p.names); err != nil {
+			return false, err
+		}
+	}
+	future, err := p.trimFuture(ctx, taken.Within(to, math.MaxInt64))
+	if err != nil {
+		return false, err
+	}
+	// A longer KEEP or a corrected clock may still bring back the frozen windows whose rows are stored.
+	oldest := max(state.applied.StoredRange().From, state.applied.Expiry.OldestRow)
+	frozen := taken.Within(oldest, from)
+	rest := frozen.Limit(keptRanges).Union(due.Limit(keptRanges)).Union(future.Limit(keptRanges))
+	_, err = p.propose(ctx, op.RollupStep{Action: op.RollupFinish, Pass: number, Rest: rest})
+	return len(due) > 0, err
+}
+
+// confirmedState returns a state that is at least as new as every query that has returned.
+func (p *pass) confirmedState(ctx context.Context) (sourceState, error) {
+	ctx, cancel := p.service.withMaxWait(ctx)
+	defer cancel()
+	if err := p.vnode.Read(ctx); err != nil {
+		return sourceState{}, err
+	}
+	return p.state()
+}
+
+// listTables reads the tables of the source, and gives the target the tags and columns that it lacks.
+func (p *pass) listTables(ctx context.Context) error {
+	source := p.vnode.Stable(p.source.Name)
+	if source == nil {
+		return p.missingSource()
+	}
+	p.target.sourceSchema = source.Schema()
+	p.byName = map[string]*catalog.Table{}
+	for _, t := range p.vnode.Children(source) {
+		p.names = append(p.names, t.Name)
+		p.byName[t.Name] = t
+	}
+	return p.target.extend(ctx, p.target.sourceSchema.Tags())
+}
+
+// computeNewest computes up to p.windows of the due windows, newest first, and returns the others.
+func (p *pass) computeNewest(ctx context.Context, due block.Ranges) (block.Ranges, error) {
+	for budget := p.windows; budget > 0 && len(due) > 0; {
+		newest := due[len(due)-1]
+		part, n := p.lastWindows(newest, budget)
+		if part != newest { // skip the windows without rows at its end
+			last, found, err := p.outermostRow(ctx, "last", newest)
+			if err != nil {
+				return nil, err
+			}
+			if !found {
+				due = due[:len(due)-1]
+				continue
+			}
+			newest.To = p.window(last).To
+			part, n = p.lastWindows(newest, budget)
+		}
+		for tables := range slices.Chunk(p.names, min(p.tables, maxResults/n)) {
+			if err := p.computeTables(ctx, tables, part); err != nil {
+				return nil, err
+			}
+		}
+		budget -= n
+		due = due.Within(math.MinInt64, part.From)
+	}
+	return due, nil
+}
+
+// trimFuture shrinks a long range that includes the open window to the rows that it has. A mark of all
+// time would otherwise cause a pass for every future window.
+func (p *pass) trimFuture(ctx context.Context, future block.Ranges) (block.Ranges, error) {
+	openEnd := p.window(p.bounds.To).To
+	if len(future) == 0 || future[0].From >= openEnd || future[0].To <= p.window(openEnd).To {
+		return future, nil
+	}
+	first, found, err := p.outermostRow(ctx, "first", future[0])
+	if err != nil || !found {
+		return future[1:], err
+	}
+	last, found, err := p.outermostRow(ctx, "last", future[0])
+	if err != nil || !found {
+		return future[1:], err
+	}
+	return future[1:].Add(block.Range{From: first, To: last + 1}), nil
+}
+
+// outermostRow returns the time of the first or last row of the vgroup in span; see definition.outermost.
+func (p *pass) outermostRow(ctx context.Context, function string, span block.Range) (ts int64, found bool, err error) {
+	for tables := range slices.Chunk(p.names, p.tables) {
+		err := p.eachTime(ctx, p.outermost(function, rowTime, nil, tables, span), func(_ string, at int64) {
+			if !found || (at < ts) == (function == "first") {
+				ts, found = at, true
+			}
+		})
+		if err != nil {
+			return 0, false, err
+		}
+	}
+	return ts, found, nil
+}
+
+// eachTime runs a query of definition.outermost, and calls visit for each table that has a value.
+func (p *pass) eachTime(ctx context.Context, q *sql.Select, visit func(table string, ts int64)) error {
+	return p.service.eachPage(ctx, p.session, q, func(page *query.Result) error {
+		for row := range page.Rows {
+			if !page.Columns[1].Value(row).IsNull() {
+				visit(page.Columns[2].Value(row).Text, page.Columns[0].Value(row).Int)
+			}
+		}
+		return nil
+	})
+}
+
+// computeTables computes the windows of some tables that a change in span can affect.
+func (p *pass) computeTables(ctx context.Context, tables []string, span block.Range) error {
+	if len(p.interpolated) == 0 {
+		return p.compute(ctx, tables, span, span)
+	}
+	// A row also affects the windows of the previous and the next value. Those in turn depend on the
+	// values beyond them. Only tables with rows in span can have changed, because a DELETE marks all time.
+	var active []string
+	err := p.eachTime(ctx, p.outermost("last", rowTime, nil, tables, span), func(table string, _ int64) {
+		active = append(active, strings.Clone(table))
+	})
+	if err != nil || len(active) == 0 {
+		return err
+	}
+	return p.withNeighbors(ctx, active, span, func(tables []string, affected block.Range) error {
+		return p.withNeighbors(ctx, tables, affected, func(tables []string, read block.Range) error {
+			return p.compute(ctx, tables, read, affected)
+		})
+	})
+}
+
+// withNeighbors extends span, for each table, to the windows of its previous and next interpolated
+// values. It calls visit once for each distinct result, with the tables that have it.
+func (p *pass) withNeighbors(ctx context.Context, tables []string, span block.Range, visit func([]string, block.Range) error) error {
+	extended := map[string]*block.Range{}
+	for _, name := range tables {
+		extended[name] = new(span)
+	}
+	extend := func(table string, ts int64) {
+		r, w := extended[table], p.window(ts)
+		r.From = min(r.From, w.From)
+		r.To = max(r.To, w.To)
+	}
+	for _, value := range p.interpolated {
+		previous := p.outermost("last", value, p.Query.Where, tables, block.Range{From: math.MinInt64, To: span.From})
+		next := p.outermost("first", value, p.Query.Where, tables, block.Range{From: span.To, To: math.MaxInt64})
+		for _, q := range []*sql.Select{previous, next} {
+			if err := p.eachTime(ctx, q, extend); err != nil {
+				return err
+			}
+		}
+	}
+	groups := map[block.Range][]string{}
+	for _, name := range tables {
+		groups[*extended[name]] = append(groups[*extended[name]], name)
+	}
+	for r, names := range groups {
+		if err := visit(names, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compute runs the query over the rows in read, and stores the results for the windows in write.
+func (p *pass) compute(ctx context.Context, tables []string, read, write block.Range) error {
+	write.From = max(write.From, p.bounds.From)
+	write.To = min(write.To, p.bounds.To)
+	var stored *storedRows
+	var withResults []string
+	err := p.service.eachPage(ctx, p.session, p.results(tables, read), func(page *query.Result) (err error) {
+		if stored == nil { // not earlier, because most series of a collector have ended
+			if stored, err = p.target.read(ctx, tables, write); err != nil {
+				return err
+			}
+		}
+		// KEEP may have taken rows while the query ran (U2).
+		state, err := p.confirmedState(ctx)
+		if err != nil {
+			return err
+		}
+		if edge := p.incompleteBefore(state); edge != math.MinInt64 {
+			write.From = max(write.From, p.firstUnfrozen(edge))
+		}
+		for table, row := range rowsOf(page) {
+			t, start := p.byName[table], row[0].Int
+			if start < write.From || start >= write.To {
+				continue
+			}
+			if len(withResults) == 0 || withResults[len(withResults)-1] != t.Name {
+				withResults = append(withResults, t.Name)
+			}
+			if stored.has(p.childName(t.Name), row) {
+				continue
+			}
+			if err := p.target.add(ctx, t, row); err != nil {
+				return err
+			}
+		}
+		return p.target.flush(ctx)
+	})
+	p.updateStats(func(s *stats) { s.Rows += p.target.takeWritten() })
+	if err != nil {
+		return err
+	}
+	// A table may have been dropped and created again with other tags.
+	slices.Sort(withResults)
+	return p.copyTags(ctx, slices.Compact(withResults))
+}
+
+// copyTags gives the target's tables the tags of the named source tables.
+func (p *pass) copyTags(ctx context.Context, names []string) error {
+	tables := make([]*catalog.Table, len(names))
+	for i, name := range names {
+		tables[i] = p.byName[name]
+	}
+	return p.target.setTags(ctx, tables)
+}
+
+// rowsOf yields the rows of a page whose last column is tbname, as that name and the other values. It
+// reuses the slice, and the texts are valid only as long as the page.
+func rowsOf(page *query.Result) iter.Seq2[string, []sql.Value] {
+	return func(yield func(string, []sql.Value) bool) {
+		row := make([]sql.Value, len(page.Columns)-1)
+		for n := range page.Rows {
+			for i := range row {
+				row[i] = page.Columns[i].Value(n)
+			}
+			if !yield(page.Columns[len(row)].Value(n).Text, row) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,215 @@
+package rollup
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/jobs"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/attempt"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/dedup"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file starts and stops the jobs of a host, so that they match the metadata and the leaders.
+
+// maxPasses bounds the concurrent passes of a host, and thereby their memory outside queries.
+const maxPasses = 4
+
+// Host is the interface to the host on which a Service runs. Package node/host documents the methods.
+type Host interface {
+	View() *meta.View
+	Refresh(ctx context.Context) (*meta.View, error)
+	Exec(ctx context.Context, c command.Command) error
+	Vnode(g id.Group) (*vnode.Vnode, bool)
+	Self() id.UUID
+	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
+	Ask(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error)
+}
+
+// Config connects a Service to its host. All fields are required.
+type Config struct {
+	Host     Host
+	Engine   *query.Engine
+	Router   *route.Router
+	Access   *access.Controller
+	Writer   *ingest.Writer
+	Attempts *attempt.Tracker
+
+	Now     func() time.Time // the cluster's clock
+	Zone    *time.Location   // the cluster's time zone
+	MaxWait time.Duration    // for a leader
+	Log     *slog.Logger
+}
+
+// A Service runs the rollups of the vgroups that its host leads, and the statements about rollups. It is
+// safe for concurrent use.
+type Service struct {
+	Config
+	passes  chan struct{} // a semaphore
+	running sync.Map      // jobKey to *job
+}
+
+// New returns a Service. The caller must call Run, and serve its Handlers.
+func New(c Config) *Service { return &Service{Config: c, passes: make(chan struct{}, maxPasses)} }
+
+// Handlers returns the handlers for the calls of other hosts, by method name.
+func (s *Service) Handlers() rpc.Handlers {
+	handlers := rpc.Handlers{}
+	handlers.Add(methodFence.Serve(s.serveFence))
+	handlers.Add(methodTags.Serve(s.serveTags))
+	handlers.Add(methodProgress.Serve(s.serveProgress))
+	return handlers
+}
+
+// jobKey identifies a job. A change of any field restarts it. Without a rollup, the job removes the
+// records of dropped rollups from the vgroup.
+type jobKey struct {
+	rollup  uint64
+	vnode   *vnode.Vnode
+	term    id.Term
+	history uint32
+	crashes int
+}
+
+// Run starts and stops jobs until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	var running jobs.Set[jobKey]
+	defer running.Reconcile(ctx, nil)
+	for interval := pollInterval; loop.Tick(ctx, interval) == nil; {
+		view := s.Host.View()
+		wanted := map[jobKey]func(context.Context){}
+		for _, db := range view.Databases {
+			for shard, g := range db.Groups {
+				if v, ok := s.Host.Vnode(g); ok && db.Ready && v.LeaderTerm() != 0 {
+					s.addJobs(view, db, shard, v, wanted)
+				}
+			}
+		}
+		running.Reconcile(ctx, wanted)
+		if interval = pollInterval; len(view.Rollups()) == 0 {
+			interval = time.Second
+		}
+	}
+	return nil
+}
+
+// addJobs adds the jobs for a vgroup that this host leads to wanted.
+func (s *Service) addJobs(view *meta.View, db meta.Database, shard int, v *vnode.Vnode, wanted map[jobKey]func(context.Context)) {
+	if len(droppedRollups(view, db.Name, v)) > 0 {
+		wanted[jobKey{vnode: v}] = func(ctx context.Context) { s.forgetLoop(ctx, db.Name, v) }
+	}
+	for _, r := range db.Rollups {
+		if view.Job(r.ID).Parked != "" {
+			continue
+		}
+		key := jobKey{r.ID, v, v.LeaderTerm(), view.History.Number, view.Job(r.ID).Crashes}
+		fence := op.Fence{Stable: r.Target.Name, Shard: shard, Shards: len(db.Groups)}
+		wanted[key] = func(ctx context.Context) {
+			s.Attempts.RunPart(ctx, view, r.ID, v.Group(), func(ctx context.Context) { s.runJob(ctx, key, r, fence) })
+		}
+	}
+}
+
+// runJob runs a job until ctx ends, and registers it for status reports.
+func (s *Service) runJob(ctx context.Context, key jobKey, r meta.Rollup, fence op.Fence) {
+	j := &job{service: s, record: r, vnode: key.vnode, shard: fence}
+	q, err := r.Statement()
+	if err == nil {
+		j.definition, err = compile(q, key.vnode.Precision(), s.Zone)
+	}
+	if err != nil { // for example, this host lacks the time zone
+		j.definition = nil
+		j.stats.Err = sql.Truncate(err.Error(), maxErrorBytes)
+	} else {
+		j.marking = op.RollupSource{ID: r.ID, History: key.history, Stable: r.Source.Name, Interpolates: len(j.interpolated) > 0}
+	}
+	s.running.Store(key, j)
+	defer s.running.Delete(key)
+	if err == nil {
+		j.run(ctx)
+	}
+	<-ctx.Done()
+}
+
+// droppedRollups returns the rollups that v has a record of, and that view shows to be dropped.
+func droppedRollups(view *meta.View, database string, v *vnode.Vnode) (dropped []uint64) {
+	state, release, err := v.View()
+	if err != nil { // the replica is closing
+		return nil
+	}
+	defer release()
+	db, _ := view.Database(database)
+	for _, r := range state.Rollups() {
+		viewIsNewer := view.History.Number > r.History || view.History.Number == r.History && uint64(view.Index) >= r.ID
+		if viewIsNewer && !slices.ContainsFunc(db.Rollups, func(x meta.Rollup) bool { return x.ID == r.ID }) {
+			dropped = append(dropped, r.ID)
+		}
+	}
+	return dropped
+}
+
+// forgetLoop removes the records of dropped rollups until ctx ends.
+func (s *Service) forgetLoop(ctx context.Context, database string, v *vnode.Vnode) {
+	for range loop.NowAndEvery(ctx, time.Second) {
+		for _, rollup := range droppedRollups(s.Host.View(), database, v) {
+			step := op.RollupStep{Action: op.RollupForget, RollupSource: op.RollupSource{ID: rollup}}
+			if _, err := s.propose(ctx, v, op.KindRollup, step.Append(nil)); err != nil {
+				s.Log.Debug("removing a dropped stream from a vgroup failed", "group", v.Group(), "err", err) // the group's alarms report why
+			}
+		}
+	}
+}
+
+func (s *Service) withMaxWait(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, s.MaxWait, outcome.ErrWaitTimeout)
+}
+
+// propose writes a statement to the log of v, and returns the index of its entry.
+func (s *Service) propose(ctx context.Context, v *vnode.Vnode, kind op.Kind, body []byte) (id.Index, error) {
+	ctx, cancel := s.withMaxWait(ctx)
+	defer cancel()
+	out, err := v.Propose(ctx, kind, body)
+	return dedup.Position(out.Pos).Index(), err
+}
+
+func (s *Service) fetchSchema(ctx context.Context, db meta.Database, table string) (route.Schema, error) {
+	ctx, cancel := s.withMaxWait(ctx)
+	defer cancel()
+	return s.Router.FetchSchema(ctx, db, route.ShardOf(table, db.Groups), table)
+}
+
+// eachPage runs a query, and calls visit for each page that has rows.
+func (s *Service) eachPage(ctx context.Context, session access.Session, q *sql.Select, visit func(*query.Result) error) error {
+	result, err := s.Engine.Run(ctx, session, []byte(q.String()))
+	if err != nil {
+		return err
+	}
+	defer result.Close()
+	for more := true; more; {
+		result.MarkProgress() // frees the CPU slot, because visit may wait for a leader
+		if result.Rows > 0 {
+			if err := visit(result); err != nil {
+				return err
+			}
+		}
+		if more, err = result.Next(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
