@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -31,6 +32,7 @@ type restoreState struct {
 	selection    Selection
 	ready        map[string]bool          // target databases known to exist, by their name in the cluster
 	precisions   map[string]sql.Precision // of the target databases that existed before
+	keeps        map[string]time.Duration // the KEEP of the target databases
 	failed       map[string]error         // databases that could not be created, by their name in the backup
 	defined      map[sql.TableName]bool   // super tables known to exist in the cluster
 	vgroups      []backup.PartSummary     // restored vgroups
@@ -65,6 +67,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	defer in.close()
 	r := &restoreState{
 		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, lacksDegrade: map[string]*sql.Degrade{}, found: map[string]bool{},
+		keeps:      map[string]time.Duration{},
 		precisions: map[string]sql.Precision{}, changes: map[string]bool{}, defined: map[sql.TableName]bool{}, failed: map[string]error{},
 	}
 	missingErr := func() error {
@@ -83,6 +86,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		}
 	}
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
+	r.createStreams(ctx, err == nil && missingErr() == nil)
 	r.setDegrade(ctx)
 	for _, statement := range slices.Sorted(maps.Keys(r.changes)) {
 		t.printf("Schema changed: %s", statement)

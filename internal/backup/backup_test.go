@@ -198,7 +198,7 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkTablesEqual(t, got, want)
-	if p := read.Summary(); p.Tables != 3 || p.Rows != 20_001 || p.Shard != testShard(2) {
+	if p := read.Summary(); p.Tables != 3 || p.Rows != 20_001 || !reflect.DeepEqual(p.Shard, testShard(2)) {
 		t.Errorf("the part is %+v", p)
 	}
 }

@@ -29,6 +29,9 @@ type Shard struct {
 	HLCTime hlc.Timestamp `json:"stamp"`
 	Taken   time.Time     `json:"taken"`
 	Version string        `json:"version"` // program version, for information only
+	// Streams has a CREATE STREAM for each rollup that reads the database. Its FROZEN BEFORE is the time
+	// before which this vgroup lacks rows.
+	Streams []string `json:"streams,omitempty"`
 }
 
 // Plan is a host's response to a backup request.

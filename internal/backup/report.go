@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -104,3 +105,6 @@ func rescale(ts *int64, from, to sql.Precision) (exact bool) {
 	*ts /= divisor
 	return old%divisor == 0
 }
+
+// KeepMargin is how close to the end of KEEP a restore skips rows, which could expire before they are written.
+const KeepMargin = time.Minute

@@ -161,7 +161,7 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 	if replica, ok := b.router.UsableReplica(g); !ok {
 		err = b.relay(ctx, g, known, to)
 	} else if err = b.catchUp(ctx, replica); err == nil {
-		x := &exporter{shard: b.shard(db, g), known: known, to: to, throttle: b.config.Throttle, interrupt: func(error) { interrupt() }}
+		x := &exporter{db: db, shard: b.shard(db, g), known: known, to: to, throttle: b.config.Throttle, interrupt: func(error) { interrupt() }}
 		err = replica.Export(ctx, x.write)
 	}
 	if err != nil { // the client cannot receive the error once the response has begun
@@ -174,7 +174,7 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 // summary for the manifest. It needs no leader, and has no rate limit.
 func WriteReplica(ctx context.Context, cluster id.Cluster, db meta.Database, v *vnode.Vnode, to io.Writer) (format.PartSummary, error) {
 	r, w := io.Pipe()
-	x := &exporter{shard: describeShard(cluster, db, v.Group()), to: w, interrupt: func(cause error) { w.CloseWithError(cause) }}
+	x := &exporter{db: db, shard: describeShard(cluster, db, v.Group()), to: w, interrupt: func(cause error) { w.CloseWithError(cause) }}
 	var exporting sync.WaitGroup
 	defer exporting.Wait()
 	defer r.Close() //nolint:errcheck // closing a pipe cannot fail

@@ -3,10 +3,13 @@ package backup
 import (
 	"context"
 	"io"
+	"math"
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -31,6 +34,7 @@ const (
 // The vgroup's part ends with a list of all days and their digests. An incremental backup omits
 // the rows of the days whose digests the client already has.
 type exporter struct {
+	db        meta.Database
 	shard     format.Shard     // the header: database, vgroup and log index
 	known     format.DigestSet // digests of the days that the client has
 	to        io.Writer
@@ -75,6 +79,9 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 // writeDefinitions begins the part of the vgroup, and writes all tables without their rows.
 func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err error) {
 	x.shard.Index, x.shard.HLCTime = from.Index, from.HLCTime
+	if x.shard.Streams, err = savedStreams(x.db, from.Expiry); err != nil {
+		return err
+	}
 	if x.w, err = format.NewWriter(x.to, x.shard); err != nil {
 		return err
 	}
@@ -134,4 +141,20 @@ func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
 	}
 	bytes, x.unthrottledBytes = x.unthrottledBytes, 0
 	return x.throttle(ctx, bytes)
+}
+
+// savedStreams returns the statements that restore the rollups of db. They freeze the windows from which
+// KEEP has taken rows, so that a restore under a longer KEEP does not replace their results.
+func savedStreams(db meta.Database, expiry catalog.Expiry) (list []string, _ error) {
+	for _, r := range db.Rollups {
+		q, err := r.Statement()
+		if err != nil {
+			return nil, err
+		}
+		if edge := expiry.IncompleteBefore(hlc.At(r.Created)); edge != math.MinInt64 {
+			q.FreezeBefore(db.Options.TimeUnit().Time(edge))
+		}
+		list = append(list, q.String())
+	}
+	return list, nil
 }

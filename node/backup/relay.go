@@ -142,7 +142,7 @@ func (b *Service) openRelay(ctx context.Context, g id.Group, key uint64, known f
 		b.relays.CompareAndDelete(key, x) // a retry of the first request may have replaced x
 	})
 	b.relays.Store(key, x)
-	out := &exporter{shard: b.shard(db, g), known: known, to: to, throttle: b.config.Throttle, interrupt: func(cause error) { to.CloseWithError(cause) }}
+	out := &exporter{db: db, shard: b.shard(db, g), known: known, to: to, throttle: b.config.Throttle, interrupt: func(cause error) { to.CloseWithError(cause) }}
 	go func() { to.CloseWithError(v.Export(context.WithoutCancel(ctx), out.write)) }()
 	return x, nil
 }

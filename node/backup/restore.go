@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
@@ -270,8 +269,7 @@ func createPlain(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
 // rowsWithinKeep returns the rows of t that are within the database's KEEP.
 func rowsWithinKeep(t *format.Table, v *vnode.Vnode) op.TableRows {
 	rows := t.Rows
-	// The margin of one minute excludes rows that would expire before they are written.
-	oldest := v.OldestWritable(time.Minute)
+	oldest := v.OldestWritable(format.KeepMargin)
 	first, _ := slices.BinarySearch(rows.Timestamps, oldest)
 	if first > 0 {
 		rows = sql.NewRows(route.Declarations(rows.Columns), rows.Len()-first)
