@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -98,6 +99,16 @@ func TestStatementsShareMemory(t *testing.T) {
 	if n, err := countResultRows(h, "SELECT * FROM d.wide ORDER BY ts DESC LIMIT 2000"); err != nil || n != 2000 {
 		t.Errorf("%d wide rows: %v", n, err)
 	}
+	query(t, c, "CREATE STABLE d.m (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
+	query(t, c, "CREATE TABLE d.a USING d.m TAGS (1)")
+	query(t, c, "INSERT INTO d.a SELECT ts, n FROM d.long")
+	runConcurrently(t, 20, func(i int) error {
+		_, err := c.Exec(t.Context(), fmt.Sprintf("CREATE STREAM s%d INTO d.r%[1]d AS SELECT _wstart, PERCENTILE(n, 50) p FROM d.m PARTITION BY tbname INTERVAL(10m)", i))
+		return err
+	})
+	await(t, "the streams are ready", func() bool {
+		return !slices.ContainsFunc(column(t, query(t, c, "SHOW STREAMS"), "status"), func(s string) bool { return s != "ready" })
+	})
 	close(stop)
 	<-stopped
 	t.Logf("peak of its own memory: %d MiB, %d of 10 sorted results refused", peak.Load()>>20, refused.Load())

@@ -17,6 +17,8 @@
 // A collector writes changing series and fields during all steps. ledger_test.go
 // has its oracle. A seed fixes the steps and the batches, but not how they interleave.
 //
+// TestRollups has its own model and steps, for streams.
+//
 // A new statement or feature joins the test as an entry in a table of steps.
 // Not covered: conflicting writes on two clusters (see test/sim/pipes), and
 // UNDROP of a database whose name is in use again.

@@ -87,6 +87,9 @@ func run(ctx context.Context) (err error) {
 	if *sensors > 0 {
 		return b.measureSensors(ctx, dir)
 	}
+	if *rollup {
+		return b.measureRollup(ctx)
+	}
 	fmt.Printf("%-24s %10s %9s %9s   CPU us per statement of\n", "", "rows/s", "p50", "p99")
 	fmt.Printf("%-24s %10s %9s %9s %8s %8s %8s %8s\n", "", "", "", "", "leader", "other", "arbitr.", "client")
 	for _, l := range loads {

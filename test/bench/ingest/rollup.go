@@ -1,0 +1,145 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
+)
+
+// This file measures the targets of rollups, with live timestamps and windows of one minute:
+//
+//	bin/bench/ingest -rollup -for 2m
+//
+// It alternates full ingest without and with a stream. It then reports how long after its end a window
+// is visible for all tables, and the log entries of an idle stream.
+
+var rollup = flag.Bool("rollup", false, "measure a stream over 10,000 tables instead; use -for 2m")
+
+const (
+	rollupTables       = 10_000
+	rollupConnections  = 8
+	tablesPerStatement = rollupTables / rollupConnections
+)
+
+func (b *bench) measureRollup(ctx context.Context) error {
+	c, err := b.rig.Client(b.leader)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	exec := func(statements ...string) (err error) {
+		for i := 0; i < len(statements) && err == nil; i++ {
+			_, err = c.Exec(ctx, statements[i])
+		}
+		return err
+	}
+	var without, with []result
+	for round := range 2 * *rounds {
+		hasStream := round%2 == 1
+		setUp := []string{
+			"DROP DATABASE IF EXISTS live", fmt.Sprintf("CREATE DATABASE live REPLICA 2 VGROUPS %d", *vgroups),
+			"CREATE STABLE live.s (ts TIMESTAMP, v DOUBLE) TAGS (n INT)",
+		}
+		for connection := range rollupConnections {
+			setUp = append(setUp, string(liveRows(nil, connection, " USING live.s TAGS (1)")))
+		}
+		if hasStream {
+			setUp = append(setUp, "CREATE STREAM r INTO live.s_1m AS SELECT _wstart, AVG(v) a, MAX(v) m, COUNT(*) c FROM live.s PARTITION BY tbname INTERVAL(1m)")
+		}
+		if err := exec(setUp...); err != nil {
+			return err
+		}
+		f, err := b.ingestLive(ctx, c, hasStream)
+		if err != nil {
+			return err
+		}
+		if hasStream {
+			with = append(with, f)
+		} else {
+			without = append(without, f)
+		}
+	}
+	rate := func(f result) float64 { return f.rowsPerSecond }
+	fmt.Printf("rows/s: %.0f without a stream, %.0f with it (%.1f%%; target: over 95%%)\n",
+		median(without, rate), median(with, rate), 100*median(with, rate)/median(without, rate))
+	return printIdlePasses(ctx, c)
+}
+
+// liveRows appends an INSERT of one current row into each table of a connection.
+func liveRows(text []byte, connection int, using string) []byte {
+	text = append(text, "INSERT INTO"...)
+	now := time.Now().UnixMilli()
+	for i := range tablesPerStatement {
+		text = strconv.AppendInt(append(text, " live.t"...), int64(connection*tablesPerStatement+i), 10)
+		text = strconv.AppendInt(append(append(text, using...), " VALUES ("...), now, 10)
+		text = strconv.AppendInt(append(text, ','), (now+int64(i))%1000, 10)
+		text = append(text, ')')
+	}
+	return text
+}
+
+// ingestLive writes at full speed. With a stream, it also prints the delay of each window.
+func (b *bench) ingestLive(ctx context.Context, c *client.Client, hasStream bool) (f result, err error) {
+	senders, err := sender.Dial(ctx, b.rig.EndPoint(b.leader), "/rest/sql", rollupConnections)
+	if err != nil {
+		return f, err
+	}
+	defer senders.Close()
+	start := time.Now()
+	var watch errgroup.Group
+	if hasStream {
+		watch.Go(func() error { return printDelays(ctx, c, start, start.Add(*length)) })
+	}
+	times, err := senders.Send(ctx, *length, func(text []byte, connection int) []byte { return liveRows(text, connection, "") })
+	f.rowsPerSecond = float64(len(times)*tablesPerStatement) / time.Since(start).Seconds()
+	return f, errors.Join(err, watch.Wait())
+}
+
+// printDelays prints when each window that ends between from and to is visible for all tables.
+func printDelays(ctx context.Context, c *client.Client, from, to time.Time) error {
+	for end := from.Add(time.Minute + time.Second).Truncate(time.Minute); end.Before(to); end = end.Add(time.Minute) {
+		count := fmt.Sprintf("SELECT COUNT(*) FROM live.s_1m WHERE ts = %d", end.Add(-time.Minute).UnixMilli())
+		for pause, visible := time.Until(end), false; !visible; pause = 250 * time.Millisecond {
+			if err := loop.Pause(ctx, pause); err != nil {
+				return err
+			}
+			rows, err := c.Query(ctx, count)
+			if err != nil {
+				return err
+			}
+			visible = rows.Text(0, 0) == strconv.Itoa(rollupTables)
+			if time.Since(end) > time.Minute {
+				return fmt.Errorf("a minute after its end, a window has %s rows", rows.Text(0, 0))
+			}
+		}
+		fmt.Printf("window visible after %.1f s (target: 5 s)\n", time.Since(end).Seconds())
+	}
+	return nil
+}
+
+// printIdlePasses waits until the last window is computed, and checks that no pass follows. Only a pass
+// writes log entries.
+func printIdlePasses(ctx context.Context, c *client.Client) error {
+	var last [2]string
+	for i := range last {
+		if err := loop.Pause(ctx, 70*time.Second); err != nil {
+			return err
+		}
+		rows, err := c.Query(ctx, "SHOW STREAMS")
+		if err != nil {
+			return err
+		}
+		last[i] = rows.Text(0, rows.Index("last_pass"))
+	}
+	fmt.Printf("an idle stream has run a pass: %v (target: false)\n", last[0] != last[1])
+	return nil
+}

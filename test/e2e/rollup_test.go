@@ -1,0 +1,143 @@
+package e2e
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// test/model checks the results of streams. These tests cover refusals, rights, failures and idleness.
+
+const perSecond = " AS SELECT _wstart, SUM(v) AS total FROM d.m PARTITION BY tbname INTERVAL(1s)"
+
+func startWithSource(t *testing.T) (*programs.Process, *client.Client) {
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	query(t, c, "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)")
+	query(t, c, "INSERT INTO d.a USING d.m TAGS (1) VALUES (NOW - 1h, 1)")
+	return h, c
+}
+
+func awaitTotal(t *testing.T, c *client.Client, target string, want int) {
+	t.Helper()
+	await(t, "the results in "+target, func() bool {
+		return columnHasOnly(t, c, "SELECT SUM(total) AS n FROM "+target, "n", fmt.Sprint(want))
+	})
+}
+
+func TestStreamRefusals(t *testing.T) {
+	t.Parallel()
+	_, c := startWithSource(t)
+	query(t, c, "CREATE DATABASE fine PRECISION 'ns' VGROUPS 1")
+	query(t, c, "CREATE STREAM s INTO d.r"+perSecond)
+	query(t, c, "CREATE STREAM IF NOT EXISTS s INTO d.r"+perSecond)
+	const valid = "CREATE STREAM x INTO d.x" + perSecond
+	for _, x := range [][3]string{
+		{"STREAM x", "STREAM s", "already exists"},
+		{" INTO", " IGNORE EXPIRED 1 INTO", "always count"},
+		{" INTO", " TRIGGER AT_ONCE INTO", "MAX_DELAY"},
+		{" INTO", " TIMEZONE 'Mars' INTO", "time zone"},
+		{"d.x", "d.x SUBTABLE('one')", "name of its own"},
+		{"d.x", "d.r", "another stream"},
+		{"d.x", "d.m", "its own results"},
+		{"d.x AS SELECT _wstart, SUM(v) AS total FROM d.m", "d.m AS SELECT _wstart, SUM(total) FROM d.r", "its own results"},
+		{"d.x", "fine.x", "PRECISION"},
+		{"d.m", "d.a", "not a super table"},
+		{"d.m", "d.m WHERE site = 1", "the tag site"},
+		{"d.m", "d.m WHERE ts > NOW - 1h", "NOW"},
+		{"SUM(v)", "TOP(v, 2)", "one row"},
+		{"SUM(v)", "SUM(nothing)", "nothing"},
+		{"_wstart, ", "", "_wstart first"},
+		{"tbname", "site", "PARTITION BY tbname"},
+		{"INTERVAL(1s)", "SESSION(ts, 1s)", "INTERVAL"},
+		{"(1s)", "(2s) SLIDING(1s)", "SLIDING"},
+		{"(1s)", "(1s) FILL(PREV)", "FILL"},
+		{"(1s)", "(1s) HAVING SUM(v) > 1", "HAVING"},
+		{"(1s)", "(9y)", "KEEP"},
+	} {
+		statement := strings.Replace(valid, x[0], x[1], 1)
+		if _, err := c.Exec(t.Context(), statement); err == nil || !strings.Contains(err.Error(), x[2]) {
+			t.Errorf("%s: got %v, want an error with %q", statement, err, x[2])
+		}
+	}
+	if got := column(t, query(t, c, "SHOW d.STABLES"), "stable_name"); !slices.Equal(got, []string{"m", "r"}) {
+		t.Errorf("the refused statements have left the super tables %v", got)
+	}
+}
+
+// A stream follows live rows, also through a second stream, and then writes no log entry.
+func TestIdleStream(t *testing.T) {
+	t.Parallel()
+	_, c := startWithSource(t)
+	query(t, c, "CREATE STREAM s INTO d.r SUBTABLE(CONCAT('r_', tbname))"+perSecond)
+	query(t, c, "CREATE STREAM chained TRIGGER MAX_DELAY 1s INTO d.y AS SELECT _wstart, SUM(total) total FROM d.r PARTITION BY tbname INTERVAL(1y)")
+	query(t, c, "INSERT INTO d.a VALUES (NOW, 2) (NOW + 2s, 4) (NOW + 30m, 8)")
+	awaitTotal(t, c, "d.r_a", 7)
+	awaitTotal(t, c, "d.y", 7)
+	var last []string
+	changed := time.Now()
+	await(t, "three windows close without a pass", func() bool {
+		if now := column(t, query(t, c, "SHOW STREAMS"), "last_pass"); !slices.Equal(now, last) {
+			last, changed = now, time.Now()
+		}
+		return time.Since(changed) > 3*time.Second
+	})
+}
+
+// A stream whose owner loses a right raises an alarm and keeps its marks. A crash parks it.
+func TestFailingStream(t *testing.T) {
+	t.Parallel()
+	h, c := startWithSource(t)
+	query(t, c, "CREATE USER joe PASS 'something'")
+	query(t, c, "GRANT ALL ON d.* TO joe")
+	query(t, c, "CREATE USER ann PASS 'something'")
+	query(t, c, "GRANT ALL ON d.* TO ann")
+	query(t, c, "CREATE STREAM s OWNER joe INTO d.r"+perSecond)
+	for _, statement := range []string{"DROP STREAM s", "CREATE STREAM x OWNER joe INTO d.x" + perSecond} {
+		if !isDenied(t, h, "ann", "something", statement) {
+			t.Errorf("another account may run %s", statement)
+		}
+	}
+	awaitTotal(t, c, "d.r", 1)
+	query(t, c, "REVOKE READ ON d.* FROM joe")
+	query(t, c, "INSERT INTO d.a VALUES (NOW - 2h, 2)")
+	await(t, "the alarm", func() bool { return strings.Contains(activeAlarms(t, c), "ROLLUP_FAILING") })
+	if reason := column(t, query(t, c, "SHOW STREAMS"), "error")[0]; !strings.Contains(reason, "no READ") {
+		t.Errorf("SHOW STREAMS has the error %q", reason)
+	}
+	query(t, c, "GRANT READ ON d.* TO joe")
+	h.StopWith(syscall.SIGABRT)
+	awaitServing(t, h.Start())
+	await(t, "the stream is parked", func() bool { return columnHasOnly(t, c, "SHOW STREAMS", "status", "parked") })
+	query(t, c, "RESUME TRANSACTION "+column(t, query(t, c, "SHOW TRANSACTIONS"), "id")[0])
+	awaitTotal(t, c, "d.r", 3)
+}
+
+// The series of a collector gain tags, and reach a sink through a pipe.
+func TestStreamOfPipedSeries(t *testing.T) {
+	t.Parallel()
+	_, source := startWithSource(t)
+	b, sink := startSingle(t)
+	query(t, source, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+	await(t, "the pipe delivers", func() bool {
+		rows, err := sink.Query(t.Context(), "SELECT * FROM d.m")
+		return err == nil && len(rows.Data) == 1
+	})
+	if _, err := sink.Exec(t.Context(), "CREATE STREAM s INTO d.r"+perSecond); err == nil || !strings.Contains(err.Error(), "REPLICATE 0") {
+		t.Errorf("a target that a pipe writes: got %v", err)
+	}
+	query(t, sink, "CREATE DATABASE h VGROUPS 1 REPLICATE 0")
+	query(t, sink, "CREATE STREAM s INTO h.r"+perSecond)
+	awaitTotal(t, sink, "h.r", 1)
+	query(t, source, "ALTER STABLE d.m ADD TAG pod VARCHAR(8)")
+	query(t, source, "INSERT INTO d.b USING d.m TAGS (2, 'new') VALUES (NOW - 1m, 2)")
+	awaitTotal(t, sink, "h.r", 3)
+	query(t, source, "ALTER TABLE d.a SET TAG pod = 'new'")
+	awaitTotal(t, sink, "h.r WHERE pod = 'new'", 3)
+}
