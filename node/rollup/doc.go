@@ -26,5 +26,5 @@
 //   - U4. A write of an earlier pass never replaces one of a later pass.
 //   - U5. No write of a client waits for a rollup. A failing rollup keeps its marks, and raises an alarm.
 //
-// docs/internals/decisions/0060-rollups.md has the reasons.
+// docs/internals/decisions/0056-rollups.md has the reasons.
 package rollup
