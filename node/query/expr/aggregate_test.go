@@ -231,3 +231,15 @@ func TestSelectRankAgreesWithSort(t *testing.T) {
 		t.Errorf("%d checks for cancellation, of which the first should have ended the selection", checks)
 	}
 }
+
+// -0 equals 0, so the random pivots decide which of them reaches a rank. The result must not show that.
+func TestPercentileOfZerosIsRepeatable(t *testing.T) {
+	zeros := sql.Values{Column: sql.Column{Name: "f", Type: sql.TypeDouble}, Floats: []float64{math.Copysign(0, -1), 0, math.Copysign(0, -1), 0, 0}}
+	b := &Batch{Rows: zeros.Len(), Columns: []sql.Values{zeros}}
+	for _, percent := range []int{0, 25, 50, 75, 100} {
+		result := must(b.aggregate(b.bind(fmt.Sprintf("percentile(f, %d)", percent)), Run{To: int32(b.Rows)}))
+		if math.Signbit(result.Floats[0]) {
+			t.Errorf("percentile %d is -0", percent)
+		}
+	}
+}

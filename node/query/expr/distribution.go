@@ -61,6 +61,9 @@ func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
 		index, fraction := math.Modf(asFloat(percent.value) * float64(len(values)-1) / 100)
 		rank := int(index)
 		selectRank(values, rank, a.env.isCancelled)
+		if values[rank] == 0 { // it may be -0, depending on the random pivots
+			values[rank] = 0
+		}
 		if rank == len(values)-1 {
 			return interpolate(values[rank], values[rank], fraction)
 		}
