@@ -47,6 +47,15 @@ func (r *Rows) Init(columns []Column) {
 // Len returns the number of rows.
 func (r *Rows) Len() int { return len(r.Timestamps) }
 
+// Size returns the bytes that the columns and timestamps of r occupy.
+func (r *Rows) Size() int64 {
+	bytes := alloc.Size[int64](cap(r.Timestamps)) + alloc.Size[Values](len(r.Columns))
+	for i := range r.Columns {
+		bytes += r.Columns[i].Size()
+	}
+	return bytes
+}
+
 // Reset empties r and keeps its columns and its memory.
 func (r *Rows) Reset() {
 	r.Timestamps = r.Timestamps[:0]

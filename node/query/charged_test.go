@@ -2,8 +2,10 @@ package query
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"runtime/metrics"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -96,5 +98,34 @@ func TestMemoryIsCharged(t *testing.T) {
 	check("grammar", hostile.OfGrammar(instances))
 	for _, f := range expr.Functions() {
 		check(f.Name, hostile.OfFunction(f, instances))
+	}
+}
+
+// A scan holds all blocks that overlap in decoded form, and each has a buffer for every column.
+func TestOverlappingBlocksAreCharged(t *testing.T) {
+	const columns, blocks, rows = 2000, 28, 2
+	_, e := newHostPair(t, 16<<20, 0)
+	var definition strings.Builder
+	for i := range columns {
+		fmt.Fprintf(&definition, ", c%d BIGINT", i)
+	}
+	for _, table := range []string{"separate", "overlapping"} {
+		run(t, e, "CREATE TABLE "+table+" (ts TIMESTAMP"+definition.String()+")")
+		for block := range int64(blocks) {
+			statement := "INSERT INTO " + table + " VALUES "
+			for row := range int64(rows) {
+				offset := block*rows + row
+				if table == "overlapping" {
+					offset = row*blocks + block
+				}
+				statement += fmt.Sprintf("(%d%s)", start+offset, strings.Repeat(", 1", columns))
+			}
+			run(t, e, statement)
+		}
+	}
+	run(t, e, "SELECT * FROM separate")
+	run(t, e, "SELECT c1 FROM overlapping")
+	if _, _, err := queryAll(t, e, "SELECT * FROM overlapping"); !isNoMemory(err) {
+		t.Errorf("got %v, want an out-of-memory error", err)
 	}
 }

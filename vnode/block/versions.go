@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -65,6 +66,15 @@ type RowVersions struct {
 // Reset removes all rows. It keeps the memory and rv.All.
 func (rv *RowVersions) Reset() {
 	rv.hlcTimes, rv.origins, rv.Cells = rv.hlcTimes[:0], rv.origins[:0], rv.Cells[:0]
+}
+
+// Size returns the bytes that the slices of rv occupy.
+func (rv *RowVersions) Size() int64 {
+	bytes := alloc.Size[int64](cap(rv.hlcTimes)+cap(rv.origins)) + alloc.Size[[]Version](cap(rv.Cells))
+	for _, cells := range rv.Cells {
+		bytes += alloc.Size[Version](cap(cells))
+	}
+	return bytes
 }
 
 // At returns the version of a row.

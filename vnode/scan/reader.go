@@ -48,6 +48,8 @@ type Reader struct {
 	expired    catalog.RangeTombstones // hide rows that had expired before KEEP was extended
 	sources    []*store.Reader         // readers of the view, one for each iterator
 	unclipped  bool                    // a whole run may extend beyond the range; decodeValues clips it
+	heldBytes  int64                   // the sum of Cursor.heldBytes
+	onOverlap  func(bytes int64)       // Visitor.Overlap; may be nil
 
 	// SkipNewerThan, if not zero, lets ReadRows skip blocks in which every value is newer than it.
 	SkipNewerThan hlc.Timestamp
@@ -217,6 +219,7 @@ func (r *Reader) releaseAll() {
 		r.Release(r.ahead)
 	}
 	r.ahead, r.active, r.taken = nil, r.active[:0], r.taken[:0]
+	r.heldBytes = 0 // if onOverlap has panicked, a held cursor is in no list
 }
 
 // latest is store.Reader.Latest over all series of the current table.
@@ -303,12 +306,13 @@ func (r *Reader) activate(c *Cursor) error {
 		return err
 	}
 	r.merged = true
-	if len(r.active) > 0 {
-		store.NoteOverlap(&c.Block, &r.active[0].Block)
-	}
 	c.mapping = nil // a column mapping can be much larger than a narrow cursor
 	if c.tombstones != nil {
 		r.applyTombstones(c)
+	}
+	if len(r.active) > 0 {
+		store.NoteOverlap(&c.Block, &r.active[0].Block)
+		r.hold(c)
 	}
 	c.nextRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
 	c.endRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
@@ -364,6 +368,7 @@ func (r *Reader) mergeActive() {
 		}
 		merged.nextRow, merged.endRow = 0, merged.Values.Len()
 		r.mergeBudget += r.sizeInValues(merged)
+		r.hold(merged)
 		heap.Push(&results, merged)
 	}
 	r.active, r.ahead = results, ahead

@@ -39,6 +39,7 @@ func (r *Reader) detach() {
 		source.Detach()
 	}
 	r.view, r.sources = nil, trimIdle(r.sources)
+	r.onOverlap = nil
 	r.freeCursors, r.freeRows = trimIdle(r.freeCursors), trimIdle(r.freeRows)
 	if cap(r.active)+cap(r.taken) > maxIdle { // their spare capacity still references cursors
 		r.active, r.taken = nil, nil

@@ -127,6 +127,7 @@ type pageScan struct {
 	selection    *selection
 	outputs      Batch
 	decodedBytes int64              // charged for the buffers of the storage engine
+	overlapBytes int64              // charged for the blocks that it merges
 	times        scan.ColumnSummary // the summary of the timestamps of a block
 }
 
@@ -298,6 +299,7 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 			}
 			return err
 		},
+		Overlap: func(bytes int64) { s.chargeUpTo(&s.overlapBytes, bytes) },
 	}
 	if s.Filter != nil || r.block != nil {
 		visitor.Block = func(b *scan.Summary) bool {
@@ -323,9 +325,14 @@ func (s *pageScan) chargeDecoded(rows *sql.Rows) {
 	for i := range rows.Columns {
 		bytes += rows.Columns[i].Size()
 	}
-	if more := 3*bytes - s.decodedBytes; more > 0 {
+	s.chargeUpTo(&s.decodedBytes, 3*bytes)
+}
+
+// chargeUpTo raises the charge for recycled buffers to bytes, if it is lower.
+func (s *pageScan) chargeUpTo(charged *int64, bytes int64) {
+	if more := bytes - *charged; more > 0 {
 		s.scratch.Charge(more)
-		s.decodedBytes += more
+		*charged = bytes
 	}
 }
 
