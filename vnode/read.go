@@ -8,6 +8,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -28,13 +29,45 @@ import (
 // A split moves this vgroup's tables to new vgroups. This one is sealed (paused) while the last changes
 // are copied, and superseded once the new ones have taken over; see seal.go.
 
+// readScope is the set of replicas that have passed the read barrier since a request began. Its keys are
+// of type *state, so a replica that has installed a snapshot must pass the barrier again.
+type readScope struct{ passed sync.Map }
+
+type readScopeKey struct{}
+
+// WithReadScope returns a context for one request that only reads. In it, Read waits for the barrier once
+// for each replica. Later calls succeed at once, even if the replica no longer leads: it still has every
+// write that was acknowledged before WithReadScope was called (I8), but may lack later ones.
+func WithReadScope(ctx context.Context) context.Context {
+	return context.WithValue(ctx, readScopeKey{}, &readScope{})
+}
+
 // Read is the barrier for linearizable reads. It returns once this replica has applied every write
-// that was acknowledged before the call. Visit and the catalog then reflect those writes.
+// that was acknowledged before the call, or before that of WithReadScope if ctx derives from it.
+// Visit and the catalog then reflect those writes.
 //
 // Read fails with a consensus.NotLeaderError if this host is not the leader, and with fault.ErrSealed or
 // fault.ErrSuperseded during or after a split. After fault.ErrSuperseded, Outcome reflects every statement
 // that the group has executed.
 func (v *Vnode) Read(ctx context.Context) error {
+	scope, ok := ctx.Value(readScopeKey{}).(*readScope)
+	if !ok {
+		return v.barrier(ctx)
+	}
+	current := v.current.Load()
+	splitting := v.superseded.Load() || v.Sealed() != 0
+	if _, passed := scope.passed.Load(current); passed && !splitting {
+		return nil
+	}
+	if err := v.barrier(ctx); err != nil {
+		return err
+	}
+	scope.passed.Store(current, true)
+	return nil
+}
+
+// barrier is Read without a scope.
+func (v *Vnode) barrier(ctx context.Context) error {
 	superseded := v.superseded.Load() // load first, so that the barrier covers the last seal
 	switch err := v.ReadIgnoringSeal(ctx); {
 	case err != nil:

@@ -108,7 +108,10 @@ func TestSeal(t *testing.T) {
 		_, err := v.Write(ctx, op.Statement{ID: op.StatementID{Boot: 1, Seq: seq}, Op: createSensor("t")})
 		return err
 	}
+	scope := WithReadScope(ctx)
+	want("read in a scope", v.Read(scope), nil)
 	want("seal", v.Seal(ctx, 1), nil)
+	want("the next read in that scope", v.Read(scope), fault.ErrSealed)
 	w, _ := v.prepare(ctx, op.Statement{ID: op.StatementID{Boot: 1, Seq: 1}, Op: createSensor("t")})
 	out, _ := v.submit(ctx, w)
 	want("a statement queued after the seal", out.Fault.Err(), fault.ErrSealed)

@@ -13,10 +13,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/query/samples"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // A Task is a query in another language, which reads the session's database with SELECT statements.
 // SHOW QUERIES, KILL QUERY and the query timeout apply to it. It is not safe for concurrent use.
+// Its statements see the writes that were acknowledged before it began, so they share one read barrier
+// for each vgroup that this host leads.
 //
 // Invariant: its statements take all their memory from the task's share. With shares of their own,
 // they could wait for memory or for the large-query slot that their task holds.
@@ -39,7 +42,7 @@ func (e *Engine) RunTask(ctx context.Context, s access.Session, text string, run
 	if err := sql.CheckDatabaseName(s.Database); err != nil {
 		return nil, err
 	}
-	ctx = e.cpu.Begin(ctx, s.Account())
+	ctx = e.cpu.Begin(vnode.WithReadScope(ctx), s.Account())
 	waitCtx, cancel := e.withMaxWait(ctx)
 	defer cancel()
 	need := sql.Permission{Right: sql.RightDescribe}

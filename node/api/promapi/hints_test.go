@@ -285,3 +285,25 @@ func TestLongRangeNeedsLittleMemory(t *testing.T) {
 		t.Errorf("the leaders sent %d bytes", sent)
 	}
 }
+
+// TestOneBarrierForEachVgroup checks that the statements of a request share their read barriers, and that
+// two requests do not.
+func TestOneBarrierForEachVgroup(t *testing.T) {
+	pair := newTestPair(t, level.Newest, "ms", query.Config{})
+	pair.leads = func() bool { return true }
+	for i := range 8 {
+		pair.execute(t, fmt.Sprintf(`INSERT INTO m%d USING metrics TAGS ('{"__name__":"x","i":"%[1]d"}') VALUES (1000,1,NULL)`, i))
+		for _, r := range pair.replicas {
+			r.Barriers.Store(0)
+		}
+		got, err := pair.request(t.Context(), "query", params{query: "scalar(sum(x) + count(x))", time: time.UnixMilli(1000)})
+		if err != nil || got.data.(promql.Scalar).V != float64(2*(i+1)) {
+			t.Fatalf("with %d series: got %v, %v", i+1, got.data, err)
+		}
+		for _, r := range pair.replicas {
+			if n := r.Barriers.Load(); n != 1 {
+				t.Fatalf("a vgroup passed %d read barriers, want 1", n)
+			}
+		}
+	}
+}

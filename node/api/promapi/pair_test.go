@@ -25,8 +25,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// testPair is two query engines over the same two vgroups of the database d. The coordinator leads for
-// only every other call, so the leader changes between the pages of a read.
+// testPair is two query engines over the same two vgroups of the database d. By default, the coordinator
+// leads for only every other call, so the leader changes between the pages of a read.
 type testPair struct {
 	query.Cluster
 	view        *meta.View
@@ -34,6 +34,8 @@ type testPair struct {
 	coordinator *query.Engine
 	peer        rpc.Handlers
 	defined     uint64
+	leads       func() bool // whether the coordinator leads for a call
+	replicas    []*replica.Single
 	calls       atomic.Int64
 	sentBytes   atomic.Int64 // by the peer
 }
@@ -43,7 +45,7 @@ type peerHost struct{ *testPair }
 
 func (h peerHost) Vnode(g id.Group) (*vnode.Vnode, bool) { return h.vnodes[g], true }
 
-func (p *testPair) Vnode(g id.Group) (*vnode.Vnode, bool)       { return p.vnodes[g], p.calls.Add(1)%2 == 0 }
+func (p *testPair) Vnode(g id.Group) (*vnode.Vnode, bool)       { return p.vnodes[g], p.leads() }
 func (p *testPair) View() *meta.View                            { return p.view }
 func (p *testPair) Refresh(context.Context) (*meta.View, error) { return p.view, nil }
 
@@ -70,8 +72,11 @@ func newTestPair(t testing.TB, l level.Level, precision string, c query.Config) 
 		view:   &meta.View{Level: l, Databases: []meta.Database{db}, Users: []meta.User{{Name: "root", Super: true}}},
 		vnodes: map[id.Group]*vnode.Vnode{},
 	}
+	p.leads = func() bool { return p.calls.Add(1)%2 == 0 }
 	for _, g := range db.Groups {
-		p.vnodes[g] = replica.OpenWith(t, vnode.Config{Group: g, Precision: db.Options.TimeUnit(), Keep: 200 * 365 * 24 * time.Hour}).Vnode
+		r := replica.OpenWith(t, vnode.Config{Group: g, Precision: db.Options.TimeUnit(), Keep: 200 * 365 * 24 * time.Hour})
+		p.vnodes[g] = r.Vnode
+		p.replicas = append(p.replicas, r)
 	}
 	c.Boot = 1
 	p.coordinator = newQueryEngine(c.WithDefaults(), p)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +19,8 @@ type Single struct {
 	mu    sync.Mutex
 	Vnode *vnode.Vnode
 	n     id.Index
+
+	Barriers atomic.Int64 // counts the calls of Read
 }
 
 // Propose applies data as the next entry of the log.
@@ -33,7 +36,10 @@ func (s *Single) Propose(_ context.Context, _ id.Group, data []byte) (any, error
 }
 
 // Read succeeds, because the only replica is always the leader.
-func (s *Single) Read(context.Context, id.Group) error { return nil }
+func (s *Single) Read(context.Context, id.Group) error {
+	s.Barriers.Add(1)
+	return nil
+}
 
 // Open returns the leader of the group g. The test's cleanup closes it.
 func Open(t testing.TB, g id.Group) *Single {
