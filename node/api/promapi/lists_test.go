@@ -67,6 +67,7 @@ func (g generator) checkLists(t *testing.T, pair *testPair, stored memoryStorage
 func TestListsTransferFewTables(t *testing.T) {
 	const tables, padding = 4000, 200
 	pair := newTestPair(t, level.Newest, "ms", query.Config{})
+	pair.leads = func() bool { return false }
 	for first := 0; first < tables; first += 1000 {
 		statement := []byte("INSERT INTO")
 		for i := first; i < first+1000; i++ {
@@ -81,7 +82,7 @@ func TestListsTransferFewTables(t *testing.T) {
 		}
 		pair.sentBytes.Store(0)
 		got, err := pair.request(t.Context(), endpoint, params{selectors: []string{selector}})
-		if sent := pair.sentBytes.Load(); err != nil || fmt.Sprint(got.data) != want || sent > tables*padding/8 {
+		if sent := pair.sentBytes.Load(); err != nil || fmt.Sprint(got.data) != want || sent > 40*padding {
 			t.Errorf("%s: got %v, %v, for which the peer sent %d bytes", selector, got.data, err, sent)
 		}
 	}

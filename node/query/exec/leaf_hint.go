@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -32,12 +33,13 @@ func (s *pageScan) applyTagHint() {
 	}}
 }
 
-// markListed records the values of tables that have passed the filter.
-func (s *pageScan) markListed(tables []*catalog.Table) {
-	if s.listedValues == nil {
-		return
-	}
-	for _, t := range tables {
-		alloc.Put(s.scratch, s.listedValues, s.omission.ValueOf(t), true)
-	}
+// dropListed removes the tables whose value the page already has, and records the values of the others.
+// The tables have passed the filter.
+func (s *pageScan) dropListed(tables []*catalog.Table) []*catalog.Table {
+	return slices.DeleteFunc(tables, func(t *catalog.Table) bool {
+		v := s.omission.ValueOf(t)
+		listed := s.listedValues[v]
+		alloc.Put(s.scratch, s.listedValues, v, true)
+		return listed
+	})
 }

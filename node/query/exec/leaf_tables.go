@@ -102,10 +102,14 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 			b = selected.filter(b, s.TableFilter)
 			tables = pick(tables, selected.rows)
 		}
+		if s.listedValues != nil {
+			tables = s.dropListed(tables)
+			b = fields
+			s.loadTables(b, s.src.Schema, tables...)
+		}
 		if err := cpu.Yield(ctx); err != nil || len(tables) == 0 {
 			return err
 		}
-		s.markListed(tables)
 		return visit(tables, eval(keys, s.TableKeys, b))
 	}
 	var chunk []*catalog.Table
