@@ -18,8 +18,13 @@ import (
 // For an instant selector, the points are the samples that the engine would pick. For a range selector,
 // they are the results of the function around it. A selector without a hint reads all its samples.
 
-// maxHintedSteps bounds the points of one series that are read before evalCost can refuse a query.
-const maxHintedSteps = 1 << 20
+// These limits bound the points of one series that are read before evalCost can refuse a query.
+const (
+	maxHintedSteps = 1 << 20
+	// maxOverlap bounds the windows that contain one sample, if there are more steps than in a range query.
+	// Each of them has a point, so a few samples could otherwise fill the memory.
+	maxOverlap = 64
+)
 
 // A hint says which points of a selector the engine needs.
 type hint struct {
@@ -66,7 +71,15 @@ func hintOf(s *parser.EvalStmt, selector *parser.VectorSelector, path []parser.N
 	h.First = times.first - h.Offset.Milliseconds()
 	h.Last = times.last - h.Offset.Milliseconds()
 	h.Step = times.step
-	return h, h.Valid() && (h.Last-h.First)/h.Step < maxHintedSteps
+	return h, h.Valid() && h.hasFewPoints()
+}
+
+func (h hint) hasFewPoints() bool {
+	count := (h.Last - h.First) / h.Step
+	if h.window != nil && h.Range.Milliseconds()/h.Step > maxOverlap {
+		return count <= maxSteps
+	}
+	return count < maxHintedSteps
 }
 
 // steps are the times at which the engine evaluates an expression, in milliseconds.

@@ -307,3 +307,18 @@ func TestOneBarrierForEachVgroup(t *testing.T) {
 		}
 	}
 }
+
+// TestOverlappingWindowsAreRefusedEarly has a subquery that turns two samples into a million points for
+// each series. It must be refused before the leaders have filled the memory with them.
+func TestOverlappingWindowsAreRefusedEarly(t *testing.T) {
+	pair := newTestPair(t, level.Newest, "ms", query.Config{Memory: 64 << 20})
+	pair.leads = func() bool { return false }
+	for i := range 8 {
+		pair.execute(t, fmt.Sprintf(`INSERT INTO m%d USING metrics TAGS ('{"__name__":"x","i":"%[1]d"}') VALUES (1000,1,NULL) (2000,2,NULL)`, i))
+	}
+	pair.sentBytes.Store(0)
+	_, err := pair.request(t.Context(), "query", params{query: "max_over_time(rate(x[1y])[10d:1s])", time: time.Unix(10*24*3600, 0)})
+	if sent := pair.sentBytes.Load(); err == nil || !strings.Contains(err.Error(), "statementMemory") || sent > 64<<10 {
+		t.Errorf("got %v after the peer had sent %d bytes, want an early refusal for lack of memory", err, sent)
+	}
+}
