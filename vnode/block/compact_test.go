@@ -196,7 +196,9 @@ func TestCompactGolden(t *testing.T) {
 	columns := []sql.Column{double, double, double, double, {Type: sql.TypeInt}}
 	rows, versions, count := sql.NewRows(columns, n), &RowVersions{}, int64(13_000)
 	for i := range int64(n) {
-		count += int64(rng.Uint64()%4) - int64(rng.Uint64()%4)
+		up := int64(rng.Uint64() % 4)
+		down := int64(rng.Uint64() % 4)
+		count += up - down
 		rows.Timestamps = append(rows.Timestamps, (1000*i+int64(rng.Uint64()%3))*1e6)
 		versions.hlcTimes, versions.origins = append(versions.hlcTimes, (1+i/10*9537)<<HLCShift), append(versions.origins, 7)
 		for j, v := range []float64{float64(count) / 100, float64(float32(float64(count) / 100)), float64(count) * 100 / 27648, float64(float32(1e6+i*i) / 7e20)} {
