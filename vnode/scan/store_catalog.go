@@ -115,11 +115,11 @@ func (s *storeCatalog) PackSince(r *store.Reader, of store.Series, oldest hlc.Ti
 	s.r.SelectAllColumns(s.schema)
 	s.b.AllowSparse = s.AllowSparse
 	s.b.Begin(of, s.schema, emit)
-	addNewer := func(x RowRun) error {
-		return s.b.AddIf(x, func(row int) bool { return x.Cursor.Version(row).HLCTime >= oldest })
-	}
 	err := s.r.readSeries(seriesIterator{source: r, series: of}, block.Range{}.OrAllTime(), func(x RowRun) error {
-		return s.r.decodeRun(x, addNewer)
+		if err := s.r.decode(x.Cursor); err != nil {
+			return err
+		}
+		return s.b.AddIf(x, func(row int) bool { return x.Cursor.Version(row).HLCTime >= oldest })
 	})
 	if err != nil {
 		return err
