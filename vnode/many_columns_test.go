@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -49,5 +50,67 @@ func TestIncrementalSnapshotTrimsSparseBlocks(t *testing.T) {
 	const valueBytes, schemaBytes = 8, 24 * sensorFields
 	if sent, limit := a.sync(), 2*valueBytes*missed*sensorTables+schemaBytes; sent > limit {
 		t.Errorf("%d bytes were sent, want at most %d", sent, limit)
+	}
+}
+
+func TestUndeleteOfSparseRows(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, createSensors)
+	write(t, v, sensorRows(0, 200, 0))
+	write(t, v, sensorRows(100, 200, 1))
+	write(t, v, heldDelete(1, 0, 1<<20))
+	if pages := wantUndelete(t, v, 1, 300*sensorTables, 0); pages > 1 {
+		t.Errorf("got %d pages, want 1", pages)
+	}
+}
+
+func TestTrashPageOfSparseRows(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, createSensors)
+	write(t, v, sensorRows(0, 200, 1))
+	write(t, v, sensorRows(100, 200, 0))
+	write(t, v, op.Trash{Name: "st", Stable: true, Grace: catalog.Grace{Dropped: 2, Until: 3}})
+	page, err := v.ReadTrashPage(t.Context(), v.current.Load().Catalog().FindTrashed("st", 2), TrashCursor{})
+	must(t, err)
+	if page.Next != nil || len(page.Tables) != sensorTables {
+		t.Fatalf("got %d tables and the cursor %v, want all in one page", len(page.Tables), page.Next)
+	}
+	for i, batch := range page.Tables {
+		if batch.Rows.Len() != 300 || len(batch.Rows.Columns) != 2 {
+			t.Fatalf("got %d rows with %d columns, want 300 with 2", batch.Rows.Len(), len(batch.Rows.Columns))
+		}
+		for j, first := range []int{100, 0} {
+			got, want := &batch.Rows.Columns[j], &sensorRows(first, 200, j).Tables[i].Rows.Columns[0]
+			for row := range 300 {
+				var value sql.Value
+				if row >= first && row < first+200 {
+					value = want.Value(row - first)
+				}
+				if got.Name != want.Name || got.Value(row) != value {
+					t.Fatalf("table %d, row %d: got %s=%v, want %s=%v", i, row, got.Name, got.Value(row), want.Name, value)
+				}
+			}
+		}
+	}
+}
+
+// UNDELETE restores every cell, whichever columns the rows have.
+func TestUndeleteOfRandomSparseRows(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	model := vtest.NewSparseTable(rand.New(rand.NewPCG(1, 2)), 4*catalog.ManyColumns)
+	write(t, v, model.Create())
+	for round := range int64(5) {
+		for range 15 {
+			write(t, v, model.Change())
+		}
+		all := heldDelete(1+round, 0, 1<<20)
+		all.Table = "sparse"
+		write(t, v, all)
+		for p := (UndeleteProgress{}); !p.Done; {
+			var err error
+			p, _, err = v.Undelete(t.Context(), deletionOf(t, v, 1+round), p)
+			must(t, err)
+		}
+		model.Check(t, v)
 	}
 }

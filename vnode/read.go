@@ -226,8 +226,8 @@ func (v *Vnode) digest(ctx context.Context) (sum scan.Digest, err error) {
 type TrashedRows struct {
 	Table  *catalog.Table
 	Schema *catalog.Schema // of Rows; a child table has the current schema of its super table
-	Rows   *sql.Rows
-	More   bool // later rows may follow
+	Rows   *sql.Rows       // may omit absent columns, if a super table has many
+	More   bool            // later rows may follow
 }
 
 // ReadTrashed returns the first rows at or after from that UNDROP would restore for a plain or

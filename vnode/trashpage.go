@@ -93,7 +93,7 @@ func schemaBytes(s *catalog.Schema) int64 {
 }
 
 func (t *TrashedRows) bytes() int64 {
-	n := schemaBytes(t.Schema) + 8*int64(t.Rows.Len())
+	n := trashColumnBytes*int64(1+len(t.Rows.Columns)+len(t.Schema.Tags())) + 8*int64(t.Rows.Len())
 	for _, tag := range t.Table.TagsIn(t.Schema) {
 		n += int64(len(tag.Text))
 	}

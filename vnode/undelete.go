@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -120,14 +119,14 @@ func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.D
 			continue
 		}
 		t := catalog.WithCurrentSchema(tables[of])
-		rows, err := v.readDeletedTable(ctx, &page, t.Frozen(), p)
+		rows, err := v.readDeletedTable(ctx, &page, t, p)
 		if err != nil {
 			return nil, nil, fmt.Errorf("read the deleted rows of table %s: %w", rows.Table, err)
 		}
 		switch {
 		case rows.From == rows.To:
 		case dropped[of]:
-			batch := TrashedRows{Table: t.Table, Schema: t.ReadSchema, Rows: sql.NewRows(t.ReadSchema.Live(), 0)}
+			batch := TrashedRows{Table: t.Table, Schema: t.ReadSchema, Rows: scan.EmptyLike(rows.Rows)}
 			batch.Rows.Append(rows.Rows, rows.From, rows.To)
 			toMerge = append(toMerge, batch)
 			mergeBytes += batch.bytes()
@@ -144,13 +143,13 @@ func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.D
 }
 
 // readDeletedTable is the part of readDeleted for one table.
-func (v *Vnode) readDeletedTable(ctx context.Context, page *scan.DeletedPage, t *catalog.Table, p *UndeleteProgress) (out op.TableRows, err error) {
+func (v *Vnode) readDeletedTable(ctx context.Context, page *scan.DeletedPage, t catalog.TableWithSchema, p *UndeleteProgress) (out op.TableRows, err error) {
 	// Rows that have reached the end of KEEP are no gap: they would be gone without the DELETE too.
 	// The retention time of a healthy leader is less than hlc.MaxJump behind.
 	at := v.position()
 	writable := v.OldestWritable(undeleteMargin)
 	expired := v.cfg.Precision.Of(at.RetentionTime.Time().Add(hlc.MaxJump - v.cfg.retention().KeepOnDisk(at)))
-	out = op.TableRows{Table: t.Name, ID: t.ID, SchemaHash: t.Schema().Hash(), SkipNulls: true}
+	out = op.TableRows{Table: t.Name, ID: t.ID, SchemaHash: t.ReadSchema.Hash(), SkipNulls: true}
 	out.Rows, p.From, err = page.Read(ctx, t, max(p.From, at.StoredRange().From, min(expired, writable)))
 	if err != nil {
 		return out, err

@@ -190,7 +190,6 @@ func (v *LiveView) ObjectsFrom(first catalog.ObjectID) iter.Seq[catalog.ObjectID
 
 func (v *LiveView) openStoredLocked(t *catalog.Table, span block.Range) *scan.Snapshot {
 	r := &scan.Snapshot{Tables: []*catalog.Table{t}, Schema: t.Schema(), Span: v.cfg.VisibleRange(v.Applied(), span)}
-	r.Columns = r.Schema.LiveColumns()
 	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), r.Tables), store.Span(r.Span))
 	return r
 }

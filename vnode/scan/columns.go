@@ -133,18 +133,25 @@ func (m *columnMapping) matchesLayout() bool {
 // decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
 // narrow cursor in chunks of about maxUnmergedValues values. Each chunk is valid until take returns.
 func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
+	if err := r.decode(run.Cursor); err != nil {
+		return err
+	}
+	return r.padRun(run, nil, take)
+}
+
+// padRun is like decodeRun, for a decoded run and a layout that covers its own.
+func (r *Reader) padRun(run RowRun, to *layout, take func(RowRun) error) (err error) {
 	src := run.Cursor
-	err := r.decode(src)
-	if err == nil && src.layout == nil {
+	if src.layout.compare(to) == 0 {
 		return take(run)
 	}
 	for run.Lo < run.Hi && err == nil {
-		n := min(run.Hi-run.Lo, paddedRows(len(r.wanted)))
-		full := r.acquireScratch(nil)
-		full.Block = src.Block
-		appendRun(full.Values, &full.Versions, nil, RowRun{Cursor: src, Lo: run.Lo, Hi: run.Lo + n})
-		err = take(RowRun{Cursor: full, Hi: n})
-		r.Release(full)
+		n := min(run.Hi-run.Lo, paddedRows(len(to.columnsOf(r.wanted))))
+		padded := r.acquireScratch(to)
+		padded.Block = src.Block
+		appendRun(padded.Values, &padded.Versions, to, RowRun{Cursor: src, Lo: run.Lo, Hi: run.Lo + n})
+		err = take(RowRun{Cursor: padded, Hi: n})
+		r.Release(padded)
 		run.Lo += n
 	}
 	return err

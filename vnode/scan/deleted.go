@@ -42,8 +42,9 @@ func (p *DeletedPage) Full() bool {
 
 // Read returns the deleted rows of t from a timestamp on, with NULL in place of the values that
 // were written since. If the page is full afterwards, the next page must start at next.
-// The schema of t must not change; see catalog.Item.Frozen.
-func (p *DeletedPage) Read(ctx context.Context, t *catalog.Table, from int64) (rows *sql.Rows, next int64, err error) {
+// The rows have the columns that copyLayout requires.
+func (p *DeletedPage) Read(ctx context.Context, table catalog.TableWithSchema, from int64) (rows *sql.Rows, next int64, err error) {
+	t := table.Frozen()
 	own, _, lost := catalog.HoldsOf(p.View.Records, store.Series(t.ID)).Around(t, p.Deletion) // the first series has all holds
 	p.Lost = p.Lost || lost
 	r := NewReader(p.View)
@@ -52,28 +53,37 @@ func (p *DeletedPage) Read(ctx context.Context, t *catalog.Table, from int64) (r
 		_, others, _ := catalog.HoldsOf(records, of).Around(t, p.Deletion)
 		return others
 	}
-	rows = sql.NewRows(t.Schema().Live(), 0)
-	r.SelectAllColumns(t.Schema())
+	out := newTableCopy(table)
 	for _, e := range own.Overlapping(from, math.MaxInt64) {
-		err := r.readDecoded(ctx, t, block.Range{From: max(from, e.From), To: e.To}, func(run RowRun) error {
+		addRun := func(run RowRun) error {
 			for row := run.Lo; row < run.Hi; row++ {
 				if p.Full() {
 					next = run.Cursor.Values.Timestamps[row]
 					return ErrStop
 				}
-				p.add(rows, run.Cursor, row, e.UpTo)
+				p.add(out.rows, run.Cursor, row, e.UpTo)
 			}
 			return nil
+		}
+		err := r.ReadRows(ctx, t, block.Range{From: max(from, e.From), To: e.To}, func(run RowRun) error {
+			l, columns := out.layoutWith(run)
+			p.bytes += valueOverhead * out.rows.Len() * (len(columns) - len(out.rows.Columns)) // pads the earlier rows
+			if p.Full() {
+				next = run.Cursor.Values.Timestamps[run.Lo]
+				return ErrStop
+			}
+			out.setLayout(l)
+			return r.padRun(run, l, addRun)
 		})
 		if errors.Is(err, ErrStop) {
-			return rows, next, nil
+			return out.rows, next, nil
 		}
 		if err != nil {
 			return nil, 0, err
 		}
 	}
-	p.bytes += columnOverhead * len(rows.Columns)
-	return rows, math.MaxInt64, nil
+	p.bytes += columnOverhead * len(out.rows.Columns)
+	return out.rows, math.MaxInt64, nil
 }
 
 // add appends the values of a row that are not newer than upTo.

@@ -110,11 +110,7 @@ func (b *exportBatch) begin(t *catalog.Table) {
 // setLayout flushes the batch, unless it already has the columns in which a run with layout l is exported.
 func (b *exportBatch) setLayout(l *layout) error {
 	live := b.table.Schema().Live()
-	if b.table.Stable == nil || !b.table.Schema().HasManyColumns() {
-		l = nil
-	} else if l != nil && len(l.columns) == 0 {
-		l = newLayout(live, []int{0}) // a table in a backup needs a column
-	}
+	l = copyLayout(catalog.WithCurrentSchema(b.table), l)
 	if b.Rows != nil && b.layout.compare(l) == 0 {
 		return nil
 	}

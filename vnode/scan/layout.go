@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // A super table may have 20,000 columns, of which each child table uses a few. Decoded rows therefore
@@ -153,6 +154,47 @@ func addColumns(rows *sql.Rows, versions *block.RowVersions, wanted []sql.Column
 			rows.Columns[j].AppendNulls(rows.Len())
 			versions.SetColumn(j, make([]block.Version, rows.Len())) // all are block.Absent
 		}
+	}
+}
+
+// copyLayout returns the layout in which rows of t with the layout l are copied for a backup, an UNDROP or
+// an UNDELETE. Only the children of a super table with many columns omit any.
+func copyLayout(t catalog.TableWithSchema, l *layout) *layout {
+	switch {
+	case t.Stable == nil || !t.ReadSchema.HasManyColumns():
+		return nil
+	case l != nil && len(l.columns) == 0:
+		return newLayout(t.ReadSchema.Live(), []int{0}) // a table in a backup needs a column
+	}
+	return l
+}
+
+// tableCopy collects rows of one table, with only the columns that its runs have.
+type tableCopy struct {
+	table  catalog.TableWithSchema
+	rows   *sql.Rows
+	layout *layout // of rows
+}
+
+func newTableCopy(t catalog.TableWithSchema) *tableCopy {
+	l := copyLayout(t, &layout{})
+	return &tableCopy{table: t, rows: sql.NewRows(l.columnsOf(t.ReadSchema.Live()), 0), layout: l}
+}
+
+// layoutWith returns the layout that c needs to take a decoded run, and its columns.
+func (c *tableCopy) layoutWith(run RowRun) (*layout, []sql.Column) {
+	live, l := c.table.ReadSchema.Live(), copyLayout(c.table, run.Cursor.layout)
+	if c.rows.Len() > 0 {
+		l = union(live, c.layout, l)
+	}
+	return l, l.columnsOf(live)
+}
+
+// setLayout changes the layout to a result of layoutWith.
+func (c *tableCopy) setLayout(l *layout) {
+	if l.compare(c.layout) != 0 {
+		addColumns(c.rows, &block.RowVersions{}, c.table.ReadSchema.Live(), c.layout, l)
+		c.layout = l
 	}
 }
 

@@ -56,21 +56,29 @@ func (s *Snapshot) reader() *Reader {
 }
 
 // FirstBatch returns the first batch of rows of the snapshot's only table, and whether more may follow.
+// It ignores Columns, and returns all those that copyLayout requires.
 func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, err error) {
-	source := s.reader()
+	source := NewReader(s.View)
 	defer source.Close()
-	rows, limit := sql.NewRows(source.wanted, 0), batchRows(source.wanted)
-	err = source.readDecoded(ctx, s.Tables[0], s.Span, func(r RowRun) error {
-		rows.Append(r.Cursor.Values, r.Lo, min(r.Hi, r.Lo+limit-rows.Len()))
-		if rows.Len() == limit {
+	out := newTableCopy(catalog.TableWithSchema{Table: s.Tables[0], ReadSchema: s.Schema})
+	err = source.ReadRows(ctx, out.table.Frozen(), s.Span, func(r RowRun) error {
+		l, columns := out.layoutWith(r)
+		room := batchRows(columns) - out.rows.Len()
+		if room <= 0 {
+			return ErrStop
+		}
+		out.setLayout(l)
+		r.Hi = min(r.Hi, r.Lo+room)
+		appendValues(out.rows, l, r)
+		if r.Hi-r.Lo == room {
 			return ErrStop
 		}
 		return nil
 	})
 	if errors.Is(err, ErrStop) {
-		return rows, true, nil
+		return out.rows, true, nil
 	}
-	return rows, false, err
+	return out.rows, false, err
 }
 
 // SubtractFrom returns the part of rows that a restore may write without overwriting anything. A value
