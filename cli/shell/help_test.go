@@ -14,7 +14,7 @@ func TestHelp(t *testing.T) {
 		{"help", "create database,", "VGROUPS n"},
 		{"HELP Types;", "BIGINT UNSIGNED", "SELECT"},
 		{`\h drop stable`, "DROP {TABLE | STABLE}", "DROP USER"},
-		{"help keep", "1m to 365000d", "SELECT"},
+		{"help keep", "1m to 365000d", "DROP USER"},
 		{"help me", "No matching help topic", "SELECT"},
 		{"help all", "ALTER CLUSTER SECRET", "No matching help"},
 	}
