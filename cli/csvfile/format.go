@@ -55,7 +55,7 @@ const ByteOrderMark = "\ufeff"
 
 const (
 	maxRecordBytes = 1 << 20 // several times the text of the largest row
-	maxFields      = 8192    // more than the columns and tags of any table
+	maxFields      = 8192    // twice the columns of a plain table
 )
 
 var (
