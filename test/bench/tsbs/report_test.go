@@ -5,20 +5,29 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // A report collects samples, and prints their medians as a Markdown table.
 type report struct {
 	lines   []string
 	samples map[cell][]float64
-	queries []string // the lines that count towards the geometric mean
+	queries []string        // the lines that count towards the geometric mean
+	others  []string        // the systems that the pair is compared with
+	targets map[cell]string // for the ratio to a system
 }
+
+// meanLine stands for the geometric mean in the targets.
+const meanLine = "geometric mean"
 
 type cell struct{ line, system string }
 
 func (r *report) add(line string, s *system, v float64) {
 	if !slices.Contains(r.lines, line) {
 		r.lines = append(r.lines, line)
+	}
+	if s.name != pairName && !slices.Contains(r.others, s.name) {
+		r.others = append(r.others, s.name)
 	}
 	c := cell{line, s.name}
 	r.samples[c] = append(r.samples[c], v)
@@ -30,19 +39,38 @@ func (r *report) addMemory(when string, s *system) {
 	r.add("peak memory of a host "+when+", MB", s, slices.Max(peak))
 }
 
+// printAll prints one table for each other system, or one for the pair alone.
+func (r *report) printAll(title string) {
+	if len(r.others) == 0 {
+		r.print(title, "no peer")
+	}
+	for _, other := range r.others {
+		r.print(title, other)
+	}
+}
+
 // print prints a table that compares the pair with another system.
 func (r *report) print(title, other string) {
-	fmt.Printf("\n| %s | %s | %s | ratio |\n| --- | --- | --- | --- |\n", title, pairName, other)
+	printRow := func(target string, cells ...string) {
+		if len(r.targets) > 0 {
+			cells = append(cells, target)
+		}
+		fmt.Printf("| %s |\n", strings.Join(cells, " | "))
+	}
+	fmt.Println()
+	printRow("target", title, pairName, other, "ratio")
+	printRow("---", "---", "---", "---", "---")
 	var logRatios []float64
 	for _, line := range r.lines {
 		ours, theirs := quantile(r.samples[cell{line, pairName}], 0.5), quantile(r.samples[cell{line, other}], 0.5)
-		fmt.Printf("| %s | %s | %s | %s |\n", line, threeDigits(ours), threeDigits(theirs), threeDigits(ours/theirs))
+		printRow(r.targets[cell{line, other}], line, threeDigits(ours), threeDigits(theirs), threeDigits(ours/theirs))
 		if slices.Contains(r.queries, line) && !math.IsNaN(ours/theirs) {
 			logRatios = append(logRatios, math.Log(ours/theirs))
 		}
 	}
 	if len(logRatios) > 1 {
-		fmt.Printf("| geometric mean of %d queries | | | %s |\n", len(logRatios), threeDigits(math.Exp(mean(logRatios))))
+		line := fmt.Sprintf("%s of %d queries", meanLine, len(logRatios))
+		printRow(r.targets[cell{meanLine, other}], line, "", "", threeDigits(math.Exp(mean(logRatios))))
 	}
 	fmt.Println()
 }

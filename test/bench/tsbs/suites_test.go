@@ -26,6 +26,14 @@ var suites = map[string]struct {
 	"wide":   {measureWide, 2},
 	"idle":   {measureIdle, 1},
 	"mixed":  {measureMixed, 2},
+
+	"dashboard":  {measureDashboard, 1},
+	"year":       {measureYear, 1},
+	"stored":     {measureStored, 1},
+	"collectors": {measureCollectors, 2},
+	"fields":     {measureFields, 2},
+	"adhoc":      {measureAdHoc, 2},
+	"return":     {measureReturn, 1},
 }
 
 const (
@@ -53,9 +61,7 @@ func measureLines(t *testing.T, r *report, sizes []int) {
 		r.add(line+", rows/s", s, s.load(d))
 		s.settle()
 		r.add(line+", CPU of all hosts per row, µs", s, (sum(s.cpuSeconds())-cpu)/float64(d.rows())*1e6)
-		if s.sql != nil {
-			s.must(s.check(query{sql: "SELECT count(*) FROM cpu"}, [][]any{{float64(d.rows())}}))
-		}
+		s.checkCount("cpu", d.rows())
 	}
 	measure("SQL", startPair(t, defaultVgroups))
 	systems[0].writePath, systems[0].appendRows = linesPath, (*dataset).appendLines

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,60 +23,98 @@ import (
 
 const pairName, victoriaName, influxName = "pair", "VictoriaMetrics", "InfluxDB"
 
-const baselineName = "baseline"
+const baselineName, prometheusName = "baseline", "Prometheus"
 
-// A system is a running pair, VictoriaMetrics or InfluxDB. It stops when its test ends.
+// A system is a running pair or peer. It stops when its test ends.
 type system struct {
 	t                        *testing.T
 	name, address, writePath string
 	hosts                    []*programs.Process
 	appendRows               func(d *dataset, b []byte, from, to int) []byte
-	sql                      *client.Client // nil unless it is a pair
+	sql                      *client.Client    // nil unless it is a pair
+	pair                     *programs.Cluster // likewise
 }
 
 // startPair starts a pair with an empty database. Requests go to the master of the first vgroup.
 func startPair(t *testing.T, vgroups int) *system {
-	return startPairFrom(t, pairName, programs.Path(""), vgroups)
+	return startPairFrom(t, pairName, programs.Path(""), fmt.Sprint("VGROUPS ", vgroups))
 }
 
-// startPairFrom is like startPair, with the tnode in binDir.
-func startPairFrom(t *testing.T, name, binDir string, vgroups int) *system {
+// startPairFrom is like startPair, with the tnode in binDir, options for the database and
+// configuration lines for the hosts.
+func startPairFrom(t *testing.T, name, binDir, options string, hostConfig ...string) *system {
 	t.Setenv("TZ", "UTC") // for INTERVAL(1d)
-	pair := programs.NewCluster(t, 2)
+	pair := programs.NewCluster(t, 2, hostConfig...)
 	for _, h := range pair.Hosts {
 		h.BinDir = binDir
 	}
 	pair.Start()
-	programs.Query(t, pair.Client, fmt.Sprint("CREATE DATABASE d REPLICA 2 KEEP 36500 VGROUPS ", vgroups))
+	programs.Query(t, pair.Client, "CREATE DATABASE d REPLICA 2 KEEP 36500 "+options)
 	pair.AwaitHealthy()
 	master, config := pair.Hosts[pair.Master("d")], client.DefaultConfig()
 	config.Database, config.Timeout = "d", requestTimeout
-	return &system{t, name, master.HTTP, sqlPath, pair.Hosts, (*dataset).appendInsert, programs.DialWith(t, config, master)}
+	return &system{t, name, master.HTTP, sqlPath, pair.Hosts, (*dataset).appendInsert, programs.DialWith(t, config, master), pair}
 }
 
 // startPairs starts a pair, and another one of the build in -baseline, if any.
 func startPairs(t *testing.T, vgroups int) []*system {
-	pairs := []*system{startPair(t, vgroups)}
+	return startPairsWith(t, fmt.Sprint("VGROUPS ", vgroups))
+}
+
+// startPairsWith is like startPairs, with any options for the database.
+func startPairsWith(t *testing.T, options string) []*system {
+	pairs := []*system{startPairFrom(t, pairName, programs.Path(""), options)}
 	if *baseline != "" {
-		pairs = append(pairs, startPairFrom(t, baselineName, *baseline, vgroups))
+		pairs = append(pairs, startPairFrom(t, baselineName, *baseline, options))
 	}
 	return pairs
 }
 
 // startSystems starts a pair and the system that the flags compare it with.
 func startSystems(t *testing.T, vgroups int) []*system {
-	if *baseline != "" || *victoria == "" {
-		return startPairs(t, vgroups)
+	return append(startPairs(t, vgroups), startVictoria(t)...)
+}
+
+// startVictoria starts VictoriaMetrics, unless it is left out.
+func startVictoria(t *testing.T) []*system {
+	return startPeer(t, victoriaName, *victoria, func(data, address string) []string {
+		return []string{"-storageDataPath", data, "-httpListenAddr", address, "-retentionPeriod", "50y"}
+	})
+}
+
+// startPrometheus starts Prometheus, unless it is left out. It accepts only remote write.
+func startPrometheus(t *testing.T) []*system {
+	return startPeer(t, prometheusName, "prometheus", func(data, address string) []string {
+		return []string{
+			"--config.file", os.DevNull, "--storage.tsdb.path", data, "--web.listen-address", address,
+			"--web.enable-remote-write-receiver", "--storage.tsdb.retention.time", "10y",
+		}
+	})
+}
+
+// startPeer returns one system, or none if the program is missing or -baseline replaces it.
+func startPeer(t *testing.T, name, program string, args func(data, address string) []string) []*system {
+	if *baseline != "" || program == "" {
+		return nil
 	}
-	path, err := exec.LookPath(*victoria)
+	path, err := exec.LookPath(program)
 	if err != nil {
-		t.Fatalf("%v; install it, or pass -victoria= to measure the pair alone", err)
+		t.Logf("%s is left out: %v", name, err)
+		return nil
 	}
 	p := programs.NewExternal(t, path)
-	p.Args = []string{"-storageDataPath", filepath.Join(p.Dir, "data"), "-httpListenAddr", p.HTTP, "-retentionPeriod", "50y"}
-	s := &system{t, victoriaName, p.HTTP, "/write?precision=ms", []*programs.Process{p.Start()}, (*dataset).appendLines, nil}
-	programs.Await(t, "VictoriaMetrics serves", func() bool { _, err := s.fetch("/health"); return err == nil })
-	return []*system{startPair(t, vgroups), s}
+	p.Args = args(filepath.Join(p.Dir, "data"), p.HTTP)
+	s := &system{t, name, p.HTTP, "/write?precision=ms", []*programs.Process{p.Start()}, (*dataset).appendLines, nil, nil}
+	s.awaitReady()
+	return []*system{s}
+}
+
+func (s *system) awaitReady() {
+	if s.pair != nil {
+		s.pair.AwaitHealthy()
+		return
+	}
+	programs.Await(s.t, s.name+" serves", func() bool { _, err := s.fetch("/-/ready"); return err == nil })
 }
 
 // startInflux starts InfluxDB 1 with its defaults, with which it syncs each write.
@@ -88,7 +127,7 @@ func startInflux(t *testing.T) *system {
 	} {
 		t.Setenv("INFLUXDB_"+key, value)
 	}
-	s := &system{t, influxName, p.HTTP, linesPath, []*programs.Process{p.Start()}, (*dataset).appendLines, nil}
+	s := &system{t, influxName, p.HTTP, linesPath, []*programs.Process{p.Start()}, (*dataset).appendLines, nil, nil}
 	programs.Await(t, "InfluxDB serves", func() bool { _, err := s.fetch("/query?q=CREATE+DATABASE+d"); return err == nil })
 	return s
 }
@@ -119,6 +158,23 @@ func (s *system) requests(d *dataset, from, to, batchRows int) (bodies [][]byte)
 
 // write sends the requests from concurrent clients, and returns the elapsed time.
 func (s *system) write(bodies [][]byte, clients int) time.Duration {
+	return s.writeTo(s.writePath, bodies, clients)
+}
+
+// writeLines is like write, for the line protocol.
+func (s *system) writeLines(bodies [][]byte, clients int) time.Duration {
+	return s.writeTo(linesPath, bodies, clients)
+}
+
+// writeRemote is like write, for Prometheus's remote write.
+func (s *system) writeRemote(bodies [][]byte, clients int) time.Duration {
+	if s.pair == nil {
+		return s.writeTo(peerRemoteWritePath, bodies, clients)
+	}
+	return s.writeTo(remoteWritePath, bodies, clients)
+}
+
+func (s *system) writeTo(path string, bodies [][]byte, clients int) time.Duration {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	errs, start := make([]error, clients), time.Now()
@@ -127,7 +183,7 @@ func (s *system) write(bodies [][]byte, clients int) time.Duration {
 			c := conn{address: s.address}
 			defer c.close()
 			for n := next.Add(1); n <= int64(len(bodies)) && errs[i] == nil; n = next.Add(1) {
-				_, errs[i] = c.post(s.writePath, bodies[n-1])
+				errs[i] = c.write(path, bodies[n-1])
 			}
 		})
 	}
@@ -177,12 +233,57 @@ func (s *system) restart(q query) time.Duration {
 	return elapsed
 }
 
+// flush restarts all hosts, because a clean stop writes all rows to files. It returns the CPU time
+// that the stopped processes have used together.
+func (s *system) flush() (cpuSeconds float64) {
+	var stopped []*exec.Cmd
+	for _, h := range s.hosts {
+		stopped = append(stopped, h.Cmd)
+	}
+	(&programs.Cluster{T: s.t, Hosts: s.hosts}).RestartHosts()
+	s.awaitReady()
+	s.settle()
+	for _, cmd := range stopped {
+		cpuSeconds += (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
+	}
+	return cpuSeconds
+}
+
+// storedBytes returns the size of the first host's samples with their block index. It leaves out
+// the WAL and the catalog of a pair, and VictoriaMetrics' index of labels. The host must be idle.
+func (s *system) storedBytes() (size float64) {
+	samples := regexp.MustCompile(`\.rows$|/data/data/(small|big)/.*\.bin$`)
+	s.must(filepath.Walk(s.hosts[0].Dir, func(path string, info os.FileInfo, err error) error {
+		if errors.Is(err, os.ErrNotExist) {
+			return nil // removed since the directory was read
+		}
+		if err == nil && samples.MatchString(path) {
+			size += float64(info.Size())
+		}
+		return err
+	}))
+	if size == 0 {
+		s.t.Fatalf("%s has no files with samples", s.name)
+	}
+	return size
+}
+
+// checkCount checks the number of rows in a super table of a pair. It ignores a peer.
+func (s *system) checkCount(table string, rows int) {
+	if s.pair != nil {
+		s.must(s.check(query{sql: "SELECT count(*) FROM " + table}, [][]any{{float64(rows)}}))
+	}
+}
+
 func (s *system) supports(q query) bool { return s.sql != nil || q.promQL != "" }
 
 // send runs a query without decoding its result.
 func (s *system) send(c *conn, q query) (ms float64, err error) {
 	if s.sql == nil {
 		return c.post(q.promQL, nil)
+	}
+	if q.sql == "" {
+		return c.post(promQLPrefix+q.promQL, nil)
 	}
 	return c.post(sqlPath, []byte(q.sql))
 }

@@ -16,8 +16,8 @@ import (
 
 var (
 	suiteList = flag.String("suites", "", "comma-separated suites for TestMeasure, such as devops:100x24; see README.md")
-	victoria  = flag.String("victoria", "victoria-metrics", "the VictoriaMetrics binary; empty measures the pair alone")
-	baseline  = flag.String("baseline", "", "a directory with another build of tnode, to measure in place of VictoriaMetrics")
+	victoria  = flag.String("victoria", "victoria-metrics", "the VictoriaMetrics binary; empty leaves it out")
+	baseline  = flag.String("baseline", "", "a directory with another build of tnode, to measure in place of the peers")
 	influx    = flag.String("influx", "", "the influxd binary of InfluxDB 1, for the suite lines")
 	only      = flag.String("only", "", "measure only the queries that match this regular expression")
 	budget    = flag.Duration("budget", time.Second, "time for each type of query; each runs between 3 and 101 times")
@@ -65,16 +65,9 @@ func TestMeasure(t *testing.T) {
 			if len(sizes) != suites[name].sizes {
 				t.Fatal("unknown suite or wrong number of sizes; see README.md")
 			}
-			r := &report{samples: map[cell][]float64{}}
+			r := &report{samples: map[cell][]float64{}, targets: map[cell]string{}}
 			defer time.Sleep(*hold)
-			if name == "lines" && *influx != "" {
-				defer r.print(spec, influxName)
-			}
-			other := victoriaName
-			if *baseline != "" {
-				other = baselineName
-			}
-			defer r.print(spec, other)
+			defer r.printAll(spec)
 			suites[name].run(t, r, sizes)
 		})
 	}
@@ -83,7 +76,7 @@ func TestMeasure(t *testing.T) {
 // measureQueries checks two queries of each type, which also warms the caches, and then times others.
 func measureQueries(t *testing.T, r *report, systems []*system, kinds ...queryType) {
 	for _, kind := range kinds {
-		if !regexp.MustCompile(*only).MatchString(kind.name) {
+		if !isSelected(kind.name) {
 			continue
 		}
 		random, correct := rand.New(rand.NewPCG(3, 4)), systems
@@ -126,4 +119,11 @@ func timeQueries(r *report, systems []*system, kind queryType, random *rand.Rand
 			r.add(line, s, ms)
 		}
 	}
+}
+
+func isSelected(name string) bool { return regexp.MustCompile(*only).MatchString(name) }
+
+// fixed returns a type of query that has no random parameters.
+func fixed(name string, q query) queryType {
+	return queryType{name, func(*rand.Rand) query { return q }}
 }

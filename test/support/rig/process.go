@@ -165,6 +165,11 @@ func (r *Rig) WrittenBytes(name string) (uint64, error) {
 	return procValue(fmt.Sprintf("/proc/%d/io", r.Pid(name)), "write_bytes: %d")
 }
 
+// OutputBytes returns how much a process has written to sockets and files together.
+func OutputBytes(pid int) (uint64, error) {
+	return procValue(fmt.Sprintf("/proc/%d/io", pid), "wchar: %d")
+}
+
 // Memory returns the resident set size of a process and its anonymous part, in bytes. The rest
 // consists of file pages, which the kernel can reclaim.
 func Memory(pid int) (resident, own uint64, err error) {

@@ -1,0 +1,297 @@
+package tsbs
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/rig"
+)
+
+// plantEpoch is the midnight two days ago, so that the systems treat a plant's data as recent.
+var plantEpoch = (int(time.Now().UnixMilli())/day - 2) * day
+
+// nanosecondDatabase has the precision that Telegraf's databases have.
+const nanosecondDatabase = "PRECISION 'ns' VGROUPS "
+
+func round(v float64, digits int) float64 {
+	return math.Round(v*math.Pow10(digits)) / math.Pow10(digits)
+}
+
+// walk returns a random walk that drifts back to its start, rounded to digits.
+func walk(random *rand.Rand, n int, start, step float64, digits int) []float64 {
+	values, v := make([]float64, n), start
+	for i := range values {
+		v += step*random.NormFloat64() + (start-v)/2000
+		values[i] = round(v, digits)
+	}
+	return values
+}
+
+// processValues returns slowly changing readings with two decimals.
+func processValues(random *rand.Rand, n int) []float64 { return walk(random, n, 50, 0.03, 2) }
+
+// lineRequests returns the points [from, to) of all sensors. A request has one point of up to 1,000 sensors.
+func lineRequests(sensors, from, to int, appendLine func(b []byte, sensor, point int) []byte) (bodies [][]byte) {
+	const batchLines = 1000
+	for point := from; point < to; point++ {
+		for first := 0; first < sensors; first += batchLines {
+			var b []byte
+			for sensor := first; sensor < min(sensors, first+batchLines); sensor++ {
+				b = append(appendLine(b, sensor, point), '\n')
+			}
+			bodies = append(bodies, b)
+		}
+	}
+	return bodies
+}
+
+// A signal generates the values of one sensor.
+type signal struct {
+	name     string
+	jitterMS int
+	values   func(random *rand.Rand, n int) []float64
+}
+
+var signals = []signal{
+	{"two decimals", 0, processValues},
+	{"two decimals with jittered times", 20, processValues},
+	{"32-bit floats sent as doubles", 0, func(random *rand.Rand, n int) (values []float64) {
+		for _, v := range processValues(random, n) {
+			values = append(values, float64(float32(v)))
+		}
+		return values
+	}},
+	{"scaled counts of a converter", 0, func(random *rand.Rand, n int) (values []float64) {
+		for _, count := range walk(random, n, 13000, 3, 0) {
+			values = append(values, count*100/27648)
+		}
+		return values
+	}},
+	{"a switch that rarely changes", 0, func(random *rand.Rand, n int) (values []float64) {
+		phase := random.IntN(1500)
+		for i := range n {
+			values = append(values, float64((i+phase)/1500%2))
+		}
+		return values
+	}},
+}
+
+func measureStored(t *testing.T, r *report, sizes []int) {
+	const sensors, meanOfAll = 20, "mean of all signals, bytes per value"
+	points, random := sizes[0], rand.New(rand.NewPCG(1, 2))
+	r.targets[cell{meanOfAll, victoriaName}] = "at most 0.8"
+	perValue := map[string][]float64{}
+	for _, kind := range signals {
+		var values [sensors][]float64
+		for i := range values {
+			values[i] = kind.values(random, points)
+		}
+		bodies := lineRequests(sensors, 0, points, func(b []byte, sensor, point int) []byte {
+			at := plantEpoch + point*second + random.IntN(kind.jitterMS+1)
+			return fmt.Appendf(b, "plant,sensor=s%d value=%v %d", sensor, values[sensor][point], at)
+		})
+		t.Run(kind.name, func(t *testing.T) {
+			for _, s := range append(startPairsWith(t, nanosecondDatabase+"1"), startVictoria(t)...) {
+				if s.pair != nil {
+					s.trickle(bodies)
+					s.flush()
+					s.checkExact("SELECT `value` FROM plant WHERE sensor = 's0' ORDER BY _ts", values[0])
+				} else {
+					s.writeLines([][]byte{slices.Concat(bodies...)}, 1) // the size after a merge does not depend on the requests
+					s.forceMerge()
+				}
+				size := s.storedBytes() / float64(sensors*points)
+				r.add(kind.name+", bytes per value", s, size)
+				perValue[s.name] = append(perValue[s.name], size)
+			}
+		})
+	}
+	for name, all := range perValue {
+		r.add(meanOfAll, &system{name: name}, mean(all))
+	}
+}
+
+// trickle writes lines with random pauses. A pair stores the time of each write, and regular times
+// would compress better than a collector's.
+func (s *system) trickle(bodies [][]byte) {
+	c := conn{address: s.address}
+	defer c.close()
+	for _, body := range bodies {
+		s.must(c.write(linesPath, body))
+		time.Sleep(rand.N(3 * time.Millisecond))
+	}
+}
+
+// checkExact is like check for one column, but allows no rounding error.
+func (s *system) checkExact(statement string, want []float64) {
+	got, err := s.result(query{sql: statement})
+	s.must(err)
+	if !slices.EqualFunc(got, want, func(row []any, v float64) bool { return row[0] == v }) {
+		s.t.Errorf("%s: %s does not return the values that were written", s.name, statement)
+	}
+}
+
+// forceMerge makes VictoriaMetrics merge all its files.
+func (s *system) forceMerge() {
+	s.flush()
+	_, err := s.fetch("/internal/force_merge")
+	s.must(err)
+	s.settle()
+	s.flush()
+}
+
+// A shape is what a collector sends: one sample of each series at a time.
+type shape struct {
+	series, fields int // no fields means remote write
+	target         string
+}
+
+func (c shape) String() string {
+	if c.fields == 0 {
+		return fmt.Sprintf("remote write, %d series", c.series)
+	}
+	return fmt.Sprintf("%d-field lines, %d series", c.fields, c.series)
+}
+
+// requests encodes the points [from, to).
+func (c shape) requests(from, to int) (bodies [][]byte) {
+	const period, batchSeries = 1009, 2000
+	values := processValues(rand.New(rand.NewPCG(1, 2)), period)
+	if c.fields > 0 {
+		var fields [period][]byte
+		for i := range fields {
+			for f := range c.fields {
+				fields[i] = fmt.Appendf(fields[i], ",f%d=%.2f", f, values[(i+5*f)%period])
+			}
+		}
+		return lineRequests(c.series, from, to, func(b []byte, s, point int) []byte {
+			return fmt.Appendf(b, "plant,hall=h%d,sensor=s%05d %s %d", s%20, s, fields[(s+point)%period][1:], plantEpoch+point*second)
+		})
+	}
+	values = slices.Repeat(values, to/period+2)
+	metrics := make([]metric, c.series)
+	for s := range metrics {
+		metrics[s] = newMetric(fmt.Sprintf("machine_metric_%d_total", s%100), values[s%period:],
+			"instance", fmt.Sprintf("box%d:9100", s/1000), "job", "machines", "device", fmt.Sprint("d", s/100%10))
+	}
+	for point := from; point < to; point++ {
+		for batch := range slices.Chunk(metrics, batchSeries) {
+			bodies = append(bodies, remoteRequest(batch, point, point+1, plantEpoch, 15*second))
+		}
+	}
+	return bodies
+}
+
+func measureCollectors(t *testing.T, r *report, sizes []int) {
+	const clients, target = 4, "at least 0.7"
+	n := sizes[0]
+	for _, c := range []shape{{n, 0, target}, {20 * n, 0, target}, {n, 1, target}, {max(1, n*2/5), 10, ""}, {max(1, n/100), 200, ""}} {
+		t.Run(c.String(), func(t *testing.T) {
+			write, table := (*system).writeLines, "plant"
+			if c.fields == 0 {
+				write, table = (*system).writeRemote, "metrics"
+			}
+			perPoint := c.series * max(1, c.fields)
+			points := max(1, sizes[1]/perPoint)
+			first, rest := c.requests(0, 1), c.requests(1, 1+points)
+			values, line := float64(points*perPoint), c.String()+": values/s"
+			r.targets[cell{line, victoriaName}] = c.target
+			for _, s := range startSystems(t, defaultVgroups) {
+				write(s, first, clients) // creates the series
+				s.settle()
+				cpu := sum(s.cpuSeconds())
+				r.add(line, s, values/write(s, rest, clients).Seconds())
+				s.settle()
+				r.add(c.String()+": CPU of all hosts per value, µs", s, (sum(s.cpuSeconds())-cpu)/values*1e6)
+				_, peak := s.memoryMB()
+				r.add(c.String()+": peak memory of a host, MB", s, slices.Max(peak))
+				s.checkCount(table, c.series*(1+points))
+			}
+		})
+	}
+}
+
+// measureFields writes lines like those of Telegraf's OPC UA input, whose field key is the sensor's name.
+func measureFields(t *testing.T, r *report, sizes []int) {
+	const sharedName, cpuLine, bytesLine = "pair with one field key", "CPU of all hosts per row, µs", "stored bytes per row"
+	sensors, points, many := sizes[0], sizes[1], 10*sizes[0]
+	r.targets[cell{cpuLine, sharedName}] = "at most 2"
+	r.targets[cell{bytesLine, sharedName}] = "at most 2"
+	values := processValues(rand.New(rand.NewPCG(1, 2)), many+points)
+	lines := func(key func(sensor int) string, sensors, from, to int) [][]byte {
+		return lineRequests(sensors, from, to, func(b []byte, s, point int) []byte {
+			return fmt.Appendf(b, `opcua,id=n%d %s=%v,Quality="good" %d`, s, key(s), values[s+point], plantEpoch+point*second)
+		})
+	}
+	measure := func(s *system, key func(sensor int) string) {
+		r.add("first row of each sensor, s", s, s.writeLines(lines(key, sensors, 0, 1), 1).Seconds())
+		s.settle()
+		rest, rows := lines(key, sensors, 1, 1+points), float64(sensors*points)
+		cpu := sum(s.cpuSeconds())
+		r.add("rows/s", s, rows/s.writeLines(rest, 2).Seconds())
+		r.add(cpuLine, s, (s.flush()-cpu)/rows*1e6)
+		r.add(bytesLine, s, s.storedBytes()/(rows+float64(sensors)))
+		s.checkCount("opcua", sensors*(1+points))
+	}
+	ownKey := func(sensor int) string { return fmt.Sprintf("pump%d_flow", sensor) }
+	measure(startPairFrom(t, sharedName, programs.Path(""), "VGROUPS 1"), func(int) string { return "value" })
+	for _, s := range startSystems(t, 1) {
+		measure(s, ownKey)
+	}
+	s := startPair(t, 1)
+	r.add(fmt.Sprintf("first row of each of %d sensors, s", many), s, s.writeLines(lines(ownKey, many, 0, 1), 1).Seconds())
+	s.checkCount("opcua", many)
+}
+
+// measureReturn stops a host for longer than the WAL is retained, and counts what it is sent afterwards.
+func measureReturn(t *testing.T, r *report, sizes []int) {
+	const historyPoints, sensors, seenPoints, missedPoints = 50_000, 1000, 31, 400
+	s := startPairFrom(t, pairName, programs.Path(""), nanosecondDatabase+"2", "walKeepForReplica 2MiB")
+	away, stays := s.hosts[0], s.hosts[1] // storedBytes measures the first
+	s.address = stays.HTTP
+	random, values := rand.New(rand.NewPCG(1, 2)), make([]float64, historyPoints+sizes[0])
+	for i := range values {
+		values[i] = random.Float64()
+	}
+	for i := range sizes[0] {
+		history := []metric{newMetric("history", values[i:], "sensor", fmt.Sprint(i))}
+		s.writeRemote([][]byte{remoteRequest(history, 0, historyPoints, plantEpoch-100*day, 10*second)}, 1)
+	}
+	lines := lineRequests(sensors, 0, seenPoints+missedPoints, func(b []byte, sensor, point int) []byte {
+		return fmt.Appendf(b, "plant,sensor=s%d value=%v %d", sensor, 50+float64((point+sensor)%97)/100, plantEpoch+point*second)
+	})
+	s.writeLines(lines[:1], 1)
+	s.flush()
+	s.writeLines(lines[1:seenPoints], 1)
+	away.Stop()
+	storedBefore := s.storedBytes()
+	s.writeLines(lines[seenPoints:], 1)
+	programs.Await(t, "both vgroups have truncated their WAL", func() bool { return stays.CountLog(programs.SnapshotNeeded) >= 2 })
+	output := func() float64 {
+		n, err := rig.OutputBytes(stays.Cmd.Process.Pid)
+		s.must(err)
+		return float64(n)
+	}
+	outputBefore, start := output(), time.Now()
+	away.Start()
+	s.awaitReady()
+	sent, elapsed := output()-outputBefore, time.Since(start)
+	away.AwaitLog("snapshot installed")
+	s.flush()
+	s.checkCount("plant", sensors*(seenPoints+missedPoints))
+	compare := func(with string, bytes float64) {
+		line := "MB sent, against " + with
+		r.add(line, s, sent/1e6)
+		r.add(line, &system{name: "reference"}, bytes/1e6)
+	}
+	r.targets[cell{"MB sent, against the missed rows as stored", "reference"}] = "at most 2"
+	compare("the missed rows as stored", s.storedBytes()-storedBefore)
+	compare("the missed rows as line protocol", float64(len(slices.Concat(lines[seenPoints:]...))))
+	compare("all rows as stored", s.storedBytes())
+	r.add("from the host's start until in sync, s", s, elapsed.Seconds())
+}
