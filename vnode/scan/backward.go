@@ -91,6 +91,9 @@ func (s *Scanner) readWindow(ctx context.Context, span block.Range) error {
 
 func (s *Scanner) addToWindow(r RowRun) error {
 	s.windowRows.Append(r.Cursor.Values, r.Lo, r.Hi)
+	if s.windowRows.Len() > s.maxBatchRows && s.visitor.Held != nil {
+		s.visitor.Held(s.reader.heldBytes + s.windowRows.Size())
+	}
 	if s.windowRows.Len() > maxWindowBatches*s.maxBatchRows {
 		return errWindowTooLarge
 	}

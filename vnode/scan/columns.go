@@ -136,11 +136,19 @@ func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
 	if err := r.decode(run.Cursor); err != nil {
 		return err
 	}
-	return r.padRun(run, nil, take)
+	return r.padRun(run, nil, withVersions, take)
 }
 
+// padding says what padRun copies. The versions of absent values take several times the memory of the values.
+type padding bool
+
+const (
+	withVersions padding = true
+	valuesOnly   padding = false // the versions of the result are unspecified
+)
+
 // padRun is like decodeRun, for a decoded run and a layout that covers its own.
-func (r *Reader) padRun(run RowRun, to *layout, take func(RowRun) error) (err error) {
+func (r *Reader) padRun(run RowRun, to *layout, p padding, take func(RowRun) error) (err error) {
 	src := run.Cursor
 	if src.layout.compare(to) == 0 {
 		return take(run)
@@ -149,7 +157,13 @@ func (r *Reader) padRun(run RowRun, to *layout, take func(RowRun) error) (err er
 		n := min(run.Hi-run.Lo, paddedRows(len(to.columnsOf(r.wanted))))
 		padded := r.acquireScratch(to)
 		padded.Block = src.Block
-		appendRun(padded.Values, &padded.Versions, to, RowRun{Cursor: src, Lo: run.Lo, Hi: run.Lo + n})
+		chunk := RowRun{Cursor: src, Lo: run.Lo, Hi: run.Lo + n}
+		if p == withVersions {
+			appendRun(padded.Values, &padded.Versions, to, chunk)
+		} else {
+			appendValues(padded.Values, to, chunk)
+		}
+		r.hold(padded)
 		err = take(RowRun{Cursor: padded, Hi: n})
 		r.Release(padded)
 		run.Lo += n

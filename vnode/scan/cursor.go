@@ -43,7 +43,7 @@ type Cursor struct {
 	layout          *layout           // which columns those are
 	Versions        block.RowVersions // the version of each row and value in Values
 	nextRow, endRow int               // rows [nextRow, endRow) have not been returned yet
-	heldBytes       int64             // its memory, if it overlaps another block; see hold
+	heldBytes       int64             // its memory, if it overlaps another block or is padded; see hold
 }
 
 // width returns the number of columns of a decoded block.
@@ -156,12 +156,12 @@ func (r *Reader) acquireScratch(l *layout) *Cursor {
 
 // hold adds the memory of a decoded block to r.heldBytes until its release, and reports the sum.
 func (r *Reader) hold(c *Cursor) {
-	if r.onOverlap == nil {
+	if r.onHold == nil {
 		return
 	}
 	c.heldBytes = int64(cap(c.raw)) + c.Values.Size() + c.Versions.Size()
 	r.heldBytes += c.heldBytes
-	r.onOverlap(r.heldBytes)
+	r.onHold(r.heldBytes)
 }
 
 // Release recycles a cursor. The caller must not use it or its rows afterwards.

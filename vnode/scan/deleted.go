@@ -73,7 +73,7 @@ func (p *DeletedPage) Read(ctx context.Context, table catalog.TableWithSchema, f
 				return ErrStop
 			}
 			out.setLayout(l)
-			return r.padRun(run, l, addRun)
+			return r.padRun(run, l, withVersions, addRun)
 		})
 		if errors.Is(err, ErrStop) {
 			return out.rows, next, nil

@@ -47,9 +47,9 @@ type Visitor struct {
 	// Rows receives 1 to BatchRows rows in scan order. ErrStop ends the current table. Any other
 	// error ends the scan, which returns it.
 	Rows func(*sql.Rows) error
-	// Overlap, if set, receives the memory of the overlapping blocks that the scan holds in order to merge
-	// them, after each that it adds. That memory does not depend on the size of the batches.
-	Overlap func(bytes int64)
+	// Held, if set, receives the memory that the scan holds beside its batches, whenever that has grown:
+	// overlapping blocks, rows that are padded with absent columns, and the window of a descending scan.
+	Held func(bytes int64)
 }
 
 // Summary describes a block that has not been decoded. First and Last always refer to ascending

@@ -49,7 +49,7 @@ type Reader struct {
 	sources    []*store.Reader         // readers of the view, one for each iterator
 	unclipped  bool                    // a whole run may extend beyond the range; decodeValues clips it
 	heldBytes  int64                   // the sum of Cursor.heldBytes
-	onOverlap  func(bytes int64)       // Visitor.Overlap; may be nil
+	onHold     func(bytes int64)       // Visitor.Held; may be nil
 
 	// SkipNewerThan, if not zero, lets ReadRows skip blocks in which every value is newer than it.
 	SkipNewerThan hlc.Timestamp
@@ -219,7 +219,7 @@ func (r *Reader) releaseAll() {
 		r.Release(r.ahead)
 	}
 	r.ahead, r.active, r.taken = nil, r.active[:0], r.taken[:0]
-	r.heldBytes = 0 // if onOverlap has panicked, a held cursor is in no list
+	r.heldBytes = 0 // if onHold has panicked, a held cursor is in no list
 }
 
 // latest is store.Reader.Latest over all series of the current table.

@@ -68,7 +68,7 @@ func (s *Scanner) Close() {
 func (s *Scanner) Scan(ctx context.Context, in *Snapshot) error {
 	s.reader.attach(in)
 	defer s.reader.detach()
-	s.reader.onOverlap = s.visitor.Overlap
+	s.reader.onHold = s.visitor.Held
 	s.maxBlockSpan = in.MaxBlockSpan
 	s.out.Init(s.reader.wanted)
 	s.windowRows.Init(s.reader.wanted)

@@ -39,7 +39,7 @@ func (r *Reader) detach() {
 		source.Detach()
 	}
 	r.view, r.sources = nil, trimIdle(r.sources)
-	r.onOverlap = nil
+	r.onHold = nil
 	r.freeCursors, r.freeRows = trimIdle(r.freeCursors), trimIdle(r.freeRows)
 	if cap(r.active)+cap(r.taken) > maxIdle { // their spare capacity still references cursors
 		r.active, r.taken = nil, nil
@@ -87,7 +87,7 @@ func (r *Reader) summarize(c *Cursor, dst *Summary) error {
 // range that is being read. The run that it passes to take may be empty.
 func (r *Reader) decodeValues(run RowRun, take func(RowRun) error) error {
 	if !run.whole {
-		return r.decodeRun(run, take)
+		return r.padRun(run, nil, valuesOnly, take)
 	}
 	c := run.Cursor
 	if err := r.load(c); err != nil {
@@ -98,5 +98,5 @@ func (r *Reader) decodeValues(run RowRun, take func(RowRun) error) error {
 	if err != nil {
 		return c.wrapError(err)
 	}
-	return r.decodeRun(RowRun{Cursor: c, Lo: lo, Hi: hi}, take)
+	return r.padRun(RowRun{Cursor: c, Lo: lo, Hi: hi}, nil, valuesOnly, take)
 }

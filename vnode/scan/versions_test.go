@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
@@ -134,7 +135,13 @@ func TestSingleRows(t *testing.T) {
 // Reading a wide table that was written column by column does not hold all its blocks at once.
 func TestManyPartsInLittleMemory(t *testing.T) {
 	sample.SkipBulk(t)
-	v, _ := replica.Leader(t, vnode.Config{})
+	// A dense block has all 200 columns. A sparse one has one, so all of them together are as large as one dense block.
+	t.Run("dense", func(t *testing.T) { testManyParts(t, level.First, 32) })
+	t.Run("sparse", func(t *testing.T) { testManyParts(t, level.Second, 201) })
+}
+
+func testManyParts(t *testing.T, l level.Level, maxBlocks int) {
+	v, _ := replica.Leader(t, vnode.Config{Level: func() level.Level { return l }})
 	columns, want := make([]sql.Column, 200), make([]string, 100)
 	for j := range columns {
 		columns[j] = sql.Column{Name: fmt.Sprint("c", j), Type: sql.TypeInt}
@@ -153,7 +160,7 @@ func TestManyPartsInLittleMemory(t *testing.T) {
 	r := scan.NewReader(view)
 	defer r.Close()
 	vtest.Must(t, r.ReadRows(t.Context(), v.Table("d"), block.Range{}.OrAllTime(), func(scan.RowRun) error {
-		if held := r.HeldBlocks(); held > 32 {
+		if held := r.HeldBlocks(); held > maxBlocks {
 			return fmt.Errorf("the reader holds %d blocks", held)
 		}
 		return nil

@@ -127,7 +127,7 @@ type pageScan struct {
 	selection    *selection
 	outputs      Batch
 	decodedBytes int64              // charged for the buffers of the storage engine
-	overlapBytes int64              // charged for the blocks that it merges
+	heldBytes    int64              // charged for the rows that it holds beside them
 	times        scan.ColumnSummary // the summary of the timestamps of a block
 }
 
@@ -299,7 +299,7 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 			}
 			return err
 		},
-		Overlap: func(bytes int64) { s.chargeUpTo(&s.overlapBytes, bytes) },
+		Held: func(bytes int64) { s.chargeUpTo(&s.heldBytes, bytes) },
 	}
 	if s.Filter != nil || r.block != nil {
 		visitor.Block = func(b *scan.Summary) bool {
