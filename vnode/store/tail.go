@@ -58,13 +58,19 @@ func (t *tail) add(b *Block) {
 	t.bytes = append(binary.LittleEndian.AppendUint64(dst, uint64(b.HLCTime)), b.Data...)
 }
 
-// reserve makes room for n more bytes. It starts with room for a few rows and then doubles, because append
-// would allocate a dozen buffers for each series in each head. Large tails grow as append decides.
+// reserve makes room for n more bytes. The first block gets no spare room, because many series receive no
+// second one. The buffer then grows to a few rows and doubles, because append would allocate a dozen
+// buffers for each series in each head. Large tails grow as append decides.
 func (t *tail) reserve(n int) {
 	const minBytes, maxDoubledBytes = 128, 4 << 10
-	if needed := len(t.bytes) + n; needed > cap(t.bytes) && cap(t.bytes) <= maxDoubledBytes {
-		t.bytes = append(make([]byte, 0, max(needed, minBytes, 2*cap(t.bytes))), t.bytes...)
+	size := len(t.bytes) + n
+	if size <= cap(t.bytes) || cap(t.bytes) > maxDoubledBytes {
+		return
 	}
+	if len(t.bytes) > 0 {
+		size = max(size, minBytes, 2*cap(t.bytes))
+	}
+	t.bytes = append(make([]byte, 0, size), t.bytes...)
 }
 
 // cutRow decodes the row at the start of rest and returns the remaining bytes. If the row's Data
