@@ -22,7 +22,7 @@ func TestVacuous(t *testing.T) {
 			for k := range c.kinds {
 				cl.kinds[string(rune('a'+k))]++
 			}
-			if err := (pair{cl}).vacuous(); (err != nil) != c.want {
+			if err := cl.checkMinimums(); (err != nil) != c.want {
 				t.Errorf("got %v, want vacuous: %v", err, c.want)
 			}
 		})

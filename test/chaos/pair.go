@@ -59,11 +59,19 @@ const (
 	minKinds     = 6
 )
 
-func (p pair) vacuous() error {
-	c := p.registers.counts()
-	if c.completed < minCompleted || c.unknownWrites < minUnknown || p.faults < minFaults || len(p.kinds) < minKinds {
+// checkMinimums returns an error if the run is below one of those minimums.
+func (cl *cluster) checkMinimums() error {
+	c := cl.registers.counts()
+	if c.completed < minCompleted || c.unknownWrites < minUnknown || cl.faults < minFaults || len(cl.kinds) < minKinds {
 		return fmt.Errorf("vacuous: wanted at least %d completed operations, %d writes of unknown outcome, %d faults of %d kinds",
 			minCompleted, minUnknown, minFaults, minKinds)
+	}
+	return nil
+}
+
+func (p pair) vacuous() error {
+	if err := p.checkMinimums(); err != nil {
+		return err
 	}
 	if !p.Logged(rig.A, incrementalSnapshot) && !p.Logged(rig.B, incrementalSnapshot) {
 		return errors.New("vacuous: no host has sent an incremental snapshot")

@@ -271,7 +271,7 @@ func (s *sitesScenario) vacuous() error {
 		}
 	}
 	if *length >= longRun {
-		return pair{s.cluster}.vacuous()
+		return s.checkMinimums()
 	}
 	return nil
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-const cubeRows = 4000
+// cubeRows fills four blocks.
+const cubeRows = 4 * 4096
 
 // writeCubes creates a database with one vgroup, inserts cubeRows rows and returns the vgroup's ID.
 func writeCubes(t *testing.T, c *client.Client, database string, replicas int) string {
@@ -128,11 +129,11 @@ func TestCorruptionWithoutRedundancy(t *testing.T) {
 	flipByte(t, h, vgroup, "*.rows")
 	h.Start()
 	awaitServing(t, h)
-	const lost = "cannot read rows of table t from 2023-11-14T22:13:20Z to 2023-11-14T22:29:58.001Z"
+	const lost = "cannot read rows of table t from 2023-11-14T22:13:20Z to 2023-11-15T02:52:49.025Z"
 	if _, err := c.Query(t.Context(), "SELECT * FROM d.t"); err == nil || !strings.Contains(err.Error(), lost) {
 		t.Fatalf("got %v, want %q", err, lost)
 	}
-	if rows := query(t, c, "SELECT * FROM d.t WHERE ts > '2023-11-14T22:29:58.001Z'"); len(rows.Data) != cubeRows*3/4 {
+	if rows := query(t, c, "SELECT * FROM d.t WHERE ts > '2023-11-15T02:52:49.025Z'"); len(rows.Data) != cubeRows*3/4 {
 		t.Errorf("got %d other rows, want %d", len(rows.Data), cubeRows*3/4)
 	}
 	var advice string
