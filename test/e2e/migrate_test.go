@@ -396,7 +396,7 @@ func TestMigrateFromInfluxDB(t *testing.T) {
 	master.StopWith(syscall.SIGKILL)
 	m.expect(r, 0, `\. [1-9]\d* were copied earlier`)
 	master.Start()
-	m.expect(m.begin(0, "--verify"), 0, `^Counting.*\n(Compared .* left\n)*Compared \d+ values in .*\. All are equal\.\n$`)
+	m.expect(m.begin(0, "--verify"), 0, `^(Counting.*\n)+(Compared .* left\n)*Compared \d+ values in .*\. All are equal\.\n$`)
 	m.AwaitHealthy()
 	m.checkValues()
 
