@@ -88,7 +88,8 @@ func testMirroring(t *testing.T, a, b *site) {
 		b.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=0", "filtered_rows=1")
 	})
 	step(t, "D19 D20 D21 tasks and stream positions", func(t *testing.T) {
-		task := a.show(t, "SHOW REPLICATION TASKS").want(t, 1, "kind=ship", "rows=1", "state=FINISHED", "end_time=.+", "details=")
+		// The initial sync of ba requests a resync of ab. If that is still pending, it carries the row.
+		task := a.show(t, "SHOW REPLICATION TASKS").want(t, 1, "kind=(ship|compare)", "rows=1", "state=FINISHED", "end_time=.+", "details=")
 		group := "vgroup_id=" + task.cell("vgroup_id")
 		a.show(t, showStreams).want(t, 1, group, "sink=http://localhost:.*", "current="+positive)
 		b.show(t, "SHOW REPLICATION SOURCES").want(t, 1, group, "pipe=ab", "source="+a.Peer, "current="+positive)
