@@ -72,6 +72,7 @@ var adHocQueries = []adHocQuery{
 const duckProgram = `
 import duckdb, json, sys, time
 db = duckdb.connect("duck", config={"autoinstall_known_extensions": False})
+db.execute("set enable_progress_bar = false")
 statement, budget, times = sys.argv[1], float(sys.argv[2]), []
 rows = db.execute(statement).fetchall()
 while budget and (len(times) < 3 or len(times) < 101 and sum(times) < 1000 * budget):
