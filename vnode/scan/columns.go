@@ -139,7 +139,7 @@ func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
 	return r.padRun(run, nil, withVersions, take)
 }
 
-// padding says what padRun copies. The versions of absent values take several times the memory of the values.
+// padding selects whether padRun copies versions. The versions of absent values take several times the memory of the values.
 type padding bool
 
 const (

@@ -58,7 +58,7 @@ func (t *tail) add(b *Block) {
 	t.bytes = append(binary.LittleEndian.AppendUint64(dst, uint64(b.HLCTime)), b.Data...)
 }
 
-// reserve makes room for n more bytes. The first block gets no spare room, because many series receive no
+// reserve grows the buffer for n more bytes. The first block gets no spare capacity, because many series receive no
 // second one. The buffer then grows to a few rows and doubles, because append would allocate a dozen
 // buffers for each series in each head. Large tails grow as append decides.
 func (t *tail) reserve(n int) {

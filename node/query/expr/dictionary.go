@@ -10,7 +10,7 @@ import (
 // This file evaluates an expression of one text column, such as UPPER(note) LIKE 'SEAL%', once for
 // each dictionary code instead of once for each row (see sql.Values.Codes). A tag has a single code.
 
-// dependency says what the value of an expression depends on. A positive dependency is one text
+// dependency identifies the inputs of an expression. A positive dependency is one text
 // column, whose index is one less.
 type dependency int
 
