@@ -2,7 +2,8 @@
 // response time, and the cost of many tables. It alternates between several builds of the programs,
 // each run as a pair with its arbitrator, and the installed peer databases, each as a single host:
 //
-//	apt-get install victoria-metrics influxdb
+//	go install github.com/VictoriaMetrics/VictoriaMetrics/app/victoria-metrics@v1.151.0
+//	apt-get install influxdb
 //	bin/bench/store -bin bin,../before/bin
 //
 // All get the same rows over the same network, and an empty directory for each trial. It prints a
