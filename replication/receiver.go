@@ -87,7 +87,7 @@ func (r Receiver) Handshake(ctx context.Context, h HandshakeRequest) (HandshakeR
 	case db.Options.Precision != h.Options.Precision:
 		return HandshakeResponse{}, &Failure{Cause: Refused, Text: fmt.Sprintf(
 			"database %s has PRECISION '%s' at the source and '%s' at the sink, so it cannot be replicated: to exclude it, run ALTER DATABASE %[1]s REPLICATE 0",
-			db.Name, h.Options.Precision, db.Options.Precision)}
+			h.SourceDatabase(), h.Options.Precision, db.Options.Precision)}
 	}
 	resp := HandshakeResponse{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, OldestRetained: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
 	h.Stream.Sink = resp.Origin

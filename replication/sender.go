@@ -144,9 +144,14 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 // It sets CheckpointNotInLog if a checkpoint names an entry that this log does not have.
 func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 	sentAt := s.cfg.Now()
-	resp, err := s.cfg.Sink.Handshake(ctx, s.cfg.Handshake)
+	req := s.cfg.Handshake
+	req.NoRemovals = s.cfg.Pipe.NoRemovals
+	resp, err := s.cfg.Sink.Handshake(ctx, req)
 	if err != nil {
 		return e, err
+	}
+	if req.NoRemovals && !resp.upgraded() { // release 0.1.0 would ignore the flag
+		return e, &Failure{Cause: Refused, Text: "a pipe without removals needs release 0.2.0 or later at the sink: upgrade all hosts of the sink"}
 	}
 	if s.cfg.ObserveClock != nil {
 		s.cfg.ObserveClock(resp.Clock)

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -38,10 +39,10 @@ type Sink interface {
 // A HandshakeRequest identifies a stream. A stream sends it when it starts and then every few seconds.
 type HandshakeRequest struct {
 	Pipe     string
-	Cluster  id.Cluster  // the source
-	From     string      // endpoint of the sending host
-	Stream   op.StreamID // Stream.Sink is not set
-	Database string
+	Cluster  id.Cluster   // the source
+	From     string       // endpoint of the sending host
+	Stream   op.StreamID  // Stream.Sink is not set
+	Database string       // its name at the sink
 	Options  meta.Options // used to create the database if it is missing
 	// SchemaOwner is the cluster that may drop and rename columns, according to the source.
 	SchemaOwner meta.SchemaOwner `json:",omitzero"`
@@ -54,7 +55,14 @@ type HandshakeRequest struct {
 	Sources []id.Cluster `json:",omitempty"`
 	// Merge asks the sink to accept the stream even if its database has an unrelated source.
 	Merge bool `json:",omitzero"`
+	// Suffix is the end of Database that the database lacks at the source.
+	Suffix string `json:",omitempty"`
+	// NoRemovals announces that all deliveries have Delivery.NoRemovals.
+	NoRemovals bool `json:",omitzero"`
 }
+
+// SourceDatabase returns the name that the database has at the source.
+func (h *HandshakeRequest) SourceDatabase() string { return strings.TrimSuffix(h.Database, h.Suffix) }
 
 // A HandshakeResponse describes the database at the sink, and how much of the stream it has received.
 type HandshakeResponse struct {

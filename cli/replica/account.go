@@ -95,7 +95,13 @@ func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *c
 		options = credentials(name, password)
 		s.sinkSetup = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}
 	}
-	s.sink, s.sinkSetup = sink, append(s.sinkSetup, opts.grantStatements(s.pipe, name, databases)...)
+	grants := opts.grantStatements(s.pipe, name, databases)
+	if s.noRemovals {
+		if grants, err = opts.siteStatements(ctx, s.pipe, name, databases); err != nil {
+			return nil, err
+		}
+	}
+	s.sink, s.sinkSetup = sink, append(s.sinkSetup, grants...)
 	s.sinkCleanup = dropUsers(slices.DeleteFunc(accounts, func(old string) bool { return old == name }))
 	return options, nil
 }
@@ -112,8 +118,8 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 		grant("") // on all databases
 	} else {
 		for _, name := range union(meta.ParseDatabaseList(p.databases).Databases, opts.Databases) {
-			if slices.Contains(existing, name) {
-				grant(name)
+			if slices.Contains(existing, name+p.suffix) {
+				grant(name + p.suffix)
 			} else {
 				createsDatabases = true
 			}

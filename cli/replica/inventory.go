@@ -79,8 +79,8 @@ func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 		inv.trash[db["name"]] = true
 	}
 	for _, db := range r.queryRows(ctx, "SHOW DATABASES") {
-		for _, row := range r.queryRows(ctx, "SHOW CREATE DATABASE "+quoted(db["name"])) {
-			inv.databases[db["name"]], r.err = parseDatabase(row["create database"])
+		if r.err == nil {
+			inv.databases[db["name"]], r.err = c.readDatabase(ctx, db["name"])
 		}
 	}
 	for _, db := range r.queryRows(ctx, "SHOW REPLICATION DATABASES") {
@@ -104,6 +104,15 @@ func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 	}
 	inv.replicas = len(r.queryRows(ctx, "SHOW MNODES"))
 	return inv, r.err
+}
+
+// readDatabase reads the options of a database.
+func (c *cluster) readDatabase(ctx context.Context, name string) (database, error) {
+	rows, err := c.query(ctx, "SHOW CREATE DATABASE "+quoted(name))
+	if len(rows) == 0 {
+		return database{}, err
+	}
+	return parseDatabase(rows[0]["create database"])
 }
 
 // parseDatabase parses the output of SHOW CREATE DATABASE.

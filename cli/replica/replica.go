@@ -50,6 +50,8 @@ type pipe struct {
 	databases   string   // see meta.Pipe.DatabaseList
 	user        string   // account at the sink; empty for a new pipe
 	copiesUsers bool     // the pipe copies users and grants
+	suffix      string   // appended to the name of each database at the sink
+	noRemovals  bool     // the sink keeps what the source deletes or drops
 }
 
 func (c *cluster) listPipes(ctx context.Context) ([]pipe, error) {
@@ -57,7 +59,10 @@ func (c *cluster) listPipes(ctx context.Context) ([]pipe, error) {
 	var list []pipe
 	for _, r := range rows {
 		urls := strings.Fields(strings.ReplaceAll(r["sink"], ",", " "))
-		list = append(list, pipe{c, r["name"], r["state"], r["status"], urls, r["sink_cluster"], r["databases"], r["sink_user"], r["copies_users"] == "1"})
+		list = append(list, pipe{
+			source: c, name: r["name"], state: r["state"], status: r["status"], urls: urls, sinkCluster: r["sink_cluster"], databases: r["databases"],
+			user: r["sink_user"], copiesUsers: r["copies_users"] == "1", suffix: r["sink_suffix"], noRemovals: r["removals"] == "0",
+		})
 	}
 	return list, err
 }

@@ -40,6 +40,7 @@ type StartOptions struct {
 	All       bool     // make an existing pipe ship all databases
 	Users     bool     // also ship users and grants
 	Merge     bool     // also feed databases that have an unrelated source
+	Site      string   // if set, the source is the site of this name, and the sink its hub (site.go)
 	Wait      bool     // wait for the initial sync
 }
 
@@ -129,6 +130,9 @@ func (t *Tool) planByID(ctx context.Context, opts StartOptions) (changes []pipeC
 	}
 	var clusters []*cluster
 	for i, p := range pipes {
+		if err := opts.checkSite(p); err != nil {
+			return nil, err
+		}
 		s := pipeChange{pipe: p, result: "started", statements: opts.extendStatements(p.name)}
 		explicitUser := i == 0 && t.Sink.ExplicitUser // the later pipes are the reverse ones
 		options, err := t.planAccountChange(ctx, opts, &s, explicitUser)
@@ -242,6 +246,9 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 	if i < 0 {
 		return opts.planNewPipe(ctx, pipe{source: from, name: cmp.Or(opts.ID, newName), urls: to.pipeURLs}, to)
 	}
+	if err := opts.checkSite(existing[i]); err != nil {
+		return pipeChange{}, err
+	}
 	return opts.planUpdate(ctx, existing[i], to)
 }
 
@@ -265,6 +272,7 @@ func (opts StartOptions) planUpdate(ctx context.Context, p pipe, to *cluster) (p
 
 // planNewPipe returns the change that creates p and, if necessary, its account at the sink to.
 func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (pipeChange, error) {
+	p.suffix, p.noRemovals = opts.siteSuffix(), opts.Site != ""
 	s := pipeChange{pipe: p, result: "created"}
 	// A new pipe without a list of databases ships all, so its account needs the grants of --all.
 	accountOpts := opts
@@ -273,6 +281,10 @@ func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (
 	source := pipeOption("source.databases", cmp.Or(quoted(opts.Databases...), "*")) + ", " + pipeOption("source.users", fmt.Sprint(opts.Users))
 	if opts.Merge {
 		options = append(options, pipeOption("sink.merge", "true"))
+	}
+	if opts.Site != "" {
+		source += ", " + pipeOption("source.removals", "false")
+		options = append(options, pipeOption("sink.suffix", p.suffix))
 	}
 	sink := strings.Join(to.withCA(append(options, urlsOption(p.urls))), ", ")
 	s.statements = []string{fmt.Sprintf("CREATE PIPE %s WITH SOURCE (%s) WITH SINK (%s)", quoted(p.name), source, sink)}

@@ -47,6 +47,7 @@ func pipeCommand() *cli.Command {
 					&cli.StringFlag{Name: "id", Aliases: []string{"i"}, Usage: "`ID` of the pipe to add to; with -t, it can also name a new pipe"},
 					&cli.BoolFlag{Name: "all", Usage: "switch a pipe from a list of databases to all databases"},
 					&cli.BoolFlag{Name: "users", Usage: "also replicate users and their privileges"},
+					&cli.StringFlag{Name: "as-site", Usage: "send to a hub as the site `NAME`: into DATABASE_NAME, and without DELETE, DROP and RENAME"},
 					&cli.BoolFlag{Name: "merge", Usage: "merge into databases that already have an unrelated source"},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the initial sync"}),
 			}),
@@ -114,7 +115,14 @@ func onDatabases(act func(t *replica.Tool, ctx context.Context, ids, databases [
 }
 
 func startReplica(c *cli.Context, t *replica.Tool, databases []string) error {
+	asSite := c.IsSet("as-site")
 	switch {
+	case asSite && !replica.IsSiteName(c.String("as-site")):
+		return usage(c, errors.New("--as-site needs a name of 1 to 31 lower-case letters, digits and underscores"), false)
+	case asSite && len(databases) == 0:
+		return usage(c, errors.New("--as-site needs the names of the databases to send"), false)
+	case asSite && (t.Both || c.Bool("users")):
+		return usage(c, errors.New("--as-site cannot be combined with --both or --users: a hub only receives tables and rows"), false)
 	case len(t.Sink.Hosts) == 0 && c.String("id") == "":
 		return usage(c, errors.New("specify the sink cluster with -t, or an existing pipe with -i"), false)
 	case c.Bool("all") && len(databases) > 0:
@@ -122,7 +130,10 @@ func startReplica(c *cli.Context, t *replica.Tool, databases []string) error {
 	case t.Both && len(t.Sink.Hosts) > 0 && len(t.Source.Hosts) == 0:
 		return usage(c, errors.New("--both requires -f: the address at which the other cluster reaches this one"), false)
 	}
-	return t.Start(c.Context, replica.StartOptions{ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Merge: c.Bool("merge"), Wait: !c.Bool("no-wait")})
+	return t.Start(c.Context, replica.StartOptions{
+		ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Merge: c.Bool("merge"),
+		Site: c.String("as-site"), Wait: !c.Bool("no-wait"),
+	})
 }
 
 func checkReplica(c *cli.Context, t *replica.Tool, args []string) error {

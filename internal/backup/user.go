@@ -31,6 +31,7 @@ type Grant struct {
 
 	Replicate bool `json:"replicate,omitempty"`
 	Insert    bool `json:"insert,omitempty"`
+	Upload    bool `json:"upload,omitempty"`
 }
 
 // DecodeUser parses the JSON form of a user.

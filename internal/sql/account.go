@@ -53,7 +53,7 @@ func (p *parser) account(a *Account) {
 	p.unsupported("the user option ", []string{"host", "add host", "drop host", "is_import", "privilege"})
 }
 
-// privilege parses {READ | INSERT | WRITE | ALL | REPLICATE}, ... ON db.table {TO | FROM} user.
+// privilege parses {READ | INSERT | WRITE | ALL | REPLICATE | UPLOAD}, ... ON db.table {TO | FROM} user.
 func (p *parser) privilege(preposition string) *Grant {
 	var privileges Privilege
 	for {
@@ -66,6 +66,8 @@ func (p *parser) privilege(preposition string) *Grant {
 			privileges |= Write
 		case p.accept("replicate"):
 			privileges |= Replication
+		case p.accept("upload"):
+			privileges |= Uploading
 		case p.accept("all"):
 			privileges |= All
 		default:
@@ -78,8 +80,8 @@ func (p *parser) privilege(preposition string) *Grant {
 	}
 	p.expect("on")
 	on := p.scope()
-	if privileges&Replication != 0 && on.Table != "" {
-		p.fail(errorf(errcode.Invalid, "Invalid parameters: REPLICATE applies to whole databases: use ON %s", Scope{Database: on.Database}))
+	if forPipes := privileges & (Replication | Uploading); forPipes != 0 && on.Table != "" {
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: %s applies to whole databases: use ON %s", forPipes, Scope{Database: on.Database}))
 	}
 	if p.is("with") {
 		p.fail(Unsupported("a privilege with a condition"))
@@ -184,6 +186,7 @@ func (p Privilege) String() string {
 	take(Write, "WRITE")
 	take(Inserting, "INSERT")
 	take(Replication, "REPLICATE")
+	take(Uploading, "UPLOAD")
 	if len(words) == 0 {
 		return "nothing"
 	}

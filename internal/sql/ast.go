@@ -240,6 +240,7 @@ const (
 	Write
 	Replication // REPLICATE, for pipes and restore; implies Read and Write
 	Inserting   // INSERT, the part of Write that removes and renames nothing
+	Uploading   // UPLOAD, the part of Replication that a pipe without removals needs
 
 	All = Read | Write
 )

@@ -290,14 +290,15 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"ALTER USER grafana SYSINFO 0"},
 }, {
 	Name:   "GRANT",
-	Syntax: "GRANT {READ | INSERT | WRITE | ALL | REPLICATE}, ...\n  ON {*.* | db.* | db.table} TO user",
+	Syntax: "GRANT {READ | INSERT | WRITE | ALL | REPLICATE | UPLOAD}, ...\n  ON {*.* | db.* | db.table} TO user",
 	Text: "INSERT writes rows, and creates and widens tables. WRITE can also delete, drop, rename and set tags. " +
 		"Neither includes READ. A grant on a super table applies to all its child tables. ALL is READ and WRITE. " +
-		"REPLICATE, which pipes and tnode restore need, applies to whole databases and includes READ and WRITE.",
+		"REPLICATE, which pipes and tnode restore need, applies to whole databases and includes READ, WRITE and UPLOAD. " +
+		"UPLOAD is for a site's account at a hub. It admits only a pipe with 'source.removals'='false', and neither queries nor changes through SQL.",
 	Examples: []string{"GRANT READ ON plant.* TO grafana"},
 }, {
 	Name:   "REVOKE",
-	Syntax: "REVOKE {READ | INSERT | WRITE | ALL | REPLICATE}, ...\n  ON {*.* | db.* | db.table} FROM user",
+	Syntax: "REVOKE {READ | INSERT | WRITE | ALL | REPLICATE | UPLOAD}, ...\n  ON {*.* | db.* | db.table} FROM user",
 	Text: "Revokes every grant within the given scope. It is refused if a wider grant would still give the privilege. " +
 		"Revoking any privilege also revokes REPLICATE, and revoking INSERT also revokes WRITE. REVOKE ALL leaves no privilege.",
 	Examples: []string{"REVOKE READ ON plant.* FROM grafana"},

@@ -21,6 +21,7 @@ const (
 	RightNone                  // granted to every authenticated account
 
 	RightReplicate   // use the pipe and restore endpoints for the database of Permission.On
+	RightUpload      // use the pipe endpoints for that database, without removals
 	RightImportUsers // import users and grants through a pipe
 	RightReadAll     // read all databases, including future ones
 )

@@ -85,7 +85,7 @@ func (p *parser) createPipe() Statement {
 	s := &CreatePipe{IfNotExists: p.accept("if", "not", "exists")}
 	s.Name = p.ident(MaxPipeName)
 	if p.accept("with", "source") {
-		s.Source = p.pipeSource(p.pipeKeys(keyDatabases, keyForwarding, keyUsers))
+		s.Source = p.pipeSource(p.pipeKeys(keyDatabases, keyForwarding, keyUsers, keyRemovals))
 	}
 	p.expect("with", "sink")
 	if s.Sink = p.pipeSink(); len(s.Sink.Hosts) == 0 {
@@ -104,13 +104,16 @@ func (p *parser) alterPipe() Statement {
 	case p.accept("add", "all", "databases"):
 		s.AddAll = true
 	case p.accept("modify", "source"):
-		s.Source = p.pipeSource(p.pipeKeys(keyForwarding, keyUsers))
+		s.Source = p.pipeSource(p.pipeKeys(keyForwarding, keyUsers, keyRemovals))
 	case p.accept("modify", "sink"):
 		if s.Sink = p.pipeSink(); s.Sink.String() == "" {
 			p.fail(errorf(errcode.Invalid, "Invalid parameters: MODIFY SINK names nothing to change"))
 		}
 	default:
 		p.unexpected()
+	}
+	if s.Source.Removals != nil || s.Sink.Suffix != "" {
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' and '%s' cannot be changed: DROP the pipe and CREATE it again", keyRemovals, keySuffix))
 	}
 	return s
 }
@@ -251,6 +254,7 @@ const (
 	keyDatabases  = "source.databases"
 	keyForwarding = "source.forwarding-pipe-requests"
 	keyUsers      = "source.users"
+	keyRemovals   = "source.removals"
 
 	keyURLs     = "sink.node-urls"
 	keyIP       = "sink.ip"
@@ -259,6 +263,7 @@ const (
 	keyPassword = "sink.password"
 	keyCA       = "sink.ssl.ca"
 	keyMerge    = "sink.merge"
+	keySuffix   = "sink.suffix"
 	keyPlugin   = "sink" // ignored; accepted because scripts for other products set it
 )
 
@@ -271,6 +276,7 @@ type PipeSource struct {
 	Databases  []string // empty means all databases
 	Forwarding *bool    // also replicate rows received from another pipe
 	Users      *bool    // also replicate users and grants
+	Removals   *bool    // also replicate DELETE, DROP and RENAME
 }
 
 // PipeSink holds the sink options of a pipe statement, which specify how to connect to the other
@@ -279,8 +285,15 @@ type PipeSink struct {
 	Hosts          []string // host:port, prefixed with http:// or https:// if a scheme was given
 	User, Password string
 	CA             *string
-	Merge          *bool // also feed a database that has an unrelated source
+	Merge          *bool  // also feed a database that has an unrelated source
+	Suffix         string // appended to the name of each database at the sink
 }
+
+// validSuffix matches the values of sink.suffix. They need no quotes in a name.
+var validSuffix = regexp.MustCompile(`^[a-z0-9_]{0,32}$`)
+
+// IsPipeSuffix reports whether text is a valid value of the option sink.suffix.
+func IsPipeSuffix(text string) bool { return validSuffix.MatchString(text) }
 
 // HasSinkPassword reports whether text may contain a sink password. The text need not be a valid
 // statement.
@@ -310,6 +323,7 @@ func (p *parser) pipeKeys(known ...string) map[string]string {
 
 func (p *parser) pipeSource(given map[string]string) PipeSource {
 	s := PipeSource{Forwarding: p.optionalBool(given, keyForwarding), Users: p.optionalBool(given, keyUsers)}
+	s.Removals = p.optionalBool(given, keyRemovals)
 	if names, ok := given[keyDatabases]; ok && strings.TrimSpace(names) != "*" {
 		list := newParser(names)
 		s.Databases = list.databases()
@@ -334,8 +348,11 @@ func (p *parser) optionalBool(given map[string]string, key string) *bool {
 }
 
 func (p *parser) pipeSink() PipeSink {
-	given := p.pipeKeys(keyURLs, keyIP, keyPort, keyUser, keyPassword, keyCA, keyMerge, keyPlugin)
+	given := p.pipeKeys(keyURLs, keyIP, keyPort, keyUser, keyPassword, keyCA, keyMerge, keySuffix, keyPlugin)
 	s := PipeSink{User: given[keyUser], Password: given[keyPassword], Merge: p.optionalBool(given, keyMerge)}
+	if s.Suffix = given[keySuffix]; !IsPipeSuffix(s.Suffix) {
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be at most 32 lower-case letters, digits and underscores", keySuffix))
+	}
 	if ca, ok := given[keyCA]; ok {
 		s.CA = &ca
 	}
@@ -387,6 +404,7 @@ func (s PipeSource) String() string {
 	l.add(len(s.Databases) > 0, keyDatabases, joinNames(s.Databases))
 	l.add(s.Forwarding != nil, keyForwarding, strconv.FormatBool(s.Forwarding != nil && *s.Forwarding))
 	l.add(s.Users != nil, keyUsers, strconv.FormatBool(s.Users != nil && *s.Users))
+	l.add(s.Removals != nil, keyRemovals, strconv.FormatBool(s.Removals != nil && *s.Removals))
 	return strings.Join(l, ", ")
 }
 
@@ -398,6 +416,7 @@ func (s PipeSink) String() string {
 	l.add(s.Password != "", keyPassword, "********")
 	l.add(s.CA != nil, keyCA, *cmp.Or(s.CA, new(string)))
 	l.add(s.Merge != nil, keyMerge, strconv.FormatBool(s.Merge != nil && *s.Merge))
+	l.add(s.Suffix != "", keySuffix, s.Suffix)
 	return strings.Join(l, ", ")
 }
 
@@ -408,11 +427,13 @@ func pipeKeyTable() [][]string {
 		{keyDatabases, "'a,b'; default '*': all but log and audit"},
 		{keyForwarding, "'false': only rows written to this cluster"},
 		{keyUsers, "'true': also users and grants"},
+		{keyRemovals, "'false': no DELETE, DROP or RENAME"},
 		{keyURLs, "'b1:6041,https://b2:6041'"},
 		{keyIP + ", " + keyPort, "the same for one host; default port 6041"},
 		{keyUser + ", " + keyPassword, "sink account; default root, taosdata"},
 		{keyCA, "CA certificates for https, in PEM"},
 		{keyMerge, "'true': merge with unrelated sources"},
+		{keySuffix, "'_ship7': added to the names of databases"},
 		{keyPlugin, "ignored; accepted for compatibility"},
 	}
 }

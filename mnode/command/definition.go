@@ -215,6 +215,8 @@ func isStillAllowed(v *meta.View, d meta.Definition) bool {
 		return u.MayWrite(d.Database, "", "")
 	case u.MayReplicate(d.Database): // a pipe may have sent it
 		return true
+	case len(d.Merge) > 0 && u.MayUpload(d.Database):
+		return true
 	case d.Drop, d.InTrash:
 		return u.MayWrite(d.Database, "", "")
 	}

@@ -38,8 +38,8 @@ func (c GrantRights) apply(v *meta.View, _ time.Time) meta.Result {
 	u := mutableUser(v, c.User)
 	_, databaseExists := v.Database(c.Database)
 	scope := meta.Grant{Database: c.Database, Table: c.Table, Of: c.Of}
-	// A table needs a database, and REPLICATE applies only to whole databases.
-	invalidOnTable := scope.Table != "" && (scope.Database == "" || c.Replicate)
+	// A table needs a database, and REPLICATE and UPLOAD apply only to whole databases.
+	invalidOnTable := scope.Table != "" && (scope.Database == "" || c.Replicate || c.Upload)
 	switch {
 	case u == nil:
 		return Reject(errcode.InvalidUser, "Invalid user: %s", c.User)
@@ -76,11 +76,15 @@ type RevokeRights struct {
 	meta.Grant
 }
 
-// revoked returns the privileges that c takes away. INSERT is a part of both WRITE and ALL.
+// revoked returns the privileges that c takes away. INSERT is a part of both WRITE and ALL, and
+// UPLOAD of both REPLICATE and ALL.
 func (c RevokeRights) revoked() sql.Privilege {
 	p := c.Privileges()
 	if c.Insert || p&sql.All == sql.All {
 		p |= sql.Inserting | sql.Write
+	}
+	if c.Upload || c.Privileges()&sql.All == sql.All {
+		p |= sql.Uploading | sql.Replication
 	}
 	return p
 }

@@ -72,6 +72,8 @@ func checkPipe(p meta.Pipe) error {
 		return meta.Errorf(errcode.Invalid, "Invalid parameters: %d sink hosts, want 1 to %d", len(s.URLs), meta.MaxSinkHosts)
 	case len(strings.Join(s.URLs, ""))+len(s.User)+len(s.Password)+len(s.Encrypted)+len(s.CA) > maxSinkBytes:
 		return meta.Errorf(errcode.Invalid, "Invalid parameters: the hosts, account and certificates of a sink must not exceed %d bytes", maxSinkBytes)
+	case p.Users && (p.NoRemovals || p.Suffix != ""):
+		return meta.Errorf(errcode.Invalid, "Invalid parameters: a pipe with 'sink.suffix' or without removals cannot replicate users: create them at the sink")
 	case s.CA != "" && slices.ContainsFunc(s.URLs, func(url string) bool { return strings.HasPrefix(url, "http://") }):
 		return meta.Errorf(errcode.Invalid, "Invalid parameters: 'sink.ssl.ca' is set, but connections to http:// hosts are not encrypted. Also set 'sink.node-urls' with https://, or set 'sink.ssl.ca'=''")
 	}
@@ -133,6 +135,9 @@ type CreatePipe struct {
 	Name    string
 	Lenient bool `json:",omitzero"` // IF NOT EXISTS
 	Change  PipeChange
+	// Suffix and NoRemovals set the fields of meta.Pipe with the same names.
+	Suffix     string `json:",omitempty" level:"2"`
+	NoRemovals bool   `json:",omitzero" level:"2"`
 }
 
 func (c CreatePipe) apply(v *meta.View, now time.Time) meta.Result {
@@ -142,6 +147,7 @@ func (c CreatePipe) apply(v *meta.View, now time.Time) meta.Result {
 		return RejectWith(err)
 	}
 	c.Change.set(&p)
+	p.Suffix, p.NoRemovals = c.Suffix, c.NoRemovals
 	i, taken := v.PipeIndex(c.Name)
 	switch err := checkPipe(p); {
 	case taken && c.Lenient:

@@ -38,6 +38,10 @@ type Pipe struct {
 	Users bool `json:",omitzero"`
 	// Merge makes the sink accept the pipe even if a database there has an unrelated source.
 	Merge bool `json:",omitzero" level:"2"`
+	// Suffix is appended to the name of each database at the sink. NoRemovals makes the sink ignore
+	// every DELETE, DROP and RENAME. A site's pipe to a hub has both, and neither can be changed.
+	Suffix     string `json:",omitempty" level:"2"`
+	NoRemovals bool   `json:",omitzero" level:"2"`
 
 	// Stopped is set if an operator has stopped the pipe. Except lists the databases in the opposite
 	// state: running although Stopped is set, or stopped although it is not. A stopped pipe keeps

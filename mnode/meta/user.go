@@ -69,6 +69,11 @@ func (u User) MayReplicate(database string) bool {
 	return u.allowed(database, "", "")&sql.Replication != 0
 }
 
+// MayUpload reports whether an account may run a pipe without removals into a database.
+func (u User) MayUpload(database string) bool {
+	return u.allowed(database, "", "")&(sql.Uploading|sql.Replication) != 0
+}
+
 // MaySee reports whether an account may see the name and schema of a table or database. That
 // requires a grant that covers it or, for a database, a grant on one of its tables.
 func (u User) MaySee(database, table, stable string) bool {
@@ -125,12 +130,16 @@ type Grant struct {
 	Replicate bool `json:",omitempty"`
 	// Insert is set only by GRANT INSERT, although Write includes it. It therefore outlasts REVOKE WRITE.
 	Insert bool `json:",omitempty" level:"2"`
+	// Upload opens the pipe endpoints for a pipe without removals. It is set only by GRANT UPLOAD, although
+	// Replicate includes it.
+	Upload bool `json:",omitempty" level:"2"`
 }
 
 // With returns a grant of exactly the privileges p on the scope of g.
 func (g Grant) With(p sql.Privilege) Grant {
 	g.Read, g.Write, g.Replicate = p&sql.Read != 0, p&sql.Write != 0, p&sql.Replication != 0
 	g.Insert = p&sql.Inserting != 0
+	g.Upload = p&sql.Uploading != 0
 	return g
 }
 
@@ -148,10 +157,13 @@ func (g Grant) Privileges() (p sql.Privilege) {
 	if g.Replicate {
 		p |= sql.Replication
 	}
+	if g.Upload {
+		p |= sql.Uploading
+	}
 	return p
 }
 
-// Allows returns the privileges that g names or includes. It has INSERT only if g names it, because
+// Allows returns the privileges that g names or includes. It has INSERT and UPLOAD only if g names them, because
 // the result is stored in tombstones, which release 0.1.0 must be able to read.
 func (g Grant) Allows() sql.Privilege {
 	if g.Replicate {

@@ -42,11 +42,12 @@ func (v *View) Granted(database string, tables []string) bool {
 	})
 }
 
-// LostReplicate reports whether an account once had REPLICATE on a database of this name.
+// LostReplicate reports whether an account once had REPLICATE or UPLOAD on a database of this name.
 // The grant ends when the database is dropped.
 func (v *View) LostReplicate(user, database string) bool {
 	return slices.ContainsFunc(v.GrantTombstones, func(t GrantTombstone) bool {
-		return t.User == user && t.Grant.Database == database && t.Grant.Replicate
+		forPipes := t.Grant.Replicate || t.Grant.Upload
+		return t.User == user && t.Grant.Database == database && forPipes
 	})
 }
 
@@ -98,6 +99,7 @@ func (v *View) MissingUser(offered User) (User, bool) {
 	for _, g := range offered.Grants {
 		g = local.missingPrivileges(g)
 		g.Insert = g.Insert && v.Level.Has(level.Second) // a later offer imports it
+		g.Upload = g.Upload && v.Level.Has(level.Second)
 		for _, t := range revoked {
 			if t.Within(g) || g.Within(t) {
 				lost := local.missingPrivileges(t) // it may have been granted again

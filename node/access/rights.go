@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -152,9 +153,12 @@ func (c *Controller) hasRight(ctx context.Context, s Session, u *meta.User, n sq
 	case sql.RightCreateDB:
 		return u.CreateDB, nil
 	case sql.RightSysinfo:
-		return u.Sysinfo && len(u.Grants) > 0, nil
+		notOnlyUpload := func(g meta.Grant) bool { return g.Privileges() != sql.Uploading } // a site must not learn of others
+		return u.Sysinfo && slices.ContainsFunc(u.Grants, notOnlyUpload), nil
 	case sql.RightReplicate:
 		return u.MayReplicate(s.DatabaseOf(n.On)), nil
+	case sql.RightUpload:
+		return u.MayUpload(s.DatabaseOf(n.On)), nil
 	case sql.RightImportUsers:
 		return u.ImportUsers, nil
 	case sql.RightReadAll:
@@ -222,11 +226,13 @@ func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
 	case sql.RightImportUsers:
 		lacks = fmt.Sprintf("may not import users (ALTER USER %s IMPORTUSERS 1)", s.User)
 	case sql.RightSysinfo:
-		lacks = "may not see the state of the cluster, which requires SYSINFO 1 and at least one grant"
+		lacks = "may not see the state of the cluster, which requires SYSINFO 1 and a grant other than UPLOAD"
 	case sql.RightRead, sql.RightDescribe, sql.RightReadAll:
 		lacks = fmt.Sprintf("has no READ on %s (GRANT READ ON %s TO %s)", on, on, s.User)
 	case sql.RightReplicate:
 		lacks = fmt.Sprintf("has no REPLICATE on %s (GRANT REPLICATE ON %s TO %s)", on, on, s.User)
+	case sql.RightUpload:
+		lacks = fmt.Sprintf("has no UPLOAD on %s (GRANT UPLOAD ON %s TO %s)", on, on, s.User)
 	case sql.RightInsert:
 		lacks = fmt.Sprintf("has no INSERT or WRITE on %s (GRANT INSERT ON %s TO %s)", on, on, s.User)
 	case sql.RightWrite:

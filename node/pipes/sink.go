@@ -62,11 +62,13 @@ func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
 	return c
 }
 
-// streamSink is the replication.Sink of one stream. It checks each call against the current View.
+// streamSink is the replication.Sink of one stream. It checks each call against the current View, and
+// then gives the database the name that it has at the sink.
 type streamSink struct {
 	client  *Client
 	streams *Streams
 	key     jobKey
+	suffix  string // meta.Pipe.Suffix
 }
 
 // Handshake adds current facts about the database to the handshake: its sources, the restore that it descends from,
@@ -77,12 +79,14 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 	db, _ := host.View().Database(h.Database)
 	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
 	h.Sources = db.Sources
+	h.Database += s.suffix
+	h.Suffix = s.suffix
 	resp, err := s.client.Handshake(ctx, h)
 	sinkOwnsSchema := resp.Cluster == h.SchemaOwner.Cluster && resp.Cluster != h.Cluster
 	if err == nil && sinkOwnsSchema && resp.OneWay {
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
-		_ = host.Exec(ctx, command.SetSchemaOwner{Database: h.Database}) // the next handshake retries
+		_ = host.Exec(ctx, command.SetSchemaOwner{Database: db.Name}) // the next handshake retries
 	}
 	return resp, err
 }
@@ -99,6 +103,7 @@ func (s streamSink) Deliver(ctx context.Context, r replication.DeliveryRequest) 
 			return delta.DeliveryResult{}, err
 		}
 	}
+	r.Database += s.suffix
 	return s.client.Deliver(ctx, r)
 }
 

@@ -226,7 +226,7 @@ func (s *Streams) runStream(ctx context.Context, key jobKey, view *meta.View, db
 		},
 		Pipe:  p,
 		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k meta.Skip) bool { return Key{k.Number, k.Group} != key.Key }),
-		Vnode: key.vnode, Groups: db.Groups, Sink: streamSink{client, s, key}, Throttle: s.host.Throttle, Now: s.host.Now,
+		Vnode: key.vnode, Groups: db.Groups, Sink: streamSink{client, s, key, p.Suffix}, Throttle: s.host.Throttle, Now: s.host.Now,
 		ObserveClock: s.host.ObserveClock,
 		MayHold:      func() bool { return s.host.View().Level.Has(level.Second) },
 		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {

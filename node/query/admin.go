@@ -126,7 +126,8 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 			return err
 		}
 		c.All = len(c.Databases) == 0
-		return e.execEverywhere(ctx, command.CreatePipe{Name: q.Name, Lenient: q.IfNotExists, Change: c})
+		noRemovals := q.Source.Removals != nil && !*q.Source.Removals
+		return e.execEverywhere(ctx, command.CreatePipe{Name: q.Name, Lenient: q.IfNotExists, Change: c, Suffix: q.Sink.Suffix, NoRemovals: noRemovals})
 	case *sql.AlterPipe:
 		c, err := pipeChange(q.Source, q.Sink)
 		if err != nil {

@@ -22,7 +22,7 @@ import (
 // cluster as batches of table definitions and rows. A delivery is the request that carries one payload
 // of a batch to one vgroup of this cluster, the sink. Deliver applies it in five steps:
 //
-//  1. admit rejects a stale or malformed delivery.
+//  1. admit rejects a stale or malformed delivery, and omits the removals of a pipe that has none.
 //  2. mergeStables creates, alters and drops super tables, in all vgroups of the database.
 //  3. mergeTables does the same for the tables of this vgroup, and applies the source's DELETEs.
 //  4. bypassLocalDeletes keeps DELETEs that apply only to this cluster from hiding the new rows.
@@ -71,7 +71,10 @@ type Delivery struct {
 	// SourceLost reports that the source may have lost rows that it delivered earlier. This vgroup
 	// may now have the only copy, so its outgoing streams resync. If the pipes form a cycle, that
 	// returns the rows to the clusters that lost them.
-	SourceLost bool   `json:",omitzero"`
+	SourceLost bool `json:",omitzero"`
+	// NoRemovals makes the sink ignore every DELETE, DROP and RENAME in the payload. The sink filters
+	// them itself, so that it need not trust the source.
+	NoRemovals bool   `json:",omitzero"`
 	Payload    []byte `json:"-"` // if empty, only the checkpoint changes
 }
 
@@ -205,6 +208,9 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 	if len(in.Payload) > 0 {
 		if in.PipeBatch, err = in.leader.AdmitBatch(in.Stream.Source, in.Payload, in.Owns); err != nil {
 			return err
+		}
+		if in.NoRemovals {
+			in.OmitRemovals()
 		}
 		for _, def := range in.Schemas {
 			if in.NarrowOnly && def.Schema != nil && def.Schema.IsWide() {

@@ -116,6 +116,23 @@ func (p *PipeBatch) Newest() hlc.Timestamp {
 	return newest
 }
 
+// OmitRemovals deletes every DROP, RENAME and DELETE from a decoded batch. Merging the rest can only add
+// tables, columns, tags and values, or replace values with newer ones.
+func (p *PipeBatch) OmitRemovals() {
+	for _, def := range p.Schemas {
+		def.TableTombstone = catalog.TableTombstone{}
+		if def.Schema != nil && len(def.Schema.Naming.Retired) > 0 {
+			schema := *def.Schema // KnownSchemas shares the original
+			schema.Naming.Retired = nil
+			def.Schema = &schema
+		}
+	}
+	for i := range p.Tables {
+		p.Tables[i].TableTombstone = catalog.TableTombstone{}
+		p.Tables[i].Tombstones = nil
+	}
+}
+
 // ValueBytes is the memory of a value and its name, without text.
 const ValueBytes = 64
 

@@ -125,10 +125,17 @@ type pipeRequest string
 
 func (database pipeRequest) String() string { return "a pipe into " + string(database) }
 
-// checkReplicate requires that the account has the REPLICATE right, and that the database does not
-// have the option REPLICATE 0.
-func (h *handler) checkReplicate(ctx context.Context, s access.Session, database string) error {
-	if err := h.rights.Allow(ctx, s, pipeRequest(database), sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: database}}); err != nil {
+// checkReplicate requires that the account has the REPLICATE right, or UPLOAD for a request without
+// removals, and that the database does not have the option REPLICATE 0.
+func (h *handler) checkReplicate(ctx context.Context, s access.Session, database string, noRemovals bool) error {
+	need := sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: database}}
+	if noRemovals {
+		need.Right = sql.RightUpload
+	}
+	if err := h.rights.Allow(ctx, s, pipeRequest(database), need); err != nil {
+		if account, _ := h.host.View().User(s.User); !noRemovals && account.MayUpload(database) {
+			return fmt.Errorf("user %s has only UPLOAD on database %s, and this pipe would also replicate DELETE and DROP: create it with tnode pipe start --as-site", s.User, database)
+		}
 		return err
 	}
 	if db, ok := h.host.View().Database(database); ok && db.NoReplicate {
@@ -160,7 +167,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) 
 			return nil, err
 		}
 	}
-	if err := h.checkReplicate(ctx, s, req.Database); err != nil {
+	if err := h.checkReplicate(ctx, s, req.Database, req.NoRemovals); err != nil {
 		return nil, err
 	}
 	resp, err := replication.Receiver{Host: h.host}.Handshake(ctx, req)
@@ -171,7 +178,9 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) 
 		return nil, err
 	}
 	h.host.RecordHandshake(req)
-	h.recordSchemaOwner(ctx, s, req.Database, req.SchemaOwner)
+	if !req.NoRemovals { // such a source drops and renames nothing here
+		h.recordSchemaOwner(ctx, s, req.Database, req.SchemaOwner)
+	}
 	resp.Hosts = h.host.URLs()
 	return resp, nil
 }
@@ -179,6 +188,14 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) 
 const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]s, which could replace newer data of the other cluster. " +
 	"To keep one cluster's data, on the other one stop writes, run tnode backup, DROP DATABASE %[1]s and CREATE it empty; then run tnode pipe start -f KEPT_HOST -t EMPTY_HOST %[1]s. " +
 	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. See docs/guides/restore-with-pipes.md"
+
+// restoredSiteAdvice never suggests dropping the sink's database, which has rows that the source lacks.
+const restoredSiteAdvice = "database %[1]s holds data restored from a backup at the source, which would replace values that the sink has received since that backup. " +
+	"To accept that, run at the source: ALTER DATABASE %[1]s REPLICATE 1. See docs/reference/hub.md#refill-a-lost-site"
+
+// restoredHubAdvice is its counterpart for a restored sink.
+const restoredHubAdvice = "database %[1]s holds data restored from a backup at the sink, which keeps its values where the source has corrected them since that backup. " +
+	"To accept that, run at the sink: ALTER DATABASE %[1]s REPLICATE 1"
 
 // checkRestored keeps rows from an old backup from replacing newer rows in the other cluster. A
 // restored database carries a restore mark, and the handshake fails unless the marks of source and
@@ -196,8 +213,12 @@ func (h *handler) checkRestored(ctx context.Context, s access.Session, req repli
 	switch {
 	case db.Matches(req.Mark):
 		return nil
+	case !db.Restored && req.NoRemovals:
+		return fmt.Errorf(restoredSiteAdvice, req.SourceDatabase())
 	case !db.Restored:
 		return fmt.Errorf(restoredAdvice, req.Database, "the source")
+	case req.NoRemovals:
+		return fmt.Errorf(restoredHubAdvice, req.Database)
 	case !req.Mark.Restored:
 		return fmt.Errorf(restoredAdvice, req.Database, "the sink")
 	}
@@ -244,7 +265,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	// Only an account that could replicate the dropped database, or that may create a new one,
 	// learns that the database is missing.
 	if mayKnow := dropped && view.LostReplicate(s.User, name) || !dropped && account.CreateDB; !mayKnow {
-		if err := h.checkReplicate(ctx, s, name); err != nil {
+		if err := h.checkReplicate(ctx, s, name, req.NoRemovals); err != nil {
 			return err
 		}
 	}
@@ -257,7 +278,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	}
 	if slices.Contains(view.DroppedNames, name) {
 		h.host.RecordHandshake(*req) // so that tnode restore can see the waiting stream
-		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; otherwise run ALTER DATABASE %[1]s REPLICATE 0 at the source", name)
+		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; otherwise run ALTER DATABASE %s REPLICATE 0 at the source", name, req.SourceDatabase())
 	}
 	if err := h.rights.Allow(ctx, s, pipeRequest(name), sql.Permission{Right: sql.RightCreateDB}); err != nil {
 		return err
@@ -272,6 +293,9 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	}
 	o.Replica, o.FirstKeepMinutes = min(o.Replica, view.DataHosts()), 0
 	o.ImplicitReplica = o.Replica == 1 && (o.ImplicitReplica || req.Options.Replica > 1)
+	if req.NoRemovals { // the source's KEEP would remove the history that this cluster is meant to keep
+		o.KeepMinutes = max(o.KeepMinutes, meta.DefaultOptions().KeepMinutes)
+	}
 	owner := s.User
 	if account.MayReplicate(name) { // ownership would grant more rights than the account needs
 		owner = ""
@@ -290,7 +314,7 @@ func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (a
 	ctx = rpc.WithWriter(ctx, h.host.View(), s.User)
 	r, err := replication.DecodeDeliveryRequest(body)
 	if err == nil {
-		err = h.checkReplicate(ctx, s, r.Database)
+		err = h.checkReplicate(ctx, s, r.Database, r.NoRemovals)
 	}
 	if err != nil {
 		return nil, err

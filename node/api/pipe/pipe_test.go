@@ -201,6 +201,15 @@ func TestInvalidNamesAreRejected(t *testing.T) {
 	}
 }
 
+func TestDatabaseOfASiteGetsALongKeep(t *testing.T) {
+	s, req := newSink(), replication.HandshakeRequest{Database: "new", Options: meta.DefaultOptions(), NoRemovals: true}
+	req.Options.KeepMinutes = 30 * 24 * 60
+	err := (&handler{rights: s, host: s}).createDatabase(t.Context(), access.Session{User: "root"}, &req)
+	if err != nil || s.created[0].KeepMinutes != meta.DefaultOptions().KeepMinutes {
+		t.Errorf("got %v and databases %v, want the default KEEP", err, s.created)
+	}
+}
+
 // A backup stores options as SQL, so options that SQL refuses could not be restored.
 func TestInvalidOptionsAreRejected(t *testing.T) {
 	others := func(list ...meta.Option) func(*meta.Options) { return func(o *meta.Options) { o.Others = list } }

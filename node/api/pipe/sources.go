@@ -18,7 +18,7 @@ import (
 // it guards against mistakes, and is no access control. See docs/internals/decisions/0054-pipe-sources.md.
 
 const secondSourceAdvice = "database %[1]s at the sink already has another source, and the two would overwrite and drop each other's tables. " +
-	"To keep them apart, run STOP PIPE `%[2]s` DATABASE `%[1]s` at this source, and replicate a database with a name of its own; tnode restore --as makes the copy. " +
+	"To keep them apart, run DROP PIPE `%[2]s` at this source, and then tnode pipe start --as-site NAME, with a name that no other site uses. " +
 	"Only if this cluster replaces the other source or has the same data, run ALTER PIPE `%[2]s` MODIFY SINK ('sink.merge'='true'), or tnode pipe start --merge. " +
 	"See docs/guides/replication.md"
 

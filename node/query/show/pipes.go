@@ -66,7 +66,8 @@ func (l *Lister) showReplication(ctx context.Context, s access.Session, q *sql.S
 func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 	masker := view.Masker(u.Name)
 	t := route.NewPart(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
-		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt))
+		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt),
+		varchar("sink_suffix", 32), column("removals", sql.TypeTinyInt))
 	for _, p := range pipes {
 		stored, _ := view.Pipe(p.Name)
 		shown := meta.Pipe{All: stored.All}
@@ -78,7 +79,8 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 			user = text(stored.Sink.User)
 		}
 		t.AddRow(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(shown.DatabaseList()),
-			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(masker.PipeText(p.Note)), timeOrNull(p.Created), user, zeroOrOne(stored.Users))
+			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(masker.PipeText(p.Note)), timeOrNull(p.Created), user, zeroOrOne(stored.Users),
+			text(stored.Suffix), zeroOrOne(!stored.NoRemovals))
 	}
 	return t
 }

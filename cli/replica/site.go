@@ -1,0 +1,59 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file has the parts of tnode pipe start --as-site. A site's pipe to a hub differs from others in
+// three ways: the hub's databases have the site's name as a suffix, the pipe has no removals, and its
+// account has only UPLOAD. See docs/reference/hub.md.
+
+// IsSiteName reports whether name is a valid value of StartOptions.Site.
+func IsSiteName(name string) bool { return name != "" && sql.IsPipeSuffix("_"+name) }
+
+// siteSuffix returns the option sink.suffix of a new pipe.
+func (opts StartOptions) siteSuffix() string {
+	if opts.Site == "" {
+		return ""
+	}
+	return "_" + opts.Site
+}
+
+// checkSite returns an error if opts cannot be applied to the existing pipe p.
+func (opts StartOptions) checkSite(p pipe) error {
+	isSite := p.noRemovals && p.suffix == opts.siteSuffix()
+	switch {
+	case opts.Site != "" && !isSite:
+		return fmt.Errorf("pipe %s at %s leads to this sink, but not as the site %s, and that cannot be changed: run tnode pipe remove --force %[1]s first",
+			p.name, p.source.name, opts.Site)
+	case p.noRemovals && opts.All:
+		return fmt.Errorf("pipe %s at %s leads to a hub, which admits each database separately: name the databases instead of --all", p.name, p.source.name)
+	}
+	return nil
+}
+
+// siteStatements returns the statements that prepare a hub for p: they create the site's databases, and
+// let account upload into them. existing lists the databases of the hub. A new one gets the hub's default
+// KEEP, because the site's is usually shorter.
+func (opts StartOptions) siteStatements(ctx context.Context, p pipe, account string, existing []string) (statements []string, _ error) {
+	if err := opts.checkDatabasesExist(ctx, p.source); err != nil {
+		return nil, err
+	}
+	for _, name := range union(meta.ParseDatabaseList(p.databases).Databases, opts.Databases) {
+		atHub := name + p.suffix
+		if !slices.Contains(existing, atHub) {
+			db, err := p.source.readDatabase(ctx, name)
+			if err != nil {
+				return nil, err
+			}
+			statements = append(statements, fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s VGROUPS 1 PRECISION %s READONLY 1", quoted(atHub), literal(db.precision)))
+		}
+		statements = append(statements, (&sql.Grant{Privilege: sql.Uploading, On: sql.Scope{Database: atHub}, User: account}).String())
+	}
+	return statements, nil
+}
