@@ -2,6 +2,7 @@ package pipes
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -26,8 +27,8 @@ import (
 // Streams.mu guards the handshakes. No delivery depends on them, so they may be discarded.
 
 const (
-	// maxHandshakes limits the handshakes that a host remembers. At the limit it discards all of
-	// them; active streams soon repeat theirs.
+	// maxHandshakes limits the handshakes that a host remembers. At the limit it discards those of
+	// the database that has the most; active streams soon repeat theirs.
 	maxHandshakes = 4096
 	// connectedTimeout is how long a stream counts as connected after a handshake: several intervals.
 	connectedTimeout = 20 * time.Second
@@ -36,6 +37,13 @@ const (
 	waitingTimeout = 3 * time.Minute
 	maxEndPoint    = 134 // characters that are kept of the sender's endpoint
 )
+
+// incomingKey identifies an incoming stream. A source chooses its own StreamID, so only the database keeps
+// it from posing as the source of another one.
+type incomingKey struct {
+	database string
+	stream   op.StreamID
+}
 
 // incomingCheckpoint is the checkpoint of an incoming stream at one vgroup.
 type incomingCheckpoint struct {
@@ -63,9 +71,21 @@ func (s *Streams) RecordHandshake(h replication.HandshakeRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.mu.handshakes) >= maxHandshakes {
-		clear(s.mu.handshakes)
+		discardBusiest(s.mu.handshakes)
 	}
-	s.mu.handshakes[h.Stream] = hs
+	s.mu.handshakes[incomingKey{hs.Database, hs.Stream}] = hs
+}
+
+// discardBusiest deletes the handshakes of the database that has the most.
+func discardBusiest(handshakes map[incomingKey]handshake) {
+	counts, busiest := map[string]int{}, ""
+	for key := range handshakes {
+		counts[key.database]++
+		if counts[key.database] > counts[busiest] {
+			busiest = key.database
+		}
+	}
+	maps.DeleteFunc(handshakes, func(key incomingKey, _ handshake) bool { return key.database == busiest })
 }
 
 // SourceKeep returns the KEEP of the cluster that feeds db, if that is shorter than the KEEP of db. It
@@ -103,28 +123,29 @@ func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (li
 // sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
 // vgroup that received no rows in recent batches is updated later.
 func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
-	checkpoints, handshakes := map[op.StreamID]incomingCheckpoint{}, map[op.StreamID]handshake{}
+	checkpoints, handshakes := map[incomingKey]incomingCheckpoint{}, map[incomingKey]handshake{}
 	for _, r := range s.reports {
 		for _, cp := range r.Incoming {
-			if was := checkpoints[cp.Stream]; cmp.Or(cmp.Compare(cp.Index, was.Index), cp.At.Compare(was.At)) > 0 {
-				checkpoints[cp.Stream] = cp
+			key := incomingKey{cp.Database, cp.Stream}
+			if was := checkpoints[key]; cmp.Or(cmp.Compare(cp.Index, was.Index), cp.At.Compare(was.At)) > 0 {
+				checkpoints[key] = cp
 			}
 		}
 		for _, hs := range r.Handshakes {
-			if hs.At.After(handshakes[hs.Stream].At) {
-				handshakes[hs.Stream] = hs
+			if key := (incomingKey{hs.Database, hs.Stream}); hs.At.After(handshakes[key].At) {
+				handshakes[key] = hs
 			}
 		}
 	}
-	for stream, hs := range handshakes { // a stream that waits for a dropped database has no checkpoint here
-		if _, exists := s.view.Database(hs.Database); !exists && checkpoints[stream].Database == "" && now.Sub(hs.At) < waitingTimeout {
-			checkpoints[stream] = incomingCheckpoint{Stream: stream, Database: hs.Database}
+	for key, hs := range handshakes { // a stream that waits for a dropped database has no checkpoint here
+		if _, exists := s.view.Database(hs.Database); !exists && checkpoints[key].Database == "" && now.Sub(hs.At) < waitingTimeout {
+			checkpoints[key] = incomingCheckpoint{Stream: key.stream, Database: hs.Database}
 		}
 	}
-	for stream, cp := range checkpoints {
-		hs := handshakes[stream]
+	for key, cp := range checkpoints {
+		hs := handshakes[key]
 		list = append(list, client.PipeSource{
-			Pipe: hs.Pipe, Cluster: clusterName(hs.Cluster), From: hs.From, Database: cp.Database, Vgroup: uint32(stream.Group),
+			Pipe: hs.Pipe, Cluster: clusterName(hs.Cluster), From: hs.From, Database: cp.Database, Vgroup: uint32(cp.Stream.Group),
 			Current: uint64(cp.Index), Delivered: cp.At, Connected: now.Sub(hs.At) < connectedTimeout,
 		})
 	}

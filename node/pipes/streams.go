@@ -77,7 +77,7 @@ type Streams struct {
 	mu           struct {
 		sync.Mutex
 		stats      map[uint64]*pipeStats     // by pipe number; removed when the pipe is dropped
-		handshakes map[op.StreamID]handshake // last handshake of each incoming stream
+		handshakes map[incomingKey]handshake // last handshake of each incoming stream
 	}
 }
 
@@ -104,7 +104,7 @@ type jobKey struct {
 // New returns the Streams of the host at endPoint.
 func New(host Host, attempts *attempt.Tracker, endPoint string, log *slog.Logger) *Streams {
 	s := &Streams{host: host, attempts: attempts, endPoint: endPoint, log: log, began: time.Now()}
-	s.mu.stats, s.mu.handshakes = map[uint64]*pipeStats{}, map[op.StreamID]handshake{}
+	s.mu.stats, s.mu.handshakes = map[uint64]*pipeStats{}, map[incomingKey]handshake{}
 	s.cachedStatus.Store(&CachedStatus{})
 	return s
 }
