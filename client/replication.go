@@ -30,6 +30,7 @@ const (
 // Values of PipeHealth.Status, which describes the current activity of a pipe or stream.
 const (
 	PipeRunning     = "RUNNING" // the sink is up to date except for Diff
+	PipeDiscarding  = "DISCARDING"
 	PipeResyncing   = "RESYNCING"
 	PipeInterrupted = "INTERRUPTED"
 	PipePaused      = "PAUSED"
@@ -40,6 +41,7 @@ const (
 //
 //	State      Status        meaning
 //	ENABLED    RUNNING       shipping the log
+//	ENABLED    DISCARDING    shipping the log, but the sink keeps discarding rows
 //	ENABLED    RESYNCING     comparing all rows with the sink, or connecting for the initial sync
 //	ENABLED    INTERRUPTED   retrying after a failure, reconnecting, or without a vgroup leader
 //	STOPPED    INTERRUPTED   the sink has rejected MaxRefusals attempts in a row

@@ -198,6 +198,9 @@ func (t *transfer) finish(lag time.Duration) {
 		task.Ended, task.Lag, task.Counts = t.cfg.Now(), max(lag, 0), t.counts
 		task.Add(t.uncounted[task.Action])
 		t.uncounted[task.Action] = Counts{}
+		if task.Action == Ship {
+			t.discards.record(task.Ended, task.RowCounts)
+		}
 		task.Took = task.Ended.Sub(t.began)
 		t.cfg.Done(task)
 	}

@@ -70,6 +70,7 @@ type Sender struct {
 	skew       time.Duration     // clock offset of the sink, measured in that handshake
 	lastTask   Task              // most recently started batch
 	lastLogged Status            // the status that logChanges saw last
+	discards   discards          // of the batches that were shipped
 	tables     delta.TableCache  // saves catalog lookups from one batch to the next
 	// uncounted holds the counts of failed batches that are not yet reported, indexed by Action.
 	uncounted [SaveProgress + 1]Counts

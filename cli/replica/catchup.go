@@ -108,7 +108,7 @@ func progress(replicated []databaseStreams) (line string, finished bool) {
 		for _, r := range f.streams {
 			switch r["status"] {
 			case paused:
-			case running:
+			case running, discarding:
 				streams, done, percent = streams+1, done+1, percent+100
 			default:
 				streams, percent = streams+1, percent+r.count("resync_percent")

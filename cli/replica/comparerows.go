@@ -65,10 +65,10 @@ type streamSamples struct {
 	pipes         [2]string // the outgoing pipe of each side, or ""
 }
 
-// halted returns the streams of a pipe that is not running, if there is one.
+// halted returns the streams of a pipe that is not shipping its log, if there is one.
 func (t streamSamples) halted() (databaseStreams, bool) {
 	for _, f := range slices.Concat(t.after, t.before) {
-		if f.worst()["status"] != running {
+		if status := f.worst()["status"]; status != running && status != discarding {
 			return f, true
 		}
 	}

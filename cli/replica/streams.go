@@ -50,6 +50,7 @@ type databaseStreams struct {
 // Values of the status column.
 const (
 	running     = "RUNNING"
+	discarding  = "DISCARDING"
 	resyncing   = "RESYNCING"
 	paused      = "PAUSED"
 	interrupted = "INTERRUPTED"
@@ -66,7 +67,7 @@ func (r record) count(column string) int {
 // then the most refusals, then the least resync progress, then the most unsent entries.
 func (f databaseStreams) worst() record {
 	rank := func(r record) int {
-		return slices.Index([]string{running, resyncing, paused, interrupted}, r["status"])
+		return slices.Index([]string{running, discarding, resyncing, paused, interrupted}, r["status"])
 	}
 	return slices.MaxFunc(f.streams, func(a, b record) int {
 		return cmp.Or(rank(a)-rank(b), a.count("refusals")-b.count("refusals"), b.count("resync_percent")-a.count("resync_percent"), a.count("diff")-b.count("diff"))

@@ -67,6 +67,24 @@ type streamReport struct {
 	From               string          // the leader's endpoint
 	replication.Status                 // log positions, resync and failure
 	Budget             RetentionBudget `json:"Runway"`
+	Expiring           bool            `json:",omitzero"` // see isExpiring
+}
+
+// isExpiring reports whether rows that a halted stream has not sent are about to expire. confirmed is the
+// time of the last write that the sink has confirmed. The result is always false unless the sink is a hub:
+// a copy of the database would let the rows expire as well.
+func (x *streamReport) isExpiring(p meta.Pipe, db meta.Database, confirmed, now time.Time) bool {
+	halted := !p.Runs(db.Name) || x.Failure.Cause != ""
+	if !p.NoRemovals || !halted {
+		return false
+	}
+	unsentSince := confirmed
+	if x.Resync.Pass > 0 || !x.Joined { // any row may be missing
+		unsentSince = db.Created
+	} else if x.Current == x.Latest {
+		return false
+	}
+	return now.Sub(unsentSince).Minutes() >= 0.75*float64(db.Options.KeepMinutes)
 }
 
 // RetentionBudget says how much further a stream may fall behind before the WAL entries that it
@@ -153,6 +171,8 @@ func (s *Streams) streamsAt(view *meta.View, database string, v *vnode.Vnode) (l
 		if x.Joined {
 			x.Budget = s.host.RetentionBudget(key.Group, max(x.Current, v.RetentionPin(p.Number).RetainAfter))
 		}
+		db, _ := view.Database(database)
+		x.Expiring = x.isExpiring(p, db, v.RetentionPin(p.Number).Confirmed.HLCTime.Time(), s.host.Now())
 		x.Failure.Text, x.Skip.Reason = sanitize(x.Failure.Text, maxReason), sanitize(x.Skip.Reason, maxReason)
 		list = append(list, x)
 	}

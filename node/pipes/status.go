@@ -23,7 +23,7 @@ import (
 //
 // Each stream shows two values. Its state says whether it is meant to run: enabled, disabled by an
 // operator, or stopped after repeated refusals by the sink. Its status says what it is doing:
-// running, resyncing, interrupted or paused. A pipe shows the values of its worst stream.
+// running, resyncing, discarding, interrupted or paused. A pipe shows the values of its worst stream.
 
 // clusterStatus derives the status shown to operators from the View and the hosts' reports. It is pure.
 //
@@ -144,9 +144,9 @@ func (s clusterStatus) mergedStats(p meta.Pipe) (all pipeReport) {
 }
 
 // severity ranks a stream by the sum of the values for its state and its status; unlisted ones
-// count as zero. From best to worst: paused (0), running (1), resyncing (2), interrupted (3), and
-// stopped and interrupted (4). A pipe is therefore paused only if all its streams are.
-var severity = map[string]int{client.PipeRunning: 1, client.PipeResyncing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
+// count as zero. From best to worst: paused (0), running (1), resyncing (2), discarding (3), interrupted (4),
+// and stopped and interrupted (5). A pipe is therefore paused only if all its streams are.
+var severity = map[string]int{client.PipeRunning: 1, client.PipeResyncing: 2, client.PipeDiscarding: 3, client.PipeInterrupted: 4, client.PipeStopped: 1}
 
 // worstHealth returns the health of a pipe: the state of its worst stream, the total backlog, and
 // the shortest time until a stream exceeds its WAL retention.
@@ -236,6 +236,8 @@ func (x *streamReport) classify(p meta.Pipe, database string) (state, status, no
 		return client.PipeStopped, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
 	case x.Failure.Cause != "":
 		return client.PipeEnabled, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
+	case x.Discarding != "":
+		return client.PipeEnabled, client.PipeDiscarding, "the sink keeps discarding rows, because " + x.Discarding + "; " + discardAdvice
 	case x.Resync.Pass > 0:
 		return client.PipeEnabled, client.PipeResyncing, fmt.Sprintf("resyncing, %d %% of pass %d: %s", x.Percent, x.Resync.Pass, x.Resync.Why)
 	case !x.Joined: // the sink has not yet responded to any leader
@@ -283,6 +285,8 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 	}
 	return next
 }
+
+const discardAdvice = "this cluster still has the rows: run tnode pipe check --fix for the remedy, or correct the timestamps or KEEP if they are too old"
 
 const clockAdvice = "check time synchronization (NTP) on both clusters: if both write the same row, the cluster whose clock is ahead wins"
 

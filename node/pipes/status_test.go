@@ -72,6 +72,11 @@ func TestStatusAndAlarmTexts(t *testing.T) {
 		{"stopped in part, for too long", func(p *meta.Pipe, x *streamReport) {
 			p.Except, x.Budget, x.Latest = []string{"e"}, RetentionBudget{0, 100, 0}, 950
 		}},
+		{"discarding", func(_ *meta.Pipe, x *streamReport) { x.Discarding = "their table was dropped at the sink" }},
+		{"expiring", func(_ *meta.Pipe, x *streamReport) {
+			x.setFailure(replication.Unavailable, "no answer", 0)
+			x.Expiring, x.Budget = true, RetentionBudget{0, 100, 0}
+		}},
 		{"mistyped", func(p *meta.Pipe, _ *streamReport) { p.All, p.Databases = false, []string{"f"} }},
 	} {
 		view, x := twoDatabases(), inSync(3)
@@ -90,6 +95,32 @@ func TestStatusAndAlarmTexts(t *testing.T) {
 		}
 	}
 	golden.Check(t, "told.golden", []byte(b.String()))
+}
+
+func TestUnsentRowsExpire(t *testing.T) {
+	const day = 24 * time.Hour
+	db := meta.Database{Name: "d", Created: noon.Add(-100 * day), Options: meta.Options{KeepMinutes: 4 * 24 * 60}}
+	site, stopped := meta.Pipe{NoRemovals: true}, meta.Pipe{NoRemovals: true, Stopped: true}
+	away := replication.Failure{Cause: replication.Unavailable}
+	for name, c := range map[string]struct {
+		pipe   meta.Pipe
+		status replication.Status
+		age    time.Duration // of the last confirmed write
+		want   bool
+	}{
+		"short outage":        {site, replication.Status{Joined: true, Latest: 1, Failure: away}, 3*day - time.Second, false},
+		"long outage":         {site, replication.Status{Joined: true, Latest: 1, Failure: away}, 3 * day, true},
+		"long stop":           {stopped, replication.Status{Joined: true, Latest: 1}, 3 * day, true},
+		"nothing to send":     {site, replication.Status{Joined: true, Failure: away}, 9 * day, false},
+		"first write in ages": {site, replication.Status{Joined: true, Latest: 1}, 9 * day, false},
+		"interrupted resync":  {site, replication.Status{Joined: true, Failure: away, Resync: replication.Resync{Pass: 1}}, 0, true},
+		"not a hub":           {meta.Pipe{}, replication.Status{Joined: true, Latest: 1, Failure: away}, 3 * day, false},
+	} {
+		x := streamReport{Status: c.status}
+		if got := x.isExpiring(c.pipe, db, noon.Add(-c.age), noon); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
 }
 
 func twoReports() []report {
@@ -112,6 +143,21 @@ func TestReportsAreMerged(t *testing.T) {
 	}
 	if x := all.Sources; len(x) != 1 || x[0].Current != 9 || x[0].From != "b2:6030" || !x[0].Connected || s.sources(noon.Add(time.Minute))[0].Connected {
 		t.Errorf("got %+v, want the newest of both, connected for less than a minute", x)
+	}
+}
+
+// A site can claim the stream of another site, and any number of streams.
+func TestSourceCannotHideThatOfAnotherDatabase(t *testing.T) {
+	reports := twoReports()
+	claimed := reports[0].Incoming[0].Stream
+	reports[1].Incoming = []incomingCheckpoint{{claimed, "e", 99, noon}}
+	if x := newClusterStatus(twoDatabases(), reports).sources(noon); len(x) != 2 {
+		t.Errorf("got %+v, want a row for each database", x)
+	}
+	handshakes := map[incomingKey]handshake{{"d", claimed}: {}, {"e", claimed}: {}, {"e", op.StreamID{}}: {}}
+	discardBusiest(handshakes)
+	if _, kept := handshakes[incomingKey{"d", claimed}]; !kept || len(handshakes) != 1 {
+		t.Errorf("got %v, want only the handshake of d", handshakes)
 	}
 }
 

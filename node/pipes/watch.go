@@ -87,7 +87,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 	return found
 }
 
-// addFindings calls add for each alarm of the stream: delivery, clock skew and WAL retention.
+// addFindings calls add for each alarm of the stream: delivery, discarded rows, clock skew and retention.
 func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, add func(code alarm.Code, description, action string)) {
 	switch {
 	case x.Held > 0:
@@ -97,6 +97,9 @@ func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, 
 	case x.Failure.Cause != "":
 		add(alarm.StreamInterrupted, fmt.Sprintf("database %s cannot be replicated to the sink: %s", database, x.Failure.Text), x.advice(p, database))
 	}
+	if x.Discarding != "" {
+		add(alarm.SamplesDiscarded, fmt.Sprintf("the sink keeps discarding rows of database %s, because %s", database, x.Discarding), discardAdvice)
+	}
 	switch {
 	case x.Failure.Cause == replication.ClockAhead:
 		add(alarm.ClockSkew, "the sink is rejecting rows: "+x.Failure.Text, clockAdvice)
@@ -105,6 +108,9 @@ func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, 
 			now.Add(x.Skew).UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)), clockAdvice)
 	}
 	switch {
+	case x.Expiring:
+		add(alarm.RunwayLow, "rows of database "+database+" that the hub may lack have reached 75 % of KEEP: they may expire here before they are sent",
+			"extend KEEP with ALTER DATABASE until the pipe has caught up; "+x.advice(p, database))
 	case x.Budget.exhausted():
 		add(alarm.RunwayLow, "the WAL of database "+database+" exceeds WAL_RETENTION_SIZE or was truncated: no rows are lost, but a full resync may be needed", x.advice(p, database))
 	case x.Budget.low():
