@@ -34,7 +34,11 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 	}
 	worst, all := Equal, newTable("source", "sink", "verdict", "subject", "description", "at", "statement", "alternative")
 	for _, p := range pairs {
-		fmt.Fprintf(t.Log, "Comparing %s with %s. This reads all rows, with the same rate limit as a backup.\n", p.sides[0].name, p.sides[1].name)
+		method := "This reads all rows, with the same rate limit as a backup."
+		if slices.ContainsFunc(p.pipes, pipe.leadsToHub) {
+			method = "The hub may have more tables, columns and rows."
+		}
+		fmt.Fprintf(t.Log, "Comparing %s with %s. %s\n", p.sides[0].name, p.sides[1].name, method)
 		findings, err := p.compare(ctx, nil)
 		if err == nil && fix {
 			findings, err = t.fix(ctx, p, findings)
@@ -101,6 +105,10 @@ func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []
 			return nil, fmt.Errorf("%s and %s belong to the same cluster: -t needs a host of another cluster", source.name, sink.name)
 		}
 		forward, failed := source.pipesTo(ctx, sink)
+		if failed == nil && slices.ContainsFunc(forward, pipe.leadsToHub) { // its account cannot list the hub's pipes
+			pairs = append(pairs, clusterPair{sides: [2]*cluster{source, sink}, pipes: forward, databases: databases})
+			continue
+		}
 		reverse, err := sink.pipesTo(ctx, source)
 		if err = cmp.Or(failed, err, StartOptions{Databases: databases}.checkDatabasesExist(ctx, source, sink)); err != nil {
 			return nil, err
@@ -123,6 +131,9 @@ func onBoth[T any](p clusterPair, ask func(*cluster) (T, error)) (answers [2]T, 
 
 // compare compares the two sides. done lists the remedies that --fix has just run.
 func (p clusterPair) compare(ctx context.Context, done []remedy) ([]finding, error) {
+	if slices.ContainsFunc(p.pipes, pipe.leadsToHub) {
+		return p.compareWithHub(ctx, done)
+	}
 	sides, err := onBoth(p, func(c *cluster) (inventory, error) { return c.readInventory(ctx) })
 	if err != nil {
 		return nil, err

@@ -31,12 +31,12 @@ type tableInfo struct {
 }
 
 // readTables reads the tables of db. It counts only rows with timestamps at or after oldest.
-func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (tableSet, error) {
+func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (map[string]tableInfo, error) {
 	defined, err := c.readDefinitions(ctx, db)
-	r, all := reader{c, err}, tableSet{map[string]tableInfo{}, map[string]bool{}}
+	r, all := reader{c, err}, map[string]tableInfo{}
 	rows, tags, inDatabase := map[string]int{}, map[string][]string{}, " WHERE db_name = "+literal(db)
 	for name, fields := range defined {
-		all.tables[name] = tableInfo{fields: fields}
+		all[name] = tableInfo{fields: fields}
 		count := fmt.Sprintf("SELECT tbname, COUNT(*) AS n FROM %s.%s WHERE %s >= %d GROUP BY tbname", quoted(db), quoted(name), quoted(fields[0].name), oldest)
 		for _, t := range r.queryRows(ctx, count) {
 			rows[t["tbname"]] = t.count("n")
@@ -48,8 +48,15 @@ func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (tabl
 	for _, t := range r.queryRows(ctx, "SELECT * FROM information_schema.ins_tables"+inDatabase) {
 		name := t["table_name"]
 		slices.Sort(tags[name])
-		all.tables[name] = tableInfo{t["stable_name"], rows[name], strings.Join(tags[name], ", "), defined[name]}
+		all[name] = tableInfo{t["stable_name"], rows[name], strings.Join(tags[name], ", "), defined[name]}
 	}
+	return all, r.err
+}
+
+// readTableSet is like readTables, and also reads the trash.
+func (c *cluster) readTableSet(ctx context.Context, db string, oldest int64) (tableSet, error) {
+	tables, err := c.readTables(ctx, db, oldest)
+	r, all := reader{c, err}, tableSet{tables, map[string]bool{}}
 	for _, t := range r.queryRows(ctx, "SHOW "+quoted(db)+".DROPPED TABLES") {
 		all.trash[t["name"]] = true
 	}
@@ -59,7 +66,7 @@ func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (tabl
 // explain adds the reasons why a database still differs after a resync.
 func (p clusterPair) explain(ctx context.Context, c *comparison, db string, pipeFrom [2]string) error {
 	oldest, _ := checksumBounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
-	sides, err := onBoth(p, func(side *cluster) (tableSet, error) { return side.readTables(ctx, db, oldest) })
+	sides, err := onBoth(p, func(side *cluster) (tableSet, error) { return side.readTableSet(ctx, db, oldest) })
 	if err == nil {
 		c.explainTables(db, sides, pipeFrom)
 	}
