@@ -41,8 +41,12 @@ type backup struct {
 	groups []group
 }
 
-func (w *world) addCluster(name string, vgroups, keepDays int, skew time.Duration) {
+func (w *world) addCluster(name string, vgroups, keepDays int, skew time.Duration, inHub bool) {
 	c := &cluster{w: w, name: name, id: id.Cluster(w.nextSerial()), keep: time.Duration(keepDays) * 24 * time.Hour, skew: skew, had: valueSet{}}
+	if inHub {
+		w.hub.databases = append(w.hub.databases, c)
+		c.id = w.hub.databases[0].id
+	}
 	c.origin, c.mnode.c, c.groups = c.id, c, c.newGroups(vgroups)
 	w.clusters = append(w.clusters, c)
 }

@@ -52,12 +52,16 @@ type generator struct {
 	conflicts              bool     // a name may get two types, or be two kinds of table
 	// oneWriter sends all statements to A, so that one-way sinks must equal it.
 	oneWriter bool
-	expiry    bool // rows and series expire
+	sites     []string // in a star, the clusters that take statements and lose data
+	expiry    bool     // rows and series expire
 	lines     []string
 }
 
 func generate(seed uint64) (_ script, layout string) {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 19)), clusters: []string{"A", "B"}, verbs: strings.Fields(usualVerbs)}
+	if seed%8 == 3 {
+		return g.star(), "star"
+	}
 	l := layouts[g.IntN(len(layouts))]
 	if g.pipes, g.conflicts = strings.Fields(l.pipes), g.IntN(4) == 0; strings.Contains(l.pipes, "C") {
 		g.clusters = append(g.clusters, "C")
@@ -117,7 +121,14 @@ func (g *generator) steps(n int) {
 
 func (g *generator) step(verb string) {
 	c, pipe := g.pick(g.clusters...), strings.Join(strings.Split(g.pick(g.pipes...), ""), " ")
+	if g.sites != nil && slices.Contains([]string{"rollback", "recover", "expire"}, verb) {
+		c = g.pick(g.sites...)
+	}
 	switch verb {
+	case "forge":
+		g.add(verb, pipe, g.pick("a", "b", "c"))
+	case "trickle":
+		g.trickle(pipe)
 	case "settle", "age":
 		g.add(verb)
 	case "wait":
@@ -203,6 +214,8 @@ func (g *generator) around(earlier, now string) {
 func (g *generator) statement(verb, c string) {
 	if g.oneWriter {
 		c = "A"
+	} else if g.sites != nil {
+		c = g.pick(g.sites...)
 	}
 	name := g.pick(g.tables...)
 	defined, table := name[:1], name

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -25,8 +26,9 @@ type pipe struct {
 
 type sender struct {
 	*replication.Sender
-	act     replication.Action // the action in progress
-	entries int                // maximum number of entries per batch
+	act       replication.Action // the action in progress
+	entries   int                // maximum number of entries per batch
+	discarded []time.Duration    // when the sink has discarded rows of a shipped batch
 }
 
 func (p *pipe) String() string { return p.Name }
@@ -46,7 +48,7 @@ func (c *cluster) addPipe(sink *cluster) {
 		c.w.model.firstPipes = append(c.w.model.firstPipes, event{cluster: c, began: c.w.nextSerial()})
 	}
 	p := &pipe{source: c, sink: sink, senders: map[*group]*sender{}}
-	p.Pipe, p.link.p = meta.Pipe{Name: c.name + ">" + sink.name, Number: c.w.nextSerial(), All: true}, p
+	p.Pipe, p.link.p = meta.Pipe{Name: c.name + ">" + sink.name, Number: c.w.nextSerial(), All: true, NoRemovals: sink.inHub()}, p
 	c.pipes, c.joined, sink.joined = append(c.pipes, p), true, true
 }
 
@@ -112,6 +114,9 @@ func (p *pipe) newSender(g *group) *sender {
 			if t.RowCounts != sink.reported[t.Action] {
 				c.w.failf("P9", "%s has counted %+v, but the sink reported %+v", p, t.RowCounts, sink.reported[t.Action])
 			}
+			if t.Action == replication.Ship && t.TooOld+t.Dropped+t.Partial > 0 {
+				s.discarded = append(s.discarded, c.w.now)
+			}
 			delete(sink.reported, t.Action)
 		},
 	})
@@ -162,7 +167,7 @@ func (p *pipe) run(g *group, acts, entries int) {
 			w.now = e.Until
 			e = s.Next(w.now)
 		}
-		if e.Action == replication.Wait {
+		if p.checkDiscarding(s); e.Action == replication.Wait {
 			return
 		}
 		if w.trace != nil && e.Action != replication.Handshake && e.Action != replication.SaveProgress && e.Action != replication.Confirm {
@@ -194,7 +199,9 @@ var errLost = &replication.Failure{Cause: replication.Unavailable, Text: "lost"}
 
 func (l *link) Handshake(ctx context.Context, h replication.HandshakeRequest) (replication.HandshakeResponse, error) {
 	defer l.p.sink.w.interrupt()
-	return replication.Receiver{Host: l.p.sink}.Handshake(ctx, h)
+	receiver, name := l.p.sink.receiver()
+	h.Database = name
+	return receiver.Handshake(ctx, h)
 }
 
 func (l *link) Deliver(_ context.Context, r replication.DeliveryRequest) (delta.DeliveryResult, error) {
@@ -222,7 +229,9 @@ func (l *link) late(n int) {
 func (l *link) arrive(r replication.DeliveryRequest) (delta.DeliveryResult, error) {
 	w := l.p.sink.w
 	defer w.recoverPanic()
-	done, err := replication.Receiver{Host: l.p.sink}.Deliver(ctx, r)
+	receiver, name := l.p.sink.receiver()
+	r.Database = name
+	done, err := receiver.Deliver(ctx, r)
 	if len(r.Payload) > 0 || err != nil {
 		w.tracef("    %s/%d: %+v, differ %v, error %v", l.p.sink, r.Group, done.RowCounts, done.Differ, err)
 	}

@@ -46,7 +46,11 @@ func (s script) run(trace io.Writer) *failure {
 	w := newWorld(trace)
 	defer w.close()
 	for _, x := range slices.Concat(s, script{{"settle"}}) {
-		if w.do(x); w.failed() {
+		acts := w.acts
+		if w.do(x); w.acts != acts && !w.failed() {
+			w.hub.checkKept()
+		}
+		if w.failed() {
 			break
 		}
 	}
@@ -83,8 +87,8 @@ func (w *world) do(s step) {
 	defer w.recoverPanic()
 	w.tracef("%s", s)
 	switch s[0] {
-	case "cluster": // NAME VGROUPS KEEP-DAYS SKEW
-		w.addCluster(s[1], s.number(2), s.number(3), s.duration(4))
+	case "cluster", "hub": // NAME VGROUPS KEEP-DAYS SKEW; "hub" adds a database to the hub
+		w.addCluster(s[1], s.number(2), s.number(3), s.duration(4), s[0] == "hub")
 	case "wait": // DURATION
 		w.now += s.duration(1)
 	case "amid": // N STEP: see world.interrupt
@@ -203,6 +207,8 @@ func (c *cluster) operate(s step) {
 		p.run(c.groups[s.number(3)%len(c.groups)], s.number(4), s.number(5))
 	case "lose": // request|answer N: of the Nth delivery from now
 		p.link.lose, p.link.loseIn = s[3], s.number(4)
+	case "forge": // VICTIM
+		p.forge(c.w.cluster(s[3]))
 	case "late": // N: the Nth last delivery arrives, perhaps again
 		p.link.late(s.number(3))
 	default:

@@ -37,7 +37,11 @@ func (w *world) settle() {
 			w.quiesce()
 		}
 	}
-	w.check()
+	if len(w.hub.databases) > 0 {
+		w.checkStar()
+	} else {
+		w.check()
+	}
 }
 
 const (
@@ -67,7 +71,7 @@ func (w *world) quiesce() {
 			w.failf("rest", "the streams do not become quiescent; %v reports %+v", p, status)
 		case status.Failure.Cause == replication.ClockAhead:
 			w.now += 5 * time.Minute
-		case status.Failure.Table != "" && n%3 == 2 && w.model.mayConflict(status.Failure.Table):
+		case status.Failure.Table != "" && n%3 == 2 && (p.sink.inHub() || w.model.mayConflict(status.Failure.Table)):
 			p.followAdvice(status.Failure, n+len(p.sink.groups))
 		}
 	}
@@ -91,10 +95,10 @@ func (w *world) laggard() (found *pipe, status replication.Status) {
 
 var twoTypes = regexp.MustCompile(`(\w+) has conflicting types; RENAME`)
 
-// followAdvice applies the remedy in the message of a conflict, on a pseudo-random side.
+// followAdvice applies the remedy in the message of a conflict, on a pseudo-random side. A hub runs no statements.
 func (p *pipe) followAdvice(f replication.Failure, turn int) {
 	w, side, other := p.sink.w, p.source, p.sink
-	if rand.NewPCG(uint64(turn), 0).Uint64()%2 == 0 {
+	if rand.NewPCG(uint64(turn), 0).Uint64()%2 == 0 && !p.sink.inHub() {
 		side, other = other, side
 	}
 	w.tracef("the operator of %s reads: %s", side, f.Text)

@@ -25,6 +25,7 @@ type world struct {
 	dir      string
 	now      time.Duration // since the epoch
 	clusters []*cluster
+	hub      hub // has no databases unless the run is a star
 	model    model
 	acts     int    // actions of all streams, excluding handshakes
 	serial   uint64 // the last number returned by nextSerial
@@ -50,7 +51,7 @@ func newWorld(trace io.Writer) *world {
 	if err != nil {
 		dir = must(os.MkdirTemp("", "simpipes-"))
 	}
-	return &world{dir: dir, trace: trace, serial: 1, model: model{deliveries: map[delivery]bool{}, expired: map[table]bool{}}}
+	return &world{dir: dir, trace: trace, serial: 1, hub: hub{had: map[*cluster]contents{}}, model: model{deliveries: map[delivery]bool{}, expired: map[table]bool{}}}
 }
 
 func (w *world) close() {
