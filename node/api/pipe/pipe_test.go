@@ -182,6 +182,23 @@ func TestCheckRestored(t *testing.T) {
 	}
 }
 
+// The advice for other pipes includes dropping one side's database, which would lose a hub's history.
+func TestRestoredAdviceForAHub(t *testing.T) {
+	restored := meta.RestoreMark{Restored: true, RestoreID: 1}
+	for want, marks := range map[string][2]meta.RestoreMark{
+		"at the source: ALTER DATABASE plant REPLICATE 1":     {restored, {}},
+		"at the sink: ALTER DATABASE plant_ship7 REPLICATE 1": {{}, restored},
+	} {
+		s := newSink()
+		s.view.Databases[0].Name, s.view.Databases[0].RestoreMark = "plant_ship7", marks[1]
+		req := replication.HandshakeRequest{Database: "plant_ship7", Suffix: "_ship7", NoRemovals: true, Mark: marks[0]}
+		err := (&handler{rights: s, host: s}).checkRestored(t.Context(), access.Session{}, req, false)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "DROP") {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
 func (s *fakeSink) Exec(_ context.Context, c command.Command) error {
 	if c, ok := c.(command.InheritRestoreMark); ok {
 		s.view.Databases[0].RestoreMark = meta.RestoreMark{Restored: true, RestoreID: c.RestoreID}
