@@ -19,6 +19,7 @@ import (
 
 const secondSourceAdvice = "database %[1]s at the sink already has another source, and the two would overwrite and drop each other's tables. " +
 	"To keep them apart, run DROP PIPE `%[2]s` at this source, and then tnode pipe start --as-site NAME, with a name that no other site uses. " +
+	"To leave out only this database, run STOP PIPE `%[2]s` DATABASE `%[3]s`. " +
 	"Only if this cluster replaces the other source or has the same data, run ALTER PIPE `%[2]s` MODIFY SINK ('sink.merge'='true'), or tnode pipe start --merge. " +
 	"See docs/guides/replication.md"
 
@@ -50,7 +51,7 @@ func (h *handler) admitSource(ctx context.Context, s access.Session, req replica
 			return nil
 		}
 	}
-	return fmt.Errorf(secondSourceAdvice, req.Database, req.Pipe)
+	return fmt.Errorf(secondSourceAdvice, req.Database, req.Pipe, req.SourceDatabase())
 }
 
 // lineage returns the sender of a handshake, followed by the clusters that have fed it.
