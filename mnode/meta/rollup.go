@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -17,6 +18,32 @@ type Rollup struct {
 
 	Source, Target sql.TableName
 	Text           SQL // the complete statement, with qualified tables and a time zone
+
+	// These identify what the query's names meant at its creation. They are equal in all vgroups.
+	SourceSerial uint64         `json:",omitempty"` // catalog.Stable.Serial
+	Columns      []RollupColumn `json:",omitempty"` // never modified
+}
+
+// A RollupColumn is a column of the source that a rollup reads.
+type RollupColumn struct {
+	Name  string
+	Index int // among all columns that the source has ever had
+}
+
+// CheckSource returns an error if the super table with the name of r's source, or one of its columns, is
+// not the one that r has summarized. Its results would replace those of values that no longer exist.
+// index is catalog.Schema.LiveIndex.
+func (r Rollup) CheckSource(serial uint64, index func(column string) int) error {
+	const remedy = "Undo that, or drop the stream and create it again. To keep the existing results, add FROZEN BEFORE with the time of the change"
+	if serial != r.SourceSerial {
+		return fmt.Errorf("the source %s was dropped and created again. %s", r.Source, remedy)
+	}
+	for _, c := range r.Columns {
+		if index(c.Name) != c.Index {
+			return fmt.Errorf("column %s of the source was dropped or renamed. %s", c.Name, remedy)
+		}
+	}
+	return nil
 }
 
 // Rollups returns the rollups of all databases, except those in the trash.

@@ -79,7 +79,7 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 // writeDefinitions begins the part of the vgroup, and writes all tables without their rows.
 func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err error) {
 	x.shard.Index, x.shard.HLCTime = from.Index, from.HLCTime
-	if x.shard.Streams, err = savedStreams(x.db, from.Expiry); err != nil {
+	if x.shard.Streams, err = savedStreams(x.db, from); err != nil {
 		return err
 	}
 	if x.w, err = format.NewWriter(x.to, x.shard); err != nil {
@@ -144,15 +144,21 @@ func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
 }
 
 // savedStreams returns the statements that restore the rollups of db. They freeze the windows from which
-// KEEP has taken rows, so that a restore under a longer KEEP does not replace their results.
-func savedStreams(db meta.Database, expiry catalog.Expiry) (list []string, _ error) {
+// KEEP has taken rows, so that a restore under a longer KEEP does not replace their results. They freeze
+// all past windows of a rollup whose source was replaced, because a new rollup would accept that source.
+func savedStreams(db meta.Database, from *scan.Export) (list []string, _ error) {
 	for _, r := range db.Rollups {
 		q, err := r.Statement()
 		if err != nil {
 			return nil, err
 		}
-		if edge := expiry.IncompleteBefore(hlc.At(r.Created)); edge != math.MinInt64 {
+		if edge := from.Expiry.IncompleteBefore(hlc.At(r.Created)); edge != math.MinInt64 {
 			q.FreezeBefore(db.Options.TimeUnit().Time(edge))
+		}
+		for _, s := range from.Stables {
+			if s.Name == r.Source.Name && r.CheckSource(s.Serial, s.Schema().LiveIndex) != nil {
+				q.FreezeBefore(from.HLCTime.Time())
+			}
 		}
 		list = append(list, q.String())
 	}

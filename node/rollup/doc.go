@@ -22,9 +22,12 @@
 //     of the query.
 //   - U2. A window is frozen if it starts before the oldest time that KEEP retains. A frozen window is
 //     never written. Once KEEP has deleted rows, a longer KEEP does not thaw their windows.
-//   - U3. A rollup never deletes. A window without source rows keeps its last result.
+//   - U3. A rollup never deletes. A window without source rows keeps its last result, and NULL
+//     replaces no tag.
 //   - U4. A write of an earlier pass never replaces one of a later pass.
 //   - U5. No write of a client waits for a rollup. A failing rollup keeps its marks, and raises an alarm.
+//   - U6. A rollup reads only the super table and the columns that existed at its creation. It fails
+//     while their names are missing, or belong to others.
 //
 // docs/internals/decisions/0056-rollups.md has the reasons.
 package rollup

@@ -129,8 +129,8 @@ func (j *job) noteOutcome(err error) {
 
 // step runs a pass if one is due. Otherwise it writes no log entry.
 func (j *job) step(ctx context.Context) error {
-	if j.vnode.Stable(j.source.Name) == nil {
-		return j.missingSource()
+	if _, err := j.sourceTable(); err != nil {
+		return err
 	}
 	state, err := j.state()
 	if err != nil {
@@ -200,8 +200,13 @@ func (j *job) notePass(took time.Duration, backlog bool) {
 	})
 }
 
-func (j *job) missingSource() error {
-	return fmt.Errorf("the source %s does not exist: UNDROP it, or drop the stream", j.source)
+// sourceTable returns the source. It fails unless that has the columns that the rollup has summarized (U6).
+func (j *job) sourceTable() (*catalog.Stable, error) {
+	s := j.vnode.Stable(j.source.Name)
+	if s == nil {
+		return nil, fmt.Errorf("the source %s does not exist: UNDROP it, or drop the stream", j.source)
+	}
+	return s, j.record.CheckSource(s.Serial, s.Schema().LiveIndex)
 }
 
 // sourceState is the replicated state of a vgroup that a job depends on.

@@ -77,11 +77,15 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	return len(due) > 0, err
 }
 
-// confirmedState returns a state that is at least as new as every query that has returned.
+// confirmedState returns a state that is at least as new as every query that has returned. It
+// fails if such a query may have read other columns.
 func (p *pass) confirmedState(ctx context.Context) (sourceState, error) {
 	ctx, cancel := p.service.withMaxWait(ctx)
 	defer cancel()
 	if err := p.vnode.Read(ctx); err != nil {
+		return sourceState{}, err
+	}
+	if _, err := p.sourceTable(); err != nil {
 		return sourceState{}, err
 	}
 	return p.state()
@@ -89,9 +93,9 @@ func (p *pass) confirmedState(ctx context.Context) (sourceState, error) {
 
 // listTables reads the tables of the source, and gives the target the tags and columns that it lacks.
 func (p *pass) listTables(ctx context.Context) error {
-	source := p.vnode.Stable(p.source.Name)
-	if source == nil {
-		return p.missingSource()
+	source, err := p.sourceTable()
+	if err != nil {
+		return err
 	}
 	p.target.sourceSchema = source.Schema()
 	p.byName = map[string]*catalog.Table{}

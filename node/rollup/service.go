@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -70,6 +71,7 @@ func New(c Config) *Service { return &Service{Config: c, passes: make(chan struc
 // Handlers returns the handlers for the calls of other hosts, by method name.
 func (s *Service) Handlers() rpc.Handlers {
 	handlers := rpc.Handlers{}
+	handlers.Add(methodBind.Serve(s.serveBind))
 	handlers.Add(methodFence.Serve(s.serveFence))
 	handlers.Add(methodTags.Serve(s.serveTags))
 	handlers.Add(methodProgress.Serve(s.serveProgress))
@@ -185,6 +187,15 @@ func (s *Service) propose(ctx context.Context, v *vnode.Vnode, kind op.Kind, bod
 	defer cancel()
 	out, err := v.Propose(ctx, kind, body)
 	return dedup.Position(out.Pos).Index(), err
+}
+
+// readable returns this host's replica of g, once it has applied all acknowledged writes.
+func (s *Service) readable(ctx context.Context, g id.Group) (*vnode.Vnode, error) {
+	v, ok := s.Host.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	return v, v.Read(ctx)
 }
 
 func (s *Service) fetchSchema(ctx context.Context, db meta.Database, table string) (route.Schema, error) {

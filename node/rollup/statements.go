@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file runs CREATE STREAM, DROP STREAM and SHOW STREAMS, and reports the findings for the alarm.
@@ -86,7 +87,36 @@ func (s *Service) create(ctx context.Context, session access.Session, q *sql.Cre
 	if err := s.createTarget(ctx, session, d, source); err != nil {
 		return err
 	}
+	for _, name := range d.columns {
+		r.Columns = append(r.Columns, meta.RollupColumn{Name: name})
+	}
+	if r, err = methodBind.Call(ctx, s.Host.Forward, route.ShardOf(r.Source.Name, source.Groups), r); err != nil {
+		return err
+	}
 	return s.Host.Exec(ctx, command.CreateRollup{Rollup: r, Account: s.limitedAccount(session)})
+}
+
+const methodBind rpc.JSON[meta.Rollup, meta.Rollup] = "rollup.bind"
+
+// serveBind serves methodBind. It returns r with the identity of its source and of the named columns.
+func (s *Service) serveBind(ctx context.Context, g id.Group, r meta.Rollup) (meta.Rollup, error) {
+	v, err := s.readable(ctx, g)
+	if err != nil {
+		return r, err
+	}
+	source := v.Stable(r.Source.Name)
+	if source == nil {
+		return r, fault.ErrNoStable
+	}
+	names := r.Columns
+	r.SourceSerial, r.Columns = source.Serial, nil
+	for _, c := range names {
+		c.Index = source.Schema().LiveIndex(c.Name)
+		if c.Index >= 0 && !slices.Contains(r.Columns, c) { // others are pseudocolumns or the timestamp
+			r.Columns = append(r.Columns, c)
+		}
+	}
+	return r, nil
 }
 
 func (s *Service) createTarget(ctx context.Context, session access.Session, d *definition, source meta.Database) error {

@@ -250,7 +250,8 @@ func (t *target) takeWritten() int64 {
 	return n
 }
 
-// A tagsRequest sets the tags of those tables that exist and have other values.
+// A tagsRequest sets the tags of those tables that exist and have other values. NULL replaces no value
+// (U3): that is what a tag has after it was dropped and added again.
 type tagsRequest struct {
 	Stable  string
 	Names   []string
@@ -288,11 +289,8 @@ func (t *target) setTags(ctx context.Context, sources []*catalog.Table) error {
 
 // serveTags serves methodTags.
 func (s *Service) serveTags(ctx context.Context, g id.Group, r tagsRequest) (rpc.None, error) {
-	v, ok := s.Host.Vnode(g)
-	if !ok {
-		return rpc.None{}, consensus.ErrNoGroup
-	}
-	if err := v.Read(ctx); err != nil {
+	v, err := s.readable(ctx, g)
+	if err != nil {
 		return rpc.None{}, err
 	}
 	changes, err := r.changes(v)
@@ -319,14 +317,18 @@ func (r *tagsRequest) changes(v *vnode.Vnode) (list []op.Statement, _ error) {
 		if d.End() != nil || len(values) != len(r.Names) {
 			return nil, fault.ErrBadStatement
 		}
-		schema, differs := t.Schema(), false
+		schema, set := t.Schema(), op.SetTags{Table: name}
 		for i, tag := range r.Names {
 			at := catalog.IndexOf(schema.Tags(), tag)
-			differs = differs || at < 0 || schema.Tag(t, at) != values[i]
+			if values[i].IsNull() || at >= 0 && schema.Tag(t, at) == values[i] {
+				continue
+			}
+			set.Names = append(set.Names, tag)
+			set.Tags = append(set.Tags, values[i])
 		}
-		if differs {
+		if len(set.Names) > 0 {
 			stmtID := op.StatementID{Boot: r.FirstID.Boot, Seq: r.FirstID.Seq + uint64(n)}
-			list = append(list, op.Statement{ID: stmtID, Op: op.SetTags{Table: name, Names: r.Names, Tags: values}})
+			list = append(list, op.Statement{ID: stmtID, Op: set})
 		}
 	}
 	return list, nil

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -140,4 +141,56 @@ func TestStreamOfPipedSeries(t *testing.T) {
 	awaitTotal(t, sink, "h.r", 3)
 	query(t, source, "ALTER TABLE d.a SET TAG pod = 'new'")
 	awaitTotal(t, sink, "h.r WHERE pod = 'new'", 3)
+}
+
+// awaitStreamError waits until the only stream fails with an error that contains words.
+func awaitStreamError(t *testing.T, c *client.Client, words string) {
+	t.Helper()
+	programs.AwaitSeen(t, "the stream fails: "+words, func() (bool, string) {
+		rows := query(t, c, "SHOW STREAMS")
+		return strings.Contains(column(t, rows, "error")[0], words), fmt.Sprint(rows.Data)
+	})
+}
+
+// A tag, column or super table that returns without its values damages no summary. The changes come from
+// a pipe, so the stream's cluster runs no ALTER.
+func TestStreamOfReplacedSource(t *testing.T) {
+	t.Parallel()
+	_, source := startWithSource(t)
+	b, sink := startSingle(t)
+	change := func(statements ...string) {
+		for _, statement := range statements {
+			query(t, source, statement)
+		}
+	}
+	change("ALTER STABLE d.m ADD COLUMN w INT", "ALTER STABLE d.m ADD TAG pod INT", "CREATE PIPE p WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+	awaitSource := func(where string) {
+		await(t, "the pipe delivers "+where, func() bool {
+			rows, err := sink.Query(t.Context(), "SELECT * FROM d.m WHERE "+where)
+			return err == nil && len(rows.Data) == 1
+		})
+	}
+	awaitSource("v = 1")
+	query(t, sink, "CREATE DATABASE h VGROUPS 1 REPLICATE 0")
+	query(t, sink, "CREATE STREAM s INTO h.r"+perSecond)
+	awaitTotal(t, sink, "h.r", 1)
+
+	change("ALTER STABLE d.m DROP TAG site", "ALTER STABLE d.m ADD TAG site INT", "ALTER TABLE d.a SET TAG pod = 5")
+	awaitTotal(t, sink, "h.r WHERE pod = 5", 1)
+	checkCells(t, sink, "SELECT site FROM h.r", "[[1]]")
+
+	change("ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT", "INSERT INTO d.a (ts, v) VALUES (NOW - 1m, 2)")
+	awaitSource("v = 2")
+	awaitStreamError(t, sink, "column v of the source was dropped")
+	checkCells(t, sink, "SELECT total FROM h.r", "[[1]]")
+
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", b.HTTP, "--database", "d", dir)
+	query(t, sink, "DROP STREAM s")
+	mustRunTnode(t, "restore", "-h", b.HTTP, "--merge", dir)
+	change("INSERT INTO d.a (ts, v) VALUES (NOW + 1s, 4)")
+	awaitTotal(t, sink, "h.r", 5)
+
+	change("DROP STABLE d.m", "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)", "INSERT INTO d.a USING d.m TAGS (1) VALUES (NOW, 8)")
+	awaitStreamError(t, sink, "was dropped and created again")
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// This file checks the invariants U1 to U4 of package node/rollup. Two streams summarize d.m by day. The
+// This file checks the invariants U1 to U4 and U6 of package node/rollup. Two streams summarize d.m by day. The
 // model computes their results with its own arithmetic. Several steps run between two checks, so that
 // they race with the passes.
 
@@ -167,12 +167,17 @@ func number(text string) float64 {
 	return x
 }
 
-// check waits until the streams report that they are ready, and compares the targets with the model.
 func (r *rollupRun) check() {
 	r.T.Helper()
-	programs.AwaitSeen(r.T, "both streams are ready", func() (bool, string) {
+	r.checkWhen("ready")
+}
+
+// checkWhen waits until the streams report a status, and compares the targets with the model.
+func (r *rollupRun) checkWhen(status string) {
+	r.T.Helper()
+	programs.AwaitSeen(r.T, "both streams are "+status, func() (bool, string) {
 		rows := programs.Query(r.T, r.Client, "SHOW STREAMS")
-		return slices.Equal(programs.Column(r.T, rows, "status"), []string{"ready", "ready"}), fmt.Sprint(rows.Data)
+		return slices.Equal(programs.Column(r.T, rows, "status"), []string{status, status}), fmt.Sprint(rows.Data)
 	})
 	got, want := map[windowKey]string{}, r.results()
 	for _, from := range []string{"n, total FROM h.sums", "mean FROM h.means"} {
@@ -289,16 +294,17 @@ func (r *rollupRun) undrop() {
 	}
 }
 
-// swapColumns exchanges v and w. The streams fail in between.
+// swapColumns exchanges v and w, and later exchanges them again. The results must not change in between.
 func (r *rollupRun) swapColumns() {
-	for _, names := range []string{"v x", "w v", "x w"} {
-		r.exec("ALTER STABLE d.m RENAME COLUMN %s", names)
-	}
-	for _, rows := range r.rows {
-		for ts, row := range rows {
-			rows[ts] = [2]int{row[1], row[0]}
+	swap := func() {
+		for _, names := range []string{"v x", "w v", "x w"} {
+			r.exec("ALTER STABLE d.m RENAME COLUMN %s", names)
 		}
 	}
+	r.check()
+	swap()
+	r.checkWhen("failing")
+	swap()
 }
 
 func (r *rollupRun) setTag() {

@@ -99,7 +99,7 @@ func All() []command.Command {
 		command.NumberJob{},
 		command.RestoreUser{User: command.CreateUser{Name: "saved", Hash: testHash}, Grants: []meta.Grant{{Read: true}}},
 		command.SetMaxSilence{Database: "back", Limit: time.Minute},
-		command.CreateRollup{Rollup: meta.Rollup{Name: "hourly", Owner: "root", Source: sql.TableName{Database: "back", Name: "a"}, Target: sql.TableName{Database: "back", Name: "b"}, Text: "CREATE STREAM"}},
+		command.CreateRollup{Rollup: meta.Rollup{Name: "hourly", Owner: "root", Source: sql.TableName{Database: "back", Name: "a"}, Target: sql.TableName{Database: "back", Name: "b"}, Text: "CREATE STREAM", SourceSerial: 7, Columns: []meta.RollupColumn{{Name: "v", Index: 2}}}},
 		command.DropRollup{ID: 1},
 		command.AddSources{Database: "back", Clusters: []id.Cluster{7, 8}, IfFirst: true},
 		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
