@@ -57,7 +57,7 @@ type restoreState struct {
 }
 
 // Restore restores a backup. If the backup lacks some of the chosen data or has damaged files, or
-// a database cannot be created, or rows do not fit, Restore restores the rest and returns an error
+// a database or stream cannot be created, or rows do not fit, Restore restores the rest and returns an error
 // that lists the missing data.
 func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	in, err := t.open(from, sel)
@@ -86,7 +86,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		}
 	}
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
-	r.createStreams(ctx, err == nil && missingErr() == nil)
+	streamsErr := r.createStreams(ctx, err == nil && missingErr() == nil)
 	r.setDegrade(ctx)
 	for _, statement := range slices.Sorted(maps.Keys(r.changes)) {
 		t.printf("Schema changed: %s", statement)
@@ -101,7 +101,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 			}
 			err = fmt.Errorf("%w\nThe restore stopped after %s. The restored data is kept. Fix the cause, then run it again with %s to restore the remaining rows", err, formatRows(stored), flag)
 		}
-		return errors.Join(err, missingErr())
+		return errors.Join(err, missingErr(), streamsErr)
 	}
 	restored := rowsOfTables(stored, r.tables)
 	if len(in.missing) > 0 { // salvaged tables are not counted
@@ -114,7 +114,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	if withinKeep := stored + uint64(r.report.Misfits); withinKeep < r.rows {
 		t.printf("Skipped %s older than KEEP: to get all rows, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatRows(r.rows-withinKeep))
 	}
-	return missingErr()
+	return errors.Join(missingErr(), streamsErr)
 }
 
 // restoreAll restores the chosen data, and fails if a chosen database or table is not in the backup.

@@ -2,6 +2,8 @@ package backups
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -14,18 +16,16 @@ import (
 // This file restores streams, the rollups of a database. It runs in the goroutine of Restore.
 
 // createStreams creates the streams of the restored databases. It runs last, because a stream would
-// replace complete results with those of the rows restored so far. If rows are missing for any reason, it
-// only prints the statements. A failure is only printed too, because it loses no data.
-func (r *restoreState) createStreams(ctx context.Context, complete bool) {
-	if r.selection.As != "" {
-		return
-	}
+// replace complete results with those of the rows restored so far. For the same reason it creates none
+// unless the restore is complete. The error lists the streams that are missing. If the user chose a part
+// of a database or another name, their statements are only printed.
+func (r *restoreState) createStreams(ctx context.Context, complete bool) (missing error) {
 	streams := map[string]*sql.CreateStream{}
 	for _, vgroup := range r.vgroups {
 		for _, text := range vgroup.Shard.Streams {
 			q, err := r.savedStream(vgroup.Shard, text)
 			if err != nil {
-				r.tool.printf("A stream of database %s was not restored: %v.", vgroup.Shard.Database, err)
+				missing = errors.Join(missing, fmt.Errorf("a stream of database %s was not restored: %w", vgroup.Shard.Database, err))
 				continue
 			}
 			if other := streams[q.Name]; other != nil {
@@ -36,12 +36,32 @@ func (r *restoreState) createStreams(ctx context.Context, complete bool) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(streams)) {
 		q := streams[name]
-		if !complete || r.selection.filters() {
-			r.tool.printf("Stream %s was not restored, because some of its rows were not. Unless it exists, create it with %s", name, q)
-		} else if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
-			r.tool.printf("Stream %s was not restored: %v. To create it, run %s", name, err, q)
+		if r.selection.As != "" || r.selection.filters() {
+			r.tool.printf("Stream %s is not part of this restore. Its statement is %s", name, q)
+		} else if err := r.createStream(ctx, q, complete); err != nil {
+			missing = errors.Join(missing, fmt.Errorf("stream %s was not restored: %w\nRemove the cause, and run %s", name, err, q))
 		}
 	}
+	return missing
+}
+
+// createStream creates q, unless a stream already leads from its source to its target.
+func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, complete bool) error {
+	rows, err := r.tool.client.Query(ctx, "SHOW STREAMS")
+	if err != nil {
+		return err
+	}
+	for i := range rows.Data {
+		sameSource := rows.Text(i, rows.Index("source_table")) == q.Query.From.Table.String()
+		if sameSource && rows.Text(i, rows.Index("target_table")) == q.Target.String() {
+			return nil
+		}
+	}
+	if !complete {
+		return errors.New("some rows were not restored")
+	}
+	_, err = r.tool.client.Exec(ctx, q.String())
+	return err
 }
 
 // savedStream parses a stream of a vgroup, and freezes the windows whose rows the restore has skipped.
@@ -50,7 +70,6 @@ func (r *restoreState) savedStream(s backup.Shard, text string) (*sql.CreateStre
 	if err != nil {
 		return nil, err
 	}
-	q.IfNotExists = true
 	if skipped := r.rows > uint64(r.report.Rows); skipped {
 		q.FreezeBefore(time.Now().Add(backup.KeepMargin - r.keeps[s.Database]))
 	}

@@ -194,3 +194,20 @@ func TestStreamOfReplacedSource(t *testing.T) {
 	change("DROP STABLE d.m", "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)", "INSERT INTO d.a USING d.m TAGS (1) VALUES (NOW, 8)")
 	awaitStreamError(t, sink, "was dropped and created again")
 }
+
+// A restore that does not bring back a stream fails, and says so.
+func TestStreamIsNotLostByRestore(t *testing.T) {
+	t.Parallel()
+	h, c := startWithSource(t)
+	query(t, c, "CREATE DATABASE h VGROUPS 1")
+	query(t, c, "CREATE STREAM s INTO h.r"+perSecond)
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", h.HTTP, "--database", "d", dir)
+	restore := []string{"restore", "-h", h.HTTP, "--merge", dir}
+	mustRunTnode(t, restore...) // the stream exists
+	query(t, c, "DROP STREAM s")
+	query(t, c, "DROP DATABASE h")
+	checkTnodeFails(t, "stream s was not restored", restore...)
+	query(t, c, "CREATE STREAM s INTO d.other"+perSecond)
+	checkTnodeFails(t, "Stream already exists", restore...)
+}
