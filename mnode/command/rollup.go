@@ -28,19 +28,25 @@ func (c CreateRollup) apply(v *meta.View, now time.Time) meta.Result {
 	if err := CheckRollup(v, r); err != nil {
 		return RejectWith(err)
 	}
-	addRollup(v, r)
+	db := mutableDatabase(v, r.Source.Database)
+	db.Rollups = append(slices.Clip(db.Rollups), r)
 	return meta.Result{Number: r.ID}
 }
 
 // CheckRollup returns an error if r cannot be added to v.
 func CheckRollup(v *meta.View, r meta.Rollup) error {
-	if _, taken := v.Rollup(r.Name); taken {
-		return meta.Errorf(errcode.StreamExists, "Stream already exists: %s", r.Name)
-	}
 	if _, ok := v.Database(r.Source.Database); !ok {
 		return meta.Errorf(errcode.NoDatabase, "Database not exist: %s", r.Source.Database)
 	}
-	all, owned := v.Rollups(), 0
+	return checkAmong(v, v.Rollups(), r)
+}
+
+// checkAmong returns an error if r cannot exist together with all. It overwrites all.
+func checkAmong(v *meta.View, all []meta.Rollup, r meta.Rollup) error {
+	if slices.ContainsFunc(all, func(o meta.Rollup) bool { return o.Name == r.Name }) {
+		return meta.Errorf(errcode.StreamExists, "Stream already exists: %s", r.Name)
+	}
+	owned := 0
 	for _, o := range all {
 		if o.Target == r.Target {
 			return meta.Errorf(errcode.Invalid, "Invalid parameters: another stream writes into %s: choose another target", r.Target)
@@ -66,19 +72,15 @@ func CheckRollup(v *meta.View, r meta.Rollup) error {
 	return meta.Errorf(errcode.Invalid, "Invalid parameters: the stream would read its own results, directly or through other streams: choose a target other than %s", r.Target)
 }
 
-func addRollup(v *meta.View, r meta.Rollup) {
-	db := mutableDatabase(v, r.Source.Database)
-	db.Rollups = append(slices.Clip(db.Rollups), r)
-}
-
-// restoreRollups adds the rollups of a database that has left the trash, except those whose name or
-// target another rollup has taken meanwhile.
-func restoreRollups(v *meta.View, list []meta.Rollup) {
-	for _, r := range list {
-		if CheckRollup(v, r) == nil {
-			addRollup(v, r)
+// checkUndrop returns an error if the rollups of db cannot return with it, for example because another
+// rollup has taken a name or a target.
+func checkUndrop(v *meta.View, db meta.Database) error {
+	for i, r := range db.Rollups {
+		if err := checkAmong(v, append(v.Rollups(), db.Rollups[:i]...), r); err != nil {
+			return meta.Errorf(errcode.Invalid, "Invalid parameters: stream %s of database %s cannot be restored (%v): DROP the other stream first, or leave the streams behind with UNDROP DATABASE %[2]s AS %[2]s_old", r.Name, db.Name, err)
 		}
 	}
+	return nil
 }
 
 // DropRollup removes a rollup, if it exists. Its target remains.

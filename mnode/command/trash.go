@@ -81,14 +81,16 @@ func (c UndropDatabase) apply(v *meta.View, now time.Time) meta.Result {
 		return Reject(errcode.DatabaseExists, "Database already exists: %s; restore the dropped database under another name: UNDROP DATABASE %s AS %s_old", c.As, c.Name, c.As)
 	}
 	t := v.Trash[i]
-	v.Trash = slices.Delete(v.Trash, i, i+1)
 	db := t.Database
-	db.Name, db.NoReplicate = c.As, db.NoReplicate || c.As != c.Name // as with restore --as, pipes skip a renamed copy
-	db.Rollups = nil
-	addDatabase(v, db)
-	if c.As == c.Name {
-		restoreRollups(v, t.Rollups)
+	if c.As != c.Name { // its rollups name the original
+		db.Rollups = nil
 	}
+	if err := checkUndrop(v, db); err != nil {
+		return RejectWith(err)
+	}
+	v.Trash = slices.Delete(v.Trash, i, i+1)
+	db.Name, db.NoReplicate = c.As, db.NoReplicate || c.As != c.Name // as with restore --as, pipes skip a renamed copy
+	addDatabase(v, db)
 	restoreDatabaseGrants(v, t, c.As, now)
 	for _, n := range t.Groups {
 		mutableGroup(v, n).Database = c.As

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
@@ -74,7 +76,33 @@ func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.Undrop
 	case m.report.Err() != nil:
 		return nil, unfinishedError(m.report.Err(), "all other rows are merged. RENAME the conflicting column or tag and repeat the UNDROP, or see docs/guides/undo.md")
 	}
+	if err := m.checkStreams(); err != nil {
+		return nil, err
+	}
 	return &Result{Affected: m.report.Rows}, nil
+}
+
+// checkStreams returns an error with the statement of each stream that only the dropped database has.
+// They cannot move to the other database, because a stream is bound to its super table.
+func (m *trashMerge) checkStreams() error {
+	var missing []string
+	for _, r := range m.from.Rollups {
+		if slices.ContainsFunc(m.to.Rollups, func(o meta.Rollup) bool { return o.Target == r.Target }) {
+			continue
+		}
+		q, err := r.Statement()
+		if err != nil {
+			return err
+		}
+		if keep := m.from.Options.KeepMinutes; keep < m.to.Options.KeepMinutes {
+			q.FreezeBefore(time.Now().Add(-meta.KeepOf(keep)))
+		}
+		missing = append(missing, q.String())
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	return meta.Errorf(errcode.Invalid, "all rows of database %s are merged, but not its streams: run %s", m.to.Name, strings.Join(missing, "; "))
 }
 
 func (m *trashMerge) run(ctx context.Context) error {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -210,4 +211,28 @@ func TestStreamIsNotLostByRestore(t *testing.T) {
 	checkTnodeFails(t, "stream s was not restored", restore...)
 	query(t, c, "CREATE STREAM s INTO d.other"+perSecond)
 	checkTnodeFails(t, "Stream already exists", restore...)
+}
+
+// UNDROP DATABASE brings back a stream, or says why it cannot.
+func TestStreamIsNotLostByUndrop(t *testing.T) {
+	t.Parallel()
+	_, c := startWithSource(t)
+	query(t, c, "CREATE DATABASE h VGROUPS 1")
+	query(t, c, "CREATE STABLE h.m (ts TIMESTAMP, v INT) TAGS (site INT)")
+	query(t, c, "CREATE STREAM s INTO h.r"+perSecond)
+	query(t, c, "DROP DATABASE d")
+	for name, target := range map[string]string{"s": "h.other", "other": "h.r"} {
+		query(t, c, "CREATE STREAM "+name+" INTO "+target+strings.Replace(perSecond, "d.m", "h.m", 1))
+		checkRejected(t, c, "UNDROP DATABASE d", int(errcode.Invalid), "stream s of database d cannot be restored")
+		query(t, c, "DROP STREAM "+name)
+	}
+	query(t, c, "UNDROP DATABASE d")
+	query(t, c, "INSERT INTO d.a VALUES (NOW - 2h, 2)")
+	awaitTotal(t, c, "h.r", 3)
+
+	query(t, c, "DROP DATABASE d")
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	checkRejected(t, c, "UNDROP DATABASE d", int(errcode.Invalid), "but not its streams: run CREATE STREAM")
+	query(t, c, "CREATE STREAM s INTO h.r"+perSecond)
+	query(t, c, "UNDROP DATABASE d")
 }
