@@ -23,13 +23,18 @@ import (
 type definition struct {
 	*sql.CreateStream
 	grid
-	source    sql.TableName
-	precision sql.Precision
-	session   access.Session // of the owner
-	// interpolated lists the arguments of TWA and ELAPSED, whose result depends on the nearest value on
-	// each side of the window.
-	interpolated []sql.Expr
+	source       sql.TableName
+	precision    sql.Precision
+	session      access.Session // of the owner
+	interpolated []interpolation
 	columns      []string // the names that the query uses
+}
+
+// An interpolation is a call of TWA or ELAPSED, whose result depends on the nearest value on each side
+// of the window.
+type interpolation struct {
+	value sql.Expr
+	item  int // its place in the select list
 }
 
 // sessionFunctions are the functions whose result does not follow from the rows.
@@ -51,15 +56,16 @@ func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location)
 	if d.grid.Grid, err = exec.NewGrid(q.Query.Window, env, math.MinInt64); err != nil {
 		return nil, err
 	}
+	var item int
 	visit := func(e sql.Expr) bool {
 		if err == nil {
-			err = d.inspect(e)
+			err = d.inspect(e, item)
 		}
 		c, isCall := e.(*sql.Call)
 		return !isCall || !isCountAll(c)
 	}
-	for _, item := range q.Query.Items {
-		sql.Walk(item.Expr, visit)
+	for item = range q.Query.Items {
+		sql.Walk(q.Query.Items[item].Expr, visit)
 	}
 	sql.Walk(q.Query.Where, visit)
 	return d, err
@@ -70,7 +76,7 @@ func isCountAll(c *sql.Call) bool {
 }
 
 // inspect checks one node of an expression, and records its columns and interpolated values.
-func (d *definition) inspect(e sql.Expr) error {
+func (d *definition) inspect(e sql.Expr, item int) error {
 	switch e := e.(type) {
 	case *sql.Star:
 		return sql.UnsupportedInStream("* outside COUNT(*)", "name each column")
@@ -87,7 +93,7 @@ func (d *definition) inspect(e sql.Expr) error {
 		case f.MultiRow:
 			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "a window must have one row of results")
 		case f.Interpolates && len(e.Args) > 0:
-			d.interpolated = append(d.interpolated, e.Args[0])
+			d.interpolated = append(d.interpolated, interpolation{e.Args[0], item})
 		}
 	}
 	return nil
@@ -128,12 +134,17 @@ func (d *definition) checkDatabases(source, target meta.Database, now time.Time)
 	return nil
 }
 
+// frozenBefore combines FROZEN BEFORE with edge, the timestamp below which rows are missing.
+func (d *definition) frozenBefore(edge int64) int64 {
+	if d.FrozenBefore.IsZero() {
+		return edge
+	}
+	return max(edge, d.precision.Of(d.FrozenBefore))
+}
+
 // firstUnfrozen returns the start of the first window that lacks no rows if those before edge are missing.
 func (d *definition) firstUnfrozen(edge int64) int64 {
-	if !d.FrozenBefore.IsZero() {
-		edge = max(edge, d.precision.Of(d.FrozenBefore))
-	}
-	start := d.ceil(edge)
+	start := d.ceil(d.frozenBefore(edge))
 	if len(d.interpolated) > 0 { // the result also needs the previous window
 		start = d.window(start).To
 	}
@@ -150,6 +161,15 @@ func (d *definition) childName(table string) string {
 		return fit.HashedName(name, catalog.MaxNameBytes)
 	}
 	return name
+}
+
+// childNames returns the childName of each table.
+func (d *definition) childNames(tables []string) []string {
+	children := make([]string, len(tables))
+	for i, name := range tables {
+		children[i] = d.childName(name)
+	}
+	return children
 }
 
 var (

@@ -3,6 +3,7 @@ package rollup
 import (
 	"context"
 	"iter"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -19,8 +20,10 @@ import (
 // the query to the pass's vgroup, and bounds its memory.
 
 const (
-	// maxResults bounds the rows of the target that a pass compares at a time, to about 3 MiB of hashes.
+	// maxResults bounds the tables times the windows that a pass computes at a time.
 	maxResults = 1 << 16
+	// maxStoredRows bounds the hashes of the target's rows to about 4 MiB. An interpolation adds windows.
+	maxStoredRows = maxResults + 4*maxTables
 	// keptRanges bounds each of the three parts of the ranges that a pass leaves: frozen, due and future.
 	keptRanges = op.MaxRollupRanges / 4
 )
@@ -212,9 +215,9 @@ func (p *pass) withNeighbors(ctx context.Context, tables []string, span block.Ra
 		r.From = min(r.From, w.From)
 		r.To = max(r.To, w.To)
 	}
-	for _, value := range p.interpolated {
-		previous := p.outermost("last", value, p.Query.Where, tables, block.Range{From: math.MinInt64, To: span.From})
-		next := p.outermost("first", value, p.Query.Where, tables, block.Range{From: span.To, To: math.MaxInt64})
+	for _, call := range p.interpolated {
+		previous := p.outermost("last", call.value, p.Query.Where, tables, block.Range{From: math.MinInt64, To: span.From})
+		next := p.outermost("first", call.value, p.Query.Where, tables, block.Range{From: span.To, To: math.MaxInt64})
 		for _, q := range []*sql.Select{previous, next} {
 			if err := p.eachTime(ctx, q, extend); err != nil {
 				return err
@@ -250,8 +253,12 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 		if err != nil {
 			return err
 		}
-		if edge := p.incompleteBefore(state); edge != math.MinInt64 {
+		var frozen map[resultKey]bool
+		if edge := p.frozenBefore(p.incompleteBefore(state)); edge != math.MinInt64 {
 			write.From = max(write.From, p.firstUnfrozen(edge))
+			if frozen, err = p.afterExpiredValues(ctx, tables, write, edge); err != nil {
+				return err
+			}
 		}
 		for table, row := range rowsOf(page) {
 			t, start := p.byName[table], row[0].Int
@@ -261,7 +268,9 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 			if len(withResults) == 0 || withResults[len(withResults)-1] != t.Name {
 				withResults = append(withResults, t.Name)
 			}
-			if stored.has(p.childName(t.Name), row) {
+			child := p.childName(t.Name)
+			mayExist, equal := stored.compare(child, row)
+			if equal || mayExist && frozen[resultKey{child, start}] {
 				continue
 			}
 			if err := p.target.add(ctx, t, row); err != nil {
@@ -277,6 +286,40 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 	// A table may have been dropped and created again with other tags.
 	slices.Sort(withResults)
 	return p.copyTags(ctx, slices.Compact(withResults))
+}
+
+// afterExpiredValues returns the windows in span whose results were interpolated from a value that has
+// expired (U2). Such a window has the oldest value of its table, and follows a result before edge. A gap
+// longer than KEEP does not count, because that value was gone when the window began.
+func (p *pass) afterExpiredValues(ctx context.Context, tables []string, span block.Range, edge int64) (map[resultKey]bool, error) {
+	keep := int64(p.target.sourceKeep / p.precision.Unit())
+	frozen := map[resultKey]bool{}
+	for _, call := range p.interpolated {
+		oldest := map[string]int64{} // by child, the window of the oldest value
+		err := p.eachTime(ctx, p.outermost("first", call.value, p.Query.Where, tables, block.Range{From: math.MinInt64, To: span.To}), func(table string, ts int64) {
+			if ts >= span.From {
+				oldest[p.childName(table)] = p.window(ts).From
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+		if len(oldest) == 0 {
+			continue
+		}
+		result := &sql.Ref{Name: p.target.columns[call.item]}
+		previous := p.outermost("last", result, nil, slices.Collect(maps.Keys(oldest)), block.Range{From: math.MinInt64, To: edge})
+		previous.From = &sql.Source{Table: p.Target}
+		err = p.eachTime(ctx, previous, func(child string, ts int64) {
+			if start := oldest[child]; p.window(ts).To > start-keep {
+				frozen[resultKey{strings.Clone(child), start}] = true
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return frozen, nil
 }
 
 // copyTags gives the target's tables the tags of the named source tables.

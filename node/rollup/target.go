@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"sync/atomic"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
@@ -47,6 +48,7 @@ type target struct {
 	session access.Session
 	db      meta.Database
 
+	sourceKeep   time.Duration
 	sourceSchema *catalog.Schema // gives the tags of the source's tables
 	columns      []string        // the name in the target of each column of the query
 	tagNames     []string
@@ -77,7 +79,8 @@ func (s *Service) openTarget(ctx context.Context, d *definition, session access.
 	if err != nil {
 		return nil, err
 	}
-	return &target{definition: d, service: s, session: session, db: db}, d.checkDatabases(source, db, s.Now())
+	t := &target{definition: d, service: s, session: session, db: db, sourceKeep: meta.KeepOf(source.Options.KeepMinutes)}
+	return t, d.checkDatabases(source, db, s.Now())
 }
 
 // resultColumns compiles the query, and returns the columns that a new target needs.
@@ -173,35 +176,39 @@ func (t *target) allocateIDs(g id.Group, n int) op.StatementID {
 	return op.FencedID(t.tokens[g], end-uint64(n))
 }
 
+// A resultKey identifies the result of one window in one table of the target.
+type resultKey struct {
+	child string
+	start int64
+}
+
 // storedRows holds the hashes of rows of the target.
 type storedRows struct {
 	seed   maphash.Seed
-	hashes map[uint64]struct{}
+	hashes map[uint64]uint64 // by the hash of a resultKey
 	buffer []byte
 }
 
-func (s *storedRows) hash(child string, row []sql.Value) uint64 {
-	s.buffer = catalog.AppendValues(unpack.AppendPrefixed(s.buffer[:0], child), row)
-	return maphash.Bytes(s.seed, s.buffer)
+func (s *storedRows) hash(child string, row []sql.Value) (key, values uint64) {
+	s.buffer = catalog.AppendValues(s.buffer[:0], row)
+	return maphash.Comparable(s.seed, resultKey{child, row[0].Int}), maphash.Bytes(s.seed, s.buffer)
 }
 
-func (s *storedRows) has(child string, row []sql.Value) bool {
-	_, ok := s.hashes[s.hash(child, row)]
-	return ok
+// compare reports whether the target may have a result for the window of row, and whether it has row.
+func (s *storedRows) compare(child string, row []sql.Value) (mayExist, equal bool) {
+	key, values := s.hash(child, row)
+	stored, ok := s.hashes[key]
+	return ok || len(s.hashes) == maxStoredRows, ok && stored == values
 }
 
-// read returns the results that the target has for some source tables. It omits those beyond maxResults,
-// which are then written again.
+// read returns the results that the target has for some source tables. It omits those beyond
+// maxStoredRows, which are then written again.
 func (t *target) read(ctx context.Context, tables []string, span block.Range) (*storedRows, error) {
-	children := make([]string, len(tables))
-	for i, name := range tables {
-		children[i] = t.childName(name)
-	}
-	s := &storedRows{seed: maphash.MakeSeed(), hashes: map[uint64]struct{}{}}
-	return s, t.service.eachPage(ctx, t.session, t.stored(t.columns, children, span), func(page *query.Result) error {
+	s := &storedRows{seed: maphash.MakeSeed(), hashes: map[uint64]uint64{}}
+	return s, t.service.eachPage(ctx, t.session, t.stored(t.columns, t.childNames(tables), span), func(page *query.Result) error {
 		for child, row := range rowsOf(page) {
-			if len(s.hashes) < maxResults {
-				s.hashes[s.hash(child, row)] = struct{}{}
+			if key, values := s.hash(child, row); len(s.hashes) < maxStoredRows {
+				s.hashes[key] = values
 			}
 		}
 		return nil

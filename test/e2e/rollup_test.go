@@ -178,12 +178,12 @@ func TestStreamOfReplacedSource(t *testing.T) {
 
 	change("ALTER STABLE d.m DROP TAG site", "ALTER STABLE d.m ADD TAG site INT", "ALTER TABLE d.a SET TAG pod = 5")
 	awaitTotal(t, sink, "h.r WHERE pod = 5", 1)
-	checkCells(t, sink, "SELECT site FROM h.r", "[[1]]")
+	checkCells(t, sink, "SELECT site FROM h.r", "1")
 
 	change("ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT", "INSERT INTO d.a (ts, v) VALUES (NOW - 1m, 2)")
 	awaitSource("v = 2")
 	awaitStreamError(t, sink, "column v of the source was dropped")
-	checkCells(t, sink, "SELECT total FROM h.r", "[[1]]")
+	checkCells(t, sink, "SELECT total FROM h.r", "1")
 
 	dir := filepath.Join(t.TempDir(), "backup")
 	mustRunTnode(t, "backup", "-h", b.HTTP, "--database", "d", dir)
@@ -235,4 +235,25 @@ func TestStreamIsNotLostByUndrop(t *testing.T) {
 	checkRejected(t, c, "UNDROP DATABASE d", int(errcode.Invalid), "but not its streams: run CREATE STREAM")
 	query(t, c, "CREATE STREAM s INTO h.r"+perSecond)
 	query(t, c, "UNDROP DATABASE d")
+}
+
+// A mean that was interpolated from an expired value survives the next pass over its window.
+func TestStreamAfterExpiredValue(t *testing.T) {
+	t.Parallel()
+	_, c := startWithSource(t)
+	start := time.Now().Truncate(time.Hour).Add(-40 * time.Hour).UnixMilli()
+	insert := func(table string, ts int64, v int) {
+		query(t, c, fmt.Sprintf("INSERT INTO d.%s USING d.m TAGS (1) VALUES (%d, %d)", table, ts, v))
+	}
+	const halfHour = 30 * 60 * 1000
+	insert("gap", start-39*halfHour, 0)
+	insert("gap", start+halfHour, 400)
+	insert("young", start, 10)
+	query(t, c, "CREATE DATABASE h VGROUPS 1")
+	query(t, c, "CREATE STREAM s INTO h.r AS SELECT _wstart, ROUND(TWA(v)) total FROM d.m PARTITION BY tbname INTERVAL(1h)")
+	awaitTotal(t, c, "h.r_gap", 5+395)
+	query(t, c, "ALTER DATABASE d KEEP 2d")
+	insert("young", start+halfHour, 30)
+	awaitTotal(t, c, "h.r_young", 20)
+	checkCells(t, c, "SELECT total FROM h.r_gap", "5 395")
 }

@@ -115,14 +115,25 @@ func (r *rollupRun) results() map[windowKey]string {
 				continue
 			}
 			key := windowKey{"means_" + name, start}
-			if len(curve) > 0 && curve[0] >= start && frozenTo != 0 {
-				r.raced[key] = true // its previous value may have expired
+			hasOldestValue := len(curve) > 0 && curve[0]-curve[0]%dayMillis == start
+			if hasOldestValue && r.hasMeanBefore(key.child, frozenTo) { // frozen, once it has a result
+				r.raced[key] = r.raced[key] || r.settled[key] == ""
 				continue
 			}
 			all[key] = fmt.Sprintf("%.3f", timeWeightedMean(rows, curve, start))
 		}
 	}
 	return all
+}
+
+// hasMeanBefore reports whether a table of h.means has a result other than NULL before a time.
+func (r *rollupRun) hasMeanBefore(child string, ts int64) bool {
+	for key, result := range r.settled {
+		if key.child == child && key.start < ts && !sameResult(result, "0") {
+			return true
+		}
+	}
+	return false
 }
 
 // timeWeightedMean returns the mean height of the line through the points of curve within one day. It
