@@ -1,9 +1,12 @@
 package apply
 
 import (
+	"reflect"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -18,15 +21,40 @@ func TestRecordsGolden(t *testing.T) {
 	golden.CheckFormat(t, "ids.golden", ids)
 }
 
+var (
+	testRollup = &RollupState{
+		RollupSource: op.RollupSource{ID: 300, History: 2, Stable: "st", Interpolates: true},
+		Marked:       Changed{Rows: block.Ranges{{From: -5, To: 9}, {From: 20, To: 1 << 40}}, Tags: true},
+		Taken:        Changed{Rows: block.Ranges{allTime}},
+		Pass:         9,
+	}
+	testTokens = []id.Index{1 << 33, 0, 7}
+)
+
+func TestRollupRecordsGolden(t *testing.T) {
+	state, err := parseRollupState(golden.CheckFormat(t, "rollup.golden", testRollup.append(nil)))
+	if err != nil || !reflect.DeepEqual(state, testRollup) {
+		t.Errorf("got %+v, %v, want %+v", state, err, testRollup)
+	}
+	tokens, err := parseTokens(golden.CheckFormat(t, "fence.golden", appendTokens(nil, testTokens)))
+	if err != nil || !reflect.DeepEqual(tokens, testTokens) {
+		t.Errorf("got %v, %v, want %v", tokens, err, testTokens)
+	}
+}
+
 // FuzzRecords checks that the decoders of this package's records never panic.
 func FuzzRecords(f *testing.F) {
 	f.Add([]byte{1})
+	f.Add(testRollup.append(nil))
+	f.Add(appendTokens(nil, testTokens))
 	f.Fuzz(func(_ *testing.T, value []byte) {
 		_, _, _ = parseSuperTableRecord(value)
 		_, _ = PlanAlignment([][][]byte{{value}, nil}, catalog.Grace{Dropped: 1, Until: 2})
 		_, _ = parseExecuted(1, value)
 		_ = loadOutcomes(newDedupWindow(), 1, value)
 		_, _ = parsePipeState(value)
+		_, _ = parseRollupState(value)
+		_, _ = parseTokens(value)
 		new(singleRows).decode(value, 2)
 	})
 }

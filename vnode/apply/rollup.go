@@ -68,6 +68,32 @@ func (r *RollupState) append(dst []byte) []byte {
 	return binary.AppendUvarint(dst, uint64(r.Pass))
 }
 
+func parseRollupState(record []byte) (*RollupState, error) {
+	d := unpack.Checked(record)
+	d.Fail(unpack.CheckVersion("rollup record", d.Byte(), rollupVersion))
+	r := &RollupState{RollupSource: op.DecodeRollupSource(&d), Marked: decodeChanged(&d), Taken: decodeChanged(&d), Pass: id.Index(d.Uvarint())}
+	return r, d.End()
+}
+
+// appendTokens appends the record of the fencing tokens of a super table.
+func appendTokens(dst []byte, tokens []id.Index) []byte {
+	dst = binary.AppendUvarint(append(dst, rollupVersion), uint64(len(tokens)))
+	for _, token := range tokens {
+		dst = binary.AppendUvarint(dst, uint64(token))
+	}
+	return dst
+}
+
+func parseTokens(record []byte) ([]id.Index, error) {
+	d := unpack.Checked(record)
+	d.Fail(unpack.CheckVersion("fence record", d.Byte(), rollupVersion))
+	tokens := make([]id.Index, d.Count(op.MaxFenceShards, 1))
+	for i := range tokens {
+		tokens[i] = id.Index(d.Uvarint())
+	}
+	return tokens, d.End()
+}
+
 // rollups holds the decoded records of rollups and fences.
 type rollups struct {
 	all      []*RollupState
@@ -81,19 +107,15 @@ type rollups struct {
 
 func (r *rollups) load(records store.Records) error {
 	err := catalog.WalkObjects(records, []byte{catalog.KeyRollup}, func(_ catalog.ObjectID, record []byte) error {
-		d := unpack.Checked(record)
-		d.Fail(unpack.CheckVersion("rollup record", d.Byte(), rollupVersion))
-		r.all = append(r.all, &RollupState{RollupSource: op.DecodeRollupSource(&d), Marked: decodeChanged(&d), Taken: decodeChanged(&d), Pass: id.Index(d.Uvarint())})
-		return d.End()
+		state, err := parseRollupState(record)
+		r.all = append(r.all, state)
+		return err
 	})
 	r.reindex()
 	r.fences = map[catalog.ObjectID][]id.Index{}
-	return errors.Join(err, catalog.WalkObjects(records, []byte{catalog.KeyFence}, func(stable catalog.ObjectID, record []byte) error {
-		d := unpack.Checked(record)
-		for len(d.Rest()) > 0 {
-			r.fences[stable] = append(r.fences[stable], id.Index(d.Uvarint()))
-		}
-		return d.End()
+	return errors.Join(err, catalog.WalkObjects(records, []byte{catalog.KeyFence}, func(stable catalog.ObjectID, record []byte) (err error) {
+		r.fences[stable], err = parseTokens(record)
+		return err
 	}))
 }
 
@@ -301,11 +323,7 @@ func (a *applier) fence(d *unpack.Reader) (Outcome, error) {
 	}
 	tokens[f.Shard] = a.index()
 	a.state.rollups.fences[s.ID] = tokens
-	var record []byte
-	for _, token := range tokens {
-		record = binary.AppendUvarint(record, uint64(token))
-	}
-	a.state.store.Set(catalog.ObjectKey(catalog.KeyFence, s.ID), record)
+	a.state.store.Set(catalog.ObjectKey(catalog.KeyFence, s.ID), appendTokens(nil, tokens))
 	return Outcome{Pos: a.pos}, nil
 }
 
