@@ -1,6 +1,7 @@
 package rollup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -54,6 +55,7 @@ type job struct {
 	vnode   *vnode.Vnode
 	marking op.RollupSource // the record that the vgroup must have
 	shard   op.Fence
+	share   chan struct{} // the semaphore of the owner
 	pace
 
 	mu    sync.Mutex
@@ -77,7 +79,7 @@ type stats struct {
 	LastPass time.Time // the end of the last successful pass
 	Err      string    // why the last pass failed; empty if it succeeded
 
-	behindSince time.Time // since when every pass has left a backlog; zero if the last one has not
+	behindSince time.Time // since when a pass has been running or has left a backlog; otherwise zero
 }
 
 func (j *job) updateStats(change func(*stats)) {
@@ -157,13 +159,8 @@ func (j *job) step(ctx context.Context) error {
 	if !isUrgent && time.Now().Before(j.restUntil) {
 		return nil
 	}
-	select {
-	case j.service.passes <- struct{}{}:
-		defer func() { <-j.service.passes }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 	began := time.Now()
+	j.updateStats(func(s *stats) { s.behindSince = cmp.Or(s.behindSince, began) })
 	p := &pass{job: j}
 	backlog, err := p.run(ctx, now, bounds.To)
 	if err != nil {
@@ -173,7 +170,7 @@ func (j *job) step(ctx context.Context) error {
 	if includesOpen {
 		j.openPassAt = began
 	}
-	j.notePass(time.Since(began), backlog)
+	j.notePass(time.Since(p.admitted), backlog)
 	return nil
 }
 
@@ -194,8 +191,6 @@ func (j *job) notePass(took time.Duration, backlog bool) {
 		s.LastPass = now
 		if !backlog {
 			s.behindSince = time.Time{}
-		} else if s.behindSince.IsZero() {
-			s.behindSince = now
 		}
 	})
 }

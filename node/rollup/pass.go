@@ -31,10 +31,11 @@ const (
 // A pass belongs to the goroutine of its job.
 type pass struct {
 	*job
-	target *target
-	bounds block.Range // the windows that it may write
-	names  []string    // of the source's tables in this vgroup, in ascending order
-	byName map[string]*catalog.Table
+	target   *target
+	admitted time.Time   // when it stopped waiting for other passes
+	bounds   block.Range // the windows that it may write
+	names    []string    // of the source's tables in this vgroup, in ascending order
+	byName   map[string]*catalog.Table
 }
 
 // run computes the newest changed windows that end at or before to. backlog reports that more are due.
@@ -49,6 +50,16 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err := p.target.fence(ctx, p.shard); err != nil {
 		return false, err
 	}
+	// Not earlier, or the rollups of an unavailable target would block all others.
+	for _, semaphore := range []chan struct{}{p.share, p.service.passes} {
+		select {
+		case semaphore <- struct{}{}:
+			defer func() { <-semaphore }()
+		case <-ctx.Done():
+			return false, context.Cause(ctx)
+		}
+	}
+	p.admitted = time.Now()
 	state, err := p.confirmedState(ctx)
 	if err != nil {
 		return false, err

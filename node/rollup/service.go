@@ -3,6 +3,7 @@ package rollup
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -28,8 +29,12 @@ import (
 
 // This file starts and stops the jobs of a host, so that they match the metadata and the leaders.
 
-// maxPasses bounds the concurrent passes of a host, and thereby their memory outside queries.
-const maxPasses = 4
+const (
+	// maxPasses bounds the concurrent passes of a host, and thereby their memory outside queries.
+	maxPasses = 4
+	// maxOwnerPasses keeps the slow rollups of one account from delaying those of the others.
+	maxOwnerPasses = maxPasses - 1
+)
 
 // Host is the interface to the host on which a Service runs. Package node/host documents the methods.
 type Host interface {
@@ -61,12 +66,15 @@ type Config struct {
 // safe for concurrent use.
 type Service struct {
 	Config
-	passes  chan struct{} // a semaphore
-	running sync.Map      // jobKey to *job
+	passes  chan struct{}            // a semaphore
+	shares  map[string]chan struct{} // a semaphore for each owner; the map belongs to Run
+	running sync.Map                 // jobKey to *job
 }
 
 // New returns a Service. The caller must call Run, and serve its Handlers.
-func New(c Config) *Service { return &Service{Config: c, passes: make(chan struct{}, maxPasses)} }
+func New(c Config) *Service {
+	return &Service{Config: c, passes: make(chan struct{}, maxPasses), shares: map[string]chan struct{}{}}
+}
 
 // Handlers returns the handlers for the calls of other hosts, by method name.
 func (s *Service) Handlers() rpc.Handlers {
@@ -103,6 +111,10 @@ func (s *Service) Run(ctx context.Context) error {
 			}
 		}
 		running.Reconcile(ctx, wanted)
+		maps.DeleteFunc(s.shares, func(owner string, _ chan struct{}) bool {
+			_, exists := view.User(owner)
+			return !exists
+		})
 		if interval = pollInterval; len(view.Rollups()) == 0 {
 			interval = time.Second
 		}
@@ -121,15 +133,21 @@ func (s *Service) addJobs(view *meta.View, db meta.Database, shard int, v *vnode
 		}
 		key := jobKey{r.ID, v, v.LeaderTerm(), view.History.Number, view.Job(r.ID).Crashes}
 		fence := op.Fence{Stable: r.Target.Name, Shard: shard, Shards: len(db.Groups)}
+		if s.shares[r.Owner] == nil {
+			s.shares[r.Owner] = make(chan struct{}, maxOwnerPasses)
+		}
+		share := s.shares[r.Owner]
 		wanted[key] = func(ctx context.Context) {
-			s.Attempts.RunPart(ctx, view, r.ID, v.Group(), func(ctx context.Context) { s.runJob(ctx, key, r, fence) })
+			s.Attempts.RunPart(ctx, view, r.ID, v.Group(), func(ctx context.Context) {
+				s.runJob(ctx, key, &job{service: s, record: r, vnode: v, shard: fence, share: share})
+			})
 		}
 	}
 }
 
 // runJob runs a job until ctx ends, and registers it for status reports.
-func (s *Service) runJob(ctx context.Context, key jobKey, r meta.Rollup, fence op.Fence) {
-	j := &job{service: s, record: r, vnode: key.vnode, shard: fence}
+func (s *Service) runJob(ctx context.Context, key jobKey, j *job) {
+	r := j.record
 	q, err := r.Statement()
 	if err == nil {
 		j.definition, err = compile(q, key.vnode.Precision(), s.Zone)

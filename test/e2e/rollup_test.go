@@ -257,3 +257,23 @@ func TestStreamAfterExpiredValue(t *testing.T) {
 	awaitTotal(t, c, "h.r_young", 20)
 	checkCells(t, c, "SELECT total FROM h.r_gap", "5 395")
 }
+
+// Streams that wait for an unavailable target do not block another one.
+func TestStreamBesideUnavailableTarget(t *testing.T) {
+	t.Parallel()
+	_, a, b, _ := startPair(t, "maxRetryWaitTime 600000")
+	c := dial(t, a)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
+	awaitInSync(t, c)
+	query(t, c, "CREATE DATABASE h REPLICA 1 VGROUPS 2")
+	query(t, c, "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)")
+	for i := range 8 {
+		query(t, c, fmt.Sprintf("CREATE STREAM s%d INTO h.r%[1]d", i)+perSecond)
+	}
+	query(t, c, "CREATE STREAM s INTO d.r"+perSecond)
+	b.Stop()
+	for i := 1; i <= 2; i++ {
+		query(t, c, fmt.Sprintf("INSERT INTO d.a USING d.m TAGS (1) VALUES (NOW - %dh, 1)", i))
+		awaitTotal(t, c, "d.r", i)
+	}
+}
