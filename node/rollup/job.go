@@ -70,6 +70,7 @@ type pace struct {
 	restUntil  time.Time     // of a pass that has no new window
 	backoff    time.Duration // zero after a success
 	closedTo   int64         // the end of the closed windows at the last pass
+	lastPass   id.Index      // the last pass has copied the tags of the tables created before this entry
 	openPassAt time.Time     // when the last pass included the open window
 }
 

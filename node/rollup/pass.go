@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -32,10 +33,10 @@ const (
 type pass struct {
 	*job
 	target   *target
-	admitted time.Time   // when it stopped waiting for other passes
-	bounds   block.Range // the windows that it may write
-	names    []string    // of the source's tables in this vgroup, in ascending order
-	byName   map[string]*catalog.Table
+	admitted time.Time       // when it stopped waiting for other passes
+	bounds   block.Range     // the windows that it may write
+	stable   *catalog.Stable // the source
+	names    []string        // of its tables in this vgroup, in ascending order
 }
 
 // run computes the newest changed windows that end at or before to. backlog reports that more are due.
@@ -64,7 +65,8 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err != nil {
 		return false, err
 	}
-	if err := p.listTables(ctx); err != nil {
+	tables, err := p.listTables(ctx)
+	if err != nil {
 		return false, err
 	}
 	p.bounds = block.Range{From: min(p.closedWindows(state, now).From, to), To: to}
@@ -74,11 +76,13 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err != nil {
 		return false, err
 	}
-	if state.Taken.Tags {
-		if err := p.copyTags(ctx, p.names); err != nil {
-			return false, err
-		}
+	if !state.Taken.Tags { // a new table may replace a dropped one with other tags
+		tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return dedup.Position(t.ID).Index() < p.lastPass })
 	}
+	if err := p.target.setTags(ctx, tables); err != nil {
+		return false, err
+	}
+	p.lastPass = number
 	future, err := p.trimFuture(ctx, taken.Within(to, math.MaxInt64))
 	if err != nil {
 		return false, err
@@ -105,19 +109,18 @@ func (p *pass) confirmedState(ctx context.Context) (sourceState, error) {
 	return p.state()
 }
 
-// listTables reads the tables of the source, and gives the target the tags and columns that it lacks.
-func (p *pass) listTables(ctx context.Context) error {
-	source, err := p.sourceTable()
-	if err != nil {
-		return err
+// listTables returns the tables of the source, and gives the target the tags and columns that it lacks.
+func (p *pass) listTables(ctx context.Context) (tables []*catalog.Table, err error) {
+	if p.stable, err = p.sourceTable(); err != nil {
+		return nil, err
 	}
-	p.target.sourceSchema = source.Schema()
-	p.byName = map[string]*catalog.Table{}
-	for _, t := range p.vnode.Children(source) {
-		p.names = append(p.names, t.Name)
-		p.byName[t.Name] = t
+	p.target.sourceSchema = p.stable.Schema()
+	tables = p.vnode.Children(p.stable)
+	p.names = make([]string, len(tables))
+	for i, t := range tables {
+		p.names[i] = t.Name
 	}
-	return p.target.extend(ctx, p.target.sourceSchema.Tags())
+	return tables, p.target.extend(ctx, p.target.sourceSchema.Tags())
 }
 
 // computeNewest computes up to p.windows of the due windows, newest first, and returns the others.
@@ -252,7 +255,6 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 	write.From = max(write.From, p.bounds.From)
 	write.To = min(write.To, p.bounds.To)
 	var stored *storedRows
-	var withResults []string
 	err := p.service.eachPage(ctx, p.session, p.results(tables, read), func(page *query.Result) (err error) {
 		if stored == nil { // not earlier, because most series of a collector have ended
 			if stored, err = p.target.read(ctx, tables, write); err != nil {
@@ -272,12 +274,10 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 			}
 		}
 		for table, row := range rowsOf(page) {
-			t, start := p.byName[table], row[0].Int
-			if start < write.From || start >= write.To {
+			t, start := p.vnode.Table(table), row[0].Int
+			isDropped := t == nil || t.StableID() != p.stable.ID
+			if isDropped || start < write.From || start >= write.To {
 				continue
-			}
-			if len(withResults) == 0 || withResults[len(withResults)-1] != t.Name {
-				withResults = append(withResults, t.Name)
 			}
 			child := p.childName(t.Name)
 			mayExist, equal := stored.compare(child, row)
@@ -291,12 +291,7 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 		return p.target.flush(ctx)
 	})
 	p.updateStats(func(s *stats) { s.Rows += p.target.takeWritten() })
-	if err != nil {
-		return err
-	}
-	// A table may have been dropped and created again with other tags.
-	slices.Sort(withResults)
-	return p.copyTags(ctx, slices.Compact(withResults))
+	return err
 }
 
 // afterExpiredValues returns the windows in span whose results were interpolated from a value that has
@@ -331,15 +326,6 @@ func (p *pass) afterExpiredValues(ctx context.Context, tables []string, span blo
 		}
 	}
 	return frozen, nil
-}
-
-// copyTags gives the target's tables the tags of the named source tables.
-func (p *pass) copyTags(ctx context.Context, names []string) error {
-	tables := make([]*catalog.Table, len(names))
-	for i, name := range names {
-		tables[i] = p.byName[name]
-	}
-	return p.target.setTags(ctx, tables)
 }
 
 // rowsOf yields the rows of a page whose last column is tbname, as that name and the other values. It

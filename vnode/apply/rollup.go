@@ -265,10 +265,11 @@ func (a *applier) markDeleted(t *catalog.Table, tombstones catalog.RangeTombston
 	}
 }
 
-// markAllTime marks all rows of s, which may be nil.
+// markAllTime marks all rows and tags of s, which may be nil.
 func (a *applier) markAllTime(s *catalog.Stable) {
 	for _, r := range a.state.rollups.reading(s) {
 		r.mark(allTime)
+		r.Marked.Tags = true
 	}
 }
 
