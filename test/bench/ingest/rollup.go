@@ -71,6 +71,8 @@ func (b *bench) measureRollup(ctx context.Context) error {
 	rate := func(f result) float64 { return f.rowsPerSecond }
 	fmt.Printf("rows/s: %.0f without a stream, %.0f with it (%.1f%%; target: over 95%%)\n",
 		median(without, rate), median(with, rate), 100*median(with, rate)/median(without, rate))
+	cpu := func(f result) float64 { return (f.cpu[0] + f.cpu[1]) / tablesPerStatement }
+	fmt.Printf("CPU us per row on both hosts: %.2f without a stream, %.2f with it\n", median(without, cpu), median(with, cpu))
 	return printIdlePasses(ctx, c)
 }
 
@@ -94,6 +96,10 @@ func (b *bench) ingestLive(ctx context.Context, c *client.Client, hasStream bool
 		return f, err
 	}
 	defer senders.Close()
+	before, err := b.cpuTimes()
+	if err != nil {
+		return f, err
+	}
 	start := time.Now()
 	var watch errgroup.Group
 	if hasStream {
@@ -101,7 +107,11 @@ func (b *bench) ingestLive(ctx context.Context, c *client.Client, hasStream bool
 	}
 	times, err := senders.Send(ctx, *length, func(text []byte, connection int) []byte { return liveRows(text, connection, "") })
 	f.rowsPerSecond = float64(len(times)*tablesPerStatement) / time.Since(start).Seconds()
-	return f, errors.Join(err, watch.Wait())
+	after, cpuErr := b.cpuTimes()
+	for i := range f.cpu {
+		f.cpu[i] = float64((after[i] - before[i]).Microseconds()) / float64(len(times))
+	}
+	return f, errors.Join(err, cpuErr, watch.Wait())
 }
 
 // printDelays prints when each window that ends between from and to is visible for all tables.
