@@ -41,8 +41,11 @@ const (
 	passDuration = time.Second
 	minWindows   = 2 // the new window, and one of the backlog
 	maxWindows   = 1024
-	// maxTables bounds the tables of one query. A job lowers it if a query needs too much memory or time.
-	maxTables = 1024
+	// maxTables bounds the tables of one query. Each query waits for the log behind the writes of clients,
+	// so it is as large as sql.MaxStatement allows for the longest names.
+	maxTables = 2048
+	// reducedFor is how long a job names fewer tables after a query has needed too much memory or time.
+	reducedFor = time.Hour
 )
 
 var retryBackoff = rate.Backoff{Min: 250 * time.Millisecond, Max: 10 * time.Second}
@@ -64,7 +67,8 @@ type job struct {
 
 // pace is the outcome of the earlier passes, which determines the next one.
 type pace struct {
-	windows, tables int // the limits of a pass and of a query
+	windows, tables int       // the limits of a pass and of a query
+	reducedUntil    time.Time // when tables returns to maxTables
 
 	earliest   time.Time     // of any pass
 	restUntil  time.Time     // of a pass that has no new window
@@ -122,6 +126,7 @@ func (j *job) noteOutcome(err error) {
 	j.windows = max(minWindows, j.windows/2)
 	if code := outcome.Coded(err).Code; code == errcode.NoMemory || code == errcode.QueryTimeout {
 		j.tables = max(1, j.tables/4)
+		j.reducedUntil = time.Now().Add(reducedFor)
 	}
 	reason := sql.Truncate(err.Error(), maxErrorBytes)
 	if j.currentStats().Err == "" {
@@ -178,6 +183,9 @@ func (j *job) step(ctx context.Context) error {
 // notePass sets the time and the size of the next pass.
 func (j *job) notePass(took time.Duration, backlog bool) {
 	now := time.Now()
+	if now.After(j.reducedUntil) {
+		j.tables = maxTables
+	}
 	j.earliest = now.Add(took)
 	j.restUntil = now.Add(min(max(restFactor*took, minRest), maxRest))
 	if backlog {
