@@ -35,7 +35,7 @@ const (
 	// costs 3% of a core. A backlog and a newly closed window wait only as long as it took.
 	restFactor = 30
 	minRest    = time.Second
-	maxRest    = time.Minute
+	maxRest    = 15 * time.Second // a long pass has often just waited for a leader
 
 	// The number of windows of a pass adapts, so that a backlog delays a new window by about passDuration.
 	passDuration = time.Second
