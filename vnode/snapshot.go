@@ -48,8 +48,8 @@ type snapshot struct {
 // Snapshot implements consensus.Snapshotter.
 func (v *Vnode) Snapshot() (consensus.Snapshot, error) { return v.SnapshotSince("") }
 
-// SnapshotSince implements consensus.IncrementalSnapshotter. It fails while rows are lost to disk damage,
-// because the receiver would get an incomplete copy.
+// SnapshotSince implements consensus.IncrementalSnapshotter. Without a base, it fails while rows are lost to
+// disk damage. With one, it passes on the damaged ranges that the receiver cannot fill.
 func (v *Vnode) SnapshotSince(encoded consensus.SnapshotBase) (consensus.Snapshot, error) {
 	base, err := parseSnapshotBase(encoded)
 	if err != nil {
@@ -60,14 +60,16 @@ func (v *Vnode) SnapshotSince(encoded consensus.SnapshotBase) (consensus.Snapsho
 		return nil, err
 	}
 	defer s.release()
-	if err := s.CheckComplete(); err != nil {
-		s.repairs.snapshotBlocked.Store(true)
-		return nil, err
-	}
 	if base.skips != s.Applied().Skips { // the replicas have not applied the same entries (skip.go)
 		base = snapshotBase{}
 	}
-	n := &snapshot{state: s, index: s.Applied().Index, size: s.store.Size(), dump: s.OpenAll().DumpSince(base.Base), sum: runningDigest{hash: sha256.New()}}
+	dump := s.OpenAll().DumpSince(base.Base)
+	if err := dump.Check(); err != nil {
+		dump.Close()
+		s.repairs.snapshotBlocked.Store(true)
+		return nil, err
+	}
+	n := &snapshot{state: s, index: s.Applied().Index, size: s.store.Size(), dump: dump, sum: runningDigest{hash: sha256.New()}}
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.snapshots[n] = struct{}{}

@@ -1,14 +1,17 @@
 package vnode
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -16,9 +19,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -123,12 +129,19 @@ func (a *absence) mergeLeader() {
 // sync installs a snapshot, compares the replicas, and returns the bytes sent.
 func (a *absence) sync() int {
 	a.Helper()
+	sent := a.install()
+	wantSame(a, a.away, a.stays)
+	return sent
+}
+
+// install installs a snapshot, and returns the bytes sent.
+func (a *absence) install() int {
+	a.Helper()
 	sent, err := tryTransfer(a, snapshotFor(a, a.stays, a.away), a.away, a.stays.Applied())
 	must(a, err)
 	must(a, a.away.Install(a.stays.Applied()))
 	must(a, a.away.removeState(a.away.nextEnded()))
 	must(a, a.away.dirs.RemoveDiscarded(a.Context()))
-	wantSame(a, a.away, a.stays)
 	return sent
 }
 
@@ -255,6 +268,97 @@ func TestIncrementalSnapshotOntoDamage(t *testing.T) {
 			a.tick(5)
 			a.wantSmall(a.sync(), 5)
 			wantHealthy(t, a.away, a.stays)
+		})
+	}
+}
+
+// damageLeader lets the leader merge its files while the other replica is away, and damages the oldest file.
+// It returns the first timestamp that the other replica lacks.
+func (a *absence) damageLeader(corrupt func([]byte) []byte) (firstMissed int64) {
+	flushNow(a, a.stays)
+	firstMissed = testNow.UnixMilli() + int64(a.ticks*rowsPerTick)
+	oldest := rowFiles(a, a.stays)[0]
+	for slices.Contains(rowFiles(a, a.stays), oldest) {
+		a.tick(7)
+	}
+	a.stays.cfg.Peers = func() []Peer { return []Peer{peerOf(a.away)} }
+	a.restartLeader()
+	modifyFile(a, rowFiles(a, a.stays)[0], corrupt)
+	must(a, a.stays.Scrub(a.Context(), noThrottle))
+	flushAndCompact(a, a.stays)
+	a.stays.current.Load().repair(a.Context())
+	if a.stays.Damage().Ranges == 0 {
+		a.Fatal("the leader has lost no rows")
+	}
+	return firstMissed
+}
+
+// rowsIn returns the rows of all tables in a range, as text.
+func (a *absence) rowsIn(v *Vnode, span block.Range) (rows []string, _ error) {
+	failed := v.WithRepair(a.Context(), func(ctx context.Context, live *apply.LiveView) error {
+		view := live.OpenAll()
+		defer view.Close()
+		r := scan.NewReader(view)
+		defer r.Close()
+		rows = nil
+		for table := range absenceTables {
+			err := r.ReadRows(ctx, live.Catalog().Table(fmt.Sprint("t", table)), span, func(run scan.RowRun) error {
+				for i := run.Lo; i < run.Hi; i++ {
+					rows = append(rows, fmt.Sprint(table, run.Cursor.Values.Timestamps[i], run.Cursor.Values.Columns[0].Value(i)))
+				}
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return rows, failed
+}
+
+// Damage on the leader does not block a snapshot. The receiver then supplies the old rows. If new rows are
+// lost too, both replicas report them until they are deleted.
+func TestIncrementalSnapshotFromDamage(t *testing.T) {
+	for name, c := range map[string]struct {
+		corrupt      func([]byte) []byte
+		losesNewRows bool
+	}{
+		"old block": {flipAt(100), false},
+		"page":      {flipLastPage, true},
+		"list":      {flipAt(-10), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a := newAbsence(t, testConfig(t.TempDir()))
+				firstMissed := a.damageLeader(c.corrupt)
+				old, missed := block.Range{From: 1, To: firstMissed}, block.Range{From: firstMissed, To: math.MaxInt64}
+				want, err := a.rowsIn(a.away, old)
+				must(t, err)
+				a.install()
+				must(t, a.away.Close())
+				a.away = openAt(t, a.away.cfg, a.stays.Applied())
+				time.Sleep(repairBackoff)
+				for _, v := range []*Vnode{a.away, a.stays} {
+					if _, err := a.rowsIn(v, missed); errors.Is(err, fault.ErrDamaged) != c.losesNewRows {
+						t.Errorf("reading the missed rows: got %v", err)
+					}
+					if got, err := a.rowsIn(v, old); err != nil || !slices.Equal(got, want) {
+						t.Errorf("got %d old rows, %v, want %d", len(got), err, len(want))
+					}
+					if d := v.Damage(); (d.Ranges > 0) != c.losesNewRows || d.SnapshotBlocked {
+						t.Errorf("got %+v", d)
+					}
+					flushAndCompact(t, v) // it finds all damage, which the other replica's repair needs
+					v.current.Load().repair(t.Context())
+				}
+				if c.losesNewRows {
+					write(t, a.stays, op.Delete{Table: "st", Stable: true, Range: missed})
+					catchUp(t, a.away, a.log)
+				}
+				wantHealthy(t, a.stays, a.away)
+				wantHealthy(t, a.away, a.stays)
+			})
 		})
 	}
 }

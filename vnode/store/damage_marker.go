@@ -27,9 +27,9 @@ func parseMarker(src []byte) (_ hlc.Timestamp, ok bool) {
 	return hlc.Timestamp(binary.BigEndian.Uint64(src)), true
 }
 
-// createMarker creates an empty marker file for f unless one exists.
-func (s *Store) createMarker(f *file) error {
-	mark, err := os.OpenFile(numberedPath(s.cfg.Dir, f.number, markerSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
+// createMarker creates an empty marker file for a row file unless one exists.
+func createMarker(dir string, number uint64) error {
+	mark, err := os.OpenFile(numberedPath(dir, number, markerSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 //	dumpStart                     dumpVersion, or dumpIncremental and the index of the base
 //	dumpBlock, run                nothing; the earlier runs are complete (only with a base)
 //	dumpBlock, run, block number  the run's time window, the block's index entry, and its data
+//	dumpDamage, number            damaged ranges (only with a base)
 //	the key of a record           its value, such as a table definition
 //
 // Record keys start with a letter, so they sort last. The last key received is enough to resume.
@@ -27,10 +28,13 @@ import (
 const (
 	dumpStart       = 1
 	dumpBlock       = 2
+	dumpDamage      = 3
 	dumpVersion     = 1
 	dumpIncremental = 2
 	runKeyBytes     = 1 + 4
 	blockKeyBytes   = runKeyBytes + 4
+	damageKeyBytes  = 1 + 4
+	rangesPerPair   = 1024
 )
 
 // A Dump serializes a View of all series for transfer to another host. It is not safe for
@@ -38,11 +42,12 @@ const (
 type Dump struct {
 	view        *View
 	selected    selection
-	reader      *Reader  // reads the selected files, oldest first
-	catalog     Catalog  // nil until trim needs it
-	packedHeads *packing // combines the unflushed rows into blocks; nil until Walk reaches them
-	data        []byte   // reused buffer
-	key, value  []byte   // reused buffers
+	damage      []DamagedRange // the damaged ranges that the receiver must take over
+	reader      *Reader        // reads the selected files, oldest first
+	catalog     Catalog        // nil until trim needs it
+	packedHeads *packing       // combines the unflushed rows into blocks; nil until Walk reaches them
+	data        []byte         // reused buffer
+	key, value  []byte         // reused buffers
 }
 
 // Dump returns a Dump with all rows of v. Closing the Dump closes v.
@@ -52,7 +57,9 @@ func (v *View) Dump() *Dump { return v.DumpSince(Base{}) }
 func (v *View) DumpSince(since Base) *Dump {
 	d := &Dump{view: v}
 	if since.Index > 0 {
-		d.selected = selection{after: since.Index, oldest: v.backdated.oldestAfter(since), loadedAt: v.store.cfg.LoadedAt}
+		oldest := v.backdated.oldestAfter(since.Index, since.HLCTime+1)
+		d.selected = selection{after: since.Index, oldest: oldest, loadedAt: v.store.cfg.LoadedAt}
+		d.damage = v.missedDamage(d.selected)
 	}
 	files := slices.SortedFunc(slices.Values(v.files), byAge)
 	files = slices.DeleteFunc(files, func(f *file) bool { return !d.selected.hasFile(f) })
@@ -88,11 +95,20 @@ func (d *Dump) Bytes() uint64 {
 	return uint64(all)
 }
 
+// Check returns a *DamageError if the dump has no base and rows are known to be lost. Such a dump
+// would replace the receiver's rows, which may be the only intact ones.
+func (d *Dump) Check() error {
+	if d.selected.after > 0 {
+		return nil
+	}
+	return d.view.CheckComplete()
+}
+
 // Walk calls do for each pair whose key is greater than after, or for all pairs if after is empty.
 // It stops at the first error. key and value are valid only during the call. Walk verifies the
 // checksum of every block that it reads from a file.
 func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte) error) error {
-	if err := d.view.CheckComplete(); err != nil {
+	if err := d.Check(); err != nil {
 		return err
 	}
 	var run, n int // resume at block n of this run
@@ -101,8 +117,10 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 		if err := do([]byte{dumpStart}, d.header()); err != nil {
 			return err
 		}
-	case after[0] > dumpBlock:
+	case after[0] > dumpDamage:
 		return d.view.WalkFrom(append(bytes.Clone(after), 0), nil, do)
+	case after[0] == dumpDamage && len(after) == damageKeyBytes:
+		return d.walkFromDamage(int(binary.BigEndian.Uint32(after[1:]))+1, do)
 	case len(after) == blockKeyBytes:
 		run, n = int(binary.BigEndian.Uint32(after[1:])), int(binary.BigEndian.Uint32(after[5:]))+1
 	case len(after) == runKeyBytes:
@@ -117,6 +135,18 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	}
 	if err := d.walkHeads(ctx, run, n, do); err != nil {
 		return err
+	}
+	return d.walkFromDamage(0, do)
+}
+
+// walkFromDamage emits the damaged ranges from pair number n on, and then the records.
+func (d *Dump) walkFromDamage(n int, do func(key, value []byte) error) error {
+	for ; n*rangesPerPair < len(d.damage); n++ {
+		rest := d.damage[n*rangesPerPair:]
+		key := binary.BigEndian.AppendUint32([]byte{dumpDamage}, uint32(n))
+		if err := do(key, encodeRanges(nil, rest[:min(len(rest), rangesPerPair)])); err != nil {
+			return err
+		}
 	}
 	return d.view.Walk(nil, do)
 }

@@ -21,10 +21,12 @@ import (
 //
 //   - the sender's records, which include every deletion;
 //   - the sender's blocks that may hold a value from an entry after B (selection);
+//   - the sender's damaged ranges that may have held such a value (missedDamage);
 //   - the receiver's own row files, as hard links (linkFiles).
 //
 // Invariant: every value that an entry in (B, S] has stored is sent, unless the sender has discarded it
-// because it was overwritten, deleted or expired by entry S. No value from an entry after S is included.
+// because it was overwritten, deleted or expired by entry S, or a damaged range covers it. No value from an
+// entry after S is included.
 //
 // The result is a state that the receiver could have reached from the log, apart from duplicates and the
 // layout of blocks. Neither affects a read.
@@ -43,27 +45,32 @@ type Base struct {
 	HLCTime hlc.Timestamp // the largest HLC timestamp that the log had reached by then
 }
 
-// A backdating states that entries up to index may have backdated values, but none to before oldest.
-type backdating struct {
+// A bound states that entries up to index have stored no value that is older than oldest.
+type bound[T hlc.Timestamp | int64] struct {
 	index  id.Index
-	oldest hlc.Timestamp
+	oldest T
 }
 
-// backdatings summarizes all entries that have backdated values. Both fields ascend, and each element
-// covers the entries after its predecessor. It is copy-on-write.
-type backdatings []backdating
+// bounds summarizes a time for all entries. Both fields ascend, and each element covers the entries after
+// its predecessor. It is copy-on-write.
+type bounds[T hlc.Timestamp | int64] []bound[T]
 
-// maxBackdatings bounds the list. With this many, an element covers at most about half as many entries as
+type (
+	backdatings = bounds[hlc.Timestamp] // the HLC timestamps of backdated values
+	rowTimes    = bounds[int64]         // the timestamps of flushed rows
+)
+
+// maxBounds limits the list. With this many, an element covers at most about half as many entries as
 // have followed it.
-const maxBackdatings = 128
+const maxBounds = 128
 
 // with returns the list with a newer element.
-func (l backdatings) with(x backdating) backdatings {
-	for len(l) > 0 && l[len(l)-1].oldest >= x.oldest {
+func (l bounds[T]) with(index id.Index, oldest T) bounds[T] {
+	for len(l) > 0 && l[len(l)-1].oldest >= oldest {
 		l = l[:len(l)-1]
 	}
-	l = append(slices.Clip(l), x)
-	if len(l) <= maxBackdatings {
+	l = append(slices.Clip(l), bound[T]{index, oldest})
+	if len(l) <= maxBounds {
 		return l
 	}
 	// Merge the two neighbours that cover the fewest entries relative to their age.
@@ -71,7 +78,7 @@ func (l backdatings) with(x backdating) backdatings {
 	var previous id.Index
 	for i := range len(l) - 1 {
 		end := l[i+1].index
-		if share := float64(end-previous) / float64(x.index-end+1); share < bestShare {
+		if share := float64(end-previous) / float64(index-end+1); share < bestShare {
 			best, bestShare = i, share
 		}
 		previous = l[i].index
@@ -80,17 +87,17 @@ func (l backdatings) with(x backdating) backdatings {
 	return slices.Delete(l, best, best+1)
 }
 
-// oldestAfter returns a lower bound for the HLC timestamps of the values that entries after base have stored.
-func (l backdatings) oldestAfter(base Base) hlc.Timestamp {
+// oldestAfter returns a lower bound for the entries after index, or limit if that is lower.
+func (l bounds[T]) oldestAfter(index id.Index, limit T) T {
 	for _, x := range l {
-		if x.index > base.Index {
-			return min(x.oldest, base.HLCTime+1)
+		if x.index > index {
+			return min(x.oldest, limit)
 		}
 	}
-	return base.HLCTime + 1
+	return limit
 }
 
-func (l backdatings) append(dst []byte) []byte {
+func (l bounds[T]) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(l)))
 	for _, x := range l {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(x.index)), uint64(x.oldest))
@@ -98,9 +105,9 @@ func (l backdatings) append(dst []byte) []byte {
 	return dst
 }
 
-func readBackdatings(r *unpack.Reader) (l backdatings) {
+func readBounds[T hlc.Timestamp | int64](r *unpack.Reader) (l bounds[T]) {
 	for range r.ListLen(2) {
-		l = append(l, backdating{index: id.Index(r.Uvarint()), oldest: hlc.Timestamp(r.Uvarint())})
+		l = append(l, bound[T]{index: id.Index(r.Uvarint()), oldest: T(r.Uvarint())})
 	}
 	return l
 }
@@ -135,6 +142,49 @@ func (s selection) hasFile(f *file) bool {
 }
 
 func (s selection) hasBlock(b *Block) bool { return b.HLCTime >= s.oldest }
+
+// missedDamage returns the parts of the damaged ranges of v that may have held a selected value. The
+// receiver has the rest, so the sender can repair that once the receiver has caught up.
+func (v *View) missedDamage(s selection) (missed []DamagedRange) {
+	earliest := v.rowTimes.oldestAfter(s.after, math.MaxInt64)
+	for f, lost := range v.losses {
+		for _, dr := range lost.ranges {
+			dr.From = max(dr.From, earliest)
+			if s.hasFile(f) && dr.HLCTime >= s.oldest && dr.From < dr.To {
+				missed = append(missed, dr)
+			}
+		}
+	}
+	return mergeRanges(missed)
+}
+
+// writeDamaged writes a row file that has no rows and yields the given damaged ranges, which are a result of
+// mergeRanges. Each range is an index page that fails its checksum. Reads, repairs, alarms and restarts then
+// treat the ranges like any other damage.
+func (w *writer) writeDamaged(ranges []DamagedRange) error {
+	if len(ranges) == 0 {
+		return nil
+	}
+	w.template.window = Span{}
+	if err := w.begin(&Block{First: ranges[0].From, Last: ranges[0].To - 1}); err != nil {
+		return err
+	}
+	entries := []byte{0}
+	for _, dr := range ranges {
+		p := page{minSeries: dr.Series, maxSeries: dr.Series, first: dr.From, last: dr.To - 1}
+		p.offset, p.size = w.out.Size(), len(entries)
+		p.sum = ^checksum(entries)
+		w.list = p.append(w.list)
+		w.info.first, w.info.last = min(w.info.first, p.first), max(w.info.last, p.last)
+		if err := w.out.Write(entries); err != nil {
+			return err
+		}
+	}
+	if err := w.finishFile(); err != nil {
+		return err
+	}
+	return createMarker(w.dir, w.info.number)
+}
 
 // ErrNoLinks means that a Loader cannot reuse the receiver's files, and needs a snapshot without a base.
 var ErrNoLinks = errors.New("existing row files cannot be linked")

@@ -24,9 +24,10 @@ import (
 type Loader struct {
 	disk    *Disk
 	w       *writer
-	begun   bool     // the first pair, which holds the format version, has been received
-	base    id.Index // the entry up to which the snapshot omits rows; zero if it is complete
-	run     uint32   // run of the current file
+	begun   bool           // the first pair, which holds the format version, has been received
+	base    id.Index       // the entry up to which the snapshot omits rows; zero if it is complete
+	run     uint32         // run of the current file
+	damage  []DamagedRange // rows that the sender has lost
 	records kv.Editor
 }
 
@@ -74,7 +75,12 @@ func (l *Loader) Add(key, value []byte) error {
 		}
 	case l.base > 0 && EndsRun(key) && len(value) == 0:
 		return nil
-	case l.begun && len(key) > 0 && key[0] > dumpBlock:
+	case l.base > 0 && len(key) == damageKeyBytes && key[0] == dumpDamage:
+		r := unpack.From(value)
+		if l.damage = append(l.damage, decodeRanges(&r)...); r.End() == nil {
+			return nil
+		}
+	case l.begun && len(key) > 0 && key[0] > dumpDamage:
 		l.records.Set(key, value)
 		return nil
 	case l.begun && len(key) == blockKeyBytes && key[0] == dumpBlock:
@@ -103,9 +109,10 @@ func parseDumpHeader(value []byte) (base id.Index, ok bool) {
 }
 
 // Sync syncs the added data, but not the directory, and returns the state that NewLoader needs to
-// resume from this point. It returns nil once records have been added; they are fetched again.
+// resume from this point. It returns nil once damaged ranges or records have been added; they are
+// fetched again.
 func (l *Loader) Sync() (resumeState []byte, err error) {
-	if !l.begun || l.records.DiskBytes() > 0 {
+	if !l.begun || len(l.damage) > 0 || l.records.DiskBytes() > 0 {
 		return nil, nil
 	}
 	if err := l.w.finishFile(); err != nil {
@@ -129,6 +136,9 @@ func (l *Loader) Finish(ctx context.Context, index id.Index, current *Store) err
 		if f.damaged.Load() {
 			return f.found.first
 		}
+	}
+	if err := l.w.writeDamaged(mergeRanges(l.damage)); err != nil {
+		return err
 	}
 	m := manifest{index: index, records: recordFiles{base: l.w.nextNumber()}, files: infos(l.w.done)}
 	if l.base > 0 {

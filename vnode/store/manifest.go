@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -41,8 +42,9 @@ type manifest struct {
 	records recordFiles
 	files   []fileInfo
 
-	hasBackdated bool        // false in the first two versions of the format, which omit backdated
+	hasBackdated bool        // false in the first two versions of the format, which omit the next two fields
 	backdated    backdatings // as of index
+	rowTimes     rowTimes    // as of index
 }
 
 // append appends the fields of the first version of the format. parseManifest reads them.
@@ -79,7 +81,7 @@ func (m *manifest) encode() []byte {
 	magic := deltaManifestMagic
 	var content []byte
 	if m.hasBackdated {
-		magic, content = backdatedManifestMagic, m.backdated.append(nil)
+		magic, content = backdatedManifestMagic, m.rowTimes.append(m.backdated.append(nil))
 	} else if len(m.records.deltas) == 0 {
 		return checkfile.Encode(manifestMagic, m.append(nil))
 	}
@@ -104,8 +106,10 @@ func decodeManifest(file []byte) (manifest, error) {
 	}
 	r := unpack.Checked(content)
 	var backdated backdatings
+	var times rowTimes
 	if magic == backdatedManifestMagic {
-		backdated = readBackdatings(&r)
+		backdated = readBounds[hlc.Timestamp](&r)
+		times = readBounds[int64](&r)
 	}
 	var deltas []uint64
 	if magic != manifestMagic {
@@ -116,6 +120,7 @@ func decodeManifest(file []byte) (manifest, error) {
 	m, err := parseManifest(r.Rest())
 	m.records.deltas = deltas
 	m.hasBackdated, m.backdated = magic == backdatedManifestMagic, backdated
+	m.rowTimes = times
 	return m, cmp.Or(r.Err(), err)
 }
 
@@ -213,6 +218,7 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 	m := manifest{index: next.index, records: next.recordFiles, files: infos(files)}
 	if s.cfg.HasLevel != nil && s.cfg.HasLevel(level.Second) {
 		m.hasBackdated, m.backdated = true, next.backdated
+		m.rowTimes = next.rowTimes
 	}
 	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
 		return err // the next Open finds the orphans

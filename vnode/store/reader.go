@@ -23,6 +23,7 @@ type View struct {
 	files    []*file   // sorted by first timestamp
 
 	backdated  backdatings // as of that entry
+	rowTimes   rowTimes    // of the rows in files
 	losses     losses      // the known disk damage in files
 	skipDamage bool        // readers omit lost rows instead of failing
 	tailReader *Reader     // scratch memory of CompactTail
@@ -31,7 +32,7 @@ type View struct {
 // View returns a view of the given series in span, or of all series if series is nil. The caller
 // holds the store's lock.
 func (s *Store) View(series []Series, span Span) *View {
-	v := &View{Records: s.records.Snapshot(), store: s, backdated: s.backdated, losses: s.losses}
+	v := &View{Records: s.records.Snapshot(), store: s, backdated: s.backdated, rowTimes: s.saved.rowTimes, losses: s.losses}
 	v.headCopy = s.copyHead(series)
 	v.heads = []head{v.headCopy.head}
 	if s.frozen != nil {

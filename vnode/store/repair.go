@@ -271,7 +271,7 @@ func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
 func (s *Store) examine(f *file, t *fileio.Throttle) error {
 	reason, _ := f.damageStatus()
 	s.cfg.Log.Warn("file is damaged", "detail", reason)
-	if err := s.createMarker(f); err != nil {
+	if err := createMarker(s.cfg.Dir, f.number); err != nil {
 		s.cfg.Log.Warn("writing damage marker failed: after a restart, a read or scrub must detect the damage again", "err", err)
 	}
 	known := s.lossOf(f)

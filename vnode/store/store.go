@@ -136,10 +136,11 @@ func Open(cfg Config) (*Store, error) {
 	s.lastFileNumber.Store(highest)
 	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldestRetained: math.MinInt64, reportedRecordBytes: s.records.DiskBytes()}
 	s.backdated = m.backdated
-	if !m.hasBackdated { // any entry so far may have backdated values
+	if !m.hasBackdated { // any entry so far may have backdated values, or stored old rows
 		s.backdated = backdatings{{index: m.index}}
+		m.rowTimes = rowTimes{{index: m.index, oldest: math.MinInt64}}
 	}
-	s.saved = &generation{index: m.index, records: s.records.Snapshot(), recordFiles: m.records, backdated: s.backdated}
+	s.saved = &generation{index: m.index, records: s.records.Snapshot(), recordFiles: m.records, backdated: s.backdated, rowTimes: m.rowTimes}
 	s.loadMarkers()
 	cfg.Disk.recordDiskBytes.Add(s.records.DiskBytes())
 	return s, s.records.Walk(nil, func(key, value []byte) error {
@@ -164,7 +165,7 @@ func (s *Store) Commit(index id.Index, entriesWeight, oldestRetained int64) {
 		p.lastDeletion = index
 	}
 	if p.hasBackdated {
-		s.backdated = s.backdated.with(backdating{index: index, oldest: p.oldestBackdated})
+		s.backdated = s.backdated.with(index, p.oldestBackdated)
 		p.hasBackdated = false
 	}
 	weight := entriesWeight + p.extraWeight
