@@ -39,6 +39,7 @@ type catalogEntry struct {
 	*source
 	database string
 	group    id.Group
+	columns  []sql.Column // those that ins_columns lists
 }
 
 var (
@@ -50,6 +51,12 @@ var (
 	createTime   = column("create_time", sql.TypeTimestamp)
 )
 
+// The columns of ins_columns.
+var (
+	aboutTable  = []sql.Column{tableName, databaseName, varchar("table_type", 21)}
+	aboutColumn = []sql.Column{varchar("col_name", 64), varchar("col_type", 32), column("col_length", sql.TypeInt)}
+)
+
 var systemTables = map[string]systemTable{
 	"ins_stables": {[]sql.Column{
 		stableName, databaseName, createTime, column("columns", sql.TypeInt), column("tags", sql.TypeInt),
@@ -58,9 +65,7 @@ var systemTables = map[string]systemTable{
 		tableName, databaseName, createTime, column("columns", sql.TypeInt), stableName, column("vgroup_id", sql.TypeInt),
 		column("ttl", sql.TypeInt), tableComment, varchar("type", 21),
 	}, sql.RightDescribe, listTable},
-	"ins_columns": {[]sql.Column{
-		tableName, databaseName, varchar("table_type", 21), varchar("col_name", 64), varchar("col_type", 32), column("col_length", sql.TypeInt),
-	}, sql.RightDescribe, listColumns},
+	"ins_columns": {slices.Concat(aboutTable, aboutColumn), sql.RightDescribe, listColumns},
 	"ins_tags": {[]sql.Column{
 		tableName, databaseName, stableName, varchar("tag_name", 64), varchar("tag_type", 32), varchar("tag_value", 16<<10),
 	}, sql.RightRead, listTags},
@@ -103,9 +108,71 @@ func listTable(t catalogEntry, add func(...sql.Value)) {
 
 func listColumns(t catalogEntry, add func(...sql.Value)) {
 	kind, _ := t.kind()
-	for _, c := range t.Schema.All() {
-		add(text(t.Name), text(t.database), kind, text(c.Name), text(c.Declaration()), integer(int64(storedLength(c))))
+	for _, c := range t.columns {
+		name, declaration, length := describeColumn(c)
+		add(text(t.Name), text(t.database), kind, name, declaration, length)
 	}
+}
+
+// describeColumn returns the values of aboutColumn.
+func describeColumn(c sql.Column) (name, declaration, length sql.Value) {
+	return text(c.Name), text(c.Declaration()), integer(int64(storedLength(c)))
+}
+
+// selectColumns sets the columns of entries. ins_columns has a row for each column of each child table, which
+// may be hundreds of millions. So the conditions on tables and those on columns are first applied separately.
+func selectColumns(ctx context.Context, env *expr.Env, entries []catalogEntry, where sql.Expr) error {
+	tables := route.NewPart(aboutTable...)
+	for _, t := range entries {
+		kind, _ := t.kind()
+		tables.AddRow(text(t.Name), text(t.database), kind)
+	}
+	rows, err := matchingRows(ctx, env, tables, where)
+	bySchema := map[*catalog.Schema][]sql.Column{}
+	for i := 0; i < len(rows) && err == nil; i++ {
+		t := &entries[rows[i]]
+		if _, known := bySchema[t.Schema]; !known {
+			bySchema[t.Schema], err = matchingColumns(ctx, env, t.Schema, where)
+		}
+		t.columns = bySchema[t.Schema]
+	}
+	return err
+}
+
+// matchingColumns returns the columns of s that may meet a condition on ins_columns.
+func matchingColumns(ctx context.Context, env *expr.Env, s *catalog.Schema, where sql.Expr) (columns []sql.Column, _ error) {
+	if where == nil || !s.HasManyColumns() {
+		return s.All(), nil
+	}
+	described := route.NewPart(aboutColumn...)
+	for _, c := range s.All() {
+		described.AddRow(describeColumn(c))
+	}
+	rows, err := matchingRows(ctx, env, described, where)
+	if len(rows) == described.Rows {
+		return s.All(), err
+	}
+	for _, row := range rows {
+		columns = alloc.Append(env.Memory, columns, s.All()[row])
+	}
+	return columns, err
+}
+
+// matchingRows is like filterPart, but returns the numbers of the rows.
+func matchingRows(ctx context.Context, env *expr.Env, p *route.Part, where sql.Expr) ([]int64, error) {
+	scratch := *env
+	scratch.Memory = env.Memory.Fork(ctx)
+	defer scratch.Memory.Release()
+	scratch.Memory.Charge(int64(p.Bytes()))
+	numbers := sql.Values{Column: column("", sql.TypeBigInt), Ints: alloc.Make[int64](scratch.Memory, p.Rows)}
+	for row := range numbers.Ints {
+		numbers.Ints[row] = int64(row)
+	}
+	found, err := filterPart(ctx, scratch.Memory, &scratch, &route.Part{Columns: append(p.Columns, numbers), Rows: p.Rows}, where)
+	if err != nil {
+		return nil, err
+	}
+	return found.Columns[len(p.Columns)].Ints, nil
 }
 
 // storedLength returns the bytes that TDengine stores for a value of c, including a length of two bytes
@@ -166,6 +233,9 @@ func (t systemTable) pageColumns() []sql.Column {
 	return append(slices.Clone(t.columns), varchar("", catalog.MaxNameBytes))
 }
 
+// maxPageEntries bounds the tables of one page, which may yield no rows.
+const maxPageEntries = 4096
+
 // catalogPage returns one page of a vgroup's rows of a system table. The alias in the fragment is the
 // name of the vgroup's database.
 func catalogPage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *expr.Env, r *route.PageRequest) (*route.Page, error) {
@@ -175,12 +245,25 @@ func catalogPage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *e
 		return nil, sql.Unsupported(from.Table.String())
 	}
 	all, page := &route.Part{Columns: exec.NewBatch(env.Memory, system.pageColumns()).Columns}, &route.Page{}
+	var entries []catalogEntry
 	for src := range sourcesFrom(v, cmp.Or(r.After, &route.Position{}).Table) {
-		if all.Rows > 0 && all.Bytes() >= r.Bytes {
+		if len(entries) == maxPageEntries {
 			page.Next = &route.Position{Table: src.Name}
 			break
 		}
-		t := catalogEntry{src, from.Alias, v.Group()}
+		env.Memory.Charge(alloc.Size[source](1))
+		entries = alloc.Append(env.Memory, entries, catalogEntry{source: src, database: from.Alias, group: v.Group()})
+	}
+	if from.Table.Name == "ins_columns" {
+		if err := selectColumns(ctx, env, entries, r.Fragment.Where); err != nil {
+			return nil, err
+		}
+	}
+	for _, t := range entries {
+		if all.Rows > 0 && all.Bytes() >= r.Bytes {
+			page.Next = &route.Position{Table: t.Name}
+			break
+		}
 		_, superTable := t.kind()
 		system.rows(t, func(values ...sql.Value) { all.AddRow(append(values, superTable)...) })
 	}

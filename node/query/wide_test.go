@@ -2,8 +2,14 @@ package query
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // A query of a table with many columns is planned with only those that it names, in any clause.
@@ -28,5 +34,88 @@ func TestQueryNamesFewOfManyColumns(t *testing.T) {
 		DELETE FROM many WHERE ts < NOW => 3`)
 	if _, err := l.run("SELECT c999 FROM many"); err == nil || !strings.Contains(err.Error(), "did you mean c99") {
 		t.Errorf("got %v, want a suggestion", err)
+	}
+}
+
+// createSensors creates the super table wide, with the columns c0, c1 and so on.
+func createSensors(t *testing.T, e *Engine, columns int) {
+	var definition strings.Builder
+	for i := range columns {
+		fmt.Fprintf(&definition, ", c%d BIGINT", i)
+	}
+	run(t, e, "CREATE STABLE wide (ts TIMESTAMP, quality VARCHAR(8)"+definition.String()+") TAGS (line INT)")
+}
+
+// The shortcut for many columns gives the results of the general path, which a computed argument selects.
+func TestSelectorsOfSparseRows(t *testing.T) {
+	const columns, tables = 150, 12
+	host, e := newHostPair(t, 0, 0)
+	createSensors(t, e, columns)
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 80 {
+		table, first := random.IntN(tables), start+100*random.Int64N(8)
+		first += int64(route.ShardOf(fmt.Sprint("w", table), host.view.Databases[0].Groups)) // a tie between vgroups has no fixed winner
+		statement := fmt.Sprintf("INSERT INTO w%d USING wide TAGS (%d) (ts, quality, c%d) VALUES ", table, table%3, random.IntN(3*table+1)*4)
+		for row := range []int64{1, 1, 3, 100}[random.IntN(4)] {
+			value := []string{"NULL", fmt.Sprint(random.IntN(1000))}[min(1, random.IntN(3))]
+			statement += fmt.Sprintf("(%d, 'q%d', %s)", first+2*row, random.IntN(2), value)
+		}
+		run(t, e, statement)
+	}
+	run(t, e, "CREATE TABLE unused USING wide TAGS (7)")
+	pageDuration := e.config.PageDuration
+	check := func(clauses string, d time.Duration) {
+		const format = "SELECT %[1]s(*), %[1]s(%s) FROM wide %s"
+		for _, function := range []string{"FIRST", "LAST", "LAST_ROW"} {
+			e.config.PageDuration = pageDuration
+			want := run(t, e, fmt.Sprintf(format, function, "CAST(line + 0 AS INT)", clauses))
+			e.config.PageDuration = d
+			if got := run(t, e, fmt.Sprintf(format, function, "line", clauses)); !slices.Equal(got, want) {
+				t.Fatalf("%s %s in pages of %s:\ngot  %v\nwant %v", function, clauses, d, got, want)
+			}
+		}
+	}
+	for _, clauses := range []string{
+		"", "PARTITION BY tbname", "GROUP BY line", "WHERE quality = 'q0'", "WHERE c4 > 900", "WHERE ts < 5",
+		"WHERE c0 IS NULL AND c4 IS NULL OR line = 1 PARTITION BY line", fmt.Sprint("WHERE ts < ", start+350),
+	} {
+		check(clauses, pageDuration)
+	}
+	check(fmt.Sprintf("WHERE ts BETWEEN %d AND %d GROUP BY line", start+300, start+310), 1) // a page for each row
+}
+
+// With a field for each sensor, four times the sensors cost about four times as much, and not sixteen.
+func TestCostOfFieldPerSensor(t *testing.T) {
+	statements := []string{
+		"SELECT LAST(*) FROM wide",
+		"SELECT FIRST(*) FROM wide WHERE quality = 'good'",
+		"SELECT LAST_ROW(*), tbname FROM wide",
+		"SELECT * FROM information_schema.ins_columns WHERE table_name = 'wide'",
+		"SELECT * FROM information_schema.ins_columns WHERE table_type = 'NORMAL_TABLE'",
+		"SELECT * FROM information_schema.ins_columns WHERE col_name = 'c7'",
+	}
+	allocatedBytes := func(sensors int) (list []uint64) {
+		_, e := newHostPair(t, 0, 0)
+		e.config.PageBytes = 32 * sensors // as with 20,000 sensors, one group exceeds a page
+		createSensors(t, e, sensors)
+		insert := []byte("INSERT INTO")
+		for i := range sensors {
+			insert = fmt.Appendf(insert, " w%04d USING wide TAGS (1) (ts, quality, c%[1]d) VALUES (%d, 'good', 1)", i, start+int64(i))
+		}
+		run(t, e, string(insert))
+		for _, statement := range statements {
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			run(t, e, statement)
+			runtime.ReadMemStats(&after)
+			list = append(list, after.TotalAlloc-before.TotalAlloc)
+		}
+		return list
+	}
+	few, many := allocatedBytes(150), allocatedBytes(600)
+	for i, statement := range statements {
+		if many[i] > 7*few[i] {
+			t.Errorf("%s allocates %d KiB, and %d KiB for four times the sensors", statement, few[i]>>10, many[i]>>10)
+		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 // rows is abandoned and a shorter one is tried, which bounds memory.
 const maxWindowBatches = 4
 
-// errWindowTooLarge ends a window of a backward scan that has too many rows.
+// errWindowTooLarge ends a window of a backward scan that has too many rows, or needs more columns.
 var errWindowTooLarge = errors.New("too many rows in the window")
 
 // scanBackward reads the current table in descending time order. It works in windows from the end of
@@ -85,7 +85,7 @@ func (s *Scanner) readWindow(ctx context.Context, span block.Range) error {
 				return err
 			}
 		}
-		return s.reader.decodeValues(r, s.addToWindow)
+		return s.decode(r, s.addToWindow)
 	})
 }
 

@@ -42,6 +42,14 @@ func (l *layout) columnsOf(wanted []sql.Column) []sql.Column {
 	return l.columns
 }
 
+// presentIndexes returns the argument of Visitor.Present for l.
+func (l *layout) presentIndexes() []int {
+	if l == nil {
+		return nil
+	}
+	return l.indexes
+}
+
 // sparse returns rows, which have the layout l, with the index of each column among the wanted ones.
 func (l *layout) sparse(rows *sql.Rows) *block.SparseRows {
 	if l == nil {

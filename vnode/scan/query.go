@@ -47,6 +47,10 @@ type Visitor struct {
 	// Rows receives 1 to BatchRows rows in scan order. ErrStop ends the current table. Any other
 	// error ends the scan, which returns it.
 	Rows func(*sql.Rows) error
+	// Present, if set, lets the scan omit the columns that the stored rows lack. It is called before each
+	// call of Block and Rows, with the ascending indexes in Query.Columns of the columns in that summary or
+	// batch. nil means all of them.
+	Present func(indexes []int)
 	// Held, if set, receives the memory that the scan holds beside its batches, whenever that has grown:
 	// overlapping blocks, rows that are padded with absent columns, and the window of a descending scan.
 	Held func(bytes int64)
@@ -57,7 +61,7 @@ type Visitor struct {
 type Summary struct {
 	Rows        int
 	First, Last int64           // timestamps
-	Columns     []ColumnSummary // one for each of Query.Columns
+	Columns     []ColumnSummary // one for each of Query.Columns, unless Visitor.Present is set
 }
 
 // ColumnSummary describes one column of a block.

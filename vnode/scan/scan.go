@@ -28,6 +28,7 @@ type Scanner struct {
 
 	// Working state, which a resumed scan does not depend on:
 	reader       Reader
+	layout       *layout // the columns of out and windowRows; full unless Visitor.Present is set
 	maxBatchRows int
 	batchLimit   int      // the size of the next batch; grows from Query.FirstRows to maxBatchRows
 	out          sql.Rows // the next batch
@@ -59,7 +60,7 @@ func NewScanner(q Query, visitor Visitor) *Scanner {
 // Close releases the buffers of s, which must not be used afterwards.
 func (s *Scanner) Close() {
 	s.query, s.visitor, s.tails = Query{}, Visitor{}, Packer{}
-	if s.maxBatchRows == BatchRows { // the buffers of wide rows are too large to keep
+	if batchRows(s.reader.wanted) == BatchRows { // the buffers of wide rows are too large to keep
 		scanners.Put(s)
 	}
 }
@@ -70,9 +71,9 @@ func (s *Scanner) Scan(ctx context.Context, in *Snapshot) error {
 	defer s.reader.detach()
 	s.reader.onHold = s.visitor.Held
 	s.maxBlockSpan = in.MaxBlockSpan
-	s.out.Init(s.reader.wanted)
-	s.windowRows.Init(s.reader.wanted)
-	s.maxBatchRows = batchRows(s.reader.wanted)
+	if s.visitor.Present == nil { // otherwise each table has its own
+		s.setLayout(nil)
+	}
 	for s.table < len(in.Tables) {
 		if t := in.Tables[s.table]; t != nil {
 			if err := s.scanTable(ctx, t, in.Span); err != nil && !errors.Is(err, ErrStop) {
@@ -82,6 +83,16 @@ func (s *Scanner) Scan(ctx context.Context, in *Snapshot) error {
 		s.resumePoint = resumePoint{table: s.table + 1}
 	}
 	return nil
+}
+
+// setLayout empties the buffers, and gives them the columns of l.
+func (s *Scanner) setLayout(l *layout) {
+	columns := l.columnsOf(s.reader.wanted)
+	s.layout = l
+	s.out.Init(columns)
+	s.windowRows.Init(columns)
+	s.maxBatchRows = batchRows(columns)
+	s.batchLimit = min(s.batchLimit, s.maxBatchRows)
 }
 
 // scanTable delivers the remaining rows of the current table that lie in span.
@@ -95,6 +106,9 @@ func (s *Scanner) scanTable(ctx context.Context, t *catalog.Table, span block.Ra
 	s.remaining = block.Range{From: max(s.remaining.From, span.From), To: min(s.remaining.To, span.To)}
 	if s.remaining.From >= s.remaining.To {
 		return nil
+	}
+	if s.visitor.Present != nil {
+		s.setLayout(newLayout(s.reader.wanted, nil))
 	}
 	s.batchLimit = s.maxBatchRows
 	if s.query.FirstRows > 0 {
@@ -153,7 +167,26 @@ func (s *Scanner) addRun(r RowRun) error {
 	if done, err := s.offer(r); done || err != nil {
 		return err
 	}
-	return s.reader.decodeValues(r, s.addDecoded)
+	return s.decode(r, s.addDecoded)
+}
+
+// decode passes the values of a run to take, in s.layout. It first widens that if necessary.
+func (s *Scanner) decode(r RowRun, take func(RowRun) error) error {
+	r, err := s.reader.decodeValues(r)
+	if err != nil {
+		return err
+	}
+	if !s.layout.covers(r.Cursor.layout) {
+		if err := s.flush(); err != nil {
+			return err
+		}
+		windowBegun := s.windowRows.Len() > 0
+		s.setLayout(union(s.reader.wanted, s.layout, r.Cursor.layout))
+		if windowBegun {
+			return errWindowTooLarge
+		}
+	}
+	return s.reader.padRun(r, s.layout, valuesOnly, take)
 }
 
 // minDirectRows is the size from which a decoded block is a batch of its own, which saves a copy.
@@ -194,6 +227,9 @@ func (s *Scanner) emit(rows *sql.Rows) error {
 	end := rows.Timestamps[rows.Len()-1]
 	s.advancePast(end, end)
 	s.batchLimit = min(4*s.batchLimit, s.maxBatchRows)
+	if s.visitor.Present != nil {
+		s.visitor.Present(s.layout.presentIndexes())
+	}
 	return s.visitor.Rows(rows)
 }
 
@@ -220,7 +256,7 @@ func (s *Scanner) offer(r RowRun) (done bool, err error) {
 	if err := s.flush(); err != nil || s.declined {
 		return false, err
 	}
-	if err := s.reader.summarize(c, &s.summary); err != nil {
+	if err := s.reader.summarize(c, &s.summary, s.visitor.Present); err != nil {
 		return false, err
 	}
 	if !s.visitor.Block(&s.summary) {

@@ -49,9 +49,9 @@ func (r *Reader) detach() {
 func trimIdle[T any](list []T) []T { return slices.Delete(list, min(maxIdle, len(list)), len(list)) }
 
 // summarize fills dst from the index entry and the directory of a block. It does not load the block
-// if no column is wanted. Otherwise the block must have several rows.
-func (r *Reader) summarize(c *Cursor, dst *Summary) error {
-	*dst = Summary{Rows: c.Rows, First: c.First, Last: c.Last, Columns: block.Resize(dst.Columns, len(r.wanted))}
+// if no column is wanted. Otherwise the block must have several rows. present is as in Visitor.
+func (r *Reader) summarize(c *Cursor, dst *Summary, present func([]int)) error {
+	*dst = Summary{Rows: c.Rows, First: c.First, Last: c.Last, Columns: dst.Columns[:0]}
 	if len(r.wanted) == 0 {
 		return nil
 	}
@@ -66,6 +66,12 @@ func (r *Reader) summarize(c *Cursor, dst *Summary) error {
 	if err != nil {
 		return c.wrapError(err)
 	}
+	to, within := (*layout)(nil), c.mapping.layout // the columns of dst, and those of the block among them
+	if present != nil {
+		to, within = c.mapping.layout, nil
+		present(to.presentIndexes())
+	}
+	dst.Columns = block.Resize(dst.Columns, len(to.columnsOf(r.wanted)))
 	for j := range dst.Columns {
 		dst.Columns[j] = ColumnSummary{Nulls: c.Rows}
 	}
@@ -73,7 +79,7 @@ func (r *Reader) summarize(c *Cursor, dst *Summary) error {
 		if blockColumn < 0 {
 			continue
 		}
-		out := &dst.Columns[c.mapping.layout.wantedIndex(j)]
+		out := &dst.Columns[within.wantedIndex(j)]
 		h := &columns[blockColumn]
 		out.Nulls, out.HasValues = h.Nulls, h.HasAggregates
 		if h.HasAggregates {
@@ -83,20 +89,17 @@ func (r *Reader) summarize(c *Cursor, dst *Summary) error {
 	return nil
 }
 
-// decodeValues is like decodeRun, but leaves the versions unspecified, and clips a whole block to the
-// range that is being read. The run that it passes to take may be empty.
-func (r *Reader) decodeValues(run RowRun, take func(RowRun) error) error {
+// decodeValues decodes a run, but leaves the versions unspecified. It clips a whole block to the range
+// that is being read, so the result may be empty.
+func (r *Reader) decodeValues(run RowRun) (RowRun, error) {
 	if !run.whole {
-		return r.padRun(run, nil, valuesOnly, take)
+		return run, nil
 	}
 	c := run.Cursor
 	if err := r.load(c); err != nil {
-		return err
+		return run, err
 	}
 	r.acquireRows(c, c.mapping.layout)
 	lo, hi, err := r.dec.DecodeRange(c.Values, &c.Versions, &c.Header, c.mapping.columns, c.mapping.projection, r.span)
-	if err != nil {
-		return c.wrapError(err)
-	}
-	return r.padRun(RowRun{Cursor: c, Lo: lo, Hi: hi}, nil, valuesOnly, take)
+	return RowRun{Cursor: c, Lo: lo, Hi: hi}, c.wrapError(err)
 }

@@ -193,9 +193,10 @@ const maxListedMetrics = 64
 
 // visitActive calls visit for the series of the needed tables that have a sample in the request's time range.
 func (r *request) visitActive(ctx context.Context, from *candidates, needed rowFilter, visit func(labels.Labels) error) error {
-	return r.visitChunks(ctx, from, needed, func(c *chunk) error {
+	times := span{r.start.UnixMilli(), cmp.Or(r.end, time.Unix(maxSeconds, 0)).UnixMilli()}
+	return r.visitChunks(ctx, from, needed, times, func(c *chunk) error {
 		for metrics := range slices.Chunk(c.metrics, maxListedMetrics) {
-			if err := r.visitActiveMetrics(ctx, c, metrics, visit); err != nil {
+			if err := r.visitActiveMetrics(ctx, c, metrics, times, visit); err != nil {
 				return err
 			}
 		}
@@ -203,17 +204,8 @@ func (r *request) visitActive(ctx context.Context, from *candidates, needed rowF
 	})
 }
 
-func (r *request) visitActiveMetrics(ctx context.Context, c *chunk, metrics []metric, visit func(labels.Labels) error) error {
-	items := []sql.Expr{tableName}
-	for _, m := range metrics {
-		items = append(items, m.lastSample())
-	}
-	end := cmp.Or(r.end, time.Unix(maxSeconds, 0))
-	names := &sql.In{X: tableName}
-	for name := range c.children {
-		names.List = append(names.List, textLiteral(name))
-	}
-	q := c.table.selectWhere(items, append(c.during(span{r.start.UnixMilli(), end.UnixMilli()}), names))
+func (r *request) visitActiveMetrics(ctx context.Context, c *chunk, metrics []metric, times span, visit func(labels.Labels) error) error {
+	q := c.selectLast(metrics, times, tableName)
 	q.GroupBy = []sql.Expr{tableName}
 	return r.task.Select(ctx, q, nil, func(page *query.Result) error {
 		for row := 0; row < page.Rows && ctx.Err() == nil; row++ {

@@ -87,3 +87,33 @@ func TestListsTransferFewTables(t *testing.T) {
 		}
 	}
 }
+
+// With a field for each sensor, a request must not read each metric in each table.
+func TestFieldPerSensor(t *testing.T) {
+	const sensors = 600
+	pair := newTestPair(t, level.Newest, "ms", query.Config{})
+	pair.leads = func() bool { return false }
+	create, insert := []byte("CREATE STABLE opcua (ts TIMESTAMP, unused DOUBLE"), []byte("INSERT INTO")
+	var names, ids []string
+	for i := range sensors {
+		create = fmt.Appendf(create, ", c%04d DOUBLE", i)
+		insert = fmt.Appendf(insert, " t_%032x USING opcua TAGS ('n%04[1]d') (ts, c%04[1]d) VALUES (1000, %[1]d)", i)
+		names, ids = append(names, fmt.Sprintf("opcua_c%04d", i)), append(ids, fmt.Sprintf("n%04d", i))
+	}
+	pair.execute(t, string(create)+") TAGS (id VARCHAR(8))")
+	pair.execute(t, string(insert))
+	for _, c := range []struct{ endpoint, selector, want string }{
+		{"label/__name__/values", `{id!=""}`, fmt.Sprint(names)},
+		{"label/id/values", `{id!=""}`, fmt.Sprint(ids)},
+		{"series", `{id=~"n000[57]"}`, `[{__name__="opcua_c0005", id="n0005"} {__name__="opcua_c0007", id="n0007"}]`},
+	} {
+		pair.sentBytes.Store(0)
+		got, err := pair.request(t.Context(), c.endpoint, params{selectors: []string{c.selector}})
+		if err != nil || fmt.Sprint(got.data) != c.want {
+			t.Fatalf("%s: got %.200s, %v", c.endpoint, fmt.Sprint(got.data), err)
+		}
+		if sent := pair.sentBytes.Load(); sent > 8*sensors*sensors {
+			t.Errorf("%s: the peer sent %d KiB, more than a number for each metric in each table", c.endpoint, sent>>10)
+		}
+	}
+}

@@ -106,12 +106,13 @@ func (c *candidates) match(ctx context.Context, b *labels.Builder, row int) bool
 // chunk is a set of matching series: each of the metrics in each of the child tables.
 type chunk struct {
 	*candidates
-	children map[string]labels.Labels // of the first metric, by table name
+	children map[string]labels.Labels // of the first of the candidates' metrics, by table name
+	metrics  []metric                 // those of the candidates that the tables may have samples of
 }
 
 // labelsOf returns the labels of one series.
 func (c *chunk) labelsOf(child string, m metric) labels.Labels {
-	if m.name == c.metrics[0].name {
+	if m.name == c.candidates.metrics[0].name {
 		return c.children[child]
 	}
 	b := labels.NewBuilder(c.children[child])
@@ -127,16 +128,29 @@ func (c *chunk) during(times span) []sql.Expr {
 	}
 }
 
+// selectLast returns a query for the last samples of metrics in the tables of c, after the given items.
+func (c *chunk) selectLast(metrics []metric, times span, items ...sql.Expr) *sql.Select {
+	for _, m := range metrics {
+		items = append(items, m.lastSample())
+	}
+	names := &sql.In{X: tableName}
+	for name := range c.children {
+		names.List = append(names.List, textLiteral(name))
+	}
+	return c.table.selectWhere(items, append(c.during(times), names))
+}
+
 // A rowFilter decides whether a matching table with the labels in b is needed.
 type rowFilter func(b *labels.Builder) bool
 
 func allRows(*labels.Builder) bool { return true }
 
-// visitChunks passes the tables that match and are needed to visit, which must not keep the chunk.
-func (r *request) visitChunks(ctx context.Context, from *candidates, needed rowFilter, visit func(*chunk) error) error {
+// visitChunks passes the tables that match and are needed to visit, which must not keep the chunk. It may
+// omit series that have no sample within times.
+func (r *request) visitChunks(ctx context.Context, from *candidates, needed rowFilter, times span, visit func(*chunk) error) error {
 	used := counter{r.task.Memory.Fork(ctx)}
 	defer used.Release()
-	c := &chunk{from, map[string]labels.Labels{}}
+	c := &chunk{from, map[string]labels.Labels{}, from.metrics}
 	b := labels.NewBuilder(labels.EmptyLabels())
 	for row := 0; row < c.page.Rows && ctx.Err() == nil; row++ {
 		if !c.match(ctx, b, row) || !needed(b) {
@@ -148,7 +162,7 @@ func (r *request) visitChunks(ctx context.Context, from *candidates, needed rowF
 		}
 		c.children[c.page.Columns[0].Value(row).Text] = set
 		if len(c.children) == route.MaxSampledTables {
-			if err := visit(c); err != nil {
+			if err := r.visitNarrowed(ctx, *c, times, visit); err != nil {
 				return err
 			}
 			clear(c.children)
@@ -157,7 +171,45 @@ func (r *request) visitChunks(ctx context.Context, from *candidates, needed rowF
 	if len(c.children) == 0 || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return visit(c)
+	return r.visitNarrowed(ctx, *c, times, visit)
+}
+
+// narrowingParts is the number of parts into which visitNarrowed divides a chunk.
+const narrowingParts = 8
+
+// visitNarrowed passes c to visit, in parts and without the metrics that have no sample there. With a field for
+// each sensor, there are as many metrics as tables, and reading each in each table would cost their product.
+// One query finds the metrics that a set of tables has, at the cost of their sum.
+func (r *request) visitNarrowed(ctx context.Context, c chunk, times span, visit func(*chunk) error) error {
+	if len(c.metrics) <= maxListedMetrics {
+		return visit(&c)
+	}
+	var active []metric
+	err := r.task.Select(ctx, c.selectLast(c.metrics, times), nil, func(page *query.Result) error {
+		for i, m := range c.metrics {
+			if page.Rows > 0 && !page.Columns[i].Nulls.Get(0) {
+				active = append(active, m)
+			}
+		}
+		return nil
+	})
+	if err != nil || len(active) == 0 {
+		return err
+	}
+	c.metrics = active
+	if len(active) <= maxListedMetrics || len(c.children) <= maxListedMetrics {
+		return visit(&c)
+	}
+	for names := range slices.Chunk(slices.Sorted(maps.Keys(c.children)), 1+len(c.children)/narrowingParts) {
+		part := chunk{c.candidates, map[string]labels.Labels{}, active}
+		for _, name := range names {
+			part.children[name] = c.children[name]
+		}
+		if err := r.visitNarrowed(ctx, part, times, visit); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // readSeries returns the matching series that have points, sorted by their labels. The points are
@@ -183,7 +235,7 @@ func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, ti
 		return nil
 	}
 	err := r.visitCandidates(ctx, r.patterns.resolve(matchers), "", func(c *candidates) error {
-		return r.visitChunks(ctx, c, allRows, readChunk)
+		return r.visitChunks(ctx, c, allRows, times, readChunk)
 	})
 	return distinctSeries(all), err
 }

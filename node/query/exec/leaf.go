@@ -61,6 +61,8 @@ type Leaf struct {
 	Fields     []Field    // the input of Filter and Outputs
 	Filter     *expr.Expr // nil accepts all
 	Outputs    []*expr.Expr
+	// FilterFields is the number of Fields that Filter reads. They come first.
+	FilterFields int
 
 	// Order, if set, is the order of the rows across pages: by TableKeys, and then by time.
 	Order []SortKey
@@ -283,7 +285,6 @@ type tableReader struct {
 
 // read scans tables, and skips the blocks in which no row can pass the filter.
 func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableReader) error {
-	s.chargeDecoded(&sql.Rows{}) // the columns of the buffers exist before the first row
 	current, step := 0, batchRows(s.width)
 	visitor := scan.Visitor{
 		Table: func(i int) block.Range {
@@ -299,7 +300,6 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 			}
 			return err
 		},
-		Held: func(bytes int64) { s.chargeUpTo(&s.heldBytes, bytes) },
 	}
 	if s.Filter != nil || r.block != nil {
 		visitor.Block = func(b *scan.Summary) bool {
@@ -312,9 +312,16 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 			return r.block(current, b)
 		}
 	}
+	return s.visit(ctx, tables, r.firstRows, visitor)
+}
+
+// visit scans the Stored columns of tables. firstRows is as in scan.Query.
+func (s *pageScan) visit(ctx context.Context, tables []*catalog.Table, firstRows int, visitor scan.Visitor) error {
+	s.chargeDecoded(&sql.Rows{}) // the columns of the buffers exist before the first row
+	visitor.Held = func(bytes int64) { s.chargeUpTo(&s.heldBytes, bytes) }
 	return s.src.Vnode.Visit(ctx, scan.Query{
 		Name: s.src.Name, SchemaHash: s.src.Schema.Hash(), Tables: tables,
-		Columns: s.Stored, Range: s.Range, Descending: s.Descending, FirstRows: min(r.firstRows, scan.BatchRows),
+		Columns: s.Stored, Range: s.Range, Descending: s.Descending, FirstRows: min(firstRows, scan.BatchRows),
 	}, visitor)
 }
 
@@ -358,23 +365,29 @@ func (s *pageScan) evaluate(t *catalog.Table, rows *sql.Rows, from, to int) *Bat
 	in.Rows = to - from
 	s.rowsRead += int64(in.Rows)
 	for i := range s.Fields {
-		switch f, buffer := &s.Fields[i], &s.copies.Columns[i]; {
-		case f.Kind == FieldTime:
-			in.Columns[i].Ints = rows.Timestamps[from:to]
-		case f.Kind == FieldColumn && in.Rows == rows.Len():
-			in.Columns[i] = rows.Columns[f.Index]
-		case f.Kind == FieldColumn:
-			buffer.Reset()
-			buffer.Append(&rows.Columns[f.Index], from, to)
-			in.Columns[i] = *buffer
-		default:
-			buffer.Reset()
-			expr.Repeat(buffer, f.valueOf(s.src.Schema, t), in.Rows)
-			in.Columns[i] = *buffer
-		}
+		s.loadField(i, t, rows, s.Fields[i].Index, from, to)
 	}
 	if s.Filter != nil {
 		in = s.selection.filter(in, s.Filter)
 	}
 	return eval(&s.outputs, s.Outputs, in)
+}
+
+// loadField sets field i of s.in to the rows [from, to) of t. If the field is stored, column is its index in rows.
+func (s *pageScan) loadField(i int, t *catalog.Table, rows *sql.Rows, column, from, to int) {
+	in, buffer := &s.in.Columns[i], &s.copies.Columns[i]
+	switch f := &s.Fields[i]; {
+	case f.Kind == FieldTime:
+		in.Ints = rows.Timestamps[from:to]
+	case f.Kind == FieldColumn && to-from == rows.Len():
+		*in = rows.Columns[column]
+	case f.Kind == FieldColumn:
+		buffer.Reset()
+		buffer.Append(&rows.Columns[column], from, to)
+		*in = *buffer
+	default:
+		buffer.Reset()
+		expr.Repeat(buffer, f.valueOf(s.src.Schema, t), to-from)
+		*in = *buffer
+	}
 }

@@ -19,7 +19,8 @@ import (
 // Three shortcuts keep the cost below that of reading every row:
 //
 //   - A block that lies in one pane is added from its summary.
-//   - FIRST, LAST and LAST_ROW read each table from one end, until they have their values.
+//   - FIRST, LAST and LAST_ROW read each table from one end, until they have their values. leaf_sparse.go
+//     handles those of many columns.
 //   - INTERVAL with LIMIT n reads only the first n windows of each table.
 
 // pageAggregation is the state of a Leaf with an Aggregation while it computes one page.
@@ -60,10 +61,17 @@ func (s *pageScan) aggregate(ctx context.Context) error {
 	} else if len(s.Aggregation.Keys) == 0 {
 		reader.block = a.addSummary
 	}
+	sparse := newSparseAggregation(a)
 	err := s.inTableOrder(ctx, a.full, func(tables []*catalog.Table, keys *Batch) error {
 		a.tables, a.keys = tables, keys
+		if sparse != nil {
+			return sparse.readChunk(ctx)
+		}
 		return s.read(ctx, tables, reader)
 	})
+	if err == nil && sparse != nil {
+		err = sparse.finish()
+	}
 	if err != nil {
 		return err
 	}

@@ -194,6 +194,7 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 	if onRows != nil && err == nil {
 		b.Filter, err = b.env.CompileCondition(and(onRows), b.rowScope)
 	}
+	b.FilterFields = len(b.Fields)
 	for i := range b.Fields { // until an output uses them
 		b.Fields[i].FilterOnly = true
 	}

@@ -310,10 +310,13 @@ func (r *resolver) produced(ref *sql.Ref) sql.Expr {
 
 // field returns the field that ref names, or nil.
 func (r *resolver) field(ref *sql.Ref) sql.Expr {
-	s := r.q.src
+	s, candidates := r.q.src, r.q.src.fields
+	if i, ok := s.byRef[fieldRef{name: ref.Name}]; ok && s.table != nil { // the names in a table are unique
+		candidates = s.fields[i : i+1]
+	}
 	var found *field
-	for i := range s.fields {
-		f := &s.fields[i]
+	for i := range candidates {
+		f := &candidates[i]
 		if f.Name != ref.Name || !f.hasQualifier(ref.Database, ref.Table) {
 			continue
 		}
