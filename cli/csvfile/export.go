@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // exportCommitBytes is the amount of output between two checkpoints.
@@ -44,19 +46,32 @@ type exporter struct {
 	schema
 	out        *output
 	items      []string // of the SELECT
-	itemCounts []int    // for each column
+	cells      [][2]int // for each column, the indexes in a row of the first and the last of its selectItems
+	width      int      // of a row
+	hasStar    bool     // the items begin with all columns, in their order
 	conditions []string // the time range
 	fields     []Field  // the header, and then the current row
 }
 
 func newExporter(j Job, s schema, from, to time.Time) *exporter {
 	e := &exporter{Job: j, schema: s}
+	if len(s.columns) > sql.NarrowColumns/2 { // a select list cannot name them all, but * may yield more
+		e.hasStar, e.width = true, len(s.columns)
+		e.items = []string{"*"}
+		if s.super {
+			e.items = []string{tbname, "*"}
+		}
+	}
 	for i, c := range s.columns {
 		items := selectItems(c)
 		if i == s.key {
 			items = items[:1] // the timestamp of a row always has a year of four digits
 		}
-		e.items, e.itemCounts = append(e.items, items...), append(e.itemCounts, len(items))
+		first := e.addItem(items[0], i)
+		e.cells = append(e.cells, [2]int{first, first})
+		if len(items) > 1 {
+			e.cells[i][1] = e.addItem(items[1], i)
+		}
 		e.fields = append(e.fields, Field{Text: c.Name})
 	}
 	if !from.IsZero() {
@@ -66,6 +81,28 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 		e.conditions = append(e.conditions, e.keyName()+" < "+quoteText(to.UTC().Format(time.RFC3339Nano)))
 	}
 	return e
+}
+
+// addItem selects an expression of a column, and returns its index in a row.
+func (e *exporter) addItem(item string, column int) int {
+	if e.hasStar && item == quoteName(e.columns[column].Name) {
+		return column
+	}
+	e.items = append(e.items, item)
+	e.width++
+	return e.width - 1
+}
+
+// checkColumns returns an error if * has not yielded the columns of the header.
+func (e *exporter) checkColumns(got []client.Column) error {
+	if !e.hasStar {
+		return nil
+	}
+	sameName := func(a client.Column, b sql.Column) bool { return a.Name == b.Name }
+	if len(got) != e.width || !slices.EqualFunc(got[:len(e.columns)], e.columns, sameName) {
+		return fmt.Errorf("%s was altered: use --restart", e.Table)
+	}
+	return nil
 }
 
 func (e *exporter) keyName() string { return quoteName(e.columns[e.key].Name) }
@@ -118,6 +155,9 @@ func (e *exporter) query() string {
 // copyRows writes rows to the output and closes them. The caller must check rows.Err.
 func (e *exporter) copyRows(rows *client.Stream) error {
 	defer rows.Close()
+	if err := e.checkColumns(rows.Columns()); err != nil {
+		return err
+	}
 	for rows.Next() {
 		if err := e.appendRow(rows.Row()); err != nil {
 			return err
@@ -137,14 +177,13 @@ func (e *exporter) commit() error {
 }
 
 func (e *exporter) appendRow(cells []any) (err error) {
-	if len(cells) != len(e.items) {
-		return fmt.Errorf("the host sent a row of %d values, expected %d", len(cells), len(e.items))
+	if len(cells) != e.width {
+		return fmt.Errorf("the host sent a row of %d values, expected %d", len(cells), e.width)
 	}
-	for i, n := range e.itemCounts {
-		if e.fields[i], err = e.Format.exportField(e.columns[i], cells[:n]); err != nil {
+	for i, at := range e.cells {
+		if e.fields[i], err = e.Format.exportField(e.columns[i], []any{cells[at[0]], cells[at[1]]}); err != nil {
 			return err
 		}
-		cells = cells[n:]
 	}
 	e.out.pending = e.Format.AppendRecord(e.out.pending, e.fields)
 	e.out.Rows++

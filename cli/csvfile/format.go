@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file reads and writes the records of RFC 4180. It does not use encoding/csv, which converts
@@ -54,8 +56,8 @@ func isNullWord(s string) bool { return strings.EqualFold(s, "null") }
 const ByteOrderMark = "\ufeff"
 
 const (
-	maxRecordBytes = 1 << 20 // several times the text of the largest row
-	maxFields      = 8192    // twice the columns of a plain table
+	maxRecordBytes = 1 << 20                          // several times the text of the largest row
+	maxFields      = 1 + sql.MaxColumns + sql.MaxTags // tbname and the widest super table
 )
 
 var (

@@ -80,7 +80,7 @@ func plainName(text string, i int) string {
 	if len(words) == 0 {
 		return fmt.Sprint("column", i+1)
 	}
-	return sql.Truncate(strings.Join(words, "_"), fit.MaxNameBytes-len("_8192"))
+	return sql.Truncate(strings.Join(words, "_"), fit.MaxNameBytes-len("_99999"))
 }
 
 // freeName returns the first of name, name_2, name_3 and so on that is not taken.

@@ -33,8 +33,9 @@ type csvCodec struct {
 	// setSchema sets these fields.
 	schema      schema
 	bindings    []binding
-	derivesName bool   // the tags of a row determine its child table
-	prefix      string // an INSERT up to its rows
+	derivesName bool     // the tags of a row determine its child table
+	names       []string // the column list of an INSERT
+	prefix      string   // an INSERT up to the values of its first row
 }
 
 func (c *csvCodec) setSchema(s schema) (err error) {
@@ -53,8 +54,34 @@ func (c *csvCodec) setSchema(s schema) (err error) {
 	if c.derivesName {
 		names = append(names, quoteName(tbname))
 	}
-	c.prefix = fmt.Sprintf("INSERT INTO %s (%s) VALUES ", c.Table, strings.Join(names, ","))
+	c.names, c.prefix = names, "INSERT INTO"
+	if !c.omitsNulls() {
+		c.prefix += c.clause(names)
+	}
 	return nil
+}
+
+// omitsNulls reports whether each row names only the columns in which it has a value. A wide file has a
+// column for each sensor, and the host would store thousands of NULLs with every value.
+func (c *csvCodec) omitsNulls() bool { return len(c.bindings) > sql.NarrowColumns }
+
+// clause returns the part of an INSERT that precedes rows with the given columns.
+func (c *csvCodec) clause(names []string) string {
+	return fmt.Sprintf(" %s (%s) VALUES ", c.Table, strings.Join(names, ","))
+}
+
+// formatRow returns the part of an INSERT for a row that has one literal for each of c.names.
+func (c *csvCodec) formatRow(literals []string) string {
+	if !c.omitsNulls() {
+		return "(" + strings.Join(literals, ",") + ")"
+	}
+	var names, values []string
+	for i, literal := range literals {
+		if literal != "NULL" {
+			names, values = append(names, c.names[i]), append(values, literal)
+		}
+	}
+	return c.clause(names) + "(" + strings.Join(values, ",") + ")"
 }
 
 func (c *csvCodec) skips(rec record) bool {
@@ -122,7 +149,7 @@ func (c *csvCodec) convert(r *row) error {
 		}
 		literals = append(literals, quoteText(r.table))
 	}
-	r.values = "(" + strings.Join(literals, ",") + ")"
+	r.values = c.formatRow(literals)
 	return nil
 }
 

@@ -244,3 +244,27 @@ func TestImportResumesFirstRelease(t *testing.T) {
 	expectExit(t, 0, "Imported 2 rows", csvArgs("import", h.HTTP, "d.t", file))
 	expectImported(t, c, "SELECT v FROM d.t", "[[2]]")
 }
+
+// The export of a super table with a field for each sensor can be imported, and its rows stay sparse.
+func TestImportExportOfFieldPerSensor(t *testing.T) {
+	t.Parallel()
+	const sensors = 10_000
+	h, c := startSingle(t)
+	var columns strings.Builder
+	for i := range sensors {
+		fmt.Fprintf(&columns, ", c%d DOUBLE", i)
+	}
+	for _, db := range []string{"source", "target"} {
+		query(t, c, "CREATE DATABASE "+db+" VGROUPS 1 KEEP 36500d")
+		query(t, c, "CREATE STABLE "+db+".opcua (ts TIMESTAMP, quality VARCHAR(8), seen TIMESTAMP"+columns.String()+") TAGS (id VARCHAR(8))")
+	}
+	query(t, c, `INSERT INTO source.a USING source.opcua TAGS ('n0') (ts, quality, c0) VALUES (1000, 'NULL', 1.5) (2000, NULL, NULL)
+		source.b USING source.opcua TAGS (NULL) (ts, seen, c9999) VALUES (1000, 5, 2.5)`)
+	query(t, c, "INSERT INTO target.a USING target.opcua TAGS ('n0') (ts, c1) VALUES (1000, 7)")
+	file := filepath.Join(t.TempDir(), "out.csv")
+	expectExit(t, 0, "Exported 3 rows", csvArgs("export", h.HTTP, "source.opcua", file))
+	expectExit(t, 0, "Imported 3 rows", csvArgs("import", h.HTTP, "target.opcua", "--allow-unlikely-times", file))
+	const values = "SELECT tbname, id, ts, quality, seen, c0, c9999 FROM %s.opcua ORDER BY tbname, ts"
+	expectImported(t, c, fmt.Sprintf(values, "target"), fmt.Sprint(query(t, c, fmt.Sprintf(values, "source")).Data))
+	expectImported(t, c, "SELECT SUM(c1) FROM target.opcua", "[[7]]")
+}
