@@ -43,6 +43,8 @@ type rateProfile struct {
 	tolerance         float64 // accepted write latency, as a multiple of the baseline
 }
 
+func (p rateProfile) initialRate() float64 { return max(p.initial*ordinaryRate, minSnapshotRate) }
+
 var (
 	// urgentProfile is for under-replicated data. It goes from the minimum to ordinaryRate in
 	// about ten seconds.
@@ -67,7 +69,7 @@ var (
 // ordinaryRate it increases by a fraction of itself, and stays within twice the measured throughput.
 // A limit far above the speed of the link would take too long to fall.
 type rateLimiter struct {
-	bytesPerSecond uint64 // maximum rate
+	bytesPerSecond uint64 // the configured limit for sent bytes; it applies beside the adaptive rate
 
 	mu struct {
 		sync.Mutex
@@ -91,6 +93,11 @@ type rateLimiter struct {
 
 // take reserves n bytes and returns the delay until they may be sent. Zero or less means now.
 func (l *rateLimiter) take(n int, profile rateProfile) time.Duration {
+	return l.takeWork(n, n, profile)
+}
+
+// takeWork is take for a task that burdens the host like workBytes of a snapshot, but sends only sentBytes.
+func (l *rateLimiter) takeWork(workBytes, sentBytes int, profile rateProfile) time.Duration {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,13 +110,14 @@ func (l *rateLimiter) take(n int, profile rateProfile) time.Duration {
 		l.mu.profile = profile
 	}
 	if l.mu.rate == 0 {
-		l.mu.rate, l.mu.bucket = l.initialRate(l.mu.profile), rate.Bucket{}
+		l.mu.rate, l.mu.bucket = l.mu.profile.initialRate(), rate.Bucket{}
 		l.mu.bucket.Take(now, rateCredit) // a new transfer has no time to make up for
 	}
 	// The bucket counts time: n bytes cost n/rate seconds, so 1 MB at 10 MB/s costs 100 ms. The
 	// caller waits for the remaining cost of earlier chunks. Its own chunk delays the next caller.
 	delay := l.mu.bucket.Debt(now) - rateCredit
-	l.mu.bucket.Take(now, time.Duration(float64(n)/l.mu.rate*float64(time.Second)))
+	seconds := max(float64(workBytes)/l.mu.rate, float64(sentBytes)/float64(l.bytesPerSecond))
+	l.mu.bucket.Take(now, time.Duration(seconds*float64(time.Second)))
 	l.mu.sent = now.Add(delay)
 	return delay
 }
@@ -156,7 +164,13 @@ func profileFor(s Status) rateProfile {
 // Throttle blocks until bytes may be read by a background task that must not slow down writes. It
 // shares its rate limit with the snapshots that this host sends.
 func (h *Host) Throttle(ctx context.Context, bytes int) error {
-	return loop.Pause(ctx, h.limiter.take(bytes, urgentProfile))
+	return h.ThrottleWork(ctx, bytes, bytes)
+}
+
+// ThrottleWork is like Throttle, for a task that sends less than it reads or computes. workBytes counts
+// towards the rate that protects writes, and sentBytes towards Config.SnapshotBytesPerSecond.
+func (h *Host) ThrottleWork(ctx context.Context, workBytes, sentBytes int) error {
+	return loop.Pause(ctx, h.limiter.takeWork(workBytes, sentBytes, urgentProfile))
 }
 
 // observeWrite records the latency of a write that this host led, from proposal to apply.
@@ -199,10 +213,10 @@ func (l *rateLimiter) adjustLocked(now time.Time) {
 	case wait == 0: // no writes to yield to
 		l.increaseLocked(urgentProfile.increase, throughput)
 	case baseline.windows == 0: // no baseline yet
-		l.mu.rate = l.initialRate(urgentProfile)
+		l.mu.rate = urgentProfile.initialRate()
 	case wait > l.mu.profile.tolerance*l.baselineLocked():
-		l.mu.rate = max(l.mu.rate*rateDecrease, l.minRate())
-		l.mu.exhausted = l.mu.rate == l.minRate()
+		l.mu.rate = max(l.mu.rate*rateDecrease, minSnapshotRate)
+		l.mu.exhausted = l.mu.rate == minSnapshotRate
 	default:
 		l.increaseLocked(l.mu.profile.increase, throughput)
 	}
@@ -210,11 +224,11 @@ func (l *rateLimiter) adjustLocked(now time.Time) {
 
 // increaseLocked raises the rate after a good window, in which snapshots were sent with the given throughput.
 func (l *rateLimiter) increaseLocked(fraction, throughput float64) {
-	ceiling := l.ordinaryRate()
+	ceiling := ordinaryRate
 	if l.mu.profile == urgentProfile {
-		ceiling = min(max(ceiling, 2*throughput), l.maxRate())
+		ceiling = max(ceiling, 2*throughput)
 	}
-	step := fraction * max(l.mu.rate, l.ordinaryRate())
+	step := fraction * max(l.mu.rate, ordinaryRate)
 	l.mu.rate = min(l.mu.rate+step, ceiling)
 }
 
@@ -225,11 +239,4 @@ func (l *rateLimiter) baselineLocked() float64 {
 	n := min(l.mu.baseline.windows, baselineWindows)
 	slices.Sort(waits[:n])
 	return waits[n/2]
-}
-
-func (l *rateLimiter) maxRate() float64      { return float64(l.bytesPerSecond) }
-func (l *rateLimiter) ordinaryRate() float64 { return min(ordinaryRate, l.maxRate()) }
-func (l *rateLimiter) minRate() float64      { return min(minSnapshotRate, l.maxRate()) }
-func (l *rateLimiter) initialRate(profile rateProfile) float64 {
-	return max(profile.initial*l.ordinaryRate(), l.minRate())
 }

@@ -40,6 +40,23 @@ func TestRateLimiter(t *testing.T) {
 	})
 }
 
+// The configured limit applies to the bytes that a backup sends, and not to its other work.
+func TestLimitAppliesToSentBytes(t *testing.T) {
+	const n, workPerByte = 32 << 10, 4
+	for limit, want := range map[uint64]float64{1e6: 1e6, 1 << 30: ordinaryRate / workPerByte} {
+		synctest.Test(t, func(t *testing.T) {
+			h := &Host{limiter: rateLimiter{bytesPerSecond: limit}}
+			sent := 0
+			for start := time.Now(); time.Since(start) < 2*time.Minute; sent += n {
+				if err := h.ThrottleWork(t.Context(), workPerByte*n, n); err != nil {
+					t.Fatal(err)
+				}
+			}
+			(&limiterTest{t: t}).want("a backup", float64(sent)/120, want)
+		})
+	}
+}
+
 // A short round trip does not lower a receiver's rate. A receiver with a long round trip gets at
 // most one response per round trip, which has the chunks that rateCredit allows.
 func TestRateWithDistantReceiver(t *testing.T) {

@@ -260,7 +260,7 @@ func (n *Node) buildEngine(cluster queryCluster, config query.Config) {
 		Cluster: cluster, Router: n.router, Access: n.access, Memory: n.memory, Senders: n.senders, Statements: statements, MaxWait: c.MaxWait,
 	})
 	n.backups = backup.New(backup.Config{
-		MaxWait: c.MaxWait, Memory: n.memory, MaxFrameBytes: c.Memory / 2, Throttle: n.groups.Throttle,
+		MaxWait: c.MaxWait, Memory: n.memory, MaxFrameBytes: c.Memory / 2, Throttle: n.groups.ThrottleWork,
 		Extend: func(ctx context.Context, s access.Session, steps []sql.Statement) error {
 			return n.engine.ExtendSchemas(ctx, s, steps)
 		},

@@ -64,7 +64,7 @@ func TestSlowExportSendsKeepalive(t *testing.T) {
 			t.Fatal(err)
 		}
 		sent.Reset()
-		x := &exporter{w: w, unthrottledBytes: throttleBytes, throttle: func(context.Context, int) error { time.Sleep(keepaliveInterval); return nil }}
+		x := &exporter{w: w, unthrottledBytes: throttleBytes, throttle: func(context.Context, int, int) error { time.Sleep(keepaliveInterval); return nil }}
 		err = s.vnodes[2].Export(t.Context(), func(ctx context.Context, from *scan.Export) error {
 			_, err := x.scanDays(ctx, from)
 			return err

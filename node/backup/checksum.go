@@ -96,7 +96,7 @@ func (b *Service) handleChecksum(ctx context.Context, g id.Group, r ChecksumRequ
 	owns := func(stable string) bool { return route.ShardOf(stable, groups) == g }
 	page.Summary, err = delta.Summarize(ctx, v, &page.Next.Cursor, r.Span, checksumPageBytes, owns)
 	if err == nil && !page.Next.Cursor.End && b.config.Throttle != nil {
-		err = b.config.Throttle(ctx, checksumPageBytes)
+		err = b.config.Throttle(ctx, checksumPageBytes, 0)
 	}
 	return page, err
 }

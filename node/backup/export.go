@@ -38,11 +38,12 @@ type exporter struct {
 	shard     format.Shard     // the header: database, vgroup and log index
 	known     format.DigestSet // digests of the days that the client has
 	to        io.Writer
-	throttle  func(ctx context.Context, bytes int) error
+	throttle  func(ctx context.Context, workBytes, sentBytes int) error
 	interrupt func(cause error) // interrupts a blocked write
 
 	w                *format.Writer // encodes the output; created by writeDefinitions
-	unthrottledBytes int            // bytes since the last call of throttle
+	unthrottledBytes int            // work since the last call of throttle
+	sentBytes        int            // output since then
 }
 
 // write encodes the whole export. It is the callback for Vnode.Export.
@@ -131,6 +132,7 @@ func (x *exporter) writeTable(ctx context.Context, t *catalog.Table, v *scan.Ver
 	if err != nil {
 		return err
 	}
+	x.sentBytes += n
 	return x.applyRateLimit(ctx, backupByteWeight*n)
 }
 
@@ -139,8 +141,9 @@ func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
 	if x.unthrottledBytes += bytes; x.throttle == nil || x.unthrottledBytes < throttleBytes {
 		return nil
 	}
-	bytes, x.unthrottledBytes = x.unthrottledBytes, 0
-	return x.throttle(ctx, bytes)
+	work, sent := x.unthrottledBytes, x.sentBytes
+	x.unthrottledBytes, x.sentBytes = 0, 0
+	return x.throttle(ctx, work, sent)
 }
 
 // savedStreams returns the statements that restore the rollups of db. They freeze the windows from which

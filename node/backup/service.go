@@ -34,8 +34,8 @@ type Config struct {
 	MaxWait       time.Duration  // how long to wait for a leader or for admission
 	Memory        *memory.Budget // shared with the host's statements
 	MaxFrameBytes int64          // the most memory that is reserved for restoring one frame
-	// Throttle blocks until the given number of bytes may be read. If it is nil, there is no limit.
-	Throttle func(ctx context.Context, bytes int) error
+	// Throttle blocks until workBytes may be processed and sentBytes sent. If it is nil, there is no limit.
+	Throttle func(ctx context.Context, workBytes, sentBytes int) error
 	// Extend runs statements that create, add or widen, in s.Database. It ignores those that a concurrent
 	// change has made redundant.
 	Extend func(ctx context.Context, s access.Session, steps []sql.Statement) error
