@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // These tests use a super table st with a field for each sensor. Work on the rows of a child table
@@ -112,5 +113,32 @@ func TestUndeleteOfRandomSparseRows(t *testing.T) {
 			must(t, err)
 		}
 		model.Check(t, v)
+	}
+}
+
+// The first query that meets overlapping blocks in the head merges them with all their columns, and must
+// report that memory even if it reads no column.
+func TestMergeOfHeadReportsMemory(t *testing.T) {
+	const columns, blocks, rowsPerBlock = 60, 12, 600
+	v, _ := leader(t, testConfig(t.TempDir()))
+	fields := fieldPerSensor[2:][:columns]
+	write(t, v, op.CreateStable{Name: "st", Columns: fieldPerSensor[:2+columns], Tags: createSensors.Tags})
+	for first := range blocks {
+		rows := sql.NewRows(fields, rowsPerBlock)
+		for row := range rowsPerBlock {
+			rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli()+int64(first+row*blocks))
+			for j := range fields {
+				rows.Columns[j].AppendValue(sql.Value{Type: sql.TypeDouble, Float: 1})
+			}
+		}
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows, Using: &op.Using{Stable: "st", Tags: vtest.Ints(1)}}}})
+	}
+	var held int64
+	must(t, v.Visit(t.Context(), scan.Query{Name: "t", Tables: []*catalog.Table{v.Table("t")}}, scan.Visitor{
+		Rows: func(*sql.Rows) error { return nil },
+		Held: func(bytes int64) { held = max(held, bytes) },
+	}))
+	if decoded := int64(8 * columns * rowsPerBlock * blocks); held < decoded/2 {
+		t.Errorf("%d bytes were reported, but the blocks decode to %d", held, decoded)
 	}
 }

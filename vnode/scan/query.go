@@ -52,7 +52,8 @@ type Visitor struct {
 	// batch. nil means all of them.
 	Present func(indexes []int)
 	// Held, if set, receives the memory that the scan holds beside its batches, whenever that has grown:
-	// overlapping blocks, rows that are padded with absent columns, and the window of a descending scan.
+	// overlapping blocks, also those that it merges in the head, rows that are padded with absent columns,
+	// and the window of a descending scan.
 	Held func(bytes int64)
 }
 

@@ -69,7 +69,7 @@ func (s *Scanner) Close() {
 func (s *Scanner) Scan(ctx context.Context, in *Snapshot) error {
 	s.reader.attach(in)
 	defer s.reader.detach()
-	s.reader.onHold = s.visitor.Held
+	s.reader.onHold, s.tails.r.onHold = s.visitor.Held, s.visitor.Held
 	s.maxBlockSpan = in.MaxBlockSpan
 	if s.visitor.Present == nil { // otherwise each table has its own
 		s.setLayout(nil)
