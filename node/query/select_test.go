@@ -69,6 +69,7 @@ var pagedQueries = []string{
 	"SELECT TAGS * FROM st ORDER BY tbname DESC LIMIT 4",
 	"SELECT tbname, ts, DIFF(v), CSUM(v) FROM st PARTITION BY tbname",
 	"SELECT s, COUNT(*), SUM(v), MAX(v) FROM st GROUP BY s",
+	"SELECT site, PERCENTILE(v, 10, 95) FROM st PARTITION BY site INTERVAL(50a) SLIDING(20a)",
 	"SELECT tbname, LAST(v), LAST(s), LAST_ROW(v) FROM st GROUP BY tbname",
 	"SELECT tbname, ts, FIRST(v) FROM st WHERE s = 's1' GROUP BY tbname",
 	"SELECT _wstart, COUNT(*), SUM(v) FROM st INTERVAL(20a) LIMIT 6",
@@ -123,6 +124,24 @@ func TestRowsRead(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The leaders send the values of PERCENTILE by group, and not as rows that each have the group's keys.
+func TestPercentileIsGroupedAtLeaders(t *testing.T) {
+	host, e := newHostPair(t, 0, 1000)
+	const statement = "SELECT tbname, PERCENTILE(v, 95) FROM st PARTITION BY tbname"
+	var results [][]string
+	for _, l := range []level.Level{level.First, level.Second} {
+		host.view.Level = l
+		explained := strings.Join(run(t, e, "EXPLAIN "+statement), "\n")
+		if strings.Contains(explained, "Merge aggregates") != l.Has(level.Second) {
+			t.Errorf("at level %d:\n%s", l, explained)
+		}
+		results = append(results, run(t, e, statement))
+	}
+	if !slices.Equal(results[0], results[1]) {
+		t.Errorf("got %v, want %v", results[1], results[0])
+	}
 }
 
 // Nothing is pushed into a subquery with LIMIT, so it gives the result of reading all rows.

@@ -201,6 +201,10 @@ func FuzzSketchState(f *testing.F) {
 		counter.Grow(1)
 		counter.Merge(state, runs)
 		_ = counter.AppendResult(&sql.Values{Column: sql.Column{Type: sql.TypeBigInt}}, 0)
+		exact := &percentiles{percents: []*Expr{{value: double(50)}}, env: &Env{}}
+		exact.Grow(1)
+		exact.Merge(state, runs)
+		_ = exact.AppendResult(&sql.Values{Column: doubleType}, 0)
 	})
 }
 

@@ -2,6 +2,7 @@ package expr
 
 import (
 	"cmp"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -32,17 +33,23 @@ func interpolate(a, b, fraction float64) float64 {
 	return a + (b-a)*fraction
 }
 
-// percentiles keeps all values of each group.
+// percentiles keeps all values of each group. They are also its partial state, so that the keys of a group
+// are not sent with each of its rows. The size of a page bounds that state, and its declared length does not.
 type percentiles struct {
 	states[[]float64]
 	percents []*Expr // constants
 	env      *Env
 }
 
+const floatBytes = 8
+
 func bindPercentile(c *call, a *Aggregate) error {
 	percents := c.args[1:]
 	if a.Column = doubleType; len(percents) > 1 {
 		a.Column = varcharType(len(percents) * (maxNumberChars + len(", ")))
+	}
+	if !c.LegacyTypes { // a leader of release 0.1.0 has no partial state
+		a.State = []sql.Column{{Type: sql.TypeVarBinary, Length: floatBytes}}
 	}
 	a.create = func() Accumulator { return &percentiles{percents: percents, env: c.Env} }
 	return nil
@@ -53,6 +60,27 @@ func (a *percentiles) Add(_ []int64, args []sql.Values, runs []Run) error {
 		copyAsFloats(alloc.Extend(a.memory, &a.groups[r.Group], int(r.To-r.From)), &args[0], int(r.From))
 	}
 	return nil
+}
+
+func (a *percentiles) AppendState(dst []sql.Values) {
+	var b []byte
+	for _, values := range a.groups {
+		b = alloc.Grow(a.memory, b[:0], floatBytes*len(values))
+		for _, v := range values {
+			b = binary.LittleEndian.AppendUint64(b, math.Float64bits(v))
+		}
+		dst[0].AppendBytes(b)
+	}
+}
+
+func (a *percentiles) Merge(state []sql.Values, runs []Run) {
+	for group, row := range eachRow(runs, nil) {
+		b := state[0].Bytes(row)
+		added := alloc.Extend(a.memory, &a.groups[group], len(b)/floatBytes)
+		for i := range added {
+			added[i] = math.Float64frombits(binary.LittleEndian.Uint64(b[floatBytes*i:]))
+		}
+	}
 }
 
 func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
