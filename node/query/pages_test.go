@@ -258,3 +258,23 @@ func TestResultsAndMemory(t *testing.T) {
 		t.Errorf("some memory was not released: %v", err)
 	}
 }
+
+// A task lists the super tables and reads their schemas in the vgroup that its host leads.
+func TestTaskReadsSchemasLocally(t *testing.T) {
+	host, first := newHostPair(t, 0, 0)
+	for _, e := range []*Engine{first, host.other} {
+		forwards := &e.cluster.(*pairHost).forwards
+		forwards.Store(0)
+		result, err := e.RunTask(t.Context(), access.Session{User: "root", Database: "d"}, "test", func(ctx context.Context, task *Task) error {
+			_, err := task.Schema(ctx, task.SuperTables[0])
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		result.Close()
+		if n := forwards.Load(); n > 0 {
+			t.Errorf("%d calls went to the other host", n)
+		}
+	}
+}

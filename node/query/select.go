@@ -59,6 +59,7 @@ type selection struct {
 	mixedSchemas bool
 	horizons     *horizons // of the current plan
 
+	inTask   bool            // the statement belongs to a Task, and reads one super table
 	sampling *route.Sampling // of Task.Sample
 	tagHint  *route.TagHint  // of Task.Select
 }
@@ -205,6 +206,9 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		return nil, 0, err
 	}
 	t, home := &plan.Table{Name: name}, route.ShardOf(name.Name, db.Groups)
+	if s.inTask { // during an ALTER, another vgroup may lack a column that Task.Schema has returned
+		home = s.nearestGroup(db)
+	}
 	_, explains := s.parsed.(*sql.Explain) // EXPLAIN sends no request, so no leader would check the schema
 	splitting := db.Split.BeforeSwitch()   // the vgroups must be pinned before their first pages race with the switch
 	if v, ok := s.cluster.Vnode(home); ok && s.localSchema && !explains && !splitting {

@@ -176,7 +176,7 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 	r := &route.Request{Database: name, Text: statement, Parsed: q, Time: sql.TimeContext{Zone: s.Zone}, Share: share, Account: s.Account()}
 	groups := db.Groups
 	if q.Kind == sql.ShowStables {
-		groups = groups[:1] // every group has all of them
+		groups = []id.Group{e.nearestGroup(db)} // every group has all of them
 	}
 	responses, err := e.fetchParts(ctx, r, groups)
 	if err != nil {
@@ -201,6 +201,16 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 	}
 	err = sortByName(ctx, all)
 	return resultOf(all), err
+}
+
+// nearestGroup returns a vgroup of db that this host leads, or else the first one.
+func (e *Engine) nearestGroup(db meta.Database) id.Group {
+	for _, g := range db.Groups {
+		if v, ok := e.cluster.Vnode(g); ok && v.CheckLeader() == nil {
+			return g
+		}
+	}
+	return db.Groups[0]
 }
 
 // showPart is the vgroup side of SHOW. For SHOW TABLES and SHOW STABLES it returns each name

@@ -100,11 +100,15 @@ func (t *Task) listSuperTables(ctx context.Context) error {
 	return nil
 }
 
-// Schema returns the columns and tags of one of t.SuperTables.
+// Schema returns the columns and tags of one of t.SuperTables. Every vgroup has them, so it prefers one
+// that this host leads. The request's read barrier there then covers the list, the schemas and the rows.
 func (t *Task) Schema(ctx context.Context, superTable string) (schema route.Schema, err error) {
 	err = t.retry(ctx, func(ctx context.Context) error {
 		return withGate(ctx, t.engine.describing, t.session, "table metadata queries", func() error {
-			schema, err = t.engine.describedSchema(ctx, t.session, sql.TableName{Name: superTable})
+			db, err := t.engine.router.Database(ctx, t.session.Database)
+			if err == nil {
+				schema, err = t.engine.router.FetchSchema(ctx, db, t.engine.nearestGroup(db), superTable)
+			}
 			return err
 		})
 	})
@@ -131,6 +135,7 @@ const sampledTableBytes = 256
 func (t *Task) read(ctx context.Context, s *selection, visit func(page *Result) error) (err error) {
 	defer alloc.Recover(&err)
 	s.Engine, s.session = t.engine, t.session
+	s.inTask = true
 	text := s.parsed.String()
 	tree := t.Memory.Fork(ctx)
 	defer tree.Release()
