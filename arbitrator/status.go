@@ -48,6 +48,7 @@ type Status struct {
 // ClusterStatus is the status of one cluster that the arbitrator serves.
 type ClusterStatus struct {
 	Cluster     id.Cluster   `json:"cluster,string"`         // JSON readers lose digits above 2^53
+	Name        string       `json:"name,omitempty"`         // empty if it has none, or no host has connected to this process
 	Replicas    int          `json:"replicas"`               // vote records that are not retired
 	Retired     int          `json:"retired"`                // tombstones of removed records
 	Tainted     int          `json:"tainted"`                // records that may have lost state and no longer vote
@@ -165,11 +166,24 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, 
 		c.Hosts = append(c.Hosts, h)
 	}
 	slices.SortFunc(c.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
+	c.Name = clusterName(hosts, leads)
 	c.State = c.state()
 	if cl := s.machine.clusters[cluster]; cl != nil && cl.lastFailover > 0 {
 		c.LastFailover = new(now.Add(cl.lastFailover - view.now))
 	}
 	return c
+}
+
+// clusterName returns the name according to the host that leads the most groups, or else the one that
+// was heard last. A host that is cut off from its cluster may not know of a change.
+func clusterName(hosts map[id.Host]KnownHost, leads map[id.UUID]int) string {
+	var best KnownHost
+	for _, h := range hosts {
+		if cmp.Or(cmp.Compare(leads[h.UUID], leads[best.UUID]), h.lastContact.Compare(best.lastContact)) > 0 {
+			best = h
+		}
+	}
+	return best.clusterName
 }
 
 // ---- HTTP ----

@@ -78,6 +78,7 @@ type KnownHost struct {
 	Seen        peer.LastSeen // its newest start and WAL position, to detect a restored copy (R42)
 	Stale       bool          // it was refused as restored or cloned; not stored
 	level       level.Level   // of its program; not stored
+	clusterName string        // according to this host; not stored
 	lastContact time.Time     // not stored
 }
 
@@ -311,6 +312,7 @@ func (s *Store) MarkAlive(r peer.Remote, now time.Time) {
 	if k := s.mu.clusters[r.Cluster]; k != nil {
 		if m, known := k.hosts[r.Host]; known && m.UUID == r.UUID {
 			m.lastContact, m.level = now, r.Level
+			m.clusterName = r.ClusterName
 			k.hosts[r.Host] = m
 		}
 	}

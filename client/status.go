@@ -18,11 +18,12 @@ type Status struct {
 	Dnode    uint32    `json:"dnode"` // the responding host
 	EndPoint string    `json:"end_point"`
 	Version  string    `json:"version"`
-	At       time.Time `json:"at"`      // by the responding host's clock
-	Started  time.Time `json:"started"` // by the same clock
-	Cluster  string    `json:"cluster"` // the cluster's id
-	Level    int       `json:"level"`   // feature level that all hosts support; rises at the end of an upgrade
-	Service  string    `json:"service"` // full, degraded, none
+	At       time.Time `json:"at"`             // by the responding host's clock
+	Started  time.Time `json:"started"`        // by the same clock
+	Cluster  string    `json:"cluster"`        // the cluster's id
+	Name     string    `json:"name,omitempty"` // the cluster's name, if it has one
+	Level    int       `json:"level"`          // feature level that all hosts support; rises at the end of an upgrade
+	Service  string    `json:"service"`        // full, degraded, none
 	Health   Health    `json:"health"`
 	// Mode is the durability of the writes being acknowledged now: sync, async or sync-recover, or
 	// unknown if there is no master. The host tracks it only since its own start.

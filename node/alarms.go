@@ -104,7 +104,7 @@ func (n *Node) name() string {
 // directory does not track the mnode leader.
 func (n *Node) alertDuty() host.AlertDuty {
 	if n.isStale() {
-		return host.AlertDuty{Self: n.host.Dnode()}
+		return host.AlertDuty{Self: n.host.Dnode(), ClusterName: n.host.View().Cluster.Name}
 	}
 	return n.host.AlertDuty()
 }

@@ -139,6 +139,7 @@ func (n *Node) buildHost() (err error) {
 		Interval:         c.StatusInterval,
 		OfflineThreshold: c.OfflineThreshold,
 		NewCluster:       c.NewCluster,
+		ClusterName:      c.ClusterName,
 		JoinKey:          n.config.Secrets.Join,
 		EnrolKey:         n.config.Secrets.Enrol,
 		Version:          version.Build(),

@@ -48,12 +48,12 @@ function summary(status, alarms) {
 function showClusters() {
   const order = Object.keys(states);
   const matching = clusters
-    .filter((c) => [c.cluster, c.state, ...c.hosts.map((h) => h.end_point)].join(' ').includes(byId('filter').value.trim()))
+    .filter((c) => [c.cluster, c.name, c.state, ...c.hosts.map((h) => h.end_point)].join(' ').includes(byId('filter').value.trim()))
     .sort((a, b) => order.indexOf(a.state) - order.indexOf(b.state));
   const host = (h) => html('div', null, h.end_point, ' ',
     h.connected ? h.leads > 0 && html('b', null, 'master') : badge('bad', 'not connected'));
   const rows = matching.slice(0, maxShownClusters).map((c) => [
-    c.cluster,
+    c.name ? [html('b', null, c.name), note(c.cluster)] : c.cluster,
     [badge(states[c.state].tone, c.state), note(states[c.state].meaning)],
     c.hosts.map(host),
     [...new Set(c.hosts.filter((h) => h.connected).map((h) => h.version ?? 'unknown'))].sort().join(', '),

@@ -41,7 +41,11 @@ type page struct {
 
 // printSummary prints the summary: availability, data safety, and which machines may fail.
 func (p *page) printSummary(s *client.Status) {
-	p.Printf("cluster   %s, level %d\n", s.Cluster, s.Level)
+	cluster := s.Cluster
+	if s.Name != "" {
+		cluster = fmt.Sprintf("%s (%s)", screen.Printable(s.Name), s.Cluster)
+	}
+	p.Printf("cluster   %s, level %d\n", cluster, s.Level)
 	p.Printf("seen by   dnode %d (%s) at %s\n\n", s.Dnode, s.EndPoint, s.At.Format(time.DateTime))
 	p.printHealth(s)
 	p.printSites(s.Sites)

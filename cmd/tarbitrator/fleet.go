@@ -38,7 +38,7 @@ func fleetCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 // printFleet prints a table of clusters. Lines are never wrapped, so that grep can select them.
 func printFleet(out io.Writer, clusters []arbitrator.ClusterStatus, now time.Time) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "CLUSTER\tSTATE\tGROUPS\tCONNECTED\tVERSIONS\tLAST FAILOVER\tHOSTS")
+	fmt.Fprintln(w, "CLUSTER\tSTATE\tGROUPS\tCONNECTED\tVERSIONS\tLAST FAILOVER\tHOSTS\tNAME")
 	for _, c := range clusters {
 		var versions, endPoints []string
 		for _, h := range c.Hosts {
@@ -51,8 +51,8 @@ func printFleet(out io.Writer, clusters []arbitrator.ClusterStatus, now time.Tim
 		if c.LastFailover != nil {
 			failover = screen.FormatDuration(now.Sub(*c.LastFailover)) + " ago"
 		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%d/%d\t%s\t%s\t%s\n", c.Cluster, screen.Printable(c.State), c.Data.Groups,
-			c.Connected(), len(c.Hosts), joinDistinct(versions), failover, joinDistinct(endPoints))
+		fmt.Fprintf(w, "%d\t%s\t%d\t%d/%d\t%s\t%s\t%s\t%s\n", c.Cluster, screen.Printable(c.State), c.Data.Groups,
+			c.Connected(), len(c.Hosts), joinDistinct(versions), failover, joinDistinct(endPoints), cmp.Or(screen.Printable(c.Name), "-"))
 	}
 	return w.Flush()
 }

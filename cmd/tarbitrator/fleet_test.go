@@ -26,7 +26,7 @@ func TestFleetAndForget(t *testing.T) {
 			t.Errorf("%s %q: exit code %d, want %d with %q:\n%s", command, args, got, code, want, out)
 		}
 	}
-	expect(0, "5        offline  1       0/1        -         -              a:6030\n", "fleet")
+	expect(0, "5        offline  1       0/1        -         -              a:6030  -\n", "fleet")
 	expect(1, "wrong token", "forget", "--data-dir", forged, "--force", "5")
 	expect(1, "repeat with --force", "forget", "--data-dir", dir, "5")
 	expect(0, `"state": "offline"`, "fleet", "--json")

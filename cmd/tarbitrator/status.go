@@ -114,15 +114,19 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 	if c.LastContact != nil {
 		lastSeen = fmt.Sprintf("last seen %s ago", screen.FormatDuration(now.Sub(*c.LastContact)))
 	}
+	title := fmt.Sprintf("cluster %d", c.Cluster)
+	if c.Name != "" {
+		title = fmt.Sprintf("cluster %s (%d)", screen.Printable(c.Name), c.Cluster)
+	}
 	if c.State == "standby" {
-		p.Printf("\ncluster %d: standby, with %s connected and no votes here\n", c.Cluster, screen.Count(c.Connected(), "host"))
+		p.Printf("\n%s: standby, with %s connected and no votes here\n", title, screen.Count(c.Connected(), "host"))
 		return
 	}
 	if c.Replicas == 0 {
-		p.Printf("\ncluster %d: moved to another arbitrator (%s)\n", c.Cluster, screen.Count(c.Retired, "retired replica"))
+		p.Printf("\n%s: moved to another arbitrator (%s)\n", title, screen.Count(c.Retired, "retired replica"))
 		return
 	}
-	p.Printf("\ncluster %d: %s, %s", c.Cluster, screen.Count(c.Replicas, "replica"), lastSeen)
+	p.Printf("\n%s: %s, %s", title, screen.Count(c.Replicas, "replica"), lastSeen)
 	rows := [][]string{}
 	for _, h := range c.Hosts {
 		state := "connected"

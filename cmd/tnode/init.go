@@ -40,6 +40,7 @@ func initCommand() *cli.Command {
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
 			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by both data hosts, which then admit each other automatically"},
 			&cli.StringFlag{Name: "labels", Usage: "`LABELS` of this host, such as dc=a,rack=1; dc names its site"},
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one"},
 			&cli.StringSliceFlag{Name: "set", Usage: "set any other configuration key, as `KEY=VALUE`"},
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 		},
@@ -80,6 +81,12 @@ func initSettings(c *cli.Context, hosts []string, arbitrator string) ([]conf.Set
 		if s.Value != "" {
 			settings = append(settings, s)
 		}
+	}
+	if c.IsSet("name") {
+		if err := conf.CheckClusterName(c.String("name")); err != nil {
+			return nil, &exitError{exitUsage, fmt.Errorf("nothing was written: --name: %w", err)}
+		}
+		settings = append(settings, conf.Setting{Key: "clusterName", Value: c.String("name")})
 	}
 	if c.IsSet("service-address") {
 		address := c.String("service-address")

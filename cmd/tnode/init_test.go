@@ -67,6 +67,16 @@ func TestInitSetsReplicaOnlyForAPairWithoutOne(t *testing.T) {
 	}
 }
 
+func TestInitName(t *testing.T) {
+	for name, valid := range map[string]bool{"Plant #1": true, "a\nreplica 3": false} {
+		path := filepath.Join(t.TempDir(), "tnode.cfg")
+		code := run(t.Context(), []string{"tnode", "init", "-c", path, "--name", name, "127.0.0.1"})
+		if got, _, _ := readConfig(path); (code == 0) != valid || valid && got.ClusterName != name {
+			t.Errorf("%q: exit code %d, name %q", name, code, got.ClusterName)
+		}
+	}
+}
+
 // runInit runs tnode init in a process of its own. It returns the output and the service address
 // that was written.
 func runInit(t *testing.T, args ...string) (output, serviceAddress string) {

@@ -96,6 +96,8 @@ type Remote struct {
 	Keyed      bool        // both sides proved the admission key
 	Source     netip.Addr  // its source address; zero if this side dialled
 	Local      bool        // it connected from a loopback address
+	// ClusterName is the Peer.ClusterName that a host has sent, as one printable line. It is set only for OnFrame.
+	ClusterName string
 }
 
 // LinkState is the state of the link to a directory.
@@ -121,6 +123,8 @@ type Peer struct {
 	// AdmissionKey is proved by both sides if the arbitrator does not know the cluster yet. Zero
 	// means that none is required.
 	AdmissionKey Secret
+	// ClusterName is sent to an arbitrator, which displays it.
+	ClusterName string
 }
 
 // Link describes the connections to one directory, for status output.

@@ -142,6 +142,8 @@ func appendSizedBody(dst []byte, m *Message) []byte {
 		return append(dst, byte(m.State.Disk), bits(m.State.Ahead))
 	case KindVersion:
 		return append(dst, m.Version...)
+	case KindClusterName:
+		return append(dst, m.ClusterName...)
 	case KindStorage:
 		return append(dst, byte(m.Storage))
 	}
@@ -244,6 +246,8 @@ func (d *decoder) sizedBody(m *Message) {
 		m.State = HostState{SyncTime: body.duration(), Disk: DiskCondition(body.Byte()), Ahead: body.Flags(1) != 0}
 	case KindVersion:
 		m.Version = string(body.Bytes(uint64(len(body.Rest()))))
+	case KindClusterName:
+		m.ClusterName = string(body.Bytes(uint64(len(body.Rest()))))
 	case KindStorage:
 		m.Storage = mounts.Storage(body.Byte())
 	default:

@@ -103,6 +103,7 @@ func samples() (names []string, msgs []Message) {
 	add("probe", Message{Kind: KindProbe, Ping: Ping{At: 5e9}, PaddingBytes: 3})
 	add("probe reply", Message{Kind: KindProbeReply, Ping: Ping{At: 5e9}, SyncTime: 2e6})
 	add("host state", Message{Kind: KindHostState, State: HostState{SyncTime: 2e6, Disk: DiskNoRows, Ahead: true}})
+	add("cluster name", Message{Kind: KindClusterName, ClusterName: "Plant North"})
 	return names, msgs
 }
 

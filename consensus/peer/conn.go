@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -87,6 +88,9 @@ type conn struct {
 
 	version atomic.Pointer[string] // of the peer's program; nil until a KindVersion arrives
 	storage atomic.Uint32          // the mounts.Storage of the peer, from KindStorage
+
+	sentName     string // of the last KindClusterName that was queued; guarded by Net.mu
+	receivedName string // of the last KindClusterName that arrived; owned by the reader
 
 	mu struct {
 		sync.Mutex
@@ -301,7 +305,7 @@ func (c *conn) read() error {
 // maxVersionBytes limits the version that a connection stores for its peer.
 const maxVersionBytes = 64
 
-// deliver stores the peer's version and storage, and passes the other messages of a frame to Config.OnFrame.
+// deliver stores the peer's version, storage and cluster name, and passes the other messages of a frame to Config.OnFrame.
 func (c *conn) deliver(msgs []Message) {
 	isVersion := func(m Message) bool { return m.Kind == KindVersion }
 	if i := slices.IndexFunc(msgs, isVersion); i >= 0 {
@@ -313,8 +317,15 @@ func (c *conn) deliver(msgs []Message) {
 		c.storage.Store(uint32(msgs[i].Storage))
 		msgs = slices.DeleteFunc(msgs, isStorage)
 	}
+	isName := func(m Message) bool { return m.Kind == KindClusterName }
+	if i := slices.IndexFunc(msgs, isName); i >= 0 {
+		c.receivedName = printable.Line(msgs[i].ClusterName, id.MaxClusterNameBytes)
+		msgs = slices.DeleteFunc(msgs, isName)
+	}
 	if f := c.owner.cfg.OnFrame; f != nil {
-		f(c.remote, c.class, msgs)
+		from := c.remote
+		from.ClusterName = c.receivedName
+		f(from, c.class, msgs)
 	}
 }
 

@@ -67,6 +67,8 @@ const (
 	KindProbe      Kind = 25 // Ping.At, PaddingBytes: tests a link with a large frame, and an arbitrator's disk (R48)
 	KindProbeReply Kind = 26 // Ping.At; an arbitrator also echoes PaddingBytes, and adds its SyncTime
 	KindHostState  Kind = 27 // State: data host to data host (R44)
+
+	KindClusterName Kind = 28 // ClusterName: host to arbitrator, also after each change; otherwise like KindVersion
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that
@@ -94,6 +96,7 @@ type Message struct {
 	State        HostState      // KindHostState
 	Version      string         // KindVersion
 	Storage      mounts.Storage // KindStorage
+	ClusterName  string         // KindClusterName
 
 	RecoveryRequest  *RecoveryRequest  // KindRecoveryRequest
 	RecoveryResponse *RecoveryResponse // KindRecoveryResponse

@@ -254,6 +254,7 @@ func (n *Net) syncLinksLocked() (closing []*conn) {
 		p.Addrs = slices.Clone(p.Addrs)
 		l := n.linkLocked(key)
 		l.peer = &p
+		l.sendNameLocked()
 		l.notice.Wake()
 	}
 	for key, l := range n.mu.links {

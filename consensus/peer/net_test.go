@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -251,6 +252,35 @@ func TestVersionReachesArbitrator(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestClusterName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var name atomic.Value
+		n := newFakeNet()
+		w := n.join(t, 9, Identity{}, func(c *Config) {
+			c.Keys = keyring{}
+			c.OnFrame = func(from Remote, _ Class, msgs []Message) {
+				name.Store(from.ClusterName)
+				if len(msgs) > 0 {
+					t.Errorf("OnFrame received %+v", msgs)
+				}
+			}
+		})
+		defer w.stop()
+		a := n.join(t, 1, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, nil)
+		defer a.stop()
+		for _, c := range []struct{ sent, want string }{
+			{"Plant North", "Plant North"}, {"a\nb\x1bc", "a b c"}, {"", ""},
+			{strings.Repeat("n", 1000), strings.Repeat("n", id.MaxClusterNameBytes-3) + "..."},
+		} {
+			a.SetPeers([]Peer{{UUID: uuidOf(9), Addrs: []string{w.addr}, Arbitrator: true, ClusterName: c.sent}})
+			time.Sleep(2 * time.Second)
+			if got := name.Load(); got != c.want {
+				t.Errorf("the arbitrator has the name %q, want %q", got, c.want)
+			}
+		}
+	})
 }
 
 // An arbitrator trusts the keys that a cluster's first host presents, and afterwards rejects hosts

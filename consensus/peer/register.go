@@ -61,6 +61,7 @@ func (n *Net) register(c *conn) bool {
 	if c.accepted() {
 		n.mu.accepted++
 	}
+	l.sendNameLocked()
 	l.notice.Wake()
 	sequence := n.mu.sequence
 	n.mu.Unlock()
@@ -75,6 +76,19 @@ func (n *Net) register(c *conn) bool {
 		old.fail(errReplaced)
 	}
 	return true
+}
+
+// sendNameLocked queues the cluster's name for a connected arbitrator, unless it has been sent.
+// If the queue is full, the next SetPeers tries again.
+func (l *link) sendNameLocked() {
+	c := l.conns[Beats]
+	if c == nil || l.peer == nil || !c.remote.Level.Has(level.Second) {
+		return
+	}
+	name := l.peer.ClusterName
+	if name != c.sentName && c.push([]Message{{Kind: KindClusterName, ClusterName: name}}) {
+		c.sentName = name
+	}
 }
 
 // unregister removes c, which has ended, from its link.

@@ -48,6 +48,7 @@ type Config struct {
 	NumOfMnodes      int           // maximum number of metadata replicas; default 3
 	OfflineThreshold time.Duration // a host that is offline for longer is dropped; default 10 days
 	StatusInterval   time.Duration // interval between a host's status reports; default 1 s
+	ClusterName      string        // given to a cluster that this host bootstraps
 	Labels           string        // location of this host; see ParseLabels
 	Balance          bool          // move replicas and leaders automatically; default true
 	BalanceInterval  time.Duration // base unit of the balancer's delays; default 5 min

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // This file lists all configuration keys: those that tnode uses, and those of TDengine that it
@@ -79,6 +81,8 @@ func keysOf(c *Config) []key {
 			doc: "maximum number of metadata replicas; limited by the number of hosts, and rounded up to an even number with two sites"},
 		{name: "offlineThreshold", field: &c.OfflineThreshold, defaultValue: "864000", unit: time.Second, min: 5, max: maxOffline, shared: true,
 			doc: "a host that is offline for longer is dropped and its replicas are rebuilt on other hosts"},
+		{name: "clusterName", field: &c.ClusterName, kind: kindClusterName,
+			doc: "name of a new cluster; read only by the host that bootstraps it; ALTER CLUSTER NAME names an existing cluster"},
 		{name: "labels", field: &c.Labels, kind: kindLabels,
 			doc: "site (dc) and rack of this host; adopted when the host joins and whenever the value changes; ALTER DNODE LABELS overrides it until then"},
 		{name: "balance", field: &c.Balance, defaultValue: "1", max: 1,
@@ -239,6 +243,8 @@ func (k *key) limits() string {
 		return "name or address"
 	case kindZone:
 		return "IANA name, or an offset with the POSIX sign: UTC-8 is 8 hours east of Greenwich"
+	case kindClusterName:
+		return fmt.Sprintf("up to %d bytes", id.MaxClusterNameBytes)
 	case kindLabels:
 		return "dc=name,rack=name"
 	case kindKey:

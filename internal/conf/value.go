@@ -30,6 +30,7 @@ const (
 	kindLabels
 	kindPrefix
 	kindArbitrators
+	kindClusterName
 )
 
 // keyBytes is the length of a secret key after decoding.
@@ -137,6 +138,8 @@ func (k *key) parseString(value string) (string, error) {
 	case kindPrefix:
 		_, err := ParseServiceAddress(value)
 		return value, err
+	case kindClusterName:
+		return value, CheckClusterName(value)
 	case kindLabels:
 		_, _, err := ParseLabels(value)
 		return value, err

@@ -67,3 +67,6 @@ func (u *UUID) UnmarshalText(b []byte) error {
 	}
 	return err
 }
+
+// MaxClusterNameBytes limits the name that an operator may give to a cluster.
+const MaxClusterNameBytes = 64

@@ -54,6 +54,9 @@ type AlterSecret struct{}
 // TrustClock is ALTER CLUSTER TRUST CLOCK, which makes the host that runs it accept a clock jump.
 type TrustClock struct{}
 
+// AlterClusterName is ALTER CLUSTER NAME. An empty Name removes the name.
+type AlterClusterName struct{ Name string }
+
 // CompareReplicas is ALTER CLUSTER COMPARE REPLICAS, which starts a comparison of all replicas.
 type CompareReplicas struct{}
 

@@ -133,6 +133,8 @@ func (p *parser) alter() Statement {
 		return p.alterTable(false)
 	case p.accept("stable"):
 		return p.alterTable(true)
+	case p.accept("cluster", "name"):
+		return &AlterClusterName{Name: p.utf8Lit()}
 	case p.accept("cluster", "secret"):
 		return &AlterSecret{}
 	case p.accept("cluster", "trust", "clock"):

@@ -66,6 +66,9 @@ func (*TrustClock) Permissions() []Permission { return superUserOnly }
 func (*CompareReplicas) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
+func (*AlterClusterName) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
 func (*DrillPassed) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.

@@ -324,6 +324,9 @@ func (*TrustClock) String() string { return "ALTER CLUSTER TRUST CLOCK" }
 func (*CompareReplicas) String() string { return "ALTER CLUSTER COMPARE REPLICAS" }
 
 // String implements Statement.
+func (s *AlterClusterName) String() string { return "ALTER CLUSTER NAME " + quoteString(s.Name) }
+
+// String implements Statement.
 func (*DrillPassed) String() string { return "ALTER CLUSTER DRILL PASSED" }
 
 // String implements Statement.

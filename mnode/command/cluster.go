@@ -56,6 +56,15 @@ func (c BootstrapCluster) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{Number: uint64(c.Cluster)}
 }
 
+// SetClusterName sets the name that is shown beside the cluster's ID. The proposer checks it with
+// conf.CheckClusterName, whose result depends on the program's version of Unicode.
+type SetClusterName struct{ Name string }
+
+func (c SetClusterName) apply(v *meta.View, _ time.Time) meta.Result {
+	v.Cluster.Name = c.Name
+	return meta.Result{}
+}
+
 // During a rolling upgrade, hosts of two versions run together. Data that only the newer version
 // can read is written once all members have reported that they support it:
 //
@@ -93,6 +102,7 @@ var commandLevels = map[kind]level.Level{
 	kindOf(BeginComparison{}): level.Second,
 	kindOf(NoteComparison{}):  level.Second,
 	kindOf(NoteDrill{}):       level.Second,
+	kindOf(SetClusterName{}):  level.Second,
 	kindOf(BeginAttempt{}):    level.Second,
 	kindOf(ResumeJob{}):       level.Second,
 	kindOf(ForgetCrashes{}):   level.Second,

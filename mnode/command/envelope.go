@@ -102,6 +102,7 @@ var kinds = map[kind]Command{
 	101: UpdateSpare{},
 
 	105: SetMaxSilence{},
+	106: SetClusterName{},
 
 	110: BeginComparison{},
 	111: NoteComparison{},

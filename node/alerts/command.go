@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -48,20 +48,24 @@ type alertMessage struct {
 	Since       time.Time `json:"since"`
 	Description string    `json:"description"`
 	Action      string    `json:"action"`
-	From        string    `json:"from"` // the sending host
+	From        string    `json:"from"`    // the sending host
+	Cluster     string    `json:"cluster"` // the cluster's name, or empty
 	Subject     string    `json:"subject"`
 }
 
-func newAlertMessage(changes []alarm.Change, from id.Host) alertMessage {
+func newAlertMessage(changes []alarm.Change, from host.AlertDuty) alertMessage {
 	c := changes[0]
 	m := alertMessage{
 		State: "cleared", Code: string(c.Code), Object: Sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
-		Description: "the alarm has cleared", Action: "nothing", From: status.DnodeName(from),
+		Description: "the alarm has cleared", Action: "nothing", From: status.DnodeName(from.Self), Cluster: Sanitize(from.ClusterName),
 	}
 	if c.Raised {
 		m.State, m.Description, m.Action = "raised", Sanitize(c.Description), Sanitize(c.Action)
 	}
 	m.Subject = fmt.Sprintf("%s: %s %s (%s)", m.State, m.Code, Sanitize(joinNames(changes, alarm.Change.Headline)), m.Level)
+	if m.Cluster != "" {
+		m.Subject = fmt.Sprintf("[%s] %s", m.Cluster, m.Subject)
+	}
 	return m
 }
 
@@ -98,7 +102,7 @@ func (m alertMessage) environment() []string {
 	asJSON, _ := json.Marshal(m) // cannot fail for strings and a time
 	return append(env, "ALERT_STATE="+m.State, "ALERT_CODE="+m.Code, "ALERT_OBJECT="+m.Object, "ALERT_LEVEL="+m.Level,
 		"ALERT_SINCE="+m.Since.Format(time.RFC3339), "ALERT_DESCRIPTION="+m.Description, "ALERT_ACTION="+m.Action, "ALERT_FROM="+m.From,
-		"ALERT_SUBJECT="+m.Subject, "ALERT_JSON="+string(asJSON))
+		"ALERT_CLUSTER="+m.Cluster, "ALERT_SUBJECT="+m.Subject, "ALERT_JSON="+string(asJSON))
 }
 
 // String returns the message as readable text.
@@ -109,7 +113,7 @@ func (m alertMessage) String() string {
 // run sends one notification for changes, which must share the same text. It returns the end of
 // the command's output. The command and its process group are killed when ctx ends or alertTimeout
 // has passed.
-func (c alertCommand) run(ctx context.Context, changes []alarm.Change, from id.Host) (output string, err error) {
+func (c alertCommand) run(ctx context.Context, changes []alarm.Change, from host.AlertDuty) (output string, err error) {
 	return c.exec(ctx, newAlertMessage(changes, from), alertTimeout)
 }
 

@@ -122,7 +122,7 @@ func (n *Notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Ala
 	if len(next) == 0 {
 		return false
 	}
-	output, err := n.command.run(ctx, next, n.duty().Self)
+	output, err := n.command.run(ctx, next, n.duty())
 	switch {
 	case ctx.Err() != nil: // shutting down; the next leader sends it
 	case err != nil:

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -154,12 +155,12 @@ func TestAlertTextIsNotInterpreted(t *testing.T) {
 	for range maxAlertObjects + 4 {
 		changes = append(changes, changes[0])
 	}
-	if output, err := command.run(t.Context(), changes, 1); err != nil {
+	if output, err := command.run(t.Context(), changes, host.AlertDuty{Self: 1}); err != nil {
 		t.Fatal(output, err)
 	}
 	long := changes[0]
 	long.Description, long.Object = strings.Repeat("é", 1<<20), "x\nBcc: all"
-	if m := newAlertMessage([]alarm.Change{long}, 1); len(m.Description) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
+	if m := newAlertMessage([]alarm.Change{long}, host.AlertDuty{Self: 1}); len(m.Description) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
 		t.Errorf("a text of %d bytes about %q", len(m.Description), m.Subject)
 	}
 	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nAction: wait\n", "Sent by dnode 1."} {
@@ -223,7 +224,7 @@ func TestAlertExamples(t *testing.T) {
 		if err := os.WriteFile(example, []byte(text), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		output, err := alertCommand(example).run(t.Context(), []alarm.Change{{Alarm: full, Raised: true}}, 1)
+		output, err := alertCommand(example).run(t.Context(), []alarm.Change{{Alarm: full, Raised: true}}, host.AlertDuty{Self: 1})
 		if err != nil || !strings.Contains(received(), want) {
 			t.Errorf("example %d: %v %s, and %q is not in\n%s", i+1, err, output, want, received())
 		}
@@ -237,5 +238,13 @@ func TestNotifierAdoptsPreviousLeaderState(t *testing.T) {
 	next := &Notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() host.AlertDuty { return duty }}
 	if next.sendPending(t.Context()); len(next.Notified()) != 1 {
 		t.Errorf("Notified() = %v, want %v", next.Notified(), duty.Notified)
+	}
+}
+
+func TestAlertNamesTheCluster(t *testing.T) {
+	const name = `Köln $(id) "1"`
+	m := newAlertMessage([]alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.DiskFull}}, Raised: true}}, host.AlertDuty{Self: 1, ClusterName: name})
+	if !strings.HasPrefix(m.Subject, "["+name+"] raised: DISK_FULL") || !slices.Contains(m.environment(), "ALERT_CLUSTER="+name) {
+		t.Errorf("the alert lacks the name: %+v", m)
 	}
 }

@@ -223,7 +223,7 @@ func (h *Host) bootstrapConflict(a lookupResponse) string {
 func (h *Host) finishBootstrap(ctx context.Context) error {
 	self := h.record.Identity()
 	cmd := command.BootstrapCluster{
-		Cluster: self.Cluster, Secret: self.Secret,
+		Cluster: self.Cluster, Name: h.cfg.ClusterName, Secret: self.Secret,
 		EndPoint: h.cfg.EndPoint, UUID: self.UUID, Arbitrator: h.cfg.Arbitrator,
 	}
 	if list := conf.Arbitrators(h.cfg.Arbitrator); len(list) > 0 {

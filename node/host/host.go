@@ -62,6 +62,8 @@ type Config struct {
 	FillReport func(r *plan.Report)
 	// Balance holds this host's load balancing settings.
 	Balance plan.BalanceConfig
+	// ClusterName is the name of a cluster that this host bootstraps. It may be empty.
+	ClusterName string
 	// Labels is the location of this host according to its configuration.
 	Labels meta.Labels
 	// Notified returns the alarms for which notifications were sent, for the mnode leader's responses

@@ -179,6 +179,8 @@ func (h *Host) anyDiskFull() bool {
 type AlertDuty struct {
 	Master id.Host // the mnode leader; zero if none is known
 	Self   id.Host
+	// ClusterName is empty if the cluster has no name.
+	ClusterName string
 	// Notified lists the notified alarms in the last response from another leader. It may be nil.
 	Notified   []alarm.Notified
 	NotifiedAt time.Time // time of that response
@@ -186,7 +188,8 @@ type AlertDuty struct {
 
 // AlertDuty returns the current notification duty. It does not block.
 func (h *Host) AlertDuty() AlertDuty {
-	d := AlertDuty{Master: h.mnodeLeader(time.Now(), h.View()), Self: h.Dnode()}
+	v := h.View()
+	d := AlertDuty{Master: h.mnodeLeader(time.Now(), v), Self: h.Dnode(), ClusterName: v.Cluster.Name}
 	if reply := h.lastRemoteReply.Load(); reply != nil {
 		d.Notified, d.NotifiedAt = reply.response.Notified, reply.at
 	}

@@ -36,6 +36,11 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 			return e.cluster.Exec(ctx, command.UndrainMachine{Dnode: id.Host(q.Dnode)})
 		}
 		return e.cluster.Exec(ctx, command.DrainMachine{Dnode: id.Host(q.Dnode)})
+	case *sql.AlterClusterName:
+		if err := conf.CheckClusterName(q.Name); err != nil {
+			return meta.Errorf(errcode.Invalid, "ALTER CLUSTER NAME: %v", err)
+		}
+		return e.cluster.Exec(ctx, command.SetClusterName(*q))
 	case *sql.AlterSecret:
 		return e.cluster.ChangeSecret(ctx)
 	case *sql.TrustClock:

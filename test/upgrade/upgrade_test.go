@@ -105,6 +105,7 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 		c.sendLines(b, wide, http.StatusBadRequest)
 		for _, statement := range []string{
 			"ALTER STABLE d.disk_io ADD TAG wide NCHAR(5000)", "CREATE STABLE d.wide (ts TIMESTAMP, v INT) TAGS (k NCHAR(5000))",
+			"ALTER CLUSTER NAME 'too early'",
 		} {
 			if _, err := programs.Dial(t, b).Query(t.Context(), statement); err == nil {
 				t.Errorf("%s succeeded, although one host cannot apply it", statement)
@@ -120,11 +121,16 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 			t.Errorf("the names of release 0.1.0 have %s values", got)
 		}
 	}
+	c.must("ALTER CLUSTER NAME 'Plant North'")
 	b.Stop()
 	c.must("CREATE TABLE d.alone (ts TIMESTAMP, n BIGINT)")
 	b.Start()
 	c.awaitHealthy()
 	c.runSteps(l, []step{{"the arbitrator", c.Arbitrator, now, level.Newest}})
+	programs.Await(t, "the new arbitrator shows the name", func() bool {
+		s, err := c.Arbitrator.ArbitratorStatus()
+		return err == nil && len(s.Clusters) == 1 && s.Clusters[0].Name == "Plant North"
+	})
 	l.Check()
 	c.compareDigests()
 }

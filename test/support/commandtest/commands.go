@@ -92,6 +92,7 @@ func All() []command.Command {
 			Difference: meta.Difference{Replicas: [2]id.Replica{1, 2}, Table: "p1"},
 		},
 		command.NoteDrill{},
+		command.SetClusterName{Name: "Plant North"},
 		command.BeginAttempt{Job: 9, Attempt: meta.Attempt{Dnode: 1, Boot: 2, Seq: 3, Part: 4}},
 		command.EndAttempt{Job: 9, Attempt: meta.Attempt{Dnode: 1, Boot: 2, Seq: 3, Part: 4}, End: command.Crashed},
 		command.ResumeJob{Job: 9},

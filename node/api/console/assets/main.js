@@ -37,6 +37,7 @@ function navigate() {
   byId('identity').textContent = user ? `${user} at ${location.host}` : '';
   if (!user) {
     lastStatus = undefined;
+    showName();
     document.title = 'tnode';
     byId('login').user.focus();
     return;
@@ -72,11 +73,18 @@ function statusPauseMs() {
 /** Puts the state of the cluster into the title and, unless it is healthy, into the banner. */
 function showClusterState(status, hash) {
   const { tone, title, text } = present(status.health.serving);
-  document.title = `${title} – dnode ${status.dnode}`;
+  document.title = [title, status.name, `dnode ${status.dnode}`].filter(Boolean).join(' – ');
+  showName(status.name);
   byId('page').classList.remove('outdated');
   byId('page').hidden = false;
   update(byId('banner'), tone !== 'good' && hash !== '#overview' &&
     notice(tone, html('b', null, `${title}. `), text, ' ', html('a', { href: '#overview' }, 'See the overview')));
+}
+
+/** Puts the name of the cluster into the header. */
+function showName(name = 'tnode') {
+  update(byId('name'), name);
+  byId('name').title = name;
 }
 
 /** Explains why the status is unavailable: the account lacks rights, or the host failed. */
@@ -91,9 +99,10 @@ function showFailure(error, hash) {
       html('a', { href: '#query' }, 'run queries'), '.'));
     return;
   }
-  document.title = error.unanswered ? 'This host is not answering' : 'This host cannot show the cluster';
+  const problem = error.unanswered ? 'This host is not answering' : 'This host cannot show the cluster';
+  document.title = lastStatus?.name ? `${problem} – ${lastStatus.name}` : problem;
   update(byId('banner'), notice('bad',
-    html('h2', null, document.title),
+    html('h2', null, problem),
     html('p', null, error.unanswered ? `Check ${location.host} and your connection to it. The console keeps trying.` : error.message),
     lastStatus && html('p', null, `The page below is out of date: it shows the state at ${format.time(lastStatus.at)}.`),
     lastStatus && otherConsoles(lastStatus)));

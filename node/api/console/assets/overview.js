@@ -35,7 +35,7 @@ export function overviewPage(root) {
     update(details, alarmCard(status.alarms), databaseCard(status.databases));
     update(failover, failoverCard(status.failovers[0]));
     update(pipeNotices, status.pipes?.map((p) => p.status !== 'RUNNING' && p.note && notice('warn', html('b', null, `Pipe ${p.name}: `), p.note)));
-    update(footer, status.pipes && pipeCard(status.pipes), note(`Cluster ${status.cluster}, version ${status.version}`));
+    update(footer, status.pipes && pipeCard(status.pipes), note(`Cluster ${status.name ? `${status.name} (${status.cluster})` : status.cluster}, version ${status.version}`));
   };
 }
 
