@@ -105,7 +105,8 @@ func (n *Node) build() {
 
 	// Background checks of the replicas.
 	n.lagTracker = &alerts.LagTracker{Groups: n.groups.Statuses}
-	n.history = &history.Recorder{Gauges: n.historyGauges, Hosts: n.dataHosts, Call: n.net.Call}
+	n.history = history.New(history.Config{DataDir: c.DataDir, Gauges: n.historyGauges, Hosts: n.dataHosts, Call: n.net.Call, Now: n.clock.Now, Log: log})
+	n.alarms.OnChange = n.history.SetAlarms
 	n.net.Handle(history.Method.Serve(n.history.Serve))
 }
 
@@ -332,7 +333,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	remotewrite.Register(n.server, collectors, points)
 	api.RegisterStatus(n.server, auth, n.access, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.access, statusSource{n})
-	api.RegisterHistory(n.server, auth, n.access, n.recentHistory)
+	api.RegisterHistory(n.server, auth, n.access, n.queryHistory)
 	api.RegisterLogin(n.server, auth)
 	console.Register(n.server)
 	api.RegisterSiteLinks(n.server, auth, n.access, n.host.MeasureSiteLinks)

@@ -1,27 +1,27 @@
 package node
 
 import (
+	"time"
+
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file connects the history.Recorder to the other components. It keeps no state.
 
-// historyGauges implements history.Recorder.Gauges.
-func (n *Node) historyGauges() client.Sample {
-	usage, view := n.disk.Usage(), n.host.View()
-	sample := client.Sample{UsedBytes: usage.DiskBytes - usage.FreeBytes}
+// historyGauges implements history.Config.Gauges.
+func (n *Node) historyGauges() history.Sample {
+	var age time.Duration
 	for _, s := range n.groups.Statuses() {
-		if s.Role == consensus.RoleMaster {
-			sample.LagEntries += uint64(voterLag(s, view))
-		}
+		age = max(age, s.OneCopyAge)
 	}
-	return sample
+	usage := n.disk.Usage()
+	return history.Sample{UsedBytes: usage.DiskBytes - usage.FreeBytes, OneCopyAge: &age}
 }
 
-// dataHosts implements history.Recorder.Hosts and senders.Config.Hosts.
+// dataHosts implements history.Config.Hosts and senders.Config.Hosts.
 func (n *Node) dataHosts() (self id.Host, others map[id.Host]id.UUID) {
 	self, others = n.host.Dnode(), map[id.Host]id.UUID{}
 	for _, d := range n.host.View().CurrentDnodes() {
@@ -32,7 +32,10 @@ func (n *Node) dataHosts() (self id.Host, others map[id.Host]id.UUID) {
 	return self, others
 }
 
-// recentHistory returns the response to GET /api/v1/history.
-func (n *Node) recentHistory() client.History {
-	return client.History{Points: n.history.Points(), Failovers: status.FailoverRows(n.host.Failovers())}
+// queryHistory returns the response to GET /api/v1/history.
+func (n *Node) queryHistory(user string, span time.Duration, end time.Time) client.History {
+	h := n.history.Query(span, end)
+	h.Failovers = status.FailoverRows(n.host.Failovers())
+	status.RestrictPastAlarms(h.Alarms, n.host.View(), user)
+	return h
 }

@@ -21,6 +21,8 @@ type Monitor struct {
 	Check        func() ([]alarm.Finding, status.Overview)
 	ElectionTime time.Duration // the longest expected duration of an election
 	Log          *slog.Logger
+	// OnChange, if set, receives the active alarms whenever one has been raised or cleared.
+	OnChange func([]alarm.Alarm)
 
 	state atomic.Pointer[status.AlarmState]
 }
@@ -44,8 +46,12 @@ func (m *Monitor) Run(ctx context.Context) error {
 		now := time.Now()
 		found, overview := m.Check()
 		mode := overview.WorstMode()
-		for _, c := range board.Step(now, found) {
+		changes := board.Step(now, found)
+		for _, c := range changes {
 			m.logChange(now, c)
+		}
+		if len(changes) > 0 && m.OnChange != nil {
+			m.OnChange(board.Raised())
 		}
 		next := &status.AlarmState{Alarms: board.Raised(), Mode: mode, Since: now, Trend: catchUp.Step(now, overview)}
 		if prev := m.state.Load(); prev != nil && prev.Mode == mode {

@@ -320,7 +320,7 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 		return nil, true
 	}
 	// Status requests and logins want the current state, and a pipe tries the next host, so they do not wait.
-	if !slices.Contains([]string{statusPath, modePath, loginPath}, r.URL.Path) && !strings.HasPrefix(r.URL.Path, "/pipe/") {
+	if !slices.Contains([]string{statusPath, modePath, historyPath, loginPath}, r.URL.Path) && !strings.HasPrefix(r.URL.Path, "/pipe/") {
 		body = s.bufferBody(r)
 	}
 	if body != nil {

@@ -1,15 +1,19 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -74,8 +78,9 @@ func withRight(auth *Authenticator, rights Rights, right sql.Right, serve func(w
 
 // These paths never wait for readiness. A host that is not ready responds with the reason.
 const (
-	statusPath = "/api/v1/status"
-	modePath   = "/api/v1/replication_mode/status"
+	statusPath  = "/api/v1/status"
+	modePath    = "/api/v1/replication_mode/status"
+	historyPath = "/api/v1/history"
 )
 
 // profilesPath is the path of the Go profiles. Like /metrics, it does not wait until the host is ready.
@@ -166,10 +171,29 @@ func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, che
 }
 
 // RegisterHistory registers /api/v1/history on server.
-func RegisterHistory(server *Server, auth *Authenticator, rights Rights, history func() client.History) {
-	server.Handle("/api/v1/history", withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, _ string) {
-		writeJSON(w, history())
+func RegisterHistory(server *Server, auth *Authenticator, rights Rights, query func(user string, span time.Duration, end time.Time) client.History) {
+	server.Handle(historyPath, withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
+		span, end, err := historyRange(r.URL.Query())
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		writeJSON(w, query(user, span, end))
 	}))
+}
+
+// historyRange returns the parameters that client.History describes. A missing end is zero.
+func historyRange(params url.Values) (span time.Duration, end time.Time, err error) {
+	span, err = time.ParseDuration(cmp.Or(params.Get("span"), "1h"))
+	if err != nil || span < time.Second || span > history.Span {
+		return 0, end, fmt.Errorf("invalid span: use a duration from 1s to %.0fh", history.Span.Hours())
+	}
+	if params.Has("end") {
+		if end, err = time.Parse(time.RFC3339, params.Get("end")); err != nil || end.Unix() < 0 {
+			return 0, end, errors.New("invalid end: use a time since 1970, such as 2026-03-01T10:00:00Z")
+		}
+	}
+	return span, end, nil
 }
 
 // RegisterSiteLinks registers /api/v1/site_links on server. A measurement loads the network between the

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -139,6 +141,27 @@ func sumHidden(databases []client.Database, hidden func(name string) bool) (sum 
 	}
 	return sum
 }
+
+// RestrictPastAlarms removes from alarms what user may not see. Unlike Restrict, it cannot mask names in
+// texts: they may be cut short, or belong to databases that the metadata has forgotten.
+func RestrictPastAlarms(alarms []client.PastAlarm, v *meta.View, user string) {
+	account, _ := v.User(user)
+	if account.Super {
+		return
+	}
+	for i := range alarms {
+		a := &alarms[i]
+		a.Description = ""
+		database, isDatabase := strings.CutPrefix(a.Object, "database ")
+		visible := isDatabase && account.MaySee(database, "", "")
+		if !visible && !publicObject.MatchString(a.Object) {
+			a.Object = "***"
+		}
+	}
+}
+
+// publicObject matches the objects of alarms that cannot contain the name of a database.
+var publicObject = regexp.MustCompile(`^(cluster|metadata|(spare )?arbitrator|dnode \d+|vgroup \d+( on dnode \d+)?)$`)
 
 // FailoverRows converts leader changes for the status and the history.
 func FailoverRows(all []meta.Failover) []client.Failover {

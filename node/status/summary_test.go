@@ -102,3 +102,18 @@ func TestRestrictKeepsOrdinaryWords(t *testing.T) {
 		}
 	}
 }
+
+func TestRestrictPastAlarms(t *testing.T) {
+	v := &meta.View{Users: []meta.User{{Name: "joe", Grants: []meta.Grant{{Database: "plant", Read: true}}}, {Name: "root", Super: true}}}
+	for object, want := range map[string]string{
+		"dnode 2": "dnode 2", "database plant": "database plant", "database forgotten": "***", "vgroup 3 of database secret": "***",
+	} {
+		a := client.PastAlarm{Code: "NO_DATA", Object: object, Description: "database secr..."}
+		for user, want := range map[string]client.PastAlarm{"root": a, "joe": {Code: a.Code, Object: want}} {
+			got := []client.PastAlarm{a}
+			if RestrictPastAlarms(got, v, user); got[0] != want {
+				t.Errorf("%s sees %+v, want %+v", user, got[0], want)
+			}
+		}
+	}
+}

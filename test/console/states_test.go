@@ -86,7 +86,7 @@ func TestHostFailure(t *testing.T) {
 
 	for _, device := range []string{"desktop", "phone"} {
 		for _, page := range [][]string{
-			{"History", "dnode 1 → dnode 2", "longest"},
+			{"History", "dnode 1 → dnode 2", "HOST_OFFLINE", "peak of 5 s"},
 			{"Data", "Disk of dnode 1", "plant.meters", "365d", "never"},
 			{"Query", "plant", "No query is running"},
 			{"Operations", "votes only"},

@@ -9,6 +9,7 @@ const maxShownAlarms = 20;
 
 export const icon = (tone) => html(`span.icon.${tone}`, { 'aria-hidden': 'true' }, symbols[tone]);
 export const badge = (tone, text) => html(`span.badge.${tone}`, null, icon(tone), text);
+export const alarmBadge = (level) => badge({ critical: 'bad', warning: 'warn' }[level] ?? 'info', level);
 export const note = (...text) => html('p.muted', null, text);
 export const notice = (tone, ...text) => html(`div.notice.${tone}`, null, icon(tone), html('div', null, text));
 export const card = (title, ...content) => html('section.card', null, html('h2', null, title), content);
@@ -39,7 +40,7 @@ export function alarmCard(alarms) {
   const item = (group) => {
     const [{ code, level, description, action, since }] = group;
     return html('article.alarm', null,
-      html('h3', null, badge({ critical: 'bad', warning: 'warn' }[level] ?? 'info', level), code,
+      html('h3', null, alarmBadge(level), code,
         html('span.muted', null, format.list(group.map((a) => a.title ?? a.object)), since && `, since ${format.time(since)}`)),
       html('p', null, description),
       html('p.remedy', null, html('b', null, 'What to do: '), action));

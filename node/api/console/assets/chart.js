@@ -13,6 +13,9 @@ const exact = new Intl.NumberFormat('en', { maximumSignificantDigits: 15 });
 /** Returns the width in pixels that the labels of the vertical axis need. */
 const axisWidth = (_plot, labels) => 16 + 8 * Math.max(5, ...(labels ?? []).map((label) => label.length));
 
+/** Returns the indexes of the values between two gaps, which no line reaches. */
+const isolated = ({ data }, column) => [...data[column].keys()].filter((i) => data[column][i - 1] === null && (data[column][i + 1] ?? null) === null);
+
 const themeColour = (name) => () => getComputedStyle(document.documentElement).getPropertyValue(name);
 
 /** A chart that follows the width of its element and the theme, until signal is aborted. */
@@ -76,6 +79,7 @@ export class Chart {
         stroke: colours[i % colours.length],
         dash: dashes[i % dashes.length],
         width: 2,
+        points: { filter: (plot, column, allShown) => (allShown ? null : isolated(plot, column)) },
         value: legend(formatValue ?? String),
       }))],
       hooks: { draw: [(plot) => this.#drawMarks(plot)] },

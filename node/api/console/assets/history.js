@@ -4,62 +4,117 @@ import * as api from './api.js';
 import { Chart } from './chart.js';
 import { html, poll, svg, update } from './dom.js';
 import * as format from './format.js';
-import { card, note, notice, numeric, table } from './widgets.js';
+import { alarmBadge, card, note, notice, numeric, table } from './widgets.js';
 
-const pauseMs = 10000;
+const hourMs = 3600e3;
+const spans = [['1 hour', hourMs], ['24 hours', 24 * hourMs], ['7 days', 7 * 24 * hourMs], ['30 days', 30 * 24 * hourMs]];
+const [, keptMs] = spans.at(-1);
+const minPauseMs = 10000;
+const maxShownAlarms = 50;
 
-const lagHint = 'Log entries that a replica has not confirmed. A new master counts the whole log until that replica responds.';
+function seconds(s) {
+  if (s < 120) return format.duration(s * 1000);
+  return s < 7200 ? `${format.number(s / 60)} min` : `${format.number(s / 3600)} h`;
+}
 
 const panels = [
-  { title: 'Rows written per second', hint: 'By the host that received them.', formatValue: format.number, series: perHost('rows_per_second') },
-  { title: 'Write latency', hint: 'Of all hosts, including the wait for a master.', formatValue: format.duration, series: latency },
-  { title: 'Disk use', hint: 'Of the file system that holds the data directory.', formatValue: format.bytes, series: perHost('used_bytes') },
-  { title: 'Replication lag', hint: lagHint, formatValue: format.number, series: perHost('lag_entries', 'behind ') },
+  { metric: 'rows_per_second', title: 'Rows written per second', hint: 'By the host that received them.', formatValue: format.number },
+  { metric: 'write_seconds', title: 'Write latency', hint: 'Including the wait for a master.', formatValue: seconds },
+  { metric: 'one_copy_seconds', title: 'Replication lag', hint: 'Age of the oldest write that has only one copy, by master.', formatValue: seconds },
+  { metric: 'used_bytes', title: 'Disk use', hint: 'Of the file system that holds the data directory.', formatValue: format.bytes },
+  { metric: 'cpu_percent', title: 'CPU', hint: 'Of tnode. 100% is all cores.', formatValue: (percent) => `${format.number(percent)}%` },
+  { metric: 'memory_bytes', title: 'Memory', hint: 'Resident memory of tnode.', formatValue: format.bytes },
 ];
 
 export function historyPage(root, signal) {
   const charts = panels.map(({ formatValue }) => new Chart(signal, { formatValue, fromZero: true }));
+  const grid = html('div.halves', { hidden: true }, panels.map((panel, i) => card(panel.title, note(panel.hint), charts[i].element)));
+  const controls = html('div.controls');
   const message = html('div');
+  const alarms = html('div.stack.past-alarms');
   const timelines = html('div');
-  root.append(message,
-    html('div.halves', null, panels.map((panel, i) => card(panel.title, note(panel.hint), charts[i].element))),
-    card('Changes of master', timelines));
-  poll(signal, () => pauseMs, async () => {
-    try {
-      const { points, failovers } = await api.get('history');
-      if (signal.aborted) return;
-      const times = (list) => list.map((item) => Date.parse(item.at));
-      update(timelines, failoverTable(failovers));
-      update(message, points.length < 2
-        ? notice('info', 'This host has just started. The charts appear in a few seconds.')
-        : note('The last hour, or the time since this host started. ▼ marks a change of master.'));
-      if (points.length >= 2) panels.forEach((panel, i) => charts[i].show(times(points), panel.series(points), times(failovers)));
-    } catch (error) {
-      update(message, notice('bad', 'Cannot load the history: ', error.message));
-    }
-  });
+  const view = { spanMs: hourMs, endMs: undefined, statistic: 'max' }; // without an end, it follows the present
+  let history; // the last response
+  let polling = new AbortController();
+
+  /** Changes the view, and loads it. */
+  function change(changes) {
+    Object.assign(view, changes);
+    polling.abort();
+    polling = new AbortController();
+    const cancelled = AbortSignal.any([signal, polling.signal]);
+    const end = view.endMs ? `&end=${new Date(view.endMs).toISOString()}` : '';
+    poll(cancelled, () => Math.max(minPauseMs, view.spanMs / 1440), async () => {
+      try {
+        const response = await api.get(`history?span=${view.spanMs}ms${end}`);
+        if (cancelled.aborted) return;
+        history = response;
+        show();
+      } catch (error) {
+        if (!cancelled.aborted) update(message, notice('bad', 'Cannot load the history: ', error.message));
+      }
+    });
+  }
+
+  /** Ends the view at a time, or lets it follow the present if that time is near. */
+  const endAt = (ms) => ({ endMs: ms < Date.parse(history.now) - view.spanMs / 2 ? ms : undefined });
+  const move = (direction) => change(endAt(Date.parse(history.to) + direction * view.spanMs));
+
+  function showAround(time) {
+    const ageMs = Date.parse(history.now) - Date.parse(time);
+    view.spanMs = ageMs < 24 * hourMs ? hourMs : 24 * hourMs; // older values are coarser
+    change(endAt(Date.parse(time) + view.spanMs / 4));
+    scrollTo(0, 0);
+  }
+
+  function show() {
+    const { times, series, failovers } = history;
+    const option = (label, key, value) => html('button', { 'aria-pressed': String(view[key] === value), onclick: () => change({ [key]: value }) }, label);
+    const atOldest = Date.parse(history.from) <= Date.parse(history.now) - keptMs;
+    update(controls,
+      html('div.row', null, spans.map(([label, ms]) => option(label, 'spanMs', ms))),
+      html('div.row', null,
+        html('button', { disabled: atOldest, onclick: () => move(-1) }, 'Earlier'),
+        html('button', { disabled: !view.endMs, onclick: () => move(1) }, 'Later'),
+        html('button', { disabled: !view.endMs, onclick: () => change({ endMs: undefined }) }, 'Now')),
+      html('div.row', null, option('Peak', 'statistic', 'max'), option('Mean', 'statistic', 'mean')));
+    update(message, caption(history, view));
+    update(alarms, alarmTable(history.alarms, showAround));
+    update(timelines, failoverTable(failovers));
+    grid.hidden = times.length < 2;
+    if (grid.hidden) return;
+    panels.forEach(({ metric }, i) => {
+      const lines = series.filter((s) => s.metric === metric).map((s) => ({ label: `dnode ${s.dnode}`, values: s[view.statistic] }));
+      charts[i].show(times, lines, failovers.map((f) => Date.parse(f.at)));
+    });
+  }
+
+  root.append(controls, message, grid, card('Alarms in this period', alarms), card('Changes of master', timelines));
+  change({});
 }
 
-/** Returns a function that extracts one field of the samples, as a series for each host. */
-function perHost(field, labelPrefix = '') {
-  return (points) => [...new Set(points.flatMap((p) => Object.keys(p.hosts)))].sort((a, b) => a - b).map((dnode) => ({
-    label: `${labelPrefix}dnode ${dnode}`,
-    values: points.map((p) => p.hosts[dnode]?.[field] ?? null),
-  }));
+function caption({ from, to, times, step_ns: stepNs }, { endMs, statistic }) {
+  const period = `${format.time(from)} to ${endMs ? format.time(to) : 'now'}`;
+  const step = format.elapsed(0, stepNs / 1e6);
+  if (times.length < 2) return notice('info', `This host has recorded too little for a chart from ${period}. It needs two steps of ${step}.`);
+  return note(`${period}. Each value is the ${statistic === 'max' ? 'peak' : 'mean'} of ${step}. `,
+    'A gap in all lines means that this host was down. ▼ marks a change of master.');
 }
 
-function latency(points) {
-  const sum = (numbers) => numbers.reduce((a, b) => a + b);
-  const series = (label, nanoseconds) => ({
-    label,
-    values: points.map((point) => {
-      const samples = Object.values(point.hosts).filter((s) => s.writes > 0);
-      return samples.length > 0 ? nanoseconds(samples) / 1e6 : null;
-    }),
-  });
+function alarmTable(alarms, showAround) {
+  const duration = ({ since, until, state }) => ({
+    cleared: format.elapsed(since, until),
+    active: html('b', null, 'still raised'),
+    interrupted: ['at least ', format.elapsed(since, until), note('until this host stopped')],
+  })[state];
+  const rows = alarms.slice(0, maxShownAlarms).map((a) => [
+    html('button.link', { title: 'Show the charts of this time', 'data-since': a.since, onclick: () => showAround(a.since) }, format.time(a.since)),
+    duration(a),
+    [html('div.row', null, alarmBadge(a.level), html('b', null, a.code), a.object), a.description && note(a.description)],
+  ]);
   return [
-    series('mean', (samples) => sum(samples.map((s) => s.mean_write_ns * s.writes)) / sum(samples.map((s) => s.writes))),
-    series('longest', (samples) => Math.max(...samples.map((s) => s.longest_write_ns))),
+    table(['Since', 'Lasted', 'Alarm'], rows, 'This host has raised none.'),
+    alarms.length > rows.length && note(`${alarms.length - rows.length} older ones are not shown. Choose a shorter or earlier period.`),
   ];
 }
 
