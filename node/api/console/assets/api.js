@@ -4,13 +4,15 @@
 const maxResponseBytes = 16e6;
 const defaultTimeoutMs = 15000;
 const codeAuthFailure = 0x0357;
+const codeDenied = 0x2644;
 
-/** A failed request. status is the HTTP status, or 0 if the host did not answer. */
+/** A failed request. status is the HTTP status, or 0 if the host did not answer. code is that of an SQL error. */
 export class RequestError extends Error {
-  constructor(status, message) {
+  constructor(status, message, code) {
     super(message);
     this.status = status;
     this.unanswered = status === 0;
+    this.denied = code === codeDenied;
   }
 }
 
@@ -75,7 +77,7 @@ async function send(path, authorization, { method, body, signal = AbortSignal.ti
   } catch (error) {
     throw error instanceof RequestError ? error : new RequestError(0, `${location.host} did not send a complete response.`);
   }
-  if (result.code || !response.ok) throw new RequestError(result.code === codeAuthFailure ? 401 : response.status, result.desc);
+  if (result.code || !response.ok) throw new RequestError(result.code === codeAuthFailure ? 401 : response.status, result.desc, result.code);
   return result;
 }
 

@@ -11,10 +11,12 @@ import { historyPage } from './history.js';
 import { operationsPage } from './operations.js';
 import { otherConsoles, overviewPage } from './overview.js';
 import { queryPage } from './query.js';
+import { trashPage } from './trash.js';
 import { allDatabases, present } from './labels.js';
 import { notice } from './widgets.js';
 
 const pages = new Map([
+  ['#trash', trashPage],
   ['#overview', overviewPage], ['#history', historyPage], ['#data', dataPage], ['#query', queryPage], ['#operations', operationsPage],
 ]);
 const statusTimeoutMs = 4000;
@@ -91,10 +93,10 @@ function showName(name = 'tnode') {
 function showFailure(error, hash) {
   const denied = error.status === 403;
   byId('page').classList.toggle('outdated', !denied);
-  byId('page').hidden = denied && hash !== '#query';
+  byId('page').hidden = denied && hash !== '#query' && hash !== '#trash';
   if (denied) {
     document.title = 'tnode';
-    update(byId('banner'), hash !== '#query' && notice('info',
+    update(byId('banner'), byId('page').hidden && notice('info',
       'This page needs an account with SYSINFO 1 and at least one grant. Root can give you both. You can still ',
       html('a', { href: '#query' }, 'run queries'), '.'));
     return;

@@ -2,6 +2,7 @@
 // kept in sessionStorage, so it survives navigation and an expired login.
 
 import * as api from './api.js';
+import { confirmation } from './confirm.js';
 import { html, poll, update } from './dom.js';
 import * as format from './format.js';
 import { resultView } from './result.js';
@@ -25,11 +26,13 @@ export function queryPage(root, signal) {
     if (/^use\b/i.test(statement)) {
       output.replaceChildren(notice('info', 'The console has no current database. Write table names as database.table.'));
     } else if (mayDeleteData(statement)) {
-      output.replaceChildren(
-        notice('warn', html('p', null, 'This statement may delete data, also in clusters that replicate from this one:'), html('code', null, statement)),
-        html('div.row', null,
-          html('button', { onclick: () => output.replaceChildren(note('The statement was not run.')) }, 'Do not run it'),
-          html('button', { onclick: () => run(statement) }, 'Run it')));
+      lifetime.abort();
+      lifetime = new AbortController();
+      const refuse = () => {
+        lifetime.abort();
+        output.replaceChildren(note('The statement was not run.'));
+      };
+      output.replaceChildren(...confirmation(statement, lifetime.signal, () => run(statement), refuse));
     } else {
       run(statement);
     }
