@@ -81,6 +81,7 @@ async function refresh() {
   byId('page').classList.toggle('outdated', byId('banner').hasChildNodes());
 }
 
+byId('zone').textContent = format.zoneNote;
 connectThemeButton(byId('theme'));
 byId('filter').oninput = showClusters;
 // The status is built in the loop that also votes, so a large fleet is polled less often.

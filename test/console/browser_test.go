@@ -49,6 +49,12 @@ const recordErrors = `window.failures = [];
 // open starts a browser and loads the root page of an HTTP endpoint.
 func open(t *testing.T, endPoint string) tab {
 	t.Helper()
+	return openIn(t, endPoint, "UTC")
+}
+
+// openIn is like open, with a browser in the named time zone.
+func openIn(t *testing.T, endPoint, zone string) tab {
+	t.Helper()
 	path, found := launcher.LookPath()
 	if !found {
 		prereq.Missing(t, "Chromium is not installed")
@@ -64,6 +70,7 @@ func open(t *testing.T, endPoint string) tab {
 	browser := rod.New().ControlURL(url).Timeout(10 * time.Minute).WithPanic(func(err any) { t.Fatal(err) }).MustConnect()
 	p := tab{browser.MustPage(), t}
 	p.MustEvalOnNewDocument(recordErrors)
+	must(t, proto.EmulationSetTimezoneOverride{TimezoneID: zone}.Call(p))
 	p.MustSetViewport(1280, 720, 1, false)
 	p.load(endPoint)
 	return p

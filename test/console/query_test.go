@@ -64,6 +64,19 @@ func TestQueryPage(t *testing.T) {
 	p.expect("main", "was killed", "No query is running")
 }
 
+// Tables, charts and time literals all use the zone of the browser, whatever the zone of the host is.
+func TestOneTimeZone(t *testing.T) {
+	t.Parallel()
+	c := programs.NewCluster(t, 1).Start()
+	p := openIn(t, c.Hosts[0].HTTP, "Asia/Kathmandu").logIn("root", "taosdata")
+	p.expect("footer", "Times are in Asia/Kat") // browsers differ in the spelling
+	p.press("Query")
+	p.run("SELECT CAST('2026-03-01T00:00:00Z' AS TIMESTAMP), CAST('2026-03-02 08:00:00' AS TIMESTAMP), 1")
+	p.expect(".result", "2026-03-01T05:45:00.000+05:45", "2026-03-02T08:00:00.000+05:45")
+	p.press("Chart")
+	p.expect(".u-legend", "2026-03-01 05:45:00")
+}
+
 func TestLoginAndRights(t *testing.T) {
 	t.Parallel()
 	const password = "grüße: aus Köln"

@@ -4,6 +4,10 @@ const precise = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
 const grouped = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
 const isoLike = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium' });
 
+/** The name of the time zone of all pages, such as Europe/Berlin. A browser that knows no name reports an offset or Etc/Unknown. */
+export const zone = isoLike.resolvedOptions().timeZone ?? 'Etc/Unknown';
+export const zoneNote = `Times are in ${zone}, the time zone of this browser.`;
+
 export const number = (n) => grouped.format(n);
 export const count = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
 export const time = (at) => isoLike.format(new Date(at));

@@ -1,10 +1,16 @@
 // This module sends all requests of the console, and owns the login token. The token is kept in
 // sessionStorage and sent in a header, so other sites cannot use it. The password is not kept.
 
+import { zone } from './format.js';
+
 const maxResponseBytes = 16e6;
 const defaultTimeoutMs = 15000;
 const codeAuthFailure = 0x0357;
 const codeDenied = 0x2644;
+
+// Statements read and return times in the zone of the pages. The host accepts only named zones, and otherwise returns UTC.
+const zoneHasName = /^[A-Z]/.test(zone) && zone !== 'Etc/Unknown';
+const sqlPath = zoneHasName ? `rest/sql?conn_tz=${encodeURIComponent(zone)}` : 'rest/sql';
 
 /** A failed request. status is the HTTP status, or 0 if the host did not answer. code is that of an SQL error. */
 export class RequestError extends Error {
@@ -34,7 +40,7 @@ export const logOut = () => sessionStorage.clear();
 export const get = (path, timeoutMs = defaultTimeoutMs) => request(`api/v1/${path}`, { signal: AbortSignal.timeout(timeoutMs) });
 
 /** Runs a statement and returns the REST response. If signal is given, it replaces the timeout. */
-export const execute = (statement, signal) => request('rest/sql', { method: 'POST', body: statement, signal });
+export const execute = (statement, signal) => request(sqlPath, { method: 'POST', body: statement, signal });
 
 /** Runs a statement and returns its rows as objects, keyed by column name. */
 export async function query(statement) {

@@ -132,5 +132,6 @@ addEventListener('loginended', () => {
   update(byId('banner'), notice('info', 'Your login has expired or was revoked. Log in again.'));
 });
 addEventListener('hashchange', navigate);
+byId('zone').textContent = format.zoneNote;
 connectThemeButton(byId('theme'));
 navigate();

@@ -68,7 +68,7 @@ export function queryPage(root, signal) {
   };
   root.append(html('div.workbench', null, schemaCard(suggest), html('div.stack', null,
     card('SQL', editor, html('div.row', null,
-      html('button.primary', { onclick: submit }, 'Run'), cancelButton, note('Ctrl+Enter runs one statement, with your rights.'))),
+      html('button.primary', { onclick: submit }, 'Run'), cancelButton, note(`Ctrl+Enter runs one statement, with your rights, in the time zone ${format.zone}.`))),
     card('Result', output),
     runningCard(signal))));
 }

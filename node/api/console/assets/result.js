@@ -53,7 +53,7 @@ function showChart(content, chart, columns, rows) {
     group.map((row) => Date.parse(row[time])),
     group.map((row) => (row[column.index] === null ? null : Number(row[column.index]))),
   ]));
-  content.replaceChildren(chart.element, note('The chart uses your time zone. Select a series in the legend to hide it.',
+  content.replaceChildren(chart.element, note('Select a series in the legend to hide it.',
     shown.length < all.length && ` Only ${shown.length} of ${all.length} series are shown.`));
   if (shown.some(({ group }) => new Set(group.map((row) => Date.parse(row[time]))).size < group.length)) {
     content.prepend(notice('warn', 'Values are missing from this chart: of the rows of a series with the same timestamp in milliseconds, ',
