@@ -144,7 +144,8 @@ console: ## the web console in headless Chromium, in each state of a cluster; sc
 	$(GO) test -vet=off -count=1 -timeout 20m ./test/console -rig -run '$(RUN)' -screenshots $(CURDIR)/bin/screenshots
 
 screenshot: ## regenerate the pictures of the console in docs/images (root, Chromium)
-	$(MAKE) console RUN=TestHostFailure
+	$(MAKE) console RUN='TestHostFailure|TestTrendsOfLastNight'
+	cp bin/screenshots/trends.png docs/images/console-trends.png
 	cp bin/screenshots/host-down.png docs/images/console.png
 	cp bin/screenshots/desktop-History.png docs/images/console-history.png
 

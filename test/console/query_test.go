@@ -29,6 +29,10 @@ func TestQueryPage(t *testing.T) {
 	}
 	p.expect(".result", markup, "<b>n</b>", "9007199254740993", "NULL")
 	p.capture("query-table")
+	p.press("Show trends")
+	p.expect(".picker", markup, "<b>n</b>")
+	p.press("Query")
+	p.press("Run")
 	p.press("Chart")
 	p.expect(".u-legend", markup+" <b>n</b>")
 

@@ -88,6 +88,7 @@ func TestHostFailure(t *testing.T) {
 		for _, page := range [][]string{
 			{"History", "dnode 1 → dnode 2", "HOST_OFFLINE", "peak of 5 s"},
 			{"Data", "Disk of dnode 1", "plant.meters", "365d", "never"},
+			{"Trends", "meters", "Choose a measurement"},
 			{"Query", "plant", "No query is running"},
 			{"Operations", "votes only"},
 			{"Overview", "In sync"},

@@ -61,6 +61,15 @@ export async function poll(signal, pauseMs, refresh) {
   }
 }
 
+/** Returns a function that calls f once there has been no further call for delayMs. */
+export function debounce(f, delayMs) {
+  let timer;
+  return () => {
+    clearTimeout(timer);
+    timer = setTimeout(f, delayMs);
+  };
+}
+
 /** Makes button switch between the light and the dark theme. The default follows the system. */
 export function connectThemeButton(button) {
   const system = matchMedia('(prefers-color-scheme: dark)');

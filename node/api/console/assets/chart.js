@@ -26,10 +26,13 @@ export class Chart {
   #labels;
   #marks = [];
 
-  /** formatValue formats the axis and the legend. If fromZero is set, the axis starts at zero. */
-  constructor(signal, { formatValue, fromZero } = {}) {
-    this.#options = { formatValue, fromZero };
-    const resize = () => this.element.isConnected && this.#plot?.setSize({ width: this.element.clientWidth, height });
+  /**
+   * formatValue formats the axis and the legend. If fromZero is set, the axis starts at zero.
+   * adapt receives the configuration for uPlot, and returns the one to use.
+   */
+  constructor(signal, { formatValue, fromZero, adapt = (configuration) => configuration } = {}) {
+    this.#options = { formatValue, fromZero, adapt };
+    const resize = () => this.element.isConnected && this.#plot?.setSize({ width: this.element.clientWidth, height: this.#plot.height });
     const observer = new ResizeObserver(() => requestAnimationFrame(resize)); // an observer must not resize its own element
     observer.observe(this.element);
     addEventListener('themechange', () => this.#plot?.redraw(), { signal });
@@ -53,7 +56,7 @@ export class Chart {
     }
     this.#labels = labels;
     this.#plot?.destroy();
-    this.#plot = new uPlot(this.#configuration(series), data, this.element);
+    this.#plot = new uPlot(this.#options.adapt(this.#configuration(series)), data, this.element);
   }
 
   #configuration(series) {

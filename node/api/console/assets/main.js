@@ -13,12 +13,14 @@ import { otherConsoles, overviewPage } from './overview.js';
 import { queryPage } from './query.js';
 import { trashPage } from './trash.js';
 import { allDatabases, present } from './labels.js';
+import { trendsPage } from './trends/page.js';
 import { notice } from './widgets.js';
 
 const pages = new Map([
-  ['#trash', trashPage],
-  ['#overview', overviewPage], ['#history', historyPage], ['#data', dataPage], ['#query', queryPage], ['#operations', operationsPage],
+  ['#overview', overviewPage], ['#trends', trendsPage], ['#history', historyPage], ['#data', dataPage],
+  ['#query', queryPage], ['#trash', trashPage], ['#operations', operationsPage],
 ]);
+const pagesWithoutStatus = ['#trends', '#query', '#trash'];
 const statusTimeoutMs = 4000;
 const minPauseMs = 2000;
 const pauseMsPerVgroup = 3;
@@ -44,7 +46,8 @@ function navigate() {
     byId('login').user.focus();
     return;
   }
-  const hash = pages.has(location.hash) ? location.hash : '#overview';
+  const [requested] = location.hash.split('?'); // the rest belongs to the page
+  const hash = pages.has(requested) ? requested : '#overview';
   for (const link of document.querySelectorAll('nav a')) link.setAttribute('aria-current', link.hash === hash ? 'page' : 'false');
   const { signal } = pageLifetime;
   watchStatus(hash, signal, pages.get(hash)(root, signal));
@@ -93,12 +96,13 @@ function showName(name = 'tnode') {
 function showFailure(error, hash) {
   const denied = error.status === 403;
   byId('page').classList.toggle('outdated', !denied);
-  byId('page').hidden = denied && hash !== '#query' && hash !== '#trash';
+  const needsStatus = !pagesWithoutStatus.includes(hash);
+  byId('page').hidden = denied && needsStatus;
   if (denied) {
     document.title = 'tnode';
-    update(byId('banner'), byId('page').hidden && notice('info',
+    update(byId('banner'), needsStatus && notice('info',
       'This page needs an account with SYSINFO 1 and at least one grant. Root can give you both. You can still ',
-      html('a', { href: '#query' }, 'run queries'), '.'));
+      html('a', { href: '#trends' }, 'see trends'), ' and ', html('a', { href: '#query' }, 'run queries'), '.'));
     return;
   }
   const problem = error.unanswered ? 'This host is not answering' : 'This host cannot show the cluster';

@@ -38,7 +38,7 @@ export function queryPage(root, signal) {
     }
   }
 
-  async function run(statement) {
+  async function run(statement, trendsHash) {
     lifetime.abort();
     lifetime = new AbortController();
     cancelButton.hidden = false;
@@ -46,7 +46,7 @@ export function queryPage(root, signal) {
     const start = performance.now();
     try {
       const result = await api.execute(statement, lifetime.signal);
-      output.replaceChildren(resultView(result, performance.now() - start, lifetime.signal));
+      output.replaceChildren(resultView(result, performance.now() - start, lifetime.signal, trendsHash));
     } catch (error) {
       output.replaceChildren(notice('bad', lifetime.signal.aborted ? 'Cancelled.' : error.message,
         error.unanswered && ' If the statement makes a change, check whether it took effect.'));
@@ -54,10 +54,10 @@ export function queryPage(root, signal) {
     cancelButton.hidden = true;
   }
 
-  function suggest(statement) {
+  function suggest(statement, trendsHash) {
     editor.value = sessionStorage.statement = statement;
     editor.focus();
-    submit();
+    if (cancelButton.hidden) run(statement, trendsHash);
   }
 
   signal.addEventListener('abort', () => lifetime.abort());

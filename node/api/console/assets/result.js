@@ -11,11 +11,17 @@ const maxShownSeries = 12;
 
 const asText = (value) => (typeof value === 'object' ? JSON.stringify(value) : String(value));
 
-/** Returns the view of a result. Its chart is released when signal is aborted. */
-export function resultView({ column_meta: meta, data: rows }, elapsedMs, signal) {
-  const columns = meta.map(([name, type], index) => ({
-    name, index, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
-  }));
+const columnsOf = (result) => result.column_meta.map(([name, type], index) => ({
+  name, index, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
+}));
+
+/**
+ * Returns the view of a result. Its chart is released when signal is aborted. If the rows are just a sample of
+ * a table, trendsHash is the link to its trends, which takes the place of the chart.
+ */
+export function resultView(result, elapsedMs, signal, trendsHash) {
+  const columns = columnsOf(result);
+  const rows = result.data;
   const time = columns.find((c) => c.isTime);
   const chartable = time && rows.some((row) => row[time.index] !== null) && columns.some((c) => c.isNumber);
   const chart = new Chart(signal);
@@ -30,7 +36,8 @@ export function resultView({ column_meta: meta, data: rows }, elapsedMs, signal)
   }
   show(false);
   return html('div.stack', null,
-    html('div.row', null, tableButton, chartButton, html('button', { onclick: () => download(columns, rows) }, 'Download CSV'),
+    html('div.row', null, trendsHash ? html('a', { href: trendsHash }, 'Show trends') : [tableButton, chartButton],
+      html('button', { onclick: () => download(result, 'result.csv') }, 'Download CSV'),
       note(`${format.count(rows.length, 'row')} in ${format.duration(elapsedMs)}`)),
     content);
 }
@@ -68,9 +75,12 @@ function csvField(value, isNumber) {
   return isNumber ? value : `"${asText(value).replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
 }
 
-function download(columns, rows) {
+/** Saves a result as a CSV file. */
+export function download(result, fileName) {
+  const columns = columnsOf(result);
+  const rows = result.data;
   const records = [columns.map((c) => csvField(c.name, false)), ...rows.map((row) => row.map((value, i) => csvField(value, columns[i].isNumber)))];
   const url = URL.createObjectURL(new Blob([records.map((fields) => `${fields.join(',')}\r\n`).join('')], { type: 'text/csv' }));
-  html('a', { href: url, download: 'result.csv' }).click();
+  html('a', { href: url, download: fileName }).click();
   URL.revokeObjectURL(url);
 }

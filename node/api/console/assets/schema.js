@@ -3,13 +3,14 @@
 
 import { query, quoteName, quoteString } from './api.js';
 import { html } from './dom.js';
+import { viewHash } from './trends/view.js';
 import { card, note, notice } from './widgets.js';
 
 const maxShownTables = 200;
 
 const byName = (a, b) => a.name.localeCompare(b.name);
 
-/** Returns the browser. suggest receives a statement that reads the table that the user has chosen. */
+/** Returns the browser. suggest receives a statement that reads the table that the user has chosen, and the link to its trends. */
 export function schemaCard(suggest) {
   const root = branch('Databases', async () => {
     const databases = await query('SHOW DATABASES');
@@ -40,16 +41,17 @@ async function tables(database, suggest) {
     ...await query(`SELECT table_name AS name FROM information_schema.ins_tables ${where} AND stable_name IS NULL ${limit}`),
   ];
   const branches = found.slice(0, maxShownTables).sort(byName).map(({ name }) =>
-    branch(name, () => columns(`${quoteName(database)}.${quoteName(name)}`, suggest)));
+    branch(name, () => columns(database, name, suggest)));
   return found.length > maxShownTables ? [...branches, note('SHOW STABLES and SHOW TABLES list the rest.')] : branches;
 }
 
-async function columns(table, suggest) {
+async function columns(database, name, suggest) {
+  const table = `${quoteName(database)}.${quoteName(name)}`;
   const described = await query(`DESCRIBE ${table}`);
   const isSuperTable = described.some((c) => c.note === 'TAG');
   const statement = `SELECT *${isSuperTable ? ', tbname' : ''} FROM ${table} ORDER BY ${quoteName(described[0].field)} DESC LIMIT 100`;
   return [
     ...described.map((c) => html('div', null, c.field, ' ', html('span.muted', null, `${c.type} ${c.note ?? ''}`.toLowerCase()))),
-    html('button', { onclick: () => suggest(statement) }, 'Show newest rows'),
+    html('button', { onclick: () => suggest(statement, viewHash({ database, table: name })) }, 'Show newest rows'),
   ];
 }
