@@ -7,6 +7,7 @@ import { viewHash } from './trends/view.js';
 import { card, note, notice } from './widgets.js';
 
 const maxShownTables = 200;
+const maxSampledColumns = 100; // with a field for each sensor, * would read thousands of columns in thousands of tables
 
 const byName = (a, b) => a.name.localeCompare(b.name);
 
@@ -49,7 +50,9 @@ async function columns(database, name, suggest) {
   const table = `${quoteName(database)}.${quoteName(name)}`;
   const described = await query(`DESCRIBE ${table}`);
   const isSuperTable = described.some((c) => c.note === 'TAG');
-  const statement = `SELECT *${isSuperTable ? ', tbname' : ''} FROM ${table} ORDER BY ${quoteName(described[0].field)} DESC LIMIT 100`;
+  const sampled = described.filter((c, i) => i < maxSampledColumns || c.note === 'TAG');
+  const items = sampled.length === described.length ? '*' : sampled.map((c) => quoteName(c.field)).join(', ');
+  const statement = `SELECT ${items}${isSuperTable ? ', tbname' : ''} FROM ${table} ORDER BY ${quoteName(described[0].field)} DESC LIMIT 100`;
   return [
     ...described.map((c) => html('div', null, c.field, ' ', html('span.muted', null, `${c.type} ${c.note ?? ''}`.toLowerCase()))),
     html('button', { onclick: () => suggest(statement, viewHash({ database, table: name })) }, 'Show newest rows'),
