@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 )
@@ -40,6 +41,8 @@ type Config struct {
 	// Dial, if not nil, is used instead of TCP to connect to a host, for example through a local
 	// socket.
 	Dial func(ctx context.Context, endPoint string) (net.Conn, error)
+	// Proxy selects the proxy for a request, as in http.Transport; default nil, no proxy.
+	Proxy func(*http.Request) (*url.URL, error)
 }
 
 // DefaultConfig returns a Config with the default values.
@@ -99,6 +102,7 @@ func New(config Config) (*Client, error) {
 		either = newRoute(config.EndPoints, second)
 	}
 	unlimited := &http.Transport{
+		Proxy:               config.Proxy,
 		DialContext:         dial,
 		TLSClientConfig:     config.TLS,
 		MaxIdleConnsPerHost: config.Connections,

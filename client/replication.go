@@ -16,8 +16,9 @@ import (
 
 // Replication is the status of a cluster's outgoing pipes and incoming streams.
 type Replication struct {
-	Pipes   []Pipe       `json:"pipes,omitempty"`   // sorted by name
-	Sources []PipeSource `json:"sources,omitempty"` // incoming streams
+	Pipes    []Pipe             `json:"pipes,omitempty"`    // sorted by name
+	Sources  []PipeSource       `json:"sources,omitempty"`  // incoming streams
+	Incoming []IncomingDatabase `json:"incoming,omitempty"` // the same by database, sorted by name
 }
 
 // Values of PipeHealth.State, which indicates whether a pipe or stream is meant to run.
@@ -85,6 +86,7 @@ type PipeStream struct {
 	Latest        uint64 `json:"latest"`                   // index of the newest log entry at the source
 	ResyncPercent *int64 `json:"resync_percent,omitempty"` // nil unless a resync is running
 	ResyncedRows  int64  `json:"resynced_rows"`            // rows repaired by the last resync
+	Lingering     bool   `json:"lingering,omitzero"`       // the entries of Diff wait for the pipe's interval
 }
 
 // PipeTask is one batch of a stream.
@@ -131,6 +133,30 @@ type PipeSource struct {
 	Delivered time.Time `json:"delivered"` // time of the last delivery
 	Connected bool      `json:"connected"` // the stream has completed a handshake recently
 }
+
+// IncomingDatabase is a database that a pipe of another cluster feeds. At a hub, it stands for one
+// site. Pipe, Cluster and From are as in PipeSource.
+type IncomingDatabase struct {
+	Database    string    `json:"database"`
+	Pipe        string    `json:"pipe"`
+	Cluster     string    `json:"cluster"`
+	From        string    `json:"from"`
+	State       string    `json:"state"`                 // SourceConnected, SourceLate or SourceSilent
+	LastContact time.Time `json:"last_contact,omitzero"` // zero if unknown
+	// LagSeconds is the age of the oldest write of the source that may be missing here. It is nil
+	// if that is unknown, as during a resync.
+	LagSeconds *int64 `json:"lag_seconds,omitempty"`
+	// Bytes counts the compressed deliveries that the running hosts have received since they started.
+	Bytes           int64 `json:"bytes"`
+	IntervalSeconds int64 `json:"interval_seconds"` // the pipe's sink.interval
+}
+
+// Values of IncomingDatabase.State.
+const (
+	SourceConnected = "connected"
+	SourceLate      = "late"   // it has missed a contact
+	SourceSilent    = "silent" // for so long that the alarm SOURCE_SILENT is raised
+)
 
 // Checksum holds counts and checksums of a database's contents. Clusters that hold the same writes
 // have equal checksums, regardless of their numbers of vgroups. Equal values that were written to

@@ -35,10 +35,11 @@ func (n *Node) findings() ([]alarm.Finding, status.Overview) {
 	return slices.Concat(o.Findings(), compare.Findings(o.View), o.BackupFindings(backups, time.Now())), o
 }
 
-// overview returns the host's Overview with its Arrivals.
+// overview returns the host's Overview with its Arrivals and Incoming.
 func (n *Node) overview() status.Overview {
 	o := n.host.Overview()
 	o.Arrivals = n.senders.Arrivals()
+	o.Incoming = n.streams.CachedStatus().Incoming
 	return o
 }
 

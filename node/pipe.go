@@ -84,6 +84,10 @@ func (h pipeHost) RecordHandshake(req replication.HandshakeRequest) {
 	h.node.streams.RecordHandshake(req)
 }
 
+func (h pipeHost) RecordDelivery(r replication.DeliveryRequest, bytes int) {
+	h.node.streams.RecordDelivery(r, bytes)
+}
+
 func (h pipeHost) LeadsMetadata() bool {
 	s, _ := h.node.groups.Status(id.Mnode)
 	return s.Role == consensus.RoleMaster

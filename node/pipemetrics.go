@@ -1,6 +1,8 @@
 package node
 
 import (
+	"slices"
+
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -43,6 +45,24 @@ func (n *Node) collectPipes(t *api.Scrape) {
 		}
 	}
 	t.Gauge("tnode_pipe_sources", "Vgroups of other clusters that are connected to this one through a pipe.").Sample(float64(connected))
+	t.Gauge("tnode_source_last_contact_time_seconds", "When the source of a database last made contact.")
+	for _, x := range sitesOf(o) {
+		if !x.LastContact.IsZero() {
+			t.Sample(float64(x.LastContact.Unix()), "database", x.Database)
+		}
+	}
+	t.Gauge("tnode_source_lag_seconds", "Age of the oldest write of a database's source that may be missing here.")
+	for _, x := range sitesOf(o) {
+		if x.LagSeconds != nil {
+			t.Sample(float64(*x.LagSeconds), "database", x.Database)
+		}
+	}
+}
+
+// sitesOf returns the incoming databases that have metrics of their own: those whose pipe has an
+// interval. The metrics need no login, so they do not name the others.
+func sitesOf(o *pipes.CachedStatus) []client.IncomingDatabase {
+	return slices.DeleteFunc(slices.Clone(o.Incoming), func(x client.IncomingDatabase) bool { return x.IntervalSeconds == 0 })
 }
 
 // collectPipeTotals writes the pipe counters of this host.
@@ -59,6 +79,10 @@ func (n *Node) collectPipeTotals(t *api.Scrape) {
 	per("tnode_pipe_bytes_total", "Bytes of delivered batches, before compression.", func(x pipes.Totals) float64 { return float64(x.Bytes) })
 	per("tnode_pipe_shipped_tasks_total", "Batches that came from the WAL, not from a resync.", func(x pipes.Totals) float64 { return float64(x.Shipped) })
 	per("tnode_pipe_lag_seconds_total", "Time from the first write of each batch from the WAL until the sink had it.", func(x pipes.Totals) float64 { return x.LagSeconds })
+	t.Counter("tnode_source_bytes_total", "Bytes of the deliveries that this host has received for a database, compressed.")
+	for _, x := range sitesOf(o) {
+		t.Sample(float64(o.Received[x.Database]), "database", x.Database)
+	}
 	t.Counter("tnode_pipe_rows_total", "Rows by outcome, as in SHOW REPLICATION METRICS.")
 	for _, p := range o.Pipes {
 		x, add := o.Totals[p.Name], func(outcome string, rows int64) { t.Sample(float64(rows), "pipe", p.Name, "outcome", outcome) }

@@ -61,11 +61,13 @@ type transfer struct {
 	sink         delta.Sink            // tells package delta how to route and filter rows
 	resyncCutoff hlc.Timestamp         // for Compare, the newest row version to compare; otherwise zero
 	checkpoints  []op.StreamCheckpoint // by sink vgroup; each delivering goroutine updates only its own
+	lag          *time.Duration        // see DeliveryRequest.Lag
 	counts       Counts                // totals of this action so far
 }
 
 func (s *Sender) newTransfer() *transfer {
 	t := &transfer{Sender: s, began: s.cfg.Now(), checkpoints: slices.Clone(s.stream.Checkpoints)}
+	t.lag = s.lag(s.completeAt)
 	t.sink = delta.Sink{
 		Stream: s.cfg.Handshake.Stream, Direct: s.sinkState.DirectSources, OwnOnly: s.cfg.Pipe.OwnOnly,
 		Oldest: s.sinkState.OldestRetained, LostBefore: s.sinkState.LostBefore, NarrowOnly: !s.sinkState.upgraded(),
@@ -114,14 +116,20 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 		}
 	}
 	s.lastTask = Task{Action: Ship, First: after + 1, Last: b.Last}
+	read := entries[len(entries)-1].Index
+	completeAt := t.began
+	if read < latest {
+		completeAt = b.Last.HLCTime.Time()
+	}
+	t.lag = s.lag(completeAt)
 	if _, err := t.deliver(ctx, b); err != nil {
 		t.savePartialCounts()
 		return e, err
 	}
+	s.completeAt = completeAt
 	if b.Last.Index != 0 {
 		t.finish(s.cfg.Now().Sub(b.FirstHLCTime.Time()))
 	}
-	read := entries[len(entries)-1].Index
 	return Shipped{ScannedIndex: read, LastShipped: b.Last, Omitted: b.Omitted, OmittedTTL: b.OmittedTTL, More: read < latest, Checkpoints: t.checkpoints}, nil
 }
 
@@ -270,7 +278,7 @@ func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *delta.Batch) (r
 			d.Horizon = op.Position{}
 		}
 		var done delta.DeliveryResult
-		if done, result.err = t.cfg.Sink.Deliver(ctx, DeliveryRequest{Database: t.cfg.Handshake.Database, Group: t.sinkState.Groups[vgroup], Delivery: d}); result.err != nil {
+		if done, result.err = t.cfg.Sink.Deliver(ctx, DeliveryRequest{Database: t.cfg.Handshake.Database, Group: t.sinkState.Groups[vgroup], Lag: t.lag, Delivery: d}); result.err != nil {
 			break
 		}
 		t.checkpoints[vgroup] = done.Checkpoint

@@ -11,7 +11,7 @@ import (
 
 const (
 	// A sink keeps discarding if it has discarded rows of minDiscards batches over minDiscardSpan, without
-	// a pause of discardPause.
+	// a pause of discardPause beyond the stream's interval.
 	minDiscards    = 3
 	minDiscardSpan = 30 * time.Second
 	discardPause   = 2 * time.Minute
@@ -19,6 +19,7 @@ const (
 
 // discards describes the latest series of shipped batches from which the sink has discarded rows.
 type discards struct {
+	interval    time.Duration // of the pipe; constant
 	first, last time.Time
 	batches     int
 	cause       string // for the last batch
@@ -37,8 +38,8 @@ func (d *discards) record(now time.Time, rows delta.RowCounts) {
 	default:
 		return
 	}
-	if now.Sub(d.last) >= discardPause {
-		*d = discards{first: now}
+	if now.Sub(d.last) >= discardPause+d.interval {
+		*d = discards{interval: d.interval, first: now}
 	}
 	d.last, d.cause = now, cause
 	d.batches++
@@ -47,7 +48,7 @@ func (d *discards) record(now time.Time, rows delta.RowCounts) {
 // lastingCause returns why the sink keeps discarding rows, or "" if it does not.
 func (d *discards) lastingCause(now time.Time) string {
 	lasting := d.batches >= minDiscards && d.last.Sub(d.first) >= minDiscardSpan
-	if lasting && now.Sub(d.last) < discardPause {
+	if lasting && now.Sub(d.last) < discardPause+d.interval {
 		return d.cause
 	}
 	return ""

@@ -31,7 +31,7 @@ type Action uint8
 
 // The actions. The comment of Stream has a picture of the log positions.
 const (
-	Wait         Action = iota // wait until Effect.Until or for a new entry; the Event is nil
+	Wait         Action = iota // wait until Effect.Until or for a new entry; the Event is nil or BatchFull
 	Handshake                  // fetch the sink's checkpoints
 	StartResync                // pin the log at a new entry
 	Ship                       // send the entries after Stream.ScannedIndex
@@ -51,6 +51,7 @@ type Effect struct {
 	Action
 	Until              time.Duration // for Wait: the deadline
 	WakeOnNewEntry     bool          // for Wait: a new entry ends the wait
+	WakeOnFullBatch    bool          // for Wait: enough entries for a full batch end the wait, with BatchFull
 	MayHaveLostEntries bool          // for StartResync: this vgroup may have lost entries that the sink has
 	Vgroups            []int         // for Confirm: indexes into the sink's vgroups
 }
@@ -98,6 +99,8 @@ type (
 	}
 	// Confirmed reports that every vgroup of the sink has reached Stream.LastShipped.
 	Confirmed struct{ Checkpoints []op.StreamCheckpoint }
+	// BatchFull reports that the waiting entries fill a batch.
+	BatchFull struct{}
 	// ProgressSaved reports that the retention pin has been advanced to Stream.LastShipped.
 	ProgressSaved struct{}
 )
@@ -108,5 +111,6 @@ func (Shipped) event()       {}
 func (Compared) event()      {}
 func (Probed) event()        {}
 func (Confirmed) event()     {}
+func (BatchFull) event()     {}
 func (ProgressSaved) event() {}
 func (*Failure) event()      {}

@@ -31,7 +31,6 @@ const (
 	// maxHolds bounds the size of the retention pin. A further conflict stops the stream.
 	maxHolds        = 1024
 	maxConflictText = 2000 // bytes
-	probeInterval   = 2 * time.Second
 )
 
 // A Hold is a table or super table that a stream leaves out.
@@ -59,7 +58,7 @@ func (s *Stream) hold(now time.Duration, latest id.Index, f *Failure) {
 	s.setConflict(f)
 	s.pending.confirm = true
 	s.due.confirm = now
-	s.due.probe = now + probeInterval
+	s.due.probe = now + s.Pace.probeInterval()
 }
 
 func (s *Stream) setConflict(f *Failure) {

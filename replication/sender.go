@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -72,6 +73,7 @@ type Sender struct {
 	lastLogged Status            // the status that logChanges saw last
 	discards   discards          // of the batches that were shipped
 	tables     delta.TableCache  // saves catalog lookups from one batch to the next
+	completeAt time.Time         // the sink has the log entries that were written before this time
 	// uncounted holds the counts of failed batches that are not yet reported, indexed by Action.
 	uncounted [SaveProgress + 1]Counts
 }
@@ -79,7 +81,8 @@ type Sender struct {
 // NewSender returns a Sender. It starts no goroutine.
 func NewSender(cfg Config) *Sender {
 	cfg.Parallel = cmp.Or(cfg.Parallel, 8)
-	s := &Sender{cfg: cfg}
+	s := &Sender{cfg: cfg, stream: Stream{Pace: Pace(cfg.Pipe.Sink.Interval)}}
+	s.discards.interval = cfg.Pipe.Sink.Interval
 	s.publishStatus(0)
 	return s
 }
@@ -93,6 +96,10 @@ func (s *Sender) Run(ctx context.Context) {
 			s.Do(ctx, effect)
 			continue
 		}
+		if effect.WakeOnFullBatch {
+			s.event = s.awaitFullBatch(ctx, began.Add(effect.Until))
+			continue
+		}
 		if !effect.WakeOnNewEntry {
 			newEntry = nil
 		}
@@ -104,10 +111,37 @@ func (s *Sender) Run(ctx context.Context) {
 	}
 }
 
+// fullBatchPoll is how often a waiting stream measures its new entries.
+const fullBatchPoll = time.Second
+
+// awaitFullBatch returns BatchFull once the unsent entries fill a batch, or nil at the deadline.
+func (s *Sender) awaitFullBatch(ctx context.Context, deadline time.Time) Event {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	measured, bytes := s.shipsAfter(), 0
+	for loop.Pause(ctx, fullBatchPoll) == nil {
+		for latest, _ := s.cfg.Vnode.LastPipeEntry(); measured < latest; {
+			entries, err := s.cfg.Committed(ctx, measured, batchBytes)
+			for _, e := range entries {
+				measured = e.Index
+				bytes += len(e.Data)
+			}
+			unreadable := err != nil || len(entries) == 0 // Ship reports the cause
+			if unreadable || bytes >= batchBytes {
+				return BatchFull{}
+			}
+		}
+	}
+	return nil
+}
+
 // Next advances the stream and returns its next effect. Unless that is Wait, the caller must call Do
 // before calling Next again.
 func (s *Sender) Next(now time.Duration) Effect {
 	latest, _ := s.cfg.Vnode.LastPipeEntry()
+	if s.stream.last.WakeOnNewEntry { // the stream was idle until now
+		s.completeAt = s.cfg.Now()
+	}
 	effect := s.stream.Step(now, latest, s.event)
 	s.event = nil
 	s.publishStatus(now)
@@ -147,6 +181,8 @@ func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 	sentAt := s.cfg.Now()
 	req := s.cfg.Handshake
 	req.NoRemovals = s.cfg.Pipe.NoRemovals
+	req.Interval = time.Duration(s.stream.Pace)
+	req.Lag = s.lag(s.completeAt)
 	resp, err := s.cfg.Sink.Handshake(ctx, req)
 	if err != nil {
 		return e, err
@@ -181,6 +217,21 @@ func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 		Checkpoints: resp.Checkpoints, DirectSources: resp.DirectSources, CheckpointNotInLog: !inLog, SinkUpgraded: resp.upgraded(),
 		MayHold: s.cfg.MayHold(), Skips: s.cfg.Skips,
 	}, err
+}
+
+// lag returns the value of DeliveryRequest.Lag, given that the sink has the entries before completeAt.
+func (s *Sender) lag(completeAt time.Time) *time.Duration {
+	stream := &s.stream
+	if stream.Fingerprint == "" || stream.Resync.Pass > 0 || len(stream.Held) > 0 {
+		return nil
+	}
+	if latest, _ := s.cfg.Vnode.LastPipeEntry(); stream.ScannedIndex >= latest {
+		return new(time.Duration(0))
+	}
+	if shipped := stream.LastShipped.HLCTime.Time(); shipped.After(completeAt) {
+		completeAt = shipped
+	}
+	return new(max(s.cfg.Now().Sub(completeAt), 0).Truncate(time.Second))
 }
 
 // fingerprint identifies both clusters and the sink's vgroups, as of the last handshake.

@@ -36,6 +36,8 @@ type Status struct {
 	// Skip is the range of entries that an operator could exclude from replication to get the stream
 	// past a refusal. It is zero if that would not help.
 	Skip meta.Skip `json:",omitzero"`
+	// Lingering is true while the unsent entries wait for the pipe's interval.
+	Lingering bool `json:",omitzero"`
 	// Discarding says why the sink keeps discarding rows. It is empty if the sink does not.
 	Discarding string `json:",omitempty"`
 }
@@ -81,6 +83,7 @@ func (s *Sender) publishStatus(now time.Duration) {
 		next.Resync = Resync{Pass: 1, Why: stream.resyncCause}
 	}
 	next.Sink, next.Skew = s.sinkState.Cluster, s.skew
+	next.Lingering = stream.last.WakeOnFullBatch
 	next.Discarding = s.discards.lastingCause(s.cfg.Now())
 	// Stale and UnknownTable normally resolve on the next attempt, so report them only if they
 	// persist.

@@ -30,10 +30,10 @@ import (
 //	           │ starting resync ◀─────────── log compacted ───────────────────┘  │     │ pass finds nothing
 //	           │  └─▶ resetting ── the sink has the resync start ─────────────────┴─────┘
 //	           │
-//	           └── from any phase after a failure and a backoff; from shipping also every handshakeInterval
+//	           └── from any phase after a failure and a backoff; from shipping also every Pace.Contact
 //
-// After MaxRefusals consecutive refusals the stream counts as stopped and retries once a minute. A
-// pipe stopped by an operator has no Stream, but keeps its retention pin.
+// After MaxRefusals consecutive refusals the stream counts as stopped and retries once a minute,
+// or less often if it has a Pace. A pipe stopped by an operator has no Stream, but keeps its retention pin.
 //
 // Stream is pure, and its zero value is the initial state. The caller performs one Effect at a time
 // and may read the fields.
@@ -56,6 +56,7 @@ import (
 // Invariant: the sink has all data that this vgroup had at index ScannedIndex, except for data that the
 // resync has not covered yet.
 type Stream struct {
+	Pace         Pace // constant
 	Phase        Phase
 	Progress                           // saved in the pin; provides Fingerprint, Resyncs, DeliveryCounts and Resync
 	ResyncStart  op.Position           // the resync covers data up to this entry, and shipping the rest
@@ -142,17 +143,6 @@ const (
 	// of 20 ms. On a slow link it is halved repeatedly, down to 16 KiB.
 	batchBytes  = 1 << 20
 	maxHalvings = 6
-	// linger lets entries accumulate, so that a busy source sends few batches. It is measured from
-	// the start of the last batch, because entries that arrived during it have already waited.
-	linger = 80 * time.Millisecond
-	// handshakeInterval bounds the time until an idle stream notices that its sink is unreachable or
-	// has lost data.
-	handshakeInterval = 5 * time.Second
-	// confirmInterval limits how long the log retains entries that the sink already has.
-	confirmInterval = 10 * time.Second
-	// heartbeatInterval is how often every vgroup of the sink gets an empty delivery. Without one, the
-	// sink would assume after directTimeout that an idle pipe has ended.
-	heartbeatInterval = directTimeout / 6
 
 	minBackoff, maxBackoff         = 100 * time.Millisecond, 5 * time.Second
 	refusedBackoff, stoppedBackoff = 500 * time.Millisecond, time.Minute
@@ -168,7 +158,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		s.Retry = RetryState{}
 	}
 	if s.last.Action == Probe {
-		s.due.probe = now + probeInterval
+		s.due.probe = now + s.Pace.probeInterval()
 	}
 	switch e := event.(type) {
 	case HandshakeDone:
@@ -183,14 +173,17 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		s.onProbed(e)
 	case Confirmed:
 		s.onConfirmed(now, e)
+	case BatchFull:
+		s.due.ship = now
+		s.confirmSoon(now)
 	case ProgressSaved:
 		s.pending.confirm = false
 		s.pending.saveProgress = false
-		s.due.confirm = now + confirmInterval
+		s.due.confirm = now + s.Pace.confirmInterval()
 	case *Failure:
 		if e.Cause == Blocked && s.last.Action == SaveProgress {
 			// An outdated pin only retains more of the log, so keep shipping and save later.
-			s.pending.confirm, s.pending.saveProgress, s.due.confirm = true, false, now+confirmInterval
+			s.pending.confirm, s.pending.saveProgress, s.due.confirm = true, false, now+minConfirmInterval
 		} else {
 			s.onFailure(now, latest, e)
 		}
@@ -217,7 +210,7 @@ func (s *Stream) onHandshake(now time.Duration, e HandshakeDone) {
 	}
 	s.lastHandshake = e
 	s.Checkpoints = e.Checkpoints
-	s.due.handshake = now + handshakeInterval
+	s.due.handshake = now + s.Pace.Contact()
 	// The sink may have rows that this vgroup has lost if a checkpoint is not in this log, or if
 	// either side has changed its identity, as in a recovery.
 	identityChanged := s.Fingerprint != "" && s.Fingerprint != e.Fingerprint
@@ -310,9 +303,16 @@ func (s *Stream) onShipped(now time.Duration, e Shipped) {
 		s.pending.confirm = true
 	}
 	s.growBatch(now)
-	if !e.More {
-		s.due.ship = s.began + linger
+	if e.More {
+		s.confirmSoon(now)
+	} else {
+		s.due.ship = s.began + s.Pace.linger() // entries that arrived during the batch have already waited
 	}
+}
+
+// confirmSoon keeps a long interval from pinning much log while full batches are sent.
+func (s *Stream) confirmSoon(now time.Duration) {
+	s.due.confirm = min(s.due.confirm, now+minConfirmInterval)
 }
 
 // growBatch doubles a reduced batch size after a batch that finished before the next handshake was due.
@@ -350,7 +350,7 @@ func (s *Stream) onCompared(now time.Duration, e Compared) {
 func (s *Stream) onConfirmed(now time.Duration, e Confirmed) {
 	s.setCheckpoints(e.Checkpoints)
 	if len(s.last.Vgroups) == len(s.Checkpoints) {
-		s.due.heartbeat = now + heartbeatInterval
+		s.due.heartbeat = now + s.Pace.heartbeatInterval()
 	}
 	s.Phase = Shipping
 	s.Fingerprint = s.lastHandshake.Fingerprint
@@ -395,6 +395,11 @@ func (s *Stream) onFailure(now time.Duration, latest id.Index, f *Failure) {
 	case f.Cause == Unavailable && wasBatch: // the link may be too slow for this batch size
 		s.halvings = min(s.halvings+2, maxHalvings)
 	}
+	stopped := retry.Refusals == MaxRefusals
+	countingRefusals := f.Cause == Refused && !stopped
+	if pause > 0 && retry.Tries > 1 && !countingRefusals {
+		pause = max(pause, s.Pace.outagePause(now-retry.Since, stopped))
+	}
 	s.due.backoffEnd = now + pause
 }
 
@@ -423,7 +428,7 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	case shipDue:
 		return Effect{Action: Ship}
 	case s.ScannedIndex < latest:
-		return Effect{Action: Wait, Until: s.due.ship}
+		return Effect{Action: Wait, Until: s.due.ship, WakeOnFullBatch: s.Pace != 0}
 	case s.pending.confirm:
 		return Effect{Action: Wait, Until: min(s.due.handshake, s.due.confirm), WakeOnNewEntry: true}
 	}

@@ -31,6 +31,7 @@ type streamSim struct {
 	missingRows int64         // rows from before the resync start
 	fails       map[Action]Cause
 	lines       []string
+	actions     map[Action]int // counts them, unless it is nil
 }
 
 // Each command changes the environment and then runs the stream for=DURATION (default 1s):
@@ -82,6 +83,9 @@ func (s *streamSim) change(t *testing.T, d *datadriven.TestData) {
 func (s *streamSim) run(until time.Duration) string {
 	for s.lines = nil; s.now < until; {
 		e := s.Step(s.now, s.latest, s.event)
+		if s.actions != nil {
+			s.actions[e.Action]++
+		}
 		if cause := s.fails[e.Action]; cause != "" {
 			s.event = &Failure{Cause: cause, Text: "the log was cut"}
 			s.logf("%s: %s", e.Action, cause)
@@ -150,8 +154,8 @@ func TestLingerIncludesDeliveryTime(t *testing.T) {
 	s.run(time.Second)
 	s.latest++
 	shipped := s.do(s.Step(s.now, s.latest, nil))
-	if e := s.Step(s.now+linger/2, s.latest+1, shipped); e.Action != Wait || e.Until != s.now+linger {
-		t.Errorf("got %+v, want to wait until %s", e, s.now+linger)
+	if e := s.Step(s.now+minLinger/2, s.latest+1, shipped); e.Action != Wait || e.Until != s.now+minLinger {
+		t.Errorf("got %+v, want to wait until %s", e, s.now+minLinger)
 	}
 }
 
@@ -182,7 +186,7 @@ func TestBlockedSourceKeepsShipping(t *testing.T) {
 		t.Errorf("the stream is interrupted:\n%s", trace)
 	}
 	clear(s.fails)
-	if trace := s.run(time.Minute + confirmInterval); s.stored.Pin.Confirmed.Index != s.latest {
+	if trace := s.run(time.Minute + minConfirmInterval); s.stored.Pin.Confirmed.Index != s.latest {
 		t.Errorf("the pin stays behind:\n%s", trace)
 	}
 }

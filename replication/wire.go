@@ -36,7 +36,7 @@ type Sink interface {
 	Deliver(ctx context.Context, r DeliveryRequest) (delta.DeliveryResult, error)
 }
 
-// A HandshakeRequest identifies a stream. A stream sends it when it starts and then every few seconds.
+// A HandshakeRequest identifies a stream. A stream sends it when it starts and then every Pace.Contact.
 type HandshakeRequest struct {
 	Pipe     string
 	Cluster  id.Cluster   // the source
@@ -59,6 +59,10 @@ type HandshakeRequest struct {
 	Suffix string `json:",omitempty"`
 	// NoRemovals announces that all deliveries have Delivery.NoRemovals.
 	NoRemovals bool `json:",omitzero"`
+	// Interval is the pipe's sink.interval, from which the sink derives when to expect the next request.
+	Interval time.Duration `json:",omitzero"`
+	// Lag is as in DeliveryRequest, before the next batch.
+	Lag *time.Duration `json:",omitempty"`
 }
 
 // SourceDatabase returns the name that the database has at the source.
@@ -106,6 +110,9 @@ type DeliveryRequest struct {
 	// Client is set by the sink host that authenticated the request. It overwrites any value from
 	// the source.
 	Client Client `json:",omitzero"`
+	// Lag is the age of the oldest write that the sink may lack after this batch, by the source's clock.
+	// It is nil if that is unknown, as during a resync. Release 0.1.0 does not send it.
+	Lag *time.Duration `json:",omitempty"`
 	delta.Delivery
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -74,6 +75,7 @@ func (c *cluster) resolve(ctx context.Context) error {
 		addresses = append(addresses, a)
 	}
 	c.Config.Dial = nil // named hosts are reached over TCP, not through the local socket
+	c.Config.Proxy = http.ProxyFromEnvironment
 	switch scheme {
 	case "http":
 		c.Config.TLS, c.CA = nil, ""

@@ -34,6 +34,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 	}
 	worst, all := Equal, newTable("source", "sink", "verdict", "subject", "description", "at", "statement", "alternative")
 	for _, p := range pairs {
+		t.flush(ctx, p.pipes, databases)
 		method := "This reads all rows, with the same rate limit as a backup."
 		if slices.ContainsFunc(p.pipes, pipe.leadsToHub) {
 			method = "The hub may have more tables, columns and rows."

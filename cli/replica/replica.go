@@ -52,6 +52,7 @@ type pipe struct {
 	copiesUsers bool     // the pipe copies users and grants
 	suffix      string   // appended to the name of each database at the sink
 	noRemovals  bool     // the sink keeps what the source deletes or drops
+	hasInterval bool     // rows may wait although it is running
 }
 
 func (c *cluster) listPipes(ctx context.Context) ([]pipe, error) {
@@ -62,6 +63,7 @@ func (c *cluster) listPipes(ctx context.Context) ([]pipe, error) {
 		list = append(list, pipe{
 			source: c, name: r["name"], state: r["state"], status: r["status"], urls: urls, sinkCluster: r["sink_cluster"], databases: r["databases"],
 			user: r["sink_user"], copiesUsers: r["copies_users"] == "1", suffix: r["sink_suffix"], noRemovals: r["removals"] == "0",
+			hasInterval: r.count("interval_seconds") > 0,
 		})
 	}
 	return list, err
@@ -216,23 +218,28 @@ func (t *Tool) applyChanges(ctx context.Context, changes []pipeChange) (err erro
 // Stop pauses the pipes in ids, or only the given databases of them. Empty ids means all pipes.
 // Paused pipes keep their positions.
 func (t *Tool) Stop(ctx context.Context, ids, databases []string) error {
-	err := t.switchPipes(ctx, ids, sql.SwitchPipe{Stop: true, Databases: databases}, "stopped")
+	pipes, err := t.choose(ctx, ids)
+	if err != nil {
+		return err
+	}
+	t.flush(ctx, pipes, databases)
+	err = t.switchPipes(ctx, pipes, sql.SwitchPipe{Stop: true, Databases: databases}, "stopped")
 	if err == nil {
 		fmt.Fprintln(t.Log, "tnode pipe restart resumes from this position. The WAL is retained up to WAL_RETENTION_SIZE; beyond that, a resync will compare all rows.")
 	}
 	return err
 }
 
-// Restart resumes paused pipes and makes failed ones retry immediately. Empty ids means all pipes.
+// Restart resumes paused pipes and makes failed or waiting ones send immediately. Empty ids means all pipes.
 func (t *Tool) Restart(ctx context.Context, ids, databases []string) error {
-	return t.switchPipes(ctx, ids, sql.SwitchPipe{Databases: databases}, "started")
-}
-
-func (t *Tool) switchPipes(ctx context.Context, ids []string, statement sql.SwitchPipe, done string) error {
 	pipes, err := t.choose(ctx, ids)
 	if err != nil {
 		return err
 	}
+	return t.switchPipes(ctx, pipes, sql.SwitchPipe{Databases: databases}, "started")
+}
+
+func (t *Tool) switchPipes(ctx context.Context, pipes []pipe, statement sql.SwitchPipe, done string) error {
 	if len(statement.Databases) > 0 {
 		done += " for " + strings.Join(statement.Databases, ", ")
 	}

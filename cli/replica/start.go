@@ -42,7 +42,13 @@ type StartOptions struct {
 	Merge     bool     // also feed databases that have an unrelated source
 	Site      string   // if set, the source is the site of this name, and the sink its hub (site.go)
 	Wait      bool     // wait for the initial sync
+
+	// Interval is the pipe's sink.interval. If it is nil, a new pipe of a site gets siteInterval.
+	Interval *time.Duration
 }
+
+// siteInterval is the default sink.interval of a site, whose link is often metered.
+const siteInterval = time.Minute
 
 // Start creates a pipe or extends the existing one. It is idempotent.
 func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
@@ -56,6 +62,9 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 	}
 	var pipes []pipe
 	for _, s := range changes {
+		if opts.Interval != nil {
+			s.hasInterval = *opts.Interval > 0
+		}
 		pipes = append(pipes, s.pipe)
 		addsDatabases := len(opts.Databases) > 0 || opts.All
 		hasFixedList := s.databases != "" && !s.shipsAll() // databases is empty for a new pipe
@@ -285,6 +294,11 @@ func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (
 	if opts.Site != "" {
 		source += ", " + pipeOption("source.removals", "false")
 		options = append(options, pipeOption("sink.suffix", p.suffix))
+		opts.Interval = cmp.Or(opts.Interval, new(siteInterval))
+		s.hasInterval = true // unless Start finds an interval of zero
+	}
+	if opts.Interval != nil {
+		options = append(options, pipeOption("sink.interval", opts.Interval.String()))
 	}
 	sink := strings.Join(to.withCA(append(options, urlsOption(p.urls))), ", ")
 	s.statements = []string{fmt.Sprintf("CREATE PIPE %s WITH SOURCE (%s) WITH SINK (%s)", quoted(p.name), source, sink)}
@@ -301,6 +315,9 @@ func (opts StartOptions) extendStatements(name string) (statements []string) {
 	}
 	if opts.Merge {
 		statements = append(statements, modifySink(name, pipeOption("sink.merge", "true")))
+	}
+	if opts.Interval != nil {
+		statements = append(statements, modifySink(name, pipeOption("sink.interval", opts.Interval.String())))
 	}
 	return append(statements, (&sql.SwitchPipe{Name: name, Databases: opts.Databases}).String())
 }

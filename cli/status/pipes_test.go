@@ -1,6 +1,7 @@
 package status
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -16,10 +17,19 @@ func TestPipesOnTheScreen(t *testing.T) {
 			State: client.PipeStopped, Status: client.PipeInterrupted, Refusals: 30, MaxRefusals: 30, Diff: 13, RunwaySeconds: new(int64(7200)), Note: "the disk is full",
 		}},
 	})
-	p.printSources([]client.PipeSource{
-		{Pipe: "ba", From: "b1:6030", Delivered: p.at.Add(-time.Minute), Connected: true},
-		{Pipe: "ba", From: "b2:6030", Delivered: p.at.Add(-time.Second), Connected: true},
-		{Pipe: "gone", Delivered: p.at.Add(-maxSourceIdle)},
+	p.printIncoming([]client.IncomingDatabase{
+		{Database: "plant", From: "b2:6030", State: client.SourceConnected, LastContact: p.at.Add(-time.Second), LagSeconds: new(int64(1)), Bytes: 1_500_000},
+		{Database: "gone", State: client.SourceLate, LastContact: p.at.Add(-maxSourceIdle)},
 	})
+	var sites []client.IncomingDatabase
+	for i := range int64(200) {
+		sites = append(sites, client.IncomingDatabase{
+			Database: fmt.Sprint("plant_ship", i), From: "a:6030", State: client.SourceConnected, IntervalSeconds: 60,
+			LastContact: p.at.Add(-time.Minute), LagSeconds: new(60 + i/199*3600), Bytes: 12_000_000,
+		})
+	}
+	sites[50] = client.IncomingDatabase{Database: "plant_ship50", State: client.SourceLate, IntervalSeconds: 60}
+	sites[70] = client.IncomingDatabase{Database: "plant_ship70", State: client.SourceSilent, IntervalSeconds: 60, LastContact: p.at.Add(-2 * maxSourceIdle)}
+	p.printIncoming(sites)
 	golden.Check(t, "pipes.golden", []byte(p.String()))
 }

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -26,7 +27,7 @@ func Screen(s *client.Status, paint screen.Paint) string {
 	p.printMachines(s.Machines)
 	p.printDatabases(s.Databases)
 	p.printPipes(s.Pipes)
-	p.printSources(s.Sources)
+	p.printIncoming(s.Incoming)
 	p.printTasks(s.Tasks)
 	p.printFailovers(s.Failovers)
 	p.printAlarms(s.Alarms)
@@ -341,28 +342,49 @@ func (p *page) printPipes(list []client.Pipe) {
 	}
 }
 
-// maxSourceIdle is how long an inactive incoming pipe is shown. A sink is not notified when a pipe is
-// dropped.
-const maxSourceIdle = 7 * 24 * time.Hour
+const (
+	// maxSourceIdle is how long an inactive source without an interval is shown. A sink is not notified
+	// when a pipe is dropped.
+	maxSourceIdle = 7 * 24 * time.Hour
+	// maxShownSources is the maximum number of incoming databases listed.
+	maxShownSources = 8
+)
 
-// printSources prints a row for each incoming pipe. The streams of a pipe must be adjacent in list.
-func (p *page) printSources(list []client.PipeSource) {
-	rows := [][]string{{"incoming pipe", "from", "vgroups connected", "last delivery"}}
-	for len(list) > 0 {
-		newest, connected := list[0], 0
-		for ; len(list) > 0 && list[0].Pipe == newest.Pipe && list[0].Cluster == newest.Cluster; list = list[1:] {
-			if list[0].Delivered.After(newest.Delivered) {
-				newest = list[0]
-			}
-			if list[0].Connected {
-				connected++
-			}
-		}
-		if ago := max(0, p.at.Sub(newest.Delivered)); ago < maxSourceIdle || connected > 0 {
-			rows = append(rows, []string{cmp.Or(newest.Pipe, "(unknown)"), newest.From, fmt.Sprint(connected), screen.FormatDuration(ago) + " ago"})
-		}
+// printIncoming prints the databases that other clusters feed. Silent and late ones come first, and
+// then those that lag most.
+func (p *page) printIncoming(list []client.IncomingDatabase) {
+	list = slices.DeleteFunc(slices.Clone(list), func(x client.IncomingDatabase) bool {
+		return x.IntervalSeconds == 0 && p.at.Sub(x.LastContact) >= maxSourceIdle
+	})
+	if len(list) == 0 {
+		return
 	}
-	if len(rows) > 1 {
-		p.Table(rows)
+	states := []string{client.SourceSilent, client.SourceLate, client.SourceConnected}
+	unknownLag := new(int64(math.MaxInt64))
+	slices.SortStableFunc(list, func(a, b client.IncomingDatabase) int {
+		byState := slices.Index(states, a.State) - slices.Index(states, b.State)
+		return cmp.Or(byState, cmp.Compare(*cmp.Or(b.LagSeconds, unknownLag), *cmp.Or(a.LagSeconds, unknownLag)))
+	})
+	rows := [][]string{{"incoming", "from", "state", "last contact", "lag", "received"}}
+	shown := min(len(list), maxShownSources)
+	for _, x := range list[:shown] {
+		contact, lag := "unknown", "-"
+		if !x.LastContact.IsZero() {
+			contact = screen.FormatDuration(max(0, p.at.Sub(x.LastContact))) + " ago"
+		}
+		if x.LagSeconds != nil {
+			lag = screen.FormatDuration(time.Duration(*x.LagSeconds) * time.Second)
+		}
+		rows = append(rows, []string{x.Database, cmp.Or(x.From, "-"), x.State, contact, lag, fmt.Sprintf("%.1f MB", float64(x.Bytes)/1e6)})
 	}
+	p.Table(rows)
+	if shown == len(list) {
+		return
+	}
+	counts := map[string]int{}
+	for _, x := range list {
+		counts[x.State]++
+	}
+	p.Printf("%d in all: %d silent, %d late, %d connected; see SHOW REPLICATION SITES\n",
+		len(list), counts[client.SourceSilent], counts[client.SourceLate], counts[client.SourceConnected])
 }

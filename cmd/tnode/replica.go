@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/replica"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file defines the subcommands and flags of tnode pipe, and builds the credentials for the
@@ -49,6 +50,7 @@ func pipeCommand() *cli.Command {
 					&cli.BoolFlag{Name: "users", Usage: "also replicate users and their privileges"},
 					&cli.StringFlag{Name: "as-site", Usage: "send to a hub as the site `NAME`: into DATABASE_NAME, and without DELETE, DROP and RENAME"},
 					&cli.BoolFlag{Name: "merge", Usage: "merge into databases that already have an unrelated source"},
+					&cli.DurationFlag{Name: "interval", DefaultText: "1m with --as-site", Usage: "send rows together every `TIME`, such as 1m, to save bytes on a thin link"},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the initial sync"}),
 			}),
 			replicaSubcommand(func(c *cli.Context, t *replica.Tool, args []string) error { return t.Status(c.Context, args) },
@@ -58,7 +60,7 @@ func pipeCommand() *cli.Command {
 			replicaSubcommand(onDatabases((*replica.Tool).Stop),
 				&cli.Command{Name: "stop", Usage: "pause one pipe or all pipes; no data is lost", ArgsUsage: pipeArgsUsage, Flags: both()}),
 			replicaSubcommand(onDatabases((*replica.Tool).Restart),
-				&cli.Command{Name: "restart", Usage: "resume one pipe or all pipes", ArgsUsage: pipeArgsUsage, Flags: both()}),
+				&cli.Command{Name: "restart", Usage: "resume one pipe or all pipes, and send waiting rows now", ArgsUsage: pipeArgsUsage, Flags: both()}),
 			replicaSubcommand(checkReplica, &cli.Command{
 				Name: "check", Usage: "compare two clusters: settings, users, databases, tables and rows", ArgsUsage: pipeArgsUsage,
 				Description: "Exit code: 0 equal, 1 different or a request was rejected, 3 a cluster is unreachable, 4 undecided because rows are changing.",
@@ -129,11 +131,17 @@ func startReplica(c *cli.Context, t *replica.Tool, databases []string) error {
 		return usage(c, errors.New("specify either databases or --all, not both"), false)
 	case t.Both && len(t.Sink.Hosts) > 0 && len(t.Source.Hosts) == 0:
 		return usage(c, errors.New("--both requires -f: the address at which the other cluster reaches this one"), false)
+	case !sql.IsPipeInterval(c.Duration("interval")):
+		return usage(c, errors.New("--interval must be whole seconds up to 30m, or 0 to send rows at once"), false)
 	}
-	return t.Start(c.Context, replica.StartOptions{
+	opts := replica.StartOptions{
 		ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Merge: c.Bool("merge"),
 		Site: c.String("as-site"), Wait: !c.Bool("no-wait"),
-	})
+	}
+	if c.IsSet("interval") {
+		opts.Interval = new(c.Duration("interval"))
+	}
+	return t.Start(c.Context, opts)
 }
 
 func checkReplica(c *cli.Context, t *replica.Tool, args []string) error {

@@ -60,6 +60,7 @@ var (
 	StreamInterrupted     = define("STREAM_INTERRUPTED", Warning, restartDelay)
 	RunwayLow             = define("RUNWAY_LOW", Warning, failoverDelay)
 	SamplesDiscarded      = define("SAMPLES_DISCARDED", Warning, 0)
+	SourceSilent          = define("SOURCE_SILENT", Warning, 0)
 	NoData                = define("NO_DATA", Warning, 0)
 	DiskNearlyFull        = define("DISK_NEARLY_FULL", Warning, 0)
 	CatalogNearlyFull     = define("CATALOG_NEARLY_FULL", Warning, 0)

@@ -192,6 +192,7 @@ const (
 	ShowReplicationSkips
 	ShowReplicationDatabases
 	ShowReplicationSources
+	ShowReplicationSites
 	ShowReplicationMode
 	ShowPlacement
 	ShowQueries

@@ -228,7 +228,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Unsupported: []string{"SHOW ARBGROUPS"},
 }, {
 	Name:     "information_schema",
-	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges\n  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster\n  | ins_vnodes | ins_dnode_variables | ins_views | ins_indexes}",
+	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges\n  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster\n  | ins_vnodes | ins_dnode_variables | ins_replication_sites\n  | ins_views | ins_indexes}",
 	Text:     "Provides the lists of SHOW as tables, for use in any query. As in TDengine 3, roles are called leader and follower here. ins_dnode_variables omits the hosts that do not answer. ins_views and ins_indexes are always empty.",
 	Examples: []string{"SELECT * FROM information_schema.ins_tags WHERE tag_value = 'north'"},
 }, {
@@ -362,6 +362,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "MAX_SILENCE",
 	Syntax: "ALTER DATABASE db MAX_SILENCE {duration | DEFAULT}",
 	Text: "Raises the alarm NO_DATA when the database has received no row for this long, from any client or pipe. DEFAULT turns the alarm off. " +
+		"If a pipe with an interval feeds the database, that interval is added, and SOURCE_SILENT also waits at least this long. " +
 		"Backups keep the setting, but pipes do not copy it.",
 	Examples: []string{"ALTER DATABASE plant MAX_SILENCE 15m"},
 }, {

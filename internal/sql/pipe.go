@@ -264,6 +264,7 @@ const (
 	keyCA       = "sink.ssl.ca"
 	keyMerge    = "sink.merge"
 	keySuffix   = "sink.suffix"
+	keyInterval = "sink.interval"
 	keyPlugin   = "sink" // ignored; accepted because scripts for other products set it
 )
 
@@ -285,8 +286,9 @@ type PipeSink struct {
 	Hosts          []string // host:port, prefixed with http:// or https:// if a scheme was given
 	User, Password string
 	CA             *string
-	Merge          *bool  // also feed a database that has an unrelated source
-	Suffix         string // appended to the name of each database at the sink
+	Merge          *bool          // also feed a database that has an unrelated source
+	Suffix         string         // appended to the name of each database at the sink
+	Interval       *time.Duration // how long rows wait to be sent together; zero for no wait
 }
 
 // validSuffix matches the values of sink.suffix. They need no quotes in a name.
@@ -348,10 +350,13 @@ func (p *parser) optionalBool(given map[string]string, key string) *bool {
 }
 
 func (p *parser) pipeSink() PipeSink {
-	given := p.pipeKeys(keyURLs, keyIP, keyPort, keyUser, keyPassword, keyCA, keyMerge, keySuffix, keyPlugin)
+	given := p.pipeKeys(keyURLs, keyIP, keyPort, keyUser, keyPassword, keyCA, keyMerge, keySuffix, keyInterval, keyPlugin)
 	s := PipeSink{User: given[keyUser], Password: given[keyPassword], Merge: p.optionalBool(given, keyMerge)}
 	if s.Suffix = given[keySuffix]; !IsPipeSuffix(s.Suffix) {
 		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be at most 32 lower-case letters, digits and underscores", keySuffix))
+	}
+	if value, ok := given[keyInterval]; ok {
+		s.Interval = new(p.pipeInterval(value))
 	}
 	if ca, ok := given[keyCA]; ok {
 		s.CA = &ca
@@ -368,6 +373,23 @@ func (p *parser) pipeSink() PipeSink {
 		}
 	}
 	return s
+}
+
+// MaxPipeInterval is the largest value of 'sink.interval'.
+const MaxPipeInterval = 30 * time.Minute
+
+// pipeInterval parses the value of keyInterval.
+func (p *parser) pipeInterval(value string) time.Duration {
+	d, err := time.ParseDuration(value)
+	if err != nil || !IsPipeInterval(d) {
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be whole seconds or minutes up to '30m', such as '15s' or '1m', or '0' to send rows at once", keyInterval))
+	}
+	return d
+}
+
+// IsPipeInterval reports whether d is a valid value of 'sink.interval'.
+func IsPipeInterval(d time.Duration) bool {
+	return d >= 0 && d <= MaxPipeInterval && d%time.Second == 0
 }
 
 // sinkHost validates and normalizes [scheme://]host[:port]. The port defaults to httpPort.
@@ -417,6 +439,7 @@ func (s PipeSink) String() string {
 	l.add(s.CA != nil, keyCA, *cmp.Or(s.CA, new(string)))
 	l.add(s.Merge != nil, keyMerge, strconv.FormatBool(s.Merge != nil && *s.Merge))
 	l.add(s.Suffix != "", keySuffix, s.Suffix)
+	l.add(s.Interval != nil, keyInterval, cmp.Or(s.Interval, new(time.Duration)).String())
 	return strings.Join(l, ", ")
 }
 
@@ -434,6 +457,7 @@ func pipeKeyTable() [][]string {
 		{keyCA, "CA certificates for https, in PEM"},
 		{keyMerge, "'true': merge with unrelated sources"},
 		{keySuffix, "'_ship7': added to the names of databases"},
+		{keyInterval, "'1m': send rows together, for a thin link"},
 		{keyPlugin, "ignored; accepted for compatibility"},
 	}
 }

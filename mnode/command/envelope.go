@@ -94,6 +94,7 @@ var kinds = map[kind]Command{
 	80: SetReadOnly{},
 	81: InheritRestoreMark{},
 	82: AddSources{},
+	84: SetSourceInterval{},
 	85: AlterRetention{},
 	95: NoteBackup{},
 	96: RestoreUser{},

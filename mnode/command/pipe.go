@@ -36,11 +36,12 @@ type PipeChange struct {
 	Users      *bool    `json:",omitempty"` // also copy accounts and grants
 	// Hosts replace the sink's URLs. A host without a scheme gets https if the pipe already uses
 	// https or has a CA.
-	Hosts    []string `json:",omitempty"`
-	User     string   `json:",omitempty"`
-	Password string   `json:",omitempty"`
-	CA       *string  `json:",omitempty"`
-	Merge    *bool    `json:",omitempty" level:"2"`
+	Hosts    []string       `json:",omitempty"`
+	User     string         `json:",omitempty"`
+	Password string         `json:",omitempty"`
+	CA       *string        `json:",omitempty"`
+	Merge    *bool          `json:",omitempty" level:"2"`
+	Interval *time.Duration `json:",omitempty" level:"2"`
 
 	Encrypted []byte `json:",omitempty"` // replaces Password before the command reaches the log
 }
@@ -105,6 +106,7 @@ func (c PipeChange) set(p *meta.Pipe) {
 	p.Merge = *cmp.Or(c.Merge, &p.Merge)
 	s := &p.Sink
 	s.User, s.CA = cmp.Or(c.User, s.User), *cmp.Or(c.CA, &s.CA)
+	s.Interval = *cmp.Or(c.Interval, &s.Interval)
 	if len(c.Hosts) == 0 {
 		return
 	}
@@ -323,6 +325,16 @@ func (c AddSources) apply(v *meta.View, _ time.Time) meta.Result {
 			}
 		}
 	})
+}
+
+// SetSourceInterval sets Database.SourceInterval.
+type SetSourceInterval struct {
+	Database string
+	Interval time.Duration `json:",omitzero"`
+}
+
+func (c SetSourceInterval) apply(v *meta.View, _ time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) { db.SourceInterval = c.Interval })
 }
 
 // SetReadOnly sets whether a database rejects client writes.

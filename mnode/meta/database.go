@@ -30,6 +30,8 @@ type Database struct {
 	// Sources lists the clusters whose pipes have fed it, directly or through other clusters. The
 	// slice is shared between Views and must be replaced, not modified.
 	Sources []id.Cluster `json:",omitempty" level:"2"`
+	// SourceInterval is the sink.interval of the pipe that feeds it, as of that pipe's last handshake.
+	SourceInterval time.Duration `json:",omitzero" level:"2"`
 
 	// DegradeAfter is how long writes are refused before they are acknowledged with one copy.
 	// Zero is the default, which never refuses them.

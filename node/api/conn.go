@@ -154,6 +154,24 @@ func markWaiting(ctx context.Context) (done func()) {
 	return c.MarkBusy
 }
 
+// AllowThinLink adapts an authenticated request to a slow or metered link. It extends the time for
+// reading the body by its transfer time at bytesPerSecond, and stops the TCP keep-alive probes of the
+// connection, which would cost 600 KB a day. IdleTimeout still closes a dead connection.
+func (s *Server) AllowThinLink(r *http.Request, maxBytes, bytesPerSecond int64) {
+	c, _ := r.Context().Value(connKey{}).(*clientConn)
+	if c == nil {
+		return
+	}
+	// These calls fail only on a closed connection, and then reading the body fails too.
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		_ = tcp.SetKeepAlive(false)
+	}
+	transfer := time.Duration(min(r.ContentLength, maxBytes)/bytesPerSecond) * time.Second
+	if transfer > 0 && s.config.BodyTimeout > 0 {
+		_ = c.SetReadDeadline(time.Now().Add(s.config.BodyTimeout + transfer))
+	}
+}
+
 var errTooManyRequests = fmt.Errorf("%w: this account is using its full share of the host's connections", ErrOverloaded)
 
 // beginRequest counts an authenticated request against its account until its handler returns.

@@ -3,14 +3,11 @@ package pipes
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -36,12 +33,10 @@ const (
 )
 
 const (
-	// The timeout of a delivery is callTimeout plus its transfer time at minBytesPerSecond. The sink may
-	// need longer to apply it, so each slow failure adds another callTimeout, up to maxOverruns
-	// times. The extension ends after overrunResetDelay without such a failure. An overrun is one
+	// The sink may need longer to apply a delivery than linkLimits allows, so each slow failure adds
+	// another callTimeout, up to maxOverruns times.
+	// The extension ends after overrunResetDelay without such a failure. An overrun is one
 	// slow failure: a delivery that failed after callTimeout or longer.
-	callTimeout       = 5 * time.Second
-	minBytesPerSecond = 32 << 10
 	maxOverruns       = 24
 	overrunResetDelay = 5 * time.Minute
 
@@ -52,6 +47,7 @@ const (
 // It is safe for concurrent use.
 type Client struct {
 	sink meta.PipeSink
+	linkLimits
 	http *http.Client
 	// known returns the discovered hosts of the sink, and onHandshake records them. By default both
 	// do nothing.
@@ -65,16 +61,8 @@ type Client struct {
 
 // NewClient returns a Client for sink, which must have at least one URL. The caller must close it.
 func NewClient(sink meta.PipeSink) *Client {
-	tlsConfig := &tls.Config{MinVersion: tls.VersionTLS12}
-	if sink.CA != "" {
-		tlsConfig.RootCAs = x509.NewCertPool()
-		tlsConfig.RootCAs.AppendCertsFromPEM([]byte(sink.CA))
-	}
-	c := &Client{sink: sink, http: &http.Client{
-		Transport: &http.Transport{
-			DialContext: (&net.Dialer{Timeout: callTimeout}).DialContext, TLSClientConfig: tlsConfig, TLSHandshakeTimeout: 2 * callTimeout,
-			MaxIdleConnsPerHost: 8, IdleConnTimeout: time.Minute, DisableCompression: true,
-		},
+	c := &Client{sink: sink, linkLimits: limitsOf(sink), http: &http.Client{
+		Transport:     newTransport(sink),
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 	c.known, c.onHandshake = func() meta.KnownSink { return meta.KnownSink{} }, func(context.Context, replication.HandshakeResponse) {}
@@ -104,8 +92,8 @@ func (c *Client) Deliver(ctx context.Context, r replication.DeliveryRequest) (de
 		return delta.DeliveryResult{}, fmt.Errorf("deliver: %w", err)
 	}
 	began, overruns := time.Now(), c.overruns.Load()
-	done, err := call[delta.DeliveryResult](ctx, c, c.host(), PathDeliver, body, callTimeout*time.Duration(1+overruns))
-	if time.Since(began) >= callTimeout && err != nil {
+	done, err := call[delta.DeliveryResult](ctx, c, c.host(), PathDeliver, body, c.callTimeout*time.Duration(1+overruns))
+	if time.Since(began) >= c.callTimeout && err != nil {
 		c.overruns.Store(min(overruns+1, maxOverruns))
 		c.lastOverrun.Store(&began)
 	} else if last := c.lastOverrun.Load(); last != nil && time.Since(*last) > overrunResetDelay {
@@ -118,6 +106,7 @@ func (c *Client) Deliver(ctx context.Context, r replication.DeliveryRequest) (de
 func call[T any](ctx context.Context, c *Client, host, path string, body []byte, timeout time.Duration) (result T, _ error) {
 	data, err := c.post(ctx, host+path, body, timeout)
 	if err != nil {
+		c.http.CloseIdleConnections() // a NAT that has forgotten this connection has forgotten them too
 		err = &replication.Failure{Cause: replication.Unavailable, Text: fmt.Sprintf("no answer from %s: %v", host, err)}
 	} else {
 		result, err = replication.DecodeResponse[T](data)
@@ -131,7 +120,7 @@ func call[T any](ctx context.Context, c *Client, host, path string, body []byte,
 
 func (c *Client) post(ctx context.Context, url string, body []byte, timeout time.Duration) ([]byte, error) {
 	body = replication.Compress(body)
-	timeout += time.Duration(len(body)/minBytesPerSecond) * time.Second
+	timeout += time.Duration(len(body)/c.minBytesPerSecond) * time.Second
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
@@ -189,7 +178,7 @@ func callAny[T any](ctx context.Context, c *Client, path string, request func(to
 		if err != nil {
 			return result, fmt.Errorf("encode %s: %w", path, err)
 		}
-		if result, err = call[T](ctx, c, host, path, body, 2*callTimeout); err == nil || replication.FailureOf(err).Cause != replication.Unavailable {
+		if result, err = call[T](ctx, c, host, path, body, 2*c.callTimeout); err == nil || replication.FailureOf(err).Cause != replication.Unavailable {
 			return result, err
 		}
 		reasons = append(reasons, err.Error())

@@ -21,19 +21,17 @@ import (
 //
 //	record       contents                                  kept by
 //	checkpoint   last entry received of the source's log   each receiving vgroup, durably
-//	handshake    name of the pipe, and the sending host    the receiving host, in memory
+//	contact      pipe, sending host, lag and bytes         the receiving host, in memory
 //
-// A stream repeats its handshake periodically, so a recent one means that it is connected.
-// Streams.mu guards the handshakes. No delivery depends on them, so they may be discarded.
+// A stream repeats its handshake periodically, so a recent contact means that it is connected.
+// Streams.mu guards the contacts. No delivery depends on them, so they may be discarded.
 
 const (
-	// maxHandshakes limits the handshakes that a host remembers. At the limit it discards those of
+	// maxContacts limits the contacts that a host remembers. At the limit it discards those of
 	// the database that has the most; active streams soon repeat theirs.
-	maxHandshakes = 4096
-	// connectedTimeout is how long a stream counts as connected after a handshake: several intervals.
-	connectedTimeout = 20 * time.Second
+	maxContacts = 4096
 	// waitingTimeout is how long a stream stays listed after a handshake for a database that was
-	// dropped here. It is longer than the pause between the retries of such a stream.
+	// dropped here, in addition to Pace.Contact. The sum exceeds the pause between its retries.
 	waitingTimeout = 3 * time.Minute
 	maxEndPoint    = 134 // characters that are kept of the sender's endpoint
 )
@@ -53,39 +51,63 @@ type incomingCheckpoint struct {
 	At       time.Time // time of the last delivery
 }
 
-// handshake is the last HandshakeRequest of a stream at one host.
-type handshake struct {
-	Stream     op.StreamID
-	Pipe, From string // name of the pipe, and endpoint of the sending host
-	Cluster    id.Cluster
-	At         time.Time
-	Database   string
+// contact is what one host remembers of the requests of an incoming stream.
+type contact struct {
+	Stream   op.StreamID
+	Database string
+	At       time.Time      // of the last handshake or delivery
+	Lag      *time.Duration `json:",omitempty"` // as of that request
+	Bytes    int64          `json:",omitzero"`  // of all deliveries, compressed
 
-	keepMinutes int64 // KEEP at the source
+	// These are from the last handshake. They are zero if this host has had only deliveries.
+	Pipe, From  string // name of the pipe, and endpoint of the sending host
+	Cluster     id.Cluster
+	Interval    time.Duration `json:",omitzero"`
+	keepMinutes int64         // KEEP at the source
 }
 
 // RecordHandshake records a handshake from an authorized stream of another cluster.
 func (s *Streams) RecordHandshake(h replication.HandshakeRequest) {
 	h.Stream.Sink = s.host.Origin()
-	hs := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName), h.Options.KeepMinutes}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.mu.handshakes) >= maxHandshakes {
-		discardBusiest(s.mu.handshakes)
-	}
-	s.mu.handshakes[incomingKey{hs.Database, hs.Stream}] = hs
+	s.recordContact(h.Stream, h.Database, h.Lag, func(c *contact) {
+		c.Pipe = sanitize(h.Pipe, sql.MaxPipeName)
+		c.From = sanitize(h.From, maxEndPoint)
+		c.Cluster = h.Cluster
+		c.Interval = h.Interval
+		c.keepMinutes = h.Options.KeepMinutes
+	})
 }
 
-// discardBusiest deletes the handshakes of the database that has the most.
-func discardBusiest(handshakes map[incomingKey]handshake) {
+// RecordDelivery records a delivery that has succeeded, and the size of its compressed body.
+func (s *Streams) RecordDelivery(r replication.DeliveryRequest, bytes int) {
+	s.recordContact(r.Stream, r.Database, r.Lag, func(c *contact) { c.Bytes += int64(bytes) })
+}
+
+// recordContact records a request of a stream. update runs under the lock.
+func (s *Streams) recordContact(stream op.StreamID, database string, lag *time.Duration, update func(*contact)) {
+	key, now := incomingKey{sanitize(database, sql.MaxDatabaseName), stream}, s.host.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c, known := s.mu.contacts[key]
+	if !known && len(s.mu.contacts) >= maxContacts {
+		discardBusiest(s.mu.contacts)
+	}
+	c.Stream, c.Database = stream, key.database
+	c.At, c.Lag = now, lag
+	update(&c)
+	s.mu.contacts[key] = c
+}
+
+// discardBusiest deletes the contacts of the database that has the most.
+func discardBusiest(contacts map[incomingKey]contact) {
 	counts, busiest := map[string]int{}, ""
-	for key := range handshakes {
+	for key := range contacts {
 		counts[key.database]++
 		if counts[key.database] > counts[busiest] {
 			busiest = key.database
 		}
 	}
-	maps.DeleteFunc(handshakes, func(key incomingKey, _ handshake) bool { return key.database == busiest })
+	maps.DeleteFunc(contacts, func(key incomingKey, _ contact) bool { return key.database == busiest })
 }
 
 // SourceKeep returns the KEEP of the cluster that feeds db, if that is shorter than the KEEP of db. It
@@ -93,9 +115,9 @@ func discardBusiest(handshakes map[incomingKey]handshake) {
 func (s *Streams) SourceKeep(db meta.Database) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	latest := map[id.Cluster]handshake{}
-	for _, hs := range s.mu.handshakes {
-		if hs.Database == db.Name && hs.At.After(latest[hs.Cluster].At) {
+	latest := map[id.Cluster]contact{}
+	for _, hs := range s.mu.contacts {
+		if hs.Database == db.Name && hs.Cluster != 0 && hs.At.After(latest[hs.Cluster].At) {
 			latest[hs.Cluster] = hs
 		}
 	}
@@ -123,7 +145,8 @@ func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (li
 // sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
 // vgroup that received no rows in recent batches is updated later.
 func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
-	checkpoints, handshakes := map[incomingKey]incomingCheckpoint{}, map[incomingKey]handshake{}
+	checkpoints, handshakes := map[incomingKey]incomingCheckpoint{}, map[incomingKey]contact{}
+	lastContact := map[incomingKey]time.Time{}
 	for _, r := range s.reports {
 		for _, cp := range r.Incoming {
 			key := incomingKey{cp.Database, cp.Stream}
@@ -131,22 +154,28 @@ func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
 				checkpoints[key] = cp
 			}
 		}
-		for _, hs := range r.Handshakes {
-			if key := (incomingKey{hs.Database, hs.Stream}); hs.At.After(handshakes[key].At) {
+		for _, hs := range r.Contacts {
+			key := incomingKey{hs.Database, hs.Stream}
+			if hs.At.After(lastContact[key]) {
+				lastContact[key] = hs.At
+			}
+			if hs.Cluster != 0 && hs.At.After(handshakes[key].At) {
 				handshakes[key] = hs
 			}
 		}
 	}
 	for key, hs := range handshakes { // a stream that waits for a dropped database has no checkpoint here
-		if _, exists := s.view.Database(hs.Database); !exists && checkpoints[key].Database == "" && now.Sub(hs.At) < waitingTimeout {
+		retrying := now.Sub(hs.At) < waitingTimeout+replication.Pace(hs.Interval).Contact()
+		if _, exists := s.view.Database(hs.Database); !exists && checkpoints[key].Database == "" && retrying {
 			checkpoints[key] = incomingCheckpoint{Stream: key.stream, Database: hs.Database}
 		}
 	}
 	for key, cp := range checkpoints {
 		hs := handshakes[key]
+		db, _ := s.view.Database(cp.Database)
 		list = append(list, client.PipeSource{
 			Pipe: hs.Pipe, Cluster: clusterName(hs.Cluster), From: hs.From, Database: cp.Database, Vgroup: uint32(cp.Stream.Group),
-			Current: uint64(cp.Index), Delivered: cp.At, Connected: now.Sub(hs.At) < connectedTimeout,
+			Current: uint64(cp.Index), Delivered: cp.At, Connected: now.Sub(lastContact[key]) < connectedFor(db),
 		})
 	}
 	slices.SortFunc(list, func(a, b client.PipeSource) int {

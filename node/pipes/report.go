@@ -53,10 +53,10 @@ type reportRequest struct {
 
 // report is one host's pipe status.
 type report struct {
-	Streams    []streamReport        // outgoing streams of the vgroups that it leads, running or not
-	Pipes      map[uint64]pipeReport // by pipe number
-	Incoming   []incomingCheckpoint  `json:"Arrivals"` // incoming streams of the vgroups that it leads
-	Handshakes []handshake           `json:"Greetings"`
+	Streams  []streamReport        // outgoing streams of the vgroups that it leads, running or not
+	Pipes    map[uint64]pipeReport // by pipe number
+	Incoming []incomingCheckpoint  `json:"Arrivals"` // incoming streams of the vgroups that it leads
+	Contacts []contact             `json:"Greetings"`
 }
 
 // streamReport is the status of a pipe at one vgroup, as reported by its leader. Term is zero if no leader
@@ -146,7 +146,7 @@ func (s *Streams) report(ctx context.Context, q reportRequest) report {
 func (s *Streams) memoryReport(q reportRequest) report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := report{Pipes: map[uint64]pipeReport{}, Handshakes: slices.Collect(maps.Values(s.mu.handshakes))}
+	r := report{Pipes: map[uint64]pipeReport{}, Contacts: slices.Collect(maps.Values(s.mu.contacts))}
 	for number, stats := range s.mu.stats {
 		p := pipeReport{Totals: stats.last(time.Since(s.began), q.Window), Users: stats.usersErr}
 		if q.Tasks {
@@ -217,7 +217,16 @@ func (s *Streams) fetchReport(ctx context.Context, host id.UUID, q reportRequest
 // for all time if window is zero. It includes finished tasks if tasks is true.
 func (s *Streams) ClusterStatus(ctx context.Context, window time.Duration, tasks bool) client.Replication {
 	view := s.host.View()
-	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
+	return s.replication(view, s.gather(ctx, reportRequest{View: view.Index, Window: window, Tasks: tasks}))
+}
+
+// replication merges the reports of all hosts.
+func (s *Streams) replication(view *meta.View, reports []report) client.Replication {
+	now := s.host.Now()
+	status := newClusterStatus(view, reports)
+	status.started = now.Add(-time.Since(s.began))
+	status.previous = s.CachedStatus().Incoming
+	return status.replication(now)
 }
 
 // RefusedEntries returns the range of log entries that an operator could exclude to unblock a stream whose

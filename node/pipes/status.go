@@ -34,10 +34,13 @@ type clusterStatus struct {
 	view    *meta.View
 	reports []report
 	streams map[Key]streamReport // if two leaders report, the higher term wins
+
+	started  time.Time                 // when this host started
+	previous []client.IncomingDatabase // its previous result
 }
 
 func newClusterStatus(view *meta.View, reports []report) clusterStatus {
-	s := clusterStatus{view, reports, map[Key]streamReport{}}
+	s := clusterStatus{view: view, reports: reports, streams: map[Key]streamReport{}}
 	for _, r := range reports {
 		for _, x := range r.Streams {
 			if x.Term > s.streams[x.Key].Term {
@@ -69,7 +72,7 @@ func (s clusterStatus) streamsOf(p meta.Pipe) iter.Seq2[string, streamReport] {
 
 // replication returns the status of all outgoing pipes and incoming streams.
 func (s clusterStatus) replication(now time.Time) client.Replication {
-	all := client.Replication{Sources: s.sources(now)}
+	all := client.Replication{Sources: s.sources(now), Incoming: s.incoming(now)}
 	for _, p := range s.view.Pipes {
 		all.Pipes = append(all.Pipes, s.pipeRow(p))
 	}
@@ -210,7 +213,7 @@ func startStatement(p meta.Pipe, databases ...string) string {
 func (x *streamReport) row(p meta.Pipe, database string) client.PipeStream {
 	row := client.PipeStream{
 		Database: database, Vgroup: uint32(x.Group), Task: taskName(x.Group, cmp.Or(x.Skip.First, x.Current+1)), Source: x.From,
-		Current: uint64(x.Current), Latest: uint64(x.Latest), ResyncedRows: x.Resync.RepairedRows,
+		Current: uint64(x.Current), Latest: uint64(x.Latest), ResyncedRows: x.Resync.RepairedRows, Lingering: x.Lingering,
 	}
 	row.State, row.Status, row.Note = x.classify(p, database)
 	row.Refusals = x.Refusals
@@ -274,7 +277,10 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 	case x.Failure.Login:
 		return "if the sink was reinstalled, or the account was dropped or changed there, run " + reconnectCommand(p, false)
 	}
-	next := "fix the cause, then run " + startStatement(p, database) + " or wait a minute"
+	next := "fix the cause, then run " + startStatement(p, database)
+	if p.Sink.Interval == 0 {
+		next += " or wait a minute"
+	}
 	if x.Held > 0 {
 		next = fmt.Sprintf("tables held back: %d; all others are replicated. "+
 			"If a collector writes the column, rename it on the side that does not have the collector's type. The missing rows then follow automatically", x.Held)

@@ -128,10 +128,10 @@ func twoReports() []report {
 	master.Term, master.Latest = 3, 940
 	return []report{{
 		Streams: []streamReport{master}, Pipes: map[uint64]pipeReport{1: {Totals: Totals{Tasks: 1, Seconds: 1}}},
-		Incoming: []incomingCheckpoint{{from, "d", 9, noon}}, Handshakes: []handshake{{from, "ba", "b2:6030", 8, noon, "d", 0}},
+		Incoming: []incomingCheckpoint{{from, "d", 9, noon}}, Contacts: []contact{{Stream: from, Pipe: "ba", From: "b2:6030", Cluster: 8, At: noon, Database: "d"}},
 	}, {
 		Streams: []streamReport{deposed}, Pipes: map[uint64]pipeReport{1: {Totals: Totals{Tasks: 3, Seconds: 1}}},
-		Incoming: []incomingCheckpoint{{from, "d", 7, noon}}, Handshakes: []handshake{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour), "d", 0}},
+		Incoming: []incomingCheckpoint{{from, "d", 7, noon}}, Contacts: []contact{{Stream: from, Pipe: "ba", From: "b1:6030", Cluster: 8, At: noon.Add(-time.Hour), Database: "d"}},
 	}}
 }
 
@@ -154,7 +154,7 @@ func TestSourceCannotHideThatOfAnotherDatabase(t *testing.T) {
 	if x := newClusterStatus(twoDatabases(), reports).sources(noon); len(x) != 2 {
 		t.Errorf("got %+v, want a row for each database", x)
 	}
-	handshakes := map[incomingKey]handshake{{"d", claimed}: {}, {"e", claimed}: {}, {"e", op.StreamID{}}: {}}
+	handshakes := map[incomingKey]contact{{"d", claimed}: {}, {"e", claimed}: {}, {"e", op.StreamID{}}: {}}
 	discardBusiest(handshakes)
 	if _, kept := handshakes[incomingKey{"d", claimed}]; !kept || len(handshakes) != 1 {
 		t.Errorf("got %v, want only the handshake of d", handshakes)

@@ -76,8 +76,8 @@ type Streams struct {
 	cachedStatus atomic.Pointer[CachedStatus] // replaced by watch
 	mu           struct {
 		sync.Mutex
-		stats      map[uint64]*pipeStats     // by pipe number; removed when the pipe is dropped
-		handshakes map[incomingKey]handshake // last handshake of each incoming stream
+		stats    map[uint64]*pipeStats   // by pipe number; removed when the pipe is dropped
+		contacts map[incomingKey]contact // of the incoming streams
 	}
 }
 
@@ -104,7 +104,7 @@ type jobKey struct {
 // New returns the Streams of the host at endPoint.
 func New(host Host, attempts *attempt.Tracker, endPoint string, log *slog.Logger) *Streams {
 	s := &Streams{host: host, attempts: attempts, endPoint: endPoint, log: log, began: time.Now()}
-	s.mu.stats, s.mu.handshakes = map[uint64]*pipeStats{}, map[incomingKey]handshake{}
+	s.mu.stats, s.mu.contacts = map[uint64]*pipeStats{}, map[incomingKey]contact{}
 	s.cachedStatus.Store(&CachedStatus{})
 	return s
 }

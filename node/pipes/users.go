@@ -2,11 +2,14 @@ package pipes
 
 import (
 	"context"
+	"reflect"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/replication"
 )
 
 // This file copies accounts and grants to the cluster that a pipe replicates to, its sink.
@@ -29,8 +32,22 @@ func (s *Streams) exportUsersLoop(ctx context.Context, view *meta.View, p meta.P
 	sink := s.clientOf(view, p)
 	defer sink.Close()
 	defer s.recordUsersResult(p, nil)
+	// Unchanged users are sent again, because the sink may have been unable to import them. A pipe
+	// with an interval repeats them less and less often.
+	repeats := rate.Backoff{Min: usersInterval, Max: replication.Pace(p.Sink.Interval).Contact()}
+	var sent []meta.User
+	var delay time.Duration
+	var due time.Time
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; pause = usersInterval {
 		users := s.host.View().ExportedUsers(p.Name)
+		if !reflect.DeepEqual(users, sent) {
+			delay = 0
+		} else if time.Now().Before(due) {
+			continue
+		}
+		sent = users
+		delay = repeats.Next(delay)
+		due = time.Now().Add(delay)
 		_, err := callAny[int](ctx, sink, PathUsers, func(to id.Cluster) any { return UsersRequest{to, users} })
 		s.recordUsersResult(p, err)
 	}

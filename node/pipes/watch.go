@@ -32,6 +32,7 @@ const (
 type CachedStatus struct {
 	client.Replication                   // of the whole cluster
 	Totals             map[string]Totals // of this host, by pipe
+	Received           map[string]int64  // bytes of the deliveries to this host, by database
 	Findings           []alarm.Finding   // about the streams of this host
 }
 
@@ -44,19 +45,23 @@ func (s *Streams) watch(ctx context.Context) {
 		view, was := s.host.View(), s.CachedStatus()
 		s.mu.Lock()
 		maps.DeleteFunc(s.mu.stats, func(n uint64, _ *pipeStats) bool { return !slices.Contains(pipeNumbers(view.Pipes), n) })
-		idle := len(view.Pipes)+len(was.Pipes)+len(was.Sources)+len(s.mu.handshakes) == 0
+		idle := len(view.Pipes)+len(was.Pipes)+len(was.Sources)+len(was.Incoming)+len(s.mu.contacts) == 0
 		s.mu.Unlock()
 		if idle && round%idleRounds != 0 {
 			continue
 		}
 		reports, now := s.gather(ctx, reportRequest{}), s.host.Now()
 		next := &CachedStatus{
-			Replication: newClusterStatus(view, reports).replication(now),
+			Replication: s.replication(view, reports),
 			Totals:      map[string]Totals{},
+			Received:    map[string]int64{},
 			Findings:    newClusterStatus(view, reports[:1]).findings(now, was.Findings), // reports[0] is this host's
 		}
 		for _, p := range view.Pipes {
 			next.Totals[p.Name] = reports[0].Pipes[p.Number].Totals
+		}
+		for _, c := range reports[0].Contacts {
+			next.Received[c.Database] += c.Bytes
 		}
 		s.cachedStatus.Store(next)
 	}

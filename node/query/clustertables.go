@@ -23,7 +23,7 @@ import (
 var clusterTables = map[string]sql.ShowKind{
 	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
 	"ins_dnodes": sql.ShowDnodes, "ins_mnodes": sql.ShowMnodes, "ins_vgroups": sql.ShowVgroups, "ins_cluster": sql.ShowCluster,
-	"ins_vnodes": sql.ShowVnodes, "ins_dnode_variables": sql.ShowDnodeVariables,
+	"ins_vnodes": sql.ShowVnodes, "ins_dnode_variables": sql.ShowDnodeVariables, "ins_replication_sites": sql.ShowReplicationSites,
 }
 
 var renamedColumns = map[string]string{"end_point": "endpoint", "offline reason": "note", "vgId": "vgroup_id"}

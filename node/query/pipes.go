@@ -49,7 +49,7 @@ func pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, e
 	}
 	return command.PipeChange{
 		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,
-		Hosts: sink.Hosts, User: sink.User, Password: sink.Password, CA: sink.CA, Merge: sink.Merge,
+		Hosts: sink.Hosts, User: sink.User, Password: sink.Password, CA: sink.CA, Merge: sink.Merge, Interval: sink.Interval,
 	}, nil
 }
 

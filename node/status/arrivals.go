@@ -53,19 +53,35 @@ func (o Overview) silent() (objects []string) {
 		if silence == Never {
 			silence = a.Watched
 		}
-		if db.MaxSilence > 0 && silence-ArrivalDelay > db.MaxSilence {
+		delay := ArrivalDelay + db.SourceInterval // a pipe holds rows back for its interval
+		if db.MaxSilence > 0 && silence-delay > db.MaxSilence {
 			objects = append(objects, "database "+db.Name)
 		}
 	}
 	return objects
 }
 
-// findArrivals checks for discarded samples and silent databases. The texts name no sender and no
+// silentSources returns the alarm objects of the databases whose source has stopped making contact.
+func (o Overview) silentSources() (objects []string) {
+	for _, x := range o.Incoming {
+		if x.State == client.SourceSilent {
+			objects = append(objects, "database "+x.Database)
+		}
+	}
+	return objects
+}
+
+// findArrivals checks for discarded samples, and for silent databases and sources. The texts name no sender and no
 // reason, because other accounts read them.
 func (o Overview) findArrivals(add addFinding) {
 	for _, object := range o.discarding() {
 		add(alarm.SamplesDiscarded, object, "samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow),
 			"run SHOW SENDERS as root to see the sender and the reason")
+	}
+	for _, object := range o.silentSources() {
+		add(alarm.SourceSilent, object, "the cluster that replicates it here has stopped making contact",
+			"check that cluster and its link; SHOW REPLICATION SITES has the last contact. "+
+				"To allow a longer silence, run ALTER DATABASE with MAX_SILENCE; to retire the source and keep its rows, with REPLICATE 0")
 	}
 	for _, object := range o.silent() {
 		add(alarm.NoData, object, "no row has arrived for longer than its MAX_SILENCE",
@@ -78,6 +94,9 @@ func (o Overview) arriving() client.Answer {
 	if objects := o.discarding(); len(objects) > 0 {
 		return warning("samples_discarded", "Samples are discarded", "samples for "+printable.List(objects, maxNames)+" were not stored; see SHOW SENDERS")
 	}
+	if objects := o.silentSources(); len(objects) > 0 {
+		return warning("source_silent", "Data is missing", "no contact from the source of "+printable.List(objects, maxNames)+"; see SHOW REPLICATION SITES")
+	}
 	if objects := o.silent(); len(objects) > 0 {
 		return warning("silent", "Data is missing", "no rows within MAX_SILENCE for "+printable.List(objects, maxNames)+"; see SHOW SENDERS")
 	}
@@ -86,11 +105,15 @@ func (o Overview) arriving() client.Answer {
 		age = min(age, a.WriteAge)
 		rate += a.RowsPerSecond
 	}
+	window := ArrivalWindow
+	for _, db := range o.View.Databases {
+		window = max(window, ArrivalWindow+db.SourceInterval)
+	}
 	last := "the last row arrived " + printable.Duration(age) + " ago"
 	switch {
-	case age < ArrivalWindow && rate >= 2:
+	case age < window && rate >= 2:
 		return good("Arriving", fmt.Sprintf("about %.0f rows per second; %s", rate, last))
-	case age < ArrivalWindow:
+	case age < window:
 		return good("Arriving", last)
 	case !o.View.Level.Has(level.Second):
 		return notice("not_reported", "Unknown", "no recent rows through this host; hosts of release 0.1.0 do not report theirs")

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -31,6 +32,29 @@ func TestArriving(t *testing.T) {
 		var codes alarm.Code
 		o.findArrivals(func(code alarm.Code, _, _, _ string) { codes += code })
 		if got := o.arriving(); got.Cause != c.cause || codes != c.code {
+			t.Errorf("%+v: got %+v and %q", c, got, codes)
+		}
+	}
+}
+
+func TestSourceWithInterval(t *testing.T) {
+	for _, c := range []struct {
+		writeAge     time.Duration
+		state, cause string
+		codes        alarm.Code
+	}{
+		{15 * time.Minute, client.SourceConnected, "", ""},
+		{17 * time.Minute, client.SourceConnected, "silent", alarm.NoData},
+		{2 * time.Hour, client.SourceSilent, "source_silent", alarm.SourceSilent + alarm.NoData},
+	} {
+		o := Overview{
+			View:     &meta.View{Level: level.Second, Databases: []meta.Database{{Name: "d", MaxSilence: time.Minute, SourceInterval: 15 * time.Minute}}},
+			Arrivals: map[string]Arrival{"d": {DiscardAge: Never, WriteAge: c.writeAge}},
+			Incoming: []client.IncomingDatabase{{Database: "d", State: c.state}},
+		}
+		var codes alarm.Code
+		o.findArrivals(func(code alarm.Code, _, _, _ string) { codes += code })
+		if got := o.arriving(); got.Cause != c.cause || codes != c.codes {
 			t.Errorf("%+v: got %+v and %q", c, got, codes)
 		}
 	}

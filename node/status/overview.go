@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -40,6 +41,8 @@ type Overview struct {
 	// Arrivals has an element for each database, and is set by the caller of Build. The empty name
 	// stands for databases that do not exist, or that the sender may not see.
 	Arrivals map[string]Arrival
+	// Incoming lists the databases that pipes feed. It is set by the caller of Build, too.
+	Incoming []client.IncomingDatabase
 
 	recent    []plan.Report // of the online hosts, unless they are late
 	newGroups []id.Group    // too young for the reports to cover them

@@ -112,6 +112,7 @@ func Restrict(s client.Status, v *meta.View, user string) client.Status {
 	}
 	// All requests share the slices of s.Replication.
 	s.Sources = slices.DeleteFunc(slices.Clone(s.Sources), func(x client.PipeSource) bool { return hidden(x.Database) })
+	s.Incoming = slices.DeleteFunc(slices.Clone(s.Incoming), func(x client.IncomingDatabase) bool { return hidden(x.Database) })
 	s.Pipes = slices.Clone(s.Pipes)
 	for i := range s.Pipes {
 		p := &s.Pipes[i]

@@ -102,7 +102,7 @@ groups:
         labels: {severity: warning}
         annotations: *alarm
       - alert: SamplesAreMissing
-        expr: max without (instance) (tnode_alarm{code=~"SAMPLES_DISCARDED|NO_DATA"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"SAMPLES_DISCARDED|SOURCE_SILENT|NO_DATA"}) == 1
         labels: {severity: warning}
         annotations: *alarm
 

@@ -65,8 +65,9 @@ func TestHub(t *testing.T) {
 	run(at8, "CREATE DATABASE plant VGROUPS 1 KEEP 30d PRECISION 'us'", createPumps, insert(9, 80), "CREATE DATABASE history VGROUPS 1 PRECISION 'us'",
 		"CREATE STREAM hourly INTO history.pumps_1h AS SELECT _wstart, MAX(flow) AS peak FROM plant.pumps PARTITION BY tbname INTERVAL(1h)")
 	run(atHub, "CREATE DATABASE plant_ship7 VGROUPS 1", "CREATE USER ship7 PASS '"+shipPassword+"'", "GRANT UPLOAD ON plant_ship7.* TO ship7")
-	mustRunTnode(t, asShip7("start", ship7, "--as-site", "ship7", "plant")...)
+	mustRunTnode(t, asShip7("start", ship7, "--as-site", "ship7", "--interval", "0", "plant")...)
 	mustRunTnode(t, pipe("start", ship8, "--as-site", "ship8", "plant")...)
+	awaitCell(t, at8, "SHOW PIPES", "interval_seconds", "60")
 	mustRunTnode(t, pipe("start", ship8, "history")...) // extends the site's pipe
 	checkTnodeFails(t, "not as the site ship9", pipe("start", ship8, "--as-site", "ship9", "plant")...)
 	hubHas(flows7, "[[1] [2]]")
@@ -103,7 +104,7 @@ func TestHub(t *testing.T) {
 	mustRunTnode(t, "backup", "-h", hub.HTTP, "--database", "plant_ship7", saved)
 	mustRunTnode(t, "restore", "-h", rebuilt.HTTP, "--database", "plant_ship7", "--as", "plant", saved)
 	run(atRebuilt, "ALTER DATABASE plant REPLICATE 1", insert(4, 6))
-	mustRunTnode(t, asShip7("start", rebuilt, "--as-site", "ship7", "plant")...)
+	mustRunTnode(t, asShip7("start", rebuilt, "--as-site", "ship7", "--interval", "0", "plant")...)
 	hubHas("SELECT COUNT(*), SUM(flow) FROM plant_ship7.p1", "[[6 16]]")
 
 	run(atHub, "REVOKE ALL ON plant_ship7.* FROM ship7")

@@ -44,6 +44,8 @@ type Host interface {
 	// the handshake or is waiting for a dropped database.
 	URLs() map[id.Host]string
 	RecordHandshake(replication.HandshakeRequest)
+	// RecordDelivery records a delivery that has succeeded, and the size of its compressed body.
+	RecordDelivery(r replication.DeliveryRequest, bytes int)
 }
 
 // Rights admits and authorizes the requests of an account, and logs its changes. *access.Controller implements it.
@@ -72,8 +74,9 @@ func Register(server *api.Server, auth *api.Authenticator, rights Rights, host H
 	server.Handle(pipes.PathUsers, h.endpoint(h.importUsers))
 }
 
-// method handles an authenticated, decompressed request and returns the response value.
-type method func(ctx context.Context, s access.Session, body []byte) (any, error)
+// method handles an authenticated, decompressed request and returns the response value. wireBytes is the
+// size of the body before decompression.
+type method func(ctx context.Context, s access.Session, body []byte, wireBytes int) (any, error)
 
 func (h *handler) endpoint(run method) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -102,6 +105,7 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 		f.Login = true
 		return nil, f
 	}
+	h.server.AllowThinLink(r, replication.MaxRequestBytes, pipes.MinBytesPerSecond)
 	compressed, err := h.server.ReadBodyUpTo(r, s.User, replication.MaxRequestBytes)
 	if err != nil {
 		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
@@ -117,7 +121,7 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 		return nil, err
 	}
 	s.Pipe = true
-	return run(outcome.WithBlockedWait(ctx, time.Second), s, body) // respond before the source times out
+	return run(outcome.WithBlockedWait(ctx, time.Second), s, body, len(compressed.Bytes())) // respond before the source times out
 }
 
 // pipeRequest is a database name that describes a pipe's request in a permission error.
@@ -149,10 +153,13 @@ func (h *handler) checkReplicate(ctx context.Context, s access.Session, database
 const handshakeTimeout = 4 * time.Second
 
 // handshake handles the handshake of a stream. It creates the database if it is missing.
-func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) (any, error) {
+func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, _ int) (any, error) {
 	req, err := replication.DecodeHandshakeRequest(body)
 	if err != nil {
 		return nil, err
+	}
+	if !sql.IsPipeInterval(req.Interval) {
+		req.Interval = sql.MaxPipeInterval
 	}
 	if err := h.checkClusterID(req.To); err != nil {
 		return nil, err
@@ -181,6 +188,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) 
 	if !req.NoRemovals { // such a source drops and renames nothing here
 		h.recordSchemaOwner(ctx, s, req.Database, req.SchemaOwner)
 	}
+	h.recordInterval(ctx, req)
 	resp.Hosts = h.host.URLs()
 	return resp, nil
 }
@@ -310,7 +318,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 }
 
 // deliver authorizes one batch of a stream and applies it.
-func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (any, error) {
+func (h *handler) deliver(ctx context.Context, s access.Session, body []byte, wireBytes int) (any, error) {
 	ctx = rpc.WithWriter(ctx, h.host.View(), s.User)
 	r, err := replication.DecodeDeliveryRequest(body)
 	if err == nil {
@@ -324,6 +332,7 @@ func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (a
 	if err != nil {
 		return result, err // the source keeps the rows, and raises its own alarm
 	}
+	h.host.RecordDelivery(r, wireBytes)
 	key := s.Sender(r.Database)
 	h.senders.Stored(key, result.Stored)
 	h.senders.Discarded(key, result.TooOld, "pipe: the rows are older than KEEP of this cluster")
@@ -334,7 +343,7 @@ func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (a
 
 // importUsers creates those users and grants of a source that this cluster lacks. It ignores
 // grants that go beyond the databases that the pipe's own account may replicate.
-func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte) (any, error) {
+func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte, _ int) (any, error) {
 	if err := h.rights.Allow(ctx, s, pipeRequest("the list of users"), sql.Permission{Right: sql.RightImportUsers}); err != nil {
 		return nil, err
 	}

@@ -33,8 +33,9 @@ type fakeSink struct {
 	created []meta.Options
 }
 
-func (s *fakeSink) View() *meta.View                           { return &s.view }
-func (*fakeSink) RecordHandshake(replication.HandshakeRequest) {}
+func (s *fakeSink) View() *meta.View                              { return &s.view }
+func (*fakeSink) RecordDelivery(replication.DeliveryRequest, int) {}
+func (*fakeSink) RecordHandshake(replication.HandshakeRequest)    {}
 
 func (s *fakeSink) Refresh(context.Context) (*meta.View, error) { return &s.view, nil }
 func (*fakeSink) Now() time.Time                                { return time.Now() }
@@ -115,7 +116,7 @@ func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	s := newSink()
 	h := &handler{rights: s, host: s, log: discardLog}
 	for _, run := range []method{h.handshake, h.importUsers} {
-		_, err := run(t.Context(), access.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
+		_, err := run(t.Context(), access.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`), 0)
 		if err == nil || replication.FailureOf(err).Cause != replication.Unavailable || s.created != nil {
 			t.Errorf("got %v and databases %v, want Unavailable and none", err, s.created)
 		}
@@ -128,7 +129,7 @@ func TestRequestsRejectedForRoot(t *testing.T) {
 	h := &handler{rights: s, host: s, log: discardLog}
 	for want, padding := range map[string]int{"REPLICATE 0 at the sink": 0, "JSON header has": 64 << 10} {
 		for _, run := range []method{h.handshake, h.deliver} {
-			_, err := run(t.Context(), access.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)))
+			_, err := run(t.Context(), access.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)), 0)
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
@@ -145,7 +146,7 @@ func FuzzBodies(f *testing.F) {
 		s := newSink()
 		h := &handler{rights: s, host: s, log: discardLog}
 		for _, run := range []method{h.handshake, h.deliver, h.importUsers} {
-			if _, err := run(t.Context(), access.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.checkClusterID(9).Error() || s.created != nil {
+			if _, err := run(t.Context(), access.Session{User: "guest"}, body, 0); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.checkClusterID(9).Error() || s.created != nil {
 				t.Errorf("got %v", err)
 			}
 		}
@@ -213,7 +214,7 @@ func TestInvalidNamesAreRejected(t *testing.T) {
 	if err := h.createDatabase(t.Context(), root, &replication.HandshakeRequest{Database: "a\nb", Options: meta.DefaultOptions()}); err == nil {
 		t.Error("a database with a newline in its name was created")
 	}
-	if _, err := h.importUsers(t.Context(), root, []byte(`{"Users":[{"Name":"a\nb"}]}`)); err == nil {
+	if _, err := h.importUsers(t.Context(), root, []byte(`{"Users":[{"Name":"a\nb"}]}`), 0); err == nil {
 		t.Error("a user with a newline in its name was imported")
 	}
 }

@@ -50,6 +50,8 @@ func (l *Lister) showReplication(ctx context.Context, s access.Session, q *sql.S
 		t = listSkips(view.Skips, maySee)
 	case sql.ShowReplicationSources:
 		t = listSources(survey().Sources, maySee)
+	case sql.ShowReplicationSites:
+		t = listIncoming(survey().Incoming, maySee)
 	case sql.ShowReplicationStreams:
 		t = listStreams(survey().Pipes, maySee)
 	case sql.ShowReplicationTasks:
@@ -67,7 +69,7 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 	masker := view.Masker(u.Name)
 	t := route.NewPart(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
 		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt),
-		varchar("sink_suffix", 32), column("removals", sql.TypeTinyInt))
+		varchar("sink_suffix", 32), column("removals", sql.TypeTinyInt), bigint("interval_seconds"))
 	for _, p := range pipes {
 		stored, _ := view.Pipe(p.Name)
 		shown := meta.Pipe{All: stored.All}
@@ -80,7 +82,7 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 		}
 		t.AddRow(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(shown.DatabaseList()),
 			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(masker.PipeText(p.Note)), timeOrNull(p.Created), user, zeroOrOne(stored.Users),
-			text(stored.Suffix), zeroOrOne(!stored.NoRemovals))
+			text(stored.Suffix), zeroOrOne(!stored.NoRemovals), integer(int64(stored.Sink.Interval.Seconds())))
 	}
 	return t
 }
@@ -88,7 +90,7 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 func listStreams(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, statusColumn, varchar("source", 134), sinkColumn,
 		bigint("current"), bigint("latest"), bigint("diff"), refusalsColumn, column("resync_percent", sql.TypeInt), bigint("resynced_rows"),
-		bigint("runway_seconds"), noteColumn)
+		bigint("runway_seconds"), noteColumn, column("lingering", sql.TypeTinyInt))
 	for _, p := range pipes {
 		for _, x := range p.Streams {
 			if !maySee(x.Database) {
@@ -99,7 +101,8 @@ func listStreams(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 				current, latest, diff = integer(int64(x.Current)), integer(int64(x.Latest)), integer(int64(x.Diff))
 			}
 			t.AddRow(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.State), text(x.Status), text(x.Source), text(strings.Join(p.Sink, ",")),
-				current, latest, diff, text(x.Refused()), integerOrNull(x.ResyncPercent), integer(x.ResyncedRows), integerOrNull(x.RunwaySeconds), text(x.Note))
+				current, latest, diff, text(x.Refused()), integerOrNull(x.ResyncPercent), integer(x.ResyncedRows), integerOrNull(x.RunwaySeconds), text(x.Note),
+				zeroOrOne(x.Lingering))
 		}
 	}
 	return t
@@ -142,6 +145,18 @@ func listSources(sources []client.PipeSource, maySee func(string) bool) *route.P
 		if maySee(x.Database) {
 			t.AddRow(text(x.Pipe), text(x.Cluster), text(x.From), text(x.Database), integer(int64(x.Vgroup)), integer(int64(x.Current)),
 				timeOrNull(x.Delivered), zeroOrOne(x.Connected))
+		}
+	}
+	return t
+}
+
+func listIncoming(databases []client.IncomingDatabase, maySee func(string) bool) *route.Part {
+	t := route.NewPart(databaseName, varchar("state", 9), column("last_contact", sql.TypeTimestamp), bigint("lag_seconds"), bigint("bytes"),
+		bigint("interval_seconds"), pipeColumn, varchar("source_cluster", 20), varchar("source", 134))
+	for _, x := range databases {
+		if maySee(x.Database) {
+			t.AddRow(text(x.Database), text(x.State), timeOrNull(x.LastContact), integerOrNull(x.LagSeconds), integer(x.Bytes),
+				integer(x.IntervalSeconds), text(x.Pipe), text(x.Cluster), text(x.From))
 		}
 	}
 	return t

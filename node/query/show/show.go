@@ -105,7 +105,7 @@ func (l *Lister) Show(ctx context.Context, s access.Session, q *sql.Show) (*rout
 	case sql.ShowFailovers:
 		return l.showFailovers(), nil
 	case sql.ShowPipes, sql.ShowReplicationStreams, sql.ShowReplicationTasks, sql.ShowReplicationMetrics,
-		sql.ShowReplicationSkips, sql.ShowReplicationDatabases, sql.ShowReplicationSources:
+		sql.ShowReplicationSkips, sql.ShowReplicationDatabases, sql.ShowReplicationSources, sql.ShowReplicationSites:
 		return l.showReplication(ctx, s, q)
 	case sql.ShowAlarms:
 		return l.showAlarms(s), nil

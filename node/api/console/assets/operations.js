@@ -19,7 +19,7 @@ export function operationsPage(root, signal) {
       hasSites(status) && siteCard(status.sites, signal),
       taskCard(status, recovery),
       pipeCard(status.pipes ?? []),
-      status.sources && sourceCard(status));
+      status.incoming && sourceCard(status));
   };
 }
 
@@ -98,15 +98,18 @@ export function pipeCard(pipes) {
     table(['Pipe', 'To', 'State', numeric('Log entries behind'), numeric('Mean lag')], rows, 'This cluster does not replicate to another one.'));
 }
 
-function sourceCard({ sources, at }) {
-  const rows = [...Map.groupBy(sources, (s) => `${s.cluster} ${s.pipe}`).values()].map((streams) => {
-    const delivered = Math.max(...streams.map((s) => Date.parse(s.delivered) || 0));
-    return [
-      streams[0].pipe || '(unknown)',
-      streams[0].from,
-      `${streams.filter((s) => s.connected).length} of ${streams.length}`,
-      delivered > 0 ? `${format.elapsed(delivered, at)} ago` : 'unknown',
-    ];
-  });
-  return card('Pipes from other clusters', table(['Pipe', 'From', 'Vgroups connected', 'Last delivery'], rows));
+const sourceLevels = { silent: 'bad', late: 'warn', connected: 'good' }; // the worst first
+
+function sourceCard({ incoming, at }) {
+  const order = Object.keys(sourceLevels);
+  const rows = incoming.toSorted((a, b) => order.indexOf(a.state) - order.indexOf(b.state)).map((s) => [
+    s.database,
+    s.pipe || '–',
+    s.from || '–',
+    badge(sourceLevels[s.state], s.state),
+    s.last_contact ? `${format.elapsed(s.last_contact, at)} ago` : 'unknown',
+    s.lag_seconds === undefined ? '–' : format.elapsed(0, 1000 * s.lag_seconds),
+    format.bytes(s.bytes),
+  ]);
+  return card('Pipes from other clusters', table(['Database', 'Pipe', 'From', 'State', 'Last contact', numeric('Lag'), numeric('Received')], rows));
 }

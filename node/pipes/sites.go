@@ -1,0 +1,119 @@
+package pipes
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file sums up the incoming streams (incoming.go) by database, and decides when a source is
+// late or silent. A hub has one database for each site, so the result is its list of sites.
+//
+// The interval of a source is in the metadata, and its last delivery is in the stream checkpoints.
+// Both are replicated, so a source stays silent across a restart or a failover.
+
+// connectedFor returns how long the source of db counts as connected after a contact.
+func connectedFor(db meta.Database) time.Duration {
+	contact := replication.Pace(db.SourceInterval).Contact()
+	return contact + max(contact/5, 15*time.Second) // for a slow link and a few retries
+}
+
+// silentAfter returns the time without contact that raises SOURCE_SILENT, or zero for never. A source
+// without an interval raises none: it is no site, and has no way to announce that its pipe was dropped.
+func silentAfter(db meta.Database) time.Duration {
+	if db.SourceInterval == 0 {
+		return 0
+	}
+	return max(2*replication.Pace(db.SourceInterval).Contact(), db.MaxSilence)
+}
+
+// sourceRecords holds what all hosts know about the source of one database.
+type sourceRecords struct {
+	lastContact time.Time
+	named       contact                 // the newest contact that has the names from a handshake
+	streams     map[op.StreamID]contact // the newest contact of each stream
+	bytes       int64
+}
+
+// sourceRecords groups the reports by database.
+func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
+	all := map[string]*sourceRecords{}
+	seen := func(database string, at time.Time) *sourceRecords {
+		if all[database] == nil {
+			all[database] = &sourceRecords{streams: map[op.StreamID]contact{}}
+		}
+		x := all[database]
+		if at.After(x.lastContact) {
+			x.lastContact = at
+		}
+		return x
+	}
+	for _, row := range s.previous { // a vgroup reports no checkpoints during an election
+		if db, _ := s.view.Database(row.Database); row.LastContact.After(db.Created) {
+			seen(row.Database, row.LastContact)
+		}
+	}
+	for _, r := range s.reports {
+		for _, cp := range r.Incoming {
+			seen(cp.Database, cp.At)
+		}
+		for _, c := range r.Contacts {
+			x := seen(c.Database, c.At)
+			x.bytes += c.Bytes
+			if c.At.After(x.streams[c.Stream].At) {
+				x.streams[c.Stream] = c
+			}
+			if c.Cluster != 0 && c.At.After(x.named.At) {
+				x.named = c
+			}
+		}
+	}
+	return all
+}
+
+// incoming returns a row for each database that a pipe feeds or has fed. REPLICATE 0 retires a source.
+func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) {
+	records := s.sourceRecords()
+	for _, db := range s.view.Databases {
+		x, contacted := records[db.Name]
+		if db.NoReplicate || !contacted && db.SourceInterval == 0 {
+			continue
+		}
+		x = cmp.Or(x, &sourceRecords{})
+		row := client.IncomingDatabase{
+			Database: db.Name, Pipe: x.named.Pipe, Cluster: clusterName(x.named.Cluster), From: x.named.From, State: client.SourceLate,
+			LastContact: x.lastContact, Bytes: x.bytes, IntervalSeconds: int64(db.SourceInterval.Seconds()),
+		}
+		// A request for a resync clears the time in the checkpoints, and a restart then loses it.
+		silence := max(now.Sub(cmp.Or(x.lastContact, s.started)), 0)
+		if limit := silentAfter(db); limit > 0 && silence > limit {
+			row.State = client.SourceSilent
+		} else if contacted && silence < connectedFor(db) {
+			row.State = client.SourceConnected
+		}
+		if lag, known := x.reportedLag(connectedFor(db)); known {
+			row.LagSeconds = new(int64((lag + silence).Seconds()))
+		}
+		list = append(list, row)
+	}
+	return list
+}
+
+// reportedLag returns the largest lag that the streams have reported. It ignores a stream that was
+// not connected at the last contact, such as that of a vgroup which the source has split since.
+func (x *sourceRecords) reportedLag(connectedFor time.Duration) (lag time.Duration, known bool) {
+	for _, c := range x.streams {
+		if x.lastContact.Sub(c.At) >= connectedFor {
+			continue
+		}
+		if c.Lag == nil {
+			return 0, false
+		}
+		lag, known = max(lag, *c.Lag), true
+	}
+	return lag, known
+}

@@ -1,0 +1,64 @@
+package pipes
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+func TestIncomingDatabases(t *testing.T) {
+	const day = 24 * time.Hour
+	site := meta.Database{SourceInterval: time.Minute}
+	stored := func(ago time.Duration) report {
+		return report{Incoming: []incomingCheckpoint{{Database: "d", At: noon.Add(-ago)}}}
+	}
+	request := func(g id.Group, ago time.Duration, lag *time.Duration) report {
+		return report{Contacts: []contact{{Stream: op.StreamID{Group: g}, Database: "d", At: noon.Add(-ago), Lag: lag, Bytes: 10}}}
+	}
+	none, hour := new(time.Duration(0)), new(time.Hour)
+	for _, c := range []struct {
+		name     string
+		db       meta.Database
+		reports  []report
+		previous time.Duration // age of the last contact in the previous result
+		want     string
+	}{
+		{"idle between two contacts", site, []report{request(2, 30*time.Minute, none)}, 0, "connected, 10 bytes, lag 1800"},
+		{"a missed contact", site, []report{request(2, 45*time.Minute, none)}, 0, "late, 10 bytes, lag 2700"},
+		{"silent, after a restart of the hub", site, []report{stored(2 * time.Hour)}, 0, "silent, 0 bytes"},
+		{"silent, during an election", site, nil, 2 * time.Hour, "silent, 0 bytes"},
+		{"no record, soon after a restart", site, nil, 0, "late, 0 bytes"},
+		{"a ship within its limit", meta.Database{SourceInterval: time.Minute, MaxSilence: 7 * day}, []report{stored(6 * day)}, 0, "late, 0 bytes"},
+		{"a ship beyond its limit", meta.Database{SourceInterval: time.Minute, MaxSilence: 7 * day}, []report{stored(8 * day)}, 0, "silent, 0 bytes"},
+		{"a short MAX_SILENCE", meta.Database{SourceInterval: time.Minute, MaxSilence: time.Minute}, []report{stored(20 * time.Minute)}, 0, "connected, 0 bytes"},
+		{"retired", meta.Database{SourceInterval: time.Minute, NoReplicate: true}, []report{stored(day)}, 0, ""},
+		{"a dropped pipe without an interval", meta.Database{}, []report{stored(day)}, 0, "late, 0 bytes"},
+		{"no pipe", meta.Database{}, nil, 0, ""},
+		{"one vgroup has a backlog", site, []report{request(2, 0, none), request(3, time.Minute, hour)}, 0, "connected, 20 bytes, lag 3600"},
+		{"one vgroup resyncs", site, []report{request(2, 0, none), request(3, time.Minute, nil)}, 0, "connected, 20 bytes"},
+		{"a vgroup from before a split", site, []report{request(4, 0, none), request(2, day, hour)}, 0, "connected, 20 bytes, lag 0"},
+		{"the backlog went to the other host", site, []report{request(2, time.Minute, hour), request(2, 0, none)}, 0, "connected, 20 bytes, lag 0"},
+	} {
+		c.db.Name = "d"
+		s := newClusterStatus(&meta.View{Databases: []meta.Database{c.db}}, c.reports)
+		s.started = noon.Add(-time.Minute)
+		if c.previous > 0 {
+			s.previous = []client.IncomingDatabase{{Database: "d", LastContact: noon.Add(-c.previous)}}
+		}
+		got := ""
+		for _, x := range s.incoming(noon) {
+			got += fmt.Sprintf("%s, %d bytes", x.State, x.Bytes)
+			if x.LagSeconds != nil {
+				got += fmt.Sprint(", lag ", *x.LagSeconds)
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}

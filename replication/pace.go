@@ -1,0 +1,62 @@
+package replication
+
+import "time"
+
+// On a metered link the requests cost more than the rows: a delivery has about 1 KB of headers and
+// acknowledgements, and a new TLS connection 5 KB. The option 'sink.interval' trades delay for fewer
+// requests, and this file derives all periods of a stream from it. See
+// docs/internals/decisions/00XX-thin-links.md.
+
+// A Pace is the value of 'sink.interval'. The zero value sends rows as soon as possible.
+type Pace time.Duration
+
+const (
+	// minLinger lets entries accumulate, so that a busy source sends few batches.
+	minLinger = 80 * time.Millisecond
+
+	minContact, maxContact = 5 * time.Second, 30 * time.Minute
+	intervalsPerContact    = 30
+
+	// minConfirmInterval limits how long the log retains entries that the sink already has.
+	minConfirmInterval = 10 * time.Second
+	// maxHeartbeatInterval keeps the sink from assuming after directTimeout that an idle pipe has ended.
+	maxHeartbeatInterval = directTimeout / 6
+)
+
+// linger is the time from the start of one batch to the start of the next, unless that one is full.
+func (p Pace) linger() time.Duration { return max(time.Duration(p), minLinger) }
+
+// Contact is the time between two handshakes. It bounds the time until an idle stream notices that
+// its sink is unreachable or has lost data.
+func (p Pace) Contact() time.Duration {
+	return min(max(intervalsPerContact*time.Duration(p), minContact), maxContact)
+}
+
+// confirmInterval is the time between two updates of the retention pin. An update costs a request
+// for each vgroup of the sink that the last batch had no rows for.
+func (p Pace) confirmInterval() time.Duration { return max(p.Contact()/3, minConfirmInterval) }
+
+// probeInterval is the time between two probes of held tables (hold.go).
+func (p Pace) probeInterval() time.Duration { return max(p.Contact()/3, 2*time.Second) }
+
+// heartbeatInterval is the least time between two empty deliveries to all vgroups of the sink. An
+// idle stream sends them only after a handshake. With an interval it does so after each handshake,
+// because they are the sink's durable record of the last contact.
+func (p Pace) heartbeatInterval() time.Duration {
+	if p == 0 {
+		return maxHeartbeatInterval
+	}
+	return min(p.Contact()/2, maxHeartbeatInterval)
+}
+
+// outagePause is the least pause before the next attempt of a stream that has failed for the given
+// time. It prolongs an outage by at most a quarter.
+func (p Pace) outagePause(failing time.Duration, stopped bool) time.Duration {
+	switch {
+	case p == 0:
+		return 0
+	case stopped: // a refusal costs a whole connection, and a dead link only a few packets
+		return min(failing/4, p.Contact())
+	}
+	return min(failing/4, p.Contact()/3)
+}
