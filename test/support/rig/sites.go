@@ -45,6 +45,15 @@ type Line struct {
 // Degrade sends all packets from one machine to the given others over line, until RestoreLines is
 // called. Each direction of a link can have one line.
 func (r *Rig) Degrade(from string, to []string, line Line) error {
+	var addresses []string
+	for _, name := range to {
+		addresses = append(addresses, r.Address(name))
+	}
+	return r.DegradeRoutes(from, addresses, line)
+}
+
+// DegradeRoutes is like Degrade, but takes IP addresses, which may belong to another rig.
+func (r *Rig) DegradeRoutes(from string, to []string, line Line) error {
 	ns := r.Namespace(from)
 	table := 100 + len(r.net.tuns) // each line has its own routing table
 	device := fmt.Sprintf("delay%dt%d", r.net.number, table)
@@ -61,8 +70,8 @@ func (r *Rig) Degrade(from string, to []string, line Line) error {
 		fmt.Sprintf("ip netns exec %s sysctl net.ipv4.ip_forward=1 net.ipv4.conf.all.accept_local=1 "+
 			"net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.eth0.rp_filter=0 net.ipv4.conf.%s.rp_filter=0", ns, device),
 	}
-	for _, name := range to { // "iif lo" matches local packets, but not forwarded ones
-		rule := fmt.Sprintf("iif lo to %s lookup %d", r.Address(name), table)
+	for _, address := range to { // "iif lo" matches local packets, but not forwarded ones
+		rule := fmt.Sprintf("iif lo to %s lookup %d", address, table)
 		lines = append(lines, "ip -n "+ns+" rule add "+rule)
 		r.net.undoRules = append(r.net.undoRules, "ip -n "+ns+" rule del "+rule)
 	}
