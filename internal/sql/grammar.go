@@ -176,6 +176,21 @@ COUNT_WINDOW(rows [, step])`,
 	Text:     "Returns the rows of all queries. Without ALL, it removes duplicates. A query with its own ORDER BY or LIMIT must be in parentheses.",
 	Examples: []string{"SELECT ts, flow FROM p1 UNION ALL SELECT ts, flow FROM p2 ORDER BY ts"},
 }, {
+	Name:   "Database patterns",
+	Syntax: "FROM `pattern`.table",
+	Text: "Reads the tables of one name in several databases, such as those of the sites at a hub. Each * in the pattern stands for any text, and case matters. " +
+		"A database is left out if it has no such table, or if the account may not read it. If none remains, the query fails. " +
+		"The pseudo column dbname has the database of a row, and a condition on it alone skips the other databases. " +
+		"Tables in different databases may have the same name: PARTITION BY tbname combines them, and PARTITION BY dbname, tbname keeps each series apart. " +
+		"Columns and tags are matched by name, and are NULL in a database that lacks them. One that is itself named dbname or tbname is hidden. " +
+		"If a database differs from most others in its precision, in the name of its timestamp or in the type of a column that the query reads, the query fails and names it. " +
+		"Only a query takes a pattern, and a new database cannot have a * in its name. The patterns of a statement match at most 4,096 databases in all.",
+	Examples: []string{
+		"SELECT dbname, AVG(flow) FROM `plant*`.pumps PARTITION BY dbname",
+		"SELECT dbname, tbname, LAST(flow) FROM `*`.pumps GROUP BY dbname, tbname",
+	},
+	Unsupported: []string{"DELETE FROM `plant*`.pumps"},
+}, {
 	Name:     "EXPLAIN",
 	Syntax:   "EXPLAIN [ANALYZE] [VERBOSE {TRUE | FALSE}] [RATIO fraction] query",
 	Text:     "Shows the plan of a query. Each line is an operator, with its inputs indented below it. A Scan shows the SQL that each vgroup runs. ANALYZE also runs the query, and adds rows and times. VERBOSE and RATIO have no effect.",

@@ -137,6 +137,15 @@ func (c *Controller) AllowsAllTables(s Session, database string) bool {
 	return c.UserOf(s).MayInsert(database, "", "")
 }
 
+// MayRead reports whether Allow would let the session read a table. It logs no denial.
+func (c *Controller) MayRead(ctx context.Context, s Session, table sql.TableName) (may bool, err error) {
+	err = c.router.RetryOnReroute(ctx, func() error {
+		may, err = c.hasTableRight(ctx, s, new(c.UserOf(s)), sql.Permission{Right: sql.RightRead, On: table})
+		return err
+	})
+	return may, err
+}
+
 // UserOf returns the session's account, or one without rights if it has been dropped.
 func (c *Controller) UserOf(s Session) meta.User {
 	u, _ := c.cluster.View().User(s.User)

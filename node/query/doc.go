@@ -12,6 +12,6 @@
 // provides access to both.
 //
 // A SELECT is planned by node/query/plan and executed by node/query/exec. This package connects them to
-// the cluster: it finds the tables (select.go, systemtables.go), fetches pages from the leaders
-// (pages.go), and tracks the running queries (running.go).
+// the cluster: it finds the tables (select.go, pattern.go, systemtables.go), fetches pages from the
+// leaders (pages.go), and tracks the running queries (running.go).
 package query

@@ -237,7 +237,10 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if !onlyReads(parsed) {
 		waitCtx = rpc.WithWriter(waitCtx, e.cluster.View(), s.User)
 	}
-	needs := parsed.Permissions()
+	needs, matches, err := e.expandPatterns(waitCtx, s, parsed)
+	if err != nil {
+		return nil, err
+	}
 	s.Permit = e.access.NewPermit(s, needs...)
 	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, needs...) })
 	endChange := func() {}
@@ -251,7 +254,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	}
 	var result *Result
 	if err == nil && selectOf(parsed) != nil {
-		result, err = e.runQuery(ctx, s, parsed, text, leave)
+		result, err = e.runQuery(ctx, s, parsed, matches, text, leave)
 	} else if q, ok := parsed.(*sql.Undelete); ok && err == nil {
 		result, err = e.runUndelete(ctx, s, *q, endChange) // MaxWait applies to each of its pages
 	} else if _, ok := parsed.(*sql.CreateStream); ok && err == nil {

@@ -99,7 +99,8 @@ func (w *resultWriter) firstRows(ctx context.Context, q *sql.Select, result *Res
 	defer cancel()
 	super, _, err := w.router.CurrentSuperTable(waitCtx, w.table.Database, w.table.Name)
 	isTarget := func(t sql.TableName) bool {
-		return w.session.DatabaseOf(t) == w.table.Database && (t.Name == w.table.Name || t.Name == super)
+		inDatabase := w.session.DatabaseOf(t) == w.table.Database || slices.Contains(w.matches[t], w.table.Database)
+		return inDatabase && (t.Name == w.table.Name || t.Name == super)
 	}
 	if err != nil || !slices.ContainsFunc(q.Tables(), isTarget) {
 		return result.page, err

@@ -251,9 +251,18 @@ func tablePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *exp
 	if err != nil {
 		return nil, err
 	}
-	leaf, err := plan.Leaf(r.Fragment, r.Groups, env, src.declaration())
+	schema := src.declaration()
+	if r.United != nil {
+		schema = *r.United
+	}
+	leaf, err := plan.Leaf(r.Fragment, r.Groups, env, schema)
 	if err != nil { // the coordinator has compiled the same fragment
 		return nil, causeOr(ctx, fault.ErrSchemaChanged)
+	}
+	if r.United != nil {
+		if err := leaf.Bind(r.Fragment.From.Table.Database, src.Schema); err != nil {
+			return nil, err
+		}
 	}
 	if r.Sampling != nil {
 		if err := samples.Attach(env.Memory, leaf, *r.Sampling, env.Precision); err != nil {

@@ -50,6 +50,7 @@ type selection struct {
 	*Engine
 	session access.Session
 	parsed  sql.Statement
+	matches patternMatches
 	running *runningQuery
 	env     expr.Env
 	// localSchema allows planning with the schema in the local replica. It is cleared once the leader's
@@ -66,7 +67,7 @@ type selection struct {
 
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT. It calls leave, which releases
 // the memory for parsing, once the statement has memory of its own.
-func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sql.Statement, text string, leave func()) (*Result, error) {
+func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sql.Statement, matches patternMatches, text string, leave func()) (*Result, error) {
 	ctx = e.cpu.Begin(ctx, session.Account())
 	waitCtx, cancel := e.withMaxWait(ctx)
 	w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
@@ -74,7 +75,7 @@ func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sq
 		return nil, err
 	}
 	leave()
-	return (&selection{Engine: e, session: session, parsed: parsed}).execute(ctx, text, w, w.Share)
+	return (&selection{Engine: e, session: session, parsed: parsed, matches: matches}).execute(ctx, text, w, w.Share)
 }
 
 // execute computes the first page of the statement. w is nil if share is that of a Task.
@@ -193,6 +194,9 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 
 // lookUp returns a table of the query, and the precision of its timestamps.
 func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table, sql.Precision, error) {
+	if _, isPattern := s.matches[name]; isPattern {
+		return s.lookUpPattern(ctx, name)
+	}
 	name.Database = s.session.DatabaseOf(name)
 	if name.Database == sql.InformationSchema {
 		t, err := s.systemTable(ctx, name)
@@ -209,15 +213,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	if s.inTask { // during an ALTER, another vgroup may lack a column that Task.Schema has returned
 		home = s.nearestGroup(db)
 	}
-	_, explains := s.parsed.(*sql.Explain) // EXPLAIN sends no request, so no leader would check the schema
-	splitting := db.Split.BeforeSwitch()   // the vgroups must be pinned before their first pages race with the switch
-	if v, ok := s.cluster.Vnode(home); ok && s.localSchema && !explains && !splitting {
-		if src, err := sourceOf(v, name.Name); err == nil {
-			t.Schema = src.declaration()
-		}
-	}
-	if t.Columns == nil {
-		s.localSchema = false
+	if t.Schema, s.localSchema = s.schemaInReplica(db, home, name.Name); !s.localSchema {
 		if t.Schema, err = s.fetchSchema(ctx, db, home, name.Name); err != nil {
 			return nil, 0, s.suggestTable(err, db, name.Name)
 		}
@@ -242,6 +238,18 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		return s.open(db, t, r, leaf, missing)
 	}
 	return t, db.Options.TimeUnit(), nil
+}
+
+// schemaInReplica returns the schema of a table in the local replica of g, if the plan may use it.
+func (s *selection) schemaInReplica(db meta.Database, g id.Group, table string) (route.Schema, bool) {
+	_, explains := s.parsed.(*sql.Explain) // EXPLAIN sends no request, so no leader would check the schema
+	splitting := db.Split.BeforeSwitch()   // the vgroups must be pinned before their first pages race with the switch
+	if v, ok := s.cluster.Vnode(g); ok && s.localSchema && !explains && !splitting {
+		if src, err := sourceOf(v, table); err == nil {
+			return src.declaration(), true
+		}
+	}
+	return route.Schema{}, false
 }
 
 // fetchSchema asks the leader of g for a schema. Meanwhile it charges for the widest response of a

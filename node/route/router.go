@@ -94,6 +94,8 @@ func (r *Router) Database(ctx context.Context, name string) (meta.Database, erro
 		return meta.Database{}, err
 	}
 	switch {
+	case !ok && sql.HasWildcard(name):
+		return meta.Database{}, &meta.Error{Code: errcode.NoDatabase, Text: "Database not exist: " + name + ": " + sql.PatternRemedy}
 	case !ok:
 		return meta.Database{}, &meta.Error{Code: errcode.NoDatabase, Text: "Database not exist: " + name}
 	case len(db.Groups) == 0:

@@ -47,7 +47,7 @@ func Gather(leaf *Leaf, sources []Fetch) *Node {
 		defer cancel()
 		merges := len(leaf.Order) > 0 && len(streams) > 1
 		if merges || leaf.MergesTables || leaf.Aggregation != nil {
-			g.pageBytes = min(max(minPageBytes, sharedPageBytes/len(streams)), route.MaxPageBytes)
+			g.pageBytes = min(max(minPageBytes, sharedPageBytes/max(1, len(streams))), route.MaxPageBytes)
 		}
 		if merges {
 			return g.merge(ctx, streams, leaf.Order, emit)

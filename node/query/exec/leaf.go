@@ -25,12 +25,14 @@ import (
 // FieldKind says where the values of a Field come from.
 type FieldKind uint8
 
-// The kinds of field. The last two are constant within a table.
+// The kinds of field. Those from FieldTag on are constant within a table.
 const (
 	FieldTime FieldKind = iota
 	FieldColumn
 	FieldTag
 	FieldTableName
+	FieldDatabaseName
+	FieldAbsent // NULL; see Leaf.Bind
 )
 
 // Field is an input column of the expressions of a Leaf.
@@ -53,6 +55,10 @@ type Leaf struct {
 	TableFilter *expr.Expr   // nil accepts all
 	TableKeys   []*expr.Expr // divide the tables into partitions
 	TagsOnly    bool         // return the TableKeys of each table, and read no rows
+
+	// These fields serve a database pattern; see leaf_united.go.
+	DatabaseFilter *expr.Expr // the part of TableFilter whose only input is DatabaseColumn; may be nil
+	database       string
 
 	// These fields select rows and compute their values.
 	Range      block.Range
@@ -131,6 +137,7 @@ type pageScan struct {
 	decodedBytes int64              // charged for the buffers of the storage engine
 	heldBytes    int64              // charged for the rows that it holds beside them
 	times        scan.ColumnSummary // the summary of the timestamps of a block
+	absent       scan.ColumnSummary // that of a FieldAbsent
 }
 
 // Page returns the page that r asks for, allocated from m. A page ends when it reaches r.Bytes or
@@ -355,6 +362,9 @@ func (s *pageScan) summaryOf(b *scan.Summary, field int) *scan.ColumnSummary {
 		first, last := block.Scalar{Int: b.First}, block.Scalar{Int: b.Last}
 		s.times = scan.ColumnSummary{HasValues: true, Min: first, Max: last, First: first, Last: last}
 		return &s.times
+	case FieldAbsent:
+		s.absent.Nulls = b.Rows
+		return &s.absent
 	}
 	return nil
 }
@@ -387,7 +397,7 @@ func (s *pageScan) loadField(i int, t *catalog.Table, rows *sql.Rows, column, fr
 		*in = *buffer
 	default:
 		buffer.Reset()
-		expr.Repeat(buffer, f.valueOf(s.src.Schema, t), to-from)
+		expr.Repeat(buffer, s.valueOf(f, s.src.Schema, t), to-from)
 		*in = *buffer
 	}
 }

@@ -21,10 +21,15 @@ import (
 // maxChunkTables bounds the tables that are read from one view of the store.
 const maxChunkTables = 1024
 
-// valueOf returns the value of a tag or of tbname.
-func (f *Field) valueOf(schema *catalog.Schema, t *catalog.Table) sql.Value {
-	if f.Kind == FieldTableName {
+// valueOf returns the value of a field that is constant within t.
+func (l *Leaf) valueOf(f *Field, schema *catalog.Schema, t *catalog.Table) sql.Value {
+	switch f.Kind {
+	case FieldTableName:
 		return sql.Value{Type: sql.TypeVarchar, Text: t.Name}
+	case FieldDatabaseName:
+		return sql.Value{Type: sql.TypeVarchar, Text: l.database}
+	case FieldAbsent:
+		return sql.Value{}
 	}
 	return schema.Tag(t, f.Index)
 }
@@ -34,7 +39,7 @@ func (l *Leaf) loadTables(b *Batch, schema *catalog.Schema, tables ...*catalog.T
 	Reset(b)
 	for _, t := range tables {
 		for i := range l.TableFields {
-			b.Columns[i].AppendValue(l.TableFields[i].valueOf(schema, t))
+			b.Columns[i].AppendValue(l.valueOf(&l.TableFields[i], schema, t))
 		}
 	}
 	b.Rows = len(tables)

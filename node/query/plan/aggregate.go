@@ -62,7 +62,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 // addImpliedKeys adds the tags among names to keys if each partition lies within one table. It
 // returns the other names.
 func (q *query) addImpliedKeys(keys *exprList, names []sql.Expr) (rest []sql.Expr) {
-	oneTable := slices.ContainsFunc(keys.exprs, q.src.isTableName) || q.src.table != nil && !q.src.table.Super
+	oneTable := q.src.identifiesTable(keys.exprs)
 	for _, e := range names {
 		if oneTable && q.src.perTable(e) {
 			keys.add(e)

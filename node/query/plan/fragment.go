@@ -42,7 +42,7 @@ func (s *source) scanOrder(columns []sql.Expr, order []exec.SortKey) bool {
 // readTable answers a request from a stored table.
 func (p *planner) readTable(s *source, r request) (*exec.Node, error) {
 	columns := r.columns.exprs
-	if !s.table.Super && len(r.order) > 0 && r.partition == 0 && s.isTime(columns[r.order[0].Column]) {
+	if s.table.isSingle() && len(r.order) > 0 && r.partition == 0 && s.isTime(columns[r.order[0].Column]) {
 		r.order = r.order[:1] // the timestamps of a table are unique
 	}
 	f := fragmentOf(s.table, columns, r.where)
@@ -179,8 +179,11 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 	if b.Range, conditions, err = splitTimeRange(b.env, b.src, conditions); err != nil {
 		return err
 	}
-	var onTables, onRows []sql.Expr
+	var onDatabases, onTables, onRows []sql.Expr
 	for _, c := range conditions {
+		if b.src.perDatabase(c) {
+			onDatabases = append(onDatabases, c)
+		}
 		if b.src.perTable(c) {
 			onTables = append(onTables, c)
 			narrowTables(b.env, b.Leaf, b.src, c)
@@ -190,6 +193,9 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 	}
 	if onTables != nil {
 		b.TableFilter, err = b.env.CompileCondition(and(onTables), b.tableScope)
+	}
+	if onDatabases != nil && err == nil {
+		b.DatabaseFilter, err = b.env.CompileCondition(and(onDatabases), b.src.scope)
 	}
 	if onRows != nil && err == nil {
 		b.Filter, err = b.env.CompileCondition(and(onRows), b.rowScope)
@@ -227,7 +233,8 @@ func (b *leafBuilder) compileRows(f *sql.Select, items []sql.Expr) (err error) {
 	switch {
 	case b.src.scanOrder(items, order):
 		b.Order, b.Descending = order, order[len(order)-1].Desc
-		b.MergesTables = b.src.table.Super && !b.src.isTableName(keys[0])
+		first := slices.IndexFunc(keys, func(k sql.Expr) bool { return !b.src.isDatabaseName(k) }) // a leaf reads one database
+		b.MergesTables = b.src.table.Super && !b.src.isTableName(keys[first])
 		b.TableKeys, err = compileAll(b.env, keys[:len(keys)-1], b.tableScope)
 		if b.MergesTables && b.Distinct { // a merge keeps duplicates, which must not count
 			b.Limit = 0

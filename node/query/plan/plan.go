@@ -18,12 +18,15 @@ type Table struct {
 	Name sql.TableName // with its database
 	route.Schema
 
-	// Open returns the leaders that run a fragment on a stored table, and at least one. leaf is the
+	// Open returns the leaders that run a fragment on a stored table. leaf is the
 	// compiled fragment. star is true if the query may depend on the table's whole list of columns.
 	Open func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, star bool) []exec.Fetch
 	// List returns the rows of a system table. It may omit rows that fail one of the conditions.
 	List func(conditions []sql.Expr) *exec.Node
 }
+
+// isSingle reports whether t is one plain or child table.
+func (t *Table) isSingle() bool { return !t.Super && !t.United }
 
 // Build plans q. tables has an entry for each name in q.Tables(). The columns of the result have the
 // names that the client sees. Unless the query is cancelled, all errors are of type *sql.Error.

@@ -153,7 +153,7 @@ func (q *query) mayFilterBy(item sql.Expr) bool {
 		keys = slices.Concat(keys, q.groupBy)
 	}
 	isKey := slices.ContainsFunc(keys, func(key sql.Expr) bool { return sql.Equal(key, item) })
-	isImplied := f.perTable() && q.src.table != nil && slices.ContainsFunc(keys, q.src.isTableName)
+	isImplied := f.perTable() && slices.ContainsFunc(keys, q.src.isTableName) && q.src.identifiesTable(keys)
 	return (isKey || isImplied) && hasOneForm(f.Type)
 }
 

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -63,12 +64,13 @@ func explain(t *testing.T, query string) (string, error) {
 	tables := map[sql.TableName]*Table{}
 	for _, name := range q.Tables() {
 		schema := schemas[name.Name]
+		schema.United = sql.HasWildcard(name.Database)
 		open := func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, _ bool) []exec.Fetch {
 			checkLeaderAgrees(t, fragment, groups, env, schema, leaf)
 			leaves[fragment.String()] = describeLeaf(leaf)
 			return make([]exec.Fetch, 1) // EXPLAIN fetches nothing
 		}
-		tables[name] = &Table{Name: sql.TableName{Database: "d", Name: name.Name}, Schema: schema, Open: open}
+		tables[name] = &Table{Name: sql.TableName{Database: cmp.Or(name.Database, "d"), Name: name.Name}, Schema: schema, Open: open}
 	}
 	root, err := Build(q, env, tables)
 	if err != nil {
@@ -114,6 +116,7 @@ func describeLeaf(l *exec.Leaf) string {
 			parts = append(parts, fmt.Sprintf(format, args...))
 		}
 	}
+	add(l.DatabaseFilter != nil, "database filter")
 	add(l.Names != nil, "tables %v", l.Names)
 	for _, m := range l.TagMatches {
 		add(true, "index on %s", m.Tag)

@@ -29,7 +29,7 @@ type fieldRef struct{ table, name string }
 func (f *field) expr() *sql.Ref { return &sql.Ref{Table: f.ref.table, Name: f.ref.name} }
 
 // perTable reports whether f has one value for all rows of a stored table.
-func (f *field) perTable() bool { return f.Kind == exec.FieldTag || f.Kind == exec.FieldTableName }
+func (f *field) perTable() bool { return f.Kind >= exec.FieldTag }
 
 // source is the input of a SELECT.
 type source struct {
@@ -87,7 +87,7 @@ func (s *source) indexOf(e sql.Expr) int {
 	return -1
 }
 
-// scope gives the types of the fields. What is compiled with it must not be evaluated.
+// scope gives the types of the fields. It maps them all to the first column of a batch.
 func (s *source) scope(e sql.Expr) (int, sql.Column, error) {
 	if f := s.fieldOf(e); f != nil {
 		return 0, f.Column, nil
@@ -113,6 +113,31 @@ func (s *source) isTime(e sql.Expr) bool { return s.time != nil && sql.Equal(e, 
 func (s *source) isTableName(e sql.Expr) bool {
 	f := s.fieldOf(e)
 	return f != nil && f.Kind == exec.FieldTableName
+}
+
+func (s *source) isDatabaseName(e sql.Expr) bool {
+	f := s.fieldOf(e)
+	return f != nil && f.Kind == exec.FieldDatabaseName
+}
+
+// perDatabase reports whether e depends on the database of a pattern, and on nothing else that varies.
+func (s *source) perDatabase(e sql.Expr) bool {
+	varies := func(e sql.Expr) bool {
+		isOtherField := s.fieldOf(e) != nil && !s.isDatabaseName(e)
+		return isOtherField || isRandom(e)
+	}
+	return contains(s.isDatabaseName, e) && !contains(varies, e)
+}
+
+// identifiesTable reports whether all rows with equal keys belong to one stored table. The databases of a
+// pattern may have tables of the same name.
+func (s *source) identifiesTable(keys []sql.Expr) bool {
+	if s.table == nil {
+		return false
+	}
+	oneName := !s.table.Super || slices.ContainsFunc(keys, s.isTableName)
+	oneDatabase := !s.table.United || slices.ContainsFunc(keys, s.isDatabaseName)
+	return oneName && oneDatabase
 }
 
 // source plans a FROM clause, which may be nil. joined is true for one side of a join.
@@ -201,7 +226,7 @@ func countsRows(c *sql.Call) bool {
 // tableSource returns the source for a stored table of a statement, without its read function.
 func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers []sql.TableName, prefix string) *source {
 	used := usedColumns(m, t, statement)
-	fields := alloc.Make[field](m, 2+len(used)+len(t.Tags))[:0]
+	fields := alloc.Make[field](m, 3+len(used)+len(t.Tags))[:0]
 	add := func(kind exec.FieldKind, hidden bool, columns ...sql.Column) {
 		for i, c := range columns {
 			fields = append(fields, field{exec.Field{Column: c, Kind: kind, Index: i}, qualifiers, fieldRef{prefix, c.Name}, hidden, notTime})
@@ -215,8 +240,12 @@ func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers
 		name := sql.Column{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes}
 		fields = slices.Insert(fields, 1+len(used), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
 	}
+	if t.United {
+		name := exec.Field{Column: exec.DatabaseColumn, Kind: exec.FieldDatabaseName}
+		fields = slices.Insert(fields, 1+len(used), field{name, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
+	}
 	s := newSource(m, fields)
-	s.table, s.time, s.ordered = t, fields[0].expr(), !t.Super
+	s.table, s.time, s.ordered = t, fields[0].expr(), t.isSingle()
 	s.omitsColumns = 1+len(used) < len(t.Columns)
 	return s
 }

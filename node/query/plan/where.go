@@ -236,7 +236,7 @@ func narrowTables(env *expr.Env, leaf *exec.Leaf, src *source, condition sql.Exp
 	case f == nil || !convertForIndex(env, values, literals, f.Type):
 	case f.Kind == exec.FieldTag:
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: f.Name, Values: values})
-	case leaf.Names == nil:
+	case f.Kind == exec.FieldTableName && leaf.Names == nil:
 		for _, v := range values {
 			leaf.Names = alloc.Append(env.Memory, leaf.Names, sql.Truncate(v.Text, catalog.MaxNameBytes))
 		}
