@@ -2,14 +2,11 @@ package demo
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
@@ -25,14 +22,6 @@ type pairScenario struct {
 	base       time.Time // first timestamp of the latest load; loads share tables but use different days
 }
 
-// cluster is one of the two clusters.
-type cluster struct {
-	scenario   // provides the cluster's processes (rig) and its client
-	name       string
-	loads      []*load      // every write load that has run on this cluster
-	beforeKill pipeCounters // pipe counters from before the cluster was killed
-}
-
 // outageDuration is how long the west cluster stays down.
 const outageDuration = 4 * time.Second
 
@@ -44,24 +33,21 @@ func runPair(ctx context.Context, config Config, dir string) error {
 		fmt.Fprint(config.Out, ps.keptHelp(dir))
 		return nil
 	}
-	for _, s := range ps.clusters() {
-		if s.client != nil {
-			s.client.Close()
-			s.rig.stop()
-		}
-	}
-	if err != nil && ctx.Err() == nil {
-		ps.logf("data and logs are kept in %s", dir)
-		return err
-	}
-	return errors.Join(err, os.RemoveAll(dir))
+	return stopClusters(ctx, ps.journal, ps.clusters(), dir, err)
 }
 
 func (ps *pairScenario) clusters() []*cluster { return []*cluster{ps.east, ps.west} }
 
 func (ps *pairScenario) run(ctx context.Context, dir string) error {
+	hosts := 2
+	if ps.config.Single {
+		hosts = 1
+	}
 	for _, s := range ps.clusters() {
-		if err := ps.open(ctx, s, filepath.Join(dir, s.name)); err != nil {
+		if err := s.open(ctx, ps.journal, filepath.Join(dir, s.name), hosts, ps.config.Keep); err != nil {
+			return err
+		}
+		if err := s.exec(ctx, fmt.Sprintf("CREATE DATABASE demo REPLICA %d", hosts)); err != nil {
 			return err
 		}
 	}
@@ -73,51 +59,6 @@ func (ps *pairScenario) run(ctx context.Context, dir string) error {
 		return err
 	}
 	return ps.verify(ctx)
-}
-
-// open starts one cluster.
-func (ps *pairScenario) open(ctx context.Context, s *cluster, dir string) (err error) {
-	hosts := 2
-	if ps.config.Single {
-		hosts = 1
-	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return fmt.Errorf("create the demo directory: %w", err)
-	}
-	if s.rig, err = newRig(dir, hosts, "", ps.config.Keep); err != nil {
-		return err
-	}
-	for _, p := range s.processes() {
-		p.name = s.name + " " + p.name
-	}
-	c := client.DefaultConfig()
-	c.EndPoints = s.endPoints()[:1] // a write retried on another host would be shipped twice
-	if s.client, err = client.New(c); err != nil {
-		return err
-	}
-	s.journal = ps.journal
-	create := fmt.Sprintf("CREATE DATABASE demo REPLICA %d", hosts)
-	if !ps.config.Single {
-		return s.bootstrap(ctx, create)
-	}
-	if err := s.start(s.processes()...); err != nil {
-		return err
-	}
-	return s.exec(ctx, create)
-}
-
-func (s *cluster) processes() []*process {
-	if len(s.rig.hosts) == 1 {
-		return s.rig.hosts
-	}
-	return append([]*process{s.rig.arbitrator}, s.rig.hosts...)
-}
-
-func (s *cluster) endPoints() (list []string) {
-	for _, h := range s.rig.hosts {
-		list = append(list, h.http)
-	}
-	return list
 }
 
 // join creates a pipe in each direction and the tables, and waits until both clusters are in sync.
@@ -140,11 +81,7 @@ func (ps *pairScenario) join(ctx context.Context) error {
 // writeDuring runs a write load on s while meanwhile runs.
 func (ps *pairScenario) writeDuring(ctx context.Context, s *cluster, meanwhile func(context.Context) error) error {
 	ps.base = ps.base.AddDate(0, 0, -1)
-	l := &load{client: s.client, base: ps.base.UnixMilli()}
-	s.loads = append(s.loads, l)
-	err := l.during(ctx, meanwhile)
-	_, _, failed := l.counts()
-	return errors.Join(err, failed)
+	return s.writeDuring(ctx, ps.base, meanwhile)
 }
 
 func pause(ctx context.Context) error { return loop.Pause(ctx, steadyPeriod) }
@@ -183,42 +120,22 @@ func (ps *pairScenario) runOutage(ctx context.Context) (err error) {
 // awaitSync waits until each cluster has received the other's entire log. It checks the east twice,
 // because data shipped from the west adds entries to the east's log.
 func (ps *pairScenario) awaitSync(ctx context.Context) error {
-	return await(ctx, "all streams in sync", catchUpTimeout, func(ctx context.Context) (bool, error) {
-		for _, s := range append(ps.clusters(), ps.east) {
-			streams, err := s.client.Query(ctx, "SHOW REPLICATION STREAMS")
-			if err != nil {
-				return false, err
-			}
-			if len(streams.Data) == 0 || !allRowsMatch(streams, "status", "RUNNING") || !allRowsMatch(streams, "diff", "0") {
-				return false, fmt.Errorf("streams of the %s cluster: %v", s.name, streams.Data)
-			}
-		}
-		return true, nil
-	})
+	return awaitSync(ctx, ps.east, ps.west, ps.east)
 }
 
 // keptHelp returns commands to try on clusters that are left running, and the command to stop them.
 func (ps *pairScenario) keptHelp(dir string) string {
-	pids := ""
-	for _, s := range ps.clusters() {
-		for _, p := range s.processes() {
-			pids += fmt.Sprintf(" %d", p.pid())
-		}
-	}
 	east, west := ps.east.rig.hosts[0], ps.west.rig.hosts[0]
 	return fmt.Sprintf(`
 The clusters are still running. Their consoles are at
 
-  %[6]s
-  %[7]s
+  %[4]s
+  %[5]s
 
 Write a row in the east, and read it in the west:
 
   %[1]s sql -h %[2]s -s "INSERT INTO demo.numbered0 VALUES (NOW, 42); SHOW PIPES"
   %[1]s sql -h %[3]s -s "SELECT LAST(n) FROM demo.numbered0"
 
-Logs and configuration are in %[4]s. Stop and remove them with
-
-  kill%[5]s; sleep 5; rm -r %[4]s
-`, east.path, east.http, west.http, dir, pids, consoleHelp(east), consoleHelp(west))
+%[6]s`, east.path, east.http, west.http, consoleHelp(east), consoleHelp(west), removalHelp(ps.clusters(), dir))
 }
