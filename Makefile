@@ -46,6 +46,9 @@ demo-pair: build ## two pairs joined by pipes, both take writes, one is killed; 
 demo-sites: build ## two sites of two hosts: the primary site is killed, then a switchover; under a minute
 	bin/tnode demo --sites
 
+demo-hub: build ## three ships and a hub: one ship loses its link and catches up, then a query across all; half a minute
+	bin/tnode demo --hub
+
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases, the tree's checks, one real failover; no root
 	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) ./test/dialect $(PRODUCT) ./test/lint
@@ -72,7 +75,7 @@ check: build ## the targets that CI runs; prints the time of each target
 	$(MAKE) -j3 check-faults idle-lint idle-sim
 
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade faults doctors chaos chaos-grow chaos-pair chaos-sites chaos-lasting stale clients console promqltest)
+	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites demo-hub upgrade faults doctors chaos chaos-grow chaos-pair chaos-sites chaos-lasting stale clients console promqltest)
 
 idle-%:
 	chrt --idle 0 $(MAKE) timed-$*
@@ -212,5 +215,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
 .PHONY: release console screenshot promqltest check-faults clients install-clients

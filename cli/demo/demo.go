@@ -1,10 +1,11 @@
-// Package demo implements tnode demo, which runs one of four scenarios on this machine:
+// Package demo implements tnode demo, which runs one of five scenarios on this machine:
 //
 //   - By default it writes to two data hosts with an arbitrator, kills each process in turn, and
 //     verifies that no acknowledged row is lost.
 //   - With Config.Grow it adds two hosts under load and shows how the data is rebalanced.
 //   - With Config.Pair it joins two clusters by pipes and kills one of them.
 //   - With Config.Sites it kills one of two sites of a cluster, and then switches over.
+//   - With Config.Hub it sends the rows of three ships to a hub, and cuts the link of one.
 //
 // The demo observes the clusters only through their client interfaces.
 package demo
@@ -31,6 +32,7 @@ type Config struct {
 	Pair   bool // join two clusters by pipes and kill one of them; no live view
 	Single bool // with Pair, run each cluster as a single host
 	Sites  bool // run two sites, kill one and switch over; no live view
+	Hub    bool // run three ships and a hub, and cut one link; no live view
 	Keep   bool // leave the cluster running after a successful demo
 	// Out receives one line per event. If it is a terminal, the demo shows a live view and prints
 	// the lines when the view ends.
@@ -65,6 +67,9 @@ func Run(ctx context.Context, config Config) (err error) {
 	}
 	if config.Pair {
 		return runPair(ctx, config, dir)
+	}
+	if config.Hub {
+		return runHub(ctx, config, dir)
 	}
 	s := &scenario{config: config, journal: newJournal(config.Out)}
 	hosts, extraConfig := 2, "numOfMnodes 2\n"

@@ -138,12 +138,17 @@ func demoCommand() *cli.Command {
 			&cli.BoolFlag{Name: "pair", Usage: "connect two such clusters with pipes, write to both, and kill one temporarily"},
 			&cli.BoolFlag{Name: "single", Usage: "with --pair: each cluster is a single host"},
 			&cli.BoolFlag{Name: "sites", Usage: "run two hosts in each of two sites, kill the primary site, and then switch over"},
-			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, with live data except for --pair, and suggest commands to try"},
+			&cli.BoolFlag{Name: "hub", Usage: "send the rows of three ships to a hub, cut the link of one, and query across all"},
+			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, with live data except for --pair and --hub, and suggest commands to try"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
-			config := demo.Config{Grow: c.Bool("grow"), Pair: c.Bool("pair"), Single: c.Bool("single"), Sites: c.Bool("sites"), Keep: c.Bool("keep"), Out: os.Stdout}
-			if config.Pair && config.Grow || config.Single && !config.Pair || config.Sites && (config.Pair || config.Grow) {
-				return usage(c, errors.New("choose one of --grow, --sites, --pair and --pair --single"), false)
+			config := demo.Config{
+				Grow: c.Bool("grow"), Pair: c.Bool("pair"), Single: c.Bool("single"), Sites: c.Bool("sites"), Hub: c.Bool("hub"),
+				Keep: c.Bool("keep"), Out: os.Stdout,
+			}
+			scenarios := slices.DeleteFunc([]string{"grow", "pair", "sites", "hub"}, func(flag string) bool { return !c.Bool(flag) })
+			if len(scenarios) > 1 || config.Single && !config.Pair {
+				return usage(c, errors.New("choose one of --grow, --sites, --hub, --pair and --pair --single"), false)
 			}
 			err := demo.Run(c.Context, config)
 			if c.Context.Err() != nil {
