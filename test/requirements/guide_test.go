@@ -33,10 +33,10 @@ var pipeGuides = []string{
 	"guides/standby.md",
 }
 
-func newGuide(t *testing.T) *guide {
+func newGuide(t *testing.T, pages ...string) *guide {
 	g := &guide{dir: t.TempDir(), blocks: map[string][]string{}}
 	g.a, g.b = twoSites(t)
-	for _, page := range pipeGuides {
+	for _, page := range pages {
 		for _, section := range regexp.MustCompile(`\n##+ `).Split(docs.Read(t, page), -1) {
 			heading, _, _ := strings.Cut(section, "\n")
 			for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
@@ -102,7 +102,7 @@ func (g *guide) command(t *testing.T, block string) *exec.Cmd {
 
 func TestGuides(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t)
+	g := newGuide(t, pipeGuides...)
 	a, b := g.a, g.b
 	a.create(t, "plant", "VGROUPS 1")
 	a.write(t, "plant", 0, 100)
@@ -188,6 +188,35 @@ func (g *guide) conflict(t *testing.T) {
 	converge(t, a, b, "plant", 202)
 	for _, s := range []*site{a, b} {
 		s.show(t, "SELECT SUM(level) AS x, SUM(level_2) AS y FROM plant.meters").want(t, 1, "x=2.5", "y=1")
+	}
+}
+
+// TestHubGuide follows the guide with two single hosts, and without TLS. a is the site, and b the hub.
+func TestHubGuide(t *testing.T) {
+	t.Parallel()
+	g := newGuide(t, "guides/hub.md")
+	adapt := strings.NewReplacer("# on the hub", "# on b", "REPLICA 2 ", "", "https://h1.example.com:6041,https://h2.example.com:6041", "http://"+g.b.HTTP)
+	for _, blocks := range g.blocks {
+		for i := range blocks {
+			blocks[i] = adapt.Replace(blocks[i])
+		}
+	}
+	writeFile(t, g.dir, "ship7.txt", "a long one")
+	g.a.run(t, "CREATE DATABASE plant VGROUPS 1 KEEP 30d", "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE) TAGS (hall INT)",
+		"INSERT INTO plant.p1 USING plant.pumps TAGS (1) VALUES (NOW - 5h, 10) (NOW - 3h, 15)")
+	g.follow(t, "Add a site")
+	g.follow(t, "Add a site", "pipe hub", "copied 2 rows")
+	g.follow(t, "Add a site", "plant_ship7", "12.5")
+	g.follow(t, "Watch the sites", "plant_ship7", "connected")
+	g.follow(t, "Send only summaries")
+	g.follow(t, "Send only summaries", "Running")
+	g.a.awaitRows(t, "SELECT COUNT(*) AS n FROM history.pumps_1h", "n=2")
+	g.a.run(t, "START PIPE hub") // sends the summaries before the interval has passed
+	g.await(t, "Send only summaries", "history_ship7", "12.5")
+	for heading, left := range g.blocks {
+		if len(left) > 0 {
+			t.Errorf("blocks under %q were not run: %q", heading, left)
+		}
 	}
 }
 

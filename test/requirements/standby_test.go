@@ -15,7 +15,7 @@ import (
 // TestReadOnlyStandby follows docs/guides/standby.md.
 func TestReadOnlyStandby(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t)
+	g := newGuide(t, pipeGuides...)
 	a, b := g.a, g.b
 	password := " --password-file " + g.dir + "/root.txt "
 	a.create(t, "plant", "VGROUPS 1")
