@@ -173,7 +173,11 @@ func (b backlog) leftOf(f databaseStreams, r record) int {
 // them are running.
 func progress(replicated []databaseStreams) (line string, finished bool) {
 	var streams, done, percent, rows int
+	when := "as they are written"
 	for _, f := range replicated {
+		if f.hasInterval {
+			when = "at the pipe's interval"
+		}
 		rows += f.sum("resynced_rows")
 		for _, r := range f.streams {
 			switch r["status"] {
@@ -189,7 +193,7 @@ func progress(replicated []databaseStreams) (line string, finished bool) {
 	case 0:
 		return "There is no database to replicate yet.", true
 	case done:
-		return fmt.Sprintf("Running: the last resync copied %s, and new rows are replicated as they are written.", screen.Count(rows, "row")), true
+		return fmt.Sprintf("Running: the last resync copied %s, and new rows are replicated %s.", screen.Count(rows, "row"), when), true
 	}
 	return fmt.Sprintf("Comparing: %d %% of this pass, %s copied, %d of %s done.", percent/streams, screen.Count(rows, "row"), done, screen.Count(streams, "vgroup")), false
 }

@@ -57,7 +57,7 @@ var shows = []struct {
 	{"replication skips", ShowReplicationSkips, RightSysinfo, "", "tasks skipped with SKIP PIPE"},
 	{"replication databases", ShowReplicationDatabases, RightSysinfo, "", "pipes, schema owner and READONLY of each"},
 	{"replication sources", ShowReplicationSources, RightSysinfo, "", "incoming pipes and their progress"},
-	{"replication sites", ShowReplicationSites, RightSysinfo, "", "last contact, lag and bytes of each source"},
+	{"replication sites", ShowReplicationSites, RightSysinfo, "", "contact, lag and bytes of each source"},
 	{"arbgroups", ShowArbgroups, RightSysinfo, "", ""},
 	{"create database", ShowCreateDatabase, RightDescribe, " db", "the options of a database"},
 	{"create stable", ShowCreateStable, RightDescribe, " stable", "its current definition as a statement"},
