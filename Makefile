@@ -60,7 +60,7 @@ e2e: ## all tests that need no root, with real processes and whole loops; about 
 # The dot hides the installed files from the go command and from test/lint.
 clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
 
-clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, InfluxDB 1, mosquitto or micromamba)
+clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, InfluxDB 1, vmalert, Alertmanager, rclone, mosquitto or micromamba)
 	$(GO) test -vet=off -count=1 -parallel 4 ./test/clients
 
 install-clients:

@@ -1,0 +1,16 @@
+# Alert rules for the super table plant.pumps, which has the columns flow and temp.
+# See docs/guides/alert-rules.md.
+groups:
+  - name: plant
+    interval: 15s
+    rules:
+      - alert: PumpTooHot
+        expr: pumps_temp > 80
+        for: 1m
+        annotations:
+          summary: "{{ $labels.tbname }} is at {{ $value }} degrees"
+      # Without this rule, a dead sensor would look like a healthy one.
+      - alert: PumpSilent
+        expr: last_over_time(pumps_temp[1d]) unless last_over_time(pumps_temp[5m])
+        annotations:
+          summary: "{{ $labels.tbname }} has sent nothing for five minutes"

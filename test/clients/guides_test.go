@@ -1,0 +1,214 @@
+package clients
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+const createPumps = "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE, temp DOUBLE) TAGS (hall VARCHAR(20))"
+
+// codeBlocks returns the code blocks of a guide that are marked with a language.
+func codeBlocks(t *testing.T, guide, language string) (blocks []string) {
+	t.Helper()
+	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(docs.Read(t, "guides/"+guide), -1) {
+		blocks = append(blocks, m[1])
+	}
+	return blocks
+}
+
+func readText(t *testing.T, path string) string {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}
+
+// writeScript writes a file that its owner may execute.
+func writeScript(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestAlertRulesGuide runs the guide's statements, unit and rules, and kills the host that evaluates them.
+func TestAlertRulesGuide(t *testing.T) {
+	t.Parallel()
+	statements := codeBlocks(t, "alert-rules.md", "sql")
+	p := startPair(t, "CREATE DATABASE plant REPLICA 2 VGROUPS 1", createPumps,
+		"INSERT INTO plant.cool USING plant.pumps TAGS ('a') VALUES (NOW, 1, 20)",
+		"INSERT INTO plant.dead USING plant.pumps TAGS ('a') VALUES (NOW - 1h, 1, 20)")
+	for _, block := range statements {
+		if code, out := programs.Run(t, "", "tnode", "sql", "-c", p.Hosts[0].Conf, "-s", block); code != 0 {
+			t.Fatalf("%s: %s", block, out)
+		}
+	}
+	manager := p.command("prometheus-alertmanager")
+	config := filepath.Join(manager.Dir, "alertmanager.yml")
+	writeScript(t, config, "route: {receiver: none}\nreceivers: [{name: none}]\n")
+	manager.Args = []string{"--config.file=" + config, "--storage.path=" + manager.Dir, "--web.listen-address=" + manager.HTTP, "--cluster.listen-address="}
+	manager.Start()
+	awaitAlert := func(summary string) {
+		t.Helper()
+		programs.AwaitAfter(t, maxClientDelay, summary, func() (bool, string) {
+			alerts := activeAlerts(manager)
+			if strings.Contains(alerts, "cool") {
+				t.Fatalf("a healthy pump has an alert: %s", alerts)
+			}
+			return strings.Contains(alerts, summary), alerts
+		})
+	}
+
+	startVmalert(t, p, p.Hosts[0], manager).AwaitLog("lease acquired")
+	standby := startVmalert(t, p, p.Hosts[1], manager)
+	awaitAlert("test is at 95 degrees")
+	awaitAlert("dead has sent nothing")
+	if standby.CountLog("lease acquired") > 0 {
+		t.Fatal("both hosts have run vmalert")
+	}
+	p.Hosts[0].StopWith(syscall.SIGKILL)
+	standby.AwaitLog("lease acquired")
+	programs.Query(t, programs.Dial(t, p.Hosts[1]), "INSERT INTO plant.late USING plant.pumps TAGS ('a') VALUES (NOW, 1, 99)")
+	awaitAlert("late is at 99 degrees")
+}
+
+// startVmalert runs the command of the example unit for one host, with shorter times in the rules.
+func startVmalert(t *testing.T, p pair, host, manager *programs.Process) *programs.Process {
+	t.Helper()
+	service := p.command(programs.Path("tnode"))
+	faster := strings.NewReplacer("interval: 15s", "interval: 500ms", "for: 1m", "for: 500ms")
+	writeScript(t, filepath.Join(service.Dir, "rules.yml"), faster.Replace(readText(t, example("vmalert/rules.yml"))))
+	writeScript(t, filepath.Join(service.Dir, "password"), "a long password\n")
+	local := strings.NewReplacer("\\\n", "", "lease run", "lease run -c "+host.Conf, "/etc/vmalert", service.Dir,
+		"127.0.0.1:8880", service.HTTP, "127.0.0.1:6041", host.HTTP, "alertmanager.example.com:9093", manager.HTTP)
+	_, command, _ := strings.Cut(local.Replace(readText(t, example("vmalert/vmalert.service"))), "ExecStart=/usr/bin/tnode")
+	command, _, _ = strings.Cut(command, "\n")
+	service.Args = strings.Fields(command)
+	return service.Start()
+}
+
+// activeAlerts returns an Alertmanager's alerts as JSON, or the text of an error.
+func activeAlerts(manager *programs.Process) string {
+	resp, err := http.Get("http://" + manager.HTTP + "/api/v2/alerts")
+	if err != nil {
+		return err.Error()
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return err.Error()
+	}
+	return string(b)
+}
+
+// A backupHost runs shell commands as if on the data host a. Its home directory holds rclone's storage.
+type backupHost struct {
+	t    *testing.T
+	home string
+}
+
+// run runs script against host. The output of "tnode backup -" passes through the shell text in fault.
+func (b backupHost) run(host *programs.Process, fault, script string) (string, error) {
+	wrapper := fmt.Sprintf(`#!/bin/bash
+case "$1 $2" in
+"backup verify") %[1]s "$@" ;;
+"backup -") %[1]s "$@" -c %[2]s %[3]s ;;
+*) %[1]s "$@" -c %[2]s ;;
+esac
+`, programs.Path("tnode"), host.Conf, fault)
+	prelude := `printf %s "$1" > tnode; printf %s "$2" > offsite-backup; chmod +x tnode offsite-backup` + "\n"
+	keepTwo := strings.NewReplacer("keep=14", "keep=2", "$(hostname -s)", "a", "%SZ", "%S.%NZ")
+	cmd := exec.CommandContext(b.t.Context(), "bash", "-e", "-o", "pipefail", "-c", prelude+script, "bash",
+		wrapper, keepTwo.Replace(readText(b.t, example("rclone/offsite-backup"))))
+	cmd.Dir = b.home
+	cmd.Env = []string{"HOME=" + b.home, "PATH=" + b.home + ":" + os.Getenv("PATH")}
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+// must is like run without a fault, for a script that must succeed.
+func (b backupHost) must(host *programs.Process, script string) string {
+	b.t.Helper()
+	out, err := b.run(host, "", script)
+	if err != nil {
+		b.t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return out
+}
+
+// TestOffsiteBackupGuide runs the guide's commands, lets backups fail, and restores into a new cluster.
+func TestOffsiteBackupGuide(t *testing.T) {
+	t.Parallel()
+	blocks := codeBlocks(t, "offsite-backup.md", "sh")
+	if len(blocks) != 3 {
+		t.Fatalf("the guide has %d shell blocks, want 3", len(blocks))
+	}
+	setUp, upload, restore := blocks[0], blocks[1], blocks[2]
+	old, fresh := programs.NewCluster(t, 1).Start(), programs.NewCluster(t, 1).Start()
+	host := old.Hosts[0]
+	for _, s := range []string{"CREATE DATABASE plant VGROUPS 1", createPumps, "CREATE USER grafana PASS 'a long password'"} {
+		programs.Query(t, old.Client, s)
+	}
+	b := backupHost{t, t.TempDir()}
+	b.must(host, "mkdir storage; rclone config create storage alias remote=$HOME/storage\n"+setUp)
+	for i := range 3 {
+		programs.Query(t, old.Client, fmt.Sprintf("INSERT INTO plant.p%d USING plant.pumps TAGS ('a') VALUES (NOW, 1, 20)", i))
+		b.must(host, upload)
+	}
+	const list = "rclone lsl --include '*.backup' offsite: | sort"
+	good := b.must(host, list)
+	if strings.Count(good, ".backup") != 2 {
+		t.Fatalf("want the two newest backups, got\n%s", good)
+	}
+	checkEncrypted(t, filepath.Join(b.home, "storage/plant-backups"))
+
+	for name, fault := range map[string]string{
+		"the backup dies half way":          "| head -c 300; exit 1",
+		"the upload is silently truncated":  "| head -c -1",
+		"the backup reports missing shards": "; exit 1",
+	} {
+		if out, err := b.run(host, fault, upload); err == nil {
+			t.Errorf("%s: the script succeeded:\n%s", name, out)
+		}
+	}
+	if got := b.must(host, list); got != good {
+		t.Errorf("failed runs changed the backups from\n%s\nto\n%s", good, got)
+	}
+
+	b.must(fresh.Hosts[0], restore)
+	if rows := programs.Query(t, fresh.Client, "SELECT * FROM plant.pumps"); len(rows.Data) != 3 {
+		t.Errorf("restored %d rows, want 3", len(rows.Data))
+	}
+	if users := programs.Column(t, programs.Query(t, fresh.Client, "SHOW USERS"), "name"); !slices.Contains(users, "grafana") {
+		t.Errorf("restored the users %v, want grafana", users)
+	}
+}
+
+// checkEncrypted checks that every file below dir has the header of rclone's encrypted format.
+func checkEncrypted(t *testing.T, dir string) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() && !strings.HasPrefix(readText(t, path), "RCLONE\x00\x00") {
+			t.Errorf("%s is not encrypted", path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
