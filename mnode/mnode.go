@@ -2,6 +2,7 @@ package mnode
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -173,7 +174,11 @@ func propose(ctx context.Context, log Proposer, e command.Envelope) (meta.Result
 // Bootstrap proposes the first command of a cluster, on its first host. It is idempotent, so the
 // caller may retry until it succeeds.
 func Bootstrap(ctx context.Context, log Proposer, c command.BootstrapCluster) error {
-	hash, err := meta.HashPassword(meta.DefaultPassword)
+	password := meta.DefaultPassword
+	if c.NoRootPassword {
+		password = rand.Text()
+	}
+	hash, err := meta.HashPassword(password)
 	if err != nil {
 		return err
 	}

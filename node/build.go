@@ -141,6 +141,7 @@ func (n *Node) buildHost() (err error) {
 		OfflineThreshold: c.OfflineThreshold,
 		NewCluster:       c.NewCluster,
 		ClusterName:      c.ClusterName,
+		NoRootPassword:   !c.DefaultPassword,
 		JoinKey:          n.config.Secrets.Join,
 		EnrolKey:         n.config.Secrets.Enrol,
 		Version:          version.Build(),

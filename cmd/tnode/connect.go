@@ -152,7 +152,7 @@ func withExitCode(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &refused) && refused.Code == client.CodeAuthFailure:
-		return fmt.Errorf("%w: give the password with -p or --password-file FILE; on a data host, root needs none (sudo); if it is lost, run tnode password there", err)
+		return fmt.Errorf("%w: give the password with -p or --password-file FILE; on a data host, root needs none (sudo); if it is lost or was never set, run tnode password there", err)
 	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):
 		return err
 	case errors.Is(err, client.ErrTLS):

@@ -219,6 +219,10 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 		replica := conf.Setting{Key: "replica", Value: "2"}
 		text, settings = conf.Edit(text, replica), append(settings, replica)
 	}
+	if !conf.IsSet(text, "defaultPassword") {
+		noDefault := conf.Setting{Key: "defaultPassword", Value: "0"}
+		text, settings = conf.Edit(text, noDefault), append(settings, noDefault)
+	}
 	config, warnings, err := conf.Parse(path, strings.NewReader(text))
 	if err != nil {
 		return &exitError{exitUsage, fmt.Errorf("nothing was written: %w", err)}
@@ -234,9 +238,12 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 		if strings.EqualFold(s.Key, "gossipKey") { // a secret
 			value = "(set)"
 		}
-		fmt.Fprintf(c.App.Writer, "%-14s %s\n", s.Key, value)
+		fmt.Fprintf(c.App.Writer, "%-15s %s\n", s.Key, value)
 	}
 	fmt.Fprintf(c.App.Writer, "Saved to %s. Next, run systemctl enable --now tnoded, or tnode start.\nRun tnode doctor to check for problems.\n", path)
+	if !config.DefaultPassword {
+		fmt.Fprintln(c.App.Writer, "A new cluster accepts no login over the network until you run tnode password on a data host.")
+	}
 	switch {
 	case c.IsSet("service-address"): // the reload runs the generator that grants the capabilities; enable includes one
 		fmt.Fprintln(c.App.Writer, "If tnoded is already running, run systemctl daemon-reload && systemctl restart tnoded.")

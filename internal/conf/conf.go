@@ -39,6 +39,8 @@ type Config struct {
 	TLSKey      string // private key file for TLSCert
 	TLSClientCA string // CA file for verifying client certificates; default none, which requires no certificate
 
+	DefaultPassword bool // root starts with the public default password in a cluster that this host bootstraps; default true
+
 	DataDir string // default /var/lib/tnode
 	LogDir  string // default /var/log/tnode
 

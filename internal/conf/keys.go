@@ -65,6 +65,8 @@ func keysOf(c *Config) []key {
 			doc: "private key file for tlsCert"},
 		{name: "tlsClientCA", field: &c.TLSClientCA, kind: kindPath,
 			doc: "CA certificates file; clients must present a certificate signed by one of these CAs; none is required if empty"},
+		{name: "defaultPassword", field: &c.DefaultPassword, defaultValue: "1", max: 1,
+			doc: "0: in a cluster that this host bootstraps, root has no password, and so no login, until tnode password sets one; no effect on an existing cluster"},
 		{name: "arbitrator", field: &c.Arbitrator, kind: kindArbitrators, port: DefaultArbitratorPort, shared: true,
 			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas; a second endpoint names a spare"},
 		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,

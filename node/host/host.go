@@ -45,6 +45,8 @@ type Config struct {
 	Arbitrator  string        // endpoints of the arbitrator and its spare (conf.Arbitrators); may be empty
 	NumOfMnodes int           // desired number of metadata replicas; default 3
 	Interval    time.Duration // interval between status reports; default 1 s
+	// NoRootPassword makes a cluster that this host bootstraps start without the default password.
+	NoRootPassword bool
 	// OfflineThreshold is how long a host may be offline before it is removed, provided that its
 	// replicas can be placed elsewhere. Zero disables removal.
 	OfflineThreshold time.Duration
