@@ -37,6 +37,8 @@ func initCommand() *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
 			&cli.StringFlag{Name: "service-address", Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; clients connect to it, and it moves to the other host in a failover"},
+			&cli.BoolFlag{Name: "tls", Usage: "create a certificate for this host and the service address, and serve clients with TLS; without hosts, change only the certificate of a configured host"},
+			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` with the certificate authority for --tls; the first host creates it, and the others need a copy", Value: defaultCAKey},
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
 			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by both data hosts, which then admit each other automatically"},
 			&cli.StringFlag{Name: "labels", Usage: "`LABELS` of this host, such as dc=a,rack=1; dc names its site"},
@@ -45,6 +47,9 @@ func initCommand() *cli.Command {
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 		},
 		Action: func(c *cli.Context) error {
+			if onlyCertificate(c) {
+				return renewCertificate(c)
+			}
 			hosts, arbitrator := c.Args().Slice(), c.String("arbitrator")
 			if len(hosts) == 0 {
 				if !term.IsTerminal(int(os.Stdin.Fd())) {
@@ -230,6 +235,14 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 	for _, w := range warnings {
 		fmt.Fprintf(c.App.ErrWriter, "%s: %s\n", path, w)
 	}
+	var tlsAdvice string
+	if c.Bool("tls") {
+		var files []conf.Setting
+		if files, tlsAdvice, err = issueCertificate(c, path, config); err != nil {
+			return err
+		}
+		text, settings = conf.Edit(text, files...), append(settings, files...)
+	}
 	if err := replaceFile(path, text, config.HasSecret()); err != nil {
 		return fmt.Errorf("write configuration: %w", err)
 	}
@@ -241,6 +254,7 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 		fmt.Fprintf(c.App.Writer, "%-15s %s\n", s.Key, value)
 	}
 	fmt.Fprintf(c.App.Writer, "Saved to %s. Next, run systemctl enable --now tnoded, or tnode start.\nRun tnode doctor to check for problems.\n", path)
+	fmt.Fprint(c.App.Writer, tlsAdvice)
 	if !config.DefaultPassword {
 		fmt.Fprintln(c.App.Writer, "A new cluster accepts no login over the network until you run tnode password on a data host.")
 	}

@@ -1,10 +1,13 @@
 package e2e
 
 import (
+	"crypto/tls"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -54,4 +57,34 @@ func TestInitLeavesNoDefaultPassword(t *testing.T) {
 	for _, h := range hosts.Hosts {
 		await(t, "root logs in", func() bool { return acceptsLogin(h, "root", "my own password") })
 	}
+}
+
+// The command that tnode init --tls prints reaches the host, and a renewal needs no restart and no new CA.
+func TestInitTLS(t *testing.T) {
+	t.Parallel()
+	h := newHost(t, "", "")
+	enable := []string{"init", "--tls", "-c", h.Conf, "--ca-key", filepath.Join(h.Dir, "ca.key")}
+	_, command, _ := strings.Cut(mustRun(t, "", enable...), "  tnode ")
+	command, _, _ = strings.Cut(command, " -p\n")
+	caFile := filepath.Join(filepath.Dir(h.Conf), "ca.crt")
+	h.Start().AwaitLog("msg=serving")
+	mustRun(t, "", append(strings.Fields(strings.Replace(command, "ca.crt", caFile, 1)), "-s", "SHOW DATABASES")...)
+
+	trusted, err := client.TLS(caFile, "", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	serial := func() string {
+		conn, err := tls.Dial("tcp", h.HTTP, trusted)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		return conn.ConnectionState().PeerCertificates[0].SerialNumber.String()
+	}
+	first := serial()
+	if out := mustRun(t, "", enable...); strings.Contains(out, "restart") {
+		t.Errorf("a renewal asks for a restart:\n%s", out)
+	}
+	await(t, "the host serves the new certificate", func() bool { return serial() != first })
 }
