@@ -29,7 +29,7 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string) error {
 		}
 	}
 	if len(in.users) == 0 {
-		return errors.Join(errors.New("the backup has no users: they are saved only when root backs up all databases"), incompleteError(in.missing, "Try another backup."))
+		return errors.Join(errors.New("the backup has no users: they are saved only when a super user backs up all databases"), incompleteError(in.missing, "Try another backup."))
 	}
 	databases, err := t.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 // to it, and then drops the older ones. A running pipe therefore never sends a wrong password,
 // and the account names show the next run where an interrupted one stopped.
 
-// superUser is the only account that can create others.
+// superUser is the super user that every cluster has.
 const superUser = "root"
 
 // shipsAll reports whether the pipe ships all databases, including future ones.
@@ -51,17 +51,27 @@ func (c *cluster) queryNames(ctx context.Context, statement string) (names []str
 	return names, err
 }
 
+// isSuperUser reports whether the tool's login may create accounts. A pipe must never store the password of
+// such a login.
+func (c *cluster) isSuperUser(ctx context.Context) (bool, error) {
+	if c.Config.User == superUser {
+		return true, nil
+	}
+	users, err := c.query(ctx, "SHOW USERS")
+	return slices.ContainsFunc(users, func(u record) bool { return u["name"] == c.Config.User && u["super"] == "1" }), err
+}
+
 // planAccount chooses the account with which the pipe of s logs in to sink. It returns the
 // sink.user and sink.password options for the pipe, or none if its credentials do not change.
 // The first matching row applies:
 //
 //	tool's login   condition                                the pipe uses
-//	not root       new pipe, or --sink-user                 the tool's own credentials
-//	not root       otherwise                                its current account
-//	root           operator's own account, no --sink-user   its current account
-//	root           renew, --sink-user, or its account is    a newly generated account
+//	ordinary       new pipe, or --sink-user                 the tool's own credentials
+//	ordinary       otherwise                                its current account
+//	super user     operator's own account, no --sink-user   its current account
+//	super user     renew, --sink-user, or its account is    a newly generated account
 //	               not a generated one that the sink has
-//	root           otherwise                                its current generated account
+//	super user     otherwise                                its current generated account
 //
 // s is the planned change to the pipe, and s.user is the pipe's current account. renew forces a new
 // password. In the last two cases, planAccount adds statements for the sink to s: s.sinkSetup sets
@@ -69,13 +79,16 @@ func (c *cluster) queryNames(ctx context.Context, statement string) (names []str
 // runs none of them.
 func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *cluster, renew bool) (options []string, _ error) {
 	isNew := s.user == ""
-	asRoot := sink.Config.User == superUser
+	isSuper, err := sink.isSuperUser(ctx)
+	if err != nil {
+		return nil, err
+	}
 	chosenByOperator := !isNew && s.user != superUser && !sql.IsPipeAccount(s.user)
 	switch {
-	case !asRoot && (isNew || sink.ExplicitUser):
+	case !isSuper && (isNew || sink.ExplicitUser):
 		s.abandonsAccount = s.user != sink.Config.User
 		return credentials(sink.Config.User, sink.Config.Password), nil
-	case !asRoot, chosenByOperator && !sink.ExplicitUser:
+	case !isSuper, chosenByOperator && !sink.ExplicitUser:
 		return nil, nil // the tool cannot manage accounts, or the operator chose this one
 	}
 	accounts, err := s.accountsAt(ctx, sink)

@@ -8,7 +8,7 @@ import (
 // This file defines the JSON form of accounts and their grants. It is used in the manifest of a
 // backup and in the request that restores a user.
 
-// User is an account with its grants. Super users are never backed up.
+// User is an account with its grants. Root is never backed up, and neither is the option SUPER.
 type User struct {
 	Name     string  `json:"name"`
 	Hash     string  `json:"password_hash"`              // argon2id in PHC form

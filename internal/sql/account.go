@@ -31,7 +31,7 @@ func (p *parser) alterUser() Statement {
 
 // settings returns the keyword of each account setting and a pointer to its field in a.
 func (a *Account) settings() []accountSetting {
-	return []accountSetting{{"enable", &a.Enable}, {"sysinfo", &a.Sysinfo}, {"createdb", &a.CreateDB}, {"importusers", &a.ImportUsers}}
+	return []accountSetting{{"enable", &a.Enable}, {"sysinfo", &a.Sysinfo}, {"createdb", &a.CreateDB}, {"importusers", &a.ImportUsers}, {"super", &a.Super}}
 }
 
 type accountSetting struct {
@@ -39,7 +39,7 @@ type accountSetting struct {
 	field **bool
 }
 
-// account parses ENABLE, SYSINFO, CREATEDB and IMPORTUSERS, each followed by 0 or 1, in any order.
+// account parses ENABLE, SYSINFO, CREATEDB, IMPORTUSERS and SUPER, each followed by 0 or 1, in any order.
 func (p *parser) account(a *Account) {
 	for found := true; found; {
 		found = false

@@ -230,6 +230,7 @@ type Account struct {
 	CreateDB *bool // the account may create databases
 
 	ImportUsers *bool // a pipe that uses the account may import users and grants
+	Super       *bool // the account is an administrator
 }
 
 // DropUser is DROP USER u.

@@ -294,14 +294,14 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"PURGE TABLE plant.notes"},
 }, {
 	Name:   "CREATE USER",
-	Syntax: "CREATE USER user PASS 'password'\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]",
+	Syntax: "CREATE USER user PASS 'password'\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]\n  [SUPER {0 | 1}]",
 	Text: "ENABLE lets the account log in, SYSINFO see the state of the cluster, CREATEDB create databases, IMPORTUSERS import users through a pipe. " +
-		"Any other read or write requires a GRANT.",
+		"Any other read or write requires a GRANT. SUPER, which only root may set, makes the account an administrator with all privileges.",
 	Examples: []string{"CREATE USER grafana PASS 'a long one'"},
 }, {
 	Name:     "ALTER USER",
-	Syntax:   "ALTER USER user [PASS 'password']\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]",
-	Text:     "Changes only the given settings. Every account may change its own password.",
+	Syntax:   "ALTER USER user [PASS 'password']\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]\n  [SUPER {0 | 1}]",
+	Text:     "Changes only the given settings. Every account may change its own password. Only root may make any other change to root or an administrator.",
 	Examples: []string{"ALTER USER grafana SYSINFO 0"},
 }, {
 	Name:   "GRANT",

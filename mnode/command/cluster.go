@@ -48,7 +48,7 @@ func (c BootstrapCluster) apply(v *meta.View, now time.Time) meta.Result {
 	}
 	v.Dnodes = []meta.Dnode{{ID: 1, EndPoint: c.EndPoint, UUID: c.UUID, Created: now}}
 	v.NextDnode = 2
-	v.Users = []meta.User{{Name: "root", Hash: c.RootHash, Super: true, Enabled: true, Sysinfo: true, CreateDB: true, Default: !c.NoRootPassword, Created: now}}
+	v.Users = []meta.User{{Name: meta.Root, Hash: c.RootHash, Super: true, Enabled: true, Sysinfo: true, CreateDB: true, Default: !c.NoRootPassword, Created: now}}
 	founder := []meta.Member{{Replica: 1, Dnode: 1, UUID: c.UUID, Created: now}}
 	v.Groups = []meta.Group{{
 		ID: id.Mnode, State: meta.Formed, Epoch: uint64(v.Index),

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -144,15 +145,42 @@ func TestDefaultPasswordFlag(t *testing.T) {
 	}
 }
 
-// A superuser cannot be disabled, dropped or restricted, so the cluster always has one.
+// Root cannot be disabled, dropped or restricted, so the cluster always has a super user.
 func TestRootCannotBeLockedOut(t *testing.T) {
 	v := viewWithUser(t)
 	for _, c := range []Command{
+		AlterUser{Name: "root", Account: Account{Super: new(false)}},
 		AlterUser{Name: "root", Account: Account{Enable: new(bool)}}, DropUser{Name: "root"}, RevokeRights{User: "root", Grant: meta.Grant{Read: true}},
 	} {
 		if r := c.apply(v, t0); r.Err == nil {
 			t.Errorf("%+v was accepted", c)
 		}
+	}
+}
+
+func TestAdministrator(t *testing.T) {
+	promote := AlterUser{Name: "joe", Account: Account{Super: new(true)}}
+	demote := AlterUser{Name: "joe", Account: Account{Super: new(false)}}
+	if _, forbids := ProhibitionOf(demote); !forbids || RequiredLevel(promote) != level.Second {
+		t.Errorf("a demotion is a prohibition: %t; a promotion needs level %d", forbids, RequiredLevel(promote))
+	}
+	v := viewWithUser(t)
+	after := func(c Command) meta.User {
+		t.Helper()
+		if r := c.apply(v, t0); r.Err != nil {
+			t.Fatal(r.Err)
+		}
+		u, _ := v.User("joe")
+		return u
+	}
+	admin := after(promote)
+	offered := meta.User{Name: "joe", Hash: testHash, Grants: []meta.Grant{{Insert: true}}}
+	v.Level = level.Second
+	if _, missing := v.MissingUser(offered); missing || len(v.ExportedUsers("ab")) > 0 {
+		t.Error("a pipe copies an administrator, or imports grants for one")
+	}
+	if former := after(demote); former.Retains(admin) || !former.ReadsLess(admin, "plant") {
+		t.Error("running queries would outlast a demotion")
 	}
 }
 

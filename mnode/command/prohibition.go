@@ -36,6 +36,6 @@ func ProhibitionOf(c Command) (Prohibition, bool) {
 }
 
 func (a Account) disablesAny() bool {
-	options := []*bool{a.Enable, a.Sysinfo, a.CreateDB, a.ImportUsers}
+	options := []*bool{a.Enable, a.Sysinfo, a.CreateDB, a.ImportUsers, a.Super}
 	return slices.ContainsFunc(options, func(on *bool) bool { return on != nil && !*on })
 }

@@ -22,10 +22,11 @@ type Account struct {
 	CreateDB *bool `json:",omitempty"`
 
 	ImportUsers *bool `json:",omitempty"`
+	Super       *bool `json:",omitempty" level:"2"`
 }
 
 func (a Account) set(u *meta.User) {
-	for _, s := range []struct{ from, to *bool }{{a.Enable, &u.Enabled}, {a.Sysinfo, &u.Sysinfo}, {a.CreateDB, &u.CreateDB}, {a.ImportUsers, &u.ImportUsers}} {
+	for _, s := range []struct{ from, to *bool }{{a.Enable, &u.Enabled}, {a.Sysinfo, &u.Sysinfo}, {a.CreateDB, &u.CreateDB}, {a.ImportUsers, &u.ImportUsers}, {a.Super, &u.Super}} {
 		if s.from != nil {
 			*s.to = *s.from
 		}
@@ -74,7 +75,7 @@ func (c AlterUser) apply(v *meta.View, _ time.Time) meta.Result {
 	if u == nil {
 		return Reject(errcode.InvalidUser, "Invalid user: %s", c.Name)
 	}
-	if u.Super && c.Account != (Account{}) {
+	if u.IsRoot() && c.Account != (Account{}) {
 		return Reject(errcode.InvalidUser, "Invalid user: %s is a super user and always has all privileges", c.Name)
 	}
 	if c.Hash != "" {
@@ -98,7 +99,7 @@ func (c DropUser) apply(v *meta.View, now time.Time) meta.Result {
 	switch {
 	case i < 0:
 		return Reject(errcode.InvalidUser, "Invalid user: %s", c.Name)
-	case v.Users[i].Super:
+	case v.Users[i].IsRoot():
 		return Reject(errcode.InvalidUser, "Invalid user: %s cannot be dropped", c.Name)
 	}
 	addGrantTombstone(v, v.Users[i], meta.Grant{}, now)

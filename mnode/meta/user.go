@@ -17,7 +17,7 @@ import (
 type User struct {
 	Name     string
 	Hash     string // argon2id in PHC form
-	Super    bool   // has all privileges
+	Super    bool   // has all privileges: root, or an administrator
 	Enabled  bool   // may log in
 	Sysinfo  bool   // may see the state of the cluster, once it has any grant
 	CreateDB bool   // may create databases
@@ -32,6 +32,13 @@ type User struct {
 	// grants on the databases that the account may replicate. Pipes do not copy this field.
 	ImportUsers bool `json:",omitempty"`
 }
+
+// Root is the name of the super user that every cluster has.
+const Root = "root"
+
+// IsRoot reports whether u is root, which cannot be dropped or restricted. Only root manages the other
+// super users.
+func (u User) IsRoot() bool { return u.Name == Root }
 
 // allowed returns the privileges of an account on a table, or on a whole database if table is
 // empty.
@@ -96,6 +103,9 @@ func (u User) SameLogin(was User) bool {
 
 // ReadsLess reports whether u has lost READ on any part of a database since its earlier state was.
 func (u User) ReadsLess(was User, database string) bool {
+	if was.Super {
+		return !u.MayRead(database, "", "")
+	}
 	return slices.ContainsFunc(was.Grants, func(g Grant) bool {
 		return was.MayRead(database, g.Table, g.Of) && !u.MayRead(database, g.Table, g.Of)
 	})
@@ -104,6 +114,9 @@ func (u User) ReadsLess(was User, database string) bool {
 // Retains reports whether u still has the password and all rights of its earlier state was.
 func (u User) Retains(was User) bool {
 	if !u.SameLogin(was) {
+		return false
+	}
+	if was.Super && !u.Super {
 		return false
 	}
 	if was.CreateDB && !u.CreateDB {

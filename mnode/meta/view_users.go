@@ -95,6 +95,9 @@ func (v *View) MissingUser(offered User) (User, bool) {
 		return User{}, false
 	}
 	local, exists := v.User(offered.Name)
+	if local.Super { // it takes no grants
+		return User{}, false
+	}
 	var grants []Grant
 	for _, g := range offered.Grants {
 		g = local.missingPrivileges(g)

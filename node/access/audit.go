@@ -21,8 +21,8 @@ import (
 
 // This file writes the audit log: one record for each change other than an INSERT or the creation
 // of child tables, and one for each denied request. Some repetitions are omitted (see auditLog). To
-// keep an account from flooding the log, its changes are delayed and its refusals are capped. The
-// super user is never delayed. auditLog.mu guards all state.
+// keep an account from flooding the log, its changes are delayed and its refusals are capped.
+// Root is never delayed. auditLog.mu guards all state.
 
 // The messages of the audit log. See docs/reference/security.md.
 const (

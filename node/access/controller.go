@@ -61,9 +61,9 @@ func New(cluster Cluster, router *route.Router, maxWait time.Duration, log *slog
 }
 
 // AdmitChange waits until the account may run q, if q is an audited change. Other statements, and
-// those of a super user, do not wait. The caller must call done after AuditStatement.
+// those of root, do not wait. The caller must call done after AuditStatement.
 func (c *Controller) AdmitChange(ctx context.Context, s Session, q sql.Statement) (done func(), err error) {
-	if !isAudited(q) || c.UserOf(s).Super {
+	if !isAudited(q) || c.UserOf(s).IsRoot() {
 		return func() {}, nil
 	}
 	leave, err := Enter(ctx, c.changeGate, s, 1, "schema changes or deletions")
@@ -93,12 +93,12 @@ func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, descripti
 	return leave, err
 }
 
-// awaitAudit waits until the account of s may add bytes to the audit log. A super user never waits.
+// awaitAudit waits until the account of s may add bytes to the audit log. Root never waits.
 // The bytes stay reserved until release is called, so concurrent statements cannot exceed the rate.
 func (c *Controller) awaitAudit(ctx context.Context, s Session, bytes int) (release func(), err error) {
 	release = func() { c.audit.charge(s.User, -bytes) }
 	wait := c.audit.charge(s.User, bytes)
-	if wait <= 0 || c.UserOf(s).Super {
+	if wait <= 0 || c.UserOf(s).IsRoot() {
 		return release, nil
 	}
 	select {
@@ -117,7 +117,7 @@ func (c *Controller) EnterAudited(ctx context.Context, g *memory.Gate, s Session
 	ctx, cancel := context.WithTimeoutCause(ctx, c.maxWait, outcome.ErrWaitTimeout)
 	defer cancel()
 	for {
-		if leave, err = Enter(ctx, g, s, 1, description); err != nil || c.audit.charge(s.User, 0) <= 0 || c.UserOf(s).Super {
+		if leave, err = Enter(ctx, g, s, 1, description); err != nil || c.audit.charge(s.User, 0) <= 0 || c.UserOf(s).IsRoot() {
 			return leave, err
 		}
 		leave()

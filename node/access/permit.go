@@ -41,7 +41,7 @@ func (p *Permit) Check(ctx context.Context) error {
 	u, was := c.UserOf(s), *p.checked.Load()
 	lostSysinfo := was.Sysinfo && !u.Sysinfo
 	switch {
-	case u.Super && s.Address == SocketAddress: // needs no password
+	case u.IsRoot() && s.Address == SocketAddress: // needs no password
 		return nil
 	case !u.SameLogin(was):
 		return &denial{reason: "the account or its password has changed during the request; log in again"}

@@ -62,6 +62,9 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 	}
 	u, known := c.cluster.View().User(s.User)
 	if u.Super {
+		if c.needsRoot(u, description) {
+			return &denial{reason: "user " + u.Name + " is not root: only root may set SUPER, or change or drop a super user"}
+		}
 		return c.checkDatabases(s, description, needs)
 	}
 	for _, n := range needs {
@@ -79,6 +82,30 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 		}
 	}
 	return c.checkDatabases(s, description, needs)
+}
+
+// needsRoot reports whether a request of the super user u is reserved for root. An administrator must not
+// appoint another, or take over the account of one, because the audit log would then name the wrong person.
+func (c *Controller) needsRoot(u meta.User, request fmt.Stringer) bool {
+	if u.IsRoot() {
+		return false
+	}
+	isSuper := func(name string) bool {
+		other, _ := c.cluster.View().User(name)
+		return other.Super
+	}
+	switch q := request.(type) {
+	case *sql.CreateUser:
+		return q.Account.Super != nil
+	case *sql.AlterUser:
+		if q.Name == u.Name && q.Account == (sql.Account{}) { // its own password
+			return false
+		}
+		return q.Account.Super != nil || isSuper(q.Name)
+	case *sql.DropUser:
+		return isSuper(q.Name)
+	}
+	return false
 }
 
 // checkDatabases enforces the read-only mode and the schema ownership of databases, which

@@ -12,8 +12,9 @@ import (
 )
 
 // This file saves and restores accounts with their grants and password hashes. Both directions
-// require a super user. The super user itself is never saved, and a restore never replaces an
-// existing account. The mnode owns the accounts; no state is kept here.
+// require a super user. Root is never saved, and a restore never replaces an existing account. An
+// administrator is saved as an ordinary account, so that only root can ever appoint one.
+// The mnode owns the accounts; no state is kept here.
 
 // Users returns the accounts for a backup. They include password hashes, so the list is
 // empty unless the session is a super user's.
@@ -26,7 +27,7 @@ func (b *Service) Users(s access.Session) (users []format.User) {
 		for _, g := range u.Grants {
 			saved.Grants = append(saved.Grants, format.Grant(g))
 		}
-		if !u.Super {
+		if !u.IsRoot() {
 			users = append(users, saved)
 		}
 	}

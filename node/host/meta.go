@@ -154,7 +154,7 @@ func (h *Host) CreateDatabase(ctx context.Context, name string, o meta.Options, 
 // the background.
 func (h *Host) Define(ctx context.Context, d command.Define) error {
 	if w, ok := rpc.LocalWriter(ctx); ok && w.View.Level.Has(level.Second) {
-		if u, _ := w.View.User(w.User); !u.Super {
+		if u, _ := w.View.User(w.User); !u.IsRoot() {
 			d.Account = w.User
 		}
 	}
