@@ -96,7 +96,8 @@ const msgLoginRefused = "login refused"
 type Authenticator struct {
 	users    Users
 	throttle loginThrottle
-	log      *slog.Logger  // rate limited, for events that the throttle does not bound
+	logins   *loginLog
+	log      *slog.Logger  // rate limited
 	key      [32]byte      // random per-process key for fingerprints
 	macs     sync.Pool     // *fingerprinter values that use key
 	secret   func() []byte // cluster secret; makes tokens valid on every host
@@ -135,7 +136,8 @@ type comparison struct {
 // every host accepts them. clusterSecret is called on each use because the host may join
 // a cluster later.
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
-	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), throttle: loginThrottle{log: log, counts: map[throttleKey]*failureCount{}}}
+	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), logins: newLoginLog(log)}
+	a.throttle = loginThrottle{log: a.log, counts: map[throttleKey]*failureCount{}}
 	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
 	a.mu.comparing, a.mu.knownClients = map[fingerprint]*comparison{}, map[login]bool{}
 	a.mu.countedUntil = map[login]time.Time{}
@@ -198,6 +200,7 @@ func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *ht
 
 func (a *Authenticator) authenticate(ctx context.Context, header string) (s access.Session, err error) {
 	if header == "" && overSocket(ctx) {
+		a.logins.record(superUser, clientAddress(ctx))
 		return access.Session{User: superUser}, nil
 	}
 	if header == "" {
@@ -244,7 +247,11 @@ func (a *Authenticator) accept(ctx context.Context, user, hash string) error {
 		current, enabled := a.users.PasswordHash(user)
 		return enabled && current == hash
 	}))
-	return a.checkDefaultPassword(ctx, conn, user)
+	if err := a.checkDefaultPassword(ctx, conn, user); err != nil {
+		return err
+	}
+	a.logins.record(user, conn.from)
+	return nil
 }
 
 // checkLogin returns ErrAuthFailed if the account of a request was dropped, disabled or given a new
