@@ -3,6 +3,7 @@ package api
 import (
 	"log/slog"
 	"net/netip"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,7 +28,7 @@ type loginLog struct {
 	log *slog.Logger
 
 	mu        sync.Mutex
-	lastSeen  map[activeLogin]time.Time
+	lastSeen  map[activeLogin]*time.Time
 	byAccount map[string]*slog.Logger
 }
 
@@ -37,7 +38,7 @@ type activeLogin struct {
 }
 
 func newLoginLog(log *slog.Logger) *loginLog {
-	return &loginLog{log: log, lastSeen: map[activeLogin]time.Time{}, byAccount: map[string]*slog.Logger{}}
+	return &loginLog{log: log, lastSeen: map[activeLogin]*time.Time{}, byAccount: map[string]*slog.Logger{}}
 }
 
 // record notes an authenticated request, and logs it if it is a login.
@@ -52,11 +53,12 @@ func (l *loginLog) loggerFor(login activeLogin) *slog.Logger {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	last, seen := l.lastSeen[login]
-	putBounded(l.lastSeen, maxActiveLogins, login, now)
-	if seen && now.Sub(last) < loginIdleTime {
+	if last := l.lastSeen[login]; last != nil && now.Sub(*last) < loginIdleTime {
+		*last = now
 		return nil
 	}
+	login.user = strings.Clone(login.user) // the caller's string may share its memory with the password
+	putBounded(l.lastSeen, maxActiveLogins, login, new(now))
 	if l.byAccount[login.user] == nil {
 		putBounded(l.byAccount, maxLoggedAccounts, login.user, loglimit.New(l.log))
 	}
