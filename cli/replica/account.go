@@ -14,7 +14,7 @@ import (
 // This file plans the account with which a pipe logs in to its sink, the cluster that it replicates
 // to.
 //
-// A pipe never stores the password of root. If the tool logs in to the sink as root, it
+// A pipe never stores the password of a super user. If the tool logs in to the sink as one, it
 // generates an account there for that pipe, with a random password that only the source keeps.
 //
 // A new password always comes with a new account: the tool creates it, switches the pipe

@@ -22,8 +22,8 @@ type Access struct {
 	Config client.Config
 	CA     string // CA certificates of Config.TLS in PEM, for a pipe to this cluster
 	// ExplicitUser is true if the operator passed --sink-user. An existing pipe then switches to
-	// that account. If the account is root, the tool creates a new account for the pipe instead,
-	// because a pipe never stores the password of root.
+	// that account. If it is a super user, the tool creates a new account for the pipe instead,
+	// because a pipe never stores such a password.
 	ExplicitUser bool
 	// PromptPassword prompts for the password of hosts that the operator did not name. If it is nil, the
 	// password in Config is used.

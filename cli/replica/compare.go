@@ -103,6 +103,8 @@ func (c *comparison) compareSettings() {
 
 // compareUsers adds a finding for each account or grant that differs or that one side lacks.
 func (c *comparison) compareUsers() {
+	c.sides[0].omitAdministrators(c.sides[1])
+	c.sides[1].omitAdministrators(c.sides[0])
 	a, b, before := c.sides[0].users, c.sides[1].users, len(c.findings)
 	for _, name := range keysOf(a, b) {
 		if side := slices.Index([]string{a[name], b[name]}, ""); side >= 0 {

@@ -25,6 +25,8 @@ type inventory struct {
 	grants    map[grant]bool
 	settings  map[string]string // SHOW VARIABLES, without hostSpecificSettings
 	replicas  int               // replica count for a new database
+
+	administrators []string // the super users other than root
 }
 
 // database holds the options of one database.
@@ -50,9 +52,18 @@ func (inv inventory) hasGrant(g grant) bool {
 	})
 }
 
-// hostSpecificSettings are the settings that name a machine or its files. They are not compared.
+// omitAdministrators removes the accounts that are administrators in inv or in other, with their grants.
+// No pipe copies or changes them.
+func (inv inventory) omitAdministrators(other inventory) {
+	names := slices.Concat(inv.administrators, other.administrators)
+	maps.DeleteFunc(inv.users, func(name, _ string) bool { return slices.Contains(names, name) })
+	maps.DeleteFunc(inv.grants, func(g grant, _ bool) bool { return slices.Contains(names, g.user) })
+}
+
+// hostSpecificSettings are the settings that name a machine or its files, or matter only at its first start.
+// They are not compared.
 var hostSpecificSettings = strings.Fields(`firstEp secondEp fqdn bind serverPort gossipPort gossipKey joinKey httpPort tlsCert tlsKey
-	tlsClientCA arbitrator enrolKey dataDir logDir numOfMnodes alertCommand`)
+	tlsClientCA arbitrator enrolKey dataDir logDir numOfMnodes alertCommand defaultPassword`)
 
 // reader runs a series of queries on one cluster and stops at the first error.
 type reader struct {
@@ -89,6 +100,9 @@ func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 	for _, u := range r.queryRows(ctx, "SHOW USERS") {
 		if !sql.IsPipeAccount(u["name"]) {
 			inv.users[u["name"]] = fmt.Sprintf("ENABLE %s SYSINFO %s CREATEDB %s", u["enable"], u["sysinfo"], u["createdb"])
+		}
+		if u["super"] == "1" && u["name"] != superUser {
+			inv.administrators = append(inv.administrators, u["name"])
 		}
 	}
 	for _, g := range r.queryRows(ctx, "SHOW GRANTS") {

@@ -121,6 +121,7 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, shipsAll bool) bool
 		if err != nil {
 			return false
 		}
+		awaited.omitAdministrators(atSink)
 		maps.DeleteFunc(awaited.users, func(name, _ string) bool { return atSink.users[name] != "" })
 		maps.DeleteFunc(awaited.grants, func(g grant, _ bool) bool { return atSink.hasGrant(g) })
 		if len(awaited.users)+len(awaited.grants) == 0 {

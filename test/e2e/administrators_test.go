@@ -65,4 +65,8 @@ func TestAdministratorStartsPipe(t *testing.T) {
 	if users := programs.Column(t, query(t, atSource, "SHOW PIPES"), "sink_user"); len(users) != 1 || slices.Contains(users, "anna") {
 		t.Errorf("the pipe logs in as %v, want a generated account", users)
 	}
+	_, out := runTnode(t, "pipe", "check", "-c", source.Conf, "-t", sink.HTTP, "--sink-user", "anna", "--sink-password-file", file)
+	if !strings.Contains(out, "the same accounts") {
+		t.Errorf("the check expects a pipe to copy an administrator:\n%s", out)
+	}
 }
