@@ -40,6 +40,9 @@ const memoryLimit = 96 << 20
 
 // serve runs an arbitrator until ctx ends.
 func serve(ctx context.Context, flags config, log *slog.Logger) error {
+	if err := mounts.CheckVolume(flags.dataDir); err != nil {
+		return err
+	}
 	debug.SetGCPercent(50) // trade CPU time for memory
 	debug.SetMemoryLimit(memoryLimit)
 	for {

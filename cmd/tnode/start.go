@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/journal"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/logqueue"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -57,6 +58,9 @@ func start(c *cli.Context) error {
 	secrets, err := keyfile.ReadSecrets(config)
 	if err != nil {
 		return &exitError{exitUsage, err}
+	}
+	if err := mounts.CheckVolume(config.DataDir); err != nil {
+		return err
 	}
 	ownerName, err := owner.Become(config.DataDir)
 	if err != nil {

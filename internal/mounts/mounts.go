@@ -39,12 +39,7 @@ func Missing(dir string) string {
 // missing implements Missing. fstab has the format of fstab(5), and mountinfo that of
 // proc_pid_mountinfo(5).
 func missing(dir, fstab, mountinfo string) (at string) {
-	mounted := map[string]bool{}
-	for line := range strings.Lines(mountinfo) {
-		if f := strings.Fields(line); len(f) > 4 {
-			mounted[unescape(f[4])] = true
-		}
-	}
+	mounted := mountPoints(mountinfo)
 	for line := range strings.Lines(fstab) {
 		f := strings.Fields(line)
 		if len(f) < 3 || strings.HasPrefix(f[0], "#") {
@@ -57,6 +52,17 @@ func missing(dir, fstab, mountinfo string) (at string) {
 		}
 	}
 	return at
+}
+
+// mountPoints returns the set of mount points in mountinfo.
+func mountPoints(mountinfo string) map[string]bool {
+	mounted := map[string]bool{}
+	for line := range strings.Lines(mountinfo) {
+		if f := strings.Fields(line); len(f) > 4 {
+			mounted[unescape(f[4])] = true
+		}
+	}
+	return mounted
 }
 
 // octalEscape matches one escaped byte in a path, such as \040 for a space.

@@ -14,6 +14,10 @@ import (
 // demo and the tests set it, because they use tmpfs on purpose.
 const AllowVolatileEnv = "ALLOW_VOLATILE_STORAGE"
 
+// RequireVolumeEnv names the environment variable that turns CheckVolume on if it is 1. The
+// container images set it.
+const RequireVolumeEnv = "REQUIRE_VOLUME"
+
 // VolatileAction is the remedy for any Storage but Durable.
 const VolatileAction = "move the data directory to a disk or a volume; see docs/reference/alarms.md#volatile_storage"
 
@@ -50,6 +54,45 @@ func WarnIfVolatile(dir string, log *slog.Logger) Storage {
 		log.Warn("data directory on volatile storage", "dir", dir, "storage", s.String(), "action", VolatileAction)
 	}
 	return s
+}
+
+// CheckVolume returns an error if the environment requires a volume, and dir is in memory or on the
+// root file system. It needs the mount table, because a container's own layer is not always an
+// overlay: on a NAS it is often btrfs or ZFS.
+func CheckVolume(dir string) error {
+	if os.Getenv(RequireVolumeEnv) != "1" || os.Getenv(AllowVolatileEnv) == "1" {
+		return nil
+	}
+	const action = "mount a disk or a volume there, or set " + AllowVolatileEnv + "=1 if the data is disposable"
+	if s := StorageOf(dir); s > Overlay {
+		return fmt.Errorf("data directory %s is %v: %s", dir, s, action)
+	}
+	mountinfo, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return fmt.Errorf("check that data directory %s is on a volume: %w: mount /proc", dir, err)
+	}
+	path, err := filepath.Abs(dir)
+	if err != nil {
+		return fmt.Errorf("check that data directory %s is on a volume: %w", dir, err)
+	}
+	if real, err := filepath.EvalSymlinks(path); err == nil {
+		path = real
+	}
+	if onRootMount(path, string(mountinfo)) {
+		return fmt.Errorf("data directory %s is not on a volume, which %s requires: %s", dir, RequireVolumeEnv, action)
+	}
+	return nil
+}
+
+// onRootMount reports whether the only mount point at or above the absolute path is the root.
+func onRootMount(path, mountinfo string) bool {
+	mounted := mountPoints(mountinfo)
+	for ; path != "/"; path = filepath.Dir(path) {
+		if mounted[path] {
+			return false
+		}
+	}
+	return true
 }
 
 // StorageOf returns the worst storage among dir and its entries, which may be links or mount points.

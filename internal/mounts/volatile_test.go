@@ -41,3 +41,33 @@ func TestStorageOfTmpfs(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckVolume(t *testing.T) {
+	memory := prereq.MemoryDir(t)
+	for _, c := range []struct {
+		require, allow, dir string
+		refused             bool
+	}{
+		{"", "", memory, false},
+		{"1", "", memory, true},
+		{"1", "", "/no/such/volume", true},
+		{"1", "1", memory, false},
+	} {
+		t.Setenv(RequireVolumeEnv, c.require)
+		t.Setenv(AllowVolatileEnv, c.allow)
+		if err := CheckVolume(c.dir); (err != nil) != c.refused {
+			t.Errorf("%+v: got error %v", c, err)
+		}
+	}
+}
+
+func TestOnRootMount(t *testing.T) {
+	const mountinfo = `22 1 0:40 /@docker/btrfs/subvolumes/1f / rw - btrfs /dev/md2 rw
+23 22 0:40 /@docker/volumes/votes/_data /var/lib/votes rw - btrfs /dev/md2 rw
+`
+	for dir, want := range map[string]bool{"/": true, "/var/lib": true, "/var/lib/votes2": true, "/var/lib/votes": false, "/var/lib/votes/a": false} {
+		if got := onRootMount(dir, mountinfo); got != want {
+			t.Errorf("%s: got %v, want %v", dir, got, want)
+		}
+	}
+}
