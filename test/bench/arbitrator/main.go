@@ -1,6 +1,8 @@
 // Command arbitrator measures what a healthy cluster under full write load costs its arbitrator:
 // network bytes including headers, syncs, and memory. During the measurement, the arbitrator must
 // stay idle and no election may happen.
+//
+// With -writes, it measures instead how much the arbitrator writes to its disk in a day.
 package main
 
 import (
@@ -25,6 +27,7 @@ var (
 	length  = flag.Duration("for", 60*time.Second, "how long to measure")
 	clients = flag.Int("clients", 32, "connections that write one row at a time")
 	vgroups = flag.Int("vgroups", 4, "vgroups of the database")
+	writes  = flag.Bool("writes", false, "measure the bytes written to the arbitrator's disk, in mode sync and with a host offline")
 )
 
 // The benchmark fails at these limits.
@@ -41,13 +44,20 @@ func measure(ctx context.Context) (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	r, err := rig.New(dir, rig.Options{Bin: *bin})
+	options := rig.Options{Bin: *bin}
+	if *writes {
+		options = rig.Options{Bin: *bin, Disks: true, Memory: true, FullBlocks: true}
+	}
+	r, err := rig.New(dir, options)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if err := prepare(ctx, r); err != nil {
 		return err
+	}
+	if *writes {
+		return measureWrites(ctx, r)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var written atomic.Int64
@@ -107,6 +117,7 @@ type sample struct {
 	at          time.Time
 	wire        uint64
 	syncs       uint64
+	written     uint64 // bytes, to its disk; only with -writes
 	resident    uint64
 	elections   int
 	engagements int
@@ -121,6 +132,11 @@ func takeSample(r *rig.Rig) (s sample, err error) {
 	}
 	if s.resident, err = r.ResidentBytes(rig.Arbitrator); err != nil {
 		return s, err
+	}
+	if *writes {
+		if s.written, err = r.DiskWritten(rig.Arbitrator); err != nil {
+			return s, err
+		}
 	}
 	page, err := r.Get(rig.Arbitrator, "http://127.0.0.1:6043/metrics")
 	if err != nil {

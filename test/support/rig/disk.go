@@ -59,8 +59,12 @@ func (r *Rig) makeDisk(name string) error {
 	if d.direct {
 		image = fmt.Sprintf("dd if=/dev/zero of=%s bs=1M count=%d oflag=direct status=none", d.image, mb)
 	}
+	format := "mkfs.ext4 -q -F "
+	if r.fullBlocks {
+		format += "-b 4096 "
+	}
 	if err == nil {
-		err = runAll(image, "mkfs.ext4 -q -F "+d.image)
+		err = runAll(image, format+d.image)
 	}
 	if err == nil {
 		err = d.mount()
@@ -111,8 +115,12 @@ func (r *Rig) DiskUsed(name string) (int64, error) {
 	if err := unix.Statfs(r.disks[name].dir, &fs); err != nil {
 		return 0, fmt.Errorf("measure the disk of %s: %w", name, err)
 	}
-	return int64(fs.Blocks-fs.Bfree) * fs.Bsize, nil
+	return int64(fs.Blocks-fs.Bfree) * int64(fs.Bsize), nil //nolint:unconvert // it has 32 bits on ARM
 }
+
+// DiskWritten returns the number of bytes written to a machine's disk, including the journal of
+// its file system.
+func (r *Rig) DiskWritten(name string) (uint64, error) { return DiskWritten(r.disks[name].dir) }
 
 // fillerName is the name of the file that FillDisk creates.
 const fillerName = "filler"
@@ -131,8 +139,9 @@ func (r *Rig) FillDisk(name string, leave int64) error {
 	}
 	// Allocating the last blocks takes several attempts: the file system needs some for the file's
 	// metadata, and root may use the reserved ones.
-	at, step := int64(0), int64(fs.Bfree)*fs.Bsize-leave
-	for step >= fs.Bsize {
+	blockBytes := int64(fs.Bsize) //nolint:unconvert // it has 32 bits on ARM
+	at, step := int64(0), int64(fs.Bfree)*blockBytes-leave
+	for step >= blockBytes {
 		switch err := unix.Fallocate(int(f.Fd()), 0, at, step); {
 		case err == nil:
 			at += step

@@ -30,6 +30,7 @@ type Rig struct {
 	logsOnDisk bool
 	diskMB     int
 	memory     bool
+	fullBlocks bool
 	isolated   string
 	config     []string
 	flags      []string
@@ -48,6 +49,8 @@ type Options struct {
 	// advance and bypasses the page cache. Zero selects a small disk that is quick to create.
 	DiskMB int
 	Memory bool // keep the disks in memory, so that they never stall
+	// FullBlocks gives every disk the 4 KiB blocks of a real one. Otherwise a small disk has blocks of 1 KiB.
+	FullBlocks bool
 	// Isolated, together with DiskMB, names a machine that gets the last CPU for itself. Its disk
 	// and the arbitrator's are in memory, so they affect the others mainly through the network.
 	Isolated   string
@@ -76,7 +79,7 @@ func New(dir string, o Options) (*Rig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find binaries: %w", err)
 	}
-	r := &Rig{dir: dir, bin: bin, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, isolated: o.Isolated, config: o.Config, flags: o.Flags, sites: o.Sites, procs: map[string]*process{}, disks: map[string]*disk{}}
+	r := &Rig{dir: dir, bin: bin, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, fullBlocks: o.FullBlocks, isolated: o.Isolated, config: o.Config, flags: o.Flags, sites: o.Sites, procs: map[string]*process{}, disks: map[string]*disk{}}
 	if r.isolated != "" {
 		if err := avoidLastProcessor(); err != nil {
 			return nil, err
