@@ -11,7 +11,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 export CGO_ENABLED := 0
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test e2e race upgrade faults failovers doctors clients console
+WITH_PROGRAMS := test e2e race upgrade faults failovers doctors clients console test-release
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
@@ -22,7 +22,7 @@ test e2e race clients upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 # "make help" lists the targets in three groups. A target that is in neither of these tests faults.
 DAILY   := help|build|demo[a-z-]*|test|e2e|lint|race|check|clients|console|promqltest
-RELEASE := upgrade|bench|screenshot|deb rpm|install|test-packages|release
+RELEASE := upgrade|bench|screenshot|deb rpm image|install|test-packages|release|test-release
 TARGETS  = grep -hE '^[a-z0-9 -]+:.* \#\# ' $(MAKEFILE_LIST)
 FORMAT   = sed 's/^/  /; s/:.*\#\# /\t/' | expand -t 18
 
@@ -161,16 +161,23 @@ upgrade: ## a pair and its arbitrator from the version before to this one, under
 promqltest: build ## Prometheus's PromQL test suite on a real host; the same evaluations must pass as before
 	cd test/promqltest && TEST_BIN=$(CURDIR)/bin $(GO) test -vet=off -count=1 .
 
-deb rpm: ## packages of both programs for amd64 and arm64, in bin/packages
-	packaging/build bin/packages $@
+deb rpm image: ## packages or container images of both programs, in bin/packages: ARCHS= (default: all)
+	packaging/build bin/packages $@ $(ARCHS)
 
 release: export VERSION ?= $(shell awk '$$1 == "##" {print $$2; exit}' CHANGELOG.md)
-release: ## packages and static tarballs for amd64 and arm64, with checksums, in bin/release; reproducible with the same Go
+release: ## all packages, tarballs and images, with checksums, in bin/release; reproducible with the same Go: KEY= signs with an SSH key
 	@case "$$VERSION" in [0-9]*) ;; *) echo "release: give the first entry of CHANGELOG.md a version"; exit 1; esac
 	@[ -z "$$(git status --porcelain)" ] || { echo "release: commit or remove your changes first"; exit 1; }
 	rm -rf bin/release
-	packaging/build bin/release deb,rpm,tar
-	cd bin/release && sha256sum * | LC_ALL=C sort -k2 >../SHA256SUMS && mv ../SHA256SUMS .
+	packaging/build bin/release deb,rpm,tar,image
+	packaging/checksums bin/release $(KEY)
+
+# These are the packages of this module that the arbitrator links.
+ARBITRATOR = $$($(GO) list -deps -f '{{if and .Module .Module.Main}}{{.ImportPath}}{{end}}' ./cmd/tarbitrator)
+
+test-release: ## the files in bin/release, failovers with the ARM and MIPS arbitrators, and their decoders and formats on 32 bits (root, qemu-user-static)
+	CI=1 $(GO) test -vet=off -count=1 ./test/packages -rig -release -run 'TestArtifact|TestImage|TestEmulated'
+	GOARCH=arm GOARM=6 $(GO) test -vet=off -exec qemu-arm-static -run '^Fuzz|Format$$|Golden$$' $(ARBITRATOR)
 
 install: PROGRAMS = bin
 install: build ## the files of both packages; an existing configuration is kept: DESTDIR=
@@ -209,6 +216,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/pipe
 	$(GO) test -vet=off -count=1 -run PowerCut ./internal/wal -cycles 300
 	$(GO) run ./test/sim/plant
+	bin/bench/arbitrator -writes
 	bin/bench/arbitrator
 
 $(LINTER): tools/go.mod
@@ -216,4 +224,4 @@ $(LINTER): tools/go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
-.PHONY: release console screenshot promqltest check-faults clients install-clients
+.PHONY: image release test-release console screenshot promqltest check-faults clients install-clients

@@ -3,7 +3,6 @@ package packages
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -34,11 +33,7 @@ func TestLinters(t *testing.T) {
 
 func TestArbitratorSizeAndDependencies(t *testing.T) {
 	const maxBytes = 8_000_000
-	files, err := filepath.Glob("../../bin/packages/now/tarbitrator*")
-	if err != nil || len(files) != 2 {
-		t.Fatalf("packages %q, error %v: want a deb and an rpm", files, err)
-	}
-	for _, file := range files {
+	for _, file := range []string{artifact(t, "tarbitrator*.deb"), artifact(t, "tarbitrator*.rpm")} {
 		info, err := os.Stat(file)
 		if err != nil {
 			t.Fatal(err)
@@ -55,13 +50,13 @@ func TestArbitratorSizeAndDependencies(t *testing.T) {
 }
 
 // TestMakeInstall checks that "make install" installs the same files as the packages, and keeps an
-// existing configuration.
+// existing configuration. It omits the notices and the SBOM, which describe a distributed program.
 func TestMakeInstall(t *testing.T) {
 	packaged, installed := t.TempDir(), t.TempDir()
 	shLocal(t, "for p in bin/packages/now/*.deb; do dpkg-deb -x $p "+packaged+"; done")
 	install := "make --old-file=build install PROGRAMS=" + packaged + "/usr/bin DESTDIR=$(realpath --relative-to=. " + installed + ")"
 	shLocal(t, install)
-	shLocal(t, "diff -r -x lintian -x changelog.Debian.gz "+packaged+" "+installed)
+	shLocal(t, "diff -r -x lintian -x changelog.Debian.gz -x '*-notices.txt' -x '*.cdx.json' "+packaged+" "+installed)
 	for _, file := range []string{"/etc/tnode/tnode.cfg", "/etc/default/tarbitrator"} {
 		shLocal(t, "echo '# ours' >>"+installed+file+"; "+install+"; grep -qx '# ours' "+installed+file)
 	}

@@ -29,7 +29,7 @@ type machines struct {
 
 // boot starts three bare machines that hold only the package files.
 func boot(t *testing.T) *machines {
-	b := newMachines(t)
+	b := newMachines(t, rig.Bin())
 	for _, name := range rig.AllMachines {
 		b.createDisk(name)
 		if !b.powerOn(name) { // none of our packages is installed yet
@@ -40,11 +40,12 @@ func boot(t *testing.T) *machines {
 	return b
 }
 
-// newMachines sets up the network of three machines that have no disks yet.
-func newMachines(t *testing.T) *machines {
+// newMachines sets up the network of three machines that have no disks yet. bin holds the
+// programs that the rig itself starts.
+func newMachines(t *testing.T, bin string) *machines {
 	t.Parallel()
 	dir := t.TempDir()
-	network, err := rig.New(filepath.Join(dir, "rig"), rig.Options{Bin: rig.Bin()})
+	network, err := rig.New(filepath.Join(dir, "rig"), rig.Options{Bin: bin})
 	if err != nil {
 		t.Fatal(err)
 	}

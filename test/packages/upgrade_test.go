@@ -132,7 +132,7 @@ func TestUninstall(t *testing.T) {
 // TestRPM installs, upgrades, downgrades and removes the packages with rpm. No systemd is running,
 // which the package scripts must tolerate.
 func TestRPM(t *testing.T) {
-	b := newMachines(t)
+	b := newMachines(t, rig.Bin())
 	b.createDisk("a")
 	root := b.root("a")
 	rpm := func(args ...string) {
