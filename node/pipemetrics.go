@@ -36,7 +36,7 @@ func (n *Node) collectPipes(t *api.Scrape) {
 	}
 	per("tnode_pipe_diff_entries", "Entries of a vgroup's log that the sink lacks.", func(x client.PipeStream) *int64 { return new(int64(x.Diff)) })
 	per("tnode_pipe_refusals", "Consecutive refusals by the sink; at 30 the pipe stops replicating this vgroup.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
-	per("tnode_pipe_runway_seconds", "How long the WAL can be retained at the current write rate.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
+	per("tnode_pipe_runway_seconds", "How long the WAL can be retained at the current write rate; for a pipe to a hub, at most until unsent rows expire.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
 	per("tnode_pipe_resync_percent", "Progress of the current resync pass, while one is running.", func(x client.PipeStream) *int64 { return x.ResyncPercent })
 	connected := 0
 	for _, x := range o.Sources {

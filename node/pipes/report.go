@@ -67,31 +67,45 @@ type streamReport struct {
 	From               string          // the leader's endpoint
 	replication.Status                 // log positions, resync and failure
 	Budget             RetentionBudget `json:"Runway"`
-	Expiring           bool            `json:",omitzero"` // see isExpiring
+	Expiring           bool            `json:",omitzero"` // see applyKeep
 }
 
-// isExpiring reports whether rows that a halted stream has not sent are about to expire. confirmed is the
-// time of the last write that the sink has confirmed. The result is always false unless the sink is a hub:
-// a copy of the database would let the rows expire as well.
-func (x *streamReport) isExpiring(p meta.Pipe, db meta.Database, confirmed, now time.Time) bool {
+// unsentAge returns for how long a halted stream has had rows that the sink may lack, and otherwise zero.
+// confirmed is the time of the last write that the sink has confirmed.
+func (x *streamReport) unsentAge(p meta.Pipe, db meta.Database, confirmed, now time.Time) time.Duration {
 	halted := !p.Runs(db.Name) || x.Failure.Cause != ""
-	if !p.NoRemovals || !halted {
-		return false
+	switch {
+	case !halted:
+		return 0
+	case x.Resync.Pass > 0 || !x.Joined: // any row may be missing
+		return now.Sub(db.Created)
+	case x.Current == x.Latest:
+		return 0
 	}
-	unsentSince := confirmed
-	if x.Resync.Pass > 0 || !x.Joined { // any row may be missing
-		unsentSince = db.Created
-	} else if x.Current == x.Latest {
-		return false
+	return now.Sub(confirmed)
+}
+
+// applyKeep accounts for unsent rows that expire: it sets Expiring, and limits the runway to what is left of
+// KEEP. It does nothing unless the sink is a hub: a copy of the database would let the rows expire as well.
+func (x *streamReport) applyKeep(p meta.Pipe, db meta.Database, confirmed, now time.Time) {
+	if !p.NoRemovals {
+		return
 	}
-	return now.Sub(unsentSince).Minutes() >= 0.75*float64(db.Options.KeepMinutes)
+	// KEEP can exceed the range of a time.Duration.
+	keepSeconds := 60 * float64(db.Options.KeepMinutes)
+	ageSeconds := x.unsentAge(p, db, confirmed, now).Seconds()
+	x.Expiring = ageSeconds >= 0.75*keepSeconds
+	leftSeconds := max(keepSeconds-ageSeconds, 1) // zero would mean unknown
+	if leftSeconds < x.Budget.Time.Seconds() {
+		x.Budget.Time = time.Duration(leftSeconds) * time.Second
+	}
 }
 
 // RetentionBudget says how much further a stream may fall behind before the WAL entries that it
 // needs are discarded, which forces a resync. The zero value means unknown.
 type RetentionBudget struct {
 	LeftBytes, BudgetBytes uint64        // the unused part of the limit, and the whole limit
-	Time                   time.Duration // how long LeftBytes lasts at the current write rate; zero if nothing is written
+	Time                   time.Duration // how long LeftBytes lasts at the current write rate; zero if nothing is written; see also applyKeep
 }
 
 func (r RetentionBudget) low() bool       { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
@@ -172,7 +186,7 @@ func (s *Streams) streamsAt(view *meta.View, database string, v *vnode.Vnode) (l
 			x.Budget = s.host.RetentionBudget(key.Group, max(x.Current, v.RetentionPin(p.Number).RetainAfter))
 		}
 		db, _ := view.Database(database)
-		x.Expiring = x.isExpiring(p, db, v.RetentionPin(p.Number).Confirmed.HLCTime.Time(), s.host.Now())
+		x.applyKeep(p, db, v.RetentionPin(p.Number).Confirmed.HLCTime.Time(), s.host.Now())
 		x.Failure.Text, x.Skip.Reason = sanitize(x.Failure.Text, maxReason), sanitize(x.Skip.Reason, maxReason)
 		list = append(list, x)
 	}

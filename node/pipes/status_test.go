@@ -117,8 +117,24 @@ func TestUnsentRowsExpire(t *testing.T) {
 		"not a hub":           {meta.Pipe{}, replication.Status{Joined: true, Latest: 1, Failure: away}, 3 * day, false},
 	} {
 		x := streamReport{Status: c.status}
-		if got := x.isExpiring(c.pipe, db, noon.Add(-c.age), noon); got != c.want {
-			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		x.applyKeep(c.pipe, db, noon.Add(-c.age), noon)
+		if x.Expiring != c.want {
+			t.Errorf("%s: got %v, want %v", name, x.Expiring, c.want)
+		}
+	}
+	for name, c := range map[string]struct {
+		pipe           meta.Pipe
+		wal, age, want time.Duration
+	}{
+		"KEEP ends first": {site, 365 * day, day, 3 * day},
+		"WAL ends first":  {site, time.Hour, day, time.Hour},
+		"KEEP has ended":  {site, 365 * day, 9 * day, time.Second},
+		"not a hub":       {meta.Pipe{}, 365 * day, day, 365 * day},
+	} {
+		x := streamReport{Status: replication.Status{Joined: true, Latest: 1, Failure: away}, Budget: RetentionBudget{Time: c.wal}}
+		x.applyKeep(c.pipe, db, noon.Add(-c.age), noon)
+		if x.Budget.Time != c.want {
+			t.Errorf("%s: the runway is %v, want %v", name, x.Budget.Time, c.want)
 		}
 	}
 }
