@@ -86,8 +86,10 @@ func (r Receiver) Handshake(ctx context.Context, h HandshakeRequest) (HandshakeR
 		return HandshakeResponse{}, &Failure{Cause: Stale, Text: "the sink has no database " + h.Database}
 	case db.Options.Precision != h.Options.Precision:
 		return HandshakeResponse{}, &Failure{Cause: Refused, Text: fmt.Sprintf(
-			"database %s has PRECISION '%s' at the source and '%s' at the sink, so it cannot be replicated: to exclude it, run ALTER DATABASE %[1]s REPLICATE 0",
-			h.SourceDatabase(), h.Options.Precision, db.Options.Precision)}
+			"database %s has PRECISION '%s' at the source and '%s' at the sink, so it cannot be replicated. "+
+				"If %s at the sink is empty, drop it, create it with PRECISION '%[2]s', and repeat its grants. "+
+				"To exclude the database instead, run ALTER DATABASE %[1]s REPLICATE 0 at the source",
+			h.SourceDatabase(), h.Options.Precision, db.Options.Precision, h.Database)}
 	}
 	resp := HandshakeResponse{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, OldestRetained: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
 	h.Stream.Sink = resp.Origin

@@ -191,7 +191,7 @@ func progress(replicated []databaseStreams) (line string, finished bool) {
 	}
 	switch streams {
 	case 0:
-		return "There is no database to replicate yet.", true
+		return "There is no database to replicate yet. Pipes leave out a database that has REPLICATE 0, as after tnode restore --as.", true
 	case done:
 		return fmt.Sprintf("Running: the last resync copied %s, and new rows are replicated %s.", screen.Count(rows, "row"), when), true
 	}

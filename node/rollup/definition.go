@@ -1,6 +1,7 @@
 package rollup
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -122,7 +123,8 @@ func (d *definition) checkDatabases(source, target meta.Database, now time.Time)
 	}
 	switch {
 	case target.Options.TimeUnit() != d.precision:
-		return sql.UnsupportedInStream("a target with another PRECISION", "create its database with that of database "+source.Name)
+		remedy := fmt.Sprintf("create database %s with PRECISION '%s', like %s", target.Name, source.Options.Precision, source.Name)
+		return sql.UnsupportedInStream("a target with another PRECISION", remedy)
 	case len(target.Sources) > 0 && !target.NoReplicate:
 		return invalid("a pipe writes into database %s: choose a target in a database with REPLICATE 0, so that each cluster computes its own", target.Name)
 	}

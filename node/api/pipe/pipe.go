@@ -143,7 +143,8 @@ func (h *handler) checkReplicate(ctx context.Context, s access.Session, database
 		return err
 	}
 	if db, ok := h.host.View().Database(database); ok && db.NoReplicate {
-		return fmt.Errorf("database %s has REPLICATE 0 at the sink. To keep the two databases separate, run ALTER DATABASE %[1]s REPLICATE 0 at the source; to merge them, set REPLICATE 1 at the sink", database)
+		return fmt.Errorf("database %s has REPLICATE 0 at the sink. To keep the two databases separate, also set REPLICATE 0 on the source's; "+
+			"to merge them, run ALTER DATABASE %[1]s REPLICATE 1 at the sink", database)
 	}
 	return nil
 }

@@ -137,6 +137,17 @@ func TestRequestsRejectedForRoot(t *testing.T) {
 	}
 }
 
+func TestRetiredSiteIsNotToldToAlterTheHubsName(t *testing.T) {
+	s := newSink()
+	s.view.Databases[0].NoReplicate = true
+	h := &handler{rights: s, host: s, log: discardLog}
+	err := h.checkReplicate(t.Context(), access.Session{User: "root"}, "d", true)
+	// The database may have another name at the source.
+	if err == nil || strings.Contains(err.Error(), "ALTER DATABASE d REPLICATE 0") {
+		t.Errorf("got %v, want an error without a statement for the source", err)
+	}
+}
+
 // FuzzBodies checks that any request of a user without privileges is rejected.
 func FuzzBodies(f *testing.F) {
 	f.Add([]byte(`{"Database":"new"}`))
