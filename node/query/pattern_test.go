@@ -312,6 +312,36 @@ func TestPatternWithManyColumns(t *testing.T) {
 		SELECT LAST_ROW(*) FROM "*".pumps WHERE rpm IS NULL => %[2]d NULL 5%[3]s`, start, start+1, strings.Repeat(" NULL", added)))
 }
 
+// Each site has its own sensors. The rows of one site must not cost the columns of the others.
+func TestCostOfAbsentColumns(t *testing.T) {
+	const tables = 40
+	allocations := func(function string, ownColumns, absentColumns int) float64 {
+		h, _ := newHub()
+		for site, columns := range map[string]int{"a": ownColumns, "b": absentColumns} {
+			var definition strings.Builder
+			for i := range columns {
+				fmt.Fprintf(&definition, ", %s%d BIGINT", site, i)
+			}
+			h.create(t, site, 1, "ms", "CREATE STABLE $.wide (ts TIMESTAMP"+definition.String()+") TAGS (line INT)")
+		}
+		run(t, h.engines[0], fmt.Sprintf("INSERT INTO b.w USING b.wide TAGS (1) (ts, b0) VALUES (%d, 1)", start-1))
+		query := func() { h.answer(t, "root", "SELECT "+function+"(*) FROM `*`.wide") }
+		withoutRows := testing.AllocsPerRun(1, query)
+		for i := range tables {
+			run(t, h.engines[0], fmt.Sprintf("INSERT INTO a.w%02d USING a.wide TAGS (1) (ts, a0) VALUES (%d, 1)", i, start+int64(i)))
+		}
+		return testing.AllocsPerRun(1, query) - withoutRows
+	}
+	const absentColumns = 500
+	for _, function := range []string{"LAST", "LAST_ROW"} {
+		for _, ownColumns := range []int{2, catalog.ManyColumns + 1} {
+			if got := allocations(function, ownColumns, absentColumns); got > tables*absentColumns/2 {
+				t.Errorf("%s of %d tables with %d columns makes %v allocations", function, tables, ownColumns, got)
+			}
+		}
+	}
+}
+
 func TestPatternConflicts(t *testing.T) {
 	h := newShips(t)
 	h.create(t, "ship_0", 1, "ms", "CREATE STABLE $.pumps (ts TIMESTAMP, flow DOUBLE, hall INT) TAGS (n INT)", "INSERT INTO $.p1 USING $.pumps TAGS (1) VALUES (NOW, 1.5, 1)")

@@ -27,7 +27,8 @@ import (
 type sparseAggregation struct {
 	*pageAggregation
 	callOf   []int // by index in Stored, the call that reads the column, or -1
-	common   []int // the calls that read no stored column
+	absent   []int // the calls that read only a FieldAbsent
+	common   []int // the other calls that read no stored column
 	lastRow  bool
 	stepRows int // the rows that the filter evaluates at once
 
@@ -58,6 +59,8 @@ func newSparseAggregation(a *pageAggregation) *sparseAggregation {
 		switch {
 		case c.Function != a.Aggregation.Calls[0].Function:
 			return nil
+		case len(c.Inputs) == 1 && a.Fields[a.OutputFields[c.Inputs[0]]].Kind == FieldAbsent:
+			s.absent = alloc.Append(a.scratch, s.absent, i)
 		case !slices.ContainsFunc(c.Inputs, isStored):
 			s.common = alloc.Append(a.scratch, s.common, i)
 		case len(c.Inputs) > 1: // a column beside the selector
@@ -80,7 +83,7 @@ func (s *sparseAggregation) readChunk(ctx context.Context) error {
 	return s.visit(ctx, s.tables, 1, scan.Visitor{
 		Table: func(i int) block.Range {
 			s.current, s.partition = i, -1
-			s.unfinished = len(s.Aggregation.Calls) - len(s.common)
+			s.unfinished = len(s.Aggregation.Calls) - len(s.common) - len(s.absent)
 			if s.EmptyGroups {
 				s.group()
 			}
@@ -269,7 +272,7 @@ func (s *sparseAggregation) finish() error {
 	}
 	nulls := NewBatch(s.scratch, []sql.Column{{Type: sql.TypeBigInt}})
 	nulls.Columns[0].AppendNulls(len(s.times))
-	for _, call := range s.callOf {
+	for _, call := range slices.Concat(s.callOf, s.absent) {
 		if call >= 0 {
 			if err := s.groups.accumulators[call].Add(s.times, nulls.Columns, s.runs); err != nil {
 				return err
