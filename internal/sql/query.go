@@ -151,7 +151,7 @@ func (p *parser) insertSelect() Statement {
 func (p *parser) items() []Item {
 	items, limit := []Item{p.item()}, NarrowColumns
 	if p.fragment {
-		limit = MaxColumns + MaxTags // an expanded *
+		limit += MaxColumns + MaxTags // an expanded *
 	}
 	for len(items) <= limit && p.acceptSymbol(",") {
 		items = append(items, p.item())

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -117,5 +118,24 @@ func TestCostOfFieldPerSensor(t *testing.T) {
 		if many[i] > 7*few[i] {
 			t.Errorf("%s allocates %d KiB, and %d KiB for four times the sensors", statement, few[i]>>10, many[i]>>10)
 		}
+	}
+}
+
+// tnode export selects *, and beside it a CAST of each text column.
+func TestStarWithNamedColumns(t *testing.T) {
+	const columns = sql.MaxColumns - 2
+	var definition, items strings.Builder
+	for i := range columns {
+		fmt.Fprintf(&definition, ", c%d INT", i)
+	}
+	for i := range sql.NarrowColumns - 1 {
+		fmt.Fprintf(&items, ", CAST(c%d AS BIGINT)", i)
+	}
+	h, _ := newHub()
+	h.create(t, "a", 2, "ms", "CREATE STABLE $.wide (ts TIMESTAMP"+definition.String()+") TAGS (line INT)",
+		fmt.Sprintf("INSERT INTO $.w USING $.wide TAGS (1) (ts, c0) VALUES (%d, 1)", start))
+	got := h.answer(t, "root", "SELECT *"+items.String()+" FROM a.wide ORDER BY tbname, ts")
+	if want := 1 + columns + sql.NarrowColumns; len(strings.Fields(got)) != want {
+		t.Errorf("got %.200s, want a row of %d values", got, want)
 	}
 }

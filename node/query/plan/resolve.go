@@ -108,7 +108,8 @@ func (r *resolver) fail(err error) sql.Expr {
 }
 
 func (r *resolver) add(e sql.Expr, name string) {
-	if limit := sql.NarrowColumns + r.extraColumns + catalog.MaxTags; len(r.q.items) == limit { // the most that * can yield
+	widestStar := sql.NarrowColumns + r.extraColumns + catalog.MaxTags
+	if limit := widestStar + sql.NarrowColumns; len(r.q.items) == limit { // a select list may name that many beside *
 		r.fail(invalid("more than %d columns in a result", limit))
 	}
 	r.env.Memory.Charge(copyBytes(e) + int64(len(name)))
