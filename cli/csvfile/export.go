@@ -55,7 +55,11 @@ type exporter struct {
 
 func newExporter(j Job, s schema, from, to time.Time) *exporter {
 	e := &exporter{Job: j, schema: s}
-	if len(s.columns) > sql.NarrowColumns/2 { // a select list cannot name them all, but * may yield more
+	named := 0
+	for _, c := range s.columns {
+		named += len(selectItems(c))
+	}
+	if named-1 > sql.NarrowColumns { // the key needs one item. A select list cannot name more, but * may yield them
 		e.hasStar, e.width = true, len(s.columns)
 		e.items = []string{"*"}
 		if s.super {
