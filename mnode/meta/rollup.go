@@ -34,13 +34,13 @@ type RollupColumn struct {
 // not the one that r has summarized. Its results would replace those of values that no longer exist.
 // index is catalog.Schema.LiveIndex.
 func (r Rollup) CheckSource(serial uint64, index func(column string) int) error {
-	const remedy = "Undo that, or drop the stream and create it again. To keep the existing results, add FROZEN BEFORE with the time of the change"
+	const remedy = "drop the stream and create it again. To keep the results of values that are gone, add FROZEN BEFORE with the time of the change"
 	if serial != r.SourceSerial {
-		return fmt.Errorf("the source %s was dropped and created again. %s", r.Source, remedy)
+		return fmt.Errorf("the source %s was dropped and created again. UNDROP STABLE merges the old rows into it. With or without them, %s", r.Source, remedy)
 	}
 	for _, c := range r.Columns {
 		if index(c.Name) != c.Index {
-			return fmt.Errorf("column %s of the source was dropped or renamed. %s", c.Name, remedy)
+			return fmt.Errorf("column %s of the source was dropped or renamed. RENAME it back, or %s", c.Name, remedy)
 		}
 	}
 	return nil
