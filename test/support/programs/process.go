@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -194,28 +195,32 @@ func AwaitAfter(t *testing.T, delay time.Duration, what string, cond func() (ok 
 	t.Fatalf("%s: not within %v: %s", what, delay+waitTimeout, last)
 }
 
-// SetClock makes the next start of p see a wall clock that is off by offset,
-// which must be less than 50 years. It runs a copy of the program in which the
-// constant that time.Now adds to the seconds since 1970 is changed, so it needs
-// neither root nor a test hook in the product.
+// SetClock makes the next start of p see a wall clock that is off by offset. See CopyWithClock.
 func (p *Process) SetClock(offset time.Duration) {
 	p.t.Helper()
+	p.BinDir = p.t.TempDir()
+	if err := CopyWithClock(Path(p.Name), p.BinDir, offset); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// CopyWithClock copies the program at path into dir. The copy sees a wall clock that is off by
+// offset, which must be less than 50 years. It has another value for the constant that time.Now
+// adds to the seconds since 1970, so it needs neither root nor a test hook in the product.
+func CopyWithClock(path, dir string, offset time.Duration) error {
 	const secondsFrom1885To1970 = 2682288000 // unixToInternal - minWall in package time
 	encode := func(n int64) []byte { return binary.LittleEndian.AppendUint32(nil, uint32(n)) }
-	program, err := os.ReadFile(Path(p.Name))
+	program, err := os.ReadFile(path)
 	if err != nil {
-		p.t.Fatal(err)
+		return err // the error includes the path
 	}
 	constant := encode(secondsFrom1885To1970)
 	if n := bytes.Count(program, constant); n != 1 {
-		p.t.Fatalf("set the clock of %s: the constant of time.Now occurs %d times, want once", p.Name, n)
+		return fmt.Errorf("set the clock of %s: the constant of time.Now occurs %d times, want once", path, n)
 	}
-	p.BinDir = p.t.TempDir()
 	program = bytes.Replace(program, constant, encode(secondsFrom1885To1970+int64(offset/time.Second)), 1)
 	// A process that is forked while the file is open for writing would make exec fail with ETXTBSY.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	if err := os.WriteFile(filepath.Join(p.BinDir, p.Name), program, 0o700); err != nil {
-		p.t.Fatal(err)
-	}
+	return os.WriteFile(filepath.Join(dir, filepath.Base(path)), program, 0o700)
 }
