@@ -45,6 +45,9 @@ func (n *network) address(name string) string {
 	return fmt.Sprintf("10.77.%d.%d", n.number, hostNumbers[name])
 }
 
+// routerInterface returns the name of this network's interface in the client's namespace.
+func (n *network) routerInterface() string { return fmt.Sprintf("rig%d", n.number) }
+
 func newNetwork(parent string, number int, machines []string) (*network, error) {
 	n := &network{
 		prefix: fmt.Sprintf("%sn%d", parent, number), number: number,
@@ -59,7 +62,7 @@ func newNetwork(parent string, number int, machines []string) (*network, error) 
 	for _, name := range append(slices.Clone(machines), clientName) {
 		ns, inner := n.namespace(name), "eth0"
 		if name == clientName { // one namespace, with an interface for each rig
-			ns, inner = namespace(parent, clientName), fmt.Sprintf("rig%d", number)
+			ns, inner = namespace(parent, clientName), n.routerInterface()
 		} else {
 			lines = append(lines, "ip netns add "+ns, "ip -n "+ns+" link set lo up")
 		}
@@ -176,11 +179,15 @@ func (n *network) filter() error {
 		fmt.Fprintf(&rules, "meta l4proto { tcp, udp } th dport %d drop\n", port)
 	}
 	rules.WriteString("}\n}\n")
-	argv := n.commandIn(bridgeName, "nft", "-f", "-")
-	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stdin = strings.NewReader(rules.String())
+	return loadRules(n.namespace(bridgeName), rules.String())
+}
+
+// loadRules atomically runs an nftables script in a namespace.
+func loadRules(ns, rules string) error {
+	cmd := exec.Command("nsenter", "--net=/run/netns/"+ns, "nft", "-f", "-")
+	cmd.Stdin = strings.NewReader(rules)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("cut links (is nft installed?): %w: %s", err, out)
+		return fmt.Errorf("load firewall rules (is nft installed?): %w: %s", err, out)
 	}
 	return nil
 }
