@@ -126,6 +126,9 @@ chaos-grow: build ## the same with four hosts that are added, dropped and uneven
 chaos-pair: build ## the same with two pairs that are joined by pipes, and must end equal: DURATION= (else one short round) SEED= (root)
 	$(AS_ROOT) $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -faults-per-round 10,-rounds 1 -faults-per-round 2) $(if $(SEED),-seed $(SEED))
 
+chaos-hub: build ## sites behind NAT send rows and rollups to a hub, which must keep them: SITES= DURATION= SEED= (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -hub $(or $(SITES),3) -for $(or $(DURATION),30s) $(if $(SEED),-seed $(SEED))
+
 # This test waits for mode sync under load, which hosts never reach if other work keeps stalling them.
 chaos-sites: build ## the same with 2 + 2 hosts in two sites, which fail and switch over: DURATION= (else one short round) SEED= (root)
 	$(AS_ROOT) $(GO) run -exec 'nice -n -10' ./test/chaos -sites -writers 8 $(if $(DURATION),-for $(DURATION) -faults-per-round 12,-rounds 1 -faults-per-round 3) $(if $(SEED),-seed $(SEED))
@@ -223,5 +226,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
 .PHONY: image release test-release console screenshot promqltest check-faults clients install-clients

@@ -76,6 +76,9 @@ func run(ctx context.Context) (err error) {
 	if *twoPairs {
 		return runTwoPairs(ctx, workDir)
 	}
+	if *hubSites > 0 {
+		return runHub(ctx, workDir)
+	}
 	set := pairSetup
 	switch {
 	case *smallDisks:

@@ -26,6 +26,8 @@
 // With -pair there are two clusters with pipes in both directions, which must converge. See
 // twoPairRun.
 //
+// With -hub many sites send their rows and rollups to one pair, which must keep them. See hubRun.
+//
 // It needs root, and nft for the faults of single links.
 package main
 
@@ -48,6 +50,7 @@ var (
 	smallDisks     = flag.Bool("space", false, "use small disks and rows that expire; disk usage must not grow")
 	lasting        = flag.Bool("lasting", false, "conditions that last for a whole round; a pair that reports OK loses a machine (needs strace)")
 	twoPairs       = flag.Bool("pair", false, "two pairs that are joined by pipes, with writers and DDL on both sides")
+	hubSites       = flag.Int("hub", 0, "this many sites, at least 3, send to a hub over bad links and remove data carelessly; needs -for")
 	length         = flag.Duration("for", 0, "duration of the run; it fails if it has exercised too little")
 	rounds         = flag.Int("rounds", 10, "number of rounds, without -for")
 	faultsPerRound = flag.Int("faults-per-round", 6, "faults in a round, without -grow")

@@ -10,15 +10,15 @@ import (
 	"strings"
 )
 
-// The messages with which the checks report a stale read.
+// The messages with which the checks report a stale read, or a loss at a hub.
 const (
 	msgNotLinearizable = "no order of its operations explains what was read"
 	msgWrongCount      = "fewer or more rows than were acknowledged"
+	msgLostAtHub       = "the hub has lost what it had"
 )
 
 // plant builds the programs with the bug in patch and runs this command against them. The run must
-// fail with a stale read, detected by either the history or the row count. The checks have no
-// knowledge of the bug.
+// fail with one of those messages. The checks have no knowledge of the bug.
 func plant(patch string) (code int) {
 	err := func() error {
 		workDir, err := os.MkdirTemp("", "planted-")
@@ -37,7 +37,7 @@ func plant(patch string) (code int) {
 		if err != nil && !errors.As(err, &exit) {
 			return fmt.Errorf("run against the planted bug: %w", err)
 		}
-		for _, by := range []string{msgNotLinearizable, msgWrongCount} {
+		for _, by := range []string{msgNotLinearizable, msgWrongCount, msgLostAtHub} {
 			if strings.Contains(string(output), by) {
 				fmt.Printf("%s: found: %s\n", filepath.Base(patch), by)
 				return nil

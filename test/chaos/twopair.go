@@ -29,7 +29,7 @@ type twoPairRun struct {
 	transcript *os.File // the statements that users sent, for debugging a failure
 }
 
-// side is one of the two pairs.
+// side is one of the two pairs, or a cluster of a hubRun.
 type side struct {
 	*cluster
 	name string

@@ -88,6 +88,9 @@ func (s *side) injectFault() (heal func() error, err error) {
 // checkAlive detects a process that exited unexpectedly, before healing a fault restarts it.
 func (s *side) checkAlive() error {
 	for _, name := range rig.AllMachines {
+		if name == rig.B && !s.isPair() {
+			continue
+		}
 		if !s.Running(name) {
 			return fmt.Errorf("%s exited unexpectedly: see %s", name, s.Log(name))
 		}
