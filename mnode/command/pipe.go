@@ -327,14 +327,18 @@ func (c AddSources) apply(v *meta.View, _ time.Time) meta.Result {
 	})
 }
 
-// SetSourceInterval sets Database.SourceInterval.
+// SetSourceInterval sets Database.SourceInterval and Database.SourceIsSite.
 type SetSourceInterval struct {
 	Database string
 	Interval time.Duration `json:",omitzero"`
+	Site     bool          `json:",omitzero"`
 }
 
 func (c SetSourceInterval) apply(v *meta.View, _ time.Time) meta.Result {
-	return changeDatabase(v, c.Database, func(db *meta.Database) { db.SourceInterval = c.Interval })
+	return changeDatabase(v, c.Database, func(db *meta.Database) {
+		db.SourceInterval = c.Interval
+		db.SourceIsSite = c.Site
+	})
 }
 
 // SetReadOnly sets whether a database rejects client writes.

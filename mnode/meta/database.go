@@ -32,6 +32,8 @@ type Database struct {
 	Sources []id.Cluster `json:",omitempty" level:"2"`
 	// SourceInterval is the sink.interval of the pipe that feeds it, as of that pipe's last handshake.
 	SourceInterval time.Duration `json:",omitzero" level:"2"`
+	// SourceIsSite is true if that pipe has no removals, so that this cluster is its hub.
+	SourceIsSite bool `json:",omitzero" level:"2"`
 
 	// DegradeAfter is how long writes are refused before they are acknowledged with one copy.
 	// Zero is the default, which never refuses them.

@@ -22,13 +22,20 @@ func connectedFor(db meta.Database) time.Duration {
 	return contact + max(contact/5, 15*time.Second) // for a slow link and a few retries
 }
 
-// silentAfter returns the time without contact that raises SOURCE_SILENT, or zero for never. A source
-// without an interval raises none: it is no site, and has no way to announce that its pipe was dropped.
+// silentWithoutInterval is the limit for a site without an interval. It exceeds the ten minutes between
+// the heartbeats of an idle stream, which are the only record of contact after a restart.
+const silentWithoutInterval = time.Hour
+
+// silentAfter returns the time without contact that raises SOURCE_SILENT, or zero for never. A source that
+// is no site and has no interval raises none: it has no way to announce that its pipe was dropped.
 func silentAfter(db meta.Database) time.Duration {
-	if db.SourceInterval == 0 {
-		return 0
+	switch {
+	case db.SourceInterval > 0:
+		return max(2*replication.Pace(db.SourceInterval).Contact(), db.MaxSilence)
+	case db.SourceIsSite:
+		return max(silentWithoutInterval, db.MaxSilence)
 	}
-	return max(2*replication.Pace(db.SourceInterval).Contact(), db.MaxSilence)
+	return 0
 }
 
 // sourceRecords holds what all hosts know about the source of one database.
@@ -80,7 +87,7 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 	records := s.sourceRecords()
 	for _, db := range s.view.Databases {
 		x, contacted := records[db.Name]
-		if db.NoReplicate || !contacted && db.SourceInterval == 0 {
+		if db.NoReplicate || !contacted && silentAfter(db) == 0 {
 			continue
 		}
 		x = cmp.Or(x, &sourceRecords{})

@@ -92,12 +92,14 @@ func (h *handler) recordSources(ctx context.Context, db meta.Database, add comma
 // expect it, also after a restart. A failure is only logged, and the next handshake retries.
 func (h *handler) recordInterval(ctx context.Context, req replication.HandshakeRequest) {
 	view := h.host.View()
-	if db, _ := view.Database(req.Database); db.SourceInterval == req.Interval || !view.Level.Has(level.Second) {
+	db, _ := view.Database(req.Database)
+	unchanged := db.SourceInterval == req.Interval && db.SourceIsSite == req.NoRemovals
+	if unchanged || !view.Level.Has(level.Second) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout/2)
 	defer cancel()
-	if err := h.host.Exec(ctx, command.SetSourceInterval{Database: req.Database, Interval: req.Interval}); err != nil {
+	if err := h.host.Exec(ctx, command.SetSourceInterval{Database: req.Database, Interval: req.Interval, Site: req.NoRemovals}); err != nil {
 		h.log.Debug("recording the interval of a source failed", "database", req.Database, "err", err)
 	}
 }

@@ -1,0 +1,56 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+// A siteAndHub is a site whose pipe "hub" has sent plant.t to a hub, with an account that the hub's operator
+// has created.
+type siteAndHub struct {
+	site, hub     *process
+	atSite, atHub *client.Client
+	passwordFile  string
+}
+
+func startSiteAndHub(t *testing.T) *siteAndHub {
+	s := &siteAndHub{passwordFile: filepath.Join(t.TempDir(), "password")}
+	s.hub, s.atHub = startSingle(t)
+	s.site, s.atSite = startSingle(t)
+	if err := os.WriteFile(s.passwordFile, []byte(shipPassword), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	query(t, s.atSite, "CREATE DATABASE plant VGROUPS 1")
+	query(t, s.atSite, "CREATE TABLE plant.t (ts TIMESTAMP, v INT)")
+	query(t, s.atSite, "INSERT INTO plant.t VALUES (NOW - 9h, 1) (NOW - 8h, 2)")
+	query(t, s.atHub, "CREATE DATABASE plant_ship7 VGROUPS 1")
+	query(t, s.atHub, "CREATE USER ship7 PASS '"+shipPassword+"' SYSINFO 0")
+	query(t, s.atHub, "GRANT UPLOAD ON plant_ship7.* TO ship7")
+	mustRunTnode(t, s.pipe("start", s.hub.HTTP, "-i", "hub", "--as-site", "ship7", "--interval", "0", "plant")...)
+	return s
+}
+
+// pipe returns the arguments of a tnode pipe command at the site.
+func (s *siteAndHub) pipe(verb, hubAddress string, more ...string) []string {
+	args := []string{"pipe", verb, "-f", "http://" + s.site.HTTP, "-t", "http://" + hubAddress, "--sink-user", "ship7", "--sink-password-file", s.passwordFile}
+	return append(args, more...)
+}
+
+func TestSiteWithoutIntervalGoesSilent(t *testing.T) {
+	t.Parallel()
+	s := startSiteAndHub(t)
+	s.site.Stop()
+	s.hub.Stop()
+	s.hub.SetClock(2 * time.Hour)
+	s.hub.Start()
+	await(t, "the hub raises SOURCE_SILENT", func() bool {
+		alarms, err := s.atHub.Query(t.Context(), "SHOW ALARMS")
+		return err == nil && strings.Contains(fmt.Sprint(alarms), "SOURCE_SILENT")
+	})
+}
