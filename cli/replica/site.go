@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -33,6 +34,21 @@ func (opts StartOptions) checkSite(p pipe) error {
 			p.name, p.source.name, opts.Site)
 	case p.noRemovals && opts.All:
 		return fmt.Errorf("pipe %s at %s leads to a hub, which admits each database separately: name the databases instead of --all", p.name, p.source.name)
+	}
+	return nil
+}
+
+// checkSecondHub returns an error if a new pipe to hub may duplicate one of existing, and send every row twice.
+// The account of a site cannot read the hub's cluster ID, so only the operator can tell.
+func (opts StartOptions) checkSecondHub(existing []pipe, hub *cluster) error {
+	if opts.Site == "" || opts.ID != "" || hub.id != "" {
+		return nil
+	}
+	for _, p := range existing {
+		if p.suffix == opts.siteSuffix() {
+			return fmt.Errorf("pipe %s at %s already sends as the site %s, to %s. If %s is another address of that hub, add -i %[1]s; for a second hub, add -i with a new name",
+				p.name, p.source.name, opts.Site, strings.Join(p.urls, ","), hub.name)
+		}
 	}
 	return nil
 }

@@ -54,3 +54,18 @@ func TestSiteWithoutIntervalGoesSilent(t *testing.T) {
 		return err == nil && strings.Contains(fmt.Sprint(alarms), "SOURCE_SILENT")
 	})
 }
+
+// The account of a site cannot read the hub's cluster ID, so the tool cannot recognize another address of it.
+func TestSiteStartsAgainWithAnotherAddress(t *testing.T) {
+	t.Parallel()
+	s := startSiteAndHub(t)
+	other := strings.Replace(s.hub.HTTP, "127.0.0.1", "localhost", 1)
+	checkTnodeFails(t, "add -i hub", s.pipe("start", other, "--as-site", "ship7", "plant")...)
+	move := s.pipe("start", other, "-i", "hub", "--as-site", "ship7", "plant")
+	checkTnodeFails(t, "tnode pipe stop hub", move...)
+	query(t, s.atSite, "STOP PIPE hub")
+	mustRunTnode(t, move...)
+	if pipes := query(t, s.atSite, "SHOW PIPES").Data; len(pipes) != 1 || !strings.Contains(fmt.Sprint(pipes), other) {
+		t.Errorf("got %v, want one pipe to %s", pipes, other)
+	}
+}
