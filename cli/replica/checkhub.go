@@ -13,6 +13,9 @@ import (
 // This file implements tnode pipe check for a pipe without removals. Its sink, the hub, rightly has
 // tables, columns and rows that the site has removed, so checksums cannot be compared. The check only
 // looks for what the hub lacks, by counting the rows of each table. It needs only READ at the hub.
+//
+// Rows that only the hub has can make up for rows that it lacks. A larger count at the hub therefore
+// proves nothing, and neither does an equal one while the pipe cannot send its backlog.
 
 // leadsToHub reports whether the sink of p is not meant to be an exact copy.
 func (p pipe) leadsToHub() bool { return p.noRemovals || p.suffix != "" }
@@ -89,16 +92,27 @@ func (c *comparison) compareWithHub(f databaseStreams, site, hub map[string]tabl
 	if halted || writesInTransit || resynced {
 		fix = remedy{}
 	}
-	rows, incomplete := 0, 0
+	rows, incomplete, larger := 0, 0, 0
 	for _, name := range slices.Sorted(maps.Keys(site)) {
 		rows += site[name].rows
+		if hub[name].rows > site[name].rows && site[name].rows > 0 {
+			larger++
+		}
 		if why := lackAtHub(name, site[name], hub); why != "" && incomplete < maxTables {
 			c.add(verdict, "table "+f.database+"."+name, fix, "%s%s", why, advice)
 			incomplete++
 		}
 	}
-	if incomplete == 0 {
-		c.add(Equal, "rows of "+f.database, remedy{}, "the hub has at least as many rows in every table; the site has %s. Values are not compared", screen.Count(rows, "row"))
+	subject := "rows of " + f.database
+	pausedWithoutBacklog := halted && haltedPipe.worst()["status"] == paused && t.isIdle()
+	switch {
+	case incomplete > 0:
+	case halted && !pausedWithoutBacklog:
+		c.add(Undecided, subject, remedy{}, "the hub has at least as many rows in every table, but the pipe has not sent everything")
+	case larger > 0 && !resynced:
+		c.add(Undecided, subject, fix, "the hub has more rows than the site in %s, which can hide missing ones; only a resync finds those", screen.Count(larger, "table"))
+	default:
+		c.add(Equal, subject, remedy{}, "the hub has at least as many rows in every table; the site has %s. Values are not compared", screen.Count(rows, "row"))
 	}
 }
 

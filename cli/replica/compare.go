@@ -25,7 +25,7 @@ type Verdict uint8
 const (
 	Equal     Verdict = iota + 1
 	Note              // a difference that may be intentional
-	Undecided         // the data changed during the comparison
+	Undecided         // the data changed during the comparison, or counts do not settle it
 	Differs
 )
 

@@ -23,7 +23,7 @@ import (
 // pipeAlias is the name of tnode pipe in TDengine and in release 0.1.0. Scripts depend on it.
 const pipeAlias = "replica"
 
-// exitUndecided is the exit code of tnode pipe check when concurrent writes prevent a verdict.
+// exitUndecided is the exit code of tnode pipe check when it reaches no verdict, as during concurrent writes.
 const exitUndecided = 4
 
 func pipeCommand() *cli.Command {

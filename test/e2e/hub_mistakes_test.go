@@ -69,3 +69,27 @@ func TestSiteStartsAgainWithAnotherAddress(t *testing.T) {
 		t.Errorf("got %v, want one pipe to %s", pipes, other)
 	}
 }
+
+// Rows that the site has deleted stay at the hub, and must not make up for rows that the hub lacks.
+func TestCheckOfASiteThatHasDeletedRows(t *testing.T) {
+	t.Parallel()
+	s := startSiteAndHub(t)
+	query(t, s.atHub, "GRANT READ ON plant_ship7.* TO ship7")
+	checkUndecided := func(when string) {
+		t.Helper()
+		if code, out := runTnode(t, s.pipe("check", s.hub.HTTP)...); code != 4 || strings.Contains(out, "equal") {
+			t.Errorf("%s: exit code %d, want 4 and no equal rows: %s", when, code, out)
+		}
+	}
+	mustRunTnode(t, s.pipe("check", s.hub.HTTP)...)
+	query(t, s.atSite, "STOP PIPE hub")
+	query(t, s.atSite, "DELETE FROM plant.t")
+	query(t, s.atSite, "INSERT INTO plant.t VALUES (NOW - 7h, 3) (NOW - 6h, 4)")
+	checkUndecided("two rows are deleted, and two are unsent")
+
+	mustRunTnode(t, s.pipe("start", s.hub.HTTP, "plant")...)
+	query(t, s.atHub, "DELETE FROM plant_ship7.t WHERE ts > NOW - 390m")
+	checkUndecided("the hub has deleted a row")
+	mustRunTnode(t, s.pipe("check", s.hub.HTTP, "--fix")...)
+	awaitCell(t, s.atHub, "SELECT COUNT(*) AS n FROM plant_ship7.t", "n", "4")
+}

@@ -86,7 +86,7 @@ func TestHub(t *testing.T) {
 	hubHas("SELECT COUNT(flow), COUNT(head), SUM(rate) FROM plant_ship7.p1", "[[4 0 5]]")
 
 	run(atHub, "GRANT READ ON plant_ship7.* TO ship7")
-	if out := mustRunTnode(t, asShip7("check", ship7)...); strings.Contains(out, "DROP") {
+	if out := mustRunTnode(t, asShip7("check", ship7, "--fix")...); strings.Contains(out, "DROP") {
 		t.Errorf("tnode pipe check advises a removal: %s", out)
 	}
 	run(atHub, "REVOKE READ ON plant_ship7.* FROM ship7")
