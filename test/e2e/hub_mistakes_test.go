@@ -93,3 +93,17 @@ func TestCheckOfASiteThatHasDeletedRows(t *testing.T) {
 	mustRunTnode(t, s.pipe("check", s.hub.HTTP, "--fix")...)
 	awaitCell(t, s.atHub, "SELECT COUNT(*) AS n FROM plant_ship7.t", "n", "4")
 }
+
+// A restored database is no copy of whatever database has the site's name at the hub.
+func TestRestoredSiteTakesTheNameOfAnother(t *testing.T) {
+	t.Parallel()
+	s := startSiteAndHub(t)
+	other, atOther := startSingle(t)
+	query(t, atOther, "CREATE DATABASE template VGROUPS 1")
+	query(t, atOther, "CREATE TABLE template.t (ts TIMESTAMP, v INT)")
+	saved := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", other.HTTP, "--database", "template", saved)
+	mustRunTnode(t, "restore", "-h", other.HTTP, "--database", "template", "--as", "plant", saved)
+	query(t, atOther, "ALTER DATABASE plant REPLICATE 1")
+	checkTnodeFails(t, "already has another source", "pipe", "start", "-f", other.HTTP, "-t", s.hub.HTTP, "--as-site", "ship7", "plant")
+}

@@ -104,7 +104,7 @@ func TestHub(t *testing.T) {
 	mustRunTnode(t, "backup", "-h", hub.HTTP, "--database", "plant_ship7", saved)
 	mustRunTnode(t, "restore", "-h", rebuilt.HTTP, "--database", "plant_ship7", "--as", "plant", saved)
 	run(atRebuilt, "ALTER DATABASE plant REPLICATE 1", insert(4, 6))
-	mustRunTnode(t, asShip7("start", rebuilt, "--as-site", "ship7", "--interval", "0", "plant")...)
+	mustRunTnode(t, asShip7("start", rebuilt, "--as-site", "ship7", "--merge", "--interval", "0", "plant")...)
 	hubHas("SELECT COUNT(*), SUM(flow) FROM plant_ship7.p1", "[[6 16]]")
 
 	run(atHub, "REVOKE ALL ON plant_ship7.* FROM ship7")

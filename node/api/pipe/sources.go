@@ -61,9 +61,11 @@ func lineage(req replication.HandshakeRequest) []id.Cluster {
 
 // isRelated reports whether the sender of a handshake has a copy of db, or an operator has said so.
 func isRelated(view *meta.View, db meta.Database, req replication.HandshakeRequest, resp replication.HandshakeResponse) bool {
-	// REPLICATE 1 clears a restore mark, and is the request to merge a restored database.
+	// REPLICATE 1 clears a restore mark, and is the request to merge a restored database. A site
+	// chooses the database by its name, which that request does not cover.
 	markCleared := req.Mark.RestoreID != 0 && !req.Mark.Restored
-	if req.Merge || markCleared || resp.KnownPipe {
+	mergesRestored := markCleared && !req.NoRemovals
+	if req.Merge || mergesRestored || resp.KnownPipe {
 		return true
 	}
 	// The sources of release 0.1.0 have left only their checkpoints.
