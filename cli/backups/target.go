@@ -98,6 +98,8 @@ func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) er
 const sinkAdvice = `database %[1]s was not restored: %[2]s replicates it to this cluster, and the backup would override its newer data.
 Create an empty database, which the pipe will fill:
   %[3]s
+The pipe sends only what its source still has. If this cluster is a hub or had a longer KEEP, wait until the pipe has caught up,
+and then repeat this restore with --merge.
 If that cluster has lost the data too, restore it there. To read the backup only, use --as`
 
 const pipedAdvice = `database %[1]s was not restored: pipe %[2]s would replicate the backup, overwriting newer data in the other cluster.

@@ -107,3 +107,23 @@ func TestRestoredSiteTakesTheNameOfAnother(t *testing.T) {
 	query(t, atOther, "ALTER DATABASE plant REPLICATE 1")
 	checkTnodeFails(t, "already has another source", "pipe", "start", "-f", other.HTTP, "-t", s.hub.HTTP, "--as-site", "ship7", "plant")
 }
+
+// The site cannot refill what only the hub has kept, so the advice of tnode restore must lead back to the backup.
+func TestRestoreOfADroppedDatabaseAtTheHub(t *testing.T) {
+	t.Parallel()
+	s := startSiteAndHub(t)
+	saved := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", s.hub.HTTP, "--database", "plant_ship7", saved)
+	query(t, s.atSite, "DELETE FROM plant.t WHERE ts < NOW - 510m")
+	query(t, s.atHub, "DROP DATABASE plant_ship7")
+	query(t, s.atSite, "INSERT INTO plant.t SELECT ts, 20 FROM plant.t")
+	awaitCell(t, s.atHub, "SHOW REPLICATION SOURCES", "db_name", "plant_ship7")
+	restore := []string{"restore", "-h", s.hub.HTTP, "--database", "plant_ship7"}
+	checkTnodeFails(t, "repeat this restore with --merge", append(restore, saved)...)
+
+	query(t, s.atHub, "CREATE DATABASE plant_ship7 VGROUPS 1")
+	query(t, s.atHub, "GRANT UPLOAD ON plant_ship7.* TO ship7")
+	mustRunTnode(t, s.pipe("start", s.hub.HTTP, "plant")...)
+	mustRunTnode(t, append(restore, "--merge", saved)...)
+	awaitCell(t, s.atHub, "SELECT SUM(v) AS total FROM plant_ship7.t", "total", "21")
+}
