@@ -110,7 +110,7 @@ func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *c
 	}
 	grants := opts.grantStatements(s.pipe, name, databases)
 	if s.noRemovals {
-		if grants, err = opts.siteStatements(ctx, s.pipe, name, databases); err != nil {
+		if grants, err = opts.siteStatements(ctx, s.pipe, sink, name, databases); err != nil {
 			return nil, err
 		}
 	}

@@ -56,8 +56,12 @@ func (opts StartOptions) checkSecondHub(existing []pipe, hub *cluster) error {
 // siteStatements returns the statements that prepare a hub for p: they create the site's databases, and
 // let account upload into them. existing lists the databases of the hub. A new one gets the hub's default
 // KEEP, because the site's is usually shorter.
-func (opts StartOptions) siteStatements(ctx context.Context, p pipe, account string, existing []string) (statements []string, _ error) {
+func (opts StartOptions) siteStatements(ctx context.Context, p pipe, hub *cluster, account string, existing []string) (statements []string, _ error) {
 	if err := opts.checkDatabasesExist(ctx, p.source); err != nil {
+		return nil, err
+	}
+	replica, err := hub.replicaOption(ctx)
+	if err != nil {
 		return nil, err
 	}
 	for _, name := range union(meta.ParseDatabaseList(p.databases).Databases, opts.Databases) {
@@ -67,9 +71,20 @@ func (opts StartOptions) siteStatements(ctx context.Context, p pipe, account str
 			if err != nil {
 				return nil, err
 			}
-			statements = append(statements, fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s VGROUPS 1 PRECISION %s READONLY 1", quoted(atHub), literal(db.precision)))
+			statements = append(statements, fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s%s VGROUPS 1 PRECISION %s READONLY 1", quoted(atHub), replica, literal(db.precision)))
 		}
 		statements = append(statements, (&sql.Grant{Privilege: sql.Uploading, On: sql.Scope{Database: atHub}, User: account}).String())
 	}
 	return statements, nil
+}
+
+// replicaOption returns " REPLICA 2" if c is a pair with an arbitrator, whose default may be one replica.
+// Other clusters use their default.
+func (c *cluster) replicaOption(ctx context.Context) (string, error) {
+	machines, err := c.query(ctx, "SHOW DNODES")
+	hasArbitrator := slices.ContainsFunc(machines, func(r record) bool { return r["role"] == "arb" })
+	if hasArbitrator && len(machines) == 3 {
+		return " REPLICA 2", err
+	}
+	return "", err
 }

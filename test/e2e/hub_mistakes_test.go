@@ -127,3 +127,14 @@ func TestRestoreOfADroppedDatabaseAtTheHub(t *testing.T) {
 	mustRunTnode(t, append(restore, "--merge", saved)...)
 	awaitCell(t, s.atHub, "SELECT SUM(v) AS total FROM plant_ship7.t", "total", "21")
 }
+
+func TestSiteGetsBothReplicasOfAPair(t *testing.T) {
+	t.Parallel()
+	_, hub, _, atHub := startPair(t)
+	site, atSite := startSingle(t)
+	query(t, atSite, "CREATE DATABASE plant VGROUPS 1")
+	mustRunTnode(t, "pipe", "start", "-f", site.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "plant")
+	if created := fmt.Sprint(query(t, atHub, "SHOW CREATE DATABASE plant_ship7").Data); !strings.Contains(created, "REPLICA 2") {
+		t.Errorf("got %s, want REPLICA 2", created)
+	}
+}
