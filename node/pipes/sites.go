@@ -22,20 +22,17 @@ func connectedFor(db meta.Database) time.Duration {
 	return contact + max(contact/5, 15*time.Second) // for a slow link and a few retries
 }
 
-// silentWithoutInterval is the limit for a site without an interval. It exceeds the ten minutes between
-// the heartbeats of an idle stream, which are the only record of contact after a restart.
-const silentWithoutInterval = time.Hour
+// minSilence is twice the longest Pace.Contact. A short interval does not lower it: one full batch may take a
+// quarter of an hour on a thin link, and a restart keeps only heartbeats, which may be ten minutes apart.
+const minSilence = time.Hour
 
 // silentAfter returns the time without contact that raises SOURCE_SILENT, or zero for never. A source that
 // is no site and has no interval raises none: it has no way to announce that its pipe was dropped.
 func silentAfter(db meta.Database) time.Duration {
-	switch {
-	case db.SourceInterval > 0:
-		return max(2*replication.Pace(db.SourceInterval).Contact(), db.MaxSilence)
-	case db.SourceIsSite:
-		return max(silentWithoutInterval, db.MaxSilence)
+	if db.SourceInterval == 0 && !db.SourceIsSite {
+		return 0
 	}
-	return 0
+	return max(minSilence, db.MaxSilence)
 }
 
 // sourceRecords holds what all hosts know about the source of one database.

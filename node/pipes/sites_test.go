@@ -40,6 +40,7 @@ func TestIncomingDatabases(t *testing.T) {
 		{"a dropped pipe without an interval", meta.Database{}, []report{stored(day)}, 0, "late, 0 bytes"},
 		{"an idle site without an interval, after a restart", meta.Database{SourceIsSite: true}, []report{stored(11 * time.Minute)}, 0, "late, 0 bytes"},
 		{"a lost site without an interval", meta.Database{SourceIsSite: true}, []report{stored(2 * time.Hour)}, 0, "silent, 0 bytes"},
+		{"a full batch on a thin link", meta.Database{SourceInterval: time.Second}, []report{stored(17 * time.Minute)}, 0, "late, 0 bytes"},
 		{"no pipe", meta.Database{}, nil, 0, ""},
 		{"one vgroup has a backlog", site, []report{request(2, 0, none), request(3, time.Minute, hour)}, 0, "connected, 20 bytes, lag 3600"},
 		{"one vgroup resyncs", site, []report{request(2, 0, none), request(3, time.Minute, nil)}, 0, "connected, 20 bytes"},
