@@ -88,6 +88,8 @@ func (h pipeHost) RecordDelivery(r replication.DeliveryRequest, bytes int) {
 	h.node.streams.RecordDelivery(r, bytes)
 }
 
+func (h pipeHost) RecordRefusal(r replication.DeliveryRequest) { h.node.streams.RecordRefusal(r) }
+
 func (h pipeHost) LeadsMetadata() bool {
 	s, _ := h.node.groups.Status(id.Mnode)
 	return s.Role == consensus.RoleMaster

@@ -59,6 +59,10 @@ type contact struct {
 	Lag      *time.Duration `json:",omitempty"` // as of that request
 	Bytes    int64          `json:",omitzero"`  // of all deliveries, compressed
 
+	// Accepted is the time of the last delivery with data that has succeeded. The others are the times
+	// of the first and the last refusal since then.
+	Accepted, FirstRefused, LastRefused time.Time `json:",omitzero"`
+
 	// These are from the last handshake. They are zero if this host has had only deliveries.
 	Pipe, From  string // name of the pipe, and endpoint of the sending host
 	Cluster     id.Cluster
@@ -80,7 +84,21 @@ func (s *Streams) RecordHandshake(h replication.HandshakeRequest) {
 
 // RecordDelivery records a delivery that has succeeded, and the size of its compressed body.
 func (s *Streams) RecordDelivery(r replication.DeliveryRequest, bytes int) {
-	s.recordContact(r.Stream, r.Database, r.Lag, func(c *contact) { c.Bytes += int64(bytes) })
+	s.recordContact(r.Stream, r.Database, r.Lag, func(c *contact) {
+		c.Bytes += int64(bytes)
+		if len(r.Payload) > 0 {
+			c.Accepted = c.At
+			c.FirstRefused, c.LastRefused = time.Time{}, time.Time{}
+		}
+	})
+}
+
+// RecordRefusal records a delivery that this cluster will keep refusing until an operator acts.
+func (s *Streams) RecordRefusal(r replication.DeliveryRequest) {
+	s.recordContact(r.Stream, r.Database, nil, func(c *contact) {
+		c.FirstRefused = cmp.Or(c.FirstRefused, c.At)
+		c.LastRefused = c.At
+	})
 }
 
 // recordContact records a request of a stream. update runs under the lock.

@@ -41,6 +41,8 @@ type sourceRecords struct {
 	named       contact                 // the newest contact that has the names from a handshake
 	streams     map[op.StreamID]contact // the newest contact of each stream
 	bytes       int64
+	accepted    time.Time // the newest contact.Accepted
+	refused     []contact // those with a refusal
 }
 
 // sourceRecords groups the reports by database.
@@ -68,6 +70,12 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 		for _, c := range r.Contacts {
 			x := seen(c.Database, c.At)
 			x.bytes += c.Bytes
+			if c.Accepted.After(x.accepted) {
+				x.accepted = c.Accepted
+			}
+			if !c.LastRefused.IsZero() {
+				x.refused = append(x.refused, c)
+			}
 			if c.At.After(x.streams[c.Stream].At) {
 				x.streams[c.Stream] = c
 			}
@@ -94,9 +102,10 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 		}
 		// A request for a resync clears the time in the checkpoints, and a restart then loses it.
 		silence := max(now.Sub(cmp.Or(x.lastContact, s.started)), 0)
-		if limit := silentAfter(db); limit > 0 && silence > limit {
+		refusedFor, refused := x.refusedFor(now, connectedFor(db)+time.Minute) // a stopped stream retries once per contact, or once a minute
+		if limit := silentAfter(db); limit > 0 && max(silence, refusedFor) > limit {
 			row.State = client.SourceSilent
-		} else if contacted && silence < connectedFor(db) {
+		} else if contacted && !refused && silence < connectedFor(db) {
 			row.State = client.SourceConnected
 		}
 		if lag, known := x.reportedLag(connectedFor(db)); known {
@@ -105,6 +114,18 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 		list = append(list, row)
 	}
 	return list
+}
+
+// refusedFor returns for how long this cluster has refused all data of the source, whose handshakes and
+// heartbeats still succeed. It ignores a refusal that has not been repeated within recent.
+func (x *sourceRecords) refusedFor(now time.Time, recent time.Duration) (longest time.Duration, refused bool) {
+	for _, c := range x.refused {
+		if c.LastRefused.After(x.accepted) && now.Sub(c.LastRefused) < recent {
+			longest = max(longest, min(now.Sub(c.FirstRefused), now.Sub(x.accepted)))
+			refused = true
+		}
+	}
+	return longest, refused
 }
 
 // reportedLag returns the largest lag that the streams have reported. It ignores a stream that was

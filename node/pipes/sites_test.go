@@ -20,6 +20,12 @@ func TestIncomingDatabases(t *testing.T) {
 	request := func(g id.Group, ago time.Duration, lag *time.Duration) report {
 		return report{Contacts: []contact{{Stream: op.StreamID{Group: g}, Database: "d", At: noon.Add(-ago), Lag: lag, Bytes: 10}}}
 	}
+	refused := func(first, last time.Duration) report {
+		return report{Contacts: []contact{{Database: "d", At: noon, FirstRefused: noon.Add(-first), LastRefused: noon.Add(-last)}}}
+	}
+	accepted := func(ago time.Duration) report {
+		return report{Contacts: []contact{{Database: "d", At: noon.Add(-ago), Accepted: noon.Add(-ago)}}}
+	}
 	none, hour := new(time.Duration(0)), new(time.Hour)
 	for _, c := range []struct {
 		name     string
@@ -41,6 +47,10 @@ func TestIncomingDatabases(t *testing.T) {
 		{"an idle site without an interval, after a restart", meta.Database{SourceIsSite: true}, []report{stored(11 * time.Minute)}, 0, "late, 0 bytes"},
 		{"a lost site without an interval", meta.Database{SourceIsSite: true}, []report{stored(2 * time.Hour)}, 0, "silent, 0 bytes"},
 		{"a full batch on a thin link", meta.Database{SourceInterval: time.Second}, []report{stored(17 * time.Minute)}, 0, "late, 0 bytes"},
+		{"refused for a day", site, []report{refused(day, time.Minute)}, 0, "silent, 0 bytes"},
+		{"refused, then accepted by the other host", site, []report{refused(day, time.Minute), accepted(time.Second)}, 0, "connected, 0 bytes"},
+		{"refused again", site, []report{refused(day, time.Minute), accepted(5 * time.Minute)}, 0, "late, 0 bytes"},
+		{"refused rows were skipped", site, []report{refused(2*day, day)}, 0, "connected, 0 bytes"},
 		{"no pipe", meta.Database{}, nil, 0, ""},
 		{"one vgroup has a backlog", site, []report{request(2, 0, none), request(3, time.Minute, hour)}, 0, "connected, 20 bytes, lag 3600"},
 		{"one vgroup resyncs", site, []report{request(2, 0, none), request(3, time.Minute, nil)}, 0, "connected, 20 bytes"},

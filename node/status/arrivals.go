@@ -79,7 +79,7 @@ func (o Overview) findArrivals(add addFinding) {
 			"run SHOW SENDERS as root to see the sender and the reason")
 	}
 	for _, object := range o.silentSources() {
-		add(alarm.SourceSilent, object, "the cluster that replicates it here has stopped making contact",
+		add(alarm.SourceSilent, object, "the cluster that replicates it here has stopped making contact, or all its rows are refused",
 			"check that cluster and its link; SHOW REPLICATION SITES has the last contact. "+
 				"To allow a longer silence, run ALTER DATABASE with MAX_SILENCE; to retire the source and keep its rows, with REPLICATE 0")
 	}
@@ -95,7 +95,7 @@ func (o Overview) arriving() client.Answer {
 		return warning("samples_discarded", "Samples are discarded", "samples for "+printable.List(objects, maxNames)+" were not stored; see SHOW SENDERS")
 	}
 	if objects := o.silentSources(); len(objects) > 0 {
-		return warning("source_silent", "Data is missing", "no contact from the source of "+printable.List(objects, maxNames)+"; see SHOW REPLICATION SITES")
+		return warning("source_silent", "Data is missing", "nothing arrives from the source of "+printable.List(objects, maxNames)+"; see SHOW REPLICATION SITES")
 	}
 	if objects := o.silent(); len(objects) > 0 {
 		return warning("silent", "Data is missing", "no rows within MAX_SILENCE for "+printable.List(objects, maxNames)+"; see SHOW SENDERS")

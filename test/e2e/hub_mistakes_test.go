@@ -138,3 +138,18 @@ func TestSiteGetsBothReplicasOfAPair(t *testing.T) {
 		t.Errorf("got %s, want REPLICA 2", created)
 	}
 }
+
+// The handshakes of a site whose clock is ahead succeed, but none of its rows are stored.
+func TestRefusedSiteIsNotConnected(t *testing.T) {
+	t.Parallel()
+	hub, atHub := startSingle(t)
+	site := newHost(t, "", "")
+	site.SetClock(72 * time.Hour)
+	site.Start()
+	atSite := dial(t, site)
+	awaitServing(t, site)
+	query(t, atSite, "CREATE DATABASE plant VGROUPS 1")
+	query(t, atSite, "CREATE TABLE plant.t (ts TIMESTAMP, v INT)")
+	mustRunTnode(t, "pipe", "start", "-f", site.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--no-wait", "plant")
+	awaitCell(t, atHub, "SELECT state FROM information_schema.ins_replication_sites WHERE last_contact IS NOT NULL", "state", "late")
+}

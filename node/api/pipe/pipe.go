@@ -46,6 +46,8 @@ type Host interface {
 	RecordHandshake(replication.HandshakeRequest)
 	// RecordDelivery records a delivery that has succeeded, and the size of its compressed body.
 	RecordDelivery(r replication.DeliveryRequest, bytes int)
+	// RecordRefusal records a delivery whose retries will also fail.
+	RecordRefusal(replication.DeliveryRequest)
 }
 
 // Rights admits and authorizes the requests of an account, and logs its changes. *access.Controller implements it.
@@ -331,6 +333,9 @@ func (h *handler) deliver(ctx context.Context, s access.Session, body []byte, wi
 	r.Client = replication.Client{User: s.User, Address: s.Address}
 	result, err := replication.Receiver{Host: h.host}.Deliver(ctx, r)
 	if err != nil {
+		if cause := replication.FailureOf(err).Cause; cause == replication.Refused || cause == replication.ClockAhead {
+			h.host.RecordRefusal(r)
+		}
 		return result, err // the source keeps the rows, and raises its own alarm
 	}
 	h.host.RecordDelivery(r, wireBytes)

@@ -35,6 +35,7 @@ type fakeSink struct {
 
 func (s *fakeSink) View() *meta.View                              { return &s.view }
 func (*fakeSink) RecordDelivery(replication.DeliveryRequest, int) {}
+func (*fakeSink) RecordRefusal(replication.DeliveryRequest)       {}
 func (*fakeSink) RecordHandshake(replication.HandshakeRequest)    {}
 
 func (s *fakeSink) Refresh(context.Context) (*meta.View, error) { return &s.view, nil }
