@@ -63,7 +63,7 @@ func pipeCommand() *cli.Command {
 				&cli.Command{Name: "restart", Usage: "resume one pipe or all pipes, and send waiting rows now", ArgsUsage: pipeArgsUsage, Flags: both()}),
 			replicaSubcommand(checkReplica, &cli.Command{
 				Name: "check", Usage: "compare two clusters: settings, users, databases, tables and rows", ArgsUsage: pipeArgsUsage,
-				Description: "Exit code: 0 equal, 1 different or a request was rejected, 3 a cluster is unreachable, 4 undecided because rows are changing.",
+				Description: "Exit code: 0 equal, 1 different or a request was rejected, 3 a cluster is unreachable, 4 undecided, as when rows are changing.",
 				Flags: append([]cli.Flag{
 					toFlag(),
 					&cli.BoolFlag{Name: "fix", Usage: "create missing databases and resync missing rows; print SQL statements for the other differences"},
