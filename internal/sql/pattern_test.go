@@ -21,3 +21,10 @@ func TestMatchDatabase(t *testing.T) {
 		}
 	}
 }
+
+func TestUnquotedPattern(t *testing.T) {
+	_, err := Parse("SELECT * FROM plant_*.pumps")
+	if err == nil || !strings.Contains(err.Error(), "`plant_*`.table") {
+		t.Errorf("got %v, want the pattern in backquotes", err)
+	}
+}

@@ -257,7 +257,11 @@ func (p *parser) source() *Source {
 	if p.tables++; p.tables > maxTables {
 		p.fail(errorf(errcode.Syntax, "more than %d tables in one query", maxTables))
 	}
-	return &Source{Table: p.tableName(), Alias: p.alias()}
+	table := p.tableName()
+	if table.Database == "" && p.isSymbol("*") {
+		p.fail(errorf(errcode.Syntax, "syntax error near %s*: write a database pattern in backquotes, as in `%[1]s*`.table", clip(table.Name)))
+	}
+	return &Source{Table: table, Alias: p.alias()}
 }
 
 // nestedSource parses the contents of parentheses in FROM.
