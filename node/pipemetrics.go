@@ -1,7 +1,7 @@
 package node
 
 import (
-	"slices"
+	"iter"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -46,23 +46,31 @@ func (n *Node) collectPipes(t *api.Scrape) {
 	}
 	t.Gauge("tnode_pipe_sources", "Vgroups of other clusters that are connected to this one through a pipe.").Sample(float64(connected))
 	t.Gauge("tnode_source_last_contact_time_seconds", "When the source of a database last made contact.")
-	for _, x := range sitesOf(o) {
+	for group, x := range n.incomingByGroup(o) {
 		if !x.LastContact.IsZero() {
-			t.Sample(float64(x.LastContact.Unix()), "database", x.Database)
+			t.Sample(float64(x.LastContact.Unix()), "group", group)
 		}
 	}
 	t.Gauge("tnode_source_lag_seconds", "Age of the oldest write of a database's source that may be missing here.")
-	for _, x := range sitesOf(o) {
+	for group, x := range n.incomingByGroup(o) {
 		if x.LagSeconds != nil {
-			t.Sample(float64(*x.LagSeconds), "database", x.Database)
+			t.Sample(float64(*x.LagSeconds), "group", group)
 		}
 	}
 }
 
-// sitesOf returns the incoming databases that have metrics of their own: those whose pipe has an
-// interval. The metrics need no login, so they do not name the others.
-func sitesOf(o *pipes.CachedStatus) []client.IncomingDatabase {
-	return slices.DeleteFunc(slices.Clone(o.Incoming), func(x client.IncomingDatabase) bool { return x.IntervalSeconds == 0 })
+// incomingByGroup iterates over the incoming databases, each with the label of its first vgroup. The
+// metrics need no login, and every site can reach its hub, so they must not name the databases.
+func (n *Node) incomingByGroup(o *pipes.CachedStatus) iter.Seq2[string, client.IncomingDatabase] {
+	return func(yield func(string, client.IncomingDatabase) bool) {
+		view := n.host.View()
+		for _, x := range o.Incoming {
+			db, _ := view.Database(x.Database)
+			if len(db.Groups) > 0 && !yield(groupLabel(db.Groups[0]), x) {
+				return
+			}
+		}
+	}
 }
 
 // collectPipeTotals writes the pipe counters of this host.
@@ -80,8 +88,8 @@ func (n *Node) collectPipeTotals(t *api.Scrape) {
 	per("tnode_pipe_shipped_tasks_total", "Batches that came from the WAL, not from a resync.", func(x pipes.Totals) float64 { return float64(x.Shipped) })
 	per("tnode_pipe_lag_seconds_total", "Time from the first write of each batch from the WAL until the sink had it.", func(x pipes.Totals) float64 { return x.LagSeconds })
 	t.Counter("tnode_source_bytes_total", "Bytes of the deliveries that this host has received for a database, compressed.")
-	for _, x := range sitesOf(o) {
-		t.Sample(float64(o.Received[x.Database]), "database", x.Database)
+	for group, x := range n.incomingByGroup(o) {
+		t.Sample(float64(o.Received[x.Database]), "group", group)
 	}
 	t.Counter("tnode_pipe_rows_total", "Rows by outcome, as in SHOW REPLICATION METRICS.")
 	for _, p := range o.Pipes {

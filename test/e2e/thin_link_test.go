@@ -100,7 +100,7 @@ func TestPipeWithInterval(t *testing.T) {
 	const sites = "SELECT * FROM information_schema.ins_replication_sites WHERE db_name = 'plant' AND interval_seconds = 1800"
 	awaitCell(t, atHub, sites+" AND bytes > 1000000 AND lag_seconds < 1800", "state", "connected")
 	await(t, "the metrics list the site", func() bool {
-		return strings.Contains(statusAndMetrics(t, hub), `tnode_source_lag_seconds{database="plant"}`)
+		return strings.Contains(statusAndMetrics(t, hub), `tnode_source_lag_seconds{group="2"}`)
 	})
 
 	// The hub restarts two hours later, without the site.
