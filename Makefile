@@ -202,6 +202,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/ingest
 	bin/bench/ingest -sensors 65m
 	bin/bench/ingest -sensors 24h -backfill
+	bin/bench/ingest -rollup -for 2m
 	bin/bench/store
 	$(GO) test -vet=off -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
 		-suites devops:100x24,devops:4000x1,iot:100x24,tables:1000000,order:1000x10000,wide:1000x2000,idle:20,mixed:100x5
