@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -221,9 +222,9 @@ func TestSelectWaitsForAnAlter(t *testing.T) {
 		}
 	}
 	alter(2)
-	calls := 0
+	var calls atomic.Int32 // the groups are asked concurrently
 	r := &retryingHost{replicalessHost{testHost: newTestHost(t, leader)}, func() {
-		if calls++; calls == 3 { // both groups have answered once
+		if calls.Add(1) == 3 { // both groups have answered once
 			alter(3)
 		}
 	}}
