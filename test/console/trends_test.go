@@ -102,7 +102,7 @@ func (p tab) peak(fraction float64) float64 {
 
 // nightInSomeZone returns the start of last night in a zone where it has ended, and where midnight is not near.
 func nightInSomeZone(t *testing.T) time.Time {
-	for _, name := range []string{"Europe/Berlin", "America/Chicago", "Asia/Tokyo"} {
+	for _, name := range []string{"Europe/Berlin", "America/Chicago", "Asia/Tokyo", "America/Sao_Paulo"} { // the last two have no summer time, and cover all hours
 		zone, err := time.LoadLocation(name)
 		must(t, err)
 		now := time.Now().In(zone)
@@ -112,7 +112,7 @@ func nightInSomeZone(t *testing.T) time.Time {
 			return start
 		}
 	}
-	t.Skip("the clocks changed last night")
+	t.Fatal("no time zone has a complete last night")
 	return time.Time{}
 }
 
