@@ -58,7 +58,7 @@ func (s *Stream) hold(now time.Duration, latest id.Index, f *Failure) {
 	s.setConflict(f)
 	s.pending.confirm = true
 	s.due.confirm = now
-	s.due.probe = now + s.Pace.probeInterval()
+	s.due.probe = now + s.Interval.probeInterval()
 }
 
 func (s *Stream) setConflict(f *Failure) {

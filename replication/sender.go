@@ -81,7 +81,7 @@ type Sender struct {
 // NewSender returns a Sender. It starts no goroutine.
 func NewSender(cfg Config) *Sender {
 	cfg.Parallel = cmp.Or(cfg.Parallel, 8)
-	s := &Sender{cfg: cfg, stream: Stream{Pace: Pace(cfg.Pipe.Sink.Interval)}}
+	s := &Sender{cfg: cfg, stream: Stream{Interval: Interval(cfg.Pipe.Sink.Interval)}}
 	s.discards.interval = cfg.Pipe.Sink.Interval
 	s.publishStatus(0)
 	return s
@@ -181,7 +181,7 @@ func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 	sentAt := s.cfg.Now()
 	req := s.cfg.Handshake
 	req.NoRemovals = s.cfg.Pipe.NoRemovals
-	req.Interval = time.Duration(s.stream.Pace)
+	req.Interval = time.Duration(s.stream.Interval)
 	req.Lag = s.lag(s.completeAt)
 	resp, err := s.cfg.Sink.Handshake(ctx, req)
 	if err != nil {

@@ -30,10 +30,10 @@ import (
 //	           │ starting resync ◀─────────── log compacted ───────────────────┘  │     │ pass finds nothing
 //	           │  └─▶ resetting ── the sink has the resync start ─────────────────┴─────┘
 //	           │
-//	           └── from any phase after a failure and a backoff; from shipping also every Pace.Contact
+//	           └── from any phase after a failure and a backoff; from shipping also every Interval.Contact
 //
 // After MaxRefusals consecutive refusals the stream counts as stopped and retries once a minute,
-// or less often if it has a Pace. A pipe stopped by an operator has no Stream, but keeps its retention pin.
+// or less often if it has an Interval. A pipe stopped by an operator has no Stream, but keeps its retention pin.
 //
 // Stream is pure, and its zero value is the initial state. The caller performs one Effect at a time
 // and may read the fields.
@@ -56,7 +56,7 @@ import (
 // Invariant: the sink has all data that this vgroup had at index ScannedIndex, except for data that the
 // resync has not covered yet.
 type Stream struct {
-	Pace         Pace // constant
+	Interval     Interval // constant
 	Phase        Phase
 	Progress                           // saved in the pin; provides Fingerprint, Resyncs, DeliveryCounts and Resync
 	ResyncStart  op.Position           // the resync covers data up to this entry, and shipping the rest
@@ -158,7 +158,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		s.Retry = RetryState{}
 	}
 	if s.last.Action == Probe {
-		s.due.probe = now + s.Pace.probeInterval()
+		s.due.probe = now + s.Interval.probeInterval()
 	}
 	switch e := event.(type) {
 	case HandshakeDone:
@@ -179,7 +179,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case ProgressSaved:
 		s.pending.confirm = false
 		s.pending.saveProgress = false
-		s.due.confirm = now + s.Pace.confirmInterval()
+		s.due.confirm = now + s.Interval.confirmInterval()
 	case *Failure:
 		if e.Cause == Blocked && s.last.Action == SaveProgress {
 			// An outdated pin only retains more of the log, so keep shipping and save later.
@@ -210,7 +210,7 @@ func (s *Stream) onHandshake(now time.Duration, e HandshakeDone) {
 	}
 	s.lastHandshake = e
 	s.Checkpoints = e.Checkpoints
-	s.due.handshake = now + s.Pace.Contact()
+	s.due.handshake = now + s.Interval.Contact()
 	// The sink may have rows that this vgroup has lost if a checkpoint is not in this log, or if
 	// either side has changed its identity, as in a recovery.
 	identityChanged := s.Fingerprint != "" && s.Fingerprint != e.Fingerprint
@@ -306,7 +306,7 @@ func (s *Stream) onShipped(now time.Duration, e Shipped) {
 	if e.More {
 		s.confirmSoon(now)
 	} else {
-		s.due.ship = s.began + s.Pace.linger() // entries that arrived during the batch have already waited
+		s.due.ship = s.began + s.Interval.linger() // entries that arrived during the batch have already waited
 	}
 }
 
@@ -350,7 +350,7 @@ func (s *Stream) onCompared(now time.Duration, e Compared) {
 func (s *Stream) onConfirmed(now time.Duration, e Confirmed) {
 	s.setCheckpoints(e.Checkpoints)
 	if len(s.last.Vgroups) == len(s.Checkpoints) {
-		s.due.heartbeat = now + s.Pace.heartbeatInterval()
+		s.due.heartbeat = now + s.Interval.heartbeatInterval()
 	}
 	s.Phase = Shipping
 	s.Fingerprint = s.lastHandshake.Fingerprint
@@ -398,7 +398,7 @@ func (s *Stream) onFailure(now time.Duration, latest id.Index, f *Failure) {
 	stopped := retry.Refusals == MaxRefusals
 	countingRefusals := f.Cause == Refused && !stopped
 	if pause > 0 && retry.Tries > 1 && !countingRefusals {
-		pause = max(pause, s.Pace.outagePause(now-retry.Since, stopped))
+		pause = max(pause, s.Interval.outagePause(now-retry.Since, stopped))
 	}
 	s.due.backoffEnd = now + pause
 }
@@ -428,7 +428,7 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	case shipDue:
 		return Effect{Action: Ship}
 	case s.ScannedIndex < latest:
-		return Effect{Action: Wait, Until: s.due.ship, WakeOnFullBatch: s.Pace != 0}
+		return Effect{Action: Wait, Until: s.due.ship, WakeOnFullBatch: s.Interval != 0}
 	case s.pending.confirm:
 		return Effect{Action: Wait, Until: min(s.due.handshake, s.due.confirm), WakeOnNewEntry: true}
 	}

@@ -36,7 +36,7 @@ type Sink interface {
 	Deliver(ctx context.Context, r DeliveryRequest) (delta.DeliveryResult, error)
 }
 
-// A HandshakeRequest identifies a stream. A stream sends it when it starts and then every Pace.Contact.
+// A HandshakeRequest identifies a stream. A stream sends it when it starts and then every Interval.Contact.
 type HandshakeRequest struct {
 	Pipe     string
 	Cluster  id.Cluster   // the source

@@ -62,7 +62,7 @@ type PipeSink struct {
 	User     string
 	Password string `json:",omitempty"` // stored only if it is the default or predates encryption
 	CA       string `json:",omitempty"` // PEM, for https; empty: the system CA certificates
-	// Interval, if not zero, is how long rows wait to be sent together. See replication.Pace.
+	// Interval, if not zero, is how long rows wait to be sent together. See replication.Interval.
 	Interval time.Duration `json:",omitzero" level:"2"`
 
 	Encrypted []byte `json:",omitempty"` // the password as it is stored; see Cluster.EncryptPassword

@@ -31,7 +31,7 @@ const (
 	// the database that has the most; active streams soon repeat theirs.
 	maxContacts = 4096
 	// waitingTimeout is how long a stream stays listed after a handshake for a database that was
-	// dropped here, in addition to Pace.Contact. The sum exceeds the pause between its retries.
+	// dropped here, in addition to Interval.Contact. The sum exceeds the pause between its retries.
 	waitingTimeout = 3 * time.Minute
 	maxEndPoint    = 134 // characters that are kept of the sender's endpoint
 )
@@ -183,7 +183,7 @@ func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
 		}
 	}
 	for key, hs := range handshakes { // a stream that waits for a dropped database has no checkpoint here
-		retrying := now.Sub(hs.At) < waitingTimeout+replication.Pace(hs.Interval).Contact()
+		retrying := now.Sub(hs.At) < waitingTimeout+replication.Interval(hs.Interval).Contact()
 		if _, exists := s.view.Database(hs.Database); !exists && checkpoints[key].Database == "" && retrying {
 			checkpoints[key] = incomingCheckpoint{Stream: key.stream, Database: hs.Database}
 		}

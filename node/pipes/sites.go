@@ -18,11 +18,11 @@ import (
 
 // connectedFor returns how long the source of db counts as connected after a contact.
 func connectedFor(db meta.Database) time.Duration {
-	contact := replication.Pace(db.SourceInterval).Contact()
+	contact := replication.Interval(db.SourceInterval).Contact()
 	return contact + max(contact/5, 15*time.Second) // for a slow link and a few retries
 }
 
-// minSilence is twice the longest Pace.Contact. A short interval does not lower it: one full batch may take a
+// minSilence is twice the longest Interval.Contact. A short interval does not lower it: one full batch may take a
 // quarter of an hour on a thin link, and a restart keeps only heartbeats, which may be ten minutes apart.
 const minSilence = time.Hour
 

@@ -34,7 +34,7 @@ func (s *Streams) exportUsersLoop(ctx context.Context, view *meta.View, p meta.P
 	defer s.recordUsersResult(p, nil)
 	// Unchanged users are sent again, because the sink may have been unable to import them. A pipe
 	// with an interval repeats them less and less often.
-	repeats := rate.Backoff{Min: usersInterval, Max: replication.Pace(p.Sink.Interval).Contact()}
+	repeats := rate.Backoff{Min: usersInterval, Max: replication.Interval(p.Sink.Interval).Contact()}
 	var sent []meta.User
 	var delay time.Duration
 	var due time.Time

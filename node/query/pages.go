@@ -252,14 +252,14 @@ func tablePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *exp
 		return nil, err
 	}
 	schema := src.declaration()
-	if r.United != nil {
-		schema = *r.United
+	if r.Merged != nil {
+		schema = *r.Merged
 	}
 	leaf, err := plan.Leaf(r.Fragment, r.Groups, env, schema)
 	if err != nil { // the coordinator has compiled the same fragment
 		return nil, causeOr(ctx, fault.ErrSchemaChanged)
 	}
-	if r.United != nil {
+	if r.Merged != nil {
 		if err := leaf.Bind(r.Fragment.From.Table.Database, src.Schema); err != nil {
 			return nil, err
 		}

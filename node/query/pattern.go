@@ -21,8 +21,8 @@ import (
 )
 
 // This file reads the tables of one name in several databases, as in `plant_*`.pumps. These tables are
-// the members of the pattern. The planner sees one table, whose schema unites theirs (patternschema.go).
-// Each fragment goes to the leaders of all members, with the united schema (see exec.Leaf.Bind).
+// the members of the pattern. The planner sees one table, whose schema merges theirs (patternschema.go).
+// Each fragment goes to the leaders of all members, with the merged schema (see exec.Leaf.Bind).
 //
 // Invariant: a pattern is expanded once, before the statement is authorized. A database in which the
 // account may not read the table is left out then, so it cannot affect a result or an error.
@@ -132,7 +132,7 @@ type member struct {
 	plan.Table
 	db    meta.Database
 	local bool // the schema is that of the local replica, which may be out of date
-	// conflicts describes how the member differs from the united schema, by the name of the column.
+	// conflicts describes how the member differs from the merged schema, by the name of the column.
 	conflicts map[string]string
 }
 
@@ -150,16 +150,16 @@ func (s *selection) lookUpPattern(ctx context.Context, pattern sql.TableName) (*
 	}
 	t := &plan.Table{Name: pattern}
 	var precision sql.Precision
-	t.Schema, precision = unite(s.env.Memory, members)
+	t.Schema, precision = mergeMembers(s.env.Memory, members)
 	t.Open = func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, star bool) (fetches []exec.Fetch) {
 		r := s.pageRequest(fragment)
-		r.Groups, r.United = groups, usedPart(s.env.Memory, t.Schema, fragment)
+		r.Groups, r.Merged = groups, usedPart(s.env.Memory, t.Schema, fragment)
 		for _, m := range members {
 			if !leaf.SelectsDatabase(s.env.Memory, m.db.Name) {
 				continue
 			}
 			// The planner may still replace this scan by a narrower one, so only running it fails.
-			if err := m.checkConflicts(r.United); err != nil {
+			if err := m.checkConflicts(r.Merged); err != nil {
 				return []exec.Fetch{func(context.Context, *alloc.Allocator, *route.Position, int) (*route.Page, error) { return nil, err }}
 			}
 			fetches = append(fetches, s.openMember(m, r, leaf, star)...)

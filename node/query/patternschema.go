@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
-// This file unites the schemas of the members of a pattern. Columns and tags are matched by name, and
+// This file merges the schemas of the members of a pattern. Columns and tags are matched by name, and
 // have their greatest length. Where members disagree on a type, the majority decides. The others have a
 // conflict, which fails only a query that reads that column of that member. So one site cannot break
 // the queries of the other columns, and WHERE can exclude it.
@@ -58,7 +58,7 @@ func (f timeForm) String() string { return fmt.Sprintf("%s with precision %s", f
 func (m *member) timeForm() timeForm { return timeForm{m.Columns[0].Name, m.db.Options.TimeUnit()} }
 
 // forms iterates over the columns and tags of m, without the timestamp. It omits those with the name of a
-// pseudo column, so that no site can pose as another one, and those with the name of the united timestamp.
+// pseudo column, so that no site can pose as another one, and those with the name of the merged timestamp.
 func (m *member) forms(timeName string) iter.Seq2[sql.Column, columnForm] {
 	return func(yield func(sql.Column, columnForm) bool) {
 		for i, list := range [][]sql.Column{m.Columns[1:], m.Tags} {
@@ -72,36 +72,36 @@ func (m *member) forms(timeName string) iter.Seq2[sql.Column, columnForm] {
 	}
 }
 
-// unitedColumn is a column or tag while the schemas are united.
-type unitedColumn struct {
+// mergedColumn is a column or tag while the schemas are merged.
+type mergedColumn struct {
 	name   string
 	form   majority[columnForm]
 	length int
 }
 
-// unite returns the united schema and precision of at least one member, and sets the members' conflicts.
+// mergeMembers returns the merged schema and precision of at least one member, and sets the members' conflicts.
 // Columns and tags are in the order of their first appearance.
-func unite(memory *alloc.Allocator, members []*member) (route.Schema, sql.Precision) {
+func mergeMembers(memory *alloc.Allocator, members []*member) (route.Schema, sql.Precision) {
 	var times majority[timeForm]
 	for _, m := range members {
 		times.vote(m.timeForm())
 	}
 	time := times.winner
-	var columns []unitedColumn
+	var columns []mergedColumn
 	indexes := map[string]int{}
 	for _, m := range members {
 		for c, form := range m.forms(time.name) {
 			if _, ok := indexes[c.Name]; !ok {
 				alloc.Put(memory, indexes, c.Name, len(columns))
-				columns = alloc.Append(memory, columns, unitedColumn{name: c.Name})
+				columns = alloc.Append(memory, columns, mergedColumn{name: c.Name})
 			}
 			columns[indexes[c.Name]].form.vote(form)
 		}
 	}
-	united := route.Schema{United: true, Columns: []sql.Column{members[0].Columns[0]}}
-	united.Columns[0].Name = time.name
+	merged := route.Schema{Merged: true, Columns: []sql.Column{members[0].Columns[0]}}
+	merged.Columns[0].Name = time.name
 	for _, m := range members {
-		united.Super = united.Super || m.Super
+		merged.Super = merged.Super || m.Super
 		if m.timeForm() != time {
 			m.addConflict(memory, time.name, "the timestamp", m.timeForm(), time)
 		}
@@ -116,12 +116,12 @@ func unite(memory *alloc.Allocator, members []*member) (route.Schema, sql.Precis
 	for _, u := range columns {
 		c := sql.Column{Name: u.name, Type: u.form.winner.Type, Length: u.length}
 		if u.form.winner.isTag {
-			united.Tags = alloc.Append(memory, united.Tags, c)
+			merged.Tags = alloc.Append(memory, merged.Tags, c)
 		} else {
-			united.Columns = alloc.Append(memory, united.Columns, c)
+			merged.Columns = alloc.Append(memory, merged.Columns, c)
 		}
 	}
-	return united, time.precision
+	return merged, time.precision
 }
 
 func (m *member) addConflict(memory *alloc.Allocator, column, subject string, own, others fmt.Stringer) {
@@ -147,9 +147,9 @@ func (m *member) checkConflicts(used *route.Schema) error {
 	return nil
 }
 
-// usedPart returns the timestamp of a united schema, and the columns and tags that a fragment names.
-func usedPart(memory *alloc.Allocator, united route.Schema, fragment *sql.Select) *route.Schema {
-	names := map[string]bool{united.Columns[0].Name: true}
+// usedPart returns the timestamp of a merged schema, and the columns and tags that a fragment names.
+func usedPart(memory *alloc.Allocator, merged route.Schema, fragment *sql.Select) *route.Schema {
+	names := map[string]bool{merged.Columns[0].Name: true}
 	fragment.Exprs(func(e sql.Expr) {
 		sql.Walk(e, func(e sql.Expr) bool {
 			if ref, ok := e.(*sql.Ref); ok {
@@ -166,5 +166,5 @@ func usedPart(memory *alloc.Allocator, united route.Schema, fragment *sql.Select
 		}
 		return used
 	}
-	return &route.Schema{United: true, Super: united.Super, Columns: named(united.Columns), Tags: named(united.Tags)}
+	return &route.Schema{Merged: true, Super: merged.Super, Columns: named(merged.Columns), Tags: named(merged.Tags)}
 }

@@ -37,9 +37,9 @@ type Schema struct {
 	Columns []sql.Column
 	Tags    []sql.Column
 	Super   bool // it is a super table
-	// United means that the schema stands for the tables of a database pattern. Each may lack some of
+	// Merged means that the schema stands for the tables of a database pattern. Each may lack some of
 	// the columns and tags, and Super means that at least one is a super table.
-	United bool
+	Merged bool
 
 	local *catalog.Schema // what the fields were taken from, if anything; it has faster lookups
 }

@@ -27,7 +27,7 @@ const (
 const (
 	withSampling = 1
 	withTagHint  = 2
-	withUnited   = 3
+	withMerged   = 3
 )
 
 // Limits of a PageRequest.
@@ -90,8 +90,8 @@ type PageRequest struct {
 	// Sampling, if set, replaces the rows of the fragment. It excludes LegacyTypes.
 	Sampling *Sampling
 	TagHint  *TagHint // may be nil; it excludes Sampling
-	// United, if set, is the schema with which to compile the fragment. It excludes LegacyTypes, Sampling and TagHint.
-	United *Schema
+	// Merged, if set, is the schema with which to compile the fragment. It excludes LegacyTypes, Sampling and TagHint.
+	Merged *Schema
 
 	After    *Position     // nil for the first page
 	Bytes    int           // the approximate size of the page
@@ -112,7 +112,7 @@ type Page struct {
 // Encode returns the wire format of r in a cluster of level l. Sizes are in bytes, and other numbers
 // are uvarints. Version 1 ends after the position.
 //
-//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon [1 sampling | 2 tagHint | 3 united]
+//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon [1 sampling | 2 tagHint | 3 merged]
 //	position = 0 | 1 key table time:8 span:8
 func (r *PageRequest) Encode(l level.Level) []byte {
 	b := []byte{pageVersion1}
@@ -135,29 +135,29 @@ func (r *PageRequest) Encode(l level.Level) []byte {
 		return appendSampling(append(b, withSampling), r.Sampling)
 	case r.TagHint != nil:
 		return appendTagHint(append(b, withTagHint), r.TagHint)
-	case r.United != nil:
-		return appendUnited(append(b, withUnited), r.United)
+	case r.Merged != nil:
+		return appendMerged(append(b, withMerged), r.Merged)
 	}
 	return b
 }
 
-// appendUnited appends a united schema. Its columns and tags are encoded like a page without rows.
+// appendMerged appends a merged schema. Its columns and tags are encoded like a page without rows.
 //
-//	united = super:1 columns tags
-func appendUnited(b []byte, s *Schema) []byte {
+//	merged = super:1 columns tags
+func appendMerged(b []byte, s *Schema) []byte {
 	b = append(b, Flag(s.Super, 1))
 	b = appendColumns(b, NewPart(s.Columns...).Columns, 0)
 	return appendColumns(b, NewPart(s.Tags...).Columns, 0)
 }
 
-func (r *Reader) united() *Schema {
+func (r *Reader) merged() *Schema {
 	super := r.Flags(1) != 0
 	columns, _ := r.columns()
 	tags, _ := r.columns()
 	if len(columns) == 0 || columns[0].Type != sql.TypeTimestamp {
-		r.Reject("united schema")
+		r.Reject("merged schema")
 	}
-	return &Schema{Columns: Declarations(columns), Tags: Declarations(tags), Super: super, United: true}
+	return &Schema{Columns: Declarations(columns), Tags: Declarations(tags), Super: super, Merged: true}
 }
 
 // PageRequestUser returns the User of an encoded PageRequest, which pays for decoding it. It returns ""
@@ -217,8 +217,8 @@ func (r *Reader) optionalExtension(q *PageRequest) {
 		q.Sampling = r.sampling()
 	case withTagHint:
 		q.TagHint = r.tagHint()
-	case withUnited:
-		q.United = r.united()
+	case withMerged:
+		q.Merged = r.merged()
 	default:
 		r.Reject("extension")
 	}

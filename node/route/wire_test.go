@@ -139,18 +139,18 @@ func sampleExtensions() map[string]*PageRequest {
 	sampled, hinted := samplePageRequest(), samplePageRequest()
 	sampled.Sampling = &Sampling{Tables: []string{"a", "b"}, First: -1, Last: 2, Step: 3, Range: 4, Function: "f", Argument: 0.5, Offset: -6}
 	hinted.TagHint = &TagHint{Tag: "t", Key: "k", Prefix: "p", Distinct: true}
-	united := samplePageRequest()
-	united.United = &Schema{
+	merged := samplePageRequest()
+	merged.Merged = &Schema{
 		Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp, Length: 8}, {Name: "v", Type: sql.TypeInt, Length: 4}},
-		Tags:    []sql.Column{{Name: "site", Type: sql.TypeVarchar, Length: 16}}, Super: true, United: true,
+		Tags:    []sql.Column{{Name: "site", Type: sql.TypeVarchar, Length: 16}}, Super: true, Merged: true,
 	}
-	return map[string]*PageRequest{"page_request_sampling.golden": sampled, "page_request_tag_hint.golden": hinted, "page_request_united.golden": united}
+	return map[string]*PageRequest{"page_request_sampling.golden": sampled, "page_request_tag_hint.golden": hinted, "page_request_merged.golden": merged}
 }
 
 func TestPageExtensionFormat(t *testing.T) {
 	for name, want := range sampleExtensions() {
 		got, err := DecodePageRequest(golden.CheckFormat(t, name, want.Encode(level.Second)))
-		if err != nil || !reflect.DeepEqual(got.Sampling, want.Sampling) || !reflect.DeepEqual(got.TagHint, want.TagHint) || !reflect.DeepEqual(got.United, want.United) {
+		if err != nil || !reflect.DeepEqual(got.Sampling, want.Sampling) || !reflect.DeepEqual(got.TagHint, want.TagHint) || !reflect.DeepEqual(got.Merged, want.Merged) {
 			t.Errorf("%s decoded as %+v, %v", name, got, err)
 		}
 	}

@@ -56,7 +56,7 @@ type Leaf struct {
 	TableKeys   []*expr.Expr // divide the tables into partitions
 	TagsOnly    bool         // return the TableKeys of each table, and read no rows
 
-	// These fields serve a database pattern; see leaf_united.go.
+	// These fields serve a database pattern; see leaf_pattern.go.
 	DatabaseFilter *expr.Expr // the part of TableFilter whose only input is DatabaseColumn; may be nil
 	database       string
 

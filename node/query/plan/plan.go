@@ -26,7 +26,7 @@ type Table struct {
 }
 
 // isSingle reports whether t is one plain or child table.
-func (t *Table) isSingle() bool { return !t.Super && !t.United }
+func (t *Table) isSingle() bool { return !t.Super && !t.Merged }
 
 // Build plans q. tables has an entry for each name in q.Tables(). The columns of the result have the
 // names that the client sees. Unless the query is cancelled, all errors are of type *sql.Error.

@@ -64,7 +64,7 @@ func explain(t *testing.T, query string) (string, error) {
 	tables := map[sql.TableName]*Table{}
 	for _, name := range q.Tables() {
 		schema := schemas[name.Name]
-		schema.United = sql.HasWildcard(name.Database)
+		schema.Merged = sql.HasWildcard(name.Database)
 		open := func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, _ bool) []exec.Fetch {
 			checkLeaderAgrees(t, fragment, groups, env, schema, leaf)
 			leaves[fragment.String()] = describeLeaf(leaf)

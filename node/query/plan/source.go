@@ -136,7 +136,7 @@ func (s *source) identifiesTable(keys []sql.Expr) bool {
 		return false
 	}
 	oneName := !s.table.Super || slices.ContainsFunc(keys, s.isTableName)
-	oneDatabase := !s.table.United || slices.ContainsFunc(keys, s.isDatabaseName)
+	oneDatabase := !s.table.Merged || slices.ContainsFunc(keys, s.isDatabaseName)
 	return oneName && oneDatabase
 }
 
@@ -240,7 +240,7 @@ func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers
 		name := sql.Column{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes}
 		fields = slices.Insert(fields, 1+len(used), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
 	}
-	if t.United {
+	if t.Merged {
 		name := exec.Field{Column: exec.DatabaseColumn, Kind: exec.FieldDatabaseName}
 		fields = slices.Insert(fields, 1+len(used), field{name, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
 	}

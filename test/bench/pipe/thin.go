@@ -162,11 +162,11 @@ func (b *bench) idle(ctx context.Context) error {
 	if err := errors.Join(b.writeRows(ctx, 0, 1), b.startPipe(ctx, *idleInterval), loop.Pause(ctx, untilClosed)); err != nil {
 		return err
 	}
-	bytes, err := b.wireBytes(func() error { return loop.Pause(ctx, replication.Pace(*idleInterval).Contact()) })
+	bytes, err := b.wireBytes(func() error { return loop.Pause(ctx, replication.Interval(*idleInterval).Contact()) })
 	if err != nil {
 		return err
 	}
-	contacts := float64(24 * time.Hour / replication.Pace(time.Minute).Contact())
+	contacts := float64(24 * time.Hour / replication.Interval(time.Minute).Contact())
 	fmt.Printf("  %.0f bytes a contact: %.2f MB a day with an interval of a minute\n", bytes, bytes*contacts/1e6)
 	return nil
 }

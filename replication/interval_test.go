@@ -11,7 +11,7 @@ import (
 // newThinStream returns a stream with an interval of a minute, after its initial sync.
 func newThinStream() *streamSim {
 	s := &streamSim{stored: HandshakeDone{Fingerprint: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
-	s.Pace = Pace(time.Minute)
+	s.Interval = Interval(time.Minute)
 	s.run(time.Second)
 	return s
 }

@@ -7,8 +7,8 @@ import "time"
 // requests, and this file derives all periods of a stream from it. See
 // docs/internals/decisions/0059-thin-links.md.
 
-// A Pace is the value of 'sink.interval'. The zero value sends rows as soon as possible.
-type Pace time.Duration
+// An Interval is the value of 'sink.interval'. The zero value sends rows as soon as possible.
+type Interval time.Duration
 
 const (
 	// minLinger lets entries accumulate, so that a busy source sends few batches.
@@ -24,39 +24,39 @@ const (
 )
 
 // linger is the time from the start of one batch to the start of the next, unless that one is full.
-func (p Pace) linger() time.Duration { return max(time.Duration(p), minLinger) }
+func (i Interval) linger() time.Duration { return max(time.Duration(i), minLinger) }
 
 // Contact is the time between two handshakes. It bounds the time until an idle stream notices that
 // its sink is unreachable or has lost data.
-func (p Pace) Contact() time.Duration {
-	return min(max(intervalsPerContact*time.Duration(p), minContact), maxContact)
+func (i Interval) Contact() time.Duration {
+	return min(max(intervalsPerContact*time.Duration(i), minContact), maxContact)
 }
 
 // confirmInterval is the time between two updates of the retention pin. An update costs a request
 // for each vgroup of the sink that the last batch had no rows for.
-func (p Pace) confirmInterval() time.Duration { return max(p.Contact()/3, minConfirmInterval) }
+func (i Interval) confirmInterval() time.Duration { return max(i.Contact()/3, minConfirmInterval) }
 
 // probeInterval is the time between two probes of held tables (hold.go).
-func (p Pace) probeInterval() time.Duration { return max(p.Contact()/3, 2*time.Second) }
+func (i Interval) probeInterval() time.Duration { return max(i.Contact()/3, 2*time.Second) }
 
 // heartbeatInterval is the least time between two empty deliveries to all vgroups of the sink. An
 // idle stream sends them only after a handshake. With an interval it does so after each handshake,
 // because they are the sink's durable record of the last contact.
-func (p Pace) heartbeatInterval() time.Duration {
-	if p == 0 {
+func (i Interval) heartbeatInterval() time.Duration {
+	if i == 0 {
 		return maxHeartbeatInterval
 	}
-	return min(p.Contact()/2, maxHeartbeatInterval)
+	return min(i.Contact()/2, maxHeartbeatInterval)
 }
 
 // outagePause is the least pause before the next attempt of a stream that has failed for the given
 // time. It prolongs an outage by at most a quarter.
-func (p Pace) outagePause(failing time.Duration, stopped bool) time.Duration {
+func (i Interval) outagePause(failing time.Duration, stopped bool) time.Duration {
 	switch {
-	case p == 0:
+	case i == 0:
 		return 0
 	case stopped: // a refusal costs a whole connection, and a dead link only a few packets
-		return min(failing/4, p.Contact())
+		return min(failing/4, i.Contact())
 	}
-	return min(failing/4, p.Contact()/3)
+	return min(failing/4, i.Contact()/3)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file adapts a Leaf that was compiled for the tables of several databases (route.Schema.United)
+// This file adapts a Leaf that was compiled for the tables of several databases (route.Schema.Merged)
 // to one of them. Its expressions stay as they are, so the pages of all databases have the same columns.
 
 // SelectsDatabase reports whether the tables of a database can pass the filter.
