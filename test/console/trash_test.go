@@ -15,6 +15,8 @@ func (p tab) restore(row, outcome string) {
 	p.expect("dialog .notice", outcome)
 	p.capture("trash-dialog")
 	p.press("Close")
+	// The browser delivers the close event later. Its handler removes the dialog and empties the list.
+	programs.Await(p.t, "the dialog is removed", func() bool { return !p.MustHas("dialog") })
 }
 
 func TestTrash(t *testing.T) {
