@@ -86,13 +86,16 @@ func readRecording(t *testing.T, archive string) {
 	c := dial(t, a, b)
 	mustRunTnode(t, "restore", "-h", a.HTTP, "--as", "e", "--replica", "1", "--overwrite", filepath.Join(dir, "backup"))
 	reader := client.DefaultConfig()
-	reader.User, reader.Password = "reader", "as it was"
+	reader.User, reader.Password = "reader", recordedPassword
 	for database, c := range map[string]*client.Client{"d": programs.DialWith(t, reader, a, b), "e": c} {
 		if got := fmt.Sprint(dumpRows(t, c, database)); got != string(want) {
 			t.Errorf("database %s has %.500s, want %.500s", database, got, want)
 		}
 	}
 	query(t, c, "INSERT INTO d.p0 VALUES (NOW, 1, 'today')")
+	if !strings.HasPrefix(filepath.Base(archive), "0.1.0") {
+		checkLevel2State(t, a, filepath.Join(dir, level2Backup))
+	}
 }
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are
@@ -135,7 +138,7 @@ func TestRecordCluster(t *testing.T) {
 	}
 	arb, a, b, c := startIsolatedPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2 KEEP 36500")
-	query(t, c, "CREATE USER reader PASS 'as it was'")
+	query(t, c, "CREATE USER reader PASS '"+recordedPassword+"'")
 	query(t, c, "GRANT READ ON d.* TO reader")
 	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
 	query(t, c, "CREATE TABLE d.plain (ts TIMESTAMP, b BOOL, i BIGINT UNSIGNED, f FLOAT, s VARCHAR(6000))")
@@ -151,6 +154,8 @@ func TestRecordCluster(t *testing.T) {
 	}
 	insert(0)
 	alterAndDelete(t, c, "p0")
+	createLevel2State(t, c)
+	writeLevel2Rows(t, c, a, 0)
 	for _, p := range []*process{b, a} { // The restarts flush the rows so far to the store's files. Later rows stay in the WAL.
 		awaitInSync(t, c)
 		p.Stop()
@@ -160,8 +165,10 @@ func TestRecordCluster(t *testing.T) {
 	insert(30)
 	alterAndDelete(t, c, "p1")
 	query(t, c, "DROP TABLE d.p3")
+	writeLevel2Rows(t, c, a, 1)
 	dir := t.TempDir()
-	mustRunTnode(t, "backup", "-h", a.HTTP, filepath.Join(dir, "backup"))
+	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", filepath.Join(dir, "backup"))
+	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "site", filepath.Join(dir, level2Backup))
 	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, dumpRows(t, c, "d")), 0o600); err != nil {
 		t.Fatal(err)
 	}
