@@ -143,10 +143,12 @@ func TestImages(t *testing.T) {
 
 // TestEmulatedArbitrators runs each 32-bit arbitrator under qemu, for a pair of native hosts.
 func TestEmulatedArbitrators(t *testing.T) {
-	if !*release {
-		t.Skip(`it needs the output of "make release"; run "make test-release"`)
+	t.Parallel()
+	emulators := map[string]string{"arm": "qemu-arm-static -cpu arm1176"}
+	if *release { // only a release is built for MIPS
+		emulators["mipsle"] = "qemu-mipsel-static -cpu 24Kc"
 	}
-	for arch, emulator := range map[string]string{"arm": "qemu-arm-static -cpu arm1176", "mipsle": "qemu-mipsel-static -cpu 24Kc"} {
+	for arch, emulator := range emulators {
 		t.Run(arch, func(t *testing.T) {
 			bin := unpack(t, artifact(t, "*-linux-"+runtime.GOARCH+".tar.gz"))
 			foreign := unpack(t, artifact(t, "*-linux-"+arch+".tar.gz"))
