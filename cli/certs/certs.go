@@ -25,8 +25,22 @@ import (
 const (
 	caYears   = 30
 	hostYears = 10
-	backdate  = 24 * time.Hour // for clients whose clock is behind
 )
+
+// validFrom begins the validity of every certificate, because the clock of the issuing host may be
+// ahead, and a client may not know the date.
+var validFrom = time.Unix(0, 0)
+
+// earliestIssue precedes the first release of this package. A clock that is before it has not been set.
+var earliestIssue = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// expiry returns the end of a lifetime that begins now.
+func expiry(now time.Time, years int) time.Time {
+	if now.Before(earliestIssue) {
+		now = earliestIssue
+	}
+	return now.AddDate(years, 0, 0)
+}
 
 // maxFileBytes limits the file of a CA, which has about 1 KiB.
 const maxFileBytes = 64 << 10
@@ -44,8 +58,8 @@ type Pair struct {
 func CreateCA(path, name string, now time.Time) error {
 	p, err := create(&x509.Certificate{
 		Subject:   pkix.Name{Organization: []string{"tnode CA of " + name}},
-		NotBefore: now.Add(-backdate),
-		NotAfter:  now.AddDate(caYears, 0, 0),
+		NotBefore: validFrom,
+		NotAfter:  expiry(now, caYears),
 		KeyUsage:  x509.KeyUsageCertSign,
 
 		BasicConstraintsValid: true,
@@ -90,8 +104,8 @@ func (ca *CA) Cert() []byte { return encodeCert(ca.pair.Leaf.Raw) }
 func (ca *CA) Issue(names []string, now time.Time) (Pair, error) {
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: names[0]},
-		NotBefore:   now.Add(-backdate),
-		NotAfter:    now.AddDate(hostYears, 0, 0),
+		NotBefore:   validFrom,
+		NotAfter:    expiry(now, hostYears),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}

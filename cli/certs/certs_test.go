@@ -49,3 +49,31 @@ func TestIssue(t *testing.T) {
 		t.Errorf("a CA that its group can read: %v", err)
 	}
 }
+
+// A machine is often installed before its clock is set, and some clients never have the date.
+func TestWrongClock(t *testing.T) {
+	inYear := func(year int) time.Time { return time.Date(year, 1, 1, 0, 1, 0, 0, time.UTC) }
+	for _, c := range []struct{ host, client int }{{1970, 2027}, {2030, 2027}, {2027, 1970}} {
+		path := filepath.Join(t.TempDir(), "ca.key")
+		if err := CreateCA(path, "a", inYear(c.host)); err != nil {
+			t.Fatal(err)
+		}
+		ca, err := ReadCA(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, err := ca.Issue([]string{"a"}, inYear(c.host))
+		if err != nil {
+			t.Fatal(err)
+		}
+		pair, err := tls.X509KeyPair(p.Cert, p.Key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(ca.Cert())
+		if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: inYear(c.client)}); err != nil {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
