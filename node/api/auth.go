@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -97,14 +96,13 @@ type Authenticator struct {
 	users    Users
 	throttle loginThrottle
 	logins   *loginLog
-	log      *slog.Logger  // rate limited
 	key      [32]byte      // random per-process key for fingerprints
 	macs     sync.Pool     // *fingerprinter values that use key
 	secret   func() []byte // cluster secret; makes tokens valid on every host
 
 	knownMu, unknownMu sync.Mutex // held while a password of a known or an unknown client is hashed
 
-	// Lock order: mu, then throttle.mu.
+	// Lock order: mu, then throttle.mu, then logins.mu.
 	mu struct {
 		sync.Mutex
 		knownClients map[login]bool
@@ -136,14 +134,23 @@ type comparison struct {
 // every host accepts them. clusterSecret is called on each use because the host may join
 // a cluster later.
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
-	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), logins: newLoginLog(log)}
-	a.throttle = loginThrottle{log: a.log, counts: map[throttleKey]*failureCount{}}
+	a := &Authenticator{users: users, secret: clusterSecret, logins: newLoginLog(log)}
+	a.throttle = loginThrottle{logFor: a.logFor, counts: map[throttleKey]*failureCount{}}
 	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
 	a.mu.comparing, a.mu.knownClients = map[fingerprint]*comparison{}, map[login]bool{}
 	a.mu.countedUntil = map[login]time.Time{}
 	rand.Read(a.key[:]) // never fails (crypto/rand, Go 1.24)
 	a.macs.New = func() any { return &fingerprinter{mac: hmac.New(sha256.New, a.key[:])} }
 	return a
+}
+
+// logFor returns the rate-limited logger for a name that a client has sent. All names that cannot
+// log in share one, because a client can invent any number of them.
+func (a *Authenticator) logFor(user string) *slog.Logger {
+	if _, enabled := a.users.PasswordHash(user); !enabled {
+		user = ""
+	}
+	return a.logins.limited(user)
 }
 
 // Authenticate verifies the credentials of r and returns its session. A request without
@@ -282,7 +289,7 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientCo
 	default:
 		return nil
 	}
-	a.log.Warn(msgLoginRefused, "user", user, "from", formatAddress(conn.from), "reason", reason)
+	a.logFor(user).Warn(msgLoginRefused, "user", user, "from", formatAddress(conn.from), "reason", reason)
 	return fmt.Errorf("%w %s: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrDefaultPassword, detail, user)
 }
 

@@ -48,20 +48,77 @@ func TestLoginRecordsAreRateLimited(t *testing.T) {
 		users.set("anna", "hers")
 		users.set("eve", "stolen")
 		a, log := newLoggedAuthenticator(users)
-		for i := range 1000 {
-			ctx := contextFrom(t, fmt.Sprintf("10.1.%d.%d", i/250, i%250))
+		for i := range 5000 {
+			ctx := contextFrom(t, manyAddresses(i))
 			if a.Check(ctx, "eve", "stolen") != nil || a.Check(ctx, "anna", "a guess") == nil {
 				t.Fatal("wrong result of a login")
 			}
 		}
-		for _, message := range []string{msgLoginAccepted, msgLoginRefused} {
-			if n := strings.Count(log.String(), message); n != 100 {
-				t.Errorf("%d records %q, want 100", n, message)
+		for message, want := range map[string]int{msgLoginAccepted: 4000, msgLoginRefused: 100} {
+			if n := strings.Count(log.String(), message); n != want {
+				t.Errorf("%d records %q, want %d", n, message, want)
 			}
 		}
 		err := a.Check(contextFrom(t, "10.0.0.7"), "anna", "hers")
 		if !strings.Contains(log.String(), `msg="login accepted" user=anna from=10.0.0.7`) {
 			t.Errorf("the login of another account is not logged; its result is %v", err)
+		}
+	})
+}
+
+// manyAddresses returns the i-th of 62,500 addresses.
+func manyAddresses(i int) string { return fmt.Sprintf("10.1.%d.%d", i/250, i%250) }
+
+// A client whose login exceeded the rate limit must not stay unrecorded for as long as it is active.
+func TestOmittedLoginIsLoggedLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		users := newFakeUsers()
+		users.set("eve", "stolen")
+		a, log := newLoggedAuthenticator(users)
+		logIn := func(from string) {
+			if err := a.Check(contextFrom(t, from), "eve", "stolen"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range 5000 {
+			logIn(manyAddresses(i))
+		}
+		logIn("10.0.0.7")
+		time.Sleep(time.Minute)
+		logIn("10.0.0.7")
+		if n := strings.Count(log.String(), "user=eve from=10.0.0.7"); n != 1 {
+			t.Errorf("%d records of the last client, want 1", n)
+		}
+	})
+}
+
+// Requests for other names must not hide that an account's password is guessed, or that it gets a token.
+func TestFloodHidesNoOtherAccount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		users := newFakeUsers()
+		users.set("anna", "hers")
+		users.set("eve", "stolen")
+		a, log := newLoggedAuthenticator(users)
+		try := func(from, guessed, tokenOwner string) {
+			ctx := contextFrom(t, from)
+			if a.Check(ctx, guessed, "a guess") == nil {
+				t.Fatal("a wrong password was accepted")
+			}
+			if _, err := a.Token(ctx, tokenOwner); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range 200 {
+			try(manyAddresses(i), fmt.Sprint("unknown", i), "eve")
+		}
+		if n := strings.Count(log.String(), msgLoginRefused); n != 100 {
+			t.Errorf("%d records of unknown names, want 100", n)
+		}
+		try("10.0.0.7", "anna", "anna")
+		for _, want := range []string{`"login refused" user=anna`, `"token issued" user=anna`} {
+			if !strings.Contains(log.String(), want) {
+				t.Errorf("the log lacks %s", want)
+			}
 		}
 	})
 }

@@ -42,7 +42,7 @@ const (
 //
 // A loginThrottle is safe for concurrent use.
 type loginThrottle struct {
-	log *slog.Logger
+	logFor func(user string) *slog.Logger
 
 	mu              sync.Mutex
 	counts          map[throttleKey]*failureCount
@@ -122,7 +122,7 @@ func (t *loginThrottle) countLocked(key throttleKey, free int) {
 	if over := c.tries - free; over >= 0 {
 		c.next = now.Add(rate.Backoff{Min: initialBackoff, Max: maxBackoff}.Delay(over))
 		if over == 0 {
-			t.log.Warn("too many wrong passwords, address rate limited", "user", key.user, "from", formatAddress(key.from))
+			t.logFor(key.user).Warn("too many wrong passwords, address rate limited", "user", key.user, "from", formatAddress(key.from))
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (t *loginThrottle) failed(user string, from netip.Prefix, enabled bool) {
 	if !enabled {
 		reason = "account is disabled or does not exist"
 	}
-	t.log.Warn(msgLoginRefused, "user", throttleKeyOf(user, from).user, "from", formatAddress(from), "reason", reason)
+	t.logFor(user).Warn(msgLoginRefused, "user", throttleKeyOf(user, from).user, "from", formatAddress(from), "reason", reason)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.failures++

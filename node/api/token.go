@@ -35,7 +35,7 @@ func (a *Authenticator) issueToken(ctx context.Context, user string, lifetime ti
 	if !ok {
 		return "", ErrAuthFailed
 	}
-	a.log.Info("token issued", "user", user, "from", formatAddress(clientAddress(ctx)))
+	a.logFor(user).Info("token issued", "user", user, "from", formatAddress(clientAddress(ctx)))
 	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(lifetime).Unix()))
 	var nonce [8]byte
 	rand.Read(nonce[:])
@@ -87,7 +87,7 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.
 }
 
 func (a *Authenticator) logRefusedToken(ctx context.Context, user, reason string) {
-	a.log.Warn("token refused", "user", user, "from", formatAddress(clientAddress(ctx)), "reason", reason)
+	a.logFor(user).Warn("token refused", "user", user, "from", formatAddress(clientAddress(ctx)), "reason", reason)
 }
 
 // tdengineTokenKey is the published DES key of TDengine's tokens. Such a token is only an
