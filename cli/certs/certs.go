@@ -6,6 +6,7 @@
 package certs
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -65,7 +66,7 @@ func CreateCA(path, name string, now time.Time) error {
 		BasicConstraintsValid: true,
 		IsCA:                  true,
 		MaxPathLenZero:        true,
-	}, nil)
+	}, nil, nil)
 	if err == nil {
 		err = checkfile.Replace(path, append(p.Key, p.Cert...))
 	}
@@ -99,9 +100,13 @@ func ReadCA(path string) (*CA, error) {
 // Cert returns the certificate that clients must trust, in PEM form.
 func (ca *CA) Cert() []byte { return encodeCert(ca.pair.Leaf.Raw) }
 
-// Issue returns a new key and a server certificate for the given names and IP addresses, of which
-// there must be at least one. The certificate does not outlast the CA.
-func (ca *CA) Issue(names []string, now time.Time) (Pair, error) {
+// Issue returns a server certificate for the given names and IP addresses, of which there must be at
+// least one. The certificate does not outlast the CA. It is followed by that of the CA, so a program
+// that trusts the file also trusts its renewals.
+//
+// If this CA has issued previous, which may be empty, the key stays the same. A renewal then changes
+// only one file, and a crash cannot leave a key that does not match its certificate.
+func (ca *CA) Issue(names []string, previous tls.Certificate, now time.Time) (Pair, error) {
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: names[0]},
 		NotBefore:   validFrom,
@@ -123,18 +128,24 @@ func (ca *CA) Issue(names []string, now time.Time) (Pair, error) {
 			template.DNSNames = append(template.DNSNames, name)
 		}
 	}
-	p, err := create(template, ca)
+	var key crypto.Signer
+	if previous.Leaf != nil && previous.Leaf.CheckSignatureFrom(ca.pair.Leaf) == nil {
+		key, _ = previous.PrivateKey.(crypto.Signer)
+	}
+	p, err := create(template, ca, key)
 	if err != nil {
 		return Pair{}, fmt.Errorf("issue certificate: %w", err)
 	}
+	p.Cert = append(p.Cert, ca.Cert()...)
 	return p, nil
 }
 
-// create generates a key and its certificate, which is self-signed if issuer is nil.
-func create(template *x509.Certificate, issuer *CA) (Pair, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return Pair{}, err
+// create certifies key, or a new one if key is nil. The certificate is self-signed if issuer is nil.
+func create(template *x509.Certificate, issuer *CA, key crypto.Signer) (_ Pair, err error) {
+	if key == nil {
+		if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
+			return Pair{}, err
+		}
 	}
 	parent, signer := template, any(key)
 	if issuer != nil {

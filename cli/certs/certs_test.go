@@ -24,7 +24,7 @@ func TestIssue(t *testing.T) {
 	roots.AppendCertsFromPEM(ca.Cert())
 	for years, wantExpiry := range map[int]int{0: 2037, 25: 2057} {
 		now := created.AddDate(years, 0, 0)
-		p, err := ca.Issue([]string{"a.example.com", "10.0.0.50"}, now)
+		p, err := ca.Issue([]string{"a.example.com", "10.0.0.50"}, tls.Certificate{}, now)
 		if err != nil || p.Expires.Year() != wantExpiry {
 			t.Fatalf("after %d years: expires %v, error %v; want %d", years, p.Expires, err, wantExpiry)
 		}
@@ -39,7 +39,7 @@ func TestIssue(t *testing.T) {
 			}
 		}
 	}
-	if _, err := ca.Issue([]string{"a"}, created.AddDate(31, 0, 0)); err == nil {
+	if _, err := ca.Issue([]string{"a"}, tls.Certificate{}, created.AddDate(31, 0, 0)); err == nil {
 		t.Error("an expired CA has issued a certificate")
 	}
 	if err := os.Chmod(path, 0o640); err != nil {
@@ -62,7 +62,7 @@ func TestWrongClock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := ca.Issue([]string{"a"}, inYear(c.host))
+		p, err := ca.Issue([]string{"a"}, tls.Certificate{}, inYear(c.host))
 		if err != nil {
 			t.Fatal(err)
 		}

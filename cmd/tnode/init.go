@@ -242,6 +242,8 @@ func writeConfig(c *cli.Context, settings []conf.Setting) error {
 			return err
 		}
 		text, settings = conf.Edit(text, files...), append(settings, files...)
+	} else {
+		warnOfUncoveredNames(c, config)
 	}
 	if err := replaceFile(path, text, config.HasSecret()); err != nil {
 		return fmt.Errorf("write configuration: %w", err)

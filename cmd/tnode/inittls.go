@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -61,7 +63,7 @@ func renewCertificate(c *cli.Context) error {
 	return nil
 }
 
-// issueCertificate writes a new key and certificate of this host, and the certificate of the CA, beside
+// issueCertificate writes the key and a new certificate of this host, and the certificate of the CA, beside
 // the configuration file at path. It returns the settings that enable them, and advice for the operator.
 func issueCertificate(c *cli.Context, path string, config conf.Config) (settings []conf.Setting, advice string, err error) {
 	if config.TLSClientCA != "" { // the file of that CA may be the ca.crt that would be replaced
@@ -81,12 +83,8 @@ func issueCertificate(c *cli.Context, path string, config conf.Config) (settings
 	if err != nil {
 		return nil, "", fmt.Errorf("nothing was written: %w", err)
 	}
-	names := []string{config.FQDN}
-	if address, _, ok := strings.Cut(config.ServiceAddress, "/"); ok {
-		names = append(names, address)
-	}
-	names = append(names, "localhost", "127.0.0.1")
-	pair, err := ca.Issue(names, time.Now())
+	names := append(clientNames(config), "localhost", "127.0.0.1")
+	pair, err := ca.Issue(names, currentCertificate(config), time.Now())
 	if err != nil {
 		return nil, "", fmt.Errorf("nothing was written: %w", err)
 	}
@@ -106,6 +104,7 @@ func issueCertificate(c *cli.Context, path string, config conf.Config) (settings
 		strings.Join(names, ", "), pair.Expires.Format(time.DateOnly))
 	if isNew {
 		advice += fmt.Sprintf("Created a new CA. Copy %s to the other data host before you run tnode init --tls there, and keep it secret.\n", caKey)
+		warnOfSecondCA(c, config)
 	}
 	advice += fmt.Sprintf("Give clients a copy of %s, and let them trust it:\n", caFile)
 	advice += fmt.Sprintf("  tnode sql -h %s -P %d --ca ca.crt -p\n", config.FQDN, config.HTTPPort)
@@ -132,4 +131,54 @@ func openCA(path string, config conf.Config) (ca *certs.CA, isNew bool, err erro
 	}
 	ca, err = certs.ReadCA(path)
 	return ca, true, err
+}
+
+// clientNames returns the names by which other machines reach this host.
+func clientNames(config conf.Config) []string {
+	names := []string{config.FQDN}
+	if address, _, ok := strings.Cut(config.ServiceAddress, "/"); ok {
+		names = append(names, address)
+	}
+	return names
+}
+
+// currentCertificate returns this host's certificate. It is empty if none can be loaded.
+func currentCertificate(config conf.Config) tls.Certificate {
+	pair, _ := tls.LoadX509KeyPair(config.TLSCert, config.TLSKey) // tnode start reports the error
+	return pair
+}
+
+// warnOfUncoveredNames prints a warning for each name of this host that its certificate lacks.
+func warnOfUncoveredNames(c *cli.Context, config conf.Config) {
+	leaf := currentCertificate(config).Leaf
+	if leaf == nil {
+		return
+	}
+	for _, name := range clientNames(config) {
+		if leaf.VerifyHostname(name) != nil {
+			fmt.Fprintf(c.App.ErrWriter, "Warning: the certificate does not cover %s, so clients that connect to it will fail. Renew it with tnode init --tls, or with your own CA.\n", name)
+		}
+	}
+}
+
+// secondHostTimeout limits the wait for a second host, which usually does not run yet.
+const secondHostTimeout = 2 * time.Second
+
+// warnOfSecondCA prints a warning if the second host already has a certificate. It is no error,
+// because the operator may be replacing a stolen CA.
+func warnOfSecondCA(c *cli.Context, config conf.Config) {
+	if config.SecondEp == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.Context, secondHostTimeout)
+	defer cancel()
+	second := withoutPort(config.SecondEp)
+	conn, err := new(tls.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(second, fmt.Sprint(config.HTTPPort)))
+	if err == nil {
+		conn.Close()
+	} else if _, hasCertificate := errors.AsType[*tls.CertificateVerificationError](err); !hasCertificate {
+		return
+	}
+	fmt.Fprintf(c.App.ErrWriter, "Warning: %s has a certificate from another CA, so its clients will reject this host. "+
+		"To keep that CA, run: scp -p %[1]s:%[2]s %[2]s && tnode init --tls\n", second, c.String("ca-key"))
 }

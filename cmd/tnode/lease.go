@@ -63,6 +63,9 @@ func runWithLease(c *cli.Context) error {
 
 // endsLeaseRun reports whether the command has ended, or the request can never succeed.
 func endsLeaseRun(err error) bool {
+	if errors.Is(err, client.ErrTLS) { // only a new process reads the certificates again
+		return true
+	}
 	if e, ok := errors.AsType[*client.Error](err); ok {
 		return e.Code == client.CodeAuthFailure || e.Code == client.CodeDenied || e.Code == errcode.Invalid
 	}
