@@ -144,13 +144,18 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 // planAccountRemoval drops the generated accounts of a pipe that is removed, if the command
 // has logged in to its sink. Otherwise applyChanges prints the statement: the sink may be gone.
 func (t *Tool) planAccountRemoval(ctx context.Context, s *pipeChange) error {
-	if sink := t.openedSink(s.pipe); sink != nil && sink.Config.User == superUser {
-		accounts, err := s.accountsAt(ctx, sink)
-		s.sink, s.sinkCleanup = sink, dropUsers(accounts)
+	s.abandonsAccount = true
+	sink := t.openedSink(s.pipe)
+	if sink == nil {
+		return nil
+	}
+	if isSuper, err := sink.isSuperUser(ctx); !isSuper {
 		return err
 	}
-	s.abandonsAccount = true
-	return nil
+	accounts, err := s.accountsAt(ctx, sink)
+	s.abandonsAccount = false
+	s.sink, s.sinkCleanup = sink, dropUsers(accounts)
+	return err
 }
 
 // openedSink returns the sink of p if the command has logged in to it already, else nil.

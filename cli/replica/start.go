@@ -160,15 +160,15 @@ func (t *Tool) planByID(ctx context.Context, opts StartOptions) (changes []pipeC
 // planAccountChange plans the account of a pipe that is named by its ID. explicitUser is true if
 // --sink-user applies to this pipe. There are three cases:
 //
-//   - --sink-user names an ordinary user: the pipe switches to that user.
-//   - --sink-user is root, or the pipe's generated account needs more privileges: the tool logs in
-//     to the sink, and planAccount adds the statements for the sink to s.
+//   - --sink-user names the pipe's own account: the pipe gets the new password, even if the sink is offline.
+//   - --sink-user names another account, which may be a super user, or the pipe's generated account needs
+//     more privileges: the tool logs in to the sink, and planAccount decides.
 //   - Otherwise nothing changes, and the sink is not contacted.
 //
 // It returns the options for ALTER PIPE ... MODIFY SINK, or none if the credentials stay the same.
 func (t *Tool) planAccountChange(ctx context.Context, opts StartOptions, s *pipeChange, explicitUser bool) (options []string, err error) {
-	if explicitUser && t.Sink.Config.User != superUser {
-		s.abandonsAccount = s.user != t.Sink.Config.User
+	keepsAccount := t.Sink.Config.User == s.user && s.user != superUser
+	if explicitUser && keepsAccount {
 		access, err := t.Sink.forPipe(s.pipe)
 		return access.withCA(credentials(access.Config.User, access.Config.Password)), err
 	}

@@ -61,12 +61,22 @@ func TestAdministratorStartsPipe(t *testing.T) {
 	if err := os.WriteFile(file, []byte(adminPassword), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	mustRun(t, "", "pipe", "start", "-c", source.Conf, "-i", "ab", "-t", sink.HTTP, "--sink-user", "anna", "--sink-password-file", file, "plant")
-	if users := programs.Column(t, query(t, atSource, "SHOW PIPES"), "sink_user"); len(users) != 1 || slices.Contains(users, "anna") {
-		t.Errorf("the pipe logs in as %v, want a generated account", users)
+	asAnna := func(command string, args ...string) {
+		login := []string{"pipe", command, "-c", source.Conf, "--sink-user", "anna", "--sink-password-file", file}
+		mustRun(t, "", append(login, args...)...)
+	}
+	for _, args := range [][]string{{"-i", "ab", "-t", sink.HTTP, "plant"}, {"-i", "ab"}} { // the second replaces the account
+		asAnna("start", args...)
+		if users := programs.Column(t, query(t, atSource, "SHOW PIPES"), "sink_user"); len(users) != 1 || slices.Contains(users, "anna") {
+			t.Errorf("after start %v, the pipe logs in as %v, want a generated account", args, users)
+		}
 	}
 	_, out := runTnode(t, "pipe", "check", "-c", source.Conf, "-t", sink.HTTP, "--sink-user", "anna", "--sink-password-file", file)
 	if !strings.Contains(out, "the same accounts") {
 		t.Errorf("the check expects a pipe to copy an administrator:\n%s", out)
+	}
+	asAnna("remove", "--both", "--force", "ab")
+	if users := programs.Column(t, query(t, atSink, "SHOW USERS"), "name"); len(users) != 2 {
+		t.Errorf("the sink has the accounts %v, want anna and root", users)
 	}
 }
