@@ -132,7 +132,7 @@ case "$1 $2" in
 esac
 `, programs.Path("tnode"), host.Conf, fault)
 	prelude := `printf %s "$1" > tnode; printf %s "$2" > offsite-backup; chmod +x tnode offsite-backup` + "\n"
-	keepTwo := strings.NewReplacer("keep=14", "keep=2", "$(hostname -s)", "a", "%SZ", "%S.%NZ")
+	keepTwo := strings.NewReplacer("keep=14", "keep=2", "$(hostname -s)", "a", "/etc/tnode", b.home)
 	cmd := exec.CommandContext(b.t.Context(), "bash", "-e", "-o", "pipefail", "-c", prelude+script, "bash",
 		wrapper, keepTwo.Replace(readText(b.t, example("rclone/offsite-backup"))))
 	cmd.Dir = b.home
@@ -166,7 +166,10 @@ func TestOffsiteBackupGuide(t *testing.T) {
 	}
 	b := backupHost{t, t.TempDir()}
 	b.must(host, "mkdir storage; rclone config create storage alias remote=$HOME/storage\n"+setUp)
+	writeScript(t, filepath.Join(b.home, "alert"), "#!/bin/sh\necho alert sent: $ALERT_SUBJECT\n")
 	for i := range 3 {
+		// The clock goes back, which must not make the newest backup expire.
+		writeScript(t, filepath.Join(b.home, "date"), fmt.Sprintf("#!/bin/sh\necho %d-01-01T000000Z\n", 2027-i))
 		programs.Query(t, old.Client, fmt.Sprintf("INSERT INTO plant.p%d USING plant.pumps TAGS ('a') VALUES (NOW, 1, 20)", i))
 		b.must(host, upload)
 	}
@@ -182,9 +185,14 @@ func TestOffsiteBackupGuide(t *testing.T) {
 		"the upload is silently truncated":  "| head -c -1",
 		"the backup reports missing shards": "; exit 1",
 	} {
-		if out, err := b.run(host, fault, upload); err == nil {
-			t.Errorf("%s: the script succeeded:\n%s", name, out)
+		if out, err := b.run(host, fault, upload); err == nil || strings.Count(out, "alert sent") != 1 {
+			t.Errorf("%s: got %v, want a failure and one alert:\n%s", name, err, out)
 		}
+	}
+	// A second run could replace the file that the first has verified.
+	const overlap = "; [ -d once ] && exit; mkdir once; offsite-backup >&2 && echo both ran >&2; exit 1"
+	if out, _ := b.run(host, overlap, upload); strings.Contains(out, "both ran") {
+		t.Errorf("two runs overlapped:\n%s", out)
 	}
 	if got := b.must(host, list); got != good {
 		t.Errorf("failed runs changed the backups from\n%s\nto\n%s", good, got)
