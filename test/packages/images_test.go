@@ -135,6 +135,9 @@ func TestImages(t *testing.T) {
 	first := containers[rig.A]
 	admit := containers[rig.B].awaitExec(`CREATE DNODE '.*?' PROOF '.*?'`, "", "tnode", "status")
 	first.awaitExec("Query OK", "", "tnode", "sql", "-s", admit)
+	if out, err := first.command("tnode", "sql", "-u", "root", "-s", "SHOW USERS").CombinedOutput(); err == nil {
+		t.Errorf("the default password was accepted:\n%s", out)
+	}
 	first.awaitExec("changed on all hosts", rig.Password+"\n", "tnode", "password")
 	b.checkFailovers(func(name string) { containers[name].kill() }, func(name string) { containers[name].start() })
 	containers[rig.Arbitrator].awaitExec("a:6030", "", "tarbitrator", "status")
