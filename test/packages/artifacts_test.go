@@ -202,6 +202,14 @@ func checkNotice(t *testing.T, c component, section string) {
 	}
 }
 
+// The guides tell users to install these files on a data host, which has no source tree.
+func TestArtifactHasExamples(t *testing.T) {
+	t.Parallel()
+	for _, file := range artifacts(t, "tnode_*.deb") {
+		shLocal(t, "cd "+unpack(t, file)+"/usr/share/tnode/examples; test -x rclone/offsite-backup; ls vmalert/rules.yml vmalert/vmalert.service")
+	}
+}
+
 func TestImageCertificates(t *testing.T) {
 	t.Parallel()
 	for _, image := range artifacts(t, "tnode-*-image-*.tar") {
