@@ -15,6 +15,9 @@ import (
 
 // This file restores streams, the rollups of a database. It runs in the goroutine of Restore.
 
+var errStaleStream = errors.New("it was failing at the time of the backup, because its source or a column was dropped or renamed. " +
+	"Its target lacks the results since that change. To compute them, move FROZEN BEFORE back to the time of the change")
+
 // createStreams creates the streams of the restored databases. It runs last, because a stream would
 // replace complete results with those of the rows restored so far. For the same reason it creates none
 // unless the restore is complete. The error lists the streams that are missing. If the user chose a part
@@ -38,6 +41,9 @@ func (r *restoreState) createStreams(ctx context.Context, complete bool) (missin
 		q := streams[name]
 		if r.selection.As != "" || r.selection.filters() {
 			r.tool.printf("Stream %s is not part of this restore. Its statement is %s", name, q)
+			if r.isStale(name) {
+				r.tool.printf("Warning: %v.", errStaleStream)
+			}
 		} else if err := r.createStream(ctx, q, complete); err != nil {
 			missing = errors.Join(missing, fmt.Errorf("stream %s was not restored: %w\nRemove the cause, and run %s", name, err, q))
 		}
@@ -60,8 +66,21 @@ func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, co
 	if !complete {
 		return errors.New("some rows were not restored")
 	}
+	if r.isStale(q.Name) {
+		return errStaleStream
+	}
 	_, err = r.tool.client.Exec(ctx, q.String())
 	return err
+}
+
+// isStale reports whether any vgroup lists a stream in backup.Shard.StaleStreams.
+func (r *restoreState) isStale(stream string) bool {
+	for _, vgroup := range r.vgroups {
+		if slices.Contains(vgroup.Shard.StaleStreams, stream) {
+			return true
+		}
+	}
+	return false
 }
 
 // savedStream parses a stream of a vgroup, and freezes the windows whose rows the restore has skipped.

@@ -32,6 +32,9 @@ type Shard struct {
 	// Streams has a CREATE STREAM for each rollup that reads the database. Its FROZEN BEFORE is the time
 	// before which this vgroup lacks rows.
 	Streams []string `json:"streams,omitempty"`
+	// StaleStreams names the streams whose source, or one of its columns, was dropped or replaced. They lack
+	// the results since then, and their FROZEN BEFORE is the time of the backup.
+	StaleStreams []string `json:"stale_streams,omitempty"`
 }
 
 // Plan is a host's response to a backup request.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"math"
+	"slices"
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
@@ -80,7 +81,7 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 // writeDefinitions begins the part of the vgroup, and writes all tables without their rows.
 func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err error) {
 	x.shard.Index, x.shard.HLCTime = from.Index, from.HLCTime
-	if x.shard.Streams, err = savedStreams(x.db, from); err != nil {
+	if err := x.saveStreams(from); err != nil {
 		return err
 	}
 	if x.w, err = format.NewWriter(x.to, x.shard); err != nil {
@@ -146,24 +147,26 @@ func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
 	return x.throttle(ctx, work, sent)
 }
 
-// savedStreams returns the statements that restore the rollups of db. They freeze the windows from which
+// saveStreams adds the statements of the rollups to the header. They freeze the windows from which
 // KEEP has taken rows, so that a restore under a longer KEEP does not replace their results. They freeze
 // all past windows of a rollup whose source was replaced, because a new rollup would accept that source.
-func savedStreams(db meta.Database, from *scan.Export) (list []string, _ error) {
-	for _, r := range db.Rollups {
+func (x *exporter) saveStreams(from *scan.Export) error {
+	for _, r := range x.db.Rollups {
 		q, err := r.Statement()
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if edge := from.Expiry.IncompleteBefore(hlc.At(r.Created)); edge != math.MinInt64 {
-			q.FreezeBefore(db.Options.TimeUnit().Time(edge))
+			q.FreezeBefore(x.db.Options.TimeUnit().Time(edge))
 		}
-		for _, s := range from.Stables {
-			if s.Name == r.Source.Name && r.CheckSource(s.Serial, s.Schema().LiveIndex) != nil {
-				q.FreezeBefore(from.HLCTime.Time())
-			}
+		isSource := func(s *catalog.Stable) bool {
+			return s.Name == r.Source.Name && r.CheckSource(s.Serial, s.Schema().LiveIndex) == nil
 		}
-		list = append(list, q.String())
+		if !slices.ContainsFunc(from.Stables, isSource) {
+			q.FreezeBefore(from.HLCTime.Time())
+			x.shard.StaleStreams = append(x.shard.StaleStreams, r.Name)
+		}
+		x.shard.Streams = append(x.shard.Streams, q.String())
 	}
-	return list, nil
+	return nil
 }

@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -188,7 +189,11 @@ func TestStreamOfReplacedSource(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "backup")
 	mustRunTnode(t, "backup", "-h", b.HTTP, "--database", "d", dir)
 	query(t, sink, "DROP STREAM s")
-	mustRunTnode(t, "restore", "-h", b.HTTP, "--merge", dir)
+	code, out := runTnode(t, "restore", "-h", b.HTTP, "--merge", dir)
+	if code == 0 || !strings.Contains(out, "was failing") {
+		t.Fatalf("the restore hides that the stream lacks a window: exit code %d: %s", code, out)
+	}
+	query(t, sink, regexp.MustCompile("CREATE STREAM .*").FindString(out)) // unedited, it damages no result
 	change("INSERT INTO d.a (ts, v) VALUES (NOW + 1s, 4)")
 	awaitTotal(t, sink, "h.r", 5)
 
