@@ -1,6 +1,7 @@
 package rollup
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -214,18 +215,26 @@ func restrict(filter sql.Expr, tables []string, span block.Range) sql.Expr {
 	for _, name := range tables {
 		names.List = append(names.List, &sql.Literal{Value: text(name)})
 	}
-	var all sql.Expr = names
-	and := func(e sql.Expr) { all = &sql.Binary{Op: sql.OpAnd, X: all, Y: e} }
+	return and(within(names, span), filter)
+}
+
+// within returns filter, which may be nil, with conditions for the time range.
+func within(filter sql.Expr, span block.Range) sql.Expr {
 	if span.From != math.MinInt64 {
-		and(&sql.Binary{Op: sql.OpGe, X: rowTime, Y: &sql.Literal{Value: integer(span.From)}})
+		filter = and(filter, &sql.Binary{Op: sql.OpGe, X: rowTime, Y: &sql.Literal{Value: integer(span.From)}})
 	}
 	if span.To != math.MaxInt64 {
-		and(&sql.Binary{Op: sql.OpLt, X: rowTime, Y: &sql.Literal{Value: integer(span.To)}})
+		filter = and(filter, &sql.Binary{Op: sql.OpLt, X: rowTime, Y: &sql.Literal{Value: integer(span.To)}})
 	}
-	if filter != nil {
-		and(filter)
+	return filter
+}
+
+// and combines two conditions, which may be nil.
+func and(x, y sql.Expr) sql.Expr {
+	if x == nil || y == nil {
+		return cmp.Or(x, y)
 	}
-	return all
+	return &sql.Binary{Op: sql.OpAnd, X: x, Y: y}
 }
 
 func text(s string) sql.Value   { return sql.Value{Type: sql.TypeVarchar, Text: s} }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -17,10 +18,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/query/show"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -143,7 +146,53 @@ func (s *Service) createTarget(ctx context.Context, session access.Session, d *d
 		return coded
 	}
 	result.Close()
-	return t.extend(ctx, schema.Tags)
+	if err := t.extend(ctx, schema.Tags); err != nil {
+		return err
+	}
+	return t.checkExpiredResults(ctx, source)
+}
+
+// checkExpiredResults refuses a new rollup that could replace the results of rows that an earlier, shorter
+// KEEP has deleted (U2). A job ignores such a KEEP, so that it summarizes history that was loaded since.
+func (t *target) checkExpiredResults(ctx context.Context, source meta.Database) error {
+	edge := int64(math.MinInt64)
+	for _, g := range source.Groups {
+		before, err := methodReopened.Call(ctx, t.service.Host.Forward, g, rpc.None{})
+		if err != nil {
+			return err
+		}
+		edge = max(edge, before)
+	}
+	from := t.frozenBefore(math.MinInt64)
+	if from >= edge {
+		return nil
+	}
+	q := &sql.Select{
+		Items: []sql.Item{{Expr: rowTime}},
+		From:  &sql.Source{Table: t.Target},
+		Where: within(nil, block.Range{From: from, To: t.firstUnfrozen(edge)}),
+		Limit: &sql.Limit{Count: 1},
+	}
+	return t.service.eachPage(ctx, t.session, q, func(*query.Result) error {
+		return invalid("the target %s has results of rows that an earlier, shorter KEEP of database %s has deleted: to keep them, write FROZEN BEFORE '%s' before INTO",
+			t.Target, source.Name, t.precision.Time(edge).UTC().Format(time.RFC3339Nano))
+	})
+}
+
+const methodReopened rpc.JSON[rpc.None, int64] = "rollup.reopened"
+
+// serveReopened serves methodReopened. It returns catalog.Expiry.ReopenedBefore of the vgroup.
+func (s *Service) serveReopened(ctx context.Context, g id.Group, _ rpc.None) (int64, error) {
+	v, err := s.readable(ctx, g)
+	if err != nil {
+		return 0, err
+	}
+	view, release, err := v.View()
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	return view.Applied().Expiry.ReopenedBefore(), nil
 }
 
 // limitedAccount returns the session's account, or "" for a super user.

@@ -98,6 +98,18 @@ func (e Expiry) IncompleteBefore(since hlc.Timestamp) int64 {
 	return before
 }
 
+// ReopenedBefore returns the end of the range whose rows an earlier, shorter KEEP has deleted, and which
+// can have rows again. It is math.MinInt64 if there is none.
+func (e Expiry) ReopenedBefore() int64 {
+	before := int64(math.MinInt64)
+	for _, expired := range e.Tombstones {
+		if expired.To > e.StoredFrom {
+			before = max(before, expired.To)
+		}
+	}
+	return before
+}
+
 // GraceEnds reports whether a grace period is running and has to end.
 func (e Expiry) GraceEnds(now hlc.Timestamp, lowDisk bool) bool {
 	return e.KeepOnDisk > e.Keep && (lowDisk || now >= e.GraceEnd)
