@@ -86,15 +86,26 @@ type profile struct {
 	word         sample // the first value that is no kind of number
 	severalWords bool
 	otherNumber  sample // the first of kindOtherNumber
+
+	// The word NULL is no value beside numbers, booleans or times. These fields decide if there are none.
+	quotedNull bool   // in quotes, as export writes that text
+	bareNull   sample // the first without quotes
 }
 
-func (p *profile) add(c cellReader, f Field, line int64) {
+func (p *profile) add(c *csvCodec, f Field, line int64) {
 	p.maxBytes = max(p.maxBytes, len(f.Text))
-	if c.isNull(f, sql.TypeDouble) {
+	text := strings.TrimSpace(f.Text)
+	if c.cells.isNull(f, sql.TypeDouble) {
+		switch {
+		case !isNullWord(text) || slices.Contains(c.Nulls, text):
+		case f.quoted:
+			p.quotedNull = true
+		case p.bareNull.line == 0 && !c.cells.isNull(f, sql.TypeVarchar):
+			p.bareNull = newSample(text, line)
+		}
 		return
 	}
-	text := strings.TrimSpace(f.Text)
-	k := c.kindOf(text)
+	k := c.cells.kindOf(text)
 	p.values++
 	p.counts[k]++
 	isWord := k > kindOtherNumber
@@ -121,6 +132,9 @@ func (p *profile) column(name string) sql.Column {
 	t := sql.TypeDouble
 	switch p.values {
 	case 0:
+		if p.quotedNull || p.bareNull.line > 0 {
+			return p.textColumn(name)
+		}
 	case p.count(kindInteger, kindLargeInteger):
 		t = sql.TypeBigInt
 	case p.count(kindInteger, kindFraction):
@@ -142,12 +156,14 @@ func (p *profile) textColumn(name string) sql.Column {
 	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: min(length, maxVarcharBytes)}
 }
 
-// doubt returns an error if the field would become text, although it seems to hold measurements.
+// doubt returns an error if the field would become text, although it may hold measurements.
 func (p *profile) doubt() error {
 	numbers := p.count(kindInteger, kindLargeInteger, kindFraction, kindOtherNumber)
 	words := p.count(kindBool, kindTime, kindText)
 	mostlyWords := words > numbers && p.severalWords
 	switch {
+	case p.values == 0 && p.bareNull.line > 0:
+		return fmt.Errorf("line %d has %q, and no line has another value: if that means no value, use --null '%[2]s'", p.bareNull.line, p.bareNull.text)
 	case numbers == 0 || mostlyWords:
 		return nil
 	case p.otherNumber.line > 0 && strings.Contains(p.otherNumber.text, ","):
@@ -183,7 +199,7 @@ func (c *csvCodec) profileFields(ctx context.Context) ([]profile, error) {
 			if !utf8.ValidString(r.fields[i].Text) {
 				return false, fmt.Errorf("line %d of %s is not in UTF-8: convert the file with iconv", r.line, c.in.name)
 			}
-			profiles[i].add(c.cells, r.fields[i], r.line)
+			profiles[i].add(c, r.fields[i], r.line)
 		}
 		return true, nil
 	})
