@@ -80,6 +80,7 @@ type row struct {
 
 	truncated, local bool // as in timestamp, for any time in the row
 	nullText         bool // a text is the word NULL without quotes
+	omittedNull      bool // values lacks a column that is NULL in the record
 }
 
 // setTime sets the timestamp of r.

@@ -138,6 +138,8 @@ func (c *csvCodec) convert(r *row) error {
 			_, _ = tags.WriteString(literal + ",") // cannot fail
 		case b.isTag && !v.IsNull():
 			labels = append(labels, schemaless.Label{Name: b.Name, Value: plainText(v)})
+		case !b.isTag && v.IsNull():
+			r.omittedNull = c.omitsNulls()
 		}
 	}
 	r.tags = tags.Sum64()

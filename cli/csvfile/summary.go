@@ -8,6 +8,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // summary describes the lines that an import has stored, in all its runs.
@@ -19,6 +20,7 @@ type summary struct {
 	local     bool    // some times had no offset
 	truncated finding // times that were more precise than the database
 	nullTexts finding // the word NULL without quotes, stored as a text
+	omitted   finding // NULLs that were not sent
 }
 
 // finding counts the lines that have some property.
@@ -49,6 +51,9 @@ func (s *summary) add(r *row) error {
 	}
 	if r.nullText {
 		s.nullTexts.add(r.line, 0)
+	}
+	if r.omittedNull {
+		s.omitted.add(r.line, 0)
 	}
 	return s.keys.add(key{table: xxhash.Sum64String(r.table), time: r.time, line: r.line, tags: r.tags})
 }
@@ -105,6 +110,10 @@ func (m *importer) report(verb string) (string, error) {
 	if f := s.nullTexts; f.count > 0 {
 		fmt.Fprintf(&b, "Warning: %s with the word NULL as a text, such as line %d. If it means no value, use --null NULL.\n",
 			screen.Count(f.count, "line"), f.line)
+	}
+	if f := s.omitted; f.count > 0 {
+		fmt.Fprintf(&b, "Warning: %s with empty fields, such as line %d. With more than %d columns, an empty field keeps the value of an existing row "+
+			"or an earlier line. To replace rows, DELETE them and import again.\n", screen.Count(f.count, "line"), f.line, sql.NarrowColumns)
 	}
 	if m.Path == Stdin && m.in.endsMidLine() { // as if the other end of the pipe had failed
 		b.WriteString("Warning: standard input ends without a line break. Check that its last line is complete.\n")

@@ -267,4 +267,5 @@ func TestImportExportOfFieldPerSensor(t *testing.T) {
 	const values = "SELECT tbname, id, ts, quality, seen, c0, c9999 FROM %s.opcua ORDER BY tbname, ts"
 	expectImported(t, c, fmt.Sprintf(values, "target"), fmt.Sprint(query(t, c, fmt.Sprintf(values, "source")).Data))
 	expectImported(t, c, "SELECT SUM(c1) FROM target.opcua", "[[7]]")
+	expectExit(t, 0, "Warning: 3 lines with empty fields", csvArgs("import", h.HTTP, "target.opcua", "--allow-unlikely-times", file))
 }
