@@ -14,8 +14,8 @@ import (
 // tables, columns and rows that the site has removed, so checksums cannot be compared. The check only
 // looks for what the hub lacks, by counting the rows of each table. It needs only READ at the hub.
 //
-// Rows that only the hub has can make up for rows that it lacks. A larger count at the hub therefore
-// proves nothing, and neither does an equal one while the pipe cannot send its backlog.
+// Rows that only the hub has can make up for rows that it lacks. Counts can therefore show that rows are
+// missing, but never that none are. The verdict is Equal only after a resync, which compares the rows.
 
 // leadsToHub reports whether the sink of p is not meant to be an exact copy.
 func (p pipe) leadsToHub() bool { return p.noRemovals || p.suffix != "" }
@@ -89,30 +89,27 @@ func (c *comparison) compareWithHub(f databaseStreams, site, hub map[string]tabl
 	if resynced {
 		advice = ", even after a resync: if it was dropped or deleted at the hub, run UNDROP or UNDELETE there"
 	}
-	if halted || writesInTransit || resynced {
+	if halted || resynced {
 		fix = remedy{}
 	}
-	rows, incomplete, larger := 0, 0, 0
+	rows, incomplete := 0, 0
 	for _, name := range slices.Sorted(maps.Keys(site)) {
 		rows += site[name].rows
-		if hub[name].rows > site[name].rows && site[name].rows > 0 {
-			larger++
-		}
 		if why := lackAtHub(name, site[name], hub); why != "" && incomplete < maxTables {
 			c.add(verdict, "table "+f.database+"."+name, fix, "%s%s", why, advice)
 			incomplete++
 		}
 	}
 	subject := "rows of " + f.database
-	pausedWithoutBacklog := halted && haltedPipe.worst()["status"] == paused && t.isIdle()
+	const counted = "the hub has at least as many rows in every table"
 	switch {
 	case incomplete > 0:
-	case halted && !pausedWithoutBacklog:
-		c.add(Undecided, subject, remedy{}, "the hub has at least as many rows in every table, but the pipe has not sent everything")
-	case larger > 0 && !resynced:
-		c.add(Undecided, subject, fix, "the hub has more rows than the site in %s, which can hide missing ones; only a resync finds those", screen.Count(larger, "table"))
+	case halted:
+		c.add(Undecided, subject, remedy{}, "%s, but the pipe may not have sent everything", counted)
+	case !resynced:
+		c.add(Undecided, subject, fix, "%s, but rows that the site has deleted can hide missing ones; only a resync finds those", counted)
 	default:
-		c.add(Equal, subject, remedy{}, "the hub has at least as many rows in every table; the site has %s. Values are not compared", screen.Count(rows, "row"))
+		c.add(Equal, subject, remedy{}, "after a resync, %s; the site has %s. Values that were changed at the hub are not detected", counted, screen.Count(rows, "row"))
 	}
 }
 

@@ -81,7 +81,7 @@ func TestCheckOfASiteThatHasDeletedRows(t *testing.T) {
 			t.Errorf("%s: exit code %d, want 4 and no equal rows: %s", when, code, out)
 		}
 	}
-	mustRunTnode(t, s.pipe("check", s.hub.HTTP)...)
+	mustRunTnode(t, s.pipe("check", s.hub.HTTP, "--fix")...)
 	query(t, s.atSite, "STOP PIPE hub")
 	query(t, s.atSite, "DELETE FROM plant.t")
 	query(t, s.atSite, "INSERT INTO plant.t VALUES (NOW - 7h, 3) (NOW - 6h, 4)")
@@ -90,6 +90,8 @@ func TestCheckOfASiteThatHasDeletedRows(t *testing.T) {
 	mustRunTnode(t, s.pipe("start", s.hub.HTTP, "plant")...)
 	query(t, s.atHub, "DELETE FROM plant_ship7.t WHERE ts > NOW - 390m")
 	checkUndecided("the hub has deleted a row")
+	query(t, s.atHub, "DELETE FROM plant_ship7.t WHERE ts > NOW - 450m")
+	checkUndecided("each side has two rows that the other lacks")
 	mustRunTnode(t, s.pipe("check", s.hub.HTTP, "--fix")...)
 	awaitCell(t, s.atHub, "SELECT COUNT(*) AS n FROM plant_ship7.t", "n", "4")
 }
