@@ -144,7 +144,7 @@ func (b *binning) size() int {
 	for bin, width := range b.widths {
 		if n := float64(counts[bin]); n > 0 {
 			codeBits := max(1, math.Log2(float64(len(b.symbols))/n))
-			total += n * (codeBits + float64(width))
+			total += float64(n * (codeBits + float64(width))) // not fused, as in scale
 		}
 	}
 	return int(total / 8)

@@ -197,9 +197,12 @@ var powersOfTen = [...]float64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1
 
 // scale returns v multiplied by 10^digits, and reports whether dividing that integer restores v
 // bit for bit.
+//
+// The conversion of the product prevents a fused multiply-add, with which arm64 would round
+// differently and choose other bytes for the same value.
 func scale(v float64, digits int) (int64, bool) {
 	p := powersOfTen[digits]
-	x := v * p
+	x := float64(v * p)
 	if !(x > -1<<53 && x < 1<<53) { // also true for NaN
 		return 0, false
 	}
@@ -210,7 +213,7 @@ func scale(v float64, digits int) (int64, bool) {
 // scaleSingle is like scale for a FLOAT: the round trip only has to be exact in 32 bits.
 func scaleSingle(v float64, digits int) (int64, bool) {
 	p := powersOfTen[digits]
-	x := v * p
+	x := float64(v * p)
 	if !(x > -1<<31 && x < 1<<31) {
 		return 0, false
 	}
