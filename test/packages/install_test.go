@@ -27,7 +27,10 @@ func installed(t *testing.T) (*machines, *client.Client) {
 	began, typed := time.Now(), map[string]int{}
 	for _, k := range b.page("getting-started/install.md#install-the-packages") {
 		b.follow(k)
-		if typed[k.machine] += len(k.lines); k.heading == "Install the packages" && typed[k.machine] > maxCommands {
+		for _, line := range k.lines {
+			typed[k.machine] += 1 + strings.Count(line, "&&")
+		}
+		if k.heading == "Install the packages" && typed[k.machine] > maxCommands {
 			t.Errorf("%d commands on %s, want %d at most", typed[k.machine], k.machine, maxCommands)
 		}
 	}
