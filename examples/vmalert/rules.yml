@@ -1,5 +1,8 @@
 # Alert rules for the super table plant.pumps, which has the columns flow and temp.
 # See docs/guides/alert-rules.md.
+#
+# A series from line protocol has no label tbname, so its summary lists all labels.
+# For a shorter text, name one of your tags, as in {{ $labels.pump }}.
 groups:
   - name: plant
     interval: 15s
@@ -8,9 +11,9 @@ groups:
         expr: pumps_temp > 80
         for: 1m
         annotations:
-          summary: "{{ $labels.tbname }} is at {{ $value }} degrees"
+          summary: "{{ or $labels.tbname $labels }} is at {{ $value }} degrees"
       # Without this rule, a dead sensor would look like a healthy one.
       - alert: PumpSilent
         expr: last_over_time(pumps_temp[1d]) unless last_over_time(pumps_temp[5m])
         annotations:
-          summary: "{{ $labels.tbname }} has sent nothing for five minutes"
+          summary: "{{ or $labels.tbname $labels }} has sent nothing for five minutes"

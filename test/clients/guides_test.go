@@ -85,6 +85,11 @@ func TestAlertRulesGuide(t *testing.T) {
 	standby.AwaitLog("lease acquired")
 	programs.Query(t, programs.Dial(t, p.Hosts[1]), "INSERT INTO plant.late USING plant.pumps TAGS ('a') VALUES (NOW, 1, 99)")
 	awaitAlert("late is at 99 degrees")
+
+	// A table of line protocol has a generated name, and therefore no label tbname.
+	const generated = "plant.t_0123456789abcdef0123456789abcdef"
+	programs.Query(t, programs.Dial(t, p.Hosts[1]), "INSERT INTO "+generated+" USING plant.pumps TAGS ('north') VALUES (NOW, 1, 97)")
+	awaitAlert("hall:north] is at 97 degrees")
 }
 
 // startVmalert runs the command of the example unit for one host, with shorter times in the rules.
