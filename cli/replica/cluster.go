@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"strconv"
@@ -142,6 +143,8 @@ func (c *cluster) wrapError(err error) error {
 		return fmt.Errorf("%s rejected the login of %s: %w: use %spassword to be prompted for the password, or %[4]spassword-file FILE", subject, c.Config.User, err, flag)
 	case isServerErr:
 		return fmt.Errorf("%s rejected the request: %w", subject, err)
+	case errors.As(err, new(x509.HostnameError)):
+		return fmt.Errorf("%s %w: %w: use a name that the certificate covers", subject, ErrUnreachable, err)
 	case errors.Is(err, client.ErrTLS):
 		return fmt.Errorf("%s %w: %w: use %sca FILE for TLS with the trusted certificates in FILE, or http:// for no encryption", subject, ErrUnreachable, err, flag)
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -155,6 +156,8 @@ func withExitCode(err error) error {
 		return fmt.Errorf("%w: give the password with -p or --password-file FILE; on a data host, root needs none (sudo); if it is lost or was never set, run tnode password there", err)
 	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):
 		return err
+	case errors.As(err, new(x509.HostnameError)):
+		return &exitError{exitUnreachable, fmt.Errorf("%w: give -h a name that the certificate covers", err)}
 	case errors.Is(err, client.ErrTLS):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption; if the host requires a client certificate, add --cert and --key", err)}
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(*shell.UnavailableError)):

@@ -99,3 +99,11 @@ func TestInitWarnsOfSecondCA(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceForUncoveredName(t *testing.T) {
+	mismatch := x509.HostnameError{Certificate: &x509.Certificate{DNSNames: []string{"a.example.com"}}, Host: "a"}
+	err := withExitCode(fmt.Errorf("%w: %w", client.ErrTLS, &tls.CertificateVerificationError{Err: mismatch}))
+	if !strings.Contains(err.Error(), "a name that the certificate covers") {
+		t.Errorf("got %v, want advice about the name", err)
+	}
+}
