@@ -118,13 +118,22 @@ func groupConfig(c conf.Config) consensus.Config {
 	return g
 }
 
+// sharedSettings returns the values that must be equal on all hosts. Each host has its own
+// certificate, but a client can fail over only if all hosts use TLS or none does.
+func (n *Node) sharedSettings() map[string]string {
+	shared := map[string]string{"tlsCert": ""}
+	if n.config.TLSCert != "" {
+		shared["tlsCert"] = "(set)"
+	}
+	for _, v := range n.config.Shared() {
+		shared[v.Name] = v.Value
+	}
+	return shared
+}
+
 // buildHost creates n.host, and registers the calls of gossip, tnode recover and tnode doctor.
 func (n *Node) buildHost() (err error) {
 	c := n.config
-	shared := map[string]string{}
-	for _, v := range c.Shared() {
-		shared[v.Name] = v.Value
-	}
 	labels, err := meta.ParseLabels(c.Labels)
 	if err != nil {
 		return err
@@ -146,7 +155,7 @@ func (n *Node) buildHost() (err error) {
 		EnrolKey:         n.config.Secrets.Enrol,
 		Version:          version.Build(),
 		Cores:            runtime.NumCPU(),
-		Settings:         shared,
+		Settings:         n.sharedSettings(),
 		Stale:            n.lineages.Stale,
 		Hints:            n.gossip,
 		Now:              n.clockGuard.Now,

@@ -6,7 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/certs"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
@@ -87,4 +89,18 @@ func TestInitTLS(t *testing.T) {
 		t.Errorf("a renewal asks for a restart:\n%s", out)
 	}
 	await(t, "the host serves the new certificate", func() bool { return serial() != first })
+}
+
+// A client that is set up for one of the hosts could not fail over to the other.
+func TestTLSOnOneHostRaisesAlarm(t *testing.T) {
+	t.Parallel()
+	_, a, b, _ := startPair(t)
+	b.Stop()
+	caKey := filepath.Join(b.Dir, "ca.key")
+	if err := certs.CreateCA(caKey, "a", time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	mustRun(t, "", "init", "--tls", "-c", b.Conf, "--ca-key", caKey)
+	b.Start()
+	awaitCell(t, dial(t, a), "SHOW ALARMS", "action", "tlsCert", "(set)")
 }
