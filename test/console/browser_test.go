@@ -118,18 +118,64 @@ func (p tab) expect(selector string, want ...string) {
 	})
 }
 
+// aim focuses a control or scrolls to it, and returns its centre, or null if it is not ready. It sets
+// window.missed until a click reaches the control, and discards a click that reaches anything else.
+const aim = `(label, withMouse) => {
+	const selector = withMouse ? 'a, button, summary b, .choices span, .u-label' : 'a, button, summary';
+	const find = () => [...document.querySelectorAll(selector)].find((e) => (e.ariaLabel ?? e.textContent) === label && e.checkVisibility());
+	const control = find();
+	if (!control) return null;
+	if (withMouse) {
+		control.scrollIntoView({ block: 'nearest' });
+	} else {
+		control.focus();
+		if (control !== document.activeElement) return null;
+	}
+	window.missed = true;
+	removeEventListener('click', window.guard, true);
+	window.guard = (event) => {
+		missed = !find()?.contains(event.target);
+		if (!missed) return;
+		event.preventDefault();
+		event.stopPropagation();
+	};
+	addEventListener('click', guard, { once: true, capture: true });
+	const [box] = control.getClientRects();
+	return { x: box.x + box.width / 2, y: box.y + box.height / 2 };
+}`
+
+// activate sends real input until it has reached the control with this label, exactly once. A single
+// attempt may miss, because the page can replace, disable or move the control at any time.
+func (p tab) activate(label string, withMouse bool) {
+	p.t.Helper()
+	programs.AwaitAfter(p.t, time.Minute, label+" is activated", func() (bool, string) {
+		centre := p.MustEval(aim, label, withMouse)
+		if centre.Nil() {
+			return false, p.text("body")
+		}
+		if withMouse {
+			p.Mouse.MustMoveTo(centre.Get("x").Num(), centre.Get("y").Num()).MustClick(proto.InputMouseButtonLeft)
+		} else {
+			p.Keyboard.MustType(input.Enter)
+		}
+		missed, err := p.Eval(`() => window.missed === true`)
+		if err != nil {
+			return true, "" // the control has reloaded the page
+		}
+		return !missed.Value.Bool(), "the input did not reach it"
+	})
+}
+
 // press waits for an enabled control with this label, and activates it with the keyboard.
 func (p tab) press(label string) {
 	p.t.Helper()
-	programs.AwaitAfter(p.t, time.Minute, label+" can be pressed", func() (bool, string) {
-		return p.MustEval(`(label) => {
-			const control = [...document.querySelectorAll('a, button, summary')]
-				.find((e) => (e.ariaLabel ?? e.textContent) === label && e.checkVisibility());
-			control?.focus();
-			return control === document.activeElement;
-		}`, label).Bool(), p.text("body")
-	})
-	p.Keyboard.MustType(input.Enter)
+	p.activate(label, false)
+}
+
+// click waits for a visible control, choice or legend entry with this label, and clicks it with the mouse.
+func (p tab) click(label string) {
+	p.t.Helper()
+	p.activate(label, true)
 }
 
 // run runs a statement on the query page.
@@ -154,5 +200,25 @@ func (p tab) capture(name string) {
 		must(p.t, err)
 		must(p.t, os.MkdirAll(*screenshots, 0o755))
 		must(p.t, os.WriteFile(filepath.Join(*screenshots, name+".png"), image, 0o644))
+	}
+}
+
+// The page may replace, disable or move a control after a test has found it.
+func TestInputSurvivesRedraw(t *testing.T) {
+	t.Parallel()
+	p := open(t, startWith(t).Hosts[0].HTTP)
+	for event, activate := range map[string]func(string){"keydown": p.press, "mousemove": p.click} {
+		p.MustEval(`async (event) => {
+			const { html } = await import('./assets/dom.js');
+			window.activated = [];
+			const button = (text) => html('button', { onclick: () => activated.push(text) }, text);
+			document.body.replaceChildren(button('wanted'));
+			const redraw = () => document.body.replaceChildren(button('another'), button('wanted'));
+			addEventListener(event, redraw, { once: true, capture: true });
+		}`, event)
+		activate("wanted")
+		if got := p.MustEval(`() => activated.join()`).Str(); got != "wanted" {
+			t.Errorf("a redraw at %s: activated %q, want only the wanted button", event, got)
+		}
 	}
 }

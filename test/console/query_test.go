@@ -64,7 +64,7 @@ func TestQueryPage(t *testing.T) {
 	// A query runs until its client has fetched the result.
 	wstest.Login(t, c.Hosts[0].HTTP, "root", "taosdata").Query(1, "SELECT ts AS unfetched FROM plant.meters")
 	p.expect("td code", "unfetched")
-	p.MustElementR("tr", "unfetched").MustElement("button").MustClick()
+	p.press(p.MustEval(`() => [...document.querySelectorAll('tr')].find((r) => r.innerText.includes('unfetched')).querySelector('button').ariaLabel`).Str())
 	p.expect("main", "was killed", "No query is running")
 }
 

@@ -44,17 +44,6 @@ func post(t *testing.T, c *programs.Cluster, path, body string) {
 	}
 }
 
-// click waits for a visible control or choice with this text, and clicks it with the mouse.
-// It also waits for the lists, which move their choices when they have loaded.
-func (p tab) click(text string) {
-	p.t.Helper()
-	const find = `(text) => [...document.querySelectorAll('a, button, .choices span')].find((e) => e.textContent === text && e.checkVisibility())`
-	programs.AwaitAfter(p.t, time.Minute, text+" can be clicked", func() (bool, string) {
-		return p.MustEval(`(text) => Boolean((`+find+`)(text)) && !document.querySelector('.list[aria-busy="true"]')`, text).Bool(), p.text("body")
-	})
-	p.MustElementByJS(find, text).MustClick()
-}
-
 // follow opens a link to the trends page. Its parameters are pairs of a name and a value.
 func (p tab) follow(parameters ...string) {
 	query := url.Values{}
@@ -209,7 +198,7 @@ func TestTrendsOfLastNight(t *testing.T) {
 	p.pointAt(at(tripAt - 30*time.Minute))
 	p.capture("trends")
 	for _, other := range threePumps[:2] {
-		p.MustElementR(".u-label", other).MustClick() // hides the line
+		p.click(other) // hides the line
 	}
 	programs.Await(t, "the gap is also open among other lines", func() bool { return p.peak(at((silentFrom+silentUntil)/2)) == 0 })
 
@@ -237,7 +226,7 @@ func TestTrendsOfLastNight(t *testing.T) {
 	p.MustReload()
 	p.expectLines(append(threePumps, threePumps[:3]...)...)
 	p.capture("trends-phone")
-	p.MustElement("[aria-label=station] summary").MustClick()
+	p.click("station")
 	p.expect(".picker", "south", "Show the charts")
 }
 
@@ -269,7 +258,10 @@ func TestTrendsOfSQLTables(t *testing.T) {
 	p.expectLines("v1", "v2", "v1", "v2")
 	p.expect(".u-legend", "true", "false", "18,000,000,000,000,000,000", "220")
 	p.press("Per second: cycles")
-	p.expect(".panel:last-child .u-series:last-child", "v2\n2")
+	p.expect(".panel:last-child", "per second")
+	if got := p.text(".panel:last-child .u-series:last-child .u-value"); got != "2" {
+		t.Errorf("the rate of v2 is %s, want 2", got)
+	}
 
 	p.click("rooms")
 	p.click("heat")
@@ -317,6 +309,10 @@ func TestTrendsOfPrometheusMetrics(t *testing.T) {
 	p.expect(".panel", "per second", "0.75", "0.25", "1.5")
 	p.click("user")
 	p.expectLines("job=node, mode=user", "job=node")
+	// A range that ends now would move the line while the test runs.
+	p.follow("db", "prom", "table", "metrics", "field", "cpu_seconds_total", "rate", "cpu_seconds_total", "tag.mode", "user",
+		"from", start.Add(-10*time.Minute).Format(time.RFC3339), "to", start.Add(50*time.Minute).Format(time.RFC3339))
+	p.expectLines("job=node, mode=user")
 	// Most windows are empty, but the line has no gaps. It is level, because the reset is not a negative rate.
 	for fraction := 0.2; fraction < 0.98; fraction += 0.005 {
 		if got, want := p.peak(fraction), p.peak(0.2); got == 0 || math.Abs(got-want) > 0.02 {
