@@ -27,7 +27,7 @@ const rows = async (statement, signal) => (await run(statement, signal)).data;
 const firstColumn = async (statement, signal) => (await rows(statement, signal)).map(([value]) => String(value));
 const timeLiteral = (ms) => quoteString(new Date(ms).toISOString());
 const anyOf = (conditions) => (conditions.length > 1 ? `(${conditions.join(' OR ')})` : conditions[0]);
-const searchWords = (search) => search.toLowerCase().split(/\s+/).filter(Boolean);
+const searchWords = (search) => search.split(/\s+/).filter(Boolean);
 
 /** Returns a WHERE clause with those of the conditions that are not false, or nothing. */
 function where(...conditions) {
@@ -35,9 +35,12 @@ function where(...conditions) {
   return present.length > 0 ? `WHERE ${present.join('\n  AND ')}` : '';
 }
 
-/** Returns the conditions that a text contains each word of search. LIKE cannot escape a backslash. */
+/**
+ * Returns the conditions that a text contains each word of search. LIKE cannot escape a backslash, and it ignores
+ * the case of letters outside ASCII only in an NCHAR.
+ */
 const contains = (text, search) => searchWords(search).map((word) =>
-  `${text} LIKE ${quoteString(`%${word.replace(/[%_]/g, '\\$&').replace(/\\(?![%_])/g, '_')}%`)}`);
+  `CAST(${text} AS NCHAR(1024)) LIKE ${quoteString(`%${word.replace(/[%_]/g, '\\$&').replace(/\\(?![%_])/g, '_')}%`)}`);
 
 /** Returns the host's time in Unix milliseconds. The browser's clock may be wrong. */
 export const serverTime = async (signal) => Date.parse((await firstColumn('SELECT NOW', signal))[0]);
@@ -90,7 +93,7 @@ class Source {
 
   /** Searches the schema, which is at most 960 KiB. information_schema would repeat it for each child table. */
   async listFields(search) {
-    const words = searchWords(search);
+    const words = searchWords(search.toLowerCase());
     const found = [...this.#fields.keys()].filter((name) => words.every((word) => name.toLowerCase().includes(word)));
     return search ? found.sort((a, b) => a.length - b.length) : found;
   }

@@ -1,0 +1,45 @@
+package console
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// The cases share a host and a browser, which take longer to start than a case takes to run.
+func TestTrendsDetails(t *testing.T) {
+	t.Parallel()
+	c := startWith(t, "CREATE DATABASE plant")
+	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
+	p.expect("main", "Is it serving?")
+	for _, test := range []struct {
+		name string
+		run  func(*testing.T, *programs.Cluster, tab)
+	}{
+		{"search in any alphabet", testSearchInAnyAlphabet},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			test.run(t, c, tab{p.WithPanic(func(err any) { t.Fatal(err) }), t})
+		})
+	}
+}
+
+func testSearchInAnyAlphabet(t *testing.T, c *programs.Cluster, p tab) {
+	lines := "Ölstand,name=Насос level=1\n"
+	for i := range 9 {
+		lines += fmt.Sprintf("Ölstand,name=other%[1]d level=1\nother%[1]d level=1\n", i)
+	}
+	writeLines(t, c, "plant", lines)
+	p.follow()
+	for _, step := range []struct{ list, search, want string }{{"Measurement", "Öl", "Ölstand"}, {"name", "нАС", "Насос"}} {
+		list := "[aria-label=" + step.list + "]"
+		p.search(step.list, step.search)
+		programs.Await(t, "the search has narrowed the list", func() bool { return !strings.Contains(p.text(list), "other") })
+		if got := p.text(list); !strings.Contains(got, step.want) {
+			t.Fatalf("a search for %s does not find %s:\n%s", step.search, step.want, got)
+		}
+		p.click(step.want)
+	}
+}
