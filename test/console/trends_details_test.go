@@ -19,6 +19,7 @@ func TestTrendsDetails(t *testing.T) {
 		run  func(*testing.T, *programs.Cluster, tab)
 	}{
 		{"search in any alphabet", testSearchInAnyAlphabet},
+		{"schema changes", testSchemaChanges},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.run(t, c, tab{p.WithPanic(func(err any) { t.Fatal(err) }), t})
@@ -42,4 +43,16 @@ func testSearchInAnyAlphabet(t *testing.T, c *programs.Cluster, p tab) {
 		}
 		p.click(step.want)
 	}
+}
+
+func testSchemaChanges(t *testing.T, c *programs.Cluster, p tab) {
+	writeLines(t, c, "plant", "fans,hall=1,spare=no speed=1")
+	p.follow("db", "plant", "table", "fans", "field", "speed", "last", "5m", "live", "1")
+	p.expectLines("hall=1, spare=no")
+	writeLines(t, c, "plant", "fans,hall=1,spare=no,deck=upper speed=2,noise=3")
+	p.expectLines("speed", "deck=upper")
+	p.expect(".picker", "noise", "upper")
+	programs.Query(t, c.Client, "ALTER STABLE plant.fans DROP TAG spare")
+	p.click("upper")
+	p.expectLines("hall=1, deck=upper")
 }

@@ -83,7 +83,11 @@ export function trendsPage(root, signal) {
       if (requestSignal.aborted) return;
       if (now) range = { from: now - recentRanges.get(view.range.last), to: now };
       toolbar.show(view);
-      if (view.table && !source) {
+      if (source) {
+        await source.refresh(requestSignal);
+        if (requestSignal.aborted) return;
+        picker.show(view, source);
+      } else if (view.table) {
         const opened = await openSource(view.database, view.table, requestSignal);
         if (requestSignal.aborted) return;
         source = opened;

@@ -165,7 +165,7 @@ export class Picker {
     this.#tables.show(view.table ? [tableItem(view).value] : []);
     if (source !== this.#source) this.#setSource(source);
     if (!source) return;
-    this.#fields.show(view.fields);
+    this.#fields.show(view.fields, source.schema);
     this.#showTags();
     this.#loadTags();
   }
@@ -195,11 +195,11 @@ export class Picker {
     return AbortSignal.any([this.#signal, this.#sourceLifetime.signal]);
   }
 
-  /** Loads the names of the tags whenever the fields change, because metrics differ in their labels. */
+  /** Loads the names of the tags whenever the schema or the fields change. Metrics differ in their labels. */
   async #loadTags() {
     const source = this.#source;
     const { fields } = this.#view;
-    const scope = source.fieldCondition(fields);
+    const scope = `${source.fieldCondition(fields)} ${source.schema}`;
     if (scope === this.#tagsScope) return;
     this.#tagsScope = scope;
     this.#tagsRequest.abort();

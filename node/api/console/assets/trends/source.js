@@ -64,10 +64,14 @@ export async function listTables(database, search, signal) {
   });
 }
 
+async function describe(from, signal) {
+  return (await rows(`DESCRIBE ${from}`, signal)).map(([name, type, , note]) => ({ name, type, isTag: note === 'TAG' }));
+}
+
 /** Returns the source for a table. */
 export async function openSource(database, table, signal) {
   const from = `${quoteName(database)}.${quoteName(table)}`;
-  const columns = (await rows(`DESCRIBE ${from}`, signal)).map(([name, type, , note]) => ({ name, type, isTag: note === 'TAG' }));
+  const columns = await describe(from, signal);
   if (columns[0].type !== 'TIMESTAMP') throw new Error(`${database}.${table} is not a time series. Choose another measurement.`);
   const has = (name, type) => columns.some((c) => c.name === name && c.type === type);
   const holdsMetrics = remoteWriteTable.test(table) && has('labels', 'JSON') && has('v', 'DOUBLE');
@@ -77,14 +81,25 @@ export async function openSource(database, table, signal) {
 /** A plain table, a child table or a super table. Its list methods return more than maxListed texts, or all that match. */
 class Source {
   fieldNoun = 'field';
+  schema; // a text that changes when the columns change
   #fields; // the type of each field, by name
   #tags; // the type of each tag, by name
   #jsonTag; // as SQL; a JSON tag is the only tag, and its keys count as tags
 
   constructor(from, columns) {
+    this.from = from;
+    this.#setColumns(columns);
+  }
+
+  /** Reads the schema again. A collector may add fields and tags at any time. */
+  async refresh(signal) {
+    this.#setColumns(await describe(this.from, signal));
+  }
+
+  #setColumns(columns) {
     const types = (list) => new Map(list.map((c) => [c.name, c.type]));
     const json = columns.find((c) => c.type === 'JSON');
-    this.from = from;
+    this.schema = JSON.stringify(columns);
     this.time = quoteName(columns[0].name);
     this.#fields = types(columns.filter((c) => !c.isTag && valueType.test(c.type)));
     this.#tags = types(columns.filter((c) => c.isTag && !binaryType.test(c.type)));
