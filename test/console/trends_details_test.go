@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
@@ -20,6 +21,7 @@ func TestTrendsDetails(t *testing.T) {
 	}{
 		{"search in any alphabet", testSearchInAnyAlphabet},
 		{"schema changes", testSchemaChanges},
+		{"spike in the first window", testSpikeInFirstWindow},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.run(t, c, tab{p.WithPanic(func(err any) { t.Fatal(err) }), t})
@@ -55,4 +57,18 @@ func testSchemaChanges(t *testing.T, c *programs.Cluster, p tab) {
 	programs.Query(t, c.Client, "ALTER STABLE plant.fans DROP TAG spare")
 	p.click("upper")
 	p.expectLines("hall=1, deck=upper")
+}
+
+func testSpikeInFirstWindow(t *testing.T, c *programs.Cluster, p tab) {
+	from := time.Now().Truncate(time.Hour).Add(-time.Second) // at the end of a window
+	lines := fmt.Sprintf("edge v=100 %d\n", from.UnixMilli())
+	for i := range 20 {
+		lines += fmt.Sprintf("edge v=1 %d\n", from.Add(time.Duration(i+1)*time.Second).UnixMilli())
+	}
+	writeLines(t, c, "plant", lines)
+	p.follow("db", "plant", "table", "edge", "field", "v", "from", from.Format(time.RFC3339), "to", from.Add(20*time.Hour).Format(time.RFC3339))
+	p.expectLines("v")
+	if height := p.peak(0); height < 0.8 {
+		t.Errorf("the chart reaches %.2f of its height at the spike", height)
+	}
 }

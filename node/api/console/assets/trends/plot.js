@@ -170,7 +170,8 @@ export class Plot {
   /** Draws the bands, and a dot for each point that lies between two gaps. */
   #drawBands(plot) {
     const { ctx, bbox } = plot;
-    const x = (point) => plot.valToPos(point.time, 'x', true);
+    // The first window may start before the range, but its values are within it.
+    const x = (point) => plot.valToPos(Math.max(point.time, this.#range.from), 'x', true);
     const y = (value) => plot.valToPos(value, 'y', true);
     ctx.save();
     ctx.beginPath();
