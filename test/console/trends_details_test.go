@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +23,7 @@ func TestTrendsDetails(t *testing.T) {
 		{"search in any alphabet", testSearchInAnyAlphabet},
 		{"schema changes", testSchemaChanges},
 		{"spike in the first window", testSpikeInFirstWindow},
+		{"small changes of large values", testSmallChangesOfLargeValues},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.run(t, c, tab{p.WithPanic(func(err any) { t.Fatal(err) }), t})
@@ -70,5 +72,28 @@ func testSpikeInFirstWindow(t *testing.T, c *programs.Cluster, p tab) {
 	p.expectLines("v")
 	if height := p.peak(0); height < 0.8 {
 		t.Errorf("the chart reaches %.2f of its height at the spike", height)
+	}
+}
+
+func testSmallChangesOfLargeValues(t *testing.T, c *programs.Cluster, p tab) {
+	now := time.Now().UnixMilli()
+	writeLines(t, c, "plant", fmt.Sprintf("ship latitude=54.3211,energy=123456700 %d\nship latitude=54.3219,energy=123456789 %d", now-60000, now-1000))
+	p.MustEval(`() => {
+		const { fillText } = CanvasRenderingContext2D.prototype;
+		window.drawn = new Set();
+		CanvasRenderingContext2D.prototype.fillText = function (text, x, y) {
+			const fits = this.measureText(text).width <= x;
+			if (fits) drawn.add(text);
+			fillText.call(this, text, x, y);
+		};
+	}`)
+	p.follow("db", "plant", "table", "ship", "field", "latitude", "field", "energy")
+	p.expectLines("latitude", "energy")
+	if got := p.text(".u-legend"); !strings.Contains(got, "54.3219") {
+		t.Errorf("the legend lacks the digits that change:\n%s", got)
+	}
+	labels := strings.Fields(p.MustEval(`() => [...drawn].join(' ')`).Str())
+	if !slices.Contains(labels, "123.4567M") {
+		t.Errorf("the axis lacks the digits that change: %q", labels)
 	}
 }

@@ -9,15 +9,17 @@ import uPlot from '../uplot/uPlot.esm.js';
 const colours = ['#3f7bf0', '#d97a16', '#18a085', '#b05fd6', '#d9537a', '#7d8ba1', '#a39a12', '#1fadd6', '#a9694a', '#5fae3a', '#7468e8', '#ee8fc4'];
 const bandOpacity = 0.2;
 const outlineOpacity = 0.4;
-const axisPixels = 64; // the same for all charts, so that their cursors line up
+const minAxisPixels = 64; // enough for most charts, so that their cursors line up
 const height = 230;
 const booleanHeight = 120;
 const gapFactor = 1.5;
 const expandNulls = 2; // makes uPlot.join extend a gap over the times that only other lines have
 
-const prefixes = [[1e18, 'E'], [1e15, 'P'], [1e12, 'T'], [1e9, 'G'], [1e6, 'M'], [1e-3, ''], [1e-6, 'µ'], [1e-9, 'n']];
-const axisDigits = new Intl.NumberFormat('en', { maximumSignificantDigits: 6 });
-const legendDigits = new Intl.NumberFormat('en', { maximumSignificantDigits: 4, maximumFractionDigits: 0, roundingPriority: 'morePrecision' });
+const prefixes = [[1e18, 'E'], [1e15, 'P'], [1e12, 'T'], [1e9, 'G'], [1e6, 'M'], [1e-3, ''], [1e-6, 'µ'], [1e-9, 'n'], [1e-12, 'p']];
+const axisDigits = new Intl.NumberFormat('en', { maximumSignificantDigits: 15 }); // ticks are round numbers
+const minLegendDigits = 4;
+const floatDigits = 7;
+const roundingError = 1e-12; // relative
 
 const median = (numbers) => numbers.toSorted((a, b) => a - b)[(numbers.length - 1) >> 1];
 
@@ -44,6 +46,22 @@ function withPrefix(numbers, digits) {
   const largest = Math.max(...numbers.map(Math.abs));
   const [factor, prefix] = prefixes.find(([factor]) => largest >= factor) ?? [1, ''];
   return numbers.map((n) => `${digits.format(prefix ? n / factor : n)}${n === 0 ? '' : prefix}`);
+}
+
+/** Returns the width in pixels of a vertical axis with these labels. */
+const axisWidth = (_plot, labels) => Math.max(minAxisPixels, ...(labels ?? []).map((label) => 8 + 8 * label.length));
+
+/** Returns a format that shows how the points differ, even if they share their first digits, as a ship's positions do. */
+function legendFormat(points) {
+  const min = Math.min(...points.map((point) => point.min));
+  const max = Math.max(...points.map((point) => point.max));
+  const variation = (max - min) / Math.max(-min, max);
+  let digits = floatDigits;
+  if (variation > roundingError) {
+    const sharedDigits = Math.floor(-Math.log10(variation));
+    digits = Math.max(minLegendDigits, sharedDigits + 3);
+  }
+  return new Intl.NumberFormat('en', { maximumSignificantDigits: digits, maximumFractionDigits: 0, roundingPriority: 'morePrecision' });
 }
 
 /** Returns the width in pixels of a label of the time axis, which grows with its precision. */
@@ -79,7 +97,7 @@ export class Plot {
 
   /** Shows lines, a list of {label, points}, in the range of setRange. */
   show(lines, windowMs) {
-    this.#lines = lines.map(({ label, points }) => ({ label, points, runs: splitAtGaps(points, windowMs) }));
+    this.#lines = lines.map(({ label, points }) => ({ label, points, runs: splitAtGaps(points, windowMs), digits: legendFormat(points) }));
     const tables = this.#lines.map(({ runs }) => {
       const withGaps = runs.flatMap((run) => [...run, { time: run.at(-1).time + windowMs, mean: null }]).slice(0, -1);
       return [withGaps.map((point) => point.time), withGaps.map((point) => point.mean)];
@@ -120,7 +138,7 @@ export class Plot {
       scales: { x: { range: () => [this.#range.from, this.#range.to] }, y: { range: (plot) => this.#valueRange(plot) } },
       axes: [
         { ...timeAxis, font, size: 44, gap: 8, space: timeLabelWidth, values: timeTicks },
-        { ...valueAxis, font, size: axisPixels, values: (_plot, ticks) => withPrefix(ticks, axisDigits), ...(this.#isBoolean && booleanAxis) },
+        { ...valueAxis, font, size: axisWidth, values: (_plot, ticks) => withPrefix(ticks, axisDigits), ...(this.#isBoolean && booleanAxis) },
       ],
       series: [
         { label: 'time', value: (_plot, time) => (time == null ? 'newest' : this.#formatTime(time)) },
@@ -157,14 +175,14 @@ export class Plot {
 
   /** Returns the mean and the extremes of a line at the cursor, or its newest mean if there is no cursor. */
   #legendValue(plot, line, index) {
-    const { points } = this.#lines[line];
+    const { points, digits } = this.#lines[line];
     const hasCursor = plot.cursor.idx != null;
     const point = hasCursor ? points.find(({ time }) => time === plot.data[0][index]) : points.at(-1);
     if (!point) return '–';
     if (this.#isBoolean) return point.min === point.max ? String(point.mean === 1) : `${Math.round(100 * point.mean)}% true`;
-    const [mean, min, max] = withPrefix([point.mean, point.min, point.max], legendDigits);
+    const [mean, min, max] = withPrefix([point.mean, point.min, point.max], digits);
     if (hasCursor && min !== max) return `${mean} (${min} to ${max})`;
-    return Math.abs(point.mean) < 1 ? mean : legendDigits.format(point.mean); // a meter reading keeps all its digits
+    return Math.abs(point.mean) < 1 ? mean : digits.format(point.mean); // a meter reading keeps all its digits
   }
 
   /** Draws the bands, and a dot for each point that lies between two gaps. */
