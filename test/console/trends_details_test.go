@@ -24,6 +24,7 @@ func TestTrendsDetails(t *testing.T) {
 		{"schema changes", testSchemaChanges},
 		{"spike in the first window", testSpikeInFirstWindow},
 		{"small changes of large values", testSmallChangesOfLargeValues},
+		{"CSV of one series", testCSVOfOneSeries},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.run(t, c, tab{p.WithPanic(func(err any) { t.Fatal(err) }), t})
@@ -95,5 +96,16 @@ func testSmallChangesOfLargeValues(t *testing.T, c *programs.Cluster, p tab) {
 	labels := strings.Fields(p.MustEval(`() => [...drawn].join(' ')`).Str())
 	if !slices.Contains(labels, "123.4567M") {
 		t.Errorf("the axis lacks the digits that change: %q", labels)
+	}
+}
+
+func testCSVOfOneSeries(t *testing.T, c *programs.Cluster, p tab) {
+	writeLines(t, c, "plant", "tanks,tank=aft level=1")
+	p.follow("db", "plant", "table", "tanks", "field", "level")
+	p.expectLines("tank=aft")
+	download := p.Browser().MustWaitDownload()
+	p.press("CSV: level")
+	if got := string(download()); !strings.Contains(got, `"aft"`) {
+		t.Errorf("the CSV file does not name the tank:\n%s", got)
 	}
 }

@@ -202,7 +202,7 @@ class Source {
   /**
    * Finds the first maxLines series that have a value in the range, and returns {series, truncated, statement}.
    * A series is {table, label}. The statement returns, for each series and window, the start, the mean, the minimum,
-   * the maximum, the number of values and the table, followed by the tags that differ.
+   * the maximum, the number of values and the table, followed by the tags of the labels.
    */
   async plan({ field, rate, filters, range, interval }, signal) {
     const column = this.column(field);
@@ -214,20 +214,20 @@ class Source {
     const truncated = found.length > maxLines;
     if (truncated) conditions.push(this.tagCondition('tbname', series.map((s) => s.table)));
 
-    const differing = differingTags(series);
+    const shownTags = series.length === 1 ? identifyingTags(series[0]) : differingTags(series);
     let value = this.isBoolean(field) ? `CAST(${column} AS INT)` : column;
     let input = `${this.from}\n${where(conditions)}`;
     let table = 'tbname';
     if (rate) { // A decrease is the reset of a counter, and is ignored.
-      const items = [`DERIVATIVE(${value}, 1s, 1) AS _rate`, 'tbname AS _table', ...(this.#jsonTag ? tagColumns : differing.map(quoteName))];
+      const items = [`DERIVATIVE(${value}, 1s, 1) AS _rate`, 'tbname AS _table', ...(this.#jsonTag ? tagColumns : shownTags.map(quoteName))];
       input = `(SELECT ${items.join(', ')} FROM ${input}\nPARTITION BY tbname)`;
       value = '_rate';
       table = '_table';
     }
-    const keys = [table, ...differing.map((name) => this.tag(name))].join(', ');
+    const keys = [table, ...shownTags.map((name) => this.tag(name))].join(', ');
     const statement = `SELECT _wstart AS time, AVG(${value}) AS mean, MIN(${value}) AS minimum, MAX(${value}) AS maximum, COUNT(${value}) AS samples,
   ${keys}\nFROM ${input}\nPARTITION BY ${keys} INTERVAL(${interval.sql})`;
-    return { series: labelled(series, series.length === 1 ? identifyingTags(series[0]) : differing), truncated, statement };
+    return { series: labelled(series, shownTags), truncated, statement };
   }
 
   /** Returns the tags that are not NULL as a map of texts. */
