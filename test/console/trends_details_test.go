@@ -25,6 +25,7 @@ func TestTrendsDetails(t *testing.T) {
 		{"spike in the first window", testSpikeInFirstWindow},
 		{"small changes of large values", testSmallChangesOfLargeValues},
 		{"CSV of one series", testCSVOfOneSeries},
+		{"only text fields", testOnlyTextFields},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.run(t, c, tab{p.WithPanic(func(err any) { t.Fatal(err) }), t})
@@ -108,4 +109,10 @@ func testCSVOfOneSeries(t *testing.T, c *programs.Cluster, p tab) {
 	if got := string(download()); !strings.Contains(got, `"aft"`) {
 		t.Errorf("the CSV file does not name the tank:\n%s", got)
 	}
+}
+
+func testOnlyTextFields(t *testing.T, c *programs.Cluster, p tab) {
+	writeLines(t, c, "plant", `doors state="open"`)
+	p.follow("db", "plant", "table", "doors")
+	p.expect("[aria-label=Fields]", "no numbers or booleans")
 }

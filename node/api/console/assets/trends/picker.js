@@ -36,9 +36,10 @@ class List {
   /**
    * load(search, signal) returns items. choose receives the chosen values. limit is their greatest number; with 1,
    * the choices are radio buttons. itemOf returns the item of a chosen value that load has not returned.
+   * emptyText explains a list without items.
    */
-  constructor(title, signal, { load, choose, limit, itemOf = plainItem, open = true, hideIfEmpty, controls }) {
-    this.#options = { signal, load, limit, itemOf, hideIfEmpty };
+  constructor(title, signal, { load, choose, limit, itemOf = plainItem, open = true, hideIfEmpty, controls, emptyText }) {
+    this.#options = { signal, load, limit, itemOf, hideIfEmpty, emptyText: emptyText ?? 'There is none that you may see.' };
     const oninput = debounce(() => this.reload(), searchDelayMs);
     this.#search = html('input', { type: 'search', placeholder: 'Search', 'aria-label': `Search ${title}`, maxlength: maxSearchLength, hidden: true, oninput });
     this.#items.onchange = ({ target }) => {
@@ -74,7 +75,7 @@ class List {
       this.#found = found.slice(0, maxListed).sort((a, b) => rank(a) - rank(b) || naturalOrder(a.label, b.label));
       if (isLong) this.#search.hidden = false;
       update(this.#message,
-        found.length === 0 && note(search ? 'Nothing matches.' : 'There is none that you may see.'),
+        found.length === 0 && note(search ? 'Nothing matches.' : this.#options.emptyText),
         found.length > maxListed && note(`Only ${maxListed} are listed. Search for the others.`));
       this.#render();
       this.#items.scrollTop = 0;
@@ -181,6 +182,7 @@ export class Picker {
     if (!source) return;
     this.#fields = new List(source.fieldNoun === 'metric' ? 'Metrics' : 'Fields', this.#sourceSignal(), {
       limit: maxFields,
+      emptyText: 'There are no numbers or booleans to chart. Read texts on the Query page.',
       open: !this.#collapsed,
       load: async (search, signal) => (await source.listFields(search, signal)).map(plainItem),
       choose: (fields) => {
