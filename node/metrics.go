@@ -81,7 +81,7 @@ func (n *Node) collectRisk(t *api.Scrape) {
 	t.Gauge("tnode_one_copy_age_seconds", "Age of the oldest acknowledged write that lacks its second copy; 0 if there is none.").Sample(o.OneCopyAge().Seconds())
 	t.Gauge("tnode_catch_up_seconds", "Estimated time until that copy exists; +Inf if the follower is not gaining.").Sample(n.alarms.State().Trend.Seconds())
 	t.Gauge("tnode_arbitrator_sync_seconds", "Duration of the arbitrator's last sync, or of slower ones that recur.").Sample(n.groups.Health().Links[o.View.Arbitrator.UUID].SyncTime.Seconds())
-	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
+	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads. For an offline replica, it counts from the last election at the earliest.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {
 			t.Sample(float64(voterLag(s, o.View)), "group", groupLabel(s.Group))
@@ -115,12 +115,26 @@ func voterLag(s consensus.Status, v *meta.View) id.Index {
 	return lag(s)
 }
 
+// heldBy returns the index up to which m has the log of the leader s. The log of a member that has been
+// offline since the election is unknown. It is assumed to lack only the entries of the current term.
+func heldBy(m consensus.MemberStatus, s consensus.Status) id.Index {
+	if m.Match > 0 || m.Role != consensus.RoleOffline {
+		return m.Match
+	}
+	for _, span := range s.Terms {
+		if span.Term == s.Term && span.First > 0 {
+			return span.First - 1
+		}
+	}
+	return s.Commit
+}
+
 // lag returns the number of committed entries that the slowest data replica lacks.
 func lag(s consensus.Status) id.Index {
 	least := s.Commit
 	for _, m := range s.Members {
 		if !m.Witness && m.UUID != s.Leader {
-			least = min(least, m.Match)
+			least = min(least, heldBy(m, s))
 		}
 	}
 	return s.Commit - least

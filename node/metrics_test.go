@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -82,6 +83,24 @@ func TestLag(t *testing.T) {
 	}}
 	if got := lag(s); got != 30 {
 		t.Errorf("got %d, want 30", got)
+	}
+}
+
+// A new master has no acknowledgement from the host that failed.
+func TestLagAfterFailover(t *testing.T) {
+	self, other := id.UUID{1}, id.UUID{2}
+	for role, want := range map[consensus.Role]id.Index{
+		consensus.RoleOffline:  10,
+		consensus.RoleUnsynced: 100, // it responds, and needs a snapshot
+	} {
+		s := consensus.Status{
+			Leader: self, Term: 2, Commit: 100,
+			Terms:   terms.History{{Term: 1, First: 1, Last: 90}, {Term: 2, First: 91, Last: 100}},
+			Members: []consensus.MemberStatus{{Member: consensus.Member{UUID: self}}, {Member: consensus.Member{UUID: other}, Role: role}},
+		}
+		if got := lag(s); got != want {
+			t.Errorf("the lag of a replica that is %v is %d, want %d", role, got, want)
+		}
 	}
 }
 
