@@ -105,7 +105,7 @@ func (n *Node) build() {
 
 	// Background checks of the replicas.
 	n.lagTracker = &alerts.LagTracker{Groups: n.groups.Statuses}
-	n.history = history.New(history.Config{DataDir: c.DataDir, Gauges: n.historyGauges, Hosts: n.dataHosts, Call: n.net.Call, Now: n.clock.Now, Log: log})
+	n.history = history.New(history.Config{DataDir: c.DataDir, Gauges: n.historyGauges(), Hosts: n.dataHosts, Call: n.net.Call, Now: n.clock.Now, Log: log})
 	n.alarms.OnChange = n.history.SetAlarms
 	n.net.Handle(history.Method.Serve(n.history.Serve))
 }

@@ -1,24 +1,65 @@
 package node
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
-// This file connects the history.Recorder to the other components. It keeps no state.
+// This file connects the history.Recorder to the other components.
 
-// historyGauges implements history.Config.Gauges.
-func (n *Node) historyGauges() history.Sample {
-	var age time.Duration
-	for _, s := range n.groups.Statuses() {
-		age = max(age, s.OneCopyAge)
+// historyGauges returns an implementation of history.Config.Gauges.
+func (n *Node) historyGauges() func() history.Sample {
+	var timer oneCopyTimer
+	return func() history.Sample {
+		usage := n.disk.Usage()
+		return history.Sample{UsedBytes: usage.DiskBytes - usage.FreeBytes, OneCopyAge: timer.age(time.Now(), n.groups.Statuses())}
 	}
-	usage := n.disk.Usage()
-	return history.Sample{UsedBytes: usage.DiskBytes - usage.FreeBytes, OneCopyAge: &age}
+}
+
+// A oneCopyTimer continues consensus.Status.OneCopyAge across elections, at which that age restarts
+// although the other replica is still offline. It is not safe for concurrent use.
+type oneCopyTimer struct {
+	since map[id.Group]time.Time // of the oldest write with one copy
+}
+
+// age returns the age of the oldest write with one copy. It returns nil if no such write is known, but
+// a group without a master may have one.
+func (t *oneCopyTimer) age(now time.Time, groups []consensus.Status) *time.Duration {
+	previous := t.since
+	t.since = map[id.Group]time.Time{}
+	var oldest time.Duration
+	unknown := false
+	for _, s := range groups {
+		since, wasBehind := previous[s.Group]
+		switch {
+		case s.OneCopyAge > 0:
+			stillOffline := wasBehind && s.Mode == consensus.ModeAsync
+			if !stillOffline {
+				since = now.Add(-s.OneCopyAge)
+			}
+			t.since[s.Group] = since
+			oldest = max(oldest, now.Sub(since))
+		case s.Formed && !hasMaster(s):
+			unknown = true
+			if wasBehind {
+				t.since[s.Group] = since
+			}
+		}
+	}
+	if unknown && oldest == 0 {
+		return nil
+	}
+	return &oldest
+}
+
+func hasMaster(s consensus.Status) bool {
+	return slices.ContainsFunc(s.Members, func(m consensus.MemberStatus) bool { return m.Role == consensus.RoleMaster })
 }
 
 // dataHosts implements history.Config.Hosts and senders.Config.Hosts.

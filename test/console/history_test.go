@@ -88,6 +88,9 @@ func TestHistoryAndName(t *testing.T) {
 		gap := slices.Index(memory, -1)
 		return gap > 0 && gap < len(memory)-1 && h.Times[0] == before.Times[0], ""
 	})
+	if lags := peaks(p.history(), "one_copy_seconds", dnode); lags[len(lags)-1] != -1 {
+		t.Errorf("the lag is unknown without a master, but the chart shows %v", lags)
+	}
 	p.press("Mean")
 	p.expect("main", "mean of 5 s")
 	p.capture("history-restarted")
