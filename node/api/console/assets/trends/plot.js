@@ -10,6 +10,7 @@ const colours = ['#3f7bf0', '#d97a16', '#18a085', '#b05fd6', '#d9537a', '#7d8ba1
 const bandOpacity = 0.2;
 const outlineOpacity = 0.4;
 const minAxisPixels = 64; // enough for most charts, so that their cursors line up
+const edgePixels = 1.5; // keeps the outline of the first window clear of the chart's edge
 const height = 230;
 const booleanHeight = 120;
 const gapFactor = 1.5;
@@ -189,7 +190,7 @@ export class Plot {
   #drawBands(plot) {
     const { ctx, bbox } = plot;
     // The first window may start before the range, but its values are within it.
-    const x = (point) => plot.valToPos(Math.max(point.time, this.#range.from), 'x', true);
+    const x = (point) => Math.max(plot.valToPos(point.time, 'x', true), bbox.left + edgePixels * devicePixelRatio);
     const y = (value) => plot.valToPos(value, 'y', true);
     ctx.save();
     ctx.beginPath();
