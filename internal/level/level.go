@@ -21,7 +21,7 @@ type Level uint8
 const (
 	None   Level = 0 // no requirement; also the level of a cluster before its bootstrap
 	First  Level = 1 // everything in release 0.1.0
-	Second Level = 2 // everything that release 0.2.0 adds; it may change until that release
+	Second Level = 2 // everything that release 0.2.0 adds
 )
 
 // Newest is the highest level that this program supports.
