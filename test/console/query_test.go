@@ -68,6 +68,39 @@ func TestQueryPage(t *testing.T) {
 	p.expect("main", "was killed", "No query is running")
 }
 
+// watchFirstDrawing sets window.firstWidths when the next chart appears, before the browser's next frame.
+const watchFirstDrawing = `() => new MutationObserver((_records, observer) => {
+	const chart = document.querySelector('.uplot');
+	if (!chart) return;
+	observer.disconnect();
+	queueMicrotask(() => { // uPlot draws in a microtask
+		window.firstWidths = { drawn: chart.querySelector('canvas').width, available: chart.parentElement.clientWidth };
+	});
+}).observe(document.body, { childList: true, subtree: true })`
+
+// A chart must not be blank until a later frame corrects its width.
+func TestChartsAppearComplete(t *testing.T) {
+	t.Parallel()
+	c := startWith(t, "CREATE DATABASE plant", createMeters, "INSERT INTO plant.m1 USING plant.meters TAGS (1) VALUES (NOW - 1m, 230)")
+	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
+	check := func(page, control string) {
+		t.Helper()
+		p.MustEval(watchFirstDrawing)
+		p.click(control)
+		p.expect(".u-legend", "230")
+		widths := p.MustEval(`() => firstWidths`)
+		if got, want := widths.Get("drawn").Int(), widths.Get("available").Int(); got != want {
+			t.Errorf("%s: the chart was first drawn %d pixels wide, want %d", page, got, want)
+		}
+	}
+	p.click("Trends")
+	p.click("meters")
+	check("Trends", "volts")
+	p.click("Query")
+	p.run("SELECT ts, volts FROM plant.meters")
+	check("Query", "Chart")
+}
+
 // Tables, charts and time literals all use the zone of the browser, whatever the zone of the host is.
 func TestOneTimeZone(t *testing.T) {
 	t.Parallel()

@@ -20,7 +20,8 @@ const themeColour = (name) => () => getComputedStyle(document.documentElement).g
 
 /** A chart that follows the width of its element and the theme, until signal is aborted. */
 export class Chart {
-  element = html('div');
+  #container = html('div');
+  element = html('div', null, this.#container); // the style sheets hide an empty element, which then has no width to draw in
   #options;
   #plot;
   #labels;
@@ -56,7 +57,7 @@ export class Chart {
     }
     this.#labels = labels;
     this.#plot?.destroy();
-    this.#plot = new uPlot(this.#options.adapt(this.#configuration(series)), data, this.element);
+    this.#plot = new uPlot(this.#options.adapt(this.#configuration(series)), data, this.#container);
   }
 
   #configuration(series) {
