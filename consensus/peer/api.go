@@ -96,7 +96,7 @@ type Remote struct {
 	Keyed      bool        // both sides proved the admission key
 	Source     netip.Addr  // its source address; zero if this side dialled
 	Local      bool        // it connected from a loopback address
-	// ClusterName is the Peer.ClusterName that a host has sent, as one printable line. It is set only for OnFrame.
+	// ClusterName is the Peer.ClusterName that a host has sent, as one printable line. It is set only for OnFrame and OnSequence.
 	ClusterName string
 }
 

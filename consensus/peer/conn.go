@@ -323,10 +323,15 @@ func (c *conn) deliver(msgs []Message) {
 		msgs = slices.DeleteFunc(msgs, isName)
 	}
 	if f := c.owner.cfg.OnFrame; f != nil {
-		from := c.remote
-		from.ClusterName = c.receivedName
-		f(from, c.class, msgs)
+		f(c.sender(), c.class, msgs)
 	}
+}
+
+// sender returns c.remote with the cluster name that it sent last. Only the reader may call it.
+func (c *conn) sender() Remote {
+	from := c.remote
+	from.ClusterName = c.receivedName
+	return from
 }
 
 // throttle accounts for a frame of n messages, and waits while the peer exceeds its rate limit.
@@ -356,7 +361,7 @@ func (c *conn) handleSequence(payload []byte) error {
 		return err
 	}
 	if f := c.owner.cfg.OnSequence; f != nil {
-		f(c.remote, sequence)
+		f(c.sender(), sequence)
 	}
 	return nil
 }

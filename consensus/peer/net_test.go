@@ -256,10 +256,11 @@ func TestVersionReachesArbitrator(t *testing.T) {
 
 func TestClusterName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var name atomic.Value
+		var name, nameWithSequence atomic.Value
 		n := newFakeNet()
 		w := n.join(t, 9, Identity{}, func(c *Config) {
 			c.Keys = keyring{}
+			c.OnSequence = func(from Remote, _ uint64) { nameWithSequence.Store(from.ClusterName) }
 			c.OnFrame = func(from Remote, _ Class, msgs []Message) {
 				name.Store(from.ClusterName)
 				if len(msgs) > 0 {
@@ -270,7 +271,7 @@ func TestClusterName(t *testing.T) {
 		defer w.stop()
 		a := n.join(t, 1, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, nil)
 		defer a.stop()
-		for _, c := range []struct{ sent, want string }{
+		for i, c := range []struct{ sent, want string }{
 			{"Plant North", "Plant North"}, {"a\nb\x1bc", "a b c"}, {"", ""},
 			{strings.Repeat("n", 1000), strings.Repeat("n", id.MaxClusterNameBytes-3) + "..."},
 		} {
@@ -278,6 +279,11 @@ func TestClusterName(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			if got := name.Load(); got != c.want {
 				t.Errorf("the arbitrator has the name %q, want %q", got, c.want)
+			}
+			a.AnnounceSequence(uint64(i + 1))
+			time.Sleep(time.Minute)
+			if got := nameWithSequence.Load(); got != c.want {
+				t.Errorf("a sequence number came with the name %q, want %q", got, c.want)
 			}
 		}
 	})
