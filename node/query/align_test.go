@@ -196,8 +196,8 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 	if s.checkAligned(t, want, kept); c.query == "" {
 		return
 	}
-	if r, err := s.run(c.query); err != nil || lines(r) != c.want {
-		t.Errorf("%s: got %+v, %v, want %q", c.query, r, err, c.want)
+	if got := s.queryLines(t, c.query); got != c.want {
+		t.Errorf("%s: got %q, want %q", c.query, got, c.want)
 	}
 }
 

@@ -229,8 +229,13 @@ func TestSelectWaitsForAnAlter(t *testing.T) {
 		}
 	}}
 	r.engine = newEngine(Config{Boot: 77}, r, slog.New(slog.DiscardHandler))
-	if got, err := r.run("SELECT * FROM st"); err != nil || len(got.Columns) != 5 {
-		t.Errorf("got %+v, %v, want five columns", got, err)
+	got, err := r.run("SELECT * FROM st")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer got.Close()
+	if len(got.Columns) != 5 {
+		t.Errorf("got %+v, want five columns", got)
 	}
 }
 

@@ -43,6 +43,7 @@ func TestShowCreateRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		t.Cleanup(r.Close)
 		return r
 	}
 	all := func() string {
@@ -64,9 +65,13 @@ func TestCatalogFiltersByRights(t *testing.T) {
 	}})
 	for list, want := range map[string]string{"ins_tables": "t\nw", "ins_columns": "st\nt\nw", "ins_tags": "w"} {
 		r, err := l.engine.Run(t.Context(), access.Session{User: "user"}, []byte("SELECT DISTINCT table_name FROM information_schema."+list+" ORDER BY 1"))
-		if err != nil || lines(r) != want {
-			t.Errorf("%s: got %+v, %v, want %q", list, r, err, want)
+		if err != nil {
+			t.Fatalf("%s: %v", list, err)
 		}
+		if got := lines(r); got != want {
+			t.Errorf("%s: got %q, want %q", list, got, want)
+		}
+		r.Close()
 	}
 }
 
@@ -79,10 +84,14 @@ func TestCatalogPaging(t *testing.T) {
 	}
 	for _, statement := range []string{"SHOW TABLE TAGS FROM wide", "SELECT * FROM information_schema.ins_tags WHERE tag_name = 'note'"} {
 		r, err := l.run(statement)
+		if err != nil {
+			t.Fatalf("%s: %v", statement, err)
+		}
 		rows := 0
-		for more := err == nil; more; more, err = r.Next(t.Context()) {
+		for more := true; more; more, err = r.Next(t.Context()) {
 			rows += r.Rows
 		}
+		r.Close()
 		if rows != tables || err != nil {
 			t.Errorf("%s: got %d rows, %v, want %d", statement, rows, err, tables)
 		}

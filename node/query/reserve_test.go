@@ -61,7 +61,10 @@ func TestUnreadResultsDoNotDelayOtherAccounts(t *testing.T) {
 func TestLongDatabaseOfSessionIsRefused(t *testing.T) {
 	_, e := newHostPair(t, 0, 0)
 	for _, length := range []int{sql.MaxDatabaseName, sql.MaxDatabaseName + 1} {
-		_, err := e.Run(t.Context(), access.Session{User: "root", Database: strings.Repeat("a", length)}, []byte("SELECT DATABASE()"))
+		r, err := e.Run(t.Context(), access.Session{User: "root", Database: strings.Repeat("a", length)}, []byte("SELECT DATABASE()"))
+		if err == nil {
+			r.Close()
+		}
 		if (err != nil) != (length > sql.MaxDatabaseName) {
 			t.Errorf("name of %d bytes: got %v", length, err)
 		}

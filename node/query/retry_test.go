@@ -69,11 +69,7 @@ func TestRepeatedTryIsDoneOnce(t *testing.T) {
 				if _, err := behind.run(c.statement); err != nil || others != 1 {
 					t.Fatalf("%s: got %v after %d retries, want 1", c.statement, err, others)
 				}
-				r, err := leader.run(c.query)
-				if err != nil {
-					t.Fatalf("%s: %v", c.query, err)
-				}
-				if got := lines(r); got != c.want {
+				if got := leader.queryLines(t, c.query); got != c.want {
 					t.Errorf("%s: got %q, want %q: the retry undid a later change", c.query, got, c.want)
 				}
 			})

@@ -142,7 +142,16 @@ func newTestHostWith(t *testing.T, leader *testHost, options meta.Options) *test
 		config.Boot++
 	}
 	l.engine = newEngine(config, l, slog.New(slog.DiscardHandler))
+	t.Cleanup(func() { checkResultsClosed(t, l.engine) })
 	return l
+}
+
+// checkResultsClosed fails if e has an open query, whose goroutine would read the host during later tests.
+func checkResultsClosed(t *testing.T, e *Engine) {
+	t.Helper()
+	if open := e.queries.serve(queriesRequest{}); open.Rows > 0 {
+		t.Errorf("the results of these queries were not closed:\n%s", lines(resultOf(open)))
+	}
 }
 
 func (l *testHost) run(statement string) (*Result, error) {
@@ -227,11 +236,7 @@ func TestInsertThroughALaggingHost(t *testing.T) {
 				t.Fatalf("%s: %v", c.insert, err)
 			}
 			for _, coordinator := range []*testHost{leader, behind} {
-				r, err := coordinator.run(c.query)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if got := lines(r); got != c.want {
+				if got := coordinator.queryLines(t, c.query); got != c.want {
 					t.Errorf("%s after %s: got %q, want %q", c.query, c.insert, got, c.want)
 				}
 			}
@@ -246,6 +251,17 @@ func (l *testHost) mustRun(t *testing.T, statements string) {
 			t.Fatalf("%s: %v", s, err)
 		}
 	}
+}
+
+// queryLines runs a query, and returns the lines of its first page.
+func (l *testHost) queryLines(t *testing.T, query string) string {
+	t.Helper()
+	r, err := l.run(query)
+	if err != nil {
+		t.Fatalf("%s: %v", query, err)
+	}
+	defer r.Close()
+	return lines(r)
 }
 
 // lines formats a result with one line for each row.
@@ -311,7 +327,10 @@ func TestSelectWhileOneGroupIsBehind(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		_, err := l.run("SELECT * FROM st")
+		r, err := l.run("SELECT * FROM st")
+		if err == nil {
+			r.Close()
+		}
 		if behind := groups[0] == both[0]; behind != errors.Is(err, exec.ErrAltered) {
 			t.Errorf("after recreating the table in group %d: got %v", groups[0], err)
 		}
@@ -341,6 +360,7 @@ func TestSelectWhileExtensionWaitsForOneGroup(t *testing.T) {
 		if got := lines(r); r.Rows != 2 || !strings.Contains(got, " 7 "+table+" new") {
 			t.Errorf("got %q, want both rows, with the new column and tag of %s", got, table)
 		}
+		r.Close()
 	}
 }
 

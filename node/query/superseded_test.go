@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,18 +22,18 @@ import (
 // staleHost has no replicas, and gets new metadata only from Refresh.
 type staleHost struct {
 	*testHost
-	known *meta.View
+	known atomic.Pointer[meta.View] // the permit of a query reads it in another goroutine
 	// dropResponse is called after each forwarded call. If it returns true, the response is
 	// discarded and the call is retried.
 	dropResponse func(method string) bool
 }
 
-func (h *staleHost) View() *meta.View                    { return h.known }
+func (h *staleHost) View() *meta.View                    { return h.known.Load() }
 func (h *staleHost) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
 
 func (h *staleHost) Refresh(context.Context) (*meta.View, error) {
-	h.known = h.view
-	return h.known, nil
+	h.known.Store(h.view)
+	return h.view, nil
 }
 
 func (h *staleHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
@@ -53,7 +54,8 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 	after.Databases[0].Groups, after.Databases[0].Split = []id.Group{3}, meta.Split{Phase: meta.Switched, Groups: []id.Group{2}}
 	l.view.Databases[0].Groups = []id.Group{2}
 	l.mustRun(t, "CREATE TABLE st (ts TIMESTAMP, a INT) TAGS (x INT); CREATE TABLE t USING st TAGS (1)")
-	h = &staleHost{testHost: l, known: l.view}
+	h = &staleHost{testHost: l}
+	h.known.Store(l.view)
 	gateway := newEngine(Config{Boot: 9, Zone: time.UTC}, h, slog.New(slog.DiscardHandler))
 	run = func(statement string) string {
 		t.Helper()
@@ -61,6 +63,7 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 		if err != nil {
 			t.Fatalf("%s: %v", statement, err)
 		}
+		defer r.Close()
 		return lines(r)
 	}
 	return h, run, func() {
@@ -82,7 +85,7 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 
 func TestStaleHostFindsTheNewVgroups(t *testing.T) {
 	h, run, supersede := beforeSwitch(t)
-	stale := h.known
+	stale := h.View()
 	supersede()
 	for _, c := range [][2]string{
 		{"INSERT INTO t VALUES (NOW, 1) u USING st TAGS (2) VALUES (NOW, 2)"},
@@ -92,7 +95,7 @@ func TestStaleHostFindsTheNewVgroups(t *testing.T) {
 		{"DROP TABLE u"},
 		{"SHOW TABLES", "p\nt"},
 	} {
-		h.known = stale
+		h.known.Store(stale)
 		if got := run(c[0]); got != c[1] {
 			t.Errorf("%s: got %q, want %q", c[0], got, c[1])
 		}
