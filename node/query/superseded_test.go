@@ -57,6 +57,7 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 	h = &staleHost{testHost: l}
 	h.known.Store(l.view)
 	gateway := newEngine(Config{Boot: 9, Zone: time.UTC}, h, slog.New(slog.DiscardHandler))
+	t.Cleanup(func() { checkResultsClosed(t, gateway) })
 	run = func(statement string) string {
 		t.Helper()
 		r, err := gateway.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))

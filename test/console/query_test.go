@@ -89,8 +89,10 @@ func TestChartsAppearComplete(t *testing.T) {
 		p.click(control)
 		p.expect(".u-legend", "230")
 		widths := p.MustEval(`() => firstWidths`)
-		if got, want := widths.Get("drawn").Int(), widths.Get("available").Int(); got != want {
-			t.Errorf("%s: the chart was first drawn %d pixels wide, want %d", page, got, want)
+		drawn := widths.Get("drawn").Int()
+		available := widths.Get("available").Int()
+		if drawn == 0 || drawn != available {
+			t.Errorf("%s: the chart was first drawn %d pixels wide, in a space of %d", page, drawn, available)
 		}
 	}
 	p.click("Trends")
