@@ -69,6 +69,7 @@ func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, co
 	if r.isStale(q.Name) {
 		return errStaleStream
 	}
+	q.Recompute = true // all rows since its FROZEN BEFORE are restored
 	_, err = r.tool.client.Exec(ctx, q.String())
 	return err
 }

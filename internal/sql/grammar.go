@@ -91,7 +91,7 @@ var Grammar = []Topic{{
 	Syntax: `CREATE STREAM [IF NOT EXISTS] stream
   [TRIGGER {WINDOW_CLOSE | MAX_DELAY duration}]
   [FILL_HISTORY 1] [IGNORE EXPIRED 0] [IGNORE UPDATE 0]
-  [OWNER user] [TIMEZONE 'zone'] [FROZEN BEFORE 'time']
+  [OWNER user] [TIMEZONE 'zone'] [FROZEN BEFORE 'time'] [RECOMPUTE]
   INTO [db.]stable [SUBTABLE(CONCAT('prefix', tbname [, 'suffix']))]
   AS SELECT _wstart, aggregate [AS name], ... FROM [db.]stable
   [WHERE condition] PARTITION BY tbname INTERVAL(duration [, offset])`,
@@ -99,6 +99,7 @@ var Grammar = []Topic{{
 		"The target is created if necessary. It has the tags of the source, and a table for each source table, named stable_tbname unless SUBTABLE is given. " +
 		"A window is written once it has closed by the clock; MAX_DELAY also writes the open window that often. " +
 		"A window is frozen, and never written, if it starts before the oldest time that the source's KEEP retains, or before FROZEN BEFORE. " +
+		"If the target has results whose rows the source may lack, the statement is refused until FROZEN BEFORE covers them. RECOMPUTE confirms that the source has those rows; it does not apply to results that were frozen, and is not stored. " +
 		"A stream never deletes: a window that has lost all its rows keeps its result. " +
 		"The query may use columns and any aggregate with one result, but no tag, and no function such as NOW. Both databases need the same PRECISION, and a KEEP of two windows, or three with TWA or ELAPSED. " +
 		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. Only a super user may name another account. " +

@@ -27,6 +27,7 @@ type CreateStream struct {
 	Owner        string    // empty means the session's account
 	Zone         string    // empty means the session's time zone
 	FrozenBefore time.Time // windows that start earlier are never written; may be zero
+	Recompute    bool      // the source has the rows of the target's results, from FrozenBefore on
 
 	Target   TableName
 	Subtable *Subtable // nil without SUBTABLE
@@ -108,6 +109,8 @@ func (p *parser) streamOption(s *CreateStream) bool {
 		s.Owner = p.userName()
 	case p.accept("timezone"):
 		s.Zone = p.stringLit()
+	case p.accept("recompute"):
+		s.Recompute = true
 	case p.accept("frozen", "before"):
 		text := p.stringLit()
 		at, err := time.Parse(time.RFC3339Nano, text)
@@ -187,6 +190,7 @@ func (s *CreateStream) String() string {
 	text += when(s.Owner != "", " OWNER "+quoteName(s.Owner))
 	text += when(s.Zone != "", " TIMEZONE "+quoteString(s.Zone))
 	text += when(!s.FrozenBefore.IsZero(), " FROZEN BEFORE "+quoteString(s.FrozenBefore.UTC().Format(time.RFC3339Nano)))
+	text += when(s.Recompute, " RECOMPUTE")
 	text += " INTO " + s.Target.String()
 	if t := s.Subtable; t != nil {
 		text += " SUBTABLE(CONCAT(" + quoteString(t.Prefix) + ", tbname" + when(t.Suffix != "", ", "+quoteString(t.Suffix)) + "))"

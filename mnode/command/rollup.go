@@ -28,6 +28,7 @@ func (c CreateRollup) apply(v *meta.View, now time.Time) meta.Result {
 	if err := CheckRollup(v, r); err != nil {
 		return RejectWith(err)
 	}
+	forgetDroppedRollups(v, func(o meta.Rollup) bool { return o.Target == r.Target })
 	db := mutableDatabase(v, r.Source.Database)
 	db.Rollups = append(slices.Clip(db.Rollups), r)
 	return meta.Result{Number: r.ID}
@@ -83,7 +84,8 @@ func checkUndrop(v *meta.View, db meta.Database) error {
 	return nil
 }
 
-// DropRollup removes a rollup, if it exists. Its target remains.
+// DropRollup removes a rollup, if it exists. Its target remains, and its record moves to
+// meta.Database.DroppedRollups.
 type DropRollup struct {
 	ID      uint64
 	Account string `json:",omitempty"` // the sender; empty for a super user
@@ -95,14 +97,49 @@ func (c DropRollup) apply(v *meta.View, _ time.Time) meta.Result {
 }
 
 func removeRollup(v *meta.View, rollup uint64) {
+	all := v.Rollups()
+	matches := func(r meta.Rollup) bool { return r.ID == rollup }
+	i := slices.IndexFunc(all, matches)
+	if i < 0 {
+		return
+	}
+	r := all[i]
+	oldest := oldestDroppedToKeep(v)
+	forgetDroppedRollups(v, func(o meta.Rollup) bool { return o.ID < oldest || o.Target == r.Target })
+	db := mutableDatabase(v, r.Source.Database)
+	db.Rollups = rollupsWithout(db.Rollups, matches)
+	db.DroppedRollups = append(db.DroppedRollups, r)
+}
+
+// oldestDroppedToKeep returns the ID below which dropped rollups must be forgotten, so that one more does
+// not exceed maxRollups. The successor of a forgotten rollup needs RECOMPUTE.
+func oldestDroppedToKeep(v *meta.View) uint64 {
+	var ids []uint64
+	for _, db := range v.Databases {
+		for _, r := range db.DroppedRollups {
+			ids = append(ids, r.ID)
+		}
+	}
+	if len(ids) < maxRollups {
+		return 0
+	}
+	slices.Sort(ids)
+	return ids[len(ids)-maxRollups+1]
+}
+
+func forgetDroppedRollups(v *meta.View, matches func(meta.Rollup) bool) {
 	for i := range v.Databases {
 		db := &v.Databases[i]
-		var kept []meta.Rollup
-		for _, r := range db.Rollups {
-			if r.ID != rollup {
-				kept = append(kept, r)
-			}
-		}
-		db.Rollups = kept
+		db.DroppedRollups = rollupsWithout(db.DroppedRollups, matches)
 	}
+}
+
+// rollupsWithout returns a new slice, which is nil if it is empty.
+func rollupsWithout(list []meta.Rollup, matches func(meta.Rollup) bool) (kept []meta.Rollup) {
+	for _, r := range list {
+		if !matches(r) {
+			kept = append(kept, r)
+		}
+	}
+	return kept
 }

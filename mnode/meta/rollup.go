@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -22,6 +23,11 @@ type Rollup struct {
 	// These identify what the query's names meant at its creation. They are equal in all vgroups.
 	SourceSerial uint64         `json:",omitempty"` // catalog.Stable.Serial
 	Columns      []RollupColumn `json:",omitempty"` // never modified
+
+	// IgnoredExpiries identifies the deletions by a shorter KEEP that preceded the rollup, for
+	// catalog.Expiry.IncompleteBefore. They freeze no window, so history that was loaded since is
+	// summarized. The slice is never modified.
+	IgnoredExpiries []hlc.Timestamp `json:",omitempty"`
 }
 
 // A RollupColumn is a column of the source that a rollup reads.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -156,7 +155,7 @@ func (x *exporter) saveStreams(from *scan.Export) error {
 		if err != nil {
 			return err
 		}
-		if edge := from.Expiry.IncompleteBefore(hlc.At(r.Created)); edge != math.MinInt64 {
+		if edge := from.Expiry.IncompleteBefore(r.IgnoredExpiries); edge != math.MinInt64 {
 			q.FreezeBefore(x.db.Options.TimeUnit().Time(edge))
 		}
 		isSource := func(s *catalog.Stable) bool {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -54,6 +55,8 @@ type trashMerge struct {
 	begun    bool          // rows may have been copied
 	report   format.Report
 	copied   *atomic.Int64 // the progress in SHOW QUERIES
+
+	sources map[uint64][]rollupSource // by rollup, one for each vgroup
 }
 
 // undropMerge merges a dropped object into the one that has its name, and returns the number of rows.
@@ -83,7 +86,8 @@ func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.Undrop
 }
 
 // checkStreams returns an error with the statement of each stream that only the dropped database has.
-// They cannot move to the other database, because a stream is bound to its super table.
+// They cannot move to the other database, because a stream is bound to its super table. The
+// statements freeze the windows whose rows were not merged.
 func (m *trashMerge) checkStreams() error {
 	var missing []string
 	for _, r := range m.from.Rollups {
@@ -94,19 +98,28 @@ func (m *trashMerge) checkStreams() error {
 		if err != nil {
 			return err
 		}
-		if keep := m.from.Options.KeepMinutes; keep < m.to.Options.KeepMinutes {
-			q.FreezeBefore(time.Now().Add(-meta.KeepOf(keep)))
+		copied := m.sources[r.ID]
+		q.Recompute = !slices.ContainsFunc(copied, func(s rollupSource) bool { return s.Replaced })
+		edge := int64(math.MinInt64)
+		for _, s := range copied {
+			edge = max(edge, s.IncompleteBefore)
 		}
+		if edge != math.MinInt64 {
+			q.FreezeBefore(m.from.Options.TimeUnit().Time(edge))
+		}
+		skippedBefore := time.Now().Add(format.KeepMargin - meta.KeepOf(m.to.Options.KeepMinutes))
+		q.FreezeBefore(skippedBefore.Round(time.Second))
 		missing = append(missing, q.String())
 	}
 	if len(missing) == 0 {
 		return nil
 	}
-	return meta.Errorf(errcode.Invalid, "all rows of database %s are merged, but not its streams: run %s", m.to.Name, strings.Join(missing, "; "))
+	return meta.Errorf(errcode.Invalid, "all rows of database %s are merged, but not its streams: run %s;", m.to.Name, strings.Join(missing, "; "))
 }
 
 func (m *trashMerge) run(ctx context.Context) error {
 	m.report = format.Report{}
+	m.sources = map[uint64][]rollupSource{}
 	waitCtx, cancel := m.withMaxWait(ctx)
 	defer cancel()
 	var err error
@@ -221,6 +234,9 @@ func (m *trashMerge) copyPage(ctx context.Context, g id.Group, from vnode.TrashC
 		return nil, err
 	}
 	m.begun = true
+	for rollup, source := range page.Sources {
+		m.sources[rollup] = append(m.sources[rollup], source)
+	}
 	m.undrop.ID, m.super = cmp.Or(m.undrop.ID, page.Dropped), page.Super
 	if !m.super && g != m.from.Groups[0] { // every vgroup has all super tables
 		page.Stables = nil
@@ -243,7 +259,11 @@ func (m *trashMerge) fetchPage(ctx context.Context, g id.Group, from vnode.Trash
 	if err := m.checkSpaceForCopy(m.to.Name); err != nil {
 		return page, err
 	}
-	return methodReadTrash.Call(ctx, m.cluster.Forward, g, trashPageRequest{Table: m.undrop.Object.Name, Dropped: m.undrop.ID, From: from})
+	request := trashPageRequest{Table: m.undrop.Object.Name, Dropped: m.undrop.ID, From: from}
+	if from == (vnode.TrashCursor{}) {
+		request.Rollups = m.from.Rollups
+	}
+	return methodReadTrash.Call(ctx, m.cluster.Forward, g, request)
 }
 
 func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
@@ -280,6 +300,7 @@ type trashPageRequest struct {
 	Table   string // or super table; empty for a dropped database
 	Dropped int64  // its ID in the trash; zero if the name must be unique
 	From    vnode.TrashCursor
+	Rollups []meta.Rollup // those for trashPage.Sources
 }
 
 // trashPage is the response.
@@ -289,6 +310,25 @@ type trashPage struct {
 	Stables []format.Stable
 	Frame   format.Frame
 	Next    *vnode.TrashCursor
+	Sources map[uint64]rollupSource // by rollup
+}
+
+// A rollupSource describes the values that one vgroup has lost since a rollup summarized them.
+type rollupSource struct {
+	IncompleteBefore int64 // see catalog.Expiry
+	Replaced         bool  // the super table or a column was dropped or renamed
+}
+
+func rollupSources(v *vnode.Vnode, rollups []meta.Rollup) map[uint64]rollupSource {
+	sources := map[uint64]rollupSource{}
+	for _, r := range rollups {
+		s := v.Stable(r.Source.Name)
+		sources[r.ID] = rollupSource{
+			IncompleteBefore: v.Expiry().IncompleteBefore(r.IgnoredExpiries),
+			Replaced:         s == nil || r.CheckSource(s.Serial, s.Schema().LiveIndex) != nil,
+		}
+	}
+	return sources
 }
 
 func (e *Engine) serveTrashPage(ctx context.Context, g id.Group, r trashPageRequest) (trashPage, error) {
@@ -326,6 +366,7 @@ func readTrashPage(ctx context.Context, v *vnode.Vnode, r trashPageRequest) (pag
 		page.Stables = append(page.Stables, format.Stable{Name: s.Name, Columns: s.Schema().All(), Tags: s.Schema().Tags()})
 	}
 	page.Next = read.Next
+	page.Sources = rollupSources(v, r.Rollups)
 	page.Frame, err = packTrashed(read.Tables)
 	return page, err
 }

@@ -29,6 +29,8 @@
 //   - U5. No write of a client waits for a rollup. A failing rollup keeps its marks, and raises an alarm.
 //   - U6. A rollup reads only the super table and the columns that existed at its creation. It fails
 //     while their names are missing, or belong to others.
+//   - U7. A new rollup replaces no result that was frozen. It replaces the results of another source only
+//     if its statement has RECOMPUTE (takeover.go).
 //
 // docs/internals/decisions/0056-rollups.md has the reasons.
 package rollup

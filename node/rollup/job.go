@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
@@ -231,7 +230,7 @@ func (j *job) state() (sourceState, error) {
 
 // incompleteBefore returns the timestamp below which KEEP has taken rows from the vgroup.
 func (j *job) incompleteBefore(state sourceState) int64 {
-	return state.applied.Expiry.IncompleteBefore(hlc.At(j.record.Created))
+	return state.applied.Expiry.IncompleteBefore(j.record.IgnoredExpiries)
 }
 
 // edge returns the oldest time that KEEP retains. A restore or a pipe skips the rows that are too old, so

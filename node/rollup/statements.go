@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -18,14 +17,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/query/show"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
-	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file runs CREATE STREAM, DROP STREAM and SHOW STREAMS, and reports the findings for the alarm.
@@ -46,7 +42,7 @@ func (s *Service) Execute(ctx context.Context, session access.Session, statement
 	return s.show(ctx, session), nil
 }
 
-// qualify returns a copy of q that does not depend on the session.
+// qualify returns the statement to store for q. It does not depend on the session.
 func qualify(q sql.CreateStream, session access.Session) *sql.CreateStream {
 	selected, from := *q.Query, *q.Query.From
 	from.Table.Database = session.DatabaseOf(from.Table)
@@ -56,6 +52,7 @@ func qualify(q sql.CreateStream, session access.Session) *sql.CreateStream {
 	q.Owner = cmp.Or(q.Owner, session.User)
 	q.Zone = cmp.Or(q.Zone, session.Zone.String())
 	q.IfNotExists = false
+	q.Recompute = false
 	return &q
 }
 
@@ -63,6 +60,7 @@ func qualify(q sql.CreateStream, session access.Session) *sql.CreateStream {
 func (s *Service) create(ctx context.Context, session access.Session, q *sql.CreateStream) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*s.MaxWait, outcome.ErrWaitTimeout) // it runs several statements
 	defer cancel()
+	recompute := q.Recompute
 	q = qualify(*q, session)
 	r := meta.Rollup{Name: q.Name, Owner: q.Owner, Source: q.Query.From.Table, Target: q.Target, Text: meta.SQL(q.String())}
 	view, err := s.Host.Refresh(ctx)
@@ -87,112 +85,45 @@ func (s *Service) create(ctx context.Context, session access.Session, q *sql.Cre
 		return err
 	}
 	session.Zone = d.session.Zone
-	if err := s.createTarget(ctx, session, d, source); err != nil {
+	t, err := s.openTarget(ctx, d, session)
+	if err != nil {
 		return err
 	}
-	for _, name := range d.columns {
-		r.Columns = append(r.Columns, meta.RollupColumn{Name: name})
+	tags, err := t.create(ctx, source)
+	if err != nil {
+		return err
 	}
-	if r, err = methodBind.Call(ctx, s.Host.Forward, route.ShardOf(r.Source.Name, source.Groups), r); err != nil {
+	if r, err = t.takeOver(ctx, r, source, recompute); err != nil {
+		return err
+	}
+	if err := t.extend(ctx, tags); err != nil {
 		return err
 	}
 	return s.Host.Exec(ctx, command.CreateRollup{Rollup: r, Account: s.limitedAccount(session)})
 }
 
-const methodBind rpc.JSON[meta.Rollup, meta.Rollup] = "rollup.bind"
-
-// serveBind serves methodBind. It returns r with the identity of its source and of the named columns.
-func (s *Service) serveBind(ctx context.Context, g id.Group, r meta.Rollup) (meta.Rollup, error) {
-	v, err := s.readable(ctx, g)
+// create creates the target unless it exists, and returns the tags of the source.
+func (t *target) create(ctx context.Context, source meta.Database) ([]sql.Column, error) {
+	schema, err := t.service.fetchSchema(ctx, source, t.source.Name)
 	if err != nil {
-		return r, err
-	}
-	source := v.Stable(r.Source.Name)
-	if source == nil {
-		return r, fault.ErrNoStable
-	}
-	names := r.Columns
-	r.SourceSerial, r.Columns = source.Serial, nil
-	for _, c := range names {
-		c.Index = source.Schema().LiveIndex(c.Name)
-		if c.Index >= 0 && !slices.Contains(r.Columns, c) { // others are pseudocolumns or the timestamp
-			r.Columns = append(r.Columns, c)
-		}
-	}
-	return r, nil
-}
-
-func (s *Service) createTarget(ctx context.Context, session access.Session, d *definition, source meta.Database) error {
-	t, err := s.openTarget(ctx, d, session)
-	if err != nil {
-		return err
-	}
-	schema, err := s.fetchSchema(ctx, source, d.source.Name)
-	if err != nil {
-		return err
+		return nil, err
 	}
 	if !schema.Super {
 		schema.Tags = nil // those of a child table
 	}
 	columns, err := t.resultColumns(ctx, schema.Tags)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	create := &sql.CreateTable{Table: d.Target, IfNotExists: true, Columns: columns, Tags: schema.Tags}
-	result, err := s.Engine.Run(ctx, session, []byte(create.String()))
+	create := &sql.CreateTable{Table: t.Target, IfNotExists: true, Columns: columns, Tags: schema.Tags}
+	result, err := t.service.Engine.Run(ctx, t.session, []byte(create.String()))
 	if err != nil {
 		coded := outcome.Coded(err)
-		coded.Text += fmt.Sprintf(" (while creating the target %s, which has the columns of the query and the tags of the source)", d.Target)
-		return coded
+		coded.Text += fmt.Sprintf(" (while creating the target %s, which has the columns of the query and the tags of the source)", t.Target)
+		return nil, coded
 	}
 	result.Close()
-	if err := t.extend(ctx, schema.Tags); err != nil {
-		return err
-	}
-	return t.checkExpiredResults(ctx, source)
-}
-
-// checkExpiredResults refuses a new rollup that could replace the results of rows that an earlier, shorter
-// KEEP has deleted (U2). A job ignores such a KEEP, so that it summarizes history that was loaded since.
-func (t *target) checkExpiredResults(ctx context.Context, source meta.Database) error {
-	edge := int64(math.MinInt64)
-	for _, g := range source.Groups {
-		before, err := methodReopened.Call(ctx, t.service.Host.Forward, g, rpc.None{})
-		if err != nil {
-			return err
-		}
-		edge = max(edge, before)
-	}
-	from := t.frozenBefore(math.MinInt64)
-	if from >= edge {
-		return nil
-	}
-	q := &sql.Select{
-		Items: []sql.Item{{Expr: rowTime}},
-		From:  &sql.Source{Table: t.Target},
-		Where: within(nil, block.Range{From: from, To: t.firstUnfrozen(edge)}),
-		Limit: &sql.Limit{Count: 1},
-	}
-	return t.service.eachPage(ctx, t.session, q, func(*query.Result) error {
-		return invalid("the target %s has results of rows that an earlier, shorter KEEP of database %s has deleted: to keep them, write FROZEN BEFORE '%s' before INTO",
-			t.Target, source.Name, t.precision.Time(edge).UTC().Format(time.RFC3339Nano))
-	})
-}
-
-const methodReopened rpc.JSON[rpc.None, int64] = "rollup.reopened"
-
-// serveReopened serves methodReopened. It returns catalog.Expiry.ReopenedBefore of the vgroup.
-func (s *Service) serveReopened(ctx context.Context, g id.Group, _ rpc.None) (int64, error) {
-	v, err := s.readable(ctx, g)
-	if err != nil {
-		return 0, err
-	}
-	view, release, err := v.View()
-	if err != nil {
-		return 0, err
-	}
-	defer release()
-	return view.Applied().Expiry.ReopenedBefore(), nil
+	return schema.Tags, nil
 }
 
 // limitedAccount returns the session's account, or "" for a super user.

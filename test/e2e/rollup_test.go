@@ -237,9 +237,10 @@ func TestStreamIsNotLostByUndrop(t *testing.T) {
 
 	query(t, c, "DROP DATABASE d")
 	query(t, c, "CREATE DATABASE d VGROUPS 1")
-	checkRejected(t, c, "UNDROP DATABASE d", int(errcode.Invalid), "but not its streams: run CREATE STREAM")
-	query(t, c, "CREATE STREAM s INTO h.r"+perSecond)
+	query(t, c, adviceOf(t, c, "UNDROP DATABASE d", "CREATE STREAM .*;"))
 	query(t, c, "UNDROP DATABASE d")
+	query(t, c, "INSERT INTO d.a VALUES (NOW - 3h, 4)")
+	awaitTotal(t, c, "h.r", 7)
 }
 
 // A mean that was interpolated from an expired value survives the next pass over its window.
@@ -281,37 +282,4 @@ func TestStreamBesideUnavailableTarget(t *testing.T) {
 		query(t, c, fmt.Sprintf("INSERT INTO d.a USING d.m TAGS (1) VALUES (NOW - %dh, 1)", i))
 		awaitTotal(t, c, "d.r", i)
 	}
-}
-
-// A new stream does not replace a result of its predecessor with that of a partly expired window.
-func TestStreamCreatedAgainAfterLongerKeep(t *testing.T) {
-	t.Parallel()
-	_, c := startSingle(t, "dropGrace 0")
-	day := time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour)
-	query(t, c, "CREATE DATABASE d VGROUPS 2")
-	query(t, c, "CREATE DATABASE h VGROUPS 1")
-	query(t, c, "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)")
-	query(t, c, fmt.Sprintf("INSERT INTO d.a USING d.m TAGS (1) VALUES (%d, 1) (%[1]d + 23h, 2)", day.UnixMilli()))
-	const daily = " TIMEZONE 'UTC' INTO h.r AS SELECT _wstart, SUM(v) total FROM d.m PARTITION BY tbname INTERVAL(1d)"
-	query(t, c, "CREATE STREAM s"+daily)
-	awaitTotal(t, c, "h.r", 3)
-	query(t, c, fmt.Sprintf("ALTER DATABASE d KEEP %dh", time.Since(day)/time.Hour-12))
-	awaitCell(t, c, "SELECT SUM(v) n FROM d.m", "n", "2")
-	query(t, c, "ALTER DATABASE d KEEP 100d")
-	query(t, c, "DROP STREAM s")
-
-	var advice string
-	for _, option := range []string{"", "FROZEN BEFORE '2020-01-01T00:00:00Z'"} {
-		_, err := c.Exec(t.Context(), "CREATE STREAM s "+option+daily)
-		if advice = regexp.MustCompile("FROZEN BEFORE '.*?'").FindString(fmt.Sprint(err)); advice == "" {
-			awaitCell(t, c, "SHOW STREAMS", "status", "ready")
-			t.Fatalf("got %v and the results %v, want a refusal", err, query(t, c, "SELECT total FROM h.r").Data)
-		}
-	}
-	query(t, c, fmt.Sprintf("INSERT INTO d.a VALUES (%d + 1d, 4)", day.UnixMilli()))
-	query(t, c, "CREATE STREAM s "+advice+daily)
-	query(t, c, "CREATE STREAM other"+strings.Replace(daily, "h.r", "h.other", 1))
-	awaitTotal(t, c, "h.other", 6)
-	await(t, "both streams are ready", func() bool { return columnHasOnly(t, c, "SHOW STREAMS", "status", "ready") })
-	checkCells(t, c, "SELECT total FROM h.r", "3 4")
 }

@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// This file checks the invariants U1 to U4 and U6 of package node/rollup. Two streams summarize d.m by day. The
+// This file checks the invariants U1 to U4, U6 and U7 of package node/rollup. Two streams summarize d.m by day. The
 // model computes their results with its own arithmetic. Several steps run between two checks, so that
 // they race with the passes.
 
@@ -73,11 +74,9 @@ func runRollups(t *testing.T, grace bool) {
 	for range 6 {
 		r.insert()
 	}
-	const create = "CREATE STREAM %[1]s TIMEZONE 'UTC' INTO h.%[1]s AS SELECT _wstart, %s FROM d.m PARTITION BY tbname INTERVAL(1d)"
-	r.exec(create, "sums", "COUNT(*) AS n, SUM(v) AS total")
-	r.exec(create, "means", "TWA(v) AS mean")
+	r.createStreams()
 	r.check()
-	steps := []func(){r.deleteRows, r.undelete, r.undrop, r.swapColumns, r.setTag, r.changeKeep, r.changeKeep, r.killHost, r.freezeHost, r.split, r.restore}
+	steps := []func(){r.deleteRows, r.undelete, r.undrop, r.swapColumns, r.setTag, r.changeKeep, r.changeKeep, r.killHost, r.freezeHost, r.split, r.restore, r.recreate}
 	r.random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
 	for i := range cmp.Or(*stepCount, len(steps)) {
 		r.insert()
@@ -88,7 +87,37 @@ func runRollups(t *testing.T, grace bool) {
 			r.check()
 		}
 	}
+	if r.edge == 0 { // every run ends with the combination in which only the streams know what has expired
+		r.changeKeep()
+	}
+	r.restore()
+	r.changeKeep()
+	r.recreate()
 	r.check()
+}
+
+// createStreams runs the original statements. If rows are lost, it follows the advice of a refusal.
+func (r *rollupRun) createStreams() {
+	const create = "CREATE STREAM %[1]s %s TIMEZONE 'UTC' INTO h.%[1]s AS SELECT _wstart, %[3]s FROM d.m PARTITION BY tbname INTERVAL(1d)"
+	for _, s := range []struct{ name, items string }{{"sums", "COUNT(*) AS n, SUM(v) AS total"}, {"means", "TWA(v) AS mean"}} {
+		_, err := r.Client.Exec(r.T.Context(), fmt.Sprintf(create, s.name, "", s.items))
+		if err == nil {
+			continue
+		}
+		advice := regexp.MustCompile("FROZEN BEFORE '.*?'").FindString(err.Error())
+		if advice == "" || r.lost == 0 {
+			r.T.Fatalf("create stream %s: %v", s.name, err)
+		}
+		r.exec(create, s.name, advice, s.items)
+	}
+}
+
+// recreate drops the streams, and creates them again after further rows.
+func (r *rollupRun) recreate() {
+	r.exec("DROP STREAM sums")
+	r.exec("DROP STREAM means")
+	r.insert()
+	r.createStreams()
 }
 
 // results returns the results of the windows that have rows and are not frozen.

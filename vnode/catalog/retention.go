@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -83,31 +84,25 @@ func DecodeExpiry(d *unpack.Reader) (e Expiry) {
 	return e
 }
 
-// IncompleteBefore returns the timestamp below which KEEP hides rows, or has deleted rows after the time
-// since. It is math.MinInt64 if there is none.
-func (e Expiry) IncompleteBefore(since hlc.Timestamp) int64 {
+// IncompleteBefore returns the timestamp below which KEEP hides rows or has deleted rows. It is
+// math.MinInt64 if there is none. It skips the tombstones whose UpTo.HLCTime is in ignored.
+func (e Expiry) IncompleteBefore(ignored []hlc.Timestamp) int64 {
 	if e.Keep == 0 {
 		return math.MinInt64
 	}
 	before := e.VisibleFrom
 	for _, expired := range e.Tombstones { // under an earlier, shorter KEEP
-		if expired.UpTo.HLCTime >= since {
+		if !slices.Contains(ignored, expired.UpTo.HLCTime) {
 			before = max(before, expired.To)
 		}
 	}
 	return before
 }
 
-// ReopenedBefore returns the end of the range whose rows an earlier, shorter KEEP has deleted, and which
-// can have rows again. It is math.MinInt64 if there is none.
-func (e Expiry) ReopenedBefore() int64 {
-	before := int64(math.MinInt64)
-	for _, expired := range e.Tombstones {
-		if expired.To > e.StoredFrom {
-			before = max(before, expired.To)
-		}
-	}
-	return before
+// Reopened returns the tombstones of the ranges whose rows an earlier, shorter KEEP has deleted, and which
+// can have rows again.
+func (e Expiry) Reopened() RangeTombstones {
+	return e.Tombstones.Overlapping(e.StoredFrom, math.MaxInt64)
 }
 
 // GraceEnds reports whether a grace period is running and has to end.

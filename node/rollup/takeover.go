@@ -1,0 +1,177 @@
+package rollup
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file binds a new rollup to its source, and decides whether it may replace the results that its
+// target has already (U7). Those may be all that is left of their rows.
+//
+// A source knows which rows it has lost itself. It does not know what a restore, a pipe or an import has
+// left out. Its record is therefore enough only if the results are those of a predecessor: a dropped
+// rollup of the same super table, whose columns still exist. Otherwise the statement needs RECOMPUTE.
+
+// maxIgnoredExpiries bounds meta.Rollup.IgnoredExpiries. The windows of further ones are frozen.
+const maxIgnoredExpiries = 1024
+
+// takeOver returns r with the identity of its source. It fails if r could replace a result whose rows
+// are missing.
+func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Database, recompute bool) (meta.Rollup, error) {
+	for _, name := range t.definition.columns {
+		r.Columns = append(r.Columns, meta.RollupColumn{Name: name})
+	}
+	r, err := t.bind(ctx, r, source)
+	if err != nil {
+		return r, err
+	}
+	edge, sameSource, err := t.predecessor(ctx, source)
+	if err != nil {
+		return r, err
+	}
+	for _, g := range source.Groups {
+		reopened, err := methodReopened.Call(ctx, t.service.Host.Forward, g, rpc.None{})
+		if err != nil {
+			return r, err
+		}
+		for _, expired := range reopened {
+			edge = max(edge, expired.To)
+			if len(r.IgnoredExpiries) < maxIgnoredExpiries {
+				r.IgnoredExpiries = append(r.IgnoredExpiries, expired.UpTo.HLCTime)
+			}
+		}
+	}
+	if !sameSource && !recompute {
+		if err := t.checkForeignResults(ctx); err != nil {
+			return r, err
+		}
+	}
+	return r, t.checkFrozenResults(ctx, edge)
+}
+
+// predecessor returns the FROZEN BEFORE of the dropped rollup that last wrote the target from this source,
+// or math.MinInt64. sameSource reports that there is one, and that the values it read still exist.
+func (t *target) predecessor(ctx context.Context, source meta.Database) (edge int64, sameSource bool, _ error) {
+	edge = math.MinInt64
+	i := slices.IndexFunc(source.DroppedRollups, func(o meta.Rollup) bool { return o.Target == t.Target && o.Source == t.source })
+	if i < 0 {
+		return edge, false, nil
+	}
+	dropped := source.DroppedRollups[i]
+	q, err := dropped.Statement()
+	if err != nil {
+		return edge, false, err
+	}
+	if q.FrozenBefore.After(t.service.Now()) { // it has written nothing, and a mistyped year must not be passed on
+		return edge, false, nil
+	}
+	if !q.FrozenBefore.IsZero() {
+		edge = t.precision.Of(q.FrozenBefore)
+	}
+	current, err := t.bind(ctx, dropped, source)
+	sameSource = current.SourceSerial == dropped.SourceSerial && slices.Equal(current.Columns, dropped.Columns)
+	return edge, sameSource, err
+}
+
+// checkForeignResults fails if the rollup could replace the result of any closed window.
+func (t *target) checkForeignResults(ctx context.Context) error {
+	open := t.window(t.precision.Of(t.service.Now()))
+	newest, found, err := t.newestReplaceable(ctx, open.From)
+	if err != nil || !found {
+		return err
+	}
+	edge := t.window(newest).To
+	if len(t.interpolated) > 0 { // see firstUnfrozen
+		edge = t.window(newest).From
+	}
+	return invalid("the target %s has results whose rows %s may lack, as after a restore or a dropped column: to keep them, write FROZEN BEFORE '%s' before INTO. "+
+		"If the source has all values since an earlier time, write that time, and add RECOMPUTE after it", t.Target, t.source, t.formatTime(edge))
+}
+
+// checkFrozenResults fails if the rollup could replace a result that needs rows before edge.
+func (t *target) checkFrozenResults(ctx context.Context, edge int64) error {
+	if t.frozenBefore(math.MinInt64) >= edge {
+		return nil
+	}
+	_, found, err := t.newestReplaceable(ctx, t.firstUnfrozen(edge))
+	if err != nil || !found {
+		return err
+	}
+	return invalid("the target %s has results that were frozen, by an earlier stream or a shorter KEEP of database %s: to keep them, write FROZEN BEFORE '%s' before INTO",
+		t.Target, t.source.Database, t.formatTime(edge))
+}
+
+// newestReplaceable returns the time of the newest result before to that FROZEN BEFORE does not protect.
+// It ignores the current KEEP, which may be lengthened.
+func (t *target) newestReplaceable(ctx context.Context, to int64) (ts int64, found bool, _ error) {
+	span := block.Range{From: math.MinInt64, To: to}
+	if !t.FrozenBefore.IsZero() {
+		span.From = t.firstUnfrozen(math.MinInt64)
+	}
+	q := &sql.Select{
+		Items: []sql.Item{{Expr: &sql.Call{Name: "last", Args: []sql.Expr{rowTime}}}},
+		From:  &sql.Source{Table: t.Target},
+		Where: within(nil, span),
+	}
+	err := t.service.eachPage(ctx, t.session, q, func(page *query.Result) error {
+		newest := page.Columns[0].Value(0)
+		ts, found = newest.Int, !newest.IsNull()
+		return nil
+	})
+	return ts, found, err
+}
+
+func (t *target) formatTime(ts int64) string {
+	return t.precision.Time(ts).UTC().Format(time.RFC3339Nano)
+}
+
+const methodBind rpc.JSON[meta.Rollup, meta.Rollup] = "rollup.bind"
+
+// bind returns r with the current identity of its source and of the named columns.
+func (t *target) bind(ctx context.Context, r meta.Rollup, source meta.Database) (meta.Rollup, error) {
+	return methodBind.Call(ctx, t.service.Host.Forward, route.ShardOf(r.Source.Name, source.Groups), r)
+}
+
+// serveBind serves methodBind.
+func (s *Service) serveBind(ctx context.Context, g id.Group, r meta.Rollup) (meta.Rollup, error) {
+	v, err := s.readable(ctx, g)
+	if err != nil {
+		return r, err
+	}
+	source := v.Stable(r.Source.Name)
+	if source == nil {
+		return r, fault.ErrNoStable
+	}
+	names := r.Columns
+	r.SourceSerial, r.Columns = source.Serial, nil
+	for _, c := range names {
+		c.Index = source.Schema().LiveIndex(c.Name)
+		if c.Index >= 0 && !slices.Contains(r.Columns, c) { // others are pseudocolumns or the timestamp
+			r.Columns = append(r.Columns, c)
+		}
+	}
+	return r, nil
+}
+
+const methodReopened rpc.JSON[rpc.None, catalog.RangeTombstones] = "rollup.reopened"
+
+// serveReopened serves methodReopened. It returns catalog.Expiry.Reopened of the vgroup.
+func (s *Service) serveReopened(ctx context.Context, g id.Group, _ rpc.None) (catalog.RangeTombstones, error) {
+	v, err := s.readable(ctx, g)
+	if err != nil {
+		return nil, err
+	}
+	return v.Expiry().Reopened(), nil
+}

@@ -1,0 +1,192 @@
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+// These tests create a stream whose target has results already.
+
+const (
+	daily        = " TIMEZONE 'UTC' INTO h.r AS SELECT _wstart, SUM(v) total FROM d.m PARTITION BY tbname INTERVAL(1d)"
+	frozenOption = "FROZEN BEFORE '.*?'"
+)
+
+// adviceOf runs a statement that must fail, and returns the part of its error that matches pattern.
+func adviceOf(t *testing.T, c *client.Client, statement, pattern string) string {
+	t.Helper()
+	_, err := c.Exec(t.Context(), statement)
+	advice := regexp.MustCompile(pattern).FindString(fmt.Sprint(err))
+	if advice == "" {
+		t.Fatalf("%s: got %v, want an error with %s", statement, err, pattern)
+	}
+	return advice
+}
+
+// A summarizedDay is a host whose stream s has added a 1 in the morning and a 2 in the evening.
+type summarizedDay struct {
+	t     *testing.T
+	host  *process
+	c     *client.Client
+	start time.Time
+}
+
+func newSummarizedDay(t *testing.T, config ...string) *summarizedDay {
+	d := &summarizedDay{t: t, start: time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour)}
+	d.host, d.c = startSingle(t, config...)
+	d.run("CREATE DATABASE d VGROUPS 2", "CREATE DATABASE h VGROUPS 1", "CREATE STABLE d.m (ts TIMESTAMP, v INT, w INT) TAGS (site INT)")
+	d.insert(0, 1)
+	d.insert(23, 2)
+	d.run("CREATE STREAM s" + daily)
+	d.checkTotals("3")
+	return d
+}
+
+func (d *summarizedDay) run(statements ...string) {
+	d.t.Helper()
+	for _, statement := range statements {
+		query(d.t, d.c, statement)
+	}
+}
+
+func (d *summarizedDay) insert(hour, v int) {
+	d.run(fmt.Sprintf("INSERT INTO d.a USING d.m TAGS (1) (ts, v) VALUES (%d + %dh, %d)", d.start.UnixMilli(), hour, v))
+}
+
+func (d *summarizedDay) expireMorning() {
+	d.run(fmt.Sprintf("ALTER DATABASE d KEEP %dh", time.Since(d.start)/time.Hour-12))
+	awaitCell(d.t, d.c, "SELECT SUM(v) n FROM d.m", "n", "2")
+}
+
+// restoreAfter saves the source, runs statements, and restores the source.
+func (d *summarizedDay) restoreAfter(statements []string, flags ...string) {
+	dir := filepath.Join(d.t.TempDir(), "backup")
+	mustRunTnode(d.t, "backup", "-h", d.host.HTTP, "--database", "d", dir)
+	d.run(statements...)
+	restore := append([]string{"restore", "-h", d.host.HTTP}, flags...)
+	mustRunTnode(d.t, append(restore, dir)...)
+}
+
+func (d *summarizedDay) checkTotals(want string) {
+	d.t.Helper()
+	await(d.t, "the streams are ready", func() bool { return columnHasOnly(d.t, d.c, "SHOW STREAMS", "status", "ready") })
+	checkCells(d.t, d.c, "SELECT total FROM h.r", want)
+}
+
+// However the source has lost the morning, a new stream does not replace the result of the whole day.
+func TestNewStreamKeepsResultsOfLostRows(t *testing.T) {
+	t.Parallel()
+	drop := []string{"DROP DATABASE d"}
+	for name, lose := range map[string]func(*summarizedDay){
+		"expiry": (*summarizedDay).expireMorning,
+		"restore": func(d *summarizedDay) {
+			d.expireMorning()
+			d.restoreAfter(drop)
+		},
+		"backup without the stream": func(d *summarizedDay) {
+			d.run("DROP STREAM s")
+			d.expireMorning()
+			d.restoreAfter(drop)
+		},
+		"merge": func(d *summarizedDay) {
+			d.expireMorning()
+			d.restoreAfter([]string{"DROP DATABASE d", "CREATE DATABASE d VGROUPS 1"}, "--merge")
+		},
+		"partial restore": func(d *summarizedDay) {
+			d.restoreAfter(drop, "--from", d.start.Add(time.Hour).Format(time.RFC3339))
+		},
+		"new super table": func(d *summarizedDay) {
+			d.run("DROP STABLE d.m", "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)")
+			d.insert(23, 2)
+		},
+		"new column": func(d *summarizedDay) {
+			d.run("ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT")
+			d.insert(23, 2)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := newSummarizedDay(t, "dropGrace 0")
+			lose(d)
+			d.run("ALTER DATABASE d KEEP 100d")
+			d.insert(24, 4)
+			for range 2 { // the second stream passes the edge on
+				d.run("DROP STREAM IF EXISTS s")
+				adviceOf(t, d.c, "CREATE STREAM s FROZEN BEFORE '2020-01-01T00:00:00Z'"+daily, frozenOption)
+				d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily)
+				d.checkTotals("3 4")
+			}
+			d.run("CREATE STREAM other" + strings.Replace(daily, "h.r", "h.other", 1))
+			awaitTotal(t, d.c, "h.other", 6)
+		})
+	}
+}
+
+// The statement that a merging UNDROP prints is safe under a KEEP that is lengthened later.
+func TestMergedStreamKeepsResultsOfLostRows(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.expireMorning()
+	d.run("DROP DATABASE d", fmt.Sprintf("CREATE DATABASE d VGROUPS 1 KEEP %dh", time.Since(d.start)/time.Hour-12))
+	d.run(adviceOf(t, d.c, "UNDROP DATABASE d", "CREATE STREAM .*;"), "ALTER DATABASE d KEEP 100d")
+	d.insert(24, 4)
+	d.checkTotals("3 4")
+}
+
+// That statement is refused if the stream was failing because of a dropped column.
+func TestMergedStreamOfReplacedColumn(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.run("ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT", "DROP DATABASE d", "CREATE DATABASE d VGROUPS 1")
+	adviceOf(t, d.c, adviceOf(t, d.c, "UNDROP DATABASE d", "CREATE STREAM .*;"), frozenOption)
+}
+
+// A changed query needs no option. Another source needs RECOMPUTE, which is not stored.
+func TestNewStreamReplacesResults(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.run("DROP STREAM s", "CREATE STREAM doubled"+strings.Replace(daily, "SUM(v)", "SUM(CAST(2 * v AS INT))", 1))
+	d.checkTotals("6")
+
+	d.restoreAfter([]string{"DROP STREAM doubled"}, "--as", "copy")
+	fromCopy := strings.Replace(daily, "d.m", "copy.m", 1)
+	d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+fromCopy, "RECOMPUTE") + fromCopy)
+	d.checkTotals("3")
+	if text := column(t, query(t, d.c, "SHOW STREAMS"), "sql")[0]; strings.Contains(text, "RECOMPUTE") {
+		t.Errorf("the stored statement is %s", text)
+	}
+
+	d.run("DROP STREAM s")
+	adviceOf(t, d.c, "CREATE STREAM s"+daily, "RECOMPUTE") // the results are now those of the copy
+}
+
+// The advice does not repeat a FROZEN BEFORE under which a stream writes nothing.
+func TestNewStreamAfterMistypedYear(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.run("DROP STREAM s", "CREATE STREAM s FROZEN BEFORE '2199-01-01T00:00:00Z'"+daily, "DROP STREAM s")
+	d.insert(24, 4)
+	d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily)
+	d.checkTotals("3 4")
+}
+
+// A stream that was created while the clock was ahead still notices the rows that expire later.
+func TestStreamCreatedWithClockAhead(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t, "dropGrace 0")
+	bootWithClock(t, d.host, 2*time.Hour)
+	d.c = dial(t, d.host)
+	d.run("DROP STREAM s", "CREATE STREAM s"+daily)
+	bootWithClock(t, d.host, 0)
+	d.c = dial(t, d.host)
+	d.expireMorning()
+	d.run("ALTER DATABASE d KEEP 100d")
+	d.insert(22, 8)
+	d.checkTotals("3")
+}
