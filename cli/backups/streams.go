@@ -69,9 +69,31 @@ func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, co
 	if r.isStale(q.Name) {
 		return errStaleStream
 	}
-	q.Recompute = true // all rows since its FROZEN BEFORE are restored
+	q.Recompute = r.coversResults(ctx, q.Target)
 	_, err = r.tool.client.Exec(ctx, q.String())
 	return err
+}
+
+// coversResults reports whether target is known to have no result of a window that began after the backup.
+func (r *restoreState) coversResults(ctx context.Context, target sql.TableName) bool {
+	if r.created(target.Database) {
+		return true
+	}
+	var taken time.Time
+	for _, vgroup := range r.vgroups {
+		if vgroup.Shard.Taken.After(taken) {
+			taken = vgroup.Shard.Taken
+		}
+	}
+	after := taken.UTC().Format(time.RFC3339)
+	rows, err := r.tool.client.Query(ctx, fmt.Sprintf("SELECT _rowts FROM %s WHERE _rowts > '%s' LIMIT 1", target, after))
+	return err == nil && len(rows.Data) == 0 // a missing target needs no RECOMPUTE
+}
+
+// created reports whether this restore has created a database.
+func (r *restoreState) created(database string) bool {
+	_, existed := r.precisions[database]
+	return r.ready[database] && !existed
 }
 
 // isStale reports whether any vgroup lists a stream in backup.Shard.StaleStreams.

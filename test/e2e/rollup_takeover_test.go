@@ -190,3 +190,18 @@ func TestStreamCreatedWithClockAhead(t *testing.T) {
 	d.insert(22, 8)
 	d.checkTotals("3")
 }
+
+// A restore does not replace the results of values that were written after the backup.
+func TestRestoredStreamKeepsNewerResults(t *testing.T) {
+	t.Parallel()
+	h, c := startWithSource(t)
+	query(t, c, "ALTER STABLE d.m ADD COLUMN w INT")
+	query(t, c, "CREATE STREAM s INTO d.r"+perSecond)
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", h.HTTP, dir)
+	query(t, c, "INSERT INTO d.a (ts, v) VALUES (NOW + 1s, 2)")
+	awaitTotal(t, c, "d.r", 3)
+	query(t, c, "ALTER STABLE d.m DROP COLUMN v")
+	query(t, c, "DROP STREAM s")
+	checkTnodeFails(t, "write FROZEN BEFORE", "restore", "-h", h.HTTP, "--merge", dir)
+}
