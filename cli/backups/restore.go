@@ -86,7 +86,12 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		}
 	}
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
-	streamsErr := r.createStreams(ctx, err == nil && missingErr() == nil)
+	complete := err == nil && missingErr() == nil
+	var streamsErr error
+	if err == nil {
+		streamsErr = r.checkRunningStreams(ctx)
+	}
+	streamsErr = errors.Join(streamsErr, r.createStreams(ctx, complete))
 	r.setDegrade(ctx)
 	for _, statement := range slices.Sorted(maps.Keys(r.changes)) {
 		t.printf("Schema changed: %s", statement)

@@ -18,6 +18,36 @@ import (
 var errStaleStream = errors.New("it was failing at the time of the backup, because its source or a column was dropped or renamed. " +
 	"Its target lacks the results since that change. To compute them, move FROZEN BEFORE back to the time of the change")
 
+// checkRunningStreams reports the existing streams whose targets were restored. They do not compute the
+// results since the backup again. That is an error if the target's database was missing. Otherwise those
+// results may still exist, and it prints a warning.
+func (r *restoreState) checkRunningStreams(ctx context.Context) (outdated error) {
+	if len(r.defined) == 0 {
+		return nil
+	}
+	rows, err := r.tool.client.Query(ctx, "SHOW STREAMS")
+	if err != nil { // for example, the host runs 0.1.0
+		r.tool.printf("Warning: cannot check whether a stream writes into the restored tables: %v", err)
+		return nil
+	}
+	for i := range rows.Data {
+		q, err := meta.Rollup{Text: meta.SQL(rows.Text(i, rows.Index("sql")))}.Statement()
+		if err != nil {
+			return errors.Join(outdated, fmt.Errorf("parse the result of SHOW STREAMS: %w", err))
+		}
+		if !r.defined[q.Target] {
+			continue
+		}
+		remedy := fmt.Sprintf("run %s; %s;", &sql.DropStream{Name: q.Name}, q)
+		if r.created(q.Target.Database) {
+			outdated = errors.Join(outdated, fmt.Errorf("%s lacks the results of stream %s since the backup: to compute them, %s", q.Target, q.Name, remedy))
+		} else {
+			r.tool.printf("Warning: if %s has lost results of stream %s since the backup, %s", q.Target, q.Name, remedy)
+		}
+	}
+	return outdated
+}
+
 // createStreams creates the streams of the restored databases. It runs last, because a stream would
 // replace complete results with those of the rows restored so far. For the same reason it creates none
 // unless the restore is complete. The error lists the streams that are missing. If the user chose a part

@@ -205,3 +205,26 @@ func TestRestoredStreamKeepsNewerResults(t *testing.T) {
 	query(t, c, "DROP STREAM s")
 	checkTnodeFails(t, "write FROZEN BEFORE", "restore", "-h", h.HTTP, "--merge", dir)
 }
+
+// A running stream does not notice that its target is older. The restore says how to fill it.
+func TestRestoredTargetOfRunningStream(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", d.host.HTTP, "--database", "h", dir)
+	d.insert(24, 4)
+	d.checkTotals("3 4")
+	d.run("DROP DATABASE h")
+	code, out := runTnode(t, "restore", "-h", d.host.HTTP, dir)
+	advice := regexp.MustCompile("(DROP STREAM .*?); (.*);").FindStringSubmatch(out)
+	if code == 0 || advice == nil {
+		t.Fatalf("the restore hides that the target lacks a window: exit code %d: %s", code, out)
+	}
+	d.run(advice[1:]...)
+	d.checkTotals("3 4")
+
+	code, out = runTnode(t, "restore", "-h", d.host.HTTP, "--overwrite", dir)
+	if code != 0 || !strings.Contains(out, advice[0]) {
+		t.Errorf("got exit code %d and %s, want a warning", code, out)
+	}
+}
