@@ -93,7 +93,7 @@ func (s *Service) create(ctx context.Context, session access.Session, q *sql.Cre
 	if err != nil {
 		return err
 	}
-	if r, err = t.takeOver(ctx, r, source, recompute); err != nil {
+	if r, err = t.takeOver(ctx, r, source, tags, recompute); err != nil {
 		return err
 	}
 	if err := t.extend(ctx, tags); err != nil {

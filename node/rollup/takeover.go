@@ -29,7 +29,7 @@ const maxIgnoredExpiries = 1024
 
 // takeOver returns r with the identity of its source. It fails if r could replace a result whose rows
 // are missing.
-func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Database, recompute bool) (meta.Rollup, error) {
+func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Database, tags []sql.Column, recompute bool) (meta.Rollup, error) {
 	for _, name := range t.definition.columns {
 		r.Columns = append(r.Columns, meta.RollupColumn{Name: name})
 	}
@@ -37,17 +37,22 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 	if err != nil {
 		return r, err
 	}
-	edge, sameSource, err := t.predecessor(ctx, source)
+	old := t.predecessor(source)
+	sameSource, err := t.continues(ctx, old, source, tags)
 	if err != nil {
 		return r, err
 	}
+	edge := t.inheritedEdge(old)
 	for _, g := range source.Groups {
 		reopened, err := methodReopened.Call(ctx, t.service.Host.Forward, g, rpc.None{})
 		if err != nil {
 			return r, err
 		}
 		for _, expired := range reopened {
-			edge = max(edge, expired.To)
+			precededOld := sameSource && slices.Contains(old.record.IgnoredExpiries, expired.UpTo.HLCTime)
+			if !precededOld {
+				edge = max(edge, expired.To)
+			}
 			if len(r.IgnoredExpiries) < maxIgnoredExpiries {
 				r.IgnoredExpiries = append(r.IgnoredExpiries, expired.UpTo.HLCTime)
 			}
@@ -61,28 +66,70 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 	return r, t.checkFrozenResults(ctx, edge)
 }
 
-// predecessor returns the FROZEN BEFORE of the dropped rollup that last wrote the target from this source,
-// or math.MinInt64. sameSource reports that there is one, and that the values it read still exist.
-func (t *target) predecessor(ctx context.Context, source meta.Database) (edge int64, sameSource bool, _ error) {
-	edge = math.MinInt64
+// A predecessor is the dropped rollup that last wrote a target, from a source of the same name.
+type predecessor struct {
+	*definition
+	record meta.Rollup
+}
+
+// predecessor returns nil if there is none that the rollup can rely on.
+func (t *target) predecessor(source meta.Database) *predecessor {
 	i := slices.IndexFunc(source.DroppedRollups, func(o meta.Rollup) bool { return o.Target == t.Target && o.Source == t.source })
 	if i < 0 {
-		return edge, false, nil
+		return nil
 	}
-	dropped := source.DroppedRollups[i]
-	q, err := dropped.Statement()
-	if err != nil {
-		return edge, false, err
+	old := &predecessor{record: source.DroppedRollups[i]}
+	q, err := old.record.Statement()
+	if err == nil {
+		old.definition, err = compile(q, t.precision, t.service.Zone)
+	}
+	if err != nil { // for example, this host lacks its time zone
+		return nil
 	}
 	if q.FrozenBefore.After(t.service.Now()) { // it has written nothing, and a mistyped year must not be passed on
-		return edge, false, nil
+		return nil
 	}
-	if !q.FrozenBefore.IsZero() {
-		edge = t.precision.Of(q.FrozenBefore)
+	return old
+}
+
+// inheritedEdge returns the FROZEN BEFORE that protects the same windows as that of old, or math.MinInt64.
+func (t *target) inheritedEdge(old *predecessor) int64 {
+	if old == nil || old.FrozenBefore.IsZero() {
+		return math.MinInt64
 	}
-	current, err := t.bind(ctx, dropped, source)
-	sameSource = current.SourceSerial == dropped.SourceSerial && slices.Equal(current.Columns, dropped.Columns)
-	return edge, sameSource, err
+	if len(old.interpolated) > 0 && len(t.interpolated) == 0 {
+		return old.firstUnfrozen(math.MinInt64)
+	}
+	return old.frozenBefore(math.MinInt64)
+}
+
+// continues reports whether the values that old has read still exist, and old has written each existing
+// column of the target that the rollup writes. tags are those of the source.
+func (t *target) continues(ctx context.Context, old *predecessor, source meta.Database, tags []sql.Column) (bool, error) {
+	if old == nil {
+		return false, nil
+	}
+	current, err := t.bind(ctx, old.record, source)
+	if err != nil {
+		return false, err
+	}
+	if current.SourceSerial != old.record.SourceSerial || !slices.Equal(current.Columns, old.record.Columns) {
+		return false, nil
+	}
+	oldTarget := &target{definition: old.definition, service: t.service, session: t.session}
+	written, _ := oldTarget.resultColumns(ctx, tags) // a query that no longer compiles must not block its successor
+	columns, err := t.resultColumns(ctx, tags)
+	if err != nil {
+		return false, err
+	}
+	have, err := t.service.fetchSchema(ctx, t.db, t.Target.Name)
+	if err != nil {
+		return false, err
+	}
+	isForeign := func(c sql.Column) bool {
+		return catalog.IndexOf(have.Columns, c.Name) >= 0 && catalog.IndexOf(written, c.Name) < 0
+	}
+	return !slices.ContainsFunc(columns[1:], isForeign), nil
 }
 
 // checkForeignResults fails if the rollup could replace the result of any closed window.

@@ -105,6 +105,11 @@ func TestNewStreamKeepsResultsOfLostRows(t *testing.T) {
 			d.run("DROP STABLE d.m", "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)")
 			d.insert(23, 2)
 		},
+		"new column that the last stream did not read": func(d *summarizedDay) {
+			d.run("DROP STREAM s", "CREATE STREAM s"+strings.Replace(daily, "SUM(v) total", "COUNT(*) n", 1), "DROP STREAM s")
+			d.run("ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT")
+			d.insert(23, 2)
+		},
 		"new column": func(d *summarizedDay) {
 			d.run("ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT")
 			d.insert(23, 2)
@@ -227,4 +232,29 @@ func TestRestoredTargetOfRunningStream(t *testing.T) {
 	if code != 0 || !strings.Contains(out, advice[0]) {
 		t.Errorf("got exit code %d and %s, want a warning", code, out)
 	}
+}
+
+// With TWA, FROZEN BEFORE protects one more window. That stays frozen for a successor without TWA.
+func TestNewStreamWithoutInterpolation(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.run("DROP STREAM s", "ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT")
+	withMean := strings.Replace(daily, "total", "total, TWA(v) mean", 1)
+	create := "CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+withMean, frozenOption)
+	d.run(create+withMean, "DROP STREAM s")
+	d.run("CREATE STREAM s " + adviceOf(t, d.c, create+daily, frozenOption) + daily)
+	d.insert(24, 4)
+	d.checkTotals("3 4")
+}
+
+// An expiry that preceded the first stream has frozen none of its results.
+func TestNewStreamAfterIgnoredExpiry(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t, "dropGrace 0")
+	d.expireMorning()
+	d.run("DROP STREAM s", "DROP STABLE h.r", "ALTER DATABASE d KEEP 100d", "CREATE STREAM s"+daily)
+	d.checkTotals("2")
+	d.run("DROP STREAM s", "CREATE STREAM s"+daily)
+	d.insert(1, 4)
+	d.checkTotals("6")
 }
