@@ -38,6 +38,9 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 		return r, err
 	}
 	old := t.predecessor(source)
+	if err := t.checkLayout(ctx, old); err != nil {
+		return r, err
+	}
 	sameSource, err := t.continues(ctx, old, source, tags)
 	if err != nil {
 		return r, err
@@ -130,6 +133,34 @@ func (t *target) continues(ctx context.Context, old *predecessor, source meta.Da
 		return catalog.IndexOf(have.Columns, c.Name) >= 0 && catalog.IndexOf(written, c.Name) < 0
 	}
 	return !slices.ContainsFunc(columns[1:], isForeign), nil
+}
+
+// checkLayout fails if the rollup would write beside existing results instead of replacing them. Without a
+// predecessor, it notices only that the newest result is not at the start of a window.
+func (t *target) checkLayout(ctx context.Context, old *predecessor) error {
+	if old != nil && t.hasLayoutOf(old.definition, t.service.Now()) {
+		return nil
+	}
+	newest, found, err := t.newestReplaceable(ctx, math.MaxInt64)
+	if err != nil || !found {
+		return err
+	}
+	if old == nil && t.window(newest).From == newest {
+		return nil
+	}
+	return invalid("the target %s has results for another INTERVAL, TIMEZONE or SUBTABLE, so rows would count twice: use the earlier settings, or choose another target", t.Target)
+}
+
+// hasLayoutOf reports whether d has the windows and the table names of o. It compares a window in each
+// month of the last year, because time zones may differ only in summer.
+func (d *definition) hasLayoutOf(o *definition, now time.Time) bool {
+	for month := range 12 {
+		ts := d.precision.Of(now.AddDate(0, -month, 0))
+		if d.window(ts) != o.window(ts) {
+			return false
+		}
+	}
+	return d.childName("*") == o.childName("*")
 }
 
 // checkForeignResults fails if the rollup could replace the result of any closed window.

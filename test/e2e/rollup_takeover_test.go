@@ -258,3 +258,28 @@ func TestNewStreamAfterIgnoredExpiry(t *testing.T) {
 	d.insert(1, 4)
 	d.checkTotals("6")
 }
+
+// Results for other windows or in other tables would stay beside the new ones, and count twice.
+func TestNewStreamWithOtherWindows(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	changed := func(old, text string) string {
+		return "CREATE STREAM s RECOMPUTE" + strings.Replace(daily, old, text, 1)
+	}
+	d.run("DROP STREAM s")
+	for _, statement := range []string{
+		changed("1d", "1h"),
+		changed("1d", "1d, 6h"),
+		changed("UTC", "Europe/London"),
+		changed("h.r", "h.r SUBTABLE(CONCAT('x', tbname))"),
+	} {
+		adviceOf(t, d.c, statement, "choose another target")
+	}
+	d.run(changed("1d", "24h"), "DROP STREAM s")
+	d.run(changed("h.r", "h.r SUBTABLE(CONCAT('r_', tbname))"), "DROP STREAM s")
+
+	d.restoreAfter([]string{"DROP DATABASE d"}) // without the record of the dropped stream
+	adviceOf(t, d.c, changed("UTC", "Asia/Tokyo"), "choose another target")
+	d.run("DROP STABLE h.r", changed("1d", "1h"))
+	d.checkTotals("1 2")
+}
