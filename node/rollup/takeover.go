@@ -163,10 +163,17 @@ func (d *definition) hasLayoutOf(o *definition, now time.Time) bool {
 	return d.childName("*") == o.childName("*")
 }
 
-// checkForeignResults fails if the rollup could replace the result of any closed window.
+// checkForeignResults fails if the rollup could replace the result of any window but the open one.
 func (t *target) checkForeignResults(ctx context.Context) error {
 	open := t.window(t.precision.Of(t.service.Now()))
-	newest, found, err := t.newestReplaceable(ctx, open.From)
+	newest, found, err := t.newestReplaceable(ctx, math.MaxInt64)
+	if err != nil || !found {
+		return err
+	}
+	if newest >= open.To {
+		return invalid("the target %s has a result for %s, which is in the future: correct the clock. If the clock is right, DELETE the future results", t.Target, t.formatTime(newest))
+	}
+	newest, found, err = t.newestReplaceable(ctx, open.From)
 	if err != nil || !found {
 		return err
 	}

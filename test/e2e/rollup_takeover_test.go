@@ -283,3 +283,12 @@ func TestNewStreamWithOtherWindows(t *testing.T) {
 	d.run("DROP STABLE h.r", changed("1d", "1h"))
 	d.checkTotals("1 2")
 }
+
+// A clock that is behind does not hide the results from the check.
+func TestStreamCreatedWithClockBehind(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.run("DROP STREAM s", "ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT")
+	bootWithClock(t, d.host, -10*24*time.Hour)
+	adviceOf(t, dial(t, d.host), "CREATE STREAM s"+daily, "correct the clock")
+}
