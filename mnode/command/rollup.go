@@ -132,6 +132,10 @@ func forgetDroppedRollups(v *meta.View, matches func(meta.Rollup) bool) {
 		db := &v.Databases[i]
 		db.DroppedRollups = rollupsWithout(db.DroppedRollups, matches)
 	}
+	for i := range v.Trash {
+		db := &v.Trash[i].Database
+		db.DroppedRollups = rollupsWithout(db.DroppedRollups, matches)
+	}
 }
 
 // rollupsWithout returns a new slice, which is nil if it is empty.

@@ -32,3 +32,17 @@ func TestDroppedRollupsAreBounded(t *testing.T) {
 		t.Errorf("the oldest has the ID %d, want %d", got, maxRollups+1)
 	}
 }
+
+// After UNDROP, the record would claim the results that another rollup has written meanwhile.
+func TestDroppedRollupIsForgottenInTrash(t *testing.T) {
+	r := meta.Rollup{
+		Source: sql.TableName{Database: "a", Name: "m"},
+		Target: sql.TableName{Database: "a", Name: "r"},
+	}
+	v := &meta.View{Databases: []meta.Database{{Name: "a"}}}
+	v.Trash = []meta.TrashedDatabase{{Database: meta.Database{DroppedRollups: []meta.Rollup{r}}}}
+	CreateRollup{Rollup: r}.apply(v, time.Time{})
+	if left := v.Trash[0].Database.DroppedRollups; left != nil {
+		t.Errorf("the trash still has %v", left)
+	}
+}
