@@ -139,6 +139,9 @@ func (j *job) step(ctx context.Context) error {
 	if _, err := j.sourceTable(); err != nil {
 		return err
 	}
+	if _, ok := j.service.Host.View().Database(j.Target.Database); !ok {
+		return fmt.Errorf("the database %s of the target does not exist: UNDROP or restore it, or drop the stream", j.Target.Database)
+	}
 	state, err := j.state()
 	if err != nil {
 		return err
