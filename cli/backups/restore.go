@@ -288,6 +288,9 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	if r.selection.As != "" && isSecondDatabase {
 		return errMultipleDatabases
 	}
+	if err := r.checkNewStreams(ctx, []backup.PartSummary{{Shard: s}}); err != nil {
+		return err
+	}
 	q, err := r.selection.target(s)
 	if err == nil && !r.ready[q.Name] {
 		err = r.create(ctx, q)

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -18,6 +21,79 @@ import (
 var errStaleStream = errors.New("it was failing at the time of the backup, because its source or a column was dropped or renamed. " +
 	"Its target lacks the results since that change. To compute them, move FROZEN BEFORE back to the time of the change")
 
+// A runningStream is a row of SHOW STREAMS.
+type runningStream struct {
+	*sql.CreateStream
+	created time.Time
+}
+
+// recreation returns the statements that drop s and create it again.
+func (s runningStream) recreation() string {
+	return fmt.Sprintf("%s; %s;", &sql.DropStream{Name: s.Name}, s.CreateStream)
+}
+
+// runningStreams returns the streams of the cluster that the account may see.
+func (r *restoreState) runningStreams(ctx context.Context) (streams []runningStream, _ error) {
+	rows, err := r.tool.client.Query(ctx, "SHOW STREAMS")
+	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == errcode.NotSupported { // release 0.1.0
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the streams: %w", err)
+	}
+	for i := range rows.Data {
+		q, sqlErr := parseStream(rows.Text(i, rows.Index("sql")))
+		created, timeErr := time.Parse(time.RFC3339Nano, rows.Text(i, rows.Index("create_time")))
+		if err := errors.Join(sqlErr, timeErr); err != nil {
+			return nil, fmt.Errorf("parse the result of SHOW STREAMS: %w", err)
+		}
+		streams = append(streams, runningStream{q, created})
+	}
+	return streams, nil
+}
+
+func parseStream(text string) (*sql.CreateStream, error) {
+	return meta.Rollup{Text: meta.SQL(text)}.Statement()
+}
+
+// checkNewStreams refuses to restore rows under a stream that has replaced a saved one, and lacks its
+// FROZEN BEFORE. It would compute the windows of which the backup has only some rows.
+func (r *restoreState) checkNewStreams(ctx context.Context, vgroups []backup.PartSummary) (unsafe error) {
+	if !slices.ContainsFunc(vgroups, func(p backup.PartSummary) bool { return len(p.Shard.Streams) > 0 }) {
+		return nil
+	}
+	running, err := r.runningStreams(ctx)
+	if err != nil {
+		return err
+	}
+	for _, s := range running {
+		before := s.FrozenBefore
+		for _, vgroup := range vgroups {
+			s.FreezeBefore(r.predecessorEdge(s, vgroup.Shard))
+		}
+		if s.FrozenBefore.After(before) {
+			unsafe = errors.Join(unsafe, fmt.Errorf("stream %s would replace results whose rows had expired before the backup: first run %s", s.Name, s.recreation()))
+		}
+	}
+	return unsafe
+}
+
+// predecessorEdge returns the FROZEN BEFORE of the saved stream that s has replaced, or zero.
+func (r *restoreState) predecessorEdge(s runningStream, saved backup.Shard) time.Time {
+	readsIt := s.Query.From.Table.Database == cmp.Or(r.selection.As, saved.Database)
+	isSaved := saved.StreamsCreated[s.Name] == s.created.UnixMilli()
+	if !readsIt || isSaved {
+		return time.Time{}
+	}
+	for _, text := range saved.Streams {
+		q, err := parseStream(text) // createStreams reports an error
+		if err == nil && q.Target == s.Target {
+			return q.FrozenBefore
+		}
+	}
+	return time.Time{}
+}
+
 // checkRunningStreams reports the existing streams whose targets were restored. They do not compute the
 // results since the backup again. That is an error if the target's database was missing. Otherwise those
 // results may still exist, and it prints a warning.
@@ -25,20 +101,15 @@ func (r *restoreState) checkRunningStreams(ctx context.Context) (outdated error)
 	if len(r.defined) == 0 {
 		return nil
 	}
-	rows, err := r.tool.client.Query(ctx, "SHOW STREAMS")
-	if err != nil { // for example, the host runs 0.1.0
-		r.tool.printf("Warning: cannot check whether a stream writes into the restored tables: %v", err)
-		return nil
+	running, err := r.runningStreams(ctx)
+	if err != nil {
+		return err
 	}
-	for i := range rows.Data {
-		q, err := meta.Rollup{Text: meta.SQL(rows.Text(i, rows.Index("sql")))}.Statement()
-		if err != nil {
-			return errors.Join(outdated, fmt.Errorf("parse the result of SHOW STREAMS: %w", err))
-		}
+	for _, q := range running {
 		if !r.defined[q.Target] {
 			continue
 		}
-		remedy := fmt.Sprintf("run %s; %s;", &sql.DropStream{Name: q.Name}, q)
+		remedy := "run " + q.recreation()
 		if r.created(q.Target.Database) {
 			outdated = errors.Join(outdated, fmt.Errorf("%s lacks the results of stream %s since the backup: to compute them, %s", q.Target, q.Name, remedy))
 		} else {
@@ -83,13 +154,12 @@ func (r *restoreState) createStreams(ctx context.Context, complete bool) (missin
 
 // createStream creates q, unless a stream already leads from its source to its target.
 func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, complete bool) error {
-	rows, err := r.tool.client.Query(ctx, "SHOW STREAMS")
+	running, err := r.runningStreams(ctx)
 	if err != nil {
 		return err
 	}
-	for i := range rows.Data {
-		sameSource := rows.Text(i, rows.Index("source_table")) == q.Query.From.Table.String()
-		if sameSource && rows.Text(i, rows.Index("target_table")) == q.Target.String() {
+	for _, s := range running {
+		if s.Query.From.Table == q.Query.From.Table && s.Target == q.Target {
 			return nil
 		}
 	}
@@ -99,14 +169,14 @@ func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, co
 	if r.isStale(q.Name) {
 		return errStaleStream
 	}
-	q.Recompute = r.coversResults(ctx, q.Target)
+	q.Recompute = r.coversResults(ctx, q)
 	_, err = r.tool.client.Exec(ctx, q.String())
 	return err
 }
 
-// coversResults reports whether target is known to have no result of a window that began after the backup.
-func (r *restoreState) coversResults(ctx context.Context, target sql.TableName) bool {
-	if r.created(target.Database) {
+// coversResults reports whether the target of q is known to have no window that it lacked at the time of the backup.
+func (r *restoreState) coversResults(ctx context.Context, q *sql.CreateStream) bool {
+	if r.created(q.Target.Database) {
 		return true
 	}
 	var taken time.Time
@@ -115,8 +185,11 @@ func (r *restoreState) coversResults(ctx context.Context, target sql.TableName) 
 			taken = vgroup.Shard.Taken
 		}
 	}
-	after := taken.UTC().Format(time.RFC3339)
-	rows, err := r.tool.client.Query(ctx, fmt.Sprintf("SELECT _rowts FROM %s WHERE _rowts > '%s' LIMIT 1", target, after))
+	after := "'" + taken.UTC().Format(time.RFC3339) + "'"
+	if q.MaxDelay == 0 { // the open window had no result
+		after += " - " + q.Query.Window.Width.String()
+	}
+	rows, err := r.tool.client.Query(ctx, fmt.Sprintf("SELECT _rowts FROM %s WHERE _rowts > %s LIMIT 1", q.Target, after))
 	return err == nil && len(rows.Data) == 0 // a missing target needs no RECOMPUTE
 }
 
@@ -138,7 +211,7 @@ func (r *restoreState) isStale(stream string) bool {
 
 // savedStream parses a stream of a vgroup, and freezes the windows whose rows the restore has skipped.
 func (r *restoreState) savedStream(s backup.Shard, text string) (*sql.CreateStream, error) {
-	q, err := meta.Rollup{Text: meta.SQL(text)}.Statement()
+	q, err := parseStream(text)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ func (r *restoreState) check(ctx context.Context, vgroups []backup.PartSummary) 
 			return err
 		}
 	}
-	return nil
+	return r.checkNewStreams(ctx, vgroups)
 }
 
 // checkTarget reports whether a database exists. It fails if the restore may not use or create it.

@@ -32,6 +32,9 @@ type Shard struct {
 	// Streams has a CREATE STREAM for each rollup that reads the database. Its FROZEN BEFORE is the time
 	// before which this vgroup lacks rows.
 	Streams []string `json:"streams,omitempty"`
+	// StreamsCreated has their creation times in Unix milliseconds, by name. Those distinguish a saved
+	// rollup from a later one of the same name.
+	StreamsCreated map[string]int64 `json:"streams_created,omitempty"`
 	// StaleStreams names the streams whose source, or one of its columns, was dropped or replaced. They lack
 	// the results since then, and their FROZEN BEFORE is the time of the backup.
 	StaleStreams []string `json:"stale_streams,omitempty"`

@@ -94,19 +94,12 @@ func (m *trashMerge) checkStreams() error {
 		if slices.ContainsFunc(m.to.Rollups, func(o meta.Rollup) bool { return o.Target == r.Target }) {
 			continue
 		}
-		q, err := r.Statement()
+		copied := m.sources[r.ID]
+		q, err := m.freeze(r, copied...)
 		if err != nil {
 			return err
 		}
-		copied := m.sources[r.ID]
 		q.Recompute = !slices.ContainsFunc(copied, func(s rollupSource) bool { return s.Replaced })
-		edge := int64(math.MinInt64)
-		for _, s := range copied {
-			edge = max(edge, s.IncompleteBefore)
-		}
-		if edge != math.MinInt64 {
-			q.FreezeBefore(m.from.Options.TimeUnit().Time(edge))
-		}
 		skippedBefore := time.Now().Add(format.KeepMargin - meta.KeepOf(m.to.Options.KeepMinutes))
 		q.FreezeBefore(skippedBefore.Round(time.Second))
 		missing = append(missing, q.String())
@@ -115,6 +108,41 @@ func (m *trashMerge) checkStreams() error {
 		return nil
 	}
 	return meta.Errorf(errcode.Invalid, "all rows of database %s are merged, but not its streams: run %s;", m.to.Name, strings.Join(missing, "; "))
+}
+
+// checkNewStreams refuses to merge rows under a stream that has the target of a dropped database's stream,
+// and would compute the windows from which KEEP had taken rows there.
+func (m *trashMerge) checkNewStreams(sources map[uint64]rollupSource) error {
+	for _, old := range m.from.Rollups {
+		source, ok := sources[old.ID]
+		i := slices.IndexFunc(m.to.Rollups, func(r meta.Rollup) bool { return r.Target == old.Target && r.ID != old.ID })
+		if !ok || i < 0 {
+			continue
+		}
+		saved, savedErr := m.freeze(old, source)
+		q, err := m.to.Rollups[i].Statement()
+		if err := errors.Join(savedErr, err); err != nil {
+			return err
+		}
+		if saved.FrozenBefore.After(q.FrozenBefore) {
+			return meta.Errorf(errcode.Invalid, "stream %s would replace results whose rows have expired: run %s, and repeat the UNDROP, which then prints a safe statement", q.Name, &sql.DropStream{Name: q.Name})
+		}
+	}
+	return nil
+}
+
+// freeze returns the statement of r, with a FROZEN BEFORE that covers the rows that KEEP has taken.
+func (m *trashMerge) freeze(r meta.Rollup, sources ...rollupSource) (*sql.CreateStream, error) {
+	q, err := r.Statement()
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range sources {
+		if s.IncompleteBefore != math.MinInt64 {
+			q.FreezeBefore(m.from.Options.TimeUnit().Time(s.IncompleteBefore))
+		}
+	}
+	return q, nil
 }
 
 func (m *trashMerge) run(ctx context.Context) error {
@@ -231,6 +259,9 @@ func (m *trashMerge) copyGroup(ctx context.Context, g id.Group) error {
 func (m *trashMerge) copyPage(ctx context.Context, g id.Group, from vnode.TrashCursor) (*vnode.TrashCursor, error) {
 	page, err := m.fetchPage(ctx, g, from)
 	if err != nil {
+		return nil, err
+	}
+	if err := m.checkNewStreams(page.Sources); err != nil {
 		return nil, err
 	}
 	m.begun = true

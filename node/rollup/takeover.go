@@ -120,7 +120,11 @@ func (t *target) continues(ctx context.Context, old *predecessor, source meta.Da
 		return false, nil
 	}
 	oldTarget := &target{definition: old.definition, service: t.service, session: t.session}
-	written, _ := oldTarget.resultColumns(ctx, tags) // a query that no longer compiles must not block its successor
+	written, err := oldTarget.resultColumns(ctx, tags)
+	if err != nil { // a query that no longer compiles must not block its successor
+		t.service.Log.Warn("compiling a dropped stream failed", "stream", old.Name, "err", err)
+		return false, nil
+	}
 	columns, err := t.resultColumns(ctx, tags)
 	if err != nil {
 		return false, err

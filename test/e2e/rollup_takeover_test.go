@@ -292,3 +292,69 @@ func TestStreamCreatedWithClockBehind(t *testing.T) {
 	bootWithClock(t, d.host, -10*24*time.Hour)
 	adviceOf(t, dial(t, d.host), "CREATE STREAM s"+daily, "correct the clock")
 }
+
+// The window of the backup may have received further rows, which only its result still has.
+func TestRestoredStreamKeepsWindowOfBackup(t *testing.T) {
+	t.Parallel()
+	h, c := startWithSource(t)
+	query(t, c, "CREATE DATABASE h VGROUPS 1")
+	offset := (time.Now().Unix()/60 + 90) % 120 // the open window began half an hour ago
+	query(t, c, "CREATE STREAM s INTO h.r"+strings.Replace(perSecond, "1s", fmt.Sprintf("2h, %dm", offset), 1))
+	query(t, c, "INSERT INTO d.a VALUES (NOW, 2)")
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", h.HTTP, "--database", "d", dir)
+	query(t, c, "INSERT INTO d.a VALUES (NOW, 4)")
+	bootWithClock(t, h, 3*time.Hour)
+	c = dial(t, h)
+	awaitTotal(t, c, "h.r", 7)
+	query(t, c, "DROP DATABASE d")
+	checkTnodeFails(t, "write FROZEN BEFORE", "restore", "-h", h.HTTP, dir)
+}
+
+// setUpAgain replaces both databases and the stream with empty ones, as an installation script would.
+func (d *summarizedDay) setUpAgain() {
+	d.run("DROP DATABASE d", "DROP DATABASE h", "CREATE DATABASE d VGROUPS 1", "CREATE DATABASE h VGROUPS 1")
+	d.run("CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)", "CREATE STREAM s"+daily)
+}
+
+// A stream that is created before the old rows return does not know which of them had expired.
+func TestRestoreUnderNewStream(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.expireMorning()
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", d.host.HTTP, dir)
+	restore := []string{"restore", "-h", d.host.HTTP, "--merge", dir}
+	mustRunTnode(t, restore...) // the saved stream knows
+	d.setUpAgain()
+	code, out := runTnode(t, restore...)
+	advice := regexp.MustCompile("(DROP STREAM .*?); (.*);").FindStringSubmatch(out)
+	if code == 0 || advice == nil {
+		t.Fatalf("got exit code %d and %s, want a refusal", code, out)
+	}
+	d.run(advice[1:]...)
+	mustRunTnode(t, restore...)
+	d.insert(24, 4)
+	d.checkTotals("3 4")
+}
+
+func TestUndropUnderNewStream(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.expireMorning()
+	d.setUpAgain()
+	d.run("UNDROP DATABASE h")
+	d.run(adviceOf(t, d.c, "UNDROP DATABASE d", "DROP STREAM s"))
+	d.run(adviceOf(t, d.c, "UNDROP DATABASE d", "CREATE STREAM .*;"))
+	d.insert(24, 4)
+	d.checkTotals("3 4")
+}
+
+func TestIdleStreamWithoutTargetDatabase(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.run("DROP DATABASE h")
+	awaitStreamError(t, d.c, "database h")
+	d.run("UNDROP DATABASE h")
+	d.checkTotals("3")
+}
