@@ -75,8 +75,8 @@ func initCommand() *cli.Command {
 	}
 }
 
-// initSettings returns the settings for one or two hosts and the flags. It detects fqdn unless --set
-// gives it.
+// initSettings returns the settings for one or two hosts and the flags. It detects fqdn and serverPort
+// unless --set gives them.
 func initSettings(c *cli.Context, hosts []string, arbitrator string) ([]conf.Setting, error) {
 	settings := []conf.Setting{{Key: "firstEp", Value: hosts[0]}}
 	if len(hosts) == 2 {
@@ -100,20 +100,34 @@ func initSettings(c *cli.Context, hosts []string, arbitrator string) ([]conf.Set
 		}
 		settings = append(settings, conf.Setting{Key: "serviceAddress", Value: address})
 	}
-	hasFQDN := false
+	given := map[string]string{}
 	for _, line := range c.StringSlice("set") {
 		key, value, _ := strings.Cut(line, "=")
 		settings = append(settings, conf.Setting{Key: key, Value: value})
-		hasFQDN = hasFQDN || strings.EqualFold(key, "fqdn")
+		given[strings.ToLower(key)] = value
 	}
+	own, hasFQDN := given["fqdn"]
 	if !hasFQDN {
-		own, err := localHostName(c.Context, hosts)
-		if err != nil {
+		var err error
+		if own, err = localHostName(c.Context, hosts); err != nil {
 			return nil, err
 		}
 		settings = append(settings, conf.Setting{Key: "fqdn", Value: own})
 	}
+	if port := portOf(own, hosts); port != "" && given["serverport"] == "" {
+		settings = append(settings, conf.Setting{Key: "serverPort", Value: port})
+	}
 	return settings, nil
+}
+
+// portOf returns the port that hosts gives for name. It returns "" if there is none, or if name occurs twice.
+func portOf(name string, hosts []string) string {
+	matches := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return withoutPort(host) != name })
+	if len(matches) != 1 {
+		return ""
+	}
+	_, port, _ := net.SplitHostPort(matches[0])
+	return port
 }
 
 // checkServiceAddress returns an error if this machine could not take address, or if it belongs to

@@ -71,6 +71,22 @@ func TestInitSetsReplicaOnlyForAPairWithoutOne(t *testing.T) {
 	}
 }
 
+func TestInitTakesThePortOfThisHost(t *testing.T) {
+	for args, want := range map[string]uint16{
+		"127.0.0.1:7030":                       7030,
+		"203.0.113.1:7030 127.0.0.1":           6030,
+		"--set fqdn=b a:7030 b:7130":           7130,
+		"--set fqdn=a a:6030 a:7030":           6030,
+		"--set serverPort=7130 127.0.0.1:7030": 7130,
+	} {
+		path := filepath.Join(t.TempDir(), "tnode.cfg")
+		code := run(t.Context(), append([]string{"tnode", "init", "-c", path}, strings.Fields(args)...))
+		if got, _, err := readConfig(path); code != 0 || err != nil || got.ServerPort != want {
+			t.Errorf("%s: exit code %d, error %v, serverPort %d, want %d", args, code, err, got.ServerPort, want)
+		}
+	}
+}
+
 func TestInitName(t *testing.T) {
 	for name, valid := range map[string]bool{"Plant #1": true, "a\nreplica 3": false} {
 		path := filepath.Join(t.TempDir(), "tnode.cfg")
