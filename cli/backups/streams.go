@@ -19,7 +19,7 @@ import (
 // This file restores streams, the rollups of a database. It runs in the goroutine of Restore.
 
 var errStaleStream = errors.New("it was failing at the time of the backup, because its source or a column was dropped or renamed. " +
-	"Its target lacks the results since that change. To compute them, move FROZEN BEFORE back to the time of the change")
+	"Its target lacks the results since that change. To compute them, omit FROZEN BEFORE. If that is refused, add the one from the error")
 
 // A runningStream is a row of SHOW STREAMS.
 type runningStream struct {

@@ -40,7 +40,7 @@ type RollupColumn struct {
 // not the one that r has summarized. Its results would replace those of values that no longer exist.
 // index is catalog.Schema.LiveIndex.
 func (r Rollup) CheckSource(serial uint64, index func(column string) int) error {
-	const remedy = "drop the stream and create it again. To keep the results of values that are gone, add FROZEN BEFORE with the time of the change"
+	const remedy = "drop the stream and create it again. If that is refused, add the FROZEN BEFORE from its error"
 	if serial != r.SourceSerial {
 		return fmt.Errorf("the source %s was dropped and created again. UNDROP STABLE merges the old rows into it. With or without them, %s", r.Source, remedy)
 	}
