@@ -55,6 +55,14 @@ func TestSiteWithoutIntervalGoesSilent(t *testing.T) {
 	})
 }
 
+// GRANT REPLICATE would let the site delete at the hub, so the error must not recommend it.
+func TestSiteForgetsAsSite(t *testing.T) {
+	t.Parallel()
+	s := startSiteAndHub(t)
+	query(t, s.atSite, "DROP PIPE hub")
+	checkTnodeFails(t, "tnode pipe start --as-site", s.pipe("start", s.hub.HTTP, "plant")...)
+}
+
 // The account of a site cannot read the hub's cluster ID, so the tool cannot recognize another address of it.
 func TestSiteStartsAgainWithAnotherAddress(t *testing.T) {
 	t.Parallel()

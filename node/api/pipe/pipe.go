@@ -139,8 +139,10 @@ func (h *handler) checkReplicate(ctx context.Context, s access.Session, database
 		need.Right = sql.RightUpload
 	}
 	if err := h.rights.Allow(ctx, s, pipeRequest(database), need); err != nil {
-		if account, _ := h.host.View().User(s.User); !noRemovals && account.MayUpload(database) {
-			return fmt.Errorf("user %s has only UPLOAD on database %s, and this pipe would also replicate DELETE and DROP: create it with tnode pipe start --as-site", s.User, database)
+		account, _ := h.host.View().User(s.User)
+		isSite := slices.ContainsFunc(account.Grants, func(g meta.Grant) bool { return g.Upload })
+		if isSite && !noRemovals {
+			return fmt.Errorf("user %s has only UPLOAD, and this pipe would also replicate DELETE and DROP into database %s: remove it, and create it with tnode pipe start --as-site", s.User, database)
 		}
 		return err
 	}
@@ -202,7 +204,7 @@ const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]
 
 // restoredSiteAdvice never suggests dropping the sink's database, which has rows that the source lacks.
 const restoredSiteAdvice = "database %[1]s holds data restored from a backup at the source, which would replace values that the sink has received since that backup. " +
-	"To accept that, run at the source: ALTER DATABASE %[1]s REPLICATE 1. See docs/reference/hub.md#refill-a-lost-site"
+	"To accept that, run at the source: ALTER DATABASE %[1]s REPLICATE 1. To keep those values, see docs/reference/hub.md#refill-a-lost-site"
 
 // restoredHubAdvice is its counterpart for a restored sink.
 const restoredHubAdvice = "database %[1]s holds data restored from a backup at the sink, which keeps its values where the source has corrected them since that backup. " +
