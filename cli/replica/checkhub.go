@@ -54,6 +54,10 @@ func (p clusterPair) compareDatabaseWithHub(ctx context.Context, c *comparison, 
 	if err != nil {
 		return err
 	}
+	if hubOptions.keepMinutes < siteOptions.keepMinutes {
+		c.add(Note, "database "+f.database, remedy{}, "%s at the hub, but %s at the site: the hub does not keep older rows, and they are not compared",
+			hubOptions.options["keep"], siteOptions.options["keep"])
+	}
 	oldest, _ := checksumBounds(time.Now(), siteOptions, hubOptions)
 	t := streamSamples{before: []databaseStreams{f}}
 	siteTables, err := site.readTables(ctx, f.database, oldest)
@@ -109,7 +113,7 @@ func (c *comparison) compareWithHub(f databaseStreams, site, hub map[string]tabl
 	case !resynced:
 		c.add(Undecided, subject, fix, "%s, but rows that the site has deleted can hide missing ones; only a resync finds those", counted)
 	default:
-		c.add(Equal, subject, remedy{}, "after a resync, %s; the site has %s. Values that were changed at the hub are not detected", counted, screen.Count(rows, "row"))
+		c.add(Equal, subject, remedy{}, "after a resync, %s; the check covered %s of the site. Values that were changed at the hub are not detected", counted, screen.Count(rows, "row"))
 	}
 }
 

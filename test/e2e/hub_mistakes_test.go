@@ -104,6 +104,16 @@ func TestCheckOfASiteThatHasDeletedRows(t *testing.T) {
 	awaitCell(t, s.atHub, "SELECT COUNT(*) AS n FROM plant_ship7.t", "n", "4")
 }
 
+func TestCheckOfAHubWithAShorterKeep(t *testing.T) {
+	t.Parallel()
+	s := startSiteAndHub(t)
+	query(t, s.atHub, "GRANT READ ON plant_ship7.* TO ship7")
+	query(t, s.atHub, "ALTER DATABASE plant_ship7 KEEP 30d")
+	if _, out := runTnode(t, s.pipe("check", s.hub.HTTP)...); !strings.Contains(out, "KEEP 30d at the hub") {
+		t.Errorf("the check does not report the shorter KEEP: %s", out)
+	}
+}
+
 // A restored database is no copy of whatever database has the site's name at the hub.
 func TestRestoredSiteTakesTheNameOfAnother(t *testing.T) {
 	t.Parallel()
