@@ -44,7 +44,7 @@ func (b *bench) measureRollup(ctx context.Context) error {
 	}
 	var without, with []result
 	for round := range 2 * *rounds {
-		hasStream := round%2 == 1
+		hasStream := (round+1)/2%2 == 1 // no, yes, yes, no: a drift of the machine then affects both alike
 		setUp := []string{
 			"DROP DATABASE IF EXISTS live", fmt.Sprintf("CREATE DATABASE live REPLICA 2 VGROUPS %d", *vgroups),
 			"CREATE STABLE live.s (ts TIMESTAMP, v DOUBLE) TAGS (n INT)",
@@ -62,6 +62,7 @@ func (b *bench) measureRollup(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		fmt.Printf("round %d: %.0f rows/s, stream: %v\n", round+1, f.rowsPerSecond, hasStream)
 		if hasStream {
 			with = append(with, f)
 		} else {
