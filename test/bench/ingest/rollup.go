@@ -44,7 +44,10 @@ func (b *bench) measureRollup(ctx context.Context) error {
 	}
 	var without, with []result
 	for round := range 2 * *rounds {
-		hasStream := (round+1)/2%2 == 1 // no, yes, yes, no: a drift of the machine then affects both alike
+		// The order is yes, no, no, yes, so that a drift of the machine affects both alike. The last round
+		// leaves its stream for printIdlePasses.
+		remaining := 2*(*rounds) - round
+		hasStream := remaining%4 < 2
 		setUp := []string{
 			"DROP DATABASE IF EXISTS live", fmt.Sprintf("CREATE DATABASE live REPLICA 2 VGROUPS %d", *vgroups),
 			"CREATE STABLE live.s (ts TIMESTAMP, v DOUBLE) TAGS (n INT)",
