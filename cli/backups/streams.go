@@ -42,14 +42,21 @@ func (r *restoreState) runningStreams(ctx context.Context) (streams []runningStr
 		return nil, fmt.Errorf("list the streams: %w", err)
 	}
 	for i := range rows.Data {
-		q, sqlErr := parseStream(rows.Text(i, rows.Index("sql")))
-		created, timeErr := time.Parse(time.RFC3339Nano, rows.Text(i, rows.Index("create_time")))
-		if err := errors.Join(sqlErr, timeErr); err != nil {
+		s, err := parseRunningStream(rows.Text(i, rows.Index("sql")), rows.Text(i, rows.Index("create_time")))
+		if err != nil {
 			return nil, fmt.Errorf("parse the result of SHOW STREAMS: %w", err)
 		}
-		streams = append(streams, runningStream{q, created})
+		streams = append(streams, s)
 	}
 	return streams, nil
+}
+
+func parseRunningStream(text, created string) (s runningStream, err error) {
+	if s.CreateStream, err = parseStream(text); err != nil {
+		return s, err
+	}
+	s.created, err = time.Parse(time.RFC3339Nano, created)
+	return s, err
 }
 
 func parseStream(text string) (*sql.CreateStream, error) {
