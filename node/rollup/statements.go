@@ -31,7 +31,9 @@ import (
 func (s *Service) Execute(ctx context.Context, session access.Session, statement sql.Statement) (*route.Part, error) {
 	switch q := statement.(type) {
 	case *sql.CreateStream:
-		err := s.create(ctx, session, q)
+		ctx, cancel := context.WithTimeoutCause(ctx, 2*s.MaxWait, outcome.ErrWaitTimeout) // it runs several statements
+		defer cancel()
+		err := s.Router.RetryOnReroute(ctx, func() error { return s.create(ctx, session, q) })
 		if q.IfNotExists && errors.Is(err, &meta.Error{Code: errcode.StreamExists}) {
 			return nil, nil
 		}
@@ -58,8 +60,6 @@ func qualify(q sql.CreateStream, session access.Session) *sql.CreateStream {
 
 // create checks the statement, creates or extends the target, and then stores the rollup.
 func (s *Service) create(ctx context.Context, session access.Session, q *sql.CreateStream) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, 2*s.MaxWait, outcome.ErrWaitTimeout) // it runs several statements
-	defer cancel()
 	recompute := q.Recompute
 	q = qualify(*q, session)
 	r := meta.Rollup{Name: q.Name, Owner: q.Owner, Source: q.Query.From.Table, Target: q.Target, Text: meta.SQL(q.String())}
