@@ -247,7 +247,7 @@ func (j *job) edge(state sourceState) int64 {
 func (j *job) relevantWindows(state sourceState, now time.Time) block.Range {
 	r := j.closedWindows(state, now)
 	if expiry := state.applied.Expiry; len(j.interpolated) > 0 && expiry.HasRows {
-		r.From = j.window(max(j.edge(state), expiry.OldestRow)).From
+		r.From = j.window(max(j.vnode.OldestWritable(0), expiry.OldestRow)).From
 	}
 	return r
 }

@@ -295,14 +295,14 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 }
 
 // afterExpiredValues returns the windows in span whose results were interpolated from a value that has
-// expired (U2). Such a window has the oldest value of its table, and follows a result before edge. A gap
-// longer than KEEP does not count, because that value was gone when the window began.
+// expired (U2). Such a window has its table's first value since edge, and follows a result before edge
+// whose values are gone. A gap longer than KEEP does not count, because that value was gone when the window began.
 func (p *pass) afterExpiredValues(ctx context.Context, tables []string, span block.Range, edge int64) (map[resultKey]bool, error) {
 	keep := int64(p.target.sourceKeep / p.precision.Unit())
 	frozen := map[resultKey]bool{}
 	for _, call := range p.interpolated {
-		oldest := map[string]int64{} // by child, the window of the oldest value
-		err := p.eachTime(ctx, p.outermost("first", call.value, p.Query.Where, tables, block.Range{From: math.MinInt64, To: span.To}), func(table string, ts int64) {
+		oldest := map[string]int64{} // by child, the window of the first value since edge
+		err := p.eachTime(ctx, p.outermost("first", call.value, p.Query.Where, tables, block.Range{From: edge, To: span.To}), func(table string, ts int64) {
 			if ts >= span.From {
 				oldest[p.childName(table)] = p.window(ts).From
 			}
@@ -313,10 +313,21 @@ func (p *pass) afterExpiredValues(ctx context.Context, tables []string, span blo
 		if len(oldest) == 0 {
 			continue
 		}
+		beforeEdge := block.Range{From: math.MinInt64, To: edge}
+		remaining := map[string]int64{} // by child, the time of the last value before edge
+		err = p.eachTime(ctx, p.outermost("last", call.value, p.Query.Where, tables, beforeEdge), func(table string, ts int64) {
+			remaining[p.childName(table)] = ts
+		})
+		if err != nil {
+			return nil, err
+		}
 		result := &sql.Ref{Name: p.target.columns[call.item]}
-		previous := p.outermost("last", result, nil, slices.Collect(maps.Keys(oldest)), block.Range{From: math.MinInt64, To: edge})
+		previous := p.outermost("last", result, nil, slices.Collect(maps.Keys(oldest)), beforeEdge)
 		previous.From = &sql.Source{Table: p.Target}
 		err = p.eachTime(ctx, previous, func(child string, ts int64) {
+			if last, ok := remaining[child]; ok && last >= ts {
+				return
+			}
 			if start := oldest[child]; p.window(ts).To > start-keep {
 				frozen[resultKey{strings.Clone(child), start}] = true
 			}

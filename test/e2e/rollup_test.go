@@ -264,6 +264,36 @@ func TestStreamAfterExpiredValue(t *testing.T) {
 	checkCells(t, c, "SELECT total FROM h.r_gap", "5 395")
 }
 
+// After KEEP is lengthened, a late row among the expired ones counts only if it is the previous value.
+func TestStreamAfterRowAmongExpiredOnes(t *testing.T) {
+	t.Parallel()
+	_, c := startSingle(t, "dropGrace 0")
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	query(t, c, "CREATE DATABASE h VGROUPS 1")
+	query(t, c, "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)")
+	start := time.Now().Truncate(time.Hour).Add(-40 * time.Hour)
+	insert := func(table string, halfHours time.Duration, v int) {
+		ts := start.Add(halfHours * time.Hour / 2).UnixMilli()
+		query(t, c, fmt.Sprintf("INSERT INTO d.%s USING d.m TAGS (1) VALUES (%d, %d)", table, ts, v))
+	}
+	insert("gap", -39, 0)
+	insert("gap", 1, 400)
+	insert("young", 1, 400)
+	query(t, c, "CREATE STREAM s INTO h.r AS SELECT _wstart, ROUND(TWA(v)) total FROM d.m PARTITION BY tbname INTERVAL(1h)")
+	awaitTotal(t, c, "h.r", 5+395+400)
+	query(t, c, "ALTER DATABASE d KEEP 2d")
+	awaitRowCount(t, c, "d.m", 2)
+	query(t, c, "ALTER DATABASE d KEEP 100d")
+	awaitCell(t, c, "SHOW STREAMS", "status", "ready")
+
+	insert("gap", -59, 400)
+	insert("gap", 1, 400)
+	awaitCell(t, c, "SHOW STREAMS", "status", "ready")
+	checkCells(t, c, "SELECT total FROM h.r_gap", "5 395")
+	insert("young", -39, 0)
+	awaitTotal(t, c, "h.r_young", 395)
+}
+
 // Streams that wait for an unavailable target do not block another one.
 func TestStreamBesideUnavailableTarget(t *testing.T) {
 	t.Parallel()

@@ -21,7 +21,10 @@ import (
 // model computes their results with its own arithmetic. Several steps run between two checks, so that
 // they race with the passes.
 
-const dayMillis = 24 * 60 * 60 * 1000
+const (
+	dayMillis    = 24 * 60 * 60 * 1000
+	rollupTables = 6
+)
 
 // A windowKey identifies one row of a target.
 type windowKey struct {
@@ -43,6 +46,14 @@ type rollupRun struct {
 
 	settled map[windowKey]string // the targets at the last check
 	raced   map[windowKey]bool   // the windows that may have been written since
+
+	beforeExpiry map[expectedResult]string // the means that were interpolated from a value that has expired
+}
+
+// An expectedResult is the result that the visible rows give for a window.
+type expectedResult struct {
+	windowKey
+	result string
 }
 
 func TestRollups(t *testing.T) {
@@ -67,6 +78,7 @@ func runRollups(t *testing.T, grace bool) {
 		cluster: startCluster("pair", programs.NewCluster(t, 2, config...)), random: rand.New(rand.NewPCG(seed, 0)), grace: grace,
 		first: (time.Now().UnixMilli()/dayMillis - 30) * dayMillis,
 		rows:  map[string]map[int64][2]int{}, sites: map[string]int{}, raced: map[windowKey]bool{},
+		beforeExpiry: map[expectedResult]string{},
 	}
 	r.exec("CREATE DATABASE d REPLICA 2 VGROUPS 2 KEEP 100d")
 	r.exec("CREATE DATABASE h REPLICA 2 VGROUPS 2")
@@ -144,8 +156,13 @@ func (r *rollupRun) results() map[windowKey]string {
 				continue
 			}
 			key := windowKey{"means_" + name, start}
-			hasOldestValue := len(curve) > 0 && curve[0]-curve[0]%dayMillis == start
-			if hasOldestValue && r.hasMeanBefore(key.child, frozenTo) { // frozen, once it has a result
+			next, _ := slices.BinarySearch(curve, frozenTo)
+			followsEdge := next < len(curve) && curve[next]-curve[next]%dayMillis == start
+			var previous int64
+			if next > 0 {
+				previous = curve[next-1]
+			}
+			if followsEdge && r.hasMeanBetween(key.child, previous, frozenTo) { // frozen, once it has a result
 				r.raced[key] = r.raced[key] || r.settled[key] == ""
 				continue
 			}
@@ -155,10 +172,10 @@ func (r *rollupRun) results() map[windowKey]string {
 	return all
 }
 
-// hasMeanBefore reports whether a table of h.means has a result other than NULL before a time.
-func (r *rollupRun) hasMeanBefore(child string, ts int64) bool {
+// hasMeanBetween reports whether a table of h.means has a result other than NULL between two times.
+func (r *rollupRun) hasMeanBetween(child string, after, before int64) bool {
 	for key, result := range r.settled {
-		if key.child == child && key.start < ts && !sameResult(result, "0") {
+		if key.child == child && after < key.start && key.start < before && !sameResult(result, "0") {
 			return true
 		}
 	}
@@ -231,6 +248,7 @@ func (r *rollupRun) checkWhen(status string) {
 	}
 	for _, key := range slices.Concat(slices.Collect(maps.Keys(got)), slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(r.settled))) {
 		switch day := (key.start - r.first) / dayMillis; {
+		case got[key] != "" && got[key] == r.beforeExpiry[expectedResult{key, want[key]}]: // U2: expiry alone changes no result
 		case want[key] != "" && !sameResult(got[key], want[key]):
 			r.T.Fatalf("U1, U4: %s has %q on day %d, want %q", key.child, got[key], day, want[key])
 		case got[key] == "" && r.settled[key] != "":
@@ -282,7 +300,7 @@ func (r *rollupRun) write(name string, times ...int64) {
 }
 
 func (r *rollupRun) insert() {
-	r.write(fmt.Sprint("t", r.random.IntN(6)), r.anyTime(), r.anyTime(), r.anyTime(), r.anyTime())
+	r.write(fmt.Sprint("t", r.random.IntN(rollupTables)), r.anyTime(), r.anyTime(), r.anyTime(), r.anyTime())
 }
 
 // deleteFrom deletes three days of a table, and returns their rows.
@@ -364,14 +382,17 @@ func (r *rollupRun) changeKeep() {
 		return
 	}
 	day := r.first + (2+r.random.Int64N(6))*dayMillis
-	for _, name := range slices.Sorted(maps.Keys(r.rows)) {
-		r.write(name, day, day+dayMillis-60_000)
+	for i := range rollupTables { // so that rows expire in every vgroup that can get any
+		r.write(fmt.Sprint("t", i), day, day+dayMillis-60_000)
 	}
 	r.check()
 	r.edge = day + dayMillis/2
 	r.exec("ALTER DATABASE d KEEP %dm", (time.Now().UnixMilli()-r.edge)/60_000)
 	if !r.grace {
 		r.loseHiddenRows()
+	}
+	for key, result := range r.results() {
+		r.beforeExpiry[expectedResult{key, result}] = r.settled[key]
 	}
 	r.write(r.anyTable(), day+1410*60_000) // into the frozen window
 }
