@@ -181,7 +181,8 @@ func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, co
 	return err
 }
 
-// coversResults reports whether the target of q is known to have no window that it lacked at the time of the backup.
+// coversResults reports whether all results in the target of q are of windows from before the backup.
+// It returns false if it cannot read the target.
 func (r *restoreState) coversResults(ctx context.Context, q *sql.CreateStream) bool {
 	if r.created(q.Target.Database) {
 		return true

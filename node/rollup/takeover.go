@@ -20,9 +20,9 @@ import (
 // This file binds a new rollup to its source, and decides whether it may replace the results that its
 // target has already (U7). Those may be all that is left of their rows.
 //
-// A source knows which rows it has lost itself. It does not know what a restore, a pipe or an import has
-// left out. Its record is therefore enough only if the results are those of a predecessor: a dropped
-// rollup of the same super table, whose columns still exist. Otherwise the statement needs RECOMPUTE.
+// A source records its own expired rows, but not the rows that a restore, a pipe or an import has omitted.
+// That record is therefore enough only if the results are those of a predecessor: a dropped rollup of
+// the same super table, whose columns still exist. Otherwise the statement needs RECOMPUTE.
 
 // maxIgnoredExpiries bounds meta.Rollup.IgnoredExpiries. The windows of further ones are frozen.
 const maxIgnoredExpiries = 1024

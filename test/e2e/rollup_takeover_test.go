@@ -211,7 +211,7 @@ func TestRestoredStreamKeepsNewerResults(t *testing.T) {
 	checkTnodeFails(t, "write FROZEN BEFORE", "restore", "-h", h.HTTP, "--merge", dir)
 }
 
-// A running stream does not notice that its target is older. The restore says how to fill it.
+// A running stream does not notice that its target is older. The restore prints the statements that fill it.
 func TestRestoredTargetOfRunningStream(t *testing.T) {
 	t.Parallel()
 	d := newSummarizedDay(t)

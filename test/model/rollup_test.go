@@ -99,7 +99,7 @@ func runRollups(t *testing.T, grace bool) {
 			r.check()
 		}
 	}
-	if r.edge == 0 { // every run ends with the combination in which only the streams know what has expired
+	if r.edge == 0 { // every run ends with the combination in which only FROZEN BEFORE records the expiry
 		r.changeKeep()
 	}
 	r.restore()
