@@ -38,6 +38,7 @@ func TestPushdownKeepsResult(t *testing.T) {
 		"SELECT _wstart t, site k, SUM(v) x FROM st WHERE ts >= @0 + 3a PARTITION BY site INTERVAL(7a, AUTO)",
 		"SELECT ts t, COUNT(*) k, CAST(_wstart AS BIGINT) x FROM st WHERE ts >= @0 PARTITION BY ts INTERVAL(7a, AUTO)",
 		"SELECT _wstart t, site k, TWA(v) x FROM st PARTITION BY tbname INTERVAL(10a)",
+		"SELECT _wstart t, site k, CAST(PREV_TS(v) AS BIGINT) x FROM st PARTITION BY site INTERVAL(10a)",
 		"SELECT _wstart t, site k, MAX(v) x FROM st WHERE ts BETWEEN @0 AND @2 PARTITION BY tbname INTERVAL(1a) FILL(PREV)",
 		"SELECT _wstart t, site k, COUNT(*) x FROM st PARTITION BY site SESSION(ts, 1a)",
 		"SELECT _wstart t, v k, COUNT(*) x FROM r1 STATE_WINDOW(v)",

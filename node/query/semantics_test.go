@@ -66,6 +66,17 @@ func TestRowTime(t *testing.T) {
 		SELECT ELAPSED(serviced) FROM p1 => 0x2802`)
 }
 
+// PREV_TS skips NULL and empty windows, and stays within the partition and the time range.
+func TestPreviousTime(t *testing.T) {
+	pumpScript(t, `
+		SELECT CAST(_wstart - PREV_TS(flow) AS BIGINT) FROM p1 INTERVAL(1s) => 0, 1000, 1000, 3000
+		SELECT CAST(_wstart - PREV_TS(flow) AS BIGINT) FROM p1 WHERE ts >= @2000 INTERVAL(1s) => 0, 1000, 3000
+		SELECT CAST(_wstart - PREV_TS(rpm) AS BIGINT) FROM p1 INTERVAL(1s) => 0, 1000, 0, 4000
+		SELECT CAST(_wstart - PREV_TS(flow) AS BIGINT) FROM p1 INTERVAL(3s) => 0, 1000, 3000
+		SELECT CAST(_wstart - PREV_TS(flow) AS BIGINT) FROM pumps PARTITION BY tbname INTERVAL(1s) => 0, 1000, 1000, 3000, 0, 0, 4000
+		SELECT PREV_TS(flow) IS NULL FROM p1 => 1`)
+}
+
 // A further time in a subquery can make the row time ambiguous, but never replaces it unasked.
 func TestAmbiguousRowTime(t *testing.T) {
 	pumpScript(t, `

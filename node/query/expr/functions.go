@@ -298,6 +298,10 @@ var sections = []struct {
 			Description: "The time from the first row to the last. With INTERVAL, it reaches each bound of the window that has rows" +
 				" beyond it.",
 			Example: "SELECT ELAPSED(ts, 1m) FROM well"},
+		{Name: "prev_ts", Interpolates: true, params: params{anyX}, aggregate: bindPreviousTime,
+			Description: "With INTERVAL, the time of the last value before the window, from which TWA interpolates. It is NULL if " +
+				"the query reads no such value, or if the window has none. TDengine lacks this function.",
+			Example: "SELECT _wstart, TWA(depth), PREV_TS(depth) FROM well INTERVAL(30s)"},
 		{Name: "irate", params: params{numberX}, aggregate: bindIRate,
 			Description: "The increase per second between the last two values. A decrease counts as a counter reset to 0.",
 			Example:     "SELECT IRATE(depth) FROM well"},

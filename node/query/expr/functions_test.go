@@ -180,7 +180,8 @@ func writeEntry(b *strings.Builder, f *Function) {
 		fmt.Fprintln(b, list)
 	}
 	fmt.Fprintf(b, "```sql\n%s;\n", f.Example)
-	if e := parse(strings.TrimPrefix(f.Example, "SELECT ")); f.Kind != KindInterp {
+	needsExecutor := f.Kind == KindInterp || strings.Contains(f.Example, " INTERVAL(")
+	if e := parse(strings.TrimPrefix(f.Example, "SELECT ")); !needsExecutor {
 		fmt.Fprintf(b, "-- %s\n", show(must(well().run(e)), nil))
 	}
 	b.WriteString("```\n")

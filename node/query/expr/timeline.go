@@ -142,6 +142,62 @@ func (a *elapsed) AppendResult(dst *sql.Values, group int32) error {
 	return nil
 }
 
+// previousTime computes PREV_TS. Its partial state is the time of the last value.
+type previousTime struct{ states[valueTimes] }
+
+type valueTimes struct {
+	hasLast, hasPrevious bool
+	last, previous       int64
+}
+
+func (v *valueTimes) add(ts int64) {
+	if !v.hasLast || ts > v.last {
+		v.hasLast, v.last = true, ts
+	}
+}
+
+func bindPreviousTime(_ *call, a *Aggregate) error {
+	a.Column = timestampType
+	a.State = []sql.Column{timestampType}
+	a.NeedsTime = true
+	a.create = func() Accumulator { return &previousTime{} }
+	return nil
+}
+
+func (a *previousTime) Add(times []int64, args []sql.Values, runs []Run) error {
+	for group, i := range eachRow(runs, args[0].Nulls) {
+		a.groups[group].add(times[i])
+	}
+	return nil
+}
+
+func (a *previousTime) Merge(state []sql.Values, runs []Run) {
+	for group, i := range eachRow(runs, state[0].Nulls) {
+		a.groups[group].add(state[0].Ints[i])
+	}
+}
+
+func (a *previousTime) AppendState(dst []sql.Values) {
+	for _, v := range a.groups {
+		appendIf(&dst[0], v.hasLast, timestamp(v.last))
+	}
+}
+
+func (a *previousTime) Empty(group int32) bool { return !a.groups[group].hasLast }
+
+func (a *previousTime) Extend(group, previous, _ int32, _, _ int64) {
+	if previous >= 0 {
+		v := &a.groups[group]
+		v.hasPrevious, v.previous = true, a.groups[previous].last
+	}
+}
+
+func (a *previousTime) AppendResult(dst *sql.Values, group int32) error {
+	v := a.groups[group]
+	appendIf(dst, v.hasPrevious, timestamp(v.previous))
+	return nil
+}
+
 // instantRate computes IRATE.
 type instantRate struct {
 	states[lastRate]

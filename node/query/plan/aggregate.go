@@ -198,7 +198,7 @@ func (p *planner) grid(q *query, bound []*expr.Aggregate) (*exec.Grid, error) {
 	}
 	grid, err := exec.NewGrid(q.Window, p.env, q.span.From)
 	if err == nil && grid.Overlaps() && interpolates(bound) {
-		return nil, sql.Unsupported("TWA or ELAPSED with SLIDING")
+		return nil, sql.Unsupported("TWA, ELAPSED or PREV_TS with SLIDING")
 	}
 	return grid, err
 }
