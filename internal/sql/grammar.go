@@ -102,6 +102,7 @@ var Grammar = []Topic{{
 		"If the target has results whose rows the source may lack, the statement is refused until FROZEN BEFORE covers them. RECOMPUTE confirms that the source has those rows; it does not apply to results that were frozen, and is not stored. " +
 		"A stream never deletes: a window that has lost all its rows keeps its result. " +
 		"The query may use columns and any aggregate with one result, but no tag, and no function such as NOW. Both databases need the same PRECISION, and a KEEP of two windows, or three with TWA or ELAPSED. " +
+		"For each call of those, the target has a further column with its PREV_TS. " +
 		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. Only a super user may name another account. " +
 		"TIMEZONE applies to windows of days or longer, and defaults to that of the connection. A cluster can have 256 streams, and an ordinary account 64. See docs/guides/rollups.md.",
 	Examples:    []string{"CREATE STREAM hourly INTO pumps_1h AS\n  SELECT _wstart, AVG(flow) AS flow FROM pumps PARTITION BY tbname INTERVAL(1h)"},

@@ -33,7 +33,7 @@ type definition struct {
 }
 
 // An interpolation is a call of TWA or ELAPSED, whose result depends on the nearest value on each side
-// of the window.
+// of the window. Each has a further column in the target, with the time of the previous value.
 type interpolation struct {
 	value sql.Expr
 	item  int // its place in the select list
@@ -120,7 +120,7 @@ func (d *definition) checkDatabases(source, target meta.Database, now time.Time)
 	width := time.Duration(open.To-open.From) * d.precision.Unit()
 	needed := 2
 	if len(d.interpolated) > 0 {
-		needed++ // see firstUnfrozen
+		needed++ // the result is final only when the next window has closed
 	}
 	switch {
 	case target.Options.TimeUnit() != d.precision:
@@ -147,11 +147,7 @@ func (d *definition) frozenBefore(edge int64) int64 {
 
 // firstUnfrozen returns the start of the first window that lacks no rows if those before edge are missing.
 func (d *definition) firstUnfrozen(edge int64) int64 {
-	start := d.ceil(d.frozenBefore(edge))
-	if len(d.interpolated) > 0 { // the result also needs the previous window
-		start = d.window(start).To
-	}
-	return start
+	return d.ceil(d.frozenBefore(edge))
 }
 
 // childName returns the name of the table that holds the results of a source table.
@@ -180,10 +176,15 @@ var (
 	rowTime = &sql.Ref{Name: "_rowts"}
 )
 
-// results returns the rollup's query for some tables and a time range. tbname is its last column.
+// results returns the rollup's query for some tables and a time range. The select list is followed by
+// the previous time of each interpolation, and then by tbname.
 func (d *definition) results(tables []string, span block.Range) *sql.Select {
 	q := *d.Query
-	q.Items = append(slices.Clip(q.Items), sql.Item{Expr: tbname})
+	q.Items = slices.Clone(q.Items)
+	for _, call := range d.interpolated {
+		q.Items = append(q.Items, sql.Item{Expr: &sql.Call{Name: "prev_ts", Args: []sql.Expr{call.value}}})
+	}
+	q.Items = append(q.Items, sql.Item{Expr: tbname})
 	q.Where = restrict(q.Where, tables, span)
 	return &q
 }
@@ -221,20 +222,27 @@ func restrict(filter sql.Expr, tables []string, span block.Range) sql.Expr {
 // within returns filter, which may be nil, with conditions for the time range.
 func within(filter sql.Expr, span block.Range) sql.Expr {
 	if span.From != math.MinInt64 {
-		filter = and(filter, &sql.Binary{Op: sql.OpGe, X: rowTime, Y: &sql.Literal{Value: integer(span.From)}})
+		filter = and(filter, compare(rowTime, sql.OpGe, span.From))
 	}
 	if span.To != math.MaxInt64 {
-		filter = and(filter, &sql.Binary{Op: sql.OpLt, X: rowTime, Y: &sql.Literal{Value: integer(span.To)}})
+		filter = and(filter, compare(rowTime, sql.OpLt, span.To))
 	}
 	return filter
 }
 
-// and combines two conditions, which may be nil.
-func and(x, y sql.Expr) sql.Expr {
+func compare(x sql.Expr, op sql.Op, ts int64) sql.Expr {
+	return &sql.Binary{Op: op, X: x, Y: &sql.Literal{Value: integer(ts)}}
+}
+
+func and(x, y sql.Expr) sql.Expr { return combine(x, sql.OpAnd, y) }
+func or(x, y sql.Expr) sql.Expr  { return combine(x, sql.OpOr, y) }
+
+// combine joins two conditions, which may be nil.
+func combine(x sql.Expr, op sql.Op, y sql.Expr) sql.Expr {
 	if x == nil || y == nil {
 		return cmp.Or(x, y)
 	}
-	return &sql.Binary{Op: sql.OpAnd, X: x, Y: y}
+	return &sql.Binary{Op: op, X: x, Y: y}
 }
 
 func text(s string) sql.Value   { return sql.Value{Type: sql.TypeVarchar, Text: s} }

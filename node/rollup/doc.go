@@ -22,7 +22,7 @@
 //     of the query.
 //   - U2. A window is frozen if it starts before the oldest time that KEEP retains. A frozen window is
 //     never written. Once KEEP has deleted rows, a longer KEEP does not thaw their windows. A result
-//     of TWA or ELAPSED is also frozen once the previous value of its table has expired.
+//     of TWA or ELAPSED is also frozen once the previous value that it used has expired (interpolate.go).
 //   - U3. A rollup never deletes. A window without source rows keeps its last result, and NULL
 //     replaces no tag.
 //   - U4. A write of an earlier pass never replaces one of a later pass.

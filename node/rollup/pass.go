@@ -3,10 +3,8 @@ package rollup
 import (
 	"context"
 	"iter"
-	"maps"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -198,56 +196,10 @@ func (p *pass) eachTime(ctx context.Context, q *sql.Select, visit func(table str
 
 // computeTables computes the windows of some tables that a change in span can affect.
 func (p *pass) computeTables(ctx context.Context, tables []string, span block.Range) error {
-	if len(p.interpolated) == 0 {
-		return p.compute(ctx, tables, span, span)
+	if len(p.interpolated) > 0 {
+		return p.computeInterpolated(ctx, tables, span)
 	}
-	// A row also affects the windows of the previous and the next value. Those in turn depend on the
-	// values beyond them. Only tables with rows in span can have changed, because a DELETE marks all time.
-	var active []string
-	err := p.eachTime(ctx, p.outermost("last", rowTime, nil, tables, span), func(table string, _ int64) {
-		active = append(active, strings.Clone(table))
-	})
-	if err != nil || len(active) == 0 {
-		return err
-	}
-	return p.withNeighbors(ctx, active, span, func(tables []string, affected block.Range) error {
-		return p.withNeighbors(ctx, tables, affected, func(tables []string, read block.Range) error {
-			return p.compute(ctx, tables, read, affected)
-		})
-	})
-}
-
-// withNeighbors extends span, for each table, to the windows of its previous and next interpolated
-// values. It calls visit once for each distinct result, with the tables that have it.
-func (p *pass) withNeighbors(ctx context.Context, tables []string, span block.Range, visit func([]string, block.Range) error) error {
-	extended := map[string]*block.Range{}
-	for _, name := range tables {
-		extended[name] = new(span)
-	}
-	extend := func(table string, ts int64) {
-		r, w := extended[table], p.window(ts)
-		r.From = min(r.From, w.From)
-		r.To = max(r.To, w.To)
-	}
-	for _, call := range p.interpolated {
-		previous := p.outermost("last", call.value, p.Query.Where, tables, block.Range{From: math.MinInt64, To: span.From})
-		next := p.outermost("first", call.value, p.Query.Where, tables, block.Range{From: span.To, To: math.MaxInt64})
-		for _, q := range []*sql.Select{previous, next} {
-			if err := p.eachTime(ctx, q, extend); err != nil {
-				return err
-			}
-		}
-	}
-	groups := map[block.Range][]string{}
-	for _, name := range tables {
-		groups[*extended[name]] = append(groups[*extended[name]], name)
-	}
-	for r, names := range groups {
-		if err := visit(names, r); err != nil {
-			return err
-		}
-	}
-	return nil
+	return p.compute(ctx, tables, span, span)
 }
 
 // compute runs the query over the rows in read, and stores the results for the windows in write.
@@ -266,25 +218,27 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 		if err != nil {
 			return err
 		}
-		var frozen map[resultKey]bool
-		if edge := p.frozenBefore(p.incompleteBefore(state)); edge != math.MinInt64 {
-			write.From = max(write.From, p.firstUnfrozen(edge))
-			if frozen, err = p.afterExpiredValues(ctx, tables, write, edge); err != nil {
-				return err
-			}
+		if edge := p.incompleteBefore(state); edge != math.MinInt64 {
+			write.From = max(write.From, p.ceil(edge))
 		}
-		for table, row := range rowsOf(page) {
+		store := func(table string, row []sql.Value) error {
 			t, start := p.vnode.Table(table), row[0].Int
 			isDropped := t == nil || t.StableID() != p.stable.ID
-			if isDropped || start < write.From || start >= write.To {
+			isOutside := start < write.From || start >= write.To
+			if isDropped || isOutside || stored.has(p.childName(table), row) {
+				return nil
+			}
+			return p.target.add(ctx, t, row)
+		}
+		done, err := p.storeFrozenInterpolations(ctx, page, write, p.frozenBefore(p.edge(state)), store)
+		if err != nil {
+			return err
+		}
+		for n, row := range rowsOf(page) {
+			if done.Get(n) {
 				continue
 			}
-			child := p.childName(t.Name)
-			mayExist, equal := stored.compare(child, row)
-			if equal || mayExist && frozen[resultKey{child, start}] {
-				continue
-			}
-			if err := p.target.add(ctx, t, row); err != nil {
+			if err := store(tableOf(page, n), row); err != nil {
 				return err
 			}
 		}
@@ -294,61 +248,26 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 	return err
 }
 
-// afterExpiredValues returns the windows in span whose results were interpolated from a value that has
-// expired (U2). Such a window has its table's first value since edge, and follows a result before edge
-// whose values are gone. A gap longer than KEEP does not count, because that value was gone when the window began.
-func (p *pass) afterExpiredValues(ctx context.Context, tables []string, span block.Range, edge int64) (map[resultKey]bool, error) {
-	keep := int64(p.target.sourceKeep / p.precision.Unit())
-	frozen := map[resultKey]bool{}
-	for _, call := range p.interpolated {
-		oldest := map[string]int64{} // by child, the window of the first value since edge
-		err := p.eachTime(ctx, p.outermost("first", call.value, p.Query.Where, tables, block.Range{From: edge, To: span.To}), func(table string, ts int64) {
-			if ts >= span.From {
-				oldest[p.childName(table)] = p.window(ts).From
-			}
-		})
-		if err != nil {
-			return nil, err
-		}
-		if len(oldest) == 0 {
-			continue
-		}
-		beforeEdge := block.Range{From: math.MinInt64, To: edge}
-		remaining := map[string]int64{} // by child, the time of the last value before edge
-		err = p.eachTime(ctx, p.outermost("last", call.value, p.Query.Where, tables, beforeEdge), func(table string, ts int64) {
-			remaining[p.childName(table)] = ts
-		})
-		if err != nil {
-			return nil, err
-		}
-		result := &sql.Ref{Name: p.target.columns[call.item]}
-		previous := p.outermost("last", result, nil, slices.Collect(maps.Keys(oldest)), beforeEdge)
-		previous.From = &sql.Source{Table: p.Target}
-		err = p.eachTime(ctx, previous, func(child string, ts int64) {
-			if last, ok := remaining[child]; ok && last >= ts {
-				return
-			}
-			if start := oldest[child]; p.window(ts).To > start-keep {
-				frozen[resultKey{strings.Clone(child), start}] = true
-			}
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return frozen, nil
+// tableOf returns the tbname of a row, which is the last column of page. It is valid only as long as the page.
+func tableOf(page *query.Result, n int) string {
+	return page.Columns[len(page.Columns)-1].Value(n).Text
 }
 
-// rowsOf yields the rows of a page whose last column is tbname, as that name and the other values. It
-// reuses the slice, and the texts are valid only as long as the page.
-func rowsOf(page *query.Result) iter.Seq2[string, []sql.Value] {
-	return func(yield func(string, []sql.Value) bool) {
-		row := make([]sql.Value, len(page.Columns)-1)
+// appendRow appends the other values of a row. Their texts are valid only as long as the page.
+func appendRow(dst []sql.Value, page *query.Result, n int) []sql.Value {
+	for i := range len(page.Columns) - 1 {
+		dst = append(dst, page.Columns[i].Value(n))
+	}
+	return dst
+}
+
+// rowsOf yields the number and the appendRow of each row. It reuses the slice.
+func rowsOf(page *query.Result) iter.Seq2[int, []sql.Value] {
+	return func(yield func(int, []sql.Value) bool) {
+		var row []sql.Value
 		for n := range page.Rows {
-			for i := range row {
-				row[i] = page.Columns[i].Value(n)
-			}
-			if !yield(page.Columns[len(row)].Value(n).Text, row) {
+			row = appendRow(row[:0], page, n)
+			if !yield(n, row) {
 				return
 			}
 		}

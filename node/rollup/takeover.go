@@ -45,7 +45,10 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 	if err != nil {
 		return r, err
 	}
-	edge := t.inheritedEdge(old)
+	edge := int64(math.MinInt64)
+	if old != nil {
+		edge = old.frozenBefore(edge)
+	}
 	for _, g := range source.Groups {
 		reopened, err := methodReopened.Call(ctx, t.service.Host.Forward, g, rpc.None{})
 		if err != nil {
@@ -93,17 +96,6 @@ func (t *target) predecessor(source meta.Database) *predecessor {
 		return nil
 	}
 	return old
-}
-
-// inheritedEdge returns the FROZEN BEFORE that protects the same windows as that of old, or math.MinInt64.
-func (t *target) inheritedEdge(old *predecessor) int64 {
-	if old == nil || old.FrozenBefore.IsZero() {
-		return math.MinInt64
-	}
-	if len(old.interpolated) > 0 && len(t.interpolated) == 0 {
-		return old.firstUnfrozen(math.MinInt64)
-	}
-	return old.frozenBefore(math.MinInt64)
 }
 
 // continues reports whether the values that old has read still exist, and old has written each existing
@@ -182,9 +174,6 @@ func (t *target) checkForeignResults(ctx context.Context) error {
 		return err
 	}
 	edge := t.window(newest).To
-	if len(t.interpolated) > 0 { // see firstUnfrozen
-		edge = t.window(newest).From
-	}
 	return invalid("the target %s has results whose rows %s may lack, as after a restore or a dropped column: to keep them, write FROZEN BEFORE '%s' before INTO. "+
 		"If the source has all values since an earlier time, write that time, and add RECOMPUTE after it", t.Target, t.source, t.formatTime(edge))
 }

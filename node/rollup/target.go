@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/maphash"
 	"sync/atomic"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
@@ -48,7 +47,6 @@ type target struct {
 	session access.Session
 	db      meta.Database
 
-	sourceKeep   time.Duration
 	sourceSchema *catalog.Schema // gives the tags of the source's tables
 	columns      []string        // the name in the target of each column of the query
 	tagNames     []string
@@ -79,7 +77,7 @@ func (s *Service) openTarget(ctx context.Context, d *definition, session access.
 	if err != nil {
 		return nil, err
 	}
-	t := &target{definition: d, service: s, session: session, db: db, sourceKeep: meta.KeepOf(source.Options.KeepMinutes)}
+	t := &target{definition: d, service: s, session: session, db: db}
 	return t, d.checkDatabases(source, db, s.Now())
 }
 
@@ -94,8 +92,9 @@ func (t *target) resultColumns(ctx context.Context, sourceTags []sql.Column) ([]
 		return nil, err
 	}
 	defer result.Close()
-	columns := route.Declarations(result.Columns[:len(t.Query.Items)])
+	columns := route.Declarations(result.Columns[:len(result.Columns)-1]) // without tbname
 	columns[0].Name = cmp.Or(t.Query.Items[0].Alias, "ts")
+	t.namePreviousColumns(columns)
 	return columns, nil
 }
 
@@ -194,11 +193,11 @@ func (s *storedRows) hash(child string, row []sql.Value) (key, values uint64) {
 	return maphash.Comparable(s.seed, resultKey{child, row[0].Int}), maphash.Bytes(s.seed, s.buffer)
 }
 
-// compare reports whether the target may have a result for the window of row, and whether it has row.
-func (s *storedRows) compare(child string, row []sql.Value) (mayExist, equal bool) {
+// has reports whether the target is known to have row.
+func (s *storedRows) has(child string, row []sql.Value) bool {
 	key, values := s.hash(child, row)
 	stored, ok := s.hashes[key]
-	return ok || len(s.hashes) == maxStoredRows, ok && stored == values
+	return ok && stored == values
 }
 
 // read returns the results that the target has for some source tables. It omits those beyond
@@ -206,8 +205,8 @@ func (s *storedRows) compare(child string, row []sql.Value) (mayExist, equal boo
 func (t *target) read(ctx context.Context, tables []string, span block.Range) (*storedRows, error) {
 	s := &storedRows{seed: maphash.MakeSeed(), hashes: map[uint64]uint64{}}
 	return s, t.service.eachPage(ctx, t.session, t.stored(t.columns, t.childNames(tables), span), func(page *query.Result) error {
-		for child, row := range rowsOf(page) {
-			if key, values := s.hash(child, row); len(s.hashes) < maxStoredRows {
+		for n, row := range rowsOf(page) {
+			if key, values := s.hash(tableOf(page, n), row); len(s.hashes) < maxStoredRows {
 				s.hashes[key] = values
 			}
 		}

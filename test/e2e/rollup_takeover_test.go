@@ -234,17 +234,19 @@ func TestRestoredTargetOfRunningStream(t *testing.T) {
 	}
 }
 
-// With TWA, FROZEN BEFORE protects one more window. That stays frozen for a successor without TWA.
-func TestNewStreamWithoutInterpolation(t *testing.T) {
+// A restored source lacks the previous value of a mean, and has no record of its expiry.
+func TestRestoredStreamKeepsInterpolatedResult(t *testing.T) {
 	t.Parallel()
 	d := newSummarizedDay(t)
-	d.run("DROP STREAM s", "ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT")
-	withMean := strings.Replace(daily, "total", "total, TWA(v) mean", 1)
-	create := "CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+withMean, frozenOption)
-	d.run(create+withMean, "DROP STREAM s")
-	d.run("CREATE STREAM s " + adviceOf(t, d.c, create+daily, frozenOption) + daily)
-	d.insert(24, 4)
-	d.checkTotals("3 4")
+	d.run("DROP STREAM s", "DROP STABLE h.r", "DELETE FROM d.m WHERE ts > "+fmt.Sprint(d.start.UnixMilli()))
+	d.insert(50, 51)
+	d.run("CREATE STREAM s" + strings.Replace(daily, "SUM(v)", "ROUND(TWA(v))", 1))
+	d.checkTotals("13 50")
+	d.run(fmt.Sprintf("ALTER DATABASE d KEEP %dh", time.Since(d.start)/time.Hour-12))
+	d.restoreAfter([]string{"DROP DATABASE d"})
+	d.run("ALTER DATABASE d KEEP 100d")
+	d.insert(50, 51)
+	d.checkTotals("13 50")
 }
 
 // An expiry that preceded the first stream has frozen none of its results.

@@ -56,6 +56,7 @@ func TestStreamRefusals(t *testing.T) {
 		{"d.m", "d.m WHERE ts > NOW - 1h", "NOW"},
 		{"SUM(v)", "TOP(v, 2)", "one row"},
 		{"SUM(v)", "SUM(nothing)", "nothing"},
+		{"SUM(v)", "TWA(v) x, MAX(v) x_prev_ts, SUM(v)", "x_prev_ts"},
 		{"_wstart, ", "", "_wstart first"},
 		{"tbname", "site", "PARTITION BY tbname"},
 		{"INTERVAL(1s)", "SESSION(ts, 1s)", "INTERVAL"},
@@ -262,6 +263,26 @@ func TestStreamAfterExpiredValue(t *testing.T) {
 	insert("young", start+halfHour, 30)
 	awaitTotal(t, c, "h.r_young", 20)
 	checkCells(t, c, "SELECT total FROM h.r_gap", "5 395")
+}
+
+// That also holds if the expired value has no result of its own. The other columns still follow late rows.
+func TestStreamAfterExpiredValueWithoutResult(t *testing.T) {
+	t.Parallel()
+	_, c := startWithSource(t)
+	start := time.Now().Truncate(time.Hour).Add(-40 * time.Hour).UnixMilli()
+	query(t, c, "ALTER STABLE d.m ADD COLUMN w INT")
+	query(t, c, fmt.Sprintf("INSERT INTO d.gap USING d.m TAGS (1) VALUES (%d - 1170m, 0, NULL) (%[1]d + 30m, 400, 10)", start))
+	query(t, c, "CREATE DATABASE h VGROUPS 1 KEEP 2d")
+	query(t, c, "CREATE STREAM s INTO h.r AS SELECT _wstart, COUNT(*) total, ROUND(TWA(v)) v, ROUND(TWA(w)) w FROM d.m PARTITION BY tbname INTERVAL(1h)")
+	awaitTotal(t, c, "h.r_gap", 1)
+	checkCells(t, c, "SELECT v, w FROM h.r_gap", "395 10")
+	query(t, c, "ALTER DATABASE d KEEP 2d")
+	query(t, c, fmt.Sprintf("INSERT INTO d.gap VALUES (%d + 40m, NULL, 30)", start))
+	awaitTotal(t, c, "h.r_gap", 2)
+	checkCells(t, c, "SELECT v, w FROM h.r_gap", "395 20")
+
+	query(t, c, fmt.Sprintf("INSERT INTO d.gap VALUES (%d - 90m, 0, NULL)", start)) // the new previous value
+	awaitCell(t, c, fmt.Sprintf("SELECT v FROM h.r_gap WHERE ts = %d", start), "v", "350")
 }
 
 // After KEEP is lengthened, a late row among the expired ones counts only if it is the previous value.

@@ -44,16 +44,9 @@ type rollupRun struct {
 	edge  int64 // KEEP hides the rows before it; zero while KEEP is long
 	lost  int64 // the rows before it were deleted by KEEP, or are not in the restored backup
 
-	settled map[windowKey]string // the targets at the last check
-	raced   map[windowKey]bool   // the windows that may have been written since
-
-	beforeExpiry map[expectedResult]string // the means that were interpolated from a value that has expired
-}
-
-// An expectedResult is the result that the visible rows give for a window.
-type expectedResult struct {
-	windowKey
-	result string
+	settled map[windowKey]string   // the targets at the last check
+	raced   map[windowKey]bool     // the windows that may have been written since
+	means   map[windowKey][]string // the means that a pass may have written since
 }
 
 func TestRollups(t *testing.T) {
@@ -78,7 +71,7 @@ func runRollups(t *testing.T, grace bool) {
 		cluster: startCluster("pair", programs.NewCluster(t, 2, config...)), random: rand.New(rand.NewPCG(seed, 0)), grace: grace,
 		first: (time.Now().UnixMilli()/dayMillis - 30) * dayMillis,
 		rows:  map[string]map[int64][2]int{}, sites: map[string]int{}, raced: map[windowKey]bool{},
-		beforeExpiry: map[expectedResult]string{},
+		means: map[windowKey][]string{},
 	}
 	r.exec("CREATE DATABASE d REPLICA 2 VGROUPS 2 KEEP 100d")
 	r.exec("CREATE DATABASE h REPLICA 2 VGROUPS 2")
@@ -132,7 +125,8 @@ func (r *rollupRun) recreate() {
 	r.createStreams()
 }
 
-// results returns the results of the windows that have rows and are not frozen.
+// results returns the results of the windows that have rows and are not frozen. A mean is followed by the
+// time of its previous value.
 func (r *rollupRun) results() map[windowKey]string {
 	all := map[windowKey]string{}
 	frozenTo := max(r.edge, r.lost)
@@ -149,37 +143,40 @@ func (r *rollupRun) results() map[windowKey]string {
 			}
 		}
 		for start, n := range counts {
-			if start >= frozenTo {
-				all[windowKey{"sums_" + name, start}] = fmt.Sprintf("%d.000 %d.000", n, totals[start])
-			}
-			if start < frozenTo+dayMillis {
+			if start < frozenTo {
 				continue
 			}
-			key := windowKey{"means_" + name, start}
-			next, _ := slices.BinarySearch(curve, frozenTo)
-			followsEdge := next < len(curve) && curve[next]-curve[next]%dayMillis == start
-			var previous int64
-			if next > 0 {
-				previous = curve[next-1]
-			}
-			if followsEdge && r.hasMeanBetween(key.child, previous, frozenTo) { // frozen, once it has a result
-				r.raced[key] = r.raced[key] || r.settled[key] == ""
-				continue
-			}
-			all[key] = fmt.Sprintf("%.3f", timeWeightedMean(rows, curve, start))
+			all[windowKey{"sums_" + name, start}] = fmt.Sprintf("%d.000 %d.000", n, totals[start])
+			all[windowKey{"means_" + name, start}] = fmt.Sprintf("%.3f %d", timeWeightedMean(rows, curve, start), previousTime(curve, start))
 		}
 	}
 	return all
 }
 
-// hasMeanBetween reports whether a table of h.means has a result other than NULL between two times.
-func (r *rollupRun) hasMeanBetween(child string, after, before int64) bool {
-	for key, result := range r.settled {
-		if key.child == child && after < key.start && key.start < before && !sameResult(result, "0") {
-			return true
-		}
+// previousTime returns the last point of curve before a day. It returns zero if the day has no point.
+func previousTime(curve []int64, start int64) int64 {
+	first, _ := slices.BinarySearch(curve, start)
+	if first == 0 || first == len(curve) || curve[first] >= start+dayMillis {
+		return 0
 	}
-	return false
+	return curve[first-1]
+}
+
+// accepted returns the values that a window may have if the visible rows give want. There are several only
+// if a mean has raced with the loss of its previous value.
+func (r *rollupRun) accepted(key windowKey, want string) (list []string) {
+	if !strings.HasPrefix(key.child, "means_") {
+		return []string{want}
+	}
+	previous := func(mean string) int64 { return int64(number(strings.Fields(mean)[1])) }
+	for _, mean := range append(r.means[key], cmp.Or(r.settled[key], want)) {
+		isFrozen := previous(want) < previous(mean) && previous(mean) < max(r.edge, r.lost)
+		if !isFrozen {
+			mean = want
+		}
+		list = append(list, mean)
+	}
+	return list
 }
 
 // timeWeightedMean returns the mean height of the line through the points of curve within one day. It
@@ -210,6 +207,9 @@ func timeWeightedMean(rows map[int64][2]int, curve []int64, start int64) float64
 func (r *rollupRun) noteRaces() {
 	for key, want := range r.results() {
 		r.raced[key] = r.raced[key] || !sameResult(r.settled[key], want)
+		if strings.HasPrefix(key.child, "means_") {
+			r.means[key] = slices.Compact(slices.Sorted(slices.Values(append(r.means[key], r.accepted(key, want)...))))
+		}
 	}
 }
 
@@ -237,7 +237,7 @@ func (r *rollupRun) checkWhen(status string) {
 		return slices.Equal(programs.Column(r.T, rows, "status"), []string{status, status}), fmt.Sprint(rows.Data)
 	})
 	got, want := map[windowKey]string{}, r.results()
-	for _, from := range []string{"n, total FROM h.sums", "mean FROM h.means"} {
+	for _, from := range []string{"n, total FROM h.sums", "mean, CAST(mean_prev_ts AS BIGINT) FROM h.means"} {
 		rows := programs.Query(r.T, r.Client, "SELECT tbname, CAST(ts AS BIGINT), "+from)
 		for i := range rows.Data {
 			key := windowKey{rows.Text(i, 0), int64(number(rows.Text(i, 1)))}
@@ -247,10 +247,10 @@ func (r *rollupRun) checkWhen(status string) {
 		}
 	}
 	for _, key := range slices.Concat(slices.Collect(maps.Keys(got)), slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(r.settled))) {
+		isStored := func(result string) bool { return sameResult(got[key], result) }
 		switch day := (key.start - r.first) / dayMillis; {
-		case got[key] != "" && got[key] == r.beforeExpiry[expectedResult{key, want[key]}]: // U2: expiry alone changes no result
-		case want[key] != "" && !sameResult(got[key], want[key]):
-			r.T.Fatalf("U1, U4: %s has %q on day %d, want %q", key.child, got[key], day, want[key])
+		case want[key] != "" && !slices.ContainsFunc(r.accepted(key, want[key]), isStored):
+			r.T.Fatalf("U1, U2, U4: %s has %q on day %d, want one of %q", key.child, got[key], day, r.accepted(key, want[key]))
 		case got[key] == "" && r.settled[key] != "":
 			r.T.Fatalf("U3: %s has lost day %d", key.child, day)
 		case want[key] == "" && !r.raced[key] && got[key] != r.settled[key]:
@@ -267,7 +267,9 @@ func (r *rollupRun) checkWhen(status string) {
 		}
 		return true, ""
 	})
-	r.settled, r.raced = got, map[windowKey]bool{}
+	r.settled = got
+	clear(r.raced)
+	clear(r.means)
 }
 
 // anyTime returns a time within KEEP, in the night. The edge of KEEP starts at noon and stays clear of it.
@@ -383,16 +385,14 @@ func (r *rollupRun) changeKeep() {
 	}
 	day := r.first + (2+r.random.Int64N(6))*dayMillis
 	for i := range rollupTables { // so that rows expire in every vgroup that can get any
-		r.write(fmt.Sprint("t", i), day, day+dayMillis-60_000)
+		times := []int64{day, day + dayMillis - 60_000}
+		r.write(fmt.Sprint("t", i), times[:1+i%2]...) // in half of them, a previous value expires
 	}
 	r.check()
 	r.edge = day + dayMillis/2
 	r.exec("ALTER DATABASE d KEEP %dm", (time.Now().UnixMilli()-r.edge)/60_000)
 	if !r.grace {
 		r.loseHiddenRows()
-	}
-	for key, result := range r.results() {
-		r.beforeExpiry[expectedResult{key, result}] = r.settled[key]
 	}
 	r.write(r.anyTable(), day+1410*60_000) // into the frozen window
 }
