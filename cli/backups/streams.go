@@ -181,7 +181,7 @@ func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, co
 	return err
 }
 
-// coversResults reports whether all results in the target of q are of windows from before the backup.
+// coversResults reports whether all results in the target of q are of windows that ended before the backup.
 // It returns false if it cannot read the target.
 func (r *restoreState) coversResults(ctx context.Context, q *sql.CreateStream) bool {
 	if r.created(q.Target.Database) {
@@ -193,10 +193,7 @@ func (r *restoreState) coversResults(ctx context.Context, q *sql.CreateStream) b
 			taken = vgroup.Shard.Taken
 		}
 	}
-	after := "'" + taken.UTC().Format(time.RFC3339) + "'"
-	if q.MaxDelay == 0 { // the open window had no result
-		after += " - " + q.Query.Window.Width.String()
-	}
+	after := "'" + taken.UTC().Format(time.RFC3339) + "' - " + q.Query.Window.Width.String()
 	rows, err := r.tool.client.Query(ctx, fmt.Sprintf("SELECT _rowts FROM %s WHERE _rowts > %s LIMIT 1", q.Target, after))
 	return err == nil && len(rows.Data) == 0 // a missing target needs no RECOMPUTE
 }

@@ -98,7 +98,7 @@ var Grammar = []Topic{{
 	Text: "Keeps a super table, the target, equal to the result of the query. Existing, late and corrected rows always count, so WATERMARK and DELETE_MARK are refused. " +
 		"The target is created if necessary. It has the tags of the source, and a table for each source table, named stable_tbname unless SUBTABLE is given. " +
 		"A window is written once it has closed by the clock; MAX_DELAY also writes the open window that often. " +
-		"A window is frozen, and never written, if it starts before the oldest time that the source's KEEP retains, or before FROZEN BEFORE. " +
+		"A window is frozen, and never written, if it starts before the oldest time that the source's KEEP retains, or before FROZEN BEFORE, which may be the end of the open window at the latest. " +
 		"If the target has results whose rows the source may lack, the statement is refused until FROZEN BEFORE covers them. RECOMPUTE confirms that the source has those rows; it does not apply to results that were frozen, and is not stored. " +
 		"A stream never deletes: a window that has lost all its rows keeps its result. " +
 		"The query may use columns and any aggregate with one result, but no tag, and no function such as NOW. Both databases need the same PRECISION, and a KEEP of two windows, or three with TWA or ELAPSED. " +

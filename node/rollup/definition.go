@@ -137,6 +137,18 @@ func (d *definition) checkDatabases(source, target meta.Database, now time.Time)
 	return nil
 }
 
+// checkFrozenBefore fails if the rollup would not write the window after the open one.
+func (d *definition) checkFrozenBefore(now time.Time) error {
+	if d.frozenBefore(math.MinInt64) <= d.window(d.precision.Of(now)).To {
+		return nil
+	}
+	return fmt.Errorf("FROZEN BEFORE '%s' is in the future, so new rows are not summarized: correct the clock, or create the stream with an earlier time", d.formatTime(d.frozenBefore(math.MinInt64)))
+}
+
+func (d *definition) formatTime(ts int64) string {
+	return d.precision.Time(ts).UTC().Format(time.RFC3339Nano)
+}
+
 // frozenBefore combines FROZEN BEFORE with edge, the timestamp below which rows are missing.
 func (d *definition) frozenBefore(edge int64) int64 {
 	if d.FrozenBefore.IsZero() {
@@ -146,8 +158,12 @@ func (d *definition) frozenBefore(edge int64) int64 {
 }
 
 // firstUnfrozen returns the start of the first window that lacks no rows if those before edge are missing.
+// It returns math.MinInt64 if no window is frozen.
 func (d *definition) firstUnfrozen(edge int64) int64 {
-	return d.ceil(d.frozenBefore(edge))
+	if edge = d.frozenBefore(edge); edge == math.MinInt64 {
+		return edge
+	}
+	return d.ceil(edge)
 }
 
 // childName returns the name of the table that holds the results of a source table.

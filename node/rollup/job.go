@@ -142,6 +142,10 @@ func (j *job) step(ctx context.Context) error {
 	if _, ok := j.service.Host.View().Database(j.Target.Database); !ok {
 		return fmt.Errorf("the database %s of the target does not exist: UNDROP or restore it, or drop the stream", j.Target.Database)
 	}
+	now := j.service.Now()
+	if err := j.checkFrozenBefore(now); err != nil {
+		return err
+	}
 	state, err := j.state()
 	if err != nil {
 		return err
@@ -150,7 +154,6 @@ func (j *job) step(ctx context.Context) error {
 		_, err := j.propose(ctx, op.RollupStep{Action: op.RollupRegister, RollupSource: j.marking})
 		return err
 	}
-	now := j.service.Now()
 	bounds := j.relevantWindows(state, now)
 	closedTo := bounds.To
 	includesOpen := j.MaxDelay != 0 && time.Since(j.openPassAt) >= j.MaxDelay

@@ -218,9 +218,7 @@ func (p *pass) compute(ctx context.Context, tables []string, read, write block.R
 		if err != nil {
 			return err
 		}
-		if edge := p.incompleteBefore(state); edge != math.MinInt64 {
-			write.From = max(write.From, p.ceil(edge))
-		}
+		write.From = max(write.From, p.firstUnfrozen(p.incompleteBefore(state)))
 		store := func(table string, row []sql.Value) error {
 			t, start := p.vnode.Table(table), row[0].Int
 			isDropped := t == nil || t.StableID() != p.stable.ID

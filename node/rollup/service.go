@@ -80,7 +80,7 @@ func New(c Config) *Service {
 func (s *Service) Handlers() rpc.Handlers {
 	handlers := rpc.Handlers{}
 	handlers.Add(methodBind.Serve(s.serveBind))
-	handlers.Add(methodReopened.Serve(s.serveReopened))
+	handlers.Add(methodExpiry.Serve(s.serveExpiry))
 	handlers.Add(methodFence.Serve(s.serveFence))
 	handlers.Add(methodTags.Serve(s.serveTags))
 	handlers.Add(methodProgress.Serve(s.serveProgress))

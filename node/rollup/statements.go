@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file runs CREATE STREAM, DROP STREAM and SHOW STREAMS, and reports the findings for the alarm.
@@ -84,6 +85,9 @@ func (s *Service) create(ctx context.Context, session access.Session, q *sql.Cre
 	if err != nil {
 		return err
 	}
+	if err := d.checkFrozenBefore(s.Now()); err != nil {
+		return invalid("%v", err)
+	}
 	session.Zone = d.session.Zone
 	t, err := s.openTarget(ctx, d, session)
 	if err != nil {
@@ -115,6 +119,8 @@ func (t *target) create(ctx context.Context, source meta.Database) ([]sql.Column
 	if err != nil {
 		return nil, err
 	}
+	_, err = t.service.fetchSchema(ctx, t.db, t.Target.Name)
+	t.isNew = outcome.HasCodeOf(err, fault.ErrNoTable)
 	create := &sql.CreateTable{Table: t.Target, IfNotExists: true, Columns: columns, Tags: schema.Tags}
 	result, err := t.service.Engine.Run(ctx, t.session, []byte(create.String()))
 	if err != nil {

@@ -2,6 +2,7 @@ package rollup
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -50,11 +51,11 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 		edge = old.frozenBefore(edge)
 	}
 	for _, g := range source.Groups {
-		reopened, err := methodReopened.Call(ctx, t.service.Host.Forward, g, rpc.None{})
+		expiry, err := methodExpiry.Call(ctx, t.service.Host.Forward, g, rpc.None{})
 		if err != nil {
 			return r, err
 		}
-		for _, expired := range reopened {
+		for _, expired := range expiry.Reopened() {
 			precededOld := sameSource && slices.Contains(old.record.IgnoredExpiries, expired.UpTo.HLCTime)
 			if !precededOld {
 				edge = max(edge, expired.To)
@@ -64,12 +65,17 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 			}
 		}
 	}
+	incompleteBefore := edge
 	if !sameSource && !recompute {
 		if err := t.checkForeignResults(ctx); err != nil {
 			return r, err
 		}
+		incompleteBefore = math.MaxInt64
 	}
-	return r, t.checkFrozenResults(ctx, edge)
+	if err := t.checkFrozenResults(ctx, edge); err != nil {
+		return r, err
+	}
+	return r, t.checkHiddenResults(ctx, incompleteBefore)
 }
 
 // A predecessor is the dropped rollup that last wrote a target, from a source of the same name.
@@ -92,7 +98,7 @@ func (t *target) predecessor(source meta.Database) *predecessor {
 	if err != nil { // for example, this host lacks its time zone
 		return nil
 	}
-	if q.FrozenBefore.After(t.service.Now()) { // it has written nothing, and a mistyped year must not be passed on
+	if old.checkFrozenBefore(t.service.Now()) != nil { // the time of a wrong clock must not be passed on
 		return nil
 	}
 	return old
@@ -159,23 +165,22 @@ func (d *definition) hasLayoutOf(o *definition, now time.Time) bool {
 	return d.childName("*") == o.childName("*")
 }
 
-// checkForeignResults fails if the rollup could replace the result of any window but the open one.
+// checkForeignResults fails if the rollup could replace any visible result.
 func (t *target) checkForeignResults(ctx context.Context) error {
-	open := t.window(t.precision.Of(t.service.Now()))
 	newest, found, err := t.newestReplaceable(ctx, math.MaxInt64)
 	if err != nil || !found {
 		return err
 	}
+	open := t.window(t.precision.Of(t.service.Now()))
 	if newest >= open.To {
 		return invalid("the target %s has a result for %s, which is in the future: correct the clock. If the clock is right, DELETE the future results", t.Target, t.formatTime(newest))
 	}
-	newest, found, err = t.newestReplaceable(ctx, open.From)
-	if err != nil || !found {
-		return err
+	alternative := "If the source has all values since an earlier time, write that time, and add RECOMPUTE after it"
+	if newest >= open.From {
+		alternative = fmt.Sprintf("Further rows of the open window then do not count. To compute that window from the rows that remain, write FROZEN BEFORE '%s' RECOMPUTE. %s", t.formatTime(open.From), alternative)
 	}
-	edge := t.window(newest).To
-	return invalid("the target %s has results whose rows %s may lack, as after a restore or a dropped column: to keep them, write FROZEN BEFORE '%s' before INTO. "+
-		"If the source has all values since an earlier time, write that time, and add RECOMPUTE after it", t.Target, t.source, t.formatTime(edge))
+	return invalid("the target %s has results whose rows %s may lack, as after a restore or a dropped column: to keep them, write FROZEN BEFORE '%s' before INTO. %s",
+		t.Target, t.source, t.formatTime(t.window(newest).To), alternative)
 }
 
 // checkFrozenResults fails if the rollup could replace a result that needs rows before edge.
@@ -191,13 +196,34 @@ func (t *target) checkFrozenResults(ctx context.Context, edge int64) error {
 		t.Target, t.source.Database, t.formatTime(edge))
 }
 
+// checkHiddenResults is checkFrozenResults for the results that a shorter KEEP of the target hides, and that
+// a longer one can bring back. No query reads those, so it assumes that they exist.
+func (t *target) checkHiddenResults(ctx context.Context, edge int64) error {
+	if t.isNew {
+		return nil
+	}
+	protected := t.firstUnfrozen(math.MinInt64)
+	needed := protected
+	for _, g := range t.db.Groups {
+		expiry, err := methodExpiry.Call(ctx, t.service.Host.Forward, g, rpc.None{})
+		if err != nil {
+			return err
+		}
+		if to := min(expiry.VisibleFrom, edge); expiry.Keep != 0 && expiry.StoredFrom < to {
+			needed = max(needed, t.ceil(to))
+		}
+	}
+	if needed == protected {
+		return nil
+	}
+	return invalid("the shorter KEEP of database %s may hide results in %s whose rows are gone: to keep them, write FROZEN BEFORE '%s' before INTO",
+		t.db.Name, t.Target, t.formatTime(needed))
+}
+
 // newestReplaceable returns the time of the newest result before to that FROZEN BEFORE does not protect.
 // It ignores the current KEEP, which may be lengthened.
 func (t *target) newestReplaceable(ctx context.Context, to int64) (ts int64, found bool, _ error) {
-	span := block.Range{From: math.MinInt64, To: to}
-	if !t.FrozenBefore.IsZero() {
-		span.From = t.firstUnfrozen(math.MinInt64)
-	}
+	span := block.Range{From: t.firstUnfrozen(math.MinInt64), To: to}
 	q := &sql.Select{
 		Items: []sql.Item{{Expr: &sql.Call{Name: "last", Args: []sql.Expr{rowTime}}}},
 		From:  &sql.Source{Table: t.Target},
@@ -209,10 +235,6 @@ func (t *target) newestReplaceable(ctx context.Context, to int64) (ts int64, fou
 		return nil
 	})
 	return ts, found, err
-}
-
-func (t *target) formatTime(ts int64) string {
-	return t.precision.Time(ts).UTC().Format(time.RFC3339Nano)
 }
 
 const methodBind rpc.JSON[meta.Rollup, meta.Rollup] = "rollup.bind"
@@ -243,13 +265,13 @@ func (s *Service) serveBind(ctx context.Context, g id.Group, r meta.Rollup) (met
 	return r, nil
 }
 
-const methodReopened rpc.JSON[rpc.None, catalog.RangeTombstones] = "rollup.reopened"
+const methodExpiry rpc.JSON[rpc.None, catalog.Expiry] = "rollup.expiry"
 
-// serveReopened serves methodReopened. It returns catalog.Expiry.Reopened of the vgroup.
-func (s *Service) serveReopened(ctx context.Context, g id.Group, _ rpc.None) (catalog.RangeTombstones, error) {
+// serveExpiry serves methodExpiry.
+func (s *Service) serveExpiry(ctx context.Context, g id.Group, _ rpc.None) (catalog.Expiry, error) {
 	v, err := s.readable(ctx, g)
 	if err != nil {
-		return nil, err
+		return catalog.Expiry{}, err
 	}
-	return v.Expiry().Reopened(), nil
+	return v.Expiry(), nil
 }

@@ -46,6 +46,7 @@ type target struct {
 	service *Service
 	session access.Session
 	db      meta.Database
+	isNew   bool // this CREATE STREAM has created it
 
 	sourceSchema *catalog.Schema // gives the tags of the source's tables
 	columns      []string        // the name in the target of each column of the query

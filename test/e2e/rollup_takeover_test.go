@@ -171,14 +171,74 @@ func TestNewStreamReplacesResults(t *testing.T) {
 	adviceOf(t, d.c, "CREATE STREAM s"+daily, "RECOMPUTE") // the results are now those of the copy
 }
 
-// The advice does not repeat a FROZEN BEFORE under which a stream writes nothing.
-func TestNewStreamAfterMistypedYear(t *testing.T) {
+// A stream with a FROZEN BEFORE in the future would be ready, and write nothing.
+func TestStreamFrozenInFuture(t *testing.T) {
 	t.Parallel()
 	d := newSummarizedDay(t)
-	d.run("DROP STREAM s", "CREATE STREAM s FROZEN BEFORE '2199-01-01T00:00:00Z'"+daily, "DROP STREAM s")
+	d.run("DROP STREAM s")
+	create := fmt.Sprintf("CREATE STREAM s FROZEN BEFORE '%s'", time.Now().AddDate(0, 0, 3).Format(time.RFC3339)) + daily
+	adviceOf(t, d.c, create, "is in the future")
+
+	bootWithClock(t, d.host, 4*24*time.Hour)
+	d.c = dial(t, d.host)
+	d.run(create)
+	bootWithClock(t, d.host, 0)
+	d.c = dial(t, d.host)
+	awaitStreamError(t, d.c, "is in the future")
+	d.run("DROP STREAM s")
 	d.insert(24, 4)
-	d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily)
+	d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily) // not that time again
 	d.checkTotals("3 4")
+}
+
+// openWindowQuery returns the rest of a CREATE STREAM whose open window began half an hour ago.
+func openWindowQuery() string {
+	offset := (time.Now().Unix()/60 + 90) % 120
+	return " INTO h.r" + strings.Replace(perSecond, "1s", fmt.Sprintf("2h, %dm", offset), 1)
+}
+
+// The result of the open window may also be all that is left of its values. The operator chooses between
+// those and the further rows.
+func TestNewStreamKeepsOpenResult(t *testing.T) {
+	t.Parallel()
+	h, c := startWithSource(t)
+	const create = "CREATE STREAM s TRIGGER MAX_DELAY 1s "
+	rest := openWindowQuery()
+	run := func(statements ...string) {
+		for _, statement := range statements {
+			query(t, c, statement)
+		}
+	}
+	run("CREATE DATABASE h VGROUPS 1", "ALTER STABLE d.m ADD COLUMN w INT", create+rest)
+	dir := filepath.Join(t.TempDir(), "backup")
+	run("INSERT INTO d.a (ts, v) VALUES (NOW - 2m, 2)")
+	mustRunTnode(t, "backup", "-h", h.HTTP, "--database", "d", dir)
+	run("INSERT INTO d.a (ts, v) VALUES (NOW - 1m, 4)")
+	awaitTotal(t, c, "h.r", 7)
+	run("DROP DATABASE d")
+	checkTnodeFails(t, "write FROZEN BEFORE", "restore", "-h", h.HTTP, dir)
+
+	run("ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT", "INSERT INTO d.a (ts, v) VALUES (NOW, 8)")
+	recompute := adviceOf(t, c, create+rest, "FROZEN BEFORE '[^']*' RECOMPUTE")
+	run(create+adviceOf(t, c, create+rest, frozenOption)+rest, "DROP STREAM s")
+	awaitTotal(t, c, "h.r", 7)
+	adviceOf(t, c, create+recompute+rest, "were frozen")
+	run("DROP STABLE d.m", "CREATE STABLE d.n (ts TIMESTAMP, v INT) TAGS (site INT)", "INSERT INTO d.a USING d.n TAGS (1) VALUES (NOW, 8)")
+	run(create + recompute + strings.Replace(rest, "d.m", "d.n", 1))
+	awaitTotal(t, c, "h.r", 9)
+}
+
+// Results that a shorter KEEP of the target hides return with a longer one.
+func TestNewStreamKeepsHiddenResults(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.run("ALTER DATABASE h KEEP 3d", "DROP STREAM s", "ALTER STABLE d.m DROP COLUMN v", "ALTER STABLE d.m ADD COLUMN v INT")
+	d.insert(23, 2)
+	d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily)
+	d.run("CREATE STREAM other" + strings.Replace(daily, "h.r", "h.other", 1)) // a new target hides nothing
+	d.run("ALTER DATABASE h KEEP 100d")
+	awaitTotal(t, d.c, "h.other", 2)
+	d.checkTotals("3")
 }
 
 // A stream that was created while the clock was ahead still notices the rows that expire later.
@@ -300,8 +360,7 @@ func TestRestoredStreamKeepsWindowOfBackup(t *testing.T) {
 	t.Parallel()
 	h, c := startWithSource(t)
 	query(t, c, "CREATE DATABASE h VGROUPS 1")
-	offset := (time.Now().Unix()/60 + 90) % 120 // the open window began half an hour ago
-	query(t, c, "CREATE STREAM s INTO h.r"+strings.Replace(perSecond, "1s", fmt.Sprintf("2h, %dm", offset), 1))
+	query(t, c, "CREATE STREAM s"+openWindowQuery())
 	query(t, c, "INSERT INTO d.a VALUES (NOW, 2)")
 	dir := filepath.Join(t.TempDir(), "backup")
 	mustRunTnode(t, "backup", "-h", h.HTTP, "--database", "d", dir)
