@@ -36,6 +36,8 @@ type restoreState struct {
 	failed       map[string]error         // databases that could not be created, by their name in the backup
 	defined      map[sql.TableName]bool   // super tables known to exist in the cluster
 	vgroups      []backup.PartSummary     // restored vgroups
+	complete     []backup.PartSummary     // all chosen vgroups of a directory, unless it is known to lack some
+	running      []runningStream          // the streams of the cluster when the restore began
 	found        map[string]bool          // names in Selection.Tables found so far
 	degrade      []*sql.Degrade           // statements for setDegrade
 	lacksDegrade map[string]*sql.Degrade  // the same for existing databases, which are only printed
@@ -85,11 +87,18 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 			return errors.Join(err, missingErr())
 		}
 	}
+	if r.running, err = r.runningStreams(ctx); err != nil {
+		return err
+	}
+	r.orderForStreams(in.vgroups)
+	if len(in.missing) == 0 {
+		r.complete = in.vgroups
+	}
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
 	complete := err == nil && missingErr() == nil
 	var streamsErr error
 	if err == nil {
-		streamsErr = r.checkRunningStreams(ctx)
+		streamsErr = r.checkRunningStreams()
 	}
 	streamsErr = errors.Join(streamsErr, r.createStreams(ctx, complete))
 	r.setDegrade(ctx)
@@ -303,6 +312,9 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	r.apiPath = "/api/v1/restore/" + url.PathEscape(r.database) + "?partial"
 	if r.selection.Overwrite {
 		r.apiPath += "&overwrite"
+	}
+	for _, created := range r.knownStreams(s) {
+		r.apiPath += fmt.Sprint("&stream=", created)
 	}
 	r.senders, r.sendCtx = errgroup.WithContext(ctx)
 	r.senders.SetLimit(maxInFlight)

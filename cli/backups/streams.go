@@ -76,7 +76,10 @@ func (r *restoreState) checkNewStreams(ctx context.Context, vgroups []backup.Par
 	for _, s := range running {
 		before := s.FrozenBefore
 		for _, vgroup := range vgroups {
-			s.FreezeBefore(r.predecessorEdge(s, vgroup.Shard))
+			isSaved := vgroup.Shard.StreamsCreated[s.Name] == s.created.UnixMilli()
+			if old := r.savedPredecessor(s, vgroup.Shard); old != nil && !isSaved {
+				s.FreezeBefore(old.FrozenBefore)
+			}
 		}
 		if s.FrozenBefore.After(before) {
 			unsafe = errors.Join(unsafe, fmt.Errorf("stream %s would replace results whose rows had expired before the backup: first run %s", s.Name, s.recreation()))
@@ -85,34 +88,56 @@ func (r *restoreState) checkNewStreams(ctx context.Context, vgroups []backup.Par
 	return unsafe
 }
 
-// predecessorEdge returns the FROZEN BEFORE of the saved stream that s has replaced, or zero.
-func (r *restoreState) predecessorEdge(s runningStream, saved backup.Shard) time.Time {
-	readsIt := s.Query.From.Table.Database == cmp.Or(r.selection.As, saved.Database)
-	isSaved := saved.StreamsCreated[s.Name] == s.created.UnixMilli()
-	if !readsIt || isSaved {
-		return time.Time{}
+// savedPredecessor returns the stream of a saved vgroup that has the source and the target of s, or nil.
+func (r *restoreState) savedPredecessor(s runningStream, saved backup.Shard) *sql.CreateStream {
+	source := s.Query.From.Table
+	if source.Database != cmp.Or(r.selection.As, saved.Database) {
+		return nil
 	}
 	for _, text := range saved.Streams {
 		q, err := parseStream(text) // createStreams reports an error
-		if err == nil && q.Target == s.Target {
-			return q.FrozenBefore
+		if err == nil && q.Target == s.Target && q.Query.From.Table.Name == source.Name {
+			return q
 		}
 	}
-	return time.Time{}
+	return nil
+}
+
+// orderForStreams moves the databases into which streams write to the front. If the cluster refuses their
+// results, no stream has yet computed the same windows from restored rows.
+func (r *restoreState) orderForStreams(vgroups []backup.PartSummary) {
+	rank := func(p backup.PartSummary) int {
+		if slices.ContainsFunc(r.running, func(s runningStream) bool { return s.Target.Database == p.Shard.Database }) {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(vgroups, func(a, b backup.PartSummary) int { return cmp.Compare(rank(a), rank(b)) })
+}
+
+// knownStreams returns the creation times of the streams that cannot damage the results in a vgroup.
+// The cluster refuses results for the target of any other stream.
+func (r *restoreState) knownStreams(vgroup backup.Shard) (created []int64) {
+	if r.selection.As == "" { // these had the same results at the time of the backup
+		created = slices.Collect(maps.Values(vgroup.StreamsCreated))
+	}
+	restored := slices.Concat(r.complete, r.vgroups, []backup.PartSummary{{Shard: vgroup}})
+	for _, s := range r.running {
+		hasSource := func(p backup.PartSummary) bool { return r.savedPredecessor(s, p.Shard) != nil }
+		getsRows := !r.selection.filters() && slices.ContainsFunc(restored, hasSource) // and has passed checkNewStreams
+		isFailing := r.created(s.Target.Database)                                      // its target was replaced
+		if getsRows || isFailing {
+			created = append(created, s.created.UnixMilli())
+		}
+	}
+	return created
 }
 
 // checkRunningStreams reports the existing streams whose targets were restored. They do not compute the
 // results since the backup again. That is an error if the target's database was missing. Otherwise those
 // results may still exist, and it prints a warning.
-func (r *restoreState) checkRunningStreams(ctx context.Context) (outdated error) {
-	if len(r.defined) == 0 {
-		return nil
-	}
-	running, err := r.runningStreams(ctx)
-	if err != nil {
-		return err
-	}
-	for _, q := range running {
+func (r *restoreState) checkRunningStreams() (outdated error) {
+	for _, q := range r.running {
 		if !r.defined[q.Target] {
 			continue
 		}

@@ -99,20 +99,21 @@ func levelSetBy(c Command) level.Level {
 // commandLevels maps each command that was added after level.First to the level that
 // introduced it. A field that was added later states its level in a struct tag.
 var commandLevels = map[kind]level.Level{
-	kindOf(AddSources{}):        level.Second,
-	kindOf(SetSourceInterval{}): level.Second,
-	kindOf(SetMaxSilence{}):     level.Second,
-	kindOf(BeginComparison{}):   level.Second,
-	kindOf(NoteComparison{}):    level.Second,
-	kindOf(NoteDrill{}):         level.Second,
-	kindOf(SetClusterName{}):    level.Second,
-	kindOf(BeginAttempt{}):      level.Second,
-	kindOf(ResumeJob{}):         level.Second,
-	kindOf(ForgetCrashes{}):     level.Second,
-	kindOf(NumberJob{}):         level.Second,
-	kindOf(EndAttempt{}):        level.Second,
-	kindOf(CreateRollup{}):      level.Second,
-	kindOf(DropRollup{}):        level.Second,
+	kindOf(AddSources{}):         level.Second,
+	kindOf(SetSourceInterval{}):  level.Second,
+	kindOf(SetMaxSilence{}):      level.Second,
+	kindOf(BeginComparison{}):    level.Second,
+	kindOf(NoteComparison{}):     level.Second,
+	kindOf(NoteDrill{}):          level.Second,
+	kindOf(SetClusterName{}):     level.Second,
+	kindOf(BeginAttempt{}):       level.Second,
+	kindOf(ResumeJob{}):          level.Second,
+	kindOf(ForgetCrashes{}):      level.Second,
+	kindOf(NumberJob{}):          level.Second,
+	kindOf(EndAttempt{}):         level.Second,
+	kindOf(CreateRollup{}):       level.Second,
+	kindOf(DropRollup{}):         level.Second,
+	kindOf(NoteForeignResults{}): level.Second,
 }
 
 // RequiredLevel returns the minimum feature level at which c may be proposed.

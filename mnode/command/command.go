@@ -83,6 +83,8 @@ func accountOf(v *meta.View, c Command) string {
 		return c.Account
 	case DropRollup:
 		return c.Account
+	case NoteForeignResults:
+		return c.Account
 	case AlterUser:
 		return c.Name
 	}

@@ -117,6 +117,7 @@ var kinds = map[kind]Command{
 
 	140: CreateRollup{},
 	141: DropRollup{},
+	142: NoteForeignResults{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.

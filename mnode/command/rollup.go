@@ -128,14 +128,36 @@ func oldestDroppedToKeep(v *meta.View) uint64 {
 }
 
 func forgetDroppedRollups(v *meta.View, matches func(meta.Rollup) bool) {
+	replaceDroppedRollups(v, func(list []meta.Rollup) []meta.Rollup { return rollupsWithout(list, matches) })
+}
+
+// replaceDroppedRollups replaces the list of each database, also in the trash. replace must not modify it.
+func replaceDroppedRollups(v *meta.View, replace func([]meta.Rollup) []meta.Rollup) {
 	for i := range v.Databases {
 		db := &v.Databases[i]
-		db.DroppedRollups = rollupsWithout(db.DroppedRollups, matches)
+		db.DroppedRollups = replace(db.DroppedRollups)
 	}
 	for i := range v.Trash {
 		db := &v.Trash[i].Database
-		db.DroppedRollups = rollupsWithout(db.DroppedRollups, matches)
+		db.DroppedRollups = replace(db.DroppedRollups)
 	}
+}
+
+// NoteForeignResults sets meta.Rollup.HasForeignResults of a dropped rollup, if its record exists.
+type NoteForeignResults struct {
+	ID      uint64
+	Account string `json:",omitempty"` // the sender; empty for a super user
+}
+
+func (c NoteForeignResults) apply(v *meta.View, _ time.Time) meta.Result {
+	replaceDroppedRollups(v, func(list []meta.Rollup) []meta.Rollup {
+		if i := slices.IndexFunc(list, func(r meta.Rollup) bool { return r.ID == c.ID }); i >= 0 {
+			list = slices.Clone(list)
+			list[i].HasForeignResults = true
+		}
+		return list
+	})
+	return meta.Result{}
 }
 
 // rollupsWithout returns a new slice, which is nil if it is empty.

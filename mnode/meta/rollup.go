@@ -23,6 +23,11 @@ type Rollup struct {
 	// These identify what the query's names meant at its creation. They are equal in all vgroups.
 	SourceSerial uint64         `json:",omitempty"` // catalog.Stable.Serial
 	Columns      []RollupColumn `json:",omitempty"` // never modified
+	TargetSerial uint64         `json:",omitempty"` // like SourceSerial; zero matches any
+
+	// HasForeignResults is set if its target has received restored results after it was dropped. Its
+	// source may never have had their rows.
+	HasForeignResults bool `json:",omitempty"`
 
 	// IgnoredExpiries identifies the deletions by a shorter KEEP that preceded the rollup, for
 	// catalog.Expiry.IncompleteBefore. They freeze no window, so history that was loaded since is
@@ -36,17 +41,27 @@ type RollupColumn struct {
 	Index int // among all columns that the source has ever had
 }
 
+const recreateRemedy = "drop the stream and create it again. If that is refused, add the FROZEN BEFORE from its error"
+
+// CheckTarget returns an error if the super table with the name of r's target is not the one that r has
+// written. That may lack results, or have results whose rows the source lacks.
+func (r Rollup) CheckTarget(serial uint64) error {
+	if r.TargetSerial != 0 && serial != r.TargetSerial {
+		return fmt.Errorf("the target %s was replaced, and may lack results: %s", r.Target, recreateRemedy)
+	}
+	return nil
+}
+
 // CheckSource returns an error if the super table with the name of r's source, or one of its columns, is
 // not the one that r has summarized. Its results would replace those of values that no longer exist.
 // index is catalog.Schema.LiveIndex.
 func (r Rollup) CheckSource(serial uint64, index func(column string) int) error {
-	const remedy = "drop the stream and create it again. If that is refused, add the FROZEN BEFORE from its error"
 	if serial != r.SourceSerial {
-		return fmt.Errorf("the source %s was dropped and created again. UNDROP STABLE merges the old rows into it. With or without them, %s", r.Source, remedy)
+		return fmt.Errorf("the source %s was dropped and created again. UNDROP STABLE merges the old rows into it. With or without them, %s", r.Source, recreateRemedy)
 	}
 	for _, c := range r.Columns {
 		if index(c.Name) != c.Index {
-			return fmt.Errorf("column %s of the source was dropped or renamed. RENAME it back, or %s", c.Name, remedy)
+			return fmt.Errorf("column %s of the source was dropped or renamed. RENAME it back, or %s", c.Name, recreateRemedy)
 		}
 	}
 	return nil
@@ -56,6 +71,17 @@ func (r Rollup) CheckSource(serial uint64, index func(column string) int) error 
 func (v *View) Rollups() (all []Rollup) {
 	for _, db := range v.Databases {
 		all = append(all, db.Rollups...)
+	}
+	return all
+}
+
+// DroppedRollups returns the records of dropped rollups, including those of databases in the trash.
+func (v *View) DroppedRollups() (all []Rollup) {
+	for _, db := range v.Databases {
+		all = append(all, db.DroppedRollups...)
+	}
+	for _, t := range v.Trash {
+		all = append(all, t.DroppedRollups...)
 	}
 	return all
 }

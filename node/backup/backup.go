@@ -88,7 +88,14 @@ func backupPermission(database string) sql.Permission {
 }
 
 func (b *Service) shard(db meta.Database, g id.Group) format.Shard {
-	return describeShard(b.cluster.View().Cluster.ID, db, g)
+	view := b.cluster.View()
+	s := describeShard(view.Cluster.ID, db, g)
+	for _, r := range view.Rollups() {
+		if r.Target.Database == db.Name {
+			s.AddStream(r.Name, r.Created)
+		}
+	}
+	return s
 }
 
 func describeShard(cluster id.Cluster, db meta.Database, g id.Group) format.Shard {

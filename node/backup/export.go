@@ -150,9 +150,8 @@ func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
 // KEEP has taken rows, so that a restore under a longer KEEP does not replace their results. They freeze
 // all past windows of a rollup whose source was replaced, because a new rollup would accept that source.
 func (x *exporter) saveStreams(from *scan.Export) error {
-	x.shard.StreamsCreated = map[string]int64{}
 	for _, r := range x.db.Rollups {
-		x.shard.StreamsCreated[r.Name] = r.Created.UnixMilli()
+		x.shard.AddStream(r.Name, r.Created)
 		q, err := r.Statement()
 		if err != nil {
 			return err

@@ -35,6 +35,9 @@ type RestoreRequest struct {
 	Database  string
 	Overwrite bool   // write every cell, tag and TTL, not only the absent cells
 	Frame     []byte // encoded as in the backup
+	// KnownStreams has the creation times, in Unix milliseconds, of the rollups that may replace the
+	// results in Frame. It is not forwarded to leaders.
+	KnownStreams []int64
 }
 
 // restoreFactor is the memory of a restore for each unpacked byte of a frame: a column without
@@ -90,6 +93,9 @@ func (b *Service) restoreFrame(ctx context.Context, s access.Session, r RestoreR
 	}
 	tables, err := tablesOf(r.Frame)
 	if err != nil {
+		return 0, err
+	}
+	if err := b.guardResults(ctx, s, r, tables); err != nil {
 		return 0, err
 	}
 	var groups []id.Group

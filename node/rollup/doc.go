@@ -27,8 +27,8 @@
 //     replaces no tag.
 //   - U4. A write of an earlier pass never replaces one of a later pass.
 //   - U5. No write of a client waits for a rollup. A failing rollup keeps its marks, and raises an alarm.
-//   - U6. A rollup reads only the super table and the columns that existed at its creation. It fails
-//     while their names are missing, or belong to others.
+//   - U6. A rollup uses only the source, the columns and the target that existed at its creation. It
+//     fails while their names are missing, or belong to others.
 //   - U7. A new rollup replaces no result that was frozen. It replaces the results of another source only
 //     if its statement has RECOMPUTE (takeover.go).
 //

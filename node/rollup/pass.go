@@ -46,7 +46,7 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err != nil {
 		return false, err
 	}
-	if err := p.target.fence(ctx, p.shard); err != nil {
+	if err := p.target.fence(ctx, p.record, p.shard); err != nil {
 		return false, err
 	}
 	// Not earlier, or the rollups of an unavailable target would block all others.

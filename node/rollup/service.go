@@ -79,7 +79,7 @@ func New(c Config) *Service {
 // Handlers returns the handlers for the calls of other hosts, by method name.
 func (s *Service) Handlers() rpc.Handlers {
 	handlers := rpc.Handlers{}
-	handlers.Add(methodBind.Serve(s.serveBind))
+	handlers.Add(methodIdentify.Serve(s.serveIdentify))
 	handlers.Add(methodExpiry.Serve(s.serveExpiry))
 	handlers.Add(methodFence.Serve(s.serveFence))
 	handlers.Add(methodTags.Serve(s.serveTags))

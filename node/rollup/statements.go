@@ -103,7 +103,7 @@ func (s *Service) create(ctx context.Context, session access.Session, q *sql.Cre
 	if err := t.extend(ctx, tags); err != nil {
 		return err
 	}
-	return s.Host.Exec(ctx, command.CreateRollup{Rollup: r, Account: s.limitedAccount(session)})
+	return s.Host.Exec(ctx, command.CreateRollup{Rollup: r, Account: s.Access.LimitedAccount(session)})
 }
 
 // create creates the target unless it exists, and returns the tags of the source.
@@ -119,8 +119,14 @@ func (t *target) create(ctx context.Context, source meta.Database) ([]sql.Column
 	if err != nil {
 		return nil, err
 	}
-	_, err = t.service.fetchSchema(ctx, t.db, t.Target.Name)
+	existing, err := t.service.fetchSchema(ctx, t.db, t.Target.Name)
 	t.isNew = outcome.HasCodeOf(err, fault.ErrNoTable)
+	if err != nil && !t.isNew {
+		return nil, err
+	}
+	if !t.isNew && !existing.Super {
+		return nil, invalid("the target %s is not a super table: choose another name", t.Target)
+	}
 	create := &sql.CreateTable{Table: t.Target, IfNotExists: true, Columns: columns, Tags: schema.Tags}
 	result, err := t.service.Engine.Run(ctx, t.session, []byte(create.String()))
 	if err != nil {
@@ -130,14 +136,6 @@ func (t *target) create(ctx context.Context, source meta.Database) ([]sql.Column
 	}
 	result.Close()
 	return schema.Tags, nil
-}
-
-// limitedAccount returns the session's account, or "" for a super user.
-func (s *Service) limitedAccount(session access.Session) string {
-	if s.Access.UserOf(session).Super {
-		return ""
-	}
-	return session.User
 }
 
 func (s *Service) drop(ctx context.Context, session access.Session, q *sql.DropStream) error {
@@ -157,7 +155,7 @@ func (s *Service) drop(ctx context.Context, session access.Session, q *sql.DropS
 	if err := s.Access.Allow(ctx, session, q, sql.Permission{Right: sql.RightAccount, User: r.Owner}); err != nil {
 		return err
 	}
-	return s.Host.Exec(ctx, command.DropRollup{ID: r.ID, Account: s.limitedAccount(session)})
+	return s.Host.Exec(ctx, command.DropRollup{ID: r.ID, Account: s.Access.LimitedAccount(session)})
 }
 
 func maySee(u meta.User, r meta.Rollup) bool {

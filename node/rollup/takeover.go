@@ -18,31 +18,35 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file binds a new rollup to its source, and decides whether it may replace the results that its
+// This file binds a new rollup to its super tables, and decides whether it may replace the results that its
 // target has already (U7). Those may be all that is left of their rows.
 //
 // A source records its own expired rows, but not the rows that a restore, a pipe or an import has omitted.
 // That record is therefore enough only if the results are those of a predecessor: a dropped rollup of
-// the same super table, whose columns still exist. Otherwise the statement needs RECOMPUTE.
+// the same super tables, whose columns still exist. Otherwise the statement needs RECOMPUTE.
+//
+// Results that a restore brings back later pass no such check, so node/backup/streams.go guards the target.
 
 // maxIgnoredExpiries bounds meta.Rollup.IgnoredExpiries. The windows of further ones are frozen.
 const maxIgnoredExpiries = 1024
 
-// takeOver returns r with the identity of its source. It fails if r could replace a result whose rows
+// takeOver returns r with the identity of its source and target. It fails if r could replace a result whose rows
 // are missing.
 func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Database, tags []sql.Column, recompute bool) (meta.Rollup, error) {
-	for _, name := range t.definition.columns {
-		r.Columns = append(r.Columns, meta.RollupColumn{Name: name})
-	}
-	r, err := t.bind(ctx, r, source)
+	bound, err := t.identify(ctx, source, t.source.Name, t.definition.columns)
 	if err != nil {
 		return r, err
 	}
+	r.SourceSerial, r.Columns = bound.Serial, bound.Columns
+	if bound, err = t.identify(ctx, t.db, t.Target.Name, nil); err != nil {
+		return r, err
+	}
+	r.TargetSerial = bound.Serial
 	old := t.predecessor(source)
 	if err := t.checkLayout(ctx, old); err != nil {
 		return r, err
 	}
-	sameSource, err := t.continues(ctx, old, source, tags)
+	sameSource, err := t.continues(ctx, old, source, tags, r.TargetSerial)
 	if err != nil {
 		return r, err
 	}
@@ -104,17 +108,18 @@ func (t *target) predecessor(source meta.Database) *predecessor {
 	return old
 }
 
-// continues reports whether the values that old has read still exist, and old has written each existing
-// column of the target that the rollup writes. tags are those of the source.
-func (t *target) continues(ctx context.Context, old *predecessor, source meta.Database, tags []sql.Column) (bool, error) {
-	if old == nil {
+// continues reports whether the values that old has read still exist, and old has written all results that
+// the rollup could replace. tags are those of the source.
+func (t *target) continues(ctx context.Context, old *predecessor, source meta.Database, tags []sql.Column, targetSerial uint64) (bool, error) {
+	if old == nil || old.record.HasForeignResults {
 		return false, nil
 	}
-	current, err := t.bind(ctx, old.record, source)
+	current, err := t.identify(ctx, source, t.source.Name, old.columns)
 	if err != nil {
 		return false, err
 	}
-	if current.SourceSerial != old.record.SourceSerial || !slices.Equal(current.Columns, old.record.Columns) {
+	sameTables := current.Serial == old.record.SourceSerial && old.record.CheckTarget(targetSerial) == nil
+	if !sameTables || !slices.Equal(current.Columns, old.record.Columns) {
 		return false, nil
 	}
 	oldTarget := &target{definition: old.definition, service: t.service, session: t.session}
@@ -237,32 +242,42 @@ func (t *target) newestReplaceable(ctx context.Context, to int64) (ts int64, fou
 	return ts, found, err
 }
 
-const methodBind rpc.JSON[meta.Rollup, meta.Rollup] = "rollup.bind"
+const methodIdentify rpc.JSON[identifyRequest, identity] = "rollup.identify"
 
-// bind returns r with the current identity of its source and of the named columns.
-func (t *target) bind(ctx context.Context, r meta.Rollup, source meta.Database) (meta.Rollup, error) {
-	return methodBind.Call(ctx, t.service.Host.Forward, route.ShardOf(r.Source.Name, source.Groups), r)
+type identifyRequest struct {
+	Stable  string
+	Columns []string
 }
 
-// serveBind serves methodBind.
-func (s *Service) serveBind(ctx context.Context, g id.Group, r meta.Rollup) (meta.Rollup, error) {
+// An identity distinguishes a super table and its columns from others that had their names.
+type identity struct {
+	Serial  uint64
+	Columns []meta.RollupColumn
+}
+
+// identify returns the current identity of a super table and of the named columns.
+func (t *target) identify(ctx context.Context, db meta.Database, stable string, columns []string) (identity, error) {
+	return methodIdentify.Call(ctx, t.service.Host.Forward, route.ShardOf(stable, db.Groups), identifyRequest{stable, columns})
+}
+
+// serveIdentify serves methodIdentify.
+func (s *Service) serveIdentify(ctx context.Context, g id.Group, r identifyRequest) (identity, error) {
 	v, err := s.readable(ctx, g)
 	if err != nil {
-		return r, err
+		return identity{}, err
 	}
-	source := v.Stable(r.Source.Name)
-	if source == nil {
-		return r, fault.ErrNoStable
+	stable := v.Stable(r.Stable)
+	if stable == nil {
+		return identity{}, fault.ErrNoStable
 	}
-	names := r.Columns
-	r.SourceSerial, r.Columns = source.Serial, nil
-	for _, c := range names {
-		c.Index = source.Schema().LiveIndex(c.Name)
-		if c.Index >= 0 && !slices.Contains(r.Columns, c) { // others are pseudocolumns or the timestamp
-			r.Columns = append(r.Columns, c)
+	found := identity{Serial: stable.Serial}
+	for _, name := range r.Columns {
+		c := meta.RollupColumn{Name: name, Index: stable.Schema().LiveIndex(name)}
+		if c.Index >= 0 && !slices.Contains(found.Columns, c) { // others are pseudocolumns or the timestamp
+			found.Columns = append(found.Columns, c)
 		}
 	}
-	return r, nil
+	return found, nil
 }
 
 const methodExpiry rpc.JSON[rpc.None, catalog.Expiry] = "rollup.expiry"

@@ -36,8 +36,8 @@ const (
 )
 
 const (
-	methodFence rpc.JSON[op.Fence, id.Index]    = "rollup.fence"
-	methodTags  rpc.JSON[tagsRequest, rpc.None] = "rollup.tags"
+	methodFence rpc.JSON[op.Fence, fenceResponse] = "rollup.fence"
+	methodTags  rpc.JSON[tagsRequest, rpc.None]   = "rollup.tags"
 )
 
 // A target is the target of a rollup during one pass, or during CREATE STREAM. It is used by one goroutine.
@@ -109,9 +109,6 @@ func (t *target) extend(ctx context.Context, sourceTags []sql.Column) error {
 	if err != nil {
 		return fmt.Errorf("read the schema of the target %s: %w", t.Target, err)
 	}
-	if !have.Super {
-		return invalid("the target %s is not a super table: choose another name", t.Target)
-	}
 	columns[0].Name = have.Columns[0].Name
 	schema := fit.New(have.Columns, have.Tags, true)
 	if err := schema.Extend(columns, sourceTags); err != nil {
@@ -137,33 +134,49 @@ func namesOf(columns []sql.Column) (names []string) {
 	return names
 }
 
-// fence obtains a token from every vgroup of the target.
-func (t *target) fence(ctx context.Context, f op.Fence) error {
+type fenceResponse struct {
+	Token  id.Index
+	Serial uint64 // of the target
+}
+
+// fence obtains a token from every vgroup of the target. It fails unless r has written that target (U6).
+func (t *target) fence(ctx context.Context, r meta.Rollup, f op.Fence) error {
 	ctx, cancel := t.service.withMaxWait(ctx)
 	defer cancel()
 	groups := t.db.Groups
-	tokens, errs := make([]id.Index, len(groups)), make([]error, len(groups))
-	route.FanOut(len(groups), func(i int) { tokens[i], errs[i] = methodFence.Call(ctx, t.service.Host.Forward, groups[i], f) })
+	responses, errs := make([]fenceResponse, len(groups)), make([]error, len(groups))
+	route.FanOut(len(groups), func(i int) { responses[i], errs[i] = methodFence.Call(ctx, t.service.Host.Forward, groups[i], f) })
 	if err := route.MostSevere(errs); err != nil {
 		return fmt.Errorf("open the target %s: %w", t.Target, err)
 	}
 	t.tokens = map[id.Group]id.Index{}
 	for i, g := range groups {
-		t.tokens[g] = tokens[i]
+		if err := r.CheckTarget(responses[i].Serial); err != nil {
+			return err
+		}
+		t.tokens[g] = responses[i].Token
 	}
 	return nil
 }
 
 // serveFence serves methodFence.
-func (s *Service) serveFence(ctx context.Context, g id.Group, f op.Fence) (id.Index, error) {
+func (s *Service) serveFence(ctx context.Context, g id.Group, f op.Fence) (fenceResponse, error) {
 	v, ok := s.Host.Vnode(g)
 	if !ok {
-		return 0, consensus.ErrNoGroup
+		return fenceResponse{}, consensus.ErrNoGroup
 	}
 	if v.Superseded() {
-		return 0, fault.ErrSuperseded
+		return fenceResponse{}, fault.ErrSuperseded
 	}
-	return s.propose(ctx, v, op.KindFence, f.Append(nil))
+	token, err := s.propose(ctx, v, op.KindFence, f.Append(nil))
+	if err != nil {
+		return fenceResponse{}, err
+	}
+	stable := v.Stable(f.Stable)
+	if stable == nil {
+		return fenceResponse{}, fault.ErrNoStable
+	}
+	return fenceResponse{Token: token, Serial: stable.Serial}, nil
 }
 
 // allocateIDs returns the first of n statement IDs for vgroup g. The vgroup refuses them if it is the

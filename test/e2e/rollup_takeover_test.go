@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -271,7 +273,8 @@ func TestRestoredStreamKeepsNewerResults(t *testing.T) {
 	checkTnodeFails(t, "write FROZEN BEFORE", "restore", "-h", h.HTTP, "--merge", dir)
 }
 
-// A running stream does not notice that its target is older. The restore prints the statements that fill it.
+// A stream fails if its target was replaced, because that may lack results. The restore prints the
+// statements that fill it.
 func TestRestoredTargetOfRunningStream(t *testing.T) {
 	t.Parallel()
 	d := newSummarizedDay(t)
@@ -279,19 +282,80 @@ func TestRestoredTargetOfRunningStream(t *testing.T) {
 	mustRunTnode(t, "backup", "-h", d.host.HTTP, "--database", "h", dir)
 	d.insert(24, 4)
 	d.checkTotals("3 4")
+	code, out := runTnode(t, "restore", "-h", d.host.HTTP, "--overwrite", dir)
+	if code != 0 || !strings.Contains(out, "DROP STREAM") {
+		t.Errorf("got exit code %d and %s, want a warning", code, out)
+	}
+
 	d.run("DROP DATABASE h")
-	code, out := runTnode(t, "restore", "-h", d.host.HTTP, dir)
+	code, out = runTnode(t, "restore", "-h", d.host.HTTP, dir)
 	advice := regexp.MustCompile("(DROP STREAM .*?); (.*);").FindStringSubmatch(out)
 	if code == 0 || advice == nil {
 		t.Fatalf("the restore hides that the target lacks a window: exit code %d: %s", code, out)
 	}
-	d.run(advice[1:]...)
-	d.checkTotals("3 4")
+	d.insert(48, 8)
+	awaitStreamError(t, d.c, "the target h.r was replaced")
+	d.run(advice[1])
+	d.run(strings.Replace(advice[2], "INTO", adviceOf(t, d.c, advice[2], frozenOption)+" INTO", 1))
+	d.checkTotals("3 4 8")
+}
 
-	code, out = runTnode(t, "restore", "-h", d.host.HTTP, "--overwrite", dir)
-	if code != 0 || !strings.Contains(out, advice[0]) {
-		t.Errorf("got exit code %d and %s, want a warning", code, out)
+// Results that return after CREATE STREAM are as safe as those that it has checked. No stream in the backup or
+// in the trash says that the morning is missing.
+func TestResultsReturnUnderNewStream(t *testing.T) {
+	t.Parallel()
+	restore := func(d *summarizedDay, dir string) error {
+		if code, out := runTnode(d.t, "restore", "-h", d.host.HTTP, "--merge", dir); code != 0 {
+			return errors.New(out)
+		}
+		return nil
 	}
+	undrop := func(d *summarizedDay, _ string) error {
+		_, err := d.c.Exec(d.t.Context(), "UNDROP DATABASE h")
+		return err
+	}
+	for name, bringBack := range map[string]func(*summarizedDay, string) error{"restore": restore, "UNDROP": undrop} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := newSummarizedDay(t)
+			d.run("DROP STREAM s")
+			d.expireMorning()
+			dir := filepath.Join(t.TempDir(), "backup")
+			mustRunTnode(t, "backup", "-h", d.host.HTTP, dir)
+			d.setUpAgain()
+			checkContains(t, fmt.Sprint(bringBack(d, dir)), "DROP STREAM s")
+			checkCells(t, d.c, "SELECT COUNT(*) FROM d.m", "0")
+			d.run("DROP STREAM s")
+			if err := bringBack(d, dir); err != nil {
+				t.Fatal(err)
+			}
+			d.insert(23, 2)
+			d.insert(24, 4)
+			d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily)
+			d.checkTotals("3 4")
+		})
+	}
+}
+
+// An older target can also return without a merge.
+func TestTargetReturnsUnderNewStream(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.setUpAgain()
+	d.run("DROP DATABASE h")
+	trash := query(t, d.c, "SHOW DROPPED DATABASES")
+	ids := column(t, trash, "id")
+	for i, name := range column(t, trash, "name") {
+		if name != "h" {
+			ids[i] = "x" // sorts last
+		}
+	}
+	d.run("UNDROP DATABASE h ID " + slices.Min(ids))
+	d.insert(23, 2)
+	awaitStreamError(t, d.c, "the target h.r was replaced")
+	d.run("DROP STREAM s")
+	d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily)
+	d.checkTotals("3")
 }
 
 // A restored source lacks the previous value of a mean, and has no record of its expiry.
@@ -404,8 +468,8 @@ func TestUndropUnderNewStream(t *testing.T) {
 	d := newSummarizedDay(t)
 	d.expireMorning()
 	d.setUpAgain()
-	d.run("UNDROP DATABASE h")
 	d.run(adviceOf(t, d.c, "UNDROP DATABASE d", "DROP STREAM s"))
+	d.run("UNDROP DATABASE h")
 	d.run(adviceOf(t, d.c, "UNDROP DATABASE d", "CREATE STREAM .*;"))
 	d.insert(24, 4)
 	d.checkTotals("3 4")

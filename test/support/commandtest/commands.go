@@ -102,6 +102,7 @@ func All() []command.Command {
 		command.SetMaxSilence{Database: "back", Limit: time.Minute},
 		command.CreateRollup{Rollup: meta.Rollup{Name: "hourly", Owner: "root", Source: sql.TableName{Database: "back", Name: "a"}, Target: sql.TableName{Database: "back", Name: "b"}, Text: "CREATE STREAM", SourceSerial: 7, Columns: []meta.RollupColumn{{Name: "v", Index: 2}}}},
 		command.DropRollup{ID: 1},
+		command.NoteForeignResults{ID: 1},
 		command.AddSources{Database: "back", Clusters: []id.Cluster{7, 8}, IfFirst: true},
 		command.SetSourceInterval{Database: "back", Interval: time.Minute},
 		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
