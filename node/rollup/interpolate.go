@@ -107,12 +107,27 @@ func (p *pass) storeFrozenInterpolations(ctx context.Context, page *query.Result
 	return done, err
 }
 
-// computeInterpolated is computeTables for a rollup that interpolates. A row also affects the windows of
-// the previous and the next value. Those in turn depend on the values beyond them.
-func (p *pass) computeInterpolated(ctx context.Context, tables []string, span block.Range) error {
-	// Only tables with rows in span can have changed, because a DELETE marks all time.
+// computeAfterOldRows computes the results that may be interpolated from changed rows before p.bounds.
+func (p *pass) computeAfterOldRows(ctx context.Context, changed block.Ranges) error {
+	if len(changed) == 0 {
+		return nil
+	}
+	old := block.Range{From: changed[0].From, To: p.bounds.From}
+	noWindow := block.Range{From: p.bounds.From, To: p.bounds.From}
+	for tables := range slices.Chunk(p.names, p.tables) {
+		if err := p.computeInterpolated(ctx, tables, old, noWindow); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// computeInterpolated computes span for the tables that have rows in changed. It includes the windows of
+// the previous and the next value, which in turn depend on the values beyond them.
+func (p *pass) computeInterpolated(ctx context.Context, tables []string, changed, span block.Range) error {
+	// The other tables have not changed, because a DELETE marks all time.
 	var active []string
-	err := p.eachTime(ctx, p.outermost("last", rowTime, nil, tables, span), func(table string, _ int64) {
+	err := p.eachTime(ctx, p.outermost("last", rowTime, nil, tables, changed), func(table string, _ int64) {
 		active = append(active, strings.Clone(table))
 	})
 	if err != nil || len(active) == 0 {

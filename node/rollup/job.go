@@ -84,6 +84,7 @@ type stats struct {
 	Err      string    // why the last pass failed; empty if it succeeded
 
 	behindSince time.Time // since when a pass has been running or has left a backlog; otherwise zero
+	finished    id.Index  // the entry that began the last successful pass
 }
 
 func (j *job) updateStats(change func(*stats)) {
@@ -154,14 +155,13 @@ func (j *job) step(ctx context.Context) error {
 		_, err := j.propose(ctx, op.RollupStep{Action: op.RollupRegister, RollupSource: j.marking})
 		return err
 	}
-	bounds := j.relevantWindows(state, now)
-	closedTo := bounds.To
+	closedTo := j.closedWindows(state, now).To
+	to := closedTo
 	includesOpen := j.MaxDelay != 0 && time.Since(j.openPassAt) >= j.MaxDelay
 	if includesOpen {
-		bounds.To = j.window(j.precision.Of(now)).To
+		to = j.window(j.precision.Of(now)).To
 	}
-	changed := state.Marked.Union(state.Taken)
-	isDue := changed.Tags || len(changed.Rows.Within(bounds.From, bounds.To)) > 0
+	isDue := state.Marked.Tags || state.Taken.Tags || len(j.pending(state, now, to)) > 0
 	isUrgent := includesOpen || closedTo != j.closedTo
 	if !isDue {
 		j.updateStats(func(s *stats) { s.behindSince = time.Time{} })
@@ -173,7 +173,7 @@ func (j *job) step(ctx context.Context) error {
 	began := time.Now()
 	j.updateStats(func(s *stats) { s.behindSince = cmp.Or(s.behindSince, began) })
 	p := &pass{job: j}
-	backlog, err := p.run(ctx, now, bounds.To)
+	backlog, err := p.run(ctx, now, to)
 	if err != nil {
 		return err
 	}
@@ -245,14 +245,26 @@ func (j *job) edge(state sourceState) int64 {
 	return max(j.incompleteBefore(state), j.vnode.OldestWritable(0))
 }
 
-// relevantWindows returns the closed windows whose rows can change a result. With interpolation, that
-// includes the frozen windows that still have rows.
-func (j *job) relevantWindows(state sourceState, now time.Time) block.Range {
-	r := j.closedWindows(state, now)
-	if expiry := state.applied.Expiry; len(j.interpolated) > 0 && expiry.HasRows {
-		r.From = j.window(max(j.vnode.OldestWritable(0), expiry.OldestRow)).From
+// pending returns the changed windows before to that need a pass. The taken ranges that are too old to be
+// written need only one, which updates the results that are interpolated from them.
+func (j *job) pending(state sourceState, now time.Time, to int64) block.Ranges {
+	closed := j.closedWindows(state, now)
+	markedFrom := j.relevantFrom(state, closed.From)
+	takenFrom := markedFrom
+	if state.Pass == j.currentStats().finished {
+		takenFrom = closed.From
 	}
-	return r
+	return j.align(state.Marked.Rows.Within(markedFrom, to).Union(state.Taken.Rows.Within(takenFrom, to)))
+}
+
+// relevantFrom returns the start of the rows that can change a result since from. With interpolation,
+// those are all rows within KEEP.
+func (j *job) relevantFrom(state sourceState, from int64) int64 {
+	expiry := state.applied.Expiry
+	if len(j.interpolated) == 0 || !expiry.HasRows {
+		return from
+	}
+	return min(from, j.window(max(j.vnode.OldestWritable(0), expiry.OldestRow)).From)
 }
 
 // closedWindows returns the closed windows that may have rows, are not frozen, and are within the KEEP

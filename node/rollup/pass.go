@@ -23,7 +23,7 @@ const (
 	maxResults = 1 << 16
 	// maxStoredRows bounds the hashes of the target's rows to about 4 MiB. An interpolation adds windows.
 	maxStoredRows = maxResults + 4*maxTables
-	// keptRanges bounds each of the three parts of the ranges that a pass leaves: frozen, due and future.
+	// keptRanges bounds each of the three parts of the ranges that a pass leaves: too old, due and future.
 	keptRanges = op.MaxRollupRanges / 4
 )
 
@@ -68,10 +68,13 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 		return false, err
 	}
 	p.bounds = block.Range{From: min(p.closedWindows(state, now).From, to), To: to}
-	from := min(p.relevantWindows(state, now).From, p.bounds.From)
+	from := p.relevantFrom(state, p.bounds.From)
 	taken := state.Taken.Rows
-	due, err := p.computeNewest(ctx, p.align(taken.Within(from, to)))
+	due, err := p.computeNewest(ctx, p.align(taken.Within(p.bounds.From, to)))
 	if err != nil {
+		return false, err
+	}
+	if err := p.computeAfterOldRows(ctx, taken.Within(from, p.bounds.From)); err != nil {
 		return false, err
 	}
 	if !state.Taken.Tags { // a new table may replace a dropped one with other tags
@@ -85,12 +88,16 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err != nil {
 		return false, err
 	}
-	// A longer KEEP or a corrected clock may still bring back the frozen windows whose rows are stored.
+	// A longer KEEP of either database, or a corrected clock, may still bring back windows that are too old.
 	oldest := max(state.applied.StoredRange().From, state.applied.Expiry.OldestRow)
-	frozen := taken.Within(oldest, from)
-	rest := frozen.Limit(keptRanges).Union(due.Limit(keptRanges)).Union(future.Limit(keptRanges))
-	_, err = p.propose(ctx, op.RollupStep{Action: op.RollupFinish, Pass: number, Rest: rest})
-	return len(due) > 0, err
+	complete := max(oldest, from, p.firstUnfrozen(p.incompleteBefore(state)))
+	tooOld := taken.Within(oldest, from).Union(taken.Within(complete, p.bounds.From))
+	rest := tooOld.Limit(keptRanges).Union(due.Limit(keptRanges)).Union(future.Limit(keptRanges))
+	if _, err := p.propose(ctx, op.RollupStep{Action: op.RollupFinish, Pass: number, Rest: rest}); err != nil {
+		return false, err
+	}
+	p.updateStats(func(s *stats) { s.finished = number })
+	return len(due) > 0, nil
 }
 
 // confirmedState returns a state that is at least as new as every query that has returned. It
@@ -197,7 +204,7 @@ func (p *pass) eachTime(ctx context.Context, q *sql.Select, visit func(table str
 // computeTables computes the windows of some tables that a change in span can affect.
 func (p *pass) computeTables(ctx context.Context, tables []string, span block.Range) error {
 	if len(p.interpolated) > 0 {
-		return p.computeInterpolated(ctx, tables, span)
+		return p.computeInterpolated(ctx, tables, span, span)
 	}
 	return p.compute(ctx, tables, span, span)
 }

@@ -194,8 +194,7 @@ func (j *job) progress() progress {
 	}
 	p.Groups = []id.Group{j.vnode.Group()}
 	now := j.service.Now()
-	closed := j.relevantWindows(state, now)
-	if due := j.align(state.Marked.Union(state.Taken).Rows.Within(closed.From, closed.To)); len(due) > 0 {
+	if due := j.pending(state, now, j.closedWindows(state, now).To); len(due) > 0 {
 		p.Pending = j.count(due)
 		p.Lag = now.Sub(j.precision.Time(j.window(due[0].From).To))
 	}

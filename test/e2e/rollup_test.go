@@ -315,6 +315,26 @@ func TestStreamAfterRowAmongExpiredOnes(t *testing.T) {
 	awaitTotal(t, c, "h.r_young", 395)
 }
 
+// Windows that are too old for the target wait for a longer KEEP, or for a corrected clock. Meanwhile their
+// late rows count as previous values.
+func TestStreamWaitsForKeepOfTarget(t *testing.T) {
+	t.Parallel()
+	h, c := startWithSource(t)
+	start := time.Now().Truncate(time.Hour).Add(-40 * time.Hour).UnixMilli()
+	query(t, c, fmt.Sprintf("INSERT INTO d.gap USING d.m TAGS (1) VALUES (%d - 1170m, 400) (%[1]d + 30m, 400)", start))
+	query(t, c, "CREATE DATABASE h VGROUPS 1 KEEP 2d")
+	query(t, c, "CREATE STREAM s INTO h.r AS SELECT _wstart, ROUND(TWA(v)) total FROM d.m PARTITION BY tbname INTERVAL(1h)")
+	awaitTotal(t, c, "h.r_gap", 400)
+	query(t, c, fmt.Sprintf("INSERT INTO d.gap VALUES (%d - 1170m, 0)", start))
+	awaitTotal(t, c, "h.r_gap", 395)
+	awaitCell(t, c, "SHOW STREAMS", "status", "ready")
+
+	h.Stop()
+	awaitServing(t, h.Start())
+	query(t, c, "ALTER DATABASE h KEEP 100d")
+	awaitTotal(t, c, "h.r_gap", 5+395)
+}
+
 // Streams that wait for an unavailable target do not block another one.
 func TestStreamBesideUnavailableTarget(t *testing.T) {
 	t.Parallel()
