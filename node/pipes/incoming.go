@@ -56,6 +56,7 @@ type contact struct {
 	Stream   op.StreamID
 	Database string
 	At       time.Time      // of the last handshake or delivery
+	First    time.Time      `json:",omitzero"`  // of the first one that this host remembers
 	Lag      *time.Duration `json:",omitempty"` // as of that request
 	Bytes    int64          `json:",omitzero"`  // of all deliveries, compressed
 
@@ -67,6 +68,7 @@ type contact struct {
 	Pipe, From  string // name of the pipe, and endpoint of the sending host
 	Cluster     id.Cluster
 	Interval    time.Duration `json:",omitzero"`
+	Vgroups     int           `json:",omitzero"` // of the database at the source; each has a stream
 	keepMinutes int64         // KEEP at the source
 }
 
@@ -78,6 +80,7 @@ func (s *Streams) RecordHandshake(h replication.HandshakeRequest) {
 		c.From = sanitize(h.From, maxEndPoint)
 		c.Cluster = h.Cluster
 		c.Interval = h.Interval
+		c.Vgroups = h.Options.Vgroups
 		c.keepMinutes = h.Options.KeepMinutes
 	})
 }
@@ -112,6 +115,7 @@ func (s *Streams) recordContact(stream op.StreamID, database string, lag *time.D
 	}
 	c.Stream, c.Database = stream, key.database
 	c.At, c.Lag = now, lag
+	c.First = cmp.Or(c.First, now)
 	update(&c)
 	s.mu.contacts[key] = c
 }

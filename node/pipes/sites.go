@@ -2,9 +2,11 @@ package pipes
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -15,6 +17,9 @@ import (
 //
 // The interval of a source is in the metadata, and its last delivery is in the stream checkpoints.
 // Both are replicated, so a source stays silent across a restart or a failover.
+//
+// Each vgroup of the source has a stream of its own, which may run on another host. The source is only as
+// current as the stream that has been quiet for longest.
 
 // connectedFor returns how long the source of db counts as connected after a contact.
 func connectedFor(db meta.Database) time.Duration {
@@ -39,7 +44,8 @@ func silentAfter(db meta.Database) time.Duration {
 type sourceRecords struct {
 	lastContact time.Time
 	named       contact                 // the newest contact that has the names from a handshake
-	streams     map[op.StreamID]contact // the newest contact of each stream
+	clusters    map[id.Cluster]contact  // the same for each source, if there are several
+	streams     map[op.StreamID]contact // the newest contact of each stream, or else the time of its checkpoint
 	bytes       int64
 	accepted    time.Time // the newest contact.Accepted
 	refused     []contact // those with a refusal
@@ -50,7 +56,7 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 	all := map[string]*sourceRecords{}
 	seen := func(database string, at time.Time) *sourceRecords {
 		if all[database] == nil {
-			all[database] = &sourceRecords{streams: map[op.StreamID]contact{}}
+			all[database] = &sourceRecords{clusters: map[id.Cluster]contact{}, streams: map[op.StreamID]contact{}}
 		}
 		x := all[database]
 		if at.After(x.lastContact) {
@@ -64,9 +70,6 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 		}
 	}
 	for _, r := range s.reports {
-		for _, cp := range r.Incoming {
-			seen(cp.Database, cp.At)
-		}
 		for _, c := range r.Contacts {
 			x := seen(c.Database, c.At)
 			x.bytes += c.Bytes
@@ -81,6 +84,18 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 			}
 			if c.Cluster != 0 && c.At.After(x.named.At) {
 				x.named = c
+			}
+			if c.Cluster != 0 && c.At.After(x.clusters[c.Cluster].At) {
+				x.clusters[c.Cluster] = c
+			}
+		}
+	}
+	for _, r := range s.reports {
+		for _, cp := range r.Incoming {
+			x := seen(cp.Database, cp.At)
+			if c := x.streams[cp.Stream]; cp.At.After(c.At) {
+				c.Stream, c.At = cp.Stream, cp.At
+				x.streams[cp.Stream] = c
 			}
 		}
 	}
@@ -100,16 +115,21 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 			Database: db.Name, Pipe: x.named.Pipe, Cluster: clusterName(x.named.Cluster), From: x.named.From, State: client.SourceLate,
 			LastContact: x.lastContact, Bytes: x.bytes, IntervalSeconds: int64(db.SourceInterval.Seconds()),
 		}
+		streams := x.currentStreams(connectedFor(db))
 		// A request for a resync clears the time in the checkpoints, and a restart then loses it.
-		silence := max(now.Sub(cmp.Or(x.lastContact, s.started)), 0)
+		quietSince := cmp.Or(x.lastContact, s.started)
+		if len(streams) > 0 {
+			quietSince = slices.MinFunc(streams, compareContacts).At
+		}
+		silence := max(now.Sub(quietSince), 0)
 		refusedFor, refused := x.refusedFor(now, connectedFor(db)+time.Minute) // a stopped stream retries once per contact, or once a minute
 		if limit := silentAfter(db); limit > 0 && max(silence, refusedFor) > limit {
 			row.State = client.SourceSilent
 		} else if contacted && !refused && silence < connectedFor(db) {
 			row.State = client.SourceConnected
 		}
-		if lag, known := x.reportedLag(connectedFor(db)); known {
-			row.LagSeconds = new(int64((lag + silence).Seconds()))
+		if lag, known := lagOf(streams, now); known {
+			row.LagSeconds = new(int64(lag.Seconds()))
 		}
 		list = append(list, row)
 	}
@@ -128,17 +148,41 @@ func (x *sourceRecords) refusedFor(now time.Time, recent time.Duration) (longest
 	return longest, refused
 }
 
-// reportedLag returns the largest lag that the streams have reported. It ignores a stream that was
-// not connected at the last contact, such as that of a vgroup which the source has split since.
-func (x *sourceRecords) reportedLag(connectedFor time.Duration) (lag time.Duration, known bool) {
-	for _, c := range x.streams {
-		if x.lastContact.Sub(c.At) >= connectedFor {
-			continue
+// currentStreams returns the last contact of each stream that should be running. It knows their number from
+// the handshakes, and ignores a source that was not connected at the last contact, such as a replaced one.
+func (x *sourceRecords) currentStreams(connectedFor time.Duration) (list []contact) {
+	for _, source := range x.clusters {
+		if x.lastContact.Sub(source.At) < connectedFor {
+			list = append(list, x.streamsOf(source)...)
 		}
+	}
+	return list
+}
+
+// streamsOf returns the streams of the pipe of a handshake. It takes the newest ones, because the streams of
+// vgroups that the source has split make no more contact. One further entry stands for any that have made none.
+func (x *sourceRecords) streamsOf(source contact) (list []contact) {
+	for stream, c := range x.streams {
+		if stream.Source == source.Stream.Source && stream.Pipe == source.Stream.Pipe {
+			list = append(list, c)
+		}
+	}
+	if len(list) < source.Vgroups {
+		return append(list, contact{At: source.First})
+	}
+	slices.SortFunc(list, compareContacts)
+	return list[len(list)-max(source.Vgroups, 1):]
+}
+
+func compareContacts(a, b contact) int { return a.At.Compare(b.At) }
+
+// lagOf returns the largest lag of streams, including the time since each has reported it.
+func lagOf(streams []contact, now time.Time) (lag time.Duration, known bool) {
+	for _, c := range streams {
 		if c.Lag == nil {
 			return 0, false
 		}
-		lag, known = max(lag, *c.Lag), true
+		lag = max(lag, *c.Lag+max(now.Sub(c.At), 0))
 	}
-	return lag, known
+	return lag, len(streams) > 0
 }

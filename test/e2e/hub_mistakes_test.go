@@ -55,6 +55,20 @@ func TestSiteWithoutIntervalGoesSilent(t *testing.T) {
 	})
 }
 
+// One host of the site keeps making contact, while the rows of the other do not arrive.
+func TestPartlySilentSiteIsLate(t *testing.T) {
+	t.Parallel()
+	hub, atHub := startSingle(t)
+	_, a, b, atSite := startPair(t)
+	query(t, atSite, "CREATE DATABASE plant REPLICA 1 VGROUPS 2")
+	mustRunTnode(t, "pipe", "start", "-f", a.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--interval", "0", "plant")
+	awaitCell(t, atHub, "SHOW REPLICATION SITES", "state", "connected")
+	b.Stop()
+	await(t, "the lag exceeds the time between two contacts", func() bool {
+		return columnHasOnly(t, atHub, "SELECT state FROM information_schema.ins_replication_sites WHERE lag_seconds > 15", "state", "late")
+	})
+}
+
 // GRANT REPLICATE would let the site delete at the hub, so the error must not recommend it.
 func TestSiteForgetsAsSite(t *testing.T) {
 	t.Parallel()
