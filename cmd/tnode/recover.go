@@ -248,10 +248,30 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 	}
 	w.Flush() //nolint:errcheck // it writes to a terminal
 	fmt.Fprintln(out, "\nAn entry contains one or more statements.")
-	if slices.ContainsFunc(losses, func(l recovery.Loss) bool { return l.Group == id.Mnode && (!l.Counted || l.MaxLost > 0) }) {
-		fmt.Fprintln(out, "Databases and hosts that were added in lost metadata entries are lost too, and may not be\nlisted above. Changes to users, passwords and grants in those entries are undone.")
+	if slices.ContainsFunc(losses, func(l recovery.Loss) bool { return l.Group == id.Mnode && l.MayLose() }) {
+		fmt.Fprintln(out, "Databases and hosts that were added in lost metadata entries are lost too, and may not be\nlisted above. Changes to users, passwords, grants, streams and pipes in those entries are undone.")
 	}
 	if uncounted {
 		fmt.Fprintln(out, "Where the loss is unknown, all writes up to the last moment in mode sync are kept.\nLater writes, in mode async or sync-recover, may be lost.")
 	}
+	printAffectedStreams(out, losses)
+}
+
+// printAffectedStreams names the streams whose results may be all that is left of the lost rows.
+func printAffectedStreams(out io.Writer, losses []recovery.Loss) {
+	var names []string
+	for _, l := range losses {
+		if l.MayLose() {
+			names = append(names, l.Streams...)
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	slices.Sort(names)
+	fmt.Fprintf(out, `
+These streams will compute their windows again from the rows that are kept: %s.
+That REPLACES SUMMARIES that include lost rows, also at a hub or another sink.
+To save the sink's summaries, run tnode backup there before you start this host.
+`, strings.Join(slices.Compact(names), ", "))
 }

@@ -37,3 +37,15 @@ func TestLossOfOneEntry(t *testing.T) {
 		t.Errorf("want the singular twice:\n%s", got)
 	}
 }
+
+func TestOnlyStreamsOfLostRowsAreNamed(t *testing.T) {
+	var out strings.Builder
+	printLosses(&out, []recovery.Loss{
+		{Group: 2, Counted: true, Streams: []string{"intact"}},
+		{Group: 3, Counted: true, MaxLost: 1, Streams: []string{"hourly"}},
+		{Group: 4, Streams: []string{"hourly", "daily"}},
+	})
+	if got := out.String(); !strings.Contains(got, "kept: daily, hourly.\n") {
+		t.Errorf("got:\n%s", got)
+	}
+}

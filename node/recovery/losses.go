@@ -30,6 +30,7 @@ type Loss struct {
 	Database  string
 	Dropped   bool     // the database is in the trash, according to this host's metadata
 	Degrade   bool     // the database has the option DEGRADE, so a single replica may refuse writes
+	Streams   []string // the names of the rollups that read the database
 	Dnode     id.Host  // the survivor with the newest log
 	LastIndex id.Index // index of its last entry
 	Survival  Survival // which of the group's replicas survive
@@ -140,9 +141,12 @@ func (h *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 	return list, err
 }
 
+// MayLose reports whether acknowledged entries may be lost.
+func (l Loss) MayLose() bool { return !l.Counted || l.MaxLost > 0 }
+
 // needsRecovery reports whether the survivors have a replica of the group but cannot elect a leader.
 func (l Loss) needsRecovery() bool {
-	return l.Survival > Majority && l.Survival < Absent && (!l.Counted || l.MaxLost > 0)
+	return l.Survival > Majority && l.Survival < Absent && l.MayLose()
 }
 
 // losses compares the survivors' logs with the arbitrator's positions.
@@ -153,6 +157,9 @@ func (h *StoppedHost) losses(positions map[witness]peer.Message) (list []Loss) {
 			continue
 		}
 		l := Loss{Group: g.ID, Database: g.Database, Dropped: h.view.InTrash(g.ID), Degrade: db.DegradeAfter != 0, Survival: Absent}
+		for _, rollup := range db.Rollups {
+			l.Streams = append(l.Streams, rollup.Name)
+		}
 		r, on, found := h.newestReplica(g)
 		if found {
 			l.Dnode, l.LastIndex, l.Survival = on.ID, r.Last.Index, h.classify(g, r, on)

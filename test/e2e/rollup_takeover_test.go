@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -482,4 +483,19 @@ func TestIdleStreamWithoutTargetDatabase(t *testing.T) {
 	awaitStreamError(t, d.c, "database h")
 	d.run("UNDROP DATABASE h")
 	d.checkTotals("3")
+}
+
+// tnode recover says that it changes summaries before the operator confirms the loss of their rows.
+func TestRecoverNamesStreams(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPair(t)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
+	query(t, c, "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)")
+	query(t, c, "CREATE STREAM hourly INTO d.r"+perSecond)
+	awaitInSync(t, c)
+	awaitIdle(t, c)
+	b.StopWith(syscall.SIGKILL)
+	query(t, dial(t, a), "INSERT INTO d.a USING d.m TAGS (1) VALUES (NOW - 1h, 1)")
+	a.StopWith(syscall.SIGKILL)
+	checkTnodeFails(t, "from the rows that are kept: hourly", "recover", "-c", b.Conf)
 }
