@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // A siteAndHub is a site whose pipe "hub" has sent plant.t to a hub, with an account that the hub's operator
@@ -64,8 +65,9 @@ func TestPartlySilentSiteIsLate(t *testing.T) {
 	mustRunTnode(t, "pipe", "start", "-f", a.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--interval", "0", "plant")
 	awaitCell(t, atHub, "SHOW REPLICATION SITES", "state", "connected")
 	b.Stop()
-	await(t, "the lag exceeds the time between two contacts", func() bool {
-		return columnHasOnly(t, atHub, "SELECT state FROM information_schema.ins_replication_sites WHERE lag_seconds > 15", "state", "late")
+	programs.AwaitSeen(t, "the site is late", func() (bool, string) {
+		rows := query(t, atHub, "SHOW REPLICATION SITES")
+		return column(t, rows, "state")[0] == "late", fmt.Sprint(rows.Data)
 	})
 }
 
