@@ -28,19 +28,20 @@ import (
 
 // restoreState is the state of one call of Restore.
 type restoreState struct {
-	tool         *Tool
-	selection    Selection
-	ready        map[string]bool          // target databases known to exist, by their name in the cluster
-	precisions   map[string]sql.Precision // of the target databases that existed before
-	keeps        map[string]time.Duration // the KEEP of the target databases
-	failed       map[string]error         // databases that could not be created, by their name in the backup
-	defined      map[sql.TableName]bool   // super tables known to exist in the cluster
-	vgroups      []backup.PartSummary     // restored vgroups
-	complete     []backup.PartSummary     // all chosen vgroups of a directory, unless it is known to lack some
-	running      []runningStream          // the streams of the cluster when the restore began
-	found        map[string]bool          // names in Selection.Tables found so far
-	degrade      []*sql.Degrade           // statements for setDegrade
-	lacksDegrade map[string]*sql.Degrade  // the same for existing databases, which are only printed
+	tool           *Tool
+	selection      Selection
+	ready          map[string]bool          // target databases known to exist, by their name in the cluster
+	precisions     map[string]sql.Precision // of the target databases that existed before
+	keeps          map[string]time.Duration // the KEEP of the target databases
+	failed         map[string]error         // databases that could not be created, by their name in the backup
+	defined        map[sql.TableName]bool   // super tables known to exist in the cluster
+	vgroups        []backup.PartSummary     // restored vgroups
+	complete       []backup.PartSummary     // all chosen vgroups of a directory, unless it is known to lack some
+	running        []runningStream          // the streams of the cluster when the restore began
+	missingTargets []sql.TableName          // the targets of those that the restore has created
+	found          map[string]bool          // names in Selection.Tables found so far
+	degrade        []*sql.Degrade           // statements for setDegrade
+	lacksDegrade   map[string]*sql.Degrade  // the same for existing databases, which are only printed
 
 	tables, rows uint64 // totals sent to the cluster
 
@@ -328,6 +329,9 @@ func (r *restoreState) ensureStable(ctx context.Context, s backup.Stable) error 
 		return nil
 	}
 	r.defined[name] = true
+	if err := r.noteMissingTarget(ctx, name); err != nil {
+		return fmt.Errorf("super table %s: %w", name, err)
+	}
 	q := sql.CreateTable{Table: name, Columns: s.Columns, Tags: s.Tags, IfNotExists: true}
 	_, err := r.tool.client.Exec(ctx, q.String())
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == errcode.TableExists {

@@ -19,7 +19,7 @@ import (
 // This file restores streams, the rollups of a database. It runs in the goroutine of Restore.
 
 var errStaleStream = errors.New("it was failing at the time of the backup, because its source or a column was dropped or renamed. " +
-	"Its target lacks the results since that change. To compute them, omit FROZEN BEFORE. If that is refused, add the one from the error")
+	"Its target lacks the results since that change. To compute them, omit FROZEN BEFORE. If that is refused, its error explains the choices")
 
 // A runningStream is a row of SHOW STREAMS.
 type runningStream struct {
@@ -82,7 +82,7 @@ func (r *restoreState) checkNewStreams(ctx context.Context, vgroups []backup.Par
 			}
 		}
 		if s.FrozenBefore.After(before) {
-			unsafe = errors.Join(unsafe, fmt.Errorf("stream %s would replace results whose rows had expired before the backup: first run %s", s.Name, s.recreation()))
+			unsafe = errors.Join(unsafe, fmt.Errorf("stream %s would replace results that were frozen at the time of the backup: first run %s", s.Name, s.recreation()))
 		}
 	}
 	return unsafe
@@ -124,28 +124,38 @@ func (r *restoreState) knownStreams(vgroup backup.Shard) (created []int64) {
 	restored := slices.Concat(r.complete, r.vgroups, []backup.PartSummary{{Shard: vgroup}})
 	for _, s := range r.running {
 		hasSource := func(p backup.PartSummary) bool { return r.savedPredecessor(s, p.Shard) != nil }
-		getsRows := !r.selection.filters() && slices.ContainsFunc(restored, hasSource) // and has passed checkNewStreams
-		isFailing := r.created(s.Target.Database)                                      // its target was replaced
-		if getsRows || isFailing {
+		if !r.selection.filters() && slices.ContainsFunc(restored, hasSource) { // it has passed checkNewStreams
 			created = append(created, s.created.UnixMilli())
 		}
 	}
 	return created
 }
 
+// noteMissingTarget records a super table that a running stream writes, if the cluster lacks it.
+func (r *restoreState) noteMissingTarget(ctx context.Context, name sql.TableName) error {
+	if !slices.ContainsFunc(r.running, func(s runningStream) bool { return s.Target == name }) {
+		return nil
+	}
+	_, err := r.tool.client.Query(ctx, "DESCRIBE "+name.String())
+	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == errcode.NoTable {
+		r.missingTargets = append(r.missingTargets, name)
+		return nil
+	}
+	return err
+}
+
 // checkRunningStreams reports the existing streams whose targets were restored. They do not compute the
-// results since the backup again. That is an error if the target's database was missing. Otherwise those
-// results may still exist, and it prints a warning.
+// results since the backup again. That is an error if the target was missing, because the stream then fails.
 func (r *restoreState) checkRunningStreams() (outdated error) {
 	for _, q := range r.running {
-		if !r.defined[q.Target] {
-			continue
-		}
-		remedy := "run " + q.recreation()
-		if r.created(q.Target.Database) {
-			outdated = errors.Join(outdated, fmt.Errorf("%s lacks the results of stream %s since the backup: to compute them, %s", q.Target, q.Name, remedy))
-		} else {
-			r.tool.printf("Warning: if %s has lost results of stream %s since the backup, %s", q.Target, q.Name, remedy)
+		switch {
+		case !r.defined[q.Target]:
+		case slices.Contains(r.missingTargets, q.Target):
+			outdated = errors.Join(outdated, fmt.Errorf("%s lacks the results of stream %s since the backup: to compute them, run %s", q.Target, q.Name, q.recreation()))
+		case r.selection.Overwrite:
+			r.tool.printf("Warning: %s now has the results of the backup, without later corrections. To compute them again, run %s", q.Target, q.recreation())
+		default:
+			r.tool.printf("Stream %s continues. Only if you have deleted results from %s that are newer than the backup, run %s", q.Name, q.Target, q.recreation())
 		}
 	}
 	return outdated
@@ -172,7 +182,12 @@ func (r *restoreState) createStreams(ctx context.Context, complete bool) (missin
 	}
 	for _, name := range slices.Sorted(maps.Keys(streams)) {
 		q := streams[name]
-		if r.selection.As != "" || r.selection.filters() {
+		isPartial := r.selection.As != "" || r.selection.filters()
+		isRunning := slices.ContainsFunc(r.running, func(s runningStream) bool { return s.Target == q.Target })
+		if isPartial && isRunning {
+			continue
+		}
+		if isPartial {
 			r.tool.printf("Stream %s is not part of this restore. Its statement is %s", name, q)
 			if r.isStale(name) {
 				r.tool.printf("Warning: %v.", errStaleStream)

@@ -78,9 +78,13 @@ func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) er
 	}
 	const nameColumn, databasesColumn = 0, 5
 	for row := range pipes.Data {
-		if meta.ParseDatabaseList(pipes.Text(row, databasesColumn)).Selects(q.Name) {
-			return fmt.Errorf(pipedAdvice, q.Name, pipes.Text(row, nameColumn), q)
+		if !meta.ParseDatabaseList(pipes.Text(row, databasesColumn)).Selects(q.Name) {
+			continue
 		}
+		if removals := pipes.Index("removals"); removals >= 0 && pipes.Text(row, removals) == "0" {
+			return fmt.Errorf(siteAdvice, q.Name, pipes.Text(row, nameColumn), q.Name+pipes.Text(row, pipes.Index("sink_suffix")), q)
+		}
+		return fmt.Errorf(pipedAdvice, q.Name, pipes.Text(row, nameColumn), q)
 	}
 	sources, err := r.tool.client.Query(ctx, "SHOW REPLICATION SOURCES")
 	if err != nil {
@@ -101,6 +105,14 @@ Create an empty database, which the pipe will fill:
 The pipe sends only what its source still has. If this cluster is a hub or had a longer KEEP, wait until the pipe has caught up,
 and then repeat this restore with --merge.
 If that cluster has lost the data too, restore it there. To read the backup only, use --as`
+
+const siteAdvice = `database %[1]s was not restored: pipe %[2]s would send the backup to the hub, overwriting newer values there.
+Use the hub's copy instead. Back it up there:
+  tnode backup --database %[3]s DIR
+Restore it here, and continue with step 4 of docs/reference/hub.md#refill-a-lost-site:
+  tnode restore --database %[3]s --as %[1]s DIR
+Only if the hub has lost it too, create an empty database, and repeat this restore with --merge:
+  %[4]s`
 
 const pipedAdvice = `database %[1]s was not restored: pipe %[2]s would replicate the backup, overwriting newer data in the other cluster.
 Create an empty database:

@@ -3,7 +3,6 @@ package replica
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"maps"
@@ -342,7 +341,11 @@ func (opts StartOptions) checkDatabasesExist(ctx context.Context, in ...*cluster
 		missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(existing, name) })
 	}
 	if len(missing) > 0 {
-		return errors.New("there is no database " + strings.Join(missing, ", ") + ": create it first, or use --all to replicate all databases, including future ones")
+		where := "in either cluster"
+		if len(in) == 1 {
+			where = "at the source"
+		}
+		return fmt.Errorf("there is no database %s %s: create it first, or use --all to replicate all databases, including future ones", strings.Join(missing, ", "), where)
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ type RollupColumn struct {
 	Index int // among all columns that the source has ever had
 }
 
-const recreateRemedy = "drop the stream and create it again. If that is refused, add the FROZEN BEFORE from its error"
+const recreateRemedy = "drop the stream and create it again. If that is refused, its error explains the choices"
 
 // CheckTarget returns an error if the super table with the name of r's target is not the one that r has
 // written. That may lack results, or have results whose rows the source lacks.
@@ -61,7 +61,7 @@ func (r Rollup) CheckSource(serial uint64, index func(column string) int) error 
 	}
 	for _, c := range r.Columns {
 		if index(c.Name) != c.Index {
-			return fmt.Errorf("column %s of the source was dropped or renamed. RENAME it back, or %s", c.Name, recreateRemedy)
+			return fmt.Errorf("column %s of the source was dropped or renamed. RENAME a renamed one back. For a dropped one, first restore its values if you can (docs/guides/undo-from-backup.md), then %s", c.Name, recreateRemedy)
 		}
 	}
 	return nil

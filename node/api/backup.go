@@ -166,11 +166,11 @@ func (h *backupHandler) restore(w http.ResponseWriter, r *http.Request, s access
 	request := backup.RestoreRequest{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
 	request.Overwrite = r.URL.Query().Has("overwrite")
 	for _, text := range r.URL.Query()["stream"] {
-		created, err := strconv.ParseInt(text, 10, 64)
+		created, err := parseUint(text, 63)
 		if err != nil {
-			return &outcome.CodedError{Code: errcode.Invalid, Text: "the parameter stream must be a creation time in Unix milliseconds"}
+			return err
 		}
-		request.KnownStreams = append(request.KnownStreams, created)
+		request.KnownStreams = append(request.KnownStreams, int64(created))
 	}
 	report, err := h.archiver.Restore(r.Context(), s, request)
 	if err == nil && !r.URL.Query().Has("partial") { // the client would overlook the conflicts

@@ -313,10 +313,10 @@ func (s *Service) Findings() (found []alarm.Finding) {
 		case slices.ContainsFunc(found, func(o alarm.Finding) bool { return o.Object == f.Object }):
 			continue
 		case stats.Err != "":
-			f.Description = "it cannot update its target, and misses the windows that expire from database " + source.Name + " meanwhile"
-			f.Action = "run SHOW STREAMS, and remove the cause in its column error; the stream then catches up by itself"
+			f.Description = "it cannot update its target; rows that expire from database " + source.Name + " before it resumes are never summarized"
+			f.Action = "run SHOW STREAMS, and follow the advice in its column error"
 		case !stats.behindSince.IsZero() && time.Since(stats.behindSince) > limit:
-			f.Description = fmt.Sprintf("it has not caught up for %s, and misses the windows that expire from database %s meanwhile", limit, source.Name)
+			f.Description = fmt.Sprintf("it has not caught up for %s; rows that expire from database %s before it does are never summarized", limit, source.Name)
 			f.Action = "watch pending_windows in SHOW STREAMS; if it does not fall, simplify the query or lengthen KEEP"
 		default:
 			continue

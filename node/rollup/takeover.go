@@ -23,7 +23,7 @@ import (
 //
 // A source records its own expired rows, but not the rows that a restore, a pipe or an import has omitted.
 // That record is therefore enough only if the results are those of a predecessor: a dropped rollup of
-// the same super tables, whose columns still exist. Otherwise the statement needs RECOMPUTE.
+// the same super table, whose columns still exist. Otherwise the statement needs RECOMPUTE.
 //
 // Results that a restore brings back later pass no such check, so node/backup/streams.go guards the target.
 
@@ -118,8 +118,9 @@ func (t *target) continues(ctx context.Context, old *predecessor, source meta.Da
 	if err != nil {
 		return false, err
 	}
-	sameTables := current.Serial == old.record.SourceSerial && old.record.CheckTarget(targetSerial) == nil
-	if !sameTables || !slices.Equal(current.Columns, old.record.Columns) {
+	// A newer target has received its results since, through the guard of restores. An older one has not.
+	olderTarget := targetSerial < old.record.TargetSerial
+	if olderTarget || current.Serial != old.record.SourceSerial || !slices.Equal(current.Columns, old.record.Columns) {
 		return false, nil
 	}
 	oldTarget := &target{definition: old.definition, service: t.service, session: t.session}
@@ -180,12 +181,13 @@ func (t *target) checkForeignResults(ctx context.Context) error {
 	if newest >= open.To {
 		return invalid("the target %s has a result for %s, which is in the future: correct the clock. If the clock is right, DELETE the future results", t.Target, t.formatTime(newest))
 	}
-	alternative := "If the source has all values since an earlier time, write that time, and add RECOMPUTE after it"
+	choices := fmt.Sprintf("To keep them as they are, even incomplete ones, write FROZEN BEFORE '%s' before INTO. "+
+		"If the source has all their rows, write RECOMPUTE instead, which replaces them. If it has them only since some time, write FROZEN BEFORE with that time, and RECOMPUTE",
+		t.formatTime(t.window(newest).To))
 	if newest >= open.From {
-		alternative = fmt.Sprintf("Further rows of the open window then do not count. To compute that window from the rows that remain, write FROZEN BEFORE '%s' RECOMPUTE. %s", t.formatTime(open.From), alternative)
+		choices += fmt.Sprintf(". The first choice ignores all further rows of the open window; FROZEN BEFORE '%s' RECOMPUTE computes it from the rows that remain", t.formatTime(open.From))
 	}
-	return invalid("the target %s has results whose rows %s may lack, as after a restore or a dropped column: to keep them, write FROZEN BEFORE '%s' before INTO. %s",
-		t.Target, t.source, t.formatTime(t.window(newest).To), alternative)
+	return invalid("the target %s has results whose rows may be missing from %s, as after a restore or a dropped column. %s", t.Target, t.source, choices)
 }
 
 // checkFrozenResults fails if the rollup could replace a result that needs rows before edge.
@@ -197,7 +199,8 @@ func (t *target) checkFrozenResults(ctx context.Context, edge int64) error {
 	if err != nil || !found {
 		return err
 	}
-	return invalid("the target %s has results that were frozen, by an earlier stream or a shorter KEEP of database %s: to keep them, write FROZEN BEFORE '%s' before INTO",
+	return invalid("the target %s has results that were frozen, by an earlier stream or a shorter KEEP of database %s: to keep them, write FROZEN BEFORE '%s' before INTO. "+
+		"If the source has all rows of some, DELETE those results from the target, and write the time of the first",
 		t.Target, t.source.Database, t.formatTime(edge))
 }
 

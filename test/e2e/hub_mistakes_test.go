@@ -189,3 +189,13 @@ func TestRefusedSiteIsNotConnected(t *testing.T) {
 	mustRunTnode(t, "pipe", "start", "-f", site.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--no-wait", "plant")
 	awaitCell(t, atHub, "SELECT state FROM information_schema.ins_replication_sites WHERE last_contact IS NOT NULL", "state", "late")
 }
+
+// The site's own backup would replace newer values at the hub, so the advice leads to the hub's copy.
+func TestRestoreOfADroppedDatabaseAtTheSite(t *testing.T) {
+	t.Parallel()
+	s := startSiteAndHub(t)
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", s.site.HTTP, dir)
+	query(t, s.atSite, "DROP DATABASE plant")
+	checkTnodeFails(t, "tnode restore --database plant_ship7 --as plant DIR", "restore", "-h", s.site.HTTP, dir)
+}

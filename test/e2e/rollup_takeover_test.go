@@ -296,9 +296,12 @@ func TestRestoredTargetOfRunningStream(t *testing.T) {
 	}
 	d.insert(48, 8)
 	awaitStreamError(t, d.c, "the target h.r was replaced")
-	d.run(advice[1])
-	d.run(strings.Replace(advice[2], "INTO", adviceOf(t, d.c, advice[2], frozenOption)+" INTO", 1))
+	d.run(advice[1:]...)
 	d.checkTotals("3 4 8")
+
+	mustRunTnode(t, "backup", "-h", d.host.HTTP, "--database", "h", dir+"2")
+	d.run("DROP STABLE h.r")
+	checkTnodeFails(t, advice[0], "restore", "-h", d.host.HTTP, "--merge", dir+"2")
 }
 
 // Results that return after CREATE STREAM are as safe as those that it has checked. No stream in the backup or
