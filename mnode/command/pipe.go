@@ -327,17 +327,19 @@ func (c AddSources) apply(v *meta.View, _ time.Time) meta.Result {
 	})
 }
 
-// SetSourceInterval sets Database.SourceInterval and Database.SourceIsSite.
+// SetSourceInterval sets Database.SourceInterval, Database.SourceIsSite and Database.SourceVgroups.
 type SetSourceInterval struct {
 	Database string
 	Interval time.Duration `json:",omitzero"`
 	Site     bool          `json:",omitzero"`
+	Vgroups  int           `json:",omitzero"`
 }
 
 func (c SetSourceInterval) apply(v *meta.View, _ time.Time) meta.Result {
 	return changeDatabase(v, c.Database, func(db *meta.Database) {
 		db.SourceInterval = c.Interval
 		db.SourceIsSite = c.Site
+		db.SourceVgroups = c.Vgroups
 	})
 }
 

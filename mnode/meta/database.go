@@ -34,6 +34,8 @@ type Database struct {
 	SourceInterval time.Duration `json:",omitzero" level:"2"`
 	// SourceIsSite is true if that pipe has no removals, so that this cluster is its hub.
 	SourceIsSite bool `json:",omitzero" level:"2"`
+	// SourceVgroups is the number of that pipe's streams. It is zero unless one of the above is set.
+	SourceVgroups int `json:",omitzero" level:"2"`
 
 	// DegradeAfter is how long writes are refused before they are acknowledged with one copy.
 	// Zero is the default, which never refuses them.

@@ -2,6 +2,7 @@ package pipes
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 // This file sums up the incoming streams (incoming.go) by database, and decides when a source is
 // late or silent. A hub has one database for each site, so the result is its list of sites.
 //
-// The interval of a source is in the metadata, and its last delivery is in the stream checkpoints.
+// The interval and the vgroups of a source are in the metadata, and its last deliveries are in the checkpoints.
 // Both are replicated, so a source stays silent across a restart or a failover.
 //
 // Each vgroup of the source has a stream of its own, which may run on another host. The source is only as
@@ -115,7 +116,7 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 			Database: db.Name, Pipe: x.named.Pipe, Cluster: clusterName(x.named.Cluster), From: x.named.From, State: client.SourceLate,
 			LastContact: x.lastContact, Bytes: x.bytes, IntervalSeconds: int64(db.SourceInterval.Seconds()),
 		}
-		streams := x.currentStreams(connectedFor(db))
+		streams := x.currentStreams(db, s.started)
 		// A request for a resync clears the time in the checkpoints, and a restart then loses it.
 		quietSince := cmp.Or(x.lastContact, s.started)
 		if len(streams) > 0 {
@@ -148,15 +149,20 @@ func (x *sourceRecords) refusedFor(now time.Time, recent time.Duration) (longest
 	return longest, refused
 }
 
-// currentStreams returns the last contact of each stream that should be running. It knows their number from
-// the handshakes, and ignores a source that was not connected at the last contact, such as a replaced one.
-func (x *sourceRecords) currentStreams(connectedFor time.Duration) (list []contact) {
+// currentStreams returns the last contact of each stream that should be running. It ignores a source that was
+// not connected at the last contact, such as a replaced one. started is when this host began to record contacts.
+func (x *sourceRecords) currentStreams(db meta.Database, started time.Time) (list []contact) {
 	for _, source := range x.clusters {
-		if x.lastContact.Sub(source.At) < connectedFor {
+		if x.lastContact.Sub(source.At) < connectedFor(db) {
 			list = append(list, x.streamsOf(source)...)
 		}
 	}
-	return list
+	if len(list) > 0 || len(x.streams) == 0 {
+		return list
+	}
+	// There has been no handshake since a restart.
+	newest := slices.MaxFunc(slices.Collect(maps.Values(x.streams)), compareContacts)
+	return x.streamsOf(contact{Stream: newest.Stream, Vgroups: db.SourceVgroups, First: started})
 }
 
 // streamsOf returns the streams of the pipe of a handshake. It takes the newest ones, because the streams of

@@ -77,6 +77,7 @@ func TestIncomingDatabases(t *testing.T) {
 		{"one vgroup is silent", site, []report{ofTwo(2, 0, none), ofTwo(3, 2*time.Hour, none)}, 0, "silent, 20 bytes, lag 7200"},
 		{"one vgroup is silent, after a restart of the hub", site, []report{ofTwo(2, 0, none), storedOf(3, 2*time.Hour)}, 0, "silent, 10 bytes"},
 		{"one vgroup is idle, after a restart of the hub", site, []report{ofTwo(2, 0, none), storedOf(3, time.Minute)}, 0, "connected, 10 bytes"},
+		{"one vgroup is silent, before the first handshake", meta.Database{SourceInterval: time.Minute, SourceVgroups: 2}, []report{storedOf(2, 0), storedOf(3, 2*time.Hour)}, 0, "silent, 0 bytes"},
 		{"one vgroup has never called", site, []report{ofTwo(2, 0, none)}, 0, "silent, 10 bytes"},
 		{"both successors of a split call", site, []report{ofTwo(4, 0, none), ofTwo(5, 0, none), ofTwo(2, day, none), storedOf(2, day)}, 0, "connected, 30 bytes, lag 0"},
 		{"a second source has a backlog", site, []report{request(2, 0, none), second(time.Minute, hour)}, 0, "connected, 20 bytes, lag 3660"},

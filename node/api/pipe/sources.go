@@ -95,13 +95,17 @@ func (h *handler) recordSources(ctx context.Context, db meta.Database, add comma
 func (h *handler) recordInterval(ctx context.Context, req replication.HandshakeRequest) {
 	view := h.host.View()
 	db, _ := view.Database(req.Database)
-	unchanged := db.SourceInterval == req.Interval && db.SourceIsSite == req.NoRemovals
+	set := command.SetSourceInterval{Database: req.Database, Interval: req.Interval, Site: req.NoRemovals}
+	if set.Interval != 0 || set.Site { // other sources repeat their handshakes within seconds
+		set.Vgroups = req.Options.Vgroups
+	}
+	unchanged := db.SourceInterval == set.Interval && db.SourceIsSite == set.Site && db.SourceVgroups == set.Vgroups
 	if unchanged || !view.Level.Has(level.Second) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout/2)
 	defer cancel()
-	if err := h.host.Exec(ctx, command.SetSourceInterval{Database: req.Database, Interval: req.Interval, Site: req.NoRemovals}); err != nil {
+	if err := h.host.Exec(ctx, set); err != nil {
 		h.log.Debug("recording the interval of a source failed", "database", req.Database, "err", err)
 	}
 }
