@@ -35,6 +35,7 @@ type pass struct {
 	bounds   block.Range     // the windows that it may write
 	stable   *catalog.Stable // the source
 	names    []string        // of its tables in this vgroup, in ascending order
+	skipped  block.Ranges    // windows outside bounds that its changes affect through interpolation
 }
 
 // run computes the newest changed windows that end at or before to. backlog reports that more are due.
@@ -84,6 +85,7 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 		return false, err
 	}
 	p.lastPass = number
+	taken = p.skipped.Union(taken)
 	future, err := p.trimFuture(ctx, taken.Within(to, math.MaxInt64))
 	if err != nil {
 		return false, err
@@ -211,6 +213,8 @@ func (p *pass) computeTables(ctx context.Context, tables []string, span block.Ra
 
 // compute runs the query over the rows in read, and stores the results for the windows in write.
 func (p *pass) compute(ctx context.Context, tables []string, read, write block.Range) error {
+	p.skipped = p.skipped.Add(block.Range{From: write.From, To: p.bounds.From})
+	p.skipped = p.skipped.Add(block.Range{From: p.bounds.To, To: write.To})
 	write.From = max(write.From, p.bounds.From)
 	write.To = min(write.To, p.bounds.To)
 	var stored *storedRows

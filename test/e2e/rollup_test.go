@@ -335,6 +335,38 @@ func TestStreamWaitsForKeepOfTarget(t *testing.T) {
 	awaitTotal(t, c, "h.r_gap", 5+395)
 }
 
+// A late row changes the mean of the open window, which has no further row to mark it.
+func TestStreamInterpolatesIntoOpenWindow(t *testing.T) {
+	t.Parallel()
+	h, c := startWithSource(t)
+	query(t, c, "CREATE DATABASE h VGROUPS 1")
+	query(t, c, "INSERT INTO d.a VALUES (NOW, 1)")
+	query(t, c, "CREATE STREAM s TRIGGER MAX_DELAY 1h"+strings.Replace(openWindowQuery(), "SUM(v)", "COUNT(*) n, CAST(TWA(v) > 1 AS INT)", 1))
+	awaitCell(t, c, "SELECT SUM(n) n FROM h.r", "n", "2")
+	query(t, c, "INSERT INTO d.a VALUES (NOW - 45m, 1000)")
+	awaitCell(t, c, "SELECT SUM(n) n FROM h.r", "n", "3")
+	awaitCell(t, c, "SHOW STREAMS", "status", "ready")
+	bootWithClock(t, h, 3*time.Hour)
+	awaitTotal(t, dial(t, h), "h.r", 2)
+}
+
+// A result that the target's KEEP hides gains a next value.
+func TestStreamInterpolatesIntoHiddenWindow(t *testing.T) {
+	t.Parallel()
+	_, c := startWithSource(t)
+	start := time.Now().Truncate(time.Hour).Add(-40 * time.Hour).UnixMilli()
+	query(t, c, "CREATE DATABASE h VGROUPS 1")
+	query(t, c, fmt.Sprintf("INSERT INTO d.gap USING d.m TAGS (1) VALUES (%d - 1170m, 0)", start))
+	query(t, c, "CREATE STREAM s INTO h.r AS SELECT _wstart, ROUND(TWA(v)) total FROM d.m PARTITION BY tbname INTERVAL(1h)")
+	awaitCell(t, c, "SHOW STREAMS", "status", "ready")
+	query(t, c, "ALTER DATABASE h KEEP 2d")
+	query(t, c, fmt.Sprintf("INSERT INTO d.gap VALUES (%d + 30m, 400)", start))
+	awaitTotal(t, c, "h.r_gap", 395)
+	awaitCell(t, c, "SHOW STREAMS", "status", "ready")
+	query(t, c, "ALTER DATABASE h KEEP 100d")
+	awaitTotal(t, c, "h.r_gap", 5+395)
+}
+
 // Streams that wait for an unavailable target do not block another one.
 func TestStreamBesideUnavailableTarget(t *testing.T) {
 	t.Parallel()
