@@ -36,7 +36,6 @@ type restoreState struct {
 	failed         map[string]error         // databases that could not be created, by their name in the backup
 	defined        map[sql.TableName]bool   // super tables known to exist in the cluster
 	vgroups        []backup.PartSummary     // restored vgroups
-	complete       []backup.PartSummary     // all chosen vgroups of a directory, unless it is known to lack some
 	running        []runningStream          // the streams of the cluster when the restore began
 	missingTargets []sql.TableName          // the targets of those that the restore has created
 	found          map[string]bool          // names in Selection.Tables found so far
@@ -92,9 +91,6 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		return err
 	}
 	r.orderForStreams(in.vgroups)
-	if len(in.missing) == 0 {
-		r.complete = in.vgroups
-	}
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
 	complete := err == nil && missingErr() == nil
 	var streamsErr error
@@ -314,8 +310,10 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	if r.selection.Overwrite {
 		r.apiPath += "&overwrite"
 	}
-	for _, created := range r.knownStreams(s) {
-		r.apiPath += fmt.Sprint("&stream=", created)
+	if r.selection.As == "" { // the cluster refuses new results for the target of any other stream
+		for _, created := range s.StreamsCreated {
+			r.apiPath += fmt.Sprint("&stream=", created)
+		}
 	}
 	r.senders, r.sendCtx = errgroup.WithContext(ctx)
 	r.senders.SetLimit(maxInFlight)

@@ -76,31 +76,30 @@ func (r *restoreState) checkNewStreams(ctx context.Context, vgroups []backup.Par
 	for _, s := range running {
 		before := s.FrozenBefore
 		for _, vgroup := range vgroups {
-			isSaved := vgroup.Shard.StreamsCreated[s.Name] == s.created.UnixMilli()
-			if old := r.savedPredecessor(s, vgroup.Shard); old != nil && !isSaved {
-				s.FreezeBefore(old.FrozenBefore)
-			}
+			s.FreezeBefore(r.predecessorEdge(s, vgroup.Shard))
 		}
 		if s.FrozenBefore.After(before) {
-			unsafe = errors.Join(unsafe, fmt.Errorf("stream %s would replace results that were frozen at the time of the backup: first run %s", s.Name, s.recreation()))
+			unsafe = errors.Join(unsafe, fmt.Errorf("stream %s would replace results that were frozen at the time of the backup: first run %s\n"+
+				"If its target lacks the old results too, run only the DROP, and the restore creates the saved stream", s.Name, s.recreation()))
 		}
 	}
 	return unsafe
 }
 
-// savedPredecessor returns the stream of a saved vgroup that has the source and the target of s, or nil.
-func (r *restoreState) savedPredecessor(s runningStream, saved backup.Shard) *sql.CreateStream {
-	source := s.Query.From.Table
-	if source.Database != cmp.Or(r.selection.As, saved.Database) {
-		return nil
+// predecessorEdge returns the FROZEN BEFORE of the saved stream that s has replaced, or zero.
+func (r *restoreState) predecessorEdge(s runningStream, saved backup.Shard) time.Time {
+	readsIt := s.Query.From.Table.Database == cmp.Or(r.selection.As, saved.Database)
+	isSaved := saved.StreamsCreated[s.Name] == s.created.UnixMilli()
+	if !readsIt || isSaved {
+		return time.Time{}
 	}
 	for _, text := range saved.Streams {
 		q, err := parseStream(text) // createStreams reports an error
-		if err == nil && q.Target == s.Target && q.Query.From.Table.Name == source.Name {
-			return q
+		if err == nil && q.Target == s.Target {
+			return q.FrozenBefore
 		}
 	}
-	return nil
+	return time.Time{}
 }
 
 // orderForStreams moves the databases into which streams write to the front. If the cluster refuses their
@@ -113,22 +112,6 @@ func (r *restoreState) orderForStreams(vgroups []backup.PartSummary) {
 		return 1
 	}
 	slices.SortStableFunc(vgroups, func(a, b backup.PartSummary) int { return cmp.Compare(rank(a), rank(b)) })
-}
-
-// knownStreams returns the creation times of the streams that cannot damage the results in a vgroup.
-// The cluster refuses results for the target of any other stream.
-func (r *restoreState) knownStreams(vgroup backup.Shard) (created []int64) {
-	if r.selection.As == "" { // these had the same results at the time of the backup
-		created = slices.Collect(maps.Values(vgroup.StreamsCreated))
-	}
-	restored := slices.Concat(r.complete, r.vgroups, []backup.PartSummary{{Shard: vgroup}})
-	for _, s := range r.running {
-		hasSource := func(p backup.PartSummary) bool { return r.savedPredecessor(s, p.Shard) != nil }
-		if !r.selection.filters() && slices.ContainsFunc(restored, hasSource) { // it has passed checkNewStreams
-			created = append(created, s.created.UnixMilli())
-		}
-	}
-	return created
 }
 
 // noteMissingTarget records a super table that a running stream writes, if the cluster lacks it.

@@ -146,7 +146,7 @@ func replaceDroppedRollups(v *meta.View, replace func([]meta.Rollup) []meta.Roll
 // NoteForeignResults sets meta.Rollup.HasForeignResults of a dropped rollup, if its record exists.
 type NoteForeignResults struct {
 	ID      uint64
-	Account string `json:",omitempty"` // the sender; empty for a super user
+	Account string `json:",omitempty"` // the rollup's owner
 }
 
 func (c NoteForeignResults) apply(v *meta.View, _ time.Time) meta.Result {

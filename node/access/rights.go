@@ -179,14 +179,6 @@ func (c *Controller) UserOf(s Session) meta.User {
 	return u
 }
 
-// LimitedAccount returns the session's account for a command of the metadata, or "" for a super user.
-func (c *Controller) LimitedAccount(s Session) string {
-	if c.UserOf(s).Super {
-		return ""
-	}
-	return s.User
-}
-
 // hasRight reports whether u, which is not a super user, has the right n.
 func (c *Controller) hasRight(ctx context.Context, s Session, u *meta.User, n sql.Permission) (bool, error) {
 	switch n.Right {

@@ -35,8 +35,8 @@ type RestoreRequest struct {
 	Database  string
 	Overwrite bool   // write every cell, tag and TTL, not only the absent cells
 	Frame     []byte // encoded as in the backup
-	// KnownStreams has the creation times, in Unix milliseconds, of the rollups that may replace the
-	// results in Frame. It is not forwarded to leaders.
+	// KnownStreams has the creation times, in Unix milliseconds, of the rollups that existed when
+	// Frame was saved. It is not forwarded to leaders.
 	KnownStreams []int64
 }
 
@@ -95,7 +95,7 @@ func (b *Service) restoreFrame(ctx context.Context, s access.Session, r RestoreR
 	if err != nil {
 		return 0, err
 	}
-	if err := b.guardResults(ctx, s, r, tables); err != nil {
+	if err := b.guardRestore(ctx, db, r, tables); err != nil {
 		return 0, err
 	}
 	var groups []id.Group

@@ -3,41 +3,118 @@ package backup
 import (
 	"context"
 	"slices"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file guards the targets of rollups. CREATE STREAM checks that a rollup replaces no result whose rows
-// are gone (node/rollup/takeover.go). Results that a restore or an UNDROP adds later need that check too.
+// are gone (node/rollup/takeover.go). Results that a restore, an UNDROP or an UNDELETE brings back later have
+// not passed that check, unless the rollup existed when they were saved or removed.
+//
+// A running rollup would replace such results, so they are refused. A dropped rollup no longer vouches for
+// its target, so its successor checks them.
 
-// guardResults precedes a write of tables. It fails if a running rollup could replace them, and makes the
-// successor of a dropped rollup check them. It skips the rollups in r.KnownStreams.
-func (b *Service) guardResults(ctx context.Context, s access.Session, r RestoreRequest, tables []format.Table) error {
-	isAffected := func(rollup meta.Rollup) bool {
-		if rollup.Target.Database != r.Database || slices.Contains(r.KnownStreams, rollup.Created.UnixMilli()) {
-			return false
+// GuardUndo precedes an UNDROP or UNDELETE of rows that were removed from a super table at the given time.
+func (b *Service) GuardUndo(ctx context.Context, stable sql.TableName, removed time.Time) error {
+	return b.guardResults(ctx, func(r meta.Rollup) (bool, error) {
+		return r.Target == stable && !r.Created.Before(removed), nil
+	})
+}
+
+// guardRestore precedes the restore of tables, which are those of r.Frame.
+func (b *Service) guardRestore(ctx context.Context, db meta.Database, r RestoreRequest, tables []format.Table) error {
+	return b.guardResults(ctx, func(rollup meta.Rollup) (bool, error) {
+		if rollup.Target.Database != db.Name || slices.Contains(r.KnownStreams, rollup.Created.UnixMilli()) {
+			return false, nil
 		}
-		return slices.ContainsFunc(tables, func(t format.Table) bool { return t.Stable == rollup.Target.Name })
-	}
+		results := slices.DeleteFunc(slices.Clone(tables), func(t format.Table) bool {
+			return t.Stable != rollup.Target.Name || t.Rows.Len() == 0
+		})
+		if r.Overwrite || len(results) == 0 {
+			return len(results) > 0, nil
+		}
+		return b.lacksCells(ctx, db, results)
+	})
+}
+
+// guardResults applies the rule of this file. isAffected reports whether a rollup's target is about to
+// receive results that it has not checked.
+func (b *Service) guardResults(ctx context.Context, isAffected func(meta.Rollup) (bool, error)) error {
 	view := b.cluster.View()
-	for _, running := range view.Rollups() {
-		if isAffected(running) {
-			return meta.Errorf(errcode.Invalid, "stream %s may lack the rows of the old results in %s, and would replace them: copy its statement from SHOW STREAMS, run %s, "+
-				"and create it again afterwards. A merge keeps the results that it has written, so DELETE any that are incomplete", running.Name, running.Target, &sql.DropStream{Name: running.Name})
+	for _, r := range view.Rollups() {
+		affected, err := isAffected(r)
+		if err != nil {
+			return err
+		}
+		if affected {
+			return meta.Errorf(errcode.Invalid, "stream %s may lack the rows of the old results in %s, and would replace them: "+
+				"copy its statement from SHOW STREAMS, and run %s first. Create it again afterwards, unless a restore does. "+
+				"A merge keeps the results that it has written, so DELETE any that are incomplete", r.Name, r.Target, &sql.DropStream{Name: r.Name})
 		}
 	}
-	for _, dropped := range view.DroppedRollups() {
-		if dropped.HasForeignResults || !isAffected(dropped) {
+	for _, r := range view.DroppedRollups() {
+		if r.HasForeignResults {
 			continue
 		}
-		if err := b.cluster.Exec(ctx, command.NoteForeignResults{ID: dropped.ID, Account: b.access.LimitedAccount(s)}); err != nil {
+		affected, err := isAffected(r)
+		if affected {
+			err = b.cluster.Exec(ctx, command.NoteForeignResults{ID: r.ID, Account: r.Owner})
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// methodLacksCells reports whether a merge of a frame would add a cell to a vgroup.
+const methodLacksCells rpc.JSON[[]byte, bool] = "query.lacks"
+
+// lacksCells reports whether a merge of tables would add a cell to db.
+func (b *Service) lacksCells(ctx context.Context, db meta.Database, tables []format.Table) (bool, error) {
+	byGroup := map[id.Group][]format.Table{}
+	for _, t := range tables {
+		g := route.ShardOf(t.Name, db.Groups)
+		byGroup[g] = append(byGroup[g], t)
+	}
+	for g, part := range byGroup {
+		frame, err := format.Pack(part)
+		if err != nil {
+			return false, err
+		}
+		if lacks, err := methodLacksCells.Call(ctx, b.cluster.Forward, g, frame.Append(nil)); err != nil || lacks {
+			return lacks, err
+		}
+	}
+	return false, nil
+}
+
+// handleLacksCells serves methodLacksCells.
+func (b *Service) handleLacksCells(ctx context.Context, g id.Group, frame []byte) (bool, error) {
+	tables, err := tablesOf(frame)
+	if err != nil {
+		return false, err
+	}
+	v, ok := b.cluster.Vnode(g)
+	if !ok {
+		return false, consensus.ErrNoGroup
+	}
+	if err := v.Read(ctx); err != nil {
+		return false, err
+	}
+	for i := range tables {
+		if lacks, err := v.LacksCells(ctx, rowsWithinKeep(&tables[i], v)); err != nil || lacks {
+			return lacks, err
+		}
+	}
+	return false, nil
 }

@@ -199,6 +199,12 @@ func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route
 	case u.As != "":
 		return batchPart(ctx, v, u, r.After)
 	default:
+		if !u.Purge {
+			stable := sql.TableName{Database: r.Database, Name: route.SuperTableName(trashed.Table)}
+			if err := e.backups.GuardUndo(ctx, stable, time.UnixMilli(trashed.Dropped)); err != nil {
+				return nil, err
+			}
+		}
 		_, err = v.Write(ctx, op.Statement{ID: r.ID, Op: undropOrPurgeOp(u, op.Numbered{})})
 	}
 	return p, err

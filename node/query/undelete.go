@@ -129,6 +129,9 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 		out.Progress.Gaps |= vnode.GapPurged
 		out.Progress.Done = true
 	case r.Action == restorePage:
+		if err := e.guardUndelete(ctx, v, list[0]); err != nil {
+			return out, err
+		}
 		err = withGate(ctx, e.undeleting, access.Session{User: forwardedAccount + rpc.WriterOf(ctx)}, "UNDELETE statements", func() (err error) {
 			out, err = retryOnSchemaChange(func() (deletesResponse, error) { return undeletePage(ctx, v, list[0], r.Progress) })
 			return err
@@ -141,6 +144,16 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 		err = sql.Unsupported(string(methodDeletes) + " " + string(r.Action))
 	}
 	return out, err
+}
+
+// guardUndelete fails if a rollup could replace the rows of x.
+func (e *Engine) guardUndelete(ctx context.Context, v *vnode.Vnode, x apply.Deletion) error {
+	group, _ := e.cluster.View().Group(v.Group())
+	stable := sql.TableName{Database: group.Database, Name: x.Table}
+	if t := v.Table(x.Table); t != nil {
+		stable.Name = route.SuperTableName(t)
+	}
+	return e.backups.GuardUndo(ctx, stable, x.HLCTime.Time())
 }
 
 func undeletePage(ctx context.Context, v *vnode.Vnode, x apply.Deletion, at vnode.UndeleteProgress) (deletesResponse, error) {

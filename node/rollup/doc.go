@@ -30,7 +30,7 @@
 //   - U6. A rollup uses only the source, the columns and the target that existed at its creation. It
 //     fails while their names are missing, or belong to others.
 //   - U7. A new rollup replaces no result that was frozen. It replaces the results of another source only
-//     if its statement has RECOMPUTE (takeover.go).
+//     if its statement has RECOMPUTE (takeover.go). Results that it has not checked cannot be restored under it.
 //
 // docs/internals/decisions/0056-rollups.md has the reasons.
 package rollup

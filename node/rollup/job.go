@@ -29,6 +29,8 @@ const (
 	// closeDelay is how long after its end a window counts as closed. Rows that are on their way then
 	// cost no second pass.
 	closeDelay = time.Second
+	// targetCheckInterval is how often an idle job checks that its target exists. That writes no log entry.
+	targetCheckInterval = 10 * time.Second
 
 	// After a pass, late rows wait restFactor times as long as it took, so that a steady trickle of them
 	// costs 3% of a core. A backlog and a newly closed window wait only as long as it took.
@@ -75,6 +77,8 @@ type pace struct {
 	closedTo   int64         // the end of the closed windows at the last pass
 	lastPass   id.Index      // the last pass has copied the tags of the tables created before this entry
 	openPassAt time.Time     // when the last pass included the open window
+
+	targetSeenAt time.Time // when the target was last found to be the rollup's own
 }
 
 // stats is the part of a job's status that is not replicated.
@@ -140,7 +144,8 @@ func (j *job) step(ctx context.Context) error {
 	if _, err := j.sourceTable(); err != nil {
 		return err
 	}
-	if _, ok := j.service.Host.View().Database(j.Target.Database); !ok {
+	target, ok := j.service.Host.View().Database(j.Target.Database)
+	if !ok {
 		return fmt.Errorf("the database %s of the target does not exist: UNDROP or restore it, or drop the stream", j.Target.Database)
 	}
 	now := j.service.Now()
@@ -165,7 +170,7 @@ func (j *job) step(ctx context.Context) error {
 	isUrgent := includesOpen || closedTo != j.closedTo
 	if !isDue {
 		j.updateStats(func(s *stats) { s.behindSince = time.Time{} })
-		return nil
+		return j.checkIdleTarget(ctx, target)
 	}
 	if !isUrgent && time.Now().Before(j.restUntil) {
 		return nil
@@ -185,9 +190,28 @@ func (j *job) step(ctx context.Context) error {
 	return nil
 }
 
+// checkIdleTarget fails if the target is missing or was replaced, which otherwise only a pass would notice.
+func (j *job) checkIdleTarget(ctx context.Context, db meta.Database) error {
+	if time.Since(j.targetSeenAt) < targetCheckInterval {
+		return nil
+	}
+	ctx, cancel := j.service.withMaxWait(ctx)
+	defer cancel()
+	current, err := j.service.identify(ctx, db, j.Target.Name, nil)
+	if err != nil {
+		return fmt.Errorf("open the target %s: %w", j.Target, err)
+	}
+	if err := j.record.CheckTarget(current.Serial); err != nil {
+		return err
+	}
+	j.targetSeenAt = time.Now()
+	return nil
+}
+
 // notePass sets the time and the size of the next pass.
 func (j *job) notePass(took time.Duration, backlog bool) {
 	now := time.Now()
+	j.targetSeenAt = now
 	if now.After(j.reducedUntil) {
 		j.tables = maxTables
 	}

@@ -103,7 +103,7 @@ func (s *Service) create(ctx context.Context, session access.Session, q *sql.Cre
 	if err := t.extend(ctx, tags); err != nil {
 		return err
 	}
-	return s.Host.Exec(ctx, command.CreateRollup{Rollup: r, Account: s.Access.LimitedAccount(session)})
+	return s.Host.Exec(ctx, command.CreateRollup{Rollup: r, Account: s.limitedAccount(session)})
 }
 
 // create creates the target unless it exists, and returns the tags of the source.
@@ -138,6 +138,14 @@ func (t *target) create(ctx context.Context, source meta.Database) ([]sql.Column
 	return schema.Tags, nil
 }
 
+// limitedAccount returns the session's account, or "" for a super user.
+func (s *Service) limitedAccount(session access.Session) string {
+	if s.Access.UserOf(session).Super {
+		return ""
+	}
+	return session.User
+}
+
 func (s *Service) drop(ctx context.Context, session access.Session, q *sql.DropStream) error {
 	ctx, cancel := s.withMaxWait(ctx)
 	defer cancel()
@@ -155,7 +163,7 @@ func (s *Service) drop(ctx context.Context, session access.Session, q *sql.DropS
 	if err := s.Access.Allow(ctx, session, q, sql.Permission{Right: sql.RightAccount, User: r.Owner}); err != nil {
 		return err
 	}
-	return s.Host.Exec(ctx, command.DropRollup{ID: r.ID, Account: s.Access.LimitedAccount(session)})
+	return s.Host.Exec(ctx, command.DropRollup{ID: r.ID, Account: s.limitedAccount(session)})
 }
 
 func maySee(u meta.User, r meta.Rollup) bool {

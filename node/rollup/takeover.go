@@ -30,15 +30,15 @@ import (
 // maxIgnoredExpiries bounds meta.Rollup.IgnoredExpiries. The windows of further ones are frozen.
 const maxIgnoredExpiries = 1024
 
-// takeOver returns r with the identity of its source and target. It fails if r could replace a result whose rows
-// are missing.
+// takeOver returns r with the identity of its source and target. It fails if r could replace a result
+// whose rows are missing.
 func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Database, tags []sql.Column, recompute bool) (meta.Rollup, error) {
-	bound, err := t.identify(ctx, source, t.source.Name, t.definition.columns)
+	bound, err := t.service.identify(ctx, source, t.source.Name, t.definition.columns)
 	if err != nil {
 		return r, err
 	}
 	r.SourceSerial, r.Columns = bound.Serial, bound.Columns
-	if bound, err = t.identify(ctx, t.db, t.Target.Name, nil); err != nil {
+	if bound, err = t.service.identify(ctx, t.db, t.Target.Name, nil); err != nil {
 		return r, err
 	}
 	r.TargetSerial = bound.Serial
@@ -46,7 +46,15 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 	if err := t.checkLayout(ctx, old); err != nil {
 		return r, err
 	}
-	sameSource, err := t.continues(ctx, old, source, tags, r.TargetSerial)
+	existing, err := t.existingColumns(ctx, tags)
+	if err != nil {
+		return r, err
+	}
+	sameSource, err := t.continues(ctx, old, source, tags, existing, r.TargetSerial)
+	if err != nil {
+		return r, err
+	}
+	reopened, err := t.reopenedRanges(ctx, source)
 	if err != nil {
 		return r, err
 	}
@@ -54,19 +62,13 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 	if old != nil {
 		edge = old.frozenBefore(edge)
 	}
-	for _, g := range source.Groups {
-		expiry, err := methodExpiry.Call(ctx, t.service.Host.Forward, g, rpc.None{})
-		if err != nil {
-			return r, err
+	for _, expired := range reopened {
+		precededOld := sameSource && slices.Contains(old.record.IgnoredExpiries, expired.UpTo.HLCTime)
+		if !precededOld {
+			edge = max(edge, expired.To)
 		}
-		for _, expired := range expiry.Reopened() {
-			precededOld := sameSource && slices.Contains(old.record.IgnoredExpiries, expired.UpTo.HLCTime)
-			if !precededOld {
-				edge = max(edge, expired.To)
-			}
-			if len(r.IgnoredExpiries) < maxIgnoredExpiries {
-				r.IgnoredExpiries = append(r.IgnoredExpiries, expired.UpTo.HLCTime)
-			}
+		if len(r.IgnoredExpiries) < maxIgnoredExpiries {
+			r.IgnoredExpiries = append(r.IgnoredExpiries, expired.UpTo.HLCTime)
 		}
 	}
 	incompleteBefore := edge
@@ -76,10 +78,22 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 		}
 		incompleteBefore = math.MaxInt64
 	}
-	if err := t.checkFrozenResults(ctx, edge); err != nil {
+	if err := t.checkFrozenResults(ctx, existing, edge); err != nil {
 		return r, err
 	}
 	return r, t.checkHiddenResults(ctx, incompleteBefore)
+}
+
+// reopenedRanges returns catalog.Expiry.Reopened of all vgroups of db.
+func (t *target) reopenedRanges(ctx context.Context, db meta.Database) (all []catalog.RangeTombstone, _ error) {
+	for _, g := range db.Groups {
+		expiry, err := methodExpiry.Call(ctx, t.service.Host.Forward, g, rpc.None{})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, expiry.Reopened()...)
+	}
+	return all, nil
 }
 
 // A predecessor is the dropped rollup that last wrote a target, from a source of the same name.
@@ -110,11 +124,11 @@ func (t *target) predecessor(source meta.Database) *predecessor {
 
 // continues reports whether the values that old has read still exist, and old has written all results that
 // the rollup could replace. tags are those of the source.
-func (t *target) continues(ctx context.Context, old *predecessor, source meta.Database, tags []sql.Column, targetSerial uint64) (bool, error) {
+func (t *target) continues(ctx context.Context, old *predecessor, source meta.Database, tags []sql.Column, existing map[int]string, targetSerial uint64) (bool, error) {
 	if old == nil || old.record.HasForeignResults {
 		return false, nil
 	}
-	current, err := t.identify(ctx, source, t.source.Name, old.columns)
+	current, err := t.service.identify(ctx, source, t.source.Name, old.columns)
 	if err != nil {
 		return false, err
 	}
@@ -129,18 +143,32 @@ func (t *target) continues(ctx context.Context, old *predecessor, source meta.Da
 		t.service.Log.Warn("compiling a dropped stream failed", "stream", old.Name, "err", err)
 		return false, nil
 	}
+	for _, name := range existing {
+		if catalog.IndexOf(written, name) < 0 {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// existingColumns returns the names of the columns of results that the target has already, by their place
+// in a row. It omits the timestamp.
+func (t *target) existingColumns(ctx context.Context, tags []sql.Column) (map[int]string, error) {
 	columns, err := t.resultColumns(ctx, tags)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	have, err := t.service.fetchSchema(ctx, t.db, t.Target.Name)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	isForeign := func(c sql.Column) bool {
-		return catalog.IndexOf(have.Columns, c.Name) >= 0 && catalog.IndexOf(written, c.Name) < 0
+	existing := map[int]string{}
+	for i, c := range columns {
+		if i > 0 && catalog.IndexOf(have.Columns, c.Name) >= 0 {
+			existing[i] = c.Name
+		}
 	}
-	return !slices.ContainsFunc(columns[1:], isForeign), nil
+	return existing, nil
 }
 
 // checkLayout fails if the rollup would write beside existing results instead of replacing them. Without a
@@ -149,7 +177,7 @@ func (t *target) checkLayout(ctx context.Context, old *predecessor) error {
 	if old != nil && t.hasLayoutOf(old.definition, t.service.Now()) {
 		return nil
 	}
-	newest, found, err := t.newestReplaceable(ctx, math.MaxInt64)
+	newest, found, err := t.newestReplaceable(ctx, nil)
 	if err != nil || !found {
 		return err
 	}
@@ -173,7 +201,7 @@ func (d *definition) hasLayoutOf(o *definition, now time.Time) bool {
 
 // checkForeignResults fails if the rollup could replace any visible result.
 func (t *target) checkForeignResults(ctx context.Context) error {
-	newest, found, err := t.newestReplaceable(ctx, math.MaxInt64)
+	newest, found, err := t.newestReplaceable(ctx, nil)
 	if err != nil || !found {
 		return err
 	}
@@ -191,11 +219,17 @@ func (t *target) checkForeignResults(ctx context.Context) error {
 }
 
 // checkFrozenResults fails if the rollup could replace a result that needs rows before edge.
-func (t *target) checkFrozenResults(ctx context.Context, edge int64) error {
+func (t *target) checkFrozenResults(ctx context.Context, existing map[int]string, edge int64) error {
 	if t.frozenBefore(math.MinInt64) >= edge {
 		return nil
 	}
-	_, found, err := t.newestReplaceable(ctx, t.firstUnfrozen(edge))
+	needsOldRows := compare(rowTime, sql.OpLt, t.firstUnfrozen(edge))
+	for call := range t.interpolated {
+		if name, ok := existing[t.previousColumn(call)]; ok {
+			needsOldRows = or(needsOldRows, compare(&sql.Ref{Name: name}, sql.OpLt, edge))
+		}
+	}
+	_, found, err := t.newestReplaceable(ctx, needsOldRows)
 	if err != nil || !found {
 		return err
 	}
@@ -228,14 +262,14 @@ func (t *target) checkHiddenResults(ctx context.Context, edge int64) error {
 		t.db.Name, t.Target, t.formatTime(needed))
 }
 
-// newestReplaceable returns the time of the newest result before to that FROZEN BEFORE does not protect.
-// It ignores the current KEEP, which may be lengthened.
-func (t *target) newestReplaceable(ctx context.Context, to int64) (ts int64, found bool, _ error) {
-	span := block.Range{From: t.firstUnfrozen(math.MinInt64), To: to}
+// newestReplaceable returns the time of the newest result that matches filter, which may be nil, and that
+// FROZEN BEFORE does not protect. It ignores the current KEEP, which may be lengthened.
+func (t *target) newestReplaceable(ctx context.Context, filter sql.Expr) (ts int64, found bool, _ error) {
+	span := block.Range{From: t.firstUnfrozen(math.MinInt64), To: math.MaxInt64}
 	q := &sql.Select{
 		Items: []sql.Item{{Expr: &sql.Call{Name: "last", Args: []sql.Expr{rowTime}}}},
 		From:  &sql.Source{Table: t.Target},
-		Where: within(nil, span),
+		Where: within(filter, span),
 	}
 	err := t.service.eachPage(ctx, t.session, q, func(page *query.Result) error {
 		newest := page.Columns[0].Value(0)
@@ -259,8 +293,8 @@ type identity struct {
 }
 
 // identify returns the current identity of a super table and of the named columns.
-func (t *target) identify(ctx context.Context, db meta.Database, stable string, columns []string) (identity, error) {
-	return methodIdentify.Call(ctx, t.service.Host.Forward, route.ShardOf(stable, db.Groups), identifyRequest{stable, columns})
+func (s *Service) identify(ctx context.Context, db meta.Database, stable string, columns []string) (identity, error) {
+	return methodIdentify.Call(ctx, s.Host.Forward, route.ShardOf(stable, db.Groups), identifyRequest{stable, columns})
 }
 
 // serveIdentify serves methodIdentify.

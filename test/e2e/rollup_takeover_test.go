@@ -341,6 +341,43 @@ func TestResultsReturnUnderNewStream(t *testing.T) {
 	}
 }
 
+// Results that were removed before CREATE STREAM have not passed its check either.
+func TestUndoInTargetOfNewStream(t *testing.T) {
+	t.Parallel()
+	for remove, undo := range map[string]string{"DELETE FROM h.r": "UNDELETE FROM h.r", "DELETE FROM h.r_a": "UNDELETE FROM h.r_a", "DROP TABLE h.r_a": "UNDROP TABLE h.r_a"} {
+		t.Run(undo, func(t *testing.T) {
+			t.Parallel()
+			d := newSummarizedDay(t)
+			d.run(remove, undo) // the stream has written them
+			d.run("DROP STREAM s", "DROP STABLE d.m", "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)", remove, "CREATE STREAM s"+daily)
+			d.run(adviceOf(t, d.c, undo, "DROP STREAM s"), undo)
+			d.insert(23, 2)
+			d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily)
+			d.checkTotals("3")
+		})
+	}
+}
+
+// The saved stream does not vouch for one that has its source and target: the restore may skip or reject
+// rows, and the windows may differ.
+func TestRestoreUnderStreamOfInstallationScript(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", d.host.HTTP, dir)
+	restore := []string{"restore", "-h", d.host.HTTP, "--merge", dir}
+	d.setUpAgain()
+	checkTnodeFails(t, "DROP STREAM s", restore...)
+	d.run("DROP STREAM s")
+	mustRunTnode(t, restore...)
+	d.checkTotals("3")
+
+	// A merge that adds no result is harmless under any stream.
+	mustRunTnode(t, restore...)
+	mustRunTnode(t, "restore", "-h", d.host.HTTP, "--merge", "--database", "h", dir)
+	checkTnodeFails(t, "DROP STREAM s", "restore", "-h", d.host.HTTP, "--overwrite", dir)
+}
+
 // An older target can also return without a merge.
 func TestTargetReturnsUnderNewStream(t *testing.T) {
 	t.Parallel()
@@ -375,6 +412,22 @@ func TestRestoredStreamKeepsInterpolatedResult(t *testing.T) {
 	d.run("ALTER DATABASE d KEEP 100d")
 	d.insert(50, 51)
 	d.checkTotals("13 50")
+}
+
+// A mean is frozen although no window with a result is: only its previous value has expired.
+func TestNewStreamKeepsInterpolatedResult(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t, "dropGrace 0")
+	means := strings.Replace(daily, "SUM(v)", "ROUND(TWA(v))", 1)
+	d.run("DROP STREAM s", "DROP STABLE h.r", "ALTER DATABASE h KEEP 4d", "DELETE FROM d.m WHERE ts > "+fmt.Sprint(d.start.UnixMilli()))
+	d.insert(50, 51)
+	d.run("CREATE STREAM s" + means)
+	d.checkTotals("50")
+	d.run(fmt.Sprintf("ALTER DATABASE d KEEP %dh", time.Since(d.start)/time.Hour-12))
+	awaitRowCount(t, d.c, "d.m", 1)
+	d.run("ALTER DATABASE d KEEP 100d", "DROP STREAM s")
+	d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+means, frozenOption) + means)
+	d.checkTotals("50")
 }
 
 // An expiry that preceded the first stream has frozen none of its results.
@@ -461,7 +514,7 @@ func TestRestoreUnderNewStream(t *testing.T) {
 	if code == 0 || advice == nil {
 		t.Fatalf("got exit code %d and %s, want a refusal", code, out)
 	}
-	d.run(advice[1:]...)
+	d.run(advice[1]) // the target lacks its results too
 	mustRunTnode(t, restore...)
 	d.insert(24, 4)
 	d.checkTotals("3 4")
@@ -479,13 +532,15 @@ func TestUndropUnderNewStream(t *testing.T) {
 	d.checkTotals("3 4")
 }
 
-func TestIdleStreamWithoutTargetDatabase(t *testing.T) {
+func TestIdleStreamWithoutTarget(t *testing.T) {
 	t.Parallel()
 	d := newSummarizedDay(t)
 	d.run("DROP DATABASE h")
 	awaitStreamError(t, d.c, "database h")
 	d.run("UNDROP DATABASE h")
 	d.checkTotals("3")
+	d.run("DROP STABLE h.r", "CREATE STABLE h.r (ts TIMESTAMP, total BIGINT) TAGS (site INT)")
+	awaitStreamError(t, d.c, "the target h.r was replaced")
 }
 
 // tnode recover says that it changes summaries before the operator confirms the loss of their rows.
