@@ -69,22 +69,25 @@ func (d *definition) keepFrozen(row, stored []sql.Value, edge int64) {
 // storeFrozenInterpolations finds the results of page whose stored rows in span have a previous time
 // before edge. It passes them to store after keepFrozen, and returns their numbers.
 func (p *pass) storeFrozenInterpolations(ctx context.Context, page *query.Result, span block.Range, edge int64, store func(table string, row []sql.Value) error) (done sql.Bitmap, _ error) {
+	if len(p.interpolated) == 0 {
+		return nil, nil
+	}
+	lacksPrevious := func(previous sql.Value) bool { return previous.IsNull() || previous.Int < edge }
 	numbers := map[resultKey]int{} // of the results that lack a previous value since edge
 	var children []string
-	var isExpired sql.Expr
-	for i := range p.interpolated {
-		column := p.previousColumn(i)
-		for n := range page.Rows {
-			if previous := page.Columns[column].Value(n); previous.IsNull() || previous.Int < edge {
-				child := p.childName(tableOf(page, n))
-				numbers[resultKey{child, page.Columns[0].Value(n).Int}] = n
-				children = append(children, child)
-			}
+	for n, row := range rowsOf(page) {
+		if slices.ContainsFunc(row[p.previousColumn(0):], lacksPrevious) {
+			child := p.childName(tableOf(page, n))
+			numbers[resultKey{child, row[0].Int}] = n
+			children = append(children, child)
 		}
-		isExpired = or(isExpired, compare(&sql.Ref{Name: p.target.columns[column]}, sql.OpLt, edge))
 	}
 	if len(numbers) == 0 {
 		return nil, nil
+	}
+	var isExpired sql.Expr
+	for _, name := range p.target.columns[p.previousColumn(0):] {
+		isExpired = or(isExpired, compare(&sql.Ref{Name: name}, sql.OpLt, edge))
 	}
 	slices.Sort(children)
 	q := p.stored(p.target.columns, slices.Compact(children), span)
