@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,6 +22,9 @@ import (
 //
 // It alternates full ingest without and with a stream. It then reports how long after its end a window
 // is visible for all tables, and the log entries of an idle stream.
+//
+// Rounds on a shared machine differ by more than a stream costs. It therefore also compares the seconds of
+// each pass with those around them. The rounds without a stream show the noise of that figure.
 
 var rollup = flag.Bool("rollup", false, "measure a stream over 10,000 tables instead; use -for 2m")
 
@@ -28,6 +32,9 @@ const (
 	rollupTables       = 10_000
 	rollupConnections  = 8
 	tablesPerStatement = rollupTables / rollupConnections
+
+	// passSeconds is how long after the end of a window its pass can slow the clients.
+	passSeconds = 6
 )
 
 func (b *bench) measureRollup(ctx context.Context) error {
@@ -43,6 +50,7 @@ func (b *bench) measureRollup(ctx context.Context) error {
 		return err
 	}
 	var without, with []result
+	losses := map[bool][]float64{} // by hasStream
 	for round := range 2 * *rounds {
 		// The order is yes, no, no, yes, so that a drift of the machine affects both alike. The last round
 		// leaves its stream for printIdlePasses.
@@ -61,11 +69,12 @@ func (b *bench) measureRollup(ctx context.Context) error {
 		if err := exec(setUp...); err != nil {
 			return err
 		}
-		f, err := b.ingestLive(ctx, c, hasStream)
+		f, perSecond, err := b.ingestLive(ctx, c, hasStream)
 		if err != nil {
 			return err
 		}
 		fmt.Printf("round %d: %.0f rows/s, stream: %v\n", round+1, f.rowsPerSecond, hasStream)
+		losses[hasStream] = append(losses[hasStream], perSecond.lossesAfterWindows()...)
 		if hasStream {
 			with = append(with, f)
 		} else {
@@ -77,7 +86,45 @@ func (b *bench) measureRollup(ctx context.Context) error {
 		median(without, rate), median(with, rate), 100*median(with, rate)/median(without, rate))
 	cpu := func(f result) float64 { return (f.cpu[0] + f.cpu[1]) / tablesPerStatement }
 	fmt.Printf("CPU us per row on both hosts: %.2f without a stream, %.2f with it\n", median(without, cpu), median(with, cpu))
+	fmt.Printf("%% of a minute's rows lost after each window: %.1f without a stream, %.1f with it\n", losses[false], losses[true])
 	return printIdlePasses(ctx, c)
+}
+
+// A timeline counts the statements of each second of a round.
+type timeline struct {
+	start  int64 // in Unix seconds
+	counts []atomic.Int64
+}
+
+func newTimeline(start time.Time, length time.Duration) timeline {
+	return timeline{start: start.Unix(), counts: make([]atomic.Int64, length/time.Second)}
+}
+
+func (t timeline) add(now time.Time) {
+	if second := now.Unix() - t.start; 0 <= second && second < int64(len(t.counts)) {
+		t.counts[second].Add(1)
+	}
+}
+
+// rate returns the statements per second in the passSeconds that begin at an index.
+func (t timeline) rate(from int) (rate float64) {
+	for i := range passSeconds {
+		rate += float64(t.counts[from+i].Load()) / passSeconds
+	}
+	return rate
+}
+
+// lossesAfterWindows returns the shortfall in the passSeconds after each full minute, in percent of a
+// minute's statements. The seconds before and after give the expected rate.
+func (t timeline) lossesAfterWindows() (percent []float64) {
+	for end := 1 + passSeconds; end+2*passSeconds <= len(t.counts); end++ {
+		if (t.start+int64(end))%60 != 0 {
+			continue
+		}
+		expected := (t.rate(end-passSeconds) + t.rate(end+passSeconds)) / 2
+		percent = append(percent, 100*(1-t.rate(end)/expected)*passSeconds/60)
+	}
+	return percent
 }
 
 // liveRows appends an INSERT of one current row into each table of a connection.
@@ -94,28 +141,32 @@ func liveRows(text []byte, connection int, using string) []byte {
 }
 
 // ingestLive writes at full speed. With a stream, it also prints the delay of each window.
-func (b *bench) ingestLive(ctx context.Context, c *client.Client, hasStream bool) (f result, err error) {
+func (b *bench) ingestLive(ctx context.Context, c *client.Client, hasStream bool) (f result, perSecond timeline, err error) {
 	senders, err := sender.Dial(ctx, b.rig.EndPoint(b.leader), "/rest/sql", rollupConnections)
 	if err != nil {
-		return f, err
+		return f, perSecond, err
 	}
 	defer senders.Close()
 	before, err := b.cpuTimes()
 	if err != nil {
-		return f, err
+		return f, perSecond, err
 	}
 	start := time.Now()
+	perSecond = newTimeline(start, *length)
 	var watch errgroup.Group
 	if hasStream {
 		watch.Go(func() error { return printDelays(ctx, c, start, start.Add(*length)) })
 	}
-	times, err := senders.Send(ctx, *length, func(text []byte, connection int) []byte { return liveRows(text, connection, "") })
+	times, err := senders.Send(ctx, *length, func(text []byte, connection int) []byte {
+		perSecond.add(time.Now())
+		return liveRows(text, connection, "")
+	})
 	f.rowsPerSecond = float64(len(times)*tablesPerStatement) / time.Since(start).Seconds()
 	after, cpuErr := b.cpuTimes()
 	for i := range f.cpu {
 		f.cpu[i] = float64((after[i] - before[i]).Microseconds()) / float64(len(times))
 	}
-	return f, errors.Join(err, cpuErr, watch.Wait())
+	return f, perSecond, errors.Join(err, cpuErr, watch.Wait())
 }
 
 // printDelays prints when each window that ends between from and to is visible for all tables.
