@@ -311,8 +311,8 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 		r.apiPath += "&overwrite"
 	}
 	if r.selection.As == "" { // the cluster refuses new results for the target of any other stream
-		for _, created := range s.StreamsCreated {
-			r.apiPath += fmt.Sprint("&stream=", created)
+		for _, writer := range s.Writers {
+			r.apiPath += fmt.Sprint("&writer=", writer)
 		}
 	}
 	r.senders, r.sendCtx = errgroup.WithContext(ctx)

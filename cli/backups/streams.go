@@ -200,8 +200,11 @@ func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, co
 		return errStaleStream
 	}
 	q.Recompute = r.coversResults(ctx, q)
-	_, err = r.tool.client.Exec(ctx, q.String())
-	return err
+	if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
+		return err
+	}
+	r.tool.printf("Stream %s was restored: %s", q.Name, q)
+	return nil
 }
 
 // coversResults reports whether all results in the target of q are of windows that ended before the backup.

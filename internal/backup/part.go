@@ -32,20 +32,14 @@ type Shard struct {
 	// Streams has a CREATE STREAM for each rollup that reads the database. Its FROZEN BEFORE is the time
 	// before which this vgroup lacks rows.
 	Streams []string `json:"streams,omitempty"`
-	// StreamsCreated has the creation times of the rollups that read or write the database, in Unix
-	// milliseconds, by name. Those distinguish a saved rollup from a later one of the same name.
+	// StreamsCreated has their creation times in Unix milliseconds, by name. Those distinguish a saved
+	// rollup from a later one of the same name.
 	StreamsCreated map[string]int64 `json:"streams_created,omitempty"`
 	// StaleStreams names the streams whose source, or one of its columns, was dropped or replaced. They lack
 	// the results since then, and their FROZEN BEFORE is the time of the backup.
 	StaleStreams []string `json:"stale_streams,omitempty"`
-}
-
-// AddStream adds a rollup to s.StreamsCreated.
-func (s *Shard) AddStream(name string, created time.Time) {
-	if s.StreamsCreated == nil {
-		s.StreamsCreated = map[string]int64{}
-	}
-	s.StreamsCreated[name] = created.UnixMilli()
+	// Writers identifies the rollups that write into the database, by meta.Rollup.Since in Unix milliseconds.
+	Writers []int64 `json:"writers,omitempty"`
 }
 
 // Plan is a host's response to a backup request.

@@ -29,6 +29,7 @@ func (c CreateRollup) apply(v *meta.View, now time.Time) meta.Result {
 		return RejectWith(err)
 	}
 	forgetDroppedRollups(v, func(o meta.Rollup) bool { return o.Target == r.Target })
+	noteForeignResults(v, func(o meta.Rollup) bool { return o.Target == r.Target && o.TargetSerial == r.TargetSerial })
 	db := mutableDatabase(v, r.Source.Database)
 	db.Rollups = append(slices.Clip(db.Rollups), r)
 	return meta.Result{Number: r.ID}
@@ -128,36 +129,41 @@ func oldestDroppedToKeep(v *meta.View) uint64 {
 }
 
 func forgetDroppedRollups(v *meta.View, matches func(meta.Rollup) bool) {
-	replaceDroppedRollups(v, func(list []meta.Rollup) []meta.Rollup { return rollupsWithout(list, matches) })
-}
-
-// replaceDroppedRollups replaces the list of each database, also in the trash. replace must not modify it.
-func replaceDroppedRollups(v *meta.View, replace func([]meta.Rollup) []meta.Rollup) {
 	for i := range v.Databases {
 		db := &v.Databases[i]
-		db.DroppedRollups = replace(db.DroppedRollups)
+		db.DroppedRollups = rollupsWithout(db.DroppedRollups, matches)
 	}
 	for i := range v.Trash {
 		db := &v.Trash[i].Database
-		db.DroppedRollups = replace(db.DroppedRollups)
+		db.DroppedRollups = rollupsWithout(db.DroppedRollups, matches)
 	}
 }
 
-// NoteForeignResults sets meta.Rollup.HasForeignResults of a dropped rollup, if its record exists.
+// NoteForeignResults sets meta.Rollup.HasForeignResults of a rollup that was dropped or is in the trash.
 type NoteForeignResults struct {
 	ID      uint64
 	Account string `json:",omitempty"` // the rollup's owner
 }
 
 func (c NoteForeignResults) apply(v *meta.View, _ time.Time) meta.Result {
-	replaceDroppedRollups(v, func(list []meta.Rollup) []meta.Rollup {
-		if i := slices.IndexFunc(list, func(r meta.Rollup) bool { return r.ID == c.ID }); i >= 0 {
-			list = slices.Clone(list)
-			list[i].HasForeignResults = true
-		}
-		return list
-	})
+	noteForeignResults(v, func(r meta.Rollup) bool { return r.ID == c.ID })
 	return meta.Result{}
+}
+
+func noteForeignResults(v *meta.View, matches func(meta.Rollup) bool) {
+	note := func(list *[]meta.Rollup) {
+		if i := slices.IndexFunc(*list, matches); i >= 0 {
+			*list = slices.Clone(*list)
+			(*list)[i].HasForeignResults = true
+		}
+	}
+	for i := range v.Databases {
+		note(&v.Databases[i].DroppedRollups)
+	}
+	for i := range v.Trash {
+		note(&v.Trash[i].Rollups)
+		note(&v.Trash[i].DroppedRollups)
+	}
 }
 
 // rollupsWithout returns a new slice, which is nil if it is empty.

@@ -25,8 +25,11 @@ type Rollup struct {
 	Columns      []RollupColumn `json:",omitempty"` // never modified
 	TargetSerial uint64         `json:",omitempty"` // like SourceSerial; zero matches any
 
-	// HasForeignResults is set if its target has received restored results after it was dropped. Its
-	// source may never have had their rows.
+	// Inherited is the Since of the dropped rollup that it continues. It is zero unless it protects all results
+	// that that one did.
+	Inherited time.Time `json:",omitzero"`
+	// HasForeignResults is set if its target has received other results while it was dropped or in the
+	// trash. Its source may never have had their rows.
 	HasForeignResults bool `json:",omitempty"`
 
 	// IgnoredExpiries identifies the deletions by a shorter KEEP that preceded the rollup, for
@@ -41,11 +44,23 @@ type RollupColumn struct {
 	Index int // among all columns that the source has ever had
 }
 
+// Since returns the time since which r or its predecessors have checked or written all results of the target.
+// It also identifies them in backups.
+func (r Rollup) Since() time.Time {
+	if r.Inherited.IsZero() {
+		return r.Created
+	}
+	return r.Inherited
+}
+
 const recreateRemedy = "drop the stream and create it again. If that is refused, its error explains the choices"
 
 // CheckTarget returns an error if the super table with the name of r's target is not the one that r has
 // written. That may lack results, or have results whose rows the source lacks.
 func (r Rollup) CheckTarget(serial uint64) error {
+	if r.HasForeignResults {
+		return fmt.Errorf("the target %s has received other results while the stream was in the trash: %s", r.Target, recreateRemedy)
+	}
 	if r.TargetSerial != 0 && serial != r.TargetSerial {
 		return fmt.Errorf("the target %s was replaced, and may lack results: %s", r.Target, recreateRemedy)
 	}
@@ -75,12 +90,13 @@ func (v *View) Rollups() (all []Rollup) {
 	return all
 }
 
-// DroppedRollups returns the records of dropped rollups, including those of databases in the trash.
-func (v *View) DroppedRollups() (all []Rollup) {
+// StoppedRollups returns the records of the rollups that were dropped, or are in the trash.
+func (v *View) StoppedRollups() (all []Rollup) {
 	for _, db := range v.Databases {
 		all = append(all, db.DroppedRollups...)
 	}
 	for _, t := range v.Trash {
+		all = append(all, t.Rollups...)
 		all = append(all, t.DroppedRollups...)
 	}
 	return all

@@ -92,7 +92,7 @@ func (b *Service) shard(db meta.Database, g id.Group) format.Shard {
 	s := describeShard(view.Cluster.ID, db, g)
 	for _, r := range view.Rollups() {
 		if r.Target.Database == db.Name {
-			s.AddStream(r.Name, r.Created)
+			s.Writers = append(s.Writers, r.Since().UnixMilli())
 		}
 	}
 	return s

@@ -150,8 +150,9 @@ func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
 // KEEP has taken rows, so that a restore under a longer KEEP does not replace their results. They freeze
 // all past windows of a rollup whose source was replaced, because a new rollup would accept that source.
 func (x *exporter) saveStreams(from *scan.Export) error {
+	x.shard.StreamsCreated = map[string]int64{}
 	for _, r := range x.db.Rollups {
-		x.shard.AddStream(r.Name, r.Created)
+		x.shard.StreamsCreated[r.Name] = r.Created.UnixMilli()
 		q, err := r.Statement()
 		if err != nil {
 			return err
@@ -162,7 +163,7 @@ func (x *exporter) saveStreams(from *scan.Export) error {
 		isSource := func(s *catalog.Stable) bool {
 			return s.Name == r.Source.Name && r.CheckSource(s.Serial, s.Schema().LiveIndex) == nil
 		}
-		if !slices.ContainsFunc(from.Stables, isSource) {
+		if r.HasForeignResults || !slices.ContainsFunc(from.Stables, isSource) {
 			q.FreezeBefore(from.HLCTime.Time())
 			x.shard.StaleStreams = append(x.shard.StaleStreams, r.Name)
 		}

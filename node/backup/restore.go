@@ -35,9 +35,7 @@ type RestoreRequest struct {
 	Database  string
 	Overwrite bool   // write every cell, tag and TTL, not only the absent cells
 	Frame     []byte // encoded as in the backup
-	// KnownStreams has the creation times, in Unix milliseconds, of the rollups that existed when
-	// Frame was saved. It is not forwarded to leaders.
-	KnownStreams []int64
+	Origin    Origin // it is not forwarded to leaders
 }
 
 // restoreFactor is the memory of a restore for each unpacked byte of a frame: a column without

@@ -20,20 +20,31 @@ import (
 // are gone (node/rollup/takeover.go). Results that a restore, an UNDROP or an UNDELETE brings back later have
 // not passed that check, unless the rollup existed when they were saved or removed.
 //
-// A running rollup would replace such results, so they are refused. A dropped rollup no longer vouches for
-// its target, so its successor checks them.
+// A running rollup would replace such results, so they are refused. A rollup that was dropped or is in
+// the trash no longer vouches for its target, so it must be created again, which checks them.
+
+// An Origin tells which rollups existed when some rows were saved or removed. The zero value means none.
+type Origin struct {
+	Writers []int64   // format.Shard.Writers of a backup
+	Removed time.Time // for rows from the trash
+}
+
+// knows reports whether r has checked or written the rows, if they are results in its target.
+func (o Origin) knows(r meta.Rollup) bool {
+	return r.Since().Before(o.Removed) || slices.Contains(o.Writers, r.Since().UnixMilli())
+}
 
 // GuardUndo precedes an UNDROP or UNDELETE of rows that were removed from a super table at the given time.
 func (b *Service) GuardUndo(ctx context.Context, stable sql.TableName, removed time.Time) error {
 	return b.guardResults(ctx, func(r meta.Rollup) (bool, error) {
-		return r.Target == stable && !r.Created.Before(removed), nil
+		return r.Target == stable && !Origin{Removed: removed}.knows(r), nil
 	})
 }
 
 // guardRestore precedes the restore of tables, which are those of r.Frame.
 func (b *Service) guardRestore(ctx context.Context, db meta.Database, r RestoreRequest, tables []format.Table) error {
 	return b.guardResults(ctx, func(rollup meta.Rollup) (bool, error) {
-		if rollup.Target.Database != db.Name || slices.Contains(r.KnownStreams, rollup.Created.UnixMilli()) {
+		if rollup.Target.Database != db.Name || r.Origin.knows(rollup) {
 			return false, nil
 		}
 		results := slices.DeleteFunc(slices.Clone(tables), func(t format.Table) bool {
@@ -57,11 +68,11 @@ func (b *Service) guardResults(ctx context.Context, isAffected func(meta.Rollup)
 		}
 		if affected {
 			return meta.Errorf(errcode.Invalid, "stream %s may lack the rows of the old results in %s, and would replace them: "+
-				"copy its statement from SHOW STREAMS, and run %s first. Create it again afterwards, unless a restore does. "+
+				"copy its statement from SHOW STREAMS, and run %s first. Create it again afterwards; a restore of its source creates the saved version. "+
 				"A merge keeps the results that it has written, so DELETE any that are incomplete", r.Name, r.Target, &sql.DropStream{Name: r.Name})
 		}
 	}
-	for _, r := range view.DroppedRollups() {
+	for _, r := range view.StoppedRollups() {
 		if r.HasForeignResults {
 			continue
 		}

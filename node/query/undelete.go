@@ -18,7 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -342,7 +341,7 @@ func (e *Engine) mergeUndeleted(ctx context.Context, s access.Session, q sql.Und
 	if err := e.access.Allow(waitCtx, s, &q, undrop.Permissions()...); err != nil {
 		return format.Report{}, err
 	}
-	return e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: q.Table.Database, Frame: frame})
+	return e.restoreRemoved(ctx, s, q.Table.Database, frame, q.ID)
 }
 
 func gapsError(gaps vnode.Gaps) error {

@@ -13,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -43,7 +42,7 @@ func (e *Engine) undropAs(ctx context.Context, s access.Session, db meta.Databas
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
 			var report format.Report
-			report, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
+			report, err = e.restoreRemoved(ctx, s, db.Name, p.Columns[0].Bytes(0), u.ID)
 			err = cmp.Or(err, report.Err())
 			// Even a failed write may have created the table, unless there was no memory for new tables.
 			copyMayExist = copyMayExist || err == nil || outcome.Coded(err).Code != errcode.CatalogFull

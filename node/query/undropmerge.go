@@ -99,7 +99,7 @@ func (m *trashMerge) checkStreams() error {
 		if err != nil {
 			return err
 		}
-		q.Recompute = !slices.ContainsFunc(copied, func(s rollupSource) bool { return s.Replaced })
+		q.Recompute = !r.HasForeignResults && !slices.ContainsFunc(copied, func(s rollupSource) bool { return s.Replaced })
 		skippedBefore := time.Now().Add(format.KeepMargin - meta.KeepOf(m.to.Options.KeepMinutes))
 		q.FreezeBefore(skippedBefore.Round(time.Second))
 		missing = append(missing, q.String())
@@ -187,6 +187,7 @@ func (m *trashMerge) mergeDatabase(ctx context.Context) error {
 		return meta.NotInTrash(m.to.Name)
 	}
 	m.from = view.Trash[i].Database
+	m.undrop.ID = view.Trash[i].Dropped
 	if err := m.checkDatabase(view); err != nil {
 		return &meta.Error{Code: errcode.DatabaseExists, Text: fmt.Sprintf("Database already exists: %s, and %v, or run UNDROP DATABASE %[1]s AS %[1]s_old", m.to.Name, err)}
 	}
@@ -318,10 +319,16 @@ func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
 			return err
 		}
 	}
-	report, err := m.backups.RestoreAuthorized(ctx, m.session, backup.RestoreRequest{Database: m.to.Name, Frame: page.Frame.Append(nil)})
+	report, err := m.restoreRemoved(ctx, m.session, m.to.Name, page.Frame.Append(nil), m.undrop.ID)
 	m.report.Add(report)
 	m.copied.Add(report.Rows)
 	return err
+}
+
+// restoreRemoved merges a frame of rows from the trash. removedMillis is the ID of their DROP or DELETE.
+func (e *Engine) restoreRemoved(ctx context.Context, s access.Session, database string, frame []byte, removedMillis int64) (format.Report, error) {
+	origin := backup.Origin{Removed: time.UnixMilli(removedMillis)}
+	return e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: database, Frame: frame, Origin: origin})
 }
 
 const methodReadTrash rpc.JSON[trashPageRequest, trashPage] = rpc.MethodReadTrash

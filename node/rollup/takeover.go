@@ -43,14 +43,18 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 	}
 	r.TargetSerial = bound.Serial
 	old := t.predecessor(source)
-	if err := t.checkLayout(ctx, old); err != nil {
+	writer := old // of all results
+	if old != nil && !old.hasWritten(r.TargetSerial) {
+		writer = nil
+	}
+	if err := t.checkLayout(ctx, writer); err != nil {
 		return r, err
 	}
 	existing, err := t.existingColumns(ctx, tags)
 	if err != nil {
 		return r, err
 	}
-	sameSource, err := t.continues(ctx, old, source, tags, existing, r.TargetSerial)
+	sameSource, err := t.continues(ctx, writer, source, tags, existing)
 	if err != nil {
 		return r, err
 	}
@@ -70,6 +74,10 @@ func (t *target) takeOver(ctx context.Context, r meta.Rollup, source meta.Databa
 		if len(r.IgnoredExpiries) < maxIgnoredExpiries {
 			r.IgnoredExpiries = append(r.IgnoredExpiries, expired.UpTo.HLCTime)
 		}
+	}
+	protectsAll := t.frozenBefore(math.MinInt64) >= edge
+	if sameSource && protectsAll && t.hasLayoutOf(old.definition, t.service.Now()) {
+		r.Inherited = old.record.Since()
 	}
 	incompleteBefore := edge
 	if !sameSource && !recompute {
@@ -102,6 +110,12 @@ type predecessor struct {
 	record meta.Rollup
 }
 
+// hasWritten reports whether p has written or checked all results of the target with this serial. A newer
+// target than its own has received them through the guard of restores. An older one has not.
+func (p *predecessor) hasWritten(targetSerial uint64) bool {
+	return !p.record.HasForeignResults && targetSerial >= p.record.TargetSerial
+}
+
 // predecessor returns nil if there is none that the rollup can rely on.
 func (t *target) predecessor(source meta.Database) *predecessor {
 	i := slices.IndexFunc(source.DroppedRollups, func(o meta.Rollup) bool { return o.Target == t.Target && o.Source == t.source })
@@ -122,19 +136,17 @@ func (t *target) predecessor(source meta.Database) *predecessor {
 	return old
 }
 
-// continues reports whether the values that old has read still exist, and old has written all results that
-// the rollup could replace. tags are those of the source.
-func (t *target) continues(ctx context.Context, old *predecessor, source meta.Database, tags []sql.Column, existing map[int]string, targetSerial uint64) (bool, error) {
-	if old == nil || old.record.HasForeignResults {
+// continues reports whether the values that old has read still exist, and old has written each existing
+// column of the target that the rollup writes. tags are those of the source.
+func (t *target) continues(ctx context.Context, old *predecessor, source meta.Database, tags []sql.Column, existing map[int]string) (bool, error) {
+	if old == nil {
 		return false, nil
 	}
 	current, err := t.service.identify(ctx, source, t.source.Name, old.columns)
 	if err != nil {
 		return false, err
 	}
-	// A newer target has received its results since, through the guard of restores. An older one has not.
-	olderTarget := targetSerial < old.record.TargetSerial
-	if olderTarget || current.Serial != old.record.SourceSerial || !slices.Equal(current.Columns, old.record.Columns) {
+	if current.Serial != old.record.SourceSerial || !slices.Equal(current.Columns, old.record.Columns) {
 		return false, nil
 	}
 	oldTarget := &target{definition: old.definition, service: t.service, session: t.session}
@@ -171,20 +183,28 @@ func (t *target) existingColumns(ctx context.Context, tags []sql.Column) (map[in
 	return existing, nil
 }
 
+// layoutSamples is the number of the newest times that checkLayout examines. Results for shorter windows
+// may align with a longer one, but not that many in a row.
+const layoutSamples = 8
+
 // checkLayout fails if the rollup would write beside existing results instead of replacing them. Without a
-// predecessor, it notices only that the newest result is not at the start of a window.
+// predecessor, it notices only results that are not at the start of a window.
 func (t *target) checkLayout(ctx context.Context, old *predecessor) error {
 	if old != nil && t.hasLayoutOf(old.definition, t.service.Now()) {
 		return nil
 	}
-	newest, found, err := t.newestReplaceable(ctx, nil)
-	if err != nil || !found {
-		return err
+	var older sql.Expr
+	for range layoutSamples {
+		ts, found, err := t.newestReplaceable(ctx, older)
+		if err != nil || !found {
+			return err
+		}
+		if old != nil || t.window(ts).From != ts {
+			return invalid("the target %s has results for another INTERVAL, TIMEZONE or SUBTABLE, so rows would count twice: use the earlier settings, or choose another target", t.Target)
+		}
+		older = compare(rowTime, sql.OpLt, ts)
 	}
-	if old == nil && t.window(newest).From == newest {
-		return nil
-	}
-	return invalid("the target %s has results for another INTERVAL, TIMEZONE or SUBTABLE, so rows would count twice: use the earlier settings, or choose another target", t.Target)
+	return nil
 }
 
 // hasLayoutOf reports whether d has the windows and the table names of o. It compares a window in each

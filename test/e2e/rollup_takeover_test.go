@@ -378,6 +378,72 @@ func TestRestoreUnderStreamOfInstallationScript(t *testing.T) {
 	checkTnodeFails(t, "DROP STREAM s", "restore", "-h", d.host.HTTP, "--overwrite", dir)
 }
 
+// A stream in the trash cannot refuse results, so it fails when it returns.
+func TestResultsArriveWhileStreamIsInTrash(t *testing.T) {
+	t.Parallel()
+	const newSource = "CREATE STABLE d.m (ts TIMESTAMP, v INT) TAGS (site INT)"
+	for name, meanwhile := range map[string]func(*summarizedDay){
+		"UNDROP TABLE": func(d *summarizedDay) { d.run("UNDROP TABLE h.r_a") },
+		"another stream": func(d *summarizedDay) {
+			d.run("CREATE DATABASE e VGROUPS 1", strings.Replace(newSource, "d.m", "e.m", 1))
+			d.run(fmt.Sprintf("INSERT INTO e.a USING e.m TAGS (1) VALUES (%d, 3)", d.start.UnixMilli()))
+			d.run("CREATE STREAM other" + strings.Replace(daily, "d.m", "e.m", 1))
+			d.checkTotals("3")
+			d.run("DROP STREAM other")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := newSummarizedDay(t)
+			d.run("DROP STREAM s", "DROP STABLE d.m", newSource, "DROP TABLE h.r_a", "CREATE STREAM s"+daily, "DROP DATABASE d")
+			meanwhile(d)
+			d.run("UNDROP DATABASE d")
+			d.insert(23, 2)
+			awaitStreamError(t, d.c, "has received other results")
+			d.run("DROP STREAM s")
+			d.run("CREATE STREAM s " + adviceOf(t, d.c, "CREATE STREAM s"+daily, frozenOption) + daily)
+			d.checkTotals("3")
+		})
+	}
+}
+
+// A stream's own results return without a refusal, also after its query was changed.
+func TestOwnResultsReturn(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", d.host.HTTP, dir)
+	d.run("DROP TABLE h.r_a")
+	d.insert(24, 4)
+	d.checkTotals("4") // in a new table of that name
+	d.run("UNDROP TABLE h.r_a")
+	d.checkTotals("3 4")
+
+	d.run("DROP STREAM s", "CREATE STREAM s"+strings.Replace(daily, "total", "total, MAX(v) peak", 1))
+	d.checkTotals("3 4")
+	d.run("DELETE FROM h.r WHERE ts = " + fmt.Sprint(d.start.UnixMilli()))
+	mustRunTnode(t, "restore", "-h", d.host.HTTP, "--merge", dir)
+	d.checkTotals("3 4")
+}
+
+// The windows of restored results are those of the saved stream, whichever was dropped last.
+func TestRestoredResultsOfOtherWindows(t *testing.T) {
+	t.Parallel()
+	d := newSummarizedDay(t)
+	d.insert(24, 4) // the newest result also starts a day
+	d.run("DROP STREAM s", "DROP STABLE h.r", "CREATE STREAM s"+strings.Replace(daily, "1d", "1h", 1))
+	d.checkTotals("1 2 4")
+	dir := filepath.Join(t.TempDir(), "backup")
+	mustRunTnode(t, "backup", "-h", d.host.HTTP, dir)
+	d.setUpAgain()
+	d.run("DROP STREAM s")
+	checkContains(t, mustRunTnode(t, "restore", "-h", d.host.HTTP, "--merge", dir), "INTERVAL(1h)")
+	d.checkTotals("1 2 4")
+
+	d.restoreAfter([]string{"DROP STREAM s"}, "--as", "copy")
+	adviceOf(t, d.c, "CREATE STREAM s RECOMPUTE"+strings.Replace(daily, "d.m", "copy.m", 1), "choose another target")
+}
+
 // An older target can also return without a merge.
 func TestTargetReturnsUnderNewStream(t *testing.T) {
 	t.Parallel()

@@ -233,6 +233,9 @@ func TestStreamIsNotLostByUndrop(t *testing.T) {
 		query(t, c, "DROP STREAM "+name)
 	}
 	query(t, c, "UNDROP DATABASE d")
+	awaitStreamError(t, c, "has received other results")
+	query(t, c, "DROP STREAM s")
+	query(t, c, "CREATE STREAM s RECOMPUTE INTO h.r"+perSecond)
 	query(t, c, "INSERT INTO d.a VALUES (NOW - 2h, 2)")
 	awaitTotal(t, c, "h.r", 3)
 
