@@ -23,7 +23,7 @@ import (
 // A running rollup would replace such results, so they are refused. A rollup that was dropped or is in
 // the trash no longer vouches for its target, so it must be created again, which checks them.
 
-// An Origin tells which rollups existed when some rows were saved or removed. The zero value means none.
+// An Origin identifies the rollups that existed when some rows were saved or removed. The zero value means none.
 type Origin struct {
 	Writers []int64   // format.Shard.Writers of a backup
 	Removed time.Time // for rows from the trash
