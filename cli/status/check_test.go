@@ -2,7 +2,6 @@ package status
 
 import (
 	"encoding/json"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -45,12 +44,7 @@ func TestCheck(t *testing.T) {
 			check(t, strings.TrimPrefix(host.URL, "http://"), c.want, c.words)
 		})
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.Close()
-	check(t, l.Addr().String(), Unknown, "UNKNOWN")
+	check(t, closed, Unknown, "UNKNOWN")
 }
 
 func check(t *testing.T, host string, want Verdict, words string) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
@@ -17,6 +16,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
+
+// closed refuses connections. A port that the test had released could go to its next server.
+const closed = "127.0.0.1:1"
 
 var at = time.Date(2026, 5, 1, 14, 2, 11, 0, time.UTC)
 
@@ -192,12 +194,6 @@ func TestHostSelection(t *testing.T) {
 		t.Cleanup(s.Close)
 		return strings.TrimPrefix(s.URL, "http://")
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	closed := l.Addr().String()
-	l.Close()
 	good := newHost(http.StatusOK, `{"dnode":2,"service":"full","mode":"sync"}`)
 	starting := newHost(http.StatusServiceUnavailable, `{"code":32,"desc":"this host is starting"}`)
 	unauthorized := newHost(http.StatusUnauthorized, "Authentication failure")
