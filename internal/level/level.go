@@ -22,10 +22,11 @@ const (
 	None   Level = 0 // no requirement; also the level of a cluster before its bootstrap
 	First  Level = 1 // everything in release 0.1.0
 	Second Level = 2 // everything that release 0.2.0 adds
+	Third  Level = 3 // everything that release 0.3.0 adds; it may change until that release
 )
 
 // Newest is the highest level that this program supports.
-const Newest = Second
+const Newest = Third
 
 // Max is the highest level that the handshake between hosts can encode.
 const Max Level = 127
