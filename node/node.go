@@ -230,6 +230,7 @@ func (n *Node) open() error {
 	options := wal.OptionsFor(c.DataDir)
 	n.disk = disk.NewMonitor(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
 	n.disk.Stores().LogBytes = c.WALKeepForReplica
+	n.config.WALKeepForReplica = min(c.WALKeepForReplica, uint64(options.SegmentBytes))
 	if n.wal, err = wal.Open(fs, options); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
@@ -300,7 +301,6 @@ func (n *Node) start() error {
 	n.components.start("clock guard", n.clockGuard.Run)
 	n.components.start("groups", n.groups.Run)
 	n.components.start("disk space", n.disk.Run)
-	n.components.start("WAL budget", disk.LogBudget{Monitor: n.disk, WAL: n.wal, GroupBytes: n.config.WALKeepForReplica}.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("attempts", n.attempts.Run)
 	n.components.start("peer disk space", n.space.Run)

@@ -21,8 +21,8 @@ type Config struct {
 	MaxHostUncommittedBytes uint64 // all groups together; default 64 MiB (R11b)
 
 	// KeepForReplicaBytes is how much of a group's log is retained for a lagging replica.
-	// A replica that lags further receives a snapshot. Default 8 GiB. The WAL may keep less, if all
-	// groups together exceed its limit (wal.Log.LimitRetention).
+	// A replica that lags further receives a snapshot. Default 64 MiB. The WAL keeps less if other
+	// groups write too; see wal.Log.CompactableIndex.
 	KeepForReplicaBytes uint64
 	// CatchUpTimeout is how long the log is retained beyond KeepForReplicaBytes for a member that
 	// is catching up after a snapshot but makes no progress. A new leader retains the log equally
@@ -42,7 +42,7 @@ func DefaultConfig() Config {
 		PulseInterval: 5 * time.Second,
 		HungAfter:     500 * time.Millisecond, StableFor: 5 * time.Second,
 		MaxUncommittedBytes: 32 << 20, MaxHostUncommittedBytes: 64 << 20,
-		KeepForReplicaBytes: 8 << 30, CatchUpTimeout: time.Minute, SnapshotBytesPerSecond: 1 << 30,
+		KeepForReplicaBytes: 64 << 20, CatchUpTimeout: time.Minute, SnapshotBytesPerSecond: 1 << 30,
 	}
 }
 

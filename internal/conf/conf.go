@@ -60,7 +60,7 @@ type Config struct {
 	WaitReplicaTimeout time.Duration
 	ElectionTimeout    time.Duration // time without contact from a leader before an election; default 500 ms
 	FailoverTimeout    time.Duration // the same if the leader's whole host is silent; default 0, which means half of ElectionTimeout
-	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica, at most; default 8 GiB
+	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica, at most; default 64 MiB
 	SnapshotRate       uint64        // bytes per second at which snapshots are sent, at most; default 1 GiB
 	DropGrace          time.Duration // how long a drop can be undone; default 1 day
 	MaxFutureTime      time.Duration // how far ahead an inserted timestamp may be; default 0, no limit

@@ -19,7 +19,7 @@ func TestCompactableIndex(t *testing.T) {
 	check := func(when string, start, last id.Index) {
 		t.Helper()
 		for keep := 0; keep < int(last-start)*entryBytes; keep += 7000 {
-			compactable := l.CompactableIndex(1, uint64(keep))
+			compactable := l.CompactableAlone(1, int64(keep))
 			left := (int(last) - int(max(compactable, start))) * entryBytes
 			if compactable != 0 && (compactable <= start || compactable > last) {
 				t.Fatalf("%s: CompactableIndex = %d, outside the entries %d to %d", when, compactable, start+1, last)
@@ -63,29 +63,19 @@ func TestCompactableIndex(t *testing.T) {
 	}
 }
 
-// All groups together retain the newest segments that fit into the limit, whether that is disk space or the
-// memory of the index.
-func TestLimitRetention(t *testing.T) {
-	const segment, keepAll = 64 << 10, 1 << 40
-	for name, c := range map[string]struct {
-		limit    func(*wal.Log)
-		min, max uint64 // segments
-	}{
-		"disk":     {func(l *wal.Log) { l.LimitRetention(10 * segment) }, 10, 12},
-		"no space": {func(l *wal.Log) { l.LimitRetention(0) }, 3, 5},
-		"index":    {func(l *wal.Log) { l.LimitRetentionExtents(80) }, 6, 12},
-		"ample":    {func(l *wal.Log) { l.LimitRetention(keepAll) }, 40, 60},
-	} {
-		l := open(t, waltest.NewDisk(1), wal.Options{SegmentBytes: segment})
-		for at := id.Index(1); at <= 4000; at += 10 {
-			c.limit(l)
-			put(t, l,
-				wal.Op{Group: 1, Entries: run(at, 10, 1, 500), Compact: l.CompactableIndex(1, keepAll)},
-				wal.Op{Group: 2, Entries: run(at, 10, 1, 200), Compact: l.CompactableIndex(2, keepAll)})
-			maintain(t, l)
+// All groups together retain one or two segments, although each alone is within its limit.
+func TestGroupsShareRetention(t *testing.T) {
+	const segment, groups = 64 << 10, 8
+	l := open(t, waltest.NewDisk(1), wal.Options{SegmentBytes: segment})
+	for at := id.Index(1); at <= 400; at += 2 {
+		var retained id.Index
+		for g := id.Group(1); g <= groups; g++ {
+			put(t, l, wal.Op{Group: g, Entries: run(at, 2, 1, 500), Compact: l.CompactableIndex(g, segment)})
+			retained += 500 * (at + 1 - state(t, l, g).Start.Index)
 		}
-		if got := l.RetainedBytes() / segment; got < c.min || got > c.max {
-			t.Errorf("%s: %d segments are retained, want %d to %d", name, got, c.min, c.max)
+		maintain(t, l)
+		if at > 100 && (retained < segment*3/4 || retained > 2*segment) {
+			t.Fatalf("at entry %d, %d bytes are retained in segments of %d", at, retained, segment)
 		}
 	}
 }

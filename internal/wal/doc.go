@@ -26,8 +26,7 @@
 //
 // A segment is recycled once none of its entries is needed and a durable summary (see below) no
 // longer lists it. An idle group could keep a whole segment for a few entries, so Maintain copies
-// those into the active segment (copyforward.go). The log that all groups retain for other hosts
-// has one common limit (retention.go).
+// those into the active segment (copyforward.go).
 //
 // A full disk is recoverable. The log then rejects entries with [ErrFull], and uses a reserve of
 // spare segments for other records, such as votes and the compactions that free space. After any

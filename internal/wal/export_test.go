@@ -3,6 +3,8 @@ package wal
 import (
 	"bytes"
 	"encoding/binary"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // Segments returns the number of segments in the log, including the active one, and the number of
@@ -46,5 +48,9 @@ func Reseal(b []byte) {
 	}
 }
 
-// LimitRetentionExtents is LimitRetention with a limit for the index instead of the disk.
-func (l *Log) LimitRetentionExtents(extents int) { l.limitRetention(1<<62, extents) }
+// CompactableAlone is CompactableIndex without regard to the other groups.
+func (l *Log) CompactableAlone(g id.Group, keepBytes int64) id.Index {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.groups[g].index.compactableIndex(keepBytes)
+}

@@ -80,6 +80,16 @@ func (x *entryIndex) compactableIndex(keep int64) id.Index {
 	return last
 }
 
+// lastIn returns the last entry that is in a matching segment, or zero.
+func (x *entryIndex) lastIn(matches func(*segment) bool) id.Index {
+	for _, r := range slices.Backward(x.runs) {
+		if matches(r.seg) {
+			return r.end() - 1
+		}
+	}
+	return 0
+}
+
 // add appends the entries of b, whose record has the given offset and size in seg. It extends the
 // last extent if b continues it in the same term and the span stays within spanTarget.
 //

@@ -87,8 +87,6 @@ type Log struct {
 		older  []*segment // segments still needed, by number
 		tail   tail       // write buffers and batch numbers
 		pool   pool       // spare and obsolete segments
-
-		horizon uint64 // segments with lower numbers exceed the limit of LimitRetention
 	}
 }
 

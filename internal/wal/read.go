@@ -3,6 +3,7 @@ package wal
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
@@ -35,7 +36,8 @@ func (l *Log) Term(g id.Group, index id.Index) (id.Term, error) {
 }
 
 // CompactableIndex returns the last entry of a group that can be compacted while keeping keepBytes bytes of
-// its log, or zero if there is none. It keeps less if the limit of LimitRetention requires that. It does no I/O.
+// its log, or zero if there is none. Groups share the segments, so it also offers the entries in those
+// segments that are followed by keepBytes bytes of any groups, and by at least a segment. It does no I/O.
 func (l *Log) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -43,7 +45,15 @@ func (l *Log) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	if state == nil || keepBytes > math.MaxInt64 {
 		return 0
 	}
-	return max(state.index.compactableIndex(int64(keepBytes)), state.index.lastBefore(l.mu.horizon))
+	oldestKept, kept := l.mu.active, l.mu.active.end
+	for _, s := range slices.Backward(l.mu.older) {
+		if kept < max(int64(keepBytes), l.opt.SegmentBytes) {
+			oldestKept = s
+			kept += s.end
+		}
+	}
+	tooOld := state.index.lastIn(func(s *segment) bool { return s.number < oldestKept.number })
+	return max(state.index.compactableIndex(int64(keepBytes)), tooOld)
 }
 
 // Entries returns a group's entries in [lo, hi), limited to maxBytes bytes of data. It returns the

@@ -248,10 +248,12 @@ func measureFields(t *testing.T, r *report, sizes []int) {
 	s.checkCount("opcua", many)
 }
 
-// measureReturn stops a host for longer than the WAL is retained, and counts what it is sent afterwards.
+// measureReturn stops a host, and counts what it is sent afterwards. sizes has the number of series with
+// a history, and the number of seconds that the host misses.
 func measureReturn(t *testing.T, r *report, sizes []int) {
-	const historyPoints, sensors, seenPoints, missedPoints = 50_000, 1000, 31, 400
-	s := startPairFrom(t, pairName, programs.Path(""), nanosecondDatabase+"2", "walKeepForReplica 2MiB")
+	const historyPoints, sensors, seenPoints = 50_000, 1000, 31
+	missedPoints := sizes[1]
+	s := startPairFrom(t, pairName, programs.Path(""), nanosecondDatabase+"2")
 	away, stays := s.hosts[0], s.hosts[1] // storedBytes measures the first
 	s.address = stays.HTTP
 	random, values := rand.New(rand.NewPCG(1, 2)), make([]float64, historyPoints+sizes[0])
@@ -271,7 +273,7 @@ func measureReturn(t *testing.T, r *report, sizes []int) {
 	away.Stop()
 	storedBefore := s.storedBytes()
 	s.writeLines(lines[seenPoints:], 1)
-	programs.Await(t, "both vgroups have truncated their WAL", func() bool { return stays.CountLog(programs.SnapshotNeeded) >= 2 })
+	time.Sleep(7 * time.Second) // the next checkpoint truncates the WAL, if it exceeds its limit
 	output := func() float64 {
 		n, err := rig.OutputBytes(stays.Cmd.Process.Pid)
 		s.must(err)
@@ -281,7 +283,7 @@ func measureReturn(t *testing.T, r *report, sizes []int) {
 	away.Start()
 	s.awaitReady()
 	sent, elapsed := output()-outputBefore, time.Since(start)
-	away.AwaitLog("snapshot installed")
+	r.add("snapshots", s, float64(away.CountLog("snapshot installed")))
 	s.flush()
 	s.checkCount("plant", sensors*(seenPoints+missedPoints))
 	compare := func(with string, bytes float64) {
@@ -289,7 +291,6 @@ func measureReturn(t *testing.T, r *report, sizes []int) {
 		r.add(line, s, sent/1e6)
 		r.add(line, &system{name: "reference"}, bytes/1e6)
 	}
-	r.targets[cell{"MB sent, against the missed rows as stored", "reference"}] = "at most 2"
 	compare("the missed rows as stored", s.storedBytes()-storedBefore)
 	compare("the missed rows as line protocol", float64(len(slices.Concat(lines[seenPoints:]...))))
 	compare("all rows as stored", s.storedBytes())

@@ -33,7 +33,7 @@ var suites = map[string]struct {
 	"collectors": {measureCollectors, 2},
 	"fields":     {measureFields, 2},
 	"adhoc":      {measureAdHoc, 2},
-	"return":     {measureReturn, 1},
+	"return":     {measureReturn, 2},
 }
 
 const (
