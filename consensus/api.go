@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
 // This file declares the interfaces that a replicated state machine implements (StateMachine and
@@ -102,6 +104,23 @@ type StateMachine interface {
 	LeaderChanged(term id.Term, leader id.UUID, self bool)
 	// Close releases all resources. No method is called after it.
 	Close() error
+}
+
+// A Flusher is a StateMachine whose Checkpoint does not make the state durable by itself.
+type Flusher interface {
+	// Flush makes the applied entries durable. The host calls it when it stops, before a last Checkpoint.
+	Flush(ctx context.Context) error
+}
+
+// OpenLog opens the WAL in the data directory of a host, or creates it. Its errors are those of wal.Open.
+func OpenLog(dataDir string) (*wal.Log, error) {
+	files, err := wal.DirFS(filepath.Join(dataDir, "wal"))
+	if err != nil {
+		return nil, err
+	}
+	options := wal.OptionsFor(dataDir)
+	options.TermOf = core.TermOf
+	return wal.Open(files, options)
 }
 
 // An ApplyError reports that a state machine cannot apply an entry. The cause is the entry, not

@@ -83,6 +83,8 @@ func (l *lockedLog) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	return l.mem.CompactableIndex(g, keepBytes)
 }
 
+func (l *lockedLog) DamagedIndex(g id.Group) id.Index { return l.mem.DamagedIndex(g) }
+
 func (l *lockedLog) Pinned(g id.Group, after id.Index) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -183,6 +183,7 @@ func (h *Host) Run(ctx context.Context) error {
 		w.ready.Wake()
 	}
 	_ = workers.Wait() // workers report through the inbox and return nil
+	h.checkpointAtStop(context.WithoutCancel(ctx))
 	h.end()
 	return context.Cause(ctx)
 }

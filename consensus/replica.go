@@ -324,3 +324,23 @@ func (h *Host) checkpoint(ctx context.Context, r *replica) {
 		}
 	}
 }
+
+// checkpointAtStop flushes the state machines and appends their checkpoints to the WAL, so that the next start
+// depends on none of their entries. The loop and the workers have ended, so all other effects are dropped.
+func (h *Host) checkpointAtStop(ctx context.Context) {
+	var events []core.Event
+	for _, r := range h.allReplicas() {
+		sm, ok := r.sm.(Flusher)
+		if !ok || r.hasEnded() || sm.Flush(ctx) != nil { // Close tries again, and reports the error
+			continue
+		}
+		if index, err := r.sm.Checkpoint(ctx); err == nil {
+			events = append(events, core.Checkpointed{Group: r.group, Index: index})
+		}
+	}
+	for _, e := range h.machine.Step(time.Since(h.start), events) {
+		if w, ok := e.(core.Write); ok {
+			h.wal.Append(w.Seq, w.Ops)
+		}
+	}
+}

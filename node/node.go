@@ -223,15 +223,11 @@ func (n *Node) open() error {
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {
 		n.log.Warn("cannot listen on the local socket; tools on this machine need a password", "err", err)
 	}
-	fs, err := wal.DirFS(filepath.Join(c.DataDir, "wal"))
-	if err != nil {
-		return err
-	}
 	options := wal.OptionsFor(c.DataDir)
 	n.disk = disk.NewMonitor(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
 	n.disk.Stores().LogBytes = c.WALKeepForReplica
 	n.config.WALKeepForReplica = min(c.WALKeepForReplica, uint64(options.SegmentBytes))
-	if n.wal, err = wal.Open(fs, options); err != nil {
+	if n.wal, err = consensus.OpenLog(c.DataDir); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
 	n.lineages = record.OpenLineages(c.DataDir, n.log)

@@ -25,7 +25,10 @@ import (
 // This file has the Config and life cycle of a replica: Open, Run and Close, and the methods by which
 // package consensus drives it. The Vnode type documents the ownership of its state and the lock order.
 
-var _ consensus.StateMachine = (*Vnode)(nil)
+var (
+	_ consensus.StateMachine = (*Vnode)(nil)
+	_ consensus.Flusher      = (*Vnode)(nil)
+)
 
 // Replicator is the part of the consensus host that a replica uses.
 type Replicator interface {
@@ -288,6 +291,9 @@ func (v *Vnode) Checkpoint(context.Context) (id.Index, error) {
 	}
 	return index, nil
 }
+
+// Flush implements consensus.Flusher.
+func (v *Vnode) Flush(ctx context.Context) error { return v.current.Load().store.Flush(ctx) }
 
 // FlushIf requests a flush if tooMuch returns true for the index of the last flush, that is, if a
 // replay would need too much of the log.

@@ -295,7 +295,11 @@ func (m *Machine) everySecond() {
 	m.compareDisks()
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
-			m.guard(g, func() { m.groupEverySecond(g); m.compactForSpace(g) })
+			m.guard(g, func() {
+				m.groupEverySecond(g)
+				m.compactForSpace(g)
+				m.compactDamaged(g)
+			})
 		}
 	}
 	m.pingWitnesses()

@@ -40,6 +40,26 @@ func ReadStored(log LogReader) ([]Stored, error) {
 	return list, nil
 }
 
+// TermOf implements wal.Options.TermOf with the term history in the group's record (divergence.go).
+func TermOf(s wal.GroupState, index id.Index) id.Term {
+	if index == s.Last.Index {
+		return s.Last.Term
+	}
+	rec, err := decodeRecord(s.Meta)
+	if err != nil {
+		return 0
+	}
+	for _, span := range rec.terms {
+		if span.Term == s.Last.Term { // the end of the newest term is not recorded
+			span.Last = s.Last.Index
+		}
+		if span.First != 0 && span.First <= index && index <= span.Last {
+			return span.Term
+		}
+	}
+	return 0
+}
+
 // RecoveryState describes one group in the WAL of a stopped host, for forced recovery (R35).
 type RecoveryState struct {
 	Group      id.Group

@@ -13,7 +13,7 @@ import (
 // This file decides, inside Step, how far a group's log is compacted. Four things hold entries
 // back: the local checkpoint, members that lag or catch up after a snapshot, snapshots that are
 // being sent (snapshot_send.go), and the pin for pipes (P6 in docs/internals/pipes.md). When disk
-// space is low, all but the checkpoint give way.
+// space is low or the entries are damaged, all but the checkpoint give way.
 //
 // The decision has two stages. Once a second, the leader computes an index that suits all members
 // (compactLimit) and sends it to them. Each replica then lowers that index to what it needs itself
@@ -23,7 +23,7 @@ import (
 // retention determines how far a replica may compact its log.
 //
 // Invariant: an entry is retained until a local checkpoint covers it, and until either the leader,
-// which tracks the other members' progress, allows its removal or disk space runs low.
+// which tracks the other members' progress, allows its removal, disk space runs low, or its segment is damaged.
 type retention struct {
 	checkpoint id.Index // the state is durable up to this index; may be ahead of a replay
 	allowed    id.Index // the leader allows compaction up to this index (KindCompact)
@@ -52,7 +52,17 @@ func (m *Machine) compact(g *group) { m.compactTo(g, g.retention.allowed) }
 // compactTo compacts the log as far towards allowed as the checkpoint, the applied index and the
 // pins permit. The WAL records the compaction with the next Write.
 func (m *Machine) compactTo(g *group, allowed id.Index) {
-	to := m.retentionPinLimit(g, m.snapshotPinLimit(g, min(g.retention.checkpoint, g.applied, allowed)))
+	m.dropEntries(g, m.retentionPinLimit(g, m.snapshotPinLimit(g, min(g.retention.checkpoint, g.applied, allowed))))
+}
+
+// compactDamaged drops the checkpointed entries in damaged segments, even if they are pinned. A replica that
+// needed them receives a snapshot, and a pipe reads them from another member or resyncs.
+func (m *Machine) compactDamaged(g *group) {
+	m.dropEntries(g, min(g.retention.checkpoint, g.applied, m.reader.DamagedIndex(g.id)))
+}
+
+// dropEntries compacts the log up to the index to.
+func (m *Machine) dropEntries(g *group, to id.Index) {
 	if to <= g.log.start.Index {
 		return
 	}
@@ -153,7 +163,7 @@ func (m *Machine) catchUpLimit(g *group, sizeLimit id.Index) id.Index {
 // regardless of leadership.
 //
 // Invariant (P6): a pinned entry is dropped only if retaining it would exceed the budget, if
-// disk space is low, or if a snapshot replaces the whole log.
+// disk space is low, if its segment is damaged, or if a snapshot replaces the whole log.
 type retentionPin struct {
 	after       id.Index // later entries are pinned; zero: nothing is pinned
 	budgetBytes uint64   // zero: there is no bound

@@ -27,6 +27,9 @@ type LogReader interface {
 	// CompactableIndex returns the last index of a group that may be compacted while retaining
 	// keepBytes of its log, or zero if there is none. It does no I/O.
 	CompactableIndex(g id.Group, keepBytes uint64) id.Index
+	// DamagedIndex returns the index up to which a group must be compacted because the disk may have lost
+	// those entries, or zero. It does not exceed the checkpoint, and does no I/O.
+	DamagedIndex(g id.Group) id.Index
 	// Pinned returns the disk space, in bytes, that is needed to retain the entries of a group
 	// above after. It does no I/O.
 	Pinned(g id.Group, after id.Index) uint64
@@ -46,7 +49,8 @@ type LogReader interface {
 //
 // Invariants:
 //   - recent has no gaps. Unless it is empty, it begins after start and ends at last.
-//   - Every entry after start, up to last, can be read from recent or from reader.
+//   - Every entry after start, up to last, can be read from recent or from reader, unless it is
+//     checkpointed and the disk has lost it.
 //   - durable <= last.Index. After restart replaces the log for a snapshot, durable is zero until
 //     that Write is synced, because a power failure could still bring back the old log.
 type groupLog struct {
@@ -137,6 +141,9 @@ func (l *groupLog) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 
 func (l *groupLog) entriesFromDisk(lo, hi id.Index, maxBytes uint64) ([]*raftpb.Entry, error) {
 	stored, err := l.reader.Entries(l.group, lo, hi, maxBytes)
+	if errors.Is(err, wal.ErrCompacted) { // the disk has lost them; compactDamaged follows
+		return nil, raft.ErrCompacted
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read entries %d to %d of group %d: %w", lo, hi-1, l.group, err)
 	}

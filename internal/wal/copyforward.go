@@ -1,6 +1,10 @@
 package wal
 
-import "github.com/tarbitrator/tarbitrator/internal/id"
+import (
+	"errors"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
 
 // All groups share the segments (WAL files), so a few entries of an idle group can keep a whole
 // segment on disk. This file copies such live (still needed) entries into the active segment, so that
@@ -17,17 +21,17 @@ import "github.com/tarbitrator/tarbitrator/internal/id"
 const nearlyEmptyDivisor = 8
 
 // copyOldForward copies the entries of a nearly empty older segment forward, so that idle groups do not
-// pin segments. It does nothing while there are fewer than two older segments.
+// pin segments. A single older segment is left alone, unless it is damaged.
 // It reports whether it processed a segment. It picks the one with the fewest live bytes, and
 // starts only if the active segment has space for twice that amount.
 func (l *Log) copyOldForward() (bool, error) {
 	l.mu.Lock()
 	var from *segment
-	if len(l.mu.older) >= 2 {
-		for _, s := range l.mu.older {
-			if s.live > 0 && s.live <= l.opt.SegmentBytes/nearlyEmptyDivisor && (from == nil || s.live < from.live) {
-				from = s
-			}
+	for _, s := range l.mu.older {
+		unwanted := len(l.mu.older) >= 2 || s.damaged()
+		nearlyEmpty := s.live > 0 && s.live <= l.opt.SegmentBytes/nearlyEmptyDivisor
+		if unwanted && nearlyEmpty && (from == nil || s.live < from.live) {
+			from = s
 		}
 	}
 	if from == nil || !l.fitsLocked(2*from.live+commitSize) {
@@ -38,9 +42,10 @@ func (l *Log) copyOldForward() (bool, error) {
 	from.pins++
 	l.mu.Unlock()
 	err := l.copyForward(from, list, false)
-	l.mu.Lock()
-	from.pins--
-	l.mu.Unlock()
+	l.unpin(from)
+	if errors.Is(err, ErrCompacted) { // the caller has yet to compact up to DamagedIndex
+		return false, nil
+	}
 	return err == nil, err
 }
 
@@ -72,18 +77,9 @@ func (l *Log) extentsInLocked(s *segment, after int64) []groupExtent {
 // If all is false (Maintain), it skips those that do not fit there. Open sets all.
 func (l *Log) copyForward(from *segment, list []groupExtent, all bool) error {
 	for _, w := range list {
-		l.mu.Lock()
-		b := l.cachedLocked(from, &w.extent)
-		l.mu.Unlock()
-		var err error
-		if b == nil {
-			if b, err = l.readSpan(from, &w.extent); err != nil {
-				return err
-			}
-		}
-		entries, err := collectSpan(nil, b, from.salt, w.group, &w.extent, w.extent.first, w.extent.end())
+		entries, err := l.readSpan(nil, from, w.group, w.extent)
 		if err != nil {
-			return l.damaged(from, w.extent.offset(), err)
+			return err
 		}
 		l.mu.Lock()
 		if all || l.fitsLocked(int64(w.extent.span)+commitSize) {

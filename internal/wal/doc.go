@@ -30,12 +30,13 @@
 //
 // A full disk is recoverable. The log then rejects entries with [ErrFull], and uses a reserve of
 // spare segments for other records, such as votes and the compactions that free space. After any
-// other I/O error the state of the disk is unknown, and the log fails until it is reopened.
+// other write error the state of the disk is unknown, and the log fails until it is reopened.
 //
 // # Recovery
 //
 // After a crash, [Open] finds everything that was synced, followed by a prefix of the later
-// records. It returns a [DamageError] if data that is known to have been durable is unreadable.
+// records. It returns a [DamageError] if data that is known to have been durable is unreadable,
+// except for entries that a checkpoint covers (damage.go).
 // Four rules make this safe:
 //
 //   - A record's checksum is seeded with its segment number and offset, so stale data in a

@@ -141,6 +141,9 @@ func (d dirFS) List() ([]FileInfo, error) {
 			continue
 		}
 		info, err := e.Info()
+		if errors.Is(err, os.ErrNotExist) { // it has just been removed
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

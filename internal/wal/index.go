@@ -259,23 +259,28 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 	x.sealed = true
 }
 
-// between returns the extents of the entries in [lo, hi], or false if some are missing.
-func (x *entryIndex) between(lo, hi id.Index) ([]extent, bool) {
-	var out []extent
+// between returns the extents of the entries in [lo, hi], and reports whether all were found. Missing
+// entries get an extent without a term or a location.
+func (x *entryIndex) between(lo, hi id.Index) (out []extent, complete bool) {
+	complete = true
+	missingBefore := func(end id.Index) {
+		if lo < end {
+			out = append(out, extent{first: lo, count: uint32(end - lo)})
+			complete = false
+		}
+	}
 	for i := range x.runs {
 		for _, e := range x.runs[i].extents {
 			first, end := max(e.first, lo), min(e.end(), hi+1)
-			if first >= end {
-				continue
+			if first < end {
+				missingBefore(first)
+				out = append(out, e.slice(first, end))
+				lo = end
 			}
-			if first != lo {
-				return nil, false
-			}
-			out = append(out, e.slice(first, end))
-			lo = end
 		}
 	}
-	return out, lo == hi+1
+	missingBefore(hi + 1)
+	return out, complete
 }
 
 // segmentIndex locates the entries in one segment, ignoring all other segments.

@@ -32,10 +32,16 @@ type Options struct {
 	CacheBytes int
 	// ID identifies the log if Open creates it. Zero selects a random ID.
 	ID uint64
+	// TermOf returns the term of a group's entry as the group's state alone determines it, or zero if it
+	// does not. Open needs it to use a damaged segment (damage.go). By default no term is known.
+	TermOf func(GroupState, id.Index) id.Term
 }
 
 func (o Options) withDefaults() Options {
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
+	if o.TermOf == nil {
+		o.TermOf = func(GroupState, id.Index) id.Term { return 0 }
+	}
 	o.Reserve = cmp.Or(o.Reserve, 2)
 	o.CacheBytes = cmp.Or(o.CacheBytes, 4<<20)
 	return o
@@ -66,7 +72,7 @@ var (
 // one goroutine, and Maintain from one goroutine, which may be a different one. Close must be the
 // last call. mu is never held during I/O.
 //
-// An I/O error other than a full disk poisons the log, because the state of the disk is then
+// A write error other than a full disk poisons the log, because the state of the disk is then
 // unknown. The failed call and all later calls return the error. Only a new Open can recover.
 type Log struct {
 	fs   FS
@@ -87,6 +93,8 @@ type Log struct {
 		older  []*segment // segments still needed, by number
 		tail   tail       // write buffers and batch numbers
 		pool   pool       // spare and obsolete segments
+
+		damage *DamageError // the latest that TakeDamage has to report, or nil
 	}
 }
 
@@ -223,7 +231,15 @@ func (l *Log) LastDataSequence() uint64 {
 
 // Close makes all appended data durable, records that fact in the log, and unlocks the directory.
 // No other call may be in progress.
+//
+// If a spare is ready, Close first rolls over. The next Open then finds all votes in a short summary,
+// and can survive damage to the records before it.
 func (l *Log) Close() error {
+	l.mu.Lock()
+	if l.mu.err == nil && len(l.mu.pool.spares) > 1 && !l.mu.pool.noSpace {
+		l.rollLocked()
+	}
+	l.mu.Unlock()
 	return errors.Join(l.confirm(), l.closeFiles())
 }
 

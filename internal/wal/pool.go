@@ -1,7 +1,9 @@
 package wal
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -116,10 +118,10 @@ func (l *Log) Maintain() (did bool, err error) {
 	return l.rollToFree(), nil
 }
 
-// reusable reports whether s is close enough to the standard size to be recycled. A segment grows
+// reusable reports whether s is intact, and close enough to the standard size to be recycled. A segment grows
 // if no spare is ready when it fills up.
 func (l *Log) reusable(s *segment) bool {
-	return s.size >= l.opt.SegmentBytes && s.size <= 2*l.opt.SegmentBytes
+	return !s.damaged() && s.size >= l.opt.SegmentBytes && s.size <= 2*l.opt.SegmentBytes
 }
 
 // takeDead removes and returns a dead segment that no reader has pinned, or nil.
@@ -179,7 +181,7 @@ func (l *Log) remove(s *segment) error {
 	if err == nil {
 		err = l.fs.Remove(s.name())
 	}
-	if err == nil {
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		err = l.fs.SyncDir()
 	}
 	if err != nil {
@@ -292,18 +294,20 @@ func (l *Log) activeNumber() uint64 {
 	return l.mu.active.number
 }
 
-// rollToFree switches to the next segment early if the new summary frees at least two segments.
-// Each such rollover shrinks the log, so it cannot repeat forever.
+// rollToFree switches to the next segment early if the new summary frees at least two segments, or
+// helps to remove a damaged one. Each such rollover shrinks the log or its damage, so it cannot repeat forever.
 func (l *Log) rollToFree() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	unneeded := 0
+	unneeded, damaged := 0, l.mu.active.damaged()
 	for _, s := range l.mu.older {
 		if s.live == 0 {
 			unneeded++
+			damaged = damaged || s.damaged()
 		}
 	}
-	if unneeded < 2 || len(l.mu.pool.spares) == 0 {
+	due := unneeded >= 2 || damaged
+	if !due || len(l.mu.pool.spares) == 0 {
 		return false
 	}
 	l.rollLocked()

@@ -13,7 +13,7 @@ import (
 // that Maintain cannot recycle it. It then decodes the bytes without the lock, from the file or from
 // a slab (tail.go), a buffer of recently written bytes.
 //
-// An I/O error or a bad checksum poisons the log: all later reads and writes fail.
+// An I/O error or a bad checksum marks the segment as damaged (damage.go).
 
 // Term returns the term of an entry, or of the position after which the log
 // starts, without I/O.
@@ -90,23 +90,10 @@ func (l *Log) readExtent(g id.Group, lo, hi id.Index, out []Entry) ([]Entry, err
 	}
 	seg, found := l.mu.groups[g].index.at(lo)
 	e := *found // copied, because the index may change after Unlock
-	b := l.cachedLocked(seg, &e)
-	salt := seg.salt
 	seg.pins++
 	l.mu.Unlock()
 	defer l.unpin(seg)
-
-	if b == nil {
-		var err error
-		if b, err = l.readSpan(seg, &e); err != nil {
-			return nil, err
-		}
-	}
-	out, err := collectSpan(out, b, salt, g, &e, lo, min(hi, e.end()))
-	if err != nil {
-		return nil, l.damaged(seg, e.offset(), err)
-	}
-	return out, nil
+	return l.readSpan(out, seg, g, e.slice(lo, min(hi, e.end())))
 }
 
 func (l *Log) checkRangeLocked(g id.Group, lo, hi id.Index) error {
@@ -146,32 +133,43 @@ func (l *Log) cachedLocked(seg *segment, e *extent) []byte {
 	return nil
 }
 
-// readSpan reads the bytes of e from the segment file.
-func (l *Log) readSpan(seg *segment, e *extent) ([]byte, error) {
-	buf := make([]byte, e.span)
-	if _, err := seg.file.ReadAt(buf, e.offset()); err != nil {
-		return nil, l.poison(fmt.Errorf("read %s at %d: %w", l.fs.Path(seg.name()), e.offset(), err))
+// readSpan appends the entries of e to out. The caller has pinned seg.
+func (l *Log) readSpan(out []Entry, seg *segment, g id.Group, e extent) ([]Entry, error) {
+	l.mu.Lock()
+	b := l.cachedLocked(seg, &e)
+	l.mu.Unlock()
+	var err error
+	if b == nil {
+		b = make([]byte, e.span)
+		_, err = seg.file.ReadAt(b, e.offset())
 	}
-	return buf, nil
+	if err == nil {
+		out, err = l.collectSpan(out, b, seg, g, e)
+	}
+	if err != nil {
+		l.markDamaged(seg, e.offset(), err)
+		return nil, l.readFailed(g, e.first, seg.damage)
+	}
+	return out, nil
 }
 
-// damaged poisons the log because a previously valid record can no longer be parsed.
-func (l *Log) damaged(seg *segment, off int64, err error) error {
-	return l.poison(&DamageError{Path: l.fs.Path(seg.name()), Offset: off, Reason: err.Error()})
-}
-
-// collectSpan appends the entries of e in [lo, hi) to out. b holds the bytes of e, and the entries'
-// data aliases it.
-func collectSpan(out []Entry, b []byte, s salt, g id.Group, e *extent, lo, hi id.Index) ([]Entry, error) {
-	off, next := e.offset(), e.first
-	for next < hi {
-		rec, size, err := parseRecord(b, s, off)
-		if err != nil {
-			return nil, fmt.Errorf("entry %d of group %d: %w", next, g, err)
+// collectSpan appends the entries of e to out. b holds the bytes of e, and the entries' data aliases it.
+// It skips damaged records, because they may belong to other groups or hold only compacted entries.
+func (l *Log) collectSpan(out []Entry, b []byte, seg *segment, g id.Group, e extent) ([]Entry, error) {
+	for at, next := 0, e.first; next < e.end(); {
+		if at == len(b) {
+			return nil, fmt.Errorf("entry %d of group %d is missing", next, g)
 		}
-		b = b[size:]
-		off += int64(size)
-		if rec.group != g || rec.flags&hasEntries == 0 || rec.kind != kindChange && rec.kind != kindCopied {
+		off := e.offset() + int64(at)
+		rec, size, err := parseRecord(b[at:], seg.salt, off)
+		if err != nil {
+			l.markDamaged(seg, off, err)
+			at += nextHeader(b[at:])
+			continue
+		}
+		at += size
+		isChange := rec.kind == kindChange || rec.kind == kindCopied
+		if rec.group != g || !isChange || rec.flags&hasEntries == 0 {
 			continue
 		}
 		c, err := parseChange(rec)
@@ -179,9 +177,9 @@ func collectSpan(out []Entry, b []byte, s salt, g id.Group, e *extent, lo, hi id
 			return nil, err
 		}
 		if c.entries.first > next || c.entries.last() < next || c.entries.term != e.term {
-			continue // same group, but a different extent
+			continue // same group, but other entries
 		}
-		if out, err = c.entries.collect(out, lo, hi); err != nil {
+		if out, err = c.entries.collect(out, next, e.end()); err != nil {
 			return nil, err
 		}
 		next = c.entries.last() + 1

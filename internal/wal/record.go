@@ -92,6 +92,22 @@ func parseLength(b []byte) (int64, error) {
 	return int64(recordSize(recordLength(b))), nil
 }
 
+// nextHeader returns the offset of the first plausible record header in b after its start, or len(b).
+// It is used to skip a damaged record, whose length cannot be trusted.
+func nextHeader(b []byte) int {
+	for at := recordAlign; at < len(b); at += recordAlign {
+		h := b[at:]
+		if len(h) < recordHeader { // the header may continue after b
+			return at
+		}
+		validKind := h[8] != 0 && kind(h[8]) < kindEnd
+		if validKind && h[10] == 0 && h[11] == 0 {
+			return at
+		}
+	}
+	return len(b)
+}
+
 // recordLength and groupOf read two fields of a record's header.
 func recordLength(b []byte) int { return int(binary.LittleEndian.Uint32(b[4:])) }
 func groupOf(b []byte) id.Group { return id.Group(binary.LittleEndian.Uint32(b[12:])) }
@@ -150,8 +166,10 @@ type DamageError struct {
 
 // Error names the damaged place and the remedy.
 func (e *DamageError) Error() string {
-	return fmt.Sprintf("WAL file %s is damaged at offset %d: %s; "+
-		"acknowledged writes may be lost, so this host must not continue with the remaining data: "+
-		"check the disk and keep the data directory; if another host has the data, move the directory aside and restore this host from it; otherwise restore a backup",
-		e.Path, e.Offset, e.Reason)
+	return e.describe() + "; acknowledged writes may be lost, so this host must not continue with the remaining data: " +
+		"check the disk and keep the data directory; see docs/guides/damaged-disk.md#the-wal-is-damaged"
+}
+
+func (e *DamageError) describe() string {
+	return fmt.Sprintf("WAL file %s is damaged at offset %d: %s", e.Path, e.Offset, e.Reason)
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -25,7 +24,8 @@ import (
 //
 // Open discards a torn tail, but only if it cannot contain acknowledged data. Each batch records
 // the last batch that was durable when it was written. A bad record that a later batch proves
-// durable, or that is in an older segment, is corruption, and Open returns a *DamageError.
+// durable, or that is in an older segment, is corruption. Open then returns a *DamageError, unless only
+// checkpointed entries are lost (damage.go).
 //
 // The writes of a killed process may exist only in the page cache. Syncing the same file again
 // proves nothing, because after a failed sync the kernel marks the pages clean and later syncs
@@ -79,6 +79,12 @@ func (r *recovery) run() error {
 	if err := r.findNewest(segments); err != nil {
 		return err
 	}
+	for _, s := range r.unused {
+		mayBeNewer := r.newest == nil || s.number > r.newest.number
+		if s.damaged() && mayBeNewer {
+			return s.damage
+		}
+	}
 	seq := uint64(1)
 	if r.newest != nil {
 		if err := r.loadGroups(); err != nil {
@@ -88,6 +94,11 @@ func (r *recovery) run() error {
 			return err
 		}
 		r.start = seq - 2 // the last complete batch; replay skips one number for a torn batch
+	}
+	for _, g := range r.groupsLocked() {
+		if err := r.discardLost(g); err != nil {
+			return err
+		}
 	}
 	r.mu.tail.lastNonEmpty, r.mu.tail.lastDurableData = r.start, r.start
 	if err := r.collectSpares(); err != nil {
@@ -124,39 +135,44 @@ func (r *recovery) openSegments() ([]*segment, error) {
 		}
 		r.unused = append(r.unused, &segment{number: number, file: file, size: f.Size})
 	}
-	var own []*segment
-	for i, s := range r.unused {
-		logID, number, err := r.readHeader(s)
-		if err != nil {
-			return nil, err
-		}
-		if i > 0 && logID != r.id {
+	return r.readHeaders()
+}
+
+// readHeaders sets the ID of the log and the salt of each segment. It returns the segments that were not
+// being recycled. A header only repeats the ID and the file name, so a segment is usable without it.
+func (r *recovery) readHeaders() (own []*segment, _ error) {
+	var first *segment // with an intact header
+	for _, s := range r.unused {
+		logID, number, err := readHeader(s)
+		switch {
+		case errors.Is(err, errHeader):
+			r.markDamaged(s, 0, err)
+			number = s.number
+		case err != nil:
+			return nil, fmt.Errorf("read segment %s: %w", r.fs.Path(s.name()), err)
+		case first == nil:
+			first, r.id = s, logID
+		case logID != r.id:
 			return nil, fmt.Errorf("segments %s and %s belong to different WALs: move the misplaced one out of the directory",
-				r.fs.Path(r.unused[0].name()), r.fs.Path(s.name()))
+				r.fs.Path(first.name()), r.fs.Path(s.name()))
 		}
-		r.id = logID
-		s.salt = newSalt(logID, s.number)
-		r.mu.pool.next = max(r.mu.pool.next, s.number+1)
 		if number == s.number {
-			own = append(own, s) // otherwise it was being recycled
+			own = append(own, s)
 		}
+	}
+	for _, s := range r.unused {
+		s.salt = newSalt(r.id, s.number)
+		r.mu.pool.next = max(r.mu.pool.next, s.number+1)
 	}
 	return own, nil
 }
 
-func (r *recovery) readHeader(s *segment) (logID, number uint64, err error) {
+func readHeader(s *segment) (logID, number uint64, err error) {
 	b := make([]byte, headerBytes)
-	if _, err := s.file.ReadAt(b, 0); err != nil && !errors.Is(err, io.EOF) {
-		return 0, 0, fmt.Errorf("read the header of segment %s: %w", r.fs.Path(s.name()), err)
+	if _, err := s.file.ReadAt(b, 0); err != nil {
+		return 0, 0, fmt.Errorf("%w: %w", errHeader, err)
 	}
-	logID, number, err = parseHeader(b)
-	if errors.Is(err, errHeader) {
-		return 0, 0, &DamageError{Path: r.fs.Path(s.name()), Reason: err.Error()}
-	}
-	if err != nil {
-		return 0, 0, fmt.Errorf("read segment %s: %w", r.fs.Path(s.name()), err)
-	}
-	return logID, number, nil
+	return parseHeader(b)
 }
 
 // findNewest finds the last segment with a complete summary. Later segments are unused, or were
@@ -215,13 +231,8 @@ func (r *recovery) loadGroups() error {
 	locals := map[uint64]*segmentIndex{r.newest.number: &r.summary.copied}
 	segments := map[uint64]*segment{r.newest.number: r.newest}
 	for _, want := range r.summary.segments {
-		s, local, err := r.loadOlder(want)
-		if err != nil {
-			return err
-		}
+		s, local := r.loadOlder(want)
 		locals[want.number], segments[want.number] = local, s
-		r.mu.older = append(r.mu.older, s)
-		r.markUsed(s)
 	}
 	for i := range r.summary.groups {
 		c := &r.summary.groups[i]
@@ -234,11 +245,11 @@ func (r *recovery) loadGroups() error {
 			if local == nil {
 				return r.missingEntriesError(g.id, want)
 			}
-			extents, ok := local.of(g.id).between(want.lo, want.hi)
-			if !ok {
+			s := segments[want.segment]
+			extents, complete := local.of(g.id).between(want.lo, want.hi)
+			if !complete && !s.damaged() {
 				return r.missingEntriesError(g.id, want)
 			}
-			s := segments[want.segment]
 			for j := range extents {
 				g.index.addLiveBytes(s, int64(extents[j].bytes))
 			}
@@ -257,35 +268,30 @@ func (r *recovery) missingEntriesError(g id.Group, want runRange) error {
 	}
 }
 
-// loadOlder reads and indexes a segment older than the newest. All of it was durable before the
-// newest segment was started.
-func (r *recovery) loadOlder(want segmentEnd) (*segment, *segmentIndex, error) {
-	path := r.fs.Path(segmentName(want.number))
-	i := slices.IndexFunc(r.unused, func(s *segment) bool { return s.number == want.number })
-	if i < 0 {
-		return nil, nil, &DamageError{Path: path, Reason: "the file is missing, but is listed in " + r.newest.name()}
+// loadOlder adds a segment older than the newest to the log, and indexes its readable records. All of it was
+// durable before the newest segment was started. For a missing file it returns a placeholder.
+func (r *recovery) loadOlder(want segmentEnd) (*segment, *segmentIndex) {
+	s, local := &segment{number: want.number}, &segmentIndex{}
+	if i := slices.IndexFunc(r.unused, func(s *segment) bool { return s.number == want.number }); i >= 0 {
+		s = r.unused[i]
+		r.mu.older = append(r.mu.older, s)
+		r.markUsed(s)
 	}
-	s := r.unused[i]
-	if want.end > s.size {
-		return nil, nil, &DamageError{Path: path, Offset: s.size, Reason: fmt.Sprintf("the file is truncated, expected %d bytes", want.end)}
+	if s.end = want.end; s.end > s.size {
+		r.markDamaged(s, s.size, errMissing)
 	}
-	local := &segmentIndex{}
-	sc := r.scan(s, want.end)
+	sc := r.scan(s, min(s.end, s.size))
 	defer r.releaseScanner(sc)
-	for sc.off < want.end {
+	for sc.off < sc.limit {
 		rec, p, err := sc.next()
-		if err == nil {
-			err = local.replay(rec, p)
-		}
-		if sc.err != nil {
-			return nil, nil, sc.err
-		}
 		if err != nil {
-			return nil, nil, &DamageError{Path: path, Offset: sc.off, Reason: err.Error()}
+			r.markDamaged(s, sc.off, err)
+			sc.skip()
+		} else if err := local.replay(rec, p); err != nil {
+			r.markDamaged(s, p.off, err)
 		}
 	}
-	s.end = want.end
-	return s, local, nil
+	return s, local
 }
 
 // replay applies the records after the summary of the newest segment and returns the number of the

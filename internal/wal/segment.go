@@ -59,7 +59,10 @@ type segment struct {
 	live   int64 // bytes of records whose entries are still needed
 	pins   int   // readers that use file without the lock
 	salt   salt
+	damage *DamageError // the first damage found, or nil (damage.go)
 }
+
+func (s *segment) damaged() bool { return s.damage != nil }
 
 func (s *segment) name() string { return segmentName(s.number) }
 
@@ -150,6 +153,16 @@ func (s *scanner) next() (record, location, error) {
 	p := location{seg: s.seg, off: s.off, bytes: int64(n)}
 	s.off += int64(n)
 	return rec, p, nil
+}
+
+// skip advances past the bytes at which next has failed.
+func (s *scanner) skip() {
+	if s.err == nil {
+		s.off += int64(nextHeader(s.window(recordHeader)))
+		return
+	}
+	s.off += scanBytes // the size of the failed read
+	s.buf, s.base, s.err = s.buf[:0], s.off, nil
 }
 
 // commitWord is the 8 bytes at offset 4 of every commit mark: length, kind and flags.

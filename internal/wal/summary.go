@@ -2,6 +2,7 @@ package wal
 
 import (
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -120,7 +121,7 @@ func parseGroup(group id.Group, body []byte) (groupSummary, error) {
 	next := c.state.Start.Index + 1
 	for i := range c.runs {
 		run := runRange{segment: r.Uint64(), lo: id.Index(r.Uint64()), hi: id.Index(r.Uint64())}
-		if run.lo != next || run.hi < run.lo || run.hi > maxIndex {
+		if run.lo != next || run.hi < run.lo || run.hi > maxIndex || run.hi-run.lo >= math.MaxUint32 {
 			return c, fmt.Errorf("summary of group %d has entries %d to %d, expected a range starting at %d", group, run.lo, run.hi, next)
 		}
 		c.runs[i] = run

@@ -187,6 +187,9 @@ func (w *Writer) maintain(ctx context.Context) error {
 	retry := time.NewTimer(loop.UntilTick(ctx, retryInterval))
 	defer retry.Stop()
 	for {
+		if err := w.log.CheckFiles(); err != nil {
+			return err
+		}
 		for ctx.Err() == nil {
 			did, err := w.log.Maintain()
 			if err != nil {

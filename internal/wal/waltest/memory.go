@@ -126,3 +126,6 @@ func (l *MemoryLog) Pinned(g id.Group, after id.Index) uint64 {
 	}
 	return 100 * uint64(m.state.Last.Index-max(after, m.state.Start.Index))
 }
+
+// DamagedIndex is like wal.Log.DamagedIndex. Memory is never damaged.
+func (l *MemoryLog) DamagedIndex(id.Group) id.Index { return 0 }
