@@ -196,6 +196,7 @@ func (n *Node) buildMaintenance() {
 	n.host.Handle(disk.MethodDeleted, n.pruner.Serve)
 	n.repairer = &disk.Repairer{Host: h, Groups: n.groups}
 	n.host.Handle(disk.MethodRepair, n.repairer.Serve)
+	n.host.Handle(disk.MethodAcceptLoss.Serve(n.repairer.AcceptLoss))
 }
 
 // spaceChanged passes a new level of free space on to the Raft groups and the other hosts. From

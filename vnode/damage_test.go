@@ -3,7 +3,10 @@ package vnode
 import (
 	"errors"
 	"os"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -65,16 +68,46 @@ func TestFailingFileSystemIsNotDataLoss(t *testing.T) {
 	})
 }
 
-func TestBlockedSnapshotIsReported(t *testing.T) {
+// A late row amid the other replica's rows is lost with them. Accepting the loss keeps all of that replica's
+// rows, whether it has received a partial snapshot or still waits for a complete one.
+func TestAcceptLossKeepsReadableRows(t *testing.T) {
+	for _, partial := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newAbsence(t, testConfig(t.TempDir()))
+			write(t, a.stays, a.rows(100, 2, 3000))
+			old := block.Range{From: testNow.UnixMilli(), To: a.damageLeader(flipAt(-10))}
+			want, err := a.rowsIn(a.away, old)
+			must(t, err)
+			if err := a.stays.AcceptLoss(t.Context()); err == nil {
+				t.Fatal("the loss was accepted although the other replica may still catch up")
+			}
+			if partial {
+				a.install()
+				flushAndCompact(t, a.away)
+				a.away.current.Load().repair(t.Context())
+			} else if _, err := a.stays.Snapshot(); err == nil {
+				t.Fatal("a complete snapshot was sent despite the damage")
+			}
+			must(t, a.stays.AcceptLoss(t.Context()))
+			time.Sleep(repairBackoff)
+			for _, v := range []*Vnode{a.stays, a.away} {
+				if got, err := a.rowsIn(v, old); err != nil || !slices.Equal(got, want) {
+					t.Errorf("partial %t: got %d rows, %v, want %d", partial, len(got), err, len(want))
+				}
+			}
+		})
+	}
+}
+
+func TestAcceptLossNeedsTheOtherReplica(t *testing.T) {
 	withReplicaPair(t, func(p *replicaPair) {
-		p.insert(1, 100, 10)
-		flushNow(p, p.a)
-		modifyFile(p, rowFiles(p, p.a)[1], flipAt(10))
-		if err := p.read("t1", block.Range{}); err == nil || p.a.Damage().SnapshotBlocked {
-			p.Errorf("before a snapshot is requested: got %v, %+v", err, p.a.Damage())
+		must(p, p.b.Close())
+		p.corrupt("block")
+		if p.read("t0", block.Range{}) == nil || p.a.AcceptLoss(p.Context()) == nil {
+			p.Fatal("the rows are readable, or were given up")
 		}
-		if _, err := p.a.Snapshot(); err == nil || !p.a.Damage().SnapshotBlocked {
-			p.Errorf("after a snapshot is requested: got %v, %+v", err, p.a.Damage())
-		}
+		p.b = openTest(p, p.b.cfg, nil)
+		must(p, p.a.AcceptLoss(p.Context()))
+		wantHealthy(p, p.a, p.b)
 	})
 }

@@ -23,7 +23,7 @@ import (
 //   - retryAfterRepair runs a read again once the damage that it encountered is repaired.
 //   - repair fetches the damaged ranges from a peer, another replica of the group.
 //   - RepairData answers such a request on the peer.
-//   - Damage (damage.go) reports what is still unrepaired.
+//   - Damage (damage.go) reports what is still unrepaired, and AcceptLoss gives it up.
 //
 // A repair bypasses the log, so it must change nothing except the lost rows. Two checks ensure that:
 //

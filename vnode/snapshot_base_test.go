@@ -278,6 +278,7 @@ func (a *absence) damageLeader(corrupt func([]byte) []byte) (firstMissed int64) 
 	flushNow(a, a.stays)
 	firstMissed = testNow.UnixMilli() + int64(a.ticks*rowsPerTick)
 	oldest := rowFiles(a, a.stays)[0]
+	write(a, a.stays, a.rows(-5, 1, 1)) // late rows, before all that the other replica has
 	for slices.Contains(rowFiles(a, a.stays), oldest) {
 		a.tick(7)
 	}
@@ -318,7 +319,7 @@ func (a *absence) rowsIn(v *Vnode, span block.Range) (rows []string, _ error) {
 }
 
 // Damage on the leader does not block a snapshot. The receiver then supplies the old rows. If new rows are
-// lost too, both replicas report them until they are deleted.
+// lost too, both replicas report them until the loss is accepted.
 func TestIncrementalSnapshotFromDamage(t *testing.T) {
 	for name, c := range map[string]struct {
 		corrupt      func([]byte) []byte
@@ -332,7 +333,7 @@ func TestIncrementalSnapshotFromDamage(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a := newAbsence(t, testConfig(t.TempDir()))
 				firstMissed := a.damageLeader(c.corrupt)
-				old, missed := block.Range{From: 1, To: firstMissed}, block.Range{From: firstMissed, To: math.MaxInt64}
+				old, missed := block.Range{From: testNow.UnixMilli(), To: firstMissed}, block.Range{From: firstMissed, To: math.MaxInt64}
 				want, err := a.rowsIn(a.away, old)
 				must(t, err)
 				a.install()
@@ -346,15 +347,16 @@ func TestIncrementalSnapshotFromDamage(t *testing.T) {
 					if got, err := a.rowsIn(v, old); err != nil || !slices.Equal(got, want) {
 						t.Errorf("got %d old rows, %v, want %d", len(got), err, len(want))
 					}
-					if d := v.Damage(); (d.Ranges > 0) != c.losesNewRows || d.SnapshotBlocked {
+					if d := v.Damage(); (d.Ranges > 0) != c.losesNewRows {
 						t.Errorf("got %+v", d)
 					}
 					flushAndCompact(t, v) // it finds all damage, which the other replica's repair needs
 					v.current.Load().repair(t.Context())
 				}
-				if c.losesNewRows {
-					write(t, a.stays, op.Delete{Table: "st", Stable: true, Range: missed})
-					catchUp(t, a.away, a.log)
+				must(t, a.stays.AcceptLoss(t.Context()))
+				time.Sleep(repairBackoff)
+				if got, err := a.rowsIn(a.stays, old); err != nil || !slices.Equal(got, want) {
+					t.Errorf("after accepting the loss: got %d old rows, %v, want %d", len(got), err, len(want))
 				}
 				wantHealthy(t, a.stays, a.away)
 				wantHealthy(t, a.away, a.stays)

@@ -111,6 +111,9 @@ func (p *parser) alter() Statement {
 		if p.accept("readonly") {
 			return &ReadOnly{Database: s.Name, On: p.uint(1) == 1}
 		}
+		if p.accept("accept", "loss") {
+			return &AcceptLoss{Database: s.Name}
+		}
 		if p.accept("schema", "owner", "local") {
 			return &SetSchemaOwner{Database: s.Name}
 		}

@@ -46,6 +46,12 @@ var Grammar = []Topic{{
 		"The options that have no effect in CREATE DATABASE are accepted and not stored.",
 	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2", "ALTER DATABASE plant KEEP 36000d", "ALTER DATABASE plant WAL_RETENTION_SIZE 1048576"},
 }, {
+	Name:   "ACCEPT LOSS",
+	Syntax: "ALTER DATABASE db ACCEPT LOSS",
+	Text: "Gives up the rows that damaged disks have lost on all replicas, so that their time ranges can be queried again and DISK_DAMAGED clears. " +
+		"Every row that any replica can read is kept. It is refused while a replica that may have the rows is offline or catching up. It cannot be undone.",
+	Examples: []string{"ALTER DATABASE plant ACCEPT LOSS"},
+}, {
 	Name:     "USE",
 	Syntax:   "USE db",
 	Text:     "Sets the default database of the shell. Over HTTP, put the database in the path: /rest/sql/db.",

@@ -7,8 +7,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -18,6 +22,9 @@ import (
 
 // MethodRepair fetches repair data for damaged ranges from any replica. See docs/internals/format/store.md.
 const MethodRepair = "vgroup.patch"
+
+// MethodAcceptLoss asks the leader of a vgroup to run vnode.Vnode.AcceptLoss.
+const MethodAcceptLoss rpc.JSON[rpc.None, rpc.None] = "vgroup.acceptloss"
 
 // A Repairer connects the repairs of this host's replicas to the other hosts. It keeps no state.
 type Repairer struct {
@@ -68,6 +75,22 @@ func (r *Repairer) Serve(_ context.Context, _ id.UUID, g id.Group, request []byt
 	return v.RepairData(request)
 }
 
+// AcceptLoss handles MethodAcceptLoss.
+func (r *Repairer) AcceptLoss(ctx context.Context, g id.Group, none rpc.None) (rpc.None, error) {
+	v, ok := r.Host.Vnode(g)
+	if !ok {
+		return none, consensus.ErrNoGroup
+	}
+	if err := v.CheckLeader(); err != nil {
+		return none, err
+	}
+	if err := v.AcceptLoss(ctx); err != nil {
+		return none, meta.Errorf(errcode.Invalid, "ACCEPT LOSS in vgroup %d: %v; repeat the statement when all hosts are online and have caught up. "+
+			"Replace a host that is permanently lost first", g, err)
+	}
+	return none, nil
+}
+
 // Findings returns a finding for each local replica with damaged files. host names this host.
 func (r *Repairer) Findings(host string) (found []alarm.Finding) {
 	for _, v := range r.Host.Vnodes() {
@@ -81,8 +104,7 @@ func (r *Repairer) Findings(host string) (found []alarm.Finding) {
 	return found
 }
 
-// explainDamage returns the alarm text and remedy for a damaged replica. It suggests a DELETE
-// only if there is no other replica, because a DELETE applies to all replicas.
+// explainDamage returns the alarm text and remedy for a damaged replica.
 func explainDamage(d vnode.Damage, database string, singleReplica bool) (description, action string) {
 	if d.Ranges == 0 {
 		return d.Problem, "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
@@ -93,18 +115,10 @@ func explainDamage(d vnode.Damage, database string, singleReplica bool) (descrip
 		description += fmt.Sprintf(", and %d more such ranges,", d.Ranges-1)
 	}
 	description += fmt.Sprintf(" cannot be read or fetched (%s); all others are served. %s", d.Reason, d.Problem)
-	switch {
-	case !singleReplica && d.SnapshotBlocked:
-		action = "the other host is waiting for a snapshot from this one, so waiting does not help. It may have the only good rows, and the snapshot will replace them: " +
-			"save its data directory before you delete anything; see docs/guides/damaged-disk.md#each-host-waits-for-the-other"
-	case !singleReplica:
-		action = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. " +
-			"If no host has them, see docs/guides/damaged-disk.md"
-	case l.Dropped:
-		action = "nothing: the table is dropped, and this alarm clears when it is purged (SHOW DROPPED TABLES)"
-	default:
-		action = fmt.Sprintf("there is no other replica of this vgroup. If the disk does not recover, give up that range and restore it from a backup "+
-			"(docs/guides/damaged-disk.md#delete-and-restore-a-damaged-range): DELETE FROM `%s`.`%s` WHERE `%s` >= '%s' AND `%s` <= '%s'", database, l.Table, l.Time, l.First, l.Time, l.Last)
+	action = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. If this alarm remains"
+	if singleReplica {
+		action = "there is no other replica of this vgroup. If the disk does not recover"
 	}
-	return description, action
+	action += ", give up the lost rows and restore them from a backup (docs/guides/damaged-disk.md#accept-a-loss). This keeps every readable row: "
+	return description, action + (&sql.AcceptLoss{Database: database}).String()
 }

@@ -12,10 +12,9 @@ func TestAdviceOnDamage(t *testing.T) {
 		vnode.Damage
 		alone bool
 	}{
-		"being repaired":          {vnode.Damage{}, false},
-		"bring back":              {vnode.Damage{Ranges: 1}, false},
-		"DELETE FROM":             {vnode.Damage{Ranges: 1, SnapshotBlocked: true}, true},
-		"save its data directory": {vnode.Damage{Ranges: 1, SnapshotBlocked: true}, false},
+		"being repaired": {vnode.Damage{}, false},
+		"bring back":     {vnode.Damage{Ranges: 1}, false},
+		"ACCEPT LOSS":    {vnode.Damage{Ranges: 1}, true},
 	} {
 		if _, next := explainDamage(c.Damage, "d", c.alone); !strings.Contains(next, want) {
 			t.Errorf("%+v: got %q, want %q", c, next, want)

@@ -67,6 +67,8 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return err
 	case *sql.AlterDatabase:
 		return e.alterDatabase(ctx, q)
+	case *sql.AcceptLoss:
+		return e.acceptLoss(ctx, q.Database)
 
 	// Users and grants.
 	case *sql.CreateUser:

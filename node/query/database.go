@@ -14,6 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 )
 
 // This file runs CREATE DATABASE and ALTER DATABASE. It converts their options into commands for
@@ -137,4 +139,18 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 		return err
 	}
 	return e.define(ctx, db, command.Define{Text: meta.SQL(q.String()), KeepMinutes: q.KeepMinutes(), Grace: e.Grace()})
+}
+
+// acceptLoss runs ALTER DATABASE ACCEPT LOSS on the leader of each vgroup.
+func (e *Engine) acceptLoss(ctx context.Context, name string) error {
+	db, err := e.router.Database(ctx, name)
+	if err != nil {
+		return err
+	}
+	for _, g := range db.Groups {
+		if _, err := disk.MethodAcceptLoss.Call(ctx, e.cluster.Forward, g, rpc.None{}); err != nil {
+			return err
+		}
+	}
+	return nil
 }

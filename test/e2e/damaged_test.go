@@ -137,8 +137,8 @@ func TestCorruptionWithoutRedundancy(t *testing.T) {
 		t.Errorf("got %d other rows, want %d", len(rows.Data), cubeRows*3/4)
 	}
 	var advice string
-	await(t, "the alarm suggests a DELETE", func() bool {
-		advice = regexp.MustCompile(`DELETE FROM .*Z'`).FindString(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "action"), "\n"))
+	await(t, "the alarm suggests a statement", func() bool {
+		advice = regexp.MustCompile(`ALTER DATABASE .* ACCEPT LOSS`).FindString(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "action"), "\n"))
 		return advice != ""
 	})
 	query(t, c, advice)

@@ -32,7 +32,7 @@ type generation struct {
 	records      Records
 	losses       losses      // the known disk damage when the head was frozen
 	backdated    backdatings // as of index
-	rowTimes     rowTimes    // as of index; set by save
+	rowTimes     rowTimes    // as of index
 	weight       int64       // the head's size in the log plus an allowance for replay, in bytes
 	rows         int64       // added to the head
 	recordFiles  recordFiles // the files that hold records; set by save
@@ -155,7 +155,9 @@ func (s *Store) freeze() *generation {
 		s.frozen = &generation{
 			index: p.index, lastDeletion: p.lastDeletion, head: s.head, records: s.records.Snapshot(),
 			losses: s.losses, backdated: s.backdated, weight: p.weight, rows: p.rows,
+			rowTimes: s.saved.rowTimes.with(p.index, p.written),
 		}
+		p.written = nil
 		s.head, p.weight, p.decodedBytes, p.rows, p.urgent = head{}, 0, 0, 0, false
 	}
 	return s.frozen
@@ -191,7 +193,6 @@ func (s *Store) save(g *generation, t *fileio.Throttle) error {
 			return errors.Join(err, w.discard())
 		}
 	}
-	g.rowTimes = s.rowTimesWith(g.index, w.done)
 	number := s.lastFileNumber.Add(1)
 	g.recordFiles = kept.with(number, deltaBytes)
 	path := numberedPath(s.cfg.Dir, number, recordsSuffix)
@@ -203,16 +204,6 @@ func (s *Store) save(g *generation, t *fileio.Throttle) error {
 		s.removeLater(path)
 	}
 	return err
-}
-
-// rowTimesWith returns the rowTimes after a flush up to index that has written files.
-func (s *Store) rowTimesWith(index id.Index, files []*file) rowTimes {
-	s.Lock()
-	defer s.Unlock()
-	if len(files) == 0 {
-		return s.saved.rowTimes
-	}
-	return s.saved.rowTimes.with(index, slices.MinFunc(files, byFirst).first)
 }
 
 // plannedFile is the content of one file: the sorted blocks of one window.

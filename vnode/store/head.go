@@ -92,6 +92,7 @@ func (s *Store) addTo(x *memSeries, b *Block, pack Packer) error {
 	s.pending.uncommitted = true
 	s.pending.extraWeight += blockWeight
 	s.pending.rows += int64(b.Rows)
+	s.pending.written = s.pending.written.add(Span{b.First, b.Last + 1})
 	if !b.Large() { // a flush combines it with other blocks, possibly without a dictionary
 		s.addDecoded(int64(b.Decoded.TextBytes))
 	}

@@ -45,32 +45,23 @@ type Base struct {
 	HLCTime hlc.Timestamp // the largest HLC timestamp that the log had reached by then
 }
 
-// A bound states that entries up to index have stored no value that is older than oldest.
-type bound[T hlc.Timestamp | int64] struct {
-	index  id.Index
-	oldest T
+// A history summarizes all entries in a list of limited size. Each period covers the entries after its
+// predecessor, up to its index. It is copy-on-write.
+type history[T any] []period[T]
+
+type period[T any] struct {
+	index id.Index
+	value T
 }
 
-// bounds summarizes a time for all entries. Both fields ascend, and each element covers the entries after
-// its predecessor. It is copy-on-write.
-type bounds[T hlc.Timestamp | int64] []bound[T]
-
-type (
-	backdatings = bounds[hlc.Timestamp] // the HLC timestamps of backdated values
-	rowTimes    = bounds[int64]         // the timestamps of flushed rows
-)
-
-// maxBounds limits the list. With this many, an element covers at most about half as many entries as
+// maxPeriods limits a history. With this many, a period covers at most about half as many entries as
 // have followed it.
-const maxBounds = 128
+const maxPeriods = 128
 
-// with returns the list with a newer element.
-func (l bounds[T]) with(index id.Index, oldest T) bounds[T] {
-	for len(l) > 0 && l[len(l)-1].oldest >= oldest {
-		l = l[:len(l)-1]
-	}
-	l = append(slices.Clip(l), bound[T]{index, oldest})
-	if len(l) <= maxBounds {
+// with returns the history with a newer period. merge combines the values of two neighbours.
+func (l history[T]) with(index id.Index, value T, merge func(a, b T) T) history[T] {
+	l = append(slices.Clip(l), period[T]{index, value})
+	if len(l) <= maxPeriods {
 		return l
 	}
 	// Merge the two neighbours that cover the fewest entries relative to their age.
@@ -83,15 +74,29 @@ func (l bounds[T]) with(index id.Index, oldest T) bounds[T] {
 		}
 		previous = l[i].index
 	}
-	l[best+1].oldest = l[best].oldest
+	l[best+1].value = merge(l[best].value, l[best+1].value)
 	return slices.Delete(l, best, best+1)
+}
+
+// bounds is a history of the oldest time that entries have stored. The times ascend.
+type bounds[T hlc.Timestamp | int64] history[T]
+
+// backdatings has the HLC timestamps of backdated values.
+type backdatings = bounds[hlc.Timestamp]
+
+// with returns the list with a newer period.
+func (l bounds[T]) with(index id.Index, oldest T) bounds[T] {
+	for len(l) > 0 && l[len(l)-1].value >= oldest {
+		l = l[:len(l)-1]
+	}
+	return bounds[T](history[T](l).with(index, oldest, func(a, b T) T { return min(a, b) }))
 }
 
 // oldestAfter returns a lower bound for the entries after index, or limit if that is lower.
 func (l bounds[T]) oldestAfter(index id.Index, limit T) T {
 	for _, x := range l {
 		if x.index > index {
-			return min(x.oldest, limit)
+			return min(x.value, limit)
 		}
 	}
 	return limit
@@ -100,14 +105,14 @@ func (l bounds[T]) oldestAfter(index id.Index, limit T) T {
 func (l bounds[T]) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(l)))
 	for _, x := range l {
-		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(x.index)), uint64(x.oldest))
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(x.index)), uint64(x.value))
 	}
 	return dst
 }
 
 func readBounds[T hlc.Timestamp | int64](r *unpack.Reader) (l bounds[T]) {
 	for range r.ListLen(2) {
-		l = append(l, bound[T]{index: id.Index(r.Uvarint()), oldest: T(r.Uvarint())})
+		l = append(l, period[T]{index: id.Index(r.Uvarint()), value: T(r.Uvarint())})
 	}
 	return l
 }
@@ -146,12 +151,16 @@ func (s selection) hasBlock(b *Block) bool { return b.HLCTime >= s.oldest }
 // missedDamage returns the parts of the damaged ranges of v that may have held a selected value. The
 // receiver has the rest, so the sender can repair that once the receiver has caught up.
 func (v *View) missedDamage(s selection) (missed []DamagedRange) {
-	earliest := v.rowTimes.oldestAfter(s.after, math.MaxInt64)
+	written := v.rowTimes.after(s.after)
 	for f, lost := range v.losses {
 		for _, dr := range lost.ranges {
-			dr.From = max(dr.From, earliest)
-			if s.hasFile(f) && dr.HLCTime >= s.oldest && dr.From < dr.To {
-				missed = append(missed, dr)
+			if !s.hasFile(f) || dr.HLCTime < s.oldest {
+				continue
+			}
+			for _, w := range written {
+				if both := (Span{max(dr.From, w.From), min(dr.To, w.To)}); both.From < both.To {
+					missed = append(missed, DamagedRange{dr.Series, both, dr.HLCTime})
+				}
 			}
 		}
 	}

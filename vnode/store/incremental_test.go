@@ -2,6 +2,7 @@ package store
 
 import (
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 
@@ -21,7 +22,7 @@ func TestBackdatings(t *testing.T) {
 		oldest[i] = hlc.Timestamp(i + rng.IntN(lag))
 		list = list.with(id.Index(i), oldest[i])
 	}
-	if len(list) > maxBounds {
+	if len(list) > maxPeriods {
 		t.Errorf("the list has %d elements", len(list))
 	}
 	for missed := 1; missed < entries; missed += 1 + missed/20 {
@@ -36,8 +37,38 @@ func TestBackdatings(t *testing.T) {
 func TestIncrementalFormatsGolden(t *testing.T) {
 	m := manifest{
 		index: 9, records: recordFiles{base: 2, deltas: []uint64{3}}, files: []fileInfo{{number: 1, size: 99, first: -1}},
-		hasBackdated: true, backdated: backdatings{{4, 0}, {8, 1 << 60}}, rowTimes: rowTimes{{4, -1}, {9, 1 << 40}},
+		hasBackdated: true, backdated: backdatings{{4, 0}, {8, 1 << 60}}, rowTimes: rowTimes{{4, spanSet{{-1, 0}, {7, 9}}}, {9, spanSet{{1 << 40, 1 << 41}}}},
 	}
 	golden.CheckFormat(t, "manifest3.golden", m.encode())
+	m.hasSpans = true
+	if got, err := decodeManifest(golden.CheckFormat(t, "manifest4.golden", m.encode())); err != nil || !reflect.DeepEqual(got, m) {
+		t.Errorf("got %+v, %v", got, err)
+	}
 	golden.CheckFormat(t, "dump2.golden", (&Dump{selected: selection{after: 500}}).header())
+}
+
+// A timestamp that is missing from rowTimes would hide the loss of a row.
+func TestRowTimesCoverAllWrites(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	var list rowTimes
+	flushes := make([][]Span, 3*maxPeriods)
+	for i := range flushes {
+		var set spanSet
+		for range rng.IntN(3 * maxSpans) {
+			from := int64(100*i) - rng.Int64N(1<<rng.IntN(14))
+			s := Span{from, from + 1 + rng.Int64N(20)}
+			set, flushes[i] = set.add(s), append(flushes[i], s)
+		}
+		list = list.with(id.Index(i+1), set)
+	}
+	for _, l := range []rowTimes{list, rowTimesFrom(list.lowerBounds())} {
+		for base := range flushes {
+			set := l.after(id.Index(base))
+			for _, s := range slices.Concat(flushes[base:]...) {
+				if len(set) > maxSpans || !slices.ContainsFunc(set, func(c Span) bool { return c.From <= s.From && s.To <= c.To }) {
+					t.Fatalf("after entry %d: %v does not cover %v", base, set, s)
+				}
+			}
+		}
+	}
 }

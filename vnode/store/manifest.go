@@ -34,6 +34,7 @@ var (
 	manifestMagic          = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
 	deltaManifestMagic     = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '2'}
 	backdatedManifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '3'} // needs level.Second
+	spansManifestMagic     = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '4'} // needs level.Third
 )
 
 // manifest lists the files that make up the store.
@@ -45,6 +46,7 @@ type manifest struct {
 	hasBackdated bool        // false in the first two versions of the format, which omit the next two fields
 	backdated    backdatings // as of index
 	rowTimes     rowTimes    // as of index
+	hasSpans     bool        // false before the fourth version: only the lower bounds of rowTimes are stored
 }
 
 // append appends the fields of the first version of the format. parseManifest reads them.
@@ -80,9 +82,12 @@ func parseManifest(src []byte) (manifest, error) {
 func (m *manifest) encode() []byte {
 	magic := deltaManifestMagic
 	var content []byte
-	if m.hasBackdated {
-		magic, content = backdatedManifestMagic, m.rowTimes.append(m.backdated.append(nil))
-	} else if len(m.records.deltas) == 0 {
+	switch {
+	case m.hasSpans:
+		magic, content = spansManifestMagic, m.rowTimes.append(m.backdated.append(nil))
+	case m.hasBackdated:
+		magic, content = backdatedManifestMagic, m.rowTimes.lowerBounds().append(m.backdated.append(nil))
+	case len(m.records.deltas) == 0:
 		return checkfile.Encode(manifestMagic, m.append(nil))
 	}
 	content = binary.AppendUvarint(content, uint64(len(m.records.deltas)))
@@ -95,7 +100,7 @@ func (m *manifest) encode() []byte {
 // decodeManifest reads the output of encode. The error wraps ErrDamaged if the checksum fails.
 func decodeManifest(file []byte) (manifest, error) {
 	magic := manifestMagic
-	for _, later := range []checkfile.Magic{deltaManifestMagic, backdatedManifestMagic} {
+	for _, later := range []checkfile.Magic{deltaManifestMagic, backdatedManifestMagic, spansManifestMagic} {
 		if bytes.HasPrefix(file, later[:]) {
 			magic = later
 		}
@@ -107,9 +112,13 @@ func decodeManifest(file []byte) (manifest, error) {
 	r := unpack.Checked(content)
 	var backdated backdatings
 	var times rowTimes
-	if magic == backdatedManifestMagic {
+	switch magic {
+	case backdatedManifestMagic:
 		backdated = readBounds[hlc.Timestamp](&r)
-		times = readBounds[int64](&r)
+		times = rowTimesFrom(readBounds[int64](&r))
+	case spansManifestMagic:
+		backdated = readBounds[hlc.Timestamp](&r)
+		times = readRowTimes(&r)
 	}
 	var deltas []uint64
 	if magic != manifestMagic {
@@ -119,8 +128,9 @@ func decodeManifest(file []byte) (manifest, error) {
 	}
 	m, err := parseManifest(r.Rest())
 	m.records.deltas = deltas
-	m.hasBackdated, m.backdated = magic == backdatedManifestMagic, backdated
-	m.rowTimes = times
+	m.backdated, m.rowTimes = backdated, times
+	m.hasSpans = magic == spansManifestMagic
+	m.hasBackdated = m.hasSpans || magic == backdatedManifestMagic
 	return m, cmp.Or(r.Err(), err)
 }
 
@@ -218,7 +228,7 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 	m := manifest{index: next.index, records: next.recordFiles, files: infos(files)}
 	if s.cfg.HasLevel != nil && s.cfg.HasLevel(level.Second) {
 		m.hasBackdated, m.backdated = true, next.backdated
-		m.rowTimes = next.rowTimes
+		m.hasSpans, m.rowTimes = s.cfg.HasLevel(level.Third), next.rowTimes
 	}
 	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
 		return err // the next Open finds the orphans

@@ -111,37 +111,45 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 }
 
 // Fill adds blocks from another replica to the head and reduces the file's damaged ranges to left.
-// That replica must have applied d.MinApplied, and no entry that this store has not applied. Fill
-// does nothing and returns false if the ranges are unchanged. Otherwise it also updates d.Ranges.
+// That replica must have applied d.MinApplied. Fill does nothing and returns false if the ranges are
+// unchanged. Otherwise it also updates d.Ranges.
 func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bool, err error) {
 	l := s.lossOf(d.file)
 	if left = mergeRanges(left); slices.Equal(left, l.ranges) {
 		return false, nil
 	}
+	if err := s.AddFetched(blocks); err != nil {
+		return false, err
+	}
+	s.Lock()
+	defer s.Unlock()
+	d.Ranges, l.ranges = left, left
+	s.setLossLocked(d.file, l)
+	return true, nil
+}
+
+// AddFetched adds blocks from another replica to the head. That replica must have applied no entry that
+// this store has not applied.
+func (s *Store) AddFetched(blocks []Block) error {
 	blocks = s.missingBlocks(blocks)
 	s.ApplyBackpressure()
 	s.Lock()
 	defer s.Unlock()
 	p := &s.pending
 	if p.uncommitted {
-		return false, errors.New("this replica has not applied its log yet")
+		return errors.New("this replica has not applied its log yet")
 	}
 	if len(blocks) > 0 && s.flushErr != nil && p.weight >= maxFlushBacklog*s.cfg.Disk.flushWeight() {
-		return false, s.flushErr
+		return s.flushErr
 	}
 	var weight int64
 	for i := range blocks {
 		b := &blocks[i]
-		if s.head[b.Series] == nil {
-			s.head[b.Series] = &memSeries{rowsUntilPack: firstTailRows(b.Series)}
-		}
-		weight += s.head[b.Series].add(b) + int64(b.Size) + entryBytes
+		weight += s.headSeries(b.Series).add(b) + int64(b.Size) + entryBytes
 		s.pending.rows += int64(b.Rows)
 	}
 	s.Commit(p.index, weight, p.oldestRetained)
-	d.Ranges, l.ranges = left, left
-	s.setLossLocked(d.file, l)
-	return true, nil
+	return nil
 }
 
 // missingBlocks filters out the blocks that the store can already read, because the damaged ranges of a

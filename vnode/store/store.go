@@ -102,6 +102,7 @@ type pending struct {
 	weight              int64     // of the batches in the head; zero if there is nothing to flush
 	decodedBytes        int64     // part of weight that is memory for decoded blocks
 	rows                int64     // added to the head
+	written             spanSet   // the timestamps of the rows that entries have added to the head
 	hostWeightAtStart   int64     // Disk.appliedWeight at the head's first Commit
 	since               time.Time // time of the head's first Commit
 	reportedRecordBytes int64     // this store's share of Disk.recordDiskBytes
@@ -138,7 +139,7 @@ func Open(cfg Config) (*Store, error) {
 	s.backdated = m.backdated
 	if !m.hasBackdated { // any entry so far may have backdated values, or stored old rows
 		s.backdated = backdatings{{index: m.index}}
-		m.rowTimes = rowTimes{{index: m.index, oldest: math.MinInt64}}
+		m.rowTimes = rowTimes{{m.index, spanSet{AllTime}}}
 	}
 	s.saved = &generation{index: m.index, records: s.records.Snapshot(), recordFiles: m.records, backdated: s.backdated, rowTimes: m.rowTimes}
 	s.loadMarkers()

@@ -1,0 +1,115 @@
+package store
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file remembers roughly which timestamps the entries after a log index have written. A replica at
+// that index lacks no row outside them, so damage on the leader cannot affect its other rows (incremental.go).
+
+// A spanSet is a superset of some timestamps, as sorted spans with gaps between them.
+type spanSet []Span
+
+// maxSpans limits a spanSet. It has room for the current rows and three groups of late ones.
+const maxSpans = 4
+
+// add adds a span in place. If there are too many, it closes the smallest gap.
+func (set spanSet) add(s Span) spanSet {
+	i := 0
+	for i < len(set) && set[i].To < s.From {
+		i++
+	}
+	if i < len(set) && set[i].From <= s.From && s.To <= set[i].To {
+		return set
+	}
+	j := i
+	for ; j < len(set) && set[j].From <= s.To; j++ {
+		s = Span{min(s.From, set[j].From), max(s.To, set[j].To)}
+	}
+	if set = slices.Replace(set, i, j, s); len(set) <= maxSpans {
+		return set
+	}
+	gapAfter := func(i int) uint64 { return uint64(set[i+1].From - set[i].To) }
+	closest := 0
+	for i := range len(set) - 1 {
+		if gapAfter(i) < gapAfter(closest) {
+			closest = i
+		}
+	}
+	set[closest+1].From = set[closest].From
+	return slices.Delete(set, closest, closest+1)
+}
+
+// union returns a new set that covers both.
+func (set spanSet) union(other spanSet) spanSet {
+	set = slices.Clone(set)
+	for _, s := range other {
+		set = set.add(s)
+	}
+	return set
+}
+
+// rowTimes has the timestamps of the flushed rows.
+type rowTimes history[spanSet]
+
+// with returns the list after a flush up to index.
+func (l rowTimes) with(index id.Index, written spanSet) rowTimes {
+	if len(written) == 0 {
+		return l
+	}
+	return rowTimes(history[spanSet](l).with(index, written, spanSet.union))
+}
+
+// after returns the timestamps that the entries after index may have written.
+func (l rowTimes) after(index id.Index) (set spanSet) {
+	for _, x := range l {
+		if x.index > index {
+			set = set.union(x.value)
+		}
+	}
+	return set
+}
+
+// lowerBounds returns the form that manifests have below level.Third.
+func (l rowTimes) lowerBounds() (lower bounds[int64]) {
+	for _, x := range l {
+		lower = lower.with(x.index, x.value[0].From)
+	}
+	return lower
+}
+
+func rowTimesFrom(lower bounds[int64]) (l rowTimes) {
+	for _, x := range lower {
+		l = l.with(x.index, spanSet{{x.value, math.MaxInt64}})
+	}
+	return l
+}
+
+func (l rowTimes) append(dst []byte) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(l)))
+	for _, x := range l {
+		dst = binary.AppendUvarint(dst, uint64(x.index))
+		dst = binary.AppendUvarint(dst, uint64(len(x.value)))
+		for _, s := range x.value {
+			dst = binary.AppendVarint(binary.AppendVarint(dst, s.From), s.To)
+		}
+	}
+	return dst
+}
+
+func readRowTimes(r *unpack.Reader) (l rowTimes) {
+	for range r.ListLen(2) {
+		index := id.Index(r.Uvarint())
+		var set spanSet
+		for range r.ListLen(2) {
+			set = append(set, Span{r.Varint(), r.Varint()})
+		}
+		l = l.with(index, set)
+	}
+	return l
+}
