@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -34,6 +35,7 @@ type Mnode struct {
 	dir     string
 	view    atomic.Pointer[meta.View]
 	saved   atomic.Uint64 // index of the last View saved to disk
+	writing chan struct{} // holds a token while the file is replaced
 	changed loop.Signal   // notified when the View or the leader changes
 
 	mu struct {
@@ -54,7 +56,7 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}
-	m := &Mnode{dir: dir}
+	m := &Mnode{dir: dir, writing: make(chan struct{}, 1)}
 	v, err := load(dir)
 	if err != nil {
 		return nil, err
@@ -120,6 +122,8 @@ func (m *Mnode) publish(v *meta.View) {
 // Checkpoint implements consensus.StateMachine. The whole state is one small file, which is
 // replaced atomically.
 func (m *Mnode) Checkpoint(context.Context) (id.Index, error) {
+	m.writing <- struct{}{}
+	defer func() { <-m.writing }()
 	v := m.view.Load()
 	if uint64(v.Index) <= m.saved.Load() {
 		return v.Index, nil
@@ -135,6 +139,17 @@ func (m *Mnode) Checkpoint(context.Context) (id.Index, error) {
 	return v.Index, nil
 }
 
+// RepairFile rewrites the last checkpoint from memory if necessary; see checkfile.Repair.
+func (m *Mnode) RepairFile() (damage error) {
+	m.writing <- struct{}{}
+	defer func() { <-m.writing }()
+	if m.saved.Load() == 0 {
+		return nil
+	}
+	path := filepath.Join(m.dir, fileName)
+	return checkfile.Repair(path, fileMagic, func() error { return save(path, m.view.Load()) })
+}
+
 // LeaderChanged implements consensus.StateMachine.
 func (m *Mnode) LeaderChanged(term id.Term, leader id.UUID, self bool) {
 	m.mu.Lock()
@@ -146,6 +161,9 @@ func (m *Mnode) LeaderChanged(term id.Term, leader id.UUID, self bool) {
 // Close implements consensus.StateMachine.
 func (m *Mnode) Close() error {
 	m.LeaderChanged(0, id.UUID{}, false)
+	m.writing <- struct{}{}
+	defer func() { <-m.writing }()
+	m.saved.Store(0) // RepairFile must not bring back a replica that is being removed
 	return nil
 }
 

@@ -161,6 +161,8 @@ func (m *Mnode) Install(index id.Index) error {
 	if m.Applied() >= index { // Open has already installed it
 		return nil
 	}
+	m.writing <- struct{}{}
+	defer func() { <-m.writing }()
 	err := m.promoteSnapshot(index)
 	var v *meta.View
 	if err == nil {

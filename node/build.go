@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"path/filepath"
 	"runtime"
 	"time"
 
@@ -194,7 +195,7 @@ func (n *Node) buildMaintenance() {
 	n.diskUsage = &disk.UsageMeter{Monitor: n.disk, Host: h}
 	n.pruner = &disk.Pruner{Monitor: n.disk, Host: h, Log: log}
 	n.host.Handle(disk.MethodDeleted, n.pruner.Serve)
-	n.repairer = &disk.Repairer{Host: h, Groups: n.groups}
+	n.repairer = &disk.Repairer{Host: h, Groups: n.groups, WAL: n.wal, WALDir: filepath.Join(n.config.DataDir, "wal"), Log: n.log}
 	n.host.Handle(disk.MethodRepair, n.repairer.Serve)
 	n.host.Handle(disk.MethodAcceptLoss.Serve(n.repairer.AcceptLoss))
 }

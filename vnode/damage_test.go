@@ -3,6 +3,7 @@ package vnode
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -110,4 +111,23 @@ func TestAcceptLossNeedsTheOtherReplica(t *testing.T) {
 		must(p, p.a.AcceptLoss(p.Context()))
 		wantHealthy(p, p.a, p.b)
 	})
+}
+
+// Files that disappear under a running replica are found without a read, and are written again.
+func TestRemovedFilesAreRepaired(t *testing.T) {
+	for _, pattern := range []string{"*.rows", "*.records", "store.manifest", ".."} {
+		withReplicaPair(t, func(p *replicaPair) {
+			paths, err := filepath.Glob(filepath.Join(p.a.current.Load().dir, pattern))
+			must(p, err)
+			must(p, os.RemoveAll(paths[0]))
+			must(p, p.a.CheckFiles(p.Context()))
+			flushAndCompact(p, p.a)
+			p.a.current.Load().repair(p.Context())
+			flushAndCompact(p, p.a)
+			p.a.Abandon()
+			must(p, p.a.Close())
+			p.partitioned = true
+			wantSame(p, openTest(p, p.a.cfg, nil), p.b)
+		})
+	}
 }

@@ -320,3 +320,8 @@ func (v *Vnode) Scrub(ctx context.Context, throttle func(ctx context.Context, by
 		return cmp.Or(context.Cause(ctx), err)
 	})
 }
+
+// CheckFiles is like Scrub, but finds only missing and truncated files, and is quick.
+func (v *Vnode) CheckFiles(ctx context.Context) error {
+	return v.withState(ctx, func(_ context.Context, s *state) error { return s.store.CheckFiles() })
+}

@@ -147,3 +147,28 @@ func SyncDir(dir string) error {
 	}
 	return nil
 }
+
+// MakeDir durably creates dir and its parents, if they do not exist.
+func MakeDir(dir string) error {
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	parent := filepath.Dir(dir)
+	if err := MakeDir(parent); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	return SyncDir(parent)
+}
+
+// Repair calls rewrite if the file is missing or corrupt. It then returns that damage, joined with any
+// error of rewrite. Other errors, such as a lack of file descriptors, prove no damage.
+func Repair(path string, magic Magic, rewrite func() error) (damage error) {
+	_, err := Read(path, magic)
+	if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, ErrCorrupt) {
+		return nil
+	}
+	return errors.Join(err, MakeDir(filepath.Dir(path)), rewrite())
+}

@@ -8,7 +8,7 @@
 //   - The [Purger] deletes the items of the [Trash] when they expire, or when space is short.
 //   - The [UsageMeter] measures what fills the disk.
 //   - The [Scrubber] reads all stored data to detect silent corruption.
-//   - The [Repairer] lets replicas fetch damaged rows from other hosts, and reports the damage.
+//   - The [Repairer] looks for missing files, lets replicas fetch damaged rows from other hosts, and reports the damage.
 //
 // Invariant: as the disk fills, rows are rejected before other log entries are, so that there is
 // still space for the statements that delete data. The package deletes no files itself. It frees

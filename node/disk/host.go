@@ -19,6 +19,8 @@ type Host interface {
 	FullMembers() status.FullMembers
 	// ReportSoon sends this host's status report ahead of its schedule.
 	ReportSoon()
+	// RepairFiles rewrites the host's own files if they are damaged, and returns that damage.
+	RepairFiles() (damage error)
 
 	// Vnode returns this host's replica of g, unless it is in the trash. AnyVnode and Vnodes include the trash.
 	Vnode(g id.Group) (*vnode.Vnode, bool)

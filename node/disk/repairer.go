@@ -2,7 +2,11 @@ package disk
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
+	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -26,19 +30,35 @@ const MethodRepair = "vgroup.patch"
 // MethodAcceptLoss asks the leader of a vgroup to run vnode.Vnode.AcceptLoss.
 const MethodAcceptLoss rpc.JSON[rpc.None, rpc.None] = "vgroup.acceptloss"
 
-// A Repairer connects the repairs of this host's replicas to the other hosts. It keeps no state.
+// A Repairer checks that this host's files exist, and connects the repairs of its replicas to the other hosts.
 type Repairer struct {
 	Host   Host
 	Groups Groups
+	WAL    interface{ TakeDamage() error }
+	WALDir string
+	Log    *slog.Logger
+
+	recent atomic.Pointer[hostDamage] // written by Run
 }
 
-// damageInterval is how often the replicas are checked for damage. A quicker repair moves no leader.
-const damageInterval = 5 * time.Second
+// hostDamage is damage outside the replicas' directories. The host repairs it without help.
+type hostDamage struct {
+	problem  string
+	lastSeen time.Time
+}
 
-// Run tells the Raft groups whether this host has rows that it cannot read, until ctx ends.
+const (
+	// damageInterval is how often the replicas are checked for damage. A quicker repair moves no leader.
+	damageInterval = 5 * time.Second
+	// hostDamageHold is how long a hostDamage is reported after its repair, so that monitoring sees it.
+	hostDamageHold = time.Minute
+)
+
+// Run checks the files until ctx ends. It tells the Raft groups whether this host has rows that it cannot read.
 // Reads go to the leader, so another host should then lead (R44 in docs/internals/quorum.md).
 func (r *Repairer) Run(ctx context.Context) error {
-	for loop.Pause(ctx, damageInterval) == nil {
+	for wait := time.Duration(0); loop.Pause(ctx, wait) == nil; wait = damageInterval {
+		r.checkFiles(ctx)
 		damaged := false
 		for _, v := range r.Host.Vnodes() {
 			damaged = damaged || v.Damage().Ranges > 0
@@ -46,6 +66,24 @@ func (r *Repairer) Run(ctx context.Context) error {
 		r.Groups.DiskDamaged(damaged)
 	}
 	return nil
+}
+
+// checkFiles starts the repair of files that have disappeared under the running host.
+func (r *Repairer) checkFiles(ctx context.Context) {
+	if _, err := os.Stat(r.WALDir); err != nil {
+		return // the WAL stops the host; do not refill a directory that was emptied or unmounted
+	}
+	if damage := errors.Join(r.WAL.TakeDamage(), r.Host.RepairFiles()); damage != nil {
+		previous := r.recent.Swap(&hostDamage{damage.Error(), time.Now()})
+		if previous == nil || previous.problem != damage.Error() {
+			r.Log.Warn("file is damaged", "detail", damage)
+		}
+	}
+	for _, v := range r.Host.Vnodes() {
+		if err := v.CheckFiles(ctx); err != nil {
+			r.Log.Debug("checking the files of a replica failed", "group", v.Group(), "err", err)
+		}
+	}
 }
 
 // Peers returns a MethodRepair client for each data replica of g on another host.
@@ -91,8 +129,13 @@ func (r *Repairer) AcceptLoss(ctx context.Context, g id.Group, none rpc.None) (r
 	return none, nil
 }
 
-// Findings returns a finding for each local replica with damaged files. host names this host.
+const repairingAction = "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
+
+// Findings returns a finding for each local replica with damaged files, and one for other files. host names this host.
 func (r *Repairer) Findings(host string) (found []alarm.Finding) {
+	if d := r.recent.Load(); d != nil && time.Since(d.lastSeen) < hostDamageHold {
+		found = append(found, alarm.Finding{Code: alarm.DiskDamaged, Object: host, Description: d.problem, Action: repairingAction})
+	}
 	for _, v := range r.Host.Vnodes() {
 		if d := v.Damage(); d.Problem != "" {
 			g, _ := r.Host.View().Group(v.Group())
@@ -107,7 +150,7 @@ func (r *Repairer) Findings(host string) (found []alarm.Finding) {
 // explainDamage returns the alarm text and remedy for a damaged replica.
 func explainDamage(d vnode.Damage, database string, singleReplica bool) (description, action string) {
 	if d.Ranges == 0 {
-		return d.Problem, "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
+		return d.Problem, repairingAction
 	}
 	l := d.First
 	description = l.String()

@@ -40,6 +40,15 @@ func (h *Host) localMnode() *mnodeReplica {
 	return nil
 }
 
+// RepairFiles rewrites the host's record and its metadata from memory if their files are missing or
+// corrupt, and returns that damage.
+func (h *Host) RepairFiles() (damage error) {
+	if m := h.localMnode(); m != nil {
+		damage = m.mnode.RepairFile()
+	}
+	return errors.Join(damage, h.record.RepairFile())
+}
+
 // leadingMnode returns this host's replica of the mnode if it is the leader, or nil.
 func (h *Host) leadingMnode() *mnodeReplica {
 	if m := h.localMnode(); m != nil {

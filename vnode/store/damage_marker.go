@@ -57,7 +57,6 @@ func (s *Store) firstDamageHLCTime(f *file, newest hlc.Timestamp) hlc.Timestamp 
 func (s *Store) loadMarkers() {
 	for _, f := range s.files {
 		_, err := os.Stat(numberedPath(s.cfg.Dir, f.number, markerSuffix))
-		info, statErr := os.Stat(f.path)
-		f.damaged.Store(err == nil || provesDamage(statErr) || statErr == nil && info.Size() < f.size)
+		f.damaged.Store(err == nil || provesDamage(checkSize(f.path, f.size)))
 	}
 }

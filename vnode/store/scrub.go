@@ -3,8 +3,12 @@ package store
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"io"
+	"os"
 	"path/filepath"
 
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
@@ -34,7 +38,34 @@ func (s *Store) Scrub(pause func(bytes int) error) error {
 			return pauseErr
 		}
 	}
-	return cmp.Or(s.scrubManifest(pause), firstErr)
+	return cmp.Or(s.checkManifest(func(path string) error { return verifyUncached(path, pause) }), firstErr)
+}
+
+// CheckFiles compares the directory with the manifest, and marks missing or truncated files for repair.
+// It reads no file, so it can run every few seconds.
+func (s *Store) CheckFiles() error {
+	if err := checkfile.MakeDir(s.cfg.Dir); err != nil {
+		return err
+	}
+	s.Lock()
+	v := s.View([]Series{}, AllTime) // keeps compaction from removing the files
+	s.Unlock()
+	defer v.Close()
+	for _, f := range v.files {
+		if err := checkSize(f.path, f.size); provesDamage(err) {
+			f.mark(fmt.Errorf("%w: %w", ErrDamaged, err))
+		}
+	}
+	return s.checkManifest(func(path string) error { return checkSize(path, 1) })
+}
+
+// checkSize returns an error unless the file exists and has at least minBytes.
+func checkSize(path string, minBytes int64) error {
+	info, err := os.Stat(path)
+	if err == nil && info.Size() < minBytes {
+		return fmt.Errorf("%s is truncated: %w", path, io.EOF)
+	}
+	return err
 }
 
 // probeReader returns a reader of f that uses no cached state and does not record damage in f.
@@ -133,10 +164,23 @@ func unlessDamage(err error) error {
 	return err
 }
 
-// scrubManifest verifies the manifest, which lists the store's files, and the files of key-value
+// verifyUncached verifies the manifest or a file of records.
+func verifyUncached(path string, pause func(bytes int) error) error {
+	content, err := fileio.ReadUncached(path, pause)
+	if err != nil {
+		return err
+	}
+	if filepath.Ext(path) == recordsSuffix {
+		return kv.Verify(content)
+	}
+	_, err = decodeManifest(content)
+	return err
+}
+
+// checkManifest applies check to the manifest, which lists the store's files, and the files of key-value
 // records. Their contents are also in memory, so it repairs damage by scheduling a flush that
 // replaces them all.
-func (s *Store) scrubManifest(pause func(bytes int) error) error {
+func (s *Store) checkManifest(check func(path string) error) error {
 	s.Lock()
 	files := s.saved.recordFiles
 	s.Unlock()
@@ -144,15 +188,10 @@ func (s *Store) scrubManifest(pause func(bytes int) error) error {
 		return nil
 	}
 	path := filepath.Join(s.cfg.Dir, manifestName)
-	content, err := fileio.ReadUncached(path, pause)
-	if err == nil {
-		_, err = decodeManifest(content)
-	}
+	err := check(path)
 	for rest := files.numbers(); err == nil && len(rest) > 0; rest = rest[1:] {
 		path = numberedPath(s.cfg.Dir, rest[0], recordsSuffix)
-		if content, err = fileio.ReadUncached(path, pause); err == nil {
-			err = kv.Verify(content)
-		}
+		err = check(path)
 	}
 	if !provesDamage(err) {
 		return err

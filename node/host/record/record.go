@@ -258,6 +258,11 @@ func (r *Record) update(edit func(c *recordData)) error {
 	return nil
 }
 
+// RepairFile rewrites the Record's file from memory if necessary; see checkfile.Repair.
+func (r *Record) RepairFile() (damage error) {
+	return checkfile.Repair(r.path, recordMagic, func() error { return r.update(func(*recordData) {}) })
+}
+
 // Replicas returns the local replicas, sorted by group.
 func (r *Record) Replicas() []Entry {
 	return slices.Clone(r.get().Replicas)
