@@ -18,8 +18,8 @@ import (
 
 func salvageCommand() *cli.Command {
 	return &cli.Command{
-		Name: "salvage", Usage: "save the rows of a diverged or abandoned host to a backup file", ArgsUsage: "FILE",
-		Description: "Run it on the stopped host. FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks." + whichRecovery,
+		Name: "salvage", Usage: "save the rows of a host that cannot serve again to a backup file", ArgsUsage: "FILE",
+		Description: "Run it on a stopped host that is diverged or abandoned, or whose WAL is damaged. FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks." + whichRecovery,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 			&cli.StringSliceFlag{Name: "database", Aliases: []string{"d"}, Usage: "save only this `DATABASE`; may be repeated"},
@@ -58,7 +58,11 @@ func salvage(c *cli.Context, config conf.Config, file *os.File) error {
 	}
 	out := printable.NewWriter(c.App.Writer)
 	for _, p := range manifest.Parts {
-		fmt.Fprintf(out, "%s, vgroup %d: saved up to entry %d\n", p.Shard.Database, p.Shard.Group, p.Shard.Index)
+		saved := "found no writes"
+		if p.Shard.HLCTime > 0 {
+			saved = "saved everything until " + p.Shard.HLCTime.Time().Local().Format("2006-01-02 15:04:05 MST")
+		}
+		fmt.Fprintf(out, "%s, vgroup %d: %s\n", p.Shard.Database, p.Shard.Group, saved)
 	}
 	fmt.Fprintf(out, "To add the rows that the cluster lacks: tnode restore --merge %s\n", file.Name())
 	return nil

@@ -205,3 +205,19 @@ func TestRemovedFiles(t *testing.T) {
 		t.Error("the log accepts writes without a directory")
 	}
 }
+
+func TestSalvage(t *testing.T) {
+	disk := waltest.NewDisk(1)
+	l := retainedLog(t, disk)
+	put(t, l, wal.Op{Group: 1, Entries: run(59, 1, 3, 10)}) // replaces two entries
+	disk.Kill()
+	flipEntry(t, disk, run(30, 1, 2, 200)[0])
+	for after, want := range map[id.Index][]wal.Entry{
+		20: run(21, 9, 2, 200),
+		30: append(run(31, 28, 2, 200), run(59, 1, 3, 10)...),
+	} {
+		if got, err := wal.Salvage(disk, 1, after); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("after entry %d: got %d entries, %v, want %d", after, len(got), err, len(want))
+		}
+	}
+}

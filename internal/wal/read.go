@@ -168,8 +168,7 @@ func (l *Log) collectSpan(out []Entry, b []byte, seg *segment, g id.Group, e ext
 			continue
 		}
 		at += size
-		isChange := rec.kind == kindChange || rec.kind == kindCopied
-		if rec.group != g || !isChange || rec.flags&hasEntries == 0 {
+		if !rec.hasEntriesOf(g) {
 			continue
 		}
 		c, err := parseChange(rec)

@@ -63,6 +63,11 @@ type record struct {
 	body  []byte
 }
 
+func (r record) hasEntriesOf(g id.Group) bool {
+	isChange := r.kind == kindChange || r.kind == kindCopied
+	return isChange && r.group == g && r.flags&hasEntries != 0
+}
+
 // recordSize returns the padded size of a record with a body of the given length.
 func recordSize(body int) int {
 	return (recordHeader + body + recordAlign - 1) &^ (recordAlign - 1)

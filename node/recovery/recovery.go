@@ -160,17 +160,24 @@ func (h *StoppedHost) replay(sm consensus.StateMachine, g id.Group, after, last 
 		if err != nil {
 			return err
 		}
-		var entries []consensus.Entry
-		for _, e := range stored {
-			if after = e.Index; e.Type == 0 && len(e.Data) > 0 { // skip membership changes and empty entries
-				entries = append(entries, consensus.Entry{Index: e.Index, Term: e.Term, Data: e.Data})
-			}
-		}
-		if _, err := sm.Apply(entries); err != nil {
+		if err := applyStored(sm, stored); err != nil {
 			return err
 		}
+		after += id.Index(len(stored))
 	}
 	return nil
+}
+
+// applyStored applies entries of the WAL to sm, except for membership changes and empty entries.
+func applyStored(sm consensus.StateMachine, stored []wal.Entry) error {
+	var entries []consensus.Entry
+	for _, e := range stored {
+		if e.Type == 0 && len(e.Data) > 0 {
+			entries = append(entries, consensus.Entry{Index: e.Index, Term: e.Term, Data: e.Data})
+		}
+	}
+	_, err := sm.Apply(entries)
+	return err
 }
 
 // groupState returns the state of group g in this host's WAL.

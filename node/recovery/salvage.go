@@ -6,14 +6,16 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
+	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/host"
@@ -24,23 +26,26 @@ import (
 // This file implements tnode salvage, which takes a backup of a stopped host that can no longer
 // serve. It applies each log to its end, because the stored commit index may be too low. That is
 // safe only for a directory that cannot run again without tnode recover, which does the same.
+//
+// If the WAL is damaged, StoppedHost.groups is empty. Each replica then consists of its files and of the
+// entries that are readable after them.
 
-// Salvage writes the rows of a diverged or abandoned data directory as a backup stream, and returns
-// its manifest. An empty list of databases means all. It omits the vgroups of other hosts.
+// Salvage writes the rows of a data directory that is diverged or abandoned, or whose WAL is damaged, as a backup
+// stream, and returns its manifest. An empty list of databases means all.
+// It omits the vgroups of other hosts.
 func Salvage(ctx context.Context, config conf.Config, databases []string, to io.Writer) (m format.Manifest, err error) {
 	h := &StoppedHost{config: config, log: slog.New(slog.DiscardHandler)}
 	defer func() { err = errors.Join(err, h.Close()) }()
 	if err := h.openForSalvage(); err != nil {
 		return m, err
 	}
-	replicas := newInventory(h.record, h.groups).Replicas
 	for _, db := range h.view.Databases {
 		for _, g := range db.Groups {
-			r, local := replicas[g]
+			local := slices.ContainsFunc(h.record.Replicas(), func(e record.Entry) bool { return e.Group == g && e.Phase == record.PhaseCreated })
 			if !local || len(databases) > 0 && !slices.Contains(databases, db.Name) {
 				continue
 			}
-			part, err := h.salvageReplica(ctx, db, r.RecoveryState, to)
+			part, err := h.salvageReplica(ctx, db, g, to)
 			if err != nil {
 				return m, fmt.Errorf("save vgroup %d of database %s: %w", g, db.Name, err)
 			}
@@ -60,11 +65,12 @@ func Salvage(ctx context.Context, config conf.Config, databases []string, to io.
 
 // openForSalvage opens the data directory, and reads its newest metadata.
 func (h *StoppedHost) openForSalvage() (err error) {
-	if err := h.open(); err != nil {
+	switch err := h.open(); {
+	case errors.As(err, new(*wal.DamageError)), errors.Is(err, record.ErrStaleWAL):
+	case err != nil:
 		return err
-	}
-	if !h.record.Diverged() && h.record.StaleCause() != peer.Abandoned {
-		return errors.New("this host has not stopped as diverged or abandoned: start it, and use tnode backup")
+	case !h.record.Diverged() && h.record.StaleCause() != peer.Abandoned:
+		return errors.New("this host has not stopped as diverged or abandoned, and its WAL is usable: start it, and use tnode backup")
 	}
 	if _, ok := h.groupState(id.Mnode); ok {
 		h.view, err = h.readView()
@@ -75,10 +81,14 @@ func (h *StoppedHost) openForSalvage() (err error) {
 }
 
 // salvageReplica opens one replica, applies the rest of its log, and writes its rows.
-func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, g consensus.RecoveryState, to io.Writer) (_ format.PartSummary, err error) {
+func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, group id.Group, to io.Writer) (_ format.PartSummary, err error) {
+	g, inLog := h.groupState(group)
+	if !inLog {
+		g.Checkpoint = math.MaxUint64 // selects the newest state
+	}
 	cluster := h.record.Identity().Cluster
 	v, err := vnode.Open(vnode.Config{
-		Dir: host.ReplicaDir(h.config.DataDir, g.Group), Group: g.Group, Cluster: cluster,
+		Dir: host.ReplicaDir(h.config.DataDir, group), Group: group, Cluster: cluster,
 		Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep(), Level: h.record.Level,
 	}, g.Checkpoint, nil, time.Now, h.log)
 	if err != nil {
@@ -86,12 +96,30 @@ func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, g co
 	}
 	v.Abandon() // the WAL keeps the entries, so Close need not flush
 	defer func() { err = errors.Join(err, v.Close()) }()
-	go func() { _ = v.Run(ctx) }() // flushes during a long replay; Close ends it
-	if max(v.Applied(), 1) < g.Checkpoint {
-		return format.PartSummary{}, fmt.Errorf("its files end at entry %d, but were durable up to entry %d", v.Applied(), g.Checkpoint)
+	switch {
+	case !inLog:
+		err = h.replayReadable(v)
+	case max(v.Applied(), 1) < g.Checkpoint:
+		err = fmt.Errorf("its files end at entry %d, but were durable up to entry %d", v.Applied(), g.Checkpoint)
+	default:
+		go func() { _ = v.Run(ctx) }() // flushes during a long replay; Close ends it
+		err = h.replay(v, group, g.Checkpoint, g.Last.Index)
 	}
-	if err := h.replay(v, g.Group, g.Checkpoint, g.Last.Index); err != nil {
+	if err != nil {
 		return format.PartSummary{}, err
 	}
 	return backup.WriteReplica(ctx, cluster, db, v, to)
+}
+
+// replayReadable applies the entries that a damaged WAL still has for v.
+func (h *StoppedHost) replayReadable(v *vnode.Vnode) error {
+	files, err := wal.DirFS(filepath.Join(h.config.DataDir, "wal"))
+	if err != nil {
+		return err
+	}
+	stored, err := wal.Salvage(files, v.Group(), max(v.Applied(), 1)) // entry 1 is the initial record
+	if err != nil {
+		return err
+	}
+	return applyStored(v, stored)
 }

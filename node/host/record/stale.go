@@ -1,6 +1,7 @@
 package record
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -13,13 +14,16 @@ import (
 // starts, which peers verify. If a peer rejects the lineage, the directory is marked, and the mark
 // survives restarts.
 
+// ErrStaleWAL means that the WAL is older than the Record, or was removed.
+var ErrStaleWAL = errors.New("part of the data directory is stale")
+
 // Begin records this start in the lineage. sequence is the number of the last batch found in the
 // WAL; Begin fails if an earlier start found a later one. The host must not send any message until
 // Begin has returned (R42).
 func (r *Record) Begin(sequence uint64) error {
 	if last := r.Lineage(); sequence < last.Sequence {
-		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: part of the data directory is stale; restore the complete current directory. Only if it is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE with this host's ID on another host",
-			sequence, last.Boot, last.Sequence)
+		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: %w; restore the complete current directory. Only if it is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE with this host's ID on another host",
+			sequence, last.Boot, last.Sequence, ErrStaleWAL)
 	}
 	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.nonce, sequence) })
 }
