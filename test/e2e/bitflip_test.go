@@ -217,3 +217,25 @@ func TestFilesRemovedUnderStandby(t *testing.T) {
 	b.AwaitLog("its directory was removed")
 	awaitAlarmText(t, a, "HOST_OFFLINE", "dnode 2")
 }
+
+// A bit flips in the WAL that is retained for a pipe whose sink is offline.
+func TestLogOfPipeDamaged(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPair(t)
+	sink, onSink := startSingle(t)
+	load := newRandomWriter(t, c)
+	query(t, c, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+sink.HTTP+"')")
+	load.write(t)
+	load.awaitAllRows(t, onSink)
+	sink.Stop()
+	load.writeMarked(t)
+	awaitWALSpares(t, a)
+	b.Stop()
+	a.Stop()
+	a.Start()
+	load.awaitAllRows(t, c)
+	flipBit(t, a, "wal/*.wal")
+	sink.Start()
+	awaitAlarmText(t, a, "DISK_DAMAGED", ".wal")
+	load.awaitAllRows(t, onSink)
+}

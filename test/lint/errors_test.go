@@ -26,6 +26,7 @@ var unclassifiedErrors = map[string]string{
 	"route.ErrBadResponse":   "it has no code of its own, and is reported with its text",
 	"scan.ErrStop":           "it ends a read early, and does not reach a client",
 	"apply.ErrSkipsDiffer":   "it stops a replica, as the cause of a consensus.ApplyError",
+	"record.ErrStaleWAL":     "it prevents the start",
 	"api.ErrDefaultPassword": "it is an ErrAuthFailed",
 
 	"command.ErrStalePlacement": "the mnode master retries until the placement is valid",
