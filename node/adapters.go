@@ -124,7 +124,8 @@ func (src statusSource) ReplicationMode(user string) client.ReplicationMode {
 // Safe implements api.SafetyChecker.
 func (src statusSource) Safe(ctx context.Context, user, machine, site string) (status.Verdict, error) {
 	v, err := src.host.Safe(ctx, machine, site)
-	return v.MaskedFor(src.host.View(), user), err
+	view := src.host.View()
+	return v.WithAlarms(view, src.alarms.Alarms()).MaskedFor(view, user), err
 }
 
 // CheckSwitchover implements api.SafetyChecker.

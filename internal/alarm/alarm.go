@@ -18,42 +18,42 @@ import (
 // describes each code.
 type Code string
 
-// The codes, each with its level and with how long a finding must last to become an
-// alarm. Scripts and alert rules match the names. Alarms of one level are listed in
-// this order, so a cause comes before its effects.
+// The codes, each with its level, how long a finding must last to become an alarm, and its traits.
+// Scripts and alert rules match the names. Alarms of one level are listed in this order, so a cause
+// comes before its effects.
 var (
-	Diverged              = define("DIVERGED", Critical, 0)
-	NoMaster              = define("NO_MASTER", Critical, failoverDelay)
-	CutOff                = define("CUT_OFF", Critical, failoverDelay)
-	StaleDirectory        = define("STALE_DIRECTORY", Critical, 0)
-	TwoClusters           = define("TWO_CLUSTERS", Critical, 0)
-	Faulty                = define("FAULTY", Critical, 0)
-	DiskFull              = define("DISK_FULL", Critical, 0)
-	DiskHung              = define("DISK_HUNG", Critical, 0)
-	DiskDamaged           = define("DISK_DAMAGED", Critical, 0)
-	ReplicasDiffer        = define("REPLICAS_DIFFER", Critical, 0)
-	WritesBlocked         = define("WRITES_BLOCKED", Critical, failoverDelay)
+	Diverged              = define("DIVERGED", Critical, 0, RisksFailover, CopiesDiffer, NeedsAllHosts, ExplainsNoMaster)
+	NoMaster              = define("NO_MASTER", Critical, failoverDelay, RisksFailover, ExplainsNoMaster)
+	CutOff                = define("CUT_OFF", Critical, failoverDelay, RisksFailover, ExplainsNoMaster)
+	StaleDirectory        = define("STALE_DIRECTORY", Critical, 0, RisksFailover, ExplainsNoMaster)
+	TwoClusters           = define("TWO_CLUSTERS", Critical, 0, CopiesDiffer, NeedsAllHosts)
+	Faulty                = define("FAULTY", Critical, 0, RisksFailover)
+	DiskFull              = define("DISK_FULL", Critical, 0, RisksFailover, CannotTakeOver, ShouldNotLead)
+	DiskHung              = define("DISK_HUNG", Critical, 0, RisksFailover, CannotTakeOver, ShouldNotLead)
+	DiskDamaged           = define("DISK_DAMAGED", Critical, 0, RisksFailover, CopiesDiffer, CannotTakeOver, ShouldNotLead)
+	ReplicasDiffer        = define("REPLICAS_DIFFER", Critical, 0, CopiesDiffer, NeedsAllHosts)
+	WritesBlocked         = define("WRITES_BLOCKED", Critical, failoverDelay, RisksFailover)
 	StreamStopped         = define("STREAM_STOPPED", Critical, 0)
-	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0)
-	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay)
-	RemovalBlocked        = define("REMOVAL_BLOCKED", Warning, 0)
-	DiskSlow              = define("DISK_SLOW", Warning, 0)
-	Async                 = define("ASYNC", Warning, failoverDelay)
-	OneCopy               = define("ONE_COPY", Warning, failoverDelay)
-	NoFailover            = define("NO_FAILOVER", Warning, resyncDelay)
-	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, resyncDelay)
+	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0, RisksRows)
+	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay, RisksFailover)
+	RemovalBlocked        = define("REMOVAL_BLOCKED", Warning, 0, RisksFailover)
+	DiskSlow              = define("DISK_SLOW", Warning, 0, ShouldNotLead)
+	Async                 = define("ASYNC", Warning, failoverDelay, RisksFailover, lingering)
+	OneCopy               = define("ONE_COPY", Warning, failoverDelay, RisksFailover, lingering)
+	NoFailover            = define("NO_FAILOVER", Warning, resyncDelay, RisksFailover, lingering)
+	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, resyncDelay, RisksFailover, lingering)
 	ArbitratorSlow        = define("ARBITRATOR_SLOW", Warning, sustainedDelay)
 	ArbitratorOutdated    = define("ARBITRATOR_OUTDATED", Warning, sustainedDelay)
-	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, sustainedDelay)
-	Tainted               = define("TAINTED", Warning, reenrolDelay)
-	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay)
-	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, sustainedDelay)
-	NoServiceAddress      = define("NO_SERVICE_ADDRESS", Warning, sustainedDelay)
+	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, sustainedDelay, RisksFailover)
+	Tainted               = define("TAINTED", Warning, reenrolDelay, RisksFailover)
+	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay, RisksFailover)
+	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, sustainedDelay, RisksFailover)
+	NoServiceAddress      = define("NO_SERVICE_ADDRESS", Warning, sustainedDelay, RisksFailover)
 	SpareUnavailable      = define("SPARE_UNAVAILABLE", Warning, sustainedDelay)
-	ArbitratorFull        = define("ARBITRATOR_FULL", Warning, failoverDelay)
+	ArbitratorFull        = define("ARBITRATOR_FULL", Warning, failoverDelay, RisksFailover)
 	HostRemoved           = define("HOST_REMOVED", Warning, 0)
 	SettingsDiffer        = define("SETTINGS_DIFFER", Warning, 0)
-	CertificateBroken     = define("CERTIFICATE_BROKEN", Warning, sustainedDelay)
+	CertificateBroken     = define("CERTIFICATE_BROKEN", Warning, sustainedDelay, RisksRestart)
 	CertificateExpires    = define("CERTIFICATE_EXPIRES", Warning, 0)
 	ClockSkew             = define("CLOCK_SKEW", Warning, sustainedDelay)
 	ClockJump             = define("CLOCK_JUMP", Warning, sustainedDelay)
@@ -65,8 +65,8 @@ var (
 	DiskNearlyFull        = define("DISK_NEARLY_FULL", Warning, 0)
 	CatalogNearlyFull     = define("CATALOG_NEARLY_FULL", Warning, 0)
 	VnodesNearlyFull      = define("VNODES_NEARLY_FULL", Warning, 0)
-	VolatileStorage       = define("VOLATILE_STORAGE", Warning, 0)
-	NoArbitrator          = define("NO_ARBITRATOR", Warning, 0)
+	VolatileStorage       = define("VOLATILE_STORAGE", Warning, 0, RisksRows, RisksRestart)
+	NoArbitrator          = define("NO_ARBITRATOR", Warning, 0, RisksFailover)
 	SingleReplica         = define("SINGLE_REPLICA", Warning, 0)
 	SiteUnsafe            = define("SITE_UNSAFE", Warning, sustainedDelay)
 	MastersOutside        = define("MASTERS_OUTSIDE", Warning, sustainedDelay)
@@ -80,6 +80,23 @@ var (
 	JobParked             = define("JOB_PARKED", Warning, 0)
 	SyncRecover           = define("SYNC_RECOVER", Notice, sustainedDelay)
 	UnverifiedClaim       = define("UNVERIFIED_CLAIM", Notice, 0)
+)
+
+// A Trait says how an alarm changes the answers of tnode status, safe, drain and drill, or how it is
+// reported. Callers test for a trait, and keep no list of codes.
+type Trait uint8
+
+// The traits.
+const (
+	RisksFailover    Trait = iota // the next failure may stop service; its finding replaces NO_FAILOVER
+	CopiesDiffer                  // the hosts do not hold the same rows
+	RisksRows                     // rows may be lost although the replicas are in sync
+	NeedsAllHosts                 // no data host may be switched off
+	RisksRestart                  // the machine that it names may not be switched off: it would not return intact
+	CannotTakeOver                // the host that reports it cannot stand in for another machine
+	ShouldNotLead                 // drains and balancing avoid the host that reports it
+	ExplainsNoMaster              // a host without a master sends the alert itself
+	lingering                     // see flapReturns
 )
 
 // Level is the severity of an alarm.
@@ -106,7 +123,8 @@ type kind struct {
 	level Level
 	// delay is how long a finding must persist to raise an alarm. It filters out conditions that
 	// an election or a restart resolves.
-	delay time.Duration
+	delay  time.Duration
+	traits []Trait
 }
 
 const (
@@ -122,8 +140,8 @@ const (
 var kinds []kind
 
 // define adds a code to kinds and returns it.
-func define(code Code, level Level, delay time.Duration) Code {
-	kinds = append(kinds, kind{code, level, delay})
+func define(code Code, level Level, delay time.Duration, traits ...Trait) Code {
+	kinds = append(kinds, kind{code, level, delay, traits})
 	return code
 }
 
@@ -182,9 +200,17 @@ type Alarm struct {
 	Since time.Time // when this occurrence was first seen
 }
 
-// IsDiskFailure reports whether the finding is a disk that is full, hung, slow or damaged.
-func (f Finding) IsDiskFailure() bool {
-	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskSlow || f.Code == DiskDamaged
+// In reports whether the code of f has trait t.
+func (t Trait) In(f Finding) bool { return slices.Contains(f.Code.kind().traits, t) }
+
+// First returns the first of the alarms that has trait t.
+func (t Trait) First(alarms []Alarm) (Alarm, bool) {
+	for _, a := range alarms {
+		if t.In(a.Finding) {
+			return a, true
+		}
+	}
+	return Alarm{}, false
 }
 
 // A Board raises an alarm once a finding has been seen for long enough. The times add up while a
@@ -209,7 +235,7 @@ type Board struct {
 
 const (
 	forgetAfter = 30 * time.Second
-	// An alarm about redundancy that has returned flapReturns times stays raised until it is forgotten.
+	// A lingering alarm that has returned flapReturns times stays raised until it is forgotten.
 	// Monitoring that polls would otherwise miss a pair that keeps dropping out of sync.
 	flapReturns = 3
 )
@@ -231,7 +257,7 @@ type trackedFinding struct {
 
 // lingers reports whether the alarm stays raised while its finding is absent.
 func (s *trackedFinding) lingers() bool {
-	return s.returns >= flapReturns && slices.Contains([]Code{Async, OneCopy, NoFailover, ArbitratorUnreachable}, s.finding.Code)
+	return s.returns >= flapReturns && lingering.In(s.finding)
 }
 
 // resume records that the finding is back after an absence. After a long one it is a new occurrence

@@ -126,7 +126,7 @@ func (p *planner) balanceBlocker() string {
 			return fmt.Sprintf("dnode %d is being dropped", d.ID)
 		case !p.facts.readyForVoters(p.now, d):
 			return fmt.Sprintf("dnode %d is not ready", d.ID)
-		case slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure):
+		case slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.ShouldNotLead.In):
 			return fmt.Sprintf("the disk of dnode %d is failing: see SHOW ALARMS", d.ID)
 		}
 	}

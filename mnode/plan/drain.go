@@ -49,6 +49,6 @@ func (p *planner) drain() {
 // canTakeOver reports whether m can take over leadership and keep it.
 func (p *planner) canTakeOver(report GroupReport, m meta.Member) bool {
 	d, _ := p.view.Dnode(m.Dnode)
-	badDisk := slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure)
+	badDisk := slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.ShouldNotLead.In)
 	return inSync(report, m) && p.reachable(m) && p.facts.readyForVoters(p.now, d) && !badDisk && !p.view.Drained(d.ID)
 }

@@ -105,8 +105,7 @@ func (n *Notifier) sendPending(ctx context.Context) bool {
 		}
 		// Without a leader, each host sends only the alarms that explain why it has none.
 		leaderless := slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
-			explainsNoLeader := a.Code == alarm.NoMaster || a.Code == alarm.CutOff || a.Code == alarm.StaleDirectory || a.Code == alarm.Diverged
-			return duty.Master != 0 || !explainsNoLeader
+			return duty.Master != 0 || !alarm.ExplainsNoMaster.In(a.Finding)
 		})
 		attempted = n.send(ctx, &n.leaderlessLedger, leaderless) || attempted
 		n.updateFailure()

@@ -3,6 +3,7 @@ package host
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -95,13 +96,8 @@ func (h *Host) unfit(findings []alarm.Finding) string {
 	if state := h.Readiness().State; state != Serving {
 		return "is not serving (" + state.String() + ")"
 	}
-	for _, f := range findings {
-		switch f.Code {
-		case alarm.DiskDamaged:
-			return "has a damaged disk"
-		case alarm.DiskFull:
-			return "has a full disk"
-		}
+	if i := slices.IndexFunc(findings, alarm.CannotTakeOver.In); i >= 0 {
+		return "reports " + string(findings[i].Code)
 	}
 	return ""
 }

@@ -31,7 +31,7 @@ func (o Overview) Health(verdicts []Verdict, alarms []alarm.Alarm, trend Trend, 
 		OneCopySeconds: o.OneCopyAge().Seconds(),
 		CatchUpSeconds: trend.Remaining.Seconds(),
 	}
-	h.SwitchOff, h.MayStop = o.switchOff(verdicts)
+	h.SwitchOff, h.MayStop = o.switchOff(verdicts, alarms)
 	return h
 }
 
@@ -49,6 +49,10 @@ func warning(cause, title, text string) client.Answer {
 
 func critical(cause, title, text string) client.Answer {
 	return client.Answer{Level: client.LevelCritical, Cause: cause, Title: title, Text: text}
+}
+
+func seeAlarm(a alarm.Alarm) string {
+	return fmt.Sprintf("see the alarm %s of %s", a.Code, a.Headline())
 }
 
 // serving answers whether the cluster serves reads and writes.
@@ -148,10 +152,8 @@ func (o Overview) CatchingUp(d DnodeRow) bool {
 
 // dataSafety answers on how many disks the acknowledged rows are.
 func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.Pipe) client.Answer {
-	for _, a := range alarms {
-		if a.Code == alarm.Diverged || a.Code == alarm.DiskDamaged || a.Code == alarm.ReplicasDiffer {
-			return critical("copies_differ", "Copies differ", fmt.Sprintf("the copies differ; follow the alarm %s of %s", a.Code, a.Headline()))
-		}
+	if a, ok := alarm.CopiesDiffer.First(alarms); ok {
+		return critical("copies_differ", "Copies differ", "the copies differ; "+seeAlarm(a))
 	}
 	stored, missing := "all its replicas", "offline replicas are missing new rows"
 	if len(o.View.Sites()) == 2 {
@@ -182,6 +184,9 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 		return warning("single_replica", "One copy only", "there is no second replica of "+printable.List(single, maxNames))
 	}
 	text := "every acknowledged row is on " + stored
+	if a, ok := alarm.RisksRows.First(alarms); ok {
+		return warning("rows_at_risk", "Rows are at risk", text+", but "+seeAlarm(a))
+	}
 	var halted []string
 	for _, p := range pipes {
 		if p.Status != "RUNNING" {
@@ -195,9 +200,10 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 }
 
 // switchOff answers which single machine may stop next, and also returns their names.
-func (o Overview) switchOff(verdicts []Verdict) (_ client.Answer, may []string) {
+func (o Overview) switchOff(verdicts []Verdict, alarms []alarm.Alarm) (_ client.Answer, may []string) {
 	var needed, titles []string
 	for _, v := range slices.Concat(verdicts, o.drainedSite()) {
+		v = v.WithAlarms(o.View, alarms)
 		switch {
 		case v.Drained && !v.Safe():
 			return critical("drained_but_needed", "Nothing", v.name(o.title)+" is drained, but needed now "+v.obstacle()), nil
@@ -215,12 +221,17 @@ func (o Overview) switchOff(verdicts []Verdict) (_ client.Answer, may []string) 
 		return critical("no_master", "Nothing", "first start the missing machines, or repair the network to them"), nil
 	case len(may) == 0 && survivable >= 0:
 		return warning("change_in_progress", "Nothing", verdicts[survivable].Reasons[0]), nil
+	case len(may) == 0 && slices.ContainsFunc(verdicts, Verdict.Safe): // but for the alarms
+		return warning("some_needed", "Nothing", "not "+strings.Join(needed, ", not ")), nil
 	case len(may) == 0:
 		return warning("no_redundancy", "Nothing", "the next machine that fails may stop service"), nil
 	case o.View.Drain != meta.Drain{}:
 		return notice("drained", "Maintenance in progress", "only "+anyOne+", which is drained; keep the others running"), may
 	case len(needed) > 0:
 		return warning("some_needed", "Only "+strings.Join(may, " or "), anyOne+"; not "+strings.Join(needed, ", not ")), may
+	}
+	if a, ok := alarm.RisksFailover.First(alarms); ok { // an intermittent problem, which the last probes have missed
+		return warning("failover_unreliable", "Failover is unreliable", "any one of "+strings.Join(may, ", ")+" at this moment, but "+seeAlarm(a)), may
 	}
 	title := "Any one machine"
 	essential := func(s SiteRow) bool { return s.Offline || len(s.Stops)+len(s.Blocks) > 0 }
@@ -255,6 +266,8 @@ func (v Verdict) obstacle() string {
 		return "(stops " + printable.List(v.Stops, 2) + ")"
 	case len(v.Blocks) > 0:
 		return "(DEGRADE blocks writes to " + printable.List(v.BlockedObjects(), 2) + ")"
+	case v.alarm != "":
+		return "(" + string(v.alarm) + ")"
 	}
 	return "(see tnode safe)"
 }

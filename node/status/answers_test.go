@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -168,6 +169,40 @@ func TestHealth(t *testing.T) {
 		fmt.Fprintf(&out, "safe 1: %q\nwarning: %q\n\n", o.Verdicts()[0].Reasons, first)
 	}
 	golden.Check(t, "health.golden", []byte(out.String()))
+}
+
+// Some alarms concern a pair that is in sync and passes all probes.
+func TestAlarmsChangeTheAnswers(t *testing.T) {
+	const all = "dnode 1, dnode 2, arbitrator"
+	for _, c := range []struct {
+		code              alarm.Code
+		object, mayStop   string
+		inData, inMayFail bool // the answer names the alarm
+	}{
+		{alarm.ReplicasDiffer, "vgroup 2", "arbitrator", true, true},
+		{alarm.TwoClusters, "c:6030", "arbitrator", true, true},
+		{alarm.VolatileStorage, "dnode 2", "dnode 1, arbitrator", true, true},
+		{alarm.VolatileStorage, "arbitrator", "dnode 1, dnode 2", true, true},
+		{alarm.CertificateBroken, "dnode 1", "dnode 2, arbitrator", false, true},
+		{alarm.DropHidNewerRows, "database d", all, true, false},
+		{alarm.NoFailover, "cluster", all, false, true},
+		{alarm.ArbitratorFar, "arbitrator", all, false, true},
+		{alarm.NoBackup, "cluster", all, false, false},
+	} {
+		o := healthyPair().overview()
+		alarms := []alarm.Alarm{{Finding: alarm.Finding{Code: c.code, Object: c.object}}}
+		h := o.Health(o.Verdicts(), alarms, Trend{}, nil)
+		names := func(a client.Answer) bool {
+			return a.Level != client.LevelOK && strings.Contains(a.Text, string(c.code))
+		}
+		if strings.Join(h.MayStop, ", ") != c.mayStop || names(h.Data) != c.inData || names(h.SwitchOff) != c.inMayFail {
+			t.Errorf("%+v: got %+v", c, h)
+		}
+		o.View.Dnodes[1].Labels.Site = "b"
+		if got := (Verdict{Site: "b"}).WithAlarms(o.View, alarms); got.Safe() != strings.Contains(c.mayStop, "dnode 2") {
+			t.Errorf("%+v: the site of dnode 2 has the reasons %q", c, got.Reasons)
+		}
+	}
 }
 
 func TestCatchUp(t *testing.T) {

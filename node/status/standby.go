@@ -118,18 +118,9 @@ func (o Overview) addTitles(found []alarm.Finding) {
 	}
 }
 
-// failoverAlarms lists the alarms that name a cause of a lost failover. None of them is a mere notice.
-var failoverAlarms = []alarm.Code{
-	alarm.Diverged, alarm.NoMaster, alarm.CutOff, alarm.StaleDirectory, alarm.Faulty,
-	alarm.DiskFull, alarm.DiskHung, alarm.DiskDamaged, alarm.WritesBlocked,
-	alarm.HostOffline, alarm.RemovalBlocked, alarm.Async, alarm.OneCopy, alarm.NoServiceAddress,
-	alarm.NoArbitrator, alarm.ArbitratorUnreachable, alarm.ArbitratorFar, alarm.ArbitratorRefuses,
-	alarm.ArbitratorFull, alarm.Tainted, alarm.WrongArbitrator,
-}
-
 // findNoFailover reports a machine that the cluster cannot lose, unless an earlier finding has the cause.
 func (o Overview) findNoFailover(earlier []alarm.Finding, add addFinding) {
-	explained := slices.ContainsFunc(earlier, func(f alarm.Finding) bool { return slices.Contains(failoverAlarms, f.Code) })
+	explained := slices.ContainsFunc(earlier, alarm.RisksFailover.In)
 	if explained || len(o.View.EligibleHosts()) < 2 {
 		return
 	}

@@ -234,10 +234,13 @@ func machineRows(o Overview, verdicts []Verdict) []client.Machine {
 	list := []client.Machine{}
 	for _, d := range o.Dnodes {
 		m := client.Machine{
-			Name: DnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
+			Name: DnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: d.Reason, Version: d.Version,
 			Stops: without[d.ID].Stops, Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
 			Scrub: client.Scrub(d.Scrub), Learner: d.Learner, Blocks: without[d.ID].BlockedObjects(), Condition: o.Condition(d), CatchingUp: o.CatchingUp(d),
 			Dnode: uint32(d.ID), URL: d.URL, Connected: d.Connected, ReachesArbitrator: d.ReachesArbitrator,
+		}
+		if slices.ContainsFunc(d.Findings, alarm.CannotTakeOver.In) {
+			m.Reason = cmp.Or(m.Reason, m.Condition.Title+": see the alarms")
 		}
 		for _, g := range o.Groups {
 			for _, member := range g.Members {
@@ -258,21 +261,6 @@ func machineRows(o Overview, verdicts []Verdict) []client.Machine {
 		})
 	}
 	return list
-}
-
-// diskReason returns why a running host cannot store new data, with a remedy, or "".
-func diskReason(d DnodeRow) string {
-	for _, f := range d.Findings {
-		switch f.Code {
-		case alarm.DiskFull:
-			return "disk full: see the alarms"
-		case alarm.DiskHung:
-			return "disk not responding: check its storage"
-		case alarm.DiskDamaged:
-			return "disk damaged: see the alarms"
-		}
-	}
-	return ""
 }
 
 func taskRows(all []plan.Task) []client.Task {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -34,6 +35,8 @@ type Verdict struct {
 	// Reasons also covers the rules of maintenance. These fields concern only a sudden failure.
 	Stops []string // the databases, the metadata or the service address that may become unavailable
 	Risk  string   // the first reason for that, other than a database with one replica
+
+	alarm alarm.Code // the most urgent alarm in Reasons
 }
 
 // Safe reports whether the target may be switched off.
@@ -205,6 +208,31 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		verdict.Stall = 0
 	}
 	return verdict
+}
+
+// WithAlarms returns v with a further reason for each raised alarm that forbids switching off its target.
+// The other reasons stay, because the remedy of such an alarm may require stopping the machine.
+func (v Verdict) WithAlarms(view *meta.View, alarms []alarm.Alarm) Verdict {
+	for _, a := range alarms {
+		if v.forbiddenBy(view, a.Finding) {
+			v.Reasons = append(slices.Clip(v.Reasons), a.Description+": "+seeAlarm(a)+"; stop the machine only for that remedy")
+			v.Stall = 0
+			v.alarm = cmp.Or(v.alarm, a.Code)
+		}
+	}
+	return v
+}
+
+func (v Verdict) forbiddenBy(view *meta.View, f alarm.Finding) bool {
+	switch {
+	case alarm.NeedsAllHosts.In(f):
+		return v.Site != "" || v.Dnode != 0
+	case !alarm.RisksRestart.In(f):
+		return false
+	case v.Site == "":
+		return f.Object == ObjectName(v.Dnode)
+	}
+	return slices.ContainsFunc(view.Dnodes, func(d meta.Dnode) bool { return d.Labels.Site == v.Site && f.Object == ObjectName(d.ID) })
 }
 
 // wantsFailover reports whether g belongs to a database with several replicas, or is the metadata of one.

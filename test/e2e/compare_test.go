@@ -87,6 +87,9 @@ func TestReplicasDiffer(t *testing.T) {
 		alarms := fmt.Sprint(query(t, c, "SHOW ALARMS").Data)
 		return strings.Contains(alarms, "REPLICAS_DIFFER") && strings.Contains(alarms, "table notes")
 	})
+	awaitCell(t, dial(t, a), "SHOW ALARMS", "code", "REPLICAS_DIFFER")
+	checkTnodeFails(t, "REPLICAS_DIFFER", "safe", "-h", a.HTTP, "2")
+	checkTnodeFails(t, "REPLICAS_DIFFER", "drill", "-h", a.HTTP)
 
 	query(t, c, "INSERT INTO d.notes VALUES (1700000000000, 'valve open')")
 	awaitInSync(t, c)
