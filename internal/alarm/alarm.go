@@ -21,18 +21,21 @@ type Code string
 // The codes, each with its level, how long a finding must last to become an alarm, and its traits.
 // Scripts and alert rules match the names. Alarms of one level are listed in this order, so a cause
 // comes before its effects.
+//
+// A critical alarm wakes a person. If a stall or a network blip can cause its finding, it has a long
+// delay, and it lacks RisksFailover, so that NO_FAILOVER warns in the meantime (R36).
 var (
 	Diverged              = define("DIVERGED", Critical, 0, RisksFailover, CopiesDiffer, NeedsAllHosts, ExplainsNoMaster)
-	NoMaster              = define("NO_MASTER", Critical, failoverDelay, RisksFailover, ExplainsNoMaster)
-	CutOff                = define("CUT_OFF", Critical, failoverDelay, RisksFailover, ExplainsNoMaster)
+	NoMaster              = define("NO_MASTER", Critical, sustainedDelay, ExplainsNoMaster)
+	CutOff                = define("CUT_OFF", Critical, sustainedDelay, ExplainsNoMaster)
 	StaleDirectory        = define("STALE_DIRECTORY", Critical, 0, RisksFailover, ExplainsNoMaster)
 	TwoClusters           = define("TWO_CLUSTERS", Critical, 0, CopiesDiffer, NeedsAllHosts)
 	Faulty                = define("FAULTY", Critical, 0, RisksFailover)
 	DiskFull              = define("DISK_FULL", Critical, 0, RisksFailover, CannotTakeOver, ShouldNotLead)
-	DiskHung              = define("DISK_HUNG", Critical, 0, RisksFailover, CannotTakeOver, ShouldNotLead)
+	DiskHung              = define("DISK_HUNG", Critical, sustainedDelay, CannotTakeOver, ShouldNotLead)
 	DiskDamaged           = define("DISK_DAMAGED", Critical, 0, RisksFailover, CopiesDiffer, CannotTakeOver, ShouldNotLead)
 	ReplicasDiffer        = define("REPLICAS_DIFFER", Critical, 0, CopiesDiffer, NeedsAllHosts)
-	WritesBlocked         = define("WRITES_BLOCKED", Critical, failoverDelay, RisksFailover)
+	WritesBlocked         = define("WRITES_BLOCKED", Critical, sustainedDelay)
 	StreamStopped         = define("STREAM_STOPPED", Critical, 0)
 	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0, RisksRows)
 	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay, RisksFailover)
@@ -107,7 +110,7 @@ type Level uint8
 const (
 	Notice   Level = iota + 1 // resolves by itself, or is unverified
 	Warning                   // service is intact, but the next failure may interrupt it
-	Critical                  // service or data safety is affected now
+	Critical                  // a person must act now
 )
 
 var levelNames = map[Level]string{Notice: "notice", Warning: "warning", Critical: "critical"}
@@ -128,10 +131,10 @@ type kind struct {
 }
 
 const (
-	failoverDelay  = 3 * time.Second  // longer than a typical election (Board.MaxElectionTime) or host restart
+	failoverDelay  = 3 * time.Second  // longer than a typical election or host restart
 	reenrolDelay   = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
 	resyncDelay    = 5 * time.Second  // longer than the return to sync after a pause or a lost connection
-	sustainedDelay = 10 * time.Second // two probes of a link
+	sustainedDelay = 10 * time.Second // two probes of a link; longer than the stall of a VM snapshot
 	restartDelay   = time.Minute      // longer than another cluster takes to restart
 )
 

@@ -15,6 +15,7 @@ var causes = map[Code][]Code{
 	ArbitratorUnreachable: {CutOff},
 	Async:                 {HostOffline, RemovalBlocked, StaleDirectory, Faulty, DiskFull, DiskHung, DiskSlow},
 	OneCopy:               {DiskFull, DiskHung, DiskSlow},
+	NoFailover:            {NoMaster, CutOff, DiskHung, WritesBlocked},
 	MastersOutside:        {HostOffline, RemovalBlocked},
 }
 

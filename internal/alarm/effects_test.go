@@ -54,3 +54,29 @@ func TestArbitratorHidesNoAlarm(t *testing.T) {
 	p := fakeNotifier{now: time.Unix(1000, 0)}
 	want(t, p.advance(0, stale, async), "true STALE_DIRECTORY arbitrator; true ASYNC database d")
 }
+
+// A fault that ends within seconds sends no alert. One that lasts sends one, although its effects are raised first.
+func TestOnlyLastingFaultsPage(t *testing.T) {
+	for _, codes := range [][]Code{
+		{DiskHung, Async, OneCopy, NoFailover}, {NoMaster, NoFailover}, {WritesBlocked, NoFailover}, {CutOff},
+	} {
+		for length, alerts := range map[int]string{2: "", 8: "", 20: "true " + string(codes[0]) + " x"} {
+			var b Board
+			p := fakeNotifier{now: time.Unix(1000, 0)}
+			got := ""
+			for second := range 30 {
+				var found []Finding
+				for _, code := range codes {
+					if second < length {
+						found = append(found, Finding{Code: code, Object: "x"})
+					}
+				}
+				b.Step(p.now, found)
+				got += p.advance(1, b.Raised()...)
+			}
+			if got != alerts {
+				t.Errorf("%s for %d s: got alerts %q, want %q", codes[0], length, got, alerts)
+			}
+		}
+	}
+}

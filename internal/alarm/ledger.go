@@ -87,9 +87,10 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 }
 
 // awaitsCause reports whether the alarm is so new that its cause may not be raised yet. A group
-// continues without a silent host seconds before that host counts as offline.
+// continues without a host seconds before that host counts as offline, or its disk as hung.
 func (e *ledgerEntry) awaitsCause(now time.Time) bool {
-	return slices.Contains(causes[e.Code], HostOffline) && now.Sub(e.Since) < sustainedDelay
+	hasLateCause := e.Code.hasCauseIn(map[Code]bool{HostOffline: true, DiskHung: true})
+	return hasLateCause && now.Sub(e.Since) < sustainedDelay+resyncDelay
 }
 
 func sameText(a, b Change) bool {

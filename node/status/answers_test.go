@@ -205,6 +205,21 @@ func TestAlarmsChangeTheAnswers(t *testing.T) {
 	}
 }
 
+// Stalls that are too short for DISK_HUNG must still end the OK within the 30 s of the promise.
+func TestRecurringStallsWarn(t *testing.T) {
+	var board alarm.Board
+	for second := range 30 {
+		p := healthyPair()
+		if second%8 < 2 {
+			p.b.Findings, p.b.Health.Unfit = []alarm.Finding{{Code: alarm.DiskHung}}, "has a hung disk"
+		}
+		board.Step(time.Unix(int64(second), 0), p.overview().Findings())
+	}
+	if got := board.Raised(); len(got) != 1 || got[0].Code != alarm.NoFailover {
+		t.Errorf("got %v, want NO_FAILOVER", got)
+	}
+}
+
 func TestCatchUp(t *testing.T) {
 	for _, c := range []struct {
 		name                                 string
