@@ -46,6 +46,8 @@ const (
 // LinkHealth describes the link from the reporting host to another machine.
 type LinkHealth struct {
 	Result ProbeResult
+	// ShutDown means that the host has sent a goodbye (R32), and has not connected since.
+	ShutDown bool `json:"-"`
 	// The remaining fields are set only for an arbitrator.
 	SyncTime time.Duration `json:",omitzero"` // of its last sync, or of slower ones that recur
 	Stalls   bool          `json:",omitzero"` // its responses are repeatedly late, and not because of its disk
@@ -209,6 +211,7 @@ func (m *Machine) Health() HostHealth {
 		l := m.peer(u)
 		h.Links[u] = LinkHealth{
 			Result:   l.probe.result,
+			ShutDown: l.goodbye,
 			SyncTime: max(l.witnessSync, l.probe.syncTimes.recurring()),
 			Stalls:   l.probe.stalls.recurring() >= minStall,
 			RTT:      l.rtt.min(),

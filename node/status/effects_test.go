@@ -17,7 +17,8 @@ func TestOneCauseGivesOneAlarm(t *testing.T) {
 		fault func(*Overview)
 		want  string
 	}{
-		{"a dead host", (*Overview).otherDies, "HOST_OFFLINE dnode 2 (b:6030)"},
+		{"a dead host", (*Overview).otherDies, "HOST_OFFLINE dnode 2 (b:6030) unexpectedly"},
+		{"a drained host", func(o *Overview) { o.otherDies(); o.View.Drain.Dnode = 2 }, "HOST_OFFLINE dnode 2 (b:6030) for maintenance"},
 		{"a dead arbitrator", func(o *Overview) { o.Arbitrator.Status = DnodeOffline }, "ARBITRATOR_UNREACHABLE arbitrator"},
 		{"this host's cable is pulled", func(o *Overview) {
 			o.otherDies()
@@ -35,11 +36,11 @@ func TestOneCauseGivesOneAlarm(t *testing.T) {
 		{"an effect that is worse than its cause", func(o *Overview) {
 			o.otherDies()
 			o.noMaster()
-		}, "NO_MASTER cluster, HOST_OFFLINE dnode 2 (b:6030)"},
+		}, "NO_MASTER cluster, HOST_OFFLINE dnode 2 (b:6030) unexpectedly"},
 		{"two causes", func(o *Overview) {
 			o.otherDies()
 			o.View.Users[0].Default = true
-		}, "HOST_OFFLINE dnode 2 (b:6030), DEFAULT_PASSWORD user root"},
+		}, "HOST_OFFLINE dnode 2 (b:6030) unexpectedly, DEFAULT_PASSWORD user root"},
 	} {
 		o := healthy()
 		c.fault(o)

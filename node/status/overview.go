@@ -66,6 +66,7 @@ type DnodeRow struct {
 	Version           string
 	Labels            meta.Labels
 	Learner           bool            // it has the role learner, so no group needs it
+	ShutDown          bool            // it has announced its shutdown to this host
 	Stale             bool            // its directory is rejected as stale
 	Abandoned         bool            // tnode recover has abandoned its directory
 	Emptied           bool            // arbitrator only: another directory answers at its address
@@ -189,6 +190,7 @@ func Build(in *Inputs) Overview {
 		row.ReachesArbitrator = hosts[d.ID].reachesArbitrator(v.Arbitrator)
 		row.Learner, row.URL = d.Learner, hosts[d.ID].report.URL
 		row.Connected = d.ID == in.Self || links.Connected(d.UUID)
+		row.ShutDown = hosts[in.Self].report.Health.Links[d.UUID].ShutDown
 		row.Abandoned = slices.Contains(in.Abandoned, d.UUID)
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
 		row.Space = spaceOf(hosts[d.ID].report)

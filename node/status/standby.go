@@ -100,9 +100,11 @@ func (o Overview) title(n id.Host) string {
 
 // addTitles sets the Title of the findings about a data host or one of its replicas.
 func (o Overview) addTitles(found []alarm.Finding) {
-	endPoints := map[string]string{} // by alarm object
+	endPoints := map[string]string{}  // by alarm object
+	departures := map[string]string{} // likewise
 	for _, d := range o.Dnodes {
 		endPoints[ObjectName(d.ID)] = d.EndPoint
+		departures[ObjectName(d.ID)] = o.departure(d)
 	}
 	for _, g := range o.allGroups() {
 		for _, m := range slices.Concat(g.Members, g.Learners) {
@@ -115,7 +117,21 @@ func (o Overview) addTitles(found []alarm.Finding) {
 		if endPoint := endPoints[f.Object]; endPoint != "" {
 			found[i].Title = HostTitle(f.Object, endPoint)
 		}
+		if f.Code == alarm.HostOffline {
+			found[i].Title += " " + departures[f.Object]
+		}
 	}
+}
+
+// departure says how d went offline, so that the subject of an alert tells a failure from planned work.
+func (o Overview) departure(d DnodeRow) string {
+	switch {
+	case o.View.Drained(d.ID):
+		return "for maintenance"
+	case d.ShutDown:
+		return "after a clean shutdown"
+	}
+	return "unexpectedly"
 }
 
 // findNoFailover reports a machine that the cluster cannot lose, unless an earlier finding has the cause.

@@ -62,7 +62,7 @@ func TestHostFailure(t *testing.T) {
 	p.press("Overview")
 
 	must(t, r.Kill(rig.A))
-	p.expect("main", "Serving, degraded", "A copy is missing", "Nothing", "HOST_OFFLINE", "dnode 1 ("+r.PeerEndPoint(rig.A)+"), since", "What to do", "engaged", "took over")
+	p.expect("main", "Serving, degraded", "A copy is missing", "Nothing", "HOST_OFFLINE", "dnode 1 ("+r.PeerEndPoint(rig.A)+") unexpectedly, since", "What to do", "engaged", "took over")
 	p.expect(".link title", "dnode 2 to dnode 1: down", "dnode 2 to arbitrator: up")
 	p.capture("host-down")
 	p.press("Operations")

@@ -86,7 +86,7 @@ func TestAlertCommand(t *testing.T) {
 	awaitIdle(t, c) // lets the other host learn that the alert was sent
 	a.StopWith(syscall.SIGKILL)
 	await(t, "the new master reports the old one offline", func() bool {
-		return hasLine("dnode 2 raised HOST_OFFLINE dnode 1; raised: HOST_OFFLINE dnode 1 (" + a.Peer + ") (warning)")
+		return hasLine("dnode 2 raised HOST_OFFLINE dnode 1; raised: HOST_OFFLINE dnode 1 (" + a.Peer + ") unexpectedly (warning)")
 	})
 	if hasLine("dnode 2 raised DEFAULT_PASSWORD") {
 		t.Error("the new master repeated the password alert")

@@ -28,7 +28,7 @@ func checkContains(t *testing.T, output string, words ...string) {
 }
 
 // TestStatus checks that tnode status shows the members, the safety of the data and the failures
-// that can be tolerated, while two of the three processes are killed.
+// that can be tolerated, while two of the three processes are down.
 func TestStatus(t *testing.T) {
 	t.Parallel()
 	arb, a, b, c := startPair(t)
@@ -49,8 +49,8 @@ func TestStatus(t *testing.T) {
 	if code, out := statusOf(t, a, "--check"); code != 1 || !strings.HasPrefix(out, "WARNING: service full, data sync, alarms: 1\nDEFAULT_PASSWORD") {
 		t.Errorf("--check: exit code %d\n%s", code, out)
 	}
-	b.StopWith(syscall.SIGKILL)
-	shows("the other host is offline", "degraded", "async", "may fail  nothing", "dnode 2 ("+b.Peer+") is offline", "HOST_OFFLINE dnode 2 ("+b.Peer+")")
+	b.StopWith(syscall.SIGTERM)
+	shows("the other host is offline", "degraded", "async", "may fail  nothing", "dnode 2 ("+b.Peer+") is offline", "HOST_OFFLINE dnode 2 ("+b.Peer+") after a clean shutdown")
 	onA := programs.Dial(t, a)
 	await(t, "the consequence is raised", func() bool { return strings.Contains(activeAlarms(t, onA), "ASYNC database plant") })
 	if _, out := statusOf(t, a); strings.Contains(out, "ASYNC") {
