@@ -36,6 +36,7 @@ var (
 	DiskDamaged           = define("DISK_DAMAGED", Critical, 0, RisksFailover, CopiesDiffer, CannotTakeOver, ShouldNotLead)
 	ReplicasDiffer        = define("REPLICAS_DIFFER", Critical, 0, CopiesDiffer, NeedsAllHosts)
 	WritesBlocked         = define("WRITES_BLOCKED", Critical, sustainedDelay)
+	HostDown              = define("HOST_DOWN", Critical, rebootDelay)
 	StreamStopped         = define("STREAM_STOPPED", Critical, 0)
 	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0, RisksRows)
 	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay, RisksFailover)
@@ -136,6 +137,7 @@ const (
 	resyncDelay    = 5 * time.Second  // longer than the return to sync after a pause or a lost connection
 	sustainedDelay = 10 * time.Second // two probes of a link; longer than the stall of a VM snapshot
 	restartDelay   = time.Minute      // longer than another cluster takes to restart
+	rebootDelay    = 15 * time.Minute // longer than a server takes to reboot
 )
 
 // kinds lists all codes in the order of their declaration. It does not change

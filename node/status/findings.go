@@ -64,7 +64,7 @@ func adviseDiverged(found []alarm.Finding) {
 	}
 	for i, f := range found {
 		staleArbitrator := f.Code == alarm.StaleDirectory && f.Object == "arbitrator"
-		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.Async, alarm.OneCopy, alarm.WrongArbitrator}, f.Code) {
+		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.HostDown, alarm.Async, alarm.OneCopy, alarm.WrongArbitrator}, f.Code) {
 			found[i].Action = "resolve the alarm DIVERGED first"
 		}
 	}
@@ -126,7 +126,20 @@ func (o Overview) findHosts(add addFinding) {
 			add(alarm.ClockSkew, object, fmt.Sprintf("its clock is more than %v %s that of dnode %d", maxClockSkew, direction, o.Self),
 				"check time synchronization (NTP) on both hosts: NOW returns a different time on each")
 		}
+		if o.isMissed(d) {
+			add(alarm.HostDown, object, d.EndPoint+" has been offline for longer than a reboot takes: its replicas lack the new rows",
+				fmt.Sprintf("check its power, its disk and its log, and see its other alarm; if it is off on purpose, run ALTER DNODE %d DRAIN", d.ID))
+		}
 	}
+}
+
+// isMissed reports whether d has replicas and is gone, and no operator has taken it out of service.
+func (o Overview) isMissed(d DnodeRow) bool {
+	gone := d.Status == DnodeOffline && d.Cause != plan.SettingsDiffer
+	if !gone || d.Stale || d.Abandoned || o.View.Drained(d.ID) {
+		return false
+	}
+	return slices.ContainsFunc(o.allGroups(), func(g GroupRow) bool { return g.hasMember(d.ID) })
 }
 
 // findForeignHosts looks for hosts that should be in this cluster and are in another.

@@ -72,7 +72,9 @@ func TestFindings(t *testing.T) {
 	}{
 		{"healthy", func(*Overview) {}, "", ""},
 		{"the other host dies", (*Overview).otherDies,
-			"HOST_OFFLINE dnode 2, ASYNC metadata, ASYNC database plant", "start tnode there"},
+			"HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, ASYNC metadata, ASYNC database plant", "start tnode there"},
+		{"it is off for maintenance", func(o *Overview) { o.otherDies(); o.View.Drain.Dnode = 2 },
+			"HOST_OFFLINE dnode 2, ASYNC metadata, ASYNC database plant", "tnode undrain"},
 		{"it comes back and catches up", func(o *Overview) {
 			o.groups(func(g *GroupRow) { g.Members[1].Role, g.Mode = consensus.RoleUnsynced, consensus.ModeSyncRecover })
 		}, "SYNC_RECOVER metadata, SYNC_RECOVER database plant", "wait"},
@@ -100,9 +102,9 @@ func TestFindings(t *testing.T) {
 			}
 		}, "", ""},
 		{"both others die", func(o *Overview) { o.otherDies(); o.Arbitrator.Status = DnodeOffline; o.noMaster() },
-			"HOST_OFFLINE dnode 2, ARBITRATOR_UNREACHABLE arbitrator, CUT_OFF dnode 1", ""},
+			"HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, ARBITRATOR_UNREACHABLE arbitrator, CUT_OFF dnode 1", ""},
 		{"the host with the newest data is offline", func(o *Overview) { o.otherDies(); o.noMaster() },
-			"HOST_OFFLINE dnode 2, NO_MASTER cluster", ""},
+			"HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, NO_MASTER cluster", ""},
 		{"one database has no master", func(o *Overview) {
 			o.Groups[0].Members[0].Role, o.Groups[0].Mode = consensus.RoleUnsynced, consensus.ModeUnknown
 		}, "NO_MASTER database plant", "wait for an election"},
@@ -123,12 +125,12 @@ func TestFindings(t *testing.T) {
 			o.otherDies()
 			o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline
 			o.noMaster()
-		}, "HOST_OFFLINE dnode 2, WRONG_ARBITRATOR arbitrator, NO_MASTER cluster", ""},
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, WRONG_ARBITRATOR arbitrator, NO_MASTER cluster", ""},
 		{"the arbitrator serves others only, and the other host is down", func(o *Overview) {
 			o.otherDies()
 			o.Arbitrator.Rejection, o.Arbitrator.Status = peer.ErrOtherSecret, DnodeOffline
 			o.noMaster()
-		}, "HOST_OFFLINE dnode 2, ARBITRATOR_REFUSES arbitrator, NO_MASTER cluster", ""},
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, ARBITRATOR_REFUSES arbitrator, NO_MASTER cluster", ""},
 		{"the arbitrator has lost state", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted },
 			"TAINTED arbitrator", "keep both data hosts up"},
 		{"the arbitrator is stale", func(o *Overview) { o.Arbitrator.Stale, o.Arbitrator.Status = true, DnodeOffline },
@@ -137,10 +139,10 @@ func TestFindings(t *testing.T) {
 			"STALE_DIRECTORY dnode 2", "restore its current data directory"},
 		{"the other host has lost its directory", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, plan.NewDirectory
-		}, "HOST_OFFLINE dnode 2", "run RESTORE DNODE 2"},
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2", "run RESTORE DNODE 2"},
 		{"the other host is offline for too long", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].RemovalBlocked = DnodeOffline, "no other host can take its replicas"
-		}, "REMOVAL_BLOCKED dnode 2", "RESTORE DNODE 2"},
+		}, "REMOVAL_BLOCKED dnode 2, HOST_DOWN dnode 2", "RESTORE DNODE 2"},
 		{"the other host's settings differ", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, plan.SettingsDiffer, "timezone"
 		}, "SETTINGS_DIFFER dnode 2", "you change: timezone"},

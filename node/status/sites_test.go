@@ -47,11 +47,11 @@ func TestSiteFindings(t *testing.T) {
 		{"blocked", func(o *Overview) {
 			o.otherDies()
 			o.Groups[0].Blocked = true
-		}, "HOST_OFFLINE dnode 2, ASYNC metadata, WRITES_BLOCKED database plant", "DEGRADE DEFAULT"},
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, ASYNC metadata, WRITES_BLOCKED database plant", "DEGRADE DEFAULT"},
 		{"an offline learner is no remedy", func(o *Overview) {
 			o.otherDies()
 			o.Dnodes[2].Status = DnodeOffline
-		}, "HOST_OFFLINE dnode 2, LEARNER_OFFLINE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, LEARNER_OFFLINE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
 		{"learner offline for long", func(o *Overview) {
 			o.Dnodes[2].Status, o.Dnodes[2].RemovalBlocked = DnodeOffline, "x"
 		}, "LEARNER_OFFLINE dnode 3", "start tnode"},

@@ -35,6 +35,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|DIVERGED|FAULTY|REPLICAS_DIFFER|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
         labels: {severity: critical}
         annotations: *alarm
+      - alert: HostStaysDown
+        expr: max without (instance) (tnode_alarm{code="HOST_DOWN"}) == 1
+        labels: {severity: critical}
+        annotations: *alarm
       - alert: PipeIsStopped
         expr: max without (instance) (tnode_alarm{code="STREAM_STOPPED"}) == 1
         labels: {severity: critical}
