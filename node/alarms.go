@@ -31,6 +31,10 @@ func (n *Node) findings() ([]alarm.Finding, status.Overview) {
 		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Title: title, Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, status.Overview{}
 	}
 	o := n.overview()
+	o.Horizons = status.Horizons{}
+	for _, v := range (vnodeHost{n.host}).Vnodes() {
+		o.Horizons[v.Group()] = v.AppliedHLCTime()
+	}
 	backups := status.BackupLimits{MaxAge: n.config.BackupMaxAge, FirstWithin: n.config.FirstBackupWithin}
 	return slices.Concat(o.Findings(), compare.Findings(o.View), o.BackupFindings(backups, time.Now())), o
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file implements tnode recover, a last resort that can lose data. It shows the loss, asks for
@@ -206,7 +207,8 @@ func noArbitrator(err error, lost string) error {
 
 func printLosses(out io.Writer, losses []recovery.Loss) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "group\tdatabase\tkept on dnode\tup to entry\tlost")
+	fmt.Fprintln(w, "group\tdatabase\tkept on dnode\tcomplete until\tlost")
+	horizons := status.Horizons{}
 	uncounted := false
 	for _, l := range losses {
 		name := l.Database
@@ -240,14 +242,22 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		default:
 			lost = fmt.Sprintf("%d to %d entries", l.MinLost, l.MaxLost)
 		}
-		kept := "-\t-"
+		kept := "-"
 		if l.Dnode != 0 {
-			kept = fmt.Sprintf("%d\t%d", l.Dnode, l.LastIndex)
+			kept = fmt.Sprint(l.Dnode)
 		}
-		fmt.Fprintf(w, "%d\t%s\t%s\t%s\n", l.Group, name, kept, lost)
+		if l.MayLose() && l.Group != id.Mnode {
+			horizons[l.Group] = l.CompleteUntil
+		}
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\n", l.Group, name, kept, status.FormatHorizon(l.CompleteUntil), lost)
 	}
 	w.Flush() //nolint:errcheck // it writes to a terminal
-	fmt.Fprintln(out, "\nAn entry contains one or more statements.")
+	if sentence := horizons.Sentence(); sentence != "" {
+		fmt.Fprintf(out, "\n%s.\n", sentence)
+	} else if len(horizons) == 0 {
+		fmt.Fprintln(out, "\nThese vgroups have everything until the failure: no acknowledged row is missing.")
+	}
+	fmt.Fprintln(out, "\nAn entry holds any number of statements. Some, such as those of elections, hold no rows.")
 	if slices.ContainsFunc(losses, func(l recovery.Loss) bool { return l.Group == id.Mnode && l.MayLose() }) {
 		fmt.Fprintln(out, "Databases and hosts that were added in lost metadata entries are lost too, and may not be\nlisted above. Changes to users, passwords, grants, streams and pipes in those entries are undone.")
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -21,19 +22,19 @@ import (
 // For example, if that log ends at entry 90 and the witness has entry 100 of the same term, 10 entries
 // are lost. The survivors are the hosts that continue after the recovery.
 //
-// The entry point is Losses. It changes nothing on disk, and runs in the goroutine that owns the
+// The entry point is Losses. It changes no log and no row, and runs in the goroutine that owns the
 // StoppedHost.
 
 // A Loss describes which entries of one group a recovery keeps and which it may lose.
 type Loss struct {
-	Group     id.Group
-	Database  string
-	Dropped   bool     // the database is in the trash, according to this host's metadata
-	Degrade   bool     // the database has the option DEGRADE, so a single replica may refuse writes
-	Streams   []string // the names of the rollups that read the database
-	Dnode     id.Host  // the survivor with the newest log
-	LastIndex id.Index // index of its last entry
-	Survival  Survival // which of the group's replicas survive
+	Group         id.Group
+	Database      string
+	Dropped       bool          // the database is in the trash, according to this host's metadata
+	Degrade       bool          // the database has the option DEGRADE, so a single replica may refuse writes
+	Streams       []string      // the names of the rollups that read the database
+	Dnode         id.Host       // the survivor with the newest log
+	CompleteUntil hlc.Timestamp // this host has all writes until then; zero if unknown
+	Survival      Survival      // which of the group's replicas survive
 	// Counted means that MinLost and MaxLost bound the number of lost entries.
 	Counted          bool
 	MinLost, MaxLost id.Index
@@ -138,6 +139,9 @@ func (h *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 	if _, interrupted := h.record.PendingRecovery(); len(h.others()) > 0 && !interrupted && !slices.ContainsFunc(list, Loss.needsRecovery) {
 		return nil, errors.New("the reachable hosts can serve without a recovery: start this host, and run tnode status")
 	}
+	for i, l := range list {
+		list[i].CompleteUntil = h.completeUntil(l.Group)
+	}
 	return list, err
 }
 
@@ -162,7 +166,7 @@ func (h *StoppedHost) losses(positions map[witness]peer.Message) (list []Loss) {
 		}
 		r, on, found := h.newestReplica(g)
 		if found {
-			l.Dnode, l.LastIndex, l.Survival = on.ID, r.Last.Index, h.classify(g, r, on)
+			l.Dnode, l.Survival = on.ID, h.classify(g, r, on)
 		}
 		switch _, interrupted := h.record.PendingRecovery(); {
 		case l.Survival > Synchronous: // the arbitrator's position does not bound the loss

@@ -4,10 +4,12 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 func TestLossesChooseTheNewestLog(t *testing.T) {
@@ -50,4 +52,24 @@ func TestLossesChooseTheNewestLog(t *testing.T) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
+}
+
+func TestLastCommitTimeSkipsUncommittedAndEmptyEntries(t *testing.T) {
+	write := func(at hlc.Timestamp) []byte {
+		header := op.AppendEntryHeader(nil, op.EntryHeader{First: at, Count: 1})
+		return op.AppendStatement(header, op.KindAge, op.StatementID{}, nil)
+	}
+	s := newStoppedHost(t)
+	s.open(func(r *StoppedHost) {
+		g, _ := r.groupState(5)
+		var entries []wal.Entry
+		for i, data := range [][]byte{write(100), write(200), nil, write(300)} {
+			entries = append(entries, wal.Entry{Index: g.Last.Index + id.Index(i+1), Term: g.Last.Term, Data: data})
+		}
+		s.write(r, []wal.Op{{Group: 5, Entries: entries}})
+		g.Commit = entries[2].Index
+		if got, err := r.lastCommitTime(meta.Database{}, g); got != 200 || err != nil {
+			t.Errorf("got %d and %v, want 200", got, err)
+		}
+	})
 }

@@ -168,7 +168,7 @@ func (o Overview) findLeaderless(add addFinding) {
 		return
 	}
 	offline := append(o.neededDroppingHosts(), o.offlineMachines()...)
-	action := "two of three are enough: bring back " + strings.Join(offline, " or ")
+	action := "two of three are enough if one has the newest rows: bring back " + strings.Join(offline, " or ")
 	if len(offline) == 1 || len(o.View.Sites()) > 1 && len(o.View.EligibleHosts()) > 2 {
 		action = "bring back " + strings.Join(offline, " and ")
 	}

@@ -2,21 +2,66 @@ package status
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
+
+// Horizons maps vgroups to the time until which this host has all their writes, or to zero if that is
+// unknown. It is the timestamp of the last committed write here, because timestamps increase along a log.
+type Horizons map[id.Group]hlc.Timestamp
+
+// FormatHorizon returns t rounded down to a second, or "-" for zero.
+func FormatHorizon(t hlc.Timestamp) string {
+	if t == 0 {
+		return "-"
+	}
+	return t.Time().Format("2006-01-02 15:04:05 MST")
+}
+
+// Sentence states the horizons without a full stop, or returns "" if none is known. Only the earliest
+// holds for all vgroups: one that looks idle may have been catching up.
+func (h Horizons) Sentence() string {
+	var known []hlc.Timestamp
+	var unknown []string
+	for _, g := range slices.Sorted(maps.Keys(h)) {
+		if h[g] == 0 {
+			unknown = append(unknown, fmt.Sprintf("vgroup %d", g))
+		} else {
+			known = append(known, h[g])
+		}
+	}
+	if len(known) == 0 {
+		return ""
+	}
+	earliest, latest := FormatHorizon(slices.Min(known)), FormatHorizon(slices.Max(known))
+	text := "This host has everything until " + earliest
+	if latest != earliest {
+		text += " (some vgroups until " + latest + ")"
+	}
+	if len(unknown) > 0 {
+		text += ", except possibly in " + printable.List(unknown, maxNames) + " (empty or unavailable here)"
+	}
+	return text
+}
 
 // adviseRecovery returns the sentences that end the remedy for groups without a leader, or "" if
 // tnode recover would help none of them. Only the operator knows whether a missing replica can
 // return, so the advice begins with the choice that loses nothing.
 func (o Overview) adviseRecovery() string {
 	var names []string
+	horizons := Horizons{}
 	for _, g := range o.allGroups() {
 		if g.Status != meta.Formed || g.hasLeader() {
 			continue
+		}
+		if g.Group != id.Mnode {
+			horizons[g.Group] = o.Horizons[g.Group]
 		}
 		for _, n := range o.hostsToAbandon(g) {
 			if name := fmt.Sprintf("dnode %d", n); !slices.Contains(names, name) {
@@ -27,7 +72,11 @@ func (o Overview) adviseRecovery() string {
 	if len(names) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(". Nothing is lost if you wait until the data of %s is back. "+
+	kept := horizons.Sentence()
+	if kept != "" {
+		kept = ". " + kept
+	}
+	return kept + fmt.Sprintf(". Nothing is lost if you wait until the data of %s is back. "+
 		"Only if that data is permanently lost, and there is no master although all remaining machines run, keep %[1]s switched off and use tnode recover on a survivor: "+
 		"it loses the acknowledged writes that were stored only there, and shows that loss before it changes anything; see docs/guides/disaster-recovery.md",
 		strings.Join(names, " and "))

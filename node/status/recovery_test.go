@@ -1,6 +1,7 @@
 package status
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -39,6 +40,26 @@ func TestRecoveryAdvice(t *testing.T) {
 		}
 		if named != c.want {
 			t.Errorf("%s: tnode recover is named: %t, want %t", name, named, c.want)
+		}
+	}
+}
+
+func TestNoMasterStatesTheLossAsATime(t *testing.T) {
+	const early, late = 60e9 + 9e8, 120e9
+	for want, horizons := range map[string]Horizons{
+		"until 1970-01-01 00:02:00 UTC. ":                                              {2: late, 3: late + 1, 9: early}, // vgroup 9 does not wait
+		"until 1970-01-01 00:01:00 UTC (some vgroups until 1970-01-01 00:02:00 UTC). ": {2: late, 3: early},
+		"until 1970-01-01 00:02:00 UTC, except possibly in vgroup 3 ":                  {2: late},
+		"there. Nothing is lost":                                                       nil,
+	} {
+		o := healthy()
+		o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
+		o.otherDies()
+		o.noMaster()
+		o.Groups = append(o.Groups, GroupRow{Group: 3, Database: "plant", Status: meta.Formed})
+		o.Horizons = horizons
+		if got := fmt.Sprint(o.Findings()); !strings.Contains(got, want) {
+			t.Errorf("%v: got %s, want %q", horizons, got, want)
 		}
 	}
 }

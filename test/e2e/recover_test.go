@@ -65,11 +65,19 @@ func TestTwoOfThreeLost(t *testing.T) {
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	awaitInSync(t, c)
+	began := time.Now().Add(-2 * time.Second) // the stated time is rounded down
 	insertRows(t, c, 0, 10)
 	// Within a second of its first write, a vgroup records the time in an entry. That entry must
 	// not be among the lost ones that are counted below.
 	awaitIdle(t, c)
 	b.StopWith(syscall.SIGKILL)
+	left := time.Now()
+	statesTime := func(out string) bool {
+		_, rest, _ := strings.Cut(strings.Join(strings.Fields(out), " "), "has everything until ")
+		text, _, _ := strings.Cut(rest, " UTC")
+		at, err := time.Parse(time.DateTime, text)
+		return err == nil && at.After(began) && at.Before(left)
+	}
 	insertRows(t, dial(t, a), 10, 17)
 	a.StopWith(syscall.SIGKILL)
 	b.Start()
@@ -80,8 +88,12 @@ func TestTwoOfThreeLost(t *testing.T) {
 	if code, out := runTnode(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss"); code != 1 || !strings.Contains(out, "in use by another process") {
 		t.Fatalf("recovering a host that runs: code %d, %s", code, out)
 	}
-	b.StopWith(syscall.SIGKILL)
-	if code, out := runTnode(t, "recover", "-c", b.Conf); code != 1 || !strings.Contains(out, "not confirmed") || !strings.Contains(out, "7 entries") {
+	programs.AwaitSeen(t, "NO_MASTER states the loss as a time", func() (bool, string) {
+		_, out := statusOf(t, b)
+		return statesTime(out), out
+	})
+	b.StopWith(syscall.SIGTERM) // makes a checkpoint, so that the time comes from the row files
+	if code, out := runTnode(t, "recover", "-c", b.Conf); code != 1 || !strings.Contains(out, "not confirmed") || !strings.Contains(out, "7 entries") || !statesTime(out) {
 		t.Fatalf("without confirmation: code %d, %s", code, out)
 	}
 	arb.StopWith(syscall.SIGKILL)
