@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file implements tnode salvage, which saves the rows of a host that can no longer serve.
@@ -60,7 +61,7 @@ func salvage(c *cli.Context, config conf.Config, file *os.File) error {
 	for _, p := range manifest.Parts {
 		saved := "found no writes"
 		if p.Shard.HLCTime > 0 {
-			saved = "saved everything until " + p.Shard.HLCTime.Time().Local().Format("2006-01-02 15:04:05 MST")
+			saved = "saved everything until " + status.FormatHorizon(p.Shard.HLCTime)
 		}
 		fmt.Fprintf(out, "%s, vgroup %d: %s\n", p.Shard.Database, p.Shard.Group, saved)
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/backup"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -84,17 +83,12 @@ func (h *StoppedHost) openForSalvage() (err error) {
 func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, group id.Group, to io.Writer) (_ format.PartSummary, err error) {
 	g, inLog := h.groupState(group)
 	if !inLog {
-		g.Checkpoint = math.MaxUint64 // selects the newest state
+		g.Group, g.Checkpoint = group, math.MaxUint64 // selects the newest state
 	}
-	cluster := h.record.Identity().Cluster
-	v, err := vnode.Open(vnode.Config{
-		Dir: host.ReplicaDir(h.config.DataDir, group), Group: group, Cluster: cluster,
-		Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep(), Level: h.record.Level,
-	}, g.Checkpoint, nil, time.Now, h.log)
+	v, err := h.openReplica(db, g)
 	if err != nil {
 		return format.PartSummary{}, err
 	}
-	v.Abandon() // the WAL keeps the entries, so Close need not flush
 	defer func() { err = errors.Join(err, v.Close()) }()
 	switch {
 	case !inLog:
@@ -108,7 +102,7 @@ func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, grou
 	if err != nil {
 		return format.PartSummary{}, err
 	}
-	return backup.WriteReplica(ctx, cluster, db, v, to)
+	return backup.WriteReplica(ctx, h.record.Identity().Cluster, db, v, to)
 }
 
 // replayReadable applies the entries that a damaged WAL still has for v.
