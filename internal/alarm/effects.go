@@ -13,6 +13,7 @@ import "slices"
 var causes = map[Code][]Code{
 	HostOffline:           {CutOff},
 	ArbitratorUnreachable: {CutOff},
+	DiskDamaged:           {RowsUnreadable},
 	Async:                 {HostOffline, RemovalBlocked, StaleDirectory, Faulty, DiskFull, DiskHung, DiskSlow},
 	OneCopy:               {DiskFull, DiskHung, DiskSlow},
 	NoFailover:            {NoMaster, CutOff, DiskHung, WritesBlocked},

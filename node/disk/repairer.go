@@ -142,6 +142,10 @@ func (r *Repairer) Findings(host string) (found []alarm.Finding) {
 			f := alarm.Finding{Code: alarm.DiskDamaged, Object: fmt.Sprintf("vgroup %d on %s", v.Group(), host)}
 			f.Description, f.Action = explainDamage(d, g.Database, len(r.Peers(v.Group())) == 0)
 			found = append(found, f)
+			if d.Ranges > 0 { // the repair needs a person
+				f.Code = alarm.RowsUnreadable
+				found = append(found, f)
+			}
 		}
 	}
 	return found

@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations: *alarm
       - alert: DataIntegrityAtRisk
-        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|DIVERGED|FAULTY|REPLICAS_DIFFER|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"DIVERGED|FAULTY|REPLICAS_DIFFER|ROWS_UNREADABLE|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
         labels: {severity: critical}
         annotations: *alarm
       - alert: HostStaysDown
@@ -111,6 +111,10 @@ groups:
         annotations: *alarm
 
       # ---- approaching limits ----
+      - alert: DiskDamaged
+        expr: max without (instance) (tnode_alarm{code="DISK_DAMAGED"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: DiskSlow
         expr: max without (instance) (tnode_alarm{code="DISK_SLOW"}) == 1
         labels: {severity: warning}

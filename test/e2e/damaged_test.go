@@ -136,6 +136,7 @@ func TestCorruptionWithoutRedundancy(t *testing.T) {
 	if rows := query(t, c, "SELECT * FROM d.t WHERE ts > '2023-11-15T02:52:49.025Z'"); len(rows.Data) != cubeRows*3/4 {
 		t.Errorf("got %d other rows, want %d", len(rows.Data), cubeRows*3/4)
 	}
+	awaitAlarmText(t, h, "ROWS_UNREADABLE", "critical")
 	var advice string
 	await(t, "the alarm suggests a statement", func() bool {
 		advice = regexp.MustCompile(`ALTER DATABASE .* ACCEPT LOSS`).FindString(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "action"), "\n"))
