@@ -35,6 +35,16 @@ func restartWith(p *programs.Process, version string) {
 	p.Start()
 }
 
+// upgradeTo upgrades one machine after the other, and waits for the higher feature level of version.
+func (c *cluster) upgradeTo(version string, want level.Level) {
+	c.T.Helper()
+	for _, p := range c.Processes() {
+		restartWith(p, version)
+		c.awaitHealthy()
+	}
+	programs.Await(c.T, "the level rises", func() bool { return c.level() == want })
+}
+
 func (c *cluster) must(statement string) *client.Rows {
 	c.T.Helper()
 	return programs.Query(c.T, c.Client, statement)

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// collectedLines have names that the previous release changed, shortened or merged. # is the number of the round.
+// collectedLines have names that release 0.1.0 changed, shortened or merged. # is the number of the round.
 var collectedLines = []string{
 	`cpu,host=a usage=#.5,cores=#i,up=true,state="round #"`,
 	`cpu,host=new# usage=#`,
@@ -35,10 +35,10 @@ var collectedLines = []string{
 	`untagged v=#,tbname=#`,
 }
 
-// upgradeCollectorData checks that the data of collectors reads the same after an upgrade, grows in the
-// same way, and expires. The oracle is the previous release, which receives all rounds in a second database.
-func upgradeCollectorData(t *testing.T, before, now string) {
-	c := newCluster(t, before, "dropGrace 0s")
+// upgradeCollectorData checks that the data of collectors reads the same after each upgrade, grows in the
+// same way, and expires. The oracle is release 0.1.0, which receives all rounds in a second database.
+func upgradeCollectorData(t *testing.T, first, before, now string) {
+	c := newCluster(t, first, "dropGrace 0s")
 	a, b := c.Hosts[0], c.Hosts[1]
 	start := time.Now().Add(-time.Hour).Truncate(time.Second)
 	for _, database := range []string{"plant", "oracle", "retired"} {
@@ -61,6 +61,7 @@ func upgradeCollectorData(t *testing.T, before, now string) {
 	c.collect(a, "retired", start.Add(-48*time.Hour), 0)
 	c.must("CREATE TABLE retired.manual USING retired.cpu TAGS ('spare')")
 
+	c.upgradeTo(before, level.Second)
 	restartWith(b, now)
 	c.awaitHealthy()
 	c.collect(b, "Plant", start, 1)
@@ -77,7 +78,7 @@ func upgradeCollectorData(t *testing.T, before, now string) {
 
 	c.must("ALTER DATABASE plant KEEP 1d")
 	c.must("ALTER DATABASE retired KEEP 1d")
-	programs.AwaitSeen(t, "the series of the previous release expire", func() (bool, string) {
+	programs.AwaitSeen(t, "the series of release 0.1.0 expire", func() (bool, string) {
 		tables := programs.Column(t, c.must("SHOW retired.TABLES"), "table_name")
 		return slices.Equal(tables, []string{"manual"}), fmt.Sprint(tables)
 	})

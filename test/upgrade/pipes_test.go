@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -21,19 +22,27 @@ func (c *cluster) awaitText(statement, want string) {
 	})
 }
 
-// upgradeSinkLast feeds an old sink from an old and a new source. What the sink cannot store must be
-// reported, and must arrive after its upgrade. Both sources keep their pipes.
-func upgradeSinkLast(t *testing.T, before, now string) {
-	sink := newCluster(t, before)
-	oldSource := newCluster(t, before)
+// upgradeSinkLast feeds a sink from a source of each version, while the sink passes through all of them.
+// What it cannot store must be reported, and must arrive after its upgrade. All sources keep their pipes.
+func upgradeSinkLast(t *testing.T, first, before, now string) {
+	sink := newCluster(t, first)
 	source := newCluster(t, now)
-	createPipe := "CREATE PIPE p WITH SINK ('sink.node-urls'='" + sink.Hosts[0].HTTP + "')"
-	oldSource.must(createPipe)
-	oldSource.must("INSERT INTO d.t VALUES (NOW - 1h, 1)")
-	source.must(createPipe)
+	sources := []*cluster{newCluster(t, first), newCluster(t, before), source}
+	for _, s := range sources {
+		s.must("CREATE PIPE p WITH SINK ('sink.node-urls'='" + sink.Hosts[0].HTTP + "')")
+	}
+	rows := 0
+	sendRows := func() {
+		t.Helper()
+		for _, s := range sources {
+			rows++
+			s.must(fmt.Sprintf("INSERT INTO d.t VALUES (NOW - %dh, 1)", rows))
+		}
+		sink.awaitText("SELECT COUNT(*) FROM d.t", fmt.Sprintf("[[%d]]", rows))
+	}
+	sendRows()
 	source.must("CREATE TABLE d.brief (ts TIMESTAMP, n INT) TTL 5")
 	source.must("INSERT INTO d.brief VALUES (NOW, 1)")
-	sink.awaitText("SELECT COUNT(*) FROM d.t", "[[1]]")
 	sink.awaitText("SELECT COUNT(*) FROM d.brief", "[[1]]")
 
 	var lines strings.Builder
@@ -46,14 +55,19 @@ func upgradeSinkLast(t *testing.T, before, now string) {
 	source.sendLines(source.Hosts[0], lines.String(), 204)
 	source.awaitText("SHOW REPLICATION STREAMS", "upgrade all hosts of the sink")
 
-	for _, p := range sink.Processes() {
-		restartWith(p, now)
-		sink.awaitHealthy()
-	}
+	sink.upgradeTo(before, level.Second)
 	source.must("START PIPE p") // a stream that has stopped would wait for a minute
-	oldSource.must("INSERT INTO d.t VALUES (NOW, 2)")
 	sink.awaitText("SELECT COUNT(*) FROM d.`tags`", "[[200]]")
 	sink.awaitText("SELECT COUNT(*) FROM d.texts", "[[20]]")
 	sink.awaitText("SHOW CREATE TABLE d.brief", "TTL 5")
-	sink.awaitText("SELECT COUNT(*) FROM d.t", "[[2]]")
+	sendRows()
+
+	sink.upgradeTo(now, level.Newest)
+	sendRows()
+	for i, s := range sources { // a new database starts with a resync
+		s.must(fmt.Sprintf("CREATE DATABASE e%d VGROUPS 1", i))
+		s.must(fmt.Sprintf("CREATE STABLE e%d.s (ts TIMESTAMP, v NCHAR(8)) TAGS (k INT)", i))
+		s.must(fmt.Sprintf("INSERT INTO e%d.c USING e%[1]d.s TAGS (7) VALUES (NOW, 'new')", i))
+		sink.awaitText(fmt.Sprintf("SELECT k, v FROM e%d.s", i), "[[7 new]]")
+	}
 }

@@ -9,31 +9,38 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
-// The previous release.
-const (
-	previousVersion = "0.1.0"
-	previousCommit  = "55e43547a11e75bc67767533b36d7836fadb2901"
+// A release is a published version.
+type release struct {
+	version string
+	commit  string
+	dir     *string // of its programs, if a flag supplies them
+}
+
+var (
+	previousRelease = release{"0.2.0", "b9099549db28e04c2d123010b0c6d5e545fa0e25",
+		flag.String("before", "", "directory with the programs of the version to upgrade from")}
+	// Its pipes are still accepted, and its names of collector data stay in use.
+	firstRelease = release{"0.1.0", "55e43547a11e75bc67767533b36d7836fadb2901",
+		flag.String("first", "", "directory with the programs of release 0.1.0")}
 )
 
-var previousDir = flag.String("before", "", "directory with the programs of the version to upgrade from")
-
-// buildPrevious builds the programs of the previous release, with the dependencies in its own go.mod.
+// build builds the programs of the release, with the dependencies in its own go.mod.
 // Unchanged packages come from the build cache, because -trimpath hides the location of the source.
-func buildPrevious(t *testing.T) (dir string) {
+func (r release) build(t *testing.T) (dir string) {
 	t.Helper()
-	if *previousDir != "" {
-		return *previousDir
+	if *r.dir != "" {
+		return *r.dir
 	}
-	if out, err := exec.Command("git", "cat-file", "-e", previousCommit).CombinedOutput(); err != nil {
-		prereq.Missing(t, "release ", previousVersion, " is not in the git history; use a full clone, or -before: ", err, " ", string(out))
+	if out, err := exec.Command("git", "cat-file", "-e", r.commit).CombinedOutput(); err != nil {
+		prereq.Missing(t, "release ", r.version, " is not in the git history; use a full clone, or -before and -first: ", err, " ", string(out))
 	}
 	source := t.TempDir()
 	archive := filepath.Join(source, "source.tar")
-	runIn(t, "../..", "git", "archive", "-o", archive, previousCommit)
+	runIn(t, "../..", "git", "archive", "-o", archive, r.commit)
 	runIn(t, source, "tar", "-xf", archive)
 
 	dir = t.TempDir()
-	const setVersion = "-X github.com/tarbitrator/tarbitrator/internal/version.build=" + previousVersion
+	setVersion := "-X github.com/tarbitrator/tarbitrator/internal/version.build=" + r.version
 	runIn(t, source, "go", "build", "-trimpath", "-ldflags", setVersion, "-o", dir, "./cmd/...")
 	return dir
 }

@@ -34,11 +34,11 @@ func TestRollingUpgrade(t *testing.T) {
 	if !*long {
 		t.Skip("make upgrade runs it")
 	}
-	before, now := buildPrevious(t), programs.Path("")
+	first, before, now := firstRelease.build(t), previousRelease.build(t), programs.Path("")
 	t.Run("arbitrator first", func(t *testing.T) { upgradeArbitratorFirst(t, before, now) })
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
-	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
-	t.Run("sink last", func(t *testing.T) { upgradeSinkLast(t, before, now) })
+	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, first, before, now) })
+	t.Run("sink last", func(t *testing.T) { upgradeSinkLast(t, first, before, now) })
 }
 
 // upgradeArbitratorFirst follows the guide. Each version leads the other for a while. A downgrade
@@ -52,14 +52,6 @@ func upgradeArbitratorFirst(t *testing.T, before, now string) {
 	c.runSteps(l, []step{
 		{"the arbitrator", c.Arbitrator, now, was},
 		{"the host that leads nothing", b, now, was},
-	})
-	if !was.Has(level.Second) {
-		_, err := programs.Dial(t, b).Query(t.Context(), "ALTER CLUSTER COMPARE REPLICAS")
-		if err == nil || !strings.Contains(err.Error(), "all hosts must be upgraded first") {
-			t.Errorf("a new statement under an old leader: %v", err)
-		}
-	}
-	c.runSteps(l, []step{
 		{"the older one restarts, the newer one leads it", a, before, was},
 		{"back", b, before, was},
 		{"the arbitrator back", c.Arbitrator, before, was},
@@ -101,26 +93,10 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 	c.sendLines(a, fmt.Sprintf(dotted, 1), http.StatusNoContent)
 	c.runSteps(l, []step{{"the host that leads nothing", b, now, was}})
 	c.sendLines(b, fmt.Sprintf(dotted, 2)+",added.later=1", http.StatusNoContent)
-	if !was.Has(level.Second) {
-		c.sendLines(b, wide, http.StatusBadRequest)
-		for _, statement := range []string{
-			"ALTER STABLE d.disk_io ADD TAG wide NCHAR(5000)", "CREATE STABLE d.wide (ts TIMESTAMP, v INT) TAGS (k NCHAR(5000))",
-			"ALTER CLUSTER NAME 'too early'",
-		} {
-			if _, err := programs.Dial(t, b).Query(t.Context(), statement); err == nil {
-				t.Errorf("%s succeeded, although one host cannot apply it", statement)
-			}
-		}
-	}
-	c.runSteps(l, []step{{"the host that leads", a, now, level.Newest}})
 	c.sendLines(b, wide, http.StatusNoContent)
+	c.runSteps(l, []step{{"the host that leads", a, now, level.Newest}})
 	c.sendLines(a, fmt.Sprintf(dotted, 3)+",added.later=1", http.StatusNoContent)
-	if !was.Has(level.Second) {
-		rows := programs.Query(t, c.Client, "SELECT COUNT(dev_name), COUNT(read_bytes), COUNT(x_field), COUNT(added_later) FROM d.disk_io")
-		if got := fmt.Sprint(rows.Data); got != "[[3 3 3 2]]" {
-			t.Errorf("the names of release 0.1.0 have %s values", got)
-		}
-	}
+	c.awaitText("SELECT COUNT(dev_dot_name), COUNT(read_dot_bytes), COUNT(x__field), COUNT(added_dot_later) FROM d.disk_dot_io", "[[3 3 3 2]]")
 	c.must("ALTER CLUSTER NAME 'Plant North'")
 	b.Stop()
 	c.must("CREATE TABLE d.alone (ts TIMESTAMP, n BIGINT)")
