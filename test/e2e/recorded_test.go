@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// A recording is an archive of the state that one version left after all three processes were
+// A recording is an archive of the state that one version left after all its processes were
 // killed: their data directories, a backup, and the rows as that version returned them.
 
 var recording = flag.String("record", "", "record the directories of a cluster of this version, in testdata/NAME.tar.gz")
@@ -96,6 +97,9 @@ func readRecording(t *testing.T, archive string) {
 	if !strings.HasPrefix(filepath.Base(archive), "0.1.0") {
 		checkLevel2State(t, a, filepath.Join(dir, level2Backup))
 	}
+	if !slices.Contains(recordingsWithoutHub, filepath.Base(archive)) {
+		checkHubState(t, a, dir)
+	}
 }
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are
@@ -156,7 +160,9 @@ func TestRecordCluster(t *testing.T) {
 	alterAndDelete(t, c, "p0")
 	createLevel2State(t, c)
 	writeLevel2Rows(t, c, a, 0)
-	for _, p := range []*process{b, a} { // The restarts flush the rows so far to the store's files. Later rows stay in the WAL.
+	ship := startShip(t, a)
+	writeShipRows(t, ship, a, 0)
+	for _, p := range []*process{b, a, ship} { // The restarts flush the rows so far to the store's files. Later rows stay in the WAL.
 		awaitInSync(t, c)
 		p.Stop()
 		awaitServing(t, p.Start())
@@ -166,13 +172,16 @@ func TestRecordCluster(t *testing.T) {
 	alterAndDelete(t, c, "p1")
 	query(t, c, "DROP TABLE d.p3")
 	writeLevel2Rows(t, c, a, 1)
+	writeShipRows(t, ship, a, 1)
 	dir := t.TempDir()
+	mustRunTnode(t, "backup", "-h", ship.HTTP, "-d", "engine", filepath.Join(dir, shipBackup))
+	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "engine_ship8", filepath.Join(dir, hubBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", filepath.Join(dir, "backup"))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "site", filepath.Join(dir, level2Backup))
 	if err := os.WriteFile(filepath.Join(dir, "rows"), fmt.Append(nil, dumpRows(t, c, "d")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b}
+	machines := map[string]*process{"arbitrator": arb, "a": a, "b": b, "ship": ship}
 	for _, p := range machines {
 		p.StopWith(syscall.SIGKILL)
 	}
