@@ -197,11 +197,7 @@ func (r *insertReader) readTable(rows *sql.Rows, from int) op.TableRows {
 }
 
 func (r *insertReader) readTag() sql.Value {
-	v := sql.Value{Type: sql.Type(r.Byte())}
-	if !v.Type.Valid() {
-		r.Reject("type")
-		return sql.Value{}
-	}
+	v := sql.Value{Type: catalog.DecodeType(&r.Reader.Reader)}
 	switch v.Type.Storage() {
 	case sql.StoreInts:
 		v.Int = int64(r.Uint64())

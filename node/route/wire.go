@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -105,13 +106,9 @@ func (r *Reader) ColumnInto(v *sql.Values, rows int) {
 	if name := r.Bytes(r.UpTo(MaxNameBytes)); string(name) != v.Name {
 		v.Name = string(name)
 	}
-	v.Type = sql.Type(r.Byte())
+	v.Type = catalog.DecodeType(&r.Reader)
 	v.Length = int(r.UpTo(math.MaxInt32))
 	v.Scale = int(r.UpTo(math.MaxInt32))
-	if !v.Type.Valid() {
-		r.Reject("type")
-		return
-	}
 	words := r.Bytes(8 * r.UpTo(uint64(rows+63)/64))
 	for ; len(words) > 0; words = words[8:] {
 		v.Nulls = append(v.Nulls, binary.LittleEndian.Uint64(words))

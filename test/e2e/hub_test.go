@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/replication"
@@ -151,4 +152,33 @@ func checkStolenAccount(t *testing.T, hub *process) {
 	if err := drop("plant_ship7", true, 0); err != nil { // accepted, but without effect
 		t.Error(err)
 	}
+}
+
+// A site sends a column of an unknown type through each host of the hub, so one batch is forwarded.
+func TestHubRefusesMalformedBatch(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPair(t)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
+	query(t, c, "CREATE USER ship7 PASS '"+shipPassword+"'")
+	query(t, c, "GRANT UPLOAD ON d.* TO ship7")
+	schema := catalog.NewSchema([]sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeInt}}, nil, 0, 1)
+	schema.Columns[0].Type = sql.TypeGeometry + 1
+	var batch op.PipeBatchWriter
+	batch.AddSchema(&op.SchemaDef{Schema: schema})
+	payload := batch.Encode(nil)
+	for _, h := range []*process{a, b} {
+		sink := pipes.NewClient(meta.PipeSink{URLs: []string{"http://" + h.HTTP}, User: "ship7", Password: shipPassword})
+		defer sink.Close()
+		programs.AwaitSeen(t, "the hub refuses the batch", func() (bool, string) {
+			stream := op.StreamID{Source: 77, Group: 2, Pipe: 1}
+			resp, err := sink.Handshake(t.Context(), replication.HandshakeRequest{Stream: stream, Database: "d", Options: meta.DefaultOptions(), NoRemovals: true})
+			if err == nil {
+				stream.Sink = resp.Origin
+				d := delta.Delivery{Stream: stream, NoRemovals: true, Payload: payload}
+				_, err = sink.Deliver(t.Context(), replication.DeliveryRequest{Database: "d", Group: resp.Groups[0], Delivery: d})
+			}
+			return err != nil && strings.Contains(err.Error(), "bad type"), fmt.Sprint(err)
+		})
+	}
+	awaitInSync(t, c)
 }

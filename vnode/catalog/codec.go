@@ -21,11 +21,22 @@ func AppendColumn(dst []byte, c sql.Column) []byte {
 	return binary.AppendUvarint(dst, uint64(c.Scale))
 }
 
+// DecodeType reads a type. The result is valid even after an error, because the methods of
+// sql.Type index a table, and a decoder may call them before it checks d.
+func DecodeType(d *unpack.Reader) sql.Type {
+	t := sql.Type(d.Byte())
+	if !t.Valid() {
+		d.Invalid("bad type")
+		return sql.TypeNull
+	}
+	return t
+}
+
 // DecodeColumn reads the output of AppendColumn.
 func DecodeColumn(d *unpack.Reader) sql.Column {
-	c := sql.Column{Name: d.PrefixedText(), Type: sql.Type(d.Byte())}
+	c := sql.Column{Name: d.PrefixedText(), Type: DecodeType(d)}
 	c.Length, c.Scale = int(d.Uvarint()&math.MaxInt32), int(d.Uvarint()&math.MaxInt32)
-	if d.Err() == nil && (!c.Type.Valid() || len(c.Name) == 0 || len(c.Name) > MaxNameBytes) {
+	if len(c.Name) == 0 || len(c.Name) > MaxNameBytes {
 		d.Invalid("bad column")
 	}
 	return c

@@ -124,11 +124,7 @@ func skipValue(d *unpack.Reader) int {
 
 // borrowValue is like DecodeValue, but a text shares the memory of d.
 func borrowValue(d *unpack.Reader) sql.Value {
-	v := sql.Value{Type: sql.Type(d.Byte())}
-	if !v.Type.Valid() {
-		d.Invalid("bad type")
-		return sql.Value{}
-	}
+	v := sql.Value{Type: DecodeType(d)}
 	switch v.Type.Storage() {
 	case sql.StoreInts:
 		v.Int = d.Varint()
