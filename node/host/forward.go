@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -52,11 +54,27 @@ func (h *handlers) get(method string) rpc.Handler {
 // Handle registers a method that Forward can reach on every host. It must be
 // called before the network runs.
 func (h *Host) Handle(method string, fn rpc.Handler) {
+	fn = h.recovering(method, fn)
 	h.handlers.mu.Lock()
 	h.handlers.m[method] = fn
 	h.handlers.mu.Unlock()
 	h.handleRemote(method, fn)
 	h.handleRemote(writePrefix+method, h.rejectStaleWriters(fn))
+}
+
+// recovering makes a panic of fn fail only its request. The outcome is unknown, because fn may have
+// proposed an entry. Apply runs in another goroutine, so a panic there still stops the replica.
+func (h *Host) recovering(method string, fn rpc.Handler) rpc.Handler {
+	log := loglimit.New(h.log) // Forward repeats the request
+	return func(ctx context.Context, from id.UUID, g id.Group, body []byte) (_ []byte, err error) {
+		defer func() {
+			if p := recover(); p != nil {
+				log.Error("forwarded request panicked", "method", method, "panic", p, "stack", string(debug.Stack()))
+				err = fmt.Errorf("%w: call %s failed because of a bug; please report it with the log of tnode", consensus.ErrUnknownOutcome, method)
+			}
+		}()
+		return fn(ctx, from, g, body)
+	}
 }
 
 // handleRemote serves a method for the other members.

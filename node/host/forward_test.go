@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -67,5 +68,24 @@ func TestRetryAfterUnknownOutcomeUsesResentVariant(t *testing.T) {
 				t.Errorf("got %q, %v", got, err)
 			}
 		}
+	})
+}
+
+// One host is the leader and runs the handler directly, and the other forwards to it.
+func TestPanicFailsOnlyItsRequest(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		_, a, b := startPair(t)
+		for _, h := range []*Host{a.Host, b.Host} {
+			h.Handle("bug", func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) { panic("bug") })
+		}
+		for _, h := range []*Host{a.Host, b.Host} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := h.Forward(ctx, id.Mnode, "bug", nil)
+			cancel()
+			if !errors.Is(err, consensus.ErrUnknownOutcome) {
+				t.Errorf("got %v, want an unknown outcome", err)
+			}
+		}
+		createDemo(t, a, 1)
 	})
 }
