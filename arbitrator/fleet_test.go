@@ -63,7 +63,7 @@ func TestPulsesShareAWrite(t *testing.T) {
 func TestForgottenRecordsNeverVoteTwice(t *testing.T) {
 	voted := []Record{{Key: Key{testCluster, 7, 5}, Term: 2, Vote: 1}, {Key: Key{testCluster, 8, 3}, Term: 2, Vote: 1}}
 	m := NewMachine(DefaultConfig(), selfUUID, 0, voted)
-	m.forget(testCluster)
+	m.Forget(testCluster)
 	w := m.Step(0, nil)[0].(Write)
 	if m.Counts() != (Counts{}) || len(w.Removed) != len(voted) {
 		t.Fatalf("after %+v: %+v", w, m.Counts())

@@ -43,9 +43,9 @@ func (s *Server) Forget(ctx context.Context, c id.Cluster, force bool) error {
 		if refusal = s.checkForget(c, force); refusal != nil {
 			return
 		}
-		s.machine.forget(c)
+		s.machine.Forget(c)
 		s.applyEffects(s.machine.Step(time.Since(s.started), nil))
-		s.append([]wal.Op{s.store.dropCluster(c)}, 0)
+		s.append([]wal.Op{s.store.DropCluster(c)}, 0)
 		s.pending[len(s.pending)-1].durable = durable
 		delete(s.seen, c)
 		delete(s.refused, c)
@@ -80,8 +80,8 @@ func (s *Server) checkForget(c id.Cluster, force bool) error {
 	return nil
 }
 
-// forget replaces all records of a cluster with one range tombstone. The next Step emits the Write.
-func (m *Machine) forget(clusterID id.Cluster) {
+// Forget replaces all records of a cluster with one range tombstone. The next Step emits the Write.
+func (m *Machine) Forget(clusterID id.Cluster) {
 	c := m.clusters[clusterID]
 	if c == nil || len(c.groups) == 0 {
 		return
@@ -125,8 +125,8 @@ func (c *cluster) rangeTombstone(k Key) *replica {
 	return nil
 }
 
-// dropCluster unregisters a known cluster and returns the operation that makes this durable.
-func (s *Store) dropCluster(c id.Cluster) wal.Op {
+// DropCluster unregisters a known cluster and returns the operation that makes this durable.
+func (s *Store) DropCluster(c id.Cluster) wal.Op {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	slot := s.mu.clusters[c].slot
