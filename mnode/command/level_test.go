@@ -15,13 +15,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// Every command and every field of the metadata either states its level or is
-// listed in testdata/first-level. That list describes release 0.1.0 and never changes.
+// Every command and every field of the metadata either states an unreleased level or is listed in
+// testdata. Those lists describe what releases 0.1.0 and 0.2.0 added, and never change.
 func TestEveryFieldStatesItsLevel(t *testing.T) {
-	var unleveled []string
+	checkReleasedLevel(t, level.First, "testdata/first-level")
+	checkReleasedLevel(t, level.Second, "testdata/second-level")
+}
+
+func checkReleasedLevel(t *testing.T, want level.Level, file string) {
+	var found []string
 	visit := func(path string, l level.Level) {
-		if l <= level.First {
-			unleveled = append(unleveled, path)
+		if max(l, level.First) == want {
+			found = append(found, path)
 		}
 	}
 	walkFields(t, "view", reflect.TypeFor[meta.View](), level.None, visit)
@@ -30,19 +35,19 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 		visit(name, commandLevels[k])
 		walkFields(t, name, reflect.TypeOf(zero), commandLevels[k], visit)
 	}
-	list, err := os.ReadFile("testdata/first-level")
+	list, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	released := strings.Split(strings.TrimSpace(string(list)), "\n")
-	for _, path := range unleveled {
+	for _, path := range found {
 		if !slices.Contains(released, path) {
-			t.Errorf("%s is unknown to release 0.1.0: give it a new feature level", path)
+			t.Errorf("%s is unknown to the release of level %d: give it a new feature level", path, want)
 		}
 	}
 	for _, path := range released {
-		if !slices.Contains(unleveled, path) {
-			t.Errorf("%s is written by release 0.1.0, and must remain readable at level 1", path)
+		if !slices.Contains(found, path) {
+			t.Errorf("%s is written by a release, and must remain readable at level %d", path, want)
 		}
 	}
 }
