@@ -1,7 +1,7 @@
 package client
 
 // Health holds a host's answers to the four questions of an operator. tnode status and the web
-// console print them. It is zero in the status of a host of release 0.1.0.
+// console print them.
 type Health struct {
 	Serving   Answer `json:"serving"`    // Is it serving?
 	Data      Answer `json:"data"`       // How safe is my data?

@@ -18,7 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -160,7 +159,7 @@ func (h *Host) Receive(from id.UUID, _ peer.Class, msgs []peer.Message) {
 
 // LinkChanged records the state of the transport's link to a directory.
 func (h *Host) LinkChanged(r peer.Remote, s peer.LinkState) {
-	h.inbox.put(core.Link{Peer: r.UUID, State: s, Arbitrator: r.Host == 0, Legacy: !r.Level.Has(level.Second)})
+	h.inbox.put(core.Link{Peer: r.UUID, State: s, Arbitrator: r.Host == 0})
 }
 
 // Run drives all groups until ctx ends. When it returns, all its goroutines have exited, all state

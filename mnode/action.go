@@ -111,7 +111,6 @@ func (m *Master) execute(ctx context.Context, a plan.Action) (after func(), err 
 		m.updateFacts(func(f *plan.Facts) { f.ChangeRequestedAt[a.Group] = time.Now() })
 		return nil, m.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
 	case plan.Transfer:
-		m.updateFacts(func(f *plan.Facts) { f.TransferRequestedAt[a.Group] = time.Now() })
 		return nil, m.executor.Transfer(ctx, a.Leader, a.Group, a.To)
 	case plan.BalanceLeader:
 		m.updateFacts(func(f *plan.Facts) { f.Balance.RecordTransfer(time.Now(), a) })

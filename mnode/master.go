@@ -130,7 +130,7 @@ func (m *Master) newFacts() plan.Facts {
 		Hosts: map[id.Host]plan.ReceivedReport{}, Enrolled: map[plan.Enrollment]bool{}, Retired: map[plan.Enrollment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]plan.ArbitratorResponse{}, Linked: map[id.UUID]bool{},
 		ChangeRequestedAt: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{DelayUnit: m.cfg.BalanceInterval},
-		TransferRequestedAt: map[id.Group]time.Time{}, ArbitratorFull: map[plan.Enrollment]bool{}, DefinitionResults: map[plan.DefinitionStep]*meta.Error{},
+		ArbitratorFull: map[plan.Enrollment]bool{}, DefinitionResults: map[plan.DefinitionStep]*meta.Error{},
 	}
 }
 
@@ -280,7 +280,7 @@ func (m *Master) Facts() plan.Facts {
 	defer m.mu.Unlock()
 	f := m.mu.facts
 	f.Hosts, f.RefusedJoins, f.ChangeRequestedAt = maps.Clone(f.Hosts), maps.Clone(f.RefusedJoins), maps.Clone(f.ChangeRequestedAt)
-	f.TransferRequestedAt, f.DefinitionResults = maps.Clone(f.TransferRequestedAt), maps.Clone(f.DefinitionResults)
+	f.DefinitionResults = maps.Clone(f.DefinitionResults)
 	f.Enrolled, f.Retired, f.ArbitratorFull = maps.Clone(f.Enrolled), maps.Clone(f.Retired), maps.Clone(f.ArbitratorFull)
 	f.Linked = map[id.UUID]bool{}
 	return f

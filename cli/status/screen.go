@@ -164,20 +164,15 @@ func (p *page) printHealth(s *client.Status) {
 	}
 	p.printAnswer("data", s.Mode+" for "+since, h.Data)
 
-	switch {
-	case h.SwitchOff.Level == "":
-		p.Field("may fail", "unknown, because that host runs release 0.1.0: ask tnode safe")
-	case len(h.MayStop) == 0:
+	if len(h.MayStop) == 0 {
 		p.printAnswer("may fail", "nothing", h.SwitchOff)
-	default:
+	} else {
 		p.Field("may fail", h.SwitchOff.Text)
 	}
 
-	switch h.Arriving.Level {
-	case "": // release 0.1.0
-	case client.LevelWarning:
+	if h.Arriving.Level == client.LevelWarning {
 		p.printAnswer("arriving", strings.ToLower(h.Arriving.Title), h.Arriving)
-	default:
+	} else {
 		p.Field("arriving", h.Arriving.Text)
 	}
 }

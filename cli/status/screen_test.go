@@ -128,7 +128,6 @@ func TestScreen(t *testing.T) {
 				})
 			}
 		}},
-		{"older_host", func(s *client.Status) { s.Health = client.Health{} }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := healthyStatus()

@@ -146,7 +146,7 @@ type Status struct {
 	// unless this host leads and was refused.
 	Refusal peer.Refusal `json:",omitzero"`
 	// Unanswered is how long a response from the arbitrator has been overdue. It is zero
-	// unless this host leads. Only hosts of release 0.1.0 read it.
+	// unless this host leads. It is part of the report format, but nothing depends on it.
 	Unanswered time.Duration `json:",omitzero"`
 	// Blocked is set if this host leads and refuses writes with ErrOneCopy.
 	Blocked bool `json:",omitzero"`

@@ -144,10 +144,3 @@ func (l *link) hostState(now time.Duration) (state peer.HostState) {
 	}
 	return state
 }
-
-// handleDiskReport answers a host of release 0.1.0, which leaves a bad disk only for a host that responds.
-func (m *Machine) handleDiskReport(from id.UUID) {
-	if m.diskCondition() == peer.DiskGood && !m.disk.hung && !m.stopping {
-		m.out.send(from, peer.Beats, peer.Message{Kind: peer.KindDiskResponse, SyncTime: max(m.state.SyncTime, 1)})
-	}
-}

@@ -18,9 +18,9 @@ func avoidsFullDisk(cl *cluster, a, b *host) bool {
 	return a.m.groups[2].term == term
 }
 
-// answersDiskReport is the scenario of the two messages with which release 0.1.0 compares disks.
-func answersDiskReport(cl *cluster, a, b *host) bool {
-	b.inbox = append(b.inbox, Received{From: a.uuid, Messages: cl.wire([]peer.Message{{Kind: peer.KindDiskReport}})})
+// learnsWitnessSync is the scenario of KindDiskResponse.
+func learnsWitnessSync(cl *cluster, a, b *host) bool {
+	a.inbox = append(a.inbox, Received{From: b.uuid, Messages: cl.wire([]peer.Message{{Kind: peer.KindDiskResponse, SyncTime: time.Second}})})
 	cl.settle()
 	return a.m.peer(b.uuid).witnessSync > 0
 }

@@ -37,7 +37,6 @@ type (
 		State peer.LinkState
 		// These fields describe the peer if State is peer.LinkUp.
 		Arbitrator bool
-		Legacy     bool // it runs release 0.1.0, which knows neither probes nor host states
 	}
 
 	// Written reports that every Write up to and including Seq is durable.

@@ -35,7 +35,6 @@ type link struct {
 
 	connected   bool           // according to the last Link event
 	changedAt   time.Duration  // the time of that event
-	legacy      bool           // it runs release 0.1.0
 	probe       prober         // see probe.go
 	witnessSync time.Duration  // the sync time that an arbitrator has last reported
 	state       peer.HostState // the state that a data host has last announced
@@ -98,7 +97,6 @@ func (m *Machine) linkChanged(e Link) {
 	}
 	switch e.State {
 	case peer.LinkUp:
-		l.legacy = e.Legacy
 		l.probe.arbitrator = e.Arbitrator
 		if !slices.Contains(m.probed, e.Peer) {
 			m.probed = append(m.probed, e.Peer)

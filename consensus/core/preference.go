@@ -214,10 +214,3 @@ func (m *Machine) preferLeaders() {
 func (m *Machine) keepsUp(g *group, r id.Replica) bool {
 	return m.responsive(g, r) && g.match(r) >= max(g.commitBefore, g.termStart)
 }
-
-// declinesTransfer reports whether to refuse a leader transfer with the given message context. A
-// leader of release 0.1.0 does not know the condition of this host's disk.
-func (m *Machine) declinesTransfer(from id.UUID, context []byte) bool {
-	optional := len(context) == 1 && Cause(context[0]).optional()
-	return optional && m.peer(from).legacy && m.diskCondition() != peer.DiskGood
-}

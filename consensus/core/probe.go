@@ -104,10 +104,6 @@ func (m *Machine) probeLinks() {
 func (m *Machine) sendProbe(u id.UUID, l *link) {
 	p := &l.probe
 	msg := peer.Message{Kind: peer.KindProbe, Ping: peer.Ping{At: m.now}}
-	if l.connected && l.legacy { // it cannot answer, so the connection must suffice
-		m.handleProbeReply(u, &msg)
-		return
-	}
 	class := peer.Beats
 	retry := rate.Backoff{Min: time.Second, Max: 2 * time.Second}
 	if !p.arbitrator {
@@ -187,7 +183,7 @@ type HostHealth struct {
 	// Unfit is the reason why this host cannot be relied on, phrased to follow the host's
 	// name. It is empty if the host is healthy.
 	Unfit string `json:",omitempty"`
-	// Links describes the links to other machines. It is nil only if it comes from release 0.1.0.
+	// Links describes the links to other machines.
 	Links map[id.UUID]LinkHealth `json:",omitzero"`
 
 	// The shell sets these fields.

@@ -63,8 +63,7 @@ var kindScenarios = map[peer.Kind]scenario{
 		cl.settle()
 		return a.m.refusedRecently(a.m.groups[2], 2)
 	},
-	peer.KindDiskReport:   answersDiskReport,
-	peer.KindDiskResponse: answersDiskReport,
+	peer.KindDiskResponse: learnsWitnessSync,
 	peer.KindHostState:    avoidsFullDisk,
 	peer.KindProbe:        probesPass,
 	peer.KindProbeReply:   probesPass,

@@ -38,8 +38,6 @@ func (m *Machine) receive(e Received) {
 			}
 		case peer.KindBeacon:
 			m.heardBeacon(e.From)
-		case peer.KindDiskReport:
-			m.handleDiskReport(e.From)
 		case peer.KindDiskResponse:
 			l.witnessSync = msg.SyncTime
 		case peer.KindHostState:
@@ -168,7 +166,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		m.detectSplitVote(g, r)
 	case raftpb.MsgPreVote, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 	case raftpb.MsgTimeoutNow:
-		if !g.servesSoon(m.now) || m.declinesTransfer(from, r.GetContext()) {
+		if !g.servesSoon(m.now) {
 			m.out.send(from, peer.Beats, peer.Message{
 				Kind: peer.KindUnready, Group: g.id, From: g.self, To: msg.From, Term: id.Term(r.GetTerm()),
 			})

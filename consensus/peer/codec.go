@@ -131,7 +131,7 @@ func appendSizedBody(dst []byte, m *Message) []byte {
 	switch m.Kind {
 	case KindHostHeartbeat, KindHostHeartbeatAck:
 		return appendHeartbeats(dst, m)
-	case KindDiskReport, KindDiskResponse:
+	case KindDiskResponse:
 		return binary.AppendUvarint(dst, uint64(m.SyncTime))
 	case KindProbe, KindProbeReply:
 		dst = binary.AppendUvarint(dst, uint64(m.Ping.At))
@@ -236,7 +236,7 @@ func (d *decoder) sizedBody(m *Message) {
 	switch m.Kind {
 	case KindHostHeartbeat, KindHostHeartbeatAck:
 		body.heartbeats(m)
-	case KindDiskReport, KindDiskResponse:
+	case KindDiskResponse:
 		m.SyncTime = body.duration()
 	case KindProbe, KindProbeReply:
 		m.Ping.At = body.duration()

@@ -96,7 +96,6 @@ func samples() (names []string, msgs []Message) {
 		{Group: 1, Leader: 1, Witness: 3, Term: 6, Commit: 1000}, {Group: 300, Leader: 2, Witness: 4, Term: 2, Idle: true},
 	}})
 	add("host heartbeat ack", Message{Kind: KindHostHeartbeatAck, Heartbeats: []Heartbeat{{Group: 1, Leader: 1, Witness: 3, Term: 6}}})
-	add("disk report", Message{Kind: KindDiskReport, SyncTime: 150e6})
 	add("disk response", Message{Kind: KindDiskResponse, SyncTime: 2e6})
 	add("version", Message{Kind: KindVersion, Version: "0.1.0"})
 	add("storage", Message{Kind: KindStorage, Storage: mounts.Memory})

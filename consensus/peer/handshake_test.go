@@ -15,6 +15,7 @@ import (
 
 // helloOf returns h with the public key of directory n.
 func helloOf(n byte, h hello) hello {
+	h.level = max(h.level, level.Newest)
 	h.identityKey = [32]byte(keyOf(n).private().PublicKey().Bytes())
 	return h
 }

@@ -28,6 +28,8 @@ var (
 	errVersion = errors.New("the peer uses a different protocol version")
 )
 
+const versionRemedy = "a rolling upgrade cannot skip a release; install the one in between first, or stop all machines and upgrade them together"
+
 const (
 	wireVersion = 3
 	maxHello    = 512
@@ -58,7 +60,7 @@ var verdictTexts = map[verdict]string{
 	verdictMember:          "member",
 	verdictUnauthenticated: "unauthenticated peer",
 	verdictIntroduce:       "cluster is not enrolled at the arbitrator",
-	verdictVersion:         "uses a different protocol version",
+	verdictVersion:         "uses a different protocol version: " + versionRemedy,
 	verdictOtherCluster:    "belongs to another cluster",
 	verdictNoCluster:       "belongs to no cluster yet",
 	verdictOtherUUID:       "another data directory answers at this address",
@@ -144,7 +146,10 @@ func readHello(r io.Reader) (h hello, raw []byte, err error) {
 	if n < helloFixed {
 		return h, nil, fmt.Errorf("invalid hello length: %d bytes", n)
 	}
-	return parseHello(raw[8:]), raw, nil
+	if h = parseHello(raw[8:]); !h.level.Has(level.OldestPeer) {
+		return h, raw, fmt.Errorf("%w: %s", errVersion, versionRemedy)
+	}
+	return h, raw, nil
 }
 
 // parseHello reads a body of at least helloFixed bytes.

@@ -53,15 +53,12 @@ const (
 	KindRecoveryResponse Kind = 17 // RecoveryResponse: response to KindRecoveryRequest
 	KindBeacon           Kind = 18 // the sender leads the mnode; sent only in a cluster with several sites (S7)
 
-	// From here on, a body starts with its length, so that a receiver can skip an unknown kind.
+	// From here on, a body starts with its length, so that a receiver can skip an unknown kind. Release 0.1.0 used 21.
 
 	KindHostHeartbeat    Kind = 19 // Heartbeats, Lease: a host's leaders to the arbitrator (R49)
 	KindHostHeartbeatAck Kind = 20 // Heartbeats: those that the arbitrator accepts, without their Commit
-	KindDiskReport       Kind = 21 // SyncTime: a host of release 0.1.0 asks for the sync time of another
-	KindDiskResponse     Kind = 22 // SyncTime: the response of a host with a good disk; from an arbitrator, a vote waits for its disk (R47)
+	KindDiskResponse     Kind = 22 // SyncTime: from an arbitrator; a vote waits for its disk (R47)
 	KindVersion          Kind = 23 // Version: host to arbitrator, once per connection; the Net itself sends and consumes it
-
-	// Release 0.1.0 skips these kinds.
 
 	KindStorage    Kind = 24 // Storage, unless it is durable: arbitrator to host, otherwise like KindVersion
 	KindProbe      Kind = 25 // Ping.At, PaddingBytes: tests a link with a large frame, and an arbitrator's disk (R48)
@@ -91,7 +88,7 @@ type Message struct {
 	Ping    Ping     // KindPing; echoed in KindPong
 
 	Heartbeats   []Heartbeat    // KindHostHeartbeat, KindHostHeartbeatAck
-	SyncTime     time.Duration  // KindDiskReport, KindDiskResponse, KindProbeReply
+	SyncTime     time.Duration  // KindDiskResponse, KindProbeReply
 	PaddingBytes int            // KindProbe, KindProbeReply: the number of zero bytes that follow
 	State        HostState      // KindHostState
 	Version      string         // KindVersion

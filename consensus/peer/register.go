@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 )
 
@@ -31,7 +30,7 @@ func (n *Net) serve(c *conn) {
 // previous secret. After such a handshake, register sets link.renew, so that the link dials again
 // to prove the new secret.
 func (n *Net) register(c *conn) bool {
-	if c.class == Beats && n.cfg.Storage != mounts.Durable && c.remote.Level.Has(level.Second) {
+	if c.class == Beats && n.cfg.Storage != mounts.Durable {
 		c.push([]Message{{Kind: KindStorage, Storage: n.cfg.Storage}}) // the queue is still empty, so it has room
 	}
 	n.mu.Lock()
@@ -82,7 +81,7 @@ func (n *Net) register(c *conn) bool {
 // If the queue is full, the next SetPeers tries again.
 func (l *link) sendNameLocked() {
 	c := l.conns[Beats]
-	if c == nil || l.peer == nil || !c.remote.Level.Has(level.Second) {
+	if c == nil || l.peer == nil {
 		return
 	}
 	name := l.peer.ClusterName

@@ -28,6 +28,9 @@ const (
 // Newest is the highest level that this program supports.
 const Newest = Third
 
+// OldestPeer is the level of the oldest program that this one connects to: the previous release.
+const OldestPeer = Second
+
 // Max is the highest level that the handshake between hosts can encode.
 const Max Level = 127
 

@@ -1,12 +1,11 @@
 package plan
 
 import (
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -22,30 +21,14 @@ func drainedPair(t *testing.T, n id.Host) *testCluster {
 	return w
 }
 
-// Only a leader of release 0.1.0 needs a request.
 func TestDrainSkipsHostThatCannotLead(t *testing.T) {
-	for _, c := range []struct {
-		name      string
-		asked     time.Duration // time since the last, unsuccessful transfer request
-		found     alarm.Code
-		transfers int
-	}{
-		{"asked just now", time.Second, "", 0},
-		{"asked a while ago", drainRetryInterval, "", 1},
-		{"damaged", time.Hour, alarm.DiskDamaged, 0},
-		{"full", time.Hour, alarm.DiskFull, 0},
-		{"nearly full", time.Hour, alarm.DiskNearlyFull, 1},
-	} {
+	for found, stuck := range map[alarm.Code]bool{alarm.DiskDamaged: true, alarm.DiskFull: true, alarm.DiskNearlyFull: false} {
 		w := drainedPair(t, 1)
-		w.facts.TransferRequestedAt = map[id.Group]time.Time{id.Mnode: w.now.Add(-c.asked)}
-		leader := w.facts.Hosts[1]
-		leader.Report.Level = level.First
-		w.facts.Hosts[1] = leader
 		other := w.facts.Hosts[2]
-		other.Report.Findings = []alarm.Finding{{Code: c.found}}
+		other.Report.Findings = []alarm.Finding{{Code: found}}
 		w.facts.Hosts[2] = other
-		if actions, tasks := Next(w.now, w.v, &w.facts); len(actions) != c.transfers || len(tasks) != 1 {
-			t.Errorf("%s: got %v and %v, want %d transfers and a task", c.name, actions, tasks, c.transfers)
+		if _, tasks := Next(w.now, w.v, &w.facts); len(tasks) != 1 || strings.Contains(tasks[0].Waiting, "no other replica") != stuck {
+			t.Errorf("%s: got %v", found, tasks)
 		}
 	}
 }

@@ -56,8 +56,6 @@ type Facts struct {
 	FirstSeen map[id.UUID]time.Time
 	// ChangeRequestedAt is when this master last requested a membership change of each group.
 	ChangeRequestedAt map[id.Group]time.Time
-	// TransferRequestedAt is when this master last requested a leader transfer of each group.
-	TransferRequestedAt map[id.Group]time.Time
 	// Linked holds the connection state of former arbitrators and of the old directories of
 	// dnodes that are being restored.
 	Linked map[id.UUID]bool
@@ -87,7 +85,6 @@ func (f *Facts) Prune(now time.Time, v *meta.View) {
 		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return removed(e.Group) && !retiring(e) })
 	}
 	maps.DeleteFunc(f.ChangeRequestedAt, func(n id.Group, _ time.Time) bool { return removed(n) })
-	maps.DeleteFunc(f.TransferRequestedAt, func(n id.Group, _ time.Time) bool { return removed(n) })
 	gone := func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || d.Dropped }
 	maps.DeleteFunc(f.Hosts, func(n id.Host, _ ReceivedReport) bool { return gone(n) })
 	maps.DeleteFunc(f.RefusedJoins, func(n id.Host, _ time.Time) bool { return gone(n) })

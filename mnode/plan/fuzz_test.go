@@ -22,7 +22,7 @@ func FuzzReport(f *testing.F) {
 		command.Envelope{At: t0, Command: c}.Apply(v, id.Index(i)+2, 1)
 	}
 	for _, r := range []Report{
-		{Dnode: 2, UUID: uuidB, EndPoint: "b:6030", Boot: 1, Clock: t0, Settings: map[string]string{"timezone": "UTC"}},
+		{Dnode: 2, UUID: uuidB, EndPoint: "b:6030", Boot: 1, Settings: map[string]string{"timezone": "UTC"}},
 		{Dnode: 1, UUID: uuidA, Arbitrator: uuidW, Done: 9, Groups: []GroupReport{{Status: consensus.Status{
 			Group: id.Mnode, Self: 1, Formed: true, Role: consensus.RoleMaster, Leader: uuidA, Term: 3, Last: 9, Applied: 9,
 			Members: []consensus.MemberStatus{{Member: consensus.Member{Replica: 1, UUID: uuidA}}, {Member: consensus.Member{Replica: 2, UUID: uuidB, Learner: true}}},

@@ -53,36 +53,15 @@ type Report struct {
 	SpareSecret uint32  `json:",omitempty"`
 	// History holds the leader changes that the host has observed and that its View lacks.
 	History consensus.History `json:",omitzero"`
-	// Clock is the host's wall clock time when it made the report. Only release 0.1.0 reads it.
-	Clock time.Time
 	// Findings are local problems that only the host itself can detect.
 	Findings []alarm.Finding `json:"Found,omitempty"`
 	Scrub    Scrub           `json:",omitzero"`
 	Quota    Quota           `json:",omitzero"` // limits on replicas and catalog memory
 	// PinnedSplits are the epochs of the splits whose old vgroups the host's queries still read.
 	PinnedSplits []uint64 `json:",omitempty"`
-	// Health holds the results of its background probes. Use HostHealth to read it.
+	// Health holds the results of its background probes.
 	Health core.HostHealth `json:",omitzero"`
 	DiskPressure
-}
-
-// HostHealth returns r.Health. For a host of release 0.1.0, which runs no probes, it derives that from
-// the host's connections and findings.
-func (r *Report) HostHealth(v *meta.View) core.HostHealth {
-	if r.Health.Links != nil {
-		return r.Health
-	}
-	passed := core.LinkHealth{Result: core.ProbePassed}
-	h := core.HostHealth{Links: map[id.UUID]core.LinkHealth{r.Arbitrator: passed, r.Spare: passed}}
-	for _, d := range v.CurrentDnodes() {
-		h.Links[d.UUID] = passed
-		for _, f := range r.Findings {
-			if f.Code == alarm.Diverged && f.Object == meta.MachineName(d.ID) {
-				h.Diverged = d.UUID
-			}
-		}
-	}
-	return h
 }
 
 // Reaches reports whether the host is connected to u, its arbitrator or the spare, and its probes

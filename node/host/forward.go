@@ -13,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -121,7 +120,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 			if !ok {
 				break
 			}
-			reply, err := h.tryAuthorized(ctx, target, g, s.methodFor(target, method), body)
+			reply, err := h.tryAuthorized(ctx, target, g, s.methodFor(method), body)
 			if err == nil {
 				h.inflight.SetLeader(g, target)
 				return reply, nil
@@ -198,11 +197,8 @@ type leaderSearch struct {
 }
 
 // methodFor returns the method for the next attempt.
-func (s *leaderSearch) methodFor(target id.UUID, method string) string {
+func (s *leaderSearch) methodFor(method string) string {
 	if !s.mayHaveRun || s.h.handlers.get(method+rpc.Resent) == nil {
-		return method
-	}
-	if target != s.h.Self() && !s.h.View().Level.Has(level.Second) {
 		return method
 	}
 	return method + rpc.Resent

@@ -197,11 +197,7 @@ func (h *Host) fenceGroup(ctx context.Context, g meta.Group, informed map[id.UUI
 		return true
 	}
 	for _, m := range slices.DeleteFunc(members, uninformed) {
-		_, err := h.try(ctx, m.UUID, g.ID, methodFence, nil)
-		if errors.Is(err, peer.ErrNoMethod) { // release 0.1.0
-			_, err = h.try(ctx, m.UUID, g.ID, methodLeads, nil)
-		}
-		if err == nil {
+		if _, err := h.try(ctx, m.UUID, g.ID, methodFence, nil); err == nil {
 			return true
 		}
 	}

@@ -106,11 +106,7 @@ func (h *Host) report(ctx context.Context) error {
 			return nil
 		}
 	}
-	format := reportcodec.BinaryFirst
-	if h.View().Level.Has(level.Second) {
-		format = reportcodec.Binary
-	}
-	answer, err := h.sendReport(ctx, format, r)
+	answer, err := h.sendReport(ctx, r)
 	if err != nil {
 		return fmt.Errorf("report: %w", err)
 	}
@@ -118,9 +114,9 @@ func (h *Host) report(ctx context.Context) error {
 	return nil
 }
 
-// sendReport sends r to the mnode leader in the given format, and returns the response.
-func (h *Host) sendReport(ctx context.Context, format reportcodec.Format, r plan.Report) (mnode.ReportResponse, error) {
-	body, err := reportcodec.EncodeReport(format, r)
+// sendReport sends r to the mnode leader, and returns the response.
+func (h *Host) sendReport(ctx context.Context, r plan.Report) (mnode.ReportResponse, error) {
+	body, err := reportcodec.EncodeReport(reportcodec.Binary, r)
 	if err != nil {
 		return mnode.ReportResponse{}, err
 	}
@@ -183,7 +179,7 @@ func (h *Host) Report() plan.Report {
 	r := plan.Report{
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.SecretNumber,
-		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
+		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index,
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL, Labels: h.cfg.Labels, Health: h.groups.Health(),
 	}
 	if h.View().History.Number < h.record.History().Number {

@@ -108,7 +108,6 @@ func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *sou
 	}
 	// Without StrictText, "site = 0" would match every site that does not start with a number.
 	env := &expr.Env{Time: r.Time, Precision: src.Vnode.Precision(), Memory: m, Database: r.Database, Cancelled: exec.CancelCheck(ctx), StrictText: true}
-	env.LegacyTypes = e.legacyTypes()
 	w, err := queryplan.Where(q.Where, env, &queryplan.Table{Name: q.Table, Schema: src.declaration()}, func(where sql.Expr, scope expr.Scope) error {
 		return checkBoolean(env, where, scope)
 	})

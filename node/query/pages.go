@@ -12,7 +12,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
@@ -76,13 +75,10 @@ func (e *Engine) slicesFor(groups []id.Group) int {
 	return max(1, min(e.cpu.Slots()/len(groups), tables/minSliceTables, route.MaxSlices))
 }
 
-// legacyTypes returns expr.Env.LegacyTypes for a new statement.
-func (e *Engine) legacyTypes() bool { return !e.cluster.View().Level.Has(level.Second) }
-
 func (s *selection) pageRequest(fragment *sql.Select) route.PageRequest {
 	return route.PageRequest{
 		Fragment: fragment, Time: s.env.Time, User: s.env.User, Database: s.env.Database,
-		Duration: min(s.config.PageDuration, s.config.MaxWait/8), Slices: 1, LegacyTypes: s.env.LegacyTypes,
+		Duration: min(s.config.PageDuration, s.config.MaxWait/8), Slices: 1,
 		TagHint: s.tagHint,
 	}
 }
@@ -167,7 +163,7 @@ func (s *selection) forwardPage(ctx context.Context, m *alloc.Allocator, g id.Gr
 	buffers := m.Fork(ctx)
 	defer buffers.Release()
 	buffers.Charge(2 * int64(r.Bytes+s.running.textBytes)) // twice: encoded and decoded
-	request := r.Encode(s.cluster.View().Level)
+	request := r.Encode()
 	leave, err := s.enterForwarding(ctx, s.session.Account())
 	if err != nil {
 		return nil, err
@@ -226,20 +222,12 @@ func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, 
 	planMemory := m.Fork(ctx)
 	defer planMemory.Release()
 	env := &expr.Env{Time: r.Time, User: r.User, Database: r.Database, Memory: planMemory, Cancelled: exec.CancelCheck(ctx)}
-	env.LegacyTypes = r.LegacyTypes
 	if r.Fragment.From.Table.Database == sql.InformationSchema {
 		p, err := catalogPage(ctx, m, v, env, r)
 		return p, causeOr(ctx, err)
 	}
 	env.Precision = v.Precision()
-	p, err := retryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
-	if err == nil && !e.cluster.View().Level.Has(level.Second) {
-		p.Horizon = 0
-		if p.Next != nil {
-			p.Next.Tables = route.TableSet{}
-		}
-	}
-	return p, err
+	return retryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
 }
 
 // tablePage compiles a fragment with the current schema of its table, and runs it.

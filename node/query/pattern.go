@@ -138,9 +138,6 @@ type member struct {
 
 // lookUpPattern is lookUp for a pattern.
 func (s *selection) lookUpPattern(ctx context.Context, pattern sql.TableName) (*plan.Table, sql.Precision, error) {
-	if s.env.LegacyTypes {
-		return nil, 0, sql.UnsupportedUse("a database pattern during an upgrade", "upgrade all hosts first, or use UNION ALL")
-	}
 	members, err := s.findMembers(ctx, pattern)
 	if err != nil {
 		return nil, 0, err

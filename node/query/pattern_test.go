@@ -398,8 +398,6 @@ func TestMisplacedPatterns(t *testing.T) {
 	h.create(t, "ship_*", 1, "ms", "CREATE TABLE $.pumps (ts TIMESTAMP, flow INT)", "INSERT INTO $.pumps VALUES (NOW, 9)") // by release 0.1.0
 	h.script(t, "root", `SELECT flow FROM "ship_*".pumps => 9`)
 	h.script(t, "nobody", `SELECT flow FROM "ship_*".pumps => Permission denied...`)
-	h.change(func(v *meta.View) { v.Level = level.First })
-	h.script(t, "root", `SELECT flow FROM "*".pumps => a database pattern during an upgrade is not supported...`)
 }
 
 func TestPatternReadsOnlySelectedDatabases(t *testing.T) {

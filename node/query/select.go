@@ -88,7 +88,7 @@ func (s *selection) execute(ctx context.Context, text string, w *memory.Work, sh
 		result.memory = alloc.From(ctx, share)
 		s.env = expr.Env{
 			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database,
-			Cancelled: exec.CancelCheck(ctx), Memory: result.memory, LegacyTypes: s.legacyTypes(),
+			Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
 		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
 			return sql.Locate(err, text)

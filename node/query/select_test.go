@@ -18,7 +18,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -34,7 +33,7 @@ func encodedPageRequest(t *testing.T, fragment string, after *route.Position) []
 	if err != nil {
 		t.Fatal(err)
 	}
-	return (&route.PageRequest{Fragment: q, Time: sql.TimeContext{Zone: time.UTC}, After: after, Bytes: route.MaxPageBytes, Duration: time.Hour}).Encode(level.Newest)
+	return (&route.PageRequest{Fragment: q, Time: sql.TimeContext{Zone: time.UTC}, After: after, Bytes: route.MaxPageBytes, Duration: time.Hour}).Encode()
 }
 
 // fillRandomly adds tables to st whose timestamps collide and have long gaps.
@@ -128,19 +127,14 @@ func TestRowsRead(t *testing.T) {
 
 // The leaders send the values of PERCENTILE by group, and not as rows that each have the group's keys.
 func TestPercentileIsGroupedAtLeaders(t *testing.T) {
-	host, e := newHostPair(t, 0, 1000)
+	_, e := newHostPair(t, 0, 1000)
 	const statement = "SELECT tbname, PERCENTILE(v, 95) FROM st PARTITION BY tbname"
-	var results [][]string
-	for _, l := range []level.Level{level.First, level.Second} {
-		host.view.Level = l
-		explained := strings.Join(run(t, e, "EXPLAIN "+statement), "\n")
-		if strings.Contains(explained, "Merge aggregates") != l.Has(level.Second) {
-			t.Errorf("at level %d:\n%s", l, explained)
-		}
-		results = append(results, run(t, e, statement))
+	if explained := strings.Join(run(t, e, "EXPLAIN "+statement), "\n"); !strings.Contains(explained, "Merge aggregates") {
+		t.Errorf("got\n%s", explained)
 	}
-	if !slices.Equal(results[0], results[1]) {
-		t.Errorf("got %v, want %v", results[1], results[0])
+	atCoordinator := strings.Replace(statement, "FROM st", "FROM (SELECT *, tbname FROM st LIMIT 1000000)", 1)
+	if got, want := run(t, e, statement), run(t, e, atCoordinator); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
@@ -247,32 +241,13 @@ func TestCountWithTagsOfOneTable(t *testing.T) {
 		SELECT COUNT(*), tbname, site FROM t PARTITION BY tbname => 2 t quay`)
 }
 
-// Until all hosts are upgraded, requests have the version of 0.1.0, which does not state the groups.
 func TestEmptyGroupsOnOtherHost(t *testing.T) {
-	s, _ := newHostPair(t, 0, 1)
-	var version byte
-	e := newEngine(Config{MaxWait: time.Minute}, spyCluster{s, func(body []byte) { version = body[0] }}, slog.New(slog.DiscardHandler))
-	for _, l := range []level.Level{level.First, level.Second} {
-		s.view.Level = l
-		got := run(t, e, "SELECT COUNT(*) FROM st WHERE v < 0 GROUP BY tbname")
-		if !slices.Equal(got, []string{"0", "0"}) || version != byte(l) {
-			t.Errorf("level %d: got %q with a request of version %d", l, got, version)
-		}
-		if got := run(t, e, "SELECT tbname FROM st WHERE v < 0 GROUP BY tbname"); len(got) > 0 {
-			t.Errorf("level %d: got %q, which have no matching rows", l, got)
-		}
+	_, e := newHostPair(t, 0, 1)
+	if got := run(t, e, "SELECT COUNT(*) FROM st WHERE v < 0 GROUP BY tbname"); !slices.Equal(got, []string{"0", "0"}) {
+		t.Errorf("got %q", got)
 	}
-}
-
-// Until all hosts are upgraded, the coordinator and the leaders use the types of 0.1.0.
-func TestTypesFollowLevel(t *testing.T) {
-	s, e := newHostPair(t, 0, 1)
-	const tenth = "IFNULL(CAST(v + 0.1 AS FLOAT), 0)"
-	for l, want := range map[level.Level]int{level.First: 0, level.Second: 2} {
-		s.view.Level = l
-		if got := run(t, e, "SELECT "+tenth+" FROM st WHERE "+tenth+" = 0.1"); len(got) != want {
-			t.Errorf("level %d: got %q, want %d rows", l, got, want)
-		}
+	if got := run(t, e, "SELECT tbname FROM st WHERE v < 0 GROUP BY tbname"); len(got) > 0 {
+		t.Errorf("got %q, which have no matching rows", got)
 	}
 }
 

@@ -2,7 +2,6 @@ package query
 
 import (
 	"context"
-	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -168,30 +167,16 @@ func (t *Task) read(ctx context.Context, s *selection, visit func(page *Result) 
 	return err
 }
 
-// planSampling returns the operators of Task.Sample. Below level.Second, a leader may run release 0.1.0.
-// All leaders then return rows, and the coordinator reduces them.
+// planSampling returns the operators of Task.Sample.
 func (s *selection) planSampling(t *plan.Table) (*exec.Node, error) {
 	fragment := *selectOf(s.parsed)
 	fragment.From = &sql.Source{Table: t.Name}
-	atLeaders := !s.env.LegacyTypes
-	if !atLeaders {
-		names := &sql.In{X: &sql.Ref{Name: "tbname"}}
-		for _, name := range s.sampling.Tables {
-			names.List = append(names.List, &sql.Literal{Value: text(name)})
-		}
-		fragment.Items = append(slices.Clip(fragment.Items), sql.Item{Expr: names.X})
-		fragment.Where = &sql.Binary{Op: sql.OpAnd, X: fragment.Where, Y: names}
-	}
 	leaf, err := plan.Leaf(&fragment, route.GroupsOfRows, &s.env, t.Schema)
-	if err == nil && atLeaders {
+	if err == nil {
 		err = samples.Attach(s.env.Memory, leaf, *s.sampling, s.env.Precision)
 	}
 	if err != nil {
 		return nil, err
 	}
-	root := exec.Gather(leaf, t.Open(&fragment, route.GroupsOfRows, leaf, false))
-	if atLeaders {
-		return root, nil
-	}
-	return samples.Reduce(root, *s.sampling, s.env.Precision), nil
+	return exec.Gather(leaf, t.Open(&fragment, route.GroupsOfRows, leaf, false)), nil
 }

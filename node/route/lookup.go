@@ -9,7 +9,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -201,14 +200,11 @@ func SuperTableName(t *catalog.Table) string {
 	return t.Stable.Name
 }
 
-// MethodMissing is the RPC method that HandleMissing serves. It requires level.Second.
+// MethodMissing is the RPC method that HandleMissing serves.
 const MethodMissing = "query.missing"
 
 // MissingTables asks the leader of g which of its tables do not exist.
-func (r *Router) MissingTables(ctx context.Context, db meta.Database, g id.Group, tables []string) (missing []string, err error) {
-	if !r.cluster.View().Level.Has(level.Second) {
-		return r.missingOneByOne(ctx, db, tables)
-	}
+func (r *Router) MissingTables(ctx context.Context, g id.Group, tables []string) (missing []string, err error) {
 	var body []byte
 	for _, name := range tables {
 		body = unpack.AppendPrefixed(body, name)
@@ -222,20 +218,6 @@ func (r *Router) MissingTables(ctx context.Context, db meta.Database, g id.Group
 	}
 	for i := range p.Rows {
 		missing = append(missing, p.Columns[0].Value(i).Text)
-	}
-	return missing, nil
-}
-
-// missingOneByOne is MissingTables for a leader that may run release 0.1.0.
-func (r *Router) missingOneByOne(ctx context.Context, db meta.Database, tables []string) (missing []string, err error) {
-	for _, name := range tables {
-		_, exists, err := r.fetchSuperTable(ctx, db, name)
-		if err != nil {
-			return nil, err
-		}
-		if !exists {
-			missing = append(missing, name)
-		}
 	}
 	return missing, nil
 }

@@ -6,7 +6,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -19,11 +18,11 @@ const MethodPage = "query.page"
 
 // The first byte of an encoded message.
 const (
-	pageVersion1 = 1
-	pageVersion2 = 2 // needs level.Second
+	pageVersion1 = 1 // a Page without a horizon
+	pageVersion2 = 2
 )
 
-// The first byte of the extension with which a request of version 2 may end.
+// The first byte of the extension with which a request may end.
 const (
 	withSampling = 1
 	withTagHint  = 2
@@ -45,7 +44,7 @@ type Position struct {
 	Time  int64 // a timestamp, or its bitwise complement in a descending scan
 	Span  int64 // the length of time that probably fills the page; zero if unknown
 
-	Tables TableSet // zero below level.Second
+	Tables TableSet
 }
 
 // TableSet lets every page of a scan read the same tables with the same tags.
@@ -78,8 +77,6 @@ const (
 type PageRequest struct {
 	Fragment *sql.Select // reads one table; its name includes the database
 	Groups   Groups
-	// LegacyTypes is that of the query's expr.Env. It is encoded as version 1, even if the level has risen since.
-	LegacyTypes bool
 	// Time, User and Database are those of the session, for functions such as NOW() and DATABASE().
 	Time           sql.TimeContext
 	User, Database string
@@ -87,10 +84,10 @@ type PageRequest struct {
 	Schema uint64
 	// Horizon, unless it is zero, is the TableSet.Horizon of a first page. Otherwise the leader chooses it.
 	Horizon uint64
-	// Sampling, if set, replaces the rows of the fragment. It excludes LegacyTypes.
+	// Sampling, if set, replaces the rows of the fragment.
 	Sampling *Sampling
 	TagHint  *TagHint // may be nil; it excludes Sampling
-	// Merged, if set, is the schema with which to compile the fragment. It excludes LegacyTypes, Sampling and TagHint.
+	// Merged, if set, is the schema with which to compile the fragment. It excludes Sampling and TagHint.
 	Merged *Schema
 
 	After    *Position     // nil for the first page
@@ -106,16 +103,16 @@ type Page struct {
 	Rows     int
 	Next     *Position // nil for the last page
 	RowsRead int64     // the stored rows that were evaluated
-	Horizon  uint64    // see TableSet; zero below level.Second, and for a system table
+	Horizon  uint64    // see TableSet; zero for a system table
 }
 
-// Encode returns the wire format of r in a cluster of level l. Sizes are in bytes, and other numbers
-// are uvarints. Version 1 ends after the position.
+// Encode returns the wire format of r. Sizes are in bytes, and other numbers
+// are uvarints.
 //
 //	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon [1 sampling | 2 tagHint | 3 merged]
 //	position = 0 | 1 key table time:8 span:8
-func (r *PageRequest) Encode(l level.Level) []byte {
-	b := []byte{pageVersion1}
+func (r *PageRequest) Encode() []byte {
+	b := []byte{pageVersion2}
 	for _, text := range []string{r.Fragment.String(), r.Time.Zone.String(), r.User, r.Database} {
 		b = unpack.AppendPrefixed(b, text)
 	}
@@ -124,10 +121,6 @@ func (r *PageRequest) Encode(l level.Level) []byte {
 		b = binary.AppendUvarint(b, n)
 	}
 	b = appendPosition(b, r.After)
-	if r.LegacyTypes || !l.Has(level.Second) {
-		return b
-	}
-	b[0] = pageVersion2
 	b = binary.AppendUvarint(b, uint64(r.Groups))
 	b = binary.AppendUvarint(b, r.Horizon)
 	switch {
@@ -180,19 +173,15 @@ func pageVersionOf(b []byte) byte {
 
 // DecodePageRequest decodes the output of PageRequest.Encode, and parses the fragment.
 func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
-	version := pageVersionOf(b)
-	r := NewReader(b, version)
+	r := NewReader(b, pageVersion2)
 	fragment, zone := r.Text(maxFragmentBytes), r.Text(MaxNameBytes)
 	q := &PageRequest{User: r.Text(MaxNameBytes), Database: r.Text(MaxNameBytes)}
 	q.Time.Now = time.Unix(0, int64(r.Uint64()))
 	q.Schema, q.Bytes, q.Duration = r.UpTo(math.MaxUint64), int(r.UpTo(MaxPageBytes)), time.Duration(r.UpTo(math.MaxInt64))
 	q.Slice, q.Slices, q.After = int(r.UpTo(MaxSlices)), int(r.UpTo(MaxSlices)), r.optionalPosition()
-	q.LegacyTypes = version == pageVersion1
-	if version == pageVersion2 {
-		q.Groups = Groups(r.UpTo(uint64(GroupsOfTables)))
-		q.Horizon = r.UpTo(math.MaxUint64)
-		r.optionalExtension(q)
-	}
+	q.Groups = Groups(r.UpTo(uint64(GroupsOfTables)))
+	q.Horizon = r.UpTo(math.MaxUint64)
+	r.optionalExtension(q)
 	if err := r.Finish(); err != nil {
 		return nil, err
 	}

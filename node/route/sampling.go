@@ -11,7 +11,7 @@ import (
 )
 
 // Sampling asks a leader for one point in each time window of a table, in place of the table's rows.
-// It needs level.Second. Package node/query/samples computes the points.
+// Package node/query/samples computes the points.
 type Sampling struct {
 	// Tables are the sorted names of the child tables to read.
 	Tables []string

@@ -3,7 +3,7 @@ package route
 import "github.com/tarbitrator/tarbitrator/internal/unpack"
 
 // TagHint allows a page of SELECT TAGS to omit tables, by the value of one tag or of one member of a JSON
-// tag. It does not require that: below level.Second, it does not reach another host.
+// tag. It does not require that.
 type TagHint struct {
 	Tag string
 	Key string // the member of a JSON tag; empty for other tags

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
@@ -122,11 +121,9 @@ func samplePageRequest() *PageRequest {
 }
 
 func TestPageFormat(t *testing.T) {
-	for l, name := range map[level.Level]string{level.First: "page_request.golden", level.Second: "page_request_v2.golden"} {
-		b := golden.CheckFormat(t, name, samplePageRequest().Encode(l))
-		if r, err := DecodePageRequest(b); err != nil || !bytes.Equal(r.Encode(l), b) {
-			t.Errorf("%s decoded as %+v, %v", name, r, err)
-		}
+	request := golden.CheckFormat(t, "page_request_v2.golden", samplePageRequest().Encode())
+	if r, err := DecodePageRequest(request); err != nil || !bytes.Equal(r.Encode(), request) {
+		t.Errorf("request decoded as %+v, %v", r, err)
 	}
 	b := golden.CheckFormat(t, "page.golden", samplePage().Encode())
 	if p, err := DecodePage(b); err != nil || !bytes.Equal(p.Encode(), b) {
@@ -149,7 +146,7 @@ func sampleExtensions() map[string]*PageRequest {
 
 func TestPageExtensionFormat(t *testing.T) {
 	for name, want := range sampleExtensions() {
-		got, err := DecodePageRequest(golden.CheckFormat(t, name, want.Encode(level.Second)))
+		got, err := DecodePageRequest(golden.CheckFormat(t, name, want.Encode()))
 		if err != nil || !reflect.DeepEqual(got.Sampling, want.Sampling) || !reflect.DeepEqual(got.TagHint, want.TagHint) || !reflect.DeepEqual(got.Merged, want.Merged) {
 			t.Errorf("%s decoded as %+v, %v", name, got, err)
 		}
@@ -157,7 +154,7 @@ func TestPageExtensionFormat(t *testing.T) {
 	for _, s := range []Sampling{{}, {Step: 1, Range: -1}, {Step: 1, First: math.MinInt64}, {Step: 1, Tables: []string{"b", "a"}}} {
 		r := samplePageRequest()
 		r.Sampling = &s
-		if _, err := DecodePageRequest(r.Encode(level.Second)); err == nil {
+		if _, err := DecodePageRequest(r.Encode()); err == nil {
 			t.Errorf("%+v was accepted", s)
 		}
 	}
@@ -175,10 +172,9 @@ func TestTableSetFormat(t *testing.T) {
 // FuzzPage checks that a decoded page or page request can be encoded and decoded again.
 func FuzzPage(f *testing.F) {
 	f.Add(samplePage().Encode())
-	f.Add(samplePageRequest().Encode(level.First))
-	f.Add(samplePageRequest().Encode(level.Second))
+	f.Add(samplePageRequest().Encode())
 	for _, r := range sampleExtensions() {
-		f.Add(r.Encode(level.Second))
+		f.Add(r.Encode())
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p, err := DecodePage(b); err == nil {
@@ -191,7 +187,7 @@ func FuzzPage(f *testing.F) {
 			if user != r.User {
 				t.Fatalf("PageRequestUser returned %q, want %q", user, r.User)
 			}
-			if _, err := DecodePageRequest(r.Encode(level.Newest)); err != nil {
+			if _, err := DecodePageRequest(r.Encode()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -147,13 +147,10 @@ func (f *fitter) change(list []sql.Statement) error {
 func (f *fitter) upgraded() bool { return f.w.config.View().Level.Has(level.Second) }
 
 func (f *fitter) naming() naming {
-	switch {
-	case f.db.ExactNames:
+	if f.db.ExactNames {
 		return ignoreLegacy
-	case f.upgraded():
-		return keepLegacy
 	}
-	return createLegacy
+	return keepLegacy
 }
 
 // plan fits points, which must be grouped by table. It returns their targets in order of name.
@@ -169,7 +166,7 @@ func (f *fitter) plan(points []*point) (list []*target, err error) {
 			table.superTable = t.name.Name
 			t.adapted = t.adapted || table.superTable != table.exactName
 			if table.superTable == table.legacyName {
-				t.naming = max(t.naming, keepLegacy)
+				t.naming = keepLegacy
 			}
 		}
 		t.add(f.chunk, p)
@@ -207,7 +204,7 @@ func (f *fitter) targetOf(table *chunkTable) (*target, error) {
 		if legacy.exists() && f.localParent(table.table) == table.legacyName {
 			return legacy, nil // a restore or a pipe has brought it from an older database
 		}
-	case legacy.stored.Super, exact.naming == createLegacy:
+	case legacy.stored.Super:
 		return legacy, nil
 	}
 	return exact, nil

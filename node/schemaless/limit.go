@@ -52,7 +52,7 @@ func (b *Batch) missingTables(ctx context.Context, db meta.Database, points []po
 		}
 	}
 	for g, tables := range byGroup {
-		some, err := b.w.config.Router.MissingTables(ctx, db, g, tables)
+		some, err := b.w.config.Router.MissingTables(ctx, g, tables)
 		if err != nil {
 			return nil, err
 		}

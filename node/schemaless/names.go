@@ -24,7 +24,6 @@ type naming uint8
 const (
 	ignoreLegacy naming = iota // the database has none
 	keepLegacy                 // existing ones stay in use
-	createLegacy               // they are also created, because a host may still run 0.1.0
 )
 
 var (
@@ -152,8 +151,7 @@ func (n naming) nameKeys(keys []string, list *fit.List, taken func(name string) 
 		if taken(legacy) && list.Kind() == "field" {
 			legacy = legacyName(legacy+"_field", fit.MaxNameBytes)
 		}
-		wanted := n == createLegacy || list.HasStored(legacy)
-		if wanted && legacy != "" && !taken(legacy) && !used[legacy] {
+		if list.HasStored(legacy) && legacy != "" && !taken(legacy) && !used[legacy] {
 			names[i], used[legacy] = legacy, true
 		}
 	}

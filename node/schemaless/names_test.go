@@ -42,7 +42,6 @@ func TestLegacyNames(t *testing.T) {
 	}{
 		{ignoreLegacy, "a.b x c.d e.f", "a_dot_b x__field c_dot_d e_dot_f"},
 		{keepLegacy, "a.b x c.d e.f", "a_b x_field c_dot_d e_dot_f"},
-		{createLegacy, "a.b x c.d e.f", "a_b x_field c_dot_d e_f"},
 		{keepLegacy, "a.b a_b x x_field", "a_dot_b a_b x__field x_field"},
 	} {
 		if got := strings.Join(tc.naming.nameKeys(strings.Fields(tc.keys), &s.Columns, s.Tags.Has), " "); got != tc.want {

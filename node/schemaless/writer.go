@@ -12,7 +12,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -182,9 +181,6 @@ func (w *Writer) Databases(s access.Session) (names []string) {
 // release 0.1.0 may have used the name in lower case.
 func (w *Writer) DatabaseName(name string) string {
 	view, lower := w.config.View(), strings.ToLower(name)
-	if !view.Level.Has(level.Second) {
-		return lower
-	}
 	if db, ok := view.Database(lower); ok && !db.ExactNames {
 		if _, ok := view.Database(name); !ok {
 			return lower

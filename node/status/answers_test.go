@@ -101,7 +101,6 @@ func TestHealth(t *testing.T) {
 		warning alarm.Code // the first
 	}{
 		{"healthy", func(*pairState) {}, "dnode 1, dnode 2, arbitrator", ""},
-		{"b runs 0.1.0", func(p *pairState) { p.b.Health, p.Level = core.HostHealth{}, 1 }, "dnode 1, dnode 2, arbitrator", ""},
 		{"b is drained", func(p *pairState) { p.Drain.Dnode = 2 }, "dnode 2", ""},
 		{"a is drained, and b dies", func(p *pairState) { p.Drain.Dnode = 1; p.dies() }, "", alarm.HostOffline},
 		{"b dies", (*pairState).dies, "", alarm.HostOffline},

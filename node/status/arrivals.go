@@ -7,7 +7,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
@@ -115,8 +114,6 @@ func (o Overview) arriving() client.Answer {
 		return good("Arriving", fmt.Sprintf("about %.0f rows per second; %s", rate, last))
 	case age < window:
 		return good("Arriving", last)
-	case !o.View.Level.Has(level.Second):
-		return notice("not_reported", "Unknown", "no recent rows through this host; hosts of release 0.1.0 do not report theirs")
 	case age == Never:
 		return notice("idle", "No recent rows", "no rows seen since this host started")
 	}

@@ -128,7 +128,7 @@ func (in *Inputs) markDiverged(hosts map[id.Host]hostStatus, links Links) {
 	diverged := map[id.UUID]bool{}
 	for _, host := range hosts {
 		if host.online {
-			diverged[host.report.HostHealth(in.View).Diverged] = true
+			diverged[host.report.Health.Diverged] = true
 		}
 	}
 	for _, d := range in.View.CurrentDnodes() {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -62,20 +62,6 @@ func TestFrozenHostStaysOfflineWithoutAMaster(t *testing.T) {
 	}
 }
 
-func TestDelayedReportIsNotClockSkew(t *testing.T) {
-	now := time.Now()
-	in := Inputs{
-		Now: now, View: &meta.View{Dnodes: []meta.Dnode{{ID: 2}}}, Interval: time.Second,
-		Reports: map[id.Host]mnode.RelayedReport{2: {Report: plan.Report{Clock: now.Add(-7 * time.Second)}}},
-		Stale:   func(id.UUID) bool { return false },
-		Gone:    func(id.UUID, time.Time) string { return "" },
-		Probed:  func(meta.Dnode) plan.Unready { return plan.Unready{} },
-	}
-	if got := in.hostStatuses()[2].clockOffset; got != 0 {
-		t.Errorf("its clock is off by %v", got)
-	}
-}
-
 // An outdated arbitrator blocks nothing, so its status row must point out the missing upgrade.
 func TestOlderArbitratorIsShown(t *testing.T) {
 	arb := meta.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
@@ -95,7 +81,7 @@ func TestOlderArbitratorIsShown(t *testing.T) {
 func TestDivergedHostIsOffline(t *testing.T) {
 	reports := map[id.Host]mnode.RelayedReport{
 		1: {Ago: time.Minute},
-		2: {Report: plan.Report{Findings: []alarm.Finding{{Code: alarm.Diverged, Object: "dnode 1"}}}},
+		2: {Report: plan.Report{Health: core.HostHealth{Diverged: id.UUID{1}}}},
 	}
 	for _, self := range []id.Host{2, 3} {
 		in := Inputs{

@@ -197,7 +197,7 @@ func Build(in *Inputs) Overview {
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
 		row.Space = spaceOf(hosts[d.ID].report)
 		if h := hosts[d.ID]; h.online {
-			row.Health = h.report.HostHealth(v)
+			row.Health = h.report.Health
 			if in.isRecent(h) {
 				o.recent = append(o.recent, h.report)
 			}

@@ -45,7 +45,7 @@ func (o Overview) withoutNewGroups() Overview {
 func (o Overview) healthReports() core.HealthReports {
 	reports := core.HealthReports{}
 	for _, r := range o.recent {
-		report := core.HealthReport{HostHealth: r.HostHealth(o.View), Routine: true, Groups: make(map[id.Group]core.GroupHealth, len(r.Groups))}
+		report := core.HealthReport{HostHealth: r.Health, Routine: true, Groups: make(map[id.Group]core.GroupHealth, len(r.Groups))}
 		for i := range r.Groups {
 			if g := &r.Groups[i]; g.Formed && g.Fault == "" {
 				report.Groups[g.Group] = core.GroupHealth{Status: g.Status}

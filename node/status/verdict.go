@@ -11,7 +11,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -245,9 +244,6 @@ func wantsFailover(v *meta.View, g meta.Group) bool {
 
 // addressObstacle returns why no remaining host could take a service address from the absent ones, or "".
 func addressObstacle(v *meta.View, reports core.HealthReports, absent []id.UUID) string {
-	if !v.Level.Has(level.Second) {
-		return "" // some hosts do not report their address
-	}
 	for _, u := range absent {
 		address := reports[u].ServiceAddress
 		if address == "" || reports[u].AddressProblem != "" {

@@ -117,7 +117,7 @@ func (m *master) round() {
 		m.term, m.facts = mnode.servingTerm, &plan.Facts{
 			NumOfMnodes: 3, Interval: statusInterval, MasterSince: now, Hosts: map[id.Host]plan.ReceivedReport{},
 			Enrolled: map[plan.Enrollment]bool{}, Retired: map[plan.Enrollment]bool{},
-			ChangeRequestedAt: map[id.Group]time.Time{}, TransferRequestedAt: map[id.Group]time.Time{},
+			ChangeRequestedAt: map[id.Group]time.Time{},
 		}
 	}
 	for _, h := range cl.hosts {
@@ -182,7 +182,6 @@ func (m *master) perform(leader *host, action plan.Action) {
 			h.post(core.ChangeMembers{Group: a.Group, Ticket: q.ticket, Change: a.Change})
 		}
 	case plan.Transfer:
-		m.facts.TransferRequestedAt[a.Group] = m.now()
 		if h := hostOf(a.Leader); leader.reaches(&h.box) {
 			h.post(core.Transfer{Group: a.Group, To: a.To})
 		}

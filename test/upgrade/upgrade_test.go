@@ -39,6 +39,22 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
 	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, first, before, now) })
 	t.Run("sink last", func(t *testing.T) { upgradeSinkLast(t, first, before, now) })
+	t.Run("skipped release", func(t *testing.T) { skipRelease(t, first, now) })
+}
+
+// skipRelease checks that a host which has skipped a release is refused with the remedy, while the other
+// machines keep serving. Upgrading those too loses nothing.
+func skipRelease(t *testing.T, first, now string) {
+	c := newCluster(t, first)
+	a, b := c.Hosts[0], c.Hosts[1]
+	restartWith(b, now)
+	b.AwaitLog("a rolling upgrade cannot skip a release")
+	programs.Query(t, programs.Dial(t, a), "INSERT INTO d.t VALUES (NOW, 1)")
+	restartWith(a, now)
+	restartWith(c.Arbitrator, now)
+	c.awaitHealthy()
+	c.awaitText("SELECT COUNT(*) FROM d.t", "[[1]]")
+	c.compareDigests()
 }
 
 // upgradeArbitratorFirst follows the guide. Each version leads the other for a while. A downgrade

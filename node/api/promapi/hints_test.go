@@ -31,15 +31,12 @@ func TestHintedReadsMatchUnhinted(t *testing.T) {
 	for seed := range *seeds {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			g := generator{rand.New(rand.NewPCG(seed, 0))}
-			l, config := level.Newest, query.Config{}
-			switch seed % 3 {
-			case 1:
+			config := query.Config{}
+			if seed%3 == 1 {
 				config.PageDuration = time.Nanosecond // a page ends wherever it can
-			case 2:
-				l = level.First
 			}
 			precision := []string{"ms", "ns"}[seed%2]
-			pair := newTestPair(t, l, precision, config)
+			pair := newTestPair(t, level.Newest, precision, config)
 			stored := g.fill(t, pair, precision)
 			withPoints := 0
 			const queries = 200

@@ -18,23 +18,21 @@ import (
 // TestListsOfShortLivedSeries has many tables for each label value, of which few have a sample in a range.
 // The leaders omit most tables, also after new ones have been added to those in their dictionaries.
 func TestListsOfShortLivedSeries(t *testing.T) {
-	for _, l := range []level.Level{level.First, level.Newest} {
-		g := generator{rand.New(rand.NewPCG(1, 0))}
-		pair := newTestPair(t, l, "ms", query.Config{})
-		var stored memoryStorage
-		for round := range 3 {
-			statement := []byte("INSERT INTO")
-			for range 300 {
-				name, n, at := g.oneOf("x", "xy", "y_total", fmt.Sprint("x", round)), fmt.Sprint(g.IntN(25)), g.time().UnixMilli()
-				id := fmt.Sprint(len(stored))
-				statement = fmt.Appendf(statement, ` m%s USING metrics TAGS ('{"__name__":"%s","id":"%[1]s","n":"%[3]s"}') VALUES (%d,1,NULL)`, id, name, n, at)
-				stored = append(stored, promql.Series{Metric: labels.FromStrings("__name__", name, "id", id, "n", n), Floats: []promql.FPoint{{T: at}}})
-			}
-			pair.execute(t, string(statement))
-			slices.SortFunc(stored, func(a, b promql.Series) int { return labels.Compare(a.Metric, b.Metric) })
-			for _, selector := range []string{`x`, `{n!=""}`, `{__name__=~"x.+"}`, `{n=~"1.*",id!~".*0"}`, `{__name__=~"(?i)X.*",n=~"1|2"}`} {
-				g.checkLists(t, pair, stored, selector)
-			}
+	g := generator{rand.New(rand.NewPCG(1, 0))}
+	pair := newTestPair(t, level.Newest, "ms", query.Config{})
+	var stored memoryStorage
+	for round := range 3 {
+		statement := []byte("INSERT INTO")
+		for range 300 {
+			name, n, at := g.oneOf("x", "xy", "y_total", fmt.Sprint("x", round)), fmt.Sprint(g.IntN(25)), g.time().UnixMilli()
+			id := fmt.Sprint(len(stored))
+			statement = fmt.Appendf(statement, ` m%s USING metrics TAGS ('{"__name__":"%s","id":"%[1]s","n":"%[3]s"}') VALUES (%d,1,NULL)`, id, name, n, at)
+			stored = append(stored, promql.Series{Metric: labels.FromStrings("__name__", name, "id", id, "n", n), Floats: []promql.FPoint{{T: at}}})
+		}
+		pair.execute(t, string(statement))
+		slices.SortFunc(stored, func(a, b promql.Series) int { return labels.Compare(a.Metric, b.Metric) })
+		for _, selector := range []string{`x`, `{n!=""}`, `{__name__=~"x.+"}`, `{n=~"1.*",id!~".*0"}`, `{__name__=~"(?i)X.*",n=~"1|2"}`} {
+			g.checkLists(t, pair, stored, selector)
 		}
 	}
 }

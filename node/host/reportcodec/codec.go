@@ -20,15 +20,14 @@ type Format byte
 
 // The formats. Every version reads JSON, and rejects a format that it does not know.
 const (
-	JSON        Format = '{'
-	BinaryFirst Format = 1 // of release 0.1.0
-	Binary      Format = 2 // adds the fields of appendProgress; needs level.Second
+	JSON   Format = '{'
+	Binary Format = 2 // release 0.1.0 used 1
 )
 
 // FormatOf returns the format in which to decode and answer a message.
 func FormatOf(message []byte) Format {
-	if len(message) > 0 && slices.Contains([]Format{BinaryFirst, Binary}, Format(message[0])) {
-		return Format(message[0])
+	if len(message) > 0 && Format(message[0]) == Binary {
+		return Binary
 	}
 	return JSON
 }
@@ -38,12 +37,12 @@ func EncodeReport(f Format, r plan.Report) ([]byte, error) {
 	if f == JSON {
 		return json.Marshal(r)
 	}
-	return join(f, withoutReplicas(r), appendReplicas(f, nil, &r))
+	return join(withoutReplicas(r), appendReplicas(nil, &r))
 }
 
 // DecodeReport decodes the output of EncodeReport.
 func DecodeReport(message []byte) (r plan.Report, err error) {
-	err = split(message, &r, func(packed *unpack.Reader) { readReplicas(FormatOf(message), packed, &r) })
+	err = split(message, &r, func(packed *unpack.Reader) { readReplicas(packed, &r) })
 	return r, err
 }
 
@@ -55,10 +54,10 @@ func EncodeResponse(f Format, a mnode.ReportResponse) ([]byte, error) {
 	packed := unpack.AppendPrefixed(nil, a.View)
 	a.View, a.Others = nil, slices.Clone(a.Others)
 	for i, other := range a.Others {
-		packed = appendReplicas(f, packed, &other.Report)
+		packed = appendReplicas(packed, &other.Report)
 		a.Others[i].Report = withoutReplicas(other.Report)
 	}
-	return join(f, a, packed)
+	return join(a, packed)
 }
 
 // DecodeResponse decodes the output of EncodeResponse. The View of the result may alias message.
@@ -66,19 +65,19 @@ func DecodeResponse(message []byte) (a mnode.ReportResponse, err error) {
 	err = split(message, &a, func(packed *unpack.Reader) {
 		a.View = packed.Prefixed()
 		for i := range a.Others {
-			readReplicas(FormatOf(message), packed, &a.Others[i].Report)
+			readReplicas(packed, &a.Others[i].Report)
 		}
 	})
 	return a, err
 }
 
 // join returns the Binary message that consists of header, as JSON, and the packed fields.
-func join(f Format, header any, packed []byte) ([]byte, error) {
+func join(header any, packed []byte) ([]byte, error) {
 	text, err := json.Marshal(header)
 	if err != nil {
 		return nil, err
 	}
-	return append(unpack.AppendPrefixed([]byte{byte(f)}, text), packed...), nil
+	return append(unpack.AppendPrefixed([]byte{byte(Binary)}, text), packed...), nil
 }
 
 // split decodes the JSON of a message into header. For a Binary message, it then calls readPacked.

@@ -75,8 +75,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 func TestLayout(t *testing.T) {
-	golden.CheckFormat(t, "replicas.golden", appendReplicas(BinaryFirst, nil, new(sampleReport())))
-	golden.CheckFormat(t, "replicas2.golden", appendReplicas(Binary, nil, new(sampleReport())))
+	golden.CheckFormat(t, "replicas2.golden", appendReplicas(nil, new(sampleReport())))
 	group, member := appendGroup(nil, &plan.GroupReport{}), appendMember(nil, &consensus.MemberStatus{})
 	if len(group) != minGroupBytes || len(member) != minMemberBytes {
 		t.Errorf("the smallest group and member have %d and %d bytes, want %d and %d", len(group), len(member), minGroupBytes, minMemberBytes)

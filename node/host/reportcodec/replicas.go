@@ -30,7 +30,7 @@ func withoutReplicas(r plan.Report) plan.Report {
 	return r
 }
 
-func appendReplicas(f Format, b []byte, r *plan.Report) []byte {
+func appendReplicas(b []byte, r *plan.Report) []byte {
 	b = slices.Grow(b, len(r.Groups)*(minGroupBytes+4*minMemberBytes)) // an estimate
 	b = appendNumbers(b, uint64(len(r.Groups)))
 	for i := range r.Groups {
@@ -41,13 +41,10 @@ func appendReplicas(f Format, b []byte, r *plan.Report) []byte {
 	for _, g := range slices.Sorted(maps.Keys(sizes)) {
 		b = appendNumbers(b, uint64(g), uint64(sizes[g]))
 	}
-	if f != BinaryFirst {
-		b = appendProgress(b, r.Groups)
-	}
-	return b
+	return appendProgress(b, r.Groups)
 }
 
-func readReplicas(f Format, in *unpack.Reader, r *plan.Report) {
+func readReplicas(in *unpack.Reader, r *plan.Report) {
 	r.Groups = readList(in, minGroupBytes, readGroup)
 	if n := in.ListLen(minCatalogBytes); n > 0 {
 		r.Quota.CatalogBytes = make(map[id.Group]int64, n)
@@ -56,9 +53,7 @@ func readReplicas(f Format, in *unpack.Reader, r *plan.Report) {
 			r.Quota.CatalogBytes[g] = int64(in.Uvarint())
 		}
 	}
-	if f != BinaryFirst {
-		readProgress(in, r.Groups)
-	}
+	readProgress(in, r.Groups)
 }
 
 func appendProgress(b []byte, groups []plan.GroupReport) []byte {

@@ -196,7 +196,7 @@ func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 		common = next
 		alternatives[i] = Alternative{args[i].Column.Type, args[i].value}
 	}
-	common = env.NarrowType(common, alternatives)
+	common = NarrowType(common, alternatives)
 	if common.Type == sql.TypeDouble {
 		if err := env.checkExact(e, args...); err != nil {
 			return common, err

@@ -25,8 +25,6 @@ type Env struct {
 	// StrictText makes it an error to use a text that is not constant as a number or a time, a
 	// duration as a number, the result of inexact arithmetic as an integer, or a 64-bit integer as a DOUBLE.
 	StrictText bool
-	// LegacyTypes disables NarrowType and the partial state of PERCENTILE. A host below level.Second has neither.
-	LegacyTypes bool
 }
 
 func (env *Env) isCancelled() bool { return env.Cancelled != nil && env.Cancelled() }

@@ -48,9 +48,7 @@ func bindPercentile(c *call, a *Aggregate) error {
 	if a.Column = doubleType; len(percents) > 1 {
 		a.Column = varcharType(len(percents) * (maxNumberChars + len(", ")))
 	}
-	if !c.LegacyTypes { // a leader of release 0.1.0 has no partial state
-		a.State = []sql.Column{{Type: sql.TypeVarBinary, Length: floatBytes}}
-	}
+	a.State = []sql.Column{{Type: sql.TypeVarBinary, Length: floatBytes}}
 	a.create = func() Accumulator { return &percentiles{percents: percents, env: c.Env} }
 	return nil
 }

@@ -129,9 +129,9 @@ func (a Alternative) fits(t sql.Type) bool {
 
 // NarrowType refines common, the CommonType of the alternatives: a constant that fits does not turn
 // a BIGINT UNSIGNED or a FLOAT into a DOUBLE.
-func (env *Env) NarrowType(common sql.Column, alternatives []Alternative) sql.Column {
+func NarrowType(common sql.Column, alternatives []Alternative) sql.Column {
 	i := slices.IndexFunc(alternatives, func(a Alternative) bool { return a.Type == sql.TypeUBigInt || a.Type == sql.TypeFloat })
-	if i < 0 || common.Type != sql.TypeDouble || env.LegacyTypes {
+	if i < 0 || common.Type != sql.TypeDouble {
 		return common
 	}
 	t := alternatives[i].Type

@@ -297,7 +297,7 @@ func commonColumns(columns, next []sql.Column) ([]sql.Column, error) {
 	return columns, nil
 }
 
-// narrowColumns applies expr.Env.NarrowType to each column of a UNION.
+// narrowColumns applies expr.NarrowType to each column of a UNION.
 func (p *planner) narrowColumns(columns []sql.Column, queries []*relation) {
 	alternatives := make([]expr.Alternative, len(queries))
 	for i := range columns {
@@ -307,6 +307,6 @@ func (p *planner) narrowColumns(columns []sql.Column, queries []*relation) {
 				alternatives[j].Constant = l.Value
 			}
 		}
-		columns[i] = p.env.NarrowType(columns[i], alternatives)
+		columns[i] = expr.NarrowType(columns[i], alternatives)
 	}
 }

@@ -111,14 +111,9 @@ func (r *reducer) Begin(table string, position int64) {
 	r.samples, r.first = r.samples[:0], 0
 }
 
-// Add implements exec.Reducer.
+// Add implements exec.Reducer. A window is complete when a row of a later millisecond arrives.
 func (r *reducer) Add(rows *exec.Batch, emit exec.EmitUpTo) error {
-	return r.addRows(rows, 0, rows.Rows, emit)
-}
-
-// addRows adds the rows [from, to). A window is complete when a row of a later millisecond arrives.
-func (r *reducer) addRows(rows *exec.Batch, from, to int, emit exec.EmitUpTo) error {
-	times, values := r.timesOf(&rows.Columns[0], from, to), r.valuesOf(&rows.Columns[1], from, to)
+	times, values := r.timesOf(&rows.Columns[0], rows.Rows), r.valuesOf(&rows.Columns[1], rows.Rows)
 	for i := 0; i < len(times) && r.end <= r.Last; {
 		switch start := r.end - r.rangeMillis; {
 		case times[i] > r.end:
@@ -129,7 +124,7 @@ func (r *reducer) addRows(rows *exec.Batch, from, to int, emit exec.EmitUpTo) er
 			skipped, _ := slices.BinarySearch(times[i:], start+1)
 			i += skipped
 		default:
-			i += r.extendWindow(times[i:], values[i:], rows, from+i)
+			i += r.extendWindow(times[i:], values[i:], rows, i)
 		}
 	}
 	return r.flush(emit)
@@ -145,23 +140,23 @@ func (r *reducer) End(emit exec.EmitUpTo) error {
 	return r.flush(emit)
 }
 
-func (r *reducer) timesOf(column *sql.Values, from, to int) []int64 {
+func (r *reducer) timesOf(column *sql.Values, rows int) []int64 {
 	if r.precision == sql.Millisecond {
-		return column.Ints[from:to]
+		return column.Ints[:rows]
 	}
-	r.times = alloc.Grow(r.memory, r.times[:0], to-from)
-	for _, timestamp := range column.Ints[from:to] {
+	r.times = alloc.Grow(r.memory, r.times[:0], rows)
+	for _, timestamp := range column.Ints[:rows] {
 		r.times = append(r.times, r.millis(timestamp))
 	}
 	return r.times
 }
 
-func (r *reducer) valuesOf(column *sql.Values, from, to int) []float64 {
+func (r *reducer) valuesOf(column *sql.Values, rows int) []float64 {
 	if column.Type.Storage() == sql.StoreFloats {
-		return column.Floats[from:to]
+		return column.Floats[:rows]
 	}
-	r.values = alloc.Grow(r.memory, r.values[:0], to-from)
-	for _, n := range column.Ints[from:to] {
+	r.values = alloc.Grow(r.memory, r.values[:0], rows)
+	for _, n := range column.Ints[:rows] {
 		if column.Type == sql.TypeUBigInt {
 			r.values = append(r.values, float64(uint64(n)))
 		} else {

@@ -20,8 +20,6 @@
 package samples
 
 import (
-	"bytes"
-	"context"
 	"encoding/binary"
 	"math"
 	"time"
@@ -87,38 +85,4 @@ func Attach(m *alloc.Allocator, leaf *exec.Leaf, s route.Sampling, p sql.Precisi
 	leaf.Names = s.Tables
 	leaf.Reducer, leaf.Columns = r, Columns
 	return nil
-}
-
-// Reduce computes the points on the coordinator, for leaders that cannot. The last column of in is
-// tbname, and the rows of each table are consecutive and in time order.
-func Reduce(in *exec.Node, s route.Sampling, p sql.Precision) *exec.Node {
-	return exec.NewNode("Sample", Columns, func(ctx context.Context, m *alloc.Allocator, emit exec.Emit) error {
-		last := len(in.Columns) - 1
-		r, err := newReducer(m, in.Columns[:last], s, p)
-		if err != nil {
-			return err
-		}
-		emitUpTo := func(rows *exec.Batch, _ int64) error { return emit(rows) }
-		err = in.Run(ctx, m, func(b *exec.Batch) (err error) {
-			names := &b.Columns[last]
-			for from, to := 0, 0; from < b.Rows && err == nil; from = to {
-				name := names.Bytes(from)
-				for to < b.Rows && bytes.Equal(names.Bytes(to), name) {
-					to++
-				}
-				if r.table != string(name) {
-					if err := r.End(emitUpTo); err != nil {
-						return err
-					}
-					r.Begin(string(name), math.MinInt64)
-				}
-				err = r.addRows(b, from, to, emitUpTo)
-			}
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		return r.End(emitUpTo)
-	}, in)
 }
