@@ -396,7 +396,7 @@ func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	awaited := len(c.Hosts) > 0 && !slices.ContainsFunc(c.Hosts, func(h HostStatus) bool { return !h.Awaited })
 	if c.Tainted > 0 && !c.Stale && !awaited {
 		out = append(out, alarm.Finding{
-			Code: alarm.Tainted, Object: fmt.Sprintf("cluster %d", c.Cluster),
+			Code: alarm.ArbitratorNotEnrolled, Object: fmt.Sprintf("cluster %d", c.Cluster),
 			Description: fmt.Sprintf("%d of its vote records have lost acknowledged state and can no longer vote", c.Tainted),
 			Action:      "keep both data hosts of that cluster up: they enrol new records automatically",
 		})

@@ -155,7 +155,7 @@ type IncomingDatabase struct {
 const (
 	SourceConnected = "connected"
 	SourceLate      = "late"   // it has missed a contact
-	SourceSilent    = "silent" // for so long that the alarm SOURCE_SILENT is raised
+	SourceSilent    = "silent" // for so long that the alarm NO_DATA is raised
 )
 
 // Checksum holds counts and checksums of a database's contents. Clusters that hold the same writes

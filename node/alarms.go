@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/host"
@@ -71,6 +72,11 @@ func (n *Node) localFindings() []alarm.Finding {
 			Code: alarm.DiskSlow, Object: n.name(), Description: "its disk is slow: syncs in " + n.config.DataDir + " take several times as long as on another host",
 			Action: "check dmesg, the health of the disk and other programs that use it; see docs/guides/disks.md#one-disk-is-slow",
 		})
+	}
+	if !n.featureLevel().Has(level.Third) {
+		for i := range found {
+			found[i].Code = found[i].Code.Former()
+		}
 	}
 	return found
 }

@@ -231,7 +231,7 @@ func FuzzCheckpoint(f *testing.F) {
 }
 
 func TestNearlyFullDiskStopsTheCopy(t *testing.T) {
-	for code, stops := range map[alarm.Code]bool{alarm.DiskNearlyFull: true, alarm.DiskFull: true, alarm.NoBackup: false} {
+	for code, stops := range map[alarm.Code]bool{alarm.DiskNearlyFull: true, alarm.DiskFull: true, alarm.BackupOverdue: false} {
 		host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			json.NewEncoder(w).Encode(client.Status{Alarms: []client.Alarm{{Code: string(code)}}})
 		}))

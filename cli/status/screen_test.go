@@ -30,6 +30,7 @@ func healthyStatus() *client.Status {
 		Health: client.Health{
 			Serving:   client.Answer{Level: client.LevelOK, Text: "all machines are online"},
 			Data:      client.Answer{Level: client.LevelOK, Text: "every acknowledged row is on all its replicas"},
+			Arriving:  client.Answer{Level: client.LevelOK, Text: "about 100 rows per second"},
 			SwitchOff: client.Answer{Level: client.LevelOK, Text: "any one of dnode 1, dnode 2, arbitrator"},
 			MayStop:   []string{"dnode 1", "dnode 2", "arbitrator"},
 		},
@@ -51,6 +52,7 @@ func impaired(serving, data string) client.Health {
 		Serving:   client.Answer{Level: client.LevelWarning, Text: serving},
 		Data:      client.Answer{Level: client.LevelWarning, Text: data},
 		SwitchOff: client.Answer{Level: client.LevelWarning, Text: "the next machine that fails may stop service"},
+		Arriving:  healthyStatus().Health.Arriving,
 	}
 }
 

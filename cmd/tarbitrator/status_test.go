@@ -47,7 +47,7 @@ cluster 7: moved to another arbitrator (3 retired replicas)
 
 alarms      2
 
-TAINTED cluster 6
+ARBITRATOR_NOT_ENROLLED cluster 6
   1 of its vote records have lost acknowledged state and can no longer vote
   action: keep both data hosts of that cluster up: they enrol new records
           automatically

@@ -37,7 +37,7 @@ var (
 	ReplicasDiffer        = define("REPLICAS_DIFFER", Critical, 0, CopiesDiffer, NeedsAllHosts)
 	WritesBlocked         = define("WRITES_BLOCKED", Critical, sustainedDelay)
 	HostDown              = define("HOST_DOWN", Critical, rebootDelay)
-	StreamStopped         = define("STREAM_STOPPED", Critical, 0)
+	PipeStopped           = define("PIPE_STOPPED", Critical, 0)
 	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0, RisksRows)
 	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay, RisksFailover)
 	RemovalBlocked        = define("REMOVAL_BLOCKED", Warning, 0, RisksFailover)
@@ -48,10 +48,7 @@ var (
 	NoFailover            = define("NO_FAILOVER", Warning, resyncDelay, RisksFailover, lingering)
 	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, resyncDelay, RisksFailover, lingering)
 	ArbitratorSlow        = define("ARBITRATOR_SLOW", Warning, sustainedDelay)
-	ArbitratorOutdated    = define("ARBITRATOR_OUTDATED", Warning, sustainedDelay)
-	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, sustainedDelay, RisksFailover)
-	Tainted               = define("TAINTED", Warning, reenrolDelay, RisksFailover)
-	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay, RisksFailover)
+	ArbitratorNotEnrolled = define("ARBITRATOR_NOT_ENROLLED", Warning, reenrolDelay, RisksFailover)
 	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, sustainedDelay, RisksFailover)
 	NoServiceAddress      = define("NO_SERVICE_ADDRESS", Warning, sustainedDelay, RisksFailover)
 	SpareUnavailable      = define("SPARE_UNAVAILABLE", Warning, sustainedDelay)
@@ -62,10 +59,9 @@ var (
 	CertificateExpires    = define("CERTIFICATE_EXPIRES", Warning, 0)
 	ClockSkew             = define("CLOCK_SKEW", Warning, sustainedDelay)
 	ClockJump             = define("CLOCK_JUMP", Warning, sustainedDelay)
-	StreamInterrupted     = define("STREAM_INTERRUPTED", Warning, restartDelay)
+	PipeInterrupted       = define("PIPE_INTERRUPTED", Warning, restartDelay)
 	RunwayLow             = define("RUNWAY_LOW", Warning, failoverDelay)
 	SamplesDiscarded      = define("SAMPLES_DISCARDED", Warning, 0)
-	SourceSilent          = define("SOURCE_SILENT", Warning, 0)
 	NoData                = define("NO_DATA", Warning, 0)
 	DiskNearlyFull        = define("DISK_NEARLY_FULL", Warning, 0)
 	CatalogNearlyFull     = define("CATALOG_NEARLY_FULL", Warning, 0)
@@ -78,7 +74,6 @@ var (
 	LearnerOffline        = define("LEARNER_OFFLINE", Warning, failoverDelay)
 	DefaultPassword       = define("DEFAULT_PASSWORD", Warning, 0)
 	AlertFails            = define("ALERT_FAILS", Warning, 0)
-	NoBackup              = define("NO_BACKUP", Warning, 0)
 	BackupOverdue         = define("BACKUP_OVERDUE", Warning, 0)
 	ComparisonOverdue     = define("COMPARISON_OVERDUE", Warning, 0)
 	RollupFailing         = define("ROLLUP_FAILING", Warning, sustainedDelay)
@@ -191,7 +186,7 @@ const (
 // sanitized returns f with each text as one printable line of bounded length.
 func (f Finding) sanitized() Finding {
 	return Finding{
-		Code:        Code(printable.Line(string(f.Code), maxObjectBytes)),
+		Code:        Code(printable.Line(string(f.Code.Current()), maxObjectBytes)),
 		Object:      printable.Line(f.Object, maxObjectBytes),
 		Title:       printable.Line(f.Title, maxObjectBytes),
 		Description: printable.Line(f.Description, maxTextBytes),

@@ -100,7 +100,7 @@ func TestEveryAlarmIsInTheManual(t *testing.T) {
 func TestAlarmTextIsPrintableAndBounded(t *testing.T) {
 	hostile := "a\x1b[2J\n\x7f\u009b\u202e\x9b" + strings.Repeat("x", 1<<16)
 	var b Board
-	changes := b.Step(time.Unix(1000, 0), []Finding{{Code: StreamStopped, Object: hostile, Description: hostile, Action: hostile}})
+	changes := b.Step(time.Unix(1000, 0), []Finding{{Code: PipeStopped, Object: hostile, Description: hostile, Action: hostile}})
 	for _, a := range []Alarm{changes[0].Alarm, b.Raised()[0]} {
 		for _, text := range []string{a.Object, a.Description, a.Action} {
 			if !strings.HasPrefix(text, "a [2J    \ufffdx") || len(text) > maxTextBytes {

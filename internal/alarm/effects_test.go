@@ -1,6 +1,7 @@
 package alarm
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -77,6 +78,20 @@ func TestOnlyLastingFaultsPage(t *testing.T) {
 			if got != alerts {
 				t.Errorf("%s for %d s: got alerts %q, want %q", codes[0], length, got, alerts)
 			}
+		}
+	}
+}
+
+// SHOW STREAMS lists rollups, so no alarm may call a pipe a stream, even if an older host reports it.
+func TestPipeAlarmsNameThePipe(t *testing.T) {
+	var b Board
+	b.Step(time.Unix(0, 0), []Finding{{Code: "STREAM_STOPPED"}})
+	if got := b.Raised(); len(got) != 1 || got[0].Code != "PIPE_STOPPED" || got[0].Level != Critical {
+		t.Errorf("got %+v", got)
+	}
+	for _, k := range kinds {
+		if strings.Contains(string(k.code), "STREAM") {
+			t.Errorf("the alarm %s names a stream", k.code)
 		}
 	}
 }

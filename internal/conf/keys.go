@@ -122,7 +122,7 @@ func keysOf(c *Config) []key {
 		{name: "backupMaxAge", field: &c.BackupMaxAge, defaultValue: "0", unit: time.Hour, max: 24 * 365,
 			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never; set it on all hosts"},
 		{name: "firstBackupWithin", field: &c.FirstBackupWithin, defaultValue: "7d", unit: time.Hour, max: 24 * 365,
-			doc: "raise NO_BACKUP if a database of this age has never been backed up; 0 means never; set it on all hosts"},
+			doc: "raise BACKUP_OVERDUE if a database of this age has never been backed up; 0 means never; set it on all hosts"},
 		{name: "statementMemory", field: &c.StatementMemory, defaultValue: "0MiB", max: 1 << 50,
 			doc: "memory limit for all queries on a host, at least 64 MiB; INSERTs and parsing get an additional 50%; 0 means a quarter of the memory available to the process"},
 		{name: "catalogMemory", field: &c.CatalogMemory, defaultValue: "0MiB", max: 1 << 50,

@@ -385,7 +385,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "MAX_SILENCE",
 	Syntax: "ALTER DATABASE db MAX_SILENCE {duration | DEFAULT}",
 	Text: "Raises the alarm NO_DATA when the database has received no row for this long, from any client or pipe. DEFAULT turns the alarm off. " +
-		"If a pipe with an interval feeds the database, that interval is added, and SOURCE_SILENT also waits at least this long. " +
+		"If a pipe with an interval feeds the database, that interval is added, and its source may also make no contact for this long. " +
 		"Backups keep the setting, but pipes do not copy it.",
 	Examples: []string{"ALTER DATABASE plant MAX_SILENCE 15m"},
 }, {

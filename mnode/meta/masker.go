@@ -107,8 +107,8 @@ func (m Masker) PipeText(text string) string {
 
 // ForAlarm returns the function that masks the texts of an alarm.
 func (m Masker) ForAlarm(code alarm.Code) func(text string) string {
-	switch code {
-	case alarm.StreamStopped, alarm.StreamInterrupted, alarm.RunwayLow, alarm.ClockSkew:
+	switch code.Current() {
+	case alarm.PipeStopped, alarm.PipeInterrupted, alarm.RunwayLow, alarm.ClockSkew:
 		return m.PipeText
 	}
 	return m.Text

@@ -249,8 +249,8 @@ func TestSizeIsBounded(t *testing.T) {
 	for i := range 5000 {
 		objects = append(objects, fmt.Sprint("database ", i))
 	}
-	h.raise(alarm.NoBackup, objects...)
-	h.raise(alarm.NoBackup, objects...)
+	h.raise(alarm.BackupOverdue, objects...)
+	h.raise(alarm.BackupOverdue, objects...)
 	if n := len(h.alarms.records); n != maxOpenPerCode {
 		t.Errorf("an alarm for each database has used %d records", n)
 	}

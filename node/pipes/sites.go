@@ -32,7 +32,7 @@ func connectedFor(db meta.Database) time.Duration {
 // quarter of an hour on a thin link, and a restart keeps only heartbeats, which may be ten minutes apart.
 const minSilence = time.Hour
 
-// silentAfter returns the time without contact that raises SOURCE_SILENT, or zero for never. A source that
+// silentAfter returns the time without contact that raises NO_DATA, or zero for never. A source that
 // is no site and has no interval raises none: it has no way to announce that its pipe was dropped.
 func silentAfter(db meta.Database) time.Duration {
 	if db.SourceInterval == 0 && !db.SourceIsSite {

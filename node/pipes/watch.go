@@ -86,7 +86,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 			x.addFindings(now, p, database, add)
 		}
 		if why := s.mergedStats(p).Users; why != "" {
-			add(alarm.StreamInterrupted, "users cannot be copied to the sink: "+why, "if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))
+			add(alarm.PipeInterrupted, "users cannot be copied to the sink: "+why, "if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))
 		}
 	}
 	return found
@@ -96,11 +96,11 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, add func(code alarm.Code, description, action string)) {
 	switch {
 	case x.Held > 0:
-		add(alarm.StreamStopped, fmt.Sprintf("a table of database %s is not replicated: %s", database, x.Failure.Text), x.advice(p, database))
+		add(alarm.PipeStopped, fmt.Sprintf("a table of database %s is not replicated: %s", database, x.Failure.Text), x.advice(p, database))
 	case x.Stopped():
-		add(alarm.StreamStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))
+		add(alarm.PipeStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))
 	case x.Failure.Cause != "":
-		add(alarm.StreamInterrupted, fmt.Sprintf("database %s cannot be replicated to the sink: %s", database, x.Failure.Text), x.advice(p, database))
+		add(alarm.PipeInterrupted, fmt.Sprintf("database %s cannot be replicated to the sink: %s", database, x.Failure.Text), x.advice(p, database))
 	}
 	if x.Discarding != "" {
 		add(alarm.SamplesDiscarded, fmt.Sprintf("the sink keeps discarding rows of database %s, because %s", database, x.Discarding), discardAdvice)

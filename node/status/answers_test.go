@@ -128,7 +128,7 @@ func TestHealth(t *testing.T) {
 		}, "arbitrator", alarm.NoFailover},
 		{"the arbitrator keeps pausing", func(p *pairState) {
 			p.b.Health.Links[uuidW] = core.LinkHealth{Result: core.ProbePassed, Stalls: true}
-		}, "dnode 1, dnode 2, arbitrator", alarm.ArbitratorFar},
+		}, "dnode 1, dnode 2, arbitrator", alarm.ArbitratorSlow},
 		{"b has diverged", func(p *pairState) { p.a.Health.Diverged = uuidB }, "", alarm.HostOffline},
 		{"b does not reach the arbitrator", func(p *pairState) { p.b.Health.Links[uuidW] = failed }, "dnode 2, arbitrator", alarm.ArbitratorUnreachable},
 		{"the arbitrator's disk hangs", func(p *pairState) {
@@ -139,8 +139,8 @@ func TestHealth(t *testing.T) {
 		}, "dnode 1, dnode 2, arbitrator", alarm.ArbitratorSlow},
 		{"the arbitrator is far from b", func(p *pairState) {
 			p.b.Health.Links[uuidW] = core.LinkHealth{Result: core.ProbePassed, TooFar: true}
-		}, "dnode 2, arbitrator", alarm.ArbitratorFar},
-		{"the arbitrator refuses a group", func(p *pairState) { p.a.Groups[1].Refusal = peer.Tainted }, "arbitrator", alarm.Tainted},
+		}, "dnode 2, arbitrator", alarm.ArbitratorSlow},
+		{"the arbitrator refuses a group", func(p *pairState) { p.a.Groups[1].Refusal = peer.Tainted }, "arbitrator", alarm.ArbitratorNotEnrolled},
 		{"a move is planned", func(p *pairState) { p.Groups[1].Move.Number = 7 }, "", ""},
 		{"a missing master outranks rejected writes", func(p *pairState) {
 			p.a.Groups[0].Role, p.a.Groups[1].Blocked = core.RoleUnsynced, true
@@ -185,8 +185,7 @@ func TestAlarmsChangeTheAnswers(t *testing.T) {
 		{alarm.CertificateBroken, "dnode 1", "dnode 2, arbitrator", false, true},
 		{alarm.DropHidNewerRows, "database d", all, true, false},
 		{alarm.NoFailover, "cluster", all, false, true},
-		{alarm.ArbitratorFar, "arbitrator", all, false, true},
-		{alarm.NoBackup, "cluster", all, false, false},
+		{alarm.BackupOverdue, "cluster", all, false, false},
 	} {
 		o := healthyPair().overview()
 		alarms := []alarm.Alarm{{Finding: alarm.Finding{Code: c.code, Object: c.object}}}

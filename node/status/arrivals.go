@@ -78,7 +78,7 @@ func (o Overview) findArrivals(add addFinding) {
 			"run SHOW SENDERS as root to see the sender and the reason")
 	}
 	for _, object := range o.silentSources() {
-		add(alarm.SourceSilent, object, "the cluster that replicates it here has stopped making contact for one or all of its vgroups, or all its rows are refused",
+		add(alarm.NoData, object, "the cluster that replicates it here has stopped making contact for one or all of its vgroups, or all its rows are refused",
 			"check that cluster and its link; SHOW REPLICATION SITES has the last contact. "+
 				"To allow a longer silence, run ALTER DATABASE with MAX_SILENCE; to retire the source and keep its rows, with REPLICATE 0")
 	}

@@ -45,7 +45,7 @@ func TestSourceWithInterval(t *testing.T) {
 	}{
 		{15 * time.Minute, client.SourceConnected, "", ""},
 		{17 * time.Minute, client.SourceConnected, "silent", alarm.NoData},
-		{2 * time.Hour, client.SourceSilent, "source_silent", alarm.SourceSilent + alarm.NoData},
+		{2 * time.Hour, client.SourceSilent, "source_silent", alarm.NoData + alarm.NoData},
 	} {
 		o := Overview{
 			View:     &meta.View{Level: level.Second, Databases: []meta.Database{{Name: "d", MaxSilence: time.Minute, SourceInterval: 15 * time.Minute}}},

@@ -24,7 +24,7 @@ func TestBackupFindings(t *testing.T) {
 		t.Errorf("without limits: %v", found)
 	}
 	for limits, want := range map[BackupLimits]alarm.Finding{
-		{FirstWithin: 7 * day}:              {Code: alarm.NoBackup, Description: "of database never"},
+		{FirstWithin: 7 * day}:              {Code: alarm.BackupOverdue, Description: "of database never"},
 		{FirstWithin: 7 * day, MaxAge: day}: {Code: alarm.BackupOverdue, Description: ": database never, database stale, database future"},
 	} {
 		found := o.BackupFindings(limits, now)

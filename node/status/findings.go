@@ -64,7 +64,7 @@ func adviseDiverged(found []alarm.Finding) {
 	}
 	for i, f := range found {
 		staleArbitrator := f.Code == alarm.StaleDirectory && f.Object == "arbitrator"
-		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.HostDown, alarm.Async, alarm.OneCopy, alarm.WrongArbitrator}, f.Code) {
+		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.HostDown, alarm.Async, alarm.OneCopy, alarm.ArbitratorNotEnrolled}, f.Code) {
 			found[i].Action = "resolve the alarm DIVERGED first"
 		}
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
@@ -51,7 +50,7 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 		if offline := o.offlineHosts(); len(offline) > 0 {
 			action = "bring back " + strings.Join(offline, " and ") + ": the arbitrator is re-enrolled automatically once all data hosts are up; or restore its data directory, if that was not lost"
 		}
-		add(alarm.WrongArbitrator, object, at+" runs with a different data directory than the enrolled one: it cannot vote", action)
+		add(alarm.ArbitratorNotEnrolled, object, at+" runs with a different data directory than the enrolled one: it cannot vote", action)
 	case arb.Status != DnodeReady && o.View.NeedsArbitrator():
 		description := at + " is unreachable: no effect now, but the next failure stops service"
 		if len(o.offlineHosts()) > 0 {
@@ -87,10 +86,10 @@ func (o Overview) findMissingVotes(add addFinding) {
 			"run tarbitrator status there; or start another arbitrator and run ALTER CLUSTER ARBITRATOR 'HOST:6042'")
 	}
 	if groups := o.rejectedGroups(peer.Tainted); groups != "" {
-		add(alarm.Tainted, object, "it has lost acknowledged state for "+groups+" and no longer votes there", reenrolAdvice)
+		add(alarm.ArbitratorNotEnrolled, object, "it has lost acknowledged state for "+groups+" and no longer votes there", reenrolAdvice)
 	}
 	if groups := o.rejectedGroups(peer.WrongWitness, peer.UnknownGroup, peer.Retired); groups != "" {
-		add(alarm.WrongArbitrator, object, "its data directory is not the one that was enrolled for "+groups, reenrolAdvice)
+		add(alarm.ArbitratorNotEnrolled, object, "its data directory is not the one that was enrolled for "+groups, reenrolAdvice)
 	}
 }
 
@@ -99,22 +98,18 @@ func (o Overview) arbitratorSilent() bool {
 	return !slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.ReachesArbitrator })
 }
 
-// findWeakArbitrator reports an arbitrator that answers probes late, or cannot be probed.
+// findWeakArbitrator reports an arbitrator that answers probes late.
 func (o Overview) findWeakArbitrator(add addFinding) {
 	const object = "arbitrator"
 	arb := o.View.Arbitrator
 	if o.Arbitrator == nil || !o.View.NeedsArbitrator() {
 		return
 	}
-	if o.Arbitrator.Cause == plan.OutdatedBinary && o.View.Level.Has(level.Second) {
-		add(alarm.ArbitratorOutdated, object, arb.EndPoint+" runs an older version than the data hosts: a failure of its disk may go unnoticed",
-			"upgrade tarbitrator there: see docs/guides/upgrade.md")
-	}
 	for _, d := range o.Dnodes {
 		switch link := d.Health.Links[arb.UUID]; {
 		case d.Learner, !d.ReachesArbitrator:
 		case link.TooFar, link.Stalls && link.SyncTime < peer.SlowWitnessSync:
-			add(alarm.ArbitratorFar, object, fmt.Sprintf("its responses take more than a second to reach dnode %d: failover to that host is unreliable", d.ID),
+			add(alarm.ArbitratorSlow, object, fmt.Sprintf("its responses take more than a second to reach dnode %d: failover to that host is unreliable", d.ID),
 				"check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine")
 		case link.SyncTime >= peer.SlowWitnessSync:
 			add(alarm.ArbitratorSlow, object, fmt.Sprintf("a sync of its disk takes %v or more: a failover, and each write after it, would wait for that disk", peer.SlowWitnessSync),

@@ -118,21 +118,21 @@ func TestFindings(t *testing.T) {
 		{"no arbitrator is configured", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = meta.Arbitrator{}, nil },
 			"NO_ARBITRATOR cluster", "ALTER CLUSTER ARBITRATOR 'HOST:6042'"},
 		{"the arbitrator was wiped", func(o *Overview) { o.groups(func(g *GroupRow) { g.Refusal = peer.UnknownGroup }) },
-			"WRONG_ARBITRATOR arbitrator", "keep both data hosts up"},
+			"ARBITRATOR_NOT_ENROLLED arbitrator", "keep both data hosts up"},
 		{"another directory answers for the arbitrator", func(o *Overview) { o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline },
-			"WRONG_ARBITRATOR arbitrator", "keep both data hosts up"},
+			"ARBITRATOR_NOT_ENROLLED arbitrator", "keep both data hosts up"},
 		{"the arbitrator was wiped while the other host is down", func(o *Overview) {
 			o.otherDies()
 			o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline
 			o.noMaster()
-		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, WRONG_ARBITRATOR arbitrator, NO_MASTER cluster", ""},
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, ARBITRATOR_NOT_ENROLLED arbitrator, NO_MASTER cluster", ""},
 		{"the arbitrator serves others only, and the other host is down", func(o *Overview) {
 			o.otherDies()
 			o.Arbitrator.Rejection, o.Arbitrator.Status = peer.ErrOtherSecret, DnodeOffline
 			o.noMaster()
 		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, ARBITRATOR_REFUSES arbitrator, NO_MASTER cluster", ""},
 		{"the arbitrator has lost state", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted },
-			"TAINTED arbitrator", "keep both data hosts up"},
+			"ARBITRATOR_NOT_ENROLLED arbitrator", "keep both data hosts up"},
 		{"the arbitrator is stale", func(o *Overview) { o.Arbitrator.Stale, o.Arbitrator.Status = true, DnodeOffline },
 			"STALE_DIRECTORY arbitrator", "it resets"},
 		{"the other host is stale", func(o *Overview) { o.Dnodes[1].Stale, o.Dnodes[1].Status = true, DnodeOffline },

@@ -72,7 +72,7 @@ func TestRestrict(t *testing.T) {
 		Alarms: []client.Alarm{
 			{Object: text, Description: text, Action: text},
 			{Code: string(overdue.Code), Description: overdue.Description},
-			{Code: string(alarm.StreamStopped), Description: shared.Pipes[0].Note},
+			{Code: string(alarm.PipeStopped), Description: shared.Pipes[0].Note},
 		},
 		Tasks: []client.Task{{Description: text, Waiting: text}}, Replication: shared,
 		Health: client.Health{Serving: client.Answer{Text: text}, Data: client.Answer{Text: text}, SwitchOff: client.Answer{Text: text}, Arriving: client.Answer{Text: text}},
@@ -89,7 +89,7 @@ func TestRestrict(t *testing.T) {
 func TestRestrictKeepsOrdinaryWords(t *testing.T) {
 	for _, name := range []string{"log", "arbitrator", "dnode 2", "its log", "disks", "a"} {
 		v := &meta.View{Users: []meta.User{{Name: "joe"}}, Groups: []meta.Group{{ID: 2, Database: name}}}
-		for _, code := range []alarm.Code{alarm.HostOffline, alarm.StreamStopped} {
+		for _, code := range []alarm.Code{alarm.HostOffline, alarm.PipeStopped} {
 			a := client.Alarm{
 				Code: string(code), Object: "arbitrator", Description: "dnode 2 at a.example.com has database " + name,
 				Action: "check its log; see docs/guides/disks.md",

@@ -40,7 +40,7 @@ groups:
         labels: {severity: critical}
         annotations: *alarm
       - alert: PipeIsStopped
-        expr: max without (instance) (tnode_alarm{code="STREAM_STOPPED"}) == 1
+        expr: max without (instance) (tnode_alarm{code="PIPE_STOPPED"}) == 1
         labels: {severity: critical}
         annotations: *alarm
       - alert: RowsWillBePurged
@@ -65,11 +65,11 @@ groups:
         annotations: *alarm
       - alert: NextFailureStopsService
         expr: >-
-          max without (instance) (tnode_alarm{code=~"NO_FAILOVER|ARBITRATOR_UNREACHABLE|ARBITRATOR_FAR|ARBITRATOR_REFUSES|ARBITRATOR_FULL|TAINTED|WRONG_ARBITRATOR|NO_ARBITRATOR"}) == 1
+          max without (instance) (tnode_alarm{code=~"NO_FAILOVER|ARBITRATOR_UNREACHABLE|ARBITRATOR_REFUSES|ARBITRATOR_FULL|ARBITRATOR_NOT_ENROLLED|NO_ARBITRATOR"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: ArbitratorNeedsAttention
-        expr: max without (instance) (tnode_alarm{code=~"ARBITRATOR_SLOW|ARBITRATOR_OUTDATED"}) == 1
+        expr: max without (instance) (tnode_alarm{code="ARBITRATOR_SLOW"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: SiteFailureStopsService
@@ -97,7 +97,7 @@ groups:
         labels: {severity: warning}
         annotations: *alarm
       - alert: PipeLagging
-        expr: max without (instance) (tnode_alarm{code=~"STREAM_INTERRUPTED|RUNWAY_LOW"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"PIPE_INTERRUPTED|RUNWAY_LOW"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: SnapshotStalled
@@ -106,7 +106,7 @@ groups:
         labels: {severity: warning}
         annotations: *alarm
       - alert: SamplesAreMissing
-        expr: max without (instance) (tnode_alarm{code=~"SAMPLES_DISCARDED|SOURCE_SILENT|NO_DATA"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"SAMPLES_DISCARDED|NO_DATA"}) == 1
         labels: {severity: warning}
         annotations: *alarm
 
@@ -156,7 +156,7 @@ groups:
         labels: {severity: warning}
         annotations: *alarm
       - alert: BackupOverdue
-        expr: max without (instance) (tnode_alarm{code=~"NO_BACKUP|BACKUP_OVERDUE"}) == 1
+        expr: max without (instance) (tnode_alarm{code="BACKUP_OVERDUE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: RollupFailing

@@ -117,7 +117,7 @@ func TestFarArbitrator(t *testing.T) {
 
 	far.delay.Store(int64(time.Second))
 	await(t, "the arbitrator is reported as too far", func() bool {
-		return strings.Contains(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "code"), " "), "ARBITRATOR_FAR") && !tolerant()
+		return strings.Contains(strings.Join(column(t, query(t, c, "SHOW ALARMS"), "code"), " "), "ARBITRATOR_SLOW") && !tolerant()
 	})
 	far.delay.Store(int64(100 * time.Millisecond))
 	await(t, "any one may fail again", tolerant)

@@ -50,9 +50,9 @@ func TestSiteWithoutIntervalGoesSilent(t *testing.T) {
 	s.hub.Stop()
 	s.hub.SetClock(2 * time.Hour)
 	s.hub.Start()
-	await(t, "the hub raises SOURCE_SILENT", func() bool {
+	await(t, "the hub raises NO_DATA", func() bool {
 		alarms, err := s.atHub.Query(t.Context(), "SHOW ALARMS")
-		return err == nil && strings.Contains(fmt.Sprint(alarms), "SOURCE_SILENT")
+		return err == nil && strings.Contains(fmt.Sprint(alarms), "NO_DATA")
 	})
 }
 

@@ -296,7 +296,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 			return false
 		}
 		codes, next := column(t, rows, "code"), column(t, rows, "action")
-		at := slices.Index(codes, "WRONG_ARBITRATOR")
+		at := slices.Index(codes, "ARBITRATOR_NOT_ENROLLED")
 		return at >= 0 && strings.Contains(next[at], b.Peer) && slices.Contains(codes, "NO_MASTER") &&
 			!slices.Contains(codes, "CUT_OFF") && !slices.Contains(codes, "ARBITRATOR_UNREACHABLE")
 	})

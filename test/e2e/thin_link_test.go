@@ -110,9 +110,9 @@ func TestPipeWithInterval(t *testing.T) {
 	hub.Start()
 	awaitAlarm := func(active bool) {
 		t.Helper()
-		await(t, fmt.Sprint("SOURCE_SILENT is ", active), func() bool {
+		await(t, fmt.Sprint("NO_DATA is ", active), func() bool {
 			alarms, err := atHub.Query(t.Context(), "SHOW ALARMS")
-			return err == nil && strings.Contains(fmt.Sprint(alarms), "SOURCE_SILENT") == active
+			return err == nil && strings.Contains(fmt.Sprint(alarms), "NO_DATA") == active
 		})
 	}
 	awaitAlarm(true)

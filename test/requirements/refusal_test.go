@@ -29,7 +29,7 @@ func TestRefusals(t *testing.T) {
 		a.awaitRows(t, showStreams, "db_name=ship", "state=ENABLED", "refusals=(1|2)?[1-9]/30")
 		a.awaitRows(t, showStreams, "db_name=ship", "state=STOPPED", "refusals=30/30")
 		a.awaitRows(t, showStreams, "db_name=plant", "state=ENABLED", "note=.*tables held back: 1.*")
-		a.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED")
+		a.awaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED")
 		a.pipe(t, 0, "status").want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
 	})
 	step(t, "D27 after a fix and a restart, the failed task runs again", func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestConflictHoldsOnlyItsTable(t *testing.T) {
 	a.kill()
 	a.boot(t)
 	for _, s := range []*site{a, b} {
-		s.awaitRows(t, "SHOW ALARMS", "code=STREAM_STOPPED", "description=a table of database d.*conflicting types.*")
+		s.awaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED", "description=a table of database d.*conflicting types.*")
 	}
 	a.show(t, showStreams).want(t, 0, "status=RUNNING")
 
