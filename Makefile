@@ -11,18 +11,18 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 export CGO_ENABLED := 0
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test e2e race upgrade faults failovers doctors clients console test-release
+WITH_PROGRAMS := test test-long e2e race upgrade faults failovers doctors clients console test-release
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
 # The tests start hundreds of hosts, and each fills its WAL files with zeros. Their files therefore
 # go to memory if 8 GiB are free there. The fault, chaos and power cut tests always use the disk.
 MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
-test e2e race clients upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+test test-long e2e race clients upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 # "make help" lists the targets in three groups. A target that is in neither of these tests faults.
-DAILY   := help|build|demo[a-z-]*|test|e2e|lint|race|check|clients|console|promqltest
-RELEASE := upgrade|bench|screenshot|deb rpm image|install|test-packages|release|test-release
+DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|race|check|clients|console|promqltest
+RELEASE := check-all|upgrade|bench|screenshot|deb rpm image|install|test-packages|release|test-release
 TARGETS  = grep -hE '^[a-z0-9 -]+:.* \#\# ' $(MAKEFILE_LIST)
 FORMAT   = sed 's/^/  /; s/:.*\#\# /\t/' | expand -t 18
 
@@ -54,8 +54,11 @@ test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases
 	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) ./test/dialect $(PRODUCT) ./test/lint
 	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
-e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
-	$(GO) test -vet=off -timeout 30m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/requirements ./test/model $(SLOWEST) ./...
+test-long: ## the same unit tests with their whole loops, and those that need much data; no root
+	$(GO) test -vet=off -timeout 30m -p 3 -skip PowerCut $(SLOWEST) ./test/dialect $(PRODUCT)
+
+e2e: ## the other tests that need no root, most of them with real processes
+	$(GO) test -vet=off -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/(dialect|lint)$$')
 
 # The dot hides the installed files from the go command and from test/lint.
 clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
@@ -68,14 +71,26 @@ install-clients:
 
 # Each line runs its targets side by side, so that tests which wait share the cores with work that
 # computes. Beside the tests of faults, that work gets only idle CPU time and delays no failover.
-check: build ## the targets that CI runs; prints the time of each target
+check: build ## what CI runs; prints the time of each target
 	$(MAKE) timed-test
-	$(MAKE) -j3 timed-e2e timed-powercut idle-install-clients
-	$(MAKE) -j2 timed-race timed-test-packages
-	$(MAKE) -j3 check-faults idle-lint idle-sim
+	$(MAKE) -j2 timed-e2e idle-lint
+	$(MAKE) timed-race
+	$(MAKE) -j2 check-faults idle-sim
 
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites demo-hub upgrade faults doctors chaos chaos-grow chaos-pair chaos-sites chaos-lasting stale clients console promqltest)
+	$(MAKE) -j1 $(addprefix timed-,demo upgrade chaos console)
+
+check-all: ## check, and all slower tests; installs their tools; must pass before a release (root, Debian)
+	.ci/install all
+	CI=1 $(MAKE) -j1 check check-slow
+
+check-slow: build
+	$(MAKE) -j3 timed-test-long timed-powercut timed-test-packages
+	$(MAKE) -j2 check-slow-faults idle-install-clients
+	$(MAKE) -j1 timed-clients timed-promqltest
+
+check-slow-faults:
+	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults doctors chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
 
 idle-%:
 	chrt --idle 0 $(MAKE) timed-$*
@@ -229,4 +244,4 @@ $(LINTER): tools/go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
-.PHONY: image release test-release console screenshot promqltest check-faults clients install-clients
+.PHONY: image release test-release console screenshot promqltest test-long check-all check-slow check-slow-faults check-faults clients install-clients

@@ -1,4 +1,4 @@
-// Package sample shortens tests under -short, which "make test" and "make race" pass. "make e2e"
+// Package sample shortens tests under -short, which "make test" and "make race" pass. "make test-long"
 // runs every case.
 package sample
 
@@ -30,6 +30,6 @@ func Of(t testing.TB, first, n uint64) []uint64 {
 func SkipBulk(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("-short: much data; make e2e runs it")
+		t.Skip("-short: much data; make test-long runs it")
 	}
 }
