@@ -22,11 +22,11 @@ func TestCheck(t *testing.T) {
 	a.run(t, "INSERT INTO plant.m0 VALUES (NOW - 50d, 1)")
 
 	var found listing
-	step(t, "C10 D11 configuration", func(t *testing.T) {
+	step(t, "differences in the configuration are reported", func(t *testing.T) {
 		found = a.pipe(t, 1, "check -t "+b.Peer)
 		found.want(t, 1, "subject=setting.*").want(t, 1, "verdict=differs", `description=.*Asia/Tokyo \(\+0900\) at `+b.Peer)
 	})
-	step(t, "B19 databases, options, tables, users and privileges", func(t *testing.T) {
+	step(t, "differences in databases, options, tables, users and privileges are reported", func(t *testing.T) {
 		found.want(t, 1, "subject=database ship", "verdict=differs", "description=missing at "+b.Peer)
 		found.want(t, 1, "subject=database plant", "verdict=note", "description=VGROUPS 1.*VGROUPS 2.*")
 		found.want(t, 1, "subject=database plant", "verdict=differs", "statement=.* KEEP 100d", "at="+b.Peer)
@@ -41,7 +41,7 @@ func TestCheck(t *testing.T) {
 		}
 		tnode(t, 1, "pipe check -c "+a.Conf+" -t "+b.Peer, "the same accounts and privileges", "run manually at "+b.Peer+": ALTER DATABASE plant KEEP 100d;")
 	})
-	step(t, "C8 an immutable option is rejected with an explanation", func(t *testing.T) {
+	step(t, "an immutable option is rejected with an explanation", func(t *testing.T) {
 		found.want(t, 1, "subject=database fine", "verdict=differs", "description=PRECISION.*")
 		a.pipe(t, 1, "start -i p -t "+b.Peer, "PRECISION 'ns' at the source and 'ms' at the sink", "create it with PRECISION 'ns'", "ALTER DATABASE fine REPLICATE 0")
 		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", b.HTTP, "-s", "ALTER DATABASE fine PRECISION 'ns'"), 1, "precision is fixed")

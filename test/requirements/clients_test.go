@@ -95,7 +95,7 @@ func plainHTTP(t *testing.T, method, url, authorization, body string) (code int,
 
 func (app *application) whileBothRun(t *testing.T) {
 	a, b := app.a, app.b
-	step(t, "B9 B17 B20 plain HTTP works on either cluster, but a token only on its own", func(t *testing.T) {
+	step(t, "plain HTTP works on either cluster, but a token only on its own", func(t *testing.T) {
 		for _, s := range []*site{a, b} {
 			if code, desc := plainHTTP(t, http.MethodPost, "root:taosdata@"+s.HTTP+"/rest/sql/plant", "", app.insert()); code != 0 {
 				t.Fatal(desc)
@@ -109,17 +109,17 @@ func (app *application) whileBothRun(t *testing.T) {
 			}
 		}
 	})
-	step(t, "B12 a second cluster needs enableAutoReconnect, which is off by default", func(t *testing.T) {
+	step(t, "a second cluster needs enableAutoReconnect, which is off by default", func(t *testing.T) {
 		if _, err := client.ParseURL(app.url("")); err == nil {
 			t.Error("got a client that would never ask the second cluster, want an error")
 		}
 		tnode(t, 2, "sql -h "+a.HTTP+" --reconnect enableAutoReconnect=false&slaveClusterHost="+b.HTTP, "enableAutoReconnect=true")
 	})
-	step(t, "B15 batchfetch is accepted", func(t *testing.T) {
+	step(t, "batchfetch is accepted", func(t *testing.T) {
 		c, _ := app.connect(t, "batchfetch=true")
 		listingOf(programs.Query(t, c, "SELECT v FROM meters")).want(t, app.rows, "v=1")
 	})
-	step(t, "B16 a subscription is rejected with a clear error", func(t *testing.T) {
+	step(t, "a subscription is rejected with a clear error", func(t *testing.T) {
 		app.shell(t, 1, "CREATE TOPIC news AS SELECT * FROM meters", "TOPIC", "not supported")
 	})
 }
@@ -132,12 +132,12 @@ func (app *application) shell(t *testing.T, code int, statements string, words .
 func (app *application) whileOneFails(t *testing.T) {
 	a, b := app.a, app.b
 	c, _ := app.connect(t, "")
-	step(t, "B3 B10 B11 failover needs only the second end point", func(t *testing.T) {
+	step(t, "failover needs only the second end point", func(t *testing.T) {
 		programs.Query(t, c, app.insert())
 		a.kill()
 		programs.Query(t, c, app.insert())
 	})
-	step(t, "B18 the current database survives failover, also after USE", func(t *testing.T) {
+	step(t, "the current database survives failover, also after USE", func(t *testing.T) {
 		listingOf(programs.Query(t, c, "SELECT DATABASE() AS db")).want(t, 1, "db=plant")
 		app.shell(t, 0, "USE plant; "+app.insert(), "1 row affected")
 	})
@@ -145,7 +145,7 @@ func (app *application) whileOneFails(t *testing.T) {
 		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "--reconnect", "reconnectRetryCount=0&slaveClusterHost="+b.HTTP,
 			"-d", "plant", "-s", app.insert()+"; DROP DATABASE plant"), 3, "1 row affected")
 	})
-	step(t, "C4 the client reads and writes on either cluster, and both have each row once", func(t *testing.T) {
+	step(t, "the client reads and writes on either cluster, and both have each row once", func(t *testing.T) {
 		a.boot(t)
 		converge(t, a, b, "plant", app.rows)
 		b.kill()
@@ -156,7 +156,7 @@ func (app *application) whileOneFails(t *testing.T) {
 
 func (app *application) whileBothAreDown(t *testing.T) {
 	app.a.kill()
-	step(t, "B13 B14 retry count and interval for each host", func(t *testing.T) {
+	step(t, "retry count and interval for each host", func(t *testing.T) {
 		for keys, want := range map[string]struct {
 			tries int64
 			least time.Duration

@@ -1,5 +1,6 @@
-// Package requirements checks the requirements for two-cluster replication that were taken from the guides
-// of three other products (docs/internals/decisions/0022-replication-comparison.md). It runs the real programs and uses only
-// the interfaces of operators and clients. The name of a test or subtest begins with the IDs of the
-// requirement rows that it covers. The tests do not measure speed and do not need root.
+// Package requirements has the acceptance tests of pipes between clusters, and of clusters with two sites.
+// Decisions 0022 and 0028 in docs/internals/decisions name the products that these features are modelled on.
+//
+// The tests run the real programs, and use only the interfaces of operators and clients. They do not
+// measure speed and do not need root.
 package requirements

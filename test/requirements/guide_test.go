@@ -108,7 +108,7 @@ func TestGuides(t *testing.T) {
 	a.write(t, "plant", 0, 100)
 	a.run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann")
 	var join string
-	step(t, "B1 B33 join", func(t *testing.T) {
+	step(t, "two clusters are joined", func(t *testing.T) {
 		join = g.follow(t, "Start replication", "pipe twin", "Running: the last resync copied")
 		// The pipe from b starts second. That makes the pipe from a resync once more, at its next handshake.
 		// The last resync has therefore copied either all rows or none, and only the check counts them.
@@ -223,14 +223,14 @@ func TestHubGuide(t *testing.T) {
 func TestExamples(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	step(t, "D17 D18 D29 the scripts ship 1,210,000 rows", func(t *testing.T) {
+	step(t, "the scripts ship 1,210,000 rows", func(t *testing.T) {
 		const examples = "../../docs/guides/examples/"
 		checkCommand(t, command(t, examples+"source.sh", b.HTTP, writeFile(t, a.Dir, "password", "taosdata"), "-h", a.HTTP), 0, "1210000")
 		settle(t, a)
 		checkCommand(t, command(t, examples+"sink.sh", "-h", b.HTTP), 0, "price", "1210000")
 		a.pipe(t, 0, "check").want(t, 1, "verdict=equal", "description=1210000 rows in 5001 tables")
 	})
-	step(t, "B23 over https", func(t *testing.T) {
+	step(t, "a pipe runs over https", func(t *testing.T) {
 		cert, key := filepath.Join(b.Dir, "crt"), filepath.Join(b.Dir, "key")
 		const selfSigned = "req -x509 -newkey ed25519 -nodes -subj /CN=b -addext subjectAltName=IP:127.0.0.1"
 		checkCommand(t, command(t, "openssl", append(strings.Fields(selfSigned), "-out", cert, "-keyout", key)...), 0)

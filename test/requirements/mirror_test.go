@@ -21,7 +21,7 @@ func TestMirror(t *testing.T) {
 	a, b := twoSites(t)
 	a.create(t, "plant", "VGROUPS 2")
 	b.create(t, "plant", "VGROUPS 3")
-	step(t, "C11 C13 C14 C16 a statement for each direction, from the shell", func(t *testing.T) {
+	step(t, "a statement for each direction, from the shell", func(t *testing.T) {
 		shell := func(at *site, statement string, words ...string) {
 			checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", at.HTTP, "-s", statement), 0, words...)
 		}
@@ -80,26 +80,26 @@ func TestConflictRows(t *testing.T) {
 }
 
 func testMirroring(t *testing.T, a, b *site) {
-	step(t, "B4 C12 one copy, and no echo", func(t *testing.T) {
+	step(t, "one copy, and no echo", func(t *testing.T) {
 		a.write(t, "plant", 0, 1)
 		settle(t, a, b)
 		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=1", "stored_rows=1")
 		b.awaitRows(t, "SHOW REPLICATION METRICS", "filtered_rows=1") // settle does not wait for the stream's counters
 		b.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=0", "filtered_rows=1")
 	})
-	step(t, "D19 D20 D21 tasks and stream positions", func(t *testing.T) {
+	step(t, "tasks and stream positions", func(t *testing.T) {
 		// The initial sync of ba requests a resync of ab. If that is still pending, it carries the row.
 		task := a.show(t, "SHOW REPLICATION TASKS").want(t, 1, "kind=(ship|compare)", "rows=1", "state=FINISHED", "end_time=.+", "details=")
 		group := "vgroup_id=" + task.cell("vgroup_id")
 		a.show(t, showStreams).want(t, 1, group, "sink=http://localhost:.*", "current="+positive)
 		b.show(t, "SHOW REPLICATION SOURCES").want(t, 1, group, "pipe=ab", "source="+a.Peer, "current="+positive)
 	})
-	step(t, "D22 metrics of a window", func(t *testing.T) {
+	step(t, "metrics of a window", func(t *testing.T) {
 		a.show(t, "SHOW REPLICATION METRICS LAST 300s").want(t, 1, "sent_rows=1", "tasks="+positive, "mean_ms=.*[1-9].*")
 		a.awaitRows(t, "SHOW REPLICATION METRICS LAST 1s", "tasks=0")
 		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "sent_rows=1")
 	})
-	step(t, "C9 hosts export the metrics that the dashboard uses", func(t *testing.T) {
+	step(t, "hosts export the metrics that the dashboard uses", func(t *testing.T) {
 		resp, err := http.Get("http://" + a.HTTP + "/metrics")
 		if err != nil {
 			t.Fatal(err)
@@ -115,12 +115,12 @@ func testMirroring(t *testing.T, a, b *site) {
 			t.Errorf("the dashboard has %q; got %v\n%s", shown, err, metrics)
 		}
 	})
-	step(t, "C1 both accept writes", func(t *testing.T) {
+	step(t, "both accept writes", func(t *testing.T) {
 		a.write(t, "plant", 0, 600)
 		b.write(t, "plant", 400, 1000)
 		converge(t, a, b, "plant", 1000)
 	})
-	step(t, "D2 D3 schema changes and rows are replicated in order", func(t *testing.T) {
+	step(t, "schema changes and rows are replicated in order", func(t *testing.T) {
 		a.run(t, "ALTER STABLE plant.meters ADD COLUMN w INT", "ALTER TABLE plant.m0 SET TAG k = 70", "DELETE FROM plant.m0", "DROP TABLE plant.m1")
 		for n := range 20 {
 			a.run(t, fmt.Sprintf("INSERT INTO plant.m0 (ts, w) VALUES (%d, %d)", yesterday, n))
@@ -134,7 +134,7 @@ func testMirroring(t *testing.T, a, b *site) {
 }
 
 func testOutages(t *testing.T, a, b *site) {
-	step(t, "C2 one hangs, and the other does not wait for it", func(t *testing.T) {
+	step(t, "one hangs, and the other does not wait for it", func(t *testing.T) {
 		b.Freeze()
 		began := time.Now()
 		for n := 1000; n < 1020; n++ {
@@ -145,7 +145,7 @@ func testOutages(t *testing.T, a, b *site) {
 		}
 		b.kill()
 	})
-	step(t, "C3 D8 the backlog survives a crash of the source", func(t *testing.T) {
+	step(t, "the backlog survives a crash of the source", func(t *testing.T) {
 		a.write(t, "plant", 1020, 2000)
 		a.kill()
 		b.boot(t)
@@ -154,7 +154,7 @@ func testOutages(t *testing.T, a, b *site) {
 		converge(t, a, b, "plant", 3000)
 		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "resynced_rows=0") // the rows came from the WAL
 	})
-	step(t, "C15 stop the pipes, then the hosts", func(t *testing.T) {
+	step(t, "stop the pipes, then the hosts", func(t *testing.T) {
 		a.run(t, "stop pipe AB")
 		a.Stop()
 		b.run(t, "stop pipe BA")
@@ -179,7 +179,7 @@ func testOutages(t *testing.T, a, b *site) {
 		b.write(t, "plant", rows, 20_000)
 		converge(t, a, b, "plant", 20_000)
 	})
-	step(t, "C7 a host gets another address", func(t *testing.T) {
+	step(t, "a host gets another address", func(t *testing.T) {
 		b.Stop()
 		moved := strings.NewReplacer("127.0.0.1", "127.0.0.2")
 		b.Peer, b.HTTP = moved.Replace(b.Peer), moved.Replace(b.HTTP)

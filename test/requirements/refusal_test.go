@@ -22,22 +22,22 @@ func TestRefusals(t *testing.T) {
 	a.write(t, "plant", 0, 100)
 	a.run(t, "CREATE TABLE plant.notes (ts TIMESTAMP, v INT)", "INSERT INTO plant.notes VALUES (NOW, 1)")
 
-	step(t, "D10 the account needs the privilege", func(t *testing.T) {
+	step(t, "the account needs the privilege", func(t *testing.T) {
 		a.awaitRows(t, "SHOW REPLICATION TASKS", "db_name=ship", "state=FAILED", "details=.*GRANT REPLICATE ON ship.*")
 	})
-	step(t, "D12 stopped after 30 refusals", func(t *testing.T) {
+	step(t, "stopped after 30 refusals", func(t *testing.T) {
 		a.awaitRows(t, showStreams, "db_name=ship", "state=ENABLED", "refusals=(1|2)?[1-9]/30")
 		a.awaitRows(t, showStreams, "db_name=ship", "state=STOPPED", "refusals=30/30")
 		a.awaitRows(t, showStreams, "db_name=plant", "state=ENABLED", "note=.*tables held back: 1.*")
 		a.awaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED")
 		a.pipe(t, 0, "status").want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
 	})
-	step(t, "D27 after a fix and a restart, the failed task runs again", func(t *testing.T) {
+	step(t, "after a fix and a restart, the failed task runs again", func(t *testing.T) {
 		b.run(t, "GRANT REPLICATE ON ship.* TO mirror")
 		a.pipe(t, 0, "restart p ship")
 		converge(t, a, b, "ship", 100)
 	})
-	step(t, "D28 a skipped task is listed, and replication continues", func(t *testing.T) {
+	step(t, "a skipped task is listed, and replication continues", func(t *testing.T) {
 		a.pipe(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Pipe p is kept")
 		task := a.pipe(t, 0, "status").want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").cell("task")
 		a.pipe(t, 1, "skip p 99-1")

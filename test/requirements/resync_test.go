@@ -26,13 +26,13 @@ func TestResync(t *testing.T) {
 	}
 	const cut = "retained for pipes was truncated"
 
-	step(t, "B6 the runway is shown", func(t *testing.T) {
+	step(t, "the runway is shown", func(t *testing.T) {
 		a.await(t, "SHOW PIPES", "a runway", func(l listing) bool {
 			more(t, 8)
 			return len(l.where("runway_seconds="+positive)) == 1
 		})
 	})
-	step(t, "B8 an alarm precedes the retention limit, and the sink catches up from the WAL", func(t *testing.T) {
+	step(t, "an alarm precedes the retention limit, and the sink catches up from the WAL", func(t *testing.T) {
 		more(t, 50_000) // each value takes eight bytes
 		a.awaitRows(t, "SHOW ALARMS", "code=RUNWAY_LOW", "description=at most 25 %.*")
 		b.boot(t)
@@ -40,7 +40,7 @@ func TestResync(t *testing.T) {
 		converge(t, a, b, "plant", rows)
 		a.show(t, "SHOW REPLICATION METRICS").want(t, 1, "resynced_rows=1000") // from the initial sync
 	})
-	step(t, "B7 B34 beyond the retention limit the gap is found and filled", func(t *testing.T) {
+	step(t, "beyond the retention limit the gap is found and filled", func(t *testing.T) {
 		settle(t, a)
 		b.kill()
 		more(t, 100_000)
@@ -107,12 +107,12 @@ func TestLargerCluster(t *testing.T) {
 	a.create(t, "plant", "REPLICA 3 VGROUPS 2")
 	a.write(t, "plant", 0, 100)
 
-	step(t, "B1 B5 D4 three hosts and one", func(t *testing.T) {
+	step(t, "three hosts and one", func(t *testing.T) {
 		far.ready(t).pipe(t, 0, "start --both -t "+c.Peer).want(t, 1, "sink=http://"+c.HTTP+",[^,]+,[^,]+")
 		far.write(t, "plant", 100, 200)
 		converge(t, far, c, "plant", 200)
 	})
-	step(t, "D9 any host will do, and may die", func(t *testing.T) {
+	step(t, "any host will do, and may die", func(t *testing.T) {
 		c.kill()
 		far.write(t, "plant", 200, 300)
 		a.write(t, "plant", 300, 400)

@@ -23,7 +23,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }
 
 // step runs a subtest that later subtests depend on, and stops the test if it fails. Starting new
-// clusters for each requirement row would be too slow.
+// clusters for each step would be too slow.
 func step(t *testing.T, name string, run func(*testing.T)) {
 	t.Helper()
 	if !t.Run(name, run) {

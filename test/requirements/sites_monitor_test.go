@@ -61,23 +61,23 @@ func TestSiteMonitoring(t *testing.T) {
 	const blocks = `must not fail \(DEGRADE blocks writes to database strict\)`
 	const modes = "SHOW REPLICATION MODE"
 
-	step(t, "E29_status_API", func(t *testing.T) {
+	step(t, "status API", func(t *testing.T) {
 		b.awaitModeStatus(t, `"state":"sync","progress":1,"groups":3,"primary_site":"a".*"masters":3,"may_fail":true.*"masters":0,"may_fail":true`)
 		b.awaitRows(t, modes, "db_name=strict", "mode=sync", "progress=100", "degrade=NEVER")
 		b.show(t, "SHOW PLACEMENT").want(t, 2, "site=b", "role=follower")
 		awaitOutput(t, "status"+at, `on a disk in each site.* a \(primary\): masters 3; `+blocks+` b: masters 0; `+blocks)
 		awaitOutput(t, "status"+at, `; not dnode \d \(DEGRADE blocks writes to database strict\)`)
 	})
-	step(t, "E28_metrics", func(t *testing.T) {
+	step(t, "hosts export the metrics of sites", func(t *testing.T) {
 		b.awaitMetrics(t, "tnode_replication_mode 3", "tnode_replication_progress 1", `tnode_site_may_fail{site="a"} 1`, `tnode_site_masters{site="a"} 3`)
 	})
-	step(t, "E32_metadata_leader", func(t *testing.T) {
+	step(t, "metadata leader", func(t *testing.T) {
 		leader := b.awaitRows(t, "SHOW MNODES", "role=master", "end_point="+cl.Hosts[0].Peer+"|"+cl.Hosts[1].Peer).cell("end_point")
 		for _, h := range cl.Hosts {
 			siteOf(t, h).awaitMetrics(t, "tnode_mnode_is_leader "+map[bool]string{true: "1", false: "0"}[h.Peer == leader])
 		}
 	})
-	step(t, "E1_doctor_measures_the_link", func(t *testing.T) {
+	step(t, "doctor measures the link", func(t *testing.T) {
 		awaitOutput(t, "doctor"+at, cl.Hosts[1].Peer+` in site a is reachable, round trip \S+; bandwidth at least [1-9]`)
 		resp, err := http.Get("http://" + b.HTTP + "/api/v1/site_links")
 		if err != nil {
@@ -98,7 +98,7 @@ func TestSiteMonitoring(t *testing.T) {
 		tnode(t, 0, "status"+at, "tnode undrain --site a")
 		tnode(t, 0, "undrain --site a"+at, "site a is no longer drained")
 	})
-	step(t, "E3_E30_async_is_visible_and_alerts", func(t *testing.T) {
+	step(t, "async is visible and alerts", func(t *testing.T) {
 		cl.AwaitHealthy()
 		cl.Hosts[0].StopWith(syscall.SIGKILL)
 		cl.Hosts[1].StopWith(syscall.SIGKILL)
@@ -109,10 +109,10 @@ func TestSiteMonitoring(t *testing.T) {
 		tnode(t, 1, "safe --site b"+at, "is unreachable")
 		awaitOutput(t, "doctor"+at, "in site a was not measured: the host does not respond")
 	})
-	step(t, "E31_masters_outside_alert", func(t *testing.T) {
+	step(t, "masters outside alert", func(t *testing.T) {
 		b.awaitMetrics(t, "tnode_masters_outside_primary_site 3", `tnode_alarm{code="MASTERS_OUTSIDE",level="warning",object="site a"} 1`)
 	})
-	step(t, "E4_sync_needs_all_groups", func(t *testing.T) {
+	step(t, "sync needs all groups", func(t *testing.T) {
 		// Start only the host that has no replica of strict. Three of four replicas suffice for the others.
 		row := b.show(t, "SHOW strict.VGROUPS")
 		holder := b.show(t, "SHOW PLACEMENT").want(t, 1, "site=a", "dnode="+row.cell("v1_dnode")+"|"+row.cell("v2_dnode"))
@@ -122,7 +122,7 @@ func TestSiteMonitoring(t *testing.T) {
 		cl.Hosts[0].Start()
 		b.awaitModeStatus(t, `"state":"async","progress":0\.6+,"slowest_group":`+row.cell("vgId"))
 	})
-	step(t, "E5_returns_to_sync", func(t *testing.T) {
+	step(t, "returns to sync", func(t *testing.T) {
 		cl.Hosts[1].Start()
 		b.awaitModeStatus(t, `"state":"sync","progress":1,`)
 	})

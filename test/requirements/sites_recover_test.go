@@ -49,7 +49,7 @@ func TestRecoverSite(t *testing.T) {
 	a1.awaitVgroupsInSync(t, databases...)
 	c.AwaitHealthy()
 
-	step(t, "E26_refusals", func(t *testing.T) {
+	step(t, "an unsafe recovery is refused", func(t *testing.T) {
 		b1.kill()
 		destroy(c.Arbitrator)
 		b2.write(t, "wide", 80, 240) // in site b, only dnode 4 has these two statements
@@ -59,7 +59,7 @@ func TestRecoverSite(t *testing.T) {
 		b2.kill()
 		b2.runRecover(t, 1, "--arbitrator-is-lost", "dnode 3 does not respond", "--dnode-is-lost 3")
 	})
-	step(t, "E26_from_sync_without_the_arbitrator", func(t *testing.T) {
+	step(t, "from sync without the arbitrator", func(t *testing.T) {
 		b1.startDecided(t)
 		b2.runRecover(t, 0, "--arbitrator-is-lost", "To continue: dnode 3, dnode 4.", "Checking that the arbitrator is lost", "ALTER DATABASE billing DEGRADE DEFAULT",
 			"Site a is no longer the primary site", "ALTER CLUSTER PRIMARY SITE")
@@ -78,7 +78,7 @@ func TestRecoverSite(t *testing.T) {
 		b1.run(t, "ALTER DATABASE billing DEGRADE DEFAULT")
 		b1.write(t, "billing", 80, 160)
 	})
-	step(t, "E26_each_survivor_rejects_the_lost_site", func(t *testing.T) {
+	step(t, "each survivor rejects the lost site", func(t *testing.T) {
 		for lost, stopped := range map[*site]*site{a1: b1, a2: b2} {
 			stopped.kill()
 			lost.Start()
@@ -87,7 +87,7 @@ func TestRecoverSite(t *testing.T) {
 			stopped.Start()
 		}
 	})
-	step(t, "E26_the_restored_site_gets_half_of_every_group", func(t *testing.T) {
+	step(t, "the restored site gets half of every group", func(t *testing.T) {
 		b2.awaitCount(t, "plant", 160)
 		b2.run(t, "RESTORE DNODE 1", "RESTORE DNODE 2")
 		a1.Configure("secondEp " + b2.Peer)
@@ -102,7 +102,7 @@ func TestRecoverSite(t *testing.T) {
 		b2.await(t, "SHOW TRANSACTIONS", "no rows", func(l listing) bool { return len(l) == 0 })
 		c.AwaitHealthy()
 	})
-	step(t, "E26_from_async_with_the_arbitrator", func(t *testing.T) {
+	step(t, "from async with the arbitrator", func(t *testing.T) {
 		destroy(a1.Process, a2.Process)
 		b1.awaitCount(t, "plant", 160)
 		b1.write(t, "plant", 160, 200)
@@ -164,7 +164,7 @@ func (s *site) startUntil(t *testing.T, text string) {
 }
 
 // Site a is lost while site b downloads a snapshot. Site b has either its old state or the new one.
-func TestE27_RecoverFromSyncRecover(t *testing.T) {
+func TestRecoverFromSyncRecover(t *testing.T) {
 	t.Parallel()
 	c := programs.NewSites(t, []string{"a", "b"}, "walKeepForReplica 64KiB").Start()
 	a, b := siteOf(t, c.Hosts[0]), siteOf(t, c.Hosts[1])
@@ -194,7 +194,7 @@ func TestE27_RecoverFromSyncRecover(t *testing.T) {
 	b.awaitCount(t, "plant", n+8)
 }
 
-func TestE26_RecoverOnLearner(t *testing.T) {
+func TestRecoverOnLearner(t *testing.T) {
 	t.Parallel()
 	c := programs.StartSites(t, "a", "b")
 	a, learner := siteOf(t, c.Hosts[0]), siteOf(t, c.AddHost())

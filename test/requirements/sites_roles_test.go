@@ -77,20 +77,20 @@ func TestSiteLossAndRoles(t *testing.T) {
 	t.Parallel()
 	c := startRoleCluster(t, []string{"a", "a", "b", "b"})
 	writers := load.Start(t, programs.Dial(t, c.Hosts...), roleTables...)
-	step(t, "E13_E17_labels_and_primary_site", func(t *testing.T) { c.awaitMasters(t, 1, 2) })
-	step(t, "E2_E9_E20_primary_site_dies", func(t *testing.T) {
+	step(t, "labels and primary site", func(t *testing.T) { c.awaitMasters(t, 1, 2) })
+	step(t, "primary site dies", func(t *testing.T) {
 		c.Hosts[0].StopWith(syscall.SIGKILL)
 		c.Hosts[1].StopWith(syscall.SIGKILL)
 		c.run(t, "CREATE STABLE d.s (ts TIMESTAMP, n INT) TAGS (k INT)", "CREATE DATABASE late REPLICA 2 VGROUPS 1")
 		writers.CheckPaused(func() {})
 	})
-	step(t, "E14_replicas_and_masters_return", func(t *testing.T) {
+	step(t, "replicas and masters return", func(t *testing.T) {
 		c.Hosts[0].Start()
 		c.Hosts[1].Start()
 		c.AwaitHealthy()
 		c.awaitMasters(t, 1, 2) // including that of the database which was created in site b
 	})
-	step(t, "E6_E7_voter_becomes_learner_and_back", func(t *testing.T) {
+	step(t, "voter becomes learner and back", func(t *testing.T) {
 		c.run(t, "ALTER DNODE 1 ROLE LEARNER")
 		c.awaitSettled(t, 2)
 		c.awaitMasters(t, 2)
@@ -103,11 +103,11 @@ func TestSiteLossAndRoles(t *testing.T) {
 		c.run(t, "ALTER DNODE 1 ROLE DEFAULT")
 		c.awaitSettled(t, 4)
 	})
-	step(t, "E6_follower_gives_up_its_masters", func(t *testing.T) {
+	step(t, "follower gives up its masters", func(t *testing.T) {
 		c.run(t, "ALTER DATABASE d REPLICA 4", "ALTER DATABASE late REPLICA 4", "ALTER DNODE 2 ROLE FOLLOWER")
 		c.awaitMasters(t, 1)
 	})
-	step(t, "E35_restart_needs_no_change_of_roles", func(t *testing.T) {
+	step(t, "restart needs no change of roles", func(t *testing.T) {
 		c.awaitSettled(t, 4)
 		c.run(t, "ALTER DNODE 1 DRAIN")
 		c.awaitMasters(t, 2)
@@ -119,7 +119,7 @@ func TestSiteLossAndRoles(t *testing.T) {
 	writers.Check()
 }
 
-func TestE18_Degrade(t *testing.T) {
+func TestDegrade(t *testing.T) {
 	t.Parallel()
 	c := startRoleCluster(t, []string{"a", "b"}, "maxRetryWaitTime 1s")
 	a, b := c.Hosts[0], c.Hosts[1]

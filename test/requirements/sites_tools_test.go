@@ -25,7 +25,7 @@ func TestSiteTools(t *testing.T) {
 	c := toolCluster{programs.StartSites(t, "a", "a", "b", "b")}
 	hosts := c.hostFlag(0)
 
-	step(t, "E16_placement_show_and_apply", func(t *testing.T) {
+	step(t, "placement show and apply", func(t *testing.T) {
 		apply := func(code int, json string, words ...string) {
 			tnode(t, code, "placement apply"+hosts+" "+writeFile(t, t.TempDir(), "placement.json", json), words...)
 		}
@@ -41,7 +41,7 @@ func TestSiteTools(t *testing.T) {
 	programs.Query(t, c.Client, "CREATE DATABASE plant REPLICA 4 VGROUPS 8")
 	programs.Query(t, c.Client, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
 
-	step(t, "E21_prechecks", func(t *testing.T) {
+	step(t, "a switchover checks its preconditions", func(t *testing.T) {
 		c.awaitPrimary(t, "a")
 		tnode(t, 1, "switchover --to c"+hosts, "fail      site c has hosts")
 		programs.Query(t, c.Client, "ALTER DNODE 1 ROLE VOTER")
@@ -53,7 +53,7 @@ func TestSiteTools(t *testing.T) {
 		c.awaitPrimary(t, "a")
 	})
 
-	step(t, "E19_E22_E23_E24_E37_planned_switchover", func(t *testing.T) {
+	step(t, "planned switchover", func(t *testing.T) {
 		mnodes := func() []string { return programs.Column(t, programs.Query(t, c.Client, "SHOW MNODES"), "id") }
 		before, writes := mnodes(), load.Start(t, c.Client, "plant.t")
 		tnode(t, 0, "switchover --to b"+hosts, "0 in site a, 9 in site b", "site b is primary")
@@ -73,7 +73,7 @@ func TestSiteTools(t *testing.T) {
 			}
 		}
 	}
-	step(t, "E25_E36_drill", func(t *testing.T) {
+	step(t, "drill", func(t *testing.T) {
 		out := tnode(t, 0, "drill --max-stall 1m"+hosts, "total time", "ms to site a", "ms to site b", "longest stall")
 		if !regexp.MustCompile(`rows lost +0 of [1-9]`).MatchString(out) {
 			t.Error("want some rows written, and none lost")
@@ -81,7 +81,7 @@ func TestSiteTools(t *testing.T) {
 		afterDrill(t)
 	})
 
-	step(t, "E36_drill_aborts_above_max_stall", func(t *testing.T) {
+	step(t, "drill aborts above max stall", func(t *testing.T) {
 		aborted := false
 		code, out := watchTnode(t, "drill"+hosts, func(line string, _ *os.Process) {
 			if aborted = aborted || strings.HasPrefix(line, "aborting"); aborted {
@@ -117,12 +117,12 @@ func TestSiteTools(t *testing.T) {
 		c.awaitPrimary(t, from)
 		return code != 0
 	}
-	step(t, "E23_interrupt_kills_the_transaction", func(t *testing.T) {
+	step(t, "interrupt kills the transaction", func(t *testing.T) {
 		programs.Await(t, "an interrupt arrives before the switchover ends", func() bool {
 			return disturb(t, func(tool *os.Process, _ *programs.Process) { tool.Signal(os.Interrupt) })
 		})
 	})
-	step(t, "E24_mnode_master_dies", func(t *testing.T) {
+	step(t, "mnode master dies", func(t *testing.T) {
 		disturb(t, func(_ *os.Process, master *programs.Process) { master.StopWith(syscall.SIGKILL) })
 	})
 }

@@ -21,11 +21,11 @@ func TestReplicaCommands(t *testing.T) {
 }
 
 func testStartCommand(t *testing.T, a, b *site) (id string) {
-	step(t, "D26 the error says what to configure", func(t *testing.T) {
+	step(t, "the error says what to configure", func(t *testing.T) {
 		a.pipe(t, 1, "status", "replication is not enabled", "tnode pipe start")
 		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "-s", "START PIPE p"), 1, "Replication is not enabled", "CREATE PIPE")
 	})
-	step(t, "B21 start needs both sides", func(t *testing.T) {
+	step(t, "start needs both sides", func(t *testing.T) {
 		closedPort := programs.LocalAddr(programs.FreePort(t))
 		a.pipe(t, 2, "start", "specify the sink cluster with -t")
 		a.pipe(t, 3, "start -t "+closedPort, "the sink "+closedPort+" is unreachable")
@@ -35,32 +35,32 @@ func testStartCommand(t *testing.T, a, b *site) (id string) {
 		a.pipe(t, 1, "start -t "+b.Peer+" --sink-password-file "+writeFile(t, a.Dir, "wrong", "wrong"), "rejected the login of root", "--sink-password")
 		a.show(t, "SHOW PIPES").want(t, 0)
 	})
-	step(t, "B21 B26 start prints an ID and runs the initial sync", func(t *testing.T) {
+	step(t, "start prints an ID and runs the initial sync", func(t *testing.T) {
 		id = a.pipe(t, 0, "start -t "+b.Peer+" plant", "copied 100 rows").want(t, 1, "pipe=[a-z]{4,8}", "result=created").cell("pipe")
 		b.show(t, "SELECT COUNT(*) AS n FROM plant.meters").want(t, 1, "n=100")
 		b.show(t, "SHOW DATABASES").want(t, 1)
 	})
-	step(t, "B23 B25 any form of the address finds that pipe", func(t *testing.T) {
+	step(t, "any form of the address finds that pipe", func(t *testing.T) {
 		for _, sink := range []string{b.Peer, b.HTTP, "http://" + b.HTTP, programs.LocalAddr(programs.FreePort(t)) + "," + b.Peer} {
 			a.pipe(t, 0, "start -t "+sink+" plant").want(t, 1, "pipe="+id, "result=started")
 		}
 		a.show(t, "SHOW PIPES").want(t, 1).want(t, 1, "sink=http://"+b.HTTP, "databases=plant")
 	})
-	step(t, "B24 start -i adds a database", func(t *testing.T) {
+	step(t, "start -i adds a database", func(t *testing.T) {
 		a.pipe(t, 0, "start -i "+id+" ship")
 		a.pipe(t, 0, "start -i "+id+" ship")
 		a.pipe(t, 0, "status "+id).want(t, 2)
 		converge(t, a, b, "ship", 100)
 		a.pipe(t, 1, "start -i nosuch ship", "it has "+id)
 	})
-	step(t, "B22 D13 all but log and audit, also later ones", func(t *testing.T) {
+	step(t, "all but log and audit, also later ones", func(t *testing.T) {
 		a.pipe(t, 0, "start --no-wait -t "+b.Peer, "replicates only plant", "--all")
 		a.pipe(t, 0, "start --all -t "+b.Peer)
 		a.run(t, "CREATE DATABASE later VGROUPS 1")
 		settle(t, a)
 		b.show(t, "SHOW DATABASES").want(t, 3).want(t, 3, "name=plant|ship|later")
 	})
-	step(t, "D14 D15 D16 a switch for each database, also an empty one", func(t *testing.T) {
+	step(t, "a switch for each database, also an empty one", func(t *testing.T) {
 		a.show(t, "SHOW REPLICATION DATABASES").want(t, 1, "db_name=later", "enabled=1", "pipes="+id)
 		a.run(t, "ALTER DATABASE later REPLICATE 0")
 		a.show(t, "SHOW REPLICATION DATABASES").want(t, 3, "enabled=0")
@@ -73,7 +73,7 @@ func testStartCommand(t *testing.T, a, b *site) (id string) {
 }
 
 func testControlCommands(t *testing.T, a, b *site, id string) {
-	step(t, "B27 B30 the columns", func(t *testing.T) {
+	step(t, "status and diff have their columns", func(t *testing.T) {
 		for verb, want := range map[string]string{
 			"replica status": "replica task source sink database status note", // as in TDengine and in release 0.1.0
 			"replica diff":   "replica database source sink vgroup_id current latest diff",
@@ -85,7 +85,7 @@ func testControlCommands(t *testing.T, a, b *site, id string) {
 			}
 		}
 	})
-	step(t, "B28 D23 stop keeps the position, and warns", func(t *testing.T) {
+	step(t, "stop keeps the position, and warns", func(t *testing.T) {
 		a.pipe(t, 0, "stop "+id+" ship", "WAL_RETENTION_SIZE")
 		a.pipe(t, 0, "status").want(t, 1, "status=paused").want(t, 1, "database=ship")
 		rows := 100
@@ -99,12 +99,12 @@ func testControlCommands(t *testing.T, a, b *site, id string) {
 		a.write(t, "ship", rows, 1000)
 		a.pipe(t, 0, "diff "+id+" ship", "is paused").want(t, 1).want(t, 1, "diff="+positive)
 	})
-	step(t, "B29 D25 restart resumes from that position", func(t *testing.T) {
+	step(t, "restart resumes from that position", func(t *testing.T) {
 		a.pipe(t, 0, "restart "+id+" ship")
 		converge(t, a, b, "ship", 1000)
 		a.show(t, showStreams).want(t, 1, "db_name=ship", "state=ENABLED", "resynced_rows=100") // All of these rows are from the initial sync.
 	})
-	step(t, "B27 B30 while the sink is down, and after", func(t *testing.T) {
+	step(t, "the status while the sink is down, and after", func(t *testing.T) {
 		settle(t, a)
 		b.kill()
 		for n := range 2 {
@@ -123,7 +123,7 @@ func testControlCommands(t *testing.T, a, b *site, id string) {
 }
 
 func testLimitAndRemove(t *testing.T, a, b *site, id string) {
-	step(t, "D5 the number of sinks has a limit, and B32 one command applies to all pipes", func(t *testing.T) {
+	step(t, "the number of sinks has a limit, and one command applies to all pipes", func(t *testing.T) {
 		const create = "CREATE PIPE p%d WITH SOURCE ('source.databases'='none') WITH SINK ('sink.node-urls'='127.0.0.1:1')"
 		for n := 2; n <= 16; n++ {
 			a.run(t, fmt.Sprintf(create, n))
@@ -136,7 +136,7 @@ func testLimitAndRemove(t *testing.T, a, b *site, id string) {
 		a.pipe(t, 0, "restart")
 		a.show(t, "SHOW PIPES").want(t, 16, "state=ENABLED")
 	})
-	step(t, "B31 remove after stop, or by force", func(t *testing.T) {
+	step(t, "remove after stop, or by force", func(t *testing.T) {
 		a.pipe(t, 1, "remove "+id, "--force")
 		a.pipe(t, 0, "stop "+id)
 		a.pipe(t, 0, "remove "+id).want(t, 1, "result=removed")
