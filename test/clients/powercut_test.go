@@ -32,7 +32,7 @@ const requestWindow = time.Second
 type mode struct {
 	name           string
 	serviceAddress bool
-	target         time.Duration // for the outage; it is reported, not asserted
+	watch          time.Duration // the least time for which outages are recorded after the cut
 }
 
 // A writer is one run of a client.
@@ -74,7 +74,7 @@ func testPowerCut(t *testing.T, m mode) {
 		w.storedAt, w.outage = cutAt, 0
 	}
 	// Some clients return to the dead host, so the first row after the cut does not end the measurement.
-	programs.AwaitAfter(t, maxClientDelay, "every client writes without the host", storedAfter(all, cutAt.Add(m.target)))
+	programs.AwaitAfter(t, maxClientDelay, "every client writes without the host", storedAfter(all, cutAt.Add(m.watch)))
 	t.Log(outageTable(m, requesting, idle))
 	for _, w := range all {
 		w.check()
@@ -162,13 +162,9 @@ func storedAfter(writers []*writer, after time.Time) func() (bool, string) {
 // outageTable returns the outages as a table in Markdown.
 func outageTable(m mode, requesting, idle []*writer) string {
 	var table strings.Builder
-	fmt.Fprintf(&table, "outages with the %s:\n| client | during a request | while idle | target of %.0f s |\n| --- | --- | --- | --- |\n", m.name, m.target.Seconds())
+	fmt.Fprintf(&table, "outages with the %s:\n| client | during a request | while idle |\n| --- | --- | --- |\n", m.name)
 	for i, c := range powerCutClients {
-		verdict := "met"
-		if max(requesting[i].outage, idle[i].outage) >= m.target {
-			verdict = "**missed**"
-		}
-		fmt.Fprintf(&table, "| %s | %.1f s | %.1f s | %s |\n", c.name, requesting[i].outage.Seconds(), idle[i].outage.Seconds(), verdict)
+		fmt.Fprintf(&table, "| %s | %.1f s | %.1f s |\n", c.name, requesting[i].outage.Seconds(), idle[i].outage.Seconds())
 	}
 	return table.String()
 }

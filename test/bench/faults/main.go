@@ -65,8 +65,8 @@ func stop(r *rig.Rig, name string) error {
 func main() { rig.Main(measureAll) }
 
 func measureAll(ctx context.Context) error {
-	missed := 0
-	fmt.Printf("%-22s %10s %10s %10s   %s\n", "fault", "median", "worst", "before", "limit")
+	var tooSlow []error
+	fmt.Printf("%-22s %10s %10s %10s\n", "fault", "median", "worst", "before")
 	for _, f := range faults {
 		if !strings.Contains(f.name, *only) {
 			continue
@@ -82,17 +82,12 @@ func measureAll(ctx context.Context) error {
 		slices.Sort(after)
 		slices.Sort(before)
 		median := after[len(after)/2]
-		verdict := "ok"
 		if median >= f.limit {
-			verdict = "MISSED"
-			missed++
+			tooSlow = append(tooSlow, fmt.Errorf("%s: the median must be below %s", f.name, f.limit))
 		}
-		fmt.Printf("%-22s %10s %10s %10s   %s %s\n", f.name, ms(median), ms(after[len(after)-1]), ms(before[len(before)/2]), ms(f.limit), verdict)
+		fmt.Printf("%-22s %10s %10s %10s\n", f.name, ms(median), ms(after[len(after)-1]), ms(before[len(before)/2]))
 	}
-	if missed > 0 {
-		return fmt.Errorf("%d faults above their limit", missed)
-	}
-	return nil
+	return errors.Join(tooSlow...)
 }
 
 func ms(d time.Duration) string { return fmt.Sprintf("%.1f ms", float64(d.Microseconds())/1000) }

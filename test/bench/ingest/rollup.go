@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/bench/sender"
 )
 
-// This file measures the targets of rollups, with live timestamps and windows of one minute:
+// This file measures the cost of rollups, with live timestamps and windows of one minute:
 //
 //	bin/bench/ingest -rollup -for 2m
 //
@@ -82,7 +82,7 @@ func (b *bench) measureRollup(ctx context.Context) error {
 		}
 	}
 	rate := func(f result) float64 { return f.rowsPerSecond }
-	fmt.Printf("rows/s: %.0f without a stream, %.0f with it (%.1f%%; target: over 95%%)\n",
+	fmt.Printf("rows/s: %.0f without a stream, %.0f with it (%.1f%%)\n",
 		median(without, rate), median(with, rate), 100*median(with, rate)/median(without, rate))
 	cpu := func(f result) float64 { return (f.cpu[0] + f.cpu[1]) / tablesPerStatement }
 	fmt.Printf("CPU us per row on both hosts: %.2f without a stream, %.2f with it\n", median(without, cpu), median(with, cpu))
@@ -186,7 +186,7 @@ func printDelays(ctx context.Context, c *client.Client, from, to time.Time) erro
 				return fmt.Errorf("a minute after its end, a window has %s rows", rows.Text(0, 0))
 			}
 		}
-		fmt.Printf("window visible after %.1f s (target: 5 s)\n", time.Since(end).Seconds())
+		fmt.Printf("window visible after %.1f s\n", time.Since(end).Seconds())
 	}
 	return nil
 }
@@ -205,6 +205,6 @@ func printIdlePasses(ctx context.Context, c *client.Client) error {
 		}
 		last[i] = rows.Text(0, rows.Index("last_pass"))
 	}
-	fmt.Printf("an idle stream has run a pass: %v (target: false)\n", last[0] != last[1])
+	fmt.Printf("an idle stream has run a pass: %v\n", last[0] != last[1])
 	return nil
 }

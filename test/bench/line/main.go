@@ -33,7 +33,6 @@ var (
 )
 
 const (
-	target          = 10 * time.Second
 	setUpTimeout    = 3 * time.Minute
 	tablesPerVgroup = 4
 )
@@ -147,7 +146,6 @@ func report(results []result) {
 func printWaits(name string, waits []time.Duration) {
 	slices.Sort(waits)
 	n := len(waits)
-	inTime, _ := slices.BinarySearch(waits, target)
-	fmt.Printf("%-12s  median %.1f s, p90 %.1f s, max %.1f s; %d of %d under %v\n",
-		name, waits[n/2].Seconds(), waits[(n-1)*9/10].Seconds(), waits[n-1].Seconds(), inTime, n, target)
+	fmt.Printf("%-12s  median %.1f s, p90 %.1f s, max %.1f s\n",
+		name, waits[n/2].Seconds(), waits[(n-1)*9/10].Seconds(), waits[n-1].Seconds())
 }

@@ -125,7 +125,6 @@ func adHocData(tables, rows int) (inserts [][]byte, csv []byte) {
 }
 
 func measureAdHoc(t *testing.T, r *report, sizes []int) {
-	r.targets[cell{meanLine, duckName}] = "at most 2"
 	inserts, csv := adHocData(sizes[0], sizes[1])
 	dir, withDuck := t.TempDir(), *baseline == ""
 	if err := exec.CommandContext(t.Context(), "python3", "-c", "import duckdb").Run(); err != nil {

@@ -84,7 +84,6 @@ var signals = []signal{
 func measureStored(t *testing.T, r *report, sizes []int) {
 	const sensors, meanOfAll = 20, "mean of all signals, bytes per value"
 	points, random := sizes[0], rand.New(rand.NewPCG(1, 2))
-	r.targets[cell{meanOfAll, victoriaName}] = "at most 0.8"
 	perValue := map[string][]float64{}
 	for _, kind := range signals {
 		var values [sensors][]float64
@@ -148,7 +147,6 @@ func (s *system) forceMerge() {
 // A shape is what a collector sends: one sample of each series at a time.
 type shape struct {
 	series, fields int // no fields means remote write
-	target         string
 }
 
 func (c shape) String() string {
@@ -188,9 +186,9 @@ func (c shape) requests(from, to int) (bodies [][]byte) {
 }
 
 func measureCollectors(t *testing.T, r *report, sizes []int) {
-	const clients, target = 4, "at least 0.7"
+	const clients = 4
 	n := sizes[0]
-	for _, c := range []shape{{n, 0, target}, {20 * n, 0, target}, {n, 1, target}, {max(1, n*2/5), 10, ""}, {max(1, n/100), 200, ""}} {
+	for _, c := range []shape{{n, 0}, {20 * n, 0}, {n, 1}, {max(1, n*2/5), 10}, {max(1, n/100), 200}} {
 		t.Run(c.String(), func(t *testing.T) {
 			write, table := (*system).writeLines, "plant"
 			if c.fields == 0 {
@@ -200,7 +198,6 @@ func measureCollectors(t *testing.T, r *report, sizes []int) {
 			points := max(1, sizes[1]/perPoint)
 			first, rest := c.requests(0, 1), c.requests(1, 1+points)
 			values, line := float64(points*perPoint), c.String()+": values/s"
-			r.targets[cell{line, victoriaName}] = c.target
 			for _, s := range startSystems(t, defaultVgroups) {
 				write(s, first, clients) // creates the series
 				s.settle()
@@ -220,8 +217,6 @@ func measureCollectors(t *testing.T, r *report, sizes []int) {
 func measureFields(t *testing.T, r *report, sizes []int) {
 	const sharedName, cpuLine, bytesLine = "pair with one field key", "CPU of all hosts per row, µs", "stored bytes per row"
 	sensors, points, many := sizes[0], sizes[1], 10*sizes[0]
-	r.targets[cell{cpuLine, sharedName}] = "at most 2"
-	r.targets[cell{bytesLine, sharedName}] = "at most 2"
 	values := processValues(rand.New(rand.NewPCG(1, 2)), many+points)
 	lines := func(key func(sensor int) string, sensors, from, to int) [][]byte {
 		return lineRequests(sensors, from, to, func(b []byte, s, point int) []byte {

@@ -157,7 +157,6 @@ func dashboardPanels(end int) []queryType {
 func measureDashboard(t *testing.T, r *report, sizes []int) {
 	const points, step, batchPoints, batchSeries = 1440, 15 * second, 120, 1000
 	const offset = 1234 // no sample is on the edge of a window, where Prometheus 2 and 3 differ
-	r.targets[cell{meanLine, prometheusName}] = "below 1"
 	metrics := machineMetrics(sizes[0], points)
 	var bodies [][]byte
 	for from := 0; from < points; from += batchPoints {
@@ -224,7 +223,6 @@ func measureYear(t *testing.T, r *report, sizes []int) {
 			_, peak := s.memoryMB()
 			r.add(c.text+", extra memory of a host, MB", s, largestIncrease(before, peak))
 		}
-		r.targets[cell{c.text + ", ms", victoriaName}] = "at most 2"
 		timeQueries(r, systems, fixed(c.text, q), nil)
 	}
 	pair := systems[0]

@@ -12,13 +12,9 @@ import (
 type report struct {
 	lines   []string
 	samples map[cell][]float64
-	queries []string        // the lines that count towards the geometric mean
-	others  []string        // the systems that the pair is compared with
-	targets map[cell]string // for the ratio to a system
+	queries []string // the lines that count towards the geometric mean
+	others  []string // the systems that the pair is compared with
 }
-
-// meanLine stands for the geometric mean in the targets.
-const meanLine = "geometric mean"
 
 type cell struct{ line, system string }
 
@@ -51,26 +47,23 @@ func (r *report) printAll(title string) {
 
 // print prints a table that compares the pair with another system.
 func (r *report) print(title, other string) {
-	printRow := func(target string, cells ...string) {
-		if len(r.targets) > 0 {
-			cells = append(cells, target)
-		}
+	printRow := func(cells ...string) {
 		fmt.Printf("| %s |\n", strings.Join(cells, " | "))
 	}
 	fmt.Println()
-	printRow("target", title, pairName, other, "ratio")
-	printRow("---", "---", "---", "---", "---")
+	printRow(title, pairName, other, "ratio")
+	printRow("---", "---", "---", "---")
 	var logRatios []float64
 	for _, line := range r.lines {
 		ours, theirs := quantile(r.samples[cell{line, pairName}], 0.5), quantile(r.samples[cell{line, other}], 0.5)
-		printRow(r.targets[cell{line, other}], line, threeDigits(ours), threeDigits(theirs), threeDigits(ours/theirs))
+		printRow(line, threeDigits(ours), threeDigits(theirs), threeDigits(ours/theirs))
 		if slices.Contains(r.queries, line) && !math.IsNaN(ours/theirs) {
 			logRatios = append(logRatios, math.Log(ours/theirs))
 		}
 	}
 	if len(logRatios) > 1 {
-		line := fmt.Sprintf("%s of %d queries", meanLine, len(logRatios))
-		printRow(r.targets[cell{meanLine, other}], line, "", "", threeDigits(math.Exp(mean(logRatios))))
+		line := fmt.Sprintf("geometric mean of %d queries", len(logRatios))
+		printRow(line, "", "", threeDigits(math.Exp(mean(logRatios))))
 	}
 	fmt.Println()
 }

@@ -65,7 +65,7 @@ func TestMeasure(t *testing.T) {
 			if len(sizes) != suites[name].sizes {
 				t.Fatal("unknown suite or wrong number of sizes; see README.md")
 			}
-			r := &report{samples: map[cell][]float64{}, targets: map[cell]string{}}
+			r := &report{samples: map[cell][]float64{}}
 			defer time.Sleep(*hold)
 			defer r.printAll(spec)
 			suites[name].run(t, r, sizes)
