@@ -2,6 +2,14 @@
 // typed and pasted text in any language.
 //
 // The editor does not interpret the text. The caller decides when it is complete.
+//
+// The libraries that could replace it can silently change the text, and thus the values of an INSERT:
+//
+//   - reeflective/readline 1.3.0 drops a character whose bytes arrive separately, invalid UTF-8, and tabs
+//     outside a bracketed paste. It also asks the terminal for the cursor position after every key, which
+//     costs a round trip on a slow link.
+//   - peterh/liner 1.2.3 drops pasted tabs, and x/term 0.47.0 does so outside a bracketed paste. Neither
+//     can return to an earlier line of a statement.
 package edit
 
 import (
