@@ -9,8 +9,11 @@
 // is not in accepted. The output depends only on the programs and their sources.
 //
 // cyclonedx-gomod generates the SBOM. It is used as a library, because its command looks up the main
-// module on the network and records its own checksum. licensecheck identifies the licences, because
-// the detector of cyclonedx-gomod mistakes Go's BSD-3-Clause for another licence.
+// module on the network and records its own checksum.
+//
+// licensecheck identifies the licences, because the detector of cyclonedx-gomod 1.10.0 would give users
+// wrong ones. It reports Go's BSD-3-Clause as BSD-Source-Code and the ISC of coder/websocket as 0BSD, and
+// finds none for hashicorp/go-metrics. It also returns only one licence for a module that has several.
 package main
 
 import (
