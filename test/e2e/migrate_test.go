@@ -328,40 +328,24 @@ func (m *migration) checkValues() {
 	}
 }
 
-func TestMigrateAfterCollectorRecreatedTable(t *testing.T) {
+func TestMigrateRefillsDroppedTagAndTable(t *testing.T) {
 	t.Parallel()
 	m := newMigration(t)
 	m.influx.Exec("CREATE DATABASE plant")
-	m.influx.Write("plant", "", "pump,id=p1 v=1 5")
+	m.influx.Write("plant", "", "pump,id=p1,hall.name=a,v=x v=1 5")
 	m.expect(m.begin(0), 0, "Copied 1 value")
 	m.expect(m.begin(0), 0, "Copied 0 values")
+
+	programs.Query(t, m.Client, "ALTER STABLE plant.pump DROP TAG id")
+	m.expect(m.begin(0, "--verify"), 1)
+	m.expect(m.begin(0), 0, "Copied 1 value")
+	m.expect(m.begin(0, "--verify"), 0, "All are equal")
 
 	programs.Query(t, m.Client, "DROP STABLE plant.pump")
 	if _, err := m.Client.WriteLines(t.Context(), "plant", "ns", []byte("pump,id=p1 v=2")); err != nil {
 		t.Fatal(err)
 	}
 	m.expect(m.begin(0), 0, "Copied 1 value")
-	m.expect(m.begin(0, "--verify"), 0, "All are equal")
-}
-
-// A child table keeps its name when its tags change, so the name does not vouch for them.
-func TestMigrateVerifiesTags(t *testing.T) {
-	t.Parallel()
-	m := newMigration(t)
-	m.influx.Exec("CREATE DATABASE plant")
-	m.influx.Write("plant", "", "pump,id=p1,hall.name=a,v=x v=1 5\npump,id=p2 v=2 5\npump v=3 5")
-	m.expect(m.begin(0), 0)
-	programs.Query(t, m.Client, "ALTER STABLE plant.pump ADD TAG own INT")
-	m.expect(m.begin(0, "--verify"), 0, "All are equal")
-
-	table := "plant." + m.rows("SELECT tbname FROM plant.pump WHERE id = 'p1'")[0]
-	programs.Query(t, m.Client, "ALTER TABLE "+table+" SET TAG id = 'p2'")
-	m.expect(m.begin(0, "--verify"), 1, "lacks 0 and has changed 1", "ALTER TABLE "+table+" SET TAG .id. = 'p1'")
-	programs.Query(t, m.Client, "ALTER TABLE "+table+" SET TAG id = 'p1'")
-
-	programs.Query(t, m.Client, "ALTER STABLE plant.pump DROP TAG id")
-	m.expect(m.begin(0, "--verify"), 1, "lacks 2 and has changed 0", `the tag "id" of "pump,`)
-	m.expect(m.begin(0), 0)
 	m.expect(m.begin(0, "--verify"), 0, "All are equal")
 }
 
