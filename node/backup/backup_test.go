@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -135,7 +136,7 @@ func newService(t *testing.T, rows int) (*leaderHost, *Service) {
 	}}
 	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeBigInt}, {Name: "s", Type: sql.TypeVarchar, Length: 20}}
 	for _, g := range groups {
-		h.vnodes[g] = replica.Open(t, g).Vnode
+		h.vnodes[g] = replica.OpenWith(t, vnode.Config{Group: g, Keep: 36500 * 24 * time.Hour}).Vnode // KEEP includes vtest.Now
 		r := sql.NewRows(columns[1:], rows)
 		for n := range int64(rows) {
 			r.Timestamps = append(r.Timestamps, time.Now().UnixMilli()+n)
@@ -152,6 +153,7 @@ func newService(t *testing.T, rows int) (*leaderHost, *Service) {
 		}
 	}
 	router, log := route.New(h, time.UTC, 1), slog.New(slog.DiscardHandler)
-	h.service = New(Config{MaxWait: time.Minute}, h, router, access.New(h, router, time.Minute, log), log)
+	config := Config{MaxWait: time.Minute, Memory: memory.New(1<<30, time.Minute), MaxFrameBytes: 1 << 20}
+	h.service = New(config, h, router, access.New(h, router, time.Minute, log), log)
 	return h, h.service
 }
