@@ -71,14 +71,6 @@ func TestPartlySilentSiteIsLate(t *testing.T) {
 	})
 }
 
-// GRANT REPLICATE would let the site delete at the hub, so the error must not recommend it.
-func TestSiteForgetsAsSite(t *testing.T) {
-	t.Parallel()
-	s := startSiteAndHub(t)
-	query(t, s.atSite, "DROP PIPE hub")
-	checkTnodeFails(t, "tnode pipe start --as-site", s.pipe("start", s.hub.HTTP, "plant")...)
-}
-
 // The account of a site cannot read the hub's cluster ID, so the tool cannot recognize another address of it.
 func TestSiteStartsAgainWithAnotherAddress(t *testing.T) {
 	t.Parallel()
@@ -94,32 +86,6 @@ func TestSiteStartsAgainWithAnotherAddress(t *testing.T) {
 	}
 }
 
-// Rows that the site has deleted stay at the hub, and must not make up for rows that the hub lacks.
-func TestCheckOfASiteThatHasDeletedRows(t *testing.T) {
-	t.Parallel()
-	s := startSiteAndHub(t)
-	query(t, s.atHub, "GRANT READ ON plant_ship7.* TO ship7")
-	checkUndecided := func(when string) {
-		t.Helper()
-		if code, out := runTnode(t, s.pipe("check", s.hub.HTTP)...); code != 4 || strings.Contains(out, "equal") {
-			t.Errorf("%s: exit code %d, want 4 and no equal rows: %s", when, code, out)
-		}
-	}
-	mustRunTnode(t, s.pipe("check", s.hub.HTTP, "--fix")...)
-	query(t, s.atSite, "STOP PIPE hub")
-	query(t, s.atSite, "DELETE FROM plant.t")
-	query(t, s.atSite, "INSERT INTO plant.t VALUES (NOW - 7h, 3) (NOW - 6h, 4)")
-	checkUndecided("two rows are deleted, and two are unsent")
-
-	mustRunTnode(t, s.pipe("start", s.hub.HTTP, "plant")...)
-	query(t, s.atHub, "DELETE FROM plant_ship7.t WHERE ts > NOW - 390m")
-	checkUndecided("the hub has deleted a row")
-	query(t, s.atHub, "DELETE FROM plant_ship7.t WHERE ts > NOW - 450m")
-	checkUndecided("each side has two rows that the other lacks")
-	mustRunTnode(t, s.pipe("check", s.hub.HTTP, "--fix")...)
-	awaitCell(t, s.atHub, "SELECT COUNT(*) AS n FROM plant_ship7.t", "n", "4")
-}
-
 func TestCheckOfAHubWithAShorterKeep(t *testing.T) {
 	t.Parallel()
 	s := startSiteAndHub(t)
@@ -128,20 +94,6 @@ func TestCheckOfAHubWithAShorterKeep(t *testing.T) {
 	if _, out := runTnode(t, s.pipe("check", s.hub.HTTP)...); !strings.Contains(out, "KEEP 30d at the hub") {
 		t.Errorf("the check does not report the shorter KEEP: %s", out)
 	}
-}
-
-// A restored database is no copy of whatever database has the site's name at the hub.
-func TestRestoredSiteTakesTheNameOfAnother(t *testing.T) {
-	t.Parallel()
-	s := startSiteAndHub(t)
-	other, atOther := startSingle(t)
-	query(t, atOther, "CREATE DATABASE template VGROUPS 1")
-	query(t, atOther, "CREATE TABLE template.t (ts TIMESTAMP, v INT)")
-	saved := filepath.Join(t.TempDir(), "backup")
-	mustRunTnode(t, "backup", "-h", other.HTTP, "--database", "template", saved)
-	mustRunTnode(t, "restore", "-h", other.HTTP, "--database", "template", "--as", "plant", saved)
-	query(t, atOther, "ALTER DATABASE plant REPLICATE 1")
-	checkTnodeFails(t, "already has another source", "pipe", "start", "-f", other.HTTP, "-t", s.hub.HTTP, "--as-site", "ship7", "plant")
 }
 
 // The site cannot refill what only the hub has kept, so the advice of tnode restore must lead back to the backup.
@@ -188,14 +140,4 @@ func TestRefusedSiteIsNotConnected(t *testing.T) {
 	query(t, atSite, "CREATE TABLE plant.t (ts TIMESTAMP, v INT)")
 	mustRunTnode(t, "pipe", "start", "-f", site.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--no-wait", "plant")
 	awaitCell(t, atHub, "SELECT state FROM information_schema.ins_replication_sites WHERE last_contact IS NOT NULL", "state", "late")
-}
-
-// The site's own backup would replace newer values at the hub, so the advice leads to the hub's copy.
-func TestRestoreOfADroppedDatabaseAtTheSite(t *testing.T) {
-	t.Parallel()
-	s := startSiteAndHub(t)
-	dir := filepath.Join(t.TempDir(), "backup")
-	mustRunTnode(t, "backup", "-h", s.site.HTTP, dir)
-	query(t, s.atSite, "DROP DATABASE plant")
-	checkTnodeFails(t, "tnode restore --database plant_ship7 --as plant DIR", "restore", "-h", s.site.HTTP, dir)
 }

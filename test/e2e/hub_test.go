@@ -87,6 +87,9 @@ func TestHub(t *testing.T) {
 	hubHas("SELECT COUNT(flow), COUNT(head), SUM(rate) FROM plant_ship7.p1", "[[4 0 5]]")
 
 	run(atHub, "GRANT READ ON plant_ship7.* TO ship7")
+	if code, out := runTnode(t, asShip7("check", ship7)...); code != 4 {
+		t.Errorf("a check without a resync: exit code %d, want 4: %s", code, out)
+	}
 	if out := mustRunTnode(t, asShip7("check", ship7, "--fix")...); strings.Contains(out, "DROP") {
 		t.Errorf("tnode pipe check advises a removal: %s", out)
 	}

@@ -28,6 +28,7 @@ type Site struct {
 	Clock   *time.Time
 
 	FirstLevel bool // it receives deliveries as release 0.1.0 does
+	NoRemovals bool // it sends deliveries as the site of a hub does
 
 	Conflicts []delta.Conflict // the conflicts passed to SaveConflicts
 	Counted   int64            // the conflicts that deliveries have reported
@@ -101,7 +102,7 @@ func (s *Site) Sink(to *Site) delta.Sink {
 func (s *Site) Send(to *Site, b *delta.Batch, cut hlc.Timestamp) (differ []delta.RowRange, _ error) {
 	stream := s.Sink(to).Stream
 	for _, p := range append(b.Payloads[0], delta.Payload{}) {
-		d := delta.Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), ResyncCutoff: cut, Payload: p.Bytes}
+		d := delta.Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), ResyncCutoff: cut, NoRemovals: s.NoRemovals, Payload: p.Bytes}
 		if p.Bytes == nil {
 			d.Position = cmp.Or(b.Last, d.Position)
 		}
