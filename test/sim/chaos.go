@@ -19,6 +19,7 @@ type chaos struct {
 	end            time.Duration // when fault injection ends
 	startChange    func() bool   // starts a membership change and reports whether it could
 	pendingChanges int
+	extraFault     func() // if set, it replaces half of the usual faults
 }
 
 func chaosScenario(data int, membership bool) func(*cluster) {
@@ -91,7 +92,11 @@ func (c *chaos) injectFaults(d time.Duration) {
 	c.on, c.end = true, cl.now+d
 	cl.after(d, func() { c.on = false })
 	for cl.now < c.end {
-		c.injectFault()
+		if c.extraFault != nil && cl.chance(0.5) {
+			c.extraFault()
+		} else {
+			c.injectFault()
+		}
 		cl.run(min(cl.between(50*ms, 700*ms), c.end-cl.now))
 	}
 }

@@ -117,13 +117,13 @@ func (h *host) refused(by *box, why error) {
 // package arbitrator does.
 const generationInterval = 15 * time.Second
 
-// recordSender records the sender of a frame. It adopts an unknown cluster if the frame enrolls a
-// replica.
+// recordSender records the sender of a frame. It adopts an unknown cluster if the frame enrolls or
+// retires a replica.
 func (a *witness) recordSender(e arbitrator.Received) {
 	from := a.cluster.net.locate(&a.box, e.From)
 	if _, known := a.store.VotesKeys(clusterID); !known {
 		enrols := slices.ContainsFunc(e.Messages, func(m peer.Message) bool {
-			return m.Kind == peer.KindEnroll && m.Enroll.Witness == a.uuid
+			return (m.Kind == peer.KindEnroll || m.Kind == peer.KindRetire) && m.Enroll.Witness == a.uuid
 		})
 		if !enrols {
 			return

@@ -344,7 +344,8 @@ func (g *group) holdsDurably(m id.Replica, i id.Index, term id.Term) bool {
 		if a.uuid == s.uuid && a.durable.holds(g.id, m, i, term) {
 			return true
 		}
-		return a.formerRecords[s.uuid].holds(g.id, m, i, term) // a wiped or replaced directory counts with its last contents
+		// A directory that an operator has wiped, replaced or made to forget counts with its last contents.
+		return a.formerRecords[s.uuid].holds(g.id, m, i, term) || a.forgotten.holds(g.id, m, i, term)
 	}
 	return slices.ContainsFunc(g.cluster.hosts, func(h *host) bool { // a directory and its clone may both match
 		log := h.store.durable[g.id]

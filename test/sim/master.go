@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -26,6 +27,7 @@ type master struct {
 	acks    int             // the mnode's acknowledgements at the last round
 	idle    bool            // the last plan was empty, and the View has not changed since
 	unsafe  map[string]bool // the objects of the alarm SiteUnsafe, for the current View
+	skipped time.Duration   // added to the planner's clock, to shorten its waits
 }
 
 const (
@@ -36,12 +38,17 @@ const (
 func (b *box) endPoint() string { return b.name + ":6030" }
 
 // startMaster creates the mnode on the first host, admits the other hosts and starts planning.
+// A second arbitrator becomes the spare.
 func (cl *cluster) startMaster() *master {
 	m := &master{cluster: cl, view: &meta.View{}}
 	cl.bootstrapGroup(id.Mnode, cl.hosts[:1], nil)
+	setting := cl.arb().endPoint()
+	if len(cl.arbs) > 1 {
+		setting += "," + cl.arbs[1].endPoint()
+	}
 	m.mustApply(metacommand.BootstrapCluster{
 		Cluster: clusterID, Name: "sim", Secret: peer.Secret{1}, RootHash: rootHash, Level: level.Newest,
-		EndPoint: cl.hosts[0].endPoint(), UUID: cl.hosts[0].uuid, Arbitrator: cl.arb().endPoint(), Witness: cl.arb().uuid,
+		EndPoint: cl.hosts[0].endPoint(), UUID: cl.hosts[0].uuid, Arbitrator: setting, Witness: cl.arb().uuid,
 	})
 	m.mustApply(metacommand.SetBalance{Switch: meta.BalanceOff}) // S1 must not depend on balancing
 	for i, h := range cl.hosts {
@@ -56,7 +63,9 @@ func (cl *cluster) startMaster() *master {
 	return m
 }
 
-func (m *master) now() time.Time { return time.Unix(1_800_000_000, 0).UTC().Add(m.cluster.now) }
+func (m *master) now() time.Time {
+	return time.Unix(1_800_000_000, 0).UTC().Add(m.cluster.now + m.skipped)
+}
 
 // apply applies c to the View, and checks S1.
 func (m *master) apply(c metacommand.Command) error {
@@ -103,6 +112,22 @@ func (h *host) reaches(b *box) bool {
 	return h.up && !h.paused && b.up && !b.paused && (b == &h.box || !n.path(&h.box, b).cut && !n.path(b, &h.box).cut)
 }
 
+// ifConnected returns u if h has a connection to that directory, and otherwise zero.
+func (h *host) ifConnected(u id.UUID) id.UUID {
+	n := h.cluster.net
+	if b := n.locate(&h.box, u); b == nil || n.path(&h.box, b).conn == 0 {
+		return id.UUID{}
+	}
+	return u
+}
+
+func (m *master) arbitratorAt(endPoint string) *witness {
+	arbs := m.cluster.arbs
+	return arbs[slices.IndexFunc(arbs, func(a *witness) bool { return a.endPoint() == endPoint })]
+}
+
+func (m *master) activeArbitrator() *witness { return m.arbitratorAt(m.view.Arbitrator.EndPoint) }
+
 // round collects reports and performs one plan, if the mnode has committed since the last round.
 func (m *master) round() {
 	cl, now := m.cluster, m.now()
@@ -125,7 +150,11 @@ func (m *master) round() {
 			m.facts.Hosts[h.number] = plan.ReceivedReport{Report: m.reconcileHost(h), At: now}
 		}
 	}
-	if a := cl.arb(); leader.reaches(&a.box) {
+	m.facts.Linked = map[id.UUID]bool{}
+	for _, a := range m.view.Former {
+		m.facts.Linked[a.UUID] = !leader.ifConnected(a.UUID).IsZero()
+	}
+	if a := m.activeArbitrator(); leader.reaches(&a.box) {
 		m.facts.Arbitrator = plan.ArbitratorResponse{EndPoint: a.endPoint(), UUID: a.uuid, At: now}
 	}
 	m.facts.Prune(now, m.view)
@@ -142,7 +171,8 @@ func (m *master) round() {
 func (m *master) reconcileHost(h *host) plan.Report {
 	r := plan.Report{
 		Dnode: h.number, UUID: h.uuid, Level: level.Newest, Done: m.view.Index, Seen: m.view.Index,
-		Settings: map[string]string{plan.SettingArbitrator: m.view.Arbitrator.EndPoint},
+		Settings:   map[string]string{plan.SettingArbitrator: m.view.Arbitrator.Configured},
+		Arbitrator: h.ifConnected(m.view.Arbitrator.UUID), Spare: h.ifConnected(m.view.Spare.UUID),
 	}
 	for _, record := range m.view.Groups {
 		member, assigned := record.MemberByUUID(h.uuid)
@@ -168,12 +198,20 @@ func (m *master) perform(leader *host, action plan.Action) {
 	case plan.Propose:
 		_ = m.apply(a.Command)
 	case plan.Enroll:
-		q, confirmed := cl.newRequest(leader, cl.group(a.Group)), m.facts.Enrolled
-		if a.Retire {
-			confirmed = m.facts.Retired
+		q, facts := cl.newRequest(leader, cl.group(a.Group)), m.facts
+		q.onDone = func(err error) {
+			switch {
+			case errors.Is(err, core.ErrRetired), err == nil && a.Retire:
+				facts.Retired[a.Enrollment] = true
+			case err == nil:
+				facts.Enrolled[a.Enrollment] = true
+			}
 		}
-		q.onDone = func(err error) { confirmed[a.Enrollment] = confirmed[a.Enrollment] || err == nil }
 		leader.post(core.EnrollWitness{Group: a.Group, To: a.Replica, Witness: a.Witness, Retire: a.Retire, Ticket: q.ticket})
+	case plan.ProbeArbitrator:
+		if w := m.arbitratorAt(a.EndPoint); leader.reaches(&w.box) {
+			m.facts.Probed = map[string]plan.ArbitratorResponse{a.EndPoint: {EndPoint: a.EndPoint, UUID: w.uuid, At: m.now()}}
+		}
 	case plan.Change:
 		m.facts.ChangeRequestedAt[a.Group] = m.now()
 		if h := hostOf(a.Leader); leader.reaches(&h.box) {

@@ -33,12 +33,13 @@ type monitor struct {
 	warnedAt time.Duration // or when the monitor was started
 }
 
-// setUpMonitored starts a pair with one database, and a monitor on each host.
-func (cl *cluster) setUpMonitored() (monitors []*monitor) {
-	cl.conf.KeepForReplicaBytes = 1 << 30
+// setUpPlanned starts a pair with one database, whose members the real planner chooses.
+func (cl *cluster) setUpPlanned(arbitrators ...string) {
 	cl.newHost("A")
 	cl.newHost("B")
-	cl.newWitness("W")
+	for _, name := range arbitrators {
+		cl.newWitness(name)
+	}
 	cl.run(100 * ms)
 	m := cl.startMaster()
 	cl.load = lightLoad()
@@ -52,6 +53,12 @@ func (cl *cluster) setUpMonitored() (monitors []*monitor) {
 		cl.fail("I9", "the pair is not set up within 15 s")
 	}
 	cl.wantArbitratorIdle(6 * sec)
+}
+
+// setUpMonitored starts a pair with one database, and a monitor on each host.
+func (cl *cluster) setUpMonitored() (monitors []*monitor) {
+	cl.conf.KeepForReplicaBytes = 1 << 30
+	cl.setUpPlanned("W")
 	cl.run(cl.between(0, 5*sec))
 	for _, h := range cl.hosts {
 		mon := &monitor{host: h, reports: map[id.Host]plan.ReceivedReport{}, warnedAt: cl.now}
@@ -63,12 +70,8 @@ func (cl *cluster) setUpMonitored() (monitors []*monitor) {
 
 // report returns the status report of h, including the results of its probes.
 func (h *host) report() plan.Report {
-	cl := h.cluster
-	r := cl.master.reconcileHost(h)
+	r := h.cluster.master.reconcileHost(h)
 	r.Health = h.machine.Health()
-	if a := cl.arb(); cl.net.path(&h.box, &a.box).conn != 0 {
-		r.Arbitrator = a.uuid
-	}
 	return r
 }
 

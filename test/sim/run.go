@@ -26,17 +26,20 @@ func chaosScenarios() []scenario {
 		{"chaos-members", chaosScenario(2, true)},
 		{"chaos-four", chaosScenario(4, false)},
 		{"promise", keepsPromise},
+		{"chaos-spare", spareChaos},
 	}
 }
 
-// scenarioFor selects by seed. Of ten seeds, three run chaos on a pair, one lasting faults, one chaos with
-// membership changes, one chaos on four hosts, one the site scenarios in turn, and three the
-// scripted scenarios in turn.
+// scenarioFor selects by seed. Of ten seeds, two run chaos on a pair, one chaos with a spare arbitrator,
+// one lasting faults, one chaos with membership changes, one chaos on four hosts, one the site scenarios
+// in turn, and three the scripted scenarios in turn.
 func scenarioFor(seed uint64) scenario {
 	s, turn := chaosScenarios(), rotate(seed)
 	switch n := turn % 10; n {
-	case 0, 1, 2:
+	case 0, 1:
 		return s[0]
+	case 2:
+		return s[4]
 	case 3:
 		return s[3]
 	case 4:

@@ -34,6 +34,7 @@ type witness struct {
 	durable       records
 	unsynced      []arbitrator.Write
 	formerRecords map[id.UUID]records // contents of directories before they were wiped or restored
+	forgotten     records             // the records that tarbitrator forget has found
 
 	durableSurvivors map[id.Cluster]arbitrator.Survivor
 	tools            map[id.UUID]*recoverTool // running tools, by directory
@@ -45,7 +46,7 @@ type witness struct {
 
 // newWitness adds an arbitrator with an empty directory.
 func (cl *cluster) newWitness(name string) *witness {
-	a := &witness{box: cl.box(name, true), formerRecords: map[id.UUID]records{}, tools: map[id.UUID]*recoverTool{}}
+	a := &witness{box: cl.box(name, true), forgotten: records{}, formerRecords: map[id.UUID]records{}, tools: map[id.UUID]*recoverTool{}}
 	a.onLink = func(*box, peer.LinkState) {}
 	a.lineage = func() peer.Lineage { return a.store.Lineage() }
 	a.verifyPeer, a.onRefused, a.onSequence = a.verify, a.refused, a.recordSequence
@@ -179,7 +180,11 @@ func (a *witness) step() {
 	if !a.up {
 		return
 	}
-	for _, e := range a.stepMachine(events) {
+	a.perform(a.stepMachine(events))
+}
+
+func (a *witness) perform(effects []arbitrator.Effect) {
+	for _, e := range effects {
 		if !a.up {
 			return
 		}
@@ -316,6 +321,9 @@ func (a *witness) checkRecord(was arbitrator.Record, old bool, r *arbitrator.Rec
 	if r.Retired || r.Tainted {
 		return
 	}
+	if _, forgotten := a.forgotten[r.Key]; forgotten && (!old || was.Retired) {
+		cl.fail("R54", "%s recreates the forgotten replica %d of group %d", a.name, r.Replica, r.Group)
+	}
 	if old && (r.Term < was.Term || r.Term == was.Term && was.Vote != 0 && r.Vote != was.Vote || r.Commit < was.Commit) {
 		cl.fail("R25", "%s: record of group %d goes from term %d vote %d commit %d to term %d vote %d commit %d",
 			a.name, r.Group, was.Term, was.Vote, was.Commit, r.Term, r.Vote, r.Commit)
@@ -400,6 +408,24 @@ func (a *witness) die(process bool) {
 		a.disk.PowerOff()
 	}
 	a.cluster.net.notifyDeath(&a.box, process)
+}
+
+// forget disconnects the hosts and runs tarbitrator forget --force, as arbitrator.Server.Forget does.
+func (a *witness) forget() {
+	if !a.up || a.paused {
+		return
+	}
+	if _, known := a.store.VotesKeys(clusterID); !known {
+		return
+	}
+	a.cluster.tracef("%s forgets the cluster", a.name)
+	a.cluster.net.notifyClose(&a.box)
+	maps.Copy(a.forgotten, a.durable)
+	a.machine.Forget(clusterID)
+	a.perform(a.stepMachine(nil))
+	if a.up {
+		a.append([]wal.Op{a.store.DropCluster(clusterID)})
+	}
 }
 
 func (a *witness) pause() {
