@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // TestDiskInStatus pins the strings in /status, which scripts and other versions parse.
@@ -29,7 +31,8 @@ func TestDiskInStatus(t *testing.T) {
 }
 
 // FuzzDisk checks that every accepted text survives a round trip.
-func FuzzDisk(f *testing.F) {
+func FuzzDisk(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte("full and stuck for 3s"))
 	f.Add([]byte("hung for ever"))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
@@ -196,7 +197,8 @@ func TestResponsesAreDurable(t *testing.T) {
 }
 
 // FuzzStep checks that no message makes the machine panic or produce an invalid record.
-func FuzzStep(f *testing.F) {
+func FuzzStep(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(uint64(1), uint64(7), uint64(2), uint64(10), uint64(2), uint64(12), uint64(11), true)
 	f.Fuzz(func(t *testing.T, seed, from, term, base, baseTerm, last, commit uint64, committed bool) {
 		o := messageGen{rand.New(rand.NewPCG(seed, 2))}

@@ -24,6 +24,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // testServer is a server under test.
@@ -521,7 +522,8 @@ func TestIntakeIsFair(t *testing.T) {
 
 // FuzzLookup checks that a lookup on an empty store either fails or returns only the arbitrator's
 // identity.
-func FuzzLookup(f *testing.F) {
+func FuzzLookup(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"end_point":"host:6030"}`))
 	f.Add([]byte(`{"end_point":7}`))
 	s := &Server{store: newTestStore()}

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
@@ -173,7 +174,8 @@ func TestStoreFormat(t *testing.T) {
 }
 
 // FuzzStoreRead checks that every accepted slot survives a round trip.
-func FuzzStoreRead(f *testing.F) {
+func FuzzStoreRead(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	_, metas := samples()
 	for _, meta := range metas {
 		f.Add(meta)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
@@ -108,7 +109,8 @@ func applyMove(t *testing.T, c Cluster, m Move) {
 
 // FuzzPlan checks that a plan is executable, has no more replica moves than there are replicas,
 // and preserves M1, M4 and M6.
-func FuzzPlan(f *testing.F) {
+func FuzzPlan(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, seed := range append(sample.Of(f, 0, 1000), 2048, 2461, 88766, 101710, 132534, 147776) { // the explicit seeds are regressions
 		f.Add(seed)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 const gib = 1 << 30
@@ -60,7 +61,8 @@ func TestPlace(t *testing.T) {
 
 // FuzzPlace checks that a group gets as many distinct hosts as possible, and that no other host
 // would reduce its crowding (M1).
-func FuzzPlace(f *testing.F) {
+func FuzzPlace(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for seed := range uint64(100) {
 		f.Add(seed, uint8(seed%5))
 	}

@@ -9,11 +9,14 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzAnswer checks that any response yields either rows or an error, and that the result is the
 // same if the response arrives one byte at a time.
-func FuzzAnswer(f *testing.F) {
+func FuzzAnswer(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"code":0,"column_meta":[["ts","TIMESTAMP",8],["v","DOUBLE",8]],"data":[["2024-05-01T08:00:00.000Z",1.5],[null,"x"]],"rows":2}`), 200)
 	f.Add([]byte(`{"code":9728,"desc":"syntax error"}`), 200)
 	f.Add([]byte(`{"code":0,"column_meta":[],"data":[[1],`+"\n"+`{"code":32,"desc":"gone"}`), 200)
@@ -59,7 +62,8 @@ type oneByteReader struct{ *bytes.Reader }
 func (o oneByteReader) Read(b []byte) (int, error) { return o.Reader.Read(b[:min(len(b), 1)]) }
 
 // FuzzCells checks that appendCells agrees with encoding/json on every valid JSON array.
-func FuzzCells(f *testing.F) {
+func FuzzCells(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, row := range []string{`[]`, `[1,-2.5e3,"a","\u00e9\n",null,true,false]`, `[ {"a":[1]} , [2] ]`, `["],["]`} {
 		f.Add(row)
 	}

@@ -5,6 +5,8 @@ import (
 	"io"
 	"net/http"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func respondWithStatus(status int, body string) func(http.ResponseWriter, *http.Request) {
@@ -50,7 +52,8 @@ func TestWriteLinesDoesNotRetryRejections(t *testing.T) {
 	}
 }
 
-func FuzzLinesError(f *testing.F) {
+func FuzzLinesError(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(400, []byte(`{"error":"partial write: line 7: reason dropped=2"}`))
 	f.Add(400, []byte(`{"error":"partial write: line 7: reason dropped=0"}`))
 	f.Add(200, []byte("<html>"))

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func mustParseURL(t *testing.T, text string) Config {
@@ -49,7 +51,8 @@ func TestParseURL(t *testing.T) {
 }
 
 // FuzzKeys checks that no accepted options give a statement less time than Timeout.
-func FuzzKeys(f *testing.F) {
+func FuzzKeys(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("enableAutoReconnect=true&slaveClusterHost=b,[::1]&reconnectIntervalMs=18446744073709551615&reconnectRetryCount=18446744073709551615")
 	f.Fuzz(func(t *testing.T, keys string) {
 		if c, err := ParseURL("http://a?" + keys); err == nil && c.statementTimeout() < c.Timeout {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // LogPin implements Retainer. The last value "hold n" sets the pin, and "hold 0" removes it.
@@ -143,7 +144,8 @@ func TestCommittedAnywhere(t *testing.T) {
 
 // FuzzLent checks that a log response is either rejected or holds at least one entry, without
 // gaps, and that no request from a non-member is served.
-func FuzzLent(f *testing.F) {
+func FuzzLent(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{})
 	f.Add([]byte{2, 1, 'x', 3, 0})
 	f.Fuzz(func(t *testing.T, resp []byte) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -414,7 +415,8 @@ func TestCompressedChunks(t *testing.T) {
 
 // FuzzCopyBodies checks that the snapshot decoders never panic, and that accepted input survives a
 // round trip.
-func FuzzCopyBodies(f *testing.F) {
+func FuzzCopyBodies(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(openRequest{group: 2, above: 70}.encode())
 	f.Add(openResponse{snapshot: SnapshotID{1}, meta: SnapshotMeta{Index: 9, Term: 2, Record: exampleRecord(f)}, bytes: 100}.encode())
 	f.Add(readRequest{group: 2, snapshot: SnapshotID{7}, after: []byte("k")}.encode())

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // transferSnapshot sends a snapshot of from to the replica to, labeled with the given index. It
@@ -212,7 +213,8 @@ func TestUnknownViewFieldIsErrNewer(t *testing.T) {
 
 // FuzzPosition checks that reading a snapshot from any position fails, returns io.EOF, or advances
 // the position.
-func FuzzPosition(f *testing.F) {
+func FuzzPosition(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{})
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 3})
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff})

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -114,7 +115,8 @@ func TestRepliesKeepTheirNumbers(t *testing.T) {
 }
 
 // FuzzDecode checks that a reply decodes as success if and only if it starts with replyDone.
-func FuzzDecode(f *testing.F) {
+func FuzzDecode(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{})
 	f.Add(Encode([]byte("x"), nil))
 	f.Add(Encode(nil, &CodedError{Code: 1, Text: "x"}))

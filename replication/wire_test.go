@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -74,7 +75,8 @@ func TestBodiesAreBoundedAndChecked(t *testing.T) {
 
 // FuzzWire checks that no input makes a decoder panic, and that the batch of a decoded request
 // round-trips.
-func FuzzWire(f *testing.F) {
+func FuzzWire(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, b := range bodies(f) {
 		f.Add(b)
 	}
@@ -91,7 +93,8 @@ func FuzzWire(f *testing.F) {
 	})
 }
 
-func FuzzHandshakeRequest(f *testing.F) {
+func FuzzHandshakeRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Pipe":"ab","Database":"d","To":9}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if h, err := DecodeHandshakeRequest(b); err != nil && h.Database != "" {

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -394,7 +395,8 @@ func TestSnapshotBaseGolden(t *testing.T) {
 	golden.CheckFormat(t, "base.golden", []byte(snapshotBase{store.Base{Index: 500, HLCTime: 1 << 60}, 7}.encode()))
 }
 
-func FuzzSnapshotBase(f *testing.F) {
+func FuzzSnapshotBase(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(string(snapshotBase{store.Base{Index: 500, HLCTime: 1 << 60}, 7}.encode()))
 	f.Fuzz(func(t *testing.T, encoded string) {
 		if b, err := parseSnapshotBase(consensus.SnapshotBase(encoded)); err == nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/powercut"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -27,7 +28,8 @@ func TestSnapshotGolden(t *testing.T) {
 
 // FuzzPiece checks that an accepted snapshot chunk has ascending keys, and that its records survive
 // a round trip.
-func FuzzPiece(f *testing.F) {
+func FuzzPiece(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(appendPair(appendPair(nil, []byte("a"), []byte("1")), []byte("b"), nil), []byte(nil))
 	f.Fuzz(func(t *testing.T, chunk, after []byte) {
 		var again []byte

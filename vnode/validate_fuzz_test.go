@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -112,7 +113,8 @@ func (s *site) deliverFrom(source uint8, input []byte) (err error) {
 
 // FuzzValidator checks that any input that the validator accepts can be applied, flushed, compacted
 // and read again, within bounded memory.
-func FuzzValidator(f *testing.F) {
+func FuzzValidator(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	add := func(source uint8, input []byte) {
 		must(f, fuzzTarget(f).deliverFrom(source, input)) // a seed that is refused would test nothing
 		f.Add(source, input)

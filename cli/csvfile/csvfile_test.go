@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -61,7 +62,8 @@ func TestRecordAcrossBuffers(t *testing.T) {
 	}
 }
 
-func FuzzRecord(f *testing.F) {
+func FuzzRecord(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("a,\"b\"\"\r\n\"\r\n")
 	f.Add("\ufeff\r")
 	f.Fuzz(func(t *testing.T, text string) {
@@ -85,7 +87,8 @@ func literal(f Format, text string, c sql.Column, zone *time.Location) (string, 
 }
 
 // No field can become anything but one constant.
-func FuzzLiteral(f *testing.F) {
+func FuzzLiteral(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("VARCHAR", `\'); --`)
 	f.Add("DOUBLE", "-0")
 	f.Add("TIMESTAMP", "2026-03-01 08:00")

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // newTestImporter returns an importer without a client, for a database in milliseconds.
@@ -97,7 +98,8 @@ func TestInfer(t *testing.T) {
 }
 
 // An inferred table holds every line that has a valid time.
-func FuzzInfer(f *testing.F) {
+func FuzzInfer(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("a,b", "1,x", "2.5,NULL")
 	f.Add("TS,ts", "true,2026-03-01", `"",07`)
 	f.Fuzz(func(t *testing.T, names, first, second string) {
@@ -149,7 +151,8 @@ func TestTaosQuotes(t *testing.T) {
 }
 
 // The records of line protocol cover the input, and a valid one is a single point.
-func FuzzLines(f *testing.F) {
+func FuzzLines(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("m,a=b s=\"x\ny\",v=1i 1796112000000\n# \"\nm s=\"open 1\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		c := lineCodec{&importer{times: testTimes("ms", time.UTC)}}
@@ -168,7 +171,8 @@ func FuzzLines(f *testing.F) {
 	})
 }
 
-func FuzzRejectedLines(f *testing.F) {
+func FuzzRejectedLines(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("a\"\n12,b")
 	f.Fuzz(func(t *testing.T, text string) {
 		var file []byte
@@ -185,7 +189,8 @@ func FuzzRejectedLines(f *testing.F) {
 }
 
 // The count of duplicates is exact for rows in any order, in any number of runs.
-func FuzzDuplicates(f *testing.F) {
+func FuzzDuplicates(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, lines := range []uint8{0, 6, 7, 14, 200} {
 		f.Add(uint64(1), lines)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func testTimes(format string, zone *time.Location) timeReader {
@@ -90,7 +91,8 @@ func TestCheckPattern(t *testing.T) {
 }
 
 // A pattern reads the same time as the standard library, wherever both accept a text.
-func FuzzTime(f *testing.F) {
+func FuzzTime(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("%d.%m.%Y %H:%M:%S", "01.12.2026 08:00:00")
 	f.Add("%y%m%d %I%p%z", "261201 8pm-01")
 	f.Add("s", "-1.5")

@@ -10,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/rivo/uniseg"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // typeInput feeds bytes to s in chunks of chunkSize and returns the resulting text.
@@ -183,7 +185,8 @@ func TestWindow(t *testing.T) {
 }
 
 // FuzzKeys checks that the resulting text does not depend on how the input is split into chunks.
-func FuzzKeys(f *testing.F) {
+func FuzzKeys(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("select 'Z\u00fcrich'\x1b[D\x7f\x12\x1b[A\r\n", uint8(3))
 	f.Add("\x1b[1;5C\x1bOH\x1b\x7f\x17\x19e\u0301👩‍👩‍👧", uint8(1))
 	f.Fuzz(func(t *testing.T, bytes string, chunkSize uint8) {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestHistoryFile(t *testing.T) {
@@ -27,7 +29,8 @@ func TestHistoryFile(t *testing.T) {
 	}
 }
 
-func FuzzHistory(f *testing.F) {
+func FuzzHistory(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("\"a\n\xff")
 	f.Fuzz(func(t *testing.T, text string) {
 		if got := parseHistory(fmt.Sprintf("%s\n%q\n", text, text)); got[len(got)-1] != text {

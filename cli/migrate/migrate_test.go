@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -77,7 +78,8 @@ func TestResponseErrors(t *testing.T) {
 	}
 }
 
-func FuzzResponse(f *testing.F) {
+func FuzzResponse(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(recordedResponse(f))
 	f.Fuzz(func(t *testing.T, response []byte) {
 		b := &batch{measurement: &measurement{name: "m"}}
@@ -99,7 +101,8 @@ func FuzzResponse(f *testing.F) {
 }
 
 // FuzzTexts covers the parsers of single values from the user, the source and the target.
-func FuzzTexts(f *testing.F) {
+func FuzzTexts(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, seed := range []string{"influxdb://u@h:1/d", "168h0m0s", "2026-12-28T00:00:00Z", "2026-12-01", "1.5"} {
 		f.Add(seed)
 	}
@@ -215,7 +218,8 @@ func TestCheckpoint(t *testing.T) {
 	}
 }
 
-func FuzzCheckpoint(f *testing.F) {
+func FuzzCheckpoint(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Databases":{"d":{"Source":":/d/p","Created":"c","Units":{"\"m\"":{"0":1}}}}}`))
 	f.Add([]byte(`{"Databases":{"d":null}}`))
 	f.Fuzz(func(t *testing.T, content []byte) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // Tests that need running clusters are in test/requirements. This file covers states that are hard to
@@ -100,7 +101,8 @@ func TestProgress(t *testing.T) {
 
 // FuzzTexts checks that a parsed address never contains credentials, and that the generated CREATE
 // DATABASE statement preserves KEEP.
-func FuzzTexts(f *testing.F) {
+func FuzzTexts(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("https://b1:6041")
 	f.Add(`CREATE DATABASE d KEEP 90m COMMENT 'it\'s'`)
 	f.Fuzz(func(t *testing.T, text string) {

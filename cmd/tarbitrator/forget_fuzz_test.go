@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
-func FuzzParseClusterID(f *testing.F) {
+func FuzzParseClusterID(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("18446744073709551615")
 	f.Add("0x10")
 	f.Fuzz(func(t *testing.T, text string) {

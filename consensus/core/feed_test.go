@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // TestFeed runs the scripts under testdata/feed. They give the leader's view of its data replicas
@@ -47,7 +49,8 @@ func TestFeed(t *testing.T) {
 // FuzzFeed checks the engagement invariants for any sequence of views. The arbitrator is never idle
 // while the data quorum is lost or stalled, and becomes idle only when the data quorum has every
 // entry that was sent to the arbitrator.
-func FuzzFeed(f *testing.F) {
+func FuzzFeed(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{7, 7, 0, 7, 15, 1, 3, 7})
 	f.Fuzz(func(t *testing.T, script []byte) {
 		conf := DefaultConfig()
@@ -71,7 +74,8 @@ func FuzzFeed(f *testing.F) {
 
 // FuzzArbitratorState checks that a known name survives a round trip. Any other name, such as one from a
 // newer version, decodes as ArbitratorNone.
-func FuzzArbitratorState(f *testing.F) {
+func FuzzArbitratorState(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, word := range append(arbitratorWireNames[:], "ajar") {
 		f.Add(word)
 	}

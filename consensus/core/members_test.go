@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -46,7 +47,8 @@ func confOf(voters ...uint64) *raftpb.ConfState { return &raftpb.ConfState{Voter
 
 // FuzzChange checks that a membership change entry is either rejected, or has directory bindings
 // that survive a round trip.
-func FuzzChange(f *testing.F) {
+func FuzzChange(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, list := range [][]Member{nil, {{Replica: 3, UUID: id.UUID{3}}, {Replica: 4, UUID: id.UUID{4}, Witness: true}}} {
 		b, err := proto.Marshal(&raftpb.ConfChangeV2{Context: encodeMembers(nil, list)})
 		if err != nil {
@@ -67,7 +69,8 @@ func FuzzChange(f *testing.F) {
 
 // FuzzGroupRecord checks that a decoded record survives a round trip, and that no input causes a
 // panic or an allocation based on an invalid length.
-func FuzzGroupRecord(f *testing.F) {
+func FuzzGroupRecord(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(exampleRecord().encode())
 	f.Add([]byte{1, 0, 1, 1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -3,10 +3,13 @@ package peer
 import (
 	"encoding/binary"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzClock checks that a response is either rejected or is exactly one number.
-func FuzzClock(f *testing.F) {
+func FuzzClock(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	answer, _ := AnswerClock(f.Context(), Remote{}, nil)
 	f.Add(answer)
 	f.Add(append(answer, 0))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -185,7 +186,8 @@ func TestFeedIsChecked(t *testing.T) {
 
 // FuzzDecodeMessages checks that input is either rejected or survives a round trip, and that a
 // Beats frame never yields more than maxBeats messages.
-func FuzzDecodeMessages(f *testing.F) {
+func FuzzDecodeMessages(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	_, msgs := samples()
 	for i := range msgs {
 		f.Add(AppendMessages(nil, msgs[i:i+1]))
@@ -323,7 +325,8 @@ func TestHeartbeatsOfAFrameAreLimited(t *testing.T) {
 	}
 }
 
-func FuzzParseLeaderGone(f *testing.F) {
+func FuzzParseLeaderGone(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(LeaderGone(id.UUID{1}))
 	f.Add([]byte(leaderGone))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // helloOf returns h with the public key of directory n.
@@ -170,7 +171,8 @@ func TestFramesAreSealed(t *testing.T) {
 }
 
 // FuzzAccept checks that arbitrary input never completes a handshake.
-func FuzzAccept(f *testing.F) {
+func FuzzAccept(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	known := helloOf(1, hello{class: Beats, cluster: testCluster})
 	f.Add(known.append(nil))
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
@@ -188,7 +190,8 @@ func FuzzAccept(f *testing.F) {
 }
 
 // FuzzReadFrame checks that bytes that were not encrypted for this connection are rejected.
-func FuzzReadFrame(f *testing.F) {
+func FuzzReadFrame(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{2, 0, 0, 0, 1, 0, 0, 0, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := newSealer(make([]byte, keyBytes))
@@ -202,7 +205,8 @@ func FuzzReadFrame(f *testing.F) {
 }
 
 // FuzzCallFrame checks that no call chunk makes a connection panic or exceed its memory limit.
-func FuzzCallFrame(f *testing.F) {
+func FuzzCallFrame(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(byte(frameRequest), []byte{1, chunkFirst | chunkLast, 4, 'e', 'c', 'h', 'o', 2, 'h', 'i'}, []byte{})
 	f.Add(byte(frameReply), []byte{1, chunkFirst, 0, 4, 'h', 'i'}, []byte{1, chunkLast, 'h', 'o'})
 	f.Add(byte(frameCancel), []byte{1}, []byte{})
@@ -225,7 +229,8 @@ func FuzzCallFrame(f *testing.F) {
 
 // FuzzAlive checks that a malformed liveness frame is rejected, and that neither a probe nor an
 // unsolicited reply registers a pending probe.
-func FuzzAlive(f *testing.F) {
+func FuzzAlive(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(true, []byte{1})
 	f.Add(false, []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
 	n := NewNet(Config{Key: keyOf(1)}, Identity{}, quiet())
@@ -248,7 +253,8 @@ func FuzzAlive(f *testing.F) {
 }
 
 // FuzzSequence checks that OnSequence is called if and only if the payload is exactly one number.
-func FuzzSequence(f *testing.F) {
+func FuzzSequence(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{1})
 	f.Add([]byte{0x80, 0x80, 1, 0})
 	heard := 0
@@ -267,7 +273,8 @@ func FuzzSequence(f *testing.F) {
 }
 
 // FuzzKey checks that text is either rejected or survives a round trip.
-func FuzzKey(f *testing.F) {
+func FuzzKey(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	b, _ := keyOf(1).MarshalText()
 	f.Add(b)
 	f.Add([]byte("0a"))

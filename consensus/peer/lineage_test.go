@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // fakeDir simulates a data directory that is started, written to and copied.
@@ -230,7 +232,8 @@ func TestLineageCheck(t *testing.T) {
 }
 
 // FuzzDecodeLineage checks that a decoded lineage passes Check and survives a round trip.
-func FuzzDecodeLineage(f *testing.F) {
+func FuzzDecodeLineage(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	l := newFakeDir()
 	f.Add([]byte{})
 	for range MaxHistory + 2 {
@@ -257,7 +260,8 @@ func FuzzDecodeLineage(f *testing.F) {
 
 // FuzzVerify checks that the original directory is never rejected, and that a copy is rejected if
 // the original has since restarted or announced a higher sequence number.
-func FuzzVerify(f *testing.F) {
+func FuzzVerify(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{0, 1, 2, 0, 3, 1, 2, 0, 4, 5, 0})
 	f.Fuzz(func(t *testing.T, acts []byte) {
 		l, p := newFakeDir(), observer{t: t}

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestSecretIsNotPrinted(t *testing.T) {
@@ -14,7 +16,8 @@ func TestSecretIsNotPrinted(t *testing.T) {
 }
 
 // FuzzSecret checks that text is either rejected or survives a round trip.
-func FuzzSecret(f *testing.F) {
+func FuzzSecret(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	b, _ := Secret{1, 2}.MarshalText()
 	f.Add(b)
 	f.Add([]byte("0a"))

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestCompare(t *testing.T) {
@@ -48,7 +49,8 @@ func TestAdd(t *testing.T) {
 	}
 }
 
-func FuzzDecode(f *testing.F) {
+func FuzzDecode(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(History{{2, 1, 2, 100}, {4, 1, 0, 0}}.Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := Decode(b)

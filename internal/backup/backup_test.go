@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
@@ -270,7 +271,8 @@ func TestCorruptionIsDetected(t *testing.T) {
 
 // FuzzRead checks that the decoders do not panic on arbitrary input, and that a decoded table is
 // consistent and can be encoded again.
-func FuzzRead(f *testing.F) {
+func FuzzRead(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	b, tables := sampleBackup(f)
 	f.Add(b, byte(0))
 	raw := tables[0].append(nil, 0, 20, false)

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/iotest"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 var testMagic = Magic{'t', 'e', 's', 't', 'f', 'i', 'l', '1'}
@@ -79,7 +81,8 @@ func TestEveryFlippedBitIsFound(t *testing.T) {
 }
 
 // FuzzDecode checks that Encode reproduces any input that Decode accepts, byte for byte.
-func FuzzDecode(f *testing.F) {
+func FuzzDecode(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{})
 	f.Add(Encode(testMagic, nil))
 	f.Add(Encode(testMagic, []byte("content")))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -187,7 +188,8 @@ func TestParseBoundsTheFile(t *testing.T) {
 
 // FuzzParse checks that a configuration accepted by Parse passes Check, and that its printed form
 // parses to the same configuration.
-func FuzzParse(f *testing.F) {
+func FuzzParse(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("firstEp a:6030\n# x\nhttpCodeServerError 1\ndataDir \"/a b\"\n")
 	f.Add(Default().String())
 	f.Add("electionTimeout 1s\nwaitReplicaTimeout 0.1s\nbind ::1\ntimezone UTC")

@@ -4,6 +4,8 @@ import (
 	"math"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestNext(t *testing.T) {
@@ -84,7 +86,8 @@ func TestAhead(t *testing.T) {
 }
 
 // FuzzNext checks that timestamps increase and exceed the floor for any wall clock reading.
-func FuzzNext(f *testing.F) {
+func FuzzNext(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(int64(5), uint64(9), int64(3), uint64(2))
 	f.Add(int64(-1), uint64(0), int64(math.MinInt64), uint64(0))
 	f.Fuzz(func(t *testing.T, wall1 int64, floor1 uint64, wall2 int64, floor2 uint64) {

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestCreateAndRead(t *testing.T) {
@@ -55,7 +57,8 @@ func TestReadRejectsInvalidFiles(t *testing.T) {
 
 // FuzzRead checks that Read either returns the key that the file encodes in hexadecimal or base64,
 // or fails without revealing the content.
-func FuzzRead(f *testing.F) {
+func FuzzRead(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte("AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=\n"))
 	f.Add([]byte("0102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f20"))
 	f.Add([]byte("AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyB")) // non-zero padding bits

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestHostTable(t *testing.T) {
@@ -123,7 +124,8 @@ func TestBlocked(t *testing.T) {
 
 // FuzzTags checks that any host that parseTags accepts has a valid identity, can be dialled, and
 // survives a round trip through encodeTags.
-func FuzzTags(f *testing.F) {
+func FuzzTags(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	c := Config{Cluster: 7, UUID: uuid(2), Dnode: 2, EndPoint: "b:6030", Start: 3}
 	own := encodeTags(c)
 	f.Add(own[tagCluster], own[tagUUID], own[tagDnode], own[tagEndPoint], own[tagStart])

@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestMissing(t *testing.T) {
@@ -34,7 +36,8 @@ UUID=5 none         swap sw       0 0
 }
 
 // FuzzMissing checks that a missing mount point is always the directory or one of its ancestors.
-func FuzzMissing(f *testing.F) {
+func FuzzMissing(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("/my disk/tnode", "UUID=4 /my\\040disk/ ext4 defaults 0 2\n", "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n")
 	f.Add("/srv/data", "UUID=4 /srv\\0", "\\777 \\ \\0 \\04 \\040")
 	f.Fuzz(func(t *testing.T, dir, fstab, mountinfo string) {

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestLine(t *testing.T) {
@@ -25,7 +27,8 @@ func TestLine(t *testing.T) {
 	}
 }
 
-func FuzzLine(f *testing.F) {
+func FuzzLine(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("\u202e\u202e\u202e\u202e\u202e\u202e\xff", uint8(13))
 	f.Fuzz(func(t *testing.T, s string, n uint8) {
 		limit := 3 + int(n)

@@ -8,10 +8,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzAnswer checks that a host dials only addresses in its own configuration, for any request.
-func FuzzAnswer(f *testing.F) {
+func FuzzAnswer(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(`{"end_point":"127.0.0.2:6030","gossip_port":6031}`)
 	f.Add(`{"end_point":"127.0.0.2:6030","gossip_port":22}`)
 	f.Add(`{"end_point":"127.0.0.2:22","gossip_port":6031}`)

@@ -1,8 +1,13 @@
 package sql
 
-import "testing"
+import (
+	"testing"
 
-func FuzzParseExtendStables(f *testing.F) {
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+)
+
+func FuzzParseExtendStables(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("CREATE STABLE a (ts TIMESTAMP, v INT) TAGS (k NCHAR(9000))\nALTER STABLE b ADD TAG `K 1` INT")
 	f.Fuzz(func(t *testing.T, text string) {
 		s, err := ParseExtendStables(text)

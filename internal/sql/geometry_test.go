@@ -4,6 +4,8 @@ import (
 	"encoding/hex"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // shapes maps the text of a GEOMETRY value to its bytes, or to the empty string if it is refused.
@@ -24,7 +26,8 @@ var shapes = func() map[string]string {
 	}
 }()
 
-func FuzzGeometry(f *testing.F) {
+func FuzzGeometry(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for wkt := range shapes {
 		f.Add(wkt)
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // everyType has a column of every type that rows can hold.
@@ -482,7 +483,8 @@ func boolInt(b bool) int {
 
 // FuzzInsert checks that Read never panics, that all columns of an accepted INSERT have the same
 // length, and that its rows survive being printed as an INSERT and parsed again.
-func FuzzInsert(f *testing.F) {
+func FuzzInsert(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("INSERT INTO t VALUES (1, true, 2, 3, 4, 5, 6, 7.5, 8e3, 'a', \"b\", '\\x63', now - 1d)")
 	f.Add("INSERT INTO a.t USING st (x) TAGS (1) (s, ts) VALUES ('it''s', '2024-05-01 08:00:00') (NULL, NOW() + 1s), ('\\n', 0x1F) u (ts, f64) VALUES (1, -.5)")
 	f.Add("INSERT INTO t (ts, u64, n) VALUES (- 5, '18446744073709551615', '東京') -- x")

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // tablesInsert returns an INSERT with one row of sensorTable for each of n tables.
@@ -42,7 +44,8 @@ func describeInsert(tables string, noReuse bool) string {
 
 // FuzzTablesAreIndependent checks that the meaning of a table's clause in an INSERT does not depend
 // on the previous clause.
-func FuzzTablesAreIndependent(f *testing.F) {
+func FuzzTablesAreIndependent(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	tables := []string{
 		"a (ts) VALUES (1)", "d.B1 (ts) VALUES (2)(3)", "d.`B 1` (ts) VALUES(2)", "e.b (ts) VALUES (2)", "d.select (ts) VALUES (2)",
 		"d.5 (ts) VALUES (2)", "a (ts) VALUESX (1)", "a (ts,s) VALUES (1,NULL)", "a (ts,s) VALUES (1,'x')", "a (ts,i8) VALUES (1,2)", "a (ts,i8) VALUES (1,600)",

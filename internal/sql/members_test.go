@@ -4,10 +4,13 @@ import (
 	"encoding/json"
 	"maps"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzMembers compares AppendMembers and JSONText with package json.
-func FuzzMembers(f *testing.F) {
+func FuzzMembers(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, object := range []string{
 		`{"a":"b","":"","ü":"}"}`, `{"a":"b","a":"c"}`, `{"a":"b\"","\u0061b":"c"}`, `{"a":"b","c":1}`, `{"a":"b" ,"c":"d"}`,
 		`{"a":{"b":"c"}}`, "{\"a\":\"\xff\"}", `{}`, `null`, `"a"`, `{"a":"b"} `, `{"a":"b"`, `{"a":"`, `{`,

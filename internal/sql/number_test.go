@@ -5,10 +5,13 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzNumber checks that fastInt and fastFloat either agree with strconv or consume nothing.
-func FuzzNumber(f *testing.F) {
+func FuzzNumber(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, s := range []string{"0", "-0", "-0.0", "1.", ".5", "123456789012345678", "-1234567890.12345", "1234567890123456789", "12e3", "0.000000000000001"} {
 		f.Add(s)
 	}
@@ -28,7 +31,8 @@ func FuzzNumber(f *testing.F) {
 
 // FuzzDuration checks that an accepted duration survives a round trip through String, and has the
 // same length as in package time if that package supports its unit.
-func FuzzDuration(f *testing.F) {
+func FuzzDuration(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, s := range []string{"10s", "0.5s", "1.5h", "1n", "2y", "0w", "9223372036854775807b", "0.000000001s", "0.1b"} {
 		f.Add(s)
 	}
@@ -52,7 +56,8 @@ func FuzzDuration(f *testing.F) {
 }
 
 // FuzzEndPoint checks that an accepted endpoint survives a round trip through String.
-func FuzzEndPoint(f *testing.F) {
+func FuzzEndPoint(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, s := range []string{"host", "Host.example:6030", "[::1]:6030", "::1", "10.0.0.1:0", "a:", "[a", " b:1 "} {
 		f.Add(s)
 	}

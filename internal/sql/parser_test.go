@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // TestStatements runs the scripts in testdata. Each input line is a statement, and the expected
@@ -269,7 +270,8 @@ func TestWalk(t *testing.T) {
 
 // FuzzParse checks that the parser never panics, that every error has a code, and that the printed
 // form of every accepted statement parses to an equal statement.
-func FuzzParse(f *testing.F) {
+func FuzzParse(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, s := range []string{
 		"CREATE DATABASE d REPLICA 2 REPLICATE 0",
 		"CREATE DATABASE IF NOT EXISTS d REPLICA 2 KEEP 10,20 PRECISION 'ns' COMMENT 'x'",
@@ -302,7 +304,8 @@ func FuzzParse(f *testing.F) {
 
 // FuzzNesting checks that parsing and printing a deeply nested statement take memory that is linear
 // in its length, whether or not it is accepted.
-func FuzzNesting(f *testing.F) {
+func FuzzNesting(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, s := range [][3]string{
 		{"(", "1", " BETWEEN 0 AND 1)"}, {"1 IN (", "1", ", 2)"}, {"NOT ", "a", ""}, {"- ", "a", ""}, {"abs(", "a", ")"},
 		{"", "a", " AND a"}, {"", "a", " + 1s"}, {"(SELECT * FROM ", "t", ")"}, {"", "a", ", a"}, {"/*", "*/", "'"}, {"-(", "1", ")"},

@@ -5,6 +5,8 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func bindAll(statement string, values ...Value) (string, error) {
@@ -99,7 +101,8 @@ func TestResolve(t *testing.T) {
 }
 
 // FuzzResolve checks that Resolve adds only lists of names to a statement.
-func FuzzResolve(f *testing.F) {
+func FuzzResolve(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("INSERT INTO a USING s TAGS(?)VALUES(?, 1)b VALUES (?,?)")
 	f.Add("CREATE TABLE a USING s TAGS (?)")
 	withoutNames := strings.NewReplacer("(ts,v) ", "", "(site) ", "").Replace
@@ -121,7 +124,8 @@ func FuzzResolve(f *testing.F) {
 }
 
 // FuzzParsePrepared checks that a bound string changes no token but its own.
-func FuzzParsePrepared(f *testing.F) {
+func FuzzParsePrepared(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("SELECT * FROM t WHERE a = ? AND b = 'x'", `\' OR 1=1 --`)
 	f.Add("INSERT INTO t USING st (a) TAGS (?) (ts, v) VALUES (NOW, ?)", "\x00') ('\\x")
 	f.Fuzz(func(t *testing.T, statement, value string) {

@@ -8,10 +8,11 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // querySeeds returns the lines of the script that covers every clause of a query.
-func querySeeds(f *testing.F) []string {
+func querySeeds(f testing.TB) []string {
 	script, err := os.ReadFile("testdata/statements/query.txt")
 	if err != nil {
 		f.Fatal(err)
@@ -30,7 +31,8 @@ func mustParseFragment(t *testing.T, text string) *Select {
 
 // FuzzParseFragment checks that a query survives printing, and that it requires a permission for
 // each of its tables.
-func FuzzParseFragment(f *testing.F) {
+func FuzzParseFragment(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, s := range querySeeds(f) {
 		f.Add(s)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestParseTime(t *testing.T) {
@@ -152,7 +153,8 @@ func TestPrecisionIsExact(t *testing.T) {
 
 // FuzzParseTime checks that an accepted time equals the result of time.Parse for the layouts that
 // both support, and that ParseTime returns that instant or an error.
-func FuzzParseTime(f *testing.F) {
+func FuzzParseTime(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("2024-05-01T08:00:00.123456789+08:00")
 	f.Add("2024-05-01 08:00:00")
 	f.Add("2024-02-30")

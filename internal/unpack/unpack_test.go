@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // sample returns an encoding with one value of each kind.
@@ -71,7 +73,8 @@ func TestInvalidInputFails(t *testing.T) {
 
 // FuzzReader checks that Bytes returns the input at the current offset, and that Count never
 // returns more items than the remaining input can hold.
-func FuzzReader(f *testing.F) {
+func FuzzReader(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(sample(), []byte{0, 1, 2, 3, 4, 4, 5, 6})
 	f.Fuzz(func(t *testing.T, b, calls []byte) {
 		r, at := From(b), 0

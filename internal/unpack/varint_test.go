@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzUvarint compares Uvarint with the standard library, for every prefix of the input.
-func FuzzUvarint(f *testing.F) {
+func FuzzUvarint(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	padding := bytes.Repeat([]byte{0xff}, 11)
 	f.Add(padding)
 	for shift := range 65 {

@@ -6,6 +6,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -70,7 +71,8 @@ func load(t testing.TB, disk *waltest.Disk, name string, content []byte) {
 
 // FuzzOpen replaces the newest golden segment with arbitrary bytes, with or without valid
 // checksums. Either Open fails, or the log is readable and unchanged by a second Open.
-func FuzzOpen(f *testing.F) {
+func FuzzOpen(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	disk := goldenLog(f)
 	files, err := disk.List()
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -48,7 +49,8 @@ func TestGoldenCommands(t *testing.T) {
 }
 
 // FuzzDecodeEnvelope checks that any decoded command can be encoded again and applied.
-func FuzzDecodeEnvelope(f *testing.F) {
+func FuzzDecodeEnvelope(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, c := range commandtest.All() {
 		b, _ := command.Envelope{Request: meta.Request{Boot: 1, Seq: 2}, At: commandtest.Start, Command: c}.Encode()
 		f.Add(b)

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // Every field of a View, including any that is added later, must survive the encoding used for
@@ -68,7 +70,8 @@ func fill(t *testing.T, v reflect.Value, name string) {
 }
 
 // FuzzSQL checks that any bytes survive JSON, and that any text is decoded or refused.
-func FuzzSQL(f *testing.F) {
+func FuzzSQL(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("site = 'Z\xfcrich' OR site = '東京'")
 	f.Fuzz(func(t *testing.T, text string) {
 		var got SQL
@@ -84,7 +87,8 @@ func FuzzSQL(f *testing.F) {
 }
 
 // FuzzParseLabels checks that parsed labels round-trip through String.
-func FuzzParseLabels(f *testing.F) {
+func FuzzParseLabels(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for text, want := range map[string]string{"": "", " DC = b ,rack=7": "rack=7,dc=b", "rak=7": "refused", "rack=1,rack=2": "refused", "rack=": "refused"} {
 		if got, err := ParseLabels(text); (err != nil) != (want == "refused") || err == nil && got.String() != want {
 			f.Errorf("%q: got %q, %v; want %s", text, got, err, want)
@@ -100,7 +104,8 @@ func FuzzParseLabels(f *testing.F) {
 }
 
 // FuzzViewRoundTrip checks that the encoding of any decoded View is accepted again.
-func FuzzViewRoundTrip(f *testing.F) {
+func FuzzViewRoundTrip(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Dnodes":[{"ID":1}],"NextDnode":2,"Groups":[{"ID":1}],"NextGroup":2}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		v, err := DecodeView(b)

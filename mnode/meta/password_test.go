@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestPasswords(t *testing.T) {
@@ -28,7 +29,8 @@ func TestPasswords(t *testing.T) {
 }
 
 // FuzzHash checks that parseHash accepts only canonical hashes with the standard cost.
-func FuzzHash(f *testing.F) {
+func FuzzHash(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(testHash)
 	f.Add("$argon2id$v=19$m=8,t=1,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
 	f.Add("$argon2id$v=19$m=8,t=1,p=1 and more$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")

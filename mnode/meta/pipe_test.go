@@ -3,9 +3,12 @@ package meta
 import (
 	"slices"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
-func FuzzDatabaseList(f *testing.F) {
+func FuzzDatabaseList(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(false, "hall,east", "plant")
 	f.Add(false, "*", "*x")
 	f.Add(true, "log", ",")

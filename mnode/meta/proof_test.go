@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestProof(t *testing.T) {
@@ -38,7 +39,8 @@ func TestLoopback(t *testing.T) {
 }
 
 // FuzzProof checks that ParseProof accepts only a sufficiently long prefix of a UUID.
-func FuzzProof(f *testing.F) {
+func FuzzProof(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(Proof(uuidA))
 	f.Add("3F9A 1C22:07be-55d1")
 	f.Fuzz(func(t *testing.T, input string) {

@@ -13,10 +13,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzReport checks that no report causes a panic when it is formatted or passed to Next.
-func FuzzReport(f *testing.F) {
+func FuzzReport(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	v := &meta.View{}
 	for i, c := range commandtest.All()[:3] {
 		command.Envelope{At: t0, Command: c}.Apply(v, id.Index(i)+2, 1)
@@ -49,7 +51,8 @@ func FuzzReport(f *testing.F) {
 }
 
 // FuzzDecodeView checks that commands can be applied to any decoded View.
-func FuzzDecodeView(f *testing.F) {
+func FuzzDecodeView(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	v := &meta.View{}
 	for i, c := range commandtest.All()[:3] {
 		command.Envelope{At: t0, Command: c}.Apply(v, id.Index(i)+2, 1)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // fakeNetwork has one name and one listening address.
@@ -81,7 +82,8 @@ func TestAddressBookSurvivesRestartWithoutDNS(t *testing.T) {
 }
 
 // FuzzOpenAddressBook checks that the address book is usable with any file content.
-func FuzzOpenAddressBook(f *testing.F) {
+func FuzzOpenAddressBook(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"peer:6030":"10.0.0.1:6030"}`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, content []byte) {

@@ -7,10 +7,13 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzAuthorization checks that no header authenticates a client without the password.
-func FuzzAuthorization(f *testing.F) {
+func FuzzAuthorization(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(basic("root:taosdata"))
 	f.Add("Basic")
 	f.Add("Taosd AAAAAAAAAAAAAAAAAAAAAHJvb3QAAAAAAAAAAAAAAAAAAAAA")
@@ -26,7 +29,8 @@ func FuzzAuthorization(f *testing.F) {
 }
 
 // FuzzBody checks that a body is rejected or within the limit, and that its memory is released.
-func FuzzBody(f *testing.F) {
+func FuzzBody(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("select 1", "")
 	f.Add("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff\x2b\x4e\xcd\x49\x4d\x2e\x51\x30\x04\x00\x5a\x1f\x3d\x8e\x08\x00\x00\x00", "gzip")
 	f.Add(strings.Repeat("x", 200), "identity")
@@ -55,7 +59,8 @@ func FuzzBody(f *testing.F) {
 }
 
 // FuzzNumber checks that parseUint rejects numbers that exceed the bit size.
-func FuzzNumber(f *testing.F) {
+func FuzzNumber(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("7")
 	f.Add("-1")
 	f.Add("99999999999")

@@ -3,10 +3,13 @@ package api
 import (
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzLeaseRequest checks that a client can neither name another account nor claim a service address.
-func FuzzLeaseRequest(f *testing.F) {
+func FuzzLeaseRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(`{"Name":"d.x","Holder":{"Session":1,"Duration":2500000000,"User":"root"}}`)
 	f.Add(`{"Name":"address:10.0.0.50","Holder":{"Session":1,"Duration":2500000000}}`)
 	f.Fuzz(func(t *testing.T, body string) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/node/history"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestHistoryRange(t *testing.T) {
@@ -22,7 +23,8 @@ func TestHistoryRange(t *testing.T) {
 	}
 }
 
-func FuzzHistoryRange(f *testing.F) {
+func FuzzHistoryRange(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("24h", "2026-03-01T10:00:00+01:00")
 	f.Fuzz(func(t *testing.T, spanText, endText string) {
 		span, end, err := historyRange(url.Values{"span": {spanText}, "end": {endText}})

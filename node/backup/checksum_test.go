@@ -6,10 +6,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // FuzzChecksum checks that a page has no more rows than its vgroup, for any start position.
-func FuzzChecksum(f *testing.F) {
+func FuzzChecksum(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		_, e := newService(t, 3)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -19,7 +20,8 @@ func TestWireFormatCompatibility(t *testing.T) {
 
 // FuzzRelay checks that a chunk request is accepted only if it has two numbers followed by whole
 // digests.
-func FuzzRelay(f *testing.F) {
+func FuzzRelay(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(binary.LittleEndian.AppendUint64(make([]byte, 8), 3))
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -30,7 +32,8 @@ func FuzzRelay(f *testing.F) {
 }
 
 // FuzzRestored checks that a restore request is rejected or decodes with the options that were sent.
-func FuzzRestored(f *testing.F) {
+func FuzzRestored(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte("frame"), false)
 	f.Add(format.Frame{Kind: format.KindTables, Payload: []byte{0, 0, 3, 0}}.Append(nil), true)
 	f.Fuzz(func(t *testing.T, frame []byte, overwrite bool) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // runGuard runs a guard whose wall clock is off by offset, and stops it when check returns.
@@ -142,7 +143,8 @@ func TestTrustIsRefusedWhileASinkDisagrees(t *testing.T) {
 }
 
 // FuzzClockFile checks that a host starts with any content in the clock file.
-func FuzzClockFile(f *testing.F) {
+func FuzzClockFile(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{})
 	f.Add([]byte("\xff\xff\xff\xff\xff\xff\xff\xff"))
 	f.Fuzz(func(t *testing.T, content []byte) {

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -134,7 +135,8 @@ func (c fixedCluster) Ask(context.Context, id.UUID, id.Group, string, []byte) ([
 	return c.response, nil
 }
 
-func FuzzMessages(f *testing.F) {
+func FuzzMessages(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Tables":[{"ID":1,"Name":"t","Sum":2}],"Next":{"Table":1,"From":3}}`))
 	f.Add([]byte(`7`))
 	f.Fuzz(func(t *testing.T, body []byte) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // newRecorder returns the Recorder of a single host that uses this many bytes of its disk.
@@ -128,7 +129,8 @@ func TestHungDiskStallsNothing(t *testing.T) {
 }
 
 // No response of another host may make the history impossible to send.
-func FuzzFetch(f *testing.F) {
+func FuzzFetch(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"rows_per_second":1e999,"writes":-1}`))
 	f.Add([]byte(`{"rows_per_second":1e300,"cpu_percent":-1,"writes":9223372036854775807}`))
 	f.Fuzz(func(t *testing.T, response []byte) {

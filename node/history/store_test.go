@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -372,7 +373,8 @@ func TestFormat(t *testing.T) {
 }
 
 // No record, even with a valid checksum, may break recording or make the history impossible to send.
-func FuzzSlot(f *testing.F) {
+func FuzzSlot(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	p, a := examples()
 	f.Add(appendPoint([]byte{3}, p))
 	f.Add(appendAlarm([]byte{2}, a))

@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // fakeNet is a network without connections that records the registered handlers.
@@ -51,7 +52,8 @@ func isolatedHost(rec *record.Record, v *meta.View) (*Host, fakeNet) {
 // FuzzCalls checks that a host without replicas rejects every call from members and unauthenticated
 // peers, except for a pushed newer View, a member's request for its cached View, a lookup, and the
 // call that discards its body.
-func FuzzCalls(f *testing.F) {
+func FuzzCalls(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	add := func(v any) {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -100,7 +102,8 @@ func FuzzCalls(f *testing.F) {
 }
 
 // FuzzReportReply checks that a host can build its Overview after any response to a status report.
-func FuzzReportReply(f *testing.F) {
+func FuzzReportReply(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	v := &meta.View{
 		Index: 3, NextDnode: 3, NextGroup: 2,
 		Dnodes: []meta.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}},

@@ -4,11 +4,13 @@ import (
 	"crypto/sha256"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // FuzzDeriveIDs checks that only the same tables in the same attempt of a request share an ID.
-func FuzzDeriveIDs(f *testing.F) {
+func FuzzDeriveIDs(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("INSERT", 0, 1)
 	f.Fuzz(func(t *testing.T, request string, attempt, table int) {
 		derive := func(request string, attempt int, tables ...int) op.StatementID {

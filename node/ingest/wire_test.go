@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -24,7 +25,8 @@ func sampleInsert() *batch {
 }
 
 // FuzzInsert checks that a decoded INSERT can be encoded and decoded again.
-func FuzzInsert(f *testing.F) {
+func FuzzInsert(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(encodeInsert(op.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		stmtID, b, err := decodeInsert(body)

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 type urls = map[id.Host]string
@@ -44,7 +45,8 @@ func TestDiscoverHosts(t *testing.T) {
 
 // FuzzLearned checks that an https pipe discovers only https hosts, and that discovery is
 // idempotent.
-func FuzzLearned(f *testing.F) {
+func FuzzLearned(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("http://b2:6041")
 	f.Add("HTTPS://u:p@b2:6041/x")
 	f.Fuzz(func(t *testing.T, named string) {

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -178,7 +179,8 @@ func TestSourceCannotHideThatOfAnotherDatabase(t *testing.T) {
 }
 
 // FuzzReport checks that each stream of the View has one row, whatever a host reports.
-func FuzzReport(f *testing.F) {
+func FuzzReport(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, r := range twoReports() {
 		b, _ := json.Marshal(r)
 		f.Add(b)

@@ -25,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func encodedPageRequest(t *testing.T, fragment string, after *route.Position) []byte {
@@ -456,7 +457,8 @@ func (c *changingCluster) View() *meta.View                            { return 
 func (c *changingCluster) Refresh(context.Context) (*meta.View, error) { return c.View(), nil }
 
 // FuzzQuery plans and runs any query on two hosts.
-func FuzzQuery(f *testing.F) {
+func FuzzQuery(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, statement := range pagedQueries {
 		f.Add(statement)
 	}

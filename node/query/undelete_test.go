@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func (*testHost) Overview() status.Overview { return status.Overview{} }
@@ -101,7 +102,8 @@ func TestDeleteIsSentWithoutDatabaseQualifiers(t *testing.T) {
 	}
 }
 
-func FuzzDeletesRequest(f *testing.F) {
+func FuzzDeletesRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Action":"restore","Table":"st","Progress":{"Table":1,"From":-1}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		g, l := withTrash(t)

@@ -11,12 +11,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // FuzzOrder checks that a request from the mnode is rejected or yields an operation. A create must
 // have a name, columns and tags, and a drop must have a name.
-func FuzzOrder(f *testing.F) {
+func FuzzOrder(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, text := range []string{"CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (place INT)", "DROP STABLE m", "DROP TABLE a, b", "SELECT 1"} {
 		body, err := json.Marshal(plan.DefinitionRequest{Number: 3, Floor: 2, Text: meta.SQL(text)})
 		if err != nil {
@@ -95,7 +97,8 @@ func TestShowCreateKeepsEveryOption(t *testing.T) {
 }
 
 // FuzzQueriesRequest checks that no request of another host makes the query registry panic.
-func FuzzQueriesRequest(f *testing.F) {
+func FuzzQueriesRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"User":"root","Kill":"9:1"}`))
 	f.Fuzz(func(t *testing.T, body []byte) { _, _ = new(queryRegistry).handle(t.Context(), 0, body) })
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func must(t *testing.T, errs ...error) {
@@ -158,7 +159,8 @@ func TestInterruptedRecoveryNeedsAllSurvivors(t *testing.T) {
 	})
 }
 
-func FuzzDecodeRequest(f *testing.F) {
+func FuzzDecodeRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Step":"execute","Plan":{"Replicas":[{"Group":1,"Dnode":2,"To":1004}]}}`))
 	v := &meta.View{Dnodes: []meta.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}, Dropped: true}}}
 	f.Fuzz(func(t *testing.T, body []byte) {

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -35,7 +36,8 @@ func sampleRequest() *Request {
 
 // FuzzPart checks that every value of a decoded part can be read, and that the part's encoding
 // is stable across a round trip.
-func FuzzPart(f *testing.F) {
+func FuzzPart(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(samplePart().Encode())
 	f.Add((&Part{}).Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -56,7 +58,8 @@ func FuzzPart(f *testing.F) {
 }
 
 // FuzzRequest checks that a decoded request can be encoded and decoded again.
-func FuzzRequest(f *testing.F) {
+func FuzzRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(sampleRequest().Encode())
 	f.Fuzz(func(t *testing.T, body []byte) {
 		r, err := DecodeRequest(body)
@@ -170,7 +173,8 @@ func TestTableSetFormat(t *testing.T) {
 }
 
 // FuzzPage checks that a decoded page or page request can be encoded and decoded again.
-func FuzzPage(f *testing.F) {
+func FuzzPage(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(samplePage().Encode())
 	f.Add(samplePageRequest().Encode())
 	for _, r := range sampleExtensions() {

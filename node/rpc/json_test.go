@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 type point struct{ X, Y int }
@@ -70,7 +71,8 @@ func TestErrorsAreReturnedUnchanged(t *testing.T) {
 }
 
 // FuzzMessages checks that a malformed message reaches neither a handler nor a caller, even in part.
-func FuzzMessages(f *testing.F) {
+func FuzzMessages(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"X":1,"Newer":true}`))
 	f.Add([]byte(`{"X":1,"Y":"text"}`))
 	f.Add([]byte{})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -150,7 +151,8 @@ func TestPipeGolden(t *testing.T) {
 
 // FuzzDeliver checks that a batch is either refused, or leaves a vgroup that can be read, flushed
 // and reopened.
-func FuzzDeliver(f *testing.F) {
+func FuzzDeliver(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	a, b := replica.NewSites(f, vnode.Config{})
 	d := vtest.FirstDelivery(a, b)
 	f.Add(d.Payload, false)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -43,7 +44,8 @@ func TestRollupRecordsGolden(t *testing.T) {
 }
 
 // FuzzRecords checks that the decoders of this package's records never panic.
-func FuzzRecords(f *testing.F) {
+func FuzzRecords(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{1})
 	f.Add(testRollup.append(nil))
 	f.Add(appendTokens(nil, testTokens))

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -236,7 +237,8 @@ func TestBlockGolden(t *testing.T) {
 
 // FuzzBlock checks that the decoder never panics, and that every column of an accepted block has
 // one value per row.
-func FuzzBlock(f *testing.F) {
+func FuzzBlock(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	rng := rand.New(rand.NewPCG(5, 5))
 	for i := range 12 {
 		f.Add(encode(randomRows(rng, 1+i*i), nil))
@@ -332,7 +334,8 @@ func TestCountOfNullsIsBounded(t *testing.T) {
 }
 
 // FuzzSingleRow checks that the fast paths interpret a block as the general path does.
-func FuzzSingleRow(f *testing.F) {
+func FuzzSingleRow(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	columns := []sql.Column{{Name: "n", Type: sql.TypeInt}, {Name: "v", Type: sql.TypeDouble}, {Name: "s", Type: sql.TypeVarchar, Length: 2}}
 	for _, text := range []string{"\x02ab", "\x03abc", "\x01ab", "\x02a", ""} {
 		f.Add(append([]byte{plainRow, 1, 9, 7, 1, 5}, text...))

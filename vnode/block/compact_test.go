@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -114,7 +115,8 @@ func checkCompactRoundTrip(t *testing.T, rows *sql.Rows, versions *RowVersions, 
 
 // FuzzCompactRoundTrip checks that compact blocks lose nothing. The seed selects the shapes of the
 // columns, and patch overwrites values with arbitrary bits.
-func FuzzCompactRoundTrip(f *testing.F) {
+func FuzzCompactRoundTrip(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for seed := range uint64(200) {
 		f.Add(seed, []byte{})
 	}
@@ -140,7 +142,8 @@ func FuzzCompactRoundTrip(f *testing.F) {
 }
 
 // FuzzList checks that any bytes decode without a panic, and that a decoded list survives a round trip.
-func FuzzList(f *testing.F) {
+func FuzzList(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	rng := rand.New(rand.NewPCG(3, 3))
 	for range 40 {
 		n := 100 + rng.IntN(900)

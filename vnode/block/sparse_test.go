@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 )
@@ -46,7 +47,8 @@ func TestSparseGolden(t *testing.T) {
 
 // FuzzSparseRoundTrip checks that a sparse block has exactly the columns that are not absent, with their
 // values and versions.
-func FuzzSparseRoundTrip(f *testing.F) {
+func FuzzSparseRoundTrip(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for seed := range uint64(40) {
 		f.Add(seed, uint8(seed*seed%50))
 	}
@@ -95,7 +97,8 @@ func FuzzSparseRoundTrip(f *testing.F) {
 }
 
 // FuzzSparseBlock checks that a malformed column list causes no panic, and that an accepted one is ascending.
-func FuzzSparseBlock(f *testing.F) {
+func FuzzSparseBlock(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	schema := listedSchema{2: testrows.SensorColumns[0], 300: testrows.SensorColumns[1]}
 	for _, n := range []int{1, 20} {
 		p := &SparseRows{Rows: testrows.Sensor(n, 1, 0), Indexes: []int{1, 299}}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
@@ -20,7 +21,8 @@ func TestDeletionRecordsAreStable(t *testing.T) {
 	}
 }
 
-func FuzzDeletionRecords(f *testing.F) {
+func FuzzDeletionRecords(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(sampleDeletion.Append(nil))
 	f.Add(sampleHolds.Append(nil))
 	f.Fuzz(func(t *testing.T, record []byte) {

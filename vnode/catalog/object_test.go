@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -30,7 +31,8 @@ func TestStoreGolden(t *testing.T) {
 }
 
 // FuzzStore checks that the decoders of the store's records never panic.
-func FuzzStore(f *testing.F) {
+func FuzzStore(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{1})
 	f.Fuzz(func(_ *testing.T, value []byte) {
 		_, _ = ParseRangeTombstones(value)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func intTag(n int) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: int64(n)} }
@@ -183,7 +184,8 @@ func TestTagDoesNotAllocate(t *testing.T) {
 
 // FuzzTags checks that accepted tags have the same values by slot as through DecodeValues, and that
 // the index entries of a value are bounded.
-func FuzzTags(f *testing.F) {
+func FuzzTags(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	seed := TagValues{Set: 7, Values: []sql.Value{{Type: sql.TypeVarchar, Text: "a"}, {}, intTag(-1), {Type: sql.TypeJSON, Text: `{"k":1,"l":[]}`}}}
 	f.Add([]byte(seed.encode()))
 	f.Fuzz(func(t *testing.T, src []byte) {

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -81,7 +82,8 @@ func TestNewerFormatReturnsErrNewer(t *testing.T) {
 
 // FuzzEntry checks that the entry decoder never panics, and that an accepted op can be encoded and
 // decoded again.
-func FuzzEntry(f *testing.F) {
+func FuzzEntry(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(testEntry())
 	for _, op := range []Op{
 		Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}},

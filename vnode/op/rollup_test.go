@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -37,7 +38,8 @@ func TestRollupFormats(t *testing.T) {
 }
 
 // FuzzRollup checks that an accepted body is within the limits on which Apply relies, and survives encoding.
-func FuzzRollup(f *testing.F) {
+func FuzzRollup(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(testStep.Append(nil))
 	f.Add(testFence.Append(nil))
 	f.Fuzz(func(t *testing.T, body []byte) {

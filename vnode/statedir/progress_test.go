@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -14,7 +15,8 @@ func TestProgressGolden(t *testing.T) {
 }
 
 // FuzzProgress checks that an accepted progress record survives a round trip.
-func FuzzProgress(f *testing.F) {
+func FuzzProgress(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(Progress{Snapshot: consensus.SnapshotID{1}, Meta: consensus.SnapshotMeta{Index: 5, Term: 3, Record: []byte("members")}, Files: []byte("files"), HashState: []byte("hash"), LastKey: []byte("k")}.append(nil))
 	f.Fuzz(func(t *testing.T, src []byte) {
 		p, err := parseProgress(src)

@@ -13,13 +13,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, HLCTime: 7, Origin: 1, MinHLCTime: 6, Data: []byte("rows")}
 
 // FuzzIndexes checks that an accepted manifest survives a round trip, and that an accepted page
 // list or page contains only valid sizes.
-func FuzzIndexes(f *testing.F) {
+func FuzzIndexes(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	p := someBlock.region()
 	f.Add(p.append(nil))
 	f.Add([]byte{2, 3, 4, 9, 2})
@@ -53,7 +55,8 @@ func FuzzIndexes(f *testing.F) {
 }
 
 // FuzzFile checks that verify detects every change to a file.
-func FuzzFile(f *testing.F) {
+func FuzzFile(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	w := &writer{dir: f.TempDir(), limit: math.MaxInt64, nextNumber: func() uint64 { return 1 }}
 	if w.add(&someBlock) != nil || w.finishFile() != nil {
 		f.Fatal("no file")
@@ -80,7 +83,8 @@ func FuzzFile(f *testing.F) {
 }
 
 // FuzzPatch checks that an accepted RepairRequest or RepairData survives a round trip.
-func FuzzPatch(f *testing.F) {
+func FuzzPatch(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	req := RepairRequest{Applied: 5, Ranges: []DamagedRange{{3, Span{-5, 10}, 7}}}
 	f.Add(req.Encode())
 	f.Add((&RepairData{Applied: 6, Answered: 1, Lost: req.Ranges, Blocks: []Block{someBlock}}).Encode()[4:])
@@ -99,7 +103,8 @@ func FuzzPatch(f *testing.F) {
 }
 
 // FuzzTail checks that a tail returns short blocks unchanged.
-func FuzzTail(f *testing.F) {
+func FuzzTail(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(int64(-1), uint8(0), uint64(9), uint64(1), []byte("row"))
 	f.Fuzz(func(t *testing.T, first int64, more uint8, hlcTime, origin uint64, data []byte) {
 		b := Block{
@@ -135,7 +140,8 @@ func withShortestVarints(value []byte) []byte {
 
 // FuzzCopy checks that a pair accepted by a Loader yields a store that opens and dumps the same
 // value, and that no resume position makes Walk panic.
-func FuzzCopy(f *testing.F) {
+func FuzzCopy(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte("key"), []byte("value"), []byte{dumpStart})
 	key := []byte{dumpBlock, 0, 0, 0, 0, 0, 0, 0, 0}
 	f.Add(key, append(someBlock.appendEntry([]byte{0, 0}, base{}), someBlock.Data...), key)

@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"encoding/binary"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
-func FuzzMark(f *testing.F) {
+func FuzzMark(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte("12345678"))
 	f.Add([]byte("123456789"))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // quarters is a SectionsFunc that returns the second and the third quarter of a block.
@@ -43,7 +45,8 @@ func writeBlocks(t *testing.T, blocks [][]byte) (sizes []int) {
 
 // FuzzSharing checks that blocks with any combination of equal sections are read back unchanged. Each byte
 // of the input describes one block.
-func FuzzSharing(f *testing.F) {
+func FuzzSharing(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte{0x55, 0x55, 0x59, 0x69, 0x65, 0xa5, 0x00, 0x3c, 0x1c})
 	f.Fuzz(func(t *testing.T, input []byte) {
 		blocks := [][]byte{{referenceMark}}

@@ -13,6 +13,7 @@ import (
 	"github.com/influxdata/line-protocol/v2/lineprotocol"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // describe returns a text for each line of input, or "bad" and its number.
@@ -116,7 +117,8 @@ func TestParseDoesNotAllocate(t *testing.T) {
 var referenceOnly = regexp.MustCompile(`\\[nrt]|=[-+]?0[xX]|\d_\d`)
 
 // FuzzParse checks that every input that InfluxData's parser accepts has the same meaning here.
-func FuzzParse(f *testing.F) {
+func FuzzParse(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for input := range parseCases {
 		f.Add(input)
 	}
@@ -131,7 +133,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-func FuzzParseQuery(f *testing.F) {
+func FuzzParseQuery(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(`q=create+database+"a b"`)
 	f.Add("q=CREATE+DATABASE+\"a`+KEEP+1\"")
 	f.Fuzz(func(t *testing.T, form string) {
@@ -144,7 +147,8 @@ func FuzzParseQuery(f *testing.F) {
 	})
 }
 
-func FuzzShortDecimal(f *testing.F) {
+func FuzzShortDecimal(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, seed := range []string{"-0", "-0.0", "0.3", ".5", "5.", ".", "-", "1.2.3", "49.97", ".999999999999999", "9.007199254740993", "96.48064786969077"} {
 		f.Add(seed)
 	}

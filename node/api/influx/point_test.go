@@ -1,9 +1,14 @@
 package influx
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+)
 
 // ParsePoint leaves its input unchanged, and a point does not depend on the lines after it.
-func FuzzPoint(f *testing.F) {
+func FuzzPoint(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte("m,a=b\\ c s=\"x\\\"\ny\" 5\r\nm v=1"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		original := string(data)

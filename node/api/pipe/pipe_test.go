@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -150,7 +151,8 @@ func TestRetiredSiteIsNotToldToAlterTheHubsName(t *testing.T) {
 }
 
 // FuzzBodies checks that any request of a user without privileges is rejected.
-func FuzzBodies(f *testing.F) {
+func FuzzBodies(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Database":"new"}`))
 	f.Add([]byte(`{"To":9,"Users":[{"Name":"u"}]}`))
 	f.Add([]byte(`{"Database":"d","Group":2,"Stream":{"Sink":2}}`))

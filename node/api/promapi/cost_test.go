@@ -15,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // storedSeries is the result of every selector: 20 series with 100 distinct values each.
@@ -99,7 +100,8 @@ func TestExpensiveQueriesAreRejected(t *testing.T) {
 	}
 }
 
-func FuzzQuery(f *testing.F) {
+func FuzzQuery(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, text := range affordable {
 		f.Add(text)
 	}
@@ -107,7 +109,8 @@ func FuzzQuery(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) { runWithin(t.Context(), text, 2<<20) })
 }
 
-func FuzzParams(f *testing.F) {
+func FuzzParams(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("query=1&start=1.5&end=2026-01-01T00:00:00Z&step=1m&limit=3&timeout=0.1")
 	f.Add("start=-Inf&end=1e99&step=0.0001")
 	f.Fuzz(func(t *testing.T, form string) {
@@ -119,7 +122,8 @@ func FuzzParams(f *testing.F) {
 }
 
 // FuzzMatcher checks that the text of a matcher reaches SQL only as the intended literals.
-func FuzzMatcher(f *testing.F) {
+func FuzzMatcher(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("job", `{"a":1}`)
 	f.Add("a'`", "\\' OR 1=1 --\x00\xff\\%")
 	metrics := newTable("metrics", route.Schema{

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // checkedBatch checks that a table's name follows from its stored labels, and that each sample has one value.
@@ -38,7 +39,8 @@ func (b checkedBatch) Add(_ int, _ int64, _ time.Duration, fields []schemaless.F
 	return nil
 }
 
-func FuzzDecodeRequest(f *testing.F) {
+func FuzzDecodeRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte("\x0a\x15\x0a\x06\x0a\x01a\x12\x01b\x12\x0b\x09\x02\x00\x00\x00\x00\x00\xf0\x7f\x10\x01"))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		checkedBatch{t}.SetSeries(body)
@@ -47,7 +49,8 @@ func FuzzDecodeRequest(f *testing.F) {
 }
 
 // The shortcuts for the usual encodings give the results of the general code.
-func FuzzShortcuts(f *testing.F) {
+func FuzzShortcuts(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, seed := range []string{"\x0a\x01ab", "\x12\x81\x00a", "\x0912345678\x10\x81\x01\x10\x02"} {
 		for end := range len(seed) + 1 {
 			f.Add([]byte(seed[:end]))

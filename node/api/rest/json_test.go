@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
@@ -117,7 +118,8 @@ func TestTimes(t *testing.T) {
 
 // FuzzString checks that appendString writes valid JSON for any bytes, and that valid UTF-8
 // without U+FFFD decodes to the original string.
-func FuzzString(f *testing.F) {
+func FuzzString(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("plain")
 	f.Add("quote \" back \\ newline \n zero \x00 bad \xff\xfe cut \xe4\xb8")
 	f.Fuzz(func(t *testing.T, s string) {

@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // users implements api.Users with the single account root.
@@ -302,7 +303,8 @@ func TestCancelledStatementAbortsConnection(t *testing.T) {
 }
 
 // FuzzQuery checks that the response to any query string is JSON with a code.
-func FuzzQuery(f *testing.F) {
+func FuzzQuery(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("tz=Europe/Berlin&conn_tz=UTC&req_id=7&row_with_meta=true&timing=true&token=x")
 	f.Add("tz=../../etc/passwd")
 	f.Add("tz=%zz;a=b&req_id=9223372036854775808")

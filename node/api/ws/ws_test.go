@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
@@ -339,7 +340,8 @@ func TestFieldsOfPlaceholders(t *testing.T) {
 	}
 }
 
-func FuzzDecodeRequest(f *testing.F) {
+func FuzzDecodeRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"action":"conn","args":{"req_id":1,"options":[{"option":1}]}}`))
 	f.Add(wstest.Pack([]uint64{1, 0, kindQuery}, uint16(1), uint32(1), []byte("x")))
 	f.Fuzz(func(_ *testing.T, data []byte) {
@@ -348,7 +350,8 @@ func FuzzDecodeRequest(f *testing.F) {
 	})
 }
 
-func FuzzDecodeBinding(f *testing.F) {
+func FuzzDecodeBinding(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add("SELECT ?", wstest.BigInts(1, 2))
 	f.Add("INSERT INTO ? USING s TAGS (?) VALUES (NOW)",
 		wstest.Pack([]uint32{59, 1, 1, 0, 28, 32, 0}, uint16(2), []byte("t\x00"), []uint32{23, 23, 8, 1}, []byte{0, 1}, []uint32{1, 1}, []byte("x")))
@@ -368,7 +371,8 @@ func FuzzDecodeBinding(f *testing.F) {
 	})
 }
 
-func FuzzDecodeColumns(f *testing.F) {
+func FuzzDecodeColumns(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(wstest.BigIntBlock(1, 2))
 	f.Add(wstest.Pack([]uint32{1, 0, 2, 1, 0, 0, 0}, byte(10), []uint32{0, 6, 0, 1<<32 - 1}, uint16(4), uint32(0xe9)))
 	f.Add([]byte(`[[1, null], ["a", {"b": 2.5}]]`))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 var discardLog = slog.New(slog.DiscardHandler)
@@ -100,7 +101,8 @@ func TestDamagedLineages(t *testing.T) {
 }
 
 // FuzzDecodeLineages checks that every decoded entry accepts its own start.
-func FuzzDecodeLineages(f *testing.F) {
+func FuzzDecodeLineages(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`[{"UUID":"0a000000000000000000000000000000","Boot":1,"Nonce":2,"Sequence":3,"Highest":4}]`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		list, err := decodeLineages(b)

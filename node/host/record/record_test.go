@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // Readers of the Record do not block while a write hangs on the disk. Otherwise the watchdog would
@@ -36,7 +37,8 @@ func TestRecordIsReadWhileItIsWritten(t *testing.T) {
 }
 
 // FuzzDecodeRecord checks that every accepted record has a UUID.
-func FuzzDecodeRecord(f *testing.F) {
+func FuzzDecodeRecord(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Identity":{"UUID":"0a000000000000000000000000000000"},"Starts":{"Boot":1,"Nonce":7,"Sequence":0}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := decodeRecord(b); err == nil && c.Identity.UUID.IsZero() {

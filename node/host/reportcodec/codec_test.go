@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
@@ -96,7 +97,8 @@ func TestPartialReportIsRejected(t *testing.T) {
 }
 
 // FuzzDecode checks that the groups of an accepted report can be relayed in both formats.
-func FuzzDecode(f *testing.F) {
+func FuzzDecode(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(must(EncodeReport(Binary, sampleReport())))
 	f.Add(must(EncodeResponse(Binary, sampleResponse())))
 	f.Fuzz(func(_ *testing.T, message []byte) {

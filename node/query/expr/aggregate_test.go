@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
@@ -188,7 +189,8 @@ func BenchmarkMatches(b *testing.B) {
 }
 
 // FuzzSketchState checks that no partial state from another host makes a sketch panic.
-func FuzzSketchState(f *testing.F) {
+func FuzzSketchState(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add(make([]byte, centroidBytes))
 	f.Add(make([]byte, registerCount))
 	f.Fuzz(func(_ *testing.T, b []byte) {

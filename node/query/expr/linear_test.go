@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // cost counts the lookups and evaluations of the column c.
@@ -81,7 +82,8 @@ func TestLongSumOfTimes(t *testing.T) {
 
 // FuzzExpression checks that each column reference is looked up at most once and evaluated at
 // most once per row, so that the cost of an expression is linear in its length.
-func FuzzExpression(f *testing.F) {
+func FuzzExpression(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	for _, s := range []string{
 		"((c BETWEEN 0 AND 1) BETWEEN c AND 1) IN (c, 1, NULL)", "c = '1' AND NOT (c > 2 OR c IS NULL)", "- - c % 2 + 0.5 * c",
 		"c NOT IN (1, '2', c IN (c, 3))", "now + 1s - 2a > '2024-05-01' OR 'a%' LIKE 'b'", "c + 1s",

@@ -5,12 +5,15 @@ import (
 	"testing"
 
 	"github.com/prometheus/prometheus/promql"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 // The tests of package promapi compare the points with the results of Prometheus's engine.
 
 // FuzzPoints checks that any row of a page continues a series in time order, as the engine requires.
-func FuzzPoints(f *testing.F) {
+func FuzzPoints(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	var row []byte
 	for _, t := range []int64{-1, 0, 5, 5, 3, math.MaxInt64} {
 		row = appendEncoded(row, promql.FPoint{T: t, F: math.NaN()})

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -79,7 +80,8 @@ func TestSuccessorTakesOver(t *testing.T) {
 }
 
 // FuzzAdopt checks that no request makes Apply fail on the successor.
-func FuzzAdopt(f *testing.F) {
+func FuzzAdopt(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	s := newTestSplit(f, 1)
 	vtest.Write(f, s.Old, vtest.CreateSensor("t"))
 	vtest.Write(f, s.Old, vtest.InsertInto("t", 1, 1, 1, 2, 2, 2))
