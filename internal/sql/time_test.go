@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -159,14 +160,15 @@ func FuzzParseTime(tf *testing.F) {
 	f.Add("2024-05-01 08:00:00")
 	f.Add("2024-02-30")
 	f.Fuzz(func(t *testing.T, s string) {
-		got, ok := parseTime(s, time.UTC)
+		trimmed := strings.TrimSpace(s) // ParseTime ignores surrounding spaces
+		got, ok := parseTime(trimmed, time.UTC)
 		for _, layout := range []string{time.DateOnly, time.DateTime, "2006-01-02T15:04:05", time.RFC3339Nano} {
 			want, err := time.Parse(layout, s)
 			if err == nil && ok && !got.Equal(want) {
 				t.Errorf("%q: got %v, want %v", s, got, want)
 			}
 		}
-		if n, err := strconv.ParseInt(s, 10, 64); err == nil && len(s) >= minEpochDigits {
+		if n, err := strconv.ParseInt(trimmed, 10, 64); err == nil && len(trimmed) >= minEpochDigits {
 			if ts, err := ParseTime(s, time.UTC, Microsecond); err != nil || ts != n {
 				t.Errorf("%q: got %d, %v", s, ts, err)
 			}
