@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -91,6 +92,9 @@ func FuzzCalls(tf *testing.F) {
 			answer, err := run(t.Context(), peer.Remote{UUID: id.UUID{2}}, req)
 			if forwarded && err == nil {
 				answer, err = outcome.Decode(id.Mnode, answer)
+			}
+			if errors.Is(err, consensus.ErrUnknownOutcome) {
+				t.Errorf("%s of %q has panicked: %v", method, body, err)
 			}
 			discarded := method == callPrefix+methodDiscard && len(answer) == 0
 			if err == nil && !discarded && method != callLookup && method != callPrefix+methodCachedView && method != callPrefix+methodOwnReport {

@@ -6,8 +6,12 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -24,10 +28,16 @@ func sampleInsert() *batch {
 	}}
 }
 
-// FuzzInsert checks that a decoded INSERT can be encoded and decoded again.
+// FuzzInsert checks that a decoded INSERT can be encoded and decoded again, and that a vgroup
+// either refuses it or can apply and read it.
 func FuzzInsert(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
-	f.Add(encodeInsert(op.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
+	seed := sampleInsert()
+	rows := seed.tables[0].Rows
+	rows.Timestamps = []int64{vtest.Now.UnixMilli(), vtest.Now.UnixMilli() + 1}
+	f.Add(encodeInsert(op.StatementID{Boot: 1, Seq: 2}, seed))
+	columns := append([]sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}, route.Declarations(rows.Columns)...)
+	tags := []sql.Column{{Name: "a", Type: sql.TypeVarchar, Length: 4}, {Name: "b", Type: sql.TypeInt}, {Name: "c", Type: sql.TypeBigInt}}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		stmtID, b, err := decodeInsert(body)
 		if err != nil {
@@ -37,6 +47,12 @@ func FuzzInsert(tf *testing.F) {
 		if _, _, err := decodeInsert(again); err != nil {
 			t.Fatalf("re-encoded insert does not decode: %v", err)
 		}
+		s, _ := replica.NewSites(t, vnode.Config{})
+		s.Exec(op.CreateTable{Name: "t", Columns: columns}, op.CreateStable{Name: "st", Columns: columns, Tags: tags})
+		if _, err := s.Write(t.Context(), op.Statement{ID: stmtID, Op: op.Insert{Tables: b.tables}}); err == nil {
+			s.Text() // reads all tags and rows
+		}
+		s.Exec(op.Insert{Tables: seed.tables}) // the replica has not stopped
 	})
 }
 

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
@@ -149,28 +151,75 @@ func TestPipeGolden(t *testing.T) {
 	golden.CheckFormat(t, "piped.golden", list)
 }
 
-// FuzzDeliver checks that a batch is either refused, or leaves a vgroup that can be read, flushed
-// and reopened.
+// deliverySeeds returns batches with a history of names, with all kinds of values, and with sparse blocks.
+func deliverySeeds(t testing.TB) [][]byte {
+	text := sql.Column{Name: "s", Type: sql.TypeNChar, Length: 8}
+	fields := []sql.Column{text, {Name: "f", Type: sql.TypeFloat}, {Name: "b", Type: sql.TypeBool}}
+	rows := sql.NewRows(fields, 0)
+	for i := range 20 {
+		rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+int64(i*i))
+		rows.Columns[0].AppendText([]string{"on", "öff"}[i%2])
+		rows.Columns[1].AppendValue(sql.Value{Type: sql.TypeFloat, Float: float64(i) / 4})
+		rows.Columns[2].AppendValue([]sql.Value{{}, sql.Bool(true)}[i%2])
+	}
+	text.Name = "site"
+	using := &op.Using{Stable: "mixed", Tags: []sql.Value{{Type: text.Type, Text: "Köln"}}, TTLDays: 9}
+	mixed := []op.Op{
+		op.CreateStable{Name: "mixed", Columns: append(vtest.CreatePumps.Columns[:1:1], fields...), Tags: []sql.Column{text}},
+		op.Insert{Tables: []op.TableRows{{Table: "m", Using: using, Rows: rows}}},
+	}
+	dropped := []op.Op{vtest.CreatePumps, vtest.Pump(1, 1, 1), vtest.AlterPumps(sql.AlterDrop, false, "v"), vtest.AlterPumps(sql.AlterDrop, true, vtest.CreatePumps.Tags[0].Name)}
+	model := vtest.NewSparseTable(rand.New(rand.NewPCG(0, 3)), 80)
+	sparse := []op.Op{model.Create(), model.Change(), model.Change(), model.Change()}
+
+	seeds := [][]byte{vtest.FirstDelivery(replica.NewSites(t, vnode.Config{})).Payload}
+	for _, ops := range [][]op.Op{mixed, dropped, sparse} {
+		a, b := replica.NewSites(t, vnode.Config{})
+		a.Must(vtest.Exchange(a, b))
+		a.Exec(ops...)
+		seeds = append(seeds, extract(a, b, func(*delta.Sink) {}).Payloads[0][0].Bytes)
+	}
+	return seeds
+}
+
+// FuzzDeliver checks that a batch is either refused, or leaves a vgroup that can be read, sent to
+// a further cluster, compacted and reopened. The vgroup may have received one of the seeds before.
 func FuzzDeliver(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
-	a, b := replica.NewSites(f, vnode.Config{})
-	d := vtest.FirstDelivery(a, b)
-	f.Add(d.Payload, false)
-	f.Add(d.Payload, true)
-	f.Fuzz(func(t *testing.T, payload []byte, isResync bool) {
-		_, b := replica.NewSites(t, vnode.Config{})
+	f.Mutations = 1000
+	seeds := deliverySeeds(f)
+	for i, seed := range seeds {
+		f.Add(seed, false, uint8(len(seeds)))
+		f.Add(seed, true, uint8(i))
+	}
+	f.Fuzz(func(t *testing.T, payload []byte, isResync bool, earlier uint8) {
+		r := unpack.Checked(payload)
+		if op.DecodePipeBatch(&r); r.Err() != nil { // saves opening the vgroups
+			return
+		}
+		next, b := replica.NewSites(t, vnode.Config{})
+		next.Cluster += 2 // rows are not returned to the source of the seeds
+		b.Must(b.Ship(next))
 		d := delta.Delivery{Payload: payload}
+		if int(earlier) < len(seeds) {
+			done, err := b.Deliver(delta.Delivery{Payload: seeds[earlier]})
+			b.Must(err)
+			d.Count = done.Checkpoint.Count
+		}
 		if isResync {
 			d.ResyncCutoff = math.MaxUint64
 		}
-		applied := 0
+		applied := len(b.Log.Entries)
 		b.Log.After = func(n int) error { applied = n; return nil }
 		if _, err := b.Deliver(d); applied != len(b.Log.Entries) {
 			t.Fatalf("an entry has stopped the replica: %v", err)
-		} else if err != nil && applied == 0 {
-			return
+		}
+		b.Text()                                                               // reads all tags and rows
+		if err := b.Ship(next); !errors.As(err, new(*catalog.ConflictError)) { // any source can cause a conflict
+			b.Must(err)
 		}
 		before := b.Summary()
+		vtest.FlushAndCompact(t, b)
 		if b.Restart(); b.Summary() != before {
 			t.Errorf("after a restart: got %v, want %v", b.Summary(), before)
 		}
