@@ -120,7 +120,7 @@ sim: ## seeded simulations of quorum and pipes: FROM= SEEDS= for a range, else 2
 	$(GO) run ./test/sim/pipes $(if $(SEEDS),-from $(or $(FROM),1) -seeds $(SEEDS),-for 40s)
 
 # New inputs are shortened ten times only: Go's minute for each would be all of TIME.
-fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each core); "make test" runs their seeds
+fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each core); "make test" runs their seeds and a few mutations
 	@grep -roE --include='*_test.go' '^func Fuzz\w+' . | sed -E 's|/[^/]*:func | |' | sort | \
 		xargs -L1 -P$(or $(JOBS),$(shell nproc)) sh -c \
 		'out=$$($(GO) test -run="^$$" -fuzz="^$$1$$" -parallel=1 -fuzzminimizetime=10x -fuzztime=$(or $(TIME),10s) -timeout=0 $$0 2>&1) && \

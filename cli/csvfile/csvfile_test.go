@@ -64,6 +64,7 @@ func TestRecordAcrossBuffers(t *testing.T) {
 
 func FuzzRecord(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 300
 	f.Add("a,\"b\"\"\r\n\"\r\n")
 	f.Add("\ufeff\r")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -100,6 +100,7 @@ func TestInfer(t *testing.T) {
 // An inferred table holds every line that has a valid time.
 func FuzzInfer(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 300
 	f.Add("a,b", "1,x", "2.5,NULL")
 	f.Add("TS,ts", "true,2026-03-01", `"",07`)
 	f.Fuzz(func(t *testing.T, names, first, second string) {
@@ -153,6 +154,7 @@ func TestTaosQuotes(t *testing.T) {
 // The records of line protocol cover the input, and a valid one is a single point.
 func FuzzLines(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 1000
 	f.Add("m,a=b s=\"x\ny\",v=1i 1796112000000\n# \"\nm s=\"open 1\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		c := lineCodec{&importer{times: testTimes("ms", time.UTC)}}
@@ -191,6 +193,7 @@ func FuzzRejectedLines(tf *testing.F) {
 // The count of duplicates is exact for rows in any order, in any number of runs.
 func FuzzDuplicates(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 1000
 	for _, lines := range []uint8{0, 6, 7, 14, 200} {
 		f.Add(uint64(1), lines)
 	}

@@ -46,6 +46,7 @@ func describeInsert(tables string, noReuse bool) string {
 // on the previous clause.
 func FuzzTablesAreIndependent(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 500
 	tables := []string{
 		"a (ts) VALUES (1)", "d.B1 (ts) VALUES (2)(3)", "d.`B 1` (ts) VALUES(2)", "e.b (ts) VALUES (2)", "d.select (ts) VALUES (2)",
 		"d.5 (ts) VALUES (2)", "a (ts) VALUESX (1)", "a (ts,s) VALUES (1,NULL)", "a (ts,s) VALUES (1,'x')", "a (ts,i8) VALUES (1,2)", "a (ts,i8) VALUES (1,600)",

@@ -306,6 +306,7 @@ func FuzzParse(tf *testing.F) {
 // in its length, whether or not it is accepted.
 func FuzzNesting(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 500
 	for _, s := range [][3]string{
 		{"(", "1", " BETWEEN 0 AND 1)"}, {"1 IN (", "1", ", 2)"}, {"NOT ", "a", ""}, {"- ", "a", ""}, {"abs(", "a", ")"},
 		{"", "a", " AND a"}, {"", "a", " + 1s"}, {"(SELECT * FROM ", "t", ")"}, {"", "a", ", a"}, {"/*", "*/", "'"}, {"-(", "1", ")"},

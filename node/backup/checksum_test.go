@@ -12,6 +12,7 @@ import (
 // FuzzChecksum checks that a page has no more rows than its vgroup, for any start position.
 func FuzzChecksum(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 200
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		_, e := newService(t, 3)

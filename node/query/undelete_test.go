@@ -104,6 +104,7 @@ func TestDeleteIsSentWithoutDatabaseQualifiers(t *testing.T) {
 
 func FuzzDeletesRequest(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 100
 	f.Add([]byte(`{"Action":"restore","Table":"st","Progress":{"Table":1,"From":-1}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		g, l := withTrash(t)

@@ -68,7 +68,8 @@ const (
 	plainJSON     = "encoding/json decodes a response to its own request into plain fields"
 )
 
-// Every decoder is called, directly or indirectly, by a fuzz test in its own package.
+// Every decoder is called, directly or indirectly, by a fuzz test in its own package. Every fuzz
+// test mutates its seeds.
 func TestEveryDecoderIsFuzzed(t *testing.T) {
 	found, exempt := 0, map[string]bool{}
 	for _, p := range listPackages(t) {
@@ -78,6 +79,9 @@ func TestEveryDecoderIsFuzzed(t *testing.T) {
 		c := parsePackage(t, p.ImportPath)
 		fuzzed := c.reachableFromFuzz()
 		for o, f := range c.funcs {
+			if c.isFuzzTest(f) && !mutatesSeeds(f) {
+				t.Errorf("%s: %s must use its parameter only in fuzz.WithMutations", c.files.Position(f.Pos()), f.Name)
+			}
 			if c.inTest(f) || !isDecoder(f) {
 				continue
 			}
@@ -185,6 +189,23 @@ func (c *parsedPackage) inTest(f *ast.FuncDecl) bool {
 	return strings.HasSuffix(c.files.Position(f.Pos()).Filename, "_test.go")
 }
 
+func (c *parsedPackage) isFuzzTest(f *ast.FuncDecl) bool {
+	return c.inTest(f) && f.Recv == nil && strings.HasPrefix(f.Name.Name, "Fuzz")
+}
+
+// mutatesSeeds reports whether a fuzz test uses its *testing.F only through fuzz.WithMutations.
+func mutatesSeeds(f *ast.FuncDecl) bool {
+	parameter, bypassed := f.Type.Params.List[0].Names[0].Name, false
+	ast.Inspect(f.Body, func(n ast.Node) bool {
+		if name, ok := n.(*ast.Ident); ok && name.Name == parameter {
+			bypassed = true
+		}
+		call, ok := n.(*ast.CallExpr)
+		return !ok || types.ExprString(call.Fun) != "fuzz.WithMutations"
+	})
+	return !bypassed
+}
+
 // reachableFromFuzz returns the functions that the package's fuzz tests reference, transitively.
 func (c *parsedPackage) reachableFromFuzz() map[types.Object]bool {
 	reached := map[types.Object]bool{}
@@ -207,7 +228,7 @@ func (c *parsedPackage) reachableFromFuzz() map[types.Object]bool {
 		})
 	}
 	for o, f := range c.funcs {
-		if c.inTest(f) && f.Recv == nil && strings.HasPrefix(f.Name.Name, "Fuzz") {
+		if c.isFuzzTest(f) {
 			follow(o)
 		}
 	}

@@ -117,6 +117,7 @@ func checkCompactRoundTrip(t *testing.T, rows *sql.Rows, versions *RowVersions, 
 // columns, and patch overwrites values with arbitrary bits.
 func FuzzCompactRoundTrip(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 200
 	for seed := range uint64(200) {
 		f.Add(seed, []byte{})
 	}

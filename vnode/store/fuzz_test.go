@@ -142,6 +142,7 @@ func withShortestVarints(value []byte) []byte {
 // value, and that no resume position makes Walk panic.
 func FuzzCopy(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
+	f.Mutations = 500
 	f.Add([]byte("key"), []byte("value"), []byte{dumpStart})
 	key := []byte{dumpBlock, 0, 0, 0, 0, 0, 0, 0, 0}
 	f.Add(key, append(someBlock.appendEntry([]byte{0, 0}, base{}), someBlock.Data...), key)
