@@ -30,17 +30,17 @@ import (
 type restoreState struct {
 	tool           *Tool
 	selection      Selection
-	ready          map[string]bool          // target databases known to exist, by their name in the cluster
-	precisions     map[string]sql.Precision // of the target databases that existed before
-	keeps          map[string]time.Duration // the KEEP of the target databases
-	failed         map[string]error         // databases that could not be created, by their name in the backup
-	defined        map[sql.TableName]bool   // super tables known to exist in the cluster
-	vgroups        []backup.PartSummary     // restored vgroups
-	running        []runningStream          // the streams of the cluster when the restore began
-	missingTargets []sql.TableName          // the targets of those that the restore has created
-	found          map[string]bool          // names in Selection.Tables found so far
-	degrade        []*sql.Degrade           // statements for setDegrade
-	lacksDegrade   map[string]*sql.Degrade  // the same for existing databases, which are only printed
+	ready          map[string]bool               // target databases known to exist, by their name in the cluster
+	precisions     map[string]sql.Precision      // of the target databases that existed before
+	keeps          map[string]time.Duration      // the KEEP of the target databases
+	failed         map[string]error              // databases that could not be created, by their name in the backup
+	defined        map[sql.TableName]bool        // super tables known to exist in the cluster
+	vgroups        []backup.PartSummary          // restored vgroups
+	running        []runningStream               // the streams of the cluster when the restore began
+	missingTargets []sql.TableName               // the targets of those that the restore has created
+	found          map[string]bool               // names in Selection.Tables found so far
+	degrade        []*sql.AlterDatabase          // statements for setDegrade
+	lacksDegrade   map[string]*sql.AlterDatabase // the same for existing databases, which are only printed
 
 	tables, rows uint64 // totals sent to the cluster
 
@@ -68,7 +68,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	}
 	defer in.close()
 	r := &restoreState{
-		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, lacksDegrade: map[string]*sql.Degrade{}, found: map[string]bool{},
+		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, lacksDegrade: map[string]*sql.AlterDatabase{}, found: map[string]bool{},
 		keeps:      map[string]time.Duration{},
 		precisions: map[string]sql.Precision{}, changes: map[string]bool{}, defined: map[sql.TableName]bool{}, failed: map[string]error{},
 	}

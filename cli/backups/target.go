@@ -61,7 +61,7 @@ func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (
 	r.keeps[q.Name] = meta.KeepOf(existing.Options.KeepMinutes[2])
 	// An interrupted restore has not set DEGRADE, but an operator may also have removed it.
 	if q.DegradeAfter != 0 && existing.DegradeAfter == 0 {
-		r.lacksDegrade[q.Name] = &sql.Degrade{Database: q.Name, After: q.DegradeAfter}
+		r.lacksDegrade[q.Name] = sql.AlterOption(q.Name, "degrade", int64(q.DegradeAfter))
 	}
 	return true, nil
 }
@@ -127,11 +127,11 @@ func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error 
 		return err
 	}
 	q.Restored = true // set late: errors from checkTarget print q as the statement for an empty database
-	degrade := &sql.Degrade{Database: q.Name, After: q.DegradeAfter}
+	degradeAfter := q.DegradeAfter
 	q.DegradeAfter = 0 // see setDegrade
 	_, err := r.tool.client.Exec(ctx, q.String())
-	if err == nil && degrade.After != 0 {
-		r.degrade = append(r.degrade, degrade)
+	if err == nil && degradeAfter != 0 {
+		r.degrade = append(r.degrade, sql.AlterOption(q.Name, "degrade", int64(degradeAfter)))
 	}
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == errcode.OutOfDnodes {
 		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one replica", q.Name, err)

@@ -73,15 +73,15 @@ type CreateMnode struct{ Dnode uint32 }
 // DropMnode is DROP MNODE ON DNODE id.
 type DropMnode struct{ Dnode uint32 }
 
-// CreateDatabase is CREATE DATABASE. Given lists the options that the statement sets explicitly.
-// Options is the result of applying them to the defaults.
+// CreateDatabase is CREATE DATABASE. Given lists the options that the statement sets explicitly,
+// except those that have a field here. Options is the result of applying them to the defaults.
 type CreateDatabase struct {
 	Name         string
 	IfNotExists  bool
 	Options      DatabaseOptions
 	Given        []Setting
-	DegradeAfter time.Duration // DEGRADE; see Degrade.After
-	MaxSilence   time.Duration // MAX_SILENCE; see MaxSilence.Limit
+	DegradeAfter time.Duration // DEGRADE: how long writes are refused before one copy is enough
+	MaxSilence   time.Duration // MAX_SILENCE: how long no rows may arrive before an alarm
 	ReadOnly     bool          // READONLY 1
 	NoReplicate  bool          // REPLICATE 0
 	Restored     bool          // RESTORED: tnode restore is about to fill it

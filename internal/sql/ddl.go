@@ -44,9 +44,10 @@ func (p *parser) create() Statement {
 		s := &CreateDatabase{IfNotExists: p.accept("if", "not", "exists")}
 		s.Name = p.ident(MaxDatabaseName)
 		s.Given = p.settings(nil)
-		for p.databaseClause(s) {
+		if s.Restored = p.accept("restored"); s.Restored {
 			s.Given = p.settings(s.Given)
 		}
+		s.Given = slices.DeleteFunc(s.Given, s.setField)
 		s.Options = p.applySettings(DefaultOptions(), s.Given)
 		return s
 	case p.accept("stable"):
@@ -99,18 +100,6 @@ func (p *parser) alter() Statement {
 	switch {
 	case p.accept("database"):
 		s := &AlterDatabase{Name: p.ident(MaxDatabaseName)}
-		if p.accept("replicate") {
-			return &Replicate{Database: s.Name, On: p.uint(1) == 1}
-		}
-		if p.accept("degrade") {
-			return p.degrade(s.Name)
-		}
-		if p.accept("max_silence") {
-			return &MaxSilence{Database: s.Name, Limit: p.maxSilence()}
-		}
-		if p.accept("readonly") {
-			return &ReadOnly{Database: s.Name, On: p.uint(1) == 1}
-		}
 		if p.accept("accept", "loss") {
 			return &AcceptLoss{Database: s.Name}
 		}
@@ -538,24 +527,4 @@ func TableNames(parsed Statement) (names []*TableName) {
 		}
 	}
 	return names
-}
-
-// databaseClause parses one option of CREATE DATABASE that is not a Setting, and reports whether
-// there was one.
-func (p *parser) databaseClause(s *CreateDatabase) bool {
-	switch {
-	case p.accept("degrade"):
-		s.DegradeAfter = p.degrade(s.Name).After
-	case p.accept("max_silence"):
-		s.MaxSilence = p.maxSilence()
-	case p.accept("readonly"):
-		s.ReadOnly = p.uint(1) == 1
-	case p.accept("replicate"):
-		s.NoReplicate = p.uint(1) == 0
-	case p.accept("restored"):
-		s.Restored = true
-	default:
-		return false
-	}
-	return true
 }

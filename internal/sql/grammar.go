@@ -25,7 +25,7 @@ type Topic struct {
 // in this order.
 var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
-	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]...\n    [DEGRADE {NEVER | DEFAULT | duration}] [READONLY {0 | 1}]\n    [MAX_SILENCE {duration | DEFAULT}] [REPLICATE {0 | 1}] [RESTORED]",
+	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]... [RESTORED]",
 	Text: "Only REPLICA, VGROUPS, KEEP, PRECISION, WAL_RETENTION_SIZE, DEGRADE, READONLY, MAX_SILENCE, REPLICATE and RESTORED take effect. The other options are accepted for compatibility. " +
 		"DEGRADE and READONLY require a super user. " +
 		"REPLICA is the number of hosts that store each row, VGROUPS the number of shards, KEEP the age at which rows expire " +
@@ -39,8 +39,9 @@ var Grammar = []Topic{{
 	Examples: []string{"CREATE DATABASE plant REPLICA 1 KEEP 36500d PRECISION 'ms'"},
 }, {
 	Name:   "ALTER DATABASE",
-	Syntax: "ALTER DATABASE db {REPLICA n | VGROUPS n | KEEP days | WAL_RETENTION_SIZE kb}",
-	Text: "Adds or removes replicas, or splits the database into a multiple of its current vgroups, while it stays online. SHOW TRANSACTIONS shows the progress. " +
+	Syntax: "ALTER DATABASE db option value [option value]...",
+	Text: "Sets options of CREATE DATABASE, except PRECISION and DURATION. They are set one at a time; if one fails, the error lists those that were set. " +
+		"REPLICA adds or removes replicas, and VGROUPS splits the database into a multiple of its current vgroups, while it stays online. SHOW TRANSACTIONS shows the progress. " +
 		"A shorter KEEP hides the older rows at once and deletes them after dropGrace, or sooner if disk space is low. Until then a longer KEEP brings them back. " +
 		"A longer KEEP also accepts older rows again, so rows that were already deleted can be restored from a backup. " +
 		"The options that have no effect in CREATE DATABASE are accepted and not stored.",
@@ -366,7 +367,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "REPLICATE",
 	Syntax: "ALTER DATABASE db REPLICATE {0 | 1}",
 	Text: "With 0, no pipe reads or writes the database, and no WAL is retained for pipes. When it is set back to 1, the default, its pipes resync all rows. " +
-		"At the end of CREATE DATABASE, REPLICATE 0 keeps a database out of all pipes from the start. " +
+		"In CREATE DATABASE, REPLICATE 0 keeps a database out of all pipes from the start. " +
 		"RESTORED, which tnode restore adds, keeps pipes from joining it to another copy that has tables, until ALTER DATABASE sets REPLICATE 1.",
 	Examples: []string{"ALTER DATABASE plant REPLICATE 0"},
 }, {
@@ -501,6 +502,8 @@ func optionTable() [][]string {
 // values describes the valid values of o for the manual.
 func (o *option) values() string {
 	switch {
+	case o.form == formSeconds:
+		return o.keywords() + " or whole seconds"
 	case o.choices != "":
 		return "'" + strings.ReplaceAll(o.choices, " ", "', '") + "'"
 	case o.form == formText:

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
@@ -51,13 +52,30 @@ func (d *DatabaseOptions) set(s Setting) {
 	}
 }
 
+// setField stores the value of given, and reports whether s has a field for it.
+func (s *CreateDatabase) setField(given Setting) bool {
+	switch given.Option {
+	case "degrade":
+		s.DegradeAfter = time.Duration(given.Ints[0])
+	case "max_silence":
+		s.MaxSilence = time.Duration(given.Ints[0])
+	case "readonly":
+		s.ReadOnly = given.Ints[0] == 1
+	case "replicate":
+		s.NoReplicate = given.Ints[0] == 0
+	default:
+		return false
+	}
+	return true
+}
+
 // MaxReplica is the maximum number of replicas of a database.
 const MaxReplica = 4
 
 // Setting is one database option and its value, as given in a statement.
 type Setting struct {
 	Option string  // the option's canonical name, in lower case
-	Ints   []int64 // a numeric value, in minutes for a time span; only KEEP has several, up to three
+	Ints   []int64 // a numeric value, in minutes for formSpan, a time.Duration for formSeconds; only KEEP has several, up to three
 	Text   string  // the value of an option that takes a string
 }
 
@@ -67,10 +85,14 @@ const day = 24 * 60 // in minutes
 type valueForm uint8
 
 const (
-	formInt  valueForm = iota
-	formText           // a string; must be one of option.choices, if that is set
-	formSpan           // a number of days, or a number with the unit m, h or d
+	formInt     valueForm = iota
+	formText              // a string; must be one of option.choices, if that is set
+	formSpan              // a number of days, or a number with the unit m, h or d
+	formSeconds           // whole seconds with a unit, or a keyword of option.choices; DEFAULT is zero
 )
+
+// DegradeNever is the value of DEGRADE NEVER.
+const DegradeNever time.Duration = math.MaxInt64
 
 // option describes a database option: its names, its syntax, its range and its default.
 type option struct {
@@ -98,6 +120,10 @@ var options = []option{
 	{names: "wal_retention_period", min: -1, max: maxIntOption, defaultInt: 3600},
 	{names: "wal_retention_size", min: -1, max: math.MaxInt64},
 	{names: "vgroups", min: 1, max: 1024, defaultInt: 2},
+	{names: "degrade", form: formSeconds, choices: "never default"},
+	{names: "readonly", max: 1},
+	{names: "max_silence", form: formSeconds, choices: "default"},
+	{names: "replicate", max: 1, defaultInt: 1},
 	{names: "cache", max: maxIntOption, defaultInt: 16},
 	{names: "blocks", max: maxIntOption, defaultInt: 6},
 	{names: "buffer", max: maxIntOption, defaultInt: 256},
@@ -150,7 +176,7 @@ func DefaultOptions() (d DatabaseOptions) {
 
 // settings parses a list of database options, and appends them to given. Each may appear at most once.
 func (p *parser) settings(given []Setting) []Setting {
-	for p.tok.kind == word && !p.is("degrade") && !p.is("max_silence") && !p.is("readonly") && !p.is("replicate") && !p.is("restored") {
+	for p.tok.kind == word && !p.is("restored") {
 		if p.skipDatabaseOption() {
 			continue
 		}
@@ -183,6 +209,8 @@ func (p *parser) setting(o *option, written string) Setting {
 	switch {
 	case o.form == formInt:
 		s.Ints = []int64{p.optionInt(o)}
+	case o.form == formSeconds:
+		s.Ints = []int64{int64(p.seconds(o))}
 	case o.form == formText:
 		s.Text = p.utf8Lit()
 		if o.choices == "" {
@@ -218,6 +246,42 @@ func (p *parser) optionInt(o *option) int64 {
 		p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s %s: must be %d to %d", o.name(), clip(written), o.min, o.max))
 	}
 	return v.Int
+}
+
+// seconds parses a value of formSeconds.
+func (p *parser) seconds(o *option) time.Duration {
+	if p.accept("default") {
+		return 0
+	}
+	if strings.Contains(o.choices, "never") && p.accept("never") {
+		return DegradeNever
+	}
+	return p.wholeSeconds(strings.ToUpper(o.name()), o.keywords())
+}
+
+// keywords formats the choices of an option of formSeconds.
+func (o *option) keywords() string { return strings.ToUpper(strings.ReplaceAll(o.choices, " ", ", ")) }
+
+// wholeSeconds parses a positive duration. An error names the option, and the keywords that it also accepts.
+func (p *parser) wholeSeconds(option, keywords string) time.Duration {
+	d := p.duration()
+	length, _ := d.Fixed() // zero for months and years
+	valid := length >= time.Second && length%time.Second == 0
+	if !valid && p.err == nil {
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: %s %s, want %s or whole seconds, such as 15s", option, d, keywords))
+	}
+	return length
+}
+
+// FormatDegrade formats the value of the option DEGRADE or MAX_SILENCE.
+func FormatDegrade(after time.Duration) string {
+	switch after {
+	case 0:
+		return "DEFAULT"
+	case DegradeNever:
+		return "NEVER"
+	}
+	return fmt.Sprintf("%ds", after/time.Second)
 }
 
 // minutes parses a number of days, or a number with the unit m, h or d, and returns it in minutes.
@@ -313,6 +377,8 @@ func (s Setting) String() string {
 	switch o.form {
 	case formText:
 		return name + " " + quoteString(s.Text)
+	case formSeconds:
+		return name + " " + FormatDegrade(time.Duration(s.Ints[0]))
 	case formSpan:
 		parts := make([]string, len(s.Ints))
 		for i, n := range s.Ints {
@@ -406,4 +472,9 @@ func (s *AlterDatabase) KeepMinutes() int64 {
 		return 0
 	}
 	return slices.Max(s.Given[0].Ints)
+}
+
+// AlterOption returns the statement that sets one numeric option. See Setting for its name and unit.
+func AlterOption(database, option string, value int64) *AlterDatabase {
+	return &AlterDatabase{Name: database, Given: []Setting{{Option: option, Ints: []int64{value}}}}
 }

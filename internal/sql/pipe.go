@@ -62,18 +62,6 @@ type (
 		Vgroup, Index uint64
 	}
 
-	// Replicate is ALTER DATABASE db REPLICATE {0 | 1}. With 0, no pipe reads or writes db.
-	Replicate struct {
-		Database string
-		On       bool
-	}
-
-	// ReadOnly is ALTER DATABASE db READONLY {0 | 1}. With 1, only pipes write to db.
-	ReadOnly struct {
-		Database string
-		On       bool
-	}
-
 	// SetSchemaOwner is ALTER DATABASE db SCHEMA OWNER LOCAL. It makes this cluster the one that
 	// may drop and rename the columns and tags of a replicated database.
 	SetSchemaOwner struct{ Database string }
@@ -194,16 +182,6 @@ func (s *SkipPipe) String() string {
 }
 
 // String implements Statement.
-func (s *Replicate) String() string {
-	return "ALTER DATABASE " + quoteName(s.Database) + " REPLICATE " + when(s.On, "1") + when(!s.On, "0")
-}
-
-// String implements Statement.
-func (s *ReadOnly) String() string {
-	return "ALTER DATABASE " + quoteName(s.Database) + " READONLY " + when(s.On, "1") + when(!s.On, "0")
-}
-
-// String implements Statement.
 func (s *SetSchemaOwner) String() string {
 	return "ALTER DATABASE " + quoteName(s.Database) + " SCHEMA OWNER LOCAL"
 }
@@ -227,13 +205,7 @@ func (*RepairPipe) Permissions() []Permission { return superUserOnly }
 func (*SkipPipe) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*Replicate) Permissions() []Permission { return superUserOnly }
-
-// Permissions implements Statement.
 func (*SetSchemaOwner) Permissions() []Permission { return superUserOnly }
-
-// Permissions implements Statement.
-func (*ReadOnly) Permissions() []Permission { return superUserOnly }
 
 var pipeAccount = regexp.MustCompile(`^pipe_[0-9a-f]{12}_[0-9a-f]{4}$`)
 

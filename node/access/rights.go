@@ -156,7 +156,7 @@ func (e *ReadOnlyError) Error() string { return e.Unwrap().Error() }
 // Unwrap returns the error that an SQL client receives.
 func (e *ReadOnlyError) Unwrap() error {
 	return &denial{reason: fmt.Sprintf(
-		"database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", e.Database, &sql.ReadOnly{Database: e.Database})}
+		"database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", e.Database, sql.AlterOption(e.Database, "readonly", 0))}
 }
 
 // AllowsAllTables reports whether the session may insert into all tables of the database.

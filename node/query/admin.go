@@ -121,10 +121,6 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.cluster.Exec(ctx, command.SetRole{Dnode: id.Host(q.Dnode), Role: meta.Role(q.Role)})
 	case *sql.DrainSite:
 		return e.cluster.Exec(ctx, command.DrainSite(*q))
-	case *sql.MaxSilence:
-		return e.cluster.Exec(ctx, command.SetMaxSilence(*q))
-	case *sql.Degrade:
-		return e.execEverywhere(ctx, command.SetDegrade(*q))
 
 	// Pipes.
 	case *sql.CreatePipe:
@@ -150,10 +146,6 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.skipPipeTask(ctx, s, q)
 	case *sql.DropPipe:
 		return e.execEverywhere(ctx, command.DropPipe{Name: q.Name, Lenient: q.IfExists})
-	case *sql.Replicate:
-		return e.execEverywhere(ctx, command.SetReplicate(*q))
-	case *sql.ReadOnly:
-		return e.execEverywhere(ctx, command.SetReadOnly(*q))
 	case *sql.SetSchemaOwner:
 		return e.cluster.Exec(ctx, command.SetSchemaOwner{Database: q.Database})
 	}

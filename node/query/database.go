@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -16,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file runs CREATE DATABASE and ALTER DATABASE. It converts their options into commands for
@@ -111,33 +113,57 @@ func CheckOptions(o meta.Options) error {
 	return &sql.Error{Code: errcode.DatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot set these options"}
 }
 
-// alterDatabase runs ALTER DATABASE, which changes one option at a time. Each vgroup enforces KEEP
-// itself, so the mnode applies that change in all vgroups.
+// alterRank orders the options of an ALTER DATABASE. DEGRADE needs two replicas and may stop the vgroups'
+// logs, so it is lifted first and imposed last. A split would delay a new KEEP.
+func alterRank(s sql.Setting) int {
+	if s.Option == "degrade" && s.Ints[0] == 0 {
+		return -1
+	}
+	return slices.Index([]string{"replica", "keep", "wal_retention_size", "max_silence", "replicate", "readonly", "vgroups", "degrade"}, s.Option)
+}
+
+// alterDatabase runs ALTER DATABASE. Each option is a command of its own, so it stops at the first
+// failure, and the error lists the options that were set.
 func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error {
-	hasNoEffect := func(s sql.Setting) bool {
-		return !slices.Contains([]string{"replica", "wal_retention_size", "vgroups", "keep"}, s.Option)
+	ordered := slices.SortedStableFunc(slices.Values(q.Given), func(a, b sql.Setting) int { return alterRank(a) - alterRank(b) })
+	for i, s := range ordered {
+		err := e.alterOption(ctx, q.Name, s)
+		if err != nil && i > 0 {
+			cause := outcome.Coded(err)
+			done := &sql.AlterDatabase{Name: q.Name, Given: ordered[:i]}
+			return meta.Errorf(cause.Code, "%s; the statement stopped at %s, after it had run %s", cause.Text, s, done)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	q = &sql.AlterDatabase{Name: q.Name, Given: slices.DeleteFunc(slices.Clone(q.Given), hasNoEffect)}
-	if len(q.Given) == 0 {
-		_, err := e.router.Database(ctx, q.Name)
+	return nil
+}
+
+// alterOption sets one option. For an option without effect, it only checks that the database exists.
+func (e *Engine) alterOption(ctx context.Context, database string, s sql.Setting) error {
+	switch s.Option {
+	case "replica":
+		return e.cluster.Exec(ctx, command.AlterReplica{Name: database, Replica: int(s.Ints[0])})
+	case "wal_retention_size":
+		return e.cluster.Exec(ctx, command.AlterRetention{Name: database, KiB: s.Ints[0]})
+	case "vgroups":
+		return e.cluster.Exec(ctx, command.SplitDatabase{Name: database, Vgroups: int(s.Ints[0])})
+	case "max_silence":
+		return e.cluster.Exec(ctx, command.SetMaxSilence{Database: database, Limit: time.Duration(s.Ints[0])})
+	case "degrade":
+		return e.execEverywhere(ctx, command.SetDegrade{Database: database, After: time.Duration(s.Ints[0])})
+	case "replicate":
+		return e.execEverywhere(ctx, command.SetReplicate{Database: database, On: s.Ints[0] == 1})
+	case "readonly":
+		return e.execEverywhere(ctx, command.SetReadOnly{Database: database, On: s.Ints[0] == 1})
+	}
+	db, err := e.router.Database(ctx, database)
+	if err != nil || s.Option != "keep" {
 		return err
 	}
-	if len(q.Given) == 1 && q.Given[0].Option == "replica" {
-		return e.cluster.Exec(ctx, command.AlterReplica{Name: q.Name, Replica: int(q.Given[0].Ints[0])})
-	}
-	if len(q.Given) == 1 && q.Given[0].Option == "wal_retention_size" {
-		return e.cluster.Exec(ctx, command.AlterRetention{Name: q.Name, KiB: q.Given[0].Ints[0]})
-	}
-	if len(q.Given) == 1 && q.Given[0].Option == "vgroups" {
-		return e.cluster.Exec(ctx, command.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
-	}
-	if q.KeepMinutes() == 0 {
-		return sql.Unsupported("ALTER DATABASE of more than one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
-	}
-	db, err := e.router.Database(ctx, q.Name)
-	if err != nil {
-		return err
-	}
+	// Each vgroup enforces KEEP itself, so the mnode applies the change in all of them.
+	q := &sql.AlterDatabase{Name: database, Given: []sql.Setting{s}}
 	return e.define(ctx, db, command.Define{Text: meta.SQL(q.String()), KeepMinutes: q.KeepMinutes(), Grace: e.Grace()})
 }
 

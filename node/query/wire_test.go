@@ -69,15 +69,15 @@ func TestShowCreateKeepsEveryOption(t *testing.T) {
 			return meta.Database{}, err
 		}
 		q := parsed.(*sql.CreateDatabase)
-		if superOnly := slices.Equal(q.Permissions(), new(sql.Degrade).Permissions()); superOnly != (q.DegradeAfter != 0 || q.ReadOnly) {
+		if superOnly := slices.Equal(q.Permissions(), new(sql.AlterDatabase).Permissions()); superOnly != (q.DegradeAfter != 0 || q.ReadOnly) {
 			t.Errorf("%s: requires a super user: %t", text, superOnly)
 		}
-		return meta.Database{Name: q.Name, Options: databaseOptions(q, q.Options), DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, NoReplicate: q.NoReplicate}, nil
+		return meta.Database{Name: q.Name, Options: databaseOptions(q, q.Options), DegradeAfter: q.DegradeAfter, MaxSilence: q.MaxSilence, ReadOnly: q.ReadOnly, NoReplicate: q.NoReplicate}, nil
 	}
 	const create = "CREATE DATABASE d REPLICA 2 "
 	plain, _ := parse(create)
 	options := sql.Grammar[0].Table()[2:] // without the header and REPLICA
-	for _, row := range append(options, []string{"DEGRADE"}, []string{"READONLY"}, []string{"REPLICATE"}) {
+	for _, row := range options {
 		name, _, _ := strings.Cut(row[0], ",")
 		changed := false
 		for _, value := range strings.Fields("0 1 2 20 15s NEVER 'off' 'ns' 'both'") {
