@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -14,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -228,22 +226,6 @@ type TrashedRows struct {
 	Schema *catalog.Schema // of Rows; a child table has the current schema of its super table
 	Rows   *sql.Rows       // may omit absent columns, if a super table has many
 	More   bool            // later rows may follow
-}
-
-// ReadTrashed returns the first rows at or after from that UNDROP would restore for a plain or
-// child table. A batch has at most scan.BatchRows rows and about 2 MiB. Like Visit, it reads the state
-// that this replica has applied. It returns fault.ErrNotInTrash or fault.ErrStableInTrash as Undrop does.
-// dropped is the time of the DROP, which distinguishes tables of the same name.
-func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {
-	err = v.WithRepair(ctx, func(ctx context.Context, st *apply.LiveView) error {
-		in, err := st.OpenTrashed(name, dropped, block.Range{From: from, To: math.MaxInt64})
-		if err != nil {
-			return err
-		}
-		out, err = firstBatch(ctx, in)
-		return err
-	})
-	return out, err
 }
 
 // HidesNewerRows reports whether t has rows that were written more than margin after its DROP.

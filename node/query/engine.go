@@ -262,6 +262,10 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		leave()
 		result = &Result{}
 		_, err = e.config.Rollups(ctx, s, parsed)
+	} else if u, ok := parsed.(*sql.UndropOrPurge); ok && err == nil && copiesTable(u) {
+		endChange()
+		leave()
+		result, err = e.undropMerge(ctx, s, *u, nil)
 	} else if err == nil {
 		result, err = e.runReserved(waitCtx, s, parsed, text)
 	}

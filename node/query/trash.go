@@ -117,9 +117,6 @@ func (e *Engine) undropOrPurgeTable(ctx context.Context, s access.Session, db me
 		}
 		u.ID = trashIDOf(p)
 	}
-	if u.As != "" {
-		return u.ID, e.undropAs(ctx, s, db, u)
-	}
 	p, err := e.fetchPart(ctx, e.trashRequest(db, u))
 	if err == nil && p.Super {
 		err = e.define(ctx, db, command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())})
@@ -172,7 +169,6 @@ var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of
 //
 //	a super table   check the statement; return the id, and set Part.Super
 //	u has no id     return the id
-//	UNDROP ... AS   return the next batch of rows to copy
 //	otherwise       undrop or purge the table; only this case writes
 func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route.Request, u sql.UndropOrPurge) (*route.Part, error) {
 	err := v.Read(ctx) // waits until all acknowledged writes are applied
@@ -189,15 +185,13 @@ func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route
 	}
 	p := trashLookupPart(trashed.Dropped, trashed.Stable != nil)
 	switch {
-	case p.Super && u.As != "":
-		return nil, errUndropStableAs
+	case u.As != "":
+		return nil, errUndropAsDuringUpgrade
 	case p.Super && e.mayMerge(&u, fault.ErrNameTaken) && isRespelled(v, trashed):
 		return nil, fault.ErrNameTaken // an ordinary UNDROP would leave every active series in the trash
 	case p.Super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(trashed.Stable) > maxDisplaced:
 		return nil, errNamesInUse
 	case p.Super || u.ID == 0: // lookup only
-	case u.As != "":
-		return batchPart(ctx, v, u, r.After)
 	default:
 		if !u.Purge {
 			stable := sql.TableName{Database: r.Database, Name: route.SuperTableName(trashed.Table)}

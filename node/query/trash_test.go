@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -61,6 +62,7 @@ func (g *trashGateway) Forward(ctx context.Context, to id.Group, method string, 
 // through it.
 func withTrash(t *testing.T) (*trashGateway, *testHost) {
 	g := &trashGateway{testHost: newSampleLeader(t)}
+	g.view.Level = level.Newest
 	return g, &testHost{engine: newEngine(Config{Boot: 9, Zone: time.UTC, DropGrace: time.Hour}, g, slog.New(slog.DiscardHandler))}
 }
 
@@ -100,9 +102,9 @@ func TestUndropAs(t *testing.T) {
 		UNDROP TABLE t AS st => 0x0603
 		UNDROP TABLE d.t AS other.t2 => 0x0118
 		UNDROP TABLE t ID 5 AS t2 => 0x2603
-		UNDROP TABLE d.t AS d.t2 => 0
+		UNDROP TABLE d.t AS d.t2 => 2
 		SELECT tbname, site, v FROM st WHERE site <> 'mill' AND extra IS NULL ORDER BY v => t2 quay 3, t2 quay 4, t new 7
-		UNDROP TABLE tank AS tank2 => 0
+		UNDROP TABLE tank AS tank2 => 1
 		SELECT v, note FROM tank2 => 2 b
 		UNDROP TABLE empty AS empty2 => 0
 		SELECT COUNT(*) FROM empty2 => 0
@@ -123,7 +125,7 @@ func TestUndropAsCopiesInBatches(t *testing.T) {
 	_, l := withTrash(t)
 	dropLarge(t, l)
 	l.script(t, `
-		UNDROP TABLE large AS back => 0
+		UNDROP TABLE large AS back => 8193
 		SELECT COUNT(*), SUM(v) FROM back => 8193 4096`)
 }
 
@@ -149,7 +151,7 @@ func TestInterruptedUndropAsWarns(t *testing.T) {
 			}
 		}
 		_, err := l.run("UNDROP TABLE large AS back")
-		if got := fmt.Sprint(err); !strings.Contains(got, want) || !strings.Contains(got, "back may be incomplete") {
+		if got := fmt.Sprint(err); !strings.Contains(got, want) || !strings.Contains(got, "repeat the UNDROP") {
 			t.Errorf("got %s, want %q and a warning about the copy", got, want)
 		}
 	}

@@ -160,7 +160,7 @@ func undeletePage(ctx context.Context, v *vnode.Vnode, x apply.Deletion, at vnod
 	if err != nil || len(toMerge) == 0 {
 		return deletesResponse{Progress: next}, err
 	}
-	frame, err := packTrashed(toMerge)
+	frame, err := packTrashed(toMerge, "")
 	return deletesResponse{Progress: next, ToMerge: frame.Append(nil)}, err
 }
 

@@ -15,6 +15,7 @@ import (
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -36,6 +37,9 @@ import (
 //
 // The dropped object stays in the trash, and no progress is stored. A merge fills only absent cells, so
 // the user repeats the statement after an interruption.
+
+// copiesTable reports whether u is UNDROP TABLE ... AS.
+func copiesTable(u *sql.UndropOrPurge) bool { return u.As != "" && u.Object.Name != "" }
 
 // mayMerge reports whether an UNDROP may have failed only because its name is in use.
 func (e *Engine) mayMerge(u *sql.UndropOrPurge, err error) bool {
@@ -59,7 +63,7 @@ type trashMerge struct {
 	sources map[uint64][]rollupSource // by rollup, one for each vgroup
 }
 
-// undropMerge merges a dropped object into the one that has its name, and returns the number of rows.
+// undropMerge merges a dropped object into the one that has its name, or into u.As, and returns the number of rows.
 // It returns refusal, the error of the ordinary UNDROP, if the two are of different kinds.
 func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.UndropOrPurge, refusal error) (*Result, error) {
 	ctx = rpc.WithWriter(ctx, e.cluster.View(), s.User)
@@ -70,9 +74,11 @@ func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.Undrop
 		return m.run(ctx)
 	})
 	switch {
+	case u.As != "" && outcome.HasCodeOf(err, fault.ErrCatalogFull):
+		return nil, err // the copy was not created
 	case err != nil && m.begun:
 		return nil, unfinishedError(err, "some rows may be merged: repeat the UNDROP to merge the rest")
-	case outcome.HasCodeOf(err, fault.ErrNameTaken):
+	case refusal != nil && outcome.HasCodeOf(err, fault.ErrNameTaken):
 		return nil, refusal
 	case err != nil:
 		return nil, err
@@ -150,7 +156,10 @@ func (m *trashMerge) run(ctx context.Context) error {
 	m.sources = map[uint64][]rollupSource{}
 	waitCtx, cancel := m.withMaxWait(ctx)
 	defer cancel()
-	var err error
+	_, err := m.cluster.Refresh(waitCtx) // the grants may have been saved a moment ago, through another host
+	if err != nil {
+		return err
+	}
 	if m.to, err = m.router.Database(waitCtx, m.session.Database); err != nil {
 		return err
 	}
@@ -291,7 +300,12 @@ func (m *trashMerge) fetchPage(ctx context.Context, g id.Group, from vnode.Trash
 	if err := m.checkSpaceForCopy(m.to.Name); err != nil {
 		return page, err
 	}
-	request := trashPageRequest{Table: m.undrop.Object.Name, Dropped: m.undrop.ID, From: from}
+	if m.undrop.As != "" {
+		if err := m.checkNewName(ctx, g); err != nil {
+			return page, err
+		}
+	}
+	request := trashPageRequest{Table: m.undrop.Object.Name, Dropped: m.undrop.ID, From: from, As: m.undrop.As}
 	if from == (vnode.TrashCursor{}) {
 		request.Rollups = m.from.Rollups
 	}
@@ -339,6 +353,10 @@ type trashPageRequest struct {
 	Dropped int64  // its ID in the trash; zero if the name must be unique
 	From    vnode.TrashCursor
 	Rollups []meta.Rollup // those for trashPage.Sources
+
+	// These fields need level.Third.
+	As   string `json:",omitempty"` // the name of Table in the frame
+	Live bool   `json:",omitempty"` // read the first page of the Table that is not dropped
 }
 
 // trashPage is the response.
@@ -382,14 +400,22 @@ func readTrashPage(ctx context.Context, v *vnode.Vnode, r trashPageRequest) (pag
 	if err := v.Read(ctx); err != nil {
 		return page, err
 	}
+	if r.Live {
+		return readLivePage(ctx, v, r.Table)
+	}
 	var dropped *catalog.Trashed
 	if r.Table != "" {
 		dropped, err = findTrashed(v, sql.UndropOrPurge{Dropped: sql.Dropped{Object: sql.TableName{Name: r.Table}, ID: r.Dropped}})
 		if err != nil {
 			return page, err
 		}
-		if !hasSuccessor(v, dropped) {
+		switch {
+		case r.As == "" && !hasSuccessor(v, dropped):
 			return page, fault.ErrNameTaken
+		case r.As != "" && dropped.Stable != nil:
+			return page, errUndropStableAs
+		case r.As != "" && dropped.Table.Hidden():
+			return page, fault.ErrStableInTrash
 		}
 		page.Dropped, page.Super = dropped.Dropped, dropped.Stable != nil
 	}
@@ -405,14 +431,17 @@ func readTrashPage(ctx context.Context, v *vnode.Vnode, r trashPageRequest) (pag
 	}
 	page.Next = read.Next
 	page.Sources = rollupSources(v, r.Rollups)
-	page.Frame, err = packTrashed(read.Tables)
+	page.Frame, err = packTrashed(read.Tables, r.As)
 	return page, err
 }
 
-func packTrashed(batches []vnode.TrashedRows) (format.Frame, error) {
+// packTrashed returns a frame with the batches. as replaces the name of their table, unless it is empty.
+func packTrashed(batches []vnode.TrashedRows, as string) (format.Frame, error) {
 	var tables []format.Table
 	for _, batch := range batches {
-		tables = append(tables, savedTable(batch))
+		t := savedTable(batch)
+		t.Name = cmp.Or(as, t.Name)
+		tables = append(tables, t)
 	}
 	return format.Pack(tables)
 }
@@ -435,4 +464,28 @@ func hasSuccessor(v *vnode.Vnode, dropped *catalog.Trashed) bool {
 		return fit.MayBeSameMeasurement(route.SuperTableName(live), route.SuperTableName(dropped.Table))
 	}
 	return dropped.Table.Hidden() && v.Stable(dropped.Table.Stable.Name) != nil
+}
+
+// savedTable converts a batch to the backup format.
+func savedTable(batch vnode.TrashedRows) format.Table {
+	n := batch.Rows.Len()
+	t := format.Table{
+		Name: batch.Table.Name, Stable: route.SuperTableName(batch.Table), Tags: batch.Schema.Tags(), Time: batch.Schema.Time, Rows: batch.Rows,
+		HLCTimes: make([]hlc.Timestamp, n), Origins: make([]id.Cluster, n), // a restore ignores versions
+		TTLDays: batch.Table.TTL.Days,
+	}
+	for i := range t.Tags {
+		t.Values = append(t.Values, batch.Schema.Tag(batch.Table, i))
+	}
+	return t
+}
+
+// checkSpaceForCopy fails if a disk is nearly full. On a fuller one, the host would purge the rows that
+// are being copied.
+func (e *Engine) checkSpaceForCopy(database string) error {
+	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
+		return fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
+			"Do not DROP a table meanwhile, because a full disk empties the trash", d)
+	}
+	return nil
 }

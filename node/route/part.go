@@ -48,7 +48,7 @@ type Part struct {
 	Precision  sql.Precision
 	Columns    []sql.Values
 	Rows       int
-	More       *ScanPosition // for UNDROP ... AS: where the next batch starts; nil after the last
+	More       *ScanPosition // only release 0.2.0 sends it, for UNDROP ... AS
 }
 
 // ScanPosition is the position at which the copy of a table resumes.

@@ -33,7 +33,7 @@ type Request struct {
 	Grace    meta.Grace      // for DROP: how long the tables stay in the trash
 	Piped    bool            // the database replicates to another cluster, as far as the coordinator knows
 
-	After *ScanPosition // for UNDROP ... AS: where to resume; nil for the first batch
+	After *ScanPosition // only release 0.2.0 sends it, for UNDROP ... AS
 
 	// These fields are not sent.
 	Account string        // pays for the memory and the processor time

@@ -157,22 +157,7 @@ func (v *LiveView) UndisturbedSince(s *catalog.Stable, position catalog.ObjectID
 	return recorded && !s.DisturbedSince(position)
 }
 
-// OpenTrashed is OpenQuery for a table in the trash, identified by its name and drop time.
-// The caller closes the store.View.
-func (v *LiveView) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {
-	v.store.Lock()
-	defer v.store.Unlock()
-	t := v.catalog.FindTrashed(name, dropped)
-	if t == nil || t.Table == nil {
-		return nil, fault.ErrNotInTrash
-	}
-	if of := t.Table.Stable; of != nil && v.catalog.Stable(of.Name) != of {
-		return nil, fault.ErrStableInTrash
-	}
-	return v.openStoredLocked(t.Table, span), nil
-}
-
-// OpenStored is OpenTrashed for any table that has not been purged.
+// OpenStored is OpenQuery for any table that has not been purged. The caller closes the store.View.
 func (v *LiveView) OpenStored(table catalog.ObjectID, span block.Range) (*scan.Snapshot, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
