@@ -231,10 +231,7 @@ func (n *Node) buildServices() error {
 		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
 	}
 	n.buildEngine(cluster, query.Config{
-		Pipes: n.streams,
-		Rollups: func(ctx context.Context, s access.Session, q sql.Statement) (*route.Part, error) {
-			return n.rollups.Execute(ctx, s, q)
-		},
+		Pipes:      n.streams,
 		AnyVnode:   cluster.AnyVnode,
 		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,

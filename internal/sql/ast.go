@@ -7,6 +7,7 @@ import "time"
 // declared next to their parsers, in alter.go, balance.go, insert.go, pipe.go and undrop.go.
 
 // Statement is a parsed statement. Every implementation is a pointer to a struct of this package.
+// PropertiesOf describes how it is run.
 type Statement interface {
 	// String returns the statement in a canonical form that parses to an equal statement, except
 	// that passwords are masked, so the result is safe to log. An Insert returns its original text.

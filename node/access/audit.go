@@ -209,59 +209,29 @@ func (c *Controller) AuditRepeatedChange(s Session, action string) {
 	c.audit.logChange(s, action, nil, true)
 }
 
-// isAudited reports whether q can change anything but rows and the child tables that come with them.
-func isAudited(q sql.Statement) bool {
-	switch q.(type) {
-	case *sql.Select, *sql.Explain, *sql.Show, *sql.Describe, *sql.Use, *sql.NoOp, *sql.Insert, *sql.InsertSelect, *sql.CreateChildTables:
-		return false
-	}
-	return true
-}
-
 // AuditStatement logs a statement that has ended with err, if it may have changed something.
 func (c *Controller) AuditStatement(s Session, q sql.Statement, err error) {
-	if isAudited(q) && (err == nil || mayHaveChanged(q, err)) {
-		c.audit.logChange(s, q.String(), objectsOf(s, q), isIdempotent(q)) // String hides passwords
+	p := sql.PropertiesOf(q)
+	if p.Effect != sql.Audited {
+		return
+	}
+	if err == nil || mayHaveChanged(p.Atomicity, err) {
+		c.audit.logChange(s, q.String(), objectsOf(s, q), p.Idempotent) // String hides passwords
 	}
 }
 
 // mayHaveChanged reports whether a failed statement may still have had an effect.
-func mayHaveChanged(q sql.Statement, err error) bool {
-	code := outcome.Coded(err).Code
-	if drop, ok := q.(*sql.DropTable); ok && len(drop.Tables) > 1 && code != errcode.Denied {
-		return true // some may have been dropped
-	}
-	switch q.(type) {
-	case *sql.Undelete:
-		return code != errcode.Denied // it is not atomic
-	case *sql.Delete, *sql.ResumeTransaction:
-		if code == errcode.Killed {
-			return true // some vgroups may have deleted their rows
-		}
-	}
-	return outcome.MayHaveTakenEffect(err) || code == errcode.Conflict && continuesLater(q)
-}
-
-// continuesLater reports whether the mnode may accept a statement, and finish it once all vgroups are available.
-func continuesLater(q sql.Statement) bool {
-	switch q := q.(type) {
-	case *sql.AlterTable, *sql.ExtendStables, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge, *sql.ResumeTransaction:
+func mayHaveChanged(a sql.Atomicity, err error) bool {
+	if outcome.MayHaveTakenEffect(err) {
 		return true
-	case *sql.AlterDatabase:
-		return q.KeepMinutes() > 0
 	}
-	return false
-}
-
-// isIdempotent reports whether q is a statement that applications send before every write.
-func isIdempotent(q sql.Statement) bool {
-	switch q := q.(type) {
-	case *sql.CreateDatabase:
-		return q.IfNotExists
-	case *sql.CreateTable:
-		return q.IfNotExists
-	case *sql.SetTags:
-		return true
+	switch code := outcome.Coded(err).Code; a {
+	case sql.Deferred:
+		return code == errcode.Conflict
+	case sql.Killable:
+		return code == errcode.Conflict || code == errcode.Killed
+	case sql.Stepwise:
+		return code != errcode.Denied
 	}
 	return false
 }

@@ -63,7 +63,7 @@ func New(cluster Cluster, router *route.Router, maxWait time.Duration, log *slog
 // AdmitChange waits until the account may run q, if q is an audited change. Other statements, and
 // those of root, do not wait. The caller must call done after AuditStatement.
 func (c *Controller) AdmitChange(ctx context.Context, s Session, q sql.Statement) (done func(), err error) {
-	if !isAudited(q) || c.UserOf(s).IsRoot() {
+	if sql.PropertiesOf(q).Effect != sql.Audited || c.UserOf(s).IsRoot() {
 		return func() {}, nil
 	}
 	leave, err := Enter(ctx, c.changeGate, s, 1, "schema changes or deletions")

@@ -82,8 +82,6 @@ type Config struct {
 	AnyVnode func(id.Group) (*vnode.Vnode, bool)
 	// Pipes serves the statements about replication streams. It has no default.
 	Pipes Pipes
-	// Rollups runs CREATE STREAM, DROP STREAM and SHOW STREAMS. Only SHOW has a result. It has no default.
-	Rollups func(context.Context, access.Session, sql.Statement) (*route.Part, error)
 	// Attempts records the work on definitions that have a job ID. It has no default.
 	Attempts *attempt.Tracker
 	// TrustClock implements ALTER CLUSTER TRUST CLOCK. It has no default.
@@ -139,6 +137,10 @@ type Engine struct {
 
 	queries     *queryRegistry
 	deletePlans deletePlanCache
+
+	// These are immutable once the Engine is in use (handlers.go).
+	handlers     map[statementKind]handler
+	partHandlers map[statementKind]partHandler
 }
 
 // New returns an Engine. It fills in the defaults of config.
@@ -164,12 +166,22 @@ func New(config Config, cluster Cluster, s Services, log *slog.Logger) *Engine {
 		undeleting: memory.NewGate(2),
 		merging:    memory.NewGate(2),
 		cpu:        cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
+
+		handlers:     map[statementKind]handler{},
+		partHandlers: map[statementKind]partHandler{},
 	}
 	e.lister = show.New(show.Config{
 		Cluster: cluster, Router: s.Router, Access: s.Access, Pipes: config.Pipes, Senders: s.Senders,
 		Listing: e.listing, DiskUsage: config.DiskUsage, Log: log,
 	})
 	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}
+	Handle(e, &sql.UndropOrPurge{}, e.runUndrop)
+	Handle(e, &sql.Undelete{}, e.runUndelete)
+	Handle(e, &sql.Show{Kind: sql.ShowDeletes}, e.showDeletes)
+	Handle(e, &sql.Show{Kind: sql.ShowDroppedDatabases}, e.showDroppedDatabases)
+	Handle(e, &sql.Show{Kind: sql.ShowDroppedTables}, e.showDroppedTables)
+	HandlePart(e, &sql.Show{Kind: sql.ShowDroppedTables}, droppedPart)
+	HandlePart(e, &sql.UndropOrPurge{}, e.undropOrPurgePart)
 	return e
 }
 
@@ -229,13 +241,13 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		s.Database = lowerASCII(s.Database)
 	}
 	s.Zone = cmp.Or(s.Zone, e.config.Zone)
-	switch parsed.(type) {
-	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge, sql.Change:
-		waitCtx, cancel = context.WithTimeoutCause(ctx, e.config.MaxWait+ddlExtraWait, outcome.ErrWaitTimeout)
+	properties, view := sql.PropertiesOf(parsed), e.cluster.View()
+	if properties.TimeLimit == sql.SchemaWait {
+		waitCtx, cancel = e.WithSchemaWait(ctx)
 		defer cancel()
 	}
-	if !onlyReads(parsed) {
-		waitCtx = rpc.WithWriter(waitCtx, e.cluster.View(), s.User)
+	if properties.Effect != sql.ReadsOnly {
+		waitCtx = rpc.WithWriter(waitCtx, view, s.User)
 	}
 	needs, matches, err := e.expandPatterns(waitCtx, s, parsed)
 	if err != nil {
@@ -243,37 +255,23 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	}
 	s.Permit = e.access.NewPermit(s, needs...)
 	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, needs...) })
-	endChange := func() {}
+	var result *Result
 	if err == nil {
-		done, err := e.access.AdmitChange(waitCtx, s, parsed)
-		if err != nil {
+		var endChange func()
+		if endChange, err = e.access.AdmitChange(waitCtx, s, parsed); err != nil {
 			return nil, err
 		}
-		endChange = sync.OnceFunc(done)
-		defer endChange()
-	}
-	var result *Result
-	if err == nil && selectOf(parsed) != nil {
-		result, err = e.runQuery(ctx, s, parsed, matches, text, leave)
-	} else if q, ok := parsed.(*sql.Undelete); ok && err == nil {
-		result, err = e.runUndelete(ctx, s, *q, endChange) // MaxWait applies to each of its pages
-	} else if _, ok := parsed.(*sql.CreateStream); ok && err == nil {
-		endChange() // it runs statements of its own
-		leave()
-		result = &Result{}
-		_, err = e.config.Rollups(ctx, s, parsed)
-	} else if u, ok := parsed.(*sql.UndropOrPurge); ok && err == nil && copiesTable(u) {
-		endChange()
-		leave()
-		result, err = e.undropMerge(ctx, s, *u, nil)
-	} else if err == nil {
-		result, err = e.runReserved(waitCtx, s, parsed, text)
-	}
-	if u, ok := parsed.(*sql.UndropOrPurge); ok && e.mayMerge(u, err) {
-		// A merge has no time limit, and runs statements of its own.
-		endChange()
-		leave()
-		result, err = e.undropMerge(ctx, s, *u, err)
+		c := Call{Session: s, View: view, parsed: parsed, text: text, matches: matches}
+		c.Release = sync.OnceFunc(func() {
+			endChange()
+			leave()
+		})
+		defer c.Release()
+		if properties.TimeLimit == sql.PerStep {
+			result, err = e.run(ctx, c)
+		} else {
+			result, err = e.runReserved(waitCtx, c)
+		}
 	}
 	if err == nil && !result.IsRowCount() {
 		result.permit = s.Permit
@@ -291,15 +289,6 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	return result, nil
 }
 
-// onlyReads reports whether a statement changes neither data nor metadata.
-func onlyReads(parsed sql.Statement) bool {
-	switch parsed.(type) {
-	case *sql.Select, *sql.Show, *sql.Describe, *sql.Use, *sql.NoOp:
-		return true
-	}
-	return false
-}
-
 // lowerASCII lowercases the ASCII letters of a name from a URL path, as the parser does for identifiers.
 func lowerASCII(name string) string {
 	b := []byte(name)
@@ -315,16 +304,24 @@ func lowerASCII(name string) string {
 // new vgroups or for a change in all vgroups. The client then gets the mnode's own error.
 const ddlExtraWait = 5 * time.Second
 
+// WithSchemaWait returns a context with the time limit sql.SchemaWait.
+func (e *Engine) WithSchemaWait(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, e.config.MaxWait+ddlExtraWait, outcome.ErrWaitTimeout)
+}
+
 // run dispatches an authorized statement by its type.
-func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement, text string) (*Result, error) {
+func (e *Engine) run(ctx context.Context, c Call) (*Result, error) {
+	s, parsed, text := c.Session, c.parsed, c.text
+	if h := e.handlers[kindOf(parsed)]; h != nil {
+		return h(ctx, c)
+	}
 	moment := sql.TimeContext{Now: time.Now(), Zone: s.Zone}
 	switch q := parsed.(type) {
 	case *sql.Insert:
 		rows, err := e.writer.Insert(ctx, s, q, moment)
 		return &Result{Affected: rows}, err
-	case *sql.DropStream:
-		_, err := e.config.Rollups(ctx, s, q)
-		return &Result{}, err
+	case *sql.Select, *sql.Explain, *sql.InsertSelect:
+		return e.runQuery(ctx, s, parsed, c.matches, text, c.Release)
 	case *sql.KillQuery:
 		return &Result{}, e.killQuery(ctx, s, q)
 	case *sql.Use:
@@ -342,8 +339,6 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 		return e.describe(ctx, s, q)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return e.createOrDropTables(ctx, s, parsed, moment, text)
-	case *sql.UndropOrPurge:
-		return &Result{}, e.undropOrPurge(ctx, s, *q)
 	case sql.Change:
 		return e.runChange(ctx, s, q.Target(), &route.Request{Time: moment, Text: text, Parsed: q, Account: s.Account()})
 	}

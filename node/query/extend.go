@@ -30,7 +30,7 @@ const (
 // that another statement has made redundant or impossible, so the caller must check the schemas
 // afterwards. After an error, any of the steps may have run. The cluster must have level.Second.
 func (e *Engine) ExtendStables(ctx context.Context, s access.Session, q *sql.ExtendStables) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait+ddlExtraWait, outcome.ErrWaitTimeout)
+	ctx, cancel := e.WithSchemaWait(ctx)
 	defer cancel()
 	ctx = rpc.WithWriter(ctx, e.cluster.View(), s.User)
 	db, err := e.router.Database(ctx, s.Database)

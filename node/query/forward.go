@@ -116,6 +116,9 @@ func (e *Engine) runPart(ctx context.Context, r *route.Request) (*route.Part, er
 			return nil, err
 		}
 	}
+	if h := e.partHandlers[kindOf(r.Parsed)]; h != nil {
+		return h(ctx, v, r)
+	}
 	switch q := r.Parsed.(type) {
 	case *sql.Describe:
 		return route.DescribePart(ctx, v, q.Table.Name)
@@ -125,8 +128,6 @@ func (e *Engine) runPart(ctx context.Context, r *route.Request) (*route.Part, er
 		return retryOnSchemaChange(func() (*route.Part, error) { return e.tablesPart(ctx, v, r) })
 	case sql.Change:
 		return retryOnSchemaChange(func() (*route.Part, error) { return e.changePart(ctx, v, q.Target(), r) })
-	case *sql.UndropOrPurge:
-		return e.undropOrPurgePart(ctx, v, r, *q)
 	}
 	return nil, sql.Unsupported("forwarding of " + r.Text)
 }

@@ -49,7 +49,7 @@ func (e *Engine) isPattern(database string) bool {
 // expandPatterns returns the permissions that a statement needs, with one for each match in place of
 // that for a pattern. It refuses a pattern outside the FROM of a query.
 func (e *Engine) expandPatterns(ctx context.Context, s access.Session, parsed sql.Statement) ([]sql.Permission, patternMatches, error) {
-	if database := administeredDatabase(parsed); e.isPattern(database) {
+	if database := sql.PropertiesOf(parsed).Database; e.isPattern(database) {
 		return nil, nil, sql.MisplacedPattern(database)
 	}
 	needs := parsed.Permissions()
@@ -86,27 +86,6 @@ func (e *Engine) expandPatterns(ctx context.Context, s access.Session, parsed sq
 		}
 	}
 	return expanded, matches, nil
-}
-
-// administeredDatabase returns the database of a statement whose permissions do not name it.
-func administeredDatabase(parsed sql.Statement) string {
-	switch q := parsed.(type) {
-	case *sql.CreateDatabase:
-		return q.Name
-	case *sql.AlterDatabase:
-		return q.Name
-	case *sql.DropDatabase:
-		return q.Name
-	case *sql.UndropOrPurge:
-		if q.Object.Name == "" {
-			return q.As
-		}
-	case *sql.Grant:
-		return q.On.Database
-	case *sql.Revoke:
-		return q.On.Database
-	}
-	return ""
 }
 
 // readableMatches returns the databases that match a pattern, and in which the account may read the table.

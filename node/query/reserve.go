@@ -79,22 +79,22 @@ const smallResultBytes = 128 << 10
 // Statements such as DESCRIBE learn the size of their result only by building it. A large result
 // is dropped, so that nothing unreserved is held during the wait for memory, and is then built
 // again. That is safe because a statement with rows changes nothing.
-func (e *Engine) runReserved(ctx context.Context, s access.Session, parsed sql.Statement, text string) (*Result, error) {
-	result, err := e.runRouted(ctx, s, parsed, text)
+func (e *Engine) runReserved(ctx context.Context, c Call) (*Result, error) {
+	result, err := e.runRouted(ctx, c)
 	if err != nil || result.IsRowCount() || result.work != nil {
 		return result, err
 	}
 	// The rows count twice, to cover the encoded response. The columns and their names grow
 	// with the statement's length.
-	bytes := 2*int64((&route.Part{Columns: result.Columns}).Bytes()) + parseCost(len(text))
+	bytes := 2*int64((&route.Part{Columns: result.Columns}).Bytes()) + parseCost(len(c.text))
 	if bytes <= smallResultBytes {
 		return result, nil
 	}
-	w, err := e.memory.BeginWork(ctx, s.Account(), min(bytes, e.config.Memory/4))
+	w, err := e.memory.BeginWork(ctx, c.Session.Account(), min(bytes, e.config.Memory/4))
 	if err != nil {
 		return nil, err
 	}
-	if result, err = e.runRouted(ctx, s, parsed, text); err != nil {
+	if result, err = e.runRouted(ctx, c); err != nil {
 		w.Close()
 		return nil, err
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -30,13 +29,12 @@ func retryOnSchemaChange[T any](run func() (T, error)) (T, error) {
 }
 
 // runRouted calls Engine.run, and retries if the statement's vgroups have been replaced.
-func (e *Engine) runRouted(ctx context.Context, s access.Session, parsed sql.Statement, text string) (result *Result, err error) {
-	switch parsed.(type) {
-	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may succeed in part, so they reroute themselves
-		return e.run(ctx, s, parsed, text)
+func (e *Engine) runRouted(ctx context.Context, c Call) (result *Result, err error) {
+	if sql.PropertiesOf(c.parsed).Atomicity == sql.Stepwise { // it reroutes each step
+		return e.run(ctx, c)
 	}
 	err = e.router.RetryOnReroute(ctx, func() (err error) {
-		result, err = e.run(ctx, s, parsed, text)
+		result, err = e.run(ctx, c)
 		return err
 	})
 	return result, err

@@ -40,16 +40,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		})
 	case sql.ShowViews:
 		return resultOf(route.NewPart(viewName)), nil
-	case sql.ShowDroppedDatabases:
-		return e.showDroppedDatabases(), nil
-	case sql.ShowDroppedTables:
-		return e.showDroppedTables(ctx, s, q)
-	case sql.ShowDeletes:
-		return e.showDeletes(ctx, s, q)
 	case sql.ShowQueries:
 		return e.showQueries(ctx, s)
-	case sql.ShowStreams:
-		return e.showStreams(ctx, s, q)
 	case sql.ShowUsers:
 		return e.showUsers(s), nil
 	case sql.ShowGrants:
@@ -70,17 +62,6 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return nil, err
 	}
 	return resultOf(p), nil
-}
-
-func (e *Engine) showStreams(ctx context.Context, s access.Session, q *sql.Show) (result *Result, err error) {
-	err = withGate(ctx, e.listing, s, "lists of streams", func() error {
-		p, err := e.config.Rollups(ctx, s, q)
-		if err == nil {
-			result = resultOf(p)
-		}
-		return err
-	})
-	return result, err
 }
 
 // showDatabases returns only names, because Grafana joins all columns of a row into one name.
@@ -219,9 +200,6 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	defer alloc.Recover(&err)
 	if err := v.Read(ctx); err != nil {
 		return nil, err
-	}
-	if q.Kind == sql.ShowDroppedTables {
-		return droppedPart(v), nil
 	}
 	if q.Table.Name != "" {
 		return showTablePart(v, q)

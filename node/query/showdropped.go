@@ -6,7 +6,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -25,22 +24,22 @@ func droppedRow(name, kind string, g meta.Grace) []sql.Value {
 	return []sql.Value{text(name), text(kind), integer(g.Dropped), timestampValue(g.Dropped), timestampValue(g.Until)}
 }
 
-func (e *Engine) showDroppedDatabases() *Result {
+func (e *Engine) showDroppedDatabases(context.Context, Call, *sql.Show) (*Result, error) {
 	list := route.NewPart(droppedColumns...)
 	for _, t := range e.cluster.View().Trash {
 		list.AddRow(droppedRow(t.Name, "database", t.Grace)...)
 	}
-	return resultOf(list)
+	return resultOf(list), nil
 }
 
 // showDroppedTables lists the trash of a database, sorted by name.
-func (e *Engine) showDroppedTables(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
-	db, err := e.router.Database(ctx, cmp.Or(q.Database, s.Database))
+func (e *Engine) showDroppedTables(ctx context.Context, c Call, q *sql.Show) (*Result, error) {
+	db, err := e.router.Database(ctx, cmp.Or(q.Database, c.Session.Database))
 	if err != nil {
 		return nil, err
 	}
 	all := route.NewPart(droppedColumns...)
-	responses, err := e.fetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: s.Zone}}, db.Groups)
+	responses, err := e.fetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: c.Session.Zone}}, db.Groups)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +59,10 @@ func (e *Engine) showDroppedTables(ctx context.Context, s access.Session, q *sql
 }
 
 // droppedPart lists the trash of one vgroup.
-func droppedPart(v *vnode.Vnode) *route.Part {
+func droppedPart(ctx context.Context, v *vnode.Vnode, _ *route.Request, _ *sql.Show) (*route.Part, error) {
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
 	list := route.NewPart(droppedColumns...)
 	for _, t := range v.Trashed() {
 		kind := "table"
@@ -69,5 +71,5 @@ func droppedPart(v *vnode.Vnode) *route.Part {
 		}
 		list.AddRow(droppedRow(t.Name, kind, meta.Grace(t.Grace))...)
 	}
-	return list
+	return list, nil
 }

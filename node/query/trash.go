@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -72,6 +73,22 @@ func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 	u.ID = last
 	return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
 		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s", n, list, &u)}
+}
+
+// runUndrop runs UNDROP or PURGE. It merges the rows if the object cannot simply leave the trash.
+func (e *Engine) runUndrop(ctx context.Context, c Call, u *sql.UndropOrPurge) (*Result, error) {
+	ctx = rpc.WithWriter(ctx, c.View, c.Session.User)
+	var err error
+	if copiesTable := u.As != "" && u.Object.Name != ""; !copiesTable {
+		waitCtx, cancel := e.WithSchemaWait(ctx)
+		defer cancel()
+		err = e.router.RetryOnReroute(waitCtx, func() error { return e.undropOrPurge(waitCtx, c.Session, *u) })
+		if !e.mayMerge(u, err) {
+			return &Result{}, err
+		}
+	}
+	c.Release() // a merge runs statements of its own
+	return e.undropMerge(ctx, c.Session, *u, err)
 }
 
 // undropOrPurge runs UNDROP or PURGE of a database or table. For a table, it then restores or discards
@@ -170,7 +187,8 @@ var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of
 //	a super table   check the statement; return the id, and set Part.Super
 //	u has no id     return the id
 //	otherwise       undrop or purge the table; only this case writes
-func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route.Request, u sql.UndropOrPurge) (*route.Part, error) {
+func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route.Request, statement *sql.UndropOrPurge) (*route.Part, error) {
+	u := *statement
 	err := v.Read(ctx) // waits until all acknowledged writes are applied
 	// A resent request that was already applied succeeds, even if a split has since replaced v.
 	if _, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {

@@ -189,20 +189,19 @@ var deletesColumns = []sql.Column{
 	column("kept_until", sql.TypeTimestamp), varchar("sql", catalog.MaxDeletionTextBytes),
 }
 
-func (e *Engine) showDeletes(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
-	db, err := e.router.Database(ctx, cmp.Or(q.Database, s.Database))
+func (e *Engine) showDeletes(ctx context.Context, c Call, q *sql.Show) (*Result, error) {
+	db, err := e.router.Database(ctx, cmp.Or(q.Database, c.Session.Database))
 	if err != nil {
 		return nil, err
 	}
-	rows := route.NewPart(deletesColumns...)
-	err = withGate(ctx, e.listing, s, "SHOW DELETES statements", func() error {
+	return e.List(ctx, c.Session, "SHOW DELETES statements", func() (*route.Part, error) {
+		rows := route.NewPart(deletesColumns...)
 		list, err := e.listDeletes(ctx, db.Groups, "", 0)
 		for _, x := range list {
 			rows.AddRow(text(x.Table), integer(x.ID), timestampValue(x.ID), timestampValue(x.Until), text(x.Text))
 		}
-		return err
+		return rows, err
 	})
-	return resultOf(rows), err
 }
 
 // findDelete sets q.ID if it is zero, and returns the vgroups that the DELETE has affected.
@@ -271,9 +270,9 @@ func (e *Engine) runCopy(ctx context.Context, s access.Session, q sql.Statement,
 }
 
 // runUndelete runs UNDELETE or PURGE DELETE.
-// It calls endChange to leave the gate of schema changes before it merges rows.
-func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undelete, endChange func()) (*Result, error) {
-	ctx = rpc.WithWriter(ctx, e.cluster.View(), s.User)
+func (e *Engine) runUndelete(ctx context.Context, c Call, statement *sql.Undelete) (*Result, error) {
+	s, q := c.Session, *statement
+	ctx = rpc.WithWriter(ctx, c.View, s.User)
 	q.Table.Database = s.DatabaseOf(q.Table)
 	if q.Purge {
 		return &Result{}, e.purgeDelete(ctx, q)
@@ -285,7 +284,7 @@ func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undele
 			return err
 		}
 		started = true
-		return e.undelete(ctx, s, groups, q, restored, endChange)
+		return e.undelete(ctx, c, groups, q, restored)
 	})
 	if err != nil && started { // the code of err could make a client retry without the ID
 		err = &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
@@ -295,7 +294,7 @@ func (e *Engine) runUndelete(ctx context.Context, s access.Session, q sql.Undele
 }
 
 // undelete restores the rows of a DELETE, one page at a time, and adds their number to restored.
-func (e *Engine) undelete(ctx context.Context, s access.Session, groups []id.Group, q sql.Undelete, restored *atomic.Int64, endChange func()) error {
+func (e *Engine) undelete(ctx context.Context, c Call, groups []id.Group, q sql.Undelete, restored *atomic.Int64) error {
 	var merged format.Report
 	var gaps vnode.Gaps
 	for _, g := range groups {
@@ -313,8 +312,8 @@ func (e *Engine) undelete(ctx context.Context, s access.Session, groups []id.Gro
 			if out.ToMerge == nil {
 				continue
 			}
-			endChange() // a merge runs statements of its own
-			report, err := e.mergeUndeleted(ctx, s, q, out.ToMerge)
+			c.Release() // a merge runs statements of its own
+			report, err := e.mergeUndeleted(ctx, c.Session, q, out.ToMerge)
 			if err != nil {
 				return err
 			}

@@ -38,9 +38,6 @@ import (
 // The dropped object stays in the trash, and no progress is stored. A merge fills only absent cells, so
 // the user repeats the statement after an interruption.
 
-// copiesTable reports whether u is UNDROP TABLE ... AS.
-func copiesTable(u *sql.UndropOrPurge) bool { return u.As != "" && u.Object.Name != "" }
-
 // mayMerge reports whether an UNDROP may have failed only because its name is in use.
 func (e *Engine) mayMerge(u *sql.UndropOrPurge, err error) bool {
 	if u.Purge || u.As != "" || !e.cluster.View().Level.Has(level.Second) {
@@ -66,7 +63,6 @@ type trashMerge struct {
 // undropMerge merges a dropped object into the one that has its name, or into u.As, and returns the number of rows.
 // It returns refusal, the error of the ordinary UNDROP, if the two are of different kinds.
 func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.UndropOrPurge, refusal error) (*Result, error) {
-	ctx = rpc.WithWriter(ctx, e.cluster.View(), s.User)
 	s.Database, s.ExactDatabase = s.DatabaseOf(u.Object), true
 	m := &trashMerge{Engine: e, session: s, undrop: u}
 	_, err := e.runCopy(ctx, s, &u, func(ctx context.Context, copied *atomic.Int64) error {

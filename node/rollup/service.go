@@ -71,9 +71,13 @@ type Service struct {
 	running sync.Map                 // jobKey to *job
 }
 
-// New returns a Service. The caller must call Run, and serve its Handlers.
+// New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
 func New(c Config) *Service {
-	return &Service{Config: c, passes: make(chan struct{}, maxPasses), shares: map[string]chan struct{}{}}
+	s := &Service{Config: c, passes: make(chan struct{}, maxPasses), shares: map[string]chan struct{}{}}
+	query.Handle(c.Engine, &sql.CreateStream{}, s.runCreate)
+	query.Handle(c.Engine, &sql.DropStream{}, s.runDrop)
+	query.Handle(c.Engine, &sql.Show{Kind: sql.ShowStreams}, s.runShow)
+	return s
 }
 
 // Handlers returns the handlers for the calls of other hosts, by method name.

@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/query/show"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -27,22 +28,23 @@ import (
 
 // This file runs CREATE STREAM, DROP STREAM and SHOW STREAMS, and reports the findings for the alarm.
 
-// Execute runs a statement about streams, which the query engine has authorized. The result is nil
-// unless the statement has rows.
-func (s *Service) Execute(ctx context.Context, session access.Session, statement sql.Statement) (*route.Part, error) {
-	switch q := statement.(type) {
-	case *sql.CreateStream:
-		ctx, cancel := context.WithTimeoutCause(ctx, 2*s.MaxWait, outcome.ErrWaitTimeout) // it runs several statements
-		defer cancel()
-		err := s.Router.RetryOnReroute(ctx, func() error { return s.create(ctx, session, q) })
-		if q.IfNotExists && errors.Is(err, &meta.Error{Code: errcode.StreamExists}) {
-			return nil, nil
-		}
-		return nil, err
-	case *sql.DropStream:
-		return nil, s.drop(ctx, session, q)
+func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateStream) (*query.Result, error) {
+	c.Release() // it runs several statements
+	ctx, cancel := context.WithTimeoutCause(ctx, 2*s.MaxWait, outcome.ErrWaitTimeout)
+	defer cancel()
+	err := s.Router.RetryOnReroute(ctx, func() error { return s.create(ctx, c.Session, q) })
+	if q.IfNotExists && errors.Is(err, &meta.Error{Code: errcode.StreamExists}) {
+		err = nil
 	}
-	return s.show(ctx, session), nil
+	return &query.Result{}, err
+}
+
+func (s *Service) runDrop(ctx context.Context, c query.Call, q *sql.DropStream) (*query.Result, error) {
+	return &query.Result{}, s.drop(ctx, c.Session, q)
+}
+
+func (s *Service) runShow(ctx context.Context, c query.Call, _ *sql.Show) (*query.Result, error) {
+	return s.Engine.List(ctx, c.Session, "lists of streams", func() (*route.Part, error) { return s.show(ctx, c.Session), nil })
 }
 
 // qualify returns the statement to store for q. It does not depend on the session.
