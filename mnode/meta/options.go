@@ -129,6 +129,32 @@ func (o Options) String() string {
 	return b.String()
 }
 
+// OptionsText formats o in the syntax of CREATE DATABASE, for a backup.
+func OptionsText(o Options) string {
+	strict := "off"
+	if o.Strict {
+		strict = "on"
+	}
+	given := []sql.Setting{
+		{Option: "replica", Ints: []int64{int64(o.Replica)}}, {Option: "vgroups", Ints: []int64{int64(o.Vgroups)}},
+		{Option: "keep", Ints: []int64{o.KeepMinutes}}, {Option: "duration", Ints: []int64{o.DurationMinutes}},
+		{Option: "precision", Text: o.Precision}, {Option: "strict", Text: strict},
+	}
+	if o.ImplicitReplica {
+		given = given[1:] // the cluster that restores the backup applies its own default
+	}
+	parts := make([]string, 0, len(given)+len(o.Others))
+	for _, s := range given {
+		parts = append(parts, s.String())
+	}
+	for _, x := range o.Others {
+		if x.Name != "quorum" || o.Replica > 1 { // REPLICA may have been lowered below QUORUM
+			parts = append(parts, x.String())
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
 // String formats the option in CREATE DATABASE syntax.
 func (x Option) String() string {
 	if x.Name == "comment" || x.Name == "cachemodel" {

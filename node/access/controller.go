@@ -93,6 +93,16 @@ func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, descripti
 	return leave, err
 }
 
+// WithGate calls run while it holds one unit of g. description is as for Enter.
+func WithGate(ctx context.Context, g *memory.Gate, s Session, description string, run func() error) error {
+	leave, err := Enter(ctx, g, s, 1, description)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	return run()
+}
+
 // awaitAudit waits until the account of s may add bytes to the audit log. Root never waits.
 // The bytes stay reserved until release is called, so concurrent statements cannot exceed the rate.
 func (c *Controller) awaitAudit(ctx context.Context, s Session, bytes int) (release func(), err error) {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -100,37 +99,11 @@ func (b *Service) shard(db meta.Database, g id.Group) format.Shard {
 
 func describeShard(cluster id.Cluster, db meta.Database, g id.Group) format.Shard {
 	q := sql.CreateDatabase{DegradeAfter: db.DegradeAfter, MaxSilence: db.MaxSilence, NoReplicate: db.NoReplicate} // READONLY would reject the restore
-	options := OptionsText(db.Options) + q.Clauses()
+	options := meta.OptionsText(db.Options) + q.Clauses()
 	return format.Shard{
 		Database: db.Name, Options: options, Group: g,
 		Cluster: cluster, Taken: time.Now().UTC().Truncate(time.Second), Version: version.Build(),
 	}
-}
-
-// OptionsText formats o in the syntax of CREATE DATABASE.
-func OptionsText(o meta.Options) string {
-	strict := "off"
-	if o.Strict {
-		strict = "on"
-	}
-	given := []sql.Setting{
-		{Option: "replica", Ints: []int64{int64(o.Replica)}}, {Option: "vgroups", Ints: []int64{int64(o.Vgroups)}},
-		{Option: "keep", Ints: []int64{o.KeepMinutes}}, {Option: "duration", Ints: []int64{o.DurationMinutes}},
-		{Option: "precision", Text: o.Precision}, {Option: "strict", Text: strict},
-	}
-	if o.ImplicitReplica {
-		given = given[1:] // the cluster that restores the backup applies its own default
-	}
-	parts := make([]string, 0, len(given)+len(o.Others))
-	for _, s := range given {
-		parts = append(parts, s.String())
-	}
-	for _, x := range o.Others {
-		if x.Name != "quorum" || o.Replica > 1 { // REPLICA may have been lowered below QUORUM
-			parts = append(parts, x.String())
-		}
-	}
-	return strings.Join(parts, " ")
 }
 
 // Backup writes vgroup g to the writer. Rows are grouped by day. known holds the digests of the days

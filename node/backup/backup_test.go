@@ -105,7 +105,7 @@ func TestIdleRelayDoesNotCloseReplacement(t *testing.T) {
 func TestOptionsOfABackupAfterReplicaWasLowered(t *testing.T) {
 	o := meta.DefaultOptions()
 	o.Others = []meta.Option{{Name: "quorum", Value: "2"}}
-	if _, err := sql.Parse("CREATE DATABASE d " + OptionsText(o)); err != nil {
+	if _, err := sql.Parse("CREATE DATABASE d " + meta.OptionsText(o)); err != nil {
 		t.Error(err)
 	}
 }

@@ -72,9 +72,9 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 
 	// Users and grants.
 	case *sql.CreateUser:
-		return withGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, command.Account(q.Account)) })
+		return access.WithGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, command.Account(q.Account)) })
 	case *sql.AlterUser:
-		return withGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, command.Account(q.Account)) })
+		return access.WithGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, command.Account(q.Account)) })
 	case *sql.DropUser:
 		return e.cluster.Exec(ctx, command.DropUser{Name: q.Name})
 	case *sql.Grant:

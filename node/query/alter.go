@@ -36,7 +36,7 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 		r.Text = q.WithoutDatabase(r.Text, db.Name)
 		return e.runDelete(ctx, s, db, table.Name, r)
 	}
-	p, err := e.fetchPart(ctx, r)
+	p, err := e.FetchPart(ctx, r)
 	if err != nil {
 		return nil, err
 	}

@@ -38,7 +38,7 @@ func systemTableNames() []string {
 // showSystemTables answers SHOW TABLES and SHOW STABLES for information_schema.
 func showSystemTables(ctx context.Context, q *sql.Show) (*Result, error) {
 	if q.Kind == sql.ShowStables {
-		return resultOf(route.NewPart(stableName)), nil
+		return ResultOf(route.NewPart(stableName)), nil
 	}
 	t := route.NewPart(tableName)
 	for _, name := range systemTableNames() {
@@ -46,7 +46,7 @@ func showSystemTables(ctx context.Context, q *sql.Show) (*Result, error) {
 			t.AddRow(text(name))
 		}
 	}
-	return resultOf(t), context.Cause(ctx)
+	return ResultOf(t), context.Cause(ctx)
 }
 
 // clusterTable returns one of clusterTables, with its current rows.

@@ -14,7 +14,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -101,7 +100,7 @@ func settingText(s sql.Setting) string {
 // check could not be restored. The number of replicas is not checked.
 func CheckOptions(o meta.Options) error {
 	o.Replica, o.ImplicitReplica = meta.MaxReplica, false
-	parsed, err := sql.Parse("CREATE DATABASE d " + backup.OptionsText(o))
+	parsed, err := sql.Parse("CREATE DATABASE d " + meta.OptionsText(o))
 	if err != nil {
 		return fmt.Errorf("options of the database: %w", err)
 	}
@@ -164,7 +163,7 @@ func (e *Engine) alterOption(ctx context.Context, database string, s sql.Setting
 	}
 	// Each vgroup enforces KEEP itself, so the mnode applies the change in all of them.
 	q := &sql.AlterDatabase{Name: database, Given: []sql.Setting{s}}
-	return e.define(ctx, db, command.Define{Text: meta.SQL(q.String()), KeepMinutes: q.KeepMinutes(), Grace: e.Grace()})
+	return e.Define(ctx, db, command.Define{Text: meta.SQL(q.String()), KeepMinutes: q.KeepMinutes(), Grace: e.Grace()})
 }
 
 // acceptLoss runs ALTER DATABASE ACCEPT LOSS on the leader of each vgroup.

@@ -25,7 +25,7 @@ import (
 // that many child tables share. Every vgroup of the database has a copy of it, and all copies must
 // change even if a host fails midway. Such a statement therefore goes through the mnode:
 //
-//  1. The host that received the statement submits it to the mnode (define).
+//  1. The host that received the statement submits it to the mnode (Define).
 //  2. The mnode stores it as a meta.Definition. Its leader sends each vgroup a
 //     plan.DefinitionRequest, and repeats it if necessary.
 //  3. Each vgroup's leader turns the request into an operation in its log (handleDefine).
@@ -64,7 +64,7 @@ func (e *Engine) stableExists(ctx context.Context, db meta.Database, name string
 	return err == nil && len(s.Tags) > 0
 }
 
-// reserveAndDefine is define for a statement that adds the given bytes to the catalog of every vgroup.
+// reserveAndDefine is Define for a statement that adds the given bytes to the catalog of every vgroup.
 // It reserves them first, because a vgroup cannot refuse a change that the mnode has accepted.
 func (e *Engine) reserveAndDefine(ctx context.Context, db meta.Database, d command.Define, bytes int64) error {
 	if bytes > 0 && e.config.Reserve != nil {
@@ -74,7 +74,7 @@ func (e *Engine) reserveAndDefine(ctx context.Context, db meta.Database, d comma
 		}
 		defer release()
 	}
-	return e.define(ctx, db, d)
+	return e.Define(ctx, db, d)
 }
 
 // dropStables runs DROP STABLE. It attempts every table even if an earlier drop fails or is pending.
@@ -92,11 +92,11 @@ func (e *Engine) dropStables(ctx context.Context, s access.Session, q *sql.DropT
 
 func (e *Engine) dropStable(ctx context.Context, db meta.Database, name string, ifExists bool, grace meta.Grace) error {
 	drop := sql.DropTable{Stable: true, Tables: []sql.DroppedTable{{Table: sql.TableName{Name: name}}}}
-	return e.define(ctx, db, command.Define{Table: name, Drop: true, Lenient: ifExists, Text: meta.SQL(drop.String()), Grace: grace})
+	return e.Define(ctx, db, command.Define{Table: name, Drop: true, Lenient: ifExists, Text: meta.SQL(drop.String()), Grace: grace})
 }
 
-// define submits d to the mnode, starting with the vgroup that the table name hashes to.
-func (e *Engine) define(ctx context.Context, db meta.Database, d command.Define) error {
+// Define submits d to the mnode, starting with the vgroup that the table name hashes to.
+func (e *Engine) Define(ctx context.Context, db meta.Database, d command.Define) error {
 	d.Database, d.First = db.Name, slices.Index(db.Groups, route.ShardOf(d.Table, db.Groups))
 	return e.cluster.Define(ctx, d)
 }
@@ -178,8 +178,18 @@ func opForDefinition(req plan.DefinitionRequest, parsed sql.Statement) (op.Op, e
 		return op.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
 	case *sql.UndropOrPurge:
 		if q.Object.Name != "" {
-			return undropOrPurgeOp(*q, n), nil
+			return UndropOrPurgeOp(*q, n), nil
 		}
 	}
 	return nil, sql.Unsupported("definition " + string(req.Text))
+}
+
+// UndropOrPurgeOp returns the operation that carries out u in a vgroup. For a super table, n is the
+// mnode's number for the statement, by which a vgroup detects duplicates. Otherwise it is zero.
+func UndropOrPurgeOp(u sql.UndropOrPurge, n op.Numbered) op.Op {
+	change := op.Undrop{Name: u.Object.Name, Dropped: u.ID, Numbered: n}
+	if u.Purge {
+		return op.Purge(change)
+	}
+	return change
 }

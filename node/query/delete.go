@@ -61,17 +61,17 @@ func (e *Engine) runDelete(ctx context.Context, s access.Session, db meta.Databa
 	}
 	// Every vgroup must evaluate NOW() and time literals alike, however late its request arrives.
 	at := meta.EvalTime{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
-	return result, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text), Grace: r.Grace})
+	return result, e.Define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text), Grace: r.Grace})
 }
 
 // deleteOrCount deletes the rows of a single table, or counts those of a super table in all vgroups.
 func (e *Engine) deleteOrCount(ctx context.Context, db meta.Database, r route.Request) (*route.Part, error) {
-	first, err := e.fetchPart(ctx, &r)
+	first, err := e.FetchPart(ctx, &r)
 	if err != nil || !first.Super {
 		return first, err
 	}
 	r.ID = op.StatementID{} // counting needs no statement id
-	others, err := e.fetchParts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
+	others, err := e.FetchParts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
 	for _, p := range others {
 		first.Affected += p.Affected
 	}

@@ -224,7 +224,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		return nil, &sql.Error{Code: errcode.Identifier, Text: fmt.Sprintf(
 			"Invalid identifier name: the default database has %d bytes, at most %d", len(s.Database), sql.MaxDatabaseName)}
 	}
-	waitCtx, cancel := e.withMaxWait(ctx)
+	waitCtx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
 	leave, err := e.admit(waitCtx, s, statement)
 	if err != nil {

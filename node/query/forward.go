@@ -16,7 +16,7 @@ import (
 )
 
 // This file takes a statement from the coordinator, the host that received it, to the leaders of
-// its vgroups. The result from one vgroup is called a part. fetchPart obtains it in two steps:
+// its vgroups. The result from one vgroup is called a part. FetchPart obtains it in two steps:
 //
 //  1. It calls runPart on the local replica.
 //  2. If that replica cannot serve the request, or the outcome is unknown, it forwards the request
@@ -28,8 +28,8 @@ import (
 // The file keeps no state. Request.Share is the memory reserved for the statement on this host.
 // The coordinator and a remote leader each reserve and release their own.
 
-// fetchPart runs r on the leader of its vgroup. It tries the local replica first.
-func (e *Engine) fetchPart(ctx context.Context, r *route.Request) (*route.Part, error) {
+// FetchPart runs r on the leader of its vgroup. It tries the local replica first.
+func (e *Engine) FetchPart(ctx context.Context, r *route.Request) (*route.Part, error) {
 	return route.LocalFirst(
 		func() (*route.Part, error) { return e.runPart(ctx, r) },
 		func(localErr error) (*route.Part, error) { return e.forwardPart(ctx, r, localErr) })
@@ -67,9 +67,9 @@ func (e *Engine) enterForwarding(ctx context.Context, account string) (leave fun
 	return access.Enter(ctx, e.forwarding, access.Session{User: account}, 1, "queries of other hosts")
 }
 
-// fetchParts runs the same statement on several vgroups and returns their parts in
+// FetchParts runs the same statement on several vgroups and returns their parts in
 // order, or the most severe error.
-func (e *Engine) fetchParts(ctx context.Context, r *route.Request, groups []id.Group) ([]*route.Part, error) {
+func (e *Engine) FetchParts(ctx context.Context, r *route.Request, groups []id.Group) ([]*route.Part, error) {
 	parts := make([]*route.Part, len(groups))
 	errs := make([]error, len(groups))
 	cpu.Release(ctx)
@@ -78,7 +78,7 @@ func (e *Engine) fetchParts(ctx context.Context, r *route.Request, groups []id.G
 		defer cpu.Release(ctx)
 		one := *r
 		one.Group = groups[i]
-		parts[i], errs[i] = e.fetchPart(ctx, &one)
+		parts[i], errs[i] = e.FetchPart(ctx, &one)
 	})
 	if err := route.MostSevere(errs); err != nil {
 		return nil, partialWriteError(r, parts, err)
@@ -125,9 +125,9 @@ func (e *Engine) runPart(ctx context.Context, r *route.Request) (*route.Part, er
 	case *sql.Show:
 		return e.showPart(ctx, v, q, r.Share)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
-		return retryOnSchemaChange(func() (*route.Part, error) { return e.tablesPart(ctx, v, r) })
+		return RetryOnSchemaChange(func() (*route.Part, error) { return e.tablesPart(ctx, v, r) })
 	case sql.Change:
-		return retryOnSchemaChange(func() (*route.Part, error) { return e.changePart(ctx, v, q.Target(), r) })
+		return RetryOnSchemaChange(func() (*route.Part, error) { return e.changePart(ctx, v, q.Target(), r) })
 	}
 	return nil, sql.Unsupported("forwarding of " + r.Text)
 }

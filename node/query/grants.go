@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
-// This file runs GRANT, REVOKE and SHOW GRANTS, and keeps grants in step with DROP TABLE, UNDROP
-// and PURGE. The mnode owns the grants, and node/access enforces them. Grants refer to tables by
+// This file runs GRANT, REVOKE and SHOW GRANTS, and keeps grants in step with DROP TABLE.
+// The mnode owns the grants, and node/access enforces them. Grants refer to tables by
 // name, so they must not outlive the table (see dropGrants).
 //
 // While a table is in the trash, the mnode keeps its grants as saved grants, which give no rights.
@@ -73,39 +73,6 @@ func (e *Engine) dropGrants(ctx context.Context, db meta.Database, q *sql.DropTa
 	return e.cluster.Exec(ctx, command.ForgetTables{Database: db.Name, Tables: granted, Grace: grace})
 }
 
-// RestoreGrants restores the saved grants of a table that a pipe has undropped. dropped is its id in the trash.
-func (e *Engine) RestoreGrants(ctx context.Context, database, table string, dropped int64) error {
-	db, _ := e.cluster.View().Database(database)
-	return e.releaseGrants(ctx, db, sql.UndropOrPurge{Dropped: sql.Dropped{Object: sql.TableName{Name: table}, ID: dropped}})
-}
-
-// releaseGrants restores or discards the saved grants of a table after its UNDROP or PURGE.
-func (e *Engine) releaseGrants(ctx context.Context, db meta.Database, u sql.UndropOrPurge) error {
-	c := command.ReleaseGrants{Database: db.Name, Table: u.Object.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
-	found := false
-	for _, s := range e.cluster.View().SavedGrants {
-		if !s.EndedBy(db, c.Table, c.Dropped) {
-			continue
-		}
-		found = true
-		if u.Purge || s.Table == c.Table {
-			continue
-		}
-		// A child table stays in the trash if another table has its name.
-		stable, _, err := e.router.CurrentSuperTable(ctx, db.Name, s.Table)
-		if err != nil {
-			return err
-		}
-		if stable != c.Table {
-			c.Except = append(c.Except, s.Table)
-		}
-	}
-	if !found {
-		return nil
-	}
-	return e.cluster.Exec(ctx, c)
-}
-
 // showGrants returns one row per privilege. A super user sees all accounts, and any other
 // user only their own.
 func (e *Engine) showGrants(s access.Session) *Result {
@@ -125,7 +92,7 @@ func (e *Engine) showGrants(s access.Session) *Result {
 			}
 		}
 	}
-	return resultOf(t)
+	return ResultOf(t)
 }
 
 // visibleUsers returns all accounts for a super user, and otherwise the session's own account.

@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"reflect"
+	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -53,7 +54,7 @@ func Handle[S sql.Statement](e *Engine, example S, h func(context.Context, Call,
 	e.handlers[kindOf(example)] = func(ctx context.Context, c Call) (*Result, error) { return h(ctx, c, c.parsed.(S)) }
 }
 
-// HandlePart is like Handle for the part of a statement that fetchPart sends to the leader of a vgroup.
+// HandlePart is like Handle for the part of a statement that FetchPart sends to the leader of a vgroup.
 func HandlePart[S sql.Statement](e *Engine, example S, h func(context.Context, *vnode.Vnode, *route.Request, S) (*route.Part, error)) {
 	e.partHandlers[kindOf(example)] = func(ctx context.Context, v *vnode.Vnode, r *route.Request) (*route.Part, error) {
 		return h(ctx, v, r, r.Parsed.(S))
@@ -63,12 +64,23 @@ func HandlePart[S sql.Statement](e *Engine, example S, h func(context.Context, *
 // List returns the rows that build collects from all hosts or vgroups, up to 2 MiB from each. Only a few
 // lists are built at a time. description is as for access.Enter.
 func (e *Engine) List(ctx context.Context, s access.Session, description string, build func() (*route.Part, error)) (result *Result, err error) {
-	err = withGate(ctx, e.listing, s, description, func() error {
+	err = access.WithGate(ctx, e.listing, s, description, func() error {
 		p, err := build()
 		if err == nil {
-			result = resultOf(p)
+			result = ResultOf(p)
 		}
 		return err
 	})
 	return result, err
+}
+
+// RunCopy runs a long statement that copies rows, and returns the number that work has counted. SHOW QUERIES
+// has that number in rows_read, and KILL QUERY cancels work. queryTimeout does not apply.
+// work is called again if a split replaces the vgroups.
+func (e *Engine) RunCopy(ctx context.Context, s access.Session, q sql.Statement, work func(context.Context, *atomic.Int64) error) (rows int64, _ error) {
+	running := e.queries.begin(ctx, s, q.String(), nil, nil)
+	defer running.end()
+	defer context.AfterFunc(ctx, func() { running.cancel(context.Cause(ctx)) })()
+	err := e.router.RetryOnReroute(running.ctx, func() error { return work(running.ctx, &running.rowsRead) })
+	return running.rowsRead.Load(), causeOr(running.ctx, err)
 }

@@ -55,7 +55,7 @@ type resultWriter struct {
 }
 
 func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, result *Result) (*resultWriter, error) {
-	ctx, cancel := s.withMaxWait(ctx)
+	ctx, cancel := s.WithMaxWait(ctx)
 	defer cancel()
 	db, err := s.router.Database(ctx, s.session.DatabaseOf(q.Table))
 	if err != nil {
@@ -95,7 +95,7 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 // firstRows returns the rows to write first. If the query reads the target, these are all its rows,
 // because its later pages would otherwise see what the statement has written.
 func (w *resultWriter) firstRows(ctx context.Context, q *sql.Select, result *Result) (*exec.Batch, error) {
-	waitCtx, cancel := w.withMaxWait(ctx)
+	waitCtx, cancel := w.WithMaxWait(ctx)
 	defer cancel()
 	super, _, err := w.router.CurrentSuperTable(waitCtx, w.table.Database, w.table.Name)
 	isTarget := func(t sql.TableName) bool {

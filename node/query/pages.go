@@ -93,7 +93,7 @@ func (s *selection) fetcher(db meta.Database, g id.Group, first route.PageReques
 		if r.After, r.Bytes = after, min(bytes, s.config.PageBytes); after != nil {
 			r.Schema = 0 // a later ALTER matters only if it changes the columns of the pages
 		}
-		ctx, cancel := s.withMaxWait(ctx)
+		ctx, cancel := s.WithMaxWait(ctx)
 		defer cancel()
 		p, err := s.fetchAtHorizon(ctx, m, g, &r, horizon)
 		if route.IsSuperseded(err) && s.running.pins.has(db.Groups) {
@@ -227,7 +227,7 @@ func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, 
 		return p, causeOr(ctx, err)
 	}
 	env.Precision = v.Precision()
-	return retryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
+	return RetryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
 }
 
 // tablePage compiles a fragment with the current schema of its table, and runs it.

@@ -163,13 +163,13 @@ func (r *Result) UnreservedBytes() int {
 // IsRowCount reports whether the statement returns an affected row count instead of a result set.
 func (r *Result) IsRowCount() bool { return r.Columns == nil }
 
-// resultOf returns a Result with the rows of p.
-func resultOf(p *route.Part) *Result {
+// ResultOf returns a Result with the rows of p.
+func ResultOf(p *route.Part) *Result {
 	return &Result{Columns: p.Columns, Rows: p.Rows, Precision: p.Precision}
 }
 
-// sortByName sorts the rows of p by their first column.
-func sortByName(ctx context.Context, p *route.Part) error {
+// SortByName sorts the rows of p by their first column.
+func SortByName(ctx context.Context, p *route.Part) error {
 	p.Pick(exec.SortedRows(ctx, nil, &exec.Batch{Columns: p.Columns, Rows: p.Rows}, []exec.SortKey{{Column: 0}}))
 	return context.Cause(ctx)
 }

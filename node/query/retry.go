@@ -13,14 +13,14 @@ import (
 // gave its database new vgroups. Each loop runs in its caller's goroutine:
 //
 //	function              repeats               when
-//	retryOnSchemaChange   one vgroup's part     the schema changed after that vgroup planned the part
+//	RetryOnSchemaChange   one vgroup's part     the schema changed after that vgroup planned the part
 //	runRouted             the whole statement   the vgroups were replaced
 //
 // Retries after a change of leader happen at a lower level, in Cluster.Forward. Queries have
 // their own loop, in select.go.
 
-// retryOnSchemaChange calls run, and retries if the table was altered between planning and execution.
-func retryOnSchemaChange[T any](run func() (T, error)) (T, error) {
+// RetryOnSchemaChange calls run, and retries if the table was altered between planning and execution.
+func RetryOnSchemaChange[T any](run func() (T, error)) (T, error) {
 	for try := 1; ; try++ {
 		if p, err := run(); !errors.Is(err, fault.ErrSchemaChanged) || try == route.MaxAttempts {
 			return p, err

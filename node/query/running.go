@@ -244,9 +244,9 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 
 // showQueries lists the queries of all reachable hosts.
 func (e *Engine) showQueries(ctx context.Context, s access.Session) (result *Result, err error) {
-	err = withGate(ctx, e.describing, s, "SHOW QUERIES", func() error {
+	err = access.WithGate(ctx, e.describing, s, "SHOW QUERIES", func() error {
 		all, unreachable := e.clusterQueries(ctx, s, "")
-		if result = resultOf(all); unreachable != nil {
+		if result = ResultOf(all); unreachable != nil {
 			e.log.Debug("listing the queries of other hosts failed", "err", unreachable)
 		}
 		return nil

@@ -69,7 +69,7 @@ type selection struct {
 // the memory for parsing, once the statement has memory of its own.
 func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sql.Statement, matches patternMatches, text string, leave func()) (*Result, error) {
 	ctx = e.cpu.Begin(ctx, session.Account())
-	waitCtx, cancel := e.withMaxWait(ctx)
+	waitCtx, cancel := e.WithMaxWait(ctx)
 	w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
 	if cancel(); err != nil {
 		return nil, err
@@ -106,8 +106,8 @@ func (s *selection) execute(ctx context.Context, text string, w *memory.Work, sh
 	return result, nil
 }
 
-// withMaxWait bounds one wait for a leader or for memory, and frees the caller's CPU slot for it.
-func (e *Engine) withMaxWait(ctx context.Context) (context.Context, context.CancelFunc) {
+// WithMaxWait bounds one wait for a leader or for memory, and frees the caller's CPU slot for it.
+func (e *Engine) WithMaxWait(ctx context.Context) (context.Context, context.CancelFunc) {
 	cpu.Release(ctx)
 	return context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 }
@@ -149,14 +149,14 @@ func (s *selection) startWithRetries(ctx context.Context, tables []sql.TableName
 }
 
 func (s *selection) shouldReroute(ctx context.Context, view *meta.View, err error) bool {
-	ctx, cancel := s.withMaxWait(ctx)
+	ctx, cancel := s.WithMaxWait(ctx)
 	defer cancel()
 	return s.router.ShouldReroute(ctx, view, err)
 }
 
 // plan looks up the tables, and plans the statement.
 func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec.Node, err error) {
-	ctx, cancel := s.withMaxWait(ctx)
+	ctx, cancel := s.WithMaxWait(ctx)
 	defer cancel()
 	s.horizons = &horizons{oneScan: len(names) == 1}
 	tables := map[sql.TableName]*plan.Table{}

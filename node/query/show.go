@@ -39,7 +39,7 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 			return e.showTables(ctx, s, q, text, w.Share)
 		})
 	case sql.ShowViews:
-		return resultOf(route.NewPart(viewName)), nil
+		return ResultOf(route.NewPart(viewName)), nil
 	case sql.ShowQueries:
 		return e.showQueries(ctx, s)
 	case sql.ShowUsers:
@@ -47,11 +47,11 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 	case sql.ShowGrants:
 		return e.showGrants(s), nil
 	case sql.ShowVariables:
-		return resultOf(e.localVariables()), nil
+		return ResultOf(e.localVariables()), nil
 	case sql.ShowDnodeVariables:
 		return e.showDnodeVariables(ctx, id.Host(q.Dnode))
 	case sql.ShowClusterVariables:
-		return resultOf(variablesPart(e.config.Shared)), nil
+		return ResultOf(variablesPart(e.config.Shared)), nil
 	case sql.ShowCreateTable, sql.ShowCreateStable, sql.ShowTags:
 		return e.showTable(ctx, s, q)
 	case sql.ShowCreateDatabase:
@@ -61,7 +61,7 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 	if err != nil {
 		return nil, err
 	}
-	return resultOf(p), nil
+	return ResultOf(p), nil
 }
 
 // showDatabases returns only names, because Grafana joins all columns of a row into one name.
@@ -70,7 +70,7 @@ func (e *Engine) showDatabases(s access.Session) *Result {
 	for _, db := range e.lister.Databases(s) {
 		t.AddRow(text(db.Name))
 	}
-	return resultOf(t)
+	return ResultOf(t)
 }
 
 func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, error) {
@@ -80,7 +80,7 @@ func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, 
 	}
 	t := route.NewPart(varchar("Database", 64), varchar("Create Database", 4096))
 	t.AddRow(text(db.Name), text(createDatabaseText(db)))
-	return resultOf(t), nil
+	return ResultOf(t), nil
 }
 
 func (e *Engine) showUsers(s access.Session) *Result {
@@ -89,7 +89,7 @@ func (e *Engine) showUsers(s access.Session) *Result {
 	for _, u := range e.visibleUsers(s) {
 		t.AddRow(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB), timeOrNull(u.Created), zeroOrOne(u.ImportUsers))
 	}
-	return resultOf(t)
+	return ResultOf(t)
 }
 
 var variableColumns = []sql.Column{varchar("name", 64), varchar("value", 256), varchar("scope", 8), varchar("info", 256)}
@@ -141,7 +141,7 @@ func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result,
 	if only != 0 && t.Rows == 0 {
 		return nil, &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf("dnode %d does not exist or did not answer: see SHOW DNODES", only)}
 	}
-	return resultOf(t), nil
+	return ResultOf(t), nil
 }
 
 // showTables lists the tables or super tables of a database that the user may see.
@@ -159,7 +159,7 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 	if q.Kind == sql.ShowStables {
 		groups = []id.Group{e.nearestGroup(db)} // every group has all of them
 	}
-	responses, err := e.fetchParts(ctx, r, groups)
+	responses, err := e.FetchParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
 	}
@@ -180,8 +180,8 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 			}
 		}
 	}
-	err = sortByName(ctx, all)
-	return resultOf(all), err
+	err = SortByName(ctx, all)
+	return ResultOf(all), err
 }
 
 // nearestGroup returns a vgroup of db that this host leads, or else the first one.

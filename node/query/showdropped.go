@@ -29,7 +29,7 @@ func (e *Engine) showDroppedDatabases(context.Context, Call, *sql.Show) (*Result
 	for _, t := range e.cluster.View().Trash {
 		list.AddRow(droppedRow(t.Name, "database", t.Grace)...)
 	}
-	return resultOf(list), nil
+	return ResultOf(list), nil
 }
 
 // showDroppedTables lists the trash of a database, sorted by name.
@@ -39,7 +39,7 @@ func (e *Engine) showDroppedTables(ctx context.Context, c Call, q *sql.Show) (*R
 		return nil, err
 	}
 	all := route.NewPart(droppedColumns...)
-	responses, err := e.fetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: c.Session.Zone}}, db.Groups)
+	responses, err := e.FetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: c.Session.Zone}}, db.Groups)
 	if err != nil {
 		return nil, err
 	}
@@ -54,8 +54,8 @@ func (e *Engine) showDroppedTables(ctx context.Context, c Call, q *sql.Show) (*R
 			}
 		}
 	}
-	err = sortByName(ctx, all)
-	return resultOf(all), err
+	err = SortByName(ctx, all)
+	return ResultOf(all), err
 }
 
 // droppedPart lists the trash of one vgroup.

@@ -34,13 +34,13 @@ func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe
 	for _, c := range schema.Tags {
 		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text("TAG"))
 	}
-	return resultOf(t), nil
+	return ResultOf(t), nil
 }
 
 // TableSchema returns the schema of a table and the precision of its database. It requires the same
 // right as DESCRIBE.
 func (e *Engine) TableSchema(ctx context.Context, s access.Session, name sql.TableName) (schema route.Schema, p sql.Precision, err error) {
-	ctx, cancel := e.withMaxWait(ctx)
+	ctx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
 	q := &sql.Describe{Table: name}
 	err = e.router.RetryOnReroute(ctx, func() error {
@@ -52,7 +52,7 @@ func (e *Engine) TableSchema(ctx context.Context, s access.Session, name sql.Tab
 			return err
 		}
 		p = db.Options.TimeUnit()
-		return withGate(ctx, e.describing, s, "table metadata queries", func() (err error) {
+		return access.WithGate(ctx, e.describing, s, "table metadata queries", func() (err error) {
 			schema, err = e.describedSchema(ctx, s, name)
 			return err
 		})
@@ -98,11 +98,11 @@ func (e *Engine) showTable(ctx context.Context, s access.Session, q *sql.Show) (
 		return nil, err
 	}
 	q.Table.Database = db.Name
-	p, err := e.fetchPart(ctx, &route.Request{Group: route.ShardOf(q.Table.Name, db.Groups), Database: db.Name, Time: sql.TimeContext{Zone: s.Zone}, Text: q.String(), Parsed: q})
+	p, err := e.FetchPart(ctx, &route.Request{Group: route.ShardOf(q.Table.Name, db.Groups), Database: db.Name, Time: sql.TimeContext{Zone: s.Zone}, Text: q.String(), Parsed: q})
 	if err != nil {
 		return nil, err
 	}
-	return resultOf(p), nil
+	return ResultOf(p), nil
 }
 
 // showTablePart is the leader's side of showTable. It answers from the catalog of v.

@@ -150,7 +150,7 @@ func newTestHostWith(t *testing.T, leader *testHost, options meta.Options) *test
 func checkResultsClosed(t *testing.T, e *Engine) {
 	t.Helper()
 	if open := e.queries.serve(queriesRequest{}); open.Rows > 0 {
-		t.Errorf("the results of these queries were not closed:\n%s", lines(resultOf(open)))
+		t.Errorf("the results of these queries were not closed:\n%s", lines(ResultOf(open)))
 	}
 }
 

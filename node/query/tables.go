@@ -33,7 +33,7 @@ import (
 // claim that nothing was run; route.UnknownIfPartial ensures that. No state outlives a request.
 
 // createOrDropTables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
-// to. A super table lives in every vgroup of its database; see define.
+// to. A super table lives in every vgroup of its database; see Define.
 func (e *Engine) createOrDropTables(ctx context.Context, s access.Session, parsed sql.Statement, m sql.TimeContext, text string) (*Result, error) {
 	if q, ok := parsed.(*sql.CreateTable); ok && len(q.Tags) > 0 {
 		return &Result{}, e.createStable(ctx, s, q)
@@ -64,7 +64,7 @@ func (e *Engine) createOrDropTables(ctx context.Context, s access.Session, parse
 		if drop, ok := parsed.(*sql.DropTable); ok {
 			err = e.dropTables(ctx, t, drop, r)
 		} else {
-			_, err = e.fetchParts(ctx, r, t.groups)
+			_, err = e.FetchParts(ctx, r, t.groups)
 		}
 		if err != nil {
 			return nil, route.UnknownIfPartial(i > 0, err)
@@ -90,7 +90,7 @@ func (e *Engine) dropTables(ctx context.Context, target ddlTarget, q *sql.DropTa
 	if err := e.dropGrants(ctx, target.db, q, r.Grace); err != nil {
 		return err
 	}
-	responses, err := e.fetchParts(ctx, r, target.groups)
+	responses, err := e.FetchParts(ctx, r, target.groups)
 	if err != nil {
 		return err
 	}
@@ -405,7 +405,7 @@ func (e *Engine) forwardToSuccessors(ctx context.Context, d *vgroupDDL) (*route.
 	if len(successors) > 0 {
 		rest.Text = rest.Parsed.String()
 	}
-	responses, err := e.fetchParts(ctx, &rest, successors)
+	responses, err := e.FetchParts(ctx, &rest, successors)
 	if err != nil {
 		return nil, route.UnknownIfPartial(found.Rows > 0, err)
 	}

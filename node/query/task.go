@@ -42,7 +42,7 @@ func (e *Engine) RunTask(ctx context.Context, s access.Session, text string, run
 		return nil, err
 	}
 	ctx = e.cpu.Begin(vnode.WithReadScope(ctx), s.Account())
-	waitCtx, cancel := e.withMaxWait(ctx)
+	waitCtx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
 	need := sql.Permission{Right: sql.RightDescribe}
 	s.Permit = e.access.NewPermit(s, need)
@@ -76,7 +76,7 @@ const taskRequest = access.RequestName("query")
 
 // retry calls lookUp with a time limit, and again after a split.
 func (t *Task) retry(ctx context.Context, lookUp func(context.Context) error) error {
-	ctx, cancel := t.engine.withMaxWait(ctx)
+	ctx, cancel := t.engine.WithMaxWait(ctx)
 	defer cancel()
 	return t.engine.router.RetryOnReroute(ctx, func() error { return lookUp(ctx) })
 }
@@ -103,7 +103,7 @@ func (t *Task) listSuperTables(ctx context.Context) error {
 // that this host leads. The request's read barrier there then covers the list, the schemas and the rows.
 func (t *Task) Schema(ctx context.Context, superTable string) (schema route.Schema, err error) {
 	err = t.retry(ctx, func(ctx context.Context) error {
-		return withGate(ctx, t.engine.describing, t.session, "table metadata queries", func() error {
+		return access.WithGate(ctx, t.engine.describing, t.session, "table metadata queries", func() error {
 			db, err := t.engine.router.Database(ctx, t.session.Database)
 			if err == nil {
 				schema, err = t.engine.router.FetchSchema(ctx, db, t.engine.nearestGroup(db), superTable)

@@ -36,33 +36,6 @@ import (
 //	super table       have the mnode apply the statement in all vgroups, or in none
 //	the name is used  copy the rows to the object that has the name (undropmerge.go)
 
-// Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
-func (e *Engine) Grace() meta.Grace {
-	if e.config.DropGrace == 0 {
-		return meta.Grace{}
-	}
-	return e.graceOf(e.config.DropGrace)
-}
-
-// graceOf returns a grace period that begins at the last trusted time, which is normally now.
-// If the clock has jumped ahead and the jump is not yet confirmed, the period is longer by the
-// jump. Otherwise, confirming a jump of a week would end a period of one day at once.
-func (e *Engine) graceOf(length time.Duration) meta.Grace {
-	jump, trusted := e.config.GraceClock()
-	start := trusted.Time()
-	return meta.Grace{Dropped: start.UnixMilli(), Until: start.Add(jump + length).UnixMilli()}
-}
-
-// undropOrPurgeOp returns the operation that carries out u in a vgroup. For a super table, n is the
-// mnode's number for the statement, by which a vgroup detects duplicates. Otherwise it is zero.
-func undropOrPurgeOp(u sql.UndropOrPurge, n op.Numbered) op.Op {
-	change := op.Undrop{Name: u.Object.Name, Dropped: u.ID, Numbered: n}
-	if u.Purge {
-		return op.Purge(change)
-	}
-	return change
-}
-
 // matchesDropped reports whether u can refer to the object with this name and drop time.
 func matchesDropped(u sql.UndropOrPurge, name string, dropped int64) bool {
 	return name == cmp.Or(u.Object.Name, u.Object.Database) && (u.ID == 0 || u.ID == dropped)
@@ -128,15 +101,15 @@ func unfinishedError(cause error, state string) error {
 // The next request changes the table, or reports a super table, which is then left to the mnode.
 func (e *Engine) undropOrPurgeTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
 	if u.ID == 0 {
-		p, err := e.fetchPart(ctx, e.trashRequest(db, u))
+		p, err := e.FetchPart(ctx, e.trashRequest(db, u))
 		if err != nil {
 			return 0, err
 		}
 		u.ID = trashIDOf(p)
 	}
-	p, err := e.fetchPart(ctx, e.trashRequest(db, u))
+	p, err := e.FetchPart(ctx, e.trashRequest(db, u))
 	if err == nil && p.Super {
-		err = e.define(ctx, db, command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())})
+		err = e.Define(ctx, db, command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())})
 	}
 	return u.ID, err
 }
@@ -217,7 +190,7 @@ func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route
 				return nil, err
 			}
 		}
-		_, err = v.Write(ctx, op.Statement{ID: r.ID, Op: undropOrPurgeOp(u, op.Numbered{})})
+		_, err = v.Write(ctx, op.Statement{ID: r.ID, Op: UndropOrPurgeOp(u, op.Numbered{})})
 	}
 	return p, err
 }
@@ -251,4 +224,37 @@ func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 		return e.purgeDelete(ctx, sql.Undelete{Table: d.Object, ID: d.ID, Purge: true})
 	}
 	return e.undropOrPurge(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
+}
+
+// RestoreGrants restores the saved grants of a table that a pipe has undropped. dropped is its id in the trash.
+func (e *Engine) RestoreGrants(ctx context.Context, database, table string, dropped int64) error {
+	db, _ := e.cluster.View().Database(database)
+	return e.releaseGrants(ctx, db, sql.UndropOrPurge{Dropped: sql.Dropped{Object: sql.TableName{Name: table}, ID: dropped}})
+}
+
+// releaseGrants restores or discards the saved grants of a table after its UNDROP or PURGE.
+func (e *Engine) releaseGrants(ctx context.Context, db meta.Database, u sql.UndropOrPurge) error {
+	c := command.ReleaseGrants{Database: db.Name, Table: u.Object.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
+	found := false
+	for _, s := range e.cluster.View().SavedGrants {
+		if !s.EndedBy(db, c.Table, c.Dropped) {
+			continue
+		}
+		found = true
+		if u.Purge || s.Table == c.Table {
+			continue
+		}
+		// A child table stays in the trash if another table has its name.
+		stable, _, err := e.router.CurrentSuperTable(ctx, db.Name, s.Table)
+		if err != nil {
+			return err
+		}
+		if stable != c.Table {
+			c.Except = append(c.Except, s.Table)
+		}
+	}
+	if !found {
+		return nil
+	}
+	return e.cluster.Exec(ctx, c)
 }

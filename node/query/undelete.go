@@ -16,7 +16,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -30,23 +29,6 @@ import (
 // This file runs SHOW DELETES, UNDELETE and PURGE DELETE. Each vgroup records its part of a DELETE under
 // the same ID. The coordinator merges their lists, and then sends each leader idempotent requests
 // (vnode/undelete.go). No job is stored: after a failure, the user repeats the statement.
-
-// deleteGrace returns the grace period of a DELETE that starts now, or zero if it cannot be undone.
-// Its start becomes the ID of the DELETE. Clocks can repeat a time, so Apply adjusts it for a single
-// table, and superTableDeleteID for a super table.
-func (e *Engine) deleteGrace() meta.Grace {
-	if e.config.DropGrace == 0 || !e.cluster.View().Level.Has(level.Second) {
-		return meta.Grace{}
-	}
-	return e.Grace()
-}
-
-// superTableDeleteID replaces the milliseconds of a start time with the last digits of the statement's
-// definition number. All vgroups get the same ID, and any 1,000 consecutive definitions get different ones.
-func superTableDeleteID(startMillis int64, definition uint64) int64 {
-	const millisPerSecond = 1000
-	return startMillis - (startMillis-int64(definition))%millisPerSecond // never after the start
-}
 
 // methodDeletes lists, undoes or purges the deletions of a vgroup, on its leader.
 const methodDeletes rpc.JSON[deletesRequest, deletesResponse] = "query.deletes"
@@ -90,7 +72,7 @@ func newestDeletes(list []apply.Deletion) []apply.Deletion {
 
 // askDeletes runs r on the leader of g. It tries the local replica first.
 func (e *Engine) askDeletes(ctx context.Context, g id.Group, r deletesRequest) (deletesResponse, error) {
-	ctx, cancel := e.withMaxWait(ctx)
+	ctx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
 	return route.LocalFirst(
 		func() (deletesResponse, error) { return e.serveDeletes(ctx, g, r) },
@@ -131,8 +113,8 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 		if err := e.guardUndelete(ctx, v, list[0]); err != nil {
 			return out, err
 		}
-		err = withGate(ctx, e.undeleting, access.Session{User: forwardedAccount + rpc.WriterOf(ctx)}, "UNDELETE statements", func() (err error) {
-			out, err = retryOnSchemaChange(func() (deletesResponse, error) { return undeletePage(ctx, v, list[0], r.Progress) })
+		err = access.WithGate(ctx, e.undeleting, access.Session{User: forwardedAccount + rpc.WriterOf(ctx)}, "UNDELETE statements", func() (err error) {
+			out, err = RetryOnSchemaChange(func() (deletesResponse, error) { return undeletePage(ctx, v, list[0], r.Progress) })
 			return err
 		})
 	case r.Action == markUndone:
@@ -206,7 +188,7 @@ func (e *Engine) showDeletes(ctx context.Context, c Call, q *sql.Show) (*Result,
 
 // findDelete sets q.ID if it is zero, and returns the vgroups that the DELETE has affected.
 func (e *Engine) findDelete(ctx context.Context, q *sql.Undelete) ([]id.Group, error) {
-	ctx, cancel := e.withMaxWait(ctx)
+	ctx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
 	view, err := e.cluster.Refresh(ctx)
 	if err != nil {
@@ -258,17 +240,6 @@ func (e *Engine) purgeDelete(ctx context.Context, q sql.Undelete) error {
 	})
 }
 
-// runCopy runs a long statement that copies rows, and returns the number that work has counted. SHOW QUERIES
-// has that number in rows_read, and KILL QUERY cancels work. queryTimeout does not apply.
-// work is called again if a split replaces the vgroups.
-func (e *Engine) runCopy(ctx context.Context, s access.Session, q sql.Statement, work func(context.Context, *atomic.Int64) error) (rows int64, _ error) {
-	running := e.queries.begin(ctx, s, q.String(), nil, nil)
-	defer running.end()
-	defer context.AfterFunc(ctx, func() { running.cancel(context.Cause(ctx)) })()
-	err := e.router.RetryOnReroute(running.ctx, func() error { return work(running.ctx, &running.rowsRead) })
-	return running.rowsRead.Load(), causeOr(running.ctx, err)
-}
-
 // runUndelete runs UNDELETE or PURGE DELETE.
 func (e *Engine) runUndelete(ctx context.Context, c Call, statement *sql.Undelete) (*Result, error) {
 	s, q := c.Session, *statement
@@ -278,7 +249,7 @@ func (e *Engine) runUndelete(ctx context.Context, c Call, statement *sql.Undelet
 		return &Result{}, e.purgeDelete(ctx, q)
 	}
 	var started bool
-	rows, err := e.runCopy(ctx, s, &q, func(ctx context.Context, restored *atomic.Int64) error {
+	rows, err := e.RunCopy(ctx, s, &q, func(ctx context.Context, restored *atomic.Int64) error {
 		groups, err := e.findDelete(ctx, &q)
 		if err != nil {
 			return err
@@ -334,7 +305,7 @@ func (e *Engine) undelete(ctx context.Context, c Call, groups []id.Group, q sql.
 // mergeUndeleted restores deleted rows from the trash. It needs the rights of UNDROP, because the new
 // tables may have other readers.
 func (e *Engine) mergeUndeleted(ctx context.Context, s access.Session, q sql.Undelete, frame []byte) (format.Report, error) {
-	waitCtx, cancel := e.withMaxWait(ctx)
+	waitCtx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
 	undrop := sql.UndropOrPurge{Dropped: sql.Dropped{Object: q.Table}}
 	if err := e.access.Allow(waitCtx, s, &q, undrop.Permissions()...); err != nil {

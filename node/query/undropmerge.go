@@ -65,7 +65,7 @@ type trashMerge struct {
 func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.UndropOrPurge, refusal error) (*Result, error) {
 	s.Database, s.ExactDatabase = s.DatabaseOf(u.Object), true
 	m := &trashMerge{Engine: e, session: s, undrop: u}
-	_, err := e.runCopy(ctx, s, &u, func(ctx context.Context, copied *atomic.Int64) error {
+	_, err := e.RunCopy(ctx, s, &u, func(ctx context.Context, copied *atomic.Int64) error {
 		m.copied = copied
 		return m.run(ctx)
 	})
@@ -150,7 +150,7 @@ func (m *trashMerge) freeze(r meta.Rollup, sources ...rollupSource) (*sql.Create
 func (m *trashMerge) run(ctx context.Context) error {
 	m.report = format.Report{}
 	m.sources = map[uint64][]rollupSource{}
-	waitCtx, cancel := m.withMaxWait(ctx)
+	waitCtx, cancel := m.WithMaxWait(ctx)
 	defer cancel()
 	_, err := m.cluster.Refresh(waitCtx) // the grants may have been saved a moment ago, through another host
 	if err != nil {
@@ -180,7 +180,7 @@ func (m *trashMerge) mergeTable(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, cancel := m.withMaxWait(ctx)
+	ctx, cancel := m.WithMaxWait(ctx)
 	defer cancel()
 	return m.releaseGrants(ctx, m.to, m.undrop)
 }
@@ -201,7 +201,7 @@ func (m *trashMerge) mergeDatabase(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, cancel := m.withMaxWait(ctx)
+	ctx, cancel := m.WithMaxWait(ctx)
 	defer cancel()
 	for _, saved := range m.savedGrants(m.cluster.View()) {
 		if err := m.cluster.Exec(ctx, command.GrantRights{User: saved.User, Grant: saved.Grant}); err != nil {
@@ -250,7 +250,7 @@ func (m *trashMerge) checkDatabase(view *meta.View) error {
 
 func (m *trashMerge) copyGroup(ctx context.Context, g id.Group) error {
 	for next := (&vnode.TrashCursor{}); next != nil; {
-		err := withGate(ctx, m.merging, m.session, "UNDROP statements", func() (err error) {
+		err := access.WithGate(ctx, m.merging, m.session, "UNDROP statements", func() (err error) {
 			next, err = m.copyPage(ctx, g, *next)
 			return err
 		})
@@ -283,7 +283,7 @@ func (m *trashMerge) copyPage(ctx context.Context, g id.Group, from vnode.TrashC
 
 // fetchPage checks that the merge may continue, and reads a page from the leader of g.
 func (m *trashMerge) fetchPage(ctx context.Context, g id.Group, from vnode.TrashCursor) (page trashPage, _ error) {
-	ctx, cancel := m.withMaxWait(ctx)
+	ctx, cancel := m.WithMaxWait(ctx)
 	defer cancel()
 	// READONLY refuses the added permission.
 	needs := append(m.undrop.Permissions(), sql.Permission{Right: sql.RightWrite, On: sql.TableName{Database: m.to.Name}})

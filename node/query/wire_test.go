@@ -10,7 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -56,7 +55,7 @@ func TestOptionsOfABackup(t *testing.T) {
 		return databaseOptions(q, q.Options)
 	}
 	want := parse(all)
-	if got := parse("CREATE DATABASE d " + backup.OptionsText(want)); !reflect.DeepEqual(got, want) {
+	if got := parse("CREATE DATABASE d " + meta.OptionsText(want)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
