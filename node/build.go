@@ -50,6 +50,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
+	"github.com/tarbitrator/tarbitrator/node/undo"
 )
 
 // This file creates the components of a Node and connects them to each other, from the bottom up:
@@ -232,7 +233,6 @@ func (n *Node) buildServices() error {
 	}
 	n.buildEngine(cluster, query.Config{
 		Pipes:      n.streams,
-		AnyVnode:   cluster.AnyVnode,
 		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,
 		GraceClock: n.graceClock,
@@ -277,20 +277,23 @@ func (n *Node) buildEngine(cluster queryCluster, config query.Config) {
 		},
 	}, cluster, n.router, n.access, n.log)
 	n.engine = query.New(c, cluster, query.Services{
-		Router: n.router, Access: n.access, Writer: n.ingest, Backups: n.backups, Senders: n.senders, Memory: n.memory, Statements: statements,
+		Router: n.router, Access: n.access, Writer: n.ingest, Senders: n.senders, Memory: n.memory, Statements: statements,
 	}, n.log)
 	n.rollups = rollup.New(rollup.Config{
 		Host: cluster, Engine: n.engine, Router: n.router, Access: n.access, Writer: n.ingest, Attempts: n.attempts,
 		Now: n.clock.Now, Zone: c.Zone, MaxWait: c.MaxWait, Log: n.log,
 	})
+	n.undo = undo.New(undo.Config{Host: cluster, Engine: n.engine, Router: n.router, Access: n.access, Backups: n.backups})
 	handlers := n.engine.Handlers()
+	maps.Copy(handlers, n.backups.Handlers())
+	maps.Copy(handlers, n.undo.Handlers())
 	maps.Copy(handlers, n.rollups.Handlers())
 	for method, h := range handlers {
 		n.host.Handle(method, h)
 	}
 }
 
-// newPurger returns the task that empties the trash. n.engine must exist.
+// newPurger returns the task that empties the trash. n.undo must exist.
 func (n *Node) newPurger() *disk.Purger {
 	recovered := func() bool {
 		_, survived := n.record.Recovery()
@@ -298,7 +301,7 @@ func (n *Node) newPurger() *disk.Purger {
 	}
 	trash := &disk.Trash{Space: n.space, Host: vnodeHost{n.host}, Groups: n.groups, Recovered: recovered, Started: n.startTime}
 	return &disk.Purger{
-		Now: n.clockGuard.Now, Trash: trash.List, Shortage: n.space.TrashShortage, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace,
+		Now: n.clockGuard.Now, Trash: trash.List, Shortage: n.space.TrashShortage, Purge: n.undo.Purge, Log: n.log, DropGrace: n.config.DropGrace,
 	}
 }
 

@@ -46,6 +46,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/node/split"
+	"github.com/tarbitrator/tarbitrator/node/undo"
 )
 
 // This file is the life cycle of a data host. runNode calls open (ports, data directory and WAL),
@@ -120,6 +121,7 @@ type Node struct {
 	attempts    *attempt.Tracker // of stored jobs
 	streams     *pipes.Streams   // replication to other clusters
 	rollups     *rollup.Service
+	undo        *undo.Service
 	retention   *pipes.Retention
 	lateDrops   *pipes.LateDrops
 	server      *api.Server

@@ -29,7 +29,7 @@ import (
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{vnodeHost{n.host}, n}
 	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
-	grants := &pipes.GrantUpdater{Host: h, RestoreGrants: n.engine.RestoreGrants, Log: n.log}
+	grants := &pipes.GrantUpdater{Host: h, RestoreGrants: n.undo.RestoreGrants, Log: n.log}
 	n.host.Handle(pipes.MethodReport.Serve(n.streams.Serve))
 	for _, method := range []string{replication.MethodCheckpoint, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {

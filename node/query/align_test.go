@@ -107,6 +107,7 @@ type alignCase struct {
 	before, missed string // all vgroups have applied before, and only one has applied missed
 	lost           bool   // missed has left no trace, unless the database has a pipe
 	after          string // runs after the alignment
+	emptyTrash     bool   // at the end
 	query, want    string
 }
 
@@ -127,18 +128,30 @@ func TestAlignStables(t *testing.T) {
 		},
 		{missed: alignDrop, lost: true},
 		{missed: alignRecreate, query: "SELECT * FROM st"},
-		{missed: alignRecreate, after: "PURGE STABLE st", query: "SHOW DROPPED TABLES"},
+		{missed: alignRecreate, after: "PURGE STABLE st", emptyTrash: true},
 		{grace: time.Hour, missed: alignDrop, after: alignUndrop, query: alignSum, want: "3"},
 		{grace: time.Hour, missed: alignRecreate, query: "SELECT * FROM st"},
 		{grace: time.Hour, missed: alignRecreate + "; " + alignDrop, query: "SHOW STABLES"},
 		{grace: time.Hour, before: alignDrop, missed: alignUndrop, query: alignSum, want: "3"},
 		{grace: time.Hour, before: alignDrop, missed: alignUndrop + "; ALTER STABLE st DROP COLUMN s; " + alignDrop, after: alignUndrop, query: alignSum, want: "3"},
-		{grace: time.Hour, before: alignDrop, missed: "PURGE STABLE st", after: "PURGE STABLE st", query: "SHOW DROPPED TABLES"},
+		{grace: time.Hour, before: alignDrop, missed: "PURGE STABLE st", after: "PURGE STABLE st", emptyTrash: true},
 	} {
 		for _, piped := range []bool{false, true} {
 			for _, behind := range []id.Group{2, 3} {
 				t.Run(fmt.Sprint(c.missed, c.grace, piped, behind), func(t *testing.T) { c.run(t, piped, behind) })
 			}
+		}
+	}
+}
+
+// defineAll runs statements as definitions. The engine would consult the vgroup that is behind.
+func (s *alignHost) defineAll(t *testing.T, ahead id.Group, statements string) {
+	for text := range strings.SplitSeq(statements, "; ") {
+		if strings.HasPrefix(text, "UNDROP") || strings.HasPrefix(text, "PURGE") {
+			text += fmt.Sprint(" ID ", s.groups[ahead].v.Trashed()[0].Dropped)
+		}
+		if err := s.Define(t.Context(), command.Define{Text: meta.SQL(text), Grace: s.engine.Grace()}); err != nil {
+			t.Fatal(err)
 		}
 	}
 }
@@ -152,14 +165,7 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 		}
 	}
 	s.behind = behind
-	for text := range strings.SplitSeq(c.missed, "; ") { // the engine would consult the vgroup that is behind
-		if strings.HasPrefix(text, "UNDROP") || strings.HasPrefix(text, "PURGE") {
-			text += fmt.Sprint(" ID ", s.groups[ahead].v.Trashed()[0].Dropped)
-		}
-		if err := s.Define(t.Context(), command.Define{Text: meta.SQL(text), Grace: s.engine.Grace()}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	s.defineAll(t, ahead, c.missed)
 	want, kept := s.stables(ahead)
 	if live, trash := s.stables(behind); live == want && trash == kept {
 		t.Fatal("the vgroups agree before the alignment")
@@ -183,7 +189,7 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 	s.calls = -1
 	s.checkAligned(t, want, kept)
 	if c.after != "" {
-		s.mustRun(t, c.after)
+		s.defineAll(t, ahead, c.after)
 	}
 	want, kept = s.stables(ahead)
 	for _, body := range s.sent { // delayed duplicates
@@ -191,6 +197,11 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 			if _, err := s.engine.Handlers()[string(methodAlign)](t.Context(), id.UUID{}, g, body); err != nil {
 				t.Fatal(err)
 			}
+		}
+	}
+	for g, r := range s.groups {
+		if c.emptyTrash && len(r.v.Trashed()) > 0 {
+			t.Errorf("the trash of vgroup %d is not empty", g)
 		}
 	}
 	if s.checkAligned(t, want, kept); c.query == "" {

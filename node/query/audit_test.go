@@ -134,7 +134,7 @@ func TestAuditNamesTablesThatARestoreCreates(t *testing.T) {
 		table.Rows = sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeInt, Length: 4}}, 0)
 		frame, err := format.Pack([]format.Table{table})
 		if err == nil {
-			_, err = e.backups.Restore(t.Context(), access.Session{User: "joe"}, backup.RestoreRequest{Database: "d", Frame: frame.Append(nil)})
+			_, err = backupsOf(e).Restore(t.Context(), access.Session{User: "joe"}, backup.RestoreRequest{Database: "d", Frame: frame.Append(nil)})
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -153,7 +153,7 @@ func TestAuditOmitsInvalidNamesOfARestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = e.backups.Restore(t.Context(), access.Session{User: "joe"}, backup.RestoreRequest{Database: "d", Frame: frame.Append(nil)})
+	_, err = backupsOf(e).Restore(t.Context(), access.Session{User: "joe"}, backup.RestoreRequest{Database: "d", Frame: frame.Append(nil)})
 	if err == nil || strings.Contains(log.String(), "objects=") {
 		t.Errorf("got %v, want a refusal and no table in:\n%s", err, log)
 	}

@@ -6,7 +6,8 @@
 // a partial result, called a part. Functions such as showPart and tablesPart run on the leader.
 //
 // The Engine is given the [Services] that it shares with other endpoints: node/route reaches the
-// leaders, node/access checks rights, node/ingest runs INSERT, and node/backup serves backups.
+// leaders, node/access checks rights, and node/ingest runs INSERT. Features such as node/undo and
+// node/rollup add their statements with [Handle].
 //
 // The package stores nothing durably. Replicated state lives in mnode and vnode, and node/host
 // provides access to both.

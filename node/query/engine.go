@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"runtime"
 	"sync"
 	"time"
@@ -18,7 +17,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/attempt"
-	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -28,7 +26,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/senders"
 	"github.com/tarbitrator/tarbitrator/outcome"
-	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // This file defines the Engine, of which a host has one, and the path that every statement takes:
@@ -78,8 +75,6 @@ type Config struct {
 	// Reserve sets aside catalog memory for tables in vgroup g, or in all vgroups of its database,
 	// until release is called. Default: no limit.
 	Reserve func(g id.Group, bytes int64, allGroups bool) (release func(), err error)
-	// AnyVnode is Cluster.Vnode, but includes dropped databases. Default: Cluster.Vnode.
-	AnyVnode func(id.Group) (*vnode.Vnode, bool)
 	// Pipes serves the statements about replication streams. It has no default.
 	Pipes Pipes
 	// Attempts records the work on definitions that have a job ID. It has no default.
@@ -107,7 +102,6 @@ type Services struct {
 	Router     *route.Router
 	Access     *access.Controller
 	Writer     *ingest.Writer
-	Backups    *backup.Service // its Config.Extend is Engine.ExtendSchemas
 	Senders    *senders.Table
 	Memory     *memory.Budget // of Config.Memory bytes
 	Statements *memory.Gate   // bytes of memory for parsing statements
@@ -121,7 +115,6 @@ type Engine struct {
 	router  *route.Router
 	access  *access.Controller
 	writer  *ingest.Writer
-	backups *backup.Service
 	lister  *show.Lister
 	memory  *memory.Budget // for the data that statements read and return
 	cpu     *cpu.Scheduler
@@ -132,8 +125,6 @@ type Engine struct {
 	describing *memory.Gate // statements that build the definition of a table, up to 2 MiB each
 	listing    *memory.Gate // SHOW SENDERS and SHOW STREAMS, up to 2 MiB for each host
 	forwarding *memory.Gate // requests of queries to other hosts
-	undeleting *memory.Gate // pages of UNDELETE, a few MiB each
-	merging    *memory.Gate // pages of an UNDROP that merges, likewise
 
 	queries     *queryRegistry
 	deletePlans deletePlanCache
@@ -149,22 +140,17 @@ func New(config Config, cluster Cluster, s Services, log *slog.Logger) *Engine {
 	if config.GraceClock == nil {
 		config.GraceClock = func() (time.Duration, hlc.Timestamp) { return 0, hlc.At(time.Now()) }
 	}
-	if config.AnyVnode == nil {
-		config.AnyVnode = cluster.Vnode
-	}
 	if config.DiskUsage == nil {
 		config.DiskUsage = func() *disk.Usage { return nil }
 	}
 	e := &Engine{
 		config: config, cluster: cluster, log: log,
-		router: s.Router, access: s.Access, writer: s.Writer, backups: s.Backups,
+		router: s.Router, access: s.Access, writer: s.Writer,
 		memory: s.Memory, statements: s.Statements,
 		hashing:    memory.NewGate(2),
 		describing: memory.NewGate(64),
 		listing:    memory.NewGate(4),
 		forwarding: memory.NewGate(maxForwardedReads),
-		undeleting: memory.NewGate(2),
-		merging:    memory.NewGate(2),
 		cpu:        cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
 
 		handlers:     map[statementKind]handler{},
@@ -175,18 +161,11 @@ func New(config Config, cluster Cluster, s Services, log *slog.Logger) *Engine {
 		Listing: e.listing, DiskUsage: config.DiskUsage, Log: log,
 	})
 	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}
-	Handle(e, &sql.UndropOrPurge{}, e.runUndrop)
-	Handle(e, &sql.Undelete{}, e.runUndelete)
-	Handle(e, &sql.Show{Kind: sql.ShowDeletes}, e.showDeletes)
-	Handle(e, &sql.Show{Kind: sql.ShowDroppedDatabases}, e.showDroppedDatabases)
-	Handle(e, &sql.Show{Kind: sql.ShowDroppedTables}, e.showDroppedTables)
-	HandlePart(e, &sql.Show{Kind: sql.ShowDroppedTables}, droppedPart)
-	HandlePart(e, &sql.UndropOrPurge{}, e.undropOrPurgePart)
 	return e
 }
 
 // Handlers returns the handlers for RPCs from other hosts, by method name: those of the Engine, and
-// those of its writer, router and backup service.
+// those of its writer and router.
 func (e *Engine) Handlers() rpc.Handlers {
 	handlers := rpc.Handlers{
 		route.MethodPart: route.PartHandler(func(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
@@ -206,14 +185,11 @@ func (e *Engine) Handlers() rpc.Handlers {
 		route.MethodSuperTable:       route.PartHandler(e.router.HandleSuperTable),
 		route.MethodMissing:          route.PartHandler(e.router.HandleMissing),
 		route.MethodWritable:         route.PartHandler(e.router.HandleWritable),
-		string(methodDeletes):        route.PartHandler(e.handleDeletes),
 	}
-	handlers.Add(methodReadTrash.Serve(e.serveTrashPage))
 	handlers.Add(methodAlign.Serve(e.handleAlign))
 	for _, method := range []string{route.MethodPart, route.MethodPage} {
 		handlers[method+rpc.Resent] = restricted(handlers[method])
 	}
-	maps.Copy(handlers, e.backups.Handlers())
 	return handlers
 }
 

@@ -1,22 +1,21 @@
 package query
 
 import (
-	"context"
 	"log/slog"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/senders"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // newEngine returns an Engine with Services of its own, assembled as in node/build.go. Its table of
 // senders knows no other host.
-func newEngine(config Config, cluster Cluster, log *slog.Logger) (e *Engine) {
+func newEngine(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	c := config.WithDefaults()
 	s := Services{
 		Router:     route.New(cluster, c.Zone, c.Boot),
@@ -28,9 +27,13 @@ func newEngine(config Config, cluster Cluster, log *slog.Logger) (e *Engine) {
 	s.Writer = ingest.New(ingest.Config{
 		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: s.Senders, Statements: s.Statements, MaxWait: c.MaxWait,
 	})
-	extend := func(ctx context.Context, session access.Session, steps []sql.Statement) error {
-		return e.ExtendSchemas(ctx, session, steps)
-	}
-	s.Backups = backup.New(backup.Config{MaxWait: c.MaxWait, Memory: s.Memory, MaxFrameBytes: c.Memory / 2, Extend: extend}, cluster, s.Router, s.Access, log)
 	return New(c, cluster, s, log)
 }
+
+// backupsOf returns a backup service on the host of e.
+func backupsOf(e *Engine) *backup.Service {
+	c := backup.Config{MaxWait: e.config.MaxWait, Memory: e.memory, MaxFrameBytes: e.config.Memory / 2, Extend: e.ExtendSchemas}
+	return backup.New(c, e.cluster, e.router, e.access, e.log)
+}
+
+func (*testHost) Overview() status.Overview { return status.Overview{} }

@@ -59,7 +59,7 @@ var forbiddenDeps = map[string][]string{
 	"mnode":          {module + "vnode"},
 	"node/route":     {module + "node/host"},
 	"node/backup":    {module + "node/host"},
-	"node/query":     {module + "node/host"},
+	"node/query":     {module + "node/host", module + "node/backup"},
 	"consensus/peer": {module + "consensus"},
 	"client":         {module},
 	"balance":        {module + "internal/wal", module + "vnode/store", module + "internal/sql", module + "internal/conf"},

@@ -14,7 +14,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -98,7 +97,6 @@ func newQueryEngine(c query.Config, cluster query.Cluster) *query.Engine {
 	s.Writer = ingest.New(ingest.Config{
 		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: s.Senders, Statements: s.Statements, MaxWait: c.MaxWait,
 	})
-	s.Backups = backup.New(backup.Config{MaxWait: c.MaxWait, Memory: s.Memory}, cluster, s.Router, s.Access, log)
 	return query.New(c, cluster, s, log)
 }
 

@@ -1,4 +1,4 @@
-package query
+package undo
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -49,41 +50,41 @@ func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 }
 
 // runUndrop runs UNDROP or PURGE. It merges the rows if the object cannot simply leave the trash.
-func (e *Engine) runUndrop(ctx context.Context, c Call, u *sql.UndropOrPurge) (*Result, error) {
+func (svc *Service) runUndrop(ctx context.Context, c query.Call, u *sql.UndropOrPurge) (*query.Result, error) {
 	ctx = rpc.WithWriter(ctx, c.View, c.Session.User)
 	var err error
 	if copiesTable := u.As != "" && u.Object.Name != ""; !copiesTable {
-		waitCtx, cancel := e.WithSchemaWait(ctx)
+		waitCtx, cancel := svc.Engine.WithSchemaWait(ctx)
 		defer cancel()
-		err = e.router.RetryOnReroute(waitCtx, func() error { return e.undropOrPurge(waitCtx, c.Session, *u) })
-		if !e.mayMerge(u, err) {
-			return &Result{}, err
+		err = svc.Router.RetryOnReroute(waitCtx, func() error { return svc.undropOrPurge(waitCtx, c.Session, *u) })
+		if !svc.mayMerge(u, err) {
+			return &query.Result{}, err
 		}
 	}
 	c.Release() // a merge runs statements of its own
-	return e.undropMerge(ctx, c.Session, *u, err)
+	return svc.undropMerge(ctx, c.Session, *u, err)
 }
 
 // undropOrPurge runs UNDROP or PURGE of a database or table. For a table, it then restores or discards
 // the grants that were saved at the drop.
-func (e *Engine) undropOrPurge(ctx context.Context, s access.Session, u sql.UndropOrPurge) error {
+func (svc *Service) undropOrPurge(ctx context.Context, s access.Session, u sql.UndropOrPurge) error {
 	if u.Object.Name == "" {
-		return e.undropOrPurgeDatabase(ctx, u)
+		return svc.undropOrPurgeDatabase(ctx, u)
 	}
 	if !u.Purge { // the grants may have been saved a moment ago, through another host
-		if _, err := e.cluster.Refresh(ctx); err != nil {
+		if _, err := svc.Host.Refresh(ctx); err != nil {
 			return err
 		}
 	}
-	db, err := e.router.Database(ctx, s.DatabaseOf(u.Object))
+	db, err := svc.Router.Database(ctx, s.DatabaseOf(u.Object))
 	if err != nil {
 		return err
 	}
-	if u.ID, err = e.undropOrPurgeTable(ctx, s, db, u); err != nil {
+	if u.ID, err = svc.undropOrPurgeTable(ctx, s, db, u); err != nil {
 		return err
 	}
 	// After PURGE, a failure is harmless: the leftover grants can never be restored.
-	if err := e.releaseGrants(ctx, db, u); err != nil && !u.Purge {
+	if err := svc.releaseGrants(ctx, db, u); err != nil && !u.Purge {
 		return unfinishedError(err, "the table was restored, but its grants may be missing: check SHOW GRANTS")
 	}
 	return nil
@@ -99,31 +100,31 @@ func unfinishedError(cause error, state string) error {
 // If u has no id, a first request only looks it up. One request could not do both: if its response
 // were lost, the retry would find the table gone from the trash, and could not return the id.
 // The next request changes the table, or reports a super table, which is then left to the mnode.
-func (e *Engine) undropOrPurgeTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
+func (svc *Service) undropOrPurgeTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
 	if u.ID == 0 {
-		p, err := e.FetchPart(ctx, e.trashRequest(db, u))
+		p, err := svc.Engine.FetchPart(ctx, svc.trashRequest(db, u))
 		if err != nil {
 			return 0, err
 		}
 		u.ID = trashIDOf(p)
 	}
-	p, err := e.FetchPart(ctx, e.trashRequest(db, u))
+	p, err := svc.Engine.FetchPart(ctx, svc.trashRequest(db, u))
 	if err == nil && p.Super {
-		err = e.Define(ctx, db, command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())})
+		err = svc.Engine.Define(ctx, db, command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())})
 	}
 	return u.ID, err
 }
 
 // trashRequest addresses the statement to the vgroup that the dropped name hashes to.
-func (e *Engine) trashRequest(db meta.Database, u sql.UndropOrPurge) *route.Request {
+func (svc *Service) trashRequest(db meta.Database, u sql.UndropOrPurge) *route.Request {
 	return &route.Request{
-		Group: route.ShardOf(u.Object.Name, db.Groups), ID: e.router.AllocateIDs(1), Database: db.Name, Time: sql.TimeContext{Zone: e.config.Zone}, Text: u.String(), Parsed: &u,
+		Group: route.ShardOf(u.Object.Name, db.Groups), ID: svc.Router.AllocateIDs(1), Database: db.Name, Time: sql.TimeContext{Zone: time.UTC}, Text: u.String(), Parsed: &u,
 	}
 }
 
 // undropOrPurgeDatabase undrops or purges a database. u must match exactly one in the trash.
-func (e *Engine) undropOrPurgeDatabase(ctx context.Context, u sql.UndropOrPurge) error {
-	v, err := e.cluster.Refresh(ctx)
+func (svc *Service) undropOrPurgeDatabase(ctx context.Context, u sql.UndropOrPurge) error {
+	v, err := svc.Host.Refresh(ctx)
 	if err != nil {
 		return err
 	}
@@ -139,9 +140,9 @@ func (e *Engine) undropOrPurgeDatabase(ctx context.Context, u sql.UndropOrPurge)
 	case len(found) > 1:
 		return ambiguousError(u, "DATABASES", len(found), found[len(found)-1])
 	case u.Purge:
-		return e.cluster.Exec(ctx, command.PurgeDatabase{Name: name, Dropped: found[0]})
+		return svc.Host.Exec(ctx, command.PurgeDatabase{Name: name, Dropped: found[0]})
 	default:
-		return e.cluster.Exec(ctx, command.UndropDatabase{Name: name, Dropped: found[0], As: cmp.Or(u.As, name)})
+		return svc.Host.Exec(ctx, command.UndropDatabase{Name: name, Dropped: found[0], As: cmp.Or(u.As, name)})
 	}
 }
 
@@ -160,7 +161,7 @@ var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of
 //	a super table   check the statement; return the id, and set Part.Super
 //	u has no id     return the id
 //	otherwise       undrop or purge the table; only this case writes
-func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route.Request, statement *sql.UndropOrPurge) (*route.Part, error) {
+func (svc *Service) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route.Request, statement *sql.UndropOrPurge) (*route.Part, error) {
 	u := *statement
 	err := v.Read(ctx) // waits until all acknowledged writes are applied
 	// A resent request that was already applied succeeds, even if a split has since replaced v.
@@ -178,7 +179,7 @@ func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route
 	switch {
 	case u.As != "":
 		return nil, errUndropAsDuringUpgrade
-	case p.Super && e.mayMerge(&u, fault.ErrNameTaken) && isRespelled(v, trashed):
+	case p.Super && svc.mayMerge(&u, fault.ErrNameTaken) && isRespelled(v, trashed):
 		return nil, fault.ErrNameTaken // an ordinary UNDROP would leave every active series in the trash
 	case p.Super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(trashed.Stable) > maxDisplaced:
 		return nil, errNamesInUse
@@ -186,11 +187,11 @@ func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route
 	default:
 		if !u.Purge {
 			stable := sql.TableName{Database: r.Database, Name: route.SuperTableName(trashed.Table)}
-			if err := e.backups.GuardUndo(ctx, stable, time.UnixMilli(trashed.Dropped)); err != nil {
+			if err := svc.Backups.GuardUndo(ctx, stable, time.UnixMilli(trashed.Dropped)); err != nil {
 				return nil, err
 			}
 		}
-		_, err = v.Write(ctx, op.Statement{ID: r.ID, Op: UndropOrPurgeOp(u, op.Numbered{})})
+		_, err = v.Write(ctx, op.Statement{ID: r.ID, Op: query.UndropOrPurgeOp(u, op.Numbered{})})
 	}
 	return p, err
 }
@@ -217,26 +218,26 @@ func trashLookupPart(trashID int64, superTable bool) *route.Part {
 func trashIDOf(p *route.Part) int64 { return p.Affected }
 
 // Purge permanently removes a database, a table or deleted rows from the trash, like PURGE but without a session.
-func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
-	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
+func (svc *Service) Purge(ctx context.Context, d sql.Dropped) error {
+	ctx, cancel := svc.Engine.WithMaxWait(ctx)
 	defer cancel()
 	if d.Delete {
-		return e.purgeDelete(ctx, sql.Undelete{Table: d.Object, ID: d.ID, Purge: true})
+		return svc.purgeDelete(ctx, sql.Undelete{Table: d.Object, ID: d.ID, Purge: true})
 	}
-	return e.undropOrPurge(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
+	return svc.undropOrPurge(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
 }
 
 // RestoreGrants restores the saved grants of a table that a pipe has undropped. dropped is its id in the trash.
-func (e *Engine) RestoreGrants(ctx context.Context, database, table string, dropped int64) error {
-	db, _ := e.cluster.View().Database(database)
-	return e.releaseGrants(ctx, db, sql.UndropOrPurge{Dropped: sql.Dropped{Object: sql.TableName{Name: table}, ID: dropped}})
+func (svc *Service) RestoreGrants(ctx context.Context, database, table string, dropped int64) error {
+	db, _ := svc.Host.View().Database(database)
+	return svc.releaseGrants(ctx, db, sql.UndropOrPurge{Dropped: sql.Dropped{Object: sql.TableName{Name: table}, ID: dropped}})
 }
 
 // releaseGrants restores or discards the saved grants of a table after its UNDROP or PURGE.
-func (e *Engine) releaseGrants(ctx context.Context, db meta.Database, u sql.UndropOrPurge) error {
+func (svc *Service) releaseGrants(ctx context.Context, db meta.Database, u sql.UndropOrPurge) error {
 	c := command.ReleaseGrants{Database: db.Name, Table: u.Object.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
 	found := false
-	for _, s := range e.cluster.View().SavedGrants {
+	for _, s := range svc.Host.View().SavedGrants {
 		if !s.EndedBy(db, c.Table, c.Dropped) {
 			continue
 		}
@@ -245,7 +246,7 @@ func (e *Engine) releaseGrants(ctx context.Context, db meta.Database, u sql.Undr
 			continue
 		}
 		// A child table stays in the trash if another table has its name.
-		stable, _, err := e.router.CurrentSuperTable(ctx, db.Name, s.Table)
+		stable, _, err := svc.Router.CurrentSuperTable(ctx, db.Name, s.Table)
 		if err != nil {
 			return err
 		}
@@ -256,5 +257,5 @@ func (e *Engine) releaseGrants(ctx context.Context, db meta.Database, u sql.Undr
 	if !found {
 		return nil
 	}
-	return e.cluster.Exec(ctx, c)
+	return svc.Host.Exec(ctx, c)
 }

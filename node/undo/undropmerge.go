@@ -1,4 +1,4 @@
-package query
+package undo
 
 import (
 	"cmp"
@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -39,8 +40,8 @@ import (
 // the user repeats the statement after an interruption.
 
 // mayMerge reports whether an UNDROP may have failed only because its name is in use.
-func (e *Engine) mayMerge(u *sql.UndropOrPurge, err error) bool {
-	if u.Purge || u.As != "" || !e.cluster.View().Level.Has(level.Second) {
+func (svc *Service) mayMerge(u *sql.UndropOrPurge, err error) bool {
+	if u.Purge || u.As != "" || !svc.Host.View().Level.Has(level.Second) {
 		return false
 	}
 	return outcome.HasCodeOf(err, fault.ErrNameTaken, fault.ErrStableInTrash, &meta.Error{Code: errcode.DatabaseExists})
@@ -48,7 +49,7 @@ func (e *Engine) mayMerge(u *sql.UndropOrPurge, err error) bool {
 
 // A trashMerge is the state of one statement.
 type trashMerge struct {
-	*Engine
+	*Service
 	session  access.Session
 	undrop   sql.UndropOrPurge
 	from, to meta.Database // equal unless a database is merged
@@ -62,10 +63,10 @@ type trashMerge struct {
 
 // undropMerge merges a dropped object into the one that has its name, or into u.As, and returns the number of rows.
 // It returns refusal, the error of the ordinary UNDROP, if the two are of different kinds.
-func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.UndropOrPurge, refusal error) (*Result, error) {
+func (svc *Service) undropMerge(ctx context.Context, s access.Session, u sql.UndropOrPurge, refusal error) (*query.Result, error) {
 	s.Database, s.ExactDatabase = s.DatabaseOf(u.Object), true
-	m := &trashMerge{Engine: e, session: s, undrop: u}
-	_, err := e.RunCopy(ctx, s, &u, func(ctx context.Context, copied *atomic.Int64) error {
+	m := &trashMerge{Service: svc, session: s, undrop: u}
+	_, err := svc.Engine.RunCopy(ctx, s, &u, func(ctx context.Context, copied *atomic.Int64) error {
 		m.copied = copied
 		return m.run(ctx)
 	})
@@ -84,7 +85,7 @@ func (e *Engine) undropMerge(ctx context.Context, s access.Session, u sql.Undrop
 	if err := m.checkStreams(); err != nil {
 		return nil, err
 	}
-	return &Result{Affected: m.report.Rows}, nil
+	return &query.Result{Affected: m.report.Rows}, nil
 }
 
 // checkStreams returns an error with the statement of each stream that only the dropped database has.
@@ -150,13 +151,13 @@ func (m *trashMerge) freeze(r meta.Rollup, sources ...rollupSource) (*sql.Create
 func (m *trashMerge) run(ctx context.Context) error {
 	m.report = format.Report{}
 	m.sources = map[uint64][]rollupSource{}
-	waitCtx, cancel := m.WithMaxWait(ctx)
+	waitCtx, cancel := m.Engine.WithMaxWait(ctx)
 	defer cancel()
-	_, err := m.cluster.Refresh(waitCtx) // the grants may have been saved a moment ago, through another host
+	_, err := m.Host.Refresh(waitCtx) // the grants may have been saved a moment ago, through another host
 	if err != nil {
 		return err
 	}
-	if m.to, err = m.router.Database(waitCtx, m.session.Database); err != nil {
+	if m.to, err = m.Router.Database(waitCtx, m.session.Database); err != nil {
 		return err
 	}
 	if m.undrop.Object.Name == "" {
@@ -180,13 +181,13 @@ func (m *trashMerge) mergeTable(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, cancel := m.WithMaxWait(ctx)
+	ctx, cancel := m.Engine.WithMaxWait(ctx)
 	defer cancel()
 	return m.releaseGrants(ctx, m.to, m.undrop)
 }
 
 func (m *trashMerge) mergeDatabase(ctx context.Context) error {
-	view := m.cluster.View()
+	view := m.Host.View()
 	i := slices.IndexFunc(view.Trash, func(t meta.TrashedDatabase) bool { return matchesDropped(m.undrop, t.Name, t.Dropped) })
 	if i < 0 {
 		return meta.NotInTrash(m.to.Name)
@@ -201,10 +202,10 @@ func (m *trashMerge) mergeDatabase(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, cancel := m.WithMaxWait(ctx)
+	ctx, cancel := m.Engine.WithMaxWait(ctx)
 	defer cancel()
-	for _, saved := range m.savedGrants(m.cluster.View()) {
-		if err := m.cluster.Exec(ctx, command.GrantRights{User: saved.User, Grant: saved.Grant}); err != nil {
+	for _, saved := range m.savedGrants(m.Host.View()) {
+		if err := m.Host.Exec(ctx, command.GrantRights{User: saved.User, Grant: saved.Grant}); err != nil {
 			return fmt.Errorf("restore the grants of %s: %w", saved.User, err)
 		}
 	}
@@ -283,14 +284,14 @@ func (m *trashMerge) copyPage(ctx context.Context, g id.Group, from vnode.TrashC
 
 // fetchPage checks that the merge may continue, and reads a page from the leader of g.
 func (m *trashMerge) fetchPage(ctx context.Context, g id.Group, from vnode.TrashCursor) (page trashPage, _ error) {
-	ctx, cancel := m.WithMaxWait(ctx)
+	ctx, cancel := m.Engine.WithMaxWait(ctx)
 	defer cancel()
 	// READONLY refuses the added permission.
 	needs := append(m.undrop.Permissions(), sql.Permission{Right: sql.RightWrite, On: sql.TableName{Database: m.to.Name}})
-	if err := m.access.Allow(ctx, m.session, &m.undrop, needs...); err != nil {
+	if err := m.Access.Allow(ctx, m.session, &m.undrop, needs...); err != nil {
 		return page, err
 	}
-	if db, _ := m.cluster.View().Database(m.to.Name); !db.Created.Equal(m.to.Created) {
+	if db, _ := m.Host.View().Database(m.to.Name); !db.Created.Equal(m.to.Created) {
 		return page, fmt.Errorf("database %s was dropped during the merge", m.to.Name)
 	}
 	if err := m.checkSpaceForCopy(m.to.Name); err != nil {
@@ -305,13 +306,13 @@ func (m *trashMerge) fetchPage(ctx context.Context, g id.Group, from vnode.Trash
 	if from == (vnode.TrashCursor{}) {
 		request.Rollups = m.from.Rollups
 	}
-	return methodReadTrash.Call(ctx, m.cluster.Forward, g, request)
+	return methodReadTrash.Call(ctx, m.Host.Forward, g, request)
 }
 
 func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
 	for _, s := range page.Stables {
 		name := sql.TableName{Database: m.to.Name, Name: s.Name}
-		err := m.ExtendSchemas(ctx, m.session, []sql.Statement{&sql.CreateTable{Table: name, IfNotExists: true, Columns: s.Columns, Tags: s.Tags}})
+		err := m.Engine.ExtendSchemas(ctx, m.session, []sql.Statement{&sql.CreateTable{Table: name, IfNotExists: true, Columns: s.Columns, Tags: s.Tags}})
 		if outcome.HasCodeOf(err, fault.ErrTableExists) {
 			m.report.Reject(name, 0, err)
 		} else if err != nil {
@@ -336,9 +337,9 @@ func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
 }
 
 // restoreRemoved merges a frame of rows from the trash. removedMillis is the ID of their DROP or DELETE.
-func (e *Engine) restoreRemoved(ctx context.Context, s access.Session, database string, frame []byte, removedMillis int64) (format.Report, error) {
+func (svc *Service) restoreRemoved(ctx context.Context, s access.Session, database string, frame []byte, removedMillis int64) (format.Report, error) {
 	origin := backup.Origin{Removed: time.UnixMilli(removedMillis)}
-	return e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: database, Frame: frame, Origin: origin})
+	return svc.Backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: database, Frame: frame, Origin: origin})
 }
 
 const methodReadTrash rpc.JSON[trashPageRequest, trashPage] = rpc.MethodReadTrash
@@ -383,8 +384,8 @@ func rollupSources(v *vnode.Vnode, rollups []meta.Rollup) map[uint64]rollupSourc
 	return sources
 }
 
-func (e *Engine) serveTrashPage(ctx context.Context, g id.Group, r trashPageRequest) (trashPage, error) {
-	v, ok := e.config.AnyVnode(g)
+func (svc *Service) serveTrashPage(ctx context.Context, g id.Group, r trashPageRequest) (trashPage, error) {
+	v, ok := svc.Host.AnyVnode(g)
 	if !ok {
 		return trashPage{}, consensus.ErrNoGroup
 	}
@@ -478,8 +479,8 @@ func savedTable(batch vnode.TrashedRows) format.Table {
 
 // checkSpaceForCopy fails if a disk is nearly full. On a fuller one, the host would purge the rows that
 // are being copied.
-func (e *Engine) checkSpaceForCopy(database string) error {
-	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
+func (svc *Service) checkSpaceForCopy(database string) error {
+	if d := svc.Host.Overview().ShortOfSpace(database); d != 0 {
 		return fmt.Errorf("the disk of dnode %d is nearly full: free space on it first, but delete nothing in dataDir itself. "+
 			"Do not DROP a table meanwhile, because a full disk empties the trash", d)
 	}

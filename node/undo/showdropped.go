@@ -1,4 +1,4 @@
-package query
+package undo
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -24,22 +25,22 @@ func droppedRow(name, kind string, g meta.Grace) []sql.Value {
 	return []sql.Value{text(name), text(kind), integer(g.Dropped), timestampValue(g.Dropped), timestampValue(g.Until)}
 }
 
-func (e *Engine) showDroppedDatabases(context.Context, Call, *sql.Show) (*Result, error) {
+func (svc *Service) showDroppedDatabases(context.Context, query.Call, *sql.Show) (*query.Result, error) {
 	list := route.NewPart(droppedColumns...)
-	for _, t := range e.cluster.View().Trash {
+	for _, t := range svc.Host.View().Trash {
 		list.AddRow(droppedRow(t.Name, "database", t.Grace)...)
 	}
-	return ResultOf(list), nil
+	return query.ResultOf(list), nil
 }
 
 // showDroppedTables lists the trash of a database, sorted by name.
-func (e *Engine) showDroppedTables(ctx context.Context, c Call, q *sql.Show) (*Result, error) {
-	db, err := e.router.Database(ctx, cmp.Or(q.Database, c.Session.Database))
+func (svc *Service) showDroppedTables(ctx context.Context, c query.Call, q *sql.Show) (*query.Result, error) {
+	db, err := svc.Router.Database(ctx, cmp.Or(q.Database, c.Session.Database))
 	if err != nil {
 		return nil, err
 	}
 	all := route.NewPart(droppedColumns...)
-	responses, err := e.FetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: c.Session.Zone}}, db.Groups)
+	responses, err := svc.Engine.FetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: c.Session.Zone}}, db.Groups)
 	if err != nil {
 		return nil, err
 	}
@@ -54,8 +55,8 @@ func (e *Engine) showDroppedTables(ctx context.Context, c Call, q *sql.Show) (*R
 			}
 		}
 	}
-	err = SortByName(ctx, all)
-	return ResultOf(all), err
+	err = query.SortByName(ctx, all)
+	return query.ResultOf(all), err
 }
 
 // droppedPart lists the trash of one vgroup.
@@ -72,4 +73,19 @@ func droppedPart(ctx context.Context, v *vnode.Vnode, _ *route.Request, _ *sql.S
 		list.AddRow(droppedRow(t.Name, kind, meta.Grace(t.Grace))...)
 	}
 	return list, nil
+}
+
+// text returns a VARCHAR value.
+func text(s string) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: s} }
+
+func integer(n int64) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: n} }
+
+func timestampValue(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
+
+func varchar(name string, length int) sql.Column {
+	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
+}
+
+func column(name string, t sql.Type) sql.Column {
+	return sql.Column{Name: name, Type: t, Length: t.Width()}
 }

@@ -1,4 +1,4 @@
-package query
+package undo
 
 import (
 	"cmp"
@@ -16,8 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -71,25 +73,25 @@ func newestDeletes(list []apply.Deletion) []apply.Deletion {
 }
 
 // askDeletes runs r on the leader of g. It tries the local replica first.
-func (e *Engine) askDeletes(ctx context.Context, g id.Group, r deletesRequest) (deletesResponse, error) {
-	ctx, cancel := e.WithMaxWait(ctx)
+func (svc *Service) askDeletes(ctx context.Context, g id.Group, r deletesRequest) (deletesResponse, error) {
+	ctx, cancel := svc.Engine.WithMaxWait(ctx)
 	defer cancel()
 	return route.LocalFirst(
-		func() (deletesResponse, error) { return e.serveDeletes(ctx, g, r) },
-		func(error) (deletesResponse, error) { return methodDeletes.Call(ctx, e.cluster.Forward, g, r) })
+		func() (deletesResponse, error) { return svc.serveDeletes(ctx, g, r) },
+		func(error) (deletesResponse, error) { return methodDeletes.Call(ctx, svc.Host.Forward, g, r) })
 }
 
-func (e *Engine) handleDeletes(ctx context.Context, g id.Group, body []byte) (deletesResponse, error) {
+func (svc *Service) handleDeletes(ctx context.Context, g id.Group, body []byte) (deletesResponse, error) {
 	r, err := methodDeletes.DecodeRequest(body)
 	if err != nil {
 		return deletesResponse{}, err
 	}
-	return e.serveDeletes(ctx, g, r)
+	return svc.serveDeletes(ctx, g, r)
 }
 
 // serveDeletes runs r on this host's replica of g, which must be the leader.
-func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest) (out deletesResponse, err error) {
-	v, ok := e.cluster.Vnode(g)
+func (svc *Service) serveDeletes(ctx context.Context, g id.Group, r deletesRequest) (out deletesResponse, err error) {
+	v, ok := svc.Host.Vnode(g)
 	if !ok {
 		return out, consensus.ErrNoGroup
 	}
@@ -110,11 +112,11 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 		out.Progress.Gaps |= vnode.GapPurged
 		out.Progress.Done = true
 	case r.Action == restorePage:
-		if err := e.guardUndelete(ctx, v, list[0]); err != nil {
+		if err := svc.guardUndelete(ctx, v, list[0]); err != nil {
 			return out, err
 		}
-		err = access.WithGate(ctx, e.undeleting, access.Session{User: forwardedAccount + rpc.WriterOf(ctx)}, "UNDELETE statements", func() (err error) {
-			out, err = RetryOnSchemaChange(func() (deletesResponse, error) { return undeletePage(ctx, v, list[0], r.Progress) })
+		err = access.WithGate(ctx, svc.undeleting, access.Session{User: rpc.WriterOf(ctx)}, "UNDELETE statements", func() (err error) {
+			out, err = query.RetryOnSchemaChange(func() (deletesResponse, error) { return undeletePage(ctx, v, list[0], r.Progress) })
 			return err
 		})
 	case r.Action == markUndone:
@@ -128,13 +130,13 @@ func (e *Engine) serveDeletes(ctx context.Context, g id.Group, r deletesRequest)
 }
 
 // guardUndelete fails if a rollup could replace the rows of x.
-func (e *Engine) guardUndelete(ctx context.Context, v *vnode.Vnode, x apply.Deletion) error {
-	group, _ := e.cluster.View().Group(v.Group())
+func (svc *Service) guardUndelete(ctx context.Context, v *vnode.Vnode, x apply.Deletion) error {
+	group, _ := svc.Host.View().Group(v.Group())
 	stable := sql.TableName{Database: group.Database, Name: x.Table}
 	if t := v.Table(x.Table); t != nil {
 		stable.Name = route.SuperTableName(t)
 	}
-	return e.backups.GuardUndo(ctx, stable, x.HLCTime.Time())
+	return svc.Backups.GuardUndo(ctx, stable, x.HLCTime.Time())
 }
 
 func undeletePage(ctx context.Context, v *vnode.Vnode, x apply.Deletion, at vnode.UndeleteProgress) (deletesResponse, error) {
@@ -147,12 +149,12 @@ func undeletePage(ctx context.Context, v *vnode.Vnode, x apply.Deletion, at vnod
 }
 
 // listDeletes merges the deletions of vgroups, oldest first. See deletesRequest for table and deleteID.
-func (e *Engine) listDeletes(ctx context.Context, groups []id.Group, table string, deleteID int64) (all []apply.Deletion, _ error) {
-	if !e.cluster.View().Level.Has(level.Second) {
+func (svc *Service) listDeletes(ctx context.Context, groups []id.Group, table string, deleteID int64) (all []apply.Deletion, _ error) {
+	if !svc.Host.View().Level.Has(level.Second) {
 		return nil, &sql.Error{Code: errcode.NotSupported, Text: "a DELETE cannot be undone until all hosts are upgraded: restore the rows from a backup"}
 	}
 	for _, g := range groups {
-		out, err := e.askDeletes(ctx, g, deletesRequest{Action: listDeletes, Table: table, ID: deleteID})
+		out, err := svc.askDeletes(ctx, g, deletesRequest{Action: listDeletes, Table: table, ID: deleteID})
 		if err != nil {
 			return nil, err
 		}
@@ -167,18 +169,18 @@ func (e *Engine) listDeletes(ctx context.Context, groups []id.Group, table strin
 }
 
 var deletesColumns = []sql.Column{
-	varchar("name", catalog.MaxNameBytes), bigint("id"), column("delete_time", sql.TypeTimestamp),
+	varchar("name", catalog.MaxNameBytes), column("id", sql.TypeBigInt), column("delete_time", sql.TypeTimestamp),
 	column("kept_until", sql.TypeTimestamp), varchar("sql", catalog.MaxDeletionTextBytes),
 }
 
-func (e *Engine) showDeletes(ctx context.Context, c Call, q *sql.Show) (*Result, error) {
-	db, err := e.router.Database(ctx, cmp.Or(q.Database, c.Session.Database))
+func (svc *Service) showDeletes(ctx context.Context, c query.Call, q *sql.Show) (*query.Result, error) {
+	db, err := svc.Router.Database(ctx, cmp.Or(q.Database, c.Session.Database))
 	if err != nil {
 		return nil, err
 	}
-	return e.List(ctx, c.Session, "SHOW DELETES statements", func() (*route.Part, error) {
+	return svc.Engine.List(ctx, c.Session, "SHOW DELETES statements", func() (*route.Part, error) {
 		rows := route.NewPart(deletesColumns...)
-		list, err := e.listDeletes(ctx, db.Groups, "", 0)
+		list, err := svc.listDeletes(ctx, db.Groups, "", 0)
 		for _, x := range list {
 			rows.AddRow(text(x.Table), integer(x.ID), timestampValue(x.ID), timestampValue(x.Until), text(x.Text))
 		}
@@ -187,30 +189,30 @@ func (e *Engine) showDeletes(ctx context.Context, c Call, q *sql.Show) (*Result,
 }
 
 // findDelete sets q.ID if it is zero, and returns the vgroups that the DELETE has affected.
-func (e *Engine) findDelete(ctx context.Context, q *sql.Undelete) ([]id.Group, error) {
-	ctx, cancel := e.WithMaxWait(ctx)
+func (svc *Service) findDelete(ctx context.Context, q *sql.Undelete) ([]id.Group, error) {
+	ctx, cancel := svc.Engine.WithMaxWait(ctx)
 	defer cancel()
-	view, err := e.cluster.Refresh(ctx)
+	view, err := svc.Host.Refresh(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, d := range view.Definitions {
 		if d.IsDelete() && d.Database == q.Table.Database && d.Table == q.Table.Name {
-			return nil, wrongTableError("a DELETE from %s is still running: see SHOW TRANSACTIONS, and wait for it or kill it", q.Table)
+			return nil, meta.Errorf(errcode.Invalid, "Invalid parameters: a DELETE from %s is still running: see SHOW TRANSACTIONS, and wait for it or kill it", q.Table)
 		}
 	}
-	db, err := e.router.Database(ctx, q.Table.Database)
+	db, err := svc.Router.Database(ctx, q.Table.Database)
 	if err != nil {
 		return nil, err
 	}
-	list, err := e.listDeletes(ctx, db.Groups, q.Table.Name, q.ID)
+	list, err := svc.listDeletes(ctx, db.Groups, q.Table.Name, q.ID)
 	switch {
 	case err != nil:
 		return nil, err
 	case len(list) == 0:
 		return nil, fault.ErrNoDeletion
 	case len(list) > 1 && q.Purge:
-		return nil, wrongTableError("SHOW DELETES lists %d statements for that table. For the oldest, run: %s ID %d", len(list), q, list[0].ID)
+		return nil, meta.Errorf(errcode.Invalid, "Invalid parameters: SHOW DELETES lists %d statements for that table. For the oldest, run: %s ID %d", len(list), q, list[0].ID)
 	}
 	last := list[len(list)-1]
 	q.ID = last.ID
@@ -221,60 +223,60 @@ func (e *Engine) findDelete(ctx context.Context, q *sql.Undelete) ([]id.Group, e
 }
 
 // endDelete sends markUndone or purgeDelete to the vgroups of a DELETE.
-func (e *Engine) endDelete(ctx context.Context, groups []id.Group, q sql.Undelete, action deletesAction) error {
+func (svc *Service) endDelete(ctx context.Context, groups []id.Group, q sql.Undelete, action deletesAction) error {
 	errs := make([]error, len(groups))
 	route.FanOut(len(groups), func(i int) {
-		_, errs[i] = e.askDeletes(ctx, groups[i], deletesRequest{Action: action, Table: q.Table.Name, ID: q.ID})
+		_, errs[i] = svc.askDeletes(ctx, groups[i], deletesRequest{Action: action, Table: q.Table.Name, ID: q.ID})
 	})
 	return route.MostSevere(errs)
 }
 
 // purgeDelete runs PURGE DELETE. q must name the database.
-func (e *Engine) purgeDelete(ctx context.Context, q sql.Undelete) error {
-	return e.router.RetryOnReroute(ctx, func() error {
-		groups, err := e.findDelete(ctx, &q)
+func (svc *Service) purgeDelete(ctx context.Context, q sql.Undelete) error {
+	return svc.Router.RetryOnReroute(ctx, func() error {
+		groups, err := svc.findDelete(ctx, &q)
 		if err != nil {
 			return err
 		}
-		return e.endDelete(ctx, groups, q, purgeDelete)
+		return svc.endDelete(ctx, groups, q, purgeDelete)
 	})
 }
 
 // runUndelete runs UNDELETE or PURGE DELETE.
-func (e *Engine) runUndelete(ctx context.Context, c Call, statement *sql.Undelete) (*Result, error) {
+func (svc *Service) runUndelete(ctx context.Context, c query.Call, statement *sql.Undelete) (*query.Result, error) {
 	s, q := c.Session, *statement
 	ctx = rpc.WithWriter(ctx, c.View, s.User)
 	q.Table.Database = s.DatabaseOf(q.Table)
 	if q.Purge {
-		return &Result{}, e.purgeDelete(ctx, q)
+		return &query.Result{}, svc.purgeDelete(ctx, q)
 	}
 	var started bool
-	rows, err := e.RunCopy(ctx, s, &q, func(ctx context.Context, restored *atomic.Int64) error {
-		groups, err := e.findDelete(ctx, &q)
+	rows, err := svc.Engine.RunCopy(ctx, s, &q, func(ctx context.Context, restored *atomic.Int64) error {
+		groups, err := svc.findDelete(ctx, &q)
 		if err != nil {
 			return err
 		}
 		started = true
-		return e.undelete(ctx, c, groups, q, restored)
+		return svc.undelete(ctx, c, groups, q, restored)
 	})
 	if err != nil && started { // the code of err could make a client retry without the ID
 		err = &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
 			"UNDELETE is incomplete, %d rows were restored: %v. To repeat it, run: %s", rows, err, &q)}
 	}
-	return &Result{Affected: rows}, err
+	return &query.Result{Affected: rows}, err
 }
 
 // undelete restores the rows of a DELETE, one page at a time, and adds their number to restored.
-func (e *Engine) undelete(ctx context.Context, c Call, groups []id.Group, q sql.Undelete, restored *atomic.Int64) error {
+func (svc *Service) undelete(ctx context.Context, c query.Call, groups []id.Group, q sql.Undelete, restored *atomic.Int64) error {
 	var merged format.Report
 	var gaps vnode.Gaps
 	for _, g := range groups {
 		r := deletesRequest{Action: restorePage, Table: q.Table.Name, ID: q.ID}
 		for !r.Progress.Done {
-			if dnode := e.cluster.Overview().ShortOfSpace(q.Table.Database); dnode != 0 { // more rows could cause a purge of the rest
+			if dnode := svc.Host.Overview().ShortOfSpace(q.Table.Database); dnode != 0 { // more rows could cause a purge of the rest
 				return fmt.Errorf("the disk of dnode %d is nearly full: %s", dnode, disk.RemedyFreeDisk)
 			}
-			out, err := e.askDeletes(ctx, g, r)
+			out, err := svc.askDeletes(ctx, g, r)
 			if err != nil {
 				return err
 			}
@@ -284,7 +286,7 @@ func (e *Engine) undelete(ctx context.Context, c Call, groups []id.Group, q sql.
 				continue
 			}
 			c.Release() // a merge runs statements of its own
-			report, err := e.mergeUndeleted(ctx, c.Session, q, out.ToMerge)
+			report, err := svc.mergeUndeleted(ctx, c.Session, q, out.ToMerge)
 			if err != nil {
 				return err
 			}
@@ -299,19 +301,19 @@ func (e *Engine) undelete(ctx context.Context, c Call, groups []id.Group, q sql.
 	if err := merged.Err(); err != nil {
 		return fmt.Errorf("%w: RENAME the conflicting column or tag", err)
 	}
-	return e.endDelete(ctx, groups, q, markUndone)
+	return svc.endDelete(ctx, groups, q, markUndone)
 }
 
 // mergeUndeleted restores deleted rows from the trash. It needs the rights of UNDROP, because the new
 // tables may have other readers.
-func (e *Engine) mergeUndeleted(ctx context.Context, s access.Session, q sql.Undelete, frame []byte) (format.Report, error) {
-	waitCtx, cancel := e.WithMaxWait(ctx)
+func (svc *Service) mergeUndeleted(ctx context.Context, s access.Session, q sql.Undelete, frame []byte) (format.Report, error) {
+	waitCtx, cancel := svc.Engine.WithMaxWait(ctx)
 	defer cancel()
 	undrop := sql.UndropOrPurge{Dropped: sql.Dropped{Object: q.Table}}
-	if err := e.access.Allow(waitCtx, s, &q, undrop.Permissions()...); err != nil {
+	if err := svc.Access.Allow(waitCtx, s, &q, undrop.Permissions()...); err != nil {
 		return format.Report{}, err
 	}
-	return e.restoreRemoved(ctx, s, q.Table.Database, frame, q.ID)
+	return svc.restoreRemoved(ctx, s, q.Table.Database, frame, q.ID)
 }
 
 func gapsError(gaps vnode.Gaps) error {

@@ -1,4 +1,4 @@
-package query
+package undo
 
 import (
 	"bytes"
@@ -29,10 +29,10 @@ var errUndropAsDuringUpgrade = &sql.Error{Code: errcode.NotSupported, Text: "UND
 // checkNewName fails if another table has the new name before the first page, or if the copy has been
 // dropped since. g is the vgroup of the dropped table.
 func (m *trashMerge) checkNewName(ctx context.Context, g id.Group) error {
-	if !m.cluster.View().Level.Has(level.Third) {
+	if !m.Host.View().Level.Has(level.Third) {
 		return errUndropAsDuringUpgrade
 	}
-	_, exists, err := m.router.CurrentSuperTable(ctx, m.to.Name, m.undrop.As)
+	_, exists, err := m.Router.CurrentSuperTable(ctx, m.to.Name, m.undrop.As)
 	switch {
 	case err != nil:
 		return err
@@ -51,7 +51,7 @@ func (m *trashMerge) checkNewName(ctx context.Context, g id.Group) error {
 // table: the same columns, tags and rows. That need not be the first page, from which KEEP may have taken rows.
 func (m *trashMerge) isEarlierCopy(ctx context.Context, g id.Group) (bool, error) {
 	u := m.undrop
-	copied, err := methodReadTrash.Call(ctx, m.cluster.Forward, route.ShardOf(u.As, m.to.Groups), trashPageRequest{Table: u.As, Live: true})
+	copied, err := methodReadTrash.Call(ctx, m.Host.Forward, route.ShardOf(u.As, m.to.Groups), trashPageRequest{Table: u.As, Live: true})
 	if err != nil {
 		return false, err
 	}
@@ -60,12 +60,12 @@ func (m *trashMerge) isEarlierCopy(ctx context.Context, g id.Group) (bool, error
 		return false, err
 	}
 	request := trashPageRequest{Table: u.Object.Name, Dropped: u.ID, As: u.As}
-	first, err := methodReadTrash.Call(ctx, m.cluster.Forward, g, request)
+	first, err := methodReadTrash.Call(ctx, m.Host.Forward, g, request)
 	if err != nil || first.Next == nil {
 		return false, err
 	}
 	request.From = vnode.TrashCursor{Table: first.Next.Table, Time: tables[0].Rows.Timestamps[0]}
-	original, err := methodReadTrash.Call(ctx, m.cluster.Forward, g, request)
+	original, err := methodReadTrash.Call(ctx, m.Host.Forward, g, request)
 	return original.Next != nil && bytes.Equal(original.Frame.Payload, copied.Frame.Payload), err
 }
 
