@@ -7,14 +7,18 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -69,12 +73,109 @@ func dropLarge(t *testing.T, l *testHost) {
 	l.mustRun(t, "CREATE TABLE large (ts TIMESTAMP, v INT); INSERT INTO large VALUES "+values.String()+"; DROP TABLE large")
 }
 
-func TestUndropAsCopiesInBatches(t *testing.T) {
+// Each page takes less than the wait for a leader, but all of them take longer.
+func TestUndropAsHasNoTimeLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newHost(t)
+		dropLarge(t, l)
+		l.onForward = func(ctx context.Context, method string) error {
+			if method == rpc.MethodReadTrash {
+				time.Sleep(15 * time.Second)
+			}
+			return ctx.Err()
+		}
+		l.script(t, `
+			UNDROP TABLE large AS back => 8193
+			SELECT COUNT(*), SUM(v) FROM back => 8193 4096`)
+	})
+}
+
+func TestUndropAsContinuesOnlyItsOwnCopy(t *testing.T) {
 	l := newHost(t)
 	dropLarge(t, l)
+	l.atPage(3, func() error { return outcome.ErrNotRun })
 	l.script(t, `
+		UNDROP TABLE large AS back => 0x03D3 repeat the UNDROP
+		CREATE TABLE other (ts TIMESTAMP, v INT)
+		UNDROP TABLE large AS other => 0x0603
+		INSERT INTO other SELECT ts, 1 FROM back => 8192
+		UNDROP TABLE large AS other => 0x0603
 		UNDROP TABLE large AS back => 8193
 		SELECT COUNT(*), SUM(v) FROM back => 8193 4096`)
+}
+
+func TestUndropAsNeedsReadAndWrite(t *testing.T) {
+	l := newHost(t)
+	l.script(t, `
+		GRANT READ ON d.t TO joe
+		DROP TABLE t
+		GRANT WRITE ON d.* TO joe`)
+	l.user = "joe"
+	l.script(t, "UNDROP TABLE t AS old => 0x2644 no READ")
+	l.user = "root"
+	l.script(t, "GRANT READ ON d.* TO joe")
+	l.user = "joe"
+	l.script(t, "UNDROP TABLE t AS old => 2")
+	l.wantGrants(t, "d.", "d.old")
+	l.script(t, `
+		DROP STABLE st
+		UNDROP STABLE st AS again => 0x0100 docs/guides/undo.md
+		UNDROP TABLE t AS again => 0x0362 UNDROP the super table first`)
+}
+
+// A coordinator of release 0.2.0 sends the statement to the leader, which must not run it without AS.
+func TestUndropAsDuringUpgrade(t *testing.T) {
+	l := newHost(t)
+	l.View().Level = level.Second
+	l.script(t, `
+		DROP TABLE tank
+		UNDROP TABLE tank AS old => 0x0100 upgrade`)
+	g := route.ShardOf("tank", l.View().Databases[0].Groups)
+	r := route.Request{Database: "d", Time: sql.TimeContext{Zone: time.UTC}}
+	r.Text = fmt.Sprintf("UNDROP TABLE tank ID %d AS old", l.vnodes[g].Trashed()[0].Dropped)
+	if _, err := l.Forward(t.Context(), g, route.MethodPart, r.Encode()); !outcome.HasCodeOf(err, errUndropAsDuringUpgrade) {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
+func TestUndropRestoresGrants(t *testing.T) {
+	l := newHost(t)
+	l.script(t, "CREATE TABLE revoked USING st TAGS ('quay', 3)")
+	for _, table := range []string{"tank", "st", "t", "w", "revoked"} {
+		l.mustRun(t, "GRANT READ ON d."+table+" TO joe")
+	}
+	l.script(t, `
+		DROP TABLE tank, t
+		DROP STABLE st
+		CREATE TABLE w (ts TIMESTAMP, other INT)
+		REVOKE READ ON d.revoked FROM joe`)
+	l.wantGrants(t)
+	l.script(t, "UNDROP STABLE st")
+	l.wantGrants(t, "d.st") // t was dropped earlier, and the name w is in use
+	l.mustRun(t, "UNDROP TABLE t; DROP TABLE st; UNDROP TABLE st")
+	l.wantGrants(t, "d.st", "d.t")
+	l.mustRun(t, "DROP DATABASE d; UNDROP DATABASE d AS e; UNDROP TABLE e.tank")
+	l.wantGrants(t, "e.st", "e.t", "e.tank")
+}
+
+func TestIDSelectsOneOfTwoDrops(t *testing.T) {
+	l := newHost(t)
+	l.script(t, `
+		DROP TABLE tank, st
+		CREATE TABLE tank (ts TIMESTAMP, v INT)
+		DROP TABLE tank
+		PURGE TABLE tank => 0x0118 2 dropped objects have that name`)
+	list := l.mustRun(t, "SHOW DROPPED TABLES")
+	if len(list) != 3 {
+		t.Fatalf("got %q, want st once and tank twice", list)
+	}
+	l.mustRun(t, "UNDROP TABLE tank ID "+strings.Fields(list[1])[2])
+	l.script(t, `
+		SELECT v FROM tank => 1, 2
+		PURGE TABLE tank
+		UNDROP TABLE tank => 0x2603
+		PURGE STABLE st
+		UNDROP STABLE st => 0x2603`)
 }
 
 // atPage calls do before the nth page of the trash is read.

@@ -28,6 +28,24 @@ func TestUndelete(t *testing.T) {
 		UNDELETE FROM tank => 0x2603`)
 }
 
+// A collector has recreated the dropped tables. The deleted rows are held by those in the trash.
+func TestUndeleteAfterMergingUndrop(t *testing.T) {
+	l := newHost(t)
+	l.script(t, "GRANT WRITE ON d.* TO joe")
+	for _, table := range []string{"t", "st"} {
+		l.mustRun(t, "DELETE FROM st; DROP TABLE "+table)
+		l.mustRun(t, "CREATE STABLE IF NOT EXISTS st (ts TIMESTAMP, v INT) TAGS (site VARCHAR(4), line INT)")
+		l.mustRun(t, "CREATE TABLE t USING st TAGS ('quay', 1); UNDROP TABLE "+table)
+		l.user = "joe"
+		l.script(t, "UNDELETE FROM st => 0x0118 no READ")
+		l.user = "root"
+		l.script(t, `
+		UNDELETE FROM st
+		SELECT v FROM st ORDER BY v => 3, 4, 5, 6
+		UNDELETE FROM st => 0x2603`)
+	}
+}
+
 // Two hosts may read the same time, and so may one host that restarts with a wrong clock.
 func TestDeletesAtTheSameTimeStayApart(t *testing.T) {
 	for table, rows := range map[string]int{"st": 4, "tank": 2} {

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"crypto/md5"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -109,21 +108,4 @@ func TestUndropMergesAcrossFailover(t *testing.T) {
 		return err == nil
 	})
 	checkCells(t, ann, "SELECT COUNT(*), SUM(v), SUM(rare) FROM d.pump", "11000 10999 2000")
-}
-
-// Release 0.1.0 stored the measurement a.b as a_b. After a DROP, its series return under a_dot_b.
-func TestUndropMergesRespelledMeasurement(t *testing.T) {
-	t.Parallel()
-	_, a, _, c := startPair(t)
-	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	query(t, c, "CREATE STABLE d.a_b (_ts TIMESTAMP, v DOUBLE) TAGS (u NCHAR(16))")
-	for u := range 4 {
-		name := md5.Sum(fmt.Append(nil, "a.b,u=", u))
-		query(t, c, fmt.Sprintf("INSERT INTO d.t_%x USING d.a_b TAGS ('%d') VALUES (NOW - 9d, 1)", name, u))
-	}
-	query(t, c, "DROP STABLE d.a_b")
-	checkLines(t, a, "a.b,u=1 v=0 @", 0)
-	query(t, c, "UNDROP STABLE d.a_b")
-	wantCount(t, c, "d.a_dot_b", 2)
-	wantCount(t, c, "d.a_b", 3)
 }

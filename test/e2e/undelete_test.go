@@ -43,25 +43,3 @@ func TestDeleteIsPurgedAfterGrace(t *testing.T) {
 	cluster.Hosts[0].AwaitLog(`object="DELETE FROM d.pumps ID`)
 	checkRejected(t, c, "UNDELETE FROM d.pumps", 0x2603, "")
 }
-
-// A collector has recreated the dropped tables. The deleted rows are held by those in the trash.
-func TestUndeleteAfterMergingUndrop(t *testing.T) {
-	t.Parallel()
-	_, a, b, c := startPair(t)
-	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	query(t, c, "CREATE USER eve PASS 'a long password 1'")
-	query(t, c, "GRANT WRITE ON d.* TO eve")
-	eve := dialAs(t, b, "eve", "a long password 1")
-	checkLines(t, a, formatLines(8, "pump,unit=u# v=1,rare=1i @"), 0)
-	child := column(t, query(t, c, "SELECT tbname FROM d.pump WHERE unit = 'u1'"), "tbname")[0]
-	for _, object := range []string{"TABLE d." + child, "STABLE d.pump"} {
-		query(t, c, "DELETE FROM d.pump")
-		query(t, c, "DROP "+object)
-		checkLines(t, a, "pump,unit=u1 v=0 @", 0)
-		query(t, c, "UNDROP "+object)
-		checkRejected(t, eve, "UNDELETE FROM d.pump", 0x0118, "no READ")
-		query(t, c, "UNDELETE FROM d.pump")
-		checkCells(t, c, "SELECT COUNT(*), SUM(v), SUM(rare) FROM d.pump", "8 7 8")
-		checkRejected(t, c, "UNDELETE FROM d.pump", 0x2603, "")
-	}
-}
