@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -258,7 +259,8 @@ func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
 		UNDROP STABLE first => 0x2603`)
 }
 
-func FuzzTrashMessages(f *testing.F) {
+func FuzzTrashMessages(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Table":"t","Dropped":1,"From":{"Table":2,"Time":3},"Frame":{"Kind":3,"Payload":"AAAA"}}`))
 	f.Fuzz(func(_ *testing.T, body []byte) {
 		methodReadTrash.DecodeRequest(body)

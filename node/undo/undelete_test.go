@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func TestUndelete(t *testing.T) {
@@ -78,7 +79,8 @@ func TestDeleteIsFinalDuringUpgrade(t *testing.T) {
 	}
 }
 
-func FuzzDeletesRequest(f *testing.F) {
+func FuzzDeletesRequest(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
 	f.Add([]byte(`{"Action":"restore","Table":"st","Progress":{"Table":1,"From":-1}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		l := newGateway(t)
