@@ -80,7 +80,7 @@ func lengthOf(r block.Range) uint64 { return uint64(r.To) - uint64(r.From) }
 func (s *Scanner) readWindow(ctx context.Context, span block.Range) error {
 	s.windowRows.Reset()
 	return s.read(ctx, span, func(r RowRun) error {
-		if s.windowRows.Len() == 0 && s.reader.ahead == nil && len(s.reader.active) == 0 {
+		if s.windowRows.Len() == 0 && s.reader.ahead == nil && s.reader.HeldBlocks() == 1 {
 			if done, err := s.offer(r); done || err != nil {
 				return err
 			}
@@ -91,8 +91,8 @@ func (s *Scanner) readWindow(ctx context.Context, span block.Range) error {
 
 func (s *Scanner) addToWindow(r RowRun) error {
 	s.windowRows.Append(r.Cursor.Values, r.Lo, r.Hi)
-	if s.windowRows.Len() > s.maxBatchRows && s.visitor.Held != nil {
-		s.visitor.Held(s.reader.heldBytes + s.windowRows.Size())
+	if s.windowRows.Len() > s.maxBatchRows {
+		s.reader.reportHeld(s.windowRows.Size())
 	}
 	if s.windowRows.Len() > maxWindowBatches*s.maxBatchRows {
 		return errWindowTooLarge

@@ -87,7 +87,7 @@ func (r *Reader) sparseLayout(ids []uint16) *layout {
 
 // denseLayout returns the layout for a dense block with the given columns: the wanted columns with the
 // lowest IDs, because a column that is added later gets a higher one. Their number is rounded up to a
-// power of two, so that the blocks of many schema versions have few layouts, and mergeActive can merge them.
+// power of two, so that the blocks of many schema versions have few layouts.
 func (r *Reader) denseLayout(ids []uint16) *layout {
 	width := 0
 	for _, id := range slices.Backward(ids) {
@@ -131,7 +131,7 @@ func (m *columnMapping) matchesLayout() bool {
 }
 
 // decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
-// narrow cursor in chunks of about maxUnmergedValues values. Each chunk is valid until take returns.
+// narrow cursor in chunks of about maxPaddedValues values. Each chunk is valid until take returns.
 func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
 	if err := r.decode(run.Cursor); err != nil {
 		return err

@@ -156,12 +156,16 @@ func (r *Reader) acquireScratch(l *layout) *Cursor {
 
 // hold adds the memory of a decoded block to r.heldBytes until its release, and reports the sum.
 func (r *Reader) hold(c *Cursor) {
-	if r.onHold == nil {
-		return
-	}
 	c.heldBytes = int64(cap(c.raw)) + c.Values.Size() + c.Versions.Size()
 	r.heldBytes += c.heldBytes
-	r.onHold(r.heldBytes)
+	r.reportHeld(0)
+}
+
+// reportHeld reports the memory of the reader's blocks, plus that of the caller's buffers.
+func (r *Reader) reportHeld(bufferBytes int64) {
+	if r.onHold != nil {
+		r.onHold(r.heldBytes + r.waitingBytes + bufferBytes)
+	}
 }
 
 // Release recycles a cursor. The caller must not use it or its rows afterwards.

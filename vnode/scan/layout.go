@@ -206,5 +206,7 @@ func (c *tableCopy) setLayout(l *layout) {
 	}
 }
 
+const maxPaddedValues = 1 << 18 // about 6 MB
+
 // paddedRows returns how many rows of the given width may be padded with absent values at once.
-func paddedRows(width int) int { return 1 + maxUnmergedValues/max(width, 1) }
+func paddedRows(width int) int { return 1 + maxPaddedValues/max(width, 1) }

@@ -27,10 +27,12 @@ type Builder struct {
 	AllowSparse bool  // see block.Target
 
 	schema   *catalog.Schema
+	columns  []sql.Column             // the wanted columns of the runs
+	encode   func(*Builder)           // if set, Flush calls it, and uses neither schema nor emit
 	emit     func(*store.Block) error // receives each finished block
 	block    store.Block              // reused for the calls of emit
 	rows     sql.Rows                 // buffered rows that are not encoded yet
-	layout   *layout                  // their columns, among the live ones
+	layout   *layout                  // their subset of columns
 	values   int                      // their values, without those that the Builder has added as padding
 	versions block.RowVersions        // their versions
 	enc      block.Encoder
@@ -42,7 +44,7 @@ type Builder struct {
 // come from a Reader that wants all live columns of schema. emit must copy a block that it wants to keep.
 func (b *Builder) Begin(of store.Series, schema *catalog.Schema, emit func(*store.Block) error) {
 	if schema != b.schema {
-		b.schema, b.rows = schema, sql.Rows{}
+		b.schema, b.columns, b.rows = schema, schema.Live(), sql.Rows{}
 	}
 	b.block.Series, b.emit = of, emit
 }
@@ -56,17 +58,16 @@ const (
 
 // prepare makes b.layout cover the layout of the next rows, and counts their values. It may flush.
 func (b *Builder) prepare(l *layout, rows int) error {
-	live := b.schema.Live()
 	if !b.AllowSparse {
 		l = nil
 	}
-	values := rows * len(l.columnsOf(live))
+	values := rows * len(l.columnsOf(b.columns))
 	if b.rows.Len() > 0 {
-		both := union(live, b.layout, l)
-		padded := (b.rows.Len() + rows) * len(both.columnsOf(live))
+		both := union(b.columns, b.layout, l)
+		padded := (b.rows.Len() + rows) * len(both.columnsOf(b.columns))
 		if b.values += values; padded <= freePadding+paddingPerValue*b.values {
 			if both != b.layout {
-				addColumns(&b.rows, &b.versions, live, b.layout, both)
+				addColumns(&b.rows, &b.versions, b.columns, b.layout, both)
 				b.layout = both
 			}
 			return nil
@@ -75,7 +76,7 @@ func (b *Builder) prepare(l *layout, rows int) error {
 			return err
 		}
 	}
-	if columns := l.columnsOf(live); l != b.layout || len(columns) != len(b.rows.Columns) {
+	if columns := l.columnsOf(b.columns); l != b.layout || len(columns) != len(b.rows.Columns) {
 		b.rows.Init(columns)
 	}
 	b.layout, b.values = l, values
@@ -133,6 +134,10 @@ func (b *Builder) Flush() error {
 	}
 	defer b.rows.Reset()
 	defer b.versions.Reset()
+	if b.encode != nil {
+		b.encode(b)
+		return nil
+	}
 	target := b.schema.BlockTarget(b.AllowSparse)
 	at := b.boundaries(target)
 	for i, hi := range at[1:] {

@@ -32,7 +32,7 @@ import (
 // A overlaps nothing, so it is returned whole, without being decoded. B and C are decoded and wait in
 // a min-heap (active). Each run starts at the earliest row in the heap, and ends before the next row
 // of another block. Only overlapping blocks are in memory together. If there are too many, mergeActive
-// merges them early, which discards their overwritten rows.
+// merges them early (merge.go).
 //
 // A Cursor holds one block, and moves between these fields:
 //
@@ -58,13 +58,14 @@ type Reader struct {
 	Tombstones func(store.Records, *catalog.Table, store.Series) catalog.RangeTombstones
 
 	// The current table:
-	span        block.Range
-	iterators   []seriesIterator // one for each series of the table
-	ahead       *Cursor          // the next block, not yet decoded
-	active      byTime           // decoded blocks with rows left
-	taken       []*Cursor        // the blocks of the last run; not in active
-	mergeBudget int              // values that may still be decoded before the next mergeActive
-	merged      bool             // some block of this read was not returned whole
+	span         block.Range
+	iterators    []seriesIterator // one for each series of the table
+	ahead        *Cursor          // the next block, not yet decoded
+	active       byTime           // decoded blocks with rows left
+	taken        []*Cursor        // the blocks of the last run; not in active
+	waiting      []*mergedBlock   // by first timestamp
+	waitingBytes int64            // their memory
+	merged       bool             // some block of this read was not returned whole
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
@@ -219,6 +220,7 @@ func (r *Reader) releaseAll() {
 		r.Release(r.ahead)
 	}
 	r.ahead, r.active, r.taken = nil, r.active[:0], r.taken[:0]
+	r.waiting, r.waitingBytes = nil, 0
 	r.heldBytes = 0 // if onHold has panicked, a held cursor is in no list
 }
 
@@ -265,8 +267,18 @@ func (r *Reader) advance() (err error) {
 func (r *Reader) next() (_ RowRun, ok bool, err error) {
 	r.requeueTaken()
 	// A row can be returned only after every block that starts at or before it has been considered.
-	for r.ahead != nil && (len(r.active) == 0 || r.ahead.First <= r.active[0].time()) {
+	for {
+		limit := r.runLimit()
+		if len(r.waiting) > 0 && r.waiting[0].First == limit {
+			if err := r.activateWaiting(); err != nil {
+				return RowRun{}, false, err
+			}
+			continue
+		}
 		c := r.ahead
+		if c == nil || c.First > limit {
+			break
+		}
 		if err := r.advance(); err != nil {
 			return RowRun{}, false, err
 		}
@@ -287,8 +299,8 @@ func (r *Reader) next() (_ RowRun, ok bool, err error) {
 	return r.takeEarliest(), true, nil
 }
 
-// runLimit returns the earliest timestamp of r.ahead and the active blocks, or the end of the range
-// if that is earlier.
+// runLimit returns the earliest timestamp of r.ahead and the active and waiting blocks, or the end of
+// the range if that is earlier.
 func (r *Reader) runLimit() int64 {
 	limit := r.span.To
 	if r.ahead != nil {
@@ -296,6 +308,9 @@ func (r *Reader) runLimit() int64 {
 	}
 	if len(r.active) > 0 {
 		limit = min(limit, r.active[0].time())
+	}
+	if len(r.waiting) > 0 {
+		limit = min(limit, r.waiting[0].First)
 	}
 	return limit
 }
@@ -316,63 +331,16 @@ func (r *Reader) activate(c *Cursor) error {
 	}
 	c.nextRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
 	c.endRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
-	size := r.sizeInValues(c)
+	full := len(r.active) >= MaxUnmergedBlocks && r.heldBytes > unmergedLimit(c, r.active[0])
 	r.requeue(c) // releases c if it has no row in the range
-	if len(r.active) < MaxUnmergedBlocks {
-		r.mergeBudget = max(r.mergeBudget, maxUnmergedValues)
-	} else if r.mergeBudget -= size; r.mergeBudget < 0 {
-		r.mergeActive()
+	if full {
+		return r.mergeActive()
 	}
 	return nil
 }
 
-// A reader holds MaxUnmergedBlocks overlapping blocks, plus maxUnmergedValues values (about 6 MB) in further
-// ones, before it calls mergeActive.
-const (
-	MaxUnmergedBlocks = 16
-	maxUnmergedValues = 1 << 18
-)
-
-// HeldBlocks returns the number of decoded blocks that the reader is merging, which mergeActive bounds.
-func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) }
-
-// sizeInValues estimates the memory of a decoded block as a number of values: rows times columns, including
-// the timestamp. The fixed overhead of a column counts as eight more rows.
-func (r *Reader) sizeInValues(c *Cursor) int { return (c.Values.Len() + 8) * (1 + c.width()) }
-
-// mergeActive frees the memory of overwritten rows by merging the active blocks. It merges only blocks with
-// the same layout, so that no row is padded with NULLs.
-//
-// If the result has n values, n more must be decoded before the next mergeActive. Otherwise blocks that
-// interleave without overwriting each other would be copied again for every new block.
-func (r *Reader) mergeActive() {
-	left, ahead := r.active, r.ahead
-	slices.SortStableFunc(left, func(a, b *Cursor) int { return a.layout.compare(b.layout) })
-	var results byTime
-	// takeEarliest does the merging. Give it one layout at a time, and no next block to stop at.
-	r.ahead, r.mergeBudget = nil, 0
-	for len(left) > 0 {
-		n := 1
-		for n < len(left) && left[n].layout.compare(left[0].layout) == 0 {
-			n++
-		}
-		r.active, left = left[:n:n], left[n:]
-		heap.Init(&r.active)
-		merged := r.acquireScratch(r.active[0].layout)
-		merged.Block = r.active[0].Block
-		for len(r.active) > 0 {
-			run := r.takeEarliest()
-			merged.Values.Append(run.Cursor.Values, run.Lo, run.Hi)
-			merged.Versions.Append(&run.Cursor.Versions, run.Lo, run.Hi)
-			r.requeueTaken()
-		}
-		merged.nextRow, merged.endRow = 0, merged.Values.Len()
-		r.mergeBudget += r.sizeInValues(merged)
-		r.hold(merged)
-		heap.Push(&results, merged)
-	}
-	r.active, r.ahead = results, ahead
-}
+// HeldBlocks returns the number of blocks that the reader is merging.
+func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) + len(r.waiting) }
 
 func (r *Reader) requeueTaken() {
 	for _, c := range r.taken {

@@ -59,7 +59,8 @@ func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Curso
 // ReceivedValues estimates the memory that the last DecodeReceived has used, in 8-byte values. c is its
 // result, and size is the length of the block.
 func (r *Reader) ReceivedValues(c *Cursor, size int) int {
-	return r.sizeInValues(c) + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.mapping.columns)
+	decoded := (c.Values.Len() + 8) * (1 + c.width()) // the overhead of a column counts as eight rows
+	return decoded + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.mapping.columns)
 }
 
 // NeedsNoConversion reports whether a dense block has exactly the wanted columns, in their order.

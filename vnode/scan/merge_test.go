@@ -1,0 +1,78 @@
+package scan_test
+
+import (
+	"errors"
+	"maps"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/testrows"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+type cell struct {
+	time   int64
+	column string
+}
+
+// cellsOf returns the integers of table t.
+func cellsOf(t *testing.T, v *vnode.Vnode) map[cell]int64 {
+	cells := map[cell]int64{}
+	vtest.Must(t, vtest.ScanRows(t, v, vtest.ScanRequest{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
+		for _, c := range rows.Columns {
+			for row, ts := range rows.Timestamps {
+				if !c.Nulls.Get(row) {
+					cells[cell{ts, c.Name}] = c.Ints[row]
+				}
+			}
+		}
+		return nil
+	}))
+	return cells
+}
+
+// Each block has other columns, and all of them overlap.
+func TestOverlappingBlocksNeedLittleMemory(t *testing.T) {
+	const blocks, width = 300, 800
+	for name, rowsPerBlock := range map[string]int64{"stuck timestamp": 1, "stuck first row": 2} {
+		t.Run(name, func(t *testing.T) {
+			v, _ := replica.Leader(t, vnode.Config{})
+			columns := vtest.WidestColumns()[1:]
+			vtest.Write(t, v, op.CreateTable{Name: "t", Columns: testrows.TableColumns(columns...)})
+			want := map[cell]int64{}
+			for i := range int64(blocks) {
+				rows := sql.NewRows(columns[i:][:width], 0)
+				for row := range rowsPerBlock {
+					ts := vtest.Now.UnixMilli() + row*(1+i)
+					rows.Timestamps = append(rows.Timestamps, ts)
+					for j := range rows.Columns {
+						value := i<<40 + int64(j)
+						rows.Columns[j].AppendInt(value)
+						want[cell{ts, rows.Columns[j].Name}] = value
+					}
+				}
+				vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows}}})
+			}
+			view := vtest.LiveView(t, v).OpenAll()
+			defer view.Close()
+			r, before := scan.NewReader(view), vtest.LiveHeap()
+			defer r.Close()
+			err := r.ReadRows(t.Context(), v.Table("t"), block.Range{}.OrAllTime(), func(scan.RowRun) error { return scan.ErrStop })
+			if held := vtest.LiveHeap() - before; held > 32<<20 || !errors.Is(err, scan.ErrStop) {
+				t.Errorf("the reader holds %d MiB at the first row (%v), want at most 32 MiB", held>>20, err)
+			}
+			for _, state := range []string{"in the head", "flushed"} {
+				if got := cellsOf(t, v); !maps.Equal(got, want) {
+					t.Errorf("%s: the %d values differ from the %d of the model", state, len(got), len(want))
+				}
+				vtest.FlushAndCompact(t, v)
+			}
+		})
+	}
+}
