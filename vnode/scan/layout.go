@@ -116,7 +116,24 @@ func union(wanted []sql.Column, layouts ...*layout) *layout {
 	return newLayout(wanted, slices.Compact(indexes))
 }
 
-// appendValues appends a decoded run to rows, whose layout covers that of the run.
+// presentLayout returns the layout of a decoded run, without the columns that are absent in all its rows.
+// Each merge would otherwise multiply the padding of the previous one.
+func (r RowRun) presentLayout(wanted []sql.Column) *layout {
+	c := r.Cursor
+	if len(c.Versions.Cells) <= paddingPerValue { // few values are absent
+		return c.layout
+	}
+	var indexes []int
+	isPresent := func(v block.Version) bool { return v != block.Absent }
+	for j := range c.width() {
+		if cells := c.Versions.Column(j); len(cells) == 0 || slices.ContainsFunc(cells[r.Lo:r.Hi], isPresent) {
+			indexes = append(indexes, c.layout.wantedIndex(j))
+		}
+	}
+	return newLayout(wanted, indexes)
+}
+
+// appendValues appends a decoded run to rows, whose layout covers its presentLayout.
 func appendValues(rows *sql.Rows, to *layout, run RowRun) {
 	src := run.Cursor
 	rows.Timestamps = append(rows.Timestamps, src.Values.Timestamps[run.Lo:run.Hi]...)
@@ -133,7 +150,7 @@ func appendValues(rows *sql.Rows, to *layout, run RowRun) {
 func appendRun(rows *sql.Rows, versions *block.RowVersions, to *layout, run RowRun) {
 	src, at := run.Cursor, rows.Len()
 	appendValues(rows, to, run)
-	if src.width() == len(rows.Columns) {
+	if src.layout.compare(to) == 0 {
 		versions.Append(&src.Versions, run.Lo, run.Hi)
 		return
 	}

@@ -24,7 +24,8 @@ const MaxUnmergedBlocks = 16
 // hold of them. Merging pads their rows, which takes ten times as long as reading them and saves no memory.
 func unmergedLimit(c, other *Cursor) int64 {
 	const longRows = 64
-	if c.Values.Len() >= longRows && c.layout.compare(other.layout) != 0 {
+	needsPadding := !c.layout.covers(other.layout)
+	if needsPadding && c.Values.Len() >= longRows {
 		return 80 << 20
 	}
 	return 8 << 20

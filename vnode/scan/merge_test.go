@@ -76,3 +76,28 @@ func TestOverlappingBlocksNeedLittleMemory(t *testing.T) {
 		})
 	}
 }
+
+// Each row has one value, so its block pads it with absent ones. A merge must not pad that padding again.
+func TestPaddingDoesNotMultiply(t *testing.T) {
+	const blocks, rows = 20, 100
+	v, _ := replica.Leader(t, vnode.Config{})
+	columns := vtest.WidestColumns()
+	vtest.Write(t, v, op.CreateTable{Name: "t", Columns: columns})
+	want := map[cell]int64{}
+	for i := range int64(blocks) {
+		var insert op.Insert
+		for row := range int64(rows) {
+			c := columns[1+i*rows+row]
+			one := vtest.Repeated(c, sql.Value{Int: row}, 1, row*blocks+i, 1)
+			want[cell{one.Timestamps[0], c.Name}] = row
+			insert.Tables = append(insert.Tables, op.TableRows{Table: "t", Rows: one})
+		}
+		vtest.Write(t, v, insert)
+	}
+	if bytes := allocated(func() { vtest.FlushAndCompact(t, v) }); bytes > 64<<20 {
+		t.Errorf("the flush allocates %d MiB, want at most 64 MiB", bytes>>20)
+	}
+	if got := cellsOf(t, v); !maps.Equal(got, want) {
+		t.Errorf("the %d values differ from the %d of the model", len(got), len(want))
+	}
+}

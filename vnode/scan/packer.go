@@ -85,9 +85,10 @@ func (b *Builder) prepare(l *layout, rows int) error {
 
 // add appends the rows of a decoded run.
 func (b *Builder) add(r RowRun) error {
+	l := r.presentLayout(b.columns)
 	for r.Lo < r.Hi {
 		n := min(r.Hi-r.Lo, block.TargetRows-b.rows.Len())
-		if err := b.prepare(r.Cursor.layout, n); err != nil {
+		if err := b.prepare(l, n); err != nil {
 			return err
 		}
 		if width := len(b.rows.Columns); width > r.Cursor.width() {

@@ -339,7 +339,7 @@ func (r *Reader) activate(c *Cursor) error {
 	return nil
 }
 
-// HeldBlocks returns the number of blocks that the reader is merging.
+// HeldBlocks returns the number of blocks that the reader is merging, decoded or not.
 func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) + len(r.waiting) }
 
 func (r *Reader) requeueTaken() {
