@@ -1,9 +1,11 @@
 package sql
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -17,6 +19,8 @@ import (
 type Batches struct {
 	// Finder, if set, finds the columns of the table that is read next, instead of a linear search.
 	Finder ColumnFinder
+	// Memory, if set, is charged for each batch, and for the growth of its columns.
+	Memory *alloc.Allocator
 
 	all  []*batch // all[:used] are in use; the rest are kept for reuse
 	used int
@@ -57,7 +61,7 @@ const maxCachedBatches = 64
 
 // Reset empties the batches and keeps their memory.
 func (s *Batches) Reset() {
-	s.Finder = nil
+	s.Finder, s.Memory = nil, nil
 	for _, b := range s.all[:s.used] {
 		b.names = nil // the names would keep the statement text alive
 	}
@@ -77,20 +81,24 @@ func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 			return b, nil
 		}
 	}
+	width := cmp.Or(len(names), len(table))
+	s.Memory.Charge(alloc.Size[batch](1) + alloc.Size[slot](width) + alloc.Size[Values](width))
+	s.Memory.Charge(alloc.Size[string](cap(names)) + alloc.Size[Column](len(names)))
 	if s.used == len(s.all) {
 		s.all = append(s.all, &batch{})
 	}
 	b := s.all[s.used]
 	b.table, b.names = table, names
 	s.used++
-	return b, b.makePlan(s.Finder)
+	return b, b.makePlan(s.Finder, s.Memory)
 }
 
 // slot is the destination of the values at one position in the value groups of an INSERT.
 type slot struct {
 	column    *Column
-	values    *Values  // nil for the timestamp column
-	ints      *[]int64 // destination of integer values
+	values    *Values          // nil for the timestamp column
+	ints      *[]int64         // destination of integer values
+	memory    *alloc.Allocator // of ints
 	storage   Storage
 	delim     byte  // the delimiter after the value: a comma or the closing parenthesis
 	isFloat32 bool  // round to 32 bits
@@ -100,7 +108,7 @@ type slot struct {
 }
 
 // makePlan initializes b.rows and builds one slot for each position in a value group.
-func (b *batch) makePlan(finder ColumnFinder) error {
+func (b *batch) makePlan(finder ColumnFinder, memory *alloc.Allocator) error {
 	table, rows := b.table, &b.rows
 	b.plan = slices.Grow(b.plan[:0], max(len(b.names), 1))
 	if len(b.names) == 0 {
@@ -113,7 +121,10 @@ func (b *batch) makePlan(finder ColumnFinder) error {
 		return err
 	}
 	for i := range b.plan {
-		b.plan[i].delim = ','
+		b.plan[i].delim, b.plan[i].memory = ',', memory
+	}
+	for i := range rows.Columns {
+		rows.Columns[i].Memory = memory
 	}
 	b.plan[len(b.plan)-1].delim = ')'
 	return nil
@@ -126,7 +137,7 @@ func (b *batch) planNamed(finder ColumnFinder) error {
 	if err != nil {
 		return err
 	}
-	b.named = b.named[:0]
+	b.named = slices.Grow(b.named[:0], len(indexes))
 	for _, i := range indexes {
 		if i > 0 {
 			b.named = append(b.named, table[i])

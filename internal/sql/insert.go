@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -166,7 +167,7 @@ func (r *reader) parseGroup(s string, i int) int {
 		case StoreInts:
 			n, stop := fastInt(s, i)
 			if stop > i && stop < len(s) && s[stop] == dst.delim && n >= dst.min && n <= dst.max {
-				*dst.ints = append(*dst.ints, n)
+				*dst.ints = append(alloc.Grow(dst.memory, *dst.ints, 1), n)
 				i = stop + 1
 				continue
 			}
@@ -176,7 +177,7 @@ func (r *reader) parseGroup(s string, i int) int {
 				if dst.isFloat32 {
 					f = float64(float32(f))
 				}
-				dst.values.Floats = append(dst.values.Floats, f)
+				dst.values.Floats = append(alloc.Grow(dst.memory, dst.values.Floats, 1), f)
 				i = stop + 1
 				continue
 			}
@@ -252,7 +253,7 @@ func (r *reader) parseValue(dst *slot, i int) int {
 		return -1
 	}
 	if dst.values == nil {
-		r.rows.Timestamps = append(r.rows.Timestamps, v.Int)
+		r.rows.Timestamps = alloc.Append(dst.memory, r.rows.Timestamps, v.Int)
 	} else {
 		dst.values.AppendValue(v)
 	}

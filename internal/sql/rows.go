@@ -34,8 +34,8 @@ func NewRows(columns []Column, capacity int) *Rows {
 // of the previous columns.
 func (r *Rows) Init(columns []Column) {
 	r.Timestamps = r.Timestamps[:0]
-	for len(r.Columns) < len(columns) {
-		r.Columns = append(r.Columns, Values{})
+	if missing := len(columns) - len(r.Columns); missing > 0 {
+		r.Columns = append(r.Columns, make([]Values, missing)...)
 	}
 	r.Columns = r.Columns[:len(columns)]
 	for i, c := range columns {

@@ -3,6 +3,7 @@ package sql
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
@@ -42,7 +43,7 @@ func (s *slot) appendTyped(v Value) error {
 	case v.IsNull():
 		return errorf(errcode.ValueType, "Invalid value type: the timestamp cannot be NULL")
 	default:
-		*s.ints = append(*s.ints, v.Int)
+		*s.ints = alloc.Append(s.memory, *s.ints, v.Int)
 	}
 	return nil
 }

@@ -5,10 +5,12 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -27,7 +29,12 @@ import (
 //
 // All state is in an insertion (insertion.go), named work here. The calling goroutine owns it.
 
-// run performs a write and returns the number of rows stored. Each attempt has these steps:
+// InsertCost returns the bytes at which a write of the given length is admitted. That is enough for most
+// writes: "1," grows fourfold when it is parsed, and the block, the log entry and its message are three more copies.
+func InsertCost(textBytes int) int64 { return memory.InitialShareBytes/2 + 16*int64(textBytes) }
+
+// run performs a write that was admitted at InsertCost(textBytes), and returns the number of rows stored.
+// Each attempt has these steps:
 //
 //  1. read parses the input into one batch for each vgroup, using schemas that may be stale. It
 //     must yield the same tables in the same order in every attempt.
@@ -36,10 +43,20 @@ import (
 //  4. If a vgroup was split or dropped and newer metadata exists, the error is cleared too.
 //
 // An error that remains is returned. Otherwise run tries again, up to route.MaxAttempts in total.
-func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion) error) (int64, error) {
+func (w *Writer) run(ctx context.Context, s access.Session, textBytes int, read func(*insertion) error) (_ int64, err error) {
+	allowance := w.Allowance(s, InsertCost(textBytes))
+	defer allowance.Release()
 	work := w.inserts.get()
+	work.memory = alloc.From(ctx, allowance)
+	defer func() {
+		if err != nil {
+			err = work.partialError(err)
+		}
+	}()
+	defer alloc.Recover(&err)
 	for tries := 1; ; tries++ {
 		view := w.cluster.View()
+		work.rows.Memory = work.memory.Fork(ctx)
 		err := read(work)
 		if err == nil {
 			err = w.writeAll(ctx, work)
@@ -59,9 +76,14 @@ func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion
 			err = nil
 		}
 		if err != nil || tries == route.MaxAttempts {
-			return 0, work.partialError(err)
+			return 0, err
 		}
 	}
+}
+
+// Allowance returns the budget of a write of s that a gate has admitted at the given bytes.
+func (w *Writer) Allowance(s access.Session, admitted int64) memory.Allowance {
+	return w.memory.Allow(s.Account(), admitted)
 }
 
 // resolve prepares the nth table of a write, before the caller parses its rows. It checks the
@@ -72,8 +94,11 @@ func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion
 // (ref.fetched) or for another table that had the same stale schema (ref.borrowed).
 func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion, n int) (*destination, *vgroupRoute, error) {
 	if n == len(work.tableRefs) {
-		work.tableRefs = append(work.tableRefs, tableRef{})
-		work.tableRefs[n].target = *target
+		work.tableRefs = alloc.Grow(work.memory, work.tableRefs, 1)[:n+1]
+		work.tableRefs[n].target.TableName = target.Table
+		if target.Using != nil {
+			work.tableRefs[n].target.superTable = target.Using.Table.Name
+		}
 	}
 	ref := &work.tableRefs[n]
 	var err error
@@ -86,10 +111,10 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 	vgroup := w.routeOf(work, dest, target.Table.Name)
 	ref.group = vgroup.group
 	if !ref.fetched && !ref.borrowed && !ref.stored {
-		if local := vgroup.localSchema(target); local != nil {
+		if local := vgroup.localSchema(ref.target); local != nil {
 			ref.schema = route.SchemaOf(local, false)
 		} else {
-			ref.schema, err = w.remoteSchema(ctx, &dest.db, vgroup, target)
+			ref.schema, err = w.remoteSchema(ctx, work, &dest.db, vgroup, ref.target)
 		}
 		if err == nil && work.refreshed != nil { // another table's schema was stale, so this one may be too
 			err = w.replaceSchema(ctx, s, work, ref, notStale)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -30,7 +31,7 @@ import (
 //
 // Each table that the statement names has a tableRef, each database a destination, and each vgroup
 // of those databases a route. A route that receives rows gets a batch. Only tableRefs, storedRows and
-// refreshed carry over to the next attempt.
+// the schemas carry over to the next attempt.
 type insertion struct {
 	rows         sql.Batches // the parsed values, to which the batches point
 	usingBuffers             // provides clauses and tags
@@ -43,6 +44,23 @@ type insertion struct {
 	// refreshed maps stale schemas to the replacements fetched from leaders during this statement.
 	// It is nil until a schema has been fetched.
 	refreshed map[schemaVersion]route.Schema
+	fetched   map[schemaVersion]route.Schema // see keepSchema
+	// memory pays for what carries over. rows.Memory pays for the buffers of the current attempt.
+	memory *alloc.Allocator
+}
+
+// keepSchema returns the statement's only copy of a schema that was fetched from the leader of g.
+func (i *insertion) keepSchema(g id.Group, s route.Schema) route.Schema {
+	key := schemaVersion{g, s.Hash}
+	if kept, ok := i.fetched[key]; ok {
+		return kept
+	}
+	if i.fetched == nil {
+		i.fetched = map[schemaVersion]route.Schema{}
+	}
+	i.memory.Charge(s.Bytes())
+	alloc.Put(i.memory, i.fetched, key, s)
+	return s
 }
 
 // schemaVersion identifies a cached schema version in one vgroup. All child tables of a super table
@@ -57,6 +75,21 @@ type schemaVersion struct {
 type usingBuffers struct {
 	clauses []op.Using
 	tags    []sql.Value
+}
+
+// reserve makes room for a clause with the given number of tags, and returns the index of its first tag.
+func (u *usingBuffers) reserve(a *alloc.Allocator, tags int) (first int) {
+	u.clauses, u.tags = withRoom(a, u.clauses, 1), withRoom(a, u.tags, tags)
+	return len(u.tags)
+}
+
+// withRoom returns s if it has room for n more elements, and otherwise a larger, empty slice. Earlier
+// tables point into s, so a copy would not free it.
+func withRoom[T any](a *alloc.Allocator, s []T, n int) []T {
+	if n <= cap(s)-len(s) {
+		return s
+	}
+	return alloc.Make[T](a, n+cap(s)*5/4)[:0]
 }
 
 // using appends and returns a clause with the tag values u.tags[first:].
@@ -81,13 +114,19 @@ type batch struct {
 // replica or cache. If an attempt fails, stale marks the schemas that may be the cause. fetched and
 // borrowed mark their replacements, which the next attempt must keep.
 type tableRef struct {
-	target   sql.Target
+	target   tableTarget
 	schema   route.Schema // schema used to parse the values
 	fetched  bool         // schema was fetched from the leader during this statement
 	group    id.Group
 	borrowed bool // schema was fetched for another table with the same stale schema
 	stale    staleReason
 	stored   bool // its rows are stored, so a retry skips them
+}
+
+// tableTarget is the part of an sql.Target that determines its schema. The rest may be much larger.
+type tableTarget struct {
+	sql.TableName
+	superTable string // of the USING clause, if any
 }
 
 // staleReason explains why the schema of a tableRef may be out of date.
@@ -147,13 +186,18 @@ func (i *insertion) add(r *vgroupRoute, t op.TableRows, n int) {
 		i.batches[r.batch].group = r.group
 	}
 	b := &i.batches[r.batch]
-	b.tables, b.refIndexes = append(b.tables, t), append(b.refIndexes, n)
+	if len(b.tables) == 0 || b.tables[len(b.tables)-1].Rows != t.Rows {
+		i.rows.Memory.Charge(alloc.Size[sql.Values](len(t.Rows.Columns))) // the leader copies the columns of each run
+	}
+	b.tables = alloc.Append(i.rows.Memory, b.tables, t)
+	b.refIndexes = alloc.Append(i.rows.Memory, b.refIndexes, n)
 }
 
 // forRetry returns an insertion for a retry, with the schemas and progress of i. It has new
 // buffers, because after an error another goroutine may still be reading the rows.
 func (i *insertion) forRetry() *insertion {
-	return &insertion{tableRefs: i.tableRefs, storedRows: i.storedRows, refreshed: i.refreshed}
+	i.rows.Memory.Release()
+	return &insertion{tableRefs: i.tableRefs, storedRows: i.storedRows, refreshed: i.refreshed, fetched: i.fetched, memory: i.memory}
 }
 
 // resetSchemas discards the schemas that were fetched from superseded vgroups.
@@ -169,7 +213,7 @@ func (i *insertion) partialError(err error) error {
 	var tables []string
 	for _, p := range i.tableRefs {
 		if p.stored {
-			tables = append(tables, p.target.Table.Name)
+			tables = append(tables, p.target.Name)
 		}
 	}
 	if len(tables) == 0 {

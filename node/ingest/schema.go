@@ -25,11 +25,11 @@ import (
 
 // remoteSchema returns the schema for a target that the local replica lacks. It uses the cache, which may
 // be stale, if there is no usable replica. Otherwise it queries the leader.
-func (w *Writer) remoteSchema(ctx context.Context, db *meta.Database, r *vgroupRoute, target *sql.Target) (route.Schema, error) {
+func (w *Writer) remoteSchema(ctx context.Context, work *insertion, db *meta.Database, r *vgroupRoute, target tableTarget) (route.Schema, error) {
 	if _, ok := w.router.UsableReplica(r.group); !ok {
-		return w.cachedTargetSchema(ctx, *db, r.group, target)
+		return w.cachedTargetSchema(ctx, work, *db, r.group, target)
 	}
-	return w.fetchTargetSchema(ctx, *db, r.group, target)
+	return w.fetchTargetSchema(ctx, work, *db, r.group, target)
 }
 
 // fetchTargetSchema fetches from the leader of group g the schema of a table or, with USING, that
@@ -38,23 +38,24 @@ func (w *Writer) remoteSchema(ctx context.Context, db *meta.Database, r *vgroupR
 //
 // With USING, an error for the table itself is ignored, because the write may be about to create
 // it.
-func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.Group, target *sql.Target) (route.Schema, error) {
-	table, tableErr := w.router.FetchSchema(ctx, db, g, target.Table.Name)
-	if target.Using == nil {
+func (w *Writer) fetchTargetSchema(ctx context.Context, work *insertion, db meta.Database, g id.Group, target tableTarget) (route.Schema, error) {
+	table, tableErr := w.router.FetchSchema(ctx, db, g, target.Name)
+	if target.superTable == "" {
 		if tableErr == nil && table.Super {
-			return route.Schema{}, &sql.Error{Code: errcode.Operand, Text: "Invalid operation: " + target.Table.Name +
+			return route.Schema{}, &sql.Error{Code: errcode.Operand, Text: "Invalid operation: " + target.Name +
 				" is a super table: insert into a child table, or add tbname to the column list"}
 		}
-		return table, tableErr
+		return work.keepSchema(g, table), tableErr
 	}
-	super, err := w.router.FetchSchema(ctx, db, g, target.Using.Table.Name)
+	super, err := w.router.FetchSchema(ctx, db, g, target.superTable)
+	super = work.keepSchema(g, super)
 	if err != nil || tableErr != nil || table.Hash == super.Hash {
 		return super, err
 	}
 	// A child has the schema of its super table, unless an ALTER ran between the two requests.
 	// Fetch the table's schema again: if it is unchanged, no ALTER explains the difference.
-	if again, err := w.router.FetchSchema(ctx, db, g, target.Table.Name); err == nil && again.Hash == table.Hash {
-		return route.Schema{}, fault.OtherStableError(target.Table.Name, target.Using.Table.Name)
+	if again, err := w.router.FetchSchema(ctx, db, g, target.Name); err == nil && again.Hash == table.Hash {
+		return route.Schema{}, fault.OtherStableError(target.Name, target.superTable)
 	}
 	return super, nil
 }
@@ -62,15 +63,15 @@ func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.G
 // localSchema returns the schema of the target table in the local replica or, if USING will create the
 // table, that of its super table. It returns nil if this host has neither, or if the table is not a
 // child of the super table in USING.
-func (r *vgroupRoute) localSchema(target *sql.Target) *catalog.Schema {
+func (r *vgroupRoute) localSchema(target tableTarget) *catalog.Schema {
 	if r.replica == nil {
 		return nil
 	}
-	switch t := r.finder.Table(target.Table.Name); {
-	case t != nil && (target.Using == nil || t.Stable != nil && t.Stable.Name == target.Using.Table.Name):
+	switch t := r.finder.Table(target.Name); {
+	case t != nil && (target.superTable == "" || t.Stable != nil && t.Stable.Name == target.superTable):
 		return t.Schema()
-	case t == nil && target.Using != nil:
-		if st := r.replica.Stable(target.Using.Table.Name); st != nil {
+	case t == nil && target.superTable != "":
+		if st := r.replica.Stable(target.superTable); st != nil {
 			return st.Schema()
 		}
 	}
@@ -82,9 +83,18 @@ func (r *vgroupRoute) localSchema(target *sql.Target) *catalog.Schema {
 // schema hash, and the leader rejects a mismatch.
 type schemaCache struct {
 	mu      sync.Mutex
-	entries map[schemaKey]route.Schema
-	columns int // total over all cached schemas
+	entries map[schemaKey]cachedSchema
+	columns int // the total weight of the entries
 }
+
+// cachedSchema is a schema or, for a child table, the super table whose entry has it.
+type cachedSchema struct {
+	route.Schema
+	superTable string
+}
+
+// weight returns the size of the entry, in columns.
+func (s cachedSchema) weight() int { return max(len(s.Columns)+len(s.Tags), 4) }
 
 // maxCachedColumns bounds the cache to about 40 MB. A full cache evicts random entries.
 const maxCachedColumns = 1 << 19
@@ -96,29 +106,32 @@ type schemaKey struct {
 	using bool
 }
 
-func schemaKeyOf(g id.Group, target *sql.Target) schemaKey {
-	if target.Using != nil {
-		return schemaKey{g, target.Using.Table.Name, true}
+func schemaKeyOf(g id.Group, target tableTarget) schemaKey {
+	if target.superTable != "" {
+		return schemaKey{g, target.superTable, true}
 	}
-	return schemaKey{g, target.Table.Name, false}
+	return schemaKey{g, target.Name, false}
 }
 
 func (c *schemaCache) get(k schemaKey) (route.Schema, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, ok := c.entries[k]
-	return s, ok
+	if s.superTable != "" {
+		s, ok = c.entries[schemaKey{k.group, s.superTable, true}]
+	}
+	return s.Schema, ok
 }
 
-func (c *schemaCache) put(k schemaKey, s route.Schema) {
+func (c *schemaCache) put(k schemaKey, s cachedSchema) {
 	k.table = strings.Clone(k.table) // a substring would keep the whole statement alive
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
-		c.entries = map[schemaKey]route.Schema{}
+		c.entries = map[schemaKey]cachedSchema{}
 	}
 	c.evictLocked(k)
-	c.columns += len(s.Columns) + len(s.Tags)
+	c.columns += s.weight()
 	for other := range c.entries {
 		if c.columns <= maxCachedColumns {
 			break
@@ -128,32 +141,38 @@ func (c *schemaCache) put(k schemaKey, s route.Schema) {
 	c.entries[k] = s
 }
 
-// replace updates the entry for k only if it exists.
-func (c *schemaCache) replace(k schemaKey, s route.Schema) {
-	if _, ok := c.get(k); ok {
-		c.put(k, s)
-	}
-}
-
+// evict removes the entry for k, and the one that it refers to.
 func (c *schemaCache) evict(k schemaKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.evictLocked(schemaKey{k.group, c.entries[k].superTable, true})
 	c.evictLocked(k)
 }
 
 func (c *schemaCache) evictLocked(k schemaKey) {
-	c.columns -= len(c.entries[k].Columns) + len(c.entries[k].Tags)
-	delete(c.entries, k)
+	if s, ok := c.entries[k]; ok {
+		c.columns -= s.weight()
+		delete(c.entries, k)
+	}
 }
 
-// cachedTargetSchema is fetchTargetSchema with caching.
-func (w *Writer) cachedTargetSchema(ctx context.Context, db meta.Database, g id.Group, target *sql.Target) (route.Schema, error) {
-	if s, ok := w.schemas.get(schemaKeyOf(g, target)); ok {
+// cachedTargetSchema is fetchTargetSchema with caching. It fetches one schema for all children of a super table.
+func (w *Writer) cachedTargetSchema(ctx context.Context, work *insertion, db meta.Database, g id.Group, target tableTarget) (s route.Schema, err error) {
+	key := schemaKeyOf(g, target)
+	if s, ok := w.schemas.get(key); ok {
 		return s, nil
 	}
-	s, err := w.fetchTargetSchema(ctx, db, g, target)
-	if err == nil {
-		w.schemas.put(schemaKeyOf(g, target), s)
+	if target.superTable == "" {
+		if target.superTable, _, err = w.router.LookupSuperTable(ctx, db.Name, target.Name); err != nil {
+			return s, err
+		}
+		if target.superTable != "" {
+			w.schemas.put(key, cachedSchema{superTable: target.superTable})
+			return w.cachedTargetSchema(ctx, work, db, g, target)
+		}
+	}
+	if s, err = w.fetchTargetSchema(ctx, work, db, g, target); err == nil {
+		w.schemas.put(key, cachedSchema{Schema: s})
 	}
 	return s, err
 }
@@ -216,10 +235,9 @@ func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *inse
 	mayBorrow := !ref.borrowed && !ref.fetched && reason != rowMismatch
 	if fresh, ok := work.refreshed[old]; ok && mayBorrow {
 		ref.schema, ref.borrowed = fresh, true
-		w.schemas.replace(schemaKeyOf(ref.group, &ref.target), fresh)
 		return nil
 	}
-	fresh, err := w.refetchSchema(ctx, s, ref, reason)
+	fresh, err := w.refetchSchema(ctx, s, work, ref, reason)
 	if err != nil {
 		return err
 	}
@@ -233,19 +251,19 @@ func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *inse
 }
 
 // refetchSchema evicts the cached schema of ref and fetches it from the vgroup leader.
-func (w *Writer) refetchSchema(ctx context.Context, s access.Session, ref *tableRef, reason staleReason) (route.Schema, error) {
+func (w *Writer) refetchSchema(ctx context.Context, s access.Session, work *insertion, ref *tableRef, reason staleReason) (route.Schema, error) {
 	if reason == rowMismatch {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, schemaCheckTimeout)
 		defer cancel()
 	}
-	db, err := w.router.Database(ctx, s.DatabaseOf(ref.target.Table))
+	db, err := w.router.Database(ctx, s.DatabaseOf(ref.target.TableName))
 	if err != nil {
 		return route.Schema{}, err
 	}
-	g := route.ShardOf(ref.target.Table.Name, db.Groups)
-	w.schemas.evict(schemaKeyOf(g, &ref.target))
-	return w.fetchTargetSchema(ctx, db, g, &ref.target)
+	g := route.ShardOf(ref.target.Name, db.Groups)
+	w.schemas.evict(schemaKeyOf(g, ref.target))
+	return w.fetchTargetSchema(ctx, work, db, g, ref.target)
 }
 
 // isStaleError reports whether a leader rejected a whole batch because its table or database

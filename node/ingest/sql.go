@@ -21,11 +21,9 @@ import (
 //
 // If only some tables were stored, the error is a *PartialError.
 func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (int64, error) {
-	var reserve tableReserve // memory beyond InsertCost
-	defer reserve.release()
 	consumed := false // an Insert can be read only once
 	sent := 0         // attempts that have reached the leaders
-	rows, err := w.run(ctx, s, func(work *insertion) error {
+	rows, err := w.run(ctx, s, len(q.String()), func(work *insertion) error {
 		if consumed {
 			parsed, err := sql.Parse(q.String())
 			if err != nil {
@@ -34,7 +32,7 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 			q, _ = parsed.(*sql.Insert)
 		}
 		consumed = true
-		if err := w.readAll(ctx, s, q, m, work, &reserve); err != nil {
+		if err := w.readAll(ctx, s, q, m, work); err != nil {
 			return err
 		}
 		work.deriveIDs(ctx, sent)
@@ -48,12 +46,9 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 }
 
 // readAll parses the rows of all tables in the statement.
-func (w *Writer) readAll(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, work *insertion, reserve *tableReserve) error {
+func (w *Writer) readAll(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext, work *insertion) error {
 	for n := 0; q.Next(); n++ {
 		if err := w.readTable(ctx, s, q, m, work, n); err != nil {
-			return err
-		}
-		if err := reserve.growToFit(ctx, w.memory, s, work, len(q.String())); err != nil {
 			return err
 		}
 	}
@@ -79,7 +74,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 		if err := u.CheckDatabase(to.db.Name, target.Table); err != nil {
 			return err
 		}
-		first := len(work.tags)
+		first := work.reserve(work.rows.Memory, len(p.schema.Tags))
 		if work.tags, err = m.AppendTagValues(work.tags, u, p.schema.Tags, to.precision); err != nil {
 			return err
 		}

@@ -103,16 +103,11 @@ func (w *Writer) Write(ctx context.Context, s access.Session, database string, t
 		return 0, err
 	}
 	defer leave()
-	var reserve tableReserve
-	defer reserve.release()
-	return w.run(ctx, s, func(work *insertion) error {
+	return w.run(ctx, s, bytes, func(work *insertion) error {
 		var target typedTarget
 		for n := range tables {
 			target.set(&tables[n])
 			if err := w.copyTable(ctx, s, &target, &tables[n], work, n); err != nil {
-				return err
-			}
-			if err := reserve.growToFit(ctx, w.memory, s, work, bytes); err != nil {
 				return err
 			}
 		}
@@ -150,8 +145,7 @@ type typedTarget struct{ sql.Target }
 // String describes the write in a permission error and in the audit log.
 func (t *typedTarget) String() string { return "write into " + t.Table.String() }
 
-// set makes rows.Table the current table. It replaces Using instead of modifying it, because the
-// tableRefs of earlier tables point to it.
+// set makes rows.Table the current table.
 func (t *typedTarget) set(rows *TableRows) {
 	t.Table.Name = rows.Table
 	switch {
@@ -182,7 +176,7 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 		t.To = t.Rows.Len()
 	}
 	if from.SuperTable != "" && !from.TagsOmitted {
-		first := len(work.tags)
+		first := work.reserve(work.rows.Memory, len(schema.Tags))
 		if work.tags, err = sql.AppendTypedTags(work.tags, schema.Tags, from.TagNames, from.TagValues); err != nil {
 			return err
 		}

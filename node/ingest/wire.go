@@ -3,6 +3,7 @@ package ingest
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -172,7 +173,7 @@ func (r *insertReader) readRows() *sql.Rows {
 	if r.ColumnInto(&times, n); times.Type != sql.TypeTimestamp {
 		r.Reject("rows without a timestamp")
 	}
-	rows := &sql.Rows{Timestamps: times.Ints}
+	rows := &sql.Rows{Timestamps: times.Ints, Columns: slices.Grow([]sql.Values(nil), columns)}
 	for i := 0; i < columns && r.Err() == nil; i++ {
 		rows.Columns = append(rows.Columns, sql.Values{})
 		r.ColumnInto(&rows.Columns[i], n)
@@ -186,8 +187,9 @@ func (r *insertReader) readTable(rows *sql.Rows, from int) op.TableRows {
 	if t.To = from + int(r.UpTo(uint64(rows.Len()-from))); t.To == from {
 		r.Reject("table without rows")
 	}
-	stable, first := r.readText(route.MaxNameBytes), len(r.tags)
-	for range r.UpTo(catalog.MaxTags) {
+	stable, tags := r.readText(route.MaxNameBytes), int(r.UpTo(catalog.MaxTags))
+	first := r.reserve(nil, tags) // the sender has charged them
+	for range tags {
 		r.tags = append(r.tags, r.readTag())
 	}
 	if stable != "" {

@@ -20,6 +20,10 @@ func (s *Share) Take(ctx context.Context, bytes int64) error {
 	if err := cpu.Yield(ctx); err != nil {
 		return err
 	}
+	return s.take(ctx, bytes)
+}
+
+func (s *Share) take(ctx context.Context, bytes int64) error {
 	spare := s.takeSpare(bytes)
 	if spare == bytes {
 		return nil
@@ -48,6 +52,21 @@ func (s *Share) takeSpare(bytes int64) int64 {
 
 // Return implements alloc.Budget.
 func (s *Share) Return(bytes int64) { s.spare.Add(bytes) }
+
+// An Allowance is the alloc.Budget of a write. The bytes at which a Gate has admitted the write pay first,
+// so that most writes never wait for queries. The Share holds only the excess.
+type Allowance struct{ *Share }
+
+// Allow returns an Allowance, which the caller must release. The writes of an account count as a further
+// account, with its own guarantee. Aborting one only makes its next request for memory fail.
+func (b *Budget) Allow(account string, admitted int64) Allowance {
+	s := &Share{budget: b, account: "writes of " + account, abort: func(error) {}}
+	s.spare.Store(min(admitted, b.total/4)) // no Gate holds more for one write
+	return Allowance{s}
+}
+
+// Take is like Share.Take, but a write needs no CPU slot.
+func (a Allowance) Take(ctx context.Context, bytes int64) error { return a.take(ctx, bytes) }
 
 // Held returns the reserved bytes, which cover the statement's peak so far.
 func (s *Share) Held() int64 {

@@ -403,6 +403,9 @@ func (s *Share) Release() {
 	b := s.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if s.held == 0 {
+		return
+	}
 	b.free += s.held
 	if b.held[s.account] -= s.held; b.held[s.account] == 0 {
 		delete(b.held, s.account)

@@ -9,8 +9,7 @@ import (
 // owner calls after those goroutines have ended.
 
 // Work holds a query's memory from its first read until its response has been
-// written. It outlives the call that started the query. A write uses one if it needs more memory
-// than it was admitted with.
+// written. It outlives the call that started the query.
 type Work struct {
 	Share *Share
 	// ctx is cancelled when the query is closed, or aborted to free memory for others.

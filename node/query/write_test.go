@@ -13,11 +13,14 @@ import (
 	"testing/synctest"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // These tests cover ingest.Writer.Write. They need an Engine to define tables and to read them.
@@ -181,6 +184,64 @@ func TestResentWriteIsAppliedOnce(t *testing.T) {
 		t.Errorf("got %d rows, %v, want 1", n, err)
 	}
 	leader.script(t, "SELECT v FROM t => 2")
+}
+
+// Each statement needs about a hundred times its length.
+func TestInsertIsCharged(t *testing.T) {
+	l := newTestHost(t, nil)
+	l.mustRun(t, "CREATE TABLE a (ts TIMESTAMP"+numbered(1000, ", c%d INT")+")")
+	l.mustRun(t, "CREATE STABLE s (ts TIMESTAMP, v INT) TAGS (k INT"+numbered(127, ", k%d INT")+")")
+	l.engine = newEngine(Config{Boot: 9, Memory: 4 << 20}, l, l.engine.log)
+	for name, tables := range map[string]string{
+		"column lists": numbered(100, " a (ts,c9%02d"+numbered(300, ",c%d")+") VALUES (NOW"+strings.Repeat(",1", 301)+")"),
+		"runs":         strings.Repeat(" a (ts,c0) VALUES (NOW,1) a VALUES (NOW"+strings.Repeat(",1", 1000)+")", 50),
+		"omitted tags": numbered(2000, " t%d USING s (k) TAGS (1) VALUES (NOW,1)"),
+	} {
+		if _, err := l.run("INSERT INTO" + tables); !isNoMemory(err) || l.engine.memory.Held() != 0 {
+			t.Errorf("%s: got %v with %d bytes held, want an out-of-memory error and none", name, err, l.engine.memory.Held())
+		}
+	}
+}
+
+// numbered concatenates format for the numbers below n.
+func numbered(n int, format string) string {
+	var text strings.Builder
+	for i := range n {
+		fmt.Fprintf(&text, format, i)
+	}
+	return text.String()
+}
+
+// hostWithoutReplicas counts the schemas that it fetches.
+type hostWithoutReplicas struct {
+	*testHost
+	fetches int
+}
+
+func (*hostWithoutReplicas) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
+
+func (h *hostWithoutReplicas) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	if method == route.MethodPart {
+		h.fetches++
+	}
+	return h.testHost.Forward(ctx, g, method, body)
+}
+
+func TestChildTablesShareFetchedSchema(t *testing.T) {
+	leader := newTestHost(t, nil)
+	leader.mustRun(t, meters+"; INSERT INTO"+numbered(100, " t%d USING m (k) TAGS (1) (ts, v) VALUES (TODAY, 1)"))
+	h := &hostWithoutReplicas{testHost: newTestHost(t, leader)}
+	h.engine = withCluster(h.engine, h)
+	for _, change := range []string{"ALTER STABLE m ADD COLUMN a INT", "ALTER STABLE m ADD COLUMN b INT", "DROP TABLE t7; CREATE TABLE t7 (ts TIMESTAMP, v BIGINT)"} {
+		leader.mustRun(t, change)
+		for _, limit := range []int{60, 6, 0} {
+			h.fetches = 0
+			h.mustRun(t, "INSERT INTO"+numbered(100, " t%d (ts, v) VALUES (NOW, 2)"))
+			if h.fetches > limit {
+				t.Errorf("after %s: %d schemas were fetched, want at most %d", change, h.fetches, limit)
+			}
+		}
+	}
 }
 
 func TestWriteSharesStatementMemory(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -54,6 +55,16 @@ func (s Schema) Finder() sql.ColumnFinder {
 		return nil
 	}
 	return s.local
+}
+
+// Bytes returns the memory of a copy of the columns and tags, with their names.
+func (s Schema) Bytes() (n int64) {
+	for _, list := range [][]sql.Column{s.Columns, s.Tags} {
+		for _, c := range list {
+			n += alloc.Size[sql.Column](1) + int64(len(c.Name))
+		}
+	}
+	return n
 }
 
 // Fingerprint returns the catalog.PlanHash of s.

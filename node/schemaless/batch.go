@@ -43,7 +43,7 @@ type Batch struct {
 	precision  sql.Precision
 	now        time.Time
 	chunk      *chunk
-	chunkBytes int // the size at which the chunk is stored
+	chunkBytes int // the charge at which the chunk is stored
 
 	// The results of SetSeries.
 	current    chunkTable
@@ -53,6 +53,9 @@ type Batch struct {
 	stored, dropped int64
 	rejected        RejectedError
 }
+
+// admittedBytes returns the memory that the batch holds in Writer.chunks.
+func (b *Batch) admittedBytes() int64 { return 2 * int64(b.chunkBytes) }
 
 // Now returns the time of the request by this host's wall clock, like NOW in SQL.
 func (b *Batch) Now() time.Time { return b.now }
@@ -95,7 +98,7 @@ func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) 
 	} else {
 		b.Reject(position, err)
 	}
-	if b.chunk.bytes < b.chunkBytes {
+	if b.chunk.memory.Used() < int64(b.chunkBytes) {
 		return nil
 	}
 	return b.flush()
@@ -119,7 +122,7 @@ func convertTime(ts int64, from, to time.Duration) (int64, error) {
 // flush stores or rejects all points of the chunk, and empties it.
 func (b *Batch) flush() error {
 	defer b.chunk.reset()
-	points, maxBytes := b.chunk.groupByTable(), min(b.chunkBytes, ingest.MaxWriteBytes)
+	points, maxBytes := b.chunk.groupByTable(), ingest.MaxWriteBytes
 	b.resendLostTags()
 	if err := b.fitEarly(points); err != nil {
 		return err
@@ -136,7 +139,7 @@ func (b *Batch) flush() error {
 			maxBytes /= 2
 		case outcome.HasCodeOf(err, fault.ErrTooLarge): // together with the stored fields of its row
 			b.rejectPoint(&points[0], err)
-			points, maxBytes = points[1:], min(b.chunkBytes, ingest.MaxWriteBytes)
+			points, maxBytes = points[1:], ingest.MaxWriteBytes
 		case !mayBlamePoints(err), refusals == route.MaxAttempts:
 			return err
 		case outcome.HasCodeOf(err, fault.ErrCatalogFull):

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -19,22 +20,22 @@ import (
 //
 // Invariant: the points of a table keep their order, so the last value of a field wins.
 
-// The size of a chunk counts valueBytes for each value, and comparable amounts for its other parts.
-// The chunk needs up to chunkMemoryFactor times as much, with its growing slices and its columns.
+// A chunk is stored when its charge reaches a limit between these two. It recycles its slices, so it charges
+// their elements, and is admitted at twice its limit for their spare capacity.
 const (
-	minChunkBytes     = 16 << 10
-	maxChunkBytes     = 2 << 20
-	chunkMemoryFactor = 6
+	minChunkBytes = 48 << 10
+	maxChunkBytes = 6 << 20
+)
 
+// The sizes by which a chunk is divided into writes.
+const (
 	valueBytes   = 8
-	pointBytes   = 24
-	columnBytes  = 64
-	nullTagBytes = 4 // in a write only, which expands the tags of a new table to those of its super table
+	nullTagBytes = 4 // a write expands the tags of a new table to those of its super table
 )
 
 // A chunk holds the points of a Batch that are not stored yet. It is pooled.
 type chunk struct {
-	bytes     int
+	memory    *alloc.Allocator
 	points    []point
 	values    []uint64 // Field.Bits, or the place of a text within texts: offset<<32 | length
 	texts     []byte
@@ -109,7 +110,8 @@ func (c *chunk) reset() {
 	clear(c.layouts)
 	clear(c.newSeries)
 	c.fitted, c.lastLayout = nil, nil
-	c.bytes, c.points, c.sorted, c.values, c.texts, c.tables = 0, c.points[:0], c.sorted[:0], c.values[:0], c.texts[:0], c.tables[:0]
+	c.memory.Release()
+	c.points, c.sorted, c.values, c.texts, c.tables = c.points[:0], c.sorted[:0], c.values[:0], c.texts[:0], c.tables[:0]
 }
 
 // A sender with a field key for each sensor has as many layouts as points. A chunk therefore reuses
@@ -143,6 +145,7 @@ func (c *chunk) clearWrite() {
 
 func (c *chunk) release() {
 	c.reset()
+	c.memory = nil
 	chunkPool.Put(c)
 }
 
@@ -172,11 +175,11 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 	}
 	l := c.layouts[string(signature)]
 	if l == nil {
-		owned := string(signature)
+		owned, n := alloc.String(c.memory, signature), len(fields)
+		c.memory.Charge(alloc.Size[layout](1) + alloc.Size[sql.Column](n) + alloc.Size[string](n) + alloc.Size[sql.Values](n))
 		l = c.newLayout(owned, fields)
 		l.signature = owned
 		c.layouts[owned], c.sent = l, append(c.sent, l)
-		c.bytes += len(signature) + columnBytes*len(fields)
 	}
 	c.lastLayout = l
 	return l, nil
@@ -241,8 +244,9 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 		t.superTable = t.exactName
 		c.tables = append(c.tables, t)
 		*slot = int32(len(c.tables))
-		c.bytes += t.bytes() / 4 // it is never copied, so it needs less than chunkMemoryFactor
+		c.memory.Charge(alloc.Size[chunkTable](1) + alloc.Size[ingest.TableRows](1))
 		if !t.exists {
+			c.memory.Charge(int64(t.bytes()))
 			c.newSeries[t.key] = t.series
 		}
 	}
@@ -259,7 +263,7 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 	}
 	c.tables[p.tableIndex].points++
 	c.points = append(c.points, p)
-	c.bytes += pointBytes + int(p.bytes)
+	c.memory.Charge(2 * (alloc.Size[point](1) + int64(p.bytes))) // groupByTable and nextWrite copy it
 }
 
 // slotOf returns the slot of byName that has the table of s, or else the free slot for it. With hashes that

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -25,6 +26,7 @@ import (
 // A fitter fits points of a Batch to their super tables.
 type fitter struct {
 	*Batch
+	memory      *alloc.Allocator            // pays for the targets; nil in fitEarly, which does not wait for changes
 	local       bool                        // the round reads schemas from this host's replicas, which may be stale
 	targets     map[string]*target          // of the round, by name
 	overLimit   map[string][]sql.Alteration // refused by the leaders, by super table
@@ -62,7 +64,8 @@ func (b *Batch) fitSchemas(points []point, optimistic bool) error {
 	for i := range b.chunk.tables {
 		b.chunk.tables[i].exists = false // it may have been dropped
 	}
-	f := fitter{Batch: b, local: optimistic, overLimit: map[string][]sql.Alteration{}}
+	f := fitter{Batch: b, memory: b.chunk.memory.Fork(b.ctx), local: optimistic, overLimit: map[string][]sql.Alteration{}}
+	defer f.memory.Release()
 	pending := pointersTo(points)
 	for range route.MaxAttempts {
 		switch rest, err := f.round(pending); {
@@ -155,6 +158,7 @@ func (f *fitter) naming() naming {
 
 // plan fits points, which must be grouped by table. It returns their targets in order of name.
 func (f *fitter) plan(points []*point) (list []*target, err error) {
+	f.memory.Release()
 	f.targets = map[string]*target{}
 	var t *target
 	for i, p := range points {
@@ -218,6 +222,9 @@ func (f *fitter) target(name string) (*target, error) {
 	stored, err := f.readSchema(name)
 	if err != nil {
 		return nil, err
+	}
+	if f.memory != nil {
+		f.memory.Charge(alloc.Size[target](1) + 2*stored.Bytes()) // as stored, and as planned
 	}
 	t := &target{name: sql.TableName{Database: f.db.Name, Name: name}, stored: stored, naming: f.naming(), layouts: map[*layout]*layout{}}
 	if !t.exists() {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -113,13 +114,17 @@ func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes
 	if !s.ExactDatabase {
 		s.Database = strings.ToLower(s.Database)
 	}
-	b := &Batch{w: w, ctx: ctx, session: s, protocol: p, now: start, chunkBytes: min(minChunkBytes+2*bytes, maxChunkBytes)}
+	b := &Batch{w: w, ctx: ctx, session: s, protocol: p, now: start, chunkBytes: min(minChunkBytes+8*bytes, maxChunkBytes)}
 	leave, err := w.admit(b)
 	if err != nil {
 		return 0, err
 	}
 	defer leave()
+	allowance := w.config.Writer.Allowance(s, b.admittedBytes())
+	defer allowance.Release()
+	defer alloc.Recover(&err)
 	b.chunk, _ = chunkPool.Get().(*chunk)
+	b.chunk.memory = alloc.From(ctx, allowance)
 	defer b.chunk.release()
 	if err = read(b); err == nil {
 		err = b.flush()
@@ -161,7 +166,7 @@ func (w *Writer) admit(b *Batch) (leave func(), err error) {
 		return nil, err
 	}
 	b.db, b.precision = db, db.Options.TimeUnit()
-	return access.Enter(ctx, w.chunks, s, chunkMemoryFactor*int64(b.chunkBytes), "batches (statementMemory)")
+	return access.Enter(ctx, w.chunks, s, b.admittedBytes(), "batches (statementMemory)")
 }
 
 const writeRequest = access.RequestName("write samples")
