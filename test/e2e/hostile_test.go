@@ -8,11 +8,14 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/hostile"
@@ -82,11 +85,77 @@ func TestHostileStatements(t *testing.T) {
 		query(t, c.Client, "SELECT LAST(n) FROM d.t")
 	}
 	t.Logf("%d statements were sent, and %d of them answered", sent.Load(), answered.Load())
+	checkPeakMemory(t, c)
+}
+
+func checkPeakMemory(t *testing.T, c *programs.Cluster) {
+	t.Helper()
 	for _, h := range c.Hosts {
 		peak, err := rig.PeakMemory(h.Cmd.Process.Pid)
 		t.Logf("peak: %d MiB", peak>>20)
 		if err != nil || peak > smallHostBytes*7/8 || h.CountLog("memory is almost exhausted")+h.CountLog("panicked") > 0 {
 			t.Errorf("the host has used %d MiB (%v), has panicked, or has needed the backstop", peak>>20, err)
+		}
+	}
+}
+
+var hostileRequests = flag.Int("hostile-requests", 20, "the least number of requests of each shape in TestHostileWrites")
+
+// TestHostileWrites checks that two small hosts can flush, compare, back up and reload whatever they have accepted.
+func TestHostileWrites(t *testing.T) {
+	c := startSmallPair(t, 1)
+	for _, shape := range hostile.Writes(time.Now()) {
+		t.Run(shape.Name, func(t *testing.T) {
+			var clients errgroup.Group
+			clients.SetLimit(8)
+			for i := range max(*hostileRequests, shape.MinRequests) {
+				clients.Go(func() error { return writeAsApp(c.Hosts[i%2], shape.Request(i)) })
+			}
+			if err := clients.Wait(); err != nil {
+				t.Error(err)
+			}
+			checkPeakMemory(t, c)
+		})
+	}
+	query(t, c.Client, "DELETE FROM d.ships") // makes a flush due in each vgroup
+	for _, h := range c.Hosts {
+		await(t, "the rows are flushed", func() bool {
+			files, _ := filepath.Glob(filepath.Join(h.Dir, "data", "vnode", "*", "*", "*.rows"))
+			return len(files) > 0
+		})
+	}
+	// The paced comparison would take minutes to end. The digests read the same rows at once.
+	query(t, c.Client, "ALTER CLUSTER COMPARE REPLICAS")
+	vnodes, err := c.Client.Vnodes(t.Context(), c.Hosts[0].HTTP)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustRunTnode(t, "backup", "-h", c.Hosts[1].HTTP, filepath.Join(t.TempDir(), "backup"))
+	checkPeakMemory(t, c)
+	c.RestartHosts()
+	query(t, c.Client, "INSERT INTO d.t VALUES (NOW, 1)")
+	checkSameDigests(t, c.Client, c.Hosts[0], c.Hosts[1], vnodes[0].Rows+vnodes[1].Rows+1)
+	checkPeakMemory(t, c)
+}
+
+// writeAsApp sends an INSERT or line protocol, and repeats it while the host is busy.
+func writeAsApp(h *process, body string) error {
+	path := "/write?db=d&precision=ms"
+	if strings.HasPrefix(body, "INSERT") {
+		path = "/rest/sql/d"
+	}
+	for tries := 1; ; tries++ {
+		response, err := http.Post("http://app:something@"+h.HTTP+path, "text/plain", strings.NewReader(body))
+		if err != nil {
+			return err
+		}
+		answer, _ := io.ReadAll(response.Body)
+		response.Body.Close()
+		if response.StatusCode == http.StatusNoContent || strings.HasPrefix(string(answer), `{"code":0,`) {
+			return nil
+		}
+		if response.StatusCode != http.StatusServiceUnavailable || tries == 5 {
+			return fmt.Errorf("%s: %.300s", response.Status, answer)
 		}
 	}
 }
