@@ -23,6 +23,7 @@ import (
 type Disk struct {
 	space           func() (free, size uint64)
 	compactionToken chan struct{} // holds a token while a store compacts
+	packingTokens   chan struct{} // holds one for each flush that is packing its rows
 	// LogBytes, if not zero, limits the log that a store retains: above it, the store flushes
 	// within seconds. It must be set before the first store is opened.
 	LogBytes uint64
@@ -44,10 +45,14 @@ type Disk struct {
 	appliedWeight   atomic.Int64 // never decreases; its growth schedules the flushes of all stores
 }
 
+// maxPackingStores bounds the memory of flushes. Those of all stores become due together, and merging
+// wide rows takes about 60 MB in each.
+const maxPackingStores = 4
+
 // NewDisk returns a Disk. space returns the free and total bytes. If space is nil or returns a
 // size of zero, the disk is unlimited.
 func NewDisk(space func() (free, size uint64)) *Disk {
-	d := &Disk{space: space, compactionToken: make(chan struct{}, 1)}
+	d := &Disk{space: space, compactionToken: make(chan struct{}, 1), packingTokens: make(chan struct{}, maxPackingStores)}
 	d.free()
 	return d
 }

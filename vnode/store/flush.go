@@ -169,10 +169,12 @@ const overhead = 256 << 10
 
 // save writes the rows and records of g to new files and commits them to the manifest.
 func (s *Store) save(g *generation, t *fileio.Throttle) error {
+	s.cfg.Disk.packingTokens <- struct{}{} // its holders do no I/O and take no other token
 	packed, err := s.beginPacking([]head{g.head}, g.records)
 	if err == nil {
 		err = packed.packUntil(math.MaxInt, t)
 	}
+	<-s.cfg.Disk.packingTokens
 	if err != nil {
 		return err
 	}
