@@ -113,9 +113,9 @@ func (n *Node) name() string {
 
 // alertDuty returns which host is responsible for alert notifications. A host with a stale data
 // directory does not track the mnode leader.
-func (n *Node) alertDuty() host.AlertDuty {
+func (n *Node) alertDuty() status.AlertDuty {
 	if n.isStale() {
-		return host.AlertDuty{Self: n.host.Dnode(), ClusterName: n.host.View().Cluster.Name}
+		return status.AlertDuty{Self: n.host.Dnode(), ClusterName: n.host.View().Cluster.Name}
 	}
 	return n.host.AlertDuty()
 }

@@ -15,7 +15,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -53,7 +52,7 @@ type alertMessage struct {
 	Subject     string    `json:"subject"`
 }
 
-func newAlertMessage(changes []alarm.Change, from host.AlertDuty) alertMessage {
+func newAlertMessage(changes []alarm.Change, from status.AlertDuty) alertMessage {
 	c := changes[0]
 	m := alertMessage{
 		State: "cleared", Code: string(c.Code), Object: Sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
@@ -113,7 +112,7 @@ func (m alertMessage) String() string {
 // run sends one notification for changes, which must share the same text. It returns the end of
 // the command's output. The command and its process group are killed when ctx ends or alertTimeout
 // has passed.
-func (c alertCommand) run(ctx context.Context, changes []alarm.Change, from host.AlertDuty) (output string, err error) {
+func (c alertCommand) run(ctx context.Context, changes []alarm.Change, from status.AlertDuty) (output string, err error) {
 	return c.exec(ctx, newAlertMessage(changes, from), alertTimeout)
 }
 

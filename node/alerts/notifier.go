@@ -11,7 +11,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -33,8 +32,8 @@ const alertLeaderDelay = 5 * time.Second
 type Notifier struct {
 	command alertCommand // empty disables notifications
 	log     *slog.Logger
-	alarms  func() []alarm.Alarm  // returns the active alarms
-	duty    func() host.AlertDuty // returns the mnode leader, and its last known list of sent alerts
+	alarms  func() []alarm.Alarm    // returns the active alarms
+	duty    func() status.AlertDuty // returns the mnode leader, and its last known list of sent alerts
 
 	notified atomic.Pointer[[]alarm.Notified] // snapshot of ledger, for the other hosts
 	failure  atomic.Pointer[string]           // why alerts cannot be sent; nil if they can
@@ -48,7 +47,7 @@ type Notifier struct {
 
 // NewNotifier returns a Notifier that runs command for the alarms of m, or sends nothing if command is
 // empty. duty returns the mnode leader, and its last known list of sent alerts.
-func NewNotifier(command string, m *Monitor, duty func() host.AlertDuty, log *slog.Logger) *Notifier {
+func NewNotifier(command string, m *Monitor, duty func() status.AlertDuty, log *slog.Logger) *Notifier {
 	n := &Notifier{command: alertCommand(command), log: log, alarms: m.Alarms, duty: duty}
 	n.ledger.MaxElectionTime = m.ElectionTime
 	n.leaderlessLedger.MaxElectionTime = m.ElectionTime

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
 )
 
@@ -60,10 +60,10 @@ func startNotifiers(ctx context.Context, command alertCommand) *notifierPair {
 				defer p.Unlock()
 				return p.alarms
 			},
-			duty: func() host.AlertDuty {
+			duty: func() status.AlertDuty {
 				p.Lock()
 				defer p.Unlock()
-				d := host.AlertDuty{Master: p.master, Self: self}
+				d := status.AlertDuty{Master: p.master, Self: self}
 				if p.master != 0 && p.master != self {
 					d.Notified, d.NotifiedAt = p.notifiers[p.master].Notified(), time.Now()
 				}
@@ -155,12 +155,12 @@ func TestAlertTextIsNotInterpreted(t *testing.T) {
 	for range maxAlertObjects + 4 {
 		changes = append(changes, changes[0])
 	}
-	if output, err := command.run(t.Context(), changes, host.AlertDuty{Self: 1}); err != nil {
+	if output, err := command.run(t.Context(), changes, status.AlertDuty{Self: 1}); err != nil {
 		t.Fatal(output, err)
 	}
 	long := changes[0]
 	long.Description, long.Object = strings.Repeat("é", 1<<20), "x\nBcc: all"
-	if m := newAlertMessage([]alarm.Change{long}, host.AlertDuty{Self: 1}); len(m.Description) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
+	if m := newAlertMessage([]alarm.Change{long}, status.AlertDuty{Self: 1}); len(m.Description) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
 		t.Errorf("a text of %d bytes about %q", len(m.Description), m.Subject)
 	}
 	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nAction: wait\n", "Sent by dnode 1."} {
@@ -224,7 +224,7 @@ func TestAlertExamples(t *testing.T) {
 		if err := os.WriteFile(example, []byte(text), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		output, err := alertCommand(example).run(t.Context(), []alarm.Change{{Alarm: full, Raised: true}}, host.AlertDuty{Self: 1})
+		output, err := alertCommand(example).run(t.Context(), []alarm.Change{{Alarm: full, Raised: true}}, status.AlertDuty{Self: 1})
 		if err != nil || !strings.Contains(received(), want) {
 			t.Errorf("example %d: %v %s, and %q is not in\n%s", i+1, err, output, want, received())
 		}
@@ -234,8 +234,8 @@ func TestAlertExamples(t *testing.T) {
 // The previous leader's state is adopted even if its last response and its crash both fall between
 // two checks.
 func TestNotifierAdoptsPreviousLeaderState(t *testing.T) {
-	duty := host.AlertDuty{Master: 2, Self: 2, Notified: []alarm.Notified{{Code: alarm.DefaultPassword}}, NotifiedAt: time.Now()}
-	next := &Notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() host.AlertDuty { return duty }}
+	duty := status.AlertDuty{Master: 2, Self: 2, Notified: []alarm.Notified{{Code: alarm.DefaultPassword}}, NotifiedAt: time.Now()}
+	next := &Notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() status.AlertDuty { return duty }}
 	if next.sendPending(t.Context()); len(next.Notified()) != 1 {
 		t.Errorf("Notified() = %v, want %v", next.Notified(), duty.Notified)
 	}
@@ -243,7 +243,7 @@ func TestNotifierAdoptsPreviousLeaderState(t *testing.T) {
 
 func TestAlertNamesTheCluster(t *testing.T) {
 	const name = `Köln $(id) "1"`
-	m := newAlertMessage([]alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.DiskFull}}, Raised: true}}, host.AlertDuty{Self: 1, ClusterName: name})
+	m := newAlertMessage([]alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.DiskFull}}, Raised: true}}, status.AlertDuty{Self: 1, ClusterName: name})
 	if !strings.HasPrefix(m.Subject, "["+name+"] raised: DISK_FULL") || !slices.Contains(m.environment(), "ALERT_CLUSTER="+name) {
 		t.Errorf("the alert lacks the name: %+v", m)
 	}

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -174,22 +173,10 @@ func (h *Host) anyDiskFull() bool {
 	return false
 }
 
-// An AlertDuty determines which host sends alert notifications: the mnode leader, or every host if
-// there is no leader.
-type AlertDuty struct {
-	Master id.Host // the mnode leader; zero if none is known
-	Self   id.Host
-	// ClusterName is empty if the cluster has no name.
-	ClusterName string
-	// Notified lists the notified alarms in the last response from another leader. It may be nil.
-	Notified   []alarm.Notified
-	NotifiedAt time.Time // time of that response
-}
-
 // AlertDuty returns the current notification duty. It does not block.
-func (h *Host) AlertDuty() AlertDuty {
+func (h *Host) AlertDuty() status.AlertDuty {
 	v := h.View()
-	d := AlertDuty{Master: h.mnodeLeader(time.Now(), v), Self: h.Dnode(), ClusterName: v.Cluster.Name}
+	d := status.AlertDuty{Master: h.mnodeLeader(time.Now(), v), Self: h.Dnode(), ClusterName: v.Cluster.Name}
 	if reply := h.lastRemoteReply.Load(); reply != nil {
 		d.Notified, d.NotifiedAt = reply.response.Notified, reply.at
 	}
