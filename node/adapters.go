@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/host"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file adapts a Node to the interfaces of the HTTP server (node/api): account lookup for

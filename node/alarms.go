@@ -9,12 +9,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/node/compare"
+	"github.com/tarbitrator/tarbitrator/node/health/compare"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/host"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
-// This file gathers the findings of all components, for the alarms (node/alerts) and for this host's
+// This file gathers the findings of all components, for the alarms (node/health/alerts) and for this host's
 // status report. It keeps no state.
 
 // findings returns the cluster's current problems and its status as seen from this host.

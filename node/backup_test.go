@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/backup"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/data/backup"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {

@@ -5,10 +5,10 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
-	"github.com/tarbitrator/tarbitrator/node/clock"
+	"github.com/tarbitrator/tarbitrator/node/host/clock"
 )
 
-// This file supplies node/clock with the remote clocks of which it takes the median. The lists are
+// This file supplies node/host/clock with the remote clocks of which it takes the median. The lists are
 // built from the current metadata for each round of polling.
 
 // hostClocks returns the clocks of the other data hosts that have joined.

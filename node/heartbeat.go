@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/node/alerts"
+	"github.com/tarbitrator/tarbitrator/node/health/alerts"
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 

@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/history"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/history"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // This file connects the history.Recorder to the other components.

@@ -15,7 +15,7 @@ import (
 )
 
 // This file derives the limits for statement memory, the Go heap and client connections from the
-// resources that the operating system grants to this process. node/quota has the limits on tables and
+// resources that the operating system grants to this process. node/limits/quota has the limits on tables and
 // replicas.
 
 // minStatementMemory is the minimum memory budget for statements, in bytes.

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // This file exports the Prometheus metrics of the Raft groups and the sites. Other metrics are next

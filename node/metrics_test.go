@@ -17,11 +17,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/alerts"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/history"
+	"github.com/tarbitrator/tarbitrator/node/health/alerts"
+	"github.com/tarbitrator/tarbitrator/node/health/history"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/query"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 type runnerFunc func(statement string) error

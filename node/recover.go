@@ -6,7 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/data/recovery"
 )
 
 // This file lets a host take part in a tnode recover that runs on another host (R35 in

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
-	"github.com/tarbitrator/tarbitrator/node/history"
+	"github.com/tarbitrator/tarbitrator/node/health/history"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )

@@ -22,7 +22,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
-	"github.com/tarbitrator/tarbitrator/node/holder"
+	"github.com/tarbitrator/tarbitrator/node/host/holder"
 )
 
 // This file implements tnode init, which writes the names of the cluster's machines to the

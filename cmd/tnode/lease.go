@@ -15,10 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/holder"
+	"github.com/tarbitrator/tarbitrator/node/host/holder"
 )
 
-// This file connects tnode lease run to a host. Package node/holder does the work.
+// This file connects tnode lease run to a host. Package node/host/holder does the work.
 
 func leaseCommand() *cli.Command {
 	run := &cli.Command{

@@ -20,12 +20,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
-	"github.com/tarbitrator/tarbitrator/node/recovery"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/data/recovery"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // This file implements tnode recover, a last resort that can lose data. It shows the loss, asks for
-// confirmation, and runs the steps of node/recovery on a stopped host (rule R35 of
+// confirmation, and runs the steps of node/data/recovery on a stopped host (rule R35 of
 // docs/internals/quorum.md).
 
 // recoverCommand returns the command that lets the surviving hosts serve without the others (R35).

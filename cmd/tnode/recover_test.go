@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/data/recovery"
 )
 
 // Only the exact phrase confirms. Ctrl-C declines without waiting for a line of input.

@@ -10,12 +10,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
-	"github.com/tarbitrator/tarbitrator/node/recovery"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/data/recovery"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // This file implements tnode salvage, which saves the rows of a host that can no longer serve.
-// Package node/recovery does the work.
+// Package node/data/recovery does the work.
 
 func salvageCommand() *cli.Command {
 	return &cli.Command{

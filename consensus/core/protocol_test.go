@@ -74,7 +74,7 @@ var kindScenarios = map[peer.Kind]scenario{
 		cl.run(time.Second)
 		return !b.m.awaitsMnode(b.m.groups[2])
 	},
-	// The host's side of these three kinds is in node/recovery, which this package cannot import.
+	// The host's side of these three kinds is in node/data/recovery, which this package cannot import.
 	peer.KindPosition: func(cl *cluster, a, _ *host) bool {
 		return arbitratorAnswers(cl, a, peer.Message{Kind: peer.KindPosition, Group: 2, To: 3}, peer.KindPosition)
 	},

@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Comparison is the state of the periodic comparison of replicas (package node/compare). A pass
+// Comparison is the state of the periodic comparison of replicas (package node/health/compare). A pass
 // reads every vgroup once.
 type Comparison struct {
 	Pass    uint64 // counts the passes that have begun

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/senders"
+	"github.com/tarbitrator/tarbitrator/node/health/senders"
 )
 
 // This file defines Session, the identity and defaults of an authenticated client. A protocol

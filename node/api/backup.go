@@ -12,12 +12,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file serves the HTTP endpoints for backup and restore. The handlers keep no state, and only
-// authenticate, decode and encode. node/backup checks the rights and does the work.
+// authenticate, decode and encode. node/data/backup checks the rights and does the work.
 //
 // A backup has one shard for each vgroup, whose rows are grouped by day. The client sends the
 // digests of the days that it already has, and the export omits those days. A restore uploads one

@@ -12,12 +12,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file serves the checksum of a database, which the URL calls a summary. The handler only
-// authenticates, decodes and encodes; node/backup checks the rights and does the work. The client
+// authenticates, decodes and encodes; node/data/backup checks the rights and does the work. The client
 // carries the position from page to page, so the server keeps no state.
 
 // ChecksumSource computes the checksums of a database. *backup.Service implements it.

@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/health/senders"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
-	"github.com/tarbitrator/tarbitrator/node/senders"
 )
 
 // This file has what the endpoints for collectors share. A sender, such as Telegraf or Prometheus,

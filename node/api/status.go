@@ -13,9 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/history"
-	"github.com/tarbitrator/tarbitrator/node/memory"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/history"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
+	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 )
 
 // This file serves the monitoring endpoints, and the check whether a machine can be shut down. /-/ping

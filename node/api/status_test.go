@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/node/history"
+	"github.com/tarbitrator/tarbitrator/node/health/history"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 

@@ -3,7 +3,7 @@
 // reports to the mnode leader, and forwards requests to the host that leads a group.
 //
 // Cluster-wide decisions belong to package mnode, and elections to package consensus. This package
-// runs no SQL. It collects the inputs of the cluster status, which node/status evaluates.
+// runs no SQL. It collects the inputs of the cluster status, which node/health/status evaluates.
 //
 // The host's durable state is its [record.Record], a small file that is replaced atomically. It holds the
 // host's identity and the list of its replicas. If the Record lists a replica as created but the

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file does the I/O of tnode safe, which checks whether a machine can be switched off without

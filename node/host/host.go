@@ -22,9 +22,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/host/inflight"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file defines the Host, its dependencies and its startup. Run first makes the host a member

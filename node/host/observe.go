@@ -8,11 +8,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // This file collects this host's information about the rest of the cluster, mainly as input for
-// package node/status. All hosts send status reports to the leader of the metadata group (the
+// package node/health/status. All hosts send status reports to the leader of the metadata group (the
 // mnode). If this host is that leader, the methods read its memory; otherwise they read its last
 // response. They change nothing and make no network calls, so their results can be seconds old.
 // reportLoop publishes that response in Host.lastReply.

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // This file finds out why a data host is offline. Such a host sends no reports, so each host calls

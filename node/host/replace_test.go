@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // wipe restarts a host with an empty directory on a new disk.

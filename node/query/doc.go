@@ -6,7 +6,7 @@
 // a partial result, called a part. Functions such as showPart and tablesPart run on the leader.
 //
 // The Engine is given the [Services] that it shares with other endpoints: node/route reaches the
-// leaders, node/access checks rights, and node/ingest runs INSERT. Features such as node/undo and
+// leaders, node/access checks rights, and node/ingest runs INSERT. Features such as node/data/undo and
 // node/rollup add their statements with [Handle].
 //
 // The package stores nothing durably. Replicated state lives in mnode and vnode, and node/host

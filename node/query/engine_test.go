@@ -5,12 +5,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/data/backup"
+	"github.com/tarbitrator/tarbitrator/node/health/senders"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/node/senders"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // newEngine returns an Engine with Services of its own, assembled as in node/build.go. Its table of

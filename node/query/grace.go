@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file decides how long DROP and DELETE keep their data in the trash, from which node/undo restores it.
+// This file decides how long DROP and DELETE keep their data in the trash, from which node/data/undo restores it.
 
 // Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
 func (e *Engine) Grace() meta.Grace {

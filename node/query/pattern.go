@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"

@@ -18,7 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // threeDnodes is dnode 1 of a cluster in which dnode 2 is other, and dnode 3 is offline.

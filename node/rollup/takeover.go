@@ -25,7 +25,7 @@ import (
 // That record is therefore enough only if the results are those of a predecessor: a dropped rollup of
 // the same super table, whose columns still exist. Otherwise the statement needs RECOMPUTE.
 //
-// Results that a restore brings back later pass no such check, so node/backup/streams.go guards the target.
+// Results that a restore brings back later pass no such check, so node/data/backup/streams.go guards the target.
 
 // maxIgnoredExpiries bounds meta.Rollup.IgnoredExpiries. The windows of further ones are frozen.
 const maxIgnoredExpiries = 1024

@@ -13,7 +13,7 @@ import (
 // classifiedPackages lists the packages whose errors can end a client's statement or a call between
 // hosts. errorTables lists the files that classify those errors.
 var (
-	classifiedPackages = []string{"consensus", "consensus/peer", "vnode", "vnode/fault", "vnode/block", "vnode/catalog", "vnode/op", "vnode/scan", "vnode/apply", "replication/delta", "node/split/shipper", "mnode", "mnode/meta", "mnode/command", "mnode/plan", "outcome", "node/host", "node/host/record", "node/status", "node/route", "node/access", "node/ingest", "node/backup", "node/query/expr", "node/query", "node/undo", "node/api"}
+	classifiedPackages = []string{"consensus", "consensus/peer", "vnode", "vnode/fault", "vnode/block", "vnode/catalog", "vnode/op", "vnode/scan", "vnode/apply", "replication/delta", "node/split/shipper", "mnode", "mnode/meta", "mnode/command", "mnode/plan", "outcome", "node/host", "node/host/record", "node/health/status", "node/route", "node/access", "node/ingest", "node/data/backup", "node/query/expr", "node/query", "node/data/undo", "node/api"}
 	errorTables        = []string{"outcome/table.go", "node/api/codes.go"}
 )
 

@@ -52,17 +52,17 @@ var forbiddenDeps = map[string][]string{
 		module + "node", module + "mnode", module + "vnode", module + "internal/sql",
 		"github.com/dgraph-io/badger/v4", "github.com/vishvananda/netlink",
 	},
-	"arbitrator":     {module + "consensus", module + "vnode", module + "mnode"},
-	"consensus":      {module + "arbitrator"},
-	"consensus/core": {module + "arbitrator"},
-	"vnode":          {module + "mnode"},
-	"mnode":          {module + "vnode"},
-	"node/route":     {module + "node/host"},
-	"node/backup":    {module + "node/host"},
-	"node/query":     {module + "node/host", module + "node/backup"},
-	"consensus/peer": {module + "consensus"},
-	"client":         {module},
-	"balance":        {module + "internal/wal", module + "vnode/store", module + "internal/sql", module + "internal/conf"},
+	"arbitrator":       {module + "consensus", module + "vnode", module + "mnode"},
+	"consensus":        {module + "arbitrator"},
+	"consensus/core":   {module + "arbitrator"},
+	"vnode":            {module + "mnode"},
+	"mnode":            {module + "vnode"},
+	"node/route":       {module + "node/host"},
+	"node/data/backup": {module + "node/host"},
+	"node/query":       {module + "node/host", module + "node/data/backup"},
+	"consensus/peer":   {module + "consensus"},
+	"client":           {module},
+	"balance":          {module + "internal/wal", module + "vnode/store", module + "internal/sql", module + "internal/conf"},
 }
 
 // allowedImporters lists, for some third-party libraries, the only packages that may import them.
@@ -146,31 +146,39 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
-// folderOrder matches the line of docs/internals/layers.md that orders the top-level folders.
+// folderOrder matches the lines of docs/internals/layers.md that order folders.
 var folderOrder = regexp.MustCompile(`(?m)^ {4}[a-z ]+( > [a-z ]+)+$`)
 
-// The layers alone would allow two top-level folders to import each other.
+// The layers alone would allow two folders to import each other.
 func TestFoldersImportDown(t *testing.T) {
 	page, err := os.ReadFile("../../docs/internals/layers.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+	orders := folderOrder.FindAllString(string(page), -1)
+	checkFolderOrder(t, "", orders[0])
+	checkFolderOrder(t, "node/", orders[1])
+}
+
+// checkFolderOrder checks the imports between the folders of parent.
+func checkFolderOrder(t *testing.T, parent, order string) {
 	depth := map[string]int{} // 1 is the top; 0 means unlisted
-	for i, folders := range strings.Split(string(folderOrder.Find(page)), ">") {
+	for i, folders := range strings.Split(order, ">") {
 		for folder := range strings.FieldsSeq(folders) {
 			depth[folder] = i + 1
 		}
 	}
 	for _, p := range listPackages(t) {
-		if isTestPackage(p.ImportPath) {
+		path, inside := strings.CutPrefix(p.ImportPath, parent)
+		if !inside || isTestPackage(p.ImportPath) {
 			continue
 		}
-		from, _, _ := strings.Cut(p.ImportPath, "/")
+		from, _, _ := strings.Cut(path, "/")
 		if depth[from] == 0 {
 			t.Errorf("%s is missing from the order of folders in docs/internals/layers.md", from)
 		}
 		for _, imp := range p.Imports {
-			name, ours := strings.CutPrefix(imp, module)
+			name, ours := strings.CutPrefix(imp, module+parent)
 			to, _, _ := strings.Cut(name, "/")
 			if ours && to != from && depth[to] <= depth[from] {
 				t.Errorf("%s must not import %s: the folder %s is not below %s", p.ImportPath, name, to, from)

@@ -10,11 +10,11 @@ import (
 	metacommand "github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // This file checks S1 of docs/internals/sites.md. The real planner chooses the voters (see master).
-// The checks read the voters from the committed log, and the alarms from node/status.
+// The checks read the voters from the committed log, and the alarms from node/health/status.
 
 // setUpPlacement starts two to four hosts in two sites under a light load, without a database.
 func (cl *cluster) setUpPlacement(hosts int) *master {

@@ -87,7 +87,7 @@ func (cl *cluster) switchOffIfSafe(m faultTarget) bool {
 		for _, g := range cl.groups {
 			v := reports.Without(m.addr().uuid, g.id)
 			cl.tracef("group %d without %s: %+v", g.id, m.addr().name, v)
-			if v.Obstacle != core.ObstacleNone || g.planned > 0 { // as changePlanned in node/status
+			if v.Obstacle != core.ObstacleNone || g.planned > 0 { // as changePlanned in node/health/status
 				return false
 			}
 			stall = max(stall, v.Stall)

@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/prometheus/prometheus/util/annotations"
 
-	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 )
 
 // This file makes function calls cancellable. The engine does not check for cancellation between the

@@ -19,7 +19,7 @@ import (
 	"github.com/prometheus/prometheus/util/strutil"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/samples"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/prometheus/storage"
 
-	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 )
 
 // The hook depends on details of Prometheus, which an upgrade may change.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // TestSnapshotProgress checks how SHOW VGROUPS formats snapshot transfers.

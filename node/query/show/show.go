@@ -17,10 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/disk"
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/health/senders"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
+	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/node/senders"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 const (

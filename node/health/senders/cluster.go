@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
-	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file combines the records of all hosts. They send each other ages instead of times, so

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
 )
 

@@ -3,7 +3,7 @@ package memory
 import (
 	"context"
 
-	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
