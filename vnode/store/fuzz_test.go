@@ -34,7 +34,7 @@ func FuzzIndexes(tf *testing.F) {
 				t.Errorf("got %+v, %v, want %+v", again, err, m)
 			}
 		}
-		for _, magic := range []checkfile.Magic{deltaManifestMagic, backdatedManifestMagic} {
+		for _, magic := range []checkfile.Magic{deltaManifestMagic, backdatedManifestMagic, spansManifestMagic} {
 			if m, err := decodeManifest(checkfile.Encode(magic, src)); err == nil {
 				if again, err := decodeManifest(m.encode()); err != nil || !reflect.DeepEqual(again, m) {
 					t.Errorf("got %+v, %v, want %+v", again, err, m)

@@ -112,7 +112,7 @@ func (l bounds[T]) append(dst []byte) []byte {
 
 func readBounds[T hlc.Timestamp | int64](r *unpack.Reader) (l bounds[T]) {
 	for range r.ListLen(2) {
-		l = append(l, period[T]{index: id.Index(r.Uvarint()), value: T(r.Uvarint())})
+		l = l.with(id.Index(r.Uvarint()), T(r.Uvarint()))
 	}
 	return l
 }
