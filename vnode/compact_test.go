@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -70,6 +71,7 @@ func rowFileBytes(t testing.TB, v *Vnode) (total int64) {
 // Rows that arrive one at a time reach a small encoding through the flushes and compactions of an hour.
 // The first four limits are 0.8 of what VictoriaMetrics 1.151 takes for such values.
 func TestBytesPerRow(t *testing.T) {
+	sample.SkipBulk(t)
 	const tables, requests, flushEvery = 20, 3600, 600
 	limits := map[string]float64{
 		"decimals": 0.68, "jittered decimals": 1.48, "widened decimals": 0.96, "scaled counts": 0.92,
@@ -252,6 +254,7 @@ func insertInOrder(t *testing.T, v *Vnode, order []int, step, perInsert, flushes
 
 // However rows have arrived, a few queries leave them in separate blocks, in the head and in files.
 func TestOrderOfArrivalDoesNotSlowReads(t *testing.T) {
+	sample.SkipBulk(t)
 	const rows = 6000
 	for name, order := range arrivals(rows) {
 		for place, c := range map[string]struct{ step, perInsert, flushes, queries int }{

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // shipped returns the progress reported by a vgroup leader that copies its data instantly.
@@ -73,7 +74,7 @@ func sealedPair(t *testing.T) *testCluster {
 // A split completes although the master changes before random steps and a host is temporarily
 // offline.
 func TestSplitAcrossMasterChanges(t *testing.T) {
-	for seed := range uint64(24) {
+	for _, seed := range sample.Of(t, 0, 24) {
 		rng, w := rand.New(rand.NewPCG(seed, 1)), pairToSplit(t)
 		crash := func() bool { return rng.IntN(3) == 0 }
 		if err := w.split(4); err != nil {

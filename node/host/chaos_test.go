@@ -14,12 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	cases "github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // To replay a seed: go test ./node/host -run TestChaos -from N -seeds M
 var (
-	firstSeed = flag.Int("from", 0, "first seed of the chaos")
-	seeds     = flag.Int("seeds", 6, "how many seeds")
+	firstSeed = flag.Uint64("from", 0, "first seed of the chaos")
+	seeds     = flag.Uint64("seeds", 6, "how many seeds")
 )
 
 // chaos is one seeded run of faults and statements.
@@ -33,14 +34,14 @@ type chaos struct {
 // TestChaos injects faults while databases are created and dropped. Afterwards every acknowledged
 // database exists, every dropped one is gone from all hosts, and none is partly created.
 func TestChaos(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	for _, seed := range cases.Of(t, *firstSeed, *seeds) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				tc, a, b := startPair(t)
-				c := &chaos{testCluster: tc, rng: rand.New(rand.NewPCG(uint64(seed), 7)), alive: map[string]bool{}, gone: map[string]bool{}}
+				c := &chaos{testCluster: tc, rng: rand.New(rand.NewPCG(seed, 7)), alive: map[string]bool{}, gone: map[string]bool{}}
 				stop := make(chan struct{})
 				ended := make(chan struct{})
-				go func() { defer close(ended); c.statements(uint64(seed), stop) }()
+				go func() { defer close(ended); c.statements(seed, stop) }()
 				for range 25 {
 					c.fault(a, b)
 				}

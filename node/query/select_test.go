@@ -26,6 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 func encodedPageRequest(t *testing.T, fragment string, after *route.Position) []byte {
@@ -86,7 +87,7 @@ func TestResultDoesNotDependOnPages(t *testing.T) {
 	_, e := newHostPair(t, 0, 0)
 	fillRandomly(t, e, rand.New(rand.NewPCG(seed, 0)), 14, 300)
 	whole := e.config
-	for _, statement := range pagedQueries {
+	for _, statement := range sample.From(t, pagedQueries) {
 		e.config.PageBytes, e.config.PageDuration = whole.PageBytes, whole.PageDuration
 		want := run(t, e, statement)
 		for _, c := range []Config{{PageBytes: 100, PageDuration: time.Hour}, {PageBytes: 3000, PageDuration: time.Hour}, {PageBytes: whole.PageBytes, PageDuration: 1}} {
@@ -161,7 +162,7 @@ func TestSeriesPushdownKeepsResult(t *testing.T) {
 			check(items, clauses)
 		}
 	}
-	for _, fill := range []string{"NONE", "NULL", "PREV", "NEXT", "NEAR", "LINEAR"} {
+	for _, fill := range sample.From(t, []string{"NONE", "NULL", "PREV", "NEXT", "NEAR", "LINEAR"}) {
 		for _, from := range []int64{start - 50, start, start + 31, start + 5000, start + 900_000} {
 			clauses := fmt.Sprintf("RANGE(%d, %d) EVERY(4a) FILL(%s)", from, from+20, fill)
 			check("_irowts, _isfilled, INTERP(v)", clauses)
@@ -527,7 +528,7 @@ var queryParts = []string{
 func TestClauseCombinations(t *testing.T) {
 	_, e := newHostPair(t, 0, 0)
 	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 4, 20)
-	const queries = 10_000
+	queries := len(sample.Of(t, 0, 10_000))
 	valid := 0
 	for range queries {
 		var words []string

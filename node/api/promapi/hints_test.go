@@ -21,6 +21,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 var seeds = flag.Uint64("seeds", 6, "the number of databases in TestHintedReadsMatchUnhinted")
@@ -28,7 +29,7 @@ var seeds = flag.Uint64("seeds", 6, "the number of databases in TestHintedReadsM
 // TestHintedReadsMatchUnhinted runs random queries on random samples. Each answer must have the same
 // bits and annotations as that of the engine on all samples, which the test keeps in memory.
 func TestHintedReadsMatchUnhinted(t *testing.T) {
-	for seed := range *seeds {
+	for _, seed := range sample.Of(t, 0, *seeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			g := generator{rand.New(rand.NewPCG(seed, 0))}
 			config := query.Config{}
@@ -256,6 +257,7 @@ func (g generator) vector(depth int) string {
 
 // TestLongRangeNeedsLittleMemory charts more samples than the budget can hold, or the leaders should send.
 func TestLongRangeNeedsLittleMemory(t *testing.T) {
+	sample.SkipBulk(t)
 	const days, perDay = 60, 8640
 	pair := newTestPair(t, level.Newest, "ms", query.Config{Memory: 8 << 20})
 	pair.execute(t, `CREATE TABLE m USING metrics TAGS ('{"__name__":"level"}')`)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // TestListsOfShortLivedSeries has many tables for each label value, of which few have a sample in a range.
@@ -88,6 +89,7 @@ func TestListsTransferFewTables(t *testing.T) {
 
 // With a field for each sensor, a request must not read each metric in each table.
 func TestFieldPerSensor(t *testing.T) {
+	sample.SkipBulk(t)
 	const sensors = 600
 	pair := newTestPair(t, level.Newest, "ms", query.Config{})
 	pair.leads = func() bool { return false }

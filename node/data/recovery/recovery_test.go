@@ -52,7 +52,7 @@ func (s *stoppedHost) open(use func(*StoppedHost)) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if r.wal, err = wal.Open(fs, wal.Options{}); err != nil {
+	if r.wal, err = wal.Open(fs, wal.Options{SegmentBytes: 64 << 10}); err != nil {
 		s.t.Fatal(err)
 	}
 	if r.groups, err = consensus.ReadRecoveryStates(r.wal); err != nil {

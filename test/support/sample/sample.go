@@ -26,6 +26,13 @@ func Of(t testing.TB, first, n uint64) []uint64 {
 	return cases
 }
 
+// From is like Of for a list of cases.
+func From[T any](t testing.TB, cases []T) []T {
+	t.Helper()
+	chosen := Of(t, 0, uint64(len(cases)))
+	return cases[chosen[0]:][:len(chosen)]
+}
+
 // SkipBulk skips the test under -short. It is for tests that use much data and gain nothing from the race detector.
 func SkipBulk(t testing.TB) {
 	t.Helper()
