@@ -3,6 +3,7 @@ package vnode
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -23,6 +24,15 @@ type Damage struct {
 	Reason string   // why the repair failed
 	First  LostRows // the first damaged range
 	Ranges int      // total number of damaged ranges
+	All    LostRows // the times that cover all of them, without a table
+}
+
+// Rows describes the damaged ranges.
+func (d Damage) Rows() string {
+	if d.Ranges == 1 {
+		return d.First.String()
+	}
+	return fmt.Sprintf("%s (the first of %d ranges between %s and %s)", d.First, d.Ranges, d.All.First, d.All.Last)
 }
 
 // LostRows is a time range of a table in which rows may be missing.
@@ -40,11 +50,16 @@ func (l LostRows) String() string {
 func (v *Vnode) Damage() (d Damage) {
 	s := v.current.Load()
 	reason := s.repairs.failure.Load()
+	all := store.Span{From: math.MaxInt64, To: math.MinInt64}
 	// Report the first file whose rows cannot be fetched, or else the first damaged file. The loop runs
 	// backwards, so that an earlier file overwrites a later one.
 	for _, file := range slices.Backward(s.store.Damage()) {
 		if len(file.Ranges) > 0 && reason != nil {
 			d = Damage{Problem: file.Reason, Reason: *reason, First: s.describe(file.Ranges[0]), Ranges: d.Ranges + len(file.Ranges)}
+			for _, r := range file.Ranges {
+				all = store.Span{From: min(all.From, r.From), To: max(all.To, r.To)}
+			}
+			d.All = s.describe(store.DamagedRange{Span: all})
 		} else if d.Ranges == 0 {
 			d.Problem = file.Reason
 		}

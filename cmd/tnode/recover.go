@@ -139,7 +139,7 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 Done. Next steps:
   1. Start tnode here. The survivors reject the abandoned data directories.
   2. On each abandoned host, check that firstEp or secondEp names a survivor.
-     After the alarm DIVERGED, save its rows with tnode salvage (docs/guides/diverged.md).
+     After the alarm DIVERGED or a damaged WAL, first save its rows with tnode salvage.
      Then move the contents of dataDir aside and start tnode.
      Delete nothing until you are sure that the data is not needed.
   3. On each of those hosts, tnode status prints a RESTORE DNODE statement. Run it here.

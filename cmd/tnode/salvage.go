@@ -50,18 +50,19 @@ func salvage(c *cli.Context, config conf.Config, file *os.File) error {
 	if _, err := owner.Become(config.DataDir); err != nil {
 		return err
 	}
-	manifest, err := recovery.Salvage(c.Context, config, c.StringSlice("database"), file)
+	out := printable.NewWriter(c.App.Writer)
+	lost := func(what string) { fmt.Fprintln(out, "LOST:", what) }
+	manifest, err := recovery.Salvage(c.Context, config, c.StringSlice("database"), file, lost)
 	if err != nil {
 		return err
 	}
 	if err := file.Sync(); err != nil {
 		return err
 	}
-	out := printable.NewWriter(c.App.Writer)
 	for _, p := range manifest.Parts {
-		saved := "found no writes"
+		saved := "saved no writes"
 		if p.Shard.HLCTime > 0 {
-			saved = "saved everything until " + status.FormatHorizon(p.Shard.HLCTime)
+			saved = "saved the writes until " + status.FormatHorizon(p.Shard.HLCTime)
 		}
 		fmt.Fprintf(out, "%s, vgroup %d: %s\n", p.Shard.Database, p.Shard.Group, saved)
 	}

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
@@ -47,6 +48,34 @@ func (l *Log) copyOldForward() (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// maxTailBytes limits what copyTailsForward copies for one group. It holds the entries of 400 elections.
+const maxTailBytes = 16 << 10
+
+// copyTailsForward moves the entries after each group's checkpoint to the active segment, if they are few.
+// No checkpoint covers the elections of an idle group, so their segment could otherwise never be lost (damage.go).
+func (l *Log) copyTailsForward() error {
+	l.mu.Lock()
+	older := slices.Clone(l.mu.older)
+	if len(older) == 0 {
+		l.mu.Unlock()
+		return nil
+	}
+	limit := min(maxTailBytes, l.opt.SegmentBytes/nearlyEmptyDivisor/int64(len(l.mu.groups)+1))
+	tails := map[*segment][]groupExtent{}
+	for _, g := range l.groupsLocked() {
+		for _, r := range g.index.tail(g.checkpoint, limit) {
+			tails[r.seg] = append(tails[r.seg], groupExtent{g.id, r.extents[0]})
+		}
+	}
+	l.mu.Unlock()
+	for _, s := range older { // only this goroutine recycles segments, so they need no pins
+		if err := l.copyForward(s, tails[s], false); err != nil && !errors.Is(err, ErrCompacted) {
+			return err
+		}
+	}
+	return nil
 }
 
 // groupExtent is an extent with its group.
@@ -97,11 +126,12 @@ func (l *Log) copyForwardLocked(from *segment, w *groupExtent, entries []Entry) 
 		return
 	}
 	seg, e := g.index.at(max(w.extent.first, g.start.Index+1))
-	if seg != from || e.off != w.extent.off {
+	if seg != from || e.off != w.extent.off || e.first >= w.extent.end() {
 		return // compacted or replaced in the meantime
 	}
-	entries = entries[e.first-w.extent.first:][:e.count] // the extent can only have shrunk
-	b := entryBlock{first: e.first, term: e.term, count: e.count, list: entries}
+	first, end := max(e.first, w.extent.first), min(e.end(), w.extent.end())
+	entries = entries[first-w.extent.first : end-w.extent.first]
+	b := entryBlock{first: first, term: e.term, count: uint32(len(entries)), list: entries}
 	c := change{flags: hasEntries, entries: b}
 	dst, p := l.allocInActiveLocked(recordSize(c.size()))
 	sealRecord(c.append(dst), p.seg.salt, p.off, kindCopied, c.flags, g.id)

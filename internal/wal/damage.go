@@ -69,6 +69,21 @@ func (l *Log) readFailed(g id.Group, lo id.Index, damage *DamageError) error {
 	return l.poison(damage)
 }
 
+// refresh rolls over, unless spares are short. The next Open then finds all votes in a short summary, and
+// can survive damage to the records before it. It must not run concurrently with Maintain.
+func (l *Log) refresh() error {
+	l.mu.Lock()
+	possible := l.mu.err == nil && len(l.mu.pool.spares) > 1 && !l.mu.pool.noSpace
+	if possible {
+		l.rollLocked()
+	}
+	l.mu.Unlock()
+	if !possible {
+		return nil
+	}
+	return l.copyTailsForward()
+}
+
 var errMissing = errors.New("the file is missing or truncated")
 
 // CheckFiles marks the segments whose files were removed or truncated. Writes to a removed file succeed, so

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -139,11 +140,11 @@ func TestDamageDoesNotReviveReplacedEntry(t *testing.T) {
 	l := open(t, disk, retainedOptions)
 	maintain(t, l)
 	put(t, l, wal.Op{Group: 1, Entries: run(1, 1, 1, 20)})
-	put(t, l, wal.Op{Group: 1, Entries: run(1, 1, 2, 200)})
+	put(t, l, wal.Op{Group: 1, Entries: run(1, 1, 2, 600)})
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	flipEntry(t, disk, run(1, 1, 2, 200)[0])
+	flipEntry(t, disk, run(1, 1, 2, 600)[0])
 	if _, err := wal.Open(disk, retainedOptions); !errors.As(err, new(*wal.DamageError)) {
 		t.Errorf("got %v, want damage", err)
 	}
@@ -212,12 +213,57 @@ func TestSalvage(t *testing.T) {
 	put(t, l, wal.Op{Group: 1, Entries: run(59, 1, 3, 10)}) // replaces two entries
 	disk.Kill()
 	flipEntry(t, disk, run(30, 1, 2, 200)[0])
-	for after, want := range map[id.Index][]wal.Entry{
-		20: run(21, 9, 2, 200),
-		30: append(run(31, 28, 2, 200), run(59, 1, 3, 10)...),
-	} {
-		if got, err := wal.Salvage(disk, 1, after); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("after entry %d: got %d entries, %v, want %d", after, len(got), err, len(want))
+	want := slices.Concat(run(21, 9, 2, 200), run(31, 28, 2, 200), run(59, 1, 3, 10))
+	if got, err := wal.Salvage(disk, 1, 20); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %d entries, %v, want %d", len(got), err, len(want))
+	}
+}
+
+// No checkpoint covers the entry of an election in an idle group. It must not depend on an old segment.
+func TestIdleGroupSurvivesLostSegment(t *testing.T) {
+	for _, orderly := range []bool{true, false} {
+		disk := waltest.NewDisk(1)
+		l := open(t, disk, retainedOptions)
+		maintain(t, l)
+		first := l.ActiveName()
+		put(t, l, wal.Op{Group: 1, Entries: run(1, 10, 2, 200), Checkpoint: 10}, wal.Op{Group: 1, Entries: run(11, 1, 3, 0)})
+		if !orderly {
+			put(t, l, wal.Op{Group: 2, Entries: run(1, 10, 2, 200)})
+			maintain(t, l)
+			put(t, l)
+			disk.PowerOff()
+		} else if err := l.Close(); err != nil {
+			t.Fatal(err)
 		}
+		if err := disk.Remove(first); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := open(t, disk, retainedOptions).Entries(1, 11, 12, 1); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// A flipped bit in any header is harmless. An emptied file may have been the newest segment.
+func TestDamagedHeaders(t *testing.T) {
+	disk := waltest.NewDisk(1)
+	l := retainedLog(t, disk)
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+	files, _ := disk.List()
+	for i, f := range files {
+		d := disk.Clone(1)
+		if err := d.Corrupt(f.Name, int64(i*13%32), 1); err != nil {
+			t.Fatal(err)
+		}
+		wantEssentials(t, open(t, d, retainedOptions))
+	}
+	if err := disk.Remove(l.ActiveName()); err != nil {
+		t.Fatal(err)
+	}
+	load(t, disk, l.ActiveName(), make([]byte, 4<<10))
+	if _, err := wal.Open(disk, retainedOptions); !errors.As(err, new(*wal.DamageError)) {
+		t.Errorf("got %v, want damage", err)
 	}
 }

@@ -90,6 +90,21 @@ func (x *entryIndex) lastIn(matches func(*segment) bool) id.Index {
 	return 0
 }
 
+// tail returns a run for each extent of the entries after an index, or nil if they take more than maxBytes.
+func (x *entryIndex) tail(after id.Index, maxBytes int64) (runs []run) {
+	for at := after + 1; ; {
+		seg, e := x.at(at)
+		if e == nil {
+			return runs
+		}
+		part := e.slice(at, e.end())
+		if maxBytes -= int64(part.bytes); maxBytes < 0 {
+			return nil
+		}
+		runs, at = append(runs, run{seg, []extent{part}}), e.end()
+	}
+}
+
 // add appends the entries of b, whose record has the given offset and size in seg. It extends the
 // last extent if b continues it in the same term and the span stays within spanTarget.
 //

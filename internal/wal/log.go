@@ -231,16 +231,8 @@ func (l *Log) LastDataSequence() uint64 {
 
 // Close makes all appended data durable, records that fact in the log, and unlocks the directory.
 // No other call may be in progress.
-//
-// If a spare is ready, Close first rolls over. The next Open then finds all votes in a short summary,
-// and can survive damage to the records before it.
 func (l *Log) Close() error {
-	l.mu.Lock()
-	if l.mu.err == nil && len(l.mu.pool.spares) > 1 && !l.mu.pool.noSpace {
-		l.rollLocked()
-	}
-	l.mu.Unlock()
-	return errors.Join(l.confirm(), l.closeFiles())
+	return errors.Join(l.refresh(), l.confirm(), l.closeFiles())
 }
 
 // Abandon closes the log and unlocks the directory without writing. Data that was appended but not

@@ -115,6 +115,9 @@ func (l *Log) Maintain() (did bool, err error) {
 	if did, err = l.copyOldForward(); did || err != nil {
 		return did, err
 	}
+	if err := l.copyTailsForward(); err != nil {
+		return false, err
+	}
 	return l.rollToFree(), nil
 }
 

@@ -53,6 +53,7 @@ type recovery struct {
 	*Log                  // provides fs, opt, id, start and the state in mu, which recovery fills in
 	unused     []*segment // segments that are not part of the log, by number
 	newest     *segment   // nil if there is no log yet
+	headerless *segment   // the last segment of whose header nothing is left, or nil
 	summary    *summary   // of newest
 	durableEnd int64      // offset up to which newest is known to be durable
 	free       [][]byte   // reusable scanner buffers
@@ -79,11 +80,8 @@ func (r *recovery) run() error {
 	if err := r.findNewest(segments); err != nil {
 		return err
 	}
-	for _, s := range r.unused {
-		mayBeNewer := r.newest == nil || s.number > r.newest.number
-		if s.damaged() && mayBeNewer {
-			return s.damage
-		}
+	if s := r.headerless; s != nil && (r.newest == nil || s.number > r.newest.number) {
+		return s.damage // it may have been the newest
 	}
 	seq := uint64(1)
 	if r.newest != nil {
@@ -145,6 +143,9 @@ func (r *recovery) readHeaders() (own []*segment, _ error) {
 	for _, s := range r.unused {
 		logID, number, err := readHeader(s)
 		switch {
+		case errors.Is(err, errNoHeader):
+			r.headerless = s
+			fallthrough
 		case errors.Is(err, errHeader):
 			r.markDamaged(s, 0, err)
 			number = s.number
@@ -160,6 +161,9 @@ func (r *recovery) readHeaders() (own []*segment, _ error) {
 			own = append(own, s)
 		}
 	}
+	if first == nil && len(own) > 0 { // without the ID, no record can be verified
+		return nil, own[0].damage
+	}
 	for _, s := range r.unused {
 		s.salt = newSalt(r.id, s.number)
 		r.mu.pool.next = max(r.mu.pool.next, s.number+1)
@@ -167,10 +171,16 @@ func (r *recovery) readHeaders() (own []*segment, _ error) {
 	return own, nil
 }
 
+var errNoHeader = errors.New("the segment header is missing")
+
 func readHeader(s *segment) (logID, number uint64, err error) {
 	b := make([]byte, headerBytes)
 	if _, err := s.file.ReadAt(b, 0); err != nil {
-		return 0, 0, fmt.Errorf("%w: %w", errHeader, err)
+		return 0, 0, fmt.Errorf("%w: %w", errNoHeader, err)
+	}
+	hasNumber := binary.LittleEndian.Uint64(b[24:]) == s.number
+	if string(b[:len(magic)]) != magic && !hasNumber {
+		return 0, 0, errNoHeader
 	}
 	return parseHeader(b)
 }

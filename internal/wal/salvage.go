@@ -4,18 +4,20 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"maps"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Salvage returns the entries of g that follow after, up to the first unreadable one, from a log that Open
-// rejects as damaged. It changes no segment. The last entries may never have been committed. The caller
-// must keep other processes from writing to the log.
+// Salvage returns the readable entries of g that follow after, in order, from a log that Open rejects as
+// damaged. There may be gaps between them, and the last ones may never have been committed. Salvage changes
+// no segment. The caller must keep other processes from writing to the log.
 func Salvage(fs FS, g id.Group, after id.Index) (entries []Entry, err error) {
 	r := recovery{Log: &Log{fs: fs, lock: io.NopCloser(nil)}}
 	defer func() { err = errors.Join(err, r.closeFiles()) }()
 	segments, err := r.openSegments()
-	if err != nil {
+	if err != nil && !errors.As(err, new(*DamageError)) {
 		return nil, err
 	}
 	found := map[id.Index]Entry{}
@@ -25,9 +27,11 @@ func Salvage(fs FS, g id.Group, after id.Index) (entries []Entry, err error) {
 		}
 	}
 	// Terms never decrease within a log, so a lower one marks an entry that was truncated.
-	for term := id.Term(1); found[after+1].Term >= term; after++ {
-		entries = append(entries, found[after+1])
-		term = found[after+1].Term
+	var term id.Term
+	for _, index := range slices.Sorted(maps.Keys(found)) {
+		if e := found[index]; e.Term >= term {
+			entries, term = append(entries, e), e.Term
+		}
 	}
 	return entries, nil
 }

@@ -17,6 +17,10 @@ import (
 // retryInterval is the retry interval while the disk is full, and the period of maintain.
 const retryInterval = time.Second
 
+// refreshInterval limits the age of the active segment, in which Open tolerates no damage. A quiet host
+// would otherwise keep one for weeks.
+const refreshInterval = time.Hour
+
 // WriterConfig holds the callbacks of a Writer. Run calls them one at a time. They must not block.
 type WriterConfig struct {
 	// Done is called after a sync with the highest seq up to which all Appends are durable.
@@ -186,6 +190,8 @@ func (w *Writer) reportFull() {
 func (w *Writer) maintain(ctx context.Context) error {
 	retry := time.NewTimer(loop.UntilTick(ctx, retryInterval))
 	defer retry.Stop()
+	refresh := time.NewTicker(refreshInterval)
+	defer refresh.Stop()
 	for {
 		if err := w.log.CheckFiles(); err != nil {
 			return err
@@ -203,6 +209,10 @@ func (w *Writer) maintain(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-refresh.C:
+			if err := w.log.refresh(); err != nil {
+				return err
+			}
 		case <-w.maintainDue:
 		case <-retry.C:
 			retry.Reset(loop.UntilTick(ctx, retryInterval))

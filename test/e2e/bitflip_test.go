@@ -167,26 +167,41 @@ func awaitWALSpares(t *testing.T, p *process) {
 }
 
 // After a crash, damage in the newest WAL file stops the host. tnode salvage saves the rows in its files and
-// those that follow in the WAL.
+// those that follow in the WAL, and names a bad block and a lost entry.
 func TestSalvageWithDamagedWAL(t *testing.T) {
 	t.Parallel()
 	h, c := startSingle(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT, s VARCHAR(1000))")
+	vgroup := writeCubes(t, c, "e", 1)
+	h.Stop()
+	flipByte(t, h, vgroup, "*.rows")
+	awaitServing(t, h.Start())
+	manifest := func() []byte {
+		paths, _ := filepath.Glob(filepath.Join(h.Dir, "data/vnode/vnode2/*/store.manifest"))
+		content, _ := os.ReadFile(paths[0])
+		return content
+	}
+	before := manifest()
 	load := &randomWriter{client: c}
 	load.writeMarked(t)
 	query(t, c, "DELETE FROM d.t WHERE ts < 1700000000000") // makes a flush due
-	awaitFile(t, h, "vnode/*/*/store.manifest")
-	load.write(t)
+	await(t, "the flush has replaced the manifest", func() bool { return !bytes.Equal(manifest(), before) })
+	load.writeMarked(t)
 	h.StopWith(syscall.SIGKILL)
 	flipBit(t, h, "wal/*.wal")
+	flipBit(t, h, "wal/*.wal") // the second marked row, which no file has
+	load.written--
 	h.ExpectStartFailure("a damaged WAL", "the-wal-is-damaged")
 
 	file := filepath.Join(t.TempDir(), "rows.backup")
-	mustRunTnode(t, "salvage", "-c", h.Args[len(h.Args)-1], file)
+	if code, out := runTnode(t, "salvage", "-c", h.Conf, file); code != 0 || !strings.Contains(out, "rows of table t from") || !strings.Contains(out, "vgroup 2: 1 of the") {
+		t.Fatalf("tnode salvage does not name the damaged rows: code %d, %s", code, out)
+	}
 	fresh, onFresh := startSingle(t)
 	mustRunTnode(t, "restore", "-h", fresh.HTTP, "--merge", file)
 	load.awaitAllRows(t, onFresh)
+	wantCount(t, onFresh, "e.t", cubeRows*3/4)
 }
 
 // Files are removed under the running standby. It writes them again, or stops if its WAL is gone too.

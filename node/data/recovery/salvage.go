@@ -31,8 +31,8 @@ import (
 
 // Salvage writes the rows of a data directory that is diverged or abandoned, or whose WAL is damaged, as a backup
 // stream, and returns its manifest. An empty list of databases means all.
-// It omits the vgroups of other hosts.
-func Salvage(ctx context.Context, config conf.Config, databases []string, to io.Writer) (m format.Manifest, err error) {
+// It omits the vgroups of other hosts. It calls lost with a description of each loss that it finds.
+func Salvage(ctx context.Context, config conf.Config, databases []string, to io.Writer, lost func(string)) (m format.Manifest, err error) {
 	h := &StoppedHost{config: config, log: slog.New(slog.DiscardHandler)}
 	defer func() { err = errors.Join(err, h.Close()) }()
 	if err := h.openForSalvage(); err != nil {
@@ -44,7 +44,7 @@ func Salvage(ctx context.Context, config conf.Config, databases []string, to io.
 			if !local || len(databases) > 0 && !slices.Contains(databases, db.Name) {
 				continue
 			}
-			part, err := h.salvageReplica(ctx, db, g, to)
+			part, err := h.salvageReplica(ctx, db, g, to, func(what string) { lost(fmt.Sprintf("%s, vgroup %d: %s", db.Name, g, what)) })
 			if err != nil {
 				return m, fmt.Errorf("save vgroup %d of database %s: %w", g, db.Name, err)
 			}
@@ -80,7 +80,7 @@ func (h *StoppedHost) openForSalvage() (err error) {
 }
 
 // salvageReplica opens one replica, applies the rest of its log, and writes its rows.
-func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, group id.Group, to io.Writer) (_ format.PartSummary, err error) {
+func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, group id.Group, to io.Writer, lost func(string)) (_ format.PartSummary, err error) {
 	g, inLog := h.groupState(group)
 	if !inLog {
 		g.Group, g.Checkpoint = group, math.MaxUint64 // selects the newest state
@@ -92,12 +92,15 @@ func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, grou
 	defer func() { err = errors.Join(err, v.Close()) }()
 	switch {
 	case !inLog:
-		err = h.replayReadable(v)
+		err = h.replayReadable(v, lost)
 	case max(v.Applied(), 1) < g.Checkpoint:
 		err = fmt.Errorf("its files end at entry %d, but were durable up to entry %d", v.Applied(), g.Checkpoint)
 	default:
 		go func() { _ = v.Run(ctx) }() // flushes during a long replay; Close ends it
 		err = h.replay(v, group, g.Checkpoint, g.Last.Index)
+	}
+	if err == nil {
+		err = skipDamagedRows(ctx, v, lost)
 	}
 	if err != nil {
 		return format.PartSummary{}, err
@@ -105,15 +108,37 @@ func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, grou
 	return backup.WriteReplica(ctx, h.record.Identity().Cluster, db, v, to)
 }
 
-// replayReadable applies the entries that a damaged WAL still has for v.
-func (h *StoppedHost) replayReadable(v *vnode.Vnode) error {
+// replayReadable applies the entries that a damaged WAL still has for v. It skips the others, as tnode skip-entry does.
+func (h *StoppedHost) replayReadable(v *vnode.Vnode, lost func(string)) error {
 	files, err := wal.DirFS(filepath.Join(h.config.DataDir, "wal"))
 	if err != nil {
 		return err
 	}
-	stored, err := wal.Salvage(files, v.Group(), max(v.Applied(), 1)) // entry 1 is the initial record
-	if err != nil {
+	after := max(v.Applied(), 1) // entry 1 is the initial record
+	stored, err := wal.Salvage(files, v.Group(), after)
+	if err != nil || len(stored) == 0 {
 		return err
 	}
-	return applyStored(v, stored)
+	if missing := int(stored[len(stored)-1].Index-after) - len(stored); missing > 0 {
+		lost(fmt.Sprintf("%d of the %d entries since the last flush; if they created or altered a table, also its later rows", missing, missing+len(stored)))
+	}
+	if err := applyStored(v, stored); err != nil {
+		lost(fmt.Sprint("the entries from this one on: ", err))
+	}
+	return nil
+}
+
+// skipDamagedRows reads all rows of v, and gives up those that are unreadable.
+func skipDamagedRows(ctx context.Context, v *vnode.Vnode, lost func(string)) error {
+	for {
+		_, err := v.Digest(ctx)
+		d := v.Damage()
+		if err == nil || d.Ranges == 0 {
+			return err
+		}
+		lost(d.Rows())
+		if err := v.AcceptLoss(ctx); err != nil {
+			return err
+		}
+	}
 }

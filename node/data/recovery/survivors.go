@@ -71,7 +71,7 @@ func (h *StoppedHost) findSurvivors(ctx context.Context, declaredLost []id.Host)
 		}
 	}
 	if others := h.others(); len(others) > 0 && len(h.Lost()) == 0 {
-		return fmt.Errorf("dnode %d is reachable at %s: it is not lost; start this host, and run tnode status", others[0].ID, others[0].EndPoint)
+		return fmt.Errorf("dnode %d is reachable at %s: it is not lost; start this host, and run tnode status. Only if it runs without its data, stop it and repeat this command", others[0].ID, others[0].EndPoint)
 	}
 	for _, d := range missing {
 		sameSite := func(s survivor) bool { return s.Labels.Site == d.Labels.Site }
