@@ -119,9 +119,9 @@ func TestHostileWrites(t *testing.T) {
 	}
 	query(t, c.Client, "DELETE FROM d.ships") // makes a flush due in each vgroup
 	for _, h := range c.Hosts {
-		await(t, "the rows are flushed", func() bool {
+		programs.AwaitAfter(t, 3*time.Minute, "the rows are flushed", func() (bool, string) {
 			files, _ := filepath.Glob(filepath.Join(h.Dir, "data", "vnode", "*", "*", "*.rows"))
-			return len(files) > 0
+			return len(files) > 0, ""
 		})
 	}
 	// The paced comparison would take minutes to end. The digests read the same rows at once.
