@@ -50,6 +50,9 @@ func save(path string, v *meta.View) error {
 	if err != nil {
 		return err
 	}
+	if err := checkfile.MakeDir(filepath.Dir(path)); err != nil { // it may have been removed under this host
+		return err
+	}
 	return checkfile.Write(path, fileMagic, b)
 }
 

@@ -170,5 +170,5 @@ func Repair(path string, magic Magic, rewrite func() error) (damage error) {
 	if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, ErrCorrupt) {
 		return nil
 	}
-	return errors.Join(err, MakeDir(filepath.Dir(path)), rewrite())
+	return errors.Join(err, rewrite())
 }

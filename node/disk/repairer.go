@@ -73,13 +73,15 @@ func (r *Repairer) checkFiles(ctx context.Context) {
 	if _, err := os.Stat(r.WALDir); err != nil {
 		return // the WAL stops the host; do not refill a directory that was emptied or unmounted
 	}
-	if damage := errors.Join(r.WAL.TakeDamage(), r.Host.RepairFiles()); damage != nil {
+	walDamage := r.WAL.TakeDamage()
+	if damage := errors.Join(walDamage, r.Host.RepairFiles()); damage != nil {
 		previous := r.recent.Swap(&hostDamage{damage.Error(), time.Now()})
 		if previous == nil || previous.problem != damage.Error() {
 			r.Log.Warn("file is damaged", "detail", damage)
 		}
 	}
 	for _, v := range r.Host.Vnodes() {
+		v.FlushIf(func(id.Index) bool { return walDamage != nil }) // memory may have the only copy
 		if err := v.CheckFiles(ctx); err != nil {
 			r.Log.Debug("checking the files of a replica failed", "group", v.Group(), "err", err)
 		}
@@ -88,9 +90,12 @@ func (r *Repairer) checkFiles(ctx context.Context) {
 
 // Peers returns a MethodRepair client for each data replica of g on another host.
 func (r *Repairer) Peers(g id.Group) (list []vnode.Peer) {
-	group, _ := r.Host.View().Group(g)
+	view := r.Host.View()
+	group, _ := view.Group(g)
 	for _, m := range group.Members {
-		if m.Witness || m.UUID == r.Host.Self() {
+		d, _ := view.Dnode(m.Dnode)
+		replaced := d.UUID != m.UUID // by RESTORE DNODE; it stays a member until its successor has the rows
+		if m.Witness || replaced || m.UUID == r.Host.Self() {
 			continue
 		}
 		list = append(list, func(ctx context.Context, request []byte) ([]byte, error) {
@@ -156,12 +161,7 @@ func explainDamage(d vnode.Damage, database string, singleReplica bool) (descrip
 	if d.Ranges == 0 {
 		return d.Problem, repairingAction
 	}
-	l := d.First
-	description = l.String()
-	if d.Ranges > 1 {
-		description += fmt.Sprintf(", and %d more such ranges,", d.Ranges-1)
-	}
-	description += fmt.Sprintf(" cannot be read or fetched (%s); all others are served. %s", d.Reason, d.Problem)
+	description = fmt.Sprintf("%s cannot be read or fetched (%s); all others are served. %s", d.Rows(), d.Reason, d.Problem)
 	action = "keep this disk, and bring back the other host if it is offline: the rows are then fetched from there. If this alarm remains"
 	if singleReplica {
 		action = "there is no other replica of this vgroup. If the disk does not recover"

@@ -9,8 +9,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
 
 // cubeRows fills four blocks.
@@ -146,4 +148,35 @@ func TestCorruptionWithoutRedundancy(t *testing.T) {
 	awaitRepaired(t, h, c, 1)
 	mustRunTnode(t, "restore", "-h", h.HTTP, "--database", "d", "--table", "t", "--merge", backup)
 	wantCubes(t, c, "d")
+}
+
+// One host is lost, and the other has a bad block, which blocks the snapshot for the replacement.
+func TestAcceptLossAfterReplacingHost(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := startPair(t)
+	vgroup := writeCubes(t, c, "d", 2)
+	checkSameDigests(t, c, a, b, cubeRows)
+	a.Stop()
+	flipByte(t, a, vgroup, "*.rows")
+	a.Start()
+	awaitInSync(t, c)
+	time.Sleep(2 * time.Second) // the master allows the compaction of the WAL once a second
+	b.Stop()
+	wipe(t, b)
+	onA := dial(t, a)
+	if _, err := onA.Query(t.Context(), "SELECT * FROM d.t"); err == nil {
+		t.Fatal("the damaged rows are readable")
+	}
+	const accept = "ALTER DATABASE d ACCEPT LOSS"
+	checkRejected(t, onA, accept, errcode.Invalid, "may still have the rows")
+	b.Start()
+	await(t, "the host is restored", func() bool {
+		_, err := onA.Query(t.Context(), "RESTORE DNODE 2")
+		return err == nil
+	})
+	await(t, "the loss is accepted", func() bool {
+		_, err := onA.Query(t.Context(), accept)
+		return err == nil
+	})
+	checkSameDigests(t, c, a, b, cubeRows*3/4)
 }

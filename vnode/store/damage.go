@@ -158,6 +158,9 @@ func (c *fileCursor) readError(p region, cause error) error {
 	if errors.Is(cause, fs.ErrNotExist) {
 		p, e.text = c.trailer(), fmt.Sprintf("%s: %v: the file is missing", c.path, ErrDamaged)
 	}
+	if p.size == len(lostOnSender) {
+		e.text = "this disk is not at fault: the master had already lost them when this host caught up"
+	}
 	c.mark(e, p)
 	return e
 }

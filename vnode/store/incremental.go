@@ -167,6 +167,9 @@ func (v *View) missedDamage(s selection) (missed []DamagedRange) {
 	return mergeRanges(missed)
 }
 
+// lostOnSender is the content of the pages of writeDamaged. Every other region is longer.
+const lostOnSender = "\x00"
+
 // writeDamaged writes a row file that has no rows and yields the given damaged ranges, which are a result of
 // mergeRanges. Each range is an index page that fails its checksum. Reads, repairs, alarms and restarts then
 // treat the ranges like any other damage.
@@ -178,7 +181,7 @@ func (w *writer) writeDamaged(ranges []DamagedRange) error {
 	if err := w.begin(&Block{First: ranges[0].From, Last: ranges[0].To - 1}); err != nil {
 		return err
 	}
-	entries := []byte{0}
+	entries := []byte(lostOnSender)
 	for _, dr := range ranges {
 		p := page{minSeries: dr.Series, maxSeries: dr.Series, first: dr.From, last: dr.To - 1}
 		p.offset, p.size = w.out.Size(), len(entries)
