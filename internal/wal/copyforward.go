@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"errors"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -23,9 +22,9 @@ const nearlyEmptyDivisor = 8
 
 // copyOldForward copies the entries of a nearly empty older segment forward, so that idle groups do not
 // pin segments. A single older segment is left alone, unless it is damaged.
-// It reports whether it processed a segment. It picks the one with the fewest live bytes, and
+// It reports whether it read all entries of a segment. It picks the one with the fewest live bytes, and
 // starts only if the active segment has space for twice that amount.
-func (l *Log) copyOldForward() (bool, error) {
+func (l *Log) copyOldForward() bool {
 	l.mu.Lock()
 	var from *segment
 	for _, s := range l.mu.older {
@@ -37,17 +36,14 @@ func (l *Log) copyOldForward() (bool, error) {
 	}
 	if from == nil || !l.fitsLocked(2*from.live+commitSize) {
 		l.mu.Unlock()
-		return false, nil
+		return false
 	}
 	list := l.extentsInLocked(from, 0)
 	from.pins++
 	l.mu.Unlock()
 	err := l.copyForward(from, list, false)
 	l.unpin(from)
-	if errors.Is(err, ErrCompacted) { // the caller has yet to compact up to DamagedIndex
-		return false, nil
-	}
-	return err == nil, err
+	return err == nil
 }
 
 // maxTailBytes limits what copyTailsForward copies for one group. It holds the entries of 400 elections.
@@ -55,12 +51,12 @@ const maxTailBytes = 16 << 10
 
 // copyTailsForward moves the entries after each group's checkpoint to the active segment, if they are few.
 // No checkpoint covers the elections of an idle group, so their segment could otherwise never be lost (damage.go).
-func (l *Log) copyTailsForward() error {
+func (l *Log) copyTailsForward() {
 	l.mu.Lock()
 	older := slices.Clone(l.mu.older)
 	if len(older) == 0 {
 		l.mu.Unlock()
-		return nil
+		return
 	}
 	limit := min(maxTailBytes, l.opt.SegmentBytes/nearlyEmptyDivisor/int64(len(l.mu.groups)+1))
 	tails := map[*segment][]groupExtent{}
@@ -71,11 +67,8 @@ func (l *Log) copyTailsForward() error {
 	}
 	l.mu.Unlock()
 	for _, s := range older { // only this goroutine recycles segments, so they need no pins
-		if err := l.copyForward(s, tails[s], false); err != nil && !errors.Is(err, ErrCompacted) {
-			return err
-		}
+		_ = l.copyForward(s, tails[s], false) // TakeDamage reports its error
 	}
-	return nil
 }
 
 // groupExtent is an extent with its group.
@@ -104,11 +97,15 @@ func (l *Log) extentsInLocked(s *segment, after int64) []groupExtent {
 
 // copyForward copies the listed extents that are still live from the segment from to the active one.
 // If all is false (Maintain), it skips those that do not fit there. Open sets all.
-func (l *Log) copyForward(from *segment, list []groupExtent, all bool) error {
+//
+// It returns a *DamageError if an extent is unreadable. Maintain then only tries again: TakeDamage reports
+// the damage, and the next checkpoint may cover those entries.
+func (l *Log) copyForward(from *segment, list []groupExtent, all bool) (damage error) {
 	for _, w := range list {
 		entries, err := l.readSpan(nil, from, w.group, w.extent)
 		if err != nil {
-			return err
+			damage = err
+			continue
 		}
 		l.mu.Lock()
 		if all || l.fitsLocked(int64(w.extent.span)+commitSize) {
@@ -116,7 +113,7 @@ func (l *Log) copyForward(from *segment, list []groupExtent, all bool) error {
 		}
 		l.mu.Unlock()
 	}
-	return nil
+	return damage
 }
 
 // copyForwardLocked rewrites those of entries that are still located in w.

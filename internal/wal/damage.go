@@ -17,8 +17,8 @@ import (
 //  2. The caller compacts each group up to DamagedIndex.
 //  3. Maintain rolls over if the segment is active, copies its other entries forward, and removes it.
 //
-// Invariant: nothing else is ever given up. The loss of an entry after the checkpoint poisons the log.
-// So does, in Open, a bad record in the newest segment, because it may have been a vote.
+// Invariant: nothing else is ever given up. A read of a lost entry after the checkpoint poisons the log.
+// Open fails for such an entry, and for any bad record in the newest segment, which may have been a vote.
 
 // markDamaged records that s is damaged at an offset. s.damage does not change afterwards.
 func (l *Log) markDamaged(s *segment, off int64, reason error) {
@@ -58,7 +58,7 @@ func (l *Log) DamagedIndex(g id.Group) id.Index {
 }
 
 // readFailed returns the error for a read of group g, from entry lo on, that damage has prevented.
-func (l *Log) readFailed(g id.Group, lo id.Index, damage *DamageError) error {
+func (l *Log) readFailed(g id.Group, lo id.Index, damage error) error {
 	l.mu.Lock()
 	state := l.mu.groups[g]
 	expendable := state == nil || lo <= max(state.checkpoint, state.start.Index)
@@ -71,17 +71,16 @@ func (l *Log) readFailed(g id.Group, lo id.Index, damage *DamageError) error {
 
 // refresh rolls over, unless spares are short. The next Open then finds all votes in a short summary, and
 // can survive damage to the records before it. It must not run concurrently with Maintain.
-func (l *Log) refresh() error {
+func (l *Log) refresh() {
 	l.mu.Lock()
 	possible := l.mu.err == nil && len(l.mu.pool.spares) > 1 && !l.mu.pool.noSpace
 	if possible {
 		l.rollLocked()
 	}
 	l.mu.Unlock()
-	if !possible {
-		return nil
+	if possible {
+		l.copyTailsForward()
 	}
-	return l.copyTailsForward()
 }
 
 var errMissing = errors.New("the file is missing or truncated")

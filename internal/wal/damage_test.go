@@ -267,3 +267,17 @@ func TestDamagedHeaders(t *testing.T) {
 		t.Errorf("got %v, want damage", err)
 	}
 }
+
+// Maintain needs no entry itself, so it leaves the state machine time for a checkpoint.
+func TestMaintainWaitsForCheckpoint(t *testing.T) {
+	disk := waltest.NewDisk(1)
+	l := retainedLog(t, disk)
+	put(t, l, wal.Op{Group: 3, Entries: run(77, 1, 2, 300), Start: &wal.Position{Index: 76, Term: 2}})
+	put(t, l, wal.Op{Group: 1, Entries: run(100, 30, 2, 200), Start: &wal.Position{Index: 99, Term: 2}})
+	flipEntry(t, disk, run(77, 1, 2, 300)[0])
+	maintain(t, l)
+	put(t, l, wal.Op{Group: 3, Checkpoint: 77})
+	if got := l.DamagedIndex(3); got != 77 {
+		t.Errorf("DamagedIndex = %d, want 77", got)
+	}
+}

@@ -232,7 +232,8 @@ func (l *Log) LastDataSequence() uint64 {
 // Close makes all appended data durable, records that fact in the log, and unlocks the directory.
 // No other call may be in progress.
 func (l *Log) Close() error {
-	return errors.Join(l.refresh(), l.confirm(), l.closeFiles())
+	l.refresh()
+	return errors.Join(l.confirm(), l.closeFiles())
 }
 
 // Abandon closes the log and unlocks the directory without writing. Data that was appended but not

@@ -112,12 +112,10 @@ func (l *Log) Maintain() (did bool, err error) {
 			return did, err
 		}
 	}
-	if did, err = l.copyOldForward(); did || err != nil {
-		return did, err
+	if l.copyOldForward() {
+		return true, nil
 	}
-	if err := l.copyTailsForward(); err != nil {
-		return false, err
-	}
+	l.copyTailsForward()
 	return l.rollToFree(), nil
 }
 

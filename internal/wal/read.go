@@ -93,7 +93,11 @@ func (l *Log) readExtent(g id.Group, lo, hi id.Index, out []Entry) ([]Entry, err
 	seg.pins++
 	l.mu.Unlock()
 	defer l.unpin(seg)
-	return l.readSpan(out, seg, g, e.slice(lo, min(hi, e.end())))
+	out, err := l.readSpan(out, seg, g, e.slice(lo, min(hi, e.end())))
+	if err != nil {
+		return nil, l.readFailed(g, lo, err)
+	}
+	return out, nil
 }
 
 func (l *Log) checkRangeLocked(g id.Group, lo, hi id.Index) error {
@@ -133,7 +137,7 @@ func (l *Log) cachedLocked(seg *segment, e *extent) []byte {
 	return nil
 }
 
-// readSpan appends the entries of e to out. The caller has pinned seg.
+// readSpan appends the entries of e to out, or returns a *DamageError. The caller has pinned seg.
 func (l *Log) readSpan(out []Entry, seg *segment, g id.Group, e extent) ([]Entry, error) {
 	l.mu.Lock()
 	b := l.cachedLocked(seg, &e)
@@ -148,7 +152,7 @@ func (l *Log) readSpan(out []Entry, seg *segment, g id.Group, e extent) ([]Entry
 	}
 	if err != nil {
 		l.markDamaged(seg, e.offset(), err)
-		return nil, l.readFailed(g, e.first, seg.damage)
+		return nil, seg.damage
 	}
 	return out, nil
 }

@@ -210,9 +210,7 @@ func (w *Writer) maintain(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-refresh.C:
-			if err := w.log.refresh(); err != nil {
-				return err
-			}
+			w.log.refresh()
 		case <-w.maintainDue:
 		case <-retry.C:
 			retry.Reset(loop.UntilTick(ctx, retryInterval))
