@@ -308,9 +308,6 @@ func (v *Vnode) FlushIf(tooMuch func(after id.Index) bool) {
 // restart could mistake a finished one for the current state.
 func (v *Vnode) discardObsoleteSnapshots(index id.Index) error {
 	err := v.dirs.DiscardObsolete(index)
-	if errors.Is(err, syscall.ENOENT) { // the directory was removed; CheckFiles restores it
-		return nil
-	}
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("%w: %w", consensus.ErrDiskFull, err) // the next checkpoint tries again
 	}
