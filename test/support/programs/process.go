@@ -37,8 +37,11 @@ func newProcess(t *testing.T, name string, port, http int) *Process {
 	dir := t.TempDir()
 	p := &Process{t: t, Name: name, BinDir: Path(""), Dir: dir, Log: filepath.Join(dir, "out"), Peer: LocalAddr(port), HTTP: LocalAddr(http)}
 	t.Cleanup(func() {
-		if p.Cmd != nil {
+		if cmd := p.Cmd; cmd != nil {
 			p.StopWith(syscall.SIGKILL)
+			if status, _ := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGKILL {
+				t.Logf("%s at %s had already ended: %v", name, p.Peer, cmd.ProcessState)
+			}
 		}
 		if b, _ := os.ReadFile(p.Log); t.Failed() && len(b) > 0 {
 			t.Logf("messages of %s at %s:\n%s", name, p.Peer, b)
