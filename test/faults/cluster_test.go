@@ -104,12 +104,17 @@ const waitTimeout = 40 * time.Second
 // await polls until cond returns true.
 func (cl *cluster) await(what string, cond func() bool) {
 	cl.t.Helper()
-	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	cl.awaitWithin(waitTimeout, what, cond)
+}
+
+func (cl *cluster) awaitWithin(timeout time.Duration, what string, cond func() bool) {
+	cl.t.Helper()
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if cond() {
 			return
 		}
 	}
-	cl.t.Fatalf("%s: not within %v", what, waitTimeout)
+	cl.t.Fatalf("%s: not within %v", what, timeout)
 }
 
 // clientFor returns a client of the named hosts that tries them in order.

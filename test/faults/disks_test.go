@@ -236,8 +236,11 @@ func TestTrashPurgedOnLowSpace(t *testing.T) {
 	cl.must(cl.SQL(t.Context(), master, "DROP DATABASE old"))
 	kept := func() bool { return !strings.Contains(cl.rawResponse(master, "SHOW DROPPED DATABASES"), `"rows":0`) }
 	cl.await("the database is kept", kept)
-	cl.must(cl.FillDisk(other, 140<<20)) // includes 36 MiB that the file system reserves
-	cl.await("the database is purged", func() bool { return !kept() })
+	cl.await("the database is purged", func() bool {
+		// The host truncates its WAL first, and that alone could end the shortage.
+		cl.must(cl.FillDisk(other, 140<<20)) // includes 36 MiB that the file system reserves
+		return !kept()
+	})
 	cl.await("the log gives the reason", func() bool { return cl.Logged(other, "low disk space") })
 	cl.write(master, other)
 	cl.must(cl.UnfillDisk(other))

@@ -263,6 +263,9 @@ func TestWithdrawnHostFreesSpace(t *testing.T) {
 			cl.query(cl.clientFor(master), "CREATE DATABASE e REPLICA 2 VGROUPS 1")
 			cl.query(cl.clientFor(master), statement)
 			cl.await("the host has space", func() bool { return !strings.Contains(cl.rawResponse(master, "SHOW ALARMS"), "DISK_FULL") })
+			// A snapshot that precedes the master's compaction contains the deleted rows, and may not fit.
+			// The master replaces it after a minute without progress.
+			cl.awaitWithin(3*time.Minute, "the host catches up", func() bool { return cl.all(cl.both(), "SHOW VGROUPS", "mode", "sync") })
 			cl.checkIntact()
 		})
 	}

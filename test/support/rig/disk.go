@@ -3,6 +3,7 @@ package rig
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -137,10 +138,14 @@ func (r *Rig) FillDisk(name string, leave int64) error {
 	if err := unix.Statfs(d.dir, &fs); err != nil {
 		return fmt.Errorf("fill the disk of %s: %w", name, err)
 	}
+	at, err := f.Seek(0, io.SeekEnd) // an earlier call may have left a filler
+	if err != nil {
+		return fmt.Errorf("fill the disk of %s: %w", name, err)
+	}
 	// Allocating the last blocks takes several attempts: the file system needs some for the file's
 	// metadata, and root may use the reserved ones.
 	blockBytes := int64(fs.Bsize) //nolint:unconvert // it has 32 bits on ARM
-	at, step := int64(0), int64(fs.Bfree)*blockBytes-leave
+	step := int64(fs.Bfree)*blockBytes - leave
 	for step >= blockBytes {
 		switch err := unix.Fallocate(int(f.Fd()), 0, at, step); {
 		case err == nil:
