@@ -22,7 +22,7 @@ const (
 	ReadsOnly               // nothing
 )
 
-// Atomicity tells which errors, apart from an unknown outcome, can follow a change.
+// Atomicity specifies which errors, apart from an unknown outcome, can follow a change.
 type Atomicity uint8
 
 // The kinds of atomicity.

@@ -279,7 +279,7 @@ func (r *recovery) missingEntriesError(g id.Group, want runRange) error {
 }
 
 // loadOlder adds a segment older than the newest to the log, and indexes its readable records. All of it was
-// durable before the newest segment was started. For a missing file it returns a placeholder.
+// durable before the newest segment was started. A missing file yields a damaged segment without records.
 func (r *recovery) loadOlder(want segmentEnd) (*segment, *segmentIndex) {
 	s, local := &segment{number: want.number}, &segmentIndex{}
 	if i := slices.IndexFunc(r.unused, func(s *segment) bool { return s.number == want.number }); i >= 0 {

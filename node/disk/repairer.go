@@ -54,7 +54,7 @@ const (
 	hostDamageHold = time.Minute
 )
 
-// Run checks the files until ctx ends. It tells the Raft groups whether this host has rows that it cannot read.
+// Run checks the files until ctx ends. It reports to the Raft groups whether this host has rows that it cannot read.
 // Reads go to the leader, so another host should then lead (R44 in docs/internals/quorum.md).
 func (r *Repairer) Run(ctx context.Context) error {
 	for wait := time.Duration(0); loop.Pause(ctx, wait) == nil; wait = damageInterval {

@@ -77,15 +77,15 @@ type usingBuffers struct {
 	tags    []sql.Value
 }
 
-// reserve makes room for a clause with the given number of tags, and returns the index of its first tag.
+// reserve allocates space for a clause with the given number of tags, and returns the index of its first tag.
 func (u *usingBuffers) reserve(a *alloc.Allocator, tags int) (first int) {
-	u.clauses, u.tags = withRoom(a, u.clauses, 1), withRoom(a, u.tags, tags)
+	u.clauses, u.tags = withCapacity(a, u.clauses, 1), withCapacity(a, u.tags, tags)
 	return len(u.tags)
 }
 
-// withRoom returns s if it has room for n more elements, and otherwise a larger, empty slice. Earlier
+// withCapacity returns s if it has capacity for n more elements, and otherwise a larger, empty slice. Earlier
 // tables point into s, so a copy would not free it.
-func withRoom[T any](a *alloc.Allocator, s []T, n int) []T {
+func withCapacity[T any](a *alloc.Allocator, s []T, n int) []T {
 	if n <= cap(s)-len(s) {
 		return s
 	}

@@ -124,7 +124,7 @@ func TestHostileWrites(t *testing.T) {
 			return len(files) > 0, ""
 		})
 	}
-	// The paced comparison would take minutes to end. The digests read the same rows at once.
+	// The rate-limited comparison would take minutes to end. The digests read the same rows at once.
 	query(t, c.Client, "ALTER CLUSTER COMPARE REPLICAS")
 	vnodes, err := c.Client.Vnodes(t.Context(), c.Hosts[0].HTTP)
 	if err != nil {

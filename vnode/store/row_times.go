@@ -15,7 +15,7 @@ import (
 // A spanSet is a superset of some timestamps, as sorted spans with gaps between them.
 type spanSet []Span
 
-// maxSpans limits a spanSet. It has room for the current rows and three groups of late ones.
+// maxSpans limits a spanSet. It allows for the current rows and three groups of late ones.
 const maxSpans = 4
 
 // add adds a span in place. If there are too many, it closes the smallest gap.

@@ -123,7 +123,7 @@ func (o Overview) addTitles(found []alarm.Finding) {
 	}
 }
 
-// departure says how d went offline, so that the subject of an alert tells a failure from planned work.
+// departure describes how d went offline, so that an alert distinguishes a failure from planned work.
 func (o Overview) departure(d DnodeRow) string {
 	switch {
 	case o.View.Drained(d.ID):

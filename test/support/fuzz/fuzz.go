@@ -152,8 +152,8 @@ func mutateBytes(r *rand.Rand, b, other []byte) []byte {
 	case 7:
 		return slices.Delete(b, at, end)
 	case 8:
-		piece := other[r.IntN(len(other)+1):]
-		return slices.Insert(b, at, piece[:min(len(piece), 1+r.IntN(16))]...)
+		chunk := other[r.IntN(len(other)+1):]
+		return slices.Insert(b, at, chunk[:min(len(chunk), 1+r.IntN(16))]...)
 	case 9:
 		return b[:at]
 	}
