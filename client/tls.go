@@ -50,9 +50,10 @@ func isTLSError(err error) bool {
 		errors.Is(err, http.ErrSchemeMismatch) || errors.As(err, &alert) && alert.Op == "remote error"
 }
 
-// checkTLS returns ErrTLS if body is the response of Go's HTTPS server to a plain HTTP request.
+// checkTLS returns ErrTLS if body is the response of a host with TLS to a plain HTTP request.
 func (r *response) checkTLS(body []byte) error {
-	if r.status == http.StatusBadRequest && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
+	refused := r.status == http.StatusServiceUnavailable || r.status == http.StatusBadRequest // 400 up to release 0.2.0
+	if refused && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
 		return fmt.Errorf("request to %s: %w: the host accepts only TLS connections", r.host, ErrTLS)
 	}
 	return nil

@@ -184,12 +184,12 @@ func TestTLSVerification(t *testing.T) {
 			}
 		})
 	}
-	resp, err := http.Get("http://" + serveTLS(t, open))
+	resp, err := http.Post("http://"+serveTLS(t, open), "text/plain", bytes.NewReader(make([]byte, 1<<20)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	if b, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusBadRequest || !bytes.Contains(b, []byte("HTTPS")) {
+	if b, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusServiceUnavailable || !bytes.Contains(b, []byte("HTTPS")) {
 		t.Errorf("plain HTTP is answered with %d %q", resp.StatusCode, b)
 	}
 }

@@ -138,7 +138,7 @@ type connKey struct{}
 // clientConnOf returns the clientConn underlying c, which may be a TLS connection, or nil.
 func clientConnOf(c net.Conn) *clientConn {
 	if outer, ok := c.(interface{ NetConn() net.Conn }); ok {
-		c = outer.NetConn()
+		return clientConnOf(outer.NetConn())
 	}
 	conn, _ := c.(*clientConn)
 	return conn

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -161,7 +160,7 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 		if _, own := l.(*Socket); own {
 			in = limitedListener{l, connlimit.New(maxSocketConns), nil}
 		} else if s.config.Certificates != nil {
-			in = tls.NewListener(in, s.config.Certificates.config())
+			in = tlsListener{in, s.config.Certificates.config()}
 		}
 		go func() { served <- s.http.Serve(in) }()
 	}
