@@ -211,6 +211,28 @@ func SenderStatus(err error) int {
 	return http.StatusServiceUnavailable
 }
 
+// ApplyPreference returns the error to send for a batch that ended with err. It returns nil instead of a
+// rejection if r has the header "Prefer: handling=lenient" (RFC 7240). Telegraf needs that: after status 400
+// it acknowledges no message of the batch to its MQTT broker, which soon stops delivering.
+func ApplyPreference(w http.ResponseWriter, r *http.Request, err error) error {
+	if !schemaless.IsRejection(err) || !prefersLenient(r.Header) {
+		return err
+	}
+	w.Header().Set("Preference-Applied", "handling=lenient")
+	return nil
+}
+
+func prefersLenient(h http.Header) bool {
+	for preference := range strings.SplitSeq(strings.Join(h.Values("Prefer"), ","), ",") {
+		preference, _, _ = strings.Cut(preference, ";") // its parameters
+		name, value, _ := strings.Cut(preference, "=")
+		if strings.EqualFold(strings.TrimSpace(name), "handling") {
+			return strings.EqualFold(strings.Trim(value, " \t\""), "lenient")
+		}
+	}
+	return false
+}
+
 // WriteSenderHeader sends a status with the headers that belong to it.
 func WriteSenderHeader(w http.ResponseWriter, status int) {
 	switch status {

@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -130,6 +131,30 @@ func TestSenderIsRefusedOnlyWithCurrentAccounts(t *testing.T) {
 		err := s.Serve(httptest.NewRequest(http.MethodPost, "/write?u=app&p="+c.password, nil), 1, deny)
 		if got := SenderStatus(err); got != c.want {
 			t.Errorf("%+v: got %d, %v", c, got, err)
+		}
+	}
+}
+
+func TestLenientHandlingHidesOnlyRejections(t *testing.T) {
+	rejection := &schemaless.RejectedError{Count: 1}
+	for _, c := range []struct {
+		prefer  []string
+		err     error
+		applied bool
+	}{
+		{nil, rejection, false},
+		{[]string{"handling=lenient"}, rejection, true},
+		{[]string{"wait=5", `return=minimal, Handling = "lenient"; x=1`}, rejection, true},
+		{[]string{"handling=strict, handling=lenient"}, rejection, false},
+		{[]string{"handling=lenient"}, consensus.ErrUnknownOutcome, false},
+		{[]string{"handling=lenient"}, ErrAuthFailed, false},
+		{[]string{"handling=lenient"}, ErrBody, false},
+	} {
+		w := httptest.NewRecorder()
+		err := ApplyPreference(w, &http.Request{Header: http.Header{"Prefer": c.prefer}}, c.err)
+		announced := w.Header().Get("Preference-Applied") == "handling=lenient"
+		if (err == nil) != c.applied || announced != c.applied {
+			t.Errorf("%+v: got %v with the headers %v", c, err, w.Header())
 		}
 	}
 }

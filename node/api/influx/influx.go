@@ -122,13 +122,13 @@ func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
 		}
 		return err
 	})
-	respond(w, nil, err)
+	respond(w, nil, api.ApplyPreference(w, r, err))
 }
 
 func (h *handler) writeV2(w http.ResponseWriter, r *http.Request) {
 	database, policy, _ := strings.Cut(r.URL.Query().Get("bucket"), "/")
 	err := h.senders.ServeWrite(r, h.writer.DatabaseName(database), statusOf, func(s access.Session, body []byte) error { return h.write(r, s, policy, body) })
-	respond(w, nil, err)
+	respond(w, nil, api.ApplyPreference(w, r, err))
 }
 
 func (h *handler) write(r *http.Request, s access.Session, policy string, body []byte) error {

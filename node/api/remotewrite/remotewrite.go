@@ -41,7 +41,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "send a POST", http.StatusMethodNotAllowed)
 		return
 	}
-	err := h.write(r)
+	err := api.ApplyPreference(w, r, h.write(r))
 	if err == nil {
 		w.WriteHeader(http.StatusNoContent)
 		return
