@@ -36,7 +36,7 @@ func (n *Node) findings() ([]alarm.Finding, status.Overview) {
 	for _, v := range (vnodeHost{n.host}).Vnodes() {
 		o.Horizons[v.Group()] = v.AppliedHLCTime()
 	}
-	backups := status.BackupLimits{MaxAge: n.config.BackupMaxAge, FirstWithin: n.config.FirstBackupWithin}
+	backups := status.BackupLimits{MaxAge: n.settings().BackupMaxAge, FirstWithin: n.settings().FirstBackupWithin}
 	return slices.Concat(o.Findings(), compare.Findings(o.View), o.BackupFindings(backups, time.Now())), o
 }
 

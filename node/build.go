@@ -50,6 +50,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/rollup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
+	"github.com/tarbitrator/tarbitrator/node/settings"
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
 
@@ -252,6 +253,7 @@ func (n *Node) buildServices() error {
 			{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
 		},
 	})
+	n.clusterSettings = &settings.Service{Host: n.host, MaxWait: n.config.MaxRetryWaitTime, Propagate: n.streams.PropagateChanges, Audit: n.access.AuditChange}
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
@@ -350,6 +352,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	console.Register(n.server)
 	api.RegisterSiteLinks(n.server, auth, n.access, n.host.MeasureSiteLinks)
 	api.RegisterLeases(n.server, auth, n.access, n.host.Lease)
+	api.RegisterSettings(n.server, auth, n.clusterSettings)
 	api.RegisterBackups(n.server, auth, backupService{n.backups, n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.engine) // after remote write, whose path has the same prefix

@@ -46,6 +46,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/rollup"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/settings"
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
 
@@ -126,6 +127,8 @@ type Node struct {
 	lateDrops   *pipes.LateDrops
 	server      *api.Server
 	components  *components // starts and stops the goroutines of the above
+
+	clusterSettings *settings.Service
 
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process

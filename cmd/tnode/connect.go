@@ -144,6 +144,40 @@ func useLocalHost(c *cli.Context, config *client.Config) error {
 	return nil
 }
 
+// localConfigFlag returns the flag of a command that works only on a data host.
+func localConfigFlag() cli.Flag {
+	return &cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile}
+}
+
+// dialLocal returns a client that is root on the Unix socket of this machine's host, and that host's
+// configuration file. The command must have localConfigFlag.
+func dialLocal(c *cli.Context) (*client.Client, conf.Config, error) {
+	host, _, err := readConfig(c.String("config"))
+	if err != nil {
+		return nil, host, &exitError{exitUsage, err}
+	}
+	conn, err := api.DialSocket(c.Context, host.DataDir)
+	if errors.Is(err, os.ErrPermission) {
+		return nil, host, fmt.Errorf("%w: only root and the user that runs tnode can run this command; try sudo", err)
+	}
+	if err != nil {
+		return nil, host, &exitError{exitUnreachable, fmt.Errorf("cannot connect to tnode on this machine: start it first (%w)", err)}
+	}
+	conn.Close()
+	cluster, err := socketClient(host)
+	return cluster, host, err
+}
+
+// socketClient returns a client that is root on the Unix socket of host. It does not connect yet.
+func socketClient(host conf.Config) (*client.Client, error) {
+	config := client.DefaultConfig()
+	config.EndPoints = []string{net.JoinHostPort("127.0.0.1", fmt.Sprint(host.HTTPPort))}
+	config.User = "" // access to the socket is sufficient
+	config.Unreachable, config.Timeout = retryTimeout, retryTimeout
+	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, host.DataDir) }
+	return client.New(config)
+}
+
 // withExitCode adds an exit code and a hint to a client error. An error response or an unknown outcome
 // exits with exitFailed. No response exits with exitUnreachable.
 func withExitCode(err error) error {

@@ -17,7 +17,6 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
@@ -30,7 +29,7 @@ func passwordCommand() *cli.Command {
 		Name: "password", Usage: "set or reset the password of root or another user",
 		Description: "Run it on a running data host, as root or as the user that runs tnode. Access to the data directory replaces the old password.\nThe new password is read from a prompt, or from the first line of standard input.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			localConfigFlag(),
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "reset the password of `USER`", Value: "root"},
 		},
 		Action: func(c *cli.Context) error {

@@ -114,6 +114,8 @@ var commandLevels = map[kind]level.Level{
 	kindOf(CreateRollup{}):       level.Second,
 	kindOf(DropRollup{}):         level.Second,
 	kindOf(NoteForeignResults{}): level.Second,
+
+	kindOf(SetSetting{}): level.Third,
 }
 
 // RequiredLevel returns the minimum feature level at which c may be proposed.

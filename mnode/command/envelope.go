@@ -104,6 +104,7 @@ var kinds = map[kind]Command{
 
 	105: SetMaxSilence{},
 	106: SetClusterName{},
+	107: SetSetting{},
 
 	110: BeginComparison{},
 	111: NoteComparison{},

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -75,6 +76,8 @@ type View struct {
 	DrillPassed time.Time  `json:",omitzero" level:"2"` // when tnode drill last succeeded
 
 	Jobs []Job `json:",omitempty" level:"2"` // in the order of their first attempts
+
+	Settings map[string]Setting `json:",omitempty" level:"3"` // by name
 
 	// Terms is the encoded term history of the sender's mnode log (R53). It is set only on the wire.
 	Terms []byte `json:",omitempty"`
@@ -193,6 +196,7 @@ func (v *View) Clone() *View {
 	c.Recent = slices.Clone(v.Recent)
 	c.Leases = slices.Clone(v.Leases)
 	c.Jobs = slices.Clone(v.Jobs)
+	c.Settings = maps.Clone(v.Settings)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)
 	}
