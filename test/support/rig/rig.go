@@ -139,6 +139,9 @@ func (r *Rig) Configure(name, first, second string) error {
 	if second != "" {
 		lines = slices.Insert(lines, 1, "secondEp "+r.PeerEndPoint(second))
 	}
+	if err := os.MkdirAll(filepath.Dir(r.ConfigFile(name)), 0o700); err != nil {
+		return fmt.Errorf("write configuration: %w", err)
+	}
 	if err := os.WriteFile(r.ConfigFile(name), []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return fmt.Errorf("write configuration: %w", err)
 	}
@@ -160,7 +163,8 @@ func (r *Rig) LogDir(name string) string {
 }
 
 // ConfigFile returns the path of a data host's configuration file.
-func (r *Rig) ConfigFile(name string) string { return filepath.Join(r.dir, name+".cfg") }
+// Each host has its own directory, because its certificates are stored there too.
+func (r *Rig) ConfigFile(name string) string { return filepath.Join(r.dir, name+".etc", "tnode.cfg") }
 
 // Up starts the arbitrator and hosts A and B, forms a cluster, and waits until both hosts have a
 // replica of the metadata.
