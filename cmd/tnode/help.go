@@ -19,7 +19,7 @@ type commandGroup struct {
 func commandGroups() []commandGroup {
 	return []commandGroup{
 		{"Get started", []*cli.Command{demoCommand(), demoWriterCommand(), initCommand(), startCommand(), passwordCommand()}},
-		{"Query and move data", []*cli.Command{sqlCommand(), importCommand(), exportCommand(), migrateCommand()}},
+		{"Query and move data", []*cli.Command{sqlCommand(), collectorCommand(), importCommand(), exportCommand(), migrateCommand()}},
 		{"Check health", []*cli.Command{statusCommand(), doctorCommand(), drillCommand()}},
 		{"Reboot or repair a machine", []*cli.Command{safeCommand(), drainCommand(), undrainCommand()}},
 		{"Back up and restore", []*cli.Command{backupCommand(), restoreCommand()}},

@@ -1,5 +1,5 @@
-# Prometheus scrapes itself and a node exporter, and stores the samples in the database "prom".
-# See docs/guides/prometheus.md.
+# Install this file as /etc/prometheus/prometheus.yml. It contains the password of prometheus.
+# Prometheus scrapes itself and a node exporter. See docs/guides/prometheus.md.
 global:
   scrape_interval: 15s
 
@@ -11,17 +11,18 @@ scrape_configs:
     static_configs:
       - targets: [localhost:9100]
 
-# Prometheus cannot fail over between URLs, so it sends each sample to both hosts.
-# The sample is stored once. With a service address or a load balancer, keep only the first entry.
+# Prometheus cannot fail over between URLs, so it sends each sample to every host.
+# The sample is stored once. With a service address or a load balancer, one entry is enough.
 remote_write:
-  - url: http://host1:6041/prometheus/v1/remote_write/prom
+  - url: https://host1:6041/prometheus/v1/remote_write/prom
     remote_timeout: 3s # a host that has lost power never answers
-    basic_auth: &account
-      username: prometheus
-      password: change-me
-    queue_config: &queue
-      batch_send_deadline: 1s
-  - url: http://host2:6041/prometheus/v1/remote_write/prom
-    remote_timeout: 3s
-    basic_auth: *account
-    queue_config: *queue
+    basic_auth: {username: "prometheus", password: "change-me"}
+    headers: {Prefer: handling=lenient}
+    queue_config: {batch_send_deadline: 1s}
+    tls_config: {ca_file: "/etc/prometheus/tnode-ca.crt"}
+  - url: https://host2:6041/prometheus/v1/remote_write/prom
+    remote_timeout: 3s # a host that has lost power never answers
+    basic_auth: {username: "prometheus", password: "change-me"}
+    headers: {Prefer: handling=lenient}
+    queue_config: {batch_send_deadline: 1s}
+    tls_config: {ca_file: "/etc/prometheus/tnode-ca.crt"}

@@ -143,11 +143,7 @@ func (p pair) promptWriter(database string) *writer {
 
 func (p pair) telegrafWriter(database, output string) *writer {
 	output = p.exampleFor(database, "telegraf/"+output, `"telegraf"`)
-	inputs, err := os.ReadFile(example("telegraf/host.conf"))
-	must(p.T, err)
-	// After a pause, Telegraf collects twice in one second. With rounded timestamps, one sample would replace the other.
-	exact := strings.Replace(string(inputs), "[agent]", "[agent]\nprecision = '1ns'", 1)
-	agent := p.telegraf(tempConfig(p.T, exact), output, tempConfig(p.T, printMetrics)).Start()
+	agent := p.telegraf(example("telegraf/host.conf"), output, tempConfig(p.T, printMetrics)).Start()
 	return &writer{process: agent, table: "cpu", check: func() { p.awaitMetrics(database, agent) }}
 }
 
@@ -160,7 +156,7 @@ func (p pair) mqttWriter(database string) *writer {
 func (p pair) prometheusWriter(database string) *writer {
 	text, err := os.ReadFile(p.exampleFor(database, "prometheus/prometheus.yml", "/prom\n"))
 	must(p.T, err)
-	config := string(text)
+	config := withoutTLS.Replace(string(text))
 	if p.Hosts[1] == p.Hosts[0] {
 		config, _, _ = strings.Cut(config, "  - url: http://host2")
 	}

@@ -51,6 +51,9 @@ func TestPrometheus(t *testing.T) {
 	}
 }
 
+// withoutTLS adapts the example to a pair that has no certificates.
+var withoutTLS = strings.NewReplacer("https:", "http:", "tls_config:", "#")
+
 // startPrometheus runs the example with the addresses of the test and frequent scrapes. In addition,
 // the database "single" is written through only one host, so that no second copy can hide a loss.
 func startPrometheus(t *testing.T, p pair, only *programs.Process) *programs.Process {
@@ -70,12 +73,12 @@ func startPrometheus(t *testing.T, p pair, only *programs.Process) *programs.Pro
 	if err != nil {
 		t.Fatal(err)
 	}
-	config = fmt.Appendf(config, "  - {url: 'http://%s/prometheus/v1/remote_write/single', basic_auth: *account, queue_config: *queue}\n", only.HTTP)
+	config = fmt.Appendf(config, "  - {url: 'http://%s/prometheus/v1/remote_write/single', basic_auth: {username: prometheus, password: change-me}, queue_config: {batch_send_deadline: 1s}}\n", only.HTTP)
 	server := p.command(installed("prometheus/bin/prometheus"))
 	local := strings.NewReplacer("host1:6041", p.Hosts[0].HTTP, "host2:6041", p.Hosts[1].HTTP,
 		"localhost:9090", server.HTTP, "localhost:9100", target.Listener.Addr().String(), "15s", "1s")
 	file := filepath.Join(server.Dir, "prometheus.yml")
-	if err := os.WriteFile(file, []byte(local.Replace(string(config))), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(local.Replace(withoutTLS.Replace(string(config)))), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	server.Args = []string{"--config.file=" + file, "--storage.tsdb.path=" + filepath.Join(server.Dir, "data"), "--web.listen-address=" + server.HTTP}

@@ -115,18 +115,27 @@ func TestMQTT(t *testing.T) {
 // startMQTT starts a broker, and Telegraf with the given output file. It publishes readings until stop
 // is called, as feedReadings does.
 func (p pair) startMQTT(output string) (broker, agent *programs.Process, stop func() []string) {
-	t := p.T
-	broker = p.command(installed("mosquitto/env/sbin/mosquitto"))
-	host, port, _ := strings.Cut(broker.HTTP, ":")
-	config := fmt.Sprintf("include_dir %s\nlistener %s %s\nallow_anonymous true\nlog_type all\n", example("mosquitto"), port, host)
-	broker.Args = []string{"-c", tempConfig(t, config)}
-	awaitOutput(t, broker.Start(), " running")
-
+	broker = p.startBroker()
 	agent = p.telegraf(example("telegraf/mqtt.conf"), output)
 	agent.Env = append(agent.Env, "MQTT_BROKER="+broker.HTTP)
 	agent.Start()
-	awaitOutput(t, broker, "Sending SUBACK")
-	return broker, agent, feedReadings(t, p.command(installed("mosquitto/env/bin/mosquitto_pub"), "-h", host, "-p", port, "-t", "plant/pumps", "-q", "1", "-l"))
+	return broker, agent, feedReadings(p.T, p.publisher(broker))
+}
+
+func (p pair) startBroker() *programs.Process {
+	broker := p.command(installed("mosquitto/env/sbin/mosquitto"))
+	host, port, _ := strings.Cut(broker.HTTP, ":")
+	config := fmt.Sprintf("include_dir %s\nlistener %s %s\nallow_anonymous true\nlog_type all\n", example("mosquitto"), port, host)
+	broker.Args = []string{"-c", tempConfig(p.T, config)}
+	awaitOutput(p.T, broker.Start(), " running")
+	return broker
+}
+
+// publisher waits for a subscriber, and prepares a process that publishes each line of its input.
+func (p pair) publisher(broker *programs.Process) *programs.Process {
+	awaitOutput(p.T, broker, "Sending SUBACK")
+	host, port, _ := strings.Cut(broker.HTTP, ":")
+	return p.command(installed("mosquitto/env/bin/mosquitto_pub"), "-h", host, "-p", port, "-t", "plant/pumps", "-q", "1", "-l")
 }
 
 // awaitReadings waits until database has exactly the readings that were sent.

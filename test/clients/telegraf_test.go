@@ -23,6 +23,15 @@ const printMetrics = `
   json_timestamp_format = "2006-01-02T15:04:05.000000000Z"
 `
 
+// frequentCollection takes the place of telegraf.conf. After a pause, Telegraf collects twice in one
+// second. With rounded timestamps, one sample would replace the other.
+const frequentCollection = `
+[agent]
+  interval = "1s"
+  flush_interval = "1s"
+  precision = "1ns"
+`
+
 type telegrafMetric struct {
 	Name, Timestamp string
 	Tags, Fields    map[string]any
@@ -38,9 +47,9 @@ func tempConfig(t *testing.T, text string) string {
 	return path
 }
 
-// telegraf prepares Telegraf with the given configuration files.
+// telegraf prepares Telegraf with the given configuration files, and frequentCollection.
 func (p pair) telegraf(configs ...string) *programs.Process {
-	agent := p.command(installed("telegraf/bin/telegraf"))
+	agent := p.command(installed("telegraf/bin/telegraf"), "--config", tempConfig(p.T, frequentCollection))
 	for _, config := range configs {
 		agent.Args = append(agent.Args, "--config", config)
 	}

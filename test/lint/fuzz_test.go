@@ -38,6 +38,7 @@ var notFuzzed = map[string]string{
 	"node/query/expr.offsetZone":                        functionTable,
 	"cli/backups.sequence":                              "names of its own directories, matched by a pattern first",
 	"node/api.serveSetting":                             "encoding/json decodes two strings from the machine's root",
+	"cli/collector.hostURLs":                            "the standard library parses addresses that the cluster has validated",
 	"examples/go.run":                                   "an example, in which encoding/json decodes three numbers",
 	"cli/demo.scenario.countMissing":                    "rows that the demo wrote itself",
 	"internal/owner.lookupOwner":                        fromSystem,

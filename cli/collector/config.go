@@ -1,0 +1,63 @@
+package collector
+
+import (
+	"embed"
+	"encoding/pem"
+	"strconv"
+	"strings"
+	"text/template"
+)
+
+// The templates are also the source of the collectors' files in examples/; see TestExamples.
+//
+//go:embed templates
+var templates embed.FS
+
+const telegrafPath = "/etc/telegraf/telegraf.d/tnode.conf"
+
+// defaultPaths maps each value of Options.Program, which is also the name of its template, to the
+// file that the program's packaged service reads.
+var defaultPaths = map[string]string{
+	"telegraf":   telegrafPath,
+	"mqtt":       telegrafPath,
+	"prometheus": "/etc/prometheus/prometheus.yml",
+}
+
+// config is the data of a template.
+type config struct {
+	Options
+	Password string
+	URLs     []string
+	CAFile   string // empty without TLS, and for the system's CAs
+	ClientID string // identifies the session at the MQTT broker
+}
+
+func (cfg config) render(name string) (string, error) {
+	funcs := template.FuncMap{"quote": strconv.Quote, "list": tomlList}
+	parsed, err := template.New("").Funcs(funcs).ParseFS(templates, "templates/*")
+	if err != nil {
+		return "", err
+	}
+	var text strings.Builder
+	err = parsed.ExecuteTemplate(&text, name, cfg)
+	return text.String(), err
+}
+
+func tomlList(texts []string) string {
+	quoted := make([]string, len(texts))
+	for i, text := range texts {
+		quoted[i] = strconv.Quote(text)
+	}
+	return "[" + strings.Join(quoted, ", ") + "]"
+}
+
+// onlyCertificates removes private keys and comments from PEM text.
+func onlyCertificates(text string) string {
+	var kept []byte
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			kept = append(kept, pem.EncodeToMemory(block)...)
+		}
+	}
+	return string(kept)
+}

@@ -1,0 +1,66 @@
+package collector
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// DefaultMaxSilence is the MAX_SILENCE that Add gives a database without one.
+const DefaultMaxSilence = 15 * time.Minute
+
+// Options describes a collector.
+type Options struct {
+	Account    string
+	Database   string
+	Program    string        // telegraf, mqtt or prometheus
+	Path       string        // where the configuration will be installed; the default depends on Program
+	CA         string        // PEM certificates that verify the hosts; empty for the system's CAs
+	MaxSilence time.Duration // zero keeps an existing limit
+	MQTT       Subscription
+}
+
+// A Subscription describes the JSON messages that Telegraf reads from an MQTT broker.
+type Subscription struct {
+	Broker      string // a URL
+	Topic       string // a filter, which may have wildcards
+	Measurement string
+	Tags        []string // the keys that are stored as tags, in addition to the topic
+	TimeKey     string   // the key of the timestamp; empty for the time of receipt
+	TimeFormat  string   // Telegraf's json_time_format
+}
+
+var (
+	// plainName matches the names that need no escaping in a URL, a token, TOML or YAML.
+	plainName   = regexp.MustCompile(`^[\pL\d_-]+$`)
+	brokerURL   = regexp.MustCompile(`^(mqtts?|tcp|ssl|wss?)://[^\s/@]+:\d+(/\S*)?$`)
+	topicFilter = regexp.MustCompile(`^((\+|[^/+#]*)/)*([+#]|[^/+#]+)$`)
+)
+
+// Check returns an error that names the first invalid option by its flag.
+func (o Options) Check() error {
+	const plain = "a name of letters, digits, _ and -"
+	switch {
+	case defaultPaths[o.Program] == "":
+		return errors.New("--for needs telegraf, mqtt or prometheus")
+	case !plainName.MatchString(o.Account):
+		return errors.New("the collector needs " + plain)
+	case !plainName.MatchString(o.Database):
+		return errors.New("--database needs " + plain)
+	case !plainName.MatchString(o.MQTT.Measurement):
+		return errors.New("--measurement needs " + plain)
+	case o.MaxSilence < 0, o.MaxSilence%time.Second != 0:
+		return errors.New("--max-silence needs a positive time in whole seconds, such as 90s or 2h")
+	case !brokerURL.MatchString(o.MQTT.Broker):
+		return errors.New("--broker needs mqtt://HOST:PORT or mqtts://HOST:PORT, without a login")
+	case !topicFilter.MatchString(o.MQTT.Topic):
+		return fmt.Errorf("--topic needs a filter such as plant/+/flow or plant/#, not %q", o.MQTT.Topic)
+	}
+	return cmp.Or(sql.CheckUserName(o.Account), sql.CheckDatabaseName(o.Database), meta.CheckDatabaseName(strings.ToLower(o.Database)))
+}

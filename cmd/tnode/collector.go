@@ -1,0 +1,104 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/cli/collector"
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+func collectorCommand() *cli.Command {
+	flags := []cli.Flag{
+		&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` that the collector writes to; it is created if necessary"},
+		&cli.StringFlag{Name: "for", Value: "telegraf", Usage: "`PROGRAM` to configure: telegraf, mqtt (Telegraf with an MQTT broker) or prometheus"},
+		&cli.DurationFlag{Name: "max-silence", DefaultText: "the database's limit, or " + collector.DefaultMaxSilence.String(), Usage: "raise an alarm if a collector of the database stores nothing for this `TIME`"},
+		&cli.StringFlag{Name: "path", DefaultText: "where the program's service reads it", Usage: "`FILE` as which the configuration will be installed; the program reads the CA from there"},
+	}
+	add := &cli.Command{
+		Name: "add", Usage: "create a collector's account and database, and print its configuration", ArgsUsage: "NAME",
+		Description: "The account NAME can only insert. The configuration contains its password, all data hosts and the CA:\n" +
+			"  tnode collector add line2 --database plant --for telegraf > tnode.conf\n" +
+			"SHOW SENDERS lists the collectors, and DROP USER removes one. See docs/guides/collectors.md.",
+		Flags:        slices.Concat(flags, mqttFlags(), hostFlags()),
+		OnUsageError: hostUsage, Action: addCollector, HideHelpCommand: true,
+	}
+	hideBoolDefaults(add.Flags)
+	return &cli.Command{Name: "collector", Usage: "connect Telegraf, MQTT or Prometheus", Subcommands: []*cli.Command{add}, HideHelpCommand: true}
+}
+
+func mqttFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "broker", Value: "mqtt://localhost:1883", Usage: "for mqtt: `URL` of the broker"},
+		&cli.StringFlag{Name: "topic", Value: "#", Usage: "for mqtt: topic `FILTER` of the JSON messages"},
+		&cli.StringFlag{Name: "measurement", Value: "mqtt", Usage: "for mqtt: `NAME` of the super table"},
+		&cli.StringSliceFlag{Name: "tags", Usage: "for mqtt: comma-separated `KEYS` that identify a device; the topic is always a tag"},
+		&cli.StringFlag{Name: "time-key", DefaultText: "use the time of delivery", Usage: "for mqtt: `KEY` of a message's timestamp"},
+		&cli.StringFlag{Name: "time-format", Value: "unix_ms", Usage: "for mqtt: `FORMAT` of that timestamp: unix, unix_ms, unix_us, unix_ns, RFC3339 or a Go layout"},
+	}
+}
+
+func collectorOptions(c *cli.Context) (collector.Options, error) {
+	o := collector.Options{
+		Account: c.Args().First(), Database: c.String("database"), Program: c.String("for"),
+		Path: c.String("path"), MaxSilence: c.Duration("max-silence"),
+		MQTT: collector.Subscription{
+			Broker: c.String("broker"), Topic: c.String("topic"), Measurement: c.String("measurement"),
+			Tags: c.StringSlice("tags"), TimeKey: c.String("time-key"), TimeFormat: c.String("time-format"),
+		},
+	}
+	if c.NArg() != 1 {
+		return o, errors.New("expected one NAME for the collector")
+	}
+	for _, flag := range mqttFlags() {
+		if name := flag.Names()[0]; c.IsSet(name) && o.Program != "mqtt" {
+			return o, fmt.Errorf("--%s needs --for mqtt", name)
+		}
+	}
+	return o, o.Check()
+}
+
+func addCollector(c *cli.Context) error {
+	o, err := collectorOptions(c)
+	if err != nil {
+		return usage(c, err, false)
+	}
+	config, err := connectionConfig(c)
+	if err != nil {
+		return err
+	}
+	ca, err := collectorCA(c)
+	if err != nil {
+		return fmt.Errorf("read CA: %w", err)
+	}
+	o.CA = string(ca)
+	cluster, err := client.New(config)
+	if err != nil {
+		return err
+	}
+	defer cluster.Close()
+	return withExitCode(collector.Add(c.Context, cluster, o, c.App.Writer, c.App.ErrWriter))
+}
+
+// collectorCA returns the content of the file --ca, or else the CA of the local host, if it has one.
+func collectorCA(c *cli.Context) ([]byte, error) {
+	if c.IsSet("ca") {
+		return os.ReadFile(c.String("ca"))
+	}
+	host, _, err := readConfig(c.String("config"))
+	isLocal := err == nil && !c.IsSet("host") && !c.IsSet("port")
+	if !isLocal || host.TLSCert == "" || c.Bool("tls") {
+		return nil, nil
+	}
+	ca, err := os.ReadFile(filepath.Join(filepath.Dir(configFile(c.String("config"))), "ca.crt"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return ca, err
+}
