@@ -34,6 +34,8 @@ type Literal struct {
 	// written is the source text of a number. A text column stores this text, so 0450 is stored
 	// as "0450".
 	written string
+	// DoubleQuoted is set for a string in double quotes. It is printed in single quotes.
+	DoubleQuoted bool
 }
 
 // Call is a function call. NOW and TODAY are calls even when written without parentheses.
@@ -266,8 +268,9 @@ func (p *parser) primary() Expr {
 	switch p.tok.kind {
 	case text:
 		v := Value{Type: TypeVarchar, Text: p.tok.string()}
+		doubleQuoted := p.src[p.tok.pos] == '"'
 		p.advance()
-		return &Literal{Value: v}
+		return &Literal{Value: v, DoubleQuoted: doubleQuoted}
 	case span:
 		return p.duration()
 	case word:

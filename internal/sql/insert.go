@@ -479,11 +479,11 @@ func (p *parser) plainConstant(l *Literal, delim string) bool {
 	}
 	endsAt := func(j int) bool { return j > i && j < len(s) && s[j] == delim[0] }
 	if n, j := fastInt(s, i); endsAt(j) {
-		*l, p.pos = Literal{Value{Type: TypeBigInt, Int: n}, s[i:j]}, j+1
+		*l, p.pos = Literal{Value: Value{Type: TypeBigInt, Int: n}, written: s[i:j]}, j+1
 		return true
 	}
 	if f, j := fastFloat(s, i); endsAt(j) {
-		*l, p.pos = Literal{Value{Type: TypeDouble, Float: f}, s[i:j]}, j+1
+		*l, p.pos = Literal{Value: Value{Type: TypeDouble, Float: f}, written: s[i:j]}, j+1
 		return true
 	}
 	if j := plainString(s, i); endsAt(j) {

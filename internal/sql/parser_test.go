@@ -80,7 +80,7 @@ func normalize(s Statement) Statement {
 	return s
 }
 
-// clearSource clears every position and every Item.Text in a tree.
+// clearSource clears every position, kind of quotes and Item.Text in a tree.
 func clearSource(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Interface:
@@ -91,7 +91,7 @@ func clearSource(v reflect.Value) {
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if f := v.Type().Field(i); f.Name == "Pos" || f.Name == "Text" && v.Type() == reflect.TypeFor[Item]() {
+			if f := v.Type().Field(i); f.Name == "Pos" || f.Name == "DoubleQuoted" || f.Name == "Text" && v.Type() == reflect.TypeFor[Item]() {
 				v.Field(i).SetZero()
 			} else if f.IsExported() {
 				clearSource(v.Field(i))

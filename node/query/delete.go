@@ -103,7 +103,7 @@ func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r
 
 // compileDelete compiles a DELETE into the operation for one vgroup.
 func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *source, q *sql.Delete, r *route.Request) (op.Delete, error) {
-	if err := checkDeleteCondition(q.Where); err != nil {
+	if err := checkNoUser(q.Where); err != nil {
 		return op.Delete{}, err
 	}
 	// Without StrictText, "site = 0" would match every site that does not start with a number.
@@ -130,11 +130,11 @@ func checkBoolean(env *expr.Env, where sql.Expr, scope expr.Scope) error {
 	}
 	conditions := []sql.Expr{where}
 	sql.Walk(where, func(e sql.Expr) bool {
-		conditions = append(conditions, logicalOperands(e)...)
+		conditions = append(conditions, queryplan.LogicalOperands(e)...)
 		return true
 	})
 	for _, e := range conditions {
-		if b, ok := e.(*sql.Binary); ok && expr.IsComparison(b.Op) || logicalOperands(e) != nil {
+		if b, ok := e.(*sql.Binary); ok && expr.IsComparison(b.Op) || queryplan.LogicalOperands(e) != nil {
 			continue // always boolean; compiling each of them would take quadratic time
 		}
 		o, err := env.Compile(e, scope)
@@ -149,45 +149,16 @@ func checkBoolean(env *expr.Env, where sql.Expr, scope expr.Scope) error {
 	return nil
 }
 
-// logicalOperands returns the operands of e if it is an AND, OR or NOT, and nil otherwise.
-func logicalOperands(e sql.Expr) []sql.Expr {
-	if b, ok := e.(*sql.Binary); ok && (b.Op == sql.OpAnd || b.Op == sql.OpOr) {
-		return []sql.Expr{b.X, b.Y}
-	}
-	if u, ok := e.(*sql.Unary); ok && u.Op == sql.OpNot {
-		return []sql.Expr{u.X}
-	}
-	return nil
-}
-
-// checkDeleteCondition rejects DELETE conditions that could match every table by mistake: those that
-// use a string literal without any column or tag, and those that call CURRENT_USER().
-func checkDeleteCondition(e sql.Expr) error {
-	if b, ok := e.(*sql.Binary); ok && (b.Op == sql.OpAnd || b.Op == sql.OpOr) {
-		return cmp.Or(checkDeleteCondition(b.X), checkDeleteCondition(b.Y))
-	}
-	if u, ok := e.(*sql.Unary); ok {
-		return checkDeleteCondition(u.X)
-	}
-	var hasName, hasString, callsUser bool
-	sql.Walk(e, func(e sql.Expr) bool {
-		switch e := e.(type) {
-		case *sql.Ref:
-			hasName = true
-		case *sql.Literal:
-			hasString = hasString || e.Value.Type == sql.TypeVarchar
-		case *sql.Call:
-			callsUser = callsUser || e.Name == "current_user" || e.Name == "user"
+// checkNoUser rejects a DELETE condition that calls CURRENT_USER(). The request to a vgroup leader does
+// not include the user, so it could match every table.
+func checkNoUser(where sql.Expr) (err error) {
+	sql.Walk(where, func(e sql.Expr) bool {
+		if c, ok := e.(*sql.Call); ok && (c.Name == "current_user" || c.Name == "user") {
+			err = &sql.Error{Code: errcode.DeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the user name instead"}
 		}
-		return true
+		return err == nil
 	})
-	switch {
-	case callsUser: // the request to a vgroup leader does not include the user
-		return &sql.Error{Code: errcode.DeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the user name instead"}
-	case hasString && !hasName:
-		return &sql.Error{Code: errcode.DeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes enclose a string; write a name unquoted or in backticks"}
-	}
-	return nil
+	return err
 }
 
 // compileAndCountDelete compiles and validates a DELETE, and counts the rows that it matches.

@@ -564,3 +564,34 @@ func TestDescribeSystemTable(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestDoubleQuotedNames(t *testing.T) {
+	newSampleLeader(t).script(t, `
+		SELECT COUNT(*) FROM st WHERE "site" = 'quay' => 0x2602
+		SELECT AVG(v) FROM st WHERE v > 0 AND "site" != 'quay' => 0x2602
+		SELECT v FROM st WHERE NOT "host" IN ('a') => 0x2602
+		SELECT v FROM st WHERE "site" != tbname => 0x2602
+		SELECT v FROM st WHERE v > "line" => 0x2605
+		SELECT COUNT(*) FROM st GROUP BY "site" => 0x2602
+		SELECT COUNT(*) FROM st PARTITION BY "host" => 0x2602
+		SELECT COUNT(*) n FROM st GROUP BY site HAVING "n" > '1' => 0x2602
+		SELECT v FROM st ORDER BY "time" DESC => 0x2602
+		SELECT * FROM (SELECT COUNT("v") FROM st) => 0x2602
+		SELECT CASE WHEN 'quay' = "site" THEN v END FROM st => 0x2602
+		SELECT t.v FROM t JOIN w ON t.ts = w.ts AND "site" != 'a' => 0x2602
+		INSERT INTO tank SELECT ts, v, "site" FROM st => 0x2602
+		DELETE FROM st WHERE 'site' != 'quay' => 0x2655
+		SELECT COUNT(*) FROM st WHERE site = "quay" OR site = "site" OR site IN ("v") => 2
+		SELECT COUNT(*) FROM st WHERE 'All' = 'All' OR site = 'All' => 4
+		SELECT "label" FROM t LIMIT 1 => label`)
+}
+
+func TestCountOfOneSideOfAJoin(t *testing.T) {
+	newSampleLeader(t).script(t, `
+		SELECT COUNT(w.*) FROM t LEFT JOIN w ON t.ts = w.ts AND w.v = 5 => 1
+		SELECT COUNT(t.*) FROM t LEFT JOIN w ON t.ts = w.ts AND w.v = 5 => 2
+		SELECT COUNT(t.*) FROM t RIGHT JOIN w ON t.ts = w.ts AND w.v = 5 => 1
+		SELECT COUNT(t.*) FROM t FULL JOIN w ON t.ts = w.ts AND w.v = 5 => 2
+		SELECT COUNT(x.*) FROM t LEFT JOIN (SELECT ts FROM w WHERE v = 5) x ON t.ts = x.ts => 1
+		SELECT COUNT(nosuch.*) FROM t => 0x2602`)
+}

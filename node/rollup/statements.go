@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/query/show"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -63,7 +64,7 @@ func qualify(q sql.CreateStream, session access.Session) *sql.CreateStream {
 
 // create checks the statement, creates or extends the target, and then stores the rollup.
 func (s *Service) create(ctx context.Context, session access.Session, q *sql.CreateStream) error {
-	recompute := q.Recompute
+	recompute, written := q.Recompute, q.Query
 	q = qualify(*q, session)
 	r := meta.Rollup{Name: q.Name, Owner: q.Owner, Source: q.Query.From.Table, Target: q.Target, Text: meta.SQL(q.String())}
 	view, err := s.Host.Refresh(ctx)
@@ -95,7 +96,7 @@ func (s *Service) create(ctx context.Context, session access.Session, q *sql.Cre
 	if err != nil {
 		return err
 	}
-	tags, err := t.create(ctx, source)
+	tags, err := t.create(ctx, source, written)
 	if err != nil {
 		return err
 	}
@@ -108,10 +109,14 @@ func (s *Service) create(ctx context.Context, session access.Session, q *sql.Cre
 	return s.Host.Exec(ctx, command.CreateRollup{Rollup: r, Account: s.limitedAccount(session)})
 }
 
-// create creates the target unless it exists, and returns the tags of the source.
-func (t *target) create(ctx context.Context, source meta.Database) ([]sql.Column, error) {
+// create creates the target unless it exists, and returns the tags of the source. written is the query as
+// the client has sent it.
+func (t *target) create(ctx context.Context, source meta.Database, written *sql.Select) ([]sql.Column, error) {
 	schema, err := t.service.fetchSchema(ctx, source, t.source.Name)
 	if err != nil {
+		return nil, err
+	}
+	if err := plan.CheckQuotes(written, &plan.Table{Schema: schema}); err != nil {
 		return nil, err
 	}
 	if !schema.Super {

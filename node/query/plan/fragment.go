@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -318,6 +319,10 @@ func (b *leafBuilder) readFromOneEnd(items []sql.Expr) {
 // range and the filters of the leaf. check is called first, with the resolved condition and a scope
 // that gives the types of its names.
 func Where(condition sql.Expr, env *expr.Env, t *Table, check func(sql.Expr, expr.Scope) error) (*exec.Leaf, error) {
+	// A mistake could match every table, so single quotes are suspect too.
+	if err := checkNamed(errcode.DeleteWhere, isString, condition); err != nil {
+		return nil, err
+	}
 	full := sql.TableName{Database: cmp.Or(t.Name.Database, env.Database), Name: t.Name.Name}
 	statement := &sql.Select{Where: condition}
 	src := tableSource(env.Memory, t, statement, []sql.TableName{{Name: t.Name.Name}, full}, "")

@@ -71,6 +71,9 @@ type resolver struct {
 
 // resolve resolves all clauses of s against src.
 func (p *planner) resolve(s *sql.Select, src *source) (*query, error) {
+	if err := src.checkQuotes(s); err != nil {
+		return nil, err
+	}
 	q := &query{Select: new(*s), src: src, span: allTime}
 	r := &resolver{planner: p, q: q}
 	if q.where = conjuncts(nil, r.expr(s.Where, inRow)); r.err == nil {
@@ -215,6 +218,9 @@ func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 			if len(e.Args) == 0 && (e.Name == "tbname" || e.Name[0] == '_') {
 				return r.name(&sql.Ref{Name: e.Name, Pos: e.Pos}, in)
 			}
+			if countsRows(e) {
+				return r.countRows(e)
+			}
 			if in == inItem && isRandom(e) && len(e.Args) == 0 {
 				return r.distinctRandom(e)
 			}
@@ -224,6 +230,25 @@ func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 		}
 		return nil
 	})
+}
+
+// countRows resolves COUNT(*) or COUNT(t.*). The latter skips the rows of an outer join in which t has no match.
+func (r *resolver) countRows(call *sql.Call) sql.Expr {
+	star, fields := call.Args[0].(*sql.Star), r.q.src.fields
+	count := &sql.Call{Name: call.Name, Args: []sql.Expr{&sql.Star{}}, Pos: call.Pos}
+	if star.Table == "" {
+		return count
+	}
+	switch i := slices.IndexFunc(fields, func(f field) bool { return f.hasQualifier(star.Database, star.Table) }); {
+	case i < 0:
+		return r.fail(errorAt(call.Pos, errcode.ColumnName, "Invalid column name: %s", star))
+	case !fields[i].optional:
+	case fields[i].rowTime == nil:
+		return r.fail(invalid("%s needs the timestamp of the rows of %s: count one of its columns", call, star.Table))
+	default:
+		count.Args[0] = r.substitute(fields[i].rowTime)
+	}
+	return count
 }
 
 // copyBytes returns the size of a copy of the node e, with the reference to it.

@@ -272,6 +272,7 @@ func (s *source) setJoinTime(kind sql.JoinKind, left, right *source) {
 		s.time = cmp.Or(left.time, right.time)
 	}
 	for i := range optional {
+		optional[i].optional = true
 		if optional[i].timing != ambiguousTime {
 			optional[i].timing = notTime
 		}

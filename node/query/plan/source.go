@@ -21,6 +21,10 @@ type field struct {
 	ref        fieldRef        // identifies it in resolved expressions
 	hidden     bool            // * omits it
 	timing     timing
+
+	// In a join:
+	optional bool     // its table or subquery may have no match
+	rowTime  sql.Expr // source.time of that table or subquery
 }
 
 // fieldRef is the unique name of a field. table is empty except in a join.
@@ -170,6 +174,11 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if joined && from.Join == nil {
+		for i := range s.fields {
+			s.fields[i].rowTime = s.time
+		}
+	}
 	return s, p.countColumns(len(s.fields))
 }
 
@@ -195,6 +204,10 @@ func usedColumns(m *alloc.Allocator, t *Table, statement *sql.Select) []sql.Colu
 				star = true
 			case *sql.Ref:
 				use(e.Name)
+			case *sql.Literal:
+				if e.DoubleQuoted { // see checkSpelledNames
+					use(e.Value.Text)
+				}
 			case *sql.Call:
 				use(e.Name) // _name() may stand for a column
 				return !countsRows(e)
@@ -227,9 +240,12 @@ func countsRows(c *sql.Call) bool {
 func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers []sql.TableName, prefix string) *source {
 	used := usedColumns(m, t, statement)
 	fields := alloc.Make[field](m, 3+len(used)+len(t.Tags))[:0]
+	newField := func(f exec.Field, hidden bool) field {
+		return field{Field: f, qualifiers: qualifiers, ref: fieldRef{prefix, f.Name}, hidden: hidden}
+	}
 	add := func(kind exec.FieldKind, hidden bool, columns ...sql.Column) {
 		for i, c := range columns {
-			fields = append(fields, field{exec.Field{Column: c, Kind: kind, Index: i}, qualifiers, fieldRef{prefix, c.Name}, hidden, notTime})
+			fields = append(fields, newField(exec.Field{Column: c, Kind: kind, Index: i}, hidden))
 		}
 	}
 	add(exec.FieldTime, false, t.Columns[0])
@@ -238,11 +254,11 @@ func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers
 	add(exec.FieldTag, !t.Super, t.Tags...)
 	if !slices.ContainsFunc(fields, func(f field) bool { return f.Name == "tbname" }) {
 		name := sql.Column{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes}
-		fields = slices.Insert(fields, 1+len(used), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
+		fields = slices.Insert(fields, 1+len(used), newField(exec.Field{Column: name, Kind: exec.FieldTableName}, true))
 	}
 	if t.Merged {
 		name := exec.Field{Column: exec.DatabaseColumn, Kind: exec.FieldDatabaseName}
-		fields = slices.Insert(fields, 1+len(used), field{name, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
+		fields = slices.Insert(fields, 1+len(used), newField(name, true))
 	}
 	s := newSource(m, fields)
 	s.table, s.time, s.ordered = t, fields[0].expr(), t.isSingle()
