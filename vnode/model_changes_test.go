@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -161,6 +162,7 @@ func (g *generator) alter() {
 	list, fresh := slices.Clone(lists[name]), g.anyOf(names)
 	i, taken := g.rng.IntN(len(list)), catalog.IndexOf(list, fresh) >= 0
 	refused, want := taken, fault.ErrColumnExists
+	convert := false
 	switch x.Column = list[i]; x.Action {
 	case sql.AlterAdd:
 		x.Column = modelColumns[g.rng.IntN(len(modelColumns))]
@@ -169,12 +171,17 @@ func (g *generator) alter() {
 	case sql.AlterDrop:
 		refused, want, list = len(list) == 1, fault.ErrCannotDrop, slices.Delete(list, i, i+1)
 	case sql.AlterModify:
+		if convert = !x.Tag && x.Column.Type.Integer(); convert {
+			x.Column.Type = sql.TypeDouble
+			refused, list[i] = false, x.Column
+			break
+		}
 		x.Column.Length++
 		refused, want, list[i] = x.Column.Type != sql.TypeVarchar, fault.ErrNotWider, x.Column
 	case sql.AlterRename:
 		x.NewName, list[i].Name = fresh, fresh
 	}
-	_, err := g.v.Write(g.t.Context(), op.Statement{Op: op.Alter{Name: name, Stable: stable, Alteration: x}})
+	_, err := g.v.Write(g.t.Context(), op.Statement{Op: op.Alter{Name: name, Stable: stable, Alteration: x, Convert: convert}})
 	if refused && errors.Is(err, want) {
 		return
 	} else if refused || err != nil {
@@ -186,6 +193,9 @@ func (g *generator) alter() {
 		for _, row := range g.tables[t] {
 			alterKey(row.values, x)
 			alterKey(row.cells, x)
+			if convert {
+				vtest.ConvertValue(row.values, x.Column.Name)
+			}
 		}
 	}
 }

@@ -31,6 +31,9 @@ func Widens(from, to sql.Column) bool {
 	return isText && from.Type == to.Type && cmp.Or(to.Length, math.MaxInt) > cmp.Or(from.Length, math.MaxInt)
 }
 
+// Converts reports whether MODIFY COLUMN can change the type of a column, and keep its values.
+func Converts(from, to sql.Type) bool { return from.Integer() && to == sql.TypeDouble }
+
 // A Schema is a super table with its planned changes.
 type Schema struct {
 	Columns, Tags List
@@ -131,6 +134,12 @@ func (s *Schema) Extend(columns, tags []sql.Column) error {
 	s.Columns.extend(columns, spareRowBytes)
 	s.Tags.extend(tags, spareTagBytes)
 	return nil
+}
+
+// CanHold reports whether the type and length of one column fit s, after adding or widening it if necessary.
+func (s *Schema) CanHold(c sql.Column) bool {
+	_, err := s.Columns.check([]sql.Column{c}, &s.Tags)
+	return err == nil
 }
 
 // Alterations returns the changes that turn the stored schema into the planned one.

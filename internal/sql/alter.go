@@ -30,6 +30,17 @@ type Alteration struct {
 	NewName string // for RENAME
 }
 
+// ToDouble reports whether a is MODIFY COLUMN name DOUBLE.
+func (a Alteration) ToDouble() bool {
+	return a.Action == AlterModify && !a.Tag && a.Column.Type == TypeDouble
+}
+
+// ConvertColumn returns the statement that turns an integer column of a super table into DOUBLE.
+func ConvertColumn(stable TableName, column string) *AlterTable {
+	c := Column{Name: column, Type: TypeDouble, Length: TypeDouble.Width()}
+	return &AlterTable{Table: stable, Stable: true, Alteration: Alteration{Action: AlterModify, Column: c}}
+}
+
 // AlterTable is ALTER {TABLE | STABLE} t {ADD | DROP | MODIFY | RENAME} {COLUMN | TAG} ...
 type AlterTable struct {
 	Table  TableName
@@ -175,9 +186,10 @@ func (s *Delete) String() string {
 	return "DELETE FROM " + s.Table.String() + " WHERE " + s.Where.String()
 }
 
-// Permissions implements Statement. ADD and MODIFY, which can only widen, lose no data.
+// Permissions implements Statement. Adding and widening lose no data, but DOUBLE rounds large integers.
 func (s *AlterTable) Permissions() []Permission {
-	if s.Action == AlterAdd || s.Action == AlterModify {
+	widens := s.Action == AlterModify && !s.ToDouble()
+	if s.Action == AlterAdd || widens {
 		return []Permission{s.Table.onDatabase(RightInsert)}
 	}
 	return []Permission{s.Table.onDatabase(RightWrite)}

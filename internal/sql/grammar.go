@@ -69,7 +69,7 @@ var Grammar = []Topic{{
 	Name: "CREATE TABLE",
 	Syntax: "CREATE TABLE [IF NOT EXISTS] [db.]table (column TIMESTAMP, column type, ...)\n  [TTL days]\n" +
 		"CREATE TABLE {[IF NOT EXISTS] [db.]table\n  USING [db.]stable [(tag, ...)] TAGS (value, ...) [TTL days]}...",
-	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes, and must be valid UTF-8 without control characters. " +
+	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes, and must be valid UTF-8 without control characters. Double quotes enclose a string; a query refuses one that seems to be meant as a name. " +
 		"TDengine's column options ENCODE, COMPRESS and LEVEL and its table options COMMENT and SMA are accepted and not stored, also for super tables. " +
 		"A table's KEEP is refused unless it is 0. A table with a TTL is removed once it is that many days old and has no rows; " +
 		"unlike in TDengine, only the database's KEEP deletes rows.",
@@ -274,7 +274,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"ALTER {TABLE | STABLE} [db.]name {RENAME | CHANGE} {COLUMN | TAG} old new\n" +
 		"ALTER TABLE [db.]table SET TAG tag = value, ...\n" +
 		"ALTER TABLE [db.]table TTL days",
-	Text: "An added column or tag is NULL until it is written; a dropped one is deleted permanently. MODIFY increases the maximum length. " +
+	Text: "An added column or tag is NULL until it is written; a dropped one is deleted permanently. MODIFY increases the maximum length, or turns an integer column into DOUBLE and keeps its values; those beyond 2^53 are rounded. " +
 		"The tables of a super table change with it. A new tag value also applies to existing rows.",
 	Examples: []string{
 		"ALTER STABLE pumps ADD COLUMN rpm INT", "ALTER STABLE pumps MODIFY TAG site VARCHAR(40)",

@@ -45,6 +45,9 @@ type Define struct {
 	// Tables is set for an sql.ExtendStables; see meta.Definition.
 	Tables []string `json:",omitempty" level:"2"`
 
+	// Convert is set for an ALTER that may turn an integer column into DOUBLE.
+	Convert bool `json:",omitempty" level:"3"`
+
 	// KeepMinutes is set for ALTER DATABASE ... KEEP, which has no table.
 	KeepMinutes int64 `json:",omitempty"`
 
@@ -85,7 +88,7 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	v.Definitions = append(v.Definitions, meta.Definition{
 		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
 		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Merge: c.Merge, Date: date, Account: c.Account,
-		Tables: c.Tables,
+		Tables: c.Tables, Convert: c.Convert,
 	})
 	if v.Level.Has(level.Second) {
 		v.Definitions[len(v.Definitions)-1].ID = uint64(v.Index)

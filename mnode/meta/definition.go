@@ -71,6 +71,10 @@ type Definition struct {
 	// first vgroup. The change of Tables[i] uses the number Number+i.
 	Tables []string `json:",omitempty" level:"2"`
 
+	// Convert lets an ALTER turn an integer column into DOUBLE. It is stored so that all vgroups agree,
+	// even if the cluster's level rises meanwhile.
+	Convert bool `json:",omitempty" level:"3"`
+
 	// Replication between clusters.
 	Merge []byte `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
 	Date  Date   `json:",omitzero"`       // set for every kind of statement

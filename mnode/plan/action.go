@@ -106,6 +106,7 @@ type DefinitionRequest struct {
 	// Lenient tolerates a super table that already exists or is already gone. It is always set
 	// except for the first vgroup.
 	Lenient bool
+	Convert bool `json:",omitempty"` // see meta.Definition
 	Text    meta.SQL
 	Grace   meta.Grace    `json:",omitzero"`       // how long dropped data stays restorable
 	Moment  meta.EvalTime `json:",omitzero"`       // the time and time zone of a DELETE

@@ -148,6 +148,7 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 		Account: d.Account,
 		Floor:   p.view.Definitions[0].Number, // all earlier definitions have ended
 		Lenient: d.Lenient || !decides,
+		Convert: d.Convert,
 		Text:    d.Text,
 		Grace:   d.Grace,
 		Moment:  d.Delete,

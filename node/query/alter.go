@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -43,11 +44,18 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 	if !p.Super {
 		return &Result{Affected: p.Affected}, nil
 	}
+	d := command.Define{Table: table.Name, Alter: true, Text: meta.SQL(r.Parsed.String())}
 	var bytes int64 // memory that the change adds to each vgroup's table definitions
 	if q, ok := r.Parsed.(*sql.AlterTable); ok {
 		bytes = catalog.AlterationBytes(q.Alteration)
+		d.Convert = e.converts(q)
 	}
-	return &Result{}, e.reserveAndDefine(ctx, db, command.Define{Table: table.Name, Alter: true, Text: meta.SQL(r.Parsed.String())}, bytes)
+	return &Result{}, e.reserveAndDefine(ctx, db, d, bytes)
+}
+
+// converts returns op.Alter.Convert for q.
+func (e *Engine) converts(q *sql.AlterTable) bool {
+	return q.ToDouble() && e.cluster.View().Level.Has(level.Third)
 }
 
 // changePart runs ALTER TABLE, SET TAG or DELETE on v, which must be the leader. A repeated request
@@ -73,7 +81,7 @@ func (e *Engine) changePart(ctx context.Context, v *vnode.Vnode, table sql.Table
 	p := &route.Part{Super: src.isSuperTable()}
 	switch q := r.Parsed.(type) {
 	case *sql.AlterTable:
-		change, err = alterOp(src, q)
+		change, err = e.alterOp(src, q)
 	case *sql.SetTags:
 		change, err = setTagsOp(src, q, r.Time, v.Precision())
 	case *sql.SetTTL:
@@ -100,7 +108,7 @@ func wrongTableError(format string, args ...any) error {
 
 // alterOp returns the operation for an ALTER TABLE, or an error if it does not suit the kind of
 // table.
-func alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
+func (e *Engine) alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
 	switch {
 	case src.isSuperTable():
 	case src.Stable != nil: // a child table
@@ -111,7 +119,7 @@ func alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
 	case q.Stable:
 		return nil, wrongTableError("%s is not a super table: use ALTER TABLE", src.Name)
 	}
-	return op.Alter{Name: src.Name, Alteration: q.Alteration}, nil
+	return op.Alter{Name: src.Name, Alteration: q.Alteration, Convert: e.converts(q)}, nil
 }
 
 // setTagsOp returns the operation for a SET TAG, or an error if src is not a child table.

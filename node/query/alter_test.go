@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -258,4 +259,33 @@ func TestStatementsDuringAlters(t *testing.T) {
 		}
 		all.Wait()
 	}
+}
+
+func TestConvertToDouble(t *testing.T) {
+	l := newSampleLeader(t)
+	var rows strings.Builder // enough for a block with aggregates
+	for i := range 100 {
+		fmt.Fprintf(&rows, " (NOW - %dm, %d, %d, %d)", 100-i, i-10, int64(1)<<62, uint64(i%2)<<63)
+	}
+	l.mustRun(t, "CREATE TABLE n (ts TIMESTAMP, small TINYINT, big BIGINT, u BIGINT UNSIGNED); INSERT INTO n VALUES"+rows.String())
+	l.view.Level = level.Second
+	l.script(t, "ALTER TABLE n MODIFY COLUMN small DOUBLE => 0x264B")
+	l.view.Level = level.Third
+	l.script(t, `
+		ALTER TABLE n MODIFY COLUMN small DOUBLE => 0
+		ALTER TABLE n MODIFY COLUMN big DOUBLE => 0
+		ALTER TABLE n MODIFY COLUMN u DOUBLE => 0
+		ALTER TABLE n MODIFY COLUMN u DOUBLE => 0
+		SELECT SUM(small) + MIN(small) + MAX(small) = 4029 FROM n => 1
+		SELECT LAST(small) = 89 FROM n => 1
+		SELECT COUNT(*) FROM n WHERE small > 87.5 => 2
+		SELECT SUM(big) / POW(2, 62) = 100 FROM n => 1
+		SELECT MAX(u) / POW(2, 63) = 1 FROM n => 1
+		SELECT LAST_ROW(u) / POW(2, 63) = 1 FROM n => 1
+		INSERT INTO n (ts, small) VALUES (NOW, 0.5) => 1
+		SELECT SUM(small) = 3950.5 FROM n => 1
+		ALTER TABLE n MODIFY COLUMN big BIGINT => 0x264B
+		ALTER TABLE n MODIFY COLUMN ts DOUBLE => 0x264B
+		ALTER TABLE tank MODIFY COLUMN note DOUBLE => 0x264B
+		ALTER STABLE st MODIFY TAG line DOUBLE => 0x264B`)
 }

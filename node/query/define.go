@@ -175,7 +175,7 @@ func opForDefinition(req plan.DefinitionRequest, parsed sql.Statement) (op.Op, e
 		}
 		return op.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: req.Lenient, Grace: catalog.Grace(req.Grace), Numbered: n}, nil
 	case *sql.AlterTable:
-		return op.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
+		return op.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n, Convert: req.Convert}, nil
 	case *sql.UndropOrPurge:
 		if q.Object.Name != "" {
 			return UndropOrPurgeOp(*q, n), nil

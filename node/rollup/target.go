@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
+	"slices"
 	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -99,7 +100,7 @@ func (t *target) resultColumns(ctx context.Context, sourceTags []sql.Column) ([]
 	return columns, nil
 }
 
-// extend adds and widens the columns and tags that the target needs. It fails if a type differs.
+// extend adds, widens and converts the columns and tags that the target needs. It fails if a type still differs.
 func (t *target) extend(ctx context.Context, sourceTags []sql.Column) error {
 	columns, err := t.resultColumns(ctx, sourceTags)
 	if err != nil {
@@ -110,6 +111,9 @@ func (t *target) extend(ctx context.Context, sourceTags []sql.Column) error {
 		return fmt.Errorf("read the schema of the target %s: %w", t.Target, err)
 	}
 	columns[0].Name = have.Columns[0].Name
+	if have.Columns, err = t.convert(ctx, have.Columns, columns); err != nil {
+		return err
+	}
 	schema := fit.New(have.Columns, have.Tags, true)
 	if err := schema.Extend(columns, sourceTags); err != nil {
 		return invalid("the results do not fit the target %s: %v; RENAME that column or tag of the target", t.Target, err)
@@ -125,6 +129,25 @@ func (t *target) extend(ctx context.Context, sourceTags []sql.Column) error {
 	session := t.session
 	session.Database = t.db.Name
 	return t.service.Engine.ExtendSchemas(ctx, session, steps)
+}
+
+// convert follows a MODIFY COLUMN of the source: it converts the integer columns of the target whose
+// results are now DOUBLE. It returns the new columns of the target.
+func (t *target) convert(ctx context.Context, stored, results []sql.Column) ([]sql.Column, error) {
+	stored = slices.Clone(stored)
+	for _, c := range results {
+		i := catalog.IndexOf(stored, c.Name)
+		if i < 0 || !fit.Converts(stored[i].Type, c.Type) {
+			continue
+		}
+		result, err := t.service.Engine.Run(ctx, t.session, []byte(sql.ConvertColumn(t.Target, c.Name).String()))
+		if err != nil {
+			return nil, fmt.Errorf("convert column %s of the target %s to DOUBLE: %w", c.Name, t.Target, err)
+		}
+		result.Close()
+		stored[i] = c
+	}
+	return stored, nil
 }
 
 func namesOf(columns []sql.Column) (names []string) {

@@ -50,7 +50,7 @@ func TestSparseBlocksReachEverySink(t *testing.T) {
 		b.Exec(create)
 		change := func(n int) {
 			for range n {
-				if cmd := model.Change(); cmd.Kind() != op.KindAlter || cmd.(op.Alter).Action == sql.AlterAdd {
+				if cmd := model.Change(); cmd.Kind() != op.KindAlter || cmd.(op.Alter).Action != sql.AlterDrop {
 					a.Exec(cmd)
 				}
 			}

@@ -387,7 +387,7 @@ func TestInsertPrivilegeDestroysNothing(t *testing.T) {
 		"UNDELETE FROM d.c", "PURGE DELETE FROM d.c", "SHOW d.DELETES",
 		"DELETE FROM d.c", "DROP TABLE d.c", "DROP STABLE d.s", "DROP DATABASE d", "ALTER DATABASE d KEEP 10", "SELECT * FROM d.c",
 		"ALTER STABLE d.s DROP COLUMN v", "ALTER STABLE d.s DROP TAG a", "ALTER STABLE d.s RENAME TAG a z", "ALTER TABLE d.c SET TAG a = 5",
-		"UNDROP TABLE d.c", "PURGE TABLE d.c",
+		"UNDROP TABLE d.c", "PURGE TABLE d.c", "ALTER STABLE d.s MODIFY COLUMN v DOUBLE",
 	} {
 		checkRejected(t, feeder, s, client.CodeDenied, "")
 	}

@@ -79,9 +79,10 @@ func runRollups(t *testing.T, grace bool) {
 	for range 6 {
 		r.insert()
 	}
+	r.refuses("double quotes", `CREATE STREAM q INTO h.q AS SELECT _wstart, COUNT("v") AS n FROM d.m PARTITION BY tbname INTERVAL(1d)`)
 	r.createStreams()
 	r.check()
-	steps := []func(){r.deleteRows, r.undelete, r.undrop, r.swapColumns, r.setTag, r.changeKeep, r.changeKeep, r.killHost, r.freezeHost, r.split, r.restore, r.recreate}
+	steps := []func(){r.deleteRows, r.undelete, r.undrop, r.swapColumns, r.convert, r.setTag, r.changeKeep, r.changeKeep, r.killHost, r.freezeHost, r.split, r.restore, r.recreate}
 	r.random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
 	for i := range cmp.Or(*stepCount, len(steps)) {
 		r.insert()
@@ -366,6 +367,9 @@ func (r *rollupRun) swapColumns() {
 	r.checkWhen("failing")
 	swap()
 }
+
+// convert makes v DOUBLE, and so also its sum in the target.
+func (r *rollupRun) convert() { r.exec("ALTER STABLE d.m MODIFY COLUMN v DOUBLE") }
 
 func (r *rollupRun) setTag() {
 	r.check() // so that only the tag causes a pass

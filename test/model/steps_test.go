@@ -96,6 +96,7 @@ var commonSteps = []step{
 	{8, (*run).undelete},
 	{1, (*run).purgeDelete},
 	{8, (*run).alterColumn},
+	{3, (*run).convertColumn},
 	{3, (*run).setTag},
 	{6, (*run).dropTable},
 	{6, (*run).undropTable},
@@ -369,12 +370,23 @@ func (r *run) checkDeleted(got, want int) {
 	}
 }
 
-// alterColumn adds, drops or renames a column of the super table or a plain table.
-func (r *run) alterColumn() {
-	target, s := "STABLE d."+superTable, r.db.super
+// pickSchema returns the super table or a plain table, as ALTER names it.
+func (r *run) pickSchema() (target string, _ *schema) {
 	if name, t := r.pickTable(r.db.tables); t != nil && !r.db.isChild(t) {
-		target, s = "TABLE d."+name, t.schema
+		return "TABLE d." + name, t.schema
 	}
+	return "STABLE d." + superTable, r.db.super
+}
+
+// convertColumn makes a column DOUBLE. That changes none of its values.
+func (r *run) convertColumn() {
+	target, s := r.pickSchema()
+	r.exec("ALTER %s MODIFY COLUMN %s DOUBLE", target, pick(r, s.columns))
+}
+
+// alterColumn adds, drops or renames a column.
+func (r *run) alterColumn() {
+	target, s := r.pickSchema()
 	name := pick(r, columnNames)
 	switch exists := slices.Contains(s.columns, name); {
 	case exists && len(s.columns) > 1:
@@ -593,6 +605,7 @@ func (r *run) split() {
 		r.insert()
 		r.deleteFromTable()
 		r.alterColumn()
+		r.convertColumn()
 	})
 }
 

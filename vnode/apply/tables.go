@@ -150,12 +150,18 @@ func (a *applier) alter(cmd op.Alter) Outcome {
 	default:
 		current = t.Schema()
 	}
-	next, code := current.WithAlteration(cmd.Alteration)
+	alter := current.WithAlteration
+	if cmd.Convert {
+		alter = current.WithConversion
+	}
+	next, code := alter(cmd.Alteration)
 	if code != fault.None {
 		return Outcome{Fault: code}
 	}
-	now := a.now()
-	next.Naming, next.Changed = current.NamingAfter(cmd.Alteration, now.HLCTime, now.Piped), a.pos
+	next.Changed = a.pos
+	if now := a.now(); cmd.Action != sql.AlterModify {
+		next.Naming = current.NamingAfter(cmd.Alteration, now.HLCTime, now.Piped)
+	}
 	if len(next.Naming.Retired) > catalog.MaxRetirements || a.tooWide(next) {
 		return Outcome{Fault: fault.TableLimit}
 	}

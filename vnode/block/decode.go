@@ -55,7 +55,7 @@ func Project(from []int, n int) Projection {
 
 // Decode replaces the contents of dst with the rows of a block. columns lists the columns that the
 // block was written with, and dst must have the output columns of want. A column that the block lacks
-// reads as NULL.
+// reads as NULL. An integer column may be decoded into a DOUBLE column (convert.go).
 //
 // versions receives the Version (time and cluster) of the write behind each row and value, which is
 // unrelated to the schema version. The caller sets versions.All, the default for the whole block.
@@ -89,7 +89,7 @@ func (dec *Decoder) DecodeRange(dst *sql.Rows, versions *RowVersions, h *Header,
 	if h.OneRow {
 		return 0, 1, DecodeOneRow(dst, versions, h, columns, want)
 	}
-	if lastRowOnly && dec.lastRowFromDirectory(dst, h, want) {
+	if lastRowOnly && dec.lastRowFromDirectory(dst, h, columns, want) {
 		return 0, 1, nil
 	}
 	dst.Timestamps = Resize(dst.Timestamps, h.Rows)
@@ -120,7 +120,7 @@ func (dec *Decoder) begin(dst *sql.Rows, versions *RowVersions, h *Header, colum
 
 // lastRowFromDirectory appends the last row of the block to dst, which is empty, if the aggregates
 // determine it. Otherwise it leaves dst empty and returns false.
-func (dec *Decoder) lastRowFromDirectory(dst *sql.Rows, h *Header, want Projection) bool {
+func (dec *Decoder) lastRowFromDirectory(dst *sql.Rows, h *Header, columns []sql.Column, want Projection) bool {
 	for j, blockColumn := range want.From {
 		v := &dst.Columns[j]
 		if blockColumn < 0 || dec.dir.columns[blockColumn].Nulls == h.Rows {
@@ -131,8 +131,8 @@ func (dec *Decoder) lastRowFromDirectory(dst *sql.Rows, h *Header, want Projecti
 		case !c.HasAggregates || c.Nulls > 0:
 			dst.Reset()
 			return false
-		case v.Type.Storage() == sql.StoreInts:
-			v.Ints = append(v.Ints, c.Last.Int)
+		case columns[blockColumn].Type.Storage() == sql.StoreInts:
+			appendInt(v, c.Last.Int, columns[blockColumn].Type)
 		default:
 			v.Floats = append(v.Floats, c.Last.Float)
 		}
@@ -219,6 +219,9 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 		v.Ints = Resize(v.Ints, rows)
 		dec.decodeIntColumn(&d, v.Ints[:nonNull], c.codec, need)
 		spreadOverNulls(v.Ints, nonNull, v.Nulls)
+		if v.Type == sql.TypeDouble {
+			convertInts(v, stored)
+		}
 	case sql.StoreFloats:
 		v.Floats = Resize(v.Floats, rows)
 		dec.decodeFloatColumn(&d, v.Floats[:nonNull], c.codec, stored, need)
@@ -416,7 +419,7 @@ func DecodeOneRow(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql
 		switch c.Type.Storage() {
 		case sql.StoreInts:
 			if n := d.Varint(); into >= 0 {
-				dst.Columns[into].Ints = append(dst.Columns[into].Ints, n)
+				appendInt(&dst.Columns[into], n, c.Type)
 			}
 		case sql.StoreFloats:
 			if x := decodeDouble(&d); into >= 0 {

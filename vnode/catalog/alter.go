@@ -14,6 +14,7 @@ import (
 //
 //   - Adding or dropping a column starts a new schema version. A dropped column stays in Schema.Columns,
 //     so that older blocks can be decoded. The other columns are called live.
+//   - Converting an integer column to DOUBLE starts a new version too. The decoder converts older blocks.
 //   - A child table stores each tag value at a fixed index, the tag's slot. A dropped tag's slot stays
 //     unused.
 
@@ -51,6 +52,28 @@ func (s *Schema) WithAlteration(x sql.Alteration) (*Schema, fault.Code) {
 	return &next, refusal
 }
 
+// WithConversion is like WithAlteration, for a MODIFY COLUMN that may turn an integer column into DOUBLE.
+func (s *Schema) WithConversion(x sql.Alteration) (*Schema, fault.Code) {
+	i := s.IndexInLive(x.Column.Name)
+	if i < 0 || !fit.Converts(s.Live()[i].Type, x.Column.Type) {
+		return s.WithAlteration(x)
+	}
+	fields := s.fields()
+	f := &fields[1+i]
+	f.Column = x.Column
+	// An earlier DROP or RENAME of another cluster's DOUBLE column of this name must not cover it.
+	for _, r := range s.Naming.Retired {
+		if r.covers(*f) {
+			f.Since = r.Next.Since + 1
+		}
+	}
+	next := s.withFields(fields)
+	if !next.withinLimits() {
+		return nil, fault.TableLimit
+	}
+	return next, fault.None
+}
+
 // Extend returns the schema after adding or widening columns and tags at the time now. It skips those
 // whose name is in use with another type or role. ok is false if the result exceeds the limits. Unlike
 // a series of WithAlteration, it takes linear time and starts at most one version.
@@ -63,7 +86,7 @@ func (s *Schema) Extend(columns, tags []sql.Column, now hlc.Timestamp) (_ *Schem
 			switch i, known := indexes[c.Name]; {
 			case !known:
 				indexes[c.Name] = len(fields)
-				fields = append(fields, Field{c, role, newIncarnation(c.Name)})
+				fields = append(fields, Field{Column: c, Role: role, Incarnation: newIncarnation(c.Name)})
 			case fields[i].Role == role && fit.Widens(fields[i].Column, c):
 				fields[i].Column = c
 			}

@@ -92,6 +92,9 @@ func CheckTagBytes(values []sql.Value) error {
 // IsWide reports whether s needs level.Second; see sql.IsWide. Dropped columns count too.
 func (s *Schema) IsWide() bool { return s.wide }
 
+// HasConversions reports whether a live or dropped column was converted to DOUBLE, which needs level.Third.
+func (s *Schema) HasConversions() bool { return s.converted }
+
 // MayExceedRowLimit reports whether the declared lengths allow a row above MaxRowTextBytes.
 func (s *Schema) MayExceedRowLimit() bool { return s.textBytes > MaxRowTextBytes }
 
@@ -99,7 +102,7 @@ func (s *Schema) MayExceedRowLimit() bool { return s.textBytes > MaxRowTextBytes
 // A slot is a tag's index in TagValues.Values; a dropped tag keeps its slot.
 func (s *Schema) Valid() bool {
 	for i, c := range s.Columns {
-		if int(c.ID) != i+1 || c.Added == 0 || max(c.Added, c.Dropped) > s.Version || CheckColumn(c.Column) != nil {
+		if int(c.ID) != i+1 || c.Added == 0 || max(c.Added, c.Converted, c.Dropped) > s.Version || CheckColumn(c.Column) != nil {
 			return false
 		}
 	}
@@ -108,9 +111,9 @@ func (s *Schema) Valid() bool {
 			return false
 		}
 	}
-	// Each column raises the version at most twice, by its ADD and its DROP. Dropped columns still
-	// count towards MaxColumns.
-	return s.Version <= 2*MaxColumns && CheckColumns(s.all, s.tags) == nil && s.withinLimits()
+	// Each column raises the version at most three times, by its ADD, MODIFY and DROP. Dropped columns
+	// still count towards MaxColumns.
+	return s.Version <= 3*MaxColumns && CheckColumns(s.all, s.tags) == nil && s.withinLimits()
 }
 
 // withinLimits reports whether CREATE would accept the schema. A restore must be able to

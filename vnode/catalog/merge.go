@@ -134,12 +134,12 @@ func mergeFields(local, incoming []Field) (merged []Field, reason string) {
 			return local, "the timestamp columns have different names; use RENAME COLUMN on one side (the schema owner) to make them match"
 		case !known:
 			merged = append(merged, f)
-		case !merged[i].sameDefinition(f):
+		case !merged[i].holds(f) && !f.holds(merged[i]):
 			return local, f.Name + " has conflicting types; RENAME it on one side (the schema owner) to keep both"
 		default:
 			merged[i].Incarnation = merged[i].Merge(f.Incarnation)
 			merged[i].Span = 0 // only UNDROP needs it, and a field cannot be undropped
-			if fit.Widens(merged[i].Column, f.Column) {
+			if fit.Widens(merged[i].Column, f.Column) || fit.Converts(merged[i].Type, f.Type) {
 				merged[i].Column = f.Column
 			}
 		}
@@ -181,13 +181,22 @@ func (s *Schema) withFields(fields []Field) *Schema {
 			next.tags = append(next.tags, f.Column)
 		case i >= len(s.all): // a new column
 			next.Version = s.Version + 1
-			next.Columns = append(next.Columns, Column{Column: f.Column, ID: uint16(len(next.Columns) + 1), Added: next.Version})
+			c := Column{Column: f.Column, ID: uint16(len(next.Columns) + 1), Added: next.Version}
+			if f.formerType != sql.TypeNull { // a third cluster may still send integers
+				c.Converted, c.FormerType = next.Version, f.formerType
+			}
+			next.Columns = append(next.Columns, c)
 		case f.Name == "": // a dropped column
 			next.Version = s.Version + 1
 			next.Columns[live[i-1].ID-1].Dropped = next.Version
 		default:
-			// The column may be renamed or wider.
-			next.Columns[live[i-1].ID-1].Column = f.Column
+			// The column may be renamed, wider or converted.
+			c := &next.Columns[live[i-1].ID-1]
+			if c.Type != f.Type {
+				next.Version = s.Version + 1
+				c.Converted, c.FormerType = next.Version, c.Type
+			}
+			c.Column = f.Column
 		}
 	}
 	slices.Sort(next.droppedSlots)
@@ -204,7 +213,7 @@ func (s *Schema) RemoteIndexes(remote *Schema) []int {
 	local, indexes := s.fields(), indexByName(incoming)
 	from := slices.Repeat([]int{-1}, len(local))
 	for i, f := range local {
-		if j, known := indexes[f.Name]; known && f.sameDefinition(incoming[j]) {
+		if j, known := indexes[f.Name]; known && f.holds(incoming[j]) {
 			from[i] = j
 		}
 	}

@@ -60,11 +60,21 @@ type Field struct {
 	sql.Column  // provides Name and Type
 	Role        Role
 	Incarnation // provides Since and Generation
+
+	formerType sql.Type // Column.FormerType; zero in a Retirement
 }
 
 // sameDefinition reports whether two fields differ at most in their incarnation and their text length.
 func (f Field) sameDefinition(o Field) bool {
 	return f.Name == o.Name && f.Role == o.Role && fit.SameType(f.Column, o.Column)
+}
+
+// holds reports whether f has the definition of o, or had it before its conversion to DOUBLE.
+func (f Field) holds(o Field) bool {
+	if f.formerType != sql.TypeNull && f.formerType == o.Type {
+		f.Column = withType(f.Column, f.formerType)
+	}
+	return f.sameDefinition(o)
 }
 
 // Retirement records a replicated DROP or RENAME of a field. For a Retirement r, r.Name and r.Since
@@ -83,7 +93,7 @@ type Retirement struct {
 //   - f.Generation < r.Since: the cluster that named f had not already retired the same field.
 //     In the example above, B's DROP has r.Since 10, so it spares A's new c of Generation 20.
 func (r Retirement) covers(f Field) bool {
-	return r.sameDefinition(f) && TableTombstone{TableSince: r.Since, DroppedAt: r.Next.Since}.Covers(f.Incarnation)
+	return f.holds(r.Field) && TableTombstone{TableSince: r.Since, DroppedAt: r.Next.Since}.Covers(f.Incarnation)
 }
 
 // Retirements is a list sorted by time.
@@ -94,13 +104,22 @@ const MaxRetirements = 4096
 
 // fields returns the timestamp, the columns and the tags, in that order.
 func (s *Schema) fields() []Field {
+	formerTypes := map[string]sql.Type{}
+	for i := range s.Columns {
+		if c := &s.Columns[i]; c.Converted != 0 && c.Dropped == 0 {
+			formerTypes[c.Name] = c.FormerType
+		}
+	}
 	list := make([]Field, 0, len(s.all)+len(s.tags))
 	for i, c := range slices.Concat(s.all, s.tags) {
-		f := Field{c, RoleColumn, cmp.Or(s.Naming.later[c.Name], Incarnation{Since: s.Naming.created})}
-		if i == 0 {
+		f := Field{Column: c, Role: RoleColumn, Incarnation: cmp.Or(s.Naming.later[c.Name], Incarnation{Since: s.Naming.created})}
+		switch {
+		case i == 0:
 			f.Role = RoleTime
-		} else if i >= len(s.all) {
+		case i >= len(s.all):
 			f.Role = RoleTag
+		default:
+			f.formerType = formerTypes[c.Name]
 		}
 		list = append(list, f)
 	}
@@ -141,13 +160,10 @@ func (n Naming) newIncarnations(now hlc.Timestamp) func(name string) Incarnation
 	return func(name string) Incarnation { return Incarnation{Since: since, Generation: retiredAt[name]} }
 }
 
-// NamingAfter returns the naming of a schema after a valid alteration at the time now. shared says
+// NamingAfter returns the naming of a schema after a valid ADD, DROP or RENAME at the time now. shared says
 // whether the alteration is replicated to other clusters. Only then does a DROP or RENAME leave a
 // retirement.
 func (s *Schema) NamingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) Naming {
-	if x.Action == sql.AlterModify {
-		return s.Naming
-	}
 	n, newName := Naming{created: s.Naming.created, Retired: s.Naming.Retired}, x.NewName
 	if x.Action == sql.AlterAdd {
 		newName = x.Column.Name
@@ -157,11 +173,24 @@ func (s *Schema) NamingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) N
 		if f.Name != x.Column.Name {
 			n.set(f.Name, f.Incarnation)
 		} else if shared {
-			n.Retired = append(slices.Clone(n.Retired), Retirement{f, newName, next})
+			n.Retired = slices.Concat(n.Retired, f.retirements(newName, next))
 		}
 	}
 	n.set(newName, next)
 	return n
+}
+
+// retirements returns the records of a DROP or RENAME of f. A converted column has one for each of its
+// types, because another cluster may not have received the conversion yet.
+func (f Field) retirements(newName string, next Incarnation) Retirements {
+	current := Retirement{f, newName, next}
+	if f.formerType == sql.TypeNull {
+		return Retirements{current}
+	}
+	current.formerType = sql.TypeNull
+	former := current
+	former.Column = withType(f.Column, f.formerType)
+	return Retirements{current}.with(Retirements{former})
 }
 
 // byRetirement orders retirements by time. The encoding breaks ties, so all clusters sort alike.
@@ -252,7 +281,7 @@ func (list Retirements) onlyDropsFollow(remote Retirements, kept []Field) bool {
 	places := indexByName(kept)
 	survives := func(r Retirement) bool {
 		i, ok := places[r.Name]
-		return ok && r.sameDefinition(kept[i])
+		return ok && kept[i].holds(r.Field)
 	}
 	extendsList := len(remote) > len(list) && slices.Equal(list, remote[:len(list)])
 	return extendsList && !slices.ContainsFunc(remote, isRename) && !slices.ContainsFunc(remote[len(list):], survives)
@@ -278,7 +307,8 @@ func (r Retirement) Append(dst []byte) []byte {
 }
 
 func decodeRetirement(d *unpack.Reader) Retirement {
-	r := Retirement{Field{DecodeColumn(d), Role(d.Byte()), DecodeIncarnation(d)}, d.PrefixedText(), DecodeIncarnation(d)}
+	f := Field{Column: DecodeColumn(d), Role: Role(d.Byte()), Incarnation: DecodeIncarnation(d)}
+	r := Retirement{f, d.PrefixedText(), DecodeIncarnation(d)}
 	badName := r.NewName != "" && CheckColumnName(r.NewName) != nil
 	dropsTimestamp := r.Role == RoleTime && r.NewName == ""
 	if badName || dropsTimestamp || r.Next.Undropped {

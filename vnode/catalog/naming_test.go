@@ -11,7 +11,7 @@ import (
 // A crafted list can rename all fields through one name, which takes quadratic time to resolve.
 func TestWorkOfResolvingRenamesIsBounded(t *testing.T) {
 	named := func(name string, since int) Field {
-		return Field{sql.Column{Name: name, Type: sql.TypeInt, Length: 4}, RoleColumn, Incarnation{Since: hlc.Timestamp(since)}}
+		return Field{Column: sql.Column{Name: name, Type: sql.TypeInt, Length: 4}, Role: RoleColumn, Incarnation: Incarnation{Since: hlc.Timestamp(since)}}
 	}
 	for n, want := range map[int]string{8: "end0", MaxRetirements / 2: "c0"} {
 		// Each field has a type of its own, and is renamed to "x" and then to its final name.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -35,6 +36,35 @@ const (
 // hasTTL is added to the kind in a record if a TTL follows the name. It requires level.Second.
 const hasTTL = 0x80
 
+// isConverted is added to the ID of a column if its conversion follows. It requires level.Third.
+const isConverted = 1 << 16
+
+func (c Column) append(dst []byte) []byte {
+	dst = AppendColumn(dst, c.Column)
+	if c.Converted == 0 {
+		dst = binary.AppendUvarint(dst, uint64(c.ID))
+	} else {
+		dst = binary.AppendUvarint(dst, uint64(c.ID)|isConverted)
+		dst = binary.AppendUvarint(dst, uint64(c.Converted))
+		dst = append(dst, byte(c.FormerType))
+	}
+	dst = binary.AppendUvarint(dst, uint64(c.Added))
+	return binary.AppendUvarint(dst, uint64(c.Dropped))
+}
+
+func decodeSchemaColumn(d *unpack.Reader) Column {
+	c := Column{Column: DecodeColumn(d)}
+	flaggedID := d.Uvarint()
+	if flaggedID&isConverted != 0 {
+		c.Converted, c.FormerType = uint32(d.Uvarint()), DecodeType(d)
+		if c.Converted == 0 || !fit.Converts(c.FormerType, c.Type) {
+			d.Invalid("invalid conversion of a column")
+		}
+	}
+	c.ID, c.Added, c.Dropped = uint16(flaggedID), uint32(d.Uvarint()), uint32(d.Uvarint())
+	return c
+}
+
 // AppendSchema appends all versions of a schema, with its tags and the history of its names.
 func AppendSchema(dst []byte, s *Schema) []byte {
 	dst = binary.AppendUvarint(dst, uint64(s.Version))
@@ -42,10 +72,7 @@ func AppendSchema(dst []byte, s *Schema) []byte {
 	dst = AppendColumn(dst, s.Time)
 	dst = binary.AppendUvarint(dst, uint64(len(s.Columns)))
 	for _, c := range s.Columns {
-		dst = AppendColumn(dst, c.Column)
-		dst = binary.AppendUvarint(dst, uint64(c.ID))
-		dst = binary.AppendUvarint(dst, uint64(c.Added))
-		dst = binary.AppendUvarint(dst, uint64(c.Dropped))
+		dst = c.append(dst)
 	}
 	dst = binary.AppendUvarint(AppendColumns(dst, s.tags), uint64(len(s.droppedSlots)))
 	for _, slot := range s.droppedSlots {
@@ -59,10 +86,7 @@ func DecodeSchema(d *unpack.Reader) *Schema {
 	s := &Schema{Version: uint32(d.Uvarint()), Changed: ObjectID(d.Uvarint()), Time: DecodeColumn(d)}
 	s.Columns = make([]Column, d.Count(MaxColumns, minColumnBytes+3))
 	for i := range s.Columns {
-		s.Columns[i] = Column{
-			Column: DecodeColumn(d), ID: uint16(d.Uvarint()),
-			Added: uint32(d.Uvarint()), Dropped: uint32(d.Uvarint()),
-		}
+		s.Columns[i] = decodeSchemaColumn(d)
 	}
 	s.tags = DecodeColumns(d, MaxTags)
 	for range d.Count(MaxTagSlots, 1) {

@@ -32,6 +32,24 @@ type Column struct {
 	ID      uint16 // never reused within a table
 	Added   uint32 // the first schema version with the column
 	Dropped uint32 // the first schema version without it; zero if it is live
+
+	// If MODIFY COLUMN has made it DOUBLE, the schema versions before Converted have FormerType.
+	// Otherwise both are zero.
+	Converted  uint32
+	FormerType sql.Type
+}
+
+// at returns the declaration of the column in a schema version.
+func (c Column) at(version uint32) sql.Column {
+	if version < c.Converted {
+		return withType(c.Column, c.FormerType)
+	}
+	return c.Column
+}
+
+// withType returns c with a type of fixed width.
+func withType(c sql.Column, t sql.Type) sql.Column {
+	return sql.Column{Name: c.Name, Type: t, Length: t.Width()}
 }
 
 // in reports whether version has the column.
@@ -42,7 +60,7 @@ func (c Column) in(version uint32) bool {
 // Schema describes the columns of a table in all its versions, which are numbered from 1. It is
 // immutable: an alteration creates a new Schema.
 type Schema struct {
-	Version uint32     // the newest version; adding or dropping a column increases it
+	Version uint32     // the newest version; adding, dropping or converting a column increases it
 	Time    sql.Column // the timestamp column
 	Columns []Column   // in order of ID, including dropped columns
 
@@ -51,6 +69,7 @@ type Schema struct {
 	ids          []uint16     // of the live Columns
 	textBytes    int          // the declared size of the texts among them
 	wide         bool         // see IsWide
+	converted    bool         // see HasConversions
 	lazy         *lazyFields  // nil unless HasManyColumns
 	layout       uint64       // hash of all and tags; see Hash
 	tags         []sql.Column // super tables only
@@ -90,9 +109,11 @@ func (s *Schema) All() []sql.Column { return s.all }
 func (s *Schema) Live() []sql.Column { return s.all[1:] }
 
 // VersionColumns iterates over the columns of a version in block order, without the timestamp.
+// They have the types of that version.
 func (s *Schema) VersionColumns(version uint32) iter.Seq[Column] {
 	return func(yield func(Column) bool) {
 		for _, c := range s.Columns {
+			c.Column = c.at(version)
 			if c.in(version) && !yield(c) {
 				return
 			}
@@ -116,6 +137,7 @@ func (s *Schema) complete() *Schema {
 		s.lazy = &lazyFields{}
 	}
 	s.wide = len(s.Columns) >= sql.NarrowColumns || sql.IsWide(s.all, s.tags)
+	s.converted = slices.ContainsFunc(s.Columns, func(c Column) bool { return c.Converted != 0 })
 	s.all = slices.Clip(s.all)
 	h := fnv.New64a()
 	h.Write(AppendColumns(AppendColumns(nil, s.all), s.tags))
@@ -255,7 +277,7 @@ func (s *Schema) ColumnAt(version uint32, id uint16) (_ sql.Column, ok bool) {
 		return sql.Column{}, false
 	}
 	c := &s.Columns[id-1]
-	return c.Column, c.in(version)
+	return c.at(version), c.in(version)
 }
 
 // Latest returns s.Version and s.Live(). It implements block.Schema.

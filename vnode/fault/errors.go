@@ -28,7 +28,7 @@ var (
 	ErrOtherStable = errors.New("table already exists and does not belong to that super table: correct USING, or choose another table name")
 	// Errors of Alter.
 	ErrCannotDrop = errors.New("cannot drop the timestamp column, the only other column or the only tag: ADD another one first, or RENAME it")
-	ErrNotWider   = errors.New("MODIFY can only increase the length of a text type: for another type or a shorter length, ADD a new column or tag")
+	ErrNotWider   = errors.New("MODIFY can only increase the length of a text type or, once all hosts are upgraded, turn an integer column into DOUBLE: for another type or a shorter length, ADD a new column or tag")
 	ErrTableLimit = errors.New("a table is limited to 32768 columns with 960 KiB of names and types, and to 1024 tags, including dropped ones, and to 16 KiB of tag values; " +
 		"a plain table, and any table before all hosts are upgraded, may declare 4096 columns of 64 KiB and 128 tags of 16 KiB; JSON is allowed only as the sole tag")
 	// Errors of Undrop and Purge.

@@ -30,6 +30,9 @@ func Check(op Op) error {
 // Check returns an error if the alteration is invalid for any table.
 func (op Alter) Check() error {
 	err := fault.ErrBadStatement
+	if op.Convert && !op.ToDouble() {
+		return err
+	}
 	switch op.Action {
 	case sql.AlterAdd, sql.AlterModify:
 		err = catalog.CheckColumn(op.Column)

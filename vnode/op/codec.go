@@ -204,11 +204,18 @@ func decodeSetTags(d *unpack.Reader) (op SetTags) {
 	return op
 }
 
+// alterConverts is added to the action of an Alter that has Convert.
+const alterConverts = 0x80
+
 func (op Alter) append(dst []byte) []byte {
 	dst = unpack.AppendPrefixed(dst, op.Name)
 	dst = unpack.AppendBool(dst, op.Stable)
 	dst = appendNumbered(dst, op.Numbered)
-	dst = append(dst, byte(op.Action))
+	action := byte(op.Action)
+	if op.Convert {
+		action |= alterConverts
+	}
+	dst = append(dst, action)
 	dst = unpack.AppendBool(dst, op.Tag)
 	dst = catalog.AppendColumn(dst, op.Column)
 	return unpack.AppendPrefixed(dst, op.NewName)
@@ -218,7 +225,8 @@ func decodeAlter(d *unpack.Reader) (op Alter) {
 	op.Name = catalog.DecodeName(d)
 	op.Stable = d.Byte() != 0
 	op.Numbered = decodeNumbered(d)
-	op.Action = sql.AlterAction(d.Byte())
+	action := d.Byte()
+	op.Action, op.Convert = sql.AlterAction(action&^alterConverts), action&alterConverts != 0
 	op.Tag = d.Byte() != 0
 	op.Column = catalog.DecodeColumn(d)
 	op.NewName = d.PrefixedText()

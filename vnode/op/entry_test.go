@@ -86,7 +86,8 @@ func FuzzEntry(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Add(testEntry())
 	for _, op := range []Op{
-		Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}},
+		Alter{"st", true, sql.Alteration{Action: sql.AlterRename, Tag: true, Column: sql.Column{Name: "x"}, NewName: "z"}, Numbered{3, 2}, false},
+		Alter{Name: "t", Alteration: sql.ConvertColumn(sql.TableName{}, "v").Alteration, Convert: true},
 		Delete{Table: "st", Stable: true, Range: block.Range{From: -5, To: 9}, Rows: 7, Numbered: Numbered{4, 2}, Filtered: true, TableIDs: []catalog.ObjectID{3, 1 << 30}},
 	} {
 		f.Add(AppendStatement(AppendEntryHeader(nil, EntryHeader{Count: 1}), op.Kind(), StatementID{}, Append(nil, op)))

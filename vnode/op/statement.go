@@ -194,6 +194,10 @@ type Alter struct {
 	Stable bool // Name is a super table, not a plain table
 	sql.Alteration
 	Numbered
+
+	// Convert lets MODIFY COLUMN turn an integer column into DOUBLE. It requires level.Third. Earlier
+	// releases have logged and refused such statements, and a replay must refuse them again.
+	Convert bool
 }
 
 // Delete deletes the rows in a time range that were written before it, including rows that

@@ -32,6 +32,7 @@ type columnMapping struct {
 	layout         *layout          // the columns that they are decoded into
 	projection     block.Projection // the position in columns of each column of layout
 	missingColumns bool             // the blocks lack some column of layout
+	converts       bool             // the blocks have integers in a column that is DOUBLE in layout
 }
 
 // mappingFor returns the column mapping for a block, and caches it.
@@ -63,6 +64,8 @@ func (r *Reader) mappingFor(h *block.Header) (*columnMapping, error) {
 		var found bool
 		if from[j], found = slices.BinarySearch(ids, r.ids[m.layout.wantedIndex(j)]); !found {
 			from[j], m.missingColumns = -1, true
+		} else if m.columns[from[j]].Type != r.wanted[m.layout.wantedIndex(j)].Type {
+			m.converts = true
 		}
 	}
 	m.projection = block.Project(from, len(m.columns))
@@ -125,9 +128,9 @@ func (s *selection) wantedAt(rank int) int {
 	return s.byID[rank]
 }
 
-// matchesLayout reports whether the blocks have the columns of m.layout, in their order, and no others.
+// matchesLayout reports whether the blocks have the columns of m.layout, with their order and types, and no others.
 func (m *columnMapping) matchesLayout() bool {
-	return !m.missingColumns && len(m.columns) == len(m.projection.From) && slices.IsSorted(m.projection.From)
+	return !m.missingColumns && !m.converts && len(m.columns) == len(m.projection.From) && slices.IsSorted(m.projection.From)
 }
 
 // decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a

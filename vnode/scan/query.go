@@ -69,7 +69,7 @@ type Summary struct {
 type ColumnSummary struct {
 	Nulls int
 	// HasValues reports whether the aggregates below are valid. It is false for texts, for a column
-	// with a NaN, and for a column with few values.
+	// with a NaN, for a column with few values, and for large integers in a column that has become DOUBLE.
 	HasValues bool
 	// The aggregates cover the values that are not NULL. The Sum of integers is modulo 2^64.
 	Min, Max, Sum, First, Last block.Scalar

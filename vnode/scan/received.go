@@ -48,6 +48,9 @@ func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Curso
 	if err := r.decode(c); err != nil || h.OneRow {
 		return c, err
 	}
+	if c.mapping.converts { // Relabel refuses the block, so its aggregates are never stored
+		return c, nil
+	}
 	for j, blockColumn := range c.mapping.projection.From {
 		if blockColumn >= 0 && !r.dec.AggregatesMatch(blockColumn, &c.Values.Columns[j]) {
 			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.Values.Columns[j].Name)

@@ -81,6 +81,9 @@ func (r *Reader) summarize(c *Cursor, dst *Summary, present func([]int)) error {
 		}
 		out := &dst.Columns[within.wantedIndex(j)]
 		h := &columns[blockColumn]
+		if stored := c.mapping.columns[blockColumn].Type; stored != r.wanted[c.mapping.layout.wantedIndex(j)].Type {
+			h.ConvertAggregates(stored)
+		}
 		out.Nulls, out.HasValues = h.Nulls, h.HasAggregates
 		if h.HasAggregates {
 			out.Min, out.Max, out.Sum, out.First, out.Last = h.Min, h.Max, h.Sum, h.First, h.Last

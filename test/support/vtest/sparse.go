@@ -58,8 +58,10 @@ func (m *SparseTable) Create() op.Op {
 func (m *SparseTable) Change() op.Op {
 	first := Now.UnixMilli() + m.rng.Int64N(400)
 	switch n := m.rng.IntN(100); {
-	case len(m.rows) == 0 || n >= 7:
+	case len(m.rows) == 0 || n >= 9:
 		return m.insert(first)
+	case n >= 7:
+		return m.convert()
 	case n < 3:
 		return AddColumn("sparse", true, m.addColumn())
 	case n < 4:
@@ -71,6 +73,27 @@ func (m *SparseTable) Change() op.Op {
 	span := block.Range{From: first, To: first + 20}
 	maps.DeleteFunc(m.rows, func(ts int64, _ map[string]sql.Value) bool { return ts >= span.From && ts < span.To })
 	return op.Delete{Table: "s1", Range: span}
+}
+
+// convert turns the first integer column into DOUBLE, or adds a column if there is none.
+func (m *SparseTable) convert() op.Op {
+	i := slices.IndexFunc(m.columns, func(c sql.Column) bool { return c.Type.Integer() })
+	if i < 0 {
+		return AddColumn("sparse", true, m.addColumn())
+	}
+	alter := ToDouble("sparse", m.columns[i].Name)
+	m.columns[i] = alter.Column
+	for _, row := range m.rows {
+		ConvertValue(row, alter.Column.Name)
+	}
+	return alter
+}
+
+// ConvertValue turns the integer in a column of a model's row into DOUBLE.
+func ConvertValue(row map[string]sql.Value, column string) {
+	if v := row[column]; v.Type.Integer() {
+		row[column] = sql.Value{Type: sql.TypeDouble, Float: float64(v.Int)}
+	}
 }
 
 func (m *SparseTable) insert(first int64) op.Op {

@@ -90,6 +90,11 @@ func AddColumn(table string, stable bool, c sql.Column) op.Alter {
 	return op.Alter{Name: table, Stable: stable, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}}
 }
 
+// ToDouble converts an integer column of a super table.
+func ToDouble(stable, column string) op.Alter {
+	return op.Alter{Name: stable, Stable: true, Convert: true, Alteration: sql.ConvertColumn(sql.TableName{}, column).Alteration}
+}
+
 // RenamePumps renames a column of st.
 func RenamePumps(from, to string) op.Op {
 	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
