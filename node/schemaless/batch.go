@@ -25,11 +25,12 @@ import (
 
 // A Field is one value of a point. The value must be valid for its type, and a float must be finite.
 type Field struct {
-	Key  []byte
-	Type sql.Type
-	Null bool   // overwrites a stored value, which an omitted field does not
-	Bits uint64 // an integer, a boolean or math.Float64bits; zero for a text
-	Text []byte
+	Key        []byte
+	Type       sql.Type
+	Null       bool   // overwrites a stored value, which an omitted field does not
+	OutOfRange bool   // the sender's number is not valid for Type, so the field is rejected
+	Bits       uint64 // an integer, a boolean or math.Float64bits; zero for a text
+	Text       []byte
 }
 
 // A Batch receives the points of one request. It belongs to one call of Writer.Write, and does not
@@ -92,10 +93,16 @@ func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) 
 	}
 	if err == nil {
 		p.layout, err = b.chunk.layoutOf(fields)
+		if err != nil {
+			fields = storableFields(fields)
+			p.layout, _ = b.chunk.layoutOf(fields) // it accepts these
+			p.counted = true
+		}
 	}
-	if err == nil {
+	if p.layout != nil && len(fields) > 0 {
 		b.chunk.add(b.current, p, fields)
-	} else {
+	}
+	if err != nil {
 		b.Reject(position, err)
 	}
 	if b.chunk.memory.Used() < int64(b.chunkBytes) {
@@ -138,8 +145,11 @@ func (b *Batch) flush() error {
 		case n > 1 && isTooLarge(err): // sparse rows expand in a wide table
 			maxBytes /= 2
 		case outcome.HasCodeOf(err, fault.ErrTooLarge): // together with the stored fields of its row
-			b.rejectPoint(&points[0], err)
-			points, maxBytes = points[1:], ingest.MaxWriteBytes
+			b.rejectFields(&points[0], b.chunk.withoutTexts(points[0].layout), err)
+			if points[0].layout == nil {
+				points = points[1:]
+			}
+			maxBytes = ingest.MaxWriteBytes
 		case !mayBlamePoints(err), refusals == route.MaxAttempts:
 			return err
 		case outcome.HasCodeOf(err, fault.ErrCatalogFull):
@@ -205,8 +215,10 @@ func mayBlamePoints(err error) bool {
 var retryBackoff = rate.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
 
 func (b *Batch) markStored(points []point) {
-	b.stored += int64(len(points))
 	for _, p := range points {
+		if !p.counted {
+			b.stored++
+		}
 		if t := &b.chunk.tables[p.tableIndex]; !t.exists {
 			t.exists = true
 			b.w.known.put(t.series)
@@ -234,9 +246,13 @@ func (b *Batch) handleRefusal(points []point, refusal error, first bool) ([]poin
 }
 
 // rejectPoint rejects a point of the chunk once, and marks it by clearing its layout.
-func (b *Batch) rejectPoint(p *point, reason error) {
-	if p.layout != nil {
-		p.layout = nil
+func (b *Batch) rejectPoint(p *point, reason error) { b.rejectFields(p, nil, reason) }
+
+// rejectFields is like rejectPoint, but the point keeps the fields of rest unless that is nil.
+func (b *Batch) rejectFields(p *point, rest *layout, reason error) {
+	p.layout = rest
+	if !p.counted {
+		p.counted = true
 		b.Reject(int(p.position), reason)
 	}
 }

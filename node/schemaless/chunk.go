@@ -40,13 +40,14 @@ type chunk struct {
 	values    []uint64 // Field.Bits, or the place of a text within texts: offset<<32 | length
 	texts     []byte
 	tables    []chunkTable
-	byName    []int32            // hash table by name: 1 + an index in tables, or 0 if the slot is free
-	layouts   map[string]*layout // by signature
-	sent      []*layout          // the values of layouts
-	fitted    []*layout          // made from those in layouts; see fit.go
-	spare     []*layout          // small layouts of earlier chunks, for their memory
-	lent      bool               // a failed write may still be reading the rows of the layouts
-	newSeries map[string]*series // those missing from the Writer's cache, by key
+	byName    []int32               // hash table by name: 1 + an index in tables, or 0 if the slot is free
+	layouts   map[string]*layout    // by signature
+	sent      []*layout             // the values of layouts
+	fitted    []*layout             // made from those in layouts; see fit.go
+	subsets   map[subsetKey]*layout // those of fitted that omit rejected fields; see partial.go
+	spare     []*layout             // small layouts of earlier chunks, for their memory
+	lent      bool                  // a failed write may still be reading the rows of the layouts
+	newSeries map[string]*series    // those missing from the Writer's cache, by key
 
 	lastLayout *layout            // the last result of layoutOf
 	signature  []byte             // scratch of layoutOf
@@ -61,6 +62,7 @@ type point struct {
 	values     int32   // index of its first value in chunk.values
 	position   int32   // in the request
 	bytes      int32   // as ingest.TableRows.Bytes counts them
+	counted    bool    // it was counted as rejected, but may still have fields to store
 }
 
 // A chunkTable is a child table with points in a chunk.
@@ -97,7 +99,7 @@ type layout struct {
 }
 
 var chunkPool = sync.Pool{New: func() any {
-	return &chunk{layouts: map[string]*layout{}, newSeries: map[string]*series{}}
+	return &chunk{layouts: map[string]*layout{}, subsets: map[subsetKey]*layout{}, newSeries: map[string]*series{}}
 }}
 
 func (c *chunk) reset() {
@@ -108,6 +110,7 @@ func (c *chunk) reset() {
 	c.keepSpareLayouts()
 	c.byName = c.byName[:0]
 	clear(c.layouts)
+	clear(c.subsets)
 	clear(c.newSeries)
 	c.fitted, c.lastLayout = nil, nil
 	c.memory.Release()
@@ -163,6 +166,9 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 		if size += len(f.Key) + len(f.Text); size > maxPointBytes {
 			return nil, errPointTooLong
 		}
+		if f.OutOfRange {
+			return nil, f.RangeError()
+		}
 		header := uint32(len(f.Key))<<9 | uint32(f.Type)<<1
 		if f.Null {
 			header |= 1
@@ -175,14 +181,19 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 	}
 	l := c.layouts[string(signature)]
 	if l == nil {
-		owned, n := alloc.String(c.memory, signature), len(fields)
-		c.memory.Charge(alloc.Size[layout](1) + alloc.Size[sql.Column](n) + alloc.Size[string](n) + alloc.Size[sql.Values](n))
+		owned := alloc.String(c.memory, signature)
+		c.memory.Charge(layoutBytes(len(fields)))
 		l = c.newLayout(owned, fields)
 		l.signature = owned
 		c.layouts[owned], c.sent = l, append(c.sent, l)
 	}
 	c.lastLayout = l
 	return l, nil
+}
+
+// layoutBytes returns the memory of a layout with n columns.
+func layoutBytes(n int) int64 {
+	return alloc.Size[layout](1) + alloc.Size[sql.Column](n) + alloc.Size[string](n) + alloc.Size[sql.Values](n)
 }
 
 // newLayout returns a layout with exact names. If a key is repeated, its last value wins, as in InfluxDB.

@@ -116,7 +116,7 @@ func (f *fitter) rejectMisfits(t *target) error {
 		return err
 	}
 	for _, m := range t.misfits {
-		f.rejectPoint(m.point, fmt.Errorf("%s: %w", t.name.Name, m.reason))
+		f.rejectFields(m.point, m.rest, fmt.Errorf("%s: %w", t.name.Name, m.reason))
 	}
 	return nil
 }

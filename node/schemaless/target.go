@@ -2,6 +2,7 @@ package schemaless
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/fit"
@@ -31,6 +32,7 @@ type target struct {
 type misfit struct {
 	point  *point
 	reason error
+	rest   *layout // the fields that it can hold; nil if there are none
 }
 
 func (t *target) exists() bool { return len(t.stored.Columns) > 0 }
@@ -44,7 +46,7 @@ func (t *target) add(c *chunk, p *point) {
 	t.points = append(t.points, p)
 	p.layout = p.layout.sent
 	if err := t.fitPoint(c, p); err != nil {
-		t.misfits = append(t.misfits, misfit{p, err})
+		t.misfits = append(t.misfits, misfit{p, err, t.fitRest(c, *p)})
 	}
 }
 
@@ -65,17 +67,12 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 	}
 	t.needed = t.needed[:0]
 	for i := range l.columns {
-		column, from := &l.columns[i], sent.columns[i].Type
-		value := c.values[int(p.values)+l.offsets[i]]
-		switch {
-		case column.Type != from && !l.nulls.Get(i):
-			if _, exact := fit.Number(value, from, column.Type); !exact {
-				return fit.InexactError(*column, from)
-			}
-		case from.Storage() == sql.StoreBytes:
-			t.needed = append(t.needed, sql.Column{Name: column.Name, Type: from, Length: fit.Length(from, c.text(value))})
-		case !known:
-			t.needed = append(t.needed, *column)
+		column, err := t.neededColumn(c, p, l, i)
+		if err != nil {
+			return err
+		}
+		if !known || column.Type.Storage() == sql.StoreBytes {
+			t.needed = append(t.needed, column)
 		}
 	}
 	if err := t.schema.Extend(t.needed, tags); err != nil {
@@ -96,6 +93,31 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 	}
 	p.layout, t.lastFitted = l, table
 	return nil
+}
+
+// neededColumn returns the column that field i of p needs under the fitted layout l. It fails if the field
+// is a number that its column cannot hold exactly.
+func (t *target) neededColumn(c *chunk, p *point, l *layout, i int) (sql.Column, error) {
+	column, from := l.columns[i], l.sent.columns[i].Type
+	value := c.values[int(p.values)+l.offsets[i]]
+	switch {
+	case column.Type != from && !l.nulls.Get(i):
+		if _, exact := fit.Number(value, from, column.Type); !exact {
+			return column, t.inexactError(column, value, from)
+		}
+	case from.Storage() == sql.StoreBytes:
+		column.Length = fit.Length(from, c.text(value))
+	}
+	return column, nil
+}
+
+// inexactError names the statement after which column would hold value, if there is one.
+func (t *target) inexactError(column sql.Column, value uint64, from sql.Type) error {
+	err := fit.InexactError(column, from)
+	if _, exact := fit.Number(value, from, sql.TypeDouble); exact && fit.Converts(column.Type, sql.TypeDouble) {
+		return fmt.Errorf("%w; run %s", err, sql.ConvertColumn(t.name, column.Name))
+	}
+	return err
 }
 
 var errNotSuperTable = errors.New("the table is not a super table")
@@ -142,7 +164,7 @@ func (t *target) statements() (list []sql.Statement) {
 		}
 		return list
 	}
-	if len(t.misfits) == len(t.points) {
+	if t.lastFitted == nil { // no field of any point fits
 		return nil
 	}
 	q := &sql.CreateTable{Table: t.name, IfNotExists: true, Columns: t.schema.Columns.Planned(), Tags: t.schema.Tags.Planned()}

@@ -87,7 +87,7 @@ type Protocol struct {
 	ParseSeries func(key string) (Series, error)
 }
 
-// RejectedError reports that some points can never be stored, and that all others are durable.
+// RejectedError reports that some points can never be stored, or only in part, and that all else is durable.
 type RejectedError struct {
 	Count  int64
 	Reason string // of the first rejection, with its position

@@ -100,7 +100,8 @@ func TestWideSuperTable(t *testing.T) {
 	checkLines(t, h, formatLines(200, "w,id=t#,tag#="+text[:140]+" v=1 @"), 0)
 	checkLines(t, h, formatLines(20, `w,id=s# text#="`+text+`" @`), 0)
 	for range 2 { // a value that is replaced does not count
-		checkLines(t, h, formatLines(6, `w,id=row text#="`+text+`" @`), 2)
+		checkLines(t, h, formatLines(6, `w,id=row text#="`+text+`",line=# @`), 2)
+		checkCells(t, c, "SELECT line FROM d.w WHERE id = 'row'", "5")
 	}
 	checkLines(t, h, "w,id=a,tag0="+text[:9000]+" v=1 @\nw,id=b,tag1="+text[:9000]+" v=1 @", 0)
 	child := query(t, c, "SELECT tbname FROM d.w WHERE id = 'a'").Text(0, 0)

@@ -126,6 +126,27 @@ func TestLineProtocol(t *testing.T) {
 		checkCells(t, c, "SHOW d.STABLES LIKE 'expired'", "")
 		checkPost(t, a, "/write?db=d&precision=h", "\nn v=1 9000000000", 400, "partial write: line 2: timestamp")
 	})
+	t.Run("a bad field keeps its line", func(t *testing.T) {
+		checkLines(t, a, `cell n=7i8,s="old" @`, 0)
+		long := `"` + strings.Repeat("x", 66_000) + `"`
+		for i, bad := range []string{
+			"n=1.5", "n=128i", "n=128i8", "n=-1u", "n=99999999999999999999i", "n=NaN", "n=-inf", "n=1e999", "n=t", `n="off"`, "s=1",
+			"s=" + long, "unborn=" + long, `s="` + strings.Repeat("x", 300_000) + `"`, "n=NaN,s=1",
+		} {
+			checkLines(t, hosts[i%3], fmt.Sprintf("cell v=0 @\ncell v=%di,%s,new%[1]d=t @", i+1, bad), 1)
+			checkCells(t, c, fmt.Sprintf("SELECT n, s, v, new%d FROM d.cell", i+1), fmt.Sprintf("7 old %d true", i+1))
+		}
+		checkLines(t, a, "first,k=1 s="+long+",v=1 @", 1)
+		checkCells(t, c, "SELECT k, v FROM d.`first`", "1 1")
+	})
+	t.Run("the first value is an integer", func(t *testing.T) {
+		const remedy = "ALTER STABLE d.pump MODIFY COLUMN flow DOUBLE"
+		checkLines(t, a, "pump,n=1 flow=3i,temp=1 @", 0)
+		checkPost(t, a, "/write?db=d", "pump,n=2 flow=1.5,temp=2", 400, remedy)
+		query(t, c, remedy)
+		checkLines(t, a, "pump,n=3 flow=1.5,temp=3 @\npump,n=4 flow=2i,temp=4 @", 0)
+		checkCells(t, c, "SELECT flow FROM d.pump ORDER BY temp", "3 NULL 1.5 2")
+	})
 	t.Run("wide tables", func(t *testing.T) {
 		checkLines(t, a, "wide "+formatList(4095, "c#=1")+" @", 0)
 		for i, fields := range append(slices.Repeat([]int{4095}, 7), 7) { // up to 32,767
@@ -133,7 +154,7 @@ func TestLineProtocol(t *testing.T) {
 		}
 		checkLines(t, a, formatLines(1000, "wide c#=2 @"), 0)
 		query(t, c, "ALTER STABLE d.wide DROP COLUMN c0") // it still counts towards the limit
-		checkLines(t, a, "wide new=1 @\nwide,k=1 c999=3 @", 1)
+		checkLines(t, a, "wide,k=1 new=1,c999=3 @", 1)
 		checkCells(t, c, "SELECT SUM(c999) FROM d.wide", "5")
 	})
 	t.Run("hosts change one table at once", func(t *testing.T) {

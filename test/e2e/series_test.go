@@ -67,7 +67,7 @@ func TestKnownSeriesAtCatalogLimit(t *testing.T) {
 	newFields := strings.ReplaceAll(formatLines(20, "f#=1,"), "\n", "")
 	for i, h := range pair.Hosts { // the second host has no series in its cache
 		known := formatLines(20, fmt.Sprintf("tank,n=# v=%d @", i+1))
-		checkLines(t, h, "oven,batch=another v=1 @\nkiln v=1 @\n"+known+"tank,n=0 "+newFields+"v=9 @", 3)
+		checkLines(t, h, "oven,batch=another v=1 @\nkiln v=1 @\n"+known+"tank,n=0 "+newFields+fmt.Sprintf("v=%d @", i+1), 3)
 		checkCells(t, c, fmt.Sprint("SELECT COUNT(*) FROM d.tank WHERE v = ", i+1), "20")
 	}
 }

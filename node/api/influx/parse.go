@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -266,27 +267,44 @@ var suffixTypes = map[string]sql.Type{
 	"u": sql.TypeUBigInt, "u64": sql.TypeUBigInt, "u32": sql.TypeUInt, "u16": sql.TypeUSmallInt, "u8": sql.TypeUTinyInt,
 }
 
-// parseNumber parses a finite decimal number with an optional type suffix.
+// parseNumber parses a decimal number with an optional type suffix. It sets f.OutOfRange if the number is
+// well formed, but not a finite value of its type.
 func parseNumber(f *schemaless.Field, b []byte) bool {
 	n := 0
 	for n < len(b) && (b[n]-'0' <= 9 || strings.IndexByte(".-+eE", b[n]) >= 0) {
 		n++
 	}
-	var err error
 	switch f.Type = suffixTypes[string(b[n:])]; {
 	case f.Type == sql.TypeNull, n == 0, n > maxNumberBytes:
-		return false
+		f.Type, f.OutOfRange = sql.TypeDouble, true
+		return notFinite.Match(b)
 	case f.Type == sql.TypeUBigInt:
-		f.Bits, err = strconv.ParseUint(string(b[:n]), 10, 64)
-		return err == nil
+		u, err := strconv.ParseUint(string(b[:n]), 10, 64)
+		f.Bits, f.OutOfRange = u, err != nil
 	case f.Type.Integer():
 		i, length := parseInt(b)
-		f.Bits = uint64(i)
-		return length == n && f.Type.HoldsInt(i)
+		f.Bits, f.OutOfRange = uint64(i), length != n || !f.Type.HoldsInt(i)
+	default:
+		x, err := strconv.ParseFloat(string(b[:n]), 8*f.Type.Width())
+		f.Bits, f.OutOfRange = math.Float64bits(x), errors.Is(err, strconv.ErrRange)
+		return err == nil || f.OutOfRange
 	}
-	x, err := strconv.ParseFloat(string(b[:n]), 8*f.Type.Width())
-	f.Bits = math.Float64bits(x)
-	return err == nil
+	return !f.OutOfRange || anyInteger.Match(b[:n])
+}
+
+var (
+	notFinite  = regexp.MustCompile(`(?i)^[-+]?(nan|inf|infinity)$`)
+	anyInteger = regexp.MustCompile(`^-?\d+$`)
+)
+
+// rangeError returns an error if a field of the last line is out of range.
+func (p *parser) rangeError() error {
+	for i := range p.fields {
+		if f := &p.fields[i]; f.OutOfRange {
+			return f.RangeError()
+		}
+	}
+	return nil
 }
 
 // parseSeries implements schemaless.Protocol.ParseSeries.

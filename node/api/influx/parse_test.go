@@ -22,7 +22,7 @@ func describe(input string) (lines []string) {
 		number := p.line
 		err := p.parseLine()
 		s, seriesErr := parseSeries(string(p.key))
-		if err != nil || seriesErr != nil {
+		if err != nil || seriesErr != nil || p.rangeError() != nil {
 			lines = append(lines, fmt.Sprint("bad ", number))
 			continue
 		}

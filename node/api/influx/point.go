@@ -1,6 +1,9 @@
 package influx
 
-import "bytes"
+import (
+	"bytes"
+	"cmp"
+)
 
 // A Point says where a line would be stored.
 type Point struct {
@@ -14,7 +17,7 @@ type Point struct {
 func ParsePoint(data []byte) (_ Point, n int, err error) {
 	p := parser{rest: bytes.Clone(data)}
 	p.skipBlanks()
-	if err := p.parseLine(); err != nil {
+	if err := cmp.Or(p.parseLine(), p.rangeError()); err != nil {
 		return Point{}, 0, err
 	}
 	series, err := parseSeries(string(p.key))
