@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -87,7 +88,7 @@ func TestBitFlipInEachFile(t *testing.T) {
 		"rows":     {"vnode/*/*/*.rows", "DISK_DAMAGED", "rows of table t from", true},
 		"records":  {"vnode/*/*/*.records", "FAULTY", ".records", true},
 		"manifest": {"vnode/*/*/store.manifest", "FAULTY", "store.manifest", true},
-		"metadata": {"mnode/*", "FAULTY", "mnode", true},
+		"metadata": {"mnode/state", "FAULTY", "mnode", true},
 		"record":   {"host", refusesToStart, "data/host", true},
 	} {
 		for _, peer := range []string{"present", "absent"} {
@@ -100,8 +101,10 @@ func TestBitFlipInEachFile(t *testing.T) {
 					b.Stop()
 				}
 				load.writeMarked(t)
-				if name == "metadata" {
-					awaitFile(t, a, kind.patterns)
+				for pattern := range strings.FieldsSeq(kind.patterns) {
+					if writtenAtStop := strings.HasPrefix(pattern, "vnode/"); !writtenAtStop {
+						awaitFile(t, a, pattern)
+					}
 				}
 				if peer == "present" {
 					checkSameDigests(t, c, a, b, uint64(load.written))
@@ -131,11 +134,15 @@ func TestBitFlipInEachFile(t *testing.T) {
 	}
 }
 
+// awaitFile waits until a file that matches pattern has content.
 func awaitFile(t *testing.T, p *process, pattern string) {
 	t.Helper()
 	await(t, pattern+" exists", func() bool {
 		paths, _ := filepath.Glob(filepath.Join(p.Dir, "data", pattern))
-		return len(paths) > 0
+		return slices.ContainsFunc(paths, func(path string) bool {
+			info, err := os.Stat(path)
+			return err == nil && info.Size() > 0
+		})
 	})
 }
 
@@ -214,7 +221,7 @@ func TestFilesRemovedUnderStandby(t *testing.T) {
 	b.Stop()
 	b.Start()
 	awaitInSync(t, c)
-	awaitFile(t, b, "mnode/*")
+	awaitFile(t, b, "mnode/state")
 	for _, name := range []string{"host", "mnode", "vnode"} {
 		if err := os.Rename(filepath.Join(b.Dir, "data", name), filepath.Join(b.Dir, "removed-"+name)); err != nil {
 			t.Fatal(err)

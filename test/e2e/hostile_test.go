@@ -133,7 +133,8 @@ func TestHostileWrites(t *testing.T) {
 	mustRunTnode(t, "backup", "-h", c.Hosts[1].HTTP, filepath.Join(t.TempDir(), "backup"))
 	checkPeakMemory(t, c)
 	c.RestartHosts()
-	query(t, c.Client, "INSERT INTO d.t VALUES (NOW, 1)")
+	// The client would not repeat an INSERT with NOW that waits too long for the election.
+	query(t, c.Client, fmt.Sprintf("INSERT INTO d.t VALUES (%d, 1)", time.Now().UnixMilli()))
 	checkSameDigests(t, c.Client, c.Hosts[0], c.Hosts[1], vnodes[0].Rows+vnodes[1].Rows+1)
 	checkPeakMemory(t, c)
 }
