@@ -279,7 +279,8 @@ func (a *absence) damageLeader(corrupt func([]byte) []byte) (firstMissed int64) 
 	flushNow(a, a.stays)
 	firstMissed = testNow.UnixMilli() + int64(a.ticks*rowsPerTick)
 	oldest := rowFiles(a, a.stays)[0]
-	write(a, a.stays, a.rows(-5, 1, 1)) // late rows, before all that the other replica has
+	// One block of each table has a row before all that the other replica has, and one after them.
+	write(a, a.stays, a.rows(-5, 2, 5+a.ticks*rowsPerTick))
 	for slices.Contains(rowFiles(a, a.stays), oldest) {
 		a.tick(7)
 	}

@@ -134,7 +134,8 @@ func (a *applier) putRows(t *catalog.Table, v block.Version, oldest hlc.Timestam
 	a.trackOldestRow(h.First)
 	a.trackBackdated(oldest)
 	a.markRows(t, h.First, h.Last)
-	return a.state.store.Add(&b, a.packTail)
+	times := a.state.sizer.Timestamps(h, t.Schema())
+	return a.state.store.Add(&b, times, a.packTail)
 }
 
 // packTail is the store.Packer for a table that has just received rows.

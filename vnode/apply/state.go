@@ -45,7 +45,7 @@ type State struct {
 
 	// Scratch memory:
 	tails  scan.Packer   // combines small blocks in memory
-	sizer  block.Decoder // measures the decoded size of blocks
+	sizer  block.Decoder // reads the decoded size and the timestamps of blocks
 	single singleRows    // the rows of an insert that has one row per table
 }
 

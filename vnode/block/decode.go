@@ -163,6 +163,34 @@ func (dec *Decoder) decodeColumns(dst *sql.Rows, versions *RowVersions, columns 
 	return nil
 }
 
+// Timestamps decodes only the timestamps of a block. They are valid until dec is used again. The result is
+// nil for the one-row form, and for a corrupt block, which its readers report.
+func (dec *Decoder) Timestamps(h *Header, s Schema) []int64 {
+	if h.OneRow {
+		return nil
+	}
+	if _, err := dec.parseSections(h, s); err != nil {
+		return nil
+	}
+	dec.ints = Resize(dec.ints, h.Rows)
+	if err := dec.decodeTimes(dec.ints, h); err != nil {
+		return nil
+	}
+	return dec.ints
+}
+
+// parseSections reads the directory of a block that is not in the one-row form, and returns its columns.
+func (dec *Decoder) parseSections(h *Header, s Schema) ([]sql.Column, error) {
+	columns, err := h.columns(s)
+	if err != nil {
+		return nil, err
+	}
+	if err := dec.dir.parse(h, columns); err != nil {
+		return nil, err
+	}
+	return columns, dec.dir.locateSections(h)
+}
+
 // decodeTimes fills dst with the timestamps of the block that was parsed last.
 func (dec *Decoder) decodeTimes(dst []int64, h *Header) error {
 	d := unpack.Checked(dec.dir.times)

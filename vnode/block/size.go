@@ -56,14 +56,8 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 	if h.OneRow {
 		return size, nil
 	}
-	columns, err := h.columns(s)
+	columns, err := dec.parseSections(h, s)
 	if err != nil {
-		return size, err
-	}
-	if err := dec.dir.parse(h, columns); err != nil {
-		return size, err
-	}
-	if err := dec.dir.locateSections(h); err != nil {
 		return size, err
 	}
 	total, text := baseDecodedSize(h, len(columns)), 0

@@ -73,9 +73,12 @@ func firstTailRows(series Series) int32 {
 // short blocks of a series as they are until the next flush.
 var ErrKeepTail = errors.New("tail is not packed")
 
-// Add stores a copy of b. Periodically it calls pack to combine the short blocks of the series.
-// The caller holds the lock.
-func (s *Store) Add(b *Block, pack Packer) error { return s.addTo(s.headSeries(b.Series), b, pack) }
+// Add stores a copy of b. times has its timestamps, or is nil. Periodically Add calls pack to combine
+// the short blocks of the series. The caller holds the lock.
+func (s *Store) Add(b *Block, times []int64, pack Packer) error {
+	s.pending.written = s.pending.written.addBlock(b, times)
+	return s.addTo(s.headSeries(b.Series), b, pack)
+}
 
 // headSeries returns the entry of a series in the head, and creates it if necessary.
 func (s *Store) headSeries(series Series) *memSeries {
@@ -92,7 +95,6 @@ func (s *Store) addTo(x *memSeries, b *Block, pack Packer) error {
 	s.pending.uncommitted = true
 	s.pending.extraWeight += blockWeight
 	s.pending.rows += int64(b.Rows)
-	s.pending.written = s.pending.written.add(Span{b.First, b.Last + 1})
 	if !b.Large() { // a flush combines it with other blocks, possibly without a dictionary
 		s.addDecoded(int64(b.Decoded.TextBytes))
 	}

@@ -54,10 +54,15 @@ func TestRowTimesCoverAllWrites(t *testing.T) {
 	flushes := make([][]Span, 3*maxPeriods)
 	for i := range flushes {
 		var set spanSet
-		for range rng.IntN(3 * maxSpans) {
-			from := int64(100*i) - rng.Int64N(1<<rng.IntN(14))
-			s := Span{from, from + 1 + rng.Int64N(20)}
-			set, flushes[i] = set.add(s), append(flushes[i], s)
+		for range rng.IntN(maxSpans) {
+			times := []int64{int64(100*i) - rng.Int64N(1<<rng.IntN(14))}
+			for n := range rng.IntN(4) {
+				times = append(times, times[n]+1+rng.Int64N(1<<rng.IntN(10)))
+			}
+			set = set.addBlock(&Block{First: times[0], Last: slices.Max(times)}, times)
+			for _, ts := range times {
+				flushes[i] = append(flushes[i], Span{ts, ts + 1})
+			}
 		}
 		list = list.with(id.Index(i+1), set)
 	}

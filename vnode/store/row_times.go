@@ -15,8 +15,8 @@ import (
 // A spanSet is a superset of some timestamps, as sorted spans with gaps between them.
 type spanSet []Span
 
-// maxSpans limits a spanSet. It allows for the current rows and three groups of late ones.
-const maxSpans = 4
+// maxSpans limits a spanSet. It allows for the current rows and seven groups of late ones.
+const maxSpans = 8
 
 // add adds a span in place. If there are too many, it closes the smallest gap.
 func (set spanSet) add(s Span) spanSet {
@@ -43,6 +43,21 @@ func (set spanSet) add(s Span) spanSet {
 	}
 	set[closest+1].From = set[closest].From
 	return slices.Delete(set, closest, closest+1)
+}
+
+// addBlock adds the span of b in place. It omits large gaps between times, the timestamps of b, such as
+// the gap between a late row and the current ones.
+func (set spanSet) addBlock(b *Block, times []int64) spanSet {
+	largeGap := uint64(b.Last-b.First) / maxSpans
+	from, previous := b.First, b.First
+	for _, t := range times {
+		if uint64(t-previous) > largeGap {
+			set = set.add(Span{from, previous + 1})
+			from = t
+		}
+		previous = t
+	}
+	return set.add(Span{from, b.Last + 1})
 }
 
 // union returns a new set that covers both.
