@@ -188,14 +188,19 @@ func String(a *Allocator, b []byte) string {
 	return string(b)
 }
 
-// Put sets m[key] to value. It does not charge the memory that they point to.
-func Put[K comparable, V any](a *Allocator, m map[K]V, key K, value V) {
+// EntrySize returns the most bytes that an entry of a map[K]V takes, without the memory that it points to.
+func EntrySize[K comparable, V any]() int64 {
 	type slot struct {
 		_ K
 		_ V
 	}
 	// A slot has one control byte. A table doubles when it is 7/8 full, so at least 7/16 of it are used.
-	bytes := (Size[slot](1) + 1) * 16 / 7
+	return (Size[slot](1) + 1) * 16 / 7
+}
+
+// Put sets m[key] to value. It does not charge the memory that they point to.
+func Put[K comparable, V any](a *Allocator, m map[K]V, key K, value V) {
+	bytes := EntrySize[K, V]()
 	a.Charge(bytes)
 	before := len(m)
 	m[key] = value

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-func newCache(maxBytes int) seriesCache {
-	return seriesCache{byKey: map[string]*cacheEntry{}, catalogBytes: func() int64 { return 0 }, maxBytes: int64(maxBytes)}
+func newCache(maxBytes int64) seriesCache {
+	return seriesCache{byKey: map[string]*cacheEntry{}, catalogBytes: func() int64 { return 0 }, maxBytes: maxBytes}
 }
 
 func TestKnownSeriesDoesNotAllocate(t *testing.T) {

@@ -27,11 +27,8 @@ const (
 	maxChunkBytes = 6 << 20
 )
 
-// The sizes by which a chunk is divided into writes.
-const (
-	valueBytes   = 8
-	nullTagBytes = 4 // a write expands the tags of a new table to those of its super table
-)
+// valueBytes is the size of a number, as ingest.TableRows.Bytes counts it.
+const valueBytes = 8
 
 // A chunk holds the points of a Batch that are not stored yet. It is pooled.
 type chunk struct {
@@ -73,7 +70,6 @@ type chunkTable struct {
 
 	superTable string
 	confirmed  bool     // the table was seen as a child of superTable
-	nullTags   int32    // the tags of superTable that it lacks, if known
 	tagNames   []string // nil stands for the exact names
 
 	varcharTags []int // the indexes of its tags that are VARCHAR in superTable; set with tagNames
@@ -257,7 +253,7 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 		*slot = int32(len(c.tables))
 		c.memory.Charge(alloc.Size[chunkTable](1) + alloc.Size[ingest.TableRows](1))
 		if !t.exists {
-			c.memory.Charge(int64(t.bytes()))
+			c.memory.Charge(t.bytes())
 			c.newSeries[t.key] = t.series
 		}
 	}
@@ -336,7 +332,7 @@ func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows
 			list = append(list, ingest.TableRows{})
 			t.describe(&list[listed])
 			list[listed].From = p.layout.points
-			maxBytes -= list[listed].Bytes() + nullTagBytes*int(t.nullTags)
+			maxBytes -= list[listed].Bytes()
 		}
 		if maxBytes -= int(p.bytes); maxBytes < 0 && n > 0 {
 			list = slices.Delete(list, listed, len(list))

@@ -179,7 +179,7 @@ func (f *fitter) plan(points []*point) (list []*target, err error) {
 		if t = f.targets[name]; len(t.points) > 0 {
 			list = append(list, t)
 		}
-		if t.adapted || len(t.stored.Tags) > sql.NarrowTags { // see nullTagBytes
+		if t.adapted {
 			f.w.needsFitting(f.db.Name).Store(true)
 		}
 	}

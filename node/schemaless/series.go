@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -106,7 +107,10 @@ func (s *series) mayBelongTo(superTable string) bool {
 }
 
 // bytes returns the memory of s and of its place in the cache.
-func (s *series) bytes() int { return 224 + len(s.key) + len(s.exactName) + len(s.legacyName) }
+func (s *series) bytes() int64 {
+	texts := len(s.key) + len(s.table) + len(s.exactName) + len(s.legacyName)
+	return alloc.Size[series](1) + alloc.Size[cacheEntry](1) + alloc.EntrySize[string, *cacheEntry]() + int64(texts)
+}
 
 // seriesCache holds the series that this host has stored, in any database. An entry is only a hint
 // that the table exists. A full cache evicts random entries.
@@ -175,14 +179,14 @@ func (c *seriesCache) put(s *series) {
 	if c.byKey[s.key] != nil {
 		return
 	}
-	size := int64(s.bytes())
+	size := s.bytes()
 	target := max(c.limit(), c.bytes-size) // shrink gradually, because readers wait for the lock
 	c.bytes += size
 	for key, other := range c.byKey {
 		if c.bytes <= target {
 			break
 		}
-		c.bytes -= int64(other.series.Swap(nil).bytes())
+		c.bytes -= other.series.Swap(nil).bytes()
 		other.next.Store(nil)
 		delete(c.byKey, key)
 	}

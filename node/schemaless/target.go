@@ -89,7 +89,6 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 				table.varcharTags = append(table.varcharTags, i)
 			}
 		}
-		table.nullTags = int32(len(t.schema.Tags.Planned()) - len(tags))
 	}
 	p.layout, t.lastFitted = l, table
 	return nil
