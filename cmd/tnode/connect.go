@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/cli/shell"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
@@ -97,14 +98,9 @@ func connectionConfig(c *cli.Context) (client.Config, error) {
 func readPassword(c *cli.Context, name, prompt, fallback string) (string, error) {
 	switch {
 	case c.IsSet(name + "-file"):
-		b, err := os.ReadFile(c.String(name + "-file"))
-		if err != nil {
-			return "", fmt.Errorf("read password: %w", err)
-		}
-		line, _, _ := strings.Cut(string(b), "\n")
-		return strings.TrimSuffix(line, "\r"), nil
+		return cmdline.ReadPasswordFile(c.String(name + "-file"))
 	case c.Bool(name):
-		password, err := askPassword(c.Context, prompt)
+		password, err := cmdline.AskPassword(c.Context, prompt)
 		if err != nil {
 			return "", fmt.Errorf("%w (scripts use --%s-file)", err, name)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
+	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
@@ -66,11 +67,11 @@ func newPassword(ctx context.Context, name string) (string, error) {
 		}
 		return strings.TrimRight(line, "\r\n"), nil
 	}
-	first, err := askPassword(ctx, "New password for "+name+": ")
+	first, err := cmdline.AskPassword(ctx, "New password for "+name+": ")
 	if err != nil {
 		return "", err
 	}
-	again, err := askPassword(ctx, "Repeat the password: ")
+	again, err := cmdline.AskPassword(ctx, "Repeat the password: ")
 	if err != nil {
 		return "", err
 	}
@@ -127,35 +128,4 @@ func setPassword(ctx context.Context, dataDir, name, password string) error {
 		return fmt.Errorf("%s (0x%04X)", answer.Desc, answer.Code)
 	}
 	return nil
-}
-
-// askPassword reads a line from the terminal without echo. If ctx ends, as it does on Ctrl-C, it
-// restores the terminal and returns an error.
-func askPassword(ctx context.Context, prompt string) (string, error) {
-	terminal := int(os.Stdin.Fd())
-	before, err := term.GetState(terminal)
-	if err != nil {
-		return "", fmt.Errorf("prompt for password: %w", err)
-	}
-	fmt.Fprint(os.Stderr, prompt)
-	defer fmt.Fprintln(os.Stderr)
-	type answer struct {
-		line []byte
-		err  error
-	}
-	answers := make(chan answer, 1)
-	go func() { // without input, this goroutine runs until the process exits
-		line, err := term.ReadPassword(terminal)
-		answers <- answer{line, err}
-	}()
-	select {
-	case a := <-answers:
-		if a.err != nil {
-			return "", fmt.Errorf("read password: %w", a.err)
-		}
-		return string(a.line), nil
-	case <-ctx.Done():
-		_ = term.Restore(terminal, before) // the process is about to exit
-		return "", errors.New("interrupted")
-	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/cli/replica"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
@@ -223,7 +224,7 @@ func sinkAccess(c *cli.Context, source client.Config) (a replica.Access, err err
 	if len(a.Hosts) == 0 && !c.IsSet("sink-password-file") && (secret || c.Bool("sink-password")) { // the sink may have a different owner
 		a.Config.Password = ""
 		a.PromptPassword = func(hosts string) (string, error) {
-			password, err := askPassword(c.Context, "Password at the sink "+hosts+": ")
+			password, err := cmdline.AskPassword(c.Context, "Password at the sink "+hosts+": ")
 			if err != nil {
 				return "", fmt.Errorf("sink %s needs its own password; the source password is not sent to it: %w (scripts use --sink-password-file)", hosts, err)
 			}
