@@ -111,15 +111,6 @@ func (n *Node) name() string {
 	return "this host"
 }
 
-// alertDuty returns which host is responsible for alert notifications. A host with a stale data
-// directory does not track the mnode leader.
-func (n *Node) alertDuty() status.AlertDuty {
-	if n.isStale() {
-		return status.AlertDuty{Self: n.host.Dnode(), ClusterName: n.host.View().Cluster.Name}
-	}
-	return n.host.AlertDuty()
-}
-
 // nameOf returns the display name of the host with UUID u.
 func (n *Node) nameOf(u id.UUID) string {
 	if d, ok := n.host.View().DnodeOf(u); ok {

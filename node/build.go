@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
@@ -98,7 +99,10 @@ func (n *Node) build() {
 	// Alarms and their notifications.
 	n.net.Handle(methodDiverged, n.serveDiverged)
 	n.alarms = &alerts.Monitor{Check: n.findings, ElectionTime: 2*c.ElectionTimeout + alerts.CheckInterval, Log: log}
-	n.notifier = alerts.NewNotifier(c.AlertCommand, n.alarms, n.alertDuty, log)
+	n.notifier = &notify.Notifier{
+		Program: "tnode", Dir: c.DataDir, Targets: n.alertTargets, Alarms: n.alarms.Alarms, Duty: n.alertDuty, Serving: n.clusterServes,
+		ElectionTime: n.alarms.ElectionTime, Log: log,
+	}
 
 	// The Raft groups.
 	n.groups = consensus.New(groupConfig(c.Config), identity.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
@@ -259,6 +263,7 @@ func (n *Node) buildServices() error {
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
 	n.host.Handle(compare.MethodSlice.Serve(n.comparer.ServeSlice))
 	n.host.Handle(compare.MethodDigest.Serve(n.comparer.ServeDigest))
+	n.host.Handle(methodTestAlerts.Serve(n.serveTestAlerts))
 	return n.buildHTTPServer(memoryBytes)
 }
 
@@ -348,6 +353,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	api.RegisterStatus(n.server, auth, n.access, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.access, statusSource{n})
 	api.RegisterHistory(n.server, auth, n.access, n.queryHistory)
+	api.RegisterAlertTest(n.server, auth, n.testAlerts)
 	api.RegisterLogin(n.server, auth)
 	console.Register(n.server)
 	api.RegisterSiteLinks(n.server, auth, n.access, n.host.MeasureSiteLinks)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/node/health/alerts"
+	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
@@ -26,7 +26,7 @@ const maxTickDelay = 5 * time.Second
 // consensus loop, but keeps sending heartbeats so that it stays up to report its state.
 func (n *Node) heartbeat() {
 	if n.config.Heartbeat != nil && (n.isStale() || n.groups.SinceTick() < maxTickDelay) {
-		n.config.Heartbeat(alerts.Sanitize(n.activity()))
+		n.config.Heartbeat(notify.Sanitize(n.activity()))
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/membership"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -106,7 +107,7 @@ type Node struct {
 	history     *history.Recorder
 	senders     *senders.Table
 	alarms      *alerts.Monitor
-	notifier    *alerts.Notifier
+	notifier    *notify.Notifier
 	net         *peer.Net // connections to other hosts and the arbitrator
 	addressBook *addressbook.Book
 	gossip      *gossip.Gossip

@@ -20,7 +20,7 @@ func commandGroups() []commandGroup {
 	return []commandGroup{
 		{"Get started", []*cli.Command{demoCommand(), demoWriterCommand(), initCommand(), startCommand(), passwordCommand()}},
 		{"Query and move data", []*cli.Command{sqlCommand(), collectorCommand(), importCommand(), exportCommand(), migrateCommand()}},
-		{"Check health", []*cli.Command{statusCommand(), doctorCommand(), drillCommand()}},
+		{"Check health", []*cli.Command{statusCommand(), doctorCommand(), alertsCommand(), drillCommand()}},
 		{"Reboot or repair a machine", []*cli.Command{safeCommand(), drainCommand(), undrainCommand()}},
 		{"Back up and restore", []*cli.Command{backupCommand(), restoreCommand()}},
 		{"Use a second cluster or site", []*cli.Command{pipeCommand(), placementCommand(), switchoverCommand()}},

@@ -28,6 +28,7 @@ var (
 	Diverged              = define("DIVERGED", Critical, 0, RisksFailover, CopiesDiffer, NeedsAllHosts, ExplainsNoMaster)
 	NoMaster              = define("NO_MASTER", Critical, sustainedDelay, ExplainsNoMaster)
 	CutOff                = define("CUT_OFF", Critical, sustainedDelay, ExplainsNoMaster)
+	ClusterSilent         = define("CLUSTER_SILENT", Critical, reconnectDelay)
 	StaleDirectory        = define("STALE_DIRECTORY", Critical, 0, RisksFailover, ExplainsNoMaster)
 	TwoClusters           = define("TWO_CLUSTERS", Critical, 0, CopiesDiffer, NeedsAllHosts)
 	Faulty                = define("FAULTY", Critical, 0, RisksFailover)
@@ -132,6 +133,7 @@ const (
 	reenrolDelay   = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
 	resyncDelay    = 5 * time.Second  // longer than the return to sync after a pause or a lost connection
 	sustainedDelay = 10 * time.Second // two probes of a link; longer than the stall of a VM snapshot
+	reconnectDelay = 30 * time.Second // longer than hosts take to reconnect after a network blip
 	restartDelay   = time.Minute      // longer than another cluster takes to restart
 	rebootDelay    = 15 * time.Minute // longer than a server takes to reboot
 )

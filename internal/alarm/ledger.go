@@ -9,7 +9,7 @@ import (
 
 // A Ledger records which alarms have been notified, and selects the next notification.
 // Operators get one notification when an alarm is raised and one when it clears. The owner
-// (node/health/alerts) calls Next, sends the result, and then calls Done or Failed.
+// (internal/notify) calls Next, sends the result, and then calls Done or Failed.
 //
 //	not notified ── raised ──▶ notified ── cleared for clearDelay() ──▶ not notified
 //

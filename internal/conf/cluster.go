@@ -24,10 +24,14 @@ type ClusterKey struct {
 // The settings that are not keys of the configuration file. The command that sets one defines and
 // validates its value.
 const (
+	AlertTargets   = "alertTargets"
+	AlertsTested   = "alertsTested"
 	BackupSchedule = "backupSchedule"
 )
 
 var clusterKeys = []ClusterKey{
+	{Name: AlertTargets, Access: Secret, Doc: "where alerts are sent; see tnode alerts"},
+	{Name: AlertsTested, Access: LocalRoot},
 	{Name: BackupSchedule, Access: LocalRoot, Doc: "directory, time and number of the daily backups; see tnode backup schedule"},
 }
 

@@ -42,8 +42,8 @@ func RegisterSettings(server *Server, auth *Authenticator, settings Settings) {
 }
 
 func serveSetting(w http.ResponseWriter, r *http.Request, s access.Session, settings Settings) error {
-	if !overSocket(r.Context()) || s.User != superUser {
-		return &outcome.CodedError{Code: errcode.Denied, Text: "Permission denied: run this command on a data host, as the machine's root"}
+	if err := requireLocalRoot(r, s); err != nil {
+		return err
 	}
 	name := strings.TrimPrefix(r.URL.Path, settingsPath)
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -59,4 +59,12 @@ func serveSetting(w http.ResponseWriter, r *http.Request, s access.Session, sett
 		return &outcome.CodedError{Code: errcode.Unreadable, Text: "read the new value: " + err.Error()}
 	}
 	return settings.Set(r.Context(), s, name, change)
+}
+
+// requireLocalRoot rejects all requests but those of root on the Unix socket.
+func requireLocalRoot(r *http.Request, s access.Session) error {
+	if !overSocket(r.Context()) || s.User != superUser {
+		return &outcome.CodedError{Code: errcode.Denied, Text: "Permission denied: run this command on a data host, as the machine's root"}
+	}
+	return nil
 }

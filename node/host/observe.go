@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -174,9 +175,12 @@ func (h *Host) anyDiskFull() bool {
 }
 
 // AlertDuty returns the current notification duty. It does not block.
-func (h *Host) AlertDuty() status.AlertDuty {
+func (h *Host) AlertDuty() notify.Duty {
 	v := h.View()
-	d := status.AlertDuty{Master: h.mnodeLeader(time.Now(), v), Self: h.Dnode(), ClusterName: v.Cluster.Name}
+	d := notify.Duty{Self: status.DnodeName(h.Dnode()), ClusterName: v.Cluster.Name}
+	if leader := h.mnodeLeader(time.Now(), v); leader != 0 {
+		d.Leader = status.DnodeName(leader)
+	}
 	if reply := h.lastRemoteReply.Load(); reply != nil {
 		d.Notified, d.NotifiedAt = reply.response.Notified, reply.at
 	}

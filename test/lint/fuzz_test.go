@@ -45,6 +45,8 @@ var notFuzzed = map[string]string{
 	"node.usableMemory":                                 fromSystem,
 	"node.memTotal":                                     fromSystem,
 	"cmd/tnode.serviceGID":                              fromSystem,
+	"cmd/tarbitrator.localArbitrator.Test":              plainJSON,
+	"cmd/tnode.clusterAlerts.Test":                      plainJSON,
 	"cli/doctor.call":                                   plainJSON,
 	"cmd/tarbitrator.fetchStatus":                       plainJSON,
 	"cli/backups.Tool.fetchPlan":                        plainJSON,

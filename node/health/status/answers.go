@@ -89,6 +89,9 @@ func (o Overview) serving() client.Answer {
 	return good("Serving", "all machines are online, and all databases have a master")
 }
 
+// Serves reports whether all databases have a master and accept writes.
+func (o Overview) Serves() bool { return o.serving().Level != client.LevelCritical }
+
 // refusals describes the writes that are rejected although their groups have leaders.
 func (o Overview) refusals() (list []string) {
 	if blocked := o.alarmObjects(func(g GroupRow) bool { return g.Blocked }); len(blocked) > 0 {

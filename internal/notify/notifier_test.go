@@ -1,4 +1,4 @@
-package alerts
+package notify
 
 import (
 	"context"
@@ -14,8 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/health/status"
-	"github.com/tarbitrator/tarbitrator/test/support/docs"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // writeAlertScript creates an alertCommand that runs the given shell lines. The returned function
@@ -46,34 +45,61 @@ func (p *notifierPair) set(master id.Host, codes ...alarm.Code) {
 	defer p.Unlock()
 	p.master, p.alarms = master, nil
 	for _, c := range codes {
-		p.alarms = append(p.alarms, alarm.Alarm{Finding: alarm.Finding{Code: c, Object: "x"}, Level: alarm.Warning, Since: time.Now()})
+		p.alarms = append(p.alarms, alarm.Alarm{Finding: alarm.Finding{Code: c, Object: "dnode 1"}, Level: alarm.Warning, Since: time.Now()})
 	}
 }
 
-func startNotifiers(ctx context.Context, command alertCommand) *notifierPair {
-	p := &notifierPair{}
-	for self := id.Host(1); self <= 2; self++ {
-		p.notifiers[self] = &Notifier{
-			command: command, log: slog.New(slog.DiscardHandler),
-			alarms: func() []alarm.Alarm {
-				p.Lock()
-				defer p.Unlock()
-				return p.alarms
-			},
-			duty: func() status.AlertDuty {
-				p.Lock()
-				defer p.Unlock()
-				d := status.AlertDuty{Master: p.master, Self: self}
-				if p.master != 0 && p.master != self {
-					d.Notified, d.NotifiedAt = p.notifiers[p.master].Notified(), time.Now()
-				}
-				return d
-			},
+// start runs the notifier of one host until the test ends, or stop is called.
+func (p *notifierPair) start(t *testing.T, self id.Host, dir string, commands ...alertCommand) (stop func()) {
+	var targets []Target
+	for _, c := range commands {
+		targets = append(targets, Target{Command: string(c)})
+	}
+	n := &Notifier{
+		Dir: dir, Log: slog.New(slog.DiscardHandler), Alarms: p.active,
+		Targets: func() ([]Target, error) { return targets, nil },
+		Duty:    func() Duty { return p.duty(self) },
+	}
+	p.Lock()
+	defer p.Unlock()
+	p.notifiers[self] = n
+	stop = loop.Go(t.Context(), func(ctx context.Context) { _ = n.Run(ctx) })
+	t.Cleanup(stop)
+	return stop
+}
+
+var hostNames = [3]string{"", "dnode 1", "dnode 2"}
+
+func (p *notifierPair) duty(self id.Host) Duty {
+	p.Lock()
+	defer p.Unlock()
+	d := Duty{Leader: hostNames[p.master], Self: hostNames[self]}
+	if p.master != 0 && p.master != self {
+		d.Notified, d.NotifiedAt = p.notifiers[p.master].Notified(), time.Now()
+	}
+	return d
+}
+
+// active returns the alarms that the test has set, and those of the notifiers.
+func (p *notifierPair) active() []alarm.Alarm {
+	p.Lock()
+	defer p.Unlock()
+	active := slices.Clone(p.alarms)
+	for i, n := range p.notifiers {
+		if n == nil || hasAlarm(active, hostNames[i], alarm.HostOffline) {
+			continue
+		}
+		for _, f := range n.Findings(hostNames[i]) {
+			active = append(active, alarm.Alarm{Finding: f, Level: alarm.Warning})
 		}
 	}
-	for _, t := range p.notifiers[1:] {
-		go t.Run(ctx)
-	}
+	return active
+}
+
+func startNotifiers(t *testing.T, command alertCommand) *notifierPair {
+	p := &notifierPair{}
+	p.start(t, 1, t.TempDir(), command)
+	p.start(t, 2, t.TempDir(), command)
 	return p
 }
 
@@ -82,8 +108,7 @@ func startNotifiers(ctx context.Context, command alertCommand) *notifierPair {
 func TestNotifierLeaderChange(t *testing.T) {
 	command, received := writeAlertScript(t, `echo "$ALERT_FROM $ALERT_STATE $ALERT_CODE" >>"$out"`)
 	synctest.Test(t, func(t *testing.T) {
-		ctx, stop := context.WithCancel(t.Context())
-		p := startNotifiers(ctx, command)
+		p := startNotifiers(t, command)
 		want := ""
 		for _, step := range []struct {
 			master id.Host
@@ -113,7 +138,6 @@ func TestNotifierLeaderChange(t *testing.T) {
 			}
 			want = got
 		}
-		stop()
 	})
 }
 
@@ -121,8 +145,8 @@ func TestNotifierLeaderChange(t *testing.T) {
 func TestAlertCommandFails(t *testing.T) {
 	command, received := writeAlertScript(t, `[ -e "$out.fixed" ] || { echo no mail server; exit 3; }; echo "$ALERT_CODE" >>"$out"`)
 	synctest.Test(t, func(t *testing.T) {
-		ctx, stop := context.WithCancel(t.Context())
-		p := startNotifiers(ctx, command)
+		p := &notifierPair{}
+		p.start(t, 1, t.TempDir(), command)
 		p.set(1, alarm.HostOffline)
 		time.Sleep(time.Minute)
 		found := p.notifiers[1].Findings("dnode 1")
@@ -136,14 +160,15 @@ func TestAlertCommandFails(t *testing.T) {
 		if found := p.notifiers[1].Findings("dnode 1"); len(found) > 0 || received() != "HOST_OFFLINE" {
 			t.Errorf("received %q, found %+v", received(), found)
 		}
+		p.start(t, 2, t.TempDir(), command)
+		synctest.Wait()
 		if err := os.Remove(string(command)); err != nil { // the host that sends no alerts must notice this too
 			t.Fatal(err)
 		}
-		time.Sleep(2 * CheckInterval)
+		time.Sleep(2 * pollInterval)
 		if found := p.notifiers[2].Findings("dnode 2"); len(found) != 1 || !strings.Contains(found[0].Description, "no such file") {
 			t.Errorf("found %+v", found)
 		}
-		stop()
 	})
 }
 
@@ -155,12 +180,12 @@ func TestAlertTextIsNotInterpreted(t *testing.T) {
 	for range maxAlertObjects + 4 {
 		changes = append(changes, changes[0])
 	}
-	if output, err := command.run(t.Context(), changes, status.AlertDuty{Self: 1}); err != nil {
+	if output, err := command.exec(t.Context(), newMessage(changes, Duty{Self: "dnode 1"}), alertTimeout); err != nil {
 		t.Fatal(output, err)
 	}
 	long := changes[0]
 	long.Description, long.Object = strings.Repeat("é", 1<<20), "x\nBcc: all"
-	if m := newAlertMessage([]alarm.Change{long}, status.AlertDuty{Self: 1}); len(m.Description) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
+	if m := newMessage([]alarm.Change{long}, Duty{Self: "dnode 1"}); len(m.Description) != maxAlertTextBytes || strings.Contains(m.Subject, "\n") {
 		t.Errorf("a text of %d bytes about %q", len(m.Description), m.Subject)
 	}
 	for _, want := range []string{"0|" + evil + "|wait|{", `"code":"ASYNC"`, "raised: ASYNC database a, ", "and 5 more (warning)\n\n" + evil + "\nAction: wait\n", "Sent by dnode 1."} {
@@ -174,7 +199,7 @@ func TestAlertTextIsNotInterpreted(t *testing.T) {
 // running has succeeded.
 func TestAlertCommandHangs(t *testing.T) {
 	command, received := writeAlertScript(t, `echo $$ >"$out"; sleep 600 & sleep 600`)
-	_, err := command.exec(t.Context(), alertMessage{}, 300*time.Millisecond)
+	_, err := command.exec(t.Context(), message{}, 300*time.Millisecond)
 	if err == nil || !strings.Contains(err.Error(), "timed out after") {
 		t.Errorf("got %v", err)
 	}
@@ -184,7 +209,7 @@ func TestAlertCommandHangs(t *testing.T) {
 		}
 	}
 	command, _ = writeAlertScript(t, `sleep 3 &`)
-	if output, err := command.exec(t.Context(), alertMessage{}, 20*time.Second); err != nil {
+	if output, err := command.exec(t.Context(), message{}, 20*time.Second); err != nil {
 		t.Errorf("command that leaves a child running: %v, %s", err, output)
 	}
 }
@@ -202,48 +227,92 @@ func processGroupAlive(group string) bool {
 	return false
 }
 
-// TestAlertExamples runs the example scripts in the manual, with fake sendmail and curl programs
-// that record their input.
-func TestAlertExamples(t *testing.T) {
-	blocks := strings.Split(docs.Read(t, "guides/alerts.md"), "```sh\n")[1:]
-	if len(blocks) != 3 {
-		t.Fatalf("%d examples, want 3", len(blocks))
-	}
-	tools, received := writeAlertScript(t, `{ printf '%s\n' "$@"; cat; } >"$out"`)
-	bin := filepath.Dir(string(tools))
-	for _, name := range []string{"sendmail", "curl"} {
-		if err := os.Symlink(string(tools), filepath.Join(bin, name)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
-	full := alarm.Alarm{Finding: alarm.Finding{Code: alarm.DiskFull, Object: "dnode 1", Description: "no room", Action: "free some"}, Level: alarm.Critical}
-	for i, want := range []string{"Subject: raised: DISK_FULL dnode 1 (critical)\n\nraised", `"action":"free some"`, "text=raised: DISK_FULL dnode 1"} {
-		text, _, _ := strings.Cut(blocks[i], "```")
-		example := filepath.Join(bin, "example")
-		if err := os.WriteFile(example, []byte(text), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		output, err := alertCommand(example).run(t.Context(), []alarm.Change{{Alarm: full, Raised: true}}, status.AlertDuty{Self: 1})
-		if err != nil || !strings.Contains(received(), want) {
-			t.Errorf("example %d: %v %s, and %q is not in\n%s", i+1, err, output, want, received())
-		}
-	}
-}
-
 // The previous leader's state is adopted even if its last response and its crash both fall between
 // two checks.
 func TestNotifierAdoptsPreviousLeaderState(t *testing.T) {
-	duty := status.AlertDuty{Master: 2, Self: 2, Notified: []alarm.Notified{{Code: alarm.DefaultPassword}}, NotifiedAt: time.Now()}
-	next := &Notifier{alarms: func() []alarm.Alarm { return nil }, duty: func() status.AlertDuty { return duty }}
-	if next.sendPending(t.Context()); len(next.Notified()) != 1 {
-		t.Errorf("Notified() = %v, want %v", next.Notified(), duty.Notified)
+	duty := Duty{Leader: "dnode 2", Self: "dnode 2", Notified: []alarm.Notified{{Code: alarm.DefaultPassword}}, NotifiedAt: time.Now()}
+	next := &courier{n: &Notifier{Alarms: func() []alarm.Alarm { return nil }, Duty: func() Duty { return duty }}}
+	next.sendPending(t.Context())
+	if got := *next.notified.Load(); len(got) != 1 {
+		t.Errorf("notified = %v, want %v", got, duty.Notified)
 	}
+}
+
+const printAlert = `echo "$ALERT_STATE $ALERT_CODE $ALERT_OBJECT" >>"$out"`
+
+// A failed delivery outlasts its alarm and a restart. It ends only when a message is delivered.
+func TestFailureLastsUntilDelivery(t *testing.T) {
+	command, received := writeAlertScript(t, `[ -e "$0.fixed" ] && `+printAlert)
+	synctest.Test(t, func(t *testing.T) {
+		p, dir := &notifierPair{}, t.TempDir()
+		expect := func(when string, fails bool) {
+			time.Sleep(2 * probeInterval)
+			if hasAlarm(p.active(), "dnode 1", alarm.AlertFails) != fails {
+				t.Errorf("%s: alarms %v", when, p.active())
+			}
+		}
+		stop := p.start(t, 1, dir, command)
+		p.set(1, alarm.DefaultPassword)
+		expect("with an alarm", true)
+		p.set(1)
+		expect("after the alarm", true)
+		stop()
+		stop = p.start(t, 1, dir, command)
+		expect("after a restart", true)
+		if err := os.WriteFile(string(command)+".fixed", nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		expect("after the repair", false)
+		stop()
+		p.start(t, 1, dir, command)
+		expect("after another restart", false)
+		if received() != "test TEST dnode 1" {
+			t.Errorf("received %q", received())
+		}
+	})
+}
+
+// Whichever host leads, the other one reports a broken path, and the cluster's alerts still arrive.
+func TestOtherHostReportsFailure(t *testing.T) {
+	for leader := id.Host(1); leader <= 2; leader++ {
+		command, received := writeAlertScript(t, printAlert)
+		synctest.Test(t, func(t *testing.T) {
+			p := &notifierPair{}
+			p.start(t, 1, t.TempDir(), "/missing")
+			p.start(t, 2, t.TempDir(), command)
+			p.set(leader, alarm.DiskFull)
+			time.Sleep(time.Minute)
+			want := "raised ALERT_FAILS dnode 1\nraised DISK_FULL dnode 1"
+			if received() != want {
+				t.Errorf("leader %d: received %q", leader, received())
+			}
+			p.set(2, alarm.DiskFull, alarm.HostOffline)
+			time.Sleep(time.Minute)
+			if received() != want+"\nraised HOST_OFFLINE dnode 1" {
+				t.Errorf("leader %d, after dnode 1 has died: received %q", leader, received())
+			}
+		})
+	}
+}
+
+func TestFailingTargetDoesNotAffectAnother(t *testing.T) {
+	command, received := writeAlertScript(t, printAlert)
+	synctest.Test(t, func(t *testing.T) {
+		p := &notifierPair{}
+		p.start(t, 1, t.TempDir(), "/missing", command)
+		p.set(1, alarm.DiskFull)
+		time.Sleep(time.Minute)
+		p.set(1)
+		time.Sleep(time.Minute)
+		if received() != "raised ALERT_FAILS dnode 1\nraised DISK_FULL dnode 1\ncleared DISK_FULL dnode 1" {
+			t.Errorf("received %q", received())
+		}
+	})
 }
 
 func TestAlertNamesTheCluster(t *testing.T) {
 	const name = `Köln $(id) "1"`
-	m := newAlertMessage([]alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.DiskFull}}, Raised: true}}, status.AlertDuty{Self: 1, ClusterName: name})
+	m := newMessage([]alarm.Change{{Alarm: alarm.Alarm{Finding: alarm.Finding{Code: alarm.DiskFull}}, Raised: true}}, Duty{Self: "dnode 1", ClusterName: name})
 	if !strings.HasPrefix(m.Subject, "["+name+"] raised: DISK_FULL") || !slices.Contains(m.environment(), "ALERT_CLUSTER="+name) {
 		t.Errorf("the alert lacks the name: %+v", m)
 	}

@@ -1,0 +1,164 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	netmail "net/mail"
+	"net/url"
+	"strings"
+
+	"github.com/wneessen/go-mail"
+	"github.com/wneessen/go-mail/smtp"
+)
+
+// A mailbox holds the parts of an smtp:// or smtps:// URL. It has one recipient, because a rejected
+// recipient would fail the mail for all others.
+type mailbox struct {
+	server      string // host:port
+	from, to    string
+	implicitTLS bool // TLS from the first byte, instead of STARTTLS
+	plaintext   bool
+}
+
+func parseMailbox(u *url.URL) (mailbox, error) {
+	options, err := url.ParseQuery(strings.ReplaceAll(u.RawQuery, "+", "%2B")) // as in ops+plant@example.com
+	if err != nil || len(u.Path) > 1 {
+		return mailbox{}, errors.New("malformed mail URL: expected smtp://USER@HOST?to=ADDRESS")
+	}
+	box := mailbox{to: options.Get("to"), implicitTLS: u.Scheme == "smtps", plaintext: options.Get("tls") == "off"}
+	if len(options["to"]) != 1 || !isAddress(box.to) {
+		return mailbox{}, errors.New("a mail URL needs one recipient, such as ?to=ops@example.com; add a target for each recipient")
+	}
+	for name := range options {
+		isAddressOption := name == "to" || name == "from"
+		isTLSOff := name == "tls" && box.plaintext
+		if !isAddressOption && !isTLSOff {
+			return mailbox{}, errors.New("a mail URL takes only the options to=ADDRESS, from=ADDRESS and tls=off")
+		}
+	}
+	defaultSender := box.to
+	if isAddress(u.User.Username()) {
+		defaultSender = u.User.Username()
+	}
+	box.from = cmp.Or(options.Get("from"), defaultSender)
+	if !isAddress(box.from) {
+		return mailbox{}, errors.New("the option from needs an address, such as tnode@example.com")
+	}
+	defaultPort := "587"
+	switch {
+	case box.plaintext && u.User != nil:
+		return mailbox{}, errors.New("tls=off would expose the password: remove either that option or the login")
+	case box.implicitTLS:
+		defaultPort = "465"
+	case box.plaintext:
+		defaultPort = "25"
+	}
+	box.server = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), defaultPort))
+	return box, nil
+}
+
+// isAddress reports whether s is one mail address without a display name.
+func isAddress(s string) bool {
+	a, err := netmail.ParseAddress(s)
+	return err == nil && a.Address == s
+}
+
+// LacksPassword reports whether t is a mail target with a user but no password.
+func (t Target) LacksPassword() bool {
+	login := t.parsed().User
+	_, hasPassword := login.Password()
+	return t.isMail() && login != nil && !hasPassword
+}
+
+// WithPassword returns t with the password of its login set.
+func (t Target) WithPassword(password string) Target {
+	u := t.parsed()
+	u.User = url.UserPassword(u.User.Username(), password)
+	t.URL = u.String()
+	return t
+}
+
+func (t Target) sendMail(ctx context.Context, m message) error {
+	return t.withMailSession(ctx, func(box mailbox, client *mail.Client, session *smtp.Client) error {
+		msg := mail.NewMsg()
+		if err := errors.Join(msg.From(box.from), msg.To(box.to)); err != nil {
+			return err
+		}
+		msg.Subject(m.Subject)
+		msg.SetGenHeader("Auto-Submitted", "auto-generated") // suppresses out-of-office replies (RFC 3834)
+		msg.SetBodyString(mail.TypeTextPlain, m.String())
+		return client.SendWithSMTPClient(session, msg)
+	})
+}
+
+// probeMail performs all steps of a delivery before DATA.
+func (t Target) probeMail(ctx context.Context) error {
+	return t.withMailSession(ctx, func(box mailbox, _ *mail.Client, session *smtp.Client) error {
+		if err := session.Mail("<" + box.from + ">"); err != nil {
+			return fmt.Errorf("sender rejected: %w", err)
+		}
+		if err := session.Rcpt("<" + box.to + ">"); err != nil {
+			return fmt.Errorf("recipient rejected: %w", err)
+		}
+		return nil
+	})
+}
+
+// withMailSession connects to the mail server, logs in, and calls use.
+func (t Target) withMailSession(ctx context.Context, use func(mailbox, *mail.Client, *smtp.Client) error) error {
+	u := t.parsed()
+	box, err := parseMailbox(u)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, networkTimeout)
+	defer cancel()
+	// The library neither closes its connection after a failed login nor watches ctx, so it gets ours.
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", box.server)
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { conn.Close() })
+	client, err := mail.NewClient(u.Hostname(), t.mailOptions(box, conn)...)
+	if err != nil {
+		return err
+	}
+	session, err := client.DialToSMTPClientWithContext(ctx)
+	if err == nil {
+		defer session.Quit() //nolint:errcheck // the server has already accepted or rejected the mail
+		err = use(box, client, session)
+	}
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("%s did not respond in time; note that port 465 needs smtps://", box.server)
+	}
+	return err
+}
+
+// mailOptions configures a client that uses conn.
+func (t Target) mailOptions(box mailbox, conn net.Conn) []mail.Option {
+	u, config := t.parsed(), t.tlsConfig()
+	config.ServerName = u.Hostname()
+	startTLS := mail.TLSMandatory
+	if box.implicitTLS || box.plaintext {
+		startTLS = mail.NoTLS
+	}
+	if box.implicitTLS {
+		conn = tls.Client(conn, config)
+	}
+	options := []mail.Option{
+		mail.WithDialContextFunc(func(context.Context, string, string) (net.Conn, error) { return conn, nil }),
+		mail.WithTLSPolicy(startTLS), mail.WithTLSConfig(config), mail.WithoutRset(),
+		mail.WithTimeout(2 * networkTimeout), // the context must end first
+	}
+	if u.User == nil {
+		return options
+	}
+	password, _ := u.User.Password()
+	// Servers often offer challenge-response mechanisms that their password store cannot serve.
+	mechanisms := mail.WithOpportunisticSMTPAuth(mail.SMTPAuthPlain, mail.SMTPAuthLogin)
+	return append(options, mechanisms, mail.WithUsername(u.User.Username()), mail.WithPassword(password))
+}

@@ -1,0 +1,89 @@
+package notify
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
+)
+
+const (
+	// maxAlertObjects is the maximum number of objects that one message lists.
+	maxAlertObjects = 20
+	// maxAlertTextBytes is the maximum length of each text in bytes; the environment's size is limited.
+	maxAlertTextBytes = 4 << 10
+)
+
+// message is one alert. Scripts and webhooks depend on its JSON names.
+type message struct {
+	State       string    `json:"state"` // raised, cleared or test
+	Code        string    `json:"code"`
+	Object      string    `json:"object"`
+	Level       string    `json:"level"`
+	Since       time.Time `json:"since"`
+	Description string    `json:"description"`
+	Action      string    `json:"action"`
+	From        string    `json:"from"`    // the sending host
+	Cluster     string    `json:"cluster"` // the cluster's name, or empty
+	Subject     string    `json:"subject"`
+}
+
+func newMessage(changes []alarm.Change, from Duty) message {
+	c := changes[0]
+	m := message{
+		State: "cleared", Code: string(c.Code), Object: Sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
+		Description: "the alarm has cleared", Action: "nothing", From: from.Self, Cluster: Sanitize(from.ClusterName),
+	}
+	if c.Raised {
+		m.State, m.Description, m.Action = "raised", Sanitize(c.Description), Sanitize(c.Action)
+	}
+	return m.withSubject(fmt.Sprintf("%s %s (%s)", m.Code, Sanitize(joinNames(changes, alarm.Change.Headline)), m.Level))
+}
+
+// testMessage returns a message that concerns no alarm.
+func testMessage(from Duty, description, action string) message {
+	m := message{
+		State: "test", Code: "TEST", Object: from.Self, Level: alarm.Warning.String(), Since: time.Now().UTC().Truncate(time.Second),
+		Description: description, Action: action, From: from.Self, Cluster: Sanitize(from.ClusterName),
+	}
+	return m.withSubject("alerts from " + from.Self)
+}
+
+func (m message) withSubject(topic string) message {
+	m.Subject = m.State + ": " + topic
+	if m.Cluster != "" {
+		m.Subject = fmt.Sprintf("[%s] %s", m.Cluster, m.Subject)
+	}
+	return m
+}
+
+// Sanitize returns s as one printable line of at most maxAlertTextBytes bytes. This prevents mail header
+// injection, since some names come from other machines.
+func Sanitize(s string) string {
+	s = printable.Replace(s, ' ')
+	return strings.ToValidUTF8(s[:min(len(s), maxAlertTextBytes)], "")
+}
+
+// joinObjects returns a comma-separated list of the objects that the changes affect.
+func joinObjects(changes []alarm.Change) string {
+	return joinNames(changes, func(c alarm.Change) string { return c.Object })
+}
+
+func joinNames(changes []alarm.Change, name func(alarm.Change) string) string {
+	var names []string
+	for i, c := range changes {
+		if i == maxAlertObjects {
+			names = append(names, fmt.Sprintf("and %d more", len(changes)-i))
+			break
+		}
+		names = append(names, name(c))
+	}
+	return strings.Join(names, ", ")
+}
+
+// String returns the message as readable text.
+func (m message) String() string {
+	return fmt.Sprintf("%s\n\n%s\nAction: %s\n\nSince %s. Sent by %s.\n", m.Subject, m.Description, m.Action, m.Since.Format(time.RFC3339), m.From)
+}

@@ -1,0 +1,187 @@
+package notify
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+)
+
+// pollInterval is how often the targets and the alarms are read.
+const pollInterval = time.Second
+
+// TestTimeout limits Notifier.Test. It is below the default timeout of a client.
+const TestTimeout = 25 * time.Second
+
+// A Duty determines which alerts this machine sends. Machines are named as in the objects of alarms.
+type Duty struct {
+	Self        string
+	Leader      string // empty if none is known; an arbitrator names itself
+	ClusterName string // may be empty
+	// Notified lists the notified alarms in the last response from another leader. It may be nil.
+	Notified   []alarm.Notified
+	NotifiedAt time.Time // time of that response
+}
+
+// A Notifier sends the alerts of one machine. Set the exported fields before calling any method.
+// The functions in them are called concurrently. The methods are safe for concurrent use.
+//
+// The leader passes its list of notified alarms to the other hosts, so the next leader sends only new
+// changes. Delivery is at least once: if a leader dies just after sending an alert, it is repeated.
+type Notifier struct {
+	Program      string                   // "tnode" or "tarbitrator", for remedies
+	Dir          string                   // the data directory
+	Targets      func() ([]Target, error) // any targets are used even if there is an error
+	Alarms       func() []alarm.Alarm     // returns the active alarms
+	Duty         func() Duty
+	Serving      func() bool   // reports whether heartbeat URLs should be called
+	ElectionTime time.Duration // the longest expected duration of an election
+	Log          *slog.Logger
+
+	state atomic.Pointer[roster] // written by Run
+}
+
+// A roster is the immutable outcome of one call of Notifier.Targets.
+type roster struct {
+	couriers []*courier
+	err      error
+}
+
+func (n *Notifier) roster() roster {
+	if r := n.state.Load(); r != nil {
+		return *r
+	}
+	return roster{}
+}
+
+// find returns the courier of t, or nil.
+func (r roster) find(t Target) *courier {
+	for _, c := range r.couriers {
+		if c.target == t {
+			return c
+		}
+	}
+	return nil
+}
+
+// Run keeps one courier running for each target until ctx ends. It returns nil.
+func (n *Notifier) Run(ctx context.Context) error {
+	for range loop.NowAndEvery(ctx, pollInterval) {
+		n.reconcile(ctx)
+	}
+	for _, c := range n.roster().couriers {
+		c.stop()
+	}
+	return nil
+}
+
+func (n *Notifier) reconcile(ctx context.Context) {
+	targets, err := n.Targets()
+	previous, next := n.roster(), roster{err: err}
+	for _, c := range previous.couriers {
+		if !slices.Contains(targets, c.target) {
+			c.stop()
+			c.saveMarker(false)
+		}
+	}
+	for _, t := range targets {
+		c := previous.find(t)
+		if c == nil {
+			c = newCourier(n, t)
+			c.stop = loop.Go(ctx, c.run)
+		}
+		next.couriers = append(next.couriers, c)
+	}
+	n.state.Store(&next)
+}
+
+// Notified returns the alarms that all targets have been notified of, for the next leader. It returns
+// nil if this machine has no such record.
+func (n *Notifier) Notified() (common []alarm.Notified) {
+	for _, c := range n.roster().couriers {
+		notified := c.notified.Load()
+		if notified == nil {
+			continue
+		}
+		if common == nil {
+			common = slices.Clone(*notified)
+			continue
+		}
+		common = slices.DeleteFunc(common, func(a alarm.Notified) bool {
+			return !slices.ContainsFunc(*notified, func(b alarm.Notified) bool { return a.Code == b.Code && a.Object == b.Object })
+		})
+	}
+	return common
+}
+
+// Findings returns an AlertFails finding for the named machine if one of its targets fails.
+func (n *Notifier) Findings(machine string) []alarm.Finding {
+	reasons := n.failures(nil)
+	if len(reasons) == 0 {
+		return nil
+	}
+	return []alarm.Finding{{
+		Code: alarm.AlertFails, Object: machine, Description: "it cannot send alerts: " + strings.Join(reasons, "; "),
+		Action: "correct the cause, and run " + n.Program + " alerts test; to change a password, add the target again",
+	}}
+}
+
+// failures describes the failures of all couriers but except.
+func (n *Notifier) failures(except *courier) (reasons []string) {
+	r := n.roster()
+	if r.err != nil {
+		reasons = append(reasons, r.err.Error())
+	}
+	for _, c := range r.couriers {
+		if err := c.failure(); err != nil && c != except {
+			reasons = append(reasons, c.target.Name()+": "+err.Error())
+		}
+	}
+	return reasons
+}
+
+// A Result is the outcome of a test message from one machine to one target.
+type Result struct {
+	From    string `json:"from"`
+	Target  string `json:"target,omitempty"`  // its Name; empty if the machine did not run the test
+	Error   string `json:"error,omitempty"`   // empty if the message was delivered
+	Offline bool   `json:"offline,omitempty"` // the machine was not reachable
+}
+
+// Failed reports whether the message was not delivered.
+func (r Result) Failed() bool { return r.Error != "" }
+
+// Test sends a test message to each of the targets or, if there are none, to the configured ones.
+// For a configured target, the outcome counts like that of an alert.
+func (n *Notifier) Test(ctx context.Context, targets []Target) (_ []Result, err error) {
+	if len(targets) == 0 {
+		if targets, err = n.Targets(); err != nil {
+			return nil, err
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, TestTimeout)
+	defer cancel()
+	m := testMessage(n.Duty(), "this is a test of the alerts", "nothing")
+	results := make([]Result, len(targets))
+	var sends sync.WaitGroup
+	for i, t := range targets {
+		sends.Go(func() {
+			results[i] = Result{From: m.From, Target: t.Name()}
+			output, err := t.send(limited, m)
+			if err != nil {
+				results[i].Error = strings.TrimSpace(err.Error() + " " + Sanitize(output))
+			}
+			if c := n.roster().find(t); c != nil && ctx.Err() == nil {
+				c.recordDelivery(output, err)
+			}
+		})
+	}
+	sends.Wait()
+	return results, nil
+}

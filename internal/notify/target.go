@@ -1,0 +1,174 @@
+package notify
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// networkTimeout limits one exchange with a mail server or a web server.
+const networkTimeout = 20 * time.Second
+
+// maxTargetsBytes limits the result of EncodeTargets in a request.
+const maxTargetsBytes = 64 << 10
+
+// A Target is a destination of alerts. Its JSON form is stored; see docs/internals/format/alerts.md.
+type Target struct {
+	URL       string `json:"url"`
+	CA        string `json:"ca,omitempty"`        // PEM certificates that replace the system's CAs
+	Heartbeat bool   `json:"heartbeat,omitempty"` // the URL gets regular calls instead of alerts
+	// Command is the path of a program, which replaces all other fields. It is never decoded, so that
+	// no request can run a program.
+	Command string `json:"-"`
+}
+
+// DecodeTargets decodes the result of EncodeTargets. Its error does not quote the text.
+func DecodeTargets(text string) (targets []Target, _ error) {
+	if text != "" && json.Unmarshal([]byte(text), &targets) != nil {
+		return nil, errors.New("the list of alert targets is malformed, or exceeds 64 KiB with its certificates")
+	}
+	return targets, nil
+}
+
+// ReadTargets is like DecodeTargets for the body of a request.
+func ReadTargets(body io.Reader) ([]Target, error) {
+	text, err := io.ReadAll(io.LimitReader(body, maxTargetsBytes))
+	if err != nil {
+		return nil, fmt.Errorf("read the alert targets: %w", err)
+	}
+	return DecodeTargets(string(text))
+}
+
+// EncodeTargets returns targets as JSON, including their secrets. An empty list gives "".
+func EncodeTargets(targets []Target) string {
+	if len(targets) == 0 {
+		return ""
+	}
+	text, _ := json.Marshal(targets) // cannot fail for strings
+	return string(text)
+}
+
+// parsed returns the URL, which is empty if it is malformed.
+func (t Target) parsed() *url.URL {
+	u, err := url.Parse(t.URL)
+	if err != nil {
+		return &url.URL{}
+	}
+	return u
+}
+
+func (t Target) isMail() bool {
+	scheme := t.parsed().Scheme
+	return scheme == "smtp" || scheme == "smtps"
+}
+
+// Check validates the URL without contacting it.
+func (t Target) Check() error {
+	switch u := t.parsed(); {
+	case u.Hostname() == "", u.Fragment != "":
+		return errors.New("malformed URL: expected smtp://USER@HOST?to=ADDRESS or https://HOST/PATH; omit a mail password with special characters, and enter it at the prompt")
+	case u.Scheme == "http", u.Scheme == "https":
+		return nil
+	case t.Heartbeat:
+		return errors.New("a heartbeat URL must start with https:// or http://")
+	case t.isMail():
+		_, err := parseMailbox(u)
+		return err
+	}
+	return errors.New("the URL must start with smtp://, smtps://, https:// or http://")
+}
+
+// Name returns a short identifier such as "mail-3fa2c1". It does not depend on the login or the CA.
+func (t Target) Name() string {
+	u := t.parsed()
+	kind, identity := "webhook", u.Host+u.RequestURI()
+	switch {
+	case t.Command != "":
+		return "alertCommand"
+	case t.Heartbeat:
+		kind = "heartbeat"
+	case t.isMail():
+		kind, identity = "mail", t.String()
+	}
+	hash := sha256.Sum256([]byte(identity))
+	return fmt.Sprintf("%s-%x", kind, hash[:3])
+}
+
+// String describes the target without its secrets.
+func (t Target) String() string {
+	u := t.parsed()
+	switch {
+	case t.Command != "":
+		return t.Command
+	case t.isMail():
+		box, _ := parseMailbox(u) // sending reports the error
+		return box.to + " via " + u.Host
+	}
+	return u.Scheme + "://" + u.Host + "/***"
+}
+
+// send delivers m, or calls a heartbeat URL. output is that of a command.
+func (t Target) send(ctx context.Context, m message) (output string, err error) {
+	switch {
+	case t.Command != "":
+		return alertCommand(t.Command).exec(ctx, m, alertTimeout)
+	case t.isMail():
+		err = t.sendMail(ctx, m)
+	case t.Heartbeat:
+		err = t.callHeartbeat(ctx)
+	default:
+		err = t.postWebhook(ctx, m)
+	}
+	return "", t.explain(err)
+}
+
+// probe checks as much of the path to the target as is possible without delivering a message.
+func (t Target) probe(ctx context.Context) error {
+	switch {
+	case t.Command != "":
+		if err := unix.Access(t.Command, unix.X_OK); err != nil {
+			return fmt.Errorf("%s cannot be run: %w", t.Command, err)
+		}
+		return nil
+	case t.isMail():
+		return t.explain(t.probeMail(ctx))
+	}
+	return t.explain(t.probeWebServer(ctx))
+}
+
+// explain prepares a network error for display. It removes the secrets, which a server may have echoed.
+func (t Target) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	u, text := t.parsed(), err.Error()
+	if password, _ := u.User.Password(); password != "" {
+		text = strings.ReplaceAll(text, password, "***")
+	}
+	if path := u.RequestURI(); path != "/" {
+		text = strings.ReplaceAll(text, path, "/***")
+	}
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		text += "; install the package ca-certificates, or add the target with --server-ca FILE"
+	}
+	return errors.New(Sanitize(text))
+}
+
+func (t Target) tlsConfig() *tls.Config {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if t.CA != "" {
+		config.RootCAs = x509.NewCertPool()
+		config.RootCAs.AppendCertsFromPEM([]byte(t.CA))
+	}
+	return config
+}

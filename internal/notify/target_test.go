@@ -1,0 +1,137 @@
+package notify
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/mailserver"
+)
+
+// A probe finds the same faults as a delivery, but sends no mail.
+func TestMail(t *testing.T) {
+	for _, c := range []struct{ name, mode, url, wantErr string }{
+		{"STARTTLS", "starttls", "smtp://me@example.com@%s?to=ops+a@example.com", ""},
+		{"TLS", "tls", "smtps://me@%s?to=ops@example.com&from=me@example.com", ""},
+		{"relay", "plain", "smtp://%s?to=ops@example.com&tls=off", ""},
+		{"downgrade", "plain", "smtp://me@%s?to=ops@example.com", "STARTTLS"},
+		{"untrusted", "starttls", "smtp://me@%s?to=ops@example.com", "--server-ca"},
+		{"password", "starttls", "smtp://me:hunter2@%s?to=ops@example.com", "wrong password ***"},
+		{"no login", "starttls", "smtp://%s?to=ops@example.com", "authenticate"},
+		{"recipient", "starttls", "smtp://me@%s?to=ops@example.org", "no mailbox"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			server := mailserver.Start(t, c.mode)
+			target := Target{URL: fmt.Sprintf(c.url, server.Addr)}
+			if c.name != "untrusted" {
+				target.CA = server.CA
+			}
+			if target.LacksPassword() {
+				target = target.WithPassword(mailserver.Password)
+			}
+			_, sendErr := target.send(t.Context(), testMessage(Duty{Self: "dnode 1"}, "", ""))
+			for _, err := range []error{sendErr, target.probe(t.Context())} {
+				if (err == nil) != (c.wantErr == "") || !strings.Contains(fmt.Sprint(err), c.wantErr) {
+					t.Errorf("got %v, want %q", err, c.wantErr)
+				}
+			}
+			if n := server.Count(""); sendErr == nil && n != 1 {
+				t.Errorf("%d messages, want 1", n)
+			}
+		})
+	}
+}
+
+func TestSilentServerDoesNotOutlastContext(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for _, scheme := range []string{"smtp", "smtps", "https"} {
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		began := time.Now()
+		err := Target{URL: scheme + "://" + l.Addr().String() + "?to=a@example.com"}.probe(ctx)
+		cancel()
+		if err == nil || time.Since(began) >= networkTimeout {
+			t.Errorf("%s: %v after %v", scheme, err, time.Since(began))
+		}
+	}
+}
+
+func TestWebhook(t *testing.T) {
+	bodies := make(chan []byte, 2)
+	mux := http.NewServeMux()
+	mux.HandleFunc("/secret", func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		bodies <- body
+	})
+	mux.Handle("/secret/moved", http.RedirectHandler("/secret", http.StatusFound))
+	server := httptest.NewServer(mux)
+	defer server.Close()
+	target, m := Target{URL: server.URL + "/secret"}, testMessage(Duty{Self: "dnode 1"}, "<!channel>", "")
+	if err := target.probe(t.Context()); err != nil || len(bodies) > 0 {
+		t.Fatalf("probe: %v, %d calls of the webhook", err, len(bodies))
+	}
+	if _, err := target.send(t.Context(), m); err != nil {
+		t.Fatal(err)
+	}
+	var got struct{ Text, From string }
+	if err := json.Unmarshal(<-bodies, &got); err != nil || got.From != "dnode 1" || !strings.Contains(got.Text, "&lt;!channel&gt;") {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	for _, url := range []string{target.URL + "/moved", target.URL + "/revoked", "http://secret@127.0.0.1:1/secret?secret"} {
+		bad := Target{URL: url}
+		if _, err := bad.send(t.Context(), m); err == nil || strings.Contains(fmt.Sprint(bad, err), "secret") {
+			t.Errorf("%v: %v", bad, err)
+		}
+	}
+}
+
+func TestHeartbeatOnlyWhileServing(t *testing.T) {
+	var calls atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { calls.Add(1) }))
+	defer server.Close()
+	n := &Notifier{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
+	c := newCourier(n, Target{URL: server.URL, Heartbeat: true})
+	for i, want := range []int32{0, 1, 1} { // not serving, serving, and not yet due
+		n.Serving = func() bool { return i > 0 }
+		if c.beat(t.Context()); calls.Load() != want {
+			t.Errorf("step %d: %d calls, want %d", i, calls.Load(), want)
+		}
+	}
+}
+
+func TestCheckRejects(t *testing.T) {
+	for _, url := range []string{
+		"/bin/secret", "ftp://secret", "smtp://me:secret@host", "smtp://me:secret/x@host?to=a@b", "smtp://me:12/secret@host?to=a@b",
+		"smtp://me:secret@host?to=a@b&tls=off", "smtp://host?to=a@b,c@d", "smtp://host?to=a@b%0d%0aDATA", "smtp://host?to=a@b&password=secret",
+	} {
+		if err := (Target{URL: url}).Check(); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %v", url, err)
+		}
+	}
+}
+
+func FuzzDecodeTargets(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add(`[{"url":"smtp://a:b@c:25?to=d@e","Command":"/bin/sh"},{"url":"https://a/b","heartbeat":true}]`)
+	f.Fuzz(func(t *testing.T, text string) {
+		targets, _ := DecodeTargets(text)
+		for _, target := range targets {
+			if target.Command != "" || strings.Contains(target.Name(), "/") {
+				t.Errorf("%q gives %#v", text, target)
+			}
+		}
+	})
+}
