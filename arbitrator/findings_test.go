@@ -53,6 +53,9 @@ func TestFindings(t *testing.T) {
 			s.Open, s.Clusters[0].Hosts[1].Stale = true, true
 		}, "UNVERIFIED_CLAIM dnode 2 of cluster 5"},
 		{"offline host", func(s *Status) { s.Clusters[0].Hosts[1].Connected = false }, "HOST_OFFLINE dnode 2 of cluster 5"},
+		{"all hosts are offline", func(s *Status) {
+			s.Clusters[0].Hosts[0].Connected, s.Clusters[0].Hosts[1].Connected = false, false
+		}, "CLUSTER_SILENT cluster 5, HOST_OFFLINE dnode 1 of cluster 5, HOST_OFFLINE dnode 2 of cluster 5"},
 		{"stale host", func(s *Status) {
 			s.Clusters[0].Hosts[1].Stale, s.Clusters[0].Hosts[1].Connected = true, false
 		}, "STALE_DIRECTORY dnode 2 of cluster 5"},

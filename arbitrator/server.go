@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -50,6 +51,8 @@ const maxPendingOps = 8192
 type Server struct {
 	// Storage is that of the data directory, and is reported to the hosts. Set it before Run.
 	Storage mounts.Storage
+	// AlertFindings, if set before Run, supplies Status.AlertFindings. It must not block.
+	AlertFindings func() []alarm.Finding
 
 	addr     string
 	enrolKey peer.Secret // enrolment key required of new clusters; zero: none

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/web"
 )
 
@@ -43,6 +44,8 @@ type Status struct {
 	Clusters   []ClusterStatus `json:"clusters"`
 	Sent       uint64          `json:"bytes_sent"`
 	Received   uint64          `json:"bytes_received"`
+
+	AlertFindings []alarm.Finding `json:"alert_findings,omitempty"` // failures to send alerts
 }
 
 // ClusterStatus is the status of one cluster that the arbitrator serves.
@@ -109,6 +112,9 @@ type HostStatus struct {
 // request. It is safe for concurrent use.
 func (s *Server) Status(ctx context.Context) (st Status, err error) {
 	err = s.inLoop(ctx, func() { st = s.status() })
+	if s.AlertFindings != nil {
+		st.AlertFindings = s.AlertFindings()
+	}
 	return st, err
 }
 
@@ -342,6 +348,7 @@ func (st Status) Findings() []alarm.Finding {
 		add(alarm.ArbitratorFull, "arbitrator", limit+"; existing votes are not affected",
 			"remove clusters that have left (tarbitrator forget), or move some clusters to another arbitrator (ALTER CLUSTER ARBITRATOR); if unknown clusters caused this, create an enrolment key (tarbitrator key) and, while all data hosts are up, stop the arbitrator, move the contents of its directory aside and start it with --enrol-key: it is enrolled again automatically")
 	}
+	out = append(out, st.AlertFindings...)
 	out = append(out, st.staleFindings()...)
 	for i := range st.Clusters {
 		out = append(out, st.Clusters[i].findings(st.Open)...)
@@ -387,12 +394,35 @@ func (st *Status) reachedLimit() string {
 	return ""
 }
 
+// silenceFindings reports a cluster whose hosts are all silent. Only the object and the title name the
+// cluster, so that an arbitrator that loses its own link sends one alert for the whole fleet.
+func (c *ClusterStatus) silenceFindings() []alarm.Finding {
+	var endPoints []string
+	for _, h := range c.Hosts {
+		if h.Connected || h.Refuses || h.Awaited {
+			return nil
+		}
+		endPoints = append(endPoints, h.EndPoint)
+	}
+	if len(endPoints) == 0 {
+		return nil
+	}
+	number := fmt.Sprint(uint64(c.Cluster))
+	return []alarm.Finding{{
+		Code: alarm.ClusterSilent, Object: "cluster " + number,
+		Title:       fmt.Sprintf("cluster %s (%s)", cmp.Or(c.Name, number), printable.List(endPoints, 2)),
+		Description: "none of its data hosts is connected to this arbitrator",
+		Action:      "check the power and the network of that site; if the cluster no longer exists, remove it with tarbitrator forget",
+	}}
+}
+
 // findings returns the problems of one cluster and its hosts. A stale arbitrator directory is
 // reported by staleFindings instead.
 func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	if c.Replicas == 0 {
 		return nil // the cluster has left, or this arbitrator is its spare
 	}
+	out = c.silenceFindings()
 	awaited := len(c.Hosts) > 0 && !slices.ContainsFunc(c.Hosts, func(h HostStatus) bool { return !h.Awaited })
 	if c.Tainted > 0 && !c.Stale && !awaited {
 		out = append(out, alarm.Finding{

@@ -62,11 +62,7 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 // host that shares its machine.
 func clusterFindings(ctx context.Context, st arbitrator.Status) (list []doctor.Finding) {
 	for _, f := range st.Findings() {
-		level := doctor.Warning
-		if f.Code.Level() == alarm.Critical {
-			level = doctor.Critical
-		}
-		list = append(list, doctor.Finding{Check: "clusters", Level: level, Description: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.Description), Action: f.Action})
+		list = append(list, alarmFinding(f))
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
@@ -78,4 +74,12 @@ func clusterFindings(ctx context.Context, st arbitrator.Status) (list []doctor.F
 		}
 	}
 	return list
+}
+
+func alarmFinding(f alarm.Finding) doctor.Finding {
+	level := doctor.Warning
+	if f.Code.Level() == alarm.Critical {
+		level = doctor.Critical
+	}
+	return doctor.Finding{Check: "clusters", Level: level, Description: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.Description), Action: f.Action}
 }

@@ -2,8 +2,8 @@
 // and log positions, never data.
 //
 // Without a subcommand it runs the server, whose voting rules are in package arbitrator. The status,
-// fleet and doctor subcommands inspect an arbitrator, forget removes a cluster from it, and key
-// generates an enrolment key.
+// fleet and doctor subcommands inspect an arbitrator, forget removes a cluster from it, alerts
+// configures its notifications, and key generates an enrolment key.
 package main
 
 import (
@@ -102,16 +102,11 @@ func app() *cli.App {
 			defer flush()
 			return serve(c.Context, conf, log)
 		},
-		Commands: []*cli.Command{{
-			Name:         "status",
-			Usage:        "show the status of a running arbitrator and its clusters",
-			Flags:        []cli.Flag{portFlag, httpFlag},
-			OnUsageError: usage,
-			Action: withTarget(func(c *cli.Context, conf config) error {
-				return status(c.Context, c.App.Writer, conf.http)
-			}),
-		}, fleetCommand(usage, portFlag, httpFlag), forgetCommand(usage, portFlag, httpFlag, dirFlag),
-			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage), cmdline.VersionCommand(usage)},
+		Commands: []*cli.Command{
+			statusCommand(usage, portFlag, httpFlag), fleetCommand(usage, portFlag, httpFlag),
+			alertsCommand(usage, portFlag, httpFlag, dirFlag), forgetCommand(usage, portFlag, httpFlag, dirFlag),
+			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage), cmdline.VersionCommand(usage),
+		},
 	}
 }
 

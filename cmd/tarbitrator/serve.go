@@ -82,17 +82,21 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	records := store.Records()
 	server := arbitrator.NewServer(store, records, l.Addr().String(), flags.enrolKey, log)
 	server.Storage = mounts.WarnIfVolatile(flags.dataDir, log)
+	watcher := newWatcher(server.Status, flags.dataDir, log)
+	server.AlertFindings = watcher.findings
 
 	ctx, stop := context.WithCancel(processCtx)
 	defer stop()
 	var wg sync.WaitGroup
 	if httpListener != nil {
-		handler := withForget(server, flags.dataDir, log)
+		admin := map[string]http.HandlerFunc{"DELETE /clusters/{id}": serveForget(server), "POST " + alertTestPath: watcher.serveTest}
+		handler := withAdmin(server.Handler(), admin, flags.dataDir, log)
 		if !flags.httpSet { // an explicit address may have any name, or be behind a proxy
 			handler = requireLoopbackHost(handler)
 		}
 		wg.Go(func() { serveHTTP(ctx, httpListener, handler, log) })
 	}
+	wg.Go(func() { watcher.run(ctx) })
 	wg.Go(func() { notifySystemd(ctx, processCtx, server, log) })
 	log.Info("arbitrator started", "addr", l.Addr().String(), "data_dir", flags.dataDir, "uuid", store.UUID().String(),
 		"records", len(records), "generation", store.Generation(), "version", version.Build())

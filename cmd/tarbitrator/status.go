@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
+	"github.com/tarbitrator/tarbitrator/cli/doctor"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -25,14 +26,35 @@ import (
 // A record, also counted as a replica, is the arbitrator's state for one Raft group. A retired record
 // was removed from its group. A tainted one may have lost state, and never votes again.
 
-// status prints the status of the arbitrator whose HTTP address is addr.
-func status(ctx context.Context, w io.Writer, addr string) error {
-	st, err := fetchStatus(ctx, addr)
-	if err != nil {
-		return err
+func statusCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
+	check := &cli.BoolFlag{Name: "check", Usage: "print one line, and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unreachable)", DisableDefaultText: true}
+	return &cli.Command{
+		Name: "status", Usage: "show the status of a running arbitrator and its clusters",
+		Flags: append(flags, check), OnUsageError: usage,
+		Action: withTarget(func(c *cli.Context, conf config) error {
+			st, err := fetchStatus(c.Context, conf.http)
+			if err != nil {
+				return err
+			}
+			if c.Bool("check") {
+				return printCheck(c.App.Writer, st)
+			}
+			_, err = io.WriteString(c.App.Writer, statusScreen(st, time.Now(), screen.PaintFor(c.App.Writer)))
+			return err
+		}),
 	}
-	_, err = io.WriteString(w, statusScreen(st, time.Now(), screen.PaintFor(w)))
-	return err
+}
+
+// printCheck prints the most urgent alarm like a monitoring plugin. The error carries the exit code.
+func printCheck(w io.Writer, st arbitrator.Status) error {
+	worst := doctor.Finding{Description: statusLine(st)}
+	for _, f := range st.Findings() {
+		if found := alarmFinding(f); found.Level > worst.Level && f.Code.Level() != alarm.Notice {
+			worst = found
+		}
+	}
+	fmt.Fprintf(w, "%s: %s\n", strings.ToUpper(worst.Level.String()), screen.Printable(worst.Description))
+	return cli.Exit("", int(worst.Level))
 }
 
 // fetchStatus requests the status of the arbitrator whose HTTP address is addr.

@@ -212,7 +212,7 @@ func TestArtifactHasExamples(t *testing.T) {
 
 func TestImageCertificates(t *testing.T) {
 	t.Parallel()
-	for _, image := range artifacts(t, "tnode-*-image-*.tar") {
+	for _, image := range artifacts(t, "*-image-*.tar") {
 		text := read(t, filepath.Join(unpack(t, image), "etc/ssl/certs/ca-certificates.crt"))
 		if n := bytes.Count(text, []byte("BEGIN CERTIFICATE")); n < 50 || !x509.NewCertPool().AppendCertsFromPEM(text) {
 			t.Errorf("%s has %d CA certificates, want at least 50 that can be parsed", image, n)

@@ -42,7 +42,6 @@ type spec struct {
 	args     []string
 	ports    map[string]struct{}
 	writable []string // directories that belong to user
-	usesTLS  bool     // it verifies the certificates of servers
 }
 
 var specs = map[string]spec{
@@ -54,7 +53,6 @@ var specs = map[string]spec{
 		args:     []string{"start"},
 		ports:    map[string]struct{}{"6030/tcp": {}, "6031/tcp": {}, "6031/udp": {}, "6041/tcp": {}},
 		writable: []string{"var/lib/tnode", "var/log/tnode"},
-		usesTLS:  true,
 	},
 }
 
@@ -140,9 +138,7 @@ func contents(binary string) (map[string]file, error) {
 		}
 		files[to] = f
 	}
-	if specs[program].usesTLS {
-		files["etc/ssl/certs/ca-certificates.crt"] = file{data: certificates(), mode: 0o644}
-	}
+	files["etc/ssl/certs/ca-certificates.crt"] = file{data: certificates(), mode: 0o644}
 	for _, dir := range specs[program].writable {
 		files[dir+"/"] = file{mode: 0o700, owner: user}
 	}
