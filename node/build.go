@@ -369,7 +369,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		}
 		return stored, err
 	}
-	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.engine.TableSchema, WriteLines: writeLines})
+	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.engine.TableSchema, DatabaseName: n.engine.DatabaseName, WriteLines: writeLines})
 	api.RegisterChecksums(n.server, auth, n.backups)
 	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })

@@ -112,9 +112,9 @@ func TestLocate(t *testing.T) {
 
 func TestSuggest(t *testing.T) {
 	known := []string{"v", "rpm", "voltages", "voltage", "Site", "_ts"}
-	for name, want := range map[string]string{"w": "", "rpn": "rpm", "rmp": "rpm", "voltgae": "voltage", "site": "Site", "flow": "", "ts": "_ts"} {
-		if got := Suggest(name, known); got != when(want != "", "; did you mean "+want+"?") {
-			t.Errorf("Suggest(%s) = %q, want %q", name, got, want)
+	for name, want := range map[string]string{"w": "", "rpn": "rpm", "rmp": "rpm", "voltgae": "voltage", "site": "`Site`", "flow": "", "ts": "_ts"} {
+		if got := SuggestName(name, known); got != when(want != "", "; did you mean "+want+"?") {
+			t.Errorf("SuggestName(%s) = %q, want %q", name, got, want)
 		}
 	}
 }

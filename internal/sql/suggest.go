@@ -13,6 +13,17 @@ import (
 // name, ignoring case. It returns the empty string if none is near. A name of three to five bytes
 // may have one typing error, and a longer name two.
 func Suggest(name string, known []string) string {
+	best := nearest(name, known)
+	return when(best != "", "; did you mean "+best+"?")
+}
+
+// SuggestName is like Suggest for an identifier. It adds backquotes if the suggestion needs them.
+func SuggestName(name string, known []string) string {
+	best := nearest(name, known)
+	return when(best != "", "; did you mean "+quoteOperand(best)+"?")
+}
+
+func nearest(name string, known []string) string {
 	folded := fold(name)
 	best, maxEdits := "", min(len(name)/3, 2)
 	for _, k := range known {
@@ -25,7 +36,7 @@ func Suggest(name string, known []string) string {
 			maxEdits--
 		}
 	}
-	return when(best != "", "; did you mean "+best+"?")
+	return best
 }
 
 // withinEdits reports whether at most n edits turn a into b. An edit inserts, deletes or replaces

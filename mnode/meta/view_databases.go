@@ -3,9 +3,11 @@ package meta
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file holds the queries of a View about databases: their shards (vgroups), their unfinished
@@ -30,6 +32,20 @@ func (v *View) Vgroups(database string) []Group {
 		}
 	}
 	return out
+}
+
+// DatabaseName returns the database that a client means by a name outside SQL, where it has no
+// backquotes: in a URL, a login or a flag. That is the name as it is written, unless only its lower-case
+// form is known. A dropped database counts as known, so that its clients do not reach another one.
+func (v *View) DatabaseName(name string) string {
+	known := func(name string) bool {
+		_, exists := v.Database(name)
+		return exists || name == sql.InformationSchema || slices.Contains(v.DroppedNames, name)
+	}
+	if lower := strings.ToLower(name); lower != name && !known(name) && known(lower) {
+		return lower
+	}
+	return name
 }
 
 // InTrash reports whether a group belongs to a database in the trash.

@@ -23,8 +23,6 @@ type Session struct {
 	Token    bool           // authenticated by a token, which does not prove knowledge of the password
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
 
-	ExactDatabase bool // Database keeps its case, as after USE `Name`
-
 	Permit *Permit // of the current statement; set by the query engine
 }
 

@@ -67,7 +67,7 @@ func (s *Senders) Serve(r *http.Request, limit int64, serve func(access.Session,
 func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(error) int, serve func(access.Session, []byte) error) error {
 	used := s.metadata.View()
 	session, err := s.login(r)
-	session.Database, session.ExactDatabase = database, true
+	session.Database = database
 	authenticated := err == nil
 	if authenticated {
 		err = s.serve(r, session, MaxBatchBytes, serve)

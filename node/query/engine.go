@@ -213,9 +213,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if err != nil {
 		return nil, err
 	}
-	if !s.ExactDatabase {
-		s.Database = lowerASCII(s.Database)
-	}
+	s.Database = e.DatabaseName(s.Database)
 	s.Zone = cmp.Or(s.Zone, e.config.Zone)
 	properties, view := sql.PropertiesOf(parsed), e.cluster.View()
 	if properties.TimeLimit == sql.SchemaWait {
@@ -265,16 +263,8 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	return result, nil
 }
 
-// lowerASCII lowercases the ASCII letters of a name from a URL path, as the parser does for identifiers.
-func lowerASCII(name string) string {
-	b := []byte(name)
-	for i, c := range b {
-		if 'A' <= c && c <= 'Z' {
-			b[i] = c | 0x20
-		}
-	}
-	return string(b)
-}
+// DatabaseName is meta.View.DatabaseName with this host's metadata.
+func (e *Engine) DatabaseName(name string) string { return e.cluster.View().DatabaseName(name) }
 
 // ddlExtraWait extends the timeout of statements for which the mnode leader itself waits, for
 // new vgroups or for a change in all vgroups. The client then gets the mnode's own error.

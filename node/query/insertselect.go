@@ -85,7 +85,7 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 	for _, name := range w.names {
 		i := slices.Index(all, name)
 		if i < 0 {
-			return nil, &sql.Error{Code: errcode.ColumnName, Text: "Invalid column name: " + name + sql.Suggest(name, all)}
+			return nil, &sql.Error{Code: errcode.ColumnName, Text: "Invalid column name: " + name + sql.SuggestName(name, all)}
 		}
 		w.columns = append(w.columns, schema.Columns[i])
 	}

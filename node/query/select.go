@@ -290,7 +290,7 @@ func (s *selection) suggestTable(err error, db meta.Database, name string) error
 		}
 	}
 	known = slices.DeleteFunc(known, func(other string) bool { return other == name || !u.MaySee(db.Name, other, "") })
-	return &sql.Error{Code: sql.Code(missing.Code), Text: missing.Text + sql.Suggest(name, known)}
+	return &sql.Error{Code: sql.Code(missing.Code), Text: missing.Text + sql.SuggestName(name, known)}
 }
 
 // causeOr returns the cause of ctx if it is done, and otherwise err. After cancellation,

@@ -34,9 +34,7 @@ type Task struct {
 // RunTask calls run with a new Task, which text describes. The user needs READ on the database or
 // on one of its super tables. The result has no rows, and holds the task's memory until it is closed.
 func (e *Engine) RunTask(ctx context.Context, s access.Session, text string, run func(context.Context, *Task) error) (*Result, error) {
-	if _, s.ExactDatabase = e.cluster.View().Database(s.Database); !s.ExactDatabase {
-		s.Database = lowerASCII(s.Database)
-	}
+	s.Database = e.DatabaseName(s.Database)
 	s.Zone = e.config.Zone
 	if err := sql.CheckDatabaseName(s.Database); err != nil {
 		return nil, err

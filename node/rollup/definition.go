@@ -53,7 +53,7 @@ func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location)
 		zone = local
 	}
 	d := &definition{CreateStream: q, source: q.Query.From.Table, precision: precision}
-	d.session = access.Session{User: q.Owner, Address: "stream " + q.Name, Database: q.Target.Database, ExactDatabase: true, Zone: zone}
+	d.session = access.Session{User: q.Owner, Address: "stream " + q.Name, Database: q.Target.Database, Zone: zone}
 	env := &expr.Env{Time: sql.TimeContext{Zone: zone}, Precision: precision}
 	if d.grid.Grid, err = exec.NewGrid(q.Query.Window, env, math.MinInt64); err != nil {
 		return nil, err

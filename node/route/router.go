@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -97,11 +98,22 @@ func (r *Router) Database(ctx context.Context, name string) (meta.Database, erro
 	case !ok && sql.HasWildcard(name):
 		return meta.Database{}, &meta.Error{Code: errcode.NoDatabase, Text: "Database not exist: " + name + ": " + sql.PatternRemedy}
 	case !ok:
-		return meta.Database{}, &meta.Error{Code: errcode.NoDatabase, Text: "Database not exist: " + name}
+		return meta.Database{}, &meta.Error{Code: errcode.NoDatabase, Text: "Database not exist: " + name + r.suggestCase(name)}
 	case len(db.Groups) == 0:
 		return meta.Database{}, &meta.Error{Code: errcode.Creating, Text: "Database in creating status: " + name}
 	}
 	return db, nil
+}
+
+// suggestCase suggests a database whose name differs only in case. It ignores other similar names,
+// which the account may not be allowed to see.
+func (r *Router) suggestCase(name string) string {
+	for _, db := range r.cluster.View().Databases {
+		if strings.EqualFold(db.Name, name) {
+			return sql.SuggestName(name, []string{db.Name})
+		}
+	}
+	return ""
 }
 
 // ShardOf returns the vgroup of a plain or child table. It hashes the case-folded name over

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -111,9 +110,6 @@ func IsRejection(err error) bool {
 func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes int, read func(*Batch) error) (stored int64, err error) {
 	start := time.Now()
 	defer func() { w.config.Observe(ctx, stored, time.Since(start), err) }()
-	if !s.ExactDatabase {
-		s.Database = strings.ToLower(s.Database)
-	}
 	b := &Batch{w: w, ctx: ctx, session: s, protocol: p, now: start, chunkBytes: min(minChunkBytes+8*bytes, maxChunkBytes)}
 	leave, err := w.admit(b)
 	if err != nil {
@@ -182,14 +178,14 @@ func (w *Writer) Databases(s access.Session) (names []string) {
 	return names
 }
 
-// DatabaseName returns the database that an InfluxDB client means by name. Case matters, except where
-// release 0.1.0 may have used the name in lower case.
-func (w *Writer) DatabaseName(name string) string {
-	view, lower := w.config.View(), strings.ToLower(name)
-	if db, ok := view.Database(lower); ok && !db.ExactNames {
-		if _, ok := view.Database(name); !ok {
-			return lower
-		}
+// DatabaseName is meta.View.DatabaseName with this host's metadata.
+func (w *Writer) DatabaseName(name string) string { return w.config.View().DatabaseName(name) }
+
+// InfluxDatabaseName is DatabaseName for an InfluxDB client. Such a client creates a missing database,
+// so it gets the lower-case name only where release 0.1.0 may have stored its data.
+func (w *Writer) InfluxDatabaseName(name string) string {
+	if db, ok := w.config.View().Database(w.DatabaseName(name)); ok && !db.ExactNames {
+		return db.Name
 	}
 	return name
 }
@@ -198,7 +194,7 @@ func (w *Writer) DatabaseName(name string) string {
 // has two hosts. Telegraf asks for this at each start, so it needs no CREATEDB right if the account
 // already has access to a database of that name.
 func (w *Writer) CreateDatabase(ctx context.Context, s access.Session, name string) error {
-	name = w.DatabaseName(name)
+	name = w.InfluxDatabaseName(name)
 	if err := sql.CheckDatabaseName(name); err != nil || slices.Contains(w.Databases(s), name) {
 		return err
 	}

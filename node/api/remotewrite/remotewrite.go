@@ -64,7 +64,7 @@ func statusOf(err error) int {
 }
 
 func (h *handler) write(r *http.Request) error {
-	database := strings.ToLower(strings.TrimPrefix(r.URL.Path, path))
+	database := h.writer.DatabaseName(strings.TrimPrefix(r.URL.Path, path))
 	return h.senders.ServeWrite(r, database, statusOf, func(s access.Session, body []byte) error {
 		// Version 2.0 uses other field numbers, so its requests would appear to be empty.
 		if strings.Contains(r.Header.Get("Content-Type"), "io.prometheus.write.") {

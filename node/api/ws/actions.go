@@ -82,7 +82,7 @@ func (c *conn) login(ctx context.Context, req *request) error {
 	if s.Zone, err = loadZone(req.Args.TZ); err != nil {
 		return err
 	}
-	s.Database, s.ExactDatabase = strings.ToLower(req.Args.DB), true
+	s.Database = c.backend.DatabaseName(req.Args.DB)
 	if err := c.checkDatabase(ctx, s); err != nil {
 		return err
 	}

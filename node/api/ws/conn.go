@@ -45,6 +45,8 @@ type Backend struct {
 	Run func(context.Context, access.Session, []byte) (*query.Result, error)
 	// Schema is like query.Engine.TableSchema.
 	Schema func(context.Context, access.Session, sql.TableName) (route.Schema, sql.Precision, error)
+	// DatabaseName is like query.Engine.DatabaseName.
+	DatabaseName func(name string) string
 	// WriteLines is like influx.WriteLines.
 	WriteLines func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error)
 }

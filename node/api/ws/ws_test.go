@@ -104,7 +104,7 @@ func startHost(t *testing.T) *testHost {
 		}
 		return nil
 	})
-	Register(server, api.NewAuthenticator(h, nil, log), Backend{Run: h.run, Schema: testSchema})
+	Register(server, api.NewAuthenticator(h, nil, log), Backend{Run: h.run, Schema: testSchema, DatabaseName: strings.ToLower})
 	h.stop = loop.Go(t.Context(), func(ctx context.Context) { server.Run(ctx, h) })
 	t.Cleanup(h.stop)
 	return h

@@ -42,8 +42,9 @@ func (b *Service) Shards(ctx context.Context, s access.Session, databases []stri
 		}
 	}
 	var shards []format.Shard
-	for i, name := range databases {
-		if slices.Contains(databases[:i], name) {
+	for _, name := range databases {
+		name = b.cluster.View().DatabaseName(name)
+		if slices.ContainsFunc(shards, func(s format.Shard) bool { return s.Database == name }) {
 			continue
 		}
 		if err := b.allowBackup(ctx, s, name); err != nil {

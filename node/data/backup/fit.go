@@ -180,7 +180,7 @@ func (f *fitter) extend(ctx context.Context, targets map[string]*target) error {
 		steps = append(steps, targets[name].statements()...)
 	}
 	s := f.session
-	s.Database, s.ExactDatabase = f.request.Database, true
+	s.Database = f.request.Database
 	if err := f.config.Extend(ctx, s, steps); err != nil {
 		return err
 	}

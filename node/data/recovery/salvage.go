@@ -39,9 +39,11 @@ func Salvage(ctx context.Context, config conf.Config, databases []string, to io.
 		return m, err
 	}
 	for _, db := range h.view.Databases {
+		named := slices.ContainsFunc(databases, func(name string) bool { return h.view.DatabaseName(name) == db.Name })
+		selected := named || len(databases) == 0
 		for _, g := range db.Groups {
 			local := slices.ContainsFunc(h.record.Replicas(), func(e record.Entry) bool { return e.Group == g && e.Phase == record.PhaseCreated })
-			if !local || len(databases) > 0 && !slices.Contains(databases, db.Name) {
+			if !local || !selected {
 				continue
 			}
 			part, err := h.salvageReplica(ctx, db, g, to, func(what string) { lost(fmt.Sprintf("%s, vgroup %d: %s", db.Name, g, what)) })

@@ -64,7 +64,7 @@ type trashMerge struct {
 // undropMerge merges a dropped object into the one that has its name, or into u.As, and returns the number of rows.
 // It returns refusal, the error of the ordinary UNDROP, if the two are of different kinds.
 func (svc *Service) undropMerge(ctx context.Context, s access.Session, u sql.UndropOrPurge, refusal error) (*query.Result, error) {
-	s.Database, s.ExactDatabase = s.DatabaseOf(u.Object), true
+	s.Database = s.DatabaseOf(u.Object)
 	m := &trashMerge{Service: svc, session: s, undrop: u}
 	_, err := svc.Engine.RunCopy(ctx, s, &u, func(ctx context.Context, copied *atomic.Int64) error {
 		m.copied = copied

@@ -406,5 +406,5 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 			known = append(known, c.Name)
 		}
 	}
-	return r.fail(errorAt(ref.Pos, errcode.ColumnName, "Invalid column name: %s%s", ref, sql.Suggest(ref.Name, known)))
+	return r.fail(errorAt(ref.Pos, errcode.ColumnName, "Invalid column name: %s%s", ref, sql.SuggestName(ref.Name, known)))
 }
