@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -71,7 +72,8 @@ func (s *Sender) newTransfer() *transfer {
 	t.sink = delta.Sink{
 		Stream: s.cfg.Handshake.Stream, Direct: s.sinkState.DirectSources, OwnOnly: s.cfg.Pipe.OwnOnly,
 		Oldest: s.sinkState.OldestRetained, LostBefore: s.sinkState.LostBefore, NarrowOnly: !s.sinkState.upgraded(),
-		VgroupOf: func(name string) int { return meta.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.SendDefinitions,
+		BelowThird: !s.sinkState.Level.Has(level.Third),
+		VgroupOf:   func(name string) int { return meta.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.SendDefinitions,
 	}
 	t.sink.Stream.Sink = s.sinkState.Origin
 	for _, r := range t.checkpoints {
@@ -223,9 +225,9 @@ type vgroupResult struct {
 
 // deliver sends b to every vgroup for which it has data, and returns the row ranges that differ.
 func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.RowRange, err error) {
-	if b.TooWide != "" { // release 0.1.0 would report corrupt data, without naming the table
-		return nil, &Failure{Cause: Refused, Table: b.TooWide, Text: fmt.Sprintf(
-			"super table %s has more tags, or more or longer columns, than release 0.1.0 allows: upgrade all hosts of the sink", b.TooWide)}
+	if b.Unreadable != "" { // the sink would report corrupt data, without naming the table
+		return nil, &Failure{Cause: Refused, Table: b.Unreadable, Text: fmt.Sprintf(
+			"the sink's release is too old for table %s: %v", b.Unreadable, b.WhyUnreadable)}
 	}
 	results, slots := make([]vgroupResult, len(b.Payloads)), make(chan struct{}, t.cfg.Parallel)
 	var all sync.WaitGroup

@@ -211,6 +211,7 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req DeliveryReque
 		Audit:         audit,
 		Piped:         view.Piped(db.Name),
 		NarrowOnly:    !view.Level.Has(level.Second),
+		BelowThird:    !view.Level.Has(level.Third),
 		Grace:         catalog.Grace(grace),
 		Owns:          func(table string) bool { return meta.Shard(table, len(db.Groups)) == shard },
 		Define: func(ctx context.Context, stable string, definition []byte) error {

@@ -153,11 +153,11 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 		return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
 	}
 	for name, columns := range map[string][]sql.Column{
-		"a.b":            {number},
+		"a\tb":           {number},
 		"a`b":            {number},
 		"\xff":           {number},
-		"dotted column":  {text("a.b", 1)},
-		"long name":      {text(strings.Repeat("a", 65), 1)},
+		"back quote":     {text("a`b", 1)},
+		"long name":      {text(strings.Repeat("a", 193), 1)},
 		"twice":          {number, number},
 		"no length":      {text("a", 0)},
 		"too long":       {text("a", 65518)},

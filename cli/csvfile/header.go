@@ -9,7 +9,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -72,6 +71,9 @@ func checkDelimiter(text string) error {
 
 var superscripts = strings.NewReplacer("²", "2", "³", "3")
 
+// numberBytes is reserved for the suffix that freeName adds.
+const numberBytes = len("_99999")
+
 // plainName returns the name for the field with the index i: "Flow (m³/h)" becomes flow_m3_h.
 func plainName(text string, i int) string {
 	words := strings.FieldsFunc(superscripts.Replace(strings.ToLower(text)), func(r rune) bool {
@@ -80,7 +82,7 @@ func plainName(text string, i int) string {
 	if len(words) == 0 {
 		return fmt.Sprint("column", i+1)
 	}
-	return sql.Truncate(strings.Join(words, "_"), fit.MaxNameBytes-len("_99999"))
+	return sql.Truncate(strings.Join(words, "_"), sql.MaxName-numberBytes)
 }
 
 // freeName returns the first of name, name_2, name_3 and so on that is not taken.
@@ -186,6 +188,10 @@ func (h *header) bind(s schema) (bindings []binding, _ error) {
 		i := findColumn(s.columns, text, taken)
 		if i < 0 {
 			i = findColumn(s.columns, freeName(plainName(text, field), taken), taken)
+		}
+		if i < 0 { // release 0.2.0 created shorter names
+			short := sql.Truncate(plainName(text, field), sql.MaxBasicColumnName-numberBytes)
+			i = findColumn(s.columns, freeName(short, taken), taken)
 		}
 		if i < 0 && findColumn(s.columns, text, nil) >= 0 {
 			return nil, fmt.Errorf("column %q appears twice: omit one with --skip-columns %s", text, h.names[field])

@@ -82,6 +82,7 @@ func TestInfer(t *testing.T) {
 		{file: "ts,v\ns,m/s\n" + day + ",1", want: "v BIGINT"},
 		{file: ",Flow (m³/h),T,t,TS ,\n" + day + ",1,1,1,1,", options: Options{TimeColumns: []string{"column1"}},
 			want: "(ts TIMESTAMP, flow_m3_h BIGINT, t BIGINT, t_2 BIGINT, ts_2 BIGINT, column6 DOUBLE)"},
+		{file: "ts," + strings.Repeat("Line.", 30) + "Temp\n" + day + ",1", want: "line_temp BIGINT"},
 		{file: "Day,Clock,v\n" + day + ",08:00,1", want: "--time-column day,clock"},
 		{file: day + ",1\n" + day + ",2", want: "supply one with --header"},
 		{file: "ts;v\n" + day + ";1", want: "--delimiter ';'"},

@@ -35,10 +35,19 @@ func (s *Schema) Adopt(columns, tags []sql.Values) (a Adopted) {
 // adoptList adopts the columns of one role into l. other and savedOther are those of the other role.
 func (a *Adopted) adoptList(l, other *List, saved, savedOther []sql.Values) (fitted []sql.Values) {
 	used := make(map[string]bool, len(saved))
+	isSaved := make(map[string]bool, len(saved))
+	for i := range saved {
+		isSaved[saved[i].Name] = true
+	}
 	for _, v := range saved {
 		isPlaceholder := l.tags && v.Name == PlaceholderTag && v.Nulls.Get(0)
 		if isPlaceholder && !l.Has(v.Name) {
 			continue
+		}
+		if !l.Has(v.Name) {
+			if live := l.otherSpelling(v.Name); live != "" && !isSaved[live] {
+				v.Name = live
+			}
 		}
 		v.Name = l.savedName(v.Name, other, savedOther)
 		if to := l.TypeFor(v.Name, v.Type); to != v.Type {

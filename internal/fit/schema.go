@@ -53,6 +53,8 @@ type List struct {
 	freeBytes int // that can be declared before the schema is wide; negative afterwards
 	allowWide bool
 	changing  bool // beginChanges has run; until then, freeBytes and freeText ignore the stored columns
+
+	bySpelledForm map[string]string // cache of otherSpelling
 }
 
 // New returns a Schema without changes. columns starts with the timestamp. allowWide says whether the

@@ -103,7 +103,7 @@ func (p *parser) scope() Scope {
 	}
 	p.expectSymbol(".")
 	if !p.acceptSymbol("*") {
-		s.Table = p.ident(maxTableName)
+		s.Table = p.tableIdent()
 	}
 	return s
 }

@@ -102,9 +102,9 @@ func (p *parser) alterTable(stable bool) Statement {
 	case AlterAdd, AlterModify:
 		s.Column = p.column()
 	case AlterDrop:
-		s.Column.Name = p.ident(maxColumnName)
+		s.Column.Name = p.columnIdent()
 	case AlterRename:
-		s.Column.Name, s.NewName = p.ident(maxColumnName), p.ident(maxColumnName)
+		s.Column.Name, s.NewName = p.columnIdent(), p.columnIdent()
 	}
 	return s
 }
@@ -112,7 +112,7 @@ func (p *parser) alterTable(stable bool) Statement {
 func (p *parser) setTags(table TableName) Statement {
 	s := &SetTags{Table: table}
 	for {
-		s.Tags = append(s.Tags, p.ident(maxColumnName))
+		s.Tags = append(s.Tags, p.columnIdent())
 		p.expectSymbol("=")
 		s.Values = append(s.Values, p.expr())
 		if !p.acceptSymbol(",") {

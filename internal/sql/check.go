@@ -14,16 +14,57 @@ import (
 // statements, and the storage layer to data that arrives in any other form, such as a restore.
 
 // CheckTableName returns an error if name is not a valid table name.
-func CheckTableName(name string) error { return checkName(name, maxTableName) }
+func CheckTableName(name string) error { return extendedName.check(name) }
 
 // CheckColumnName returns an error if name is not a valid column or tag name.
-func CheckColumnName(name string) error { return checkName(name, maxColumnName) }
+func CheckColumnName(name string) error { return extendedName.check(name) }
 
 // CheckDatabaseName returns an error if name is not a valid database name.
-func CheckDatabaseName(name string) error { return checkName(name, MaxDatabaseName) }
+func CheckDatabaseName(name string) error { return nameRule{maxBytes: MaxDatabaseName}.check(name) }
 
 // CheckUserName returns an error if name is not a valid user name.
-func CheckUserName(name string) error { return checkName(name, maxUserName) }
+func CheckUserName(name string) error { return nameRule{maxBytes: maxUserName}.check(name) }
+
+// CheckBasicNames returns an error for the first extended name of a table and its columns or tags.
+// A name is extended if it has a dot, or is that of a column or tag and exceeds MaxBasicColumnName.
+// Hosts below level.Third cannot read it. All other names are basic. The table may be empty.
+func CheckBasicNames(table string, lists ...[]Column) error {
+	if !basicTableName.fits(table) {
+		return basicTableName.check(table)
+	}
+	for _, columns := range lists {
+		for _, c := range columns {
+			if !IsBasicColumnName(c.Name) {
+				return basicColumnName.check(c.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// IsBasicColumnName reports whether a valid name of a column or tag is basic; see CheckBasicNames.
+func IsBasicColumnName(name string) bool { return basicColumnName.fits(name) }
+
+// A nameRule describes the valid names of one kind of object.
+type nameRule struct {
+	maxBytes int
+	dots     bool // are allowed
+	basic    bool // an upgrade replaces the rule with extendedName
+}
+
+var (
+	extendedName    = nameRule{maxBytes: MaxName, dots: true}
+	basicTableName  = nameRule{maxBytes: MaxName, basic: true}
+	basicColumnName = nameRule{maxBytes: MaxBasicColumnName, basic: true}
+)
+
+// fits checks only the length and the dots.
+func (r nameRule) fits(name string) bool {
+	if len(name) > r.maxBytes {
+		return false
+	}
+	return r.dots || !strings.Contains(name, ".")
+}
 
 // isPlainName reports whether name has only printable ASCII characters, and no dot or back quote.
 func isPlainName(name string) bool {
@@ -35,20 +76,24 @@ func isPlainName(name string) bool {
 	return name != ""
 }
 
-func checkName(name string, limit int) error {
+func (r nameRule) check(name string) error {
 	switch {
-	case len(name) <= limit && isPlainName(name): // one pass, because a write has a name for each row
+	case len(name) <= r.maxBytes && isPlainName(name): // one pass, because a write has a name for each row
 		return nil
-	case name == "" || strings.Contains(name, "."):
-		return errorf(errcode.Identifier, "Invalid identifier name: `%s`: a name cannot be empty or contain a dot", clip(name))
+	case name == "":
+		return errorf(errcode.Identifier, "Invalid identifier name: a name cannot be empty")
+	case r.basic && !r.fits(name) && extendedName.fits(name):
+		return errorf(errcode.Identifier, "Invalid identifier name: %q has a dot or more than %d bytes, which needs release 0.3.0: upgrade all hosts", clip(name), r.maxBytes)
+	case !r.dots && strings.Contains(name, "."):
+		return errorf(errcode.Identifier, "Invalid identifier name: `%s`: only the name of a table, column or tag can contain a dot", clip(name))
 	case !utf8.ValidString(name): // names are stored and sent as JSON, which would alter invalid UTF-8
 		return errorf(errcode.Identifier, "Invalid identifier name: %q is not valid UTF-8: convert the statement to UTF-8", clip(name))
 	case strings.ContainsFunc(name, unicode.IsControl): // names are printed, sometimes one per line
 		return errorf(errcode.Identifier, "Invalid identifier name: %q has a control character", clip(name))
 	case strings.Contains(name, "`"):
 		return errorf(errcode.Identifier, "Invalid identifier name: %q has a back quote", clip(name))
-	case len(name) > limit:
-		return errorf(errcode.Identifier, "Invalid identifier name: %s: %d bytes, at most %d", clip(name), len(name), limit)
+	case len(name) > r.maxBytes:
+		return errorf(errcode.Identifier, "Invalid identifier name: %s: %d bytes, at most %d", clip(name), len(name), r.maxBytes)
 	}
 	return nil
 }

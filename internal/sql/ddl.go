@@ -345,7 +345,7 @@ func (p *parser) usingAt() (u Using, values int) {
 	p.expect("using")
 	u.Table = p.tableName()
 	if p.isSymbol("(") {
-		u.Tags = p.idents(maxColumnName)
+		u.Tags = p.columnIdents()
 	}
 	p.expect("tags")
 	p.expectSymbol("(")
@@ -373,7 +373,7 @@ func (p *parser) columns(limit int) []Column {
 }
 
 func (p *parser) column() Column {
-	name := p.ident(maxColumnName)
+	name := p.columnIdent()
 	c := p.columnType(name)
 	if p.skipColumnOptions(); p.is("primary") {
 		p.fail(errorf(errcode.NotSupported, "PRIMARY KEY is not supported in this version: the timestamp is the key"))

@@ -443,19 +443,19 @@ func (p *parser) argument() Expr {
 // ref parses c, [d.]t.c or [d.]t.*.
 func (p *parser) ref() Expr {
 	pos := p.tok.pos + 1
-	name := p.ident(maxTableName)
+	name := p.tableIdent()
 	if !p.acceptSymbol(".") {
 		return p.keyOf(&Ref{Name: name, Pos: pos})
 	}
 	database := ""
 	if p.tok.isName() && p.beforeDot() {
-		database, name = name, p.ident(maxTableName)
+		database, name = name, p.tableIdent()
 		p.advance()
 	}
 	if p.acceptSymbol("*") {
 		return &Star{Database: database, Table: name}
 	}
-	return p.keyOf(&Ref{Database: database, Table: name, Name: p.ident(maxColumnName), Pos: pos})
+	return p.keyOf(&Ref{Database: database, Table: name, Name: p.columnIdent(), Pos: pos})
 }
 
 // keyOf parses an optional ->'key' after r.

@@ -69,7 +69,7 @@ var Grammar = []Topic{{
 	Name: "CREATE TABLE",
 	Syntax: "CREATE TABLE [IF NOT EXISTS] [db.]table (column TIMESTAMP, column type, ...)\n  [TTL days]\n" +
 		"CREATE TABLE {[IF NOT EXISTS] [db.]table\n  USING [db.]stable [(tag, ...)] TAGS (value, ...) [TTL days]}...",
-	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes, and must be valid UTF-8 without control characters. Double quotes enclose a string; a query refuses one that seems to be meant as a name. " +
+	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes, and must be valid UTF-8 without control characters. They have up to 192 bytes, and may contain dots in back quotes. Double quotes enclose a string; a query refuses one that seems to be meant as a name. " +
 		"TDengine's column options ENCODE, COMPRESS and LEVEL and its table options COMMENT and SMA are accepted and not stored, also for super tables. " +
 		"A table's KEEP is refused unless it is 0. A table with a TTL is removed once it is that many days old and has no rows; " +
 		"unlike in TDengine, only the database's KEEP deletes rows.",

@@ -390,7 +390,7 @@ func (s *Insert) parseHeader() {
 	for p.err == nil && !p.is("values") {
 		switch {
 		case p.isSymbol("(") && s.target.Columns == nil:
-			s.target.Columns = p.idents(maxColumnName)
+			s.target.Columns = p.columnIdents()
 		case p.is("using") && s.target.Using == nil:
 			u, tagValuesStart := p.usingAt()
 			s.target.Using, s.header.toTags, suffixStart = &u, p.src[suffixStart:tagValuesStart], p.last
@@ -414,7 +414,7 @@ func (s *Insert) reuseHeader() bool {
 	before := *p
 	if p.pos = p.tok.pos; p.skipText(s.header.before) {
 		p.advance()
-		s.target.Table.Name = p.peekIdent(maxTableName)
+		s.target.Table.Name = p.peekIdent(p.ruleFor(basicTableName))
 		// The last test rejects a longer word that only begins with VALUES.
 		if s.reuseUsing() && p.skipText(s.header.toValues) && p.skipWord(p.pos) == p.pos {
 			return true
@@ -432,7 +432,7 @@ func (s *Insert) reusePlainHeader() bool {
 		return false
 	}
 	name := fold(l.src[l.pos:l.skipWord(l.pos)])
-	if name == "" || isDigit(name[0]) || len(name) > maxTableName || isReserved(name) {
+	if name == "" || isDigit(name[0]) || len(name) > MaxName || isReserved(name) {
 		return false
 	}
 	if l.pos += len(name); !l.skipText(s.header.toValues) || l.skipWord(l.pos) != l.pos {

@@ -53,7 +53,7 @@ func FuzzTablesAreIndependent(tf *testing.F) {
 		"a USING s TAGS (1,'x') (ts) VALUES (1)", "b USING s TAGS (-2.5, 'it''s') (ts) VALUES (1)", "b USING s TAGS (NOW+1s,NULL) (ts) VALUES (1)",
 		"s (tbname,line,ts) VALUES ('a',1,2)('b',NULL,NOW())",
 		"b USING s TAGS (1) (ts) VALUES (1)", "b USING s TAGS (1,2,3) (ts) VALUES (1)", "b USING z TAGS (1,2) (ts) VALUES (1)", "b (ts) USING s (k) TAGS (1)VALUES (1)",
-		"`a`(ts) VALUES (1)", "d. a (ts) VALUES (1)", strings.Repeat("a", maxTableName+1) + " (ts) VALUES (1)",
+		"`a`(ts) VALUES (1)", "d. a (ts) VALUES (1)", strings.Repeat("a", MaxName+1) + " (ts) VALUES (1)",
 	}
 	for _, table := range tables {
 		f.Add(table)

@@ -449,7 +449,7 @@ func (p *parser) tableOptions() (ttlDays uint32, hasTTL bool) {
 		case name == "comment" && p.tok.kind == text:
 			p.advance()
 		case name == "sma" && p.isSymbol("("):
-			p.idents(maxColumnName)
+			p.columnIdents()
 		case name == "ttl" && p.tok.kind == integer:
 			ttlDays = uint32(p.uint(MaxTTLDays))
 			hasTTL = true

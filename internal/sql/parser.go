@@ -15,13 +15,13 @@ import (
 
 // Length limits for a statement, names and passwords, in bytes.
 const (
-	MaxStatement    = 1 << 20
-	MaxDatabaseName = 64
-	maxTableName    = 192
-	maxColumnName   = 64
-	maxUserName     = 23
-	minPassword     = 8
-	maxPassword     = 255
+	MaxStatement       = 1 << 20
+	MaxDatabaseName    = 64
+	MaxName            = 192 // of a table, column or tag
+	MaxBasicColumnName = 64  // see CheckBasicNames
+	maxUserName        = 23
+	minPassword        = 8
+	maxPassword        = 255
 )
 
 // Parse parses one statement, with an optional trailing semicolon. For INSERT ... VALUES it parses
@@ -29,11 +29,17 @@ const (
 // values cannot be interpreted without the columns of the table.
 //
 // The result may contain substrings of statement, so retaining it retains the whole text.
-func Parse(statement string) (Statement, error) {
+func Parse(statement string) (Statement, error) { return parse(statement, false) }
+
+// ParseWithBasicNames is like Parse, but refuses extended names; see CheckBasicNames.
+func ParseWithBasicNames(statement string) (Statement, error) { return parse(statement, true) }
+
+func parse(statement string, basicNames bool) (Statement, error) {
 	if len(statement) > MaxStatement {
 		return nil, errorf(errcode.TooLong, "SQL statement too long: %d bytes, at most %d", len(statement), MaxStatement)
 	}
 	p := newParser(statement)
+	p.basicNames = basicNames
 	var s Statement
 	if p.accept("insert") || p.accept("import") {
 		if p.expect("into"); p.err == nil && !p.beforeInsertSelect() {
@@ -88,8 +94,9 @@ type parser struct {
 	// secret is set if the statement can contain a password. Syntax errors then omit quoted text.
 	secret bool
 	// bareAlias is the last alias without AS. It may be a misspelled keyword.
-	bareAlias token
-	fragment  bool // the limits of ParseFragment apply
+	bareAlias  token
+	fragment   bool // the limits of ParseFragment apply
+	basicNames bool // extended names are refused
 
 	nesting   int // current depth of nested expressions and queries
 	operators int // number of operators and calls parsed so far
@@ -381,16 +388,30 @@ var reserved = func() map[string]bool {
 // that end in a digit, such as those of numbered tables.
 func isReserved(s string) bool { return s != "" && !isDigit(s[len(s)-1]) && reserved[s] }
 
-// ident parses an identifier of at most limit bytes. It converts the name to lower case unless it
-// is in backquotes.
-func (p *parser) ident(limit int) string {
-	name := p.peekIdent(limit)
+// ident parses an identifier of at most limit bytes, without dots.
+func (p *parser) ident(limit int) string { return p.identBy(nameRule{maxBytes: limit}) }
+
+func (p *parser) tableIdent() string { return p.identBy(p.ruleFor(basicTableName)) }
+
+func (p *parser) columnIdent() string { return p.identBy(p.ruleFor(basicColumnName)) }
+
+// ruleFor returns the rule for the name of a table or column, given its rule for basic names.
+func (p *parser) ruleFor(basic nameRule) nameRule {
+	if p.basicNames {
+		return basic
+	}
+	return extendedName
+}
+
+// identBy parses an identifier. It converts the name to lower case unless it is in backquotes.
+func (p *parser) identBy(rule nameRule) string {
+	name := p.peekIdent(rule)
 	p.advance()
 	return name
 }
 
-// peekIdent is like ident but does not advance to the next token.
-func (p *parser) peekIdent(limit int) string {
+// peekIdent is like identBy but does not advance to the next token.
+func (p *parser) peekIdent(rule nameRule) string {
 	name := p.tok.text
 	switch p.tok.kind {
 	case word:
@@ -404,10 +425,10 @@ func (p *parser) peekIdent(limit int) string {
 		p.unexpected()
 		return ""
 	}
-	if p.tok.kind == word && len(name) <= limit {
+	if p.tok.kind == word && len(name) <= rule.maxBytes {
 		return name
 	}
-	if err := checkName(name, limit); err != nil {
+	if err := rule.check(name); err != nil {
 		p.fail(err)
 		return ""
 	}
@@ -416,14 +437,12 @@ func (p *parser) peekIdent(limit int) string {
 
 // tableName parses [db.]t.
 func (p *parser) tableName() TableName {
-	name := p.ident(maxTableName)
+	name := p.tableIdent()
 	if !p.acceptSymbol(".") {
 		return TableName{Name: name}
 	}
-	if len(name) > MaxDatabaseName {
-		p.fail(errorf(errcode.Identifier, "Invalid identifier name: %s: %d bytes, at most %d", clip(name), len(name), MaxDatabaseName))
-	}
-	return TableName{Database: name, Name: p.ident(maxTableName)}
+	p.check(CheckDatabaseName(name))
+	return TableName{Database: name, Name: p.tableIdent()}
 }
 
 // commaList parses one or more items separated by commas.
@@ -443,10 +462,10 @@ func inParentheses[T any](p *parser, item func() T) T {
 	return v
 }
 
-// idents parses (name, ...).
-func (p *parser) idents(limit int) []string {
+// columnIdents parses (name, ...).
+func (p *parser) columnIdents() []string {
 	p.expectSymbol("(")
-	list := commaList(p, func() string { return p.ident(limit) })
+	list := commaList(p, p.columnIdent)
 	p.expectSymbol(")")
 	return list
 }

@@ -171,7 +171,7 @@ func TestLimits(t *testing.T) {
 		{"table name", "DESCRIBE " + strings.Repeat("d", 64) + "." + strings.Repeat("t", 192), 0},
 		{"long table name", "DESCRIBE d." + strings.Repeat("t", 193), errcode.Identifier},
 		{"long database name before a table", "DESCRIBE " + strings.Repeat("d", 65) + ".t", errcode.Identifier},
-		{"column name", "CREATE TABLE t (" + strings.Repeat("c", 65) + " TIMESTAMP)", errcode.Identifier},
+		{"column name", "CREATE TABLE t (" + strings.Repeat("c", 193) + " TIMESTAMP)", errcode.Identifier},
 		{"user name", "DROP USER " + strings.Repeat("u", 24), errcode.NameTooLong},
 		{"password", "CREATE USER u PASS '" + strings.Repeat("p", 255) + "'", 0},
 		{"long password", "CREATE USER u PASS '" + strings.Repeat("p", 256) + "'", errcode.NameTooLong},
@@ -292,6 +292,9 @@ func FuzzParse(tf *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, statement string) {
 		s, err := Parse(statement)
+		if _, basicErr := ParseWithBasicNames(statement); basicErr == nil && err != nil {
+			t.Fatalf("the statement is valid only before an upgrade: %v", err)
+		}
 		if err != nil {
 			if e := (*Error)(nil); !errors.As(err, &e) || e.Code == 0 || e.Text == "" {
 				t.Fatalf("error %#v has no code or text", err)

@@ -195,7 +195,7 @@ func (s *Prepared) scanClause(p *parser) {
 	var columns []string
 	for p.err == nil && !p.is("values") {
 		if p.isSymbol("(") {
-			columns = p.idents(maxColumnName)
+			columns = p.columnIdents()
 		} else {
 			s.scanUsing(p)
 		}
@@ -221,7 +221,7 @@ func (s *Prepared) scanTable(p *parser, c *clause) {
 	if p.isSymbol("?") {
 		s.add(p, Param{Column: tbnameColumn, Kind: ParamTable, from: from, isTable: true})
 	} else {
-		c.schema.Name = p.ident(maxTableName)
+		c.schema.Name = p.tableIdent()
 	}
 }
 
@@ -233,7 +233,7 @@ func (s *Prepared) scanUsing(p *parser) {
 	c.schema = TableName{Database: cmp.Or(c.schema.Database, stable.Database), Name: stable.Name}
 	var tags []string
 	if p.isSymbol("(") {
-		tags = p.idents(maxColumnName)
+		tags = p.columnIdents()
 	} else {
 		c.tagsAt = p.tok.pos
 	}
@@ -242,7 +242,7 @@ func (s *Prepared) scanUsing(p *parser) {
 	p.tableOptions()
 }
 
-var tbnameColumn = Column{Name: "tbname", Type: TypeVarchar, Length: maxTableName}
+var tbnameColumn = Column{Name: "tbname", Type: TypeVarchar, Length: MaxName}
 
 // scanValues consumes a list of values and placeholders. names is empty if the statement lists none.
 func (s *Prepared) scanValues(p *parser, kind ParamKind, names []string) {

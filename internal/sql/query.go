@@ -141,7 +141,7 @@ func (p *parser) beforeInsertSelect() bool {
 func (p *parser) insertSelect() Statement {
 	s := &InsertSelect{Table: p.tableName()}
 	if next := p.peek(); p.isSymbol("(") && !next.is("select") && next.kind != symbol {
-		s.Columns = p.idents(maxColumnName)
+		s.Columns = p.columnIdents()
 	}
 	s.Query = p.query()
 	return s
@@ -183,11 +183,11 @@ func (p *parser) alias() string {
 		if p.tok.kind == text {
 			p.fail(errorf(errcode.NotSupported, "a string as an alias is not supported in this version: use backquotes"))
 		}
-		return p.ident(maxColumnName)
+		return p.columnIdent()
 	}
 	if p.tok.kind == word && !p.endsItem() {
 		p.bareAlias = p.tok
-		return p.ident(maxColumnName)
+		return p.columnIdent()
 	}
 	return ""
 }

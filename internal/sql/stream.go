@@ -148,7 +148,7 @@ func (p *parser) subtable() *Subtable {
 	if !valid {
 		p.refuseInStream("this SUBTABLE", "each table needs a name of its own; use CONCAT('prefix', tbname, 'suffix')")
 	}
-	p.check(CheckTableName(s.Prefix + "t" + s.Suffix))
+	p.check(p.ruleFor(basicTableName).check(s.Prefix + "t" + s.Suffix))
 	return s
 }
 

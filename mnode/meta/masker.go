@@ -76,7 +76,7 @@ func (m Masker) Text(text string) string {
 	out.WriteString(text)
 	return dottedWord.ReplaceAllStringFunc(out.String(), func(word string) string {
 		database, table, _ := strings.Cut(word, ".")
-		if strings.Contains(table, ".") {
+		if strings.Contains(table, ".") && !strings.HasPrefix(table, "`") {
 			return word
 		}
 		return m.Name(database) + "." + table

@@ -62,7 +62,7 @@ func (e *Engine) ExtendStables(ctx context.Context, s access.Session, q *sql.Ext
 func (e *Engine) ExtendSchemas(ctx context.Context, s access.Session, steps []sql.Statement) error {
 	together := &sql.ExtendStables{}
 	for _, step := range steps {
-		if _, err := sql.Parse(step.String()); err != nil {
+		if _, err := e.parseAtLevel(step.String()); err != nil {
 			return err
 		}
 		alter, isAlter := step.(*sql.AlterTable)

@@ -12,7 +12,7 @@ func TestInsertByTbname(t *testing.T) {
 	newSampleLeader(t).script(t, `
 		INSERT INTO st (v, tbname, ts, line) VALUES (7, 'x', NOW, 3) (8, 't', NOW + 1h, 9) (9, 'x', NOW + 1h, 4) => 3
 		SELECT tbname, line, v FROM st WHERE v > 6 ORDER BY v => x 3 7, t 1 8, x 3 9
-		INSERT INTO st (tbname, ts) VALUES ('y', NOW) ('a.b', NOW) => 0x2617
+		INSERT INTO st (tbname, ts) VALUES ('y', NOW) ('', NOW) => 0x2617
 		INSERT INTO st (tbname, ts) VALUES ('y', NOW) ('tank', NOW) => 0x061D
 		INSERT INTO st (tbname, ts, site) VALUES ('y', NOW, 'too long') => 0x2653
 		INSERT INTO tank (tbname, ts) VALUES ('y', NOW) => 0x2602

@@ -27,7 +27,7 @@ func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe
 	if err != nil {
 		return nil, err
 	}
-	t := route.NewPart(varchar("field", 64), varchar("type", 20), column("length", sql.TypeInt), varchar("note", 12))
+	t := route.NewPart(varchar("field", sql.MaxName), varchar("type", 20), column("length", sql.TypeInt), varchar("note", 12))
 	for _, c := range schema.Columns {
 		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text(""))
 	}

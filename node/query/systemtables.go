@@ -54,7 +54,7 @@ var (
 // The columns of ins_columns.
 var (
 	aboutTable  = []sql.Column{tableName, databaseName, varchar("table_type", 21)}
-	aboutColumn = []sql.Column{varchar("col_name", 64), varchar("col_type", 32), column("col_length", sql.TypeInt)}
+	aboutColumn = []sql.Column{varchar("col_name", sql.MaxName), varchar("col_type", 32), column("col_length", sql.TypeInt)}
 )
 
 var systemTables = map[string]systemTable{
@@ -67,12 +67,12 @@ var systemTables = map[string]systemTable{
 	}, sql.RightDescribe, listTable},
 	"ins_columns": {slices.Concat(aboutTable, aboutColumn), sql.RightDescribe, listColumns},
 	"ins_tags": {[]sql.Column{
-		tableName, databaseName, stableName, varchar("tag_name", 64), varchar("tag_type", 32), varchar("tag_value", 16<<10),
+		tableName, databaseName, stableName, varchar("tag_name", sql.MaxName), varchar("tag_type", 32), varchar("tag_value", 16<<10),
 	}, sql.RightRead, listTags},
 	// There are no views or named indexes, but drivers ask for them.
 	"ins_views": {columns: []sql.Column{viewName, databaseName, createTime}},
 	"ins_indexes": {columns: []sql.Column{
-		varchar("index_name", catalog.MaxNameBytes), databaseName, tableName, column("vgroup_id", sql.TypeInt), createTime, varchar("column_name", 64),
+		varchar("index_name", catalog.MaxNameBytes), databaseName, tableName, column("vgroup_id", sql.TypeInt), createTime, varchar("column_name", sql.MaxName),
 	}},
 }
 

@@ -126,8 +126,8 @@ func TestWriteRejectsBadInput(t *testing.T) {
 		{"w USING m (k, k) TAGS (1, 1)" + values, tag("k", intValue(1))},
 		{"w USING m TAGS (1)" + values, func(r *rows) { r.TagValues = nil }},
 		{"w USING nosuch TAGS (1)" + values, func(r *rows) { r.SuperTable = "nosuch" }},
-		{"w USING `a.b` TAGS (1)" + values, func(r *rows) { r.SuperTable = "a.b" }},
-		{"`a.b`" + values, func(r *rows) { r.Table = "a.b" }},
+		{"w USING `a\tb` TAGS (1)" + values, func(r *rows) { r.SuperTable = "a\tb" }},
+		{"`a\tb`" + values, func(r *rows) { r.Table = "a\tb" }},
 		{"w" + values, func(r *rows) { r.SuperTable, r.TagNames, r.TagValues = "", nil, nil }},
 	} {
 		bad := meterRow("w", 1)

@@ -39,8 +39,8 @@ func (d *definition) namePreviousColumns(columns []sql.Column) {
 		if n := calls[call.item]; n > 1 {
 			name += fmt.Sprint(n)
 		}
-		if len(name) > fit.MaxNameBytes {
-			name = fit.HashedName(name, fit.MaxNameBytes)
+		if maxBytes := fit.MaxDerivedBytes(columns[call.item].Name); len(name) > maxBytes {
+			name = fit.HashedName(name, maxBytes)
 		}
 		columns[d.previousColumn(i)].Name = name
 	}

@@ -82,7 +82,7 @@ func TestSeriesCacheFollowsCatalog(t *testing.T) {
 	for _, megabytes := range []int{50, 20} {
 		c.catalogBytes = func() int64 { return int64(megabytes) << 20 }
 		for i := range 100 {
-			c.put(&series{key: fmt.Sprint(megabytes, i), exactName: name})
+			c.put(&series{key: fmt.Sprint(megabytes, i), superTableNames: superTableNames{exactName: name}})
 		}
 		if len(c.byKey) != megabytes-1 {
 			t.Errorf("the cache has %d MiB beside a catalog of %d MiB", len(c.byKey), megabytes)

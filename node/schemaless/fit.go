@@ -37,6 +37,9 @@ type fitter struct {
 // reach the wrong super table. It changes no schema and rejects no point.
 func (b *Batch) fitEarly(points []point) error {
 	ambiguous := func(t chunkTable) bool {
+		if t.spelledName != "" {
+			return true
+		}
 		if t.legacyName != "" {
 			return !b.db.ExactNames
 		}
@@ -92,6 +95,11 @@ func (f *fitter) round(points []*point) (rest []*point, err error) {
 	var changes []sql.Statement
 	for _, t := range targets {
 		list := t.statements()
+		if f.local && len(list) > 0 && t.hasExtendedNames() {
+			// A stale replica may lack a spelled name. Creating the exact one would split its series.
+			rest = append(rest, t.points...)
+			continue
+		}
 		changes = append(changes, list...)
 		switch {
 		case f.local && len(t.misfits) == 0:
@@ -150,10 +158,7 @@ func (f *fitter) change(list []sql.Statement) error {
 func (f *fitter) upgraded() bool { return f.w.config.View().Level.Has(level.Second) }
 
 func (f *fitter) naming() naming {
-	if f.db.ExactNames {
-		return ignoreLegacy
-	}
-	return keepLegacy
+	return naming{keepLegacy: !f.db.ExactNames, createSpelled: !f.w.config.View().Level.Has(level.Third)}
 }
 
 // plan fits points, which must be grouped by table. It returns their targets in order of name.
@@ -170,7 +175,7 @@ func (f *fitter) plan(points []*point) (list []*target, err error) {
 			table.superTable = t.name.Name
 			t.adapted = t.adapted || table.superTable != table.exactName
 			if table.superTable == table.legacyName {
-				t.naming = keepLegacy
+				t.naming.keepLegacy = true
 			}
 		}
 		t.add(f.chunk, p)
@@ -197,21 +202,34 @@ func (f *fitter) targetOf(table *chunkTable) (*target, error) {
 		return nil, err
 	case table.exactName == fit.MetricsTable && exact.stored.Super && exact.hasJSONTag() != f.protocol.JSONTag:
 		return f.target(fit.AlternateName(fit.MetricsTable, f.protocol.Name))
-	case table.legacyName == "":
-		return exact, nil
 	}
-	legacy, err := f.target(table.legacyName)
-	switch {
-	case err != nil:
-		return nil, err
-	case exact.exists(), exact.naming == ignoreLegacy:
-		if legacy.exists() && f.localParent(table.table) == table.legacyName {
-			return legacy, nil // a restore or a pipe has brought it from an older database
+	chosen := exact
+	if table.spelledName != "" {
+		if chosen, err = f.preferFormer(table, chosen, table.spelledName, true); err != nil {
+			return nil, err
 		}
-	case legacy.stored.Super:
-		return legacy, nil
+		if !chosen.exists() && exact.naming.createSpelled {
+			chosen = f.targets[table.spelledName]
+		}
 	}
-	return exact, nil
+	if table.legacyName == "" {
+		return chosen, nil
+	}
+	return f.preferFormer(table, chosen, table.legacyName, exact.naming.keepLegacy)
+}
+
+// preferFormer chooses between current and the super table with a name of an earlier release. The
+// latter keeps its series. It also gets new series if it is inUse and current does not exist.
+func (f *fitter) preferFormer(table *chunkTable, current *target, name string, inUse bool) (*target, error) {
+	former, err := f.target(name)
+	if err != nil || !former.stored.Super {
+		return current, err
+	}
+	getsNewSeries := inUse && !current.exists()
+	if getsNewSeries || f.localParent(table.table) == name {
+		return former, nil
+	}
+	return current, nil
 }
 
 // target returns the target with a name. It reads its schema once in each round.

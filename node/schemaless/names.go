@@ -2,6 +2,7 @@ package schemaless
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/fit"
@@ -10,58 +11,55 @@ import (
 )
 
 // This file maps measurements and keys to SQL names, without I/O. The mapping is part of the data
-// format. A key has up to three names, and uses the first that exists in its role:
+// format. A key has several names, and uses the first that exists in its role:
 //
-//	exact       a_dot_b        depends only on the key, so all hosts and clusters agree
-//	alternate   a_dot_b__tag   created if another role has the exact name
-//	legacy      a_b            from release 0.1.0, which gave it to several keys; see naming
+//	exact       a.b        depends only on the key, so all hosts and clusters agree
+//	alternate   a.b__tag   created if another role has the exact name
+//	spelled     a_dot_b    the exact name of release 0.2.0; it has an alternate too
+//	legacy      a_b        from release 0.1.0, which gave it to several keys
 //
-// Invariant: distinct keys have distinct exact and alternate names.
+// Invariant: distinct keys share no name, except a legacy one.
 
-// naming says how legacy names are used.
-type naming uint8
+// naming selects how the names of earlier releases are used.
+type naming struct {
+	keepLegacy    bool // existing legacy names stay in use
+	createSpelled bool // new keys get their spelled names, because the cluster is below level.Third
+}
 
-const (
-	ignoreLegacy naming = iota // the database has none
-	keepLegacy                 // existing ones stay in use
-)
+var childTableName = regexp.MustCompile(`^t_[0-9a-f]{32}$`)
 
-var (
-	generatedSuffix = regexp.MustCompile(`__(field|tag|influx|remote_write|[0-9a-f]{16})$`)
-	childTableName  = regexp.MustCompile(`^t_[0-9a-f]{32}$`)
-)
+// superTableNames holds the names of a measurement.
+type superTableNames struct {
+	exactName               string
+	spelledName, legacyName string // empty if it equals exactName
+}
 
-// superTableName returns the exact name of a measurement.
-func superTableName(measurement string) string {
+func namesOf(measurement string) superTableNames {
 	if childTableName.MatchString(measurement) {
-		return fit.HashedName(measurement, catalog.MaxNameBytes)
+		return superTableNames{exactName: fit.HashedName(measurement, sql.MaxName), legacyName: measurement}
 	}
-	return exactName(measurement, catalog.MaxNameBytes)
+	spelled := fit.SpelledName(measurement, sql.MaxName)
+	if spelled == measurement {
+		return superTableNames{exactName: measurement}
+	}
+	legacy := legacyName(measurement, sql.MaxName)
+	if fit.IsOwnName(measurement) {
+		return superTableNames{exactName: measurement, spelledName: spelled, legacyName: legacy}
+	}
+	return superTableNames{exactName: spelled, legacyName: legacy}
 }
 
 // columnName returns the exact name of a key. It hides neither SQL's tbname nor PromQL's __name__.
 func columnName(key string) string {
-	switch key {
-	case "tbname":
-		return "tbname_"
-	case "tbname_", "__name__":
-		return fit.HashedName(key, fit.MaxNameBytes)
-	}
-	return exactName(key, fit.MaxNameBytes)
-}
-
-// exactName spells out the dots in key. It falls back to fit.HashedName if the result is invalid, or could
-// be the name of another key.
-func exactName(key string, maxBytes int) string {
-	name := strings.ReplaceAll(key, ".", "_dot_")
 	switch {
-	case len(name) > maxBytes, sql.CheckTableName(name) != nil:
-	case strings.ReplaceAll(name, "_dot_", ".") != key:
-	case strings.Contains(name, "__") && generatedSuffix.MatchString(name):
-	default:
-		return name
+	case key == "tbname":
+		return "tbname_"
+	case key == "tbname_", key == "__name__":
+		return fit.HashedName(key, sql.MaxBasicColumnName)
+	case fit.IsOwnName(key):
+		return key
 	}
-	return fit.HashedName(key, maxBytes)
+	return fit.SpelledName(key, sql.MaxBasicColumnName)
 }
 
 // IsRemoteWriteName reports whether remote write may store its series in a super table of this name.
@@ -82,27 +80,24 @@ func LabelName(tag string, columns []sql.Column) string {
 // first. Its lines go to the first that exists and does not belong to remote write. The caller must
 // allow for a legacy name that belongs to another measurement.
 func SuperTableNames(measurement string) []string {
-	exact := superTableName(measurement)
-	if exact == fit.MetricsTable {
-		return []string{exact, fit.AlternateName(exact, "influx")}
+	n := namesOf(measurement)
+	if n.exactName == fit.MetricsTable {
+		return []string{n.exactName, fit.AlternateName(n.exactName, "influx")}
 	}
-	if legacy := legacyName(measurement, catalog.MaxNameBytes); legacy != "" && legacy != exact {
-		return []string{exact, legacy}
-	}
-	return []string{exact}
+	return slices.DeleteFunc([]string{n.exactName, n.spelledName, n.legacyName}, func(name string) bool { return name == "" })
 }
 
 // FieldColumns returns the column name for each of the distinct field keys of a measurement. columns,
 // which starts with the timestamp, and tags are those of its super table. A column need not exist yet.
 func FieldColumns(keys []string, columns, tags []sql.Column) []string {
 	schema := fit.New(columns, tags, true)
-	return keepLegacy.nameKeys(keys, &schema.Columns, func(name string) bool { return isTimeOrTag(schema, name) })
+	return naming{keepLegacy: true}.nameKeys(keys, &schema.Columns, func(name string) bool { return isTimeOrTag(schema, name) })
 }
 
 // TagColumns is like FieldColumns for the tag keys of one series.
 func TagColumns(keys []string, columns, tags []sql.Column) []string {
 	schema := fit.New(columns, tags, true)
-	return keepLegacy.nameKeys(keys, &schema.Tags, schema.Columns.Has)
+	return naming{keepLegacy: true}.nameKeys(keys, &schema.Tags, schema.Columns.Has)
 }
 
 // isTimeOrTag reports whether a field cannot have the name.
@@ -129,14 +124,12 @@ func (n naming) nameKeys(keys []string, list *fit.List, taken func(name string) 
 	names := make([]string, len(keys))
 	var missing []int
 	for i, key := range keys {
-		exact := columnName(key)
-		names[i] = list.NameFor(exact, taken(exact))
-		hasExact := names[i] == exact && list.Has(exact)
-		if !hasExact && !list.HasStored(names[i]) {
+		var exists bool
+		if names[i], exists = n.nameKey(key, list, taken); !exists {
 			missing = append(missing, i)
 		}
 	}
-	if n == ignoreLegacy || len(missing) == 0 {
+	if !n.keepLegacy || len(missing) == 0 {
 		return names
 	}
 	used := make(map[string]bool, len(names))
@@ -144,16 +137,34 @@ func (n naming) nameKeys(keys []string, list *fit.List, taken func(name string) 
 		used[name] = true
 	}
 	for _, i := range missing {
-		legacy := legacyName(keys[i], fit.MaxNameBytes)
+		legacy := legacyName(keys[i], sql.MaxBasicColumnName)
 		if legacy == "tbname" {
 			legacy += "_"
 		}
 		if taken(legacy) && list.Kind() == "field" {
-			legacy = legacyName(legacy+"_field", fit.MaxNameBytes)
+			legacy = legacyName(legacy+"_field", sql.MaxBasicColumnName)
 		}
 		if list.HasStored(legacy) && legacy != "" && !taken(legacy) && !used[legacy] {
 			names[i], used[legacy] = legacy, true
 		}
 	}
 	return names
+}
+
+// nameKey is nameKeys for one key, without legacy names. It reports whether list has the result.
+func (n naming) nameKey(key string, list *fit.List, taken func(name string) bool) (name string, exists bool) {
+	find := func(base string) (string, bool) {
+		if name := list.NameFor(base, taken(base)); name != base {
+			return name, list.HasStored(name)
+		}
+		return base, list.Has(base)
+	}
+	exact := columnName(key)
+	if name, exists = find(exact); exists || sql.IsBasicColumnName(exact) {
+		return name, exists
+	}
+	if spelled, exists := find(fit.SpelledName(key, sql.MaxBasicColumnName)); exists || n.createSpelled {
+		return spelled, exists
+	}
+	return name, false
 }

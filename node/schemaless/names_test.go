@@ -1,6 +1,7 @@
 package schemaless
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -8,15 +9,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
+func spelledName(key string) string {
+	s := fit.New(nil, nil, true)
+	name, _ := naming{createSpelled: true}.nameKey(key, &s.Columns, s.Tags.Has)
+	return name
+}
+
 // Each name is also tried as a key, which is the likeliest collision.
 func TestDistinctKeysHaveDistinctNames(t *testing.T) {
-	parts := []string{"", "a", "A", ".", "_", "dot", "_dot_", "tag", "__field", "tbname", "`", "\t", "\xff", strings.Repeat("é", 30)}
+	parts := []string{"", "a", "A", ".", "_", "dot", "_dot_", "tag", "__field", "tbname", "`", "\t", "\xff", strings.Repeat("é", 30), strings.Repeat("n", 190)}
 	keys := map[string]bool{}
 	for _, a := range parts[1:] {
 		for _, b := range parts {
 			for _, c := range parts {
 				name := columnName(a + b + c)
-				for _, key := range []string{a + b + c, name, fit.AlternateName(name, "tag")} {
+				for _, key := range []string{a + b + c, name, spelledName(a + b + c), fit.AlternateName(name, "tag")} {
 					keys[key] = true
 				}
 			}
@@ -24,8 +31,11 @@ func TestDistinctKeysHaveDistinctNames(t *testing.T) {
 	}
 	owners := map[string]string{}
 	for key := range keys {
-		exact := columnName(key)
-		for _, name := range []string{exact, fit.AlternateName(exact, "tag"), fit.AlternateName(exact, "field")} {
+		var names []string
+		for _, base := range slices.Compact([]string{columnName(key), spelledName(key)}) {
+			names = append(names, base, fit.AlternateName(base, "tag"), fit.AlternateName(base, "field"))
+		}
+		for _, name := range names {
 			if err := sql.CheckColumnName(name); err != nil || owners[name] != "" {
 				t.Fatalf("%q has the name %q: %v; other key: %q", key, name, err, owners[name])
 			}
@@ -34,15 +44,21 @@ func TestDistinctKeysHaveDistinctNames(t *testing.T) {
 	}
 }
 
-func TestLegacyNames(t *testing.T) {
-	s := fit.New([]sql.Column{{Name: "a_b"}, {Name: "x_field"}, {Name: "c_d"}, {Name: "c_dot_d"}}, []sql.Column{{Name: "x"}}, true)
+func TestNamesOfEarlierReleases(t *testing.T) {
+	long := strings.Repeat("n", 65)
+	hashed := long[:46] + "__" + fit.HashOf(long)
+	s := fit.New([]sql.Column{{Name: "a_b"}, {Name: "x_field"}, {Name: "c_d"}, {Name: "c_dot_d"}, {Name: "y_dot_z__field"}, {Name: hashed}},
+		[]sql.Column{{Name: "x"}, {Name: "y_dot_z"}}, true)
 	for _, tc := range []struct {
 		naming     naming
 		keys, want string
 	}{
-		{ignoreLegacy, "a.b x c.d e.f", "a_dot_b x__field c_dot_d e_dot_f"},
-		{keepLegacy, "a.b x c.d e.f", "a_b x_field c_dot_d e_dot_f"},
-		{keepLegacy, "a.b a_b x x_field", "a_dot_b a_b x__field x_field"},
+		{naming{}, "a.b x c.d e.f y.z", "a.b x__field c_dot_d e.f y_dot_z__field"},
+		{naming{}, long + " m" + long, hashed + " m" + long},
+		{naming{createSpelled: true}, "a.b x c.d e.f", "a_dot_b x__field c_dot_d e_dot_f"},
+		{naming{keepLegacy: true}, "a.b x c.d e.f", "a_b x_field c_dot_d e.f"},
+		{naming{keepLegacy: true, createSpelled: true}, "a.b e.f", "a_b e_dot_f"},
+		{naming{keepLegacy: true}, "a.b a_b x x_field", "a.b a_b x__field x_field"},
 	} {
 		if got := strings.Join(tc.naming.nameKeys(strings.Fields(tc.keys), &s.Columns, s.Tags.Has), " "); got != tc.want {
 			t.Errorf("%+v: got %s", tc, got)

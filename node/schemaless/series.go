@@ -61,10 +61,10 @@ const maxKeyBytes = 64 << 10
 
 // series is a valid key and its table. It is immutable, and omits the tags to save memory.
 type series struct {
-	protocol              *Protocol
-	key, table            string
-	tableHash             uint32
-	exactName, legacyName string // of its super table; legacyName is empty unless it differs
+	protocol   *Protocol
+	key, table string
+	tableHash  uint32
+	superTableNames
 }
 
 // tableSeed is random, so that a sender cannot choose series whose hashes collide.
@@ -82,10 +82,7 @@ func newSeries(p *Protocol, key []byte) (*series, error) {
 	if parsed.SuperTable == "" {
 		return nil, errors.New("unable to parse: expected a measurement")
 	}
-	s.table, s.exactName = parsed.Table, superTableName(parsed.SuperTable)
-	if s.exactName != parsed.SuperTable {
-		s.legacyName = legacyName(parsed.SuperTable, catalog.MaxNameBytes)
-	}
+	s.table, s.superTableNames = parsed.Table, namesOf(parsed.SuperTable)
 	s.tableHash = uint32(maphash.String(tableSeed, s.table))
 	// Each point reads all three names, so one allocation saves two cache misses.
 	names := s.key + s.table + s.exactName
@@ -102,13 +99,13 @@ func (s *series) tags() (keys []string, values []sql.Value) {
 
 // mayBelongTo reports whether superTable is one of the names of the series' super table.
 func (s *series) mayBelongTo(superTable string) bool {
-	names := []string{s.exactName, s.legacyName, fit.AlternateName(s.exactName, s.protocol.Name)}
+	names := []string{s.exactName, s.spelledName, s.legacyName, fit.AlternateName(s.exactName, s.protocol.Name)}
 	return superTable != "" && slices.Contains(names, superTable)
 }
 
 // bytes returns the memory of s and of its place in the cache.
 func (s *series) bytes() int64 {
-	texts := len(s.key) + len(s.table) + len(s.exactName) + len(s.legacyName)
+	texts := len(s.key) + len(s.table) + len(s.exactName) + len(s.spelledName) + len(s.legacyName)
 	return alloc.Size[series](1) + alloc.Size[cacheEntry](1) + alloc.EntrySize[string, *cacheEntry]() + int64(texts)
 }
 

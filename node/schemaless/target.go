@@ -41,6 +41,10 @@ func (t *target) hasJSONTag() bool {
 	return len(t.stored.Tags) == 1 && t.stored.Tags[0].Type == sql.TypeJSON
 }
 
+func (t *target) hasExtendedNames() bool {
+	return sql.CheckBasicNames(t.name.Name, t.schema.Columns.Planned(), t.schema.Tags.Planned()) != nil
+}
+
 // add fits a point of c, or records it as a misfit.
 func (t *target) add(c *chunk, p *point) {
 	t.points = append(t.points, p)

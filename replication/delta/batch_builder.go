@@ -3,6 +3,7 @@ package delta
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -53,6 +55,8 @@ type Sink struct {
 	OwnOnly bool
 	// NarrowOnly is set if the sink is below level.Second, and cannot decode TTLs, wide schemas or sparse blocks.
 	NarrowOnly bool
+	// BelowThird is set if the sink is below level.Third; see op.SchemaDef.CheckBelowThird.
+	BelowThird bool
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
 	// LostBefore holds, for each vgroup of the sink, when it last reported a possible loss of data. Rows
@@ -72,11 +76,12 @@ type Batch struct {
 	Payloads [][]Payload // for each vgroup of the sink, in delivery order
 	// FirstHLCTime is the HLC timestamp of the first entry that is relevant to pipes, and Last is the
 	// position of the last. Both are zero if there is none.
-	FirstHLCTime hlc.Timestamp
-	Last         op.Position
-	Omitted      []id.Cluster // the origins in Sink.Direct whose rows were omitted
-	OmittedTTL   bool         // a TTL was left out because of Sink.NarrowOnly
-	TooWide      string       // a super table in Payloads that the sink cannot decode, if any
+	FirstHLCTime  hlc.Timestamp
+	Last          op.Position
+	Omitted       []id.Cluster // the origins in Sink.Direct whose rows were omitted
+	OmittedTTL    bool         // a TTL was left out because of Sink.NarrowOnly
+	Unreadable    string       // the first table in Payloads that the sink cannot decode, if any
+	WhyUnreadable error
 	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at or
 	// after the DROP, which may be later than Last. The sink stores it, so that the rows are sent
 	// after all if the source loses that part of its log.
@@ -152,7 +157,7 @@ func (x *batchBuilder) writerFor(vgroup int) *payloadWriter {
 	// still have a child of one, which would block a new table of the child's name.
 	if p == nil && x.Describe {
 		for _, r := range x.view.Pipes().SharedDrops(x.view.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable && !x.skips(r.Identity) }) {
-			x.writerFor(vgroup).AddSchema(&op.SchemaDef{Name: r.Name, TableTombstone: r.TableTombstone})
+			x.addDrop(vgroup, r)
 		}
 	}
 	return x.open[vgroup]
@@ -191,10 +196,41 @@ func (x *batchBuilder) stableDefinition(s *catalog.Stable, schema *catalog.Schem
 	if x.definitions[schema] == nil {
 		x.definitions[schema] = &op.SchemaDef{Name: s.Name, TableTombstone: x.view.TableTombstone(s.Identity()), Schema: schema}
 		if x.NarrowOnly && schema.IsWide() {
-			x.TooWide = s.Name
+			x.noteUnreadable(s.Name, errTooWide)
+		}
+		if x.BelowThird {
+			x.noteUnreadable(s.Name, x.definitions[schema].CheckBelowThird())
 		}
 	}
 	return x.definitions[schema]
+}
+
+var errTooWide = errors.New("it has more tags, or more or longer columns, than release 0.1.0 allows: upgrade all hosts of the sink")
+
+// noteUnreadable records that the sink cannot decode a table, unless reason is nil.
+func (x *batchBuilder) noteUnreadable(table string, reason error) {
+	if reason != nil && x.Unreadable == "" {
+		x.Unreadable, x.WhyUnreadable = table, reason
+	}
+}
+
+// checkName returns an error if the sink cannot decode the name of a table.
+func (x *batchBuilder) checkName(table string) error {
+	if !x.BelowThird {
+		return nil
+	}
+	return sql.CheckBasicNames(table)
+}
+
+// addDrop adds the tombstone of a dropped table. A sink that cannot decode its name never had the table.
+func (x *batchBuilder) addDrop(vgroup int, r catalog.DropRecord) {
+	switch {
+	case x.checkName(r.Name) != nil, x.checkName(r.Parent) != nil:
+	case r.Stable:
+		x.writerFor(vgroup).AddSchema(&op.SchemaDef{Name: r.Name, TableTombstone: r.TableTombstone})
+	default:
+		x.writerFor(vgroup).AddTable(&op.TableState{Name: r.Name, Def: &op.SchemaDef{Name: r.Parent}, Described: true, TableTombstone: r.TableTombstone})
+	}
 }
 
 // tombstonesPerState limits the range tombstones in one state of a table. A table with more is described repeatedly.
@@ -208,7 +244,11 @@ func (x *batchBuilder) describe(vgroup int, t catalog.TableWithSchema, tombstone
 		def = x.stableDefinition(t.Stable, t.ReadSchema)
 	} else {
 		def = &op.SchemaDef{Schema: t.ReadSchema}
+		if x.BelowThird {
+			x.noteUnreadable(t.Name, def.CheckBelowThird())
+		}
 	}
+	x.noteUnreadable(t.Name, x.checkName(t.Name))
 	state := x.view.TableState(t.Table, def)
 	if x.NarrowOnly && !state.TTL.IsZero() {
 		state.TTL = catalog.TTL{}
@@ -244,6 +284,7 @@ func (x *batchBuilder) addChildByName(p *payloadWriter, child *cachedTable, sche
 	if p.child.schema != schema {
 		p.child.schema, p.child.definition = schema, p.AddSchema(x.childDefinition(p, child, schema))
 	}
+	x.noteUnreadable(child.name, x.checkName(child.name))
 	child.payload = p.serial
 	child.number = p.AddChildRef(p.child.definition, child.name, child.incarnation, child.tombstone)
 	child.schema = schema
@@ -267,7 +308,7 @@ func (x *batchBuilder) childDefinition(p *payloadWriter, child *cachedTable, sch
 }
 
 func (x *batchBuilder) addBlock(vgroup int, t catalog.TableWithSchema, b op.PipedBlock) {
-	if x.needsDense(b.Block) && !t.ReadSchema.IsWide() { // a wide schema fails the batch; see TooWide
+	if x.needsDense(b.Block) && !t.ReadSchema.IsWide() { // a wide schema fails the batch; see Unreadable
 		x.dense.err = cmp.Or(x.dense.err, x.addAsDense(vgroup, t, b))
 		return
 	}
@@ -321,11 +362,7 @@ func (x *batchBuilder) addTableState(name string) {
 		return (t == nil || r.Identity != t.Identity()) && (s == nil || !r.Stable)
 	})
 	for _, r := range drops {
-		if r.Stable {
-			x.writerFor(vgroup).AddSchema(&op.SchemaDef{Name: name, TableTombstone: r.TableTombstone})
-		} else {
-			x.writerFor(vgroup).AddTable(&op.TableState{Name: name, Def: &op.SchemaDef{Name: r.Parent}, Described: true, TableTombstone: r.TableTombstone})
-		}
+		x.addDrop(vgroup, r)
 	}
 	if s != nil {
 		x.writerFor(vgroup).AddSchema(x.stableDefinition(s, s.Schema()))

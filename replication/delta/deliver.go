@@ -112,6 +112,8 @@ type DeliverOptions struct {
 	// NarrowOnly refuses wide schemas and TTLs, which a host below level.Second cannot decode.
 	// It also makes DELETEs final.
 	NarrowOnly bool
+	// BelowThird refuses what a host below level.Third cannot decode.
+	BelowThird bool
 	// Define returns once all vgroups of the database have applied an op.MergeStable.
 	// It returns fault.ErrTableExists if a table has the name.
 	Define func(ctx context.Context, stable string, definition []byte) error
@@ -212,21 +214,32 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 		if in.NoRemovals {
 			in.OmitRemovals()
 		}
-		for _, def := range in.Schemas {
-			if in.NarrowOnly && def.Schema != nil && def.Schema.IsWide() {
-				return fmt.Errorf("super table %s: upgrade all hosts of the sink: %w", def.Name, fault.ErrTableLimit)
-			}
-		}
-		for i := range in.Tables {
-			if t := &in.Tables[i]; in.NarrowOnly && !t.TTL.IsZero() {
-				return fmt.Errorf("%w: table %s has a TTL: upgrade all hosts of the sink", fault.ErrBadStatement, t.Name)
-			}
+		if err := in.checkLevel(); err != nil {
+			return err
 		}
 	}
 	if in.SourceLost && in.Piped {
 		return in.propose(ctx, op.KindSetPipes, []byte{op.PipesResync})
 	}
 	return in.leader.EnsureRemovalsReplicate(ctx, in.Piped) // a DROP of a table that arrives now must be shared
+}
+
+// checkLevel refuses a batch that another host of this cluster could not decode.
+func (in *deliveryState) checkLevel() error {
+	for _, def := range in.Schemas {
+		if in.NarrowOnly && def.Schema != nil && def.Schema.IsWide() {
+			return fmt.Errorf("super table %s: upgrade all hosts of the sink: %w", def.Name, fault.ErrTableLimit)
+		}
+	}
+	for i := range in.Tables {
+		if t := &in.Tables[i]; in.NarrowOnly && !t.TTL.IsZero() {
+			return fmt.Errorf("%w: table %s has a TTL: upgrade all hosts of the sink", fault.ErrBadStatement, t.Name)
+		}
+	}
+	if in.BelowThird {
+		return fault.WithDetail(fault.ErrBadStatement, in.CheckBelowThird())
+	}
+	return nil
 }
 
 // mergeStables asks the mnode to apply changed definitions of super tables in all vgroups. It saves a

@@ -104,3 +104,31 @@ func TestLongSchemaIsSentOnce(t *testing.T) {
 		t.Errorf("got %d bytes, %v, and %v, want %v", bytes, err, b.Summary(), a.Summary())
 	}
 }
+
+func TestExtendedNamesNeedAnUpgradedSink(t *testing.T) {
+	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeInt}}
+	dotted := sql.Column{Name: "a.b", Type: sql.TypeInt}
+	alter := func(action sql.AlterAction) op.Op {
+		return op.Alter{Name: "t", Alteration: sql.Alteration{Action: action, Column: dotted}}
+	}
+	for unreadable, changes := range map[string][]op.Op{
+		"s":   {op.CreateStable{Name: "s", Columns: columns, Tags: []sql.Column{dotted}}},
+		"t":   {alter(sql.AlterAdd), alter(sql.AlterDrop)},
+		"u.v": {op.CreateTable{Name: "u.v", Columns: columns}},
+		"":    {op.CreateTable{Name: "u.v", Columns: columns}, op.Trash{Name: "u.v"}},
+	} {
+		a, b := replica.NewSites(t, vnode.Config{})
+		a.Exec(op.CreateTable{Name: "t", Columns: columns})
+		a.Must(a.Ship(b))
+		a.Exec(changes...)
+		batch := extract(a, b, func(to *delta.Sink) { to.BelowThird = true })
+		var refusal error
+		for _, p := range batch.Payloads[0] {
+			refusal = errors.Join(refusal, op.DecodePipeBatch(new(unpack.Checked(p.Bytes))).CheckBelowThird())
+		}
+		if batch.Unreadable != unreadable || (refusal == nil) != (unreadable == "") {
+			t.Errorf("table %q is unreadable, want %q; the sink's check returns %v", batch.Unreadable, unreadable, refusal)
+		}
+		a.Must(a.Ship(b))
+	}
+}

@@ -327,11 +327,11 @@ func TestTrendsWithHostileNames(t *testing.T) {
 	t.Parallel()
 	const (
 		database = `<i>d'"\&#`
-		table    = "<img src=x onerror=alert(1)>"
-		field    = `f'"); --\`
-		tag      = "<b>'&tag=x"
+		table    = "<img src=x.png onerror=alert(1)>"
+		tag      = "<b>'&tag.a=x"
 		value    = "`<u>100%_\\' OR ''='"
 	)
+	field := strings.Repeat("Line.", 36) + `Temp'"); --\` // 192 bytes
 	from := "`" + database + "`.`" + table + "`"
 	c := startWith(t, "CREATE DATABASE `"+database+"`",
 		"CREATE STABLE "+from+" (`t s` TIMESTAMP, `"+field+"` INT) TAGS (`"+tag+"` NCHAR(40))")

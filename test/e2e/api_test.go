@@ -70,7 +70,7 @@ func TestREST(t *testing.T) {
 		{"/rest/sql/plant", "select n from t where ts > now", `{"code":0,"column_meta":[["n","BIGINT",8]],"data":[],"rows":0}`},
 		{"/rest/sql/plant", "insert into t values ('2024-05-01T08:00:02Z', 1, true, 'new', 2, 3)", `{"code":0,`},
 		{"/rest/sql/plant", "select site from t where ts = '2024-05-01T08:00:02Z'", `{"code":0,"column_meta":[["site","VARCHAR",32]],"data":[["new"]],"rows":1}`},
-		{"/rest/sql/plant", "describe t", `{"code":0,"column_meta":[["field","VARCHAR",64],["type","VARCHAR",20],["length","INT",4],["note","VARCHAR",12]],"data":[["ts","TIMESTAMP",8,""],["temp","DOUBLE",8,""]`},
+		{"/rest/sql/plant", "describe t", `{"code":0,"column_meta":[["field","VARCHAR",192],["type","VARCHAR",20],["length","INT",4],["note","VARCHAR",12]],"data":[["ts","TIMESTAMP",8,""],["temp","DOUBLE",8,""]`},
 		{"/rest/sql/plant", "show tables", `{"code":0,"column_meta":[["table_name","VARCHAR",192]],"data":[["t"]],"rows":1}`},
 		{"/rest/sql", "show cluster alive", `{"code":0,"column_meta":[["status","INT",4]],"data":[[1]],"rows":1}`},
 		{"/rest/sql", "select server_version()", `{"code":0,"column_meta":[["server_version()","VARCHAR",`},

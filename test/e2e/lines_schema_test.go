@@ -21,8 +21,8 @@ func TestLinesAreKeptApart(t *testing.T) {
 		checkPost(t, h, fmt.Sprintf("/prometheus/%s/api/v1/query?time=%d&query=%s", database, linesTime.Unix(), expression), "", 200, want)
 	}
 	for _, tc := range []struct{ lines, query, want string }{
-		{"k a_b=1 @\nk a.b=2 @\nk _ts=3,_ts=4 @", "a_b, a_dot_b, _ts__field FROM d.k", "1 2 4"},
-		{"p_q v=1 @\np.q v=t @", "v FROM d.p_dot_q", "true"},
+		{"k a_b=1 @\nk a.b=2 @\nk _ts=3,_ts=4 @", "a_b, `a.b`, _ts__field FROM d.k", "1 2 4"},
+		{"p_q v=1 @\np.q v=t @", "v FROM d.`p.q`", "true"},
 		{"tank room=1 @\ntank,room=cellar,room_tag=x room=2 @", "room, room__tag FROM d.tank ORDER BY room", "1 NULL 2 cellar"},
 		{"n f=0.5,i=1i @\nn f=2i,i=-3 @", "f, i FROM d.n", "2 -3"},
 		{"a_b c=1 @\na b_c=2 @\nmetrics v=5 @", "v FROM d.metrics", "5"},

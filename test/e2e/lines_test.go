@@ -99,7 +99,7 @@ func TestLineProtocol(t *testing.T) {
 			{"r,x=1,y=2 b=5 @", "a, b, c FROM d.r WHERE x = '1'", "4 5 2"},
 			{"R a=\"other\" @", "a, _tag_null FROM d.`R`", "other NULL"},
 			{"s,a=1,b=2 v=1 @\ns,a=1\\,b\\=2 v=1 @\ns,a.b=1 v=1 @\ns,a_b=1 v=1 @\ns," + long + "1=1 v=1 @\ns," + long + "2=1 v=1 @", "COUNT(*) FROM d.s", "6"},
-			{"a.b,x=tag x=1,select=2,tbname=3,_tag_null=4 @\n" + long + " v=1 @", "x, x__field, `select` FROM d.a_dot_b", "tag 1 2"},
+			{"a.b,x=tag x=1,select=2,tbname=3,_tag_null=4 @\n" + long + " v=1 @", "x, x__field, `select` FROM d.`a.b`", "tag 1 2"},
 		} {
 			for _, h := range hosts {
 				checkLines(t, h, tc.lines+"\n", 0)

@@ -47,7 +47,7 @@ clash,n=3 v=3,note="x" @`
 		for _, table := range []string{"plain", "kind", "taken"} {
 			query(t, c, "CREATE TABLE d."+table+" (ts TIMESTAMP, v BIGINT)")
 		}
-		query(t, c, "CREATE TABLE d.respelled USING d.a_dot_b TAGS (NULL)")
+		query(t, c, "CREATE TABLE d.respelled USING d.`a.b` TAGS (NULL)")
 		var collector sync.WaitGroup
 		collector.Go(func() {
 			for i := range 10 {

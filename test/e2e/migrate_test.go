@@ -48,7 +48,7 @@ var oddLines = []string{
 	"texts,tab=a\tb empty=\"\",lines=\"a\nb\\\\\\\"\",binary=\"a\xff\x00b\",long=\"" + strings.Repeat("é", 30_000) + `"`,
 	`limits low=-9223372036854775808i,high=9223372036854775807i,tiny=5e-324,huge=1.7976931348623157e308,third=0.3333333333333333`,
 	`metrics v=1`,
-	strings.Repeat("m", 300) + "," + strings.Repeat("t", 100) + "=1 " + strings.Repeat("f", 100) + "=1",
+	strings.Repeat("m", 300) + "," + strings.Repeat("t", 100) + "=1 " + strings.Repeat("f.", 96) + "=1",
 }
 
 // migration is the fixture. The tool reaches InfluxDB through a proxy, which can pause it.

@@ -29,6 +29,8 @@ func startShip(t *testing.T, hub *process) *process {
 	query(t, atShip, "CREATE DATABASE engine VGROUPS 1 KEEP 36500")
 	query(t, atHub, "CREATE DATABASE engine_ship8 REPLICA 2 VGROUPS 1 KEEP 36500 READONLY 1")
 	query(t, atHub, "CREATE DATABASE fleet REPLICA 2 VGROUPS 1 KEEP 36500")
+	// All recordings have the names of release 0.2.0.
+	query(t, atShip, "CREATE STABLE engine.main_dot_engine (_ts TIMESTAMP, oil_dot_bar DOUBLE) TAGS (cylinder_dot_id NCHAR(16))")
 	writePressure(t, ship, 0, 0)
 	query(t, atShip, fmt.Sprintf(rollup, "engine", "engine"))
 	query(t, atHub, "CREATE USER ship8 PASS '"+recordedPassword+"' SYSINFO 0")
@@ -95,6 +97,10 @@ func checkHubState(t *testing.T, hub *process, dir string) {
 	query(t, atShip, "ALTER PIPE hub MODIFY SINK ('sink.node-urls'='http://"+hub.HTTP+"', 'sink.password'='"+recordedPassword+"')")
 	writePressure(t, ship, 60, 120)
 	awaitMeans(t, hub, withPeak, "engine_ship8", "fleet")
+
+	// A new series joins the old super table, tag and column. Only a new field keeps its dot.
+	checkPost(t, ship, "/write?db=engine", "main.engine,cylinder.id=2 oil.bar=3,oil.temp=4", http.StatusNoContent, "")
+	checkCells(t, atShip, "SELECT oil_dot_bar, `oil.temp` FROM engine.main_dot_engine WHERE cylinder_dot_id = '2'", "3 4")
 
 	mustRunTnode(t, "restore", "-h", hub.HTTP, "--as", "copied", "--replica", "1", filepath.Join(dir, hubBackup))
 	checkCells(t, atHub, "SELECT oil_dot_bar FROM copied.main_dot_engine WHERE cylinder_dot_id = '1'", "0 20 40 80 100")

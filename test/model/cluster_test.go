@@ -124,7 +124,7 @@ func (c *cluster) dropped() map[string][]string {
 // purge removes all tables with the given name from the trash of database d.
 func (c *cluster) purge(name string) {
 	for _, id := range c.dropped()[name] {
-		c.exec("PURGE TABLE d.%s ID %s", name, id)
+		c.exec("PURGE TABLE d.`%s` ID %s", name, id)
 	}
 }
 

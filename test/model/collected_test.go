@@ -64,7 +64,7 @@ func (r *run) deleteCollected(at sample) {
 	from, to := at.ts-10, at.ts+10
 	first := r.deletedFrom(from)
 	inRange := func(s sample) bool { return s.stable == at.stable && first <= s.ts && s.ts <= to }
-	deleted := r.removeSamples(inRange, "DELETE FROM d.%s WHERE _rowts >= %d AND _rowts <= %d", at.stable, from, to)
+	deleted := r.removeSamples(inRange, "DELETE FROM d.`%s` WHERE _rowts >= %d AND _rowts <= %d", at.stable, from, to)
 	if !r.grace {
 		return
 	}
@@ -83,7 +83,7 @@ func (r *run) undeleteCollected() {
 	i := int(position * float64(len(r.sampleDeletions)))
 	x := r.sampleDeletions[i]
 	r.sampleDeletions = slices.Delete(r.sampleDeletions, i, i+1)
-	r.undoRemoval(x.removal, "UNDELETE FROM d.%s ID %s", x.stable, x.id)
+	r.undoRemoval(x.removal, "UNDELETE FROM d.`%s` ID %s", x.stable, x.id)
 }
 
 // abandonDeletions leaves the deletions from a super table in effect. A DROP takes deleted samples
@@ -98,16 +98,16 @@ func (r *run) dropCollectedColumn(at sample) {
 	}
 	r.abandonDeletions(at.stable)
 	inColumn := func(s sample) bool { return s.stable == at.stable && s.column == at.column }
-	r.removeSamples(inColumn, "ALTER STABLE d.%s DROP COLUMN `%s`", at.stable, at.column)
+	r.removeSamples(inColumn, "ALTER STABLE d.`%s` DROP COLUMN `%s`", at.stable, at.column)
 }
 
 // dropCollectedTable drops a series and undoes that. The collector may have created it again.
 func (r *run) dropCollectedTable(at sample) {
 	r.abandonDeletions(at.stable)
 	r.purgeSameName(at.table)
-	drop := r.removeSamples(func(s sample) bool { return s.table == at.table }, "DROP TABLE d.%s", at.table)
+	drop := r.removeSamples(func(s sample) bool { return s.table == at.table }, "DROP TABLE d.`%s`", at.table)
 	if r.grace {
-		r.undoRemoval(drop, "UNDROP TABLE d.%s", at.table)
+		r.undoRemoval(drop, "UNDROP TABLE d.`%s`", at.table)
 	}
 }
 
@@ -116,7 +116,7 @@ func (r *run) dropCollectedStable(at sample) { r.removeStable(at.stable) }
 func (r *run) removeStable(name string) removal {
 	r.abandonDeletions(name)
 	r.purgeSameName(name)
-	return r.removeSamples(func(s sample) bool { return s.stable == name }, "DROP STABLE d.%s", name)
+	return r.removeSamples(func(s sample) bool { return s.stable == name }, "DROP STABLE d.`%s`", name)
 }
 
 // dropAndUndropCollectedStable runs UNDROP after the collector has created the super table again, or
@@ -131,7 +131,7 @@ func (r *run) dropAndUndropCollectedStable(at sample) {
 			r.collector.awaitProgress()
 		}
 	}
-	r.undoRemoval(drop, "UNDROP STABLE d.%s", at.stable)
+	r.undoRemoval(drop, "UNDROP STABLE d.`%s`", at.stable)
 }
 
 // mergeCollected restores a super table of the last backup while the collector writes to it.
@@ -168,7 +168,7 @@ func (r *run) verifySamples() {
 func (r *run) compareSamples(c *cluster, database string, want expectation) (equal bool, difference string) {
 	var got []sample
 	for _, stable := range collectedStables {
-		query := "SELECT tbname, * FROM " + database + "." + stable
+		query := "SELECT tbname, * FROM " + database + ".`" + stable + "`"
 		rows, err := c.Client.Query(r.T.Context(), query)
 		if err == nil {
 			got = append(got, r.samplesOf(stable, rows)...)

@@ -49,10 +49,8 @@ const (
 var (
 	measurements     = []string{"disk.io", "disk_io"}
 	recurringFields  = []string{"a.b", "a_b", "A_b"}
-	collectedStables = []string{"disk_dot_io", "disk_io", remoteWriteTable}
+	collectedStables = []string{"disk.io", "disk_io", remoteWriteTable}
 )
-
-func sqlName(key string) string { return strings.ReplaceAll(key, ".", "_dot_") }
 
 func seriesTable(key string) string { return fmt.Sprintf("t_%x", md5.Sum([]byte(key))) }
 
@@ -133,7 +131,7 @@ func (c *collector) addLine(b *batch, series int, newestField string) {
 	for _, field := range []string{permanentField, recurringFields[c.random.IntN(len(recurringFields))], newestField} {
 		value := fmt.Sprint(c.random.IntN(1e6))
 		fields = append(fields, field+"="+value+"i")
-		b.samples = append(b.samples, sample{sqlName(measurement), seriesTable(key), tag, sqlName(field), b.time.UnixMilli(), value})
+		b.samples = append(b.samples, sample{measurement, seriesTable(key), tag, field, b.time.UnixMilli(), value})
 	}
 	b.path = "/write?db=d&precision=ms"
 	b.body += fmt.Sprintf("%s %s %d\n", key, strings.Join(fields, ","), b.time.UnixMilli())

@@ -62,7 +62,12 @@ func upgradeSinkLast(t *testing.T, first, before, now string) {
 	sink.awaitText("SHOW CREATE TABLE d.brief", "TTL 5")
 	sendRows()
 
+	source.sendLines(source.Hosts[0], "opc.ua Line.Temp=7", 204)
+	source.awaitText("SHOW REPLICATION STREAMS", "too old for table opc.ua")
+	sendRows()
+
 	sink.upgradeTo(now, level.Newest)
+	sink.awaitText("SELECT `Line.Temp` FROM d.`opc.ua`", "[[7]]")
 	sendRows()
 	for i, s := range sources { // a new database starts with a resync
 		s.must(fmt.Sprintf("CREATE DATABASE e%d VGROUPS 1", i))

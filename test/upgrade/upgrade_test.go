@@ -110,9 +110,30 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 	c.runSteps(l, []step{{"the host that leads nothing", b, now, was}})
 	c.sendLines(b, fmt.Sprintf(dotted, 2)+",added.later=1", http.StatusNoContent)
 	c.sendLines(b, wide, http.StatusNoContent)
+	longKey := strings.Repeat("k", 192)
+	newKeys := "plain,a.b=1 c.d=1," + longKey + "=1\nnew.name v=1"
+	c.sendLines(b, "plain v=1", http.StatusNoContent)
+	c.sendLines(b, newKeys, http.StatusNoContent)
+	extended := []string{
+		"CREATE STABLE d.`s.t` (ts TIMESTAMP, v INT) TAGS (k INT)",
+		"ALTER STABLE d.wide ADD COLUMN " + longKey + " INT",
+		"INSERT INTO d.`c.1` USING d.new_dot_name TAGS (NULL) VALUES (NOW, 1)",
+		"INSERT INTO d.new_dot_name (tbname, _ts, v) VALUES ('c.2', NOW, 1)",
+	}
+	for _, statement := range extended {
+		if _, err := programs.Dial(t, b).Query(t.Context(), statement); err == nil || !strings.Contains(err.Error(), "upgrade all hosts") {
+			t.Errorf("%s with one host upgraded: got %v", statement, err)
+		}
+	}
 	c.runSteps(l, []step{{"the host that leads", a, now, level.Newest}})
 	c.sendLines(a, fmt.Sprintf(dotted, 3)+",added.later=1", http.StatusNoContent)
 	c.awaitText("SELECT COUNT(dev_dot_name), COUNT(read_dot_bytes), COUNT(x__field), COUNT(added_dot_later) FROM d.disk_dot_io", "[[3 3 3 2]]")
+	schema := fmt.Sprint(c.must("DESCRIBE d.plain").Data)
+	c.sendLines(a, strings.ReplaceAll(newKeys, "=1", "=2"), http.StatusNoContent)
+	c.awaitText("DESCRIBE d.plain", schema)
+	for _, statement := range extended {
+		c.awaitText(statement, "") // each host learns the level by itself
+	}
 	c.must("ALTER CLUSTER NAME 'Plant North'")
 	b.Stop()
 	c.must("CREATE TABLE d.alone (ts TIMESTAMP, n BIGINT)")

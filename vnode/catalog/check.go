@@ -20,7 +20,7 @@ const (
 	// MaxTags bounds the tags of a super table.
 	MaxTags = sql.MaxTags
 	// MaxNameBytes bounds every name.
-	MaxNameBytes = 192
+	MaxNameBytes = sql.MaxName
 	// MaxTagBytes limits the total size of the tag values of one table.
 	MaxTagBytes = 16 << 10
 	// MaxRowTextBytes limits the total size of the texts of one row.

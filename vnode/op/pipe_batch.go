@@ -1,6 +1,8 @@
 package op
 
 import (
+	"cmp"
+
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -62,6 +64,36 @@ type SchemaDef struct {
 // Identity returns the identity under which drops of the super table are recorded.
 func (def *SchemaDef) Identity() catalog.Identity {
 	return catalog.Identity{Name: def.Name, Stable: true}
+}
+
+// CheckBelowThird returns an error if a host below level.Third cannot decode the definition. The names
+// of dropped and renamed columns count too.
+func (def *SchemaDef) CheckBelowThird() error {
+	s := def.Schema
+	if s == nil {
+		return sql.CheckBasicNames(def.Name)
+	}
+	var former []sql.Column
+	for _, c := range s.Columns {
+		if c.Dropped != 0 {
+			former = append(former, c.Column)
+		}
+	}
+	for _, r := range s.Naming.Retired {
+		former = append(former, r.Column, sql.Column{Name: r.NewName})
+	}
+	return sql.CheckBasicNames(def.Name, s.All(), s.Tags(), former)
+}
+
+// CheckBelowThird returns an error if a host below level.Third cannot decode the batch.
+func (p *PipeBatch) CheckBelowThird() (err error) {
+	for _, def := range p.Schemas {
+		err = cmp.Or(err, def.CheckBelowThird())
+	}
+	for i := range p.Tables {
+		err = cmp.Or(err, sql.CheckBasicNames(p.Tables[i].Name))
+	}
+	return err
 }
 
 // TableState is the state of a table in a batch. If Def.Schema is nil, the table does not exist.

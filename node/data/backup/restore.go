@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -100,7 +101,7 @@ func (b *Service) restoreFrame(ctx context.Context, s access.Session, r RestoreR
 	var missing []string // plain tables that no local replica has
 	for i := range tables {
 		t := &tables[i]
-		if err := sql.CheckTableName(t.Name); err != nil { // the audit log takes only valid names
+		if err := b.checkNames(t); err != nil { // the audit log takes only valid names
 			return 0, err
 		}
 		g := route.ShardOf(t.Name, db.Groups)
@@ -162,6 +163,14 @@ func tablesOf(frame []byte) ([]format.Table, error) {
 		return nil, err
 	}
 	return f.Tables()
+}
+
+// checkNames refuses an invalid table name, and names that another host of the cluster could not store.
+func (b *Service) checkNames(t *format.Table) error {
+	if err := sql.CheckTableName(t.Name); err != nil || b.cluster.View().Level.Has(level.Third) {
+		return err
+	}
+	return sql.CheckBasicNames(t.Name, t.Columns(), t.Tags)
 }
 
 // handleRestore restores the tables that belong to g. This host must lead g.

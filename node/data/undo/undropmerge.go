@@ -444,7 +444,7 @@ func packTrashed(batches []vnode.TrashedRows, as string) (format.Frame, error) {
 }
 
 // isRespelled reports whether a super table was created after the drop of another, possibly for the same
-// measurement. A collector recreates the a_b of release 0.1.0 as a_dot_b, with the same names of children.
+// measurement. A collector recreates the a_b or a_dot_b of an earlier release as a.b, with the same names of children.
 func isRespelled(v *vnode.Vnode, dropped *catalog.Trashed) bool {
 	return slices.ContainsFunc(v.Stables(), func(s *catalog.Stable) bool {
 		return s.ID > dropped.Pos && s.Name != dropped.Name && fit.MayBeSameMeasurement(s.Name, dropped.Name)
