@@ -225,7 +225,7 @@ func (n *Node) buildServices() error {
 	c := n.config
 	memoryBytes := statementMemory(c.StatementMemory)
 	cluster := queryCluster{vnodeHost{n.host}, n.alarms}
-	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call})
+	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call, DataDir: c.DataDir, Log: n.log})
 	n.net.Handle(senders.MethodTotals.Serve(n.senders.ServeTotals))
 	n.net.Handle(senders.MethodList.Serve(n.senders.ServeList))
 	n.address = &holder.ServiceAddress{Config: c.Config, Host: n.host, Log: n.log}

@@ -3,6 +3,7 @@ package node
 import (
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -42,9 +43,14 @@ func (n *Node) collectAlarms(t *api.Scrape) {
 	list := n.alarms.Alarms()
 	t.Gauge("tnode_alarm", "1 for each active alarm; docs/reference/alarms.md explains the codes.")
 	count := map[alarm.Level]int{}
+	written := map[alarm.Finding]bool{}
 	for _, x := range list {
 		count[x.Level]++
-		t.Sample(1, "code", string(x.Code), "level", x.Level.String(), "object", x.Object)
+		object, _, _ := strings.Cut(x.Object, meta.SenderPrefix) // metrics need no login, so they name no account
+		if key := (alarm.Finding{Code: x.Code, Object: object}); !written[key] {
+			written[key] = true
+			t.Sample(1, "code", string(x.Code), "level", x.Level.String(), "object", object)
+		}
 	}
 	t.Gauge("tnode_alarms", "Active alarms, by level.")
 	for _, level := range []alarm.Level{alarm.Critical, alarm.Warning, alarm.Notice} {

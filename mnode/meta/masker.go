@@ -59,10 +59,27 @@ var (
 	dottedWord = regexp.MustCompile("[\\w/-]+(\\.[\\w`-]+)+") // a table, a host or a file
 )
 
+const (
+	// SenderPrefix precedes the account in a SenderObject.
+	SenderPrefix = " (user "
+	// ReasonPrefix begins the end of a text that only super users may read, because it can quote a sample.
+	ReasonPrefix = "; the last one came "
+)
+
+// SenderObject returns the alarm object for an account that writes to the object of a database.
+func SenderObject(database, account string) string { return database + SenderPrefix + account + ")" }
+
+// hiddenSender matches the account in a SenderObject whose database is masked or has no name.
+var hiddenSender = regexp.MustCompile(`(database(?: \*\*\*)?)` + regexp.QuoteMeta(SenderPrefix) + `[^)]*\)`)
+
 // Text masks a text that this cluster has written. Such a text must name a database in one of these
 // forms: after the word "database", in backquotes, or as database.table. Other words stay, because
 // "check its ***" would both spoil the advice and reveal a database named log.
 func (m Masker) Text(text string) string {
+	if m.account.Super {
+		return text
+	}
+	text, _, _ = strings.Cut(text, ReasonPrefix)
 	var out strings.Builder
 	for at := namePrefix.FindStringIndex(text); at != nil; at = namePrefix.FindStringIndex(text) {
 		out.WriteString(text[:at[1]])
@@ -74,7 +91,8 @@ func (m Masker) Text(text string) string {
 		}
 	}
 	out.WriteString(text)
-	return dottedWord.ReplaceAllStringFunc(out.String(), func(word string) string {
+	text = hiddenSender.ReplaceAllString(out.String(), "$1")
+	return dottedWord.ReplaceAllStringFunc(text, func(word string) string {
 		database, table, _ := strings.Cut(word, ".")
 		if strings.Contains(table, ".") && !strings.HasPrefix(table, "`") {
 			return word

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/health/senders"
 )
 
 // This file authenticates clients by password, by token (token.go), or by their use of the Unix
@@ -96,9 +97,10 @@ type Authenticator struct {
 	users    Users
 	throttle loginThrottle
 	logins   *loginLog
-	key      [32]byte      // random per-process key for fingerprints
-	macs     sync.Pool     // *fingerprinter values that use key
-	secret   func() []byte // cluster secret; makes tokens valid on every host
+	senders  *senders.Table // set by NewSenders; may be nil
+	key      [32]byte       // random per-process key for fingerprints
+	macs     sync.Pool      // *fingerprinter values that use key
+	secret   func() []byte  // cluster secret; makes tokens valid on every host
 
 	knownMu, unknownMu sync.Mutex // held while a password of a known or an unknown client is hashed
 
@@ -170,8 +172,10 @@ func beginSession(r *http.Request, s access.Session, err error) (access.Session,
 }
 
 // sessionAddress returns the access.Session.Address of r.
-func sessionAddress(r *http.Request) string {
-	if host, _, _ := net.SplitHostPort(r.RemoteAddr); host != "" {
+func sessionAddress(r *http.Request) string { return hostOf(r.RemoteAddr) }
+
+func hostOf(remote string) string {
+	if host, _, _ := net.SplitHostPort(remote); host != "" {
 		return host
 	}
 	return access.SocketAddress

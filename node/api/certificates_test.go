@@ -61,10 +61,13 @@ func write(t *testing.T, file string, b []byte) {
 }
 
 // serveTLS runs a server with the certificates c that serves /-/ping, and returns its address.
-func serveTLS(t *testing.T, c *Certificates) (addr string) {
+func serveTLS(t *testing.T, c *Certificates, prepare ...func(*Server)) (addr string) {
 	t.Helper()
 	s := newTestServer(t, func(config *Config) { config.Certificates = c })
 	s.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "here") }))
+	for _, f := range prepare {
+		f(s)
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -3,6 +3,7 @@ package api
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -38,6 +39,16 @@ func (l tlsListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	return tls.Server(&sniffingConn{Conn: c}, l.config), nil
+}
+
+// handshakeError returns the error of the TLS handshake of a closed connection. It returns nil if the
+// client has sent nothing, as in a load balancer's check of the port.
+func handshakeError(c net.Conn) error {
+	secure, ok := c.(*tls.Conn)
+	if !ok || !secure.NetConn().(*sniffingConn).started {
+		return nil
+	}
+	return secure.HandshakeContext(context.Background()) // returns the earlier result
 }
 
 // sniffingConn examines the first byte that a client sends.

@@ -1,10 +1,12 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
@@ -45,9 +47,12 @@ type Senders struct {
 	refreshing *semaphore.Weighted // one refresh at a time, because any client can cause one
 }
 
-// NewSenders returns the Senders of a server.
+// NewSenders returns the Senders of a server. It must be called before Server.Run, because it also
+// makes server and auth record failed handshakes and logins in table.
 func NewSenders(server *Server, auth *Authenticator, metadata Metadata, table *senders.Table) *Senders {
-	return &Senders{server, auth, metadata, table, semaphore.NewWeighted(1)}
+	s := &Senders{server, auth, metadata, table, semaphore.NewWeighted(1)}
+	server.handshakeFailed, auth.senders = s.recordHandshake, table
+	return s
 }
 
 // Serve authenticates r, and calls serve with its body of at most limit bytes. It fails at once if the
@@ -86,7 +91,9 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	}
 	key := session.Sender(database)
 	switch status := statusOf(err); {
-	case !authenticated && !s.table.Has(key): // a stranger must not raise an alarm or fill the list
+	case session.User == "" && status == http.StatusUnauthorized: // some clients wait for the challenge
+		s.table.LockedOut("", key.Address, err.Error())
+	case !authenticated && !s.table.Knows(key): // a stranger must not raise an alarm or fill the list
 	case errors.Is(err, errNoDatabase):
 		s.table.Discarded(key, 1, "whole batch: "+err.Error())
 	case missing: // the sender keeps the batch, but only an operator can end its retries
@@ -99,6 +106,45 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 		s.table.Discarded(key, 1, "whole batch: "+err.Error())
 	}
 	return err
+}
+
+// recordHandshake records a failed TLS handshake in the list of senders. The connection is already
+// closed, so a client cannot learn through plain HTTP whether a password is correct.
+func (s *Senders) recordHandshake(conn *clientConn, err error) {
+	remote := conn.RemoteAddr().String()
+	plain, isHTTP := errors.AsType[*plainHTTPError](err)
+	if !isHTTP || s.server.config.Certificates.files.clientCA != "" { // no login without a client certificate
+		s.table.LockedOut("", hostOf(remote), "TLS handshake failed: "+err.Error())
+		return
+	}
+	r := plain.request.WithContext(context.WithValue(context.Background(), connKey{}, conn))
+	r.RemoteAddr, r.Body = remote, http.NoBody
+	defer conn.endRequest()
+	session, err := s.auth.authenticateSender(r)
+	if database := writtenDatabase(r); err == nil && database != "" {
+		s.table.Refused(session.Sender(database), plainHTTPText)
+	} else {
+		s.table.LockedOut(session.User, hostOf(remote), plainHTTPText)
+	}
+}
+
+// writtenDatabase returns the database in the URL of a collector's batch, or "" for another request.
+func writtenDatabase(r *http.Request) string {
+	switch dir, last := path.Split(r.URL.Path); {
+	case strings.HasSuffix(dir, "/remote_write/"):
+		return last
+	case last == "write":
+		bucket, _, _ := strings.Cut(r.URL.Query().Get("bucket"), "/")
+		return cmp.Or(r.URL.Query().Get("db"), bucket)
+	}
+	return ""
+}
+
+// RecordFailure records the failed login of an SQL client, which may be a collector, in the list of senders.
+func (a *Authenticator) RecordFailure(r *http.Request, user string, err error) {
+	if a.senders != nil && errors.Is(err, ErrAuthFailed) {
+		a.senders.LockedOut(user, sessionAddress(r), err.Error())
+	}
 }
 
 // errNoDatabase is permanent. A database in the trash gets 503 instead, so that UNDROP leaves no gap.
@@ -182,7 +228,7 @@ func (a *Authenticator) authenticateSender(r *http.Request) (access.Session, err
 		}
 		var ok bool
 		if user, password, ok = strings.Cut(strings.TrimSpace(token), ":"); !ok { // a secret must not be logged as a user name
-			return access.Session{}, errTokenFormat
+			return beginSession(r, access.Session{}, errTokenFormat)
 		}
 	}
 	return beginSession(r, access.Session{User: user}, a.Check(r.Context(), user, password))

@@ -12,11 +12,13 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/health/senders"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -157,4 +159,45 @@ func TestLenientHandlingHidesOnlyRejections(t *testing.T) {
 			t.Errorf("%+v: got %v with the headers %v", c, err, w.Header())
 		}
 	}
+}
+
+func TestTLSMistakesAreListed(t *testing.T) {
+	cert, key := writeCertificate(t, t.TempDir(), 1, time.Hour)
+	certificates, err := OpenCertificates(cert, key, "", discardLog)
+	if err != nil {
+		t.Fatal(err)
+	}
+	users := newFakeUsers()
+	users.set("app", "right")
+	view := &meta.View{Users: []meta.User{{Name: "app", Grants: []meta.Grant{{Insert: true}}}}}
+	table := senders.New(senders.Config{View: func() *meta.View { return view }})
+	recorded := make(chan struct{}, 1)
+	addr := serveTLS(t, certificates, func(server *Server) {
+		NewSenders(server, NewAuthenticator(users, secret, discardLog), leaderMetadata{}, table)
+		record := server.handshakeFailed
+		server.handshakeFailed = func(c *clientConn, err error) {
+			record(c, err)
+			recorded <- struct{}{}
+		}
+	})
+	check := func(url, want string) {
+		t.Helper()
+		if resp, err := http.Post(url, "", strings.NewReader("m v=1")); err == nil {
+			resp.Body.Close()
+		}
+		<-recorded
+		list, _ := table.ServeList(t.Context(), []byte("app"))
+		var got string
+		for _, s := range list {
+			got += s.Database + ": " + s.Reason
+		}
+		if !strings.HasPrefix(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: got %q, want %q", url, got, want)
+		}
+	}
+	check("https://"+addr, "")
+	check("http://app:guess@"+addr+"/write?db=d", "")
+	check("http://app:right@"+addr+"/prometheus/v1/remote_write/d", "d: "+plainHTTPText)
+	table.Stored(senders.Key{Account: "app", Address: "127.0.0.1", Database: "d"}, 1)
+	check("https://"+addr, "d: TLS handshake failed")
 }

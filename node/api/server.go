@@ -81,6 +81,8 @@ type Server struct {
 	pages         http.Handler // fixed before Run; nil if there is no console
 	routes        []route      // fixed before Run; the first match wins
 
+	handshakeFailed func(*clientConn, error) // fixed before Run; may be nil
+
 	limiter                  *connlimit.Limiter
 	portBodies, socketBodies *rate.Pool // in bytes
 	requests                 *rate.Pool // authenticated requests in progress on the port
@@ -132,6 +134,9 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 				conn.hijacked.Store(true)
 				conn.writeDeadline.Store(0) // net/http has cleared the deadline
 			case state == http.StateClosed:
+				if err := handshakeError(c); err != nil && s.handshakeFailed != nil {
+					s.handshakeFailed(conn, err)
+				}
 				conn.Release()
 			}
 		},

@@ -114,6 +114,7 @@ func (st *Stream) Ending() <-chan struct{} { return st.ending }
 // Login checks a password like Authenticator.Check, and returns the session.
 func (st *Stream) Login(a *Authenticator, user, password string) (access.Session, error) {
 	if err := a.Check(st.request.Context(), user, password); err != nil {
+		a.RecordFailure(st.request, user, err)
 		return access.Session{}, err
 	}
 	st.account = user

@@ -70,6 +70,7 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	}
 	session, err := h.auth.Authenticate(r)
 	if err != nil {
+		h.auth.RecordFailure(r, session.User, err)
 		h.fail(w, err, start)
 		return
 	}
@@ -131,6 +132,7 @@ func (h *Handler) serveLogin(w http.ResponseWriter, r *http.Request) {
 		h.fail(w, err, time.Now())
 		return
 	} else if err != nil {
+		h.auth.RecordFailure(r, user, err)
 		h.sendCode(w, http.StatusUnauthorized, errcode.LoginFailed, err.Error())
 		return
 	}

@@ -26,6 +26,8 @@ const (
 	// exchangeInterval and fetchTimeout must add up to less than status.ArrivalDelay.
 	exchangeInterval = 2 * time.Second
 	fetchTimeout     = 2 * time.Second
+	// startupWait is how long a restarted host waits for the totals of all others, before it trusts its own.
+	startupWait = 30 * time.Second
 )
 
 // A Sender is one row of SHOW SENDERS. An age is status.Never if there was no such event.
@@ -38,12 +40,20 @@ type Sender struct {
 	Reason        string // of the last failure
 }
 
-// Run exchanges totals with the other hosts and removes expired records, until ctx ends. It returns nil.
+// Run exchanges totals with the other hosts, saves them and removes expired records, until ctx ends. It returns nil.
 func (t *Table) Run(ctx context.Context) error {
+	if err := t.load(); err != nil {
+		t.config.Log.Warn("saved sender totals ignored", "err", err)
+	}
+	defer loop.Go(ctx, t.keepSaving)()
+	started := time.Now()
 	for range loop.NowAndEvery(ctx, exchangeInterval) {
 		t.expire()
 		asked := time.Now()
-		t.merge(asked, fetch(ctx, t.config, MethodTotals, rpc.None{}))
+		responses := fetch(ctx, t.config, MethodTotals, rpc.None{})
+		_, others := t.config.Hosts()
+		complete := len(responses) == len(others) || asked.Sub(started) >= startupWait
+		t.merge(asked, responses, complete)
 	}
 	return nil
 }
@@ -59,20 +69,20 @@ func (t *Table) expire() {
 		}
 	}
 	current := map[string]*totals{"": t.totalsLocked("", now)}
-	for _, db := range t.config.View().Databases {
+	maps.DeleteFunc(current[""].accounts, func(_ string, a *accountTotals) bool { return ageOf(a.discarded, now) > expiry })
+	view := t.config.View()
+	for _, db := range view.Databases {
 		current[db.Name] = t.totalsLocked(db.Name, now)
+		if current[db.Name].updateAccounts(view, db, now) {
+			t.unsaved.Store(true)
+		}
 	}
 	t.mu.databases = current
 }
 
 // merge adopts the totals of other hosts. Their ages count from before the call, so an event
 // never becomes more recent by being passed back and forth.
-func (t *Table) merge(asked time.Time, hosts []map[string]status.Arrival) {
-	advance := func(last *time.Time, age time.Duration) {
-		if age < ageOf(*last, asked) {
-			*last = asked.Add(-age)
-		}
-	}
+func (t *Table) merge(asked time.Time, hosts []map[string]status.Arrival, complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name, d := range t.mu.databases {
@@ -80,11 +90,37 @@ func (t *Table) merge(asked time.Time, hosts []map[string]status.Arrival) {
 		for _, arrivals := range hosts {
 			if a, ok := arrivals[name]; ok {
 				d.remoteRate += a.RowsPerSecond
-				advance(&d.written, a.WriteAge)
-				advance(&d.discarded, a.DiscardAge)
+				if d.merge(asked, a) {
+					t.unsaved.Store(true)
+				}
 			}
 		}
 	}
+	if complete {
+		t.mu.outdated = false
+	}
+}
+
+// merge adopts the events of other, whose ages count from asOf. It reports whether an account has changed.
+func (d *totals) merge(asOf time.Time, other status.Arrival) (changed bool) {
+	advance(&d.written, asOf, other.WriteAge)
+	advance(&d.discarded, asOf, other.DiscardAge)
+	for name, a := range other.Accounts {
+		expired := a.Expected == 0 && min(a.WriteAge, a.DiscardAge) > expiry // the hosts would pass it back and forth
+		if !expired && d.account(name).merge(asOf, a) {
+			changed = true
+		}
+	}
+	return changed
+}
+
+// advance moves last to an event of the given age if that is more recent, and reports whether it is.
+func advance(last *time.Time, asOf time.Time, age time.Duration) bool {
+	if age >= ageOf(*last, asOf) {
+		return false
+	}
+	*last = asOf.Add(-age)
+	return true
 }
 
 func ageOf(event, now time.Time) time.Duration {
@@ -113,6 +149,10 @@ func (t *Table) arrivals(withRemoteRate bool) map[string]status.Arrival {
 		a := status.Arrival{
 			RowsPerSecond: d.stored.perSecond(now), Watched: now.Sub(d.since),
 			WriteAge: ageOf(d.written, now), DiscardAge: ageOf(d.discarded, now),
+			Outdated: t.mu.outdated, Accounts: map[string]status.AccountArrival{},
+		}
+		for account, x := range d.accounts {
+			a.Accounts[account] = x.arrival(now)
 		}
 		if withRemoteRate {
 			a.RowsPerSecond += d.remoteRate

@@ -4,21 +4,24 @@
 // The host that receives a request records it in memory, in two places:
 //
 //   - The list of senders is for SHOW SENDERS. It is bounded, so it can forget a sender.
-//   - The totals of each database are for alarms. No number of senders displaces them, and the
-//     hosts exchange them, so they outlive the host that recorded them.
+//   - The totals of each database and its accounts are for alarms. No number of senders displaces
+//     them. The hosts exchange and save them, so they outlive the process that recorded them.
 //
-// All ages are measured on the monotonic clock.
+// All ages are measured on the monotonic clock, except for the time between two runs of a host.
 package senders
 
 import (
 	"container/list"
 	"context"
+	"log/slog"
 	"math"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -33,7 +36,7 @@ const (
 	// expiry is how long an idle sender stays listed. It outlasts a long weekend.
 	expiry = 7 * 24 * time.Hour
 	// MaxReasonBytes bounds Sender.Reason.
-	MaxReasonBytes = 300
+	MaxReasonBytes = 500
 
 	// Refusals count as discarded samples once a sender has had minRefusals over at least
 	// minRefusalTime. A person who mistypes a statement corrects it sooner.
@@ -52,17 +55,24 @@ type Config struct {
 	Hosts func() (self id.Host, others map[id.Host]id.UUID)
 	// Call invokes a method on another host.
 	Call func(ctx context.Context, to id.UUID, method string, request []byte) ([]byte, error)
+
+	// Only Run uses these.
+	DataDir string
+	Log     *slog.Logger
 }
 
 // A Table holds the records of one host. It is safe for concurrent use.
 type Table struct {
-	config Config
+	config   Config
+	unsaved  atomic.Bool // the totals differ from the file
+	saveSoon loop.Waker
 
 	mu struct {
 		sync.Mutex
 		senders   map[Key]*entry
 		accounts  map[string]*list.List // of *entry, the most recent first; no list is empty
 		databases map[string]*totals    // with the keys of status.Overview.Arrivals
+		outdated  bool                  // see status.Arrival.Outdated
 	}
 }
 
@@ -87,11 +97,12 @@ type totals struct {
 	stored             meter     // through this host
 	remoteRate         float64   // rows per second through the other hosts
 	written, discarded time.Time // the last times on any host
+	accounts           map[string]*accountTotals
 }
 
 // New returns an empty Table. The caller must call Run, and serve MethodTotals and MethodList.
 func New(c Config) *Table {
-	t := &Table{config: c}
+	t := &Table{config: c, saveSoon: loop.NewWaker()}
 	t.mu.senders = map[Key]*entry{}
 	t.mu.accounts = map[string]*list.List{}
 	t.mu.databases = map[string]*totals{}
@@ -106,10 +117,16 @@ func (t *Table) Stored(k Key, rows int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	t.touchLocked(k, now).stored.add(now, rows)
+	e := t.touchLocked(k, now)
+	e.stored.add(now, rows)
 	d := t.totalsLocked(k.Database, now)
 	d.stored.add(now, rows)
-	d.written = now
+	a := d.account(k.Account)
+	d.written, a.written = now, now
+	t.unsaved.Store(true)
+	if a.addAddress(e.key.Address, now) {
+		t.saveSoon.Wake()
+	}
 }
 
 // Discarded records samples that are not stored, and that the sender will not send again.
@@ -137,13 +154,6 @@ func (t *Table) Failed(k Key, err error) {
 	}
 }
 
-// Has reports whether this host lists a sender.
-func (t *Table) Has(k Key) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.mu.senders[k] != nil
-}
-
 // fail records a failure. discards runs under the lock, and reports whether samples are lost.
 func (t *Table) fail(k Key, samples int64, reason string, discards func(*entry, time.Time) bool) {
 	if sql.CheckDatabaseName(k.Database) != nil {
@@ -161,7 +171,11 @@ func (t *Table) fail(k Key, samples int64, reason string, discards func(*entry, 
 	e.rejected += samples
 	e.failed, e.reason = now, reason
 	if discards(e, now) {
-		t.totalsLocked(database, now).discarded = now
+		d := t.totalsLocked(database, now)
+		a := d.account(k.Account)
+		d.discarded, a.discarded = now, now
+		a.reason = "from " + k.Address + ": " + reason
+		t.unsaved.Store(true)
 	}
 }
 
@@ -233,7 +247,7 @@ func (t *Table) removeLocked(e *entry) {
 func (t *Table) totalsLocked(database string, now time.Time) *totals {
 	d := t.mu.databases[database]
 	if d == nil {
-		d = &totals{since: now}
+		d = &totals{since: now, accounts: map[string]*accountTotals{}}
 		t.mu.databases[strings.Clone(database)] = d
 	}
 	return d

@@ -3,28 +3,36 @@ package senders
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"math"
+	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
 var feeder = Key{"feeder", "10.0.0.1", "d"}
 
 // newPair returns two tables whose calls take half a second to return.
-func newPair() (a, b *Table) {
+func newPair(t *testing.T) (a, b *Table) {
 	view := &meta.View{
+		Level:     level.Third,
 		Databases: []meta.Database{{Name: "d"}, {Name: "hidden"}},
 		Users:     []meta.User{{Name: "feeder", Grants: []meta.Grant{{Database: "d", Insert: true}}}, {Name: "root", Super: true}},
 	}
 	var tables [2]*Table
 	for i := range tables {
 		tables[i] = New(Config{
+			DataDir: t.TempDir(), Log: slog.New(slog.DiscardHandler),
 			View:  func() *meta.View { return view },
 			Hosts: func() (id.Host, map[id.Host]id.UUID) { return 1, map[id.Host]id.UUID{2: {}} },
 			Call: func(ctx context.Context, to id.UUID, method string, request []byte) ([]byte, error) {
@@ -42,7 +50,7 @@ func newPair() (a, b *Table) {
 
 func TestListIsBoundedAndExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, _ := newPair()
+		a, _ := newPair(t)
 		a.Discarded(feeder, 1, strings.Repeat("x", 9999))
 		for i := range 2 * maxSenders {
 			a.Discarded(Key{"flood", "10.0.0.2", fmt.Sprint("d", i)}, 1, "denied")
@@ -66,7 +74,7 @@ func TestListIsBoundedAndExpires(t *testing.T) {
 
 func TestHostsAgree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := newPair()
+		a, b := newPair(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer time.Sleep(time.Second) // for calls in progress
 		defer cancel()
@@ -102,7 +110,7 @@ func TestWhichFailuresDiscard(t *testing.T) {
 		"retries":         {(*Table).Deferred, 5 * time.Second, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			a, _ := newPair()
+			a, _ := newPair(t)
 			a.expire()
 			for range 20 {
 				c.record(a, feeder, "reason")
@@ -116,4 +124,113 @@ func TestWhichFailuresDiscard(t *testing.T) {
 			}
 		})
 	}
+}
+
+func start(t *testing.T, table *Table) (stop func()) {
+	return loop.Go(t.Context(), func(ctx context.Context) { table.Run(ctx) })
+}
+
+func TestAccountsSurviveFailoverAndRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		stop := start(t, b)
+		a.Stored(feeder, 1)
+		time.Sleep(time.Minute)
+		stop()
+		time.Sleep(time.Hour)
+
+		config := b.config
+		config.Call = func(context.Context, id.UUID, string, []byte) ([]byte, error) { return nil, os.ErrDeadlineExceeded }
+		b = New(config)
+		defer start(t, b)()
+		synctest.Wait()
+		if !b.Knows(feeder) || b.Knows(Key{"feeder", "10.6.6.6", "d"}) || !b.Arrivals()["d"].Outdated {
+			t.Errorf("at the start: %+v", b.Arrivals())
+		}
+		time.Sleep(time.Minute)
+		d := b.Arrivals()["d"]
+		if got := d.Accounts["feeder"]; d.Outdated || min(got.WriteAge, got.Expected).Round(time.Minute) != 62*time.Minute {
+			t.Errorf("a minute later: %+v", d)
+		}
+	})
+}
+
+func TestWhichAccountsAreExpected(t *testing.T) {
+	plain, insert := meta.Database{Name: "d"}, meta.Grant{Database: "d", Insert: true}
+	for _, c := range []struct {
+		grant            meta.Grant
+		db               meta.Database
+		atOnce, afterRow bool
+	}{
+		{insert, plain, true, true},
+		{meta.Grant{Database: "d", Table: "t", Insert: true}, plain, true, true},
+		{meta.Grant{Insert: true}, plain, false, true},
+		{meta.Grant{Database: "d", Write: true}, plain, false, false},
+		{insert, meta.Database{Name: "other"}, false, false},
+		{insert, meta.Database{Name: "d", Sources: []id.Cluster{7}}, false, true},
+		{insert, meta.Database{Name: "d", ReadOnly: true}, false, false},
+	} {
+		u := meta.User{Grants: []meta.Grant{c.grant}}
+		if isExpected(u, c.db, false) != c.atOnce || isExpected(u, c.db, true) != c.afterRow {
+			t.Errorf("wrong result for %+v", c)
+		}
+	}
+}
+
+func TestWhichLockoutsRaiseAlarm(t *testing.T) {
+	for name, c := range map[string]struct {
+		account, address string
+		rows             int64
+		want             bool
+	}{
+		"handshakes":        {"", feeder.Address, 0, true},
+		"logins":            {"feeder", feeder.Address, 0, true},
+		"a port scanner":    {"", "10.6.6.6", 0, false},
+		"a guessed account": {"feeder", "10.6.6.6", 0, false},
+		"another account":   {"grafana", feeder.Address, 0, false},
+		"another program":   {"", feeder.Address, 1, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, _ := newPair(t)
+			a.Stored(feeder, 1)
+			for range 20 {
+				a.LockedOut(c.account, c.address, "reason")
+				time.Sleep(5 * time.Second)
+				a.Stored(feeder, c.rows)
+			}
+			if got := a.Arrivals()["d"].DiscardAge != status.Never; got != c.want || len(a.localList("root")) != 1 {
+				t.Errorf("%s: alarm %t, senders %v", name, got, a.localList("root"))
+			}
+		})
+	}
+}
+
+func TestFormat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newPair(t)
+		a.expire()
+		a.Stored(feeder, 1)
+		a.Discarded(feeder, 1, "reason")
+		time.Sleep(24 * time.Hour) // the rate becomes exactly zero
+		if err := a.save(); err != nil {
+			t.Fatal(err)
+		}
+		b, err := os.ReadFile(a.path())
+		if err != nil {
+			t.Fatal(err)
+		}
+		golden.CheckFormat(t, "senders", b)
+	})
+}
+
+func FuzzRestore(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add([]byte(`{"Saved":"2000-01-01T00:00:00Z","Databases":{"d":{"Accounts":{"feeder":{"WriteAge":-1,"Expected":5,"Addresses":{"a":1}}}}}}`))
+	f.Fuzz(func(t *testing.T, content []byte) {
+		a := New(Config{})
+		if a.restore(content) != nil && len(a.Arrivals()) > 0 {
+			t.Error("a damaged file has changed the totals")
+		}
+		a.Stored(feeder, 1)
+	})
 }

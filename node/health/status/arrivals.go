@@ -2,12 +2,15 @@ package status
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 const (
@@ -25,38 +28,71 @@ type Arrival struct {
 	WriteAge      time.Duration // of the last stored row
 	DiscardAge    time.Duration // of the last discarded sample
 	Watched       time.Duration `json:"-"` // how long this process has known the database
+	// Outdated is set after a restart, while another host may know of later writes.
+	Outdated bool                      `json:"-"`
+	Accounts map[string]AccountArrival `json:",omitempty"`
+}
+
+// An AccountArrival describes the writes of one account to one database.
+type AccountArrival struct {
+	WriteAge, DiscardAge time.Duration
+	Reason               string                   `json:",omitempty"` // of the last discarded sample
+	Expected             time.Duration            `json:",omitzero"`  // how long its grant has made it subject to MAX_SILENCE
+	Addresses            map[string]time.Duration `json:",omitempty"` // the age of the last write from each
 }
 
 // unknownDatabase is the alarm object for the empty name in Overview.Arrivals.
 const unknownDatabase = "a missing or forbidden database"
 
-// discarding returns the alarm objects for which samples were discarded recently.
-func (o Overview) discarding() (objects []string) {
+// discarding maps the alarm objects for which samples were discarded recently to the end of their description.
+func (o Overview) discarding() map[string]string {
+	reasons := map[string]string{}
 	check := func(database, object string) {
-		if a, ok := o.Arrivals[database]; ok && a.DiscardAge < ArrivalWindow {
-			objects = append(objects, object)
+		a, ok := o.Arrivals[database]
+		if !ok || a.DiscardAge >= ArrivalWindow {
+			return
+		}
+		before := len(reasons)
+		for name, account := range a.Accounts {
+			if account.DiscardAge < ArrivalWindow {
+				reasons[meta.SenderObject(object, name)] = meta.ReasonPrefix + account.Reason
+			}
+		}
+		if len(reasons) == before { // release 0.2.0 reports no accounts
+			reasons[object] = ""
 		}
 	}
 	for _, db := range o.View.Databases {
 		check(db.Name, "database "+db.Name)
 	}
 	check("", unknownDatabase)
-	return objects
+	return reasons
 }
 
-// silent returns the alarm objects of the databases that have exceeded their MAX_SILENCE.
+// silent returns the alarm objects that have exceeded a MAX_SILENCE: the collectors of a database, or else
+// the database itself.
 func (o Overview) silent() (objects []string) {
 	for _, db := range o.View.Databases {
-		a := o.Arrivals[db.Name]
+		a, object := o.Arrivals[db.Name], "database "+db.Name
+		if db.MaxSilence == 0 || a.Outdated {
+			continue
+		}
+		before := len(objects)
+		for name, account := range a.Accounts {
+			if min(account.WriteAge, account.Expected)-ArrivalDelay > db.MaxSilence {
+				objects = append(objects, meta.SenderObject(object, name))
+			}
+		}
 		silence := a.WriteAge
 		if silence == Never {
 			silence = a.Watched
 		}
 		delay := ArrivalDelay + db.SourceInterval // a pipe holds rows back for its interval
-		if db.MaxSilence > 0 && silence-delay > db.MaxSilence {
-			objects = append(objects, "database "+db.Name)
+		if len(objects) == before && silence-delay > db.MaxSilence {
+			objects = append(objects, object)
 		}
 	}
+	slices.Sort(objects)
 	return objects
 }
 
@@ -70,11 +106,12 @@ func (o Overview) silentSources() (objects []string) {
 	return objects
 }
 
-// findArrivals checks for discarded samples, and for silent databases and sources. The texts name no sender and no
-// reason, because other accounts read them.
+// findArrivals checks for discarded samples, and for silent databases and sources. meta.Masker hides
+// the account and the reason from other accounts.
 func (o Overview) findArrivals(add addFinding) {
-	for _, object := range o.discarding() {
-		add(alarm.SamplesDiscarded, object, "samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow),
+	reasons := o.discarding()
+	for _, object := range slices.Sorted(maps.Keys(reasons)) {
+		add(alarm.SamplesDiscarded, object, "samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow)+reasons[object],
 			"run SHOW SENDERS as root to see the sender and the reason")
 	}
 	for _, object := range o.silentSources() {
@@ -84,13 +121,13 @@ func (o Overview) findArrivals(add addFinding) {
 	}
 	for _, object := range o.silent() {
 		add(alarm.NoData, object, "no row has arrived for longer than its MAX_SILENCE",
-			"run SHOW SENDERS as root to see which sender has stopped, and check it and its network")
+			"run SHOW SENDERS as root to see which sender has stopped, and check it and its network; if a collector is retired, drop its account or revoke its INSERT")
 	}
 }
 
 // arriving answers whether data is arriving.
 func (o Overview) arriving() client.Answer {
-	if objects := o.discarding(); len(objects) > 0 {
+	if objects := slices.Sorted(maps.Keys(o.discarding())); len(objects) > 0 {
 		return warning("samples_discarded", "Samples are discarded", "samples for "+printable.List(objects, maxNames)+" were not stored; see SHOW SENDERS")
 	}
 	if objects := o.silentSources(); len(objects) > 0 {

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ func TestArriving(t *testing.T) {
 		code       alarm.Code
 	}{
 		{Arrival{DiscardAge: time.Minute}, 0, "samples_discarded", alarm.SamplesDiscarded},
+		{Arrival{DiscardAge: Never, WriteAge: time.Hour, Outdated: true}, time.Minute, "idle", ""},
 		{Arrival{DiscardAge: ArrivalWindow}, 0, "", ""},
 		{Arrival{DiscardAge: Never, WriteAge: time.Hour}, 0, "idle", ""},
 		{Arrival{DiscardAge: Never, WriteAge: time.Hour}, time.Minute, "silent", alarm.NoData},
@@ -56,6 +58,33 @@ func TestSourceWithInterval(t *testing.T) {
 		o.findArrivals(func(code alarm.Code, _, _, _ string) { codes += code })
 		if got := o.arriving(); got.Cause != c.cause || codes != c.codes {
 			t.Errorf("%+v: got %+v and %q", c, got, codes)
+		}
+	}
+}
+
+func TestAlarmsNameCollectors(t *testing.T) {
+	o := Overview{
+		View: &meta.View{
+			Databases: []meta.Database{{Name: "d", MaxSilence: time.Minute}}, Groups: []meta.Group{{Database: "d"}},
+			Users: []meta.User{{Name: "reader", Grants: []meta.Grant{{Database: "d", Read: true}}}, {Name: "root", Super: true}},
+		},
+		Arrivals: map[string]Arrival{"d": {Accounts: map[string]AccountArrival{
+			"bad":     {Expected: time.Hour, Reason: "secret"},
+			"stopped": {Expected: time.Hour, WriteAge: time.Hour, DiscardAge: Never},
+			"new":     {Expected: time.Second, WriteAge: Never, DiscardAge: Never},
+			"revoked": {WriteAge: time.Hour, DiscardAge: Never},
+		}}},
+	}
+	const named = "database d (user bad);database d (user stopped);"
+	for user, want := range map[string]string{"root": named, "reader": named, "other": "database ***;database ***;"} {
+		var objects, texts string
+		o.findArrivals(func(code alarm.Code, object, text, _ string) {
+			mask := o.View.Masker(user).ForAlarm(code)
+			objects += mask(object) + ";"
+			texts += mask(text)
+		})
+		if objects != want || strings.Contains(texts, "secret") != (user == "root") {
+			t.Errorf("%s sees %q and %q", user, objects, texts)
 		}
 	}
 }

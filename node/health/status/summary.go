@@ -154,6 +154,7 @@ func RestrictPastAlarms(alarms []client.PastAlarm, v *meta.View, user string) {
 		a := &alarms[i]
 		a.Description = ""
 		database, isDatabase := strings.CutPrefix(a.Object, "database ")
+		database, _, _ = strings.Cut(database, meta.SenderPrefix)
 		visible := isDatabase && account.MaySee(database, "", "")
 		if !visible && !publicObject.MatchString(a.Object) {
 			a.Object = "***"

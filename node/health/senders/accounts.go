@@ -1,0 +1,182 @@
+package senders
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
+)
+
+// This file keeps the totals of each account in a database, so that an alarm can name a collector.
+//
+// A client that cannot log in has not proved its identity. Its failures count only if it is known:
+// its account has stored rows from its address. A stranger therefore cannot raise an alarm.
+
+// maxAddresses bounds the known addresses of one account and database. A changed password or
+// certificate affects all devices that share an account, so the most recent ones suffice.
+const maxAddresses = 16
+
+// movedAfter is how long an account must write only from other addresses to count as having left one.
+const movedAfter = 24 * time.Hour
+
+// accountTotals is the state of one account in one database.
+type accountTotals struct {
+	expected           time.Time            // since when isExpected has been true on this host, or zero
+	written, discarded time.Time            // the last times on any host
+	reason             string               // of the last discarded sample
+	addresses          map[string]time.Time // the last write from each
+}
+
+func (d *totals) account(name string) *accountTotals {
+	a := d.accounts[name]
+	if a == nil {
+		a = &accountTotals{addresses: map[string]time.Time{}}
+		d.accounts[strings.Clone(name)] = a
+	}
+	return a
+}
+
+// addAddress records a write from an address, and reports whether the number of addresses has grown.
+func (a *accountTotals) addAddress(address string, at time.Time) bool {
+	before := len(a.addresses)
+	if at.After(a.addresses[address]) {
+		a.addresses[address] = at
+	}
+	if len(a.addresses) > maxAddresses {
+		for other, written := range a.addresses {
+			if written.Before(at) {
+				address, at = other, written
+			}
+		}
+		delete(a.addresses, address)
+	}
+	return len(a.addresses) > before
+}
+
+// merge adopts what is more recent in other, whose ages count from asOf. It reports whether there was anything.
+func (a *accountTotals) merge(asOf time.Time, other status.AccountArrival) bool {
+	for address, age := range other.Addresses {
+		a.addAddress(address, asOf.Add(-age))
+	}
+	written := advance(&a.written, asOf, other.WriteAge)
+	discarded := advance(&a.discarded, asOf, other.DiscardAge)
+	if discarded {
+		a.reason = other.Reason
+	}
+	return written || discarded
+}
+
+func (a *accountTotals) arrival(now time.Time) status.AccountArrival {
+	x := status.AccountArrival{
+		WriteAge: ageOf(a.written, now), DiscardAge: ageOf(a.discarded, now), Reason: a.reason,
+		Addresses: map[string]time.Duration{},
+	}
+	if !a.expected.IsZero() {
+		x.Expected = now.Sub(a.expected)
+	}
+	for address, written := range a.addresses {
+		x.Addresses[address] = now.Sub(written)
+	}
+	return x
+}
+
+// isExpected reports whether MAX_SILENCE of db applies to u. A grant on all databases, or on one that
+// a pipe feeds, does not show that u writes here, so it counts only once u has done so.
+func isExpected(u meta.User, db meta.Database, hasWritten bool) bool {
+	if db.ReadOnly {
+		return false
+	}
+	return slices.ContainsFunc(u.Grants, func(g meta.Grant) bool {
+		switch {
+		case !g.Insert:
+			return false
+		case g.Database == db.Name:
+			return hasWritten || len(db.Sources) == 0
+		}
+		return hasWritten && g.Database == ""
+	})
+}
+
+// updateAccounts applies the current grants, and forgets idle accounts. It reports
+// whether the set of expected accounts has changed.
+func (d *totals) updateAccounts(v *meta.View, db meta.Database, now time.Time) (changed bool) {
+	expected := map[string]bool{}
+	for _, u := range v.Users {
+		a := d.accounts[u.Name]
+		hasWritten := a != nil && !a.written.IsZero()
+		if v.Level.Has(level.Third) && isExpected(u, db, hasWritten) { // an older host reports no accounts
+			expected[u.Name] = true
+			d.account(u.Name)
+		}
+	}
+	for name, a := range d.accounts {
+		switch was := !a.expected.IsZero(); {
+		case expected[name] && !was:
+			a.expected, changed = now, true
+		case !expected[name] && was:
+			a.expected, changed = time.Time{}, true
+		}
+		idle := min(ageOf(a.written, now), ageOf(a.discarded, now))
+		if !expected[name] && idle > expiry {
+			delete(d.accounts, name)
+		}
+	}
+	return changed
+}
+
+// Knows reports whether this host lists a sender, or any host has stored its rows.
+func (t *Table) Knows(k Key) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.mu.senders[k] != nil || !t.lastWriteLocked(k).IsZero()
+}
+
+func (t *Table) lastWriteLocked(k Key) time.Time {
+	d := t.mu.databases[k.Database]
+	if d == nil || d.accounts[k.Account] == nil {
+		return time.Time{}
+	}
+	return d.accounts[k.Account].addresses[k.Address]
+}
+
+// LockedOut records a failed login or TLS handshake as a refusal of the known senders at an address.
+// account is empty if the client has named none. Another program at that address may be the cause,
+// so a sender that still stores rows raises no alarm.
+func (t *Table) LockedOut(account, address, reason string) {
+	for _, k := range t.knownAt(account, address) {
+		t.fail(k, 1, reason, func(e *entry, now time.Time) bool {
+			if t.lastWriteLocked(k).After(e.firstRefusal) {
+				e.refusals = 0
+			}
+			return e.addRefusal(now)
+		})
+	}
+}
+
+// knownAt returns the senders of an account at an address. Without an account, it returns those that still
+// have a grant. That excludes root, whose browser may fail many handshakes.
+func (t *Table) knownAt(account, address string) (keys []Key) {
+	view := t.config.View()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for database, d := range t.mu.databases {
+		for name, a := range d.accounts {
+			written := a.addresses[address]
+			if written.IsZero() || a.written.Sub(written) > movedAfter {
+				continue
+			}
+			matches := name == account
+			if account == "" {
+				u, _ := view.User(name)
+				matches = !u.Super && u.MaySee(database, "", "")
+			}
+			if matches {
+				keys = append(keys, Key{name, address, database})
+			}
+		}
+	}
+	return keys
+}

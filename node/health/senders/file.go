@@ -1,0 +1,101 @@
+package senders
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/loglimit"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
+)
+
+// This file saves the totals, so that they survive a restart of all hosts. The file is safe to
+// lose; see docs/internals/format/host.md.
+
+var fileMagic = checkfile.Magic([]byte("TARSEND1"))
+
+// Changed totals are saved every saveInterval, and a new address after at most minSavePause.
+const (
+	saveInterval = 10 * time.Second
+	minSavePause = time.Second
+)
+
+// savedTotals is the content of the file. Its ages count from Saved.
+type savedTotals struct {
+	Saved     time.Time
+	Databases map[string]status.Arrival
+}
+
+func (t *Table) path() string { return filepath.Join(t.config.DataDir, "senders") }
+
+// load adopts the saved totals, if there are any.
+func (t *Table) load() error {
+	content, err := checkfile.Read(t.path(), fileMagic)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return t.restore(content)
+}
+
+func (t *Table) restore(content []byte) error {
+	var saved savedTotals
+	if err := json.Unmarshal(content, &saved); err != nil {
+		return fmt.Errorf("decode %s: %w", t.path(), err)
+	}
+	now := time.Now()
+	asOf := now.Add(-max(now.Sub(saved.Saved), 0)) // keeps the monotonic reading
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.outdated = true
+	for database, arrival := range saved.Databases {
+		d := t.totalsLocked(database, now)
+		d.merge(asOf, arrival)
+		for name, a := range arrival.Accounts {
+			if a.Expected > 0 {
+				d.account(name).expected = asOf.Add(-a.Expected)
+			}
+		}
+	}
+	return nil
+}
+
+// keepSaving saves the totals until ctx ends, and then once more.
+func (t *Table) keepSaving(ctx context.Context) {
+	log := loglimit.New(t.config.Log)
+	for running := true; running; {
+		select {
+		case <-ctx.Done():
+			running = false
+		case <-t.saveSoon:
+		case <-time.After(saveInterval - minSavePause):
+		}
+		if err := t.save(); err != nil {
+			log.Warn("sender totals not saved", "err", err)
+		}
+		_ = loop.Pause(ctx, minSavePause) // the next iteration handles the end of ctx
+	}
+}
+
+// save writes the file if the totals have changed.
+func (t *Table) save() error {
+	if !t.unsaved.Swap(false) {
+		return nil
+	}
+	content, err := json.Marshal(savedTotals{time.Now().UTC(), t.arrivals(false)})
+	if err == nil {
+		err = checkfile.Write(t.path(), fileMagic, content)
+	}
+	if err != nil {
+		t.unsaved.Store(true)
+	}
+	return err
+}
