@@ -276,6 +276,7 @@ func (n *Node) buildEngine(cluster queryCluster, config query.Config) {
 	n.access = access.New(cluster, n.router, c.MaxWait, n.log)
 	n.ingest = ingest.New(ingest.Config{
 		Cluster: cluster, Router: n.router, Access: n.access, Memory: n.memory, Senders: n.senders, Statements: statements, MaxWait: c.MaxWait,
+		Now: func() time.Time { return n.clockGuard.Now().Time() },
 	})
 	n.backups = backup.New(backup.Config{
 		MaxWait: c.MaxWait, Memory: n.memory, MaxFrameBytes: c.Memory / 2, Throttle: n.groups.ThrottleWork,

@@ -83,6 +83,7 @@ type CreateDatabase struct {
 	Given        []Setting
 	DegradeAfter time.Duration // DEGRADE: how long writes are refused before one copy is enough
 	MaxSilence   time.Duration // MAX_SILENCE: how long no rows may arrive before an alarm
+	MaxBackfill  time.Duration // MAX_BACKFILL: the greatest age of a row from an account without WRITE
 	ReadOnly     bool          // READONLY 1
 	NoReplicate  bool          // REPLICATE 0
 	Restored     bool          // RESTORED: tnode restore is about to fill it

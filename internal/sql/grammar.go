@@ -26,7 +26,7 @@ type Topic struct {
 var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
 	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]... [RESTORED]",
-	Text: "Only REPLICA, VGROUPS, KEEP, PRECISION, WAL_RETENTION_SIZE, DEGRADE, READONLY, MAX_SILENCE, REPLICATE and RESTORED take effect. The other options are accepted for compatibility. " +
+	Text: "Only REPLICA, VGROUPS, KEEP, PRECISION, WAL_RETENTION_SIZE, DEGRADE, READONLY, MAX_SILENCE, MAX_BACKFILL, REPLICATE and RESTORED take effect. The other options are accepted for compatibility. " +
 		"DEGRADE and READONLY require a super user. " +
 		"REPLICA is the number of hosts that store each row, VGROUPS the number of shards, KEEP the age at which rows expire " +
 		"(days, or with the unit m, h or d), PRECISION the unit of timestamps. " +
@@ -310,7 +310,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:     "ALTER USER",
 	Syntax:   "ALTER USER user [PASS 'password']\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]\n  [SUPER {0 | 1}]",
-	Text:     "Changes only the given settings. Every account may change its own password. Only root may make any other change to root or an administrator.",
+	Text:     "Changes only the given settings. An account may change its own password, unless it has INSERT without WRITE. Only root may make any other change to root or an administrator.",
 	Examples: []string{"ALTER USER grafana SYSINFO 0"},
 }, {
 	Name:   "GRANT",
@@ -385,10 +385,17 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:   "MAX_SILENCE",
 	Syntax: "ALTER DATABASE db MAX_SILENCE {duration | DEFAULT}",
-	Text: "Raises the alarm NO_DATA when the database has received no row for this long, from any client or pipe. DEFAULT turns the alarm off. " +
+	Text: "Raises the alarm NO_DATA when the database has received no row for this long, or none from one of the accounts that have the INSERT grant on it. DEFAULT turns the alarm off. " +
 		"If a pipe with an interval feeds the database, that interval is added, and its source may also make no contact for this long. " +
 		"Backups keep the setting, but pipes do not copy it.",
 	Examples: []string{"ALTER DATABASE plant MAX_SILENCE 15m"},
+}, {
+	Name:   "MAX_BACKFILL",
+	Syntax: "ALTER DATABASE db MAX_BACKFILL {duration | DEFAULT}",
+	Text: "Closes history: an account that has INSERT on a table, but not WRITE, cannot add or replace rows that are older than this. DEFAULT sets no limit. " +
+		"Choose more than the longest outage that a collector can buffer, because its older samples are rejected. " +
+		"Backups keep the setting. Pipes do not copy it, and it does not restrict them.",
+	Examples: []string{"ALTER DATABASE plant MAX_BACKFILL 7d"},
 }, {
 	Name:   "SCHEMA OWNER",
 	Syntax: "ALTER DATABASE db SCHEMA OWNER LOCAL",

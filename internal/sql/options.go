@@ -59,6 +59,8 @@ func (s *CreateDatabase) setField(given Setting) bool {
 		s.DegradeAfter = time.Duration(given.Ints[0])
 	case "max_silence":
 		s.MaxSilence = time.Duration(given.Ints[0])
+	case "max_backfill":
+		s.MaxBackfill = time.Duration(given.Ints[0])
 	case "readonly":
 		s.ReadOnly = given.Ints[0] == 1
 	case "replicate":
@@ -123,6 +125,7 @@ var options = []option{
 	{names: "degrade", form: formSeconds, choices: "never default"},
 	{names: "readonly", max: 1},
 	{names: "max_silence", form: formSeconds, choices: "default"},
+	{names: "max_backfill", form: formSeconds, choices: "default"},
 	{names: "replicate", max: 1, defaultInt: 1},
 	{names: "cache", max: maxIntOption, defaultInt: 16},
 	{names: "blocks", max: maxIntOption, defaultInt: 6},
@@ -273,7 +276,7 @@ func (p *parser) wholeSeconds(option, keywords string) time.Duration {
 	return length
 }
 
-// FormatDegrade formats the value of the option DEGRADE or MAX_SILENCE.
+// FormatDegrade formats the value of the option DEGRADE, MAX_SILENCE or MAX_BACKFILL.
 func FormatDegrade(after time.Duration) string {
 	switch after {
 	case 0:

@@ -95,7 +95,7 @@ func (*Grant) Permissions() []Permission { return superUserOnly }
 // Permissions implements Statement.
 func (*Revoke) Permissions() []Permission { return superUserOnly }
 
-// Permissions implements Statement: every account may change its own password.
+// Permissions implements Statement: an account may change its own password. Package access excludes collectors.
 func (s *AlterUser) Permissions() []Permission {
 	if s.Account != (Account{}) {
 		return superUserOnly

@@ -348,7 +348,8 @@ func (s *CreateDatabase) String() string {
 // Clauses formats the clauses that follow the list of options, each with a leading space.
 func (s *CreateDatabase) Clauses() string {
 	return when(s.DegradeAfter != 0, " DEGRADE "+FormatDegrade(s.DegradeAfter)) + when(s.ReadOnly, " READONLY 1") +
-		when(s.MaxSilence != 0, " MAX_SILENCE "+FormatDegrade(s.MaxSilence)) + when(s.NoReplicate, " REPLICATE 0") + when(s.Restored, " RESTORED")
+		when(s.MaxSilence != 0, " MAX_SILENCE "+FormatDegrade(s.MaxSilence)) + when(s.MaxBackfill != 0, " MAX_BACKFILL "+FormatDegrade(s.MaxBackfill)) +
+		when(s.NoReplicate, " REPLICATE 0") + when(s.Restored, " RESTORED")
 }
 
 // String implements Statement.

@@ -115,7 +115,8 @@ var commandLevels = map[kind]level.Level{
 	kindOf(DropRollup{}):         level.Second,
 	kindOf(NoteForeignResults{}): level.Second,
 
-	kindOf(SetSetting{}): level.Third,
+	kindOf(SetSetting{}):     level.Third,
+	kindOf(SetMaxBackfill{}): level.Third,
 }
 
 // RequiredLevel returns the minimum feature level at which c may be proposed.

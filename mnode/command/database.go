@@ -30,11 +30,12 @@ type CreateDatabase struct {
 	// Restored is set by tnode restore. The database gets a new meta.RestoreMark, which keeps pipes
 	// from overwriting newer rows in other clusters with the restored ones.
 	Restored bool `json:",omitempty"`
-	// DegradeAfter, ReadOnly, ExactNames and MaxSilence set the fields of meta.Database with the same names.
+	// DegradeAfter, ReadOnly, ExactNames, MaxSilence and MaxBackfill set the fields of meta.Database with the same names.
 	DegradeAfter time.Duration `json:",omitzero"`
 	ReadOnly     bool          `json:",omitzero"`
 	ExactNames   bool          `json:",omitzero" level:"2"`
 	MaxSilence   time.Duration `json:",omitzero" level:"2"`
+	MaxBackfill  time.Duration `json:",omitzero" level:"3"`
 }
 
 // Check returns an error if the database cannot be created, regardless of placement.
@@ -71,7 +72,7 @@ func (c CreateDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	}
 	db := meta.Database{
 		Name: c.Name, Options: c.Options.Canonical(), Created: now,
-		NoReplicate: c.NoReplicate, DegradeAfter: c.DegradeAfter, ReadOnly: c.ReadOnly, MaxSilence: c.MaxSilence,
+		NoReplicate: c.NoReplicate, DegradeAfter: c.DegradeAfter, ReadOnly: c.ReadOnly, MaxSilence: c.MaxSilence, MaxBackfill: c.MaxBackfill,
 	}
 	if len(c.Hosts) != db.Options.Vgroups || !validPlacement(v, c.Hosts, db.Options.Replica) {
 		return meta.Result{Err: ErrStalePlacement}
@@ -179,6 +180,16 @@ type SetMaxSilence struct {
 
 func (c SetMaxSilence) apply(v *meta.View, _ time.Time) meta.Result {
 	return changeDatabase(v, c.Database, func(db *meta.Database) { db.MaxSilence = c.Limit })
+}
+
+// SetMaxBackfill sets MAX_BACKFILL of a database.
+type SetMaxBackfill struct {
+	Database string
+	Limit    time.Duration
+}
+
+func (c SetMaxBackfill) apply(v *meta.View, _ time.Time) meta.Result {
+	return changeDatabase(v, c.Database, func(db *meta.Database) { db.MaxBackfill = c.Limit })
 }
 
 // NoteBackup records that a complete backup of these databases has just finished. Names

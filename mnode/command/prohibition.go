@@ -25,6 +25,8 @@ func ProhibitionOf(c Command) (Prohibition, bool) {
 		return Prohibition{Database: c.Database}, c.On
 	case SetDegrade:
 		return Prohibition{Database: c.Database, StopsLog: true}, c.After != 0
+	case SetMaxBackfill:
+		return Prohibition{Database: c.Database}, c.Limit != 0
 	case DropDatabase:
 		return Prohibition{Database: c.Name, StopsLog: true}, true
 	case SetReplicate:

@@ -42,6 +42,8 @@ type Database struct {
 	DegradeAfter time.Duration `json:",omitzero"`
 	// MaxSilence is how long it may receive no rows without an alarm. Zero means no limit.
 	MaxSilence time.Duration `json:",omitzero" level:"2"`
+	// MaxBackfill is the greatest age of a row from an account without WRITE. Zero means no limit.
+	MaxBackfill time.Duration `json:",omitzero" level:"3"`
 
 	// ExactNames is set if the database has no names that release 0.1.0 gave to the keys of collectors:
 	// it was created at level.Second, and by neither a restore nor a pipe.

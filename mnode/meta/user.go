@@ -40,6 +40,15 @@ const Root = "root"
 // super users.
 func (u User) IsRoot() bool { return u.Name == Root }
 
+// IsCollector reports whether u has a grant of INSERT, and none that includes WRITE.
+func (u User) IsCollector() bool {
+	var all sql.Privilege
+	for _, g := range u.Grants {
+		all |= g.Allows()
+	}
+	return all&(sql.Inserting|sql.Write) == sql.Inserting
+}
+
 // allowed returns the privileges of an account on a table, or on a whole database if table is
 // empty.
 func (u User) allowed(database, table, stable string) (p sql.Privilege) {

@@ -67,6 +67,9 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 		}
 		return c.checkDatabases(s, description, needs)
 	}
+	if q, ok := description.(*sql.AlterUser); ok && q.Name == u.Name && u.IsCollector() {
+		return &denial{reason: "user " + u.Name + " has INSERT without WRITE, so only a super user may change it: one device must not lock out the others"}
+	}
 	for _, n := range needs {
 		if !known {
 			return deniedError(s, description, n)
@@ -171,6 +174,11 @@ func (c *Controller) MayRead(ctx context.Context, s Session, table sql.TableName
 		return err
 	})
 	return may, err
+}
+
+// MayWrite is like MayRead for WRITE. If the table is missing, it would become a child of superTable.
+func (c *Controller) MayWrite(ctx context.Context, s Session, table sql.TableName, superTable string) (bool, error) {
+	return c.hasTableRight(ctx, s, new(c.UserOf(s)), sql.Permission{Right: sql.RightWrite, On: table, Stable: superTable})
 }
 
 // UserOf returns the session's account, or one without rights if it has been dropped.

@@ -70,6 +70,9 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 		return err
 	}
 	t.To = t.Rows.Len()
+	if err := w.checkBackfill(ctx, s, to, p, &t); err != nil {
+		return err
+	}
 	if u := target.Using; u != nil {
 		if err := u.CheckDatabase(to.db.Name, target.Table); err != nil {
 			return err

@@ -158,7 +158,7 @@ func (t *typedTarget) set(rows *TableRows) {
 
 // copyTable validates the nth table of a Write, and copies its rows into their batch.
 func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedTarget, from *TableRows, work *insertion, n int) error {
-	_, r, err := w.resolve(ctx, s, target, &target.Target, work, n)
+	dest, r, err := w.resolve(ctx, s, target, &target.Target, work, n)
 	if err != nil {
 		return err
 	}
@@ -174,6 +174,9 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 			return err
 		}
 		t.To = t.Rows.Len()
+	}
+	if err := w.checkBackfill(ctx, s, dest, ref, &t); err != nil {
+		return err
 	}
 	if from.SuperTable != "" && !from.TagsOmitted {
 		first := work.reserve(work.rows.Memory, len(schema.Tags))

@@ -35,6 +35,7 @@ type Config struct {
 	Access  *access.Controller
 	Memory  *memory.Budget
 	Senders *senders.Table
+	Now     func() time.Time // the cluster's time, which one wrong clock does not move
 
 	Statements *memory.Gate  // admission control by size, shared by Write and SQL statements
 	MaxWait    time.Duration // timeout of Writer.Write
@@ -49,6 +50,7 @@ type Writer struct {
 	senders    *senders.Table
 	statements *memory.Gate
 	maxWait    time.Duration
+	now        func() time.Time
 
 	inserts insertionPool
 	schemas schemaCache
@@ -56,7 +58,7 @@ type Writer struct {
 
 // New returns a Writer. The caller must serve MethodInsert with its HandleInsert.
 func New(c Config) *Writer {
-	return &Writer{cluster: c.Cluster, router: c.Router, access: c.Access, memory: c.Memory, senders: c.Senders, statements: c.Statements, maxWait: c.MaxWait}
+	return &Writer{cluster: c.Cluster, router: c.Router, access: c.Access, memory: c.Memory, senders: c.Senders, statements: c.Statements, maxWait: c.MaxWait, now: c.Now}
 }
 
 // MethodInsert is the RPC method that carries the rows for one vgroup to its leader.

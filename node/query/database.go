@@ -45,7 +45,8 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 	}
 	err = e.cluster.Exec(ctx, command.CreateDatabase{
 		Name: q.Name, Options: databaseOptions(q, all), Owner: s.User,
-		DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, MaxSilence: q.MaxSilence, NoReplicate: q.NoReplicate, Restored: q.Restored,
+		DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, MaxSilence: q.MaxSilence, MaxBackfill: q.MaxBackfill,
+		NoReplicate: q.NoReplicate, Restored: q.Restored,
 		ExactNames: !q.Restored && e.cluster.View().Level.Has(level.Second),
 	})
 	if q.IfNotExists && errors.Is(err, &meta.Error{Code: errcode.DatabaseExists}) {
@@ -82,7 +83,7 @@ func createDatabaseText(db meta.Database) string {
 	if !db.Options.Strict {
 		statement += " STRICT 'off'"
 	}
-	q := sql.CreateDatabase{DegradeAfter: db.DegradeAfter, ReadOnly: db.ReadOnly, MaxSilence: db.MaxSilence, NoReplicate: db.NoReplicate}
+	q := sql.CreateDatabase{DegradeAfter: db.DegradeAfter, ReadOnly: db.ReadOnly, MaxSilence: db.MaxSilence, MaxBackfill: db.MaxBackfill, NoReplicate: db.NoReplicate}
 	return statement + q.Clauses()
 }
 
@@ -118,7 +119,7 @@ func alterRank(s sql.Setting) int {
 	if s.Option == "degrade" && s.Ints[0] == 0 {
 		return -1
 	}
-	return slices.Index([]string{"replica", "keep", "wal_retention_size", "max_silence", "replicate", "readonly", "vgroups", "degrade"}, s.Option)
+	return slices.Index([]string{"replica", "keep", "wal_retention_size", "max_silence", "max_backfill", "replicate", "readonly", "vgroups", "degrade"}, s.Option)
 }
 
 // alterDatabase runs ALTER DATABASE. Each option is a command of its own, so it stops at the first
@@ -150,6 +151,8 @@ func (e *Engine) alterOption(ctx context.Context, database string, s sql.Setting
 		return e.cluster.Exec(ctx, command.SplitDatabase{Name: database, Vgroups: int(s.Ints[0])})
 	case "max_silence":
 		return e.cluster.Exec(ctx, command.SetMaxSilence{Database: database, Limit: time.Duration(s.Ints[0])})
+	case "max_backfill":
+		return e.execEverywhere(ctx, command.SetMaxBackfill{Database: database, Limit: time.Duration(s.Ints[0])})
 	case "degrade":
 		return e.execEverywhere(ctx, command.SetDegrade{Database: database, After: time.Duration(s.Ints[0])})
 	case "replicate":

@@ -61,10 +61,22 @@ func (b *Batch) admittedBytes() int64 { return 2 * int64(b.chunkBytes) }
 // Now returns the time of the request by this host's wall clock, like NOW in SQL.
 func (b *Batch) Now() time.Time { return b.now }
 
-// Reject counts a point that can never be stored.
-func (b *Batch) Reject(position int, reason error) {
-	if b.rejected.Count++; b.rejected.Count == 1 {
-		b.rejected.Reason = fmt.Sprintf("%s %d: %v", b.protocol.Item, position, reason)
+// Reject counts a point that can never be stored, and whose series is unknown.
+func (b *Batch) Reject(position int, reason error) { b.reject(position, nil, reason) }
+
+// RejectCurrent is like Reject for a point of the series that SetSeries has selected.
+func (b *Batch) RejectCurrent(position int, reason error) {
+	b.reject(position, b.current.series, reason)
+}
+
+func (b *Batch) reject(position int, s *series, reason error) {
+	if b.rejected.Count++; b.rejected.Count > 1 {
+		return
+	}
+	b.rejected.Position = fmt.Sprintf("%s %d", b.protocol.Item, position)
+	b.rejected.Reason = reason.Error()
+	if s != nil {
+		b.rejected.Reason = s.name() + ": " + b.rejected.Reason
 	}
 }
 
@@ -103,7 +115,7 @@ func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) 
 		b.chunk.add(b.current, p, fields)
 	}
 	if err != nil {
-		b.Reject(position, err)
+		b.RejectCurrent(position, err)
 	}
 	if b.chunk.memory.Used() < int64(b.chunkBytes) {
 		return nil
@@ -253,7 +265,7 @@ func (b *Batch) rejectFields(p *point, rest *layout, reason error) {
 	p.layout = rest
 	if !p.counted {
 		p.counted = true
-		b.Reject(int(p.position), reason)
+		b.reject(int(p.position), b.chunk.tables[p.tableIndex].series, reason)
 	}
 }
 
@@ -299,6 +311,28 @@ func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points [
 		}
 		if p.time < r.oldest || p.time > r.newest {
 			b.rejectPoint(&points[i], r.reason)
+		}
+	}
+	return b.rejectBackfill(ctx, &db, points)
+}
+
+// rejectBackfill rejects the points that MAX_BACKFILL forbids to the account.
+func (b *Batch) rejectBackfill(ctx context.Context, db *meta.Database, points []point) (err error) {
+	limit := b.w.config.Writer.BackfillLimit(db)
+	var checked *chunkTable
+	var exempt bool
+	for i, p := range points {
+		if p.time >= limit {
+			continue
+		}
+		if t := &b.chunk.tables[p.tableIndex]; t != checked {
+			checked = t
+			if exempt, err = b.w.config.Access.MayWrite(ctx, b.session, sql.TableName{Name: t.table}, t.superTable); err != nil {
+				return err
+			}
+		}
+		if !exempt {
+			b.rejectPoint(&points[i], ingest.BackfillError(db, p.time))
 		}
 	}
 	return nil

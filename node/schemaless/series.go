@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -77,7 +78,7 @@ func newSeries(p *Protocol, key []byte) (*series, error) {
 	s := &series{protocol: p, key: string(key)}
 	parsed, err := p.ParseSeries(s.key)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%.200q: %w", s.key, err)
 	}
 	if parsed.SuperTable == "" {
 		return nil, errors.New("unable to parse: expected a measurement")
@@ -95,6 +96,16 @@ func newSeries(p *Protocol, key []byte) (*series, error) {
 func (s *series) tags() (keys []string, values []sql.Value) {
 	parsed, _ := s.protocol.ParseSeries(s.key) // it has succeeded before
 	return parsed.TagNames, parsed.TagValues
+}
+
+// name identifies the series for an operator. It is short enough for a reason to follow it in SHOW SENDERS.
+func (s *series) name() string {
+	const maxBytes = 200
+	if s.protocol.JSONTag { // its key is binary
+		_, values := s.tags()
+		return printable.Line(values[0].Text, maxBytes)
+	}
+	return printable.Line(s.key, maxBytes)
 }
 
 // mayBelongTo reports whether superTable is one of the names of the series' super table.

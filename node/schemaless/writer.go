@@ -88,13 +88,14 @@ type Protocol struct {
 
 // RejectedError reports that some points can never be stored, or only in part, and that all else is durable.
 type RejectedError struct {
-	Count  int64
-	Reason string // of the first rejection, with its position
+	Count    int64
+	Position string // of the first rejection in the request, such as "line 3"
+	Reason   string // of that rejection, with its series
 }
 
 // Error has the form of InfluxDB's message, which Telegraf recognizes.
 func (e *RejectedError) Error() string {
-	return fmt.Sprintf("partial write: %s dropped=%d", e.Reason, e.Count)
+	return fmt.Sprintf("partial write: %s: %s dropped=%d", e.Position, e.Reason, e.Count)
 }
 
 // IsRejection reports whether err is a *RejectedError. Write has recorded that in the list of

@@ -124,7 +124,7 @@ func TestLineProtocol(t *testing.T) {
 		checkCells(t, c, "SELECT COUNT(*) FROM d.n", fmt.Sprint(2*len(bad)+1))
 		checkLines(t, a, "expired v=1 1", 1)
 		checkCells(t, c, "SHOW d.STABLES LIKE 'expired'", "")
-		checkPost(t, a, "/write?db=d&precision=h", "\nn v=1 9000000000", 400, "partial write: line 2: timestamp")
+		checkPost(t, a, "/write?db=d&precision=h", "\nn v=1 9000000000", 400, "partial write: line 2: n: timestamp")
 	})
 	t.Run("a bad field keeps its line", func(t *testing.T) {
 		checkLines(t, a, `cell n=7i8,s="old" @`, 0)

@@ -3,8 +3,12 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 )
 
 // Samples are sent to one host, and the other must report their loss.
@@ -140,4 +144,71 @@ func TestWriteWithGrantInTrash(t *testing.T) {
 	checkStatus("feeder", http.StatusServiceUnavailable) // a merging UNDROP restores the grant too
 	query(t, c, "PURGE DATABASE d")
 	checkStatus("feeder", http.StatusForbidden)
+}
+
+func TestStoppedCollectorIsNamed(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1 MAX_SILENCE 1s")
+	for _, user := range []string{"hall1", "hall2"} {
+		query(t, c, "CREATE USER "+user+" PASS 'password-1'")
+		query(t, c, "GRANT INSERT ON d.* TO "+user)
+	}
+	checkPost(t, h, "/write?db=d&u=hall2&p=password-1", "m v=1", 204, "")
+	await(t, "the sender is saved", func() bool {
+		saved, _ := os.ReadFile(filepath.Join(h.Dir, "data", "senders"))
+		return strings.Contains(string(saved), "Addresses")
+	})
+	h.StopWith(syscall.SIGKILL)
+	awaitServing(t, h.Start())
+	c = dial(t, h)
+	awaitAlarms := func(login, present, absent string) {
+		t.Helper()
+		await(t, present+" without "+absent, func() bool {
+			post(t, h, "/write?db=d&"+login, "m v=1")
+			alarms := activeAlarms(t, c)
+			return strings.Contains(alarms, present) && !strings.Contains(alarms, absent)
+		})
+	}
+	awaitAlarms("u=hall2&p=outdated", "SAMPLES_DISCARDED database d (user hall2)", "missing")
+	awaitAlarms("u=hall1&p=password-1", "NO_DATA database d (user hall2)", "hall1")
+	if _, metrics, _ := httpRequest(h, http.MethodGet, "/metrics", "", "", ""); !strings.Contains(metrics, "NO_DATA") || strings.Contains(metrics, "hall2") {
+		t.Errorf("the metrics must have the alarm without its account:\n%s", metrics)
+	}
+	query(t, c, "REVOKE INSERT ON d.* FROM hall2")
+	awaitAlarms("u=hall1&p=password-1", "", "NO_DATA")
+}
+
+func TestLimitsOfCollectorAccount(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	for _, s := range []string{
+		"CREATE DATABASE d VGROUPS 1", "ALTER DATABASE d MAX_BACKFILL 1d", "CREATE STABLE d.s (ts TIMESTAMP, v INT) TAGS (k INT)",
+		"CREATE STABLE d.own (ts TIMESTAMP, v INT) TAGS (k INT)", "INSERT INTO d.t USING d.s TAGS (1) VALUES (NOW - 90d, 1)",
+		"CREATE USER feeder PASS 'password-1'", "GRANT INSERT ON d.* TO feeder", "GRANT READ ON d.* TO feeder",
+	} {
+		query(t, c, s)
+	}
+	checkPost(t, h, "/rest/sql", "SHOW CREATE DATABASE d", 200, "MAX_BACKFILL 86400s")
+	check := func(path, body, want string) {
+		t.Helper()
+		if _, answer, err := httpRequest(h, http.MethodPost, path, "feeder", "password-1", body); !strings.Contains(answer, want) {
+			t.Errorf("%q: got %s, %v; want %q", body, answer, err, want)
+		}
+	}
+	check("/rest/sql", "ALTER USER feeder PASS 'password-2'", "only a super user")
+	check("/rest/sql", "INSERT INTO d.t VALUES (NOW, 2) (NOW - 2d, NULL)", "MAX_BACKFILL")
+	check("/rest/sql", "INSERT INTO d.t SELECT ts, v FROM d.s", "MAX_BACKFILL")
+	old := time.Now().Add(-48 * time.Hour)
+	check("/prometheus/v1/remote_write/d", remoteSeries(old, 0, "a", "1"), "MAX_BACKFILL")
+	for range 2 { // with new and with existing tables
+		check("/write?db=d", fmt.Sprintf("m,pump=9 v=1 %d\nm,pump=9 v=2 %d", old.UnixNano(), linesTime.UnixNano()), "MAX_BACKFILL")
+	}
+	checkCells(t, c, "SELECT v FROM d.m", "2")
+	await(t, "the alarm names the series", func() bool { return strings.Contains(fmt.Sprint(query(t, c, "SHOW ALARMS")), "m,pump=9: timestamp") })
+
+	query(t, c, "GRANT WRITE ON d.own TO feeder")
+	check("/rest/sql", "INSERT INTO d.u USING d.own TAGS (1) VALUES (NOW - 2d, 1)", `"code":0`)
+	check("/rest/sql", "INSERT INTO d.t VALUES (NOW - 2d, 1)", "MAX_BACKFILL")
+	checkCells(t, c, "SELECT v FROM d.t", "1")
 }

@@ -172,14 +172,15 @@ func WriteLines(ctx context.Context, w *schemaless.Writer, s access.Session, lin
 	return w.Write(ctx, s, protocol, len(lines), func(b *schemaless.Batch) error {
 		for p := (parser{rest: lines}); p.next(); {
 			line := p.line
-			if err := p.parseLine(); err != nil {
-				b.Reject(line, err)
+			err := p.parseLine()
+			b.SetSeries(p.key)
+			if err != nil {
+				b.RejectCurrent(line, err)
 				continue
 			}
 			if !p.hasTime {
 				p.time = b.Now().UnixNano() / int64(unit)
 			}
-			b.SetSeries(p.key)
 			if err := b.Add(line, p.time, unit, p.fields); err != nil {
 				return err
 			}
