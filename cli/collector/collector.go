@@ -248,5 +248,11 @@ func (cfg config) advise(log io.Writer, accountExisted bool) {
 	if cfg.Program == "mqtt" && cfg.MQTT.TimeKey == "" {
 		fmt.Fprintln(log, "Warning: without --time-key, a message that waits at the broker is stored with the time of its late delivery.")
 	}
-	fmt.Fprintf(log, "Next, install the configuration as %s on the collector's machine, and restart the collector.\n", cfg.Path)
+	file, service, action := "tnode.conf", "telegraf", "restart"
+	if cfg.Program == "prometheus" {
+		file, service, action = "prometheus.yml", "prometheus", "reload"
+	}
+	fmt.Fprintf(log, "The configuration contains a password. Move it to the collector's machine as %s, and run:\n", file)
+	fmt.Fprintf(log, "  install -b -m 640 -g %s %s %s && systemctl %s %[1]s\n", service, file, cfg.Path, action)
+	fmt.Fprintln(log, "For any other location, repeat this command with --path.")
 }
