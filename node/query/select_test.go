@@ -579,6 +579,11 @@ func TestDoubleQuotedNames(t *testing.T) {
 		SELECT * FROM (SELECT COUNT("v") FROM st) => 0x2602
 		SELECT CASE WHEN 'quay' = "site" THEN v END FROM st => 0x2602
 		SELECT t.v FROM t JOIN w ON t.ts = w.ts AND "site" != 'a' => 0x2602
+		SELECT CASE WHEN "Site" = 'quay' THEN v END FROM st => 0x2602
+		SELECT CASE "Site" WHEN 'quay' THEN v END FROM st => 0x2602
+		SELECT COUNT(*) FROM t STATE_WINDOW("mode") => 0x2602
+		SELECT COUNT(*) FROM t EVENT_WINDOW START WITH "mode" != 'a' END WITH v > 0 => 0x2602
+		SELECT name FROM information_schema.ins_databases WHERE "name" != 'd' => 0x2602
 		INSERT INTO tank SELECT ts, v, "site" FROM st => 0x2602
 		DELETE FROM st WHERE 'site' != 'quay' => 0x2655
 		SELECT COUNT(*) FROM st WHERE site = "quay" OR site = "site" OR site IN ("v") => 2

@@ -30,6 +30,9 @@ func (s *source) checkQuotes(q *sql.Select) error {
 	for _, o := range q.OrderBy {
 		needNames = append(needNames, o.Expr)
 	}
+	if w := q.Window; w != nil {
+		needNames = append(needNames, w.Column, w.Start, w.End)
+	}
 	if err := checkNamed(errcode.ColumnName, isDoubleQuoted, needNames...); err != nil {
 		return err
 	}
@@ -93,6 +96,7 @@ func LogicalOperands(e sql.Expr) []sql.Expr {
 
 // checkSpelledNames refuses the name of a field in double quotes, unless it is a value that something is
 // compared with. The type check refuses such a value if the other side is a number or a time.
+// It also checks the conditions of each CASE.
 func (s *source) checkSpelledNames(exprs []sql.Expr) (err error) {
 	names, values := map[string]bool{}, map[sql.Expr]bool{}
 	for i := range s.fields {
@@ -106,10 +110,24 @@ func (s *source) checkSpelledNames(exprs []sql.Expr) (err error) {
 			if l, ok := e.(*sql.Literal); ok && l.DoubleQuoted && names[l.Value.Text] && !values[l] {
 				err = errorf(errcode.ColumnName, "%q is not the column or tag of that name: %s", l.Value.Text, quotesAdvice)
 			}
+			if c, ok := e.(*sql.Case); ok && err == nil {
+				err = checkNamed(errcode.ColumnName, isDoubleQuoted, testedBy(c)...)
+			}
 			return err == nil
 		})
 	}
 	return err
+}
+
+// testedBy returns the operand of c, or else its conditions.
+func testedBy(c *sql.Case) (list []sql.Expr) {
+	if c.Operand != nil {
+		return []sql.Expr{c.Operand}
+	}
+	for _, w := range c.Whens {
+		list = append(list, w.Cond)
+	}
+	return list
 }
 
 // comparedValues returns the right side of a comparison, a pattern match or an IN.
