@@ -114,6 +114,7 @@ func TestExtendedNamesNeedAnUpgradedSink(t *testing.T) {
 	for unreadable, changes := range map[string][]op.Op{
 		"s":   {op.CreateStable{Name: "s", Columns: columns, Tags: []sql.Column{dotted}}},
 		"t":   {alter(sql.AlterAdd), alter(sql.AlterDrop)},
+		"st":  {vtest.CreatePumps, vtest.ToDouble("st", "n")},
 		"u.v": {op.CreateTable{Name: "u.v", Columns: columns}},
 		"":    {op.CreateTable{Name: "u.v", Columns: columns}, op.Trash{Name: "u.v"}},
 	} {

@@ -2,6 +2,7 @@ package op
 
 import (
 	"cmp"
+	"errors"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -72,6 +73,9 @@ func (def *SchemaDef) CheckBelowThird() error {
 	s := def.Schema
 	if s == nil {
 		return sql.CheckBasicNames(def.Name)
+	}
+	if s.HasConversions() {
+		return errors.New("a column was converted to DOUBLE, which needs release 0.3.0: upgrade all hosts of the sink")
 	}
 	var former []sql.Column
 	for _, c := range s.Columns {
