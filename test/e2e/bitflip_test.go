@@ -83,7 +83,7 @@ func TestBitFlipInEachFile(t *testing.T) {
 		code, text string // the report if the host has the only copy
 		losesRows  bool
 	}{
-		"caches":   {"view clock sightings history/*", "", "", false},
+		"caches":   {"view clock sightings senders history/*", "", "", false},
 		"wal":      {"wal/*.wal", "DISK_DAMAGED", ".wal", false},
 		"rows":     {"vnode/*/*/*.rows", "DISK_DAMAGED", "rows of table t from", true},
 		"records":  {"vnode/*/*/*.records", "FAULTY", ".records", true},

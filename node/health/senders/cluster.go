@@ -45,7 +45,7 @@ func (t *Table) Run(ctx context.Context) error {
 	if err := t.load(); err != nil {
 		t.config.Log.Warn("saved sender totals ignored", "err", err)
 	}
-	defer loop.Go(ctx, t.keepSaving)()
+	defer t.startSaving(ctx)()
 	started := time.Now()
 	for range loop.NowAndEvery(ctx, exchangeInterval) {
 		t.expire()
@@ -96,7 +96,7 @@ func (t *Table) merge(asked time.Time, hosts []map[string]status.Arrival, comple
 			}
 		}
 	}
-	if complete {
+	if complete && !asked.Before(t.mu.reconnectBy) {
 		t.mu.outdated = false
 	}
 }

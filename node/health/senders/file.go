@@ -26,6 +26,12 @@ const (
 	minSavePause = time.Second
 )
 
+// maxReconnectTime is how long collectors may need to start and deliver after a power cut.
+const maxReconnectTime = 2 * time.Minute
+
+// lastSaveTimeout keeps a hung disk from blocking the shutdown.
+const lastSaveTimeout = 5 * time.Second
+
 // savedTotals is the content of the file. Its ages count from Saved.
 type savedTotals struct {
 	Saved     time.Time
@@ -52,10 +58,12 @@ func (t *Table) restore(content []byte) error {
 		return fmt.Errorf("decode %s: %w", t.path(), err)
 	}
 	now := time.Now()
-	asOf := now.Add(-max(now.Sub(saved.Saved), 0)) // keeps the monotonic reading
+	outage := max(now.Sub(saved.Saved), 0)
+	asOf := now.Add(-outage) // keeps the monotonic reading
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.outdated = true
+	t.mu.reconnectBy = now.Add(min(outage, maxReconnectTime))
 	for database, arrival := range saved.Databases {
 		d := t.totalsLocked(database, now)
 		d.merge(asOf, arrival)
@@ -66,6 +74,21 @@ func (t *Table) restore(content []byte) error {
 		}
 	}
 	return nil
+}
+
+// startSaving runs keepSaving in a goroutine. The caller must call wait after ctx has ended.
+func (t *Table) startSaving(ctx context.Context) (wait func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		t.keepSaving(ctx)
+	}()
+	return func() {
+		select {
+		case <-done:
+		case <-time.After(lastSaveTimeout):
+		}
+	}
 }
 
 // keepSaving saves the totals until ctx ends, and then once more.

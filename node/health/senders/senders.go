@@ -69,10 +69,11 @@ type Table struct {
 
 	mu struct {
 		sync.Mutex
-		senders   map[Key]*entry
-		accounts  map[string]*list.List // of *entry, the most recent first; no list is empty
-		databases map[string]*totals    // with the keys of status.Overview.Arrivals
-		outdated  bool                  // see status.Arrival.Outdated
+		senders     map[Key]*entry
+		accounts    map[string]*list.List // of *entry, the most recent first; no list is empty
+		databases   map[string]*totals    // with the keys of status.Overview.Arrivals
+		outdated    bool                  // see status.Arrival.Outdated
+		reconnectBy time.Time             // until when the collectors may still be returning from this host's outage
 	}
 }
 

@@ -148,9 +148,13 @@ func TestAccountsSurviveFailoverAndRestart(t *testing.T) {
 			t.Errorf("at the start: %+v", b.Arrivals())
 		}
 		time.Sleep(time.Minute)
+		if !b.Arrivals()["d"].Outdated {
+			t.Error("the collectors have had no time to reconnect")
+		}
+		time.Sleep(2 * time.Minute)
 		d := b.Arrivals()["d"]
-		if got := d.Accounts["feeder"]; d.Outdated || min(got.WriteAge, got.Expected).Round(time.Minute) != 62*time.Minute {
-			t.Errorf("a minute later: %+v", d)
+		if got := d.Accounts["feeder"]; d.Outdated || min(got.WriteAge, got.Expected).Round(time.Minute) != 64*time.Minute {
+			t.Errorf("three minutes later: %+v", d)
 		}
 	})
 }

@@ -28,7 +28,7 @@ type Arrival struct {
 	WriteAge      time.Duration // of the last stored row
 	DiscardAge    time.Duration // of the last discarded sample
 	Watched       time.Duration `json:"-"` // how long this process has known the database
-	// Outdated is set after a restart, while another host may know of later writes.
+	// Outdated is set after a restart, while another host may know of later writes, or collectors may be reconnecting.
 	Outdated bool                      `json:"-"`
 	Accounts map[string]AccountArrival `json:",omitempty"`
 }
