@@ -42,6 +42,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/clock"
 	"github.com/tarbitrator/tarbitrator/node/host/gossip"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
+	"github.com/tarbitrator/tarbitrator/node/host/invite"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
@@ -129,7 +130,7 @@ func groupConfig(c conf.Config) consensus.Config {
 // certificate, but a client can fail over only if all hosts use TLS or none does.
 func (n *Node) sharedSettings() map[string]string {
 	shared := map[string]string{"tlsCert": ""}
-	if n.config.TLSCert != "" {
+	if n.config.UsesTLS() {
 		shared["tlsCert"] = "(set)"
 	}
 	for _, v := range n.config.Shared() {
@@ -138,7 +139,7 @@ func (n *Node) sharedSettings() map[string]string {
 	return shared
 }
 
-// buildHost creates n.host, and registers the calls of gossip, tnode recover and tnode doctor.
+// buildHost creates n.host, and registers the calls of gossip, tnode recover, tnode join and tnode doctor.
 func (n *Node) buildHost() (err error) {
 	c := n.config
 	labels, err := meta.ParseLabels(c.Labels)
@@ -174,6 +175,7 @@ func (n *Node) buildHost() (err error) {
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(gossip.MethodInfo, n.gossip.Serve)
 	n.net.Handle(recovery.Method, n.serveRecover)
+	n.net.HandleAll(invite.Method, invite.Server{Cluster: n.host, Config: n.settings, Secrets: c.Secrets, Log: n.log}.Serve)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
 	probed := probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}
 	n.net.HandleAll(probe.Method, func(ctx context.Context, _ peer.Remote, body []byte) ([]byte, error) { return probed.Answer(ctx, body) })
@@ -186,6 +188,7 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
 	r.UnwritableFor = max(r.UnwritableFor, n.groups.DiskHung())
 	r.Quota, r.Scrub, r.Findings = n.quota.Report(), n.scrubProgress(), n.localFindings()
+	r.TLS = n.tlsReport()
 	r.PinnedSplits = n.engine.PinnedSplits()
 	n.address.Report(&r.Health)
 	r.Health.Diverged = n.divergedPeer().UUID
@@ -237,6 +240,8 @@ func (n *Node) buildServices() error {
 		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
 	}
 	n.buildEngine(cluster, query.Config{
+		LocalAdmission: !c.RemoteAdmission,
+
 		Pipes:      n.streams,
 		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,

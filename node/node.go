@@ -206,8 +206,8 @@ func (n *Node) open() error {
 	if n.http, err = net.Listen("tcp", c.Listen(c.HTTPPort)); err != nil {
 		return fmt.Errorf("listen for clients on %s (httpPort): %w", c.Listen(c.HTTPPort), conf.ListenError(err, "httpPort", "bind"))
 	}
-	if c.TLSCert != "" {
-		if n.certificates, err = api.OpenCertificates(c.TLSCert, c.TLSKey, c.TLSClientCA, n.log); err != nil {
+	if c.UsesTLS() {
+		if n.certificates, err = OpenCertificates(c.Config, c.Secrets, n.log); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 )
 
 // This file has the checks that a data host makes of its arbitrator: placement on a third machine,
@@ -96,6 +98,22 @@ func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took ti
 			"a round trip to %s takes %v: this adds four round trips to each failover", at, took.Round(time.Millisecond))
 	}
 	return okFinding("arbitrator", "%s is reachable, round trip %v", at, took.Round(10*time.Microsecond))
+}
+
+// ProbeArbitrators returns an error if an arbitrator of config would not enrol a new cluster.
+func ProbeArbitrators(ctx context.Context, config conf.Config) error {
+	secrets, err := keyfile.ReadSecrets(conf.Config{EnrolKey: config.EnrolKey})
+	if err != nil {
+		return err
+	}
+	h := Host{Config: config}
+	for _, at := range conf.Arbitrators(config.Arbitrator) {
+		h.Config.Arbitrator = at
+		if f := h.probeArbitrator(ctx, secrets.Enrol, 0); f.Level == Critical {
+			return errors.New(f.Description + ": " + f.Action)
+		}
+	}
+	return nil
 }
 
 // OnThisMachine reports whether endPoint resolves to an address of this machine. Loopback

@@ -33,5 +33,5 @@ func CheckCertificate(cert *x509.Certificate, now time.Time) Finding {
 	if len(names) == 0 {
 		return warning("tls", "install a certificate with this host's name as a subjectAltName", "tlsCert has no subjectAltName, so most clients reject it")
 	}
-	return okFinding("tls", "tlsCert is valid until %s UTC for clients that connect to %s", until, strings.Join(names, " or "))
+	return okFinding("tls", "the certificate is valid until %s UTC for clients that connect to %s", until, strings.Join(names, " or "))
 }

@@ -93,10 +93,10 @@ func collectorCA(c *cli.Context) ([]byte, error) {
 	}
 	host, _, err := readConfig(c.String("config"))
 	isLocal := err == nil && !c.IsSet("host") && !c.IsSet("port")
-	if !isLocal || host.TLSCert == "" || c.Bool("tls") {
+	if !isLocal || !host.UsesTLS() || c.Bool("tls") {
 		return nil, nil
 	}
-	ca, err := os.ReadFile(filepath.Join(filepath.Dir(configFile(c.String("config"))), "ca.crt"))
+	ca, err := os.ReadFile(filepath.Join(filepath.Dir(configFile(c.String("config"))), caCertName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -48,7 +49,12 @@ func readConfig(path string) (conf.Config, []string, error) {
 		return conf.Config{}, nil, fmt.Errorf("read configuration: %w", err)
 	}
 	defer f.Close()
-	config, warnings, err := conf.Parse(path, f)
+	return parseConfig(path, f)
+}
+
+// parseConfig is like readConfig, but reads the content of the file from r.
+func parseConfig(path string, r io.Reader) (conf.Config, []string, error) {
+	config, warnings, err := conf.Parse(path, r)
 	if err != nil {
 		return config, warnings, err
 	}

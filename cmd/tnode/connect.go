@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -120,9 +121,10 @@ func useLocalHost(c *cli.Context, config *client.Config) error {
 		return nil // a machine without a host has no configuration
 	}
 	config.EndPoints = []string{net.JoinHostPort(cmp.Or(hostConfig.Bind, c.String("host")), fmt.Sprint(hostConfig.HTTPPort))}
-	if hostConfig.TLSCert != "" && config.TLS == nil {
+	if hostConfig.UsesTLS() && config.TLS == nil {
 		// The certificate may contain only the host's FQDN.
-		if config.TLS, err = client.TLS(hostConfig.TLSCert, "", ""); err != nil {
+		trusted := cmp.Or(hostConfig.TLSCert, filepath.Join(filepath.Dir(hostConfig.TLSCAKey), caCertName))
+		if config.TLS, err = client.TLS(trusted, "", ""); err != nil {
 			return err
 		}
 		config.TLS.ServerName = hostConfig.FQDN

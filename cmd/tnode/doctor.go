@@ -68,7 +68,7 @@ func doctorCommand() *cli.Command {
 
 // tlsFindings checks the TLS files, if any. It must be the last check, because it drops root privileges.
 func tlsFindings(config conf.Config) []doctor.Finding {
-	if config.TLSCert == "" {
+	if !config.UsesTLS() {
 		return nil
 	}
 	certificates, err := openCertificatesAsOwner(config)

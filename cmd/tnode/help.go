@@ -18,7 +18,7 @@ type commandGroup struct {
 // commandGroups returns all commands, in the order in which a new user needs them.
 func commandGroups() []commandGroup {
 	return []commandGroup{
-		{"Get started", []*cli.Command{demoCommand(), demoWriterCommand(), initCommand(), startCommand(), passwordCommand()}},
+		{"Get started", []*cli.Command{demoCommand(), demoWriterCommand(), initCommand(), inviteCommand(), joinCommand(), startCommand(), passwordCommand()}},
 		{"Query and move data", []*cli.Command{sqlCommand(), collectorCommand(), importCommand(), exportCommand(), migrateCommand()}},
 		{"Check health", []*cli.Command{statusCommand(), doctorCommand(), alertsCommand(), drillCommand()}},
 		{"Reboot or repair a machine", []*cli.Command{safeCommand(), drainCommand(), undrainCommand()}},

@@ -2,122 +2,185 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
-	"os/user"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/cli/doctor"
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
 )
 
-// This file implements tnode init, which writes the names of the cluster's machines to the
-// configuration file of this host. It keeps the other lines of an existing file.
+// This file implements tnode init, which configures and starts the first host of a cluster.
 
-// initCommand returns the command that writes the cluster settings to the configuration file.
 func initCommand() *cli.Command {
 	return &cli.Command{
-		Name: "init", Usage: "write the configuration of this host", ArgsUsage: "HOST [HOST]",
-		Description: "Run the same command on both data hosts, except for --labels. List the host that bootstraps the cluster first.\n" +
-			"The command detects which host this machine is. Without arguments, it prompts for the hosts.",
-		Flags: []cli.Flag{
+		Name: "init", Usage: "configure and start the first host of a cluster", ArgsUsage: "[HOST [HOST]]",
+		Description: "List this host, and then the second one. The command prints the line with which the second host joins.\n" +
+			"On a terminal, it asks for the hosts, the arbitrator and TLS if you omit them. On a configured host, it changes only what you give.",
+		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
 			&cli.StringFlag{Name: "service-address", Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; clients connect to it, and it moves to the other host in a failover"},
-			&cli.BoolFlag{Name: "tls", Usage: "create a certificate for this host and the service address, and serve clients with TLS; without hosts, change only the certificate of a configured host"},
-			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` with the certificate authority for --tls; the first host creates it, and the others need a copy", Value: defaultCAKey},
+			&cli.BoolFlag{Name: "tls", Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate"},
+			&cli.StringFlag{Name: "tls-names", Usage: "further `NAMES` or addresses at which clients reach the hosts, separated by commas"},
+			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; it is created if it is missing"},
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
-			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by both data hosts, which then admit each other automatically"},
-			&cli.StringFlag{Name: "labels", Usage: "`LABELS` of this host, such as dc=a,rack=1; dc names its site"},
+			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by the data hosts, with which CREATE DNODE needs no PROOF"},
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one"},
-			&cli.StringSliceFlag{Name: "set", Usage: "set any other configuration key, as `KEY=VALUE`"},
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
-		},
-		Action: func(c *cli.Context) error {
-			if onlyCertificate(c) {
-				return renewCertificate(c)
-			}
-			hosts, arbitrator := c.Args().Slice(), c.String("arbitrator")
-			if len(hosts) == 0 {
-				if !term.IsTerminal(int(os.Stdin.Fd())) {
-					return usage(c, errors.New("expected the names of the data hosts"), false)
-				}
-				var err error
-				if hosts, arbitrator, err = askHosts(c); err != nil {
-					return err
-				}
-			}
-			if i := slices.IndexFunc(hosts, func(h string) bool { return strings.HasPrefix(h, "-") }); i >= 0 {
-				return usage(c, fmt.Errorf("expected a host name, got %q", hosts[i]), false)
-			}
-			if len(hosts) > 2 {
-				return usage(c, fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with CREATE DNODE", strings.Join(hosts[2:], ", ")), false)
-			}
-			settings, err := initSettings(c, hosts, arbitrator)
-			if err != nil {
-				return err
-			}
-			return writeConfig(c, settings)
-		},
+		}, setupFlags()...),
+		Action: initHost,
 	}
 }
 
-// initSettings returns the settings for one or two hosts and the flags. It detects fqdn and serverPort
-// unless --set gives them.
-func initSettings(c *cli.Context, hosts []string, arbitrator string) ([]conf.Setting, error) {
-	settings := []conf.Setting{{Key: "firstEp", Value: hosts[0]}}
-	if len(hosts) == 2 {
-		settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[1]})
+func initHost(c *cli.Context) error {
+	d, err := openDraft(c)
+	if err != nil {
+		return err
 	}
-	for _, s := range []conf.Setting{{Key: "arbitrator", Value: arbitrator}, {Key: "enrolKey", Value: c.String("enrol-key")}, {Key: "joinKey", Value: c.String("join-key")}, {Key: "labels", Value: c.String("labels")}} {
-		if s.Value != "" {
-			settings = append(settings, s)
-		}
+	hosts, err := initHosts(c, d)
+	if err != nil {
+		return err
 	}
-	if c.IsSet("name") {
-		if err := conf.CheckClusterName(c.String("name")); err != nil {
-			return nil, &exitError{exitUsage, fmt.Errorf("nothing was written: --name: %w", err)}
-		}
-		settings = append(settings, conf.Setting{Key: "clusterName", Value: c.String("name")})
+	settings, err := initSettings(c, d, hosts)
+	if err != nil {
+		return err
 	}
-	if c.IsSet("service-address") {
-		address := c.String("service-address")
-		if err := checkServiceAddress(c.Context, address, append(strings.Split(arbitrator, ","), hosts...)); err != nil {
-			return nil, &exitError{exitUsage, fmt.Errorf("nothing was written: --service-address: %w", err)}
-		}
-		settings = append(settings, conf.Setting{Key: "serviceAddress", Value: address})
+	if err := d.set(settings...); err != nil {
+		return err
 	}
-	given := map[string]string{}
-	for _, line := range c.StringSlice("set") {
-		key, value, _ := strings.Cut(line, "=")
-		settings = append(settings, conf.Setting{Key: key, Value: value})
-		given[strings.ToLower(key)] = value
+	if err := completeInit(c, d); err != nil {
+		return &exitError{exitUsage, fmt.Errorf("nothing was written: %w", err)}
 	}
-	own, hasFQDN := given["fqdn"]
-	if !hasFQDN {
-		var err error
-		if own, err = localHostName(c.Context, hosts); err != nil {
+	if !d.isFirst() && !d.isMember() {
+		d.systemd = false // it would only wait for CREATE DNODE
+	}
+	serving, err := d.saveAndStart(c)
+	if err != nil {
+		return err
+	}
+	return adviseAfterInit(c, d, serving)
+}
+
+// isFirst reports whether this host is configured to bootstrap the cluster.
+func (d *draft) isFirst() bool { return d.config.FirstEp == d.config.EndPoint() }
+
+// initHosts returns the data hosts from the arguments or the terminal. A configured host needs none.
+func initHosts(c *cli.Context, d *draft) (hosts []string, err error) {
+	hosts = c.Args().Slice()
+	isNew := !conf.IsSet(d.text, "firstEp")
+	if isNew && term.IsTerminal(int(os.Stdin.Fd())) {
+		if hosts, err = askOmitted(c, hosts); err != nil {
 			return nil, err
 		}
-		settings = append(settings, conf.Setting{Key: "fqdn", Value: own})
 	}
-	if port := portOf(own, hosts); port != "" && given["serverport"] == "" {
+	switch {
+	case isNew && len(hosts) == 0:
+		return nil, usage(c, errors.New("expected the names of the data hosts"), false)
+	case len(hosts) > 2:
+		return nil, usage(c, fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with tnode invite", strings.Join(hosts[2:], ", ")), false)
+	}
+	return hosts, nil
+}
+
+// initSettings returns the settings for up to two hosts and the flags. It detects fqdn and serverPort
+// unless --set gives them.
+func initSettings(c *cli.Context, d *draft, hosts []string) ([]conf.Setting, error) {
+	if err := conf.CheckClusterName(c.String("name")); err != nil {
+		return nil, &exitError{exitUsage, fmt.Errorf("nothing was written: --name: %w", err)}
+	}
+	given := flagSettings(c)
+	if len(hosts) == 0 {
+		return given, nil
+	}
+	settings := d.unset(conf.Setting{Key: "defaultPassword", Value: "0"}, conf.Setting{Key: "remoteAdmission", Value: "0"})
+	settings = append(settings, conf.Setting{Key: "firstEp", Value: hosts[0]})
+	if len(hosts) == 2 {
+		settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[1]})
+		// Applications rarely specify REPLICA, and a pair exists to survive the loss of a host.
+		settings = append(settings, d.unset(conf.Setting{Key: "replica", Value: "2"})...)
+	}
+	var own string
+	var err error
+	if i := slices.IndexFunc(given, func(s conf.Setting) bool { return strings.EqualFold(s.Key, "fqdn") }); i >= 0 {
+		own = given[i].Value
+	} else if own, err = localHostName(c.Context, hosts); err != nil {
+		return nil, err
+	}
+	settings = append(settings, conf.Setting{Key: "fqdn", Value: own})
+	if port := portOf(own, hosts); port != "" {
 		settings = append(settings, conf.Setting{Key: "serverPort", Value: port})
 	}
-	return settings, nil
+	return append(settings, given...), nil
+}
+
+// completeInit checks d against this machine and the network, and adds the CA.
+func completeInit(c *cli.Context, d *draft) error {
+	config := d.config
+	if c.IsSet("service-address") {
+		machines := append(conf.Arbitrators(config.Arbitrator), config.FirstEp, config.SecondEp)
+		if err := checkServiceAddress(c.Context, c.String("service-address"), machines); err != nil {
+			return fmt.Errorf("--service-address: %w", err)
+		}
+	}
+	if d.systemd && !d.isMember() { // the host would wait for its arbitrator
+		if err := doctor.ProbeArbitrators(c.Context, config); err != nil {
+			return err
+		}
+	}
+	if c.Bool("tls") {
+		return d.enableTLS(c.String("ca-key"))
+	}
+	if config.TLSCAKey == "" {
+		return nil
+	}
+	ca, err := keyfile.ReadCA(config.TLSCAKey)
+	if err != nil {
+		return err
+	}
+	return d.useCA(ca) // the names may have changed
+}
+
+// adviseAfterInit prints the remaining steps. If the host serves and waits for a second one, they end with a token.
+func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
+	w, config := c.App.Writer, d.config
+	if c.Bool("tls") {
+		fmt.Fprintf(w, "Clients and browsers must trust %s. The hosts renew their certificates themselves.\n", filepath.Join(filepath.Dir(d.path), caCertName))
+	}
+	if !config.DefaultPassword {
+		fmt.Fprintln(w, "A new cluster accepts no login over the network until you run tnode password.")
+	}
+	if config.SecondEp == "" {
+		return nil
+	}
+	if config.ServiceAddress == "" {
+		fmt.Fprintln(w, "To give clients one address for both hosts, add --service-address with an unused one, such as 10.0.0.50/24.")
+	}
+	if serving && isOnlyHost(c.Context, config) {
+		return printInvitation(c, defaultTokenLifetime)
+	}
+	if !serving {
+		fmt.Fprintln(w, "Once this host serves, tnode invite prints the command that gives the other host these settings.")
+	}
+	return nil
+}
+
+// isOnlyHost reports whether the local host knows of no second data host.
+func isOnlyHost(ctx context.Context, config conf.Config) bool {
+	s, err := localStatus(ctx, config)
+	return err != nil || !slices.ContainsFunc(s.Machines, func(m client.Machine) bool { return m.Dnode > 1 })
 }
 
 // portOf returns the port that hosts gives for name. It returns "" if there is none, or if name occurs twice.
@@ -156,26 +219,32 @@ func withoutPort(endPoint string) string {
 	return endPoint
 }
 
-// askHosts prompts for the data hosts, and for the arbitrator unless a flag names it.
-func askHosts(c *cli.Context) (hosts []string, arbitrator string, err error) {
+// askOmitted prompts for the hosts if there are none, and for the essential flags that are not set.
+func askOmitted(c *cli.Context, hosts []string) (_ []string, err error) {
+	signal.Reset(os.Interrupt) // a read of the terminal ignores the context, and the command can be repeated
 	in := bufio.NewReader(os.Stdin)
-	ask := func(question string) string {
-		if err != nil {
-			return ""
+	ask := func(question string) (line string) {
+		if err == nil {
+			fmt.Fprint(c.App.Writer, question, ": ")
+			line, err = in.ReadString('\n')
 		}
-		fmt.Fprint(c.App.Writer, question, ": ")
-		var line string
-		line, err = in.ReadString('\n')
 		return strings.TrimSpace(line)
 	}
-	hosts = strings.Fields(ask("Names of both data hosts (the first one bootstraps the cluster)"))
-	if err == nil && len(hosts) == 0 {
-		return nil, "", errors.New("nothing was written: at least one data host is required")
+	if len(hosts) == 0 {
+		hosts = strings.Fields(ask("Names of both data hosts, this one first"))
 	}
-	if arbitrator = c.String("arbitrator"); arbitrator == "" {
+	arbitrator, useTLS := c.String("arbitrator"), c.Bool("tls")
+	if !c.IsSet("arbitrator") && len(hosts) > 1 {
 		arbitrator = ask("Arbitrator host (without one, the cluster is unavailable when a host fails)")
 	}
-	return hosts, arbitrator, err
+	if !c.IsSet("tls") {
+		answer := ask("Encrypt client connections with TLS? [Y/n]")
+		useTLS = !strings.HasPrefix(strings.ToLower(answer), "n")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("nothing was written: read the answer: %w", err)
+	}
+	return hosts, errors.Join(c.Set("arbitrator", arbitrator), c.Set("tls", strconv.FormatBool(useTLS)))
 }
 
 // resolveTimeout is the total timeout for DNS lookups.
@@ -222,109 +291,4 @@ func resolvesTo(ctx context.Context, host string, addresses []net.Addr) bool {
 		}
 	}
 	return false
-}
-
-// writeConfig applies settings to the configuration file and prints the next steps. It writes
-// nothing if the result is invalid, and it replaces the file atomically.
-func writeConfig(c *cli.Context, settings []conf.Setting) error {
-	path := configFile(c.String("config"))
-	old, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("read configuration: %w", err)
-	}
-	text := conf.Edit(cmp.Or(string(old), conf.File()), settings...)
-	if conf.IsSet(text, "secondEp") && !conf.IsSet(text, "replica") {
-		// Applications rarely specify REPLICA, and a pair exists to survive the loss of a host.
-		replica := conf.Setting{Key: "replica", Value: "2"}
-		text, settings = conf.Edit(text, replica), append(settings, replica)
-	}
-	if !conf.IsSet(text, "defaultPassword") {
-		noDefault := conf.Setting{Key: "defaultPassword", Value: "0"}
-		text, settings = conf.Edit(text, noDefault), append(settings, noDefault)
-	}
-	config, warnings, err := conf.Parse(path, strings.NewReader(text))
-	if err != nil {
-		return &exitError{exitUsage, fmt.Errorf("nothing was written: %w", err)}
-	}
-	for _, w := range warnings {
-		fmt.Fprintf(c.App.ErrWriter, "%s: %s\n", path, w)
-	}
-	var tlsAdvice string
-	if c.Bool("tls") {
-		var files []conf.Setting
-		if files, tlsAdvice, err = issueCertificate(c, path, config); err != nil {
-			return err
-		}
-		text, settings = conf.Edit(text, files...), append(settings, files...)
-	} else {
-		warnOfUncoveredNames(c, config)
-	}
-	if err := replaceFile(path, text, config.HasSecret()); err != nil {
-		return fmt.Errorf("write configuration: %w", err)
-	}
-	for _, s := range settings {
-		value := s.Value
-		if strings.EqualFold(s.Key, "gossipKey") { // a secret
-			value = "(set)"
-		}
-		fmt.Fprintf(c.App.Writer, "%-15s %s\n", s.Key, value)
-	}
-	fmt.Fprintf(c.App.Writer, "Saved to %s. Next, run systemctl enable --now tnoded, or tnode start.\nRun tnode doctor to check for problems.\n", path)
-	fmt.Fprint(c.App.Writer, tlsAdvice)
-	if !config.DefaultPassword {
-		fmt.Fprintln(c.App.Writer, "A new cluster accepts no login over the network until you run tnode password on a data host.")
-	}
-	switch {
-	case c.IsSet("service-address"): // the reload runs the generator that grants the capabilities; enable includes one
-		fmt.Fprintln(c.App.Writer, "If tnoded is already running, run systemctl daemon-reload && systemctl restart tnoded.")
-	case config.SecondEp != "" && config.ServiceAddress == "":
-		fmt.Fprintln(c.App.Writer, "Recommended: add --service-address with an unused address of the hosts' subnet, such as 10.0.0.50/24.\nClients then need only that address, and recover faster when a host loses power.")
-	}
-	return nil
-}
-
-// replaceFile rewrites a file atomically. It keeps the owner and the mode, unless the text
-// holds a secret and every user could read it.
-func replaceFile(path, text string, secret bool) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), conf.FileName+".*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	mode := fs.FileMode(0o644)
-	if info, err := os.Stat(path); err == nil {
-		mode = info.Mode().Perm()
-		if owner, ok := info.Sys().(*syscall.Stat_t); ok {
-			if err := f.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
-				return err
-			}
-		}
-	}
-	if secret && mode&otherRead != 0 {
-		mode = 0o600
-		if gid, ok := serviceGID(); ok && f.Chown(-1, gid) == nil { // the packaged services must still read it
-			mode = 0o640
-		}
-	}
-	_, err = f.WriteString(text)
-	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return checkfile.Rename(f.Name(), path)
-}
-
-// serviceGroup is the group that the packaged services run with.
-const serviceGroup = "tnode"
-
-// serviceGID returns the id of serviceGroup, if this machine has that group.
-func serviceGID() (gid int, ok bool) {
-	group, err := user.LookupGroup(serviceGroup)
-	if err != nil {
-		return 0, false
-	}
-	gid, err = strconv.Atoi(group.Gid)
-	return gid, err == nil
 }

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"os"
 	"os/exec"
@@ -10,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/test/support/tty"
 )
@@ -41,7 +38,7 @@ func TestInit(t *testing.T) {
 	want.FirstEp, want.SecondEp, want.FQDN = "203.0.113.1:6030", machine+":6030", machine
 	want.Arbitrator, want.DataDir, want.DebugFlag = "w.invalid:6042", "/srv/rows", 135
 	want.Replica, want.Labels = 2, "dc=a,rack=1"
-	want.DefaultPassword = false
+	want.DefaultPassword, want.RemoteAdmission = false, false
 	if got != want || !strings.HasPrefix(string(b), "# ours\n") {
 		t.Errorf("got\n%s", b)
 	}
@@ -141,7 +138,7 @@ func TestInitRefusesServiceAddress(t *testing.T) {
 func TestInitPrompts(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tnode.cfg")
 	user, program := tty.Open(t)
-	if _, err := user.WriteString("203.0.113.1 127.0.0.1\n203.0.113.3\n"); err != nil {
+	if _, err := user.WriteString("127.0.0.1 203.0.113.1\n203.0.113.3\n\n"); err != nil {
 		t.Fatal(err)
 	}
 	tool := exec.Command(os.Args[0], "init", "-c", path)
@@ -150,7 +147,7 @@ func TestInitPrompts(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	got, _, err := readConfig(path)
-	if err != nil || got.FirstEp != "203.0.113.1:6030" || got.FQDN != "127.0.0.1" || got.Arbitrator != "203.0.113.3:6042" {
+	if err != nil || !got.UsesTLS() || got.SecondEp != "203.0.113.1:6030" || got.FQDN != "127.0.0.1" || got.Arbitrator != "203.0.113.3:6042" {
 		t.Errorf("error %v, configuration\n%v", err, got)
 	}
 }
@@ -206,55 +203,6 @@ func TestInitKeepsKeysFromOtherUsers(t *testing.T) {
 		}
 		if public := info.Mode()&otherRead != 0; public != c.wantPublic || exposed() {
 			t.Errorf("%s: mode %v, warning: %t", c.name, info.Mode(), exposed())
-		}
-	}
-}
-
-// Both hosts get a certificate from one CA. Neither creates a second CA, which clients would not trust.
-func TestInitTLS(t *testing.T) {
-	a, b := t.TempDir(), t.TempDir()
-	initHost := func(dir string, args ...string) int {
-		return run(t.Context(), append([]string{"tnode", "init", "--tls", "-c", dir, "--ca-key", filepath.Join(dir, "ca.key")}, args...))
-	}
-	setUp := func(dir, name string) int {
-		return initHost(dir, "--set", "fqdn="+name, "--set", "serviceAddress=10.0.0.50/24", "a.test", "b.test")
-	}
-	code := setUp(b, "b.test")
-	if files, err := os.ReadDir(b); code == 0 || err != nil || len(files) > 0 {
-		t.Fatalf("second host without the CA: exit code %d, files %v, error %v", code, files, err)
-	}
-	if code := setUp(a, "a.test"); code != 0 {
-		t.Fatalf("first host: exit code %d", code)
-	}
-	if err := os.Rename(filepath.Join(a, "ca.key"), filepath.Join(b, "ca.key")); err != nil {
-		t.Fatal(err)
-	}
-	if code := setUp(b, "b.test"); code != 0 {
-		t.Fatalf("second host: exit code %d", code)
-	}
-	if initHost(a) == 0 {
-		t.Error("the first host renewed its certificate without its CA")
-	}
-	trusted, err := client.TLS(filepath.Join(a, "ca.crt"), "", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for dir, host := range map[string]string{a: "a.test", b: "b.test"} {
-		config, _, err := readConfig(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
-		pair, err := tls.LoadX509KeyPair(config.TLSCert, config.TLSKey)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range []string{host, "10.0.0.50"} {
-			if _, err := pair.Leaf.Verify(x509.VerifyOptions{DNSName: name, Roots: trusted.RootCAs}); err != nil {
-				t.Errorf("%s: %v", host, err)
-			}
-		}
-		if info, err := os.Stat(config.TLSKey); err != nil || info.Mode().Perm()&^0o640 != 0 {
-			t.Errorf("%s: key %v, error %v; want mode 0640 at most", host, info, err)
 		}
 	}
 }

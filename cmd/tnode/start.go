@@ -103,7 +103,7 @@ func start(c *cli.Context) error {
 // checkKeyFiles reads the keys and certificates with the same privileges as a starting host.
 // It may therefore drop root privileges.
 func checkKeyFiles(config conf.Config) error {
-	if _, err := keyfile.ReadSecrets(config); err != nil || config.TLSCert == "" {
+	if _, err := keyfile.ReadSecrets(config); err != nil || !config.UsesTLS() {
 		return err
 	}
 	_, err := openCertificatesAsOwner(config)
@@ -113,10 +113,14 @@ func checkKeyFiles(config conf.Config) error {
 // openCertificatesAsOwner reads the TLS files. Like a starting host, it first permanently exchanges root
 // privileges for those of the data directory's owner.
 func openCertificatesAsOwner(config conf.Config) (*api.Certificates, error) {
+	secrets, err := keyfile.ReadSecrets(config)
+	if err != nil {
+		return nil, err
+	}
 	if _, err := owner.Become(config.DataDir); err != nil {
 		return nil, err
 	}
-	return api.OpenCertificates(config.TLSCert, config.TLSKey, config.TLSClientCA, slog.Default())
+	return node.OpenCertificates(config, secrets, slog.Default())
 }
 
 // chooseMaxProcs returns the GOMAXPROCS value to use. now is the runtime's choice and envValue is

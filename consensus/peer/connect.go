@@ -30,7 +30,7 @@ import (
 // with any data directory. The caller must serve the connection.
 func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity, p Peer) (*conn, error) {
 	timeout := handshakeTimeout
-	if !p.UUID.IsZero() && !p.Arbitrator {
+	if self.Cluster != 0 && !p.UUID.IsZero() && !p.Arbitrator {
 		timeout = dialTimeout
 	}
 	dialCtx, cancel := context.WithTimeout(ctx, timeout)

@@ -377,7 +377,13 @@ func (n *Net) Call(ctx context.Context, to id.UUID, name string, req []byte) ([]
 // dedicated connection. It needs neither Run nor a cluster. If key is not zero, both sides must
 // prove it as the admission key.
 func (n *Net) CallAddr(ctx context.Context, addr string, key Secret, name string, req []byte) ([]byte, error) {
-	return n.callOnce(ctx, addr, Identity{}, Peer{AdmissionKey: key}, name, req)
+	return n.CallPinned(ctx, addr, id.UUID{}, key, name, req)
+}
+
+// CallPinned is like CallAddr, but sends the request only to a peer that proves that it is the
+// directory pin. The zero pin accepts any peer.
+func (n *Net) CallPinned(ctx context.Context, addr string, pin id.UUID, key Secret, name string, req []byte) ([]byte, error) {
+	return n.callOnce(ctx, addr, Identity{}, Peer{UUID: pin, AdmissionKey: key}, name, req)
 }
 
 // callOnce runs one call over a dedicated connection.

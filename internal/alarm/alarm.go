@@ -58,6 +58,7 @@ var (
 	SettingsDiffer        = define("SETTINGS_DIFFER", Warning, 0)
 	CertificateBroken     = define("CERTIFICATE_BROKEN", Warning, sustainedDelay, RisksRestart)
 	CertificateExpires    = define("CERTIFICATE_EXPIRES", Warning, 0)
+	CertificatesDiffer    = define("CERTIFICATES_DIFFER", Warning, 0, RisksFailover)
 	ClockSkew             = define("CLOCK_SKEW", Warning, sustainedDelay)
 	ClockJump             = define("CLOCK_JUMP", Warning, sustainedDelay)
 	PipeInterrupted       = define("PIPE_INTERRUPTED", Warning, restartDelay)

@@ -27,11 +27,13 @@ const (
 	AlertTargets   = "alertTargets"
 	AlertsTested   = "alertsTested"
 	BackupSchedule = "backupSchedule"
+	Invitation     = "invitation"
 )
 
 var clusterKeys = []ClusterKey{
 	{Name: AlertTargets, Access: Secret, Doc: "where alerts are sent; see tnode alerts"},
 	{Name: AlertsTested, Access: LocalRoot},
+	{Name: Invitation, Access: Secret},
 	{Name: BackupSchedule, Access: LocalRoot, Doc: "directory, time and number of the daily backups; see tnode backup schedule"},
 }
 

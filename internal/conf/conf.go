@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -35,10 +36,13 @@ type Config struct {
 	ServiceAddress      string        // virtual IP address with its prefix length; default none
 	ServiceAddressLease time.Duration // duration of its lease; default 2.5 s
 
-	TLSCert     string // certificate file for HTTPPort; default none, which disables TLS
+	TLSCAKey    string // file with the CA from which the host issues its certificate; default none
+	TLSNames    string // further names for that certificate, separated by commas
+	TLSCert     string // the site's own certificate file for HTTPPort; default none
 	TLSKey      string // private key file for TLSCert
 	TLSClientCA string // CA file for verifying client certificates; default none, which requires no certificate
 
+	RemoteAdmission bool // CREATE DNODE and RESTORE DNODE are accepted from the network; default true
 	DefaultPassword bool // root starts with the public default password in a cluster that this host bootstraps; default true
 
 	DataDir string // default /var/lib/tnode
@@ -141,9 +145,7 @@ func (c Config) Check() error {
 	if c.ServerPort == 65535 && c.GossipPort == 0 {
 		all = append(all, errors.New("serverPort 65535 leaves no port for gossip: set gossipPort"))
 	}
-	if (c.TLSCert == "") != (c.TLSKey == "") || c.TLSClientCA != "" && c.TLSCert == "" {
-		all = append(all, errors.New("tlsCert and tlsKey must be set together, and tlsClientCA requires both"))
-	}
+	all = append(all, c.checkTLS())
 	if c.ServiceAddress != "" && c.Bind != "" && !net.ParseIP(c.Bind).IsUnspecified() {
 		all = append(all, errors.New("serviceAddress requires listening on all addresses: remove bind"))
 	}
@@ -151,6 +153,60 @@ func (c Config) Check() error {
 		all = append(all, fmt.Errorf("firstEp and secondEp are both %s", c.FirstEp))
 	}
 	return errors.Join(all...)
+}
+
+func (c Config) checkTLS() error {
+	switch {
+	case (c.TLSCert == "") != (c.TLSKey == ""):
+		return errors.New("tlsCert and tlsKey must be set together")
+	case c.TLSCert != "" && c.TLSCAKey != "":
+		return errors.New("tlsCert and tlsCAKey are both set: remove tlsCAKey to use your own certificate")
+	case c.TLSClientCA != "" && !c.UsesTLS():
+		return errors.New("tlsClientCA requires tlsCert or tlsCAKey")
+	}
+	return nil
+}
+
+// UsesTLS reports whether the host serves clients with TLS.
+func (c Config) UsesTLS() bool { return c.TLSCert != "" || c.TLSCAKey != "" }
+
+// SharedNames returns the names and addresses at which clients may reach any host of the cluster.
+func (c Config) SharedNames() (names []string) {
+	if address, _, ok := strings.Cut(c.ServiceAddress, "/"); ok {
+		names = append(names, address)
+	}
+	if c.TLSNames != "" {
+		names = append(names, strings.Split(c.TLSNames, ",")...)
+	}
+	return names
+}
+
+// CertificateNames returns the names and addresses at which clients may reach this host.
+func (c Config) CertificateNames() []string { return append([]string{c.FQDN}, c.SharedNames()...) }
+
+// hostKeys are the keys that describe one host, apart from paths.
+var hostKeys = strings.Fields("firstEp secondEp fqdn bind serverPort gossipPort labels clusterName")
+
+// Inherited returns the settings that a joining host copies from c: all but paths, secrets and
+// hostKeys. A key that has its default gets an empty value, with which Edit removes its line.
+func (c Config) Inherited() (list []Setting) {
+	if derived := (Config{ElectionTimeout: c.ElectionTimeout}).waitReplica(); c.WaitReplicaTimeout == derived {
+		c.WaitReplicaTimeout = 0
+	}
+	if c.Timezone == "" && c.Zone != nil && c.Zone.String() != "Local" {
+		c.Timezone = c.Zone.String() // the new machine may be in another zone
+	}
+	defaults := keysOf(new(Default()))
+	for i, k := range keysOf(&c) {
+		switch {
+		case k.kind == kindPath, k.kind == kindKey, slices.Contains(hostKeys, k.name):
+		case k.get() == defaults[i].get():
+			list = append(list, Setting{Key: k.name})
+		default:
+			list = append(list, Setting{k.name, k.get()})
+		}
+	}
+	return list
 }
 
 // checkWaitReplicaTimeout returns an error if WaitReplicaTimeout is too short for heartbeats, or too close to

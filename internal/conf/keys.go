@@ -53,14 +53,20 @@ func keysOf(c *Config) []key {
 			doc: "key that encrypts gossip, the same on all hosts (openssl rand -base64 32); derived from the cluster secret if empty"},
 		{name: "joinKey", field: &c.JoinKey, kind: kindPath,
 			doc: "key file (see tarbitrator key); hosts with the same key are admitted without PROOF"},
+		{name: "remoteAdmission", field: &c.RemoteAdmission, defaultValue: "1", max: 1,
+			doc: "0: statements that admit a host work only on the Unix socket, so a stolen password cannot add a host"},
 		{name: "httpPort", field: &c.HTTPPort, defaultValue: strconv.Itoa(DefaultHTTPPort), min: 1, max: 65535,
 			doc: "port for clients"},
 		{name: "serviceAddress", field: &c.ServiceAddress, kind: kindPrefix,
 			doc: "virtual IPv4 address for clients, such as 10.0.0.50/24, which one serving host has at a time; run systemctl daemon-reload after setting it"},
 		{name: "serviceAddressLease", field: &c.ServiceAddressLease, defaultValue: "2500", unit: time.Millisecond, min: 2500, max: 60_000,
 			doc: "how long other hosts wait before they take serviceAddress from a failed host; raise it if a round trip to the arbitrator can exceed 300 ms"},
+		{name: "tlsCAKey", field: &c.TLSCAKey, kind: kindPath,
+			doc: "file with the cluster's CA (see tnode init --tls); it enables TLS on httpPort, with a certificate that the host issues and renews"},
+		{name: "tlsNames", field: &c.TLSNames, kind: kindHosts,
+			doc: "names or addresses at which clients reach the hosts, besides fqdn and serviceAddress; the certificates must cover them"},
 		{name: "tlsCert", field: &c.TLSCert, kind: kindPath,
-			doc: "certificate file that enables TLS on httpPort; reloaded when it changes"},
+			doc: "your own certificate file, which enables TLS on httpPort instead of tlsCAKey; reloaded when it changes"},
 		{name: "tlsKey", field: &c.TLSKey, kind: kindPath,
 			doc: "private key file for tlsCert"},
 		{name: "tlsClientCA", field: &c.TLSClientCA, kind: kindPath,
@@ -243,6 +249,8 @@ func (k *key) limits() string {
 		return fmt.Sprintf("host[:port][,host[:port]], default port %d", k.port)
 	case kindHost:
 		return "name or address"
+	case kindHosts:
+		return "names or addresses, separated by commas"
 	case kindZone:
 		return "IANA name, or an offset with the POSIX sign: UTC-8 is 8 hours east of Greenwich"
 	case kindClusterName:

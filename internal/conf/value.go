@@ -24,6 +24,7 @@ type kind uint8
 const (
 	kindEndPoint kind = iota + 1
 	kindHost
+	kindHosts
 	kindPath
 	kindZone
 	kindKey
@@ -130,6 +131,8 @@ func (k *key) parseString(value string) (string, error) {
 		return arbitratorList(value, k.port)
 	case kindHost:
 		return host(value)
+	case kindHosts:
+		return hostList(value)
 	case kindPath:
 		if !filepath.IsAbs(value) {
 			return "", fmt.Errorf("%q is not an absolute path", value)
@@ -184,6 +187,16 @@ func host(s string) (string, error) {
 	}
 	if s == "" || strings.ContainsAny(s[:1], ".-") || len(s) > maxHost || strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-") != "" {
 		return "", fmt.Errorf("%q is not a valid host name or IP address", s)
+	}
+	return strings.ToLower(s), nil
+}
+
+// hostList is like host for a list that is separated by commas.
+func hostList(s string) (string, error) {
+	for name := range strings.SplitSeq(s, ",") {
+		if _, err := host(name); err != nil {
+			return "", err
+		}
 	}
 	return strings.ToLower(s), nil
 }

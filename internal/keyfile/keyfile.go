@@ -1,5 +1,6 @@
 // Package keyfile reads and creates files that hold one pre-shared key. Hosts use such a key to
 // join a cluster (joinKey), and clusters use one to enrol at an arbitrator (enrolKey).
+// It also reads the cluster's CA (tlsCAKey).
 package keyfile
 
 import (
@@ -12,52 +13,73 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
 // Bytes is the length of a key.
 const Bytes = 32
 
-// maxFileBytes limits the bytes read from a key file. A key is one short line.
-const maxFileBytes = 4 << 10
+// maxFileBytes limits the bytes read from a key file. The largest, that of a CA, has about 1 KiB.
+const maxFileBytes = 32 << 10
 
 // Read returns the key in a file, which holds 32 bytes in base64 or hexadecimal. It rejects a file
 // that is accessible to users other than its owner. If permission is denied, as for a file that
 // only root may read, it falls back to the copy that systemd provides as a service credential.
 func Read(path string) (key [Bytes]byte, err error) {
-	f, err := os.Open(path)
-	if credPath := credentialPath(path); errors.Is(err, fs.ErrPermission) && credPath != "" {
-		if b, err := os.ReadFile(credPath); err == nil {
-			return parse(path, b)
-		}
-	}
+	b, err := readPrivate(path)
 	if err != nil {
-		return key, fmt.Errorf("read key file: %w", err)
+		return key, err
 	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return key, fmt.Errorf("read key file: %w", err)
-	}
-	if open := info.Mode().Perm() & 0o077; open != 0 {
-		return key, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 %s; if another user may have read it, create a new key", path, info.Mode().Perm(), path)
-	}
-	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes))
-	if err != nil {
-		return key, fmt.Errorf("read key file: %w", err)
-	}
-	return parse(path, b)
-}
-
-func parse(path string, b []byte) (key [Bytes]byte, err error) {
 	if key, err = conf.ParseKey(string(b)); err != nil {
 		return key, fmt.Errorf("key file %s: %w", path, err)
 	}
 	return key, nil
 }
 
+// ReadCA is like Read for the file of a CA.
+func ReadCA(path string) (*certs.CA, error) {
+	b, err := readPrivate(path)
+	if err != nil {
+		return nil, err
+	}
+	ca, err := certs.ParseCA(b)
+	if err != nil {
+		return nil, fmt.Errorf("key file %s: %w", path, err)
+	}
+	return ca, nil
+}
+
+func readPrivate(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if credPath := credentialPath(path); errors.Is(err, fs.ErrPermission) && credPath != "" {
+		if b, err := os.ReadFile(credPath); err == nil {
+			return b, nil
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read key file: %w", err)
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, fmt.Errorf("read key file: %w", err)
+	}
+	if open := info.Mode().Perm() & 0o077; open != 0 {
+		return nil, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 %s; if another user may have read it, create a new key", path, info.Mode().Perm(), path)
+	}
+	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes))
+	if err != nil {
+		return nil, fmt.Errorf("read key file: %w", err)
+	}
+	return b, nil
+}
+
 // Secrets holds the keys that a data host's configuration refers to. An unset key is zero.
-type Secrets struct{ Join, Enrol [Bytes]byte }
+type Secrets struct {
+	Join, Enrol [Bytes]byte
+	CA          *certs.CA
+}
 
 // String hides the keys.
 func (Secrets) String() string { return "(secrets)" }
@@ -74,6 +96,11 @@ func ReadSecrets(c conf.Config) (s Secrets, err error) {
 		}
 		if *k.secret, err = Read(k.path); err != nil {
 			return s, fmt.Errorf("%s: %w", k.name, err)
+		}
+	}
+	if c.TLSCAKey != "" {
+		if s.CA, err = ReadCA(c.TLSCAKey); err != nil {
+			return s, fmt.Errorf("tlsCAKey: %w", err)
 		}
 	}
 	return s, nil

@@ -18,19 +18,9 @@ import (
 // description of that user. It does nothing and returns "" if the process does not run as root, or
 // if dir is owned by root or does not exist. It must be called before any file in dir is opened.
 func Become(dir string) (name string, err error) {
-	if os.Geteuid() != 0 {
-		return "", nil
-	}
-	info, err := os.Stat(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
-	}
-	if err != nil {
-		return "", fmt.Errorf("check the owner of the data directory: %w", err)
-	}
-	stat, ok := info.Sys().(*syscall.Stat_t)
-	if !ok || stat.Uid == 0 {
-		return "", nil
+	stat, err := otherOwner(dir)
+	if stat == nil {
+		return "", err
 	}
 	name, group, groups := lookupOwner(stat)
 	err = syscall.Setgroups(groups)
@@ -44,6 +34,36 @@ func Become(dir string) (name string, err error) {
 		return "", fmt.Errorf("data directory %s belongs to %s, and root cannot switch to that user (%w): run this command as %s", dir, name, err, name)
 	}
 	return name, nil
+}
+
+// Do is like Become, but switches only the effective user, and only while run runs. It affects all goroutines.
+func Do(dir string, run func() error) error {
+	stat, err := otherOwner(dir)
+	if err != nil {
+		return err
+	}
+	if stat == nil {
+		return run()
+	}
+	if err := syscall.Seteuid(int(stat.Uid)); err != nil {
+		return fmt.Errorf("switch to the owner of %s: %w", dir, err)
+	}
+	return errors.Join(run(), syscall.Seteuid(0))
+}
+
+// otherOwner returns the status of dir if this process runs as root and another user owns dir, or else nil.
+func otherOwner(dir string) (owned *syscall.Stat_t, err error) {
+	info, err := os.Stat(dir)
+	switch {
+	case os.Geteuid() != 0, errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return nil, fmt.Errorf("check the owner of the data directory: %w", err)
+	default:
+		if stat, ok := info.Sys().(*syscall.Stat_t); ok && stat.Uid != 0 {
+			owned = stat
+		}
+	}
+	return owned, nil
 }
 
 // lookupOwner looks up the owner's name, primary group and supplementary groups. An owner without an

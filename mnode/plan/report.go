@@ -61,7 +61,16 @@ type Report struct {
 	PinnedSplits []uint64 `json:",omitempty"`
 	// Health holds the results of its background probes.
 	Health core.HostHealth `json:",omitzero"`
+	// TLS is nil if the host's version does not report it.
+	TLS *TLS `json:",omitempty"`
 	DiskPressure
+}
+
+// TLS describes the certificate that a host presents to clients. It is zero without TLS.
+type TLS struct {
+	Issuers     []string `json:",omitempty"` // identify the CAs of its chain
+	CoversFQDN  bool     `json:",omitzero"`
+	SharedNames []string `json:",omitempty"` // those of serviceAddress and tlsNames that it covers
 }
 
 // Reaches reports whether the host is connected to u, its arbitrator or the spare, and its probes

@@ -1,16 +1,20 @@
 package api
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
@@ -19,24 +23,29 @@ import (
 // holds a certificate that has loaded successfully.
 
 // Certificates holds the TLS certificate of the client port and reloads it when its files
-// change. If the files are invalid, for example while they are being replaced, the previous
+// change, or renews it if the host issues it. If the files are invalid, for example while they are being replaced, the previous
 // certificate stays in use. If they remain invalid, an alarm is raised.
 type Certificates struct {
-	files certificateFiles
-	log   *slog.Logger
+	source certificateSource
+	log    *slog.Logger
 
 	current     atomic.Pointer[certificate]
 	reloadError atomic.Pointer[string] // error from the last reload; nil if the files are valid
 }
 
-// certificateFiles holds the paths tlsCert, tlsKey and tlsClientCA.
-type certificateFiles struct{ cert, key, clientCA string }
+// certificateSource describes where the certificate comes from.
+type certificateSource struct {
+	cert, key, clientCA string    // the paths tlsCert, tlsKey and tlsClientCA
+	ca                  *certs.CA // if not nil, it issues the certificate, and cert and key are empty
+	names               []string  // that ca certifies
+}
 
 // certificate is the result of one successful load of the files.
 type certificate struct {
 	config  *tls.Config
 	expires time.Time // NotAfter of the leaf certificate
-	state   string    // certificateFiles.state at load time
+	issuers []string
+	state   string // certificateSource.state at load time
 }
 
 const (
@@ -47,8 +56,17 @@ const (
 // OpenCertificates loads a certificate and its key. If clientCA is not empty, clients must
 // present a certificate signed by a CA in that file.
 func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificates, error) {
-	c := &Certificates{files: certificateFiles{cert, key, clientCA}, log: log}
-	loaded, err := c.files.read()
+	return newCertificates(certificateSource{cert: cert, key: key, clientCA: clientCA}, log)
+}
+
+// IssueCertificates is like OpenCertificates, but issues a certificate for names, which is kept only in memory.
+func IssueCertificates(ca *certs.CA, names []string, clientCA string, log *slog.Logger) (*Certificates, error) {
+	return newCertificates(certificateSource{ca: ca, names: names, clientCA: clientCA}, log)
+}
+
+func newCertificates(source certificateSource, log *slog.Logger) (*Certificates, error) {
+	c := &Certificates{source: source, log: log}
+	loaded, err := c.source.read()
 	if err != nil {
 		return nil, err
 	}
@@ -59,15 +77,49 @@ func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificat
 // Leaf returns the certificate that is in use. The caller must not modify it.
 func (c *Certificates) Leaf() *x509.Certificate { return c.current.Load().config.Certificates[0].Leaf }
 
-func (f certificateFiles) read() (*certificate, error) {
-	state := f.state()
+// Issuers identifies the CAs that vouch for the certificate. A client that trusts one of them accepts it.
+func (c *Certificates) Issuers() []string { return c.current.Load().issuers }
+
+// issuersOf returns a fingerprint of the issuer of each certificate in the chain, and "system" if this
+// machine's CA certificates verify it: public CAs alternate between several intermediates.
+func issuersOf(pair tls.Certificate) (issuers []string) {
+	chain := x509.NewCertPool()
+	for _, der := range pair.Certificate {
+		if cert, err := x509.ParseCertificate(der); err == nil {
+			chain.AddCert(cert)
+			keyID := cert.AuthorityKeyId
+			if len(keyID) == 0 && bytes.Equal(cert.RawIssuer, cert.RawSubject) {
+				keyID = cert.SubjectKeyId
+			}
+			issuers = append(issuers, fmt.Sprintf("%.8x", sha256.Sum256(slices.Concat(cert.RawIssuer, keyID))))
+		}
+	}
+	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Intermediates: chain}); err == nil {
+		issuers = append(issuers, "system")
+	}
+	return issuers
+}
+
+func (f certificateSource) keyPair() (tls.Certificate, error) {
+	if f.ca != nil {
+		return f.ca.Issue(f.names, time.Now())
+	}
 	// The group may read the key, as Debian's ssl-cert does. LoadX509KeyPair reports a missing file.
 	if info, err := os.Stat(f.key); err == nil && info.Mode()&0o004 != 0 {
-		return nil, fmt.Errorf("tlsKey %s is world-readable (mode %04o): run chmod o-rwx %[1]s, and replace the key if it may have been read", f.key, info.Mode().Perm())
+		return tls.Certificate{}, fmt.Errorf("tlsKey %s is world-readable (mode %04o): run chmod o-rwx %[1]s, and replace the key if it may have been read", f.key, info.Mode().Perm())
 	}
 	pair, err := tls.LoadX509KeyPair(f.cert, f.key)
 	if err != nil {
-		return nil, fmt.Errorf("read tlsCert %s with tlsKey %s: %w", f.cert, f.key, err)
+		return pair, fmt.Errorf("read tlsCert %s with tlsKey %s: %w", f.cert, f.key, err)
+	}
+	return pair, nil
+}
+
+func (f certificateSource) read() (*certificate, error) {
+	state := f.state()
+	pair, err := f.keyPair()
+	if err != nil {
+		return nil, err
 	}
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair},
@@ -80,7 +132,7 @@ func (f certificateFiles) read() (*certificate, error) {
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 		config.SessionTicketsDisabled = true // a ticket would stay valid after its CA is removed
 	}
-	return &certificate{config: config, expires: pair.Leaf.NotAfter, state: state}, nil
+	return &certificate{config: config, expires: pair.Leaf.NotAfter, issuers: issuersOf(pair), state: state}, nil
 }
 
 func readCAPool(file string) (*x509.CertPool, error) {
@@ -96,7 +148,7 @@ func readCAPool(file string) (*x509.CertPool, error) {
 }
 
 // state returns a string that changes with the modification time, size or mode of any file.
-func (f certificateFiles) state() string {
+func (f certificateSource) state() string {
 	state := ""
 	for _, name := range []string{f.cert, f.key, f.clientCA} {
 		if info, err := os.Stat(name); err == nil {
@@ -122,13 +174,14 @@ func (c *Certificates) run(ctx context.Context) {
 	}
 }
 
-// reload reads the files again if they have changed since the last successful load.
+// reload reads the files again if they have changed since the last successful load, and renews an issued certificate.
 func (c *Certificates) reload() {
-	if c.files.state() == c.current.Load().state {
+	renew := c.source.ca != nil && c.source.ca.RenewalDue(c.Leaf(), time.Now())
+	if !renew && c.source.state() == c.current.Load().state {
 		c.reloadError.Store(nil)
 		return
 	}
-	loaded, err := c.files.read()
+	loaded, err := c.source.read()
 	if err != nil {
 		reason := err.Error()
 		if previous := c.reloadError.Swap(&reason); previous == nil {
@@ -138,7 +191,7 @@ func (c *Certificates) reload() {
 	}
 	c.current.Store(loaded)
 	c.reloadError.Store(nil)
-	c.log.Info("certificate reloaded", "file", c.files.cert, "expires", loaded.expires)
+	c.log.Info("certificate reloaded", "file", c.source.cert, "expires", loaded.expires)
 }
 
 // Findings returns alarms for invalid files and for a certificate that has expired or
@@ -157,10 +210,11 @@ func (c *Certificates) Findings(host string) []alarm.Finding {
 		if left < 0 {
 			description = "its certificate expired on " + until.UTC().Format(time.DateOnly) + ": clients reject it"
 		}
-		found = append(found, alarm.Finding{
-			Code: alarm.CertificateExpires, Object: host, Description: description,
-			Action: "write a new certificate to " + c.files.cert + " and its key to " + c.files.key + ": they are reloaded automatically",
-		})
+		action := "write a new certificate to " + c.source.cert + " and its key to " + c.source.key + ": they are reloaded automatically"
+		if c.source.ca != nil {
+			action = "check this host's clock; if it is right, see docs/guides/tls-and-passwords.md#replace-the-ca"
+		}
+		found = append(found, alarm.Finding{Code: alarm.CertificateExpires, Object: host, Description: description, Action: action})
 	}
 	return found
 }

@@ -19,10 +19,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/certs"
 )
 
 var discardLog = slog.New(slog.DiscardHandler)
@@ -229,4 +231,26 @@ func TestWorldReadableKeyIsRefused(t *testing.T) {
 	want("renewal", 1, true)
 	chmod(0o600)
 	want("repair", 2, false)
+}
+
+func TestIssuedCertificateIsRenewed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca, err := certs.NewCA(certs.Scope{Hosts: []string{"a"}}, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		c, err := IssueCertificates(ca, []string{"a"}, "", discardLog)
+		if err != nil {
+			t.Fatal(err)
+		}
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(ca.Cert())
+		for week := range 3 * 52 {
+			<-time.After(7 * 24 * time.Hour)
+			c.reload()
+			if _, err := c.Leaf().Verify(x509.VerifyOptions{DNSName: "a", Roots: roots}); err != nil || len(c.Findings("a")) > 0 {
+				t.Fatalf("week %d: error %v, alarms %v", week, err, c.Findings("a"))
+			}
+		}
+	})
 }

@@ -113,7 +113,7 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 func (s *Senders) recordHandshake(conn *clientConn, err error) {
 	remote := conn.RemoteAddr().String()
 	plain, isHTTP := errors.AsType[*plainHTTPError](err)
-	if !isHTTP || s.server.config.Certificates.files.clientCA != "" { // no login without a client certificate
+	if !isHTTP || s.server.config.Certificates.source.clientCA != "" { // no login without a client certificate
 		s.table.LockedOut("", hostOf(remote), "TLS handshake failed: "+err.Error())
 		return
 	}

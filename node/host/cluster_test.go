@@ -364,7 +364,7 @@ func (h *testHost) Call(ctx context.Context, to id.UUID, method string, req []by
 	return h.call(ctx, other, method, req, peer.Remote{Cluster: 1})
 }
 
-func (h *testHost) CallAddr(ctx context.Context, addr string, admission peer.Secret, method string, req []byte) ([]byte, error) {
+func (h *testHost) CallPinned(ctx context.Context, addr string, _ id.UUID, admission peer.Secret, method string, req []byte) ([]byte, error) {
 	if addr == addrW && method == callLookup && h.reachesArbitrator(id.UUID{}) {
 		return h.cluster.lookup(req)
 	}

@@ -99,7 +99,7 @@ func (c Config) Check() error {
 // Net is the network interface that a Host needs. *peer.Net implements it.
 type Net interface {
 	Call(ctx context.Context, to id.UUID, method string, req []byte) ([]byte, error)
-	CallAddr(ctx context.Context, addr string, admission peer.Secret, method string, req []byte) ([]byte, error)
+	CallPinned(ctx context.Context, addr string, pin id.UUID, admission peer.Secret, method string, req []byte) ([]byte, error)
 	Handle(method string, h peer.Handler)
 	HandleAll(method string, h peer.OpenHandler)
 	SetIdentity(self peer.Identity)

@@ -137,7 +137,11 @@ func (h *Host) callUnauthenticated(ctx context.Context, addr string, admission p
 	if err != nil {
 		return fmt.Errorf("call %s: %w", method, err)
 	}
-	reply, err := h.net.CallAddr(ctx, addr, admission, method, body)
+	var pin id.UUID
+	if method == callJoin { // after tnode join, an impostor must not be able to admit this host
+		pin = h.record.Identity().Inviter
+	}
+	reply, err := h.net.CallPinned(ctx, addr, pin, admission, method, body)
 	if err != nil {
 		return err // the error already names method and addr
 	}

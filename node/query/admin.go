@@ -25,12 +25,14 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 	switch q := parsed.(type) {
 	// Hosts and the cluster.
 	case *sql.CreateDnode:
-		_, err := e.cluster.CreateDnode(ctx, endPoint(q.EndPoint, conf.DefaultPort), q.Proof)
-		return err
+		return e.admitHost(s, func() error {
+			_, err := e.cluster.CreateDnode(ctx, endPoint(q.EndPoint, conf.DefaultPort), q.Proof)
+			return err
+		})
 	case *sql.DropDnode:
 		return e.dropDnode(ctx, q)
 	case *sql.RestoreDnode:
-		return e.cluster.RestoreDnode(ctx, id.Host(q.ID), q.Proof)
+		return e.admitHost(s, func() error { return e.cluster.RestoreDnode(ctx, id.Host(q.ID), q.Proof) })
 	case *sql.Drain:
 		if q.Undo {
 			return e.cluster.Exec(ctx, command.UndrainMachine{Dnode: id.Host(q.Dnode)})
@@ -197,4 +199,13 @@ func (e *Engine) resumeJob(ctx context.Context, job uint64) error {
 		return err
 	}
 	return e.cluster.Exec(ctx, c)
+}
+
+// admitHost runs a statement that admits a host, if s may. A host can read the cluster's secrets and set
+// its programs and paths, which SQL alone does not allow.
+func (e *Engine) admitHost(s access.Session, run func() error) error {
+	if e.config.LocalAdmission && s.Address != access.SocketAddress {
+		return meta.Errorf(errcode.Denied, "Permission denied: only root on a data host can admit a host (remoteAdmission 0): run tnode invite or tnode sql there")
+	}
+	return run()
 }

@@ -60,6 +60,8 @@ type Config struct {
 	Zone    *time.Location // for time literals without a zone (timezone); default time.Local
 	Boot    uint64         // id of this process, the first half of a statement id (R46 in docs/internals/quorum.md)
 	Memory  int64          // memory budget of all statements in bytes (statementMemory); default 1 GiB
+	// LocalAdmission limits CREATE DNODE and RESTORE DNODE to the Unix socket (remoteAdmission 0).
+	LocalAdmission bool
 	// Timeout ends a query (queryTimeout), and SlowQuery logs it (slowLogThreshold). Zero disables each.
 	Timeout, SlowQuery time.Duration
 	// PageBytes and PageDuration bound one page from a vgroup. Tests lower them; default 4 MiB and 1 s.

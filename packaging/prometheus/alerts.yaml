@@ -146,7 +146,7 @@ groups:
           description: "Free space on the disk of {{ $labels.instance }}, but delete nothing in its data directory."
           runbook: "docs/reference/alarms.md#arbitratordiskfull"
       - alert: ClientsWillBeRefused
-        expr: max without (instance) (tnode_alarm{code=~"CERTIFICATE_BROKEN|CERTIFICATE_EXPIRES"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"CERTIFICATE_BROKEN|CERTIFICATE_EXPIRES|CERTIFICATES_DIFFER"}) == 1
         labels: {severity: warning}
         annotations: *alarm
 

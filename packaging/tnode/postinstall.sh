@@ -6,7 +6,7 @@ systemd-sysusers /usr/lib/sysusers.d/tnode.conf
 systemctl daemon-reload
 case "$1:$2" in
 configure: | 1:*) # first install: do not start the service until its cluster is configured
-	echo "tnode: next, run tnode init to write /etc/tnode/tnode.cfg (see tnode init --help), then run: systemctl enable --now tnoded"
+	echo "tnode: next, run tnode init on the first host. On another host, run the tnode join command that tnode init or tnode invite prints."
 	;;
 *) # upgrade: tnode transfers leadership to the other host before it stops
 	systemctl try-restart tnoded.service

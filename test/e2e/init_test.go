@@ -3,13 +3,14 @@ package e2e
 import (
 	"crypto/tls"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
-	"time"
 
-	"github.com/tarbitrator/tarbitrator/cli/certs"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -58,49 +59,142 @@ func TestInitLeavesNoDefaultPassword(t *testing.T) {
 	mustRun(t, "my own password\n", "password", "-c", a.Conf)
 	for _, h := range hosts.Hosts {
 		await(t, "root logs in", func() bool { return acceptsLogin(h, "root", "my own password") })
+		for _, statement := range []string{"CREATE DNODE '127.0.0.1:1'", "RESTORE DNODE 2"} {
+			if _, answer, err := httpRequest(h, http.MethodPost, "/rest/sql", "root", "my own password", statement); !strings.Contains(answer, "remoteAdmission") {
+				t.Errorf("%s over the network: %s, %v", statement, answer, err)
+			}
+		}
 	}
 }
 
-// The command that tnode init --tls prints reaches the host, and a renewal needs no restart and no new CA.
-func TestInitTLS(t *testing.T) {
-	t.Parallel()
-	h := newHost(t, "", "")
-	enable := []string{"init", "--tls", "-c", h.Conf, "--ca-key", filepath.Join(h.Dir, "ca.key")}
-	_, command, _ := strings.Cut(mustRun(t, "", enable...), "  tnode ")
-	command, _, _ = strings.Cut(command, " -p\n")
-	caFile := filepath.Join(filepath.Dir(h.Conf), "ca.crt")
-	h.Start().AwaitLog("msg=serving")
-	mustRun(t, "", append(strings.Fields(strings.Replace(command, "ca.crt", caFile, 1)), "-s", "SHOW DATABASES")...)
+// invitation returns the host and the token that tnode invite prints on h.
+func invitation(t *testing.T, h *process) (host, token string) {
+	t.Helper()
+	_, line, _ := strings.Cut(mustRun(t, "", "invite", "-c", h.Conf), "tnode join ")
+	words := strings.Fields(line)
+	return words[0], words[1]
+}
 
-	trusted, err := client.TLS(caFile, "", "")
+// awaitStatusText waits until tnode status prints text on h.
+func awaitStatusText(t *testing.T, h *process, text string) {
+	t.Helper()
+	programs.AwaitSeen(t, text, func() (bool, string) {
+		_, out := runTnode(t, "status", "-c", h.Conf)
+		return strings.Contains(strings.Join(strings.Fields(out), " "), text), out
+	})
+}
+
+// refuseJoin expects tnode join to fail on h with the text want, and to keep the configuration.
+func refuseJoin(t *testing.T, h *process, want string, args ...string) {
+	t.Helper()
+	before := mustRun(t, "", "start", "-C", "-c", h.Conf)
+	if code, out := runTnode(t, append([]string{"join", "-c", h.Conf}, args...)...); code == 0 || !strings.Contains(out, want) {
+		t.Fatalf("join %v: code %d, want an error with %q: %s", args, code, want, out)
+	}
+	if after := mustRun(t, "", "start", "-C", "-c", h.Conf); after != before {
+		t.Fatalf("join %v has changed the configuration:\n%s", args, after)
+	}
+}
+
+// A host joins without systemd, and then admits a replacement for the host that invited it.
+func TestJoinAndReplace(t *testing.T) {
+	t.Parallel()
+	const healthy = "any one of dnode 1, dnode 2, arbitrator"
+	w := programs.NewArbitrator(t)
+	enrolKey := filepath.Join(w.Dir, "enrol.key")
+	if err := keyfile.Create(enrolKey); err != nil {
+		t.Fatal(err)
+	}
+	w.Args = append(w.Args, "--enrol-key", enrolKey)
+	w.Start()
+	a, b, c := newHost(t, "", ""), newHost(t, "", ""), newHost(t, "", "")
+	gossipKey := strings.Repeat("ab", 32)
+	mustRun(t, "", "init", "-c", a.Conf, "--tls", "--tls-names", "hub.example.org", "-a", w.Peer, "--enrol-key", enrolKey,
+		"--set", "fqdn=127.0.0.1", "--set", "queryTimeout=7m", "--set", "gossipKey="+gossipKey, a.Peer, b.Peer)
+	a.Start().AwaitLog("msg=serving")
+
+	_, revoked := invitation(t, a)
+	host, token := invitation(t, a)
+	refuseJoin(t, b, "token is wrong", host, revoked)
+	refuseJoin(t, b, "another data directory", w.Peer, token)
+	refuseJoin(t, c, "to replace", host, token, "--replace")
+	refuseJoin(t, c, "not permitted", host, token, "--set", "fqdn=mail.example.net")
+	mustRun(t, "", "join", "-c", b.Conf, host, token)
+	mustRun(t, "", "join", "-c", b.Conf, host, token)
+	refuseJoin(t, c, "already used", host, token)
+	b.Start().AwaitLog("msg=serving")
+	mustRun(t, "", "join", "-c", b.Conf, host, token)
+	awaitStatusText(t, a, healthy)
+	mustRun(t, "", "sql", "-c", b.Conf, "-s", "CREATE DATABASE d; CREATE TABLE d.t (ts TIMESTAMP, v INT); INSERT INTO d.t VALUES (NOW, 4711)")
+	awaitStatusText(t, b, healthy)
+
+	_, port, _ := strings.Cut(a.Peer, ":")
+	c.Configure("serverPort " + port)
+	host, token = invitation(t, b)
+	refuseJoin(t, c, "is running", host, token, "--replace")
+	a.StopWith(syscall.SIGKILL)
+	host, token = invitation(t, b)
+	refuseJoin(t, c, "add --replace", host, token)
+	mustRun(t, "", "join", "-c", c.Conf, host, token, "--replace")
+	c.Start()
+	awaitStatusText(t, c, healthy)
+	refuseJoin(t, a, "already used", host, token)
+	host, token = invitation(t, b)
+	refuseJoin(t, a, "dropped, replaced", host, token, "--replace")
+	b.Stop()
+	if out := mustRun(t, "", "sql", "-c", c.Conf, "-s", "SELECT v FROM d.t"); !strings.Contains(out, "4711") {
+		t.Errorf("the replacement lacks the row:\n%s", out)
+	}
+
+	config, err := os.ReadFile(c.Conf)
+	for _, want := range []string{gossipKey, " 7m", "remoteAdmission      0", filepath.Join(c.Dir, "enrol.key")} {
+		if !strings.Contains(string(config), want) {
+			t.Errorf("the replacement has not inherited %q: %v\n%s", want, err, config)
+		}
+	}
+	trusted, err := client.TLS(filepath.Join(a.Dir, "ca.crt"), "", "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	serial := func() string {
-		conn, err := tls.Dial("tcp", h.HTTP, trusted)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		return conn.ConnectionState().PeerCertificates[0].SerialNumber.String()
+	trusted.ServerName = "hub.example.org"
+	conn, err := tls.Dial("tcp", c.HTTP, trusted)
+	if err != nil {
+		t.Fatalf("a client of the first host rejects the replacement: %v", err)
 	}
-	first := serial()
-	if out := mustRun(t, "", enable...); strings.Contains(out, "restart") {
-		t.Errorf("a renewal asks for a restart:\n%s", out)
-	}
-	await(t, "the host serves the new certificate", func() bool { return serial() != first })
+	conn.Close()
+}
+
+// The token also protects the first start, when the host receives its cluster's secret.
+func TestInvitedHostRejectsImpostor(t *testing.T) {
+	t.Parallel()
+	a, b, impostor := newHost(t, "", ""), newHost(t, "", ""), newHost(t, "", "")
+	a.Start().AwaitLog("msg=serving")
+	impostor.Start().AwaitLog("msg=serving")
+	mustRun(t, "", "sql", "-c", impostor.Conf, "-s", "CREATE DNODE '"+b.Peer+"'")
+	host, token := invitation(t, a)
+	mustRun(t, "", "join", "-c", b.Conf, host, token)
+	b.Configure("firstEp " + impostor.Peer)
+	b.Start().AwaitLog("another data directory answers")
 }
 
 // A client that is set up for one of the hosts could not fail over to the other.
-func TestTLSOnOneHostRaisesAlarm(t *testing.T) {
+func TestUnverifiableStandbyRaisesAlarm(t *testing.T) {
 	t.Parallel()
 	_, a, b, _ := startPair(t)
-	b.Stop()
-	caKey := filepath.Join(b.Dir, "ca.key")
-	if err := certs.CreateCA(caKey, "a", time.Now()); err != nil {
-		t.Fatal(err)
+	for _, h := range []*process{a, b} {
+		mustRun(t, "", "init", "--tls", "-c", h.Conf)
+		h.Stop()
+		h.Start()
+		awaitStatusText(t, h, "_DIFFER")
 	}
-	mustRun(t, "", "init", "--tls", "-c", b.Conf, "--ca-key", caKey)
+	awaitStatusText(t, a, "its certificate is from another CA")
+	host, token := invitation(t, a)
+	mustRun(t, "", "join", "-c", b.Conf, host, token)
+	b.Stop()
 	b.Start()
-	awaitCell(t, dial(t, a), "SHOW ALARMS", "action", "tlsCert", "(set)")
+	programs.AwaitSeen(t, "the end of the alarm", func() (bool, string) {
+		_, out := runTnode(t, "status", "-c", b.Conf)
+		return strings.Contains(out, "fully available") && !strings.Contains(out, "_DIFFER"), out
+	})
+	mustRun(t, "", "sql", "-h", b.HTTP, "--ca", filepath.Join(a.Dir, "ca.crt"), "-s", "SHOW DNODES")
 }

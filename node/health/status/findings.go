@@ -52,6 +52,7 @@ func (o Overview) Findings() []alarm.Finding {
 		out = append(out, d.Findings...)
 	}
 	o.findNoFailover(out, add)
+	o.findCertificates(add) // afterwards, because it does not explain a NO_FAILOVER
 	adviseDiverged(out)
 	o.addTitles(out)
 	return out

@@ -1,6 +1,8 @@
 package record
 
 import (
+	"errors"
+
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -22,6 +24,7 @@ type Identity struct {
 	SecretNumber  uint32      `json:"Number,omitempty"` // version number of Secret
 	Former        peer.Secret `json:",omitzero"`        // the previous secret, while it is valid
 	Bootstrapping bool        `json:"Founding"`         // the first command is not yet known to be in the log
+	Inviter       id.UUID     `json:",omitzero"`        // if set, the only directory through which this host joins
 }
 
 // Peer returns the identity in the form that the transport uses.
@@ -38,6 +41,17 @@ func (i *Identity) CopySecrets(v *meta.View) {
 
 // Identity returns this host's identity.
 func (r *Record) Identity() Identity { return r.get().Identity }
+
+// PinInviter sets Identity.Inviter in the data directory dir, which it creates if necessary. The host
+// must not be running.
+func PinInviter(dir string, inviter id.UUID) (Identity, error) {
+	r, err := Open(dir)
+	if err != nil {
+		return Identity{}, err
+	}
+	err = r.update(func(c *recordData) { c.Identity.Inviter = inviter })
+	return r.Identity(), errors.Join(err, r.Close())
+}
 
 // NewClusterID returns a random cluster ID. It is never zero, and fits in an int64.
 func NewClusterID() id.Cluster { return id.Cluster(randomUint64()>>1 | 1) }

@@ -1,0 +1,228 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/certs"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/owner"
+	"github.com/tarbitrator/tarbitrator/node/host/invite"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+)
+
+// This file implements tnode invite and tnode join. Package node/host/invite describes the protocol.
+
+const defaultTokenLifetime = time.Hour
+
+func inviteCommand() *cli.Command {
+	return &cli.Command{
+		Name: "invite", Usage: "print the command with which another host joins this cluster",
+		Description: "Run it as root on any running data host. The token admits one host, and revokes the previous token.\n" +
+			"Keep it secret until it is used, because a host has full control of the cluster.",
+		Flags: []cli.Flag{
+			&cli.DurationFlag{Name: "ttl", Usage: "`DURATION` after which the token expires", Value: defaultTokenLifetime},
+			localConfigFlag(),
+		},
+		Action: withoutArguments(func(c *cli.Context) error {
+			if c.Duration("ttl") <= 0 {
+				return usage(c, errors.New("--ttl must be positive"), false)
+			}
+			return printInvitation(c, c.Duration("ttl"))
+		}),
+	}
+}
+
+// printInvitation creates a token. Only the command goes to standard output, for scripts.
+func printInvitation(c *cli.Context, lifetime time.Duration) error {
+	cluster, config, err := dialLocal(c)
+	if err != nil {
+		return err
+	}
+	defer cluster.Close()
+	self, err := record.ReadIdentity(config.DataDir)
+	if err != nil {
+		return err
+	}
+	expires := time.Now().Add(lifetime)
+	token, setting, err := invite.NewToken(self.UUID, expires)
+	if err == nil {
+		err = cluster.SetSetting(c.Context, conf.Invitation, setting)
+	}
+	if err != nil {
+		return withExitCode(fmt.Errorf("create a token: %w", err))
+	}
+	fmt.Fprintf(c.App.ErrWriter, "Run this on the new host before %s. If it replaces a dead host, add --replace.\n", expires.Format("2006-01-02 15:04 MST"))
+	address := config.EndPoint()
+	if config.ServerPort == conf.DefaultPort {
+		address = config.FQDN
+	}
+	fmt.Fprintln(c.App.Writer, "tnode join", address, token.Text())
+	return nil
+}
+
+func joinCommand() *cli.Command {
+	return &cli.Command{
+		Name: "join", Usage: "add this host to a cluster, or replace a dead host", ArgsUsage: "HOST TOKEN",
+		Description: "tnode init and tnode invite print this command. It copies the settings, keys and CA of HOST, and starts this host.\n" +
+			"You can repeat it after an interruption. On a member of the cluster, it only updates those files.",
+		Flags: append([]cli.Flag{
+			&cli.BoolFlag{Name: "replace", Usage: "take the place of the dead host with this machine's name; the cluster then refuses its old data directory"},
+		}, setupFlags()...),
+		Action: join,
+	}
+}
+
+func join(c *cli.Context) error {
+	if c.NArg() != 2 {
+		return usage(c, errors.New("expected HOST and TOKEN: run tnode invite on a host of the cluster"), false)
+	}
+	address := c.Args().First()
+	if withoutPort(address) == address {
+		address = net.JoinHostPort(address, fmt.Sprint(conf.DefaultPort))
+	}
+	token, err := invite.ParseToken(c.Args().Get(1))
+	if err != nil {
+		return usage(c, err, false)
+	}
+	d, err := openDraft(c)
+	if err != nil {
+		return err
+	}
+	if err := acceptInvitation(c, d, address, token); err != nil {
+		return fmt.Errorf("join: %w", err)
+	}
+	if serving, err := d.saveAndStart(c); err != nil || !serving {
+		return err
+	}
+	fmt.Fprintln(c.App.Writer, "This host has joined. tnode status shows when it has all rows, and tnode doctor lists what is left to do.")
+	return nil
+}
+
+// acceptInvitation registers this host with the cluster, and completes d. It checks the token and
+// the configuration before it changes anything.
+func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Token) error {
+	if err := d.set(flagSettings(c)...); err != nil {
+		return err
+	}
+	self, err := record.ReadIdentity(d.config.DataDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	offer, err := token.Preview(c.Context, address, cmp.Or(self.Key, peer.NewKey()))
+	if err != nil {
+		return err
+	}
+	if err := inheritSettings(c, d, offer); err != nil {
+		return err
+	}
+	guest := invite.Guest{EndPoint: d.config.EndPoint(), Replace: c.Bool("replace"), Member: self.Cluster != 0}
+	if !guest.Member {
+		if err := d.stopUnlessMember(c); err != nil {
+			return err
+		}
+		err := owner.Do(d.config.DataDir, func() (err error) {
+			self, err = record.PinInviter(d.config.DataDir, token.Inviter)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if offer, err = token.Accept(c.Context, address, self.Key, guest); err != nil {
+		return err
+	}
+	if err := inheritSettings(c, d, offer); err != nil {
+		return err
+	}
+	return inheritFiles(d, offer.Files)
+}
+
+// inheritSettings adds the settings of the cluster, and the place of this host in it, to d. Flags take precedence.
+func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
+	if offer.OwnCertificate && !d.config.UsesTLS() {
+		return errors.New("the hosts have their own certificates: install one here, and add --set tlsCert=FILE --set tlsKey=FILE; " +
+			"if version 0.2.0 created them, run tnode init --tls on the other host and restart it instead")
+	}
+	hosts := slices.DeleteFunc(slices.Sorted(maps.Keys(offer.Hosts)), func(host string) bool { return host == offer.Inviter })
+	if !conf.IsSet(d.text, "fqdn") {
+		name, err := guestName(c.Context, hosts, offer.Inviter)
+		if err != nil {
+			return err
+		}
+		if err := d.set(conf.Setting{Key: "fqdn", Value: name}); err != nil {
+			return err
+		}
+	}
+	if port := portOf(d.config.FQDN, hosts); port != "" {
+		if err := d.set(d.unset(conf.Setting{Key: "serverPort", Value: port})...); err != nil {
+			return err
+		}
+	}
+	self := d.config.EndPoint()
+	settings := d.unset(conf.Setting{Key: "labels", Value: offer.Hosts[self]})
+	for _, s := range offer.Settings {
+		_, stored := conf.FindClusterKey(s.Key)
+		switch {
+		case stored && d.isMember(): // it has the value, and an edit of its file would change the cluster's
+		case s.Key == "httpPort": // hosts may share a machine
+			settings = append(settings, d.unset(s)...)
+		default:
+			settings = append(settings, s)
+		}
+	}
+	// firstEp is never this host, so it cannot bootstrap a second cluster.
+	settings = append(settings, conf.Setting{Key: "firstEp", Value: offer.Inviter}, conf.Setting{Key: "secondEp", Value: self})
+	return d.set(append(settings, flagSettings(c)...)...)
+}
+
+// guestName returns the name of this machine: the one that the cluster expects, or else its host
+// name, preferably in the inviter's domain.
+func guestName(ctx context.Context, expected []string, inviter string) (string, error) {
+	if name, err := localHostName(ctx, expected); err == nil {
+		return name, nil
+	}
+	machine, err := os.Hostname()
+	if err != nil {
+		return "", fmt.Errorf("read host name: %w", err)
+	}
+	if _, domain, ok := strings.Cut(withoutPort(inviter), "."); ok && !strings.Contains(machine, ".") {
+		machine += "." + domain
+	}
+	return localHostName(ctx, []string{machine})
+}
+
+// inheritFiles adds the files of an Offer to d. A host with its own certificate does not take the CA.
+func inheritFiles(d *draft, files map[string][]byte) error {
+	if text, ok := files["tlsCAKey"]; ok && !hasOwnCertificate(d.config) {
+		ca, err := certs.ParseCA(text)
+		if err != nil {
+			return err
+		}
+		if err := d.useCA(ca); err != nil {
+			return err
+		}
+	}
+	var settings []conf.Setting
+	for key, name := range map[string]string{"joinKey": "join.key", "enrolKey": "enrol.key", "tlsClientCA": "client-ca.crt"} {
+		if text, ok := files[key]; ok {
+			path := filepath.Join(filepath.Dir(d.path), name)
+			d.files[path] = text
+			settings = append(settings, conf.Setting{Key: key, Value: path})
+		}
+	}
+	return d.set(settings...)
+}

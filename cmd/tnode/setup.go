@@ -1,0 +1,258 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+)
+
+// This file has what tnode init and tnode join share. Both edit a draft of the configuration in
+// memory, save it once everything is checked, and start the service.
+
+// setupFlags returns the flags that a draft reads.
+func setupFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "labels", Usage: "`LABELS` of this host, such as dc=a,rack=1; dc names its site"},
+		&cli.StringSliceFlag{Name: "set", Usage: "set any other configuration key, as `KEY=VALUE`"},
+		&cli.BoolFlag{Name: "no-start", Usage: "only write the files; this is the default without systemd, or with another configuration file"},
+		localConfigFlag(),
+	}
+}
+
+// flagSettings returns the settings that the command line gives directly.
+func flagSettings(c *cli.Context) (settings []conf.Setting) {
+	for _, f := range []struct{ flag, key string }{
+		{"arbitrator", "arbitrator"},
+		{"service-address", "serviceAddress"},
+		{"tls-names", "tlsNames"},
+		{"enrol-key", "enrolKey"},
+		{"join-key", "joinKey"},
+		{"labels", "labels"},
+		{"name", "clusterName"},
+	} {
+		if value := c.String(f.flag); value != "" {
+			settings = append(settings, conf.Setting{Key: f.key, Value: value})
+		}
+	}
+	for _, line := range c.StringSlice("set") {
+		key, value, _ := strings.Cut(line, "=")
+		settings = append(settings, conf.Setting{Key: key, Value: value})
+	}
+	return settings
+}
+
+// A draft is an edited configuration file, with the key and certificate files that it needs.
+type draft struct {
+	path     string // absolute
+	text     string
+	config   conf.Config       // parsed from text by set
+	warnings []string          // of the parser
+	files    map[string][]byte // by path; only those that end in .crt are public
+	systemd  bool              // the command manages the service tnoded
+}
+
+// openDraft reads the configuration file. If there is none, it starts from the template.
+func openDraft(c *cli.Context) (*draft, error) {
+	path, err := filepath.Abs(configFile(c.String("config")))
+	if err != nil {
+		return nil, fmt.Errorf("find configuration: %w", err)
+	}
+	text, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read configuration: %w", err)
+	}
+	d := &draft{path: path, text: cmp.Or(string(text), conf.File()), files: map[string][]byte{}}
+	if path == conf.DefaultFile && !c.Bool("no-start") {
+		d.systemd = exists("/run/systemd/system") && systemctl(c.Context, "cat", "tnoded") == nil
+	}
+	if d.systemd && os.Geteuid() != 0 {
+		return nil, errors.New("only root can configure and start the service; try sudo")
+	}
+	return d, nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// set applies settings, and validates the result. It keeps the other lines of the file.
+func (d *draft) set(settings ...conf.Setting) (err error) {
+	d.text = conf.Edit(d.text, settings...)
+	if d.config, d.warnings, err = parseConfig(d.path, strings.NewReader(d.text)); err != nil {
+		return &exitError{exitUsage, fmt.Errorf("nothing was written: %w", err)}
+	}
+	return nil
+}
+
+// unset returns those of defaults whose key has no line in d.
+func (d *draft) unset(defaults ...conf.Setting) []conf.Setting {
+	return slices.DeleteFunc(defaults, func(s conf.Setting) bool { return conf.IsSet(d.text, s.Key) })
+}
+
+// isMember reports whether this host has bootstrapped or joined a cluster.
+func (d *draft) isMember() bool {
+	self, err := record.ReadIdentity(d.config.DataDir)
+	return err == nil && self.Cluster != 0
+}
+
+// stopUnlessMember stops a service that still waits for a cluster with an earlier configuration.
+// When a member restarts is the operator's decision.
+func (d *draft) stopUnlessMember(c *cli.Context) error {
+	if !d.systemd || d.isMember() {
+		return nil
+	}
+	return systemctl(c.Context, "stop", "tnoded")
+}
+
+// save writes each file atomically, and the configuration last. It reports whether any has changed.
+func (d *draft) save() (changed bool, err error) {
+	for path, text := range d.files {
+		changed = changed || !hasContent(path, text)
+		if filepath.Ext(path) == ".crt" {
+			err = replaceFile(path, string(text), false)
+		} else if err = os.MkdirAll(filepath.Dir(path), 0o755); err == nil {
+			err = checkfile.Replace(path, text) // mode 0600
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	changed = changed || !hasContent(d.path, []byte(d.text))
+	return changed, replaceFile(d.path, d.text, d.config.HasSecret())
+}
+
+func hasContent(path string, want []byte) bool {
+	text, err := os.ReadFile(path)
+	return err == nil && bytes.Equal(text, want)
+}
+
+// saveAndStart saves d, and reports whether the host now serves with it. Otherwise it prints the next step.
+func (d *draft) saveAndStart(c *cli.Context) (serving bool, err error) {
+	for _, w := range d.warnings {
+		fmt.Fprintf(c.App.ErrWriter, "%s: %s\n", d.path, w)
+	}
+	changed, err := d.save()
+	if err != nil {
+		return false, fmt.Errorf("write configuration: %w", err)
+	}
+	fmt.Fprintf(c.App.Writer, "Saved to %s. This host is %s.\n", d.path, d.config.EndPoint())
+	if !d.systemd {
+		fmt.Fprintf(c.App.Writer, "Next, start or restart it, with your service manager or with: tnode start -c %s\n", d.path)
+		return false, nil
+	}
+	if err := d.stopUnlessMember(c); err != nil {
+		return false, err
+	}
+	wasRunning := systemctl(c.Context, "is-active", "tnoded") == nil
+	// Enabling also runs the generator that grants the capabilities for serviceAddress.
+	if err := systemctl(c.Context, "enable", "--now", "--no-block", "tnoded"); err != nil {
+		return false, err
+	}
+	if wasRunning && changed {
+		fmt.Fprintln(c.App.Writer, "Next, when tnode status lists this host under \"may fail\", run: systemctl restart tnoded")
+		return false, nil
+	}
+	err = awaitServing(c.Context, d.config)
+	return err == nil, err
+}
+
+func systemctl(ctx context.Context, args ...string) error {
+	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(out))
+	}
+	return nil
+}
+
+const (
+	startTimeout      = 30 * time.Second
+	startPollInterval = 100 * time.Millisecond
+)
+
+// awaitServing waits until the local host is a member and accepts statements.
+func awaitServing(ctx context.Context, config conf.Config) error {
+	for deadline := time.Now().Add(startTimeout); ; {
+		_, err := localStatus(ctx, config)
+		if err == nil {
+			return nil
+		}
+		if time.Now().After(deadline) || loop.Pause(ctx, startPollInterval) != nil {
+			return fmt.Errorf("tnoded does not serve yet: %w\nSee tnode doctor and journalctl -u tnoded, and then repeat this command", err)
+		}
+	}
+}
+
+func localStatus(ctx context.Context, config conf.Config) (*client.Status, error) {
+	local, err := localClient(config)
+	if err != nil {
+		return nil, err
+	}
+	defer local.Close()
+	return local.Status(ctx, config.EndPoint())
+}
+
+// replaceFile rewrites a file atomically. It keeps the owner and the mode, unless the text
+// holds a secret and every user could read it.
+func replaceFile(path, text string, secret bool) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), conf.FileName+".*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	mode := fs.FileMode(0o644)
+	if info, err := os.Stat(path); err == nil {
+		mode = info.Mode().Perm()
+		if owner, ok := info.Sys().(*syscall.Stat_t); ok {
+			if err := f.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
+				return err
+			}
+		}
+	}
+	if secret && mode&otherRead != 0 {
+		mode = 0o600
+		if gid, ok := serviceGID(); ok && f.Chown(-1, gid) == nil { // the packaged services must still read it
+			mode = 0o640
+		}
+	}
+	_, err = f.WriteString(text)
+	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return checkfile.Rename(f.Name(), path)
+}
+
+// serviceGroup is the group that the packaged services run with.
+const serviceGroup = "tnode"
+
+// serviceGID returns the id of serviceGroup, if this machine has that group.
+func serviceGID() (gid int, ok bool) {
+	group, err := user.LookupGroup(serviceGroup)
+	if err != nil {
+		return 0, false
+	}
+	gid, err = strconv.Atoi(group.Gid)
+	return gid, err == nil
+}

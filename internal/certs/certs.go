@@ -1,0 +1,204 @@
+// Package certs implements a cluster's own certificate authority (CA) for the client port.
+//
+// A CA is one PEM file that holds its private key and its certificate. Every data host has a copy,
+// and issues its own certificate from it, so a renewal needs neither another host nor a change to
+// the clients. Name constraints (RFC 5280, 4.2.1.10) limit the CA to the site's names.
+//
+// The package performs no I/O, and its values are immutable.
+package certs
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/net/publicsuffix"
+)
+
+const (
+	day = 24 * time.Hour
+	// caYears is long, because every client must be given a new CA.
+	caYears = 30
+	// A host's certificate is valid from backdate before its issue, for clients whose clocks are behind,
+	// until lifetime after it. The sum is below 398 days, the stricter of Apple's two limits.
+	backdate = 30 * day
+	lifetime = 365 * day
+)
+
+// earliestIssue precedes the first release of this package. A clock that is before it has not been set.
+var earliestIssue = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// A CA issues the certificates of hosts.
+type CA struct {
+	pair tls.Certificate
+	text []byte
+}
+
+// A Scope lists what a new CA may certify, in addition to localhost and 127.0.0.1. As in all name
+// constraints, a DNS name includes the names below it.
+type Scope struct {
+	Hosts   []string     // names or addresses of data hosts; a name admits its domain, for later hosts
+	Names   []string     // further names or addresses
+	Subnets []*net.IPNet // for later hosts, and a later service address
+}
+
+// localNames are in every scope and every certificate, for clients on the host itself.
+var localNames = []string{"localhost", "127.0.0.1"}
+
+// NewCA creates a CA. scope must have a host.
+func NewCA(scope Scope, now time.Time) (*CA, error) {
+	if now.Before(earliestIssue) {
+		now = earliestIssue
+	}
+	template := &x509.Certificate{
+		Subject:     pkix.Name{Organization: []string{"tnode CA of " + scope.Hosts[0]}},
+		NotBefore:   time.Unix(0, 0), // this machine's clock may be ahead
+		NotAfter:    now.AddDate(caYears, 0, 0),
+		KeyUsage:    x509.KeyUsageCertSign,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, // it cannot sign mail or programs
+
+		BasicConstraintsValid:       true,
+		IsCA:                        true,
+		MaxPathLenZero:              true,
+		PermittedDNSDomainsCritical: true,
+	}
+	template.PermittedDNSDomains, template.PermittedIPRanges = scope.constraints()
+	pair, err := create(template, nil)
+	if err != nil {
+		return nil, fmt.Errorf("create CA: %w", err)
+	}
+	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	if err != nil {
+		return nil, fmt.Errorf("create CA: %w", err)
+	}
+	ca := &CA{pair: pair}
+	ca.text = append(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), ca.Cert()...)
+	return ca, nil
+}
+
+// constraints returns the name constraints for s. Neither list is empty, which would permit everything.
+func (s Scope) constraints() (domains []string, subnets []*net.IPNet) {
+	subnets = slices.Clone(s.Subnets)
+	for _, name := range slices.Concat(s.Hosts, s.Names, localNames) {
+		ip := net.ParseIP(name)
+		switch {
+		case ip.To4() != nil:
+			subnets = append(subnets, &net.IPNet{IP: ip.To4(), Mask: net.CIDRMask(32, 32)})
+		case ip != nil:
+			subnets = append(subnets, &net.IPNet{IP: ip, Mask: net.CIDRMask(128, 128)})
+		case slices.Contains(s.Hosts, name):
+			domains = append(domains, domainOf(name))
+		default:
+			domains = append(domains, name)
+		}
+	}
+	slices.Sort(domains)
+	return slices.Compact(domains), subnets
+}
+
+// domainOf returns the parent domain of host. It returns host if there is none, or if anyone can
+// register names there, as under co.uk.
+func domainOf(host string) string {
+	_, parent, _ := strings.Cut(host, ".")
+	if _, err := publicsuffix.EffectiveTLDPlusOne(parent); err != nil {
+		return host
+	}
+	return parent
+}
+
+// ParseCA parses the result of CA.PEM.
+func ParseCA(text []byte) (*CA, error) {
+	pair, err := tls.X509KeyPair(text, text)
+	if err != nil {
+		return nil, fmt.Errorf("expected the private key and the certificate of a CA: %w", err)
+	}
+	if !pair.Leaf.IsCA {
+		return nil, errors.New("the certificate is not that of a CA: use the file that tnode init --tls created")
+	}
+	return &CA{pair, text}, nil
+}
+
+// PEM returns the private key and the certificate.
+func (ca *CA) PEM() []byte { return ca.text }
+
+// Cert returns the certificate that clients must trust, in PEM form.
+func (ca *CA) Cert() []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.pair.Leaf.Raw})
+}
+
+// Issue returns a server certificate with a new key, for localhost and the given names and IP
+// addresses. It does not outlast the CA. Issue fails if a name is outside the CA's scope, but never
+// because of a wrong clock.
+func (ca *CA) Issue(names []string, now time.Time) (tls.Certificate, error) {
+	now = ca.clamp(now)
+	template := &x509.Certificate{
+		Subject:     pkix.Name{Organization: []string{"tnode"}},
+		NotBefore:   now.Add(-backdate),
+		NotAfter:    ca.clamp(now.Add(lifetime)),
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}
+	for _, name := range slices.Concat(names, localNames) {
+		if ip := net.ParseIP(name); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, name)
+		}
+	}
+	pair, err := create(template, ca)
+	if err != nil {
+		return tls.Certificate{}, fmt.Errorf("issue certificate: %w", err)
+	}
+	roots := x509.NewCertPool()
+	roots.AddCert(ca.pair.Leaf)
+	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now}); err != nil {
+		return tls.Certificate{}, fmt.Errorf("issue certificate: %w: use a name in %v or an address in %v, or see docs/guides/tls-and-passwords.md#replace-the-ca",
+			err, ca.pair.Leaf.PermittedDNSDomains, ca.pair.Leaf.PermittedIPRanges)
+	}
+	return pair, nil
+}
+
+// RenewalDue reports whether a result of Issue is 30 days old, or is not valid yet because the clock was ahead.
+func (ca *CA) RenewalDue(leaf *x509.Certificate, now time.Time) bool {
+	issued := leaf.NotBefore.Add(backdate)
+	return ca.clamp(now).Sub(issued).Abs() >= backdate
+}
+
+// clamp returns the time nearest to t at which the CA is valid.
+func (ca *CA) clamp(t time.Time) time.Time {
+	switch root := ca.pair.Leaf; {
+	case t.Before(root.NotBefore):
+		return root.NotBefore
+	case t.After(root.NotAfter):
+		return root.NotAfter
+	}
+	return t
+}
+
+// create certifies a new key. The certificate is self-signed if issuer is nil.
+func create(template *x509.Certificate, issuer *CA) (tls.Certificate, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	parent, signer := template, any(key)
+	if issuer != nil {
+		parent, signer = issuer.pair.Leaf, issuer.pair.PrivateKey
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	leaf, err := x509.ParseCertificate(der)
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, err
+}

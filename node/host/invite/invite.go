@@ -1,0 +1,184 @@
+package invite
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// Method is the call that Server.Serve handles. Its caller need not be a member.
+const Method = "cluster.invite"
+
+// admitTimeout limits the wait for the mnode leader. The caller waits twice as long.
+const admitTimeout = 8 * time.Second
+
+type request struct {
+	Secret []byte
+	Guest  *Guest `json:",omitempty"` // nil for a preview
+}
+
+// A Guest describes the host that accepts an invitation.
+type Guest struct {
+	EndPoint string
+	Replace  bool // it takes the place of the dead dnode at EndPoint
+	Member   bool // its directory has joined a cluster before
+}
+
+// An Offer is what a new host inherits.
+type Offer struct {
+	Inviter        string            // its endpoint
+	Hosts          map[string]string // the labels of each present or planned host, by endpoint
+	Settings       []conf.Setting    // a preview omits gossipKey
+	OwnCertificate bool              // the site supplies the certificate of each host
+	Files          map[string][]byte // by the configuration key that names them; empty in a preview
+}
+
+// Preview returns the Offer of the host at addr without its keys. key identifies the caller's directory.
+func (t Token) Preview(ctx context.Context, addr string, key peer.Key) (Offer, error) {
+	return t.call(ctx, addr, key, nil)
+}
+
+// Accept uses up the token, so that the cluster admits the directory with this key. It is idempotent.
+func (t Token) Accept(ctx context.Context, addr string, key peer.Key, g Guest) (Offer, error) {
+	return t.call(ctx, addr, key, &g)
+}
+
+func (t Token) call(ctx context.Context, addr string, key peer.Key, g *Guest) (o Offer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*admitTimeout)
+	defer cancel()
+	body, err := json.Marshal(request{t.secret, g})
+	if err != nil {
+		return o, err
+	}
+	transport := peer.NewNet(peer.Config{Key: key}, peer.Identity{}, slog.New(slog.DiscardHandler))
+	body, err = transport.CallPinned(ctx, addr, t.Inviter, peer.Secret{}, Method, body)
+	if refusal, ok := errors.AsType[*peer.CallError](err); ok {
+		return o, fmt.Errorf("%s refused: %s", addr, refusal.Text)
+	}
+	if err != nil {
+		return o, fmt.Errorf("cannot reach the host that issued this token: check the token, the name, and that tnode runs there (%w)", err)
+	}
+	err = json.Unmarshal(body, &o)
+	return o, err
+}
+
+// Cluster is the inviting host's access to the metadata.
+type Cluster interface {
+	View() *meta.View
+	Exec(context.Context, command.Command) error
+}
+
+// A Server is the inviting side. It is safe for concurrent use.
+type Server struct {
+	Cluster Cluster
+	Config  func() conf.Config // the configuration in force
+	Secrets keyfile.Secrets
+	Log     *slog.Logger
+}
+
+// Serve handles Method.
+func (s Server) Serve(ctx context.Context, from peer.Remote, body []byte) ([]byte, error) {
+	var q request
+	if err := json.Unmarshal(body, &q); err != nil {
+		return nil, fmt.Errorf("read %s: %w", Method, err)
+	}
+	view, config := s.Cluster.View(), s.Config()
+	stored := view.Setting(conf.Invitation)
+	used, err := redeem(stored, q.Secret, from.UUID, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	offer := preview(view, config)
+	if q.Guest == nil {
+		return json.Marshal(offer)
+	}
+	admit, err := admission(view, from.UUID, *q.Guest)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.addKeys(&offer, config, *q.Guest); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
+	defer cancel()
+	// The compare-and-swap comes first, so that only one of two concurrent callers is admitted.
+	err = s.Cluster.Exec(ctx, command.SetSetting{Name: conf.Invitation, Value: used, Previous: &stored})
+	if err == nil && admit != nil {
+		err = s.Cluster.Exec(ctx, admit)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("admit %s: %w", q.Guest.EndPoint, err)
+	}
+	s.Log.Info("join token used", "end_point", q.Guest.EndPoint, "directory", from.UUID, "source", from.Source, "replace", q.Guest.Replace)
+	return json.Marshal(offer)
+}
+
+func preview(view *meta.View, config conf.Config) Offer {
+	o := Offer{Inviter: config.EndPoint(), Hosts: map[string]string{}, Settings: config.Inherited(), OwnCertificate: config.TLSCert != ""}
+	if config.SecondEp != "" {
+		o.Hosts[config.SecondEp] = ""
+	}
+	for _, d := range view.CurrentDnodes() {
+		o.Hosts[d.EndPoint] = d.Configured.String()
+	}
+	return o
+}
+
+// addKeys completes a preview. It fails if the CA cannot certify the guest.
+func (s Server) addKeys(o *Offer, config conf.Config, g Guest) (err error) {
+	o.Settings = append(o.Settings, conf.Setting{Key: "gossipKey", Value: config.GossipKey})
+	o.Files = map[string][]byte{}
+	if config.JoinKey != "" {
+		o.Files["joinKey"] = hex.AppendEncode(nil, s.Secrets.Join[:])
+	}
+	if config.EnrolKey != "" {
+		o.Files["enrolKey"] = hex.AppendEncode(nil, s.Secrets.Enrol[:])
+	}
+	if ca := s.Secrets.CA; ca != nil {
+		name, _, err := net.SplitHostPort(g.EndPoint)
+		if err != nil {
+			return err
+		}
+		if _, err := ca.Issue([]string{name}, time.Now()); err != nil {
+			return err
+		}
+		o.Files["tlsCAKey"] = ca.PEM()
+	}
+	if config.TLSClientCA != "" {
+		o.Files["tlsClientCA"], err = os.ReadFile(config.TLSClientCA)
+	}
+	return err
+}
+
+// admission returns the command that lets directory join as g, or nil if none is needed.
+func admission(view *meta.View, directory id.UUID, g Guest) (command.Command, error) {
+	d, exists := view.DnodeAt(g.EndPoint)
+	occupied := exists && !d.UUID.IsZero()
+	switch {
+	case command.AdmitDnode{EndPoint: g.EndPoint, UUID: directory}.Check(view) == nil:
+		return nil, nil //nolint:nilnil // a repeated request
+	case g.Member:
+		return nil, errors.New("this machine's data directory belongs to another cluster, or to a host that was dropped, replaced or renamed: " +
+			"if you do not need its rows, stop tnode, move the contents of dataDir aside, and repeat the command")
+	case occupied && g.Replace:
+		return command.RestoreDnode{Dnode: d.ID, Proof: meta.Proof(directory)}, nil
+	case occupied:
+		return nil, fmt.Errorf("%s is already dnode %d: check that the disk of dataDir is mounted; only if that host's data is permanently lost, add --replace", g.EndPoint, d.ID)
+	case g.Replace && !exists:
+		return nil, fmt.Errorf("the cluster has no host %s to replace: give this machine the name of the dead host, which clients know", g.EndPoint)
+	}
+	return command.CreateDnode{EndPoint: g.EndPoint, Proof: meta.Proof(directory)}, nil
+}
