@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -290,7 +291,11 @@ func (s *selection) suggestTable(err error, db meta.Database, name string) error
 		}
 	}
 	known = slices.DeleteFunc(known, func(other string) bool { return other == name || !u.MaySee(db.Name, other, "") })
-	return &sql.Error{Code: sql.Code(missing.Code), Text: missing.Text + sql.SuggestName(name, known)}
+	hint := sql.SuggestName(name, known)
+	if hint == "" && strings.Contains(name, ".") {
+		hint = "; a dot within backquotes is part of the name: quote a database and its table separately"
+	}
+	return &sql.Error{Code: sql.Code(missing.Code), Text: missing.Text + hint}
 }
 
 // causeOr returns the cause of ctx if it is done, and otherwise err. After cancellation,

@@ -37,6 +37,7 @@ func TestCapitalsSelectOneDatabase(t *testing.T) {
 	mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "SHIP", filepath.Join(t.TempDir(), "backup"))
 	checkPost(t, h, "/rest/sql", "USE Plant", 200, "did you mean `Plant`?")
 	checkPost(t, h, "/rest/sql/Plant", "SELECT * FROM Pump", 200, "did you mean `Pump`?")
+	checkPost(t, h, "/rest/sql/Plant", "SELECT * FROM `Plant.Pump`", 200, "quote a database and its table separately")
 
 	mustRunTnode(t, "sql", "-h", h.HTTP, "-s", "USE `Ship`; DELETE FROM `Pump`")
 	wantCount(t, c, "`Ship`.`Pump`", 0)
