@@ -44,6 +44,17 @@ type Status struct {
 	Comparing        bool      `json:"comparing,omitzero"`         // a comparison of the replicas is running
 	ComparisonPassed time.Time `json:"comparison_passed,omitzero"` // when one last found all replicas equal
 	DrillPassed      time.Time `json:"drill_passed,omitzero"`      // when tnode drill last succeeded
+
+	Checklist []SetupStep `json:"checklist,omitempty"`
+}
+
+// SetupStep is one item of the checklist for production.
+type SetupStep struct {
+	Name    string    `json:"name"` // hosts, encryption, alerts, backup, collector, drill
+	Text    string    `json:"text"`
+	Command string    `json:"command,omitempty"` // completes the step; empty if it is done
+	Event   string    `json:"event,omitempty"`   // the label of Last, such as "last backup"; empty if the step has no time
+	Last    time.Time `json:"last,omitzero"`     // zero if the event has never occurred
 }
 
 // Machine is a data host or the arbitrator.

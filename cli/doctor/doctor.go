@@ -38,8 +38,11 @@ const (
 	Critical
 )
 
-// String returns "ok", "warning" or "critical".
-func (l Level) String() string { return [...]string{"ok", "warning", "critical"}[l] }
+// Todo marks an open step of the set-up. A site may have its own solution, so Worst ignores it.
+const Todo Level = -1
+
+// String returns "todo", "ok", "warning" or "critical".
+func (l Level) String() string { return [...]string{"todo", "ok", "warning", "critical"}[l-Todo] }
 
 // MarshalText implements encoding.TextMarshaler.
 func (l Level) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
@@ -116,7 +119,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	} else if s, err := h.Status(ctx); err != nil {
 		service = []Finding{critical("cluster", "", "%v", err)}
 	} else {
-		service = clusterFindings(s)
+		service = append(clusterFindings(s), checklistFindings(s.Checklist)...)
 		if len(s.Sites) > 1 {
 			service = slices.Concat(h.checkSiteLinks(ctx), checkSecondEp(h.Config, s), service)
 		}
@@ -162,6 +165,23 @@ func clusterFindings(s *client.Status) (list []Finding) {
 	}
 	if len(list) == 0 {
 		list = append(list, okFinding("cluster", "fully available, no alarms"))
+	}
+	return list
+}
+
+// checklistFindings converts the cluster's checklist into findings.
+func checklistFindings(steps []client.SetupStep) (list []Finding) {
+	for _, step := range steps {
+		f := Finding{Check: step.Name, Description: step.Text, Action: step.Command}
+		if step.Command != "" {
+			f.Level = Todo
+		}
+		if !step.Last.IsZero() {
+			f.Description += "; " + step.Event + ": " + step.Last.Local().Format("2006-01-02 15:04 MST")
+		} else if step.Event != "" {
+			f.Description += "; " + step.Event + ": never"
+		}
+		list = append(list, f)
 	}
 	return list
 }

@@ -52,6 +52,12 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 		if st.Open {
 			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, Description: "any client that can reach " + conf.listen + " can enrol a cluster", Action: "run tarbitrator key and follow its instructions"})
 		}
+		if targets, err := readTargets(conf.dataDir); err == nil && len(targets) == 0 { // ALERT_FAILS reports a damaged file
+			list = append(list, doctor.Finding{
+				Check: "alerts", Level: doctor.Todo, Description: "no alert is sent if all hosts of a cluster are down",
+				Action: "tarbitrator alerts add 'smtp://USER@HOST?to=ADDRESS'",
+			})
+		}
 		list = append(list, clusterFindings(ctx, st)...)
 	}
 	list = append(list, doctor.CheckDisk(conf.dataDir, minFreeBytes)...)

@@ -34,11 +34,20 @@ func TestMailAlerts(t *testing.T) {
 		}
 	}
 	add := []string{"add", "smtp://me@" + mail.Addr + "?to=ops@example.com", "--server-ca", ca, "--mail-password-file", "/dev/stdin"}
+	checklist := func(want string) {
+		t.Helper()
+		programs.AwaitSeen(t, "doctor prints "+want, func() (bool, string) {
+			_, out := runTnode(t, "doctor", "-c", b.Conf)
+			return strings.Contains(strings.Join(strings.Fields(out), " "), want), out
+		})
+	}
+	checklist("alerts todo no alerts are sent; last test: never action: tnode alerts add")
 	alerts("s3cret2", 1, "wrong password", add...)
 	alerts("", 0, "no targets", "list")
 	alerts(mailserver.Password, 0, "dnode 2: test sent", add...)
 	alerts("", 0, "Added heartbeat", "add", "--heartbeat", heartbeat.URL+"/s3cret")
 	alerts("", 0, "ops@example.com", "list")
+	checklist("alerts ok alerts and a heartbeat are sent; last test: 2")
 	if _, err := c.PostOnce(t.Context(), "/api/v1/alerts/test", []byte("[]")); err == nil {
 		t.Error("a client on the network has started a test")
 	}

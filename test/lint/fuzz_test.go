@@ -50,6 +50,7 @@ var notFuzzed = map[string]string{
 	"cmd/tnode.serviceGID":                              fromSystem,
 	"cmd/tarbitrator.localArbitrator.Test":              plainJSON,
 	"cmd/tnode.clusterAlerts.Test":                      plainJSON,
+	"node/health/status.Setup.alerts":                   "a time that tnode alerts has formatted",
 	"cli/doctor.call":                                   plainJSON,
 	"cmd/tarbitrator.fetchStatus":                       plainJSON,
 	"cli/backups.Tool.fetchPlan":                        plainJSON,

@@ -35,7 +35,8 @@ export function overviewPage(root) {
     update(details, alarmCard(status.alarms), databaseCard(status.databases));
     update(failover, failoverCard(status.failovers[0]));
     update(pipeNotices, status.pipes?.map((p) => p.status !== 'RUNNING' && p.note && notice('warn', html('b', null, `Pipe ${p.name}: `), p.note)));
-    update(footer, status.pipes && pipeCard(status.pipes), note(`Cluster ${status.name ? `${status.name} (${status.cluster})` : status.cluster}, version ${status.version}`));
+    update(footer, status.pipes && pipeCard(status.pipes), status.checklist && checklistCard(status.checklist),
+      note(`Cluster ${status.name ? `${status.name} (${status.cluster})` : status.cluster}, version ${status.version}`));
   };
 }
 
@@ -56,6 +57,16 @@ function databaseCard(databases) {
   return card('Databases',
     table(['Database', 'Master', 'Mode', numeric('Replicas')], rows),
     databases.length > rows.length && html('a', { href: '#data' }, 'All databases'));
+}
+
+function checklistCard(steps) {
+  const rows = steps.map((step) => [
+    step.command ? badge('info', 'to do') : badge('good', 'done'),
+    html('div', null, step.text,
+      step.event && `; ${step.event}: ${step.last ? format.time(step.last) : 'never'}`,
+      step.command && html('div', null, html('code', null, step.command))),
+  ]);
+  return card('Checklist for production', table(['State', 'Step'], rows));
 }
 
 function failoverCard(last) {

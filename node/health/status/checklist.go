@@ -1,0 +1,110 @@
+package status
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/notify"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// Setup holds the inputs of the checklist for production.
+type Setup struct {
+	View    *meta.View
+	Config  conf.Config // the settings in force on this host
+	Targets []notify.Target
+	Alarms  []alarm.Alarm
+}
+
+// Checklist returns the steps from an installed host to production, in their order. tnode doctor and
+// the console print it. Its texts name no database, so every account may see them.
+func (s Setup) Checklist() []client.SetupStep {
+	return []client.SetupStep{s.hosts(), s.tls(), s.alerts(), s.backup(), s.collector(), s.drill()}
+}
+
+func (s Setup) hosts() client.SetupStep {
+	joined := 0
+	for _, d := range s.View.CurrentDnodes() {
+		if !d.Learner && !d.UUID.IsZero() {
+			joined++
+		}
+	}
+	if joined < 2 {
+		return client.SetupStep{Name: "hosts", Text: "there is no second data host", Command: "tnode invite"}
+	}
+	return client.SetupStep{Name: "hosts", Text: "a second data host has joined"}
+}
+
+func (s Setup) tls() client.SetupStep {
+	if s.Config.TLSCert == "" {
+		return client.SetupStep{Name: "encryption", Text: "clients send their passwords unencrypted", Command: "tnode init --tls"}
+	}
+	return client.SetupStep{Name: "encryption", Text: "clients use TLS"}
+}
+
+func (s Setup) alerts() client.SetupStep {
+	const test = "tnode alerts test"
+	tested, _ := time.Parse(time.RFC3339, s.View.Setting(conf.AlertsTested)) // zero if it is unset
+	step := client.SetupStep{Name: "alerts", Event: "last test", Last: tested}
+	isHeartbeat := func(t notify.Target) bool { return t.Heartbeat }
+	getsAlerts := func(t notify.Target) bool { return !t.Heartbeat }
+	switch {
+	case !slices.ContainsFunc(s.Targets, getsAlerts):
+		step.Text, step.Command = "no alerts are sent", "tnode alerts add 'smtp://USER@HOST?to=ADDRESS'"
+	case s.isRaised(alarm.AlertFails):
+		step.Text, step.Command = "a host cannot send alerts", test
+	case tested.IsZero():
+		step.Text, step.Command = "alerts are untested", test
+	case slices.ContainsFunc(s.Targets, isHeartbeat):
+		step.Text = "alerts and a heartbeat are sent"
+	default:
+		step.Text = "alerts are sent while a host runs (for a total outage, see tarbitrator alerts)"
+	}
+	return step
+}
+
+func (s Setup) backup() client.SetupStep {
+	const schedule = "tnode backup schedule DIR"
+	step := client.SetupStep{Name: "backup", Event: "last backup"}
+	for _, db := range s.View.Databases {
+		if db.BackedUp.After(step.Last) {
+			step.Last = db.BackedUp
+		}
+	}
+	switch {
+	case s.isRaised(alarm.BackupOverdue):
+		step.Text, step.Command = "a backup is overdue", schedule
+	case s.View.Setting(conf.BackupSchedule) != "":
+		step.Text = "backups are scheduled"
+	case s.Config.BackupMaxAge > 0 && !step.Last.IsZero(): // the site has its own schedule
+		step.Text = "backups are monitored by backupMaxAge"
+	default:
+		step.Text, step.Command = "no backups are scheduled", schedule
+	}
+	return step
+}
+
+func (s Setup) collector() client.SetupStep {
+	if slices.ContainsFunc(s.View.Databases, func(db meta.Database) bool { return db.MaxSilence > 0 }) {
+		return client.SetupStep{Name: "collector", Text: "a database has a limit on silence"}
+	}
+	return client.SetupStep{
+		Name: "collector", Text: "no database has a limit on silence (MAX_SILENCE)",
+		Command: "tnode collector add NAME --database DATABASE --for telegraf",
+	}
+}
+
+func (s Setup) drill() client.SetupStep {
+	step := client.SetupStep{Name: "drill", Text: "a change of master was tested", Event: "last drill", Last: s.View.DrillPassed}
+	if step.Last.IsZero() {
+		step.Text, step.Command = "a change of master is untested", "tnode drill"
+	}
+	return step
+}
+
+func (s Setup) isRaised(code alarm.Code) bool {
+	return slices.ContainsFunc(s.Alarms, func(a alarm.Alarm) bool { return a.Code == code })
+}
