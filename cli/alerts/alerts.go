@@ -4,7 +4,6 @@ package alerts
 
 import (
 	"context"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -144,16 +143,11 @@ func readCertificates(path string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("--server-ca: %w", err)
 	}
-	var certificates []byte
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == "CERTIFICATE" {
-			certificates = append(certificates, pem.EncodeToMemory(block)...)
-		}
-	}
-	if certificates == nil {
+	certificates := cmdline.OnlyCertificates(string(text))
+	if certificates == "" {
 		return "", fmt.Errorf("--server-ca: %s contains no certificate in PEM format", path)
 	}
-	return string(certificates), nil
+	return certificates, nil
 }
 
 func list(c *cli.Context, server Server) error {

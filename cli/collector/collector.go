@@ -20,6 +20,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
@@ -70,7 +71,7 @@ func newConfig(o Options, status *client.Status) (config, error) {
 	}
 	cfg := config{Options: o, URLs: urls, Password: rand.Text()}
 	cfg.Path = cmp.Or(o.Path, defaultPaths[o.Program])
-	cfg.CA = onlyCertificates(o.CA)
+	cfg.CA = cmdline.OnlyCertificates(o.CA)
 	if cfg.CA != "" {
 		cfg.CAFile = cfg.Path
 	}

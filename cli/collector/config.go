@@ -2,7 +2,6 @@ package collector
 
 import (
 	"embed"
-	"encoding/pem"
 	"strconv"
 	"strings"
 	"text/template"
@@ -49,15 +48,4 @@ func tomlList(texts []string) string {
 		quoted[i] = strconv.Quote(text)
 	}
 	return "[" + strings.Join(quoted, ", ") + "]"
-}
-
-// onlyCertificates removes private keys and comments from PEM text.
-func onlyCertificates(text string) string {
-	var kept []byte
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == "CERTIFICATE" {
-			kept = append(kept, pem.EncodeToMemory(block)...)
-		}
-	}
-	return string(kept)
 }
