@@ -27,11 +27,14 @@ const (
 	// minProbeBackoff is the delay after the first failed check. It grows to probeInterval.
 	minProbeBackoff   = 10 * time.Second
 	heartbeatInterval = time.Minute
+	// toleratedFailures is how many probes or heartbeats in a row may fail without an alarm, so that
+	// a brief outage of the uplink sends no alert.
+	toleratedFailures = 3
 )
 
 // A courier sends the alerts for one target, and checks the path to it.
 //
-//	   ┌──── probe fails ────▶ unreachable ── probe or delivery succeeds ──┐
+//	   ┌──── probes fail ────▶ unreachable ── probe or delivery succeeds ──┐
 //	working ◀──────────────────────────────────────────────────────────────┤
 //	   └─── delivery fails ──▶ undelivered ─────── delivery succeeds ──────┘
 //
@@ -56,6 +59,7 @@ type courier struct {
 	adoptedAt        time.Time    // older lists of other leaders are not copied into clusterLedger
 	nextCheck        time.Time
 	backoff          time.Duration // zero unless the last check failed
+	failedProbes     int           // in a row
 
 	marked bool // the marker file exists; owned by keepMarker while that runs
 }
@@ -91,7 +95,11 @@ func (c *courier) beat(ctx context.Context) {
 		return
 	}
 	c.nextCheck = time.Now().Add(heartbeatInterval)
-	c.deliver(ctx, message{})
+	_, err := c.target.send(ctx, message{})
+	c.recordProbe(ctx, err) // a missed call loses no alert
+	if err == nil {
+		c.recordDelivery("", nil)
+	}
 }
 
 // sendPending sends the most urgent pending alert of each ledger, and reports whether there was one.
@@ -171,13 +179,13 @@ func (c *courier) checkPath(ctx context.Context) {
 	if c.isUndelivered() {
 		c.deliver(ctx, testMessage(c.n.Duty(), "alerts are delivered again; earlier ones may have been lost", "run "+c.n.Program+" status"))
 	} else {
-		c.probe(ctx)
+		c.recordProbe(ctx, c.target.probe(ctx))
 	}
 	pause := probeInterval
 	if c.target.Command != "" {
 		pause = 0 // its probe is one system call
 	}
-	if c.failure() == nil {
+	if c.failedProbes == 0 && !c.isUndelivered() {
 		c.backoff = 0
 	} else {
 		c.backoff = rate.Backoff{Min: minProbeBackoff, Max: probeInterval}.Next(c.backoff)
@@ -186,13 +194,20 @@ func (c *courier) checkPath(ctx context.Context) {
 	c.nextCheck = time.Now().Add(pause)
 }
 
-func (c *courier) probe(ctx context.Context) {
-	err := c.target.probe(ctx)
+func (c *courier) recordProbe(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
 	}
-	if err != nil && c.failure() == nil {
-		c.log.Error("check of an alert target failed", "err", err)
+	if err == nil {
+		c.failedProbes = 0
+	} else {
+		c.failedProbes++
+		if c.failedProbes == 1 {
+			c.log.Warn("check of an alert target failed", "err", err)
+		}
+		if usesNetwork := c.target.Command == ""; usesNetwork && c.failedProbes <= toleratedFailures {
+			return
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,8 +12,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/mailserver"
 )
@@ -109,6 +112,35 @@ func TestHeartbeatOnlyWhileServing(t *testing.T) {
 		if c.beat(t.Context()); calls.Load() != want {
 			t.Errorf("step %d: %d calls, want %d", i, calls.Load(), want)
 		}
+	}
+}
+
+// Only a lasting failure of the checks raises an alarm. It ends when the target is replaced, as on a
+// host that learns a new password after its return.
+func TestBriefOutageRaisesNoAlarm(t *testing.T) {
+	for _, broken := range []Target{{URL: "ftp://a"}, {URL: "ftp://a", Heartbeat: true}} { // they fail without I/O
+		synctest.Test(t, func(t *testing.T) {
+			var current atomic.Pointer[Target]
+			current.Store(&broken)
+			n := &Notifier{
+				Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler),
+				Targets: func() ([]Target, error) { return []Target{*current.Load()}, nil },
+				Alarms:  func() []alarm.Alarm { return nil },
+				Duty:    func() Duty { return Duty{Self: "dnode 1"} },
+				Serving: func() bool { return true },
+			}
+			defer loop.Go(t.Context(), func(ctx context.Context) { _ = n.Run(ctx) })()
+			expect := func(after time.Duration, want int) {
+				time.Sleep(after)
+				if found := n.Findings("dnode 1"); len(found) != want {
+					t.Errorf("%s, %v later: %v", broken.Name(), after, found)
+				}
+			}
+			expect(time.Minute, 0)
+			expect(3*time.Minute, 1)
+			current.Store(&Target{URL: "ftp://me:new@a", Heartbeat: broken.Heartbeat})
+			expect(2*pollInterval, 0)
+		})
 	}
 }
 

@@ -62,7 +62,9 @@ func TestMailAlerts(t *testing.T) {
 		return code == 1 && strings.Contains(out, "dnode 2: not tested: it is offline")
 	})
 	a.StopWith(syscall.SIGKILL)
-	programs.AwaitSeen(t, "the arbitrator's check fails", func() (bool, string) {
+	arb.StopWith(syscall.SIGKILL)
+	arb.Start()
+	programs.AwaitSeen(t, "the restarted arbitrator's check fails", func() (bool, string) {
 		code, out := programs.Run(t, "", "tarbitrator", "status", "--check", "--http", arb.HTTP)
 		return code == 2 && strings.Contains(out, "CLUSTER_SILENT"), out
 	})
