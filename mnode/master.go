@@ -51,15 +51,20 @@ type Executor interface {
 	Linked(u id.UUID) bool
 }
 
-// MasterConfig configures a Master. It must not be changed after NewMaster.
-type MasterConfig struct {
-	Self        id.UUID
-	NumOfMnodes int               // desired number of metadata replicas; default 3
-	Interval    time.Duration     // status report interval; default 1 s
-	Settings    map[string]string // must be equal on all hosts
+// Settings are the parts of a host's configuration that can change while it runs.
+type Settings struct {
+	NumOfMnodes int // desired number of metadata replicas
 	// OfflineThreshold is how long a dnode may be offline before it is removed, provided that
 	// other hosts can take its replicas. Zero disables removal.
 	OfflineThreshold time.Duration
+	Shared           map[string]string // must be equal on all hosts; never modified
+}
+
+// MasterConfig configures a Master. It must not be changed after NewMaster.
+type MasterConfig struct {
+	Self     id.UUID
+	Interval time.Duration   // status report interval; default 1 s
+	Settings func() Settings // must not block
 	// Recovered is set if this host was recovered with tnode recover. It must then contact the
 	// arbitrator, even one that was wiped and that no group needs (R35 in
 	// docs/internals/quorum.md).
@@ -126,7 +131,7 @@ func NewMaster(cfg MasterConfig, replica *Mnode, executor Executor, log *slog.Lo
 
 func (m *Master) newFacts() plan.Facts {
 	return plan.Facts{
-		NumOfMnodes: m.cfg.NumOfMnodes, Interval: m.cfg.Interval, OfflineThreshold: m.cfg.OfflineThreshold, MasterSince: time.Now(),
+		Interval: m.cfg.Interval, MasterSince: time.Now(),
 		Hosts: map[id.Host]plan.ReceivedReport{}, Enrolled: map[plan.Enrollment]bool{}, Retired: map[plan.Enrollment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]plan.ArbitratorResponse{}, Linked: map[id.UUID]bool{},
 		ChangeRequestedAt: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{DelayUnit: m.cfg.BalanceInterval},
@@ -276,9 +281,11 @@ func (m *Master) push(ctx context.Context, now time.Time, v *meta.View, f *plan.
 // Facts returns a snapshot of the facts, for plan.Next and for the SHOW statements. It copies
 // every map that the master changes in place.
 func (m *Master) Facts() plan.Facts {
+	settings := m.cfg.Settings()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.mu.facts
+	f.NumOfMnodes, f.OfflineThreshold = settings.NumOfMnodes, settings.OfflineThreshold
 	f.Hosts, f.RefusedJoins, f.ChangeRequestedAt = maps.Clone(f.Hosts), maps.Clone(f.RefusedJoins), maps.Clone(f.ChangeRequestedAt)
 	f.DefinitionResults = maps.Clone(f.DefinitionResults)
 	f.Enrolled, f.Retired, f.ArbitratorFull = maps.Clone(f.Enrolled), maps.Clone(f.Retired), maps.Clone(f.ArbitratorFull)

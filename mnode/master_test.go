@@ -45,7 +45,7 @@ func TestFailedActionIsRetried(t *testing.T) {
 		applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
 			command.CreateDnode{EndPoint: "b:6030"}, command.DropDnode{Dnode: 2})
 		out := &flakyExecutor{}
-		cfg := MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Hour}
+		cfg := MasterConfig{Self: uuidA, Settings: oneMnode, Interval: time.Hour}
 		s := NewMaster(cfg, m, out, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
@@ -88,7 +88,7 @@ func TestSurvivorProbesArbitrator(t *testing.T) {
 			m := openTest(t, dir)
 			applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Arbitrator: "w:6042", Witness: uuidW})
 			out := &wipedArbitratorExecutor{}
-			s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second, Recovered: survivor}, m, out, slog.New(slog.DiscardHandler))
+			s := NewMaster(MasterConfig{Self: uuidA, Settings: oneMnode, Interval: time.Second, Recovered: survivor}, m, out, slog.New(slog.DiscardHandler))
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan struct{})
 			go func() {
@@ -114,7 +114,7 @@ func TestTwoHostsAtOneEndPoint(t *testing.T) {
 		applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash},
 			command.CreateDnode{EndPoint: "b:6030"}, command.AdmitDnode{EndPoint: "b:6030", UUID: uuidB, Vouched: true})
 		m.LeaderChanged(2, uuidA, true)
-		s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, &flakyExecutor{}, slog.New(slog.DiscardHandler))
+		s := NewMaster(MasterConfig{Self: uuidA, Settings: oneMnode, Interval: time.Second}, m, &flakyExecutor{}, slog.New(slog.DiscardHandler))
 		report := func(n id.Host, u id.UUID, endPoint string) string {
 			a, err := s.Report(plan.Report{Dnode: n, UUID: u, EndPoint: endPoint, Seen: m.View().Index})
 			if err != nil {
@@ -172,7 +172,7 @@ func TestLeaderLossAfterProposeIsUnknownOutcome(t *testing.T) {
 		applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Level: level.Newest},
 			onFirstDnode("demo", ""))
 		m.LeaderChanged(2, uuidA, true)
-		s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, &deposingExecutor{m: m}, slog.New(slog.DiscardHandler))
+		s := NewMaster(MasterConfig{Self: uuidA, Settings: oneMnode, Interval: time.Second}, m, &deposingExecutor{m: m}, slog.New(slog.DiscardHandler))
 		if _, err := s.Report(plan.Report{Dnode: 1, UUID: uuidA, EndPoint: "a:6030", Level: level.Newest}); err != nil {
 			t.Fatal(err)
 		}
@@ -195,7 +195,7 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 	m.LeaderChanged(2, uuidA, true)
 	out := &readableExecutor{}
 	log := new(bytes.Buffer)
-	s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, out, slog.New(slog.NewTextHandler(log, nil)))
+	s := NewMaster(MasterConfig{Self: uuidA, Settings: oneMnode, Interval: time.Second}, m, out, slog.New(slog.NewTextHandler(log, nil)))
 	s.requiredLevel = func(command.Command) level.Level { return level.First }
 	exec := func() meta.Result {
 		r, _ := s.Exec(t.Context(), meta.Request{}, command.DropUser{Name: "u"}) // the executor's error is irrelevant here
@@ -231,3 +231,5 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 }
 
 func (*flakyExecutor) EncodeView(v *meta.View) ([]byte, error) { return meta.EncodeView(v) }
+
+func oneMnode() Settings { return Settings{NumOfMnodes: 1} }

@@ -133,7 +133,7 @@ func sameForPlanning(a, b plan.Report) bool {
 // It also detects a host that claims another member's end point.
 func (m *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 	var keys []string
-	for k, want := range m.cfg.Settings {
+	for k, want := range m.cfg.Settings().Shared {
 		got, ok := r.Settings[k]
 		if k == plan.SettingArbitrator && inRollingChange(v.Arbitrator, got, want) {
 			continue

@@ -52,7 +52,7 @@ func newPlacementMaster(t *testing.T, dir string) (*Master, *instantExecutor) {
 		command.CreateDnode{EndPoint: "c:6030"}, command.AdmitDnode{EndPoint: "c:6030", UUID: uuidC, Vouched: true}, command.SetLevel{Level: level.Newest})
 	m.LeaderChanged(2, uuidA, true)
 	out := &instantExecutor{m: m}
-	s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second}, m, out, slog.New(slog.DiscardHandler))
+	s := NewMaster(MasterConfig{Self: uuidA, Settings: oneMnode, Interval: time.Second}, m, out, slog.New(slog.DiscardHandler))
 	for n, u := range []id.UUID{uuidA, uuidB, uuidC} {
 		if _, err := s.Report(plan.Report{Dnode: id.Host(n + 1), UUID: u, Level: level.Newest}); err != nil {
 			t.Fatal(err)

@@ -147,38 +147,37 @@ func (n *Node) buildHost() (err error) {
 		return err
 	}
 	n.host, err = host.New(host.Config{
-		DataDir:          c.DataDir,
-		EndPoint:         c.EndPoint(),
-		URL:              n.url(),
-		FirstEP:          c.FirstEp,
-		SecondEP:         c.SecondEp,
-		Arbitrator:       c.Arbitrator,
-		NumOfMnodes:      c.NumOfMnodes,
-		Interval:         c.StatusInterval,
-		OfflineThreshold: c.OfflineThreshold,
-		NewCluster:       c.NewCluster,
-		ClusterName:      c.ClusterName,
-		NoRootPassword:   !c.DefaultPassword,
-		JoinKey:          n.config.Secrets.Join,
-		EnrolKey:         n.config.Secrets.Enrol,
-		Version:          version.Build(),
-		Cores:            runtime.NumCPU(),
-		Settings:         n.sharedSettings(),
-		Stale:            n.lineages.Stale,
-		Hints:            n.gossip,
-		Now:              n.clockGuard.Now,
-		ClockSkew:        n.clock.Skew,
-		FillReport:       n.fillReport,
-		Notified:         n.notifier.Notified,
-		Labels:           labels,
-		Balance:          plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
+		DataDir:        c.DataDir,
+		EndPoint:       c.EndPoint(),
+		URL:            n.url(),
+		FirstEP:        c.FirstEp,
+		SecondEP:       c.SecondEp,
+		Arbitrator:     c.Arbitrator,
+		Interval:       c.StatusInterval,
+		NewCluster:     c.NewCluster,
+		ClusterName:    c.ClusterName,
+		NoRootPassword: !c.DefaultPassword,
+		JoinKey:        n.config.Secrets.Join,
+		EnrolKey:       n.config.Secrets.Enrol,
+		Version:        version.Build(),
+		Cores:          runtime.NumCPU(),
+		Settings:       n.masterSettings(n.sharedSettings()),
+		Stale:          n.lineages.Stale,
+		Hints:          n.gossip,
+		Now:            n.clockGuard.Now,
+		ClockSkew:      n.clock.Skew,
+		FillReport:     n.fillReport,
+		Notified:       n.notifier.Notified,
+		Labels:         labels,
+		Balance:        plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(gossip.MethodInfo, n.gossip.Serve)
 	n.net.Handle(recovery.Method, n.serveRecover)
 	n.net.HandleAll(invite.Method, invite.Server{Cluster: n.host, Config: n.settings, Secrets: c.Secrets, Log: n.log}.Serve)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
-	probed := probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}
-	n.net.HandleAll(probe.Method, func(ctx context.Context, _ peer.Remote, body []byte) ([]byte, error) { return probed.Answer(ctx, body) })
+	n.net.HandleAll(probe.Method, func(ctx context.Context, _ peer.Remote, body []byte) ([]byte, error) {
+		return probe.Host{Config: n.settings(), Cluster: cluster, Now: time.Now}.Answer(ctx, body)
+	})
 	return err
 }
 
@@ -190,6 +189,7 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.Quota, r.Scrub, r.Findings = n.quota.Report(), n.scrubProgress(), n.localFindings()
 	r.TLS = n.tlsReport()
 	r.PinnedSplits = n.engine.PinnedSplits()
+	r.Balance = n.settings().Balance
 	n.address.Report(&r.Health)
 	r.Health.Diverged = n.divergedPeer().UUID
 }
@@ -239,6 +239,7 @@ func (n *Node) buildServices() error {
 		WAL: n.wal, View: n.host.View, Vnodes: cluster.Vnodes, RetainAtMost: n.groups.RetainAtMost,
 		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
 	}
+	n.clusterSettings = &settings.Service{Host: n.host, Resolver: n.resolver, Log: n.log, MaxWait: c.MaxRetryWaitTime, Propagate: n.streams.PropagateChanges}
 	n.buildEngine(cluster, query.Config{
 		LocalAdmission: !c.RemoteAdmission,
 
@@ -255,14 +256,13 @@ func (n *Node) buildServices() error {
 		SlowQuery:  c.SlowLogThreshold,
 		Zone:       c.Zone,
 		Boot:       n.host.Boot(),
-		Variables:  c.Variables(),
-		Shared:     c.Shared(),
-		DatabaseDefaults: []sql.Setting{
-			{Option: "replica", Ints: []int64{int64(c.Replica)}},
-			{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
-		},
+
+		Variables:        func() []conf.Variable { return n.settings().Variables() },
+		ClusterVariables: func() []conf.Variable { return n.resolver.List(n.host.View()) },
+		AlterSetting:     n.clusterSettings.Alter,
+		DatabaseDefaults: n.databaseDefaults,
 	})
-	n.clusterSettings = &settings.Service{Host: n.host, MaxWait: n.config.MaxRetryWaitTime, Propagate: n.streams.PropagateChanges, Audit: n.access.AuditChange}
+	n.clusterSettings.Audit = n.access.AuditChange
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}

@@ -130,6 +130,7 @@ type Node struct {
 	components  *components // starts and stops the goroutines of the above
 
 	clusterSettings *settings.Service
+	resolver        *settings.Resolver
 
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
@@ -175,9 +176,10 @@ func runNode(ctx context.Context, config Config, log *slog.Logger) error {
 		n.close()
 		return err
 	}
+	n.loadSettings()
 	n.build()
 	log.Info("starting", "version", version.Build(), "end_point", config.EndPoint(), "http", n.http.Addr(),
-		"data_dir", config.DataDir, "directory", n.record.Identity().UUID, "arbitrator", config.Arbitrator)
+		"data_dir", config.DataDir, "directory", n.record.Identity().UUID, "arbitrator", n.config.Arbitrator)
 	err := n.start()
 	if err == nil {
 		err = n.serve(ctx)
@@ -304,6 +306,7 @@ func (n *Node) start() error {
 	n.components.start("groups", n.groups.Run)
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
+	n.components.start("settings", n.clusterSettings.Run)
 	n.components.start("attempts", n.attempts.Run)
 	n.components.start("peer disk space", n.space.Run)
 	n.components.start("own disk space", n.withdrawer.Run)

@@ -1,6 +1,55 @@
 package node
 
-import "github.com/tarbitrator/tarbitrator/internal/conf"
+import (
+	"maps"
+	"time"
 
-// settings returns the configuration that is in force now.
-func (n *Node) settings() conf.Config { return n.config.Config }
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/settings"
+)
+
+// This file passes the cluster settings to the components. Node.config has their values at the start.
+
+// StartConfig returns the configuration with which a host would start now: its file, combined with the
+// cluster settings in its data directory. The result is valid even with an error, which lists ignored settings.
+func StartConfig(file conf.Config, host id.UUID) (conf.Config, *settings.Resolver, error) {
+	v, _ := record.LoadView(file.DataDir) // empty after an error, which package host logs
+	r, err := settings.NewResolver(file, host, v, Zone)
+	return r.Config(v), r, err
+}
+
+// loadSettings applies the cluster settings to n.config.
+func (n *Node) loadSettings() {
+	var err error
+	if n.config.Config, n.resolver, err = StartConfig(n.config.Config, n.record.Identity().UUID); err != nil {
+		n.log.Warn("cluster setting ignored; it conflicts with the configuration file", "err", err)
+	}
+}
+
+// settings returns the configuration that is in force now. n.host must exist.
+func (n *Node) settings() conf.Config { return n.resolver.Config(n.host.View()) }
+
+func (n *Node) maxFutureTime() time.Duration { return n.settings().MaxFutureTime }
+
+func (n *Node) databaseDefaults() []sql.Setting {
+	c := n.settings()
+	return []sql.Setting{
+		{Option: "replica", Ints: []int64{int64(c.Replica)}},
+		{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
+	}
+}
+
+// masterSettings implements host.Config.Settings. Of the shared settings, only the arbitrator changes
+// after the start.
+func (n *Node) masterSettings(sharedAtStart map[string]string) func() mnode.Settings {
+	return func() mnode.Settings {
+		c, shared := n.settings(), maps.Clone(sharedAtStart)
+		shared[plan.SettingArbitrator] = c.Arbitrator
+		return mnode.Settings{NumOfMnodes: c.NumOfMnodes, OfflineThreshold: c.OfflineThreshold, Shared: shared}
+	}
+}

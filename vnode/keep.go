@@ -144,8 +144,12 @@ func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hl
 // NewestWritable returns the largest timestamp that Write accepts now.
 func (v *Vnode) NewestWritable() int64 {
 	p := v.cfg.Precision
-	if v.cfg.MaxFuture == 0 {
+	var limit time.Duration
+	if v.cfg.MaxFuture != nil {
+		limit = v.cfg.MaxFuture()
+	}
+	if limit == 0 {
 		return catalog.MaxTimestamp(p)
 	}
-	return min(catalog.MaxTimestamp(p), p.Of(v.now().Add(v.cfg.MaxFuture)))
+	return min(catalog.MaxTimestamp(p), p.Of(v.now().Add(limit)))
 }

@@ -428,7 +428,7 @@ func TestShorterKeepAfterAWrongStart(t *testing.T) {
 
 func TestMaxFuture(t *testing.T) {
 	cfg := testConfig(t.TempDir())
-	cfg.MaxFuture = time.Hour
+	cfg.MaxFuture = func() time.Duration { return time.Hour }
 	v, _ := leader(t, cfg)
 	write(t, v, createSensor("t"))
 	insertAt := func(ahead time.Duration) error {

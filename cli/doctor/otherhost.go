@@ -140,7 +140,7 @@ func checkSettings(name string, a probe.Answer) Finding {
 	case len(a.DialBacks) == 0:
 		return okFinding("settings", "not compared, and the reverse connection was not tested: %s was not started with this host as firstEp or secondEp", name)
 	case len(a.DifferingKeys) > 0:
-		return warning("settings", "make them equal in both files (tnode start -C prints them), and restart the host that was changed",
+		return warning("settings", "choose one value with tnode settings, and restart each host that has an old one",
 			"%s has different values for %s", name, strings.Join(a.DifferingKeys, ", "))
 	}
 	return okFinding("settings", "all settings that must be equal match those of %s", name)

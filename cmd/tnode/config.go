@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node"
@@ -35,7 +36,7 @@ func exposedSecret(path string, config conf.Config) (problem, remedy string) {
 		return "", ""
 	}
 	return fmt.Sprintf("%s contains gossipKey and is world-readable (mode %04o)", path, info.Mode().Perm()),
-		fmt.Sprintf("chgrp %s %s; chmod 640 %[2]s; then set a new gossipKey on all hosts", serviceGroup, path)
+		fmt.Sprintf("chgrp %s %s; chmod 640 %[2]s; then set a new gossipKey, and restart each host", serviceGroup, path)
 }
 
 // readConfig reads and validates the configuration file. It also returns the parser's warnings.
@@ -54,7 +55,9 @@ func readConfig(path string) (conf.Config, []string, error) {
 
 // parseConfig is like readConfig, but reads the content of the file from r.
 func parseConfig(path string, r io.Reader) (conf.Config, []string, error) {
-	config, warnings, err := conf.Parse(path, r)
+	var text strings.Builder
+	config, warnings, err := conf.Parse(path, io.TeeReader(r, &text))
+	config.FileText = text.String()
 	if err != nil {
 		return config, warnings, err
 	}

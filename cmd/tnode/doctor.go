@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/doctor"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -46,6 +47,8 @@ func doctorCommand() *cli.Command {
 			}
 			defer local.Close()
 			identity, identityErr := record.ReadIdentity(config.DataDir)
+			file := config
+			config, _, settingsErr := node.StartConfig(file, identity.UUID)
 			list := doctor.Host{
 				Config: config, Cluster: identity.Cluster, PID: pid,
 				Status:    func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
@@ -54,7 +57,10 @@ func doctorCommand() *cli.Command {
 			if identityErr != nil && !errors.Is(identityErr, fs.ErrNotExist) {
 				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, Description: identityErr.Error(), Action: "run tnode start for instructions"})
 			}
-			if what, next := exposedSecret(c.String("config"), config); what != "" {
+			if settingsErr != nil {
+				list = append(list, doctor.Finding{Check: "settings", Level: doctor.Warning, Description: "a cluster setting is ignored: " + settingsErr.Error(), Action: "change the setting or this host's file"})
+			}
+			if what, next := exposedSecret(c.String("config"), file); what != "" {
 				list = append(list, doctor.Finding{Check: "keys", Level: doctor.Warning, Description: what, Action: next})
 			}
 			list = append(list, tlsFindings(config)...)

@@ -25,7 +25,7 @@ func commandGroups() []commandGroup {
 		{"Back up and restore", []*cli.Command{backupCommand(), restoreCommand()}},
 		{"Use a second cluster or site", []*cli.Command{pipeCommand(), placementCommand(), switchoverCommand()}},
 		{"Recover from a disaster", []*cli.Command{recoverCommand(), salvageCommand(), skipEntryCommand()}},
-		{"Other", []*cli.Command{leaseCommand(), cmdline.VersionCommand(usage)}},
+		{"Other", []*cli.Command{settingsCommand(), leaseCommand(), cmdline.VersionCommand(usage)}},
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // This file implements tnode start. It reads the configuration and the keys, drops root privileges,
@@ -49,7 +50,7 @@ func start(c *cli.Context) error {
 		return &exitError{exitUsage, err}
 	}
 	if c.Bool("print-config") {
-		fmt.Fprint(c.App.Writer, config)
+		printConfig(c.App.Writer, config)
 		if err := checkKeyFiles(config); err != nil {
 			return &exitError{exitUsage, err}
 		}
@@ -98,6 +99,16 @@ func start(c *cli.Context) error {
 		Heartbeat: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
 		Flush:     flush,
 	}, log)
+}
+
+// printConfig prints the configuration with which the host would start.
+func printConfig(out io.Writer, file conf.Config) {
+	identity, _ := record.ReadIdentity(file.DataDir) // without a readable directory, the file applies alone
+	config, _, err := node.StartConfig(file, identity.UUID)
+	fmt.Fprint(out, config)
+	if err != nil {
+		fmt.Fprintf(out, "# a cluster setting is ignored: %q\n", err)
+	}
 }
 
 // checkKeyFiles reads the keys and certificates with the same privileges as a starting host.

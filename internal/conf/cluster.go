@@ -1,6 +1,11 @@
 package conf
 
-import "strings"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
 
 // Access determines which clients may change and see a cluster setting.
 type Access uint8
@@ -16,6 +21,10 @@ const (
 type ClusterKey struct {
 	Name   string
 	Access Access
+	// AtStart marks a key that a host reads only when it starts.
+	AtStart bool
+	// OwnFileFirst marks a key for which a host's own file overrides the file of another host.
+	OwnFileFirst bool
 	// Doc describes a setting that is not a key of the configuration file. Without it, such a
 	// setting is internal state and is not listed.
 	Doc string
@@ -31,11 +40,28 @@ const (
 )
 
 var clusterKeys = []ClusterKey{
+	{Name: "arbitrator", OwnFileFirst: true},
+	{Name: "keep"},
+	{Name: "numOfMnodes"},
+	{Name: "offlineThreshold"},
+	{Name: "balance", OwnFileFirst: true},
+	{Name: "maxFutureTime"},
+	{Name: "backupMaxAge"},
+	{Name: "firstBackupWithin"},
+	{Name: "statusInterval", AtStart: true},
+	{Name: "electionTimeout", AtStart: true},
+	{Name: "timezone", AtStart: true},
+	{Name: "gossipKey", Access: Secret, AtStart: true},
+	{Name: "alertCommand", Access: LocalRoot, OwnFileFirst: true},
+
 	{Name: AlertTargets, Access: Secret, Doc: "where alerts are sent; see tnode alerts"},
 	{Name: AlertsTested, Access: LocalRoot},
 	{Name: Invitation, Access: Secret},
 	{Name: BackupSchedule, Access: LocalRoot, Doc: "directory, time and number of the daily backups; see tnode backup schedule"},
 }
+
+// ClusterKeys returns all cluster settings.
+func ClusterKeys() []ClusterKey { return slices.Clone(clusterKeys) }
 
 // FindClusterKey returns the cluster setting with this name, ignoring case.
 func FindClusterKey(name string) (ClusterKey, bool) {
@@ -53,4 +79,48 @@ func (k ClusterKey) Display(value string) string {
 		return "(set)"
 	}
 	return value
+}
+
+// InFile reports whether k is also a key of the configuration file.
+func (k ClusterKey) InFile() bool { return k.bind(new(Config)) != nil }
+
+func (k ClusterKey) bind(c *Config) *key { return findKey(c, strings.ToLower(k.Name)) }
+
+// Get returns the value of k in the syntax of the file. k must be InFile.
+func (c Config) Get(k ClusterKey) string { return k.bind(&c).get() }
+
+// With returns c with another value for k, which must be InFile. An empty value means the default.
+// It does not check for conflicts with other keys, and does not load Zone.
+func (c Config) With(k ClusterKey, value string) (Config, error) {
+	derived := c.WaitReplicaTimeout == c.defaultWaitReplica()
+	field := k.bind(&c)
+	if err := field.set(cmp.Or(value, field.defaultValue)); err != nil {
+		return c, fmt.Errorf("%s: %w", k.Name, err)
+	}
+	if derived {
+		c.WaitReplicaTimeout = c.defaultWaitReplica()
+	}
+	return c, nil
+}
+
+// ClusterValues returns the cluster settings that the configuration file sets, by name.
+func (c Config) ClusterValues() map[string]string {
+	values, defaults := map[string]string{}, Default()
+	for _, k := range clusterKeys {
+		if !k.InFile() {
+			continue
+		}
+		if value := c.Get(k); value != defaults.Get(k) || IsSet(c.FileText, k.Name) {
+			values[k.Name] = value
+		}
+	}
+	return values
+}
+
+// description returns the text for k in the manual and in the template file.
+func (k *key) description() string {
+	if _, stored := FindClusterKey(k.name); stored {
+		return k.doc + "; a cluster setting"
+	}
+	return k.doc
 }

@@ -93,6 +93,9 @@ type Config struct {
 	// Zone is the time zone in force. It is not a key: the caller loads it from
 	// Timezone or from the machine. If it is set, Variables and Shared describe it.
 	Zone *time.Location
+	// FileText is the text of the file. It is not a key either. If the caller sets it, ClusterValues
+	// includes the lines that repeat a default.
+	FileText string
 }
 
 // Default returns the configuration that an empty file produces.
@@ -226,7 +229,11 @@ func (c Config) checkWaitReplicaTimeout() error {
 
 // waitReplica returns WaitReplicaTimeout, or its default if it is zero.
 func (c Config) waitReplica() time.Duration {
-	return cmp.Or(c.WaitReplicaTimeout, min(defaultWaitReplicaTimeout, c.ElectionTimeout/2))
+	return cmp.Or(c.WaitReplicaTimeout, c.defaultWaitReplica())
+}
+
+func (c Config) defaultWaitReplica() time.Duration {
+	return min(defaultWaitReplicaTimeout, c.ElectionTimeout/2)
 }
 
 func (c Config) gossipPort() uint16 {
@@ -277,10 +284,11 @@ func (c Config) LogLevel() slog.Level {
 
 // Variable is one row of SHOW VARIABLES.
 type Variable struct {
-	Name  string
-	Value string
-	Scope string // "server", or "both" if clients also read the key
-	Info  string // a short description
+	Name   string
+	Value  string
+	Scope  string // "server", or "both" if clients also read the key
+	Info   string // a short description
+	Source string // what has set the value; only in SHOW CLUSTER VARIABLES
 }
 
 // Variables returns the rows of SHOW VARIABLES, in the order of the manual. As in TDengine, durations
@@ -289,8 +297,8 @@ func (c Config) Variables() []Variable {
 	return c.variables(func(key) bool { return true })
 }
 
-// Shared returns the variables that must be equal on all hosts of a cluster. A host whose values
-// differ is rejected. Compare the values with SameValue.
+// Shared returns the cluster settings that must be equal on all hosts, but can differ until a restart.
+// A host whose values differ is not ready. Compare the values with SameValue.
 func (c Config) Shared() []Variable {
 	return c.variables(func(k key) bool { return k.shared })
 }

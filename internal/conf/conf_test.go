@@ -127,7 +127,7 @@ func TestVariables(t *testing.T) {
 	for _, v := range c.Shared() {
 		shared = append(shared, v.Name)
 	}
-	const want = "arbitrator keep numOfMnodes offlineThreshold statusInterval electionTimeout maxFutureTime timezone"
+	const want = "arbitrator statusInterval electionTimeout timezone"
 	if got := strings.Join(shared, " "); got != want {
 		t.Errorf("equal on all hosts: got %s, want %s", got, want)
 	}
@@ -216,6 +216,7 @@ func manual() string {
 		"This page lists the configuration keys of a data host.\n" +
 		"`tnode` reads `/etc/tnode/tnode.cfg` when it starts. Each line has a key and its value.\n" +
 		"`tnode init` writes the file, and `tnode start -C` prints the effective configuration.\n" +
+		"A [cluster setting](../guides/settings.md) is set once for all hosts, and the stored value overrides the file.\n" +
 		"For the settings of the arbitrator, run `tarbitrator --help`.\n" +
 		"[Set up a cluster](../getting-started/set-up.md#steps) has an example file, and\n" +
 		"[Concepts](../getting-started/overview.md#parts-of-a-cluster) defines terms such as vgroup, master and mnode.\n")
@@ -235,10 +236,7 @@ func manual() string {
 		if defaultValue == "" {
 			defaultValue = "empty"
 		}
-		doc := k.doc
-		if k.shared {
-			doc += "; must be equal on all hosts"
-		}
+		doc := k.description()
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", k.name, defaultValue, k.limits(), doc)
 	}
 	return b.String()

@@ -24,7 +24,7 @@ type key struct {
 	max          int64
 	port         int    // default port of an endpoint
 	scope        string // "both" if clients read the key too; empty means "server"
-	shared       bool   // must be equal on all hosts
+	shared       bool   // see Config.Shared
 	doc          string
 }
 
@@ -50,7 +50,7 @@ func keysOf(c *Config) []key {
 		{name: "gossipPort", field: &c.GossipPort, defaultValue: "0", max: 65535,
 			doc: "port for gossip, TCP and UDP; 0 means serverPort + 1"},
 		{name: "gossipKey", field: &c.GossipKey, kind: kindKey,
-			doc: "key that encrypts gossip, the same on all hosts (openssl rand -base64 32); derived from the cluster secret if empty"},
+			doc: "key that encrypts gossip (openssl rand -base64 32); derived from the cluster secret if empty"},
 		{name: "joinKey", field: &c.JoinKey, kind: kindPath,
 			doc: "key file (see tarbitrator key); hosts with the same key are admitted without PROOF"},
 		{name: "remoteAdmission", field: &c.RemoteAdmission, defaultValue: "1", max: 1,
@@ -83,11 +83,11 @@ func keysOf(c *Config) []key {
 			doc: "directory for log files"},
 		{name: "replica", field: &c.Replica, defaultValue: "1", min: 1, max: 4,
 			doc: "number of replicas for a database created on this host without REPLICA"},
-		{name: "keep", field: &c.KeepDays, defaultValue: "3650", min: 1, max: 365_000, shared: true,
+		{name: "keep", field: &c.KeepDays, defaultValue: "3650", min: 1, max: 365_000,
 			doc: "retention in days for a database created without KEEP"},
-		{name: "numOfMnodes", field: &c.NumOfMnodes, defaultValue: "3", min: 1, max: 3, shared: true,
+		{name: "numOfMnodes", field: &c.NumOfMnodes, defaultValue: "3", min: 1, max: 3,
 			doc: "maximum number of metadata replicas; limited by the number of hosts, and rounded up to an even number with two sites"},
-		{name: "offlineThreshold", field: &c.OfflineThreshold, defaultValue: "864000", unit: time.Second, min: 5, max: maxOffline, shared: true,
+		{name: "offlineThreshold", field: &c.OfflineThreshold, defaultValue: "864000", unit: time.Second, min: 5, max: maxOffline,
 			doc: "a host that is offline for longer is dropped and its replicas are rebuilt on other hosts"},
 		{name: "clusterName", field: &c.ClusterName, kind: kindClusterName,
 			doc: "name of a new cluster; read only by the host that bootstraps it; ALTER CLUSTER NAME names an existing cluster"},
@@ -111,7 +111,7 @@ func keysOf(c *Config) []key {
 			doc: "most bytes per second that this host sends as snapshots; it sends less while that delays writes; moves, splits, backups and resyncs share this limit"},
 		{name: "dropGrace", field: &c.DropGrace, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
 			doc: "how long DROP, DELETE and a shorter KEEP can be undone, unless disk space is low; 0 disables undo"},
-		{name: "maxFutureTime", field: &c.MaxFutureTime, defaultValue: "0", unit: time.Hour, max: 24 * 365 * 100, shared: true,
+		{name: "maxFutureTime", field: &c.MaxFutureTime, defaultValue: "0", unit: time.Hour, max: 24 * 365 * 100,
 			doc: "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
 		{name: "conflictFile", field: &c.ConflictFile, kind: kindPath,
 			doc: "file that records, as INSERT statements, rows from a pipe that lose a conflict to a newer write here; if empty, they are only counted"},
@@ -124,11 +124,11 @@ func keysOf(c *Config) []key {
 		{name: "slowLogThreshold", field: &c.SlowLogThreshold, defaultValue: "10", unit: time.Second, max: 24 * 3600,
 			doc: "queries that run this long are logged as \"slow query\"; 0 means never"},
 		{name: "alertCommand", field: &c.AlertCommand, kind: kindPath,
-			doc: "program that sends alert notifications; it runs when an alarm is raised and when it is cleared, without a shell or arguments; set it on all hosts"},
+			doc: "program that sends alert notifications; it runs when an alarm is raised and when it is cleared, without a shell or arguments"},
 		{name: "backupMaxAge", field: &c.BackupMaxAge, defaultValue: "0", unit: time.Hour, max: 24 * 365,
-			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never; set it on all hosts"},
+			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never"},
 		{name: "firstBackupWithin", field: &c.FirstBackupWithin, defaultValue: "7d", unit: time.Hour, max: 24 * 365,
-			doc: "raise BACKUP_OVERDUE if a database of this age has never been backed up; 0 means never; set it on all hosts"},
+			doc: "raise BACKUP_OVERDUE if a database of this age has never been backed up; 0 means never"},
 		{name: "statementMemory", field: &c.StatementMemory, defaultValue: "0MiB", max: 1 << 50,
 			doc: "memory limit for all queries on a host, at least 64 MiB; INSERTs and parsing get an additional 50%; 0 means a quarter of the memory available to the process"},
 		{name: "catalogMemory", field: &c.CatalogMemory, defaultValue: "0MiB", max: 1 << 50,
@@ -271,10 +271,7 @@ func File() string {
 		"# their defaults. \"tnode start -C\" prints the effective configuration.\n")
 	def := Default()
 	for _, k := range keysOf(&def) {
-		doc := k.doc
-		if k.shared {
-			doc += "; must be equal on all hosts"
-		}
+		doc := k.description()
 		fmt.Fprintf(&b, "\n# %s\n# (%s)\n# %s\n", doc, k.limits(), strings.TrimRight(fmt.Sprintf("%-20s %s", k.name, quote(k.get())), " "))
 	}
 	return b.String()

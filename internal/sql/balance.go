@@ -3,7 +3,6 @@ package sql
 import (
 	"fmt"
 	"math"
-	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 )
@@ -78,19 +77,6 @@ func (p *parser) alterBalance() Statement {
 		return &AlterBalance{Default: true}
 	}
 	return &AlterBalance{On: p.uint(1) == 1}
-}
-
-// alterAllDnodes parses the setting after ALTER ALL DNODES: 'key value' or 'key' 'value'.
-func (p *parser) alterAllDnodes() Statement {
-	setting := p.utf8Lit()
-	if p.tok.kind == text {
-		setting += " " + p.utf8Lit()
-	}
-	setting = strings.Join(strings.Fields(fold(setting)), " ")
-	if setting != "balance 0" && setting != "balance 1" && p.err == nil {
-		p.fail(errorf(errcode.NotSupported, "ALTER ALL DNODES of anything but 'balance 0' and 'balance 1' is not supported in this version"))
-	}
-	return &AlterBalance{On: setting == "balance 1"}
 }
 
 // alterDnode parses the rest of ALTER DNODE.

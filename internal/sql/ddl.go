@@ -127,6 +127,8 @@ func (p *parser) alter() Statement {
 		return p.alterTable(true)
 	case p.accept("cluster", "name"):
 		return &AlterClusterName{Name: p.utf8Lit()}
+	case p.accept("cluster", "set"):
+		return p.alterSetting()
 	case p.accept("cluster", "secret"):
 		return &AlterSecret{}
 	case p.accept("cluster", "trust", "clock"):

@@ -486,6 +486,11 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Sets whether replicas and masters move automatically. It persists across restarts and overrides the configuration key balance until set to DEFAULT.",
 	Examples: []string{"ALTER CLUSTER BALANCE 0", "ALTER ALL DNODES 'balance' '1'"},
 }, {
+	Name:     "ALTER CLUSTER SET",
+	Syntax:   "ALTER CLUSTER SET name {'value' | DEFAULT}",
+	Text:     "Changes a cluster setting on all hosts. The value has the syntax of the configuration file. SHOW CLUSTER VARIABLES lists the settings, their sources, and those that need a restart.",
+	Examples: []string{"ALTER CLUSTER SET offlineThreshold '30d'", "ALTER CLUSTER SET keep DEFAULT"},
+}, {
 	Name:   "ALTER CLUSTER",
 	Syntax: "ALTER CLUSTER NAME {'name' | ''}\nALTER CLUSTER ARBITRATOR {'host:port' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST CLOCK\nALTER CLUSTER COMPARE REPLICAS\nALTER CLUSTER DRILL PASSED",
 	Text: "NAME sets the name, of up to 64 bytes, that the console, tnode status, alerts and the arbitrator show. " +

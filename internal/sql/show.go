@@ -30,7 +30,7 @@ var shows = []struct {
 	{"disk usage", ShowDiskUsage, RightSysinfo, "", "what fills the disk of each data host"},
 	{"cluster alive", ShowClusterAlive, RightNone, "", "whether the cluster is available"},
 	{"cluster databases", ShowClusterDatabases, RightSysinfo, "", "databases with options and state"},
-	{"cluster variables", ShowClusterVariables, RightSysinfo, "", "settings that all hosts must share"},
+	{"cluster variables", ShowClusterVariables, RightSysinfo, "", "the cluster settings, with their sources"},
 	{"cluster", ShowCluster, RightSysinfo, "", "the cluster's identity and level"},
 	{"local variables", ShowVariables, RightSysinfo, "", "the settings of the connected host"},
 	{"variables", ShowVariables, RightSysinfo, "", "the settings of the connected host"},

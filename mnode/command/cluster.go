@@ -117,6 +117,7 @@ var commandLevels = map[kind]level.Level{
 
 	kindOf(SetSetting{}):     level.Third,
 	kindOf(SetMaxBackfill{}): level.Third,
+	kindOf(AdoptFile{}):      level.Third,
 }
 
 // RequiredLevel returns the minimum feature level at which c may be proposed.

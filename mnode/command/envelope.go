@@ -105,6 +105,7 @@ var kinds = map[kind]Command{
 	105: SetMaxSilence{},
 	106: SetClusterName{},
 	107: SetSetting{},
+	108: AdoptFile{},
 	109: SetMaxBackfill{},
 
 	110: BeginComparison{},

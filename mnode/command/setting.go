@@ -1,9 +1,11 @@
 package command
 
 import (
+	"maps"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -30,4 +32,31 @@ func (c SetSetting) apply(v *meta.View, _ time.Time) meta.Result {
 	}
 	v.Settings[c.Name] = meta.Setting{Value: c.Value}
 	return meta.Result{}
+}
+
+// AdoptFile applies the cluster settings in a host's configuration file; see meta.View.SettingsWith.
+type AdoptFile struct {
+	Host   id.UUID
+	Values map[string]string
+}
+
+func (c AdoptFile) apply(v *meta.View, _ time.Time) meta.Result {
+	if !isCurrentDnode(v, c.Host) {
+		return Reject(errcode.NoDnode, "adopt settings: directory %s is not a member", c.Host.Short())
+	}
+	v.Settings = v.SettingsWith(c.Host, c.Values)
+	if len(v.Settings) == 0 {
+		v.Settings = nil // as after decoding
+	}
+	if v.Files == nil {
+		v.Files = map[id.UUID]map[string]string{}
+	}
+	v.Files[c.Host] = c.Values
+	maps.DeleteFunc(v.Files, func(u id.UUID, _ map[string]string) bool { return !isCurrentDnode(v, u) })
+	return meta.Result{}
+}
+
+func isCurrentDnode(v *meta.View, u id.UUID) bool {
+	d, ok := v.DnodeOf(u)
+	return ok && !d.Dropped
 }

@@ -78,6 +78,9 @@ type View struct {
 	Jobs []Job `json:",omitempty" level:"2"` // in the order of their first attempts
 
 	Settings map[string]Setting `json:",omitempty" level:"3"` // by name
+	// Files holds the cluster settings in each host's configuration file, as last adopted. The inner
+	// maps are never modified.
+	Files map[id.UUID]map[string]string `json:",omitempty" level:"3"`
 
 	// Terms is the encoded term history of the sender's mnode log (R53). It is set only on the wire.
 	Terms []byte `json:",omitempty"`
@@ -197,6 +200,7 @@ func (v *View) Clone() *View {
 	c.Leases = slices.Clone(v.Leases)
 	c.Jobs = slices.Clone(v.Jobs)
 	c.Settings = maps.Clone(v.Settings)
+	c.Files = maps.Clone(v.Files)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)
 	}

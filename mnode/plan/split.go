@@ -202,7 +202,7 @@ func (p *planner) siteMissingFromSuccessors(db meta.Database) string {
 func sealRisk(v *meta.View, db meta.Database) string {
 	const minVoters = 3 // voters needed to survive one failure
 	if len(existingGroup(v, id.Mnode).Members) < minVoters && len(existingGroup(v, db.Groups[0]).Members) >= minVoters {
-		return "the mnode would not survive the loss of a host, which would also block the database: set numOfMnodes 3 on all hosts"
+		return "the mnode would not survive the loss of a host, which would also block the database: run ALTER CLUSTER SET numOfMnodes 3"
 	}
 	return ""
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -142,7 +143,7 @@ func (h *testHost) start() {
 	}
 	cfg := Config{
 		DataDir: h.dir, EndPoint: h.addr, FirstEP: h.first, SecondEP: addrB, Arbitrator: addrW,
-		NumOfMnodes: 3, Interval: time.Second, JoinKey: peer.Secret{1}, Version: "test", Cores: 2, Settings: map[string]string{"arbitrator": addrW},
+		Interval: time.Second, JoinKey: peer.Secret{1}, Version: "test", Cores: 2, Settings: defaultSettings,
 	}
 	if h.edit != nil {
 		h.edit(&cfg)
@@ -622,4 +623,15 @@ func twoReplicas(vgroups int) meta.Options {
 func bubble(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, test)
+}
+
+func defaultSettings() mnode.Settings {
+	return mnode.Settings{NumOfMnodes: 3, Shared: map[string]string{"arbitrator": addrW}}
+}
+
+// editSettings returns the settings of c, for changes before the host starts.
+func editSettings(c *Config) *mnode.Settings {
+	s := c.Settings()
+	c.Settings = func() mnode.Settings { return s }
+	return &s
 }

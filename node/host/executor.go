@@ -30,8 +30,8 @@ var _ mnode.Executor = masterExecutor{}
 func (h *Host) masterConfig() mnode.MasterConfig {
 	_, recovered := h.record.Recovery()
 	return mnode.MasterConfig{
-		Self: h.Self(), NumOfMnodes: h.cfg.NumOfMnodes, Interval: h.cfg.Interval, Settings: h.cfg.Settings,
-		OfflineThreshold: h.cfg.OfflineThreshold, Recovered: recovered, BalanceInterval: h.cfg.Balance.Interval, Now: h.cfg.Now,
+		Self: h.Self(), Interval: h.cfg.Interval, Settings: h.cfg.Settings,
+		Recovered: recovered, BalanceInterval: h.cfg.Balance.Interval, Now: h.cfg.Now,
 	}
 }
 

@@ -46,7 +46,7 @@ func startSingleMnode(t *testing.T) (tc *testCluster, a, b, c *testHost) {
 	tc = newTestCluster(t)
 	a, b, c = tc.addHost(addrA, 1), tc.addHost(addrB, 2), tc.addHost(addrC, 3)
 	for _, h := range []*testHost{a, b, c} {
-		h.edit = func(c *Config) { c.NumOfMnodes = 1 }
+		h.edit = func(c *Config) { editSettings(c).NumOfMnodes = 1 }
 		if h != a {
 			if _, err := a.CreateDnode(t.Context(), h.addr, ""); err != nil {
 				t.Fatal(err)
@@ -81,7 +81,7 @@ func TestMemberFetchesLostView(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				_, _, _, c := startSingleMnode(t)
 				c.kill()
-				c.edit = func(c *Config) { c.NumOfMnodes, c.FirstEP, c.SecondEP = 1, "gone:6030", "" }
+				c.edit = func(c *Config) { editSettings(c).NumOfMnodes, c.FirstEP, c.SecondEP = 1, "gone:6030", "" }
 				restartWithoutView(t, c, fault)
 			})
 		})

@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
@@ -36,24 +37,20 @@ import (
 
 // Config configures a Host. It must not change after New.
 type Config struct {
-	DataDir     string        // contains the Record, mnode/ and vnode/
-	EnrolKey    peer.Secret   // authenticates this cluster and a new arbitrator to each other; zero if none
-	EndPoint    string        // address that peers dial: fqdn:serverPort
-	URL         string        // address that clients dial: http://fqdn:httpPort
-	FirstEP     string        // first host to contact; equal to EndPoint on the first host
-	SecondEP    string        // second host to contact; may be empty
-	Arbitrator  string        // endpoints of the arbitrator and its spare (conf.Arbitrators); may be empty
-	NumOfMnodes int           // desired number of metadata replicas; default 3
-	Interval    time.Duration // interval between status reports; default 1 s
+	DataDir    string        // contains the Record, mnode/ and vnode/
+	EnrolKey   peer.Secret   // authenticates this cluster and a new arbitrator to each other; zero if none
+	EndPoint   string        // address that peers dial: fqdn:serverPort
+	URL        string        // address that clients dial: http://fqdn:httpPort
+	FirstEP    string        // first host to contact; equal to EndPoint on the first host
+	SecondEP   string        // second host to contact; may be empty
+	Arbitrator string        // endpoints of the arbitrator and its spare (conf.Arbitrators); may be empty
+	Interval   time.Duration // interval between status reports; default 1 s
 	// NoRootPassword makes a cluster that this host bootstraps start without the default password.
 	NoRootPassword bool
-	// OfflineThreshold is how long a host may be offline before it is removed, provided that its
-	// replicas can be placed elsewhere. Zero disables removal.
-	OfflineThreshold time.Duration
-	JoinKey          peer.Secret // hosts with the same key admit each other; zero if none
-	NewCluster       bool        // bootstrap even if the arbitrator is unreachable or has a cluster with EndPoint
-	Version          string      // for display only
-	Cores            int         // for display only
+	JoinKey        peer.Secret // hosts with the same key admit each other; zero if none
+	NewCluster     bool        // bootstrap even if the arbitrator is unreachable or has a cluster with EndPoint
+	Version        string      // for display only
+	Cores          int         // for display only
 	// Stale returns why a directory is rejected as stale (R42), or nil if it is not. It is usually
 	// record.Lineages.Stale. If the field is nil, no directory counts as stale.
 	Stale func(u id.UUID) error
@@ -74,8 +71,8 @@ type Config struct {
 	Hints    Hints // unreliable information about other hosts, such as gossip; may be nil
 	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
 	Now func() hlc.Timestamp
-	// Settings are the configuration keys that must be equal on all hosts.
-	Settings map[string]string
+	// Settings returns the current values. It must not block.
+	Settings func() mnode.Settings
 }
 
 // Check returns an error that lists all invalid fields of c, or nil.
@@ -86,9 +83,6 @@ func (c Config) Check() error {
 	}
 	if c.EndPoint == "" || c.FirstEP == "" {
 		errs = append(errs, errors.New("host: endpoint or firstEp is not set"))
-	}
-	if c.NumOfMnodes < 1 || c.NumOfMnodes > 3 {
-		errs = append(errs, fmt.Errorf("host: numOfMnodes %d, want 1 to 3", c.NumOfMnodes))
 	}
 	if c.Interval <= 0 {
 		errs = append(errs, fmt.Errorf("host: status interval %v, want more than 0", c.Interval))

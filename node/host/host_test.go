@@ -333,7 +333,7 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
 		b.kill()
-		b.edit = func(c *Config) { c.Settings = map[string]string{"arbitrator": "elsewhere:6042"} }
+		b.edit = func(c *Config) { editSettings(c).Shared = map[string]string{"arbitrator": "elsewhere:6042"} }
 		b.start()
 		tc.waitFor("reason is shown", func() bool {
 			d := a.Overview().Dnodes[1]

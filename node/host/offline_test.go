@@ -26,7 +26,7 @@ func startTrio(t *testing.T, threshold time.Duration) (tc *testCluster, a, b, c 
 	tc = newTestCluster(t)
 	a, b, c = tc.addHost(addrA, 1), tc.addHost(addrB, 2), tc.addHost(addrC, 3)
 	for _, h := range []*testHost{a, b, c} {
-		h.edit = func(c *Config) { c.OfflineThreshold = threshold }
+		h.edit = func(c *Config) { editSettings(c).OfflineThreshold = threshold }
 		h.start()
 		if h != a {
 			if _, err := a.CreateDnode(t.Context(), h.addr, ""); err != nil {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -127,7 +126,6 @@ func (h *Host) recordFault(ctx context.Context, r replica, reason string) {
 // be written or reconcile fails, the pass is repeated after reconcileRetryDelay.
 func (h *Host) reconcileLoop(ctx context.Context) error {
 	cached := &meta.View{} // the last View written; the one at startup may not be on disk yet
-	activeArbitrator := h.cfg.Arbitrator
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 	reopen := time.NewTicker(reopenCheckInterval)
@@ -154,7 +152,6 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		}
 		h.applyPeers(v) // even if v is unchanged: gossip or the arbitrator may know a new address
 		persisted := h.persistSecrets(v) && h.persistLevel(v)
-		activeArbitrator = h.logArbitratorMismatch(v, activeArbitrator)
 		// The history must be durable first: it holds the origin that new replicas put in timestamps.
 		reconciled := h.persistHistory(v) && h.reconcile(ctx, v)
 		if reconciled {
@@ -167,20 +164,6 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		// A large View is expensive to save, so let a burst of changes accumulate.
 		_ = loop.Pause(ctx, reportDebounce(len(v.Groups))/2) // the next iteration checks ctx
 	}
-}
-
-// logArbitratorMismatch logs a warning if the current arbitrator has changed from was (ALTER CLUSTER
-// ARBITRATOR) and differs from the configured one. It returns the current arbitrator's endpoint.
-func (h *Host) logArbitratorMismatch(v *meta.View, was string) string {
-	now := v.Arbitrator.EndPoint
-	if v.Cluster.ID == 0 || now == was {
-		return was
-	}
-	if now != h.cfg.Arbitrator && !slices.Contains(conf.Arbitrators(h.cfg.Arbitrator), now) {
-		h.log.Warn("configured arbitrator differs from the active one; update the arbitrator setting on every host when convenient",
-			"active", now, "configured", h.cfg.Arbitrator)
-	}
-	return now
 }
 
 // reconcile removes, forms and creates local replicas to match v. It continues after a failed step,

@@ -294,7 +294,7 @@ func TestLongAbsence(t *testing.T) {
 		tc, a, b := startPair(t)
 		for _, h := range []*testHost{a, b} {
 			h.kill()
-			h.edit = func(c *Config) { c.OfflineThreshold = 20 * time.Second }
+			h.edit = func(c *Config) { editSettings(c).OfflineThreshold = 20 * time.Second }
 			h.start()
 		}
 		tc.waitFor("the cluster is healthy", func() bool { return a.Overview().Alive == 1 })

@@ -178,7 +178,7 @@ func (h *Host) Report() plan.Report {
 	self := h.record.Identity()
 	r := plan.Report{
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
-		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.SecretNumber,
+		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings().Shared, Secret: self.SecretNumber,
 		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index,
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL, Labels: h.cfg.Labels, Health: h.groups.Health(),
 	}

@@ -43,6 +43,8 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 			return meta.Errorf(errcode.Invalid, "ALTER CLUSTER NAME: %v", err)
 		}
 		return e.cluster.Exec(ctx, command.SetClusterName(*q))
+	case *sql.AlterSetting:
+		return e.config.AlterSetting(ctx, q.Name, q.Value)
 	case *sql.AlterSecret:
 		return e.cluster.ChangeSecret(ctx)
 	case *sql.TrustClock:

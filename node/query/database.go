@@ -39,7 +39,7 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 			"Invalid database option: a pipe would replicate the backup of %s over newer data: restore it under another name with --as", q.Name)}
 	}
 	// The options in the statement (q.Given) override this host's configured defaults.
-	all, err := sql.Apply(sql.DefaultOptions(), slices.Concat(e.config.DatabaseDefaults, q.Given))
+	all, err := sql.Apply(sql.DefaultOptions(), slices.Concat(e.config.DatabaseDefaults(), q.Given))
 	if err != nil {
 		return err
 	}

@@ -67,8 +67,8 @@ type Config struct {
 	// PageBytes and PageDuration bound one page from a vgroup. Tests lower them; default 4 MiB and 1 s.
 	PageBytes    int
 	PageDuration time.Duration
-	// DatabaseDefaults apply to a CREATE DATABASE that does not give these options.
-	DatabaseDefaults []sql.Setting
+	// DatabaseDefaults returns the options for a CREATE DATABASE that omits them. Default: none.
+	DatabaseDefaults func() []sql.Setting
 	// DropGrace is how long a dropped database or table can be undropped. Default: zero.
 	DropGrace time.Duration
 	// GraceClock returns the last trusted time, at which a grace period starts, and how far the clock
@@ -83,10 +83,12 @@ type Config struct {
 	Attempts *attempt.Tracker
 	// TrustClock implements ALTER CLUSTER TRUST CLOCK. It has no default.
 	TrustClock func() error
+	// AlterSetting implements ALTER CLUSTER SET. It has no default.
+	AlterSetting func(ctx context.Context, name, value string) error
 	// DiskUsage returns the last measurement of this host's disk, or nil. Default: always nil.
 	DiskUsage func() *disk.Usage
-	// Variables are this host's settings. Shared are the settings that must be equal on all hosts.
-	Variables, Shared []conf.Variable
+	// Variables returns this host's settings, and ClusterVariables those of the cluster. Default: none.
+	Variables, ClusterVariables func() []conf.Variable
 }
 
 // WithDefaults returns c with the defaults of its limits and its zone. The Services need the same values.
@@ -96,6 +98,13 @@ func (c Config) WithDefaults() Config {
 	c.Memory = cmp.Or(c.Memory, 1<<30)
 	c.PageBytes = cmp.Or(c.PageBytes, route.MaxPageBytes)
 	c.PageDuration = cmp.Or(c.PageDuration, maxPageDuration)
+	if c.DatabaseDefaults == nil {
+		c.DatabaseDefaults = func() []sql.Setting { return nil }
+	}
+	if c.Variables == nil {
+		c.Variables = func() []conf.Variable { return nil }
+		c.ClusterVariables = c.Variables
+	}
 	return c
 }
 

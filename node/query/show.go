@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
-	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -51,7 +50,7 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 	case sql.ShowDnodeVariables:
 		return e.showDnodeVariables(ctx, id.Host(q.Dnode))
 	case sql.ShowClusterVariables:
-		return ResultOf(variablesPart(e.config.Shared)), nil
+		return e.showClusterVariables(), nil
 	case sql.ShowCreateTable, sql.ShowCreateStable, sql.ShowTags:
 		return e.showTable(ctx, s, q)
 	case sql.ShowCreateDatabase:
@@ -94,16 +93,20 @@ func (e *Engine) showUsers(s access.Session) *Result {
 
 var variableColumns = []sql.Column{varchar("name", 64), varchar("value", 256), varchar("scope", 8), varchar("info", 256)}
 
-func variablesPart(list []conf.Variable) *route.Part {
-	t := route.NewPart(variableColumns...)
-	for _, v := range list {
-		t.AddRow(text(v.Name), text(v.Value), text(v.Scope), text(v.Info))
+func (e *Engine) showClusterVariables() *Result {
+	t := route.NewPart(append(slices.Clone(variableColumns), varchar("source", 256))...)
+	for _, v := range e.config.ClusterVariables() {
+		t.AddRow(text(v.Name), text(v.Value), text(v.Scope), text(v.Info), text(v.Source))
 	}
-	return t
+	return ResultOf(t)
 }
 
 func (e *Engine) localVariables() *route.Part {
-	return variablesPart(effectiveVariables(e.config.Variables, e.cluster.View().Balance.Switch))
+	t := route.NewPart(variableColumns...)
+	for _, v := range e.config.Variables() {
+		t.AddRow(text(v.Name), text(v.Value), text(v.Scope), text(v.Info))
+	}
+	return t
 }
 
 // methodVariables is the RPC method that returns a host's rows of SHOW VARIABLES. The request is null.
@@ -230,18 +233,4 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 		}
 	}
 	return t, context.Cause(ctx)
-}
-
-// effectiveVariables returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
-func effectiveVariables(list []conf.Variable, s meta.BalanceSetting) []conf.Variable {
-	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })
-	if i < 0 || s == meta.BalanceAsConfigured {
-		return list
-	}
-	list = slices.Clone(list)
-	list[i].Value, list[i].Info = "0", "set by ALTER CLUSTER BALANCE; the value in this host's configuration is "+list[i].Value
-	if s == meta.BalanceOn {
-		list[i].Value = "1"
-	}
-	return list
 }

@@ -37,9 +37,11 @@ func (threeDnodes) Overview() status.Overview {
 func newThreeDnodes(t *testing.T) *testHost {
 	l := newSampleLeader(t)
 	l.view.Dnodes = []meta.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}}, {ID: 3, UUID: id.UUID{3}}}
-	l.engine.config.Variables = []conf.Variable{{Name: "fqdn", Value: "b", Scope: "server", Info: "name"}}
+	l.engine.config.Variables = func() []conf.Variable {
+		return []conf.Variable{{Name: "fqdn", Value: "b", Scope: "server", Info: "name"}}
+	}
 	l.engine = withCluster(l.engine, threeDnodes{l, l.engine})
-	l.engine.config.Variables = []conf.Variable{{Name: "fqdn", Value: "a"}}
+	l.engine.config.Variables = func() []conf.Variable { return []conf.Variable{{Name: "fqdn", Value: "a"}} }
 	return l
 }
 

@@ -1,36 +1,79 @@
 // Package settings serves the settings that a cluster stores in its metadata.
+//
+// Package conf declares them. A statement, the machine's root or a changed line in any host's
+// configuration file sets one, and the last change wins (meta.View.SettingsWith). The Service makes
+// these changes. The Resolver derives a host's configuration from its file and its View.
 package settings
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
-// refreshTimeout is how long a read waits for the mnode's leader.
-const refreshTimeout = 2 * time.Second
+const (
+	leaderTimeout   = 2 * time.Second // how long a read or an adoption waits for the mnode's leader
+	adoptRetryDelay = time.Second
+)
 
 // Host gives access to the metadata. *host.Host implements it.
 type Host interface {
 	View() *meta.View
+	Watch() <-chan struct{}
 	Refresh(ctx context.Context) (*meta.View, error)
 	Exec(ctx context.Context, c command.Command) error
 }
 
 // A Service reads and changes cluster settings. All fields are required. It is safe for concurrent use.
 type Service struct {
-	Host    Host
-	MaxWait time.Duration // how long a change waits for the mnode's leader
+	Host     Host
+	Resolver *Resolver
+	Log      *slog.Logger
+	MaxWait  time.Duration // how long a change waits for the mnode's leader
 	// Propagate returns once all responsive hosts have this host's View.
 	Propagate func(context.Context)
 	Audit     func(s access.Session, action string, objects ...string)
+}
+
+// Run makes the cluster adopt this host's configuration file. It returns nil when ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		changed := s.Host.Watch()
+		if err := s.adoptFile(ctx); err != nil {
+			s.Log.Debug("storing the settings of the configuration file failed", "err", err)
+			_ = loop.Pause(ctx, adoptRetryDelay) // the loop checks ctx
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+	}
+	return nil
+}
+
+func (s *Service) adoptFile(ctx context.Context) error {
+	v, r := s.Host.View(), s.Resolver
+	if d, ok := v.DnodeOf(r.host); !ok || d.Dropped || !v.Level.Has(level.Third) {
+		return nil
+	}
+	if adopted, known := v.Files[r.host]; known && maps.Equal(adopted, r.file) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	return s.Host.Exec(ctx, command.AdoptFile{Host: r.host, Values: r.file})
 }
 
 // Get returns the stored value of a setting, even a secret one. Without a leader, it returns the last
@@ -40,7 +83,7 @@ func (s *Service) Get(ctx context.Context, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	v, err := s.Host.Refresh(ctx)
 	if err != nil {
@@ -57,12 +100,60 @@ func (s *Service) Set(ctx context.Context, session access.Session, name string, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.MaxWait)
 	defer cancel()
-	if err := s.Host.Exec(ctx, command.SetSetting{Name: key.Name, Value: change.Value, Previous: change.Previous}); err != nil {
+	if err := s.store(ctx, key, change); err != nil {
 		return err
 	}
 	s.Audit(session, fmt.Sprintf("set %s to '%s'", key.Name, key.Display(change.Value)))
+	return nil
+}
+
+// Alter implements ALTER CLUSTER SET. An empty value means the default.
+func (s *Service) Alter(ctx context.Context, name, value string) error {
+	key, err := findKey(name)
+	if err != nil {
+		return err
+	}
+	if key.Access != conf.SuperUser {
+		return meta.Errorf(errcode.Denied, "Permission denied: SQL cannot set %s, because it is a program, a path or a secret: run tnode settings --help on a data host", key.Name)
+	}
+	return s.store(ctx, key, client.SettingChange{Value: value})
+}
+
+func (s *Service) store(ctx context.Context, key conf.ClusterKey, change client.SettingChange) error {
+	if key.InFile() {
+		next, err := s.Resolver.with(s.Resolver.started, key, change.Value)
+		if err != nil {
+			return meta.Errorf(errcode.Invalid, "the setting was not changed: %v", err)
+		}
+		if change.Value != "" {
+			change.Value = next.Get(key)
+		}
+	}
+	if key.Name == "arbitrator" {
+		if err := s.switchArbitrator(ctx, change.Value); err != nil {
+			return err
+		}
+	}
+	if err := s.Host.Exec(ctx, command.SetSetting{Name: key.Name, Value: change.Value, Previous: change.Previous}); err != nil {
+		return err
+	}
 	s.Propagate(ctx)
 	return nil
+}
+
+// switchArbitrator activates the first arbitrator of value, unless value names the active one. That fails
+// if it does not respond. The mnode's leader adds the spare once all hosts report the new value.
+func (s *Service) switchArbitrator(ctx context.Context, value string) error {
+	v := s.Host.View()
+	switch {
+	case value == "":
+		return meta.Errorf(errcode.Invalid, "arbitrator has no default: to run without one, use ALTER CLUSTER ARBITRATOR ''")
+	case !v.Level.Has(level.Third): // SetSetting will fail, so nothing may change
+		return nil
+	case namesArbitrator(value, v.Arbitrator.EndPoint):
+		return nil
+	}
+	return s.Host.Exec(ctx, command.SetArbitrator{EndPoint: conf.Arbitrators(value)[0]})
 }
 
 func findKey(name string) (conf.ClusterKey, error) {

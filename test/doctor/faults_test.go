@@ -73,10 +73,10 @@ func TestKeysDiffer(t *testing.T) {
 	s.set(b, "enrolKey", newKey(t))
 	s.set(b, "joinKey", newKey(t))
 	s.set(b, "gossipKey", strings.Repeat("ab", 32))
-	s.set(b, "offlineThreshold", "1d")
+	s.set(b, "statusInterval", "2")
 	s.awaitFinding(b, "critical", "same enrolment key")
 	s.awaitFinding(b, "critical", "a different joinKey")
-	s.awaitFinding(b, "warning", "different values for gossipKey, offlineThreshold")
+	s.awaitFinding(b, "warning", "different values for gossipKey, statusInterval")
 
 	s.must(os.Chmod(enrol, 0o644))
 	s.awaitFinding(a, "critical", "is accessible to other users")

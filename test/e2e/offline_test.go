@@ -33,15 +33,15 @@ func TestOfflineReasons(t *testing.T) {
 	t.Parallel()
 	const typo = "no..where" // malformed, so no name server is asked
 	arb := newArbitrator(t).Start()
-	a := newHost(t, "", arb.Peer).Start()
-	misconfigured := newHost(t, a.Peer, "127.0.0.1:1", "offlineThreshold 60").Start()
+	a := newHost(t, "", arb.Peer, "electionTimeout 500").Start()
+	misconfigured := newHost(t, a.Peer, "127.0.0.1:1", "electionTimeout 600").Start()
 	founder, onFounder := startSingle(t)
 	awaitServing(t, a)
 	c := dial(t, a)
 	for _, endPoint := range []string{misconfigured.Peer, founder.Peer, typo + ":6030"} {
 		query(t, c, "CREATE DNODE '"+endPoint+"'"+meta.ProofClause(endPoint, id.UUID{1}))
 	}
-	keys := "arbitrator '127.0.0.1:1' (master: '" + arb.Peer + "'), offlineThreshold '60' (master: '864000')"
+	keys := "arbitrator '127.0.0.1:1' (master: '" + arb.Peer + "'), electionTimeout '600' (master: '500')"
 	for why, advice := range map[string][]string{
 		"cfg parameters inconsistent: " + keys:   {keys},
 		"it has bootstrapped its own cluster":    {"DROP DNODE 3", "set its firstEp"},

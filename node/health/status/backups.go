@@ -40,7 +40,7 @@ func (o Overview) BackupFindings(limits BackupLimits, now time.Time) (found []al
 		found = append(found, alarm.Finding{
 			Code: alarm.BackupOverdue, Object: "cluster",
 			Description: "there has never been a complete backup of " + printable.List(never, maxNames),
-			Action:      "schedule backups as in docs/guides/backup.md; if you need none, set firstBackupWithin 0 on all hosts",
+			Action:      "schedule backups as in docs/guides/backup.md; if you need none, run ALTER CLUSTER SET firstBackupWithin 0",
 		})
 	}
 	return found

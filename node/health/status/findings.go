@@ -111,7 +111,7 @@ func (o Overview) findHosts(add addFinding) {
 				fmt.Sprintf("stop it and restore its current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of its dataDir aside, start tnode and run RESTORE DNODE %d", d.ID))
 		case d.Cause == plan.SettingsDiffer:
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it is not ready",
-				"make these settings equal in both configuration files, and restart the host whose file you change: "+d.Detail)
+				"restart each host that has an old value; if the difference remains, choose one value with ALTER CLUSTER SET: "+d.Detail)
 		case d.Learner && d.Status == DnodeOffline && !here:
 			add(alarm.LearnerOffline, object, fmt.Sprintf("the learner %s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case d.RemovalBlocked != "":

@@ -22,7 +22,7 @@ func (o Overview) findArbitrator(add addFinding) {
 		even := o.alarmObjects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
 		if len(even) > 0 {
 			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: losing half of them makes it unavailable",
-				"start tarbitrator on a third machine, run ALTER CLUSTER ARBITRATOR 'HOST:6042', and set arbitrator in the configuration of all hosts")
+				"start tarbitrator on a third machine, and run ALTER CLUSTER ARBITRATOR 'HOST:6042'")
 		}
 		return
 	}

@@ -94,6 +94,7 @@ func All() []command.Command {
 		command.NoteDrill{},
 		command.SetClusterName{Name: "Plant North"},
 		command.SetSetting{Name: "keep", Value: "30", Previous: new("")},
+		command.AdoptFile{Host: id.UUID{1}, Values: map[string]string{"numOfMnodes": "2"}},
 		command.BeginAttempt{Job: 9, Attempt: meta.Attempt{Dnode: 1, Boot: 2, Seq: 3, Part: 4}},
 		command.EndAttempt{Job: 9, Attempt: meta.Attempt{Dnode: 1, Boot: 2, Seq: 3, Part: 4}, End: command.Crashed},
 		command.ResumeJob{Job: 9},

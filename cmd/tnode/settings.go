@@ -1,0 +1,85 @@
+package main
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+func settingsCommand() *cli.Command {
+	return &cli.Command{
+		Name: "settings", Usage: "list the cluster settings, or change one on all hosts", ArgsUsage: "[NAME VALUE|DEFAULT|-]",
+		Description: "Run it on a data host, as root. Unlike ALTER CLUSTER SET, it also sets alertCommand and gossipKey.\n" +
+			"The value - is read from standard input.",
+		Flags: []cli.Flag{localConfigFlag()},
+		Action: func(c *cli.Context) error {
+			if c.NArg() != 0 && c.NArg() != 2 {
+				return usage(c, errors.New("expected a name and a value, or no argument"), false)
+			}
+			cluster, _, err := dialLocal(c)
+			if err != nil {
+				return err
+			}
+			defer cluster.Close()
+			if c.NArg() == 0 {
+				return listSettings(c, cluster)
+			}
+			return changeSetting(c, cluster, c.Args().Get(0), c.Args().Get(1))
+		},
+	}
+}
+
+func listSettings(c *cli.Context, cluster *client.Client) error {
+	rows, err := cluster.Query(c.Context, "SHOW CLUSTER VARIABLES")
+	if err != nil {
+		return withExitCode(err)
+	}
+	const name, value, source = 0, 1, 4
+	table := tabwriter.NewWriter(printable.NewWriter(c.App.Writer), 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "name\tsource\tvalue")
+	for i := range rows.Data {
+		fmt.Fprintf(table, "%s\t%s\t%s\n", rows.Text(i, name), rows.Text(i, source), rows.Text(i, value))
+	}
+	return table.Flush()
+}
+
+func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (err error) {
+	key, known := conf.FindClusterKey(name)
+	switch {
+	case known && !key.InFile():
+		return fmt.Errorf("%s is set by a command of its own: %s", key.Name, key.Doc)
+	case strings.EqualFold(value, "default"):
+		value = ""
+	case value == "-":
+		input := bufio.NewScanner(os.Stdin)
+		if !input.Scan() {
+			return errors.New("read the value: expected one line on standard input")
+		}
+		value = input.Text()
+	case key.Access == conf.Secret:
+		return usage(c, errors.New("other users could see a secret in an argument: pass -, and the value on standard input"), false)
+	}
+	if key.Access == conf.SuperUser {
+		_, err = cluster.Exec(c.Context, (&sql.AlterSetting{Name: name, Value: value}).String())
+	} else {
+		err = cluster.SetSetting(c.Context, name, value)
+	}
+	if err != nil {
+		return withExitCode(err)
+	}
+	fmt.Fprintf(c.App.Writer, "%s is set for all hosts.\n", key.Name)
+	if key.AtStart {
+		fmt.Fprintln(c.App.Writer, "To apply it, restart the hosts one at a time.")
+	}
+	return nil
+}

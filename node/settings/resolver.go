@@ -1,0 +1,145 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// A Resolver combines a host's configuration file with the settings in a View. It is safe for
+// concurrent use.
+type Resolver struct {
+	host     id.UUID
+	file     map[string]string // the cluster settings in the file
+	started  conf.Config       // in force at the start
+	loadZone func(conf.Config) (*time.Location, error)
+	last     atomic.Pointer[resolved] // a cache
+}
+
+type resolved struct {
+	view   *meta.View
+	config conf.Config
+}
+
+// NewResolver returns the Resolver of a host that starts with a file and a cached View. A stored value
+// that conflicts with the file must not prevent a start, so it is ignored and reported in the error.
+// The Resolver is valid even then.
+func NewResolver(file conf.Config, host id.UUID, v *meta.View, loadZone func(conf.Config) (*time.Location, error)) (*Resolver, error) {
+	r := &Resolver{host: host, file: file.ClusterValues(), started: file, loadZone: loadZone}
+	var ignored []error
+	for _, k := range fileKeys {
+		next, err := r.with(r.started, k, r.setting(v, k).Value)
+		if err != nil {
+			ignored = append(ignored, err)
+			continue
+		}
+		r.started = next
+	}
+	return r, errors.Join(ignored...)
+}
+
+// fileKeys are the cluster settings that are also keys of the configuration file.
+var fileKeys = slices.DeleteFunc(conf.ClusterKeys(), func(k conf.ClusterKey) bool { return !k.InFile() })
+
+// with is like conf.Config.With, but checks that this host could start with the result.
+func (r *Resolver) with(c conf.Config, k conf.ClusterKey, value string) (conf.Config, error) {
+	next, err := c.With(k, value)
+	if err != nil || next == c {
+		return c, err
+	}
+	if next.Timezone != c.Timezone {
+		if next.Zone, err = r.loadZone(next); err != nil {
+			return c, err
+		}
+	}
+	return next, next.Check()
+}
+
+// setting returns the value of k for this host. A change of its file counts before the cluster has
+// adopted it, so it also works without a leader and during an upgrade.
+func (r *Resolver) setting(v *meta.View, k conf.ClusterKey) meta.Setting {
+	if k.Name == "balance" {
+		switch v.Balance.Switch {
+		case meta.BalanceOn:
+			return meta.Setting{Value: "1"}
+		case meta.BalanceOff:
+			return meta.Setting{Value: "0"}
+		}
+	}
+	s, stored := v.SettingsWith(r.host, r.file)[k.Name]
+	byCommand := stored && s.File.IsZero()
+	if own, ok := r.file[k.Name]; ok && k.OwnFileFirst && !byCommand {
+		return meta.Setting{Value: own, File: r.host}
+	}
+	return s
+}
+
+// Config returns the configuration that is in force while the host has v.
+func (r *Resolver) Config(v *meta.View) conf.Config {
+	if last := r.last.Load(); last != nil && last.view == v {
+		return last.config
+	}
+	c := r.started
+	for _, k := range fileKeys {
+		if k.AtStart {
+			continue
+		}
+		if next, err := c.With(k, r.setting(v, k).Value); err == nil { // List reports the error
+			c = next
+		}
+	}
+	r.last.Store(&resolved{v, c})
+	return c
+}
+
+// List returns the rows of SHOW CLUSTER VARIABLES. They have the values that are in force on this host.
+func (r *Resolver) List(v *meta.View) (list []conf.Variable) {
+	c := r.Config(v)
+	for _, row := range c.Variables() {
+		k, ok := conf.FindClusterKey(row.Name)
+		if !ok {
+			continue
+		}
+		s := r.setting(v, k)
+		row.Source = source(v, s)
+		if next, err := r.with(c, k, s.Value); err != nil {
+			row.Source += fmt.Sprintf("; ignored on this host: %v", err)
+		} else if next != c {
+			row.Source += fmt.Sprintf("; '%s' after a restart", k.Display(next.Get(k)))
+		}
+		if active := v.Arbitrator.EndPoint; k.Name == "arbitrator" && !namesArbitrator(row.Value, active) {
+			row.Source += fmt.Sprintf("; the cluster uses '%s' instead", active)
+		}
+		list = append(list, row)
+	}
+	for _, k := range conf.ClusterKeys() {
+		if s := v.Settings[k.Name]; k.Doc != "" {
+			list = append(list, conf.Variable{Name: k.Name, Value: k.Display(s.Value), Scope: "server", Info: k.Doc, Source: source(v, s)})
+		}
+	}
+	return list
+}
+
+// namesArbitrator reports whether a value of the setting arbitrator agrees with the active one, which may be none.
+func namesArbitrator(value, active string) bool {
+	return value == active || slices.Contains(conf.Arbitrators(value), active)
+}
+
+func source(v *meta.View, s meta.Setting) string {
+	if s.Value == "" {
+		return "default"
+	}
+	if s.File.IsZero() {
+		return "cluster"
+	}
+	if d, ok := v.DnodeOf(s.File); ok {
+		return fmt.Sprintf("file of dnode %d", d.ID)
+	}
+	return "file of a former host"
+}
