@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
@@ -11,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/outcome"
@@ -35,6 +37,17 @@ func (b backupService) Restore(ctx context.Context, s access.Session, r backup.R
 			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", status.DnodeName(d), disk.RemedyFreeDisk)}
 	}
 	return b.Service.Restore(ctx, s, r)
+}
+
+// executeBackup implements schedule.Runner.Execute. It first waits until this host serves.
+func (n *Node) executeBackup(ctx context.Context, j schedule.Job) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-n.host.Started():
+	}
+	j.DataDir = n.config.DataDir
+	return j.Run(ctx, n.config.BackupSocket, io.Discard)
 }
 
 // collectBackups writes the time of the least recently saved database. It names no database,

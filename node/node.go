@@ -26,6 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/data/recovery"
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/disk/expiry"
@@ -74,6 +75,8 @@ type Config struct {
 	// Flush is called before a panic in a component ends the process. It waits briefly for
 	// queued log messages to be written.
 	Flush func()
+	// BackupSocket is the socket of the service that executes scheduled backups. If it is empty, a child process does.
+	BackupSocket string
 }
 
 // A Node is one data host. Run creates and starts it.
@@ -118,6 +121,7 @@ type Node struct {
 	access      *access.Controller
 	ingest      *ingest.Writer
 	backups     *backup.Service
+	schedule    *schedule.Runner
 	engine      *query.Engine // executes SQL
 	splitter    *split.Splitter
 	attempts    *attempt.Tracker // of stored jobs
@@ -331,6 +335,7 @@ func (n *Node) start() error {
 	n.components.start("alarms", n.alarms.Run)
 	n.components.start("notifier", n.notifier.Run)
 	n.components.start("http", n.runHTTP)
+	n.components.start("scheduled backups", n.schedule.Run)
 	if n.config.ServiceAddress != "" {
 		n.components.start("service address", n.address.Run)
 	}

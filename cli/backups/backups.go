@@ -30,7 +30,8 @@ type Tool struct {
 	users        []backup.User // users to include in the backup
 	// noRetry is set once a vgroup has been skipped. The tool has then already waited for a
 	// failover, and does not wait again for each remaining vgroup.
-	noRetry bool
+	noRetry     bool
+	verifySaved bool // verify a complete backup before it counts
 }
 
 // New returns a Tool that writes progress to out, with live updates if that is a terminal.
@@ -137,12 +138,44 @@ func closeFile(f io.Closer, err error) error { return cmp.Or(err, f.Close()) }
 
 // Verify reads a backup and decodes every value. The error lists missing and damaged data.
 func (t *Tool) Verify(from string) error {
-	in, err := t.open(from, Selection{})
+	var parts []backup.PartSummary
+	missing, err := t.readAll(from, func(p backup.PartSummary) {
+		parts = append(parts, p)
+		t.printf("%s", partSummary(p))
+	})
 	if err != nil {
 		return err
 	}
+	if err := t.report(parts, missing, "Everything else can be restored. Take a new backup."); err != nil {
+		return err
+	}
+	t.printf(verifiedMessage)
+	return nil
+}
+
+const verifiedMessage = "The backup was verified: no damage was found."
+
+// verifyNew verifies a backup that was saved completely.
+func (t *Tool) verifyNew(dir string) error {
+	missing, err := t.readAll(dir, func(backup.PartSummary) {})
+	if err != nil {
+		return fmt.Errorf("verify the new backup: %w", err)
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("verify the new backup: %s: check the disk of %s", missing[0], dir)
+	}
+	t.printf(verifiedMessage)
+	return nil
+}
+
+// readAll decodes every value of a backup, and calls done after each vgroup. It returns the missing
+// and damaged data.
+func (t *Tool) readAll(from string, done func(backup.PartSummary)) (missing []string, _ error) {
+	in, err := t.open(from, Selection{})
+	if err != nil {
+		return nil, err
+	}
 	defer in.close()
-	var parts []backup.PartSummary
 	err = in.walk(func(f backup.Frame, p backup.PartSummary) (err error) {
 		switch f.Kind {
 		case backup.KindStable:
@@ -151,17 +184,9 @@ func (t *Tool) Verify(from string) error {
 			_, err = f.Tables()
 			t.progress(p)
 		case backup.KindEnd:
-			parts = append(parts, p)
-			t.printf("%s", partSummary(p))
+			done(p)
 		}
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	if err := t.report(parts, in.missing, "Everything else can be restored. Take a new backup."); err != nil {
-		return err
-	}
-	t.printf("The backup was verified: no damage was found.")
-	return nil
+	return in.missing, err
 }

@@ -91,21 +91,29 @@ func (g *guardedFile) Write(b []byte) (int, error) {
 	return g.file.Write(b)
 }
 
-// lockDir creates dir if necessary and locks it against other backups until lock is closed. The
-// parent directory must exist. Otherwise a missing mount would fill the file system below it.
-func lockDir(dir string) (lock io.Closer, err error) {
+// createDir creates dir if necessary. The parent directory must exist. Otherwise a missing mount would
+// fill the file system below it.
+func createDir(dir string) error {
 	absolute, err := filepath.Abs(dir)
 	if err != nil {
-		return nil, fmt.Errorf("write backup: %w", err)
+		return fmt.Errorf("write backup: %w", err)
 	}
 	if at := mounts.Missing(absolute); at != "" {
-		return nil, fmt.Errorf("%s is listed in /etc/fstab but is not mounted: mount it, or use a directory other than %s", at, dir)
+		return fmt.Errorf("%s is listed in /etc/fstab but is not mounted: mount it, or use a directory other than %s", at, dir)
 	}
 	if err = os.Mkdir(dir, 0o700); err == nil {
 		err = checkfile.SyncDir(filepath.Dir(absolute))
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("write backup: %w", err)
+		return fmt.Errorf("write backup: %w", err)
+	}
+	return nil
+}
+
+// lockDir calls createDir, and locks dir against other backups until lock is closed.
+func lockDir(dir string) (lock io.Closer, err error) {
+	if err := createDir(dir); err != nil {
+		return nil, err
 	}
 	d, err := os.Open(dir)
 	if err != nil {

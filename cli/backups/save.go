@@ -67,6 +67,11 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 	if err := t.writeFile(dir, manifestName, func(to io.Writer) error { return writeManifest(to, manifest) }); err != nil {
 		return err
 	}
+	if t.verifySaved && len(manifest.Missing) == 0 {
+		if err := t.verifyNew(dir); err != nil {
+			return err
+		}
+	}
 	return t.reportSaved(ctx, manifest)
 }
 
@@ -168,6 +173,8 @@ func writeManifest(to io.Writer, manifest backup.Manifest) error {
 	return nil
 }
 
+var errNoDatabase = errors.New("there is no database to back up")
+
 // fetchPlan returns the vgroups to back up. It also stores the host's data disk and the users in t.
 func (t *Tool) fetchPlan(ctx context.Context, databases []string) ([]backup.Shard, error) {
 	resp, err := t.client.Get(ctx, "/api/v1/backup?"+url.Values{"database": databases}.Encode())
@@ -180,7 +187,7 @@ func (t *Tool) fetchPlan(ctx context.Context, databases []string) ([]backup.Shar
 		return nil, fmt.Errorf("read the backup plan: %w", err)
 	}
 	if len(list.Shards) == 0 {
-		return nil, errors.New("there is no database to back up")
+		return nil, errNoDatabase
 	}
 	t.disk, t.users = list.Disk, list.Users
 	return list.Shards, nil

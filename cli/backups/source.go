@@ -64,8 +64,15 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 		return nil, err
 	}
 	s.dir = from
-	if len(all) > 0 {
-		s.dir = all[len(all)-1]
+	newest, err := newestScheduled(from) // preferred to a series from before the schedule
+	if err != nil {
+		return nil, err
+	}
+	if newest == "" && len(all) > 0 {
+		newest = all[len(all)-1]
+	}
+	if newest != "" {
+		s.dir = newest
 		t.printf("Using the newest backup, %s.", s.dir)
 	}
 	manifest, err := readManifest(s.dir)

@@ -32,7 +32,7 @@ func backupCommand() *cli.Command {
 			&cli.StringFlag{Name: "base", Usage: "share the files of unchanged days with the `EARLIER` backup; each backup remains complete on its own"},
 			&cli.IntFlag{Name: "keep", DefaultText: "DIR is the backup", Usage: "add a backup to the series in DIR, with the newest as its base, and remove all but the newest `N`; incomplete backups never displace complete ones"},
 		),
-		Subcommands: []*cli.Command{{
+		Subcommands: []*cli.Command{scheduleCommand(), backupJobCommand(), {
 			Name: "verify", Usage: "read a whole backup and verify its integrity", ArgsUsage: "DIR|FILE|-", OnUsageError: usage,
 			Action: func(c *cli.Context) error {
 				from, err := onlyArgument(c)

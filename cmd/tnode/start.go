@@ -98,6 +98,8 @@ func start(c *cli.Context) error {
 		Ready:     func() { notify(daemon.SdNotifyReady) },
 		Heartbeat: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
 		Flush:     flush,
+
+		BackupSocket: backupSocket(c.String("config")),
 	}, log)
 }
 

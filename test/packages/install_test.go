@@ -135,6 +135,9 @@ var mistake = regexp.MustCompile("After `(DROP [^`]+)`[^`]*$")
 func (b *machines) followBackup(clients *client.Client) {
 	// There is no fourth machine, so replace ssh with a script that runs the command locally.
 	b.sh(rig.A, `printf '#!/bin/sh\nexec sh -c "$2"\n' >/usr/bin/ssh; chmod +x /usr/bin/ssh`)
+	for _, host := range []string{rig.A, rig.B} {
+		b.sh(host, "mkdir -p /mnt/nas; mountpoint -q /mnt/nas || mount -t tmpfs -o mode=755 nas /mnt/nas")
+	}
 	mistakes := 0
 	for _, k := range append(b.page("guides/backup.md"), b.page("guides/restore.md")...) {
 		if m := mistake.FindStringSubmatch(k.intro); m != nil {

@@ -33,14 +33,14 @@ func (o Overview) BackupFindings(limits BackupLimits, now time.Time) (found []al
 		found = append(found, alarm.Finding{
 			Code: alarm.BackupOverdue, Object: "cluster",
 			Description: "no complete backup within backupMaxAge for: " + printable.List(overdue, maxNames),
-			Action:      "find out why the scheduled backup fails (journalctl -u tnode-backup), then run tnode backup; see docs/guides/backup.md",
+			Action:      "run tnode backup schedule DIR, which takes a backup or prints why it cannot; see docs/guides/backup.md",
 		})
 	}
 	if len(never) > 0 {
 		found = append(found, alarm.Finding{
 			Code: alarm.BackupOverdue, Object: "cluster",
 			Description: "there has never been a complete backup of " + printable.List(never, maxNames),
-			Action:      "schedule backups as in docs/guides/backup.md; if you need none, run ALTER CLUSTER SET firstBackupWithin 0",
+			Action:      "run tnode backup schedule DIR; if you need none, run ALTER CLUSTER SET firstBackupWithin 0",
 		})
 	}
 	return found

@@ -1,0 +1,140 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"syscall"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
+)
+
+// Each host has its own series in the directory of a schedule, so the directory may be shared. The name
+// includes the cluster's ID: a cluster that was rebuilt empty must not prune the backups of the lost one.
+var hostSeriesRE = regexp.MustCompile(`^cluster-(\w+)-dnode-\d+$`)
+
+// RunJob takes a scheduled backup, if it is due. It verifies the backup before it removes older ones.
+func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, dnode id.Host) error {
+	dir := filepath.Join(j.Dir, fmt.Sprintf("cluster-%v-dnode-%d", cluster, dnode))
+	if err := prepareTarget(j, dir); err != nil {
+		return &schedule.Failure{Text: err.Error(), Public: true}
+	}
+	previous, complete := newestSince(dir, j.Due)
+	if complete {
+		return nil
+	}
+	t.verifySaved = true
+	err := t.SaveNext(ctx, nil, dir, j.Keep)
+	switch {
+	case errors.Is(err, errNoDatabase):
+		t.printf("There is no database yet. The first backup follows as soon as there is one.")
+		return nil
+	case errors.Is(err, errIncomplete) && exists(previous):
+		// Retries must not displace the incomplete backups of earlier days.
+		return errors.Join(err, remove(previous))
+	case errors.Is(err, syscall.ENOSPC):
+		return &schedule.Failure{Text: j.Dir + " is full: free some space, or schedule a smaller --keep", Public: true}
+	}
+	return err
+}
+
+// newestSince returns the newest backup of a series, or "" unless it was taken between since and now.
+func newestSince(dir string, since time.Time) (path string, complete bool) {
+	all, err := series(dir)
+	if err != nil || len(all) == 0 || since.IsZero() {
+		return "", false
+	}
+	path = all[len(all)-1]
+	manifest, err := readManifest(path)
+	if err != nil || manifest.Taken.Before(since) || manifest.Taken.After(time.Now()) {
+		return "", false
+	}
+	return path, len(manifest.Missing) == 0
+}
+
+// prepareTarget checks the directory of j, and creates the series dir in it.
+func prepareTarget(j schedule.Job, dir string) error {
+	if err := checkMounted(j); err != nil {
+		return err
+	}
+	for _, d := range []string{j.Dir, dir} {
+		if err := createDir(d); err != nil {
+			return adviseOnTarget(err)
+		}
+	}
+	probe, err := os.CreateTemp(dir, ".tnode-probe")
+	if err != nil {
+		return adviseOnTarget(err)
+	}
+	return errors.Join(probe.Close(), os.Remove(probe.Name()))
+}
+
+func adviseOnTarget(err error) error {
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w: let the user with ID %d write there", err, os.Geteuid())
+	case errors.Is(err, syscall.EROFS):
+		return fmt.Errorf("%w: mount it writable, outside the system's and the users' directories, such as below /mnt", err)
+	}
+	return err
+}
+
+// checkMounted refuses a directory on the system's or the data's file system, where an unmounted target is.
+func checkMounted(j schedule.Job) error {
+	var target, local syscall.Stat_t
+	err := syscall.Stat(j.Dir+"/.", &target) // the dot triggers an automount
+	if errors.Is(err, fs.ErrNotExist) {
+		err = syscall.Stat(filepath.Dir(j.Dir), &target)
+	}
+	if err != nil {
+		return fmt.Errorf("open %s: %w: mount a disk or a share there", j.Dir, err)
+	}
+	if j.LocalDisk {
+		return nil
+	}
+	for _, dir := range []string{"/", j.DataDir} {
+		if syscall.Stat(dir, &local) == nil && local.Dev == target.Dev {
+			return fmt.Errorf("%s is not mounted: it is on the same file system as %s; mount a disk or a share there, or schedule with --local-disk", j.Dir, dir)
+		}
+	}
+	return nil
+}
+
+// newestScheduled returns the newest backup in the directory of a schedule, or "" if it has none.
+func newestScheduled(dir string) (newest string, _ error) {
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return "", fmt.Errorf("list backups: %w", err)
+	}
+	var cluster string
+	var taken time.Time
+	for _, f := range files {
+		name := hostSeriesRE.FindStringSubmatch(f.Name())
+		if name == nil {
+			continue
+		}
+		all, err := series(filepath.Join(dir, f.Name()))
+		if err != nil {
+			return "", err
+		}
+		if len(all) == 0 {
+			continue
+		}
+		if cluster != "" && cluster != name[1] {
+			return "", fmt.Errorf("%s has backups of several clusters: specify one of its directories, such as %s", dir, f.Name())
+		}
+		cluster = name[1]
+		last := all[len(all)-1]
+		manifest, _ := readManifest(last) // a damaged one counts as the oldest
+		if !manifest.Taken.Before(taken) {
+			newest, taken = last, manifest.Taken
+		}
+	}
+	return newest, nil
+}

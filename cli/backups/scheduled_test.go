@@ -1,0 +1,47 @@
+package backups
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
+)
+
+func TestScheduledJobs(t *testing.T) {
+	h := newFakeHost(t)
+	j := schedule.Job{Schedule: schedule.Schedule{Dir: t.TempDir(), Keep: 5, LocalDisk: true}, Due: time.Now().Add(-time.Hour)}
+	for _, step := range []struct {
+		name    string
+		want    error
+		backups int
+	}{
+		{"a vgroup is down", errIncomplete, 1},
+		{"the retry replaces that backup", errIncomplete, 1},
+		{"the vgroup is back", nil, 2},
+		{"nothing is due", nil, 2},
+	} {
+		h.down[2].Store(step.want != nil)
+		err := h.tool(t).RunJob(t.Context(), j, 7, 1)
+		if all, _ := filepath.Glob(j.Dir + "/*/0*"); !errors.Is(err, step.want) || len(all) != step.backups {
+			t.Fatalf("%s: got %v and %v, want %v and %d backups", step.name, err, all, step.want, step.backups)
+		}
+	}
+	if err := h.tool(t).RunJob(t.Context(), j, 8, 1); err != nil {
+		t.Fatal(err)
+	}
+	if err := h.tool(t).Verify(j.Dir); err == nil || !strings.Contains(err.Error(), "several clusters") {
+		t.Errorf("got %v, want a refusal to choose between two clusters", err)
+	}
+}
+
+func TestDamagedNewBackupDoesNotCountAsIncomplete(t *testing.T) {
+	h := startHost(t)
+	dir := h.save("")
+	h.flipBit(fileOfDay(dir, 1))
+	if err := h.tool().verifyNew(dir); err == nil || errors.Is(err, errIncomplete) {
+		t.Errorf("got %v, want an error that keeps the backup out of its series", err)
+	}
+}

@@ -1,0 +1,146 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/cli/backups"
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/owner"
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+)
+
+// scheduledMaxAge is the backupMaxAge for daily backups. It allows two hours for a backup.
+const scheduledMaxAge = "26h"
+
+func scheduleCommand() *cli.Command {
+	return &cli.Command{
+		Name: "schedule", Usage: "take a backup now, and then every day on every host", ArgsUsage: "[DIR]",
+		Description: "Run it on one data host, as root. Mount a disk or a share at DIR on every host. Without DIR, it prints the schedule.",
+		Flags: []cli.Flag{
+			localConfigFlag(),
+			&cli.StringFlag{Name: "at", Value: "02:30", Usage: "`TIME` of day, in the cluster's time zone"},
+			&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep the newest `N` complete backups of each host"},
+			&cli.BoolFlag{Name: "local-disk", DisableDefaultText: true, Usage: "permit a DIR on the system disk or the data disk"},
+			&cli.BoolFlag{Name: "off", DisableDefaultText: true, Usage: "stop taking and removing backups"},
+		},
+		OnUsageError: usage,
+		Action: func(c *cli.Context) error {
+			changes := c.Args().Present() || c.IsSet("at") || c.IsSet("keep") || c.IsSet("local-disk")
+			if changes && (c.NArg() != 1 || c.Bool("off")) {
+				return usage(c, errors.New("expected either one directory with its flags, or --off"), false)
+			}
+			cluster, host, err := dialLocal(c)
+			if err != nil {
+				return err
+			}
+			defer cluster.Close()
+			if changes {
+				return startSchedule(c, cluster, host.DataDir)
+			}
+			return showOrStopSchedule(c, cluster)
+		},
+	}
+}
+
+// startSchedule takes the first backup exactly as the host will, and stores the schedule only if that works.
+func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error {
+	s := schedule.Schedule{Dir: filepath.Clean(c.Args().First()), At: c.String("at"), Keep: c.Int("keep"), LocalDisk: c.Bool("local-disk")}
+	if err := s.Check(); err != nil {
+		return usage(c, err, false)
+	}
+	socket := backupSocket(c.String("config"))
+	if _, err := owner.Become(dataDir); err != nil {
+		return err
+	}
+	if err := (schedule.Job{Schedule: s, DataDir: dataDir}).Run(c.Context, socket, c.App.Writer); err != nil {
+		return fmt.Errorf("the schedule was not changed: %w", err)
+	}
+	value, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if err := cluster.SetSetting(c.Context, conf.BackupSchedule, string(value)); err != nil {
+		return fmt.Errorf("store the schedule: %w", err)
+	}
+	err = cluster.UpdateSetting(c.Context, "backupMaxAge", func(old string) (string, error) {
+		if old == "" || old == "0s" {
+			return scheduledMaxAge, nil
+		}
+		return old, nil
+	})
+	if err != nil {
+		return fmt.Errorf("set backupMaxAge: %w: run this command again", err)
+	}
+	fmt.Fprintf(c.App.Writer, "%s\nThe other hosts start now. If a backup fails or is missed, tnode status shows BACKUP_OVERDUE.\n", describeSchedule(s))
+	return nil
+}
+
+func describeSchedule(s schedule.Schedule) string {
+	return fmt.Sprintf("Each host saves the cluster to %s every day at %s, and keeps its newest %d backups.", s.Dir, s.At, s.Keep)
+}
+
+func showOrStopSchedule(c *cli.Context, cluster *client.Client) error {
+	value, err := cluster.Setting(c.Context, conf.BackupSchedule)
+	if err != nil {
+		return err
+	}
+	if value == "" {
+		fmt.Fprintln(c.App.Writer, "No backups are scheduled. To schedule them: tnode backup schedule DIR")
+		return nil
+	}
+	s, err := schedule.Parse(value)
+	if err != nil {
+		return err
+	}
+	if !c.Bool("off") {
+		fmt.Fprintln(c.App.Writer, describeSchedule(s))
+		return nil
+	}
+	if err := cluster.SetSetting(c.Context, conf.BackupSchedule, ""); err != nil {
+		return err
+	}
+	resume := fmt.Sprintf("tnode backup schedule %q --at %s --keep %d", s.Dir, s.At, s.Keep)
+	if s.LocalDisk {
+		resume += " --local-disk"
+	}
+	fmt.Fprintf(c.App.Writer, "Scheduled backups are off. To resume: %s\nTo turn BACKUP_OVERDUE off too: tnode settings backupMaxAge 0\n", resume)
+	return nil
+}
+
+// backupSocket returns the socket of the backup service, or "" if systemd provides none for the host
+// with this configuration.
+func backupSocket(configPath string) string {
+	if _, err := os.Stat(schedule.ServiceSocket); err != nil || configFile(configPath) != conf.DefaultFile {
+		return ""
+	}
+	return schedule.ServiceSocket
+}
+
+func backupJobCommand() *cli.Command {
+	return &cli.Command{
+		Name: "job", Hidden: true, Usage: "execute one scheduled backup for a host",
+		Action: func(c *cli.Context) error { return schedule.Serve(c.Context, os.Stdin, os.Stdout, executeBackupJob) },
+	}
+}
+
+func executeBackupJob(ctx context.Context, j schedule.Job) error {
+	identity, err := record.ReadIdentity(j.DataDir)
+	if err != nil {
+		return err
+	}
+	cluster, err := socketClient(conf.Config{DataDir: j.DataDir, HTTPPort: conf.DefaultHTTPPort})
+	if err != nil {
+		return err
+	}
+	defer cluster.Close()
+	return backups.New(cluster, os.Stdout).RunJob(ctx, j, identity.Cluster, identity.Dnode)
+}

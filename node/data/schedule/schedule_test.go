@@ -1,0 +1,89 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+)
+
+const nightly = `{"dir":"/mnt/nas","at":"02:30","keep":14}`
+
+func TestRunner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // starts at midnight on January 1
+		v := &meta.View{Settings: map[string]meta.Setting{conf.BackupSchedule: {Value: nightly}}}
+		jobs, results := make(chan Job), make(chan error)
+		r := &Runner{View: func() *meta.View { return v }, Zone: time.UTC, Log: slog.New(slog.DiscardHandler)}
+		r.Execute = func(ctx context.Context, j Job) error {
+			jobs <- j
+			select {
+			case err := <-results:
+				return err
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		defer loop.Go(t.Context(), func(ctx context.Context) { _ = r.Run(ctx) })()
+		unmounted := &Failure{Text: "not mounted", Public: true}
+		for i, step := range []struct {
+			due    string
+			result error
+			alarm  string
+		}{
+			{"Dec 31 02:30", nil, ""},
+			{"Jan 1 02:30", unmounted, ""},
+			{"Jan 1 02:30", unmounted, "not mounted"},
+			{"Jan 1 02:30", errors.New("plant, vgroup 2"), "its log has the cause"},
+			{"Jan 1 02:30", nil, ""},
+		} {
+			if due := (<-jobs).Due.Format("Jan 2 15:04"); due != step.due {
+				t.Errorf("job %d is due %s, want %s", i, due, step.due)
+			}
+			results <- step.result
+			synctest.Wait()
+			got := ""
+			for _, f := range r.Findings("dnode 1") {
+				got, _, _ = strings.Cut(strings.TrimPrefix(f.Description, "its scheduled backup fails: "), ",")
+			}
+			if got != step.alarm {
+				t.Errorf("after job %d: alarm %q, want %q", i, got, step.alarm)
+			}
+		}
+		<-jobs // hangs until the next day's job replaces it
+		<-jobs
+		if len(r.Findings("dnode 1")) == 0 {
+			t.Error("a hung job is not reported")
+		}
+	})
+}
+
+func FuzzMessages(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add(nightly)
+	f.Add("progress\n\x1enull\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		now := time.Now()
+		if s, err := Parse(text); err == nil && now.Sub(s.lastDue(now)) > 25*time.Hour {
+			t.Errorf("%s skips a day", text)
+		}
+		_ = Serve(t.Context(), strings.NewReader(text), io.Discard, func(_ context.Context, j Job) error {
+			if j.Keep < 1 {
+				t.Errorf("%s would remove all backups", text)
+			}
+			return nil
+		})
+		err := Job{}.exchange(t.Context(), io.Discard, io.NopCloser(strings.NewReader(text)), io.Discard)
+		if err == nil && !strings.Contains(text, "null") {
+			t.Errorf("%q counts as a success", text)
+		}
+	})
+}

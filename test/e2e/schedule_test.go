@@ -1,0 +1,60 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestBackupSchedule(t *testing.T) {
+	t.Parallel()
+	arb := newArbitrator(t).Start()
+	a := newHost(t, "", arb.Peer).Start()
+	awaitServing(t, a)
+	dir := filepath.Join(t.TempDir(), "nas")
+	backup := func(wantCode int, want string, args ...string) {
+		t.Helper()
+		if code, out := runTnode(t, append([]string{"backup"}, args...)...); code != wantCode || !strings.Contains(out, want) {
+			t.Fatalf("%v: exit code %d, want %d and %q in:\n%s", args, code, wantCode, want, out)
+		}
+	}
+	has := func(pattern string) func() bool {
+		return func() bool {
+			found, _ := filepath.Glob(filepath.Join(dir, pattern, "whole"))
+			return len(found) > 0
+		}
+	}
+	backup(1, "is not mounted", "schedule", dir, "-c", a.Conf)
+	backup(0, "No backups are scheduled", "schedule", "-c", a.Conf)
+	if _, err := os.Stat(dir); err == nil {
+		t.Error("the refused directory was created")
+	}
+	backup(0, "no database yet", "schedule", dir, "--local-disk", "-c", a.Conf)
+	if age, err := dialAsMachineRoot(t, a).Setting(t.Context(), "backupMaxAge"); age != "26h" {
+		t.Errorf("backupMaxAge is %q, %v", age, err)
+	}
+
+	b := newHost(t, a.Peer, arb.Peer).Start()
+	c := joinHosts(t, a, b)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
+	await(t, "the first database is saved", has("*-dnode-1/0*"))
+	await(t, "the new host inherits the schedule", has("*-dnode-2/0*"))
+	await(t, "the newest backup is complete", func() bool {
+		code, _ := runTnode(t, "backup", "verify", dir)
+		return code == 0
+	})
+
+	awaitInSync(t, c)
+	a.StopWith(syscall.SIGKILL)
+	await(t, "the survivor takes a backup", func() bool { // its own job may still hold the lock
+		code, out := runTnode(t, "backup", "schedule", dir, "--local-disk", "--keep", "1", "-c", b.Conf)
+		return code == 0 && strings.Contains(out, "was verified")
+	})
+	if has("*-dnode-2/000001-*")() || !has("*-dnode-1/0*")() {
+		t.Error("a host must prune its own series, and no other")
+	}
+	backup(0, "--keep 1 --local-disk", "schedule", "--off", "-c", b.Conf)
+	backup(0, "No backups are scheduled", "schedule", "-c", b.Conf)
+}
