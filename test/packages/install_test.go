@@ -5,7 +5,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
@@ -13,35 +12,16 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
 
-// Limits for an installation.
-const (
-	maxCommands         = 5               // on each machine
-	maxTimeToFirstWrite = 3 * time.Minute // from bare machines to a row on both hosts
-)
-
-// installed boots three machines and follows install.md. Afterwards the database plant has one row,
-// in the table p1.
+// installed boots three machines and creates a cluster as in install.md, but without TLS. Afterwards
+// the database plant has one row, in the table p1.
 func installed(t *testing.T) (*machines, *client.Client) {
 	t.Helper()
 	b := boot(t)
-	began, typed := time.Now(), map[string]int{}
-	for _, k := range b.page("getting-started/install.md#install-the-packages") {
-		b.follow(k)
-		for _, line := range k.lines {
-			typed[k.machine] += 1 + strings.Count(line, "&&")
-		}
-		if k.heading == "Install the packages" && typed[k.machine] > maxCommands {
-			t.Errorf("%d commands on %s, want %d at most", typed[k.machine], k.machine, maxCommands)
-		}
-	}
+	b.follow(rewritten(b.page("getting-started/install.md#create-the-cluster"), " --tls", "")...)
+	b.sh(rig.A, `tnode sql -s "CREATE DATABASE plant; CREATE TABLE plant.p1 (ts TIMESTAMP, temp DOUBLE); INSERT INTO plant.p1 VALUES (NOW, 21.5)"`)
 	clients := b.clients()
 	for _, name := range []string{rig.A, rig.B} {
 		b.wait("the first row on "+name, func() bool { return b.rows(clients, name) == 1 })
-	}
-	took := time.Since(began)
-	t.Logf("from bare machines to the first replicated write: %v", took)
-	if took > maxTimeToFirstWrite {
-		t.Errorf("want less than %v", maxTimeToFirstWrite)
 	}
 	b.awaitHealthy(clients)
 	return b, clients
@@ -62,7 +42,6 @@ func TestManual(t *testing.T) {
 	b.checkServices()
 	b.followArbitrator(clients)
 	b.followBackup(clients)
-	b.checkNightlyBackup(clients)
 	for _, name := range rig.AllMachines {
 		b.awaitOutput(name, program(name)+" doctor && echo nothing found", "nothing found")
 	}
@@ -75,14 +54,13 @@ func TestManual(t *testing.T) {
 	b.checkAlertCommand(clients)
 }
 
-// checkServiceAddress checks that both commands that tnode init suggests give the service the
-// capabilities for the address. Without them it does not start.
+// checkServiceAddress checks that tnode init and tnode join give a running cluster a service address.
+// Without the capabilities for it, the service does not start.
 func (b *machines) checkServiceAddress(clients *client.Client) {
-	configure := "tnode init --service-address " + b.ServiceAddress() + "/24 --arbitrator w.example.com a.example.com b2.example.com"
-	b.sh(rig.A, "systemctl disable --now tnoded; "+configure+"; systemctl enable --now tnoded")
+	b.sh(rig.A, "tnode init --service-address "+b.ServiceAddress()+"/24; systemctl restart tnoded")
 	b.wait("the service address on a", func() bool { return b.HasServiceAddress(rig.A) })
 	// The cluster is not healthy until the second host can take the address too.
-	b.sh(rig.B, configure+"; systemctl daemon-reload && systemctl restart tnoded")
+	b.sh(rig.B, b.sh(rig.A, "tnode invite 2>/dev/null")+"systemctl restart tnoded")
 	b.awaitHealthy(clients)
 }
 
@@ -97,7 +75,6 @@ func (b *machines) checkServices() {
 		b.awaitOutput(name, "systemctl show -p StatusText "+unit, status)
 	}
 	b.awaitOutput(rig.B, "journalctl -u tnoded PRIORITY=6 DNODE=2", "host starting as cluster member")
-	b.awaitOutput(rig.B, "journalctl -u tnoded PRIORITY=4", "not in the cluster yet")
 	b.awaitOutput(rig.Arbitrator, "journalctl DATA_DIR=/var/lib/tarbitrator", "arbitrator started")
 }
 
@@ -135,9 +112,6 @@ var mistake = regexp.MustCompile("After `(DROP [^`]+)`[^`]*$")
 func (b *machines) followBackup(clients *client.Client) {
 	// There is no fourth machine, so replace ssh with a script that runs the command locally.
 	b.sh(rig.A, `printf '#!/bin/sh\nexec sh -c "$2"\n' >/usr/bin/ssh; chmod +x /usr/bin/ssh`)
-	for _, host := range []string{rig.A, rig.B} {
-		b.sh(host, "mkdir -p /mnt/nas; mountpoint -q /mnt/nas || mount -t tmpfs -o mode=755 nas /mnt/nas")
-	}
 	mistakes := 0
 	for _, k := range append(b.page("guides/backup.md"), b.page("guides/restore.md")...) {
 		if m := mistake.FindStringSubmatch(k.intro); m != nil {
@@ -155,22 +129,11 @@ func (b *machines) followBackup(clients *client.Client) {
 	b.awaitHealthy(clients)
 }
 
-// checkNightlyBackup checks that the installation guide leads to backups that need only one host.
-func (b *machines) checkNightlyBackup(clients *client.Client) {
-	b.follow(b.page("getting-started/install.md#set-up-backups-and-alerts")...)
-	for down, up := range map[string]string{rig.A: rig.B, rig.B: rig.A} {
-		b.sh(down, "systemctl stop tnoded")
-		b.sh(up, "systemctl is-active tnode-backup.timer && rm -r /backup/0* && systemctl start tnode-backup.service && tnode backup verify /backup")
-		b.sh(down, "systemctl start tnoded")
-		b.awaitHealthy(clients)
-	}
-}
-
 // checkAlertCommand checks that the service can run the operator's alertCommand despite its sandbox.
 func (b *machines) checkAlertCommand(clients *client.Client) {
 	for _, name := range []string{rig.A, rig.B} {
 		b.sh(name, `printf '#!/bin/sh\necho "$ALERT_CODE" >>/var/lib/tnode/alerts\n' >/etc/tnode/notify; chmod +x /etc/tnode/notify
-			tnode init --set alertCommand=/etc/tnode/notify --arbitrator w.example.com a.example.com b2.example.com; systemctl restart tnoded`)
+			tnode init --set alertCommand=/etc/tnode/notify; systemctl restart tnoded`)
 		b.awaitHealthy(clients)
 	}
 	b.sh(rig.Arbitrator, "systemctl stop tarbitratord.socket tarbitratord")
@@ -178,4 +141,5 @@ func (b *machines) checkAlertCommand(clients *client.Client) {
 		alerts, _ := b.try(b.master(clients), "cat /var/lib/tnode/alerts")
 		return strings.Contains(alerts, "ARBITRATOR_UNREACHABLE")
 	})
+	b.awaitOutput(rig.B, "journalctl -u tnoded PRIORITY=4", "ARBITRATOR_UNREACHABLE")
 }

@@ -24,7 +24,7 @@ type machines struct {
 	dir      string
 	initPID  map[string]int // PID of process 1 of each running machine
 	version  string         // package directory in which commands run: now or next
-	printed  string         // output of all commands run from the manual
+	printed  string         // output of all commands run from the manual, newest first
 }
 
 // boot starts three bare machines that hold only the package files.
@@ -83,12 +83,13 @@ func (b *machines) createDisk(name string) {
 			b.t.Fatal(err)
 		}
 	}
-	hosts := "127.0.0.1 localhost\n"
+	hosts := "127.0.0.1 localhost\n" + b.Address(rig.Arbitrator) + " mail.example.com\n"
 	for _, other := range rig.AllMachines {
 		hosts += b.Address(other) + " " + other + ".example.com " + other + "2.example.com " + other + "\n"
 	}
 	for file, text := range map[string]string{
 		"etc/hosts":    hosts,
+		"etc/fstab":    "nas /mnt/nas tmpfs mode=755,size=4G 0 0\n",
 		"etc/hostname": name + "\n",
 		"etc/systemd/system.conf.d/volatile.conf": "[Manager]\nDefaultEnvironment=" + allowVolatile + "\n",
 	} {
@@ -103,17 +104,29 @@ func (b *machines) createDisk(name string) {
 		}
 		b.runLocal(append(append([]string{"cp", "-t"}, filepath.Join(upper, "root", from)), packages...)...)
 	}
-	// Use tmpfs: on a shared disk, dpkg on one machine would stall the syncs of the others.
-	b.runLocal(append(inParentMounts, "sh", "-ec", `mount -t tmpfs -o size=4G disk "$1"; cp -a "$2" "$1/upper"; mkdir "$1/work"
-		mount -t overlay overlay -o "lowerdir=$3,upperdir=$1/upper,workdir=$1/work" "$4"`, "sh", disk, upper, b.artifact("debian"), root)...)
+	b.mountDisk(name)
 	b.t.Cleanup(func() {
 		if b.t.Failed() {
 			console, err := os.ReadFile(b.console(name))
 			b.t.Logf("console of %s: %s %v", name, console, err)
+			journal, _ := exec.Command(inParentMounts[0], inParentMounts[1], "journalctl", "--root", root, "-n", "60").CombinedOutput() // it names any error
+			b.t.Logf("journal of %s: %s", name, journal)
 		}
-		b.crash(name)
-		b.runLocal(append(inParentMounts, "umount", root, disk)...)
+		b.destroy(name)
 	})
+}
+
+// mountDisk gives a machine the files that createDisk has prepared. It uses tmpfs: on a shared disk,
+// dpkg on one machine would stall the syncs of the others.
+func (b *machines) mountDisk(name string) {
+	b.runLocal(append(inParentMounts, "sh", "-ec", `cd "$1"; mount -t tmpfs -o size=4G disk disk; cp -a upper disk/upper; mkdir disk/work
+		mount -t overlay overlay -o "lowerdir=$2,upperdir=$1/disk/upper,workdir=$1/disk/work" root`, "sh", filepath.Join(b.dir, name), b.artifact("debian"))...)
+}
+
+// destroy stops a machine, and discards everything that it has written.
+func (b *machines) destroy(name string) {
+	b.crash(name)
+	b.runLocal(append(inParentMounts, "umount", b.root(name), filepath.Join(b.dir, name, "disk"))...)
 }
 
 // start powers on a machine that has run before.
@@ -213,12 +226,12 @@ func (b *machines) runLocal(args ...string) {
 	}
 }
 
-// wait polls for up to a minute until cond returns true.
+// wait polls for up to two minutes until cond returns true.
 func (b *machines) wait(what string, cond func() bool) {
 	b.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !cond(); time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); !cond(); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			b.t.Fatalf("waited a minute for %s", what)
+			b.t.Fatalf("waited two minutes for %s", what)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package packages
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 
@@ -10,7 +11,6 @@ import (
 
 // block is a shell code block on a page of the manual.
 type block struct {
-	heading string // the closest heading above it
 	intro   string // the text between the previous block and this one
 	machine string // the last one named, as in "On `b`"; initially a
 	lines   []string
@@ -18,7 +18,6 @@ type block struct {
 
 var (
 	shellBlock = regexp.MustCompile("(?s)(.*?)```sh\n(.*?)```")
-	heading    = regexp.MustCompile(`(?m)^#+ (.*)`)
 	onMachine  = regexp.MustCompile("On `([abw])`")
 )
 
@@ -28,9 +27,6 @@ func (b *machines) page(name string) (blocks []block) {
 	k := block{machine: rig.A}
 	for _, m := range shellBlock.FindAllStringSubmatch(docs.Read(b.t, name), -1) {
 		k.intro, k.lines = m[1], strings.Split(strings.TrimSpace(m[2]), "\n")
-		for _, h := range heading.FindAllStringSubmatch(k.intro, -1) {
-			k.heading = h[1]
-		}
 		for _, on := range onMachine.FindAllStringSubmatch(k.intro, -1) {
 			k.machine = on[1]
 		}
@@ -44,17 +40,18 @@ func (b *machines) page(name string) (blocks []block) {
 
 // examples matches the placeholder values that a reader copies from a program's earlier output.
 var examples = []*regexp.Regexp{
-	regexp.MustCompile(`PROOF '[0-9a-f-]+'`),
+	regexp.MustCompile(`tnode join \S+ (TOKEN|[a-z2-7]{48})`),
 	regexp.MustCompile(`umask 077; echo '[^']+'`), // a key
 }
 
-// follow runs blocks verbatim, except that it substitutes examples and answers the password prompt.
+// follow runs blocks verbatim, except that it substitutes examples and answers password prompts.
 func (b *machines) follow(blocks ...block) {
 	b.t.Helper()
 	for _, k := range blocks {
 		for _, line := range k.lines {
-			if line == "tnode password" {
-				line = "echo '" + rig.Password + "' | " + line
+			line = strings.TrimSpace(line)
+			if line == "tnode password" || strings.Contains(line, "alerts add") {
+				line = onTerminal(line, rig.Password, rig.Password)
 			}
 			for _, example := range examples {
 				line = example.ReplaceAllLiteralString(line, example.FindString(b.printed))
@@ -64,9 +61,24 @@ func (b *machines) follow(blocks ...block) {
 			if err != nil && line != "tnode status" { // it fails while a host is starting or is not in a cluster
 				b.t.Fatalf("%s# %s: %v", k.machine, line, err)
 			}
-			b.printed += out
+			b.printed = out + b.printed
 		}
 	}
+}
+
+// onTerminal returns a command that runs line on a terminal, and types the answers.
+func onTerminal(line string, answers ...string) string {
+	return fmt.Sprintf("script -qec %q /dev/null <<<'%s'", line, strings.Join(answers, "\n"))
+}
+
+// rewritten replaces text in the lines of blocks, and returns them.
+func rewritten(blocks []block, from, to string) []block {
+	for _, k := range blocks {
+		for i, line := range k.lines {
+			k.lines[i] = strings.ReplaceAll(line, from, to)
+		}
+	}
+	return blocks
 }
 
 // followChecked follows a page, and runs a check after each of its blocks.

@@ -109,7 +109,7 @@ func TestUninstall(t *testing.T) {
 			t.Errorf("%s is purged, and still has %s", name, out)
 		}
 	}
-	b.followChecked("getting-started/install.md#uninstall",
+	b.followChecked("guides/packages.md#uninstall",
 		func() {
 			b.awaitOutput(rig.B, "systemctl is-active tnoded", "inactive")
 			must(t, clients, "INSERT INTO plant.p1 VALUES (NOW, 22.5)")
