@@ -577,6 +577,9 @@ func TestDoubleQuotedNames(t *testing.T) {
 		SELECT COUNT(*) n FROM st GROUP BY site HAVING "n" > '1' => 0x2602
 		SELECT v FROM st ORDER BY "time" DESC => 0x2602
 		SELECT * FROM (SELECT COUNT("v") FROM st) => 0x2602
+		SELECT COUNT("V") FROM st => 0x2602
+		SELECT LAST("value") FROM st => 0x2602
+		SELECT COUNT(CASE WHEN site = "quay" THEN "yes" END) FROM st => 2
 		SELECT CASE WHEN 'quay' = "site" THEN v END FROM st => 0x2602
 		SELECT t.v FROM t JOIN w ON t.ts = w.ts AND "site" != 'a' => 0x2602
 		SELECT CASE WHEN "Site" = 'quay' THEN v END FROM st => 0x2602

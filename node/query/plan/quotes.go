@@ -6,13 +6,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
 // Double quotes enclose a string here, as in TDengine, but a name in InfluxQL and standard SQL. So
 // "host" != 'a' would keep all rows. This file refuses a string in double quotes in two cases:
 //
-//   - It is part of a condition or a key that names no column: WHERE "time" > NOW, GROUP BY "host".
-//   - It spells the name of a column: COUNT("flow"). The value in kind = "flow" is exempt.
+//   - It is part of a condition, key or aggregate that names no column: WHERE "time" > NOW, GROUP BY "host".
+//   - It spells the name of a column: SELECT "flow". The value in kind = "flow" is exempt.
 //
 // Single quotes remain valid in queries, because dashboards generate conditions such as 'All' = 'All'.
 
@@ -96,7 +97,7 @@ func LogicalOperands(e sql.Expr) []sql.Expr {
 
 // checkSpelledNames refuses the name of a field in double quotes, unless it is a value that something is
 // compared with. The type check refuses such a value if the other side is a number or a time.
-// It also checks the conditions of each CASE.
+// It also checks the conditions of each CASE, and each aggregate.
 func (s *source) checkSpelledNames(exprs []sql.Expr) (err error) {
 	names, values := map[string]bool{}, map[sql.Expr]bool{}
 	for i := range s.fields {
@@ -112,6 +113,9 @@ func (s *source) checkSpelledNames(exprs []sql.Expr) (err error) {
 			}
 			if c, ok := e.(*sql.Case); ok && err == nil {
 				err = checkNamed(errcode.ColumnName, isDoubleQuoted, testedBy(c)...)
+			}
+			if c, ok := e.(*sql.Call); ok && err == nil && kindOf(c) == expr.KindAggregate {
+				err = checkNamed(errcode.ColumnName, isDoubleQuoted, c)
 			}
 			return err == nil
 		})
