@@ -39,6 +39,8 @@ type Schema struct {
 	Columns, Tags List
 	// Full, if set, is the error for a row that needs a new column or tag. Widening remains possible.
 	Full error
+	// Frozen, if set, is the error for a row that needs any change.
+	Frozen error
 }
 
 // A List is either the columns or the tags of a Schema.
@@ -129,6 +131,11 @@ func (s *Schema) Extend(columns, tags []sql.Column) error {
 	if err != nil {
 		return err
 	}
+	if s.Frozen != nil {
+		if slices.ContainsFunc(columns, s.Columns.needsChange) || slices.ContainsFunc(tags, s.Tags.needsChange) {
+			return s.Frozen
+		}
+	}
 	grows := !s.Columns.hasAll(columns) || !s.Tags.hasAll(tags)
 	if grows && s.Full != nil {
 		return s.Full
@@ -140,6 +147,9 @@ func (s *Schema) Extend(columns, tags []sql.Column) error {
 
 // CanHold reports whether the type and length of one column fit s, after adding or widening it if necessary.
 func (s *Schema) CanHold(c sql.Column) bool {
+	if s.Frozen != nil && s.Columns.needsChange(c) {
+		return false
+	}
 	_, err := s.Columns.check([]sql.Column{c}, &s.Tags)
 	return err == nil
 }
@@ -174,6 +184,9 @@ func (l *List) Has(name string) bool {
 func (l *List) hasAll(columns []sql.Column) bool {
 	return !slices.ContainsFunc(columns, func(c sql.Column) bool { return !l.Has(c.Name) })
 }
+
+// needsChange reports whether c is new, or wider than its column.
+func (l *List) needsChange(c sql.Column) bool { return !l.Has(c.Name) || l.growth(c) > 0 }
 
 // HasStored reports whether a stored column has the name.
 func (l *List) HasStored(name string) bool {
@@ -235,7 +248,7 @@ func (l *List) put(c sql.Column) {
 
 // check returns the bytes that would stay free if l held the needed columns, or why it cannot hold them.
 func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err error) {
-	if slices.ContainsFunc(needed, func(c sql.Column) bool { return !l.Has(c.Name) || l.growth(c) > 0 }) {
+	if slices.ContainsFunc(needed, l.needsChange) {
 		l.beginChanges()
 	}
 	count, spareBytes, spareText := len(l.planned), l.freeBytes, l.freeText

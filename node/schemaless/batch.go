@@ -70,6 +70,9 @@ func (b *Batch) RejectCurrent(position int, reason error) {
 }
 
 func (b *Batch) reject(position int, s *series, reason error) {
+	if b.rejected.denial == nil && lacksRight(reason) {
+		b.rejected.denial = reason
+	}
 	if b.rejected.Count++; b.rejected.Count > 1 {
 		return
 	}
@@ -221,7 +224,10 @@ func isTooLarge(err error) bool {
 
 // mayBlamePoints reports whether changing a schema or rejecting some points could remove the cause of err.
 func mayBlamePoints(err error) bool {
-	return outcome.Of(err) == outcome.Refused && codeOf(err) != errcode.Denied
+	if codeOf(err) == errcode.Denied {
+		return lacksRight(err)
+	}
+	return outcome.Of(err) == outcome.Refused
 }
 
 var retryBackoff = rate.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
@@ -239,10 +245,15 @@ func (b *Batch) markStored(points []point) {
 }
 
 // handleRefusal removes the cause of a refused write, and returns the points to write next.
-// It checks the times first, so that an expired point changes no schema.
+// It checks rights and times first, so that a forbidden or expired point changes no schema.
 func (b *Batch) handleRefusal(points []point, refusal error, first bool) ([]point, error) {
 	rejected := func(p point) bool { return p.layout == nil }
-	err := b.askLeaders(func(ctx context.Context, db meta.Database) error { return b.rejectOutOfRange(ctx, db, points) })
+	err := b.askLeaders(func(ctx context.Context, db meta.Database) error {
+		if err := b.rejectForbidden(ctx, points); err != nil {
+			return err
+		}
+		return b.rejectOutOfRange(ctx, db, points)
+	})
 	points = slices.DeleteFunc(points, rejected)
 	if err != nil || outcome.HasCodeOf(refusal, fault.ErrOutOfRange) {
 		return points, err

@@ -31,6 +31,7 @@ type fitter struct {
 	targets     map[string]*target          // of the round, by name
 	overLimit   map[string][]sql.Alteration // refused by the leaders, by super table
 	catalogFull error                       // if set, the reason why no table, column or tag can be added
+	denial      error                       // if set, the reason why the account can change no schema
 }
 
 // fitEarly renames and converts points before their first write, if that would probably be refused or
@@ -78,6 +79,8 @@ func (b *Batch) fitSchemas(points []point, optimistic bool) error {
 			pending = rest
 		case outcome.HasCodeOf(err, fault.ErrCatalogFull):
 			f.catalogFull = err
+		case f.denial == nil && lacksRight(err):
+			f.denial = err
 		case !f.local || outcome.Of(err) != outcome.Refused:
 			return err
 		}
@@ -118,9 +121,7 @@ func (f *fitter) round(points []*point) (rest []*point, err error) {
 func (f *fitter) rejectMisfits(t *target) error {
 	ctx, cancel := f.withMaxWait()
 	defer cancel()
-	child := f.chunk.tables[t.points[0].tableIndex].table
-	needs := sql.Permission{Right: sql.RightInsert, On: sql.TableName{Name: child}, Stable: t.name.Name}
-	if err := f.w.config.Access.Allow(ctx, f.session, writeRequest, needs); err != nil {
+	if err := f.allowInsert(ctx, &f.chunk.tables[t.points[0].tableIndex]); err != nil {
 		return err
 	}
 	for _, m := range t.misfits {
@@ -250,7 +251,7 @@ func (f *fitter) target(name string) (*target, error) {
 		delete(f.overLimit, name)
 	}
 	t.schema = fit.NewIndexed(stored.Columns, stored.Finder(), stored.Tags, f.upgraded())
-	t.schema.Full = f.catalogFull
+	t.schema.Full, t.schema.Frozen = f.catalogFull, f.denial
 	for _, refused := range f.overLimit[name] {
 		t.schema.LearnLimit(refused)
 	}

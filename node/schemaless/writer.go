@@ -91,7 +91,11 @@ type RejectedError struct {
 	Count    int64
 	Position string // of the first rejection in the request, such as "line 3"
 	Reason   string // of that rejection, with its series
+	denial   error  // the first reason that is a missing right
 }
+
+// Unwrap returns the error for a missing right, if that has caused any of the rejections.
+func (e *RejectedError) Unwrap() error { return e.denial }
 
 // Error has the form of InfluxDB's message, which Telegraf recognizes.
 func (e *RejectedError) Error() string {

@@ -212,3 +212,42 @@ func TestLimitsOfCollectorAccount(t *testing.T) {
 	check("/rest/sql", "INSERT INTO d.t VALUES (NOW - 2d, 1)", "MAX_BACKFILL")
 	checkCells(t, c, "SELECT v FROM d.t", "1")
 }
+
+// An account with a grant on one super table may neither write another one, nor change its own.
+func TestForbiddenLineDoesNotStopOthers(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	checkLines(t, h, "pump,n=good v=0,s=\"a\" @\nsecret v=0 @", 0)
+	query(t, c, "CREATE USER feeder PASS 'password-1'")
+	query(t, c, "GRANT INSERT ON d.pump TO feeder")
+	const path = "/write?db=d&u=feeder&p=password-1"
+	long := strings.Repeat("x", 2000)
+	for i, bad := range []string{
+		"other v=1", "secret v=1", "secret v=true", "pump,added=1 v=1", "pump,n=" + long + " v=1",
+		"pump,n=field v=1,added=1", `pump,n=text v=1,s="` + long + `"`,
+	} {
+		lines := fmt.Sprintf("%s %d\npump,n=good v=%d %[2]d", bad, linesTime.UnixNano(), i+1)
+		request, err := http.NewRequest(http.MethodPost, "http://"+h.HTTP+path, strings.NewReader(lines))
+		if err != nil {
+			t.Fatal(err)
+		}
+		request.Header.Set("Prefer", "handling=lenient")
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+		if response.StatusCode != http.StatusNoContent {
+			t.Fatalf("%.40s: got %s", bad, response.Status)
+		}
+		checkCells(t, c, "SELECT v FROM d.pump WHERE n = 'good'", fmt.Sprint(i+1))
+		checkPost(t, h, path, lines, http.StatusForbidden, "GRANT INSERT")
+	}
+	checkCells(t, c, "SELECT COUNT(v), COUNT(s) FROM d.pump", "3 1")
+	checkCells(t, c, "SELECT v FROM d.secret", "0")
+	await(t, "the alarm names the series", func() bool { return strings.Contains(fmt.Sprint(query(t, c, "SHOW ALARMS")), "pump,n=text") })
+
+	query(t, c, "ALTER DATABASE d READONLY 1")
+	checkPost(t, h, path, "other v=1\npump,n=good v=1", http.StatusServiceUnavailable, "read-only")
+}
