@@ -89,6 +89,9 @@ func (t *Table) merge(asked time.Time, hosts []map[string]status.Arrival, comple
 		d.remoteRate = 0
 		for _, arrivals := range hosts {
 			if a, ok := arrivals[name]; ok {
+				if !a.Outdated {
+					t.mu.reconnectBy = time.Time{} // the collectors have had time to reach that host
+				}
 				d.remoteRate += a.RowsPerSecond
 				if d.merge(asked, a) {
 					t.unsaved.Store(true)

@@ -130,6 +130,35 @@ func start(t *testing.T, table *Table) (stop func()) {
 	return loop.Go(t.Context(), func(ctx context.Context) { table.Run(ctx) })
 }
 
+func TestCollectorsGetTimeToReconnectOnlyIfAllHostsWereDown(t *testing.T) {
+	for _, bothDown := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			a, b := newPair(t)
+			stopA, stopB := start(t, a), start(t, b)
+			a.Stored(feeder, 1)
+			time.Sleep(time.Minute)
+			stopB()
+			if bothDown {
+				stopA()
+			}
+			time.Sleep(time.Hour)
+			if bothDown {
+				if err := b.load(); err != nil { // a stopped table still answers calls
+					t.Fatal(err)
+				}
+				stopA = start(t, a)
+				synctest.Wait()
+			}
+			defer stopA()
+			defer start(t, b)()
+			time.Sleep(status.ArrivalDelay)
+			if got := b.Arrivals()["d"].Outdated; got != bothDown {
+				t.Errorf("both hosts were down: %t, but Outdated is %t", bothDown, got)
+			}
+		})
+	}
+}
+
 func TestAccountsSurviveFailoverAndRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)

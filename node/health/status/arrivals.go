@@ -29,7 +29,7 @@ type Arrival struct {
 	DiscardAge    time.Duration // of the last discarded sample
 	Watched       time.Duration `json:"-"` // how long this process has known the database
 	// Outdated is set after a restart, while another host may know of later writes, or collectors may be reconnecting.
-	Outdated bool                      `json:"-"`
+	Outdated bool                      `json:",omitzero"`
 	Accounts map[string]AccountArrival `json:",omitempty"`
 }
 
@@ -112,7 +112,7 @@ func (o Overview) findArrivals(add addFinding) {
 	reasons := o.discarding()
 	for _, object := range slices.Sorted(maps.Keys(reasons)) {
 		add(alarm.SamplesDiscarded, object, "samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow)+reasons[object],
-			"run SHOW SENDERS as root to see the sender and the reason")
+			"run SHOW SENDERS as root, and correct the cause in last_reason; the alarm clears "+printable.Duration(ArrivalWindow)+" after the last discarded sample")
 	}
 	for _, object := range o.silentSources() {
 		add(alarm.NoData, object, "the cluster that replicates it here has stopped making contact for one or all of its vgroups, or all its rows are refused",
