@@ -246,6 +246,17 @@ func (l *List) put(c sql.Column) {
 	}
 }
 
+// A TypeError reports a value whose column or tag has another type.
+type TypeError struct {
+	Column sql.Column
+	Sent   sql.Type
+	kind   string
+}
+
+func (e *TypeError) Error() string {
+	return fmt.Sprintf("%s type conflict: %q is %s, not %s", e.kind, e.Column.Name, e.Column.Type, e.Sent)
+}
+
 // check returns the bytes that would stay free if l held the needed columns, or why it cannot hold them.
 func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err error) {
 	if slices.ContainsFunc(needed, l.needsChange) {
@@ -255,7 +266,7 @@ func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err erro
 	for _, c := range needed {
 		switch i, ok := l.index(c.Name); {
 		case ok && !SameType(l.planned[i], c):
-			return 0, fmt.Errorf("%s type conflict: %q is %s, not %s", l.Kind(), c.Name, l.planned[i].Type, c.Type)
+			return 0, &TypeError{Column: l.planned[i], Sent: c.Type, kind: l.Kind()}
 		case !ok && other.Has(c.Name):
 			return 0, fmt.Errorf("%q is a %s, not a %s", c.Name, other.Kind(), l.Kind())
 		case !ok && len(l.planned) > 0 && l.planned[0].Type == sql.TypeJSON:

@@ -80,7 +80,7 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 		}
 	}
 	if err := t.schema.Extend(t.needed, tags); err != nil {
-		return err
+		return t.suggestRename(err)
 	}
 	if !known {
 		t.layouts[sent] = l
@@ -121,6 +121,17 @@ func (t *target) inexactError(column sql.Column, value uint64, from sql.Type) er
 		return fmt.Errorf("%w; run %s", err, sql.ConvertColumn(t.name, column.Name))
 	}
 	return err
+}
+
+// suggestRename adds the remedy to err if a first value such as "n/a" may have given a column the wrong
+// type. A text among numbers gets none, because the device is then at fault.
+func (t *target) suggestRename(err error) error {
+	conflict, ok := errors.AsType[*fit.TypeError](err)
+	if !ok || conflict.Column.Type.Numeric() || conflict.Sent.Storage() == sql.StoreBytes {
+		return err
+	}
+	rename := sql.Alteration{Action: sql.AlterRename, Column: conflict.Column, NewName: conflict.Column.Name + "_old"}
+	return fmt.Errorf("%w; if %s is right, run %s", err, conflict.Sent, &sql.AlterTable{Table: t.name, Stable: true, Alteration: rename})
 }
 
 var errNotSuperTable = errors.New("the table is not a super table")

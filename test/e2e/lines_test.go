@@ -147,6 +147,14 @@ func TestLineProtocol(t *testing.T) {
 		checkLines(t, a, "pump,n=3 flow=1.5,temp=3 @\npump,n=4 flow=2i,temp=4 @", 0)
 		checkCells(t, c, "SELECT flow FROM d.pump ORDER BY temp", "3 NULL 1.5 2")
 	})
+	t.Run("the first value is a text", func(t *testing.T) {
+		const remedy = "ALTER STABLE d.silo RENAME COLUMN depth depth_old"
+		checkLines(t, a, `silo,n=1 depth="n/a" @`, 0)
+		checkPost(t, a, "/write?db=d", "silo,n=2 depth=1.5", 400, remedy)
+		query(t, c, remedy)
+		checkLines(t, a, "silo,n=2 depth=1.5 @", 0)
+		checkCells(t, c, "SELECT depth, depth_old FROM d.silo ORDER BY n", "NULL n/a 1.5 NULL")
+	})
 	t.Run("wide tables", func(t *testing.T) {
 		checkLines(t, a, "wide "+formatList(4095, "c#=1")+" @", 0)
 		for i, fields := range append(slices.Repeat([]int{4095}, 7), 7) { // up to 32,767
