@@ -267,6 +267,9 @@ func (o *option) keywords() string { return strings.ToUpper(strings.ReplaceAll(o
 
 // wholeSeconds parses a positive duration. An error names the option, and the keywords that it also accepts.
 func (p *parser) wholeSeconds(option, keywords string) time.Duration {
+	if p.tok.kind == integer {
+		p.fail(errorf(errcode.Syntax, "syntax error near %q: %s needs %s or a time with a unit, such as 15s or 7d", clip(p.tok.text), option, keywords))
+	}
 	d := p.duration()
 	length, _ := d.Fixed() // zero for months and years
 	valid := length >= time.Second && length%time.Second == 0

@@ -20,6 +20,9 @@ func Suggest(name string, known []string) string {
 // SuggestName is like Suggest for an identifier. It adds backquotes if the suggestion needs them.
 func SuggestName(name string, known []string) string {
 	best := nearest(name, known)
+	if strings.Contains(name, ".") && slices.Contains(known, name) {
+		best = name // only the backquotes were missing
+	}
 	return when(best != "", "; did you mean "+quoteOperand(best)+"?")
 }
 
@@ -54,6 +57,15 @@ func withinEdits(a, b string, n int) bool {
 	swapped := len(a) > 1 && len(b) > 1 && a[0] == b[1] && a[1] == b[0]
 	return swapped && withinEdits(a[2:], b[2:], n-1) ||
 		withinEdits(a[1:], b[1:], n-1) || withinEdits(a[1:], b, n-1) || withinEdits(a, b[1:], n-1)
+}
+
+// innerDot matches a dot between two parts of an unquoted name.
+var innerDot = regexp.MustCompile(`\w\.[A-Za-z_]`)
+
+// dotHint returns the suffix of a syntax error at such a dot.
+func (p *parser) dotHint() string {
+	around := p.src[max(p.tok.pos-1, 0):min(p.tok.pos+2, len(p.src))]
+	return when(innerDot.MatchString(around), "; a table or column name with a dot needs backquotes")
 }
 
 // keywordHint returns the suffix of a syntax error that suggests a keyword for the current token,

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -226,7 +227,15 @@ func TestQueryErrorsAndEdges(t *testing.T) {
 
 func TestErrorsPointAndSuggest(t *testing.T) {
 	l := newSampleLeader(t)
+	l.view.Level = level.Third
+	l.mustRun(t, "CREATE TABLE `opc.ua` (ts TIMESTAMP, `zone.temp` INT, `Line.Zone.Temp` INT)")
 	for statement, want := range map[string]string{
+		"SELECT Zone.Temp FROM `opc.ua`":       "did you mean `zone.temp`?",
+		"SELECT Line.Zone.Temp FROM `opc.ua`":  "did you mean `Line.Zone.Temp`?",
+		"SELECT Hall.Line.Zone.Temp FROM tank": "needs backquotes",
+		"SELECT * FROM d.opc.ua":               "needs backquotes",
+		"ALTER DATABASE d MAX_BACKFILL 7":      "DEFAULT or a time with a unit",
+
 		"SELECT v,\n  nite FROM tank": "did you mean note? (line 2, column 3)",
 		"SELECT stdev(v) FROM tank":   "did you mean stddev",
 		"SELECT v FROM tonk":          "did you mean tank?",

@@ -5,6 +5,7 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
@@ -395,16 +396,26 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	case "_irowts_origin":
 		return r.fail(sql.Unsupported(ref.Name))
 	}
+	hint := src.suggestColumn(*ref)
+	if hint == "" && ref.Table != "" { // the qualifiers may be the start of a name with dots
+		dotted := strings.TrimPrefix(ref.Database+"."+ref.Table+"."+ref.Name, ".")
+		hint = src.suggestColumn(sql.Ref{Name: dotted})
+	}
+	return r.fail(errorAt(ref.Pos, errcode.ColumnName, "Invalid column name: %s%s", ref, hint))
+}
+
+// suggestColumn returns the suffix of an error that names the column nearest to ref, if there is one.
+func (s *source) suggestColumn(ref sql.Ref) string {
 	var known []string
-	for i := range src.fields {
-		if f := &src.fields[i]; f.hasQualifier(ref.Database, ref.Table) {
+	for i := range s.fields {
+		if f := &s.fields[i]; f.hasQualifier(ref.Database, ref.Table) {
 			known = append(known, f.Name)
 		}
 	}
-	if src.omitsColumns {
-		for _, c := range src.table.Columns {
+	if s.omitsColumns {
+		for _, c := range s.table.Columns {
 			known = append(known, c.Name)
 		}
 	}
-	return r.fail(errorAt(ref.Pos, errcode.ColumnName, "Invalid column name: %s%s", ref, sql.SuggestName(ref.Name, known)))
+	return sql.SuggestName(ref.Name, known)
 }
