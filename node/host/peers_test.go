@@ -38,6 +38,7 @@ func memberRecord(t testing.TB) *record.Record {
 
 // hostWith returns a host that is not running. The UUID of its directory is {1}.
 func hostWith(rec *record.Record, cfg Config, v *meta.View) *Host {
+	cfg.Settings = defaultSettings
 	h := &Host{cfg: cfg, self: id.UUID{1}, record: rec}
 	h.view.Store(v)
 	return h
