@@ -85,6 +85,18 @@ func plainName(text string, i int) string {
 	return sql.Truncate(strings.Join(words, "_"), sql.MaxName-numberBytes)
 }
 
+// sensorPath matches a name such as Line2.Zone3.Temp.
+var sensorPath = regexp.MustCompile(`^\pL[\pL\d_-]*(\.[\pL\d_-]+)+$`)
+
+// createdName returns the name of a new column for the field with the index i. The path of a sensor
+// stays as it is, because a collector would keep it too.
+func createdName(text string, i int, taken map[string]bool) string {
+	if sensorPath.MatchString(text) && len(text) <= sql.MaxName && !taken[text] {
+		return text
+	}
+	return freeName(plainName(text, i), taken)
+}
+
 // freeName returns the first of name, name_2, name_3 and so on that is not taken.
 func freeName(name string, taken map[string]bool) string {
 	free := name

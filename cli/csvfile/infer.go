@@ -227,7 +227,7 @@ func (c *csvCodec) inferSchema(ctx context.Context) (s schema, doubt, err error)
 	var tags []sql.Column
 	taken := map[string]bool{createdKey: true}
 	for _, i := range c.header.kept {
-		name := freeName(plainName(c.header.texts[i], i), taken)
+		name := createdName(c.header.texts[i], i, taken)
 		taken[name] = true
 		switch p := &profiles[i]; {
 		case name == tbname:
