@@ -5,12 +5,14 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -164,6 +166,10 @@ func TestOffsiteBackupGuide(t *testing.T) {
 		t.Fatalf("the guide has %d shell blocks, want 3", len(blocks))
 	}
 	setUp, upload, restore := blocks[0], blocks[1], blocks[2]
+	var heartbeats atomic.Int32
+	monitor := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { heartbeats.Add(1) }))
+	defer monitor.Close()
+	upload = "export HEARTBEAT_URL=" + monitor.URL + "\n" + upload
 	old, fresh := programs.NewCluster(t, 1).Start(), programs.NewCluster(t, 1).Start()
 	host := old.Hosts[0]
 	for _, s := range []string{"CREATE DATABASE plant VGROUPS 1", createPumps, "CREATE USER grafana PASS 'a long password'"} {
@@ -201,6 +207,10 @@ func TestOffsiteBackupGuide(t *testing.T) {
 	}
 	if got := b.must(host, list); got != good {
 		t.Errorf("failed runs changed the backups from\n%s\nto\n%s", good, got)
+	}
+
+	if got := heartbeats.Load(); got != 3 {
+		t.Errorf("got %d heartbeats, want one for each of the 3 successes", got)
 	}
 
 	b.must(fresh.Hosts[0], restore)
