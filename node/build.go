@@ -264,7 +264,7 @@ func (n *Node) buildServices() error {
 		DatabaseDefaults: n.databaseDefaults,
 	})
 	n.clusterSettings.Audit = n.access.AuditChange
-	n.schedule = &schedule.Runner{View: n.host.View, Zone: cmp.Or(c.Zone, time.Local), Execute: n.executeBackup, Log: n.log}
+	n.schedule = &schedule.Runner{View: n.host.View, Watch: n.host.Watch, Zone: cmp.Or(c.Zone, time.Local), Execute: n.executeBackup, Log: n.log}
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}

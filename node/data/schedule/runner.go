@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-const checkInterval = time.Second
+const checkInterval = 30 * time.Second // of the wall clock, which may jump
 
 var retryBackoff = rate.Backoff{Min: 5 * time.Second, Max: 30 * time.Minute}
 
@@ -22,6 +22,7 @@ var retryBackoff = rate.Backoff{Min: 5 * time.Second, Max: 30 * time.Minute}
 // target whether a backup is due. All exported fields are required.
 type Runner struct {
 	View    func() *meta.View
+	Watch   func() <-chan struct{} // the channel is closed when the View changes
 	Zone    *time.Location
 	Execute func(context.Context, Job) error // sets DataDir and runs the job
 	Log     *slog.Logger
@@ -32,7 +33,6 @@ type Runner struct {
 // trigger holds the values whose change starts a new job, and cancels the previous one.
 type trigger struct {
 	schedule    Schedule // zero if there is none
-	due         time.Time
 	hasDatabase bool
 }
 
@@ -40,18 +40,17 @@ type trigger struct {
 func (r *Runner) Run(ctx context.Context) error {
 	var last trigger
 	stop := func() {}
-	for range loop.NowAndEvery(ctx, checkInterval) {
-		next := r.trigger()
-		if next == last {
-			continue
+	for ctx.Err() == nil {
+		changed := r.Watch()
+		if next := r.trigger(); next != last {
+			stop()
+			last = next
+			stop = loop.Go(ctx, func(ctx context.Context) { r.follow(ctx, next.schedule) })
 		}
-		stop()
-		last = next
-		if next.due.IsZero() {
-			r.problem.Store(nil)
-			continue
+		select {
+		case <-ctx.Done():
+		case <-changed:
 		}
-		stop = loop.Go(ctx, func(ctx context.Context) { r.complete(ctx, Job{Schedule: next.schedule, Due: next.due}) })
 	}
 	stop()
 	return nil
@@ -63,15 +62,33 @@ func (r *Runner) trigger() trigger {
 	if err != nil { // unset; tnode backup schedule stores only valid values
 		return trigger{}
 	}
-	return trigger{s, s.lastDue(time.Now().In(r.Zone)), len(v.Databases) > 0}
+	return trigger{s, len(v.Databases) > 0}
 }
 
-// slowJob is the duration after which a job counts as hung. The next day's job would replace it silently.
+func (r *Runner) lastDue(s Schedule) time.Time { return s.lastDue(time.Now().In(r.Zone)) }
+
+// follow completes one job for each due time. A job that outlasts the next one runs on.
+func (r *Runner) follow(ctx context.Context, s Schedule) {
+	if s == (Schedule{}) {
+		r.problem.Store(nil)
+		return
+	}
+	var done time.Time
+	for range loop.NowAndEvery(ctx, checkInterval) {
+		if due := r.lastDue(s); !due.Equal(done) {
+			r.complete(ctx, s)
+			done = due
+		}
+	}
+}
+
+// slowJob is the duration after which a running job is reported, because its target may hang.
 const slowJob = 20 * time.Hour
 
-// complete repeats j until it succeeds. One failure is not reported, because a failover can cause it.
-func (r *Runner) complete(ctx context.Context, j Job) {
-	for failures := 0; ; failures++ {
+// complete repeats a job until it succeeds. One failure is not reported, because a failover can cause it.
+func (r *Runner) complete(ctx context.Context, s Schedule) {
+	for failures := 0; ctx.Err() == nil; failures++ {
+		j := Job{Schedule: s, Due: r.lastDue(s)}
 		slow := time.AfterFunc(slowJob, func() { r.problem.Store(new("it does not finish; check that " + j.Dir + " responds")) })
 		err := r.Execute(ctx, j)
 		slow.Stop()

@@ -23,6 +23,7 @@ func TestRunner(t *testing.T) {
 		v := &meta.View{Settings: map[string]meta.Setting{conf.BackupSchedule: {Value: nightly}}}
 		jobs, results := make(chan Job), make(chan error)
 		r := &Runner{View: func() *meta.View { return v }, Zone: time.UTC, Log: slog.New(slog.DiscardHandler)}
+		r.Watch = func() <-chan struct{} { return nil }
 		r.Execute = func(ctx context.Context, j Job) error {
 			jobs <- j
 			select {
@@ -58,8 +59,12 @@ func TestRunner(t *testing.T) {
 				t.Errorf("after job %d: alarm %q, want %q", i, got, step.alarm)
 			}
 		}
-		<-jobs // hangs until the next day's job replaces it
 		<-jobs
+		select {
+		case <-jobs:
+			t.Error("a long job was replaced")
+		case <-time.After(25 * time.Hour):
+		}
 		if len(r.Findings("dnode 1")) == 0 {
 			t.Error("a hung job is not reported")
 		}
