@@ -39,7 +39,7 @@ func (s Setup) hosts() client.SetupStep {
 }
 
 func (s Setup) tls() client.SetupStep {
-	if s.Config.TLSCert == "" {
+	if !s.Config.UsesTLS() {
 		return client.SetupStep{Name: "encryption", Text: "clients send their passwords unencrypted", Command: "tnode init --tls"}
 	}
 	return client.SetupStep{Name: "encryption", Text: "clients use TLS"}

@@ -35,7 +35,7 @@ func TestChecklist(t *testing.T) {
 			s.Config.BackupMaxAge = time.Hour
 		}, ""},
 	} {
-		s := Setup{Config: conf.Config{TLSCert: "cert"}, Targets: []notify.Target{{URL: "https://a"}}, View: &meta.View{
+		s := Setup{Config: conf.Config{TLSCAKey: "ca.key"}, Targets: []notify.Target{{URL: "https://a"}}, View: &meta.View{
 			Dnodes:      []meta.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}}},
 			Databases:   []meta.Database{{BackedUp: at, MaxSilence: time.Hour}, {}},
 			Settings:    map[string]meta.Setting{conf.AlertsTested: {Value: at.Format(time.RFC3339)}, conf.BackupSchedule: {Value: "{}"}},
