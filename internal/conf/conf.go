@@ -190,10 +190,11 @@ func (c Config) CertificateNames() []string { return append([]string{c.FQDN}, c.
 // hostKeys are the keys that describe one host, apart from paths.
 var hostKeys = strings.Fields("firstEp secondEp fqdn bind serverPort gossipPort labels clusterName")
 
-// Inherited returns the settings that a joining host copies from c: all but paths, secrets and
-// hostKeys. A key that has its default gets an empty value, with which Edit removes its line.
+// Inherited returns the settings that a joining host copies from c: all but paths, secrets,
+// hostKeys, and the cluster settings that it needs only as a member.
+// A key that has its default gets an empty value, with which Edit removes its line.
 func (c Config) Inherited() (list []Setting) {
-	if derived := (Config{ElectionTimeout: c.ElectionTimeout}).waitReplica(); c.WaitReplicaTimeout == derived {
+	if c.WaitReplicaTimeout == c.defaultWaitReplica() {
 		c.WaitReplicaTimeout = 0
 	}
 	if c.Timezone == "" && c.Zone != nil && c.Zone.String() != "Local" {
@@ -201,8 +202,10 @@ func (c Config) Inherited() (list []Setting) {
 	}
 	defaults := keysOf(new(Default()))
 	for i, k := range keysOf(&c) {
+		stored, isStored := FindClusterKey(k.name)
 		switch {
 		case k.kind == kindPath, k.kind == kindKey, slices.Contains(hostKeys, k.name):
+		case isStored && !stored.AtStart && k.kind != kindArbitrators:
 		case k.get() == defaults[i].get():
 			list = append(list, Setting{Key: k.name})
 		default:

@@ -43,4 +43,15 @@ func TestTLSGuide(t *testing.T) {
 	if code, out := runTnode(t, "status", "-c", h.Conf); code != 0 {
 		t.Errorf("on the host itself: code %d, %s", code, out)
 	}
+
+	// A host that joins must bring its own certificate.
+	b := newHost(t, "", "")
+	host, token := invitation(t, h)
+	refuseJoin(t, b, "--set tlsCert", host, token)
+	mustRun(t, "", "join", "-c", b.Conf, host, token, "--set", "tlsCert="+in("b.example.com.crt"), "--set", "tlsKey="+in("b.example.com.key"))
+	b.Start()
+	awaitStatusText(t, b, "fully available")
+	if _, out := runTnode(t, "status", "-c", b.Conf); strings.Contains(out, "_DIFFER") {
+		t.Errorf("two certificates from one CA:\n%s", out)
+	}
 }
