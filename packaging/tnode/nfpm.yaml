@@ -14,7 +14,10 @@ description: |
   If any one of the three fails, service resumes within a second.
 contents:
   - {src: "${STAGE}/root/usr", expand: true, dst: /usr, type: tree}
-  - {src: "${STAGE}/root/etc/tnode/tnode.cfg", expand: true, dst: /etc/tnode/tnode.cfg, type: config|noreplace, file_info: {mode: 0644}}
+  - {src: "${STAGE}/root/etc/tnode/tnode.cfg", expand: true, dst: /etc/tnode/tnode.cfg, type: config|noreplace, packager: rpm, file_info: {mode: 0644}}
+  # tnode init edits the file, so as a conffile it would make dpkg ask at every upgrade. postinstall.sh copies this one.
+  - {src: "${STAGE}/root/etc/tnode/tnode.cfg", expand: true, dst: /usr/share/tnode/tnode.cfg, packager: deb, file_info: {mode: 0644}}
+  - {dst: /etc/tnode, type: dir, packager: deb, file_info: {mode: 0755}}
   - {src: "${STAGE}/root/tnode.8.gz", expand: true, dst: /usr/share/man/man8/tnode.8.gz, type: doc, packager: rpm, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/licenses/tnode/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}
 scripts:

@@ -2,6 +2,9 @@
 # Runs after the files are installed. $1: "configure" from dpkg; 1 (first) or 2 (upgrade) from rpm.
 set -e
 systemd-sysusers /usr/lib/sysusers.d/tnode.conf
+if [ "$1:$2" = configure: ] && [ ! -e /etc/tnode/tnode.cfg ]; then
+	cp -p /usr/share/tnode/tnode.cfg /etc/tnode
+fi
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
 case "$1:$2" in

@@ -6,7 +6,7 @@ if [ "$1" = purge ]; then
 	for dir in /var/lib/tnode /var/log/tnode; do
 		if mountpoint -q $dir; then find $dir -mindepth 1 -delete; else rm -rf $dir; fi
 	done
-	rm -f /etc/systemd/system/*.wants/tnoded.*
+	rm -f /etc/systemd/system/*.wants/tnoded.* /etc/tnode/tnode.cfg
 fi
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload

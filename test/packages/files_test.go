@@ -54,6 +54,7 @@ func TestArbitratorSizeAndDependencies(t *testing.T) {
 func TestMakeInstall(t *testing.T) {
 	packaged, installed := t.TempDir(), t.TempDir()
 	shLocal(t, "for p in bin/packages/now/*.deb; do dpkg-deb -x $p "+packaged+"; done")
+	shLocal(t, "cd "+packaged+"; mv usr/share/tnode/tnode.cfg etc/tnode") // where postinstall.sh puts it
 	install := "make --old-file=build install PROGRAMS=" + packaged + "/usr/bin DESTDIR=$(realpath --relative-to=. " + installed + ")"
 	shLocal(t, install)
 	shLocal(t, "diff -r -x lintian -x changelog.Debian.gz -x '*-notices.txt' -x '*.cdx.json' "+packaged+" "+installed)

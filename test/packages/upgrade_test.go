@@ -36,8 +36,9 @@ func TestUpgrade(t *testing.T) {
 	b.replacePackage(clients, l, first, "next")
 	l.Check()
 	for name, file := range configs {
-		b.sh(name, "grep -x '# ours' "+file+"; test -e "+file+".dpkg-dist")
+		b.sh(name, "grep -x '# ours' "+file)
 	}
+	b.sh(rig.Arbitrator, "test -e /etc/default/tarbitrator.dpkg-dist")
 }
 
 // maxStall is longer than any leader transfer, even on a busy machine. It catches waits that are not
