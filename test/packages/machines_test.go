@@ -148,7 +148,7 @@ func (b *machines) powerOn(name string) bool {
 	}
 	defer console.Close()
 	args := append(inParentMounts[:len(inParentMounts):len(inParentMounts)], "systemd-nspawn", "--quiet", "--directory="+b.root(name), "--boot",
-		"--register=no", "--keep-unit", "--console=pipe", "--machine="+name, "--capability=CAP_NET_ADMIN",
+		"--register=no", "--keep-unit", "--console=pipe", "--machine="+name, "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK", // Telegraf locks memory
 		fmt.Sprintf("--network-namespace-path=/proc/%d/root/run/netns/%s", os.Getpid(), b.Namespace(name)))
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = console, console
