@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -25,10 +26,11 @@ const methodTestAlerts rpc.JSON[[]notify.Target, []notify.Result] = "alerts.test
 // alertTargets returns this host's targets. The View is cached on disk, so they are known without a master.
 func (n *Node) alertTargets() ([]notify.Target, error) {
 	targets, err := notify.DecodeTargets(n.host.View().Setting(conf.AlertTargets))
-	if command := n.settings().AlertCommand; command != "" {
+	command, commandErr := n.resolver.AlertCommand(n.host.View(), n.config.ConfigDir)
+	if command != "" {
 		targets = append(targets, notify.Target{Command: command})
 	}
-	return targets, err
+	return targets, cmp.Or(err, commandErr)
 }
 
 // alertDuty returns which host is responsible for alerts. A host that has not joined, or has a stale

@@ -75,6 +75,8 @@ type Config struct {
 	// Flush is called before a panic in a component ends the process. It waits briefly for
 	// queued log messages to be written.
 	Flush func()
+	// ConfigDir is the absolute path of the directory with the configuration file.
+	ConfigDir string
 	// BackupSocket is the socket of the service that executes scheduled backups. If it is empty, a child process does.
 	BackupSocket string
 }

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"syscall"
 
@@ -48,6 +49,10 @@ func start(c *cli.Context) error {
 	config, warnings, err := readConfig(c.String("config"))
 	if err != nil {
 		return &exitError{exitUsage, err}
+	}
+	configDir, err := filepath.Abs(filepath.Dir(configFile(c.String("config"))))
+	if err != nil {
+		return fmt.Errorf("find configuration directory: %w", err)
 	}
 	if c.Bool("print-config") {
 		printConfig(c.App.Writer, config)
@@ -99,6 +104,7 @@ func start(c *cli.Context) error {
 		Heartbeat: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
 		Flush:     flush,
 
+		ConfigDir:    configDir,
 		BackupSocket: backupSocket(c.String("config")),
 	}, log)
 }

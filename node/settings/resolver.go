@@ -3,6 +3,7 @@ package settings
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -96,6 +97,21 @@ func (r *Resolver) Config(v *meta.View) conf.Config {
 	}
 	r.last.Store(&resolved{v, c})
 	return c
+}
+
+// AlertCommand returns the program that this host may run for alerts, or "". configDir has its file.
+//
+// With remoteAdmission, a super user could admit a machine whose file names any program, such as a shell.
+// The host then runs only a program that its own root has chosen: in its file, or by placing it in configDir.
+func (r *Resolver) AlertCommand(v *meta.View, configDir string) (string, error) {
+	path := r.Config(v).AlertCommand
+	if path == "" || path == r.file["alertCommand"] || !r.started.RemoteAdmission {
+		return path, nil
+	}
+	if path != filepath.Join(configDir, filepath.Base(path)) {
+		return "", fmt.Errorf("alertCommand %s is not run: name it in this host's configuration file, or use a program in %s", path, configDir)
+	}
+	return path, nil
 }
 
 // List returns the rows of SHOW CLUSTER VARIABLES. They have the values that are in force on this host.

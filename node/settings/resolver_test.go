@@ -71,3 +71,30 @@ func runSteps(t *testing.T, steps string) (a *Resolver, v *meta.View) {
 	}
 	return hosts["a"], v
 }
+
+// SQL can admit a host, so the setting alone must not choose a program.
+func TestAlertCommandOfAnotherHost(t *testing.T) {
+	for _, c := range []struct {
+		stored, own     string
+		remoteAdmission bool
+		runs            bool
+	}{
+		{"/bin/sh", "", true, false},
+		{"/bin/sh", "/opt/alert", true, false},
+		{"/etc/tnode/../../bin/sh", "", true, false},
+		{"/etc/tnode/alert", "", true, true},
+		{"/opt/alert", "/opt/alert", true, true},
+		{"/opt/alert", "", false, true},
+	} {
+		file := conf.Default()
+		file.AlertCommand, file.RemoteAdmission = c.own, c.remoteAdmission
+		v := &meta.View{Settings: map[string]meta.Setting{"alertCommand": {Value: c.stored}}}
+		r, err := NewResolver(file, id.UUID{1}, v, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if path, err := r.AlertCommand(v, "/etc/tnode"); (path != "") != c.runs || (err == nil) != c.runs {
+			t.Errorf("%+v: got %q, %v", c, path, err)
+		}
+	}
+}
