@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"time"
 
@@ -112,7 +113,8 @@ func newestScheduled(dir string) (newest string, _ error) {
 	if err != nil {
 		return "", fmt.Errorf("list backups: %w", err)
 	}
-	var cluster string
+	clusters := map[string]bool{}
+	var candidates []string
 	var taken time.Time
 	for _, f := range files {
 		name := hostSeriesRE.FindStringSubmatch(f.Name())
@@ -126,15 +128,17 @@ func newestScheduled(dir string) (newest string, _ error) {
 		if len(all) == 0 {
 			continue
 		}
-		if cluster != "" && cluster != name[1] {
-			return "", fmt.Errorf("%s has backups of several clusters: specify one of its directories, such as %s", dir, f.Name())
-		}
-		cluster = name[1]
+		clusters[name[1]] = true
 		last := all[len(all)-1]
+		candidates = append(candidates, last)
 		manifest, _ := readManifest(last) // a damaged one counts as the oldest
 		if !manifest.Taken.Before(taken) {
 			newest, taken = last, manifest.Taken
 		}
+	}
+	if len(clusters) > 1 {
+		return "", fmt.Errorf("%s has backups of several clusters: specify one of these, which are the newest of each host; "+
+			"a rebuilt cluster has a new ID, which tnode status shows\n  %s", dir, strings.Join(candidates, "\n  "))
 	}
 	return newest, nil
 }

@@ -32,8 +32,10 @@ func TestScheduledJobs(t *testing.T) {
 	if err := h.tool(t).RunJob(t.Context(), j, 8, 1); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.tool(t).Verify(j.Dir); err == nil || !strings.Contains(err.Error(), "several clusters") {
-		t.Errorf("got %v, want a refusal to choose between two clusters", err)
+	for _, want := range []string{"several clusters", "cluster-7-dnode-1/000", "cluster-8-dnode-1/000"} {
+		if err := h.tool(t).Verify(j.Dir); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want a refusal with %q", err, want)
+		}
 	}
 }
 
