@@ -14,7 +14,8 @@ func (o Overview) findCertificates(add addFinding) {
 			if why := whyRejected(standby.TLS, current.TLS); why != "" {
 				add(alarm.CertificatesDiffer, DnodeName(standby.Dnode),
 					"clients of "+DnodeName(current.Dnode)+" could not verify it after a failover: "+why,
-					"give all hosts certificates from one CA, for the same names: docs/guides/tls-and-passwords.md")
+					"run tnode invite on the host that clients trust, run the printed command on the other, and restart that one; "+
+						"with your own CA, see docs/guides/tls-and-passwords.md")
 				break
 			}
 		}

@@ -39,6 +39,9 @@ func (s Setup) hosts() client.SetupStep {
 }
 
 func (s Setup) tls() client.SetupStep {
+	if s.isRaised(alarm.CertificatesDiffer) { // on a host without TLS, tnode init would create a second CA
+		return client.SetupStep{Name: "encryption", Text: "clients cannot verify every host: see CERTIFICATES_DIFFER", Command: "tnode status"}
+	}
 	if !s.Config.UsesTLS() {
 		return client.SetupStep{Name: "encryption", Text: "clients send their passwords unencrypted", Command: "tnode init --tls"}
 	}
@@ -74,10 +77,13 @@ func (s Setup) backup() client.SetupStep {
 			step.Last = db.BackedUp
 		}
 	}
+	scheduled := s.View.Setting(conf.BackupSchedule) != ""
 	switch {
 	case s.isRaised(alarm.BackupOverdue):
 		step.Text, step.Command = "a backup is overdue", schedule
-	case s.View.Setting(conf.BackupSchedule) != "":
+	case scheduled && step.Last.IsZero():
+		step.Text, step.Command = "backups are scheduled, but no database has one yet", schedule
+	case scheduled:
 		step.Text = "backups are scheduled"
 	case s.Config.BackupMaxAge > 0 && !step.Last.IsZero(): // the site has its own schedule
 		step.Text = "backups are monitored by backupMaxAge"

@@ -28,6 +28,8 @@ func TestChecklist(t *testing.T) {
 		{"only a heartbeat", func(s *Setup) { s.Targets[0].Heartbeat = true }, "alerts"},
 		{"untested alerts", func(s *Setup) { delete(s.View.Settings, conf.AlertsTested) }, "alerts"},
 		{"failing alerts", raise(alarm.AlertFails), "alerts"},
+		{"TLS on only this host", raise(alarm.CertificatesDiffer), "encryption"},
+		{"scheduled, but never taken", func(s *Setup) { s.View.Databases[0].BackedUp = time.Time{} }, "backup"},
 		{"overdue backup", raise(alarm.BackupOverdue), "backup"},
 		{"one manual backup", func(s *Setup) { delete(s.View.Settings, conf.BackupSchedule) }, "backup"},
 		{"own schedule", func(s *Setup) {
