@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -48,9 +49,22 @@ func listSettings(c *cli.Context, cluster *client.Client) error {
 	table := tabwriter.NewWriter(printable.NewWriter(c.App.Writer), 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "name\tsource\tvalue")
 	for i := range rows.Data {
-		fmt.Fprintf(table, "%s\t%s\t%s\n", rows.Text(i, name), rows.Text(i, source), rows.Text(i, value))
+		fmt.Fprintf(table, "%s\t%s\t%s\n", rows.Text(i, name), rows.Text(i, source), withUnit(rows.Text(i, name), rows.Text(i, value)))
 	}
 	return table.Flush()
+}
+
+// withUnit returns value in the syntax of the file, where a duration has a unit. A description such as "(set)" is unchanged.
+func withUnit(name, value string) string {
+	key, known := conf.FindClusterKey(name)
+	if !known || !key.InFile() {
+		return value
+	}
+	config, err := conf.Default().With(key, value)
+	if err != nil {
+		return value
+	}
+	return config.Get(key)
 }
 
 func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (err error) {
@@ -77,7 +91,8 @@ func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (
 	if err != nil {
 		return withExitCode(err)
 	}
-	fmt.Fprintf(c.App.Writer, "%s is set for all hosts.\n", key.Name)
+	shown := cmp.Or(key.Display(withUnit(name, value)), "the default")
+	fmt.Fprintf(c.App.Writer, "%s for all hosts: %s\n", key.Name, shown)
 	if key.AtStart {
 		fmt.Fprintln(c.App.Writer, "To apply it, restart the hosts one at a time.")
 	}

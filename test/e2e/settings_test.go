@@ -77,7 +77,7 @@ func TestClusterSettings(t *testing.T) {
 	a.Stop()
 	awaitServing(t, a.Start())
 	_, out := runTnode(t, "settings", "-c", a.Conf)
-	for _, want := range []string{"keep cluster 70", "timezone cluster Asia/Tokyo", "gossipKey cluster (set)"} {
+	for _, want := range []string{"keep cluster 70", "firstBackupWithin default 7d", "timezone cluster Asia/Tokyo", "gossipKey cluster (set)"} {
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
 			t.Errorf("no %q in\n%s", want, out)
 		}
