@@ -35,7 +35,7 @@ func initCommand() *cli.Command {
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
 			&cli.StringFlag{Name: "service-address", Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; clients connect to it, and it moves to the other host in a failover"},
 			&cli.BoolFlag{Name: "tls", Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate"},
-			&cli.StringFlag{Name: "tls-names", Usage: "further `NAMES` or addresses at which clients reach the hosts, separated by commas"},
+			&cli.StringFlag{Name: "tls-names", Usage: "add `NAMES` or addresses at which clients reach the hosts, separated by commas"},
 			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; it is created if it is missing"},
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
 			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by the data hosts, with which CREATE DNODE needs no PROOF"},
@@ -59,6 +59,9 @@ func initHost(c *cli.Context) error {
 		return err
 	}
 	if err := d.set(settings...); err != nil {
+		return err
+	}
+	if err := d.addTLSNames(c.String("tls-names")); err != nil {
 		return err
 	}
 	if err := completeInit(c, d); err != nil {
@@ -158,6 +161,13 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 	w, config := c.App.Writer, d.config
 	if c.Bool("tls") {
 		fmt.Fprintf(w, "Clients and browsers must trust %s. The hosts renew their certificates themselves.\n", filepath.Join(filepath.Dir(d.path), caCertName))
+	}
+	if d.isMember() && !serving { // an existing cluster is being reconfigured
+		if c.Bool("tls") {
+			fmt.Fprintln(w, "After the restart, this host refuses plain HTTP. Switch such collectors first: docs/guides/collectors.md#switch-to-tls")
+		}
+		fmt.Fprintln(w, "To copy this configuration to another host, run tnode invite here after the restart.")
+		return nil
 	}
 	if !config.DefaultPassword {
 		fmt.Fprintln(w, "A new cluster accepts no login over the network until you run tnode password.")

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"net"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/certs"
@@ -55,6 +57,16 @@ func (d *draft) enableTLS(path string) error {
 	}
 	d.files[path] = ca.PEM()
 	return d.useCA(ca)
+}
+
+// addTLSNames adds comma-separated names to tlsNames. It keeps the earlier ones, which clients may use.
+func (d *draft) addTLSNames(added string) error {
+	if added == "" {
+		return nil
+	}
+	names := strings.FieldsFunc(d.config.TLSNames+","+added, func(r rune) bool { return r == ',' })
+	slices.Sort(names)
+	return d.set(conf.Setting{Key: "tlsNames", Value: strings.Join(slices.Compact(names), ",")})
 }
 
 // newCA creates a CA for the names in config, and for the private subnets of this machine.

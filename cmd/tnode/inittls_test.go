@@ -46,6 +46,22 @@ func TestInitTLS(t *testing.T) {
 	}
 }
 
+func TestInitAddsTLSNames(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "tnode.cfg")
+	for _, step := range []struct{ args, want string }{
+		{"--tls --tls-names db.plant.test --set fqdn=a.plant.test a.plant.test", "db.plant.test"},
+		{"--tls-names hub.plant.test", "db.plant.test,hub.plant.test"},
+		{"--tls-names db.plant.test", "db.plant.test,hub.plant.test"},
+		{"--set tlsNames=hub.plant.test", "hub.plant.test"},
+	} {
+		code := run(t.Context(), append([]string{"tnode", "init", "-c", path}, strings.Fields(step.args)...))
+		text, err := os.ReadFile(path)
+		if code != 0 || err != nil || !strings.Contains(string(text), " "+step.want+"\n") {
+			t.Errorf("%s: got exit code %d and %v, want tlsNames %s", step.args, code, err, step.want)
+		}
+	}
+}
+
 // A restart reads the certificate again, whereas a retry would fail forever.
 func TestLeaseRunEndsOnTLSError(t *testing.T) {
 	if !endsLeaseRun(fmt.Errorf("request: %w", client.ErrTLS)) {

@@ -44,7 +44,6 @@ func flagSettings(c *cli.Context) (settings []conf.Setting) {
 	for _, f := range []struct{ flag, key string }{
 		{"arbitrator", "arbitrator"},
 		{"service-address", "serviceAddress"},
-		{"tls-names", "tlsNames"},
 		{"enrol-key", "enrolKey"},
 		{"join-key", "joinKey"},
 		{"labels", "labels"},
