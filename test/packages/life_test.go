@@ -33,6 +33,7 @@ func TestLife(t *testing.T) {
 		{"the master loses power", master, b.restart},
 		{"the arbitrator loses power", "w", b.restart},
 		{"the master is stopped and started", master, func(name string) { b.sh(name, "systemctl restart tnoded") }},
+		{"a host loses its disk, and joins again", rig.B, b.rejoin},
 	} {
 		if step.name == master {
 			step.name = b.master(clients)
@@ -102,6 +103,13 @@ func (b *machines) signal(signal string) func(name string) {
 func (b *machines) restart(name string) {
 	b.crash(name)
 	b.start(name)
+}
+
+// rejoin empties the data directory of a host other than a. The service is running again, and owns
+// the directory, when the operator arrives.
+func (b *machines) rejoin(name string) {
+	b.sh(name, "systemctl stop tnoded; rm -r /var/lib/tnode/*; systemctl start tnoded")
+	b.sh(name, strings.TrimSpace(b.sh(rig.A, "tnode invite 2>/dev/null"))+" --replace")
 }
 
 func must(t *testing.T, c *client.Client, statement string) *client.Rows {
