@@ -3,7 +3,8 @@
 set -e
 systemd-sysusers /usr/lib/sysusers.d/tnode.conf
 if [ "$1:$2" = configure: ] && [ ! -e /etc/tnode/tnode.cfg ]; then
-	cp -p /usr/share/tnode/tnode.cfg /etc/tnode
+	umask 022
+	cat /usr/share/tnode/tnode.cfg >/etc/tnode/tnode.cfg
 fi
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
