@@ -47,12 +47,7 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 			return command.Reject(errcode.MnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
 		}
 	case command.RestoreDnode:
-		if d, running := m.dnodeRunning(x.Dnode); running {
-			return command.Reject(errcode.Conflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
-		}
-		if err := command.CheckRestorable(m.mnode.View(), x.Dnode); err != nil {
-			return meta.Result{Err: err}, nil
-		}
+		return m.restoreDnode(ctx, request, x)
 	case command.MoveGroup:
 		// A retried request skips the check, so that it gets its original result.
 		if f := m.Facts(); !m.mnode.View().HasResult(request) {
@@ -76,6 +71,35 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 		return command.Reject(errcode.Invalid, "Invalid parameters: %T is an internal command", c), nil
 	}
 	return m.propose(ctx, request, command.EncryptPipePassword(m.mnode.View().Cluster, c))
+}
+
+// restoreElectionWait is how long restoreDnode waits for the elections that follow the loss of a host.
+const restoreElectionWait = 5 * time.Second
+
+// restoreDnode proposes c once other hosts are known to have all rows of the dnode.
+func (m *Master) restoreDnode(ctx context.Context, request meta.Request, c command.RestoreDnode) (meta.Result, error) {
+	wait, cancel := context.WithTimeout(ctx, restoreElectionWait)
+	defer cancel()
+	var database string
+	for range m.changes(wait) {
+		if err := m.checkLeader(); err != nil {
+			return meta.Result{}, err
+		}
+		if d, running := m.dnodeRunning(c.Dnode); running {
+			return command.Reject(errcode.Conflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
+		}
+		v := m.mnode.View()
+		if err := command.CheckRestorable(v, c.Dnode); err != nil {
+			return meta.Result{Err: err}, nil
+		}
+		g, needed := plan.VgroupNeeding(time.Now(), v, new(m.Facts()), c.Dnode)
+		if !needed {
+			return m.propose(ctx, request, c)
+		}
+		database = g.Database
+	}
+	return command.Reject(errcode.Conflict, "dnode %d may have the only copy of acknowledged rows, because database %s has no master without it: "+
+		"keep its data directory, follow the action for NO_MASTER in tnode status, and then retry", c.Dnode, database), nil
 }
 
 // Newest performs a linearizable read: the returned View includes every change that was visible on

@@ -277,6 +277,22 @@ type DefinitionStep struct {
 	Group  id.Group
 }
 
+// VgroupNeeding returns a vgroup whose newest rows may be only on dnode n: it has a replica there, and no
+// leader on another host. Only a leader is known to have all acknowledged rows.
+func VgroupNeeding(now time.Time, v *meta.View, f *Facts, n id.Host) (meta.Group, bool) {
+	d, _ := v.Dnode(n)
+	for _, g := range v.Groups {
+		live := g.ID != id.Mnode && g.State == meta.Formed && !v.InTrash(g.ID)
+		if _, member := g.MemberByUUID(d.UUID); !live || !member {
+			continue
+		}
+		if _, host, led := f.leader(now, v, g); !led || host.ID == n {
+			return g, true
+		}
+	}
+	return meta.Group{}, false
+}
+
 // InService reports whether every vgroup of a database has a leader and all its data members report
 // a formed replica, except those on hosts that are down.
 func InService(now time.Time, v *meta.View, f *Facts, database string) bool {

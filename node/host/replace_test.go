@@ -107,6 +107,26 @@ func TestRestoreRefusesToLoseOnlyReplica(t *testing.T) {
 	})
 }
 
+// The metadata can have a leader while the dead host has the only copy of a vgroup's newest rows.
+func TestRestoreRefusesToLoseNewestRows(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, a, b := startPair(t)
+		g := createDemo(t, a, 1).Groups[0]
+		write(t, a, g, "one")
+		tc.waitFor("b has the metadata", func() bool { return settled(b) && countVoters(b, g) == 3 })
+		b.kill()
+		write(t, a, g, "two")
+		a.kill()
+		b.start()
+		tc.waitFor("b leads the metadata", func() bool { return b.Exec(t.Context(), command.SetClusterName{Name: "b"}) == nil })
+		if err := b.RestoreDnode(t.Context(), 1, ""); err == nil || !strings.Contains(err.Error(), "only copy of acknowledged rows") {
+			t.Fatalf("got %v, want an error that names the rows at risk", err)
+		}
+		a.start()
+		tc.waitFor("b has all rows", func() bool { return strings.Join(rows(b, g), " ") == "one two" })
+	})
+}
+
 // A restore resumes after a crash of the restored host, the survivor or the arbitrator at any time.
 func TestRestoreResumesAfterCrashes(t *testing.T) {
 	for n := range 10 {
