@@ -94,6 +94,14 @@ func (s Setup) backup() client.SetupStep {
 }
 
 func (s Setup) collector() client.SetupStep {
+	// Such a database is left over if the collector was added before the second host.
+	hasOneCopy := func(db meta.Database) bool { return db.MaxSilence > 0 && db.Options.Replica == 1 }
+	if slices.ContainsFunc(s.View.Databases, hasOneCopy) {
+		return client.SetupStep{
+			Name: "collector", Text: "a collector's database is stored on only one host",
+			Command: "tnode sql -s 'ALTER DATABASE NAME REPLICA 2'",
+		}
+	}
 	if slices.ContainsFunc(s.View.Databases, func(db meta.Database) bool { return db.MaxSilence > 0 }) {
 		return client.SetupStep{Name: "collector", Text: "a database has a limit on silence"}
 	}

@@ -25,6 +25,7 @@ func TestChecklist(t *testing.T) {
 		{"complete", func(*Setup) {}, ""},
 		{"new", func(s *Setup) { *s = Setup{View: &meta.View{}} }, "hosts encryption alerts backup collector drill"},
 		{"host only announced", func(s *Setup) { s.View.Dnodes[1].UUID = id.UUID{} }, "hosts"},
+		{"one copy", func(s *Setup) { s.View.Databases[0].Options.Replica = 1 }, "collector"},
 		{"only a heartbeat", func(s *Setup) { s.Targets[0].Heartbeat = true }, "alerts"},
 		{"untested alerts", func(s *Setup) { delete(s.View.Settings, conf.AlertsTested) }, "alerts"},
 		{"failing alerts", raise(alarm.AlertFails), "alerts"},
