@@ -26,6 +26,12 @@ func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, d
 	if err := prepareTarget(j, dir); err != nil {
 		return &schedule.Failure{Text: err.Error(), Public: true}
 	}
+	if j.KeepOmitted {
+		all, _ := series(dir) // SaveNext reports the error
+		if len(expired(all, j.Keep)) > 0 {
+			return fmt.Errorf("%s has %d backups, of which only %d would remain: choose the number with --keep", dir, len(all), j.Keep)
+		}
+	}
 	previous, complete := newestSince(dir, j.Due)
 	if complete {
 		return nil

@@ -53,7 +53,11 @@ func scheduleCommand() *cli.Command {
 
 // startSchedule takes the first backup exactly as the host will, and stores the schedule only if that works.
 func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error {
-	s := schedule.Schedule{Dir: filepath.Clean(c.Args().First()), At: c.String("at"), Keep: c.Int("keep"), LocalDisk: c.Bool("local-disk")}
+	stored, err := cluster.Setting(c.Context, conf.BackupSchedule)
+	if err != nil {
+		return err
+	}
+	s := requestedSchedule(c, stored)
 	if err := s.Check(); err != nil {
 		return usage(c, err, false)
 	}
@@ -61,7 +65,8 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	if _, err := owner.Become(dataDir); err != nil {
 		return err
 	}
-	if err := (schedule.Job{Schedule: s, DataDir: dataDir}).Run(c.Context, socket, c.App.Writer); err != nil {
+	job := schedule.Job{Schedule: s, DataDir: dataDir, KeepOmitted: !c.IsSet("keep")}
+	if err := job.Run(c.Context, socket, c.App.Writer); err != nil {
 		return fmt.Errorf("the schedule was not changed: %w", err)
 	}
 	value, err := json.Marshal(s)
@@ -82,6 +87,25 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	}
 	fmt.Fprintf(c.App.Writer, "%s\nThe other hosts start now. If a backup fails or is missed, tnode status shows BACKUP_OVERDUE.\n", describeSchedule(s))
 	return nil
+}
+
+// requestedSchedule returns the schedule of the command line. An omitted flag keeps its stored value.
+func requestedSchedule(c *cli.Context, stored string) schedule.Schedule {
+	s := schedule.Schedule{Dir: filepath.Clean(c.Args().First()), At: c.String("at"), Keep: c.Int("keep"), LocalDisk: c.Bool("local-disk")}
+	old, err := schedule.Parse(stored)
+	if err != nil { // there is none
+		return s
+	}
+	if !c.IsSet("at") {
+		s.At = old.At
+	}
+	if !c.IsSet("keep") {
+		s.Keep = old.Keep
+	}
+	if !c.IsSet("local-disk") && s.Dir == old.Dir {
+		s.LocalDisk = old.LocalDisk
+	}
+	return s
 }
 
 func describeSchedule(s schedule.Schedule) string {

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -31,7 +32,9 @@ func TestBackupSchedule(t *testing.T) {
 	if _, err := os.Stat(dir); err == nil {
 		t.Error("the refused directory was created")
 	}
-	backup(0, "no database yet", "schedule", dir, "--local-disk", "-c", a.Conf)
+	backup(0, "no database yet", "schedule", dir, "--local-disk", "--keep", "90", "--at", "04:00", "-c", a.Conf)
+	backup(0, "at 04:00, and keeps its newest 90", "schedule", dir, "-c", a.Conf)
+	backup(1, "is not mounted", "schedule", dir+"2", "-c", a.Conf)
 	if age, err := dialAsMachineRoot(t, a).Setting(t.Context(), "backupMaxAge"); age != "26h" {
 		t.Errorf("backupMaxAge is %q, %v", age, err)
 	}
@@ -57,4 +60,14 @@ func TestBackupSchedule(t *testing.T) {
 	}
 	backup(0, "--keep 1 --local-disk", "schedule", "--off", "-c", b.Conf)
 	backup(0, "No backups are scheduled", "schedule", "-c", b.Conf)
+
+	// The default of --keep must not prune the series of an earlier schedule.
+	kept, _ := filepath.Glob(filepath.Join(dir, "*-dnode-2/0*"))
+	for n := range 14 {
+		name := fmt.Sprintf("%06d-2026-01-01T000000Z", 100+n)
+		if err := os.CopyFS(filepath.Join(filepath.Dir(kept[0]), name), os.DirFS(kept[0])); err != nil {
+			t.Fatal(err)
+		}
+	}
+	backup(1, "only 14 would remain", "schedule", dir, "--local-disk", "-c", b.Conf)
 }

@@ -33,6 +33,8 @@ type Job struct {
 	// Due is the scheduled time. If a complete backup has been taken since, the job only checks the
 	// target. Zero takes a backup in any case.
 	Due time.Time
+	// KeepOmitted is set for a command without --keep. The job then fails rather than shorten a series.
+	KeepOmitted bool
 }
 
 // A Failure is the error of a job.
