@@ -110,6 +110,8 @@ func createDir(dir string) error {
 	return nil
 }
 
+var errLocked = errors.New("another tnode backup is writing")
+
 // lockDir calls createDir, and locks dir against other backups until lock is closed.
 func lockDir(dir string) (lock io.Closer, err error) {
 	if err := createDir(dir); err != nil {
@@ -121,7 +123,7 @@ func lockDir(dir string) (lock io.Closer, err error) {
 	}
 	// Any other error means that the file system cannot lock directories. Continue without a lock.
 	if err := syscall.Flock(int(d.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, closeFile(d, fmt.Errorf("another tnode backup is writing to %s: wait for it to finish", dir))
+		return nil, closeFile(d, fmt.Errorf("%w to %s: wait for it to finish", errLocked, dir))
 	}
 	return d, nil
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 )
 
@@ -21,11 +22,26 @@ import (
 var hostSeriesRE = regexp.MustCompile(`^cluster-(\w+)-dnode-\d+$`)
 
 // RunJob takes a scheduled backup, if it is due. It verifies the backup before it removes older ones.
+// It waits for a running backup of the same host, because a command can coincide with the host's own job.
 func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, dnode id.Host) error {
 	dir := filepath.Join(j.Dir, fmt.Sprintf("cluster-%v-dnode-%d", cluster, dnode))
 	if err := prepareTarget(j, dir); err != nil {
 		return &schedule.Failure{Text: err.Error(), Public: true}
 	}
+	err := t.saveIfDue(ctx, j, dir)
+	if errors.Is(err, errLocked) {
+		t.printf("Waiting for another backup to %s.", dir)
+	}
+	for errors.Is(err, errLocked) && loop.Pause(ctx, lockRetryInterval) == nil {
+		err = t.saveIfDue(ctx, j, dir)
+	}
+	return err
+}
+
+const lockRetryInterval = 500 * time.Millisecond
+
+// saveIfDue is one attempt of RunJob, for the series in dir.
+func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir string) error {
 	if j.KeepOmitted {
 		all, _ := series(dir) // SaveNext reports the error
 		if len(expired(all, j.Keep)) > 0 {

@@ -2,6 +2,7 @@ package backups
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -45,5 +46,27 @@ func TestDamagedNewBackupDoesNotCountAsIncomplete(t *testing.T) {
 	h.flipBit(fileOfDay(dir, 1))
 	if err := h.tool().verifyNew(dir); err == nil || errors.Is(err, errIncomplete) {
 		t.Errorf("got %v, want an error that keeps the backup out of its series", err)
+	}
+}
+
+func TestJobWaitsForAnotherBackup(t *testing.T) {
+	j := schedule.Job{Schedule: schedule.Schedule{Dir: t.TempDir(), Keep: 1, LocalDisk: true}}
+	lock, err := lockDir(filepath.Join(j.Dir, "cluster-7-dnode-1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	progress, out, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer progress.Close()
+	defer out.Close()
+	go func() {
+		progress.Read(make([]byte, 1)) // the job reports that it waits
+		lock.Close()
+	}()
+	tool := New(newFakeHost(t).tool(t).client, out)
+	if err := tool.RunJob(t.Context(), j, 7, 1); err != nil {
+		t.Error(err)
 	}
 }

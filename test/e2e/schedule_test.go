@@ -51,7 +51,7 @@ func TestBackupSchedule(t *testing.T) {
 
 	awaitInSync(t, c)
 	a.StopWith(syscall.SIGKILL)
-	await(t, "the survivor takes a backup", func() bool { // its own job may still hold the lock
+	await(t, "the survivor takes a backup", func() bool {
 		code, out := runTnode(t, "backup", "schedule", dir, "--local-disk", "--keep", "1", "-c", b.Conf)
 		return code == 0 && strings.Contains(out, "was verified")
 	})
