@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/mailserver"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -71,7 +72,9 @@ func TestMailAlerts(t *testing.T) {
 	arb.StopWith(syscall.SIGKILL)
 	before := beats.Load()
 	b.Start()
-	await(t, "the lone host sends an alert", func() bool { return mail.Count("raised: CUT_OFF")+mail.Count("raised: NO_MASTER") > 0 })
+	programs.AwaitAfter(t, 20*time.Second, "the lone host sends an alert", func() (bool, string) {
+		return mail.Count("raised: CUT_OFF")+mail.Count("raised: NO_MASTER") > 0, ""
+	})
 	if beats.Load() != before {
 		t.Error("a host without a master has called the heartbeat URL")
 	}

@@ -83,7 +83,7 @@ func TestCSVRejectsAndLimits(t *testing.T) {
 	os.WriteFile(password, []byte("taosdata1"), 0o600)
 	os.WriteFile(in, []byte("\ufeff"+strings.Join([]string{
 		"TS;tbname;v;site", "2026-07-01 08:00;p;9;Köln",
-		"1900-01-01;p;1;x", "2026-07-01;plain;1;x", "2026-07-01;s;1;x", "2026-07-01;a.b;1;x", "2026-07-01;q;1;too long", ";p;1;x", `2026-07-01;p;1;"x`, "2026-07-01;p",
+		"1900-01-01;p;1;x", "2026-07-01;plain;1;x", "2026-07-01;s;1;x", "2026-07-01;a`b;1;x", "2026-07-01;q;1;too long", ";p;1;x", `2026-07-01;p;1;"x`, "2026-07-01;p",
 		";;;", "2026-07-01 08:00;p;1,5;Köln", "2026-07-02;p;;Köln", "2026-07-02;Z;;", "2026-07-02;ä;;", "2026-07-03;ä;;",
 	}, "\r\n")), 0o600)
 	importAs := func(user string) []string {
