@@ -147,21 +147,29 @@ func localConfigFlag() cli.Flag {
 	return &cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile}
 }
 
-// dialLocal returns a client that is root on the Unix socket of this machine's host, and that host's
-// configuration file. The command must have localConfigFlag.
-func dialLocal(c *cli.Context) (*client.Client, conf.Config, error) {
+// runningHost returns the configuration file of this machine's host, if the caller can open its Unix
+// socket. The command must have localConfigFlag.
+func runningHost(c *cli.Context) (conf.Config, error) {
 	host, _, err := readConfig(c.String("config"))
 	if err != nil {
-		return nil, host, &exitError{exitUsage, err}
+		return host, &exitError{exitUsage, err}
 	}
 	conn, err := api.DialSocket(c.Context, host.DataDir)
 	if errors.Is(err, os.ErrPermission) {
-		return nil, host, fmt.Errorf("%w: only root and the user that runs tnode can run this command; try sudo", err)
+		return host, fmt.Errorf("%w: only root and the user that runs tnode can run this command; try sudo", err)
 	}
 	if err != nil {
-		return nil, host, &exitError{exitUnreachable, fmt.Errorf("cannot connect to tnode on this machine: start it first (%w)", err)}
+		return host, &exitError{exitUnreachable, fmt.Errorf("cannot connect to tnode on this machine: start it first (%w)", err)}
 	}
-	conn.Close()
+	return host, conn.Close()
+}
+
+// dialLocal returns a socketClient and the result of runningHost.
+func dialLocal(c *cli.Context) (*client.Client, conf.Config, error) {
+	host, err := runningHost(c)
+	if err != nil {
+		return nil, host, err
+	}
 	cluster, err := socketClient(host)
 	return cluster, host, err
 }
@@ -169,7 +177,7 @@ func dialLocal(c *cli.Context) (*client.Client, conf.Config, error) {
 // socketClient returns a client that is root on the Unix socket of host. It does not connect yet.
 func socketClient(host conf.Config) (*client.Client, error) {
 	config := client.DefaultConfig()
-	config.EndPoints = []string{net.JoinHostPort("127.0.0.1", fmt.Sprint(host.HTTPPort))}
+	config.EndPoints = []string{host.EndPoint()}
 	config.User = "" // access to the socket is sufficient
 	config.Unreachable, config.Timeout = retryTimeout, retryTimeout
 	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, host.DataDir) }

@@ -41,7 +41,7 @@ func doctorCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			local, err := localClient(config)
+			local, err := socketClient(config)
 			if err != nil {
 				return err
 			}
@@ -109,12 +109,4 @@ func servingPID(ctx context.Context, dataDir string) (pid int, err error) {
 		return 0, fmt.Errorf("get the PID of the running tnode: %w", err)
 	}
 	return int(peer.Pid), nil
-}
-
-// localClient returns a client for the local host's Unix socket, which needs no password.
-func localClient(hostConfig conf.Config) (*client.Client, error) {
-	config := client.DefaultConfig()
-	config.User, config.EndPoints = "", []string{hostConfig.EndPoint()}
-	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, hostConfig.DataDir) }
-	return client.New(config)
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -21,8 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
-// This file implements tnode password, which resets a password through the local Unix socket, and
-// the password prompt that all commands use.
+// This file implements tnode password, which resets a password through the local Unix socket.
 
 // passwordCommand returns the command that resets a lost password.
 func passwordCommand() *cli.Command {
@@ -37,11 +35,8 @@ func passwordCommand() *cli.Command {
 			if c.Args().Present() { // do not echo the argument: it may be the password
 				return usage(c, errors.New("do not pass the password as an argument, where other users could see it; enter it at the prompt"), false)
 			}
-			config, _, err := readConfig(c.String("config"))
+			config, err := runningHost(c)
 			if err != nil {
-				return &exitError{exitUsage, err}
-			}
-			if err := checkLocalSocket(c.Context, config.DataDir); err != nil {
 				return err
 			}
 			name := c.String("user")
@@ -84,19 +79,6 @@ func newPassword(ctx context.Context, name string) (string, error) {
 // passwordTimeout is the timeout of a password change. If there is no master, the host returns an
 // error with the cause after maxRetryWaitTime.
 const passwordTimeout = time.Minute
-
-// checkLocalSocket checks that the local host accepts connections on the Unix socket in its data
-// directory. A caller that can open this socket needs no password.
-func checkLocalSocket(ctx context.Context, dataDir string) error {
-	conn, err := api.DialSocket(ctx, dataDir)
-	switch {
-	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%w: only root and the user that runs tnode can set a password without the old one; try sudo", err)
-	case err != nil:
-		return &exitError{exitUnreachable, fmt.Errorf("cannot connect to tnode on this machine: start it; the cluster must be running to set a password (%w)", err)}
-	}
-	return conn.Close()
-}
 
 // setPassword changes a user's password. It sends one request, because the host itself retries.
 func setPassword(ctx context.Context, dataDir, name, password string) error {

@@ -161,7 +161,7 @@ func executeBackupJob(ctx context.Context, j schedule.Job) error {
 	if err != nil {
 		return err
 	}
-	cluster, err := socketClient(conf.Config{DataDir: j.DataDir, HTTPPort: conf.DefaultHTTPPort})
+	cluster, err := socketClient(conf.Config{DataDir: j.DataDir, FQDN: "localhost", ServerPort: conf.DefaultPort})
 	if err != nil {
 		return err
 	}

@@ -202,7 +202,7 @@ func awaitServing(ctx context.Context, config conf.Config) error {
 }
 
 func localStatus(ctx context.Context, config conf.Config) (*client.Status, error) {
-	local, err := localClient(config)
+	local, err := socketClient(config)
 	if err != nil {
 		return nil, err
 	}
