@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
 
-// The examples are the templates, filled with variables or placeholders.
+// The examples are the templates, filled with variables or sample values.
 func TestExamples(t *testing.T) {
 	telegraf := config{
 		Options: Options{Account: "${TNODE_USER}", Database: "telegraf", MQTT: Subscription{
