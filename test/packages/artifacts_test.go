@@ -189,6 +189,8 @@ func checkProgram(t *testing.T, root, program string) {
 // checkNotice checks one component's section of the notices.
 func checkNotice(t *testing.T, c component, section string) {
 	files, err := filepath.Glob(c.dir + "/[LCN][IO][CPT][EYI]*") // LICENSE, COPYING and NOTICE, with any suffix
+	// A directory of this name has only the generic texts (https://reuse.software).
+	files = slices.DeleteFunc(files, func(file string) bool { return filepath.Base(file) == "LICENSES" })
 	if err != nil || len(files) == 0 {
 		t.Errorf("%s has no licence file: %v", c.name, err)
 	}
