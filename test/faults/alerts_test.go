@@ -163,7 +163,8 @@ func (p *prometheus) awaitPanelData(pipes bool) {
 			}
 			p.await("the panel "+panel.Title+" has data", func() bool {
 				p.write(rig.A)
-				return len(p.names(query)) > 0
+				// A panel shows a range, and a short resync may already have ended.
+				return len(p.names("last_over_time(("+query+")[1m:500ms])")) > 0
 			})
 		}
 	}
