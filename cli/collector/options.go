@@ -32,7 +32,7 @@ type Subscription struct {
 	Topic       string // a filter, which may have wildcards
 	Measurement string
 	Tags        []string // the keys that are stored as tags, in addition to the topic
-	TimeKey     string   // the key of the timestamp; empty for the time of receipt
+	TimeKey     string   // the key of the timestamp; empty for the time of delivery
 	TimeFormat  string   // Telegraf's json_time_format
 }
 

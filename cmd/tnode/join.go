@@ -129,8 +129,8 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 	if err := inheritSettings(c, d, offer); err != nil {
 		return err
 	}
-	guest := invite.Guest{EndPoint: d.config.EndPoint(), Replace: c.Bool("replace"), Member: self.Cluster != 0}
-	if !guest.Member {
+	joiner := invite.Joiner{EndPoint: d.config.EndPoint(), Replace: c.Bool("replace"), Member: self.Cluster != 0}
+	if !joiner.Member {
 		if err := d.stopUnlessMember(c); err != nil {
 			return err
 		}
@@ -142,7 +142,7 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 			return err
 		}
 	}
-	if offer, err = token.Accept(c.Context, address, self.Key, guest); err != nil {
+	if offer, err = token.Accept(c.Context, address, self.Key, joiner); err != nil {
 		return err
 	}
 	if err := inheritSettings(c, d, offer); err != nil {
@@ -159,7 +159,7 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 	}
 	hosts := slices.DeleteFunc(slices.Sorted(maps.Keys(offer.Hosts)), func(host string) bool { return host == offer.Inviter })
 	if !conf.IsSet(d.text, "fqdn") {
-		name, err := guestName(c.Context, hosts, offer.Inviter)
+		name, err := joinerName(c.Context, hosts, offer.Inviter)
 		if err != nil {
 			return err
 		}
@@ -189,9 +189,9 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 	return d.set(append(settings, flagSettings(c)...)...)
 }
 
-// guestName returns the name of this machine: the one that the cluster expects, or else its host
+// joinerName returns the name of this machine: the one that the cluster expects, or else its host
 // name, preferably in the inviter's domain.
-func guestName(ctx context.Context, expected []string, inviter string) (string, error) {
+func joinerName(ctx context.Context, expected []string, inviter string) (string, error) {
 	if name, err := localHostName(ctx, expected); err == nil {
 		return name, nil
 	}

@@ -27,11 +27,11 @@ const admitTimeout = 8 * time.Second
 
 type request struct {
 	Secret []byte
-	Guest  *Guest `json:",omitempty"` // nil for a preview
+	Joiner *Joiner `json:",omitempty"` // nil for a preview
 }
 
-// A Guest describes the host that accepts an invitation.
-type Guest struct {
+// A Joiner describes the host that accepts an invitation.
+type Joiner struct {
 	EndPoint string
 	Replace  bool // it takes the place of the dead dnode at EndPoint
 	Member   bool // its directory has joined a cluster before
@@ -52,11 +52,11 @@ func (t Token) Preview(ctx context.Context, addr string, key peer.Key) (Offer, e
 }
 
 // Accept uses up the token, so that the cluster admits the directory with this key. It is idempotent.
-func (t Token) Accept(ctx context.Context, addr string, key peer.Key, g Guest) (Offer, error) {
+func (t Token) Accept(ctx context.Context, addr string, key peer.Key, g Joiner) (Offer, error) {
 	return t.call(ctx, addr, key, &g)
 }
 
-func (t Token) call(ctx context.Context, addr string, key peer.Key, g *Guest) (o Offer, err error) {
+func (t Token) call(ctx context.Context, addr string, key peer.Key, g *Joiner) (o Offer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*admitTimeout)
 	defer cancel()
 	body, err := json.Marshal(request{t.secret, g})
@@ -102,14 +102,14 @@ func (s Server) Serve(ctx context.Context, from peer.Remote, body []byte) ([]byt
 		return nil, err
 	}
 	offer := preview(view, config)
-	if q.Guest == nil {
+	if q.Joiner == nil {
 		return json.Marshal(offer)
 	}
-	admit, err := admission(view, from.UUID, *q.Guest)
+	admit, err := admission(view, from.UUID, *q.Joiner)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.addKeys(&offer, config, *q.Guest); err != nil {
+	if err := s.addKeys(&offer, config, *q.Joiner); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
@@ -120,9 +120,9 @@ func (s Server) Serve(ctx context.Context, from peer.Remote, body []byte) ([]byt
 		err = s.Cluster.Exec(ctx, admit)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("admit %s: %w", q.Guest.EndPoint, err)
+		return nil, fmt.Errorf("admit %s: %w", q.Joiner.EndPoint, err)
 	}
-	s.Log.Info("join token used", "end_point", q.Guest.EndPoint, "directory", from.UUID, "source", from.Source, "replace", q.Guest.Replace)
+	s.Log.Info("join token used", "end_point", q.Joiner.EndPoint, "directory", from.UUID, "source", from.Source, "replace", q.Joiner.Replace)
 	return json.Marshal(offer)
 }
 
@@ -137,8 +137,8 @@ func preview(view *meta.View, config conf.Config) Offer {
 	return o
 }
 
-// addKeys completes a preview. It fails if the CA cannot certify the guest.
-func (s Server) addKeys(o *Offer, config conf.Config, g Guest) (err error) {
+// addKeys completes a preview. It fails if the CA cannot certify the joiner.
+func (s Server) addKeys(o *Offer, config conf.Config, g Joiner) (err error) {
 	o.Settings = append(o.Settings, conf.Setting{Key: "gossipKey", Value: config.GossipKey})
 	o.Files = map[string][]byte{}
 	if config.JoinKey != "" {
@@ -164,7 +164,7 @@ func (s Server) addKeys(o *Offer, config conf.Config, g Guest) (err error) {
 }
 
 // admission returns the command that lets directory join as g, or nil if none is needed.
-func admission(view *meta.View, directory id.UUID, g Guest) (command.Command, error) {
+func admission(view *meta.View, directory id.UUID, g Joiner) (command.Command, error) {
 	d, exists := view.DnodeAt(g.EndPoint)
 	occupied := exists && !d.UUID.IsZero()
 	switch {

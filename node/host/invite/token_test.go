@@ -89,7 +89,7 @@ func FuzzServe(plain *testing.F) {
 		Log:     slog.New(slog.DiscardHandler),
 	}
 	f.Add([]byte(`{"Secret":"YWJj"}`))
-	f.Add([]byte(`{"Secret":"YWJj","Guest":{"EndPoint":"b:6030"}}`))
+	f.Add([]byte(`{"Secret":"YWJj","Joiner":{"EndPoint":"b:6030"}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		response, err := s.Serve(t.Context(), peer.Remote{UUID: id.UUID{1}}, body)
 		if err != nil {
@@ -99,8 +99,8 @@ func FuzzServe(plain *testing.F) {
 		if err := json.Unmarshal(body, &q); err != nil || !bytes.Equal(q.Secret, secret) {
 			t.Fatalf("accepted without the secret: %v", err)
 		}
-		if hasKey := strings.Contains(string(response), config.GossipKey); hasKey != (q.Guest != nil) {
-			t.Errorf("guest %v got %s", q.Guest, response)
+		if hasKey := strings.Contains(string(response), config.GossipKey); hasKey != (q.Joiner != nil) {
+			t.Errorf("joiner %v got %s", q.Joiner, response)
 		}
 	})
 }
