@@ -29,6 +29,8 @@ func TestMirror(t *testing.T) {
 			return " with sink ('sink'='iotdb-thrift-sink', 'sink.ip'='localhost', 'sink.port'='" + strings.Split(s.HTTP, ":")[1] + "')"
 		}
 		shell(a, "create pipe AB with source ('source.forwarding-pipe-requests'='false')"+sink(b))
+		// An initial sync requests a resync of the pipes into its cluster. One of ba would skip the echo that is counted below.
+		b.await(t, "SHOW REPLICATION SOURCES", "both streams of ab", func(l listing) bool { return len(l.where("current="+positive)) == 2 })
 		shell(b, "create pipe BA"+sink(a)) // omits source.forwarding-pipe-requests
 		settle(t, a, b)
 		for _, s := range []*site{a, b} {
