@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -236,11 +237,12 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	// well in compacted blocks.
 	wall := int64(b.v.trustedTime()) &^ (1<<block.HLCShift - 1)
 	header := op.EntryHeader{
-		First:     b.clock.Next(wall, b.raiseFloor(applied.HLCTime)),
-		Origin:    b.v.cfg.Origin(),
-		Count:     len(waiters),
-		DedupFrom: applied.DedupFrom,
-		Skips:     applied.Skips,
+		First:      b.clock.Next(wall, b.raiseFloor(applied.HLCTime)),
+		Origin:     b.v.cfg.Origin(),
+		Count:      len(waiters),
+		DedupFrom:  applied.DedupFrom,
+		Skips:      applied.Skips,
+		TracksDays: b.v.cfg.hasLevel(level.Third),
 	}
 	header.DedupFrom = max(header.DedupFrom, b.v.current.Load().DedupFrom(header.First))
 	b.clock.Next(0, header.First+hlc.Timestamp(len(waiters)-1)) // reserve one timestamp for each statement

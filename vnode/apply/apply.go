@@ -43,6 +43,7 @@ type applier struct {
 	lastDedupID    op.StatementID  // the last statement in dedupRecord
 	catalogChanged bool            // a table was created, changed or removed in this call
 	slice          *op.Slice       // set by a KindDigest, which ends the call
+	changed        changedDays     // by the current entry
 
 	// The current statement:
 	pos     catalog.ObjectID // its log position (entry index and offset); also the ID of a table that it creates
@@ -186,6 +187,7 @@ func (a *applier) finishEntry(index id.Index, prevHLCTime hlc.Timestamp, hasPipe
 	a.applied.HLCTime = max(a.applied.HLCTime, a.header.First+hlc.Timestamp(a.header.Count-1))
 	a.applied.AdvanceRetentionTime(prevHLCTime)
 	a.lowerRetentionTime()
+	a.saveChangedDays(index)
 	a.state.pipes.advancePins(index, hasPipeData)
 	a.applied.DedupFrom = max(a.applied.DedupFrom, a.header.DedupFrom)
 	if len(a.dedupRecord) > 0 {

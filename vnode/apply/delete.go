@@ -53,6 +53,9 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	a.trackNewestWrite(t, more.Newest())
 	a.state.changes.recordTombstone(t.ID)
 	a.markDeleted(t, more)
+	for _, e := range more {
+		a.changeDays(e.From, e.To-1)
+	}
 	s.MarkGarbage()
 }
 

@@ -70,6 +70,7 @@ func (a *applier) reopenExpiredRange() {
 	expiry := &a.applied.Expiry
 	upTo := block.Version{HLCTime: max(a.applied.HLCTime, a.version.HLCTime), Origin: math.MaxUint64}
 	expiry.Tombstones = expiry.Tombstones.With(catalog.RangeTombstone{Range: block.Range{From: math.MinInt64, To: expiry.StoredFrom}, UpTo: upTo, Index: a.index()})
+	a.changeDays(math.MinInt64, expiry.StoredFrom)
 	expiry.OldestRow, expiry.StoredFrom = max(expiry.OldestRow, expiry.StoredFrom), math.MinInt64
 	a.forceResync() // pipes refill the range
 }
@@ -88,8 +89,10 @@ func (a *applier) updateExpiry(keep, keepOnDisk time.Duration, now hlc.Timestamp
 	}
 	if visibleFrom, was := bound(keep), a.state.cfg.VisibleFrom(a.applied); visibleFrom < was {
 		a.markRevealed(block.Range{From: visibleFrom, To: was})
+		a.changeDays(visibleFrom, was-1)
 	}
 	expiry.Keep, expiry.VisibleFrom = keep, bound(keep)
 	expiry.KeepOnDisk, expiry.StoredFrom = keepOnDisk, bound(keepOnDisk)
 	a.applied.RetentionTime = max(a.applied.RetentionTime, now)
+	a.forgetExpiredDays(floor)
 }

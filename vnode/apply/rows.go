@@ -135,6 +135,7 @@ func (a *applier) putRows(t *catalog.Table, v block.Version, oldest hlc.Timestam
 	a.trackBackdated(oldest)
 	a.markRows(t, h.First, h.Last)
 	times := a.state.sizer.Timestamps(h, t.Schema())
+	a.changeBlock(h, times)
 	return a.state.store.Add(&b, times, a.packTail)
 }
 
@@ -216,6 +217,7 @@ func (a *applier) insertSingle(s *singleRows) (Outcome, error) {
 		a.trackNewestWrite(t, a.version)
 		a.trackOldestRow(s.rows[i].Time)
 		a.markRows(t, s.rows[i].Time, s.rows[i].Time)
+		a.changeDays(s.rows[i].Time, s.rows[i].Time)
 	}
 	if changes := a.state.changes; changes != nil {
 		for i, r := range s.rows {

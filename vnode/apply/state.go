@@ -93,7 +93,8 @@ func (s *State) load(records store.Records, snapshotIndex id.Index) error {
 		return err
 	}
 	s.owners, err = catalog.ReadSeriesOwners(records)
-	return errors.Join(err, s.loadPipeState(records), s.loadMarks(records), s.rollups.load(records), checkHolds(records),
+	_, daysErr := catalog.ReadDayVersions(records)
+	return errors.Join(err, daysErr, s.loadPipeState(records), s.loadMarks(records), s.rollups.load(records), checkHolds(records),
 		catalog.WalkObjects(records, []byte{catalog.KeyRangeTombstones}, checkTombstones),
 		catalog.WalkObjects(records, []byte{catalog.KeySharedRangeTombstones}, checkTombstones),
 		catalog.WalkObjects(records, []byte{catalog.KeyDedup}, func(index catalog.ObjectID, record []byte) error {

@@ -70,6 +70,10 @@ func (a *applier) putTable(t *catalog.Table) {
 	t.ShareRecord(a.putObject(t.ID, catalog.AppendTable(nil, t)))
 	if a.state.editor.PutDisturbs(t) {
 		t.Stable.Disturb(a.pos)
+		a.changeObject(t.ID)
+	}
+	if old := a.state.editor.Lookup(t.ID); old != nil {
+		a.changeSchema(t.ID, old.Schema(), t.Schema())
 	}
 	a.state.editor.PutTable(t)
 }
@@ -103,6 +107,7 @@ func (a *applier) putStable(s *catalog.Stable, schema *catalog.Schema) {
 		s.Disturb(a.pos)
 	}
 	a.markAltered(s, &next)
+	a.changeSchema(s.ID, s.Schema(), &next)
 	s.SetSchema(&next)
 	a.putObject(s.ID, catalog.AppendStable(nil, s))
 }
@@ -169,6 +174,7 @@ func (a *applier) alter(cmd op.Alter) Outcome {
 		a.putStable(s, next)
 	} else {
 		a.trackChange(t)
+		a.changeSchema(t.ID, current, next)
 		t.SetSchema(next)
 		a.putObject(t.ID, catalog.AppendTable(nil, t))
 	}

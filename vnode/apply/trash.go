@@ -64,6 +64,7 @@ func (a *applier) putTrashed(t *catalog.Trashed) {
 	} else if t.Table.Stable != nil {
 		t.Table.Stable.Disturb(a.pos)
 	}
+	a.changeObject(t.ID())
 	a.state.editor.AddTrashed(t)
 	a.putObject(t.ID(), t.Record())
 }

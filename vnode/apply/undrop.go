@@ -110,6 +110,7 @@ func (a *applier) restoreTable(t *catalog.Table, incarnation catalog.Incarnation
 	t.Incarnation = t.Incarnation.AfterUndrop(incarnation)
 	a.putTable(t)
 	a.markAllTime(t.Stable)
+	a.changeObject(t.ID)
 	a.forceResync()
 }
 
@@ -127,6 +128,7 @@ func (a *applier) setIncarnation(s *catalog.Stable, incarnation catalog.Incarnat
 	schema.Incarnation = schema.Incarnation.AfterUndrop(incarnation)
 	a.putStable(s, &schema)
 	a.markAllTime(s)
+	a.changeObject(s.ID)
 	a.forceResync()
 }
 

@@ -1,5 +1,11 @@
 package catalog
 
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
 // This file lets a query of many pages distinguish expiry from the changes that could falsify its result.
 //
 // A super table is disturbed when it or a child enters or leaves the trash, or when the name of a tag
@@ -24,6 +30,18 @@ func (s *Schema) KeepsTagsOf(old *Schema) bool {
 		}
 	}
 	return true
+}
+
+// Extends reports whether s has only added or widened columns and tags since old.
+func (s *Schema) Extends(old *Schema) bool {
+	if s == old {
+		return true
+	}
+	if len(s.ids) < len(old.ids) || !slices.Equal(s.ids[:len(old.ids)], old.ids) {
+		return false
+	}
+	same := func(a, b sql.Column) bool { return a.Name == b.Name && a.Type == b.Type }
+	return slices.EqualFunc(s.all[:len(old.all)], old.all, same) && s.KeepsTagsOf(old)
 }
 
 // PutDisturbs reports whether PutTable(t) would disturb a super table. It compares the values of tags,

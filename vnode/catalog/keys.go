@@ -33,6 +33,9 @@ const (
 	KeyHolds     = 'u' // series: its Holds
 	KeyHoldsUsed = 'w' // empty; the vgroup has had a Deletion
 
+	// The records of DayVersions (changes.go); they require level.Third.
+	KeyDayVersion = 'D' // end of a range of days: the entry that last changed them
+
 	// Records of rollups (vnode/apply/rollup.go); they require level.Second.
 	KeyRollup = 'R' // rollup: the time ranges that it has yet to compute
 	KeyFence  = 'F' // id: the fencing tokens for writes into a super table

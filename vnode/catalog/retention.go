@@ -163,6 +163,31 @@ func (r Retention) Window(at Applied) int64 {
 	return max(1, int64(min(r.KeepOnDisk(at)/16, 10*24*time.Hour)/r.Precision.Unit()))
 }
 
+// DayOf returns the number of the UTC day that contains a timestamp, in days since 1970-01-01.
+func (r Retention) DayOf(ts int64) int64 {
+	day := ts / r.dayLength()
+	if ts%r.dayLength() < 0 {
+		day--
+	}
+	return day
+}
+
+// Days returns the timestamps of the days from first to last, as far as an int64 can hold them.
+func (r Retention) Days(first, last int64) block.Range {
+	start := func(day int64) int64 {
+		switch {
+		case day < math.MinInt64/r.dayLength():
+			return math.MinInt64
+		case day > math.MaxInt64/r.dayLength():
+			return math.MaxInt64
+		}
+		return day * r.dayLength()
+	}
+	return block.Range{From: start(first), To: start(last + 1)}
+}
+
+func (r Retention) dayLength() int64 { return int64(24 * time.Hour / r.Precision.Unit()) }
+
 // StoredRange returns the range of timestamps that are visible or may become visible again. Flushes,
 // compactions, repairs and splits must preserve its rows and its range tombstones.
 func (a Applied) StoredRange() block.Range {

@@ -17,7 +17,7 @@ import (
 // A log entry is a batch of statements, to which the leader has assigned HLC timestamps. See
 // docs/internals/format/log-entry.md.
 //
-//	byte     version | hasSkips
+//	byte     version | hasSkips | tracksDays
 //	[uint64  checksum of the entries that the leader has skipped]
 //	uint64   HLC timestamp of the first statement; statement i has this plus i
 //	uint64   origin: the cluster that the statements were first written in
@@ -27,6 +27,7 @@ import (
 const (
 	entryVersion = 3
 	hasSkips     = 0x80 // in the version byte: EntryHeader.Skips follows
+	tracksDays   = 0x40 // in the version byte: EntryHeader.TracksDays
 	hasID        = 0x80 // in the kind byte: a StatementID (boot, sequence) follows
 )
 
@@ -37,6 +38,8 @@ type EntryHeader struct {
 	DedupFrom id.Index      // statement IDs in earlier entries have expired
 	Count     int           // number of statements
 	Skips     uint64        // checksum of the entries that tnode skip-entry has excluded on the leader
+	// TracksDays makes the replicas keep catalog.DayVersions from this entry on. It requires level.Third.
+	TracksDays bool
 }
 
 // The bounds of one entry.
@@ -48,10 +51,14 @@ const (
 
 // AppendEntryHeader appends the header of an entry. h.Count statements must follow.
 func AppendEntryHeader(dst []byte, h EntryHeader) []byte {
+	version := byte(entryVersion)
+	if h.TracksDays {
+		version |= tracksDays
+	}
 	if h.Skips == 0 {
-		dst = append(dst, entryVersion)
+		dst = append(dst, version)
 	} else {
-		dst = binary.BigEndian.AppendUint64(append(dst, entryVersion|hasSkips), h.Skips)
+		dst = binary.BigEndian.AppendUint64(append(dst, version|hasSkips), h.Skips)
 	}
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.First))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Origin))
@@ -61,13 +68,16 @@ func AppendEntryHeader(dst []byte, h EntryHeader) []byte {
 
 // DecodeEntryHeader decodes the header of an entry, and leaves d at the first statement.
 func DecodeEntryHeader(d *unpack.Reader) EntryHeader {
+	version := d.Byte()
+	if d.Err() == nil {
+		d.Fail(unpack.CheckVersion("entry", version&^(hasSkips|tracksDays), entryVersion))
+	}
 	var skips uint64
-	if v := d.Byte(); v == entryVersion|hasSkips {
+	if version&hasSkips != 0 {
 		skips = d.BigUint64()
-	} else if d.Err() == nil {
-		d.Fail(unpack.CheckVersion("entry", v, entryVersion))
 	}
 	h := EntryHeader{Skips: skips, First: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64()), DedupFrom: id.Index(d.Uvarint())}
+	h.TracksDays = version&tracksDays != 0
 	h.Count = d.ListLen(2)
 	if d.Err() == nil && (h.Count == 0 || h.Count > MaxEntryStatements || h.First > math.MaxUint64-MaxEntryStatements) {
 		d.Invalid("entry has no statements, or too many")
