@@ -31,7 +31,8 @@ type Tool struct {
 	// noRetry is set once a vgroup has been skipped. The tool has then already waited for a
 	// failover, and does not wait again for each remaining vgroup.
 	noRetry     bool
-	verifySaved bool // verify a complete backup before it counts
+	verifySaved bool   // verify a complete backup before it counts
+	generation  uint64 // of the backup that is being saved
 }
 
 // New returns a Tool that writes progress to out, with live updates if that is a terminal.
@@ -139,7 +140,7 @@ func closeFile(f io.Closer, err error) error { return cmp.Or(err, f.Close()) }
 // Verify reads a backup and decodes every value. The error lists missing and damaged data.
 func (t *Tool) Verify(from string) error {
 	var parts []backup.PartSummary
-	missing, err := t.readAll(from, func(p backup.PartSummary) {
+	missing, err := t.readAll(from, nil, func(p backup.PartSummary) {
 		parts = append(parts, p)
 		t.printf("%s", partSummary(p))
 	})
@@ -155,9 +156,9 @@ func (t *Tool) Verify(from string) error {
 
 const verifiedMessage = "The backup was verified: no damage was found."
 
-// verifyNew verifies a backup that was saved completely.
-func (t *Tool) verifyNew(dir string) error {
-	missing, err := t.readAll(dir, func(backup.PartSummary) {})
+// verifyNew verifies a backup that was saved completely, except for the files that it shares with a base.
+func (t *Tool) verifyNew(dir string, bases []string) error {
+	missing, err := t.readAll(dir, bases, func(backup.PartSummary) {})
 	if err != nil {
 		return fmt.Errorf("verify the new backup: %w", err)
 	}
@@ -169,13 +170,14 @@ func (t *Tool) verifyNew(dir string) error {
 }
 
 // readAll decodes every value of a backup, and calls done after each vgroup. It returns the missing
-// and damaged data.
-func (t *Tool) readAll(from string, done func(backup.PartSummary)) (missing []string, _ error) {
+// and damaged data. It skips the day files that are also files of the newest of bases.
+func (t *Tool) readAll(from string, bases []string, done func(backup.PartSummary)) (missing []string, _ error) {
 	in, err := t.open(from, Selection{})
 	if err != nil {
 		return nil, err
 	}
 	defer in.close()
+	in.bases = bases
 	err = in.walk(func(f backup.Frame, p backup.PartSummary) (err error) {
 		switch f.Kind {
 		case backup.KindStable:

@@ -47,17 +47,17 @@ func newFakeHost(t *testing.T) *fakeHost {
 			}
 			w.Header().Set("Content-Type", "application/octet-stream")
 			body, _ := io.ReadAll(r.Body)
-			known, _ := backup.DecodeDigestSet(body)
+			known, _ := backup.DecodeKnown(body)
 			var days []backup.Day
 			if list := h.days.Load(); g == 1 && list != nil {
 				days = *list
-				h.known.Store(int32(len(known)))
+				h.known.Store(int32(len(known.Digests)))
 			}
 			if options := h.options.Load(); g == 1 && options != nil {
 				s.Options = *options
 			}
 			var resp bytes.Buffer
-			writeDays(&resp, s, days, known)
+			writeDays(&resp, s, days, known.Digests)
 			w.Write(resp.Bytes())
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -136,4 +137,63 @@ func TestDamageCostsOneDayOfAFile(t *testing.T) {
 	if known := h.known.Load(); known != minFileDays-1 {
 		t.Errorf("the request listed %d known days, want all but one", known)
 	}
+}
+
+// rot damages a file as a disk would, without changing its modification time.
+func rot(t *testing.T, path string) {
+	info, statErr := os.Stat(path)
+	b, err := os.ReadFile(path)
+	if err != nil || statErr != nil {
+		t.Fatal(err, statErr)
+	}
+	b[len(b)-1] ^= 1
+	if err := errors.Join(os.WriteFile(path, b, 0o600), os.Chtimes(path, time.Time{}, info.ModTime())); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// saveRotten returns a backup of days in which the file of day 1 has rotted. Its turn comes last.
+func saveRotten(t *testing.T, h *fakeHost, days []backup.Day) (dir string) {
+	dir, _ = saveDays(t, h, days, "")
+	rot(t, filepath.Join(dir, dayFileName(1, days[1:2])))
+	anHourAgo := time.Now().Add(-time.Hour) // file times are too coarse to order the steps of a test
+	names, _ := dayFiles(dir, 1)
+	for _, name := range append(names, manifestName) {
+		if err := os.Chtimes(filepath.Join(dir, name), time.Time{}, anHourAgo); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+func TestSharedFilesAreVerifiedInRotation(t *testing.T) {
+	t.Parallel()
+	h, days := newFakeHost(t), smallDays(2)
+	base := saveRotten(t, h, days)
+	for generation := 1; generation < verifyGenerations; generation++ {
+		dir, tool := t.TempDir(), h.tool(t)
+		tool.verifySaved = true
+		if err := tool.Save(t.Context(), nil, dir, base); err != nil {
+			t.Fatal(err)
+		}
+		found := h.known.Load() == 1
+		if want := generation == verifyGenerations-1; found != want {
+			t.Fatalf("backup %d: found the damage: %v, want %v", generation, found, want)
+		}
+		base = dir
+	}
+	if err := h.tool(t).Verify(base); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestDamageThatWasFoundIsReplaced(t *testing.T) {
+	t.Parallel()
+	h, days := newFakeHost(t), smallDays(minFileDays)
+	base := saveRotten(t, h, days[:2])
+	if err := h.tool(t).Verify(base); err == nil {
+		t.Fatal("the damage was not found")
+	}
+	saveDays(t, h, days[:2], base)
+	saveDays(t, h, days, saveRotten(t, h, days[:2])) // it finds the damage when it joins the days in one file
 }

@@ -46,12 +46,7 @@ func (t *Tool) reportWait(s backup.Shard) (stop func()) {
 
 // fetch downloads and verifies a vgroup. The host omits the days that are listed in existing.
 func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put storeFunc) (backup.PartSummary, error) {
-	known := backup.DigestSet{}
-	for d := range existing.days {
-		if len(known) < backup.MaxDigests {
-			known[d.Digest] = true
-		}
-	}
+	known := existing.known(s)
 	post := t.client.Post
 	if t.noRetry {
 		post = t.client.PostOnce
@@ -63,7 +58,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 		return backup.PartSummary{}, err
 	}
 	defer resp.Close()
-	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known, progress: t.progress}
+	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known.Digests, progress: t.progress}
 	err = put(vgroupFileName(s.Group), func(to io.Writer) (err error) {
 		d.group, err = copyPart(to, d.from, t.progress)
 		return err
@@ -120,7 +115,7 @@ func (d *download) writeDay(to io.Writer, day backup.Day) (err error) {
 	p := old.PartSummary
 	if d.known[day.Digest] && old.Day == day {
 		d.unchanged += day.Rows
-		err = copyRange(to, old.path, old.offset, int64(old.Bytes))
+		err = old.copyTo(to)
 	} else {
 		p, err = copyPart(to, d.from, func(p backup.PartSummary) { d.progress(d.group.AddDay(p)) })
 	}

@@ -73,12 +73,13 @@ func (g *groupReader) readAll(vgroup backup.PartSummary) error {
 		return err
 	}
 	names, err := dayFiles(g.dir, vgroup.Shard.Group)
+	base := newestWith(g.bases, vgroup.Shard.Group)
 	cause, remaining := cmp.Or(err, errNoFile), vgroup.Days
 	for _, name := range names {
 		var withoutFile, inFile []backup.Day
 		withoutFile, inFile, remaining = cutDays(remaining, name)
 		g.recordLostDays(withoutFile, nil, cause)
-		if !slices.ContainsFunc(inFile, g.selection.includesDay) {
+		if !slices.ContainsFunc(inFile, g.selection.includesDay) || isShared(name, g.dir, base) {
 			continue
 		}
 		if err := g.visitFile(name, inFile, g.visit); err != nil {
@@ -87,6 +88,16 @@ func (g *groupReader) readAll(vgroup backup.PartSummary) error {
 	}
 	g.recordLostDays(remaining, nil, cause)
 	return nil
+}
+
+// isShared reports whether a file of dir is a hard link to that of base, which may be "".
+func isShared(name, dir, base string) bool {
+	if base == "" {
+		return false
+	}
+	own, ownErr := os.Stat(filepath.Join(dir, name))
+	other, err := os.Stat(filepath.Join(base, name))
+	return ownErr == nil && err == nil && os.SameFile(own, other)
 }
 
 // recordLostDays records the selected days that were not read to their end, and reports whether
@@ -158,6 +169,9 @@ func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visito
 	})
 	if err != nil {
 		return err
+	}
+	if damage != nil {
+		distrust(filepath.Join(g.dir, name))
 	}
 	lost := g.recordLostDays(wantDays, progress, cmp.Or(damage, fmt.Errorf("%s: %w", name, errWrongBackup)))
 	unselected := func(d backup.Day) bool { return !g.selection.includesDay(d) }

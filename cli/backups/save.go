@@ -54,6 +54,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 	if err := checkUnused(dir); err != nil {
 		return err
 	}
+	t.generation = nextGeneration(bases)
 	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.PartSummary, skippable bool, _ error) {
 		p, err := t.saveGroup(ctx, s, dir, bases)
 		return p, isServerError(err) || errors.Is(err, errTruncated), err
@@ -68,11 +69,20 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 		return err
 	}
 	if t.verifySaved && len(manifest.Missing) == 0 {
-		if err := t.verifyNew(dir); err != nil {
+		if err := t.verifyNew(dir, bases); err != nil {
 			return err
 		}
 	}
 	return t.reportSaved(ctx, manifest)
+}
+
+// nextGeneration returns the Manifest.Generation of a backup with these bases.
+func nextGeneration(bases []string) uint64 {
+	if len(bases) == 0 {
+		return 0
+	}
+	manifest, _ := readManifest(bases[len(bases)-1]) // a damaged one only restarts the rotation
+	return manifest.Generation + 1
 }
 
 // Stream writes a backup to a stream. Like Save, it skips vgroups that the cluster cannot
@@ -104,10 +114,11 @@ func isServerError(err error) bool {
 // saveEach calls save for each vgroup. A vgroup whose error is skippable is recorded as
 // missing. saveEach fails on any other error, and if no vgroup was saved.
 func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.PartSummary, skippable bool, err error)) (backup.Manifest, error) {
-	manifest := backup.Manifest{Users: t.users}
+	manifest := backup.Manifest{Users: t.users, Generation: t.generation}
 	for _, s := range shards {
 		switch p, skippable, err := save(s); {
 		case err == nil:
+			p.Shard.DayVersions = nil
 			manifest.Parts = append(manifest.Parts, p)
 		case skippable:
 			t.noRetry = true
@@ -199,13 +210,19 @@ const maxVgroupAttempts = 10
 // saveGroup saves the current state of a vgroup in dir. It downloads only the days that are in
 // neither dir nor the base.
 func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases []string) (backup.PartSummary, error) {
-	if err := t.linkFromBase(ctx, dir, bases, s.Group); err != nil {
+	base := newestWith(bases, s.Group)
+	if err := t.linkFromBase(ctx, dir, base, s.Group); err != nil {
 		return backup.PartSummary{}, err
 	}
 	for try := 1; ; try++ {
-		existing, err := t.intactDays(ctx, dir, s.Group)
+		existing, err := t.intactDays(ctx, dir, base, s.Group)
 		if err != nil {
 			return backup.PartSummary{}, err
+		}
+		if newest := newestWith(append(slices.Clip(bases), dir), s.Group); newest != "" {
+			if part, err := readVgroupFile(filepath.Join(newest, vgroupFileName(s.Group))); err == nil { // otherwise the host reads all days
+				existing.base = part
+			}
 		}
 		p, err := t.fetch(ctx, s, existing, func(name string, write func(io.Writer) error) error { return t.writeFile(dir, name, write) })
 		if ctx.Err() != nil {

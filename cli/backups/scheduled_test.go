@@ -44,7 +44,7 @@ func TestDamagedNewBackupDoesNotCountAsIncomplete(t *testing.T) {
 	h := startHost(t)
 	dir := h.save("")
 	h.flipBit(fileOfDay(dir, 1))
-	if err := h.tool().verifyNew(dir); err == nil || errors.Is(err, errIncomplete) {
+	if err := h.tool().verifyNew(dir, nil); err == nil || errors.Is(err, errIncomplete) {
 		t.Errorf("got %v, want an error that keeps the backup out of its series", err)
 	}
 }

@@ -34,6 +34,7 @@ type source struct {
 	selection Selection
 	stream    io.ReadCloser // nil for a directory
 	dir       string
+	bases     []string             // day files that dir shares with these backups are skipped
 	vgroups   []backup.PartSummary // the wanted vgroups of a directory; nil for a stream
 	users     []backup.User        // of a stream, known only once it has been read
 	missing   []string             // data found missing from the chosen databases so far

@@ -282,7 +282,7 @@ func FuzzRead(tf *testing.F) {
 		_, _, _, _ = readAll(bytes.NewReader(b))
 		_, _ = DecodeFrame(b)
 		_, _ = DecodeManifest(b)
-		_, _ = DecodeDigestSet(b)
+		_, _ = DecodeKnown(b)
 		_, _ = DecodeUser(b)
 		_, _ = ReadPart(bytes.NewReader(b), func(Frame, PartSummary) error { return nil })
 		frame := Frame{Kind(kind), b}

@@ -1,9 +1,12 @@
 package backup
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file defines the days and digests that make backups incremental. The rows of a vgroup are
@@ -28,40 +31,82 @@ func (d Day) Start() time.Time { return time.Unix(d.Number*24*60*60, 0).UTC() }
 // String returns the date as YYYY-MM-DD.
 func (d Day) String() string { return d.Start().Format(time.DateOnly) }
 
-func (d Day) frame() Frame {
-	return Frame{KindDay, append(binary.AppendUvarint(binary.AppendVarint(nil, d.Number), d.Rows), d.Digest[:]...)}
+func (d Day) append(dst []byte) []byte {
+	dst = binary.AppendUvarint(binary.AppendVarint(dst, d.Number), d.Rows)
+	return append(dst, d.Digest[:]...)
 }
+
+func decodeDay(r *unpack.Reader) Day {
+	d := Day{Number: r.Varint(), Rows: r.Uvarint()}
+	r.Fill(d.Digest[:])
+	return d
+}
+
+func (d Day) frame() Frame { return Frame{KindDay, d.append(nil)} }
 
 func (f Frame) day() (Day, error) {
 	r := newPayloadReader(f.Payload)
-	d := Day{Number: r.Varint(), Rows: r.Uvarint()}
-	r.Fill(d.Digest[:])
+	d := decodeDay(&r.Reader)
 	return d, r.end()
 }
 
 // DigestSet identifies the days that the receiver already has and that need not be sent.
 type DigestSet map[Digest]bool
 
-// MaxDigests is the maximum number of digests in a request. It corresponds to 179 years.
+// MaxDigests is the maximum number of digests, and of days, in a request. It corresponds to 179 years.
 const MaxDigests = 1 << 16
 
-// Append appends the digests to dst, in unspecified order.
-func (s DigestSet) Append(dst []byte) []byte {
-	for d := range s {
+// Known is the body of the request for a vgroup: what the client already has of it.
+type Known struct {
+	Digests DigestSet
+	// Versions and Days are the Shard.DayVersions and the list of days of an earlier backup, the base.
+	// With them, the host need not read the days that have not changed. Both may be empty.
+	Versions []byte
+	Days     []Day
+}
+
+// baseMarker has the size of a Digest, and begins a request that has a base. Other requests consist only
+// of digests, as in release 0.2.0.
+const baseMarker = "TARBKUP2 base 1\n"
+
+// Append appends the encoding of k.
+func (k Known) Append(dst []byte) []byte {
+	if len(k.Versions) > 0 {
+		dst = unpack.AppendPrefixed(append(dst, baseMarker...), k.Versions)
+		dst = binary.AppendUvarint(dst, uint64(len(k.Days)))
+		for _, d := range k.Days {
+			dst = d.append(dst)
+		}
+	}
+	for d := range k.Digests {
 		dst = append(dst, d[:]...)
 	}
 	return dst
 }
 
-// DecodeDigestSet decodes the output of DigestSet.Append.
-func DecodeDigestSet(b []byte) (DigestSet, error) {
+// DecodeKnown decodes the output of Known.Append. The result shares memory with b.
+func DecodeKnown(b []byte) (k Known, _ error) {
 	const each = len(Digest{})
-	if len(b)%each != 0 || len(b) > MaxDigests*each {
-		return nil, fmt.Errorf("invalid digest list of %d bytes; the limit is %d digests", len(b), MaxDigests)
+	if rest, hasBase := bytes.CutPrefix(b, []byte(baseMarker)); hasBase {
+		r := unpack.From(rest)
+		k.Versions = r.Prefixed()
+		for i := range r.Count(MaxDigests, uint64(each)) {
+			k.Days = append(k.Days, decodeDay(&r))
+			if i > 0 && k.Days[i].Number <= k.Days[i-1].Number {
+				r.Invalid("days out of order")
+			}
+		}
+		if r.Err() != nil {
+			return Known{}, fmt.Errorf("invalid description of the base backup: %w", r.Err())
+		}
+		b = r.Rest()
 	}
-	k := DigestSet{}
+	if len(b)%each != 0 || len(b) > MaxDigests*each {
+		return Known{}, fmt.Errorf("invalid digest list of %d bytes; the limit is %d digests", len(b), MaxDigests)
+	}
+	k.Digests = DigestSet{}
 	for ; len(b) > 0; b = b[each:] {
-		k[Digest(b)] = true
+		k.Digests[Digest(b)] = true
 	}
 	return k, nil
 }

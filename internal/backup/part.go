@@ -29,6 +29,9 @@ type Shard struct {
 	HLCTime hlc.Timestamp `json:"stamp"`
 	Taken   time.Time     `json:"taken"`
 	Version string        `json:"version"` // program version, for information only
+	// DayVersions tells a host, in the next backup, which days have changed since. Only hosts interpret it.
+	// It is empty below feature level 3, and in a Manifest.
+	DayVersions []byte `json:"day_versions,omitempty"`
 	// Streams has a CREATE STREAM for each rollup that reads the database. Its FROZEN BEFORE is the time
 	// before which this vgroup lacks rows.
 	Streams []string `json:"streams,omitempty"`
@@ -78,6 +81,8 @@ func (p PartSummary) AddDay(day PartSummary) PartSummary {
 type Manifest struct {
 	Parts []PartSummary `json:"parts"`
 	Taken time.Time     `json:"taken"` // when the last part was finished
+	// Generation counts the backups that this one is based on, directly or indirectly.
+	Generation uint64 `json:"generation,omitempty"`
 	// Missing lists the vgroups that could not be read. A backup is complete if there are none.
 	Missing []MissingVgroup `json:"missing,omitempty"`
 	// Users is set only in a super user's backup of all databases.

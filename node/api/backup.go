@@ -31,7 +31,7 @@ type Archiver interface {
 	AdmitList(ctx context.Context, s access.Session) (leave func(), err error)
 	RestoreUser(ctx context.Context, s access.Session, u format.User) error
 	NoteBackup(ctx context.Context, s access.Session, databases []string) error
-	Backup(ctx context.Context, s access.Session, g id.Group, known format.DigestSet, to io.Writer, interrupt func()) error
+	Backup(ctx context.Context, s access.Session, g id.Group, known format.Known, to io.Writer, interrupt func()) error
 	Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (format.Report, error)
 }
 
@@ -140,7 +140,7 @@ func (h *backupHandler) exportVgroup(w http.ResponseWriter, r *http.Request, s a
 		return err
 	}
 	defer body.Release() // held until the end to account for the memory of known
-	known, err := format.DecodeDigestSet(body.Bytes())
+	known, err := format.DecodeKnown(body.Bytes())
 	if err != nil {
 		return &outcome.CodedError{Code: errcode.Unreadable, Text: err.Error()}
 	}

@@ -65,7 +65,7 @@ func TestSchemasAreCached(t *testing.T) {
 // A follower redirects a request for a later backup chunk to the leader.
 func TestRelayAtAFollower(t *testing.T) {
 	follower := newTestHost(t, newTestHost(t, nil))
-	second := format.DigestSet(nil).Append(binary.LittleEndian.AppendUint64(make([]byte, 8), 1))
+	second := format.Known{}.Append(binary.LittleEndian.AppendUint64(make([]byte, 8), 1))
 	if _, err := backupsOf(follower.engine).Handlers()[backup.MethodRelay](t.Context(), id.UUID{}, 2, second); outcome.Of(err) != outcome.Elsewhere {
 		t.Errorf("got %v, want a redirect", err)
 	}

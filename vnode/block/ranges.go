@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"slices"
+	"sort"
 
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -48,6 +49,12 @@ func (s Ranges) Limit(n int) Ranges {
 		s = slices.Delete(s, nearest+1, nearest+2)
 	}
 	return s
+}
+
+// Overlaps reports whether s has a timestamp of r.
+func (s Ranges) Overlaps(r Range) bool {
+	i := sort.Search(len(s), func(i int) bool { return s[i].To > r.From })
+	return i < len(s) && s[i].From < r.To
 }
 
 // Within returns a copy of the part of s that lies in [from, to).

@@ -3,6 +3,7 @@ package catalog
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -65,6 +66,35 @@ func (l DayVersions) Differences(other DayVersions) (differ block.Ranges) {
 		from = to
 	}
 	return differ.Add(block.Range{From: from, To: math.MaxInt64})
+}
+
+// From returns the versions with the zero version for all timestamps before from.
+func (l DayVersions) From(from int64) DayVersions {
+	first := slices.IndexFunc(l, func(x VersionedDays) bool { return x.To > from })
+	if first < 0 || from == math.MinInt64 {
+		return l
+	}
+	return append(DayVersions{{To: from}}, l[first:]...)
+}
+
+// Append appends the encoding that a backup stores.
+func (l DayVersions) Append(dst []byte) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(l)))
+	for _, x := range l {
+		dst = x.append(binary.AppendVarint(dst, x.To))
+	}
+	return dst
+}
+
+// DecodeDayVersions reads the output of DayVersions.Append. It fails if there are more than limit ranges.
+func DecodeDayVersions(d *unpack.Reader, limit uint64) (l DayVersions) {
+	for i := range d.Count(limit, 10) {
+		l = append(l, VersionedDays{d.Varint(), decodeDayVersion(d)})
+		if i > 0 && l[i].To <= l[i-1].To {
+			d.Invalid("versions of days out of order")
+		}
+	}
+	return l
 }
 
 func (v DayVersion) append(dst []byte) []byte {

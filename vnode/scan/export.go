@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash"
 	"slices"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -32,11 +31,13 @@ type Export struct {
 	Expiry  catalog.Expiry    // which rows KEEP has taken
 	Stables []*catalog.Stable // by name
 	Tables  []*catalog.Table  // oldest first
+	// Versions has the zero version for the timestamps that KEEP hides, so their expiry is a difference.
+	Versions  catalog.DayVersions
+	Retention catalog.Retention
 
 	r          *Reader
 	cluster    id.Cluster
 	group      id.Group
-	dayLength  int64         // the length of a day, in the database's precision
 	visible    block.Range   // the time range within KEEP
 	tableSpans []block.Range // the time range with rows for each of Tables; set by Days
 }
@@ -53,9 +54,15 @@ func NewExport(view *store.View, cluster id.Cluster, group id.Group, keep catalo
 	if err != nil {
 		return nil, err
 	}
+	versions, err := catalog.ReadDayVersions(view.Records)
+	if err != nil {
+		return nil, err
+	}
+	visible := keep.VisibleRange(at, block.Range{})
 	return &Export{
 		Index: at.Index, HLCTime: at.HLCTime, Expiry: at.Expiry, Tables: tables.All(), Stables: tables.Stables(),
-		r: NewReader(view), cluster: cluster, group: group, dayLength: int64(24 * time.Hour / keep.Precision.Unit()), visible: keep.VisibleRange(at, block.Range{}),
+		Versions: versions.From(visible.From), Retention: keep,
+		r: NewReader(view), cluster: cluster, group: group, visible: visible,
 	}, nil
 }
 
@@ -69,11 +76,12 @@ type VersionedRows struct {
 	Origins  []id.Cluster
 }
 
-// Rows passes the rows of one day to take, table by table and in timestamp order. Days must be
-// called first. The rows are valid until take returns. If a super table has many columns, they may omit
+// Rows passes the rows of one day to take, table by table and in timestamp order. Days must have
+// returned that day. The rows are valid until take returns. If a super table has many columns, they may omit
 // the absent ones.
 func (e *Export) Rows(ctx context.Context, day int64, take func(*catalog.Table, *VersionedRows) error) error {
-	span := block.Range{From: max(day*e.dayLength, e.visible.From), To: (day + 1) * e.dayLength}
+	span := e.Retention.Days(day, day)
+	span.From = max(span.From, e.visible.From)
 	b := &exportBatch{take: take}
 	for i, t := range e.Tables {
 		if stored := e.tableSpans[i]; stored.To <= span.From || stored.From >= span.To {
@@ -160,19 +168,22 @@ type Day struct {
 	Digest [sha256.Size]byte
 }
 
-// Days reads every row and returns the days that have rows, oldest first. It calls throttle
-// with the approximate cost in bytes of each step.
-func (e *Export) Days(ctx context.Context, throttle func(bytes int) error) ([]Day, error) {
+// Days reads the rows within ranges of whole days, and returns the days that have rows, oldest first.
+// It calls throttle with the approximate cost in bytes of each step.
+func (e *Export) Days(ctx context.Context, within block.Ranges, throttle func(bytes int) error) ([]Day, error) {
 	s := &dayScan{export: e, days: map[int64]*daySum{}}
 	e.tableSpans = make([]block.Range, len(e.Tables))
+	within = within.Within(e.visible.From, e.visible.To)
+	add := func(r RowRun) error {
+		s.add(r)
+		return throttle(ReadCost(r))
+	}
 	for i, t := range e.Tables {
 		s.begin(t, &e.tableSpans[i])
-		err := e.r.ReadRows(ctx, t, e.visible, func(r RowRun) error {
-			s.add(r)
-			return throttle(ReadCost(r))
-		})
-		if err != nil {
-			return nil, fmt.Errorf("export table %s: %w", t.Name, err)
+		for _, span := range within {
+			if err := e.r.ReadRows(ctx, t, span, add); err != nil {
+				return nil, fmt.Errorf("export table %s: %w", t.Name, err)
+			}
 		}
 		s.flush()
 	}
@@ -237,13 +248,12 @@ func (s *dayScan) add(r RowRun) {
 func (s *dayScan) startDay(ts int64) {
 	first := s.sum.Rows == 0
 	s.flush()
-	if s.day = ts / s.export.dayLength; ts%s.export.dayLength < 0 {
-		s.day--
-	}
+	s.day = s.export.Retention.DayOf(ts)
+	span := s.export.Retention.Days(s.day, s.day)
 	if first {
-		s.tableSpan.From = s.day * s.export.dayLength
+		s.tableSpan.From = span.From
 	}
-	s.tableSpan.To = (s.day + 1) * s.export.dayLength
+	s.tableSpan.To = span.To
 }
 
 // flush adds the current table's rows in the current day to that day's digest.

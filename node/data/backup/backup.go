@@ -107,13 +107,13 @@ func describeShard(cluster id.Cluster, db meta.Database, g id.Group) format.Shar
 	}
 }
 
-// Backup writes vgroup g to the writer. Rows are grouped by day. known holds the digests of the days
+// Backup writes vgroup g to the writer. Rows are grouped by day. known describes the days
 // that the client already has, whose rows are omitted. The backup includes all writes that were
 // acknowledged before the call.
 //
 // If the replica must close, Backup calls interrupt, which must end a blocked write, so that
 // a slow reader cannot delay the close. It does the same if the account loses its right to the backup.
-func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, known format.DigestSet, to io.Writer, interrupt func()) error {
+func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, known format.Known, to io.Writer, interrupt func()) error {
 	db, err := b.databaseOf(g)
 	if err != nil {
 		return err

@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -33,7 +34,7 @@ func TestStalledBackupDoesNotBlockClose(t *testing.T) {
 	from, to := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
-		ended <- e.Backup(t.Context(), access.Session{User: "root"}, 2, nil, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
+		ended <- e.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, to, func() { _ = to.CloseWithError(io.ErrClosedPipe) })
 	}()
 	if _, err := from.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
@@ -67,7 +68,7 @@ func TestSlowExportSendsKeepalive(t *testing.T) {
 		sent.Reset()
 		x := &exporter{w: w, unthrottledBytes: throttleBytes, throttle: func(context.Context, int, int) error { time.Sleep(keepaliveInterval); return nil }}
 		err = s.vnodes[2].Export(t.Context(), func(ctx context.Context, from *scan.Export) error {
-			_, err := x.scanDays(ctx, from)
+			_, err := x.scanDays(ctx, from, block.Ranges{block.Range{}.OrAllTime()})
 			return err
 		})
 		if err != nil || sent.Len() == 0 {
@@ -81,12 +82,12 @@ func TestSlowExportSendsKeepalive(t *testing.T) {
 func TestIdleRelayDoesNotCloseReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, e := newService(t, 0)
-		abandoned, err := e.openRelay(t.Context(), 2, 7, nil)
+		abandoned, err := e.openRelay(t.Context(), 2, 7, format.Known{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(relayIdleTimeout / 2)
-		read, err := e.openRelay(t.Context(), 2, 7, nil)
+		read, err := e.openRelay(t.Context(), 2, 7, format.Known{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"math"
@@ -10,6 +11,7 @@ import (
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -35,8 +37,8 @@ const (
 // the rows of the days whose digests the client already has.
 type exporter struct {
 	db        meta.Database
-	shard     format.Shard     // the header: database, vgroup and log index
-	known     format.DigestSet // digests of the days that the client has
+	shard     format.Shard // the header: database, vgroup and log index
+	known     format.Known // what the client has
 	to        io.Writer
 	throttle  func(ctx context.Context, workBytes, sentBytes int) error
 	interrupt func(cause error) // interrupts a blocked write
@@ -49,18 +51,22 @@ type exporter struct {
 // write encodes the whole export. It is the callback for Vnode.Export.
 func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	defer context.AfterFunc(ctx, func() { x.interrupt(context.Cause(ctx)) })()
+	plan := planDays(x.known, from.Versions, from.Retention)
+	x.shard.DayVersions = plan.versions
 	if err := x.writeDefinitions(ctx, from); err != nil {
 		return err
 	}
-	days, err := x.scanDays(ctx, from)
+	days, err := x.scanDays(ctx, from, plan.read)
 	if err != nil {
 		return err
 	}
+	days = append(days, plan.unchanged...)
+	slices.SortFunc(days, func(a, b format.Day) int { return cmp.Compare(a.Number, b.Number) })
 	if err := x.w.EndPart(days...); err != nil {
 		return err
 	}
 	for _, d := range days {
-		if x.known[d.Digest] {
+		if x.known.Digests[d.Digest] {
 			continue
 		}
 		if err := x.w.BeginDay(d); err != nil {
@@ -103,11 +109,11 @@ func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err
 	return nil
 }
 
-// scanDays returns the days that have rows. The scan can exceed the reader's idle timeout, so it
-// flushes the writer every keepaliveInterval.
-func (x *exporter) scanDays(ctx context.Context, from *scan.Export) ([]format.Day, error) {
+// scanDays returns the days within the ranges that have rows. The scan can exceed the reader's idle timeout,
+// so it flushes the writer every keepaliveInterval.
+func (x *exporter) scanDays(ctx context.Context, from *scan.Export, within block.Ranges) ([]format.Day, error) {
 	lastFlush := time.Now()
-	found, err := from.Days(ctx, func(bytes int) error {
+	found, err := from.Days(ctx, within, func(bytes int) error {
 		if err := x.applyRateLimit(ctx, bytes); err != nil || time.Since(lastFlush) < keepaliveInterval {
 			return err
 		}

@@ -50,15 +50,15 @@ var errRelay = &sql.Error{Code: errcode.Uncoded, Text: "the master of the vgroup
 // relay copies the backup of g from its leader to the writer. A random key identifies the export
 // at the leader. The messages, with sizes in bytes, are:
 //
-//	request  = key:8 chunkNumber:8 known   (digests of the days that the client already has)
+//	request  = key:8 chunkNumber:8 known   (format.Known)
 //	response = isLast:1 data
-func (b *Service) relay(ctx context.Context, g id.Group, known format.DigestSet, to io.Writer) error {
+func (b *Service) relay(ctx context.Context, g id.Group, known format.Known, to io.Writer) error {
 	body := binary.LittleEndian.AppendUint64(nil, rand.Uint64())
 	for number := uint64(0); ; number++ {
 		waitCtx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 		chunk, err := b.cluster.Forward(waitCtx, g, MethodRelay, known.Append(binary.LittleEndian.AppendUint64(body[:8:8], number)))
 		cancel()
-		known = nil // sent only with the first request
+		known = format.Known{} // sent only with the first request
 		if err != nil {
 			return err
 		}
@@ -75,10 +75,10 @@ func (b *Service) relay(ctx context.Context, g id.Group, known format.DigestSet,
 }
 
 // decodeRelay decodes a chunk request: the relay's key, the chunk number and the days to omit.
-func decodeRelay(body []byte) (key, number uint64, known format.DigestSet, err error) {
+func decodeRelay(body []byte) (key, number uint64, known format.Known, err error) {
 	r := &route.Reader{Reader: unpack.From(body)}
 	key, number = r.Uint64(), r.Uint64()
-	known, err = format.DecodeDigestSet(r.Bytes(uint64(len(r.Rest()))))
+	known, err = format.DecodeKnown(r.Bytes(uint64(len(r.Rest()))))
 	return key, number, known, errors.Join(r.Finish(), err)
 }
 
@@ -123,7 +123,7 @@ func (b *Service) noRelayError(ctx context.Context, g id.Group) error {
 
 // openRelay starts an export for another host. The export ends when it has been read
 // completely, when it has been idle for relayIdleTimeout, or when the replica closes.
-func (b *Service) openRelay(ctx context.Context, g id.Group, key uint64, known format.DigestSet) (*relayedExport, error) {
+func (b *Service) openRelay(ctx context.Context, g id.Group, key uint64, known format.Known) (*relayedExport, error) {
 	v, ok := b.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup

@@ -18,14 +18,15 @@ func TestWireFormatCompatibility(t *testing.T) {
 	}
 }
 
-// FuzzRelay checks that a chunk request is accepted only if it has two numbers followed by whole
-// digests.
+// FuzzRelay checks that a chunk request without a base is accepted only if it has two numbers followed by
+// whole digests.
 func FuzzRelay(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Add(binary.LittleEndian.AppendUint64(make([]byte, 8), 3))
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if _, _, _, err := decodeRelay(b); (err == nil) != (len(b) >= 16 && len(b)%16 == 0 && len(b) <= 16+16*format.MaxDigests) {
+		_, _, known, err := decodeRelay(b)
+		if known.Days == nil && known.Versions == nil && (err == nil) != (len(b) >= 16 && len(b)%16 == 0 && len(b) <= 16+16*format.MaxDigests) {
 			t.Errorf("%x: %v", b, err)
 		}
 	})

@@ -114,7 +114,7 @@ func Export(t testing.TB, v Replica, hook func()) Exported {
 		for _, table := range e.Tables {
 			got.Tables[table.Name] = nil
 		}
-		got.Days, err = e.Days(ctx, func(int) error { return nil })
+		got.Days, err = e.Days(ctx, block.Ranges{block.Range{}.OrAllTime()}, func(int) error { return nil })
 		for _, d := range got.Days {
 			rows := uint64(0)
 			err := e.Rows(ctx, d.Number, func(table *catalog.Table, r *scan.VersionedRows) error {
