@@ -55,8 +55,8 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	a.markDeleted(t, more)
 	for _, e := range more {
 		a.changeDays(e.From, e.To-1)
+		s.MarkGarbage(store.Span(e.Range))
 	}
-	s.MarkGarbage()
 }
 
 // putRangeTombstones stores the union of two lists under a key; see unionOfTombstones.

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file implements retention (KEEP). Old rows are first hidden and later deleted. For each stage,
@@ -42,6 +43,7 @@ func (a *applier) trackOldestRow(ts int64) {
 // period.
 func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 	cfg, expiry := a.state.cfg, &a.applied.Expiry
+	a.markExpiredGarbage()
 	keepOnDisk := max(cfg.KeepOnDisk(a.applied), cmd.Keep)
 	switch oldKeep := cfg.Keep(a.applied); {
 	case cmd.Keep > oldKeep:
@@ -58,8 +60,13 @@ func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 		a.reopenExpiredRange()
 	}
 	a.updateExpiry(cmd.Keep, keepOnDisk, now)
-	a.state.store.MarkGarbage()
 	return Outcome{}
+}
+
+// markExpiredGarbage makes compaction look for expired rows soon. It must precede reopenExpiredRange, which
+// hides the expired rows by a tombstone instead.
+func (a *applier) markExpiredGarbage() {
+	a.state.store.MarkGarbage(store.Span{From: math.MinInt64, To: a.applied.StoredRange().From})
 }
 
 // reopenExpiredRange makes the timestamps before StoredFrom writable again, for a longer KEEP.

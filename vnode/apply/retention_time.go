@@ -55,7 +55,7 @@ func (a *applier) applyAge(d *unpack.Reader) (Outcome, error) {
 		expiry.GraceEnd = max(expiry.GraceEnd, now+gap/CatchUpFactor)
 	} else if expiry.GraceEnds(now, mode == op.AgeLowDisk) {
 		keepOnDisk = keep
-		a.state.store.MarkGarbage()
+		a.markExpiredGarbage()
 	}
 	wasVisibleFrom := a.state.cfg.VisibleFrom(a.applied)
 	a.updateExpiry(keep, keepOnDisk, now)

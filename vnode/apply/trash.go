@@ -3,6 +3,7 @@ package apply
 import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/dedup"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -97,7 +98,7 @@ func (a *applier) purgeTrashed(t *catalog.Trashed) {
 	a.state.editor.Purge(t)
 	a.deleteRecords(t.ID())
 	a.catalogChanged = true
-	a.state.store.MarkGarbage()
+	a.state.store.MarkDropped(dedup.Position(t.ID()).Index())
 }
 
 // OrphansPerEntry bounds how many orphans one log entry deletes, about 0.3 ms of work.

@@ -17,8 +17,8 @@ import (
 // (repair.go), and then does the first of these that applies:
 //
 //  1. Remove the files in which all rows have expired.
-//  2. Rewrite a file that has much garbage: rows that were deleted or dropped, or have expired. An
-//     occasional scan of the files' indexes estimates the garbage.
+//  2. Rewrite a file that has much garbage: rows that were deleted or dropped, or have expired. A scan
+//     of the indexes of the files that a deletion or expiry has touched estimates the garbage.
 //  3. Merge files of one time window, so that reads open fewer files and merge fewer blocks.
 //
 // policy.go holds the thresholds. Compaction uses the tables and tombstones of the last flush
@@ -43,8 +43,8 @@ const (
 	// disk space is low.
 	scanInterval         = time.Hour
 	lowSpaceScanInterval = 10 * time.Second
-	// scanPauseFactor is the minimum pause after a scan, as a multiple of its duration. A scan reads
-	// every index, which is a thousandth of the store or more.
+	// scanPauseFactor is the minimum pause after a scan, as a multiple of its duration. A scan may
+	// read every index, which is a thousandth of the store or more.
 	scanPauseFactor = 10
 	// mergeHeadroom is the size of a WAL segment. A large merge must leave space for one, on top of
 	// twice the space that flushes and rewrites need (Disk.Needed).
@@ -98,7 +98,7 @@ func (s *Store) compactOnce(t *fileio.Throttle) (did bool, err error) {
 		return true, s.replace(expired, &writer{}, nil)
 	}
 	if scanDue {
-		if err := s.garbageScan.run(files, catalog, saved.index, lowSpace, t); err != nil {
+		if err := s.garbageScan.run(files, catalog, saved, lowSpace, t); err != nil {
 			return false, fmt.Errorf("scan for garbage: %w", err)
 		}
 	}
@@ -148,6 +148,8 @@ func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) 
 	var rewrite job
 	if f := s.garbageScan.dirtiest(all, lowSpace); f != nil {
 		rewrite = job{files: []*file{f}, garbage: s.garbageScan.garbage[f]}
+	} else {
+		s.collectedIndex.Store(uint64(s.garbageScan.index))
 	}
 	jobs := []job{
 		rewrite,
@@ -187,7 +189,14 @@ func (g *garbageScan) isDue(saved *generation, lowSpace bool) bool {
 
 // run estimates the garbage of each file from its index alone. If 30% of the bytes in a file's blocks
 // are deleted or expired, 30% of the file's size counts as garbage.
-func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpace bool, t *fileio.Throttle) error {
+//
+// It skips the files whose garbage cannot have grown since the last scan. Estimates that were too small for
+// a rewrite do not survive a restart, so it visits all files when disk space becomes low.
+func (g *garbageScan) run(files []*file, catalog Catalog, saved *generation, lowSpace bool, t *fileio.Throttle) error {
+	touched := saved.garbage.after(g.index)
+	if lowSpace && !g.lowSpace {
+		touched = spanSet{AllTime}
+	}
 	found, began := map[*file]int64{}, time.Now()
 	oldest, windowWidth := catalog.Retention()
 	r := newReader(nil, files)
@@ -198,6 +207,10 @@ func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpa
 		// Do not count its expired rows.
 		if f.last-2*windowWidth < oldest && !lowSpace {
 			expired.To = math.MinInt64
+		}
+		if !touched.overlaps(f.first, f.last) && !expired.overlaps(f.first, f.last) {
+			found[f] = g.garbage[f]
+			continue
 		}
 		var blockBytes, garbageBytes float64
 		err := r.files[i].eachBlock(0, func(_ int, b *Block) error {
@@ -213,7 +226,7 @@ func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpa
 			found[f] = int64(float64(f.size) * (garbageBytes / blockBytes))
 		}
 	}
-	*g = garbageScan{garbage: found, index: index, lowSpace: lowSpace, ended: time.Now(), took: time.Since(began)}
+	*g = garbageScan{garbage: found, index: saved.index, lowSpace: lowSpace, ended: time.Now(), took: time.Since(began)}
 	return nil
 }
 

@@ -33,6 +33,7 @@ type generation struct {
 	losses       losses      // the known disk damage when the head was frozen
 	backdated    backdatings // as of index
 	rowTimes     rowTimes    // as of index
+	garbage      rowTimes    // the timestamps of the rows that entries may have turned into garbage
 	weight       int64       // the head's size in the log plus an allowance for replay, in bytes
 	rows         int64       // added to the head
 	recordFiles  recordFiles // the files that hold records; set by save
@@ -156,8 +157,9 @@ func (s *Store) freeze() *generation {
 			index: p.index, lastDeletion: p.lastDeletion, head: s.head, records: s.records.Snapshot(),
 			losses: s.losses, backdated: s.backdated, weight: p.weight, rows: p.rows,
 			rowTimes: s.saved.rowTimes.with(p.index, p.written),
+			garbage:  s.saved.garbage.with(p.index, p.garbage),
 		}
-		p.written = nil
+		p.written, p.garbage = nil, nil
 		s.head, p.weight, p.decodedBytes, p.rows, p.urgent = head{}, 0, 0, 0, false
 	}
 	return s.frozen

@@ -40,7 +40,7 @@ func TestIncrementalFormatsGolden(t *testing.T) {
 		hasBackdated: true, backdated: backdatings{{4, 0}, {8, 1 << 60}}, rowTimes: rowTimes{{4, spanSet{{-1, 0}, {7, 9}}}, {9, spanSet{{1 << 40, 1 << 41}}}},
 	}
 	golden.CheckFormat(t, "manifest3.golden", m.encode())
-	m.hasSpans = true
+	m.hasSpans, m.garbage = true, spanSet{{-3, 5}}
 	if got, err := decodeManifest(golden.CheckFormat(t, "manifest4.golden", m.encode())); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("got %+v, %v", got, err)
 	}

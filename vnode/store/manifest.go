@@ -47,6 +47,7 @@ type manifest struct {
 	backdated    backdatings // as of index
 	rowTimes     rowTimes    // as of index
 	hasSpans     bool        // false before the fourth version: only the lower bounds of rowTimes are stored
+	garbage      spanSet     // from the fourth version on: files outside these timestamps have no garbage worth reclaiming
 }
 
 // append appends the fields of the first version of the format. parseManifest reads them.
@@ -84,7 +85,7 @@ func (m *manifest) encode() []byte {
 	var content []byte
 	switch {
 	case m.hasSpans:
-		magic, content = spansManifestMagic, m.rowTimes.append(m.backdated.append(nil))
+		magic, content = spansManifestMagic, m.garbage.append(m.rowTimes.append(m.backdated.append(nil)))
 	case m.hasBackdated:
 		magic, content = backdatedManifestMagic, m.rowTimes.lowerBounds().append(m.backdated.append(nil))
 	case len(m.records.deltas) == 0:
@@ -112,6 +113,7 @@ func decodeManifest(file []byte) (manifest, error) {
 	r := unpack.Checked(content)
 	var backdated backdatings
 	var times rowTimes
+	var garbage spanSet
 	switch magic {
 	case backdatedManifestMagic:
 		backdated = readBounds[hlc.Timestamp](&r)
@@ -119,6 +121,7 @@ func decodeManifest(file []byte) (manifest, error) {
 	case spansManifestMagic:
 		backdated = readBounds[hlc.Timestamp](&r)
 		times = readRowTimes(&r)
+		garbage = readSpanSet(&r)
 	}
 	var deltas []uint64
 	if magic != manifestMagic {
@@ -128,7 +131,7 @@ func decodeManifest(file []byte) (manifest, error) {
 	}
 	m, err := parseManifest(r.Rest())
 	m.records.deltas = deltas
-	m.backdated, m.rowTimes = backdated, times
+	m.backdated, m.rowTimes, m.garbage = backdated, times, garbage
 	m.hasSpans = magic == spansManifestMagic
 	m.hasBackdated = m.hasSpans || magic == backdatedManifestMagic
 	return m, cmp.Or(r.Err(), err)
@@ -229,6 +232,7 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 	if s.cfg.HasLevel != nil && s.cfg.HasLevel(level.Second) {
 		m.hasBackdated, m.backdated = true, next.backdated
 		m.hasSpans, m.rowTimes = s.cfg.HasLevel(level.Third), next.rowTimes
+		m.garbage = next.garbage.after(id.Index(s.collectedIndex.Load()))
 	}
 	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
 		return err // the next Open finds the orphans

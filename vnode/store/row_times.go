@@ -69,7 +69,27 @@ func (set spanSet) union(other spanSet) spanSet {
 	return set
 }
 
-// rowTimes has the timestamps of the flushed rows.
+// overlaps reports whether the set overlaps the closed range [first, last].
+func (set spanSet) overlaps(first, last int64) bool {
+	return slices.ContainsFunc(set, func(s Span) bool { return s.overlaps(first, last) })
+}
+
+func (set spanSet) append(dst []byte) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(set)))
+	for _, s := range set {
+		dst = binary.AppendVarint(binary.AppendVarint(dst, s.From), s.To)
+	}
+	return dst
+}
+
+func readSpanSet(r *unpack.Reader) (set spanSet) {
+	for range r.ListLen(2) {
+		set = append(set, Span{r.Varint(), r.Varint()})
+	}
+	return set
+}
+
+// rowTimes has the timestamps of rows by the entries that have written them, or turned them into garbage.
 type rowTimes history[spanSet]
 
 // with returns the list after a flush up to index.
@@ -108,23 +128,14 @@ func rowTimesFrom(lower bounds[int64]) (l rowTimes) {
 func (l rowTimes) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(l)))
 	for _, x := range l {
-		dst = binary.AppendUvarint(dst, uint64(x.index))
-		dst = binary.AppendUvarint(dst, uint64(len(x.value)))
-		for _, s := range x.value {
-			dst = binary.AppendVarint(binary.AppendVarint(dst, s.From), s.To)
-		}
+		dst = x.value.append(binary.AppendUvarint(dst, uint64(x.index)))
 	}
 	return dst
 }
 
 func readRowTimes(r *unpack.Reader) (l rowTimes) {
 	for range r.ListLen(2) {
-		index := id.Index(r.Uvarint())
-		var set spanSet
-		for range r.ListLen(2) {
-			set = append(set, Span{r.Varint(), r.Varint()})
-		}
-		l = l.with(index, set)
+		l = l.with(id.Index(r.Uvarint()), readSpanSet(r))
 	}
 	return l
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,7 +73,8 @@ type Store struct {
 	manifestToken   chan struct{} // held while the manifest is replaced
 	flushDue        loop.Waker
 	compactionDue   loop.Waker
-	garbageScan     garbageScan // guarded by Disk.compactionToken
+	garbageScan     garbageScan   // guarded by Disk.compactionToken
+	collectedIndex  atomic.Uint64 // the garbage of the entries up to this one is reclaimed, or not worth it
 	obsolete        struct {
 		sync.Mutex
 		paths []string // obsolete files waiting for removal
@@ -103,6 +105,7 @@ type pending struct {
 	decodedBytes        int64     // part of weight that is memory for decoded blocks
 	rows                int64     // added to the head
 	written             spanSet   // the timestamps of the rows that entries have added to the head
+	garbage             spanSet   // the timestamps of the rows that those entries may have turned into garbage
 	hostWeightAtStart   int64     // Disk.appliedWeight at the head's first Commit
 	since               time.Time // time of the head's first Commit
 	reportedRecordBytes int64     // this store's share of Disk.recordDiskBytes
@@ -142,6 +145,10 @@ func Open(cfg Config) (*Store, error) {
 		m.rowTimes = rowTimes{{m.index, spanSet{AllTime}}}
 	}
 	s.saved = &generation{index: m.index, records: s.records.Snapshot(), recordFiles: m.records, backdated: s.backdated, rowTimes: m.rowTimes}
+	if !m.hasSpans {
+		m.garbage = spanSet{AllTime}
+	}
+	s.saved.garbage = rowTimes{}.with(m.index, m.garbage)
 	s.loadMarkers()
 	cfg.Disk.recordDiskBytes.Add(s.records.DiskBytes())
 	return s, s.records.Walk(nil, func(key, value []byte) error {
@@ -150,9 +157,19 @@ func Open(cfg Config) (*Store, error) {
 	})
 }
 
-// MarkGarbage notes that the current batch drops or deletes rows, so that their disk space is
-// reclaimed soon. The caller holds the lock.
-func (s *Store) MarkGarbage() { s.pending.hasGarbage = true }
+// MarkGarbage notes that the current batch may turn the rows in span into garbage, so that their disk
+// space is reclaimed soon. The caller holds the lock.
+func (s *Store) MarkGarbage(span Span) {
+	s.pending.hasGarbage = true
+	s.pending.garbage = s.pending.garbage.add(span)
+}
+
+// MarkDropped is MarkGarbage for all rows of series that were created at an entry or later.
+func (s *Store) MarkDropped(created id.Index) {
+	flushed := cmp.Or(s.frozen, s.saved).rowTimes.after(created - 1)
+	s.pending.hasGarbage = true
+	s.pending.garbage = s.pending.garbage.union(flushed).union(s.pending.written)
+}
 
 // Commit ends a batch: the store now contains the log entries up to index. entriesWeight is their cost
 // in log space and replay, in bytes. Rows before oldestRetained have expired. Uncommitted changes
