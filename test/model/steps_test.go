@@ -107,7 +107,8 @@ var commonSteps = []step{
 	{3, (*run).alterKeep},
 	{1, (*run).split},
 	{3, (*run).backup},
-	{2, (*run).restoreCopy},
+	{1, (*run).restoreCopy},
+	{2, (*run).backupOneChange},
 	{5, (*run).restoreMerge},
 	{3, (*run).killOrRestart},
 	{3, (*run).breakClock},
@@ -153,6 +154,7 @@ func runSteps(t *testing.T, l layout) {
 		r.verify()
 	}
 	r.correctClock()
+	r.backup()
 	r.insert()
 	r.settle()
 	r.backup()
@@ -615,6 +617,23 @@ func (r *run) backup() {
 	}
 	r.tool("backup", "--database", "d", "--keep", "2", r.backups)
 	r.backedUp = r.db.clone()
+}
+
+// backupOneChange checks an incremental backup after a single statement, and sometimes a failover. In a
+// longer sequence, a statement that changes all days would hide one whose change was not recorded.
+func (r *run) backupOneChange() {
+	r.backup()
+	pick(r, []func(){
+		r.insert, r.insertSelect, r.writeLines, r.deleteFromTable, r.deleteFromSuperTable, r.undelete,
+		r.alterColumn, r.convertColumn, r.setTag, r.dropTable, r.undropTable, r.alterKeep,
+	})()
+	r.verify()
+	if r.IntN(4) == 0 {
+		r.killOrRestart()
+		r.verify()
+	}
+	r.backup()
+	r.restoreCopy()
 }
 
 // restoreCopy restores the last backup under another name and checks the copy.
