@@ -90,13 +90,15 @@ type Machine struct {
 	ReachesArbitrator bool   `json:"reaches_arbitrator,omitzero"` // false if it is offline
 }
 
-// Scrub is a host's progress in verifying its files since it started.
+// Scrub is a host's progress in verifying its files.
 type Scrub struct {
 	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
 	Done     uint64    `json:"done_bytes,omitzero"`
 	Bytes    uint64    `json:"bytes,omitzero"`          // approximate total of the running scrub; zero if none is running
 	Ended    time.Time `json:"ended,omitzero"`          // end of the last complete scrub
-	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub
+	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub; since the host started
+	// Round is about how long it takes to read every file once, including the pause between scrubs.
+	Round time.Duration `json:"round_ns,omitzero"`
 }
 
 // Database is the status of a database, or of the metadata, aggregated over its groups.

@@ -199,7 +199,7 @@ func (n *Node) fillReport(r *plan.Report) {
 func (n *Node) buildMaintenance() {
 	c, h, log := n.config, vnodeHost{n.host}, n.log
 	n.quota = quota.New(c.Config, usableMemory("/"), h, n.disk.Stores().RecordMemory)
-	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: h.Vnodes, Log: log}
+	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, DataDir: c.DataDir, Replicas: h.Vnodes, Log: log}
 	n.space = &disk.ClusterSpace{Monitor: n.disk, Host: h}
 	n.withdrawer = &disk.Withdrawer{Monitor: n.disk, Host: h, Groups: n.groups, Log: log}
 	n.diskUsage = &disk.UsageMeter{Monitor: n.disk, Host: h}

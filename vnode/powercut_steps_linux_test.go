@@ -190,7 +190,7 @@ func TestPowerCutVolumeChangesAByte(t *testing.T) {
 	cached, err := unix.Mmap(int(f.Fd()), 0, 4096, unix.PROT_READ, unix.MAP_SHARED|unix.MAP_LOCKED) // keeps the page in the cache
 	must(t, errors.Join(err, f.Close()))
 	volume.Corrupt(cached[2048:2100])
-	if must(t, v.Scrub(t.Context(), noThrottle)); v.Damage().Problem == "" {
+	if must(t, v.Scrub(t.Context(), 0, noThrottle)); v.Damage().Problem == "" {
 		t.Error("the scrub has found nothing")
 	}
 	flushAndCompact(t, v)

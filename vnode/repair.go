@@ -308,15 +308,18 @@ func (v *Vnode) RepairData(request []byte) ([]byte, error) {
 	return p.Encode(), nil
 }
 
-// Scrub reads and verifies all files of the replica. It calls throttle with the size of each chunk
-// that it has read. throttle limits the rate of the scrub by blocking.
+// Scrub reads and verifies the files of the replica, all of them if from is zero. It calls throttle
+// with the size of each chunk that it has read, and with the value of from that would resume at that
+// file. throttle limits the rate of the scrub by blocking.
 //
 // Corruption is not returned as an error: Run repairs it, and Damage reports it until then. An
 // error means that the scrub is incomplete. It is the cause of ctx, fault.ErrClosed, fault.ErrReplaced, or
 // the error that prevented reading.
-func (v *Vnode) Scrub(ctx context.Context, throttle func(ctx context.Context, bytes int) error) error {
+func (v *Vnode) Scrub(ctx context.Context, from uint64, throttle func(ctx context.Context, file uint64, bytes int) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
-		err := s.store.Scrub(func(bytes int) error { return cmp.Or(throttle(ctx, bytes), context.Cause(ctx)) })
+		err := s.store.Scrub(from, func(file uint64, bytes int) error {
+			return cmp.Or(throttle(ctx, file, bytes), context.Cause(ctx))
+		})
 		return cmp.Or(context.Cause(ctx), err)
 	})
 }

@@ -62,7 +62,7 @@ func wantHealthy(t testing.TB, v, reference *Vnode) {
 	flushAndCompact(t, v)
 	v.current.Load().repair(t.Context()) // repair the damage that compaction has found
 	flushAndCompact(t, v)
-	if must(t, v.Scrub(t.Context(), noThrottle)); v.Damage().Problem != "" {
+	if must(t, v.Scrub(t.Context(), 0, noThrottle)); v.Damage().Problem != "" {
 		t.Fatalf("still damaged: %+v", v.Damage())
 	}
 	wantSame(t, v, reference)
@@ -210,7 +210,7 @@ func TestBothAreDamaged(t *testing.T) {
 		modifyFile(p, rowFiles(p, p.b)[0], flipAt(100))
 		for _, v := range []*Vnode{p.a, p.b} {
 			go v.runStore(p.Context())
-			must(p, v.Scrub(p.Context(), noThrottle))
+			must(p, v.Scrub(p.Context(), 0, noThrottle))
 		}
 		time.Sleep(5 * time.Second)
 		for _, v := range []*Vnode{p.a, p.b} {

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-func noThrottle(context.Context, int) error { return nil }
+func noThrottle(context.Context, uint64, int) error { return nil }
 
 // closedReplica creates a replica with several blocks and closes it. It returns the configuration
 // and the path of the only row file.
@@ -109,7 +109,7 @@ func TestScrub(t *testing.T) {
 		for _, path := range find("*") {
 			modifyFile(p, path, func(b []byte) []byte { size += len(b); return b })
 		}
-		err := v.Scrub(p.Context(), func(_ context.Context, bytes int) error { read += bytes; return nil })
+		err := v.Scrub(p.Context(), 0, func(_ context.Context, _ uint64, bytes int) error { read += bytes; return nil })
 		if err != nil || read != size || v.Damage().Problem != "" {
 			p.Fatalf("undamaged store: %d of %d bytes read, %v, %+v", read, size, err, v.Damage())
 		}
@@ -117,7 +117,7 @@ func TestScrub(t *testing.T) {
 			for _, path := range find(pattern) {
 				modifyFile(p, path, flipAt(-10))
 			}
-			must(p, v.Scrub(p.Context(), noThrottle))
+			must(p, v.Scrub(p.Context(), 0, noThrottle))
 			wantHealthy(p, v, p.a)
 		}
 		if must(p, v.Close()); v.cfg.Disk.Repaired() != 4 || len(find("*.damaged")) > 0 {
@@ -132,7 +132,7 @@ func TestScrubPinsNoDiskSpace(t *testing.T) {
 	withReplicaPair(t, func(p *replicaPair) {
 		write(p, p.a, op.Trash{Stable: true, Name: "st"})
 		read := 0
-		must(p, p.a.Scrub(p.Context(), func(_ context.Context, bytes int) error {
+		must(p, p.a.Scrub(p.Context(), 0, func(_ context.Context, _ uint64, bytes int) error {
 			if flushAndCompact(p, p.a); len(rowFiles(p, p.a)) > 0 {
 				p.Error("the obsolete file was not removed")
 			}
@@ -150,13 +150,13 @@ func TestScrubCancellation(t *testing.T) {
 	cfg, _ := closedReplica(t)
 	v := openTest(t, cfg, nil)
 	ctx, cancel := context.WithCancel(t.Context())
-	err := v.Scrub(ctx, func(ctx context.Context, _ int) error { cancel(); return ctx.Err() })
+	err := v.Scrub(ctx, 0, func(ctx context.Context, _ uint64, _ int) error { cancel(); return ctx.Err() })
 	if !errors.Is(err, context.Canceled) || errors.Is(err, fault.ErrDamaged) {
 		t.Errorf("cancelled: got %v", err)
 	}
 	var closing sync.WaitGroup
 	defer closing.Wait()
-	err = v.Scrub(t.Context(), func(ctx context.Context, _ int) error {
+	err = v.Scrub(t.Context(), 0, func(ctx context.Context, _ uint64, _ int) error {
 		closing.Go(func() { _ = v.Close() }) // the test's clean-up closes it again
 		<-ctx.Done()
 		return ctx.Err()
@@ -180,7 +180,7 @@ func TestScrubConcurrentWithCompaction(t *testing.T) {
 				return
 			default:
 			}
-			if err := v.Scrub(t.Context(), noThrottle); err != nil || v.Damage().Problem != "" || v.cfg.Disk.Repaired() > 0 {
+			if err := v.Scrub(t.Context(), 0, noThrottle); err != nil || v.Damage().Problem != "" || v.cfg.Disk.Repaired() > 0 {
 				t.Errorf("scrub %d: %v, %+v", scrubs, err, v.Damage())
 				return
 			}

@@ -287,7 +287,7 @@ func (a *absence) damageLeader(corrupt func([]byte) []byte) (firstMissed int64) 
 	a.stays.cfg.Peers = func() []Peer { return []Peer{peerOf(a.away)} }
 	a.restartLeader()
 	modifyFile(a, rowFiles(a, a.stays)[0], corrupt)
-	must(a, a.stays.Scrub(a.Context(), noThrottle))
+	must(a, a.stays.Scrub(a.Context(), 0, noThrottle))
 	flushAndCompact(a, a.stays)
 	a.stays.current.Load().repair(a.Context())
 	if a.stays.Damage().Ranges == 0 {

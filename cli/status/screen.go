@@ -142,6 +142,9 @@ func (p *page) printScrubs(machines []client.Machine) {
 		if s.Repaired > 0 {
 			words = append(words, fmt.Sprintf("damaged files repaired: %d", s.Repaired))
 		}
+		if s.Round > 0 {
+			words = append(words, "a round takes "+screen.FormatDuration(s.Round))
+		}
 		if len(words) > 0 {
 			p.Field(label, m.Name+": "+strings.Join(words, ", "))
 			label = ""

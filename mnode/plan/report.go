@@ -80,13 +80,15 @@ func (r *Report) Reaches(u id.UUID) bool {
 	return connected && !u.IsZero() && r.Health.Links[u].Result != core.ProbeFailed
 }
 
-// Scrub is the progress of a host's file verification since it started.
+// Scrub is the progress of a host's file verification.
 type Scrub struct {
 	Off      bool      `json:"off,omitzero"` // scrubInterval is 0
 	Done     uint64    `json:"done_bytes,omitzero"`
 	Bytes    uint64    `json:"bytes,omitzero"`          // approximate total of the running scrub; zero if idle
 	Ended    time.Time `json:"ended,omitzero"`          // end of the last complete scrub
-	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub
+	Repaired uint64    `json:"repaired_files,omitzero"` // includes damage found outside a scrub; since the host started
+	// Round is about how long it takes to read every file once, including the pause between scrubs.
+	Round time.Duration `json:"round_ns,omitzero"`
 }
 
 // DiskPressure describes the disk space constraints of a host.

@@ -136,7 +136,7 @@ func TestDamagedRecordFiles(t *testing.T) {
 			if _, err := Open(s.cfg); !errors.Is(err, ErrDamaged) {
 				t.Fatalf("file %d: got %v, want ErrDamaged", file, err)
 			}
-			s.must(s.Scrub(func(int) error { return nil }))
+			s.must(s.Scrub(0, func(uint64, int) error { return nil }))
 			s.must(s.Flush(t.Context()))
 			s.open(s.cfg.Dir)
 		}

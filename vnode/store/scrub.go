@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
@@ -20,25 +21,32 @@ import (
 // errFileReplaced aborts the scrub of a replaced file, so that its disk space can be freed.
 var errFileReplaced = errors.New("the file was replaced")
 
-// Scrub reads all of the store's data on disk, bypassing the page cache, and marks damage for
-// repair. It calls pause with the size of each chunk and stops if pause returns an error. Scrub
-// does not prevent the removal of files and has one file open at a time.
-func (s *Store) Scrub(pause func(bytes int) error) error {
+// Scrub reads the store's data on disk, bypassing the page cache, and marks damage for repair. It
+// reads the row files whose number is at least from, in ascending order, and then the records.
+//
+// It calls pause with the size of each chunk, and with the value of from that would resume at the
+// chunk's file. It stops if pause returns an error. Scrub does not prevent the removal of files and
+// has one file open at a time.
+func (s *Store) Scrub(from uint64, pause func(file uint64, bytes int) error) error {
 	s.Lock()
-	files := s.files
+	files := slices.Clone(s.files)
 	s.Unlock()
+	files = slices.DeleteFunc(files, func(f *file) bool { return f.number < from })
+	slices.SortFunc(files, func(a, b *file) int { return cmp.Compare(a.number, b.number) })
 	var pauseErr, firstErr error
 	step := func(bytes int) error {
-		pauseErr = pause(bytes)
+		pauseErr = pause(from, bytes)
 		return pauseErr
 	}
 	for _, f := range files {
+		from = f.number
 		firstErr = cmp.Or(firstErr, s.scrubFile(f, step))
 		if pauseErr != nil {
 			return pauseErr
 		}
+		from++
 	}
-	return cmp.Or(s.checkManifest(func(path string) error { return verifyUncached(path, pause) }), firstErr)
+	return cmp.Or(s.checkManifest(func(path string) error { return verifyUncached(path, step) }), firstErr)
 }
 
 // CheckFiles compares the directory with the manifest, and marks missing or truncated files for repair.
