@@ -44,6 +44,8 @@ type Status struct {
 	Comparing        bool      `json:"comparing,omitzero"`         // a comparison of the replicas is running
 	ComparisonPassed time.Time `json:"comparison_passed,omitzero"` // when one last found all replicas equal
 	DrillPassed      time.Time `json:"drill_passed,omitzero"`      // when tnode drill last succeeded
+	// ComparisonRound is how long the scheduled comparisons take to read every unchanged day once.
+	ComparisonRound time.Duration `json:"comparison_round_ns,omitzero"`
 
 	Checklist []SetupStep `json:"checklist,omitempty"`
 }

@@ -268,6 +268,7 @@ func (n *Node) buildServices() error {
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
+	n.host.Handle(compare.MethodShare.Serve(n.comparer.ServeShare))
 	n.host.Handle(compare.MethodSlice.Serve(n.comparer.ServeSlice))
 	n.host.Handle(compare.MethodDigest.Serve(n.comparer.ServeDigest))
 	n.host.Handle(methodTestAlerts.Serve(n.serveTestAlerts))

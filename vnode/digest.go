@@ -5,7 +5,9 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -70,14 +72,23 @@ func (s *state) runDigests(ctx context.Context) {
 
 // ProposeDigest makes every replica hash the slice that begins at start, and returns the position
 // to pass to SliceDigest. It returns the errors of Propose. The cluster must have level.Second.
-func (v *Vnode) ProposeDigest(ctx context.Context, start scan.SliceStart) (catalog.ObjectID, error) {
+//
+// Unless since is zero, the slice has only the rows in share and in the days that have changed after
+// that entry. This requires level.Third.
+func (v *Vnode) ProposeDigest(ctx context.Context, start scan.SliceStart, since id.Index, share block.Range) (catalog.ObjectID, error) {
+	if err := v.ReadIgnoringSeal(ctx); err != nil { // a new leader may not have applied all changes yet
+		return 0, err
+	}
 	view, release, err := v.View()
 	if err != nil {
 		return 0, err
 	}
 	last := view.SliceEnd(start.Table, maxSliceTables)
-	release()
 	slice := op.Slice{First: start.Table, Last: last, From: start.From, MaxValues: maxSliceValues}
+	if since != 0 {
+		slice.Only = view.ChangedAfter(since).Add(share).Limit(op.MaxSliceRanges)
+	}
+	release()
 	out, err := v.Propose(ctx, op.KindDigest, slice.Append(nil))
 	return out.Pos, err
 }

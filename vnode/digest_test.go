@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -102,4 +103,33 @@ func TestSliceEncoding(t *testing.T) {
 	if want := "01ac020304"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+	partial := op.Slice{First: 1, Last: 300, From: -2, MaxValues: 4, Only: block.Ranges{{From: -1, To: 2}}}
+	if got, want := hex.EncodeToString(partial.Append(nil)), "01ac020304010104"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// Slices with ranges hash the rows in them once, and no others. Each of these slices holds one row.
+func TestSlicesReadOnlyTheirRanges(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	defer loop.Go(t.Context(), v.current.Load().runDigests)()
+	write(t, v, vtest.CreateSensor("x"))
+	for i := range 20 {
+		write(t, v, vtest.InsertInto("x", float64(i), 1, 1))
+	}
+	now := vtest.Now.UnixMilli()
+	slice := op.Slice{Last: math.MaxUint64, MaxValues: 1, Only: block.Ranges{{From: now + 2, To: now + 4}, {From: now + 10, To: now + 12}}}
+	var starts []string
+	for {
+		out, err := v.Propose(t.Context(), op.KindDigest, slice.Append(nil))
+		must(t, err)
+		d, err := v.SliceDigest(t.Context(), out.Pos)
+		must(t, err)
+		if d.Next == (scan.SliceStart{}) {
+			break
+		}
+		slice.First, slice.From = d.Next.Table, d.Next.From
+		starts = append(starts, fmt.Sprint(d.Next.From-now))
+	}
+	wantLines(t, starts, "3", "10", "11")
 }

@@ -17,6 +17,9 @@ func (p *page) printSelfTests(s *client.Status) {
 		comparison += ", running now"
 	}
 	p.Field("tested", comparison+"; drill "+p.lastPassed(s.DrillPassed))
+	if s.ComparisonRound > 0 {
+		p.Field("", "a round of comparisons through all days takes "+screen.FormatDuration(s.ComparisonRound))
+	}
 }
 
 func (p *page) lastPassed(at time.Time) string {

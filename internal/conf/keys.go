@@ -116,7 +116,7 @@ func keysOf(c *Config) []key {
 		{name: "conflictFile", field: &c.ConflictFile, kind: kindPath,
 			doc: "file that records, as INSERT statements, rows from a pipe that lose a conflict to a newer write here; if empty, they are only counted"},
 		{name: "scrubInterval", field: &c.ScrubInterval, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
-			doc: "how often all stored rows are read and verified, at 4 MiB/s, and compared between replicas; 0 means never"},
+			doc: "the pause between scrubs, which verify all files at 4 MiB/s, and between comparisons of the replicas; 0 means never"},
 		{name: "maxRetryWaitTime", field: &c.MaxRetryWaitTime, defaultValue: "20000", unit: time.Millisecond, max: oneDay, scope: "both",
 			doc: "how long a statement waits for a master before it fails"},
 		{name: "queryTimeout", field: &c.QueryTimeout, defaultValue: "900", unit: time.Second, max: 7 * 24 * 3600,

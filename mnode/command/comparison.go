@@ -12,15 +12,21 @@ import (
 // This file holds the commands that record the cluster's checks of itself: the comparison of
 // replicas, and tnode drill.
 
-// BeginComparison starts a pass from the beginning, even if one is running.
-type BeginComparison struct{}
+// BeginComparison starts a pass from the beginning. A full pass replaces one that is running.
+type BeginComparison struct {
+	Partial bool `json:",omitzero" level:"3"` // the pass may omit days that earlier ones have compared
+}
 
-func (BeginComparison) apply(v *meta.View, _ time.Time) meta.Result {
+func (c BeginComparison) apply(v *meta.View, _ time.Time) meta.Result {
+	if c.Partial && v.Comparison.Running {
+		return meta.Result{Number: v.Comparison.Pass}
+	}
 	if len(v.ComparableGroups()) == 0 {
 		return Reject(errcode.Conflict, "there is nothing to compare: no database has two replicas; see SHOW DATABASES")
 	}
 	v.Comparison.Pass++
 	v.Comparison.Running = true
+	v.Comparison.Partial = c.Partial
 	v.Comparison.ID = uint64(v.Index)
 	for i := range v.Groups {
 		v.Groups[i].Compared = meta.ComparisonProgress{}
@@ -47,7 +53,10 @@ func (c NoteComparison) apply(v *meta.View, now time.Time) meta.Result {
 	if g := mutableGroup(v, c.Group); g != nil && !g.Compared.Done {
 		g.Compared = c.Progress
 		if c.Progress.Done {
-			g.Difference = c.Difference
+			g.Difference, g.Verified = c.Difference, c.Progress.Scope
+		}
+		if g.Difference != (meta.Difference{}) { // only a pass that reads everything may clear it
+			g.Verified = meta.ComparisonScope{}
 		}
 	}
 	if len(v.UncomparedGroups()) > 0 {

@@ -8,11 +8,12 @@ import (
 )
 
 // Comparison is the state of the periodic comparison of replicas (package node/health/compare). A pass
-// reads every vgroup once.
+// visits every vgroup once.
 type Comparison struct {
 	Pass    uint64 // counts the passes that have begun
 	Running bool   `json:",omitzero"`
-	ID      uint64 `json:",omitzero"` // the Job of the running pass
+	ID      uint64 `json:",omitzero"`           // the Job of the running pass
+	Partial bool   `json:",omitzero" level:"3"` // the running pass may build on Group.Verified
 	// Elapsed is how long the cluster has been trying to complete a pass. It is a sum of monotonic
 	// times, so a wrong clock does not affect it.
 	Elapsed time.Duration `json:",omitzero"`
@@ -25,6 +26,18 @@ type ComparisonProgress struct {
 	Done  bool   `json:",omitzero"`
 	Table uint64 `json:",omitzero"` // ID of the next table
 	From  int64  `json:",omitzero"` // next timestamp of that table
+
+	Scope ComparisonScope `json:",omitzero" level:"3"` // zero until it is planned
+}
+
+// ComparisonScope is what one pass reads of a vgroup: all definitions, the days that have changed after the
+// entry Since, and a share of the rotation through all days.
+type ComparisonScope struct {
+	Voter    id.Replica    // Group.NewestVoter when the pass began
+	Index    id.Index      // the entry that the vgroup had applied by then
+	Since    id.Index      `json:",omitzero"` // zero: the pass reads everything
+	From, To int64         // the timestamps of the share
+	Round    time.Duration `json:",omitzero"` // how long the rotation takes; zero if no passes are scheduled
 }
 
 // A Difference names two replicas of a vgroup that hold different data. The zero value means none.
@@ -36,6 +49,15 @@ type Difference struct {
 // DataVoters returns the members that hold all data and vote.
 func (g Group) DataVoters() []Member {
 	return slices.DeleteFunc(g.DataMembers(), func(m Member) bool { return m.Joining })
+}
+
+// NewestVoter returns the highest ID among the DataVoters. It changes when a replica is added or
+// replaced, and with tnode recover, after which the indexes of the log may name other entries.
+func (g Group) NewestVoter() (newest id.Replica) {
+	for _, m := range g.DataVoters() {
+		newest = max(newest, m.Replica)
+	}
+	return newest
 }
 
 // DifferingHosts returns the two hosts of g.Difference. It returns nil if there is no difference, or
@@ -56,6 +78,15 @@ func (v *View) ComparableGroups() (list []Group) {
 		}
 	}
 	return list
+}
+
+// ComparisonRound returns how long the scheduled passes take to read every day of every vgroup, or zero
+// if that is unknown.
+func (v *View) ComparisonRound() (longest time.Duration) {
+	for _, g := range v.ComparableGroups() {
+		longest = max(longest, g.Verified.Round)
+	}
+	return longest
 }
 
 // UncomparedGroups returns the ComparableGroups that the current pass has yet to finish.

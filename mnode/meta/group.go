@@ -43,6 +43,7 @@ type Group struct {
 
 	Compared   ComparisonProgress `json:",omitzero" level:"2"`
 	Difference Difference         `json:",omitzero" level:"2"` // found by the last comparison of its replicas
+	Verified   ComparisonScope    `json:",omitzero" level:"3"` // of that comparison; zero if it found a difference
 }
 
 // A Member permanently binds a replica ID to a directory (R38).

@@ -59,6 +59,8 @@ func TestReplicasDiffer(t *testing.T) {
 	_, metrics, _ := httpRequest(a, http.MethodGet, "/metrics", "", "", "")
 	if _, out := runTnode(t, "status", "-h", a.HTTP); !strings.Contains(out, "comparison of replicas passed") || strings.Contains(metrics, "tnode_comparison_pass_time_seconds 0") {
 		t.Fatalf("the status or the metrics do not show that the comparison passed:\n%s", out)
+	} else if !strings.Contains(out, "through all days takes 1 d\n") {
+		t.Errorf("the status does not show how long a round takes:\n%s", out)
 	}
 
 	query(t, c, "INSERT INTO d.notes VALUES (1700000000000, 'valve open')")

@@ -1,8 +1,11 @@
 package apply
 
 import (
+	"context"
+	"fmt"
 	"iter"
 	"math"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -38,14 +41,60 @@ func (v *LiveView) SliceEnd(first catalog.ObjectID, n int) catalog.ObjectID {
 	return math.MaxUint64
 }
 
+// RotationShare returns the timestamps that routine work verifies next, if its round has covered those from
+// end on. It also returns the number of runs in a round. The share that begins at math.MinInt64 is the last.
+//
+// Only days in row files are counted, but the shares of a round leave no gap.
+func (v *LiveView) RotationShare(ctx context.Context, end int64) (share block.Range, runs int, _ error) {
+	visible := v.cfg.VisibleRange(v.Applied(), block.Range{})
+	view := v.OpenSeries([]store.Series{}, store.Span(visible))
+	defer view.Close()
+	spans, err := view.FileSpans(ctx)
+	if err != nil {
+		return share, 0, fmt.Errorf("list the stored days: %w", err)
+	}
+	var stored block.Ranges // of day numbers
+	for _, s := range spans {
+		stored = stored.Add(block.Range{From: v.cfg.DayOf(max(s.From, visible.From)), To: v.cfg.DayOf(s.To-1) + 1})
+	}
+	first, runs := rotateBack(stored, v.cfg.DayOf(end))
+	return block.Range{From: v.cfg.Days(first, first).From, To: end}, runs, nil
+}
+
+// rotateBack returns the first day of the share that ends before the day end, and the number of shares. The
+// rotation moves towards the past, because a share of one day would never catch up with the new days.
+func rotateBack(stored block.Ranges, end int64) (first int64, shares int) {
+	days := 0
+	for _, r := range stored {
+		days += int(r.To - r.From)
+	}
+	if days == 0 {
+		return math.MinInt64, 1
+	}
+	shareDays := scan.RotationDays(days)
+	shares = (days + shareDays - 1) / shareDays
+	left := int64(shareDays)
+	for _, r := range slices.Backward(stored.Within(math.MinInt64, end)) {
+		if r.To-r.From > left {
+			return r.To - left, shares
+		}
+		left -= r.To - r.From
+	}
+	return math.MinInt64, shares
+}
+
 // openSliceLocked opens the visible tables and rows of the statement q at position pos.
 func (v *LiveView) openSliceLocked(q op.Slice, pos catalog.ObjectID) *scan.Slice {
+	visible := v.cfg.VisibleRange(v.Applied(), block.Range{})
 	s := &scan.Slice{
 		Pos:       pos,
 		Start:     scan.SliceStart{Table: q.First, From: q.From},
 		Last:      q.Last,
 		MaxValues: q.MaxValues,
-		Visible:   v.cfg.VisibleRange(v.Applied(), block.Range{}),
+		Times:     block.Ranges{visible},
+	}
+	if len(q.Only) > 0 {
+		s.Times = q.Only.Within(visible.From, visible.To)
 	}
 	var tables []*catalog.Table
 	for of := range objectsFrom(v.store.Records(), q.First) {
@@ -57,7 +106,7 @@ func (v *LiveView) openSliceLocked(q op.Slice, pos catalog.ObjectID) *scan.Slice
 			s.Tables = append(s.Tables, catalog.WithCurrentSchema(t.Clone()))
 		}
 	}
-	s.View = v.store.View(catalog.SeriesOf(v.store.Records(), tables), store.Span(s.Visible))
+	s.View = v.store.View(catalog.SeriesOf(v.store.Records(), tables), store.Span(visible))
 	return s
 }
 

@@ -19,7 +19,7 @@ type Slice struct {
 	Start     SliceStart
 	Last      catalog.ObjectID // the largest table ID that it may include
 	MaxValues uint64
-	Visible   block.Range               // the timestamps within KEEP
+	Times     block.Ranges              // the timestamps to hash; within KEEP
 	Tables    []catalog.TableWithSchema // by ID
 	View      *store.View
 }
@@ -50,12 +50,12 @@ func (s *Slice) Digest(ctx context.Context) (d SliceDigest, _ error) {
 	defer r.Close()
 	budget := s.MaxValues
 	for _, t := range s.Tables {
-		span := s.Visible
+		times := s.Times
 		if t.ID == s.Start.Table {
-			span.From = max(span.From, s.Start.From)
+			times = times.Within(s.Start.From, math.MaxInt64)
 		}
 		sum := NewRowHasher(t.Name, AllVersions)
-		err := r.ReadRows(ctx, t.Frozen(), span, func(x RowRun) error {
+		err := r.readRanges(ctx, t.Frozen(), times, func(x RowRun) error {
 			end := x.Hi
 			for x.Hi = x.Lo; x.Hi < end; x.Hi++ { // the end must not depend on the bounds of blocks
 				weight, isFirst := rowWeight(x.Cursor, x.Hi), sum.Rows == 0 && x.Hi == x.Lo
@@ -84,6 +84,16 @@ func (s *Slice) Digest(ctx context.Context) (d SliceDigest, _ error) {
 		d.Next = SliceStart{Table: s.Last + 1, From: math.MinInt64}
 	}
 	return d, nil
+}
+
+// readRanges is ReadRows for several ranges.
+func (r *Reader) readRanges(ctx context.Context, t *catalog.Table, times block.Ranges, take func(RowRun) error) error {
+	for _, span := range times {
+		if err := r.ReadRows(ctx, t, span, take); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // rowWeight returns how many values a row counts as. It is part of the format of op.KindDigest. Absent

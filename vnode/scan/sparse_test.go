@@ -75,7 +75,7 @@ func TestSparseBlocksReadLikeDenseOnes(t *testing.T) {
 }
 
 func sliceDigest(t *testing.T, v *vnode.Vnode) string {
-	s := scan.Slice{MaxValues: 300, Visible: block.Range{}.OrAllTime(), View: vtest.LiveView(t, v).OpenAll()}
+	s := scan.Slice{MaxValues: 300, Times: block.Ranges{block.Range{}.OrAllTime()}, View: vtest.LiveView(t, v).OpenAll()}
 	defer s.View.Close()
 	for _, table := range v.Tables() {
 		s.Tables = append(s.Tables, catalog.WithCurrentSchema(table))

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -138,4 +139,38 @@ func readRowTimes(r *unpack.Reader) (l rowTimes) {
 		l = l.with(id.Index(r.Uvarint()), readSpanSet(r))
 	}
 	return l
+}
+
+// FileSpans returns spans that cover the rows in the view's files. They are unsorted and may overlap.
+func (v *View) FileSpans(ctx context.Context) (spans []Span, _ error) {
+	r := v.Reader()
+	defer r.Close()
+	for i := range r.files {
+		set, err := r.files[i].coveredSpans(ctx)
+		if err != nil {
+			return nil, err
+		}
+		spans = append(spans, set...)
+	}
+	return spans, nil
+}
+
+// coveredSpans returns spans that cover the rows of the file. A file with mixed windows may hold rows
+// that are decades apart, so its index is read once to find the gaps.
+func (c *fileCursor) coveredSpans(ctx context.Context) (set spanSet, _ error) {
+	if c.window != (Span{}) {
+		return spanSet{{c.first, c.last + 1}}, nil
+	}
+	if known := c.spans.Load(); known != nil {
+		return *known, nil
+	}
+	err := c.eachBlock(0, func(_ int, b *Block) error {
+		set = set.add(Span{b.First, b.Last + 1})
+		return context.Cause(ctx)
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.spans.Store(&set)
+	return set, nil
 }

@@ -6,6 +6,10 @@
 // entry (vnode/digest.go), so concurrent changes and clocks cannot cause a difference. Progress and
 // results are in the metadata (meta.Comparison), so they survive restarts and failovers.
 //
+// A scheduled pass builds on the previous one, if that found the same replicas equal. It then reads only
+// the definitions, the days that have changed since that pass began, and a share of all days in rotation.
+// Every other pass reads everything.
+//
 // The package never repairs a difference, because it cannot tell which replica is right.
 package compare
 
@@ -14,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"time"
 
@@ -25,17 +30,34 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // The methods between hosts.
 const (
+	// MethodShare asks the leader for the share of the rotation that ends at a timestamp. It requires level.Third.
+	MethodShare rpc.JSON[int64, Share] = "vgroup.share"
 	// MethodSlice asks the leader to have all replicas hash a slice. It returns the log position of that request.
-	MethodSlice rpc.JSON[scan.SliceStart, catalog.ObjectID] = "vgroup.slice"
+	MethodSlice rpc.JSON[SliceRequest, catalog.ObjectID] = "vgroup.slice"
 	// MethodDigest asks any replica for its digest at such a position.
 	MethodDigest rpc.JSON[catalog.ObjectID, scan.SliceDigest] = "vgroup.digest"
 )
+
+// Share is the response of MethodShare.
+type Share struct {
+	Index  id.Index // the last entry that the leader has applied
+	From   int64    // the first timestamp of the share
+	Passes int      // in a round
+}
+
+// SliceRequest is the request of MethodSlice.
+type SliceRequest struct {
+	scan.SliceStart
+	Scope meta.ComparisonScope `json:",omitzero"` // zero below level.Third
+}
 
 const (
 	// pauseFactor limits the comparison to 10% of one core or disk: after each slice, it sleeps nine
@@ -87,7 +109,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 			c.noted = time.Now()
 			settled := time.Since(started) >= min(c.Interval, startDelay)
 			if settled && c.leads() && due(v, c.Interval, time.Now()) {
-				err = c.exec(ctx, command.BeginComparison{})
+				err = c.exec(ctx, command.BeginComparison{Partial: v.Level.Has(level.Third)})
 			}
 		}
 		if err == nil || ctx.Err() != nil {
@@ -165,13 +187,22 @@ func (c *Comparer) compareGroup(ctx context.Context, pass uint64, g meta.Group) 
 func (c *Comparer) compareSlice(ctx context.Context, note *command.NoteComparison) error {
 	ctx, cancel := context.WithTimeout(ctx, sliceTimeout)
 	defer cancel()
-	g, _ := c.Cluster.View().Group(note.Group)
+	v := c.Cluster.View()
+	g, _ := v.Group(note.Group)
 	members := g.DataVoters()
 	if len(members) < 2 {
 		return errNotInSync
 	}
-	start := scan.SliceStart{Table: catalog.ObjectID(note.Progress.Table), From: note.Progress.From}
-	pos, err := MethodSlice.Call(ctx, c.Cluster.Forward, g.ID, start)
+	if v.Level.Has(level.Third) && note.Progress.Scope.Voter != g.NewestVoter() { // unplanned, or for other replicas
+		scope, err := c.plan(ctx, g, v.Comparison.Partial)
+		if err != nil {
+			return err
+		}
+		note.Progress = meta.ComparisonProgress{Scope: scope}
+	}
+	progress := &note.Progress
+	start := scan.SliceStart{Table: catalog.ObjectID(progress.Table), From: progress.From}
+	pos, err := MethodSlice.Call(ctx, c.Cluster.Forward, g.ID, SliceRequest{start, progress.Scope})
 	if err != nil {
 		return err
 	}
@@ -182,13 +213,34 @@ func (c *Comparer) compareSlice(ctx context.Context, note *command.NoteCompariso
 		}
 		if table, differ := digests[0].FirstDifference(digests[i]); differ {
 			note.Difference = meta.Difference{Replicas: [2]id.Replica{members[0].Replica, m.Replica}, Table: table}
-			note.Progress.Done = true
+			progress.Done = true
 			return nil
 		}
 	}
 	next := digests[0].Next
-	note.Progress = meta.ComparisonProgress{Done: next == scan.SliceStart{}, Table: uint64(next.Table), From: next.From}
+	progress.Table, progress.From = uint64(next.Table), next.From
+	progress.Done = next == scan.SliceStart{}
 	return nil
+}
+
+// plan decides what a pass reads of g.
+func (c *Comparer) plan(ctx context.Context, g meta.Group, partial bool) (meta.ComparisonScope, error) {
+	scope := meta.ComparisonScope{Voter: g.NewestVoter(), From: math.MinInt64, To: math.MaxInt64}
+	previous := g.Verified
+	buildsOnPrevious := partial && previous.Voter == scope.Voter
+	if buildsOnPrevious && previous.From != math.MinInt64 { // otherwise a new round begins
+		scope.To = previous.From
+	}
+	share, err := MethodShare.Call(ctx, c.Cluster.Forward, g.ID, scope.To)
+	if err != nil {
+		return scope, err
+	}
+	scope.Index = share.Index
+	scope.Round = time.Duration(share.Passes) * c.Interval
+	if buildsOnPrevious {
+		scope.Since, scope.From = previous.Index, share.From
+	}
+	return scope, nil
 }
 
 func (c *Comparer) fetchDigest(ctx context.Context, from id.UUID, g id.Group, pos catalog.ObjectID) (scan.SliceDigest, error) {
@@ -211,19 +263,42 @@ func (c *Comparer) exec(ctx context.Context, cmd command.Command) error {
 	return c.Cluster.Exec(ctx, cmd)
 }
 
-// ServeSlice serves MethodSlice. It refuses while a replica is offline or catching up.
-func (c *Comparer) ServeSlice(ctx context.Context, g id.Group, start scan.SliceStart) (catalog.ObjectID, error) {
+// leader returns this host's replica of g if it leads. It refuses while a replica is offline or catching up.
+func (c *Comparer) leader(g id.Group) (*vnode.Vnode, error) {
 	v, ok := c.Cluster.Vnode(g)
 	if !ok {
-		return 0, consensus.ErrNoGroup
+		return nil, consensus.ErrNoGroup
 	}
 	if err := v.CheckLeader(); err != nil {
-		return 0, err
+		return nil, err
 	}
 	if s, _ := c.Status(g); s.Mode != consensus.ModeSync {
-		return 0, errNotInSync
+		return nil, errNotInSync
 	}
-	return v.ProposeDigest(ctx, start)
+	return v, nil
+}
+
+// ServeShare serves MethodShare.
+func (c *Comparer) ServeShare(ctx context.Context, g id.Group, end int64) (share Share, _ error) {
+	v, err := c.leader(g)
+	if err != nil {
+		return share, err
+	}
+	err = v.WithView(ctx, func(ctx context.Context, view *apply.LiveView) error {
+		times, passes, err := view.RotationShare(ctx, end)
+		share = Share{Index: view.LastEntry(), From: times.From, Passes: passes}
+		return err
+	})
+	return share, err
+}
+
+// ServeSlice serves MethodSlice.
+func (c *Comparer) ServeSlice(ctx context.Context, g id.Group, r SliceRequest) (catalog.ObjectID, error) {
+	v, err := c.leader(g)
+	if err != nil {
+		return 0, err
+	}
+	return v.ProposeDigest(ctx, r.SliceStart, r.Scope.Since, block.Range{From: r.Scope.From, To: r.Scope.To})
 }
 
 // ServeDigest serves MethodDigest.

@@ -115,6 +115,19 @@ func TestStalledPassRaisesAlarm(t *testing.T) {
 	})
 }
 
+func TestScheduledPassIsPartialFromThirdLevel(t *testing.T) {
+	for _, l := range []level.Level{level.Second, level.Third} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeCluster()
+			f.view.Level, f.offline = l, true
+			f.run(5 * time.Minute)
+			if got := f.View().Comparison; !got.Running || got.Partial != (l == level.Third) {
+				t.Errorf("level %d: got %+v", l, got)
+			}
+		})
+	}
+}
+
 func TestNoPassWithOlderRelease(t *testing.T) {
 	v := newFakeCluster().view
 	v.Level = level.First
@@ -145,7 +158,9 @@ func FuzzMessages(tf *testing.F) {
 		_, serveDigest := MethodDigest.Serve(c.ServeDigest)
 		_, sliceErr := serveSlice(t.Context(), id.UUID{}, 2, body)
 		_, digestErr := serveDigest(t.Context(), id.UUID{}, 2, body)
-		if sliceErr == nil || digestErr == nil {
+		_, serveShare := MethodShare.Serve(c.ServeShare)
+		_, shareErr := serveShare(t.Context(), id.UUID{}, 2, body)
+		if sliceErr == nil || digestErr == nil || shareErr == nil {
 			t.Error("a host without the replica has answered")
 		}
 		d, _ := c.fetchDigest(t.Context(), id.UUID{}, 2, 7)

@@ -192,6 +192,7 @@ func (o Overview) Summary(alarms AlarmState, s client.Status) client.Status {
 	s.Level = int(o.View.Level)
 	s.Comparing = o.View.Comparison.Running
 	s.ComparisonPassed = o.View.Comparison.Passed
+	s.ComparisonRound = o.View.ComparisonRound()
 	s.DrillPassed = o.View.DrillPassed
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
 	// The last alarm check may be a second old. If it saw another replication mode (such as sync

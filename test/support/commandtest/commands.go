@@ -91,6 +91,11 @@ func All() []command.Command {
 			Progress:   meta.ComparisonProgress{Done: true, Table: 3, From: 4},
 			Difference: meta.Difference{Replicas: [2]id.Replica{1, 2}, Table: "p1"},
 		},
+		command.BeginComparison{Partial: true},
+		command.NoteComparison{
+			Pass: 2, Group: 2,
+			Progress: meta.ComparisonProgress{Scope: meta.ComparisonScope{Voter: 2, Index: 9, Since: 5, From: -1, To: 6, Round: time.Hour}},
+		},
 		command.NoteDrill{},
 		command.SetClusterName{Name: "Plant North"},
 		command.SetSetting{Name: "keep", Value: "30", Previous: new("")},
