@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -57,30 +56,8 @@ func (v *LiveView) RotationShare(ctx context.Context, end int64) (share block.Ra
 	for _, s := range spans {
 		stored = stored.Add(block.Range{From: v.cfg.DayOf(max(s.From, visible.From)), To: v.cfg.DayOf(s.To-1) + 1})
 	}
-	first, runs := rotateBack(stored, v.cfg.DayOf(end))
+	first, runs := scan.Rotate(stored, v.cfg.DayOf(end))
 	return block.Range{From: v.cfg.Days(first, first).From, To: end}, runs, nil
-}
-
-// rotateBack returns the first day of the share that ends before the day end, and the number of shares. The
-// rotation moves towards the past, because a share of one day would never catch up with the new days.
-func rotateBack(stored block.Ranges, end int64) (first int64, shares int) {
-	days := 0
-	for _, r := range stored {
-		days += int(r.To - r.From)
-	}
-	if days == 0 {
-		return math.MinInt64, 1
-	}
-	shareDays := scan.RotationDays(days)
-	shares = (days + shareDays - 1) / shareDays
-	left := int64(shareDays)
-	for _, r := range slices.Backward(stored.Within(math.MinInt64, end)) {
-		if r.To-r.From > left {
-			return r.To - left, shares
-		}
-		left -= r.To - r.From
-	}
-	return math.MinInt64, shares
 }
 
 // openSliceLocked opens the visible tables and rows of the statement q at position pos.

@@ -180,10 +180,8 @@ func (e *Export) Days(ctx context.Context, within block.Ranges, throttle func(by
 	}
 	for i, t := range e.Tables {
 		s.begin(t, &e.tableSpans[i])
-		for _, span := range within {
-			if err := e.r.ReadRows(ctx, t, span, add); err != nil {
-				return nil, fmt.Errorf("export table %s: %w", t.Name, err)
-			}
+		if err := e.r.readRanges(ctx, t, within, add); err != nil {
+			return nil, fmt.Errorf("export table %s: %w", t.Name, err)
 		}
 		s.flush()
 	}

@@ -1,10 +1,8 @@
 package backup
 
 import (
-	"cmp"
 	"encoding/binary"
 	"math"
-	"slices"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -28,7 +26,7 @@ type dayPlan struct {
 // savedVersions is the content of Shard.DayVersions.
 type savedVersions struct {
 	versions catalog.DayVersions
-	rotation int64 // the next backup verifies the days from this one on
+	rotation int64 // the first day that the current round has verified
 }
 
 const savedVersionsFormat = 1
@@ -58,25 +56,29 @@ func planDays(known format.Known, current catalog.DayVersions, keep catalog.Rete
 	for _, r := range current.Differences(base.versions) {
 		p.read = p.read.Add(keep.Days(keep.DayOf(r.From), keep.DayOf(r.To-1)))
 	}
-	verified, rotation := rotate(known.Days, base.rotation)
+	share := nextShare(known.Days, base.rotation)
 	for _, d := range known.Days {
 		span := keep.Days(d.Number, d.Number)
-		if !known.Digests[d.Digest] || slices.Contains(verified, d) || p.read.Overlaps(span) {
+		inShare := share.From <= d.Number && d.Number < share.To
+		if inShare || !known.Digests[d.Digest] || p.read.Overlaps(span) {
 			p.read = p.read.Add(span)
 		} else {
 			p.unchanged = append(p.unchanged, d)
 		}
 	}
-	p.versions = savedVersions{current, rotation}.encode()
+	p.versions = savedVersions{current, share.From}.encode()
 	return p
 }
 
-// rotate returns the share of days to verify from the day number from on, and where the next share begins.
-func rotate(days []format.Day, from int64) (share []format.Day, next int64) {
-	first, _ := slices.BinarySearchFunc(days, from, func(d format.Day, n int64) int { return cmp.Compare(d.Number, n) })
-	end := first + scan.RotationDays(len(days))
-	if end >= len(days) {
-		return days[first:], math.MinInt64
+// nextShare returns the numbers of the days to verify, if the round has covered those from end on.
+func nextShare(days []format.Day, end int64) block.Range {
+	if end == math.MinInt64 {
+		end = math.MaxInt64
 	}
-	return days[first:end], days[end].Number
+	var stored block.Ranges
+	for _, d := range days {
+		stored = stored.Add(block.Range{From: d.Number, To: d.Number + 1})
+	}
+	first, _ := scan.Rotate(stored, end)
+	return block.Range{From: first, To: end}
 }
