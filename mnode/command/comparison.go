@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -52,6 +53,9 @@ func (c NoteComparison) apply(v *meta.View, now time.Time) meta.Result {
 	state.Elapsed += c.Elapsed
 	if g := mutableGroup(v, c.Group); g != nil && !g.Compared.Done {
 		g.Compared = c.Progress
+		if v.Level.Has(level.Third) { // a pass over years of rows may take longer than a stall is tolerated
+			state.Elapsed = 0
+		}
 		if c.Progress.Done {
 			g.Difference, g.Verified = c.Difference, c.Progress.Scope
 		}

@@ -14,8 +14,8 @@ type Comparison struct {
 	Running bool   `json:",omitzero"`
 	ID      uint64 `json:",omitzero"`           // the Job of the running pass
 	Partial bool   `json:",omitzero" level:"3"` // the running pass may build on Group.Verified
-	// Elapsed is how long the cluster has been trying to complete a pass. It is a sum of monotonic
-	// times, so a wrong clock does not affect it.
+	// Elapsed is how long the cluster has been trying to advance a pass or, below level.Third, to complete one.
+	// It is a sum of monotonic times, so a wrong clock does not affect it.
 	Elapsed time.Duration `json:",omitzero"`
 	Ended   time.Time     `json:",omitzero"` // end of the last pass
 	Passed  time.Time     `json:",omitzero"` // end of the last pass that found no difference

@@ -8,10 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// overdueAfter is how long a pass may take before it raises an alarm.
+// overdueAfter is how long a pass may stall before it raises an alarm.
 const overdueAfter = 3 * 24 * time.Hour
 
-// Findings returns the differences between replicas, and a pass that does not complete.
+// Findings returns the differences between replicas, and a pass that does not advance.
 func Findings(v *meta.View) (found []alarm.Finding) {
 	for _, g := range v.Groups {
 		if hosts := g.DifferingHosts(); hosts != nil && v.Serves(g) {
@@ -28,7 +28,7 @@ func Findings(v *meta.View) (found []alarm.Finding) {
 		found = append(found, alarm.Finding{
 			Code:        alarm.ComparisonOverdue,
 			Object:      "cluster",
-			Description: "the comparison of the replicas has not completed in three days, so a difference would go unnoticed",
+			Description: "the comparison of the replicas has not advanced in three days, so a difference would go unnoticed",
 			Action:      "clear the other alarms first; the log of the mnode master gives the cause as 'comparison of replicas is delayed'",
 		})
 	}

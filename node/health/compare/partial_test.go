@@ -207,3 +207,17 @@ func TestScheduledPassYields(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+// The full pass after a replacement takes weeks at a large site, and no person has to act.
+func TestLongPassRaisesNoAlarm(t *testing.T) {
+	f := newFakeCluster()
+	f.view.Level = level.Third
+	vtest.Must(t, f.Exec(t.Context(), requested))
+	for table := range uint64(3) {
+		progress := meta.ComparisonProgress{Table: table + 1}
+		vtest.Must(t, f.Exec(t.Context(), command.NoteComparison{Pass: 1, Elapsed: overdueAfter / 2, Group: 2, Progress: progress}))
+	}
+	if found := Findings(f.View()); found != nil {
+		t.Errorf("got %v", found)
+	}
+}
