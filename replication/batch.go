@@ -160,7 +160,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t.resyncCutoff = resyncStart.HLCTime
 	e.Cursor = s.stream.Resync.Cursor
 	s.lastTask = Task{Action: Compare, First: resyncStart.Index, Last: resyncStart}
-	b, bytesRead, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
+	b, bytesRead, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.Resync.Scope, s.stream.BatchBytes(), t.sink)
 	if err != nil {
 		return e, err
 	}
@@ -176,7 +176,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 		return e, err
 	}
 	t.finish(0)
-	e.RepairedRows, e.Checkpoints = t.counts.Stored, t.checkpoints
+	e.Differ, e.RepairedRows, e.Checkpoints = differ, t.counts.Stored, t.checkpoints
 	return e, s.cfg.Throttle(ctx, bytesRead+int(t.counts.Bytes))
 }
 

@@ -33,6 +33,7 @@
 // has lost data. The stream then starts a [Resync]: it pins the log at a new entry, the resync
 // start, and ships from there. Between batches it compares checksums of the older rows with the
 // sink and sends the ranges that differ. The resync ends after a pass that finds no missing row.
+// If only the log is missing, it compares only the days that have changed since the sink's checkpoints.
 //
 // # Ownership
 //

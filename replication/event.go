@@ -88,7 +88,8 @@ type (
 	// Compared reports that the sink has all rows before Cursor.
 	Compared struct {
 		Cursor       delta.Cursor
-		RepairedRows int64 // rows that the sink was missing
+		Differ       []delta.RowRange // the ranges whose rows were sent
+		RepairedRows int64            // rows that the sink was missing
 		Checkpoints  []op.StreamCheckpoint
 		OmittedTTL   bool // see Progress
 	}

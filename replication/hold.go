@@ -70,8 +70,7 @@ func (s *Stream) setConflict(f *Failure) {
 func (s *Stream) onProbed(e Probed) {
 	s.setCheckpoints(e.Checkpoints)
 	if e.Refusal == nil {
-		s.Phase = StartingResync
-		s.resyncCause = "the schema conflict of " + s.Held[0].Table + " has ended"
+		s.planResync("the schema conflict of "+s.Held[0].Table+" has ended", 0)
 		return
 	}
 	s.Held = slices.Concat(s.Held[1:], s.Held[:1])

@@ -109,7 +109,14 @@ func (s *Sender) Run(ctx context.Context) {
 		case <-time.After(effect.Until - time.Since(began)):
 		}
 	}
+	// The pipe may stay stopped for longer than the log is retained.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	defer cancel()
+	s.SaveSent(ctx)
 }
+
+// stopTimeout limits how long Run continues after its context is done.
+const stopTimeout = time.Second
 
 // fullBatchPoll is how often a waiting stream measures its new entries.
 const fullBatchPoll = time.Second
@@ -165,7 +172,7 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 	case Confirm:
 		s.event, err = s.confirm(ctx, e.Vgroups)
 	case SaveProgress:
-		s.event, err = s.saveProgress(ctx)
+		s.event, err = ProgressSaved{}, s.advancePin(ctx, s.stream.LastShipped, s.stream.Progress)
 	}
 	switch {
 	case errors.Is(err, consensus.ErrOneCopy): // local, because the errors of the sink arrive as a Failure
@@ -185,6 +192,7 @@ func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 	req.Lag = s.lag(s.completeAt)
 	resp, err := s.cfg.Sink.Handshake(ctx, req)
 	if err != nil {
+		s.SaveSent(ctx)
 		return e, err
 	}
 	if req.NoRemovals && !resp.upgraded() { // release 0.1.0 would ignore the flag
@@ -248,12 +256,12 @@ func (s *Sender) fingerprint() string {
 
 // checkpointsInLog reports whether every checkpoint of the sink names an entry of this log.
 func (s *Sender) checkpointsInLog(ctx context.Context, checkpoints []op.StreamCheckpoint, pin apply.RetentionPin) (bool, error) {
-	previous := s.stream.Checkpoints
+	previous, sent := s.stream.Checkpoints, progressOf(pin).Sent
 	for i, checkpoint := range checkpoints {
 		position := checkpoint.Furthest()
 		unchanged := i < len(previous) && position == previous[i].Furthest()
 		alreadyVerified := unchanged && !s.stream.lastHandshake.CheckpointNotInLog
-		if alreadyVerified || position == s.lastTask.Last {
+		if alreadyVerified || position == s.lastTask.Last || slices.Contains(sent, position) {
 			continue // do not look it up: its entry may be compacted by now
 		}
 		if found, err := s.hasPosition(ctx, position, pin); !found {
@@ -261,6 +269,29 @@ func (s *Sender) checkpointsInLog(ctx context.Context, checkpoints []op.StreamCh
 		}
 	}
 	return true, nil
+}
+
+// SaveSent stores in the retention pin which later entries the sink's checkpoints may name, and does not
+// move the pin. If the log is truncated before the next handshake, a new Sender can then still rule out
+// that this vgroup has lost entries. A failure is harmless: the pipes in both directions would resync in full.
+func (s *Sender) SaveSent(ctx context.Context) {
+	pin := s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number)
+	progress := progressOf(pin)
+	if progress.Fingerprint == "" || s.stream.lastHandshake.CheckpointNotInLog {
+		return
+	}
+	sent := []op.Position{s.lastTask.Last} // its delivery may have arrived without an answer
+	for _, checkpoint := range s.stream.Checkpoints {
+		sent = append(sent, checkpoint.Furthest())
+	}
+	sent = slices.DeleteFunc(sent, func(p op.Position) bool { return p.Index <= pin.Confirmed.Index })
+	if len(sent) == 0 || slices.Equal(sent, progress.Sent) {
+		return
+	}
+	progress.Sent = sent
+	if err := s.advancePin(ctx, pin.Confirmed, progress); err != nil {
+		s.cfg.Log.Debug("pipe position not saved", "err", err)
+	}
 }
 
 // progressOf decodes the progress stored in a retention pin. If that fails it returns the zero value,
@@ -288,18 +319,22 @@ func (s *Sender) hasPosition(ctx context.Context, p op.Position, pin apply.Reten
 }
 
 func (s *Sender) startResync(ctx context.Context, mayHaveLostEntries bool) (ResyncStarted, error) {
-	pin, err := s.cfg.Vnode.StartResync(ctx, s.cfg.Pipe.Number, mayHaveLostEntries)
+	data, err := json.Marshal(s.stream.plannedProgress())
+	if err != nil {
+		return ResyncStarted{}, fmt.Errorf("encode stream progress: %w", err)
+	}
+	pin, err := s.cfg.Vnode.StartResync(ctx, s.cfg.Pipe.Number, mayHaveLostEntries, data)
 	if err == nil && pin.Confirmed.Index == 0 { // the pin was released concurrently
 		err = fault.ErrGap
 	}
 	return ResyncStarted{pin}, err
 }
 
-// saveProgress advances the retention pin, and stores in it what the next leader needs to resume.
-func (s *Sender) saveProgress(ctx context.Context) (ProgressSaved, error) {
-	data, err := json.Marshal(s.stream.Progress)
+// advancePin moves the retention pin, and stores in it what the next leader needs to resume.
+func (s *Sender) advancePin(ctx context.Context, to op.Position, progress Progress) error {
+	data, err := json.Marshal(progress)
 	if err != nil {
-		return ProgressSaved{}, fmt.Errorf("encode stream progress: %w", err)
+		return fmt.Errorf("encode stream progress: %w", err)
 	}
-	return ProgressSaved{}, s.cfg.Vnode.AdvancePin(ctx, s.cfg.Pipe.Number, s.stream.LastShipped, data)
+	return s.cfg.Vnode.AdvancePin(ctx, s.cfg.Pipe.Number, to, data)
 }

@@ -8,8 +8,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -72,6 +74,7 @@ type Stream struct {
 	began         time.Duration // start time of the last effect
 	lastHandshake HandshakeDone // result of the last handshake
 	resyncCause   string        // reason for the resync
+	resyncBase    id.Index      // its delta.Scope.Base
 	halvings      int           // how many times the batch size is halved for a slow link
 	pending       pendingActions
 	due           dueTimes
@@ -96,23 +99,44 @@ const (
 // retention pin, so its JSON names must not change. Each handshake is checked against the first three
 // fields (findResyncCause).
 type Progress struct {
-	Fingerprint    string   `json:"Sink"`      // the fingerprint as of the last Confirm; empty until a resync start is confirmed
+	Fingerprint    string   `json:"Sink"`      // the fingerprint as of the last Confirm; empty until the start of a full resync is confirmed
 	Resyncs        uint32   `json:",omitzero"` // resyncs that an operator had requested by then
 	DeliveryCounts []uint64 `json:"Counts"`    // lower bounds of the sink's StreamCheckpoint.Count values
 	Resync         Resync   `json:"Repair,omitzero"`
 	OmittedTTL     bool     `json:",omitzero"`  // a table was sent without its TTL, because the sink was not upgraded
 	Held           []Hold   `json:",omitempty"` // see hold.go
 	Conflict       string   `json:",omitempty"` // why the sink refuses the last of Held
+	// Sent lists entries after the pin that the sink's checkpoints may name; see Sender.SaveSent.
+	Sent []op.Position `json:",omitempty"`
 }
 
-// Resync is the state of a resync, which compares all data older than Stream.ResyncStart with the
-// sink. It repeats until a full pass over the vgroup finds nothing missing.
+// Resync is the state of a resync, which compares the data older than Stream.ResyncStart with the
+// sink. It repeats until a pass over all tables finds nothing missing. A full resync has no Base.
+//
+// Release 0.2.0 discards Scope and Repaired, and then compares all rows of the remaining tables.
 type Resync struct {
 	Pass         int // starts at 1; zero when finished
 	Why          string
 	Cursor       delta.Cursor `json:",omitzero"`
 	Found        bool         `json:",omitzero"`       // the current pass found missing rows
 	RepairedRows int64        `json:"Mended,omitzero"` // rows repaired in all passes
+	delta.Scope               // the rows that the current pass compares
+	Repaired     block.Ranges `json:",omitempty"` // where it found missing rows; the next pass compares only these
+}
+
+// maxRepairedRanges bounds Resync.Repaired, which is stored in the retention pin.
+const maxRepairedRanges = 32
+
+// noteRepaired records that the current pass has found missing rows in some of the ranges.
+func (r *Resync) noteRepaired(ranges []delta.RowRange) {
+	repaired := slices.Clone(r.Repaired) // a published Status shares the original
+	if r.Found && len(repaired) == 0 {   // a leader with release 0.2.0 has found rows
+		repaired = repaired.Add(block.Range{}.OrAllTime())
+	}
+	for _, rows := range ranges {
+		repaired = repaired.Add(rows.Range).Limit(maxRepairedRanges)
+	}
+	r.Found, r.Repaired = true, repaired
 }
 
 // pendingActions lists the actions that a Stream still has to perform.
@@ -220,22 +244,48 @@ func (s *Stream) onHandshake(now time.Duration, e HandshakeDone) {
 	s.resyncIncoming = s.reportLossToSink || e.Pin.ResyncStart.Index == 0 // without a pin, a loss cannot be ruled out
 	s.resyncCause = s.findResyncCause(&e)
 	if s.resyncCause != "" {
-		s.Phase = StartingResync
+		s.planResync(s.resyncCause, 0)
 		return
 	}
 	s.Phase = Shipping
 	s.setCheckpoints(e.Checkpoints)
 	s.releaseSkipped(now, e.Skips)
-	// Skip the entries that every vgroup of the sink already has, for example from a former leader.
-	least := slices.MinFunc(e.Checkpoints, func(a, b op.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
-	if least.Index > s.ScannedIndex {
-		s.LastShipped = least.Position
+	switch least := s.leastCheckpoint(); {
+	case least.Index < e.Pin.Confirmed.Index: // the start of a resync with a base has not reached the sink
+		s.planResync(s.Resync.Why, s.base())
+	case least.Index > s.ScannedIndex: // skip the entries that the sink already has, for example from a former leader
+		s.LastShipped = least
 		s.ScannedIndex = least.Index
 		s.pending.confirm = true
 	}
 }
 
-// findResyncCause returns the reason why a resync is needed, or "" if shipping the log is sufficient.
+// leastCheckpoint returns the position that every vgroup of the sink has reached.
+func (s *Stream) leastCheckpoint() op.Position {
+	return slices.MinFunc(s.Checkpoints, func(a, b op.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) }).Position
+}
+
+// base returns an entry up to which the sink has received everything, or zero if none is known. It
+// requires that findResyncCause has accepted the last handshake.
+func (s *Stream) base() id.Index {
+	skipped := slices.ContainsFunc(s.lastHandshake.Skips, func(k meta.Skip) bool { return k.Last >= s.ResyncStart.Index })
+	switch {
+	case skipped, len(s.Held) > 0, len(s.Omitted) > 0: // batches have left out rows since the last resync started
+		return 0
+	case s.Resync.Pass > 0:
+		return s.Resync.Base
+	}
+	return s.leastCheckpoint().Index
+}
+
+// planResync makes the next action start a resync. A zero base makes it a full resync.
+func (s *Stream) planResync(cause string, base id.Index) {
+	s.Phase = StartingResync
+	s.resyncCause = cause
+	s.resyncBase = base
+}
+
+// findResyncCause returns the reason why a full resync is needed, or "" if the sink's checkpoints are valid.
 func (s *Stream) findResyncCause(e *HandshakeDone) string {
 	switch {
 	case e.CheckpointNotInLog:
@@ -249,11 +299,15 @@ func (s *Stream) findResyncCause(e *HandshakeDone) string {
 	case s.OmittedTTL && e.SinkUpgraded:
 		return "the sink was upgraded, and lacks the TTL of tables"
 	}
+	received := e.Pin.Confirmed.Index
+	if s.Resync.Pass > 0 && s.Resync.Base != 0 { // the pin may be at a resync start that is not confirmed yet
+		received = s.Resync.Base
+	}
 	for i, checkpoint := range e.Checkpoints {
 		if checkpoint.Index == 0 {
 			return "requested by the sink"
 		}
-		if checkpoint.Count < s.DeliveryCounts[i] || checkpoint.Index < e.Pin.Confirmed.Index {
+		if checkpoint.Count < s.DeliveryCounts[i] || checkpoint.Index < received {
 			return "the sink has lost data that it had received"
 		}
 	}
@@ -263,15 +317,25 @@ func (s *Stream) findResyncCause(e *HandshakeDone) string {
 	return ""
 }
 
+// plannedProgress returns the Progress with which the planned resync starts. A resync with a base
+// relies on earlier deliveries, so later handshakes must still check that the sink has them.
+func (s *Stream) plannedProgress() Progress {
+	var p Progress
+	if s.resyncBase != 0 {
+		p = s.Progress
+	}
+	p.Resync = Resync{Pass: 1, Why: s.resyncCause, Scope: delta.Scope{Base: s.resyncBase}}
+	if s.Resync.Pass > 0 { // operators see a resync that restarts as a single one
+		p.Resync.RepairedRows = s.Resync.RepairedRows
+	}
+	return p
+}
+
 // onResyncStarted begins the first pass of a resync, from the new retention pin.
 func (s *Stream) onResyncStarted(e ResyncStarted) {
 	s.Phase = Resetting
 	s.continueFrom(e.Pin)
-	next := Resync{Pass: 1, Why: s.resyncCause}
-	if s.Resync.Pass > 0 { // operators see a resync that restarts as a single one
-		next.RepairedRows = s.Resync.RepairedRows
-	}
-	s.Progress = Progress{Resync: next}
+	s.Progress = s.plannedProgress()
 	s.resyncIncoming = false
 	s.pending.compare = true // compare first: shipping may fail with Gap until the sink learns of dropped objects
 }
@@ -323,14 +387,16 @@ func (s *Stream) growBatch(now time.Duration) {
 }
 
 // onCompared records one step of a resync. At the end of a pass over all tables, it starts another pass
-// if rows were missing, and otherwise ends the resync.
+// over the times at which rows were missing, and otherwise ends the resync.
 func (s *Stream) onCompared(now time.Duration, e Compared) {
 	s.setCheckpoints(e.Checkpoints)
 	s.growBatch(now)
 	s.OmittedTTL = s.OmittedTTL || e.OmittedTTL
 	r := &s.Resync
 	r.Cursor = e.Cursor
-	r.Found = r.Found || e.RepairedRows > 0
+	if e.RepairedRows > 0 {
+		r.noteRepaired(e.Differ)
+	}
 	r.RepairedRows += e.RepairedRows
 	s.pending.compare = false
 	s.pending.confirm = true
@@ -343,6 +409,7 @@ func (s *Stream) onCompared(now time.Duration, e Compared) {
 	}
 	r.Cursor = delta.Cursor{}
 	r.Found = false
+	r.Within, r.Repaired = r.Repaired, nil
 	s.due.confirm = now
 }
 
@@ -355,6 +422,7 @@ func (s *Stream) onConfirmed(now time.Duration, e Confirmed) {
 	s.Phase = Shipping
 	s.Fingerprint = s.lastHandshake.Fingerprint
 	s.Resyncs = s.lastHandshake.Resyncs
+	s.Sent = nil
 	s.pending.saveProgress = true
 	s.reportLossToSink = false
 }
@@ -376,8 +444,7 @@ func (s *Stream) onFailure(now time.Duration, latest id.Index, f *Failure) {
 	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(retry.Tries - 1)
 	switch {
 	case f.Cause == Gap && wasBatch: // the log cannot supply the data
-		s.Phase = StartingResync
-		s.resyncCause = f.Text
+		s.planResync(f.Text, s.base())
 		s.lastHandshake.CheckpointNotInLog = false
 		*retry = RetryState{}
 		pause = minBackoff

@@ -10,8 +10,10 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -116,7 +118,7 @@ func (s *streamSim) do(e Effect) Event {
 	case StartResync:
 		s.latest++
 		end.Index++
-		s.stored.Pin, s.stored.Progress, s.stored.CheckpointNotInLog = apply.RetentionPin{ResyncStart: end, Confirmed: end}, Progress{}, false
+		s.stored.Pin, s.stored.Progress, s.stored.CheckpointNotInLog = apply.RetentionPin{ResyncStart: end, Confirmed: end}, s.plannedProgress(), false
 		s.logf("start-resync at %d, doubt %t: %s", end.Index, e.MayHaveLostEntries, s.resyncCause)
 		return ResyncStarted{s.stored.Pin}
 	case Ship:
@@ -197,5 +199,38 @@ func TestRestartedResyncKeepsItsCount(t *testing.T) {
 		if s.onResyncStarted(ResyncStarted{}); s.Resync.RepairedRows != want {
 			t.Errorf("after pass %d: got %d rows, want %d", pass, s.Resync.RepairedRows, want)
 		}
+	}
+}
+
+// After a gap in the log, a resync has a base only if no rows up to it were left out.
+func TestResyncBase(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*Stream)
+		want   id.Index
+	}{
+		"in sync":                     {func(*Stream) {}, 20},
+		"held table":                  {func(s *Stream) { s.Held = []Hold{{Table: "t"}} }, 0},
+		"omitted cluster":             {func(s *Stream) { s.Omitted = []id.Cluster{3} }, 0},
+		"skip since the last resync":  {func(s *Stream) { s.lastHandshake.Skips = []meta.Skip{{First: 10, Last: 10}} }, 0},
+		"skip before the last resync": {func(s *Stream) { s.lastHandshake.Skips = []meta.Skip{{First: 5, Last: 9}} }, 20},
+		"unfinished full resync":      {func(s *Stream) { s.Resync.Pass = 1 }, 0},
+		"unfinished resync":           {func(s *Stream) { s.Resync.Pass, s.Resync.Base = 1, 7 }, 7},
+	} {
+		s := Stream{Phase: Shipping, ResyncStart: op.Position{Index: 10}, last: Effect{Action: Ship}}
+		s.Checkpoints = []op.StreamCheckpoint{{Position: op.Position{Index: 30}}, {Position: op.Position{Index: 20}}}
+		c.change(&s)
+		s.Step(0, 40, FailureOf(fault.ErrGap))
+		if got := s.plannedProgress().Resync.Base; s.Phase != StartingResync || got != c.want {
+			t.Errorf("%s: got base %d in phase %s, want %d", name, got, s.Phase, c.want)
+		}
+	}
+}
+
+// Release 0.2.0 does not store where it has found missing rows, so the next pass compares all times.
+func TestPassBegunByAnOlderLeaderIsRepeatedInFull(t *testing.T) {
+	s := Stream{Progress: Progress{Resync: Resync{Pass: 1, Found: true}}}
+	s.onCompared(0, Compared{Cursor: delta.Cursor{End: true}, RepairedRows: 1, Differ: []delta.RowRange{{Range: block.Range{From: 1, To: 2}}}})
+	if want := (block.Ranges{block.Range{}.OrAllTime()}); !slices.Equal(s.Resync.Within, want) {
+		t.Errorf("got %v, want %v", s.Resync.Within, want)
 	}
 }

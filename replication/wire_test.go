@@ -40,7 +40,10 @@ func bodies(t testing.TB) (list [][]byte) {
 	add(someRequest.Encode())
 	add(EncodeResponse(delta.DeliveryResult{Checkpoint: someCheckpoint, RowCounts: delta.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
 	add(EncodeResponse(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
-	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Resync{2, "first copy", delta.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}, false, nil, ""}))
+	add(json.Marshal(Progress{
+		Fingerprint: "11 12 [3]", Resyncs: 1, DeliveryCounts: []uint64{5},
+		Resync: Resync{Pass: 2, Why: "first copy", Cursor: delta.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, Found: true, RepairedRows: 4},
+	}))
 	return list
 }
 

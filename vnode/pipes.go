@@ -79,8 +79,9 @@ func (v *Vnode) LogPin() (after id.Index, pinned bool) {
 
 // StartResync proposes a new entry and pins the log for a pipe from that entry on. Set mayHaveLost
 // if this vgroup may have lost entries; its incoming streams then resync too, to recover the rows.
-func (v *Vnode) StartResync(ctx context.Context, pipe uint64, mayHaveLost bool) (apply.RetentionPin, error) {
-	_, err := v.Propose(ctx, op.KindPin, op.AppendPin(pipe, op.Position{}, mayHaveLost, nil))
+// senderState is stored with the pin, as in AdvancePin.
+func (v *Vnode) StartResync(ctx context.Context, pipe uint64, mayHaveLost bool, senderState []byte) (apply.RetentionPin, error) {
+	_, err := v.Propose(ctx, op.KindPin, op.AppendPin(pipe, op.Position{}, mayHaveLost, senderState))
 	return v.RetentionPin(pipe), err
 }
 

@@ -225,7 +225,7 @@ func (t *Tool) Stop(ctx context.Context, ids, databases []string) error {
 	t.flush(ctx, pipes, databases)
 	err = t.switchPipes(ctx, pipes, sql.SwitchPipe{Stop: true, Databases: databases}, "stopped")
 	if err == nil {
-		fmt.Fprintln(t.Log, "tnode pipe restart resumes from this position. The WAL is retained up to WAL_RETENTION_SIZE; beyond that, a resync will compare all rows.")
+		fmt.Fprintln(t.Log, "tnode pipe restart resumes from this position. The WAL is retained up to WAL_RETENTION_SIZE; beyond that, a resync will compare the changed days.")
 	}
 	return err
 }

@@ -350,7 +350,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "STOP PIPE",
 	Syntax: "{STOP | START} PIPE pipe [DATABASE db, ...]",
 	Text: "Rows written after STOP PIPE or DROP PIPE returns are not sent. A stopped pipe loses no data. " +
-		"The WAL is retained for it up to WAL_RETENTION_SIZE; beyond that it resyncs all rows when it is started. " +
+		"The WAL is retained for it up to WAL_RETENTION_SIZE; beyond that it resyncs when it is started. " +
 		"START also immediately retries a pipe that the sink has refused.",
 	Examples: []string{"STOP PIPE ab DATABASE plant", "START PIPE ab"},
 }, {

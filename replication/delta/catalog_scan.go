@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -12,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-// A resync and Summarize both need checksums of all rows of a vgroup, which are too many to read at
+// A resync and Summarize both need checksums of the rows of a vgroup, which are too many to read at
 // once. This file reads them in steps of bounded size, in order of table ID and then of time. For
 // example, a step that runs out of budget in table 7, before the row with timestamp 500, leaves
 // Cursor{Table: 7, Begun: true, Time: 500}, and the next step starts at that row.
@@ -36,9 +37,9 @@ type Cursor struct {
 type catalogScan struct {
 	Cursor      // provides Drop, Table, Begun, Time, Tables and End, which the scan advances
 	view        *apply.LiveView
-	span        block.Range // timestamps of the rows to visit
-	resyncStart op.Position // later writes are excluded; Summarize sets it to the maximum
-	budget      int         // bytes that this step may still read
+	spans       block.Ranges // timestamps of the rows to visit
+	resyncStart op.Position  // later writes are excluded; Summarize sets it to the maximum
+	budget      int          // bytes that this step may still read
 
 	// The scan reports each super table, table and checksummed row range to these callbacks.
 	onStable   func(*catalog.Stable)
@@ -74,8 +75,13 @@ func (scanner *catalogScan) scanDrops(addTableState func(name string)) bool {
 // is spent or after maxTablesPerStep, and leaves the cursor where the next step must resume.
 func (scanner *catalogScan) step(ctx context.Context) error {
 	s, stables := scanner.view, scanner.view.Catalog().StablesByID()
-	page := s.OpenPage(catalog.ObjectID(scanner.Table), maxTablesPerStep, scanner.resyncStart.Index, scanner.span)
+	var bounds block.Range
+	if n := len(scanner.spans); n > 0 {
+		bounds = block.Range{From: scanner.spans[0].From, To: scanner.spans[n-1].To}
+	}
+	page := s.OpenPage(catalog.ObjectID(scanner.Table), maxTablesPerStep, scanner.resyncStart.Index, bounds)
 	defer page.Rows.Close()
+	spans := scanner.spans.Within(page.Span.From, page.Span.To)
 	from := scan.NewReader(page.Rows)
 	from.SkipNewerThan = scanner.resyncStart.HLCTime
 	defer from.Close()
@@ -89,7 +95,7 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 			return nil
 		}
 		if t := page.Tables[objectID]; t != nil {
-			if err := scanner.scanRows(ctx, from, catalog.WithCurrentSchema(t), page.Span); err != nil || scanner.Begun {
+			if err := scanner.scanTable(ctx, from, catalog.WithCurrentSchema(t), spans); err != nil || scanner.Begun {
 				return err
 			}
 			scanner.Tables++
@@ -107,14 +113,25 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 	return nil
 }
 
-// scanRows resumes the scan of one table, and reports a checksum for about every scan.ChecksumRows rows.
-// If the budget runs out first, it sets scanner.Begun, and scanner.Time is the next row's timestamp.
-func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, span block.Range) error {
+// scanTable resumes the scan of one table. If the budget runs out before its end, it sets scanner.Begun,
+// and scanner.Time is the next row's timestamp.
+func (scanner *catalogScan) scanTable(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, spans block.Ranges) error {
 	if scanner.Begun {
-		span.From = max(span.From, scanner.Time)
+		spans = spans.Within(scanner.Time, math.MaxInt64)
 	} else {
 		scanner.onTable(t)
 	}
+	scanner.Begun = false
+	for _, span := range spans {
+		if err := scanner.scanRows(ctx, from, t, span); err != nil || scanner.Begun {
+			return err
+		}
+	}
+	return nil
+}
+
+// scanRows reports a checksum for about every scan.ChecksumRows rows of t in span. It stops as scanTable does.
+func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, span block.Range) error {
 	sum, rowRange := scan.NewRowHasher(t.Name, scanner.resyncStart.HLCTime), block.Range{}
 	// end reports the current row range, unless it is empty, and starts the next.
 	end := func() {

@@ -21,7 +21,7 @@ import (
 // The caller repeats these steps:
 //
 //  1. ResyncStep reads the next tables, and returns their definitions and a checksum for about every
-//     4,096 rows. The first steps return the records of dropped tables (table tombstones).
+//     4,096 rows in the Scope. The first steps return the records of dropped tables (table tombstones).
 //  2. The sink replies with the row ranges whose checksums differ from its own.
 //  3. FetchRows returns the rows of those ranges.
 //
@@ -37,17 +37,44 @@ type RowRange struct {
 	block.Range
 }
 
+// Scope limits the rows that a resync compares. The zero value selects all rows. Definitions and
+// tombstones are always sent.
+type Scope struct {
+	// Base, if not zero, is an entry of this log up to which the sink has received everything. Only the
+	// days that later entries have changed are compared.
+	Base id.Index `json:",omitzero"`
+	// Within, if not empty, excludes all other timestamps.
+	Within block.Ranges `json:",omitempty"`
+}
+
+// spans returns the timestamps to compare.
+func (s Scope) spans(view *apply.LiveView) block.Ranges {
+	spans := block.Ranges{block.Range{}.OrAllTime()}
+	// A forced resync is about rows that streams have sent or skipped earlier, on any day.
+	if s.Base != 0 && s.Base >= view.Pipes().ResyncBefore {
+		spans = view.ChangedAfter(s.Base)
+	}
+	if len(s.Within) == 0 {
+		return spans
+	}
+	var common block.Ranges
+	for _, r := range s.Within {
+		common = common.Union(spans.Within(r.From, r.To))
+	}
+	return common
+}
+
 // ResyncStep returns the batch for the next step of a resync, and advances the cursor. It stops after
 // reading approximately the given number of bytes, and returns the amount read. It returns fault.ErrGap
 // if the resync must restart.
-func ResyncStep(ctx context.Context, v Source, cursor *Cursor, resyncStart op.Position, bytes int, to Sink) (b *Batch, read int, err error) {
+func ResyncStep(ctx context.Context, v Source, cursor *Cursor, resyncStart op.Position, scope Scope, bytes int, to Sink) (b *Batch, read int, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
 		builder := newBatchBuilder(view, to)
 		builder.isResync, builder.entry = true, resyncStart.Index
 		scanner := catalogScan{
 			Cursor:      *cursor,
 			view:        view,
-			span:        block.Range{From: to.Oldest, To: math.MaxInt64},
+			spans:       scope.spans(view).Within(to.Oldest, math.MaxInt64),
 			resyncStart: resyncStart,
 			budget:      bytes,
 			onStable:    func(s *catalog.Stable) { builder.addTableState(s.Name) },

@@ -36,7 +36,7 @@ func Summarize(ctx context.Context, v Source, cursor *Cursor, span block.Range, 
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) error {
 		sum = Summary{} // WithRepair calls this function again after it has repaired a damaged block
 		// The scan ignores writes after resyncStart, so the largest position includes them all.
-		scanner := catalogScan{Cursor: *cursor, view: view, span: span, resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64}, budget: bytes}
+		scanner := catalogScan{Cursor: *cursor, view: view, spans: block.Ranges{span.OrAllTime()}, resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64}, budget: bytes}
 		scanner.onStable = func(s *catalog.Stable) {
 			if owns(s.Name) {
 				sum.Add(summaryOf(s.Identity(), s.Schema(), nil))

@@ -35,7 +35,7 @@ type RetentionPin struct {
 	ResyncStart op.Position
 	Confirmed   op.Position // confirmed by every vgroup of the sink; starts at ResyncStart, before any confirmation
 	RetainAfter id.Index    // entries after this are retained; Confirmed, or later if there is nothing to ship
-	SenderState []byte      // opaque state of the sender; empty until the first AdvancePin
+	SenderState []byte      // opaque state of the sender
 }
 
 func (p *PipeState) pinOf(pipe uint64) *RetentionPin {

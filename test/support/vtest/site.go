@@ -125,11 +125,11 @@ func (s *Site) Ship(to *Site) error {
 		_, err = s.Send(to, b, 0)
 		return err
 	}
-	pin, err := s.StartResync(ctx, 1, false)
+	pin, err := s.StartResync(ctx, 1, false, nil)
 	s.Must(err)
 	_, err = s.Send(to, &delta.Batch{Payloads: make([][]delta.Payload, 1), Last: pin.Confirmed}, 0)
 	for at := (delta.Cursor{}); !at.End && err == nil; {
-		b, _, err = delta.ResyncStep(ctx, s, &at, pin.Confirmed, 1, s.Sink(to))
+		b, _, err = delta.ResyncStep(ctx, s, &at, pin.Confirmed, delta.Scope{}, 1, s.Sink(to))
 		s.Must(err)
 		var differ []delta.RowRange
 		if differ, err = s.Send(to, b, pin.Confirmed.HLCTime); err == nil {

@@ -53,7 +53,7 @@ type Replica interface {
 	Seal(ctx context.Context, round uint64) error
 	OutgoingPipes() (on bool, pipes []uint64)
 	SetPipes(ctx context.Context, pipes []uint64) error
-	StartResync(ctx context.Context, pipe uint64, mayHaveLost bool) (apply.RetentionPin, error)
+	StartResync(ctx context.Context, pipe uint64, mayHaveLost bool, senderState []byte) (apply.RetentionPin, error)
 	StreamCheckpoint(op.StreamID) op.StreamCheckpoint
 }
 
