@@ -18,12 +18,17 @@ import (
 // oldSlots is the number of initial slots that are too old for a KEEP of 100 days.
 const oldSlots = 2
 
+// todaySlot is the first slot on the day of the epoch. Each of the days before it has two slots, so
+// that a resync of the changed days leaves rows out.
+const todaySlot = 10
+
 // timeOf returns the timestamp of a slot.
 func timeOf(slot int) int64 {
 	if slot < oldSlots {
 		return epoch.AddDate(0, 0, -200).UnixMilli() + int64(slot)
 	}
-	return epoch.UnixMilli() + int64(slot)
+	daysAgo := max(0, todaySlot-slot+1) / 2
+	return epoch.AddDate(0, 0, -daysAgo).UnixMilli() + int64(slot)
 }
 
 // columnOf parses a field: "a" is a BIGINT and "a:9" a VARCHAR(9). Names from "x" on are tags.

@@ -25,10 +25,10 @@ var layouts = []struct{ name, pipes string }{
 const (
 	usualVerbs = "insert insert insert insert insert insert create ship ship act act act"
 	otherVerbs = "create child twice restore harm tag delete delete drop trash trash undrop undrop purge add add modify remove rename " +
-		"slow spread amid race race mistake fail lose late wait settle notify elect restart powercut snapshot cut backup rollback recover split stop unpipe"
+		"slow spread amid race race mistake fail lose late wait settle notify elect restart powercut snapshot cut outage backup rollback recover split stop unpipe"
 	// resyncVerbs make streams compare all rows, which hides shipping bugs. A third of the runs
 	// exclude them.
-	resyncVerbs = "harm rename mistake undrop cut rollback recover split unpipe"
+	resyncVerbs = "harm rename mistake undrop cut outage rollback recover split unpipe"
 	// interleavedVerbs can run while another step is in progress.
 	interleavedVerbs = "insert twice create child tag delete drop trash undrop purge add modify remove rename spread act ship late cut expire"
 	// expiryVerbs are added to every fourth run, in which the children of s are series.
@@ -39,6 +39,7 @@ const (
 var themes = []string{
 	"trash undrop delete", "add remove rename", "drop create race", "trash undrop add remove", "amid slow act", "tag rename trash",
 	"rollback wait", "fail lose race", "unpipe remove drop", "trash undrop create restore", "harm delete split",
+	"outage elect lose", "outage rollback wait",
 }
 
 // seriesNames gives two children the names of series.
@@ -141,6 +142,8 @@ func (g *generator) step(verb string) {
 		g.postpone(g.IntN(8))
 	case "race":
 		g.race(pipe)
+	case "outage":
+		g.outage(pipe)
 	case "mistake":
 		g.mistake(pipe)
 	case "harm":
@@ -192,6 +195,29 @@ func (g *generator) race(pipe string) {
 	g.postpone(2 + g.IntN(4))
 	g.add("ship", pipe)
 	g.tables = all
+}
+
+// outage keeps a link down until the source has lost its log, and then begins the resync. That may
+// happen twice.
+func (g *generator) outage(pipe string) {
+	source := pipe[:1]
+	g.add("ship", pipe)
+	for range 1 + g.IntN(2) {
+		g.add("down", pipe)
+		for range 1 + g.IntN(3) {
+			g.statement(g.pick("insert", "insert", "insert", "delete", "add"), source)
+			g.add("ship", pipe)
+		}
+		for vgroup := range 3 {
+			g.add("cut", source, vgroup)
+		}
+		g.step(g.pick("insert", "elect", "powercut", "snapshot", "lose"))
+		g.add("up", pipe)
+		for vgroup := range 3 {
+			g.add("act", pipe, vgroup, 2, 99) // a handshake, and a batch that finds the gap
+			g.add("act", pipe, vgroup, g.IntN(5), 99)
+		}
+	}
 }
 
 // mistake drops and undrops a table while the sink has unshipped rows of it.

@@ -22,6 +22,7 @@ type pipe struct {
 	link         link
 	senders      map[*group]*sender
 	lastResync   uint64 // the serial number at which one of its streams last started a resync
+	resyncBytes  int    // the bytes that its resyncs have read and sent
 }
 
 type sender struct {
@@ -95,7 +96,7 @@ func (p *pipe) newSender(g *group) *sender {
 			Pipe: p.Name, Cluster: c.id, Database: database, Stream: op.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
 		},
 		Pipe: p.Pipe, Vnode: g.master.Vnode, Groups: c.View().Databases[0].Groups,
-		Sink: sink, Throttle: noThrottle, Now: c.Now, Parallel: 1, Log: quiet,
+		Sink: sink, Throttle: p.countResyncBytes, Now: c.Now, Parallel: 1, Log: quiet,
 		MayHold: func() bool { return true },
 		Committed: func(_ context.Context, after id.Index, _ int) ([]consensus.Entry, error) {
 			if after < g.compacted && s.act == replication.Ship && g.master.RetentionPin(p.Number).Pipe != 0 {
@@ -121,6 +122,22 @@ func (p *pipe) newSender(g *group) *sender {
 		},
 	})
 	return s
+}
+
+func (p *pipe) countResyncBytes(_ context.Context, bytes int) error {
+	p.resyncBytes += bytes
+	return nil
+}
+
+// stop ends the streams as Sender.Run does.
+func (p *pipe) stop() {
+	p.Stopped = true
+	for _, g := range p.source.groups {
+		if s := p.senders[g]; s != nil {
+			s.SaveSent(ctx)
+		}
+	}
+	clear(p.senders)
 }
 
 // countingSink wraps the link of one sender. It sums the row counts that the sink has reported
@@ -189,6 +206,7 @@ func (p *pipe) run(g *group, acts, entries int) {
 // answer on its way to a vgroup.
 type link struct {
 	p       *pipe
+	down    bool   // all requests are lost
 	lose    string // "request" or "answer"
 	loseIn  int
 	sent    []replication.DeliveryRequest
@@ -198,6 +216,9 @@ type link struct {
 var errLost = &replication.Failure{Cause: replication.Unavailable, Text: "lost"}
 
 func (l *link) Handshake(ctx context.Context, h replication.HandshakeRequest) (replication.HandshakeResponse, error) {
+	if l.down {
+		return replication.HandshakeResponse{}, errLost
+	}
 	defer l.p.sink.w.interrupt()
 	receiver, name := l.p.sink.receiver()
 	h.Database = name
@@ -210,7 +231,7 @@ func (l *link) Deliver(_ context.Context, r replication.DeliveryRequest) (delta.
 	if l.sent, l.loseIn = append(l.sent, r), l.loseIn-1; l.loseIn == -1 {
 		lost = l.lose
 	}
-	if lost == "request" {
+	if lost == "request" || l.down {
 		return delta.DeliveryResult{}, errLost
 	}
 	done, err := l.arrive(r)

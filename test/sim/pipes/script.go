@@ -198,9 +198,16 @@ func (c *cluster) operate(s step) {
 	case "pipe":
 	case "unpipe":
 		c.removePipe(p)
-	case "stop", "start":
-		p.Stopped = s[0] == "stop"
+	case "stop":
+		p.stop()
+	case "start":
+		p.Stopped = false
 		clear(p.senders)
+	case "repair":
+		p.Resyncs++
+		clear(p.senders)
+	case "down", "up": // the link
+		p.link.down = s[0] == "down"
 	case "ship": // all its streams, until they wait
 		p.ship()
 	case "act": // VGROUP ACTIONS ENTRIES-PER-BATCH

@@ -22,7 +22,7 @@ func (w *world) settle() {
 	}
 	w.expireRows()
 	for _, p := range w.pipes() {
-		if p.Stopped, p.link.lose = false, ""; p.sink.needsResync {
+		if p.Stopped, p.link.lose, p.link.down = false, "", false; p.sink.needsResync {
 			p.Resyncs++
 			clear(p.senders)
 		}
