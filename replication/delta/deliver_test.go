@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
@@ -132,7 +133,7 @@ func TestDeliveryTakesEffectOnce(t *testing.T) {
 // Clusters are upgraded one at a time, so the recorded batch and the checksum of its rows must stay
 // valid in all later versions.
 func TestPipeGolden(t *testing.T) {
-	a, b := replica.NewSites(t, vnode.Config{})
+	a, b := replica.NewSites(t, vnode.Config{Level: func() level.Level { return level.Second }}) // as in the recording
 	d := vtest.FirstDelivery(a, b)
 	b.FirstLevel = true
 	d.Payload = golden.CheckFormat(t, "parcel.golden", d.Payload)
