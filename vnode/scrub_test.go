@@ -107,6 +107,9 @@ func TestScrub(t *testing.T) {
 		}
 		var size, read int
 		for _, path := range find("*") {
+			if filepath.Base(path) == "store.columns" { // checked when it is read, and rebuilt from the rows
+				continue
+			}
 			modifyFile(p, path, func(b []byte) []byte { size += len(b); return b })
 		}
 		err := v.Scrub(p.Context(), 0, func(_ context.Context, _ uint64, bytes int) error { read += bytes; return nil })

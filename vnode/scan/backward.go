@@ -31,6 +31,9 @@ func (s *Scanner) scanBackward(ctx context.Context) error {
 	// length is the length of time to try next. If exact, the window is not extended to a whole block.
 	length, exact := uint64(0), false
 	for wantOne := s.batchLimit == 1; s.remaining.From < s.remaining.To; wantOne = false {
+		if err := s.skipLastRows(); err != nil || s.remaining.From == s.remaining.To {
+			return err
+		}
 		window := s.remaining
 		latest, ok, err := s.reader.latest(window)
 		if err != nil || !ok {

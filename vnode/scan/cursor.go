@@ -220,6 +220,37 @@ func (r *Reader) decode(c *Cursor) error {
 	return c.wrapError(r.dec.Decode(c.Values, &c.Versions, &c.Header, c.mapping.columns, c.mapping.projection))
 }
 
+// columnsWithValues passes to found the ID of the timestamp, and of each wanted column in which a block
+// of source has a value other than NULL.
+func (r *Reader) columnsWithValues(source *store.Reader, b *store.Block, found func(id uint16)) error {
+	c := r.acquire()
+	defer r.Release(c)
+	c.Block, c.source = *b, source
+	if err := r.load(c); err != nil {
+		return err
+	}
+	var hasValue func(j int) bool // j is a column of the block's layout
+	if c.Header.OneRow {          // it has no directory
+		if err := r.decode(c); err != nil {
+			return err
+		}
+		hasValue = func(j int) bool { return !c.Values.Columns[j].Nulls.Get(0) }
+	} else {
+		directory, err := r.dec.ParseDirectory(&c.Header, c.mapping.columns, len(c.mapping.columns))
+		if err != nil {
+			return c.wrapError(err)
+		}
+		hasValue = func(j int) bool { return directory[c.mapping.projection.From[j]].Nulls < c.Rows }
+	}
+	found(store.TimeColumn)
+	for j, blockColumn := range c.mapping.projection.From {
+		if blockColumn >= 0 && hasValue(j) {
+			found(r.ids[c.mapping.layout.wantedIndex(j)])
+		}
+	}
+	return nil
+}
+
 // applyTombstones removes from a decoded block the rows and values that its range tombstones cover.
 //
 // A tombstone deletes what was written in its time range up to the version UpTo. Rows outside the

@@ -13,6 +13,9 @@ import (
 // BatchRows is the maximum number of rows in a batch of a scan. Batches of wide rows are smaller.
 const BatchRows = 4096
 
+// Timestamp is the argument of Visitor.Needs for the timestamp, which is never NULL.
+const Timestamp = -1
+
 // ErrStop stops a scan or walk early. It does not indicate a failure.
 var ErrStop = errors.New("enough rows")
 
@@ -47,6 +50,9 @@ type Visitor struct {
 	// Rows receives 1 to BatchRows rows in scan order. ErrStop ends the current table. Any other
 	// error ends the scan, which returns it.
 	Rows func(*sql.Rows) error
+	// Needs, if set, lets the scan omit rows that have NULL in every column for which it returns true.
+	// column is an index in Query.Columns, or Timestamp. A descending scan asks again as it proceeds.
+	Needs func(column int) bool
 	// Present, if set, lets the scan omit the columns that the stored rows lack. It is called before each
 	// call of Block and Rows, with the ascending indexes in Query.Columns of the columns in that summary or
 	// batch. nil means all of them.

@@ -3,6 +3,7 @@ package scan
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -118,10 +119,53 @@ func (s *Scanner) scanTable(ctx context.Context, t *catalog.Table, span block.Ra
 	if s.query.Descending {
 		return s.scanBackward(ctx)
 	}
+	if err := s.skipFirstRows(); err != nil || s.remaining.From == s.remaining.To {
+		return err
+	}
 	if err := s.read(ctx, s.remaining, s.addRun); err != nil {
 		return err
 	}
 	return s.flush()
+}
+
+// needs is Visitor.Needs for the ID of a column.
+func (s *Scanner) needs(id uint16) bool {
+	if id == store.TimeColumn {
+		return s.visitor.Needs == nil || s.visitor.Needs(Timestamp)
+	}
+	rank, wanted := slices.BinarySearch(s.reader.sortedIDs, id)
+	return wanted && s.visitor.Needs != nil && s.visitor.Needs(s.reader.wantedAt(rank))
+}
+
+// skipFirstRows removes from the start of s.remaining the time that is known to have no needed value.
+func (s *Scanner) skipFirstRows() error {
+	if s.needs(store.TimeColumn) { // the read itself finds the first row
+		return nil
+	}
+	from := s.remaining.To
+	for _, it := range s.reader.iterators {
+		start, err := it.source.ValuesStart(it.series, store.Span(s.remaining), s.needs)
+		if err != nil {
+			return err
+		}
+		from = min(from, start)
+	}
+	s.remaining.From = from
+	return nil
+}
+
+// skipLastRows is skipFirstRows for the end of s.remaining.
+func (s *Scanner) skipLastRows() error {
+	to := s.remaining.From
+	for _, it := range s.reader.iterators {
+		end, err := it.source.ValuesEnd(it.series, store.Span(s.remaining), s.needs)
+		if err != nil {
+			return err
+		}
+		to = max(to, end)
+	}
+	s.remaining.To = to
+	return nil
 }
 
 // maxCompactedColumns bounds the work and memory of compacting a tail, which decodes all columns.

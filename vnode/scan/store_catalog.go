@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -125,6 +126,29 @@ func (s *storeCatalog) PackSince(r *store.Reader, of store.Series, oldest hlc.Ti
 		return err
 	}
 	return s.b.Flush()
+}
+
+// RaiseTimes implements store.Catalog.
+func (s *storeCatalog) RaiseTimes(r *store.Reader, of store.Series, newest map[uint16]int64, step func() error) (exists bool, err error) {
+	if err := s.setSeries(of); err != nil || s.schema == nil {
+		return false, err
+	}
+	s.r.SelectAllColumns(s.schema)
+	r.Begin(of, store.AllTime)
+	for {
+		b, err := r.Next()
+		if err != nil || b == nil {
+			return true, err
+		}
+		err = s.r.columnsWithValues(r, b, func(id uint16) {
+			if bound, ok := newest[id]; !ok || bound < b.Last {
+				newest[id] = b.Last
+			}
+		})
+		if err := cmp.Or(err, step()); err != nil {
+			return true, err
+		}
+	}
 }
 
 // Deleted reports for each range whether a compaction of records would discard all its values. The

@@ -116,6 +116,9 @@ type Catalog interface {
 	Pack(r *Reader, series Series, emit func(*Block) error) error
 	// PackSince emits the rows of a series that have a value with the HLC timestamp oldest or a later one.
 	PackSince(r *Reader, series Series, oldest hlc.Timestamp, emit func(*Block) error) error
+	// RaiseTimes raises newest[id] to the last timestamp of each block of a series that has a value in
+	// the column with that ID. It calls step after each block. exists is false if the series was purged.
+	RaiseTimes(r *Reader, series Series, newest map[uint16]int64, step func() error) (exists bool, err error)
 }
 
 // A Packer reads a series and emits its rows in time order, in as few blocks as it can. The Data

@@ -20,6 +20,7 @@ import (
 //  2. Rewrite a file that has much garbage: rows that were deleted or dropped, or have expired. A scan
 //     of the indexes of the files that a deletion or expiry has touched estimates the garbage.
 //  3. Merge files of one time window, so that reads open fewer files and merge fewer blocks.
+//  4. Read new files, to find when each column last had a value (column_times.go).
 //
 // policy.go holds the thresholds. Compaction uses the tables and tombstones of the last flush
 // (Store.saved), never newer ones, because a restart returns to that state.
@@ -64,6 +65,9 @@ func (s *Store) Compact(ctx context.Context) error {
 		t := fileio.NewThrottle(ctx, d.lowSpace.Load)
 		repaired, repairErr := s.repairOne(t)
 		compacted, err := s.compactOnce(t)
+		if !compacted && err == nil {
+			compacted, err = s.coverFiles(t)
+		}
 		more = repaired || compacted
 		err = errors.Join(repairErr, err, s.removeObsolete(ctx)) // the next step may need the disk space
 		<-d.compactionToken

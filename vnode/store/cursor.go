@@ -19,6 +19,7 @@ type fileCursor struct {
 	*file       // shared with other readers; supplies the path and the cached page list
 	reader      *Reader
 	lost        *loss        // damage to skip, or nil
+	covered     bool         // by Reader.columnTimes
 	fd          fileio.Input // opened on first use
 	ahead       []byte       // read-ahead buffer; not yet verified
 	aheadOffset int64        // file offset of ahead

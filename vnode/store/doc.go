@@ -32,7 +32,8 @@
 // A [View] is a snapshot of the head, the records and the list of files. It is taken under the lock
 // and read without it, and keeps its files on disk until it is closed. A [Reader] returns the
 // blocks of a series by first timestamp. The caller decodes them, resolves overlaps and applies
-// tombstones.
+// tombstones. [Reader.ValuesEnd] and [Reader.ValuesStart] let it skip the times at which some columns
+// have no value (column_times.go).
 //
 // # Compaction
 //

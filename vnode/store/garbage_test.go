@@ -89,6 +89,10 @@ func (y *yearlyStore) Pack(r *Reader, series Series, emit func(*Block) error) er
 
 func (y *yearlyStore) PackSince(*Reader, Series, hlc.Timestamp, func(*Block) error) error { return nil }
 
+func (y *yearlyStore) RaiseTimes(*Reader, Series, map[uint16]int64, func() error) (bool, error) {
+	return true, nil
+}
+
 func TestGarbageScanVisitsOnlyTouchedFiles(t *testing.T) {
 	y := newYearlyStore(t)
 	y.wantScanned("writes")

@@ -201,8 +201,9 @@ func (w *writer) writeDamaged(ranges []DamagedRange) error {
 // ErrNoLinks means that a Loader cannot reuse the receiver's files, and needs a snapshot without a base.
 var ErrNoLinks = errors.New("existing row files cannot be linked")
 
-// linkFiles creates hard links to the row files of s in dir. It fails unless those files are as of an
-// entry from first to last. It adds offset to their numbers. highest is the highest number that s has used.
+// linkFiles creates hard links to the row files of s in dir, and copies their column times. It fails unless
+// those files are as of an entry from first to last. It adds offset to their numbers. highest is the
+// highest number that s has used.
 //
 // A damaged or missing file is taken over as it is. The new store repairs it, as s would have.
 func (s *Store) linkFiles(dir string, first, last id.Index, offset uint64) (linked []fileInfo, highest uint64, _ error) {
@@ -213,6 +214,7 @@ func (s *Store) linkFiles(dir string, first, last id.Index, offset uint64) (link
 	if index < first || index > last {
 		return nil, 0, fmt.Errorf("%w: the snapshot needs row files as of an entry from %d to %d, but they are as of entry %d", ErrCorrupt, first, last, index)
 	}
+	var covered []fileInfo
 	for _, f := range v.files {
 		info := f.fileInfo
 		info.number += offset
@@ -226,6 +228,9 @@ func (s *Store) linkFiles(dir string, first, last id.Index, offset uint64) (link
 			}
 		}
 		linked = append(linked, info)
+		if v.columnTimes.covered[f.fileInfo] {
+			covered = append(covered, info)
+		}
 	}
-	return linked, s.lastFileNumber.Load(), nil
+	return linked, s.lastFileNumber.Load(), v.columnTimes.write(dir, covered)
 }

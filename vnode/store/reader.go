@@ -22,17 +22,18 @@ type View struct {
 	headCopy *headCopy // the memory of heads[0]
 	files    []*file   // sorted by first timestamp
 
-	backdated  backdatings // as of that entry
-	rowTimes   rowTimes    // of the rows in files
-	losses     losses      // the known disk damage in files
-	skipDamage bool        // readers omit lost rows instead of failing
-	tailReader *Reader     // scratch memory of CompactTail
+	backdated   backdatings  // as of that entry
+	rowTimes    rowTimes     // of the rows in files
+	losses      losses       // the known disk damage in files
+	columnTimes *columnTimes // may cover some of files
+	skipDamage  bool         // readers omit lost rows instead of failing
+	tailReader  *Reader      // scratch memory of CompactTail
 }
 
 // View returns a view of the given series in span, or of all series if series is nil. The caller
 // holds the store's lock.
 func (s *Store) View(series []Series, span Span) *View {
-	v := &View{Records: s.records.Snapshot(), store: s, backdated: s.backdated, rowTimes: s.saved.rowTimes, losses: s.losses}
+	v := &View{Records: s.records.Snapshot(), store: s, backdated: s.backdated, rowTimes: s.saved.rowTimes, losses: s.losses, columnTimes: s.columnTimes}
 	v.headCopy = s.copyHead(series)
 	v.heads = []head{v.headCopy.head}
 	if s.frozen != nil {
@@ -73,6 +74,9 @@ type Reader struct {
 	sparePages [][]Block     // unused buffers for fileCursor.blocks
 	rows       []Row         // reused buffer
 
+	columnTimes *columnTimes // of the view
+	skipCovered bool         // Next and Latest ignore the files that columnTimes covers
+
 	// The current iteration, which Begin resets:
 	series     Series
 	span       Span
@@ -93,8 +97,9 @@ func (v *View) Reader() *Reader {
 // Attach makes a new or detached Reader read v.
 func (r *Reader) Attach(v *View) {
 	r.heads, r.files = v.heads, slices.Grow(r.files, len(v.files))
+	r.columnTimes = v.columnTimes
 	for _, f := range v.files {
-		r.files = append(r.files, fileCursor{file: f, reader: r, lost: v.losses[f]})
+		r.files = append(r.files, fileCursor{file: f, reader: r, lost: v.losses[f], covered: v.columnTimes.covered[f.fileInfo]})
 	}
 	if !v.skipDamage {
 		r.failAt = v.losses
@@ -118,6 +123,7 @@ func (r *Reader) Detach() {
 	clear(r.files)
 	clear(r.headRuns[:cap(r.headRuns)])
 	r.heads, r.files, r.failAt = nil, r.files[:0], nil
+	r.columnTimes = nil
 }
 
 func newReader(heads []head, files []*file) *Reader {
@@ -246,12 +252,20 @@ func (r *Reader) activateNextFile(next *Block) error {
 	for r.nextFile < len(r.files) && (next == nil || r.files[r.nextFile].first < next.First) {
 		c := &r.files[r.nextFile]
 		r.nextFile++
-		if r.span.overlaps(c.first, c.last) {
+		if r.searches(c, r.span) {
 			r.active = append(r.active, c)
 			return c.seek(r.series)
 		}
 	}
 	return nil
+}
+
+// searches reports whether a search of span must read the index of a file.
+func (r *Reader) searches(c *fileCursor, span Span) bool {
+	if r.skipCovered && c.covered {
+		return false
+	}
+	return span.overlaps(c.first, c.last)
 }
 
 // Load sets the Data and Size of b, a block from r, reading it into *memory if necessary. It returns a
@@ -290,7 +304,7 @@ func (r *Reader) Latest(series Series, span Span) (latest Extent, ok bool, err e
 		consider(&r.headBlocks[i])
 	}
 	for i := len(r.files) - 1; i >= 0 && err == nil; i-- {
-		if c := &r.files[i]; (!ok || c.last > latest.First) && span.overlaps(c.first, c.last) {
+		if c := &r.files[i]; r.searches(c, span) && (!ok || c.last > latest.First) {
 			var b *Block
 			b, err = c.latest(series, span)
 			consider(b)

@@ -41,7 +41,8 @@ func (s *Store) Delete(key []byte) {
 	s.addMemory(-s.memoryOf(key, s.records.Delete(key)))
 }
 
-// RecordMemory returns the sum of Config.RecordMemory over all records. It needs no lock.
+// RecordMemory returns the sum of Config.RecordMemory over all records, plus the memory of the
+// column times, which also grows with the tables. It needs no lock.
 func (s *Store) RecordMemory() int64 { return s.recordHeapBytes.Load() }
 
 // memoryOf returns the heap bytes of a record. A nil value means that there is no record.

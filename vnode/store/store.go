@@ -86,14 +86,15 @@ type contents struct {
 	records     kv.Editor // the current key-value records
 	head        head      // the rows added since a flush last froze the head
 	pending     pending
-	frozen      *generation // the head and records that are being flushed, or nil
-	saved       *generation // the log index and records of the last successful flush
-	files       []*file     // the files in the manifest, by first timestamp; copy-on-write
-	losses      losses      // the known disk damage in files (damage.go)
-	backdated   backdatings // as of the last Commit (incremental.go)
-	damagedBase uint64      // recordFiles.base of the files in which a scrub last found damage
-	flushErr    error       // error of the last flush
-	tailReader  Reader      // scratch memory for combining short blocks (head.go)
+	frozen      *generation  // the head and records that are being flushed, or nil
+	saved       *generation  // the log index and records of the last successful flush
+	files       []*file      // the files in the manifest, by first timestamp; copy-on-write
+	losses      losses       // the known disk damage in files (damage.go)
+	columnTimes *columnTimes // when the columns of each series last had a value (column_times.go)
+	backdated   backdatings  // as of the last Commit (incremental.go)
+	damagedBase uint64       // recordFiles.base of the files in which a scrub last found damage
+	flushErr    error        // error of the last flush
+	tailReader  Reader       // scratch memory for combining short blocks (head.go)
 }
 
 // pending is the bookkeeping that Commit updates for the next flush.
@@ -150,6 +151,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s.saved.garbage = rowTimes{}.with(m.index, m.garbage)
 	s.loadMarkers()
+	s.loadColumnTimes()
 	cfg.Disk.recordDiskBytes.Add(s.records.DiskBytes())
 	return s, s.records.Walk(nil, func(key, value []byte) error {
 		s.addMemory(s.memoryOf(key, value))
