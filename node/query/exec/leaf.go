@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -285,6 +286,8 @@ type tableReader struct {
 	begin func(i int) block.Range
 	// block, if set, may handle a block by its summary, and then returns true.
 	block func(i int, b *scan.Summary) bool
+	// needs, if set, replaces pageScan.filterNeeds as scan.Visitor.Needs.
+	needs func(column int) bool
 	// rows receives the outputs of the rows that pass the filter, possibly none. last is the scan
 	// time of the last row that was read. It returns scan.ErrStop to skip the rest of the table.
 	rows func(i int, outputs *Batch, last int64) error
@@ -307,6 +310,10 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 			}
 			return err
 		},
+		Needs: s.filterNeeds,
+	}
+	if r.needs != nil {
+		visitor.Needs = r.needs
 	}
 	if s.Filter != nil || r.block != nil {
 		visitor.Block = func(b *scan.Summary) bool {
@@ -320,6 +327,23 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 		}
 	}
 	return s.visit(ctx, tables, r.firstRows, visitor)
+}
+
+// filterNeeds is scan.Visitor.Needs for a scan that needs all rows that pass the filter.
+func (s *pageScan) filterNeeds(column int) bool {
+	if column == scan.Timestamp {
+		return s.Filter == nil || s.Filter.MayMatch(s.summaryOfNulls, 1)
+	}
+	return slices.ContainsFunc(s.Fields[:s.FilterFields], func(f Field) bool { return f.Kind == FieldColumn && f.Index == column })
+}
+
+// summaryOfNulls is summaryOf for one row that has NULL in all stored columns.
+func (s *pageScan) summaryOfNulls(field int) *scan.ColumnSummary {
+	if kind := s.Fields[field].Kind; kind != FieldColumn && kind != FieldAbsent {
+		return nil
+	}
+	s.absent.Nulls = 1
+	return &s.absent
 }
 
 // visit scans the Stored columns of tables. firstRows is as in scan.Query.

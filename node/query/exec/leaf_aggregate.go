@@ -58,6 +58,7 @@ func (s *pageScan) aggregate(ctx context.Context) error {
 	reader.rows = func(i int, b *Batch, last int64) error { return a.addRows(ctx, i, b, last) }
 	if s.FirstValues {
 		reader.firstRows, reader.block = 1, a.lacksMissingValues
+		reader.needs = a.needsColumn
 	} else if len(s.Aggregation.Keys) == 0 {
 		reader.block = a.addSummary
 	}
@@ -159,6 +160,20 @@ func (a *pageAggregation) lacksMissingValues(_ int, b *scan.Summary) bool {
 	return a.partition >= 0 && !slices.ContainsFunc(a.missing, func(output int) bool {
 		c := a.summaryOf(b, a.OutputFields[output])
 		return c == nil || c.Nulls < b.Rows
+	})
+}
+
+// needsColumn is scan.Visitor.Needs for a Leaf with FirstValues.
+func (a *pageAggregation) needsColumn(column int) bool {
+	if a.partition < 0 { // the first row counts, even if it has only NULLs
+		return a.filterNeeds(column)
+	}
+	return slices.ContainsFunc(a.missing, func(output int) bool {
+		field := a.OutputFields[output]
+		if field < 0 { // a computed output may have a value in any row
+			return true
+		}
+		return a.Fields[field].Kind == FieldColumn && a.Fields[field].Index == column
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 
 // A Reducer computes rows of its own from the Outputs of one table after another, in ascending time.
 // It divides its result for a table by positions, at which a page can end. math.MinInt64 is the first.
+// A row that has NULL in all stored columns must not affect the result, because it may be omitted.
 type Reducer interface {
 	// Range returns the timestamps on which the result depends from a position on.
 	Range(position int64) block.Range
@@ -55,6 +56,7 @@ func (s *pageScan) reduce(ctx context.Context) error {
 		err := s.read(ctx, tables, tableReader{
 			begin: func(i int) block.Range { return s.Reducer.Range(s.startOf(tables[i])) },
 			block: func(_ int, b *scan.Summary) bool { return !s.Reducer.Needs(b.First, b.Last) },
+			needs: func(column int) bool { return column != scan.Timestamp },
 			rows: func(i int, rows *Batch, _ int64) error {
 				if tables[i] != current {
 					if err := moveTo(tables[i]); err != nil {

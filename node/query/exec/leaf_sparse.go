@@ -89,6 +89,7 @@ func (s *sparseAggregation) readChunk(ctx context.Context) error {
 			}
 			return s.between(s.startOf(s.tables[i]), math.MaxInt64)
 		},
+		Needs:   s.needsColumn,
 		Present: func(indexes []int) { s.present = indexes },
 		Block: func(b *scan.Summary) bool {
 			return !s.overdue() && cpu.Yield(ctx) == nil && s.canSkip(b) // only Rows can end the page
@@ -124,6 +125,14 @@ func (s *sparseAggregation) columnOf(f *Field) (j int, ok bool) {
 // needsValue reports whether a call reads a stored column, and the current table has had no value there.
 func (s *sparseAggregation) needsValue(stored int) bool {
 	return s.callOf[stored] >= 0 && s.finished[stored] != s.tables[s.current]
+}
+
+// needsColumn is scan.Visitor.Needs.
+func (s *sparseAggregation) needsColumn(column int) bool {
+	if s.partition < 0 { // the first row counts, even if it has only NULLs
+		return s.filterNeeds(column)
+	}
+	return column != scan.Timestamp && s.needsValue(column)
 }
 
 // canSkip reports whether a block cannot change the result.
