@@ -380,6 +380,7 @@ func TestTrendsOfLargeTables(t *testing.T) {
 		fmt.Fprintf(&lines, "meters,id=%d volts=230 %d\nopc sensor_%d=%d %d\n", i, now.UnixMilli(), i, i, now.UnixMilli())
 		fmt.Fprintf(&lines, "meters,id=retired%d volts=110 %d\n", i, now.AddDate(0, 0, -2).UnixMilli())
 	}
+	fmt.Fprintf(&lines, "meters,id=7 fault=1 %d\n", now.UnixMilli())
 	writeLines(t, c, "plant", lines.String())
 	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
 	for _, text := range []string{"Trends", "meters", "volts"} {
@@ -390,6 +391,12 @@ func TestTrendsOfLargeTables(t *testing.T) {
 		t.Errorf("want 12 series that have values in the range:\n%s", legend)
 	}
 	p.capture("trends-many-series")
+	p.click("volts")
+	p.click("fault") // its chart must not read the tables that lack it
+	p.press("SQL: fault")
+	p.expect(".statement", "`fault`", "tbname IN")
+	p.click("fault")
+	p.click("volts")
 	p.search("id", "1999")
 	p.click("1999")
 	p.expectLines("id=1999")

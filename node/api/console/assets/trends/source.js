@@ -212,7 +212,8 @@ class Source {
       PARTITION BY tbname SLIMIT ${maxLines + 1} LIMIT 1`, signal);
     const series = found.slice(0, maxLines).map(([table, ...values]) => ({ table, tags: this.#tagsOf(values) }));
     const truncated = found.length > maxLines;
-    if (truncated) conditions.push(this.tagCondition('tbname', series.map((s) => s.table)));
+    const omitsTables = truncated || (series.length > 0 && await this.#hasManyTables(field, filters, signal));
+    if (omitsTables) conditions.push(this.tagCondition('tbname', series.map((s) => s.table)));
 
     const shownTags = series.length === 1 ? identifyingTags(series[0]) : differingTags(series);
     let value = this.isBoolean(field) ? `CAST(${column} AS INT)` : column;
@@ -228,6 +229,13 @@ class Source {
     const statement = `SELECT _wstart AS time, AVG(${value}) AS mean, MIN(${value}) AS minimum, MAX(${value}) AS maximum, COUNT(${value}) AS samples,
   ${keys}\nFROM ${input}\nPARTITION BY ${keys} INTERVAL(${interval.sql})`;
     return { series: labelled(series, shownTags), truncated, statement };
+  }
+
+  /** Reports whether more tables pass the filters than a chart has lines. A statement would read those that lack the field, too. */
+  async #hasManyTables(field, filters, signal) {
+    if (this.#tags.size === 0) return false;
+    const tables = await rows(`SELECT TAGS tbname FROM ${this.from} ${where(this.#conditions(field, filters))} LIMIT ${maxLines + 1}`, signal);
+    return tables.length > maxLines;
   }
 
   /** Returns the tags that are not NULL as a map of texts. */
