@@ -18,7 +18,7 @@ const (
 	// ensures that every transfer ends: a terabyte takes at most six days. On a slower link, linkPause
 	// applies too.
 	minSnapshotRate = 2e6
-	// ordinaryRate is the maximum rate in bytes per second, except for snapshots of under-replicated data.
+	// ordinaryRate is the maximum rate of a move in bytes per second.
 	ordinaryRate = 30e6
 	// maxLinkPause limits linkPause, because a long round trip may also be due to a lost connection.
 	maxLinkPause = time.Second
@@ -26,6 +26,8 @@ const (
 	rateWindow = 500 * time.Millisecond
 	// rateDecrease multiplies the rate after a window in which writes were too slow.
 	rateDecrease = 0.7
+	// rateIncrease multiplies the rate after a window in which their latency was harmless.
+	rateIncrease = 1.25
 	// baselineDelay is the time after the last chunk until writes count towards the baseline
 	// latency again. Until then, the transferred data may still be being written to disk.
 	baselineDelay = 10 * time.Second
@@ -37,37 +39,35 @@ const (
 	baselineWindows = 40
 )
 
-// rateProfile sets how much a snapshot transfer may slow down writes.
+// rateProfile sets how much a transfer may slow down writes.
 type rateProfile struct {
-	initial, increase float64 // initial rate and increase per good window, as fractions of ordinaryRate
-	tolerance         float64 // accepted write latency, as a multiple of the baseline
+	initialRate, step float64       // in bytes per second; step is added after a window with tolerated latency
+	harmless          time.Duration // write latency that is accepted whatever the baseline is
+	tolerance         float64       // a higher latency is tolerated up to this multiple of the baseline
 }
 
-func (p rateProfile) initialRate() float64 { return max(p.initial*ordinaryRate, minSnapshotRate) }
-
 var (
-	// urgentProfile is for under-replicated data. It goes from the minimum to ordinaryRate in
-	// about ten seconds.
-	urgentProfile = rateProfile{initial: 0.25, increase: 0.05, tolerance: 1.5}
+	// urgentProfile is for copies that protect data. Restoring a second copy matters more than a
+	// latency that no collector notices. The harmless latency is a mean, chosen for a p99 below 100 ms.
+	urgentProfile = rateProfile{initialRate: 7.5e6, step: 1.5e6, harmless: 50 * time.Millisecond, tolerance: 1.5}
 	// backgroundProfile is for a move, during which no data is at risk. It must keep p99 latency
 	// within 1.5 times the baseline, and p99 rises sooner than the measure that rateLimiter uses
 	// (docs/benchmarks).
-	backgroundProfile = rateProfile{increase: 0.02, tolerance: 1.25}
+	backgroundProfile = rateProfile{initialRate: minSnapshotRate, step: 0.6e6, tolerance: 1.25}
 )
 
 // rateLimiter is an adaptive rate limiter for outgoing snapshots. It spreads chunks evenly over time,
-// and lowers the rate while write latency exceeds the baseline measured without a transfer. It
-// ignores the cause: a transfer uses the network, two disks and two CPUs, and any of them can
-// delay a write.
+// and lowers the rate while write latency exceeds both the profile's harmless latency and the baseline
+// measured without a transfer. It ignores the cause: a transfer uses the network, two disks and two
+// CPUs, and any of them can delay a write.
 //
-// The latency measure is the expected wait of a request that arrives during a write:
-// sum(d²) / (2·sum(d)) over the write durations d. One stall thus weighs as much as the writes
-// queued behind it, and the measure does not depend on the number of writes.
+// The latency measure is the mean of the write durations d, weighted by themselves: sum(d²) / sum(d).
+// One stall thus weighs as much as the writes queued behind it, and the measure does not depend on
+// the number of writes.
 //
-// Between the minimum and the maximum, the rate increases additively and decreases
-// multiplicatively (AIMD), so it keeps returning to a rate that the writes tolerate. Above
-// ordinaryRate it increases by a fraction of itself, and stays within twice the measured throughput.
-// A limit far above the speed of the link would take too long to fall.
+// The rate rises and falls in turn, so it keeps returning to one that the writes tolerate. Above
+// ordinaryRate it stays within twice the measured throughput. A limit far above the speed of the
+// link would take too long to fall.
 type rateLimiter struct {
 	bytesPerSecond uint64 // the configured limit for sent bytes; it applies beside the adaptive rate
 
@@ -81,12 +81,12 @@ type rateLimiter struct {
 		exhausted bool        // writes were too slow in the last window, and the rate is at its minimum
 		window    struct {
 			since        time.Time
-			chunkBytes   float64 // passed to takeChunk
+			workBytes    float64 // passed to takeWork
 			sum, squares float64 // of the write durations, in seconds
 		}
 		baseline struct {
-			waits   [baselineWindows]float64 // ring of baseline latencies, in seconds
-			windows int                      // total number of windows recorded
+			latencies [baselineWindows]float64 // a ring, in seconds
+			windows   int                      // total number of windows recorded
 		}
 	}
 }
@@ -110,7 +110,7 @@ func (l *rateLimiter) takeWork(workBytes, sentBytes int, profile rateProfile) ti
 		l.mu.profile = profile
 	}
 	if l.mu.rate == 0 {
-		l.mu.rate, l.mu.bucket = l.mu.profile.initialRate(), rate.Bucket{}
+		l.mu.rate, l.mu.bucket = l.mu.profile.initialRate, rate.Bucket{}
 		l.mu.bucket.Take(now, rateCredit) // a new transfer has no time to make up for
 	}
 	// The bucket counts time: n bytes cost n/rate seconds, so 1 MB at 10 MB/s costs 100 ms. The
@@ -119,15 +119,7 @@ func (l *rateLimiter) takeWork(workBytes, sentBytes int, profile rateProfile) ti
 	seconds := max(float64(workBytes)/l.mu.rate, float64(sentBytes)/float64(l.bytesPerSecond))
 	l.mu.bucket.Take(now, time.Duration(seconds*float64(time.Second)))
 	l.mu.sent = now.Add(delay)
-	return delay
-}
-
-// takeChunk is take for a chunk of a snapshot.
-func (l *rateLimiter) takeChunk(n int, profile rateProfile) time.Duration {
-	delay := l.take(n, profile)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.mu.window.chunkBytes += float64(n)
+	l.mu.window.workBytes += float64(workBytes)
 	return delay
 }
 
@@ -161,7 +153,7 @@ func profileFor(s Status) rateProfile {
 	return backgroundProfile
 }
 
-// Throttle blocks until bytes may be read by a background task that must not slow down writes. It
+// Throttle blocks until bytes may be read by a background task that must yield to writes. It
 // shares its rate limit with the snapshots that this host sends.
 func (h *Host) Throttle(ctx context.Context, bytes int) error {
 	return h.ThrottleWork(ctx, bytes, bytes)
@@ -192,51 +184,45 @@ func (l *rateLimiter) adjustLocked(now time.Time) {
 	if now.Sub(w.since) < rateWindow {
 		return
 	}
-	// wait is the latency measure of rateLimiter, in seconds. Writes of 2 ms each give 1 ms. Fifty
-	// of them and one stall of 100 ms give (50·2² + 100²) / (2·200) = 25.5 ms.
-	var wait float64
+	// latency is the measure of rateLimiter, in seconds. Writes of 2 ms each give 2 ms. Fifty
+	// of them and one stall of 100 ms give (50·2² + 100²) / 200 = 51 ms.
+	var latency float64
 	if w.sum > 0 {
-		wait = w.squares / 2 / w.sum
+		latency = w.squares / w.sum
 	}
-	throughput := w.chunkBytes / now.Sub(w.since).Seconds()
+	profile, ceiling := l.mu.profile, ordinaryRate
+	if profile == urgentProfile {
+		throughput := w.workBytes / now.Sub(w.since).Seconds()
+		ceiling = max(ceiling, 2*throughput)
+	}
 	w.since, w.sum, w.squares = now, 0, 0
-	w.chunkBytes, l.mu.exhausted = 0, false
+	w.workBytes, l.mu.exhausted = 0, false
 	switch {
 	case now.Sub(l.mu.sent) >= baselineDelay:
 		// No transfer is running, so this window shows the normal write latency.
 		l.mu.rate = 0
-		if wait > 0 {
-			baseline.waits[baseline.windows%baselineWindows] = wait
+		if latency > 0 {
+			baseline.latencies[baseline.windows%baselineWindows] = latency
 			baseline.windows++
 		}
 	case l.mu.rate == 0: // take sets the rate when the next transfer starts
-	case wait == 0: // no writes to yield to
-		l.increaseLocked(urgentProfile.increase, throughput)
+	case latency <= profile.harmless.Seconds(): // includes a window without writes
+		l.mu.rate = min(l.mu.rate*rateIncrease, ceiling)
 	case baseline.windows == 0: // no baseline yet
-		l.mu.rate = urgentProfile.initialRate()
-	case wait > l.mu.profile.tolerance*l.baselineLocked():
+		l.mu.rate = urgentProfile.initialRate
+	case latency <= profile.tolerance*l.baselineLocked():
+		l.mu.rate = min(l.mu.rate+profile.step, ceiling)
+	default:
 		l.mu.rate = max(l.mu.rate*rateDecrease, minSnapshotRate)
 		l.mu.exhausted = l.mu.rate == minSnapshotRate
-	default:
-		l.increaseLocked(l.mu.profile.increase, throughput)
 	}
-}
-
-// increaseLocked raises the rate after a good window, in which snapshots were sent with the given throughput.
-func (l *rateLimiter) increaseLocked(fraction, throughput float64) {
-	ceiling := ordinaryRate
-	if l.mu.profile == urgentProfile {
-		ceiling = max(ceiling, 2*throughput)
-	}
-	step := fraction * max(l.mu.rate, ordinaryRate)
-	l.mu.rate = min(l.mu.rate+step, ceiling)
 }
 
 // baselineLocked returns the baseline latency. It uses the median, so that a single stall in the
 // baseline does not mask the effect of a transfer.
 func (l *rateLimiter) baselineLocked() float64 {
-	waits := l.mu.baseline.waits // sort a copy
+	latencies := l.mu.baseline.latencies // sort a copy
 	n := min(l.mu.baseline.windows, baselineWindows)
-	slices.Sort(waits[:n])
-	return waits[n/2]
+	slices.Sort(latencies[:n])
+	return latencies[n/2]
 }

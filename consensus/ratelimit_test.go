@@ -43,7 +43,7 @@ func TestRateLimiter(t *testing.T) {
 // The configured limit applies to the bytes that a backup sends, and not to its other work.
 func TestLimitAppliesToSentBytes(t *testing.T) {
 	const n, workPerByte = 32 << 10, 4
-	for limit, want := range map[uint64]float64{1e6: 1e6, 1 << 30: ordinaryRate / workPerByte} {
+	for _, limit := range []uint64{1e6, 2 * ordinaryRate / workPerByte} {
 		synctest.Test(t, func(t *testing.T) {
 			h := &Host{limiter: rateLimiter{bytesPerSecond: limit}}
 			sent := 0
@@ -52,7 +52,7 @@ func TestLimitAppliesToSentBytes(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			(&limiterTest{t: t}).want("a backup", float64(sent)/120, want)
+			(&limiterTest{t: t}).want("a backup", float64(sent)/120, float64(limit))
 		})
 	}
 }
@@ -65,8 +65,8 @@ func TestRateWithDistantReceiver(t *testing.T) {
 		rtt  time.Duration
 		want float64 // bytes per second
 	}{
-		{0, urgentProfile.initial * testMaxRate},
-		{10 * time.Millisecond, urgentProfile.initial * testMaxRate},
+		{0, urgentProfile.initialRate},
+		{10 * time.Millisecond, urgentProfile.initialRate},
 		{time.Second, 4 * n},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestRateWithDistantReceiver(t *testing.T) {
 				if err := loop.Pause(t.Context(), wait); err != nil {
 					t.Fatal(err)
 				}
-				p.observeWrite(time.Millisecond) // without a baseline, the rate stays at its initial value
+				p.observeWrite(slowWrite) // without a baseline, the rate stays at its initial value
 				time.Sleep(test.rtt)
 			}
 			p.want(test.rtt.String()+" away", float64(sent)/time.Since(start).Seconds(), test.want)
@@ -95,7 +95,11 @@ type limiterTest struct {
 	rateLimiter
 }
 
-const testMaxRate = 30_000_000
+const (
+	testMaxRate = 30_000_000
+	// slowWrite is the latency of a site with slow disks. It is above urgentProfile.harmless.
+	slowWrite = 60 * time.Millisecond
+)
 
 // writes records 100 writes per second for the given length of time, each with latency took.
 func (p *limiterTest) writes(length, took time.Duration) {
@@ -142,23 +146,56 @@ func (p *limiterTest) want(what string, got, want float64) {
 	}
 }
 
-// A transfer runs at the maximum rate while write latency stays near the baseline, and slows down
-// while it is higher. It never stops.
+// A replacement host is filled at the speed of the link, although writes take twenty times as long as
+// before. The rate gets there within seconds, and needs no baseline.
+func TestUrgentTransferAcceptsHarmlessLatency(t *testing.T) {
+	const link = 100e6
+	for _, baseline := range []time.Duration{0, 30 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: link}}
+			p.writes(baseline, 2*time.Millisecond)
+			p.want("after 8 s", p.transfers(16*time.Second, always(40*time.Millisecond)), link)
+		})
+	}
+}
+
+// If write latency grows with the rate, an urgent transfer takes most of the harmless latency, and no
+// write takes 100 ms.
+func TestUrgentTransferBoundsLatency(t *testing.T) {
+	for _, harmlessRate := range []float64{5e6, 60e6, 300e6} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: 1 << 30}}
+			p.writes(30*time.Second, 2*time.Millisecond)
+			var slowest time.Duration
+			got := p.transfers(time.Minute, func(rate float64) time.Duration {
+				took := time.Duration(rate / harmlessRate * float64(50*time.Millisecond))
+				slowest = max(slowest, took)
+				return took
+			})
+			if got < 0.75*harmlessRate || slowest >= 100*time.Millisecond {
+				t.Errorf("writes take 50 ms at %.0f MB/s: got %.1f MB/s and a write of %s", harmlessRate/1e6, got/1e6, slowest)
+			}
+		})
+	}
+}
+
+// Where writes are slow anyway, a transfer runs at the maximum rate while their latency stays near the
+// baseline, and slows down while it is higher. It never stops.
 func TestRateYieldsToWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
-		p.writes(30*time.Second, 2*time.Millisecond)
-		p.want("writes as before", p.transfers(time.Minute, always(2*time.Millisecond)), testMaxRate)
-		p.want("writes take a little longer", p.transfers(time.Minute, always(2500*time.Microsecond)), testMaxRate)
-		p.want("writes take twice as long", p.transfers(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
-		p.want("after ten minutes of slow writes", p.transfers(10*time.Minute, always(4*time.Millisecond)), minSnapshotRate)
+		p.writes(30*time.Second, slowWrite)
+		p.want("writes as before", p.transfers(time.Minute, always(slowWrite)), testMaxRate)
+		p.want("writes take a little longer", p.transfers(time.Minute, always(slowWrite*5/4)), testMaxRate)
+		p.want("writes take twice as long", p.transfers(time.Minute, always(2*slowWrite)), minSnapshotRate)
+		p.want("after ten minutes of slow writes", p.transfers(10*time.Minute, always(2*slowWrite)), minSnapshotRate)
 		p.want("ten times as many writes", p.transfers(time.Minute, func(float64) time.Duration {
 			for range 9 {
-				p.observeWrite(2 * time.Millisecond)
+				p.observeWrite(slowWrite)
 			}
-			return 2 * time.Millisecond
+			return slowWrite
 		}), testMaxRate)
-		p.want("writes as before again", p.transfers(time.Minute, always(2*time.Millisecond)), testMaxRate)
+		p.want("writes as before again", p.transfers(time.Minute, always(slowWrite)), testMaxRate)
 		p.want("no writes", p.transfers(time.Minute, always(0)), testMaxRate)
 	})
 }
@@ -171,7 +208,7 @@ func TestRateConverges(t *testing.T) {
 		const fits = 12e6
 		got := p.transfers(5*time.Minute, func(rate float64) time.Duration {
 			if rate > fits {
-				return 20 * time.Millisecond
+				return slowWrite
 			}
 			return 2 * time.Millisecond
 		})
@@ -190,7 +227,7 @@ func TestRateDropsOnStalls(t *testing.T) {
 		writes := 0
 		got := p.transfers(time.Minute, func(float64) time.Duration {
 			if writes++; writes%40 == 0 {
-				return 100 * time.Millisecond
+				return 200 * time.Millisecond
 			}
 			return 2 * time.Millisecond
 		})
@@ -207,18 +244,18 @@ func TestBaselineIgnoresSingleStall(t *testing.T) {
 		p.writes(15*time.Second, 2*time.Millisecond)
 		p.observeWrite(time.Second)
 		p.writes(5*time.Second, 2*time.Millisecond)
-		p.want("writes take twice as long", p.transfers(time.Minute, always(4*time.Millisecond)), minSnapshotRate)
+		p.want("slow writes", p.transfers(time.Minute, always(slowWrite)), minSnapshotRate)
 	})
 }
 
-// A host that led no write before the transfer has no baseline, and keeps the initial rate.
+// A host that led no write before the transfer has no baseline, and keeps the initial rate while writes are slow.
 func TestRateWithoutBaseline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &limiterTest{t: t, rateLimiter: rateLimiter{bytesPerSecond: testMaxRate}}
-		p.want("first writes", p.transfers(time.Minute, always(50*time.Millisecond)), urgentProfile.initial*testMaxRate)
+		p.want("first writes", p.transfers(time.Minute, always(slowWrite)), urgentProfile.initialRate)
 		time.Sleep(baselineDelay)
-		p.writes(30*time.Second, 50*time.Millisecond)
-		p.want("next transfer", p.transfers(time.Minute, always(50*time.Millisecond)), testMaxRate)
+		p.writes(30*time.Second, slowWrite)
+		p.want("next transfer", p.transfers(time.Minute, always(slowWrite)), testMaxRate)
 	})
 }
 
@@ -247,7 +284,7 @@ func (p *limiterTest) overLink(linkBytesPerSecond float64, latency time.Duration
 	for start := time.Now(); time.Since(start) < 2*half; {
 		size, wait := 0, time.Duration(0)
 		for ; size < maxResponseBytes && wait <= 0; size += n {
-			wait = p.takeChunk(n, cmp.Or(p.profile, urgentProfile))
+			wait = p.take(n, cmp.Or(p.profile, urgentProfile))
 		}
 		time.Sleep(max(wait, p.linkPause(roundTrip)))
 		roundTrip = time.Duration(float64(size) / linkBytesPerSecond * float64(time.Second))
@@ -262,7 +299,7 @@ func (p *limiterTest) overLink(linkBytesPerSecond float64, latency time.Duration
 
 // A transfer uses the whole link if writes do not suffer, and otherwise at most half of a slow one.
 func TestRateFollowsLink(t *testing.T) {
-	const usual, slow = 2 * time.Millisecond, 50 * time.Millisecond
+	const usual, slow = 2 * time.Millisecond, slowWrite
 	for name, c := range map[string]struct {
 		limit      uint64
 		profile    rateProfile

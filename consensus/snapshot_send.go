@@ -288,7 +288,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 			p.list = append(p.list, chunk{data: data, next: next})
 			n, a.after = n+len(data), next
 			s.progress.add(len(data))
-			wait = h.limiter.takeChunk(len(data), profileFor(status))
+			wait = h.limiter.take(len(data), profileFor(status))
 			if time.Since(began) >= maxResponseTime {
 				break
 			}

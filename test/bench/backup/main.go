@@ -60,10 +60,9 @@ func run(ctx context.Context) error {
 	if err := b.onCluster(ctx, "here", b.take); err != nil {
 		return err
 	}
-	baseline := []steady.Phase{b.before, b.after}
 	return errors.Join(
-		steady.CheckP99("a backup", []steady.Phase{b.full}, baseline),
-		steady.CheckP99("an incremental backup", []steady.Phase{b.incremental}, baseline),
+		steady.CheckUrgentP99("a backup", b.full),
+		steady.CheckUrgentP99("an incremental backup", b.incremental),
 		b.onCluster(ctx, "elsewhere", b.restore),
 	)
 }

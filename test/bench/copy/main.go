@@ -3,10 +3,10 @@
 // open-loop load that is typical of industrial plants.
 //
 // Each round has four phases: both hosts in sync, one host down, the snapshot transfer, and in sync
-// again. The limit applies to the third phase relative to the first and the last. In production
-// each machine has its own CPUs and disk, so writers are affected only by the transfer's cost to
-// the sender and the network. The receiving host therefore gets a dedicated CPU here. All disks are
-// in memory, because the disks of virtual machines stall for longer than anything measured here.
+// again. The limit applies to the third phase. In production each machine has its own CPUs and
+// disk, so writers are affected only by the transfer's cost to the sender and the network. The
+// receiving host therefore gets a dedicated CPU here. All disks are in memory, because the disks of
+// virtual machines stall for longer than anything measured here.
 // With -disk the sender writes to the real disk.
 //
 // A snapshot omits what the host already has, so all data is replaced during the outage.
@@ -105,16 +105,16 @@ func measureAll(ctx context.Context, r *rig.Rig) error {
 	if *move {
 		return measureMoves(ctx, r)
 	}
-	var all []round
+	var copying []steady.Phase
 	for range *rounds {
 		one, err := measure(ctx, r)
 		if err != nil {
 			return err
 		}
 		one.print()
-		all = append(all, one)
+		copying = append(copying, one.during)
 	}
-	return checkLimit(all)
+	return steady.CheckUrgentP99("a snapshot transfer", copying...)
 }
 
 // diskMB returns a disk size that fits the uncompacted data, a snapshot of it, and the WAL.
@@ -241,12 +241,4 @@ func (o round) print() {
 	o.during.Print("copy")
 	o.after.Print("after")
 	fmt.Printf("%-9s %.1f MB/s\n", "", float64(cmp.Or(*missed, *stateMB))*1.048576/o.during.Took.Seconds())
-}
-
-func checkLimit(all []round) error {
-	var baseline, copying []steady.Phase
-	for _, o := range all {
-		baseline, copying = append(baseline, o.before, o.after), append(copying, o.during)
-	}
-	return steady.CheckP99("a snapshot transfer", copying, baseline)
 }

@@ -163,6 +163,19 @@ func CheckP99(what string, during, baseline []Phase) error {
 	return nil
 }
 
+// maxUrgentP99 is the limit for the p99 during a copy that protects data, such as a backup.
+const maxUrgentP99 = 100 * time.Millisecond
+
+// CheckUrgentP99 returns an error if the median p99 of during is not below maxUrgentP99.
+func CheckUrgentP99(what string, during ...Phase) error {
+	p99 := medianP99(during)
+	fmt.Printf("p99 during %s: %s (limit %s)\n", what, ms(p99), ms(maxUrgentP99))
+	if p99 >= maxUrgentP99 {
+		return fmt.Errorf("p99 during %s is above the limit", what)
+	}
+	return nil
+}
+
 func medianP99(phases []Phase) time.Duration {
 	list := make([]time.Duration, len(phases))
 	for i, p := range phases {
