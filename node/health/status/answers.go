@@ -168,16 +168,19 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 	if age := o.OneCopyAge(); age >= time.Second {
 		oldest = "; the oldest write with one copy is " + printable.Duration(age) + " old"
 	}
+	estimate := "a replica is catching up, and needs about " + printable.Duration(trend.Remaining)
 	switch mode := o.WorstMode(); {
 	case mode == consensus.ModeUnknown && !slices.ContainsFunc(o.allGroups(), GroupRow.lacksLeader):
 		return warning("no_report", "Unknown", "this host has no recent report from a master, and may lack rows; ask the other host")
 	case mode == consensus.ModeUnknown:
 		return critical("no_master", "Unknown", "at least one vgroup has no master; keep all data directories")
+	case mode == consensus.ModeAsync && trend.Remaining > 0: // a lost replica is a voter until it is replaced
+		return warning("copy_missing", "A copy is missing", missing+"; "+estimate+oldest)
 	case mode == consensus.ModeAsync:
 		return warning("copy_missing", "A copy is missing", missing+oldest)
 	case mode == consensus.ModeSync && oldest == "":
 	case trend.Remaining > 0:
-		return warning("catching_up", "Catching up", "a replica is catching up, and needs about "+printable.Duration(trend.Remaining)+oldest)
+		return warning("catching_up", "Catching up", estimate+oldest)
 	case trend.Known:
 		return warning("not_gaining", "A copy is missing", "a replica is behind and not gaining"+oldest)
 	default:

@@ -244,3 +244,29 @@ func TestCatchUp(t *testing.T) {
 		}
 	}
 }
+
+// The estimate for a replacement host includes the vgroups that wait for their snapshot, and needs no writes.
+func TestTimeToFillReplacement(t *testing.T) {
+	p := healthyPair()
+	waiting := p.Groups[1]
+	waiting.ID++
+	p.Groups = append(p.Groups, waiting)
+	p.a.Groups = append(p.a.Groups, p.a.Groups[1])
+	p.a.Groups[2].Group = waiting.ID
+	p.b.Groups = p.b.Groups[:1]
+	replacement := meta.Member{Replica: 9, Dnode: 2, UUID: uuidB, Joining: true}
+	for i := 1; i <= 2; i++ {
+		p.Groups[i].Members = append(slices.Clone(p.Groups[i].Members), replacement)
+		p.a.Groups[i].Mode, p.a.Groups[i].Bytes = core.ModeAsync, 1000
+	}
+	var catchUp CatchUp
+	var trend Trend
+	for second := range 21 {
+		p.a.Groups[1].Members = []core.MemberStatus{{Member: core.Member{Replica: 9}, CopyBytes: 1000, CopyDone: uint64(20 * second)}}
+		trend = catchUp.Step(time.Unix(int64(second), 0), p.overview())
+	}
+	const want = "needs about 1 min 20 s" // 1,600 bytes at 20 per second
+	if got := p.overview().dataSafety(nil, trend, nil).Text; !strings.Contains(got, want) {
+		t.Errorf("got %q, want it to contain %q", got, want)
+	}
+}

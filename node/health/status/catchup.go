@@ -3,6 +3,8 @@ package status
 import (
 	"math"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
 )
 
 // trendWindow is the period over which a CatchUp measures the gain of the followers.
@@ -44,12 +46,13 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 			last.entries += uint64(g.Lag)
 			last.entryBytes += g.OneCopyBytes
 		}
-		for _, m := range g.Members {
-			last.snapshotBytes += m.Snapshot.Bytes - min(m.Snapshot.Done, m.Snapshot.Bytes)
+		if g.EffectiveMode() != consensus.ModeSync { // a move restores no missing copy
+			last.snapshotBytes += g.bytesToCopy()
 		}
 	}
+	caughtUp := last.entries == 0 && last.snapshotBytes == 0
 	// The start of a snapshot changes the unit of the work, and adds to it.
-	if n := len(c.samples); last.entries == 0 || n > 0 && last.snapshotBytes > c.samples[n-1].snapshotBytes {
+	if n := len(c.samples); caughtUp || n > 0 && last.snapshotBytes > c.samples[n-1].snapshotBytes {
 		c.samples = nil
 	}
 	c.samples = append(c.samples, last)
@@ -74,6 +77,23 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 	const longest = 365 * 24 * time.Hour // avoids an overflow
 	remaining := min(float64(elapsed)*float64(left)/float64(before-left), float64(longest))
 	return Trend{Known: true, Remaining: max(time.Duration(remaining), time.Second)}
+}
+
+// bytesToCopy estimates the snapshot bytes that the members of g still need. A host receives only
+// a few snapshots at a time, so a new replica counts before its transfer starts.
+func (g GroupRow) bytesToCopy() (total uint64) {
+	var largest uint64
+	for _, m := range g.Members {
+		largest = max(largest, m.Bytes)
+	}
+	for _, m := range g.Members {
+		if m.Snapshot.Bytes > 0 {
+			total += m.Snapshot.Bytes - min(m.Snapshot.Done, m.Snapshot.Bytes)
+		} else if m.Joining {
+			total += largest - m.Bytes
+		}
+	}
+	return total
 }
 
 // OneCopyAge returns the age of the oldest acknowledged write that has only one copy, although its

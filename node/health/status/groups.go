@@ -46,6 +46,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 		report, reported := host.report.Group(g.ID)
 		reported = reported && report.Self == m.Replica // not an earlier replica on the same host
 		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: findSnapshot(m.Replica, local.Members, snapshots)}
+		member.Joining, member.Bytes = m.Joining, report.Bytes
 		switch {
 		case !host.online, !reported, report.Fault != "", !report.Formed: // shown as offline
 		case hasLocal && m.UUID == in.Directory:

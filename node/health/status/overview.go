@@ -134,6 +134,8 @@ type MemberRow struct {
 	Role     consensus.Role
 	Fault    string
 	Snapshot SnapshotProgress
+	Joining  bool
+	Bytes    uint64 // size on disk
 	// FailedEntry is the log entry that the replica failed to apply, or zero.
 	FailedEntry id.Index `json:",omitzero"`
 }
