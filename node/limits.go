@@ -50,6 +50,9 @@ func (n *Node) watchHeap(ctx context.Context) error {
 // connectionBytes is the memory of a client connection whose request has the most headers possible.
 const connectionBytes = 512 << 10
 
+// indexCacheShare limits the cached indexes of row files to a sixteenth of the usable memory.
+const indexCacheShare = 16
+
 // usableMemory returns how many bytes this process may use: the machine's memory, or a lower
 // limit from its cgroup, its data limit (ulimit -d) or GOMEMLIMIT. root is the directory that
 // contains proc and sys.

@@ -240,6 +240,7 @@ func (n *Node) open() error {
 	options := wal.OptionsFor(c.DataDir)
 	n.disk = disk.NewMonitor(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
 	n.disk.Stores().LogBytes = c.WALKeepForReplica
+	n.disk.Stores().LimitIndexCache(usableMemory("/") / indexCacheShare)
 	n.config.WALKeepForReplica = min(c.WALKeepForReplica, uint64(options.SegmentBytes))
 	if n.wal, err = consensus.OpenLog(c.DataDir); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)

@@ -16,7 +16,7 @@ import (
 
 // fileCursor is a Reader's position in one file. All reads of row files go through it.
 type fileCursor struct {
-	*file       // shared with other readers; supplies the path and the cached page list
+	*file       // shared with other readers
 	reader      *Reader
 	lost        *loss        // damage to skip, or nil
 	covered     bool         // by Reader.columnTimes
@@ -91,20 +91,33 @@ func (c *fileCursor) readList() ([]page, error) {
 	return parsePages(list)
 }
 
+// loadList sets c.pageList, through the reader's cache if it has one.
+func (c *fileCursor) loadList() (err error) {
+	cache := c.reader.pageLists
+	if cache != nil {
+		c.pageList = cache.get(c.file)
+	}
+	if c.pageList != nil {
+		return nil
+	}
+	c.pageList, err = c.readList()
+	if cache != nil && err == nil {
+		cache.put(c.file, c.pageList)
+	}
+	return err
+}
+
 // seek moves to the first page that may contain the given series or a later one.
 func (c *fileCursor) seek(series Series) error {
 	if c.lost != nil && c.lost.wholeFile {
 		c.pageIndex = 0 // c.pageList is empty
 		return nil
 	}
-	if c.cachedPages.Load() == nil {
-		list, err := c.readList()
-		if err != nil {
+	if c.pageList == nil {
+		if err := c.loadList(); err != nil {
 			return err
 		}
-		c.cachedPages.Store(&list)
 	}
-	c.pageList = *c.cachedPages.Load()
 	c.pageIndex, c.nextBlock = sort.Search(len(c.pageList), func(i int) bool { return c.pageList[i].maxSeries >= series }), 0
 	return nil
 }
@@ -210,6 +223,7 @@ func (c *fileCursor) eachBlock(n int, do func(n int, b *Block) error) error {
 			}
 		}
 	}
+	c.pageList, c.blocks = nil, nil // or a scan of all files would end up with the index of each
 	return nil
 }
 

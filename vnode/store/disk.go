@@ -19,11 +19,12 @@ import (
 //	+ memory to decode overlapping blocks and the texts of small blocks
 
 // A Disk holds the resources shared by the stores of one host: disk space, the memory budget of
-// the heads, and the compaction token. It is safe for concurrent use.
+// the heads, the cache of page lists, and the compaction token. It is safe for concurrent use.
 type Disk struct {
 	space           func() (free, size uint64)
 	compactionToken chan struct{} // holds a token while a store compacts
 	packingTokens   chan struct{} // holds one for each flush that is packing its rows
+	pageLists       pageListCache
 	// LogBytes, if not zero, limits the log that a store retains: above it, the store flushes
 	// within seconds. It must be set before the first store is opened.
 	LogBytes uint64
@@ -53,9 +54,13 @@ const maxPackingStores = 4
 // size of zero, the disk is unlimited.
 func NewDisk(space func() (free, size uint64)) *Disk {
 	d := &Disk{space: space, compactionToken: make(chan struct{}, 1), packingTokens: make(chan struct{}, maxPackingStores)}
+	d.pageLists = pageListCache{maxBytes: defaultPageListBytes, lists: map[*file][]page{}}
 	d.free()
 	return d
 }
+
+// LimitIndexCache sets the memory for cached page lists. It must be called before the first store is opened.
+func (d *Disk) LimitIndexCache(bytes int64) { d.pageLists.maxBytes = bytes }
 
 // free returns the free bytes on the disk and updates d.size.
 func (d *Disk) free() int64 {

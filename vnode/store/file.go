@@ -21,7 +21,7 @@ import (
 // region: a byte range with its own checksum.
 
 // A row file holds blocks sorted by series and first timestamp, and a two-level index. Only the
-// upper level, the page list, is kept in memory. It takes about one byte per block.
+// upper level, the page list, is cached (page_cache.go). It takes about one byte per block.
 //
 //	magic │ 64 blocks │ their page │ 64 blocks │ their page │ ... │ list of pages │ trailer
 const (
@@ -50,7 +50,6 @@ type file struct {
 	fileInfo
 	path         string
 	refs         atomic.Int32                 // references from the manifest and views; removed at zero
-	cachedPages  atomic.Pointer[[]page]       // nil until first read
 	usage        atomic.Pointer[Usage[Owner]] // nil until measured
 	spans        atomic.Pointer[spanSet]      // of its blocks, if windows are mixed; nil until first needed
 	overlapBytes atomic.Int64                 // of its blocks that readers have merged with those of other files (overlap.go)

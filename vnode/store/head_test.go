@@ -58,7 +58,7 @@ func TestHeadFindsBlocks(t *testing.T) {
 // CompactTail keeps the blocks that were added after the view was opened, and changes no other view.
 func TestCompactTailKeepsLaterBlocks(t *testing.T) {
 	x := &memSeries{}
-	s := &Store{contents: contents{head: head{1: x}}}
+	s := &Store{cfg: Config{Disk: NewDisk(nil)}, contents: contents{head: head{1: x}}}
 	var views []*View
 	for ts := range int64(10) {
 		x.tail.add(blockAt(ts, 1))
@@ -86,7 +86,7 @@ func TestCompactTailKeepsLaterBlocks(t *testing.T) {
 // MergeHead keeps the blocks that were added after the view was opened, and changes no other view.
 func TestMergeHeadKeepsLaterBlocks(t *testing.T) {
 	x := &memSeries{}
-	s := &Store{contents: contents{head: head{1: x}}}
+	s := &Store{cfg: Config{Disk: NewDisk(nil)}, contents: contents{head: head{1: x}}}
 	var views []*View
 	for i := range int64(3) {
 		x.add(blockAt(i, 100))

@@ -65,14 +65,15 @@ func (v *View) Close() {
 // memory use does not grow with the number of blocks. It is not safe for concurrent use.
 type Reader struct {
 	heads      []head
-	files      []fileCursor  // one cursor for each file
-	opened     []*fileCursor // those that hold a file descriptor; at most maxOpen
-	sequential bool          // most blocks will be read, so read ahead
-	uncached   bool          // bypass the page cache
-	failAt     losses        // damaged ranges at which Next fails
-	pageBuffer []byte        // reused buffer
-	sparePages [][]Block     // unused buffers for fileCursor.blocks
-	rows       []Row         // reused buffer
+	files      []fileCursor   // one cursor for each file
+	pageLists  *pageListCache // nil unless the reader is attached to a View
+	opened     []*fileCursor  // those that hold a file descriptor; at most maxOpen
+	sequential bool           // most blocks will be read, so read ahead
+	uncached   bool           // bypass the page cache
+	failAt     losses         // damaged ranges at which Next fails
+	pageBuffer []byte         // reused buffer
+	sparePages [][]Block      // unused buffers for fileCursor.blocks
+	rows       []Row          // reused buffer
 
 	columnTimes *columnTimes // of the view
 	skipCovered bool         // Next and Latest ignore the files that columnTimes covers
@@ -98,6 +99,7 @@ func (v *View) Reader() *Reader {
 func (r *Reader) Attach(v *View) {
 	r.heads, r.files = v.heads, slices.Grow(r.files, len(v.files))
 	r.columnTimes = v.columnTimes
+	r.pageLists = &v.store.cfg.Disk.pageLists
 	for _, f := range v.files {
 		r.files = append(r.files, fileCursor{file: f, reader: r, lost: v.losses[f], covered: v.columnTimes.covered[f.fileInfo]})
 	}

@@ -76,7 +76,7 @@ func checkSize(path string, minBytes int64) error {
 	return err
 }
 
-// probeReader returns a reader of f that uses no cached state and does not record damage in f.
+// probeReader returns a reader of f that does not record damage in f.
 func (s *Store) probeReader(f *file) *Reader {
 	return newReader(nil, []*file{newFile(s.cfg.Dir, f.fileInfo)})
 }

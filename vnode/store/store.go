@@ -268,6 +268,7 @@ func (s *Store) Close() {
 	s.cfg.Disk.unflushedWeight.Add(-s.unflushedLocked())
 	s.cfg.Disk.recordDiskBytes.Add(-s.pending.reportedRecordBytes)
 	s.addMemory(-s.recordHeapBytes.Load())
+	s.cfg.Disk.pageLists.remove(s.files...)
 	s.head, s.frozen, s.pending = nil, nil, pending{}
 }
 
@@ -283,6 +284,7 @@ func (s *Store) release(files []*file) {
 	for _, f := range files {
 		if f.refs.Add(-1) == 0 {
 			s.cfg.Disk.obsoleteInUse.Add(-1)
+			s.cfg.Disk.pageLists.remove(f)
 			s.removeLater(f.path)
 			if f.damaged.Load() {
 				s.removeLater(numberedPath(s.cfg.Dir, f.number, markerSuffix))
