@@ -53,36 +53,38 @@ func lineRequests(sensors, from, to int, appendLine func(b []byte, sensor, point
 // A signal generates the values of one sensor.
 type signal struct {
 	name     string
+	stepMS   int
 	jitterMS int
 	values   func(random *rand.Rand, n int) []float64
 }
 
 var signals = []signal{
-	{"two decimals", 0, processValues},
-	{"two decimals with jittered times", 20, processValues},
-	{"32-bit floats sent as doubles", 0, func(random *rand.Rand, n int) (values []float64) {
+	{"two decimals", second, 0, processValues},
+	{"two decimals with jittered times", second, 20, processValues},
+	{"32-bit floats sent as doubles", second, 0, func(random *rand.Rand, n int) (values []float64) {
 		for _, v := range processValues(random, n) {
 			values = append(values, float64(float32(v)))
 		}
 		return values
 	}},
-	{"scaled counts of a converter", 0, func(random *rand.Rand, n int) (values []float64) {
+	{"scaled counts of a converter", second, 0, func(random *rand.Rand, n int) (values []float64) {
 		for _, count := range walk(random, n, 13000, 3, 0) {
 			values = append(values, count*100/27648)
 		}
 		return values
 	}},
-	{"a switch that rarely changes", 0, func(random *rand.Rand, n int) (values []float64) {
+	{"a switch that rarely changes", second, 0, func(random *rand.Rand, n int) (values []float64) {
 		phase := random.IntN(1500)
 		for i := range n {
 			values = append(values, float64((i+phase)/1500%2))
 		}
 		return values
 	}},
+	{"two decimals every hour", hour, 0, processValues},
 }
 
 func measureStored(t *testing.T, r *report, sizes []int) {
-	const sensors, meanOfAll = 20, "mean of all signals, bytes per value"
+	const sensors, meanOfFast = 20, "mean of the signals of one second, bytes per value"
 	points, random := sizes[0], rand.New(rand.NewPCG(1, 2))
 	perValue := map[string][]float64{}
 	for _, kind := range signals {
@@ -90,8 +92,9 @@ func measureStored(t *testing.T, r *report, sizes []int) {
 		for i := range values {
 			values[i] = kind.values(random, points)
 		}
+		start := plantEpoch + points*(second-kind.stepMS) // all signals end together
 		bodies := lineRequests(sensors, 0, points, func(b []byte, sensor, point int) []byte {
-			at := plantEpoch + point*second + random.IntN(kind.jitterMS+1)
+			at := start + point*kind.stepMS + random.IntN(kind.jitterMS+1)
 			return fmt.Appendf(b, "plant,sensor=s%d value=%v %d", sensor, values[sensor][point], at)
 		})
 		t.Run(kind.name, func(t *testing.T) {
@@ -106,12 +109,14 @@ func measureStored(t *testing.T, r *report, sizes []int) {
 				}
 				size := s.storedBytes() / float64(sensors*points)
 				r.add(kind.name+", bytes per value", s, size)
-				perValue[s.name] = append(perValue[s.name], size)
+				if kind.stepMS == second {
+					perValue[s.name] = append(perValue[s.name], size)
+				}
 			}
 		})
 	}
 	for name, all := range perValue {
-		r.add(meanOfAll, &system{name: name}, mean(all))
+		r.add(meanOfFast, &system{name: name}, mean(all))
 	}
 }
 
