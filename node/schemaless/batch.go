@@ -49,7 +49,6 @@ type Batch struct {
 	// The results of SetSeries.
 	current    chunkTable
 	currentErr error
-	lastKnown  *cacheEntry
 
 	stored, dropped int64
 	rejected        RejectedError
@@ -88,8 +87,7 @@ func (b *Batch) Drop() { b.dropped++ }
 
 // SetSeries selects the series of the following points. If key is invalid, they are rejected.
 func (b *Batch) SetSeries(key []byte) {
-	var s *series
-	if s, b.lastKnown = b.w.known.get(b.protocol, key, b.lastKnown); s != nil {
+	if s := b.w.known.get(b.protocol, key); s != nil {
 		b.current, b.currentErr = chunkTable{series: s, exists: true}, nil
 	} else if s := b.chunk.newSeries[string(key)]; s != nil {
 		b.current, b.currentErr = chunkTable{series: s}, nil

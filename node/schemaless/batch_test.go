@@ -3,7 +3,6 @@ package schemaless
 import (
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +11,7 @@ import (
 )
 
 func newCache(maxBytes int64) seriesCache {
-	return seriesCache{byKey: map[string]*cacheEntry{}, catalogBytes: func() int64 { return 0 }, maxBytes: maxBytes}
+	return seriesCache{byKey: map[string]*series{}, catalogBytes: func() int64 { return 0 }, maxBytes: maxBytes}
 }
 
 func TestKnownSeriesDoesNotAllocate(t *testing.T) {
@@ -43,36 +42,10 @@ func TestSeriesCacheIsBounded(t *testing.T) {
 	for i := range 100 {
 		c.put(&series{key: fmt.Sprintf("%02d", i)})
 	}
-	last, _ := c.get(nil, []byte("99"), nil)
-	foreign, _ := c.get(&Protocol{}, []byte("99"), nil)
+	last := c.get(nil, []byte("99"))
+	foreign := c.get(&Protocol{}, []byte("99"))
 	if len(c.byKey) != 10 || last == nil || foreign != nil {
 		t.Errorf("got %v, want 10 series of one protocol, including the last", c.byKey)
-	}
-}
-
-// A predicted lookup gives the answer of the map, and an evicted entry keeps nothing in memory.
-func TestSeriesCachePrediction(t *testing.T) {
-	c := newCache(4 * (&series{key: "0"}).bytes())
-	random := rand.New(rand.NewPCG(1, 1))
-	var previous *cacheEntry
-	seen := map[*cacheEntry]string{}
-	for range 2000 {
-		key := fmt.Sprint(random.IntN(6))
-		var s *series
-		s, previous = c.get(nil, []byte(key), previous)
-		switch e := c.byKey[key]; {
-		case e == nil && s == nil:
-			c.put(&series{key: key})
-		case e == nil || s == nil || s.key != key || previous != e:
-			t.Fatalf("key %s: got %+v, but the map has %+v", key, s, e)
-		default:
-			seen[e] = key
-		}
-	}
-	for e, key := range seen {
-		if c.byKey[key] != e && (e.series.Load() != nil || e.next.Load() != nil) {
-			t.Fatalf("an evicted entry of key %s is not empty", key)
-		}
 	}
 }
 

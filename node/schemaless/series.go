@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -117,7 +116,7 @@ func (s *series) mayBelongTo(superTable string) bool {
 // bytes returns the memory of s and of its place in the cache.
 func (s *series) bytes() int64 {
 	texts := len(s.key) + len(s.table) + len(s.exactName) + len(s.spelledName) + len(s.legacyName)
-	return alloc.Size[series](1) + alloc.Size[cacheEntry](1) + alloc.EntrySize[string, *cacheEntry]() + int64(texts)
+	return alloc.Size[series](1) + alloc.EntrySize[string, *series]() + int64(texts)
 }
 
 // seriesCache holds the series that this host has stored, in any database. An entry is only a hint
@@ -127,29 +126,8 @@ type seriesCache struct {
 	catalogBytes func() int64
 
 	mu    sync.RWMutex
-	byKey map[string]*cacheEntry
+	byKey map[string]*series
 	bytes int64
-}
-
-// A cacheEntry records which entry was looked up after it. A collector sends its series in the same
-// order each time, so most lookups need neither the lock nor the map; catalog.Finder does the same.
-//
-// Invariant: both fields of an evicted entry are nil, so an entry keeps at most one empty entry in
-// memory. They are written with seriesCache.mu held, at least for reading.
-type cacheEntry struct {
-	series atomic.Pointer[series]
-	next   atomic.Pointer[cacheEntry]
-}
-
-// seriesOf returns the series of e if that has the given protocol and key, and otherwise nil. e may be nil.
-func (e *cacheEntry) seriesOf(p *Protocol, key []byte) *series {
-	if e == nil {
-		return nil
-	}
-	if s := e.series.Load(); s != nil && s.protocol == p && s.key == string(key) {
-		return s
-	}
-	return nil
 }
 
 // minCacheBytes is for a host that forwards series, but stores few tables itself.
@@ -159,26 +137,14 @@ const minCacheBytes = 16 << 20
 // about three times as large as its entry, which also covers the tables of other hosts.
 func (c *seriesCache) limit() int64 { return min(c.maxBytes, max(minCacheBytes, c.catalogBytes())) }
 
-// get returns the series of a key and its entry. previous is the entry from the caller's last call, or
-// nil. If the key is unknown, get returns nil and previous.
-func (c *seriesCache) get(p *Protocol, key []byte, previous *cacheEntry) (*series, *cacheEntry) {
-	if previous != nil {
-		next := previous.next.Load()
-		if s := next.seriesOf(p, key); s != nil {
-			return s, next
-		}
-	}
+// get returns the series of a key, or nil.
+func (c *seriesCache) get(p *Protocol, key []byte) *series {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	e := c.byKey[string(key)]
-	s := e.seriesOf(p, key)
-	if s == nil {
-		return nil, previous
+	if s := c.byKey[string(key)]; s != nil && s.protocol == p {
+		return s
 	}
-	if previous != nil && previous.series.Load() != nil {
-		previous.next.Store(e)
-	}
-	return s, e
+	return nil
 }
 
 func (c *seriesCache) put(s *series) {
@@ -194,11 +160,8 @@ func (c *seriesCache) put(s *series) {
 		if c.bytes <= target {
 			break
 		}
-		c.bytes -= other.series.Swap(nil).bytes()
-		other.next.Store(nil)
+		c.bytes -= other.bytes()
 		delete(c.byKey, key)
 	}
-	e := &cacheEntry{}
-	e.series.Store(s)
-	c.byKey[s.key] = e
+	c.byKey[s.key] = s
 }

@@ -59,7 +59,7 @@ type Writer struct {
 func New(c Config, log *slog.Logger) *Writer {
 	return &Writer{
 		config: c, log: loglimit.New(log), chunks: memory.NewGate(c.MemoryBytes / 4),
-		known: seriesCache{maxBytes: c.MemoryBytes / 8, catalogBytes: c.CatalogBytes, byKey: map[string]*cacheEntry{}},
+		known: seriesCache{maxBytes: c.MemoryBytes / 8, catalogBytes: c.CatalogBytes, byKey: map[string]*series{}},
 		points: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "tnode_ingest_samples_total",
 			Help: "Lines and samples of completed requests: stored, rejected as invalid, or dropped as an unsupported kind.",
