@@ -11,7 +11,6 @@ import (
 // This file adds one row to each of many series. Most of that time is spent on cache and TLB misses:
 // for each row, one in the head's map, one in the memSeries and one in its tail. The processor overlaps
 // the misses of several rows only within a short loop, so each of these steps has a loop of its own.
-// Collectors list their series in the same order each time, so the map is rarely needed.
 
 // A SeriesRow is a block of a single row, with the series that it belongs to.
 type SeriesRow struct {
@@ -27,14 +26,9 @@ const prefetchRows = 64
 func (s *Store) AddRows(rows []SeriesRow, hlcTime hlc.Timestamp, origin id.Cluster, pack Packer) error {
 	b := Block{Rows: 1, HLCTime: hlcTime, Origin: origin, MinHLCTime: hlcTime}
 	var series [prefetchRows]*memSeries
-	previous := &memSeries{}
 	for chunk := range slices.Chunk(rows, prefetchRows) {
 		for i := range chunk {
-			if key := chunk[i].Series; previous.next == nil || previous.nextID != key {
-				previous.next, previous.nextID = s.headSeries(key), key
-			}
-			previous = previous.next
-			series[i] = previous
+			series[i] = s.headSeries(chunk[i].Series)
 		}
 		prefetchTails(series[:len(chunk)])
 		for i := range chunk {

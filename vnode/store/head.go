@@ -42,11 +42,6 @@ type memSeries struct {
 	overlappingRows int   // in the blocks that overlapped earlier ones when they were added
 	rowsUntilPack   int32 // rows until the tail is packed
 	shared          bool  // a view references the tail
-
-	// next is the series that AddRows last found after this one in the same head, and nextID is its key.
-	// A copy does not have it, or it would keep the whole head in memory.
-	next   *memSeries
-	nextID Series
 }
 
 const (
@@ -241,9 +236,7 @@ func (s *Store) copyHead(series []Series) (c *headCopy) {
 	share := func(key Series, x *memSeries) {
 		x.shared = true // keeps the writer from reusing a buffer that the view reads
 		c.series = append(c.series, *x)
-		own := &c.series[len(c.series)-1]
-		own.next = nil
-		c.head[key] = own
+		c.head[key] = &c.series[len(c.series)-1]
 	}
 	if series == nil {
 		for key, x := range s.head {
