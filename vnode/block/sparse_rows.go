@@ -147,10 +147,15 @@ func (s *SparseRows) AbsentVersions(from, to int) *RowVersions {
 	}
 	versions := &RowVersions{All: Version{HLCTime: 1}} // arbitrary: a block stores only the differences from it
 	for i := range s.absent {
+		var cells []Version
 		for row := from; row < to; row++ {
-			if s.isAbsent(i, row) {
-				versions.EnsureCells(i, to-from)[row-from] = Absent
+			if !s.isAbsent(i, row) {
+				continue
 			}
+			if cells == nil {
+				cells = versions.EnsureCells(i, to-from)
+			}
+			cells[row-from] = Absent
 		}
 	}
 	return versions

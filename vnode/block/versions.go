@@ -124,6 +124,7 @@ func (rv *RowVersions) EnsureCells(j, rows int) []Version {
 		rv.Cells = slices.Grow(rv.Cells, 1)[:len(rv.Cells)+1]
 		rv.Cells[len(rv.Cells)-1] = rv.Cells[len(rv.Cells)-1][:0] // reuse its memory
 	}
+	rv.Cells[j] = slices.Grow(rv.Cells[j], max(rows-len(rv.Cells[j]), 0))
 	for row := len(rv.Cells[j]); row < rows; row++ {
 		rv.Cells[j] = append(rv.Cells[j], rv.At(row))
 	}
