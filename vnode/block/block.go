@@ -147,6 +147,30 @@ func ParseHeader(src []byte) (Header, error) {
 	return h, d.Err()
 }
 
+// append appends the header of a dense block that is not in the one-row form.
+func (h *Header) append(dst []byte) []byte {
+	flags := byte(formatComplete)
+	if h.Partial {
+		flags = formatPartial
+	}
+	if h.HasRowVersions {
+		flags |= flagRowVersions
+	}
+	if h.Compact {
+		flags |= flagCompact
+	}
+	dst = append(dst, flags)
+	dst = binary.AppendUvarint(dst, uint64(h.SchemaVersion))
+	dst = binary.AppendUvarint(dst, uint64(h.Rows))
+	dst = binary.AppendVarint(dst, h.First)
+	dst = binary.AppendUvarint(dst, uint64(h.Last-h.First))
+	dst = binary.AppendUvarint(dst, uint64(h.timesBytes))
+	if h.HasRowVersions {
+		dst = binary.AppendUvarint(dst, uint64(h.versionsBytes))
+	}
+	return dst
+}
+
 // SharedSections is the store.SectionsFunc of blocks. It returns the bounds of the timestamps and the row
 // versions of a compact block. Other blocks share nothing, so their files stay readable by release 0.1.0.
 func SharedSections(src []byte) (from, mid, to int) {

@@ -169,7 +169,7 @@ func (dec *Decoder) Timestamps(h *Header, s Schema) []int64 {
 	if h.OneRow {
 		return nil
 	}
-	if _, err := dec.parseSections(h, s); err != nil {
+	if err := dec.parseSections(h, s); err != nil {
 		return nil
 	}
 	dec.ints = Resize(dec.ints, h.Rows)
@@ -179,16 +179,21 @@ func (dec *Decoder) Timestamps(h *Header, s Schema) []int64 {
 	return dec.ints
 }
 
-// parseSections reads the directory of a block that is not in the one-row form, and returns its columns.
-func (dec *Decoder) parseSections(h *Header, s Schema) ([]sql.Column, error) {
+// parseSections reads the directory of a block that is not in the one-row form.
+func (dec *Decoder) parseSections(h *Header, s Schema) error {
 	columns, err := h.columns(s)
 	if err != nil {
-		return nil, err
+		return err
 	}
+	return dec.parseSectionsOf(h, columns)
+}
+
+// parseSectionsOf is parseSections for a block whose columns are known.
+func (dec *Decoder) parseSectionsOf(h *Header, columns []sql.Column) error {
 	if err := dec.dir.parse(h, columns); err != nil {
-		return nil, err
+		return err
 	}
-	return columns, dec.dir.locateSections(h)
+	return dec.dir.locateSections(h)
 }
 
 // decodeTimes fills dst with the timestamps of the block that was parsed last.

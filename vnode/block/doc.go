@@ -1,7 +1,7 @@
 // Package block encodes rows of one table as a compressed, columnar block. The log, the store,
 // splits and pipes all carry these bytes; docs/internals/format/block.md describes them.
 //
-// A compact block has further, smaller encodings. Only files hold such blocks, from feature level 2 on.
+// A compact block has further, smaller encodings. Only files and backups hold such blocks.
 //
 // An [Encoder] turns rows into a block, [ParseHeader] reads its time range and row count, and a
 // [Decoder] returns its rows or measures their decoded size. Every value has a [Version], by which

@@ -70,25 +70,11 @@ func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to 
 		e.appendValues(&rows.Columns[i], from, to, versions, i)
 	}
 	e.appendAbsent(columns-next, n)
-	flags := byte(formatComplete)
-	if p.isPartial(columns) || len(versions.Cells) > 0 {
-		flags = formatPartial
+	h := Header{
+		SchemaVersion: schema, Rows: n, First: times[0], Last: times[n-1], timesBytes: timesBytes, versionsBytes: versionsBytes,
+		Partial: p.isPartial(columns) || len(versions.Cells) > 0, HasRowVersions: hasRowVersions, Compact: e.Compact,
 	}
-	if hasRowVersions {
-		flags |= flagRowVersions
-	}
-	if e.Compact {
-		flags |= flagCompact
-	}
-	dst = append(dst, flags)
-	dst = binary.AppendUvarint(dst, uint64(schema))
-	dst = binary.AppendUvarint(dst, uint64(n))
-	dst = binary.AppendVarint(dst, times[0])
-	dst = binary.AppendUvarint(dst, uint64(times[n-1]-times[0]))
-	dst = binary.AppendUvarint(dst, uint64(timesBytes))
-	if hasRowVersions {
-		dst = binary.AppendUvarint(dst, uint64(versionsBytes))
-	}
+	dst = h.append(dst)
 	leading := 0 // the bytes that precede the directory
 	if e.Compact {
 		leading = timesBytes + versionsBytes

@@ -56,10 +56,15 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 	if h.OneRow {
 		return size, nil
 	}
-	columns, err := dec.parseSections(h, s)
-	if err != nil {
+	if err := dec.parseSections(h, s); err != nil {
 		return size, err
 	}
+	return dec.measureParsed(h)
+}
+
+// measureParsed is Measure for the block whose sections were parsed last.
+func (dec *Decoder) measureParsed(h *Header) (size store.DecodedSize, err error) {
+	columns := dec.dir.columns
 	total, text := baseDecodedSize(h, len(columns)), 0
 	// Dictionary texts may expand to what remains of MaxBytes after the minimum size of the rows.
 	budget := MaxBytes - h.Rows*minRowBytes(len(columns))

@@ -85,6 +85,16 @@ func (rv *RowVersions) At(row int) Version {
 	return Version{HLCTime: hlc.Timestamp(rv.hlcTimes[row]), Origin: id.Cluster(rv.origins[row])}
 }
 
+// Lists returns the two parts of the versions of rows [lo, hi), in new slices.
+func (rv *RowVersions) Lists(lo, hi int) ([]hlc.Timestamp, []id.Cluster) {
+	hlcTimes, origins := make([]hlc.Timestamp, hi-lo), make([]id.Cluster, hi-lo)
+	for i := range hlcTimes {
+		v := rv.At(lo + i)
+		hlcTimes[i], origins[i] = v.HLCTime, v.Origin
+	}
+	return hlcTimes, origins
+}
+
 // Column returns Cells[j], or nil if it is missing.
 func (rv *RowVersions) Column(j int) []Version {
 	if j < len(rv.Cells) {
