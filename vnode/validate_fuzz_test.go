@@ -73,7 +73,7 @@ func restoreSeed(t testing.TB) []byte {
 
 // restoreFrame restores a backup frame in the same way as node/query.
 func restoreFrame(s *site, payload []byte, overwrite bool) error {
-	tables, err := backup.Frame{Kind: backup.KindTables, Payload: payload}.Tables()
+	tables, err := backup.Frame{Kind: backup.KindTables, Payload: payload}.Tables(nil)
 	if err != nil {
 		return err
 	}

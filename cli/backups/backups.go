@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // A Tool saves, verifies and restores backups. It is not safe for concurrent use.
@@ -26,6 +27,7 @@ type Tool struct {
 	client       *client.Client // nil if the tool only verifies
 	progressOut  *os.File
 	lastProgress time.Time
+	estimate     estimate      // of the running command
 	disk         backup.Disk   // data disk of the host that serves the backup
 	users        []backup.User // users to include in the backup
 	// noRetry is set once a vgroup has been skipped. The tool has then already waited for a
@@ -33,6 +35,7 @@ type Tool struct {
 	noRetry     bool
 	verifySaved bool   // verify a complete backup before it counts
 	generation  uint64 // of the backup that is being saved
+	blocks      block.Decoder
 }
 
 // New returns a Tool that writes progress to out, with live updates if that is a terminal.
@@ -41,27 +44,6 @@ func New(c *client.Client, out *os.File) *Tool { return &Tool{client: c, progres
 
 // isTerminal reports whether progress goes to a terminal.
 func (t *Tool) isTerminal() bool { return term.IsTerminal(int(t.progressOut.Fd())) }
-
-// progressInterval is the minimum interval between progress updates.
-const progressInterval = 200 * time.Millisecond
-
-// progress updates the progress line for p, if the output is a terminal.
-func (t *Tool) progress(p backup.PartSummary) {
-	if !t.isTerminal() || time.Since(t.lastProgress) < progressInterval {
-		return
-	}
-	t.lastProgress = time.Now()
-	text, all := formatRows(p.Rows), uint64(0)
-	for _, d := range p.Days {
-		all += d.Rows
-	}
-	if p.Rows == 0 {
-		text = "scanning " + screen.Count(formatCount(p.Tables), "table")
-	} else if all > 0 {
-		text += fmt.Sprintf(" (%d %%)", 100*p.Rows/all)
-	}
-	fmt.Fprintf(t.progressOut, "\r\x1b[K%.79s", fmt.Sprintf("%s of %s, vgroup %d", text, screen.Printable(p.Shard.Database), p.Shard.Group))
-}
 
 // printf prints a permanent line in place of the progress line.
 func (t *Tool) printf(format string, args ...any) {
@@ -178,13 +160,14 @@ func (t *Tool) readAll(from string, bases []string, done func(backup.PartSummary
 	}
 	defer in.close()
 	in.bases = bases
+	t.estimate = estimate{time.Now(), in.vgroups}
 	err = in.walk(func(f backup.Frame, p backup.PartSummary) (err error) {
 		switch f.Kind {
 		case backup.KindStable:
 			_, err = f.Stable()
-		case backup.KindTables:
-			_, err = f.Tables()
-			t.progress(p)
+		case backup.KindTables, backup.KindBlocks:
+			_, err = f.Tables(&t.blocks)
+			t.progress(p, in.visits)
 		case backup.KindEnd:
 			done(p)
 		}

@@ -25,13 +25,15 @@ import (
 type fakeHost struct {
 	address  string
 	disk     atomic.Pointer[backup.Disk]
-	days     atomic.Pointer[[]backup.Day] // of vgroup 1; the others are empty
-	known    atomic.Int32                 // days that the last request for vgroup 1 left out
-	recorded atomic.Value                 // the last list of completely saved databases
-	options  atomic.Pointer[string]       // of db1
-	created  atomic.Value                 // the last CREATE DATABASE that succeeded; that of db2 fails
-	down     [4]atomic.Bool               // by vgroup
-	requests [4]atomic.Int32              // by vgroup
+	days     atomic.Pointer[[]backup.Day]        // of vgroup 1; the others are empty
+	known    atomic.Int32                        // days that the last request for vgroup 1 left out
+	recorded atomic.Value                        // the last list of completely saved databases
+	options  atomic.Pointer[string]              // of db1
+	created  atomic.Value                        // the last CREATE DATABASE that succeeded; that of db2 fails
+	restored [backup.KindBlocks + 1]atomic.Int32 // frames by kind
+	upgraded atomic.Bool                         // it accepts blocks
+	down     [4]atomic.Bool                      // by vgroup
+	requests [4]atomic.Int32                     // by vgroup
 }
 
 func newFakeHost(t *testing.T) *fakeHost {
@@ -68,6 +70,12 @@ func newFakeHost(t *testing.T) *fakeHost {
 		body, _ := io.ReadAll(r.Body)
 		h.recorded.Store(string(body))
 		fmt.Fprint(w, `{"code":0}`)
+	})
+	mux.HandleFunc("/api/v1/restore/", func(w http.ResponseWriter, r *http.Request) {
+		f, _ := backup.ReadFrame(r.Body)
+		_, rows, _ := f.Counts()
+		h.restored[f.Kind].Add(1)
+		fmt.Fprintf(w, `{"code":0,"rows":%d,"accepts_blocks":%t}`, rows, h.upgraded.Load())
 	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

@@ -70,7 +70,7 @@ func readRows(t *testing.T, dir string) (rows, frames int, lacks []string) {
 			if f.Kind != backup.KindTables {
 				return nil
 			}
-			tables, err := f.Tables()
+			tables, err := f.Tables(nil)
 			for _, table := range tables {
 				rows += table.Rows.Len()
 			}

@@ -58,9 +58,13 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 		return backup.PartSummary{}, err
 	}
 	defer resp.Close()
-	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known.Digests, progress: t.progress}
+	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known.Digests}
+	d.progress = func(p backup.PartSummary) {
+		p.Rows -= d.unchanged
+		t.progress(p, d.isSent)
+	}
 	err = put(vgroupFileName(s.Group), func(to io.Writer) (err error) {
-		d.group, err = copyPart(to, d.from, t.progress)
+		d.group, err = copyPart(to, d.from, d.progress)
 		return err
 	})
 	if err != nil {
@@ -90,10 +94,11 @@ type download struct {
 	unchanged uint64             // rows that were not sent
 }
 
+func (d *download) isSent(day backup.Day) bool { return !d.known[day.Digest] }
+
 // storeFile stores a day file, unless it already exists with exactly these days.
 func (d *download) storeFile(name string, days []backup.Day, put storeFunc) error {
-	sent := func(day backup.Day) bool { return !d.known[day.Digest] }
-	if slices.Equal(d.existing.files[name], days) && !slices.ContainsFunc(days, sent) {
+	if slices.Equal(d.existing.files[name], days) && !slices.ContainsFunc(days, d.isSent) {
 		for _, day := range days {
 			d.group, d.unchanged = d.group.AddDay(d.existing.days[day].PartSummary), d.unchanged+day.Rows
 		}

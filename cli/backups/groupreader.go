@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // This file reads one vgroup from a backup directory, and recovers as much as possible if files are
@@ -124,7 +125,7 @@ func (g *groupReader) salvage() error {
 	}
 	defined := map[string]bool{"": true} // super tables visited so far; a normal table needs none
 	defineAndVisit := func(f backup.Frame, vgroup backup.PartSummary) error {
-		tables, err := f.Tables()
+		tables, err := f.Tables(&block.Decoder{})
 		if err != nil {
 			return err
 		}
@@ -162,7 +163,7 @@ func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visito
 		previous := progress[day.Day] // the counts are cumulative, so add only the increase
 		progress[day.Day] = day
 		g.totals = g.totals.AddDay(backup.PartSummary{Rows: day.Rows - previous.Rows, Bytes: day.Bytes - previous.Bytes})
-		if f.Kind != backup.KindStable && f.Kind != backup.KindTables {
+		if f.Kind != backup.KindStable && !f.Kind.HasTables() {
 			return nil
 		}
 		return visit(f, g.totals)

@@ -130,7 +130,13 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 
 // restoreAll restores the chosen data, and fails if a chosen database or table is not in the backup.
 func (r *restoreState) restoreAll(ctx context.Context, in *source) error {
-	err := in.walk(func(f backup.Frame, p backup.PartSummary) error { return r.restoreFrame(ctx, f, p) })
+	r.tool.estimate = estimate{time.Now(), in.vgroups}
+	err := in.walk(func(f backup.Frame, p backup.PartSummary) error {
+		if f.Kind.HasTables() {
+			r.tool.progress(p, in.visits)
+		}
+		return r.restoreFrame(ctx, f, p)
+	})
 	if err != nil || len(r.failed) > 0 { // the chosen tables may be in a skipped database
 		return err
 	}
@@ -169,7 +175,7 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup 
 			return nil
 		}
 		return r.ensureStable(ctx, s)
-	case backup.KindTables:
+	case backup.KindTables, backup.KindBlocks:
 		return r.restoreRows(ctx, f, vgroup)
 	case backup.KindEnd:
 		if err := r.wait(); err != nil {
@@ -188,7 +194,7 @@ func (r *restoreState) restoreRows(ctx context.Context, f backup.Frame, vgroup b
 	if r.sendCtx.Err() != nil { // an earlier frame has failed, or ctx has ended
 		return r.wait()
 	}
-	if r.selection.filters() || r.rescales() {
+	if r.selection.filters() || r.rescales() || !r.accepts(f.Kind) {
 		var err error
 		if f, err = r.filterFrame(ctx, f); err != nil || f.Kind == 0 {
 			return err
@@ -200,8 +206,14 @@ func (r *restoreState) restoreRows(ctx context.Context, f backup.Frame, vgroup b
 	}
 	r.tables, r.rows = r.tables+tables, r.rows+rows
 	r.senders.Go(func() error { return r.send(r.sendCtx, f) })
-	r.tool.progress(vgroup)
 	return nil
+}
+
+// accepts reports whether the cluster is known to read frames of this kind. Its responses say so.
+func (r *restoreState) accepts(k backup.Kind) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return k != backup.KindBlocks || r.report.AcceptsBlocks
 }
 
 // send writes a frame with tables into the cluster.
@@ -236,9 +248,9 @@ func (r *restoreState) markIfSelected(name string) bool {
 }
 
 // filterFrame returns a frame with the chosen tables and rows of f, or the zero Frame if there are
-// none. It also creates their super tables, and converts timestamps.
+// none. The result has no blocks. It also creates their super tables, and converts timestamps.
 func (r *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.Frame, error) {
-	tables, err := f.Tables()
+	tables, err := f.Tables(&r.tool.blocks)
 	if err != nil {
 		return f, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -215,4 +216,41 @@ func TestRestoreRefusesTheDatabaseOfASite(t *testing.T) {
 	h.exec("CREATE PIPE hub WITH SOURCE ('source.removals'='false') "+
 		"WITH SINK ('sink.node-urls'='http://127.0.0.1:1', 'sink.user'='ship7', 'sink.password'='secret', 'sink.suffix'='_ship7')", "DROP DATABASE d")
 	h.restoreFails(dir, Selection{}, "tnode restore --database d_ship7 --as d DIR")
+}
+
+// addBlocks adds the table wide with 200,000 rows on January 5, in many frames with blocks.
+func (h realHost) addBlocks() {
+	h.exec("CREATE TABLE d.wide (ts TIMESTAMP, v BIGINT, s VARCHAR(8), n INT)")
+	var values strings.Builder
+	for i := range 10_000 {
+		fmt.Fprintf(&values, "(%d,%d,'s%d',NULL)", time.Date(2026, 1, 5, 0, 0, 0, i*1000, time.UTC).UnixMicro(), i*i*i, i%3)
+	}
+	h.exec("INSERT INTO d.wide VALUES " + values.String())
+	for i := 1; i < 20; i++ {
+		h.exec(fmt.Sprintf("INSERT INTO d.wide SELECT ts + %ds, v + %[1]d, s, n FROM d.wide WHERE ts < '2026-01-05T00:00:01Z'", i))
+	}
+}
+
+func TestRestoreOfBlocks(t *testing.T) {
+	h := startHost(t)
+	h.addBlocks()
+	dir := h.save("")
+	const summary = "SELECT COUNT(*), SUM(v), COUNT(n), LAST(s), LAST(ts) FROM %s.wide"
+	want := fmt.Sprint(programs.Query(t, h.client, fmt.Sprintf(summary, "d")).Data)
+	h.restore(dir, Selection{As: "e"})
+	h.wantRows(fmt.Sprintf(summary, "e"), want)
+
+	h.exec("ALTER TABLE e.wide DROP COLUMN s", "INSERT INTO e.wide VALUES ('2026-01-05T00:00:19Z', 5, 5)")
+	h.restore(dir, Selection{As: "e", Overwrite: true})
+	h.wantRows(fmt.Sprintf(summary, "e"), want)
+
+	// A cluster gets blocks only after it has said that it reads them.
+	for _, upgraded := range []bool{false, true} {
+		to := newFakeHost(t)
+		to.upgraded.Store(upgraded)
+		err := to.tool(t).Restore(t.Context(), dir, Selection{})
+		if n := to.restored[backup.KindBlocks].Load(); err != nil || (n > 0) != upgraded {
+			t.Errorf("upgraded: %t; %d frames with blocks were sent: %v", upgraded, n, err)
+		}
+	}
 }

@@ -115,6 +115,10 @@ func isServerError(err error) bool {
 // missing. saveEach fails on any other error, and if no vgroup was saved.
 func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.PartSummary, skippable bool, err error)) (backup.Manifest, error) {
 	manifest := backup.Manifest{Users: t.users, Generation: t.generation}
+	t.estimate = estimate{began: time.Now()}
+	for _, s := range shards {
+		t.estimate.vgroups = append(t.estimate.vgroups, backup.PartSummary{Shard: s})
+	}
 	for _, s := range shards {
 		switch p, skippable, err := save(s); {
 		case err == nil:

@@ -89,6 +89,9 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	return s, err
 }
 
+// visits reports whether walk visits the rows of a day. In a stream, it cannot skip any.
+func (s *source) visits(d backup.Day) bool { return s.stream != nil || s.selection.includesDay(d) }
+
 // close releases the source. It was only read, so an error would not matter.
 func (s *source) close() {
 	if s.stream != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 var pumps = Stable{
@@ -67,6 +68,23 @@ func randomTable(name string, rows int, r *rand.Rand) Table {
 	return t
 }
 
+// asBlock returns table with its rows in a block.
+func asBlock(t testing.TB, table Table) Table {
+	t.Helper()
+	enc, columns := block.Encoder{Compact: true}, table.Columns()[1:]
+	var versions block.RowVersions
+	for row, hlcTime := range table.HLCTimes {
+		versions.Add(block.Version{HLCTime: hlcTime, Origin: table.Origins[row]})
+	}
+	b, err := enc.EncodeStandalone(table.Rows, &versions, 0, table.Rows.Len(), columns)
+	if err != nil {
+		t.Fatal(err)
+	}
+	table.Rows, table.Block = sql.NewRows(columns, 0), Block(b)
+	table.HLCTimes, table.Origins = nil, nil
+	return table
+}
+
 // encodePart returns the part of a vgroup with these tables, followed by one day part per table.
 func encodePart(t testing.TB, s Shard, tables ...Table) []byte {
 	t.Helper()
@@ -95,6 +113,9 @@ func encodePart(t testing.TB, s Shard, tables ...Table) []byte {
 	}
 	for i, rows := range tables {
 		rows.Continued = true
+		if s.Blocks && rows.Rows.Len() > 1 {
+			rows = asBlock(t, rows)
+		}
 		begun := w.BeginDay(days[i])
 		_, err := w.Table(&rows)
 		if err := errors.Join(begun, err, w.EndPart()); err != nil {
@@ -120,9 +141,9 @@ func readAll(from io.Reader) (r *Reader, tables []Table, hasManifest bool, err e
 			hasManifest = true
 		case KindStable:
 			_, err = f.Stable()
-		case KindTables:
+		case KindTables, KindBlocks:
 			var more []Table
-			more, err = f.Tables()
+			more, err = f.Tables(&block.Decoder{})
 			for _, t := range more {
 				if !t.Continued {
 					tables = append(tables, t)
@@ -150,7 +171,9 @@ func sampleBackup(t testing.TB) (b []byte, tables []Table) {
 		Rows: sql.NewRows(pumps.Columns[1:], 0),
 	}
 	tables = []Table{randomTable("one", 20, r), child, randomTable("two", 3, r)}
-	b = append(encodePart(t, testShard(2), tables[:2]...), encodePart(t, testShard(3), tables[2])...)
+	withBlocks := testShard(2)
+	withBlocks.Blocks = true
+	b = append(encodePart(t, withBlocks, tables[:2]...), encodePart(t, testShard(3), tables[2])...)
 	read := NewReader(bytes.NewReader(b))
 	for {
 		if _, err := read.Next(); errors.Is(err, io.EOF) {
@@ -211,7 +234,7 @@ func TestPack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := f.Tables()
+	got, err := f.Tables(&block.Decoder{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +244,7 @@ func TestPack(t *testing.T) {
 // TestReadOlderFormats checks that backups written by earlier versions remain readable.
 func TestReadOlderFormats(t *testing.T) {
 	_, want := sampleBackup(t)
-	for _, name := range []string{"first", "days"} {
+	for _, name := range []string{"first", "days", "blocks"} {
 		b, err := os.ReadFile("testdata/" + name + ".backup")
 		if err != nil {
 			t.Fatal(err)
@@ -243,13 +266,14 @@ func TestIncompleteBackupIsRejected(t *testing.T) {
 			t.Fatalf("the first %d of %d bytes: manifest read: %v, error: %v", n, len(b), hasManifest, err)
 		}
 	}
-	parts := bytes.Split(b, []byte(magic))
+	word := []byte(magic[:len(magic)-1]) // without the version
+	parts := bytes.Split(b, word)
 	for from := 1; from < len(parts); from++ {
 		for to := from + 1; to < len(parts); to++ {
 			without, swapped := slices.Delete(slices.Clone(parts), from, to), slices.Clone(parts)
 			swapped[from], swapped[to] = swapped[to], swapped[from]
 			for _, corrupt := range [][][]byte{without, swapped} {
-				if _, _, hasManifest, err := readAll(bytes.NewReader(bytes.Join(corrupt, []byte(magic)))); !errors.Is(err, ErrCorrupt) {
+				if _, _, hasManifest, err := readAll(bytes.NewReader(bytes.Join(corrupt, word))); !errors.Is(err, ErrCorrupt) {
 					t.Errorf("parts %d to %d missing or swapped: manifest read: %v, error: %v", from, to, hasManifest, err)
 				}
 			}
@@ -269,14 +293,81 @@ func TestCorruptionIsDetected(t *testing.T) {
 	}
 }
 
+// Release 0.2.0 must read all that it can, and must reject the rest as newer, not as damaged.
+func TestMagicIsThatOfTheOldestVersion(t *testing.T) {
+	for blocks, want := range map[bool]string{false: "TARBKUP2", true: "TARBKUP3"} {
+		s := Shard{Blocks: blocks}
+		b, err := Manifest{Parts: []PartSummary{{}, {Shard: s}}}.Append(encodePart(t, s, randomTable("t", 20, rand.New(rand.NewPCG(1, 2)))))
+		if n := bytes.Count(b, []byte(want)); n != 3 || err != nil {
+			t.Errorf("%d parts begin with %s, want the vgroup, its day and the manifest: %v", n, want, err)
+		}
+	}
+}
+
+// repetitiveBlock returns more rows of a table, in a small block that decodes to 64 KiB. The rows are
+// far larger in a KindTables frame.
+func repetitiveBlock(t *testing.T) Table {
+	table := Table{Name: "t", Continued: true, Time: pumps.Columns[0], Rows: sql.NewRows(pumps.Columns[1:], 0)}
+	for ts := range int64(block.TargetRows) {
+		table.Rows.Timestamps = append(table.Rows.Timestamps, ts<<34)
+		table.Rows.Columns[0].Floats = append(table.Rows.Columns[0].Floats, math.Pi)
+		table.HLCTimes = append(table.HLCTimes, hlc.Timestamp(ts%2<<62))
+		table.Origins = append(table.Origins, id.Cluster(ts%2<<63))
+	}
+	return asBlock(t, table)
+}
+
+// A host reserves memory for the size in the header.
+func TestBlocksCannotExceedTheHeader(t *testing.T) {
+	table := repetitiveBlock(t)
+	understated := table
+	understated.Block.DecodedBytes--
+	for _, list := range [][]Table{{table, understated}, slices.Repeat([]Table{table}, 100)} {
+		f, err := Pack(list)
+		if _, got := f.Tables(&block.Decoder{}); err != nil || !errors.Is(got, ErrCorrupt) {
+			t.Errorf("%d blocks: got %v, %v", len(list), got, err)
+		}
+	}
+}
+
+func TestWrittenJoinedAndPackedFramesStayDecodable(t *testing.T) {
+	var b bytes.Buffer
+	w, err := NewWriter(&b, Shard{Blocks: true})
+	b.Reset()
+	const blocks = 200
+	err = errors.Join(err, w.BeginDay(Day{Rows: blocks * block.TargetRows}))
+	table := repetitiveBlock(t)
+	for range blocks {
+		_, tableErr := w.Table(&table)
+		err = errors.Join(err, tableErr)
+	}
+	err = errors.Join(err, w.EndPart())
+	decoded := 0
+	joiner := NewJoiner(func(f Frame) error {
+		if !f.Kind.HasTables() {
+			return nil
+		}
+		tables, err := f.Tables(&block.Decoder{})
+		decoded += len(tables)
+		packed, packErr := Pack(tables)
+		_, unpackErr := packed.Tables(nil)
+		return errors.Join(err, packErr, unpackErr)
+	})
+	_, readErr := ReadPart(&b, func(f Frame, _ PartSummary) error { return joiner.Add(f) })
+	if err := errors.Join(err, readErr); err != nil || decoded != blocks {
+		t.Errorf("decoded %d of %d blocks: %v", decoded, blocks, err)
+	}
+}
+
 // FuzzRead checks that the decoders do not panic on arbitrary input, and that a decoded table is
 // consistent and can be encoded again.
 func FuzzRead(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	b, tables := sampleBackup(f)
 	f.Add(b, byte(0))
-	raw := tables[0].append(nil, 0, 20, false)
-	f.Add(raw, byte(KindTables))
+	packed := asBlock(f, tables[0])
+	f.Add(tables[0].append(nil), byte(KindTables))
+	f.Add(packed.append(nil), byte(KindBlocks))
 	f.Add(pumps.append(nil), byte(KindStable))
 	f.Fuzz(func(t *testing.T, b []byte, kind byte) {
 		_, _, _, _ = readAll(bytes.NewReader(b))
@@ -289,8 +380,8 @@ func FuzzRead(tf *testing.F) {
 		_, _ = frame.Shard()
 		_, _ = frame.Manifest()
 		_, _ = frame.Stable()
-		_, _ = frame.Tables()
-		r := newPayloadReader(b)
+		_, _ = frame.Tables(&block.Decoder{})
+		r := tableReader{newPayloadReader(b), &block.Decoder{}, maxDecodedBytes}
 		table := r.readTable()
 		if r.Err() != nil {
 			return
@@ -300,7 +391,7 @@ func FuzzRead(tf *testing.F) {
 				table.Rows.Columns[c].Value(row)
 			}
 		}
-		again := newPayloadReader(table.append(nil, 0, table.Rows.Len(), table.Continued))
+		again := tableReader{payloadReader: newPayloadReader(table.append(nil))}
 		if again.readTable(); again.end() != nil {
 			t.Fatalf("decoded table does not round-trip: %v", again.Err())
 		}

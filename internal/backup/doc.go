@@ -5,6 +5,7 @@
 // part of a vgroup is followed by one part for each day of rows that it lists. A final part, the
 // Manifest, lists all vgroups.
 //
-// The package opens no files or connections. It is independent of the storage engine, so that every
-// later version can read the backups that this version writes.
+// The package opens no files or connections. It is independent of the storage engine's files, so that
+// every later version can read the backups that this version writes. Rows may be in blocks, which the
+// caller encodes and decodes with package vnode/block.
 package backup

@@ -14,16 +14,29 @@ import (
 // magic string followed by frames. It holds one vgroup's tables, one day of its rows, or the
 // manifest.
 
-// magic is the first bytes of every part. It identifies the file type and the format version.
+// A magic is the first bytes of every part. It identifies the file type and the format version.
 const (
-	magic   = "TARBKUP2"
-	magicV1 = "TARBKUP1" // version 1 has no day parts: all rows are in the part of their vgroup
+	magicV1     = "TARBKUP1" // version 1 has no day parts: all rows are in the part of their vgroup
+	magic       = "TARBKUP2"
+	magicBlocks = "TARBKUP3" // version 3 adds KindBlocks
 )
+
+// magicFor returns the magic of the oldest version that suffices, so that older programs read what they can.
+func magicFor(blocks bool) []byte {
+	if blocks {
+		return []byte(magicBlocks)
+	}
+	return []byte(magic)
+}
+
+func isMagic(word []byte) bool {
+	return string(word) == magicV1 || string(word) == magic || string(word) == magicBlocks
+}
 
 // checkMagic returns an error unless b begins with the magic of a supported version.
 func checkMagic(b []byte) error {
-	if word := string(b[:min(len(b), len(magic))]); word != magic && word != magicV1 {
-		return fmt.Errorf("not a backup, or written by a newer version: starts with %q, want %q", word, magic)
+	if word := b[:min(len(b), len(magic))]; !isMagic(word) {
+		return fmt.Errorf("not a backup, or written by a newer version: starts with %q, want %q", word, magicBlocks)
 	}
 	return nil
 }
@@ -39,7 +52,11 @@ const (
 	KindEnd      Kind = 4 // ends the part of a vgroup or a day
 	KindManifest Kind = 5 // ends the backup and lists its parts
 	KindDay      Kind = 6 // lists a day in the part of its vgroup; also begins the day's own part
+	KindBlocks   Kind = 7 // like KindTables, but some of the rows are in blocks
 )
+
+// HasTables reports whether frames of this kind hold tables.
+func (k Kind) HasTables() bool { return k == KindTables || k == KindBlocks }
 
 // Frame is the unit of a backup that has its own checksum.
 type Frame struct {

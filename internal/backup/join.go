@@ -17,23 +17,21 @@ type Joiner struct {
 func NewJoiner(emit func(Frame) error) *Joiner { return &Joiner{emit, newFrameBuilder()} }
 
 // Add buffers or emits the next frame, which may be of any kind.
-// It buffers only small KindTables frames that continue earlier tables and begin no new one.
+// It buffers only small frames that continue earlier tables and begin no new one.
 func (j *Joiner) Add(f Frame) error {
-	// A KindTables payload starts with two counts: the tables that begin in it, and its rows.
-	packed := newPayloadReader(f.Payload)
-	tables, rows := packed.UpTo(maxUncompressedBytes), packed.UpTo(maxUncompressedBytes)
-	if f.Kind != KindTables || len(f.Payload) >= smallFrameBytes || tables > 0 || packed.Err() != nil {
+	c, compressed, err := f.split()
+	if err != nil || len(f.Payload) >= smallFrameBytes || c.tables > 0 {
 		if err := j.Flush(); err != nil {
 			return err
 		}
 		return j.emit(f)
 	}
-	raw, err := inflate(packed.Rest())
-	if err == nil && j.pending.rawBytes+len(raw) > targetFrameBytes {
+	raw, err := inflate(compressed)
+	if err == nil && !j.pending.hasRoom(len(raw), c) {
 		err = j.Flush()
 	}
 	if err == nil {
-		j.pending.write(raw, rows)
+		j.pending.add(raw, c)
 	}
 	return err
 }

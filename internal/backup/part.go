@@ -3,6 +3,7 @@ package backup
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -32,6 +33,8 @@ type Shard struct {
 	// DayVersions tells a host, in the next backup, which days have changed since. Only hosts interpret it.
 	// It is empty below feature level 3, and in a Manifest.
 	DayVersions []byte `json:"day_versions,omitempty"`
+	// Blocks is set if the days may have KindBlocks frames, which release 0.2.0 cannot read.
+	Blocks bool `json:"blocks,omitempty"`
 	// Streams has a CREATE STREAM for each rollup that reads the database. Its FROZEN BEFORE is the time
 	// before which this vgroup lacks rows.
 	Streams []string `json:"streams,omitempty"`
@@ -123,7 +126,8 @@ func (m Manifest) Append(dst []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write backup manifest: %w", err)
 	}
-	return Frame{KindManifest, payload}.Append(append(dst, magic...)), nil
+	blocks := slices.ContainsFunc(m.Parts, func(p PartSummary) bool { return p.Shard.Blocks })
+	return Frame{KindManifest, payload}.Append(append(dst, magicFor(blocks)...)), nil
 }
 
 // DecodeManifest decodes the final part of a backup.

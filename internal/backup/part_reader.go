@@ -48,7 +48,7 @@ func ReadDay(from io.Reader) (Day, error) {
 // returns their number. found is false if the input ends or fails first.
 func SkipToPart(from *bufio.Reader) (skipped int64, found bool) {
 	for ; ; skipped++ {
-		if b, err := from.Peek(len(magic)); err != nil || string(b) == magic {
+		if b, err := from.Peek(len(magic)); err != nil || isMagic(b) {
 			return skipped, err == nil
 		}
 		_, _ = from.Discard(1) // the byte is buffered
@@ -109,7 +109,7 @@ func (r *partReader) allows(k Kind) bool {
 	case KindShard:
 		return k == KindTables || k == KindDay || k == KindEnd || k == KindStable && r.last <= KindStable
 	case KindDay:
-		return k == KindTables || k == KindEnd
+		return k.HasTables() || k == KindEnd
 	}
 	return false
 }
@@ -127,7 +127,7 @@ func (r *partReader) record(f Frame) (err error) {
 		} else {
 			p.Days = append(p.Days, d)
 		}
-	case KindTables:
+	case KindTables, KindBlocks:
 		var tables, rows uint64
 		tables, rows, err = f.Counts()
 		p.Tables, p.Rows = p.Tables+tables, p.Rows+rows

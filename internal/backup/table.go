@@ -15,8 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file encodes and decodes the payloads of KindStable and KindTables frames. A KindTables
-// payload has the counts of its tables and rows, followed by the tables, compressed with DEFLATE.
+// This file encodes and decodes the payloads of frames with super tables and tables. The latter have
+// counts, followed by the tables, compressed with DEFLATE.
 // Each table carries its own columns and tags, so a frame can be decoded without any other.
 // values.go encodes the columns. Table.Clip restricts a decoded table to a time range.
 
@@ -37,10 +37,26 @@ type Table struct {
 	Rows   *sql.Rows
 	// HLCTimes and Origins hold the version of each row: the HLC timestamp of the write and the
 	// cluster in which it was made.
-	HLCTimes  []hlc.Timestamp
-	Origins   []id.Cluster
+	HLCTimes []hlc.Timestamp
+	Origins  []id.Cluster
+	// Block, if set, holds the rows and versions, and Rows has only their columns. It is input to a
+	// Writer, and is never set in a decoded table.
+	Block     Block
 	Continued bool   // continues a table that appeared earlier in the backup
 	TTLDays   uint32 // the option TTL; zero if the table has none
+}
+
+// Block is rows in the encoding of a block.Standalone.
+type Block struct {
+	Data         []byte
+	Rows         int
+	DecodedBytes int // the memory of the decoded rows; their versions take at most as much again
+}
+
+// A BlockDecoder decodes the untrusted Data of a Block into its rows, their versions and its DecodedBytes.
+// columns excludes the timestamp.
+type BlockDecoder interface {
+	DecodeStandalone(data []byte, columns []sql.Column) (_ *sql.Rows, _ []hlc.Timestamp, _ []id.Cluster, decodedBytes int, _ error)
 }
 
 // Frame returns the frame that defines the super table.
@@ -84,12 +100,13 @@ func (t *Table) Remove(marked sql.Bitmap) (removed int) {
 	return old.Rows.Len() - t.Rows.Len()
 }
 
-// Limits for decoding. The row count needs no limit of its own: each value takes at least one byte,
-// so the frame size bounds it.
+// Limits for decoding. The row count needs no limit of its own: each value takes at least one byte
+// in the frame, or eight in a decoded block.
 const (
 	maxName              = 1 << 10
 	maxColumns           = sql.MaxColumns + sql.MaxTags
 	maxUncompressedBytes = 4 << 20 // decompressed size of a frame
+	maxDecodedBytes      = 4 << 20 // sum of Block.DecodedBytes in a frame
 )
 
 func appendColumns(dst []byte, list []sql.Column) []byte {
@@ -138,13 +155,17 @@ func (f Frame) Stable() (Stable, error) {
 const (
 	flagContinued = 1 << iota
 	flagTTL       // the TTL follows; release 0.1.0 cannot read it
+	flagBlock     // the rows are a Block; only in a KindBlocks frame
 )
 
-// append appends the encoding of t, with rows [lo, hi), to dst.
-func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
+// append appends the encoding of t to dst.
+func (t *Table) append(dst []byte) []byte {
 	var flags byte
-	if continued {
+	if t.Continued {
 		flags = flagContinued
+	}
+	if t.Block.Data != nil {
+		flags |= flagBlock
 	}
 	if t.TTLDays == 0 {
 		dst = append(dst, flags)
@@ -156,21 +177,51 @@ func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
 	for i, c := range t.Tags {
 		tag := sql.Values{Column: c}
 		tag.AppendValue(t.Values[i])
-		dst = appendValues(dst, &tag, 0, 1)
+		dst = appendValues(dst, &tag)
 	}
 	dst = appendColumns(dst, t.Columns())
-	dst = binary.AppendUvarint(dst, uint64(hi-lo))
-	dst = appendDeltas(dst, t.Rows.Timestamps[lo:hi])
-	dst = appendDeltas(dst, t.HLCTimes[lo:hi])
-	dst = appendDeltas(dst, t.Origins[lo:hi])
+	if t.Block.Data != nil {
+		return unpack.AppendPrefixed(dst, t.Block.Data)
+	}
+	rows := t.Rows.Len()
+	dst = binary.AppendUvarint(dst, uint64(rows))
+	dst = appendDeltas(dst, t.Rows.Timestamps)
+	dst = appendDeltas(dst, t.HLCTimes[:rows])
+	dst = appendDeltas(dst, t.Origins[:rows])
 	for i := range t.Rows.Columns {
-		dst = appendValues(dst, &t.Rows.Columns[i], lo, hi)
+		dst = appendValues(dst, &t.Rows.Columns[i])
 	}
 	return dst
 }
 
+// tableReader decodes the decompressed tables of a frame.
+type tableReader struct {
+	*payloadReader
+	blocks       BlockDecoder // nil if blocks are not allowed
+	decodedBytes int          // what the frame's header leaves for the remaining blocks
+}
+
+// readBlock decodes the rows and versions of a table with flagBlock.
+func (r *tableReader) readBlock(t *Table, columns []sql.Column) {
+	data := r.Prefixed()
+	if r.blocks == nil {
+		r.fail("unexpected block")
+	}
+	if r.Err() != nil {
+		return
+	}
+	rows, hlcTimes, origins, decodedBytes, err := r.blocks.DecodeStandalone(data, columns)
+	t.Rows, t.HLCTimes, t.Origins = rows, hlcTimes, origins
+	r.decodedBytes -= decodedBytes
+	if err != nil {
+		r.Fail(err)
+	} else if r.decodedBytes < 0 {
+		r.fail("blocks are larger than the frame header states")
+	}
+}
+
 // readTable decodes the output of Table.append.
-func (r *payloadReader) readTable() (t Table) {
+func (r *tableReader) readTable() (t Table) {
 	flags := r.Byte()
 	t.Continued = flags&flagContinued != 0
 	if flags&flagTTL != 0 {
@@ -190,9 +241,14 @@ func (r *payloadReader) readTable() (t Table) {
 		return t
 	}
 	t.Time = columns[0]
+	if flags&flagBlock != 0 {
+		r.readBlock(&t, columns[1:])
+		return t
+	}
 	rows := int(r.UpTo(uint64(len(r.Rest()))))
-	t.Rows = &sql.Rows{Timestamps: readDeltas[int64](r, rows)}
-	t.HLCTimes, t.Origins = readDeltas[hlc.Timestamp](r, rows), readDeltas[id.Cluster](r, rows)
+	t.Rows = &sql.Rows{Timestamps: readDeltas[int64](r.payloadReader, rows)}
+	t.HLCTimes = readDeltas[hlc.Timestamp](r.payloadReader, rows)
+	t.Origins = readDeltas[id.Cluster](r.payloadReader, rows)
 	for _, c := range columns[1:] {
 		if r.Err() != nil {
 			return t
@@ -202,39 +258,69 @@ func (r *payloadReader) readTable() (t Table) {
 	return t
 }
 
-// Counts returns the number of tables that begin in a KindTables frame, and its number of rows.
-func (f Frame) Counts() (tables, rows uint64, err error) {
+// counts is the header of a frame with tables.
+type counts struct {
+	tables, rows uint64 // the tables that begin in the frame, and its rows
+	decodedBytes int    // of its blocks
+}
+
+func (t *Table) counts() counts {
+	c := counts{rows: uint64(t.Rows.Len() + t.Block.Rows), decodedBytes: t.Block.DecodedBytes}
+	if !t.Continued {
+		c.tables = 1
+	}
+	return c
+}
+
+// frame returns the frame with this header.
+func (c counts) frame(compressed []byte) Frame {
+	header := binary.AppendUvarint(binary.AppendUvarint(nil, c.tables), c.rows)
+	if c.decodedBytes == 0 {
+		return Frame{KindTables, append(header, compressed...)}
+	}
+	header = binary.AppendUvarint(header, uint64(c.decodedBytes))
+	return Frame{KindBlocks, append(header, compressed...)}
+}
+
+// split is the inverse of counts.frame.
+func (f Frame) split() (c counts, compressed []byte, _ error) {
 	r := newPayloadReader(f.Payload)
-	tables, rows = r.UpTo(maxUncompressedBytes), r.UpTo(maxUncompressedBytes)
-	return tables, rows, r.corruptErr()
+	if !f.Kind.HasTables() {
+		r.fail(fmt.Sprintf("frame of kind %d has no tables", f.Kind))
+	}
+	c.tables, c.rows = r.UpTo(maxUncompressedBytes), r.UpTo(maxUncompressedBytes)
+	if f.Kind == KindBlocks {
+		c.decodedBytes = int(r.UpTo(maxDecodedBytes))
+	}
+	return c, r.Rest(), r.corruptErr()
 }
 
-// UnpackedBytes returns the length of a frame's tables once they are decompressed, in constant
-// memory. The result is bounded, and meaningless if Tables fails.
-func (f Frame) UnpackedBytes() int {
-	packed := newPayloadReader(f.Payload)
-	// Skip the counts of tables and rows.
-	packed.UpTo(maxUncompressedBytes)
-	packed.UpTo(maxUncompressedBytes)
-	n, _ := io.CopyN(io.Discard, flate.NewReader(bytes.NewReader(packed.Rest())), maxUncompressedBytes) // Tables reports the error
-	return int(n)
+// Counts returns the number of tables that begin in a frame with tables, and its number of rows.
+func (f Frame) Counts() (tables, rows uint64, err error) {
+	c, _, err := f.split()
+	return c.tables, c.rows, err
 }
 
-// Tables decompresses and decodes a KindTables frame.
-func (f Frame) Tables() ([]Table, error) {
-	packed := newPayloadReader(f.Payload)
-	if f.Kind != KindTables {
-		packed.fail(fmt.Sprintf("frame of kind %d has no tables", f.Kind))
-	}
-	tables, rows := packed.UpTo(maxUncompressedBytes), packed.UpTo(maxUncompressedBytes)
-	if err := packed.corruptErr(); err != nil {
-		return nil, err
-	}
-	raw, err := inflate(packed.Rest())
+// UnpackedBytes returns the length of a frame's tables once they are decompressed, and the memory of
+// its blocks once they are decoded. It needs constant memory. The results are bounded, and meaningless
+// if Tables fails.
+func (f Frame) UnpackedBytes() (tables, blocks int) {
+	c, compressed, _ := f.split() // Tables reports the errors
+	n, _ := io.CopyN(io.Discard, flate.NewReader(bytes.NewReader(compressed)), maxUncompressedBytes)
+	return int(n), c.decodedBytes
+}
+
+// Tables decompresses and decodes a frame with tables. blocks may be nil for a frame from Pack.
+func (f Frame) Tables(blocks BlockDecoder) ([]Table, error) {
+	left, compressed, err := f.split()
 	if err != nil {
 		return nil, err
 	}
-	r := newPayloadReader(raw)
+	raw, err := inflate(compressed)
+	if err != nil {
+		return nil, err
+	}
+	r := &tableReader{newPayloadReader(raw), blocks, left.decodedBytes}
 	var list []Table
 	for len(r.Rest()) > 0 {
 		t := r.readTable()
@@ -242,12 +328,12 @@ func (f Frame) Tables() ([]Table, error) {
 			return nil, err
 		}
 		if !t.Continued {
-			tables--
+			left.tables--
 		}
-		rows -= uint64(t.Rows.Len())
+		left.rows -= uint64(t.Rows.Len())
 		list = append(list, t)
 	}
-	if tables != 0 || rows != 0 {
+	if left.tables != 0 || left.rows != 0 {
 		return nil, fmt.Errorf("%w: table or row count does not match the frame header", ErrCorrupt)
 	}
 	return list, nil

@@ -48,38 +48,38 @@ const (
 	noDecimal = 0xff // in place of the digit count: each value is stored as 64 bits
 )
 
-// appendValues appends values [lo, hi) of a column.
-func appendValues(dst []byte, v *sql.Values, lo, hi int) []byte {
-	dst = appendNulls(dst, v.Nulls, lo, hi)
+// appendValues appends the values of a column.
+func appendValues(dst []byte, v *sql.Values) []byte {
+	dst = appendNulls(dst, v.Nulls, v.Len())
 	switch v.Type.Storage() {
 	case sql.StoreInts:
-		return appendDeltas(dst, v.Ints[lo:hi])
+		return appendDeltas(dst, v.Ints)
 	case sql.StoreFloats:
-		return appendFloats(dst, v.Floats[lo:hi], v.Type == sql.TypeFloat)
+		return appendFloats(dst, v.Floats, v.Type == sql.TypeFloat)
 	}
-	for i := lo; i < hi; i++ {
+	for i := range v.Len() {
 		dst = binary.AppendUvarint(dst, uint64(len(v.Bytes(i))))
 	}
-	for i := lo; i < hi; i++ {
+	for i := range v.Len() {
 		dst = append(dst, v.Bytes(i)...)
 	}
 	return dst
 }
 
-// appendNulls appends the byte 0 if no value in [lo, hi) is NULL. Otherwise it appends the byte 1 and
+// appendNulls appends the byte 0 if no value is NULL. Otherwise it appends the byte 1 and
 // a bitmap with one bit per value.
-func appendNulls(dst []byte, nulls sql.Bitmap, lo, hi int) []byte {
+func appendNulls(dst []byte, nulls sql.Bitmap, rows int) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
-	for i := lo; i < hi; i++ {
+	for i := range rows {
 		if !nulls.Get(i) {
 			continue
 		}
 		if dst[at] == 0 {
 			dst[at] = 1
-			dst = append(dst, make([]byte, (hi-lo+7)/8)...)
+			dst = append(dst, make([]byte, (rows+7)/8)...)
 		}
-		dst[at+1+(i-lo)/8] |= 1 << ((i - lo) % 8)
+		dst[at+1+i/8] |= 1 << (i % 8)
 	}
 	return dst
 }

@@ -2,13 +2,14 @@ package backup
 
 import (
 	"bytes"
-	"compress/flate"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"hash"
 	"io"
+
+	"github.com/klauspost/compress/flate"
 )
 
 // This file writes the backup of one vgroup, as a sequence of parts:
@@ -19,9 +20,15 @@ import (
 // Tables and rows are compressed into frames of bounded size. An end frame holds the counts and the
 // SHA-256 of its part.
 
-// targetFrameBytes is the approximate uncompressed size of a KindTables frame. A single long row can exceed
-// it. During a restore, a host receives each frame as the body of one request.
-const targetFrameBytes = 256 << 10
+// During a restore, a host receives each frame as the body of one request, and writes it in one statement.
+// A single table may exceed these sizes.
+const (
+	targetFrameBytes = 256 << 10 // uncompressed size of a frame with tables
+	// targetDecodedBytes limits the sum of Block.DecodedBytes in a frame. Each frame repeats the timestamps
+	// and versions that its blocks share, so larger is better. But Pack may need 2.4 times as many bytes for
+	// their rows, and must stay within maxUncompressedBytes.
+	targetDecodedBytes = 1536 << 10
+)
 
 // maxFrameTables limits the number of tables that begin in a frame, because one request must create them
 // all.
@@ -38,6 +45,8 @@ const maxFrameTables = 512
 // may succeed although the output lacks a frame.
 type Writer struct {
 	to      io.Writer
+	blocks  bool          // Shard.Blocks
+	raw     []byte        // reusable buffer for encoding one table
 	sum     hash.Hash     // SHA-256 of the current part so far
 	builder *frameBuilder // the tables of the next frame
 
@@ -50,8 +59,8 @@ func NewWriter(to io.Writer, s Shard) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write backup header: %w", err)
 	}
-	w := &Writer{to: to, sum: sha256.New(), builder: newFrameBuilder()}
-	return w, w.write(Frame{KindShard, payload}.Append([]byte(magic)))
+	w := &Writer{to: to, blocks: s.Blocks, sum: sha256.New(), builder: newFrameBuilder()}
+	return w, w.write(Frame{KindShard, payload}.Append(magicFor(w.blocks)))
 }
 
 func (w *Writer) write(b []byte) error {
@@ -67,46 +76,18 @@ func (w *Writer) Stable(s *Stable) error {
 	return w.write(s.Frame().Append(nil))
 }
 
-// Table writes a table with zero or more of its rows, and returns the uncompressed size in bytes.
-// Further rows of the same table may follow in the next call, with t.Continued set.
+// Table writes a table with zero or more of its rows, and returns the uncompressed size in bytes. The rows
+// must fit into one frame. Further rows of the same table may follow in later calls, with t.Continued set.
+// t.Block may be set only in a day, and only if Shard.Blocks is.
 func (w *Writer) Table(t *Table) (int, error) {
-	written, continued := 0, t.Continued
-	// The loop runs once for a table without rows, to write its definition.
-	for lo := 0; lo == 0 || lo < t.Rows.Len(); {
-		hi, size := t.nextChunk(lo)
-		if w.builder.rawBytes > 0 && w.builder.rawBytes+size > targetFrameBytes || w.builder.tables == maxFrameTables {
-			if err := w.Flush(); err != nil {
-				return written, err
-			}
-		}
-		written += w.builder.add(t, lo, hi, continued)
-		lo, continued = hi, true
-		if hi == 0 {
-			break
+	w.raw = t.append(w.raw[:0])
+	if !w.builder.hasRoom(len(w.raw), t.counts()) {
+		if err := w.Flush(); err != nil {
+			return 0, err
 		}
 	}
-	return written, nil
-}
-
-// nextChunk returns the end of the range of rows, starting at lo, that fits in one frame, and an
-// estimate of its size in bytes.
-func (t *Table) nextChunk(lo int) (hi, size int) {
-	// A varint takes at most 10 bytes. A row has a timestamp, an HLC timestamp, an origin and its
-	// columns.
-	fixed := 10 * (3 + len(t.Rows.Columns))
-	for hi = lo; hi < t.Rows.Len(); hi++ {
-		row := fixed
-		for i := range t.Rows.Columns {
-			if c := &t.Rows.Columns[i]; len(c.Ends) > 0 {
-				row += len(c.Bytes(hi))
-			}
-		}
-		if hi > lo && size+row > targetFrameBytes {
-			break
-		}
-		size += row
-	}
-	return hi, size
+	w.builder.add(w.raw, t.counts())
+	return len(w.raw), nil
 }
 
 // Flush writes the buffered tables as one frame. It writes a frame even if no tables are buffered.
@@ -119,36 +100,38 @@ func (w *Writer) Flush() error {
 	return w.write(f.Append(nil))
 }
 
-// frameBuilder builds KindTables frames. It compresses each table as it is added, because compressing a
+// frameBuilder builds frames with tables. It compresses each table as it is added, because compressing a
 // whole frame at once would take a CPU away from writes for milliseconds.
 type frameBuilder struct {
-	flate        *flate.Writer // compresses into packed
-	packed       bytes.Buffer
-	raw          []byte // reusable buffer for encoding one table
-	rawBytes     int    // uncompressed size of the current frame
-	tables, rows uint64 // tables that begin in the current frame, and its rows
+	flate    *flate.Writer // compresses into packed
+	packed   bytes.Buffer
+	rawBytes int // uncompressed size of the current frame
+	counts       // of the current frame
 }
+
+// compressionLevel is the fastest level that finds the timestamps and versions that adjacent blocks share.
+// The standard library takes more than twice as long for that.
+const compressionLevel = 3
 
 func newFrameBuilder() *frameBuilder {
 	p := &frameBuilder{}
-	p.flate, _ = flate.NewWriter(&p.packed, flate.BestSpeed) // fails only for an invalid level
+	p.flate, _ = flate.NewWriter(&p.packed, compressionLevel) // fails only for an invalid level
 	return p
 }
 
-// add adds rows [lo, hi) of a table and returns their uncompressed size.
-func (p *frameBuilder) add(t *Table, lo, hi int, continued bool) int {
-	p.raw = t.append(p.raw[:0], lo, hi, continued)
-	p.write(p.raw, uint64(hi-lo))
-	if !continued {
-		p.tables++
+// hasRoom reports whether encoded tables of the given size should be added to the current frame.
+func (p *frameBuilder) hasRoom(rawBytes int, c counts) bool {
+	if p.rawBytes == 0 {
+		return true
 	}
-	return len(p.raw)
+	return p.rawBytes+rawBytes <= targetFrameBytes && p.decodedBytes+c.decodedBytes <= targetDecodedBytes && p.tables+c.tables <= maxFrameTables
 }
 
-// write adds already encoded tables that contain the given number of rows.
-func (p *frameBuilder) write(raw []byte, rows uint64) {
+// add adds encoded tables.
+func (p *frameBuilder) add(raw []byte, c counts) {
 	_, _ = p.flate.Write(raw) // errors are sticky, and Close returns them
-	p.rawBytes, p.rows = p.rawBytes+len(raw), p.rows+rows
+	p.rawBytes += len(raw)
+	p.counts = counts{p.tables + c.tables, p.rows + c.rows, p.decodedBytes + c.decodedBytes}
 }
 
 // finishFrame returns a frame with everything added since the previous call, and resets p.
@@ -156,18 +139,20 @@ func (p *frameBuilder) finishFrame() (Frame, error) {
 	if err := p.flate.Close(); err != nil {
 		return Frame{}, fmt.Errorf("compress backup: %w", err)
 	}
-	payload := append(binary.AppendUvarint(binary.AppendUvarint(nil, p.tables), p.rows), p.packed.Bytes()...)
+	f := p.counts.frame(p.packed.Bytes())
 	p.packed.Reset()
 	p.flate.Reset(&p.packed)
-	p.rawBytes, p.tables, p.rows = 0, 0, 0
-	return Frame{KindTables, payload}, nil
+	p.rawBytes, p.counts = 0, counts{}
+	return f, nil
 }
 
 // Pack encodes tables, typically decoded from one or more frames, as a single KindTables frame.
 func Pack(list []Table) (Frame, error) {
 	p := newFrameBuilder()
+	var raw []byte
 	for i := range list {
-		p.add(&list[i], 0, list[i].Rows.Len(), list[i].Continued)
+		raw = list[i].append(raw[:0])
+		p.add(raw, list[i].counts())
 	}
 	return p.finishFrame()
 }
@@ -176,7 +161,7 @@ func Pack(list []Table) (Frame, error) {
 func (w *Writer) BeginDay(d Day) error {
 	w.sum.Reset()
 	w.tables, w.rows = 0, 0
-	return w.write(d.frame().Append([]byte(magic)))
+	return w.write(d.frame().Append(magicFor(w.blocks)))
 }
 
 // EndPart finishes the current part. For the part of a vgroup, days lists the day parts that follow it.

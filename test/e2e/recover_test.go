@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // rejectsWrites reports whether an INSERT on a host fails or takes more than three seconds.
@@ -38,8 +39,8 @@ func rowsByOrigin(t *testing.T, h *process) []int {
 	for {
 		f, err := r.Next()
 		var tables []backup.Table
-		if err == nil && f.Kind == backup.KindTables {
-			tables, err = f.Tables()
+		if err == nil && f.Kind.HasTables() {
+			tables, err = f.Tables(&block.Decoder{})
 		}
 		if err != nil {
 			t.Fatal(err)

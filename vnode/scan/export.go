@@ -69,93 +69,34 @@ func NewExport(view *store.View, cluster id.Cluster, group id.Group, keep catalo
 // Close releases the Export's reader. Only the caller of NewExport calls it.
 func (e *Export) Close() { e.r.Close() }
 
-// VersionedRows holds rows with the HLC timestamp and origin cluster of each.
-type VersionedRows struct {
-	Rows     *sql.Rows
-	HLCTimes []hlc.Timestamp
-	Origins  []id.Cluster
-}
-
-// Rows passes the rows of one day to take, table by table and in timestamp order. Days must have
-// returned that day. The rows are valid until take returns. If a super table has many columns, they may omit
-// the absent ones.
-func (e *Export) Rows(ctx context.Context, day int64, take func(*catalog.Table, *VersionedRows) error) error {
+// Rows passes the rows of one day to take, those of each table in timestamp order. Days must have returned
+// that day. The batch is valid until take returns. It may be a block only if allowBlocks is set.
+//
+// A table's turn ends after each block that is copied from the store. The tables of a collector often have
+// equal timestamps and versions, and the backup's compression removes those only if their blocks are adjacent.
+func (e *Export) Rows(ctx context.Context, day int64, allowBlocks bool, take func(*ExportBatch) error) error {
 	span := e.Retention.Days(day, day)
 	span.From = max(span.From, e.visible.From)
-	b := &exportBatch{take: take}
+	var turns []exportTurn
 	for i, t := range e.Tables {
 		if stored := e.tableSpans[i]; stored.To <= span.From || stored.From >= span.To {
 			continue
 		}
-		b.begin(t)
-		err := e.r.ReadRows(ctx, t, span, b.add)
-		if err == nil {
-			err = b.flush()
-		}
-		if err != nil {
-			return fmt.Errorf("export table %s: %w", t.Name, err)
-		}
+		turns = append(turns, exportTurn{t, span})
 	}
-	return nil
-}
-
-// exportBatch collects rows for one call of take.
-type exportBatch struct {
-	VersionedRows
-	table   *catalog.Table
-	layout  *layout // of Rows
-	maxRows int
-	take    func(*catalog.Table, *VersionedRows) error
-}
-
-func (b *exportBatch) begin(t *catalog.Table) {
-	if b.table == nil || t.Schema() != b.table.Schema() {
-		b.Rows = nil
-	}
-	b.table = t
-}
-
-// setLayout flushes the batch, unless it already has the columns in which a run with layout l is exported.
-func (b *exportBatch) setLayout(l *layout) error {
-	live := b.table.Schema().Live()
-	l = copyLayout(catalog.WithCurrentSchema(b.table), l)
-	if b.Rows != nil && b.layout.compare(l) == 0 {
-		return nil
-	}
-	err := b.flush()
-	columns := l.columnsOf(live)
-	b.Rows, b.layout, b.maxRows = sql.NewRows(columns, 0), l, batchRows(columns)
-	return err
-}
-
-func (b *exportBatch) add(r RowRun) error {
-	if err := b.setLayout(r.Cursor.layout); err != nil {
-		return err
-	}
-	for r.Lo < r.Hi {
-		if b.Rows.Len() == b.maxRows {
-			if err := b.flush(); err != nil {
-				return err
+	b := &batcher{r: e.r, allowBlocks: allowBlocks, take: take, enc: block.Encoder{Compact: true}}
+	for queue := range slices.Chunk(turns, interleavedTables) {
+		for ; len(queue) > 0; queue = queue[1:] {
+			turn := queue[0]
+			if err := b.takeTurn(ctx, &turn); err != nil {
+				return fmt.Errorf("export table %s: %w", turn.table.Name, err)
+			}
+			if turn.unread.From < turn.unread.To {
+				queue = append(queue, turn)
 			}
 		}
-		hi := min(r.Hi, r.Lo+b.maxRows-b.Rows.Len())
-		appendValues(b.Rows, b.layout, RowRun{Cursor: r.Cursor, Lo: r.Lo, Hi: hi})
-		for ; r.Lo < hi; r.Lo++ {
-			v := r.Cursor.Version(r.Lo)
-			b.HLCTimes, b.Origins = append(b.HLCTimes, v.HLCTime), append(b.Origins, v.Origin)
-		}
 	}
 	return nil
-}
-
-func (b *exportBatch) flush() error {
-	if b.Rows == nil || b.Rows.Len() == 0 {
-		return nil
-	}
-	err := b.take(b.table, &b.VersionedRows)
-	b.Rows.Reset()
-	b.HLCTimes, b.Origins = b.HLCTimes[:0], b.Origins[:0]
-	return err
 }
 
 // Day summarizes the rows of all tables whose timestamps lie in one day.

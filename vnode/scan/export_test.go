@@ -1,7 +1,10 @@
 package scan_test
 
 import (
+	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -112,5 +116,64 @@ func TestPartlyExpiredDay(t *testing.T) {
 	after := vtest.Export(t, v, func() {}).Days
 	if before[0].Rows != 2 || after[0].Rows != 1 || after[0].Digest == before[0].Digest || after[1] != before[1] {
 		t.Errorf("the days were %v and are %v", before, after)
+	}
+}
+
+// batchesOf lists the table and the rows of each batch of a day, with * for a block.
+func batchesOf(t *testing.T, v *vnode.Vnode, day int64) string {
+	var list []string
+	vtest.Must(t, v.Export(t.Context(), func(ctx context.Context, e *scan.Export) error {
+		if _, err := e.Days(ctx, block.Ranges{block.Range{}.OrAllTime()}, func(int) error { return nil }); err != nil {
+			return err
+		}
+		return e.Rows(ctx, day, true, func(b *scan.ExportBatch) error {
+			if b.Block.Data != nil {
+				list = append(list, fmt.Sprint(b.Table.Name, "*", b.Block.Rows))
+			} else {
+				list = append(list, fmt.Sprint(b.Table.Name, b.Rows.Len()))
+			}
+			return nil
+		})
+	}))
+	return strings.Join(list, " ")
+}
+
+// A table's turn ends only with a copied block, so the order of the batches shows which were copied.
+func TestExportCopiesUnchangedBlocks(t *testing.T) {
+	v, _ := replica.Leader(t, vnode.Config{})
+	using := vtest.CreateSensors(t, v)
+	day := vtest.Now.UnixMilli()/dayMillis - 1
+	at := func(row int64) int64 { return day*dayMillis + (row-4000)*1000 } // the first block begins on the day before
+	insert := func(table string, from, to int64) op.Insert {
+		rows := sql.NewRows(testrows.SensorColumns, 0)
+		for row := from; row < to; row++ {
+			rows.Timestamps = append(rows.Timestamps, at(row))
+			rows.Columns[0].Floats = append(rows.Columns[0].Floats, float64(row)/4)
+			rows.Columns[1].Ints = append(rows.Columns[1].Ints, to-row)
+		}
+		return op.Insert{Tables: []op.TableRows{{Table: table, Using: using, Rows: rows}}}
+	}
+	vtest.Write(t, v, insert("a", 0, 3*4096)) // its blocks have one version each
+	for from := int64(0); from < 3*4096; from += 48 {
+		vtest.Write(t, v, insert("b", from, from+48))
+	}
+	vtest.FlushAndCompact(t, v)
+	for _, step := range []struct {
+		name, batches string
+		change        op.Op
+	}{
+		{"files", "a*96 a*4096 b*96 b*4096 a*4096 b*4096", nil},
+		{"a row in memory", "a*96 a*4096 b*96 b*4096 a*4096 b*4096 a1", insert("a", 20_000, 20_001)},
+		{"an overwritten row", "a*4096 a*96 a*4096 b*96 b*4096 a1 b*4096", insert("a", 5000, 5001)},
+		{"a deleted row", "a*4096 a*96 a*4096 b*4096 b*95 b*4096 a1", op.Delete{Table: "b", Range: block.Range{From: at(5000), To: at(5001)}}},
+		{"a new column", "a*4096 a*4096 a*97 b*4096 b*4096 b*95", vtest.AddColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt})},
+	} {
+		if step.change != nil {
+			vtest.Write(t, v, step.change)
+		}
+		if got := batchesOf(t, v, day); got != step.batches {
+			t.Errorf("%s: got the batches %s, want %s", step.name, got, step.batches)
+		}
+		vtest.Export(t, v, func() {}) // compares them with the decoded rows and versions
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
@@ -90,6 +91,7 @@ func backupPermission(database string) sql.Permission {
 func (b *Service) shard(db meta.Database, g id.Group) format.Shard {
 	view := b.cluster.View()
 	s := describeShard(view.Cluster.ID, db, g)
+	s.Blocks = view.Level.Has(level.Third)
 	for _, r := range view.Rollups() {
 		if r.Target.Database == db.Name {
 			s.Writers = append(s.Writers, r.Since().UnixMilli())
@@ -156,6 +158,7 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 func WriteReplica(ctx context.Context, cluster id.Cluster, db meta.Database, v *vnode.Vnode, to io.Writer) (format.PartSummary, error) {
 	r, w := io.Pipe()
 	x := &exporter{db: db, shard: describeShard(cluster, db, v.Group()), to: w, interrupt: func(cause error) { w.CloseWithError(cause) }}
+	x.shard.Blocks = true // tnode restore converts them for a cluster that cannot read them
 	var exporting sync.WaitGroup
 	defer exporting.Wait()
 	defer r.Close() //nolint:errcheck // closing a pipe cannot fail

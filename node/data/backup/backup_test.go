@@ -8,12 +8,16 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -21,8 +25,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -157,4 +163,133 @@ func newService(t *testing.T, rows int) (*leaderHost, *Service) {
 	config := Config{MaxWait: time.Minute, Memory: memory.New(1<<30, time.Minute), MaxFrameBytes: 1 << 20}
 	h.service = New(config, h, router, access.New(h, router, time.Minute, log), log)
 	return h, h.service
+}
+
+// A host or tool of release 0.2.0 may be at the other end until the cluster has the third level.
+func TestBlocksNeedTheThirdLevel(t *testing.T) {
+	h, s := newService(t, 1000)
+	for _, h.view.Level = range []level.Level{level.Second, level.Third} {
+		var out bytes.Buffer
+		err := s.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, &out, func() {})
+		hasBlocks := false
+		for r := format.NewReader(&out); err == nil; {
+			var f format.Frame
+			f, err = r.Next()
+			hasBlocks = hasBlocks || f.Kind == format.KindBlocks
+		}
+		report, restoreErr := h.restore(t, "root", false, savedTable("p", 1, 100))
+		want := h.view.Level == level.Third
+		if !errors.Is(err, io.EOF) || restoreErr != nil || hasBlocks != want || report.AcceptsBlocks != want {
+			t.Errorf("level %d: sends blocks: %t, accepts them: %t; %v, %v", h.view.Level, hasBlocks, report.AcceptsBlocks, err, restoreErr)
+		}
+	}
+}
+
+// backedUpVersions backs up vgroup 2 at a level, and returns a line for each row with its version. It passes the
+// frames through the conversion for a cluster that reads no blocks.
+func backedUpVersions(t *testing.T, h *leaderHost, at level.Level) (lines []string) {
+	t.Helper()
+	h.view.Level = at
+	var out bytes.Buffer
+	vtest.Must(t, h.service.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, &out, func() {}))
+	for r := format.NewReader(&out); ; {
+		f, err := r.Next()
+		if errors.Is(err, io.EOF) {
+			return slices.Sorted(slices.Values(lines))
+		}
+		vtest.Must(t, err)
+		if !f.Kind.HasTables() {
+			continue
+		}
+		tables, err := f.Tables(&block.Decoder{})
+		vtest.Must(t, err)
+		f, err = format.Pack(tables)
+		vtest.Must(t, err)
+		tables, err = f.Tables(nil)
+		vtest.Must(t, err)
+		for _, table := range tables {
+			for row, ts := range table.Rows.Timestamps {
+				lines = append(lines, fmt.Sprint(table.Name, ts, table.HLCTimes[row], table.Origins[row]))
+			}
+		}
+	}
+}
+
+// wantStoredVersions checks that backups with and without blocks have the rows and versions of vgroup 2.
+func wantStoredVersions(t *testing.T, h *leaderHost) {
+	t.Helper()
+	view := vtest.LiveView(t, h.vnodes[2]).OpenAll()
+	defer view.Close()
+	tables, err := catalog.Load(view.Records)
+	vtest.Must(t, err)
+	r := scan.NewReader(view)
+	defer r.Close()
+	var want []string
+	for _, table := range tables.All() {
+		vtest.Must(t, r.ReadRows(t.Context(), table, block.Range{}.OrAllTime(), func(run scan.RowRun) error {
+			for row := run.Lo; row < run.Hi; row++ {
+				v := run.Cursor.Version(row)
+				want = append(want, fmt.Sprint(table.Name, run.Cursor.Values.Timestamps[row], v.HLCTime, v.Origin))
+			}
+			return nil
+		}))
+	}
+	slices.Sort(want)
+	for _, at := range []level.Level{level.Second, level.Third} {
+		if got := backedUpVersions(t, h, at); !slices.Equal(got, want) {
+			t.Errorf("level %d: the %d saved rows differ from the %d stored ones", at, len(got), len(want))
+		}
+	}
+}
+
+func TestBackupSavesRowVersions(t *testing.T) {
+	h, _ := newService(t, 1)
+	v, c := h.vnodes[2], vtest.IntColumn("v")
+	insert := func(table string, first, rows int) {
+		const step = 10_000 // a day has a whole block, and parts of others
+		values := vtest.Repeated(c, sql.Value{Int: 1}, rows, int64(first-20_000)*step, step)
+		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Rows: values}}})
+	}
+	for table, rowsPerWrite := range map[string]int{"few": 10_000, "many": 250} {
+		vtest.Write(t, v, op.CreateTable{Name: table, Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, c}})
+		for first := 0; first < 20_000; first += rowsPerWrite {
+			insert(table, first, rowsPerWrite)
+		}
+	}
+	vtest.FlushAndCompact(t, v)
+	wantStoredVersions(t, h)
+	insert("many", 9000, 100) // they are merged with a stored block
+	wantStoredVersions(t, h)
+}
+
+// A Writer does not divide the rows that it gets, so each batch of an export must fit into a frame.
+func TestLargestRowsFitIntoFrames(t *testing.T) {
+	h, _ := newService(t, 1)
+	v, rng := h.vnodes[2], rand.New(rand.NewPCG(1, 2))
+	const texts, textBytes = 8, catalog.MaxRowTextBytes / 8
+	for table, numbers := range map[string]int{"narrow": 0, "wide": 20_000} {
+		columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "b", Type: sql.TypeBlob, Length: 4 << 20}}
+		for i := range texts + numbers {
+			c := sql.Column{Name: fmt.Sprintf("c%036d", i), Type: sql.TypeBigInt}
+			if i < texts {
+				c.Type, c.Length = sql.TypeVarchar, textBytes
+			}
+			columns = append(columns, c)
+		}
+		vtest.Write(t, v, op.CreateStable{Name: table, Columns: columns, Tags: []sql.Column{vtest.IntColumn("site")}})
+		using := &op.Using{Stable: table, Tags: vtest.Ints(1)}
+		for i := range int64(17) {
+			rows := sql.NewRows(columns[1:], 1)
+			rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+i)
+			rows.Columns[0].AppendNull() // the only value of a BLOB
+			for j := range texts {
+				rows.Columns[1+j].AppendText(strings.Repeat("x", textBytes))
+			}
+			for j := range numbers {
+				rows.Columns[1+texts+j].Ints = []int64{int64(rng.Uint64())}
+			}
+			vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: table + "1", Using: using, Rows: rows}}})
+		}
+	}
+	wantStoredVersions(t, h)
 }

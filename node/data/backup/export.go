@@ -21,9 +21,6 @@ import (
 // so that a backup leaves capacity for writes.
 
 const (
-	// backupByteWeight is the weight of a backup byte in the rate limit, relative to a snapshot byte.
-	// Backup data is decoded, checked and encoded again, which competes with writes for CPU.
-	backupByteWeight = 3
 	// throttleBytes is the work between two calls of the rate limiter, about a millisecond's worth.
 	throttleBytes = 32 << 10
 	// keepaliveInterval is the time between flushes while an export has no data to send yet.
@@ -72,7 +69,7 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 		if err := x.w.BeginDay(d); err != nil {
 			return err
 		}
-		err := from.Rows(ctx, d.Number, func(t *catalog.Table, rows *scan.VersionedRows) error { return x.writeTable(ctx, t, rows) })
+		err := from.Rows(ctx, d.Number, x.shard.Blocks, func(b *scan.ExportBatch) error { return x.writeTable(ctx, b) })
 		if err != nil {
 			return err
 		}
@@ -102,7 +99,7 @@ func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err
 		if t.Stable != nil && t.Schema().HasManyColumns() {
 			columns = columns[:1] // the super table has the others
 		}
-		if err := x.writeTable(ctx, t, &scan.VersionedRows{Rows: sql.NewRows(columns, 0)}); err != nil {
+		if err := x.writeTable(ctx, &scan.ExportBatch{Table: t, Rows: sql.NewRows(columns, 0)}); err != nil {
 			return err
 		}
 	}
@@ -127,9 +124,11 @@ func (x *exporter) scanDays(ctx context.Context, from *scan.Export, within block
 	return days, err
 }
 
-// writeTable writes a batch of rows of t or, if v is empty, only its definition.
-func (x *exporter) writeTable(ctx context.Context, t *catalog.Table, v *scan.VersionedRows) error {
-	out := format.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, HLCTimes: v.HLCTimes, Origins: v.Origins, Continued: v.Rows.Len() > 0}
+// writeTable writes a batch of rows or, if it is empty, only the definition of its table.
+func (x *exporter) writeTable(ctx context.Context, b *scan.ExportBatch) error {
+	t, rows := b.Table, b.Rows.Len()+b.Block.Rows
+	out := format.Table{Name: t.Name, Time: t.Schema().Time, Rows: b.Rows, Block: format.Block(b.Block), Continued: rows > 0}
+	out.HLCTimes, out.Origins = b.HLCTimes, b.Origins
 	out.TTLDays = t.TTL.Days
 	if t.Stable != nil {
 		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Schema().Tags(), t.Tags()
@@ -139,7 +138,7 @@ func (x *exporter) writeTable(ctx context.Context, t *catalog.Table, v *scan.Ver
 		return err
 	}
 	x.sentBytes += n
-	return x.applyRateLimit(ctx, backupByteWeight*n)
+	return x.applyRateLimit(ctx, max(n, rows)) // constant rows take no space, but may have been encoded
 }
 
 // applyRateLimit accounts for bytes of work and applies the rate limit, to leave capacity for writes.

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -39,9 +40,15 @@ type RestoreRequest struct {
 	Origin    Origin // it is not forwarded to leaders
 }
 
-// restoreFactor is the memory of a restore for each unpacked byte of a frame: a column without
-// rows takes four bytes there, and about 200 as a sql.Values.
-const restoreFactor = 64
+// restoreMemory returns the memory that the restore of a frame needs.
+func restoreMemory(f format.Frame) int64 {
+	const (
+		perUnpackedByte = 64 // a column without rows takes four bytes there, and about 200 as a sql.Values
+		perDecodedByte  = 16 // rows are copied several times, and each row and each NULL gets a version
+	)
+	unpacked, decoded := f.UnpackedBytes()
+	return memory.InitialShareBytes + perUnpackedByte*int64(unpacked) + perDecodedByte*int64(decoded)
+}
 
 // Restore writes the tables of one frame of a backup. It may be repeated. It extends the schemas
 // where necessary (fit.go). Rows that cannot fit cause no error, so the caller must check the report.
@@ -73,12 +80,13 @@ func (b *Service) RestoreAuthorized(ctx context.Context, s access.Session, r Res
 	if err != nil {
 		return format.Report{}, err
 	}
-	share, err := b.config.Memory.Begin(waitCtx, s.Account(), min(memory.InitialShareBytes+restoreFactor*int64(frame.UnpackedBytes()), b.config.MaxFrameBytes), nil)
+	share, err := b.config.Memory.Begin(waitCtx, s.Account(), min(restoreMemory(frame), b.config.MaxFrameBytes), nil)
 	if err != nil {
 		return format.Report{}, err
 	}
 	defer share.Release()
 	f := &fitter{Service: b, session: s, request: r}
+	f.report.AcceptsBlocks = b.cluster.View().Level.Has(level.Third)
 	err = f.restore(ctx)
 	return f.report, err
 }
@@ -116,7 +124,7 @@ func (b *Service) restoreFrame(ctx context.Context, s access.Session, r RestoreR
 		b.access.AuditChange(s, "restore: create table if not exists", missing...)
 	}
 	for _, g := range groups {
-		n, err := b.restoreGroup(ctx, g, &r)
+		n, err := b.restoreGroup(ctx, g, &r, tables)
 		if err != nil {
 			return rows, err
 		}
@@ -126,10 +134,9 @@ func (b *Service) restoreFrame(ctx context.Context, s access.Session, r RestoreR
 }
 
 // restoreGroup restores the tables of r that belong to g, locally or on the leader of g.
-func (b *Service) restoreGroup(ctx context.Context, g id.Group, r *RestoreRequest) (int64, error) {
-	body := r.encode()
-	local := func() (*route.Part, error) { return b.handleRestore(ctx, g, body) }
-	p, err := b.router.Call(ctx, g, MethodRestore, local, func() []byte { return body })
+func (b *Service) restoreGroup(ctx context.Context, g id.Group, r *RestoreRequest, tables []format.Table) (int64, error) {
+	local := func() (*route.Part, error) { return b.restoreLocally(ctx, g, r, tables) }
+	p, err := b.router.Call(ctx, g, MethodRestore, local, r.encode)
 	if err != nil {
 		return 0, err
 	}
@@ -162,7 +169,7 @@ func tablesOf(frame []byte) ([]format.Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	return f.Tables()
+	return f.Tables(&block.Decoder{})
 }
 
 // checkNames refuses an invalid table name, and names that another host of the cluster could not store.
@@ -173,12 +180,17 @@ func (b *Service) checkNames(t *format.Table) error {
 	return sql.CheckBasicNames(t.Name, t.Columns(), t.Tags)
 }
 
-// handleRestore restores the tables that belong to g. This host must lead g.
+// handleRestore serves MethodRestore.
 func (b *Service) handleRestore(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
 	r, tables, err := decodeRestoreRequest(body)
 	if err != nil {
 		return nil, err
 	}
+	return b.restoreLocally(ctx, g, &r, tables)
+}
+
+// restoreLocally restores those of tables, the decoded r.Frame, that belong to g. This host must lead g.
+func (b *Service) restoreLocally(ctx context.Context, g id.Group, r *RestoreRequest, tables []format.Table) (*route.Part, error) {
 	v, ok := b.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup

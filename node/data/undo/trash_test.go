@@ -266,7 +266,7 @@ func FuzzTrashMessages(tf *testing.F) {
 		methodReadTrash.DecodeRequest(body)
 		var page trashPage
 		if json.Unmarshal(body, &page) == nil {
-			page.Frame.Tables()
+			page.Frame.Tables(nil)
 		}
 	})
 }

@@ -55,7 +55,7 @@ func (m *trashMerge) isEarlierCopy(ctx context.Context, g id.Group) (bool, error
 	if err != nil {
 		return false, err
 	}
-	tables, err := copied.Frame.Tables()
+	tables, err := copied.Frame.Tables(nil)
 	if err != nil || len(tables) == 0 || tables[0].Rows.Len() == 0 {
 		return false, err
 	}

@@ -320,7 +320,7 @@ func (m *trashMerge) restorePage(ctx context.Context, page trashPage) error {
 		}
 	}
 	if from, to := m.from.Options.TimeUnit(), m.to.Options.TimeUnit(); from != to {
-		tables, err := page.Frame.Tables()
+		tables, err := page.Frame.Tables(nil)
 		if err != nil {
 			return err
 		}

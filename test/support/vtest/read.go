@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"testing"
@@ -116,20 +117,12 @@ func Export(t testing.TB, v Replica, hook func()) Exported {
 		}
 		got.Days, err = e.Days(ctx, block.Ranges{block.Range{}.OrAllTime()}, func(int) error { return nil })
 		for _, d := range got.Days {
-			rows := uint64(0)
-			err := e.Rows(ctx, d.Number, func(table *catalog.Table, r *scan.VersionedRows) error {
-				for i, ts := range r.Rows.Timestamps {
-					line := fmt.Sprint(ts, " ", block.Version{HLCTime: r.HLCTimes[i], Origin: r.Origins[i]})
-					for c := range r.Rows.Columns {
-						line += " " + ValueText(r.Rows.Columns[c].Value(i))
-					}
-					got.Tables[table.Name] = append(got.Tables[table.Name], line)
-					rows++
-				}
-				return nil
-			})
-			if err != nil || rows != d.Rows {
-				t.Errorf("day %d has %d rows, want %d: %v", d.Number, rows, d.Rows, err)
+			lines := exportDay(ctx, t, e, d, true)
+			if !maps.EqualFunc(lines, exportDay(ctx, t, e, d, false), slices.Equal) {
+				t.Errorf("day %d has other rows if it is exported without blocks", d.Number)
+			}
+			for name := range lines {
+				got.Tables[name] = append(got.Tables[name], lines[name]...)
 			}
 		}
 		return err
@@ -138,6 +131,38 @@ func Export(t testing.TB, v Replica, hook func()) Exported {
 		t.Fatal(err)
 	}
 	return got
+}
+
+// exportDay returns a line for each row of a day, by table.
+func exportDay(ctx context.Context, t testing.TB, e *scan.Export, d scan.Day, allowBlocks bool) map[string][]string {
+	t.Helper()
+	lines, count := map[string][]string{}, uint64(0)
+	var dec block.Decoder
+	err := e.Rows(ctx, d.Number, allowBlocks, func(b *scan.ExportBatch) (err error) {
+		rows, hlcTimes, origins := b.Rows, b.HLCTimes, b.Origins
+		if b.Block.Data != nil {
+			var columns []sql.Column
+			for _, c := range rows.Columns {
+				columns = append(columns, c.Column)
+			}
+			if rows, hlcTimes, origins, _, err = dec.DecodeStandalone(b.Block.Data, columns); err != nil {
+				return err
+			}
+		}
+		for i, ts := range rows.Timestamps {
+			line := fmt.Sprint(ts, " ", block.Version{HLCTime: hlcTimes[i], Origin: origins[i]})
+			for _, c := range rows.Columns {
+				line += " " + c.Name + "=" + ValueText(c.Value(i))
+			}
+			lines[b.Table.Name] = append(lines[b.Table.Name], line)
+			count++
+		}
+		return nil
+	})
+	if err != nil || count != d.Rows {
+		t.Errorf("day %d has %d rows, want %d: %v", d.Number, count, d.Rows, err)
+	}
+	return lines
 }
 
 // MustDigest returns the digest of v.
