@@ -36,8 +36,9 @@ var (
 	config  = flag.String("config", "", "a line for the configuration of both hosts")
 	pause   = flag.Duration("pause", 0, "before the first measurement, print process ids and wait (for a profiler)")
 
-	sensors  = flag.Duration("sensors", 0, "instead of the cases, measure the cost of 10,000 sensors that report for this long")
-	backfill = flag.Bool("backfill", false, "with -sensors, send past readings without pauses")
+	sensors     = flag.Duration("sensors", 0, "instead of the cases, measure the cost of sensors that report for this long")
+	sensorCount = flag.Int("count", 10_000, "with -sensors, the number of sensors")
+	backfill    = flag.Bool("backfill", false, "with -sensors, send past readings without pauses")
 )
 
 // load is one benchmark case: the number of connections, the size of a statement, and the host.

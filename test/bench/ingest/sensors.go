@@ -14,14 +14,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
-// This file measures what a plant costs each host, for the sizing page. A collector sends one request
-// each second, with the readings of a tenth of the sensors.
+// This file measures what a plant costs each host, for the sizing page. A collector sends the readings
+// of all sensors in turn, in requests at equal intervals.
 
 const (
-	sensorCount     = 10_000
 	sensorInterval  = 10 * time.Second
 	requestLines    = 1000 // the default of Telegraf
-	requestInterval = sensorInterval * requestLines / sensorCount
 	maxJitterMillis = 20
 
 	startUpTime = 30 * time.Second // a new host fills its first WAL segments with zeros
@@ -31,7 +29,7 @@ const (
 type plant struct {
 	client *client.Client
 	random *rand.Rand
-	values [sensorCount]float64
+	values []float64 // of each sensor
 	next   int       // the sensor that reports next
 	clock  time.Time // of the next request
 	rows   int64     // stored so far
@@ -39,6 +37,7 @@ type plant struct {
 
 // report sends the requests for length of the plant's time. It never gets ahead of the wall clock.
 func (p *plant) report(ctx context.Context, length time.Duration) error {
+	requestInterval := sensorInterval * requestLines / time.Duration(len(p.values))
 	var body []byte
 	for range length / requestInterval {
 		body = body[:0]
@@ -46,7 +45,7 @@ func (p *plant) report(ctx context.Context, length time.Duration) error {
 			p.values[p.next] += 0.03 * p.random.NormFloat64()
 			at := p.clock.UnixMilli() + p.random.Int64N(maxJitterMillis)
 			body = fmt.Appendf(body, "plant,hall=h%d,sensor=s%05d value=%.2f %d\n", p.next%20, p.next, 50+p.values[p.next], at)
-			p.next = (p.next + 1) % sensorCount
+			p.next = (p.next + 1) % len(p.values)
 		}
 		if err := loop.Pause(ctx, time.Until(p.clock)); err != nil {
 			return err
@@ -94,7 +93,7 @@ func (b *bench) measureSensors(ctx context.Context, dir string) error {
 	if err := loop.Pause(ctx, startUpTime); err != nil {
 		return err
 	}
-	p := &plant{client: c, random: rand.New(rand.NewPCG(1, 1)), clock: time.Now()}
+	p := &plant{client: c, random: rand.New(rand.NewPCG(1, 1)), values: make([]float64, *sensorCount), clock: time.Now()}
 	if *backfill {
 		p.clock = p.clock.Add(-*sensors - sensorInterval)
 	}
@@ -114,7 +113,7 @@ func (b *bench) measureSensors(ctx context.Context, dir string) error {
 		return err
 	}
 	days := sensors.Hours() / 24
-	fmt.Printf("%d sensors, each every %v, for %v\n", sensorCount, sensorInterval, *sensors)
+	fmt.Printf("%d sensors, each every %v, for %v\n", *sensorCount, sensorInterval, *sensors)
 	fmt.Printf("%-12s %14s %16s %20s\n", "", "CPU, s a day", "peak memory, MB", "written, MB a day")
 	for i, role := range []string{"leader", "other", "arbitrator"} {
 		cpu, written := after[i].cpu-before[i].cpu, after[i].writtenBytes-before[i].writtenBytes
