@@ -165,6 +165,11 @@ func (r *Rig) WrittenBytes(name string) (uint64, error) {
 	return procValue(fmt.Sprintf("/proc/%d/io", r.Pid(name)), "write_bytes: %d")
 }
 
+// InputBytes returns how much a process has read from sockets and files together.
+func InputBytes(pid int) (uint64, error) {
+	return procValue(fmt.Sprintf("/proc/%d/io", pid), "rchar: %d")
+}
+
 // OutputBytes returns how much a process has written to sockets and files together.
 func OutputBytes(pid int) (uint64, error) {
 	return procValue(fmt.Sprintf("/proc/%d/io", pid), "wchar: %d")
