@@ -218,6 +218,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/ingest
 	bin/bench/ingest -sensors 65m
 	bin/bench/ingest -sensors 24h -backfill
+	bin/bench/ingest -sensors 10m -count 100000 -backfill
 	bin/bench/ingest -rollup -for 2m
 	bin/bench/store
 	$(GO) test -vet=off -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
@@ -225,6 +226,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	$(GO) test -vet=off -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
 		-suites dashboard:20,year:365,stored:4000,collectors:10000x3000000,fields:2000x150,adhoc:400x10000,return:300x400,return:300x8000
 	$(GO) test -vet=off -count=1 -v -timeout 30m ./test/bench/churn -series 2000000
+	$(GO) test -vet=off -count=1 -v -timeout 30m ./test/bench/age -days 30,365,3650
 	bin/bench/fleet
 	bin/bench/faults
 	bin/bench/sites
