@@ -108,20 +108,37 @@ func indexColumnTimes(covered []fileInfo, encoded []byte) (*columnTimes, error) 
 	return c, r.Err()
 }
 
+// A coveredFile is saved with its usage, so that a start need not read its index.
+type coveredFile struct {
+	fileInfo
+	usage *Usage[Owner] // nil if it was not measured yet
+}
+
 // parseColumnTimes decodes the content that columnTimes.write stores.
-func parseColumnTimes(content []byte) (*columnTimes, error) {
+func parseColumnTimes(content []byte) (*columnTimes, map[fileInfo]*Usage[Owner], error) {
 	r := unpack.Checked(content)
 	m, err := parseManifest(r.Prefixed())
-	if err != nil {
-		return nil, err
+	usages := map[fileInfo]*Usage[Owner]{}
+	for _, info := range m.files {
+		usages[info] = readFileUsage(&r, info.size)
 	}
-	return indexColumnTimes(m.files, r.Rest())
+	if err := cmp.Or(err, r.Err()); err != nil {
+		return nil, nil, err
+	}
+	c, err := indexColumnTimes(m.files, r.Rest())
+	return c, usages, err
 }
 
 // write stores the bounds in dir, as those of the given files.
-func (c *columnTimes) write(dir string, covered []fileInfo) error {
-	content := unpack.AppendPrefixed(nil, (&manifest{files: covered}).append(nil))
-	return checkfile.Write(filepath.Join(dir, columnTimesName), columnTimesMagic, append(content, c.encoded...))
+func (c *columnTimes) write(dir string, covered []coveredFile) error {
+	var m manifest
+	var usages []byte
+	for _, f := range covered {
+		m.files = append(m.files, f.fileInfo)
+		usages = appendFileUsage(usages, f.usage)
+	}
+	content := slices.Concat(unpack.AppendPrefixed(nil, m.append(nil)), usages, c.encoded)
+	return checkfile.Write(filepath.Join(dir, columnTimesName), columnTimesMagic, content)
 }
 
 // loadColumnTimes reads the bounds when the store is opened. Without them, no file is covered.
@@ -129,11 +146,15 @@ func (s *Store) loadColumnTimes() {
 	s.columnTimes = &columnTimes{}
 	content, err := checkfile.Read(filepath.Join(s.cfg.Dir, columnTimesName), columnTimesMagic)
 	var c *columnTimes
+	var usages map[fileInfo]*Usage[Owner]
 	if err == nil {
-		c, err = parseColumnTimes(content)
+		c, usages, err = parseColumnTimes(content)
 	}
 	if err == nil {
 		s.setColumnTimes(c)
+		for _, f := range s.files {
+			f.usage.Store(usages[f.fileInfo])
+		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		s.cfg.Log.Warn("column times are unreadable and will be rebuilt", "dir", s.cfg.Dir, "err", err)
 	}
@@ -153,11 +174,10 @@ func (s *Store) coverFiles(t *fileio.Throttle) (did bool, err error) {
 	files, saved, old := s.files, s.saved, s.columnTimes
 	s.Unlock()
 	dueAt := coverFactor * int64(max(len(old.encoded), minColumnTimesBytes))
-	var covered []fileInfo
-	var next []*file
+	var covered, next []*file
 	for _, f := range files {
 		if old.covered[f.fileInfo] {
-			covered = append(covered, f.fileInfo)
+			covered = append(covered, f)
 		} else if !f.damaged.Load() {
 			next = append(next, f)
 		}
@@ -177,13 +197,17 @@ func (s *Store) coverFiles(t *fileio.Throttle) (did bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("find column times: %w", err)
 	}
-	covered = append(covered, infos(next)...)
-	c, err := indexColumnTimes(covered, encoded)
+	covered = append(covered, next...)
+	c, err := indexColumnTimes(infos(covered), encoded)
 	if err != nil {
 		return false, err
 	}
 	s.setColumnTimes(c) // first, so that a full disk does not cause the files to be read again
-	return true, c.write(s.cfg.Dir, covered)
+	list := make([]coveredFile, len(covered))
+	for i, f := range covered {
+		list[i] = coveredFile{f.fileInfo, f.usage.Load()}
+	}
+	return true, c.write(s.cfg.Dir, list)
 }
 
 // extend returns the encoded bounds of c and of the values in files, without the purged series.

@@ -5,7 +5,9 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"reflect"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
@@ -36,6 +38,8 @@ func TestCoverFiles(t *testing.T) {
 	s, catalog := &recordStore{t: t}, &timesCatalog{}
 	s.open(t.TempDir())
 	s.cfg.Catalog = func(Records) (Catalog, error) { return catalog, nil }
+	var usage Usage[Owner]
+	ownSeries := func(Records) OwnerFunc { return func(of Series) Owner { return Owner(of) } }
 	// cover adds a file with a block of the given size for each series.
 	cover := func(size int, last int64, column int, series ...Series) bool {
 		w := s.newWriter(fileInfo{asOf: 9})
@@ -44,6 +48,7 @@ func TestCoverFiles(t *testing.T) {
 		}
 		s.must(w.finishFile())
 		s.must(s.replace(nil, w, nil))
+		usage = s.Usage(t.Context(), time.Now().Add(time.Hour), ownSeries)
 		did, err := s.coverFiles(fileio.NewThrottle(t.Context(), always))
 		s.must(err)
 		return did
@@ -63,6 +68,9 @@ func TestCoverFiles(t *testing.T) {
 	s.must(err)
 	golden.CheckFormat(t, columnTimesName, file)
 	s.open(s.cfg.Dir)
+	if got := s.Usage(t.Context(), time.Time{}, ownSeries); !reflect.DeepEqual(got, usage) {
+		t.Errorf("without reading an index, the usage is %+v, want %+v", got, usage)
+	}
 	for series, want := range map[Series]map[uint16]int64{
 		1: {TimeColumn: 50, 300: 50}, 2: {}, 3: {}, 4: {TimeColumn: 200, 1: 100, 2: 200, 300: 50}, 6: {TimeColumn: 100, 1: 100},
 	} {
@@ -95,7 +103,7 @@ func FuzzColumnTimes(tf *testing.F) {
 	}
 	f.Add(content)
 	f.Fuzz(func(t *testing.T, src []byte) {
-		c, err := parseColumnTimes(src)
+		c, _, err := parseColumnTimes(src)
 		if err != nil {
 			return
 		}

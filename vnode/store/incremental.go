@@ -214,7 +214,7 @@ func (s *Store) linkFiles(dir string, first, last id.Index, offset uint64) (link
 	if index < first || index > last {
 		return nil, 0, fmt.Errorf("%w: the snapshot needs row files as of an entry from %d to %d, but they are as of entry %d", ErrCorrupt, first, last, index)
 	}
-	var covered []fileInfo
+	var covered []coveredFile
 	for _, f := range v.files {
 		info := f.fileInfo
 		info.number += offset
@@ -229,7 +229,7 @@ func (s *Store) linkFiles(dir string, first, last id.Index, offset uint64) (link
 		}
 		linked = append(linked, info)
 		if v.columnTimes.covered[f.fileInfo] {
-			covered = append(covered, info)
+			covered = append(covered, coveredFile{info, f.usage.Load()})
 		}
 	}
 	return linked, s.lastFileNumber.Load(), v.columnTimes.write(dir, covered)

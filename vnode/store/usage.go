@@ -3,13 +3,17 @@ package store
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 // This file measures what a store holds, without reading rows. The index of each file is read once,
-// without the store's lock. Files are immutable, so the totals are cached in file.usage.
+// without the store's lock. Files are immutable, so the totals are cached in file.usage, and saved
+// with the column times (column_times.go).
 
 const (
 	// maxFileOwners bounds the memory of a file's totals. Smaller owners count only towards the sum.
@@ -161,6 +165,34 @@ func (f *file) measure(ctx context.Context, ownerOf OwnerFunc) (err error) {
 	u.Trim(maxFileOwners)
 	f.usage.Store(u)
 	return nil
+}
+
+// appendFileUsage appends the usage of a file, or a zero if u is nil.
+func appendFileUsage(dst []byte, u *Usage[Owner]) []byte {
+	if u == nil {
+		return append(dst, 0)
+	}
+	dst = binary.AppendUvarint(dst, 1+uint64(u.Rows))
+	dst = binary.AppendUvarint(dst, uint64(len(u.Parts)))
+	for _, owner := range u.Largest() {
+		dst = binary.AppendUvarint(dst, uint64(owner))
+		dst = binary.AppendUvarint(dst, uint64(u.Parts[owner].Bytes))
+		dst = binary.AppendUvarint(dst, uint64(u.Parts[owner].Rows))
+	}
+	return dst
+}
+
+// readFileUsage reads the output of appendFileUsage for a file of the given size.
+func readFileUsage(r *unpack.Reader, size int64) *Usage[Owner] {
+	rows := int64(r.Uvarint()) - 1
+	if rows < 0 {
+		return nil
+	}
+	u := &Usage[Owner]{Amount: Amount{size, rows}}
+	for range r.Count(maxFileOwners, 3) {
+		u.AddPart(Owner(r.Uvarint()), Amount{int64(r.Uvarint()), int64(r.Uvarint())})
+	}
+	return u
 }
 
 // SizeBefore returns the size of the files that have a row before ts. The caller must not hold the lock.
