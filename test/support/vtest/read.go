@@ -152,7 +152,7 @@ func exportDay(ctx context.Context, t testing.TB, e *scan.Export, d scan.Day, al
 		for i, ts := range rows.Timestamps {
 			line := fmt.Sprint(ts, " ", block.Version{HLCTime: hlcTimes[i], Origin: origins[i]})
 			for _, c := range rows.Columns {
-				line += " " + c.Name + "=" + ValueText(c.Value(i))
+				line += " " + ValueText(c.Value(i))
 			}
 			lines[b.Table.Name] = append(lines[b.Table.Name], line)
 			count++
