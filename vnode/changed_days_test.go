@@ -53,8 +53,11 @@ func TestChangedDays(t *testing.T) {
 	}{
 		{name: "one row", change: pump(onDays(-5)...), want: []int{-5}},
 		{name: "late rows beside a current one", change: pump(onDays(-9, -6, -5, 0)...), want: []int{-9, -6, -5, 0}},
-		{name: "DELETE of a range", change: op.Delete{Table: "p", Range: twoDays}, want: []int{-4, -3}},
-		{name: "DELETE of all rows", change: op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}, want: all},
+		{name: "DELETE of a range", change: op.Delete{Table: "old", Range: twoDays}, want: []int{-4, -3}},
+		{name: "DELETE of all rows", change: op.Delete{Table: "old", Range: block.Range{}.OrAllTime()}, want: all},
+		{name: "DELETE in a young table", change: op.Delete{Table: "young", Range: block.Range{}.OrAllTime()}, want: []int{-1}},
+		{name: "ADD COLUMN of a plain table", change: addColumn("young", false, intColumn("w")), want: []int{-1}},
+		{name: "TTL", change: op.SetTTL{Table: "young", Days: 9}, want: []int{-1}},
 		{name: "CREATE TABLE", change: createSensor("new")},
 		{name: "ADD COLUMN", change: alterPumps(sql.AlterAdd, false, "w")},
 		{name: "ADD TAG", change: alterPumps(sql.AlterAdd, true, "z")},

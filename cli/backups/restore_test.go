@@ -254,3 +254,30 @@ func TestRestoreOfBlocks(t *testing.T) {
 		}
 	}
 }
+
+// Each day has definitions of tables, and a restore may create a table from any of them.
+func TestSharedDaysHaveCurrentDefinitions(t *testing.T) {
+	h := startHost(t)
+	h.exec("CREATE TABLE d.notes (ts TIMESTAMP, note VARCHAR(4))", "INSERT INTO d.notes VALUES ('2026-01-01T12:00:00Z', 'a')", "ALTER TABLE d.p2 TTL 30000")
+	base := h.save("")
+	h.exec("ALTER TABLE d.notes MODIFY COLUMN note VARCHAR(100)", "ALTER TABLE d.p2 TTL 0")
+	in, err := h.tool().open(h.save(base), Selection{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = in.walk(func(f backup.Frame, _ backup.PartSummary) error {
+		if f.Kind != backup.KindTables {
+			return nil
+		}
+		tables, err := f.Tables(nil)
+		for _, table := range tables {
+			if table.TTLDays != 0 || table.Name == "notes" && table.Columns()[1].Length != 100 {
+				t.Errorf("%s has the TTL %d and the columns %v", table.Name, table.TTLDays, table.Columns())
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -53,7 +53,7 @@ func (f Frame) day() (Day, error) {
 // DigestSet identifies the days that the receiver already has and that need not be sent.
 type DigestSet map[Digest]bool
 
-// MaxDigests is the maximum number of digests, and of days, in a request. It corresponds to 179 years.
+// MaxDigests is the maximum number of digests, and of days, in a request.
 const MaxDigests = 1 << 16
 
 // Known is the body of the request for a vgroup: what the client already has of it.

@@ -57,11 +57,7 @@ func (s Scope) spans(view *apply.LiveView) block.Ranges {
 	if len(s.Within) == 0 {
 		return spans
 	}
-	var common block.Ranges
-	for _, r := range s.Within {
-		common = common.Union(spans.Within(r.From, r.To))
-	}
-	return common
+	return spans.Intersection(s.Within)
 }
 
 // ResyncStep returns the batch for the next step of a resync, and advances the cursor. It stops after

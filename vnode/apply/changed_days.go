@@ -13,14 +13,17 @@ import (
 // This file keeps catalog.DayVersions. Statements collect the days that they change, and the end of their
 // entry stores the new versions.
 //
-// Invariant: a statement that changes the visible rows of a day, or the name, tags or existing columns of
-// a table that has such rows, calls one of the change methods.
+// Invariant: a statement that changes the visible rows of a day, or the definition of a table that has such
+// rows, calls one of the change methods. Only the extension of a super table is exempt.
 
 // changedDays is what the current entry has changed.
 type changedDays struct {
 	days   block.Ranges
-	latest block.Range      // a part of days; nearly all rows of a collector lie in it
-	object catalog.ObjectID // the oldest table or super table that has changed as a whole, or zero
+	latest block.Range // a part of days; nearly all rows of a collector lie in it
+
+	// Rows that were written earlier have changed within these days, in this object or in younger ones.
+	within block.Ranges
+	object catalog.ObjectID
 }
 
 // maxFutureDays bounds the number of versions. The days that are further ahead share one, and KEEP
@@ -35,14 +38,19 @@ func (a *applier) changeDays(first, last int64) {
 }
 
 func (a *applier) addChangedDays(first, last int64) {
+	a.changed.latest = a.daysOf(first, last)
+	a.changed.days = a.changed.days.Add(a.changed.latest)
+}
+
+// daysOf returns the whole days that contain the timestamps from first to last.
+func (a *applier) daysOf(first, last int64) block.Range {
 	cfg := &a.state.cfg
 	days := cfg.Days(cfg.DayOf(first), cfg.DayOf(last))
 	today := cfg.DayOf(cfg.Precision.Of(a.header.First.Time()))
 	if horizon := cfg.Days(today, today+maxFutureDays).To; days.To > horizon {
 		days = block.Range{From: min(days.From, horizon), To: math.MaxInt64}
 	}
-	a.changed.latest = days
-	a.changed.days = a.changed.days.Add(days)
+	return days
 }
 
 // changeBlock records the rows of a block. times holds their timestamps, or is nil. The days between a
@@ -56,17 +64,14 @@ func (a *applier) changeBlock(h *block.Header, times []int64) {
 	}
 }
 
-// changeObject records a change of all rows of a table or super table.
-func (a *applier) changeObject(of catalog.ObjectID) {
+// changeRowsOf records a change of the rows that a table or super table has in span.
+func (a *applier) changeRowsOf(of catalog.ObjectID, span block.Range) {
+	a.changed.within = a.changed.within.Add(a.daysOf(span.From, span.To-1))
 	a.changed.object = min(cmp.Or(a.changed.object, of), of)
 }
 
-// changeSchema records that an object gets the schema next. old is nil for a new object.
-func (a *applier) changeSchema(of catalog.ObjectID, old, next *catalog.Schema) {
-	if old != nil && !next.Extends(old) {
-		a.changeObject(of)
-	}
-}
+// changeObject records a change of all rows of a table or super table.
+func (a *applier) changeObject(of catalog.ObjectID) { a.changeRowsOf(of, allTime) }
 
 // saveChangedDays ends the entry at index.
 func (a *applier) saveChangedDays(index id.Index) {
@@ -80,7 +85,7 @@ func (a *applier) saveChangedDays(index id.Index) {
 	case changed.object != 0: // its rows lie in days that have changed since it was created
 		versions, _ := catalog.ReadDayVersions(s.Records()) // Load has checked all records
 		beforeCreation := dedup.Position(changed.object).Index() - 1
-		changed.days = changed.days.Union(versions.ChangedAfter(beforeCreation))
+		changed.days = changed.days.Union(versions.ChangedAfter(beforeCreation).Intersection(changed.within))
 	}
 	for _, days := range changed.days {
 		catalog.SetDayVersion(s, days, catalog.DayVersion{Index: index, HLCTime: a.header.First})

@@ -54,7 +54,7 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	a.state.changes.recordTombstone(t.ID)
 	a.markDeleted(t, more)
 	for _, e := range more {
-		a.changeDays(e.From, e.To-1)
+		a.changeRowsOf(t.ID, e.Range)
 		s.MarkGarbage(store.Span(e.Range))
 	}
 }

@@ -72,8 +72,8 @@ func (a *applier) putTable(t *catalog.Table) {
 		t.Stable.Disturb(a.pos)
 		a.changeObject(t.ID)
 	}
-	if old := a.state.editor.Lookup(t.ID); old != nil {
-		a.changeSchema(t.ID, old.Schema(), t.Schema())
+	if old := a.state.editor.Lookup(t.ID); old != nil && (old.Schema() != t.Schema() || old.TTL.Days != t.TTL.Days) {
+		a.changeObject(t.ID)
 	}
 	a.state.editor.PutTable(t)
 }
@@ -107,7 +107,9 @@ func (a *applier) putStable(s *catalog.Stable, schema *catalog.Schema) {
 		s.Disturb(a.pos)
 	}
 	a.markAltered(s, &next)
-	a.changeSchema(s.ID, s.Schema(), &next)
+	if old := s.Schema(); old != nil && !next.Extends(old) {
+		a.changeObject(s.ID)
+	}
 	s.SetSchema(&next)
 	a.putObject(s.ID, catalog.AppendStable(nil, s))
 }
@@ -174,7 +176,7 @@ func (a *applier) alter(cmd op.Alter) Outcome {
 		a.putStable(s, next)
 	} else {
 		a.trackChange(t)
-		a.changeSchema(t.ID, current, next)
+		a.changeObject(t.ID)
 		t.SetSchema(next)
 		a.putObject(t.ID, catalog.AppendTable(nil, t))
 	}

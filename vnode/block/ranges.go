@@ -65,6 +65,19 @@ func (s Ranges) Within(from, to int64) (part Ranges) {
 	return part
 }
 
+// Intersection returns the timestamps that are in both s and o.
+func (s Ranges) Intersection(o Ranges) (both Ranges) {
+	for len(s) > 0 && len(o) > 0 {
+		both = both.Add(Range{From: max(s[0].From, o[0].From), To: min(s[0].To, o[0].To)})
+		if s[0].To < o[0].To {
+			s = s[1:]
+		} else {
+			o = o[1:]
+		}
+	}
+	return both
+}
+
 // Append appends the number of ranges and their bounds.
 func (s Ranges) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(s)))

@@ -17,8 +17,8 @@ import (
 // in records (vnode/apply/changed_days.go), so all replicas agree on them, and snapshots include them.
 //
 // Invariant: if a day has the same version in two states of a vgroup, then it has the same rows in both,
-// in tables with the same names and tags. The exceptions are rows that KEEP has expired since, rows that a
-// disk has lost, and columns or tags that were added or widened.
+// in tables with the same definitions. The exceptions are rows that KEEP has expired since, rows that a
+// disk has lost, and the columns or tags that a super table has added or widened.
 
 // A DayVersion identifies a log entry. Its HLC timestamp distinguishes the entries that have had the same
 // index, as after tnode recover or a restored data directory.

@@ -34,9 +34,6 @@ func (s *Schema) KeepsTagsOf(old *Schema) bool {
 
 // Extends reports whether s has only added or widened columns and tags since old.
 func (s *Schema) Extends(old *Schema) bool {
-	if s == old {
-		return true
-	}
 	if len(s.ids) < len(old.ids) || !slices.Equal(s.ids[:len(old.ids)], old.ids) {
 		return false
 	}

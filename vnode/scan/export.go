@@ -104,7 +104,7 @@ type Day struct {
 	Number int64 // days since 1970-01-01 UTC
 	Rows   uint64
 	// Digest covers the timestamps, versions and values of the rows (see RowHasher), and the
-	// identity, columns and tags of their tables. It does not depend on how rows are laid
+	// identity, columns, tags and TTL of their tables. It does not depend on how rows are laid
 	// out in blocks, so all replicas of a group agree.
 	Digest [sha256.Size]byte
 }
@@ -165,6 +165,9 @@ func (s *dayScan) begin(t *catalog.Table, span *block.Range) {
 	b := s.definition[:0]
 	for _, n := range []uint64{uint64(s.export.cluster), uint64(s.export.group), uint64(t.ID), uint64(t.Schema().Hash())} {
 		b = binary.AppendUvarint(b, n)
+	}
+	if t.TTL.Days > 0 { // other tables keep the digests of release 0.2.0
+		b = binary.AppendUvarint(b, uint64(t.TTL.Days))
 	}
 	s.definition, s.tableSpan, s.sum = appendDefinition(b, t, t.Schema(), catalog.ManyColumns), span, NewRowHasher(t.Name, AllVersions)
 }
