@@ -147,6 +147,10 @@ func (t *Tool) verifyNew(dir string, bases []string) error {
 	if len(missing) > 0 {
 		return fmt.Errorf("verify the new backup: %s: check the disk of %s", missing[0], dir)
 	}
+	if len(bases) > 0 {
+		t.printf("What was added to the previous backup was verified: no damage was found.")
+		return nil
+	}
 	t.printf(verifiedMessage)
 	return nil
 }

@@ -152,12 +152,13 @@ func rot(t *testing.T, path string) {
 	}
 }
 
-// saveRotten returns a backup of days in which the file of day 1 has rotted. Its turn comes last.
+// saveRotten returns a backup of days in which the last one has rotted. If its file begins with day 1, its turn
+// comes last.
 func saveRotten(t *testing.T, h *fakeHost, days []backup.Day) (dir string) {
 	dir, _ = saveDays(t, h, days, "")
-	rot(t, filepath.Join(dir, dayFileName(1, days[1:2])))
-	anHourAgo := time.Now().Add(-time.Hour) // file times are too coarse to order the steps of a test
 	names, _ := dayFiles(dir, 1)
+	rot(t, filepath.Join(dir, names[len(names)-1]))
+	anHourAgo := time.Now().Add(-time.Hour) // file times are too coarse to order the steps of a test
 	for _, name := range append(names, manifestName) {
 		if err := os.Chtimes(filepath.Join(dir, name), time.Time{}, anHourAgo); err != nil {
 			t.Fatal(err)
@@ -168,7 +169,7 @@ func saveRotten(t *testing.T, h *fakeHost, days []backup.Day) (dir string) {
 
 func TestSharedFilesAreVerifiedInRotation(t *testing.T) {
 	t.Parallel()
-	h, days := newFakeHost(t), smallDays(2)
+	h, days := newFakeHost(t), smallDays(1 + minFileDays)[1:] // they share a file
 	base := saveRotten(t, h, days)
 	for generation := 1; generation < verifyGenerations; generation++ {
 		dir, tool := t.TempDir(), h.tool(t)
@@ -176,7 +177,7 @@ func TestSharedFilesAreVerifiedInRotation(t *testing.T) {
 		if err := tool.Save(t.Context(), nil, dir, base); err != nil {
 			t.Fatal(err)
 		}
-		found := h.known.Load() == 1
+		found := h.known.Load() == minFileDays-1
 		if want := generation == verifyGenerations-1; found != want {
 			t.Fatalf("backup %d: found the damage: %v, want %v", generation, found, want)
 		}

@@ -71,7 +71,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 		return d.group, err
 	}
 	for _, days := range splitDays(d.group.Days, maxFileDays) {
-		if err := d.storeFile(dayFileName(s.Group, days), days, put); err != nil {
+		if err := d.storeFile(ctx, dayFileName(s.Group, days), days, put); err != nil {
 			return d.group, err
 		}
 	}
@@ -97,7 +97,7 @@ type download struct {
 func (d *download) isSent(day backup.Day) bool { return !d.known[day.Digest] }
 
 // storeFile stores a day file, unless it already exists with exactly these days.
-func (d *download) storeFile(name string, days []backup.Day, put storeFunc) error {
+func (d *download) storeFile(ctx context.Context, name string, days []backup.Day, put storeFunc) error {
 	if slices.Equal(d.existing.files[name], days) && !slices.ContainsFunc(days, d.isSent) {
 		for _, day := range days {
 			d.group, d.unchanged = d.group.AddDay(d.existing.days[day].PartSummary), d.unchanged+day.Rows
@@ -106,7 +106,7 @@ func (d *download) storeFile(name string, days []backup.Day, put storeFunc) erro
 	}
 	return put(name, func(to io.Writer) error {
 		for _, day := range days {
-			if err := d.writeDay(to, day); err != nil {
+			if err := d.writeDay(ctx, to, day); err != nil {
 				return err
 			}
 		}
@@ -115,12 +115,11 @@ func (d *download) storeFile(name string, days []backup.Day, put storeFunc) erro
 }
 
 // writeDay writes the part of a day, from the host's answer or from the file that has it.
-func (d *download) writeDay(to io.Writer, day backup.Day) (err error) {
-	old := d.existing.days[day]
-	p := old.PartSummary
-	if d.known[day.Digest] && old.Day == day {
+func (d *download) writeDay(ctx context.Context, to io.Writer, day backup.Day) (err error) {
+	var p backup.PartSummary
+	if _, exists := d.existing.days[day]; exists && d.known[day.Digest] {
 		d.unchanged += day.Rows
-		err = old.copyTo(to)
+		p, err = d.existing.copyDay(ctx, to, day)
 	} else {
 		p, err = copyPart(to, d.from, func(p backup.PartSummary) { d.progress(d.group.AddDay(p)) })
 	}

@@ -171,10 +171,10 @@ func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visito
 	if err != nil {
 		return err
 	}
-	if damage != nil {
+	lost := g.recordLostDays(wantDays, progress, cmp.Or(damage, fmt.Errorf("%s: %w", name, errWrongBackup)))
+	if damage != nil || lost {
 		distrust(filepath.Join(g.dir, name))
 	}
-	lost := g.recordLostDays(wantDays, progress, cmp.Or(damage, fmt.Errorf("%s: %w", name, errWrongBackup)))
 	unselected := func(d backup.Day) bool { return !g.selection.includesDay(d) }
 	// Report damage that no lost day accounts for, unless it may lie in a day that was not
 	// selected.

@@ -1,12 +1,13 @@
 package backups
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"time"
@@ -51,20 +52,21 @@ func (t *Tool) linkFromBase(ctx context.Context, dir, base string, g id.Group) e
 		if err := os.Link(from, filepath.Join(dir, name)); err == nil || errors.Is(err, fs.ErrExist) {
 			continue
 		}
-		if err := t.writeFile(dir, name, func(to io.Writer) error { return copyFile(to, from) }); err != nil {
+		if err := t.writeFile(dir, name, func(to io.Writer) error { return copyRange(to, from, 0, math.MaxInt64) }); err != nil {
 			t.printf("%v: downloading its rows from the cluster instead", err)
 		}
 	}
 	return nil
 }
 
-func copyFile(to io.Writer, name string) error {
+// copyRange copies up to n bytes of a file, starting at offset.
+func copyRange(to io.Writer, name string, offset, n int64) error {
 	f, err := os.Open(name)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	_, err = io.Copy(to, f)
+	_, err = io.Copy(to, io.NewSectionReader(f, offset, n))
 	return err
 }
 
@@ -98,42 +100,46 @@ type storedDay struct {
 	backup.PartSummary
 	path   string
 	offset int64
-}
-
-// copyTo copies and verifies the part of the day.
-func (d storedDay) copyTo(to io.Writer) error {
-	f, err := os.Open(d.path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	from := bufio.NewReader(io.NewSectionReader(f, d.offset, int64(d.Bytes)))
-	if _, err = copyPart(to, from, func(backup.PartSummary) {}); errors.Is(err, errTruncated) {
-		distrust(d.path)
-	}
-	return err
+	// trusted means that the file was not read. The offset is unknown, and its first day has all its bytes.
+	trusted bool
 }
 
 // verifyGenerations is the number of consecutive backups that together verify all the files that they share.
 const verifyGenerations = 30
 
-// trustedDay returns the contents of a file of the base from its header alone. It trusts no file whose turn
-// has come, that was modified since the base was finished, or that has several days and is therefore small.
-func (t *Tool) trustedDay(path string, baseFinished time.Time) (_ backup.PartSummary, trusted bool) {
-	f, err := os.Open(path)
-	if err != nil {
-		return backup.PartSummary{}, false
+// A baseGroup is what a finished backup has of one vgroup. The zero value has nothing.
+type baseGroup struct {
+	dir      string
+	finished time.Time          // when its manifest was written
+	part     backup.PartSummary // of the vgroup; zero if its file is damaged
+}
+
+// openBase reads the vgroup's file in the newest of the bases that has one.
+func openBase(bases []string, g id.Group) (b baseGroup) {
+	if b.dir = newestWith(bases, g); b.dir == "" {
+		return b
 	}
-	defer f.Close()
-	info, statErr := f.Stat()
-	day, err := backup.ReadDay(f)
-	if statErr != nil || err != nil {
-		return backup.PartSummary{}, false
+	info, statErr := os.Stat(filepath.Join(b.dir, manifestName))
+	part, err := readVgroupFile(filepath.Join(b.dir, vgroupFileName(g)))
+	if statErr == nil && err == nil { // otherwise the tool and the host read all days
+		b.finished, b.part = info.ModTime(), part
 	}
-	due := (uint64(day.Number)+t.generation)%verifyGenerations == 0
-	modified := info.ModTime().After(baseFinished)
-	isOneDay := filepath.Ext(path) == "."+day.String()
-	return backup.PartSummary{Day: day, Rows: day.Rows, Bytes: uint64(info.Size())}, isOneDay && !due && !modified
+	return b
+}
+
+// trustedDays returns the days that the base lists for a file in dir, and the file's size. It returns none if
+// the file must be verified: because its turn has come, or because it is not as the base has left it.
+func (b baseGroup) trustedDays(dir, name string, generation uint64) (_ []backup.Day, bytes uint64) {
+	_, days, _ := cutDays(b.part.Days, name)
+	info, err := os.Stat(filepath.Join(dir, name))
+	if err != nil || len(days) == 0 || !isShared(name, dir, b.dir) {
+		return nil, 0
+	}
+	due := (uint64(days[0].Number)+generation)%verifyGenerations == 0
+	if due || info.ModTime().After(b.finished) {
+		return nil, 0
+	}
+	return days, uint64(info.Size())
 }
 
 // distrust makes the next backup verify a file in which damage was found, and so replace it. If the file is
@@ -142,46 +148,71 @@ func distrust(path string) {
 	_ = os.Chtimes(path, time.Time{}, time.Now())
 }
 
-// finishedAt returns when the manifest of a backup was written, or the zero time if it has none.
-func finishedAt(dir string) time.Time {
-	info, err := os.Stat(filepath.Join(dir, manifestName))
-	if dir == "" || err != nil {
-		return time.Time{}
-	}
-	return info.ModTime()
-}
-
 // intactDays returns the days of a vgroup in dir that are trusted or pass verification. That keeps damage
 // in the base from spreading to more than verifyGenerations newer backups.
-func (t *Tool) intactDays(ctx context.Context, dir, base string, g id.Group) (dayIndex, error) {
-	baseFinished := finishedAt(base)
-	s := dayIndex{days: map[backup.Day]storedDay{}, files: map[string][]backup.Day{}}
+func (t *Tool) intactDays(ctx context.Context, dir string, base baseGroup, g id.Group) (dayIndex, error) {
+	x := dayIndex{days: map[backup.Day]storedDay{}, files: map[string][]backup.Day{}, base: base.part}
+	if part, err := readVgroupFile(filepath.Join(dir, vgroupFileName(g))); err == nil { // of an interrupted attempt
+		x.base = part
+	}
 	names, err := dayFiles(dir, g)
 	if err != nil {
-		return s, fmt.Errorf("write backup: %w", err)
+		return x, fmt.Errorf("write backup: %w", err)
 	}
 	for _, name := range names {
 		path := filepath.Join(dir, name)
-		if p, trusted := t.trustedDay(path, baseFinished); trusted {
-			s.files[name], s.days[p.Day] = []backup.Day{p.Day}, storedDay{p, path, 0}
+		if days, bytes := base.trustedDays(dir, name, t.generation); days != nil {
+			x.files[name] = days
+			for _, d := range days {
+				x.days[d] = storedDay{PartSummary: backup.PartSummary{Day: d, Rows: d.Rows, Bytes: bytes}, path: path, trusted: true}
+				bytes = 0
+			}
 			continue
 		}
-		damage, err := scanFile(path, func(f backup.Frame, p backup.PartSummary, offset int64) error {
-			if f.Kind == backup.KindEnd {
-				s.files[name] = append(s.files[name], p.Day)
-				if _, within, _ := cutDays([]backup.Day{p.Day}, name); len(within) > 0 {
-					s.days[p.Day] = storedDay{p, path, offset}
-				}
-			}
-			return context.Cause(ctx)
-		})
+		damage, err := x.verify(ctx, path)
 		if err != nil {
-			return s, err
+			return x, err
 		}
 		if damage != nil {
-			delete(s.files, name)
 			t.printf("%v: downloading the damaged rows from the cluster; verify the older backups, which may share the file", damage)
 		}
 	}
-	return s, nil
+	return x, nil
 }
+
+// verify reads a file and adds its intact days. It returns the results of scanFile.
+func (x dayIndex) verify(ctx context.Context, path string) (damage, _ error) {
+	name := filepath.Base(path)
+	var days []backup.Day
+	damage, err := scanFile(path, func(f backup.Frame, p backup.PartSummary, offset int64) error {
+		if f.Kind == backup.KindEnd {
+			days = append(days, p.Day)
+			if _, within, _ := cutDays([]backup.Day{p.Day}, name); len(within) > 0 {
+				x.days[p.Day] = storedDay{PartSummary: p, path: path, offset: offset}
+			}
+		}
+		return context.Cause(ctx)
+	})
+	if x.files[name] = days; damage != nil {
+		delete(x.files, name)
+	}
+	return damage, err
+}
+
+// copyDay copies the part of a day that x lists. If it was trusted wrongly, the download must be repeated.
+func (x dayIndex) copyDay(ctx context.Context, to io.Writer, day backup.Day) (backup.PartSummary, error) {
+	d := x.days[day]
+	if d.trusted {
+		damage, err := x.verify(ctx, d.path)
+		if err != nil {
+			return d.PartSummary, err
+		}
+		if d = x.days[day]; d.trusted {
+			distrust(d.path)
+			return d.PartSummary, fmt.Errorf("%w: %w", errBadBase, cmp.Or(damage, errWrongBackup))
+		}
+	}
+	return d.PartSummary, copyRange(to, d.path, d.offset, int64(d.Bytes))
+}
+
+var errBadBase = errors.New("a file of the base is damaged")

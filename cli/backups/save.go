@@ -214,8 +214,8 @@ const maxVgroupAttempts = 10
 // saveGroup saves the current state of a vgroup in dir. It downloads only the days that are in
 // neither dir nor the base.
 func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases []string) (backup.PartSummary, error) {
-	base := newestWith(bases, s.Group)
-	if err := t.linkFromBase(ctx, dir, base, s.Group); err != nil {
+	base := openBase(bases, s.Group)
+	if err := t.linkFromBase(ctx, dir, base.dir, s.Group); err != nil {
 		return backup.PartSummary{}, err
 	}
 	for try := 1; ; try++ {
@@ -223,16 +223,12 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 		if err != nil {
 			return backup.PartSummary{}, err
 		}
-		if newest := newestWith(append(slices.Clip(bases), dir), s.Group); newest != "" {
-			if part, err := readVgroupFile(filepath.Join(newest, vgroupFileName(s.Group))); err == nil { // otherwise the host reads all days
-				existing.base = part
-			}
-		}
 		p, err := t.fetch(ctx, s, existing, func(name string, write func(io.Writer) error) error { return t.writeFile(dir, name, write) })
 		if ctx.Err() != nil {
 			return p, context.Cause(ctx)
 		}
-		if try == maxVgroupAttempts || !errors.Is(err, errTruncated) {
+		retriable := errors.Is(err, errTruncated) || errors.Is(err, errBadBase)
+		if try == maxVgroupAttempts || !retriable {
 			return p, err
 		}
 		t.printf("%s, vgroup %d: %v; retrying", s.Database, s.Group, err)

@@ -32,18 +32,6 @@ func ReadPart(from io.Reader, visit func(Frame, PartSummary) error) (PartSummary
 	return r.summary, nil
 }
 
-// ReadDay reads only the first frame of a day part.
-func ReadDay(from io.Reader) (Day, error) {
-	r, err := beginPart(from)
-	if err != nil {
-		return Day{}, asTruncated(err)
-	}
-	if _, err = r.next(); err == nil && r.first != KindDay {
-		err = fmt.Errorf("%w: not the part of a day", ErrCorrupt)
-	}
-	return r.summary.Day, err
-}
-
 // SkipToPart discards bytes up to the next place that looks like the start of a part, and
 // returns their number. found is false if the input ends or fails first.
 func SkipToPart(from *bufio.Reader) (skipped int64, found bool) {
