@@ -63,7 +63,7 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	}
 	s.store, err = store.Open(store.Config{
 		Dir: dir, Disk: s.cfg.Disk, Catalog: storeCatalog, Log: s.log, RecordMemory: catalog.RecordMemory, Sections: block.SharedSections,
-		LoadedAt: start, HasLevel: s.cfg.hasLevel,
+		Owners: s.stableOfSeries, LoadedAt: start, HasLevel: s.cfg.hasLevel,
 	})
 	if err != nil {
 		return nil, err
@@ -172,7 +172,7 @@ func (v *Vnode) Size() (stored, applied uint64) {
 // are not in the trash, by name. The usage of a closed replica is empty and incomplete.
 func (v *Vnode) Usage(ctx context.Context, readUntil time.Time) (u store.Usage[string]) {
 	err := v.withState(ctx, func(ctx context.Context, s *state) error {
-		byID := s.store.Usage(ctx, readUntil, s.stableOfSeries)
+		byID := s.store.Usage(ctx, readUntil)
 		u.Amount, u.Incomplete = byID.Amount, byID.Incomplete
 		for of, stable := range s.Catalog().StablesByID() {
 			if a, ok := byID.Parts[store.Owner(of)]; ok && !stable.IsDropped() {

@@ -111,7 +111,7 @@ func indexColumnTimes(covered []fileInfo, encoded []byte) (*columnTimes, error) 
 // A coveredFile is saved with its usage, so that a start need not read its index.
 type coveredFile struct {
 	fileInfo
-	usage *Usage[Owner] // nil if it was not measured yet
+	usage *Usage[Owner]
 }
 
 // parseColumnTimes decodes the content that columnTimes.write stores.
@@ -192,6 +192,12 @@ func (s *Store) coverFiles(t *fileio.Throttle) (did bool, err error) {
 	catalog, err := s.cfg.Catalog(saved.records)
 	if err != nil {
 		return false, err
+	}
+	ownerOf := s.cfg.Owners(saved.records)
+	for _, f := range next {
+		if err := f.measure(ownerOf, t.Step); err != nil {
+			return false, fmt.Errorf("measure %s: %w", f.path, err)
+		}
 	}
 	encoded, err := old.extend(next, catalog, t)
 	if err != nil {

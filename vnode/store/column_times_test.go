@@ -38,8 +38,8 @@ func TestCoverFiles(t *testing.T) {
 	s, catalog := &recordStore{t: t}, &timesCatalog{}
 	s.open(t.TempDir())
 	s.cfg.Catalog = func(Records) (Catalog, error) { return catalog, nil }
-	var usage Usage[Owner]
 	ownSeries := func(Records) OwnerFunc { return func(of Series) Owner { return Owner(of) } }
+	s.cfg.Owners = ownSeries
 	// cover adds a file with a block of the given size for each series.
 	cover := func(size int, last int64, column int, series ...Series) bool {
 		w := s.newWriter(fileInfo{asOf: 9})
@@ -48,7 +48,6 @@ func TestCoverFiles(t *testing.T) {
 		}
 		s.must(w.finishFile())
 		s.must(s.replace(nil, w, nil))
-		usage = s.Usage(t.Context(), time.Now().Add(time.Hour), ownSeries)
 		did, err := s.coverFiles(fileio.NewThrottle(t.Context(), always))
 		s.must(err)
 		return did
@@ -67,8 +66,10 @@ func TestCoverFiles(t *testing.T) {
 	file, err := os.ReadFile(filepath.Join(s.cfg.Dir, columnTimesName))
 	s.must(err)
 	golden.CheckFormat(t, columnTimesName, file)
+	usage := s.Usage(t.Context(), time.Now().Add(time.Hour))
 	s.open(s.cfg.Dir)
-	if got := s.Usage(t.Context(), time.Time{}, ownSeries); !reflect.DeepEqual(got, usage) {
+	s.cfg.Owners = ownSeries
+	if got := s.Usage(t.Context(), time.Time{}); !reflect.DeepEqual(got, usage) {
 		t.Errorf("without reading an index, the usage is %+v, want %+v", got, usage)
 	}
 	for series, want := range map[Series]map[uint16]int64{

@@ -38,7 +38,7 @@ import (
 // Readers use a View, a point-in-time copy of this state (reader.go). A file that compaction has
 // replaced stays on disk until the last View that uses it is closed.
 
-// Config configures a store. Dir, Disk, Catalog and Log are required.
+// Config configures a store. Dir, Disk, Catalog, Owners and Log are required.
 type Config struct {
 	Dir     string // must exist; unrelated files in it are ignored
 	Disk    *Disk
@@ -47,6 +47,8 @@ type Config struct {
 	// RecordMemory estimates the heap bytes of a record, including any data that the caller
 	// derives from it. It must depend only on its arguments. If nil, nothing is counted.
 	RecordMemory func(key, value []byte) int64
+	// Owners returns the function that assigns series to the parts of a Usage.
+	Owners func(Records) OwnerFunc
 	// Sections finds the parts of a block that a file stores only once. If nil, there are none.
 	Sections SectionsFunc
 	// LoadedAt is the index of the snapshot from which a Loader built the store, or zero.

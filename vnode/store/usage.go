@@ -78,10 +78,9 @@ func (u *Usage[K]) Trim(n int) {
 	u.Parts = kept
 }
 
-// Usage measures the store. owners returns the function that assigns series to parts. Usage opens no
-// file after deadline. If it skips a file or cannot read it, the result is incomplete, and a later
-// call tries again. The caller must not hold the lock.
-func (s *Store) Usage(ctx context.Context, deadline time.Time, owners func(Records) OwnerFunc) (u Usage[Owner]) {
+// Usage measures the store. It opens no file after deadline. If it skips a file or cannot read it, the
+// result is incomplete, and a later call tries again. The caller must not hold the lock.
+func (s *Store) Usage(ctx context.Context, deadline time.Time) (u Usage[Owner]) {
 	s.Lock()
 	sample := s.head.sample()
 	v := s.View(sample, AllTime)
@@ -90,15 +89,15 @@ func (s *Store) Usage(ctx context.Context, deadline time.Time, owners func(Recor
 	s.Unlock()
 	defer v.Close()
 
-	ownerOf := owners(v.Records)
+	ownerOf := s.cfg.Owners(v.Records)
 	// A view has a copy of the current head, followed by the frozen head if a flush is running.
 	u.Add(v.heads[0].usage(sample, headRows, ownerOf))
 	if frozen != nil {
 		u.Add(v.heads[1].usage(v.heads[1].sample(), frozen.rows, ownerOf))
 	}
 	for _, f := range v.files {
-		if f.usage.Load() == nil && !f.damaged.Load() && time.Now().Before(deadline) {
-			if err := f.measure(ctx, ownerOf); err != nil {
+		if !f.damaged.Load() && time.Now().Before(deadline) {
+			if err := f.measure(ownerOf, ctx.Err); err != nil {
 				s.cfg.Log.Debug("measuring a file failed", "file", f.path, "err", err)
 			}
 		}
@@ -143,8 +142,11 @@ func (h head) usage(sample []Series, rows int64, ownerOf OwnerFunc) Usage[Owner]
 	return u
 }
 
-// measure reads the index of f and sets f.usage. Unlike a query, it does not keep the page list in memory.
-func (f *file) measure(ctx context.Context, ownerOf OwnerFunc) (err error) {
+// measure sets f.usage from the index of f, unless it is set. It calls step before each page.
+func (f *file) measure(ownerOf OwnerFunc, step func() error) (err error) {
+	if f.usage.Load() != nil {
+		return nil
+	}
 	r := newReader(nil, []*file{f})
 	defer r.Close()
 	c, u := &r.files[0], &Usage[Owner]{Amount: Amount{Bytes: f.size}}
@@ -152,7 +154,7 @@ func (f *file) measure(ctx context.Context, ownerOf OwnerFunc) (err error) {
 		return err
 	}
 	for c.pageIndex = range c.pageList {
-		if err := cmp.Or(ctx.Err(), c.loadPage()); err != nil {
+		if err := cmp.Or(step(), c.loadPage()); err != nil {
 			return err
 		}
 		for i := range c.blocks {
@@ -167,12 +169,9 @@ func (f *file) measure(ctx context.Context, ownerOf OwnerFunc) (err error) {
 	return nil
 }
 
-// appendFileUsage appends the usage of a file, or a zero if u is nil.
+// appendFileUsage appends the usage of a file.
 func appendFileUsage(dst []byte, u *Usage[Owner]) []byte {
-	if u == nil {
-		return append(dst, 0)
-	}
-	dst = binary.AppendUvarint(dst, 1+uint64(u.Rows))
+	dst = binary.AppendUvarint(dst, uint64(u.Rows))
 	dst = binary.AppendUvarint(dst, uint64(len(u.Parts)))
 	for _, owner := range u.Largest() {
 		dst = binary.AppendUvarint(dst, uint64(owner))
@@ -184,11 +183,7 @@ func appendFileUsage(dst []byte, u *Usage[Owner]) []byte {
 
 // readFileUsage reads the output of appendFileUsage for a file of the given size.
 func readFileUsage(r *unpack.Reader, size int64) *Usage[Owner] {
-	rows := int64(r.Uvarint()) - 1
-	if rows < 0 {
-		return nil
-	}
-	u := &Usage[Owner]{Amount: Amount{size, rows}}
+	u := &Usage[Owner]{Amount: Amount{size, int64(r.Uvarint())}}
 	for range r.Count(maxFileOwners, 3) {
 		u.AddPart(Owner(r.Uvarint()), Amount{int64(r.Uvarint()), int64(r.Uvarint())})
 	}

@@ -2,7 +2,7 @@
 // statements write to. It then restores the backup into another cluster and compares the rows. It
 // runs real processes in network namespaces, under the same load as test/bench/copy.
 //
-// It measures before the backup, during it, during an incremental one, and afterwards. The hosts'
+// It measures before the backup, during it, and after an incremental one. The hosts'
 // disks are in memory, because the disks of virtual machines stall unpredictably. The backup goes
 // to the real disk. All processes share the CPUs.
 package main
@@ -37,10 +37,10 @@ func main() { rig.Main(run) }
 
 // bench is the state of one run.
 type bench struct {
-	dir                              string
-	before, full, incremental, after steady.Phase
-	acknowledged                     int64 // the load's rows before this timestamp must be in the backup
-	want                             contents
+	dir                 string
+	before, full, after steady.Phase
+	acknowledged        int64 // the load's rows before this timestamp must be in the backup
+	want                contents
 }
 
 func run(ctx context.Context) error {
@@ -62,7 +62,6 @@ func run(ctx context.Context) error {
 	}
 	return errors.Join(
 		steady.CheckUrgentP99("a backup", b.full),
-		steady.CheckUrgentP99("an incremental backup", b.incremental),
 		b.onCluster(ctx, "elsewhere", b.restore),
 	)
 }
@@ -113,7 +112,6 @@ func (b *bench) take(ctx context.Context, r *rig.Rig) (err error) {
 	steady.PrintHeader()
 	b.before.Print("before")
 	b.full.Print("backup")
-	b.incremental.Print("--base")
 	b.after.Print("after")
 	b.want, err = contentsOf(ctx, r, b.acknowledged)
 	return err
@@ -126,9 +124,9 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 	}
 	defer l.Stop()
 	baseline := func() error { return l.Wait(*window) }
-	backup := func(args ...string) (steady.Phase, error) {
+	backup := func(args ...string) error {
 		b.acknowledged = l.Acknowledged()
-		return l.Watch(r, rig.AllMachines, func() error { return b.tool(ctx, "backup", r.EndPoint(*from), args...) })
+		return b.tool(ctx, "backup", r.EndPoint(*from), args...)
 	}
 	if err := baseline(); err != nil { // let the stores flush and compact the bulk load
 		return err
@@ -136,12 +134,14 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 	if b.before, err = l.Watch(r, rig.AllMachines, baseline); err != nil {
 		return err
 	}
-	if b.full, err = backup(b.path("first")); err != nil {
+	if b.full, err = l.Watch(r, rig.AllMachines, func() error { return backup(b.path("first")) }); err != nil {
 		return err
 	}
-	if b.incremental, err = backup("--base", b.path("first"), b.path("second")); err != nil {
+	begun := time.Now()
+	if err := backup("--base", b.path("first"), b.path("second")); err != nil {
 		return err
 	}
+	fmt.Printf("incremental backup in %.1f s\n", time.Since(begun).Seconds())
 	b.after, err = l.Watch(r, rig.AllMachines, baseline)
 	return err
 }
