@@ -289,6 +289,7 @@ func (s *Sender) SaveSent(ctx context.Context) {
 		return
 	}
 	progress.Sent = sent
+	progress.OmittedTTL = progress.OmittedTTL || s.stream.OmittedTTL // a new Sender skips those entries
 	if err := s.advancePin(ctx, pin.Confirmed, progress); err != nil {
 		s.cfg.Log.Debug("pipe position not saved", "err", err)
 	}
