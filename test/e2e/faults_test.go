@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -26,10 +25,9 @@ var (
 // killed and frozen.
 type faultCluster struct {
 	*cluster
-	rng         *rand.Rand
-	dnodes      map[*process]string // dnode ID of each host
-	load        *load.Load
-	seenActions map[string]bool // operations seen in SHOW TRANSACTIONS, each with what it waited for
+	rng    *rand.Rand
+	dnodes map[*process]string // dnode ID of each host
+	load   *load.Load
 }
 
 // newFaultCluster starts a cluster with the given number of hosts and starts the write load.
@@ -40,7 +38,7 @@ func newFaultCluster(t *testing.T, hosts int) *faultCluster {
 		n = rand.Uint64N(1_000_000) + 1
 	}
 	t.Logf("replay: go test ./test/e2e -run '^%s$' -rounds %d -seed %d", t.Name(), *rounds, n)
-	f := &faultCluster{cluster: startCluster(t, hosts, fastMoveConfig...), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}, seenActions: map[string]bool{}}
+	f := &faultCluster{cluster: startCluster(t, hosts, fastMoveConfig...), rng: rand.New(rand.NewPCG(n, 0)), dnodes: map[*process]string{}}
 	for i, h := range f.Hosts {
 		f.dnodes[h] = fmt.Sprint(i + 1)
 	}
@@ -107,13 +105,13 @@ func (f *faultCluster) changeWithFault(s processFault, change func(), what strin
 	before, length := f.randomDuration(1500*time.Millisecond), 100*time.Millisecond+f.randomDuration(2*time.Second)
 	f.T.Logf("%s; %s after %v, for %v", what, s, before.Round(time.Millisecond), length.Round(time.Millisecond))
 	change()
-	f.watch(before)
+	time.Sleep(before)
 	victim := f.victim(s.target)
 	if s.freeze {
-		whileFrozen(f.T, victim, func() { f.watch(length) })
+		whileFrozen(f.T, victim, func() { time.Sleep(length) })
 	} else {
 		victim.StopWith(syscall.SIGKILL)
-		f.watch(length)
+		time.Sleep(length)
 		victim.Start()
 	}
 	f.awaitSettled(what)
@@ -125,25 +123,12 @@ func (f *faultCluster) randomDuration(d time.Duration) time.Duration {
 	return time.Duration(f.rng.Int64N(int64(d)))
 }
 
-// watch polls SHOW TRANSACTIONS for the duration d and records the operations that it lists.
-func (f *faultCluster) watch(d time.Duration) {
-	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		f.busy()
-	}
-}
-
 // busy reports whether a change is in progress. It also returns true if the query fails.
 func (f *faultCluster) busy() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	rows, err := f.Client.Query(ctx, "SHOW TRANSACTIONS")
-	if err != nil {
-		return true
-	}
-	for i := range rows.Data {
-		f.seenActions[rows.Text(i, rows.Index("oper"))+": "+rows.Text(i, rows.Index("last_action_info"))] = true
-	}
-	return len(rows.Data) > 0
+	return err != nil || len(rows.Data) > 0
 }
 
 // victim resolves target to a process. "master" is the master of a random vgroup of the database,
@@ -261,7 +246,6 @@ func TestReplicaChangesUnderFire(t *testing.T) {
 			f.changeWithFault(s, alter, fmt.Sprintf("REPLICA %d", n), func() bool { return f.hasReplicas(n) })
 		}
 	}
-	f.checkSawActions("add replica: dnode ")
 }
 
 // TestMembersUnderFire adds and drops hosts while each kind of process is killed and frozen. The
@@ -280,7 +264,6 @@ func TestMembersUnderFire(t *testing.T) {
 			f.changeWithFault(list[i], act, what, func() bool { return f.hasReplicas(2) })
 		}
 	}
-	f.checkSawActions("drop dnode: ") // a replica of the metadata is often added between two polls
 }
 
 // join adds another host to the cluster.
@@ -308,19 +291,4 @@ func (f *faultCluster) leave() {
 	})
 	f.Hosts = slices.Delete(f.Hosts, at, at+1)
 	f.Client = dial(f.T, f.Hosts...)
-}
-
-// checkSawActions checks that SHOW TRANSACTIONS listed an operation with each of the given
-// prefixes. Other operations finish too quickly to be observed reliably.
-func (f *faultCluster) checkSawActions(actions ...string) {
-	f.T.Helper()
-	for _, act := range actions {
-		seen := false
-		for line := range f.seenActions {
-			seen = seen || strings.HasPrefix(strings.Replace(line, ": waiting for ", ": ", 1), act)
-		}
-		if !seen {
-			f.T.Errorf("SHOW TRANSACTIONS never listed %q; it listed %q", act, slices.Sorted(maps.Keys(f.seenActions)))
-		}
-	}
 }

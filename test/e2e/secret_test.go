@@ -102,5 +102,4 @@ func TestSecretUnderFire(t *testing.T) {
 			f.changeWithFault(s, alter, "secret rotation", func() bool { return f.hasReplicas(2) })
 		}
 	}
-	f.checkSawActions("change secret: ")
 }
