@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file tells what queries do not show about the rows of a table. Rollups use it to distinguish a
+// This file reports facts about the rows of a table that queries do not show. Rollups use them to distinguish a
 // correction from a loss. The methods read this replica's applied state, and are safe for concurrent use.
 
 // LastRemoval returns the newest tombstone of a DELETE or of an earlier KEEP that overlaps span. It returns
@@ -53,17 +53,28 @@ func (v *Vnode) CountWritten(ctx context.Context, t *catalog.Table, span block.R
 	return n, err
 }
 
-// FirstStored returns the time of the first row of t in span, even if a shorter KEEP hides it.
-func (v *Vnode) FirstStored(ctx context.Context, t *catalog.Table, span block.Range) (ts int64, found bool, err error) {
+// A StoredRow describes a row without its values.
+type StoredRow struct {
+	Table     string
+	Timestamp int64
+	HasValue  map[string]bool // by column
+}
+
+// FirstStored returns the first row of t in span, even if a shorter KEEP hides it. It returns nil if there is none.
+func (v *Vnode) FirstStored(ctx context.Context, t *catalog.Table, span block.Range) (first *StoredRow, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) error {
 		in := scan.Snapshot{Tables: []*catalog.Table{t}, Schema: t.Schema(), Span: span}
 		in.View = view.OpenSeries(catalog.SeriesOf(view.Records(), in.Tables), store.Span(span))
 		defer in.View.Close()
 		rows, _, err := in.FirstBatch(ctx)
-		if err == nil && rows.Len() > 0 {
-			ts, found = rows.Timestamps[0], true
+		if err != nil || rows.Len() == 0 {
+			return err
 		}
-		return err
+		first = &StoredRow{Table: t.Name, Timestamp: rows.Timestamps[0], HasValue: map[string]bool{}}
+		for _, c := range rows.Columns {
+			first.HasValue[c.Name] = !c.Nulls.Get(0)
+		}
+		return nil
 	})
-	return ts, found, err
+	return first, err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -17,7 +18,7 @@ import (
 // can still bring them back. It only raises the alarm, and stops neither the operator nor a pass.
 
 // checkHiddenRows fails if a shorter KEEP hides marked rows. A new mark of all time says nothing about
-// them, so the result for the first row decides.
+// them, so the results for the first row decide.
 func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, state sourceState, now time.Time) error {
 	expiry := state.applied.Expiry
 	if expiry.KeepOnDisk == expiry.Keep {
@@ -26,13 +27,13 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 	from := max(p.oldestResult(now), p.ceil(p.precision.Of(now.Add(-expiry.KeepOnDisk))))
 	for _, mark := range slices.Concat(state.Taken.Rows, state.Marked.Rows) {
 		span := block.Range{From: max(mark.From, from), To: min(mark.To, expiry.VisibleFrom)}
-		table, ts, err := p.firstStored(ctx, stable, span)
-		isLost := table != ""
+		first, err := p.firstStored(ctx, stable, span)
+		isLost := first != nil
 		if isLost && mark.From == math.MinInt64 {
 			if p.Query.Where == nil { // otherwise this row may need no result
-				span = p.window(ts)
+				span = p.window(first.Timestamp)
 			}
-			isLost, err = p.lacksResult(ctx, table, span)
+			isLost, err = p.lacksResult(ctx, stable, first, span)
 		}
 		if err != nil {
 			return err
@@ -46,29 +47,35 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 	return nil
 }
 
-// firstStored returns a table that has a row in span, even a hidden one, and the time of its first. table is
-// empty if there is none.
-func (p *part) firstStored(ctx context.Context, stable *catalog.Stable, span block.Range) (table string, ts int64, _ error) {
-	if span.From >= span.To {
-		return "", 0, nil
-	}
-	for t := range p.vnode.SelectChildren(stable, catalog.Selection{}) {
-		ts, found, err := p.vnode.FirstStored(ctx, t, span)
-		if err != nil {
-			return "", 0, err
-		}
-		if found {
-			return t.Name, ts, nil
+// firstStored returns the first row of some table in span, even a hidden one. It returns nil if there is none.
+func (p *part) firstStored(ctx context.Context, stable *catalog.Stable, span block.Range) (first *vnode.StoredRow, err error) {
+	if span.From < span.To {
+		for t := range p.vnode.SelectChildren(stable, catalog.Selection{}) {
+			if first, err = p.vnode.FirstStored(ctx, t, span); first != nil || err != nil {
+				break
+			}
 		}
 	}
-	return "", 0, nil
+	return first, err
 }
 
-func (p *part) lacksResult(ctx context.Context, table string, span block.Range) (bool, error) {
-	q := p.stored([]column{{name: rowTime.Name}}, []string{p.childName(table)}, span)
-	q.Limit = &sql.Limit{Count: 1}
-	result, err := p.service.firstRow(ctx, p.session, q)
-	return err == nil && !isReturned(result), err
+// lacksResult reports whether a column of the target is empty in span, although row has the values that it
+// is computed from. An earlier stream may have had fewer functions or fields.
+func (p *part) lacksResult(ctx context.Context, stable *catalog.Stable, row *vnode.StoredRow, span block.Range) (bool, error) {
+	l, err := p.prepareTarget(ctx, stable)
+	if err != nil {
+		return false, err
+	}
+	q := &sql.Select{From: &sql.Source{Table: p.Target}, Where: restrict(nil, []string{p.childName(row.Table)}, span)}
+	isNull := func(name string) bool { return !row.HasValue[name] }
+	all := l.project(l.fields)
+	for _, c := range all.columns[:all.results] {
+		if len(q.Items) < maxFields && !slices.ContainsFunc(c.reads, isNull) {
+			q.Items = append(q.Items, sql.Item{Expr: call("last", ref(c.name))})
+		}
+	}
+	results, err := p.service.firstRow(ctx, p.session, q)
+	return slices.ContainsFunc(results, sql.Value.IsNull), err
 }
 
 // checkDeletions fails if a DELETE that can be undone came too early. It judges each one once.

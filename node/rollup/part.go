@@ -88,11 +88,7 @@ func (p *part) marking() op.RollupSource {
 // register creates the target if it is missing, and marks all time unless the vgroup has the current marking.
 func (p *part) register(ctx context.Context, stable *catalog.Stable) (state sourceState, err error) {
 	if _, exists := p.targets[p.Target.Name]; !exists {
-		t, err := p.service.openTarget(ctx, p.definition, p.session)
-		if err != nil {
-			return state, err
-		}
-		if _, err := t.prepare(ctx, stable.Schema().All(), stable.Schema().Tags()); err != nil {
+		if _, err := p.prepareTarget(ctx, stable); err != nil {
 			return state, err
 		}
 		created, err := p.service.serials(ctx, p.Target)
@@ -111,6 +107,16 @@ func (p *part) register(ctx context.Context, stable *catalog.Stable) (state sour
 		return state, err
 	}
 	return p.state(p.source.Name)
+}
+
+// prepareTarget creates or extends the target outside a pass, and returns its layout.
+func (p *part) prepareTarget(ctx context.Context, stable *catalog.Stable) (*layout, error) {
+	t, err := p.service.openTarget(ctx, p.definition, p.session)
+	if err != nil {
+		return nil, err
+	}
+	schema := stable.Schema()
+	return t.prepare(ctx, schema.All(), schema.Tags())
 }
 
 // propose writes a step to the vgroup's log, and returns the index of its entry.

@@ -181,16 +181,28 @@ func TestChainFollowsDelete(t *testing.T) {
 	adviceOf(t, d.c, strings.Replace(hours, "1h", "7h", 1), "cross the bounds")
 }
 
-// Only rows that have no summary raise the alarm, and its advice brings them back.
+// Only values that have no summary raise the alarm, and its advice brings them back.
 func TestKeepShortenedTooEarly(t *testing.T) {
 	t.Parallel()
-	d := newSummarizedDay(t)
-	d.run("DROP STREAM s; expire;" + createDaily + "wait")
-	d.run("DROP STREAM s; DROP STABLE h.r;" + createDaily)
-	await(t, "the alarm", func() bool { return strings.Contains(activeAlarms(t, d.c), "ROLLUP_FAILING") })
-	reason := column(t, query(t, d.c, "SHOW STREAMS"), "error")[0]
-	d.run(regexp.MustCompile("ALTER DATABASE [^,]*").FindString(reason) + "; wait")
-	checkCells(t, d.c, "SELECT total FROM h.r", "7")
+	with := func(item string) string { return strings.Replace(createDaily, "total", "total, "+item, 1) }
+	for _, c := range []struct{ name, steps, column, want string }{
+		{"new target", "DROP STABLE h.r;" + createDaily, "total", "7"},
+		{"further function", with("MAX(v) peak"), "peak", "4"},
+		{"further field", with("SUM(w) other"), "other", "5"},
+		{"further function of all fields", with("MIN(*)"), "v__min", "1"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			d := newSummarizedDay(t)
+			d.run("INSERT INTO d.a VALUES (DAY, 1, 5); ALTER STABLE d.m ADD COLUMN unused INT; wait")
+			d.run("DROP STREAM s; expire;" + with("SUM(unused) nothing") + "wait")
+			d.run("DROP STREAM s;" + c.steps)
+			await(t, "the alarm", func() bool { return strings.Contains(activeAlarms(t, d.c), "ROLLUP_FAILING") })
+			reason := column(t, query(t, d.c, "SHOW STREAMS"), "error")[0]
+			d.run(regexp.MustCompile("ALTER DATABASE [^,]*").FindString(reason) + "; wait")
+			checkCells(t, d.c, "SELECT "+c.column+" FROM h.r", c.want)
+		})
+	}
 }
 
 // A result for the same window, of another table or of fewer rows, must not hide the loss.
