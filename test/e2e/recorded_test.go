@@ -100,6 +100,9 @@ func readRecording(t *testing.T, archive string) {
 	if !slices.Contains(recordingsWithoutHub, filepath.Base(archive)) {
 		checkHubState(t, a, dir)
 	}
+	if filepath.Base(archive) >= "0.3.0" {
+		checkLevel3State(t, a, filepath.Join(dir, level3Backup))
+	}
 }
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are
@@ -162,6 +165,10 @@ func TestRecordCluster(t *testing.T) {
 	writeLevel2Rows(t, c, a, 0)
 	ship := startShip(t, a)
 	writeShipRows(t, ship, a, 0)
+	createLevel3State(t, c)
+	writeLevel3Rows(t, c, a, 0)
+	dir := t.TempDir()
+	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "mill", "-d", "history", filepath.Join(dir, level3Base))
 	for _, p := range []*process{b, a, ship} { // The restarts flush the rows so far to the store's files. Later rows stay in the WAL.
 		awaitInSync(t, c)
 		p.Stop()
@@ -173,7 +180,8 @@ func TestRecordCluster(t *testing.T) {
 	query(t, c, "DROP TABLE d.p3")
 	writeLevel2Rows(t, c, a, 1)
 	writeShipRows(t, ship, a, 1)
-	dir := t.TempDir()
+	writeLevel3Rows(t, c, a, 1)
+	backUpLevel3(t, a, filepath.Join(dir, level3Base), filepath.Join(dir, level3Backup))
 	mustRunTnode(t, "backup", "-h", ship.HTTP, "-d", "engine", filepath.Join(dir, shipBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "engine_ship8", filepath.Join(dir, hubBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", filepath.Join(dir, "backup"))
