@@ -66,7 +66,7 @@ type HandshakeRequest struct {
 	Health *Health        `json:",omitempty"`
 }
 
-// Health is what a site tells its hub about itself. Other sources and release 0.2.0 do not send it.
+// Health is the state that a site reports to its hub. Other sources and release 0.2.0 do not send it.
 type Health struct {
 	Version string
 	Alarms  []string `json:",omitempty"` // the codes of warnings and critical alarms

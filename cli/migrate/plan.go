@@ -133,9 +133,9 @@ func (m *migration) countPolicy(ctx context.Context, p *policy) error {
 	return nil
 }
 
-// disjoint cuts the groups at each other's ends, and returns the pieces from since onwards in
+// disjoint cuts the groups at each other's ends, and returns the spans from since onwards in
 // ascending order. Shard groups can overlap after their duration was changed.
-func disjoint(groups []span, since int64) (pieces []span) {
+func disjoint(groups []span, since int64) (spans []span) {
 	var cuts []int64
 	for _, g := range groups {
 		cuts = append(cuts, max(g.first, since), max(g.last+1, since))
@@ -145,10 +145,10 @@ func disjoint(groups []span, since int64) (pieces []span) {
 	for i := 1; i < len(cuts); i++ {
 		piece := span{cuts[i-1], cuts[i] - 1}
 		if slices.ContainsFunc(groups, func(g span) bool { return g.contains(piece) }) {
-			pieces = append(pieces, piece)
+			spans = append(spans, piece)
 		}
 	}
-	return pieces
+	return spans
 }
 
 func (s span) contains(other span) bool { return s.first <= other.first && other.last <= s.last }

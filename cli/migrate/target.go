@@ -212,7 +212,7 @@ func (m *migration) createDatabase(ctx context.Context, p *policy) error {
 	return m.checkpoint.bind(m.Source, p)
 }
 
-// nameDefaultPolicy lets dashboards and collectors go on naming the default policy. A failure is only
+// nameDefaultPolicy lets dashboards and collectors continue to name the default policy. A failure is only
 // printed, because the copy does not depend on it.
 func (m *migration) nameDefaultPolicy(ctx context.Context) {
 	for _, p := range m.policies {

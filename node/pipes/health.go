@@ -26,7 +26,7 @@ var validVersion = regexp.MustCompile(`^[\w.+~-]{1,40}$`)
 
 // healthFor returns the report for the sink of p, or nil if that is no hub. It omits the outages of p itself.
 // The hub sees those, and the first request after one would report it until the next contact.
-// It also omits DEFAULT_PASSWORD, which the hub's metrics would tell every other site.
+// It also omits DEFAULT_PASSWORD, which the hub's metrics would reveal to every other site.
 func healthFor(p meta.Pipe, raised []alarm.Alarm) *replication.Health {
 	if !p.NoRemovals {
 		return nil

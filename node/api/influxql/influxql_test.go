@@ -21,9 +21,9 @@ func TestStretchesHaveTheWindowsOfTheirGrid(t *testing.T) {
 		}
 		for _, g := range []grid{{hour * 3 / 2, 0, zone}, {2 * hour, 0, zone}, {3 * hour, 0, zone}, {24 * hour, 2 * hour, zone}, {168 * hour, 0, zone}} {
 			next := all.from
-			for part, fixed := range g.stretches(all) {
+			for part, fixed := range g.fixedParts(all) {
 				if part.from != next {
-					t.Fatalf("%s, %v: a stretch starts at %d, want %d", name, g, part.from, next)
+					t.Fatalf("%s, %v: a part starts at %d, want %d", name, g, part.from, next)
 				}
 				for next <= part.to {
 					start, end := g.bounds(next)
@@ -34,7 +34,7 @@ func TestStretchesHaveTheWindowsOfTheirGrid(t *testing.T) {
 				}
 			}
 			if next <= all.to {
-				t.Errorf("%s, %v: the stretches end at %d", name, g, next)
+				t.Errorf("%s, %v: the parts end at %d", name, g, next)
 			}
 		}
 	}

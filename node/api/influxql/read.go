@@ -247,7 +247,7 @@ func (r *reading) queryAggregate(ctx context.Context) (err error) {
 	if r.reduce != nil {
 		q.OrderBy = []sql.Order{{Expr: at}}
 	}
-	for times, fixed := range r.windows.stretches(r.rowSpan()) {
+	for times, fixed := range r.windows.fixedParts(r.rowSpan()) {
 		q.Where = combine(sql.OpAnd, t.during(times), r.filters[t])
 		if q.Window, err = t.interval(fixed); err != nil {
 			return err

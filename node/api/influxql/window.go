@@ -50,7 +50,7 @@ const maxWindow = 100 * 366 * 24 * time.Hour
 // A grid is the set of windows of GROUP BY time, in nanoseconds. With a width of zero, there is one window.
 //
 // Windows follow the clocks of the zone, so one that contains a clock change is shorter or longer. SQL
-// does that only for days. A query therefore reads each stretch of equal windows with its own INTERVAL.
+// does that only for days. A query therefore reads each run of equal windows with its own INTERVAL.
 type grid struct {
 	width, offset int64
 	zone          *time.Location // nil if offset accounts for it
@@ -111,8 +111,8 @@ func (g grid) bounds(at int64) (start, end int64) {
 	return instant(wall), instant(wall + g.width)
 }
 
-// stretches divides s into parts, in ascending order. Each has a grid without a zone that equals g there.
-func (g grid) stretches(s span) iter.Seq2[span, grid] {
+// fixedParts divides s into parts, in ascending order. Each has a grid without a zone that equals g there.
+func (g grid) fixedParts(s span) iter.Seq2[span, grid] {
 	return func(yield func(span, grid) bool) {
 		if g.zone == nil || g.width == 0 {
 			yield(s, g)
