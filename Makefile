@@ -10,6 +10,9 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 # The packages ship static programs, so the tests use the same. Only the race detector needs cgo.
 export CGO_ENABLED := 0
 
+# Packages are built with the toolchain that go.mod names, so these targets use it whatever Go is installed.
+check check-all lint govulncheck test-release bench: export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
+
 # These targets share the programs in bin, instead of building them once for each test package.
 WITH_PROGRAMS := test test-long e2e race upgrade faults failovers doctors clients console test-release
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
@@ -186,7 +189,7 @@ deb rpm image: ## packages or container images of both programs, in bin/packages
 	packaging/build bin/packages $@ $(ARCHS)
 
 release: export VERSION ?= $(shell awk '$$1 == "##" {print $$2; exit}' CHANGELOG.md)
-release: ## all packages, tarballs and images, with checksums, in bin/release; reproducible with the same Go: KEY= signs with an SSH key
+release: ## all packages, tarballs and images, with checksums, in bin/release; reproducible: KEY= signs with an SSH key
 	@case "$$VERSION" in [0-9]*) ;; *) echo "release: give the first entry of CHANGELOG.md a version"; exit 1; esac
 	@[ -z "$$(git status --porcelain)" ] || { echo "release: commit or remove your changes first"; exit 1; }
 	rm -rf bin/release
@@ -245,7 +248,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/arbitrator -writes
 	bin/bench/arbitrator
 
-$(LINTER): tools/go.mod
+$(LINTER): tools/go.mod go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 

@@ -2,6 +2,8 @@ module github.com/tarbitrator/tarbitrator
 
 go 1.26.7
 
+toolchain go1.27.3
+
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/cespare/xxhash/v2 v2.3.0
