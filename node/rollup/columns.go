@@ -13,10 +13,10 @@ import (
 // This file decides which columns a target has, and what each is computed from. It performs no I/O.
 // For AVG(*), MAX(*), LAST(*) of a number and a boolean, they are:
 //
-//	ts   flow  flow__max  flow__last  running   _end  _n  _n_flow  _n_running
-//	     └──────────── results ─────────────┘   └──────── bookkeeping ──────┘
+//	ts   flow  flow__max  flow__last  running__avg  running   _end  _n  _n_flow  _n_running
+//	     └─────────────────── results ────────────────────┘   └──────── bookkeeping ──────┘
 
-// These functions accept * for the numeric fields, and for all fields.
+// These functions accept * for the numeric fields, and for all fields. AVG(*) also covers booleans.
 var (
 	numericFunctions = []string{"avg", "min", "max", "sum", "spread", "stddev"}
 	starFunctions    = append([]string{"first", "last"}, numericFunctions...)
@@ -90,6 +90,12 @@ func (l *layout) addField(name string, c sql.Column, isChained bool) error {
 	f := field{name: c.Name}
 	reads := l.columnsIn(ref(c.Name), l.Query.Where)
 	isNumber := c.Type.Numeric() || c.Type == sql.TypeDecimal
+	if truth := l.truthOf(name, c, isChained); truth != nil {
+		isNumber = false
+		if slices.Contains(l.functions, "avg") {
+			f.columns = append(f.columns, column{fit.ResultColumn(name, "avg"), call("avg", truth), reads})
+		}
+	}
 	for _, function := range l.functions {
 		if !isNumber && slices.Contains(numericFunctions, function) {
 			continue
@@ -112,6 +118,18 @@ func (l *layout) addField(name string, c sql.Column, isChained bool) error {
 	}
 	if len(f.columns) > 0 {
 		l.fields = append(l.fields, f)
+	}
+	return nil
+}
+
+// truthOf returns a boolean field as a number from 0 to 1, or nil for any other field. Its arguments are those of addField.
+func (l *layout) truthOf(name string, c sql.Column, isChained bool) sql.Expr {
+	share := fit.ResultColumn(name, "avg")
+	switch {
+	case isChained && l.exists[share]:
+		return ref(share)
+	case !isChained && c.Type == sql.TypeBool:
+		return &sql.Call{Name: "cast", Args: []sql.Expr{ref(name)}, Type: sql.Column{Type: sql.TypeInt, Length: sql.TypeInt.Width()}}
 	}
 	return nil
 }

@@ -56,11 +56,13 @@ func TestChainNeedsSameFunction(t *testing.T) {
 
 func TestColumns(t *testing.T) {
 	for _, c := range []struct{ items, source, want string }{
-		{"MAX(*), AVG(*), LAST(*)", "v INT, up BOOL", "v=avg(v) v__max=max(v) v__last=last(v) up=last(up) _n_v=count(v) _n_up=count(up)"},
+		{"MAX(*), AVG(*), LAST(*)", "v INT, up BOOL", "v=avg(v) v__max=max(v) v__last=last(v) up__avg=avg(cast(up as int)) up=last(up) _n_v=count(v) _n_up=count(up)"},
 		{"MAX(*)", "v INT, v_max INT, up BOOL", "v__max=max(v) v_max__max=max(v_max) _n_v=count(v) _n_v_max=count(v_max)"},
 		{"LAST(*)", "v INT, up BOOL", "v=last(v) v__last=last(v) up=last(up) _n_v=count(v) _n_up=count(up)"},
 		{"SUM(*), MAX(*)", "v__sum INT, v__max INT, _end TIMESTAMP, _n INT", "v__sum=sum(v__sum) v__max=max(v__max) _n_v__sum=count(v__sum)"},
 		{"AVG(*), MAX(*)", "v DOUBLE, v__min INT, v__max INT, _end TIMESTAMP, _n INT, _n_v INT", "v=avg(v) v__max=max(v__max) _n_v=count(v)"},
+		{"AVG(*), MAX(*), LAST(*)", "up__avg DOUBLE, up BOOL, _end TIMESTAMP, _n INT", "up__avg=avg(up__avg) up=last(up) _n_up__avg=count(up__avg)"},
+		{"AVG(*), LAST(*)", "up BOOL, _end TIMESTAMP, _n INT", "up=last(up) _n_up=count(up)"},
 		{"TWA(v) x", "v INT, w INT", "x=twa(v) x_prev_ts=prev_ts(v) _n_v=count(v)"},
 	} {
 		var got []string

@@ -266,12 +266,16 @@ func (s *Service) listSummaries(ctx context.Context, list *route.Part, session a
 		columns = append(columns, f.columns...)
 	}
 	seconds := integer(int64(d.width(s.Now()) / time.Second))
-	for _, c := range columns {
+	for i, c := range columns {
 		f, isCall := c.expr.(*sql.Call)
 		if !isCall || len(f.Args) != 1 || len(c.reads) != 1 {
 			continue
 		}
-		if argument, isPlain := f.Args[0].(*sql.Ref); isPlain {
+		operand := f.Args[0]
+		if cast, isCast := operand.(*sql.Call); isCast && i >= len(l.named) { // of a boolean
+			operand = cast.Args[0]
+		}
+		if argument, isPlain := operand.(*sql.Ref); isPlain {
 			list.AddRow(text(argument.Name), text(f.Name), text(d.Target.Database), text(d.Target.Name), text(c.name),
 				seconds, text(d.affixes().Prefix), text(d.affixes().Suffix), text(d.Name))
 		}
