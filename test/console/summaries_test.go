@@ -26,7 +26,7 @@ func startWithSummaries(t *testing.T, start, cut time.Time) *programs.Cluster {
 	}
 	fmt.Fprintf(&lines, "pumps,pump=1 flow=150 %d\n", start.Add(100*day+time.Minute).UnixMilli())
 	for minute, level := range map[time.Duration]int{0: 10, 1: 10, 2: 10, 60: 50, 120: 20, 180: 20, 240: 20} {
-		fmt.Fprintf(&lines, "tanks,tank=1 level=%d %d\n", level, start.Add(10*day+minute*time.Minute).UnixMilli())
+		fmt.Fprintf(&lines, "tanks,tank=1 level=%d,filling=%t %d\n", level, minute < 2, start.Add(10*day+minute*time.Minute).UnixMilli())
 	}
 	for hour, opening := range map[time.Duration]int{5: 100, 26: 0, 32: 100} {
 		fmt.Fprintf(&lines, "valves,valve=1 opening=%d %d\n", opening, start.Add(hour*time.Hour).UnixMilli())
@@ -95,6 +95,8 @@ func TestTrendsOfSummaries(t *testing.T) {
 	if got := p.csv("level"); !strings.Contains(got, `",20,10,50,7,20,`) {
 		t.Errorf("the summaries are not weighted by their number of values:\n%s", got)
 	}
+	p.followRange(start.Add(10*day), time.Hour, "table", "tanks", "field", "filling")
+	p.expect(".states", "true", "false") // although the hour ends with false
 	p.followRange(start, 365*day, "db", "history", "table", "pumps", "field", "flow")
 	if got := p.csv("flow"); !strings.Contains(got, ",150,") {
 		t.Errorf("a chart of the summaries themselves lacks the spike:\n%s", got)

@@ -262,7 +262,7 @@ func TestTrendsOfSQLTables(t *testing.T) {
 	p.expect(".u-legend", "true", "false", "18,000,000,000,000,000,000", "220")
 	p.show("cycles", "Increase per second")
 	p.expect(".panel:last-child .muted", "per second")
-	if got := p.text(".panel:last-child .u-series:last-child .u-value"); got != "2" {
+	if got := p.text(".panel:last-child .u-series:last-child .u-value"); !strings.HasPrefix(got, "2 (") { // followed by its age
 		t.Errorf("the rate of v2 is %s, want 2", got)
 	}
 

@@ -61,6 +61,17 @@ export async function poll(signal, pauseMs, refresh) {
   }
 }
 
+const overdueMs = 5000;
+
+/** Waits for the promise of a refresh. If that is overdue, element is grey meanwhile, because it shows old data. */
+export function refreshing(element, promise) {
+  const timer = setTimeout(() => element.classList.add('outdated'), overdueMs);
+  return promise.finally(() => {
+    clearTimeout(timer);
+    element.classList.remove('outdated');
+  });
+}
+
 /** Returns a function that calls f once there has been no further call for delayMs. */
 export function debounce(f, delayMs) {
   let timer;

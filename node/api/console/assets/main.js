@@ -61,7 +61,9 @@ function navigate() {
 /** Polls the status for the page with this hash, and keeps the banner up to date. */
 function watchStatus(hash, signal, onStatus) {
   if (lastStatus) onStatus?.(lastStatus);
+  let wasSilent = false;
   poll(signal, statusPauseMs, async () => {
+    let isSilent = false;
     try {
       const status = await api.get('status', statusTimeoutMs);
       if (signal.aborted) return;
@@ -69,8 +71,13 @@ function watchStatus(hash, signal, onStatus) {
       onStatus?.(status);
       showClusterState(status, hash);
     } catch (error) {
-      if (!signal.aborted) showFailure(error, hash);
+      if (signal.aborted) return;
+      isSilent = error.unanswered;
+      showFailure(error, hash);
     }
+    // The requests of the page may still wait for a host that has lost power.
+    if (wasSilent && !isSilent && api.isDisplay()) navigate();
+    wasSilent = isSilent;
   });
 }
 
@@ -115,7 +122,7 @@ function showFailure(error, hash) {
   update(byId('banner'), notice('bad',
     html('h2', null, problem),
     html('p', null, error.unanswered ? `Check ${location.host} and your connection to it. The console keeps trying.` : error.message),
-    lastStatus && html('p', null, `The page below is out of date: it shows the state at ${format.time(lastStatus.at)}.`),
+    needsStatus && lastStatus && html('p', null, `The page below is out of date: it shows the state at ${format.time(lastStatus.at)}.`),
     lastStatus && otherConsoles(lastStatus)));
 }
 

@@ -1,14 +1,15 @@
 // This module is the page of current values: the newest value of each field of each series, with its age.
 // Its URL holds the search, as in #values?search=pump+3+flow.
 
-import { debounce, html, poll, update } from './dom.js';
+import { debounce, html, poll, refreshing, update } from './dom.js';
 import * as format from './format.js';
 import { listTables, maxListed, maxSearchLength, naturalOrder, openSource, searchWords, serverTime } from './trends/source.js';
 import { viewHash } from './trends/view.js';
 import { card, note, notice, numeric, table } from './widgets.js';
 
 const minPauseMs = 5000;
-const pauseFactor = 4; // an open page keeps the host busy for at most a fifth of the time
+const maxPauseMs = 20000; // a slow refresh may only have waited for a failover
+const pauseFactor = 4; // an open page keeps the host busy for a fifth of the time
 const searchDelayMs = 300;
 const maxSearchedTables = 1000;
 const maxTextLength = 200;
@@ -34,9 +35,11 @@ export function valuesPage(root, signal) {
     const requestSignal = AbortSignal.any([signal, request.signal]);
     const words = searchWords(search.value.toLowerCase());
     let elapsedMs = 0;
-    poll(requestSignal, () => Math.max(minPauseMs, pauseFactor * elapsedMs), async () => {
+    const pauseMs = () => Math.min(Math.max(pauseFactor * elapsedMs, minPauseMs), maxPauseMs);
+    poll(requestSignal, pauseMs, async () => {
       const start = performance.now();
-      const content = await load(words, requestSignal).catch((error) => notice('bad', 'Cannot load the values: ', error.message));
+      const content = await refreshing(result, load(words, requestSignal))
+        .catch((error) => notice('bad', 'Cannot load the values: ', error.message));
       elapsedMs = performance.now() - start;
       if (!requestSignal.aborted) update(result, content);
     });

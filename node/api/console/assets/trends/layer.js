@@ -6,6 +6,8 @@ import { anyOf, maxLines, rows, timeLiteral, where } from './source.js';
 
 const maxLayers = 5;
 
+const step = (start, mean, end, last) => [{ time: start, value: mean }, { time: end, value: last }];
+
 /**
  * Returns {layers, failure}: the layers of a field, the finest first, including summaries of summaries.
  * failure is an error in finding summaries, which must not hide the raw rows.
@@ -112,17 +114,59 @@ class Layer {
   }
 
   /**
+   * Returns a map from each table to its first steps. A step is a list of {time, value}, in which each value applies
+   * until the next. Within each window of interval, the steps have the same mean or states over time as the rows.
+   */
+  async steps(series, range, interval, limit) {
+    const isSummary = this.windowMs > 0;
+    const steps = new Map();
+    for (const [table, values] of await this.values(series, range, isSummary ? limit : 1)) { // DIFF omits the first raw row
+      steps.set(table, values.map(({ time, mean, value }) => step(time, isSummary ? mean : value, time + this.windowMs, value)));
+    }
+    if (isSummary) return steps;
+    const input = `${this.source.from} ${where(this.#overlaps(range), this.#rowsOf(series), this.#present())} PARTITION BY tbname`;
+    const found = this.kind === 'text' ? await this.#runs(input, limit) : await this.#heldMeans(input, range.from, interval);
+    for (const [table, next] of found) steps.get(table)?.push(next);
+    return steps;
+  }
+
+  /** Returns [table, step] for each run of equal texts. */
+  async #runs(input, limit) {
+    const text = quoteName(this.columns.last);
+    const found = await rows(`SELECT _wstart, _wend, LAST(${text}), tbname FROM ${input} STATE_WINDOW(${text}) LIMIT ${limit}`, this.signal);
+    return found.map(([start, end, value, table]) => [table, step(Date.parse(start), value, Date.parse(end), value)]);
+  }
+
+  /**
+   * Returns [table, step] for each window, with the mean from its first to its last row. It uses summation by parts:
+   * the area is that of the last value, less each change times the time that preceded it.
+   */
+  async #heldMeans(input, origin, interval) {
+    const value = `CAST(${quoteName(this.columns.last)} AS DOUBLE)`;
+    const found = await rows(`SELECT _table, MIN(_ms), MAX(_ms), LAST(_value), SUM(_change), SUM(_change * _ms)
+      FROM (SELECT DIFF(${value}) AS _change, ${value} AS _value, TIMEDIFF(${this.source.time}, ${timeLiteral(origin)}, 1a) AS _ms,
+        tbname AS _table FROM ${input})
+      PARTITION BY _table INTERVAL(${interval.sql})`, this.signal);
+    return found.map(([table, ...numbers]) => {
+      const [start, end, last, change, moment] = numbers.map(Number);
+      const mean = end > start ? last - (moment - change * start) / (end - start) : last;
+      return [table, step(origin + start, mean, origin + end, last)];
+    });
+  }
+
+  /**
    * Returns {statement, points}, where points maps each table to its windows (segments.js). counter is an entry of
    * view.counters, or undefined. The statement also selects the tags, for a user who copies it.
    */
   async windows(series, { range, interval, counter }, tags) {
     const { source } = this;
     const needsNames = this.windowMs > 0 || await this.#hasManyTables();
-    let input = `${source.from}\n${where(this.#overlaps(range), this.#filtered(), needsNames && this.#rowsOf(series))}`;
+    let input = `${source.from}\n${where(this.#overlaps(range), this.#filtered(), needsNames && this.#rowsOf(series), counter && this.#present())}`;
     if (counter) { // A decrease is the reset of a counter, and is ignored.
       const reading = quoteName(this.columns.last);
-      const change = counter.period ? `DIFF(${reading}, 1)` : `DERIVATIVE(${reading}, 1s, 1)`;
+      const change = counter.period ? `DIFF(${reading})` : `DIFF(${source.time}) AS _elapsed, DERIVATIVE(${reading}, 1s, 0)`;
       input = `(SELECT ${[`${change} AS _change`, 'tbname AS _table', ...source.tagColumns].join(', ')} FROM ${input}\nPARTITION BY tbname)`;
+      if (!counter.period) input += '\nWHERE _change >= 0';
     }
     const aggregates = this.#aggregates(counter);
     const items = Object.entries(aggregates).map(([name, sql]) => `${sql} AS ${name}`);
@@ -135,7 +179,7 @@ class Layer {
       const [mean, min, max, last] = [row.mean, row.minimum, row.maximum, row.latest].map((value) => this.#parse(row.increase ?? value));
       const time = Date.parse(start);
       const until = Math.max(Date.parse(end), time + this.windowMs);
-      return { table: row.table, time, end: until, mean, min, max, last, count: row.samples, isSummary: this.windowMs > 0 };
+      return { table: row.table, time, end: until, mean, min, max, last, count: row.samples, hasFallen: row.least < 0, isSummary: this.windowMs > 0 };
     });
     const ordered = points.filter((point) => point.count > 0).sort((a, b) => a.time - b.time);
     return { statement, points: Map.groupBy(ordered, ({ table }) => this.#rawName(table)) };
@@ -143,14 +187,15 @@ class Layer {
 
   /** Returns the SQL for the results of a window, by name. */
   #aggregates(counter) {
-    if (counter?.period) return { increase: 'SUM(_change)', samples: 'COUNT(_change)' };
+    if (counter?.period) return { increase: 'SUM(GREATEST(_change, 0))', least: 'MIN(_change)', samples: 'COUNT(_change)' };
     const [mean, min, max, last] = ['mean', 'min', 'max', 'last'].map((role) => {
       const column = counter ? '_change' : quoteName(this.columns[role]);
-      return this.kind === 'boolean' ? `CAST(${column} AS INT)` : column;
+      return this.kind === 'boolean' ? `CAST(${column} AS DOUBLE)` : column;
     });
     const others = { minimum: `MIN(${min})`, maximum: `MAX(${max})`, samples: `COUNT(${mean})`, latest: `LAST(${last})` };
     if (this.kind === 'text') return others;
-    if (counter || !this.columns.weight) return { mean: `AVG(${mean})`, ...others };
+    if (counter) return { mean: 'SUM(_change * _elapsed) / SUM(_elapsed)', ...others };
+    if (!this.columns.weight) return { mean: `AVG(${mean})`, ...others };
     const weight = `NVL2(${mean}, IFNULL(${quoteName(this.columns.weight)}, 1), 0)`; // the results of 0.2.0 have no weight
     return { mean: `SUM(${mean} * ${weight}) / SUM(${weight})`, ...others, samples: `SUM(${weight})` };
   }

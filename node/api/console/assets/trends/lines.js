@@ -3,23 +3,25 @@
 //
 // Invariant: a coarser layer supplies only what is older than all values of the finer ones, so nothing counts twice.
 //
-// A series is {table, tags, label, points, first, prior, samplingMs, parts}. first is its oldest value in the range so far, and
-// prior the last one before the range. Both are {time, value}. samplingMs is set if the samples are regular.
+// A series is {table, tags, label, points, first, prior, lastTime, samplingMs, parts}. first is its oldest value in the range so far, and
+// prior the last one before the range. Both are {time, value}. lastTime is that of its last raw value up to the end of the range.
+// samplingMs is set if the samples are regular.
 // parts maps each layer to what it has supplied: {table, points, samplingMs}, and first as it was before that layer.
 
 import { layersOf } from './layer.js';
-import { reportsChanges, samplingInterval, segmentsOf, weighByTime } from './segments.js';
+import { reportsChanges, samplingInterval, segmentsOf, silenceAt, weighByTime } from './segments.js';
 import { labelled, labelTags, maxLines } from './source.js';
 
 const probedValues = 20; // show whether a series is regular
-const maxWeighedValues = 50000; // about 4 MB
+const maxWeighedRows = 20e6; // take the host a few seconds
+const maxSteps = 50000; // about 4 MB
 const maxBars = 4000;
 
 /**
- * Returns {lines, tags, truncated, statements, summaries, failure, newest} for a request, which is {field, filters, counter, range,
- * interval, now}. A line is a series with its segments, and tags are those in the labels. summaries are the layers that were
+ * Returns {lines, tags, truncated, statements, summaries, failure, newest, fallen} for a request, which is {field, filters, counter, range,
+ * interval, now}. A line is a series with segments, silenceMs and holds, and tags are those in the labels. summaries are the layers that were
  * used besides the raw rows, as {layer, until}. newest is the time of the newest value, and is set only if none is in the range.
- * failure is that of layersOf.
+ * failure is that of layersOf. fallen lists the starts of the bars in which a counter has decreased.
  */
 export async function loadLines(source, request, signal) {
   const { field, filters, counter, now } = request;
@@ -37,12 +39,15 @@ export async function loadLines(source, request, signal) {
     if (incomplete.length > 0) await readLayer(layer, incomplete, { ...request, range }, chart);
   }
   const drawn = { from: range.from, to: Math.min(range.to, now) };
-  for (const layer of holds ? layers : []) await weighSeries(layer, series, drawn);
+  for (const layer of holds ? layers : []) await weighSeries(layer, series, drawn, request.interval);
   for (const s of series) {
     if (period) addIncrease(s, s.prior, period);
     s.segments = period ? s.points : segmentsOf(s, drawn, holds);
+    s.silenceMs = silenceAt(s, drawn.to);
+    s.holds = holds;
   }
   if (!series.some((s) => s.first)) chart.newest = await newestTime(layers);
+  chart.fallen = series.flatMap((s) => s.points.filter((point) => point.hasFallen).map((point) => point.time));
   return { ...chart, lines: series.filter((s) => s.segments.length > 0) };
 }
 
@@ -67,10 +72,12 @@ async function readLayer(layer, series, request, chart) {
   const priors = await layer.lastBefore(range.from, series);
   const { statement, points } = await layer.windows(series, request, chart.tags);
   const isRaw = layer.windowMs === 0;
+  const lasts = isRaw ? await layer.lastBefore(range.to, series) : [];
   const ends = []; // of this layer's part in each series
   for (const s of series) {
     const probe = probes.get(s.table);
     s.prior = priors.find(({ table }) => table === s.table);
+    s.lastTime ??= lasts.find(({ table }) => table === s.table)?.time;
     const older = points.get(s.table) ?? [];
     if (s.prior || probe) ends.push(s.first?.time ?? older.at(-1)?.end ?? range.from);
     if (!probe) continue;
@@ -87,10 +94,10 @@ async function readLayer(layer, series, request, chart) {
 }
 
 /**
- * Reads the single rows of the series whose windows would mislead: a count of changes says nothing about their
+ * Reads the steps of the series whose windows would mislead: a count of changes says nothing about their
  * durations, and texts have no mean. A series that has too many gets the property approximate.
  */
-async function weighSeries(layer, series, range) {
+async function weighSeries(layer, series, range, interval) {
   const partOf = (s) => s.parts.get(layer);
   const rowsIn = ({ time, end, count }) => (layer.windowMs > 0 ? Math.min(count, Math.ceil((end - time) / layer.windowMs)) : count);
   const size = (s) => partOf(s).points.reduce((sum, point) => sum + rowsIn(point), 0);
@@ -99,17 +106,18 @@ async function weighSeries(layer, series, range) {
   let total = 0;
   for (const s of candidates.sort((a, b) => size(a) - size(b))) {
     total += size(s);
-    if (total > maxWeighedValues) s.approximate = true;
+    if (total > maxWeighedRows) s.approximate = true;
     else chosen.push(s);
   }
   if (chosen.length === 0) return;
-  const rows = await layer.values(chosen.map(partOf), range, maxWeighedValues);
-  const meanThenLast = ({ time, mean, value }) => [{ time, value: mean }, { time: time + layer.windowMs, value }];
+  const limit = Math.floor(maxSteps / chosen.length);
+  const found = await layer.steps(chosen.map(partOf), range, interval, limit);
   for (const s of chosen) {
     const { points } = partOf(s);
     const earlier = s.points[s.points.indexOf(points[0]) - 1]?.last ?? s.prior?.value;
-    const values = rows.get(s.table) ?? [];
-    weighByTime(points, earlier, layer.windowMs > 0 ? values.flatMap(meanThenLast) : values, range, layer.kind);
+    const steps = found.get(s.table) ?? [];
+    if (steps.length >= limit) s.approximate = true;
+    else weighByTime(points, earlier, steps.flat(), range, layer.kind);
   }
 }
 
@@ -122,10 +130,12 @@ function wholePeriods({ from, to }, period) {
 /** Adds the increase from an earlier reading to the series' first one, which no statement sees, and merges the points of each period. */
 function addIncrease(series, earlier, period) {
   const increase = series.first?.value - earlier?.value; // NaN if one is missing
-  if (increase >= 0) series.points.push({ ...period.around(series.first.time), mean: increase, count: 1 });
+  if (!Number.isNaN(increase)) {
+    series.points.push({ ...period.around(series.first.time), mean: Math.max(increase, 0), count: 1, hasFallen: increase < 0 });
+  }
   series.points = [...Map.groupBy(series.points, (point) => point.time).values()].map((parts) => {
     const [sum, count] = ['mean', 'count'].map((key) => parts.reduce((total, part) => total + part[key], 0));
-    return { ...parts[0], mean: sum, min: sum, max: sum, last: sum, count };
+    return { ...parts[0], mean: sum, min: sum, max: sum, last: sum, count, hasFallen: parts.some((part) => part.hasFallen) };
   }).sort((a, b) => a.time - b.time);
 }
 

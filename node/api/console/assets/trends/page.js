@@ -4,7 +4,7 @@
 // is never shown. The charts load one after the other, and a live refresh starts only after the last has ended.
 
 import { isDisplay } from '../api.js';
-import { debounce, html, poll, update } from '../dom.js';
+import { debounce, html, poll, refreshing, update } from '../dom.js';
 import * as format from '../format.js';
 import { note, notice } from '../widgets.js';
 import { Panel } from './panel.js';
@@ -69,7 +69,7 @@ export function trendsPage(root, signal) {
     for (const panel of panels.values()) panel.element.ariaBusy = true;
     // A refresh moves the charts by about one window.
     const pauseMs = () => Math.min(Math.max(interval?.ms ?? 0, minPauseMs), maxPauseMs);
-    if (view.live) poll(requestSignal, pauseMs, () => load(requestSignal));
+    if (view.live) poll(requestSignal, pauseMs, () => refreshing(charts, load(requestSignal)));
     else load(requestSignal);
   }
 

@@ -83,7 +83,7 @@ export class Plot {
     this.element = this.#chart.element;
   }
 
-  /** Shows lines, a list of {label, segments, isBars}, in the range of setRange. */
+  /** Shows lines, a list of {label, segments, isBars, silenceMs, holds}, in the range of setRange. */
   show(lines, windowMs) {
     this.lines = lines.map((line, index) => ({ ...line, index }));
     this.#times = cursorTimes(lines, this.range, windowMs);
@@ -166,6 +166,10 @@ export class Plot {
     const segment = hasCursor ? line.segments.find(({ time, end }) => time <= at && at < end) : line.segments.at(-1);
     if (!segment) return '–';
     const text = this.describe(line, segment, hasCursor);
+    if (!hasCursor && line.silenceMs > 0 && !line.isBars) {
+      const silence = format.elapsed(0, line.silenceMs);
+      return line.holds ? `${text} (held ${silence})` : `${text} (${silence} ago)`;
+    }
     return segment.heldSince ? `${text} (held ${format.elapsed(segment.heldSince, at)})` : text;
   }
 

@@ -10,6 +10,7 @@ const gapFactor = 1.5;
 const minRegularValues = 5;
 const maxJitter = 0.25; // of the sampling interval
 const minPunctualShare = 0.75;
+const maxIncompleteShare = 0.1; // of the windows of regular samples, as at the edges of an outage
 
 const median = (numbers) => numbers.toSorted((a, b) => a - b)[(numbers.length - 1) >> 1];
 const distances = (list) => list.slice(1).map(({ time }, i) => time - list[i].time);
@@ -28,15 +29,20 @@ export function samplingInterval(values, kind) {
 
 /** Reports whether a series is sent on change, either instead of regular samples or between them. */
 export function reportsChanges({ points, samplingMs }) {
-  const hasExtraValues = ({ time, end, count }) => count > Math.ceil(((1 + maxJitter) * (end - time)) / samplingMs);
-  return samplingMs === undefined || points.filter((point) => !point.isSummary).some(hasExtraValues);
+  if (samplingMs === undefined) return true;
+  const raw = points.filter((point) => !point.isSummary);
+  const expected = ({ time, end }) => (end - time) / samplingMs;
+  const hasExtraValues = raw.some((point) => point.count > Math.ceil((1 + maxJitter) * expected(point)));
+  const incomplete = raw.filter((point) => point.count < Math.floor((1 - maxJitter) * expected(point)));
+  return hasExtraValues || incomplete.length > maxIncompleteShare * raw.length;
 }
 
-/** Gives each point the share of its time that each value had, and the mean that follows. earlier is the value before the points. */
+/** Gives each point the mean over its time, or the share of it that each text had. earlier is the value before the points. */
 export function weighByTime(points, earlier, values, range, kind) {
   let next = 0;
   points.forEach((point, i) => {
-    let value = i > 0 ? points[i - 1].last : earlier;
+    const before = i > 0 ? points[i - 1].last : earlier;
+    let value = before;
     let since = Math.max(point.time, range.from);
     const end = Math.min(point.end, range.to);
     if (since >= end) return;
@@ -52,11 +58,16 @@ export function weighByTime(points, earlier, values, range, kind) {
     point.lastTime = since;
     advance(end);
     const total = [...durations.values()].reduce((sum, ms) => sum + ms, 0);
-    point.shares = [...durations].map(([state, ms]) => [state, ms / total]);
-    if (kind === 'text') return;
-    point.mean = point.shares.reduce((sum, [number, share]) => sum + number * share, 0);
-    point.min = Math.min(point.min, ...durations.keys());
-    point.max = Math.max(point.max, ...durations.keys());
+    const shares = [...durations].map(([state, ms]) => [state, ms / total]);
+    if (kind === 'text') {
+      point.shares = shares;
+      return;
+    }
+    const held = [...durations.keys()].filter((number) => point.isSummary || number === before); // a summary may lack its extremes
+    point.min = Math.min(point.min, ...held);
+    point.max = Math.max(point.max, ...held);
+    const mean = shares.reduce((sum, [number, share]) => sum + number * share, 0);
+    point.mean = Math.min(Math.max(mean, point.min), point.max); // despite rounding errors
   });
 }
 
@@ -64,7 +75,7 @@ export function weighByTime(points, earlier, values, range, kind) {
  * Returns the segments of a series up to the end of the range. Without holds, the held ones are left out.
  * An empty window does not make a value held by itself, because a window may be shorter than the sampling interval.
  */
-export function segmentsOf({ points, prior, samplingMs }, range, holds) {
+export function segmentsOf({ points, first, prior, samplingMs }, range, holds) {
   const raw = points.filter((point) => !point.isSummary);
   const usualMs = Math.max(median(distances(raw)) / median(raw.map((point) => point.count)), samplingMs ?? 0);
   const confirmedMs = samplingMs !== undefined || !holds ? gapFactor * usualMs : 0;
@@ -80,16 +91,21 @@ export function segmentsOf({ points, prior, samplingMs }, range, holds) {
   points.forEach((point, i) => {
     const next = points[i + 1]?.time;
     const end = Math.min(point.end, next ?? Math.max(range.to, point.time + 1));
-    segments.push({ ...point, end });
+    const time = i === 0 && !prior ? Math.max(point.time, first?.time ?? 0) : point.time; // a new series begins within a window
+    segments.push({ ...point, time, end });
     hold(point.last, end, next, point.lastTime);
   });
   return segments;
 }
 
-/** Returns the states of a segment as a list of [state, share of its time]. Texts that were not weighed get equal shares. */
+/** Returns how long a series has had no raw value at a time, or 0 if the next one is not overdue. */
+export function silenceAt({ lastTime, samplingMs = 0 }, time) {
+  return time - lastTime > gapFactor * samplingMs ? time - lastTime : 0;
+}
+
+/** Returns the states of a segment as a list of [state, share of its time]. Of texts that were not weighed, only the last is known. */
 export function sharesOf({ shares, mean, min, max, last }) {
-  if (shares) return shares;
-  if (typeof last === 'number' && min !== max) return [[0, 1 - mean], [1, mean]];
-  const seen = [...new Set([min, max, last])];
-  return seen.map((state) => [state, 1 / seen.length]);
+  if (typeof last !== 'number') return shares ?? [[last, 1]];
+  const isMixed = min !== max || !Number.isInteger(mean);
+  return isMixed ? [[0, 1 - mean], [1, mean]] : [[mean, 1]];
 }

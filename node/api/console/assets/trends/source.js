@@ -17,6 +17,7 @@ const bookkeepingName = /^(_n|_end|_n_.*)$/; // in the target of a stream
 const binaryType = /VARBINARY|GEOMETRY|BLOB/;
 const generatedName = /t_[0-9a-f]{32}$/; // of a collector's child table, or of its summary
 const remoteWriteTable = /^metrics(__remote_write)?$/;
+const placeholderTag = '_tag_null'; // of a measurement without tags
 const metricLabel = '__name__';
 const counterSuffix = /_(total|count|sum|bucket)$/;
 
@@ -187,7 +188,8 @@ class Source {
   /** Returns the tags of the fields. The name of a child table counts as the tag tbname. */
   async listTags(fields, signal) {
     if (this.#jsonTag) return [...await this.jsonKeys(false, signal), 'tbname'];
-    return this.#tags.size > 0 ? [...new Set([...this.#tags.keys(), 'tbname'])] : [];
+    const names = [...this.#tags.keys()].filter((name) => name !== placeholderTag);
+    return names.length > 0 ? [...new Set([...names, 'tbname'])] : [];
   }
 
   /** Returns the keys of the JSON tag in a sample of the series that meet a condition. */

@@ -17,7 +17,7 @@ const booleanColours = ['#7d8ba1', '#18a085'];
 const colours = ['#3f7bf0', '#d97a16', '#b05fd6', '#7d8ba1', '#1fadd6', '#a9694a', '#ee8fc4', '#a39a12']; // no green, which a fault might get
 const percent = new Intl.NumberFormat('en', { style: 'percent', maximumFractionDigits: 0 });
 
-const nameOf = (state) => (typeof state === 'number' ? String(state === 1) : state.slice(0, maxNameLength) || '(empty)');
+const nameOf = (state) => (typeof state === 'number' ? String(state >= 0.5) : state.slice(0, maxNameLength) || '(empty)');
 
 function formatShare(share) {
   if (share < 0.01) return '<1%';
@@ -43,12 +43,13 @@ export class StatePlot extends Plot {
     return typeof state === 'number' ? booleanColours[state] : colours[this.#texts.get(state)];
   }
 
-  /** Lists the states of a line, with their shares of the time if those are known. An outage of regular samples does not count. */
+  /** Lists the states of a line, with their shares of the time if those are known. */
   #totals({ segments, samplingMs, approximate }) {
     const durations = new Map();
+    let heldMs = 0;
     for (const segment of segments) {
-      if (samplingMs && segment.heldSince) continue;
       const ms = segment.end - Math.max(segment.time, this.range.from);
+      if (segment.heldSince) heldMs += ms;
       for (const [state, share] of sharesOf(segment)) addTo(durations, state, share * ms);
     }
     const total = [...durations.values()].reduce((sum, ms) => sum + ms, 0);
@@ -58,7 +59,12 @@ export class StatePlot extends Plot {
       swatch.style.background = this.#colour(state);
       return html('span', null, swatch, nameOf(state), known && ` ${formatShare(ms / total)}`);
     });
-    return [items, durations.size > items.length && `and ${durations.size - items.length} more`];
+    const hasOutage = samplingMs !== undefined && heldMs > 0;
+    return [
+      items,
+      durations.size > items.length && `and ${durations.size - items.length} more`,
+      known && hasOutage && html('span.muted', null, `${formatShare(heldMs / total)} of the time is held`),
+    ];
   }
 
   configure(base) {
@@ -98,7 +104,8 @@ export class StatePlot extends Plot {
       if (next?.min === segment.last && next.max === segment.last) return;
       const name = `  ${nameOf(segment.last)} `;
       const left = x(segments[start].time);
-      if (ctx.measureText(name).width < x(segment.end) - left) ctx.fillText(name, left, top + height / 2);
+      const fits = ctx.measureText(name).width < x(segment.end) - left;
+      if (fits && sharesOf(segment).length === 1) ctx.fillText(name, left, top + height / 2);
       start = i + 1;
     });
   }
