@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
@@ -124,7 +125,7 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 		override = "; if you are sure that this directory is current and no newer data exists anywhere: tnode start --trust-directory"
 	}
 	return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.reason),
-		fmt.Sprintf("stop tnode here and restore the current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE %d on another host%s", d, override)
+		"stop tnode here and restore the current data directory from the disk or machine that has it; only if that is permanently lost, " + alarm.ReplaceHost + override
 }
 
 // receive handles a frame from the network. A stale host passes nothing to Raft.

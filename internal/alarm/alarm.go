@@ -372,3 +372,6 @@ func (s *trackedFinding) alarm() Alarm {
 func compare(a, b Alarm) int {
 	return cmp.Or(cmp.Compare(b.Level, a.Level), cmp.Compare(a.Code.rank(), b.Code.rank()), a.Since.Compare(b.Since), cmp.Compare(a.Object, b.Object))
 }
+
+// ReplaceHost is the remedy for a host whose data directory is permanently lost. It ends a sentence that states this condition.
+const ReplaceHost = "replace the host with tnode invite and tnode join --replace (see tnode help repair/replace-hardware#start-with-an-empty-disk)"

@@ -56,7 +56,7 @@ func awaitStaleError(t *testing.T, h *process, by string) {
 		}
 		err = json.Unmarshal([]byte(body), &answer)
 		return err == nil && answer.Code == client.CodeOutOfService && strings.Contains(answer.Desc, "this is a stale data directory of dnode 2") &&
-			strings.Contains(answer.Desc, "found by "+by) && strings.Contains(answer.Desc, "RESTORE DNODE 2")
+			strings.Contains(answer.Desc, "found by "+by) && strings.Contains(answer.Desc, "tnode join --replace")
 	})
 }
 

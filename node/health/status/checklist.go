@@ -103,10 +103,10 @@ func (s Setup) collector() client.SetupStep {
 		}
 	}
 	if slices.ContainsFunc(s.View.Databases, func(db meta.Database) bool { return db.MaxSilence > 0 }) {
-		return client.SetupStep{Name: "collector", Text: "a database has a limit on silence"}
+		return client.SetupStep{Name: "collector", Text: "a collector that stops raises an alarm"}
 	}
 	return client.SetupStep{
-		Name: "collector", Text: "no database has a limit on silence (MAX_SILENCE)",
+		Name: "collector", Text: "a collector that stops raises no alarm (MAX_SILENCE)",
 		Command: "tnode collector add NAME --database DATABASE --for telegraf",
 	}
 }

@@ -108,7 +108,7 @@ func (o Overview) findHosts(add addFinding) {
 		switch {
 		case d.Stale:
 			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
-				fmt.Sprintf("stop it and restore its current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of its dataDir aside, start tnode and run RESTORE DNODE %d", d.ID))
+				"stop it and restore its current data directory from the disk or machine that has it; only if that is permanently lost, "+alarm.ReplaceHost)
 		case d.Cause == plan.SettingsDiffer:
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it is not ready",
 				"restart each host that has an old value; if the difference remains, choose one value with ALTER CLUSTER SET: "+d.Detail)
@@ -116,7 +116,7 @@ func (o Overview) findHosts(add addFinding) {
 			add(alarm.LearnerOffline, object, fmt.Sprintf("the learner %s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case d.RemovalBlocked != "":
 			add(alarm.RemovalBlocked, object, "offline for longer than offlineThreshold, but cannot be removed: "+d.RemovalBlocked,
-				fmt.Sprintf("bring it back; only if its data directory is permanently lost, start it with an empty one and run RESTORE DNODE %d", d.ID))
+				"bring it back; only if its data directory is permanently lost, "+alarm.ReplaceHost)
 		case d.Status == DnodeOffline && !here:
 			add(alarm.HostOffline, object, fmt.Sprintf("%s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case max(d.ClockOffset, -d.ClockOffset) > maxClockSkew:
@@ -375,7 +375,7 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 	mistyped := fmt.Sprintf("if its endpoint was mistyped, run DROP DNODE %d; otherwise ", d.ID)
 	switch {
 	case d.Cause == plan.NewDirectory:
-		return fmt.Sprintf("is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the data directory is permanently lost, run RESTORE DNODE %d", d.ID)
+		return "is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the data directory is permanently lost, " + alarm.ReplaceHost
 	case d.Cause == plan.DroppedDirectory:
 		return "its replicas were moved to other hosts: stop it, move the contents of its dataDir aside and start it"
 	case d.Cause == plan.Unresolved && joined:

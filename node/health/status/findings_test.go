@@ -139,10 +139,10 @@ func TestFindings(t *testing.T) {
 			"STALE_DIRECTORY dnode 2", "restore its current data directory"},
 		{"the other host has lost its directory", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, plan.NewDirectory
-		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2", "run RESTORE DNODE 2"},
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2", "tnode join --replace"},
 		{"the other host is offline for too long", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].RemovalBlocked = DnodeOffline, "no other host can take its replicas"
-		}, "REMOVAL_BLOCKED dnode 2, HOST_DOWN dnode 2", "RESTORE DNODE 2"},
+		}, "REMOVAL_BLOCKED dnode 2, HOST_DOWN dnode 2", "tnode join --replace"},
 		{"the other host's settings differ", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, plan.SettingsDiffer, "timezone"
 		}, "SETTINGS_DIFFER dnode 2", "ALTER CLUSTER SET: timezone"},

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -22,8 +23,8 @@ var ErrStaleWAL = errors.New("part of the data directory is stale")
 // Begin has returned (R42).
 func (r *Record) Begin(sequence uint64) error {
 	if last := r.Lineage(); sequence < last.Sequence {
-		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: %w; restore the complete current directory. Only if it is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE with this host's ID on another host",
-			sequence, last.Boot, last.Sequence, ErrStaleWAL)
+		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: %w; restore the complete current directory. Only if it is permanently lost, %s",
+			sequence, last.Boot, last.Sequence, ErrStaleWAL, alarm.ReplaceHost)
 	}
 	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.nonce, sequence) })
 }
