@@ -22,7 +22,7 @@ const (
 	None   Level = 0 // no requirement; also the level of a cluster before its bootstrap
 	First  Level = 1 // everything in release 0.1.0
 	Second Level = 2 // everything that release 0.2.0 adds
-	Third  Level = 3 // everything that release 0.3.0 adds; it may change until that release
+	Third  Level = 3 // everything that release 0.3.0 adds
 )
 
 // Newest is the highest level that this program supports.
