@@ -98,11 +98,11 @@ func (s *sealer) readFrame(r io.Reader, limit int) (frameType, []byte, error) {
 	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return 0, nil, err
 	}
-	n := int(binary.LittleEndian.Uint32(header[4:]))
-	if n > limit {
+	n := int64(binary.LittleEndian.Uint32(header[4:])) // an int of 32 bits could be negative
+	if n > int64(limit) {
 		return 0, nil, fmt.Errorf("frame of %d bytes: at most %d", n, limit)
 	}
-	sealed, err := readBytes(r, n+tagBytes)
+	sealed, err := readBytes(r, int(n)+tagBytes)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -94,7 +95,11 @@ func parseLength(b []byte) (int64, error) {
 	if k := kind(b[8]); k == 0 || k >= kindEnd {
 		return 0, fmt.Errorf("unknown record kind %d", k)
 	}
-	return int64(recordSize(recordLength(b))), nil
+	length := recordLength(b)
+	if length < 0 || length > math.MaxInt-recordHeader-recordAlign { // only where int has 32 bits
+		return 0, fmt.Errorf("invalid record length %d", uint32(length))
+	}
+	return int64(recordSize(length)), nil
 }
 
 // nextHeader returns the offset of the first plausible record header in b after its start, or len(b).
