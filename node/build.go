@@ -41,7 +41,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/addressbook"
 	"github.com/tarbitrator/tarbitrator/node/host/clock"
-	"github.com/tarbitrator/tarbitrator/node/host/gossip"
+	"github.com/tarbitrator/tarbitrator/node/host/hints"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
 	"github.com/tarbitrator/tarbitrator/node/host/invite"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -78,7 +78,7 @@ func (n *Node) build() {
 
 	// The transport to the other hosts and the arbitrator.
 	n.addressBook = addressbook.Open(c.DataDir, log)
-	n.gossip = gossip.New(c.Config, n.gossipPorts, log)
+	n.gossip = hints.New(c.Config, n.gossipPorts, log)
 	n.net = peer.NewNet(peer.Config{
 		Key:               identity.Key,
 		Addr:              c.EndPoint(),
@@ -172,7 +172,7 @@ func (n *Node) buildHost() (err error) {
 		Labels:         labels,
 		Balance:        plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
-	n.net.Handle(gossip.MethodInfo, n.gossip.Serve)
+	n.net.Handle(hints.MethodInfo, n.gossip.Serve)
 	n.net.Handle(recovery.Method, n.serveRecover)
 	n.net.HandleAll(invite.Method, invite.Server{Cluster: n.host, Config: n.settings, Secrets: c.Secrets, Log: n.log}.Serve)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }

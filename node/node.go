@@ -14,10 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/gossip"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/membership"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/version"
@@ -37,7 +37,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/addressbook"
 	"github.com/tarbitrator/tarbitrator/node/host/clock"
-	"github.com/tarbitrator/tarbitrator/node/host/gossip"
+	"github.com/tarbitrator/tarbitrator/node/host/hints"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -115,7 +115,7 @@ type Node struct {
 	notifier    *notify.Notifier
 	net         *peer.Net // connections to other hosts and the arbitrator
 	addressBook *addressbook.Book
-	gossip      *gossip.Gossip
+	gossip      *hints.Gossip
 	groups      *consensus.Host // runs Raft for all local replicas
 	host        *host.Host      // joins the cluster, and creates and removes those replicas
 	memory      *memory.Budget  // of all statements
@@ -151,7 +151,7 @@ type Node struct {
 	peers, http  net.Listener      // serverPort and httpPort
 	socket       *api.Socket       // nil if it could not be created
 	certificates *api.Certificates // nil if client connections do not use TLS
-	gossipPorts  *membership.Ports
+	gossipPorts  *gossip.Ports
 }
 
 // Run runs a host until ctx ends, then transfers leadership of its groups and stops. It
@@ -219,7 +219,7 @@ func (n *Node) open() error {
 			return err
 		}
 	}
-	if n.gossipPorts, err = membership.Listen(c.Listen(c.GossipPort)); err != nil {
+	if n.gossipPorts, err = gossip.Listen(c.Listen(c.GossipPort)); err != nil {
 		return conf.ListenError(err, "gossipPort", "bind") // the error names the port and its configuration key
 	}
 	if n.record, err = record.Open(c.DataDir); err != nil {

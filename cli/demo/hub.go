@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/cli/replica"
+	"github.com/tarbitrator/tarbitrator/cli/pipe"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
@@ -100,15 +100,15 @@ func (hs *hubScenario) prepare(ctx context.Context, ship *cluster, password stri
 
 // connect runs tnode pipe start at a ship, with the ship's own account at the hub.
 func (hs *hubScenario) connect(ctx context.Context, ship *cluster, hubAddress, password string) error {
-	tool := &replica.Tool{
-		Source: replica.Access{Hosts: []string{"http://" + ship.endPoints()[0]}, Config: client.DefaultConfig()},
-		Sink:   replica.Access{Hosts: []string{"http://" + hubAddress}, Config: client.DefaultConfig(), ExplicitUser: true},
+	tool := &pipe.Tool{
+		Source: pipe.Access{Hosts: []string{"http://" + ship.endPoints()[0]}, Config: client.DefaultConfig()},
+		Sink:   pipe.Access{Hosts: []string{"http://" + hubAddress}, Config: client.DefaultConfig(), ExplicitUser: true},
 		Out:    hs.journal, Log: hs.journal,
 	}
 	defer tool.Close()
 	tool.Sink.Config.User, tool.Sink.Config.Password = ship.name, password
 	hs.logf("%s: tnode pipe start -t %s --as-site %[1]s --interval 1s --sink-user %[1]s --sink-password demo", ship.name, tool.Sink.Hosts[0])
-	return tool.Start(ctx, replica.StartOptions{Databases: []string{database}, Site: ship.name, Interval: new(time.Second), Wait: true})
+	return tool.Start(ctx, pipe.StartOptions{Databases: []string{database}, Site: ship.name, Interval: new(time.Second), Wait: true})
 }
 
 // writeOnAll runs a write load on each ship while meanwhile runs.

@@ -68,8 +68,8 @@ var forbiddenDeps = map[string][]string{
 // allowedImporters lists, for some libraries and the embedded manual, the only packages that may import them.
 var allowedImporters = map[string][]string{
 	"github.com/dgraph-io/badger/": {"vnode/store/kv"},
-	"github.com/hashicorp/serf":    {"internal/membership"},
-	"github.com/hashicorp/member":  {"internal/membership"},
+	"github.com/hashicorp/serf":    {"internal/gossip"},
+	"github.com/hashicorp/member":  {"internal/gossip"},
 	"github.com/yuin/goldmark":     {"node/api/console"},
 	module + "docs":                {"node/api/console", "cmd/tnode"},
 	"go.etcd.io/raft/":             {"consensus/core", "consensus/peer", "arbitrator"},
