@@ -112,13 +112,13 @@ type Flusher interface {
 	Flush(ctx context.Context) error
 }
 
-// OpenLog opens the WAL in the data directory of a host, or creates it. Its errors are those of wal.Open.
-func OpenLog(dataDir string) (*wal.Log, error) {
+// OpenLog opens the WAL in the data directory of a host, or creates it. It sets options.TermOf. Its
+// errors are those of wal.Open.
+func OpenLog(dataDir string, options wal.Options) (*wal.Log, error) {
 	files, err := wal.DirFS(filepath.Join(dataDir, "wal"))
 	if err != nil {
 		return nil, err
 	}
-	options := wal.OptionsFor(dataDir)
 	options.TermOf = core.TermOf
 	return wal.Open(files, options)
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"maps"
 	"path/filepath"
 	"runtime"
 	"time"
@@ -16,7 +15,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -29,10 +27,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api/remotewrite"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/api/ws"
-	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/data/recovery"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
-	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/health/alerts"
 	"github.com/tarbitrator/tarbitrator/node/health/compare"
@@ -44,14 +40,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/hints"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
 	"github.com/tarbitrator/tarbitrator/node/host/invite"
-	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
-	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/limits/quota"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
-	"github.com/tarbitrator/tarbitrator/node/rollup"
-	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/node/settings"
 	"github.com/tarbitrator/tarbitrator/node/split"
@@ -189,7 +181,7 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.UnwritableFor = max(r.UnwritableFor, n.groups.DiskHung())
 	r.Quota, r.Scrub, r.Findings = n.quota.Report(), n.scrubProgress(), n.localFindings()
 	r.TLS = n.tlsReport()
-	r.PinnedSplits = n.engine.PinnedSplits()
+	r.PinnedSplits = n.services.Engine.PinnedSplits()
 	r.Balance = n.settings().Balance
 	n.address.Report(&r.Health)
 	r.Health.Diverged = n.divergedPeer().UUID
@@ -228,7 +220,7 @@ func (n *Node) spaceChanged(now disk.SpaceLevel) {
 func (n *Node) buildServices() error {
 	c := n.config
 	memoryBytes := statementMemory(c.StatementMemory)
-	cluster := queryCluster{vnodeHost{n.host}, n.alarms}
+	cluster := Cluster{vnodeHost{n.host}, n.alarms}
 	n.senders = senders.New(senders.Config{View: n.host.View, Hosts: n.dataHosts, Call: n.net.Call, DataDir: c.DataDir, Log: n.log})
 	n.net.Handle(senders.MethodTotals.Serve(n.senders.ServeTotals))
 	n.net.Handle(senders.MethodList.Serve(n.senders.ServeList))
@@ -241,7 +233,7 @@ func (n *Node) buildServices() error {
 		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
 	}
 	n.clusterSettings = &settings.Service{Host: n.host, Resolver: n.resolver, Log: n.log, MaxWait: c.MaxRetryWaitTime, Propagate: n.streams.PropagateChanges}
-	n.buildEngine(cluster, query.Config{
+	n.buildStatementServices(cluster, query.Config{
 		LocalAdmission: !c.RemoteAdmission,
 
 		Pipes:      n.streams,
@@ -263,7 +255,7 @@ func (n *Node) buildServices() error {
 		AlterSetting:     n.clusterSettings.Alter,
 		DatabaseDefaults: n.databaseDefaults,
 	})
-	n.clusterSettings.Audit = n.access.AuditChange
+	n.clusterSettings.Audit = n.services.Access.AuditChange
 	n.schedule = &schedule.Runner{View: n.host.View, Watch: n.host.Watch, Zone: cmp.Or(c.Zone, time.Local), Execute: n.executeBackup, Log: n.log}
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
@@ -275,41 +267,7 @@ func (n *Node) buildServices() error {
 	return n.buildHTTPServer(memoryBytes)
 }
 
-// buildEngine creates n.engine and the services that it shares with the other endpoints.
-func (n *Node) buildEngine(cluster queryCluster, config query.Config) {
-	c := config.WithDefaults()
-	statements := memory.NewGate(c.Memory / 2)
-	n.memory = memory.New(c.Memory, c.MaxWait)
-	n.router = route.New(cluster, c.Zone, c.Boot)
-	n.access = access.New(cluster, n.router, c.MaxWait, n.log)
-	n.ingest = ingest.New(ingest.Config{
-		Cluster: cluster, Router: n.router, Access: n.access, Memory: n.memory, Senders: n.senders, Statements: statements, MaxWait: c.MaxWait,
-		Now: func() time.Time { return n.clockGuard.Now().Time() },
-	})
-	n.backups = backup.New(backup.Config{
-		MaxWait: c.MaxWait, Memory: n.memory, MaxFrameBytes: c.Memory / 2, Throttle: n.groups.ThrottleWork,
-		Extend: func(ctx context.Context, s access.Session, steps []sql.Statement) error {
-			return n.engine.ExtendSchemas(ctx, s, steps)
-		},
-	}, cluster, n.router, n.access, n.log)
-	n.engine = query.New(c, cluster, query.Services{
-		Router: n.router, Access: n.access, Writer: n.ingest, Senders: n.senders, Memory: n.memory, Statements: statements,
-	}, n.log)
-	n.rollups = rollup.New(rollup.Config{
-		Host: cluster, Engine: n.engine, Router: n.router, Access: n.access, Writer: n.ingest, Attempts: n.attempts, Memory: n.memory,
-		Now: n.clock.Now, Zone: c.Zone, MaxWait: c.MaxWait, Log: n.log,
-	})
-	n.undo = undo.New(undo.Config{Host: cluster, Engine: n.engine, Router: n.router, Access: n.access, Backups: n.backups})
-	handlers := n.engine.Handlers()
-	maps.Copy(handlers, n.backups.Handlers())
-	maps.Copy(handlers, n.undo.Handlers())
-	maps.Copy(handlers, n.rollups.Handlers())
-	for method, h := range handlers {
-		n.host.Handle(method, h)
-	}
-}
-
-// newPurger returns the task that empties the trash. n.undo must exist.
+// newPurger returns the task that empties the trash. n.services.Undo must exist.
 func (n *Node) newPurger() *disk.Purger {
 	recovered := func() bool {
 		_, survived := n.record.Recovery()
@@ -317,7 +275,7 @@ func (n *Node) newPurger() *disk.Purger {
 	}
 	trash := &disk.Trash{Space: n.space, Host: vnodeHost{n.host}, Groups: n.groups, Recovered: recovered, Started: n.startTime}
 	return &disk.Purger{
-		Now: n.clockGuard.Now, Trash: trash.List, Shortage: n.space.TrashShortage, Purge: n.undo.Purge, Log: n.log, DropGrace: n.config.DropGrace,
+		Now: n.clockGuard.Now, Trash: trash.List, Shortage: n.space.TrashShortage, Purge: n.services.Undo.Purge, Log: n.log, DropGrace: n.config.DropGrace,
 	}
 }
 
@@ -344,9 +302,9 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		secret, _ := n.host.Secrets()
 		return secret[:]
 	}, n.log)
-	statements := newTimedRunner(n.history, n.engine)
+	statements := newTimedRunner(n.history, n.services.Engine)
 	points := schemaless.New(schemaless.Config{
-		Engine: n.engine, Writer: n.ingest, Router: n.router, Access: n.access, Senders: n.senders,
+		Engine: n.services.Engine, Writer: n.services.Writer, Router: n.services.Router, Access: n.services.Access, Senders: n.senders,
 		View: n.host.View, Observe: statements.observeBatch, CatalogBytes: n.disk.Stores().RecordMemory,
 		MemoryBytes: memoryBytes, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
 	}, n.log)
@@ -357,20 +315,20 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	collectors := api.NewSenders(n.server, auth, n.host, n.senders)
-	influx.Register(n.server, collectors, points, n.engine)
+	influx.Register(n.server, collectors, points, n.services.Engine)
 	remotewrite.Register(n.server, collectors, points)
-	api.RegisterStatus(n.server, auth, n.access, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
-	api.RegisterSafetyCheck(n.server, auth, n.access, statusSource{n})
-	api.RegisterHistory(n.server, auth, n.access, n.queryHistory)
+	api.RegisterStatus(n.server, auth, n.services.Access, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
+	api.RegisterSafetyCheck(n.server, auth, n.services.Access, statusSource{n})
+	api.RegisterHistory(n.server, auth, n.services.Access, n.queryHistory)
 	api.RegisterAlertTest(n.server, auth, n.testAlerts)
 	api.RegisterLogin(n.server, auth)
 	console.Register(n.server)
-	api.RegisterSiteLinks(n.server, auth, n.access, n.host.MeasureSiteLinks)
-	api.RegisterLeases(n.server, auth, n.access, n.host.Lease)
+	api.RegisterSiteLinks(n.server, auth, n.services.Access, n.host.MeasureSiteLinks)
+	api.RegisterLeases(n.server, auth, n.services.Access, n.host.Lease)
 	api.RegisterSettings(n.server, auth, n.clusterSettings)
-	api.RegisterBackups(n.server, auth, backupService{n.backups, n.host.Overview}, n.disk.BackupDisk)
+	api.RegisterBackups(n.server, auth, backupService{n.services.Backups, n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
-	promapi.Register(n.server, auth, n.engine) // after remote write, whose path has the same prefix
+	promapi.Register(n.server, auth, n.services.Engine) // after remote write, whose path has the same prefix
 	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {
 		stored, err := influx.WriteLines(ctx, points, s, lines, precision)
 		if err != nil && !schemaless.IsRejection(err) {
@@ -378,8 +336,8 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		}
 		return stored, err
 	}
-	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.engine.TableSchema, DatabaseName: n.engine.DatabaseName, WriteLines: writeLines})
-	api.RegisterChecksums(n.server, auth, n.backups)
+	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.services.Engine.TableSchema, DatabaseName: n.services.Engine.DatabaseName, WriteLines: writeLines})
+	api.RegisterChecksums(n.server, auth, n.services.Backups)
 	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil

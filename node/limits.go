@@ -43,7 +43,7 @@ func LimitHeap() {
 
 // watchHeap aborts statements while the heap is close to the usable memory, until ctx ends.
 func (n *Node) watchHeap(ctx context.Context) error {
-	n.memory.WatchHeap(ctx, usableMemory("/"), n.log)
+	n.services.Memory.WatchHeap(ctx, usableMemory("/"), n.log)
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,12 +23,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/data/recovery"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
-	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/disk/expiry"
 	"github.com/tarbitrator/tarbitrator/node/health/alerts"
@@ -40,14 +38,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/hints"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
-	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/limits/quota"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
-	"github.com/tarbitrator/tarbitrator/node/query"
-	"github.com/tarbitrator/tarbitrator/node/rollup"
-	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/settings"
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
@@ -79,6 +73,10 @@ type Config struct {
 	ConfigDir string
 	// BackupSocket is the socket of the service that executes scheduled backups. If it is empty, a child process does.
 	BackupSocket string
+	// WALSegmentBytes is the size of the WAL's files. If it is zero, the size of the disk determines it.
+	WALSegmentBytes int64
+	// Built, if not nil, receives the services before they start. It is for a host inside another program.
+	Built func(*Services)
 }
 
 // A Node is one data host. Run creates and starts it.
@@ -118,18 +116,11 @@ type Node struct {
 	gossip      *hints.Gossip
 	groups      *consensus.Host // runs Raft for all local replicas
 	host        *host.Host      // joins the cluster, and creates and removes those replicas
-	memory      *memory.Budget  // of all statements
-	router      *route.Router
-	access      *access.Controller
-	ingest      *ingest.Writer
-	backups     *backup.Service
+	services    *Services       // execute statements
 	schedule    *schedule.Runner
-	engine      *query.Engine // executes SQL
 	splitter    *split.Splitter
 	attempts    *attempt.Tracker // of stored jobs
 	streams     *pipes.Streams   // replication to other clusters
-	rollups     *rollup.Service
-	undo        *undo.Service
 	retention   *pipes.Retention
 	lateDrops   *pipes.LateDrops
 	server      *api.Server
@@ -238,11 +229,12 @@ func (n *Node) open() error {
 		n.log.Warn("cannot listen on the local socket; tools on this machine need a password", "err", err)
 	}
 	options := wal.OptionsFor(c.DataDir)
+	options.SegmentBytes = cmp.Or(c.WALSegmentBytes, options.SegmentBytes)
 	n.disk = disk.NewMonitor(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
 	n.disk.Stores().LogBytes = c.WALKeepForReplica
 	n.disk.Stores().LimitIndexCache(usableMemory("/") / indexCacheShare)
 	n.config.WALKeepForReplica = min(c.WALKeepForReplica, uint64(options.SegmentBytes))
-	if n.wal, err = consensus.OpenLog(c.DataDir); err != nil {
+	if n.wal, err = consensus.OpenLog(c.DataDir, options); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
 	n.lineages = record.OpenLineages(c.DataDir, n.log)
@@ -289,6 +281,9 @@ func (n *Node) start() error {
 	if err := n.buildServices(); err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
+	if n.config.Built != nil {
+		n.config.Built(n.services)
+	}
 	if n.config.TrustDirectory {
 		if err := n.record.Trust(); err != nil {
 			return fmt.Errorf("configuration: --trust-directory: %w", err)
@@ -330,7 +325,7 @@ func (n *Node) start() error {
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.retention.Run)
 	n.components.start("pipes", n.streams.Run)
-	n.components.start("rollups", n.rollups.Run)
+	n.components.start("rollups", n.services.Rollups.Run)
 	n.components.start("purger", n.newPurger().Run)
 	n.components.start("late drops", n.lateDrops.Run)
 	n.components.start("damage", n.repairer.Run)

@@ -30,7 +30,7 @@ import (
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{vnodeHost{n.host}, n}
 	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
-	grants := &pipes.GrantUpdater{Host: h, RestoreGrants: n.undo.RestoreGrants, Log: n.log}
+	grants := &pipes.GrantUpdater{Host: h, RestoreGrants: n.services.Undo.RestoreGrants, Log: n.log}
 	n.host.Handle(pipes.MethodReport.Serve(n.streams.Serve))
 	for _, method := range []string{replication.MethodCheckpoint, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
@@ -39,7 +39,7 @@ func (n *Node) servePipes(auth *api.Authenticator) {
 			return receiver.Serve(ctx, g, method, body)
 		})
 	}
-	pipe.Register(n.server, auth, n.access, h, n.senders, n.log)
+	pipe.Register(n.server, auth, n.services.Access, h, n.senders, n.log)
 }
 
 // auditPipe writes an audit record for a change of tables that an incoming pipe has made.
@@ -48,7 +48,7 @@ func (n *Node) auditPipe(by replication.Client, database, action string, tables 
 	for i, name := range tables {
 		objects[i] = sql.TableName{Database: database, Name: name}.String()
 	}
-	n.access.AuditChange(access.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
+	n.services.Access.AuditChange(access.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
 }
 
 // pipeHost adapts a Node to the host interfaces of a pipe's source and sink.
@@ -63,7 +63,7 @@ func (h pipeHost) Now() time.Time { return h.node.clock.Now() }
 func (h pipeHost) ObserveClock(t time.Time) { h.node.clockGuard.ObserveSink(t) }
 
 // Grace returns the period for which a table that is dropped now stays in the trash.
-func (h pipeHost) Grace() meta.Grace { return h.node.engine.Grace() }
+func (h pipeHost) Grace() meta.Grace { return h.node.services.Engine.Grace() }
 
 func (h pipeHost) Throttle(ctx context.Context, n int) error { return h.node.groups.Throttle(ctx, n) }
 

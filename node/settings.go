@@ -1,7 +1,11 @@
 package node
 
 import (
+	"fmt"
+	"io"
 	"maps"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
@@ -13,7 +17,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/settings"
 )
 
-// This file passes the cluster settings to the components. Node.config has their values at the start.
+// This file reads the configuration, and passes the cluster settings to the components.
+// Node.config has their values at the start.
+
+// ParseConfig parses and validates the configuration file at path, whose content is r. It also
+// returns the parser's warnings.
+func ParseConfig(path string, r io.Reader) (conf.Config, []string, error) {
+	var text strings.Builder
+	config, warnings, err := conf.Parse(path, io.TeeReader(r, &text))
+	config.FileText = text.String()
+	if err != nil {
+		return config, warnings, err
+	}
+	name, err := os.Hostname()
+	if err != nil {
+		return config, warnings, fmt.Errorf("read host name (or set fqdn): %w", err)
+	}
+	config = config.Resolve(name)
+	if err := config.Check(); err != nil {
+		return config, warnings, err
+	}
+	if config.Zone, err = Zone(config); err != nil {
+		return config, warnings, fmt.Errorf("%s: %w", path, err)
+	}
+	return config, warnings, nil
+}
 
 // StartConfig returns the configuration with which a host would start now: its file, combined with the
 // cluster settings in its data directory. The result is valid even with an error, which lists ignored settings.

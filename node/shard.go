@@ -51,8 +51,8 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 // vnodeHost is a host whose replicas have their concrete type. Most components reach the host through it.
 type vnodeHost struct{ *host.Host }
 
-// queryCluster adapts a host to the interface that node/query needs.
-type queryCluster struct {
+// A Cluster is the cluster as the Services of one host see it. It implements query.Cluster.
+type Cluster struct {
 	vnodeHost
 	*alerts.Monitor
 }

@@ -3,11 +3,9 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node"
@@ -50,27 +48,5 @@ func readConfig(path string) (conf.Config, []string, error) {
 		return conf.Config{}, nil, fmt.Errorf("read configuration: %w", err)
 	}
 	defer f.Close()
-	return parseConfig(path, f)
-}
-
-// parseConfig is like readConfig, but reads the content of the file from r.
-func parseConfig(path string, r io.Reader) (conf.Config, []string, error) {
-	var text strings.Builder
-	config, warnings, err := conf.Parse(path, io.TeeReader(r, &text))
-	config.FileText = text.String()
-	if err != nil {
-		return config, warnings, err
-	}
-	name, err := os.Hostname()
-	if err != nil {
-		return config, warnings, fmt.Errorf("read host name (or set fqdn): %w", err)
-	}
-	config = config.Resolve(name)
-	if err := config.Check(); err != nil {
-		return config, warnings, err
-	}
-	if config.Zone, err = node.Zone(config); err != nil {
-		return config, warnings, fmt.Errorf("%s: %w", path, err)
-	}
-	return config, warnings, nil
+	return node.ParseConfig(path, f)
 }

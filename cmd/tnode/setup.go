@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -98,7 +99,7 @@ func exists(path string) bool {
 // set applies settings, and validates the result. It keeps the other lines of the file.
 func (d *draft) set(settings ...conf.Setting) (err error) {
 	d.text = conf.Edit(d.text, settings...)
-	if d.config, d.warnings, err = parseConfig(d.path, strings.NewReader(d.text)); err != nil {
+	if d.config, d.warnings, err = node.ParseConfig(d.path, strings.NewReader(d.text)); err != nil {
 		return &exitError{exitUsage, fmt.Errorf("nothing was written: %w", err)}
 	}
 	return nil

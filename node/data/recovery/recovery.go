@@ -115,7 +115,7 @@ func (h *StoppedHost) open() (err error) {
 	if h.record.Identity().Cluster == 0 {
 		return errors.New("this host has never been in a cluster: there is nothing to recover")
 	}
-	if h.wal, err = consensus.OpenLog(dir); err != nil {
+	if h.wal, err = consensus.OpenLog(dir, wal.OptionsFor(dir)); err != nil {
 		return fmt.Errorf("open WAL: %w", err)
 	}
 	if err = h.record.Begin(h.wal.StartSequence()); err != nil {

@@ -16,7 +16,7 @@ import (
 // A Cluster is one or more data hosts, and an arbitrator if there are several. Two hosts store the
 // metadata, unless the configuration has "numOfMnodes 3". Tests embed it to add their own data and faults.
 type Cluster struct {
-	T          *testing.T
+	T          testing.TB
 	Arbitrator *Process // nil for a single host
 	Hosts      []*Process
 	Client     *client.Client // connected to all hosts by Start; a test may replace it
@@ -27,7 +27,7 @@ type Cluster struct {
 
 // NewCluster configures a cluster but does not start it. config holds additional configuration
 // lines for every host.
-func NewCluster(t *testing.T, hosts int, config ...string) *Cluster {
+func NewCluster(t testing.TB, hosts int, config ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{T: t, config: config}
 	if hosts > 1 {
@@ -41,7 +41,7 @@ func NewCluster(t *testing.T, hosts int, config ...string) *Cluster {
 
 // NewSites is like NewCluster, with one host for each element of sites, which is "a" or "b". It
 // uses the default numOfMnodes, so a cluster of 2 + 2 hosts has four replicas of the metadata.
-func NewSites(t *testing.T, sites []string, config ...string) *Cluster {
+func NewSites(t testing.TB, sites []string, config ...string) *Cluster {
 	t.Helper()
 	c := NewCluster(t, len(sites), append([]string{"numOfMnodes 3"}, config...)...)
 	hosts := map[string]int{}
@@ -54,7 +54,7 @@ func NewSites(t *testing.T, sites []string, config ...string) *Cluster {
 }
 
 // StartSites starts the cluster that NewSites configures, and waits until it is healthy.
-func StartSites(t *testing.T, sites ...string) *Cluster {
+func StartSites(t testing.TB, sites ...string) *Cluster {
 	t.Helper()
 	c := NewSites(t, sites).Start()
 	c.AwaitHealthy()
@@ -97,7 +97,7 @@ func (c *Cluster) Start() *Cluster {
 
 // Join forms a cluster from two running hosts that a test has configured itself. It waits as
 // Cluster.Start does, and returns a client for both.
-func Join(t *testing.T, a, b *Process) *client.Client {
+func Join(t testing.TB, a, b *Process) *client.Client {
 	t.Helper()
 	c := &Cluster{T: t, Hosts: []*Process{a, b}}
 	c.join()

@@ -23,7 +23,7 @@ func LocalAddr(port int) string { return net.JoinHostPort("127.0.0.1", strconv.I
 
 // NewHost configures a data host but does not start it. first is the endpoint of the cluster's
 // first host, or empty if this host is the first. more holds additional configuration lines.
-func NewHost(t *testing.T, first, arbitrator string, more ...string) *Process {
+func NewHost(t testing.TB, first, arbitrator string, more ...string) *Process {
 	t.Helper()
 	port, http := FreePort(t), FreePort(t)
 	p := newProcess(t, "tnode", port, http)
@@ -65,7 +65,7 @@ func (p *Process) Configure(lines ...string) {
 }
 
 // NewArbitrator configures an arbitrator but does not start it.
-func NewArbitrator(t *testing.T) *Process {
+func NewArbitrator(t testing.TB) *Process {
 	t.Helper()
 	port := FreePort(t)
 	p := newProcess(t, "tarbitrator", port, port+1)
@@ -88,13 +88,13 @@ func (p *Process) ArbitratorStatus() (arbitrator.Status, error) {
 }
 
 // Dial returns a client for the given hosts, in order.
-func Dial(t *testing.T, hosts ...*Process) *client.Client {
+func Dial(t testing.TB, hosts ...*Process) *client.Client {
 	t.Helper()
 	return DialWith(t, client.DefaultConfig(), hosts...)
 }
 
 // DialWith is like Dial, but uses config instead of the default configuration.
-func DialWith(t *testing.T, config client.Config, hosts ...*Process) *client.Client {
+func DialWith(t testing.TB, config client.Config, hosts ...*Process) *client.Client {
 	t.Helper()
 	config.EndPoints = nil
 	for _, h := range hosts {
@@ -109,7 +109,7 @@ func DialWith(t *testing.T, config client.Config, hosts ...*Process) *client.Cli
 }
 
 // Query runs a statement that must succeed.
-func Query(t *testing.T, c *client.Client, statement string) *client.Rows {
+func Query(t testing.TB, c *client.Client, statement string) *client.Rows {
 	t.Helper()
 	rows, err := c.Query(context.Background(), statement)
 	if err != nil {
@@ -119,7 +119,7 @@ func Query(t *testing.T, c *client.Client, statement string) *client.Rows {
 }
 
 // Column returns the named column of a result, as text.
-func Column(t *testing.T, rows *client.Rows, name string) []string {
+func Column(t testing.TB, rows *client.Rows, name string) []string {
 	t.Helper()
 	at := rows.Index(name)
 	if at < 0 {
@@ -134,7 +134,7 @@ func Column(t *testing.T, rows *client.Rows, name string) []string {
 
 // ColumnHasOnly reports whether statement returns at least one row, and the named column contains
 // only the given values.
-func ColumnHasOnly(t *testing.T, c *client.Client, statement, name string, values ...string) bool {
+func ColumnHasOnly(t testing.TB, c *client.Client, statement, name string, values ...string) bool {
 	t.Helper()
 	rows, err := c.Query(context.Background(), statement)
 	if err != nil || len(rows.Data) == 0 {
@@ -144,7 +144,7 @@ func ColumnHasOnly(t *testing.T, c *client.Client, statement, name string, value
 }
 
 // NewExternal prepares a server from another project. The caller sets Args so that it listens at HTTP.
-func NewExternal(t *testing.T, path string) *Process {
+func NewExternal(t testing.TB, path string) *Process {
 	t.Helper()
 	port := FreePort(t)
 	p := newProcess(t, filepath.Base(path), port, port+1)

@@ -19,7 +19,7 @@ var ports = func() *atomic.Uint32 {
 // FreePort returns an unused port whose successor is also unused. Successive calls return different
 // ports. They are below the kernel's ephemeral range, where an outgoing connection could take a
 // port before the program binds it.
-func FreePort(t *testing.T) int {
+func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 1000 {
 		port := 10_000 + int(ports.Add(2)%20_000)
@@ -33,7 +33,7 @@ func FreePort(t *testing.T) int {
 
 // reserve keeps other test processes from choosing port until t ends, also while the program
 // that uses the port is down. The lock is an abstract unix socket, which leaves no file behind.
-func reserve(t *testing.T, port int) bool {
+func reserve(t testing.TB, port int) bool {
 	lock, err := net.Listen("unix", "@tnode-test-port-"+strconv.Itoa(port))
 	if err != nil {
 		return false

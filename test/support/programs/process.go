@@ -14,12 +14,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // A Process is one program in a test, with its own directory and ports. It is killed when the test
 // ends, and its output is logged if the test failed.
 type Process struct {
-	t      *testing.T
+	t      testing.TB
 	Name   string    // the name of the program
 	BinDir string    // the directory of the binary; change it to run another version
 	Args   []string  // the arguments for the next start
@@ -31,12 +33,20 @@ type Process struct {
 	Peer   string    // the address for other hosts
 	HTTP   string    // the address for clients
 	Cmd    *exec.Cmd // nil if it is not running
+
+	// InProcess, if not nil, replaces the program: Start calls it in a goroutine, and Stop ends ctx.
+	// Signals do not reach it. Package testhost sets it.
+	InProcess func(ctx context.Context, out io.Writer) error
+	cancel    func() // ends InProcess and waits for it; nil if it is not running
 }
 
-func newProcess(t *testing.T, name string, port, http int) *Process {
+func newProcess(t testing.TB, name string, port, http int) *Process {
 	dir := t.TempDir()
 	p := &Process{t: t, Name: name, BinDir: Path(""), Dir: dir, Log: filepath.Join(dir, "out"), Peer: LocalAddr(port), HTTP: LocalAddr(http)}
 	t.Cleanup(func() {
+		if p.cancel != nil {
+			p.Stop()
+		}
 		if cmd := p.Cmd; cmd != nil {
 			p.StopWith(syscall.SIGKILL)
 			if status, _ := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGKILL {
@@ -56,6 +66,15 @@ func (p *Process) Start() *Process {
 	out, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		p.t.Fatal(err)
+	}
+	if p.InProcess != nil {
+		p.cancel = loop.Go(context.Background(), func(ctx context.Context) {
+			defer out.Close()
+			if err := p.InProcess(ctx, out); err != nil {
+				p.t.Errorf("%s at %s: %v", p.Name, p.Peer, err)
+			}
+		})
+		return p
 	}
 	defer out.Close()
 	return p.StartWith(out)
@@ -90,6 +109,11 @@ func (p *Process) StopWith(s syscall.Signal) int {
 // Stop sends SIGTERM and expects exit code 0.
 func (p *Process) Stop() {
 	p.t.Helper()
+	if p.InProcess != nil {
+		p.cancel()
+		p.cancel = nil
+		return
+	}
 	if code := p.StopWith(syscall.SIGTERM); code != 0 {
 		p.t.Errorf("%s at %s ended with exit code %d, want 0", p.Name, p.Peer, code)
 	}
@@ -108,7 +132,7 @@ func (p *Process) Wait(timeout time.Duration) string {
 }
 
 // Run runs a program with the given standard input, and returns its exit code and output.
-func Run(t *testing.T, input, name string, args ...string) (code int, out string) {
+func Run(t testing.TB, input, name string, args ...string) (code int, out string) {
 	t.Helper()
 	cmd := exec.Command(Path(name), args...)
 	cmd.Stdin = strings.NewReader(input)
@@ -173,19 +197,19 @@ const SnapshotNeeded = "WAL retained for a replica was truncated"
 const waitTimeout = 30 * time.Second
 
 // Await polls until cond returns true, and fails the test after waitTimeout.
-func Await(t *testing.T, what string, cond func() bool) {
+func Await(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	AwaitSeen(t, what, func() (bool, string) { return cond(), "" })
 }
 
 // AwaitSeen is like Await, but its failure message includes the last text that cond returned.
-func AwaitSeen(t *testing.T, what string, cond func() (ok bool, seen string)) {
+func AwaitSeen(t testing.TB, what string, cond func() (ok bool, seen string)) {
 	t.Helper()
 	AwaitAfter(t, 0, what, cond)
 }
 
 // AwaitAfter is AwaitSeen for something that the product may delay on purpose, by up to delay.
-func AwaitAfter(t *testing.T, delay time.Duration, what string, cond func() (ok bool, seen string)) {
+func AwaitAfter(t testing.TB, delay time.Duration, what string, cond func() (ok bool, seen string)) {
 	t.Helper()
 	last := ""
 	for end := time.Now().Add(delay + waitTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {

@@ -1,0 +1,144 @@
+// Package testhost runs real hosts inside the test's own process. It is the one host for quick tests.
+//
+// A host is the one that tnode start runs, with its WAL, Raft groups, vnodes, SQL engine and HTTP
+// server. It reads a configuration file and listens on the loopback interface. Package node imports
+// nearly everything, so a test in a package below node must be an external one (package x_test).
+//
+// A host can be stopped and started, but not killed or frozen. For crashes, signals and the command
+// line, use package programs. All hosts of a test binary share its heap, clock and environment.
+package testhost
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/arbitrator"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/node"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// walSegmentBytes is small, because a host fills its WAL files with zeros when it starts.
+const walSegmentBytes = 1 << 20
+
+func init() {
+	if err := os.Setenv(mounts.AllowVolatileEnv, "1"); err != nil { // TMPDIR may be on tmpfs
+		panic(err)
+	}
+}
+
+// A Cluster is a programs.Cluster whose machines run in this process. They stop when the test ends.
+type Cluster struct {
+	*programs.Cluster
+	services []*atomic.Pointer[node.Services] // in the order of Hosts
+}
+
+// Start starts a single host, and waits until it serves. config holds additional configuration lines.
+func Start(t testing.TB, config ...string) *Cluster {
+	t.Helper()
+	return New(t, 1, config...).Start()
+}
+
+// StartPair starts two hosts and an arbitrator, and waits until all three vote.
+func StartPair(t testing.TB, config ...string) *Cluster {
+	t.Helper()
+	return New(t, 2, config...).Start()
+}
+
+// New configures a cluster like programs.NewCluster, and does not start it.
+func New(t testing.TB, hosts int, config ...string) *Cluster {
+	t.Helper()
+	c := &Cluster{Cluster: programs.NewCluster(t, hosts, config...)}
+	if a := c.Arbitrator; a != nil {
+		a.InProcess = func(ctx context.Context, out io.Writer) error { return runArbitrator(ctx, a, out) }
+	}
+	for _, h := range c.Hosts {
+		c.adopt(h)
+	}
+	return c
+}
+
+// Start starts all machines, and waits until every host has joined and serves clients. It returns c.
+func (c *Cluster) Start() *Cluster {
+	c.T.Helper()
+	c.Cluster.Start()
+	return c
+}
+
+// AddHost configures another data host. It neither starts the host nor runs CREATE DNODE.
+func (c *Cluster) AddHost() *programs.Process {
+	c.T.Helper()
+	h := c.Cluster.AddHost()
+	c.adopt(h)
+	return h
+}
+
+// Services returns the components of Hosts[i], which must serve. A restart replaces them.
+func (c *Cluster) Services(i int) *node.Services { return c.services[i].Load() }
+
+// adopt makes h run in this process.
+func (c *Cluster) adopt(h *programs.Process) {
+	services := new(atomic.Pointer[node.Services])
+	c.services = append(c.services, services)
+	h.InProcess = func(ctx context.Context, out io.Writer) error {
+		config, err := readConfig(h.Conf)
+		if err != nil {
+			return err
+		}
+		secrets, err := keyfile.ReadSecrets(config)
+		if err != nil {
+			return err
+		}
+		return node.Run(ctx, node.Config{
+			Config: config, Secrets: secrets, ConfigDir: h.Dir, Ready: func() {}, Built: services.Store,
+			BackupSocket:    BackupSocket(h),
+			WALSegmentBytes: walSegmentBytes,
+		}, slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: config.LogLevel()})))
+	}
+}
+
+// BackupSocket returns the socket to which h sends its scheduled backups. A test may listen there.
+// Without a socket, the host would run the test binary as tnode.
+func BackupSocket(h *programs.Process) string { return filepath.Join(h.Dir, "backup.sock") }
+
+func readConfig(path string) (conf.Config, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return conf.Config{}, err
+	}
+	config, _, err := node.ParseConfig(path, strings.NewReader(string(text)))
+	return config, err
+}
+
+// runArbitrator runs an arbitrator without its HTTP server and its alerts, until ctx ends.
+func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) error {
+	files, err := wal.DirFS(filepath.Join(a.Dir, "data"))
+	if err != nil {
+		return err
+	}
+	options := arbitrator.StoreOptions()
+	options.SegmentBytes = walSegmentBytes
+	store, err := arbitrator.OpenStore(files, options)
+	if err != nil {
+		return fmt.Errorf("open the votes: %w", err)
+	}
+	l, err := net.Listen("tcp", a.Peer)
+	if err != nil {
+		return errors.Join(err, store.Log().Close())
+	}
+	log := slog.New(slog.NewTextHandler(out, nil))
+	return arbitrator.NewServer(store, store.Records(), a.Peer, peer.Secret{}, log).Run(ctx, l)
+}
