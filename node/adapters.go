@@ -119,7 +119,7 @@ func (src statusSource) Cluster(user string) client.Status {
 	})
 	failovers := src.host.Failovers()
 	s.Failovers = status.FailoverRows(failovers[:min(len(failovers), maxFailoversShown)])
-	targets, _ := src.alertTargets() // ALERT_FAILS reports the error
+	targets, _ := src.alerts.Targets() // ALERT_FAILS reports the error
 	s.Checklist = status.Setup{View: src.host.View(), Config: src.settings(), Targets: targets, Alarms: src.alarms.Alarms()}.Checklist()
 	return status.Restrict(s, src.host.View(), user)
 }

@@ -9,14 +9,16 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -90,13 +92,9 @@ func (n *Node) build() {
 	n.clockGuard = clock.NewGuard(n.clock, c.DataDir, log)
 	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
 
-	// Alarms and their notifications.
+	// Alarms.
 	n.net.Handle(methodDiverged, n.serveDiverged)
 	n.alarms = &alerts.Monitor{Check: n.findings, ElectionTime: 2*c.ElectionTimeout + alerts.CheckInterval, Log: log}
-	n.notifier = &notify.Notifier{
-		Program: "tnode", Dir: c.DataDir, Targets: n.alertTargets, Alarms: n.alarms.Alarms, Duty: n.alertDuty, Serving: n.clusterServes,
-		ElectionTime: n.alarms.ElectionTime, Log: log,
-	}
 
 	// The Raft groups.
 	n.groups = consensus.New(groupConfig(c.Config), identity.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
@@ -117,19 +115,6 @@ func groupConfig(c conf.Config) consensus.Config {
 	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, c.ElectionTimeout/2), c.WALKeepForReplica
 	g.SnapshotBytesPerSecond = c.SnapshotRate
 	return g
-}
-
-// sharedSettings returns the values that must be equal on all hosts. Each host has its own
-// certificate, but a client can fail over only if all hosts use TLS or none does.
-func (n *Node) sharedSettings() map[string]string {
-	shared := map[string]string{"tlsCert": ""}
-	if n.config.UsesTLS() {
-		shared["tlsCert"] = "(set)"
-	}
-	for _, v := range n.config.Shared() {
-		shared[v.Name] = v.Value
-	}
-	return shared
 }
 
 // buildHost creates n.host, and registers the calls of gossip, tnode recover, tnode join and tnode doctor.
@@ -154,13 +139,13 @@ func (n *Node) buildHost() (err error) {
 		EnrolKey:       n.config.Secrets.Enrol,
 		Version:        version.Build(),
 		Cores:          runtime.NumCPU(),
-		Settings:       n.masterSettings(n.sharedSettings()),
+		Settings:       func() mnode.Settings { return n.resolver.ForJoining(n.host.View()) },
 		Stale:          n.lineages.Stale,
 		Hints:          n.gossip,
 		Now:            n.clockGuard.Now,
 		ClockSkew:      n.clock.Skew,
 		FillReport:     n.fillReport,
-		Notified:       n.notifier.Notified,
+		Notified:       func() []alarm.Notified { return n.alerts.Notified() },
 		Labels:         labels,
 		Balance:        plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
@@ -253,17 +238,20 @@ func (n *Node) buildServices() error {
 		Variables:        func() []conf.Variable { return n.settings().Variables() },
 		ClusterVariables: func() []conf.Variable { return n.resolver.List(n.host.View()) },
 		AlterSetting:     n.clusterSettings.Alter,
-		DatabaseDefaults: n.databaseDefaults,
+		DatabaseDefaults: func() []sql.Setting { return n.resolver.DatabaseDefaults(n.host.View()) },
 	})
 	n.clusterSettings.Audit = n.services.Access.AuditChange
-	n.schedule = &schedule.Runner{View: n.host.View, Watch: n.host.Watch, Zone: cmp.Or(c.Zone, time.Local), Execute: n.executeBackup, Log: n.log}
+	n.schedule = schedule.NewRunner(n.host, c.Config, c.BackupSocket, n.log)
 	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
 	n.host.Handle(compare.MethodShare.Serve(n.comparer.ServeShare))
 	n.host.Handle(compare.MethodSlice.Serve(n.comparer.ServeSlice))
 	n.host.Handle(compare.MethodDigest.Serve(n.comparer.ServeDigest))
-	n.host.Handle(methodTestAlerts.Serve(n.serveTestAlerts))
+	n.alerts = alerts.NewSender(alerts.SenderConfig{
+		Host: n.host, Monitor: n.alarms, DataDir: c.DataDir, HelpURL: n.url() + console.HelpLink, Log: n.log,
+		Command: func(v *meta.View) (string, error) { return n.resolver.AlertCommand(v, c.ConfigDir) },
+	})
 	return n.buildHTTPServer(memoryBytes)
 }
 
@@ -308,10 +296,11 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		View: n.host.View, Observe: statements.observeBatch, CatalogBytes: n.disk.Stores().RecordMemory,
 		MemoryBytes: memoryBytes, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
 	}, n.log)
+	pipeMetrics := pipeMetrics{n.streams, n.host.View}
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{
 		n.collectHost, n.collectAlarms, statements.collect,
 		n.collectDisk, n.collectDiskUsage, n.collectQuota, n.collectRisk, n.collectScrub, n.collectSelfTests,
-		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
+		n.collectBackups, pipeMetrics.collect, pipeMetrics.collectTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	collectors := api.NewSenders(n.server, auth, n.host, n.senders)
@@ -320,13 +309,13 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	api.RegisterStatus(n.server, auth, n.services.Access, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.services.Access, statusSource{n})
 	api.RegisterHistory(n.server, auth, n.services.Access, n.queryHistory)
-	api.RegisterAlertTest(n.server, auth, n.testAlerts)
+	api.RegisterAlertTest(n.server, auth, n.alerts.TestAllHosts)
 	api.RegisterLogin(n.server, auth)
 	console.Register(n.server)
 	api.RegisterSiteLinks(n.server, auth, n.services.Access, n.host.MeasureSiteLinks)
 	api.RegisterLeases(n.server, auth, n.services.Access, n.host.Lease)
 	api.RegisterSettings(n.server, auth, n.clusterSettings)
-	api.RegisterBackups(n.server, auth, backupService{n.services.Backups, n.host.Overview}, n.disk.BackupDisk)
+	api.RegisterBackups(n.server, auth, n.services.Backups, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.services.Engine) // after remote write, whose path has the same prefix
 	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {

@@ -67,6 +67,6 @@ func (n *Node) divergedFindings() []alarm.Finding {
 	}
 	return []alarm.Finding{{
 		Code: alarm.Diverged, Object: status.DnodeName(d.ID), Action: divergedAction,
-		Description: fmt.Sprintf("%s has diverged from %s: there were two masters, and its writes of that time are missing here", d.EndPoint, n.name()),
+		Description: fmt.Sprintf("%s has diverged from %s: there were two masters, and its writes of that time are missing here", d.EndPoint, n.host.Name()),
 	}}
 }

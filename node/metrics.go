@@ -73,6 +73,17 @@ func (n *Node) collectSelfTests(t *api.Scrape) {
 	t.Gauge("tnode_drill_pass_time_seconds", "End time of the last successful tnode drill; 0 if there was none.").Sample(float64(max(0, v.DrillPassed.Unix())))
 }
 
+// collectBackups writes the time of the least recently saved database. It names no database,
+// because /metrics needs no account.
+func (n *Node) collectBackups(t *api.Scrape) {
+	databases := n.host.View().Databases
+	if len(databases) == 0 {
+		return
+	}
+	oldest := slices.MinFunc(databases, func(a, b meta.Database) int { return a.BackedUp.Compare(b.BackedUp) })
+	t.Gauge("tnode_backup_end_time_seconds", "Time of the last backup of the least recently backed up database; 0 if a database has no backup.").Sample(float64(max(0, oldest.BackedUp.Unix())))
+}
+
 // collectRisk writes the metrics about the effect of the next failure.
 func (n *Node) collectRisk(t *api.Scrape) {
 	if n.isStale() {

@@ -20,7 +20,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
-	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -110,7 +109,7 @@ type Node struct {
 	history     *history.Recorder
 	senders     *senders.Table
 	alarms      *alerts.Monitor
-	notifier    *notify.Notifier
+	alerts      *alerts.Sender
 	net         *peer.Net // connections to other hosts and the arbitrator
 	addressBook *addressbook.Book
 	gossip      *hints.Gossip
@@ -331,7 +330,7 @@ func (n *Node) start() error {
 	n.components.start("damage", n.repairer.Run)
 	n.components.start("gossip", n.runGossip)
 	n.components.start("alarms", n.alarms.Run)
-	n.components.start("notifier", n.notifier.Run)
+	n.components.start("notifier", n.alerts.Run)
 	n.components.start("http", n.runHTTP)
 	n.components.start("scheduled backups", n.schedule.Run)
 	if n.config.ServiceAddress != "" {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 )
@@ -12,9 +13,14 @@ import (
 // This file exports the Prometheus metrics of pipes, which replicate databases to other clusters.
 // It only reads the status that node/pipes has cached. A task is one batch of a stream.
 
-// collectPipes writes the cluster-wide pipe metrics.
-func (n *Node) collectPipes(t *api.Scrape) {
-	o := n.streams.CachedStatus()
+type pipeMetrics struct {
+	streams *pipes.Streams
+	view    func() *meta.View
+}
+
+// collect writes the cluster-wide pipe metrics.
+func (m pipeMetrics) collect(t *api.Scrape) {
+	o := m.streams.CachedStatus()
 	t.Gauge("tnode_pipe_info", "1 for each outgoing pipe, with its state and status as in SHOW PIPES.")
 	for _, p := range o.Pipes {
 		t.Sample(1, "pipe", p.Name, "state", p.State, "status", p.Status)
@@ -46,17 +52,17 @@ func (n *Node) collectPipes(t *api.Scrape) {
 	}
 	t.Gauge("tnode_pipe_sources", "Vgroups of other clusters that are connected to this one through a pipe.").Sample(float64(connected))
 	t.Gauge("tnode_source_last_contact_time_seconds", "When the source of a database last made contact.")
-	for group, x := range n.incomingByGroup(o) {
+	for group, x := range m.incomingByGroup(o) {
 		if !x.LastContact.IsZero() {
 			t.Sample(float64(x.LastContact.Unix()), "group", group)
 		}
 	}
 	t.Gauge("tnode_source_info", "1 for the source of each database, with its state, health and version as in SHOW REPLICATION SITES.")
-	for group, x := range n.incomingByGroup(o) {
+	for group, x := range m.incomingByGroup(o) {
 		t.Sample(1, "group", group, "state", x.State, "health", x.Health.Level, "version", x.Health.Version)
 	}
 	t.Gauge("tnode_source_lag_seconds", "Age of the oldest write of a database's source that may be missing here.")
-	for group, x := range n.incomingByGroup(o) {
+	for group, x := range m.incomingByGroup(o) {
 		if x.LagSeconds != nil {
 			t.Sample(float64(*x.LagSeconds), "group", group)
 		}
@@ -65,9 +71,9 @@ func (n *Node) collectPipes(t *api.Scrape) {
 
 // incomingByGroup iterates over the incoming databases, each with the label of its first vgroup. The
 // metrics need no login, and every site can reach its hub, so they must not name the databases.
-func (n *Node) incomingByGroup(o *pipes.CachedStatus) iter.Seq2[string, client.IncomingDatabase] {
+func (m pipeMetrics) incomingByGroup(o *pipes.CachedStatus) iter.Seq2[string, client.IncomingDatabase] {
 	return func(yield func(string, client.IncomingDatabase) bool) {
-		view := n.host.View()
+		view := m.view()
 		for _, x := range o.Incoming {
 			db, _ := view.Database(x.Database)
 			if len(db.Groups) > 0 && !yield(groupLabel(db.Groups[0]), x) {
@@ -77,9 +83,9 @@ func (n *Node) incomingByGroup(o *pipes.CachedStatus) iter.Seq2[string, client.I
 	}
 }
 
-// collectPipeTotals writes the pipe counters of this host.
-func (n *Node) collectPipeTotals(t *api.Scrape) {
-	o := n.streams.CachedStatus()
+// collectTotals writes the pipe counters of this host.
+func (m pipeMetrics) collectTotals(t *api.Scrape) {
+	o := m.streams.CachedStatus()
 	per := func(name, help string, of func(pipes.Totals) float64) {
 		t.Counter(name, help)
 		for _, p := range o.Pipes {
@@ -92,7 +98,7 @@ func (n *Node) collectPipeTotals(t *api.Scrape) {
 	per("tnode_pipe_shipped_tasks_total", "Batches that came from the WAL, not from a resync.", func(x pipes.Totals) float64 { return float64(x.Shipped) })
 	per("tnode_pipe_lag_seconds_total", "Time from the first write of each batch from the WAL until the sink had it.", func(x pipes.Totals) float64 { return x.LagSeconds })
 	t.Counter("tnode_source_bytes_total", "Bytes of the deliveries that this host has received for a database, compressed.")
-	for group, x := range n.incomingByGroup(o) {
+	for group, x := range m.incomingByGroup(o) {
 		t.Sample(float64(o.Received[x.Database]), "group", group)
 	}
 	t.Counter("tnode_pipe_rows_total", "Rows by outcome, as in SHOW REPLICATION METRICS.")

@@ -3,16 +3,11 @@ package node
 import (
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/settings"
 )
@@ -61,23 +56,3 @@ func (n *Node) loadSettings() {
 
 // settings returns the configuration that is in force now. n.host must exist.
 func (n *Node) settings() conf.Config { return n.resolver.Config(n.host.View()) }
-
-func (n *Node) maxFutureTime() time.Duration { return n.settings().MaxFutureTime }
-
-func (n *Node) databaseDefaults() []sql.Setting {
-	c := n.settings()
-	return []sql.Setting{
-		{Option: "replica", Ints: []int64{int64(c.Replica)}},
-		{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
-	}
-}
-
-// masterSettings implements host.Config.Settings. Of the shared settings, only the arbitrator changes
-// after the start.
-func (n *Node) masterSettings(sharedAtStart map[string]string) func() mnode.Settings {
-	return func() mnode.Settings {
-		c, shared := n.settings(), maps.Clone(sharedAtStart)
-		shared[plan.SettingArbitrator] = c.Arbitrator
-		return mnode.Settings{NumOfMnodes: c.NumOfMnodes, OfflineThreshold: c.OfflineThreshold, Shared: shared}
-	}
-}

@@ -161,7 +161,7 @@ func (n *Node) startStale(r staleRejection) {
 	n.components.start("network", n.runNet)
 	n.components.start("clock", n.clock.Run)
 	n.components.start("alarms", n.alarms.Run)
-	n.components.start("notifier", n.notifier.Run)
+	n.components.start("notifier", n.alerts.Run)
 	n.components.start("http", n.runHTTP)
 	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }

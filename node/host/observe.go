@@ -177,7 +177,10 @@ func (h *Host) anyDiskFull() bool {
 // AlertDuty returns the current notification duty. It does not block.
 func (h *Host) AlertDuty() notify.Duty {
 	v := h.View()
-	d := notify.Duty{Self: status.DnodeName(h.Dnode()), ClusterName: v.Cluster.Name}
+	d := notify.Duty{Self: h.Name(), ClusterName: v.Cluster.Name}
+	if h.Dnode() == 0 || h.Readiness().State == Stale {
+		return d // such a host does not track the mnode leader
+	}
 	if leader := h.mnodeLeader(time.Now(), v); leader != 0 {
 		d.Leader = status.DnodeName(leader)
 	}
@@ -185,4 +188,17 @@ func (h *Host) AlertDuty() notify.Duty {
 		d.Notified, d.NotifiedAt = reply.response.Notified, reply.at
 	}
 	return d
+}
+
+// Name returns this host's name for use in alarms.
+func (h *Host) Name() string {
+	if d := h.Dnode(); d != 0 {
+		return status.DnodeName(d)
+	}
+	return "this host"
+}
+
+// ClusterServes reports whether all databases can be read and written through this host.
+func (h *Host) ClusterServes() bool {
+	return h.Readiness().State == Serving && h.Overview().Serves()
 }

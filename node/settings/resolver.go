@@ -3,6 +3,7 @@ package settings
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -10,7 +11,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // A Resolver combines a host's configuration file with the settings in a View. It is safe for
@@ -19,6 +23,7 @@ type Resolver struct {
 	host     id.UUID
 	file     map[string]string // the cluster settings in the file
 	started  conf.Config       // in force at the start
+	shared   map[string]string // the values of started that must be equal on all hosts
 	loadZone func(conf.Config) (*time.Location, error)
 	last     atomic.Pointer[resolved] // a cache
 }
@@ -42,7 +47,21 @@ func NewResolver(file conf.Config, host id.UUID, v *meta.View, loadZone func(con
 		}
 		r.started = next
 	}
+	r.shared = sharedValues(r.started)
 	return r, errors.Join(ignored...)
+}
+
+// sharedValues returns the values that must be equal on all hosts. Each host has its own
+// certificate, but a client can fail over only if all hosts use TLS or none does.
+func sharedValues(c conf.Config) map[string]string {
+	shared := map[string]string{"tlsCert": ""}
+	if c.UsesTLS() {
+		shared["tlsCert"] = "(set)"
+	}
+	for _, v := range c.Shared() {
+		shared[v.Name] = v.Value
+	}
+	return shared
 }
 
 // fileKeys are the cluster settings that are also keys of the configuration file.
@@ -97,6 +116,23 @@ func (r *Resolver) Config(v *meta.View) conf.Config {
 	}
 	r.last.Store(&resolved{v, c})
 	return c
+}
+
+// ForJoining returns the settings by which a cluster admits hosts. Of the shared ones, only the
+// arbitrator changes after the start.
+func (r *Resolver) ForJoining(v *meta.View) mnode.Settings {
+	c, shared := r.Config(v), maps.Clone(r.shared)
+	shared[plan.SettingArbitrator] = c.Arbitrator
+	return mnode.Settings{NumOfMnodes: c.NumOfMnodes, OfflineThreshold: c.OfflineThreshold, Shared: shared}
+}
+
+// DatabaseDefaults returns the options of a new database for which CREATE DATABASE gives no value.
+func (r *Resolver) DatabaseDefaults(v *meta.View) []sql.Setting {
+	c := r.Config(v)
+	return []sql.Setting{
+		{Option: "replica", Ints: []int64{int64(c.Replica)}},
+		{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
+	}
 }
 
 // AlertCommand returns the program that this host may run for alerts, or "". configDir has its file.

@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
@@ -126,6 +127,7 @@ type leaderHost struct {
 }
 
 func (h *leaderHost) View() *meta.View                            { return h.view }
+func (h *leaderHost) Overview() status.Overview                   { return status.Overview{} }
 func (h *leaderHost) Refresh(context.Context) (*meta.View, error) { return h.view, nil }
 func (h *leaderHost) Vnode(g id.Group) (*vnode.Vnode, bool)       { return h.vnodes[g], true }
 func (h *leaderHost) Exec(context.Context, command.Command) error { return errors.ErrUnsupported }

@@ -1,8 +1,10 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -28,6 +30,28 @@ type Runner struct {
 	Log     *slog.Logger
 
 	problem atomic.Pointer[string] // why backups fail; nil if they work
+}
+
+// Host is a Runner's interface to its host. *host.Host implements it.
+type Host interface {
+	View() *meta.View
+	Watch() <-chan struct{}
+	// Started is closed once the host serves.
+	Started() <-chan struct{}
+}
+
+// NewRunner returns a Runner whose jobs back up h, once h serves. Job.Run describes socket.
+func NewRunner(h Host, c conf.Config, socket string, log *slog.Logger) *Runner {
+	execute := func(ctx context.Context, j Job) error {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-h.Started():
+		}
+		j.DataDir = c.DataDir
+		return j.Run(ctx, socket, io.Discard)
+	}
+	return &Runner{View: h.View, Watch: h.Watch, Zone: cmp.Or(c.Zone, time.Local), Execute: execute, Log: log}
 }
 
 // trigger holds the values whose change starts a new job, and cancels the previous one.

@@ -1,7 +1,8 @@
-// Package alerts informs the operator of problems. It has two background tasks, each of which
+// Package alerts informs the operator of problems. It has three background tasks, each of which
 // package node runs in its own goroutine:
 //
-//   - The [Monitor] raises and clears alarms. Package internal/notify sends their alerts.
+//   - The [Monitor] raises and clears alarms.
+//   - The [Sender] sends their alerts, with package internal/notify.
 //   - The [LagTracker] warns at shutdown if this host must be started first.
 //
 // A finding is a problem seen in one check, and an alarm is a finding that has lasted long enough.

@@ -1,4 +1,4 @@
-package node
+package backup
 
 import (
 	"strings"
@@ -7,10 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {
@@ -23,14 +21,13 @@ func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {
 				{Database: "behind", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2}}},
 			},
 		}
-		_, err := backupService{overview: func() status.Overview { return o }}.Restore(t.Context(), access.Session{}, backup.RestoreRequest{Database: "both"})
-		f := api.Describe(err)
+		f := outcome.Coded(checkSpace(o, "both"))
 		if !strings.Contains(f.Text, "dnode 2 is nearly full") || (&client.Error{Code: int(f.Code)}).Temporary() {
 			t.Errorf("%s: got %+v, want a final refusal that names dnode 2", code, f)
 		}
 		for _, database := range []string{"first", "behind"} {
-			if d := o.ShortOfSpace(database); d != 0 {
-				t.Errorf("%s: dnode %d stops the restore of %s", code, d, database)
+			if err := checkSpace(o, database); err != nil {
+				t.Errorf("%s: the restore of %s stops: %v", code, database, err)
 			}
 		}
 	}
