@@ -35,6 +35,14 @@ const (
 	DefaultPassword = "taosdata"
 )
 
+// hashMemoryKiB is the cost of new hashes. Only CheapenHashesForTests changes it.
+var hashMemoryKiB uint32 = argonMemoryKiB
+
+// CheapenHashesForTests gives the new hashes of this process the minimum cost. Otherwise hashing is
+// most of the work of starting a host. A process that has not called it refuses such hashes.
+// It must be called before any other function of this package.
+func CheapenHashesForTests() { hashMemoryKiB = 8 }
+
 // HashPassword returns the salted hash of a password in PHC form.
 func HashPassword(password string) (string, error) {
 	if len(password) < minPassword || len(password) > maxPassword {
@@ -42,8 +50,8 @@ func HashPassword(password string) (string, error) {
 	}
 	salt := make([]byte, saltBytes)
 	rand.Read(salt) // never fails (crypto/rand, Go 1.24)
-	key := argon2.IDKey([]byte(password), salt, argonPasses, argonMemoryKiB, argonThreads, keyBytes)
-	return hash{memoryKiB: argonMemoryKiB, passes: argonPasses, threads: argonThreads, salt: salt, key: key}.String(), nil
+	key := argon2.IDKey([]byte(password), salt, argonPasses, hashMemoryKiB, argonThreads, keyBytes)
+	return hash{memoryKiB: hashMemoryKiB, passes: argonPasses, threads: argonThreads, salt: salt, key: key}.String(), nil
 }
 
 // hash is a parsed PHC string.
@@ -78,7 +86,8 @@ func parseHash(s string) (hash, error) {
 	}
 	// Unauthenticated clients can trigger this computation, so an imported hash must not set its
 	// cost.
-	if h.memoryKiB != argonMemoryKiB || h.passes != argonPasses || h.threads != argonThreads {
+	knownMemory := h.memoryKiB == argonMemoryKiB || h.memoryKiB == hashMemoryKiB
+	if !knownMemory || h.passes != argonPasses || h.threads != argonThreads {
 		return h, fmt.Errorf("password hash: cost is %s, want m=%d,t=%d,p=%d", parts[3], argonMemoryKiB, argonPasses, argonThreads)
 	}
 	var err error

@@ -27,6 +27,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
@@ -35,6 +36,7 @@ import (
 const walSegmentBytes = 1 << 20
 
 func init() {
+	meta.CheapenHashesForTests()
 	if err := os.Setenv(mounts.AllowVolatileEnv, "1"); err != nil { // TMPDIR may be on tmpfs
 		panic(err)
 	}
