@@ -149,7 +149,7 @@ type IncomingDatabase struct {
 	// Bytes counts the compressed deliveries that the running hosts have received since they started.
 	Bytes           int64 `json:"bytes"`
 	IntervalSeconds int64 `json:"interval_seconds"` // the pipe's sink.interval
-	// Health is zero if it is unknown, as for a site of release 0.2.0.
+	// Health is zero if it is unknown.
 	Health SiteHealth `json:"health,omitzero"`
 }
 

@@ -52,8 +52,7 @@ func isTLSError(err error) bool {
 
 // checkTLS returns ErrTLS if body is the response of a host with TLS to a plain HTTP request.
 func (r *response) checkTLS(body []byte) error {
-	refused := r.status == http.StatusServiceUnavailable || r.status == http.StatusBadRequest // 400 up to release 0.2.0
-	if refused && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
+	if r.status == http.StatusServiceUnavailable && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
 		return fmt.Errorf("request to %s: %w: the host accepts only TLS connections", r.host, ErrTLS)
 	}
 	return nil

@@ -47,7 +47,7 @@ func fromCallError(err error) error {
 type openRequest struct {
 	group id.Group
 	above id.Index
-	base  SnapshotBase // empty below level.Second
+	base  SnapshotBase // may be empty
 }
 
 // maxBaseBytes limits the size of a SnapshotBase.
@@ -143,7 +143,7 @@ const (
 )
 
 // compressChunks compresses an encoded chunkList, if that makes it smaller. The blocks of different
-// tables repeat timestamps and write times, which their files store only once. It needs level.Second.
+// tables repeat timestamps and write times, which their files store only once.
 func compressChunks(plain []byte) []byte {
 	if len(plain) > maxCompressedBytes {
 		return plain

@@ -303,7 +303,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	if err != nil {
 		return nil, toCallError(err)
 	}
-	if s.base != "" { // the receiver has level.Second
+	if s.base != "" { // only then does the receiver expect compression
 		return compressChunks(p.encode()), nil
 	}
 	return p.encode(), nil

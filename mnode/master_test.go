@@ -196,7 +196,7 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 	out := &readableExecutor{}
 	log := new(bytes.Buffer)
 	s := NewMaster(MasterConfig{Self: uuidA, Settings: oneMnode, Interval: time.Second}, m, out, slog.New(slog.NewTextHandler(log, nil)))
-	s.requiredLevel = func(command.Command) level.Level { return level.First }
+	s.requiredLevel = func(command.Command) level.Level { return level.Newest }
 	exec := func() meta.Result {
 		r, _ := s.Exec(t.Context(), meta.Request{}, command.DropUser{Name: "u"}) // the executor's error is irrelevant here
 		return r
@@ -207,7 +207,7 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 	if got := command.RequiredLevel(command.SetLevel{Level: level.Newest}); got != level.None {
 		t.Errorf("SetLevel requires level %d, so the level could never be raised", got)
 	}
-	applyAll(t, m, 4, command.SetLevel{Level: level.First})
+	applyAll(t, m, 4, command.SetLevel{Level: level.Newest})
 	if exec(); len(out.proposed) != 1 {
 		t.Error("the level has risen, and the command is not proposed")
 	}
@@ -221,7 +221,7 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 	if r := s.DnodeProblems(); len(r) == 0 || r[0].Reason != plan.OutdatedBinaryReason {
 		t.Errorf("got the problems %+v, want an outdated binary", r)
 	}
-	report.Level = level.First
+	report.Level = level.Newest
 	if _, err := s.Report(report); err != nil || len(s.DnodeProblems()) > 0 && s.DnodeProblems()[0].Dnode == 1 {
 		t.Errorf("after the upgrade: got %v and %+v", err, s.DnodeProblems())
 	}

@@ -57,7 +57,7 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}
 	m := &Mnode{dir: dir, writing: make(chan struct{}, 1)}
-	v, err := load(dir)
+	v, err := ReadCheckpoint(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}
 	if adopted {
-		if v, err = load(dir); err != nil {
+		if v, err = ReadCheckpoint(dir); err != nil {
 			return nil, err
 		}
 	}

@@ -38,7 +38,7 @@ type ReportResponse struct {
 	DnodeProblems     []DnodeProblem `json:"Remarks"` // problems that a dnode cannot report itself, by dnode
 	Tasks             []plan.Task    // the first maxTasks unfinished tasks
 	// Notified lists the alarms for which notifications were sent, so that the next master does not
-	// send them again. The master's host fills it in. It is nil if the master is an older version.
+	// send them again. The master's host fills it in.
 	Notified []alarm.Notified `json:"Told,omitzero"`
 }
 

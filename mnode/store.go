@@ -32,8 +32,8 @@ var fileMagic = checkfile.Magic{'T', 'A', 'R', 'M', 'N', 'O', 'D', '1'}
 
 const fileName = "state"
 
-// load reads the state file in dir. It returns an empty View if there is none.
-func load(dir string) (*meta.View, error) {
+// ReadCheckpoint reads the state file in dir. It returns an empty View if there is none.
+func ReadCheckpoint(dir string) (*meta.View, error) {
 	b, err := checkfile.Read(filepath.Join(dir, fileName), fileMagic)
 	if errors.Is(err, fs.ErrNotExist) {
 		return &meta.View{}, nil
@@ -169,7 +169,7 @@ func (m *Mnode) Install(index id.Index) error {
 	err := m.promoteSnapshot(index)
 	var v *meta.View
 	if err == nil {
-		v, err = load(m.dir)
+		v, err = ReadCheckpoint(m.dir)
 	}
 	if err != nil {
 		return fmt.Errorf("install metadata snapshot at entry %d: %w (the WAL already continues from it: restart this host; if that does not help, replace the replica)", index, err)

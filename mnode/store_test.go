@@ -40,7 +40,7 @@ func TestCheckpointOnAFullDisk(t *testing.T) {
 
 // A recorded checkpoint file, of a cluster with a database, must remain readable.
 func TestRecordedCheckpoint(t *testing.T) {
-	if v, err := load("testdata/checkpoint"); err != nil || len(v.Databases) == 0 {
+	if v, err := ReadCheckpoint("testdata/checkpoint"); err != nil || len(v.Databases) == 0 {
 		t.Errorf("got %+v, %v", v, err)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/node/health/alerts"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -17,14 +16,6 @@ import (
 // knows only as host.Shard. It opens them, and looks them up for the other components.
 // node/host owns the set of vnodes.
 
-// featureLevel returns the cluster's feature level, or level.None while the host has no metadata.
-func (n *Node) featureLevel() level.Level {
-	if v := n.host.View(); v != nil {
-		return v.Level
-	}
-	return level.None
-}
-
 // openShard opens a replica for node/host.
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
@@ -33,7 +24,6 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		MaxFuture:        func() time.Duration { return n.settings().MaxFutureTime },
 		Peers:            func() []vnode.Peer { return n.repairer.Peers(s.Group) },
 		CheckWriteSpace:  func() error { return n.space.AdmitRows(s.Group) },
-		Level:            n.featureLevel,
 		Account:          rpc.WriterOf,
 		IsSeries:         schemaless.IsSeries,
 		LogCompacted:     func(after id.Index) bool { return n.retention.LogCompacted(s.Group, after) },

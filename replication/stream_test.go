@@ -226,7 +226,7 @@ func TestResyncBase(t *testing.T) {
 	}
 }
 
-// Release 0.2.0 does not store where it has found missing rows, so the next pass compares all times.
+// If the stored progress does not say where rows were missing, the next pass compares all times.
 func TestPassBegunByAnOlderLeaderIsRepeatedInFull(t *testing.T) {
 	s := Stream{Progress: Progress{Resync: Resync{Pass: 1, Found: true}}}
 	s.onCompared(0, Compared{Cursor: delta.Cursor{End: true}, RepairedRows: 1, Differ: []delta.RowRange{{Range: block.Range{From: 1, To: 2}}}})

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -110,26 +109,13 @@ func TestDayVersionsOfAnotherHistory(t *testing.T) {
 	}
 }
 
-func TestChangedDaysAreUnknownBeforeTheUpgrade(t *testing.T) {
-	cfg, current := testConfig(t.TempDir()), level.Second
-	cfg.Level = func() level.Level { return current }
-	v, _ := leader(t, cfg)
-	writeEach(t, v, createSensor("t"), insertInto("t", onDays(-3)...))
+// Before the first entry, and after a split, the versions of days are unknown.
+func TestChangedDaysAreUnknownAtFirst(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
 	before := v.Applied()
-	if versions := dayVersions(t, v); versions != nil {
-		t.Fatalf("release 0.2.0 would not keep %v up to date", versions)
-	}
-	for _, current = range []level.Level{level.Second, level.Third} {
-		write(t, v, insertInto("t", onDays(0)...))
-		if got := changedDays(vtest.LiveView(t, v).ChangedAfter(before)); len(got) != 10 {
-			t.Errorf("level %d: got days %v, want all", current, got)
-		}
-	}
-	upgraded := v.Applied()
-	current = level.Second // a restarted leader does not know the level at once
-	write(t, v, insertInto("t", onDays(-1)...))
-	if got := changedDays(vtest.LiveView(t, v).ChangedAfter(upgraded)); !slices.Equal(got, []int{-1}) {
-		t.Errorf("got days %v, want -1", got)
+	writeEach(t, v, createSensor("t"), insertInto("t", onDays(0)...))
+	if got := changedDays(vtest.LiveView(t, v).ChangedAfter(before)); len(got) != 10 {
+		t.Errorf("got days %v, want all", got)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
@@ -115,26 +114,19 @@ func compactBlocks(t *testing.T, v *Vnode) (compact, plain int) {
 	return compact, plain
 }
 
-// A cluster that may still have a host of release 0.1.0 writes no compact block. Once the level has
-// risen, compaction converts the blocks that it merges. The digest is the same in all encodings.
-func TestCompactBlocksNeedSecondLevel(t *testing.T) {
+// Compaction writes compact blocks. The digest is the same in all encodings.
+func TestCompactBlocksKeepTheDigest(t *testing.T) {
 	const tables = 3
-	current, cfg := level.First, testConfig(t.TempDir())
-	cfg.Level = func() level.Level { return current }
-	v, log := trickle(t, cfg, testrows.Signals[3], tables, 3100, 600)
-	if compact, _ := compactBlocks(t, v); compact > 0 {
-		t.Errorf("got %d compact blocks at level 1", compact)
-	}
+	v, log := trickle(t, testConfig(t.TempDir()), testrows.Signals[3], tables, 3100, 600)
 	before := mustDigest(t, v)
-	current = level.Second
 	flushAndCompact(t, v) // the sixth file
 	if compact, plain := compactBlocks(t, v); compact != tables || plain != 0 {
-		t.Errorf("got %d compact and %d other blocks at level 2, want %d and 0", compact, plain, tables)
+		t.Errorf("got %d compact and %d other blocks, want %d and 0", compact, plain, tables)
 	}
 	if after := mustDigest(t, v); after != before {
 		t.Errorf("got %+v, want %+v", after, before)
 	}
-	cfg = v.cfg
+	cfg := v.cfg
 	cfg.Dir = t.TempDir()
 	unflushed := openTest(t, cfg, nil)
 	catchUp(t, unflushed, log)

@@ -71,10 +71,10 @@ func (s *state) runDigests(ctx context.Context) {
 }
 
 // ProposeDigest makes every replica hash the slice that begins at start, and returns the position
-// to pass to SliceDigest. It returns the errors of Propose. The cluster must have level.Second.
+// to pass to SliceDigest. It returns the errors of Propose.
 //
 // Unless since is zero, the slice has only the rows in share and in the days that have changed after
-// that entry. This requires level.Third.
+// that entry.
 func (v *Vnode) ProposeDigest(ctx context.Context, start scan.SliceStart, since id.Index, share block.Range) (catalog.ObjectID, error) {
 	if err := v.ReadIgnoringSeal(ctx); err != nil { // a new leader may not have applied all changes yet
 		return 0, err

@@ -45,7 +45,7 @@ func (s *tableSweep) beginIfDue(now time.Time, keep time.Duration) bool {
 
 // ExpireTables removes the unused tables of the next page, if this replica leads and a pass is due.
 // It reports whether the pass has more pages. A page that fails is left to the next pass.
-// The cluster must have level.Second. ExpireTables must not be called concurrently.
+// ExpireTables must not be called concurrently.
 func (v *Vnode) ExpireTables(ctx context.Context) (more bool, err error) {
 	sweep := &v.sweep
 	if v.LeaderTerm() == 0 || v.Sealed() != 0 || !sweep.beginIfDue(v.now(), v.cfg.retention().KeepOnDisk(v.position())) {

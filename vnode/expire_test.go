@@ -9,7 +9,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -279,11 +278,6 @@ func TestTTL(t *testing.T) {
 		op.SetTTL{Table: "kept", Days: 1},
 		op.SetTTL{Table: "kept"},
 	} {
-		a.cfg.Level = func() level.Level { return level.First }
-		if _, err := a.Write(t.Context(), op.Statement{Op: cmd}); !errors.Is(err, fault.ErrBadStatement) {
-			t.Errorf("%T before the upgrade: got %v", cmd, err)
-		}
-		a.cfg.Level = nil
 		a.run(cmd)
 	}
 	a.Restart()

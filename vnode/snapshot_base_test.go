@@ -8,7 +8,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -17,7 +16,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -225,35 +223,14 @@ func TestIncrementalSnapshotKeepsHiddenRows(t *testing.T) {
 
 // A value that was stored with an old version is sent, also after a merge and a restart of the sender.
 func TestIncrementalSnapshotHasBackdatedRows(t *testing.T) {
-	for _, l := range []level.Level{level.First, level.Second} {
-		cfg := testConfig(t.TempDir())
-		cfg.Level = func() level.Level { return l }
-		a := newAbsence(t, cfg)
-		write(t, a.stays, op.Insert{Tables: []op.TableRows{{Table: "t1", Rows: numbers(-1, 1, 1), Origin: 9, HLCTime: hlc.At(testNow.Add(-time.Hour))}}})
-		a.mergeLeader()
-		a.restartLeader()
-		l = level.Second
-		a.sync()
-		a.tick(5)
-		a.mergeLeader()
-		a.wantSmall(a.sync(), 5) // the receiver has those rows now
-	}
-}
-
-// Below level.Second, a replica uses only the formats of release 0.1.0.
-func TestNoIncrementalSnapshotAtFirstLevel(t *testing.T) {
-	cfg := testConfig(t.TempDir())
-	cfg.Level = func() level.Level { return level.First }
-	a := newAbsence(t, cfg)
-	if base, err := a.away.SnapshotBase(t.Context()); base != "" || err != nil {
-		t.Errorf("got the base %x, %v", base, err)
-	}
-	manifest, err := os.ReadFile(filepath.Join(a.stays.current.Load().dir, "store.manifest"))
-	if err != nil || string(manifest[:8]) != "TARSTOR1" {
-		t.Errorf("the manifest begins with %.8q, %v", manifest, err)
-	}
-	a.tick(1)
+	a := newAbsence(t, testConfig(t.TempDir()))
+	write(t, a.stays, op.Insert{Tables: []op.TableRows{{Table: "t1", Rows: numbers(-1, 1, 1), Origin: 9, HLCTime: hlc.At(testNow.Add(-time.Hour))}}})
+	a.mergeLeader()
+	a.restartLeader()
 	a.sync()
+	a.tick(5)
+	a.mergeLeader()
+	a.wantSmall(a.sync(), 5) // the receiver has those rows now
 }
 
 // The receiver takes over its damaged files, and then repairs them.

@@ -26,7 +26,7 @@ func (v *Vnode) LastRemoval(t *catalog.Table, span block.Range) (last catalog.Ra
 	for _, e := range deleted.Overlapping(span.From, span.To-1) {
 		if e.UpTo.NewerThan(last.UpTo) {
 			last = e
-			last.NoStart = e.NoStart || e.From == math.MinInt64 // below level.Third
+			last.NoStart = e.NoStart || e.From == math.MinInt64 // older tombstones lack the flag
 		}
 	}
 	for _, e := range view.Applied().Expiry.Tombstones.Overlapping(span.From, span.To-1) {

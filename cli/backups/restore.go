@@ -188,7 +188,7 @@ func (r *restoreState) restoreRows(ctx context.Context, f backup.Frame, vgroup b
 	if r.sendCtx.Err() != nil { // an earlier frame has failed, or ctx has ended
 		return r.wait()
 	}
-	if r.selection.filters() || r.rescales() || !r.accepts(f.Kind) {
+	if r.selection.filters() || r.rescales() {
 		var err error
 		if f, err = r.filterFrame(ctx, f); err != nil || f.Kind == 0 {
 			return err
@@ -201,13 +201,6 @@ func (r *restoreState) restoreRows(ctx context.Context, f backup.Frame, vgroup b
 	r.tables, r.rows = r.tables+tables, r.rows+rows
 	r.senders.Go(func() error { return r.send(r.sendCtx, f) })
 	return nil
-}
-
-// accepts reports whether the cluster is known to read frames of this kind. Its responses say so.
-func (r *restoreState) accepts(k backup.Kind) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return k != backup.KindBlocks || r.report.AcceptsBlocks
 }
 
 // send writes a frame with tables into the cluster.

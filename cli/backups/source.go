@@ -83,6 +83,11 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 			s.missing, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
 		}
 	}
+	for _, vgroup := range manifest.Parts {
+		if err := vgroup.Shard.Check(); err != nil {
+			return nil, fmt.Errorf("%s: %w", s.dir, err)
+		}
+	}
 	s.users = manifest.Users
 	s.vgroups = slices.DeleteFunc(manifest.Parts, func(vgroup backup.PartSummary) bool { return !sel.includes(vgroup.Shard.Database) })
 	s.missing = append(s.missing, missingLines(manifest.Missing, sel)...)

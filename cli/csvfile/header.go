@@ -227,10 +227,6 @@ func (h *header) bind(s schema) (bindings []binding, _ error) {
 		if i < 0 {
 			i = findColumn(s.columns, freeName(plainName(text, field), taken), taken)
 		}
-		if i < 0 { // release 0.2.0 created shorter names
-			short := sql.Truncate(plainName(text, field), sql.MaxBasicColumnName-numberBytes)
-			i = findColumn(s.columns, freeName(short, taken), taken)
-		}
 		if i < 0 {
 			name := createdName(text, field, taken)
 			taken[name] = true

@@ -66,7 +66,7 @@ func (o Options) Check() error {
 }
 
 // describe returns the options that must be unchanged for an import to resume. It omits those that are
-// not set, so that the checkpoints of release 0.1.0 stay valid.
+// not set, so that a new option does not invalidate earlier checkpoints.
 func (o Options) describe() string {
 	text := fmt.Sprintf("time zone %s", cmp.Or(o.Zone, time.UTC))
 	add := func(isSet bool, name string, value any) {

@@ -102,7 +102,7 @@ func (c *checkpoint) find(m *measurement, first int64) (values, end int64) {
 	return db.Units[key][first], db.Ends[key][first]
 }
 
-// recordedEnd is zero for a unit within one day, which is the only kind that release 0.2.0 recorded.
+// recordedEnd is zero for a unit within one day.
 func recordedEnd(u unit) int64 {
 	if u.withinDay() {
 		return 0

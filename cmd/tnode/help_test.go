@@ -20,7 +20,7 @@ func TestHelpTopics(t *testing.T) {
 		{"restore", "--merge", "# "},
 		{"DIVERGED", "(tnode help reference/rare-failures#two-masters)", "### NO_MASTER"},
 		{"disk_full", "### DISK_FULL", ".md"},
-		{"STREAM_STOPPED", "### PIPE_STOPPED", "### DIVERGED"},
+		{"PIPE_STOPPED", "### PIPE_STOPPED", "### DIVERGED"},
 		{"manual", "(`docs/internals/README.md` in the source tree)", ".md)"},
 		{"repair/disks#a-disk-has-damaged-rows.", "### Accept a loss", "## One disk is slow"},
 		{"sites/replication#fail-over", "SCHEMA OWNER LOCAL", "## Exclude"}, // its code has comments

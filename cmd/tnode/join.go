@@ -154,8 +154,7 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 // inheritSettings adds the settings of the cluster, and the place of this host in it, to d. Flags take precedence.
 func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 	if offer.OwnCertificate && !d.config.UsesTLS() {
-		return errors.New("the hosts have their own certificates: install one here, and add --set tlsCert=FILE --set tlsKey=FILE; " +
-			"if version 0.2.0 created them, run tnode init --tls on the other host and restart it instead")
+		return errors.New("the hosts have their own certificates: install one here, and add --set tlsCert=FILE --set tlsKey=FILE")
 	}
 	hosts := slices.DeleteFunc(slices.Sorted(maps.Keys(offer.Hosts)), func(host string) bool { return host == offer.Inviter })
 	if !conf.IsSet(d.text, "fqdn") {
@@ -207,7 +206,7 @@ func joinerName(ctx context.Context, expected []string, inviter string) (string,
 
 // inheritFiles adds the files of an Offer to d. A host with its own certificate does not take the CA.
 func inheritFiles(d *draft, files map[string][]byte) error {
-	if text, ok := files["tlsCAKey"]; ok && !hasOwnCertificate(d.config) {
+	if text, ok := files["tlsCAKey"]; ok && d.config.TLSCert == "" {
 		ca, err := certs.ParseCA(text)
 		if err != nil {
 			return err

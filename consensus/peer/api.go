@@ -197,8 +197,7 @@ var (
 // MaxBody is the maximum size in bytes of a request or a response.
 const MaxBody = 32 << 20
 
-// CallClock is the method that reads the wall clock of a host or an arbitrator. Older versions
-// return ErrNoMethod.
+// CallClock is the method that reads the wall clock of a host or an arbitrator.
 const CallClock = "clock"
 
 // AnswerClock is the OpenHandler for CallClock.

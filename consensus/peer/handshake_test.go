@@ -288,3 +288,12 @@ func FuzzKey(tf *testing.F) {
 		}
 	})
 }
+
+func TestHelloOfARetiredLevelIsRefused(t *testing.T) {
+	for l, want := range map[level.Level]error{level.OldestPeer - 1: errVersion, level.OldestPeer: nil} {
+		h := hello{level: l}
+		if _, _, err := readHello(bytes.NewReader(h.append(nil))); !errors.Is(err, want) {
+			t.Errorf("level %d: got %v, want %v", l, err, want)
+		}
+	}
+}

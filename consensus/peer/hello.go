@@ -28,7 +28,7 @@ var (
 	errVersion = errors.New("the peer uses a different protocol version")
 )
 
-const versionRemedy = "a rolling upgrade cannot skip a release; install the one in between first, or stop all machines and upgrade them together"
+const versionRemedy = "a rolling upgrade cannot skip a release; install the one in between first"
 
 const (
 	wireVersion = 3

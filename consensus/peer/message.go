@@ -53,7 +53,7 @@ const (
 	KindRecoveryResponse Kind = 17 // RecoveryResponse: response to KindRecoveryRequest
 	KindBeacon           Kind = 18 // the sender leads the mnode; sent only in a cluster with several sites (S7)
 
-	// From here on, a body starts with its length, so that a receiver can skip an unknown kind. Release 0.1.0 used 21.
+	// From here on, a body starts with its length, so that a receiver can skip an unknown kind. Kind 21 is retired.
 
 	KindHostHeartbeat    Kind = 19 // Heartbeats, Lease: a host's leaders to the arbitrator (R49)
 	KindHostHeartbeatAck Kind = 20 // Heartbeats: those that the arbitrator accepts, without their Commit

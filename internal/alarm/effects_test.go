@@ -82,13 +82,8 @@ func TestOnlyLastingFaultsPage(t *testing.T) {
 	}
 }
 
-// SHOW STREAMS lists rollups, so no alarm may call a pipe a stream, even if an older host reports it.
+// SHOW STREAMS lists rollups, so no alarm may call a pipe a stream.
 func TestPipeAlarmsNameThePipe(t *testing.T) {
-	var b Board
-	b.Step(time.Unix(0, 0), []Finding{{Code: "STREAM_STOPPED"}})
-	if got := b.Raised(); len(got) != 1 || got[0].Code != "PIPE_STOPPED" || got[0].Level != Critical {
-		t.Errorf("got %+v", got)
-	}
 	for _, k := range kinds {
 		if strings.Contains(string(k.code), "STREAM") {
 			t.Errorf("the alarm %s names a stream", k.code)

@@ -31,7 +31,7 @@ var pumps = Stable{
 func testShard(group id.Group) Shard {
 	return Shard{
 		Database: "plant", Options: "REPLICA 2 VGROUPS 2 KEEP 3650d DURATION 10d PRECISION 'ms'", Group: group, Cluster: 77,
-		Index: 1234, HLCTime: 1_700_000_000_000_000_000, Taken: time.Unix(1_700_000_000, 0).UTC(), Version: "0.1.0",
+		Index: 1234, HLCTime: 1_700_000_000_000_000_000, Taken: time.Unix(1_700_000_000, 0).UTC(), Version: "0.3.0",
 	}
 }
 
@@ -222,7 +222,9 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkTablesEqual(t, got, want)
-	if p := read.Summary(); p.Tables != 3 || p.Rows != 20_001 || !reflect.DeepEqual(p.Shard, testShard(2)) {
+	shard := testShard(2)
+	shard.Blocks = true
+	if p := read.Summary(); p.Tables != 3 || p.Rows != 20_001 || !reflect.DeepEqual(p.Shard, shard) {
 		t.Errorf("the part is %+v", p)
 	}
 }
@@ -241,19 +243,31 @@ func TestPack(t *testing.T) {
 	checkTablesEqual(t, got, want)
 }
 
-// TestReadOlderFormats checks that backups written by earlier versions remain readable.
-func TestReadOlderFormats(t *testing.T) {
+// The second vgroup of blocks.backup is older than the first.
+func TestRecordedBackups(t *testing.T) {
 	_, want := sampleBackup(t)
-	for _, name := range []string{"first", "days", "blocks"} {
+	for name, tables := range map[string]int{"first": 0, "days": 0, "blocks": 2} {
 		b, err := os.ReadFile("testdata/" + name + ".backup")
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, got, hasManifest, err := readAll(bytes.NewReader(b))
-		if err != nil || !hasManifest {
-			t.Fatalf("%s: manifest read: %v, error: %v", name, hasManifest, err)
+		_, got, _, err := readAll(bytes.NewReader(b))
+		if !errors.Is(err, ErrOlder) {
+			t.Errorf("%s: got %v, want %v", name, err, ErrOlder)
 		}
-		checkTablesEqual(t, got, want)
+		checkTablesEqual(t, got, want[:tables])
+	}
+}
+
+// An incremental backup shares the unchanged days of its base, whichever release has written them.
+func TestDayOfAnOlderBaseIsRead(t *testing.T) {
+	b, err := os.ReadFile("testdata/days.backup")
+	if err != nil {
+		t.Fatal(err)
+	}
+	day := append([]byte(magicV2), bytes.Split(b, []byte(magicV2))[2]...)
+	if got, err := ReadPart(bytes.NewReader(day), func(Frame, PartSummary) error { return nil }); err != nil || got.Rows != 20 {
+		t.Errorf("got %+v, %v, want 20 rows", got, err)
 	}
 }
 
@@ -290,17 +304,6 @@ func TestCorruptionIsDetected(t *testing.T) {
 			t.Fatalf("corruption of byte %d was not detected", n)
 		}
 		b[n] ^= 4
-	}
-}
-
-// Release 0.2.0 must read all that it can, and must reject the rest as newer, not as damaged.
-func TestMagicIsThatOfTheOldestVersion(t *testing.T) {
-	for blocks, want := range map[bool]string{false: "TARBKUP2", true: "TARBKUP3"} {
-		s := Shard{Blocks: blocks}
-		b, err := Manifest{Parts: []PartSummary{{}, {Shard: s}}}.Append(encodePart(t, s, randomTable("t", 20, rand.New(rand.NewPCG(1, 2)))))
-		if n := bytes.Count(b, []byte(want)); n != 3 || err != nil {
-			t.Errorf("%d parts begin with %s, want the vgroup, its day and the manifest: %v", n, want, err)
-		}
 	}
 }
 

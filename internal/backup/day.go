@@ -66,7 +66,7 @@ type Known struct {
 }
 
 // baseMarker has the size of a Digest, and begins a request that has a base. Other requests consist only
-// of digests, as in release 0.2.0.
+// of digests.
 const baseMarker = "TARBKUP2 base 1\n"
 
 // Append appends the encoding of k.

@@ -16,27 +16,25 @@ import (
 
 // A magic is the first bytes of every part. It identifies the file type and the format version.
 const (
-	magicV1     = "TARBKUP1" // version 1 has no day parts: all rows are in the part of their vgroup
-	magic       = "TARBKUP2"
-	magicBlocks = "TARBKUP3" // version 3 adds KindBlocks
+	magic = "TARBKUP3"
+	// magicV2 begins the days that an incremental backup shares with an older base. They lack KindBlocks.
+	magicV2 = "TARBKUP2"
+	magicV1 = "TARBKUP1"
 )
 
-// magicFor returns the magic of the oldest version that suffices, so that older programs read what they can.
-func magicFor(blocks bool) []byte {
-	if blocks {
-		return []byte(magicBlocks)
-	}
-	return []byte(magic)
-}
+// ErrOlder means that a backup is too old to be restored.
+var ErrOlder = errors.New("the backup has the format of a release before 0.3.0, which this version cannot read: " +
+	"restore it into a new cluster of release 0.3.0, and back that up; see tnode help operate/upgrade#older-releases")
 
-func isMagic(word []byte) bool {
-	return string(word) == magicV1 || string(word) == magic || string(word) == magicBlocks
-}
+func isMagic(word []byte) bool { return string(word) == magic || string(word) == magicV2 }
 
 // checkMagic returns an error unless b begins with the magic of a supported version.
 func checkMagic(b []byte) error {
-	if word := b[:min(len(b), len(magic))]; !isMagic(word) {
-		return fmt.Errorf("not a backup, or written by a newer version: starts with %q, want %q", word, magicBlocks)
+	switch word := b[:min(len(b), len(magic))]; {
+	case string(word) == magicV1:
+		return ErrOlder
+	case !isMagic(word):
+		return fmt.Errorf("not a backup, or written by a newer version: starts with %q, want %q", word, magic)
 	}
 	return nil
 }

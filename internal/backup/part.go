@@ -3,7 +3,6 @@ package backup
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -33,12 +32,20 @@ type Shard struct {
 	// Site is set if the cluster is a hub, and a site sends the database.
 	Site *Site `json:"site,omitempty"`
 	// DayVersions tells a host, in the next backup, which days have changed since. Only hosts interpret it.
-	// It is empty below feature level 3, and in a Manifest.
+	// It is empty in a Manifest.
 	DayVersions []byte `json:"day_versions,omitempty"`
-	// Blocks is set if the days may have KindBlocks frames, which release 0.2.0 cannot read.
+	// Blocks means that the days may have KindBlocks frames. NewWriter sets it; see Check.
 	Blocks bool `json:"blocks,omitempty"`
 	// Streams has a CREATE STREAM for each rollup that reads the database.
 	Streams []string `json:"streams,omitempty"`
+}
+
+// Check returns ErrOlder if the vgroup was read from a cluster below feature level 3.
+func (s Shard) Check() error {
+	if !s.Blocks {
+		return ErrOlder
+	}
+	return nil
 }
 
 // Site is what a hub needs to admit and watch the site of a restored database.
@@ -130,8 +137,7 @@ func (m Manifest) Append(dst []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write backup manifest: %w", err)
 	}
-	blocks := slices.ContainsFunc(m.Parts, func(p PartSummary) bool { return p.Shard.Blocks })
-	return Frame{KindManifest, payload}.Append(append(dst, magicFor(blocks)...)), nil
+	return Frame{KindManifest, payload}.Append(append(dst, magic...)), nil
 }
 
 // DecodeManifest decodes the final part of a backup.

@@ -107,7 +107,9 @@ func (r *partReader) record(f Frame) (err error) {
 	p := &r.summary
 	switch f.Kind {
 	case KindShard:
-		p.Shard, err = f.Shard()
+		if p.Shard, err = f.Shard(); err == nil {
+			err = p.Shard.Check()
+		}
 	case KindDay:
 		var d Day
 		if d, err = f.day(); r.first == KindDay {

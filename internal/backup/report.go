@@ -18,8 +18,6 @@ type Report struct {
 	// Conflicts holds one reason for each table or super table that does not fit, up to maxConflicts.
 	Conflicts map[string]string `json:"conflicts,omitempty"`
 	Misfits   int64             `json:"misfits,omitempty"` // rows that conflicts have left out
-	// AcceptsBlocks is set if all hosts of the cluster can read KindBlocks frames.
-	AcceptsBlocks bool `json:"accepts_blocks,omitempty"`
 }
 
 const maxConflicts = 100
@@ -33,7 +31,6 @@ func (r *Report) Reject(table sql.TableName, rows int, reason error) {
 func (r *Report) Add(o Report) {
 	r.Rows += o.Rows
 	r.Misfits += o.Misfits
-	r.AcceptsBlocks = r.AcceptsBlocks || o.AcceptsBlocks
 	for table, reason := range o.Conflicts {
 		if r.Conflicts == nil {
 			r.Conflicts = map[string]string{}

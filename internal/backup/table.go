@@ -154,7 +154,7 @@ func (f Frame) Stable() (Stable, error) {
 // The flags of an encoded table.
 const (
 	flagContinued = 1 << iota
-	flagTTL       // the TTL follows; release 0.1.0 cannot read it
+	flagTTL       // the TTL follows
 	flagBlock     // the rows are a Block; only in a KindBlocks frame
 )
 

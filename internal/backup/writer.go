@@ -45,7 +45,6 @@ const maxFrameTables = 512
 // may succeed although the output lacks a frame.
 type Writer struct {
 	to      io.Writer
-	blocks  bool          // Shard.Blocks
 	raw     []byte        // reusable buffer for encoding one table
 	sum     hash.Hash     // SHA-256 of the current part so far
 	builder *frameBuilder // the tables of the next frame
@@ -55,12 +54,13 @@ type Writer struct {
 
 // NewWriter writes the header of the part for s and returns a Writer for the rest.
 func NewWriter(to io.Writer, s Shard) (*Writer, error) {
+	s.Blocks = true
 	payload, err := json.Marshal(s)
 	if err != nil {
 		return nil, fmt.Errorf("write backup header: %w", err)
 	}
-	w := &Writer{to: to, blocks: s.Blocks, sum: sha256.New(), builder: newFrameBuilder()}
-	return w, w.write(Frame{KindShard, payload}.Append(magicFor(w.blocks)))
+	w := &Writer{to: to, sum: sha256.New(), builder: newFrameBuilder()}
+	return w, w.write(Frame{KindShard, payload}.Append([]byte(magic)))
 }
 
 func (w *Writer) write(b []byte) error {
@@ -78,7 +78,7 @@ func (w *Writer) Stable(s *Stable) error {
 
 // Table writes a table with zero or more of its rows, and returns the uncompressed size in bytes. The rows
 // must fit into one frame. Further rows of the same table may follow in later calls, with t.Continued set.
-// t.Block may be set only in a day, and only if Shard.Blocks is.
+// t.Block may be set only in a day.
 func (w *Writer) Table(t *Table) (int, error) {
 	w.raw = t.append(w.raw[:0])
 	if !w.builder.hasRoom(len(w.raw), t.counts()) {
@@ -161,7 +161,7 @@ func Pack(list []Table) (Frame, error) {
 func (w *Writer) BeginDay(d Day) error {
 	w.sum.Reset()
 	w.tables, w.rows = 0, 0
-	return w.write(d.frame().Append(magicFor(w.blocks)))
+	return w.write(d.frame().Append([]byte(magic)))
 }
 
 // EndPart finishes the current part. For the part of a vgroup, days lists the day parts that follow it.

@@ -54,7 +54,7 @@ func IsOwnName(key string) bool {
 	return !strings.Contains(key, "_dot_") && sql.CheckTableName(key) == nil
 }
 
-// SpelledName spells out the dots in key, as release 0.2.0 did. It falls back to HashedName if the result
+// SpelledName spells out the dots in key. It falls back to HashedName if the result
 // is invalid, or could be the name of another key.
 func SpelledName(key string, maxBytes int) string {
 	name := strings.ReplaceAll(key, ".", "_dot_")
@@ -68,7 +68,7 @@ func SpelledName(key string, maxBytes int) string {
 	return HashedName(key, maxBytes)
 }
 
-// spelledForm returns the name that release 0.2.0 would have given to a collector's column of l.
+// spelledForm returns the spelled name of a collector's column of l.
 func (l *List) spelledForm(name string) string {
 	if sql.IsBasicColumnName(name) {
 		return name

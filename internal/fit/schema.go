@@ -288,7 +288,7 @@ const minTextLength = 16
 
 // extend adds or widens columns that have passed check. To make ALTER rare, it rounds the lengths of
 // texts up to a power of two. That takes at most half of the spare bytes of a schema that is not wide,
-// because a pipe to release 0.1.0 can carry only those.
+// so that rounding alone does not make it wide.
 func (l *List) extend(needed []sql.Column, spareBytes int) {
 	for _, c := range needed {
 		if l.growth(c) == 0 {

@@ -20,16 +20,16 @@ type Level uint8
 //	if view.Level.Has(level.X) { ...
 const (
 	None   Level = 0 // no requirement; also the level of a cluster before its bootstrap
-	First  Level = 1 // everything in release 0.1.0
-	Second Level = 2 // everything that release 0.2.0 adds
-	Third  Level = 3 // everything that release 0.3.0 adds
+	Third  Level = 3 // everything in release 0.3.0
+	Fourth Level = 4 // everything that release 0.4.0 adds
 )
 
 // Newest is the highest level that this program supports.
-const Newest = Third
+const Newest = Fourth
 
 // OldestPeer is the level of the oldest program that this one connects to: the previous release.
-const OldestPeer = Second
+// It is also the level of the oldest data that this program reads.
+const OldestPeer = Third
 
 // Max is the highest level that the handshake between hosts can encode.
 const Max Level = 127
@@ -37,8 +37,11 @@ const Max Level = 127
 // Has reports whether level l includes feature.
 func (l Level) Has(feature Level) bool { return l >= feature }
 
+// IsRetired reports whether l is the level of a release that this program no longer supports.
+func (l Level) IsRetired() bool { return l != None && l < OldestPeer }
+
 // Of returns the level that is needed to read v: the highest level of its non-zero fields. A field
-// declares its level with a struct tag such as `level:"1"`. Of does not look inside maps.
+// declares its level with a struct tag such as `level:"4"`. Of does not look inside maps.
 func Of(v any) Level { return of(reflect.ValueOf(v)) }
 
 func of(v reflect.Value) (required Level) {

@@ -37,7 +37,7 @@ func TestOf(t *testing.T) {
 }
 
 func TestHas(t *testing.T) {
-	if !Newest.Has(First) || None.Has(First) || !None.Has(None) || Newest > Max {
+	if !Newest.Has(Third) || None.Has(Third) || !None.Has(None) || Newest > Max {
 		t.Error("a level must include itself and all earlier levels, and no others")
 	}
 }

@@ -25,46 +25,19 @@ func CheckDatabaseName(name string) error { return nameRule{maxBytes: MaxDatabas
 // CheckUserName returns an error if name is not a valid user name.
 func CheckUserName(name string) error { return nameRule{maxBytes: maxUserName}.check(name) }
 
-// CheckBasicNames returns an error for the first extended name of a table and its columns or tags.
-// A name is extended if it has a dot, or is that of a column or tag and exceeds MaxBasicColumnName.
-// Hosts below level.Third cannot read it. All other names are basic. The table may be empty.
-func CheckBasicNames(table string, lists ...[]Column) error {
-	if !basicTableName.fits(table) {
-		return basicTableName.check(table)
-	}
-	for _, columns := range lists {
-		for _, c := range columns {
-			if !IsBasicColumnName(c.Name) {
-				return basicColumnName.check(c.Name)
-			}
-		}
-	}
-	return nil
+// IsBasicColumnName reports whether the name of a column or tag has no dot, and at most MaxBasicColumnName bytes.
+func IsBasicColumnName(name string) bool {
+	return len(name) <= MaxBasicColumnName && !strings.Contains(name, ".")
 }
-
-// IsBasicColumnName reports whether a valid name of a column or tag is basic; see CheckBasicNames.
-func IsBasicColumnName(name string) bool { return basicColumnName.fits(name) }
 
 // A nameRule describes the valid names of one kind of object.
 type nameRule struct {
 	maxBytes int
 	dots     bool // are allowed
-	basic    bool // an upgrade replaces the rule with extendedName
 }
 
-var (
-	extendedName    = nameRule{maxBytes: MaxName, dots: true}
-	basicTableName  = nameRule{maxBytes: MaxName, basic: true}
-	basicColumnName = nameRule{maxBytes: MaxBasicColumnName, basic: true}
-)
-
-// fits checks only the length and the dots.
-func (r nameRule) fits(name string) bool {
-	if len(name) > r.maxBytes {
-		return false
-	}
-	return r.dots || !strings.Contains(name, ".")
-}
+// extendedName is the rule for tables, columns and tags.
+var extendedName = nameRule{maxBytes: MaxName, dots: true}
 
 // isPlainName reports whether name has only printable ASCII characters, and no dot or back quote.
 func isPlainName(name string) bool {
@@ -82,8 +55,6 @@ func (r nameRule) check(name string) error {
 		return nil
 	case name == "":
 		return errorf(errcode.Identifier, "Invalid identifier name: a name cannot be empty")
-	case r.basic && !r.fits(name) && extendedName.fits(name):
-		return errorf(errcode.Identifier, "Invalid identifier name: %q has a dot or more than %d bytes, which needs release 0.3.0: upgrade all hosts", clip(name), r.maxBytes)
 	case !r.dots && strings.Contains(name, "."):
 		return errorf(errcode.Identifier, "Invalid identifier name: `%s`: only the name of a table, column or tag can contain a dot", clip(name))
 	case !utf8.ValidString(name): // names are stored and sent as JSON, which would alter invalid UTF-8

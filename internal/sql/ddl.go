@@ -496,8 +496,8 @@ func DeclaredBytes(columns []Column) (bytes int) {
 	return bytes
 }
 
-// IsWide reports whether a schema exceeds the limits of TDengine and of release 0.1.0. Only a super
-// table may, because each of its children may use other columns and tags. It needs level.Second.
+// IsWide reports whether a schema exceeds the limits of TDengine. Only a super
+// table may, because each of its children may use other columns and tags.
 func IsWide(columns, tags []Column) bool {
 	tooMany := len(columns) > NarrowColumns || len(tags) > NarrowTags
 	return tooMany || DeclaredBytes(tags) > NarrowTagBytes || DeclaredBytes(columns) > NarrowRowBytes

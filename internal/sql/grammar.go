@@ -111,7 +111,7 @@ var Grammar = []Topic{{
 		"Fewer values never replace more, unless a DELETE with a start time covers part of the window. " +
 		"The query may use columns and any aggregate with one result, but no tag, and no function such as NOW. Both databases need the same PRECISION, and a KEEP of two windows, or three with TWA or ELAPSED. " +
 		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. Only a super user may name another account. A super user's stream belongs to root. " +
-		"FROZEN BEFORE, from release 0.2.0, is ignored. TIMEZONE applies to windows of days or longer, and defaults to that of the connection. A cluster can have 256 streams, and an ordinary account 64. See tnode help data/rollups.",
+		"FROZEN BEFORE is ignored. TIMEZONE applies to windows of days or longer, and defaults to that of the connection. A cluster can have 256 streams, and an ordinary account 64. See tnode help data/rollups.",
 	Examples:    []string{"CREATE STREAM hourly INTO pumps_1h AS\n  SELECT _wstart, AVG(flow) AS flow FROM pumps PARTITION BY tbname INTERVAL(1h)"},
 	Unsupported: []string{"CREATE STREAM sites INTO sites_1h AS\n  SELECT _wstart, AVG(flow) FROM pumps PARTITION BY site INTERVAL(1h)"},
 }, {

@@ -414,7 +414,7 @@ func (s *Insert) reuseHeader() bool {
 	before := *p
 	if p.pos = p.tok.pos; p.skipText(s.header.before) {
 		p.advance()
-		s.target.Table.Name = p.peekIdent(p.ruleFor(basicTableName))
+		s.target.Table.Name = p.peekIdent(extendedName)
 		// The last test rejects a longer word that only begins with VALUES.
 		if s.reuseUsing() && p.skipText(s.header.toValues) && p.skipWord(p.pos) == p.pos {
 			return true

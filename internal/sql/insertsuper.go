@@ -90,7 +90,7 @@ func (c *superClause) scanGroup(p *parser) {
 	for more := true; more && len(c.offsets) <= len(c.names); more = p.acceptSymbol(",") {
 		if c.offsets = append(c.offsets, p.tok.pos); len(c.offsets)-1 == c.nameAt {
 			c.child = p.stringLit()
-			p.check(p.ruleFor(basicTableName).check(c.child))
+			p.check(extendedName.check(c.child))
 		} else {
 			p.skipValue()
 		}

@@ -292,9 +292,6 @@ func FuzzParse(tf *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, statement string) {
 		s, err := Parse(statement)
-		if _, basicErr := ParseWithBasicNames(statement); basicErr == nil && err != nil {
-			t.Fatalf("the statement is valid only before an upgrade: %v", err)
-		}
 		if err != nil {
 			if e := (*Error)(nil); !errors.As(err, &e) || e.Code == 0 || e.Text == "" {
 				t.Fatalf("error %#v has no code or text", err)

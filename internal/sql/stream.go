@@ -24,9 +24,8 @@ type CreateStream struct {
 	IfNotExists bool
 	MaxDelay    time.Duration // how often an open window is computed; zero for WINDOW_CLOSE
 
-	Owner        string    // empty means the session's account
-	Zone         string    // empty means the session's time zone
-	FrozenBefore time.Time // of a stream of release 0.2.0, which wrote no earlier window; a new stream ignores it
+	Owner string // empty means the session's account
+	Zone  string // empty means the session's time zone
 
 	Target   TableName // without a Name for db.*; the same then holds for the table of Query
 	Subtable *Subtable // nil without SUBTABLE
@@ -113,13 +112,8 @@ func (p *parser) streamOption(s *CreateStream) bool {
 		s.Owner = p.userName()
 	case p.accept("timezone"):
 		s.Zone = p.stringLit()
-	case p.accept("frozen", "before"):
-		text := p.stringLit()
-		at, err := time.Parse(time.RFC3339Nano, text)
-		if err != nil || at.Year() < 1700 || at.Year() > 2200 {
-			p.fail(errorf(errcode.Invalid, "Invalid parameters: FROZEN BEFORE '%s': want a time such as '2026-12-22T08:00:00Z'", clip(text)))
-		}
-		s.FrozenBefore = at.UTC()
+	case p.accept("frozen", "before"): // ignored; backups may have it
+		p.stringLit()
 	default:
 		return false
 	}
@@ -150,7 +144,7 @@ func (p *parser) subtable() *Subtable {
 	if !valid {
 		p.refuseInStream("this SUBTABLE", "each table needs a name of its own; use CONCAT('prefix', tbname, 'suffix')")
 	}
-	p.check(p.ruleFor(basicTableName).check(s.Prefix + "t" + s.Suffix))
+	p.check(extendedName.check(s.Prefix + "t" + s.Suffix))
 	return s
 }
 
@@ -191,7 +185,6 @@ func (s *CreateStream) String() string {
 	text += when(s.MaxDelay != 0, fmt.Sprintf(" TRIGGER MAX_DELAY %ds", s.MaxDelay/time.Second))
 	text += when(s.Owner != "", " OWNER "+quoteName(s.Owner))
 	text += when(s.Zone != "", " TIMEZONE "+quoteString(s.Zone))
-	text += when(!s.FrozenBefore.IsZero(), " FROZEN BEFORE "+quoteString(s.FrozenBefore.UTC().Format(time.RFC3339Nano)))
 	text += " INTO " + s.Target.String()
 	if t := s.Subtable; t != nil {
 		text += " SUBTABLE(CONCAT(" + quoteString(t.Prefix) + ", tbname" + when(t.Suffix != "", ", "+quoteString(t.Suffix)) + "))"

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -161,8 +160,8 @@ func TestRootCannotBeLockedOut(t *testing.T) {
 func TestAdministrator(t *testing.T) {
 	promote := AlterUser{Name: "joe", Account: Account{Super: new(true)}}
 	demote := AlterUser{Name: "joe", Account: Account{Super: new(false)}}
-	if _, forbids := ProhibitionOf(demote); !forbids || RequiredLevel(promote) != level.Second {
-		t.Errorf("a demotion is a prohibition: %t; a promotion needs level %d", forbids, RequiredLevel(promote))
+	if _, forbids := ProhibitionOf(demote); !forbids {
+		t.Error("a demotion is no prohibition")
 	}
 	v := viewWithUser(t)
 	after := func(c Command) meta.User {
@@ -175,7 +174,6 @@ func TestAdministrator(t *testing.T) {
 	}
 	admin := after(promote)
 	offered := meta.User{Name: "joe", Hash: testHash, Grants: []meta.Grant{{Insert: true}}}
-	v.Level = level.Second
 	if _, missing := v.MissingUser(offered); missing || len(v.ExportedUsers("ab")) > 0 {
 		t.Error("a pipe copies an administrator, or imports grants for one")
 	}

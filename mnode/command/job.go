@@ -127,8 +127,8 @@ func (c ForgetCrashes) apply(v *meta.View, _ time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// NumberJob gives an ID to one definition or pipe that has none. Such work was stored below
-// level.Second or by tnode recover, or has been in the trash.
+// NumberJob gives an ID to one definition or pipe that has none. Such work was stored by
+// tnode recover, or has been in the trash.
 type NumberJob struct{}
 
 func (NumberJob) apply(v *meta.View, _ time.Time) meta.Result {

@@ -16,16 +16,15 @@ import (
 )
 
 // Every command and every field of the metadata either states an unreleased level or is listed in
-// testdata. Those lists describe what releases 0.1.0 and 0.2.0 added, and never change.
+// testdata. That list describes the oldest supported release.
 func TestEveryFieldStatesItsLevel(t *testing.T) {
-	checkReleasedLevel(t, level.First, "testdata/first-level")
-	checkReleasedLevel(t, level.Second, "testdata/second-level")
+	checkReleasedLevel(t, level.Third, "testdata/third-level")
 }
 
 func checkReleasedLevel(t *testing.T, want level.Level, file string) {
 	var found []string
 	visit := func(path string, l level.Level) {
-		if max(l, level.First) == want {
+		if max(l, level.OldestPeer) == want {
 			found = append(found, path)
 		}
 	}
@@ -93,10 +92,10 @@ func hasMarshaler(of reflect.Type) bool {
 }
 
 func TestLaterCommandRequiresItsLevel(t *testing.T) {
-	commandLevels[kindOf(DropUser{})] = level.First
+	commandLevels[kindOf(DropUser{})] = level.Newest
 	defer delete(commandLevels, kindOf(DropUser{}))
-	if got := RequiredLevel(DropUser{}); got != level.First {
-		t.Errorf("got level %d, want %d", got, level.First)
+	if got := RequiredLevel(DropUser{}); got != level.Newest {
+		t.Errorf("got level %d, want %d", got, level.Newest)
 	}
 }
 
@@ -120,5 +119,32 @@ func TestNewerLevelStopsTheReplica(t *testing.T) {
 	}
 	if _, err := meta.DecodeView(b); !errors.Is(err, meta.ErrNewer) {
 		t.Errorf("view: got %v, want ErrNewer", err)
+	}
+}
+
+func TestRetiredLevelIsRefused(t *testing.T) {
+	for l, want := range map[level.Level]error{level.None: nil, 1: meta.ErrOlder, level.OldestPeer - 1: meta.ErrOlder, level.OldestPeer: nil} {
+		for _, c := range []Command{BootstrapCluster{Level: l}, SetLevel{Level: l}} {
+			b, err := Envelope{At: t0, Command: c}.Encode()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := DecodeEnvelope(b); !errors.Is(err, want) {
+				t.Errorf("%T of level %d: got %v, want %v", c, l, err, want)
+			}
+		}
+		if _, err := meta.DecodeView(fmt.Appendf(nil, `{"Level":%d}`, l)); !errors.Is(err, want) {
+			t.Errorf("view of level %d: got %v, want %v", l, err, want)
+		}
+	}
+}
+
+// A stream that release 0.2.0 has created keeps its retired fields at level 3.
+func TestUnknownFieldIsOlderOrNewer(t *testing.T) {
+	const view = `{"Databases":[{"Rollups":[{"TargetSerial":7}]}],"Level":%d}`
+	for l, want := range map[level.Level]error{level.OldestPeer: meta.ErrOlder, level.Newest + 1: meta.ErrNewer} {
+		if _, err := meta.DecodeView(fmt.Appendf(nil, view, l)); !errors.Is(err, want) {
+			t.Errorf("level %d: got %v, want %v", l, err, want)
+		}
 	}
 }

@@ -20,6 +20,10 @@ import (
 // because skipping unknown data would make it silently diverge.
 var ErrNewer = errors.New("written by a newer version: upgrade this host")
 
+// ErrOlder indicates a cluster whose level is retired, or that has metadata of such a level.
+var ErrOlder = errors.New("the cluster has data of a release before 0.3.0, which this version cannot read: " +
+	"run tnode backup with release 0.3.0 on all hosts, and tnode restore in a new cluster of this version; see tnode help operate/upgrade#older-releases")
+
 // EncodeView returns the encoding of v that is used on disk and on the wire.
 func EncodeView(v *View) ([]byte, error) {
 	b, err := json.Marshal(v)
@@ -33,7 +37,13 @@ func EncodeView(v *View) ([]byte, error) {
 // on.
 func DecodeView(b []byte) (*View, error) {
 	v := new(View)
-	if err := DecodeStrict(b, v); err != nil {
+	err := DecodeStrict(b, v) // an unknown field does not stop the decoding of the others
+	// No later release adds a field to an earlier level, so an unknown one there has been retired.
+	hasRetiredField := err != nil && v.Level == level.OldestPeer
+	if v.Level.IsRetired() || hasRetiredField {
+		return nil, fmt.Errorf("decode view of feature level %d: %w", v.Level, ErrOlder)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("decode view: %w: %w", err, ErrNewer) // checksums have ruled out corruption
 	}
 	if !level.Newest.Has(v.Level) {

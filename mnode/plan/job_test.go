@@ -6,7 +6,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -17,7 +16,6 @@ func withStoredDelete(t *testing.T) (*testCluster, meta.Definition) {
 	o.Vgroups = 2
 	w.create("d", o, w.v.EligibleHosts())
 	w.settle(func() bool { return false })
-	w.v.Level = level.Second
 	w.commit(command.Define{Database: "d", Table: "s", Text: "delete d.s", Delete: meta.EvalTime{Now: 1}})
 	return w, w.v.Definitions[0]
 }
@@ -37,7 +35,7 @@ func TestDeleteFailsIfAnyVgroupRefuses(t *testing.T) {
 
 func TestIncompleteDeleteWithoutAJobCountsAsKilled(t *testing.T) {
 	w, d := withStoredDelete(t)
-	d.ID = 0 // as before level.Second
+	d.ID = 0 // as after tnode recover
 	db, _ := w.v.Database("d")
 	w.facts.DefinitionResults = map[DefinitionStep]*meta.Error{{d.Number, 2}: nil, {d.Number, 3}: meta.Errorf(0x070B, "no memory")}
 	p := &planner{now: w.now, view: w.v, facts: &w.facts}
@@ -79,7 +77,7 @@ func TestLongWaitNeedsRepeatedCrashes(t *testing.T) {
 
 func TestParkedPipeResumesWithBackoff(t *testing.T) {
 	w, _ := withStoredDelete(t)
-	w.v.Pipes = []meta.Pipe{{Name: "of 0.1.0", Number: 1, Sink: meta.PipeSink{URLs: []string{"http://sink:6041"}}}}
+	w.v.Pipes = []meta.Pipe{{Name: "without a job", Number: 1, Sink: meta.PipeSink{URLs: []string{"http://sink:6041"}}}}
 	w.settle(func() bool { return false })
 	job := w.v.Pipes[0].Job
 	after := func(d time.Duration) meta.Job {

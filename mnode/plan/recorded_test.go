@@ -28,7 +28,7 @@ import (
 //
 //	go test ./mnode/plan -run TestRecord -record NAME
 func TestRecordedLogReplaysIdentically(t *testing.T) {
-	applyRecorded(t, "first")
+	applyRecorded(t, "third")
 }
 
 func applyRecorded(t *testing.T, name string) {

@@ -253,7 +253,7 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 	if h.cfg.Notified != nil {
 		answer.Notified = h.cfg.Notified()
 	}
-	return reportcodec.EncodeResponse(reportcodec.FormatOf(body), answer)
+	return reportcodec.EncodeResponse(answer)
 }
 
 // SetSplitProgress sets the split progress of vgroup g for status reports. A change of round is

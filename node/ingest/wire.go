@@ -30,8 +30,8 @@ const insertVersion = 3
 // boot and seq form the statement ID. A run holds the rows of consecutive tables with the same
 // columns, encoded by route.AppendColumn. Each of its tables takes the next rows, at least one, until
 // none are left. name, stable and text are length-prefixed. stable and the tags come from the USING
-// clause, which creates a missing child table, and are empty without one. If any such clause has a TTL
-// (level.Second), a uvarint ttl follows for each of them.
+// clause, which creates a missing child table, and are empty without one. If any such clause has a TTL,
+// a uvarint ttl follows for each of them.
 func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 64*(2+len(b.tables))), insertVersion)
 	out = route.AppendID(out, stmtID)
@@ -48,7 +48,7 @@ func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 }
 
 func appendTTLs(out []byte, tables []op.TableRows) []byte {
-	if !op.HasTTL(op.Insert{Tables: tables}) {
+	if !op.HasTTL(tables) {
 		return out
 	}
 	for i := range tables {
@@ -161,7 +161,7 @@ func (r *insertReader) readTTLs(tables []op.TableRows) {
 			u.TTLDays = uint32(r.UpTo(sql.MaxTTLDays))
 		}
 	}
-	if !op.HasTTL(op.Insert{Tables: tables}) {
+	if !op.HasTTL(tables) {
 		r.Reject("trailing bytes")
 	}
 }

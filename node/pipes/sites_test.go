@@ -86,7 +86,7 @@ func TestIncomingDatabases(t *testing.T) {
 		{"a resolved conflict", site, []report{refused(time.Minute, true, conflict), resynced}, 0, "connected, 0 bytes"},
 		{"the other host has a newer report", site, []report{reported(0), reported(time.Minute, "HOST_DOWN")}, 0, "connected, 20 bytes, ok"},
 		{"a silent site keeps its report", site, []report{reported(day, "HOST_DOWN")}, 0, "silent, 10 bytes, critical"},
-		{"replaced by a site of 0.2.0", site, []report{reported(day), second(0, nil)}, 0, "connected, 20 bytes"},
+		{"replaced by a site without health", site, []report{reported(day), second(0, nil)}, 0, "connected, 20 bytes"},
 		{"no pipe", meta.Database{}, nil, 0, ""},
 		{"one vgroup has a backlog", site, []report{ofTwo(2, 0, none), ofTwo(3, time.Minute, hour)}, 0, "connected, 20 bytes, lag 3660"},
 		{"one vgroup resyncs", site, []report{ofTwo(2, 0, none), ofTwo(3, time.Minute, nil)}, 0, "connected, 20 bytes"},

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -268,9 +267,6 @@ func TestConvertToDouble(t *testing.T) {
 		fmt.Fprintf(&rows, " (NOW - %dm, %d, %d, %d)", 100-i, i-10, int64(1)<<62, uint64(i%2)<<63)
 	}
 	l.mustRun(t, "CREATE TABLE n (ts TIMESTAMP, small TINYINT, big BIGINT, u BIGINT UNSIGNED); INSERT INTO n VALUES"+rows.String())
-	l.view.Level = level.Second
-	l.script(t, "ALTER TABLE n MODIFY COLUMN small DOUBLE => 0x264B")
-	l.view.Level = level.Third
 	l.script(t, `
 		ALTER TABLE n MODIFY COLUMN small DOUBLE => 0
 		ALTER TABLE n MODIFY COLUMN big DOUBLE => 0

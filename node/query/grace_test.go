@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -28,12 +27,10 @@ func TestKeepGraceIncludesClockJump(t *testing.T) {
 	}
 }
 
-// A leader parses the text that it is sent, and version 0.1.0 rejects db.table.column. A vgroup
-// records that same text.
+// A leader parses the text that it is sent. A vgroup records that same text.
 func TestDeleteIsSentWithoutDatabaseQualifiers(t *testing.T) {
 	l := newSampleLeader(t)
 	l.engine.config.DropGrace = time.Hour
-	l.view.Level = level.Second
 	l.script(t, `
 		DELETE FROM st WHERE other.st.site = 'mill' => 0x2602
 		DELETE FROM st WHERE d.tank.site = 'mill' => 0x2602

@@ -31,7 +31,7 @@ func influxQLSetup(tables, rows int) []string {
 
 // influxQLTask returns a task that stores its results, and fails if a statement does.
 func influxQLTask(text, params string, results *[]influxql.Result) func(context.Context, *query.Task) error {
-	request := influxql.Request{Text: text, Params: params, Database: "d", PolicyOf: func(string) string { return "" }, DatabaseName: strings.Clone}
+	request := influxql.Request{Text: text, Params: params, Database: "d", PolicyOf: func(string) string { return "" }}
 	return func(ctx context.Context, t *query.Task) (err error) {
 		if *results, err = influxql.Run(ctx, t, request); err != nil {
 			return err

@@ -36,8 +36,8 @@ const maxPatternMatches = 4096
 // patternRefreshTimeout bounds the wait for databases that were just created through another host.
 const patternRefreshTimeout = time.Second
 
-// isPattern reports whether the name of a database is a pattern. Release 0.1.0 could create a database with
-// a * in its name, which keeps its meaning.
+// isPattern reports whether the name of a database is a pattern. An existing database with a * in its
+// name keeps its meaning.
 func (e *Engine) isPattern(database string) bool {
 	if !sql.HasWildcard(database) {
 		return false

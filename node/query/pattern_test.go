@@ -395,7 +395,7 @@ func TestMisplacedPatterns(t *testing.T) {
 			t.Errorf("%s: got %q", statement, got)
 		}
 	}
-	h.create(t, "ship_*", 1, "ms", "CREATE TABLE $.pumps (ts TIMESTAMP, flow INT)", "INSERT INTO $.pumps VALUES (NOW, 9)") // by release 0.1.0
+	h.create(t, "ship_*", 1, "ms", "CREATE TABLE $.pumps (ts TIMESTAMP, flow INT)", "INSERT INTO $.pumps VALUES (NOW, 9)")
 	h.script(t, "root", `SELECT flow FROM "ship_*".pumps => 9`)
 	h.script(t, "nobody", `SELECT flow FROM "ship_*".pumps => Permission denied...`)
 }

@@ -18,7 +18,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -227,7 +226,6 @@ func TestQueryErrorsAndEdges(t *testing.T) {
 
 func TestErrorsPointAndSuggest(t *testing.T) {
 	l := newSampleLeader(t)
-	l.view.Level = level.Third
 	l.mustRun(t, "CREATE TABLE `opc.ua` (ts TIMESTAMP, `zone.temp` INT, `Line.Zone.Temp` INT)")
 	for statement, want := range map[string]string{
 		"SELECT Zone.Temp FROM `opc.ua`":       "did you mean `zone.temp`?",

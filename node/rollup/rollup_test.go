@@ -101,12 +101,11 @@ func TestNesting(t *testing.T) {
 
 // past is evidence with fixed answers.
 type past struct {
-	deleted, hasUncounted bool
-	written               int64
+	deleted bool
+	written int64
 }
 
 func (p past) wasDeleted(block.Range, []string) (bool, error) { return p.deleted, nil }
-func (p past) hasUncountedRows(block.Range) (bool, error)     { return p.hasUncounted, nil }
 func (p past) countWritten(context.Context, block.Range, []string) (int64, error) {
 	return p.written, nil
 }
@@ -143,8 +142,7 @@ func TestRule(t *testing.T) {
 		{"WHERE on a lost column", full, row{4: 3, 0, 3}, past{}, keepAll, row{}},
 		{"uncounted and equal", uncounted, full, past{}, replace, row{}},
 		{"uncounted and frozen", uncounted, fewerRows, past{deleted: true}, keepAll, row{}},
-		{"uncounted and open", uncounted, fewerRows, past{hasUncounted: true}, replace, row{}},
-		{"uncounted and empty", uncounted, row{}, past{deleted: true, hasUncounted: true}, keepAll, row{}},
+		{"uncounted and empty", uncounted, row{}, past{deleted: true}, keepAll, row{}},
 	} {
 		got := values(c.computed)
 		v, err := p.judge(t.Context(), got, values(c.stored), block.Range{From: 1, To: 2}, c.past)

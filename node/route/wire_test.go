@@ -24,14 +24,12 @@ func samplePart() *Part {
 	t.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: 2}, sql.Value{}, sql.Value{})
 	return &Part{
 		Super: true, Affected: 7, Precision: sql.Microsecond, Columns: t.Columns, Rows: t.Rows,
-		More: &ScanPosition{Time: 2},
 	}
 }
 
 func sampleRequest() *Request {
 	return &Request{ID: op.StatementID{Boot: 1, Seq: 2}, Database: "d", Time: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, Text: "SELECT 1",
-		Grace: meta.Grace{Dropped: 7, Until: 8},
-		After: &ScanPosition{Time: -1}}
+		Grace: meta.Grace{Dropped: 7, Until: 8}, Piped: true}
 }
 
 // FuzzPart checks that every value of a decoded part can be read, and that the part's encoding

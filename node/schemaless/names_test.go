@@ -10,9 +10,10 @@ import (
 )
 
 func spelledName(key string) string {
-	s := fit.New(nil, nil, true)
-	name, _ := naming{createSpelled: true}.nameKey(key, &s.Columns, s.Tags.Has)
-	return name
+	if name := columnName(key); sql.IsBasicColumnName(name) {
+		return name
+	}
+	return fit.SpelledName(key, sql.MaxBasicColumnName)
 }
 
 // Each name is also tried as a key, which is the likeliest collision.
@@ -44,24 +45,17 @@ func TestDistinctKeysHaveDistinctNames(t *testing.T) {
 	}
 }
 
-func TestNamesOfEarlierReleases(t *testing.T) {
+func TestKeysUseSpelledNamesThatExist(t *testing.T) {
 	long := strings.Repeat("n", 65)
 	hashed := long[:46] + "__" + fit.HashOf(long)
 	s := fit.New([]sql.Column{{Name: "a_b"}, {Name: "x_field"}, {Name: "c_d"}, {Name: "c_dot_d"}, {Name: "y_dot_z__field"}, {Name: hashed}},
 		[]sql.Column{{Name: "x"}, {Name: "y_dot_z"}}, true)
-	for _, tc := range []struct {
-		naming     naming
-		keys, want string
-	}{
-		{naming{}, "a.b x c.d e.f y.z", "a.b x__field c_dot_d e.f y_dot_z__field"},
-		{naming{}, long + " m" + long, hashed + " m" + long},
-		{naming{createSpelled: true}, "a.b x c.d e.f", "a_dot_b x__field c_dot_d e_dot_f"},
-		{naming{keepLegacy: true}, "a.b x c.d e.f", "a_b x_field c_dot_d e.f"},
-		{naming{keepLegacy: true, createSpelled: true}, "a.b e.f", "a_b e_dot_f"},
-		{naming{keepLegacy: true}, "a.b a_b x x_field", "a.b a_b x__field x_field"},
+	for keys, want := range map[string]string{
+		"a.b x c.d e.f y.z": "a.b x__field c_dot_d e.f y_dot_z__field",
+		long + " m" + long:  hashed + " m" + long,
 	} {
-		if got := strings.Join(tc.naming.nameKeys(strings.Fields(tc.keys), &s.Columns, s.Tags.Has), " "); got != tc.want {
-			t.Errorf("%+v: got %s", tc, got)
+		if got := strings.Join(nameKeys(strings.Fields(keys), &s.Columns, s.Tags.Has), " "); got != want {
+			t.Errorf("%s: got %s, want %s", keys, got, want)
 		}
 	}
 }

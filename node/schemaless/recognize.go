@@ -5,7 +5,7 @@ import (
 )
 
 // IsSeries reports whether t is the table of a collector's series. No flag records that, so the answer
-// is the same for tables from release 0.1.0, from a backup and from a pipe.
+// is the same for tables from a collector, from a backup and from a pipe.
 //
 // The name alone is not enough, because applications also name tables by a hash. The super table must
 // have the form that a protocol creates, or the name must be the one that TableName gives to the tags.

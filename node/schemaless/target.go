@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -17,7 +18,6 @@ type target struct {
 	name   sql.TableName
 	stored route.Schema // zero if the table does not exist
 	schema *fit.Schema
-	naming naming
 
 	points  []*point
 	misfits []misfit
@@ -42,7 +42,9 @@ func (t *target) hasJSONTag() bool {
 }
 
 func (t *target) hasExtendedNames() bool {
-	return sql.CheckBasicNames(t.name.Name, t.schema.Columns.Planned(), t.schema.Tags.Planned()) != nil
+	isExtended := func(c sql.Column) bool { return !sql.IsBasicColumnName(c.Name) }
+	return strings.Contains(t.name.Name, ".") ||
+		slices.ContainsFunc(t.schema.Columns.Planned(), isExtended) || slices.ContainsFunc(t.schema.Tags.Planned(), isExtended)
 }
 
 // add fits a point of c, or records it as a misfit.
@@ -139,7 +141,7 @@ var errNotSuperTable = errors.New("the table is not a super table")
 // fitTags returns the tags that a new table needs.
 func (t *target) fitTags(table *chunkTable) (names []string, tags []sql.Column) {
 	keys, values := table.tags()
-	names = t.naming.nameKeys(keys, &t.schema.Tags, t.schema.Columns.Has)
+	names = nameKeys(keys, &t.schema.Tags, t.schema.Columns.Has)
 	tags = make([]sql.Column, len(values))
 	for i, v := range values {
 		typ := t.schema.Tags.TagTypeFor(names[i], v.Type)
@@ -159,7 +161,7 @@ func (t *target) fitLayout(sent *layout, newTags []string) *layout {
 	l := *sent
 	l.spareRows = nil
 	l.columns = make([]sql.Column, len(sent.columns))
-	for i, name := range t.naming.nameKeys(sent.keys, list, taken) {
+	for i, name := range nameKeys(sent.keys, list, taken) {
 		typ := list.TypeFor(name, sent.columns[i].Type)
 		l.columns[i] = sql.Column{Name: name, Type: typ, Length: typ.Width()}
 	}

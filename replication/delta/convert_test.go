@@ -50,7 +50,6 @@ func TestConvertedColumnConverges(t *testing.T) {
 	}
 }
 
-// The log of release 0.2.0 may hold this statement, which that release has refused.
 func TestModifyWithoutConvertIsRefused(t *testing.T) {
 	a, _ := replica.NewSites(t, vnode.Config{})
 	a.Exec(vtest.CreatePumps)

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
@@ -133,9 +132,8 @@ func TestDeliveryTakesEffectOnce(t *testing.T) {
 // Clusters are upgraded one at a time, so the recorded batch and the checksum of its rows must stay
 // valid in all later versions.
 func TestPipeGolden(t *testing.T) {
-	a, b := replica.NewSites(t, vnode.Config{Level: func() level.Level { return level.Second }}) // as in the recording
+	a, b := replica.NewSites(t, vnode.Config{})
 	d := vtest.FirstDelivery(a, b)
-	b.FirstLevel = true
 	d.Payload = golden.CheckFormat(t, "parcel.golden", d.Payload)
 	before := len(b.Log.Entries)
 	if _, err := b.Deliver(d); err != nil || a.Text() != b.Text() {

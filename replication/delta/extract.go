@@ -151,7 +151,7 @@ func (x *extraction) addInsert(d *unpack.Reader, version block.Version, end cata
 // receives one row. It reports whether it has consumed the table.
 func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool {
 	table, encoded, rest := op.CutSingleBlock(d.Rest())
-	if encoded == nil || !block.IsOneRow(encoded) || x.needsDense(encoded) {
+	if encoded == nil || !block.IsOneRow(encoded) {
 		return false
 	}
 	cached := x.Cache.find(table)

@@ -37,12 +37,10 @@ func hasSparseBlock(batch *delta.Batch) bool {
 	return false
 }
 
-// Sparse blocks reach a sink by a resync and from the log, also if its columns have other IDs. A sink
-// with release 0.1.0 gets dense blocks.
-func TestSparseBlocksReachEverySink(t *testing.T) {
-	for seed, oldSink := range []bool{false, true} {
+// Sparse blocks reach a sink by a resync and from the log, also if its columns have other IDs.
+func TestSparseBlocksReachTheSink(t *testing.T) {
+	for seed := range 2 {
 		a, b := replica.NewSites(t, vnode.Config{})
-		b.FirstLevel = oldSink
 		model := vtest.NewSparseTable(rand.New(rand.NewPCG(uint64(seed), 3)), 80)
 		create := model.Create().(op.CreateStable)
 		a.Exec(create)
@@ -58,14 +56,14 @@ func TestSparseBlocksReachEverySink(t *testing.T) {
 		change(8)
 		a.Must(a.Ship(b))
 		change(80)
-		batch := extract(a, b, func(to *delta.Sink) { to.NarrowOnly = oldSink })
-		if got := hasSparseBlock(batch); got == oldSink {
-			t.Errorf("a batch for a sink with NarrowOnly=%t has sparse blocks: %t", oldSink, got)
+		batch := extract(a, b, func(*delta.Sink) {})
+		if !hasSparseBlock(batch) {
+			t.Error("the batch has no sparse block")
 		}
 		_, err := a.Send(b, batch, 0)
 		a.Must(err)
 		if a.Text() != b.Text() || a.Summary() != b.Summary() {
-			t.Errorf("NarrowOnly=%t: got %v, want %v", oldSink, b.Summary(), a.Summary())
+			t.Errorf("seed %d: got %v, want %v", seed, b.Summary(), a.Summary())
 		}
 	}
 }
@@ -102,34 +100,5 @@ func TestLongSchemaIsSentOnce(t *testing.T) {
 	a.Must(err)
 	if bytes, err := ship(false); bytes > maxBytes || err != nil || a.Summary() != b.Summary() {
 		t.Errorf("got %d bytes, %v, and %v, want %v", bytes, err, b.Summary(), a.Summary())
-	}
-}
-
-func TestExtendedNamesNeedAnUpgradedSink(t *testing.T) {
-	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeInt}}
-	dotted := sql.Column{Name: "a.b", Type: sql.TypeInt}
-	alter := func(action sql.AlterAction) op.Op {
-		return op.Alter{Name: "t", Alteration: sql.Alteration{Action: action, Column: dotted}}
-	}
-	for unreadable, changes := range map[string][]op.Op{
-		"s":   {op.CreateStable{Name: "s", Columns: columns, Tags: []sql.Column{dotted}}},
-		"t":   {alter(sql.AlterAdd), alter(sql.AlterDrop)},
-		"st":  {vtest.CreatePumps, vtest.ToDouble("st", "n")},
-		"u.v": {op.CreateTable{Name: "u.v", Columns: columns}},
-		"":    {op.CreateTable{Name: "u.v", Columns: columns}, op.Trash{Name: "u.v"}},
-	} {
-		a, b := replica.NewSites(t, vnode.Config{})
-		a.Exec(op.CreateTable{Name: "t", Columns: columns})
-		a.Must(a.Ship(b))
-		a.Exec(changes...)
-		batch := extract(a, b, func(to *delta.Sink) { to.BelowThird = true })
-		var refusal error
-		for _, p := range batch.Payloads[0] {
-			refusal = errors.Join(refusal, op.DecodePipeBatch(new(unpack.Checked(p.Bytes))).CheckBelowThird())
-		}
-		if batch.Unreadable != unreadable || (refusal == nil) != (unreadable == "") {
-			t.Errorf("table %q is unreadable, want %q; the sink's check returns %v", batch.Unreadable, unreadable, refusal)
-		}
-		a.Must(a.Ship(b))
 	}
 }

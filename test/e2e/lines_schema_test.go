@@ -57,18 +57,16 @@ func TestLinesAreKeptApart(t *testing.T) {
 	checkCells(t, c, "SELECT v FROM e.metrics__influx", "9")
 }
 
-// The tables are those that release 0.1.0 creates for the series "a.b".
+// Release 0.3.0 has put the series "a.b" of a restored database into a_b. Only that series stays there.
 func TestLinesContinueInRestoredTables(t *testing.T) {
 	t.Parallel()
 	h, c := startSingle(t)
-	for options, want := range map[string]string{"RESTORED": "3", "": "1"} { // restore, and restore --merge
-		query(t, c, "CREATE DATABASE d VGROUPS 1 "+options)
-		query(t, c, "CREATE STABLE d.a_b (_ts TIMESTAMP, c_d DOUBLE) TAGS (_tag_null NCHAR(1))")
-		query(t, c, "CREATE TABLE d.t_e32b629f658481c8aa169aa08acc0625 USING d.a_b TAGS (NULL)")
-		checkLines(t, h, "a.b c.d=1 @\na.b,k=new c.d=2 @", 0)
-		checkCells(t, c, "SELECT SUM(c_d) FROM d.a_b", want)
-		query(t, c, "DROP DATABASE d")
-	}
+	query(t, c, "CREATE DATABASE d VGROUPS 1 RESTORED")
+	query(t, c, "CREATE STABLE d.a_b (_ts TIMESTAMP, v DOUBLE) TAGS (_tag_null NCHAR(1))")
+	query(t, c, "CREATE TABLE d.t_e32b629f658481c8aa169aa08acc0625 USING d.a_b TAGS (NULL)")
+	checkLines(t, h, "a.b v=1 @\na.b,k=new v=2 @", 0)
+	checkCells(t, c, "SELECT SUM(v) FROM d.a_b", "1")
+	checkCells(t, c, "SELECT SUM(v) FROM d.`a.b`", "2")
 }
 
 func TestNewNamesShareASchemaChange(t *testing.T) {

@@ -95,7 +95,7 @@ func TestNamesStayAsTheyWereSent(t *testing.T) {
 	checkCells(t, c, read("imported.$table"), "7")
 }
 
-// The super table has the names that release 0.2.0 creates.
+// The super table has spelled names, as a restored one may.
 func TestSpelledNamesKeepTheirSeries(t *testing.T) {
 	t.Parallel()
 	h, c := startSingle(t)

@@ -10,14 +10,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// In later recordings, the pair is also the hub of a single host, the ship. A collector writes
+// The recorded pair is also the hub of a single host, the ship. A collector writes
 // dotted names to the ship's database "engine". The ship and the hub each have a rollup of them with TWA.
 const (
 	shipBackup = "ship.backup"
 	hubBackup  = "hub.backup"
 )
-
-var recordingsWithoutHub = []string{"0.1.0-dev.tar.gz", "0.1.0.tar.gz", "0.2.0.tar.gz"}
 
 // startShip starts the ship, its pipe and both rollups.
 func startShip(t *testing.T, hub *process) *process {
@@ -29,7 +27,7 @@ func startShip(t *testing.T, hub *process) *process {
 	query(t, atShip, "CREATE DATABASE engine VGROUPS 1 KEEP 36500")
 	query(t, atHub, "CREATE DATABASE engine_ship8 REPLICA 2 VGROUPS 1 KEEP 36500 READONLY 1")
 	query(t, atHub, "CREATE DATABASE fleet REPLICA 2 VGROUPS 1 KEEP 36500")
-	// All recordings have the names of release 0.2.0.
+	// A restored table may have spelled names.
 	query(t, atShip, "CREATE STABLE engine.main_dot_engine (_ts TIMESTAMP, oil_dot_bar DOUBLE) TAGS (cylinder_dot_id NCHAR(16))")
 	writePressure(t, ship, 0, 0)
 	query(t, atShip, fmt.Sprintf(rollup, "engine", "engine"))

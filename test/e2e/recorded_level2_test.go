@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// Recordings since release 0.2.0 also have the state that feature level 2 added. It is in the
+// Recordings also have the state that feature level 2 added. It is in the
 // database "site", which has a backup of its own.
 const (
 	level2Backup     = "site.backup"
@@ -26,7 +26,7 @@ func createLevel2State(t *testing.T, c *client.Client) {
 		"ALTER CLUSTER NAME 'Plant North'",
 		"CREATE DATABASE site REPLICA 2 VGROUPS 1 KEEP 36500 MAX_SILENCE 14d",
 		"CREATE STABLE site.meters (ts TIMESTAMP, v INT) TAGS (n INT)",
-		"CREATE STABLE site.opc_dot_ua (_ts TIMESTAMP, s0 DOUBLE) TAGS (id NCHAR(16))", // as release 0.2.0 names it
+		"CREATE STABLE site.opc_dot_ua (_ts TIMESTAMP, s0 DOUBLE) TAGS (id NCHAR(16))", // a spelled name
 		"CREATE TABLE site.m1 USING site.meters TAGS (1) TTL 30",
 		"CREATE STREAM hourly INTO site.meters_1h AS SELECT _wstart, SUM(v) AS total FROM site.meters PARTITION BY tbname INTERVAL(1h)",
 		"CREATE USER anna PASS '" + recordedPassword + "' SUPER 1",

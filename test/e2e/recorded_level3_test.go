@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// Recordings since release 0.3.0 also have the state that feature level 3 added. It is in the database
+// Recordings also have the state that feature level 3 added. It is in the database
 // "mill" and in its summaries, "history". They have a full backup, and an incremental one that is based on it.
 const (
 	level3Base   = "mill.base"

@@ -40,27 +40,21 @@ func TestRecordedClusters(t *testing.T) {
 	}
 }
 
-// A data directory of an earlier development build is refused and left as it is,
-// and the remedy in the error message works: its backup can be restored.
-func TestDevelopmentBuildIsRefused(t *testing.T) {
+// The data directory and the backup of a release that is no longer supported are refused, and left as they are.
+func TestOlderReleaseIsRefused(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	runCommand(t, "tar", "--no-same-owner", "-xzf", "testdata/unsupported/development.tar.gz", "-C", dir)
+	runCommand(t, "tar", "--no-same-owner", "-xzf", "testdata/unsupported/0.2.0.tar.gz", "-C", dir)
 	old := newHost(t, "", "")
 	data := filepath.Join(old.Dir, "data")
 	runCommand(t, "cp", "-a", filepath.Join(dir, "a"), data)
-	old.ExpectStartFailure("a directory of a development build", "earlier development build")
+	old.ExpectStartFailure("a directory of release 0.2.0", "run tnode backup with release 0.3.0")
 	runCommand(t, "diff", "-r", filepath.Join(dir, "a"), data)
 
-	fresh := newHost(t, "", "")
-	awaitServing(t, fresh.Start())
-	mustRunTnode(t, "restore", "-h", fresh.HTTP, "--replica", "1", filepath.Join(dir, "backup"))
-	want, err := os.ReadFile(filepath.Join(dir, "rows"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := fmt.Sprint(dumpRows(t, dial(t, fresh), "d")); got != string(want) {
-		t.Errorf("restored %.500s, want %.500s", got, want)
+	h, c := startSingle(t)
+	expectExit(t, 1, "restore it into a new cluster of release 0.3.0", []string{"restore", "-h", h.HTTP, "--replica", "1", filepath.Join(dir, "backup")})
+	if names := column(t, query(t, c, "SHOW DATABASES"), "name"); slices.Contains(names, "d") {
+		t.Errorf("the restore has created a database: %v", names)
 	}
 }
 
@@ -94,15 +88,9 @@ func readRecording(t *testing.T, archive string) {
 		}
 	}
 	query(t, c, "INSERT INTO d.p0 VALUES (NOW, 1, 'today')")
-	if !strings.HasPrefix(filepath.Base(archive), "0.1.0") {
-		checkLevel2State(t, a, filepath.Join(dir, level2Backup))
-	}
-	if !slices.Contains(recordingsWithoutHub, filepath.Base(archive)) {
-		checkHubState(t, a, dir)
-	}
-	if filepath.Base(archive) >= "0.3.0" {
-		checkLevel3State(t, a, filepath.Join(dir, level3Backup))
-	}
+	checkLevel2State(t, a, filepath.Join(dir, level2Backup))
+	checkHubState(t, a, dir)
+	checkLevel3State(t, a, filepath.Join(dir, level3Backup))
 }
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are

@@ -35,13 +35,15 @@ func restartWith(p *programs.Process, version string) {
 	p.Start()
 }
 
-// upgradeTo upgrades one machine after the other, and waits for the higher feature level of version.
-func (c *cluster) upgradeTo(version string, want level.Level) {
+// upgrade restarts one machine with version, and waits until the next one may follow.
+func (c *cluster) upgrade(p *programs.Process, version string) {
 	c.T.Helper()
-	for _, p := range c.Processes() {
-		restartWith(p, version)
-		c.awaitHealthy()
-	}
+	restartWith(p, version)
+	c.awaitHealthy()
+}
+
+func (c *cluster) awaitLevel(want level.Level) {
+	c.T.Helper()
 	programs.Await(c.T, "the level rises", func() bool { return c.level() == want })
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// collectedLines have names that release 0.1.0 changed, shortened or merged. # is the number of the round.
+// collectedLines have names that are easily changed, shortened or merged. # is the number of the round.
 var collectedLines = []string{
 	`cpu,host=a usage=#.5,cores=#i,up=true,state="round #"`,
 	`cpu,host=new# usage=#`,
@@ -35,10 +35,10 @@ var collectedLines = []string{
 	`untagged v=#,tbname=#`,
 }
 
-// upgradeCollectorData checks that the data of collectors reads the same after each upgrade, grows in the
-// same way, and expires. The oracle is release 0.1.0, which receives all rounds in a second database.
-func upgradeCollectorData(t *testing.T, first, before, now string) {
-	c := newCluster(t, first, "dropGrace 0s")
+// upgradeCollectorData checks that the data of collectors reads the same after the upgrade, grows in the
+// same way, and expires. The oracle is the previous release, which receives all rounds in a second database.
+func upgradeCollectorData(t *testing.T, before, now string) {
+	c := newCluster(t, before, "dropGrace 0s")
 	a, b := c.Hosts[0], c.Hosts[1]
 	start := time.Now().Add(-time.Hour).Truncate(time.Second)
 	for _, database := range []string{"plant", "oracle", "retired"} {
@@ -46,7 +46,7 @@ func upgradeCollectorData(t *testing.T, first, before, now string) {
 	}
 	var want [4][]string // after each round
 	for round := range want {
-		c.collect(a, "Oracle", start, round)
+		c.collect(a, "oracle", start, round)
 		want[round] = c.results(a, "oracle", start)
 	}
 	check := func(when string, round int) {
@@ -57,28 +57,25 @@ func upgradeCollectorData(t *testing.T, first, before, now string) {
 			}
 		}
 	}
-	c.collect(a, "Plant", start, 0)
+	c.collect(a, "plant", start, 0)
 	c.collect(a, "retired", start.Add(-48*time.Hour), 0)
 	c.must("CREATE TABLE retired.manual USING retired.cpu TAGS ('spare')")
 
-	c.upgradeTo(before, level.Second)
-	restartWith(b, now)
-	c.awaitHealthy()
-	c.collect(b, "Plant", start, 1)
+	c.upgrade(b, now)
+	c.collect(b, "plant", start, 1)
 	check("with one host upgraded", 1)
 
-	restartWith(a, now)
-	c.awaitHealthy()
-	programs.Await(t, "the level rises", func() bool { return c.level() == level.Newest })
+	c.upgrade(a, now)
+	c.awaitLevel(level.Newest)
 	check("after the upgrade", 1)
 	for i, h := range c.Hosts {
-		c.collect(h, "Plant", start, 2+i)
+		c.collect(h, "plant", start, 2+i)
 		check("after the upgrade", 2+i)
 	}
 
 	c.must("ALTER DATABASE plant KEEP 1d")
 	c.must("ALTER DATABASE retired KEEP 1d")
-	programs.AwaitSeen(t, "the series of release 0.1.0 expire", func() (bool, string) {
+	programs.AwaitSeen(t, "the old series expire", func() (bool, string) {
 		tables := programs.Column(t, c.must("SHOW retired.TABLES"), "table_name")
 		return slices.Equal(tables, []string{"manual"}), fmt.Sprint(tables)
 	})
@@ -136,4 +133,24 @@ func (c *cluster) results(h *programs.Process, database string, start time.Time)
 func without(lines, others []string) string {
 	rest := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(others, line) })
 	return strings.Join(rest, "\n")
+}
+
+// upgradeRestoredNames checks a restored database, in which release 0.3.0 takes a.b for an existing a_b.
+func upgradeRestoredNames(t *testing.T, before, now string) {
+	c := newCluster(t, before)
+	a, b := c.Hosts[0], c.Hosts[1]
+	c.must("CREATE DATABASE earlier REPLICA 2 VGROUPS 2 RESTORED")
+	c.sendLines(a, "earlier", "disk_io,dev=a v=1")
+	c.sendLines(a, "earlier", "disk.io,dev=b v=2")
+	c.upgrade(b, now)
+	c.sendLines(b, "earlier", "disk.io,dev=b v=4\ndisk.io,dev=c v=8")
+	c.awaitText("SELECT SUM(v) FROM earlier.disk_io", "[[7]]")
+	c.awaitText("SELECT SUM(v) FROM earlier.`disk.io`", "[[8]]")
+
+	// Both versions keep the keys apart in a database that this one has created.
+	programs.Query(t, programs.Dial(t, b), "CREATE DATABASE later REPLICA 2 VGROUPS 1 RESTORED")
+	c.sendLines(a, "later", "pump motor_temp=20")
+	c.sendLines(a, "later", "pump motor.temp=99")
+	c.awaitText("SELECT SUM(motor_temp), SUM(`motor.temp`) FROM later.pump", "[[20 99]]")
+	c.compareDigests()
 }

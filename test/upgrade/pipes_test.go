@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -22,57 +24,44 @@ func (c *cluster) awaitText(statement, want string) {
 	})
 }
 
-// upgradeSinkLast feeds a sink from a source of each version, while the sink passes through all of them.
-// What it cannot store must be reported, and must arrive after its upgrade. All sources keep their pipes.
-func upgradeSinkLast(t *testing.T, first, before, now string) {
-	sink := newCluster(t, first)
-	source := newCluster(t, now)
-	sources := []*cluster{newCluster(t, first), newCluster(t, before), source}
-	for _, s := range sources {
-		s.must("CREATE PIPE p WITH SINK ('sink.node-urls'='" + sink.Hosts[0].HTTP + "')")
-	}
-	rows := 0
-	sendRows := func() {
+// upgradePipes joins a pair of each version with a pipe in each direction, and upgrades the older one under load.
+func upgradePipes(t *testing.T, before, now string) {
+	old, other := newCluster(t, before), newCluster(t, now)
+	old.must("CREATE PIPE p WITH SINK ('sink.node-urls'='" + other.Hosts[0].HTTP + "')")
+	other.must("CREATE PIPE p WITH SINK ('sink.node-urls'='" + old.Hosts[0].HTTP + "')")
+	old.must("CREATE STABLE d.`opc.ua` (_ts TIMESTAMP, `Line.Temp` DOUBLE) TAGS (id NCHAR(16))")
+	old.must("CREATE DATABASE history REPLICA 2 VGROUPS 1 REPLICATE 0")
+	old.must("CREATE STREAM s INTO history.counts AS SELECT _wstart, COUNT(*) n FROM d.`opc.ua` PARTITION BY tbname INTERVAL(1m)")
+	other.awaitText("SHOW d.STABLES", "opc.ua")
+	l := load.Start(t, old.Client, "d.t")
+	clusters, rows := []*cluster{old, other}, 0
+	exchange := func() {
 		t.Helper()
-		for _, s := range sources {
-			rows++
-			s.must(fmt.Sprintf("INSERT INTO d.t VALUES (NOW - %dh, 1)", rows))
+		for _, c := range clusters {
+			for _, h := range c.Hosts {
+				rows++ // a field for each series makes the blocks sparse
+				c.sendLines(h, "d", fmt.Sprintf("opc.ua,id=%d Line.Temp=1,s%[1]d=1 %d", rows, time.Now().Add(-time.Hour).UnixNano()))
+			}
 		}
-		sink.awaitText("SELECT COUNT(*) FROM d.t", fmt.Sprintf("[[%d]]", rows))
+		for _, c := range clusters {
+			c.awaitText("SELECT SUM(`Line.Temp`) FROM d.`opc.ua`", fmt.Sprintf("[[%d]]", rows))
+		}
+		old.awaitText("SELECT SUM(n) FROM history.counts", fmt.Sprintf("[[%d]]", rows))
 	}
-	sendRows()
-	source.must("CREATE TABLE d.brief (ts TIMESTAMP, n INT) TTL 5")
-	source.must("INSERT INTO d.brief VALUES (NOW, 1)")
-	sink.awaitText("SELECT COUNT(*) FROM d.brief", "[[1]]")
-
-	var lines strings.Builder
-	for i := range 200 {
-		fmt.Fprintf(&lines, "tags,t%d=1 v=1\n", i)
+	exchange()
+	for i, c := range clusters { // a new database starts with a resync
+		c.must(fmt.Sprintf("CREATE DATABASE e%d REPLICA 2 VGROUPS 1", i))
+		c.must(fmt.Sprintf("CREATE STABLE e%d.s (ts TIMESTAMP, v NCHAR(8)) TAGS (k INT)", i))
+		c.must(fmt.Sprintf("INSERT INTO e%d.c USING e%[1]d.s TAGS (7) VALUES (NOW, 'new')", i))
+		clusters[1-i].awaitText(fmt.Sprintf("SELECT k, v FROM e%d.s", i), "[[7 new]]")
 	}
-	for i := range 20 {
-		fmt.Fprintf(&lines, "texts,n=%d f%[1]d=%q\n", i, strings.Repeat("x", 60_000))
+	for _, p := range old.Processes() {
+		old.upgrade(p, now)
+		exchange()
 	}
-	source.sendLines(source.Hosts[0], lines.String(), 204)
-	source.awaitText("SHOW REPLICATION STREAMS", "upgrade all hosts of the sink")
-
-	sink.upgradeTo(before, level.Second)
-	source.must("START PIPE p") // a stream that has stopped would wait for a minute
-	sink.awaitText("SELECT COUNT(*) FROM d.`tags`", "[[200]]")
-	sink.awaitText("SELECT COUNT(*) FROM d.texts", "[[20]]")
-	sink.awaitText("SHOW CREATE TABLE d.brief", "TTL 5")
-	sendRows()
-
-	source.sendLines(source.Hosts[0], "opc.ua Line.Temp=7", 204)
-	source.awaitText("SHOW REPLICATION STREAMS", "too old for table opc.ua")
-	sendRows()
-
-	sink.upgradeTo(now, level.Newest)
-	sink.awaitText("SELECT `Line.Temp` FROM d.`opc.ua`", "[[7]]")
-	sendRows()
-	for i, s := range sources { // a new database starts with a resync
-		s.must(fmt.Sprintf("CREATE DATABASE e%d VGROUPS 1", i))
-		s.must(fmt.Sprintf("CREATE STABLE e%d.s (ts TIMESTAMP, v NCHAR(8)) TAGS (k INT)", i))
-		s.must(fmt.Sprintf("INSERT INTO e%d.c USING e%[1]d.s TAGS (7) VALUES (NOW, 'new')", i))
-		sink.awaitText(fmt.Sprintf("SELECT k, v FROM e%d.s", i), "[[7 new]]")
-	}
+	old.awaitLevel(level.Newest)
+	l.Check()
+	const total = "SELECT COUNT(*), SUM(n) FROM d.t"
+	other.awaitText(total, fmt.Sprint(old.must(total).Data))
+	old.compareDigests()
 }

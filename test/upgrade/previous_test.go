@@ -16,13 +16,8 @@ type release struct {
 	dir     *string // of its programs, if a flag supplies them
 }
 
-var (
-	previousRelease = release{"0.2.0", "b9099549db28e04c2d123010b0c6d5e545fa0e25",
-		flag.String("before", "", "directory with the programs of the version to upgrade from")}
-	// Its pipes are still accepted, and its names of collector data stay in use.
-	firstRelease = release{"0.1.0", "55e43547a11e75bc67767533b36d7836fadb2901",
-		flag.String("first", "", "directory with the programs of release 0.1.0")}
-)
+var previousRelease = release{"0.3.0", "40d4b82371deb17e0910ca3d0b6d42d59046f58f",
+	flag.String("before", "", "directory with the programs of the version to upgrade from")}
 
 // build builds the programs of the release, with the dependencies in its own go.mod.
 // Unchanged packages come from the build cache, because -trimpath hides the location of the source.
@@ -32,7 +27,7 @@ func (r release) build(t *testing.T) (dir string) {
 		return *r.dir
 	}
 	if out, err := exec.Command("git", "cat-file", "-e", r.commit).CombinedOutput(); err != nil {
-		prereq.Missing(t, "release ", r.version, " is not in the git history; use a full clone, or -before and -first: ", err, " ", string(out))
+		prereq.Missing(t, "release ", r.version, " is not in the git history; use a full clone, or -before: ", err, " ", string(out))
 	}
 	source := t.TempDir()
 	archive := filepath.Join(source, "source.tar")
@@ -45,7 +40,7 @@ func (r release) build(t *testing.T) (dir string) {
 	return dir
 }
 
-func runIn(t *testing.T, dir, program string, args ...string) {
+func runIn(t testing.TB, dir, program string, args ...string) {
 	t.Helper()
 	cmd := exec.Command(program, args...)
 	cmd.Dir = dir

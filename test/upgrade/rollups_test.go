@@ -6,11 +6,10 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// upgradeSummaries checks that the results of release 0.2.0, which have no counts, stay as they are, and that
-// their stream continues. The first day has lost a row to KEEP, and the second all rows to a DELETE.
+// upgradeSummaries checks that the results of the previous release stay as they are, and that their
+// stream continues. The first day has lost a row to KEEP, and the second all rows to a DELETE.
 func upgradeSummaries(t *testing.T, before, now string) {
 	c := newCluster(t, before, "dropGrace 0s")
 	start := time.Now().Truncate(24 * time.Hour).Add(-6 * 24 * time.Hour)
@@ -37,19 +36,17 @@ func upgradeSummaries(t *testing.T, before, now string) {
 	c.must("ALTER DATABASE plant KEEP 100d")
 	c.must(fmt.Sprintf("DELETE FROM plant.m WHERE ts = %d", at(24)))
 
-	restartWith(c.Hosts[1], now)
-	c.awaitHealthy()
+	c.upgrade(c.Hosts[1], now)
 	insert(49)
-	check("[[2] [1] [3]]")
+	check("[[2] [3]]")
 
-	restartWith(c.Hosts[0], now)
-	c.awaitHealthy()
-	programs.Await(t, "the level rises", func() bool { return c.level() == level.Newest })
+	c.upgrade(c.Hosts[0], now)
+	c.awaitLevel(level.Newest)
 	c.must("DROP USER anna")
 	insert(50)
-	check("[[2] [1] [4]]")
+	check("[[2] [4]]")
 	c.must(fmt.Sprintf("DELETE FROM plant.m WHERE ts < %d", at(60)))
 	insert(70)
 	insert(72)
-	check("[[2] [1] [4] [1]]")
+	check("[[2] [4] [1]]")
 }

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -34,28 +33,15 @@ func TestRollingUpgrade(t *testing.T) {
 	if !*long {
 		t.Skip("make upgrade runs it")
 	}
-	first, before, now := firstRelease.build(t), previousRelease.build(t), programs.Path("")
+	before, now := previousRelease.build(t), programs.Path("")
 	t.Run("arbitrator first", func(t *testing.T) { upgradeArbitratorFirst(t, before, now) })
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
-	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, first, before, now) })
+	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
 	t.Run("summaries", func(t *testing.T) { upgradeSummaries(t, before, now) })
-	t.Run("sink last", func(t *testing.T) { upgradeSinkLast(t, first, before, now) })
-	t.Run("skipped release", func(t *testing.T) { skipRelease(t, first, now) })
-}
-
-// skipRelease checks that a host which has skipped a release is refused with the remedy, while the other
-// machines keep serving. Upgrading those too loses nothing.
-func skipRelease(t *testing.T, first, now string) {
-	c := newCluster(t, first)
-	a, b := c.Hosts[0], c.Hosts[1]
-	restartWith(b, now)
-	b.AwaitLog("a rolling upgrade cannot skip a release")
-	programs.Query(t, programs.Dial(t, a), "INSERT INTO d.t VALUES (NOW, 1)")
-	restartWith(a, now)
-	restartWith(c.Arbitrator, now)
-	c.awaitHealthy()
-	c.awaitText("SELECT COUNT(*) FROM d.t", "[[1]]")
-	c.compareDigests()
+	t.Run("restored names", func(t *testing.T) { upgradeRestoredNames(t, before, now) })
+	t.Run("pipes", func(t *testing.T) { upgradePipes(t, before, now) })
+	t.Run("tools", func(t *testing.T) { mixTools(t, before, now) })
+	t.Run("older cluster", func(t *testing.T) { moveOlderCluster(t, before, now) })
 }
 
 // upgradeArbitratorFirst follows the guide. Each version leads the other for a while. A downgrade
@@ -105,36 +91,7 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	l := load.Start(t, c.Client, "d.t")
 	was := c.level()
-	const dotted = "disk.io,dev.name=%d,x=1 read.bytes=1,x=1"
-	wide := "wide,k=" + strings.Repeat("x", 5000) + " v=1"
-	c.sendLines(a, fmt.Sprintf(dotted, 1), http.StatusNoContent)
-	c.runSteps(l, []step{{"the host that leads nothing", b, now, was}})
-	c.sendLines(b, fmt.Sprintf(dotted, 2)+",added.later=1", http.StatusNoContent)
-	c.sendLines(b, wide, http.StatusNoContent)
-	longKey := strings.Repeat("k", 192)
-	newKeys := "plain,a.b=1 c.d=1," + longKey + "=1\nnew.name v=1"
-	c.sendLines(b, "plain v=1", http.StatusNoContent)
-	c.sendLines(b, newKeys, http.StatusNoContent)
-	extended := []string{
-		"CREATE STABLE d.`s.t` (ts TIMESTAMP, v INT) TAGS (k INT)",
-		"ALTER STABLE d.wide ADD COLUMN " + longKey + " INT",
-		"INSERT INTO d.`c.1` USING d.new_dot_name TAGS (NULL) VALUES (NOW, 1)",
-		"INSERT INTO d.new_dot_name (tbname, _ts, v) VALUES ('c.2', NOW, 1)",
-	}
-	for _, statement := range extended {
-		if _, err := programs.Dial(t, b).Query(t.Context(), statement); err == nil || !strings.Contains(err.Error(), "upgrade all hosts") {
-			t.Errorf("%s with one host upgraded: got %v", statement, err)
-		}
-	}
-	c.runSteps(l, []step{{"the host that leads", a, now, level.Newest}})
-	c.sendLines(a, fmt.Sprintf(dotted, 3)+",added.later=1", http.StatusNoContent)
-	c.awaitText("SELECT COUNT(dev_dot_name), COUNT(read_dot_bytes), COUNT(x__field), COUNT(added_dot_later) FROM d.disk_dot_io", "[[3 3 3 2]]")
-	schema := fmt.Sprint(c.must("DESCRIBE d.plain").Data)
-	c.sendLines(a, strings.ReplaceAll(newKeys, "=1", "=2"), http.StatusNoContent)
-	c.awaitText("DESCRIBE d.plain", schema)
-	for _, statement := range extended {
-		c.awaitText(statement, "") // each host learns the level by itself
-	}
+	c.runSteps(l, []step{{"the host that leads nothing", b, now, was}, {"the host that leads", a, now, level.Newest}})
 	c.must("ALTER CLUSTER NAME 'Plant North'")
 	b.Stop()
 	c.must("CREATE TABLE d.alone (ts TIMESTAMP, n BIGINT)")
@@ -149,10 +106,10 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 	c.compareDigests()
 }
 
-// sendLines writes to database d as a collector does, and expects a status.
-func (c *cluster) sendLines(h *programs.Process, lines string, want int) {
+// sendLines writes to a database as a collector does.
+func (c *cluster) sendLines(h *programs.Process, database, lines string) {
 	c.T.Helper()
-	c.post(h, "/write?db=d&precision=h", lines, want)
+	c.post(h, "/write?db="+database, lines, http.StatusNoContent)
 }
 
 // post repeats a request until it gets the wanted status, and returns the response.

@@ -16,7 +16,7 @@ const (
 	// MaxMergeBytes bounds the work of merging a delivery's tables in one entry. See
 	// TablePlan.Work.
 	MaxMergeBytes = 4 << 20
-	// maxMatchWork leaves room for tables after the widest schemas. Those of release 0.1.0 stay below it.
+	// maxMatchWork leaves room for tables after the widest schemas.
 	maxMatchWork = MaxMergeBytes * 5 / 8
 	// MaxDeliveredTombstones is the number of range tombstones beyond which a table accepts no more
 	// from pipes.

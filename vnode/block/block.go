@@ -26,7 +26,7 @@ const (
 	formatComplete = 1 // every row was written as a whole
 	formatPartial  = 2 // values may be absent, or older than their row
 	formatMask     = 0x07
-	formatSparse   = 0x08 // the block lists its columns (sparse.go); release 0.1.0 reads this bit as part of the number
+	formatSparse   = 0x08 // the block lists its columns (sparse.go)
 
 	flagOneRow      = 0x10 // a single row, without directory
 	flagRowVersions = 0x20 // each row has its own version: a compacted block
@@ -83,7 +83,7 @@ type Header struct {
 	OneRow         bool
 	HasRowVersions bool // the rows come from several writes, so each stores its Version
 	Partial        bool // some values may be absent, or older than their row
-	Compact        bool // written for a file, with the smaller encodings of feature level 2
+	Compact        bool // written for a file, with smaller encodings
 	nulls          bool // OneRow only: the bitmap of NULL columns is present
 
 	Sparse     bool   // the block has only the columns in ColumnList; Partial refers to those
@@ -172,7 +172,7 @@ func (h *Header) append(dst []byte) []byte {
 }
 
 // SharedSections is the store.SectionsFunc of blocks. It returns the bounds of the timestamps and the row
-// versions of a compact block. Other blocks share nothing, so their files stay readable by release 0.1.0.
+// versions of a compact block. Other blocks share nothing.
 func SharedSections(src []byte) (from, mid, to int) {
 	h, err := ParseHeader(src)
 	if err != nil || !h.Compact {

@@ -183,7 +183,7 @@ func TestHostileListsAreRejected(t *testing.T) {
 	}
 }
 
-// Release 0.1.0 could not read such a block, so the check of a received block must fail.
+// The log holds no compact block, so the check of a received block must fail.
 func TestCompactFormsNeedTheFlag(t *testing.T) {
 	d := unpack.Checked([]byte{formMultiples, 0, 2, 0, 2})
 	if new(Decoder).decodeInts(&d, make([]int64, 100)); !errors.Is(d.End(), fault.ErrCorrupt) {

@@ -21,7 +21,7 @@ import (
 // lengths of later sections, so directory and bodies are built first and then copied after it.
 type Encoder struct {
 	// Compact allows the encodings of compact blocks (compact.go, levels.go). They are smaller, take longer
-	// to write, and need feature level 2.
+	// to write.
 	Compact bool
 
 	deltas    []int64          // differences between neighbouring values, or dictionary indexes

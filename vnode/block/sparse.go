@@ -17,13 +17,12 @@ import (
 //	sparse   flags │ schema version │ column list │ rest of the header │ body, for the listed columns
 //
 // Apart from the list, a sparse block is the dense block of a table with only those columns. The
-// codecs and the decoder therefore do not distinguish the two. Sparse blocks require level.Second.
+// codecs and the decoder therefore do not distinguish the two.
 
 // Target describes the table for which rows are encoded.
 type Target struct {
 	SchemaVersion uint32
 	IDs           []uint16 // of all columns of that version, ascending
-	AllowSparse   bool     // every reader of the block has level.Second
 }
 
 // maxDenseAbsent is the number of absent columns that a block may always have and remain dense.
@@ -31,7 +30,7 @@ const maxDenseAbsent = 8
 
 // isSparse reports whether a block with values in the given number of columns is written as a sparse block.
 func (t Target) isSparse(columns int) bool {
-	return t.AllowSparse && len(t.IDs)-columns > max(columns, maxDenseAbsent)
+	return len(t.IDs)-columns > max(columns, maxDenseAbsent)
 }
 
 // Boundaries is the function Boundaries for blocks that Encoder.AppendFor will encode.
@@ -42,7 +41,7 @@ func (t Target) Boundaries(rows *sql.Rows, maxSpan int64) []int {
 	return Boundaries(rows, len(t.IDs), maxSpan)
 }
 
-// AppendFor is like AppendSparseRows, but writes a sparse block if t allows that and most columns are absent.
+// AppendFor is like AppendSparseRows, but writes a sparse block if most columns are absent.
 func (e *Encoder) AppendFor(dst []byte, t Target, p *SparseRows, from, to int, versions *RowVersions) []byte {
 	if versions == nil {
 		versions = &RowVersions{}

@@ -1,7 +1,6 @@
 package block
 
 import (
-	"bytes"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -25,7 +24,7 @@ func (s listedSchema) ColumnAt(_ uint32, id uint16) (sql.Column, bool) {
 }
 
 func wideTarget(columns int) Target {
-	t := Target{SchemaVersion: 3, IDs: make([]uint16, columns), AllowSparse: true}
+	t := Target{SchemaVersion: 3, IDs: make([]uint16, columns)}
 	for i := range t.IDs {
 		t.IDs[i] = uint16(i + 1)
 	}
@@ -38,11 +37,6 @@ func TestSparseGolden(t *testing.T) {
 	golden.CheckFormat(t, "block-sparse-one.golden", AppendRowFor(nil, target, one, 0))
 	many := &SparseRows{Rows: testrows.Sensor(40, 1_700_000_000_000, 0), Indexes: one.Indexes}
 	golden.CheckFormat(t, "block-sparse.golden", new(Encoder).AppendFor(nil, target, many, 0, 40, nil))
-
-	target.AllowSparse = false
-	if got := AppendRowFor(nil, target, one, 0); !bytes.Equal(got, AppendOneRow(nil, one, 20_000, 0, 3)) {
-		t.Error("the block is not the dense one of release 0.1.0")
-	}
 }
 
 // FuzzSparseRoundTrip checks that a sparse block has exactly the columns that are not absent, with their

@@ -33,8 +33,7 @@ type VersionedDays struct {
 	DayVersion
 }
 
-// DayVersions covers all time with ascending ranges. It is empty if the versions are unknown, as they are
-// below level.Third.
+// DayVersions covers all time with ascending ranges. It is empty if the versions are unknown.
 type DayVersions []VersionedDays
 
 // ChangedAfter returns the days that entries after index have changed, or all time if that is unknown.

@@ -28,15 +28,15 @@ const (
 	KeyExpiryMark      = 'x' // id: the statement that marked the table (see vnode/apply/expire.go)
 	KeyRangeTombstones = 'z' // series: its range tombstones
 
-	// Records for UNDELETE (deletion.go); they require level.Second.
+	// Records for UNDELETE (deletion.go).
 	KeyDeletion  = 'd' // id, time: a Deletion
 	KeyHolds     = 'u' // series: its Holds
 	KeyHoldsUsed = 'w' // empty; the vgroup has had a Deletion
 
-	// The records of DayVersions (changes.go); they require level.Third.
+	// The records of DayVersions (changes.go).
 	KeyDayVersion = 'D' // end of a range of days: the entry that last changed them
 
-	// Records of rollups (vnode/apply/rollup.go); they require level.Second.
+	// Records of rollups (vnode/apply/rollup.go).
 	KeyRollup = 'R' // rollup: the time ranges that it has yet to compute
 	KeyFence  = 'F' // id: the fencing tokens for writes into a super table
 

@@ -33,10 +33,10 @@ const (
 	ObjectChild  = 3
 )
 
-// hasTTL is added to the kind in a record if a TTL follows the name. It requires level.Second.
+// hasTTL is added to the kind in a record if a TTL follows the name.
 const hasTTL = 0x80
 
-// isConverted is added to the ID of a column if its conversion follows. It requires level.Third.
+// isConverted is added to the ID of a column if its conversion follows.
 const isConverted = 1 << 16
 
 func (c Column) append(dst []byte) []byte {

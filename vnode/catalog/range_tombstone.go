@@ -37,18 +37,18 @@ type RangeTombstones []RangeTombstone
 
 const (
 	rangeTombstonesVersion = 1
-	noStartVersion         = 2 // adds NoStart; requires level.Third
+	noStartVersion         = 2 // adds NoStart
 )
 
-// HasNoStart reports whether any tombstone in the list has NoStart.
-func (list RangeTombstones) HasNoStart() bool {
+// hasNoStart reports whether any tombstone in the list has NoStart.
+func (list RangeTombstones) hasNoStart() bool {
 	return slices.ContainsFunc(list, func(e RangeTombstone) bool { return e.NoStart })
 }
 
 // Append appends the record of the list. See docs/internals/format/vnode.md.
 func (list RangeTombstones) Append(dst []byte) []byte {
 	version := byte(rangeTombstonesVersion)
-	if list.HasNoStart() {
+	if list.hasNoStart() {
 		version = noStartVersion
 	}
 	dst = append(dst, version)

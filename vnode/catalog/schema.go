@@ -69,7 +69,6 @@ type Schema struct {
 	ids          []uint16     // of the live Columns
 	textBytes    int          // the declared size of the texts among them
 	wide         bool         // see IsWide
-	converted    bool         // see HasConversions
 	lazy         *lazyFields  // nil unless HasManyColumns
 	layout       uint64       // hash of all and tags; see Hash
 	tags         []sql.Column // super tables only
@@ -137,7 +136,6 @@ func (s *Schema) complete() *Schema {
 		s.lazy = &lazyFields{}
 	}
 	s.wide = len(s.Columns) >= sql.NarrowColumns || sql.IsWide(s.all, s.tags)
-	s.converted = slices.ContainsFunc(s.Columns, func(c Column) bool { return c.Converted != 0 })
 	s.all = slices.Clip(s.all)
 	h := fnv.New64a()
 	h.Write(AppendColumns(AppendColumns(nil, s.all), s.tags))
@@ -152,8 +150,8 @@ func (s *Schema) LiveColumns() []Column { return slices.Collect(s.VersionColumns
 func (s *Schema) LiveIDs() []uint16 { return s.ids }
 
 // BlockTarget returns the description of s for a block.Encoder.
-func (s *Schema) BlockTarget(allowSparse bool) block.Target {
-	return block.Target{SchemaVersion: s.Version, IDs: s.ids, AllowSparse: allowSparse}
+func (s *Schema) BlockTarget() block.Target {
+	return block.Target{SchemaVersion: s.Version, IDs: s.ids}
 }
 
 // ManyColumns is the width up to which it is cheap to visit all columns for each child table.
@@ -294,7 +292,7 @@ func (s *Schema) DefinitionSum(ident Identity, t *Table) (sum uint64) {
 		sum += xxhash.Sum64(text)
 	}
 	if t != nil && len(s.all) > sql.NarrowColumns {
-		return sum // that of the super table covers the columns; release 0.1.0 has no such table
+		return sum // that of the super table covers the columns
 	}
 	text := ident.Key()
 	for i, c := range s.all {

@@ -9,8 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// TTL is the option TTL of a table. It is zero if the option was never set. Any other value requires
-// level.Second.
+// TTL is the option TTL of a table. It is zero if the option was never set.
 type TTL struct {
 	Days  uint32        // unless zero, the age from which the table is removed if it has no rows
 	SetAt hlc.Timestamp // the time of the CREATE or ALTER

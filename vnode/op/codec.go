@@ -376,7 +376,7 @@ func decodeAlignStable(d *unpack.Reader) (op AlignStable) {
 	return op
 }
 
-// appendTwoFlags appends a byte with bits 0 and 1. Below level.Third, it is a boolean with only the first.
+// appendTwoFlags appends a byte with bits 0 and 1.
 func appendTwoFlags(dst []byte, first, second bool) []byte {
 	dst = unpack.AppendBool(dst, first)
 	if second {

@@ -38,7 +38,7 @@ type EntryHeader struct {
 	DedupFrom id.Index      // statement IDs in earlier entries have expired
 	Count     int           // number of statements
 	Skips     uint64        // checksum of the entries that tnode skip-entry has excluded on the leader
-	// TracksDays makes the replicas keep catalog.DayVersions from this entry on. It requires level.Third.
+	// TracksDays makes the replicas keep catalog.DayVersions from this entry on.
 	TracksDays bool
 }
 

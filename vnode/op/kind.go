@@ -33,8 +33,8 @@ const (
 	KindAlignStable  Kind = 35
 	KindSetTTL       Kind = 42
 
-	KindExtendStables Kind = 37 // requires level.Second
-	KindEndDelete     Kind = 46 // requires level.Second
+	KindExtendStables Kind = 37
+	KindEndDelete     Kind = 46
 )
 
 // The internal kinds, which have no Op type. See docs/internals/format/split.md and
@@ -51,13 +51,13 @@ const (
 	KindDeliver         Kind = 32 // pipe sink: store rows and a StreamCheckpoint
 	KindAdoptDrops      Kind = 33 // split: catalog.DropRecord values
 	KindNewSeries       Kind = 34 // pipe sink: start series without the local range tombstones
-	KindDigest          Kind = 36 // every replica hashes a Slice; requires level.Second
-	KindMarkTables      Kind = 40 // select the candidates for KindExpireTables; requires level.Second
-	KindExpireTables    Kind = 41 // remove the candidates that were not written since; requires level.Second
-	KindAdoptHolds      Kind = 47 // split: ShippedHolds; requires level.Second
-	KindMergeUndoable   Kind = 49 // KindMergeTables that keeps deleted rows for UNDELETE; requires level.Second
-	KindRollup          Kind = 60 // rollup source: a RollupStep; requires level.Second
-	KindFence           Kind = 61 // rollup target: a Fence; requires level.Second
+	KindDigest          Kind = 36 // every replica hashes a Slice
+	KindMarkTables      Kind = 40 // select the candidates for KindExpireTables
+	KindExpireTables    Kind = 41 // remove the candidates that were not written since
+	KindAdoptHolds      Kind = 47 // split: ShippedHolds
+	KindMergeUndoable   Kind = 49 // KindMergeTables that keeps deleted rows for UNDELETE
+	KindRollup          Kind = 60 // rollup source: a RollupStep
+	KindFence           Kind = 61 // rollup target: a Fence
 )
 
 // Kind implements Op.

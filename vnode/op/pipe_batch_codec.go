@@ -95,7 +95,7 @@ func (def *SchemaDef) valid() bool {
 const (
 	formNamed = iota
 	formDescribed
-	formWithTTL // requires level.Second at the sink
+	formWithTTL
 )
 
 // append encodes the table without its definition. A child that only receives rows is not Described,

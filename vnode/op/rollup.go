@@ -34,7 +34,6 @@ type RollupSource struct {
 	// Interpolates is set if the result of a window depends on the rows around it, as with TWA.
 	Interpolates bool
 
-	// These fields require level.Third.
 	Wildcard     bool   // the rollup has a record for each Stable
 	TargetSerial uint64 // catalog.Stable.Serial of the target; another one lacks the results
 }

@@ -16,7 +16,7 @@ type Slice struct {
 	First, Last catalog.ObjectID // the tables, both included
 	From        int64            // the first timestamp of table First
 	MaxValues   uint64           // the slice ends early after about this many values
-	Only        block.Ranges     // the timestamps to hash, or empty for all; requires level.Third
+	Only        block.Ranges     // the timestamps to hash, or empty for all
 }
 
 // Append appends the encoding of s.

@@ -121,20 +121,11 @@ type Using struct {
 	TTLDays  uint32
 }
 
-// HasTTL reports whether op sets the TTL of a table, which requires level.Second.
-func HasTTL(op Op) bool {
-	switch op := op.(type) {
-	case SetTTL:
-		return true
-	case CreateTable:
-		return op.TTLDays != 0
-	case CreateChild:
-		return op.Using.TTLDays != 0
-	case Insert:
-		for i := range op.Tables {
-			if u := op.Tables[i].Using; u != nil && u.TTLDays != 0 {
-				return true
-			}
+// HasTTL reports whether an insert sets the TTL of any table that it creates.
+func HasTTL(tables []TableRows) bool {
+	for i := range tables {
+		if u := tables[i].Using; u != nil && u.TTLDays != 0 {
+			return true
 		}
 	}
 	return false
@@ -157,7 +148,7 @@ type TableRows struct {
 	HLCTime hlc.Timestamp `json:"Stamp"`
 	Origin  id.Cluster
 	// Saved has older versions for single rows, by timestamp. All mentions of a table must share it.
-	// It requires Origin, SkipNulls and level.Third.
+	// It requires Origin and SkipNulls.
 	Saved map[int64]block.Version `json:"-"`
 
 	SkipNulls bool             `json:"-"` // a NULL leaves its cell unchanged
@@ -198,7 +189,7 @@ type Alter struct {
 	sql.Alteration
 	Numbered
 
-	// Convert lets MODIFY COLUMN turn an integer column into DOUBLE. It requires level.Third. Earlier
+	// Convert lets MODIFY COLUMN turn an integer column into DOUBLE. Earlier
 	// releases have logged and refused such statements, and a replay must refuse them again.
 	Convert bool
 }
@@ -215,7 +206,7 @@ type Delete struct {
 	Rows       int64              // the row count to report, fixed so that retries agree; see vnode.Vnode.CountRowsToDelete
 	Numbered
 
-	// Grace, if not zero, keeps the rows for UNDELETE, and requires level.Second. Text describes the statement.
+	// Grace, if not zero, keeps the rows for UNDELETE. Text describes the statement.
 	Grace catalog.Grace `json:",omitzero"`
 	Text  string        `json:",omitzero"`
 
@@ -223,7 +214,7 @@ type Delete struct {
 	Filtered bool               `json:"-"` // Tables has been evaluated
 	TableIDs []catalog.ObjectID `json:"-"` // the tables that it matched, ascending
 	More     bool               `json:"-"` // further entries follow, and the last one completes Numbered
-	NoStart  bool               `json:"-"` // the statement has no start time, so rollups treat it like KEEP; requires level.Third
+	NoStart  bool               `json:"-"` // the statement has no start time, so rollups treat it like KEEP
 }
 
 // SetKeep sets the retention period (KEEP) of the vgroup.
@@ -245,7 +236,7 @@ type SetKeep struct {
 type Date struct {
 	HLCTime hlc.Timestamp `json:"Stamp"`
 	Piped   bool          // the database had an outgoing pipe then
-	Wide    bool          `json:",omitzero"` // the cluster had level.Second then, so the schema may become wide (sql.IsWide)
+	Wide    bool          `json:",omitzero"` // the schema may become wide (sql.IsWide)
 }
 
 // Dated is a CreateStable, Alter, ExtendStables, Trash, Undrop, MergeStable or AlignStable with its date.

@@ -69,11 +69,11 @@ func NewExport(view *store.View, cluster id.Cluster, group id.Group, keep catalo
 func (e *Export) Close() { e.r.Close() }
 
 // Rows passes the rows of one day to take, those of each table in timestamp order. Days must have returned
-// that day. The batch is valid until take returns. It may be a block only if allowBlocks is set.
+// that day. The batch is valid until take returns.
 //
 // A table's turn ends after each block that is copied from the store. The tables of a collector often have
 // equal timestamps and versions, and the backup's compression removes those only if their blocks are adjacent.
-func (e *Export) Rows(ctx context.Context, day int64, allowBlocks bool, take func(*ExportBatch) error) error {
+func (e *Export) Rows(ctx context.Context, day int64, take func(*ExportBatch) error) error {
 	span := e.Retention.Days(day, day)
 	span.From = max(span.From, e.visible.From)
 	var turns []exportTurn
@@ -83,7 +83,7 @@ func (e *Export) Rows(ctx context.Context, day int64, allowBlocks bool, take fun
 		}
 		turns = append(turns, exportTurn{t, span})
 	}
-	b := &batcher{r: e.r, allowBlocks: allowBlocks, take: take, enc: block.Encoder{Compact: true}}
+	b := &batcher{r: e.r, take: take, enc: block.Encoder{Compact: true}}
 	for queue := range slices.Chunk(turns, interleavedTables) {
 		for ; len(queue) > 0; queue = queue[1:] {
 			turn := queue[0]
@@ -165,7 +165,7 @@ func (s *dayScan) begin(t *catalog.Table, span *block.Range) {
 	for _, n := range []uint64{uint64(s.export.cluster), uint64(s.export.group), uint64(t.ID), uint64(t.Schema().Hash())} {
 		b = binary.AppendUvarint(b, n)
 	}
-	if t.TTL.Days > 0 { // other tables keep the digests of release 0.2.0
+	if t.TTL.Days > 0 {
 		b = binary.AppendUvarint(b, uint64(t.TTL.Days))
 	}
 	s.definition, s.tableSpan, s.sum = appendDefinition(b, t, t.Schema(), catalog.ManyColumns), span, NewRowHasher(t.Name, AllVersions)
@@ -231,7 +231,7 @@ func (e *Export) Digest(ctx context.Context) (sum Digest, _ error) {
 		if err != nil {
 			return sum, fmt.Errorf("checksum of group %d: %w", e.group, err)
 		}
-		definition := appendDefinition(nil, t, t.Schema(), sql.NarrowColumns) // as in release 0.1.0, for any table that it can have
+		definition := appendDefinition(nil, t, t.Schema(), sql.NarrowColumns)
 		hash.Write(unpack.AppendPrefixed(rows.Append(nil), definition))
 		sum.Rows += int64(rows.Rows)
 	}

@@ -45,9 +45,8 @@ type exportTurn struct {
 
 // batcher is the state of one call of Export.Rows.
 type batcher struct {
-	r           *Reader
-	allowBlocks bool
-	take        func(*ExportBatch) error
+	r    *Reader
+	take func(*ExportBatch) error
 
 	table    *catalog.Table
 	rows     *sql.Rows         // collected for the next batches
@@ -90,7 +89,7 @@ var errTurnOver = errors.New("end of a table's turn")
 // copyBlock exports a run without decoding it, if that is possible.
 func (b *batcher) copyBlock(run RowRun) (copied bool, _ error) {
 	c := run.Cursor
-	if !b.allowBlocks || !run.whole || c.Rows < minBlockRows {
+	if !run.whole || c.Rows < minBlockRows {
 		return false, nil
 	}
 	if err := b.r.load(c); err != nil {
@@ -174,7 +173,7 @@ func (b *batcher) flush() error {
 // takeRows exports the collected rows [lo, hi) as one batch.
 func (b *batcher) takeRows(lo, hi int) error {
 	columns := b.layout.columnsOf(b.r.wanted)
-	if b.allowBlocks && hi-lo >= minBlockRows {
+	if hi-lo >= minBlockRows {
 		encoded, err := b.enc.EncodeStandalone(b.rows, &b.versions, lo, hi, columns)
 		if err != nil {
 			return err

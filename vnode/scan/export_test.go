@@ -126,7 +126,7 @@ func batchesOf(t *testing.T, v *vnode.Vnode, day int64) string {
 		if _, err := e.Days(ctx, block.Ranges{block.Range{}.OrAllTime()}, func(int) error { return nil }); err != nil {
 			return err
 		}
-		return e.Rows(ctx, day, true, func(b *scan.ExportBatch) error {
+		return e.Rows(ctx, day, func(b *scan.ExportBatch) error {
 			if b.Block.Data != nil {
 				list = append(list, fmt.Sprint(b.Table.Name, "*", b.Block.Rows))
 			} else {

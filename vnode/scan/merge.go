@@ -44,7 +44,7 @@ func (m *mergedBlock) bytes() int64 {
 
 // mergeActive moves the remaining rows of the active blocks to r.waiting.
 func (r *Reader) mergeActive() error {
-	b := &Builder{AllowSparse: true, columns: r.wanted, block: r.active[0].Block}
+	b := &Builder{columns: r.wanted, block: r.active[0].Block}
 	b.encode = r.encodeMerged
 	ahead := r.ahead
 	r.ahead = nil // so that the runs do not stop at it

@@ -23,9 +23,7 @@ import (
 // Builder combines runs (consecutive rows of a decoded block) into large blocks. For each table, call
 // Begin, add the runs in ascending time order, and call Flush. Every value keeps its version.
 type Builder struct {
-	MaxSpan     int64 // the longest time span of a block
-	AllowSparse bool  // see block.Target
-
+	MaxSpan  int64 // the longest time span of a block
 	schema   *catalog.Schema
 	columns  []sql.Column             // the wanted columns of the runs
 	encode   func(*Builder)           // if set, Flush calls it, and uses neither schema nor emit
@@ -49,7 +47,7 @@ func (b *Builder) Begin(of store.Series, schema *catalog.Schema, emit func(*stor
 	b.block.Series, b.emit = of, emit
 }
 
-// Rows with different layouts are padded with absent values. A Builder that may write sparse blocks
+// Rows with different layouts are padded with absent values. A Builder
 // allows freePadding of them, plus paddingPerValue for each value, and otherwise starts a new block.
 const (
 	freePadding     = 1024
@@ -58,9 +56,6 @@ const (
 
 // prepare makes b.layout cover the layout of the next rows, and counts their values. It may flush.
 func (b *Builder) prepare(l *layout, rows int) error {
-	if !b.AllowSparse {
-		l = nil
-	}
 	values := rows * len(l.columnsOf(b.columns))
 	if b.rows.Len() > 0 {
 		both := union(b.columns, b.layout, l)
@@ -139,7 +134,7 @@ func (b *Builder) Flush() error {
 		b.encode(b)
 		return nil
 	}
-	target := b.schema.BlockTarget(b.AllowSparse)
+	target := b.schema.BlockTarget()
 	at := b.boundaries(target)
 	for i, hi := range at[1:] {
 		lo := at[i]
@@ -189,7 +184,7 @@ func (b *Builder) emitBlock(lo, hi int, newest block.Version, oldest hlc.Timesta
 func (b *Builder) emitSplitRow(row int) error {
 	emit := func(columns []sql.Values, indexes []int, v block.Version) error {
 		p := block.SparseRows{Rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, Indexes: indexes}
-		b.encoded = block.AppendRowFor(b.encoded[:0], b.schema.BlockTarget(b.AllowSparse), &p, row)
+		b.encoded = block.AppendRowFor(b.encoded[:0], b.schema.BlockTarget(), &p, row)
 		return b.emitBlock(row, row+1, v, v.HLCTime)
 	}
 	err := emit(nil, nil, b.versions.At(row))
@@ -203,8 +198,6 @@ func (b *Builder) emitSplitRow(row int) error {
 
 // Packer rewrites the rows of one series at a time into large blocks. See store.Packer.
 type Packer struct {
-	AllowSparse bool // see block.Target
-
 	r Reader
 	b Builder
 }
@@ -224,7 +217,6 @@ func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schem
 // pack emits the live rows of a series in a range.
 func (p *Packer) pack(from seriesIterator, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
 	p.r.SelectAllColumns(schema)
-	p.b.AllowSparse = p.AllowSparse
 	p.b.Begin(from.series, schema, emit)
 	// Fast path: the series has only one-row blocks, all in span and none deleted. They need no merging,
 	// and are decoded directly into the builder.

@@ -39,7 +39,7 @@ func NewConvertingReader(remote, own *catalog.Schema) *Reader {
 func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Cursor, err error) {
 	c = r.acquire()
 	c.Block, c.Header = store.Block{First: h.First, HLCTime: newest.HLCTime, Origin: newest.Origin}, *h
-	if h.Compact { // it would reach the log, which older hosts and the sinks of pipes must be able to read
+	if h.Compact { // it would reach the log, which holds no compact blocks
 		return c, unpack.Corruptf("compact block outside a file")
 	}
 	if c.mapping, err = r.mappingFor(h); err != nil {
@@ -79,7 +79,7 @@ func (c *Cursor) Relabel(encoded []byte, t block.Target) (_ []byte, ok bool) {
 	case !c.mapping.matchesLayout():
 	case !c.Header.Sparse && c.layout == nil:
 		return block.WithSchema(encoded, t.SchemaVersion), true
-	case c.Header.Sparse && c.layout != nil && t.AllowSparse:
+	case c.Header.Sparse && c.layout != nil:
 		return block.WithColumns(encoded, t, c.layout.indexes), true
 	}
 	return nil, false

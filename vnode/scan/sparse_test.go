@@ -7,7 +7,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -19,57 +18,48 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A replica with sparse blocks must have the same rows and digests as one with dense blocks, and as a
-// map of the last value of each cell. The third replica is upgraded halfway.
-func TestSparseBlocksReadLikeDenseOnes(t *testing.T) {
+// Sparse blocks must have the same rows as a map of the last value of each cell, and the same digests
+// whenever they were compacted.
+func TestSparseBlocksMatchTheModel(t *testing.T) {
 	const steps = 500
 	seeds := []uint64{2, 0, 1}
 	if testing.Short() {
 		seeds = seeds[:1]
 	}
 	for _, seed := range seeds {
-		rng, step := rand.New(rand.NewPCG(seed, 2)), 0
-		var replicas []*vnode.Vnode
-		for _, upgradeAt := range []int{steps + 1, 0, steps / 2} {
-			v, _ := replica.Leader(t, vnode.Config{Level: func() level.Level {
-				if step < upgradeAt {
-					return level.First
-				}
-				return level.Second
-			}})
-			replicas = append(replicas, v)
-		}
+		rng := rand.New(rand.NewPCG(seed, 2))
+		a, _ := replica.Leader(t, vnode.Config{})
+		b, _ := replica.Leader(t, vnode.Config{})
 		write := func(cmd op.Op) {
-			for _, v := range replicas {
-				vtest.Write(t, v, cmd)
-			}
+			vtest.Write(t, a, cmd)
+			vtest.Write(t, b, cmd)
 		}
 		model := vtest.NewSparseTable(rng, 20+40*int(seed))
 		write(model.Create())
-		hadSparse := make([]bool, len(replicas))
-		for ; step < steps; step++ {
+		hadSparse := false
+		for step := range steps {
 			write(model.Change())
 			if step%100 != 99 {
 				continue
 			}
-			for i, v := range replicas {
+			for _, v := range []*vnode.Vnode{a, b} {
 				if _, sparse := storedBlocks(t, v); sparse {
-					hadSparse[i] = true
+					hadSparse = true
 				}
 				if rng.IntN(2) == 0 {
 					vtest.FlushAndCompact(t, v)
 				}
 				model.Check(t, v)
-				if got, want := vtest.MustDigest(t, v), vtest.MustDigest(t, replicas[0]); got != want {
-					t.Fatalf("seed %d, step %d: got the digest %v, want %v", seed, step, got, want)
-				}
-				if got, want := sliceDigest(t, v), sliceDigest(t, replicas[0]); got != want {
-					t.Fatalf("seed %d, step %d: got the slice %v, want %v", seed, step, got, want)
-				}
+			}
+			if got, want := vtest.MustDigest(t, b), vtest.MustDigest(t, a); got != want {
+				t.Fatalf("seed %d, step %d: got the digest %v, want %v", seed, step, got, want)
+			}
+			if got, want := sliceDigest(t, b), sliceDigest(t, a); got != want {
+				t.Fatalf("seed %d, step %d: got the slice %v, want %v", seed, step, got, want)
 			}
 		}
-		if want := []bool{false, true, true}; !slices.Equal(hadSparse, want) {
-			t.Errorf("seed %d: the replicas had sparse blocks: %v, want %v", seed, hadSparse, want)
+		if !hadSparse {
+			t.Errorf("seed %d: no block was sparse", seed)
 		}
 	}
 }

@@ -34,20 +34,18 @@ type storeCatalog struct {
 	tombstones catalog.RangeTombstones
 }
 
-// NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records. If compact
-// is true, it writes compact and sparse blocks, which every host of the cluster must be able to read.
-func NewStoreCatalog(c catalog.Retention, records store.Records, compact bool) (store.Catalog, error) {
-	return newStoreCatalog(c, records, compact)
+// NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records.
+func NewStoreCatalog(c catalog.Retention, records store.Records) (store.Catalog, error) {
+	return newStoreCatalog(c, records)
 }
 
-func newStoreCatalog(c catalog.Retention, records store.Records, compact bool) (*storeCatalog, error) {
+func newStoreCatalog(c catalog.Retention, records store.Records) (*storeCatalog, error) {
 	at, err := catalog.ReadApplied(records)
 	if err != nil {
 		return nil, err
 	}
 	s := &storeCatalog{records: records, retained: at.StoredRange(), expired: at.Expiry.Tombstones, stables: map[catalog.ObjectID]*catalog.Schema{}}
-	s.b.MaxSpan, s.b.enc.Compact = c.Window(at), compact
-	s.AllowSparse = compact
+	s.b.MaxSpan, s.b.enc.Compact = c.Window(at), true
 	s.owners, err = catalog.ReadSeriesOwners(records)
 	s.hasDeletions = catalog.HasTombstones(records)
 	return s, err
@@ -114,7 +112,6 @@ func (s *storeCatalog) PackSince(r *store.Reader, of store.Series, oldest hlc.Ti
 		return err
 	}
 	s.r.SelectAllColumns(s.schema)
-	s.b.AllowSparse = s.AllowSparse
 	s.b.Begin(of, s.schema, emit)
 	err := s.r.readSeries(seriesIterator{source: r, series: of}, block.Range{}.OrAllTime(), func(x RowRun) error {
 		if err := s.r.decode(x.Cursor); err != nil {
@@ -154,7 +151,7 @@ func (s *storeCatalog) RaiseTimes(r *store.Reader, of store.Series, newest map[u
 // Deleted reports for each range whether a compaction of records would discard all its values. The
 // records must include the creation of each series, because an unknown one counts as purged.
 func Deleted(c catalog.Retention, records store.Records, ranges []store.DamagedRange) ([]bool, error) {
-	s, err := newStoreCatalog(c, records, false)
+	s, err := newStoreCatalog(c, records)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
@@ -135,22 +134,26 @@ func TestSingleRows(t *testing.T) {
 // Reading a wide table that was written column by column does not hold all its blocks at once.
 func TestManyPartsInLittleMemory(t *testing.T) {
 	sample.SkipBulk(t)
-	// A dense block has all 200 columns. A sparse one has one, so all of them together are as large as one dense block.
-	t.Run("dense", func(t *testing.T) { testManyParts(t, level.First, 32) })
-	t.Run("sparse", func(t *testing.T) { testManyParts(t, level.Second, 201) })
+	// A block with half of the columns is dense. A sparse one has one, so all of them together are as large as one dense block.
+	t.Run("dense", func(t *testing.T) { testManyParts(t, 100, 32) })
+	t.Run("sparse", func(t *testing.T) { testManyParts(t, 1, 201) })
 }
 
-func testManyParts(t *testing.T, l level.Level, maxBlocks int) {
-	v, _ := replica.Leader(t, vnode.Config{Level: func() level.Level { return l }})
+// testManyParts gives each column its value in an insert that also writes up to width-1 later columns.
+func testManyParts(t *testing.T, width, maxBlocks int) {
+	v, _ := replica.Leader(t, vnode.Config{})
 	columns, want := make([]sql.Column, 200), make([]string, 100)
 	for j := range columns {
 		columns[j] = sql.Column{Name: fmt.Sprint("c", j), Type: sql.TypeInt}
 	}
 	vtest.Write(t, v, op.CreateTable{Name: "d", Columns: testrows.TableColumns(columns...)})
 	for j := range columns {
-		rows := sql.NewRows(columns[j:j+1], 0)
+		rows := sql.NewRows(columns[j:min(j+width, len(columns))], 0)
 		for i := range want {
-			rows.Timestamps, rows.Columns[0].Ints = append(rows.Timestamps, vtest.Now.UnixMilli()+int64(i)), append(rows.Columns[0].Ints, int64(i*j))
+			rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+int64(i))
+			for c := range rows.Columns {
+				rows.Columns[c].Ints = append(rows.Columns[c].Ints, int64(i*j))
+			}
 			want[i] = fmt.Sprint(cmp.Or(want[i], fmt.Sprint("d ", i)), " ", i*j)
 		}
 		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows}}})

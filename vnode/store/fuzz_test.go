@@ -34,7 +34,8 @@ func FuzzIndexes(tf *testing.F) {
 				t.Errorf("got %+v, %v, want %+v", again, err, m)
 			}
 		}
-		for _, magic := range []checkfile.Magic{deltaManifestMagic, backdatedManifestMagic, spansManifestMagic} {
+		for _, version := range "1234" {
+			magic := checkfile.Magic([]byte("TARSTOR" + string(version)))
 			if m, err := decodeManifest(checkfile.Encode(magic, src)); err == nil {
 				if again, err := decodeManifest(m.encode()); err != nil || !reflect.DeepEqual(again, m) {
 					t.Errorf("got %+v, %v, want %+v", again, err, m)

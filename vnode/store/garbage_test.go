@@ -8,7 +8,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 // yearlyStore has one file for each of ten years, which entries 1 to 10 have written. It is its own Catalog,
@@ -44,7 +43,7 @@ func (y *yearlyStore) open(dir string) {
 	var err error
 	y.Store, err = Open(Config{
 		Dir: dir, Disk: NewDisk(nil), Log: slog.New(slog.DiscardHandler),
-		Catalog: func(Records) (Catalog, error) { return y, nil }, HasLevel: func(level.Level) bool { return true },
+		Catalog: func(Records) (Catalog, error) { return y, nil },
 	})
 	y.must(err)
 }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"math/rand/v2"
+	"os"
 	"reflect"
 	"slices"
 	"testing"
@@ -37,12 +38,19 @@ func TestBackdatings(t *testing.T) {
 func TestIncrementalFormatsGolden(t *testing.T) {
 	m := manifest{
 		index: 9, records: recordFiles{base: 2, deltas: []uint64{3}}, files: []fileInfo{{number: 1, size: 99, first: -1}},
-		hasBackdated: true, backdated: backdatings{{4, 0}, {8, 1 << 60}}, rowTimes: rowTimes{{4, spanSet{{-1, 0}, {7, 9}}}, {9, spanSet{{1 << 40, 1 << 41}}}},
+		backdated: backdatings{{4, 0}, {8, 1 << 60}}, rowTimes: rowTimes{{4, spanSet{{-1, 0}, {7, 9}}}, {9, spanSet{{1 << 40, 1 << 41}}}},
 	}
-	golden.CheckFormat(t, "manifest3.golden", m.encode())
-	m.hasSpans, m.garbage = true, spanSet{{-3, 5}}
+	m.garbage = spanSet{{-3, 5}}
 	if got, err := decodeManifest(golden.CheckFormat(t, "manifest4.golden", m.encode())); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("got %+v, %v", got, err)
+	}
+	third, err := os.ReadFile("testdata/manifest3.golden")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.backdated, m.rowTimes, m.garbage = backdatings{{9, 0}}, rowTimes{{9, spanSet{AllTime}}}, spanSet{AllTime}
+	if got, err := decodeManifest(third); err != nil || !reflect.DeepEqual(got, m) {
+		t.Errorf("version 3: got %+v, %v", got, err)
 	}
 	golden.CheckFormat(t, "dump2.golden", (&Dump{selected: selection{after: 500}}).header())
 }
@@ -66,13 +74,11 @@ func TestRowTimesCoverAllWrites(t *testing.T) {
 		}
 		list = list.with(id.Index(i+1), set)
 	}
-	for _, l := range []rowTimes{list, rowTimesFrom(list.lowerBounds())} {
-		for base := range flushes {
-			set := l.after(id.Index(base))
-			for _, s := range slices.Concat(flushes[base:]...) {
-				if len(set) > maxSpans || !slices.ContainsFunc(set, func(c Span) bool { return c.From <= s.From && s.To <= c.To }) {
-					t.Fatalf("after entry %d: %v does not cover %v", base, set, s)
-				}
+	for base := range flushes {
+		set := list.after(id.Index(base))
+		for _, s := range slices.Concat(flushes[base:]...) {
+			if len(set) > maxSpans || !slices.ContainsFunc(set, func(c Span) bool { return c.From <= s.From && s.To <= c.To }) {
+				t.Fatalf("after entry %d: %v does not cover %v", base, set, s)
 			}
 		}
 	}

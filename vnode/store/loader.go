@@ -156,6 +156,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index, current *Store) err
 	if err := writeRecords(numberedPath(l.w.dir, m.records.base, recordsSuffix), kv.Delta{To: l.records.Map}, t); err != nil {
 		return err
 	}
+	m.forgetHistory()
 	return m.write(l.w.dir)
 }
 

@@ -104,7 +104,7 @@ func statusOf(err error) int {
 }
 
 func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
-	err := h.senders.ServeWrite(r, h.writer.InfluxDatabaseName(r.URL.Query().Get("db")), statusOf, func(s access.Session, body []byte) error {
+	err := h.senders.ServeWrite(r, r.URL.Query().Get("db"), statusOf, func(s access.Session, body []byte) error {
 		err := h.write(r, s, r.URL.Query().Get("rp"), body)
 		if errors.Is(err, &meta.Error{Code: errcode.NoDatabase}) { // on this text, Telegraf creates it and retries
 			err = &statusError{http.StatusNotFound, fmt.Sprintf("database not found: %q", s.Database)}
@@ -116,7 +116,7 @@ func (h *handler) writeV1(w http.ResponseWriter, r *http.Request) {
 
 func (h *handler) writeV2(w http.ResponseWriter, r *http.Request) {
 	database, policy, _ := strings.Cut(r.URL.Query().Get("bucket"), "/")
-	err := h.senders.ServeWrite(r, h.writer.InfluxDatabaseName(database), statusOf, func(s access.Session, body []byte) error { return h.write(r, s, policy, body) })
+	err := h.senders.ServeWrite(r, database, statusOf, func(s access.Session, body []byte) error { return h.write(r, s, policy, body) })
 	respond(w, nil, api.ApplyPreference(w, r, err))
 }
 

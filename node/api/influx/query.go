@@ -103,7 +103,7 @@ func (h *handler) read(w http.ResponseWriter, r *http.Request, s access.Session,
 	s.Database = sql.Truncate(form.Get("db"), sql.MaxName)
 	request := influxql.Request{
 		Text: form.Get("q"), Params: form.Get("params"), Database: s.Database, Policy: form.Get("rp"),
-		DatabaseName: h.writer.InfluxDatabaseName, PolicyOf: h.writer.DefaultPolicy,
+		PolicyOf: h.writer.DefaultPolicy,
 	}
 	var results []influxql.Result
 	held, err := h.engine.RunUnboundTask(r.Context(), s, request.Description(), func(ctx context.Context, t *query.Task) (err error) {

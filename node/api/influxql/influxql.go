@@ -36,8 +36,6 @@ type Request struct {
 	Text             string
 	Params           string // the bound parameters as a JSON object, or empty
 	Database, Policy string // the defaults; may be empty
-	// DatabaseName returns the stored name for a client's name of a database.
-	DatabaseName func(string) string
 	// PolicyOf returns the DEFAULT_POLICY of a database, or "".
 	PolicyOf func(database string) string
 }

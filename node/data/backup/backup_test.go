@@ -17,7 +17,6 @@ import (
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -167,31 +166,25 @@ func newService(t *testing.T, rows int) (*leaderHost, *Service) {
 	return h, h.service
 }
 
-// A host or tool of release 0.2.0 may be at the other end until the cluster has the third level.
-func TestBlocksNeedTheThirdLevel(t *testing.T) {
-	h, s := newService(t, 1000)
-	for _, h.view.Level = range []level.Level{level.Second, level.Third} {
-		var out bytes.Buffer
-		err := s.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, &out, func() {})
-		hasBlocks := false
-		for r := format.NewReader(&out); err == nil; {
-			var f format.Frame
-			f, err = r.Next()
-			hasBlocks = hasBlocks || f.Kind == format.KindBlocks
-		}
-		report, restoreErr := h.restore(t, "root", false, savedTable("p", 1, 100))
-		want := h.view.Level == level.Third
-		if !errors.Is(err, io.EOF) || restoreErr != nil || hasBlocks != want || report.AcceptsBlocks != want {
-			t.Errorf("level %d: sends blocks: %t, accepts them: %t; %v, %v", h.view.Level, hasBlocks, report.AcceptsBlocks, err, restoreErr)
-		}
+func TestBackupHasBlocks(t *testing.T) {
+	_, s := newService(t, 1000)
+	var out bytes.Buffer
+	err := s.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, &out, func() {})
+	hasBlocks := false
+	for r := format.NewReader(&out); err == nil; {
+		var f format.Frame
+		f, err = r.Next()
+		hasBlocks = hasBlocks || f.Kind == format.KindBlocks
+	}
+	if !errors.Is(err, io.EOF) || !hasBlocks {
+		t.Errorf("has blocks: %t; %v", hasBlocks, err)
 	}
 }
 
-// backedUpVersions backs up vgroup 2 at a level, and returns a line for each row with its version. It passes the
-// frames through the conversion for a cluster that reads no blocks.
-func backedUpVersions(t *testing.T, h *leaderHost, at level.Level) (lines []string) {
+// backedUpVersions backs up vgroup 2, and returns a line for each row with its version. It passes the
+// frames through the conversion that a partial restore uses.
+func backedUpVersions(t *testing.T, h *leaderHost) (lines []string) {
 	t.Helper()
-	h.view.Level = at
 	var out bytes.Buffer
 	vtest.Must(t, h.service.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, &out, func() {}))
 	for r := format.NewReader(&out); ; {
@@ -217,7 +210,7 @@ func backedUpVersions(t *testing.T, h *leaderHost, at level.Level) (lines []stri
 	}
 }
 
-// wantStoredVersions checks that backups with and without blocks have the rows and versions of vgroup 2.
+// wantStoredVersions checks that a backup has the rows and versions of vgroup 2.
 func wantStoredVersions(t *testing.T, h *leaderHost) {
 	t.Helper()
 	view := vtest.LiveView(t, h.vnodes[2]).OpenAll()
@@ -237,10 +230,8 @@ func wantStoredVersions(t *testing.T, h *leaderHost) {
 		}))
 	}
 	slices.Sort(want)
-	for _, at := range []level.Level{level.Second, level.Third} {
-		if got := backedUpVersions(t, h, at); !slices.Equal(got, want) {
-			t.Errorf("level %d: the %d saved rows differ from the %d stored ones", at, len(got), len(want))
-		}
+	if got := backedUpVersions(t, h); !slices.Equal(got, want) {
+		t.Errorf("the %d saved rows differ from the %d stored ones", len(got), len(want))
 	}
 }
 

@@ -67,7 +67,7 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 		if err := x.w.BeginDay(d); err != nil {
 			return err
 		}
-		err := from.Rows(ctx, d.Number, x.shard.Blocks, func(b *scan.ExportBatch) error { return x.writeTable(ctx, b) })
+		err := from.Rows(ctx, d.Number, func(b *scan.ExportBatch) error { return x.writeTable(ctx, b) })
 		if err != nil {
 			return err
 		}

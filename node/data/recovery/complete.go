@@ -61,7 +61,7 @@ func (h *StoppedHost) lastCommitTime(db meta.Database, g consensus.RecoveryState
 func (h *StoppedHost) openReplica(db meta.Database, g consensus.RecoveryState) (*vnode.Vnode, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: host.ReplicaDir(h.config.DataDir, g.Group), Group: g.Group, Cluster: h.record.Identity().Cluster,
-		Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep(), Level: h.record.Level,
+		Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep(),
 	}, g.Checkpoint, nil, time.Now, h.log)
 	if err != nil {
 		return nil, err

@@ -177,8 +177,6 @@ func (svc *Service) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *ro
 	}
 	p := trashLookupPart(trashed.Dropped, trashed.Stable != nil)
 	switch {
-	case u.As != "":
-		return nil, errUndropAsDuringUpgrade
 	case p.Super && svc.mayMerge(&u, fault.ErrNameTaken) && isRespelled(v, trashed):
 		return nil, fault.ErrNameTaken // an ordinary UNDROP would leave every active series in the trash
 	case p.Super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(trashed.Stable) > maxDisplaced:

@@ -12,8 +12,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -122,21 +120,6 @@ func TestUndropAsNeedsReadAndWrite(t *testing.T) {
 		DROP STABLE st
 		UNDROP STABLE st AS again => 0x0100 tnode help repair/restore
 		UNDROP TABLE t AS again => 0x0362 UNDROP the super table first`)
-}
-
-// A coordinator of release 0.2.0 sends the statement to the leader, which must not run it without AS.
-func TestUndropAsDuringUpgrade(t *testing.T) {
-	l := newHost(t)
-	l.View().Level = level.Second
-	l.script(t, `
-		DROP TABLE tank
-		UNDROP TABLE tank AS old => 0x0100 upgrade`)
-	g := route.ShardOf("tank", l.View().Databases[0].Groups)
-	r := route.Request{Database: "d", Time: sql.TimeContext{Zone: time.UTC}}
-	r.Text = fmt.Sprintf("UNDROP TABLE tank ID %d AS old", l.vnodes[g].Trashed()[0].Dropped)
-	if _, err := l.Forward(t.Context(), g, route.MethodPart, r.Encode()); !outcome.HasCodeOf(err, errUndropAsDuringUpgrade) {
-		t.Errorf("got %v, want a refusal", err)
-	}
 }
 
 func TestUndropRestoresGrants(t *testing.T) {

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
@@ -64,19 +62,6 @@ func TestUndeleteSurvivesLostResponses(t *testing.T) {
 	l := newGateway(t)
 	l.mustRun(t, "DELETE FROM tank WHERE ts < NOW - 1h; DELETE FROM tank; UNDELETE FROM tank")
 	l.script(t, "SELECT v FROM tank => 2")
-}
-
-// Version 0.1.0 cannot apply a DELETE that has a grace period.
-func TestDeleteIsFinalDuringUpgrade(t *testing.T) {
-	l := newGateway(t)
-	l.View().Level = level.First
-	l.mustRun(t, "DELETE FROM tank; DELETE FROM st")
-	l.script(t, fmt.Sprintf("UNDELETE FROM st => 0x%04X", errcode.NotSupported))
-	for _, v := range l.vnodes {
-		if list := v.Deletions(""); len(list) > 0 {
-			t.Errorf("got %v, want no records", list)
-		}
-	}
 }
 
 func FuzzDeletesRequest(tf *testing.F) {

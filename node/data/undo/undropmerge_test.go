@@ -94,7 +94,7 @@ func TestMergeDatabase(t *testing.T) {
 	l.wantGrants(t, "d.tank")
 }
 
-// Release 0.1.0 stored the measurement a.b as a_b. After a DROP, its series return under a_dot_b.
+// A restored database may have series of a.b in a_b. After a DROP, its series return under a_dot_b.
 func TestMergeRespelledMeasurement(t *testing.T) {
 	l := newHost(t)
 	l.script(t, "CREATE STABLE a_b (_ts TIMESTAMP, v DOUBLE) TAGS (u NCHAR(16))")

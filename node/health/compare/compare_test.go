@@ -12,7 +12,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -33,7 +32,6 @@ func newFakeCluster() *fakeCluster {
 	members := []meta.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}}
 	return &fakeCluster{view: &meta.View{
 		Cluster:   meta.Cluster{ID: 1},
-		Level:     level.Second,
 		Databases: []meta.Database{{Name: "d", Groups: []id.Group{2}}},
 		Groups:    []meta.Group{{ID: 2, Database: "d", State: meta.Formed, Members: members}},
 	}}
@@ -115,25 +113,15 @@ func TestStalledPassRaisesAlarm(t *testing.T) {
 	})
 }
 
-func TestScheduledPassIsPartialFromThirdLevel(t *testing.T) {
-	for _, l := range []level.Level{level.Second, level.Third} {
-		synctest.Test(t, func(t *testing.T) {
-			f := newFakeCluster()
-			f.view.Level, f.offline = l, true
-			f.run(5 * time.Minute)
-			if got := f.View().Comparison; !got.Running || got.Partial != (l == level.Third) {
-				t.Errorf("level %d: got %+v", l, got)
-			}
-		})
-	}
-}
-
-func TestNoPassWithOlderRelease(t *testing.T) {
-	v := newFakeCluster().view
-	v.Level = level.First
-	if due(v, time.Hour, time.Now()) {
-		t.Error("a pass is due, although a host cannot read its log entries")
-	}
+func TestScheduledPassIsPartial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster()
+		f.offline = true
+		f.run(5 * time.Minute)
+		if got := f.View().Comparison; !got.Running || !got.Partial {
+			t.Errorf("got %+v", got)
+		}
+	})
 }
 
 func (f *fakeCluster) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }

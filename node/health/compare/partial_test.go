@@ -8,7 +8,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -35,7 +34,6 @@ type pair struct {
 // newPair returns a pair with the given number of days up to today, and one row in each of 2019 and 2100.
 func newPair(t *testing.T, days int) *pair {
 	p := &pair{fakeCluster: newFakeCluster(), t: t, inserts: map[int][]byte{}}
-	p.view.Level = level.Third
 	for i := range p.replicas {
 		cfg := vnode.Config{Dir: t.TempDir(), Group: 2, Cluster: vtest.Cluster}
 		v, err := vnode.Open(cfg, 0, &p.log, func() time.Time { return vtest.Now }, slog.New(slog.DiscardHandler))
@@ -200,7 +198,6 @@ func TestDifferenceInOldDay(t *testing.T) {
 // A scheduled pass does not replace the one that an operator has just requested.
 func TestScheduledPassYields(t *testing.T) {
 	f := newFakeCluster()
-	f.view.Level = level.Third
 	vtest.Must(t, f.Exec(t.Context(), requested))
 	vtest.Must(t, f.Exec(t.Context(), scheduled))
 	if got := f.View().Comparison; got.Pass != 1 || got.Partial {
@@ -211,7 +208,6 @@ func TestScheduledPassYields(t *testing.T) {
 // The full pass after a replacement takes weeks at a large site, and no person has to act.
 func TestLongPassRaisesNoAlarm(t *testing.T) {
 	f := newFakeCluster()
-	f.view.Level = level.Third
 	vtest.Must(t, f.Exec(t.Context(), requested))
 	for table := range uint64(3) {
 		progress := meta.ComparisonProgress{Table: table + 1}

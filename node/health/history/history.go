@@ -34,7 +34,7 @@ const (
 )
 
 // A Sample describes one data host during about five seconds; client.HistorySeries defines the values.
-// Hosts exchange it as JSON. A nil field was not measured, as by release 0.1.0.
+// Hosts exchange it as JSON. A nil field was not measured.
 type Sample struct {
 	RowsPerSecond float64        `json:"rows_per_second"`
 	Writes        int64          `json:"writes"`

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
@@ -25,7 +24,6 @@ var feeder = Key{"feeder", "10.0.0.1", "d"}
 // newPair returns two tables whose calls take half a second to return.
 func newPair(t *testing.T) (a, b *Table) {
 	view := &meta.View{
-		Level:     level.Third,
 		Databases: []meta.Database{{Name: "d"}, {Name: "hidden"}},
 		Users:     []meta.User{{Name: "feeder", Grants: []meta.Grant{{Database: "d", Insert: true}}}, {Name: "root", Super: true}},
 	}

@@ -58,7 +58,7 @@ func (o Overview) discarding() map[string]string {
 				reasons[meta.SenderObject(object, name)] = meta.ReasonPrefix + account.Reason
 			}
 		}
-		if len(reasons) == before { // release 0.2.0 reports no accounts
+		if len(reasons) == before { // no account is known for the discards
 			reasons[object] = ""
 		}
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -28,7 +27,7 @@ func TestArriving(t *testing.T) {
 		{Arrival{DiscardAge: Never, WriteAge: Never, Watched: time.Hour}, time.Minute, "silent", alarm.NoData},
 	} {
 		o := Overview{
-			View:     &meta.View{Level: level.Second, Databases: []meta.Database{{Name: "d", MaxSilence: c.maxSilence}}},
+			View:     &meta.View{Databases: []meta.Database{{Name: "d", MaxSilence: c.maxSilence}}},
 			Arrivals: map[string]Arrival{"d": c.Arrival},
 		}
 		var codes alarm.Code
@@ -50,7 +49,7 @@ func TestSourceWithInterval(t *testing.T) {
 		{2 * time.Hour, client.SourceSilent, "source_silent", alarm.NoData + alarm.NoData},
 	} {
 		o := Overview{
-			View:     &meta.View{Level: level.Second, Databases: []meta.Database{{Name: "d", MaxSilence: time.Minute, SourceInterval: 15 * time.Minute}}},
+			View:     &meta.View{Databases: []meta.Database{{Name: "d", MaxSilence: time.Minute, SourceInterval: 15 * time.Minute}}},
 			Arrivals: map[string]Arrival{"d": {DiscardAge: Never, WriteAge: c.writeAge}},
 			Incoming: []client.IncomingDatabase{{Database: "d", State: c.state}},
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -125,29 +126,12 @@ func explainPermission(dir string, err error) error {
 // ReadIdentity returns the identity stored in the data directory dir. It modifies nothing, and
 // works while the host is running.
 func ReadIdentity(dir string) (Identity, error) {
-	b, err := readRecord(filepath.Join(dir, recordName))
+	b, err := checkfile.Read(filepath.Join(dir, recordName), recordMagic)
 	if err != nil {
 		return Identity{}, fmt.Errorf("read host record: %w", err)
 	}
 	c, err := decodeRecord(b)
 	return c.Identity, err
-}
-
-// errDevelopmentBuild rejects a data directory in a format from before the first release.
-var errDevelopmentBuild = errors.New("the data directory was written by an earlier development build, and this version cannot read it. " +
-	"Nothing was changed. To keep the data, run tnode backup with that build, start this version with an empty dataDir, and run tnode restore")
-
-// readRecord returns the payload of the host record at path.
-func readRecord(path string) ([]byte, error) {
-	b, err := checkfile.Read(path, recordMagic)
-	if errors.Is(err, checkfile.ErrCorrupt) {
-		for _, version := range []byte{'1', '2'} {
-			if _, err := checkfile.Read(path, checkfile.Magic{'T', 'A', 'R', 'H', 'O', 'S', 'T', version}); err == nil {
-				return nil, fmt.Errorf("%s: %w", path, errDevelopmentBuild)
-			}
-		}
-	}
-	return b, err
 }
 
 // Close unlocks the data directory.
@@ -169,7 +153,7 @@ func lockDir(dir string) (*os.File, error) {
 
 // read loads the Record, or creates it in an empty directory.
 func (r *Record) read(dir string) error {
-	b, err := readRecord(r.path)
+	b, err := checkfile.Read(r.path, recordMagic)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := checkEmpty(dir); err != nil {
@@ -183,8 +167,22 @@ func (r *Record) read(dir string) error {
 		return fmt.Errorf("open host record: %w", err)
 	}
 	c, err := decodeRecord(b)
+	if err != nil {
+		return err
+	}
 	r.current.Store(&c)
-	return err
+	return checkRelease(dir, c.Level)
+}
+
+// checkRelease refuses a directory that an unsupported release has written, unless later releases have
+// replaced all of its metadata. Other errors are left to the code that uses the files.
+func checkRelease(dir string, recorded level.Level) error {
+	_, cacheErr := LoadView(dir)
+	_, checkpointErr := mnode.ReadCheckpoint(filepath.Join(dir, "mnode"))
+	if recorded.IsRetired() || errors.Is(cacheErr, meta.ErrOlder) || errors.Is(checkpointErr, meta.ErrOlder) {
+		return fmt.Errorf("data directory %s was left unchanged: %w", dir, meta.ErrOlder)
+	}
+	return nil
 }
 
 // checkEmpty rejects a directory that has data but no Record: treating it as a new host would

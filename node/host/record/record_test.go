@@ -1,13 +1,16 @@
 package record
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
@@ -127,5 +130,31 @@ func TestRecordRefusesOlderPrograms(t *testing.T) {
 	raise(level.Newest + 1)
 	if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "install the version that the other hosts run") {
 		t.Errorf("a program that is too old: got %v", err)
+	}
+}
+
+// Any of three files may show that an unsupported release has written the directory.
+func TestRecordRefusesOlderDirectories(t *testing.T) {
+	old := &meta.View{Level: level.OldestPeer - 1}
+	for name, write := range map[string]func(dir string, r *Record) error{
+		"record": func(_ string, r *Record) error { return r.RaiseLevel(old.Level) },
+		"view":   func(dir string, _ *Record) error { return SaveView(dir, old) },
+		"checkpoint": func(dir string, _ *Record) error {
+			b, err := meta.EncodeView(old)
+			return errors.Join(err, os.Mkdir(filepath.Join(dir, "mnode"), 0o700),
+				checkfile.Write(filepath.Join(dir, "mnode", "state"), checkfile.Magic([]byte("TARMNOD1")), b))
+		},
+	} {
+		dir := t.TempDir()
+		r, err := Open(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(write(dir, r), r.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Open(dir); !errors.Is(err, meta.ErrOlder) {
+			t.Errorf("%s: got %v, want %v", name, err, meta.ErrOlder)
+		}
 	}
 }

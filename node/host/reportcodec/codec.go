@@ -21,11 +21,11 @@ type Format byte
 // The formats. Every version reads JSON, and rejects a format that it does not know.
 const (
 	JSON   Format = '{'
-	Binary Format = 2 // release 0.1.0 used 1
+	Binary Format = 2 // 1 is retired
 )
 
-// FormatOf returns the format in which to decode and answer a message.
-func FormatOf(message []byte) Format {
+// formatOf returns the format of a message.
+func formatOf(message []byte) Format {
 	if len(message) > 0 && Format(message[0]) == Binary {
 		return Binary
 	}
@@ -46,11 +46,8 @@ func DecodeReport(message []byte) (r plan.Report, err error) {
 	return r, err
 }
 
-// EncodeResponse returns a in format f.
-func EncodeResponse(f Format, a mnode.ReportResponse) ([]byte, error) {
-	if f == JSON {
-		return json.Marshal(a)
-	}
+// EncodeResponse returns a in the Binary format.
+func EncodeResponse(a mnode.ReportResponse) ([]byte, error) {
 	packed := unpack.AppendPrefixed(nil, a.View)
 	a.View, a.Others = nil, slices.Clone(a.Others)
 	for i, other := range a.Others {
@@ -82,7 +79,7 @@ func join(header any, packed []byte) ([]byte, error) {
 
 // split decodes the JSON of a message into header. For a Binary message, it then calls readPacked.
 func split(message []byte, header any, readPacked func(*unpack.Reader)) error {
-	if FormatOf(message) == JSON {
+	if formatOf(message) == JSON {
 		return json.Unmarshal(message, header)
 	}
 	in := unpack.From(message[1:])

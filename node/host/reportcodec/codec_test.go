@@ -65,13 +65,14 @@ func must[T any](v T, err error) T {
 
 func TestRoundTrip(t *testing.T) {
 	for _, f := range []Format{JSON, Binary} {
-		report, response := sampleReport(), sampleResponse()
+		report := sampleReport()
 		if got := must(DecodeReport(must(EncodeReport(f, report)))); !reflect.DeepEqual(got, report) {
 			t.Errorf("format %d: got %+v, want %+v", f, got, report)
 		}
-		if got := must(DecodeResponse(must(EncodeResponse(f, response)))); !reflect.DeepEqual(got, response) {
-			t.Errorf("format %d: got %+v, want %+v", f, got, response)
-		}
+	}
+	response := sampleResponse()
+	if got := must(DecodeResponse(must(EncodeResponse(response)))); !reflect.DeepEqual(got, response) {
+		t.Errorf("got %+v, want %+v", got, response)
 	}
 }
 
@@ -100,7 +101,7 @@ func TestPartialReportIsRejected(t *testing.T) {
 func FuzzDecode(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Add(must(EncodeReport(Binary, sampleReport())))
-	f.Add(must(EncodeResponse(Binary, sampleResponse())))
+	f.Add(must(EncodeResponse(sampleResponse())))
 	f.Fuzz(func(_ *testing.T, message []byte) {
 		_, _ = DecodeResponse(message)
 		if r, err := DecodeReport(message); err == nil {

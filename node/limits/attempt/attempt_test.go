@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -27,7 +26,7 @@ type metadata struct {
 func newMetadata() *metadata {
 	m := &metadata{}
 	m.view.Store(&meta.View{
-		Index: testJob, Cluster: meta.Cluster{ID: 1}, Level: level.Second,
+		Index: testJob, Cluster: meta.Cluster{ID: 1},
 		Definitions: []meta.Definition{{ID: testJob, Delete: meta.EvalTime{Now: 1}}},
 	})
 	return m

@@ -60,7 +60,7 @@ func shippedHolds(records store.Records, it catalog.Item) catalog.Holds {
 // shipHolds replaces the holds and deletions of those items that the successor already has.
 func (s *successor) shipHolds(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) error {
 	records := snapshot.View.Records
-	if !catalog.HasRecords(records, catalog.KeyHoldsUsed) { // the cluster may lack level.Second
+	if !catalog.HasRecords(records, catalog.KeyHoldsUsed) {
 		return nil
 	}
 	var batch []byte

@@ -97,7 +97,6 @@ func (p *pipe) newSender(g *group) *sender {
 		},
 		Pipe: p.Pipe, Vnode: g.master.Vnode, Groups: c.View().Databases[0].Groups,
 		Sink: sink, Throttle: p.countResyncBytes, Now: c.Now, Parallel: 1, Log: quiet,
-		MayHold: func() bool { return true },
 		Committed: func(_ context.Context, after id.Index, _ int) ([]consensus.Entry, error) {
 			if after < g.compacted && s.act == replication.Ship && g.master.RetentionPin(p.Number).Pipe != 0 {
 				c.w.failf("P6", "%s needs the log of %s after %d, but it is compacted up to %d", p, g, after, g.compacted)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"testing"
@@ -117,10 +116,7 @@ func Export(t testing.TB, v Replica, hook func()) Exported {
 		}
 		got.Days, err = e.Days(ctx, block.Ranges{block.Range{}.OrAllTime()}, func(int) error { return nil })
 		for _, d := range got.Days {
-			lines := exportDay(ctx, t, e, d, true)
-			if !maps.EqualFunc(lines, exportDay(ctx, t, e, d, false), slices.Equal) {
-				t.Errorf("day %d has other rows if it is exported without blocks", d.Number)
-			}
+			lines := exportDay(ctx, t, e, d)
 			for name := range lines {
 				got.Tables[name] = append(got.Tables[name], lines[name]...)
 			}
@@ -134,11 +130,11 @@ func Export(t testing.TB, v Replica, hook func()) Exported {
 }
 
 // exportDay returns a line for each row of a day, by table.
-func exportDay(ctx context.Context, t testing.TB, e *scan.Export, d scan.Day, allowBlocks bool) map[string][]string {
+func exportDay(ctx context.Context, t testing.TB, e *scan.Export, d scan.Day) map[string][]string {
 	t.Helper()
 	lines, count := map[string][]string{}, uint64(0)
 	var dec block.Decoder
-	err := e.Rows(ctx, d.Number, allowBlocks, func(b *scan.ExportBatch) (err error) {
+	err := e.Rows(ctx, d.Number, func(b *scan.ExportBatch) (err error) {
 		rows, hlcTimes, origins := b.Rows, b.HLCTimes, b.Origins
 		if b.Block.Data != nil {
 			var columns []sql.Column

@@ -27,7 +27,6 @@ type Site struct {
 	Log     *Log
 	Clock   *time.Time
 
-	FirstLevel bool // it receives deliveries as release 0.1.0 does
 	NoRemovals bool // it sends deliveries as the site of a hub does
 
 	Conflicts []delta.Conflict // the conflicts passed to SaveConflicts
@@ -84,7 +83,7 @@ func (s *Site) Deliver(d delta.Delivery) (delta.DeliveryResult, error) {
 		s.Conflicts = append(s.Conflicts, rows...)
 		return nil
 	}
-	done, err := delta.Deliver(s.T.Context(), s, d, delta.DeliverOptions{Grace: grace, NarrowOnly: s.FirstLevel, Owns: OwnsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
+	done, err := delta.Deliver(s.T.Context(), s, d, delta.DeliverOptions{Grace: grace, Owns: OwnsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
 		_, err := s.Write(ctx, op.Statement{Op: op.MergeStable{Definition: definition, Grace: grace}})
 		return err
 	}})
@@ -182,7 +181,7 @@ func (s *Site) Text() string {
 func FirstDelivery(a, b *Site) delta.Delivery {
 	a.Must(Exchange(a, b))
 	a.Exec(CreatePumps, Pump(1, 1, 1, 2, 2, 2), RenamePumps("v", "w"))
-	// The recorded DELETE is one of release 0.1.0, which did not limit it to KEEP.
+	// The recorded DELETE is not limited to KEEP.
 	*a.Clock = a.Clock.Add(time.Second)
 	_, err := a.Propose(a.T.Context(), op.KindDelete, op.Append(nil, op.Delete{Table: "p", Range: block.Range{From: 0, To: Now.UnixMilli() + 2}}))
 	a.Must(err)

@@ -196,7 +196,7 @@ class Layer {
     if (this.kind === 'text') return others;
     if (counter) return { mean: 'SUM(_change * _elapsed) / SUM(_elapsed)', ...others };
     if (!this.columns.weight) return { mean: `AVG(${mean})`, ...others };
-    const weight = `NVL2(${mean}, IFNULL(${quoteName(this.columns.weight)}, 1), 0)`; // the results of 0.2.0 have no weight
+    const weight = `NVL2(${mean}, IFNULL(${quoteName(this.columns.weight)}, 1), 0)`; // a restored result may have no weight
     return { mean: `SUM(${mean} * ${weight}) / SUM(${weight})`, ...others, samples: `SUM(${weight})` };
   }
 
