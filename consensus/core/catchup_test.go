@@ -31,6 +31,12 @@ func (cl *cluster) write(a *host, count, size int) {
 	}
 }
 
+// writeBatch proposes count entries of one byte together.
+func (cl *cluster) writeBatch(a *host, count int) {
+	a.inbox = append(a.inbox, Propose{Group: 2, Tickets: make([]uint64, count), Data: slices.Repeat([][]byte{{0}}, count)})
+	cl.settle()
+}
+
 // A lagging replica is sent a limited number of bytes at a time. Data that is queued on the network
 // or for its disk delays all other messages and syncs between the two hosts.
 func TestInflightBytesAreBounded(t *testing.T) {

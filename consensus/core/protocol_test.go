@@ -58,7 +58,8 @@ var kindScenarios = map[peer.Kind]scenario{
 	},
 	peer.KindUnready: func(cl *cluster, a, _ *host) bool {
 		cl.slow["b"] = true
-		cl.write(a, maxBehind+2, 1)
+		cl.writeBatch(a, maxBehind+1)
+		cl.write(a, 1, 1) // b learns of the commit
 		a.inbox = append(a.inbox, Transfer{Group: 2, To: 2})
 		cl.settle()
 		return a.m.refusedRecently(a.m.groups[2], 2)

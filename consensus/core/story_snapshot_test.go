@@ -307,7 +307,12 @@ func TestSnapshotCrashAtEveryStep(t *testing.T) {
 				delete(cl.offline, "b")
 				cl.host("b").inbox = nil
 				cl.after, cl.victim = steps, victim
-				cl.run(2 * time.Second)
+				for end := cl.now + 2*time.Second; cl.now < end; {
+					cl.run(cl.conf.Tick)
+					if testing.Short() && len(cl.host("b").applied) == 50 {
+						break // omit the crashes after the transfer
+					}
+				}
 				done = cl.victim != "" // the transfer ended before the crash was due
 				cl.victim = ""
 				cl.run(4 * time.Second)

@@ -39,6 +39,8 @@ type cluster struct {
 	conf            Config
 	// wire, if set, sees every frame and returns the messages that arrive.
 	wire func([]peer.Message) []peer.Message
+	// observe, if set, sees every Step and returns the effects that are performed.
+	observe func(a *host, events []Event, effects []Effect) []Effect
 	// answers holds the result of each enrolment and each refused request, by ticket.
 	answers map[uint64]error
 	copies
@@ -63,7 +65,7 @@ type delayedEvent struct {
 	Event
 }
 
-var arbUUID = id.UUID{0xee}
+var arbUUID = id.UUID{'w'}
 
 const clusterID = id.Cluster(7)
 
@@ -146,7 +148,11 @@ func (cl *cluster) settle() {
 			busy = true
 			events := a.inbox
 			a.inbox = nil
-			if effects := a.m.Step(cl.now, events); !cl.crashIfDue(a) {
+			effects := a.m.Step(cl.now, events)
+			if cl.observe != nil {
+				effects = cl.observe(a, events, effects)
+			}
+			if !cl.crashIfDue(a) {
 				cl.perform(a, effects)
 			}
 		}
