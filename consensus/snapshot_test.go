@@ -269,7 +269,11 @@ func TestFailingReceiverDoesNotPinLog(t *testing.T) {
 					return nil
 				}
 				other = cl.restart(t, other)
-				for range 10 * 60 {
+				minutes := 10
+				if testing.Short() {
+					minutes = 4
+				}
+				for range minutes * 60 {
 					time.Sleep(time.Second)
 					if _, err := master.Propose(t.Context(), 2, []byte("meanwhile")); err != nil {
 						t.Fatal(err)

@@ -572,7 +572,7 @@ func TestDialErrorsAreLoggedOnce(t *testing.T) {
 		self := Identity{Cluster: testCluster, Secret: testSecret}
 		a, other := n.join(t, 1, self, nil), n.join(t, 3, self, nil)
 		a.SetPeers([]Peer{{UUID: uuidOf(2), Addrs: []string{"nowhere:1", other.addr, a.addr}}})
-		time.Sleep(10 * time.Minute)
+		time.Sleep(30 * maxRedialDelay)
 		other.stop()
 		a.stop()
 		if len(a.lines) != 3 {

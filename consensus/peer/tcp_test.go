@@ -81,7 +81,7 @@ func TestOverTCP(t *testing.T) {
 	})
 	const many = 20000
 	for g := range id.Group(many) {
-		eventually(t, "space in the queue", func() bool { return a.Send(uuidOf(2), Bulk, beat(g)) })
+		eventually(t, "space in the queue", func() bool { return a.Send(b.uuid, Bulk, beat(g)) })
 	}
 	eventually(t, "all messages", func() bool {
 		mu.Lock()
@@ -92,11 +92,14 @@ func TestOverTCP(t *testing.T) {
 		t.Error("messages of one connection came out of order")
 	}
 	body := bytes.Repeat([]byte("0123456789abcdef"), 1<<19)
+	if testing.Short() {
+		body = body[:2*batchBytes]
+	}
 	var calls sync.WaitGroup
 	for range 4 {
 		calls.Go(func() {
 			if got, err := a.Call(t.Context(), uuidOf(2), "echo", body); err != nil || !bytes.Equal(got, body) {
-				t.Errorf("echo of 8 MiB: %d bytes, %v", len(got), err)
+				t.Errorf("echo of %d bytes: got %d, %v", len(body), len(got), err)
 			}
 		})
 	}
