@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -44,7 +45,7 @@ func TestColumnTimesHideNoValue(t *testing.T) {
 		model := vtest.NewSparseTable(rng, columns)
 		writeEach(t, v, model.Create(), createSensor("ballast"))
 		omitted := 0
-		for round := range 24 {
+		for round := range sample.Size(24, 8) {
 			for range 3 {
 				write(t, v, model.Change())
 			}

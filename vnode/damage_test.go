@@ -75,7 +75,7 @@ func TestAcceptLossKeepsReadableRows(t *testing.T) {
 	for _, partial := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			a := newAbsence(t, testConfig(t.TempDir()))
-			write(t, a.stays, a.rows(100, 2, 3000))
+			write(t, a.stays, a.rows(100, 2, absenceHistory()*rowsPerTick/2))
 			old := block.Range{From: testNow.UnixMilli(), To: a.damageLeader(flipAt(-10))}
 			want, err := a.rowsIn(a.away, old)
 			must(t, err)

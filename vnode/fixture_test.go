@@ -72,11 +72,7 @@ func openTest(t testing.TB, cfg Config, rep Replicator) *Vnode {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		if err := v.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	vtest.CloseAtEnd(t, v)
 	return v
 }
 

@@ -449,7 +449,7 @@ func TestModel(t *testing.T) {
 			if seed%3 == 2 {
 				step = g.stepTrash
 			}
-			for i := range 300 {
+			for i := range sample.Size(300, 150) {
 				if step(); seed%2 == 1 && i%40 == 19 {
 					g.age()
 				}
@@ -479,10 +479,10 @@ func TestModel(t *testing.T) {
 				t.Errorf("replayed from %d: %+v, want %+v", from, got, want)
 			}
 			g.check(follower)
-			for range 2 {
+			for range sample.Size(2, 1) {
 				testKill(t, g, l.Entries, want)
 			}
-			for _, incremental := range []bool{false, true, true} {
+			for _, incremental := range []bool{false, true, true}[:sample.Size(3, 2)] {
 				testSnapshotTransfer(t, g, l.Entries, want, incremental)
 			}
 		})

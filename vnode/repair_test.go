@@ -5,14 +5,18 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/fstest"
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -80,28 +84,59 @@ type replicaPair struct {
 // t0 has pairRows rows, more than one repair response holds; the others have 20. Each half of t0 fills whole blocks.
 const pairTables, pairRows = 70, 10 * block.TargetRows
 
+// pairImage holds the files and the log of a new replicaPair. Writing them takes longer than most tests.
+var pairImage struct {
+	once    sync.Once
+	a, b    fstest.MapFS
+	entries []consensus.Entry
+}
+
+func writePairImage(t *testing.T) {
+	p := &replicaPair{T: t, b: openTest(t, testConfig(t.TempDir()), nil)}
+	p.a, p.log = leader(t, testConfig(t.TempDir()))
+	write(t, p.a, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	for half := range 2 {
+		p.insert(0, half*pairRows/2, pairRows/2)
+		for i := 1; i < pairTables; i++ {
+			p.insert(i, half*10, 10)
+		}
+		catchUp(t, p.b, p.log)
+		flushNow(t, p.b)
+	}
+	filesOf := func(v *Vnode) fstest.MapFS {
+		flushNow(t, v)
+		dir, files := os.DirFS(v.cfg.Dir), fstest.MapFS{}
+		paths, err := fs.Glob(dir, "*/*")
+		must(t, err)
+		for _, path := range paths {
+			content, err := fs.ReadFile(dir, path)
+			must(t, err)
+			files[path] = &fstest.MapFile{Data: content}
+		}
+		return files
+	}
+	pairImage.a, pairImage.b, pairImage.entries = filesOf(p.a), filesOf(p.b), p.log.Entries
+}
+
 func withReplicaPair(t *testing.T, test func(*replicaPair)) {
+	pairImage.once.Do(func() { writePairImage(t) })
 	synctest.Test(t, func(t *testing.T) {
-		p, cfg := &replicaPair{T: t}, testConfig(t.TempDir())
-		cfg.Peers = func() []Peer {
+		p := &replicaPair{T: t, log: &testLog{Entries: slices.Clone(pairImage.entries)}}
+		open := func(files fs.FS, peers func() []Peer) *Vnode {
+			cfg := testConfig(t.TempDir())
+			cfg.Peers = peers
+			must(t, os.CopyFS(cfg.Dir, files))
+			return openTest(t, cfg, p.log)
+		}
+		p.a = open(pairImage.a, func() []Peer {
 			if p.partitioned {
 				return nil
 			}
 			return []Peer{peerOf(p.b)}
-		}
-		p.a, p.log = leader(t, cfg)
-		cfg.Dir, cfg.Peers = t.TempDir(), func() []Peer { return []Peer{peerOf(p.a)} }
-		p.b = openTest(t, cfg, nil)
-		write(t, p.a, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-		for half := range 2 {
-			p.insert(0, half*pairRows/2, pairRows/2)
-			for i := 1; i < pairTables; i++ {
-				p.insert(i, half*10, 10)
-			}
-			catchUp(t, p.b, p.log)
-			flushNow(t, p.b)
-		}
-		flushNow(t, p.a)
+		})
+		p.b = open(pairImage.b, func() []Peer { return []Peer{peerOf(p.a)} })
+		p.log.Replica = p.a
+		lead(t, p.a)
 		test(p)
 	})
 }

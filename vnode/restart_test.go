@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -78,13 +79,14 @@ func TestInsertAfterDrop(t *testing.T) {
 
 // Digests that are taken while a long batch is applied reflect only whole entries.
 func TestDigestConcurrentWithApply(t *testing.T) {
+	last := sample.Size[id.Index](100, 70)
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, 60)
 	wants := map[id.Index]scan.Digest{60: mustDigest(t, v)}
 	var entries []consensus.Entry
 	reference := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, reference, 1, 60)
-	for index := id.Index(61); index <= 100; index++ {
+	for index := id.Index(61); index <= last; index++ {
 		entries = append(entries, cutEntry(index))
 		applyCuts(t, reference, index, index)
 		wants[index] = mustDigest(t, reference)
@@ -94,12 +96,12 @@ func TestDigestConcurrentWithApply(t *testing.T) {
 		_, err := v.Apply(entries)
 		done <- err
 	}()
-	for at := id.Index(0); at < 100; {
+	for at := id.Index(0); at < last; {
 		got := mustDigest(t, v)
 		if at = got.Applied; got != wants[at] {
 			t.Fatalf("got %+v, want %+v", got, wants[at])
 		}
-		if len(done) > 0 && mustDigest(t, v).Applied != 100 {
+		if len(done) > 0 && mustDigest(t, v).Applied != last {
 			break
 		}
 	}

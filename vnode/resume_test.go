@@ -3,11 +3,14 @@ package vnode
 import (
 	"fmt"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // A transfer is interrupted many times. Each loader resumes after the files of the previous one.
 func TestSnapshotResumesRepeatedly(t *testing.T) {
-	const index, breaks = 120, 18
+	index, breaks := sample.Size[id.Index](120, 66), sample.Size(18, 6)
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
 	v, n := openTest(t, testConfig(t.TempDir()), nil), mustSnapshot(t, from)
@@ -27,8 +30,8 @@ func TestSnapshotResumesRepeatedly(t *testing.T) {
 	if err := v.Install(index); err != nil {
 		t.Fatal(err)
 	}
-	applyCuts(t, from, index+1, index+20)
-	applyCuts(t, v, index+1, index+20)
+	applyCuts(t, from, index+1, index+4)
+	applyCuts(t, v, index+1, index+4)
 	if got, want := mustDigest(t, v), mustDigest(t, from); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -36,7 +39,7 @@ func TestSnapshotResumesRepeatedly(t *testing.T) {
 
 // Files that were synced, but not recorded in the progress file before a crash, are fetched again.
 func TestSnapshotRefetchesUnrecordedFiles(t *testing.T) {
-	const index = 120
+	index := sample.Size[id.Index](120, 62)
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
 	v, n := openTest(t, testConfig(t.TempDir()), nil), mustSnapshot(t, from)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -189,7 +190,7 @@ func TestScrubConcurrentWithCompaction(t *testing.T) {
 			}
 		}
 	})
-	for i := range 40 {
+	for i := range sample.Size(40, 13) {
 		var tables []op.TableRows
 		for range 10 {
 			tables = append(tables, op.TableRows{Table: "x", Rows: testrows.Noisy(2000 + i)})

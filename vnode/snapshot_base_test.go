@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -61,10 +62,12 @@ type absence struct {
 }
 
 const (
-	absenceTables  = 8
-	absenceHistory = 120 // ticks
-	rowsPerTick    = 50  // in each table
+	absenceTables = 8
+	rowsPerTick   = 50 // in each table
 )
+
+// absenceHistory returns the number of ticks that both replicas have. The leader first merges files after 42.
+func absenceHistory() int { return sample.Size(120, 45) }
 
 func newAbsence(t *testing.T, cfg Config) *absence {
 	a := &absence{T: t, rng: rand.New(rand.NewPCG(1, 1))}
@@ -75,7 +78,7 @@ func newAbsence(t *testing.T, cfg Config) *absence {
 	cfg.Peers = func() []Peer { return []Peer{peerOf(a.stays)} }
 	a.away = openTest(t, cfg, nil)
 	write(t, a.stays, createPumps)
-	for range absenceHistory {
+	for range absenceHistory() {
 		a.tick(1)
 		if a.ticks%11 == 0 {
 			catchUp(t, a.away, a.log)
@@ -156,10 +159,10 @@ func (a *absence) wantSmall(sent, ticks int) {
 // A replica receives about what it has missed, whatever else the leader has done to its rows and files.
 func TestIncrementalSnapshot(t *testing.T) {
 	const missed = 5
-	history := block.Range{From: testNow.UnixMilli(), To: testNow.UnixMilli() + absenceHistory*rowsPerTick/3}
+	history := block.Range{From: testNow.UnixMilli(), To: testNow.UnixMilli() + int64(absenceHistory()*rowsPerTick/3)}
 	for name, change := range map[string]func(*absence){
 		"new rows":  func(*absence) {},
-		"late rows": func(a *absence) { write(a, a.stays, a.rows(3, 20, absenceHistory*rowsPerTick/20)) },
+		"late rows": func(a *absence) { write(a, a.stays, a.rows(3, 20, absenceHistory()*rowsPerTick/20)) },
 		"one column": func(a *absence) {
 			write(a, a.stays, op.Insert{Tables: []op.TableRows{{Table: "t1", Rows: onlyColumn(1, numbers(5, 0, 7))}}})
 		},
@@ -273,8 +276,14 @@ func (a *absence) damageLeader(corrupt func([]byte) []byte) (firstMissed int64) 
 	return firstMissed
 }
 
-// rowsIn returns the rows of all tables in a range, as text.
-func (a *absence) rowsIn(v *Vnode, span block.Range) (rows []string, _ error) {
+type absenceRow struct {
+	table int
+	time  int64
+	value float64
+}
+
+// rowsIn returns the rows of all tables in a range.
+func (a *absence) rowsIn(v *Vnode, span block.Range) (rows []absenceRow, _ error) {
 	failed := v.WithRepair(a.Context(), func(ctx context.Context, live *apply.LiveView) error {
 		view := live.OpenAll()
 		defer view.Close()
@@ -284,7 +293,7 @@ func (a *absence) rowsIn(v *Vnode, span block.Range) (rows []string, _ error) {
 		for table := range absenceTables {
 			err := r.ReadRows(ctx, live.Catalog().Table(fmt.Sprint("t", table)), span, func(run scan.RowRun) error {
 				for i := run.Lo; i < run.Hi; i++ {
-					rows = append(rows, fmt.Sprint(table, run.Cursor.Values.Timestamps[i], run.Cursor.Values.Columns[0].Value(i)))
+					rows = append(rows, absenceRow{table, run.Cursor.Values.Timestamps[i], run.Cursor.Values.Columns[0].Floats[i]})
 				}
 				return nil
 			})

@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/powercut"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 )
@@ -65,7 +66,8 @@ func TestCrashAtEverySnapshotStep(t *testing.T) {
 }
 
 func testCrashAtEverySnapshotStep(t *testing.T, incremental bool) {
-	const old, index = 60, 110
+	const old = 60
+	index := sample.Size[id.Index](110, 68)
 	from := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, from, 1, index)
 	n := mustSnapshot(t, from)

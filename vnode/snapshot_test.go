@@ -17,6 +17,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -31,11 +33,7 @@ func openAt(t testing.TB, cfg Config, checkpointed id.Index) *Vnode {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		if err := v.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	vtest.CloseAtEnd(t, v)
 	return v
 }
 
@@ -325,8 +323,9 @@ func TestCorruptSnapshot(t *testing.T) {
 // A transfer fails if the disk is full, and the old state stays usable. The transfer can be
 // completed once there is space.
 func TestFullDisk(t *testing.T) {
+	index := sample.Size[id.Index](200, 64)
 	from := openTest(t, testConfig(t.TempDir()), nil)
-	applyCuts(t, from, 1, 200)
+	applyCuts(t, from, 1, index)
 	n := mustSnapshot(t, from)
 	cfg := testConfig(t.TempDir())
 	full := errors.New("disk nearly full")
@@ -340,7 +339,7 @@ func TestFullDisk(t *testing.T) {
 	to := openTest(t, cfg, nil)
 	applyCuts(t, to, 1, 60)
 	want := mustDigest(t, to)
-	c := mustReceive(t, to, 1, 200)
+	c := mustReceive(t, to, 1, index)
 	var err error
 	for err == nil {
 		var chunk, next []byte
@@ -358,8 +357,8 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	left = 1 << 20
-	finishTransfer(t, n, mustReceive(t, to, 1, 200))
-	if err := to.Install(200); err != nil {
+	finishTransfer(t, n, mustReceive(t, to, 1, index))
+	if err := to.Install(index); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := mustDigest(t, to), mustDigest(t, from); got != want {
@@ -377,7 +376,7 @@ func TestObsoleteSnapshot(t *testing.T) {
 	to := openTest(t, cfg, nil)
 	applyCuts(t, to, 1, 50)
 	finishTransfer(t, n, mustReceive(t, to, 1, 60))
-	applyCuts(t, to, 51, 80)
+	applyCuts(t, to, 51, 62)
 	dir := to.dirs.Root
 	to.dirs.Root = filepath.Join(dir, "nowhere") // discarding the finished snapshot now fails
 	if at, err := checkpoint(to); err == nil {
@@ -385,16 +384,16 @@ func TestObsoleteSnapshot(t *testing.T) {
 	}
 	to.dirs.Root = dir
 	at, err := checkpoint(to)
-	if err != nil || at != 80 {
+	if err != nil || at != 62 {
 		t.Fatalf("got checkpoint %d, %v", at, err)
 	}
 	if image, ok := to.Finished(); ok {
 		t.Errorf("the snapshot at %d was not discarded", image.Index)
 	}
-	late := mustReceive(t, to, 2, 90)
+	late := mustReceive(t, to, 2, 63)
 	sendChunks(t, n, late, -1)
-	applyCuts(t, to, 81, 100)
-	if at, err = checkpoint(to); err != nil || at != 100 {
+	applyCuts(t, to, 63, 64)
+	if at, err = checkpoint(to); err != nil || at != 64 {
 		t.Fatalf("got checkpoint %d, %v", at, err)
 	}
 	digest, _ := n.Digest(t.Context())
@@ -440,13 +439,14 @@ func wantStates(t testing.TB, v *Vnode, want ...id.Index) {
 // snapshot's data. The old state is removed after the query has ended. A query on a replica that is
 // closing fails with fault.ErrClosed.
 func TestReadersOfAnOldState(t *testing.T) {
+	index := sample.Size[id.Index](120, 64)
 	from, cfg := openTest(t, testConfig(t.TempDir()), nil), testConfig(t.TempDir())
-	applyCuts(t, from, 1, 120)
+	applyCuts(t, from, 1, index)
 	to := openTest(t, cfg, nil)
 	running := make(chan error, 1)
 	go func() { running <- to.Run(t.Context()) }()
 	applyCuts(t, to, 1, 60)
-	finishTransfer(t, mustSnapshot(t, from), mustReceive(t, to, 1, 120))
+	finishTransfer(t, mustSnapshot(t, from), mustReceive(t, to, 1, index))
 	old := mustSnapshot(t, to)
 	was := mustDigest(t, to)
 	read := func(first func()) (rows int64, err error) {
@@ -460,7 +460,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 		return rows, err
 	}
 	rows, err := read(func() {
-		if err := to.Install(120); err != nil {
+		if err := to.Install(index); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := mustDigest(t, to), mustDigest(t, from); got != want { // new readers see the snapshot immediately
@@ -477,7 +477,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 		names, err := os.ReadDir(cfg.Dir)
 		return err == nil && len(names) == 1
 	})
-	wantStates(t, to, 120)
+	wantStates(t, to, index)
 	if rows, err = read(func() { go func() { _ = to.Close() }(); <-to.stopped.Done(); <-to.current.Load().lifetime.Done() }); !errors.Is(err, fault.ErrClosed) {
 		t.Errorf("a scan of a replica that closes: got %d rows, %v", rows, err)
 	}

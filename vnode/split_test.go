@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -61,7 +62,7 @@ func TestShippingModel(t *testing.T) {
 			if seed%4 >= 2 {
 				step = g.step
 			}
-			for range 12 {
+			for range sample.Size(12, 6) {
 				s.FailAfter = g.rng.IntN(16)
 				if _, err := x.Pass(t.Context(), 1); errors.Is(err, vtest.ErrNetwork) {
 					x.Close()

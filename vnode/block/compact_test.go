@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -124,7 +125,7 @@ func FuzzCompactRoundTrip(tf *testing.F) {
 	f.Add(uint64(1), []byte("\x01\x00\x00\x00\x00\x00\xf8\xff\x00\x00\x00\x00\x00\x00\x00\x80"))
 	f.Fuzz(func(t *testing.T, seed uint64, patch []byte) {
 		rng := rand.New(rand.NewPCG(seed, 9))
-		n := 2 + rng.IntN(MaxRows>>rng.IntN(9)-1)
+		n := 2 + rng.IntN(min(MaxRows>>rng.IntN(9), sample.Size(MaxRows, 512))-1)
 		rows, versions := shapedRows(rng, n)
 		for ; len(patch) >= 8; patch = patch[8:] {
 			pattern, row := binary.LittleEndian.Uint64(patch), rng.IntN(n)

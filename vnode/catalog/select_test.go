@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 func intTag(n int) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: int64(n)} }
@@ -62,7 +63,8 @@ func TestSelectChildrenMatchesScan(t *testing.T) {
 	c, rng, model := newOneStable(sql.TypeBigInt, sql.TypeBigInt), rand.New(rand.NewPCG(1, 1)), map[string][2]int{}
 	anyName := func() string { return fmt.Sprint(rng.IntN(5 * segmentTables)) }
 	same := func(a, b int) bool { return termOf(int64(a)) == termOf(int64(b)) } // hashes may collide
-	for round := range 40 {
+	rounds := sample.Size(40, 12)
+	for round := range rounds {
 		for range 1000 {
 			if name := anyName(); rng.IntN(5) == 0 {
 				c.drop(name)
@@ -85,7 +87,7 @@ func TestSelectChildrenMatchesScan(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Fatalf("round %d: got %d tables, want %d", round, len(got), len(want))
 		}
-		if round == 30 {
+		if round == rounds*3/4 {
 			for _, name := range all[:len(all)-100] {
 				c.drop(name)
 				delete(model, name)

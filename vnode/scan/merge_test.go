@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testrows"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -39,14 +40,15 @@ func cellsOf(t *testing.T, v *vnode.Vnode) map[cell]int64 {
 
 // Each block has other columns, and all of them overlap.
 func TestOverlappingBlocksNeedLittleMemory(t *testing.T) {
-	const blocks, width = 300, 800
+	const width = 800
+	blocks, limit := sample.Size[int64](300, 150), sample.Size[int64](32, 18) // MiB
 	for name, rowsPerBlock := range map[string]int64{"stuck timestamp": 1, "stuck first row": 2} {
 		t.Run(name, func(t *testing.T) {
 			v, _ := replica.Leader(t, vnode.Config{})
 			columns := vtest.WidestColumns()[1:]
 			vtest.Write(t, v, op.CreateTable{Name: "t", Columns: testrows.TableColumns(columns...)})
 			want := map[cell]int64{}
-			for i := range int64(blocks) {
+			for i := range blocks {
 				rows := sql.NewRows(columns[i:][:width], 0)
 				for row := range rowsPerBlock {
 					ts := vtest.Now.UnixMilli() + row*(1+i)
@@ -64,8 +66,8 @@ func TestOverlappingBlocksNeedLittleMemory(t *testing.T) {
 			r, before := scan.NewReader(view), vtest.LiveHeap()
 			defer r.Close()
 			err := r.ReadRows(t.Context(), v.Table("t"), block.Range{}.OrAllTime(), func(scan.RowRun) error { return scan.ErrStop })
-			if held := vtest.LiveHeap() - before; held > 32<<20 || !errors.Is(err, scan.ErrStop) {
-				t.Errorf("the reader holds %d MiB at the first row (%v), want at most 32 MiB", held>>20, err)
+			if held := vtest.LiveHeap() - before; held > limit<<20 || !errors.Is(err, scan.ErrStop) {
+				t.Errorf("the reader holds %d MiB at the first row (%v), want at most %d MiB", held>>20, err, limit)
 			}
 			for _, state := range []string{"in the head", "flushed"} {
 				if got := cellsOf(t, v); !maps.Equal(got, want) {

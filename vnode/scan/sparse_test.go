@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -21,7 +22,7 @@ import (
 // Sparse blocks must have the same rows as a map of the last value of each cell, and the same digests
 // whenever they were compacted.
 func TestSparseBlocksMatchTheModel(t *testing.T) {
-	const steps = 500
+	steps := sample.Size(500, 200)
 	seeds := []uint64{2, 0, 1}
 	if testing.Short() {
 		seeds = seeds[:1]

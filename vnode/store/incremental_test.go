@@ -10,12 +10,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // A pipe backdates values in every entry. The bounded list must never overestimate the oldest of them, and
 // must not make a replica receive more than twice what it has missed.
 func TestBackdatings(t *testing.T) {
-	const entries, lag = 100_000, 10
+	const lag = 10
+	entries := sample.Size(100_000, 10_000)
 	rng := rand.New(rand.NewPCG(1, 1))
 	var list backdatings
 	oldest := make([]hlc.Timestamp, entries+1) // by index; the log's HLC timestamp is index+lag

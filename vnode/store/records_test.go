@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // recordStore is a store without rows, and a model of its records.
@@ -103,7 +105,7 @@ func TestRecordFilesMatchModel(t *testing.T) {
 			}
 		}
 	}
-	for range 60 {
+	for range sample.Size(60, 20) {
 		if change(); rng.IntN(4) == 0 {
 			obstacle := filepath.Join(s.cfg.Dir, manifestName+".new")
 			if s.must(os.Mkdir(obstacle, 0o700)); s.commitAndFlush() == nil {

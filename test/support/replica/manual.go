@@ -41,10 +41,6 @@ func openOn(t testing.TB, cfg vnode.Config, log *vtest.Log, clock *time.Time) *v
 	cfg.Group = vtest.Group
 	v, err := vnode.Open(cfg, 0, log, func() time.Time { return *clock }, slog.New(slog.DiscardHandler))
 	vtest.Must(t, err)
-	t.Cleanup(func() {
-		if err := v.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	vtest.CloseAtEnd(t, v)
 	return v
 }

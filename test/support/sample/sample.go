@@ -33,6 +33,14 @@ func From[T any](t testing.TB, cases []T) []T {
 	return cases[chosen[0]:][:len(chosen)]
 }
 
+// Size returns full, or short under -short. It is for the size of a loop or of data that cannot be sampled.
+func Size[T any](full, short T) T {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
 // SkipBulk skips the test under -short. It is for tests that use much data and gain nothing from the race detector.
 func SkipBulk(t testing.TB) {
 	t.Helper()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -84,9 +85,9 @@ func ValueText(v sql.Value) string {
 	case v.IsNull():
 		return "NULL"
 	case v.Type.Storage() == sql.StoreFloats:
-		return fmt.Sprint(v.Float)
+		return strconv.FormatFloat(v.Float, 'g', -1, 64)
 	case v.Type.Storage() == sql.StoreInts:
-		return fmt.Sprint(v.Int)
+		return strconv.FormatInt(v.Int, 10)
 	}
 	return v.Text
 }
@@ -145,8 +146,13 @@ func exportDay(ctx context.Context, t testing.TB, e *scan.Export, d scan.Day) ma
 				return err
 			}
 		}
+		var version block.Version
+		var versionText string
 		for i, ts := range rows.Timestamps {
-			line := fmt.Sprint(ts, " ", block.Version{HLCTime: hlcTimes[i], Origin: origins[i]})
+			if v := (block.Version{HLCTime: hlcTimes[i], Origin: origins[i]}); i == 0 || v != version { // formatting is slow
+				version, versionText = v, fmt.Sprint(" ", v)
+			}
+			line := strconv.FormatInt(ts, 10) + versionText
 			for _, c := range rows.Columns {
 				line += " " + ValueText(c.Value(i))
 			}

@@ -37,6 +37,7 @@ type Replica interface {
 	LeaderChanged(term id.Term, leader id.UUID, self bool)
 	RunProposals(context.Context)
 	FlushAndCompact(context.Context) error
+	Abandon()
 	Close() error
 
 	Write(context.Context, op.Statement) (op.Result, error)
@@ -110,6 +111,19 @@ func Lead(t testing.TB, v Replica) {
 	running.Go(func() { v.RunProposals(ctx) })
 	t.Cleanup(func() { cancel(); running.Wait() })
 	v.LeaderChanged(1, id.UUID{1}, true)
+}
+
+// CloseAtEnd closes v in the test's cleanup. Under -short that skips the last flush, which takes longer than
+// most tests.
+func CloseAtEnd(t testing.TB, v Replica) {
+	t.Cleanup(func() {
+		if testing.Short() {
+			v.Abandon()
+		}
+		if err := v.Close(); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // Write runs a statement that must succeed.
