@@ -35,12 +35,18 @@ func TestRanges(t *testing.T) {
 		if part := s.Within(10, 30); bitsOf(part) != want&(1<<30-1<<10) {
 			t.Fatalf("%v within [10, 30) is %v", s, part)
 		}
+		from := random.Int64N(56)
+		other := Ranges{{from, from + 2}, {from + 3, from + 5}}
+		if both := s.Intersection(other); bitsOf(both) != want&bitsOf(other) || s.Overlaps(other[0]) != (want&(3<<from) != 0) {
+			t.Fatalf("%v and %v have %v in common, or the overlap is wrong", s, other, both)
+		}
 		d := unpack.Checked(s.Append(nil))
-		if got := DecodeRanges(&d, 10); !slices.Equal(got, s) || d.End() != nil {
+		if got := DecodeRanges(&d, len(s)); !slices.Equal(got, s) || d.End() != nil {
 			t.Fatalf("%v decodes as %v, %v", s, got, d.End())
 		}
-		if s = s.Limit(2); len(s) > 2 || bitsOf(s)&want != want {
-			t.Fatalf("%v has too many ranges, or lacks some of the bits %b", s, want)
+		kept := min(len(s), 2)
+		if s = s.Limit(2); len(s) != kept || bitsOf(s)&want != want {
+			t.Fatalf("%v has the wrong number of ranges, or lacks some of the bits %b", s, want)
 		}
 	}
 	if got := (Ranges{{0, 1}, {10, 11}, {13, 14}}).Limit(2); !slices.Equal(got, Ranges{{0, 1}, {10, 14}}) {

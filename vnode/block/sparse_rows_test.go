@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -56,7 +57,7 @@ func TestSparseRowsKeepTheirValues(t *testing.T) {
 		columns = append(columns, sql.Column{Name: fmt.Sprint("c", i), Type: kind, Length: 8})
 	}
 	live := columns[1:]
-	for range 2000 {
+	for range sample.Size(2000, 200) {
 		first := randomSparseRows(r, live, 0, 1+r.IntN(20))
 		p, err := ArrangeRows(live, indexIn(live), first)
 		if err != nil {
@@ -113,5 +114,22 @@ func TestNullPaddingIsBounded(t *testing.T) {
 func indexIn(columns []sql.Column) func(string) int {
 	return func(name string) int {
 		return slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name })
+	}
+}
+
+func TestArrangeRowsRefusals(t *testing.T) {
+	schema, n := []sql.Column{doubleColumn, intColumn}, intRows(1).Columns[0]
+	for want, columns := range map[error][]sql.Values{
+		fault.ErrNoColumn:     {{Column: textColumn}},
+		fault.ErrWrongType:    {{Column: sql.Column{Name: "v", Type: sql.TypeBigInt}, Ints: n.Ints}},
+		fault.ErrBadStatement: {n, n},
+	} {
+		if _, err := ArrangeRows(schema, indexIn(schema), &sql.Rows{Timestamps: []int64{0}, Columns: columns}); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+	p, err := ArrangeRows(schema, indexIn(schema), &sql.Rows{Timestamps: []int64{0}, Columns: []sql.Values{{Column: doubleColumn}, n}})
+	if err != nil || !slices.Equal(p.Indexes, []int{1}) {
+		t.Errorf("a column without values: got the columns %v, %v, want it left out", p.Indexes, err)
 	}
 }

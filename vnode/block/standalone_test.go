@@ -67,9 +67,10 @@ func TestHostileStandalonesAreRejected(t *testing.T) {
 		ascending[i] = int64(i)
 	}
 	for reason, rows := range map[string]*sql.Rows{
-		"out of order":    build(1, sql.Value{}, 1, 3, 2, 4),
-		"decodes to more": build(1, sql.Value{Type: sql.TypeVarchar, Text: strings.Repeat("x", 1000)}, ascending...),
-		"backup decodes":  build(240, sql.Value{}, ascending...),
+		"out of order":      build(1, sql.Value{}, 1, 3, 2, 4),
+		"2 is out of order": build(1, sql.Value{}, 1, 2, 2, 4),
+		"decodes to more":   build(1, sql.Value{Type: sql.TypeVarchar, Text: strings.Repeat("x", 1000)}, ascending...),
+		"backup decodes":    build(240, sql.Value{}, ascending...),
 	} {
 		enc, versions := Encoder{Compact: true}, &RowVersions{}
 		if len(rows.Columns) > 1 {
