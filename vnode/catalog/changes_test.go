@@ -43,3 +43,24 @@ func FuzzDayVersions(tf *testing.F) {
 		}
 	})
 }
+
+func TestComparingDayVersions(t *testing.T) {
+	const first, last = math.MinInt64, math.MaxInt64
+	l := DayVersions{{10, DayVersion{Index: 1}}, {20, DayVersion{Index: 3}}, {last, DayVersion{Index: 2}}}
+	for name, c := range map[string]struct{ got, want block.Ranges }{
+		"after entry 1":    {l.ChangedAfter(1), block.Ranges{{From: 10, To: last}}},
+		"after entry 2":    {l.ChangedAfter(2), block.Ranges{{From: 10, To: 20}}},
+		"after entry 3":    {l.ChangedAfter(3), nil},
+		"equal":            {l.Differences(l.From(first)), nil},
+		"unknown":          {l.Differences(nil), block.Ranges{{From: first, To: last}}},
+		"expired in range": {l.Differences(l.From(15)), block.Ranges{{From: first, To: 15}}},
+		"expired to bound": {l.From(10).Differences(l), block.Ranges{{From: first, To: 10}}},
+	} {
+		if !slices.Equal(c.got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, c.got, c.want)
+		}
+	}
+	if got := l.From(10); len(got) != len(l) {
+		t.Errorf("got %v, which has an empty range", got)
+	}
+}

@@ -57,3 +57,36 @@ func TestUndropRevivesOnlyMergedGenerations(t *testing.T) {
 		}
 	}
 }
+
+func TestWhichTablesADropCovers(t *testing.T) {
+	drop := TableTombstone{TableSince: 10, DroppedAt: 20}
+	old, undropped := Incarnation{Since: 10}, Incarnation{Since: 30, Undropped: true}
+	for i, want := range map[Incarnation]bool{
+		{Since: 19}: true, {Since: 20}: false, {Generation: 9, Since: 15}: true, {Generation: 10, Since: 15}: false, drop.Next(5): false,
+	} {
+		if drop.Covers(i) != want || drop.Admits(i, Incarnation{}) == want {
+			t.Errorf("%+v is covered: %t, want %t", i, drop.Covers(i), want)
+		}
+	}
+	droppedAgain := TableTombstone{TableSince: 30, DroppedAt: 40}
+	if !drop.Admits(old, undropped) || droppedAgain.Admits(old, undropped) {
+		t.Error("a local UNDROP must admit the table until it is dropped again")
+	}
+	for _, merged := range []TableTombstone{drop.Merge(TableTombstone{Undrop: undropped}), TableTombstone{Undrop: undropped}.Merge(drop)} {
+		if merged.Covers(old) || merged.Next(5).Since != 31 {
+			t.Errorf("%+v has lost the UNDROP", merged)
+		}
+	}
+}
+
+func TestDropRecordKeepsNewestRetirements(t *testing.T) {
+	var r DropRecord
+	for since := range hlc.Timestamp(maxDroppedRetirements + 1) {
+		x := Retirement{Field{Column: varchar("c", 1), Role: RoleColumn}, "", Incarnation{Since: since}}
+		r = r.Merge(DropRecord{Identity: Identity{Name: "t", Stable: true}, Retired: string(x.Append(Incarnation{}.Append(nil)))})
+	}
+	got := DecodeDropRecord(new(unpack.Checked(append(r.Key(), r.Value()...))))
+	if list := ParseRetired(got.Retired + "\x01"); got != r || len(list) != maxDroppedRetirements || list[0].Next.Since != 1 {
+		t.Errorf("got %+v with the retirements %v", got.Identity, list)
+	}
+}
