@@ -111,3 +111,30 @@ func TestMergeHeadKeepsLaterBlocks(t *testing.T) {
 		}
 	}
 }
+
+func TestSingleRowsOfATail(t *testing.T) {
+	foreign := blockAt(5, 1)
+	foreign.Origin = 9
+	for name, c := range map[string]struct {
+		last *Block
+		want []int64
+	}{
+		"late row":           {blockAt(1, 1), []int64{1, 2, 4}},
+		"repeated timestamp": {last: blockAt(2, 1)},
+		"several rows":       {last: blockAt(5, 2)},
+		"another origin":     {last: foreign},
+	} {
+		x := &memSeries{}
+		for _, b := range []*Block{blockAt(2, 1), blockAt(4, 1), c.last} {
+			x.tail.add(b)
+		}
+		var got []int64
+		rows, _ := newReader([]head{{1: x}}, nil).SingleRows(1)
+		for _, row := range rows {
+			got = append(got, row.Time)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got rows at %v, want %v", name, got, c.want)
+		}
+	}
+}
