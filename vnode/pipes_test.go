@@ -77,3 +77,45 @@ func TestInventedStreams(t *testing.T) {
 		t.Errorf("a new stream takes %v allocations, the first ones took %v", later, first)
 	}
 }
+
+// The example of advancePins, with a statement that is refused and a pin that moves back.
+func TestRetentionPin(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	must(t, v.EnsureRemovalsReplicate(t.Context(), false))
+	write(t, v, createSensor("d"))
+	_, err := v.StartResync(t.Context(), 1, false, nil)
+	must(t, err)
+	want := func(pinned id.Index, unstored int) {
+		t.Helper()
+		if got, _ := v.LogPin(); got != pinned || countKeys(t, v, catalog.KeyUnstored) != unstored {
+			t.Errorf("pinned after %d with %d unstored statements, want %d and %d", got, countKeys(t, v, catalog.KeyUnstored), pinned, unstored)
+		}
+	}
+	advance := func(to id.Index, state string) {
+		must(t, v.AdvancePin(t.Context(), 1, op.Position{Index: to}, []byte(state)))
+	}
+	must(t, v.CommitNoOp(t.Context()))
+	want(3, 0)
+	for range 2 { // entry 5 is a duplicate
+		_, err = v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 1, Seq: 1}, Op: insertInto("d", 1, 1, 1)})
+		must(t, err)
+	}
+	want(3, 1)
+	advance(4, "first")
+	advance(4, "second")
+	advance(3, "late")
+	if want(4, 1); string(v.RetentionPin(1).SenderState) != "second" {
+		t.Errorf("got the sender's state %q", v.RetentionPin(1).SenderState)
+	}
+	advance(5, "")
+	want(v.Applied(), 0)
+
+	must(t, v.SetPipes(t.Context(), nil))
+	if on, pins := v.OutgoingPipes(); on || pins != nil {
+		t.Errorf("after the last pipe: got %t and %v", on, pins)
+	}
+	must(t, v.EnsureRemovalsReplicate(t.Context(), true))
+	if on, _ := v.OutgoingPipes(); !on {
+		t.Error("removals are not replicated")
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -15,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // modelTrashed is a table or super table in the model's trash.
@@ -283,5 +285,63 @@ func TestTrashFormats(t *testing.T) {
 	o, err := catalog.ParseObject(golden.CheckFormat(t, "trashed.golden", (&catalog.Trashed{Table: table, Grace: grace, Pos: 9, SharedAt: 5}).Record()))
 	if err != nil || o.Name != "t" || o.Trashed.Pos != 9 || o.Trashed.Grace != grace || o.Trashed.SharedAt != 5 {
 		t.Errorf("got %+v, %v", o, err)
+	}
+}
+
+// The pages of a dropped object have each of its rows once, and no others.
+func TestTrashPages(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	long := op.TableRows{Table: "p", Rows: repeated(sensorColumns[1], sql.Value{}, scan.BatchRows+1, 1, 1)}
+	other := pump(1, 1, 1)
+	other.Tables[0].Table = "q"
+	writeEach(t, v, createPumps, pump(), other, op.Insert{Tables: []op.TableRows{long}}, createSensor("d"), insertInto("d", 1, 1, 1, 2, 2, 2))
+	want := func(dropped *catalog.Trashed, lines ...string) {
+		t.Helper()
+		var got []string
+		for at := new(TrashCursor); at != nil; {
+			page, err := v.ReadTrashPage(t.Context(), dropped, *at)
+			must(t, err)
+			for _, s := range page.Stables {
+				got = append(got, s.Name)
+			}
+			for _, batch := range page.Tables {
+				got = append(got, fmt.Sprint(batch.Table.Name, ":", batch.Rows.Len()))
+			}
+			at = page.Next
+		}
+		wantLines(t, got, lines...)
+	}
+	want(nil, "st", "p:4096", "p:1", "q:1", "d:2")
+	writeEach(t, v, op.Trash{Name: "q", Grace: catalog.Grace{Dropped: 1}}, op.Trash{Name: "st", Stable: true, Grace: catalog.Grace{Dropped: 2}}, createSensor("p"))
+	q, st := v.Trashed()[0], v.Trashed()[1]
+	want(nil, "d:2", "p:0")
+	want(q, "q:1")
+	want(st, "p:4096", "p:1")
+	if n := v.NamesInUse(st.Stable); n != 1 {
+		t.Errorf("%d names of children are in use, want 1", n)
+	}
+	write(t, v, op.Purge{Name: "st", Dropped: 2})
+	if _, err := v.ReadTrashPage(t.Context(), st, TrashCursor{}); !errors.Is(err, fault.ErrNotInTrash) {
+		t.Errorf("after PURGE: got %v, want ErrNotInTrash", err)
+	}
+}
+
+// A DROP from another cluster hides a row that is a minute old and was written a second after it.
+func TestRowsThatAReplicatedDropHides(t *testing.T) {
+	a, b := newSites(t)
+	a.run(createPumps, pump())
+	a.must(exchange(a, b))
+	a.run(op.Trash{Name: "p"})
+	b.run(pump(float64(a.Clock.Add(-time.Minute).Sub(testNow).Milliseconds()), 1, 1))
+	written := b.AppliedHLCTime()
+	a.must(a.ship(b))
+	dropped := b.Trashed()[0]
+	for less := range time.Duration(2) {
+		newer, err := b.HidesNewerRows(dropped, time.Duration(written-dropped.SharedAt)-less)
+		must(t, err)
+		older, err := b.HidesOlderRows(dropped, dropped.DropTime().Sub(a.Clock.Add(-time.Minute-time.Second))-less*time.Millisecond)
+		if err != nil || newer != (less > 0) || older != (less > 0) {
+			t.Errorf("%d below the margins: got %t, %t, %v", less, newer, older, err)
+		}
 	}
 }

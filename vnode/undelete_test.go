@@ -217,3 +217,47 @@ func TestUndeleteReportsPurgedChild(t *testing.T) {
 		})
 	}
 }
+
+// The deleted rows of a table that was dropped and created again are returned to the caller.
+func TestUndeleteOfRecreatedTable(t *testing.T) {
+	grace := catalog.Grace{Dropped: 5, Until: 6}
+	for name, again := range map[string][]op.Op{
+		"child":       {op.Trash{Name: "p", Grace: grace}, pump()},
+		"super table": {op.Trash{Name: "st", Stable: true, Grace: grace}, createPumps},
+	} {
+		v, _ := leader(t, testConfig(t.TempDir()))
+		writeEach(t, v, createPumps, pump(1, 1, 1, 2, 2, 2), heldDelete(1, 0, 2))
+		writeEach(t, v, again...)
+		p, toMerge, err := v.Undelete(t.Context(), deletionOf(t, v, 1), UndeleteProgress{})
+		if err != nil || p.Rows != 0 || p.Gaps != 0 || len(toMerge) != 1 || toMerge[0].Rows.Len() != 1 {
+			t.Errorf("%s: got %+v, %v and %v to merge", name, p, err, toMerge)
+		}
+	}
+}
+
+func TestDeletionsOfEachTable(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	ofChild := heldDelete(1, 1, 2)
+	ofChild.Table, ofChild.Stable = "p", false
+	writeEach(t, v, createPumps, pump(1, 1, 1), ofChild, ofChild, heldDelete(7, 0, 9))
+	must(t, v.MarkUndone(t.Context(), deletionOf(t, v, 2)))
+	for table, want := range map[string]string{"": "[st 7 false p 1 false p 2 true]", "p": "[p 1 false p 2 true]", "st": "[st 7 false]", "missing": "[]"} {
+		var got []any
+		for _, x := range v.Deletions(table) {
+			got = append(got, x.Table, x.ID, x.Undone)
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("%q: got %v, want %s", table, got, want)
+		}
+	}
+	for deleteID, want := range map[int64]bool{1: true, 2: false, 7: false} {
+		if got, err := v.HidesValues(t.Context(), deletionOf(t, v, deleteID), func(block.Version) bool { return true }); got != want || err != nil {
+			t.Errorf("DELETE %d hides values: %t, %v", deleteID, got, err)
+		}
+	}
+	for span, want := range map[block.Range]block.Range{millis(-1, 0): {}, millis(-1, 1): millis(0, 9), millis(9, 10): {}} {
+		if got, err := v.LastRemoval(v.Table("p"), span); got.Range != want || got.NoStart || err != nil {
+			t.Errorf("the last removal in %v is %+v, %v", span, got, err)
+		}
+	}
+}
