@@ -43,7 +43,17 @@ func TestChangedDays(t *testing.T) {
 	grace := catalog.Grace{Dropped: 1, Until: math.MaxInt64}
 	twoDays := block.Range{From: testNow.UnixMilli() - 4*dayMillis, To: testNow.UnixMilli() - 3*dayMillis}
 	all := []int{-9, -8, -7, -6, -5, -4, -3, -2, -1, 0}
-	pumpDays := []int{-8, -7, -2, -1} // those that were written since the super table was created
+	pumpDays := []int{-8, -7, -2, -1}                                     // those that were written since the super table was created
+	midnight := func(day int) int { return day*dayMillis - 10*3600*1000 } // relative to testNow
+	around := func(times ...int) (triples []float64) {
+		for _, ts := range times {
+			triples = append(triples, float64(midnight(-5)+ts), 1, 1)
+		}
+		return triples
+	}
+	twoTables := func(first, second int) op.Op {
+		return op.Insert{Tables: append(insertInto("old", around(first)...).Tables, insertInto("young", around(second)...).Tables...)}
+	}
 	for _, c := range []struct {
 		name   string
 		before op.Op
@@ -52,6 +62,12 @@ func TestChangedDays(t *testing.T) {
 	}{
 		{name: "one row", change: pump(onDays(-5)...), want: []int{-5}},
 		{name: "late rows beside a current one", change: pump(onDays(-9, -6, -5, 0)...), want: []int{-9, -6, -5, 0}},
+		{name: "a row at midnight after one of the day before", change: pump(around(-1, 0)...), want: []int{-6, -5}},
+		{name: "the same in two tables", change: twoTables(-1, 0), want: []int{-6, -5}},
+		{name: "the same in reverse order", change: twoTables(0, -1), want: []int{-6, -5}},
+		{name: "the first and the last row of a day", change: pump(around(0, dayMillis-1)...), want: []int{-5}},
+		{name: "DELETE of exactly a day", change: op.Delete{Table: "old", Range: millis(midnight(-5), midnight(-4))}, want: []int{-5}},
+		{name: "DELETE across midnight", change: op.Delete{Table: "old", Range: millis(midnight(-5)-1, midnight(-5)+1)}, want: []int{-6, -5}},
 		{name: "DELETE of a range", change: op.Delete{Table: "old", Range: twoDays}, want: []int{-4, -3}},
 		{name: "DELETE of all rows", change: op.Delete{Table: "old", Range: block.Range{}.OrAllTime()}, want: all},
 		{name: "DELETE in a young table", change: op.Delete{Table: "young", Range: block.Range{}.OrAllTime()}, want: []int{-1}},

@@ -140,20 +140,26 @@ func TestRotationCorrectsEveryDay(t *testing.T) {
 	s.wantCurrent(base)
 }
 
+// The rotation reads the newest day anyway, so only the older ones show that a missing day is read again.
 func TestDayThatTheClientLacksIsSent(t *testing.T) {
 	s := newAgedSite(t, 3)
 	base := s.save(format.PartSummary{})
-	known := format.Known{Digests: format.DigestSet{base.Days[0].Digest: true, base.Days[1].Digest: true}, Versions: base.Shard.DayVersions, Days: base.Days}
-	var out bytes.Buffer
-	vtest.Must(t, s.service.Backup(t.Context(), access.Session{User: "root"}, 2, known, &out, func() {}))
-	var sent []format.Day
-	for out.Len() > 0 {
-		part, err := format.ReadPart(&out, func(format.Frame, format.PartSummary) error { return nil })
-		vtest.Must(t, err)
-		sent = append(sent, part.Day)
-	}
-	if !slices.Equal(sent[1:], base.Days[2:]) {
-		t.Errorf("got days %v, want %v", sent[1:], base.Days[2:])
+	for lacking, want := range base.Days {
+		known := format.Known{Digests: format.DigestSet{}, Versions: base.Shard.DayVersions, Days: base.Days}
+		for _, d := range base.Days {
+			known.Digests[d.Digest] = d != want
+		}
+		var out bytes.Buffer
+		vtest.Must(t, s.service.Backup(t.Context(), access.Session{User: "root"}, 2, known, &out, func() {}))
+		var sent []format.Day
+		for out.Len() > 0 {
+			part, err := format.ReadPart(&out, func(format.Frame, format.PartSummary) error { return nil })
+			vtest.Must(t, err)
+			sent = append(sent, part.Day)
+		}
+		if !slices.Equal(sent[1:], []format.Day{want}) {
+			t.Errorf("without day %d: got days %v, want %v", lacking, sent[1:], want)
+		}
 	}
 }
 
