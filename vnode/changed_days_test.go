@@ -149,3 +149,17 @@ func TestDayVersionsAreBounded(t *testing.T) {
 		t.Errorf("got %d versions, want 6: %v", len(versions), versions)
 	}
 }
+
+func TestRotationShares(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	writeEach(t, v, createSensor("t"), insertInto("t", onDays(-2, -1, 0)...))
+	flushAndCompact(t, v)
+	end := int64(math.MaxInt64)
+	for _, want := range [][]int{{0}, {-1}, {-9, -8, -7, -6, -5, -4, -3, -2}} {
+		share, runs, err := vtest.LiveView(t, v).RotationShare(t.Context(), end)
+		if got := changedDays(block.Ranges{share}); err != nil || runs != 3 || !slices.Equal(got, want) {
+			t.Errorf("got the days %v in %d runs, %v, want %v in 3", got, runs, err, want)
+		}
+		end = share.From
+	}
+}

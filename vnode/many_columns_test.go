@@ -3,6 +3,7 @@ package vnode
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -140,5 +141,53 @@ func TestMergeOfHeadReportsMemory(t *testing.T) {
 	}))
 	if decoded := int64(8 * columns * rowsPerBlock * blocks); held < decoded/2 {
 		t.Errorf("%d bytes were reported, but the blocks decode to %d", held, decoded)
+	}
+}
+
+// Sparse rows reach a sink, where a scan that omits absent columns finds the values of a full scan.
+func TestScanOfPresentColumns(t *testing.T) {
+	a, b := newSites(t)
+	model := vtest.NewSparseTable(rand.New(rand.NewPCG(1, 1)), 80)
+	a.run(model.Create())
+	for round := range 6 {
+		for range 10 {
+			a.run(model.Change())
+		}
+		if a.must(a.ship(b)); round%2 == 1 {
+			flushAndCompact(t, b.Vnode)
+		}
+		model.Check(t, b.Vnode)
+
+		q := scanRequest{Table: "s1", Descending: round%3 == 1}.Query(t, b.Vnode)
+		var present []int
+		values := make([]int, len(q.Columns))
+		add := func(j, n int) {
+			if present != nil {
+				j = present[j]
+			}
+			values[j] += n
+		}
+		sign := -1
+		count := scan.Visitor{Rows: func(rows *sql.Rows) error {
+			for j, c := range rows.Columns {
+				for row := range rows.Len() {
+					if !c.Nulls.Get(row) {
+						add(j, sign)
+					}
+				}
+			}
+			return nil
+		}}
+		a.must(b.Visit(t.Context(), q, count))
+		sign, count.Present = 1, func(indexes []int) { present = indexes }
+		count.Block = func(s *scan.Summary) bool {
+			for j, c := range s.Columns {
+				add(j, s.Rows-c.Nulls)
+			}
+			return true
+		}
+		if a.must(b.Visit(t.Context(), q, count)); slices.Min(values) != 0 || slices.Max(values) != 0 {
+			t.Fatalf("round %d: the numbers of values differ by %v", round, values)
+		}
 	}
 }

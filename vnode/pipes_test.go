@@ -78,7 +78,7 @@ func TestInventedStreams(t *testing.T) {
 	}
 }
 
-// The example of advancePins, with a statement that is refused and a pin that moves back.
+// The example of advancePins, with a duplicate statement and a pin that moves back.
 func TestRetentionPin(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	must(t, v.EnsureRemovalsReplicate(t.Context(), false))
@@ -110,9 +110,18 @@ func TestRetentionPin(t *testing.T) {
 	advance(5, "")
 	want(v.Applied(), 0)
 
+	for mode, resyncs := range map[byte]bool{op.PipesNonEmpty: false, op.PipesResync: true} {
+		before := v.Applied()
+		_, err = v.Propose(t.Context(), op.KindSetPipes, []byte{mode})
+		must(t, err)
+		if _, ok := v.current.Load().CanShip(1, before); ok == resyncs {
+			t.Errorf("after mode %d, the pipe can ship from the log: %t", mode, ok)
+		}
+	}
 	must(t, v.SetPipes(t.Context(), nil))
-	if on, pins := v.OutgoingPipes(); on || pins != nil {
-		t.Errorf("after the last pipe: got %t and %v", on, pins)
+	on, _ := v.OutgoingPipes()
+	if _, pinned := v.LogPin(); on || pinned {
+		t.Errorf("after the last pipe: outgoing %t, pinned %t", on, pinned)
 	}
 	must(t, v.EnsureRemovalsReplicate(t.Context(), true))
 	if on, _ := v.OutgoingPipes(); !on {

@@ -1,9 +1,13 @@
 package vnode
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -114,5 +118,24 @@ func BenchmarkRestore(b *testing.B) {
 	for b.Loop() {
 		restore(b, a.Vnode, in)
 		a.run(op.Trash{Name: "p"})
+	}
+}
+
+// A restored row keeps its saved version, unless a DELETE would hide that or it lies in the future.
+func TestRestoreKeepsSavedVersions(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	writeEach(t, v, createPumps, pump(), op.Delete{Table: "p", Range: millis(2, 3)})
+	old := block.Version{HLCTime: hlc.At(testNow.Add(-time.Hour)), Origin: 9}
+	future := block.Version{HLCTime: hlc.At(testNow.Add(time.Hour)), Origin: 9}
+	in, now := pump(1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4), testNow.UnixMilli()
+	in.Tables[0].Saved = map[int64]block.Version{now + 1: old, now + 2: old, now + 3: future}
+	restore(t, v, in)
+	flushAndCompact(t, v)
+	var kept []bool
+	for _, line := range export(t, v, func() {}).Tables["p"] {
+		kept = append(kept, strings.Contains(line, fmt.Sprint(old)) || strings.Contains(line, fmt.Sprint(future)))
+	}
+	if want := []bool{true, false, false, false}; !slices.Equal(kept, want) {
+		t.Errorf("the rows have their saved versions: %v, want %v", kept, want)
 	}
 }

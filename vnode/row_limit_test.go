@@ -2,11 +2,13 @@ package vnode
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -65,4 +67,29 @@ func TestRowLongerThanABlock(t *testing.T) {
 		}
 		return nil
 	}))
+}
+
+// The limit counts the stored texts of a row that an insert does not replace.
+func TestRowLimitAddsUpWrites(t *testing.T) {
+	const full, length = 8, catalog.MaxRowTextBytes / 8
+	columns := make([]sql.Column, full+1)
+	for i := range columns {
+		columns[i] = sql.Column{Name: fmt.Sprint("c", i), Type: sql.TypeVarchar, Length: length}
+	}
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(columns...), Tags: createPumps.Tags})
+	put := func(column, bytes int, at int64, want error) {
+		t.Helper()
+		in := pump()
+		in.Tables[0].Rows = repeated(columns[column], sql.Value{Text: strings.Repeat("x", bytes)}, 1, at, 1)
+		if _, err := v.Write(t.Context(), op.Statement{Op: in}); !errors.Is(err, want) {
+			t.Errorf("column %d at %d: got %v, want %v", column, at, err, want)
+		}
+	}
+	for i := range full {
+		put(i, length, 1, nil)
+	}
+	put(0, length, 1, nil)
+	put(full, 1, 1, fault.ErrTooLarge)
+	put(full, 1, 2, nil)
 }

@@ -92,9 +92,8 @@ var errSampled = errors.New("heap sampled")
 
 // Blocks of many widths overlap, overwrite each other, are partly deleted, and are folded.
 func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
-	sample.SkipBulk(t)
 	v, _ := replica.Leader(t, vnode.Config{})
-	columns, random := vtest.WidestColumns()[1:40], rand.New(rand.NewPCG(1, 2))
+	columns, random := vtest.WidestColumns()[1:sample.Size(40, 10)], rand.New(rand.NewPCG(1, 2))
 	vtest.Write(t, v, op.CreateTable{Name: "t", Columns: testrows.TableColumns(columns[0])})
 	names, model := []string{columns[0].Name}, map[int64]map[string]sql.Value{}
 	for i := range int64(16 * len(columns)) {
