@@ -31,7 +31,6 @@ type fakeHost struct {
 	options  atomic.Pointer[string]              // of db1
 	created  atomic.Value                        // the last CREATE DATABASE that succeeded; that of db2 fails
 	restored [backup.KindBlocks + 1]atomic.Int32 // frames by kind
-	upgraded atomic.Bool                         // it accepts blocks
 	down     [4]atomic.Bool                      // by vgroup
 	requests [4]atomic.Int32                     // by vgroup
 }
@@ -75,7 +74,7 @@ func newFakeHost(t *testing.T) *fakeHost {
 		f, _ := backup.ReadFrame(r.Body)
 		_, rows, _ := f.Counts()
 		h.restored[f.Kind].Add(1)
-		fmt.Fprintf(w, `{"code":0,"rows":%d,"accepts_blocks":%t}`, rows, h.upgraded.Load())
+		fmt.Fprintf(w, `{"code":0,"rows":%d}`, rows)
 	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

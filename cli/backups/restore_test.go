@@ -244,14 +244,10 @@ func TestRestoreOfBlocks(t *testing.T) {
 	h.restore(dir, Selection{As: "e", Overwrite: true})
 	h.wantRows(fmt.Sprintf(summary, "e"), want)
 
-	// A cluster gets blocks only after it has said that it reads them.
-	for _, upgraded := range []bool{false, true} {
-		to := newFakeHost(t)
-		to.upgraded.Store(upgraded)
-		err := to.tool(t).Restore(t.Context(), dir, Selection{})
-		if n := to.restored[backup.KindBlocks].Load(); err != nil || (n > 0) != upgraded {
-			t.Errorf("upgraded: %t; %d frames with blocks were sent: %v", upgraded, n, err)
-		}
+	to := newFakeHost(t)
+	err := to.tool(t).Restore(t.Context(), dir, Selection{})
+	if n := to.restored[backup.KindBlocks].Load(); err != nil || n == 0 {
+		t.Errorf("%d frames with blocks were sent: %v", n, err)
 	}
 }
 

@@ -13,8 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -34,6 +36,10 @@ func (h *testHost) View() *meta.View                                  { return h
 func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)             { return h.replicas[g], true }
 func (h *testHost) SetSplitProgress(_ id.Group, s plan.SplitProgress) { h.shipped.Store(&s) }
 func (h *testHost) Read(context.Context, id.Group) error              { return nil }
+func (h *testHost) Dnode() id.Host                                    { return 1 }
+func (h *testHost) Boot() uint64                                      { return 1 }
+func (h *testHost) Watch() <-chan struct{}                            { return nil }
+func (h *testHost) Exec(context.Context, command.Command) error       { return nil }
 
 func (h *testHost) Forward(ctx context.Context, g id.Group, _ string, body []byte) ([]byte, error) {
 	for h.cut.Load() && ctx.Err() == nil {
@@ -76,7 +82,7 @@ func newTestHost(t *testing.T) *testHost {
 	h.view.Store(&meta.View{})
 	h.SetSplitProgress(2, plan.SplitProgress{})
 	throttle := func(_ context.Context, bytes int) error { h.throttled.Add(int64(bytes)); return nil }
-	running.Go(func() { _ = New(h, nil, throttle, log).Run(t.Context()) })
+	running.Go(func() { _ = New(h, attempt.New(h, false, log), throttle, log).Run(t.Context()) })
 	t.Cleanup(running.Wait)
 	return h
 }

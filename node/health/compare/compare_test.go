@@ -53,9 +53,12 @@ func (f *fakeCluster) Exec(_ context.Context, c command.Command) error {
 }
 
 // Forward returns the slice's first table as its log position.
-func (f *fakeCluster) Forward(ctx context.Context, _ id.Group, _ string, body []byte) ([]byte, error) {
+func (f *fakeCluster) Forward(ctx context.Context, _ id.Group, method string, body []byte) ([]byte, error) {
 	if f.offline {
 		return nil, errNotInSync
+	}
+	if method == string(MethodShare) {
+		return json.Marshal(Share{Passes: 1})
 	}
 	start, _ := MethodSlice.DecodeRequest(body)
 	pos, _ := json.Marshal(start.Table)
