@@ -113,6 +113,7 @@ var table = []row{
 	{err: fault.ErrDamaged, outcome: Refused, code: errcode.Damaged},
 	{err: fault.ErrNewer, outcome: Refused},
 	{err: meta.ErrNewer, outcome: Refused},
+	{err: meta.ErrOlder, outcome: Refused},
 
 	// The calls between hosts.
 	{err: ErrNotRun, outcome: Elsewhere, reply: replyNotRun, code: errcode.OutOfService, text: unavailable + "%v"},
