@@ -10,23 +10,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
-
-// activeAlarms returns the code and object of each alarm that a host shows.
-func activeAlarms(t *testing.T, c *client.Client) string {
-	t.Helper()
-	rows := query(t, c, "SHOW ALARMS")
-	codes, objects := column(t, rows, "code"), column(t, rows, "object")
-	var list []string
-	for i := range codes {
-		list = append(list, codes[i]+" "+objects[i])
-	}
-	return strings.Join(list, ", ")
-}
 
 // TestAlarms checks that an alarm appears in SQL, in the metrics and in the log, and that it is
 // raised once and cleared once.

@@ -3,13 +3,9 @@ package e2e
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -27,6 +23,13 @@ var (
 	await, joinHosts       = programs.Await, programs.Join
 	dial, query            = programs.Dial, programs.Query
 	column, columnHasOnly  = programs.Column, programs.ColumnHasOnly
+
+	awaitServing, awaitCell   = programs.AwaitServing, programs.AwaitCell
+	awaitInSync, awaitIdle    = programs.AwaitInSync, programs.AwaitIdle
+	dnodeStatus, isDnodeReady = programs.DnodeStatus, programs.IsDnodeReady
+	insertRows, countRows     = programs.InsertRows, programs.CountRows
+	checkSameDigests          = programs.CheckSameDigests
+	activeAlarms, wipe        = programs.ActiveAlarms, programs.Wipe
 )
 
 // cluster lets the tests of this package add methods to a programs.Cluster.
@@ -79,50 +82,6 @@ func runTnode(t *testing.T, args ...string) (code int, out string) {
 	return programs.Run(t, "", "tnode", args...)
 }
 
-// awaitServing waits until a data host answers statements.
-func awaitServing(t *testing.T, p *process) {
-	t.Helper()
-	c := dial(t, p)
-	await(t, "the host serves", func() bool { return programs.AcceptsStatements(c, p) })
-}
-
-// awaitInSync waits until both hosts are in sync and the arbitrator is idle.
-func awaitInSync(t *testing.T, c *client.Client) {
-	t.Helper()
-	await(t, "both hosts are in sync and the arbitrator is idle", func() bool {
-		return columnHasOnly(t, c, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(t, c, "SHOW VGROUPS", "arbitrator", "idle") &&
-			columnHasOnly(t, c, "SHOW VGROUPS", "onlines", "2") && columnHasOnly(t, c, "SHOW DNODES", "status", "ready")
-	})
-}
-
-// awaitIdle waits until no cluster change is in progress. A host that is not the master learns of a
-// change from the response to its next report, so SHOW TRANSACTIONS must stay empty for longer than
-// that takes.
-func awaitIdle(t *testing.T, c *client.Client) {
-	t.Helper()
-	busy := time.Now()
-	await(t, "no change is in progress", func() bool {
-		rows, err := c.Query(context.Background(), "SHOW TRANSACTIONS")
-		if err != nil || len(rows.Data) > 0 {
-			busy = time.Now()
-		}
-		return time.Since(busy) > 1500*time.Millisecond
-	})
-}
-
-// dnodeStatus returns the status and the offline reason of a dnode from SHOW DNODES.
-func dnodeStatus(t *testing.T, c *client.Client, dnode string) (status, why string) {
-	t.Helper()
-	rows, err := c.Query(context.Background(), "SHOW DNODES")
-	if err != nil {
-		return "", ""
-	}
-	if i := slices.Index(column(t, rows, "id"), dnode); i >= 0 {
-		return column(t, rows, "status")[i], column(t, rows, "offline reason")[i]
-	}
-	return "", ""
-}
-
 // checkRejected checks that a statement fails with code and a message that contains words.
 func checkRejected(t *testing.T, c *client.Client, statement string, code int, words string) {
 	t.Helper()
@@ -133,59 +92,10 @@ func checkRejected(t *testing.T, c *client.Client, statement string, code int, w
 	}
 }
 
-// insertRows inserts the rows from..to-1 into d.t, one statement per row.
-func insertRows(t *testing.T, c *client.Client, from, to int) {
-	t.Helper()
-	for n := from; n < to; n++ {
-		query(t, c, fmt.Sprintf("INSERT INTO d.t VALUES (%d, %d)", 1_700_000_000_000+n, n))
-	}
-}
-
-// countRows returns the number of rows in d.t.
-func countRows(t *testing.T, c *client.Client) int64 {
-	t.Helper()
-	n, _ := query(t, c, "SELECT COUNT(*) FROM d.t").Int(0, 0)
-	return n
-}
-
-// checkSameDigests waits until both hosts have applied the same entries. It then compares the
-// digests of their replicas and checks the total number of rows.
-func checkSameDigests(t *testing.T, c *client.Client, a, b *process, rows uint64) {
-	t.Helper()
-	var own [2][]client.Vnode
-	await(t, "both hosts have applied the same entries", func() bool {
-		for i, h := range []*process{a, b} {
-			var err error
-			if own[i], err = c.Vnodes(context.Background(), h.HTTP); err != nil {
-				return false
-			}
-		}
-		return slices.EqualFunc(own[0], own[1], func(x, y client.Vnode) bool { return x.Group == y.Group && x.Applied == y.Applied })
-	})
-	var found uint64
-	for i, v := range own[0] {
-		found += v.Rows
-		if v.Digest != own[1][i].Digest {
-			t.Errorf("group %d: digests differ at entry %d", v.Group, v.Applied)
-		}
-	}
-	if found != rows {
-		t.Errorf("each host holds %d rows, want %d", found, rows)
-	}
-}
-
 // whileFrozen runs act while the process is stopped by SIGSTOP.
 func whileFrozen(t *testing.T, p *process, act func()) {
 	t.Helper()
 	p.Freeze()
 	act()
 	p.Thaw()
-}
-
-// wipe deletes the data directory of a stopped process.
-func wipe(t *testing.T, p *process) {
-	t.Helper()
-	if err := os.RemoveAll(filepath.Join(p.Dir, "data")); err != nil {
-		t.Fatal(err)
-	}
 }

@@ -1,31 +1,13 @@
 package e2e
 
 import (
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
-
-// awaitCell waits until the named column of some result row contains all of words.
-func awaitCell(t *testing.T, c *client.Client, statement, name string, words ...string) {
-	t.Helper()
-	programs.AwaitSeen(t, statement+" says "+strings.Join(words, " and "), func() (bool, string) {
-		rows, err := c.Query(t.Context(), statement)
-		if err != nil {
-			return false, err.Error()
-		}
-		cells := column(t, rows, name)
-		return slices.ContainsFunc(cells, func(cell string) bool {
-			return !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(cell, w) })
-		}), strings.Join(cells, "\n")
-	})
-}
 
 // TestOfflineReasons checks that three mistakes in adding a host are reported, each with its
 // remedy. One of them is a different arbitrator in the host's configuration.

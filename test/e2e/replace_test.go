@@ -218,12 +218,6 @@ func transactions(t *testing.T, c *client.Client) string {
 	return strings.Join(column(t, rows, "oper"), ", ")
 }
 
-func isDnodeReady(t *testing.T, c *client.Client, dnode string) bool {
-	t.Helper()
-	status, _ := dnodeStatus(t, c, dnode)
-	return status == "ready"
-}
-
 // TestOfflineThreshold checks that a host that stays offline is removed only if its replicas can
 // move elsewhere, and that a removed host does not rejoin automatically.
 func TestOfflineThreshold(t *testing.T) {

@@ -15,6 +15,8 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -64,8 +66,8 @@ func StartPair(t testing.TB, config ...string) *Cluster {
 func New(t testing.TB, hosts int, config ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{Cluster: programs.NewCluster(t, hosts, config...)}
-	if a := c.Arbitrator; a != nil {
-		a.InProcess = func(ctx context.Context, out io.Writer) error { return runArbitrator(ctx, a, out) }
+	if c.Arbitrator != nil {
+		adoptArbitrator(c.Arbitrator)
 	}
 	for _, h := range c.Hosts {
 		c.adopt(h)
@@ -125,7 +127,12 @@ func readConfig(path string) (conf.Config, error) {
 	return config, err
 }
 
-// runArbitrator runs an arbitrator without its HTTP server and its alerts, until ctx ends.
+// adoptArbitrator makes a run in this process.
+func adoptArbitrator(a *programs.Process) {
+	a.InProcess = func(ctx context.Context, out io.Writer) error { return runArbitrator(ctx, a, out) }
+}
+
+// runArbitrator runs an arbitrator without its flags and its alerts, until ctx ends.
 func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) error {
 	files, err := wal.DirFS(filepath.Join(a.Dir, "data"))
 	if err != nil {
@@ -141,6 +148,13 @@ func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) erro
 	if err != nil {
 		return errors.Join(err, store.Log().Close())
 	}
-	log := slog.New(slog.NewTextHandler(out, nil))
-	return arbitrator.NewServer(store, store.Records(), a.Peer, peer.Secret{}, log).Run(ctx, l)
+	statusListener, err := net.Listen("tcp", a.HTTP)
+	if err != nil {
+		return errors.Join(err, l.Close(), store.Log().Close())
+	}
+	server := arbitrator.NewServer(store, store.Records(), a.Peer, peer.Secret{}, slog.New(slog.NewTextHandler(out, nil)))
+	status := &httptest.Server{Listener: statusListener, Config: &http.Server{Handler: server.Handler()}}
+	status.Start()
+	defer status.Close()
+	return server.Run(ctx, l)
 }
