@@ -93,7 +93,7 @@ func checkRejected(t *testing.T, c *client.Client, statement string, code int, w
 }
 
 // whileFrozen runs act while the process is stopped by SIGSTOP.
-func whileFrozen(t *testing.T, p *process, act func()) {
+func whileFrozen(t testing.TB, p *process, act func()) {
 	t.Helper()
 	p.Freeze()
 	act()

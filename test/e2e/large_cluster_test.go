@@ -33,7 +33,7 @@ func newLargeCluster(t *testing.T, hosts int) *largeCluster {
 
 // dialLongTimeout returns a client that lets a single attempt use the whole timeout, because hosts
 // on a busy machine respond slowly.
-func dialLongTimeout(t *testing.T, hosts ...*process) *client.Client {
+func dialLongTimeout(t testing.TB, hosts ...*process) *client.Client {
 	t.Helper()
 	config := client.DefaultConfig()
 	config.TryTimeout = config.Timeout
@@ -78,7 +78,7 @@ func (g *largeCluster) checkIntact(missing int) {
 
 // checkSameReplicas waits until the replicas of each group have applied the same entries, and
 // compares their digests. It returns the number of groups.
-func checkSameReplicas(t *testing.T, c *client.Client, hosts []*process) (groups int) {
+func checkSameReplicas(t testing.TB, c *client.Client, hosts []*process) (groups int) {
 	t.Helper()
 	var byGroup map[uint32][]client.Vnode
 	await(t, "the replicas of each group have applied the same entries", func() bool {
