@@ -6,11 +6,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 func TestCollectorAdd(t *testing.T) {
 	t.Parallel()
-	_, a, b, _ := startPair(t)
+	_, a, b, _ := testhost.Pair(t)
 	c := dial(t, a)
 	command := func(args string) []string { return strings.Fields("collector add -c " + a.Conf + " " + args) }
 	show := func(what string) string { return fmt.Sprint(query(t, c, "SHOW "+what).Data) }

@@ -492,7 +492,7 @@ func TestMigrateSuggestsStreamForDashboards(t *testing.T) {
 	m.expect(m.begin(0), 0)
 	programs.Query(t, m.Client, regexp.MustCompile("CREATE STREAM .*").FindString(plan.output.String()))
 	programs.Await(t, "the dashboard has old and new results", func() bool {
-		_, got := post(t, m.Hosts[0], "/query?db=plant&epoch=s", influxQLForm("SELECT sum(mean_flow) FROM forever.pumps"))
+		_, got := post(t, m.Hosts[0], "/query?db=plant&epoch=s", influxdb.Form("SELECT sum(mean_flow) FROM forever.pumps"))
 		return strings.Contains(got, "[[0,7]]")
 	})
 }
@@ -524,6 +524,6 @@ func TestMigrateKeepsNamesOfPolicies(t *testing.T) {
 	for text, want := range map[string]string{
 		"SELECT sum(v) FROM forever.pump": "[[0,6]]", "SELECT sum(v) FROM autogen.pump": "[[0,1]]", "SHOW RETENTION POLICIES": `[["forever",`,
 	} {
-		checkPost(t, h, "/query?db=plant&epoch=s", influxQLForm(text), http.StatusOK, want)
+		checkPost(t, h, "/query?db=plant&epoch=s", influxdb.Form(text), http.StatusOK, want)
 	}
 }

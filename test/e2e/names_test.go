@@ -2,54 +2,36 @@ package e2e
 
 import (
 	"fmt"
-	"math"
 	"net/url"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
-func TestCapitalsSelectOneDatabase(t *testing.T) {
+func TestCommandsSelectOneDatabaseByCapitals(t *testing.T) {
 	t.Parallel()
-	h, c := startSingle(t)
+	h, c := testhost.Single(t)
 	for _, database := range []string{"ship", "Ship", "Plant"} {
 		query(t, c, "CREATE DATABASE `"+database+"` VGROUPS 1")
 		checkPost(t, h, "/write?db="+database, "Pump,place=in_"+database+" flow=1", 204, "")
 	}
-	const read = "SELECT place FROM `Pump`"
 	for given, database := range map[string]string{"ship": "ship", "Ship": "Ship", "SHIP": "ship", "Plant": "Plant"} {
-		want := "in_" + database
-		checkPost(t, h, "/rest/sql/"+given, read, 200, want)
-		checkPost(t, h, "/prometheus/"+given+"/api/v1/query?query=Pump_flow", "", 200, want)
-		checkContains(t, mustRunTnode(t, "sql", "-h", h.HTTP, "-d", given, "-s", read), want)
-
-		checkPost(t, h, "/prometheus/v1/remote_write/"+given, remoteSeries(linesTime, math.Float64bits(1), "__name__", given), 204, "")
-		wantCount(t, c, fmt.Sprintf("`%s`.metrics WHERE labels->'__name__' = '%s'", database, given), 1)
-
-		driver := wstest.Dial(t, h.HTTP)
-		driver.Call("conn", wstest.Args{"user": "root", "password": "taosdata", "db": given})
-		driver.Call("insert", wstest.Args{"protocol": 1, "data": given + " v=1"})
-		wantCount(t, c, fmt.Sprintf("`%s`.`%s`", database, given), 1)
+		checkContains(t, mustRunTnode(t, "sql", "-h", h.HTTP, "-d", given, "-s", "SELECT place FROM `Pump`"), "in_"+database)
 	}
 	mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "SHIP", filepath.Join(t.TempDir(), "backup"))
-	checkPost(t, h, "/rest/sql", "USE Plant", 200, "did you mean `Plant`?")
-	checkPost(t, h, "/rest/sql/Plant", "SELECT * FROM Pump", 200, "did you mean `Pump`?")
-	checkPost(t, h, "/rest/sql/Plant", "SELECT * FROM `Plant.Pump`", 200, "quote a database and its table separately")
-
 	mustRunTnode(t, "sql", "-h", h.HTTP, "-s", "USE `Ship`; DELETE FROM `Pump`")
 	wantCount(t, c, "`Ship`.`Pump`", 0)
-	query(t, c, "DROP DATABASE `Ship`")
-	checkPost(t, h, "/rest/sql/Ship", "DELETE FROM `Pump`", 200, "Database not exist")
 	wantCount(t, c, "ship.`Pump`", 1)
 }
 
 func TestNamesStayAsTheyWereSent(t *testing.T) {
 	t.Parallel()
-	h, c := startSingle(t)
-	sink, atSink := startSingle(t)
+	h, c := testhost.Single(t)
+	sink, atSink := testhost.Single(t)
 	prefix := strings.Repeat("Line2.", 31) // each name has 192 bytes
 	table, tag, field := prefix+"Filler", prefix+"Device", prefix+"Torque"
 	expand := strings.NewReplacer("$table", "`"+table+"`", "$tag", "`"+tag+"`", "$field", "`"+field+"`").Replace
@@ -98,7 +80,7 @@ func TestNamesStayAsTheyWereSent(t *testing.T) {
 // The super table has spelled names, as a restored one may.
 func TestSpelledNamesKeepTheirSeries(t *testing.T) {
 	t.Parallel()
-	h, c := startSingle(t)
+	h, c := testhost.Single(t)
 	query(t, c, "CREATE DATABASE d VGROUPS 2")
 	query(t, c, "CREATE STABLE d.a_dot_b (_ts TIMESTAMP, c_dot_d DOUBLE, e_dot_f DOUBLE) TAGS (k_dot_l NCHAR(16))")
 	query(t, c, "CREATE USER app PASS 'something'")

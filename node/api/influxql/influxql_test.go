@@ -7,8 +7,6 @@ import (
 	"time"
 )
 
-// The tests that need data are in test/e2e and node/query.
-
 // Around every kind of clock change, SQL must get the same windows that fill() adds.
 func TestStretchesHaveTheWindowsOfTheirGrid(t *testing.T) {
 	const hour = int64(time.Hour)

@@ -1,4 +1,4 @@
-package promapi
+package promapi_test
 
 import (
 	"context"
@@ -17,11 +17,12 @@ import (
 	"github.com/prometheus/prometheus/model/value"
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/promql/parser"
-	"github.com/prometheus/prometheus/storage"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/api/promapi"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 var seeds = flag.Uint64("seeds", 6, "the number of databases in TestHintedReadsMatchUnhinted")
@@ -29,6 +30,7 @@ var seeds = flag.Uint64("seeds", 6, "the number of databases in TestHintedReadsM
 // TestHintedReadsMatchUnhinted runs random queries on random samples. Each answer must have the same
 // bits and annotations as that of the engine on all samples, which the test keeps in memory.
 func TestHintedReadsMatchUnhinted(t *testing.T) {
+	t.Parallel()
 	for _, seed := range sample.Of(t, 0, *seeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			g := generator{rand.New(rand.NewPCG(seed, 0))}
@@ -37,16 +39,16 @@ func TestHintedReadsMatchUnhinted(t *testing.T) {
 				config.PageDuration = time.Nanosecond // a page ends wherever it can
 			}
 			precision := []string{"ms", "ns"}[seed%2]
-			pair := newTestPair(t, level.Newest, precision, config)
+			pair := newTestPair(t, precision, config)
 			stored := g.fill(t, pair, precision)
 			withPoints := 0
 			const queries = 200
 			for range queries {
 				endpoint, p := g.request()
-				got, want := describe(pair.request(t.Context(), endpoint, p)), describe(stored.evaluate(t.Context(), endpoint, p))
+				got, want := describe(pair.request(t.Context(), endpoint, p)), describe(promapi.Evaluate(t.Context(), stored.within, endpoint, p))
 				if got != want {
 					t.Fatalf("%s %s at %v, from %v to %v by %v, lookback %v:\ngot  %.2000s\nwant %.2000s",
-						endpoint, p.query, p.time, p.start, p.end, p.step, p.lookback, got, want)
+						endpoint, p.Query, p.Time, p.Start, p.End, p.Step, p.Lookback, got, want)
 				}
 				if strings.Contains(got, "@") {
 					withPoints++
@@ -66,17 +68,17 @@ func TestHintedReadsMatchUnhinted(t *testing.T) {
 }
 
 // describe formats an answer without loss, except for the payload of NaN.
-func describe(r response, err error) string {
+func describe(r promapi.Response, err error) string {
 	if err != nil {
 		return "error: " + err.Error()
 	}
-	if v, ok := r.data.(promql.Vector); ok { // the order after a subquery is random
+	if v, ok := r.Data.(promql.Vector); ok { // the order after a subquery is random
 		slices.SortFunc(v, func(a, b promql.Sample) int { return labels.Compare(a.Metric, b.Metric) })
 	}
-	if m, ok := r.data.(promql.Matrix); ok {
+	if m, ok := r.Data.(promql.Matrix); ok {
 		sort.Sort(m)
 	}
-	return fmt.Sprint(r.data, slices.Sorted(slices.Values(slices.Concat(r.warnings, r.infos))))
+	return fmt.Sprint(r.Data, slices.Sorted(slices.Values(r.Annotations)))
 }
 
 // memoryStorage holds series, sorted by their labels.
@@ -92,24 +94,6 @@ func (m memoryStorage) within(from, to int64, matchers []*labels.Matcher) (found
 		}
 	}
 	return found
-}
-
-// referenceSet iterates with Prometheus's own code.
-type referenceSet struct{ seriesSet }
-
-func (s *referenceSet) At() storage.Series { return promql.NewStorageSeries(s.series[s.next-1]) }
-
-func (m memoryStorage) evaluate(ctx context.Context, endpoint string, p params) (response, error) {
-	source := &storage.MockQuerier{SelectMockFunction: func(_ bool, h *storage.SelectHints, matchers ...*labels.Matcher) storage.SeriesSet {
-		return &referenceSet{seriesSet{series: m.within(h.Start, h.End, matchers)}}
-	}}
-	q, err := p.compile(ctx, source, endpoint == "query_range")
-	if err != nil {
-		return response{}, fmt.Errorf("the test has generated an invalid query: %w", err)
-	}
-	result := q.Exec(ctx)
-	warnings, infos := result.Warnings.AsStrings(p.query, maxAnnotations, maxAnnotations)
-	return response{data: result.Value, warnings: warnings, infos: infos}, result.Err
 }
 
 // generator makes samples and queries. Most times are whole seconds, so that samples often lie on the
@@ -193,17 +177,17 @@ func (g generator) insert(t *testing.T, pair *testPair, precision, into string, 
 }
 
 func (g generator) request() (endpoint string, p params) {
-	p = params{query: g.vector(3), time: g.time(), start: g.time()}
-	p.lookback = []time.Duration{0, time.Second, 20 * time.Second}[g.IntN(3)]
+	p = params{Query: g.vector(3), Time: g.time(), Start: g.time()}
+	p.Lookback = []time.Duration{0, time.Second, 20 * time.Second}[g.IntN(3)]
 	switch g.IntN(10) {
 	case 0:
-		p.query = g.matrix(2)
+		p.Query = g.matrix(2)
 		return "query", p
 	case 1, 2:
 		return "query", p
 	}
-	p.step = time.Duration(500+g.millis([]int64{3, 30, 400}[g.IntN(3)])) * time.Millisecond
-	p.end = p.start.Add(time.Duration(g.Float64() * 30 * float64(p.step))).Truncate(time.Millisecond)
+	p.Step = time.Duration(500+g.millis([]int64{3, 30, 400}[g.IntN(3)])) * time.Millisecond
+	p.End = p.Start.Add(time.Duration(g.Float64() * 30 * float64(p.Step))).Truncate(time.Millisecond)
 	return "query_range", p
 }
 
@@ -257,9 +241,10 @@ func (g generator) vector(depth int) string {
 
 // TestLongRangeNeedsLittleMemory charts more samples than the budget can hold, or the leaders should send.
 func TestLongRangeNeedsLittleMemory(t *testing.T) {
+	t.Parallel()
 	sample.SkipBulk(t)
 	const days, perDay = 60, 8640
-	pair := newTestPair(t, level.Newest, "ms", query.Config{Memory: 8 << 20})
+	pair := newTestPair(t, "ms", query.Config{Memory: 8 << 20})
 	pair.execute(t, `CREATE TABLE m USING metrics TAGS ('{"__name__":"level"}')`)
 	for day := range days {
 		statement := []byte("INSERT INTO m (ts, v) VALUES ")
@@ -271,12 +256,12 @@ func TestLongRangeNeedsLittleMemory(t *testing.T) {
 	pair.sentBytes.Store(0)
 	for _, text := range []string{"level", "avg_over_time(level[1d])", "max_over_time(level[1d:1h])"} {
 		const day = 24 * time.Hour
-		p := params{query: text, start: time.Unix(0, 0).Add(day), end: time.Unix(0, 0).Add(days * day), step: day}
+		p := params{Query: text, Start: time.Unix(0, 0).Add(day), End: time.Unix(0, 0).Add(days * day), Step: day}
 		answer, err := pair.request(t.Context(), "query_range", p)
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
-		if points := answer.data.(promql.Matrix)[0].Floats; len(points) != days || points[days-1].F != days-1 {
+		if points := answer.Data.(promql.Matrix)[0].Floats; len(points) != days || points[days-1].F != days-1 {
 			t.Errorf("%s: got %v", text, points)
 		}
 	}
@@ -286,23 +271,31 @@ func TestLongRangeNeedsLittleMemory(t *testing.T) {
 }
 
 // TestOneBarrierForEachVgroup checks that the statements of a request share their read barriers, and that
-// two requests do not.
+// two requests do not. On a host that has stopped, only a barrier that was passed before succeeds.
 func TestOneBarrierForEachVgroup(t *testing.T) {
-	pair := newTestPair(t, level.Newest, "ms", query.Config{})
+	t.Parallel()
+	pair := newTestPair(t, "ms", query.Config{})
 	pair.leads = func() bool { return true }
-	for i := range 8 {
-		pair.execute(t, fmt.Sprintf(`INSERT INTO m%d USING metrics TAGS ('{"__name__":"x","i":"%[1]d"}') VALUES (1000,1,NULL)`, i))
-		for _, r := range pair.replicas {
-			r.Barriers.Store(0)
-		}
-		got, err := pair.request(t.Context(), "query", params{query: "scalar(sum(x) + count(x))", time: time.UnixMilli(1000)})
-		if err != nil || got.data.(promql.Scalar).V != float64(2*(i+1)) {
-			t.Fatalf("with %d series: got %v, %v", i+1, got.data, err)
-		}
-		for _, r := range pair.replicas {
-			if n := r.Barriers.Load(); n != 1 {
-				t.Fatalf("a vgroup passed %d read barriers, want 1", n)
-			}
+	contextOf := func(run func(context.Context, *query.Task) error) (kept context.Context) {
+		result, err := pair.coordinator.RunUnboundTask(t.Context(), rootSession, "", func(ctx context.Context, task *query.Task) error {
+			kept = context.WithoutCancel(ctx)
+			return run(ctx, task)
+		})
+		vtest.Must(t, err)
+		result.Close()
+		return kept
+	}
+	all, err := sql.Parse("SELECT v FROM metrics")
+	vtest.Must(t, err)
+	first := contextOf(func(ctx context.Context, task *query.Task) error {
+		return task.Select(ctx, all.(*sql.Select), nil, func(*query.Result) error { return nil })
+	})
+	second := contextOf(func(context.Context, *query.Task) error { return nil })
+	vnodes := pair.vnodes()
+	pair.host.Hosts[0].Stop()
+	for _, v := range vnodes {
+		if same, next := v.Read(first), v.Read(second); same != nil || next == nil {
+			t.Errorf("got %v in the request that has read and %v in the next, want only the latter to need a barrier", same, next)
 		}
 	}
 }
@@ -310,13 +303,14 @@ func TestOneBarrierForEachVgroup(t *testing.T) {
 // TestOverlappingWindowsAreRefusedEarly has a subquery that turns two samples into a million points for
 // each series. It must be refused before the leaders have filled the memory with them.
 func TestOverlappingWindowsAreRefusedEarly(t *testing.T) {
-	pair := newTestPair(t, level.Newest, "ms", query.Config{Memory: 64 << 20})
+	t.Parallel()
+	pair := newTestPair(t, "ms", query.Config{Memory: 64 << 20})
 	pair.leads = func() bool { return false }
 	for i := range 8 {
 		pair.execute(t, fmt.Sprintf(`INSERT INTO m%d USING metrics TAGS ('{"__name__":"x","i":"%[1]d"}') VALUES (1000,1,NULL) (2000,2,NULL)`, i))
 	}
 	pair.sentBytes.Store(0)
-	_, err := pair.request(t.Context(), "query", params{query: "max_over_time(rate(x[1y])[10d:1s])", time: time.Unix(10*24*3600, 0)})
+	_, err := pair.request(t.Context(), "query", params{Query: "max_over_time(rate(x[1y])[10d:1s])", Time: time.Unix(10*24*3600, 0)})
 	if sent := pair.sentBytes.Load(); err == nil || !strings.Contains(err.Error(), "statementMemory") || sent > 64<<10 {
 		t.Errorf("got %v after the peer had sent %d bytes, want an early refusal for lack of memory", err, sent)
 	}

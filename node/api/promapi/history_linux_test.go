@@ -1,13 +1,13 @@
-package promapi
+package promapi_test
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
@@ -55,7 +55,7 @@ func TestCurrentValuesReadNoHistory(t *testing.T) {
 func testCurrentValues(t *testing.T, fieldOf func(sensor int) string) {
 	const sensors, windows, windowRows, windowMillis = 70, 24, 64, 10 * 86400_000
 	const end = windows * windowMillis
-	pair, rng := newTestPair(t, level.Newest, "ms", query.Config{}), rand.New(rand.NewPCG(1, 0))
+	pair, rng := newTestPair(t, "ms", query.Config{}), rand.New(rand.NewPCG(1, 0))
 	create := "CREATE STABLE plant (ts TIMESTAMP, stopped INT, unused INT, c0 DOUBLE"
 	for i := 1; i < sensors && fieldOf(i) != "c0"; i++ {
 		create += fmt.Sprintf(", %s DOUBLE", fieldOf(i))
@@ -78,7 +78,7 @@ func testCurrentValues(t *testing.T, fieldOf func(sensor int) string) {
 		}
 		pair.execute(t, string(insert))
 		if window%8 == 7 {
-			for _, v := range pair.vnodes {
+			for _, v := range pair.vnodes() {
 				vtest.FlushAndCompact(t, v)
 			}
 		}
@@ -89,9 +89,13 @@ func testCurrentValues(t *testing.T, fieldOf func(sensor int) string) {
 	const history = sensors * windows * windowRows * 8 // a random DOUBLE cannot be compressed
 	wantCheap := func(what string, limit int, ask func() any, want string) {
 		t.Helper()
-		before := bytesRead(t)
-		got := fmt.Sprint(ask())
-		if read := bytesRead(t) - before; got != want || read > limit {
+		got, read := want, math.MaxInt
+		for try := 0; try < 5 && got == want && read > limit; try++ { // the host's periodic tasks also read files
+			before := bytesRead(t)
+			got = fmt.Sprint(ask())
+			read = bytesRead(t) - before
+		}
+		if got != want || read > limit {
 			t.Errorf("%s: got %.200s from %d bytes, want %s from at most %d", what, got, read, want, limit)
 		}
 	}
@@ -115,14 +119,14 @@ func testCurrentValues(t *testing.T, fieldOf func(sensor int) string) {
 		{"label/__name__/values", `{__name__=~"plant_[asu].*"}`, "[plant_alarm plant_stopped]"},
 	} {
 		wantCheap(c.endpoint, history/4, func() any {
-			got, err := pair.request(t.Context(), c.endpoint, params{selectors: []string{c.selector}})
+			got, err := pair.request(t.Context(), c.endpoint, params{Selectors: []string{c.selector}})
 			vtest.Must(t, err)
-			return got.data
+			return got.Data
 		}, c.want)
 	}
 	wantCheap("a query", history/4, func() any {
-		got, err := pair.request(t.Context(), "query", params{query: "scalar(count_over_time(plant_alarm[1y]))", time: time.UnixMilli(end)})
+		got, err := pair.request(t.Context(), "query", params{Query: "scalar(count_over_time(plant_alarm[1y]))", Time: time.UnixMilli(end)})
 		vtest.Must(t, err)
-		return got.data
+		return got.Data
 	}, fmt.Sprintf("scalar: 1 @[%d]", end))
 }

@@ -1,4 +1,4 @@
-package promapi
+package promapi_test
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/node/api/promapi"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
@@ -19,8 +19,9 @@ import (
 // TestListsOfShortLivedSeries has many tables for each label value, of which few have a sample in a range.
 // The leaders omit most tables, also after new ones have been added to those in their dictionaries.
 func TestListsOfShortLivedSeries(t *testing.T) {
+	t.Parallel()
 	g := generator{rand.New(rand.NewPCG(1, 0))}
-	pair := newTestPair(t, level.Newest, "ms", query.Config{})
+	pair := newTestPair(t, "ms", query.Config{})
 	var stored memoryStorage
 	for round := range 3 {
 		statement := []byte("INSERT INTO")
@@ -42,7 +43,7 @@ func TestListsOfShortLivedSeries(t *testing.T) {
 func (g generator) checkLists(t *testing.T, pair *testPair, stored memoryStorage, selector string) {
 	start := g.time()
 	end := start.Add(time.Duration(g.millis([]int64{3, 100, 1000}[g.IntN(3)])) * time.Millisecond)
-	matchers, _ := promParser.ParseMetricSelector(selector)
+	matchers, _ := promapi.Parser.ParseMetricSelector(selector)
 	want := map[string][]string{"series": nil, "labels": nil, "label/__name__/values": nil, "label/n/values": nil, "label/tbname/values": nil}
 	for _, s := range stored.within(start.UnixMilli(), end.UnixMilli(), matchers) {
 		want["series"] = append(want["series"], s.Metric.String())
@@ -55,17 +56,18 @@ func (g generator) checkLists(t *testing.T, pair *testPair, stored memoryStorage
 		if endpoint != "series" {
 			slices.Sort(list)
 		}
-		got, err := pair.request(t.Context(), endpoint, params{start: start, end: end, selectors: []string{selector}})
-		if list = slices.Compact(list); err != nil || fmt.Sprint(got.data) != fmt.Sprint(list) {
-			t.Fatalf("%s of %s from %v to %v: got %v, %v, want %v", endpoint, selector, start, end, got.data, err, list)
+		got, err := pair.request(t.Context(), endpoint, params{Start: start, End: end, Selectors: []string{selector}})
+		if list = slices.Compact(list); err != nil || fmt.Sprint(got.Data) != fmt.Sprint(list) {
+			t.Fatalf("%s of %s from %v to %v: got %v, %v, want %v", endpoint, selector, start, end, got.Data, err, list)
 		}
 	}
 }
 
 // TestListsTransferFewTables checks that the leaders omit tables by their tags.
 func TestListsTransferFewTables(t *testing.T) {
+	t.Parallel()
 	const tables, padding = 4000, 200
-	pair := newTestPair(t, level.Newest, "ms", query.Config{})
+	pair := newTestPair(t, "ms", query.Config{})
 	pair.leads = func() bool { return false }
 	for first := 0; first < tables; first += 1000 {
 		statement := []byte("INSERT INTO")
@@ -80,18 +82,19 @@ func TestListsTransferFewTables(t *testing.T) {
 			endpoint = "series"
 		}
 		pair.sentBytes.Store(0)
-		got, err := pair.request(t.Context(), endpoint, params{selectors: []string{selector}})
-		if sent := pair.sentBytes.Load(); err != nil || fmt.Sprint(got.data) != want || sent > 40*padding {
-			t.Errorf("%s: got %v, %v, for which the peer sent %d bytes", selector, got.data, err, sent)
+		got, err := pair.request(t.Context(), endpoint, params{Selectors: []string{selector}})
+		if sent := pair.sentBytes.Load(); err != nil || fmt.Sprint(got.Data) != want || sent > 40*padding {
+			t.Errorf("%s: got %v, %v, for which the peer sent %d bytes", selector, got.Data, err, sent)
 		}
 	}
 }
 
 // With a field for each sensor, a request must not read each metric in each table.
 func TestFieldPerSensor(t *testing.T) {
+	t.Parallel()
 	sample.SkipBulk(t)
 	const sensors = 600
-	pair := newTestPair(t, level.Newest, "ms", query.Config{})
+	pair := newTestPair(t, "ms", query.Config{})
 	pair.leads = func() bool { return false }
 	create, insert := []byte("CREATE STABLE opcua (ts TIMESTAMP, unused DOUBLE"), []byte("INSERT INTO")
 	var names, ids []string
@@ -108,9 +111,9 @@ func TestFieldPerSensor(t *testing.T) {
 		{"series", `{id=~"n000[57]"}`, `[{__name__="opcua_c0005", id="n0005"} {__name__="opcua_c0007", id="n0007"}]`},
 	} {
 		pair.sentBytes.Store(0)
-		got, err := pair.request(t.Context(), c.endpoint, params{selectors: []string{c.selector}})
-		if err != nil || fmt.Sprint(got.data) != c.want {
-			t.Fatalf("%s: got %.200s, %v", c.endpoint, fmt.Sprint(got.data), err)
+		got, err := pair.request(t.Context(), c.endpoint, params{Selectors: []string{c.selector}})
+		if err != nil || fmt.Sprint(got.Data) != c.want {
+			t.Fatalf("%s: got %.200s, %v", c.endpoint, fmt.Sprint(got.Data), err)
 		}
 		if sent := pair.sentBytes.Load(); sent > 8*sensors*sensors {
 			t.Errorf("%s: the peer sent %d KiB, more than a number for each metric in each table", c.endpoint, sent>>10)

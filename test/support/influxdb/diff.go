@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"math"
 	"strings"
@@ -43,4 +44,30 @@ func equalTokens(a, b json.Token) bool {
 
 func around(text string, offset int64) string {
 	return strings.TrimSpace(text[max(0, offset-60):min(int64(len(text)), offset+100)])
+}
+
+// Digest returns a short hash of a response. It rounds numbers to about seven digits, except large integers.
+func Digest(response string) string {
+	hash := crc32.NewIEEE()
+	d := json.NewDecoder(strings.NewReader(response))
+	d.UseNumber()
+	for token, err := d.Token(); err == nil; token, err = d.Token() {
+		if n, ok := token.(json.Number); ok {
+			token = rounded(n)
+		}
+		fmt.Fprintf(hash, "%#v,", token)
+	}
+	return fmt.Sprintf("%08x", hash.Sum32())
+}
+
+// rounded rounds in binary, because short decimal fractions would often lie exactly between two results.
+func rounded(n json.Number) any {
+	f, _ := n.Float64() // the decoder has checked it
+	switch {
+	case math.Abs(f) < 1:
+		return float32(f+2) - 2 // has the absolute precision of 2
+	case math.Abs(f) > 1<<24 && !strings.ContainsAny(string(n), ".e"):
+		return n
+	}
+	return float32(f)
 }

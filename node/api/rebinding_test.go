@@ -1,4 +1,4 @@
-package e2e
+package api_test
 
 import (
 	"io"
@@ -7,12 +7,14 @@ import (
 	"testing"
 
 	"github.com/coder/websocket"
+
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // A web page whose name points to 127.0.0.1 cannot use the default password.
 func TestDefaultPasswordNeedsLoopbackHost(t *testing.T) {
 	t.Parallel()
-	h, _ := startSingle(t)
+	h, _ := testhost.Single(t)
 	for _, c := range []struct {
 		host                 string
 		origin               bool

@@ -1,4 +1,4 @@
-package e2e
+package schemaless_test
 
 import (
 	"fmt"
@@ -6,12 +6,16 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/apitest"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // Series expire on both replicas and return through both hosts, whose caches still list them.
 func TestSeriesExpire(t *testing.T) {
 	t.Parallel()
-	pair := startCluster(t, 2, "dropGrace 0s")
+	pair := testhost.StartPair(t, "dropGrace 0s")
 	c := pair.Client
 	const handMade = "t_0123456789abcdef0123456789abcdef"
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2 DURATION 1h KEEP 10d")
@@ -37,7 +41,7 @@ func TestSeriesExpire(t *testing.T) {
 		query(t, c, "CREATE DATABASE e REPLICA 2 VGROUPS 1") // one of the hosts forwards
 		query(t, c, "CREATE STABLE e.s (ts TIMESTAMP, v INT) TAGS (k INT)")
 		for i, h := range pair.Hosts {
-			query(t, dial(t, h), fmt.Sprintf("INSERT INTO e.a%d USING e.s TAGS (1) TTL 1 VALUES (NOW, 1) e.b%[1]d USING e.s TAGS (1) VALUES (NOW, 1)", i))
+			query(t, programs.Dial(t, h), fmt.Sprintf("INSERT INTO e.a%d USING e.s TAGS (1) TTL 1 VALUES (NOW, 1) e.b%[1]d USING e.s TAGS (1) VALUES (NOW, 1)", i))
 		}
 		query(t, c, "CREATE TABLE e.c USING e.s TAGS (1) TTL 2 e.d USING e.s TAGS (1)")
 		query(t, c, "ALTER TABLE e.d TTL 3")
@@ -49,21 +53,19 @@ func TestSeriesExpire(t *testing.T) {
 
 func TestKnownSeriesAtCatalogLimit(t *testing.T) {
 	t.Parallel()
-	pair := startCluster(t, 2, "catalogMemory 1MiB")
+	pair := testhost.StartPair(t, "catalogMemory 1MiB")
 	c, first := pair.Client, pair.Hosts[0]
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
 	checkLines(t, first, formatLines(20, "tank,n=# v=0 @"), 0)
 	const offered = 2000
-	stored := int64(0)
-	await(t, "the catalog is full", func() bool {
-		before := stored
-		status, answer, err := sendLines(first, formatLines(offered, "oven,batch=# v=1 @"))
+	for before, stored := int64(-1), int64(0); stored > before; { // until the catalog is full
+		before = stored
+		status, answer, err := apitest.SendLines(first, formatLines(offered, "oven,batch=# v=1 @"))
 		stored, _ = query(t, c, "SELECT COUNT(*) FROM d.oven").Int(0, 0)
 		if status != http.StatusBadRequest || !strings.Contains(answer, fmt.Sprintf(`dropped=%d"`, offered-stored)) {
 			t.Fatalf("got %d %s, %v with %d series stored", status, answer, err, stored)
 		}
-		return stored == before
-	})
+	}
 	newFields := strings.ReplaceAll(formatLines(20, "f#=1,"), "\n", "")
 	for i, h := range pair.Hosts { // the second host has no series in its cache
 		known := formatLines(20, fmt.Sprintf("tank,n=# v=%d @", i+1))

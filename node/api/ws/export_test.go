@@ -1,0 +1,5 @@
+package ws
+
+const MaxResults, MaxStatements = maxResults, maxStatements
+
+var Expect = expect
