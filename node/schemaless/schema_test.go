@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/test/support/apitest"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -121,4 +122,38 @@ func TestLinesReachSuperTableFromSQL(t *testing.T) {
 	checkLines(t, h, "pump,site=éééé,new=x bar=2 @\npump,site=quay,hall=é bar=3 @", 0) // four characters, but eight bytes
 	checkLines(t, h, "pump,site=mill bar=4 @\npump,line=1 bar=5 @", 1)
 	checkCells(t, c, "SELECT bar, site, hall FROM d.pump ORDER BY bar", "2 éééé NULL 3 quay é 4 mill NULL")
+}
+
+func TestRejectionNamesFirstLineAndRemedy(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	checkLines(t, h, `m,k=a n=1i,s="a",f=1 @`, 0)
+	for lines, want := range map[string]string{
+		"m f=1\nm,k=a f=t\nm f": `line 3: m: unable to parse`, // syntax is checked first
+		"m f=1\nm,k=a f=t":      `line 2: m,k=a: m: `,
+		"m n=1e300,f=1":         "MODIFY COLUMN n DOUBLE dropped=1",
+		"m s=t":                 "if BOOL is right, run ALTER STABLE d.m RENAME COLUMN s s_old",
+	} {
+		checkPost(t, h, "/write?db=d", lines, 400, want)
+	}
+	for _, line := range []string{`m f="n/a"`, "m f=t", "m f=9007199254740993i"} { // the device is at fault
+		if status, answer := apitest.Post(t, h, "/write?db=d", line); status != 400 || strings.Contains(answer, "ALTER") {
+			t.Errorf("%s: got %d %s, want a rejection without a remedy", line, status, answer)
+		}
+	}
+	checkPost(t, h, "/metrics", "", 200, `tnode_ingest_samples_total{outcome="stored",protocol="influx"} 3`+"\n")
+}
+
+// A restored database may have such names.
+func TestLinesFindSpelledNames(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 2")
+	query(t, c, "CREATE STABLE d.a_dot_b (_ts TIMESTAMP, c_dot_d DOUBLE) TAGS (k_dot_l NCHAR(16))")
+	checkLines(t, h, "a.b,k.l=old c.d=1,e.f=2 @", 0)
+	query(t, c, "CREATE STABLE d.`a.b` (_ts TIMESTAMP, v DOUBLE) TAGS (`k.l` NCHAR(16))")
+	checkLines(t, h, "a.b,k.l=old c.d=3 @\na.b,k.l=new v=4 @", 0)
+	checkCells(t, c, "SELECT k_dot_l, c_dot_d, `e.f` FROM d.a_dot_b", "old 3 2")
+	checkCells(t, c, "SELECT `k.l`, v FROM d.`a.b`", "new 4")
 }

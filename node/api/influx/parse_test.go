@@ -159,3 +159,33 @@ func FuzzShortDecimal(tf *testing.F) {
 		}
 	})
 }
+
+func TestLimitsOfALine(t *testing.T) {
+	fields := func(n int) string { return "m v=1" + strings.Repeat(",v=1", n-1) }
+	for line, valid := range map[string]bool{
+		fields(sql.NarrowColumns - 1): true, fields(sql.NarrowColumns): false,
+		"m v=" + strings.Repeat("0", maxNumberBytes): true, "m v=" + strings.Repeat("0", maxNumberBytes+1): false,
+		"m v=1 9223372036854775807": true, "m v=1 9223372036854775808": false,
+		"m v=1 -9223372036854775808": true, "m v=1 -9223372036854775809": false, "m v=1 18446744073709551620": false,
+		"m v=3e38f32": true, "m v=4e38f32": false, "m v=255u8": true, "m v=256u8": false, "m v=i": false, "m v=1x": false,
+		`m v=l""`: true, "m v=L\"\xff\"": false, `m v="a"b`: false, `m v="a\`: false, "m =1": false, "m,=a v=1": false,
+	} {
+		if _, _, err := ParsePoint([]byte(line)); (err == nil) != valid {
+			t.Errorf("%.40q (%d bytes): got %v", line, len(line), err)
+		}
+	}
+}
+
+func TestPointIdentifiesItsRow(t *testing.T) {
+	parse := func(line string) Point {
+		p, n, err := ParsePoint([]byte(line + "\nnext"))
+		if err != nil || n != len(line)+1 {
+			t.Fatalf("%s: got the length %d, %v", line, n, err)
+		}
+		return p
+	}
+	p := parse("m,a=1,b=2 x=1,y=2 5")
+	if !p.HasTime || p.Time != 5 || parse(" m,b=2,a=1 y=3,x=4 5") != p || parse("m,a=1,b=2 x=1 5") == p || parse("m,a=1 x=1,y=2 5") == p {
+		t.Errorf("got %+v, which must depend on the series, the time and the keys of the fields alone", p)
+	}
+}

@@ -1,6 +1,7 @@
 package influxql
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -53,6 +54,34 @@ func TestDescriptionOmitsPasswords(t *testing.T) {
 	for _, text := range []string{"CREATE USER a WITH PASSWORD 'a secret'", "set password for a='secret'"} {
 		if got := (Request{Text: text}).Description(); strings.Contains(got, "secret") {
 			t.Errorf("got %q", got)
+		}
+	}
+}
+
+func TestLimitsOfARequest(t *testing.T) {
+	const short = "SELECT v FROM m WHERE k = $a"
+	padded := func(bytes int) string { return short + strings.Repeat(" ", bytes-len(short)) }
+	nested := func(pairs int) string {
+		return "SELECT " + strings.Repeat("(", pairs) + "v" + strings.Repeat(")", pairs) + ` FROM /\(/`
+	}
+	bound := func(bytes int) string { return `{"a":"` + strings.Repeat("x", bytes) + `"}` }
+	const twice = short + " OR k = $a"
+	const half = (MaxQueryBytes - len(twice)) / 2
+	for _, c := range []struct{ text, params, refusal string }{
+		{padded(MaxQueryBytes - len(bound(1))), bound(1), ""},
+		{padded(MaxQueryBytes - len(bound(1))), bound(2), "bytes"},
+		{twice, bound(half), ""},
+		{twice, bound(half + 1), "with its parameters"},
+		{short + ` OR k = $"a"`, bound(half + 1), "with its parameters"},
+		{nested(maxParentheses), "", ""},
+		{nested(maxParentheses + 1), "", "parentheses"},
+		{short, "[", "error parsing query parameters"},
+		{"SELECT v FROM m WHERE k =~ $a", `{"a":{"regex":"a+"}}`, ""},
+		{"SELECT v FROM m WHERE k =~ $a", `{"a":{"regex":"(?i)` + strings.Repeat("[B-\U0001e942]", 3000) + `"}}`, "simpler pattern"},
+	} {
+		_, err := parse(t.Context(), nil, c.text, c.params)
+		if (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
+			t.Errorf("%.40s (%d bytes) with %.20s: got %.80v, want %q", c.text, len(c.text), c.params, err, c.refusal)
 		}
 	}
 }

@@ -78,6 +78,13 @@ func TestInfluxQLOnSQLTables(t *testing.T) {
 		"SHOW FIELD KEYS ON e FROM autogen.old":                   `[["a.b","integer"]]`,
 		`SELECT count(n) FROM "default".s; SELECT nope(n) FROM s`: `[[0,3]]}]},{"statement_id":1,"error":`,
 
+		strings.Repeat("SELECT n FROM (", 8) + "SELECT n FROM s" + strings.Repeat(")", 8): `[[1000,-3],`,
+		strings.Repeat("SELECT n FROM (", 9) + "SELECT n FROM s" + strings.Repeat(")", 9): "more than 8 subqueries",
+		"SELECT sum(n) FROM s" + during + "GROUP BY time(36600d)":                         `[[0,9]]`,
+		"SELECT sum(n) FROM s" + during + "GROUP BY time(2s, 1u)":                         "precision",
+		"SELECT n FROM s WHERE time >= 2s AND time <= 2s":                                 `[[2000,7]]`,
+		"SELECT n FROM s OFFSET 2":                                                        `[[3000,5]]`,
+
 		"SELECT abs(n) FROM s LIMIT 1":                                                                                    `[[1000,3]]`,
 		"SELECT ln(n - n) FROM s LIMIT 1":                                                                                 `[[1000,null]]`,
 		"SELECT non_negative_difference(u) FROM s":                                                                        `{"statement_id":0}`,

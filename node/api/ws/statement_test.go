@@ -10,6 +10,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/ws"
 	"github.com/tarbitrator/tarbitrator/test/support/apitest"
@@ -174,4 +175,81 @@ func TestFieldsOfPlaceholders(t *testing.T) {
 		expect(t, c.Call("set_table_name", wstest.Args{"stmt_id": id, "name": name}), "")
 		check("get_col_fields", want)
 	}
+}
+
+func TestOlderStatementAPI(t *testing.T) {
+	c, host := connect(t)
+	id := c.Call("init", nil).StmtID
+	call := func(action, key string, value any, message string) wstest.Response {
+		t.Helper()
+		return expect(t, c.Call(action, wstest.Args{"stmt_id": id, key: value}), message)
+	}
+	type list = []any
+	call("bind", "columns", list{list{1}}, "not prepared")
+	if r := call("prepare", "sql", "INSERT INTO ? USING st TAGS (?) VALUES (?, ?)", ""); !r.IsInsert {
+		t.Error("the statement is not announced as an insert")
+	}
+	if count, last := call("stmt_num_params", "", nil, "").NumParams, call("stmt_get_param", "index", 3, "").DataType; count != 4 || last != int(sql.TypeDouble) {
+		t.Errorf("got %d placeholders, of which the last has type %d", count, last)
+	}
+	call("stmt_get_param", "index", 0, "")
+	call("stmt_get_param", "index", -1, "do not match")
+	call("stmt_get_param", "index", 4, "do not match")
+
+	const at = 1672531200000
+	rows := list{list{at, at + 1}, list{1, 2}}
+	execute := func(columns list, message string) {
+		t.Helper()
+		call("bind", "columns", columns, "")
+		call("exec", "", nil, message)
+	}
+	call("set_tags", "tags", list{1}, "")
+	execute(rows, "set the table name")
+	call("set_table_name", "name", "a", "") // discards the tags
+	execute(rows, "set the table name")
+	call("set_tags", "tags", list{1, 2}, "do not match")
+	call("set_tags", "tags", list{1}, "")
+	call("set_table_name", "name", "a", "") // keeps them
+	execute(rows[:1], "do not match")
+	execute(rows, "")
+	execute(append(list{list{"b", "c"}, list{2, 3}}, rows...), "")
+	apitest.CheckCells(t, host.Client, "SELECT tbname, line, v FROM ms.st ORDER BY tbname, ts", "a 1 1 a 1 2 b 2 1 c 3 2")
+
+	if r := call("prepare", "sql", "SELECT v FROM st WHERE line = ?", ""); r.IsInsert {
+		t.Error("a query is announced as an insert")
+	}
+	execute(list{list{1, 2}}, "do not match") // a query takes one row
+	call("prepare", "sql", "DELETE FROM st WHERE line = ?", "")
+	execute(list{list{1, 3}}, "")
+	call("prepare", "sql", "INSERT INTO b VALUES (NOW, 5)", "")
+	call("exec", "", nil, "")
+	apitest.CheckCells(t, host.Client, "SELECT v FROM ms.st ORDER BY ts", "1 5")
+}
+
+func TestOlderQueriesAndTimeZones(t *testing.T) {
+	c, host := connect(t)
+	zone := func(name string) wstest.Args {
+		return wstest.Args{"options": []wstest.Args{{"option": 1, "value": name}}}
+	}
+	expect(t, c.Call("options_connection", zone("Local")), "unknown time zone")
+	expect(t, c.Call("options_connection", zone("Mars/Olympus")), "unknown time zone")
+	expect(t, c.Call("options_connection", zone("Asia/Shanghai")), "")
+	id := expect(t, c.Call("query", wstest.Args{"sql": allRows + " WHERE ts = '2023-01-01 08:00:00'"}), "").ID
+	args := wstest.Args{"id": id, "result_id": id}
+	expect(t, c.Call("fetch_block", args), "no current block")
+	fields, first, last := c.Call("num_fields", args).NumFields, c.Call("fetch", args), c.Call("fetch", args)
+	if fields != 3 || first.Rows != 1 || first.Completed || !last.Completed {
+		t.Errorf("got %d fields, %+v and %+v", fields, first, last)
+	}
+	for _, action := range []string{"fetch", "fetch_block", "num_fields"} {
+		expect(t, c.Call(action, args), "result is nil")
+	}
+
+	lines := wstest.Args{"protocol": 1, "data": "m v=1"}
+	expect(t, wstest.Login(t, host.Hosts[0].HTTP, "root", "taosdata").Call("insert", lines), "Database not specified")
+	if r := expect(t, c.Call("insert", lines), ""); r.AffectedRows != 1 {
+		t.Errorf("a line has affected %d rows", r.AffectedRows)
+	}
+	lines["ttl"] = 1
+	expect(t, c.Call("insert", lines), "not supported")
 }

@@ -26,6 +26,12 @@ type Response struct {
 	ResultID     uint64 `json:"result_id"`
 	AffectedRows int    `json:"affected_rows"`
 	Fields       []Field
+	Completed    bool
+	Rows         int
+	NumFields    int    `json:"num_fields"`
+	NumParams    int    `json:"num_params"`
+	DataType     int    `json:"data_type"`
+	IsInsert     bool   `json:"is_insert"`
 	Block        []byte // of a fetch; nil at the end
 }
 
