@@ -10,13 +10,13 @@ import (
 func TestPipeAndRestoreAreAudited(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 2")
-	a.write(t, "d", 0, 8)
+	a.Create(t, "d", "VGROUPS 2")
+	a.Write(t, "d", 0, 8)
 	backup := a.backUp(t)
 	a.pipe(t, 0, "start -i p -t "+b.Peer)
-	a.run(t, "DROP TABLE d.m3", "CREATE TABLE d.plain (ts TIMESTAMP, v INT)")
+	a.Run(t, "DROP TABLE d.m3", "CREATE TABLE d.plain (ts TIMESTAMP, v INT)")
 	tnode(t, 0, "restore -h "+b.HTTP+" --as copy "+backup)
-	by := `msg="client change applied" user=` + a.show(t, "SHOW PIPES").cell("sink_user") + " from=127.0.0.1 "
+	by := `msg="client change applied" user=` + a.Show(t, "SHOW PIPES").Cell("sink_user") + " from=127.0.0.1 "
 	for _, line := range []string{
 		by + `statement="pipe: create database`,
 		by + `statement="pipe: define" objects=d.meters`,

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
 
 // application is a client program that reaches two replicated clusters with one connection string.
@@ -27,10 +28,10 @@ type application struct {
 func TestClients(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "plant", "VGROUPS 1")
-	b.create(t, "plant", "VGROUPS 1")
+	a.Create(t, "plant", "VGROUPS 1")
+	b.Create(t, "plant", "VGROUPS 1")
 	for from, to := range map[*site]*site{a: b, b: a} {
-		from.run(t, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+to.HTTP+"')")
+		from.Run(t, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+to.HTTP+"')")
 	}
 	settle(t, a, b)
 	app := &application{a: a, b: b}
@@ -117,7 +118,7 @@ func (app *application) whileBothRun(t *testing.T) {
 	})
 	step(t, "batchfetch is accepted", func(t *testing.T) {
 		c, _ := app.connect(t, "batchfetch=true")
-		listingOf(programs.Query(t, c, "SELECT v FROM meters")).want(t, app.rows, "v=1")
+		testsite.ListingOf(programs.Query(t, c, "SELECT v FROM meters")).Want(t, app.rows, "v=1")
 	})
 	step(t, "a subscription is rejected with a clear error", func(t *testing.T) {
 		app.shell(t, 1, "CREATE TOPIC news AS SELECT * FROM meters", "TOPIC", "not supported")
@@ -134,11 +135,11 @@ func (app *application) whileOneFails(t *testing.T) {
 	c, _ := app.connect(t, "")
 	step(t, "failover needs only the second end point", func(t *testing.T) {
 		programs.Query(t, c, app.insert())
-		a.kill()
+		a.Stop()
 		programs.Query(t, c, app.insert())
 	})
 	step(t, "the current database survives failover, also after USE", func(t *testing.T) {
-		listingOf(programs.Query(t, c, "SELECT DATABASE() AS db")).want(t, 1, "db=plant")
+		testsite.ListingOf(programs.Query(t, c, "SELECT DATABASE() AS db")).Want(t, 1, "db=plant")
 		app.shell(t, 0, "USE plant; "+app.insert(), "1 row affected")
 	})
 	step(t, "DROP DATABASE does not fail over to the second cluster", func(t *testing.T) {
@@ -146,16 +147,16 @@ func (app *application) whileOneFails(t *testing.T) {
 			"-d", "plant", "-s", app.insert()+"; DROP DATABASE plant"), 3, "1 row affected")
 	})
 	step(t, "the client reads and writes on either cluster, and both have each row once", func(t *testing.T) {
-		a.boot(t)
+		a.Boot(t)
 		converge(t, a, b, "plant", app.rows)
-		b.kill()
+		b.Stop()
 		programs.Query(t, c, app.insert())
-		listingOf(programs.Query(t, c, "SELECT v FROM meters")).want(t, app.rows, "v=1")
+		testsite.ListingOf(programs.Query(t, c, "SELECT v FROM meters")).Want(t, app.rows, "v=1")
 	})
 }
 
 func (app *application) whileBothAreDown(t *testing.T) {
-	app.a.kill()
+	app.a.Stop()
 	step(t, "retry count and interval for each host", func(t *testing.T) {
 		for keys, want := range map[string]struct {
 			tries int64

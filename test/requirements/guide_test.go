@@ -44,8 +44,8 @@ func newGuide(t *testing.T, pages ...string) *guide {
 	config := client.DefaultConfig()
 	config.Password = "something better"
 	for _, s := range []*site{g.a, g.b} {
-		s.run(t, "ALTER USER root PASS 'something better'")
-		s.client = programs.DialWith(t, config, s.Process)
+		s.Run(t, "ALTER USER root PASS 'something better'")
+		s.Client = programs.DialWith(t, config, s.Process)
 	}
 	writeFile(t, g.dir, "root.txt", config.Password)
 	writeFile(t, g.dir, "mirror.txt", "a long one")
@@ -101,9 +101,9 @@ func TestGuides(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, pipeGuides...)
 	a, b := g.a, g.b
-	a.create(t, "plant", "VGROUPS 1")
-	a.write(t, "plant", 0, 100)
-	a.run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann")
+	a.Create(t, "plant", "VGROUPS 1")
+	a.Write(t, "plant", 0, 100)
+	a.Run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann")
 	var join string
 	step(t, "two clusters are joined", func(t *testing.T) {
 		join = g.follow(t, "Start replication", "pipe twin", "Running: the last resync copied")
@@ -118,20 +118,20 @@ func TestGuides(t *testing.T) {
 		g.follow(t, "Take one cluster offline")
 		g.follow(t, "Take one cluster offline", "stopped")
 		b.Stop()
-		a.write(t, "plant", 100, 200)
+		a.Write(t, "plant", 100, 200)
 		g.follow(t, "Change the schema")
 		g.follow(t, "WAL retention", "runway_seconds")
-		b.boot(t)
+		b.Boot(t)
 		g.follow(t, "Take one cluster offline", "started")
 		g.follow(t, "Resync after a long outage", "Running")
 		converge(t, a, b, "plant", 200)
 	})
 	step(t, "one side is reinstalled", func(t *testing.T) {
-		b.kill()
+		b.Stop()
 		if err := errors.Join(os.RemoveAll(filepath.Join(b.Dir, "data")), os.RemoveAll(filepath.Join(b.Dir, "log"))); err != nil {
 			t.Fatal(err)
 		}
-		siteOf(t, b.Start()).ready(t).run(t, "ALTER USER root PASS 'something better'")
+		siteOf(t, b.Start()).ready(t).Run(t, "ALTER USER root PASS 'something better'")
 		g.blocks["Start replication"] = append(g.blocks["Start replication"], join)
 		g.follow(t, "Start replication", "started", "created")
 		converge(t, a, b, "plant", 200)
@@ -143,17 +143,17 @@ func TestGuides(t *testing.T) {
 	})
 	step(t, "a dedicated account, and removing the pipes", func(t *testing.T) {
 		g.follow(t, "Create an account manually")
-		a.awaitRows(t, "SHOW GRANTS", "user_name=mirror") // otherwise check would report a difference
-		b.awaitRows(t, "SHOW GRANTS", "user_name=ann")
+		a.AwaitRows(t, "SHOW GRANTS", "user_name=mirror") // otherwise check would report a difference
+		b.AwaitRows(t, "SHOW GRANTS", "user_name=ann")
 		g.follow(t, "Create an account manually", "Running")
-		a.create(t, "later", "") // the pipe's account creates it at the sink
-		b.awaitRows(t, "SHOW DATABASES", "name=later")
-		a.write(t, "later", 0, 1)
+		a.Create(t, "later", "") // the pipe's account creates it at the sink
+		b.AwaitRows(t, "SHOW DATABASES", "name=later")
+		a.Write(t, "later", 0, 1)
 		converge(t, a, b, "later", 1)
 		settle(t, a, b)
 		g.follow(t, "Remove replication", "removed")
-		a.show(t, "SHOW PIPES").want(t, 0)
-		b.show(t, "SHOW PIPES").want(t, 0)
+		a.Show(t, "SHOW PIPES").Want(t, 0)
+		b.Show(t, "SHOW PIPES").Want(t, 0)
 		converge(t, a, b, "plant", 202)
 	})
 	for heading, left := range g.blocks {
@@ -167,12 +167,12 @@ func (g *guide) conflict(t *testing.T) {
 	a, b := g.a, g.b
 	settle(t, a, b)
 	b.Stop()
-	a.run(t, "ALTER STABLE plant.meters ADD COLUMN level INT", "INSERT INTO plant.m0 (ts, level) VALUES (NOW, 1)")
+	a.Run(t, "ALTER STABLE plant.meters ADD COLUMN level INT", "INSERT INTO plant.m0 (ts, level) VALUES (NOW, 1)")
 	a.Stop()
-	b.boot(t)
-	b.run(t, "ALTER STABLE plant.meters ADD COLUMN level DOUBLE", "INSERT INTO plant.m1 (ts, level) VALUES (NOW, 2.5)")
-	a.boot(t)
-	task := a.awaitRows(t, showStreams, "note=.*level INT.*level DOUBLE.*RENAME it on one side.*SKIP PIPE.*").cell("task")
+	b.Boot(t)
+	b.Run(t, "ALTER STABLE plant.meters ADD COLUMN level DOUBLE", "INSERT INTO plant.m1 (ts, level) VALUES (NOW, 2.5)")
+	a.Boot(t)
+	task := a.AwaitRows(t, showStreams, "note=.*level INT.*level DOUBLE.*RENAME it on one side.*SKIP PIPE.*").Cell("task")
 	skip := g.blocks["Skip an entry"]
 	skip[0] = strings.Replace(skip[0], "2-938", task, 1)
 	g.follow(t, "Skip an entry", "SKIPPED")
@@ -181,10 +181,10 @@ func (g *guide) conflict(t *testing.T) {
 	settle(t, b, a)
 	password := filepath.Join(g.dir, "root.txt")
 	a.pipe(t, 1, "check --password-file "+password, "the source password is not sent to it", "--sink-password-file")
-	a.pipe(t, 1, "check --fix twin plant -t "+b.Peer+" --password-file "+password).want(t, 1, "verdict=differs").want(t, 1, "description=.*--any-order.*")
+	a.pipe(t, 1, "check --fix twin plant -t "+b.Peer+" --password-file "+password).Want(t, 1, "verdict=differs").Want(t, 1, "description=.*--any-order.*")
 	converge(t, a, b, "plant", 202)
 	for _, s := range []*site{a, b} {
-		s.show(t, "SELECT SUM(level) AS x, SUM(level_2) AS y FROM plant.meters").want(t, 1, "x=2.5", "y=1")
+		s.Show(t, "SELECT SUM(level) AS x, SUM(level_2) AS y FROM plant.meters").Want(t, 1, "x=2.5", "y=1")
 	}
 }
 
@@ -199,7 +199,7 @@ func TestHubGuide(t *testing.T) {
 		}
 	}
 	writeFile(t, g.dir, "ship7.txt", "a long one")
-	g.a.run(t, "CREATE DATABASE plant VGROUPS 1 KEEP 30d", "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE) TAGS (hall INT)",
+	g.a.Run(t, "CREATE DATABASE plant VGROUPS 1 KEEP 30d", "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE) TAGS (hall INT)",
 		"INSERT INTO plant.p1 USING plant.pumps TAGS (1) VALUES (NOW - 5h, 10) (NOW - 3h, 15)")
 	g.follow(t, "Add a site")
 	g.follow(t, "Add a site", "pipe hub", "copied 2 rows")
@@ -207,8 +207,8 @@ func TestHubGuide(t *testing.T) {
 	g.follow(t, "Watch the sites", "plant_ship7", "connected")
 	g.follow(t, "Send only summaries")
 	g.follow(t, "Send only summaries", "Running")
-	g.a.awaitRows(t, "SELECT COUNT(*) AS n FROM history.pumps", "n=2")
-	g.a.run(t, "START PIPE hub") // sends the summaries before the interval has passed
+	g.a.AwaitRows(t, "SELECT COUNT(*) AS n FROM history.pumps", "n=2")
+	g.a.Run(t, "START PIPE hub") // sends the summaries before the interval has passed
 	g.await(t, "Send only summaries", "history_ship7", "12.5")
 	for heading, left := range g.blocks {
 		if len(left) > 0 {
@@ -225,7 +225,7 @@ func TestExamples(t *testing.T) {
 		checkCommand(t, command(t, examples+"source.sh", b.HTTP, writeFile(t, a.Dir, "password", "taosdata"), "-h", a.HTTP), 0, "1210000")
 		settle(t, a)
 		checkCommand(t, command(t, examples+"sink.sh", "-h", b.HTTP), 0, "price", "1210000")
-		a.pipe(t, 0, "check").want(t, 1, "verdict=equal", "description=1210000 rows in 5001 tables")
+		a.pipe(t, 0, "check").Want(t, 1, "verdict=equal", "description=1210000 rows in 5001 tables")
 	})
 	step(t, "a pipe runs over https", func(t *testing.T) {
 		cert, key := filepath.Join(b.Dir, "crt"), filepath.Join(b.Dir, "key")
@@ -236,6 +236,6 @@ func TestExamples(t *testing.T) {
 		b.Start()
 		programs.Await(t, "the sink serves", func() bool { return b.CountLog("msg=serving") == 2 })
 		a.pipe(t, 3, "start -t https://"+b.HTTP, "unknown authority", "--sink-ca")
-		a.pipe(t, 0, "start -t https://"+b.HTTP+" --sink-ca "+cert, "Running").want(t, 1, "pipe=example", "sink=https://"+b.HTTP)
+		a.pipe(t, 0, "start -t https://"+b.HTTP+" --sink-ca "+cert, "Running").Want(t, 1, "pipe=example", "sink=https://"+b.HTTP)
 	})
 }

@@ -9,42 +9,42 @@ import (
 // TestLateDropAlarm delivers DROPs after an outage of two minutes, and follows the alarm's advice.
 func TestLateDropAlarm(t *testing.T) {
 	t.Parallel()
-	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 2")
-	a.write(t, "d", 0, 8)
-	a.create(t, "e", "VGROUPS 2")
-	a.write(t, "e", 0, 8)
+	a, b := twoProcesses(t)
+	a.Create(t, "d", "VGROUPS 2")
+	a.Write(t, "d", 0, 8)
+	a.Create(t, "e", "VGROUPS 2")
+	a.Write(t, "e", 0, 8)
 	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
-	a.stopPipe(t)
-	a.run(t, "DROP TABLE d.m0, d.m1, d.m2", "DROP STABLE e.meters")
-	b.run(t, "INSERT INTO d.m0 VALUES (NOW, 1)") // within the margin
+	a.StopPipe(t)
+	a.Run(t, "DROP TABLE d.m0, d.m1, d.m2", "DROP STABLE e.meters")
+	b.Run(t, "INSERT INTO d.m0 VALUES (NOW, 1)") // within the margin
 	for _, s := range []*site{a, b} {
 		s.Stop()
 		s.SetClock(2 * time.Minute)
-		s.boot(t)
+		s.Boot(t)
 	}
-	b.run(t, "INSERT INTO d.m1 VALUES (NOW, 1) e.m5 VALUES (NOW, 1)")
-	a.run(t, "START PIPE p")
+	b.Run(t, "INSERT INTO d.m1 VALUES (NOW, 1) e.m5 VALUES (NOW, 1)")
+	a.Run(t, "START PIPE p")
 
 	const code = "code=DROP_HID_NEWER_ROWS"
 	advice := func(t *testing.T, db, table, verb string) string {
 		t.Helper()
-		alarm := b.awaitRows(t, "SHOW ALARMS", code, "object=database "+db, "description=a DROP of "+db+"."+table+" that was run at 20.* kept until 20.*")
-		return regexp.MustCompile(verb + ` S?TABLE \S+ ID \d+`).FindString(alarm.cell("action"))
+		alarm := b.AwaitRows(t, "SHOW ALARMS", code, "object=database "+db, "description=a DROP of "+db+"."+table+" that was run at 20.* kept until 20.*")
+		return regexp.MustCompile(verb + ` S?TABLE \S+ ID \d+`).FindString(alarm.Cell("action"))
 	}
 	step(t, "it is raised, also after a restart", func(t *testing.T) {
 		advice(t, "d", "m1", "PURGE")
 		settle(t, a, b)
 		b.Stop()
-		b.boot(t)
+		b.Boot(t)
 		advice(t, "d", "m1", "PURGE")
-		a.show(t, "SHOW ALARMS").want(t, 0, code)
+		a.Show(t, "SHOW ALARMS").Want(t, 0, code)
 	})
 	step(t, "UNDROP and PURGE clear it", func(t *testing.T) {
-		b.run(t, advice(t, "d", "m1", "PURGE"), advice(t, "e", "meters", "UNDROP"))
+		b.Run(t, advice(t, "d", "m1", "PURGE"), advice(t, "e", "meters", "UNDROP"))
 		converge(t, a, b, "e", 9)
-		b.await(t, "SHOW ALARMS", "no late DROP", func(l listing) bool { return len(l.where(code)) == 0 })
-		b.show(t, "SHOW d.DROPPED TABLES").want(t, 2, "name=m0|m2")
+		b.Await(t, "SHOW ALARMS", "no late DROP", func(l listing) bool { return len(l.Where(code)) == 0 })
+		b.Show(t, "SHOW d.DROPPED TABLES").Want(t, 2, "name=m0|m2")
 	})
 }
 
@@ -53,40 +53,40 @@ func TestLateDropAlarm(t *testing.T) {
 func TestUnseenRowsAlarm(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 2")
-	a.write(t, "d", 0, 8)
-	a.run(t, "CREATE DATABASE e VGROUPS 1", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "INSERT INTO e.t VALUES (NOW - 100d, 1)")
+	a.Create(t, "d", "VGROUPS 2")
+	a.Write(t, "d", 0, 8)
+	a.Run(t, "CREATE DATABASE e VGROUPS 1", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "INSERT INTO e.t VALUES (NOW - 100d, 1)")
 	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
 	settle(t, a, b)
 
 	const code = "code=DROP_HID_NEWER_ROWS"
 	advice := func(db, verb string) string {
-		alarm := b.awaitRows(t, "SHOW ALARMS", code, "object=database "+db)
-		return regexp.MustCompile(verb + ` \S+ \S+ ID \d+`).FindString(alarm.cell("action"))
+		alarm := b.AwaitRows(t, "SHOW ALARMS", code, "object=database "+db)
+		return regexp.MustCompile(verb + ` \S+ \S+ ID \d+`).FindString(alarm.Cell("action"))
 	}
 	// This DELETE must not raise the alarm, because both clusters have the row.
-	b.run(t, "CREATE TABLE d.seen (ts TIMESTAMP, v INT)", "INSERT INTO d.seen VALUES (NOW, 1)")
+	b.Run(t, "CREATE TABLE d.seen (ts TIMESTAMP, v INT)", "INSERT INTO d.seen VALUES (NOW, 1)")
 	settle(t, a, b)
-	a.run(t, "DELETE FROM d.seen")
-	b.awaitRows(t, "SHOW d.DELETES", "name=seen")
+	a.Run(t, "DELETE FROM d.seen")
+	b.AwaitRows(t, "SHOW d.DELETES", "name=seen")
 
-	a.run(t, "ALTER DATABASE e KEEP 50d", "DROP TABLE e.t", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "UNDROP TABLE e.t")
+	a.Run(t, "ALTER DATABASE e KEEP 50d", "DROP TABLE e.t", "CREATE TABLE e.t (ts TIMESTAMP, v INT)", "UNDROP TABLE e.t")
 	settle(t, a, b)
 	undrop, purge := advice("e", "UNDROP"), advice("e", "PURGE")
-	b.show(t, "SHOW ALARMS").want(t, 0, code, "object=database d")
-	b.run(t, "PURGE DELETE FROM d.seen")
+	b.Show(t, "SHOW ALARMS").Want(t, 0, code, "object=database d")
+	b.Run(t, "PURGE DELETE FROM d.seen")
 
-	b.stopPipe(t)
-	b.run(t, "INSERT INTO d.m1 VALUES (NOW, 1)", undrop, purge)
-	b.show(t, "SELECT v FROM e.t").want(t, 1, "v=1")
-	cleared := func(l listing) bool { return len(l.where(code)) == 0 }
-	b.await(t, "SHOW ALARMS", "no hidden rows", cleared)
+	b.StopPipe(t)
+	b.Run(t, "INSERT INTO d.m1 VALUES (NOW, 1)", undrop, purge)
+	b.Show(t, "SELECT v FROM e.t").Want(t, 1, "v=1")
+	cleared := func(l listing) bool { return len(l.Where(code)) == 0 }
+	b.Await(t, "SHOW ALARMS", "no hidden rows", cleared)
 
-	a.run(t, "DELETE FROM d.meters", "UNDELETE FROM d.meters")
+	a.Run(t, "DELETE FROM d.meters", "UNDELETE FROM d.meters")
 	undelete := advice("d", "UNDELETE")
-	b.run(t, "START PIPE p")
+	b.Run(t, "START PIPE p")
 	converge(t, a, b, "d", 8)
-	b.run(t, undelete)
+	b.Run(t, undelete)
 	converge(t, a, b, "d", 9)
-	b.await(t, "SHOW ALARMS", "no hidden rows", cleared)
+	b.Await(t, "SHOW ALARMS", "no hidden rows", cleared)
 }

@@ -2,21 +2,18 @@ package requirements
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 	"sync"
 	"testing"
-
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // Both sides of a pipe create, extend and widen the same super table, in different orders.
 func TestLinesOnBothSides(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 2")
+	a.Create(t, "d", "VGROUPS 2")
 	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
-	b.awaitCount(t, "d", 0)
+	b.AwaitCount(t, "d", 0)
 	const rounds = 8
 	for round := range rounds {
 		if command := map[int]string{0: "stop --both", rounds / 2: "restart --both"}[round]; command != "" {
@@ -26,24 +23,13 @@ func TestLinesOnBothSides(t *testing.T) {
 		for i, s := range []*site{a, b} {
 			text, at := strings.Repeat("x", 1<<(round+i)), yesterday+int64(2*round+i)
 			lines := fmt.Sprintf("m,k=%s,t%d=1 c%d=1,s=%q %d\nm,k=same shared%d=1 %d", text, round^i, round^i, text, at, round, at)
-			both.Go(func() { s.writeLines(t, lines) })
+			both.Go(func() { s.WriteLines(t, lines) })
 		}
 		both.Wait()
 	}
 	for _, s := range []*site{a, b} {
-		s.awaitRows(t, "SELECT COUNT(*) n, COUNT(k) k, SUM(LENGTH(s)) s, COUNT(c0) + COUNT(t0) + COUNT(c7) + COUNT(t7) + COUNT(shared7) c FROM d.m",
+		s.AwaitRows(t, "SELECT COUNT(*) n, COUNT(k) k, SUM(LENGTH(s)) s, COUNT(c0) + COUNT(t0) + COUNT(c7) + COUNT(t7) + COUNT(shared7) c FROM d.m",
 			"n=32", "k=32", "s=765", "c=10")
 	}
 	settle(t, a, b)
-}
-
-func (s *site) writeLines(t *testing.T, lines string) {
-	programs.Await(t, "the lines are accepted or rejected", func() bool {
-		resp, err := http.Post("http://"+s.HTTP+"/write?db=d&precision=ms&u=root&p=taosdata", "", strings.NewReader(lines))
-		if err != nil {
-			return false
-		}
-		resp.Body.Close()
-		return resp.StatusCode != http.StatusServiceUnavailable
-	})
 }

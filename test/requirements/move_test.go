@@ -25,43 +25,43 @@ func (s *site) changeHTTPPort(t *testing.T) {
 func TestStartForgetsOldAddress(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "plant", "VGROUPS 1")
+	a.Create(t, "plant", "VGROUPS 1")
 	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
 	old := b.HTTP
 	b.changeHTTPPort(t)
 	a.pipe(t, 0, "check -t http://"+old+",http://"+b.HTTP, "with http://"+b.HTTP+".")
 	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
-	a.show(t, "SHOW PIPES").want(t, 1, "sink=http://"+b.HTTP)
+	a.Show(t, "SHOW PIPES").Want(t, 1, "sink=http://"+b.HTTP)
 }
 
 // The commands that the status advises must work as they are printed.
 func TestAdviceForLostSink(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "plant", "VGROUPS 1")
+	a.Create(t, "plant", "VGROUPS 1")
 	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	password, rows := writeFile(t, a.Dir, "password", "taosdata"), 0
 	follow := func(t *testing.T, failure string) {
 		t.Helper()
-		a.write(t, "plant", rows, rows+10)
+		a.Write(t, "plant", rows, rows+10)
 		rows += 10
-		note := a.awaitRows(t, showStreams, "note=.*"+failure+".*").cell("note")
+		note := a.AwaitRows(t, showStreams, "note=.*"+failure+".*").Cell("note")
 		advice := regexp.MustCompile(`tnode (pipe start .* --sink-password)$`).FindStringSubmatch(note)
 		if advice == nil {
 			t.Fatalf("got the note %q, want a tnode pipe start", note)
 		}
 		// There is no terminal to ask for the password.
 		tnode(t, 0, strings.Replace(advice[1], "HOST:PORT", b.HTTP, 1)+"-file "+password+" -c "+a.Conf)
-		a.show(t, "SHOW PIPES").want(t, 1, "sink=http://"+b.HTTP)
+		a.Show(t, "SHOW PIPES").Want(t, 1, "sink=http://"+b.HTTP)
 		converge(t, a, b, "plant", rows)
 	}
 	reinstall := func(t *testing.T) {
 		t.Helper()
-		b.kill()
+		b.Stop()
 		if err := os.RemoveAll(filepath.Join(b.Dir, "data")); err != nil {
 			t.Fatal(err)
 		}
-		b.boot(t)
+		b.Boot(t)
 	}
 	step(t, "moved", func(t *testing.T) {
 		b.changeHTTPPort(t)
@@ -78,7 +78,7 @@ func TestAdviceForLostSink(t *testing.T) {
 		follow(t, "no answer")
 	})
 	step(t, "a running pipe keeps its sink", func(t *testing.T) {
-		other := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t)
+		other := startSite(t)
 		a.pipe(t, 1, "start -i p --sink-user root -t "+other.Peer, "choose another id")
 	})
 }

@@ -8,12 +8,13 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // The guide's queries of held values and meters print exactly the rows that it shows.
 func TestQueryGuide(t *testing.T) {
 	t.Parallel()
-	c := programs.NewCluster(t, 1, "timezone UTC").Start()
+	c := testhost.Start(t, "timezone UTC")
 	programs.Query(t, c.Client, "CREATE DATABASE sample")
 	section := docs.Read(t, "guides/data/queries.md#values-that-are-sent-on-change")
 	blocks := regexp.MustCompile("(?s)```\\w*\n(.*?)```").FindAllStringSubmatch(section, -1)

@@ -1,8 +1,6 @@
 package requirements
 
-import (
-	"testing"
-)
+import "testing"
 
 // TestRefusals makes the sink reject one database for a missing privilege and another for a schema
 // conflict. Both happen at the same time, because 30 refusals take 15 s.
@@ -10,53 +8,53 @@ func TestRefusals(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	for _, db := range []string{"plant", "ship"} {
-		a.create(t, db, "VGROUPS 1")
-		b.create(t, db, "VGROUPS 1")
+		a.Create(t, db, "VGROUPS 1")
+		b.Create(t, db, "VGROUPS 1")
 	}
-	b.run(t, `CREATE USER mirror PASS 'it\'s a long one' SYSINFO 0`, "GRANT REPLICATE ON plant.* TO mirror", "GRANT REPLICATE ON ship.* TO mirror")
+	b.Run(t, `CREATE USER mirror PASS 'it\'s a long one' SYSINFO 0`, "GRANT REPLICATE ON plant.* TO mirror", "GRANT REPLICATE ON ship.* TO mirror")
 	a.pipe(t, 0, "start -i p -t "+b.Peer+" --sink-user mirror --sink-password-file "+writeFile(t, a.Dir, "password", "it's a long one"))
 	a.pipe(t, 0, "start -t "+b.Peer) // as root, which must not become the pipe's account
-	b.run(t, "REVOKE REPLICATE ON ship.* FROM mirror", "ALTER STABLE plant.meters ADD COLUMN level DOUBLE")
-	a.run(t, "ALTER STABLE plant.meters ADD COLUMN level INT")
-	a.write(t, "ship", 0, 100)
-	a.write(t, "plant", 0, 100)
-	a.run(t, "CREATE TABLE plant.notes (ts TIMESTAMP, v INT)", "INSERT INTO plant.notes VALUES (NOW, 1)")
+	b.Run(t, "REVOKE REPLICATE ON ship.* FROM mirror", "ALTER STABLE plant.meters ADD COLUMN level DOUBLE")
+	a.Run(t, "ALTER STABLE plant.meters ADD COLUMN level INT")
+	a.Write(t, "ship", 0, 100)
+	a.Write(t, "plant", 0, 100)
+	a.Run(t, "CREATE TABLE plant.notes (ts TIMESTAMP, v INT)", "INSERT INTO plant.notes VALUES (NOW, 1)")
 
 	step(t, "the account needs the privilege", func(t *testing.T) {
-		a.awaitRows(t, "SHOW REPLICATION TASKS", "db_name=ship", "state=FAILED", "details=.*GRANT REPLICATE ON ship.*")
+		a.AwaitRows(t, "SHOW REPLICATION TASKS", "db_name=ship", "state=FAILED", "details=.*GRANT REPLICATE ON ship.*")
 	})
 	step(t, "stopped after 30 refusals", func(t *testing.T) {
-		a.awaitRows(t, showStreams, "db_name=ship", "state=ENABLED", "refusals=(1|2)?[1-9]/30")
-		a.awaitRows(t, showStreams, "db_name=ship", "state=STOPPED", "refusals=30/30")
-		a.awaitRows(t, showStreams, "db_name=plant", "state=ENABLED", "note=.*tables held back: 1.*")
-		a.awaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED")
-		a.pipe(t, 0, "status").want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
+		a.AwaitRows(t, showStreams, "db_name=ship", "state=ENABLED", "refusals=(1|2)?[1-9]/30")
+		a.AwaitRows(t, showStreams, "db_name=ship", "state=STOPPED", "refusals=30/30")
+		a.AwaitRows(t, showStreams, "db_name=plant", "state=ENABLED", "note=.*tables held back: 1.*")
+		a.AwaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED")
+		a.pipe(t, 0, "status").Want(t, 1, "status=stopped", "note=refused 30/30.*START PIPE p.*")
 	})
 	step(t, "after a fix and a restart, the failed task runs again", func(t *testing.T) {
-		b.run(t, "GRANT REPLICATE ON ship.* TO mirror")
+		b.Run(t, "GRANT REPLICATE ON ship.* TO mirror")
 		a.pipe(t, 0, "restart p ship")
 		converge(t, a, b, "ship", 100)
 	})
 	step(t, "a skipped task is listed, and replication continues", func(t *testing.T) {
 		a.pipe(t, 1, "start -i p plant", "level INT", "level DOUBLE", "Pipe p is kept")
-		task := a.pipe(t, 0, "status").want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").cell("task")
+		task := a.pipe(t, 0, "status").Want(t, 1, "note=.*level INT.* at the source and .*level DOUBLE.* at the sink.*").Cell("task")
 		a.pipe(t, 1, "skip p 99-1")
 		a.pipe(t, 0, "skip p "+task)
-		b.awaitRows(t, "SELECT v FROM plant.notes", "v=1")
+		b.AwaitRows(t, "SELECT v FROM plant.notes", "v=1")
 		settle(t, a)
-		b.show(t, "SELECT v FROM plant.meters").want(t, 0)
-		skip := a.show(t, "SHOW REPLICATION SKIPS").want(t, 1, "task="+task, "state=SKIPPED", "user=root")
-		a.show(t, skip.cell("export")).want(t, 100)
+		b.Show(t, "SELECT v FROM plant.meters").Want(t, 0)
+		skip := a.Show(t, "SHOW REPLICATION SKIPS").Want(t, 1, "task="+task, "state=SKIPPED", "user=root")
+		a.Show(t, skip.Cell("export")).Want(t, 100)
 	})
 	step(t, "the advice of check recovers the skipped rows", func(t *testing.T) {
-		advice := a.pipe(t, 1, "check --fix", "SKIPPED").want(t, 1, "subject=table plant.meters", "at=.*"+b.HTTP)
-		a.show(t, showStreams).want(t, 2, "status=RUNNING") // a resync would have hit the conflict
-		b.run(t, advice.cell("statement"))
-		a.run(t, "ALTER STABLE plant.meters ADD COLUMN level_2 DOUBLE") // there is no reverse pipe
+		advice := a.pipe(t, 1, "check --fix", "SKIPPED").Want(t, 1, "subject=table plant.meters", "at=.*"+b.HTTP)
+		a.Show(t, showStreams).Want(t, 2, "status=RUNNING") // a resync would have hit the conflict
+		b.Run(t, advice.Cell("statement"))
+		a.Run(t, "ALTER STABLE plant.meters ADD COLUMN level_2 DOUBLE") // there is no reverse pipe
 		settle(t, a)
-		a.pipe(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").want(t, 1, "subject=rows of plant", "verdict=equal", "description=101 rows.*")
+		a.pipe(t, 0, "check --fix", "REPAIR PIPE p", "SKIPPED").Want(t, 1, "subject=rows of plant", "verdict=equal", "description=101 rows.*")
 		a.pipe(t, 0, "remove p --force")
-		a.show(t, "SHOW REPLICATION SKIPS").want(t, 1)
+		a.Show(t, "SHOW REPLICATION SKIPS").Want(t, 1)
 	})
 }
 
@@ -64,30 +62,30 @@ func TestRefusals(t *testing.T) {
 func TestConflictHoldsOnlyItsTable(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 2")
-	b.create(t, "d", "VGROUPS 3")
+	a.Create(t, "d", "VGROUPS 2")
+	b.Create(t, "d", "VGROUPS 3")
 	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
-	a.stopPipe(t)
-	b.stopPipe(t)
-	a.writeLines(t, "pump,n=1 flow=1i\nvalve,n=1,hall=x v=1")
-	b.writeLines(t, "pump,n=2 flow=1.5\nvalve,n=2 v=1,hall=7")
-	a.run(t, "START PIPE p")
-	b.run(t, "START PIPE p")
-	a.writeLines(t, "pump,n=3 flow=2i")
-	a.write(t, "d", 0, 100)
-	b.awaitCount(t, "d", 100)
+	a.StopPipe(t)
+	b.StopPipe(t)
+	a.WriteLines(t, "pump,n=1 flow=1i\nvalve,n=1,hall=x v=1")
+	b.WriteLines(t, "pump,n=2 flow=1.5\nvalve,n=2 v=1,hall=7")
+	a.Run(t, "START PIPE p")
+	b.Run(t, "START PIPE p")
+	a.WriteLines(t, "pump,n=3 flow=2i")
+	a.Write(t, "d", 0, 100)
+	b.AwaitCount(t, "d", 100)
 
-	a.kill()
-	a.boot(t)
+	a.Stop()
+	a.Boot(t)
 	for _, s := range []*site{a, b} {
-		s.awaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED", "description=a table of database d.*conflicting types.*")
+		s.AwaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED", "description=a table of database d.*conflicting types.*")
 	}
-	a.show(t, showStreams).want(t, 0, "status=RUNNING")
+	a.Show(t, showStreams).Want(t, 0, "status=RUNNING")
 
-	a.run(t, "ALTER STABLE d.pump RENAME COLUMN flow flow_int", "ALTER STABLE d.valve RENAME TAG hall hall__tag")
+	a.Run(t, "ALTER STABLE d.pump RENAME COLUMN flow flow_int", "ALTER STABLE d.valve RENAME TAG hall hall__tag")
 	for _, s := range []*site{a, b} {
-		s.awaitRows(t, "SELECT SUM(flow) AS x, SUM(flow_int) AS y FROM d.pump", "x=1.5", "y=3")
-		s.awaitRows(t, "SELECT COUNT(*) AS n FROM d.valve", "n=2")
+		s.AwaitRows(t, "SELECT SUM(flow) AS x, SUM(flow_int) AS y FROM d.pump", "x=1.5", "y=3")
+		s.AwaitRows(t, "SELECT COUNT(*) AS n FROM d.valve", "n=2")
 	}
 	settle(t, a, b)
 }

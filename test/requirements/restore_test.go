@@ -22,20 +22,20 @@ func (s *site) backUp(t *testing.T) string {
 func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 1")
-	a.write(t, "d", 0, 8)
+	a.Create(t, "d", "VGROUPS 1")
+	a.Write(t, "d", 0, 8)
 	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
 	backup := a.backUp(t)
-	b.run(t, "ALTER DATABASE d SCHEMA OWNER LOCAL", "ALTER TABLE d.m0 SET TAG k = 99", "ALTER STABLE d.meters RENAME COLUMN v litres")
+	b.Run(t, "ALTER DATABASE d SCHEMA OWNER LOCAL", "ALTER TABLE d.m0 SET TAG k = 99", "ALTER STABLE d.meters RENAME COLUMN v litres")
 	settle(t, a, b)
-	a.run(t, "DROP DATABASE d")
+	a.Run(t, "DROP DATABASE d")
 
 	for _, option := range []string{"", "--merge", "--overwrite"} {
 		tnode(t, 1, fmt.Sprint("restore -h ", a.HTTP, " ", option, " ", backup), "pipe p would replicate", "CREATE DATABASE d ", "tnode pipe start -f")
 	}
-	a.show(t, "SHOW DATABASES").want(t, 0)
+	a.Show(t, "SHOW DATABASES").Want(t, 0)
 	tnode(t, 0, "restore -h "+a.HTTP+" --as old "+backup)
-	a.run(t, "CREATE DATABASE d VGROUPS 1")
+	a.Run(t, "CREATE DATABASE d VGROUPS 1")
 	b.pipe(t, 0, "start -t "+a.Peer+" d")
 	converge(t, a, b, "d", 8)
 
@@ -43,8 +43,8 @@ func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
 	tnode(t, 0, "restore -h "+a.HTTP+" --merge "+backup, "Schema changed: ALTER STABLE d.meters ADD COLUMN v")
 	settle(t, a, b)
 	for _, s := range []*site{a, b} {
-		s.show(t, "SELECT k FROM d.m0").want(t, 1, "k=99")
-		s.show(t, "SELECT ts FROM d.meters WHERE v = litres").want(t, 8)
+		s.Show(t, "SELECT k FROM d.m0").Want(t, 1, "k=99")
+		s.Show(t, "SELECT ts FROM d.meters WHERE v = litres").Want(t, 8)
 	}
 }
 
@@ -52,20 +52,20 @@ func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
 func TestPipedNameWithComma(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.run(t, "CREATE DATABASE `hall,east` VGROUPS 1")
-	b.run(t, "CREATE DATABASE hall VGROUPS 1")
+	a.Run(t, "CREATE DATABASE `hall,east` VGROUPS 1")
+	b.Run(t, "CREATE DATABASE hall VGROUPS 1")
 	backup := a.backUp(t)
 	tnode(t, 0, "restore --merge -h "+a.HTTP+" "+backup)
 	a.pipe(t, 0, "start -i p -t "+b.Peer+" hall,east")
-	a.run(t, "DROP DATABASE `hall,east`")
+	a.Run(t, "DROP DATABASE `hall,east`")
 	tnode(t, 1, "restore -h "+a.HTTP+" "+backup, "pipe p would replicate")
 	if _, err := programs.Dial(t, a.Process).Exec(t.Context(), "CREATE DATABASE `hall,east` RESTORED"); err == nil {
 		t.Error("the server leaves the check to tnode restore")
 	}
 
-	a.run(t, "CREATE DATABASE other VGROUPS 1")
+	a.Run(t, "CREATE DATABASE other VGROUPS 1")
 	a.pipe(t, 0, "start -i p -t "+b.Peer+" other")
-	b.show(t, "SHOW GRANTS").want(t, 0, "db_name=hall")
+	b.Show(t, "SHOW GRANTS").Want(t, 0, "db_name=hall")
 }
 
 // TestRestoredSourceIsRefusedByItsStandby loses a source, restores its backup on a new
@@ -75,30 +75,30 @@ func TestRestoredSourceIsRefusedByItsStandby(t *testing.T) {
 	a, standby := twoSites(t)
 	databases := []string{"resync", "wins"}
 	for _, db := range databases {
-		a.create(t, db, "VGROUPS 2")
-		a.write(t, db, 0, 80)
+		a.Create(t, db, "VGROUPS 2")
+		a.Write(t, db, 0, 80)
 	}
 	backup := a.backUp(t)
 	for _, db := range databases {
-		a.run(t, "ALTER TABLE "+db+".m1 SET TAG k = 99", "DELETE FROM "+db+".m0")
+		a.Run(t, "ALTER TABLE "+db+".m1 SET TAG k = 99", "DELETE FROM "+db+".m0")
 	}
 	a.pipe(t, 0, "start -i p -t "+standby.Peer)
 	settle(t, a)
-	a.kill()
+	a.Stop()
 
-	c, _ := twoSites(t)
+	c := startSite(t)
 	tnode(t, 0, "restore -h "+c.HTTP+" "+backup)
 	c.pipe(t, 1, "start -i p -t "+standby.Peer, "restored from a backup", "tnode pipe start -f", "REPLICATE 1")
 	for _, db := range databases {
-		standby.awaitCount(t, db, 70)
-		standby.show(t, "SELECT DISTINCT k FROM "+db+".m1").want(t, 1, "k=99")
+		standby.AwaitCount(t, db, 70)
+		standby.Show(t, "SELECT DISTINCT k FROM "+db+".m1").Want(t, 1, "k=99")
 	}
 
-	c.run(t, "ALTER DATABASE wins REPLICATE 1", "DROP DATABASE resync", "CREATE DATABASE resync")
+	c.Run(t, "ALTER DATABASE wins REPLICATE 1", "DROP DATABASE resync", "CREATE DATABASE resync")
 	standby.pipe(t, 0, "start -t "+c.Peer+" resync")
 	converge(t, c, standby, "wins", 80)
 	converge(t, c, standby, "resync", 70)
-	c.show(t, "SELECT DISTINCT k FROM resync.m1").want(t, 1, "k=99")
+	c.Show(t, "SELECT DISTINCT k FROM resync.m1").Want(t, 1, "k=99")
 }
 
 // TestRestoredSourceFillsEmptySink checks that the restore mark does not stop pipes to a
@@ -106,21 +106,21 @@ func TestRestoredSourceIsRefusedByItsStandby(t *testing.T) {
 func TestRestoredSourceFillsEmptySink(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 2")
-	a.write(t, "d", 0, 8)
+	a.Create(t, "d", "VGROUPS 2")
+	a.Write(t, "d", 0, 8)
 	backup := a.backUp(t)
-	a.run(t, "DROP DATABASE d")
+	a.Run(t, "DROP DATABASE d")
 	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
 	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	converge(t, a, b, "d", 8)
 
-	a.run(t, "DROP PIPE p")
+	a.Run(t, "DROP PIPE p")
 	for _, s := range []*site{a, b} {
-		s.kill()
-		s.boot(t)
+		s.Stop()
+		s.Boot(t)
 	}
-	a.write(t, "d", 8, 16)
-	b.write(t, "d", 16, 24)
+	a.Write(t, "d", 8, 16)
+	b.Write(t, "d", 16, 24)
 	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
 	converge(t, a, b, "d", 24)
 }
@@ -128,10 +128,10 @@ func TestRestoredSourceFillsEmptySink(t *testing.T) {
 // outdatedBackup fills database d with 80 rows, backs it up, and then deletes 10 of them.
 func (s *site) outdatedBackup(t *testing.T) string {
 	t.Helper()
-	s.create(t, "d", "VGROUPS 2")
-	s.write(t, "d", 0, 80)
+	s.Create(t, "d", "VGROUPS 2")
+	s.Write(t, "d", 0, 80)
 	backup := s.backUp(t)
-	s.run(t, "DELETE FROM d.m0")
+	s.Run(t, "DELETE FROM d.m0")
 	return backup
 }
 
@@ -139,17 +139,17 @@ func (s *site) outdatedBackup(t *testing.T) string {
 // restored database seems older than that of the standby.
 func TestRestoreMarkIgnoresClocks(t *testing.T) {
 	t.Parallel()
-	a, standby := twoSites(t)
+	a, standby := twoProcesses(t)
 	backup := standby.outdatedBackup(t)
 	a.kill()
 	a.SetClock(-24 * time.Hour)
-	a.boot(t)
+	a.Boot(t)
 	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
 	a.kill()
 	a.SetClock(0)
-	a.boot(t)
+	a.Boot(t)
 	a.pipe(t, 1, "start -i p -t "+standby.Peer, "restored from a backup at the source")
-	standby.awaitCount(t, "d", 70)
+	standby.AwaitCount(t, "d", 70)
 }
 
 // TestRestoreMarkIsInherited ships a restored database through an empty cluster, whose
@@ -157,14 +157,14 @@ func TestRestoreMarkIgnoresClocks(t *testing.T) {
 func TestRestoreMarkIsInherited(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	standby, _ := twoSites(t)
+	standby := startSite(t)
 	tnode(t, 0, "restore -h "+a.HTTP+" "+standby.outdatedBackup(t))
-	b.run(t, "CREATE DATABASE d")
+	b.Run(t, "CREATE DATABASE d")
 	b.pipe(t, 0, "start -i onward -t "+standby.Peer)
 	a.pipe(t, 0, "start -i p -t "+b.Peer)
-	b.awaitCount(t, "d", 80)
+	b.AwaitCount(t, "d", 80)
 	b.pipe(t, 1, "start -i onward", "restored from a backup at the source")
-	standby.awaitCount(t, "d", 70)
+	standby.AwaitCount(t, "d", 70)
 }
 
 // TestRestoredSinkIsRefused seeds a standby from a backup, and follows the advice of the refusal.
@@ -173,7 +173,7 @@ func TestRestoredSinkIsRefused(t *testing.T) {
 	a, b := twoSites(t)
 	tnode(t, 0, "restore -h "+b.HTTP+" "+a.outdatedBackup(t))
 	a.pipe(t, 1, "start -i p -t "+b.Peer, "restored from a backup at the sink")
-	b.run(t, "DROP DATABASE d", "CREATE DATABASE d")
+	b.Run(t, "DROP DATABASE d", "CREATE DATABASE d")
 	a.pipe(t, 0, "start -t "+b.Peer+" d")
 	converge(t, a, b, "d", 70)
 }
@@ -184,16 +184,16 @@ func TestRestoreMarkAllowsFailback(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	backup := a.outdatedBackup(t)
-	a.run(t, "DROP DATABASE d")
+	a.Run(t, "DROP DATABASE d")
 	tnode(t, 0, "restore -h "+a.HTTP+" "+backup)
-	b.run(t, "CREATE DATABASE d")
+	b.Run(t, "CREATE DATABASE d")
 	b.pipe(t, 0, "start --both -i p -t "+a.Peer) // the empty side starts the handshake
 	converge(t, a, b, "d", 80)
 
-	b.run(t, "DROP PIPE p")
-	a.run(t, "ALTER DATABASE d REPLICATE 0", "ALTER DATABASE d REPLICATE 1")
-	a.write(t, "d", 80, 88)
-	b.write(t, "d", 88, 96)
+	b.Run(t, "DROP PIPE p")
+	a.Run(t, "ALTER DATABASE d REPLICATE 0", "ALTER DATABASE d REPLICATE 1")
+	a.Write(t, "d", 80, 88)
+	b.Write(t, "d", 88, 96)
 	b.pipe(t, 0, "start -i back -t "+a.Peer)
 	converge(t, a, b, "d", 96)
 }
@@ -213,18 +213,18 @@ func TestRestoredRowsReachBothClusters(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a, b := twoSites(t)
-			a.create(t, "d", "VGROUPS 1")
-			a.write(t, "d", 0, 80)
+			a.Create(t, "d", "VGROUPS 1")
+			a.Write(t, "d", 0, 80)
 			backup := a.backUp(t)
 			a.pipe(t, 0, "start -i p -t "+b.Peer+" "+c.direction)
-			a.run(t, c.harm)
-			b.awaitCount(t, "d", 70)
-			a.run(t, "ALTER DATABASE d REPLICATE 0")
+			a.Run(t, c.harm)
+			b.AwaitCount(t, "d", 70)
+			a.Run(t, "ALTER DATABASE d REPLICATE 0")
 			if !c.paused {
-				a.run(t, "ALTER DATABASE d REPLICATE 1")
+				a.Run(t, "ALTER DATABASE d REPLICATE 1")
 			}
 			tnode(t, 0, "restore --merge -h "+a.HTTP+" "+backup)
-			a.run(t, "ALTER DATABASE d REPLICATE 1")
+			a.Run(t, "ALTER DATABASE d REPLICATE 1")
 			a.pipe(t, 0, "restart "+c.direction)
 			converge(t, a, b, "d", 80)
 		})
@@ -235,18 +235,18 @@ func TestRestoredRowsReachBothClusters(t *testing.T) {
 func TestOverwriteRestoresTags(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 2")
-	a.run(t, "ALTER STABLE d.meters ADD TAG hall INT")
-	a.write(t, "d", 0, 8)
+	a.Create(t, "d", "VGROUPS 2")
+	a.Run(t, "ALTER STABLE d.meters ADD TAG hall INT")
+	a.Write(t, "d", 0, 8)
 	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	backup := a.backUp(t)
-	a.run(t, "ALTER STABLE d.meters DROP TAG k", "ALTER STABLE d.meters ADD TAG k INT", "ALTER TABLE d.m3 SET TAG hall = 99",
+	a.Run(t, "ALTER STABLE d.meters DROP TAG k", "ALTER STABLE d.meters ADD TAG k INT", "ALTER TABLE d.m3 SET TAG hall = 99",
 		fmt.Sprintf("INSERT INTO d.m3 VALUES (%d, 42)", yesterday+3))
 	const m3 = "SELECT k, hall IS NULL AS unset, v FROM d.m3"
 
 	tnode(t, 0, "restore -h "+a.HTTP+" --merge "+backup)
-	a.show(t, m3).want(t, 1, "unset=false", "v=42")
+	a.Show(t, m3).Want(t, 1, "unset=false", "v=42")
 	tnode(t, 0, "restore -h "+a.HTTP+" --database d --table meters --overwrite --to 1971-01-01 "+backup)
-	a.show(t, m3).want(t, 1, "k=3", "unset=true", "v=42")
+	a.Show(t, m3).Want(t, 1, "k=3", "unset=true", "v=42")
 	converge(t, a, b, "d", 8)
 }

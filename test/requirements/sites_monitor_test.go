@@ -33,7 +33,7 @@ func (s *site) awaitMetrics(t *testing.T, lines ...string) {
 func (s *site) awaitModeStatus(t *testing.T, pattern string) {
 	t.Helper()
 	programs.AwaitSeen(t, "the replication mode matches "+pattern, func() (bool, string) {
-		m, err := s.client.ReplicationMode(t.Context(), s.HTTP)
+		m, err := s.Client.ReplicationMode(t.Context(), s.HTTP)
 		text, _ := json.Marshal(m)
 		return regexp.MustCompile(pattern).Match(text), fmt.Sprint(string(text), err)
 	})
@@ -55,16 +55,16 @@ func TestSiteMonitoring(t *testing.T) {
 	cl := programs.StartSites(t, "a", "a", "b", "b")
 	b := siteOf(t, cl.Hosts[2])
 	at := " -c " + b.Conf
-	b.create(t, "plant", "REPLICA 4 VGROUPS 1")
-	b.create(t, "strict", "REPLICA 2 VGROUPS 1")
-	b.run(t, "ALTER DATABASE strict DEGRADE NEVER", "ALTER CLUSTER PRIMARY SITE 'a'")
+	b.Create(t, "plant", "REPLICA 4 VGROUPS 1")
+	b.Create(t, "strict", "REPLICA 2 VGROUPS 1")
+	b.Run(t, "ALTER DATABASE strict DEGRADE NEVER", "ALTER CLUSTER PRIMARY SITE 'a'")
 	const blocks = `must not fail \(DEGRADE blocks writes to database strict\)`
 	const modes = "SHOW REPLICATION MODE"
 
 	step(t, "status API", func(t *testing.T) {
 		b.awaitModeStatus(t, `"state":"sync","progress":1,"groups":3,"primary_site":"a".*"masters":3,"may_fail":true.*"masters":0,"may_fail":true`)
-		b.awaitRows(t, modes, "db_name=strict", "mode=sync", "progress=100", "degrade=NEVER")
-		b.show(t, "SHOW PLACEMENT").want(t, 2, "site=b", "role=follower")
+		b.AwaitRows(t, modes, "db_name=strict", "mode=sync", "progress=100", "degrade=NEVER")
+		b.Show(t, "SHOW PLACEMENT").Want(t, 2, "site=b", "role=follower")
 		awaitOutput(t, "status"+at, `on a disk in each site.* a \(primary\): masters 3; `+blocks+` b: masters 0; `+blocks)
 		awaitOutput(t, "status"+at, `; not dnode \d \(DEGRADE blocks writes to database strict\)`)
 	})
@@ -72,7 +72,7 @@ func TestSiteMonitoring(t *testing.T) {
 		b.awaitMetrics(t, "tnode_replication_mode 3", "tnode_replication_progress 1", `tnode_site_may_fail{site="a"} 1`, `tnode_site_masters{site="a"} 3`)
 	})
 	step(t, "metadata leader", func(t *testing.T) {
-		leader := b.awaitRows(t, "SHOW MNODES", "role=master", "end_point="+cl.Hosts[0].Peer+"|"+cl.Hosts[1].Peer).cell("end_point")
+		leader := b.AwaitRows(t, "SHOW MNODES", "role=master", "end_point="+cl.Hosts[0].Peer+"|"+cl.Hosts[1].Peer).Cell("end_point")
 		for _, h := range cl.Hosts {
 			siteOf(t, h).awaitMetrics(t, "tnode_mnode_is_leader "+map[bool]string{true: "1", false: "0"}[h.Peer == leader])
 		}
@@ -91,8 +91,8 @@ func TestSiteMonitoring(t *testing.T) {
 	step(t, "drain_a_site", func(t *testing.T) {
 		tnode(t, 2, "safe --site x"+at, `no site "x"`)
 		tnode(t, 1, "safe --site a"+at, "database strict would refuse writes")
-		b.run(t, "ALTER DATABASE strict DEGRADE DEFAULT")
-		defer b.run(t, "ALTER DATABASE strict DEGRADE NEVER")
+		b.Run(t, "ALTER DATABASE strict DEGRADE DEFAULT")
+		defer b.Run(t, "ALTER DATABASE strict DEGRADE NEVER")
 		tnode(t, 0, "drain --site a"+at, "yes: site a may be switched off")
 		tnode(t, 1, "safe --site b"+at, "site a has been drained")
 		tnode(t, 0, "status"+at, "tnode undrain --site a")
@@ -102,7 +102,7 @@ func TestSiteMonitoring(t *testing.T) {
 		cl.AwaitHealthy()
 		cl.Hosts[0].StopWith(syscall.SIGKILL)
 		cl.Hosts[1].StopWith(syscall.SIGKILL)
-		b.write(t, "plant", 0, 100)
+		b.Write(t, "plant", 0, 100)
 		b.awaitModeStatus(t, `"state":"async","progress":0,"slowest_group":.*"masters":3,"may_fail":false`)
 		b.awaitMetrics(t, `tnode_alarm{code="ASYNC",level="warning",object="database plant"} 1`)
 		awaitOutput(t, "status"+at, "no second copy can be stored.*masters 0; offline b: masters 3; must not fail.*WRITES_BLOCKED database strict")
@@ -114,13 +114,13 @@ func TestSiteMonitoring(t *testing.T) {
 	})
 	step(t, "sync needs all groups", func(t *testing.T) {
 		// Start only the host that has no replica of strict. Three of four replicas suffice for the others.
-		row := b.show(t, "SHOW strict.VGROUPS")
-		holder := b.show(t, "SHOW PLACEMENT").want(t, 1, "site=a", "dnode="+row.cell("v1_dnode")+"|"+row.cell("v2_dnode"))
-		if holder.cell("end_point") == cl.Hosts[0].Peer {
+		row := b.Show(t, "SHOW strict.VGROUPS")
+		holder := b.Show(t, "SHOW PLACEMENT").Want(t, 1, "site=a", "dnode="+row.Cell("v1_dnode")+"|"+row.Cell("v2_dnode"))
+		if holder.Cell("end_point") == cl.Hosts[0].Peer {
 			cl.Hosts[0], cl.Hosts[1] = cl.Hosts[1], cl.Hosts[0]
 		}
 		cl.Hosts[0].Start()
-		b.awaitModeStatus(t, `"state":"async","progress":0\.6+,"slowest_group":`+row.cell("vgId"))
+		b.awaitModeStatus(t, `"state":"async","progress":0\.6+,"slowest_group":`+row.Cell("vgId"))
 	})
 	step(t, "returns to sync", func(t *testing.T) {
 		cl.Hosts[1].Start()
@@ -128,21 +128,21 @@ func TestSiteMonitoring(t *testing.T) {
 	})
 	step(t, "uneven_is_not_sync", func(t *testing.T) {
 		cl.AwaitHealthy()
-		b.run(t, "DROP DATABASE plant", "CREATE DATABASE one REPLICA 1 VGROUPS 1")
-		b.awaitRows(t, modes, "db_name=one", "mode=async")
+		b.Run(t, "DROP DATABASE plant", "CREATE DATABASE one REPLICA 1 VGROUPS 1")
+		b.AwaitRows(t, modes, "db_name=one", "mode=async")
 		awaitOutput(t, "status"+at, "in one site only.*must not fail")
-		b.run(t, "DROP DATABASE one")
+		b.Run(t, "DROP DATABASE one")
 	})
 	step(t, "learner", func(t *testing.T) {
 		learner := cl.AddHost()
 		learner.Configure("labels dc=c")
-		b.run(t, `ALTER CLUSTER PLACEMENT '{"primary_site":"a","rules":[{"dc":"c","role":"learner"}]}'`)
+		b.Run(t, `ALTER CLUSTER PLACEMENT '{"primary_site":"a","rules":[{"dc":"c","role":"learner"}]}'`)
 		learner.Start()
-		b.run(t, "CREATE DNODE '"+learner.Peer+"'")
-		b.awaitRows(t, "SHOW PLACEMENT", "role=learner", "up_to_date=2 of 2")
+		b.Run(t, "CREATE DNODE '"+learner.Peer+"'")
+		b.AwaitRows(t, "SHOW PLACEMENT", "role=learner", "up_to_date=2 of 2")
 		learner.StopWith(syscall.SIGKILL)
-		b.awaitRows(t, "SHOW PLACEMENT", "role=learner", "up_to_date=0 of 2")
-		b.run(t, "ALTER DATABASE strict DEGRADE DEFAULT")
+		b.AwaitRows(t, "SHOW PLACEMENT", "role=learner", "up_to_date=0 of 2")
+		b.Run(t, "ALTER DATABASE strict DEGRADE DEFAULT")
 		awaitOutput(t, "status"+at, "data sync.*; may fail b: .*; may fail.* offline learner")
 		awaitOutput(t, "safe --site a"+at, "^yes")
 	})

@@ -32,7 +32,7 @@ func (s *site) runRecover(t *testing.T, code int, flags string, words ...string)
 func (s *site) awaitVgroupsInSync(t *testing.T, databases ...string) {
 	t.Helper()
 	for _, db := range databases {
-		s.await(t, "SHOW "+db+".VGROUPS", "mode sync", func(l listing) bool { return len(l.where("mode=sync")) == len(l) })
+		s.Await(t, "SHOW "+db+".VGROUPS", "mode sync", func(l listing) bool { return len(l.Where("mode=sync")) == len(l) })
 	}
 }
 
@@ -42,18 +42,18 @@ func TestRecoverSite(t *testing.T) {
 	a1, a2, b1, b2 := siteOf(t, c.Hosts[0]), siteOf(t, c.Hosts[1]), siteOf(t, c.Hosts[2]), siteOf(t, c.Hosts[3])
 	databases := []string{"plant", "wide", "billing"}
 	for i, options := range []string{"REPLICA 2 VGROUPS 2", "REPLICA 4 VGROUPS 1", "REPLICA 2 VGROUPS 2"} {
-		a1.create(t, databases[i], options)
-		a1.write(t, databases[i], 0, 80)
+		a1.Create(t, databases[i], options)
+		a1.Write(t, databases[i], 0, 80)
 	}
-	a1.run(t, "ALTER DATABASE billing DEGRADE NEVER", "ALTER CLUSTER PRIMARY SITE 'a'")
+	a1.Run(t, "ALTER DATABASE billing DEGRADE NEVER", "ALTER CLUSTER PRIMARY SITE 'a'")
 	a1.awaitVgroupsInSync(t, databases...)
 	c.AwaitHealthy()
 
 	step(t, "an unsafe recovery is refused", func(t *testing.T) {
 		b1.kill()
 		destroy(c.Arbitrator)
-		b2.write(t, "wide", 80, 240) // in site b, only dnode 4 has these two statements
-		b2.run(t, "CREATE USER late PASS 'two-Rooms-2'")
+		b2.Write(t, "wide", 80, 240) // in site b, only dnode 4 has these two statements
+		b2.Run(t, "CREATE USER late PASS 'two-Rooms-2'")
 		destroy(a1.Process, a2.Process)
 		b1.runRecover(t, 1, "--arbitrator-is-lost", "dnode 4 has newer metadata")
 		b2.kill()
@@ -65,18 +65,18 @@ func TestRecoverSite(t *testing.T) {
 			"Site a is no longer the primary site", "ALTER CLUSTER PRIMARY SITE")
 		b2.Start()
 		for _, s := range []*site{b1, b2} {
-			s.awaitCount(t, "plant", 80)
-			s.awaitCount(t, "wide", 240)
-			s.awaitCount(t, "billing", 80)
+			s.AwaitCount(t, "plant", 80)
+			s.AwaitCount(t, "wide", 240)
+			s.AwaitCount(t, "billing", 80)
 			awaitOutput(t, "status -c "+s.Conf, "HOST_OFFLINE dnode 2.*RESTORE DNODE 2")
 		}
-		b1.run(t, "ALTER STABLE plant.meters ADD COLUMN w INT")
-		b1.write(t, "plant", 80, 160)
+		b1.Run(t, "ALTER STABLE plant.meters ADD COLUMN w INT")
+		b1.Write(t, "plant", 80, 160)
 		if _, desc := plainHTTP(t, http.MethodPost, "root:taosdata@"+b1.HTTP+"/rest/sql", "", "INSERT INTO billing.m0 VALUES (NOW, 1)"); !strings.Contains(desc, "DEGRADE") {
 			t.Errorf("a write with one copy: got %q, want a refusal", desc)
 		}
-		b1.run(t, "ALTER DATABASE billing DEGRADE DEFAULT")
-		b1.write(t, "billing", 80, 160)
+		b1.Run(t, "ALTER DATABASE billing DEGRADE DEFAULT")
+		b1.Write(t, "billing", 80, 160)
 	})
 	step(t, "each survivor rejects the lost site", func(t *testing.T) {
 		for lost, stopped := range map[*site]*site{a1: b1, a2: b2} {
@@ -88,8 +88,8 @@ func TestRecoverSite(t *testing.T) {
 		}
 	})
 	step(t, "the restored site gets half of every group", func(t *testing.T) {
-		b2.awaitCount(t, "plant", 160)
-		b2.run(t, "RESTORE DNODE 1", "RESTORE DNODE 2")
+		b2.AwaitCount(t, "plant", 160)
+		b2.Run(t, "RESTORE DNODE 1", "RESTORE DNODE 2")
 		a1.Configure("secondEp " + b2.Peer)
 		for _, p := range []*programs.Process{c.Arbitrator, a1.Process, a2.Process} {
 			if err := os.RemoveAll(filepath.Join(p.Dir, "data")); err != nil {
@@ -99,17 +99,17 @@ func TestRecoverSite(t *testing.T) {
 		}
 		programs.Await(t, "all hosts store the metadata", c.Ready)
 		b2.awaitVgroupsInSync(t, databases...)
-		b2.await(t, "SHOW TRANSACTIONS", "no rows", func(l listing) bool { return len(l) == 0 })
+		b2.Await(t, "SHOW TRANSACTIONS", "no rows", func(l listing) bool { return len(l) == 0 })
 		c.AwaitHealthy()
 	})
 	step(t, "from async with the arbitrator", func(t *testing.T) {
 		destroy(a1.Process, a2.Process)
-		b1.awaitCount(t, "plant", 160)
-		b1.write(t, "plant", 160, 200)
-		b1.write(t, "plant", 200, 240)
-		b1.awaitCount(t, "wide", 240)
-		b1.awaitCount(t, "billing", 160)
-		b1.run(t, "DROP USER late")
+		b1.AwaitCount(t, "plant", 160)
+		b1.Write(t, "plant", 160, 200)
+		b1.Write(t, "plant", 200, 240)
+		b1.AwaitCount(t, "wide", 240)
+		b1.AwaitCount(t, "billing", 160)
+		b1.Run(t, "DROP USER late")
 		b1.kill()
 		_, running := recoverEither(t, b1, b2, "can serve without a recovery")
 		running.kill()
@@ -117,10 +117,10 @@ func TestRecoverSite(t *testing.T) {
 		a2.startUntil(t, "link up")
 		stopped, _ := recoverEither(t, a1, a2, "To continue: dnode 1, dnode 2.", " entries", "Done.")
 		stopped.Start()
-		a2.awaitCount(t, "plant", 160)
-		a2.awaitCount(t, "wide", 240)
-		a2.awaitCount(t, "billing", 160)
-		a2.write(t, "plant", 160, 168)
+		a2.AwaitCount(t, "plant", 160)
+		a2.AwaitCount(t, "wide", 240)
+		a2.AwaitCount(t, "billing", 160)
+		a2.Write(t, "plant", 160, 168)
 	})
 }
 
@@ -168,50 +168,50 @@ func TestRecoverFromSyncRecover(t *testing.T) {
 	t.Parallel()
 	c := programs.NewSites(t, []string{"a", "b"}, "walKeepForReplica 64KiB").Start()
 	a, b := siteOf(t, c.Hosts[0]), siteOf(t, c.Hosts[1])
-	a.create(t, "plant", "REPLICA 2 VGROUPS 1")
-	a.write(t, "plant", 0, 80)
+	a.Create(t, "plant", "REPLICA 2 VGROUPS 1")
+	a.Write(t, "plant", 0, 80)
 	a.awaitVgroupsInSync(t, "plant")
 	c.AwaitHealthy()
 	b.kill()
-	a.write(t, "plant", 80, 400_080)
+	a.Write(t, "plant", 80, 400_080)
 	// The WAL that site b needs is removed within two checkpoints, which no statement can observe.
 	compacted := time.Now().Add(12 * time.Second)
 	programs.Await(t, "two checkpoints", func() bool {
-		a.write(t, "plant", 0, 80)
+		a.Write(t, "plant", 0, 80)
 		return time.Now().After(compacted)
 	})
 	b.startUntil(t, "snapshot download started")
 	destroy(a.Process, b.Process)
 	b.runRecover(t, 0, "", " entries")
 	b.Start()
-	count := b.awaitRows(t, "SELECT COUNT(*) AS n FROM plant.meters").cell("n")
+	count := b.AwaitRows(t, "SELECT COUNT(*) AS n FROM plant.meters").Cell("n")
 	n, err := strconv.Atoi(count)
 	if err != nil || n%20_000 != 80 {
 		t.Fatalf("got %s rows, want the 80 of mode sync and only whole statements since", count)
 	}
 	t.Logf("%d rows were kept", n)
-	b.write(t, "plant", n, n+8)
-	b.awaitCount(t, "plant", n+8)
+	b.Write(t, "plant", n, n+8)
+	b.AwaitCount(t, "plant", n+8)
 }
 
 func TestRecoverOnLearner(t *testing.T) {
 	t.Parallel()
 	c := programs.StartSites(t, "a", "b")
 	a, learner := siteOf(t, c.Hosts[0]), siteOf(t, c.AddHost())
-	a.create(t, "plant", "REPLICA 2 VGROUPS 1")
-	a.write(t, "plant", 0, 80)
+	a.Create(t, "plant", "REPLICA 2 VGROUPS 1")
+	a.Write(t, "plant", 0, 80)
 	learner.Configure("labels dc=c")
 	learner.Start()
-	a.run(t, `ALTER CLUSTER PLACEMENT '{"primary_site":"a","rules":[{"dc":"c","role":"learner"}]}'`, "CREATE DNODE '"+learner.Peer+"'")
+	a.Run(t, `ALTER CLUSTER PLACEMENT '{"primary_site":"a","rules":[{"dc":"c","role":"learner"}]}'`, "CREATE DNODE '"+learner.Peer+"'")
 	programs.Await(t, "the learner has both groups", func() bool { return learner.CountLog("replica created") == 2 })
-	a.await(t, "SHOW TRANSACTIONS", "no rows", func(l listing) bool { return len(l) == 0 })
+	a.Await(t, "SHOW TRANSACTIONS", "no rows", func(l listing) bool { return len(l) == 0 })
 	destroy(c.Hosts[:2]...)
 	learner.Stop()
 	if out := learner.runRecover(t, 0, ""); strings.Count(out, "asynchronous copy") != 2 {
 		t.Error("the output does not call both groups asynchronous copies")
 	}
 	learner.Start()
-	learner.awaitCount(t, "plant", 80)
-	learner.write(t, "plant", 80, 160)
-	learner.create(t, "later", "REPLICA 1 VGROUPS 1") // a learner would get no new vgroup
+	learner.AwaitCount(t, "plant", 80)
+	learner.Write(t, "plant", 80, 160)
+	learner.Create(t, "later", "REPLICA 1 VGROUPS 1") // a learner would get no new vgroup
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // This file tests tnode switchover, tnode placement and tnode drill on one cluster of 2 + 2 hosts.
@@ -194,7 +195,7 @@ func watchTnode(t *testing.T, args string, react func(line string, tool *os.Proc
 
 func TestDrillOnPair(t *testing.T) {
 	t.Parallel()
-	c := programs.NewCluster(t, 2).Start()
+	c := testhost.StartPair(t)
 	c.AwaitHealthy()
 	host := " -h " + c.Hosts[0].HTTP
 	drill := "drill --max-stall 1m" + host

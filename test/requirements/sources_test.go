@@ -15,35 +15,35 @@ func TestSecondSourceIsRefused(t *testing.T) {
 		tnode(t, code, fmt.Sprintf("pipe start -f http://%s -t http://%s %s d", from.HTTP, to.HTTP, flags), words...)
 	}
 	for name, ship := range map[string]*site{"a": a, "b": b} {
-		ship.run(t, "CREATE DATABASE d VGROUPS 2", "CREATE STABLE d.pumps (ts TIMESTAMP, v INT) TAGS (ship VARCHAR(8))",
+		ship.Run(t, "CREATE DATABASE d VGROUPS 2", "CREATE STABLE d.pumps (ts TIMESTAMP, v INT) TAGS (ship VARCHAR(8))",
 			"INSERT INTO d.p1 USING d.pumps TAGS ('"+name+"') VALUES (NOW - 1h, 1)")
 	}
 	const count = "SELECT COUNT(*) AS n FROM d.pumps WHERE ship = 'b'"
 	start(b, shore, "", 0)
 	start(a, shore, "", 1, "already has another source", "STOP PIPE", "--merge")
-	a.run(t, "ALTER TABLE d.p1 SET TAG ship = 'a'", "DROP STABLE d.pumps")
-	b.run(t, "INSERT INTO d.p1 VALUES (NOW, 2)")
-	shore.awaitRows(t, count, "n=2")
+	a.Run(t, "ALTER TABLE d.p1 SET TAG ship = 'a'", "DROP STABLE d.pumps")
+	b.Run(t, "INSERT INTO d.p1 VALUES (NOW, 2)")
+	shore.AwaitRows(t, count, "n=2")
 
 	start(shore, standby, "--both", 0) // the shore's second source is its own copy
 	start(b, standby, "", 0)           // the standby has the rows of b through the shore
-	standby.awaitRows(t, count, "n=2")
+	standby.AwaitRows(t, count, "n=2")
 
-	a.run(t, "DROP DATABASE d", "CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.own (ts TIMESTAMP, v INT)", "INSERT INTO d.own VALUES (NOW, 7)")
+	a.Run(t, "DROP DATABASE d", "CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.own (ts TIMESTAMP, v INT)", "INSERT INTO d.own VALUES (NOW, 7)")
 	start(a, shore, "--merge", 0)
-	shore.awaitRows(t, "SELECT v FROM d.own", "v=7")
+	shore.AwaitRows(t, "SELECT v FROM d.own", "v=7")
 }
 
 func TestDeleteSparesHistoryOfSink(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.run(t, "CREATE DATABASE d VGROUPS 2", "CREATE STABLE d.s (ts TIMESTAMP, v INT) TAGS (k INT)",
+	a.Run(t, "CREATE DATABASE d VGROUPS 2", "CREATE STABLE d.s (ts TIMESTAMP, v INT) TAGS (k INT)",
 		"INSERT INTO d.t USING d.s TAGS (1) VALUES (NOW - 100d, 1) (NOW - 25d, 2) (NOW, 4)",
 		"CREATE PIPE p WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
 	const sum = "SELECT SUM(v) AS total FROM d.s"
-	b.awaitRows(t, sum, "total=7")
-	a.run(t, "ALTER DATABASE d KEEP 30d", "DELETE FROM d.t WHERE ts < NOW - 20d")
-	b.awaitRows(t, sum, "total=5")
-	a.run(t, "STOP PIPE p", "DELETE FROM d.s", "REPAIR PIPE p", "START PIPE p")
-	b.awaitRows(t, sum, "total=1")
+	b.AwaitRows(t, sum, "total=7")
+	a.Run(t, "ALTER DATABASE d KEEP 30d", "DELETE FROM d.t WHERE ts < NOW - 20d")
+	b.AwaitRows(t, sum, "total=5")
+	a.Run(t, "STOP PIPE p", "DELETE FROM d.s", "REPAIR PIPE p", "START PIPE p")
+	b.AwaitRows(t, sum, "total=1")
 }

@@ -18,13 +18,13 @@ func TestReadOnlyStandby(t *testing.T) {
 	g := newGuide(t, pipeGuides...)
 	a, b := g.a, g.b
 	password := " --password-file " + g.dir + "/root.txt "
-	a.create(t, "plant", "VGROUPS 1")
-	a.write(t, "plant", 0, 20)
+	a.Create(t, "plant", "VGROUPS 1")
+	a.Write(t, "plant", 0, 20)
 	a.pipe(t, 0, "start -i p -t "+b.Peer+password)
-	b.run(t, "CREATE DATABASE own VGROUPS 1", "CREATE TABLE own.t (ts TIMESTAMP, v INT)")
+	b.Run(t, "CREATE DATABASE own VGROUPS 1", "CREATE TABLE own.t (ts TIMESTAMP, v INT)")
 	g.follow(t, "Make it read-only", "readonly")
-	b.kill()
-	b.boot(t)
+	b.Stop()
+	b.Boot(t)
 
 	step(t, "clients cannot write", func(t *testing.T) {
 		const remedy = "ALTER DATABASE plant READONLY 0"
@@ -34,28 +34,28 @@ func TestReadOnlyStandby(t *testing.T) {
 			"ALTER STABLE plant.meters ADD COLUMN x INT", "ALTER TABLE plant.m0 SET TAG k = 9",
 			"DROP TABLE plant.m0", "DROP STABLE plant.meters", "UNDROP TABLE plant.m0",
 		} {
-			b.checkRejected(t, statement, "read-only", remedy)
+			b.CheckRejected(t, statement, "read-only", remedy)
 		}
 		backup := t.TempDir() + "/backup"
 		tnode(t, 0, "backup -h "+b.HTTP+password+backup)
 		tnode(t, 1, "restore --merge -h "+b.HTTP+password+backup, remedy)
 	})
 	step(t, "everything else works", func(t *testing.T) {
-		b.run(t, "INSERT INTO own.t VALUES (NOW, 1)", "SHOW plant.DROPPED TABLES", "ALTER DATABASE plant KEEP 3000d")
-		b.show(t, "SHOW REPLICATION DATABASES").want(t, 1, "readonly=1", "db_name=plant")
-		a.run(t, "ALTER STABLE plant.meters ADD COLUMN x INT", "DROP TABLE plant.m0")
-		a.write(t, "plant", 21, 24)
+		b.Run(t, "INSERT INTO own.t VALUES (NOW, 1)", "SHOW plant.DROPPED TABLES", "ALTER DATABASE plant KEEP 3000d")
+		b.Show(t, "SHOW REPLICATION DATABASES").Want(t, 1, "readonly=1", "db_name=plant")
+		a.Run(t, "ALTER STABLE plant.meters ADD COLUMN x INT", "DROP TABLE plant.m0")
+		a.Write(t, "plant", 21, 24)
 		converge(t, a, b, "plant", 20)
 	})
 	step(t, "fail over", func(t *testing.T) {
-		b.run(t, "DROP DATABASE own")
+		b.Run(t, "DROP DATABASE own")
 		for range 3 {
 			g.follow(t, "Fail over")
 		}
-		b.run(t, "ALTER STABLE plant.meters DROP COLUMN x")
-		b.write(t, "plant", 25, 30)
+		b.Run(t, "ALTER STABLE plant.meters DROP COLUMN x")
+		b.Write(t, "plant", 25, 30)
 		converge(t, a, b, "plant", 25)
-		a.checkRejected(t, "DELETE FROM plant.meters", "read-only")
+		a.CheckRejected(t, "DELETE FROM plant.meters", "read-only")
 	})
 }
 
@@ -65,13 +65,13 @@ func (s *site) revertAfter(t *testing.T, do func()) {
 	data, snapshot := filepath.Join(s.Dir, "data"), filepath.Join(s.Dir, "snapshot")
 	s.Stop()
 	checkCommand(t, command(t, "cp", "-a", "--sparse=always", data, snapshot), 0)
-	s.boot(t)
+	s.Boot(t)
 	do()
-	s.kill()
+	s.Stop()
 	if err := errors.Join(os.RemoveAll(data), os.Rename(snapshot, data)); err != nil {
 		t.Fatal(err)
 	}
-	s.boot(t)
+	s.Boot(t)
 }
 
 // fix runs tnode pipe check --fix until it has a verdict, and checks the exit code.
@@ -97,76 +97,76 @@ func (s *site) fix(t *testing.T, code int) (l listing) {
 func TestFixRefillsStandby(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	a.create(t, "d", "VGROUPS 2")
-	a.write(t, "d", 0, 20)
+	a.Create(t, "d", "VGROUPS 2")
+	a.Write(t, "d", 0, 20)
 	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	const all = "SELECT tbname, * FROM d.meters ORDER BY ts"
-	original := fmt.Sprint(a.show(t, all))
+	original := fmt.Sprint(a.Show(t, all))
 	refill := func(t *testing.T) {
 		t.Helper()
-		a.fix(t, 0).want(t, 1, "subject=rows of d", "verdict=equal", "description=20 rows.*")
-		if x, y := fmt.Sprint(a.show(t, all)), fmt.Sprint(b.show(t, all)); x != original || y != original {
+		a.fix(t, 0).Want(t, 1, "subject=rows of d", "verdict=equal", "description=20 rows.*")
+		if x, y := fmt.Sprint(a.Show(t, all)), fmt.Sprint(b.Show(t, all)); x != original || y != original {
 			t.Fatalf("got %s at the source and %s at the sink, want %s", x, y, original)
 		}
 	}
 	advice := func(t *testing.T, table, pattern string) listing {
 		t.Helper()
-		return a.fix(t, 1).want(t, 1, "subject=table "+table, "description="+pattern)
+		return a.fix(t, 1).Want(t, 1, "subject=table "+table, "description="+pattern)
 	}
 	ownRow := fmt.Sprintf("INSERT INTO d.m0 VALUES (%d, 1)", yesterday-1)
 
 	step(t, "after a wrong DELETE", func(t *testing.T) {
-		b.run(t, "DELETE FROM d.meters")
+		b.Run(t, "DELETE FROM d.meters")
 		a.pipe(t, 1, "check")
 		refill(t)
 	})
 	step(t, "a row that only the standby has is discarded", func(t *testing.T) {
-		b.run(t, ownRow)
+		b.Run(t, ownRow)
 		advice(t, "d.m0", ".*DROP the table there and run --fix again")
-		b.run(t, "DROP TABLE d.m0")
+		b.Run(t, "DROP TABLE d.m0")
 		refill(t)
-		b.run(t, "UNDROP TABLE d.m0 AS saved")
-		b.show(t, "SELECT v FROM d.saved").want(t, 4).want(t, 1, "v=1")
-		b.run(t, "DROP TABLE d.saved")
+		b.Run(t, "UNDROP TABLE d.m0 AS saved")
+		b.Show(t, "SELECT v FROM d.saved").Want(t, 4).Want(t, 1, "v=1")
+		b.Run(t, "DROP TABLE d.saved")
 	})
 	step(t, "the standby has newer tags", func(t *testing.T) {
-		b.run(t, "ALTER TABLE d.m3 SET TAG k = 9")
+		b.Run(t, "ALTER TABLE d.m3 SET TAG k = 9")
 		advice(t, "d.m3", ".*at the source with ALTER TABLE .*SET TAG")
-		a.run(t, "ALTER TABLE d.m3 SET TAG k = 3")
+		a.Run(t, "ALTER TABLE d.m3 SET TAG k = 3")
 		refill(t)
 	})
 	step(t, "the source has forgotten a DELETE", func(t *testing.T) {
 		a.revertAfter(t, func() {
-			a.run(t, "DELETE FROM d.m4")
-			b.awaitCount(t, "d", 18)
+			a.Run(t, "DELETE FROM d.m4")
+			b.AwaitCount(t, "d", 18)
 		})
 		advice(t, "d.m4", ".*Export the missing rows and insert them again")
-		a.write(t, "d", 0, 20)
+		a.Write(t, "d", 0, 20)
 		refill(t)
 	})
 	for _, table := range []string{"m1", "meters"} {
 		forgetDrop := func(t *testing.T) {
 			a.revertAfter(t, func() {
-				a.run(t, "DROP TABLE d."+table)
-				b.awaitRows(t, "SHOW d.DROPPED TABLES", "name="+table)
+				a.Run(t, "DROP TABLE d."+table)
+				b.AwaitRows(t, "SHOW d.DROPPED TABLES", "name="+table)
 				settle(t, a)
 			})
 		}
 		step(t, "the source has forgotten a DROP of "+table, func(t *testing.T) {
 			forgetDrop(t)
-			b.run(t, advice(t, "d."+table, "in the trash at http://"+b.HTTP+".*").cell("statement"))
+			b.Run(t, advice(t, "d."+table, "in the trash at http://"+b.HTTP+".*").Cell("statement"))
 			refill(t)
 		})
 		step(t, "the standby has also purged "+table, func(t *testing.T) {
 			forgetDrop(t)
-			b.run(t, "PURGE TABLE d."+table)
-			_, statements, _ := strings.Cut(advice(t, "d."+table, "hidden at http://"+b.HTTP+".*").cell("description"), "run there: ")
-			a.run(t, strings.Split(statements, "; ")...)
+			b.Run(t, "PURGE TABLE d."+table)
+			_, statements, _ := strings.Cut(advice(t, "d."+table, "hidden at http://"+b.HTTP+".*").Cell("description"), "run there: ")
+			a.Run(t, strings.Split(statements, "; ")...)
 			refill(t)
 		})
 	}
 	step(t, "a row that only the standby has is kept", func(t *testing.T) {
-		b.run(t, ownRow)
+		b.Run(t, ownRow)
 		advice(t, "d.m0", ".*merge both sides with tnode pipe start --both.*")
 		a.pipe(t, 0, "start --both -t "+b.Peer)
 		converge(t, a, b, "d", 21)
@@ -177,18 +177,18 @@ func TestFixRefillsStandby(t *testing.T) {
 func TestFixRefillsRelay(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
-	last := siteOf(t, programs.NewHost(t, "", "").Start()).ready(t)
-	a.create(t, "d", "VGROUPS 1")
-	a.write(t, "d", 0, 20)
+	last := startSite(t)
+	a.Create(t, "d", "VGROUPS 1")
+	a.Write(t, "d", 0, 20)
 	a.pipe(t, 0, "start -t "+b.Peer)
 	b.pipe(t, 0, "start -t "+last.Peer)
 
-	b.run(t, "DROP TABLE d.m1", fmt.Sprintf("INSERT INTO d.m0 VALUES (%d, 1)", yesterday-1))
+	b.Run(t, "DROP TABLE d.m1", fmt.Sprintf("INSERT INTO d.m0 VALUES (%d, 1)", yesterday-1))
 	converge(t, b, last, "d", 18)
-	a.write(t, "d", 20, 28)
+	a.Write(t, "d", 20, 28)
 	found := a.fix(t, 1)
-	found.want(t, 1, "subject=table d.m0", "description=.*DELETE the rows that only the sink has")
-	b.run(t, found.want(t, 1, "subject=table d.m1").cell("statement"), fmt.Sprint("DELETE FROM d.m0 WHERE ts = ", yesterday-1))
+	found.Want(t, 1, "subject=table d.m0", "description=.*DELETE the rows that only the sink has")
+	b.Run(t, found.Want(t, 1, "subject=table d.m1").Cell("statement"), fmt.Sprint("DELETE FROM d.m0 WHERE ts = ", yesterday-1))
 	a.fix(t, 0)
 	converge(t, a, b, "d", 28)
 	converge(t, b, last, "d", 28)

@@ -9,20 +9,20 @@ func TestStoppedPipeShipsNothing(t *testing.T) {
 	a, b := twoSites(t)
 	stops := map[string]string{"stopped": "STOP PIPE stopped", "removed": "DROP PIPE removed", "kept": "ALTER DATABASE kept REPLICATE 0"}
 	for _, db := range []string{"stopped", "removed", "kept", "running"} {
-		a.create(t, db, "VGROUPS 1")
-		a.run(t, "CREATE PIPE "+db+" WITH SOURCE ('source.databases'='"+db+"') WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
-		a.write(t, db, 0, 8)
-		b.awaitCount(t, db, 8)
+		a.Create(t, db, "VGROUPS 1")
+		a.Run(t, "CREATE PIPE "+db+" WITH SOURCE ('source.databases'='"+db+"') WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+		a.Write(t, db, 0, 8)
+		b.AwaitCount(t, db, 8)
 	}
 	settle(t, a)
 	rows := 8
 	for db, stop := range stops {
-		a.run(t, stop, "DELETE FROM "+db+".meters")
+		a.Run(t, stop, "DELETE FROM "+db+".meters")
 		for range 3 { // allows time for three batches
-			a.write(t, "running", rows, rows+1)
+			a.Write(t, "running", rows, rows+1)
 			rows++
-			b.awaitCount(t, "running", rows)
+			b.AwaitCount(t, "running", rows)
 		}
-		b.show(t, "SELECT COUNT(*) AS n FROM "+db+".meters").want(t, 1, "n=8")
+		b.Show(t, "SELECT COUNT(*) AS n FROM "+db+".meters").Want(t, 1, "n=8")
 	}
 }

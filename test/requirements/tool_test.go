@@ -12,8 +12,8 @@ func TestReplicaCommands(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	for _, db := range []string{"plant", "ship", "log", "audit"} {
-		a.create(t, db, "VGROUPS 1")
-		a.write(t, db, 0, 100)
+		a.Create(t, db, "VGROUPS 1")
+		a.Write(t, db, 0, 100)
 	}
 	id := testStartCommand(t, a, b)
 	testControlCommands(t, a, b, id)
@@ -33,40 +33,40 @@ func testStartCommand(t *testing.T, a, b *site) (id string) {
 		a.pipe(t, 1, "start -t "+a.HTTP, "belong to the same cluster")
 		a.pipe(t, 1, "start -t "+b.Peer+" plnat", "no database plnat")
 		a.pipe(t, 1, "start -t "+b.Peer+" --sink-password-file "+writeFile(t, a.Dir, "wrong", "wrong"), "rejected the login of root", "--sink-password")
-		a.show(t, "SHOW PIPES").want(t, 0)
+		a.Show(t, "SHOW PIPES").Want(t, 0)
 	})
 	step(t, "start prints an ID and runs the initial sync", func(t *testing.T) {
-		id = a.pipe(t, 0, "start -t "+b.Peer+" plant", "copied 100 rows").want(t, 1, "pipe=[a-z]{4,8}", "result=created").cell("pipe")
-		b.show(t, "SELECT COUNT(*) AS n FROM plant.meters").want(t, 1, "n=100")
-		b.show(t, "SHOW DATABASES").want(t, 1)
+		id = a.pipe(t, 0, "start -t "+b.Peer+" plant", "copied 100 rows").Want(t, 1, "pipe=[a-z]{4,8}", "result=created").Cell("pipe")
+		b.Show(t, "SELECT COUNT(*) AS n FROM plant.meters").Want(t, 1, "n=100")
+		b.Show(t, "SHOW DATABASES").Want(t, 1)
 	})
 	step(t, "any form of the address finds that pipe", func(t *testing.T) {
 		for _, sink := range []string{b.Peer, b.HTTP, "http://" + b.HTTP, programs.LocalAddr(programs.FreePort(t)) + "," + b.Peer} {
-			a.pipe(t, 0, "start -t "+sink+" plant").want(t, 1, "pipe="+id, "result=started")
+			a.pipe(t, 0, "start -t "+sink+" plant").Want(t, 1, "pipe="+id, "result=started")
 		}
-		a.show(t, "SHOW PIPES").want(t, 1).want(t, 1, "sink=http://"+b.HTTP, "databases=plant")
+		a.Show(t, "SHOW PIPES").Want(t, 1).Want(t, 1, "sink=http://"+b.HTTP, "databases=plant")
 	})
 	step(t, "start -i adds a database", func(t *testing.T) {
 		a.pipe(t, 0, "start -i "+id+" ship")
 		a.pipe(t, 0, "start -i "+id+" ship")
-		a.pipe(t, 0, "status "+id).want(t, 2)
+		a.pipe(t, 0, "status "+id).Want(t, 2)
 		converge(t, a, b, "ship", 100)
 		a.pipe(t, 1, "start -i nosuch ship", "it has "+id)
 	})
 	step(t, "all but log and audit, also later ones", func(t *testing.T) {
 		a.pipe(t, 0, "start --no-wait -t "+b.Peer, "replicates only plant", "--all")
 		a.pipe(t, 0, "start --all -t "+b.Peer)
-		a.run(t, "CREATE DATABASE later VGROUPS 1")
+		a.Run(t, "CREATE DATABASE later VGROUPS 1")
 		settle(t, a)
-		b.show(t, "SHOW DATABASES").want(t, 3).want(t, 3, "name=plant|ship|later")
+		b.Show(t, "SHOW DATABASES").Want(t, 3).Want(t, 3, "name=plant|ship|later")
 	})
 	step(t, "a switch for each database, also an empty one", func(t *testing.T) {
-		a.show(t, "SHOW REPLICATION DATABASES").want(t, 1, "db_name=later", "enabled=1", "pipes="+id)
-		a.run(t, "ALTER DATABASE later REPLICATE 0")
-		a.show(t, "SHOW REPLICATION DATABASES").want(t, 3, "enabled=0")
-		a.pipe(t, 0, "status").want(t, 0, "database=later")
-		a.run(t, "CREATE TABLE later.t (ts TIMESTAMP, v INT)", "ALTER DATABASE later REPLICATE 1")
-		b.awaitRows(t, "SHOW later.TABLES", "table_name=t")
+		a.Show(t, "SHOW REPLICATION DATABASES").Want(t, 1, "db_name=later", "enabled=1", "pipes="+id)
+		a.Run(t, "ALTER DATABASE later REPLICATE 0")
+		a.Show(t, "SHOW REPLICATION DATABASES").Want(t, 3, "enabled=0")
+		a.pipe(t, 0, "status").Want(t, 0, "database=later")
+		a.Run(t, "CREATE TABLE later.t (ts TIMESTAMP, v INT)", "ALTER DATABASE later REPLICATE 1")
+		b.AwaitRows(t, "SHOW later.TABLES", "table_name=t")
 		settle(t, a)
 	})
 	return id
@@ -87,38 +87,38 @@ func testControlCommands(t *testing.T, a, b *site, id string) {
 	})
 	step(t, "stop keeps the position, and warns", func(t *testing.T) {
 		a.pipe(t, 0, "stop "+id+" ship", "WAL_RETENTION_SIZE")
-		a.pipe(t, 0, "status").want(t, 1, "status=paused").want(t, 1, "database=ship")
+		a.pipe(t, 0, "status").Want(t, 1, "status=paused").Want(t, 1, "database=ship")
 		rows := 100
 		programs.Await(t, "new rows are no longer shipped", func() bool { // The host takes a moment to stop the stream.
-			a.write(t, "ship", rows, rows+1)
-			a.write(t, "plant", rows, rows+1)
+			a.Write(t, "ship", rows, rows+1)
+			a.Write(t, "plant", rows, rows+1)
 			rows++
-			b.awaitCount(t, "plant", rows)
-			return len(b.show(t, fmt.Sprintf("SELECT v FROM ship.meters WHERE ts >= %d", yesterday+int64(rows-5)))) == 0
+			b.AwaitCount(t, "plant", rows)
+			return len(b.Show(t, fmt.Sprintf("SELECT v FROM ship.meters WHERE ts >= %d", yesterday+int64(rows-5)))) == 0
 		})
-		a.write(t, "ship", rows, 1000)
-		a.pipe(t, 0, "diff "+id+" ship", "is paused").want(t, 1).want(t, 1, "diff="+positive)
+		a.Write(t, "ship", rows, 1000)
+		a.pipe(t, 0, "diff "+id+" ship", "is paused").Want(t, 1).Want(t, 1, "diff="+positive)
 	})
 	step(t, "restart resumes from that position", func(t *testing.T) {
 		a.pipe(t, 0, "restart "+id+" ship")
 		converge(t, a, b, "ship", 1000)
-		a.show(t, showStreams).want(t, 1, "db_name=ship", "state=ENABLED", "resynced_rows=100") // All of these rows are from the initial sync.
+		a.Show(t, showStreams).Want(t, 1, "db_name=ship", "state=ENABLED", "resynced_rows=100") // All of these rows are from the initial sync.
 	})
 	step(t, "the status while the sink is down, and after", func(t *testing.T) {
 		settle(t, a)
-		b.kill()
+		b.Stop()
 		for n := range 2 {
-			a.write(t, "ship", 1000+n, 1001+n)
+			a.Write(t, "ship", 1000+n, 1001+n)
 		}
-		a.awaitRows(t, showStreams, "db_name=ship", "note=no answer.*")
-		a.pipe(t, 0, "status").want(t, 1, "database=ship", "status=interrupted", "note=no answer from http://"+b.HTTP+".*")
-		a.pipe(t, 0, "diff "+id+" ship").want(t, 1, "diff=[2-9]")
+		a.AwaitRows(t, showStreams, "db_name=ship", "note=no answer.*")
+		a.pipe(t, 0, "status").Want(t, 1, "database=ship", "status=interrupted", "note=no answer from http://"+b.HTTP+".*")
+		a.pipe(t, 0, "diff "+id+" ship").Want(t, 1, "diff=[2-9]")
 		a.pipe(t, 3, "check", "is unreachable")
-		b.boot(t)
+		b.Boot(t)
 		a.pipe(t, 0, "restart")
 		settle(t, a)
 		diff := a.pipe(t, 0, "diff "+id+" ship")
-		diff.want(t, 1, "diff=0", "current="+diff.cell("latest"))
+		diff.Want(t, 1, "diff=0", "current="+diff.Cell("latest"))
 	})
 }
 
@@ -126,23 +126,23 @@ func testLimitAndRemove(t *testing.T, a, b *site, id string) {
 	step(t, "the number of sinks has a limit, and one command applies to all pipes", func(t *testing.T) {
 		const create = "CREATE PIPE p%d WITH SOURCE ('source.databases'='none') WITH SINK ('sink.node-urls'='127.0.0.1:1')"
 		for n := 2; n <= 16; n++ {
-			a.run(t, fmt.Sprintf(create, n))
+			a.Run(t, fmt.Sprintf(create, n))
 		}
-		if _, err := a.client.Exec(t.Context(), fmt.Sprintf(create, 17)); !strings.Contains(fmt.Sprint(err), "at most 16") {
+		if _, err := a.Client.Exec(t.Context(), fmt.Sprintf(create, 17)); !strings.Contains(fmt.Sprint(err), "at most 16") {
 			t.Errorf("got %v, want the limit", err)
 		}
 		a.pipe(t, 0, "stop")
-		a.show(t, "SHOW PIPES").want(t, 16, "state=DISABLED")
+		a.Show(t, "SHOW PIPES").Want(t, 16, "state=DISABLED")
 		a.pipe(t, 0, "restart")
-		a.show(t, "SHOW PIPES").want(t, 16, "state=ENABLED")
+		a.Show(t, "SHOW PIPES").Want(t, 16, "state=ENABLED")
 	})
 	step(t, "remove after stop, or by force", func(t *testing.T) {
 		a.pipe(t, 1, "remove "+id, "--force")
 		a.pipe(t, 0, "stop "+id)
-		a.pipe(t, 0, "remove "+id).want(t, 1, "result=removed")
+		a.pipe(t, 0, "remove "+id).Want(t, 1, "result=removed")
 		a.pipe(t, 0, "remove "+id, "nothing to remove")
 		a.pipe(t, 0, "remove p2 --force")
-		a.show(t, "SHOW PIPES").want(t, 14).want(t, 0, "name=p2|"+id)
+		a.Show(t, "SHOW PIPES").Want(t, 14).Want(t, 0, "name=p2|"+id)
 		converge(t, a, b, "ship", 1002)
 	})
 }
