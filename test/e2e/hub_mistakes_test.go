@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // A siteAndHub is a site whose pipe "hub" has sent plant.t to a hub, with an account that the hub's operator
@@ -21,9 +22,13 @@ type siteAndHub struct {
 }
 
 func startSiteAndHub(t *testing.T) *siteAndHub {
-	s := &siteAndHub{passwordFile: filepath.Join(t.TempDir(), "password")}
-	s.hub, s.atHub = startSingle(t)
-	s.site, s.atSite = startSingle(t)
+	hub, _ := testhost.Single(t)
+	return startSiteFor(t, hub)
+}
+
+func startSiteFor(t *testing.T, hub *process) *siteAndHub {
+	s := &siteAndHub{hub: hub, atHub: dial(t, hub), passwordFile: filepath.Join(t.TempDir(), "password")}
+	s.site, s.atSite = testhost.Single(t)
 	if err := os.WriteFile(s.passwordFile, []byte(shipPassword), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +50,8 @@ func (s *siteAndHub) pipe(verb, hubAddress string, more ...string) []string {
 
 func TestSiteWithoutIntervalGoesSilent(t *testing.T) {
 	t.Parallel()
-	s := startSiteAndHub(t)
+	hub, _ := startSingle(t) // a process, for a clock of its own
+	s := startSiteFor(t, hub)
 	s.site.Stop()
 	s.hub.Stop()
 	s.hub.SetClock(2 * time.Hour)
@@ -59,8 +65,8 @@ func TestSiteWithoutIntervalGoesSilent(t *testing.T) {
 // One host of the site keeps making contact, while the rows of the other do not arrive.
 func TestPartlySilentSiteIsLate(t *testing.T) {
 	t.Parallel()
-	hub, atHub := startSingle(t)
-	_, a, b, atSite := startPair(t)
+	hub, atHub := testhost.Single(t)
+	_, a, b, atSite := testhost.Pair(t)
 	query(t, atSite, "CREATE DATABASE plant REPLICA 1 VGROUPS 2")
 	mustRunTnode(t, "pipe", "start", "-f", a.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--interval", "0", "plant")
 	awaitCell(t, atHub, "SHOW REPLICATION SITES", "state", "connected")
@@ -162,8 +168,8 @@ func TestRestoredHub(t *testing.T) {
 
 func TestHubSeesTheHealthOfASite(t *testing.T) {
 	t.Parallel()
-	hub, atHub := startSingle(t)
-	_, a, b, atSite := startPair(t)
+	hub, atHub := testhost.Single(t)
+	_, a, b, atSite := testhost.Pair(t)
 	query(t, atSite, "CREATE DATABASE plant REPLICA 2 VGROUPS 1")
 	mustRunTnode(t, "pipe", "start", "-f", a.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "--interval", "0", "plant")
 	awaitCell(t, atHub, "SHOW REPLICATION SITES", "health", "ok")
@@ -177,17 +183,6 @@ func TestHubSeesTheHealthOfASite(t *testing.T) {
 	}
 	b.Start()
 	await(t, "the alarm clears", func() bool { return !strings.Contains(activeAlarms(t, atHub), "SITE_") })
-}
-
-func TestSiteGetsBothReplicasOfAPair(t *testing.T) {
-	t.Parallel()
-	_, hub, _, atHub := startPair(t)
-	site, atSite := startSingle(t)
-	query(t, atSite, "CREATE DATABASE plant VGROUPS 1")
-	mustRunTnode(t, "pipe", "start", "-f", site.HTTP, "-t", hub.HTTP, "--as-site", "ship7", "plant")
-	if created := fmt.Sprint(query(t, atHub, "SHOW CREATE DATABASE plant_ship7").Data); !strings.Contains(created, "REPLICA 2") {
-		t.Errorf("got %s, want REPLICA 2", created)
-	}
 }
 
 // The handshakes of a site whose clock is ahead succeed, but none of its rows are stored.

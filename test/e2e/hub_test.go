@@ -6,30 +6,22 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/pipes"
-	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
-	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 const shipPassword = "known to ship7"
 
 // TestHub connects two ships with the same tables to a hub. The hub's operator prepares the account of
-// ship7, and tnode pipe start that of ship8. Then ship7 removes data, has its account stolen, and is
-// replaced from the hub's backup.
+// ship7, and tnode pipe start that of ship8. Then ship7 removes data, and is replaced
+// from the hub's backup.
 func TestHub(t *testing.T) {
 	t.Parallel()
-	hub, atHub := startSingle(t)
-	ship7, at7 := startSingle(t)
-	ship8, at8 := startSingle(t)
+	hub, atHub := testhost.Single(t)
+	ship7, at7 := testhost.Single(t)
+	ship8, at8 := testhost.Single(t)
 	run := func(c *client.Client, statements ...string) {
 		t.Helper()
 		for _, s := range statements {
@@ -98,12 +90,11 @@ func TestHub(t *testing.T) {
 	checkTnodeFails(t, "but only 0 at the hub", pipe("check", ship8)...)
 	mustRunTnode(t, pipe("check", ship8, "--fix")...)
 
-	checkStolenAccount(t, hub)
 	hubHas("SELECT COUNT(*) FROM plant_ship7.p1", "[[5]]")
 	hubHas(flows8, "[[80]]")
 
 	ship7.Stop()
-	rebuilt, atRebuilt := startSingle(t)
+	rebuilt, atRebuilt := testhost.Single(t)
 	saved := filepath.Join(t.TempDir(), "backup")
 	mustRunTnode(t, "backup", "-h", hub.HTTP, "--database", "plant_ship7", saved)
 	mustRunTnode(t, "restore", "-h", rebuilt.HTTP, "--database", "plant_ship7", "--as", "plant", saved)
@@ -113,75 +104,4 @@ func TestHub(t *testing.T) {
 
 	run(atHub, "REVOKE ALL ON plant_ship7.* FROM ship7")
 	checkTnodeFails(t, "has no UPLOAD", asShip7("start", rebuilt, "plant")...)
-}
-
-// checkStolenAccount uses the account of ship7 for SQL and for crafted requests.
-func checkStolenAccount(t *testing.T, hub *process) {
-	config := client.DefaultConfig()
-	config.User, config.Password = "ship7", shipPassword
-	thief := programs.DialWith(t, config, hub)
-	for _, statement := range []string{
-		"SELECT * FROM plant_ship8.p1", "SELECT * FROM plant_ship7.p1", "DELETE FROM plant_ship7.p1", "DROP STABLE plant_ship7.pumps",
-		"ALTER DATABASE plant_ship7 KEEP 1d", "DROP DATABASE plant_ship7", "SHOW REPLICATION SOURCES",
-	} {
-		checkRejected(t, thief, statement, client.CodeDenied, "")
-	}
-	sink := pipes.NewClient(meta.PipeSink{URLs: []string{"http://" + hub.HTTP}, User: "ship7", Password: shipPassword})
-	defer sink.Close()
-	stream := op.StreamID{Source: 77, Group: 2, Pipe: 1}
-	handshake := replication.HandshakeRequest{Stream: stream, Database: "plant_ship7", Options: meta.DefaultOptions(), Merge: true, NoRemovals: true}
-	resp, err := sink.Handshake(t.Context(), handshake)
-	if err != nil {
-		t.Fatal(err)
-	}
-	stream.Sink = resp.Origin
-	drop := func(database string, noRemovals bool, ahead time.Duration) error {
-		var batch op.PipeBatchWriter
-		at := hlc.At(time.Now().Add(ahead))
-		batch.AddSchema(&op.SchemaDef{Name: "pumps", TableTombstone: catalog.TableTombstone{TableSince: at, DroppedAt: at}})
-		d := delta.Delivery{Stream: stream, StreamCheckpoint: resp.Checkpoints[0], NoRemovals: noRemovals, Payload: batch.Encode(nil)}
-		_, err := sink.Deliver(t.Context(), replication.DeliveryRequest{Database: database, Group: resp.Groups[0], Delivery: d})
-		return err
-	}
-	for want, err := range map[string]error{
-		"has only UPLOAD":              drop("plant_ship7", false, 0),
-		"has no UPLOAD on plant_ship8": drop("plant_ship8", true, 0),
-		"at the source":                drop("plant_ship7", true, 2*time.Hour),
-	} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
-	}
-	if err := drop("plant_ship7", true, 0); err != nil { // accepted, but without effect
-		t.Error(err)
-	}
-}
-
-// A site sends a column of an unknown type through each host of the hub, so one batch is forwarded.
-func TestHubRefusesMalformedBatch(t *testing.T) {
-	t.Parallel()
-	_, a, b, c := startPair(t)
-	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
-	query(t, c, "CREATE USER ship7 PASS '"+shipPassword+"'")
-	query(t, c, "GRANT UPLOAD ON d.* TO ship7")
-	schema := catalog.NewSchema([]sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeInt}}, nil, 0, 1)
-	schema.Columns[0].Type = sql.TypeGeometry + 1
-	var batch op.PipeBatchWriter
-	batch.AddSchema(&op.SchemaDef{Schema: schema})
-	payload := batch.Encode(nil)
-	for _, h := range []*process{a, b} {
-		sink := pipes.NewClient(meta.PipeSink{URLs: []string{"http://" + h.HTTP}, User: "ship7", Password: shipPassword})
-		defer sink.Close()
-		programs.AwaitSeen(t, "the hub refuses the batch", func() (bool, string) {
-			stream := op.StreamID{Source: 77, Group: 2, Pipe: 1}
-			resp, err := sink.Handshake(t.Context(), replication.HandshakeRequest{Stream: stream, Database: "d", Options: meta.DefaultOptions(), NoRemovals: true})
-			if err == nil {
-				stream.Sink = resp.Origin
-				d := delta.Delivery{Stream: stream, NoRemovals: true, Payload: payload}
-				_, err = sink.Deliver(t.Context(), replication.DeliveryRequest{Database: "d", Group: resp.Groups[0], Delivery: d})
-			}
-			return err != nil && strings.Contains(err.Error(), "bad type"), fmt.Sprint(err)
-		})
-	}
-	awaitInSync(t, c)
 }

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -122,4 +123,17 @@ func TestPipeWithInterval(t *testing.T) {
 	query(t, atHub, "ALTER DATABASE plant MAX_SILENCE DEFAULT")
 	query(t, atHub, "ALTER DATABASE plant REPLICATE 0")
 	awaitAlarm(false)
+}
+
+// statusAndMetrics returns the output of tnode status --json and of /metrics for a host.
+func statusAndMetrics(t *testing.T, p *process) string {
+	t.Helper()
+	response, err := http.Get("http://" + p.HTTP + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	metrics, _ := io.ReadAll(response.Body)
+	_, status := runTnode(t, "status", "--json", "-h", p.HTTP)
+	return status + string(metrics)
 }

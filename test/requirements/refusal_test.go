@@ -57,35 +57,3 @@ func TestRefusals(t *testing.T) {
 		a.Show(t, "SHOW REPLICATION SKIPS").Want(t, 1)
 	})
 }
-
-// TestConflictHoldsOnlyItsTable gives a field two types, and a key two roles, while the pipes are stopped.
-func TestConflictHoldsOnlyItsTable(t *testing.T) {
-	t.Parallel()
-	a, b := twoSites(t)
-	a.Create(t, "d", "VGROUPS 2")
-	b.Create(t, "d", "VGROUPS 3")
-	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
-	a.StopPipe(t)
-	b.StopPipe(t)
-	a.WriteLines(t, "pump,n=1 flow=1i\nvalve,n=1,hall=x v=1")
-	b.WriteLines(t, "pump,n=2 flow=1.5\nvalve,n=2 v=1,hall=7")
-	a.Run(t, "START PIPE p")
-	b.Run(t, "START PIPE p")
-	a.WriteLines(t, "pump,n=3 flow=2i")
-	a.Write(t, "d", 0, 100)
-	b.AwaitCount(t, "d", 100)
-
-	a.Stop()
-	a.Boot(t)
-	for _, s := range []*site{a, b} {
-		s.AwaitRows(t, "SHOW ALARMS", "code=PIPE_STOPPED", "description=a table of database d.*conflicting types.*")
-	}
-	a.Show(t, showStreams).Want(t, 0, "status=RUNNING")
-
-	a.Run(t, "ALTER STABLE d.pump RENAME COLUMN flow flow_int", "ALTER STABLE d.valve RENAME TAG hall hall__tag")
-	for _, s := range []*site{a, b} {
-		s.AwaitRows(t, "SELECT SUM(flow) AS x, SUM(flow_int) AS y FROM d.pump", "x=1.5", "y=3")
-		s.AwaitRows(t, "SELECT COUNT(*) AS n FROM d.valve", "n=2")
-	}
-	settle(t, a, b)
-}

@@ -118,12 +118,3 @@ func writeFile(t *testing.T, dir, name, line string) string {
 	}
 	return path
 }
-
-func readFile(t *testing.T, path string) string {
-	t.Helper()
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
-}

@@ -1,4 +1,4 @@
-package requirements
+package pipes_test
 
 import (
 	"fmt"
@@ -8,18 +8,19 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
 
 // forTableAndStable runs a test for a child table and for its super table, each on two new clusters
 // with a pipe p from a to b. The table d.m0 has 100 rows, one for each of the last 100 days.
-func forTableAndStable(t *testing.T, flags string, run func(t *testing.T, a, b *site, target string)) {
+func forTableAndStable(t *testing.T, both bool, run func(t *testing.T, a, b *site, target string)) {
 	for _, target := range []string{"TABLE d.m0", "STABLE d.meters"} {
-		t.Run(target+" "+flags, func(t *testing.T) {
+		t.Run(fmt.Sprint(target, " two-way ", both), func(t *testing.T) {
 			t.Parallel()
 			a, b := twoSites(t)
 			a.Create(t, "d", "VGROUPS 2")
-			a.writeDays(t, 0, 100)
-			a.pipe(t, 0, "start -i p "+flags+" -t "+b.Peer)
+			writeDays(t, a, 0, 100)
+			startPipe(t, a, b, both)
 			converge(t, a, b, "d", 100)
 			run(t, a, b, target)
 		})
@@ -28,7 +29,7 @@ func forTableAndStable(t *testing.T, flags string, run func(t *testing.T, a, b *
 
 func daysAgo(n int) int64 { return yesterday - int64(n)*(24*time.Hour).Milliseconds() }
 
-func (s *site) writeDays(t *testing.T, from, to int) {
+func writeDays(t *testing.T, s *site, from, to int) {
 	t.Helper()
 	insert := []byte("INSERT INTO d.m0 USING d.meters TAGS (0) VALUES")
 	for n := from; n < to; n++ {
@@ -47,7 +48,7 @@ func dropAndUndrop(t *testing.T, a, b *site, target string) {
 
 func TestUndropRestoresRowsOfSinkWithLongerKeep(t *testing.T) {
 	t.Parallel()
-	forTableAndStable(t, "", func(t *testing.T, a, b *site, target string) {
+	forTableAndStable(t, oneWay, func(t *testing.T, a, b *site, target string) {
 		a.Run(t, "ALTER DATABASE d KEEP 13")
 		a.AwaitCount(t, "d", 12)
 		dropAndUndrop(t, a, b, target)
@@ -58,9 +59,9 @@ func TestUndropRestoresRowsOfSinkWithLongerKeep(t *testing.T) {
 
 func TestUndropRestoresRowsWrittenDuringOutage(t *testing.T) {
 	t.Parallel()
-	forTableAndStable(t, "--both", func(t *testing.T, a, b *site, target string) {
+	forTableAndStable(t, twoWay, func(t *testing.T, a, b *site, target string) {
 		b.StopPipe(t)
-		b.writeDays(t, 100, 190)
+		writeDays(t, b, 100, 190)
 		dropAndUndrop(t, a, b, target)
 		b.AwaitCount(t, "d", 190)
 		b.Run(t, "START PIPE p")
@@ -71,8 +72,8 @@ func TestUndropRestoresRowsWrittenDuringOutage(t *testing.T) {
 
 func TestUndropKeepsUnshippedDelete(t *testing.T) {
 	t.Parallel()
-	for _, flags := range []string{"", "--both"} {
-		forTableAndStable(t, flags, func(t *testing.T, a, b *site, target string) {
+	for _, both := range []bool{oneWay, twoWay} {
+		forTableAndStable(t, both, func(t *testing.T, a, b *site, target string) {
 			b.Stop()
 			a.Run(t, fmt.Sprint("DELETE FROM d.m0 WHERE ts <= ", daysAgo(40)), "DROP "+target, "UNDROP "+target)
 			b.Boot(t)
@@ -86,7 +87,7 @@ func TestUndropKeepsUnshippedDelete(t *testing.T) {
 
 func TestReplicatedUndropRestoresGrants(t *testing.T) {
 	t.Parallel()
-	forTableAndStable(t, "", func(t *testing.T, a, b *site, target string) {
+	forTableAndStable(t, oneWay, func(t *testing.T, a, b *site, target string) {
 		b.Run(t, "CREATE USER viewer PASS 'Long-enough-1'", "GRANT READ ON d.m0 TO viewer")
 		awaitGrants := func(want int) {
 			b.Await(t, "SHOW GRANTS", fmt.Sprint(want, " of viewer"), func(l listing) bool { return len(l.Where("user_name=viewer")) == want })
@@ -104,7 +105,7 @@ func TestRemovalRightAfterPipeStatement(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.Create(t, "d", "VGROUPS 2")
-	a.writeDays(t, 0, 10)
+	writeDays(t, a, 0, 10)
 	create := fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s')", b.HTTP)
 	deleteDay := func(n int) string { return fmt.Sprint("DELETE FROM d.m0 WHERE ts = ", daysAgo(n)) }
 	a.Run(t, create)
@@ -126,8 +127,8 @@ func TestRemovalAtVgroupThatMissedCreatePipe(t *testing.T) {
 		p.Configure("numOfMnodes 1") // the metadata stays available without the second host
 		p.Start()
 	}
-	a := siteOf(t, first).ready(t)
-	b := startSite(t)
+	a := siteOf(t, first).Ready(t)
+	b := testsite.Start(t)
 	a.Run(t, "CREATE DNODE '"+second.Peer+"'")
 	a.AwaitRows(t, "SHOW DNODES", "id=2", "status=ready")
 	a.Create(t, "d", "VGROUPS 2 REPLICA 1")
@@ -183,7 +184,7 @@ func TestUndropMergeReachesTheSink(t *testing.T) {
 	a, b := twoSites(t)
 	a.Create(t, "d", "VGROUPS 2")
 	a.WriteLines(t, "pump,n=1 v=1,rare=1i\npump,n=2 v=2")
-	a.pipe(t, 0, "start -i p --both -t "+b.Peer)
+	startPipe(t, a, b, twoWay)
 	a.Run(t, "DROP STABLE d.pump")
 	a.WriteLines(t, "pump,n=1 v=4")
 	a.Run(t, "UNDROP STABLE d.pump")

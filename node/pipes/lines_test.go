@@ -1,4 +1,4 @@
-package requirements
+package pipes_test
 
 import (
 	"fmt"
@@ -12,12 +12,15 @@ func TestLinesOnBothSides(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.Create(t, "d", "VGROUPS 2")
-	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
+	startPipe(t, a, b, twoWay)
 	b.AwaitCount(t, "d", 0)
 	const rounds = 8
 	for round := range rounds {
-		if command := map[int]string{0: "stop --both", rounds / 2: "restart --both"}[round]; command != "" {
-			a.pipe(t, 0, command)
+		switch round {
+		case 0:
+			must(t, tool(t, a, b, twoWay).Stop(t.Context(), nil, nil))
+		case rounds / 2:
+			must(t, tool(t, a, b, twoWay).Restart(t.Context(), nil, nil))
 		}
 		var both sync.WaitGroup
 		for i, s := range []*site{a, b} {

@@ -1,8 +1,11 @@
-package requirements
+package pipes_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/cli/pipe"
 )
 
 // Two ships have a database and a table of the same name.
@@ -10,27 +13,31 @@ func TestSecondSourceIsRefused(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	shore, standby := twoSites(t)
-	start := func(from, to *site, flags string, code int, words ...string) {
-		t.Helper()
-		tnode(t, code, fmt.Sprintf("pipe start -f http://%s -t http://%s %s d", from.HTTP, to.HTTP, flags), words...)
-	}
+	options := pipe.StartOptions{Databases: []string{"d"}, Wait: true}
+	start := func(from, to *site, both bool) error { return tool(t, from, to, both).Start(t.Context(), options) }
 	for name, ship := range map[string]*site{"a": a, "b": b} {
 		ship.Run(t, "CREATE DATABASE d VGROUPS 2", "CREATE STABLE d.pumps (ts TIMESTAMP, v INT) TAGS (ship VARCHAR(8))",
 			"INSERT INTO d.p1 USING d.pumps TAGS ('"+name+"') VALUES (NOW - 1h, 1)")
 	}
 	const count = "SELECT COUNT(*) AS n FROM d.pumps WHERE ship = 'b'"
-	start(b, shore, "", 0)
-	start(a, shore, "", 1, "already has another source", "STOP PIPE", "--merge")
+	must(t, start(b, shore, oneWay))
+	refusal := fmt.Sprint(start(a, shore, oneWay))
+	for _, want := range []string{"already has another source", "STOP PIPE", "--merge"} {
+		if !strings.Contains(refusal, want) {
+			t.Fatalf("got %s, want %q", refusal, want)
+		}
+	}
 	a.Run(t, "ALTER TABLE d.p1 SET TAG ship = 'a'", "DROP STABLE d.pumps")
 	b.Run(t, "INSERT INTO d.p1 VALUES (NOW, 2)")
 	shore.AwaitRows(t, count, "n=2")
 
-	start(shore, standby, "--both", 0) // the shore's second source is its own copy
-	start(b, standby, "", 0)           // the standby has the rows of b through the shore
+	must(t, start(shore, standby, twoWay)) // the shore's second source is its own copy
+	must(t, start(b, standby, oneWay))     // the standby has the rows of b through the shore
 	standby.AwaitRows(t, count, "n=2")
 
 	a.Run(t, "DROP DATABASE d", "CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.own (ts TIMESTAMP, v INT)", "INSERT INTO d.own VALUES (NOW, 7)")
-	start(a, shore, "--merge", 0)
+	options.Merge = true
+	must(t, start(a, shore, oneWay))
 	shore.AwaitRows(t, "SELECT v FROM d.own", "v=7")
 }
 

@@ -1,4 +1,4 @@
-package requirements
+package pipes_test
 
 import (
 	"fmt"
@@ -12,11 +12,11 @@ func TestSchemaOwner(t *testing.T) {
 	a.Create(t, "d", "VGROUPS 2")
 	a.Run(t, "ALTER STABLE d.meters ADD COLUMN berth VARCHAR(40)", "ALTER STABLE d.meters ADD TAG flag INT", "CREATE TABLE d.plain (ts TIMESTAMP, x INT, y INT)")
 	a.Write(t, "d", 0, 1)
-	a.pipe(t, 0, "start --both -i p -t "+b.Peer)
+	startPipe(t, a, b, twoWay)
 	b.AwaitRows(t, show, "schema_owner="+a.Peer+".*")
 
 	step(t, "the other side refuses, also with stopped pipes and after a restart", func(t *testing.T) {
-		a.pipe(t, 0, "stop --both")
+		must(t, tool(t, a, b, twoWay).Stop(t.Context(), nil, nil))
 		b.Stop()
 		b.Boot(t)
 		for _, change := range []string{
@@ -37,7 +37,7 @@ func TestSchemaOwner(t *testing.T) {
 			s.Run(t, string(statement))
 		}
 		insert(a, 1)
-		a.pipe(t, 0, "restart --both")
+		must(t, tool(t, a, b, twoWay).Restart(t.Context(), nil, nil))
 		b.AwaitRows(t, "DESCRIBE d.meters", "field=berth", "length=8")
 		insert(b, 51)
 		converge(t, a, b, "d", 101)

@@ -1,4 +1,4 @@
-package requirements
+package pipes_test
 
 import "testing"
 
