@@ -1,9 +1,6 @@
 package e2e
 
 import (
-	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,46 +11,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
-
-// TestAlarms checks that an alarm appears in SQL, in the metrics and in the log, and that it is
-// raised once and cleared once.
-func TestAlarms(t *testing.T) {
-	t.Parallel()
-	_, a, b, _ := startPair(t)
-	c := dial(t, a)
-	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
-	const always = "DEFAULT_PASSWORD user root"
-	await(t, "only DEFAULT_PASSWORD is raised", func() bool { return activeAlarms(t, c) == always })
-	b.StopWith(syscall.SIGKILL)
-	await(t, "the other host is reported offline", func() bool {
-		got := activeAlarms(t, c)
-		return strings.Contains(got, "HOST_OFFLINE dnode 2") && strings.Contains(got, "ASYNC database d") && strings.Contains(got, "ASYNC metadata")
-	})
-	next := column(t, query(t, c, "SHOW ALARMS"), "action")
-	if want := fmt.Sprintf("bring back dnode 2 (%s)", b.Peer); !strings.Contains(strings.Join(next, "\n"), want) {
-		t.Errorf("no action contains %q:\n%s", want, strings.Join(next, "\n"))
-	}
-	resp, err := http.Get("http://" + a.HTTP + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, _ := io.ReadAll(resp.Body)
-	if want := `tnode_alarm{code="ASYNC",level="warning",object="database d"} 1`; !strings.Contains(string(body), want) {
-		t.Errorf("the metrics lack %s", want)
-	}
-	b.Start()
-	await(t, "the alarms are cleared", func() bool { return activeAlarms(t, c) == always })
-	log, err := os.ReadFile(a.Log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{`"alarm raised" code=HOST_OFFLINE object="dnode 2"`, `"alarm cleared" code=HOST_OFFLINE object="dnode 2"`} {
-		if n := strings.Count(string(log), want); n != 1 {
-			t.Errorf("%d lines with %s, want 1", n, want)
-		}
-	}
-}
 
 // TestAlertCommand checks that one host runs alertCommand for each alarm, and that a new master
 // does not repeat the alerts of the previous one.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // tableInVgroup creates a table of d in the i-th of its n vgroups.
@@ -150,7 +151,7 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 // TestThreeHostsManualBalance checks the statements for manual balancing, with balance 0.
 func TestThreeHostsManualBalance(t *testing.T) {
 	t.Parallel()
-	cl := startCluster(t, 3, "balance 0")
+	cl := &cluster{testhost.New(t, 3, "numOfMnodes 3", "balance 0").Start().Cluster}
 	cl.Client = dialLongTimeout(t, cl.Hosts...)
 	query(t, cl.Client, "CREATE DATABASE d REPLICA 2 VGROUPS 2") // on dnodes 1 and 2, and on dnodes 3 and 1
 	query(t, cl.Client, "CREATE DATABASE single REPLICA 1 VGROUPS 1")

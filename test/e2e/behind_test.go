@@ -2,18 +2,19 @@ package e2e
 
 import (
 	"strings"
-	"syscall"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // TestSurvivorIsBehind loses the disk of the only host with the newest row. Only tnode recover ends
 // that outage, so an alarm must name it.
 func TestSurvivorIsBehind(t *testing.T) {
 	t.Parallel()
-	_, a, b, _ := startPairWithTable(t)
-	a.StopWith(syscall.SIGKILL)
+	_, a, b, _ := testhost.PairWithTable(t)
+	a.Stop()
 	insertRows(t, dial(t, b), 0, 1)
-	b.StopWith(syscall.SIGKILL)
+	b.Stop()
 	wipe(t, b)
 	a.Start()
 	b.Start()

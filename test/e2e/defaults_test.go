@@ -7,28 +7,13 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
-
-func TestConfigurationSetsDatabaseDefaults(t *testing.T) {
-	t.Parallel()
-	_, _, _, c := startPair(t, "replica 2", "keep 5")
-	for _, db := range []struct{ name, options, want string }{
-		{"plain", "", "REPLICA 2 VGROUPS 2 KEEP 5d DURATION 5d"},
-		{"acks", "QUORUM 2", "REPLICA 2 VGROUPS 2 KEEP 5d"},
-		{"own", "REPLICA 1 KEEP 100", "REPLICA 1 VGROUPS 2 KEEP 100d DURATION 10d"},
-	} {
-		query(t, c, "CREATE DATABASE "+db.name+" "+db.options)
-		if got := query(t, c, "SHOW CREATE DATABASE "+db.name).Text(0, 1); !strings.Contains(got, db.want) {
-			t.Errorf("got %s, want %s", got, db.want)
-		}
-	}
-	checkRejected(t, c, "CREATE DATABASE wide DURATION 10d", 0x2619, "keep 5d")
-}
 
 func TestSingleReplicaAlarm(t *testing.T) {
 	t.Parallel()
-	arb := newArbitrator(t).Start()
-	a := newHost(t, "", arb.Peer).Start()
+	arb := testhost.NewArbitrator(t).Start()
+	a := testhost.NewHost(t, "", arb.Peer).Start()
 	awaitServing(t, a)
 	c := dial(t, a)
 	expect := func(want string) {
@@ -42,7 +27,7 @@ func TestSingleReplicaAlarm(t *testing.T) {
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "plain", dir)
 	expect("")
 
-	joinHosts(t, a, newHost(t, a.Peer, arb.Peer).Start())
+	joinHosts(t, a, testhost.NewHost(t, a.Peer, arb.Peer).Start())
 	expect("SINGLE_REPLICA database plain")
 	query(t, c, "ALTER DATABASE plain REPLICA 1")
 	expect("")

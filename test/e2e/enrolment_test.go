@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // enrolImpostor enrols a cluster with an arbitrary ID and end point, as any peer can at an
@@ -83,8 +84,8 @@ func TestEnrolmentKey(t *testing.T) {
 // arbitrator as offline, and must recover once the arbitrator's directory is wiped.
 func TestClusterNumberTaken(t *testing.T) {
 	t.Parallel()
-	arb := newArbitrator(t).Start()
-	a := newHost(t, "", arb.Peer).Start()
+	arb := testhost.NewArbitrator(t).Start()
+	a := testhost.NewHost(t, "", arb.Peer).Start()
 	awaitServing(t, a)
 	c := dial(t, a)
 	number, err := strconv.ParseUint(column(t, query(t, c, "SHOW CLUSTER"), "id")[0], 10, 64)
@@ -92,14 +93,14 @@ func TestClusterNumberTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	enrolImpostor(t, arb, id.Cluster(number), "10.0.0.1:6030")
-	b := newHost(t, a.Peer, arb.Peer).Start()
+	b := testhost.NewHost(t, a.Peer, arb.Peer).Start()
 	query(t, c, "CREATE DNODE '"+b.Peer+"'")
 	await(t, "ARBITRATOR_REFUSES is raised", func() bool { return strings.Contains(activeAlarms(t, c), "ARBITRATOR_REFUSES arbitrator") })
 	rows := query(t, c, "SHOW DNODES")
 	if status, why := column(t, rows, "status"), column(t, rows, "offline reason"); status[len(status)-1] != "offline" || !strings.Contains(why[len(why)-1], "different secret") {
 		t.Errorf("the arbitrator is %q, %q", status, why)
 	}
-	arb.StopWith(syscall.SIGTERM)
+	arb.Stop()
 	wipe(t, arb)
 	arb.Start()
 	joined := func() bool {

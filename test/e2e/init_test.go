@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // mustRun runs tnode with the given standard input, and returns its output.
@@ -33,7 +34,7 @@ func acceptsLogin(h *process, user, password string) bool {
 // After tnode init, neither host ever accepts the default password, even from its own machine.
 func TestInitLeavesNoDefaultPassword(t *testing.T) {
 	t.Parallel()
-	hosts := programs.NewCluster(t, 2)
+	hosts := testhost.New(t, 2)
 	a, b := hosts.Hosts[0], hosts.Hosts[1]
 	hosts.Arbitrator.Start()
 	for _, h := range hosts.Hosts {
@@ -167,7 +168,7 @@ func TestJoinAndReplace(t *testing.T) {
 // The token also protects the first start, when the host receives its cluster's secret.
 func TestInvitedHostRejectsImpostor(t *testing.T) {
 	t.Parallel()
-	a, b, impostor := newHost(t, "", ""), newHost(t, "", ""), newHost(t, "", "")
+	a, b, impostor := testhost.NewHost(t, "", ""), testhost.NewHost(t, "", ""), testhost.NewHost(t, "", "")
 	a.Start().AwaitLog("msg=serving")
 	impostor.Start().AwaitLog("msg=serving")
 	mustRun(t, "", "sql", "-c", impostor.Conf, "-s", "CREATE DNODE '"+b.Peer+"'")
@@ -180,7 +181,7 @@ func TestInvitedHostRejectsImpostor(t *testing.T) {
 // A client that is set up for one of the hosts could not fail over to the other.
 func TestUnverifiableStandbyRaisesAlarm(t *testing.T) {
 	t.Parallel()
-	_, a, b, _ := startPair(t)
+	_, a, b, _ := testhost.Pair(t)
 	for _, h := range []*process{a, b} {
 		mustRun(t, "", "init", "--tls", "-c", h.Conf)
 		h.Stop()

@@ -12,62 +12,14 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
-
-// TestRestoreDnode wipes the data directory of the second host and then that of the first
-// host. Each host restarts empty, logs the RESTORE DNODE statement and becomes a full
-// member again. It must then serve alone all rows acknowledged before and during its absence.
-func TestRestoreDnode(t *testing.T) {
-	t.Parallel()
-	_, a, b, c := startPairWithTable(t)
-	type loss struct {
-		host, other *process
-		dnode       string
-	}
-	losses := []loss{{b, a, "2"}, {a, b, "1"}}
-	rows := 0
-	for _, x := range losses {
-		insertRows(t, c, rows, rows+10)
-		x.host.StopWith(syscall.SIGKILL)
-		wipe(t, x.host)
-		if x.host == a {
-			a.Configure("secondEp " + b.Peer) // only the operator can tell it which cluster to join
-		}
-		x.host.Start()
-		onOther := dial(t, x.other)
-		await(t, "the host logs the RESTORE DNODE statement", func() bool { return x.host.CountLog("RESTORE DNODE "+x.dnode+" on "+x.other.Peer) > 0 })
-		await(t, "SHOW DNODES reports the new directory", func() bool {
-			status, why := dnodeStatus(t, onOther, x.dnode)
-			return status == "offline" && strings.HasPrefix(why, "new directory: ")
-		})
-		if status, body := post(t, x.host, "/rest/sql", "SHOW DNODES"); !strings.Contains(body, "RESTORE DNODE "+x.dnode) {
-			t.Errorf("its HTTP port says %d %s", status, body)
-		}
-		checkRejected(t, onOther, "DROP DNODE "+x.dnode, 0x0334, "RESTORE DNODE "+x.dnode)
-		insertRows(t, onOther, rows+10, rows+20)
-		query(t, onOther, "RESTORE DNODE "+x.dnode)
-		awaitInSync(t, onOther)
-		awaitIdle(t, onOther)
-		rows += 20
-		checkSameDigests(t, c, a, b, uint64(rows))
-		x.other.StopWith(syscall.SIGKILL)
-		onHost := dial(t, x.host)
-		if got := countRows(t, onHost); got != int64(rows) {
-			t.Errorf("dnode %s alone has %d rows, %d were acknowledged", x.dnode, got, rows)
-		}
-		x.other.Start()
-		awaitInSync(t, c)
-	}
-	if a.CountLog("bootstrapping a new cluster") != 1 {
-		t.Error("the wiped first host bootstrapped a second cluster")
-	}
-}
 
 // TestArbitratorReplaced replaces the arbitrator in three ways: with ALTER CLUSTER ARBITRATOR,
 // automatically after its directory is wiped, and by changing the configuration of both hosts.
 func TestArbitratorReplaced(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := startPairWithTable(t)
+	arb, a, b, c := testhost.PairWithTable(t)
 	votes := func(p *process, n int) func() bool {
 		return func() bool {
 			st, err := p.ArbitratorStatus()
@@ -77,9 +29,9 @@ func TestArbitratorReplaced(t *testing.T) {
 	await(t, "the first one votes in all groups", votes(arb, 3))
 	checkRejected(t, c, fmt.Sprintf("ALTER CLUSTER ARBITRATOR '127.0.0.1:%d'", programs.FreePort(t)), 0x03D3, "no arbitrator responds")
 
-	second := newArbitrator(t).Start()
+	second := testhost.NewArbitrator(t).Start()
 	await(t, "the second one answers", func() bool { _, err := second.ArbitratorStatus(); return err == nil })
-	b.StopWith(syscall.SIGKILL) // one host and the old arbitrator are enough
+	b.Stop() // one host and the old arbitrator are enough
 	onA := dial(t, a)
 	query(t, onA, "ALTER CLUSTER ARBITRATOR '"+second.Peer+"'")
 	await(t, "the second one votes in all groups", votes(second, 3))
@@ -88,27 +40,27 @@ func TestArbitratorReplaced(t *testing.T) {
 	awaitInSync(t, c)
 	awaitIdle(t, c)
 	await(t, "the first one keeps nothing", votes(arb, 0))
-	arb.StopWith(syscall.SIGTERM)
+	arb.Stop()
 	serves := func(rows int) { // writes with the other host down, then restarts it
 		t.Helper()
-		b.StopWith(syscall.SIGKILL)
+		b.Stop()
 		insertRows(t, dial(t, a), rows, rows+5)
 		b.Start()
 		awaitInSync(t, c)
 	}
 	serves(5)
 
-	second.StopWith(syscall.SIGKILL)
+	second.Stop()
 	wipe(t, second)
 	second.Start()
 	await(t, "the wiped arbitrator is enrolled again", votes(second, 3))
 	awaitIdle(t, c)
 	serves(10)
 
-	third := newArbitrator(t).Start()
+	third := testhost.NewArbitrator(t).Start()
 	for _, h := range []*process{a, b} {
 		h.Configure("arbitrator " + third.Peer)
-		h.StopWith(syscall.SIGTERM)
+		h.Stop()
 		h.Start()
 		awaitServing(t, h)
 	}
@@ -122,8 +74,8 @@ func TestArbitratorReplaced(t *testing.T) {
 // and two again. It then drops a host, whose replicas must move away.
 func TestReplicaCount(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := startPairWithTable(t, fastMoveConfig...)
-	third := newHost(t, a.Peer, arb.Peer, fastMoveConfig...).Start()
+	arb, a, b, c := testhost.PairWithTable(t, fastMoveConfig...)
+	third := testhost.NewHost(t, a.Peer, arb.Peer, fastMoveConfig...).Start()
 	query(t, c, "CREATE DNODE '"+third.Peer+"'")
 	awaitServing(t, third)
 	for i, n := range []int{3, 2, 1, 2} {
@@ -149,7 +101,7 @@ func TestReplicaCount(t *testing.T) {
 			continue // 0x0333: it is the mnode master
 		}
 		await(t, "dnode "+dnode+" is dropped", func() bool { status, _ := dnodeStatus(t, c, dnode); return status == "" })
-		h.StopWith(syscall.SIGKILL)
+		h.Stop()
 		break
 	}
 	if got := countRows(t, dial(t, a)); got != 20 {
@@ -161,20 +113,20 @@ func TestReplicaCount(t *testing.T) {
 // is rejected until it restarts empty and is restored (R42).
 func TestRestoreDnodeWithStaleDirectory(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := startPairWithTable(t)
-	b.StopWith(syscall.SIGTERM)
+	_, a, b, c := testhost.PairWithTable(t)
+	b.Stop()
 	revert := saveDataDir(t, b)
 	b.Start()
 	awaitInSync(t, c)
 	insertRows(t, c, 0, 10)
-	b.StopWith(syscall.SIGTERM)
+	b.Stop()
 	revert()
 	b.Start()
 	awaitStaleError(t, b, "")
 	onA := dial(t, a)
 	insertRows(t, onA, 10, 20)
 	query(t, onA, "RESTORE DNODE 2") // run first, as the error message advises
-	b.StopWith(syscall.SIGTERM)
+	b.Stop()
 	wipe(t, b)
 	b.Start()
 	awaitInSync(t, c)
@@ -222,8 +174,8 @@ func transactions(t *testing.T, c *client.Client) string {
 // move elsewhere, and that a removed host does not rejoin automatically.
 func TestOfflineThreshold(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := startPairWithTable(t, "offlineThreshold 5s")
-	b.StopWith(syscall.SIGKILL)
+	arb, a, b, c := testhost.PairWithTable(t, "offlineThreshold 5s")
+	b.Stop()
 	await(t, "the removal is blocked", func() bool {
 		_, why := dnodeStatus(t, c, "2")
 		return strings.HasPrefix(why, "REMOVAL_BLOCKED")
@@ -232,12 +184,12 @@ func TestOfflineThreshold(t *testing.T) {
 	b.Start()
 	awaitInSync(t, c)
 
-	third := newHost(t, a.Peer, arb.Peer, "offlineThreshold 5s").Start()
+	third := testhost.NewHost(t, a.Peer, arb.Peer, "offlineThreshold 5s").Start()
 	query(t, c, "CREATE DNODE '"+third.Peer+"'")
 	await(t, "the third host joins", func() bool { return isDnodeReady(t, c, "3") })
 	query(t, c, "CREATE DATABASE e REPLICA 2 VGROUPS 3")
 	awaitIdle(t, c)
-	third.StopWith(syscall.SIGKILL)
+	third.Stop()
 	await(t, "it is removed", func() bool { status, _ := dnodeStatus(t, c, "3"); return status == "" })
 	awaitIdle(t, c)
 	awaitInSync(t, c)
@@ -261,7 +213,7 @@ func TestOfflineThreshold(t *testing.T) {
 	if third.CountLog("code=NO_MASTER") > 0 {
 		t.Error("a removed host has raised an alarm about the cluster")
 	}
-	third.StopWith(syscall.SIGKILL)
+	third.Stop()
 	wipe(t, third)
 	third.Start()
 	await(t, "it has rejoined and the alarm is cleared", func() bool {
@@ -273,11 +225,11 @@ func TestOfflineThreshold(t *testing.T) {
 // host cannot commit alone and raises alarms. It resumes as soon as the host is back (R41).
 func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := startPairWithTable(t)
-	b.StopWith(syscall.SIGKILL)
+	arb, a, b, c := testhost.PairWithTable(t)
+	b.Stop()
 	onA := dial(t, a)
 	insertRows(t, onA, 0, 5)
-	arb.StopWith(syscall.SIGKILL)
+	arb.Stop()
 	data, movedDir := filepath.Join(arb.Dir, "data"), filepath.Join(arb.Dir, "away")
 	if err := os.Rename(data, movedDir); err != nil {
 		t.Fatal(err)
@@ -296,7 +248,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	})
 
 	// Restoring the arbitrator's original directory is enough to resume.
-	arb.StopWith(syscall.SIGKILL)
+	arb.Stop()
 	wipe(t, arb)
 	if err := os.Rename(movedDir, data); err != nil {
 		t.Fatal(err)
@@ -304,7 +256,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	arb.Start()
 	insertRows(t, onA, 5, 10)
 
-	arb.StopWith(syscall.SIGKILL)
+	arb.Stop()
 	wipe(t, arb)
 	arb.Start()
 	await(t, "again no group has a leader", func() bool { return columnHasOnly(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
@@ -313,7 +265,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	awaitIdle(t, c)
 	insertRows(t, c, 10, 15)
 	checkSameDigests(t, c, a, b, 15)
-	b.StopWith(syscall.SIGKILL)
+	b.Stop()
 	insertRows(t, onA, 15, 20) // needs the arbitrator's new directory
 }
 
@@ -321,11 +273,11 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 // replicas need snapshots.
 func TestRestoreFromSnapshot(t *testing.T) {
 	t.Parallel()
-	_, a, b, c := startPairWithShortWAL(t)
+	_, a, b, c := testhost.Pair(t, "walKeepForReplica 64KiB")
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT, s VARCHAR(1000))")
 	awaitInSync(t, c)
-	b.StopWith(syscall.SIGKILL)
+	b.Stop()
 	wipe(t, b)
 	onA := dial(t, a)
 	load := randomWriter{client: onA}
@@ -337,7 +289,7 @@ func TestRestoreFromSnapshot(t *testing.T) {
 	awaitInSync(t, c)
 	awaitIdle(t, c)
 	checkSameDigests(t, c, a, b, uint64(load.written))
-	a.StopWith(syscall.SIGKILL)
+	a.Stop()
 	if got := countRows(t, dial(t, b)); got != int64(load.written) {
 		t.Errorf("the restored host alone has %d rows, %d were acknowledged", got, load.written)
 	}

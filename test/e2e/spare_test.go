@@ -2,22 +2,22 @@ package e2e
 
 import (
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // TestSpareArbitrator adds a spare to a running pair, and lets it take over. It uses ALTER CLUSTER,
 // which proposes the command that the planner would propose after a minute.
 func TestSpareArbitrator(t *testing.T) {
 	t.Parallel()
-	first, a, b, c := startPairWithTable(t)
-	spare := newArbitrator(t).Start()
+	first, a, b, c := testhost.PairWithTable(t)
+	spare := testhost.NewArbitrator(t).Start()
 	a.Configure("secondEp " + b.Peer) // so that tnode doctor may compare the settings
 	for _, h := range []*process{b, a} {
 		h.Configure("arbitrator " + first.Peer + "," + spare.Peer)
-		h.StopWith(syscall.SIGTERM)
+		h.Stop()
 		h.Start()
 		awaitServing(t, h)
 	}
@@ -30,7 +30,7 @@ func TestSpareArbitrator(t *testing.T) {
 	}
 	awaitColumn("status", "ready ready")
 
-	first.StopWith(syscall.SIGKILL)
+	first.Stop()
 	await(t, "the spare is made active", func() bool {
 		_, err := c.Query(t.Context(), "ALTER CLUSTER ARBITRATOR '"+spare.Peer+"'")
 		return err == nil
@@ -52,7 +52,7 @@ func TestSpareArbitrator(t *testing.T) {
 
 	// Only the second arbitrator of the setting knows the cluster now. It must prevent a bootstrap.
 	for _, p := range []*process{b, a, first} {
-		p.StopWith(syscall.SIGKILL)
+		p.Stop()
 		wipe(t, p)
 	}
 	first.Start()

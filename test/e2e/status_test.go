@@ -3,11 +3,11 @@ package e2e
 import (
 	"encoding/json"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // statusOf runs tnode status against one host.
@@ -31,7 +31,7 @@ func checkContains(t *testing.T, output string, words ...string) {
 // that can be tolerated, while two of the three processes are down.
 func TestStatus(t *testing.T) {
 	t.Parallel()
-	arb, a, b, c := startPair(t)
+	arb, a, b, c := testhost.Pair(t)
 	query(t, c, "CREATE DATABASE plant REPLICA 2 VGROUPS 1")
 	shows := func(what string, words ...string) {
 		t.Helper()
@@ -45,11 +45,12 @@ func TestStatus(t *testing.T) {
 			return true
 		})
 	}
-	shows("the cluster is healthy", "fully available", "data      sync", "any one of dnode 1, dnode 2, arbitrator", "1 of 1", "DEFAULT_PASSWORD")
+	query(t, c, "ALTER CLUSTER NAME 'Köln 100%'")
+	shows("the cluster is healthy", "cluster   Köln 100% (", "fully available", "data      sync", "any one of dnode 1, dnode 2, arbitrator", "1 of 1", "DEFAULT_PASSWORD")
 	if code, out := statusOf(t, a, "--check"); code != 1 || !strings.HasPrefix(out, "WARNING: service full, data sync, alarms: 1\nDEFAULT_PASSWORD") {
 		t.Errorf("--check: exit code %d\n%s", code, out)
 	}
-	b.StopWith(syscall.SIGTERM)
+	b.Stop()
 	shows("the other host is offline", "degraded", "async", "may fail  nothing", "dnode 2 ("+b.Peer+") is offline", "HOST_OFFLINE dnode 2 ("+b.Peer+") after a clean shutdown")
 	onA := programs.Dial(t, a)
 	await(t, "the consequence is raised", func() bool { return strings.Contains(activeAlarms(t, onA), "ASYNC database plant") })
@@ -61,7 +62,7 @@ func TestStatus(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &s); err != nil || code != 0 || s.Dnode != 1 || s.Service != "degraded" || s.Mode != "async" {
 		t.Errorf("--json: exit code %d, %v:\n%s", code, err, out)
 	}
-	arb.StopWith(syscall.SIGKILL)
+	arb.Stop()
 	shows("the host is isolated", "not available", "CUT_OFF dnode 1")
 	if code, out := statusOf(t, a); code != 0 {
 		t.Errorf("status without a master: exit code %d\n%s", code, out)

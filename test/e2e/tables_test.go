@@ -12,32 +12,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// TestInsertThroughAReturningHost recreates a table with another column order while a host is
-// offline. The first INSERT through that host must use the new order.
-func TestInsertThroughAReturningHost(t *testing.T) {
-	t.Parallel()
-	_, a, b, c := startPair(t)
-	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
-	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, a INT, b INT)")
-	awaitInSync(t, c)
-	b.StopWith(syscall.SIGKILL)
-	c = dial(t, a)
-	query(t, c, "DROP TABLE d.t")
-	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, b INT, a INT)")
-	b.Start()
-	through := dial(t, b)
-	await(t, "the restarted host accepts writes", func() bool {
-		_, err := through.Query(context.Background(), "INSERT INTO d.t VALUES (NOW, 99, 1)")
-		return err == nil
-	})
-	rows := query(t, c, "SELECT b, a FROM d.t")
-	for row := range rows.Data {
-		if first, _ := rows.Int(row, 0); first != 99 {
-			t.Errorf("row %d: b is %s and a is %s, want 99 and 1", row, rows.Text(row, 0), rows.Text(row, 1))
-		}
-	}
-}
-
 // TestSuperTableWithHostOffline creates, alters and drops super tables while one of the two hosts
 // with vgroups is offline. The errors must say that the change continues in the background. The
 // mnode master is then killed. Once both hosts are back, the changes must complete without a retry.

@@ -1,12 +1,13 @@
-package e2e
+package node_test
 
 import (
+	"context"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // TestOfflineReasons checks that three mistakes in adding a host are reported, each with its
@@ -14,10 +15,10 @@ import (
 func TestOfflineReasons(t *testing.T) {
 	t.Parallel()
 	const typo = "no..where" // malformed, so no name server is asked
-	arb := newArbitrator(t).Start()
-	a := newHost(t, "", arb.Peer, "electionTimeout 500").Start()
-	misconfigured := newHost(t, a.Peer, "127.0.0.1:1", "electionTimeout 600").Start()
-	founder, onFounder := startSingle(t)
+	arb := testhost.NewArbitrator(t).Start()
+	a := testhost.NewHost(t, "", arb.Peer, "electionTimeout 500").Start()
+	misconfigured := testhost.NewHost(t, a.Peer, "127.0.0.1:1", "electionTimeout 600").Start()
+	founder, onFounder := testhost.Single(t)
 	awaitServing(t, a)
 	c := dial(t, a)
 	for _, endPoint := range []string{misconfigured.Peer, founder.Peer, typo + ":6030"} {
@@ -47,7 +48,7 @@ func TestOfflineReasons(t *testing.T) {
 // even number of replicas, and that its row in SHOW DNODES reflects its state.
 func TestArbitratorOnlyWhenEven(t *testing.T) {
 	t.Parallel()
-	cl := startCluster(t, 3)
+	cl := testhost.New(t, 3, "numOfMnodes 3").Start()
 	connected := func(want int) func() bool {
 		return func() bool {
 			st, err := cl.Arbitrator.ArbitratorStatus()
@@ -76,7 +77,7 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 			t.Errorf("%s of the last row: got %s, want %s", name, got, want)
 		}
 	}
-	cl.Arbitrator.StopWith(syscall.SIGKILL)
+	cl.Arbitrator.Stop()
 	await(t, "it is offline", func() bool { status, _ := dnodeStatus(t, cl.Client, "0"); return status == "offline" })
 	cl.Arbitrator.Start()
 	await(t, "it is ready again", func() bool { return isDnodeReady(t, cl.Client, "0") })
@@ -87,13 +88,13 @@ func TestArbitratorOnlyWhenEven(t *testing.T) {
 // rows that it missed.
 func TestTwoOfThreeReturn(t *testing.T) {
 	t.Parallel()
-	cl := startCluster(t, 3)
+	cl := testhost.New(t, 3, "numOfMnodes 3").Start()
 	query(t, cl.Client, "CREATE DATABASE d REPLICA 3 VGROUPS 1")
 	query(t, cl.Client, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	insertRows(t, cl.Client, 0, 10)
 	awaitIdle(t, cl.Client)
 	for _, p := range append([]*process{cl.Arbitrator}, cl.Hosts...) {
-		p.StopWith(syscall.SIGKILL)
+		p.Stop()
 	}
 	awaitServing(t, cl.Hosts[1].Start())
 	awaitServing(t, cl.Hosts[2].Start())
@@ -110,4 +111,30 @@ func TestTwoOfThreeReturn(t *testing.T) {
 		return err == nil
 	})
 	checkSameDigests(t, cl.Client, late, cl.Hosts[1], 50)
+}
+
+// TestInsertThroughAReturningHost recreates a table with another column order while a host is
+// offline. The first INSERT through that host must use the new order.
+func TestInsertThroughAReturningHost(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := testhost.Pair(t)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, a INT, b INT)")
+	awaitInSync(t, c)
+	b.Stop()
+	c = dial(t, a)
+	query(t, c, "DROP TABLE d.t")
+	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, b INT, a INT)")
+	b.Start()
+	through := dial(t, b)
+	await(t, "the restarted host accepts writes", func() bool {
+		_, err := through.Query(context.Background(), "INSERT INTO d.t VALUES (NOW, 99, 1)")
+		return err == nil
+	})
+	rows := query(t, c, "SELECT b, a FROM d.t")
+	for row := range rows.Data {
+		if first, _ := rows.Int(row, 0); first != 99 {
+			t.Errorf("row %d: b is %s and a is %s, want 99 and 1", row, rows.Text(row, 0), rows.Text(row, 1))
+		}
+	}
 }

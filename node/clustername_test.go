@@ -1,15 +1,15 @@
-package e2e
+package node_test
 
 import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 func TestClusterName(t *testing.T) {
 	t.Parallel()
-	c := programs.NewCluster(t, 2, `clusterName "Plant #1"`).Start()
+	c := testhost.StartPair(t, `clusterName "Plant #1"`)
 	query(t, c.Client, "CREATE DATABASE d REPLICA 2")
 	expectFleet := func(want string) {
 		t.Helper()
@@ -35,9 +35,8 @@ func TestClusterName(t *testing.T) {
 	c.Arbitrator.Start()
 	c.RestartHosts()
 	expectFleet("Köln 100%")
-	host, port, _ := strings.Cut(c.Hosts[1].HTTP, ":")
-	programs.AwaitSeen(t, "tnode status shows the name", func() (bool, string) {
-		_, out := programs.Run(t, "", "tnode", "status", "-h", host, "-P", port)
-		return strings.Contains(out, "cluster   Köln 100% ("), out
+	await(t, "the status has the name", func() bool {
+		s, err := c.Client.Status(t.Context(), c.Hosts[1].HTTP)
+		return err == nil && s.Name == "Köln 100%"
 	})
 }

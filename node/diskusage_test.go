@@ -1,15 +1,14 @@
-package e2e
+package node_test
 
 import (
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // awaitDiskUsage waits until SHOW DISK USAGE has the wanted rows for a dnode. A row is written as
@@ -40,17 +39,19 @@ func TestDiskUsage(t *testing.T) {
 		host = "wal+, trash, free+, capacity+"
 		all  = "database d 9+, stable d pumps 8+, stable d tanks 1+, " + host
 	)
-	arb, a, b, c := startPair(t)
+	arb, a, b, c := testhost.Pair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	query(t, c, createPumps)
+	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
 	query(t, c, "CREATE STABLE d.tanks (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
-	writePumpRound(t, c, 1)
+	for p := range 8 {
+		query(t, c, fmt.Sprintf("INSERT INTO d.p%d USING d.pumps TAGS (%[1]d) VALUES (NOW, 1)", p))
+	}
 	query(t, c, "INSERT INTO d.t1 USING d.tanks TAGS (1) VALUES (NOW, 1)")
 	awaitDiskUsage(t, c, 2, "database d 9, stable d pumps 8, stable d tanks 1, "+host)
-	b.StopWith(syscall.SIGTERM) // flushes
+	b.Stop() // flushes
 	awaitServing(t, b.Start())
 	awaitDiskUsage(t, dial(t, a), 2, all)
-	_, metrics, _ := httpRequest(b, http.MethodGet, "/metrics", "", "", "")
+	metrics := metricsOf(t, b)
 	for _, want := range []string{"tnode_wal_bytes ", "tnode_trash_bytes 0", "tnode_group_stored_bytes{group=", "tnode_group_stored_rows{group="} {
 		if !strings.Contains(metrics, "\n"+want) {
 			t.Errorf("the metrics lack %s", want)
@@ -63,18 +64,23 @@ func TestDiskUsage(t *testing.T) {
 	awaitDiskUsage(t, c, 2, all)
 
 	onB := dial(t, b)
+	dialAs := func(user string) *client.Client {
+		config := client.DefaultConfig()
+		config.User, config.Password = user, "something"
+		return programs.DialWith(t, config, b)
+	}
 	query(t, onB, "CREATE USER visitor PASS 'something' SYSINFO 0")
-	checkRejected(t, dialAs(t, b, "visitor", "something"), "SHOW DISK USAGE", 0x2644, "")
+	checkRejected(t, dialAs("visitor"), "SHOW DISK USAGE", 0x2644, "")
 	query(t, onB, "CREATE USER joe PASS 'something' SYSINFO 1")
-	joe := dialAs(t, b, "joe", "something")
+	joe := dialAs("joe")
 	query(t, onB, "CREATE DATABASE a REPLICA 2")
 	query(t, onB, "GRANT READ ON a.* TO joe")
 	awaitDiskUsage(t, joe, 2, "database a 0, "+host)
 	query(t, onB, "GRANT READ ON d.tanks TO joe")
 	awaitDiskUsage(t, joe, 2, "database a 0, database d 9+, stable d tanks 1+, "+host)
 
-	arb.StopWith(syscall.SIGKILL)
-	a.StopWith(syscall.SIGKILL)
+	arb.Stop()
+	a.Stop()
 	await(t, "there is no master", func() bool { return columnHasOnly(t, onB, "SHOW CLUSTER ALIVE", "status", "0") })
 	awaitDiskUsage(t, onB, 1, "unreachable")
 	awaitDiskUsage(t, onB, 2, "database a 0, "+all)
