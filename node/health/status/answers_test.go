@@ -2,12 +2,14 @@ package status
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -268,5 +270,92 @@ func TestTimeToFillReplacement(t *testing.T) {
 	const want = "needs about 1 min 20 s" // 1,600 bytes at 20 per second
 	if got := p.overview().dataSafety(nil, trend, nil).Text; !strings.Contains(got, want) {
 		t.Errorf("got %q, want it to contain %q", got, want)
+	}
+}
+
+func TestCondition(t *testing.T) {
+	finding := func(code alarm.Code) DnodeRow {
+		return DnodeRow{ID: 2, Status: DnodeReady, Findings: []alarm.Finding{{Code: code}}}
+	}
+	o := healthy()
+	o.View.Drain.Dnode = 3
+	o.Dnodes[0].ReachesArbitrator, o.Dnodes[1].ReachesArbitrator = false, false
+	o.Groups[0].Mode, o.Groups[0].Members[0].Role = consensus.ModeSyncRecover, consensus.RoleUnsynced
+	for want, d := range map[string]DnodeRow{
+		"ok ready":                    {ID: 2, Status: DnodeReady},
+		"notice not in use":           {Unready: plan.Unready{Cause: plan.NotInUse}},
+		"notice drained":              {ID: 3, Status: DnodeReady},
+		"critical offline, drained":   {ID: 3},
+		"critical offline":            {ID: 2},
+		"warning dropping":            {ID: 2, Status: DnodeDropping},
+		"warning disk full":           finding(alarm.DiskFull),
+		"warning disk not responding": finding(alarm.DiskHung),
+		"warning disk damaged":        finding(alarm.DiskDamaged),
+		"warning not responding":      {Status: DnodeReady},
+		"warning older version":       {ID: 2, Status: DnodeReady, Unready: plan.Unready{Cause: plan.OutdatedBinary}},
+		"warning catching up":         {ID: 1, Status: DnodeReady},
+	} {
+		if c := o.Condition(d); fmt.Sprint(c.Level, " ", c.Title) != want {
+			t.Errorf("got %+v, want %s", c, want)
+		}
+	}
+}
+
+func TestServingAndDataSafety(t *testing.T) {
+	spare := func(s DnodeStatus) func(*Overview) {
+		return func(o *Overview) { o.Arbitrators = []ArbitratorRow{{Role: roleSpare, Status: s}} }
+	}
+	for _, c := range []struct {
+		name          string
+		change        func(*Overview)
+		pipe          string // its status
+		serving, data string // the causes
+	}{
+		{"a ready spare", spare(DnodeReady), "RUNNING", "", ""},
+		{"an offline spare", spare(DnodeOffline), "RUNNING", "machine_impaired", ""},
+		{"an unused spare", func(o *Overview) { spare(DnodeOffline)(o); o.View.Groups = nil }, "RUNNING", "", ""},
+		{"a paused pipe", func(*Overview) {}, "PAUSED", "", "pipe_halted"},
+		{"a replica is not ready", func(o *Overview) { o.Alive = 2 }, "RUNNING", "replica_not_ready", ""},
+		{"DEGRADE", func(o *Overview) { o.Groups[0].Blocked = true }, "RUNNING", "writes_rejected", ""},
+		{"no master", (*Overview).noMaster, "RUNNING", "no_master", "no_master"},
+		{"one copy for a moment", func(o *Overview) { o.Groups[0].OneCopyAge = time.Second - 1 }, "RUNNING", "", ""},
+		{"one copy for a second", func(o *Overview) { o.Groups[0].OneCopyAge = time.Second }, "RUNNING", "", "catching_up"},
+	} {
+		o := healthy()
+		c.change(o)
+		var pipe client.Pipe
+		pipe.Status = c.pipe
+		h := o.Health(nil, nil, Trend{}, []client.Pipe{pipe})
+		serves := c.serving != "no_master" && c.serving != "writes_rejected"
+		if h.Serving.Cause != c.serving || h.Data.Cause != c.data || o.Serves() != serves {
+			t.Errorf("%s: got %+v and %+v, serves: %t, want %q and %q", c.name, h.Serving, h.Data, o.Serves(), c.serving, c.data)
+		}
+	}
+}
+
+// A trend is known after a quarter of the window, and the lack of one after three quarters.
+func TestWhenATrendIsKnown(t *testing.T) {
+	for _, c := range []struct {
+		elapsed time.Duration
+		lag     id.Index // down from 100
+		seconds float64
+	}{
+		{trendWindow/4 - 1, 50, 0},
+		{trendWindow / 4, 50, 2.5},
+		{trendWindow / 4, 1, 1}, // rounded up
+		{trendWindow*3/4 - 1, 100, 0},
+		{trendWindow * 3 / 4, 100, math.Inf(1)},
+		{trendWindow, 50, 10},
+		{trendWindow + 1, 50, 0},
+		{trendWindow / 2, 0, 0},
+	} {
+		var catchUp CatchUp
+		step := func(at time.Duration, lag id.Index) Trend {
+			return catchUp.Step(time.Time{}.Add(at), Overview{Groups: []GroupRow{{OneCopyAge: time.Minute, Lag: lag}}})
+		}
+		step(0, 100)
+		if got := step(c.elapsed, c.lag).Seconds(); got != c.seconds {
+			t.Errorf("a lag of %d after %v: got %v s, want %v s", c.lag, c.elapsed, got, c.seconds)
+		}
 	}
 }

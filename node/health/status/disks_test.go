@@ -1,6 +1,7 @@
 package status
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -44,6 +45,34 @@ func TestWithdrawals(t *testing.T) {
 		starts, continues := o.Withdrawals(nil) != nil, o.Withdrawals([]id.Group{2}) != nil
 		if starts != c.starts || continues != c.continues {
 			t.Errorf("%s: starts %t and continues %t, want %t and %t", c.name, starts, continues, c.starts, c.continues)
+		}
+	}
+}
+
+func TestEffectsOfAFullDisk(t *testing.T) {
+	for _, c := range []struct {
+		name              string
+		dnode             int // the index of the host with the finding
+		code              alarm.Code
+		refusesRows, lags bool
+		want              string
+	}{
+		{"nearly full", 1, alarm.DiskNearlyFull, false, false, "blocked map[], in sync map[], withdrawn map[], disks 0, short 2"},
+		{"full for rows", 1, alarm.DiskFull, true, false, "blocked map[2:[database plant]], in sync map[2:2], withdrawn map[], disks 1, short 2"},
+		{"full and withdrawn", 1, alarm.DiskFull, true, true, "blocked map[], in sync map[], withdrawn map[2:true], disks 1, short 0"},
+		{"a follower's hangs", 1, alarm.DiskHung, false, false, "blocked map[], in sync map[], withdrawn map[], disks 0, short 0"},
+		{"this host's is full for rows", 0, alarm.DiskFull, true, false, "blocked map[1:[database plant]], in sync map[], withdrawn map[], disks 0, short 1"},
+		{"the leader's hangs", 0, alarm.DiskHung, false, false, "blocked map[1:[metadata database plant]], in sync map[], withdrawn map[], disks 0, short 0"},
+	} {
+		o := healthy()
+		o.Dnodes[c.dnode].Findings, o.Dnodes[c.dnode].RefusesRows = []alarm.Finding{{Code: c.code}}, c.refusesRows
+		if c.lags {
+			o.Groups[0].Members[1].Role = consensus.RoleUnsynced
+		}
+		full := o.FullMembers()
+		got := fmt.Sprintf("blocked %v, in sync %v, withdrawn %v, disks %d, short %d", o.BlockedByDisk(), full.InSync, full.Withdrawn, len(full.Space), o.ShortOfSpace("plant"))
+		if got != c.want || o.ShortOfSpace("other") != 0 {
+			t.Errorf("%s: got %s, want %s, and no effect on another database", c.name, got, c.want)
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package status
 
 import (
+	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +21,7 @@ func TestOtherHostIsAssessed(t *testing.T) {
 	const interval = time.Second
 	misfit := plan.Unready{Reason: "another timezone", Cause: plan.SettingsDiffer}
 	emptied := plan.Unready{Reason: "new directory", Cause: plan.NewDirectory}
+	overdue := plan.Unready{Reason: "overdue", Cause: plan.RemovalBlocked}
 	reason := func(text string) plan.Unready { return plan.Unready{Reason: text} }
 	for _, c := range []struct {
 		name     string
@@ -36,6 +39,10 @@ func TestOtherHostIsAssessed(t *testing.T) {
 		{"it was emptied", evidence{reported: true, age: time.Minute, problem: emptied}, false, emptied},
 		{"it has stopped a moment ago", evidence{reported: true, gone: "stopped"}, false, reason("stopped")},
 		{"it has stopped, and the leader has a remark", evidence{reported: true, gone: "stopped", problem: emptied}, false, emptied},
+		{"a probe has found more than the leader", evidence{problem: reason("late"), probed: misfit}, false, misfit},
+		{"the leader knows the cause", evidence{problem: emptied, probed: misfit}, false, emptied},
+		{"it is overdue, and was emptied", evidence{problem: overdue, probed: emptied}, false, emptied},
+		{"it is overdue, and has another problem", evidence{problem: overdue, probed: misfit}, false, overdue},
 		{"its directory is stale", evidence{reported: true, stale: true}, false, reason("stale data directory, see SHOW ALARMS")},
 	} {
 		if online, why := c.evidence.assess(interval); online != c.online || why != c.why {
@@ -103,6 +110,69 @@ func TestDivergedHostIsOffline(t *testing.T) {
 		in.Links = nil // the operator has emptied its directory
 		if d := Build(&in).Dnodes[0]; d.Cause != plan.NewDirectory {
 			t.Errorf("dnode %d does not report the new directory: %q", self, d.Reason)
+		}
+	}
+}
+
+func TestArbitratorRow(t *testing.T) {
+	link := func(u id.UUID, cause error) []peer.Link {
+		return []peer.Link{{Remote: peer.Remote{UUID: u}, Cause: cause}}
+	}
+	unresolved := &net.DNSError{Name: "w"}
+	const rejects = "it does not serve this cluster: "
+	for _, c := range []struct {
+		name   string
+		change func(*Inputs)
+		reason string
+	}{
+		{"silent", func(*Inputs) {}, ""},
+		{"answers lookups only", func(in *Inputs) { in.ArbitratorAge = 0 }, rejects + errNotConnected.Error()},
+		{"answered three intervals ago", func(in *Inputs) { in.ArbitratorAge = 3 * time.Second }, rejects + errNotConnected.Error()},
+		{"answered earlier", func(in *Inputs) { in.ArbitratorAge = 3*time.Second + 1 }, ""},
+		{"answers, and is not needed", func(in *Inputs) { in.ArbitratorAge, in.View.Groups = 0, nil }, notInUseReason},
+		{"answers with another directory", func(in *Inputs) {
+			in.ArbitratorAge, in.Links = 0, link(uuidW, nil)
+			in.Links[0].Answered = id.UUID{7}
+		}, "different data directory: it cannot vote yet"},
+		{"answers with a stale directory", func(in *Inputs) {
+			in.ArbitratorAge, in.Stale = 0, func(id.UUID) bool { return true }
+		}, "stale data directory: it resets itself, or must be emptied"},
+		{"rejects a lookup", func(in *Inputs) { in.ArbitratorErr = peer.ErrNeedsKey }, rejects + peer.ErrNeedsKey.Error()},
+		{"rejects the link", func(in *Inputs) { in.Links = link(uuidW, peer.ErrOtherSecret) }, rejects + peer.ErrOtherSecret.Error()},
+		{"another host rejects its link", func(in *Inputs) { in.Links = link(uuidB, peer.ErrOtherSecret) }, ""},
+		{"unresolved in a lookup", func(in *Inputs) { in.ArbitratorErr = unresolved }, "the name w does not resolve"},
+		{"unresolved on the link", func(in *Inputs) { in.Links = link(uuidW, unresolved) }, "the name w does not resolve"},
+		{"another host is unresolved", func(in *Inputs) { in.Links = link(uuidB, unresolved) }, ""},
+	} {
+		in := Inputs{View: healthyPair().View, Interval: time.Second, ArbitratorAge: -1, Stale: func(id.UUID) bool { return false }}
+		c.change(&in)
+		// Only an offline host has reported a connection to it.
+		row := in.arbitratorRow(map[id.Host]hostStatus{1: {online: true}, 2: {report: plan.Report{Arbitrator: uuidW}}})
+		if row.Status != DnodeOffline || row.Reason != c.reason {
+			t.Errorf("%s: got %s, %q, want offline, %q", c.name, row.Status, row.Reason, c.reason)
+		}
+	}
+}
+
+func TestDnodeRows(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		change func(*pairState)
+		want   string // of b
+	}{
+		{"ready", func(*pairState) {}, "ready, 1 vnodes, connected true, refuses true, reaches true"},
+		{"connected only to others", func(p *pairState) { p.offline = true }, "ready, 1 vnodes, connected false, refuses true, reaches true"},
+		{"dropping", func(p *pairState) { p.Dnodes[1].Dropping = true }, "dropping, 1 vnodes, connected true, refuses true, reaches true"},
+		{"offline", (*pairState).dies, "offline, 1 vnodes, connected false, refuses false, reaches false"},
+	} {
+		p := healthyPair()
+		p.b.RejectsRows = true
+		c.change(p)
+		rows := p.overview().Dnodes
+		a, b := rows[0], rows[1]
+		got := fmt.Sprintf("%s, %d vnodes, connected %t, refuses %t, reaches %t", b.Status, b.Vnodes, b.Connected, b.RefusesRows, b.ReachesArbitrator)
+		if got != c.want || !a.Connected || a.RefusesRows {
+			t.Errorf("%s: got %s, want %s; this host is %+v", c.name, got, c.want, a)
 		}
 	}
 }

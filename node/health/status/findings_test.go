@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -61,6 +62,11 @@ func (o *Overview) noMaster() {
 		g.Members[0].Role, g.Mode, g.Arbitrator, g.Onlines = consensus.RoleUnsynced, consensus.ModeUnknown, consensus.ArbitratorNone, 0
 	})
 	o.Master = 0
+}
+
+// arbitratorLink returns a change of the first host's link to the arbitrator.
+func arbitratorLink(l core.LinkHealth) func(*Overview) {
+	return func(o *Overview) { o.Dnodes[0].Health.Links = map[id.UUID]core.LinkHealth{o.View.Arbitrator.UUID: l} }
 }
 
 func TestFindings(t *testing.T) {
@@ -153,6 +159,35 @@ func TestFindings(t *testing.T) {
 			"FAULTY vgroup 2 on dnode 2", "check the log"},
 		{"a replica cannot apply an entry", func(o *Overview) { o.Groups[0].Members[1].Fault, o.Groups[0].Members[1].FailedEntry = "apply", 41 },
 			"FAULTY vgroup 2 on dnode 2", "the cause is a log entry, not the disk"},
+		{"no replica can apply an entry", func(o *Overview) {
+			o.Groups[0].Status, o.Groups[0].Members = meta.Creating, []MemberRow{{Dnode: 1, Fault: "apply", FailedEntry: 41}}
+		}, "FAULTY vgroup 2 on dnode 1", "skip-entry --vgroup 2 --entry 41"},
+		{"a write has one copy for a moment", func(o *Overview) { o.Groups[0].OneCopyAge = maxOneCopyAge - 1 }, "", ""},
+		{"a write has one copy for too long", func(o *Overview) { o.Groups[0].OneCopyAge = maxOneCopyAge }, "ONE_COPY database plant", "write less"},
+		{"a replica is missing", func(o *Overview) { o.Groups[0].Missing = 1 }, "ASYNC database plant", "CREATE DNODE"},
+		{"it is being added", func(o *Overview) { o.Groups[0].Missing, o.Groups[0].Joining = 1, 1 }, "SYNC_RECOVER database plant", "wait"},
+		{"it is being added, and another is offline", func(o *Overview) {
+			o.Groups[0].Missing, o.Groups[0].Joining, o.Groups[0].Mode = 1, 1, consensus.ModeAsync
+		}, "ASYNC database plant", "the data host that the master cannot reach"},
+		{"a slow disk", func(o *Overview) {
+			o.Groups[0].Mode, o.Dnodes[1].Findings = consensus.ModeAsync, []alarm.Finding{{Code: alarm.DiskSlow, Object: "dnode 2", Description: "slow", Action: "look"}}
+		}, "ASYNC database plant, DISK_SLOW dnode 2", "the disk alarm of dnode 2"},
+		{"the other host was abandoned", func(o *Overview) { o.Dnodes[1].Status, o.Dnodes[1].Abandoned = DnodeOffline, true },
+			"HOST_OFFLINE dnode 2", "RESTORE DNODE 2"},
+		{"a host is being removed", func(o *Overview) { o.View.Dnodes = []meta.Dnode{{ID: 3, Removal: meta.RemovalUnacknowledged}} },
+			"HOST_REMOVED dnode 3", "keep the other hosts up"},
+		{"it was removed", func(o *Overview) {
+			o.View.Dnodes = []meta.Dnode{{ID: 3, Removal: meta.RemovalUnacknowledged, Dropped: true}}
+		},
+			"HOST_REMOVED dnode 3", "DROP DNODE 3"},
+		{"a job is parked", func(o *Overview) { o.View.Jobs = []meta.Job{{ID: 8}, {ID: 9, Parked: "crashed"}} },
+			"JOB_PARKED transaction 9", "RESUME TRANSACTION 9"},
+		{"the arbitrator's name does not resolve", func(o *Overview) {
+			o.Arbitrator.Status, o.Arbitrator.Unready = DnodeOffline, plan.Unready{Cause: plan.Unresolved, Detail: "w"}
+		}, "ARBITRATOR_UNREACHABLE arbitrator", "make w resolve"},
+		{"its syncs are just fast enough", arbitratorLink(core.LinkHealth{SyncTime: peer.SlowWitnessSync - 1}), "", ""},
+		{"it stalls because of its disk", arbitratorLink(core.LinkHealth{SyncTime: peer.SlowWitnessSync, Stalls: true}),
+			"ARBITRATOR_SLOW arbitrator", "check the disk"},
 		{"default password", func(o *Overview) { o.View.Users[0].Default = true },
 			"DEFAULT_PASSWORD user root", "ALTER USER root PASS"},
 		{"the other host's disk is full", func(o *Overview) {
@@ -198,5 +233,24 @@ func TestDivergenceOverridesStaleArbitrator(t *testing.T) {
 	o.Arbitrator.Stale, o.Dnodes[0].Findings = true, []alarm.Finding{{Code: alarm.Diverged}}
 	if f := o.Findings()[0]; f.Code != alarm.StaleDirectory || !strings.Contains(f.Action, "DIVERGED first") {
 		t.Errorf("got %+v, want STALE_DIRECTORY with a reference to DIVERGED", f)
+	}
+}
+
+// DROP DNODE is advised only for a host that has never joined.
+func TestAdviceForOfflineHost(t *testing.T) {
+	const mistyped = "if its endpoint was mistyped, run DROP DNODE 3; otherwise "
+	for _, c := range []struct {
+		row  DnodeRow
+		want string // the start of the advice
+	}{
+		{DnodeRow{ID: 2, Unready: plan.Unready{Cause: plan.Unresolved, Detail: "b"}}, "make b resolve"},
+		{DnodeRow{ID: 3, Unready: plan.Unready{Cause: plan.Unresolved, Detail: "c"}}, mistyped + "make c resolve"},
+		{DnodeRow{ID: 2, Unready: plan.Unready{Cause: plan.OtherCluster}}, "its name resolves to another machine"},
+		{DnodeRow{ID: 3, Unready: plan.Unready{Cause: plan.OtherCluster}}, mistyped + "back up"},
+		{DnodeRow{ID: 3, Unready: plan.Unready{Cause: plan.DroppedDirectory}}, "its replicas were moved"},
+	} {
+		if got := healthyPair().overview().adviseOffline(c.row); !strings.HasPrefix(got, c.want) {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
 	}
 }

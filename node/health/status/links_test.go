@@ -2,8 +2,10 @@ package status
 
 import (
 	"fmt"
+	"io"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -26,5 +28,35 @@ func TestMissingMembers(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
+	}
+}
+
+func TestCutOff(t *testing.T) {
+	to := func(u id.UUID, l peer.Link) []peer.Link {
+		l.Remote.UUID = u
+		return []peer.Link{l}
+	}
+	up := peer.Link{State: peer.LinkUp}
+	for _, c := range []struct {
+		name  string
+		links []peer.Link
+		want  bool
+	}{
+		{"no link", nil, true},
+		{"a link that is down", to(uuidB, peer.Link{Cause: io.EOF}), true},
+		{"only a link to itself", to(uuidA, up), true},
+		{"the other host", to(uuidB, up), false},
+		{"another directory at its address", to(uuidB, peer.Link{Answered: id.UUID{7}}), false},
+		{"the arbitrator", to(uuidW, up), false},
+		{"an arbitrator that rejects the cluster", to(uuidW, peer.Link{Cause: fmt.Errorf("dial: %w", peer.ErrOtherKey)}), false},
+	} {
+		if got := NewLinks(c.links).CutOff(healthyPair().View, uuidA); got != c.want {
+			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+		}
+	}
+	v := healthyPair().View
+	v.Dnodes[1].UUID = id.UUID{}
+	if NewLinks(nil).CutOff(v, uuidA) {
+		t.Error("a host is cut off from one that has never joined")
 	}
 }

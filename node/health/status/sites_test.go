@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -126,5 +127,91 @@ func TestLossOfSite(t *testing.T) {
 		if got := fmt.Sprint(sites[0].Stops, sites[1].Stops); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
+	}
+}
+
+// pairInSites returns a pair with a in the primary site a, and b in site b.
+func pairInSites() *pairState {
+	p := healthyPair()
+	p.Dnodes[0].Labels.Site, p.Dnodes[1].Labels.Site, p.Placement.Primary = "a", "b", "a"
+	return p
+}
+
+func TestSwitchoverChecks(t *testing.T) {
+	for _, c := range []struct {
+		to     string
+		change func(*pairState)
+		want   string
+	}{
+		{"b", func(*pairState) {}, ""},
+		{"c", func(*pairState) {}, "the sites are a, b"},
+		{"b", func(p *pairState) { p.Drain.Site = "a" }, ""},
+		{"b", func(p *pairState) { p.Drain.Site = "b" }, "it is drained: run tnode undrain --site b"},
+		{"b", func(p *pairState) { p.Placement.Rules = []meta.Rule{{Role: meta.Voter}} }, "a rule makes dnode 1 in site a a voter: see tnode placement show"},
+		{"b", func(p *pairState) { p.Switchover = meta.Switchover{Number: 9, To: "a", Moving: true} }, "switchover 9 to site a has not ended"},
+		{"b", (*pairState).dies, "dnode 2 (10.0.0.9:6030) is offline; group 2 is in mode async: see tnode status"},
+	} {
+		p := pairInSites()
+		c.change(p)
+		var problems []string
+		for _, check := range p.overview().SwitchoverChecks(c.to, Verdict{}) {
+			problems = append(problems, check.Problems...)
+		}
+		if got := strings.Join(problems, "; "); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestSitesInTheStatus(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		change    func(*pairState)
+		sites     string
+		switchOff string // the title
+	}{
+		{"healthy", func(*pairState) {}, "a primary may-fail; b may-fail", "Any one machine or site"},
+		{"b dies", (*pairState).dies, "a primary; b offline may-fail", "Nothing"},
+		{"site b is drained", func(p *pairState) { p.Drain = meta.Drain{Site: "b", Since: time.Now()} }, "a primary may-fail; b may-fail drained", "Maintenance in progress"},
+	} {
+		p := pairInSites()
+		c.change(p)
+		o := p.overview()
+		var sites []string
+		for _, s := range o.ReplicationMode("root").Sites {
+			text := s.Name
+			for i, holds := range []bool{s.Primary, s.Offline, s.MayFail, !s.DrainedSince.IsZero()} {
+				if holds {
+					text += []string{" primary", " offline", " may-fail", " drained"}[i]
+				}
+			}
+			sites = append(sites, text)
+		}
+		title := o.Health(o.Verdicts(), nil, Trend{}, nil).SwitchOff.Title
+		if got := strings.Join(sites, "; "); got != c.sites || title != c.switchOff {
+			t.Errorf("%s: got %q and %q, want %q and %q", c.name, got, title, c.sites, c.switchOff)
+		}
+	}
+}
+
+func TestFindSite(t *testing.T) {
+	v := pairInSites().View
+	if target, err := FindTarget(v, "1", "B"); err != nil || target.Site != "b" {
+		t.Errorf("got %+v, %v, want site b", target, err)
+	}
+	if target, err := FindTarget(v, "1", ""); err != nil || target.Machine.ID != 1 {
+		t.Errorf("got %+v, %v, want dnode 1", target, err)
+	}
+	if _, err := FindTarget(v, "1", "c"); err == nil {
+		t.Error("found a site that does not exist")
+	}
+}
+
+func TestLearnerProgress(t *testing.T) {
+	o := twoSites()
+	o.Metadata.Learners = []MemberRow{{Dnode: 3, Role: consensus.RoleSlave}}
+	o.Groups[0].Learners = []MemberRow{{Dnode: 3, Role: consensus.RoleUnsynced}, {Dnode: 4, Role: consensus.RoleSlave}}
+	if upToDate, groups := o.LearnerProgress(3); upToDate != 1 || groups != 2 {
+		t.Errorf("got %d of %d, want 1 of 2", upToDate, groups)
 	}
 }

@@ -117,3 +117,11 @@ func TestRestrictPastAlarms(t *testing.T) {
 		}
 	}
 }
+
+func TestTaskObjects(t *testing.T) {
+	for want, task := range map[string]plan.Task{"cluster": {}, "metadata": {Group: id.Mnode}, "vgroup 2": {Group: 2, Dnode: 3}, "dnode 3": {Dnode: 3}} {
+		if got := taskRows([]plan.Task{task})[0].Object; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
