@@ -33,6 +33,9 @@ const (
 	dialTime                   = 10 * time.Millisecond // until a host is connected to the arbitrator
 )
 
+// Hashing the password of root would otherwise be half of the work of these tests.
+func init() { meta.CheapenHashesForTests() }
+
 // testCluster runs a few hosts and an arbitrator in one synctest bubble. It uses the real consensus,
 // WAL, mnode and host code, with a network that can be partitioned and an in-memory disk.
 type testCluster struct {
