@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
@@ -229,5 +230,37 @@ func TestStreamNamesTheHostThatItWaitsFor(t *testing.T) {
 		if got := s.replication(noon).Pipes[0].Note; !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestPipeSumsUpItsStreams(t *testing.T) {
+	var streams []client.PipeStream
+	for _, runway := range []*int64{nil, new(int64(9)), new(int64(5)), nil, new(int64(7))} {
+		streams = append(streams, client.PipeStream{PipeHealth: client.PipeHealth{Diff: 2, RunwaySeconds: runway}})
+	}
+	if h := worstHealth(meta.Pipe{}, streams); h.Diff != 10 || *h.RunwaySeconds != 5 {
+		t.Errorf("got a backlog of %d and a runway of %d s, want 10 and 5 s", h.Diff, *h.RunwaySeconds)
+	}
+	for stopped, want := range map[bool]string{false: client.PipeRunning, true: client.PipePaused} {
+		if got := worstHealth(meta.Pipe{Stopped: stopped}, nil).Status; got != want {
+			t.Errorf("a pipe without streams is %s, want %s", got, want)
+		}
+	}
+}
+
+func TestMetricsOfBatchesAndResyncs(t *testing.T) {
+	var m meter
+	batch := replication.Task{Action: replication.Ship, Took: time.Second, Lag: 4 * time.Second}
+	batch.Stored, batch.Dropped, batch.Partial = 3, 1, 4
+	resync := replication.Task{Action: replication.Compare, Took: 2 * time.Second}
+	resync.Stored, resync.Skipped = 7, 1
+	m.record(0, "d", 2, batch)
+	m.record(0, "d", 2, resync)
+	want := client.PipeMetrics{Tasks: 2, MeanMs: 1500, LagMs: 4000, Stored: 10, Resynced: 7, Dropped: 5, Skipped: 1}
+	if got := m.all.metrics(); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if got := m.tasks[0].State + " " + m.tasks[1].State; got != "FINISHED SKIPPED" {
+		t.Errorf("the tasks are %s, want FINISHED SKIPPED", got)
 	}
 }
