@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
-// test/e2e and test/model run whole rollups. These tests cover the decisions that need no host.
+// The external tests and test/model run whole rollups. These tests cover the decisions that need no host.
 
 func mustCompile(t *testing.T, items, interval, zone string) *definition {
 	t.Helper()

@@ -1,24 +1,28 @@
-package e2e
+package rollup_test
 
 import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/cli/backups"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
-// A summarizedDay is a host whose stream s has added the values 1, 2 and 4, from the hours 0, 12 and 23 of a day.
+// A summarizedDay has a stream s that has added the values 1, 2 and 4, from the hours 0, 12 and 23 of a day.
 type summarizedDay struct {
 	t      *testing.T
-	host   *process
-	c      *client.Client
+	c      *testhost.Cluster
 	start  time.Time
 	backup string
+	suffix string // of the names d, h and s, so that tests can share a host
 }
 
 const (
@@ -27,18 +31,26 @@ const (
 	createDaily  = "CREATE STREAM s TIMEZONE 'UTC' INTO h.r AS SELECT _wstart, SUM(v) total FROM d.m PARTITION BY tbname INTERVAL(1d);"
 )
 
-func newSummarizedDay(t *testing.T, config ...string) *summarizedDay {
-	d := &summarizedDay{t: t, start: time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour), backup: filepath.Join(t.TempDir(), "backup")}
-	d.host, d.c = startSingle(t, config...)
+func newSummarizedDay(t *testing.T) *summarizedDay { return summarizeDay(t, testhost.Start(t), "") }
+
+func summarizeDay(t *testing.T, host *testhost.Cluster, suffix string) *summarizedDay {
+	c := &testhost.Cluster{Cluster: &programs.Cluster{T: t, Hosts: host.Hosts, Client: programs.Dial(t, host.Hosts...)}}
+	d := &summarizedDay{t: t, c: c, start: time.Now().Truncate(24 * time.Hour).Add(-5 * 24 * time.Hour), backup: filepath.Join(t.TempDir(), "backup"), suffix: suffix}
 	d.run(createBoth + "put 0 1; put 12 2; put 23 4;" + createDaily + "wait")
 	return d
 }
 
-// run runs steps that are separated by semicolons. DAY is the start of the day.
+var sharedNames = regexp.MustCompile(`\b[dhs]\b`)
+
+// expand adds the suffix to the names in text, and replaces DAY with the start of the day.
+func (d *summarizedDay) expand(text string) string {
+	return strings.ReplaceAll(sharedNames.ReplaceAllString(text, "${0}"+d.suffix), "DAY", fmt.Sprint(d.start.UnixMilli()))
+}
+
+// run runs steps that are separated by semicolons.
 func (d *summarizedDay) run(steps string) {
 	d.t.Helper()
-	times := strings.NewReplacer("DAY", fmt.Sprint(d.start.UnixMilli()), "ONE_AM", d.start.Add(time.Hour).Format(time.RFC3339))
-	for step := range strings.SplitSeq(strings.Trim(times.Replace(steps), "; "), ";") {
+	for step := range strings.SplitSeq(strings.Trim(d.expand(steps), "; "), ";") {
 		words := strings.Fields(step)
 		switch words[0] {
 		case "put": // an hour and a value
@@ -46,15 +58,25 @@ func (d *summarizedDay) run(steps string) {
 		case "expire": // the morning
 			d.run(fmt.Sprintf("ALTER DATABASE d KEEP %dh", time.Since(d.start)/time.Hour-6))
 		case "wait":
-			await(d.t, "the streams are ready", func() bool { return columnHasOnly(d.t, d.c, "SHOW STREAMS", "status", "ready") })
-		case "backup", "restore":
-			mustRunTnode(d.t, append(words, "-h", d.host.HTTP, d.backup)...)
+			programs.AwaitSeen(d.t, "the stream is ready", func() (bool, string) {
+				rows := d.c.Query("SHOW STREAMS")
+				own := slices.Index(programs.Column(d.t, rows, "stream_name"), "s"+d.suffix)
+				return own >= 0 && programs.Column(d.t, rows, "status")[own] == "ready", fmt.Sprint(rows.Data)
+			})
+		case "backup": // of these databases
+			vtest.Must(d.t, backupTool(d.c).Save(d.t.Context(), words[1:], d.backup, ""))
+		case "restore":
+			selection := backups.Selection{Merge: slices.Contains(words, "--merge")}
+			if slices.Contains(words, "ONE_AM") {
+				selection.From = d.start.Add(time.Hour)
+			}
+			vtest.Must(d.t, backupTool(d.c).Restore(d.t.Context(), d.backup, selection))
 		case "advised":
-			d.run(adviceOf(d.t, d.c, strings.Join(words[1:], " "), "CREATE STREAM .*;"))
+			d.run(adviceOf(d.t, d.c.Client, strings.Join(words[1:], " "), "CREATE STREAM .*;"))
 		case "refused":
-			adviceOf(d.t, d.c, strings.Join(words[1:], " "), "choose another target")
+			adviceOf(d.t, d.c.Client, strings.Join(words[1:], " "), "choose another target")
 		default:
-			query(d.t, d.c, step)
+			d.c.Exec(step)
 		}
 	}
 }
@@ -68,25 +90,26 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		drop      = "DROP STREAM IF EXISTS s;"
 		long      = "ALTER DATABASE d KEEP 100d;"
 		again     = long + drop + createDaily
-		lose      = "backup --database d; DROP DATABASE d;"
+		lose      = "backup d; DROP DATABASE d;"
 		reinstall = "DROP DATABASE d; DROP DATABASE h;" + createBoth + createDaily
 		newColumn = "ALTER STABLE d.m DROP COLUMN v; ALTER STABLE d.m ADD COLUMN v INT;"
 		newSource = "DROP STABLE d.m;" + createSource
 		spike     = "DELETE FROM d.a WHERE ts = DAY + 12h; wait;"
 		wholeDay  = "DELETE FROM d.m WHERE ts >= DAY AND ts < DAY + 24h; wait;"
 		forSpace  = "DELETE FROM d.m WHERE ts < DAY + 6h;"
-		pipe      = "CREATE PIPE p WITH SINK ('sink.node-urls'='127.0.0.1:1');"
+		pipe      = "CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='127.0.0.1:1');"
 	)
 	means := drop + "DROP STABLE h.r;" + newSource + "put 0 1; put 50 51;" + changed("SUM(v)", "ROUND(TWA(v))") + "put 72 8; wait;"
 	filtered := drop + changed("d.m", "d.m WHERE v < 50") + "wait;"
-	for _, c := range []struct{ name, steps, want string }{
+	withGrace, withoutGrace := testhost.Start(t), testhost.Start(t, "dropGrace 0")
+	for i, c := range []struct{ name, steps, want string }{
 		{"expiry, longer KEEP", "expire;" + again, "7 8"},
 		{"late row among expired ones", "expire;" + long + "put 23 16", "7 8"},
 		{"restore after expiry", "expire;" + lose + "restore;" + again, "7 8"},
 		{"backup without the stream", drop + "expire;" + lose + "restore;" + again, "7 8"},
 		{"merge", "expire;" + lose + "CREATE DATABASE d VGROUPS 1; restore --merge;" + again, "7 8"},
 		{"partial restore", lose + "restore --from ONE_AM;" + again, "7 8"},
-		{"backup older than late rows", "backup --database d; put 13 16; wait; DROP DATABASE d; restore", "23 8"},
+		{"backup older than late rows", "backup d; put 13 16; wait; DROP DATABASE d; restore", "23 8"},
 		{"restored NULL, late row", "put 1 NULL; wait;" + lose + "restore; put 12 20", "25 8"},
 		{"new super table", newSource + "put 23 4", "7 8"},
 		{"new table", "DROP TABLE d.a; put 23 4", "7 8"},
@@ -96,9 +119,9 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 		{"merging UNDROP", "expire; DROP DATABASE d; CREATE DATABASE d VGROUPS 1; advised UNDROP DATABASE d", "7 8"},
 		{"changed query", drop + changed("SUM(v)", "SUM(CAST(2 * v AS INT))"), "14 16"},
 		{"hidden results", "ALTER DATABASE h KEEP 3d;" + drop + newColumn + "put 23 4;" + createDaily + "wait; ALTER DATABASE h KEEP 100d", "7 8"},
-		{"restored target", "backup --database h; put 48 16; wait; DROP DATABASE h; restore", "7 16 8"},
+		{"restored target", "backup h; put 48 16; wait; DROP DATABASE h; restore", "7 16 8"},
 		{"dropped target", "DROP STABLE h.r", "7 8"},
-		{"restore under an installation script", "expire; backup --database d --database h;" + reinstall + "restore --merge", "7 8"},
+		{"restore under an installation script", "expire; backup d h;" + reinstall + "restore --merge", "7 8"},
 		{"UNDROP target, then source", "expire;" + reinstall + "UNDROP DATABASE h; UNDROP DATABASE d", "7 8"},
 		{"UNDELETE in the target", drop + newSource + "DELETE FROM h.r;" + createDaily + "UNDELETE FROM h.r; put 23 4", "7 8"},
 		{"stream in the trash", drop + newSource + "DROP TABLE h.r_a;" + createDaily + "DROP DATABASE d; UNDROP TABLE h.r_a; UNDROP DATABASE d; put 23 4", "7 8"},
@@ -126,44 +149,32 @@ func TestFewerValuesNeverReplaceMore(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			var config []string
-			if needsGrace := regexp.MustCompile("UNDROP|UNDELETE|h KEEP").MatchString(c.steps); !needsGrace {
-				config = []string{"dropGrace 0"}
+			host := withoutGrace
+			if strings.Contains(c.steps, "UNDROP") {
+				host = testhost.Start(t) // the trash holds only three databases that are so young
+			} else if strings.Contains(c.steps, "UNDELETE") || strings.Contains(c.steps, "h KEEP") {
+				host = withGrace
 			}
-			d := newSummarizedDay(t, config...)
+			d := summarizeDay(t, host, fmt.Sprint(i))
 			d.run(c.steps)
 			d.run("put 72 8; wait")
-			awaitCells(t, d.c, "SELECT total FROM h.r", c.want)
+			d.c.AwaitCells(d.expand("SELECT total FROM h.r"), c.want)
 		})
 	}
-}
-
-// awaitCells waits until a query succeeds with the given values, which are separated by spaces.
-func awaitCells(t *testing.T, c *client.Client, statement, want string) {
-	t.Helper()
-	programs.AwaitSeen(t, statement+" returns "+want, func() (bool, string) {
-		rows, err := c.Query(t.Context(), statement)
-		if err != nil {
-			return false, err.Error()
-		}
-		got := strings.NewReplacer("[", "", "]", "").Replace(fmt.Sprint(rows.Data))
-		return got == want, got
-	})
 }
 
 // A pipe gives a DELETE a start time. That must not make it a correction at the sink, nor after a split.
 func TestDeleteForSpaceReachesSink(t *testing.T) {
 	t.Parallel()
 	sink := newSummarizedDay(t)
-	source := &summarizedDay{t: t, start: sink.start}
-	source.host, source.c = startSingle(t)
-	source.run(createBoth + "put 1 16; CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='" + sink.host.HTTP + "', 'sink.merge'='true')")
-	awaitCells(t, sink.c, "SELECT total FROM h.r", "23")
+	source := &summarizedDay{t: t, c: testhost.Start(t), start: sink.start}
+	source.run(createBoth + "put 1 16; CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='" + sink.c.Hosts[0].HTTP + "', 'sink.merge'='true')")
+	sink.c.AwaitCells("SELECT total FROM h.r", "23")
 	source.run("DELETE FROM d.m WHERE ts < DAY + 6h")
-	awaitCells(t, sink.c, "SELECT SUM(v) FROM d.m", "6")
+	sink.c.AwaitCells("SELECT SUM(v) FROM d.m", "6")
 	sink.run("ALTER DATABASE d VGROUPS 2")
-	await(t, "a successor has kept the result", func() bool { return !columnHasOnly(t, sink.c, "SHOW STREAMS", "kept_results", "0") })
-	checkCells(t, sink.c, "SELECT total FROM h.r", "23")
+	programs.Await(t, "a successor has kept the result", func() bool { return !programs.ColumnHasOnly(t, sink.c.Client, "SHOW STREAMS", "kept_results", "0") })
+	sink.c.CheckCells("SELECT total FROM h.r", "23")
 }
 
 func TestChainFollowsDelete(t *testing.T) {
@@ -172,13 +183,13 @@ func TestChainFollowsDelete(t *testing.T) {
 	const hours = "CREATE STREAM hours INTO h.hours AS SELECT _wstart, SUM(v) v FROM d.m PARTITION BY tbname INTERVAL(1h)"
 	const days = "CREATE STREAM days TIMEZONE 'UTC' INTO h.days AS SELECT _wstart, SUM(v) v FROM h.hours PARTITION BY tbname INTERVAL(1d)"
 	d.run(hours)
-	adviceOf(t, d.c, strings.Replace(days, "UTC", "Asia/Kolkata", 1), "cross the bounds")
+	adviceOf(t, d.c.Client, strings.Replace(days, "UTC", "Asia/Kolkata", 1), "cross the bounds")
 	d.run(days)
-	awaitCells(t, d.c, "SELECT v FROM h.days", "7")
+	d.c.AwaitCells("SELECT v FROM h.days", "7")
 	d.run("DELETE FROM d.m WHERE ts >= DAY + 11h AND ts < DAY + 13h")
-	awaitCells(t, d.c, "SELECT v FROM h.days", "5")
+	d.c.AwaitCells("SELECT v FROM h.days", "5")
 	d.run("DROP STREAM hours")
-	adviceOf(t, d.c, strings.Replace(hours, "1h", "7h", 1), "cross the bounds")
+	adviceOf(t, d.c.Client, strings.Replace(hours, "1h", "7h", 1), "cross the bounds")
 }
 
 // Only values that have no summary raise the alarm, and its advice brings them back.
@@ -193,14 +204,17 @@ func TestKeepShortenedTooEarly(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			d := newSummarizedDay(t)
+			host := testhost.Start(t)
+			d := summarizeDay(t, host, "")
 			d.run("INSERT INTO d.a VALUES (DAY, 1, 5); ALTER STABLE d.m ADD COLUMN unused INT; wait")
 			d.run("DROP STREAM s; expire;" + with("SUM(unused) nothing") + "wait")
 			d.run("DROP STREAM s;" + c.steps)
-			await(t, "the alarm", func() bool { return strings.Contains(activeAlarms(t, d.c), "ROLLUP_FAILING") })
-			reason := column(t, query(t, d.c, "SHOW STREAMS"), "error")[0]
+			reason := awaitStreamError(t, d.c.Client, "a shorter KEEP hid rows")
+			if found := host.Services(0).Rollups.Findings(); len(found) != 1 || found[0].Code != alarm.RollupFailing {
+				t.Errorf("got the findings %v, want ROLLUP_FAILING", found)
+			}
 			d.run(regexp.MustCompile("ALTER DATABASE [^,]*").FindString(reason) + "; wait")
-			checkCells(t, d.c, "SELECT "+c.column+" FROM h.r", c.want)
+			d.c.CheckCells("SELECT "+c.column+" FROM h.r", c.want)
 		})
 	}
 }
@@ -223,10 +237,9 @@ func TestRemovalOfUnsummarizedRows(t *testing.T) {
 			t.Parallel()
 			d := newSummarizedDay(t)
 			d.run(steps)
-			awaitStreamError(t, d.c, "before the stream had summarized")
-			reason := column(t, query(t, d.c, "SHOW STREAMS"), "error")[0]
+			reason := awaitStreamError(t, d.c.Client, "before the stream had summarized")
 			d.run(regexp.MustCompile("(ALTER DATABASE|UNDELETE) [^,]*").FindString(reason) + "; wait")
-			checkCells(t, d.c, "SELECT SUM(total) FROM h.r", "15")
+			d.c.CheckCells("SELECT SUM(total) FROM h.r", "15")
 		})
 	}
 }
@@ -236,9 +249,7 @@ func TestTargetCannotBeTakenOver(t *testing.T) {
 	t.Parallel()
 	d := newSummarizedDay(t)
 	d.run("CREATE USER eve PASS 'something' CREATEDB 1")
-	config := client.DefaultConfig()
-	config.User, config.Password = "eve", "something"
-	eve := programs.DialWith(t, config, d.host)
+	eve := d.c.As("eve", "something")
 	for _, drop := range []string{"DROP DATABASE h", "DROP DATABASE d"} {
 		d.run(drop)
 		adviceOf(t, eve, "CREATE DATABASE h", "a stream of another account")
@@ -249,22 +260,18 @@ func TestStreamOutlivesAdministrator(t *testing.T) {
 	t.Parallel()
 	d := newSummarizedDay(t)
 	d.run("DROP STREAM s; CREATE USER anna PASS 'something' SUPER 1")
-	config := client.DefaultConfig()
-	config.User, config.Password = "anna", "something"
-	query(t, programs.DialWith(t, config, d.host), createDaily)
+	programs.Query(t, d.c.As("anna", "something"), createDaily)
 	d.run("DROP USER anna; put 24 8")
-	awaitCells(t, d.c, "SELECT total FROM h.r", "7 8")
+	d.c.AwaitCells("SELECT total FROM h.r", "7 8")
 }
 
 func TestStreamErrorHidesTables(t *testing.T) {
 	t.Parallel()
 	d := newSummarizedDay(t)
 	d.run("DROP STREAM s; CREATE USER eve PASS 'something'; GRANT READ ON d.* TO eve; GRANT ALL ON h.* TO eve")
-	config := client.DefaultConfig()
-	config.User, config.Password = "eve", "something"
-	eve := programs.DialWith(t, config, d.host)
-	query(t, eve, "CREATE STREAM s INTO h.* AS SELECT _wstart, AVG(*) FROM d.* PARTITION BY tbname INTERVAL(1d)")
+	eve := d.c.As("eve", "something")
+	programs.Query(t, eve, "CREATE STREAM s INTO h.* AS SELECT _wstart, AVG(*) FROM d.* PARTITION BY tbname INTERVAL(1d)")
 	d.run("REVOKE READ ON d.* FROM eve; put 1 1")
-	awaitStreamError(t, d.c, "d.m")
+	awaitStreamError(t, d.c.Client, "d.m")
 	awaitStreamError(t, eve, "may no longer read d.*")
 }
