@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,17 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // A restore runs SQL and reads its results, so these tests use a real host.
-
-func TestMain(m *testing.M) {
-	flag.Parse()
-	if flag.Lookup("test.fuzzworker").Value.String() == "true" { // it needs no programs
-		os.Exit(m.Run())
-	}
-	os.Exit(programs.Main(m, "../.."))
-}
 
 type realHost struct {
 	*testing.T
@@ -33,7 +25,7 @@ type realHost struct {
 // super table s has the value N at noon on January N, 2026.
 func startHost(t *testing.T) realHost {
 	t.Parallel()
-	h := realHost{t, programs.NewCluster(t, 1).Start().Client}
+	h := realHost{t, testhost.Start(t).Client}
 	h.exec("CREATE DATABASE d VGROUPS 1 KEEP 36500 PRECISION 'us'", "CREATE STABLE d.s (ts TIMESTAMP, v INT) TAGS (site INT)")
 	for n := 1; n <= 3; n++ {
 		h.exec(fmt.Sprintf("INSERT INTO d.p%d USING d.s TAGS (7) VALUES ('2026-01-0%[1]dT12:00:00Z', %[1]d)", n))
