@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -61,28 +60,5 @@ func TestEndpointsRevealNoOtherDatabase(t *testing.T) {
 		if !strings.Contains(got, want) || strings.Contains(got, "payroll") || strings.Contains(got, "gone") {
 			t.Errorf("got %s, want %s and no other database", got, want)
 		}
-	}
-}
-
-// Rows of a backup must not land in a table that another super table's readers can see.
-func TestRestoreRefusesAnotherSuperTable(t *testing.T) {
-	t.Parallel()
-	h, root := startSingle(t)
-	run := func(statements ...string) {
-		for _, s := range statements {
-			query(t, root, s)
-		}
-	}
-	run("CREATE DATABASE d VGROUPS 1", "CREATE TABLE d.plain (ts TIMESTAMP, v INT)", "INSERT INTO d.plain VALUES (NOW, 1)",
-		"CREATE STABLE d.secret (ts TIMESTAMP, v INT) TAGS (k INT)", "INSERT INTO d.child USING d.secret TAGS (1) VALUES (NOW, 1)")
-	saved := filepath.Join(t.TempDir(), "backup")
-	mustRunTnode(t, "backup", "-h", h.HTTP, saved)
-	run("DROP TABLE d.plain, d.child", "CREATE STABLE d.guest (ts TIMESTAMP, v INT) TAGS (k INT)",
-		"CREATE TABLE d.plain USING d.guest TAGS (1) d.child USING d.guest TAGS (2)")
-	for _, table := range []string{"plain", "child"} {
-		checkTnodeFails(t, "has that name", "restore", "-h", h.HTTP, "--merge", "--table", table, saved)
-	}
-	if rows := query(t, root, "SELECT * FROM d.guest").Data; len(rows) > 0 {
-		t.Errorf("d.guest has %v", rows)
 	}
 }

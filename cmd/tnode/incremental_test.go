@@ -1,9 +1,8 @@
-package e2e
+package main
 
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,17 +11,18 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // startWithThreeDays starts a host with one vgroup. For N from 1 to 3, the table pN has a row on
 // January N, 2026.
-func startWithThreeDays(t *testing.T) (*process, *client.Client) {
+func startWithThreeDays(t *testing.T) (*programs.Process, *client.Client) {
 	t.Helper()
-	h, c := startSingle(t)
-	query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500")
-	query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500")
+	programs.Query(t, c, "CREATE STABLE d.pumps (ts TIMESTAMP, v DOUBLE, s NCHAR(20)) TAGS (site VARCHAR(20), n INT)")
 	for n := 1; n <= 3; n++ {
-		query(t, c, fmt.Sprintf("INSERT INTO d.p%d USING d.pumps TAGS ('a', 1) VALUES ('2026-01-0%[1]dT12:00:00Z', 1, 'x')", n))
+		programs.Query(t, c, fmt.Sprintf("INSERT INTO d.p%d USING d.pumps TAGS ('a', 1) VALUES ('2026-01-0%[1]dT12:00:00Z', 1, 'x')", n))
 	}
 	return h, c
 }
@@ -59,12 +59,12 @@ func TestIncrementalBackup(t *testing.T) {
 		}
 		dirs, wants = append(dirs, dir), append(wants, dumpRows(t, c, "d"))
 	}
-	query(t, c, "INSERT INTO d.p1 VALUES ('2026-01-01T12:00:00Z', 2, 'again') ('2026-01-04T00:00:00Z', 3, 'new')")
+	programs.Query(t, c, "INSERT INTO d.p1 VALUES ('2026-01-01T12:00:00Z', 2, 'again') ('2026-01-04T00:00:00Z', 3, 'new')")
 	next("an overwritten row and a new day", 2, 3)
-	query(t, c, "DROP TABLE d.p2, d.p3")
-	query(t, c, "INSERT INTO d.p2 USING d.pumps TAGS ('b', 2) VALUES ('2026-01-02T13:00:00Z', 4, 'anew')")
+	programs.Query(t, c, "DROP TABLE d.p2, d.p3")
+	programs.Query(t, c, "INSERT INTO d.p2 USING d.pumps TAGS ('b', 2) VALUES ('2026-01-02T13:00:00Z', 4, 'anew')")
 	next("tables dropped and recreated", 1, 4)
-	query(t, c, "UNDROP TABLE d.p3")
+	programs.Query(t, c, "UNDROP TABLE d.p3")
 	next("an undropped table", 1, 2, 4)
 	mustRunTnode(t, "restore", "-h", h.HTTP, "--merge", dirs[0])
 	next("restored rows", 1, 3, 4) // p1 has a newer row, and p3 has the identical row
@@ -125,16 +125,16 @@ func TestBackupSeries(t *testing.T) {
 func TestBackupAsStream(t *testing.T) {
 	t.Parallel()
 	h, c := startWithThreeDays(t)
-	stream, err := exec.Command(programs.Path("tnode"), "backup", "-h", h.HTTP, "-").Output()
-	if err != nil {
-		t.Fatal(err)
+	code, stream, out := runPiped(t, "", "backup", "-h", h.HTTP, "-")
+	if code != 0 {
+		t.Fatalf("exit code %d: %s", code, out)
 	}
-	other, there := startSingle(t)
-	code, out := programs.Run(t, string(stream[:len(stream)-1]), "tnode", "restore", "-h", other.HTTP, "-")
+	other, there := testhost.Single(t)
+	code, _, out = runPiped(t, stream[:len(stream)-1], "restore", "-h", other.HTTP, "-")
 	if code != 1 || !strings.Contains(out, "backup is truncated") || !strings.Contains(out, "stopped after 3 rows") {
 		t.Errorf("truncated stream: exit code %d: %s", code, out)
 	}
-	if code, out := programs.Run(t, string(stream), "tnode", "restore", "-h", other.HTTP, "--merge", "-"); code != 0 {
+	if code, _, out := runPiped(t, stream, "restore", "-h", other.HTTP, "--merge", "-"); code != 0 {
 		t.Fatalf("exit code %d: %s", code, out)
 	}
 	checkSameRows(t, "elsewhere", dumpRows(t, there, "d"), dumpRows(t, c, "d"))

@@ -1,0 +1,226 @@
+package main
+
+import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+)
+
+// importFile writes content to a file, and returns its path.
+func importFile(t *testing.T, content string) string {
+	path := filepath.Join(t.TempDir(), "in")
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func gzipped(text string) string {
+	var b bytes.Buffer
+	w := gzip.NewWriter(&b)
+	w.Write([]byte(text))
+	w.Close()
+	return b.String()
+}
+
+// An import stores each line at its time, or says that it has not.
+func TestImportDoesNotMisread(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	const both = "[[2026-12-01T08:00:00.000Z] [2026-12-01T09:00:00.000Z]]"
+	for table, test := range map[string]struct{ lines, format string }{
+		"unix_seconds":  {"1796112000,p1,1.5\n1796115600,p1,1.5\n", "s"},
+		"compact_times": {"20261201080000,p1,1.5\n20261201090000,p1,1.5\n", "%Y%m%d%H%M%S"},
+		"three_pumps":   {lines: "2026-12-01 09:00,p1,1\n2026-12-01 08:00,p1,1\n2026-12-01 09:00,p2,1\n2026-12-01 09:00,p3,1\n"},
+	} {
+		t.Run(table, func(t *testing.T) {
+			programs.Query(t, c, "CREATE TABLE d."+table+" (ts TIMESTAMP, pump VARCHAR(8), flow DOUBLE)")
+			file := importFile(t, "ts,pump,flow\n"+test.lines)
+			want := "Imported 2 rows into d." + table + ", from 2026-12-01T08:00:00Z to 2026-12-01T09:00:00Z.\n"
+			code := 0
+			if test.format == "" {
+				code = 1
+				want += "Warning: 2 lines with a duplicate timestamp, such as lines 2 and 4."
+			} else {
+				expectExit(t, 1, "needs --time-format '"+test.format+"'", csvArgs("import", h.HTTP, "d."+table, file))
+				checkData(t, c, "SELECT ts FROM d."+table, "[]")
+			}
+			expectExit(t, code, want, csvArgs("import", h.HTTP, "d."+table, "--timezone", "UTC", "--time-format", test.format, file))
+			checkData(t, c, "SELECT ts FROM d."+table, both)
+		})
+	}
+}
+
+func TestImportWithWrongUnit(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	programs.Query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
+	file := importFile(t, "ts,v\n1796112000,1\n")
+	expectExit(t, 1, "use --time-format 's'", csvArgs("import", h.HTTP, "d.t", "--time-format", "ms", file))
+	checkData(t, c, "SELECT ts FROM d.t", "[]")
+	expectExit(t, 0, "Imported 1 row", csvArgs("import", h.HTTP, "d.t", "--time-format", "ms", "--allow-unlikely-times", file))
+	checkData(t, c, "SELECT ts FROM d.t", "[[1970-01-21T18:55:12.000Z]]")
+}
+
+func TestImportForeignFiles(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	run := func(code int, text, table, content string, flags ...string) {
+		t.Helper()
+		expectExit(t, code, text, csvArgs("import", h.HTTP, "d."+table, append(flags, importFile(t, content))...))
+	}
+
+	excel := "\ufeffsep=;\r\nDate;Time;Pump;Flow (m³/h);Row\r\n" +
+		"25.10.2026;03:00;a;1;1\r\n25.10.2026;01:00;a;-999,0;2\r\n25.10.2026;01:00;b;0;3\r\n25.10.2026;02:30;b;2;4\r\n26.10.2026;01:00;b;2,5;5\r\n"
+	flags := []string{
+		"--skip-lines", "1", "--delimiter", ";", "--decimal-comma", "--null", "-999,0", "--null", "NA", "--skip-columns", "Row",
+		"--time-column", "Date,Time", "--time-format", "%d.%m.%Y %H:%M", "--timezone", "Europe/Berlin",
+	}
+	create := append([]string{"--create", "--tags", "Pump"}, flags...)
+	run(4, "(ts TIMESTAMP, flow_m3_h DOUBLE) TAGS (pump VARCHAR(16));", "excel", excel, append(create, "--dry-run")...)
+	checkData(t, c, "SHOW d.STABLES", "[]")
+	run(4, "Imported 4 rows", "excel", gzipped(excel), create...)
+	run(4, "Imported 4 rows", "excel", excel, flags...)
+	checkData(t, c, "SELECT pump, ts, flow_m3_h FROM d.excel ORDER BY pump, ts",
+		"[[a 2026-10-24T23:00:00.000Z <nil>] [a 2026-10-25T02:00:00.000Z 1] [b 2026-10-24T23:00:00.000Z 0] [b 2026-10-26T00:00:00.000Z 2.5]]")
+
+	const plain = "time,pump,v\n2026-12-01 08:00:00.0001,a,1\n"
+	run(1, "--create", "plain", plain)
+	run(1, "truncated or damaged", "plain", gzipped(plain)[:30], "--create")
+	run(1, "--null 'NA'", "plain", plain+"2026-12-02,a,NA\n", "--create")
+	run(0, "1 line with a time that is truncated", "plain", plain, "--create")
+	run(1, "drop the table", "plain", plain, "--create", "--tags", "pump")
+	run(0, "are read as UTC", "plain", "2026-12-02,2\n", "--header", "ts,v")
+	run(1, "older than KEEP", "plain", "ts,v\n1900-01-01,1\n")
+	run(1, "appears twice", "plain", "ts,v,v\n2026-12-02,1,2\n")
+	if _, _, out := runPiped(t, "ts,v\n2026-12-02,2", csvArgs("import", h.HTTP, "d.plain", "--rejects", t.TempDir()+"/r", "-")...); !strings.Contains(out, "last line") {
+		t.Errorf("a pipe that ends in the middle of a line: got %q, want a warning", out)
+	}
+	checkData(t, c, "SELECT * FROM d.plain", "[[2026-12-01T08:00:00.000Z a 1] [2026-12-02T00:00:00.000Z <nil> 2]]")
+
+	programs.Query(t, c, "CREATE STABLE d.taos (ts TIMESTAMP, v FLOAT, note NCHAR(20)) TAGS (n INT)")
+	const taos2 = "tbname,ts,v,note,n\n'a','1796112000000',1.50000,'it's, \"x\"',1\n'a','1796112000001',NULL,NULL,1\n"
+	const taos3 = "tbname,ts,v,note,n\r\n\"b\",\"1796112000000\",           1.5000000,\"NULL\",2\r\n\"b\",\"1796112000001\",NULL,NULL,2\r\n"
+	run(0, "1 line with the word NULL", "taos", taos3)
+	run(0, "Imported 2 rows", "taos", taos2, "--format", "taos")
+	run(0, "Imported 2 rows", "taos", taos3, "--format", "taos")
+	checkData(t, c, "SELECT tbname, v, note FROM d.taos ORDER BY tbname, ts", `[[a 1.5 it's, "x"] [a <nil> <nil>] [b 1.5 NULL] [b <nil> <nil>]]`)
+	run(0, "1 table whose tags change", "taos", "tbname,ts,n\nc,2026-12-01,1\nc,2026-12-02,2\n")
+}
+
+// The table that one file has created also takes the next.
+func TestImportSecondFile(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	run := func(code int, text, table, lines string, flags ...string) {
+		t.Helper()
+		file := importFile(t, "Time,Name,Reading,State\n"+lines)
+		expectExit(t, code, text, csvArgs("import", h.HTTP, "d."+table, append(flags, "--timezone", "Europe/Berlin", file)...))
+	}
+	long := strings.Repeat("x", 40)
+	second := fmt.Sprintf("2026-10-25 01:00,%[1]s,0.5,on\n2026-10-25 02:00,%[1]s,1.5,%[1]s\n2026-10-25 02:00,%[1]s,2.5,sp\xe4t\n", long)
+	for table, tags := range map[string]string{"plain": "", "panel": "Name"} {
+		run(0, "Imported 1 row", table, "2026-10-24,flow,0,off\n", "--create", "--tags", tags)
+		run(0, "1 line with invalid characters", table, second, "--dry-run")
+		run(0, "VARCHAR(64);\nImported 3 rows", table, second, "--encoding", "latin1")
+		checkData(t, c, "SELECT ts, reading, `state` FROM d."+table+" WHERE reading > 1 ORDER BY ts",
+			"[[2026-10-25T00:00:00.000Z 1.5 "+long+"] [2026-10-25T01:00:00.000Z 2.5 spät]]")
+	}
+	run(1, "would round the integer", "panel", "2026-10-26,flow,-89490200001234567891,on\n")
+	run(1, "would round the integer", "panel", "2026-10-26,flow,9007199254740993,on\n")
+	run(0, "Imported 2 rows", "panel", "2026-10-26,flow,1152921504606846976,on\n2026-10-27,flow,1152921504606847000,on\n")
+	run(1, "2 of 2 lines overwrite each other", "plain", "2026-10-26,a,1,on\n2026-10-26,b,2,on\nbad\n")
+
+	programs.Query(t, c, "CREATE USER writer PASS 'taosdata1'")
+	programs.Query(t, c, "GRANT INSERT ON d.plain TO writer")
+	run(4, "longer texts need ALTER TABLE d.plain", "plain", "2026-10-28,a,1,on\n2026-10-29,a,1,"+long+long+"\n",
+		"-u", "writer", "--password-file", importFile(t, "taosdata1"))
+}
+
+// A column gets its type from the first file in which it has a value.
+func TestImportEmptyColumn(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE d VGROUPS 1 KEEP 36500d")
+	const empty, full = "2026-10-24,a,,1,\n", "2026-10-25,a,High level,2,00123\n2026-10-26,a,,3,12E3\n"
+	run := func(code int, text, table, lines string, flags ...string) {
+		t.Helper()
+		expectExit(t, code, text, csvArgs("import", h.HTTP, "d."+table, append(flags, importFile(t, "Time,Pump,Alarm,Flow,Code\n"+lines))...))
+	}
+	for table, tags := range map[string]string{"plain": "", "panel": "Pump"} {
+		run(0, "Imported 1 row", table, empty, "--create", "--tags", tags)
+		run(0, "Imported 1 row", table, empty)
+		run(0, "ADD COLUMN", table, full, "--create", "--dry-run")
+		run(1, "add it with --create", table, full)
+		run(1, "not one of its tags", table, full, "--create", "--tags", "Code")
+		run(1, "--null 'NA'", table, "2026-10-25,a,,2,1\n2026-10-26,a,,3,NA\n", "--create")
+		run(0, "Imported 2 rows", table, full, "--create", "--tags", tags)
+	}
+	run(0, "Imported 2 rows", "reversed", full, "--create")
+	run(0, "Imported 1 row", "reversed", empty, "--create")
+	for _, table := range []string{"plain", "panel", "reversed"} {
+		checkData(t, c, "SELECT `alarm`, flow, code FROM d."+table+" ORDER BY ts", "[[<nil> 1 <nil>] [High level 2 00123] [<nil> 3 12E3]]")
+	}
+}
+
+func TestImportLineProtocol(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE `Plant` VGROUPS 1 KEEP 36500d")
+	args := func(rest ...string) []string {
+		return append([]string{"import", "-h", h.HTTP, "-d", "Plant", "--format", "lp"}, rest...)
+	}
+	export := strings.Join([]string{
+		"# DDL", "CREATE DATABASE plant WITH NAME autogen", "# DML", "# CONTEXT-DATABASE:plant", "# CONTEXT-RETENTION-POLICY:autogen",
+		"m,a=1,b=2 v=1.5 1796112000", `m,a=1,b=2 s="open 1796112001`, "m,b=2,a=1 s=\"two\nlines\" 1796112000",
+		"m,a=1,b=2 v=true 1796112002", "m,a=1,b=2 v=2", "m,a=2,b=2 v=3 1796112000",
+	}, "\n")
+	file := importFile(t, export)
+	expectExit(t, 1, "needs --time-format 's'", args(file))
+	expectExit(t, 1, "retention policy", args("--time-format", "s", importFile(t, export+"\n# CONTEXT-RETENTION-POLICY:week\n")))
+	expectExit(t, 4, "Imported 2 rows", args("--time-format", "s", file))
+	checkRejectedLines(t, file, "7", "10", "11")
+	checkData(t, c, "SELECT a, v, s FROM `Plant`.m ORDER BY a", "[[1 1.5 two\nlines] [2 3 <nil>]]")
+
+	expectExit(t, 1, "2 of 2 lines overwrite each other", args(importFile(t, "fast a=1,b=1 1796112000000000001\nfast b=2,a=2 1796112000000000002\n")))
+
+	// A CSV file without tbname uses the child tables of line protocol.
+	expectExit(t, 0, "Imported 1 row", csvArgs("import", h.HTTP, "Plant.m", importFile(t, "time,b,a,v\n2026-12-02,2,1,4\n")))
+	checkData(t, c, "SELECT COUNT(*) FROM `Plant`.m GROUP BY tbname ORDER BY 1", "[[1] [2]]")
+}
+
+// The export of a super table with a field for each sensor can be imported, and its rows stay sparse.
+func TestImportExportOfFieldPerSensor(t *testing.T) {
+	t.Parallel()
+	const sensors = 10_000
+	h, c := testhost.Single(t)
+	var columns strings.Builder
+	for i := range sensors {
+		fmt.Fprintf(&columns, ", c%d DOUBLE", i)
+	}
+	for _, db := range []string{"source", "target"} {
+		programs.Query(t, c, "CREATE DATABASE "+db+" VGROUPS 1 KEEP 36500d")
+		programs.Query(t, c, "CREATE STABLE "+db+".opcua (ts TIMESTAMP, quality VARCHAR(8), seen TIMESTAMP"+columns.String()+") TAGS (id VARCHAR(8))")
+	}
+	programs.Query(t, c, `INSERT INTO source.a USING source.opcua TAGS ('n0') (ts, quality, c0) VALUES (1000, 'NULL', 1.5) (2000, NULL, NULL)
+		source.b USING source.opcua TAGS (NULL) (ts, seen, c9999) VALUES (1000, 5, 2.5)`)
+	programs.Query(t, c, "INSERT INTO target.a USING target.opcua TAGS ('n0') (ts, c1) VALUES (1000, 7)")
+	file := filepath.Join(t.TempDir(), "out.csv")
+	expectExit(t, 0, "Exported 3 rows", csvArgs("export", h.HTTP, "source.opcua", file))
+	expectExit(t, 0, "Imported 3 rows", csvArgs("import", h.HTTP, "target.opcua", "--allow-unlikely-times", file))
+	const values = "SELECT tbname, id, ts, quality, seen, c0, c9999 FROM %s.opcua ORDER BY tbname, ts"
+	checkData(t, c, fmt.Sprintf(values, "target"), fmt.Sprint(programs.Query(t, c, fmt.Sprintf(values, "source")).Data))
+	checkData(t, c, "SELECT SUM(c1) FROM target.opcua", "[[7]]")
+	expectExit(t, 0, "Warning: 3 lines with empty fields", csvArgs("import", h.HTTP, "target.opcua", "--allow-unlikely-times", file))
+}
