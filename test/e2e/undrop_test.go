@@ -2,14 +2,11 @@ package e2e
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 const createPumps = "CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)"
@@ -88,43 +85,4 @@ func TestUndrop(t *testing.T) {
 	wantCount(t, c, "d_old.pumps", 16)
 	awaitInSync(t, c)
 	checkSameDigests(t, c, a, b, 21)
-}
-
-func TestDropGraceEnds(t *testing.T) {
-	t.Parallel()
-	h, c := startSingle(t, "dropGrace 1s")
-	query(t, c, "CREATE DATABASE d")
-	query(t, c, createPumps)
-	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
-	query(t, c, "DROP TABLE d.t, d.pumps")
-	await(t, "the tables are purged", func() bool { return h.CountLog("dropGrace expired") == 2 })
-	checkRejected(t, c, "UNDROP TABLE d.pumps", 0x2603, "")
-	query(t, c, "DROP DATABASE d")
-	await(t, "the database is deleted from disk", func() bool {
-		left, err := os.ReadDir(filepath.Join(h.Dir, "data", "vnode"))
-		return err == nil && len(left) == 0
-	})
-}
-
-// TestDropInTwoDatabases checks that an unqualified name in DROP TABLE refers to the session's
-// database, even if another name in the statement is qualified.
-func TestDropInTwoDatabases(t *testing.T) {
-	t.Parallel()
-	h, c := startSingle(t)
-	for _, db := range []string{"a", "b"} {
-		query(t, c, "CREATE DATABASE "+db+" VGROUPS 1")
-		query(t, c, "CREATE TABLE "+db+".x (ts TIMESTAMP, n INT)")
-		query(t, c, "CREATE TABLE "+db+".y (ts TIMESTAMP, n INT)")
-	}
-	config := client.DefaultConfig()
-	config.Database = "b"
-	checkRejected(t, programs.DialWith(t, config, h), "DROP TABLE a.x, y, b.nosuch", 0x2603, "nosuch")
-	for db, want := range map[string]string{"a": "y", "b": "x"} {
-		if got := column(t, query(t, c, "SHOW "+db+".TABLES"), "table_name"); !slices.Equal(got, []string{want}) {
-			t.Errorf("database %s has %q left, want %s", db, got, want)
-		}
-	}
-	if h.AwaitLog("DROP TABLE a.x") != 1 {
-		t.Error("the log lacks a statement that has dropped two of its three tables")
-	}
 }

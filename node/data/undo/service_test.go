@@ -1,64 +1,56 @@
-package undo
+package undo_test
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
-	"github.com/tarbitrator/tarbitrator/node/health/senders"
+	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
-	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
-	"github.com/tarbitrator/tarbitrator/test/support/commandtest"
-	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// testHost is a cluster of one host, with the real state machines of the mnode and the vgroups.
+// testHost wraps the cluster of a real host, so that tests can disturb the calls of package undo.
 type testHost struct {
-	query.Cluster
+	node.Cluster
 	t        *testing.T
-	view     atomic.Pointer[meta.View]
-	vnodes   map[id.Group]*vnode.Vnode
-	handlers rpc.Handlers
-	now      time.Time // the start of the last grace period
+	services *node.Services
 
 	// Tests may change these fields.
 	engine    *query.Engine // runs the statements
 	user      string
-	tick      time.Duration // between two grace periods
-	overview  status.Overview
+	diskFull  bool
 	execErr   error
 	onForward func(ctx context.Context, method string) error
 }
 
-func (h *testHost) View() *meta.View                            { return h.view.Load() }
-func (h *testHost) Refresh(context.Context) (*meta.View, error) { return h.View(), nil }
-func (h *testHost) Self() id.UUID                               { return h.View().Dnodes[0].UUID }
-func (h *testHost) UpToDate(id.Group) bool                      { return true }
-func (h *testHost) Overview() status.Overview                   { return h.overview }
-func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)       { return h.vnodes[g], true }
-func (h *testHost) AnyVnode(g id.Group) (*vnode.Vnode, bool)    { return h.vnodes[g], true }
+func (h *testHost) Overview() (o status.Overview) {
+	if !h.diskFull {
+		return h.Cluster.Overview()
+	}
+	o.Dnodes = make([]status.DnodeRow, 1)
+	o.Dnodes[0].ID, o.Dnodes[0].Findings = 1, []alarm.Finding{{Code: alarm.DiskNearlyFull}}
+	o.Groups = []status.GroupRow{{Database: "d", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}}
+	return o
+}
 
 func (h *testHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	if h.onForward != nil {
@@ -66,49 +58,14 @@ func (h *testHost) Forward(ctx context.Context, g id.Group, method string, body 
 			return nil, err
 		}
 	}
-	return outcome.Decode(g, outcome.Encode(h.handlers[method](ctx, id.UUID{}, g, body)))
+	return h.Cluster.Forward(ctx, g, method, body)
 }
 
-func (h *testHost) apply(c command.Command) error {
-	v := h.View().Clone()
-	defer h.view.Store(v)
-	return command.Envelope{At: time.Now(), Command: c}.Apply(v, v.Index+1, 1).Error()
-}
-
-func (h *testHost) Exec(_ context.Context, c command.Command) error {
+func (h *testHost) Exec(ctx context.Context, c command.Command) error {
 	if h.execErr != nil {
 		return h.execErr
 	}
-	create, ok := c.(command.CreateDatabase)
-	if !ok {
-		return h.apply(c)
-	}
-	create.Hosts = slices.Repeat([][]id.Host{{1}}, create.Options.Vgroups)
-	err := h.apply(create)
-	db, _ := h.View().Database(create.Name)
-	for _, g := range db.Groups {
-		h.vnodes[g] = replica.OpenWith(h.t, vnode.Config{Group: g, Precision: db.Options.TimeUnit(), Keep: meta.KeepOf(db.Options.KeepMinutes)}).Vnode
-		group, _ := h.View().Group(g)
-		err = errors.Join(err, h.apply(command.FormGroup{Group: g, Epoch: group.Epoch}))
-	}
-	return err
-}
-
-// Define does the work of the mnode's leader.
-func (h *testHost) Define(ctx context.Context, d command.Define) error {
-	if err := h.apply(d); err != nil {
-		return err
-	}
-	number := h.View().Definitions[0].Number
-	r := plan.DefinitionRequest{Number: number, Floor: number, Lenient: d.Lenient, Text: d.Text, Moment: d.Delete, Grace: d.Grace, Extend: d.Tables != nil}
-	db, _ := h.View().Database(d.Database)
-	for _, g := range db.Groups {
-		if _, err := rpc.MethodDefine.Call(ctx, h.Forward, g, r); err != nil {
-			refusal := meta.Errorf(outcome.Coded(err).Code, "%v", err)
-			return cmp.Or(h.apply(command.EndDefinition{Number: number, Refusal: refusal}), err)
-		}
-	}
-	return h.apply(command.EndDefinition{Number: number})
+	return h.Cluster.Exec(ctx, c)
 }
 
 // gateway is a host without replicas. It loses the first response to every call, as in a failover.
@@ -123,49 +80,25 @@ func (g gateway) Forward(ctx context.Context, to id.Group, method string, body [
 	return g.testHost.Forward(ctx, to, method, body)
 }
 
-type testCluster interface {
-	query.Cluster
-	Host
-}
-
-// start assembles the services of a host as node/build.go does, and makes it run the statements.
-func (h *testHost) start(cluster testCluster, boot uint64) rpc.Handlers {
-	log := slog.New(slog.DiscardHandler)
-	c := query.Config{Boot: boot, Zone: time.UTC, DropGrace: time.Hour}.WithDefaults()
-	c.GraceClock = func() (time.Duration, hlc.Timestamp) {
-		h.now = h.now.Add(h.tick)
-		return 0, hlc.At(h.now)
-	}
-	s := query.Services{
-		Router:     route.New(cluster, c.Zone, c.Boot),
-		Senders:    senders.New(senders.Config{View: cluster.View, Hosts: func() (id.Host, map[id.Host]id.UUID) { return 0, nil }}),
-		Memory:     memory.New(c.Memory, c.MaxWait),
-		Statements: memory.NewGate(c.Memory / 2),
-	}
-	s.Access = access.New(cluster, s.Router, c.MaxWait, log)
-	s.Writer = ingest.New(ingest.Config{
-		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: s.Senders, Statements: s.Statements, MaxWait: c.MaxWait,
-	})
-	h.engine = query.New(c, cluster, s, log)
-	backups := backup.New(backup.Config{MaxWait: c.MaxWait, Memory: s.Memory, MaxFrameBytes: c.Memory / 2, Extend: h.engine.ExtendSchemas}, cluster, s.Router, s.Access, log)
-	handlers := New(Config{Host: cluster, Engine: h.engine, Router: s.Router, Access: s.Access, Backups: backups}).Handlers()
-	maps.Copy(handlers, h.engine.Handlers())
-	maps.Copy(handlers, backups.Handlers())
-	return handlers
+// useGateway makes a new gateway run the statements.
+func (h *testHost) useGateway(c query.Config) {
+	c.Boot, c.Zone, c.DropGrace = rand.Uint64(), time.UTC, time.Hour
+	c = c.WithDefaults()
+	cluster, s, log := gateway{h}, h.services, slog.New(slog.DiscardHandler)
+	router := route.New(cluster, c.Zone, c.Boot)
+	h.engine = query.New(c, cluster, query.Services{Router: router, Access: s.Access, Writer: s.Writer, Memory: s.Memory, Statements: memory.NewGate(c.Memory / 2)}, log)
+	backups := backup.New(backup.Config{MaxWait: c.MaxWait, Memory: s.Memory, MaxFrameBytes: c.Memory / 2, Extend: h.engine.ExtendSchemas}, cluster, router, s.Access, log)
+	undo.New(undo.Config{Host: cluster, Engine: h.engine, Router: router, Access: s.Access, Backups: backups})
 }
 
 // newHost returns a host with the user joe and a database d. The children t and w are in different vgroups.
 func newHost(t *testing.T) *testHost {
-	h := &testHost{t: t, vnodes: map[id.Group]*vnode.Vnode{}, user: "root", now: time.Now(), tick: time.Millisecond}
-	h.view.Store(&meta.View{})
-	bootstrap := commandtest.All()[0].(command.BootstrapCluster)
-	if err := errors.Join(h.apply(bootstrap), h.apply(command.CreateUser{Name: "joe", Hash: bootstrap.RootHash})); err != nil {
-		t.Fatal(err)
-	}
-	h.View().Level = level.Newest
-	h.handlers = h.start(h, 1)
+	s := testhost.Start(t).Services(0)
+	h := &testHost{Cluster: s.Cluster, t: t, services: s, engine: s.Engine, user: "root"}
+	s.Undo.Host = h
 	h.script(t, `
-		CREATE DATABASE d
+		CREATE USER joe PASS 'something'
+		CREATE DATABASE d VGROUPS 2
 		CREATE TABLE tank (ts TIMESTAMP, v INT, note VARCHAR(4))
 		CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (site VARCHAR(4), line INT)
 		INSERT INTO tank VALUES (NOW - 2h, 1, 'a') (NOW, 2, 'b')
@@ -176,12 +109,13 @@ func newHost(t *testing.T) *testHost {
 // newGateway is like newHost, but the statements run through a gateway.
 func newGateway(t *testing.T) *testHost {
 	h := newHost(t)
-	h.start(gateway{h}, 2)
+	h.useGateway(query.Config{})
 	return h
 }
 
 // run returns the rows of a statement, or the number of affected rows.
 func (h *testHost) run(statement string) (rows []string, _ error) {
+	time.Sleep(time.Millisecond) // the ID of a drop is its time, in milliseconds
 	r, err := h.engine.Run(h.t.Context(), access.Session{User: h.user, Database: "d"}, []byte(statement))
 	if err != nil {
 		return nil, err

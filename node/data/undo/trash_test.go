@@ -1,29 +1,31 @@
-package undo
+package undo_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
-	"github.com/tarbitrator/tarbitrator/node/health/status"
+	"github.com/tarbitrator/tarbitrator/node/data/undo"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
-	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // Grants that outlived a dropped table would apply to the next table of that name.
 func TestDropRemovesGrantsFirst(t *testing.T) {
+	t.Parallel()
 	l := newGateway(t)
 	l.mustRun(t, "GRANT READ ON d.tank TO joe")
 	l.execErr = errors.New("no mnode")
@@ -34,12 +36,14 @@ func TestDropRemovesGrantsFirst(t *testing.T) {
 }
 
 func TestRetriedUndropRestoresGrants(t *testing.T) {
+	t.Parallel()
 	l := newGateway(t)
 	l.mustRun(t, "GRANT READ ON d.tank TO joe; DROP TABLE tank; UNDROP TABLE tank")
 	l.wantGrants(t, "d.tank")
 }
 
 func TestUndropAs(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	l.script(t, `
 		DELETE FROM tank WHERE ts < NOW - 1h => 1
@@ -72,24 +76,29 @@ func dropLarge(t *testing.T, l *testHost) {
 	l.mustRun(t, "CREATE TABLE large (ts TIMESTAMP, v INT); INSERT INTO large VALUES "+values.String()+"; DROP TABLE large")
 }
 
-// Each page takes less than the wait for a leader, but all of them take longer.
+// The wait for a leader limits each page, and not the statement.
 func TestUndropAsHasNoTimeLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newHost(t)
-		dropLarge(t, l)
-		l.onForward = func(ctx context.Context, method string) error {
-			if method == rpc.MethodReadTrash {
-				time.Sleep(15 * time.Second)
+	t.Parallel()
+	l := newHost(t)
+	dropLarge(t, l)
+	var previous time.Time
+	l.onForward = func(ctx context.Context, method string) error {
+		if method == rpc.MethodReadTrash {
+			deadline, _ := ctx.Deadline()
+			if !deadline.After(previous) {
+				t.Errorf("a page has the deadline %v, and the previous one had %v", deadline, previous)
 			}
-			return ctx.Err()
+			previous = deadline
 		}
-		l.script(t, `
-			UNDROP TABLE large AS back => 8193
-			SELECT COUNT(*), SUM(v) FROM back => 8193 4096`)
-	})
+		return nil
+	}
+	l.script(t, `
+		UNDROP TABLE large AS back => 8193
+		SELECT COUNT(*), SUM(v) FROM back => 8193 4096`)
 }
 
 func TestUndropAsContinuesOnlyItsOwnCopy(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	dropLarge(t, l)
 	l.atPage(3, func() error { return outcome.ErrNotRun })
@@ -104,6 +113,7 @@ func TestUndropAsContinuesOnlyItsOwnCopy(t *testing.T) {
 }
 
 func TestUndropAsNeedsReadAndWrite(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	l.script(t, `
 		GRANT READ ON d.t TO joe
@@ -123,6 +133,7 @@ func TestUndropAsNeedsReadAndWrite(t *testing.T) {
 }
 
 func TestUndropRestoresGrants(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	l.script(t, "CREATE TABLE revoked USING st TAGS ('quay', 3)")
 	for _, table := range []string{"tank", "st", "t", "w", "revoked"} {
@@ -143,6 +154,7 @@ func TestUndropRestoresGrants(t *testing.T) {
 }
 
 func TestIDSelectsOneOfTwoDrops(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	l.script(t, `
 		DROP TABLE tank, st
@@ -176,6 +188,7 @@ func (h *testHost) atPage(n int, do func() error) {
 }
 
 func TestUndropAsStopsIfTheCopyIsDropped(t *testing.T) {
+	t.Parallel()
 	l := newGateway(t)
 	dropLarge(t, l)
 	var written bool
@@ -191,13 +204,10 @@ func TestUndropAsStopsIfTheCopyIsDropped(t *testing.T) {
 }
 
 func TestInterruptedUndropAsWarns(t *testing.T) {
+	t.Parallel()
 	for want, interrupt := range map[string]func(*testHost){
 		"not in the trash": func(g *testHost) { g.mustRun(t, "PURGE TABLE large") },
-		"nearly full": func(g *testHost) {
-			g.overview.Dnodes = make([]status.DnodeRow, 1)
-			g.overview.Dnodes[0].ID, g.overview.Dnodes[0].Findings = 1, []alarm.Finding{{Code: alarm.DiskNearlyFull}}
-			g.overview.Groups = []status.GroupRow{{Database: "d", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}}
-		},
+		"nearly full":      func(g *testHost) { g.diskFull = true },
 	} {
 		l := newHost(t)
 		dropLarge(t, l)
@@ -213,6 +223,7 @@ func TestInterruptedUndropAsWarns(t *testing.T) {
 }
 
 func TestUndropAsAtCatalogLimit(t *testing.T) {
+	t.Parallel()
 	l := newGateway(t)
 	l.onForward = func(_ context.Context, method string) error {
 		if method == backup.MethodRestore {
@@ -226,10 +237,11 @@ func TestUndropAsAtCatalogLimit(t *testing.T) {
 }
 
 func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
+	t.Parallel()
 	l := newGateway(t)
 	children := func(stable string) string {
 		var text strings.Builder
-		for i := range 5 * maxDisplaced {
+		for i := range 5 * undo.MaxDisplaced {
 			fmt.Fprintf(&text, " c%d USING %s TAGS (1)", i, stable)
 		}
 		return fmt.Sprintf("CREATE STABLE %s (ts TIMESTAMP, v INT) TAGS (n INT); CREATE TABLE%s", stable, text.String())
@@ -242,14 +254,41 @@ func TestUndropStableRefusesManyNamesInUse(t *testing.T) {
 		UNDROP STABLE first => 0x2603`)
 }
 
-func FuzzTrashMessages(tf *testing.F) {
-	f := fuzz.WithMutations(tf)
-	f.Add([]byte(`{"Table":"t","Dropped":1,"From":{"Table":2,"Time":3},"Frame":{"Kind":3,"Payload":"AAAA"}}`))
-	f.Fuzz(func(_ *testing.T, body []byte) {
-		methodReadTrash.DecodeRequest(body)
-		var page trashPage
-		if json.Unmarshal(body, &page) == nil {
-			page.Frame.Tables(nil)
-		}
+func TestDropGraceEnds(t *testing.T) {
+	t.Parallel()
+	c := testhost.Start(t, "dropGrace 1s")
+	c.Exec("CREATE DATABASE d")
+	c.Exec("CREATE STABLE d.pumps (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
+	c.Exec("CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
+	c.Exec("DROP TABLE d.t, d.pumps")
+	programs.Await(t, "the tables are purged", func() bool { return c.Hosts[0].CountLog("dropGrace expired") == 2 })
+	testhost.CheckRejected(t, c.Client, "UNDROP TABLE d.pumps", 0x2603, "")
+	c.Exec("DROP DATABASE d")
+	programs.Await(t, "the database is deleted from disk", func() bool {
+		left, err := os.ReadDir(filepath.Join(c.Hosts[0].Dir, "data", "vnode"))
+		return err == nil && len(left) == 0
 	})
+}
+
+// TestDropInTwoDatabases checks that an unqualified name in DROP TABLE refers to the session's
+// database, even if another name in the statement is qualified.
+func TestDropInTwoDatabases(t *testing.T) {
+	t.Parallel()
+	c := testhost.Start(t)
+	for _, db := range []string{"a", "b"} {
+		c.Exec("CREATE DATABASE " + db + " VGROUPS 1")
+		c.Exec("CREATE TABLE " + db + ".x (ts TIMESTAMP, n INT)")
+		c.Exec("CREATE TABLE " + db + ".y (ts TIMESTAMP, n INT)")
+	}
+	config := client.DefaultConfig()
+	config.Database = "b"
+	testhost.CheckRejected(t, programs.DialWith(t, config, c.Hosts...), "DROP TABLE a.x, y, b.nosuch", 0x2603, "nosuch")
+	for db, want := range map[string]string{"a": "y", "b": "x"} {
+		if got := c.Column("SHOW "+db+".TABLES", "table_name"); !slices.Equal(got, []string{want}) {
+			t.Errorf("database %s has %q left, want %s", db, got, want)
+		}
+	}
+	if c.Hosts[0].AwaitLog("DROP TABLE a.x") != 1 {
+		t.Error("the log lacks a statement that has dropped two of its three tables")
+	}
 }

@@ -1,4 +1,4 @@
-package undo
+package undo_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 )
 
 func TestMergesTakeTurnsAndCanBeKilled(t *testing.T) {
+	t.Parallel()
 	const merges = 8
 	l := newGateway(t)
 	var reads atomic.Int64
@@ -50,6 +51,7 @@ func TestMergesTakeTurnsAndCanBeKilled(t *testing.T) {
 }
 
 func TestMergeKeepsNewValues(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	ts := fmt.Sprint(time.Now().Add(-time.Hour).UnixMilli())
 	l.script(t, `
@@ -63,6 +65,7 @@ func TestMergeKeepsNewValues(t *testing.T) {
 }
 
 func TestMergeReportsRowsThatDoNotFit(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	l.script(t, `
 		DROP TABLE tank, t
@@ -76,6 +79,7 @@ func TestMergeReportsRowsThatDoNotFit(t *testing.T) {
 }
 
 func TestMergeDatabase(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	l.script(t, `
 		GRANT READ ON d.tank TO joe
@@ -96,6 +100,7 @@ func TestMergeDatabase(t *testing.T) {
 
 // A restored database may have series of a.b in a_b. After a DROP, its series return under a_dot_b.
 func TestMergeRespelledMeasurement(t *testing.T) {
+	t.Parallel()
 	l := newHost(t)
 	l.script(t, "CREATE STABLE a_b (_ts TIMESTAMP, v DOUBLE) TAGS (u NCHAR(16))")
 	insert := func(stable string, u int, ts string) {

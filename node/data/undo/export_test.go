@@ -1,0 +1,6 @@
+package undo
+
+const (
+	MaxDisplaced  = maxDisplaced
+	MethodDeletes = string(methodDeletes)
+)
