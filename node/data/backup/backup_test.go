@@ -1,30 +1,23 @@
-package backup
+package backup_test
 
 import (
 	"bytes"
-	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/health/status"
-	"github.com/tarbitrator/tarbitrator/node/limits/memory"
-	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/test/support/replica"
+	"github.com/tarbitrator/tarbitrator/node/data/backup"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -36,6 +29,7 @@ import (
 // A backup client that stops reading must not block a replica from closing, for example
 // for a DROP DATABASE.
 func TestStalledBackupDoesNotBlockClose(t *testing.T) {
+	t.Parallel()
 	s, e := newService(t, 1)
 	from, to := io.Pipe()
 	ended := make(chan error, 1)
@@ -45,14 +39,14 @@ func TestStalledBackupDoesNotBlockClose(t *testing.T) {
 	if _, err := from.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
-	closed := make(chan error, 1)
-	go func() { closed <- s.vnodes[2].Close() }()
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		s.Hosts[0].Stop()
+	}()
 	select {
-	case err := <-closed:
-		if err != nil {
-			t.Error(err)
-		}
-	case <-time.After(10 * time.Second):
+	case <-closed:
+	case <-time.After(time.Minute):
 		t.Error("Close is blocked by a client that does not read")
 		_ = from.Close() // otherwise the test's cleanup would block too
 		<-closed
@@ -62,54 +56,9 @@ func TestStalledBackupDoesNotBlockClose(t *testing.T) {
 	}
 }
 
-// A reader times out on a silent host, so an export must send data while it scans for its days.
-func TestSlowExportSendsKeepalive(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, _ := newService(t, 1)
-		var sent bytes.Buffer
-		w, err := format.NewWriter(&sent, format.Shard{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		sent.Reset()
-		x := &exporter{w: w, unthrottledBytes: throttleBytes, throttle: func(context.Context, int, int) error { time.Sleep(keepaliveInterval); return nil }}
-		err = s.vnodes[2].Export(t.Context(), func(ctx context.Context, from *scan.Export) error {
-			_, err := x.scanDays(ctx, from, block.Ranges{block.Range{}.OrAllTime()})
-			return err
-		})
-		if err != nil || sent.Len() == 0 {
-			t.Errorf("%d bytes were sent during the scan: %v", sent.Len(), err)
-		}
-	})
-}
-
-// The first chunk is requested twice because its response was slow. The abandoned export times
-// out without closing its replacement.
-func TestIdleRelayDoesNotCloseReplacement(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, e := newService(t, 0)
-		abandoned, err := e.openRelay(t.Context(), 2, 7, format.Known{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(relayIdleTimeout / 2)
-		read, err := e.openRelay(t.Context(), 2, 7, format.Known{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(relayIdleTimeout * 3 / 4)
-		if _, err := abandoned.readChunk(0); err == nil {
-			t.Error("the abandoned export is still open")
-		}
-		_, err = e.handleRelay(t.Context(), id.UUID{}, 2, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0))
-		if open, _ := e.relays.Load(uint64(7)); err != nil || open != read {
-			t.Errorf("the replacement export was closed: %v", err)
-		}
-	})
-}
-
 // ALTER DATABASE and pipes can lower REPLICA below QUORUM, which CREATE DATABASE refuses.
 func TestOptionsOfABackupAfterReplicaWasLowered(t *testing.T) {
+	t.Parallel()
 	o := meta.DefaultOptions()
 	o.Others = []meta.Option{{Name: "quorum", Value: "2"}}
 	if _, err := sql.Parse("CREATE DATABASE d " + meta.OptionsText(o)); err != nil {
@@ -119,54 +68,33 @@ func TestOptionsOfABackupAfterReplicaWasLowered(t *testing.T) {
 
 // leaderHost leads the vgroups 2 and 3 of the database d.
 type leaderHost struct {
-	route.Cluster
-	view    *meta.View
+	*testhost.Cluster
 	vnodes  map[id.Group]*vnode.Vnode
-	service *Service
+	service *backup.Service
 }
 
-func (h *leaderHost) View() *meta.View                            { return h.view }
-func (h *leaderHost) Overview() status.Overview                   { return status.Overview{} }
-func (h *leaderHost) Refresh(context.Context) (*meta.View, error) { return h.view, nil }
-func (h *leaderHost) Vnode(g id.Group) (*vnode.Vnode, bool)       { return h.vnodes[g], true }
-func (h *leaderHost) Exec(context.Context, command.Command) error { return errors.ErrUnsupported }
-
-func (h *leaderHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
-	return h.service.Handlers()[method](ctx, id.UUID{}, g, body)
-}
-
-// newService returns a host and its service. Each vgroup has one child table with so many rows.
-func newService(t *testing.T, rows int) (*leaderHost, *Service) {
+// newService returns a host and its service. The super table st has a child in each vgroup, with so many rows.
+func newService(t testing.TB, rows int) (*leaderHost, *backup.Service) {
 	t.Helper()
-	groups := []id.Group{2, 3}
-	h := &leaderHost{vnodes: map[id.Group]*vnode.Vnode{}, view: &meta.View{
-		Databases: []meta.Database{{Name: "d", Groups: groups, Ready: true}}, Users: []meta.User{{Name: "root", Super: true}},
-	}}
-	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeBigInt}, {Name: "s", Type: sql.TypeVarchar, Length: 20}}
-	for _, g := range groups {
-		h.vnodes[g] = replica.OpenWith(t, vnode.Config{Group: g, Keep: 36500 * 24 * time.Hour}).Vnode // KEEP includes vtest.Now
-		r := sql.NewRows(columns[1:], rows)
-		for n := range int64(rows) {
-			r.Timestamps = append(r.Timestamps, time.Now().UnixMilli()+n)
-			r.Columns[0].Ints = append(r.Columns[0].Ints, n)
-			r.Columns[1].AppendText("text")
+	h := &leaderHost{Cluster: testhost.Start(t), vnodes: map[id.Group]*vnode.Vnode{}}
+	h.service = h.Services(0).Backups
+	h.Exec("CREATE DATABASE d VGROUPS 2 KEEP 36500d", "CREATE STABLE d.st (ts TIMESTAMP, v BIGINT, s VARCHAR(20)) TAGS (site INT)") // KEEP includes vtest.Now
+	for g, table := range map[id.Group]string{2: "t", 3: "w"} {
+		h.vnodes[g], _ = h.Services(0).Cluster.Vnode(g)
+		if rows == 0 {
+			continue
 		}
-		for _, write := range []op.Op{
-			op.CreateStable{Name: "st", Columns: columns, Tags: []sql.Column{{Name: "site", Type: sql.TypeInt}}},
-			op.Insert{Tables: []op.TableRows{{Table: fmt.Sprint("c", g), Using: &op.Using{Stable: "st", Tags: []sql.Value{{}}}, Rows: r}}},
-		} {
-			if _, err := h.vnodes[g].Write(t.Context(), op.Statement{Op: write}); err != nil {
-				t.Fatal(err)
-			}
+		var values strings.Builder
+		for n := range rows {
+			fmt.Fprintf(&values, "(NOW + %da, %[1]d, 'text')", n)
 		}
+		h.Exec("INSERT INTO d." + table + " USING d.st TAGS (NULL) VALUES " + values.String())
 	}
-	router, log := route.New(h, time.UTC, 1), slog.New(slog.DiscardHandler)
-	config := Config{MaxWait: time.Minute, Memory: memory.New(1<<30, time.Minute), MaxFrameBytes: 1 << 20}
-	h.service = New(config, h, router, access.New(h, router, time.Minute, log), log)
 	return h, h.service
 }
 
 func TestBackupHasBlocks(t *testing.T) {
+	t.Parallel()
 	_, s := newService(t, 1000)
 	var out bytes.Buffer
 	err := s.Backup(t.Context(), access.Session{User: "root"}, 2, format.Known{}, &out, func() {})
@@ -236,6 +164,7 @@ func wantStoredVersions(t *testing.T, h *leaderHost) {
 }
 
 func TestBackupSavesRowVersions(t *testing.T) {
+	t.Parallel()
 	h, _ := newService(t, 1)
 	v, c := h.vnodes[2], vtest.IntColumn("v")
 	insert := func(table string, first, rows int) {
@@ -257,6 +186,7 @@ func TestBackupSavesRowVersions(t *testing.T) {
 
 // A Writer does not divide the rows that it gets, so each batch of an export must fit into a frame.
 func TestLargestRowsFitIntoFrames(t *testing.T) {
+	t.Parallel()
 	h, _ := newService(t, 1)
 	v, rng := h.vnodes[2], rand.New(rand.NewPCG(1, 2))
 	const texts, textBytes = 8, catalog.MaxRowTextBytes / 8

@@ -1,4 +1,4 @@
-package backup
+package backup_test
 
 import (
 	"encoding/json"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
@@ -13,11 +14,11 @@ import (
 func FuzzChecksum(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Mutations = 200
+	_, e := newService(tf, 3)
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		_, e := newService(t, 3)
-		_, _ = e.Handlers()[string(methodChecksum)](t.Context(), id.UUID{}, 2, body)
-		var r ChecksumRequest
+		_, _ = e.Handlers()[backup.MethodChecksum](t.Context(), id.UUID{}, 2, body)
+		var r backup.ChecksumRequest
 		if json.Unmarshal(body, &r) != nil {
 			return
 		}

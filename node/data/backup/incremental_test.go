@@ -1,11 +1,10 @@
-package backup
+package backup_test
 
 import (
 	"bytes"
 	"context"
-	"io"
-	"math"
-	"reflect"
+	"fmt"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -13,12 +12,10 @@ import (
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
-	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -32,18 +29,21 @@ const (
 type agedSite struct {
 	*testing.T
 	*vnode.Vnode
-	service *Service
+	host    *leaderHost
+	service *backup.Service
 	work    int // the bytes that the last backup has read and encoded
 }
 
 func newAgedSite(t *testing.T, days int) *agedSite {
-	h, service := newService(t, 1)
-	s := &agedSite{T: t, Vnode: h.vnodes[2], service: service}
-	service.config.Throttle = func(_ context.Context, work, _ int) error {
+	t.Parallel()
+	h, _ := newService(t, 0)
+	s := &agedSite{T: t, Vnode: h.vnodes[2], host: h}
+	count := func(_ context.Context, work, _ int) error {
 		s.work += work
 		return nil
 	}
-	vtest.Write(t, s, op.Trash{Name: "st", Stable: true})
+	services := h.Services(0)
+	s.service = backup.New(backup.Config{MaxWait: time.Minute, Throttle: count}, services.Cluster, services.Router, services.Access, slog.New(slog.DiscardHandler))
 	vtest.Write(t, s, vtest.CreateSensor("t"))
 	for day := range days {
 		s.insert(day-days, rowsPerDay)
@@ -75,10 +75,8 @@ func (s *agedSite) save(base format.PartSummary) format.PartSummary {
 // wantCurrent compares the days of a backup with those that a scan of all rows finds.
 func (s *agedSite) wantCurrent(part format.PartSummary) {
 	s.Helper()
-	x := &exporter{}
-	x.w, _ = format.NewWriter(io.Discard, format.Shard{})
 	err := s.Export(s.Context(), func(ctx context.Context, from *scan.Export) error {
-		want, err := x.scanDays(ctx, from, block.Ranges{block.Range{}.OrAllTime()})
+		want, err := backup.ScanAllDays(ctx, from)
 		if !slices.Equal(part.Days, want) {
 			s.Errorf("got days %v, want %v", part.Days, want)
 		}
@@ -93,8 +91,8 @@ func TestBackupReadsOnlyChangedDays(t *testing.T) {
 	base := s.save(format.PartSummary{})
 	dayWork := s.work / days
 	start := func(day int64) int64 { return vtest.Now.UnixMilli() + day*dayMillis }
-	keepFrom := func(day int64) time.Duration {
-		return time.Since(time.UnixMilli(start(day))).Truncate(time.Minute) - time.Hour
+	keepFrom := func(day int64) {
+		s.host.Exec(fmt.Sprintf("ALTER DATABASE d KEEP %dm", time.Since(time.UnixMilli(start(day)))/time.Minute-60))
 	}
 	for _, c := range []struct {
 		name    string
@@ -114,8 +112,8 @@ func TestBackupReadsOnlyChangedDays(t *testing.T) {
 		{"a short-lived table", func() {
 			vtest.WriteEach(t, s, vtest.CreateSensor("typo"), vtest.InsertInto("typo", 0, 1, 1), op.Trash{Name: "typo"})
 		}, 1},
-		{"a shorter KEEP", func() { vtest.Write(t, s, op.SetKeep{Keep: keepFrom(-50), Grace: time.Hour}) }, 1},
-		{"a longer KEEP", func() { vtest.Write(t, s, op.SetKeep{Keep: keepFrom(-365)}) }, 11},
+		{"a shorter KEEP", func() { keepFrom(-50) }, 1},
+		{"a longer KEEP", func() { keepFrom(-365) }, 11},
 	} {
 		c.change()
 		base = s.save(base)
@@ -161,38 +159,4 @@ func TestDayThatTheClientLacksIsSent(t *testing.T) {
 			t.Errorf("without day %d: got days %v, want %v", lacking, sent[1:], want)
 		}
 	}
-}
-
-var (
-	testVersions = savedVersions{rotation: 20_000, versions: catalog.DayVersions{
-		{To: -dayMillis}, {To: dayMillis, DayVersion: catalog.DayVersion{Index: 9, HLCTime: 1 << 60}},
-		{To: math.MaxInt64, DayVersion: catalog.DayVersion{Index: 1, HLCTime: 1 << 59}},
-	}}
-	testKnown = format.Known{
-		Digests: format.DigestSet{{1}: true}, Versions: testVersions.encode(),
-		Days: []format.Day{{Number: -1, Rows: 3, Digest: format.Digest{2}}, {Number: 5, Rows: 1 << 40, Digest: format.Digest{1}}},
-	}
-)
-
-func TestBaseGolden(t *testing.T) {
-	known, err := format.DecodeKnown(golden.CheckFormat(t, "base.golden", testKnown.Append(nil)))
-	if err != nil || !reflect.DeepEqual(known, testKnown) || !reflect.DeepEqual(decodeVersions(known.Versions), testVersions) {
-		t.Errorf("got %+v, %v, want %+v", known, err, testKnown)
-	}
-}
-
-// FuzzBase checks that no base makes a backup list a day that it also reads.
-func FuzzBase(tf *testing.F) {
-	f := fuzz.WithMutations(tf)
-	f.Add(testKnown.Append(nil))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		known, _ := format.DecodeKnown(b)
-		var keep catalog.Retention
-		plan := planDays(known, testVersions.versions, keep)
-		for _, d := range plan.unchanged {
-			if plan.read.Overlaps(keep.Days(d.Number, d.Number)) {
-				t.Errorf("day %d is in %v", d.Number, plan.read)
-			}
-		}
-	})
 }

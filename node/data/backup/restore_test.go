@@ -1,6 +1,7 @@
-package backup
+package backup_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -8,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
@@ -34,12 +35,13 @@ func (h *leaderHost) restore(t *testing.T, user string, overwrite bool, tables .
 	if err != nil {
 		t.Fatal(err)
 	}
-	return h.service.Restore(t.Context(), access.Session{User: user}, RestoreRequest{Database: "d", Overwrite: overwrite, Frame: frame.Append(nil)})
+	return h.service.Restore(t.Context(), access.Session{User: user}, backup.RestoreRequest{Database: "d", Overwrite: overwrite, Frame: frame.Append(nil)})
 }
 
 func TestOnlyOverwriteReplacesCellsTagsAndTTL(t *testing.T) {
+	t.Parallel()
 	h, _ := newService(t, 0)
-	v := h.vnodes[route.ShardOf("p", h.view.Databases[0].Groups)]
+	v := h.vnodes[route.ShardOf("p", []id.Group{2, 3})]
 	for _, step := range []struct {
 		overwrite bool
 		saved     format.Table
@@ -61,6 +63,7 @@ func TestOnlyOverwriteReplacesCellsTagsAndTTL(t *testing.T) {
 }
 
 func TestRestoreStoresEachTableInItsVgroup(t *testing.T) {
+	t.Parallel()
 	h, _ := newService(t, 0)
 	var tables []format.Table
 	for _, name := range strings.Fields("a b c d e f g h") {
@@ -70,7 +73,7 @@ func TestRestoreStoresEachTableInItsVgroup(t *testing.T) {
 		t.Fatalf("got %+v, %v; want 16 rows", report, err)
 	}
 	for _, table := range tables {
-		owner := route.ShardOf(table.Name, h.view.Databases[0].Groups)
+		owner := route.ShardOf(table.Name, []id.Group{2, 3})
 		for g, v := range h.vnodes {
 			if stored := v.Table(table.Name) != nil; stored != (g == owner) {
 				t.Errorf("table %s of vgroup %d is stored in vgroup %d: %t", table.Name, owner, g, stored)
@@ -80,11 +83,13 @@ func TestRestoreStoresEachTableInItsVgroup(t *testing.T) {
 }
 
 func TestRestoreNeedsReplicate(t *testing.T) {
+	t.Parallel()
 	h, _ := newService(t, 0)
-	for _, grant := range []meta.Grant{{Read: true, Write: true}, {Upload: true}, {Replicate: true}} {
-		h.view.Users = []meta.User{{Name: "u", Grants: []meta.Grant{grant}}}
-		if _, err := h.restore(t, "u", false, savedTable("p", 1, 100)); (err == nil) != grant.Replicate {
-			t.Errorf("with %+v: got %v", grant, err)
+	for i, grant := range []string{"READ, WRITE ON *.*", "UPLOAD ON d.*", "REPLICATE ON *.*"} {
+		user := fmt.Sprint("u", i)
+		h.Exec("CREATE USER "+user+" PASS 'something'", "GRANT "+grant+" TO "+user)
+		if _, err := h.restore(t, user, false, savedTable("p", 1, 100)); (err == nil) != strings.HasPrefix(grant, "REPLICATE") {
+			t.Errorf("with %s: got %v", grant, err)
 		}
 	}
 }

@@ -2,11 +2,14 @@ package backup
 
 import (
 	"encoding/binary"
+	"math"
+	"reflect"
 	"testing"
 
 	format "github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // During an upgrade, hosts of two versions exchange statements, rows and responses, so messages
@@ -44,5 +47,41 @@ func FuzzRestored(tf *testing.F) {
 			t.Fatalf("got %+v, want %+v", r, sent)
 		}
 		_, _, _ = decodeRestoreRequest(frame)
+	})
+}
+
+const dayMillis = 24 * 3600 * 1000
+
+var (
+	testVersions = savedVersions{rotation: 20_000, versions: catalog.DayVersions{
+		{To: -dayMillis}, {To: dayMillis, DayVersion: catalog.DayVersion{Index: 9, HLCTime: 1 << 60}},
+		{To: math.MaxInt64, DayVersion: catalog.DayVersion{Index: 1, HLCTime: 1 << 59}},
+	}}
+	testKnown = format.Known{
+		Digests: format.DigestSet{{1}: true}, Versions: testVersions.encode(),
+		Days: []format.Day{{Number: -1, Rows: 3, Digest: format.Digest{2}}, {Number: 5, Rows: 1 << 40, Digest: format.Digest{1}}},
+	}
+)
+
+func TestBaseGolden(t *testing.T) {
+	known, err := format.DecodeKnown(golden.CheckFormat(t, "base.golden", testKnown.Append(nil)))
+	if err != nil || !reflect.DeepEqual(known, testKnown) || !reflect.DeepEqual(decodeVersions(known.Versions), testVersions) {
+		t.Errorf("got %+v, %v, want %+v", known, err, testKnown)
+	}
+}
+
+// FuzzBase checks that no base makes a backup list a day that it also reads.
+func FuzzBase(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add(testKnown.Append(nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		known, _ := format.DecodeKnown(b)
+		var keep catalog.Retention
+		plan := planDays(known, testVersions.versions, keep)
+		for _, d := range plan.unchanged {
+			if plan.read.Overlaps(keep.Days(d.Number, d.Number)) {
+				t.Errorf("day %d is in %v", d.Number, plan.read)
+			}
+		}
 	})
 }
