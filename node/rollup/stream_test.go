@@ -49,7 +49,7 @@ func awaitReady(c *testhost.Cluster) {
 	programs.Await(c.T, "the streams are ready", func() bool { return programs.ColumnHasOnly(c.T, c.Client, "SHOW STREAMS", "status", "ready") })
 }
 
-// awaitStreamError waits until the only stream fails with an error that contains words, and returns that error.
+// awaitStreamError waits until the first stream fails with an error that contains words, and returns that error.
 func awaitStreamError(t *testing.T, c *client.Client, words string) (reason string) {
 	t.Helper()
 	programs.AwaitSeen(t, "the stream fails: "+words, func() (bool, string) {
