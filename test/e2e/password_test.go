@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -64,4 +65,12 @@ func TestLostPassword(t *testing.T) {
 	if code, out := programs.Run(t, "the third one\n", "tnode", "password", "-c", b.Conf); code != 3 || !strings.Contains(out, "start it") {
 		t.Errorf("while the host does not run: code %d, %s", code, out)
 	}
+}
+
+// dialAs returns a client of one host that logs in as user.
+func dialAs(t *testing.T, h *process, user, password string) *client.Client {
+	t.Helper()
+	config := client.DefaultConfig()
+	config.User, config.Password = user, password
+	return programs.DialWith(t, config, h)
 }
