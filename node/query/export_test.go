@@ -38,3 +38,5 @@ func (p TaskPair) CheckCharged(t *testing.T, task func(context.Context, *Task) e
 	}
 	return err
 }
+
+var Numbered = numbered

@@ -1,4 +1,4 @@
-package e2e
+package query_test
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // TestDocumentedStatements checks that a host runs the examples in help and docs/reference/sql.md, and
@@ -16,7 +17,7 @@ import (
 // left to other tests.
 func TestDocumentedStatements(t *testing.T) {
 	t.Parallel()
-	h, _ := startSingle(t)
+	h := testhost.Start(t).Hosts[0]
 	config := client.DefaultConfig()
 	config.Database = "plant"
 	c := programs.DialWith(t, config, h)

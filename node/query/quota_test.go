@@ -1,4 +1,4 @@
-package e2e
+package query_test
 
 import (
 	"errors"
@@ -8,32 +8,34 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
 // The limits of the smaller host bound both hosts, whichever leads a vgroup.
 func TestQuotasOfTheSmallerHost(t *testing.T) {
 	t.Parallel()
-	arb := newArbitrator(t).Start()
-	a := newHost(t, "", arb.Peer).Start()
-	b := newHost(t, a.Peer, arb.Peer, "catalogMemory 2MiB", "supportVnodes 2").Start()
-	c := joinHosts(t, a, b)
+	c := testhost.New(t, 2)
+	c.Hosts[1].Configure("catalogMemory 2MiB", "supportVnodes 2")
+	c.Start()
 	refused := func(code uint16, statement string) bool {
-		_, err := c.Exec(t.Context(), statement)
+		_, err := c.Client.Exec(t.Context(), statement)
 		refusal, ok := errors.AsType[*client.Error](err)
 		if err != nil && (!ok || uint16(refusal.Code) != code || !strings.Contains(refusal.Text, "dnode 2")) {
 			t.Fatalf("%.60s: got %v, want code %#x for dnode 2", statement, err, code)
 		}
 		return err != nil
 	}
-	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
+	c.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 2")
 	if !refused(errcode.OutOfVnodes, "CREATE DATABASE e REPLICA 2") {
 		t.Error("dnode 2 got more than two vgroups")
 	}
 	const stable = "d.s (ts TIMESTAMP, v INT) TAGS (site VARCHAR(160))"
-	query(t, c, "CREATE STABLE "+stable)
-	alarms := func() string { return fmt.Sprint(query(t, c, "SHOW ALARMS")) }
-	await(t, "VNODES_NEARLY_FULL", func() bool { return strings.Contains(alarms(), "VNODES_NEARLY_FULL") })
+	c.Exec("CREATE STABLE " + stable)
+	alarms := func() string { return fmt.Sprint(c.Query("SHOW ALARMS")) }
+	programs.Await(t, "VNODES_NEARLY_FULL", func() bool { return strings.Contains(alarms(), "VNODES_NEARLY_FULL") })
 
 	create := func(first, n int) string {
 		s := "CREATE TABLE"
@@ -55,20 +57,20 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 	if !refused(errcode.CatalogFull, wide) {
 		t.Error("a super table was accepted at the limit")
 	}
-	query(t, c, "CREATE STABLE IF NOT EXISTS "+strings.Replace(wide, "CREATE STABLE d.wide", "d.s", 1))
-	query(t, c, "INSERT INTO d.c0 USING d.s TAGS ('x') VALUES (NOW, 1)")
-	await(t, "CATALOG_NEARLY_FULL", func() bool { return strings.Contains(alarms(), "CATALOG_NEARLY_FULL") })
+	c.Exec("CREATE STABLE IF NOT EXISTS " + strings.Replace(wide, "CREATE STABLE d.wide", "d.s", 1))
+	c.Exec("INSERT INTO d.c0 USING d.s TAGS ('x') VALUES (NOW, 1)")
+	programs.Await(t, "CATALOG_NEARLY_FULL", func() bool { return strings.Contains(alarms(), "CATALOG_NEARLY_FULL") })
 
-	query(t, c, "DROP STABLE d.s")
-	query(t, c, "PURGE STABLE d.s")
-	await(t, "the purge frees the memory", func() bool { return !refused(errcode.CatalogFull, wide) })
+	c.Exec("DROP STABLE d.s")
+	c.Exec("PURGE STABLE d.s")
+	programs.Await(t, "the purge frees the memory", func() bool { return !refused(errcode.CatalogFull, wide) })
 }
 
 func TestOneAccountLeavesVgroupsAndTables(t *testing.T) {
 	t.Parallel()
-	h, root := startSingle(t, "catalogMemory 1MiB", "supportVnodes 4")
-	query(t, root, "CREATE USER app PASS 'something' CREATEDB 1")
-	app := wstest.Login(t, h.HTTP, "app", "something")
+	c := testhost.Start(t, "catalogMemory 1MiB", "supportVnodes 4")
+	c.Exec("CREATE USER app PASS 'something' CREATEDB 1")
+	app := wstest.Login(t, c.Hosts[0].HTTP, "app", "something")
 	exhaust := func(format string, code int) {
 		var r wstest.Response
 		for i := 0; r.Code == 0; i++ {
@@ -79,8 +81,8 @@ func TestOneAccountLeavesVgroupsAndTables(t *testing.T) {
 		}
 	}
 	exhaust("CREATE DATABASE d%d VGROUPS 1", errcode.OutOfVnodes)
-	query(t, root, "CREATE DATABASE other VGROUPS 1")
-	columns := " (ts TIMESTAMP, " + formatList(50, "c# INT") + ")"
+	c.Exec("CREATE DATABASE other VGROUPS 1")
+	columns := " (ts TIMESTAMP" + query.Numbered(50, ", c%d INT") + ")"
 	exhaust("CREATE TABLE d0.t%d"+columns, errcode.CatalogFull)
-	query(t, root, "CREATE TABLE other.t1000"+columns)
+	c.Exec("CREATE TABLE other.t1000" + columns)
 }
