@@ -54,14 +54,14 @@ demo-hub: build ## three ships and a hub: one ship loses its link and catches up
 
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases, the tree's checks, one real failover; no root
-	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) ./test/dialect $(PRODUCT) ./test/lint
+	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
 	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 test-long: ## the same unit tests with their whole loops, and those that need much data; no root
-	$(GO) test -vet=off -timeout 30m -p 3 -skip PowerCut $(SLOWEST) ./test/dialect $(PRODUCT)
+	$(GO) test -vet=off -timeout 30m -p 3 -skip PowerCut $(SLOWEST) $(PRODUCT)
 
 e2e: ## the other tests that need no root, most of them with real processes
-	$(GO) test -vet=off -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/(dialect|lint)$$')
+	$(GO) test -vet=off -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/lint$$')
 
 # The dot hides the installed files from the go command and from test/lint.
 clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients

@@ -81,14 +81,7 @@ SUM(MAX(depth)) => error 0x2608
 ST_ASTEXT(mark) => error 0x100
 nosuch => error 0x2602`
 
-func TestFunctions(t *testing.T) {
-	for line := range strings.SplitSeq(strings.TrimSpace(functionCases), "\n") {
-		s, want, _ := strings.Cut(line, " => ")
-		if got := show(well().run(parse(s))); got != want {
-			t.Errorf("%s: got %s, want %s", s, got, want)
-		}
-	}
-}
+func TestFunctions(t *testing.T) { checkCases(t, functionCases, overWell) }
 
 func TestUnknownFunction(t *testing.T) {
 	_, err := evaluate(t, "1 + concatt('a')")

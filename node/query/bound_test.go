@@ -1,4 +1,4 @@
-package dialect
+package query_test
 
 import (
 	"bytes"
@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
 
@@ -34,8 +34,9 @@ var boundValues = []struct {
 // TestBoundEqualsLiteral checks that a bound parameter instead of a literal does not change a result,
 // and that both find exactly the row that they have stored. One of the two hosts forwards each fragment.
 func TestBoundEqualsLiteral(t *testing.T) {
-	pair := programs.NewCluster(t, 2).Start()
-	programs.Query(t, pair.Client, "CREATE DATABASE d REPLICA 2 VGROUPS 1 KEEP 36500")
+	t.Parallel()
+	pair := testhost.StartPair(t)
+	pair.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1 KEEP 36500")
 	for h, host := range pair.Hosts {
 		conn := wstest.Login(t, host.HTTP, "root", "taosdata")
 		for i, v := range boundValues {

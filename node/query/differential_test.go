@@ -1,4 +1,4 @@
-package dialect
+package query_test
 
 import (
 	"cmp"
@@ -7,12 +7,12 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/resultset"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 var (
@@ -21,19 +21,20 @@ var (
 	maxFailures = flag.Int("failures", 5, "number of wrong results to print in each phase of TestDifferential")
 )
 
+// TestDifferential compares the results of random queries, and of variants that must not change them,
+// with those of a naive evaluator. The evaluator follows TDengine's documented behaviour except for
+// docs/reference/tdengine.md, and must not use the parser or the query engine.
 func TestDifferential(t *testing.T) {
-	if testing.Short() {
-		t.Skip("restarts a pair and runs hundreds of queries")
-	}
+	t.Parallel()
 	seed := cmp.Or(*seedFlag, rand.Uint64())
-	defer t.Logf("replay: go test ./test/dialect -run TestDifferential -seed %d -queries %d", seed, *queryCount)
+	defer t.Logf("replay: go test ./node/query -run TestDifferential -seed %d -queries %d", seed, *queryCount)
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
-	pair := programs.NewCluster(t, 2).Start()
-	programs.Query(t, pair.Client, "CREATE DATABASE plant REPLICA 2 VGROUPS 3 KEEP 36500")
+	pair := testhost.StartPair(t)
+	pair.Exec("CREATE DATABASE plant REPLICA 2 VGROUPS 3 KEEP 36500")
 	config := client.DefaultConfig()
 	config.Database = "plant"
 	clients := each(pair.Hosts, func(h *programs.Process) *client.Client { return programs.DialWith(t, config, h) })
-	programs.Query(t, pair.Client, "CREATE DATABASE "+otherDatabase+" REPLICA 2 VGROUPS 1 KEEP 36500")
+	pair.Exec("CREATE DATABASE " + otherDatabase + " REPLICA 2 VGROUPS 1 KEEP 36500")
 	config.Database = otherDatabase
 	other := programs.DialWith(t, config, pair.Hosts[0])
 	execute := func(statements []string) {
@@ -44,16 +45,23 @@ func TestDifferential(t *testing.T) {
 	}
 
 	execute(g.create())
-	execute(g.write(1))
+	divisor := 1
+	if testing.Short() {
+		divisor = 10
+	}
+	execute(g.write(divisor))
 	compareQueries(t, g, "heads", clients...)
 
 	pair.RestartHosts() // a clean stop flushes the heads
 	pair.AwaitHealthy()
 	compareQueries(t, g, "files", clients...)
 
-	execute(g.write(4))
+	execute(g.write(4 * divisor))
 	compareQueries(t, g, "heads and files", clients...)
 
+	if testing.Short() {
+		return // the failover needs much data
+	}
 	for _, s := range bulkStatements() {
 		programs.Query(t, clients[0], s)
 	}
@@ -64,7 +72,7 @@ func TestDifferential(t *testing.T) {
 	defer queries.Wait()
 	readBulk(t, survivor, func() {
 		queries.Go(func() { compareQueries(t, g, "failover", survivor) })
-		pair.Hosts[master].StopWith(syscall.SIGKILL)
+		pair.Hosts[master].Stop()
 	})
 }
 

@@ -1,4 +1,4 @@
-package dialect
+package query_test
 
 import (
 	"fmt"
@@ -125,11 +125,11 @@ func sessionWindow(gap float64) window {
 	return splitBetween(fmt.Sprintf("SESSION(ts, %vs)", gap/second), func(a, b row) bool { return b.time()-a.time() > gap })
 }
 
-func stateWindow(state expr) window {
+func stateWindow(state term) window {
 	return splitBetween("STATE_WINDOW("+state.sql+")", func(a, b row) bool { return state.eval(a, nil) != state.eval(b, nil) })
 }
 
-func eventWindow(opens, closes expr) window {
+func eventWindow(opens, closes term) window {
 	return window{sql: "EVENT_WINDOW START WITH " + opens.sql + " END WITH " + closes.sql, split: func(rows []row) (groups []group) {
 		var open []row
 		for _, r := range rows {
@@ -154,7 +154,7 @@ func countWindow(count, step int) window {
 }
 
 // series returns a call of CSUM or DIFF that skips NULL, and the window that computes it.
-func series(template string, arg expr) (expr, window) {
+func series(template string, arg term) (term, window) {
 	call := fmt.Sprintf(template, arg.sql)
 	return column(call), window{split: func(rows []row) (groups []group) {
 		var total, previous float64

@@ -1,4 +1,4 @@
-package dialect
+package query_test
 
 import (
 	"cmp"
@@ -17,17 +17,17 @@ type source struct {
 	rows []row
 }
 
-// A query is a SELECT statement. Its result columns are named c0, c1 and so on.
-type query struct {
+// A selection is a SELECT statement. Its result columns are named c0, c1 and so on.
+type selection struct {
 	distinct    bool
-	items       []expr
+	items       []term
 	from        source
-	where       []expr // joined by AND
+	where       []term // joined by AND
 	by          string // GROUP or PARTITION
-	keys        []expr
+	keys        []term
 	window      window // for aggregates and series functions; zero otherwise
-	having      []expr // at most one
-	union       *query
+	having      []term // at most one
+	union       *selection
 	unionAll    bool
 	order       []sortKey
 	slimit      int // 0: none
@@ -57,7 +57,7 @@ func (k sortKey) String() string {
 
 func alias(item int) string { return fmt.Sprint("c", item) }
 
-func (q *query) String() string {
+func (q *selection) String() string {
 	words := []string{"SELECT"}
 	add := func(present bool, text ...any) {
 		if present {
@@ -70,7 +70,7 @@ func (q *query) String() string {
 	}
 	add(q.distinct, "DISTINCT")
 	add(true, commaList(items), " FROM ", q.from.sql)
-	add(len(q.where) > 0, "WHERE ", strings.Join(each(q.where, func(e expr) string { return e.sql }), " AND "))
+	add(len(q.where) > 0, "WHERE ", strings.Join(each(q.where, func(e term) string { return e.sql }), " AND "))
 	add(len(q.keys) > 0, q.by, " BY ", commaList(q.keys))
 	add(q.window.sql != "", q.window.sql)
 	add(len(q.having) > 0, "HAVING ", commaList(q.having))
@@ -86,7 +86,7 @@ func (q *query) String() string {
 
 // eval computes the result. LIMIT applies to each partition, unless the query has ORDER BY,
 // which makes one partition of all rows.
-func (q *query) eval() (out [][]any) {
+func (q *selection) eval() (out [][]any) {
 	for _, rows := range q.partitions() {
 		part := q.project(rows)
 		if len(q.order) == 0 {
@@ -115,7 +115,7 @@ func (q *query) eval() (out [][]any) {
 	return q.applyLimit(out)
 }
 
-func (q *query) partitions() (parts [][]row) {
+func (q *selection) partitions() (parts [][]row) {
 	rows := q.from.rows
 	for _, condition := range q.where {
 		rows = filter(rows, condition)
@@ -153,7 +153,7 @@ var (
 // tablesWithGroups returns the tags of the tables that form a group even without rows. In TDengine,
 // these are the tables that the conditions on tags select, if a query that counts groups by tags.
 // GROUP BY tbname also lists them if the query refers to no rows at all.
-func (q *query) tablesWithGroups() []row {
+func (q *selection) tablesWithGroups() []row {
 	results := commaList(slices.Concat(q.items, q.having))
 	refersToRows := usesAggregate.MatchString(results) || usesRows.MatchString(commaList(q.where))
 	listsTables := q.by == "GROUP" && strings.Contains(commaList(q.keys), "tbname") && !refersToRows
@@ -171,7 +171,7 @@ func (q *query) tablesWithGroups() []row {
 }
 
 // omitsNullRow reports whether q has no result if all its aggregates are NULL.
-func (q *query) omitsNullRow() bool {
+func (q *selection) omitsNullRow() bool {
 	items := commaList(q.items)
 	skipsNull := strings.Contains(items, "FIRST(") || strings.Contains(items, "LAST(")
 	return skipsNull && !strings.Contains(items, "LAST_ROW(") && len(q.keys) == 0 && q.window.sql == ""
@@ -180,7 +180,7 @@ func (q *query) omitsNullRow() bool {
 // noRows marks a row that only holds the keys of an empty group.
 const noRows = "no rows"
 
-func (q *query) project(partition []row) (out [][]any) {
+func (q *selection) project(partition []row) (out [][]any) {
 	if q.window.split == nil {
 		return each(partition, func(r row) []any { return evalAll(q.items, r, nil) })
 	}
@@ -204,7 +204,7 @@ func (q *query) project(partition []row) (out [][]any) {
 	return out
 }
 
-func (q *query) applyLimit(rows [][]any) [][]any {
+func (q *selection) applyLimit(rows [][]any) [][]any {
 	if q.limit == 0 {
 		return rows
 	}
@@ -212,7 +212,7 @@ func (q *query) applyLimit(rows [][]any) [][]any {
 }
 
 // compare orders two result rows by the ORDER BY clause.
-func (q *query) compare(a, b []any) int {
+func (q *selection) compare(a, b []any) int {
 	for _, k := range q.order {
 		c, reverse := resultset.Compare(a[k.item], b[k.item]), k.desc
 		if a[k.item] == nil || b[k.item] == nil {
@@ -229,7 +229,7 @@ func (q *query) compare(a, b []any) int {
 }
 
 // normalize sorts each run of rows whose order the query leaves open.
-func (q *query) normalize(rows [][]any) [][]any {
+func (q *selection) normalize(rows [][]any) [][]any {
 	if q.timeSorted && len(q.order) == 0 {
 		return rows
 	}
@@ -243,7 +243,7 @@ func (q *query) normalize(rows [][]any) [][]any {
 }
 
 // subquery returns q as the source of another query.
-func (q *query) subquery() source {
+func (q *selection) subquery() source {
 	return source{"(" + q.String() + ")", each(q.eval(), func(cells []any) row {
 		r := row{}
 		for i, cell := range cells {

@@ -1,4 +1,4 @@
-package dialect
+package query_test
 
 import (
 	"bytes"
@@ -18,12 +18,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
-func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }
-
-// A testCase is one line of a file in testdata. The README there describes the fields.
+// A testCase is one line of a file in testdata/cases. The README there describes the fields.
 type testCase struct {
 	ID, About, SQL string
 	Setup, Columns []string
@@ -41,8 +39,10 @@ var (
 	createUser   = regexp.MustCompile(`(?i)\bCREATE USER (\$db\w*)`)
 )
 
+// TestCases sends the hand-written cases through the REST API.
 func TestCases(t *testing.T) {
-	host := programs.NewCluster(t, 1, "dropGrace 0").Start().Hosts[0]
+	t.Parallel()
+	host := testhost.Start(t, "dropGrace 0").Hosts[0]
 	for i, group := range loadCases(t) {
 		db := &database{address: host.HTTP, name: fmt.Sprintf("case%03d", i)}
 		for _, c := range group {
@@ -60,7 +60,7 @@ func TestCases(t *testing.T) {
 // loadCases returns the cases in groups that can share a database: read-only cases with the same
 // setup form one group, and every other case has its own.
 func loadCases(t *testing.T) (groups [][]testCase) {
-	files, _ := filepath.Glob("testdata/*.jsonl")
+	files, _ := filepath.Glob("testdata/cases/*.jsonl")
 	if len(files) == 0 {
 		t.Fatal("no cases in testdata")
 	}

@@ -1,4 +1,4 @@
-package dialect
+package query_test
 
 import (
 	"fmt"
@@ -10,9 +10,9 @@ import (
 // This file has the metamorphic tests: changes to a query that must not change its result.
 
 // variants returns statements that have the result of q, apart from a last item marked as unused.
-func (g *generator) variants(q *query) []string {
+func (g *generator) variants(q *selection) []string {
 	statements := []string{"SELECT * FROM (" + q.String() + ")", tableName.ReplaceAllString(q.String(), "$1 "+otherDatabase+".$2")}
-	for _, change := range []func(query) *query{g.withUnusedColumn, g.withFurtherAggregate, g.withSubquerySource} {
+	for _, change := range []func(selection) *selection{g.withUnusedColumn, g.withFurtherAggregate, g.withSubquerySource} {
 		if changed := change(*q); changed != nil {
 			statements = append(statements, changed.String())
 		}
@@ -39,14 +39,14 @@ func withoutUnused(rows [][]any, statement string) [][]any {
 	return each(rows, func(r []any) []any { return r[:len(r)-1] })
 }
 
-func (q *query) withItem(text string) *query {
-	q.items = append(slices.Clip(q.items), expr{sql: unused + text})
+func (q *selection) withItem(text string) *selection {
+	q.items = append(slices.Clip(q.items), term{sql: unused + text})
 	return q
 }
 
 // withUnusedColumn selects one more column or tag. Like the other changes, it returns nil if it does
 // not apply to q.
-func (g *generator) withUnusedColumn(q query) *query {
+func (g *generator) withUnusedColumn(q selection) *selection {
 	switch {
 	case q.tagRows == nil, q.distinct, q.union != nil:
 		return nil
@@ -60,7 +60,7 @@ func (g *generator) withUnusedColumn(q query) *query {
 
 // withFurtherAggregate adds an aggregate. Some make the coordinator read the rows, or sort them. It
 // never adds COUNT, which asks for empty groups.
-func (g *generator) withFurtherAggregate(q query) *query {
+func (g *generator) withFurtherAggregate(q selection) *selection {
 	if q.tagRows == nil || q.hasSelector || !usesAggregate.MatchString(commaList(q.items)) {
 		return nil
 	}
@@ -74,7 +74,7 @@ func (g *generator) withFurtherAggregate(q query) *query {
 
 // withSubquerySource reads the table through a subquery that begins with another timestamp. The
 // subquery selects ts only if q names it.
-func (g *generator) withSubquerySource(q query) *query {
+func (g *generator) withSubquerySource(q selection) *selection {
 	if q.tagRows == nil || len(q.tablesWithGroups()) > 0 { // a subquery has rows, but no tables
 		return nil
 	}

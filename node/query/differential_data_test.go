@@ -1,4 +1,4 @@
-package dialect
+package query_test
 
 import (
 	"cmp"
@@ -76,7 +76,7 @@ func (g *generator) valueOrNull(name string) any {
 }
 
 func (r row) literals(names ...string) string {
-	return "(" + commaList(each(names, func(name string) expr { return literal(r[name]) })) + ")"
+	return "(" + commaList(each(names, func(name string) term { return literal(r[name]) })) + ")"
 }
 
 // create returns the statements that create the tables.

@@ -1,4 +1,4 @@
-package dialect
+package query_test
 
 import (
 	"fmt"
@@ -13,8 +13,8 @@ import (
 // A row maps names of columns and tags to cells, as package resultset defines them.
 type row map[string]any
 
-// An expr is an SQL expression and its meaning. Scalar expressions read r; aggregates read group.
-type expr struct {
+// A term is an SQL expression and its meaning. Scalar expressions read r; aggregates read group.
+type term struct {
 	sql  string
 	eval func(r row, group []row) any
 }
@@ -23,9 +23,9 @@ type expr struct {
 // results on the current data, such as LAST over two rows with the same timestamp.
 type undetermined struct{}
 
-func column(name string) expr { return expr{name, func(r row, _ []row) any { return r[name] }} }
+func column(name string) term { return term{name, func(r row, _ []row) any { return r[name] }} }
 
-func literal(v any) expr {
+func literal(v any) term {
 	text := "NULL"
 	switch v := v.(type) {
 	case string:
@@ -35,7 +35,7 @@ func literal(v any) expr {
 	case bool:
 		text = strconv.FormatBool(v)
 	}
-	return expr{text, func(row, []row) any { return v }}
+	return term{text, func(row, []row) any { return v }}
 }
 
 func each[T, U any](list []T, f func(T) U) []U {
@@ -46,12 +46,12 @@ func each[T, U any](list []T, f func(T) U) []U {
 	return out
 }
 
-func commaList(list []expr) string {
-	return strings.Join(each(list, func(e expr) string { return e.sql }), ", ")
+func commaList(list []term) string {
+	return strings.Join(each(list, func(e term) string { return e.sql }), ", ")
 }
 
-func evalAll(list []expr, r row, group []row) []any {
-	return each(list, func(e expr) any { return e.eval(r, group) })
+func evalAll(list []term, r row, group []row) []any {
+	return each(list, func(e term) any { return e.eval(r, group) })
 }
 
 // strictOperators maps SQL templates to operations that return NULL if any operand is NULL.
@@ -122,13 +122,13 @@ func logical(dominant bool) func([]any) any {
 }
 
 // apply returns the operation with the given template.
-func apply(template string, args ...expr) expr {
+func apply(template string, args ...term) term {
 	f, strict := strictOperators[template]
 	if !strict {
 		f = nullOperators[template]
 	}
-	texts := each(args, func(e expr) any { return e.sql })
-	return expr{fmt.Sprintf(template, texts...), func(r row, group []row) any {
+	texts := each(args, func(e term) any { return e.sql })
+	return term{fmt.Sprintf(template, texts...), func(r row, group []row) any {
 		if v := evalAll(args, r, group); !strict || !slices.Contains(v, nil) {
 			return f(v)
 		}
@@ -136,7 +136,7 @@ func apply(template string, args ...expr) expr {
 	}}
 }
 
-func filter(rows []row, condition expr) []row {
+func filter(rows []row, condition term) []row {
 	return slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return condition.eval(r, nil) != true })
 }
 
@@ -161,12 +161,12 @@ var reducers = map[string]func([]float64) float64{
 	},
 }
 
-var countRows = expr{"COUNT(*)", func(_ row, group []row) any { return float64(len(group)) }}
+var countRows = term{"COUNT(*)", func(_ row, group []row) any { return float64(len(group)) }}
 
 // aggregate returns a call of COUNT, FIRST, LAST, LAST_ROW or one of the reducers.
-func aggregate(name string, arg expr) expr {
+func aggregate(name string, arg term) term {
 	notNull, selected := apply("%s IS NOT NULL", arg), beside(name, arg, arg)
-	return expr{name + "(" + arg.sql + ")", func(_ row, group []row) any {
+	return term{name + "(" + arg.sql + ")", func(_ row, group []row) any {
 		rows := filter(group, notNull)
 		switch {
 		case name == "COUNT":
@@ -181,7 +181,7 @@ func aggregate(name string, arg expr) expr {
 }
 
 // beside returns e, evaluated on the row that selector(arg) selects.
-func beside(selector string, arg, e expr) expr {
+func beside(selector string, arg, e term) term {
 	key, extreme, notNull := column("ts"), slices.MaxFunc[[]any], apply("%s IS NOT NULL", arg)
 	if selector == "MIN" || selector == "MAX" {
 		key = arg
@@ -189,7 +189,7 @@ func beside(selector string, arg, e expr) expr {
 	if selector == "MIN" || selector == "FIRST" {
 		extreme = slices.MinFunc[[]any]
 	}
-	return expr{e.sql, func(_ row, rows []row) any {
+	return term{e.sql, func(_ row, rows []row) any {
 		if selector != "LAST_ROW" {
 			rows = filter(rows, notNull)
 		}
