@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
@@ -134,5 +135,39 @@ func TestOverlappingBlocksAreCharged(t *testing.T) {
 	run(t, e, "SELECT c1 FROM overlapping")
 	if _, _, err := queryAll(t, e, "SELECT * FROM overlapping"); !isNoMemory(err) {
 		t.Errorf("got %v, want an out-of-memory error", err)
+	}
+}
+
+// This is TestMemoryIsCharged for many databases, each of which has a column of its own.
+func TestPatternMemoryIsCharged(t *testing.T) {
+	sample.SkipBulk(t)
+	const databases = 200
+	h, e := newHostPair(t, 0, 0)
+	e.cpu = cpu.NewScheduler(1)
+	h.other.cpu = e.cpu
+	for i := range databases {
+		h.addDatabase(t, fmt.Sprint("ship", i), fmt.Sprintf("CREATE STABLE $.pumps (ts TIMESTAMP, flow INT, c%d INT) TAGS (hall INT)", i),
+			"INSERT INTO $.p1 USING $.pumps TAGS (1) VALUES (NOW, 1, 2)")
+	}
+	const all = "SELECT * FROM `*`.pumps"
+	for _, statement := range []string{
+		"SELECT dbname, LAST(*) FROM `*`.pumps PARTITION BY dbname",
+		"SELECT ts, flow FROM `*`.pumps ORDER BY ts",
+		"EXPLAIN " + all + strings.Repeat(" UNION ALL "+all, 31),
+	} {
+		worst, err := measure(t, e, h.other, statement)
+		for try := 0; try < 3 && worst.excess() > 0; try++ { // a cache may have grown
+			worst, err = measure(t, e, h.other, statement)
+		}
+		if err != nil || worst.excess() > 0 || e.memory.Held() != 0 {
+			t.Errorf("%.80s: %d KiB allocated, %d KiB charged, and %d bytes still held: %v", statement, worst.allocated>>10, worst.charged>>10, e.memory.Held(), err)
+		}
+	}
+	statement := all
+	for i := range maxPatternMatches / databases {
+		statement += fmt.Sprintf(" UNION ALL SELECT * FROM `*`.t%d", i)
+	}
+	if _, _, err := queryAll(t, e, statement); code(err) != errcode.Invalid {
+		t.Errorf("too many matches: got %v", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
 )
 
-// This file lends the test harness to influxql_test.go, whose subject imports this package.
+// This file lends helpers to the external tests, which import packages that import this one.
 
 // A TaskPair is a coordinator and the leader of its vgroups.
 type TaskPair struct{ coordinator, leader *Engine }
@@ -39,4 +39,16 @@ func (p TaskPair) CheckCharged(t *testing.T, task func(context.Context, *Task) e
 	return err
 }
 
-var Numbered = numbered
+var (
+	CheckRunsSafely = checkRunsSafely
+	CreateSensors   = createSensors
+	FillRandomly    = fillRandomly
+	MustRun         = run
+	Numbered        = numbered
+	PagedQueries    = pagedQueries
+	Start           = start
+	WithCluster     = withCluster
+)
+
+// Config returns the configuration, which a test may change between statements.
+func (e *Engine) Config() *Config { return &e.config }

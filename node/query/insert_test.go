@@ -1,16 +1,12 @@
 package query
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -53,26 +49,6 @@ func TestMultiTableInsertKeepsRowsSeparate(t *testing.T) {
 				}
 				r.Close()
 			}
-		}
-	}
-}
-
-type caughtUp struct{ *testHost }
-
-func (caughtUp) UpToDate(id.Group) bool { return true }
-
-// A right on the first table of a statement does not apply to the others.
-func TestInsertChecksRightsPerTable(t *testing.T) {
-	l := newTestHost(t, nil)
-	l.mustRun(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(2))
-	l.view.Users = append(l.view.Users,
-		meta.User{Name: "u1", Grants: []meta.Grant{{Database: "d", Table: "t0", Write: true}, {Database: "d", Read: true}}},
-		meta.User{Name: "u2", Grants: []meta.Grant{{Database: "d", Write: true}}})
-	l.engine = withCluster(l.engine, caughtUp{l})
-	for user, second := range map[string]string{"u1": "d.t1", "u2": "e.t1"} {
-		_, err := l.engine.Run(context.Background(), access.Session{User: user}, []byte("INSERT INTO d.t0 VALUES (NOW, 1) "+second+" VALUES (NOW, 1)"))
-		if code(err) != errcode.Denied || !strings.Contains(err.Error(), "WRITE on "+second) {
-			t.Errorf("%s: got %v, want to be denied %s", user, err, second)
 		}
 	}
 }

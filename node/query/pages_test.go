@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -23,12 +24,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// pairHost is one of two hosts, each of which leads a group.
+// pairHost is one of two hosts without Raft, timers or a network, for tests that use fake time or
+// measure the heap. The first host leads the even groups, and the second the odd ones.
 type pairHost struct {
 	Cluster
 	view      *meta.View
 	group     id.Group
-	log       *replica.Single
+	replicas  map[id.Group]*vnode.Vnode // of both hosts
 	other     *Engine
 	forwards  atomic.Int64
 	defined   atomic.Uint64
@@ -39,29 +41,41 @@ func (s *pairHost) View() *meta.View                            { return s.view 
 func (s *pairHost) Refresh(context.Context) (*meta.View, error) { return s.view, nil }
 
 func (s *pairHost) Vnode(g id.Group) (*vnode.Vnode, bool) {
-	if g != s.group && s.leadsBoth.Load() {
-		return s.other.cluster.(*pairHost).log.Vnode, true
+	return s.replicas[g], g%2 == s.group%2 || s.leadsBoth.Load()
+}
+
+func (s *pairHost) leaderOf(g id.Group) *Engine {
+	if g%2 == s.group%2 {
+		return s.other.cluster.(*pairHost).other
 	}
-	return s.log.Vnode, g == s.group
+	return s.other
 }
 
 func (s *pairHost) Define(ctx context.Context, d command.Define) error {
 	number := s.defined.Add(1)
-	for g, leader := range map[id.Group]*Engine{s.group: s.other.cluster.(*pairHost).other, s.other.cluster.(*pairHost).group: s.other} {
-		if err := applyOrder(ctx, leader, g, number, d); err != nil {
+	db, _ := s.view.Database(d.Database)
+	for _, g := range db.Groups {
+		if err := applyOrder(ctx, s.leaderOf(g), g, number, d); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// addDatabase adds a database of one vgroup, and runs statements in which $ stands for its name.
+func (s *pairHost) addDatabase(t *testing.T, name string, statements ...string) {
+	g := id.Group(2 + len(s.replicas))
+	s.replicas[g] = replica.Open(t, g).Vnode
+	s.view.Databases = append(s.view.Databases, meta.Database{Name: name, Groups: []id.Group{g}, Ready: true})
+	slices.SortFunc(s.view.Databases, func(a, b meta.Database) int { return strings.Compare(a.Name, b.Name) })
+	for _, statement := range statements {
+		run(t, s.leaderOf(s.group), strings.ReplaceAll(statement, "$", "`"+name+"`"))
+	}
+}
+
 func (s *pairHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	s.forwards.Add(1)
-	leader := s.other
-	if g == s.group {
-		leader = s.other.cluster.(*pairHost).other
-	}
-	answer, err := leader.Handlers()[method](ctx, id.UUID{}, g, body)
+	answer, err := s.leaderOf(g).Handlers()[method](ctx, id.UUID{}, g, body)
 	if len(answer) > route.MaxResponseBytes {
 		return nil, fmt.Errorf("response of %d bytes is too large", len(answer))
 	}
@@ -72,12 +86,13 @@ func (s *pairHost) Forward(ctx context.Context, g id.Group, method string, body 
 // Each host has one child table with the given number of rows, a millisecond apart.
 func newHostPair(t testing.TB, memory int64, rows int) (*pairHost, *Engine) {
 	t.Helper()
-	view := &meta.View{Databases: []meta.Database{{Name: "d", Groups: []id.Group{2, 3}, Ready: true}},
+	view := &meta.View{Level: level.Newest, Databases: []meta.Database{{Name: "d", Groups: []id.Group{2, 3}, Ready: true}},
 		Users: []meta.User{{Name: "root", Super: true}}}
+	replicas := map[id.Group]*vnode.Vnode{2: replica.Open(t, 2).Vnode, 3: replica.Open(t, 3).Vnode}
 	var both [2]*pairHost
 	var engines [2]*Engine
 	for i := range both {
-		s := &pairHost{view: view, group: id.Group(2 + i), log: replica.Open(t, id.Group(2+i))}
+		s := &pairHost{view: view, group: id.Group(2 + i), replicas: replicas}
 		both[i], engines[i] = s, newEngine(Config{Boot: uint64(1 + i), Memory: memory, Zone: time.UTC}, s, slog.New(slog.DiscardHandler))
 	}
 	both[0].other, both[1].other = engines[1], engines[0]
@@ -98,7 +113,7 @@ func newHostPair(t testing.TB, memory int64, rows int) (*pairHost, *Engine) {
 				r.Columns[0].Ints = append(r.Columns[0].Ints, int64(n*7919%rows))
 				r.Columns[1].AppendText(fmt.Sprint("text ", n%5))
 			}
-			if _, err := both[i].log.Vnode.Write(t.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: name, Rows: r}}}}); err != nil {
+			if _, err := replicas[g].Write(t.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: name, Rows: r}}}}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -1,4 +1,4 @@
-package query
+package query_test
 
 import (
 	"fmt"
@@ -6,12 +6,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
 // Each subquery has the columns t, k and x. Nothing is pushed past a LIMIT, which gives the expected result.
 func TestPushdownKeepsResult(t *testing.T) {
-	_, e := newHostPair(t, 0, 0)
-	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 5, 60)
+	t.Parallel()
+	e := startGateway(t)
+	query.FillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 5, 60)
 	run(t, e, "CREATE TABLE zeros (ts TIMESTAMP, n INT, f DOUBLE)")
 	run(t, e, fmt.Sprintf("INSERT INTO zeros VALUES (%d, 1, 0.0) (%d, 1, -0.0) (%d, 1, -0.0)", start, start+1, start+2))
 	expand := strings.NewReplacer("@0", fmt.Sprint(start), "@1", fmt.Sprint(start+13), "@2", fmt.Sprint(start+41)).Replace
@@ -67,25 +72,68 @@ func TestPushdownKeepsResult(t *testing.T) {
 	}
 }
 
-// A list of timestamps narrows the scan, but not the range that other clauses see.
-func TestListedTimestamps(t *testing.T) {
-	pumpScript(t, `
-		SELECT flow FROM p1 WHERE ts IN (@6000, @2000) => 2, 8
-		SELECT flow FROM p1 WHERE ts IN (@6000, NULL) OR flow = 1 => 1, 8
-		SELECT flow FROM p1 WHERE ts NOT IN (@2000, @3000) => 1, 8
-		SELECT _qstart IS NULL FROM p1 WHERE ts IN (@2000) => 1
-		SELECT SUM(flow) FROM p1 WHERE ts >= @1000 AND ts IN (@2000, @3000) INTERVAL(2s, AUTO) => 2, 4
-		SELECT tbname, COUNT(*) FROM pumps WHERE ts IN (@1000) AND ts IN (@3000) GROUP BY tbname => p1 0, p2 0, p3 0`)
+// A page may end after any row, because of its size or its duration, without changing the result.
+func TestResultDoesNotDependOnPages(t *testing.T) {
+	t.Parallel()
+	seed := rand.Uint64()
+	e := startGateway(t)
+	query.FillRandomly(t, e, rand.New(rand.NewPCG(seed, 0)), 14, 300)
+	whole := *e.Config()
+	for _, statement := range sample.From(t, query.PagedQueries) {
+		e.Config().PageBytes, e.Config().PageDuration = whole.PageBytes, whole.PageDuration
+		want := run(t, e, statement)
+		for _, c := range []query.Config{{PageBytes: 100, PageDuration: time.Hour}, {PageBytes: 3000, PageDuration: time.Hour}, {PageBytes: whole.PageBytes, PageDuration: 1}} {
+			e.Config().PageBytes, e.Config().PageDuration = c.PageBytes, c.PageDuration
+			if got := run(t, e, statement); !slices.Equal(got, want) {
+				t.Errorf("seed %d, pages of %d bytes or %s: %s: got %d rows, which differ from the %d of whole pages", seed, c.PageBytes, c.PageDuration, statement, len(got), len(want))
+			}
+		}
+	}
 }
 
-// Each level of nesting plans those below it again, which must not take quadratic memory.
-func TestPushdownIsBounded(t *testing.T) {
-	_, e := newHostPair(t, 64<<20, 10)
-	statement := "SELECT * FROM st"
-	for range 100 {
-		statement = "SELECT * FROM (" + statement + ") WHERE v IN (0" + strings.Repeat(", 1", 100) + ")"
+// The leaders send the values of PERCENTILE by group, and not as rows that each have the group's keys.
+func TestPercentileIsGroupedAtLeaders(t *testing.T) {
+	t.Parallel()
+	e := startGateway(t)
+	query.FillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 4, 500)
+	const statement = "SELECT tbname, PERCENTILE(v, 95) FROM st PARTITION BY tbname"
+	if explained := strings.Join(run(t, e, "EXPLAIN "+statement), "\n"); !strings.Contains(explained, "Merge aggregates") {
+		t.Errorf("got\n%s", explained)
 	}
-	if got := run(t, e, statement); len(got) != 4 {
-		t.Errorf("got %q", got)
+	atCoordinator := strings.Replace(statement, "FROM st", "FROM (SELECT *, tbname FROM st LIMIT 1000000)", 1)
+	if got, want := run(t, e, statement), run(t, e, atCoordinator); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// Nothing is pushed into a subquery with LIMIT, so it gives the result of reading all rows.
+func TestSeriesPushdownKeepsResult(t *testing.T) {
+	t.Parallel()
+	e := startGateway(t)
+	query.FillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 8, 100)
+	e.Config().PageBytes = 200
+	check := func(items, clauses string) {
+		for _, from := range []string{"%s WHERE tbname = 'r1'", "%s PARTITION BY tbname", "%s WHERE s > 's0' PARTITION BY site, tbname"} {
+			format := "SELECT " + items + " FROM " + from + " " + clauses
+			got, want := run(t, e, fmt.Sprintf(format, "st")), run(t, e, fmt.Sprintf(format, "(SELECT *, tbname FROM st LIMIT 1000000)"))
+			if !slices.Equal(got, want) {
+				t.Errorf("%s: got %q, want %q", format, got, want)
+			}
+		}
+	}
+	for _, items := range []string{
+		"DIFF(v)", "DIFF(v, 1)", "DIFF(v, 2)", "DIFF(v, 3)", "DERIVATIVE(v, 1s, 0)", "DERIVATIVE(v, 1s, 1)", "CSUM(v)", "MAVG(v, 4)",
+		"STATECOUNT(v, 'GT', 5)", "CSUM(v), DIFF(v)", "DIFF(v), MAVG(v, 3)", "DISTINCT DIFF(v)",
+	} {
+		for _, clauses := range []string{"LIMIT 7 OFFSET 2", "ORDER BY ts LIMIT 5", "ORDER BY ts DESC LIMIT 5", "ORDER BY 1 LIMIT 5"} {
+			check(items, clauses)
+		}
+	}
+	for _, fill := range sample.From(t, []string{"NONE", "NULL", "PREV", "NEXT", "NEAR", "LINEAR"}) {
+		for _, from := range []int64{start - 50, start, start + 31, start + 5000, start + 900_000} {
+			clauses := fmt.Sprintf("RANGE(%d, %d) EVERY(4a) FILL(%s)", from, from+20, fill)
+			check("_irowts, _isfilled, INTERP(v)", clauses)
+			check("_irowts, INTERP(v, 1)", clauses)
+		}
 	}
 }

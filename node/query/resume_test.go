@@ -8,17 +8,14 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // newPumps returns a pair with eight tables of which each takes many pages.
 func newPumps(t *testing.T) (*pairHost, *Engine) {
 	s, e := newHostPair(t, 0, 0)
-	s.view.Level = level.Newest
 	e.config.PageBytes = 64 << 10
 	var rows []byte
 	for i := range int64(300) {
@@ -102,7 +99,7 @@ func TestQueryFailsInsteadOfReadingPartOfATable(t *testing.T) {
 
 // expireEmptyTables removes the tables that newHostPair has created.
 func expireEmptyTables(t *testing.T, s *pairHost) {
-	for _, v := range []*vnode.Vnode{s.log.Vnode, s.other.cluster.(*pairHost).log.Vnode} {
+	for _, v := range s.replicas {
 		table := binary.AppendUvarint(nil, uint64(v.Tables()[0].ID))
 		mark, err := v.Propose(t.Context(), op.KindMarkTables, table)
 		if err != nil {
@@ -154,8 +151,8 @@ func TestQueryFinishesOnSupersededVgroups(t *testing.T) {
 		rows, err := readInterrupted(t, e, "UNION ALL "+selectPumps, func() {
 			db := &s.view.Databases[0]
 			db.Split = meta.Split{Phase: meta.Switched, Epoch: 7, Groups: db.Groups}
-			s.log.Vnode.Supersede()
-			s.other.cluster.(*pairHost).log.Vnode.Supersede()
+			s.replicas[2].Supersede()
+			s.replicas[3].Supersede()
 			if got := e.PinnedSplits(); !slices.Equal(got, []uint64{7}) {
 				t.Errorf("the query pins the splits %v", got)
 			}

@@ -49,11 +49,6 @@ func TestSuperTableLookupIgnoresStaleReplica(t *testing.T) {
 	}
 }
 
-// currentHost is a host whose replicas are up to date.
-type currentHost struct{ *testHost }
-
-func (currentHost) UpToDate(id.Group) bool { return true }
-
 // An account learns nothing about a super table by naming it in USING.
 func TestUsingNeedsTheSuperTable(t *testing.T) {
 	leader := newTestHost(t, nil)
@@ -61,7 +56,7 @@ func TestUsingNeedsTheSuperTable(t *testing.T) {
 		"CREATE TABLE mine USING granted TAGS (1) shared USING secret TAGS (1)")
 	l := newTestHost(t, leader)
 	l.catchUp(t)
-	e := newEngine(Config{Boot: 78}, currentHost{l}, slog.New(slog.DiscardHandler))
+	e := newEngine(Config{Boot: 78}, l, slog.New(slog.DiscardHandler))
 	l.view.Users = slices.Insert(l.view.Users, 0, meta.User{Name: "joe", Grants: []meta.Grant{
 		{Database: "d", Table: "dropped", Write: true}, {Database: "d", Table: "granted", Write: true}, {Database: "d", Table: "shared", Of: "secret", Write: true},
 	}})
@@ -75,6 +70,33 @@ func TestUsingNeedsTheSuperTable(t *testing.T) {
 			if code(err) != want || want == 0 && err != nil {
 				t.Errorf("%s: got %v, want code %#x", statement, err, want)
 			}
+		}
+	}
+}
+
+// CREATE DATABASE refuses a name with *, but an upgraded cluster may have one. It is no pattern.
+func TestDatabaseNamedLikeAPattern(t *testing.T) {
+	h, e := newHostPair(t, 0, 0)
+	for _, name := range []string{"ship_*", "ship_a"} {
+		h.addDatabase(t, name, "CREATE TABLE $.pumps (ts TIMESTAMP, flow INT)", "INSERT INTO $.pumps VALUES (NOW, 9)")
+	}
+	const statement = "SELECT flow FROM `ship_*`.pumps"
+	if got := run(t, e, statement); len(got) != 1 {
+		t.Errorf("got %q, want one row", got)
+	}
+	if _, err := e.Run(t.Context(), access.Session{User: "nobody"}, []byte(statement)); code(err) != errcode.Denied {
+		t.Errorf("without a grant: got %v", err)
+	}
+}
+
+func TestInsertByTbnameChecksEachTable(t *testing.T) {
+	l := newTestHost(t, newSampleLeader(t))
+	l.view.Users = append(l.view.Users, meta.User{Name: "u", Grants: []meta.Grant{{Database: "d", Table: "t", Of: "st", Write: true}}})
+	for table, allowed := range map[string]bool{"t": true, "w": false, "fresh": false, "tank": false} {
+		statement := "INSERT INTO d.st (tbname, ts) VALUES ('t', NOW) ('" + table + "', NOW)"
+		_, err := l.engine.Run(t.Context(), access.Session{User: "u"}, []byte(statement))
+		if allowed && err != nil || !allowed && code(err) != errcode.Denied {
+			t.Errorf("%s: got %v", table, err)
 		}
 	}
 }

@@ -26,7 +26,7 @@ import (
 )
 
 // testHost is a host with replicas of groups 2 and 3. It either leads both groups, or forwards
-// to a leader and applies its entries only in catchUp.
+// to a leader and applies its entries only in catchUp. A real host cannot be held in that state.
 type testHost struct {
 	Cluster
 	view        *meta.View

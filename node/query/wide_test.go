@@ -1,27 +1,30 @@
-package query
+package query_test
 
 import (
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // A query of a table with many columns is planned with only those that it names, in any clause.
 func TestQueryNamesFewOfManyColumns(t *testing.T) {
+	t.Parallel()
 	var columns strings.Builder
 	for i := range 100 {
 		fmt.Fprintf(&columns, ", c%d INT", i)
 	}
-	l := newSampleLeader(t)
-	l.mustRun(t, "CREATE TABLE many (ts TIMESTAMP"+columns.String()+")")
-	l.script(t, `
+	h := startHost(t)
+	h.script(t, "include tanks")
+	h.script(t, "CREATE TABLE many (ts TIMESTAMP"+columns.String()+")")
+	h.script(t, `
 		INSERT INTO many (ts, c1, c50, c99) VALUES (NOW - 3s, 1, 7, 30) (NOW - 2s, 2, 7, 20) (NOW - 1s, 3, 8, 10) => 3
 		SELECT c1 FROM many WHERE c50 = 7 ORDER BY c99 => 2, 1
 		SELECT COUNT(*) FROM many GROUP BY c50 HAVING MAX(c99) > 10 => 2
@@ -33,29 +36,21 @@ func TestQueryNamesFewOfManyColumns(t *testing.T) {
 		SELECT SUM(c50) FROM (SELECT * FROM many) => 22
 		SELECT COUNT(c2) FROM many => 0
 		DELETE FROM many WHERE ts < NOW => 3`)
-	if _, err := l.run("SELECT c999 FROM many"); err == nil || !strings.Contains(err.Error(), "did you mean c99") {
+	if _, err := answer(t.Context(), h.engine, root, "SELECT c999 FROM many"); err == nil || !strings.Contains(err.Error(), "did you mean c99") {
 		t.Errorf("got %v, want a suggestion", err)
 	}
 }
 
-// createSensors creates the super table wide, with the columns c0, c1 and so on.
-func createSensors(t *testing.T, e *Engine, columns int) {
-	var definition strings.Builder
-	for i := range columns {
-		fmt.Fprintf(&definition, ", c%d BIGINT", i)
-	}
-	run(t, e, "CREATE STABLE wide (ts TIMESTAMP, quality VARCHAR(8)"+definition.String()+") TAGS (line INT)")
-}
-
 // The shortcut for many columns gives the results of the general path, which a computed argument selects.
 func TestSelectorsOfSparseRows(t *testing.T) {
+	t.Parallel()
 	const columns, tables = 150, 12
-	host, e := newHostPair(t, 0, 0)
-	createSensors(t, e, columns)
+	e := startGateway(t)
+	query.CreateSensors(t, e, columns)
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 80 {
 		table, first := random.IntN(tables), start+100*random.Int64N(8)
-		first += int64(route.ShardOf(fmt.Sprint("w", table), host.view.Databases[0].Groups)) // a tie between vgroups has no fixed winner
+		first += int64(route.ShardOf(fmt.Sprint("w", table), []id.Group{2, 3})) // a tie between vgroups has no fixed winner
 		statement := fmt.Sprintf("INSERT INTO w%d USING wide TAGS (%d) (ts, quality, c%d) VALUES ", table, table%3, random.IntN(3*table+1)*4)
 		for row := range []int64{1, 1, 3, 100}[random.IntN(4)] {
 			value := []string{"NULL", fmt.Sprint(random.IntN(1000))}[min(1, random.IntN(3))]
@@ -64,13 +59,13 @@ func TestSelectorsOfSparseRows(t *testing.T) {
 		run(t, e, statement)
 	}
 	run(t, e, "CREATE TABLE unused USING wide TAGS (7)")
-	pageDuration := e.config.PageDuration
+	pageDuration := e.Config().PageDuration
 	check := func(clauses string, d time.Duration) {
 		const format = "SELECT %[1]s(*), %[1]s(%s) FROM wide %s"
 		for _, function := range []string{"FIRST", "LAST", "LAST_ROW"} {
-			e.config.PageDuration = pageDuration
+			e.Config().PageDuration = pageDuration
 			want := run(t, e, fmt.Sprintf(format, function, "CAST(line + 0 AS INT)", clauses))
-			e.config.PageDuration = d
+			e.Config().PageDuration = d
 			if got := run(t, e, fmt.Sprintf(format, function, "line", clauses)); !slices.Equal(got, want) {
 				t.Fatalf("%s %s in pages of %s:\ngot  %v\nwant %v", function, clauses, d, got, want)
 			}
@@ -85,44 +80,9 @@ func TestSelectorsOfSparseRows(t *testing.T) {
 	check(fmt.Sprintf("WHERE ts BETWEEN %d AND %d GROUP BY line", start+300, start+310), 1) // a page for each row
 }
 
-// With a field for each sensor, four times the sensors cost about four times as much, and not sixteen.
-func TestCostOfFieldPerSensor(t *testing.T) {
-	statements := []string{
-		"SELECT LAST(*) FROM wide",
-		"SELECT FIRST(*) FROM wide WHERE quality = 'good'",
-		"SELECT LAST_ROW(*), tbname FROM wide",
-		"SELECT * FROM information_schema.ins_columns WHERE table_name = 'wide'",
-		"SELECT * FROM information_schema.ins_columns WHERE table_type = 'NORMAL_TABLE'",
-		"SELECT * FROM information_schema.ins_columns WHERE col_name = 'c7'",
-	}
-	allocatedBytes := func(sensors int) (list []uint64) {
-		_, e := newHostPair(t, 0, 0)
-		e.config.PageBytes = 32 * sensors // as with 20,000 sensors, one group exceeds a page
-		createSensors(t, e, sensors)
-		insert := []byte("INSERT INTO")
-		for i := range sensors {
-			insert = fmt.Appendf(insert, " w%04d USING wide TAGS (1) (ts, quality, c%[1]d) VALUES (%d, 'good', 1)", i, start+int64(i))
-		}
-		run(t, e, string(insert))
-		for _, statement := range statements {
-			var before, after runtime.MemStats
-			runtime.ReadMemStats(&before)
-			run(t, e, statement)
-			runtime.ReadMemStats(&after)
-			list = append(list, after.TotalAlloc-before.TotalAlloc)
-		}
-		return list
-	}
-	few, many := allocatedBytes(150), allocatedBytes(600)
-	for i, statement := range statements {
-		if many[i] > 7*few[i] {
-			t.Errorf("%s allocates %d KiB, and %d KiB for four times the sensors", statement, few[i]>>10, many[i]>>10)
-		}
-	}
-}
-
 // tnode export selects *, and beside it a CAST of each text column.
 func TestStarWithNamedColumns(t *testing.T) {
+	t.Parallel()
 	const columns = sql.MaxColumns - 2
 	var definition, items strings.Builder
 	for i := range columns {
@@ -131,10 +91,10 @@ func TestStarWithNamedColumns(t *testing.T) {
 	for i := range sql.NarrowColumns - 1 {
 		fmt.Fprintf(&items, ", CAST(c%d AS BIGINT)", i)
 	}
-	h, _ := newHub()
+	h := startHost(t)
 	h.create(t, "a", 2, "ms", "CREATE STABLE $.wide (ts TIMESTAMP"+definition.String()+") TAGS (line INT)",
 		fmt.Sprintf("INSERT INTO $.w USING $.wide TAGS (1) (ts, c0) VALUES (%d, 1)", start))
-	got := h.answer(t, "root", "SELECT *"+items.String()+" FROM a.wide ORDER BY tbname, ts")
+	got := strings.Join(run(t, h.gateway, "SELECT *"+items.String()+" FROM a.wide ORDER BY tbname, ts"), ", ")
 	if want := 1 + columns + sql.NarrowColumns; len(strings.Fields(got)) != want {
 		t.Errorf("got %.200s, want a row of %d values", got, want)
 	}

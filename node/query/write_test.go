@@ -13,14 +13,11 @@ import (
 	"testing/synctest"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
-	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
-	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // These tests cover ingest.Writer.Write. They need an Engine to define tables and to read them.
@@ -67,7 +64,7 @@ func TestWriteChecksRights(t *testing.T) {
 	leader.mustRun(t, meters+"; CREATE TABLE t USING m TAGS (1, 'a')")
 	l := newTestHost(t, leader)
 	var log bytes.Buffer
-	l.engine = newEngine(l.engine.config, caughtUp{l}, slog.New(slog.NewTextHandler(&log, nil)))
+	l.engine = newEngine(l.engine.config, l, slog.New(slog.NewTextHandler(&log, nil)))
 	l.view.Users = append(l.view.Users,
 		meta.User{Name: "u1"},
 		meta.User{Name: "u2", Grants: []meta.Grant{{Database: "d", Read: true}}},
@@ -212,33 +209,18 @@ func numbered(n int, format string) string {
 	return text.String()
 }
 
-// hostWithoutReplicas counts the schemas that it fetches.
-type hostWithoutReplicas struct {
-	*testHost
-	fetches int
-}
-
-func (*hostWithoutReplicas) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
-
-func (h *hostWithoutReplicas) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
-	if method == route.MethodPart {
-		h.fetches++
-	}
-	return h.testHost.Forward(ctx, g, method, body)
-}
-
 func TestChildTablesShareFetchedSchema(t *testing.T) {
 	leader := newTestHost(t, nil)
 	leader.mustRun(t, meters+"; INSERT INTO"+numbered(100, " t%d USING m (k) TAGS (1) (ts, v) VALUES (TODAY, 1)"))
-	h := &hostWithoutReplicas{testHost: newTestHost(t, leader)}
+	h := &replicalessHost{testHost: newTestHost(t, leader)}
 	h.engine = withCluster(h.engine, h)
 	for _, change := range []string{"ALTER STABLE m ADD COLUMN a INT", "ALTER STABLE m ADD COLUMN b INT", "DROP TABLE t7; CREATE TABLE t7 (ts TIMESTAMP, v BIGINT)"} {
 		leader.mustRun(t, change)
 		for _, limit := range []int{60, 6, 0} {
-			h.fetches = 0
+			h.requests.Store(0)
 			h.mustRun(t, "INSERT INTO"+numbered(100, " t%d (ts, v) VALUES (NOW, 2)"))
-			if h.fetches > limit {
-				t.Errorf("after %s: %d schemas were fetched, want at most %d", change, h.fetches, limit)
+			if n := int(h.requests.Load()); n > limit {
+				t.Errorf("after %s: %d schemas were fetched, want at most %d", change, n, limit)
 			}
 		}
 	}
