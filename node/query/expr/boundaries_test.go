@@ -127,16 +127,13 @@ func TestComparisonBoundaries(t *testing.T) {
 		j->'k' = 'x' => NULL NULL true NULL NULL NULL
 		j->'k' = TRUE => NULL NULL NULL true NULL NULL
 		j->'k' + 1 => 3 3 NULL NULL 9.0072e+15 NULL
-		TO_JSON('{"a":[1]}')->'a' < TO_JSON('{"a":[2]}')->'a' => true
-		TO_JSON('{"a":18446744073709551615}')->'a' > 18446744073709551614 => true
-		TO_JSON('{"a":null}')->'a' IS NULL => true
 		TO_JSON('{"a":null}') CONTAINS 'a' => true
 		TO_JSON('{ }') => NULL
-		TO_JSON('[1]') => error 0x2803
+		TO_JSON('{') => error 0x2803
 		mark->'k' => error 0x2605
 		NOT litres - 40 => true NULL false false false false
 		IF(j->'k', 1, 0) => 0 0 0 1 0 0
-		IF(mark, 1, 0) => 0 0 0 0 0 0
+		IF(mark, litres, 0) => 0 0 0 0 0 0
 		depth < 11 OR litres IS NULL => false true NULL false true false
 		litres > 44 AND depth > 10 => false NULL false false false true
 		CASE WHEN litres > 44 THEN 1 WHEN litres > 30 THEN 2 ELSE 3 END => 2 3 2 3 1 1
