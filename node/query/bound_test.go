@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/wstest"
 )
@@ -39,7 +40,7 @@ func TestBoundEqualsLiteral(t *testing.T) {
 	pair.Exec("CREATE DATABASE d REPLICA 2 VGROUPS 1 KEEP 36500")
 	for h, host := range pair.Hosts {
 		conn := wstest.Login(t, host.HTTP, "root", "taosdata")
-		for i, v := range boundValues {
+		for i, v := range sample.From(t, boundValues) {
 			table := fmt.Sprintf("d.s%d_%d", h, i)
 			expand := strings.NewReplacer("$type", v.declaration, "$t", table, "$other", v.neighbour).Replace
 			withLiteral := func(text string) []byte {

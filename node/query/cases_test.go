@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
@@ -39,11 +40,20 @@ var (
 	createUser   = regexp.MustCompile(`(?i)\bCREATE USER (\$db\w*)`)
 )
 
+// groupsPerHost keeps the metadata small. It remembers dropped databases, and is encoded for each change.
+const groupsPerHost = 25
+
 // TestCases sends the hand-written cases through the REST API.
 func TestCases(t *testing.T) {
 	t.Parallel()
-	host := testhost.Start(t, "dropGrace 0").Hosts[0]
+	var host *programs.Process
 	for i, group := range loadCases(t) {
+		if i%groupsPerHost == 0 {
+			if host != nil {
+				host.Stop()
+			}
+			host = testhost.Start(t, "dropGrace 0").Hosts[0]
+		}
 		db := &database{address: host.HTTP, name: fmt.Sprintf("case%03d", i)}
 		for _, c := range group {
 			t.Run(c.ID, func(t *testing.T) {

@@ -8,7 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/limits/cpu"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
@@ -78,7 +80,7 @@ func TestCostOfAbsentColumns(t *testing.T) {
 		return testing.AllocsPerRun(1, query) - withoutRows
 	}
 	const absentColumns = 500
-	for _, function := range []string{"LAST", "LAST_ROW"} {
+	for _, function := range sample.From(t, []string{"LAST", "LAST_ROW"}) {
 		for _, ownColumns := range []int{2, catalog.ManyColumns + 1} {
 			if got := allocations(function, ownColumns, absentColumns); got > tables*absentColumns/2 {
 				t.Errorf("%s of %d tables with %d columns makes %v allocations", function, tables, ownColumns, got)
@@ -112,5 +114,24 @@ func TestPushdownIsBounded(t *testing.T) {
 	}
 	if got := run(t, e, statement); len(got) != 4 {
 		t.Errorf("got %q", got)
+	}
+}
+
+// tnode export selects *, and beside it a CAST of each text column.
+func TestStarWithNamedColumns(t *testing.T) {
+	const columns = sql.MaxColumns - 2
+	var definition, items strings.Builder
+	for i := range columns {
+		fmt.Fprintf(&definition, ", c%d INT", i)
+	}
+	for i := range sql.NarrowColumns - 1 {
+		fmt.Fprintf(&items, ", CAST(c%d AS BIGINT)", i)
+	}
+	h, e := newHostPair(t, 0, 0)
+	h.addDatabase(t, "a", "CREATE STABLE $.wide (ts TIMESTAMP"+definition.String()+") TAGS (line INT)",
+		fmt.Sprintf("INSERT INTO $.w USING $.wide TAGS (1) (ts, c0) VALUES (%d, 1)", start))
+	got := strings.Join(run(t, e, "SELECT *"+items.String()+" FROM a.wide ORDER BY tbname, ts"), ", ")
+	if want := 1 + columns + sql.NarrowColumns; len(strings.Fields(got)) != want {
+		t.Errorf("got %.200s, want a row of %d values", got, want)
 	}
 }

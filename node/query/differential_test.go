@@ -17,7 +17,7 @@ import (
 
 var (
 	seedFlag    = flag.Uint64("seed", 0, "seed of TestDifferential; 0 picks a new one")
-	queryCount  = flag.Int("queries", 150, "number of random queries in each phase of TestDifferential")
+	queryCount  = flag.Int("queries", 150, "number of random queries in each phase of TestDifferential; -short runs a quarter")
 	maxFailures = flag.Int("failures", 5, "number of wrong results to print in each phase of TestDifferential")
 )
 
@@ -27,7 +27,7 @@ var (
 func TestDifferential(t *testing.T) {
 	t.Parallel()
 	seed := cmp.Or(*seedFlag, rand.Uint64())
-	defer t.Logf("replay: go test ./node/query -run TestDifferential -seed %d -queries %d", seed, *queryCount)
+	defer t.Logf("replay: go test ./node/query -run TestDifferential -seed %d -queries %d -short=%t", seed, *queryCount, testing.Short())
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
 	pair := testhost.StartPair(t)
 	pair.Exec("CREATE DATABASE plant REPLICA 2 VGROUPS 3 KEEP 36500")
@@ -79,7 +79,11 @@ func TestDifferential(t *testing.T) {
 // compareQueries sends random queries, each with one of its variants, to the clients in turn, and checks the results.
 func compareQueries(t *testing.T, g *generator, phase string, clients ...*client.Client) {
 	failures := 0
-	for i := range *queryCount {
+	count := *queryCount
+	if testing.Short() {
+		count = (count + 3) / 4
+	}
+	for i := range count {
 		q, want := g.next()
 		for _, statement := range []string{q.String(), pick(g, g.variants(q)...)} {
 			got, err := resultset.Query(t.Context(), clients[i%len(clients)], statement)
@@ -95,7 +99,7 @@ func compareQueries(t *testing.T, g *generator, phase string, clients ...*client
 		}
 	}
 	if failures > 0 {
-		t.Errorf("%s: %d of %d queries failed", phase, failures, *queryCount)
+		t.Errorf("%s: %d of %d queries failed", phase, failures, count)
 	}
 }
 

@@ -46,6 +46,7 @@ var (
 	MustRun         = run
 	Numbered        = numbered
 	PagedQueries    = pagedQueries
+	Shrink          = shrink
 	Start           = start
 	WithCluster     = withCluster
 )

@@ -131,14 +131,14 @@ func queryAll(t testing.TB, e *Engine, statement string) (lines []string, pages 
 		return nil, 0, err
 	}
 	defer r.Close()
+	cells := make([]string, len(r.Columns))
 	for {
 		pages++
 		for i := range r.Rows {
-			var b strings.Builder
 			for c := range r.Columns {
-				fmt.Fprintf(&b, " %s", r.Columns[c].Value(i).SQL())
+				cells[c] = r.Columns[c].Value(i).SQL()
 			}
-			lines = append(lines, b.String()[1:])
+			lines = append(lines, strings.Join(cells, " "))
 		}
 		more, err := r.Next(t.Context())
 		if err != nil || !more {
@@ -156,39 +156,44 @@ func run(t testing.TB, e *Engine, statement string) []string {
 	return lines
 }
 
-const longRows = 250_000
+// shrink divides the size of the long tests under -short.
+func shrink() int {
+	if testing.Short() {
+		return 4
+	}
+	return 1
+}
 
 // TestLongResults checks that results larger than a page, or than one response between hosts,
 // are complete, ordered and limited correctly. With fake time, no statement reaches its deadline
 // on a slow processor.
 func TestLongResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, e := newHostPair(t, 0, longRows)
-		checkStorageOrder(t, s, e)
-		checkLeaderChange(t, s, e)
-		if testing.Short() {
-			return // the checks above are enough for the race detector
-		}
-		checkSingleTable(t, e)
-		checkLimits(t, e)
-		checkSorted(t, e)
-		checkAggregated(t, e)
+		rows := 250_000 / shrink()
+		s, e := newHostPair(t, 0, rows)
+		e.config.PageBytes /= shrink()
+		checkStorageOrder(t, s, e, rows)
+		checkLeaderChange(t, s, e, rows)
+		checkSingleTable(t, e, rows)
+		checkLimits(t, e, rows)
+		checkSorted(t, e, rows)
+		checkAggregated(t, e, rows)
 	})
 }
 
-func checkStorageOrder(t *testing.T, s *pairHost, e *Engine) {
+func checkStorageOrder(t *testing.T, s *pairHost, e *Engine, rows int) {
 	before := s.forwards.Load()
 	lines, pages, err := queryAll(t, e, "SELECT ts, v, s, site FROM st")
-	if err != nil || len(lines) != 2*longRows || pages < 4 || s.forwards.Load()-before < 2 {
-		t.Fatalf("got %d rows in %d pages, %v, want %d", len(lines), pages, err, 2*longRows)
+	if err != nil || len(lines) != 2*rows || pages < 12/shrink() || s.forwards.Load()-before < 2 {
+		t.Fatalf("got %d rows in %d pages, %v, want %d", len(lines), pages, err, 2*rows)
 	}
 	slices.Sort(lines)
-	if n := len(slices.Compact(lines)); n != 2*longRows {
-		t.Errorf("got %d duplicate rows", 2*longRows-n)
+	if n := len(slices.Compact(lines)); n != 2*rows {
+		t.Errorf("got %d duplicate rows", 2*rows-n)
 	}
 }
 
-func checkLeaderChange(t *testing.T, s *pairHost, e *Engine) {
+func checkLeaderChange(t *testing.T, s *pairHost, e *Engine, rows int) {
 	r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte("SELECT ts, v FROM st"))
 	if err != nil {
 		t.Fatal(err)
@@ -196,20 +201,20 @@ func checkLeaderChange(t *testing.T, s *pairHost, e *Engine) {
 	defer r.Close()
 	count, more := 0, true
 	for ; more && err == nil; more, err = r.Next(t.Context()) {
-		if count += r.Rows; count > longRows*3/2 {
+		if count += r.Rows; count > rows*3/2 {
 			s.leadsBoth.Store(true)
 		}
 	}
 	s.leadsBoth.Store(false)
-	if count != 2*longRows || err != nil {
-		t.Errorf("got %d rows, %v, want %d", count, err, 2*longRows)
+	if count != 2*rows || err != nil {
+		t.Errorf("got %d rows, %v, want %d", count, err, 2*rows)
 	}
 }
 
-func checkSingleTable(t *testing.T, e *Engine) {
+func checkSingleTable(t *testing.T, e *Engine, rows int) {
 	up := run(t, e, "SELECT ts FROM cc")
 	down := run(t, e, "SELECT ts FROM cc ORDER BY ts DESC")
-	if len(up) != longRows || !slices.IsSorted(up) {
+	if len(up) != rows || !slices.IsSorted(up) {
 		t.Errorf("got %d rows, sorted: %v", len(up), slices.IsSorted(up))
 	}
 	if slices.Reverse(down); !slices.Equal(up, down) {
@@ -217,9 +222,9 @@ func checkSingleTable(t *testing.T, e *Engine) {
 	}
 }
 
-func checkLimits(t *testing.T, e *Engine) {
+func checkLimits(t *testing.T, e *Engine, rows int) {
 	all := run(t, e, "SELECT ts, site FROM st")
-	for _, c := range [][2]int{{10, 0}, {400_000, 5}, {3, 249_999}, {300_000, 300_000}, {5, 900_000}} {
+	for _, c := range [][2]int{{10, 0}, {rows * 8 / 5, 5}, {3, rows - 1}, {rows * 6 / 5, rows * 6 / 5}, {5, 4 * rows}} {
 		got := run(t, e, fmt.Sprintf("SELECT ts, site FROM st LIMIT %d OFFSET %d", c[0], c[1]))
 		want := all[min(c[1], len(all)):min(c[0]+c[1], len(all))]
 		if !slices.Equal(got, want) {
@@ -228,12 +233,12 @@ func checkLimits(t *testing.T, e *Engine) {
 	}
 }
 
-func checkSorted(t *testing.T, e *Engine) {
+func checkSorted(t *testing.T, e *Engine, rows int) {
 	got := run(t, e, "SELECT v FROM st ORDER BY v DESC, ts LIMIT 4 OFFSET 1")
-	if want := []string{"249999", "249998", "249998", "249997"}; !slices.Equal(got, want) {
+	if want := strings.Fields(fmt.Sprint(rows-1, rows-2, rows-2, rows-3)); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	if got := run(t, e, "SELECT v FROM st ORDER BY v"); len(got) != 2*longRows || got[3] != "1" || got[2*longRows-1] != "249999" {
+	if got := run(t, e, "SELECT v FROM st ORDER BY v"); len(got) != 2*rows || got[3] != "1" || got[2*rows-1] != fmt.Sprint(rows-1) {
 		t.Errorf("got %d rows, the last %s", len(got), got[len(got)-1])
 	}
 	if got := run(t, e, "SELECT DISTINCT s FROM st ORDER BY s"); len(got) != 5 || got[4] != "'text 4'" {
@@ -241,10 +246,10 @@ func checkSorted(t *testing.T, e *Engine) {
 	}
 }
 
-func checkAggregated(t *testing.T, e *Engine) {
+func checkAggregated(t *testing.T, e *Engine, rows int) {
 	// The partial states take several pages.
 	got := run(t, e, "SELECT COUNT(*), MAX(v), MIN(s) FROM st INTERVAL(1a)")
-	if want := fmt.Sprintf("2 %d 'text 4'", (longRows-1)*7919%longRows); len(got) != longRows || got[0] != "2 0 'text 0'" || got[longRows-1] != want {
+	if want := fmt.Sprintf("2 %d 'text 4'", (rows-1)*7919%rows); len(got) != rows || got[0] != "2 0 'text 0'" || got[rows-1] != want {
 		t.Errorf("got %d windows, the last %s", len(got), got[len(got)-1])
 	}
 }
@@ -257,8 +262,9 @@ func isNoMemory(err error) bool {
 // TestResultsAndMemory checks that a streamed result needs little memory regardless of its size,
 // and that a materialized result is bounded by the host's budget.
 func TestResultsAndMemory(t *testing.T) {
-	const rows, total = 350_000, 40 << 20
+	rows, total := 350_000/shrink(), int64(40<<20/shrink())
 	_, e := newHostPair(t, total, rows)
+	e.config.PageBytes /= shrink()
 	if got := run(t, e, "SELECT ts, v, s FROM st"); len(got) != 2*rows {
 		t.Errorf("got %d rows, want %d", len(got), 2*rows)
 	}

@@ -290,7 +290,11 @@ func TestChangeDuringPatternQuery(t *testing.T) {
 			h := newShips(t)
 			rowsEach := fillShips(t, h)
 			h.Exec("CREATE USER joe PASS 'something'", "GRANT READ ON ship_a.* TO joe", "GRANT READ ON ship_b.* TO joe", "GRANT READ ON ship_c.* TO joe")
-			r, err := h.gateway.Run(t.Context(), access.Session{User: "joe"}, []byte(longRowsOfShips))
+			user := "root" // joe's grants would go with a dropped database
+			if strings.HasPrefix(change, "REVOKE") {
+				user = "joe"
+			}
+			r, err := h.gateway.Run(t.Context(), access.Session{User: user}, []byte(longRowsOfShips))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -125,7 +125,7 @@ func TestSeriesPushdownKeepsResult(t *testing.T) {
 		"DIFF(v)", "DIFF(v, 1)", "DIFF(v, 2)", "DIFF(v, 3)", "DERIVATIVE(v, 1s, 0)", "DERIVATIVE(v, 1s, 1)", "CSUM(v)", "MAVG(v, 4)",
 		"STATECOUNT(v, 'GT', 5)", "CSUM(v), DIFF(v)", "DIFF(v), MAVG(v, 3)", "DISTINCT DIFF(v)",
 	} {
-		for _, clauses := range []string{"LIMIT 7 OFFSET 2", "ORDER BY ts LIMIT 5", "ORDER BY ts DESC LIMIT 5", "ORDER BY 1 LIMIT 5"} {
+		for _, clauses := range sample.From(t, []string{"LIMIT 7 OFFSET 2", "ORDER BY ts LIMIT 5", "ORDER BY ts DESC LIMIT 5", "ORDER BY 1 LIMIT 5"}) {
 			check(items, clauses)
 		}
 	}

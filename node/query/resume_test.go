@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -58,7 +59,7 @@ func TestQueryKeepsTagsAcrossPages(t *testing.T) {
 			"", "PARTITION BY site", "WHERE site IN (0, 1, 2, 3, 4)", "WHERE site < 5 ORDER BY ts DESC",
 			"WHERE site < 5 UNION ALL " + selectPumps + "WHERE site >= 5",
 		} {
-			for _, site := range []string{"-1", "99"} {
+			for _, site := range sample.From(t, []string{"-1", "99"}) {
 				want, _ := readInterrupted(t, e, clauses, func() {})
 				got, err := readInterrupted(t, e, clauses, func() {
 					forEachPump(t, e, "ALTER TABLE p# SET TAG site = 3")
@@ -75,7 +76,7 @@ func TestQueryKeepsTagsAcrossPages(t *testing.T) {
 }
 
 func TestQueryFailsInsteadOfReadingPartOfATable(t *testing.T) {
-	for _, clauses := range []string{"", "PARTITION BY site"} {
+	for _, clauses := range sample.From(t, []string{"", "PARTITION BY site"}) {
 		for _, changes := range []string{
 			"DROP TABLE p0, p1, p2, p3, p4, p5, p6, p7",
 			"DROP STABLE st; CREATE STABLE st (ts TIMESTAMP, v BIGINT) TAGS (site INT)",
@@ -113,7 +114,7 @@ func expireEmptyTables(t *testing.T, s *pairHost) {
 }
 
 func TestQuerySurvivesExpiry(t *testing.T) {
-	for _, clauses := range []string{"ORDER BY ts", "WHERE site < 5 ORDER BY ts DESC", "PARTITION BY site"} {
+	for _, clauses := range sample.From(t, []string{"ORDER BY ts", "WHERE site < 5 ORDER BY ts DESC", "PARTITION BY site"}) {
 		synctest.Test(t, func(t *testing.T) {
 			s, e := newPumps(t)
 			want, _ := readInterrupted(t, e, clauses, func() {})

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -21,6 +22,7 @@ import (
 type replicalessHost struct {
 	*testHost
 	requests atomic.Int32 // forwarded requests other than inserts
+	fetches  atomic.Int32 // those of them that fetch a schema
 }
 
 func (*replicalessHost) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
@@ -28,6 +30,9 @@ func (*replicalessHost) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false
 func (b *replicalessHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	if method != ingest.MethodInsert {
 		b.requests.Add(1)
+	}
+	if method == route.MethodPart {
+		b.fetches.Add(1)
 	}
 	return b.testHost.Forward(ctx, g, method, body)
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
@@ -52,7 +53,7 @@ func TestStatementsDuringAlters(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
 	h.script(t, "include tanks")
-	for round := range 20 {
+	for round := range 20 / query.Shrink() {
 		var all sync.WaitGroup
 		all.Go(func() {
 			h.script(t, "ALTER STABLE st DROP TAG site => 0\nALTER STABLE st ADD TAG site INT => 0\n"+

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -78,24 +77,4 @@ func TestSelectorsOfSparseRows(t *testing.T) {
 		check(clauses, pageDuration)
 	}
 	check(fmt.Sprintf("WHERE ts BETWEEN %d AND %d GROUP BY line", start+300, start+310), 1) // a page for each row
-}
-
-// tnode export selects *, and beside it a CAST of each text column.
-func TestStarWithNamedColumns(t *testing.T) {
-	t.Parallel()
-	const columns = sql.MaxColumns - 2
-	var definition, items strings.Builder
-	for i := range columns {
-		fmt.Fprintf(&definition, ", c%d INT", i)
-	}
-	for i := range sql.NarrowColumns - 1 {
-		fmt.Fprintf(&items, ", CAST(c%d AS BIGINT)", i)
-	}
-	h := startHost(t)
-	h.create(t, "a", 2, "ms", "CREATE STABLE $.wide (ts TIMESTAMP"+definition.String()+") TAGS (line INT)",
-		fmt.Sprintf("INSERT INTO $.w USING $.wide TAGS (1) (ts, c0) VALUES (%d, 1)", start))
-	got := strings.Join(run(t, h.gateway, "SELECT *"+items.String()+" FROM a.wide ORDER BY tbname, ts"), ", ")
-	if want := 1 + columns + sql.NarrowColumns; len(strings.Fields(got)) != want {
-		t.Errorf("got %.200s, want a row of %d values", got, want)
-	}
 }

@@ -217,9 +217,9 @@ func TestChildTablesShareFetchedSchema(t *testing.T) {
 	for _, change := range []string{"ALTER STABLE m ADD COLUMN a INT", "ALTER STABLE m ADD COLUMN b INT", "DROP TABLE t7; CREATE TABLE t7 (ts TIMESTAMP, v BIGINT)"} {
 		leader.mustRun(t, change)
 		for _, limit := range []int{60, 6, 0} {
-			h.requests.Store(0)
+			h.fetches.Store(0)
 			h.mustRun(t, "INSERT INTO"+numbered(100, " t%d (ts, v) VALUES (NOW, 2)"))
-			if n := int(h.requests.Load()); n > limit {
+			if n := int(h.fetches.Load()); n > limit {
 				t.Errorf("after %s: %d schemas were fetched, want at most %d", change, n, limit)
 			}
 		}
