@@ -42,7 +42,7 @@ var notFuzzed = map[string]string{
 	"cli/backups.sequence":                              "names of its own directories, matched by a pattern first",
 	"node/api.serveSetting":                             "encoding/json decodes two strings from the machine's root",
 	"cli/collector.hostURLs":                            "the standard library parses addresses that the cluster has validated",
-	"cmd/tnode.parseConfig":                             "FuzzParse in internal/conf covers it",
+	"node.ParseConfig":                                  "FuzzParse in internal/conf covers it",
 	"internal/certs.ParseCA":                            "the standard library parses a file of the machine's root",
 	"node/host/invite.Token.call":                       "encoding/json decodes the response of an authenticated host",
 	"examples/go.run":                                   "an example, in which encoding/json decodes three numbers",
