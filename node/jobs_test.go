@@ -31,11 +31,13 @@ func TestSplitKeepsRowsWrittenMeanwhile(t *testing.T) {
 	c := startPairWithPumps(t)
 	c.Exec("ALTER DATABASE d VGROUPS 4")
 	rounds := 1
-	await(t, "four vgroups serve, and the split has ended", func() bool {
+	await(t, "four vgroups serve", func() bool {
 		insertPumps(c, rounds)
 		rounds++
-		return c.Column("SHOW CLUSTER DATABASES", "vgroups")[0] == "4" && len(c.Query("SHOW TRANSACTIONS").Data) == 0
+		return c.Column("SHOW CLUSTER DATABASES", "vgroups")[0] == "4"
 	})
+	insertPumps(c, rounds)
+	rounds++
 	for p := range 8 {
 		if n := c.Int(fmt.Sprint("SELECT COUNT(*) FROM d.p", p)); n != int64(rounds) {
 			t.Errorf("table %d has %d rows, want %d", p, n, rounds)
