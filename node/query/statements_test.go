@@ -197,3 +197,32 @@ func TestDescribeSystemTable(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+// One request of a collector creates and extends several super tables.
+func TestExtensions(t *testing.T) {
+	t.Parallel()
+	h := startHost(t)
+	h.Write("d", "a,x=1 u=1i 1", "b,x=1 u=2i 1", "c u=3i 1")
+	h.Write("d", "a,x=1,y=2 u=4i,v=5i,w=6i 2", "b,x=1 v=7i 2")
+	h.script(t, `
+		SELECT x, y, u, v, w FROM a ORDER BY u => 1 NULL 1 NULL NULL, 1 2 4 5 6
+		SELECT u, v FROM b => 2 NULL, NULL 7
+		SELECT u FROM c => 3`)
+}
+
+// Each statement is at a limit of the planner, and is refused with one more repetition.
+func TestPlanLimits(t *testing.T) {
+	t.Parallel()
+	e := startGateway(t)
+	for _, c := range []struct {
+		format, part string
+		most         int
+		want         string
+	}{
+		{"SELECT v FROM st WHERE false%s", " OR s MATCH 'a'", 64, "regular expressions"},
+		{"SELECT 1%s FROM st", ", CAST(v AS VARCHAR(65000))", 32, "a row of the result may take"},
+	} {
+		check(t, e, root, fmt.Sprintf(c.format, strings.Repeat(c.part, c.most)), "")
+		check(t, e, root, fmt.Sprintf(c.format, strings.Repeat(c.part, c.most+1)), "0x0118 "+c.want)
+	}
+}
