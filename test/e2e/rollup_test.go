@@ -40,9 +40,7 @@ func TestFailingStream(t *testing.T) {
 	query(t, c, "GRANT ALL ON d.* TO ann")
 	query(t, c, "CREATE STREAM s OWNER joe INTO d.r"+perSecond)
 	for _, statement := range []string{"DROP STREAM s", "CREATE STREAM x OWNER joe INTO d.x" + perSecond} {
-		if !isDenied(t, h, "ann", "something", statement) {
-			t.Errorf("another account may run %s", statement)
-		}
+		checkRejected(t, dialAs(t, h, "ann", "something"), statement, client.CodeDenied, "Permission denied: user ann")
 	}
 	awaitTotal(t, c, "d.r", 1)
 	query(t, c, "REVOKE READ ON d.* FROM joe")
