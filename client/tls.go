@@ -52,7 +52,8 @@ func isTLSError(err error) bool {
 
 // checkTLS returns ErrTLS if body is the response of a host with TLS to a plain HTTP request.
 func (r *response) checkTLS(body []byte) error {
-	if r.status == http.StatusServiceUnavailable && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
+	refused := r.status == http.StatusServiceUnavailable || r.status == http.StatusBadRequest // 400 from a proxy that uses net/http
+	if refused && strings.Contains(string(body[:min(len(body), 100)]), "HTTP request to an HTTPS server") {
 		return fmt.Errorf("request to %s: %w: the host accepts only TLS connections", r.host, ErrTLS)
 	}
 	return nil
