@@ -48,17 +48,21 @@ func TestConflictRows(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "not-yet", "conflicts.sql")
 	a, b := testsite.Start(t), testsite.Start(t, "conflictFile "+file)
 	a.Create(t, "plant", "")
-	a.Run(t, "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+	b.Create(t, "plant", "")
+	// An initial sync requests a resync of the pipes into its cluster, and a resync records no conflict.
+	// The pipe ab therefore starts last.
 	b.Run(t, "CREATE PIPE ba WITH SINK ('sink.node-urls'='"+a.HTTP+"')")
+	b.Write(t, "plant", 0, 10)
+	a.AwaitCount(t, "plant", 10)
+	settle(t, b)
+	a.Run(t, "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
 	a.Run(t, "CREATE TABLE plant.t (ts TIMESTAMP, v INT, note VARCHAR(9))")
-	for n := range 3 { // A resync counts rows differently. These rounds ensure that no resync is still pending.
+	for n := range 3 {
 		a.Write(t, "plant", 20*n, 20*n+10)
 		b.AwaitCount(t, "plant", 20*n+10)
 		b.Write(t, "plant", 20*n+10, 20*n+20)
 		converge(t, a, b, "plant", 20*n+20)
-		if settle(t, a, b); n == 0 {
-			a.Run(t, "STOP PIPE ab", "START PIPE ab") // In the new handshake, ab learns that the initial sync of ba has requested a resync.
-		}
+		settle(t, a, b)
 	}
 	a.Run(t, "STOP PIPE ab")
 	a.AwaitRows(t, "SHOW PIPES", "state=DISABLED")

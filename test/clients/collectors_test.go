@@ -25,7 +25,7 @@ import (
 // docs/guides/data/collectors.md.
 
 // addCollector runs tnode collector add on the host with the given configuration, and returns its output.
-func addCollector(t *testing.T, hostConfig, name string, flags ...string) string {
+func addCollector(t testing.TB, hostConfig, name string, flags ...string) string {
 	t.Helper()
 	cmd := exec.Command(programs.Path("tnode"), append([]string{"collector", "add", name, "-c", hostConfig, "--database", "plant"}, flags...)...)
 	cmd.Stderr = t.Output()
@@ -46,7 +46,7 @@ type site struct {
 	file string // the collector's configuration
 }
 
-func startSite(t *testing.T) site {
+func startSite(t testing.TB) site {
 	if _, inside := rig.Inside(); !inside {
 		prereq.Missing(t, "network namespaces need root")
 	}
@@ -231,7 +231,7 @@ func (s site) awaitScrapes(server *programs.Process, ca string, exempt map[int64
 }
 
 // scrapeNumbers returns the values of scrape_number from the PromQL API at base.
-func scrapeNumbers(t *testing.T, base, ca string) (values []int64) {
+func scrapeNumbers(t testing.TB, base, ca string) (values []int64) {
 	trusted, err := client.TLS(ca, "", "")
 	must(t, err)
 	request, err := http.NewRequest(http.MethodGet, base+"/api/v1/query?query=scrape_number[1h]", nil)

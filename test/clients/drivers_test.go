@@ -28,7 +28,7 @@ func (p pair) python(args ...string) *programs.Process {
 
 // startWriter starts a program that writes to plant.meters until it reads a line. finish ends the
 // program, checks that each cluster has exactly the rows that it reports, and returns its output.
-func startWriter(t *testing.T, program *programs.Process) (finish func(...pair) string) {
+func startWriter(t testing.TB, program *programs.Process) (finish func(...pair) string) {
 	input, keyboard, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func TestDriverPythonExample(t *testing.T) {
 // batchCount counts the batches of an example, each of which has one row for this table.
 func (p pair) batchCount() func() int { return p.rowCount("plant.meter0") }
 
-func checkAverage(t *testing.T, output string) {
+func checkAverage(t testing.TB, output string) {
 	if t.Log(output); !strings.Contains(output, "232.0") {
 		t.Error("the result of the query is missing")
 	}

@@ -23,7 +23,7 @@ import (
 const createPumps = "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE, temp DOUBLE) TAGS (hall VARCHAR(20))"
 
 // codeBlocks returns the code blocks of a guide that are marked with a language.
-func codeBlocks(t *testing.T, guide, language string) (blocks []string) {
+func codeBlocks(t testing.TB, guide, language string) (blocks []string) {
 	t.Helper()
 	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(docs.Read(t, "guides/"+guide), -1) {
 		blocks = append(blocks, m[1])
@@ -31,7 +31,7 @@ func codeBlocks(t *testing.T, guide, language string) (blocks []string) {
 	return blocks
 }
 
-func readText(t *testing.T, path string) string {
+func readText(t testing.TB, path string) string {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -41,7 +41,7 @@ func readText(t *testing.T, path string) string {
 }
 
 // writeScript writes a file that its owner may execute.
-func writeScript(t *testing.T, path, text string) {
+func writeScript(t testing.TB, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func TestAlertRulesGuide(t *testing.T) {
 }
 
 // startVmalert runs the command of the example unit for one host, with shorter times in the rules.
-func startVmalert(t *testing.T, p pair, host, manager *programs.Process) *programs.Process {
+func startVmalert(t testing.TB, p pair, host, manager *programs.Process) *programs.Process {
 	t.Helper()
 	service := p.command(programs.Path("tnode"))
 	faster := strings.NewReplacer("interval: 15s", "interval: 500ms", "for: 1m", "for: 500ms")
@@ -223,7 +223,7 @@ func TestOffsiteBackupGuide(t *testing.T) {
 }
 
 // checkEncrypted checks that every file below dir has the header of rclone's encrypted format.
-func checkEncrypted(t *testing.T, dir string) {
+func checkEncrypted(t testing.TB, dir string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() && !strings.HasPrefix(readText(t, path), "RCLONE\x00\x00") {

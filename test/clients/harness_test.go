@@ -45,7 +45,7 @@ type pair struct {
 }
 
 // startPair starts a pair, runs the statements, and waits until the pair is healthy.
-func startPair(t *testing.T, statements ...string) pair {
+func startPair(t testing.TB, statements ...string) pair {
 	t.Helper()
 	p := pair{programs.NewCluster(t, 2).Start(), "taosdata"}
 	for _, statement := range statements {

@@ -92,7 +92,7 @@ func (g *lineGenerator) line() string {
 }
 
 // postInflux sends a request, and repeats it while the server is unavailable.
-func postInflux(t *testing.T, address, path, body string) (status int, answer []byte) {
+func postInflux(t testing.TB, address, path, body string) (status int, answer []byte) {
 	t.Helper()
 	programs.AwaitAfter(t, maxClientDelay, address+" answers", func() (bool, string) {
 		response, err := http.Post("http://"+address+path+"&db=d&u=root&p=taosdata", "", strings.NewReader(body))
@@ -126,7 +126,7 @@ func (g groups) byContents() map[string]string {
 	return keys
 }
 
-func readInfluxDB(t *testing.T, address string) groups {
+func readInfluxDB(t testing.TB, address string) groups {
 	_, answer := postInflux(t, address, "/query?epoch=s&q="+url.QueryEscape("SELECT *::field FROM /.*/ GROUP BY *"), "")
 	var response struct {
 		Results []struct {

@@ -60,7 +60,7 @@ func TestPowerCut(t *testing.T) {
 	}
 }
 
-func testPowerCut(t *testing.T, m mode) {
+func testPowerCut(t testing.TB, m mode) {
 	r, p := startRig(t, m)
 	programs.Query(t, p.Client, "CREATE USER prometheus PASS 'change-me'")
 	requesting, idle := startWriters(p, "request"), startWriters(p, "idle")
@@ -83,7 +83,7 @@ func testPowerCut(t *testing.T, m mode) {
 
 // startRig starts a pair in network namespaces. The Hosts of the result hold only the addresses that
 // clients are given.
-func startRig(t *testing.T, m mode) (*rig.Rig, pair) {
+func startRig(t testing.TB, m mode) (*rig.Rig, pair) {
 	r, err := rig.New(t.TempDir(), rig.Options{Bin: programs.Path(""), ServiceAddress: m.serviceAddress})
 	must(t, err)
 	t.Cleanup(func() {
@@ -169,7 +169,7 @@ func outageTable(m mode, requesting, idle []*writer) string {
 	return table.String()
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

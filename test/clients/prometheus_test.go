@@ -56,7 +56,7 @@ var withoutTLS = strings.NewReplacer("https:", "http:", "tls_config:", "#")
 
 // startPrometheus runs the example with the addresses of the test and frequent scrapes. In addition,
 // the database "single" is written through only one host, so that no second copy can hide a loss.
-func startPrometheus(t *testing.T, p pair, only *programs.Process) *programs.Process {
+func startPrometheus(t testing.TB, p pair, only *programs.Process) *programs.Process {
 	var scrapes atomic.Int64
 	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		n := scrapes.Add(1)
@@ -86,7 +86,7 @@ func startPrometheus(t *testing.T, p pair, only *programs.Process) *programs.Pro
 }
 
 // promData returns the data of a successful response as text. Prometheus ignores the credentials.
-func promData(t *testing.T, base, endpoint string, form url.Values) string {
+func promData(t testing.TB, base, endpoint string, form url.Values) string {
 	t.Helper()
 	resp, err := http.Get("http://prometheus:change-me@" + base + "/api/v1/" + endpoint + "?" + form.Encode())
 	if err != nil {

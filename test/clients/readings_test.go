@@ -16,7 +16,7 @@ import (
 
 // feedReadings starts c, and writes distinct readings to its standard input. stop ends the input, and
 // returns the readings in the format of storedReadings.
-func feedReadings(t *testing.T, c *programs.Process) (stop func() []string) {
+func feedReadings(t testing.TB, c *programs.Process) (stop func() []string) {
 	t.Helper()
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -148,7 +148,7 @@ func (p pair) awaitReadings(database string, sent []string) {
 }
 
 // awaitOutput waits until c has printed text.
-func awaitOutput(t *testing.T, c *programs.Process, text string) {
+func awaitOutput(t testing.TB, c *programs.Process, text string) {
 	t.Helper()
 	programs.AwaitAfter(t, maxClientDelay, c.Name+" prints "+text, func() (bool, string) { return c.CountLog(text) > 0, "" })
 }

@@ -38,7 +38,7 @@ type telegrafMetric struct {
 }
 
 // tempConfig writes text to a temporary file and returns its path.
-func tempConfig(t *testing.T, text string) string {
+func tempConfig(t testing.TB, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "test.conf")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -84,7 +84,7 @@ func (p pair) awaitMetrics(database string, agent *programs.Process) {
 }
 
 // printedMetrics returns the metrics that the output printMetrics has received so far.
-func printedMetrics(t *testing.T, agent *programs.Process) (metrics []telegrafMetric) {
+func printedMetrics(t testing.TB, agent *programs.Process) (metrics []telegrafMetric) {
 	t.Helper()
 	for line := range strings.Lines(agent.Output()) {
 		if !strings.HasPrefix(line, "{") || !strings.HasSuffix(line, "\n") {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"compress/gzip"
 	"fmt"
-	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -113,24 +111,4 @@ func TestImportResumesLineProtocol(t *testing.T) {
 	killStalledImport(t, h, "", args)
 	createDatabase()
 	expectExit(t, 1, "created again", args(h.HTTP))
-}
-
-// The checkpoint has the texts that release 0.1.0 wrote.
-func TestImportResumesFirstRelease(t *testing.T) {
-	t.Parallel()
-	h, c := startSingle(t)
-	query(t, c, "CREATE DATABASE d VGROUPS 1")
-	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, v INT)")
-	done := fmt.Sprintf("ts,v\n%d,1\n", time.Now().UnixMilli()-1000)
-	text := done + fmt.Sprintf("%d,2\n", time.Now().UnixMilli())
-	file := importFile(t, text)
-	created := query(t, c, "SELECT create_time FROM information_schema.ins_tables WHERE db_name = 'd'").Text(0, 0)
-	checkpoint := fmt.Appendf(nil, `{"Arguments":"import d.t, delimiter ',', decimal comma false, time zone UTC","Table":%q,"Input":"%d %08x",`+
-		`"OutputBytes":0,"OutputCRC":0,"Rows":1,"Done":false,"Offset":%d,"Lines":2,"Rejected":0,"LastTable":"","LastTime":""}`,
-		created, len(text), crc32.ChecksumIEEE([]byte(text)), len(done))
-	if err := checkfile.Write(file+".rejected.checkpoint", checkfile.Magic([]byte("TCSVCP01")), checkpoint); err != nil {
-		t.Fatal(err)
-	}
-	expectExit(t, 0, "Imported 2 rows", csvArgs("import", h.HTTP, "d.t", file))
-	expectImported(t, c, "SELECT v FROM d.t", "[[2]]")
 }

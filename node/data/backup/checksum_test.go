@@ -14,7 +14,7 @@ import (
 func FuzzChecksum(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	f.Mutations = 200
-	_, e := newService(tf, 3)
+	_, e := newService(f, 3)
 	f.Add([]byte(`{"Database":"d","Span":{"To":9000000000000},"From":{"Group":3,"Cursor":{"Table":1,"Begun":true}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		_, _ = e.Handlers()[backup.MethodChecksum](t.Context(), id.UUID{}, 2, body)

@@ -112,7 +112,7 @@ func TestDeleteIsPurgedAfterGrace(t *testing.T) {
 
 func FuzzDeletesRequest(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
-	c := testhost.Start(tf)
+	c := testhost.Start(f)
 	writePumps(c, "")
 	c.Exec("DELETE FROM d.pumps")
 	f.Add([]byte(`{"Action":"restore","Table":"pumps","Progress":{"Table":1,"From":-1}}`))
