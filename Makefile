@@ -10,6 +10,10 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 # The packages ship static programs, so the tests use the same. Only the race detector needs cgo.
 export CGO_ENABLED := 0
 
+# The compiler needs a sixth less CPU time if it collects no garbage below 1 GiB. Its output is the same.
+COMPILE := -toolexec 'env GOGC=off GOMEMLIMIT=1GiB'
+GOTEST  := $(GO) test $(COMPILE) -vet=off
+
 # Packages are built with the toolchain that go.mod names, so these targets use it whatever Go is installed.
 check check-all lint govulncheck test-release bench: export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 
@@ -35,9 +39,9 @@ help: ## list targets
 	@echo "Releases:";    $(TARGETS) | grep -E  '^($(RELEASE)):' | $(FORMAT)
 
 build: ## bin/tnode and bin/tarbitrator
-	$(GO) build -trimpath -ldflags "-X github.com/tarbitrator/tarbitrator/internal/version.build=$(BUILD)" -o bin/ ./cmd/...
+	$(GO) build $(COMPILE) -ldflags "-X github.com/tarbitrator/tarbitrator/internal/version.build=$(BUILD)" -o bin/ ./cmd/...
 
-demo: build ## a whole pair on this machine, with real failovers, under a minute
+demo: build ## a whole pair on this machine, with real failovers; under a minute once it is compiled
 	bin/tnode demo
 
 demo-grow: build ## a pair under load becomes four hosts: the plan, the spread, p99 of writes; two minutes
@@ -54,20 +58,20 @@ demo-hub: build ## three ships and a hub: one ship loses its link and catches up
 
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases, the tree's checks, one real failover; no root
-	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
-	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
+	$(GOTEST) -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
+	$(GOTEST) ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 test-long: ## the same unit tests with their whole loops, and those that need much data; no root
-	$(GO) test -vet=off -timeout 30m -p 3 -skip PowerCut $(SLOWEST) $(PRODUCT)
+	$(GOTEST) -timeout 30m -p 3 -skip PowerCut $(SLOWEST) $(PRODUCT)
 
 e2e: ## the other tests that need no root, most of them with real processes
-	$(GO) test -vet=off -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/lint$$')
+	$(GOTEST) -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/lint$$')
 
 # The dot hides the installed files from the go command and from test/lint.
 clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
 
 clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, InfluxDB 1, vmalert, Alertmanager, rclone, mosquitto or micromamba)
-	$(GO) test -vet=off -count=1 -parallel 4 ./test/clients
+	$(GOTEST) -count=1 -parallel 4 ./test/clients
 
 install-clients:
 	test/clients/install
@@ -77,7 +81,7 @@ install-clients:
 check: build ## what CI runs; prints the time of each target
 	$(MAKE) timed-test
 	$(MAKE) -j2 timed-e2e idle-lint
-	$(MAKE) timed-race
+	$(MAKE) timed-race PACKAGES="$(CORE)"
 	$(MAKE) -j2 check-faults idle-sim
 
 check-faults:
@@ -90,7 +94,7 @@ check-all: ## check, and all slower tests; installs their tools; must pass befor
 check-slow: build
 	$(MAKE) -j3 timed-test-long timed-powercut timed-test-packages
 	$(MAKE) -j2 check-slow-faults idle-install-clients
-	$(MAKE) -j1 timed-clients timed-promqltest
+	$(MAKE) -j1 timed-clients timed-promqltest timed-race
 
 check-slow-faults:
 	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults doctors chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
@@ -109,14 +113,16 @@ PRODUCT = $$($(GO) list ./... | grep -v /test/)
 # Those of them that use goroutines or synchronization, in their code or their tests.
 CONCURRENT = $$(git grep -lE '^\s*go |\.Go\(|"sync|httptest|AfterFunc' -- '*.go' ':!test' | xargs dirname | sort -u | sed 's|^|./|')
 # These start first, so that none of them runs alone at the end.
-SLOWEST = ./vnode ./node/query ./node/host
+SLOWEST = ./node ./node/rollup ./node/pipes ./node/query ./vnode
+# "make check" runs these under the race detector: the log, the quorum, the replicas, and whole clusters.
+CORE = ./node ./vnode ./node/host ./vnode/store ./consensus ./consensus/peer ./internal/wal ./arbitrator ./mnode ./replication
 
-race: ## the unit tests of "make test" under the race detector, for packages with concurrency
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -short -vet=off -timeout 30m -p 3 -skip PowerCut $(SLOWEST) $(CONCURRENT)
+race: ## the unit tests of "make test" under the race detector, for packages with concurrency, or PACKAGES=
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GOTEST) -race -short -timeout 30m -p 3 -skip PowerCut $(or $(PACKAGES),$(CONCURRENT))
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...
-	$(GO) test -vet=off -count=1 ./test/lint
+	$(GOTEST) -count=1 ./test/lint
 
 govulncheck: ## known vulnerabilities in the code that the two programs call (internet, or VULNDB= the URL of a copy)
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(if $(VULNDB),-db $(VULNDB)) ./cmd/...
@@ -133,10 +139,10 @@ fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each co
 		echo "ok   $$0 $$1: $$(echo "$$out" | grep execs: | tail -1)" || { echo "FAIL $$0 $$1"; echo "$$out" | tail -40; exit 1; }'
 
 powercut: ## cut the power of a real file system under the log and the stores (root)
-	$(AS_ROOT) $(GO) test -vet=off -count=1 -timeout 30m -run PowerCut ./internal/wal/... ./vnode/...
+	$(AS_ROOT) $(GOTEST) -count=1 -timeout 30m -run PowerCut ./internal/wal/... ./vnode/...
 
 failovers: ## inject every fault into the master, and check the recorded cause of the failover: ROUNDS= (root)
-	$(GO) test -vet=off -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)
+	$(GOTEST) -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)
 
 chaos: build ## break real processes under load; histories, rows and digests are checked: DURATION= (or ROUNDS=) SEED= (root)
 	$(AS_ROOT) $(GO) run ./test/chaos $(if $(ROUNDS),-rounds $(ROUNDS),-for $(or $(DURATION),60s)) $(if $(SEED),-seed $(SEED))
@@ -165,10 +171,10 @@ stale: build ## plant stale reads into a copy of the programs: chaos must find t
 	$(AS_ROOT) $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s
 
 faults: ## every row of docs/reference/faults.md on real programs (root)
-	$(GO) test -vet=off -count=1 -timeout 30m ./test/faults -rig -parallel 3
+	$(GOTEST) -count=1 -timeout 30m ./test/faults -rig -parallel 3
 
 console: ## the web console in headless Chromium, in each state of a cluster; screenshots go to bin/screenshots: RUN= (root)
-	$(GO) test -vet=off -count=1 -timeout 20m ./test/console -rig -run '$(RUN)' -screenshots $(CURDIR)/bin/screenshots
+	$(GOTEST) -count=1 -timeout 20m ./test/console -rig -run '$(RUN)' -screenshots $(CURDIR)/bin/screenshots
 
 screenshot: ## regenerate the pictures of the console in docs/images (root, Chromium)
 	$(MAKE) console RUN='TestHostFailure|TestTrendsOfLastNight'
@@ -177,13 +183,13 @@ screenshot: ## regenerate the pictures of the console in docs/images (root, Chro
 	cp bin/screenshots/desktop-History.png docs/images/console-history.png
 
 doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
-	$(GO) test -vet=off -count=1 ./test/doctor -rig -parallel 4
+	$(GOTEST) -count=1 ./test/doctor -rig -parallel 4
 
 upgrade: ## a pair and its arbitrator from the version before to this one, under load
-	$(GO) test -vet=off -count=1 ./test/upgrade -long
+	$(GOTEST) -count=1 ./test/upgrade -long
 
 promqltest: build ## Prometheus's PromQL test suite on a real host; the same evaluations must pass as before
-	cd test/promqltest && TEST_BIN=$(CURDIR)/bin $(GO) test -vet=off -count=1 .
+	cd test/promqltest && TEST_BIN=$(CURDIR)/bin $(GOTEST) -count=1 .
 
 deb rpm image: ## packages or container images of both programs, in bin/packages: ARCHS= (default: all)
 	packaging/build bin/packages $@ $(ARCHS)
@@ -200,9 +206,9 @@ release: ## all packages, tarballs and images, with checksums, in bin/release; r
 ARBITRATOR = $$($(GO) list -deps -f '{{if and .Module .Module.Main}}{{.ImportPath}}{{end}}' ./cmd/tarbitrator)
 
 test-release: ## the files in bin/release, failovers with the ARM and MIPS arbitrators, and the decoders and formats on ARM (root, qemu-user-static)
-	CI=1 $(GO) test -vet=off -count=1 ./test/packages -rig -release -run 'TestArtifact|TestImage|TestEmulated'
-	GOARCH=arm GOARM=6 $(GO) test -vet=off -exec qemu-arm-static -run '^Fuzz|Format$$|Golden$$' $(ARBITRATOR)
-	GOARCH=arm64 $(GO) test -vet=off -exec qemu-aarch64-static -run '^Fuzz|Format$$|Golden$$' ./vnode/...
+	CI=1 $(GOTEST) -count=1 ./test/packages -rig -release -run 'TestArtifact|TestImage|TestEmulated'
+	GOARCH=arm GOARM=6 $(GOTEST) -exec qemu-arm-static -run '^Fuzz|Format$$|Golden$$' $(ARBITRATOR)
+	GOARCH=arm64 $(GOTEST) -exec qemu-aarch64-static -run '^Fuzz|Format$$|Golden$$' ./vnode/...
 
 install: PROGRAMS = bin
 install: build ## the files of both packages; an existing configuration is kept: DESTDIR=
@@ -227,13 +233,13 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/ingest -sensors 10m -count 100000 -backfill
 	bin/bench/ingest -rollup -for 2m
 	bin/bench/store
-	$(GO) test -vet=off -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
+	$(GOTEST) -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
 		-suites devops:100x24,devops:4000x1,iot:100x24,tables:1000000,order:1000x10000,wide:1000x2000,idle:20,mixed:100x5
-	$(GO) test -vet=off -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
+	$(GOTEST) -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
 		-suites dashboard:20,year:365,stored:4000,collectors:10000x3000000,fields:2000x150,adhoc:400x10000,return:300x400,return:300x8000
-	$(GO) test -vet=off -count=1 -v ./test/bench/tsbs -run Measure -suites influxql:100x24 -influx /usr/bin/influxd
-	$(GO) test -vet=off -count=1 -v -timeout 30m ./test/bench/churn -series 2000000
-	$(GO) test -vet=off -count=1 -v -timeout 30m ./test/bench/age -days 30,365,3650
+	$(GOTEST) -count=1 -v ./test/bench/tsbs -run Measure -suites influxql:100x24 -influx /usr/bin/influxd
+	$(GOTEST) -count=1 -v -timeout 30m ./test/bench/churn -series 2000000
+	$(GOTEST) -count=1 -v -timeout 30m ./test/bench/age -days 30,365,3650
 	bin/bench/fleet
 	bin/bench/faults
 	bin/bench/sites
@@ -243,7 +249,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/copy -grow -state 90 -vgroups 6 -window 30s
 	bin/bench/backup
 	bin/bench/pipe
-	$(GO) test -vet=off -count=1 -run PowerCut ./internal/wal -cycles 300
+	$(GOTEST) -count=1 -run PowerCut ./internal/wal -cycles 300
 	$(GO) run ./test/sim/plant
 	bin/bench/arbitrator -writes
 	bin/bench/arbitrator
