@@ -48,7 +48,7 @@ func TestOlderReleaseIsRefused(t *testing.T) {
 	old := newHost(t, "", "")
 	data := filepath.Join(old.Dir, "data")
 	runCommand(t, "cp", "-a", filepath.Join(dir, "a"), data)
-	old.ExpectStartFailure("a directory of release 0.2.0", "run tnode backup with release 0.3.0")
+	old.ExpectStartFailure("a directory of release 0.2.0", "back up with 0.3.0 and restore")
 	runCommand(t, "diff", "-r", filepath.Join(dir, "a"), data)
 
 	h, c := startSingle(t)

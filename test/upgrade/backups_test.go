@@ -53,7 +53,7 @@ func moveOlderCluster(t *testing.T, before, now string) {
 	b.Stop()
 	runIn(t, b.Dir, "cp", "-a", "data", filepath.Join(dir, "stopped"))
 	b.BinDir = now
-	b.ExpectStartFailure("a directory with a stream of release 0.2.0", "run tnode backup with release 0.3.0")
+	b.ExpectStartFailure("a directory with a stream of release 0.2.0", "back up with 0.3.0 and restore")
 	runIn(t, b.Dir, "diff", "-r", "data", filepath.Join(dir, "stopped"))
 	b.BinDir = before
 	b.Start()
@@ -69,4 +69,20 @@ func moveOlderCluster(t *testing.T, before, now string) {
 	fresh.awaitText("SHOW STREAMS", "ready")
 	fresh.sendLines(fresh.Hosts[0], "site", "opc.ua,id=0 s0=1000")
 	fresh.awaitText("SELECT MAX(s0) FROM site.opc_dot_ua", "[[1000]]")
+
+	// The other way in the guide creates the stream again, and upgrades in place.
+	streams := old.must("SHOW STREAMS")
+	for i, name := range programs.Column(t, streams, "stream_name") {
+		old.must("DROP STREAM " + name)
+		old.must(programs.Column(t, streams, "sql")[i])
+	}
+	for _, version := range []string{before, now} {
+		for _, h := range old.Hosts {
+			old.upgrade(h, version)
+			old.AwaitHealthy()
+		}
+	}
+	old.awaitLevel(level.Newest)
+	const totals = "SELECT total FROM site.meters_1h"
+	old.awaitText(totals, fmt.Sprint(fresh.must(totals).Data))
 }
