@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"fmt"
-	"net/http"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
@@ -33,14 +32,4 @@ var (
 func statusError(t *testing.T, h *process) string {
 	_, err := dial(t, h).Status(t.Context(), h.HTTP)
 	return fmt.Sprint(err)
-}
-
-func metricsOf(t *testing.T, h *process) string {
-	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+h.HTTP+"/metrics", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, metrics := testhost.Do(t, r)
-	return metrics
 }

@@ -51,7 +51,7 @@ func TestDiskUsage(t *testing.T) {
 	b.Stop() // flushes
 	awaitServing(t, b.Start())
 	awaitDiskUsage(t, dial(t, a), 2, all)
-	metrics := metricsOf(t, b)
+	metrics := testhost.Metrics(t, b)
 	for _, want := range []string{"tnode_wal_bytes ", "tnode_trash_bytes 0", "tnode_group_stored_bytes{group=", "tnode_group_stored_rows{group="} {
 		if !strings.Contains(metrics, "\n"+want) {
 			t.Errorf("the metrics lack %s", want)

@@ -74,6 +74,8 @@ type Config struct {
 	BackupSocket string
 	// WALSegmentBytes is the size of the WAL's files. If it is zero, the size of the disk determines it.
 	WALSegmentBytes int64
+	// ShutdownTimeout limits the wait for the components to stop. If it is zero, the limit is 10 s.
+	ShutdownTimeout time.Duration
 	// Built, if not nil, receives the services before they start. It is for a host inside another program.
 	Built func(*Services)
 }
@@ -184,8 +186,9 @@ func runNode(ctx context.Context, config Config, log *slog.Logger) error {
 	if err != nil && !pausing {
 		log.Error("stopping after an error", "err", err)
 	}
-	if !runWithTimeout(shutdownTimeout, func() { n.shutDown(ctx) }) {
-		log.Error("shutdown timed out; exiting with components still running; no acknowledged write is lost", "waited", shutdownTimeout)
+	timeout := cmp.Or(config.ShutdownTimeout, shutdownTimeout)
+	if !runWithTimeout(timeout, func() { n.shutDown(ctx) }) {
+		log.Error("shutdown timed out; exiting with components still running; no acknowledged write is lost", "waited", timeout)
 		if pausing {
 			return errors.New("pause for tnode recover: shutdown timed out; start tnode again")
 		}

@@ -1,13 +1,10 @@
 package pipes_test
 
 import (
-	"net/http"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/cli/pipe"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/support/programs"
-	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
 
@@ -52,12 +49,4 @@ func must(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-func metricsOf(t *testing.T, h *programs.Process) string {
-	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+h.HTTP+"/metrics", nil)
-	must(t, err)
-	_, metrics := testhost.Do(t, r)
-	return metrics
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // TestMirror sets up two-way replication between two clusters using only SQL.
@@ -55,7 +57,7 @@ func testMirroring(t *testing.T, a, b *site) {
 	step(t, "hosts export the metrics that the dashboard uses", func(t *testing.T) {
 		dashboard, err := os.ReadFile("../../packaging/grafana/dashboard.json")
 		must(t, err)
-		metrics := metricsOf(t, a.Process)
+		metrics := testhost.Metrics(t, a.Process)
 		shown := regexp.MustCompile(`tnode_pipe_\w+`).FindAllString(string(dashboard), -1)
 		// A running pipe that keeps up has no sample of these two.
 		shown = slices.DeleteFunc(shown, func(name string) bool {

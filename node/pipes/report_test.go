@@ -56,7 +56,7 @@ func TestPipeStatusAndMetrics(t *testing.T) {
 		must(t, err)
 		text, err := json.Marshal(status)
 		must(t, err)
-		seen := string(text) + metricsOf(t, one)
+		seen := string(text) + testhost.Metrics(t, one)
 		shown.WriteString(seen)
 		return strings.Contains(seen, `tnode_pipe_rows_total{outcome="stored",pipe="ab"} 1`) && strings.Contains(seen, `"RUNNING"`), seen
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 const adminPassword = "a long password"
@@ -15,8 +16,8 @@ const adminPassword = "a long password"
 // A pipe that an administrator starts gets an account of its own, and does not store that person's password.
 func TestAdministratorStartsPipe(t *testing.T) {
 	t.Parallel()
-	source, atSource := startSingle(t)
-	sink, atSink := startSingle(t)
+	source, atSource := testhost.Single(t)
+	sink, atSink := testhost.Single(t)
 	query(t, atSource, "CREATE DATABASE plant VGROUPS 1")
 	query(t, atSink, "CREATE USER anna PASS '"+adminPassword+"' SUPER 1")
 	file := filepath.Join(t.TempDir(), "password")

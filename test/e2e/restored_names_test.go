@@ -4,12 +4,14 @@ import (
 	"net/http"
 	"path/filepath"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
 // A restored database names new keys as the original does: motor.temp is another signal than motor_temp.
 func TestRestoredDatabaseKeepsKeysApart(t *testing.T) {
 	t.Parallel()
-	h, c := startSingle(t)
+	h, c := testhost.Single(t)
 	query(t, c, "CREATE DATABASE plant VGROUPS 1")
 	checkPost(t, h, "/write?db=plant", "pump,id=1 motor_temp=20", http.StatusNoContent, "")
 	backup := filepath.Join(t.TempDir(), "backup")

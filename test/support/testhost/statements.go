@@ -72,6 +72,17 @@ func (c *Cluster) Write(database string, lines ...string) {
 	}
 }
 
+// Metrics returns the metrics of h.
+func Metrics(t testing.TB, h *programs.Process) string {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+h.HTTP+"/metrics", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, metrics := Do(t, r)
+	return metrics
+}
+
 // Do sends r, and returns the status and the body of the response.
 func Do(t testing.TB, r *http.Request) (status int, response string) {
 	t.Helper()

@@ -4,11 +4,15 @@
 // server. It reads a configuration file and listens on the loopback interface. Package node imports
 // nearly everything, so a test in a package below node must be an external one (package x_test).
 //
+// A package with both internal tests and such tests makes the go command compile its importers again,
+// which takes 10 to 50 CPU seconds. Prefer a package whose tests already import this one.
+//
 // A host can be stopped and started, but not killed or frozen. For crashes, signals and the command
 // line, use package programs. All hosts of a test binary share its heap, clock and environment.
 package testhost
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -19,9 +23,9 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -108,22 +112,19 @@ func (c *Cluster) adopt(h *programs.Process) {
 		}
 		return node.Run(ctx, node.Config{
 			Config: config, Secrets: secrets, ConfigDir: h.Dir, Ready: func() {}, Built: services.Store,
-			BackupSocket:    BackupSocket(h),
+			BackupSocket:    filepath.Join(h.Dir, "backup.sock"), // without one, a schedule would run the test binary as tnode
+			ShutdownTimeout: 2 * time.Minute,                     // no exit frees the ports and files of a host that gives up
 			WALSegmentBytes: walSegmentBytes,
 		}, slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: config.LogLevel()})))
 	}
 }
-
-// BackupSocket returns the socket to which h sends its scheduled backups. A test may listen there.
-// Without a socket, the host would run the test binary as tnode.
-func BackupSocket(h *programs.Process) string { return filepath.Join(h.Dir, "backup.sock") }
 
 func readConfig(path string) (conf.Config, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return conf.Config{}, err
 	}
-	config, _, err := node.ParseConfig(path, strings.NewReader(string(text)))
+	config, _, err := node.ParseConfig(path, bytes.NewReader(text))
 	return config, err
 }
 
