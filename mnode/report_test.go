@@ -63,7 +63,7 @@ func TestReportOfADroppedDirectory(t *testing.T) {
 			time.Sleep(refusedJoinTTL - 1)
 			expect.Equal(t, len(s.DnodeProblems()), c.problems, c)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		expect.Equal(t, s.DnodeProblems(), nil)
 
 		// A member gets the View only if its own is older, and the reports of all other hosts.

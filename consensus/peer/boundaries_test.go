@@ -152,7 +152,7 @@ func TestWhoDialsWhen(t *testing.T) {
 				time.Sleep(c.delay - 1)
 				expect.Equal(t, a.takeEvents(), nil, c)
 			}
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			synctest.Wait()
 			expect.Equal(t, len(a.Links()), 1, c)
 			link := a.Links()[0]

@@ -22,7 +22,7 @@ func TestClaimsAreBoundedAndExpire(t *testing.T) {
 		time.Sleep(foreignHostsTTL)
 		m.put(0, 9)
 		check("when it is full", 1, 2, 3, 9)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		m.put(7, 7)
 		check("after the first have expired", 7, 9)
 	})

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
@@ -42,45 +43,38 @@ func TestConflictHoldsOnlyItsTable(t *testing.T) {
 	settle(t, a, b)
 }
 
-// TestConflictRows writes the same row on both clusters while one pipe is stopped.
+// TestConflictRows writes the same row on both clusters while the pipe is stopped.
 func TestConflictRows(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "not-yet", "conflicts.sql")
 	a, b := testsite.Start(t), testsite.Start(t, "conflictFile "+file)
 	a.Create(t, "plant", "")
-	b.Create(t, "plant", "")
-	// An initial sync requests a resync of the pipes into its cluster, and a resync records no conflict.
-	// The pipe ab therefore starts last.
-	b.Run(t, "CREATE PIPE ba WITH SINK ('sink.node-urls'='"+a.HTTP+"')")
-	b.Write(t, "plant", 0, 10)
-	a.AwaitCount(t, "plant", 10)
-	settle(t, b)
-	a.Run(t, "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
-	a.Run(t, "CREATE TABLE plant.t (ts TIMESTAMP, v INT, note VARCHAR(9))")
-	for n := range 3 {
-		a.Write(t, "plant", 20*n, 20*n+10)
-		b.AwaitCount(t, "plant", 20*n+10)
-		b.Write(t, "plant", 20*n+10, 20*n+20)
-		converge(t, a, b, "plant", 20*n+20)
-		settle(t, a, b)
-	}
+	a.Run(t, "CREATE TABLE plant.t (ts TIMESTAMP, v INT, note VARCHAR(9))", "CREATE PIPE ab WITH SINK ('sink.node-urls'='"+b.HTTP+"')")
+	a.Write(t, "plant", 0, 10)
+	b.AwaitCount(t, "plant", 10)
+	settle(t, a)
 	a.Run(t, "STOP PIPE ab")
 	a.AwaitRows(t, "SHOW PIPES", "state=DISABLED")
 	a.Run(t, fmt.Sprintf("INSERT INTO plant.t VALUES (%d, 1, 'it''s') (%d, 2, 'same')", yesterday, yesterday+1))
+	time.Sleep(2 * time.Millisecond) // a log rounds its clock down by up to a millisecond (block.HLCShift)
 	b.Run(t, fmt.Sprintf("INSERT INTO plant.t VALUES (%d, 1, 'later') (%d, 2, 'same')", yesterday, yesterday+1))
 	a.Run(t, "START PIPE ab")
 	a.Await(t, showStreams, "a refusal that names the key", func(l listing) bool { return strings.Contains(fmt.Sprint(l), "conflictFile") })
 	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
 	}
+	settle(t, a)
+	a.AwaitRows(t, "SHOW REPLICATION METRICS", "conflict_rows=1")
+
+	// The opposite pipe starts only now. Its initial sync requests a resync of ab, which records no conflicts.
+	b.Run(t, "CREATE PIPE ba WITH SINK ('sink.node-urls'='"+a.HTTP+"')")
+	a.AwaitRows(t, "SELECT note FROM plant.t", "note=later")
 	settle(t, a, b)
-	a.Show(t, "SHOW REPLICATION METRICS").Want(t, 1, "conflict_rows=1")
-	b.Show(t, "SHOW REPLICATION METRICS").Want(t, 1, "conflict_rows=0")
-	a.Show(t, "SELECT note FROM plant.t").Want(t, 1, "note=later")
 
 	statement, err := os.ReadFile(file)
 	must(t, err)
 	b.Run(t, string(statement))
 	settle(t, a, b)
 	a.Show(t, "SELECT v, note FROM plant.t").Want(t, 1, "v=1", "note=it's")
+	b.Show(t, "SHOW REPLICATION METRICS").Want(t, 1, "conflict_rows=0")
 }

@@ -105,7 +105,7 @@ func TestGroupRow(t *testing.T) {
 		for _, m := range slices.Concat(g.Members, g.Learners) {
 			roles = append(roles, m.Role)
 		}
-		if got := fmt.Sprint(roles, " ", g.Lag); got != c.want || g.WaitingFor != "" {
+		if got := fmt.Sprintf("%v %d", roles, g.Lag); got != c.want || g.WaitingFor != "" {
 			t.Errorf("%s: got %s, waiting for %q, want %s", c.name, got, g.WaitingFor, c.want)
 		}
 	}
