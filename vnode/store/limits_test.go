@@ -91,7 +91,7 @@ func TestWhenAFlushIsDue(t *testing.T) {
 			c.prepare(s.Store)
 			time.Sleep(c.after - 1)
 			early := c.after > 0 && s.flushIsDue()
-			if time.Sleep(1); early || !s.flushIsDue() {
+			if time.Sleep(time.Nanosecond); early || !s.flushIsDue() {
 				t.Errorf("%s: the flush does not become due after %s", name, c.after)
 			}
 		}
