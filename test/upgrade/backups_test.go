@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -76,11 +77,19 @@ func moveOlderCluster(t *testing.T, before, now string) {
 		old.must("DROP STREAM " + name)
 		old.must(programs.Column(t, streams, "sql")[i])
 	}
-	for _, version := range []string{before, now} {
-		for _, h := range old.Hosts {
-			old.upgrade(h, version)
-			old.AwaitHealthy()
-		}
+	for _, h := range old.Hosts {
+		old.upgrade(h, before)
+		old.AwaitHealthy()
+	}
+	for _, h := range old.Hosts { // the guide's wait: 0.3.0 saves its metadata every 5 s, and not when it stops
+		programs.Await(t, "the host has saved the new metadata", func() bool {
+			saved, err := mnode.ReadCheckpoint(filepath.Join(h.Dir, "data", "mnode"))
+			return err == nil && saved.Level == level.OldestPeer
+		})
+	}
+	for _, h := range old.Hosts {
+		old.upgrade(h, now)
+		old.AwaitHealthy()
 	}
 	old.awaitLevel(level.Newest)
 	const totals = "SELECT total FROM site.meters_1h"
