@@ -20,7 +20,7 @@ import (
 // nearby arbitrator causes no slowdown. A follower's clock is never slowed, so it detects a failed
 // leader as quickly as usual.
 
-// rttSamples holds the round-trip times of the last few pings to an arbitrator. The pings are at
+// rttSamples holds the round-trip times of the last few pings to an arbitrator, or probes to a host. They are at
 // least a second apart and involve no disk I/O. The minimum is used, because the other samples may
 // include a process pause or a network partition.
 type rttSamples struct {
@@ -49,6 +49,11 @@ func (s *rttSamples) min() time.Duration {
 // maxWitnessRTT is the longest round-trip time at which an arbitrator is still useful: one second,
 // plus half a second of margin. Timeouts are not extended for longer round trips.
 const maxWitnessRTT = 1500 * time.Millisecond
+
+// maxHostRTT returns the longest round-trip time at which data hosts can keep a new leader without
+// the arbitrator. The leader needs a response before its first quorum check, which can come a tick
+// before the election timeout. Another tick is margin.
+func (m *Machine) maxHostRTT() time.Duration { return m.conf.election() - 2*m.conf.Tick }
 
 // witnessRTT returns the round-trip time of g's slowest arbitrator, capped at maxWitnessRTT.
 func (m *Machine) witnessRTT(g *group) time.Duration {

@@ -48,11 +48,12 @@ type LinkHealth struct {
 	Result ProbeResult
 	// ShutDown means that the host has sent a goodbye (R32), and has not connected since.
 	ShutDown bool `json:"-"`
+	// TooFar means that the round-trip time is too long for an election (R47).
+	TooFar bool `json:",omitzero"`
 	// The remaining fields are set only for an arbitrator.
 	SyncTime time.Duration `json:",omitzero"` // of its last sync, or of slower ones that recur
 	Stalls   bool          `json:",omitzero"` // its responses are repeatedly late, and not because of its disk
 	RTT      time.Duration `json:",omitzero"` // the shortest recent round-trip time
-	TooFar   bool          `json:",omitzero"` // its round-trip time is too long for a failover (R47)
 }
 
 // prober is the state of the probes on one link.
@@ -65,6 +66,7 @@ type prober struct {
 	waitingSince time.Duration // when the first of them was sent
 	echoedAt     time.Duration // when the newest answered probe was sent
 
+	hostRTT   rttSamples  // of the probes to a data host
 	syncTimes recentTimes // as reported by an arbitrator
 	stalls    recentTimes // the parts of its response times that neither distance nor syncs explain
 }
@@ -150,9 +152,13 @@ func (m *Machine) handleProbeReply(from id.UUID, reply *peer.Message) {
 	if l.probe.arbitrator {
 		l.witnessSync = reply.SyncTime
 	}
-	if l.probe.arbitrator && l.probe.unanswered > 0 { // a repetition is no new measurement
+	switch {
+	case l.probe.unanswered == 0: // a repetition is no new measurement
+	case l.probe.arbitrator:
 		l.probe.syncTimes.add(reply.SyncTime)
 		l.probe.stalls.add(m.now - sentAt - l.rtt.min() - 2*reply.SyncTime)
+	default:
+		l.probe.hostRTT.add(m.now - sentAt)
 	}
 	if reply.PaddingBytes > 0 {
 		l.probe.largeDueAt = sentAt + largeWitnessProbeInterval
@@ -211,7 +217,7 @@ func (m *Machine) Health() HostHealth {
 			SyncTime: max(l.witnessSync, l.probe.syncTimes.recurring()),
 			Stalls:   l.probe.stalls.recurring() >= minStall,
 			RTT:      l.rtt.min(),
-			TooFar:   l.rtt.min() > maxWitnessRTT,
+			TooFar:   l.rtt.min() > maxWitnessRTT || l.probe.hostRTT.min() > m.maxHostRTT(),
 		}
 	}
 	return h

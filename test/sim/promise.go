@@ -250,3 +250,22 @@ func warnsOfFrameLimit(cl *cluster) {
 		}
 	}
 }
+
+// warnsOfDistance checks that an idle pair notices if its hosts are so far apart that a new leader
+// would step down before the first response.
+func warnsOfDistance(cl *cluster) {
+	monitors := cl.setUpMonitored()
+	cl.load.on = false
+	cl.run(cl.between(sec, 11*sec))
+	a, b := &cl.hosts[0].box, &cl.hosts[1].box
+	rtt := cl.between(440*ms, 600*ms)
+	cl.net.setOrdered(a, b)
+	cl.net.path(a, b).extraDelay = rtt / 2
+	cl.net.path(b, a).extraDelay = rtt / 2
+	cl.run(promiseAfter)
+	for _, mon := range monitors {
+		if cl.now-mon.warnedAt > 3*sec {
+			cl.fail("R48", "the round trip between the hosts takes %v, but %s reports OK", rtt, mon.host)
+		}
+	}
+}

@@ -16,6 +16,7 @@ func lastingScenarios() []scenario {
 		{"lasting-cut-busy", pauseJustAfterCut},
 		{"lasting-slow-disks", lastingSlowDisks},
 		{"lasting-mtu", warnsOfFrameLimit},
+		{"lasting-distance", warnsOfDistance},
 		{"lasting-flapping", warnsOfFlapping},
 		{"lasting-healthy", staysOK},
 	}

@@ -320,7 +320,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	case core.ObstacleBehind:
 		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up; if this recurs, check that host for pauses, a slow disk or a slow network", object, name(result.Host))
 	case core.ObstacleSlow:
-		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(result.Host), name(result.Peer))
+		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network, or raise electionTimeout", name(result.Host), name(result.Peer))
 	case core.ObstacleUnreachable:
 		return fmt.Sprintf("%s gets no response from %s: check that it is running, and check its disk and the network between them, including the MTU", name(result.Host), name(result.Peer))
 	}
