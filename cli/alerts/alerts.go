@@ -42,6 +42,7 @@ const addHelp = `URL is one of these. Put it in quotes.
   smtp://HOST?to=ADDRESS&tls=off   mail through a relay without TLS or login, port 25
   https://HOST/PATH                a webhook, such as Slack's or Mattermost's
 HOST:PORT selects another port, and &from=ADDRESS the sender.
+Use a mail account that can only send, because each machine stores its password.
 If a test message fails, nothing is stored. To change a password, add the target again.`
 
 // Command returns the command with its subcommands.

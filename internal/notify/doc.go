@@ -6,5 +6,6 @@
 // so a target that hangs or fails neither delays nor repeats the alerts of another.
 //
 // The URL of a target is a secret. Errors, findings and log records contain only [Target.Name] and
-// [Target.String].
+// [Target.String]. A server may echo the login in any encoding, so errors give the numeric code of its
+// response, and never its text.
 package notify

@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"net"
 	netmail "net/mail"
+	"net/textproto"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/wneessen/go-mail"
@@ -83,7 +85,7 @@ func (t Target) WithPassword(password string) Target {
 }
 
 func (t Target) sendMail(ctx context.Context, m message) error {
-	return t.withMailSession(ctx, func(box mailbox, client *mail.Client, session *smtp.Client) error {
+	return t.withEnvelope(ctx, func(box mailbox, session *smtp.Client) error {
 		msg := mail.NewMsg()
 		if err := errors.Join(msg.From(box.from), msg.To(box.to)); err != nil {
 			return err
@@ -91,25 +93,28 @@ func (t Target) sendMail(ctx context.Context, m message) error {
 		msg.Subject(m.Subject)
 		msg.SetGenHeader("Auto-Submitted", "auto-generated") // suppresses out-of-office replies (RFC 3834)
 		msg.SetBodyString(mail.TypeTextPlain, m.String())
-		return client.SendWithSMTPClient(session, msg)
+		return mailError(writeMail(session, msg), "the message was rejected")
 	})
+}
+
+func writeMail(session *smtp.Client, msg *mail.Msg) error {
+	w, err := session.Data()
+	if err != nil {
+		return err
+	}
+	if _, err := msg.WriteTo(w); err != nil {
+		return err
+	}
+	return w.Close()
 }
 
 // probeMail performs all steps of a delivery before DATA.
 func (t Target) probeMail(ctx context.Context) error {
-	return t.withMailSession(ctx, func(box mailbox, _ *mail.Client, session *smtp.Client) error {
-		if err := session.Mail("<" + box.from + ">"); err != nil {
-			return fmt.Errorf("sender rejected: %w", err)
-		}
-		if err := session.Rcpt("<" + box.to + ">"); err != nil {
-			return fmt.Errorf("recipient rejected: %w", err)
-		}
-		return nil
-	})
+	return t.withEnvelope(ctx, func(mailbox, *smtp.Client) error { return nil })
 }
 
-// withMailSession connects to the mail server, logs in, and calls use.
-func (t Target) withMailSession(ctx context.Context, use func(mailbox, *mail.Client, *smtp.Client) error) error {
+// withEnvelope connects to the mail server, logs in, names the sender and the recipient, and calls use.
+func (t Target) withEnvelope(ctx context.Context, use func(mailbox, *smtp.Client) error) (err error) {
 	u := t.parsed()
 	box, err := parseMailbox(u)
 	if err != nil {
@@ -127,15 +132,53 @@ func (t Target) withMailSession(ctx context.Context, use func(mailbox, *mail.Cli
 	if err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil && ctx.Err() != nil {
+			err = fmt.Errorf("%s did not respond in time; note that port 465 needs smtps://", box.server)
+		}
+	}()
 	session, err := client.DialToSMTPClientWithContext(ctx)
+	if err != nil {
+		return sessionError(err)
+	}
+	defer session.Quit() //nolint:errcheck // the server has already accepted or rejected the mail
+	if err := session.Mail("<" + box.from + ">"); err != nil {
+		return mailError(err, "the sender was rejected: authenticate with USER@HOST, or choose another with from=ADDRESS")
+	}
+	if err := session.Rcpt("<" + box.to + ">"); err != nil {
+		return mailError(err, "the recipient was rejected: there is no mailbox, or the server does not relay for this sender")
+	}
+	return use(box, session)
+}
+
+// sessionError is mailError for the steps up to the login. The library names the step only in its text.
+func sessionError(err error) error {
+	switch text := err.Error(); {
+	case strings.HasPrefix(text, "STARTTLS mode"):
+		return errors.New("the server does not offer STARTTLS")
+	case strings.HasPrefix(text, "server does not support SMTP AUTH"):
+		return errors.New("the server offers no login: omit USER@")
+	case strings.HasPrefix(text, "SMTP AUTH failed"):
+		return mailError(err, "the login was rejected: wrong password or user, or the account needs an app password")
+	}
+	return mailError(err, "the connection was rejected")
+}
+
+// enhancedStatus matches the status code at the start of a reply (RFC 3463).
+var enhancedStatus = regexp.MustCompile(`^[45]\.\d{1,3}\.\d{1,3}\b`)
+
+// mailError replaces a reply of the server by meaning and its codes, and any other error by its
+// connectionError. It returns nil if err is nil.
+func mailError(err error, meaning string) error {
 	if err == nil {
-		defer session.Quit() //nolint:errcheck // the server has already accepted or rejected the mail
-		err = use(box, client, session)
+		return nil
 	}
-	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("%s did not respond in time; note that port 465 needs smtps://", box.server)
+	reply, ok := errors.AsType[*textproto.Error](err)
+	if !ok {
+		return connectionError(err)
 	}
-	return err
+	codes := fmt.Sprint(reply.Code, " ", enhancedStatus.FindString(reply.Msg))
+	return fmt.Errorf("%s (SMTP %s)", meaning, strings.TrimSpace(codes))
 }
 
 // mailOptions configures a client that uses conn.
@@ -151,7 +194,7 @@ func (t Target) mailOptions(box mailbox, conn net.Conn) []mail.Option {
 	}
 	options := []mail.Option{
 		mail.WithDialContextFunc(func(context.Context, string, string) (net.Conn, error) { return conn, nil }),
-		mail.WithTLSPolicy(startTLS), mail.WithTLSConfig(config), mail.WithoutRset(),
+		mail.WithTLSPolicy(startTLS), mail.WithTLSConfig(config),
 		mail.WithTimeout(2 * networkTimeout), // the context must end first
 	}
 	if u.User == nil {

@@ -9,8 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/url"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -129,7 +129,7 @@ func (t Target) send(ctx context.Context, m message) (output string, err error) 
 	default:
 		err = t.postWebhook(ctx, m)
 	}
-	return "", t.explain(err)
+	return "", err
 }
 
 // probe checks as much of the path to the target as is possible without delivering a message.
@@ -141,27 +141,31 @@ func (t Target) probe(ctx context.Context) error {
 		}
 		return nil
 	case t.isMail():
-		return t.explain(t.probeMail(ctx))
+		return t.probeMail(ctx)
 	}
-	return t.explain(t.probeWebServer(ctx))
+	return t.probeWebServer(ctx)
 }
 
-// explain prepares a network error for display. It removes the secrets, which a server may have echoed.
-func (t Target) explain(err error) error {
-	if err == nil {
-		return nil
+// connectionError replaces an error of a network library, which may quote the URL or the server's response.
+// It keeps only texts that this machine has produced, and the names in a certificate.
+func connectionError(err error) error {
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		text := Sanitize(e.Error())
+		if errors.As(e, new(x509.UnknownAuthorityError)) {
+			text += "; install the package ca-certificates, or add the target with --server-ca FILE"
+		}
+		return errors.New(text)
 	}
-	u, text := t.parsed(), err.Error()
-	if password, _ := u.User.Password(); password != "" {
-		text = strings.ReplaceAll(text, password, "***")
+	if e, ok := errors.AsType[*net.OpError](err); ok {
+		return e
 	}
-	if path := u.RequestURI(); path != "/" {
-		text = strings.ReplaceAll(text, path, "/***")
+	switch {
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return errors.New("the server did not respond in time")
+	case errors.Is(err, io.EOF):
+		return errors.New("the server closed the connection")
 	}
-	if errors.As(err, new(x509.UnknownAuthorityError)) {
-		text += "; install the package ca-certificates, or add the target with --server-ca FILE"
-	}
-	return errors.New(Sanitize(text))
+	return errors.New("the server's response does not fit the protocol: check the scheme and the port of the URL")
 }
 
 func (t Target) tlsConfig() *tls.Config {

@@ -1,8 +1,11 @@
 package notify
 
 import (
+	"bufio"
 	"context"
+	"crypto/tls"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"log/slog"
@@ -10,6 +13,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -29,7 +33,7 @@ func TestMail(t *testing.T) {
 		{"relay", "plain", "smtp://%s?to=ops@example.com&tls=off", ""},
 		{"downgrade", "plain", "smtp://me@%s?to=ops@example.com", "STARTTLS"},
 		{"untrusted", "starttls", "smtp://me@%s?to=ops@example.com", "--server-ca"},
-		{"password", "starttls", "smtp://me:hunter2@%s?to=ops@example.com", "wrong password ***"},
+		{"password", "starttls", "smtp://me:hunter2@%s?to=ops@example.com", "wrong password or user, or the account needs an app password (SMTP 454 4.7.0)"},
 		{"no login", "starttls", "smtp://%s?to=ops@example.com", "authenticate"},
 		{"recipient", "starttls", "smtp://me@%s?to=ops@example.org", "no mailbox"},
 	} {
@@ -52,6 +56,78 @@ func TestMail(t *testing.T) {
 				t.Errorf("%d messages, want 1", n)
 			}
 		})
+	}
+}
+
+// respondWith runs a server that sends the first reply at once, and each further one after a line of the client.
+func respondWith(t *testing.T, config *tls.Config, replies ...string) (addr string) {
+	t.Helper()
+	l, err := tls.Listen("tcp", "127.0.0.1:0", config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var served sync.WaitGroup
+	t.Cleanup(func() { l.Close(); served.Wait() })
+	served.Go(func() {
+		conn, err := l.Accept()
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+		lines := bufio.NewScanner(conn)
+		for _, reply := range replies {
+			fmt.Fprint(conn, reply)
+			lines.Scan()
+			for strings.HasPrefix(reply, "354") && lines.Text() != "." && lines.Scan() {
+			}
+		}
+	})
+	return l.Addr().String()
+}
+
+// A server may echo the login or the URL in any encoding, and at any step.
+func TestErrorsDoNotQuoteTheServer(t *testing.T) {
+	web := httptest.NewTLSServer(nil) // supplies a certificate for 127.0.0.1
+	web.Close()
+	config := &tls.Config{Certificates: web.TLS.Certificates, MinVersion: tls.VersionTLS12}
+	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))
+	const (
+		mailURL, hookURL = "smtps://me:pw@%s?to=ops@example.com", "https://%s/ECHO"
+		greeting, hello  = "220 x\r\n", "250-x\r\n250 AUTH LOGIN\r\n"
+		challenge, ok    = "334 RUNITw==\r\n", "250 x\r\n" // the challenge is ECHO
+		refusal          = "550 5.7.1 ECHO\r\n"
+	)
+	afterLogin := func(replies ...string) []string {
+		return append([]string{greeting, hello, challenge, challenge, "235 x\r\n"}, replies...)
+	}
+	for _, c := range []struct {
+		url     string
+		replies []string
+		want    string
+	}{
+		{mailURL, []string{refusal}, "the connection was rejected (SMTP 550 5.7.1)"},
+		{mailURL, []string{"ECHO ECHO\r\n"}, "does not fit the protocol"},
+		{mailURL, []string{greeting, ok}, "offers no login"},
+		{mailURL, []string{greeting, hello, "535-ECHO 5.7.8\r\n535 ECHO\r\n"}, "app password (SMTP 535)"},
+		{mailURL, []string{greeting, hello, challenge, challenge, challenge, ok, "221 x\r\n"}, "does not fit the protocol"},
+		{mailURL, afterLogin(refusal), "the sender was rejected"},
+		{mailURL, afterLogin(ok, refusal), "the recipient was rejected"},
+		{mailURL, afterLogin(ok, ok, refusal), "the message was rejected"},
+		{mailURL, afterLogin(ok, ok, "354 x\r\n", refusal), "the message was rejected"},
+		{mailURL, afterLogin(), "closed the connection"},
+		{hookURL, []string{"", "ECHO\r\n\r\n"}, "does not fit the protocol"},
+		{hookURL, []string{"", "HTTP/1.1 403 ECHO\r\n\r\n"}, "403 Forbidden"},
+		{hookURL, []string{"", "HTTP/1.1 302 x\r\nLocation: /%ECHO%\r\n\r\n"}, "does not fit the protocol"},
+	} {
+		target := Target{URL: fmt.Sprintf(c.url, respondWith(t, config, c.replies...)), CA: ca}
+		_, err := target.send(t.Context(), testMessage(Duty{Self: "dnode 1"}, "", ""))
+		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "ECHO") {
+			t.Errorf("%q: got %v, want %q", c.replies, err, c.want)
+		}
+	}
+	err := connectionError(checkTunnel(t.Context(), nil, nil, &http.Response{StatusCode: http.StatusProxyAuthRequired, Status: "407 ECHO"}))
+	if !strings.HasSuffix(err.Error(), "407 Proxy Authentication Required") {
+		t.Errorf("refusal of a proxy: %v", err)
 	}
 }
 

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -50,28 +50,29 @@ func requireSuccess(status int, err error) error {
 func (t Target) request(ctx context.Context, method, address string, body []byte) (status int, _ error) {
 	req, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
-		return 0, withoutURL(err)
+		return 0, connectionError(err)
 	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
 	client := http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: t.tlsConfig(), DisableKeepAlives: true},
+		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, OnProxyConnectResponse: checkTunnel, TLSClientConfig: t.tlsConfig(), DisableKeepAlives: true},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Timeout:       networkTimeout,
 	}
 	defer client.CloseIdleConnections() // also ends a handshake that has outlived the request
 	resp, err := client.Do(req)
 	if err != nil {
-		return 0, withoutURL(err)
+		return 0, connectionError(err)
 	}
 	defer resp.Body.Close()
 	return resp.StatusCode, nil
 }
 
-func withoutURL(err error) error {
-	if e, ok := errors.AsType[*url.Error](err); ok {
-		return e.Err
+// checkTunnel replaces the error of package http for a proxy's refusal, which is the proxy's text.
+func checkTunnel(_ context.Context, _ *url.URL, _ *http.Request, resp *http.Response) error {
+	if err := requireSuccess(resp.StatusCode, nil); err != nil {
+		return &net.OpError{Op: "proxyconnect", Net: "tcp", Err: err}
 	}
-	return err
+	return nil
 }
