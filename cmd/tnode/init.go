@@ -161,6 +161,7 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 	w, config := c.App.Writer, d.config
 	if c.Bool("tls") {
 		fmt.Fprintf(w, "Clients and browsers must trust %s. The hosts renew their certificates themselves.\n", filepath.Join(filepath.Dir(d.path), caCertName))
+		fmt.Fprintln(w, "The CA certifies only the present names. For a further host or a service address, see tnode help operate/tls-and-passwords#names")
 	}
 	if d.isMember() && !serving { // an existing cluster is being reconfigured
 		if c.Bool("tls") {
@@ -175,7 +176,7 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 	if config.SecondEp == "" {
 		return nil
 	}
-	if config.ServiceAddress == "" {
+	if config.ServiceAddress == "" && config.TLSCAKey == "" {
 		fmt.Fprintln(w, "To give clients one address for both hosts, add --service-address with an unused one, such as 10.0.0.50/24.")
 	}
 	if serving && isOnlyHost(c.Context, config) {

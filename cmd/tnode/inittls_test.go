@@ -8,8 +8,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 func TestInitTLS(t *testing.T) {
@@ -31,10 +35,11 @@ func TestInitTLS(t *testing.T) {
 	ca := read(caCertName)
 	for args, want := range map[string]bool{
 		"--tls": true,
-		"--tls-names db.plant.test,hub.example.org": true,
-		"--tls-names mail.example.net":              false,
-		"--tls --tls-names mail.example.net":        false,
-		"--set serviceAddress=192.0.2.51/24":        false,
+		"--tls-names b.plant.test,hub.example.org": true,
+		"--tls-names mail.plant.test":              false,
+		"--tls-names mail.example.net":             false,
+		"--tls --tls-names mail.example.net":       false,
+		"--set serviceAddress=192.0.2.51/24":       false,
 	} {
 		before := read("tnode.cfg")
 		if got := succeeds(args); got != want || read(caCertName) != ca {
@@ -46,10 +51,28 @@ func TestInitTLS(t *testing.T) {
 	}
 }
 
+// A host that joined with a token is not in the configuration of the first one.
+func TestNewCACoversAllMembers(t *testing.T) {
+	config := conf.Config{FQDN: "a.plant.test", FirstEp: "a.plant.test:6030", DataDir: t.TempDir()}
+	view := &meta.View{Dnodes: []meta.Dnode{{ID: 2, EndPoint: "c.plant.test:6030"}}}
+	if err := record.SaveView(config.DataDir, view); err != nil {
+		t.Fatal(err)
+	}
+	ca, err := newCA(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{"a.plant.test": true, "c.plant.test": true, "b.plant.test": false} {
+		if _, err := ca.Issue([]string{name}, time.Now()); (err == nil) != want {
+			t.Errorf("issue for %s: %v, want success: %t", name, err, want)
+		}
+	}
+}
+
 func TestInitAddsTLSNames(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tnode.cfg")
 	for _, step := range []struct{ args, want string }{
-		{"--tls --tls-names db.plant.test --set fqdn=a.plant.test a.plant.test", "db.plant.test"},
+		{"--tls-names db.plant.test --set fqdn=a.plant.test a.plant.test", "db.plant.test"},
 		{"--tls-names hub.plant.test", "db.plant.test,hub.plant.test"},
 		{"--tls-names db.plant.test", "db.plant.test,hub.plant.test"},
 		{"--set tlsNames=hub.plant.test", "hub.plant.test"},

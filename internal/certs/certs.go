@@ -2,7 +2,7 @@
 //
 // A CA is one PEM file that holds its private key and its certificate. Every data host has a copy,
 // and issues its own certificate from it, so a renewal needs neither another host nor a change to
-// the clients. Name constraints (RFC 5280, 4.2.1.10) limit the CA to the site's names.
+// the clients. Name constraints (RFC 5280, 4.2.1.10) limit the CA to the names that it was created for.
 //
 // The package performs no I/O, and its values are immutable.
 package certs
@@ -19,10 +19,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"time"
-
-	"golang.org/x/net/publicsuffix"
 )
 
 const (
@@ -44,24 +41,17 @@ type CA struct {
 	text []byte
 }
 
-// A Scope lists what a new CA may certify, in addition to localhost and 127.0.0.1. As in all name
-// constraints, a DNS name includes the names below it.
-type Scope struct {
-	Hosts   []string     // names or addresses of data hosts; a name admits its domain, for later hosts
-	Names   []string     // further names or addresses
-	Subnets []*net.IPNet // for later hosts, and a later service address
-}
-
-// localNames are in every scope and every certificate, for clients on the host itself.
+// localNames are permitted by every CA and are in every certificate, for clients on the host itself.
 var localNames = []string{"localhost", "127.0.0.1"}
 
-// NewCA creates a CA. scope must have a host.
-func NewCA(scope Scope, now time.Time) (*CA, error) {
+// NewCA creates a CA that can certify only localhost and the given names and IP addresses, of which there
+// must be at least one. As in all name constraints, a DNS name includes the names below it.
+func NewCA(names []string, now time.Time) (*CA, error) {
 	if now.Before(earliestIssue) {
 		now = earliestIssue
 	}
 	template := &x509.Certificate{
-		Subject:     pkix.Name{Organization: []string{"tnode CA of " + scope.Hosts[0]}},
+		Subject:     pkix.Name{Organization: []string{"tnode CA of " + names[0]}},
 		NotBefore:   time.Unix(0, 0), // this machine's clock may be ahead
 		NotAfter:    now.AddDate(caYears, 0, 0),
 		KeyUsage:    x509.KeyUsageCertSign,
@@ -72,7 +62,7 @@ func NewCA(scope Scope, now time.Time) (*CA, error) {
 		MaxPathLenZero:              true,
 		PermittedDNSDomainsCritical: true,
 	}
-	template.PermittedDNSDomains, template.PermittedIPRanges = scope.constraints()
+	template.PermittedDNSDomains, template.PermittedIPRanges = constraints(names)
 	pair, err := create(template, nil)
 	if err != nil {
 		return nil, fmt.Errorf("create CA: %w", err)
@@ -86,34 +76,22 @@ func NewCA(scope Scope, now time.Time) (*CA, error) {
 	return ca, nil
 }
 
-// constraints returns the name constraints for s. Neither list is empty, which would permit everything.
-func (s Scope) constraints() (domains []string, subnets []*net.IPNet) {
-	subnets = slices.Clone(s.Subnets)
-	for _, name := range slices.Concat(s.Hosts, s.Names, localNames) {
+// constraints returns the name constraints for names. Neither list is empty, which would permit everything.
+func constraints(names []string) (domains []string, subnets []*net.IPNet) {
+	all := slices.Concat(names, localNames)
+	slices.Sort(all)
+	for _, name := range slices.Compact(all) {
 		ip := net.ParseIP(name)
 		switch {
 		case ip.To4() != nil:
 			subnets = append(subnets, &net.IPNet{IP: ip.To4(), Mask: net.CIDRMask(32, 32)})
 		case ip != nil:
 			subnets = append(subnets, &net.IPNet{IP: ip, Mask: net.CIDRMask(128, 128)})
-		case slices.Contains(s.Hosts, name):
-			domains = append(domains, domainOf(name))
 		default:
 			domains = append(domains, name)
 		}
 	}
-	slices.Sort(domains)
-	return slices.Compact(domains), subnets
-}
-
-// domainOf returns the parent domain of host. It returns host if there is none, or if anyone can
-// register names there, as under co.uk.
-func domainOf(host string) string {
-	_, parent, _ := strings.Cut(host, ".")
-	if _, err := publicsuffix.EffectiveTLDPlusOne(parent); err != nil {
-		return host
-	}
-	return parent
+	return domains, subnets
 }
 
 // ParseCA parses the result of CA.PEM.
@@ -137,7 +115,7 @@ func (ca *CA) Cert() []byte {
 }
 
 // Issue returns a server certificate with a new key, for localhost and the given names and IP
-// addresses. It does not outlast the CA. Issue fails if a name is outside the CA's scope, but never
+// addresses. It does not outlast the CA. Issue fails if a name is outside the CA's constraints, but never
 // because of a wrong clock.
 func (ca *CA) Issue(names []string, now time.Time) (tls.Certificate, error) {
 	now = ca.clamp(now)
@@ -162,7 +140,7 @@ func (ca *CA) Issue(names []string, now time.Time) (tls.Certificate, error) {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.pair.Leaf)
 	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now}); err != nil {
-		return tls.Certificate{}, fmt.Errorf("issue certificate: %w: use a name in %v or an address in %v, or see tnode help operate/tls-and-passwords#replace-the-ca",
+		return tls.Certificate{}, fmt.Errorf("issue certificate: %w: the CA is limited to %v and %v; any other name needs a new CA: see tnode help operate/tls-and-passwords#replace-the-ca",
 			err, ca.pair.Leaf.PermittedDNSDomains, ca.pair.Leaf.PermittedIPRanges)
 	}
 	return pair, nil

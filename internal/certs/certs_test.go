@@ -10,9 +10,9 @@ import (
 func inYear(year int) time.Time { return time.Date(year, 1, 1, 0, 1, 0, 0, time.UTC) }
 
 // newCA returns a CA that has been stored and read again.
-func newCA(t *testing.T, scope Scope, now time.Time) *CA {
+func newCA(t *testing.T, names []string, now time.Time) *CA {
 	t.Helper()
-	ca, err := NewCA(scope, now)
+	ca, err := NewCA(names, now)
 	if err == nil {
 		ca, err = ParseCA(ca.PEM())
 	}
@@ -32,15 +32,11 @@ func verify(ca *CA, leaf *x509.Certificate, name string, now time.Time) error {
 // A thief of the CA's key does not call Issue, so clients must enforce the scope.
 func TestScope(t *testing.T) {
 	now := inYear(2027)
-	ca := newCA(t, Scope{
-		Hosts:   []string{"a.plant.example.com", "plant.co.uk", "b", "192.0.2.1"},
-		Names:   []string{"hub.example.org"},
-		Subnets: []*net.IPNet{{IP: net.IP{10, 0, 0, 0}, Mask: net.CIDRMask(24, 32)}},
-	}, now)
+	ca := newCA(t, []string{"a.example.com", "b", "192.0.2.1", "2001:db8::1", "plant.example.org"}, now)
 	for name, want := range map[string]bool{
-		"c.plant.example.com": true, "plant.co.uk": true, "b": true, "hub.example.org": true, "192.0.2.1": true, "10.0.0.50": true,
-		"mail.example.net": false, "www.example.com": false, "bank.co.uk": false, "www.example.org": false,
-		"192.0.2.2": false, "10.0.1.1": false, "2001:db8::1": false,
+		"a.example.com": true, "b": true, "192.0.2.1": true, "2001:db8::1": true, "c.plant.example.org": true, "localhost": true, "127.0.0.1": true,
+		"mail.example.com": false, "example.com": false, "data.example.com": false, "www.example.org": false,
+		"192.0.2.0": false, "10.0.0.1": false, "2001:db8::": false,
 	} {
 		template := &x509.Certificate{NotBefore: now, NotAfter: now.Add(day)}
 		if ip := net.ParseIP(name); ip != nil {
@@ -65,7 +61,7 @@ func TestScope(t *testing.T) {
 func TestRenewalFollowsTheClock(t *testing.T) {
 	now := inYear(2027)
 	for _, year := range []int{1970, 2026, 2030, 2100} {
-		ca := newCA(t, Scope{Hosts: []string{"a"}}, inYear(min(year, 2030)))
+		ca := newCA(t, []string{"a"}, inYear(min(year, 2030)))
 		old, err := ca.Issue([]string{"a"}, inYear(year))
 		if err != nil {
 			t.Fatal(err)

@@ -235,7 +235,7 @@ func TestWorldReadableKeyIsRefused(t *testing.T) {
 
 func TestIssuedCertificateIsRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ca, err := certs.NewCA(certs.Scope{Hosts: []string{"a"}}, time.Now())
+		ca, err := certs.NewCA([]string{"a"}, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
