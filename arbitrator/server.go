@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -51,8 +50,8 @@ const maxPendingOps = 8192
 type Server struct {
 	// Storage is that of the data directory, and is reported to the hosts. Set it before Run.
 	Storage mounts.Storage
-	// AlertFindings, if set before Run, supplies Status.AlertFindings. It must not block.
-	AlertFindings func() []alarm.Finding
+	// Alerts, if set before Run, is reported in the Status and to the hosts.
+	Alerts Alerts
 
 	addr     string
 	enrolKey peer.Secret // enrolment key required of new clusters; zero: none
@@ -62,6 +61,8 @@ type Server struct {
 	intake   *intake
 	log      *slog.Logger
 	started  time.Time
+
+	alertTests testLimit
 
 	// ---- input to the loop from other goroutines ----
 	durableBatch atomic.Uint64 // number of the last batch that is durable
@@ -146,6 +147,10 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	}, peer.Identity{}, s.log)
 	s.net.HandleAll("cluster.lookup", s.lookup)
 	s.net.HandleAll(peer.CallClock, peer.AnswerClock)
+	if s.Alerts != nil {
+		s.net.HandleAll(peer.CallAlertTest, s.testAlerts)
+		defer loop.Go(ctx, s.announceAlerting)()
+	}
 
 	// The network and the writer outlive the loop, to send its last messages and to
 	// sync its last batch.

@@ -58,6 +58,7 @@ func serveKeyed(t *testing.T, fs wal.FS, key peer.Secret) *testServer {
 	}
 	records := store.Records()
 	s := NewServer(store, records, l.Addr().String(), key, slog.New(slog.DiscardHandler))
+	s.Alerts = workingAlerts{}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx, l) }()

@@ -112,8 +112,8 @@ type HostStatus struct {
 // request. It is safe for concurrent use.
 func (s *Server) Status(ctx context.Context) (st Status, err error) {
 	err = s.inLoop(ctx, func() { st = s.status() })
-	if s.AlertFindings != nil {
-		st.AlertFindings = s.AlertFindings()
+	if s.Alerts != nil {
+		st.AlertFindings = s.Alerts.Findings()
 	}
 	return st, err
 }

@@ -120,7 +120,9 @@ func (src statusSource) Cluster(user string) client.Status {
 	failovers := src.host.Failovers()
 	s.Failovers = status.FailoverRows(failovers[:min(len(failovers), maxFailoversShown)])
 	targets, _ := src.alerts.Targets() // ALERT_FAILS reports the error
-	s.Checklist = status.Setup{View: src.host.View(), Config: src.settings(), Targets: targets, Alarms: src.alarms.Alarms()}.Checklist()
+	s.Checklist = status.Setup{
+		View: src.host.View(), Config: src.settings(), Targets: targets, Arbitrator: src.alerts.ArbitratorState(), Alarms: src.alarms.Alarms(),
+	}.Checklist()
 	return status.Restrict(s, src.host.View(), user)
 }
 

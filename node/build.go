@@ -249,7 +249,7 @@ func (n *Node) buildServices() error {
 	n.host.Handle(compare.MethodSlice.Serve(n.comparer.ServeSlice))
 	n.host.Handle(compare.MethodDigest.Serve(n.comparer.ServeDigest))
 	n.alerts = alerts.NewSender(alerts.SenderConfig{
-		Host: n.host, Monitor: n.alarms, DataDir: c.DataDir, HelpURL: n.url() + console.HelpLink, Log: n.log,
+		Host: n.host, Net: n.net, Monitor: n.alarms, DataDir: c.DataDir, HelpURL: n.url() + console.HelpLink, Log: n.log,
 		Command: func(v *meta.View) (string, error) { return n.resolver.AlertCommand(v, c.ConfigDir) },
 	})
 	return n.buildHTTPServer(memoryBytes)
@@ -309,7 +309,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	api.RegisterStatus(n.server, auth, n.services.Access, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.services.Access, statusSource{n})
 	api.RegisterHistory(n.server, auth, n.services.Access, n.queryHistory)
-	api.RegisterAlertTest(n.server, auth, n.alerts.TestAllHosts)
+	api.RegisterAlertTest(n.server, auth, n.alerts.TestAll)
 	api.RegisterLogin(n.server, auth)
 	console.Register(n.server)
 	api.RegisterSiteLinks(n.server, auth, n.services.Access, n.host.MeasureSiteLinks)

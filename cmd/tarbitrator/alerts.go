@@ -19,6 +19,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/cli/alerts"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -74,7 +75,24 @@ func newWatcher(status func(context.Context) (arbitrator.Status, error), dataDir
 	return w
 }
 
-func (w *watcher) findings() []alarm.Finding { return w.notifier.Findings(w.name) }
+// Findings implements arbitrator.Alerts.
+func (w *watcher) Findings() []alarm.Finding { return w.notifier.Findings(w.name) }
+
+// State implements arbitrator.Alerts.
+func (w *watcher) State() peer.Alerting {
+	switch targets, err := w.notifier.Targets(); {
+	case err != nil, len(w.Findings()) > 0:
+		return peer.AlertingFails
+	case !slices.ContainsFunc(targets, notify.Target.GetsAlerts):
+		return peer.AlertingNoTarget
+	}
+	return peer.AlertingWorks
+}
+
+// Test implements arbitrator.Alerts.
+func (w *watcher) Test(ctx context.Context) ([]notify.Result, error) {
+	return w.notifier.Test(ctx, nil)
+}
 
 // run raises alarms and sends their alerts until ctx ends.
 func (w *watcher) run(ctx context.Context) {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
 	"github.com/tarbitrator/tarbitrator/test/support/golden"
 	"github.com/tarbitrator/tarbitrator/test/support/mailserver"
@@ -41,6 +43,33 @@ func TestWatcherReportsSilentCluster(t *testing.T) {
 	if got, err := os.ReadFile(script + ".out"); string(got) != "raised"+subject+"cleared"+subject {
 		t.Errorf("got %q, %v", got, err)
 	}
+}
+
+func TestWatcherState(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWatcher(func(context.Context) (arbitrator.Status, error) { return arbitrator.Status{}, nil }, dir, slog.New(slog.DiscardHandler))
+		defer loop.Go(t.Context(), w.run)()
+		expect := func(when string, want peer.Alerting) {
+			t.Helper()
+			if got := w.State(); got != want {
+				t.Errorf("%s: got %d, want %d", when, got, want)
+			}
+		}
+		store := func(target notify.Target) {
+			err := localArbitrator{config{dataDir: dir}}.Update(t.Context(), func([]notify.Target) []notify.Target { return []notify.Target{target} })
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		expect("at first", peer.AlertingNoTarget)
+		store(notify.Target{URL: "ftp://a", Heartbeat: true}) // it fails without I/O
+		expect("with a heartbeat", peer.AlertingNoTarget)
+		store(notify.Target{URL: "ftp://a"})
+		expect("with a target", peer.AlertingWorks)
+		time.Sleep(2 * time.Minute)
+		expect("after its checks have failed", peer.AlertingFails)
+	})
 }
 
 func TestAlertsCommand(t *testing.T) {

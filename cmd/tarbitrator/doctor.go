@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -11,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/cli/doctor"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/notify"
 )
 
 // This file implements tarbitrator doctor. It checks the port and the disk with package cli/doctor,
@@ -52,7 +54,7 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 		if st.Open {
 			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, Description: "any client that can reach " + conf.listen + " can enrol a cluster", Action: "run tarbitrator key and follow its instructions"})
 		}
-		if targets, err := readTargets(conf.dataDir); err == nil && len(targets) == 0 { // ALERT_FAILS reports a damaged file
+		if targets, err := readTargets(conf.dataDir); err == nil && !slices.ContainsFunc(targets, notify.Target.GetsAlerts) { // ALERT_FAILS reports a damaged file
 			list = append(list, doctor.Finding{
 				Check: "alerts", Level: doctor.Todo, Description: "no alert is sent if all hosts of a cluster are down",
 				Action: "tarbitrator alerts add 'smtp://USER@HOST?to=ADDRESS'",

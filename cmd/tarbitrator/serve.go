@@ -83,7 +83,7 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	server := arbitrator.NewServer(store, records, l.Addr().String(), flags.enrolKey, log)
 	server.Storage = mounts.WarnIfVolatile(flags.dataDir, log)
 	watcher := newWatcher(server.Status, flags.dataDir, log)
-	server.AlertFindings = watcher.findings
+	server.Alerts = watcher
 
 	ctx, stop := context.WithCancel(processCtx)
 	defer stop()

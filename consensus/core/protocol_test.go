@@ -129,8 +129,8 @@ var refusalScenarios = map[peer.Refusal][]scenario{
 
 func TestEveryKindReachesItsReceiver(t *testing.T) {
 	for name, n := range wireConstants(t, "Kind") {
-		if slices.Contains([]peer.Kind{peer.KindVersion, peer.KindStorage, peer.KindClusterName}, peer.Kind(n)) {
-			continue // they never leave the transport: see TestVersionReachesArbitrator, TestVolatileStorage and TestClusterName
+		if slices.Contains([]peer.Kind{peer.KindVersion, peer.KindStorage, peer.KindClusterName, peer.KindAlerting}, peer.Kind(n)) {
+			continue // they never leave the transport: see TestVersionReachesArbitrator, TestVolatileStorage, TestClusterName and TestAlerting
 		}
 		t.Run(name, func(t *testing.T) {
 			s := kindScenarios[peer.Kind(n)]

@@ -142,7 +142,8 @@ type Link struct {
 	Sent     uint64  // bytes since this link was first connected
 	Received uint64
 
-	Storage mounts.Storage // Config.Storage of a connected arbitrator
+	Storage  mounts.Storage // Config.Storage of a connected arbitrator
+	Alerting Alerting       // of an arbitrator; while the link is down, the last known value
 }
 
 // A Handler serves a call from a cluster member. If its error is or wraps a *CallError, the caller

@@ -144,6 +144,8 @@ func appendSizedBody(dst []byte, m *Message) []byte {
 		return append(dst, m.Version...)
 	case KindClusterName:
 		return append(dst, m.ClusterName...)
+	case KindAlerting:
+		return append(dst, byte(m.Alerting))
 	case KindStorage:
 		return append(dst, byte(m.Storage))
 	}
@@ -248,6 +250,8 @@ func (d *decoder) sizedBody(m *Message) {
 		m.Version = string(body.Bytes(uint64(len(body.Rest()))))
 	case KindClusterName:
 		m.ClusterName = string(body.Bytes(uint64(len(body.Rest()))))
+	case KindAlerting:
+		m.Alerting = Alerting(body.Byte())
 	case KindStorage:
 		m.Storage = mounts.Storage(body.Byte())
 	default:

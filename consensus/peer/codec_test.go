@@ -104,6 +104,7 @@ func samples() (names []string, msgs []Message) {
 	add("probe reply", Message{Kind: KindProbeReply, Ping: Ping{At: 5e9}, SyncTime: 2e6})
 	add("host state", Message{Kind: KindHostState, State: HostState{SyncTime: 2e6, Disk: DiskNoRows, Ahead: true}})
 	add("cluster name", Message{Kind: KindClusterName, ClusterName: "Plant North"})
+	add("alerting", Message{Kind: KindAlerting, Alerting: AlertingFails})
 	return names, msgs
 }
 

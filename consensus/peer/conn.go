@@ -92,6 +92,9 @@ type conn struct {
 	sentName     string // of the last KindClusterName that was queued; guarded by Net.mu
 	receivedName string // of the last KindClusterName that arrived; owned by the reader
 
+	sentAlerting Alerting      // of the last KindAlerting that was queued; guarded by Net.mu
+	alerting     atomic.Uint32 // of the last KindAlerting that arrived
+
 	mu struct {
 		sync.Mutex
 		queue    []queued    // message frames, oldest first
@@ -305,7 +308,7 @@ func (c *conn) read() error {
 // maxVersionBytes limits the version that a connection stores for its peer.
 const maxVersionBytes = 64
 
-// deliver stores the peer's version, storage and cluster name, and passes the other messages of a frame to Config.OnFrame.
+// deliver stores the peer's version, storage, alerting and cluster name, and passes the other messages of a frame to Config.OnFrame.
 func (c *conn) deliver(msgs []Message) {
 	isVersion := func(m Message) bool { return m.Kind == KindVersion }
 	if i := slices.IndexFunc(msgs, isVersion); i >= 0 {
@@ -317,6 +320,12 @@ func (c *conn) deliver(msgs []Message) {
 		c.storage.Store(uint32(msgs[i].Storage))
 		msgs = slices.DeleteFunc(msgs, isStorage)
 	}
+	for _, m := range msgs { // the last one counts
+		if m.Kind == KindAlerting {
+			c.alerting.Store(uint32(m.Alerting))
+		}
+	}
+	msgs = slices.DeleteFunc(msgs, func(m Message) bool { return m.Kind == KindAlerting })
 	isName := func(m Message) bool { return m.Kind == KindClusterName }
 	if i := slices.IndexFunc(msgs, isName); i >= 0 {
 		c.receivedName = printable.Line(msgs[i].ClusterName, id.MaxClusterNameBytes)

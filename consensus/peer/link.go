@@ -69,6 +69,7 @@ type link struct {
 	answered       id.UUID            // another directory that was found at the peer's address
 	state          LinkState          // as last reported to OnLink
 	sent, received uint64             // bytes on connections that have ended
+	alerting       Alerting           // of the last Beats connection that has ended
 	started        bool               // run has been started
 	hint           bool               // Net.Hint reported the peer alive: dial without backoff
 	renew          bool               // replace the Beats connection, to send an arbitrator the cluster's newest public key
@@ -80,7 +81,7 @@ func (l *link) all() []*conn {
 }
 
 func (l *link) statusLocked() Link {
-	s := Link{Remote: l.remote, State: l.state, Cause: l.dialErr, Answered: l.answered, Sent: l.sent, Received: l.received}
+	s := Link{Remote: l.remote, State: l.state, Cause: l.dialErr, Answered: l.answered, Sent: l.sent, Received: l.received, Alerting: l.alerting}
 	if l.dialErr != nil {
 		s.Err = l.dialErr.Error()
 	}
@@ -93,6 +94,7 @@ func (l *link) statusLocked() Link {
 	}
 	if c := l.conns[Beats]; c != nil {
 		s.Secret, s.Silent = c.secretVersion, c.silentIntervals.Load() > 0
+		s.Alerting = Alerting(c.alerting.Load())
 		s.Storage = mounts.Storage(c.storage.Load())
 		if v := c.version.Load(); v != nil {
 			s.Version = *v

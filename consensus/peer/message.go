@@ -66,6 +66,7 @@ const (
 	KindHostState  Kind = 27 // State: data host to data host (R44)
 
 	KindClusterName Kind = 28 // ClusterName: host to arbitrator, also after each change; otherwise like KindVersion
+	KindAlerting    Kind = 29 // Alerting: arbitrator to host, otherwise like KindClusterName
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that
@@ -94,6 +95,7 @@ type Message struct {
 	Version      string         // KindVersion
 	Storage      mounts.Storage // KindStorage
 	ClusterName  string         // KindClusterName
+	Alerting     Alerting       // KindAlerting
 
 	RecoveryRequest  *RecoveryRequest  // KindRecoveryRequest
 	RecoveryResponse *RecoveryResponse // KindRecoveryResponse

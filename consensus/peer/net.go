@@ -70,8 +70,9 @@ type Net struct {
 		sync.Mutex
 		self        Identity
 		lineage     Lineage
-		sequence    uint64 // durable WAL sequence number, from AnnounceSequence
-		peers       []Peer // from the last SetPeers
+		sequence    uint64   // durable WAL sequence number, from AnnounceSequence
+		alerting    Alerting // from the last SetAlerting
+		peers       []Peer   // from the last SetPeers
 		links       map[linkKey]*link
 		handshaking map[net.Conn]struct{} // connections in the handshake, for stop to close
 		accepted    int                   // incoming connections of all links, counted against MaxConns

@@ -289,6 +289,49 @@ func TestClusterName(t *testing.T) {
 	})
 }
 
+// An outage of the arbitrator does not show that its alerts work again.
+func TestAlerting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		w := n.join(t, 9, Identity{}, func(c *Config) { c.Keys = keyring{} })
+		w.SetAlerting(AlertingNoTarget)
+		a := n.join(t, 1, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, func(c *Config) {
+			c.OnFrame = func(_ Remote, _ Class, msgs []Message) {
+				if len(msgs) > 0 {
+					t.Errorf("OnFrame received %+v", msgs)
+				}
+			}
+		})
+		defer a.stop()
+		expect := func(want Alerting) {
+			t.Helper()
+			time.Sleep(2 * time.Second)
+			if got := a.Links()[0].Alerting; got != want {
+				t.Errorf("got %d, want %d", got, want)
+			}
+		}
+		a.SetPeers([]Peer{{UUID: uuidOf(9), Addrs: []string{w.addr}, Arbitrator: true}})
+		expect(AlertingNoTarget)
+		w.SetAlerting(AlertingWorks)
+		w.SetAlerting(AlertingFails)
+		expect(AlertingFails)
+		before := w.Links()[0].Sent
+		w.SetAlerting(AlertingFails)
+		synctest.Wait()
+		if w.Links()[0].Sent != before {
+			t.Error("an unchanged state was sent again")
+		}
+		if _, err := a.CallArbitrator(t.Context(), uuidOf(9), CallAlertTest, nil); !errors.Is(err, ErrNoMethod) {
+			t.Errorf("a call of an arbitrator without the method: %v", err)
+		}
+		w.stop()
+		expect(AlertingFails)
+		if _, err := a.CallArbitrator(t.Context(), uuidOf(9), CallAlertTest, nil); !errors.Is(err, ErrUnreachable) {
+			t.Errorf("a call of a stopped arbitrator: %v", err)
+		}
+	})
+}
+
 // An arbitrator trusts the keys that a cluster's first host presents, and afterwards rejects hosts
 // with other keys. It never receives the secret.
 func TestIntroduction(t *testing.T) {

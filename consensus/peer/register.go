@@ -61,6 +61,7 @@ func (n *Net) register(c *conn) bool {
 		n.mu.accepted++
 	}
 	l.sendNameLocked()
+	l.sendAlertingLocked()
 	l.notice.Wake()
 	sequence := n.mu.sequence
 	n.mu.Unlock()
@@ -109,6 +110,7 @@ func (n *Net) unregister(c *conn, err error) {
 		l.conns[c.class] = nil
 		if c.class == Beats {
 			l.lost, l.lostErr = c, err
+			l.alerting = Alerting(c.alerting.Load())
 		}
 	}
 	if !l.started && len(l.served) == 0 && l.peer == nil {

@@ -120,11 +120,20 @@ func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 	case c.responsibleSince.IsZero():
 		c.responsibleSince = time.Now()
 	case time.Since(c.responsibleSince) >= takeoverDelay:
-		raised := slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool { return a.Code == alarm.AlertFails })
+		raised := slices.DeleteFunc(slices.Clone(active), duty.isPathFailure)
 		attempted = c.sendNext(ctx, &c.clusterLedger, raised)
 	}
 	c.notified.Store(new(c.clusterLedger.Notified()))
 	return c.sendNext(ctx, &c.localLedger, c.localAlarms(duty, active)) || attempted
+}
+
+// isPathFailure reports whether a is the failure of this machine's targets, or of those of a host that
+// shares its duty. For a cluster, the failure of its arbitrator is an alarm like any other.
+func (d Duty) isPathFailure(a alarm.Alarm) bool {
+	if a.Code != alarm.AlertFails {
+		return false
+	}
+	return a.Object == d.Self || a.Object != Arbitrator
 }
 
 // localAlarms returns the alarms that cannot be left to the leader: those that explain why there is
@@ -133,7 +142,7 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 	leaderless := duty.Leader == ""
 	for _, a := range active {
 		include := leaderless && alarm.ExplainsNoMaster.In(a.Finding)
-		if a.Code == alarm.AlertFails {
+		if duty.isPathFailure(a) {
 			include = a.Object != duty.Self || len(c.n.failures(c)) > 0
 		}
 		if include {

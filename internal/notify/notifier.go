@@ -19,6 +19,9 @@ const pollInterval = time.Second
 // TestTimeout limits Notifier.Test. It is below the default timeout of a client.
 const TestTimeout = 25 * time.Second
 
+// Arbitrator names the arbitrator in the alarms and the test results of a cluster.
+const Arbitrator = "arbitrator"
+
 // A Duty determines which alerts this machine sends. Machines are named as in the objects of alarms.
 type Duty struct {
 	Self        string

@@ -67,6 +67,9 @@ func (t Target) parsed() *url.URL {
 	return u
 }
 
+// GetsAlerts reports whether t receives alerts, which a heartbeat URL does not.
+func (t Target) GetsAlerts() bool { return !t.Heartbeat }
+
 func (t Target) isMail() bool {
 	scheme := t.parsed().Scheme
 	return scheme == "smtp" || scheme == "smtps"

@@ -1,10 +1,12 @@
 package e2e
 
 import (
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -21,7 +23,11 @@ func TestMailAlerts(t *testing.T) {
 	arb, a, b, c := startPairWithTable(t)
 	mail := mailserver.Start(t, "starttls")
 	var beats atomic.Int32
-	heartbeat := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { beats.Add(1) }))
+	heartbeat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			beats.Add(1)
+		}
+	}))
 	defer heartbeat.Close()
 	ca := filepath.Join(t.TempDir(), "ca")
 	if err := os.WriteFile(ca, []byte(mail.CA), 0o600); err != nil {
@@ -48,6 +54,10 @@ func TestMailAlerts(t *testing.T) {
 	alerts(mailserver.Password, 0, "dnode 2: test sent", add...)
 	alerts("", 0, "Added heartbeat", "add", "--heartbeat", heartbeat.URL+"/s3cret")
 	alerts("", 0, "ops@example.com", "list")
+	checklist("alerts todo the arbitrator cannot report the loss of all hosts")
+	if code, out := arbitratorAlerts(t, arb, "add", heartbeat.URL); code != 0 {
+		t.Fatal(out)
+	}
 	checklist("alerts ok alerts and a heartbeat are sent; last test: 2")
 	if _, err := c.PostOnce(t.Context(), "/api/v1/alerts/test", []byte("[]")); err == nil {
 		t.Error("a client on the network has started a test")
@@ -85,5 +95,52 @@ func TestMailAlerts(t *testing.T) {
 	}
 	if strings.Contains(a.Output()+b.Output(), "s3cret") {
 		t.Error("a log contains a secret")
+	}
+}
+
+func arbitratorAlerts(t *testing.T, arb *process, args ...string) (code int, out string) {
+	t.Helper()
+	return programs.Run(t, "", "tarbitrator", slices.Concat([]string{"alerts"}, args, []string{"--http", arb.HTTP, "--data-dir", filepath.Join(arb.Dir, "data")})...)
+}
+
+// Only the arbitrator can report that both hosts have lost power.
+func TestArbitratorCannotAlert(t *testing.T) {
+	t.Parallel()
+	arb, a, _, c := startPairWithTable(t)
+	var revoked atomic.Bool
+	var raised atomic.Int32
+	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // a partial body fails the test below
+		if r.URL.Path == "/witness" && revoked.Load() {
+			w.WriteHeader(http.StatusForbidden)
+		} else if strings.Contains(string(body), "raised: ALERT_FAILS arbitrator") {
+			raised.Add(1)
+		}
+	}))
+	defer hook.Close()
+	test := func(wantCode int, want string) {
+		t.Helper()
+		if code, out := runTnode(t, "alerts", "test", "-c", a.Conf); code != wantCode || !strings.Contains(out, want) {
+			t.Fatalf("exit code %d, want %d and %q: %s", code, wantCode, want, out)
+		}
+	}
+	mustRun(t, "", "alerts", "add", hook.URL+"/hosts", "-c", a.Conf)
+	test(1, "arbitrator: not tested: it has no target")
+	if code, out := arbitratorAlerts(t, arb, "add", hook.URL+"/witness"); code != 0 {
+		t.Fatal(out)
+	}
+	test(0, "arbitrator: test sent")
+
+	revoked.Store(true)
+	await(t, "the cluster sends the arbitrator's failure", func() bool {
+		arbitratorAlerts(t, arb, "test") // a failure counts once the server has read the target
+		return raised.Load() > 0
+	})
+	test(1, "403 Forbidden")
+	revoked.Store(false)
+	test(0, "arbitrator: test sent")
+	await(t, "the alarm clears", func() bool { return !strings.Contains(programs.ActiveAlarms(t, c), "ALERT_FAILS") })
+	if n := raised.Load(); n != 1 {
+		t.Errorf("the alarm was sent %d times", n)
 	}
 }

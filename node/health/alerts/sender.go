@@ -36,6 +36,7 @@ type Host interface {
 // SenderConfig configures a Sender. All fields are required.
 type SenderConfig struct {
 	Host    Host
+	Net     Net
 	Monitor *Monitor
 	DataDir string
 	HelpURL string                           // see notify.Duty
@@ -78,13 +79,20 @@ func (s *Sender) duty() notify.Duty {
 	return duty
 }
 
-// TestAllHosts runs notify.Notifier.Test on all hosts in parallel.
-func (s *Sender) TestAllHosts(ctx context.Context, targets []notify.Target) []notify.Result {
+// TestAll runs notify.Notifier.Test on all hosts in parallel. If targets is empty and the cluster has
+// targets of its own, an arbitrator in use tests its own too. It is never sent a target.
+func (s *Sender) TestAll(ctx context.Context, targets []notify.Target) []notify.Result {
 	ctx, cancel := context.WithTimeout(ctx, notify.TestTimeout+2*time.Second)
 	defer cancel()
-	dnodes := s.config.Host.View().CurrentDnodes()
-	results := make([][]notify.Result, len(dnodes))
+	view := s.config.Host.View()
+	dnodes := view.CurrentDnodes()
+	results := make([][]notify.Result, len(dnodes)+1)
 	var calls sync.WaitGroup
+	configured, _ := s.targets() // testOn reports the error
+	testsConfigured := len(targets) == 0 && len(configured) > 0
+	if testsConfigured && view.NeedsArbitrator() && view.Arbitrator.EndPoint != "" {
+		calls.Go(func() { results[len(dnodes)] = s.testArbitrator(ctx, view.Arbitrator.UUID) })
+	}
 	for i, d := range dnodes {
 		calls.Go(func() { results[i] = s.testOn(ctx, d, targets) })
 	}
@@ -99,13 +107,18 @@ func (s *Sender) testOn(ctx context.Context, d meta.Dnode, targets []notify.Targ
 	} else {
 		results, err = methodTest.Ask(ctx, s.config.Host.Ask, d.UUID, id.Mnode, targets)
 	}
-	switch {
-	case errors.Is(err, peer.ErrUnreachable):
-		return []notify.Result{{From: status.DnodeName(d.ID), Error: "it is offline", Offline: true}}
-	case err != nil:
-		return []notify.Result{{From: status.DnodeName(d.ID), Error: err.Error()}}
+	if err != nil {
+		return notTested(status.DnodeName(d.ID), err)
 	}
 	return results
+}
+
+// notTested returns the result of a machine that did not run the test.
+func notTested(machine string, err error) []notify.Result {
+	if errors.Is(err, peer.ErrUnreachable) {
+		return []notify.Result{{From: machine, Error: "it is offline", Offline: true}}
+	}
+	return []notify.Result{{From: machine, Error: err.Error()}}
 }
 
 func (s *Sender) serveTest(ctx context.Context, _ id.Group, targets []notify.Target) ([]notify.Result, error) {

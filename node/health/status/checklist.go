@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/notify"
@@ -13,10 +14,11 @@ import (
 
 // Setup holds the inputs of the checklist for production.
 type Setup struct {
-	View    *meta.View
-	Config  conf.Config // the settings in force on this host
-	Targets []notify.Target
-	Alarms  []alarm.Alarm
+	View       *meta.View
+	Config     conf.Config // the settings in force on this host
+	Targets    []notify.Target
+	Arbitrator peer.Alerting
+	Alarms     []alarm.Alarm
 }
 
 // Checklist returns the steps from an installed host to production, in their order. tnode doctor and
@@ -53,16 +55,20 @@ func (s Setup) alerts() client.SetupStep {
 	tested, _ := time.Parse(time.RFC3339, s.View.Setting(conf.AlertsTested)) // zero if it is unset
 	step := client.SetupStep{Name: "alerts", Event: "last test", Last: tested}
 	isHeartbeat := func(t notify.Target) bool { return t.Heartbeat }
-	getsAlerts := func(t notify.Target) bool { return !t.Heartbeat }
 	switch {
-	case !slices.ContainsFunc(s.Targets, getsAlerts):
+	case !slices.ContainsFunc(s.Targets, notify.Target.GetsAlerts):
 		step.Text, step.Command = "no alerts are sent", "tnode alerts add 'smtp://USER@HOST?to=ADDRESS'"
 	case s.isRaised(alarm.AlertFails):
-		step.Text, step.Command = "a host cannot send alerts", test
+		step.Text, step.Command = "a machine cannot send alerts", test
+	case s.Arbitrator == peer.AlertingNoTarget:
+		step.Text = "the arbitrator cannot report the loss of all hosts; run this on its machine"
+		step.Command = "tarbitrator alerts add 'smtp://USER@HOST?to=ADDRESS'"
 	case tested.IsZero():
 		step.Text, step.Command = "alerts are untested", test
 	case slices.ContainsFunc(s.Targets, isHeartbeat):
 		step.Text = "alerts and a heartbeat are sent"
+	case s.Arbitrator == peer.AlertingWorks:
+		step.Text = "the hosts and the arbitrator send alerts"
 	default:
 		step.Text = "alerts are sent while a host runs (for a total outage, see tarbitrator alerts)"
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -29,6 +30,8 @@ func TestChecklist(t *testing.T) {
 		{"only a heartbeat", func(s *Setup) { s.Targets[0].Heartbeat = true }, "alerts"},
 		{"untested alerts", func(s *Setup) { delete(s.View.Settings, conf.AlertsTested) }, "alerts"},
 		{"failing alerts", raise(alarm.AlertFails), "alerts"},
+		{"arbitrator without a target", func(s *Setup) { s.Arbitrator = peer.AlertingNoTarget }, "alerts"},
+		{"arbitrator with a target", func(s *Setup) { s.Arbitrator = peer.AlertingWorks }, ""},
 		{"TLS on only this host", raise(alarm.CertificatesDiffer), "encryption"},
 		{"scheduled, but never taken", func(s *Setup) { s.View.Databases[0].BackedUp = time.Time{} }, "backup"},
 		{"overdue backup", raise(alarm.BackupOverdue), "backup"},
