@@ -3,12 +3,14 @@ package doctor
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file has the checks that a data host makes of its arbitrator: placement on a third machine,
@@ -116,11 +118,15 @@ func ProbeArbitrators(ctx context.Context, config conf.Config) error {
 	return nil
 }
 
-// OnThisMachine reports whether endPoint resolves to an address of this machine. Loopback
-// addresses do not count, because a cluster that uses them runs on one machine by design.
+// OnThisMachine reports whether endPoint resolves to an address of this machine. That includes a name
+// for a loopback address, as in Debian's hosts file. localhost and literal loopback addresses do not
+// count, because a cluster that uses them runs on one machine by design.
 func OnThisMachine(ctx context.Context, endPoint string) bool {
-	at := lookupFirst(ctx, hostOf(endPoint))
-	return at != nil && !at.IsLoopback() && isLocal(at)
+	return isThisMachine(endPoint, lookupFirst(ctx, hostOf(endPoint)))
+}
+
+func isThisMachine(endPoint string, resolved net.IP) bool {
+	return resolved != nil && !meta.Loopback(endPoint) && isLocal(resolved)
 }
 
 // SharedMachine returns the finding that the arbitrator shares a machine with dataHost.

@@ -40,7 +40,7 @@ func TestFaults(t *testing.T) {
 			c.SecondEp = "b.invalid:6030"
 			return checkNames(t.Context(), c)
 		}, Critical, "cannot resolve b.invalid"},
-		{"fqdn resolves to loopback", func(_ *testing.T, c conf.Config) []Finding {
+		{"fqdn is localhost", func(_ *testing.T, c conf.Config) []Finding {
 			c.FQDN, c.FirstEp, c.SecondEp = "localhost", "localhost:6030", "203.0.113.1:6030"
 			return checkNames(t.Context(), c)
 		}, Critical, "connect to themselves"},
@@ -147,5 +147,22 @@ func TestVolatileDisk(t *testing.T) {
 	list := CheckDisk(prereq.MemoryDir(t), 0)
 	if Worst(list) != Critical || !strings.Contains(list[0].Description, "tmpfs") {
 		t.Errorf("got %+v, want a critical finding about tmpfs", list)
+	}
+}
+
+func TestIsThisMachine(t *testing.T) {
+	for _, c := range []struct {
+		endPoint, resolved string
+		want               bool
+	}{
+		{"a.example.com:6030", "127.0.1.1", true},
+		{"a.example.com:6030", "203.0.113.1", false},
+		{"a.example.com:6030", "", false},
+		{"localhost:6030", "127.0.0.1", false},
+		{"127.0.1.1:6030", "127.0.1.1", false},
+	} {
+		if got := isThisMachine(c.endPoint, net.ParseIP(c.resolved)); got != c.want {
+			t.Errorf("%s at %q: got %t", c.endPoint, c.resolved, got)
+		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file checks name resolution and the local ports of a data host. It also has the network
@@ -37,9 +38,9 @@ func checkNames(ctx context.Context, c conf.Config) (list []Finding) {
 		switch {
 		case err != nil:
 			list = append(list, critical("names", "add the name to DNS, or to /etc/hosts on all machines", "cannot resolve %s: %v", name, err))
-		case name == c.FQDN && len(others) > 0 && !lookupFirst(ctx, hostOf(others[0])).IsLoopback() && addresses[0].IsLoopback():
-			list = append(list, critical("names", "remove the name from the loopback line of /etc/hosts, and map it to the address that other machines use",
-				"%s (this host) resolves to %s here: with that address, other machines would connect to themselves", name, addresses[0]))
+		case name == c.FQDN && len(others) > 0 && meta.Loopback(endPoint) && !lookupFirst(ctx, hostOf(others[0])).IsLoopback():
+			list = append(list, critical("names", "set fqdn to the name at which other machines reach this one",
+				"fqdn is %s: with that name, other machines would connect to themselves", name))
 		case name == c.FQDN && !slices.ContainsFunc(addresses, isLocal):
 			list = append(list, critical("names", "set fqdn to the name of this machine (tnode init detects it)",
 				"%s (the configured fqdn) resolves to %s, which is not an address of this machine", name, addresses[0]))

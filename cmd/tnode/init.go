@@ -277,7 +277,7 @@ func localHostName(ctx context.Context, hosts []string) (string, error) {
 	var own []string
 	for _, host := range hosts {
 		host = withoutPort(host)
-		if strings.EqualFold(host, machine) || resolvesTo(ctx, host, addresses) {
+		if strings.EqualFold(host, machine) || resolvesTo(ctx, host, addresses) || doctor.OnThisMachine(ctx, net.JoinHostPort(host, "0")) {
 			own = append(own, host)
 		}
 	}

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"strconv"
@@ -12,8 +13,11 @@ import (
 // This file determines gossip addresses: the one that this host advertises, and those at which
 // another host may listen. It keeps no state.
 
+// errNoRoute means that this host's name resolves to a loopback address, and that no other host is known yet.
+var errNoRoute = errors.New("no route to another host")
+
 // awaitAddress returns the address that other hosts should gossip to. It retries
-// until the host's name resolves, and returns the zero value if ctx ends first.
+// until ownAddress succeeds, and returns the zero value if ctx ends first.
 func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 	bound := g.ports.Addr()
 	if !bound.Addr().IsUnspecified() {
@@ -28,7 +32,7 @@ func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 			}
 			return netip.AddrPortFrom(ip, bound.Port())
 		}
-		if !logged && ctx.Err() == nil {
+		if !logged && ctx.Err() == nil && !errors.Is(err, errNoRoute) {
 			logged = true
 			g.log.Warn("gossip delayed: this host's name does not resolve, so other hosts cannot find it by name; check fqdn and the DNS server",
 				"name", name, "err", err)
@@ -39,7 +43,8 @@ func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 	}
 }
 
-// ownAddress resolves this host's name, preferring an address that is not loopback.
+// ownAddress resolves this host's name, preferring an address that is not loopback. Debian maps a
+// machine's own name to 127.0.1.1; the result is then the address from which it reaches the other hosts.
 func (g *Gossip) ownAddress(ctx context.Context, name string) (netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -54,29 +59,33 @@ func (g *Gossip) ownAddress(ctx context.Context, name string) (netip.Addr, error
 		}
 	}
 	if best.IsLoopback() && name != "localhost" && net.ParseIP(name) == nil {
-		// A machine often resolves its own name to a loopback address, which other hosts cannot
-		// use.
-		if ip, ok := firstGlobalUnicast(); ok {
-			best = ip
-		}
+		return g.sourceAddress(ctx)
 	}
 	return best, nil
 }
 
-// firstGlobalUnicast returns the first global unicast address of this machine.
-func firstGlobalUnicast() (netip.Addr, bool) {
-	addrs, err := net.InterfaceAddrs()
-	if err != nil {
-		return netip.Addr{}, false
-	}
-	for _, a := range addrs {
-		if n, ok := a.(*net.IPNet); ok {
-			if ip, ok := netip.AddrFromSlice(n.IP); ok && ip.IsGlobalUnicast() {
-				return ip.Unmap(), true
+// sourceAddress returns the local address of the route to an expected host, preferably to one on another
+// machine. It sends no packet. Listing the interfaces instead would need netlink, which the service may
+// not use, and would not show which of them the other hosts can reach.
+func (g *Gossip) sourceAddress(ctx context.Context) (netip.Addr, error) {
+	var source netip.Addr
+	for _, host := range *g.expected.Load() {
+		for _, addr := range host.Addrs {
+			conn, err := g.dial(ctx, "udp", addr)
+			if err != nil {
+				continue // awaitAddress retries
+			}
+			source = conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+			conn.Close()
+			if !source.IsLoopback() {
+				return source, nil
 			}
 		}
 	}
-	return netip.Addr{}, false
+	if !source.IsValid() {
+		return source, errNoRoute
+	}
+	return source, nil
 }
 
 // AddrsFor returns the possible gossip addresses of the host at endPoint. If knownPort is not zero,

@@ -107,6 +107,7 @@ type Gossip struct {
 	log   *slog.Logger
 
 	lookup func(ctx context.Context, network, name string) ([]netip.Addr, error) // resolves host names
+	dial   func(ctx context.Context, network, address string) (net.Conn, error)  // only to find a route
 
 	hosts    atomic.Pointer[map[id.UUID]Host] // copy-on-write
 	expected atomic.Pointer[[]ExpectedHost]   // the argument of the last SetExpected
@@ -127,6 +128,8 @@ func New(cfg Config, ports *Ports, log *slog.Logger) (*Gossip, error) {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	g := &Gossip{cfg: cfg, keys: keys, ports: ports, log: log, lookup: net.DefaultResolver.LookupNetIP, wake: loop.NewWaker()}
+	g.dial = new(net.Dialer).DialContext
+	g.expected.Store(new([]ExpectedHost))
 	g.table = newHostTable(cfg.UUID)
 	g.scheduler = newJoinScheduler()
 	g.publish()

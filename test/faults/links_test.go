@@ -142,7 +142,6 @@ func TestGossipPortBlocked(t *testing.T) {
 	before := cl.terms(master)
 	cl.must(cl.BlockPort(6031))
 	awaitGossipState("silent", 1)
-	cl.await("status reports override gossip", func() bool { return cl.all(cl.both(), "SHOW DNODES", "status", "ready") })
 	cl.await("both hosts log that gossip is blocked", func() bool {
 		cl.write(master, other)
 		if dnodes := cl.query(cl.both(), "SHOW DNODES"); slices.ContainsFunc(cells(dnodes, "status"), func(s string) bool { return s != "ready" }) {

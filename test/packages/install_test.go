@@ -75,6 +75,7 @@ func (b *machines) checkServices() {
 		b.sh(name, "systemd-analyze security --threshold=15 "+unit) // an exposure score of 1.5 out of 10
 		b.awaitOutput(name, "systemctl show -p StatusText "+unit, status)
 	}
+	b.awaitOutput(rig.B, "journalctl -u tnoded", "state=alive") // gossip needs no netlink
 	b.awaitOutput(rig.B, "journalctl -u tnoded PRIORITY=6 DNODE=2", "host starting as cluster member")
 	b.awaitOutput(rig.Arbitrator, "journalctl DATA_DIR=/var/lib/tarbitrator", "arbitrator started")
 }

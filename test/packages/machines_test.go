@@ -85,7 +85,11 @@ func (b *machines) createDisk(name string) {
 	}
 	hosts := "127.0.0.1 localhost\n" + b.Address(rig.Arbitrator) + " mail.example.com\n"
 	for _, other := range rig.AllMachines {
-		hosts += b.Address(other) + " " + other + ".example.com " + other + "2.example.com " + other + "\n"
+		address := b.Address(other)
+		if other == name {
+			address = "127.0.1.1" // as Debian's installer writes it
+		}
+		hosts += address + " " + other + ".example.com " + other + "\n" + b.Address(other) + " " + other + "2.example.com\n"
 	}
 	for file, text := range map[string]string{
 		"etc/hosts":    hosts,

@@ -101,11 +101,11 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		e.probed = in.Probed(d)
 		e.stale = !e.connected && in.Stale(d.UUID) // a connected directory has passed verification
 
-		// Only a newer report can refute a hint that the host is gone. Without an mnode leader none
-		// arrives, so in that case traffic from the host overrules the hint. An open connection does
-		// not suffice, because a connection to a frozen host takes seconds to time out.
+		// A hint that the host is gone never overrules its traffic, or a newer report. An open connection
+		// does not suffice, because a connection to a frozen host takes seconds to time out.
 		silent := slices.ContainsFunc(in.Links, func(l peer.Link) bool { return l.Remote.UUID == d.UUID && l.Silent })
-		if e.reported && (!e.connected || silent || !e.noMaster) {
+		hasTraffic := e.connected && !silent
+		if e.reported && !hasTraffic {
 			e.gone = in.Gone(d.UUID, in.Now.Add(-host.age))
 		}
 		host.online, host.unready = e.assess(in.Interval)

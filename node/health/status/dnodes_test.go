@@ -51,20 +51,20 @@ func TestOtherHostIsAssessed(t *testing.T) {
 	}
 }
 
-// Without a master, a host that gossip has lost is online only if its connection carries traffic.
-func TestFrozenHostStaysOfflineWithoutAMaster(t *testing.T) {
+// A host that gossip has lost is online if, and only if, its connection carries traffic.
+func TestGossipNeverOverrulesTraffic(t *testing.T) {
 	other := meta.Dnode{ID: 2, UUID: id.UUID{2}}
-	for _, silent := range []bool{false, true} {
+	for _, c := range []struct{ silent, noMaster bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		in := Inputs{
-			View: &meta.View{Dnodes: []meta.Dnode{other}}, Interval: time.Second, NoMaster: true,
+			View: &meta.View{Dnodes: []meta.Dnode{other}}, Interval: time.Second, NoMaster: c.noMaster,
 			Reports: map[id.Host]mnode.RelayedReport{other.ID: {Ago: 3 * time.Second}},
-			Links:   []peer.Link{{Remote: peer.Remote{UUID: other.UUID}, State: peer.LinkUp, Silent: silent}},
+			Links:   []peer.Link{{Remote: peer.Remote{UUID: other.UUID}, State: peer.LinkUp, Silent: c.silent}},
 			Stale:   func(id.UUID) bool { return false },
 			Gone:    func(id.UUID, time.Time) string { return "it is unreachable" },
 			Probed:  func(meta.Dnode) plan.Unready { return plan.Unready{} },
 		}
-		if online := in.hostStatuses()[other.ID].online; online == silent {
-			t.Errorf("silent link: %t, online: %t", silent, online)
+		if online := in.hostStatuses()[other.ID].online; online == c.silent {
+			t.Errorf("%+v: online: %t", c, online)
 		}
 	}
 }
