@@ -105,22 +105,13 @@ func unreachable(check, endPoint, program string, err error) Finding {
 	return critical(check, "check that the machine is up, and open port "+port+" in its firewall and any in between", "%s is unreachable: %v", endPoint, cause(err))
 }
 
-// reach opens and closes a connection to endPoint, and returns the resolved address.
-func reach(ctx context.Context, endPoint string) (address string, err error) {
-	conn, err := (&net.Dialer{Timeout: requestTimeout}).DialContext(ctx, "tcp", endPoint)
-	if err != nil {
-		return "", err
-	}
-	return conn.RemoteAddr().String(), conn.Close()
-}
-
 // roundTrip returns the round-trip time to endPoint. It takes the fastest of three connections, to
 // exclude slow DNS lookups and transient load.
 func roundTrip(ctx context.Context, endPoint string) (best time.Duration, err error) {
 	best = requestTimeout
 	for range 3 {
 		began := time.Now()
-		if endPoint, err = reach(ctx, endPoint); err != nil {
+		if endPoint, err = probe.Reach(ctx, endPoint); err != nil {
 			return 0, err
 		}
 		best = min(best, time.Since(began))

@@ -46,7 +46,7 @@ func (h Host) checkOtherHost(ctx context.Context, endPoint string, joinKey peer.
 	}
 	list = append(list, checkClock(name, time.Until(a.Time)+took/2), checkSettings(name, a))
 	for _, port := range []uint16{a.GossipPort, a.HTTPPort} {
-		if _, err := reach(ctx, onPort(name, port)); err != nil {
+		if _, err := probe.Reach(ctx, onPort(name, port)); err != nil {
 			f := unreachable("other host", onPort(name, port), "tnode", err)
 			f.Level = Warning // replication needs neither
 			list = append(list, f)

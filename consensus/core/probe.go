@@ -197,6 +197,8 @@ type HostHealth struct {
 	AddressProblem string  `json:",omitempty"` // why it could not take that address now
 	LeaseProblem   string  `json:",omitempty"` // why it could not keep that address without the other host
 	Diverged       id.UUID `json:",omitzero"`  // a host whose log conflicts with that of this one (R53)
+	// ClosedPorts lists the client ports (host:port) of other hosts that it cannot connect to.
+	ClosedPorts map[id.UUID]string `json:",omitempty"`
 }
 
 // Health returns the state of this host's disk, and the results of the last probes. The caller owns it.

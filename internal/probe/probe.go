@@ -1,5 +1,6 @@
 // Package probe implements the call that tnode doctor makes to another data host. The response
-// shows whether that host can connect back to the caller, and which settings differ.
+// shows whether that host can connect back to the caller, and which settings differ. [Reach] is the
+// test of a port that doctor and the running hosts share.
 //
 // The package does not interpret the results. The call is unauthenticated, so it works without a
 // cluster and before the first start.
@@ -25,7 +26,7 @@ import (
 // Method is the name of the call. It takes a Request and returns an Answer, both as JSON.
 const Method = "host.probe"
 
-// dialTimeout is the timeout for connecting back to the caller. It allows for one lost packet.
+// dialTimeout is the timeout of Reach. It allows for one lost packet.
 const dialTimeout = 2 * time.Second
 
 // PaddedBytes exceeds a jumbo frame. A request of this size gets a response of this size, so that the
@@ -137,14 +138,20 @@ func dial(ctx context.Context, addresses []string) []Dial {
 	for i, address := range addresses {
 		all.Go(func() {
 			list[i].Address = address
-			conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", address)
-			if err != nil {
+			if _, err := Reach(ctx, address); err != nil {
 				list[i].Error = err.Error()
-				return
 			}
-			_ = conn.Close() // only the success of the dial matters
 		})
 	}
 	all.Wait()
 	return list
+}
+
+// Reach opens and closes a TCP connection to endPoint, and returns the resolved address.
+func Reach(ctx context.Context, endPoint string) (address string, err error) {
+	conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", endPoint)
+	if err != nil {
+		return "", err
+	}
+	return conn.RemoteAddr().String(), conn.Close()
 }

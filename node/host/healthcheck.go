@@ -80,13 +80,18 @@ func (h *Host) checkHealth(ctx context.Context, v *meta.View) core.HealthReports
 
 // serveHealthCheck runs the groups' health check, and adds what only this host knows.
 func (h *Host) serveHealthCheck(ctx context.Context, _ id.Group, _ rpc.None) (core.HealthReport, error) {
+	var closed map[id.UUID]string
+	var ports sync.WaitGroup
+	ports.Go(func() { closed = closedPorts(ctx, h.clientURLs()) })
 	report, err := h.groups.CheckHealth(ctx)
+	ports.Wait()
 	if err != nil {
 		return core.HealthReport{}, err
 	}
 	own := h.Report().Health
 	own.Unfit = cmp.Or(own.Unfit, report.Unfit)
 	own.Links = report.Links
+	own.ClosedPorts = closed
 	report.HostHealth = own
 	return report, nil
 }

@@ -160,6 +160,7 @@ type Spec struct {
 //	locateHosts                   finds hosts that have moved       memberEndPoints
 //	watchForeignHosts             polls firstEp and secondEp        foreignHosts, seeds
 //	probeDisconnected             finds why a dnode is offline      probed
+//	watchClientPorts              probes the others' client ports   closedPorts
 //	findLeaders, watchLeaders     cancel calls to former leaders    inflight, as do the calls themselves
 //	finishBootstrap               proposes the first command        record, as does reconcileLoop
 //	fetchView                     replaces a missing View           view
@@ -193,6 +194,7 @@ type Host struct {
 	memberEndPoints atomic.Pointer[[]string]                     // endpoints of other members, from the arbitrator
 	seeds           atomic.Pointer[[]peer.Peer]                  // the members at firstEp and secondEp; dialled while there is no View
 	probed          atomic.Pointer[map[probeTarget]plan.Unready] // probe results for disconnected dnodes
+	closedPorts     atomic.Pointer[map[id.UUID]string]           // for core.HostHealth.ClosedPorts
 	foreignHosts    ttlMap[string, status.ForeignHost]           // answers from firstEp and secondEp that named another cluster
 	claims          ttlMap[netip.Addr, netip.Addr]               // addresses of callers that claimed to be in another cluster
 
@@ -267,6 +269,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.locateHosts,
 		h.watchForeignHosts,
 		h.probeDisconnected,
+		h.watchClientPorts,
 		h.watchLeaders,
 	}
 	if h.record.Identity().Bootstrapping {

@@ -189,6 +189,9 @@ func (h *Host) Report() plan.Report {
 		h.cfg.FillReport(&r)
 	}
 	r.Health.Unfit = cmp.Or(h.unfit(r.Findings), r.Health.Unfit)
+	if closed := h.closedPorts.Load(); closed != nil {
+		r.Health.ClosedPorts = *closed
+	}
 	if h.leadingMnode() != nil {
 		r.UnwritableFor = 0 // no host can replace it, and its proposals fail with the cause
 	}

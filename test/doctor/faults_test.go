@@ -3,8 +3,11 @@ package doctor
 import (
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
@@ -26,6 +29,30 @@ func TestFirewalls(t *testing.T) {
 	s.awaitFinding(b, "warning", "cannot reach "+s.Address(b)+":6031")
 	s.firewall(a, 6030, "reject with icmp type admin-prohibited")
 	s.awaitFinding(b, "critical", s.PeerEndPoint(a)+" is unreachable")
+}
+
+// TestStandbyPortClosed checks that doctor, status, safe and the drill agree about a host that no client can reach.
+func TestStandbyPortClosed(t *testing.T) {
+	s := newSite(t)
+	s.up()
+	expect := func(succeeds bool, want string, args ...string) {
+		t.Helper()
+		programs.AwaitAfter(t, 15*time.Second, "tnode "+args[0]+" prints "+want, func() (bool, string) {
+			argv := slices.Concat([]string{filepath.Join(rig.Bin(), "tnode"), args[0], "-c", s.ConfigFile(a)}, args[1:])
+			out, err := s.Command(a, argv...).CombinedOutput()
+			return (err == nil) == succeeds && strings.Contains(strings.Join(strings.Fields(string(out)), " "), want), string(out)
+		})
+	}
+	expect(true, "", "safe", "1")
+	s.firewall(b, 6041, "drop")
+	closed := "client port " + s.EndPoint(b)
+	expect(false, closed, "safe", "1")
+	expect(false, closed, "drill")
+	expect(true, "", "safe", "2")
+	expect(false, "NO_FAILOVER", "status", "--check")
+	s.awaitFinding(a, "warning", s.EndPoint(b)+" is unreachable")
+	s.sh(b, "nft flush ruleset")
+	expect(true, "", "safe", "1")
 }
 
 func TestArbitrator(t *testing.T) {

@@ -32,7 +32,7 @@ type Verdict struct {
 	Drained  bool
 
 	// Reasons also covers the rules of maintenance. These fields concern only a sudden failure.
-	Stops []string // the databases, the metadata or the service address that may become unavailable
+	Stops []string // the databases, the metadata or the ways for clients that may become unavailable
 	Risk  string   // the first reason for that, other than a database with one replica
 
 	alarm alarm.Code // the most urgent alarm in Reasons
@@ -138,6 +138,7 @@ func (t Target) resolve(v *meta.View) (directories []id.UUID, drained bool) {
 //   - No database is switching to its new vgroups at the end of a split.
 //   - According to the reports, each of the target's groups can commit without it.
 //   - None of those groups is about to change its voters.
+//   - The client port of another host is open.
 //   - Another host can take over its service address.
 //   - No host has diverged.
 //
@@ -193,6 +194,11 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		}
 		verdict.Stall = max(verdict.Stall, groupResult.Stall)
 	}
+	if reason := portObstacle(v, reports, absent); reason != "" {
+		addReason(reason)
+		verdict.Stops = append(verdict.Stops, "access for clients")
+		verdict.Risk = cmp.Or(verdict.Risk, reason)
+	}
 	if reason := addressObstacle(v, reports, absent); reason != "" {
 		addReason(reason)
 		verdict.Stops = append(verdict.Stops, "the service address")
@@ -240,6 +246,39 @@ func wantsFailover(v *meta.View, g meta.Group) bool {
 		served := g.ID == id.Mnode || g.Database == db.Name
 		return served && db.Options.Replica > 1
 	})
+}
+
+// portObstacle returns why clients of the absent hosts could reach none of the remaining ones, or "".
+// Clients do not fail over to a learner.
+func portObstacle(v *meta.View, reports core.HealthReports, absent []id.UUID) (reason string) {
+	voters := slices.DeleteFunc(slices.Clone(v.CurrentDnodes()), func(d meta.Dnode) bool { return d.Learner })
+	if !slices.ContainsFunc(voters, func(d meta.Dnode) bool { return slices.Contains(absent, d.UUID) }) {
+		return ""
+	}
+	for _, d := range voters {
+		if _, reported := reports[d.UUID]; !reported || slices.Contains(absent, d.UUID) {
+			continue
+		}
+		address := closedPort(reports, d.UUID)
+		if address == "" {
+			return ""
+		}
+		reason = fmt.Sprintf("the client port %s of dnode %d is unreachable: open it in the firewall, for the clients and for the other data hosts", address, d.ID)
+	}
+	return reason
+}
+
+// closedPort returns the client port of a host if all other hosts report it as closed, or "".
+func closedPort(reports core.HealthReports, host id.UUID) (address string) {
+	for u, r := range reports {
+		if u == host {
+			continue
+		}
+		if address = r.ClosedPorts[host]; address == "" {
+			return ""
+		}
+	}
+	return address
 }
 
 // addressObstacle returns why no remaining host could take a service address from the absent ones, or "".

@@ -131,3 +131,44 @@ func TestCheckSafetyOfSite(t *testing.T) {
 		}
 	}
 }
+
+// A host may be switched off only if clients can reach one of the others.
+func TestClosedClientPort(t *testing.T) {
+	a, b, third := id.UUID{1}, id.UUID{2}, id.UUID{4}
+	type closed map[id.UUID][]id.UUID // by reporting host
+	for _, c := range []struct {
+		name, machine string
+		closed        closed
+		learner       bool // the third host
+		want          bool
+	}{
+		{"all are open", "1", closed{a: nil, b: nil}, false, false},
+		{"the standby's", "1", closed{a: {b}, b: nil}, false, true},
+		{"its own", "2", closed{a: {b}, b: nil}, false, false},
+		{"both", "2", closed{a: {b}, b: {a}}, false, true},
+		{"both, and the arbitrator stops", "arbitrator", closed{a: {b}, b: {a}}, false, false},
+		{"a third host is open", "1", closed{a: {b}, b: nil, third: {b}}, false, false},
+		{"only a learner is open", "1", closed{a: {b}, b: nil, third: {b}}, true, true},
+		{"closed for only one host", "1", closed{a: {b}, b: nil, third: nil}, true, false},
+	} {
+		q := healthySafetyInput()
+		q.Dnodes = append(q.Dnodes, meta.Dnode{ID: 3, UUID: third, Learner: c.learner})
+		reports := core.HealthReports{}
+		for from, hosts := range c.closed {
+			report := core.HealthReport{HostHealth: core.HostHealth{ClosedPorts: map[id.UUID]string{}}, Routine: true}
+			report.Groups = map[id.UUID]map[id.Group]core.GroupHealth{a: {2: q.lead}, b: {2: q.follow}}[from]
+			for _, u := range hosts {
+				report.ClosedPorts[u] = "x:6041"
+			}
+			reports[from] = report
+		}
+		target, err := FindTarget(q.View, c.machine, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		v := CheckSafety(q.View, true, reports, target, 0)
+		if got := strings.Contains(v.Risk, "client port x:6041"); got != c.want || v.Safe() == c.want || (len(v.Stops) > 0) != c.want {
+			t.Errorf("%s: got %+v", c.name, v)
+		}
+	}
+}
