@@ -295,6 +295,19 @@ func TestOtherHostReportsFailure(t *testing.T) {
 	}
 }
 
+// The failure of a cluster's arbitrator is sent once, by the leader.
+func TestArbitratorFailureIsAlarmOfCluster(t *testing.T) {
+	for _, c := range []struct {
+		self, object string
+		want         bool
+	}{{"dnode 1", "dnode 1", true}, {"dnode 1", "dnode 2", true}, {"dnode 1", Arbitrator, false}, {Arbitrator, Arbitrator, true}} {
+		failure := alarm.Alarm{Finding: alarm.Finding{Code: alarm.AlertFails, Object: c.object}}
+		if got := (Duty{Self: c.self}).isPathFailure(failure); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
+		}
+	}
+}
+
 func TestFailingTargetDoesNotAffectAnother(t *testing.T) {
 	command, received := writeAlertScript(t, printAlert)
 	synctest.Test(t, func(t *testing.T) {
