@@ -168,6 +168,7 @@ func (n *Notifier) Test(ctx context.Context, targets []Target) (_ []Result, err 
 		if targets, err = n.Targets(); err != nil {
 			return nil, err
 		}
+		n.awaitCouriers(ctx, targets)
 	}
 	limited, cancel := context.WithTimeout(ctx, TestTimeout)
 	defer cancel()
@@ -188,4 +189,16 @@ func (n *Notifier) Test(ctx context.Context, targets []Target) (_ []Result, err 
 	}
 	sends.Wait()
 	return results, nil
+}
+
+// awaitCouriers waits until Run has noticed targets that were just added, so that their outcomes count.
+func (n *Notifier) awaitCouriers(ctx context.Context, targets []Target) {
+	ctx, cancel := context.WithTimeout(ctx, 2*pollInterval)
+	defer cancel()
+	lacksCourier := func(t Target) bool { return n.roster().find(t) == nil }
+	for slices.ContainsFunc(targets, lacksCourier) {
+		if loop.Pause(ctx, pollInterval/10) != nil {
+			return
+		}
+	}
 }

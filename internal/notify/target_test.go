@@ -220,6 +220,25 @@ func TestBriefOutageRaisesNoAlarm(t *testing.T) {
 	}
 }
 
+func TestFailedTestOfNewTargetRaisesAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var targets atomic.Pointer[[]Target]
+		targets.Store(new([]Target))
+		n := &Notifier{
+			Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler),
+			Targets: func() ([]Target, error) { return *targets.Load(), nil },
+			Alarms:  func() []alarm.Alarm { return nil },
+			Duty:    func() Duty { return Duty{Self: "dnode 1"} },
+		}
+		defer loop.Go(t.Context(), func(ctx context.Context) { _ = n.Run(ctx) })()
+		synctest.Wait()
+		targets.Store(&[]Target{{URL: "ftp://a"}}) // it fails without I/O
+		if results, err := n.Test(t.Context(), nil); err != nil || len(n.Findings("dnode 1")) != 1 {
+			t.Errorf("no finding after %v, %v", results, err)
+		}
+	})
+}
+
 func TestCheckRejects(t *testing.T) {
 	for _, url := range []string{
 		"/bin/secret", "ftp://secret", "smtp://me:secret@host", "smtp://me:secret/x@host?to=a@b", "smtp://me:12/secret@host?to=a@b",

@@ -132,10 +132,10 @@ func TestArbitratorCannotAlert(t *testing.T) {
 	test(0, "arbitrator: test sent")
 
 	revoked.Store(true)
-	await(t, "the cluster sends the arbitrator's failure", func() bool {
-		arbitratorAlerts(t, arb, "test") // a failure counts once the server has read the target
-		return raised.Load() > 0
-	})
+	if code, out := arbitratorAlerts(t, arb, "test"); code != 1 {
+		t.Fatalf("exit code %d: %s", code, out)
+	}
+	await(t, "the cluster sends the arbitrator's failure", func() bool { return raised.Load() > 0 })
 	test(1, "403 Forbidden")
 	revoked.Store(false)
 	test(0, "arbitrator: test sent")
