@@ -10,7 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file has the checks that a data host makes of its arbitrator: placement on a third machine,
@@ -126,7 +125,7 @@ func OnThisMachine(ctx context.Context, endPoint string) bool {
 }
 
 func isThisMachine(endPoint string, resolved net.IP) bool {
-	return resolved != nil && !meta.Loopback(endPoint) && isLocal(resolved)
+	return resolved != nil && !spellsLoopback(endPoint) && isLocal(resolved)
 }
 
 // SharedMachine returns the finding that the arbitrator shares a machine with dataHost.

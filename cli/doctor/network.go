@@ -16,7 +16,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file checks name resolution and the local ports of a data host. It also has the network
@@ -38,7 +37,7 @@ func checkNames(ctx context.Context, c conf.Config) (list []Finding) {
 		switch {
 		case err != nil:
 			list = append(list, critical("names", "add the name to DNS, or to /etc/hosts on all machines", "cannot resolve %s: %v", name, err))
-		case name == c.FQDN && len(others) > 0 && meta.Loopback(endPoint) && !lookupFirst(ctx, hostOf(others[0])).IsLoopback():
+		case name == c.FQDN && len(others) > 0 && spellsLoopback(endPoint) && !lookupFirst(ctx, hostOf(others[0])).IsLoopback():
 			list = append(list, critical("names", "set fqdn to the name at which other machines reach this one",
 				"fqdn is %s: with that name, other machines would connect to themselves", name))
 		case name == c.FQDN && !slices.ContainsFunc(addresses, isLocal):
@@ -205,6 +204,12 @@ func lookupFirst(ctx context.Context, name string) net.IP {
 		return nil
 	}
 	return found[0]
+}
+
+// spellsLoopback reports whether endPoint is a loopback address on every machine, whatever its hosts file says.
+func spellsLoopback(endPoint string) bool {
+	name := hostOf(endPoint)
+	return name == "localhost" || net.ParseIP(name).IsLoopback()
 }
 
 // isLocal reports whether a is an address of this machine. It returns true if the addresses cannot

@@ -54,7 +54,7 @@ func TestInitTLS(t *testing.T) {
 // A host that joined with a token is not in the configuration of the first one.
 func TestNewCACoversAllMembers(t *testing.T) {
 	config := conf.Config{FQDN: "a.plant.test", FirstEp: "a.plant.test:6030", DataDir: t.TempDir()}
-	view := &meta.View{Dnodes: []meta.Dnode{{ID: 2, EndPoint: "c.plant.test:6030"}}}
+	view := &meta.View{NextDnode: 3, Dnodes: []meta.Dnode{{ID: 2, EndPoint: "c.plant.test:6030"}}}
 	if err := record.SaveView(config.DataDir, view); err != nil {
 		t.Fatal(err)
 	}

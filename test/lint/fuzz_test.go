@@ -52,6 +52,7 @@ var notFuzzed = map[string]string{
 	"node.memTotal":                                     fromSystem,
 	"cmd/tnode.serviceGID":                              fromSystem,
 	"cmd/tarbitrator.localArbitrator.Test":              plainJSON,
+	"node/health/alerts.Sender.testArbitrator":          plainJSON,
 	"cmd/tnode.clusterAlerts.Test":                      plainJSON,
 	"node/health/status.Setup.alerts":                   "a time that tnode alerts has formatted",
 	"cli/doctor.call":                                   plainJSON,
