@@ -135,8 +135,8 @@ func (m *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 	var keys []string
 	for k, want := range m.cfg.Settings().Shared {
 		got, ok := r.Settings[k]
-		if k == plan.SettingArbitrator && inRollingChange(v.Arbitrator, got, want) {
-			continue
+		if k == plan.SettingArbitrator {
+			continue // every host uses the arbitrator of the View
 		}
 		if ok && !conf.SameValue(k, got, want) {
 			keys = append(keys, fmt.Sprintf("%s '%s' (master: '%s')", k, got, want))
@@ -150,12 +150,6 @@ func (m *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 	}
 	slices.Sort(keys)
 	return plan.NewUnready(plan.SettingsDiffer, strings.Join(keys, ", "))
-}
-
-// inRollingChange reports whether a host's arbitrator setting may differ from the master's: it is the
-// current arbitrator or the last adopted setting, or the host is the first to change the spare.
-func inRollingChange(a meta.Arbitrator, host, master string) bool {
-	return host == a.EndPoint || host == a.Configured || master == a.Configured && slices.Contains(conf.Arbitrators(host), a.EndPoint)
 }
 
 // nonMemberReason returns the reason the sender of r is no longer a member, and the remedy.

@@ -38,7 +38,7 @@ func TestSettingsOfAReport(t *testing.T) {
 	s := NewMaster(MasterConfig{Settings: func() Settings { return Settings{Shared: shared} }}, nil, nil, nil)
 	v := &meta.View{Arbitrator: meta.Arbitrator{EndPoint: "b:1", Configured: "a:1,b:1"}}
 	for settings, ready := range map[string]bool{
-		`{arbitrator:"b:1" locale:C}`: true, `{arbitrator:"b:1,c:1"}`: true, `{arbitrator:"a:1,c:1"}`: false, `{locale:"b:1"}`: false, `{}`: true,
+		`{arbitrator:"b:1" locale:C}`: true, `{arbitrator:"a:1,c:1"}`: true, `{locale:"b:1"}`: false, `{}`: true,
 	} {
 		var r plan.Report
 		expect.Equal(t, literal.Parse("Settings:"+settings, &r), nil)

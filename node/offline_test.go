@@ -11,7 +11,7 @@ import (
 )
 
 // TestOfflineReasons checks that three mistakes in adding a host are reported, each with its
-// remedy. One of them is a different arbitrator in the host's configuration.
+// remedy. One of them is a different electionTimeout in the host's configuration.
 func TestOfflineReasons(t *testing.T) {
 	t.Parallel()
 	const typo = "no..where" // malformed, so no name server is asked
@@ -24,7 +24,7 @@ func TestOfflineReasons(t *testing.T) {
 	for _, endPoint := range []string{misconfigured.Peer, founder.Peer, typo + ":6030"} {
 		query(t, c, "CREATE DNODE '"+endPoint+"'"+meta.ProofClause(endPoint, id.UUID{1}))
 	}
-	keys := "arbitrator '127.0.0.1:1' (master: '" + arb.Peer + "'), electionTimeout '600' (master: '500')"
+	keys := "electionTimeout '600' (master: '500')"
 	for why, advice := range map[string][]string{
 		"cfg parameters inconsistent: " + keys:   {keys},
 		"it has bootstrapped its own cluster":    {"DROP DNODE 3", "set its firstEp"},

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -68,4 +69,74 @@ func TestConfigurationSetsDatabaseDefaults(t *testing.T) {
 		}
 	}
 	checkRejected(t, c, "CREATE DATABASE wide DURATION 10d", 0x2619, "keep 5d")
+}
+
+// clusterSettings returns the values of the cluster settings on a host.
+func clusterSettings(t *testing.T, h *process) []string {
+	t.Helper()
+	return column(t, query(t, dial(t, h), "SHOW CLUSTER VARIABLES"), "value")
+}
+
+func restart(hosts ...*process) {
+	for _, h := range hosts {
+		h.Stop()
+		h.Start()
+	}
+}
+
+func TestRefusedHostChangesNothing(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := testhost.PairWithTable(t)
+	want := clusterSettings(t, a)
+	third := testhost.NewHost(t, a.Peer, arb.Peer, "timezone UTC-11", "keep 7", "balance 0").Start()
+	onThird := testhost.DialSocket(t, third)
+	query(t, c, "CREATE DNODE '"+third.Peer+"'")
+	awaitRefusal := func() {
+		t.Helper()
+		await(t, "the host is refused", func() bool {
+			_, err := onThird.Exec(t.Context(), "INSERT INTO d.t VALUES (NOW, 1)")
+			return err != nil && strings.Contains(err.Error(), "cfg parameters inconsistent: timezone")
+		})
+	}
+	awaitRefusal()
+	awaitCell(t, c, "SHOW DNODES", "offline reason", "cfg parameters inconsistent")
+	third.Configure("timezone UTC+11", "keep 8") // a failed correction is no edit of a member's file
+	restart(third)
+	awaitRefusal()
+	third.Stop()
+	query(t, c, "DROP DNODE 3")
+
+	for _, h := range []*process{a, b} {
+		restart(h)
+		awaitServing(t, h)
+		if got := clusterSettings(t, h); !slices.Equal(got, want) {
+			t.Errorf("got the settings %q, want %q", got, want)
+		}
+	}
+	if n := query(t, c, "SELECT * FROM d.t").Data; len(n) > 0 {
+		t.Errorf("the refused host has stored %v", n)
+	}
+}
+
+func TestReplacementChangesNothing(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := testhost.Pair(t, "maxFutureTime 1h")
+	want := clusterSettings(t, b)
+	a.Stop() // its file has set the values
+	wipe(t, a)
+	query(t, c, "RESTORE DNODE 1")
+	a.Configure("secondEp "+b.Peer, "keep 7", "balance 0", "numOfMnodes 1", "offlineThreshold 5", "maxFutureTime 2h", "alertCommand /bin/true")
+	awaitServing(t, a.Start())
+	awaitCell(t, c, "SHOW MNODES", "role", "slave")
+	for _, h := range []*process{a, b} {
+		if got := clusterSettings(t, h); !slices.Equal(got, want) {
+			t.Errorf("got the settings %q, want %q", got, want)
+		}
+	}
+
+	a.Configure("offlineThreshold 77777")
+	restart(a)
+	awaitCell(t, dial(t, b), "SHOW CLUSTER VARIABLES", "value", "77777")
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	awaitCell(t, c, "SHOW CREATE DATABASE d", "Create Database", "KEEP 3650d")
 }

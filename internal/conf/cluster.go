@@ -23,8 +23,6 @@ type ClusterKey struct {
 	Access Access
 	// AtStart marks a key that a host reads only when it starts.
 	AtStart bool
-	// OwnFileFirst marks a key for which a host's own file overrides the file of another host.
-	OwnFileFirst bool
 	// Doc describes a setting that is not a key of the configuration file. Without it, such a
 	// setting is internal state and is not listed.
 	Doc string
@@ -40,11 +38,11 @@ const (
 )
 
 var clusterKeys = []ClusterKey{
-	{Name: "arbitrator", OwnFileFirst: true},
+	{Name: "arbitrator"},
 	{Name: "keep"},
 	{Name: "numOfMnodes"},
 	{Name: "offlineThreshold"},
-	{Name: "balance", OwnFileFirst: true},
+	{Name: "balance"},
 	{Name: "maxFutureTime"},
 	{Name: "backupMaxAge"},
 	{Name: "firstBackupWithin"},
@@ -52,7 +50,7 @@ var clusterKeys = []ClusterKey{
 	{Name: "electionTimeout", AtStart: true},
 	{Name: "timezone", AtStart: true},
 	{Name: "gossipKey", Access: Secret, AtStart: true},
-	{Name: "alertCommand", Access: LocalRoot, OwnFileFirst: true},
+	{Name: "alertCommand", Access: LocalRoot},
 
 	{Name: AlertTargets, Access: Secret, Doc: "where alerts are sent; see tnode alerts"},
 	{Name: AlertsTested, Access: LocalRoot},

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -45,6 +46,9 @@ func (c AdoptFile) apply(v *meta.View, _ time.Time) meta.Result {
 		return Reject(errcode.NoDnode, "adopt settings: directory %s is not a member", c.Host.Short())
 	}
 	v.Settings = v.SettingsWith(c.Host, c.Values)
+	if _, known := v.Files[c.Host]; !known && !v.Level.Has(level.Fourth) {
+		addSettings(v, c.Host, c.Values) // as release 0.3.0 did
+	}
 	if len(v.Settings) == 0 {
 		v.Settings = nil // as after decoding
 	}
@@ -54,6 +58,15 @@ func (c AdoptFile) apply(v *meta.View, _ time.Time) meta.Result {
 	v.Files[c.Host] = c.Values
 	maps.DeleteFunc(v.Files, func(u id.UUID, _ map[string]string) bool { return !isCurrentDnode(v, u) })
 	return meta.Result{}
+}
+
+// addSettings stores those values of a host's file that have no setting yet. v.Settings must not be nil.
+func addSettings(v *meta.View, host id.UUID, file map[string]string) {
+	for name, value := range file {
+		if _, stored := v.Settings[name]; !stored {
+			v.Settings[name] = meta.Setting{Value: value, File: host}
+		}
+	}
 }
 
 func isCurrentDnode(v *meta.View, u id.UUID) bool {

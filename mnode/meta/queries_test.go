@@ -228,7 +228,7 @@ func TestSettingsWith(t *testing.T) {
 		previous, file map[string]string
 		want           string
 	}{
-		{"a first file adds", Setting{}, nil, map[string]string{"x": "file"}, "file"},
+		{"a first file adds nothing", Setting{}, nil, map[string]string{"x": "file"}, ""},
 		{"a first file replaces nothing", Setting{Value: "sql"}, nil, map[string]string{"x": "file"}, "sql"},
 		{"unchanged line", Setting{Value: "sql"}, map[string]string{"x": "file"}, map[string]string{"x": "file"}, "sql"},
 		{"changed line", Setting{Value: "sql"}, map[string]string{"x": "old"}, map[string]string{"x": "file"}, "file"},

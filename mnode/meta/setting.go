@@ -2,8 +2,10 @@ package meta
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 // A Setting is the value of a cluster setting. Package conf declares the names (conf.ClusterKey).
@@ -18,27 +20,36 @@ func (v *View) Setting(name string) string { return v.Settings[name].Value }
 
 // SettingsWith returns a copy of v.Settings after the adoption of the values in a host's configuration file.
 //
-// A line is adopted only when it changes, so that a restart does not undo a statement. The first file of
-// a host only adds settings, so that a replacement with an old file undoes nothing either. The removal of
-// a line removes the setting, unless a command or another value has replaced it.
+// Only an edit counts: a line that differs from the host's previous file. So neither a restart nor the
+// first file of a host changes anything. An edit that removes the last line with the current value
+// restores the default, unless a command has set that value.
 func (v *View) SettingsWith(host id.UUID, file map[string]string) map[string]Setting {
 	settings := map[string]Setting{}
 	maps.Copy(settings, v.Settings)
 	previous, known := v.Files[host]
+	if !known {
+		return settings
+	}
 	for name, value := range file {
-		old, hadLine := previous[name]
-		if hadLine && old == value {
-			continue
-		}
-		if _, stored := settings[name]; known || !stored {
+		if old, hadLine := previous[name]; !hadLine || old != value {
 			settings[name] = Setting{Value: value, File: host}
 		}
 	}
 	for name, old := range previous {
 		_, hasLine := file[name]
-		if s := settings[name]; !hasLine && !s.File.IsZero() && s.Value == old {
+		s := settings[name]
+		setByLine := !s.File.IsZero() && s.Value == old
+		if !hasLine && setByLine && !v.otherFileKeeps(host, name) {
 			delete(settings, name)
 		}
 	}
 	return settings
+}
+
+// otherFileKeeps reports whether the file of a member other than host has the current value of a setting.
+// Release 0.3.0 did not consider other files.
+func (v *View) otherFileKeeps(host id.UUID, name string) bool {
+	return v.Level.Has(level.Fourth) && slices.ContainsFunc(v.CurrentDnodes(), func(d Dnode) bool {
+		return d.UUID != host && v.Files[d.UUID][name] == v.Setting(name)
+	})
 }

@@ -225,7 +225,7 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 	cmd := command.BootstrapCluster{
 		Cluster: self.Cluster, Name: h.cfg.ClusterName, Secret: self.Secret,
 		EndPoint: h.cfg.EndPoint, UUID: self.UUID, Arbitrator: h.cfg.Arbitrator,
-		NoRootPassword: h.cfg.NoRootPassword,
+		NoRootPassword: h.cfg.NoRootPassword, File: h.cfg.File,
 	}
 	if list := conf.Arbitrators(h.cfg.Arbitrator); len(list) > 0 {
 		if a, err := h.lookupArbitrator(ctx, list[0]); err == nil {

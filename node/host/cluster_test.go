@@ -629,7 +629,7 @@ func bubble(t *testing.T, test func(t *testing.T)) {
 }
 
 func defaultSettings() mnode.Settings {
-	return mnode.Settings{NumOfMnodes: 3, Shared: map[string]string{"arbitrator": addrW}}
+	return mnode.Settings{NumOfMnodes: 3, Shared: map[string]string{"arbitrator": addrW, "electionTimeout": "500"}}
 }
 
 // editSettings returns the settings of c, for changes before the host starts.

@@ -98,7 +98,8 @@ func (h *Host) serveHealthCheck(ctx context.Context, _ id.Group, _ rpc.None) (co
 
 // unfit returns the part of core.HostHealth.Unfit that the groups do not know.
 func (h *Host) unfit(findings []alarm.Finding) string {
-	if state := h.Readiness().State; state != Serving {
+	// A refused host serves as soon as it leads the mnode.
+	if state := h.Readiness().State; state != Serving && state != Refused {
 		return "is not serving (" + state.String() + ")"
 	}
 	if i := slices.IndexFunc(findings, alarm.CannotTakeOver.In); i >= 0 {

@@ -73,6 +73,9 @@ type Config struct {
 	Now func() hlc.Timestamp
 	// Settings returns the current values. It must not block.
 	Settings func() mnode.Settings
+	// File holds the cluster settings in the configuration file, for a cluster that this host bootstraps.
+	// If it is nil, a new host serves without waiting for the mnode leader to check its settings.
+	File map[string]string
 }
 
 // Check returns an error that lists all invalid fields of c, or nil.
@@ -280,7 +283,8 @@ func (h *Host) serve(ctx context.Context) error {
 	for _, w := range workers {
 		h.startWorker(ctx, w)
 	}
-	h.readiness.step(func(r Readiness) Readiness { return r.replicasStarted().withView(h.View()) })
+	h.readiness.step(Readiness.replicasStarted)
+	h.serveWith(h.View())
 	close(h.started)
 	return nil
 }

@@ -328,17 +328,20 @@ func TestWipedArbitratorIsReplaced(t *testing.T) {
 	})
 }
 
-// A host that names another arbitrator does not count as ready.
+// A host with other settings does not serve clients until it leads the mnode.
 func TestDifferentSettingsAreShown(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
 		b.kill()
-		b.edit = func(c *Config) { editSettings(c).Shared = map[string]string{"arbitrator": "elsewhere:6042"} }
+		b.edit = func(c *Config) {
+			editSettings(c).Shared = map[string]string{"arbitrator": addrW, "electionTimeout": "600"}
+		}
 		b.start()
 		tc.waitFor("reason is shown", func() bool {
 			d := a.Overview().Dnodes[1]
-			return d.Status == status.DnodeOffline && d.Reason == "cfg parameters inconsistent: arbitrator 'elsewhere:6042' (master: 'w:6042')"
+			return d.Status == status.DnodeOffline && d.Reason == "cfg parameters inconsistent: electionTimeout '600' (master: '500')"
 		})
+		tc.waitFor("it is refused", func() bool { return b.Readiness().State == Refused })
 		// Its replicas still serve and vote, and both hosts show that.
 		safe := func(h *testHost) bool {
 			o := h.Overview()
@@ -355,6 +358,10 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 		}
 		b.kill()
 		tc.waitFor("the host is shown as offline despite its settings", func() bool { return hasFinding(a, alarm.HostOffline, addrB) })
+		b.start()
+		tc.waitFor("nothing stops if one machine fails", func() bool { return safe(b) && b.Readiness().State == Refused })
+		a.kill()
+		tc.waitFor("it serves alone", func() bool { return b.Readiness().State == Serving })
 	})
 }
 

@@ -11,10 +11,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
@@ -29,9 +31,9 @@ import (
 //	                ▼
 //	            starting ── replicas run ──▶ bootstrapping ── has metadata ──▶ serving
 //	                                                                            │   ▲
-//	                                                  mnode rejects its reports │   │ accepts them
+//	                                      mnode rejects its reports or settings │   │ accepts them
 //	                                                                            ▼   │
-//	stale ◀── from any state, for the life of the process                      dropped
+//	stale ◀── from any state, for the life of the process                dropped, refused
 //
 // It is an immutable value. Writers replace it with readiness.step, and readers never block.
 type Readiness struct {
@@ -49,15 +51,16 @@ const (
 	Outside       ReadyState = iota // not in a cluster; searching for one or waiting for another machine
 	Unadmitted                      // not in a cluster; an operator must act
 	Starting                        // a member: its replicas are being opened
-	Bootstrapping                   // a member without a View: the first host of a new cluster, or one that lost its cache
+	Bootstrapping                   // a member without a View, or a new one whose settings have not been checked
 	Serving
+	Refused // its settings differ from the mnode leader's; its replicas run
 	Dropped // the mnode leader rejects its reports, so its metadata is no longer updated
 	Stale   // its data directory is stale (R42)
 )
 
 // String returns the name of the state in lower case.
 func (s ReadyState) String() string {
-	return [...]string{"outside", "unadmitted", "starting", "bootstrapping", "serving", "dropped", "stale"}[s]
+	return [...]string{"outside", "unadmitted", "starting", "bootstrapping", "serving", "refused", "dropped", "stale"}[s]
 }
 
 // Err returns the error for clients, or nil if the host serves. In the states Unadmitted and
@@ -112,17 +115,24 @@ func (r Readiness) withView(v *meta.View) Readiness {
 	return Readiness{State: Serving}
 }
 
-// reported returns the state after the mnode leader has answered a status report. refusal is
-// empty if the leader accepted the report. A host sends reports once its replicas run.
-func (r Readiness) reported(refusal string) Readiness {
+// reported returns the state after the mnode leader has accepted a status report, and has checked
+// the settings in it. A host sends reports once its replicas run.
+func (r Readiness) reported(check plan.Unready) Readiness {
 	switch {
-	case r.State <= Unadmitted, r.State == Stale:
-	case refusal != "":
-		return Readiness{State: Dropped, Description: refusal}
-	case r.State == Dropped:
-		return Readiness{State: Serving}
+	case r.State <= Starting, r.State == Stale:
+		return r
+	case check.Cause == plan.SettingsDiffer:
+		return Readiness{State: Refused, Description: "this host does not serve clients: " + check.Reason, Action: alarm.AlignSettings}
 	}
-	return r
+	return Readiness{State: Serving}
+}
+
+// rejected returns the state after the mnode leader has rejected a status report.
+func (r Readiness) rejected(why string) Readiness {
+	if r.State <= Unadmitted || r.State == Stale {
+		return r
+	}
+	return Readiness{State: Dropped, Description: why}
 }
 
 // stale returns the final state Stale. The first reason is kept.
@@ -154,6 +164,16 @@ func (x *readiness) step(transition func(Readiness) Readiness) {
 	next := transition(x.get())
 	x.current.Store(&next)
 	x.changed.Notify()
+}
+
+// serveWith lets a starting host serve once it has v. A host whose settings the cluster has never
+// accepted waits for the answer to a report instead, because it may have another time zone.
+func (h *Host) serveWith(v *meta.View) {
+	if _, accepted := v.Files[h.Self()]; accepted || h.cfg.File == nil {
+		h.readiness.step(func(r Readiness) Readiness { return r.withView(v) })
+	} else if h.Readiness().transient() {
+		h.ReportSoon()
+	}
 }
 
 // Readiness returns whether this host may serve clients now. It does not block.

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // TestReadinessScripts runs the scripts in testdata/readiness. Each command is an event, and its
@@ -39,9 +40,11 @@ func TestReadinessScripts(t *testing.T) {
 			case "record":
 				r = r.withView(begun)
 			case "report-refused":
-				r = r.reported(text)
+				r = r.rejected(text)
+			case "settings-differ":
+				r = r.reported(plan.NewUnready(plan.SettingsDiffer, text))
 			case "report-accepted":
-				r = r.reported("")
+				r = r.reported(plan.Unready{})
 			case "stale":
 				r = r.stale(text, "restore the current one")
 			default:
@@ -84,7 +87,7 @@ func TestAwaitReady(t *testing.T) {
 		if took, err := await(t.Context()); took != 2*time.Second || err != nil {
 			t.Errorf("starting, and then it serves: got %v after %v, want nil after 2 s", err, took)
 		}
-		h.readiness.step(func(r Readiness) Readiness { return r.reported("it was dropped") })
+		h.readiness.step(func(r Readiness) Readiness { return r.rejected("it was dropped") })
 		if _, err := await(t.Context()); !errors.Is(err, &meta.Error{Code: errcode.NoDnode}) {
 			t.Errorf("dropped: got %v, want the code of a dnode that does not exist", err)
 		}

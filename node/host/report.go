@@ -43,7 +43,7 @@ func (h *Host) reportLoop(ctx context.Context) error {
 	for {
 		changed := h.groups.Changed()
 		err := h.report(ctx)
-		h.updateReadiness(err)
+		h.stopIfRejected(err)
 		if ctx.Err() == nil && failing != (err != nil) {
 			failing = err != nil
 			if failing {
@@ -72,15 +72,12 @@ func (h *Host) reportLoop(ctx context.Context) error {
 	}
 }
 
-// updateReadiness updates the readiness from the result of a report. A host whose reports are
-// rejected gets no more updates of users and tables, so it must not serve clients.
-func (h *Host) updateReadiness(err error) {
+// stopIfRejected handles the result of a report. A host whose reports are rejected gets no more
+// updates of users and tables, so it must not serve clients.
+func (h *Host) stopIfRejected(err error) {
 	var coded interface{ SQLCode() uint16 }
-	switch {
-	case err == nil:
-		h.readiness.step(func(r Readiness) Readiness { return r.reported("") })
-	case errors.As(err, &coded) && coded.SQLCode() == errcode.NotAdmitted:
-		h.readiness.step(func(r Readiness) Readiness { return r.reported(err.Error()) })
+	if errors.As(err, &coded) && coded.SQLCode() == errcode.NotAdmitted {
+		h.readiness.step(func(r Readiness) Readiness { return r.rejected(err.Error()) })
 	}
 }
 
@@ -165,6 +162,7 @@ func (h *Host) handleReportReply(a mnode.ReportResponse, at time.Time) {
 		a.Tasks[i].Since = at.Add(-a.Tasks[i].Age)
 	}
 	h.lastReply.Store(&reportReply{response: a, at: at})
+	h.readiness.step(func(r Readiness) Readiness { return r.reported(a.Unready) })
 	if a.Master != h.Self() {
 		h.lastRemoteReply.Store(h.lastReply.Load())
 	}

@@ -41,7 +41,7 @@ func (h *Host) adopt(v *meta.View) {
 	h.viewMu.Unlock()
 	if newer {
 		h.viewChanged.Notify()
-		h.readiness.step(func(r Readiness) Readiness { return r.withView(v) })
+		h.serveWith(v)
 		h.wakeReconcile.Wake()
 	}
 }
@@ -163,7 +163,7 @@ func (h *Host) fetchView(ctx context.Context) error {
 		}
 		for _, l := range h.net.Links() {
 			if l.State == peer.LinkUp && h.View().Cluster.ID == 0 {
-				h.updateReadiness(h.fetchViewFrom(ctx, l.Remote.UUID))
+				h.stopIfRejected(h.fetchViewFrom(ctx, l.Remote.UUID))
 			}
 		}
 	}

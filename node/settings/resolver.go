@@ -37,7 +37,7 @@ type resolved struct {
 // that conflicts with the file must not prevent a start, so it is ignored and reported in the error.
 // The Resolver is valid even then.
 func NewResolver(file conf.Config, host id.UUID, v *meta.View, loadZone func(conf.Config) (*time.Location, error)) (*Resolver, error) {
-	r := &Resolver{host: host, file: file.ClusterValues(), started: file, loadZone: loadZone}
+	r := &Resolver{host: host, file: file.ClusterValues(), started: file, shared: map[string]string{}, loadZone: loadZone}
 	var ignored []error
 	for _, k := range fileKeys {
 		next, err := r.with(r.started, k, r.setting(v, k).Value)
@@ -47,22 +47,14 @@ func NewResolver(file conf.Config, host id.UUID, v *meta.View, loadZone func(con
 		}
 		r.started = next
 	}
-	r.shared = sharedValues(r.started)
+	for _, row := range r.started.Shared() {
+		r.shared[row.Name] = row.Value
+	}
 	return r, errors.Join(ignored...)
 }
 
-// sharedValues returns the values that must be equal on all hosts. Each host has its own
-// certificate, but a client can fail over only if all hosts use TLS or none does.
-func sharedValues(c conf.Config) map[string]string {
-	shared := map[string]string{"tlsCert": ""}
-	if c.UsesTLS() {
-		shared["tlsCert"] = "(set)"
-	}
-	for _, v := range c.Shared() {
-		shared[v.Name] = v.Value
-	}
-	return shared
-}
+// File returns the cluster settings in the host's file. The caller must not modify them.
+func (r *Resolver) File() map[string]string { return r.file }
 
 // fileKeys are the cluster settings that are also keys of the configuration file.
 var fileKeys = slices.DeleteFunc(conf.ClusterKeys(), func(k conf.ClusterKey) bool { return !k.InFile() })
@@ -81,8 +73,8 @@ func (r *Resolver) with(c conf.Config, k conf.ClusterKey, value string) (conf.Co
 	return next, next.Check()
 }
 
-// setting returns the value of k for this host. A change of its file counts before the cluster has
-// adopted it, so it also works without a leader and during an upgrade.
+// setting returns the value of k for this host. An edit of its file counts before the cluster has
+// adopted it, so it also works without a leader.
 func (r *Resolver) setting(v *meta.View, k conf.ClusterKey) meta.Setting {
 	if k.Name == "balance" {
 		switch v.Balance.Switch {
@@ -93,11 +85,21 @@ func (r *Resolver) setting(v *meta.View, k conf.ClusterKey) meta.Setting {
 		}
 	}
 	s, stored := v.SettingsWith(r.host, r.file)[k.Name]
-	byCommand := stored && s.File.IsZero()
-	if own, ok := r.file[k.Name]; ok && k.OwnFileFirst && !byCommand {
+	if own, ok := r.file[k.Name]; ok && !stored && usesOwnLine(v, k, own) {
 		return meta.Setting{Value: own, File: r.host}
 	}
 	return s
+}
+
+// usesOwnLine reports whether a host uses its line for k, for which v has no value.
+func usesOwnLine(v *meta.View, k conf.ClusterKey, own string) bool {
+	switch {
+	case v.Cluster.ID == 0: // it has no metadata yet
+		return true
+	case k.Name == "arbitrator": // release 0.3.0 unset it when one of several hosts removed its line
+		return own == v.Arbitrator.Configured
+	}
+	return k.AtStart // the line may make up for the machine's time zone; the host is refused if it differs
 }
 
 // Config returns the configuration that is in force while the host has v.
@@ -118,11 +120,10 @@ func (r *Resolver) Config(v *meta.View) conf.Config {
 	return c
 }
 
-// ForJoining returns the settings by which a cluster admits hosts. Of the shared ones, only the
-// arbitrator changes after the start.
-func (r *Resolver) ForJoining(v *meta.View) mnode.Settings {
+// ForMnode returns the settings that the mnode's leader uses and compares.
+func (r *Resolver) ForMnode(v *meta.View) mnode.Settings {
 	c, shared := r.Config(v), maps.Clone(r.shared)
-	shared[plan.SettingArbitrator] = c.Arbitrator
+	shared[plan.SettingArbitrator] = c.Arbitrator // the only one that changes after the start
 	return mnode.Settings{NumOfMnodes: c.NumOfMnodes, OfflineThreshold: c.OfflineThreshold, Shared: shared}
 }
 
@@ -164,6 +165,9 @@ func (r *Resolver) List(v *meta.View) (list []conf.Variable) {
 			row.Source += fmt.Sprintf("; ignored on this host: %v", err)
 		} else if next != c {
 			row.Source += fmt.Sprintf("; '%s' after a restart", k.Display(next.Get(k)))
+		}
+		if own, ok := r.file[k.Name]; ok && own != s.Value && own != c.Get(k) {
+			row.Source += fmt.Sprintf("; not '%s' as in this host's file", own)
 		}
 		if active := v.Arbitrator.EndPoint; k.Name == "arbitrator" && !namesArbitrator(row.Value, active) {
 			row.Source += fmt.Sprintf("; the cluster uses '%s' instead", active)

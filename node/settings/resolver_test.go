@@ -7,28 +7,40 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// A step is "HOST: FILE", which starts a host with that file, or "set: NAME VALUE".
+// A step is "HOST: FILE", which starts a host with that file, or "set: NAME VALUE". The first step
+// bootstraps the cluster. It may be "level3:" for a cluster of release 0.3.0, which "level4:" upgrades.
 func TestPrecedence(t *testing.T) {
 	for _, c := range []struct{ name, steps, key, onA string }{
-		{"inherited", "a:; b:keep 5", "keep", "5, file of dnode 2"},
-		{"inherited program", "a:; b:alertCommand /b", "alertCommand", "/b, file of dnode 2"},
-		{"a restart keeps a statement", "a:keep 5; set:keep 7; a:keep 5", "keep", "7, cluster"},
+		{"the first host's file", "b:keep 5; a:", "keep", "5, file of dnode 1"},
+		{"a joining host adds nothing", "a:; b:keep 5", "keep", "3650, default"},
+		{"nor after its restart", "a:; b:keep 5; b:keep 5", "keep", "3650, default"},
+		{"nor for itself", "b:; a:balance 0", "balance", "1, default; not '0' as in this host's file"},
+		{"a joining host undoes nothing", "b:keep 7; a:keep 5", "keep", "7, file of dnode 1; not '5' as in this host's file"},
+		{"nor does the removal of its line", "b:keep 7; a:keep 7; a:", "keep", "7, file of dnode 1"},
+		{"a joining host's program", "b:alertCommand /b; a:alertCommand /a", "alertCommand", "/b, file of dnode 1; not '/a' as in this host's file"},
+		{"a joining host's arbitrator", "b:; a:arbitrator w", "arbitrator", ", default; not 'w"},
+		{"a joining host's zone", "a:; b:timezone Asia/Tokyo; a:", "timezone", ", default"},
+		{"its own zone", "b:; a:timezone UTC; a:timezone UTC", "timezone", "UTC, file of dnode 2"},
+		{"a restart keeps a statement", "a:keep 5; set:keep 7; a:keep 5", "keep", "7, cluster; not '5' as in this host's file"},
 		{"an edit wins", "a:; b:keep 5; set:keep 7; b:keep 6", "keep", "6, file of dnode 2"},
 		{"so does a line with the default", "a:; set:keep 7; a:keep 3650", "keep", "3650, file of dnode 1"},
-		{"a joining host undoes nothing", "b:keep 7; a:keep 5", "keep", "7, file of dnode 2"},
-		{"DEFAULT overrides the file", "a:keep 5; set:keep", "keep", "3650, default"},
-		{"a line is removed", "a:keep 5; b:keep 5; b:", "keep", "3650, default"},
+		{"DEFAULT overrides the file", "a:keep 5; set:keep", "keep", "3650, default; not '5' as in this host's file"},
+		{"one line is removed", "a:keep 5; b:keep 5; a:", "keep", "5, file of dnode 1"},
+		{"the last line is removed", "a:keep 5; b:keep 5; a:; b:", "keep", "3650, default"},
 		{"an overridden line is removed", "a:keep 5; set:keep 5; a:", "keep", "5, cluster"},
-		{"own program", "b:alertCommand /b; a:alertCommand /a; b:alertCommand /c", "alertCommand", "/a, file of dnode 1"},
-		{"root's program", "a:alertCommand /a; set:alertCommand /c", "alertCommand", "/c, cluster"},
+		{"the log of 0.3.0 adds a first file", "level3:; a:; b:keep 5", "keep", "5, file of dnode 2"},
+		{"but replaces nothing with it", "level3:; a:keep 7; b:keep 5", "keep", "7, file of dnode 1"},
+		{"and removes a value with any line", "level3:; a:keep 5; b:keep 5; a:", "keep", "3650, default"},
+		{"an upgrade keeps values", "level3:; a:; b:keep 5; level4:; a:", "keep", "5, file of dnode 2"},
 		{"before a restart", "a:; set:electionTimeout 200ms", "electionTimeout", "500, cluster; '200ms' after a restart"},
 		{"after a restart", "a:; set:electionTimeout 200ms; a:", "electionTimeout", "200, cluster"},
-		{"zone", "set:timezone UTC; a:", "timezone", "UTC (+0000), cluster"},
-		{"conflict", "set:electionTimeout 2s; a:failoverTimeout 300", "electionTimeout", "500, cluster; ignored on this host"},
+		{"zone", "a:; set:timezone UTC; a:", "timezone", "UTC (+0000), cluster"},
+		{"conflict", "a:; set:electionTimeout 200ms; a:waitReplicaTimeout 300", "electionTimeout", "500, cluster; ignored on this host"},
 		{"secret", "a:; set:gossipKey " + strings.Repeat("5e", 32), "gossipKey", ", cluster; '(set)' after a restart"},
 	} {
 		a, v := runSteps(t, c.steps)
@@ -44,7 +56,7 @@ func TestPrecedence(t *testing.T) {
 }
 
 func runSteps(t *testing.T, steps string) (a *Resolver, v *meta.View) {
-	v = &meta.View{Cluster: meta.Cluster{ID: 1}, Dnodes: []meta.Dnode{{ID: 1, UUID: id.UUID{'a'}}, {ID: 2, UUID: id.UUID{'b'}}}}
+	v = &meta.View{}
 	apply := func(c command.Command) {
 		v = v.Clone()
 		if err := (command.Envelope{Command: c}).Apply(v, v.Index+1, 1).Error(); err != nil {
@@ -55,9 +67,16 @@ func runSteps(t *testing.T, steps string) (a *Resolver, v *meta.View) {
 	hosts := map[string]*Resolver{}
 	for step := range strings.SplitSeq(steps, "; ") {
 		host, text, _ := strings.Cut(step, ":")
-		if host == "set" {
+		switch host {
+		case "set":
 			name, value, _ := strings.Cut(text, " ")
 			apply(command.SetSetting{Name: name, Value: value})
+			continue
+		case "level3":
+			apply(command.BootstrapCluster{Cluster: 1, UUID: id.UUID{'a'}, Level: level.Third})
+			continue
+		case "level4":
+			apply(command.SetLevel{Level: level.Fourth})
 			continue
 		}
 		file, _, err := conf.Parse("file", strings.NewReader(text))
@@ -67,9 +86,24 @@ func runSteps(t *testing.T, steps string) (a *Resolver, v *meta.View) {
 		file.FileText = text
 		r, _ := NewResolver(file.Resolve(host), id.UUID{host[0]}, v, loadZone) // List shows the error
 		hosts[host] = r
+		if v.Cluster.ID == 0 {
+			apply(command.BootstrapCluster{Cluster: 1, UUID: r.host, Level: level.Newest, File: r.file})
+		} else if _, member := v.DnodeOf(r.host); !member {
+			apply(command.CreateDnode{EndPoint: host + ":1"})
+			apply(command.AdmitDnode{EndPoint: host + ":1", UUID: r.host, Vouched: true})
+		}
 		apply(command.AdoptFile{Host: r.host, Values: r.file})
 	}
 	return hosts["a"], v
+}
+
+// Release 0.3.0 kept the arbitrator while some file named it, although the setting was gone.
+func TestUpgradeKeepsArbitrator(t *testing.T) {
+	a, v := runSteps(t, "level3:; a:arbitrator w; b:arbitrator w; b:; level4:")
+	v.Arbitrator.Configured = "w:6042"
+	if got := a.ForMnode(v).Shared["arbitrator"]; got != "w:6042" {
+		t.Errorf("got %q, want w:6042", got)
+	}
 }
 
 // SQL can admit a host, so the setting alone must not choose a program.

@@ -110,8 +110,8 @@ func (o Overview) findHosts(add addFinding) {
 			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
 				"stop it and restore its current data directory from the disk or machine that has it; only if that is permanently lost, "+alarm.ReplaceHost)
 		case d.Cause == plan.SettingsDiffer:
-			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it is not ready",
-				"restart each host that has an old value; if the difference remains, choose one value with ALTER CLUSTER SET: "+d.Detail)
+			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it does not serve clients",
+				alarm.AlignSettings+": "+d.Detail)
 		case d.Learner && d.Status == DnodeOffline && !here:
 			add(alarm.LearnerOffline, object, fmt.Sprintf("the learner %s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case d.RemovalBlocked != "":

@@ -151,7 +151,7 @@ func TestFindings(t *testing.T) {
 		}, "REMOVAL_BLOCKED dnode 2, HOST_DOWN dnode 2", "tnode join --replace"},
 		{"the other host's settings differ", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, plan.SettingsDiffer, "timezone"
-		}, "SETTINGS_DIFFER dnode 2", "ALTER CLUSTER SET: timezone"},
+		}, "SETTINGS_DIFFER dnode 2", "restart again: timezone"},
 		{"its clock is ahead", func(o *Overview) { o.Dnodes[1].ClockOffset = time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
 		{"its clock is behind", func(o *Overview) { o.Dnodes[1].ClockOffset = -time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
 		{"its clock is nearly right", func(o *Overview) { o.Dnodes[1].ClockOffset = maxClockSkew }, "", ""},
