@@ -28,7 +28,7 @@ const maxClustersEver = 16 * MaxClusters
 // The reasons why Server.Forget refuses.
 var (
 	errUnknownCluster = errors.New("it is not enrolled here: see tarbitrator fleet")
-	errConnected      = errors.New("it is still connected: move it with ALTER CLUSTER ARBITRATOR, or stop its hosts")
+	errConnected      = errors.New("it is still connected: move it with ALTER CLUSTER SET arbitrator, or stop its hosts")
 	errHasVotes       = errors.New("it still has votes here, and may only be offline: if it is gone for good, repeat with --force")
 	errTooManyForgets = errors.New("too many clusters were forgotten: enrol new ones at another arbitrator")
 )

@@ -45,14 +45,50 @@ func TestClusterSettings(t *testing.T) {
 	for setting, want := range map[string]string{
 		"keep 0": "out of range", "timezone 'Mars/Base'": "unknown timezone", "dataDir '/x'": "not a cluster setting",
 		"alertCommand '/bin/sh'": "SQL cannot set", "backupSchedule '{}'": "SQL cannot set",
-		"arbitrator '127.0.0.1:1'": "no arbitrator responds", "arbitrator DEFAULT": "has no default",
+		"arbitrator '127.0.0.1:1'": "no arbitrator responds",
 	} {
 		if _, err := onA.Exec(t.Context(), "ALTER CLUSTER SET "+setting); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", setting, err, want)
 		}
 	}
 	query(t, onB, "ALTER CLUSTER SET arbitrator '"+arb.Peer+","+spare.Peer+"'")
-	awaitCell(t, onA, "SHOW ARBITRATORS", "end_point", spare.Peer)
+	awaitArbitrators := func(want ...string) {
+		t.Helper()
+		await(t, "the arbitrators are "+strings.Join(want, ","), func() bool {
+			return slices.Equal(column(t, query(t, onA, "SHOW ARBITRATORS"), "end_point"), want)
+		})
+	}
+	awaitArbitrators(arb.Peer, spare.Peer)
+	query(t, onB, "ALTER CLUSTER SET arbitrator '"+spare.Peer+","+arb.Peer+"'")
+	awaitArbitrators(spare.Peer, arb.Peer)
+	query(t, onB, "ALTER CLUSTER SET arbitrator ''")
+	awaitArbitrators()
+}
+
+func TestEditsReplaceStatements(t *testing.T) {
+	t.Parallel()
+	_, a, b, c := testhost.Pair(t)
+	awaitSetting := func(name, want string) {
+		t.Helper()
+		await(t, name+" is "+want, func() bool {
+			rows, err := c.Query(t.Context(), "SHOW CLUSTER VARIABLES")
+			return err == nil && column(t, rows, "value")[slices.Index(column(t, rows, "name"), name)] == want
+		})
+	}
+	for _, value := range []string{"0", "1", "0"} {
+		query(t, c, "ALTER CLUSTER SET balance "+value)
+		awaitSetting("balance", value)
+	}
+	query(t, c, "ALTER CLUSTER SET numOfMnodes 2")
+	other := testhost.NewArbitrator(t).Start()
+	for _, h := range []*process{b, a} {
+		h.Configure("balance 1", "numOfMnodes 3", "arbitrator "+other.Peer)
+		restart(h)
+		awaitServing(t, h)
+	}
+	awaitSetting("balance", "1")
+	awaitSetting("numOfMnodes", "3")
+	awaitCell(t, c, "SHOW ARBITRATORS", "end_point", other.Peer)
 }
 
 func TestConfigurationSetsDatabaseDefaults(t *testing.T) {

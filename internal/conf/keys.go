@@ -94,7 +94,7 @@ func keysOf(c *Config) []key {
 		{name: "labels", field: &c.Labels, kind: kindLabels,
 			doc: "site (dc) and rack of this host; adopted when the host joins and whenever the value changes; ALTER DNODE LABELS overrides it until then"},
 		{name: "balance", field: &c.Balance, defaultValue: "1", max: 1,
-			doc: "1: with three or more data hosts, replicas and masters are balanced automatically; 0 on any host disables this; ALTER CLUSTER BALANCE overrides both"},
+			doc: "1: with three or more data hosts, replicas and masters are balanced automatically"},
 		{name: "balanceInterval", field: &c.BalanceInterval, defaultValue: "300", unit: time.Second, min: 1, max: 30_000,
 			doc: "base interval for balancing: it starts after 2 intervals of imbalance, averages writes over 6, and leaves a moved replica in place for 12"},
 		{name: "statusInterval", field: &c.StatusInterval, defaultValue: "1", unit: time.Second, min: 1, max: 30, shared: true,

@@ -64,10 +64,6 @@ type CompareReplicas struct{}
 // DrillPassed is ALTER CLUSTER DRILL PASSED, by which tnode drill records its success.
 type DrillPassed struct{}
 
-// AlterArbitrator is ALTER CLUSTER ARBITRATOR 'host:port', an extension to TDengine's SQL. An empty
-// string removes the arbitrator and leaves EndPoint zero.
-type AlterArbitrator struct{ EndPoint EndPoint }
-
 // CreateMnode is CREATE MNODE ON DNODE id.
 type CreateMnode struct{ Dnode uint32 }
 

@@ -36,10 +36,6 @@ type AlterLabels struct {
 	Labels string
 }
 
-// AlterBalance is ALTER CLUSTER BALANCE {0 | 1 | DEFAULT}, or the TDengine form
-// ALTER ALL DNODES 'balance' '0'.
-type AlterBalance struct{ On, Default bool }
-
 // balance parses the rest of a BALANCE statement.
 func (p *parser) balance() Statement {
 	p.expect("vgroup")
@@ -70,14 +66,6 @@ func (p *parser) redistribute() Statement {
 func (p *parser) killTransaction() Statement { return &KillTransaction{ID: p.uint(math.MaxInt64)} }
 
 func (p *parser) resumeTransaction() Statement { return &ResumeTransaction{ID: p.uint(math.MaxInt64)} }
-
-// alterBalance parses the rest of ALTER CLUSTER BALANCE.
-func (p *parser) alterBalance() Statement {
-	if p.accept("default") {
-		return &AlterBalance{Default: true}
-	}
-	return &AlterBalance{On: p.uint(1) == 1}
-}
 
 // alterDnode parses the rest of ALTER DNODE.
 func (p *parser) alterDnode() Statement {
@@ -129,17 +117,6 @@ func (s *AlterLabels) String() string {
 	return fmt.Sprintf("ALTER DNODE %d LABELS %s", s.Dnode, quoteString(s.Labels))
 }
 
-// String implements Statement.
-func (s *AlterBalance) String() string {
-	switch {
-	case s.Default:
-		return "ALTER CLUSTER BALANCE DEFAULT"
-	case s.On:
-		return "ALTER CLUSTER BALANCE 1"
-	}
-	return "ALTER CLUSTER BALANCE 0"
-}
-
 // Permissions implements Statement.
 func (*Balance) Permissions() []Permission { return superUserOnly }
 
@@ -154,9 +131,6 @@ func (*ResumeTransaction) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
 func (*AlterLabels) Permissions() []Permission { return superUserOnly }
-
-// Permissions implements Statement.
-func (*AlterBalance) Permissions() []Permission { return superUserOnly }
 
 // Drain is ALTER DNODE n {DRAIN | UNDRAIN} or ALTER ARBITRATOR {DRAIN | UNDRAIN}.
 type Drain struct {

@@ -138,9 +138,9 @@ func (p *parser) alter() Statement {
 	case p.accept("cluster", "drill", "passed"):
 		return &DrillPassed{}
 	case p.accept("cluster", "arbitrator"):
-		return p.alterArbitrator()
+		return p.removed("ALTER CLUSTER ARBITRATOR", "ALTER CLUSTER SET arbitrator 'host:port', or '' for none")
 	case p.accept("cluster", "balance"):
-		return p.alterBalance()
+		return p.removed("ALTER CLUSTER BALANCE", "ALTER CLUSTER SET balance 0, or 1")
 	case p.accept("cluster", "primary", "site"):
 		return &AlterPrimarySite{Site: fold(p.utf8Lit())}
 	case p.accept("cluster", "switchover", "to"):
@@ -184,15 +184,6 @@ func (p *parser) proof() string {
 		return ""
 	}
 	return p.stringLit()
-}
-
-// alterArbitrator parses the endpoint of an arbitrator. An empty string means no arbitrator.
-func (p *parser) alterArbitrator() Statement {
-	if p.tok.kind == text && p.tok.text == "" {
-		p.advance()
-		return &AlterArbitrator{}
-	}
-	return &AlterArbitrator{EndPoint: p.endPoint()}
 }
 
 func (p *parser) dropDnode() Statement {

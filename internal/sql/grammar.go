@@ -481,23 +481,18 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Starts a parked operation again, under a new id unless it is a pipe or a schema change. A DELETE keeps its value of NOW, and also deletes the matching rows that were written since.",
 	Examples: []string{"RESUME TRANSACTION 57"},
 }, {
-	Name:     "ALTER CLUSTER BALANCE",
-	Syntax:   "ALTER CLUSTER BALANCE {0 | 1 | DEFAULT}",
-	Text:     "Sets whether replicas and masters move automatically. It persists across restarts and overrides the configuration key balance until set to DEFAULT.",
-	Examples: []string{"ALTER CLUSTER BALANCE 0", "ALTER ALL DNODES 'balance' '1'"},
-}, {
 	Name:     "ALTER CLUSTER SET",
 	Syntax:   "ALTER CLUSTER SET name {'value' | DEFAULT}",
 	Text:     "Changes a cluster setting on all hosts. The value has the syntax of the configuration file. SHOW CLUSTER VARIABLES lists the settings, their sources, and those that need a restart.",
-	Examples: []string{"ALTER CLUSTER SET offlineThreshold '30d'", "ALTER CLUSTER SET keep DEFAULT"},
+	Examples: []string{"ALTER CLUSTER SET offlineThreshold '30d'", "ALTER CLUSTER SET keep DEFAULT", "ALTER CLUSTER SET arbitrator 'w2.example.com:6042'", "ALTER ALL DNODES 'balance' '1'"},
 }, {
 	Name:   "ALTER CLUSTER",
-	Syntax: "ALTER CLUSTER NAME {'name' | ''}\nALTER CLUSTER ARBITRATOR {'host:port' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST CLOCK\nALTER CLUSTER COMPARE REPLICAS\nALTER CLUSTER DRILL PASSED",
+	Syntax: "ALTER CLUSTER NAME {'name' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST CLOCK\nALTER CLUSTER COMPARE REPLICAS\nALTER CLUSTER DRILL PASSED",
 	Text: "NAME sets the name, of up to 64 bytes, that the console, tnode status, alerts and the arbitrator show. " +
-		"ARBITRATOR sets another arbitrator, or none. SECRET generates a new secret with which the hosts authenticate each other. " +
+		"SECRET generates a new secret with which the hosts authenticate each other. " +
 		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_JUMP alarm, and KEEP follows its clock at once. It is refused while the sink of a pipe shows a much earlier time. After correcting the clock of a running host, wait a minute before you run it. " +
 		"COMPARE REPLICAS compares all rows of the replicas now, in the background. tnode drill records its success with DRILL PASSED. tnode status shows both results.",
-	Examples: []string{"ALTER CLUSTER NAME 'Plant North'", "ALTER CLUSTER ARBITRATOR 'w2.example.com:6042'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST CLOCK", "ALTER CLUSTER COMPARE REPLICAS", "ALTER CLUSTER DRILL PASSED"},
+	Examples: []string{"ALTER CLUSTER NAME 'Plant North'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST CLOCK", "ALTER CLUSTER COMPARE REPLICAS", "ALTER CLUSTER DRILL PASSED"},
 }}
 
 // The tables in Grammar are generated from the parser's own tables.

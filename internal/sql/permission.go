@@ -54,9 +54,6 @@ func (*DropDnode) Permissions() []Permission { return superUserOnly }
 func (*RestoreDnode) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
-func (*AlterArbitrator) Permissions() []Permission { return superUserOnly }
-
-// Permissions implements Statement.
 func (*AlterSecret) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.

@@ -333,11 +333,6 @@ func (s *AlterClusterName) String() string { return "ALTER CLUSTER NAME " + quot
 func (*DrillPassed) String() string { return "ALTER CLUSTER DRILL PASSED" }
 
 // String implements Statement.
-func (s *AlterArbitrator) String() string {
-	return "ALTER CLUSTER ARBITRATOR " + quoteString(s.EndPoint.String())
-}
-
-// String implements Statement.
 func (s *CreateMnode) String() string { return fmt.Sprintf("CREATE MNODE ON DNODE %d", s.Dnode) }
 
 // String implements Statement.

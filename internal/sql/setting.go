@@ -22,7 +22,7 @@ func (p *parser) alterSetting() Statement {
 	default:
 		p.unexpected()
 	}
-	return settingStatement(name, value)
+	return &AlterSetting{Name: name, Value: value}
 }
 
 // settingWord returns the text of the next token, which may be a string or a reserved word.
@@ -41,17 +41,7 @@ func (p *parser) alterAllDnodes() Statement {
 	if !hasValue {
 		value = p.utf8Lit()
 	}
-	return settingStatement(name, strings.TrimSpace(value))
-}
-
-func settingStatement(name, value string) Statement {
-	if fold(name) == "balance" {
-		switch value {
-		case "", "0", "1":
-			return &AlterBalance{On: value == "1", Default: value == ""}
-		}
-	}
-	return &AlterSetting{Name: name, Value: value}
+	return &AlterSetting{Name: name, Value: strings.TrimSpace(value)}
 }
 
 // String implements Statement.

@@ -17,7 +17,7 @@ import (
 //	idle     round    an imbalance lasts long enough, or an operator runs BALANCE VGROUP
 //	round    idle     no move is left, or the round is automatic and balancing is turned off
 //	round    stopped  KILL TRANSACTION, or a move fails in a way that a retry would repeat
-//	stopped  idle     an hour has passed (by default), or ALTER CLUSTER BALANCE
+//	stopped  idle     an hour has passed (by default), or ALTER CLUSTER SET balance
 //	stopped  round    BALANCE VGROUP
 //
 // Invariant: while balancing is turned off (see Switch), no round starts automatically.
@@ -32,12 +32,12 @@ type Balance struct {
 	Why     string    `json:",omitempty"`
 }
 
-// BalanceSetting is the setting of ALTER CLUSTER BALANCE.
+// BalanceSetting is the value that a statement has given to the setting balance.
 type BalanceSetting uint8
 
 // The values of BalanceSetting. Their numbers are stored in the log.
 const (
-	BalanceAsConfigured BalanceSetting = iota // on, unless any host is configured with balance 0
+	BalanceAsConfigured BalanceSetting = iota // the hosts report the value
 	BalanceOff
 	BalanceOn
 )

@@ -91,7 +91,7 @@ func (p *planner) nextRoundStep(round meta.BalanceRound) Action {
 }
 
 // balanceDisabledReason returns the reason automatic balancing is disabled, or "" if it is enabled.
-// ALTER CLUSTER BALANCE takes precedence. Without it, one host's configuration can disable balancing.
+// A statement sets the switch. The value of a configuration file arrives in the reports.
 func (p *planner) balanceDisabledReason() string {
 	switch p.view.Balance.Switch {
 	case meta.BalanceOff:

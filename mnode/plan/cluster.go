@@ -65,7 +65,7 @@ func (p *planner) finishSecretChange() {
 	}
 	// Wait even for an unused arbitrator: it must recognize the cluster when it is needed again.
 	if arb := p.view.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorHasSecret() {
-		wait("the arbitrator %s has not received the new secret: start it, or replace it with ALTER CLUSTER ARBITRATOR", arb.EndPoint)
+		wait("the arbitrator %s has not received the new secret: start it, or replace it with ALTER CLUSTER SET arbitrator", arb.EndPoint)
 		return
 	}
 	if p.view.HasSpare() && !p.spareHasSecret() {
@@ -92,8 +92,8 @@ func (p *planner) arbitratorHasSecret() bool {
 // was wiped or replaced, every group that has a witness replaces it (R41 in
 // docs/internals/quorum.md), starting with the mnode group.
 //
-// ALTER CLUSTER ARBITRATOR takes effect immediately. The configuration takes effect only when it
-// changes: all hosts must agree on a value that differs from the one last adopted.
+// A statement changes the arbitrator itself. An edited file takes effect once all hosts report a
+// value that differs from the one last adopted.
 func (p *planner) updateArbitrator() {
 	known, responder := p.view.Arbitrator, p.facts.Arbitrator.UUID
 	if c, agreed := p.facts.configuredArbitrator(p.now, p.view); agreed && c != known.Configured {

@@ -18,7 +18,7 @@ import (
 //	                             └─────────── fails ── current ◀────────┘
 //
 // A takeover is one SetArbitrator command. The groups then replace their witnesses as they do after
-// ALTER CLUSTER ARBITRATOR (R41), so any master can finish it.
+// ALTER CLUSTER SET arbitrator (R41), so any master can finish it.
 
 const (
 	// takeoverDelay is how long the arbitrator must be unreachable before the spare takes over.

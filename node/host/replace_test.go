@@ -286,7 +286,7 @@ func TestDropMovesReplicas(t *testing.T) {
 	})
 }
 
-// ALTER CLUSTER ARBITRATOR fails unless an arbitrator responds. An empty endpoint removes it.
+// ALTER CLUSTER SET arbitrator fails unless an arbitrator responds. An empty endpoint removes it.
 func TestArbitratorIsSet(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)

@@ -53,12 +53,6 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.cluster.Exec(ctx, command.BeginComparison{})
 	case *sql.DrillPassed:
 		return e.cluster.Exec(ctx, command.NoteDrill{})
-	case *sql.AlterArbitrator:
-		at := ""
-		if q.EndPoint != (sql.EndPoint{}) {
-			at = endPoint(q.EndPoint, conf.DefaultArbitratorPort)
-		}
-		return e.cluster.Exec(ctx, command.SetArbitrator{EndPoint: at})
 
 	// Databases.
 	case *sql.CreateDatabase:
@@ -105,14 +99,6 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 			return err
 		}
 		return e.cluster.Exec(ctx, command.SetLabels{Dnode: id.Host(q.Dnode), Labels: labels})
-	case *sql.AlterBalance:
-		c := command.SetBalance{Switch: meta.BalanceOff}
-		if q.Default {
-			c.Switch = meta.BalanceAsConfigured
-		} else if q.On {
-			c.Switch = meta.BalanceOn
-		}
-		return e.cluster.Exec(ctx, c)
 
 	// Sites and roles.
 	case *sql.AlterPrimarySite:

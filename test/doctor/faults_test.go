@@ -137,7 +137,7 @@ func TestSeparateClusters(t *testing.T) {
 func TestEvenReplicasWithoutArbitrator(t *testing.T) {
 	s := newSite(t)
 	s.up()
-	s.must(s.SQL(t.Context(), a, "ALTER CLUSTER ARBITRATOR ''"))
+	s.must(s.SQL(t.Context(), a, "ALTER CLUSTER SET arbitrator ''"))
 	s.awaitFinding(a, "warning", "even number of replicas")
 }
 

@@ -94,7 +94,7 @@ func TestPairGrowsToFourHosts(t *testing.T) {
 	cl.awaitPlan("status", "balance is 0 in the configuration")
 	cl.checkNoMoves()
 
-	query(t, cl.Client, "ALTER CLUSTER BALANCE 1")
+	query(t, cl.Client, "ALTER CLUSTER SET balance 1")
 	cl.awaitDistribution("a replica on each host", "d", func(r, m map[string]int) bool { return len(r) == 4 && len(m) == 2 })
 	cl.awaitPlan("kind", "none")
 
@@ -113,7 +113,7 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, 3, "balanceInterval 1")
 	cl.Client = dialLongTimeout(t, cl.Hosts...)
-	query(t, cl.Client, "ALTER CLUSTER BALANCE 0")
+	query(t, cl.Client, "ALTER CLUSTER SET balance 0")
 	query(t, cl.Client, "CREATE DATABASE d REPLICA 1 VGROUPS 6")
 	const statements, rows = 100, 40 // 62 MB in each of the two vgroups of dnode 1
 	tables := []string{cl.tableInVgroup(0, 6, "s VARCHAR(16000)"), cl.tableInVgroup(3, 6, "s VARCHAR(16000)")}
@@ -136,7 +136,7 @@ func TestOneOfThreeHostsIsHot(t *testing.T) {
 		t.Errorf("the plan estimates a vgroup of 62 MB at %d bytes", bytes)
 	}
 
-	query(t, cl.Client, "ALTER CLUSTER BALANCE DEFAULT")
+	query(t, cl.Client, "ALTER CLUSTER SET balance DEFAULT")
 	cl.awaitDistribution("the large vgroups are on different hosts", "d", func(_, _ map[string]int) bool {
 		on := column(t, query(t, cl.Client, "SHOW d.VGROUPS"), "v1_dnode")
 		return on[0] != on[3]

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
-// TestArbitratorReplaced replaces the arbitrator in three ways: with ALTER CLUSTER ARBITRATOR,
+// TestArbitratorReplaced replaces the arbitrator in three ways: with ALTER CLUSTER SET arbitrator,
 // automatically after its directory is wiped, and by changing the configuration of both hosts.
 func TestArbitratorReplaced(t *testing.T) {
 	t.Parallel()
@@ -27,13 +27,13 @@ func TestArbitratorReplaced(t *testing.T) {
 		}
 	}
 	await(t, "the first one votes in all groups", votes(arb, 3))
-	checkRejected(t, c, fmt.Sprintf("ALTER CLUSTER ARBITRATOR '127.0.0.1:%d'", programs.FreePort(t)), 0x03D3, "no arbitrator responds")
+	checkRejected(t, c, fmt.Sprintf("ALTER CLUSTER SET arbitrator '127.0.0.1:%d'", programs.FreePort(t)), 0x03D3, "no arbitrator responds")
 
 	second := testhost.NewArbitrator(t).Start()
 	await(t, "the second one answers", func() bool { _, err := second.ArbitratorStatus(); return err == nil })
 	b.Stop() // one host and the old arbitrator are enough
 	onA := dial(t, a)
-	query(t, onA, "ALTER CLUSTER ARBITRATOR '"+second.Peer+"'")
+	query(t, onA, "ALTER CLUSTER SET arbitrator '"+second.Peer+"'")
 	await(t, "the second one votes in all groups", votes(second, 3))
 	insertRows(t, onA, 0, 5)
 	b.Start()

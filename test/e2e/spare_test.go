@@ -32,7 +32,7 @@ func TestSpareArbitrator(t *testing.T) {
 
 	first.Stop()
 	await(t, "the spare is made active", func() bool {
-		_, err := c.Query(t.Context(), "ALTER CLUSTER ARBITRATOR '"+spare.Peer+"'")
+		_, err := c.Query(t.Context(), "ALTER CLUSTER SET arbitrator '"+spare.Peer+","+first.Peer+"'")
 		return err == nil
 	})
 	awaitColumn("end_point", spare.Peer+" "+first.Peer)

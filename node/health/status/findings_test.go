@@ -100,7 +100,7 @@ func TestFindings(t *testing.T) {
 			o.Dnodes[0].ReachesArbitrator = false
 		}, "ARBITRATOR_UNREACHABLE dnode 1", "network path"},
 		{"the arbitrator is full", func(o *Overview) { o.Tasks = []plan.Task{{Group: 3, ArbitratorFull: true}} },
-			"ARBITRATOR_FULL arbitrator", "ALTER CLUSTER ARBITRATOR"},
+			"ARBITRATOR_FULL arbitrator", "ALTER CLUSTER SET arbitrator"},
 		{"an arbitrator that no group has as a member", func(o *Overview) {
 			o.Arbitrator.Status = DnodeOffline
 			for i := range o.View.Groups {
@@ -122,7 +122,7 @@ func TestFindings(t *testing.T) {
 			o.Groups[0].Members[0].Role, o.Groups[0].Mode, o.Groups[0].Status = consensus.RoleOffline, consensus.ModeUnknown, meta.Creating
 		}, "", ""},
 		{"no arbitrator is configured", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = meta.Arbitrator{}, nil },
-			"NO_ARBITRATOR cluster", "ALTER CLUSTER ARBITRATOR 'HOST:6042'"},
+			"NO_ARBITRATOR cluster", "ALTER CLUSTER SET arbitrator 'HOST:6042'"},
 		{"the arbitrator was wiped", func(o *Overview) { o.groups(func(g *GroupRow) { g.Refusal = peer.UnknownGroup }) },
 			"ARBITRATOR_NOT_ENROLLED arbitrator", "keep both data hosts up"},
 		{"another directory answers for the arbitrator", func(o *Overview) { o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline },

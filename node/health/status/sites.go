@@ -175,7 +175,7 @@ func (o Overview) findUnsafeSites(add addFinding) {
 	}
 	if o.View.Arbitrator.EndPoint == "" {
 		add(alarm.SiteUnsafe, "cluster", "it has two sites and no arbitrator: the loss of a site can stop service",
-			"start tarbitrator in a third location, and run ALTER CLUSTER ARBITRATOR 'HOST:6042'")
+			"start tarbitrator in a third location, and run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 	}
 	action := "replicas move automatically once each site has enough online hosts and disk capacity, and the cluster has an arbitrator: see SHOW PLACEMENT and SHOW TRANSACTIONS"
 	if d, found := o.View.DnodeWithoutSite(); found {

@@ -349,7 +349,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 		if v.Arbitrator.EndPoint != "" {
 			return object + " has no majority without it, because the arbitrator does not vote there yet: run SHOW TRANSACTIONS for the reason"
 		}
-		return object + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER ARBITRATOR 'HOST:6042'"
+		return object + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER SET arbitrator 'HOST:6042'"
 	case core.ObstacleSilent:
 		return name(result.Host) + " is unreachable: bring it back first; if it runs, check the network to it, including the MTU"
 	case core.ObstacleUnfit:
