@@ -115,8 +115,8 @@ type exchange struct {
 	*response     // provides close, cancel, idleTimeout and translateError
 }
 
-// ErrRowLimit ends a Stream that has as many rows as the host's restfulRowLimit. The host omits any
-// further rows without an error.
+// ErrRowLimit ends a Stream that has as many rows as the restfulRowLimit of a host of release 0.3.0.
+// The host omits any further rows without an error.
 var ErrRowLimit = errors.New("the host's restfulRowLimit was reached")
 
 // nextChecked is like next, but returns ErrRowLimit at the end of a result that may be truncated.

@@ -17,8 +17,8 @@ import (
 // A "directory" is a host's identity: the UUID of its data directory.
 
 // Join admits a host by binding its directory u to the dnode created for endPoint. It is
-// idempotent, so a host may retry after a lost response. vouched is set if the host has the joinKey
-// or runs on the machine that it contacted. hostLevel is the feature level of its binary.
+// idempotent, so a host may retry after a lost response. vouched is set if the host
+// runs on the machine that it contacted. hostLevel is the feature level of its binary.
 func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, hostLevel level.Level) (meta.Dnode, *meta.View, error) {
 	if _, err := m.Newest(ctx); err != nil {
 		return meta.Dnode{}, nil, err

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"path/filepath"
 	"runtime"
@@ -57,6 +56,9 @@ import (
 // The goroutine of Run calls each once, before any component starts. A callback may therefore refer
 // to a component that is created later.
 
+// slowQuery is the duration from which a query is logged.
+const slowQuery = 10 * time.Second
+
 // build creates the components that n.host needs, and those that monitor it. It starts none of them.
 func (n *Node) build() {
 	c, log := n.config, n.log
@@ -77,7 +79,6 @@ func (n *Node) build() {
 		Key:               identity.Key,
 		Addr:              c.EndPoint(),
 		Version:           version.Build(),
-		AdmissionKey:      n.config.Secrets.Join,
 		Lineage:           n.record.Lineage(),
 		Verify:            n.verify,
 		OnRejectedAsStale: n.onRejected,
@@ -112,7 +113,7 @@ func (n *Node) build() {
 // groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
 	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)
-	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, c.ElectionTimeout/2), c.WALKeepForReplica
+	g.FailoverAfter, g.KeepForReplicaBytes = c.ElectionTimeout/2, c.WALKeepForReplica
 	g.SnapshotBytesPerSecond = c.SnapshotRate
 	return g
 }
@@ -131,11 +132,10 @@ func (n *Node) buildHost() (err error) {
 		FirstEP:        c.FirstEp,
 		SecondEP:       c.SecondEp,
 		Arbitrator:     c.Arbitrator,
-		Interval:       c.StatusInterval,
+		Interval:       conf.StatusInterval,
 		NewCluster:     c.NewCluster,
 		ClusterName:    c.ClusterName,
 		NoRootPassword: !c.DefaultPassword,
-		JoinKey:        n.config.Secrets.Join,
 		EnrolKey:       n.config.Secrets.Enrol,
 		Version:        version.Build(),
 		Cores:          runtime.NumCPU(),
@@ -232,7 +232,7 @@ func (n *Node) buildServices() error {
 		Reserve:    n.quota.Reserve,
 		MaxWait:    c.MaxRetryWaitTime,
 		Timeout:    c.QueryTimeout,
-		SlowQuery:  c.SlowLogThreshold,
+		SlowQuery:  slowQuery,
 		Zone:       c.Zone,
 		Boot:       n.host.Boot(),
 
@@ -303,7 +303,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		n.collectDisk, n.collectDiskUsage, n.collectQuota, n.collectRisk, n.collectScrub, n.collectSelfTests,
 		n.collectBackups, pipeMetrics.collect, pipeMetrics.collectTotals, auth.Collect,
 	})
-	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
+	rest.New(rest.Config{StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	collectors := api.NewSenders(n.server, auth, n.host, n.senders)
 	influx.Register(n.server, collectors, points, n.services.Engine)
 	remotewrite.Register(n.server, collectors, points)

@@ -23,7 +23,7 @@ func (n *Node) collectHost(t *api.Scrape) {
 	t.Gauge("tnode_stale_directory", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.").Sample(oneIf(n.isStale()))
 	gaps := n.groups.HeartbeatStats()
 	t.Histogram("tnode_heartbeat_gap_seconds", "Time between two heartbeats, or responses to them, from another data host.", gaps.Count, gaps.Sum.Seconds(), gaps.Buckets())
-	t.Gauge("tnode_failover_timeout_seconds", "Silence after which this host replaces a master: failoverTimeout, lengthened by recent gaps.").Sample(gaps.FailoverTimeout.Seconds())
+	t.Gauge("tnode_failover_timeout_seconds", "Silence after which this host replaces a master: half of electionTimeout, lengthened by recent gaps.").Sample(gaps.FailoverTimeout.Seconds())
 	statuses := n.groups.Statuses()
 	per := func(metric *api.Scrape, of func(i int) float64) {
 		for i := range statuses {

@@ -43,7 +43,7 @@ func TestClusterSettings(t *testing.T) {
 		return err != nil && strings.Contains(err.Error(), "out of range")
 	})
 	for setting, want := range map[string]string{
-		"keep 0": "out of range", "timezone 'Mars/Base'": "unknown timezone", "dataDir '/x'": "not a cluster setting",
+		"FIRSTBACKUPWITHIN 0": "use backupMaxAge", "keep 0": "out of range", "timezone 'Mars/Base'": "unknown timezone", "dataDir '/x'": "not a cluster setting",
 		"alertCommand '/bin/sh'": "SQL cannot set", "backupSchedule '{}'": "SQL cannot set",
 		"arbitrator '127.0.0.1:1'": "no arbitrator responds",
 	} {

@@ -146,7 +146,7 @@ func (h Host) checkNetwork(ctx context.Context, arbitrators string) []Finding {
 		return append(list, critical("keys", "correct the key file, or its path in the configuration", "tnode cannot start: %v", err))
 	}
 	for _, endPoint := range otherHosts(h.Config) {
-		list = append(list, h.checkOtherHost(ctx, endPoint, keys.Join)...)
+		list = append(list, h.checkOtherHost(ctx, endPoint)...)
 	}
 	return append(list, h.checkArbitrators(ctx, arbitrators, keys.Enrol)...)
 }

@@ -56,11 +56,11 @@ func TestFaults(t *testing.T) {
 			return list
 		}, Critical, "address already in use"},
 		{"nothing runs on the other host", func(_ *testing.T, c conf.Config) []Finding {
-			return Host{Config: c}.checkOtherHost(t.Context(), c.SecondEp, peer.Secret{})
+			return Host{Config: c}.checkOtherHost(t.Context(), c.SecondEp)
 		}, Critical, "nothing is listening on 127.0.0.2:6030"},
 		{"the other host's clock is wrong", func(t *testing.T, c conf.Config) []Finding {
 			other := startProbeServer(t, probe.Host{Config: c, Cluster: func() id.Cluster { return 0 }, Now: func() time.Time { return time.Now().Add(-time.Hour) }})
-			return Host{Config: c, Cluster: 1}.checkOtherHost(t.Context(), other, peer.Secret{})[1:2]
+			return Host{Config: c, Cluster: 1}.checkOtherHost(t.Context(), other)[1:2]
 		}, Warning, "differs by -1h0m"},
 		{"two hosts and no arbitrator", func(_ *testing.T, c conf.Config) []Finding {
 			return Host{Config: c}.checkArbitrator(t.Context(), peer.Secret{})

@@ -21,7 +21,7 @@ import (
 
 // checkOtherHost checks the connections to and from another data host, and compares its clock and
 // settings with those of this host.
-func (h Host) checkOtherHost(ctx context.Context, endPoint string, joinKey peer.Secret) []Finding {
+func (h Host) checkOtherHost(ctx context.Context, endPoint string) []Finding {
 	name := hostOf(endPoint)
 	took, err := roundTrip(ctx, endPoint)
 	if err != nil {
@@ -31,11 +31,7 @@ func (h Host) checkOtherHost(ctx context.Context, endPoint string, joinKey peer.
 
 	var a probe.Answer
 	request := probe.NewRequest(h.Config)
-	err = call(ctx, endPoint, joinKey, probe.Method, request, &a)
-	if errors.Is(err, peer.ErrOtherKey) {
-		list = append(list, Finding{"keys", h.keyLevel(), name + " has a different joinKey, or none: neither host admits the other", "copy the joinKey file from one host to the other, and restart tnode there"})
-		err = call(ctx, endPoint, peer.Secret{}, probe.Method, request, &a)
-	}
+	err = call(ctx, endPoint, peer.Secret{}, probe.Method, request, &a)
 	switch {
 	case errors.Is(err, errLargePackets):
 		return append(list, wrongMTU("other host", endPoint))
@@ -55,8 +51,8 @@ func (h Host) checkOtherHost(ctx context.Context, endPoint string, joinKey peer.
 	return append(append(list, reverseFindings(name, a.DialBacks)...), h.checkSameCluster(name, a)...)
 }
 
-// keyLevel returns the severity of a wrong joinKey or enrolKey. A member of a cluster does not
-// need them until a machine is replaced.
+// keyLevel returns the severity of a wrong enrolKey. A member of a cluster does not
+// need it until a machine is replaced.
 func (h Host) keyLevel() Level {
 	if h.Cluster != 0 {
 		return Warning

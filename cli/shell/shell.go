@@ -99,7 +99,7 @@ func (s *Shell) Interact(ctx context.Context) error {
 }
 
 // secret matches input that may contain a password, even if the statement is misspelled.
-var secret = regexp.MustCompile(`(?is)\bpass(w\w*)?\b|\b(identified|gossipkey)\b|\b(user|sink)\b.*['"]`)
+var secret = regexp.MustCompile(`(?is)\bpass(w\w*)?\b|\bidentified\b|\b(user|sink)\b.*['"]`)
 
 func (s *Shell) newPrompt(ctx context.Context) *edit.Editor {
 	prompt := edit.New(s.in, s.out)

@@ -209,8 +209,7 @@ data host, as root or as the user that runs tnode, before you start tnode:
   (umask 077; echo '%[2]s' > %[3]s)
   echo 'enrolKey %[3]s' >> %[4]s
 
-Clusters that are already enrolled do not need the key. To use it for data hosts to admit
-each other, set joinKey instead of enrolKey.
+Clusters that are already enrolled do not need the key.
 `, file, strings.TrimSpace(string(text)), filepath.Join(filepath.Dir(conf.DefaultFile), filepath.Base(file)), conf.DefaultFile)
 			return err
 		},

@@ -14,27 +14,12 @@ import (
 // This file locates, reads and checks the configuration file for all commands of tnode. Package
 // internal/conf parses it.
 
-// otherRead is the permission bit that lets every user read a file.
-const otherRead fs.FileMode = 0o004
-
 // configFile returns path, or the configuration file inside it if path is a directory.
 func configFile(path string) string {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		return filepath.Join(path, conf.FileName)
 	}
 	return path
-}
-
-// exposedSecret reports a configuration that holds a secret and that every user can read.
-// It returns the problem and its remedy, or two empty strings.
-func exposedSecret(path string, config conf.Config) (problem, remedy string) {
-	path = configFile(path)
-	info, err := os.Stat(path)
-	if err != nil || !config.HasSecret() || info.Mode()&otherRead == 0 {
-		return "", ""
-	}
-	return fmt.Sprintf("%s contains gossipKey and is world-readable (mode %04o)", path, info.Mode().Perm()),
-		fmt.Sprintf("chgrp %s %s; chmod 640 %[2]s; then set a new gossipKey, and restart each host", serviceGroup, path)
 }
 
 // readConfig reads and validates the configuration file. It also returns the parser's warnings.

@@ -56,9 +56,9 @@ func TestCSVRoundTrip(t *testing.T) {
 	}
 }
 
-func TestCSVRejectsAndLimits(t *testing.T) {
+func TestCSVRejects(t *testing.T) {
 	t.Parallel()
-	h, c := testhost.Single(t, "restfulRowLimit 4")
+	h, c := testhost.Single(t)
 	for _, s := range []string{
 		"CREATE DATABASE d KEEP 36500d", "CREATE STABLE d.s (ts TIMESTAMP, v DOUBLE) TAGS (site NCHAR(4))", "CREATE TABLE d.plain (ts TIMESTAMP, v INT)",
 		"CREATE USER reader PASS 'taosdata1' SYSINFO 0", "GRANT READ ON d.s TO reader", "CREATE USER writer PASS 'taosdata1' SYSINFO 0", "GRANT WRITE ON d.* TO writer",
@@ -90,8 +90,6 @@ func TestCSVRejectsAndLimits(t *testing.T) {
 	if got, _ := os.ReadFile(out); string(got) != "ts,v\n2026-07-01T06:00:00.000Z,1.5\n" {
 		t.Errorf("exported %q", got)
 	}
-	os.WriteFile(in, []byte("USE d; SELECT * FROM s;"), 0o600)
-	expectExit(t, 1, "restfulRowLimit", []string{"sql", "-h", h.HTTP, "--format", "csv", "-f", in})
 }
 
 // checkRejectedLines compares the numbers of the rejected lines of a file.

@@ -47,8 +47,7 @@ func doctorCommand() *cli.Command {
 			}
 			defer local.Close()
 			identity, identityErr := record.ReadIdentity(config.DataDir)
-			file := config
-			config, _, settingsErr := node.StartConfig(file, identity.UUID)
+			config, _, settingsErr := node.StartConfig(config, identity.UUID)
 			list := doctor.Host{
 				Config: config, Cluster: identity.Cluster, PID: pid,
 				Status:    func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
@@ -59,9 +58,6 @@ func doctorCommand() *cli.Command {
 			}
 			if settingsErr != nil {
 				list = append(list, doctor.Finding{Check: "settings", Level: doctor.Warning, Description: "a cluster setting is ignored: " + settingsErr.Error(), Action: "change the setting or this host's file"})
-			}
-			if what, next := exposedSecret(c.String("config"), file); what != "" {
-				list = append(list, doctor.Finding{Check: "keys", Level: doctor.Warning, Description: what, Action: next})
 			}
 			list = append(list, tlsFindings(config)...)
 			if err := doctor.Print(c.App.Writer, list, c.Bool("json")); err != nil {

@@ -38,7 +38,6 @@ func initCommand() *cli.Command {
 			&cli.StringFlag{Name: "tls-names", Usage: "add `NAMES` or addresses at which clients reach the hosts, separated by commas"},
 			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; it is created if it is missing"},
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
-			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by the data hosts, with which CREATE DNODE needs no PROOF"},
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one"},
 		}, setupFlags()...),
 		Action: initHost,

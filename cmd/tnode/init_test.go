@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -167,42 +166,5 @@ func TestInitRefuses(t *testing.T) {
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("left %v, error %v", left, err)
-	}
-}
-
-func TestInitKeepsKeysFromOtherUsers(t *testing.T) {
-	key := strings.Repeat("ab", 32)
-	for _, c := range []struct {
-		name, file, args string // file is the world-readable contents; empty means no file
-		wantPublic       bool
-	}{
-		{"no key", "", "", true},
-		{"new file", "", "--set gossipKey=" + key, false},
-		{"packaged file", conf.File(), "--set GOSSIPKEY=" + key, false},
-		{"key is there already", "gossipKey " + key + "\n", "", false},
-	} {
-		dir := t.TempDir()
-		path := filepath.Join(dir, conf.FileName)
-		exposed := func() bool {
-			config, _, err := readConfig(dir)
-			what, _ := exposedSecret(dir, config)
-			return err == nil && what != ""
-		}
-		if c.file != "" {
-			if err := errors.Join(os.WriteFile(path, []byte(c.file), 0o600), os.Chmod(path, 0o644)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if got, want := exposed(), strings.Contains(c.file, key); got != want {
-			t.Errorf("%s: warning before init: %t, want %t", c.name, got, want)
-		}
-		code := run(t.Context(), append([]string{"tnode", "init", "-c", dir}, strings.Fields(c.args+" 127.0.0.1")...))
-		info, err := os.Stat(path)
-		if code != 0 || err != nil {
-			t.Fatalf("%s: exit code %d, error %v", c.name, code, err)
-		}
-		if public := info.Mode()&otherRead != 0; public != c.wantPublic || exposed() {
-			t.Errorf("%s: mode %v, warning: %t", c.name, info.Mode(), exposed())
-		}
 	}
 }

@@ -175,7 +175,9 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 	settings := d.unset(conf.Setting{Key: "labels", Value: offer.Hosts[self]})
 	for _, s := range offer.Settings {
 		_, stored := conf.FindClusterKey(s.Key)
+		_, removed := conf.Removed(s.Key)
 		switch {
+		case removed: // the inviter runs the previous release
 		case stored && d.isMember(): // it has the value, and an edit of its file would change the cluster's
 		case s.Key == "httpPort": // hosts may share a machine
 			settings = append(settings, d.unset(s)...)
@@ -216,7 +218,7 @@ func inheritFiles(d *draft, files map[string][]byte) error {
 		}
 	}
 	var settings []conf.Setting
-	for key, name := range map[string]string{"joinKey": "join.key", "enrolKey": "enrol.key", "tlsClientCA": "client-ca.crt"} {
+	for key, name := range map[string]string{"enrolKey": "enrol.key", "tlsClientCA": "client-ca.crt"} {
 		if text, ok := files[key]; ok {
 			path := filepath.Join(filepath.Dir(d.path), name)
 			d.files[path] = text

@@ -9,10 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -46,7 +44,6 @@ func flagSettings(c *cli.Context) (settings []conf.Setting) {
 		{"arbitrator", "arbitrator"},
 		{"service-address", "serviceAddress"},
 		{"enrol-key", "enrolKey"},
-		{"join-key", "joinKey"},
 		{"labels", "labels"},
 		{"name", "clusterName"},
 	} {
@@ -130,7 +127,7 @@ func (d *draft) save() (changed bool, err error) {
 	for path, text := range d.files {
 		changed = changed || !hasContent(path, text)
 		if filepath.Ext(path) == ".crt" {
-			err = replaceFile(path, string(text), false)
+			err = replaceFile(path, string(text))
 		} else if err = os.MkdirAll(filepath.Dir(path), 0o755); err == nil {
 			err = checkfile.Replace(path, text) // mode 0600
 		}
@@ -139,7 +136,7 @@ func (d *draft) save() (changed bool, err error) {
 		}
 	}
 	changed = changed || !hasContent(d.path, []byte(d.text))
-	return changed, replaceFile(d.path, d.text, d.config.HasSecret())
+	return changed, replaceFile(d.path, d.text)
 }
 
 func hasContent(path string, want []byte) bool {
@@ -211,9 +208,8 @@ func localStatus(ctx context.Context, config conf.Config) (*client.Status, error
 	return local.Status(ctx, config.EndPoint())
 }
 
-// replaceFile rewrites a file atomically. It keeps the owner and the mode, unless the text
-// holds a secret and every user could read it.
-func replaceFile(path, text string, secret bool) error {
+// replaceFile rewrites a file atomically. It keeps the owner and the mode.
+func replaceFile(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
@@ -231,28 +227,9 @@ func replaceFile(path, text string, secret bool) error {
 			}
 		}
 	}
-	if secret && mode&otherRead != 0 {
-		mode = 0o600
-		if gid, ok := serviceGID(); ok && f.Chown(-1, gid) == nil { // the packaged services must still read it
-			mode = 0o640
-		}
-	}
 	_, err = f.WriteString(text)
 	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
 		return err
 	}
 	return checkfile.Rename(f.Name(), path)
-}
-
-// serviceGroup is the group that the packaged services run with.
-const serviceGroup = "tnode"
-
-// serviceGID returns the id of serviceGroup, if this machine has that group.
-func serviceGID() (gid int, ok bool) {
-	group, err := user.LookupGroup(serviceGroup)
-	if err != nil {
-		return 0, false
-	}
-	gid, err = strconv.Atoi(group.Gid)
-	return gid, err == nil
 }

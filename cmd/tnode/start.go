@@ -89,9 +89,6 @@ func start(c *cli.Context) error {
 	for _, w := range warnings {
 		log.Warn("configuration warning", "detail", w)
 	}
-	if what, next := exposedSecret(c.String("config"), config); what != "" {
-		log.Warn("configuration exposes a key", "detail", what, "action", next)
-	}
 	notify := func(state string) { // a no-op unless started by systemd
 		if _, err := daemon.SdNotify(false, state); err != nil {
 			log.Warn("systemd notification failed", "state", state, "err", err)

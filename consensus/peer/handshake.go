@@ -75,7 +75,7 @@ type keyAgreement struct {
 //   - between a host and an arbitrator, a fourth Diffie-Hellman secret: the arbitrator's
 //     ephemeral key with the cluster's VotesKey. That public key is derived from the cluster's
 //     secret, and an arbitrator stores it instead of the secret;
-//   - for a non-member that has one, the admission key (the enrolKey or joinKey file).
+//   - for a non-member that has one, the admission key (the enrolKey file).
 func deriveKeys(agreements []keyAgreement, secret Secret, messages ...[]byte) (k keys, err error) {
 	shared := make([]byte, 0, 4*32)
 	for _, p := range agreements {
@@ -147,8 +147,8 @@ var (
 	errSecret = errors.New("the peer does not have the cluster's secret")
 	// errOtherAdmission and errNoAdmission mean that this side has an admission key, and the peer
 	// has a different one or none, respectively.
-	errOtherAdmission = fmt.Errorf("%w, but a different one: give both the same key file (enrolKey, joinKey, --enrol-key)", ErrOtherKey)
-	errNoAdmission    = fmt.Errorf("%w (enrolKey, joinKey): give it the same key file, with --enrol-key if it is a tarbitrator", ErrOtherKey)
+	errOtherAdmission = fmt.Errorf("%w, but a different one: give both the same key file (enrolKey, --enrol-key)", ErrOtherKey)
+	errNoAdmission    = fmt.Errorf("%w (enrolKey): give it the same key file, with --enrol-key if it is a tarbitrator", ErrOtherKey)
 )
 
 // credentials holds the keys and secrets that the dialler can prove.

@@ -45,11 +45,8 @@ var clusterKeys = []ClusterKey{
 	{Name: "balance"},
 	{Name: "maxFutureTime"},
 	{Name: "backupMaxAge"},
-	{Name: "firstBackupWithin"},
-	{Name: "statusInterval", AtStart: true},
 	{Name: "electionTimeout", AtStart: true},
 	{Name: "timezone", AtStart: true},
-	{Name: "gossipKey", Access: Secret, AtStart: true},
 	{Name: "alertCommand", Access: LocalRoot},
 
 	{Name: AlertTargets, Access: Secret, Doc: "where alerts are sent; see tnode alerts"},

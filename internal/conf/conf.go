@@ -27,8 +27,6 @@ type Config struct {
 	Bind       string // address to listen on; default all
 	ServerPort uint16 // port for other hosts; default 6030
 	GossipPort uint16 // default ServerPort + 1
-	GossipKey  string // 32 bytes in base64 or hexadecimal; default: derived from the cluster's secret
-	JoinKey    string // key file; hosts with the same key admit each other; default none
 	HTTPPort   uint16 // port for clients; default 6041
 	Arbitrator string // host:port of tarbitrator, and of a spare (see Arbitrators); default none
 	EnrolKey   string // file with the key that the arbitrator requires from new clusters; default none
@@ -53,7 +51,6 @@ type Config struct {
 
 	NumOfMnodes      int           // maximum number of metadata replicas; default 3
 	OfflineThreshold time.Duration // a host that is offline for longer is dropped; default 10 days
-	StatusInterval   time.Duration // interval between a host's status reports; default 1 s
 	ClusterName      string        // given to a cluster that this host bootstraps
 	Labels           string        // location of this host; see ParseLabels
 	Balance          bool          // move replicas and leaders automatically; default true
@@ -63,7 +60,6 @@ type Config struct {
 	// arbitrator. The default is 250 ms, or half of ElectionTimeout if that is less.
 	WaitReplicaTimeout time.Duration
 	ElectionTimeout    time.Duration // time without contact from a leader before an election; default 500 ms
-	FailoverTimeout    time.Duration // the same if the leader's whole host is silent; default 0, which means half of ElectionTimeout
 	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica, at most; default 64 MiB
 	SnapshotRate       uint64        // bytes per second at which snapshots are sent, at most; default 1 GiB
 	DropGrace          time.Duration // how long a drop can be undone; default 1 day
@@ -71,13 +67,11 @@ type Config struct {
 	ScrubInterval      time.Duration // interval between scrubs of all stored data, 0 to disable; default 1 day
 	MaxRetryWaitTime   time.Duration // how long a statement waits for a master; default 20 s
 
-	QueryTimeout     time.Duration // how long the cluster works on one query, 0 for no limit; default 15 min
-	SlowLogThreshold time.Duration // queries that take this long are logged, 0 to disable; default 10 s
+	QueryTimeout time.Duration // how long the cluster works on one query, 0 for no limit; default 15 min
 
 	ConflictFile string // receives replicated rows that lose a conflict to newer ones; default none
 
-	BackupMaxAge      time.Duration // raises an alarm if a database's last backup is older; default 0, no alarm
-	FirstBackupWithin time.Duration // raises an alarm if an older database has never had a backup; default 7 days
+	BackupMaxAge time.Duration // raises an alarm if a database's last backup is older, 0 to disable; default 7 days
 
 	AlertCommand string // program that sends alarm notifications; default none
 
@@ -85,7 +79,6 @@ type Config struct {
 	CatalogMemory   uint64 // bytes for tables, columns and tags; default 0: an eighth of the usable memory
 	SupportVnodes   int    // maximum vgroup replicas on this host; default 0: derived from the usable memory
 
-	RestfulRowLimit     int64  // maximum rows per response, -1 for no limit; default -1
 	HTTPCodeServerError bool   // report SQL errors with HTTP status codes other than 200; default false
 	Timezone            string // IANA name; default: the machine's time zone
 	DebugFlag           int    // 131 normal, 135 debug, 143 trace; default 131
@@ -131,10 +124,6 @@ func (c Config) Check() error {
 		}
 	}
 	all = append(all, c.checkWaitReplicaTimeout())
-	if t := c.FailoverTimeout; t != 0 && (t < c.ElectionTimeout/2 || t > c.ElectionTimeout) {
-		all = append(all, fmt.Errorf("failoverTimeout %s must be between half of electionTimeout %s and all of it: change both, or omit failoverTimeout",
-			formatDuration(t), formatDuration(c.ElectionTimeout)))
-	}
 	ports := map[uint16]string{}
 	for _, p := range []struct {
 		port uint16
@@ -190,7 +179,7 @@ func (c Config) CertificateNames() []string { return append([]string{c.FQDN}, c.
 // hostKeys are the keys that describe one host, apart from paths.
 var hostKeys = strings.Fields("firstEp secondEp fqdn bind serverPort gossipPort labels clusterName")
 
-// Inherited returns the settings that a joining host copies from c: all but paths, secrets,
+// Inherited returns the settings that a joining host copies from c: all but paths,
 // hostKeys, and the cluster settings that it needs only as a member.
 // A key that has its default gets an empty value, with which Edit removes its line.
 func (c Config) Inherited() (list []Setting) {
@@ -204,7 +193,7 @@ func (c Config) Inherited() (list []Setting) {
 	for i, k := range keysOf(&c) {
 		stored, isStored := FindClusterKey(k.name)
 		switch {
-		case k.kind == kindPath, k.kind == kindKey, slices.Contains(hostKeys, k.name):
+		case k.kind == kindPath, slices.Contains(hostKeys, k.name):
 		case isStored && !stored.AtStart && k.kind != kindArbitrators:
 		case k.get() == defaults[i].get():
 			list = append(list, Setting{Key: k.name})
@@ -266,16 +255,6 @@ func (c Config) Listen(port uint16) string {
 	return net.JoinHostPort(c.Bind, strconv.Itoa(int(port)))
 }
 
-// HasSecret reports whether the configuration itself contains a secret key. All keys other than
-// GossipKey are in separate files.
-func (c Config) HasSecret() bool { return c.GossipKey != "" }
-
-// GossipSecret returns the decoded GossipKey. It returns false if no valid key is configured.
-func (c Config) GossipSecret() (key [keyBytes]byte, set bool) {
-	key, err := ParseKey(c.GossipKey)
-	return key, err == nil
-}
-
 // LogLevel returns the log level that DebugFlag selects.
 func (c Config) LogLevel() slog.Level {
 	const debugOrTrace = 4 | 8
@@ -311,9 +290,6 @@ func (c Config) variables(wanted func(key) bool) []Variable {
 	for _, k := range keysOf(&c) {
 		if wanted(k) {
 			v := Variable{Name: k.name, Value: k.get(), Scope: cmp.Or(k.scope, "server"), Info: k.doc}
-			if k.kind == kindKey && v.Value != "" {
-				v.Value = "(set)"
-			}
 			if k.kind == kindZone && c.Zone != nil {
 				v.Value = describeZone(c.Zone)
 			}
@@ -328,17 +304,13 @@ func (c Config) variables(wanted func(key) bool) []Variable {
 }
 
 // String formats c as a configuration file that Parse accepts; tnode start -C prints it. Keys without
-// a value appear as comments. So do secret keys, whose values are omitted.
+// a value appear as comments.
 func (c Config) String() string {
 	var b strings.Builder
 	for _, k := range keysOf(&c) {
 		value := k.get()
-		switch {
-		case value == "":
+		if value == "" {
 			fmt.Fprintf(&b, "# %s\n", k.name)
-			continue
-		case k.kind == kindKey:
-			fmt.Fprintf(&b, "# %-18s is set and not shown\n", k.name)
 			continue
 		}
 		fmt.Fprintf(&b, "%-20s %s\n", k.name, quote(value))
@@ -359,6 +331,9 @@ func ListenError(err error, port, bind string) error {
 	}
 	return err
 }
+
+// StatusInterval is the interval between the status reports of a host.
+const StatusInterval = time.Second
 
 // Default paths and ports. The programs, their help texts and the manual all use these constants.
 const (

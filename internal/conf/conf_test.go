@@ -55,7 +55,7 @@ func TestDefault(t *testing.T) {
 		t.Errorf("the default configuration is wrong: %v", err)
 	}
 	if c.OfflineThreshold != 10*24*time.Hour || c.Resolve("a").WaitReplicaTimeout != 250*time.Millisecond || c.ElectionTimeout != 500*time.Millisecond ||
-		c.MaxRetryWaitTime != 20*time.Second || c.StatusInterval != time.Second || c.NumOfMnodes != 3 || c.RestfulRowLimit != -1 {
+		c.MaxRetryWaitTime != 20*time.Second || c.NumOfMnodes != 3 {
 		t.Errorf("got %+v", c)
 	}
 }
@@ -102,8 +102,8 @@ func TestResolve(t *testing.T) {
 }
 
 func TestParseBOMAndCRLF(t *testing.T) {
-	c, _, err := Parse("f", strings.NewReader("\ufeffhttpPort 7041\r\n\r\nrestfulRowLimit 5\r\n"))
-	if err != nil || c.HTTPPort != 7041 || c.RestfulRowLimit != 5 {
+	c, _, err := Parse("f", strings.NewReader("\ufeffhttpPort 7041\r\n\r\nkeep 5\r\n"))
+	if err != nil || c.HTTPPort != 7041 || c.KeepDays != 5 {
 		t.Errorf("got %+v, error %v", c, err)
 	}
 }
@@ -127,38 +127,27 @@ func TestVariables(t *testing.T) {
 	for _, v := range c.Shared() {
 		shared = append(shared, v.Name)
 	}
-	const want = "arbitrator statusInterval electionTimeout timezone"
+	const want = "arbitrator electionTimeout timezone"
 	if got := strings.Join(shared, " "); got != want {
 		t.Errorf("equal on all hosts: got %s, want %s", got, want)
 	}
 }
 
-// TestGossipKey checks that the base64 and hexadecimal forms decode to the same key, that invalid
-// keys are rejected, and that no output includes the value.
-func TestGossipKey(t *testing.T) {
+// TestParseKey checks that the base64 and hexadecimal forms decode to the same key, and that the error
+// for an invalid key does not include it.
+func TestParseKey(t *testing.T) {
 	const spelt = "AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0e/+8="
 	want := [keyBytes]byte{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 255, 239}
 	for _, value := range []string{spelt, strings.TrimRight(spelt, "="), strings.ReplaceAll(spelt, "/", "_"), hex.EncodeToString(want[:])} {
-		c, _, err := Parse("f", strings.NewReader("gossipKey "+value))
-		if err != nil {
-			t.Errorf("%s: %v", value, err)
-			continue
-		}
-		if got, set := c.GossipSecret(); !set || got != want {
-			t.Errorf("%s: got %x, want %x", value, got, want)
-		}
-		if strings.Contains(c.String()+fmt.Sprint(c.Variables()), value) {
-			t.Errorf("%s is shown in\n%s%v", value, c, c.Variables())
+		if got, err := ParseKey(value); err != nil || got != want {
+			t.Errorf("%s: got %x, %v; want %x", value, got, err, want)
 		}
 	}
 	for _, value := range []string{"secret", spelt[4:], spelt + "AAAA", strings.Repeat("g", 64)} {
-		_, _, err := Parse("f", strings.NewReader("gossipKey "+value))
+		_, err := ParseKey(value)
 		if err == nil || strings.Contains(err.Error(), value) || !strings.Contains(err.Error(), "openssl rand") {
 			t.Errorf("%s: got %v", value, err)
 		}
-	}
-	if _, set := Default().GossipSecret(); set {
-		t.Error("a key is set by default")
 	}
 }
 
@@ -202,7 +191,6 @@ func FuzzParse(tf *testing.F) {
 			t.Fatalf("accepted, but: %v", err)
 		}
 		again, _, err := Parse("f", strings.NewReader(c.String()))
-		c.GossipKey = "" // it is not printed
 		if err != nil || again != c {
 			t.Fatalf("printed:\n%s\nparsed back: %+v, error %v; want %+v", c.String(), again, err, c)
 		}

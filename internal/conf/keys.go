@@ -49,10 +49,6 @@ func keysOf(c *Config) []key {
 			doc: "port for connections from other hosts"},
 		{name: "gossipPort", field: &c.GossipPort, defaultValue: "0", max: 65535,
 			doc: "port for gossip, TCP and UDP; 0 means serverPort + 1"},
-		{name: "gossipKey", field: &c.GossipKey, kind: kindKey,
-			doc: "key that encrypts gossip (openssl rand -base64 32); derived from the cluster secret if empty"},
-		{name: "joinKey", field: &c.JoinKey, kind: kindPath,
-			doc: "key file (see tarbitrator key); hosts with the same key are admitted without PROOF"},
 		{name: "remoteAdmission", field: &c.RemoteAdmission, defaultValue: "1", max: 1,
 			doc: "0: statements that admit a host work only on the Unix socket, so a stolen password cannot add a host"},
 		{name: "httpPort", field: &c.HTTPPort, defaultValue: strconv.Itoa(DefaultHTTPPort), min: 1, max: 65535,
@@ -97,14 +93,10 @@ func keysOf(c *Config) []key {
 			doc: "1: with three or more data hosts, replicas and masters are balanced automatically"},
 		{name: "balanceInterval", field: &c.BalanceInterval, defaultValue: "300", unit: time.Second, min: 1, max: 30_000,
 			doc: "base interval for balancing: it starts after 2 intervals of imbalance, averages writes over 6, and leaves a moved replica in place for 12"},
-		{name: "statusInterval", field: &c.StatusInterval, defaultValue: "1", unit: time.Second, min: 1, max: 30, shared: true,
-			doc: "how often a host reports to the mnode"},
 		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
 			doc: "how long a replica may be unresponsive before the arbitrator is engaged, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
-		{name: "failoverTimeout", field: &c.FailoverTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
-			doc: "how long the host of a master may be silent before another takes over; at most electionTimeout, and late heartbeats lengthen it; 0 means the minimum, half of electionTimeout"},
 		{name: "electionTimeout", field: &c.ElectionTimeout, defaultValue: "500", unit: time.Millisecond, min: 100, max: 60_000, shared: true,
-			doc: "how long a master may be unresponsive on a running host, or lack a majority, before it is replaced"},
+			doc: "how long a master may be unresponsive, or lack a majority, before it is replaced; half of it applies if its whole host is silent"},
 		{name: "walKeepForReplica", field: &c.WALKeepForReplica, defaultValue: "64MiB", min: 64 << 10, max: 1 << 40,
 			doc: "most WAL retained per vgroup for an offline replica, which otherwise receives a snapshot of what it missed; all vgroups together retain at most two WAL files for it, so a value above the default has no effect"},
 		{name: "snapshotRate", field: &c.SnapshotRate, defaultValue: "1GiB", min: 256 << 10, max: 1 << 40,
@@ -121,22 +113,16 @@ func keysOf(c *Config) []key {
 			doc: "how long a statement waits for a master before it fails"},
 		{name: "queryTimeout", field: &c.QueryTimeout, defaultValue: "900", unit: time.Second, max: 7 * 24 * 3600,
 			doc: "how long a query may run, not counting the time that its client takes to read the result; 0 means no limit"},
-		{name: "slowLogThreshold", field: &c.SlowLogThreshold, defaultValue: "10", unit: time.Second, max: 24 * 3600,
-			doc: "queries that run this long are logged as \"slow query\"; 0 means never"},
 		{name: "alertCommand", field: &c.AlertCommand, kind: kindPath,
 			doc: "program that sends alert notifications; it runs when an alarm is raised and when it is cleared, without a shell or arguments"},
-		{name: "backupMaxAge", field: &c.BackupMaxAge, defaultValue: "0", unit: time.Hour, max: 24 * 365,
+		{name: "backupMaxAge", field: &c.BackupMaxAge, defaultValue: "7d", unit: time.Hour, max: 24 * 365,
 			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never"},
-		{name: "firstBackupWithin", field: &c.FirstBackupWithin, defaultValue: "7d", unit: time.Hour, max: 24 * 365,
-			doc: "raise BACKUP_OVERDUE if a database of this age has never been backed up; 0 means never"},
 		{name: "statementMemory", field: &c.StatementMemory, defaultValue: "0MiB", max: 1 << 50,
 			doc: "memory limit for all queries on a host, at least 64 MiB; INSERTs and parsing get an additional 50%; 0 means a quarter of the memory available to the process"},
 		{name: "catalogMemory", field: &c.CatalogMemory, defaultValue: "0MiB", max: 1 << 50,
 			doc: "memory limit for the tables, columns and tags of a host; at the limit, new ones are rejected; 0 means an eighth of the memory available to the process"},
 		{name: "supportVnodes", field: &c.SupportVnodes, defaultValue: "0", max: 65536,
 			doc: "maximum vgroup replicas on a host; at the limit, new databases are rejected; 0 means one per 8 MiB of memory available to the process, from 64 to 4096"},
-		{name: "restfulRowLimit", field: &c.RestfulRowLimit, defaultValue: "-1", min: -1, max: 1<<31 - 1,
-			doc: "maximum number of rows in one HTTP response; -1 means no limit"},
 		{name: "httpCodeServerError", field: &c.HTTPCodeServerError, defaultValue: "0", max: 1,
 			doc: "1: SQL errors return a specific HTTP status code instead of 200"},
 		{name: "timezone", field: &c.Timezone, kind: kindZone, scope: "both", shared: true,
@@ -144,6 +130,28 @@ func keysOf(c *Config) []key {
 		{name: "debugFlag", field: &c.DebugFlag, defaultValue: "131", max: 255, scope: "both",
 			doc: "log level: 131 for normal operation, 135 or 143 for debugging"},
 	}
+}
+
+// removedKeys gives the replacement of each key that an earlier release had. Such a line only causes
+// a warning. A key that cannot be ignored safely belongs in restricted instead.
+var removedKeys = map[string]string{
+	"failoverTimeout":   "it is half of electionTimeout",
+	"firstBackupWithin": "use backupMaxAge, which also covers the first backup",
+	"gossipKey":         "gossip is encrypted with a key that is derived from the cluster's secret",
+	"joinKey":           "admit hosts with tnode invite and tnode join, or with CREATE DNODE and its PROOF",
+	"restfulRowLimit":   "results are streamed; use LIMIT in the query",
+	"slowLogThreshold":  "queries are logged from 10 s",
+	"statusInterval":    "hosts report every second",
+}
+
+// Removed returns a message with the replacement if name, in any case, is a key of an earlier release.
+func Removed(name string) (message string, removed bool) {
+	for key, replacement := range removedKeys {
+		if strings.EqualFold(key, name) {
+			return key + " was removed: " + replacement, true
+		}
+	}
+	return "", false
 }
 
 // unsupportedKeys lists this project's keys for features that this version does not support.
@@ -231,7 +239,7 @@ func findKey(c *Config, folded string) *key {
 // limits describes the valid values of k, for error messages and documentation.
 func (k *key) limits() string {
 	switch k.field.(type) {
-	case *int, *int64, *uint16:
+	case *int, *uint16:
 		return fmt.Sprintf("%d to %d", k.min, k.max)
 	case *bool:
 		return "0 or 1"
@@ -257,8 +265,6 @@ func (k *key) limits() string {
 		return fmt.Sprintf("up to %d bytes", id.MaxClusterNameBytes)
 	case kindLabels:
 		return "dc=name,rack=name"
-	case kindKey:
-		return "32 bytes in base64 or hexadecimal"
 	}
 	return "absolute path"
 }

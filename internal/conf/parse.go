@@ -88,6 +88,10 @@ func (p *parser) read(line string) {
 		p.lines[folded] = p.line
 		return
 	}
+	if message, ok := Removed(folded); ok {
+		p.warnings = append(p.warnings, fmt.Sprintf("line %d has no effect: %s", p.line, message))
+		return
+	}
 	if name, ok := unsupportedKeys[folded]; ok {
 		p.fail("%s is not supported in this version", name)
 		return

@@ -27,7 +27,6 @@ const (
 	kindHosts
 	kindPath
 	kindZone
-	kindKey
 	kindLabels
 	kindPrefix
 	kindArbitrators
@@ -82,8 +81,6 @@ func (k *key) setInt(field any, value string) error {
 	switch field := field.(type) {
 	case *int:
 		*field = int(n)
-	case *int64:
-		*field = n
 	case *uint16:
 		*field = uint16(n)
 	case *bool:
@@ -108,8 +105,6 @@ func (k *key) get() string {
 		return "0"
 	case *int:
 		return strconv.Itoa(*field)
-	case *int64:
-		return strconv.FormatInt(*field, 10)
 	case *uint16:
 		return strconv.Itoa(int(*field))
 	}
@@ -145,9 +140,6 @@ func (k *key) parseString(value string) (string, error) {
 		return value, CheckClusterName(value)
 	case kindLabels:
 		_, _, err := ParseLabels(value)
-		return value, err
-	case kindKey:
-		_, err := ParseKey(value)
 		return value, err
 	}
 	return ZoneName(value)

@@ -361,7 +361,7 @@ func (g *Gossip) logBlockages(now time.Time) {
 			g.log.Info("gossip with host restored", "host", b.host.Dnode)
 			continue
 		}
-		g.log.Warn("gossip cannot reach a connected host, which only delays host status updates; open gossipPort for TCP and UDP, and set the same gossipKey on all hosts",
+		g.log.Warn("gossip cannot reach a connected host, which only delays host status updates; open gossipPort for TCP and UDP",
 			"host", b.host.Dnode, "tried", b.host.Addrs)
 	}
 }

@@ -1,5 +1,5 @@
-// Package keyfile reads and creates files that hold one pre-shared key. Hosts use such a key to
-// join a cluster (joinKey), and clusters use one to enrol at an arbitrator (enrolKey).
+// Package keyfile reads and creates files that hold one pre-shared key. Clusters use such a key to
+// enrol at an arbitrator (enrolKey).
 // It also reads the cluster's CA (tlsCAKey).
 package keyfile
 
@@ -77,8 +77,8 @@ func readPrivate(path string) ([]byte, error) {
 
 // Secrets holds the keys that a data host's configuration refers to. An unset key is zero.
 type Secrets struct {
-	Join, Enrol [Bytes]byte
-	CA          *certs.CA
+	Enrol [Bytes]byte
+	CA    *certs.CA
 }
 
 // String hides the keys.
@@ -87,15 +87,9 @@ func (Secrets) String() string { return "(secrets)" }
 // ReadSecrets reads the key files named in c. They may be readable only by root, so it must be
 // called before the process drops root privileges.
 func ReadSecrets(c conf.Config) (s Secrets, err error) {
-	for _, k := range []struct {
-		name, path string
-		secret     *[Bytes]byte
-	}{{"joinKey", c.JoinKey, &s.Join}, {"enrolKey", c.EnrolKey, &s.Enrol}} {
-		if k.path == "" {
-			continue
-		}
-		if *k.secret, err = Read(k.path); err != nil {
-			return s, fmt.Errorf("%s: %w", k.name, err)
+	if c.EnrolKey != "" {
+		if s.Enrol, err = Read(c.EnrolKey); err != nil {
+			return s, fmt.Errorf("enrolKey: %w", err)
 		}
 	}
 	if c.TLSCAKey != "" {

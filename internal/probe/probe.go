@@ -9,7 +9,6 @@ package probe
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -69,8 +68,7 @@ func NewRequest(c conf.Config) Request {
 }
 
 func settings(c conf.Config) map[string]string {
-	key, _ := c.GossipSecret() // zero on all hosts that have none
-	all := map[string]string{"gossipKey": fmt.Sprintf("%x", sha256.Sum256(append([]byte(Method), key[:]...)))}
+	all := map[string]string{}
 	for _, v := range c.Shared() {
 		all[v.Name] = v.Value
 	}

@@ -70,7 +70,7 @@ func (c CreateDnode) apply(v *meta.View, now time.Time) meta.Result {
 type AdmitDnode struct {
 	EndPoint string
 	UUID     id.UUID // authenticated UUID of the joining host
-	Vouched  bool    `json:",omitempty"` // the host has the joinKey or is on the same machine
+	Vouched  bool    `json:",omitempty"` // the host is on the same machine
 }
 
 func (c AdmitDnode) apply(v *meta.View, _ time.Time) meta.Result {

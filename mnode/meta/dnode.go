@@ -20,7 +20,7 @@ type Dnode struct {
 	EndPoint string
 	UUID     id.UUID // data directory; zero until the host joins
 	// Proof is the hexadecimal prefix of the UUID of the directory that may join as this dnode.
-	// If it is empty, the host must have the joinKey or be on the same machine (AdmitDnode.Vouched).
+	// If it is empty, the host must be on the same machine (AdmitDnode.Vouched).
 	Proof    string `json:",omitempty"`
 	Created  time.Time
 	Dropped  bool // tombstone: the ID and the directory are never reused

@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -146,7 +147,7 @@ func (h *testHost) start() {
 	}
 	cfg := Config{
 		DataDir: h.dir, EndPoint: h.addr, FirstEP: h.first, SecondEP: addrB, Arbitrator: addrW,
-		Interval: time.Second, JoinKey: peer.Secret{1}, Version: "test", Cores: 2, Settings: defaultSettings,
+		Interval: time.Second, Version: "test", Cores: 2, Settings: defaultSettings,
 	}
 	if h.edit != nil {
 		h.edit(&cfg)
@@ -155,6 +156,13 @@ func (h *testHost) start() {
 	if err != nil {
 		t.Fatal(err)
 	}
+	h.HandleAll(callVouchedJoin, func(ctx context.Context, from peer.Remote, body []byte) ([]byte, error) {
+		q := joinForward{UUID: from.UUID, Vouched: true}
+		if err := json.Unmarshal(body, &q); err != nil {
+			return nil, err
+		}
+		return host.forwardJoin(ctx, q)
+	})
 	ctx, stop := context.WithCancel(context.Background())
 	h.mu.Lock()
 	h.up = true
@@ -368,7 +376,7 @@ func (h *testHost) Call(ctx context.Context, to id.UUID, method string, req []by
 	return h.call(ctx, other, method, req, peer.Remote{Cluster: 1})
 }
 
-func (h *testHost) CallPinned(ctx context.Context, addr string, _ id.UUID, admission peer.Secret, method string, req []byte) ([]byte, error) {
+func (h *testHost) CallPinned(ctx context.Context, addr string, _ id.UUID, _ peer.Secret, method string, req []byte) ([]byte, error) {
 	if addr == addrW && method == callLookup && h.reachesArbitrator(id.UUID{}) {
 		return h.cluster.lookup(req)
 	}
@@ -379,7 +387,22 @@ func (h *testHost) CallPinned(ctx context.Context, addr string, _ id.UUID, admis
 	if other == nil {
 		return nil, peer.ErrUnreachable
 	}
-	return h.call(ctx, other, method, req, peer.Remote{Keyed: admission != peer.Secret{}})
+	if method == callJoin {
+		method = callVouchedJoin
+	}
+	return h.call(ctx, other, method, req, peer.Remote{})
+}
+
+// callVouchedJoin is like callJoin from the same machine. With it, CreateDnode and RestoreDnode need no proof.
+const callVouchedJoin = "test.join"
+
+func (h *testHost) CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error) {
+	r, err := h.exec(ctx, command.CreateDnode{EndPoint: endPoint, Proof: proof})
+	return id.Host(r.Number), err
+}
+
+func (h *testHost) RestoreDnode(ctx context.Context, n id.Host, proof string) error {
+	return h.Exec(ctx, command.RestoreDnode{Dnode: n, Proof: proof})
 }
 
 func (tc *testCluster) lookup(req []byte) ([]byte, error) {

@@ -47,10 +47,9 @@ type Config struct {
 	Interval   time.Duration // interval between status reports; default 1 s
 	// NoRootPassword makes a cluster that this host bootstraps start without the default password.
 	NoRootPassword bool
-	JoinKey        peer.Secret // hosts with the same key admit each other; zero if none
-	NewCluster     bool        // bootstrap even if the arbitrator is unreachable or has a cluster with EndPoint
-	Version        string      // for display only
-	Cores          int         // for display only
+	NewCluster     bool   // bootstrap even if the arbitrator is unreachable or has a cluster with EndPoint
+	Version        string // for display only
+	Cores          int    // for display only
 	// Stale returns why a directory is rejected as stale (R42), or nil if it is not. It is usually
 	// record.Lineages.Stale. If the field is nil, no directory counts as stale.
 	Stale func(u id.UUID) error

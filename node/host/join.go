@@ -70,7 +70,7 @@ type joinRequest struct {
 type joinForward struct {
 	EndPoint string
 	UUID     id.UUID
-	Vouched  bool        // the joining host has the joinKey, or is on the same machine
+	Vouched  bool        // the joining host is on the same machine
 	Level    level.Level `json:",omitzero"`
 }
 
@@ -162,7 +162,7 @@ func (h *Host) join(ctx context.Context, seeds []string) error {
 			}
 			ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 			var a joinResponse
-			err := h.callUnauthenticated(ctx, addr, h.cfg.JoinKey, callJoin, joinRequest{h.cfg.EndPoint, level.Newest}, &a)
+			err := h.callUnauthenticated(ctx, addr, peer.Secret{}, callJoin, joinRequest{h.cfg.EndPoint, level.Newest}, &a)
 			cancel()
 			switch {
 			case err == nil:
@@ -181,7 +181,7 @@ func (h *Host) join(ctx context.Context, seeds []string) error {
 }
 
 // createDnodeStatement returns the CREATE DNODE statement that admits this host. Its PROOF
-// clause ties the statement to this host's directory, and is also valid if all hosts have a joinKey.
+// clause ties the statement to this host's directory.
 func (h *Host) createDnodeStatement() string {
 	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, meta.ProofClause(h.cfg.EndPoint, h.Self()))
 }
@@ -249,19 +249,24 @@ func (h *Host) handleLookup(_ context.Context, from peer.Remote, body []byte) ([
 	return json.Marshal(a)
 }
 
-// handleJoin forwards a join request to the mnode leader.
+// handleJoin handles callJoin.
 func (h *Host) handleJoin(ctx context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q joinRequest
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("read join: %w", err)
 	}
+	vouched := from.Local && meta.Loopback(q.EndPoint)
+	return h.forwardJoin(ctx, joinForward{q.EndPoint, from.UUID, vouched, q.Level})
+}
+
+// forwardJoin returns the mnode leader's response to q.
+func (h *Host) forwardJoin(ctx context.Context, q joinForward) ([]byte, error) {
 	if h.View().Cluster.ID == 0 {
 		return nil, errors.New("this host is not in a cluster yet")
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	vouched := from.Keyed || from.Local && meta.Loopback(q.EndPoint)
-	reply, err := methodJoin.Call(ctx, h.Forward, id.Mnode, joinForward{q.EndPoint, from.UUID, vouched, q.Level})
+	reply, err := methodJoin.Call(ctx, h.Forward, id.Mnode, q)
 	var refusal interface {
 		error
 		SQLCode() uint16

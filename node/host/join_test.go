@@ -12,15 +12,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
-// requestJoin sends a join request for endPoint from h to the member at. keyed is whether h has
-// proved that it has the joinKey.
-func (h *testHost) requestJoin(t *testing.T, at *testHost, endPoint string, keyed bool) (a joinResponse, err error) {
+// requestJoin sends a join request for endPoint from h to the member at. vouched is whether h
+// counts as running on the same machine.
+func (h *testHost) requestJoin(t *testing.T, at *testHost, endPoint string, vouched bool) (a joinResponse, err error) {
 	t.Helper()
 	body, err := json.Marshal(joinRequest{endPoint, level.Newest})
 	if err != nil {
 		t.Fatal(err)
 	}
-	reply, err := h.call(t.Context(), at, callJoin, body, peer.Remote{Keyed: keyed})
+	method := callJoin
+	if vouched {
+		method = callVouchedJoin
+	}
+	reply, err := h.call(t.Context(), at, method, body, peer.Remote{Local: true})
 	if err == nil {
 		err = json.Unmarshal(reply, &a)
 	}
@@ -51,6 +55,9 @@ func TestJoinIsIdempotent(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if _, err := c.requestJoin(t, a, addrC, false); err == nil {
+			t.Error("a host without a loopback endpoint was admitted without a proof")
+		}
 		secret, err := a.View().Cluster.Secret.MarshalText()
 		if err != nil {
 			t.Fatal(err)
@@ -73,12 +80,15 @@ func TestProofAdmitsOneDirectory(t *testing.T) {
 		if _, err := c.requestJoin(t, a, addrC, false); err == nil || !strings.Contains(err.Error(), "CREATE DNODE '"+addrC+"' PROOF '"+meta.Proof(c.uuid)+"'") {
 			t.Errorf("join before CREATE DNODE: got %v", err)
 		}
-		n, err := a.CreateDnode(t.Context(), addrC, meta.Proof(c.uuid))
+		if _, err := a.Host.CreateDnode(t.Context(), addrC, ""); err == nil || !strings.Contains(err.Error(), "PROOF") {
+			t.Errorf("CREATE DNODE without a proof: got %v", err)
+		}
+		n, err := a.Host.CreateDnode(t.Context(), addrC, meta.Proof(c.uuid))
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, keyed := range []bool{false, true} {
-			if answer, err := stranger.requestJoin(t, a, addrC, keyed); err == nil {
+		for _, vouched := range []bool{false, true} {
+			if answer, err := stranger.requestJoin(t, a, addrC, vouched); err == nil {
 				t.Errorf("an unknown host became dnode %d", answer.Dnode)
 			}
 		}

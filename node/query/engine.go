@@ -62,7 +62,7 @@ type Config struct {
 	Memory  int64          // memory budget of all statements in bytes (statementMemory); default 1 GiB
 	// LocalAdmission limits CREATE DNODE and RESTORE DNODE to the Unix socket (remoteAdmission 0).
 	LocalAdmission bool
-	// Timeout ends a query (queryTimeout), and SlowQuery logs it (slowLogThreshold). Zero disables each.
+	// Timeout ends a query (queryTimeout), and SlowQuery logs it. Zero disables each.
 	Timeout, SlowQuery time.Duration
 	// PageBytes and PageDuration bound one page from a vgroup. Tests lower them; default 4 MiB and 1 s.
 	PageBytes    int

@@ -41,7 +41,6 @@ func TestPrecedence(t *testing.T) {
 		{"after a restart", "a:; set:electionTimeout 200ms; a:", "electionTimeout", "200, cluster"},
 		{"zone", "a:; set:timezone UTC; a:", "timezone", "UTC (+0000), cluster"},
 		{"conflict", "a:; set:electionTimeout 200ms; a:waitReplicaTimeout 300", "electionTimeout", "500, cluster; ignored on this host"},
-		{"secret", "a:; set:gossipKey " + strings.Repeat("5e", 32), "gossipKey", ", cluster; '(set)' after a restart"},
 	} {
 		a, v := runSteps(t, c.steps)
 		listed := map[string]string{}

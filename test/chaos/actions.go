@@ -82,7 +82,11 @@ func (g *growScenario) add(ctx context.Context) error {
 	if err := errors.Join(g.Kill(name), g.Wipe(name), g.Configure(name, g.members[0], g.members[1]), g.Start(name)); err != nil {
 		return err
 	}
-	err = g.execWithRetry(ctx, fmt.Sprintf("CREATE DNODE '%s'", g.PeerEndPoint(name)), errcode.DnodeExists)
+	statement, err := g.AdmissionStatement(ctx, name)
+	if err != nil {
+		return err
+	}
+	err = g.execWithRetry(ctx, statement, errcode.DnodeExists)
 	g.members, g.running = append(g.members, name), append(without(g.running, name), name)
 	if refusedWith(err, errcode.DnodeExists) {
 		return nil // an earlier attempt succeeded

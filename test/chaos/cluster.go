@@ -86,12 +86,9 @@ func run(ctx context.Context) (err error) {
 	case *lasting:
 		set = lastingSetup
 	case *grow:
-		set, err = growSetup(workDir)
+		set = growSetup()
 	case *twoSites:
-		set, err = sitesSetup(workDir)
-	}
-	if err != nil {
-		return err
+		set = sitesSetup()
 	}
 	config := append([]string{"dropGrace 1s"}, set.config...)
 	if !set.keepsWAL {

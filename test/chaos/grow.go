@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
@@ -32,17 +30,13 @@ var fourHosts = []string{rig.A, rig.B, rig.C, rig.D}
 // initialVgroups is the number of vgroups that each database starts with.
 const initialVgroups = 3
 
-func growSetup(workDir string) (setup, error) {
-	key, err := filepath.Abs(filepath.Join(workDir, "join.key"))
-	if err == nil {
-		err = errors.Join(os.MkdirAll(workDir, 0o700), keyfile.Create(key))
-	}
+func growSetup() setup {
 	return setup{
 		hosts: fourHosts, vgroups: initialVgroups, newScenario: newGrowScenario,
-		config: []string{"balanceInterval 1", "joinKey " + key},
+		config: []string{"balanceInterval 1"},
 		// The load is light enough to run for hours alongside other work.
 		delays: clientDelays{row: 500 * time.Millisecond, register: 500 * time.Millisecond, database: 10 * time.Second},
-	}, err
+	}
 }
 
 func newGrowScenario(cl *cluster) scenario {

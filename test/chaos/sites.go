@@ -43,13 +43,13 @@ type sitesScenario struct {
 	mode *client.ReplicationMode // at the last awaitSteady
 }
 
-func sitesSetup(workDir string) (setup, error) {
-	set, err := growSetup(workDir)
+func sitesSetup() setup {
+	set := growSetup()
 	set.sites, set.prepare = siteHosts, prepareSites
 	set.newScenario = func(cl *cluster) scenario {
 		return &sitesScenario{growScenario: &growScenario{cluster: cl, tally: newTally(), members: fourHosts, running: fourHosts}}
 	}
-	return set, err
+	return set
 }
 
 // prepareSites adds the latency and the second host of each site, and names the primary site.
@@ -61,7 +61,7 @@ func prepareSites(ctx context.Context, r *rig.Rig) error {
 		}
 	}
 	for _, name := range []string{rig.C, rig.D} {
-		errs = append(errs, r.Start(name), r.SQL(ctx, rig.A, fmt.Sprintf("CREATE DNODE '%s'", r.PeerEndPoint(name))))
+		errs = append(errs, r.Start(name), r.Admit(ctx, rig.A, name))
 	}
 	for _, name := range fourHosts { // a host accepts the statement only after it has joined
 		errs = append(errs, r.SQL(ctx, name, fmt.Sprintf("ALTER CLUSTER PRIMARY SITE '%s'", east)))

@@ -41,7 +41,7 @@ func TestCommandLine(t *testing.T) {
 	bad := write("bad.cfg", "firstEp a:6030\nelectionTimeot 500ms\n")
 	mars := write("mars.cfg", "firstEp a:6030\ntimezone Mars/Olympus\n")
 	noCert := write("cert.cfg", "firstEp a:6030\ntlsCert /missing.crt\ntlsKey /missing.key\n")
-	noKey := write("key.cfg", "firstEp a:6030\njoinKey /missing.key\n")
+	noKey := write("key.cfg", "firstEp a:6030\nenrolKey /missing.key\n")
 	password := write("password", "taosdata\n")
 	_, closed, _ := strings.Cut(programs.LocalAddr(programs.FreePort(t)), ":")
 	for _, c := range []struct {

@@ -109,9 +109,8 @@ func TestJoinAndReplace(t *testing.T) {
 	w.Args = append(w.Args, "--enrol-key", enrolKey)
 	w.Start()
 	a, b, c := newHost(t, "", ""), newHost(t, "", ""), newHost(t, "", "")
-	gossipKey := strings.Repeat("ab", 32)
 	mustRun(t, "", "init", "-c", a.Conf, "--tls", "--tls-names", "hub.example.org", "-a", w.Peer, "--enrol-key", enrolKey,
-		"--set", "fqdn=127.0.0.1", "--set", "queryTimeout=7m", "--set", "gossipKey="+gossipKey, a.Peer, b.Peer)
+		"--set", "fqdn=127.0.0.1", "--set", "queryTimeout=7m", a.Peer, b.Peer)
 	a.Start().AwaitLog("msg=serving")
 
 	_, revoked := invitation(t, a)
@@ -148,7 +147,7 @@ func TestJoinAndReplace(t *testing.T) {
 	}
 
 	config, err := os.ReadFile(c.Conf)
-	for _, want := range []string{gossipKey, " 7m", "remoteAdmission      0", filepath.Join(c.Dir, "enrol.key")} {
+	for _, want := range []string{" 7m", "remoteAdmission      0", filepath.Join(c.Dir, "enrol.key")} {
 		if !strings.Contains(string(config), want) {
 			t.Errorf("the replacement has not inherited %q: %v\n%s", want, err, config)
 		}

@@ -29,7 +29,7 @@ func offlineReason(t *testing.T, c *client.Client, dnode string) string {
 }
 
 // awaitEndPoints waits until SHOW DNODES lists the given end points. The mnode master records a new
-// end point within statusInterval.
+// end point within a second.
 func awaitEndPoints(t *testing.T, c *client.Client, endPoints ...string) {
 	t.Helper()
 	await(t, fmt.Sprintf("SHOW DNODES lists the end points %v", endPoints), func() bool {
@@ -113,34 +113,4 @@ func TestGossipDetectsOfflineHost(t *testing.T) {
 		})
 	})
 	awaitInSync(t, c)
-}
-
-// TestGossipKeyMismatch checks that hosts with different gossip keys log the mismatch once and
-// still form a cluster. Gossip must work again once the keys are equal.
-func TestGossipKeyMismatch(t *testing.T) {
-	t.Parallel()
-	_, a, b, c := startPair(t)
-	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
-	key := strings.Repeat("5e", 32)
-	restart := func(h *process, lines ...string) {
-		h.StopWith(syscall.SIGTERM)
-		h.Configure(lines...)
-		h.Start()
-		awaitInSync(t, c)
-	}
-	const words = "gossip: key mismatch"
-	restart(b, "gossipKey "+key)
-	await(t, "both hosts log the key mismatch", func() bool { return a.CountLog(words) == 1 && b.CountLog(words) == 1 })
-	restart(a, "gossipKey "+key)
-	await(t, "gossip works again", func() bool {
-		return a.CountLog("msg=\"gossip state changed\" host=2 state=alive") >= 1 && b.CountLog("msg=\"gossip state changed\" host=1 state=alive") >= 1
-	})
-	for _, h := range []*process{a, b} {
-		if h.CountLog(key) > 0 {
-			t.Errorf("the log of %s holds the key", h.Peer)
-		}
-	}
-	if got := column(t, query(t, c, "SHOW VARIABLES"), "value"); slices.Contains(got, key) || !slices.Contains(got, "(set)") {
-		t.Errorf("SHOW VARIABLES: %v", got)
-	}
 }

@@ -69,7 +69,7 @@ func TestRootPreservesFileOwner(t *testing.T) {
 	arb.Args = append(arb.Args, "--enrol-key", key)
 	chownToService(arb)
 	arb.Start()
-	host := newHost(t, "", arb.Peer, "enrolKey "+key, "joinKey "+key)
+	host := newHost(t, "", arb.Peer, "enrolKey "+key)
 	chownToService(host)
 	host.Start()
 	awaitServing(t, host)

@@ -12,9 +12,11 @@ func TestSettingsCommand(t *testing.T) {
 	t.Parallel()
 	_, a, b, onA := testhost.Pair(t, "keep 50")
 	query(t, onA, "ALTER CLUSTER SET keep 70")
-	key := strings.Repeat("5e", 32)
-	if code, out := programs.Run(t, key, "tnode", "settings", "-c", a.Conf, "gossipKey", "-"); code != 0 {
+	if code, out := programs.Run(t, "/bin/true", "tnode", "settings", "-c", a.Conf, "alertCommand", "-"); code != 0 {
 		t.Fatal(out)
+	}
+	if code, out := runTnode(t, "settings", "-c", a.Conf, "firstBackupWithin", "0"); code == 0 || !strings.Contains(out, "use backupMaxAge") {
+		t.Errorf("a removed key: code %d, %s", code, out)
 	}
 	query(t, onA, "ALTER CLUSTER SET timezone 'Asia/Tokyo'")
 	await(t, "the settings are on disk", func() bool {
@@ -22,14 +24,13 @@ func TestSettingsCommand(t *testing.T) {
 		return strings.Contains(out, "Asia/Tokyo")
 	})
 	a.Stop()
+	b.Stop()
+	b.Start()
 	awaitServing(t, a.Start())
 	_, out := runTnode(t, "settings", "-c", a.Conf)
-	for _, want := range []string{"keep cluster 70", "firstBackupWithin default 7d", "timezone cluster Asia/Tokyo", "gossipKey cluster (set)"} {
+	for _, want := range []string{"keep cluster; not '50' as in this host's file 70", "backupMaxAge default 7d", "timezone cluster Asia/Tokyo", "alertCommand cluster /bin/true"} {
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
 			t.Errorf("no %q in\n%s", want, out)
 		}
-	}
-	if a.CountLog(key)+b.CountLog(key) > 0 {
-		t.Error("a log has the secret")
 	}
 }

@@ -50,7 +50,6 @@ var notFuzzed = map[string]string{
 	"internal/owner.lookupOwner":                        fromSystem,
 	"node.usableMemory":                                 fromSystem,
 	"node.memTotal":                                     fromSystem,
-	"cmd/tnode.serviceGID":                              fromSystem,
 	"cmd/tarbitrator.localArbitrator.Test":              plainJSON,
 	"node/health/alerts.Sender.testArbitrator":          plainJSON,
 	"cmd/tnode.clusterAlerts.Test":                      plainJSON,

@@ -58,7 +58,7 @@ type violation struct {
 	text string
 }
 
-// usesDefaultTimeout reports whether a seed runs with the default failoverTimeout, which is the
+// usesDefaultTimeout reports whether a seed runs with the default failover timeout, which is the
 // shortest. The other seeds use the longest.
 func usesDefaultTimeout(seed uint64) bool { return seed%7 < 4 }
 

@@ -31,7 +31,7 @@ func main() {
 	flag.IntVar(&o.procs, "procs", 0, "processes; default: one for each processor")
 	flag.StringVar(&o.saved, "saved", "test/sim/seeds.txt", "`file` of every seed that ever failed")
 	flag.BoolVar(&o.keepGoing, "all", false, "do not stop at the first failing seed")
-	flag.BoolVar(&o.defaultTimeout, "default-timeout", false, "run only the seeds that use the default failoverTimeout: four of seven")
+	flag.BoolVar(&o.defaultTimeout, "default-timeout", false, "run only the seeds that use the default failover timeout: four of seven")
 	list := flag.Bool("list", false, "list the scenarios")
 	rules := flag.Bool("rules", false, "print the table of rules and the tests that guard them")
 	flag.Parse()

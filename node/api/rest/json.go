@@ -18,9 +18,8 @@ import (
 
 // encoder holds the formatting options for one response.
 type encoder struct {
-	zone     timeZone // for formatting timestamps
-	asMaps   bool     // row_with_meta: rows are objects
-	rowLimit int      // restfulRowLimit; negative means unlimited
+	zone   timeZone // for formatting timestamps
+	asMaps bool     // row_with_meta: rows are objects
 }
 
 // chunkBytes is how much JSON is buffered before it is written to the connection.
@@ -74,16 +73,10 @@ func (e *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flus
 	keys := e.keys(r.Columns)
 	times := timeFormatter{zone: e.zone, precision: r.Precision}
 	for {
-		count := r.Rows
-		if e.rowLimit >= 0 {
-			count = min(count, e.rowLimit-rows)
-		}
-		if b, err = e.appendRows(b, r, rows == 0, count, keys, &times, flush); err != nil {
+		if b, err = e.appendRows(b, r, rows == 0, keys, &times, flush); err != nil {
 			return b, rows, err
 		}
-		if rows += count; rows == e.rowLimit {
-			return b, rows, nil
-		}
+		rows += r.Rows
 		more, err := r.Next(ctx)
 		if err != nil {
 			return b, rows, &truncatedError{err}
@@ -94,14 +87,14 @@ func (e *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flus
 	}
 }
 
-// appendRows appends the first count rows of the current page. first is true if the response has
+// appendRows appends the rows of the current page. first is true if the response has
 // no rows yet.
-func (e *encoder) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeFormatter, flush func([]byte) ([]byte, error)) ([]byte, error) {
+func (e *encoder) appendRows(b []byte, r *query.Result, first bool, keys [][]byte, times *timeFormatter, flush func([]byte) ([]byte, error)) ([]byte, error) {
 	opening, closing := byte('['), byte(']')
 	if e.asMaps {
 		opening, closing = '{', '}'
 	}
-	for row := range count {
+	for row := range r.Rows {
 		if !first || row > 0 {
 			b = append(b, ',')
 		}

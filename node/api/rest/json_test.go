@@ -53,13 +53,12 @@ func TestEncodeResult(t *testing.T) {
 		a    encoder
 		want string
 	}{
-		{"rows", encoder{rowLimit: -1}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+		{"rows", encoder{}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
 			`"data":[["2024-05-01T08:00:00.000Z",21.5,"roof","ok",7],["2024-05-01T08:00:01.000Z",null,"roof",null,8]],"rows":2}`},
-		{"a zone", encoder{rowLimit: 1, zone: shanghai}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
-			`"data":[["2024-05-01T16:00:00.000+08:00",21.5,"roof","ok",7]],"rows":1}`},
-		{"objects", encoder{rowLimit: 1, asMaps: true}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
-			`"data":[{"ts":"2024-05-01T08:00:00.000Z","temp":21.5,"site":"roof","note":"ok","n":7}],"rows":1}`},
-		{"no rows", encoder{rowLimit: 0}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],"data":[],"rows":0}`},
+		{"a zone", encoder{zone: shanghai}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+			`"data":[["2024-05-01T16:00:00.000+08:00",21.5,"roof","ok",7],["2024-05-01T16:00:01.000+08:00",null,"roof",null,8]],"rows":2}`},
+		{"objects", encoder{asMaps: true}, `{"code":0,"column_meta":[["ts","TIMESTAMP",8],["temp","FLOAT",4],["site","VARCHAR",32],["note","NCHAR",16],["n","BIGINT",8]],` +
+			`"data":[{"ts":"2024-05-01T08:00:00.000Z","temp":21.5,"site":"roof","note":"ok","n":7},{"ts":"2024-05-01T08:00:01.000Z","temp":null,"site":"roof","note":null,"n":8}],"rows":2}`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := render(t, &c.a, sample()); got != c.want {
@@ -146,7 +145,7 @@ func BenchmarkRows(b *testing.B) {
 		}
 		r.Rows *= 2
 	}
-	a := &encoder{rowLimit: -1}
+	a := &encoder{}
 	var buffer []byte
 	b.ReportAllocs()
 	for b.Loop() {

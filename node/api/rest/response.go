@@ -46,9 +46,6 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
 	stopOnEnd := result.OnEnd(func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) })
 	defer stopOnEnd()
-	if e.rowLimit >= 0 { // the body does not show that the limit has cut a result short
-		w.Header().Set("Row-Limit", strconv.Itoa(e.rowLimit))
-	}
 	// to is w, or a gzip writer around it. finish ends the compressed stream.
 	to, finish, release := maybeCompress(w, r, result)
 	defer release()

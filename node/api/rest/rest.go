@@ -29,7 +29,6 @@ type Runner interface {
 
 // Config holds the handler's options. It is immutable after New.
 type Config struct {
-	RowLimit     int  // maximum rows per response (restfulRowLimit); default -1, unlimited
 	StrictStatus bool // map SQL errors to HTTP error statuses (httpCodeServerError); default false
 }
 
@@ -101,7 +100,7 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer result.Close()
-	e := encoder{zone: p.outputZone, asMaps: p.asMaps, rowLimit: h.config.RowLimit}
+	e := encoder{zone: p.outputZone, asMaps: p.asMaps}
 	e.write(w, r, result, p.timing, start)
 }
 

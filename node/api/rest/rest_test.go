@@ -92,7 +92,7 @@ func TestExchanges(t *testing.T) {
 		{name: "an unknown encoding", path: "/rest/sql", encoding: "br", status: 400, want: `{"code":4385,`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, h := newTestServer(t, Config{RowLimit: -1})
+			_, h := newTestServer(t, Config{})
 			status, body := roundTrip(t, h, c)
 			if status != c.status || !strings.HasPrefix(body, c.want) {
 				t.Errorf("got %d %s\nwant %d %s", status, body, c.status, c.want)
@@ -132,7 +132,7 @@ func roundTrip(t *testing.T, h http.Handler, c exchange) (int, string) {
 }
 
 func TestSession(t *testing.T) {
-	r, h := newTestServer(t, Config{RowLimit: -1})
+	r, h := newTestServer(t, Config{})
 	roundTrip(t, h, exchange{path: "/rest/sql/plant?req_id=-7&conn_tz=UTC"})
 	s := r.session
 	if s.User != "root" || s.Database != "plant" || s.Zone == nil || s.Zone.String() != "UTC" {
@@ -158,7 +158,7 @@ func TestErrorsOfTheSQLLayer(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, strict := range []bool{false, true} {
-				config := Config{RowLimit: -1}
+				config := Config{}
 				config.StrictStatus = strict
 				r, h := newTestServer(t, config)
 				r.err = c.err
@@ -176,7 +176,7 @@ func TestErrorsOfTheSQLLayer(t *testing.T) {
 }
 
 func TestGzip(t *testing.T) {
-	r, h := newTestServer(t, Config{RowLimit: -1})
+	r, h := newTestServer(t, Config{})
 	r.result = sample()
 	for range 7 {
 		for i := range r.result.Columns {
@@ -222,7 +222,7 @@ func TestGzipWritersAreBounded(t *testing.T) {
 }
 
 func TestBodyLimit(t *testing.T) {
-	_, h := newTestServer(t, Config{RowLimit: -1})
+	_, h := newTestServer(t, Config{})
 	status, body := roundTrip(t, h, exchange{path: "/rest/sql", body: strings.Repeat("x", 2<<20)})
 	if status != 200 || !strings.HasPrefix(body, `{"code":537,`) {
 		t.Errorf("got %d %s, want SQL statement too long", status, body)
@@ -231,7 +231,7 @@ func TestBodyLimit(t *testing.T) {
 
 // A 401 response includes a challenge, because many clients send credentials only after one.
 func TestChallenge(t *testing.T) {
-	_, h := newTestServer(t, Config{RowLimit: -1})
+	_, h := newTestServer(t, Config{})
 	for _, path := range []string{"/rest/sql", "/rest/login/root/wrong"} {
 		method := http.MethodPost
 		if strings.Contains(path, "login") {
@@ -246,7 +246,7 @@ func TestChallenge(t *testing.T) {
 }
 
 func TestLogin(t *testing.T) {
-	_, h := newTestServer(t, Config{RowLimit: -1})
+	_, h := newTestServer(t, Config{})
 	login := func(path string) (int, string) {
 		return roundTrip(t, h, exchange{method: http.MethodGet, path: path, auth: "-"})
 	}
@@ -286,7 +286,7 @@ func TestCancelledStatementAbortsConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := hungRunner{make(chan struct{})}
-	New(Config{RowLimit: -1}, server, api.NewAuthenticator(users{}, func() []byte { return nil }, slog.New(slog.DiscardHandler)), h)
+	New(Config{}, server, api.NewAuthenticator(users{}, func() []byte { return nil }, slog.New(slog.DiscardHandler)), h)
 	r := httptest.NewRequest(http.MethodPost, "/rest/sql", strings.NewReader("INSERT INTO t VALUES (1, 1)"))
 	r.Header.Set("Authorization", rootAuth)
 	ctx, stop := context.WithCancel(t.Context())
@@ -309,7 +309,7 @@ func FuzzQuery(tf *testing.F) {
 	f.Add("tz=Europe/Berlin&conn_tz=UTC&req_id=7&row_with_meta=true&timing=true&token=x")
 	f.Add("tz=../../etc/passwd")
 	f.Add("tz=%zz;a=b&req_id=9223372036854775808")
-	_, h := newTestServer(f, Config{RowLimit: -1})
+	_, h := newTestServer(f, Config{})
 	f.Fuzz(func(t *testing.T, query string) {
 		r := httptest.NewRequest(http.MethodPost, "/rest/sql", strings.NewReader("show databases"))
 		r.URL.RawQuery = query

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -20,16 +19,13 @@ func TestBackupFindings(t *testing.T) {
 		{Name: "stale", Created: old, BackedUp: old},
 		{Name: "future", Created: old, BackedUp: now.AddDate(1, 0, 0)},
 	}}}
-	if found := o.BackupFindings(BackupLimits{}, now); len(found) > 0 {
-		t.Errorf("without limits: %v", found)
-	}
-	for limits, want := range map[BackupLimits]alarm.Finding{
-		{FirstWithin: 7 * day}:              {Code: alarm.BackupOverdue, Description: "of database never"},
-		{FirstWithin: 7 * day, MaxAge: day}: {Code: alarm.BackupOverdue, Description: ": database never, database stale, database future"},
-	} {
-		found := o.BackupFindings(limits, now)
-		if len(found) != 1 || found[0].Code != want.Code || !strings.HasSuffix(found[0].Description, want.Description) {
-			t.Errorf("%+v: got %v, want %v", limits, found, want)
+	for maxAge, want := range map[time.Duration]string{0: "", 8 * day: "database future", 8*day - 1: "database never, database stale, database future"} {
+		var got string
+		for _, f := range o.BackupFindings(maxAge, now) {
+			_, got, _ = strings.Cut(f.Description, ": ")
+		}
+		if got != want {
+			t.Errorf("%v: got %q, want %q", maxAge, got, want)
 		}
 	}
 }

@@ -84,6 +84,7 @@ func (s Setup) backup() client.SetupStep {
 		}
 	}
 	scheduled := s.View.Setting(conf.BackupSchedule) != ""
+	monitored := s.View.Setting("backupMaxAge") != "" && s.Config.BackupMaxAge > 0
 	switch {
 	case s.isRaised(alarm.BackupOverdue):
 		step.Text, step.Command = "a backup is overdue", schedule
@@ -91,7 +92,7 @@ func (s Setup) backup() client.SetupStep {
 		step.Text, step.Command = "backups are scheduled, but no database has one yet", schedule
 	case scheduled:
 		step.Text = "backups are scheduled"
-	case s.Config.BackupMaxAge > 0 && !step.Last.IsZero(): // the site has its own schedule
+	case monitored && !step.Last.IsZero(): // the site has its own schedule
 		step.Text = "backups are monitored by backupMaxAge"
 	default:
 		step.Text, step.Command = "no backups are scheduled", schedule

@@ -38,7 +38,7 @@ func TestChecklist(t *testing.T) {
 		{"one manual backup", func(s *Setup) { delete(s.View.Settings, conf.BackupSchedule) }, "backup"},
 		{"own schedule", func(s *Setup) {
 			delete(s.View.Settings, conf.BackupSchedule)
-			s.Config.BackupMaxAge = time.Hour
+			s.Config.BackupMaxAge, s.View.Settings["backupMaxAge"] = time.Hour, meta.Setting{Value: "1h"}
 		}, ""},
 	} {
 		s := Setup{Config: conf.Config{TLSCAKey: "ca.key"}, Targets: []notify.Target{{URL: "https://a"}}, View: &meta.View{

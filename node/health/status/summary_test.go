@@ -65,7 +65,7 @@ func TestRestrict(t *testing.T) {
 		Streams: []client.PipeStream{{Database: name}}, Tasks: []client.PipeTask{{Database: name}},
 	}}}
 	unsaved := Overview{View: &meta.View{Databases: []meta.Database{{Name: name}}}}
-	overdue := unsaved.BackupFindings(BackupLimits{MaxAge: time.Hour}, time.Now())[0]
+	overdue := unsaved.BackupFindings(time.Hour, time.Now())[0]
 	before, _ := json.Marshal(shared)
 	s := Restrict(client.Status{
 		Databases: []client.Database{{}, {Name: "plant"}, {Name: name}}, Machines: []client.Machine{{Stops: []string{text}, Refuses: []string{text}}},

@@ -129,7 +129,7 @@ func (g *Gossip) Run(ctx context.Context, h Host, net *peer.Net, rec *record.Rec
 		return nil
 	}
 	identity := rec.Identity()
-	keys := g.keysOf(h.Secrets())
+	keys := keysOf(h.Secrets())
 	g.keys.Store(keys)
 	m, err := gossip.New(gossip.Config{
 		Cluster: identity.Cluster, UUID: identity.UUID, Dnode: identity.Dnode, EndPoint: g.config.EndPoint(),

@@ -19,7 +19,7 @@ import (
 // This file supplies gossip with its keys and with the addresses of the other hosts. The metadata
 // lists those hosts, but not their gossip ports. So this host asks each connected peer
 // (MethodInfo), and asks again when that peer restarts. The reply includes a fingerprint of the
-// peer's key, which distinguishes a wrong gossipKey from a blocked port.
+// peer's key, which distinguishes another key from a blocked port.
 //
 // One goroutine runs updatePeers. Gossip.mu guards the replies.
 
@@ -67,7 +67,7 @@ func (g *Gossip) updatePeers(ctx context.Context, m *gossip.Gossip, h Host, net 
 	for {
 		changed := h.Watch()
 		links := net.Links()
-		g.useKeys(m, g.keysOf(h.Secrets()))
+		g.useKeys(m, keysOf(h.Secrets()))
 		m.SetExpected(g.expectedHosts(h.View(), h.Self(), links, h.Addrs))
 		if pending := g.pendingHosts(links); len(pending) > 0 {
 			for _, r := range pending {
@@ -101,11 +101,8 @@ func (k *gossipKeys) accepts(fingerprint string) bool {
 	return k.newest.Fingerprint() == fingerprint || slices.ContainsFunc(k.others, func(o gossip.Key) bool { return o.Fingerprint() == fingerprint })
 }
 
-// keysOf returns the configured gossip key, or else keys derived from the cluster secrets.
-func (g *Gossip) keysOf(secret, former peer.Secret) *gossipKeys {
-	if own, set := g.config.GossipSecret(); set {
-		return &gossipKeys{newest: own}
-	}
+// keysOf returns the gossip keys that are derived from the cluster secrets.
+func keysOf(secret, former peer.Secret) *gossipKeys {
 	k := &gossipKeys{newest: gossip.DeriveKey(secret)}
 	if former != (peer.Secret{}) {
 		k.others = append(k.others, gossip.DeriveKey(former))
@@ -151,7 +148,7 @@ func (g *Gossip) recordReply(r peer.Remote, info gossipInfo) {
 	g.wake.Wake()
 	switch {
 	case now.keyMismatch && !prev.keyMismatch:
-		g.log.Warn("gossip: key mismatch prevents gossip with another host; set the same gossipKey on all hosts, or on none", "host", r.Host, "addr", r.Addr)
+		g.log.Warn("gossip: key mismatch prevents gossip with another host until it has the current secret and release", "host", r.Host, "addr", r.Addr)
 	case prev.keyMismatch && !now.keyMismatch:
 		g.log.Info("gossip: keys match again", "host", r.Host)
 	}

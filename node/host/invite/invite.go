@@ -41,7 +41,7 @@ type Joiner struct {
 type Offer struct {
 	Inviter        string            // its endpoint
 	Hosts          map[string]string // the labels of each present or planned host, by endpoint
-	Settings       []conf.Setting    // a preview omits gossipKey
+	Settings       []conf.Setting
 	OwnCertificate bool              // the site supplies the certificate of each host
 	Files          map[string][]byte // by the configuration key that names them; empty in a preview
 }
@@ -139,11 +139,7 @@ func preview(view *meta.View, config conf.Config) Offer {
 
 // addKeys completes a preview. It fails if the CA cannot certify the joiner.
 func (s Server) addKeys(o *Offer, config conf.Config, g Joiner) (err error) {
-	o.Settings = append(o.Settings, conf.Setting{Key: "gossipKey", Value: config.GossipKey})
 	o.Files = map[string][]byte{}
-	if config.JoinKey != "" {
-		o.Files["joinKey"] = hex.AppendEncode(nil, s.Secrets.Join[:])
-	}
 	if config.EnrolKey != "" {
 		o.Files["enrolKey"] = hex.AppendEncode(nil, s.Secrets.Enrol[:])
 	}

@@ -82,7 +82,7 @@ func FuzzServe(plain *testing.F) {
 		f.Fatal(err)
 	}
 	config := conf.Default()
-	config.GossipKey = strings.Repeat("ab", 32)
+	config.EnrolKey = "/enrol.key"
 	s := Server{
 		Cluster: &fixedCluster{meta.View{Settings: map[string]meta.Setting{conf.Invitation: {Value: string(stored)}}}},
 		Config:  func() conf.Config { return config },
@@ -99,7 +99,7 @@ func FuzzServe(plain *testing.F) {
 		if err := json.Unmarshal(body, &q); err != nil || !bytes.Equal(q.Secret, secret) {
 			t.Fatalf("accepted without the secret: %v", err)
 		}
-		if hasKey := strings.Contains(string(response), config.GossipKey); hasKey != (q.Joiner != nil) {
+		if hasKey := strings.Contains(string(response), `"Files":{"enrolKey"`); hasKey != (q.Joiner != nil) {
 			t.Errorf("joiner %v got %s", q.Joiner, response)
 		}
 	})

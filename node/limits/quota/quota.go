@@ -236,7 +236,7 @@ func New(c conf.Config, usableBytes int64, h Host, catalogBytes func() int64) *Q
 	limits := quotaLimits(c, usableBytes)
 	return &Quota{host: h, limits: limits, catalog: &catalogQuota{
 		limit: limits.MaxCatalogBytes, used: catalogBytes, reserved: map[id.Host]int64{},
-		reportDelay: 2*c.StatusInterval + quotaInterval, // to the mnode master, and from there to this host
+		reportDelay: 2*conf.StatusInterval + quotaInterval, // to the mnode master, and from there to this host
 	}}
 }
 

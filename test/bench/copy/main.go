@@ -69,9 +69,7 @@ func run(ctx context.Context) (err error) {
 		options.Config = []string{"walKeepForReplica 64KiB", "dropGrace 0"}
 	}
 	if *move || *grow {
-		if err := withThirdHost(&options, dir); err != nil {
-			return err
-		}
+		withThirdHost(&options)
 	}
 	r, err := rig.New(dir, options)
 	if err != nil {

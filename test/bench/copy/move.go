@@ -5,25 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/bench/steady"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 // withThirdHost configures the rig so that C is the host that receives the snapshots.
-func withThirdHost(o *rig.Options, dir string) error {
-	key := filepath.Join(dir, "join.key")
-	o.Spares, o.Isolated, o.Config = true, rig.C, []string{"joinKey " + key}
+func withThirdHost(o *rig.Options) {
+	o.Spares, o.Isolated, o.Config = true, rig.C, nil
 	if *move {
 		o.Config = append(o.Config, "balance 0")
 	} else if *interval > 0 {
 		o.Config = append(o.Config, fmt.Sprint("balanceInterval ", *interval))
 	}
-	return keyfile.Create(key)
 }
 
 // measureMoves adds a host and moves a replica of each vgroup to it, alternately from A and from B.
@@ -33,7 +29,7 @@ func measureMoves(ctx context.Context, r *rig.Rig) error {
 	if err := r.Start(rig.C); err != nil {
 		return err
 	}
-	if err := r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"); err != nil {
+	if err := r.Admit(ctx, rig.A, rig.C); err != nil {
 		return err
 	}
 	l, err := steady.Start(ctx, r.EndPoint(rig.A), *rate, *rows)
@@ -106,7 +102,7 @@ func measureGrowth(ctx context.Context, r *rig.Rig) error {
 		during func() error
 	}{
 		{"calm", func() error {
-			if err := errors.Join(l.Wait(*window), r.SQL(ctx, rig.A, "CREATE DNODE '"+r.PeerEndPoint(rig.C)+"'"), l.Wait(3*time.Second)); err != nil {
+			if err := errors.Join(l.Wait(*window), r.Admit(ctx, rig.A, rig.C), l.Wait(3*time.Second)); err != nil {
 				return err
 			}
 			return l.Until(func() (bool, error) { return hasTasks(ctx, r) })

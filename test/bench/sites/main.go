@@ -13,14 +13,12 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/cli/sites"
-	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
@@ -91,13 +89,9 @@ func measure(ctx context.Context, e event) (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	key := filepath.Join(dir, "join.key")
-	if err := keyfile.Create(key); err != nil {
-		return err
-	}
 	var c cluster
 	c.Rig, err = rig.New(dir, rig.Options{
-		Bin: *bin, Spares: true, Config: []string{"joinKey " + key}, Sites: map[string][]string{"a": {rig.A, rig.C}, "b": {rig.B, rig.D}},
+		Bin: *bin, Spares: true, Sites: map[string][]string{"a": {rig.A, rig.C}, "b": {rig.B, rig.D}},
 	})
 	if err != nil {
 		return err
@@ -123,8 +117,10 @@ func (c *cluster) prepare(ctx context.Context) error {
 	if err := errors.Join(c.Up(ctx), c.Start(rig.C), c.Start(rig.D)); err != nil {
 		return err
 	}
+	if err := errors.Join(c.Admit(ctx, rig.B, rig.C), c.Admit(ctx, rig.B, rig.D)); err != nil {
+		return err
+	}
 	for _, statement := range []string{
-		"CREATE DNODE '" + c.PeerEndPoint(rig.C) + "'", "CREATE DNODE '" + c.PeerEndPoint(rig.D) + "'",
 		"ALTER CLUSTER PRIMARY SITE 'a'",
 		"CREATE DATABASE ddl REPLICA 4 VGROUPS 1", // repeated until all hosts have joined
 		fmt.Sprintf("CREATE DATABASE d REPLICA %d VGROUPS %d", *replica, *vgroups),

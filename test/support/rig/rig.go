@@ -11,6 +11,9 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // Names of the machines of a rig.
@@ -177,11 +180,7 @@ func (r *Rig) Up(ctx context.Context) error {
 	if err := r.setPassword(ctx); err != nil {
 		return err
 	}
-	statement, err := r.admissionStatement(ctx)
-	if err != nil {
-		return err
-	}
-	if err := r.SQL(ctx, A, statement); err != nil {
+	if err := r.Admit(ctx, A, B); err != nil {
 		return err
 	}
 	for !r.secondHostIsVoter() {
@@ -202,23 +201,26 @@ func (r *Rig) UpAlone(ctx context.Context) error {
 	return r.setPassword(ctx)
 }
 
-// admissionStatement returns the statement that admits the second host. It is taken from that
-// host's log, unless a joinKey makes the proof unnecessary.
-func (r *Rig) admissionStatement(ctx context.Context) (string, error) {
-	if slices.ContainsFunc(r.config, func(line string) bool { return strings.HasPrefix(line, "joinKey ") }) {
-		return fmt.Sprintf("CREATE DNODE '%s'", r.PeerEndPoint(B)), nil
+// Admit runs CREATE DNODE on a member, for a host that has been started.
+func (r *Rig) Admit(ctx context.Context, member, name string) error {
+	statement, err := r.AdmissionStatement(ctx, name)
+	if err != nil {
+		return err
 	}
+	return r.SQL(ctx, member, statement)
+}
+
+// AdmissionStatement returns the statement that admits a host. It waits until that host has created its directory.
+func (r *Rig) AdmissionStatement(ctx context.Context, name string) (string, error) {
 	for {
-		log, err := os.ReadFile(r.Log(B))
-		if _, after, ok := strings.Cut(string(log), `run="`); ok {
-			if statement, _, ok := strings.Cut(after, `"`); ok {
-				return statement, nil
-			}
+		self, err := record.ReadIdentity(filepath.Join(r.data(name), dataName))
+		if err == nil {
+			return fmt.Sprintf("CREATE DNODE '%s' PROOF '%s'", r.PeerEndPoint(name), meta.Proof(self.UUID)), nil
 		}
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			return "", fmt.Errorf("wait until the second host logs its CREATE DNODE statement: %w", errors.Join(ctx.Err(), err))
+			return "", fmt.Errorf("wait until %s has a data directory: %w", name, errors.Join(ctx.Err(), err))
 		}
 	}
 }
