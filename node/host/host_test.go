@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -362,6 +363,27 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 		tc.waitFor("nothing stops if one machine fails", func() bool { return safe(b) && b.Readiness().State == Refused })
 		a.kill()
 		tc.waitFor("it serves alone", func() bool { return b.Readiness().State == Serving })
+	})
+}
+
+// The metadata alone does not let a host serve whose settings the cluster has never accepted.
+func TestNewHostWaitsForSettingsCheck(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, _, b := startPair(t)
+		b.kill()
+		b.edit = func(c *Config) { c.File = map[string]string{} }
+		b.start()
+		tc.waitFor("its report is accepted", func() bool { return b.Readiness().State == Serving })
+		synctest.Wait()
+		v := b.View().Clone()
+		for _, want := range []ReadyState{Bootstrapping, Serving} {
+			b.readiness.step(func(Readiness) Readiness { return Readiness{State: Bootstrapping} })
+			b.serveWith(v)
+			if got := b.Readiness().State; got != want {
+				t.Errorf("with the files %v: got %v, want %v", v.Files, got, want)
+			}
+			v.Files = map[id.UUID]map[string]string{b.Self(): {}}
+		}
 	})
 }
 

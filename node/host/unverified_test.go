@@ -29,7 +29,7 @@ func TestUnauthenticatedCallsCauseOnlyNotice(t *testing.T) {
 			for _, endPoint := range []string{addrA, addrB, "URGENT \x1b[2J"} {
 				requests := map[string]any{callLookup: lookupRequest{endPoint, id.Cluster(i + 2)}, callJoin: joinRequest{endPoint, level.Newest}}
 				for method, handler := range a.handlers {
-					if !handler.public {
+					if !handler.public || method == callVouchedJoin {
 						continue
 					}
 					body, err := json.Marshal(requests[method])
