@@ -151,6 +151,22 @@ func TestParseKey(t *testing.T) {
 	}
 }
 
+// FuzzParseKey checks that an accepted key survives another encoding.
+func FuzzParseKey(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add("AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0e/+8=")
+	f.Add(strings.Repeat("5e", keyBytes))
+	f.Fuzz(func(t *testing.T, text string) {
+		key, err := ParseKey(text)
+		if err != nil {
+			return
+		}
+		if again, err := ParseKey(hex.EncodeToString(key[:])); err != nil || again != key {
+			t.Fatalf("got %x, %v; want %x", again, err, key)
+		}
+	})
+}
+
 func TestLogLevel(t *testing.T) {
 	for flag, want := range map[int]slog.Level{0: slog.LevelInfo, 131: slog.LevelInfo, 135: slog.LevelDebug, 143: slog.LevelDebug, 207: slog.LevelDebug} {
 		if got := (Config{DebugFlag: flag}).LogLevel(); got != want {
