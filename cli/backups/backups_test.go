@@ -138,7 +138,7 @@ func TestUnreadableVgroupsAreSkipped(t *testing.T) {
 	h.down[1].Store(true)
 	h.down[2].Store(true)
 	tool := h.tool(t)
-	wantMissing(t, tool.Save(t.Context(), nil, dir, ""), "db1", "db2")
+	wantMissing(t, tool.Save(t.Context(), nil, dir), "db1", "db2")
 	if out, err := os.ReadFile(tool.progressOut.Name()); err != nil || !bytes.Contains(out, []byte("db1, vgroup 1: waiting")) {
 		t.Errorf("the wait was not reported: %v\n%s", err, out)
 	}
@@ -156,7 +156,7 @@ func TestUnreadableVgroupsAreSkipped(t *testing.T) {
 
 	h.down[3].Store(true)
 	dir = t.TempDir()
-	if err := h.tool(t).Save(t.Context(), nil, dir, ""); err == nil || exists(filepath.Join(dir, manifestName)) {
+	if err := h.tool(t).Save(t.Context(), nil, dir); err == nil || exists(filepath.Join(dir, manifestName)) {
 		t.Errorf("a backup of nothing was finished: %v", err)
 	}
 }
@@ -186,7 +186,7 @@ func TestSeriesIgnoresTheClock(t *testing.T) {
 	t.Parallel()
 	tool, dir := newFakeHost(t).tool(t), t.TempDir()
 	future := filepath.Join(dir, "999999-2999-01-01T000000Z")
-	if err := tool.Save(t.Context(), nil, future, ""); err != nil {
+	if err := tool.Save(t.Context(), nil, future); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range [][]int{{999999, 1000000}, {1000000, 1000001}} {
@@ -204,14 +204,14 @@ func TestBackupLeavesSpaceOnDataDisk(t *testing.T) {
 	t.Parallel()
 	h, dir, dataDir := newFakeHost(t), t.TempDir(), t.TempDir()
 	h.disk.Store(&backup.Disk{DataDir: dataDir, ReserveBytes: 1 << 60})
-	for _, err := range []error{h.tool(t).Save(t.Context(), nil, dir, ""), h.tool(t).Stream(t.Context(), nil, tempFile(t))} {
+	for _, err := range []error{h.tool(t).Save(t.Context(), nil, dir), h.tool(t).Stream(t.Context(), nil, tempFile(t))} {
 		if err == nil || errors.Is(err, errIncomplete) || !strings.Contains(err.Error(), dataDir) {
 			t.Errorf("got %v, want a refusal that names the data directory", err)
 		}
 	}
 	for _, disk := range []backup.Disk{{DataDir: dataDir, ReserveBytes: 1}, {DataDir: "/dev", ReserveBytes: 1 << 60}} {
 		h.disk.Store(&disk)
-		if err := h.tool(t).Save(t.Context(), nil, t.TempDir(), ""); err != nil {
+		if err := h.tool(t).Save(t.Context(), nil, t.TempDir()); err != nil {
 			t.Errorf("with %+v: %v", disk, err)
 		}
 	}
@@ -221,7 +221,7 @@ func TestRestoreContinuesAfterADatabaseThatCannotBeCreated(t *testing.T) {
 	t.Parallel()
 	h, dir, options := newFakeHost(t), t.TempDir(), "DURATION -7m"
 	h.options.Store(&options)
-	if err := h.tool(t).Save(t.Context(), nil, dir, ""); err != nil {
+	if err := h.tool(t).Save(t.Context(), nil, dir); err != nil {
 		t.Fatal(err)
 	}
 	got := fmt.Sprint(h.tool(t).Restore(t.Context(), dir, Selection{}))

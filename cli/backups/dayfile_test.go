@@ -46,12 +46,20 @@ func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup
 	}
 }
 
+// basesOf returns base, which may be empty, as a list.
+func basesOf(base string) []string {
+	if base == "" {
+		return nil
+	}
+	return []string{base}
+}
+
 // saveDays takes a backup in which vgroup 1 has these days, and returns its day files.
 func saveDays(t *testing.T, h *fakeHost, days []backup.Day, base string) (dir string, files map[string]os.FileInfo) {
 	t.Helper()
 	h.days.Store(&days)
 	dir, files = t.TempDir(), map[string]os.FileInfo{}
-	if err := errors.Join(h.tool(t).Save(t.Context(), nil, dir, base), h.tool(t).Verify(dir)); err != nil {
+	if err := errors.Join(h.tool(t).save(t.Context(), nil, dir, basesOf(base)), h.tool(t).Verify(dir)); err != nil {
 		t.Fatal(err)
 	}
 	names, _ := dayFiles(dir, 1)
@@ -174,7 +182,7 @@ func TestSharedFilesAreVerifiedInRotation(t *testing.T) {
 	for generation := 1; generation < verifyGenerations; generation++ {
 		dir, tool := t.TempDir(), h.tool(t)
 		tool.verifySaved = true
-		if err := tool.Save(t.Context(), nil, dir, base); err != nil {
+		if err := tool.save(t.Context(), nil, dir, []string{base}); err != nil {
 			t.Fatal(err)
 		}
 		found := h.known.Load() == minFileDays-1

@@ -53,7 +53,7 @@ func (h realHost) tool() *Tool { return New(h.client, tempFile(h.T)) }
 func (h realHost) save(base string, databases ...string) string {
 	h.Helper()
 	dir := h.TempDir()
-	if err := h.tool().Save(h.Context(), databases, dir, base); err != nil {
+	if err := h.tool().save(h.Context(), databases, dir, basesOf(base)); err != nil {
 		h.Fatal(err)
 	}
 	return dir

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -25,22 +24,15 @@ import (
 // A backup.Shard names one vgroup to download, and a backup.PartSummary summarizes what was saved of it.
 // The manifest lists these summaries and the vgroups that were skipped.
 
-// Save writes a backup of databases to dir. An empty list means all databases. If base is not
-// empty, it names an earlier backup, whose unchanged days the new one shares.
+// Save writes a backup of databases to dir. An empty list means all databases.
 //
 // If some vgroups cannot be read, Save finishes a restorable backup of the others and
 // returns an error that lists the missing ones.
-func (t *Tool) Save(ctx context.Context, databases []string, dir, base string) error {
-	if base == "" {
-		return t.save(ctx, databases, dir, nil)
-	}
-	if !exists(filepath.Join(base, manifestName)) {
-		return fmt.Errorf("%s does not contain a finished backup: pass one to --base, or omit the flag", base)
-	}
-	return t.save(ctx, databases, dir, []string{base})
+func (t *Tool) Save(ctx context.Context, databases []string, dir string) error {
+	return t.save(ctx, databases, dir, nil)
 }
 
-// save is Save with any number of bases, oldest first.
+// save is Save with bases: earlier backups, oldest first, whose unchanged days the new one shares.
 func (t *Tool) save(ctx context.Context, databases []string, dir string, bases []string) error {
 	shards, err := t.fetchPlan(ctx, databases)
 	if err != nil {

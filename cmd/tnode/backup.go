@@ -29,8 +29,7 @@ func backupCommand() *cli.Command {
 		Description: "To resume an interrupted backup, run the same command again.",
 		Flags: append(hostFlags(),
 			databaseFlag("back up only this `DATABASE`; can be repeated"),
-			&cli.StringFlag{Name: "base", Usage: "share the files of unchanged days with the `EARLIER` backup; each backup remains complete on its own"},
-			&cli.IntFlag{Name: "keep", DefaultText: "DIR is the backup", Usage: "add a backup to the series in DIR, with the newest as its base, and remove all but the newest `N`; incomplete backups never displace complete ones"},
+			&cli.IntFlag{Name: "keep", DefaultText: "DIR is the backup", Usage: "add an incremental backup to the series in DIR, and remove all but the newest `N`; incomplete backups never displace complete ones"},
 		),
 		Subcommands: []*cli.Command{scheduleCommand(), backupJobCommand(), {
 			Name: "verify", Usage: "read a whole backup and verify its integrity", ArgsUsage: "DIR|FILE|-", OnUsageError: usage,
@@ -55,10 +54,8 @@ func takeBackup(c *cli.Context) error {
 	switch series := c.IsSet("keep"); {
 	case series && c.Int("keep") < 1:
 		err = errors.New("--keep must be at least 1")
-	case series && c.IsSet("base"):
-		err = errors.New("--keep selects the base automatically; omit --base")
-	case to == "-" && (series || c.IsSet("base")):
-		err = errors.New("--base and --keep require a directory; a streamed backup always contains all rows")
+	case series && to == "-":
+		err = errors.New("--keep requires a directory; a streamed backup always contains all rows")
 	case to == "-" && term.IsTerminal(int(os.Stdout.Fd())):
 		err = errors.New("cannot write a backup to a terminal; redirect the output to a file or a program")
 	}
@@ -77,7 +74,7 @@ func takeBackup(c *cli.Context) error {
 	case c.IsSet("keep"):
 		return withExitCode(tool.SaveNext(c.Context, databases, to, c.Int("keep")))
 	}
-	return withExitCode(tool.Save(c.Context, databases, to, c.String("base")))
+	return withExitCode(tool.Save(c.Context, databases, to))
 }
 
 func restoreCommand() *cli.Command {

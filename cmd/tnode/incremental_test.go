@@ -48,12 +48,17 @@ func sharedDays(a, b string) (days []int) {
 func TestIncrementalBackup(t *testing.T) {
 	t.Parallel()
 	h, c := startWithThreeDays(t)
-	dirs, wants := []string{t.TempDir()}, []map[string][][]any{dumpRows(t, c, "d")}
-	mustRunTnode(t, "backup", "-h", h.HTTP, dirs[0])
+	series := t.TempDir()
+	add := func() string {
+		t.Helper()
+		mustRunTnode(t, "backup", "-h", h.HTTP, "--keep", "9", series)
+		all, _ := filepath.Glob(filepath.Join(series, "*Z")) // the pattern is valid
+		return all[len(all)-1]
+	}
+	dirs, wants := []string{add()}, []map[string][][]any{dumpRows(t, c, "d")}
 	next := func(what string, shared ...int) {
 		t.Helper()
-		base, dir := dirs[len(dirs)-1], t.TempDir()
-		mustRunTnode(t, "backup", "-h", h.HTTP, "--base", base, dir)
+		base, dir := dirs[len(dirs)-1], add()
 		if got := sharedDays(base, dir); !slices.Equal(got, shared) {
 			t.Errorf("%s: days %v are shared, want %v", what, got, shared)
 		}

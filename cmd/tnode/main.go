@@ -97,9 +97,7 @@ func app() *cli.App {
 		app.Commands = append(app.Commands, g.commands...)
 	}
 	for _, command := range app.Commands {
-		if command.OnUsageError == nil {
-			command.OnUsageError = usage
-		}
+		explainRemovedFlags(command, command.Name)
 		hideBoolDefaults(command.Flags)
 	}
 	hideBoolDefaults([]cli.Flag{cli.HelpFlag, cli.VersionFlag})

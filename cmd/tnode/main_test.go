@@ -46,7 +46,7 @@ func output(t *testing.T, line string) string {
 func TestFlagsAfterArguments(t *testing.T) {
 	for line, want := range map[string]string{
 		"backup dir --keep 0":                     "--keep must be at least 1",
-		"backup - --keep 1":                       "require a directory",
+		"backup - --keep 1":                       "requires a directory",
 		"backup verify dir --help":                "tnode backup verify - ",
 		"restore - --merge --overwrite":           "mutually exclusive",
 		"drain 1 --site a":                        "either a machine or --site",
@@ -63,6 +63,19 @@ func TestFlagsAfterArguments(t *testing.T) {
 		if got := output(t, line); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q in it", line, got, want)
 		}
+	}
+}
+
+func TestRemovedFlagsNameTheirReplacement(t *testing.T) {
+	for line, replacement := range removedFlags {
+		for _, value := range []string{"", " x", "=x"} {
+			if got := output(t, line+value); !strings.Contains(got, "was removed: "+replacement) {
+				t.Errorf("%s%s: got %q", line, value, got)
+			}
+		}
+	}
+	if got := output(t, "backup verify --base x"); !strings.Contains(got, "not defined: -base") {
+		t.Errorf("a command that never had the flag: got %q", got)
 	}
 }
 

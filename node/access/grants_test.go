@@ -278,7 +278,7 @@ func TestAdministrators(t *testing.T) {
 
 	backup := filepath.Join(t.TempDir(), "backup")
 	tool := backups.New(c.Client, os.Stderr)
-	if err := tool.Save(t.Context(), nil, backup, ""); err != nil {
+	if err := tool.Save(t.Context(), nil, backup); err != nil {
 		t.Fatal(err)
 	}
 	c.Exec("ALTER USER anna SUPER 0")

@@ -65,7 +65,7 @@ func TestKeep(t *testing.T) {
 	testhost.CheckRejected(t, c.Client, "INSERT INTO d.t VALUES (NOW - 8d, 2)", 0x060B, "out of range")
 	dir := filepath.Join(t.TempDir(), "b")
 	tool := backups.New(c.Client, os.Stderr)
-	if err := tool.Save(t.Context(), []string{"d"}, dir, ""); err != nil {
+	if err := tool.Save(t.Context(), []string{"d"}, dir); err != nil {
 		t.Fatal(err)
 	}
 	if err := tool.Restore(t.Context(), dir, backups.Selection{Databases: []string{"d"}, As: "e"}); err != nil {

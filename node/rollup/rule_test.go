@@ -64,7 +64,7 @@ func (d *summarizedDay) run(steps string) {
 				return own >= 0 && programs.Column(d.t, rows, "status")[own] == "ready", fmt.Sprint(rows.Data)
 			})
 		case "backup": // of these databases
-			vtest.Must(d.t, backupTool(d.c).Save(d.t.Context(), words[1:], d.backup, ""))
+			vtest.Must(d.t, backupTool(d.c).Save(d.t.Context(), words[1:], d.backup))
 		case "restore":
 			selection := backups.Selection{Merge: slices.Contains(words, "--merge")}
 			if slices.Contains(words, "ONE_AM") {

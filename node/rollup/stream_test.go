@@ -203,7 +203,7 @@ func TestStreamIsNotLostByRestore(t *testing.T) {
 	c.Exec("CREATE DATABASE h VGROUPS 1")
 	c.Exec("CREATE STREAM s INTO h.r" + perSecond)
 	dir := filepath.Join(t.TempDir(), "backup")
-	vtest.Must(t, backupTool(c).Save(t.Context(), []string{"d"}, dir, ""))
+	vtest.Must(t, backupTool(c).Save(t.Context(), []string{"d"}, dir))
 	restore := func() error { return backupTool(c).Restore(t.Context(), dir, backups.Selection{Merge: true}) }
 	vtest.Must(t, restore()) // the stream exists
 	c.Exec("DROP STREAM s")

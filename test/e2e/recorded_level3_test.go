@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -61,9 +62,18 @@ func awaitSummaries(t *testing.T, c *client.Client, zone int, want string) {
 	awaitCells(t, c, fmt.Sprintf("SELECT `oven.temp`, `oven.temp__max`, _n FROM history.`zone.%d`", zone), want)
 }
 
+// backUpLevel3 writes an incremental backup to dir.
 func backUpLevel3(t *testing.T, h *process, base, dir string) {
 	t.Helper()
-	mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "mill", "-d", "history", "--base", base, dir)
+	series := t.TempDir()
+	if err := os.CopyFS(filepath.Join(series, "000001-2027-01-01T000000Z"), os.DirFS(base)); err != nil {
+		t.Fatal(err)
+	}
+	mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "mill", "-d", "history", "--keep", "1", series)
+	added, _ := filepath.Glob(filepath.Join(series, "000002-*")) // the pattern is valid
+	if err := os.CopyFS(dir, os.DirFS(added[0])); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // checkLevel3State checks a cluster that has started from a recording. It then replaces the databases with

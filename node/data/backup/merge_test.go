@@ -52,7 +52,7 @@ clash,n=3 v=3,note="x" @`)
 	defer out.Close()
 	onB := programs.Dial(t, c.Hosts[1])
 	tool := backups.New(onB, out)
-	vtest.Must(t, tool.Save(t.Context(), nil, dir, ""))
+	vtest.Must(t, tool.Save(t.Context(), nil, dir))
 	c.Exec("DROP DATABASE d")
 	undrop := "UNDROP DATABASE d ID " + c.Column("SHOW DROPPED DATABASES", "id")[0]
 

@@ -124,9 +124,9 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 	}
 	defer l.Stop()
 	baseline := func() error { return l.Wait(*window) }
-	backup := func(args ...string) error {
+	backup := func() error {
 		b.acknowledged = l.Acknowledged()
-		return b.tool(ctx, "backup", r.EndPoint(*from), args...)
+		return b.tool(ctx, "backup", r.EndPoint(*from), "--keep", "1", b.path("series"))
 	}
 	if err := baseline(); err != nil { // let the stores flush and compact the bulk load
 		return err
@@ -134,11 +134,11 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 	if b.before, err = l.Watch(r, rig.AllMachines, baseline); err != nil {
 		return err
 	}
-	if b.full, err = l.Watch(r, rig.AllMachines, func() error { return backup(b.path("first")) }); err != nil {
+	if b.full, err = l.Watch(r, rig.AllMachines, backup); err != nil {
 		return err
 	}
 	begun := time.Now()
-	if err := backup("--base", b.path("first"), b.path("second")); err != nil {
+	if err := backup(); err != nil {
 		return err
 	}
 	fmt.Printf("incremental backup in %.1f s\n", time.Since(begun).Seconds())
@@ -146,14 +146,14 @@ func (b *bench) measure(ctx context.Context, r *rig.Rig) error {
 	return err
 }
 
-// restore restores the second backup into a new cluster. It first removes the first backup, which
-// wrote the files of all but the newest days of the second.
+// restore restores the second backup into a new cluster. The first backup, which
+// wrote the files of all but the newest days of the second, has been removed.
 func (b *bench) restore(ctx context.Context, r *rig.Rig) error {
-	if err := errors.Join(os.RemoveAll(b.path("first")), r.Up(ctx)); err != nil {
+	if err := r.Up(ctx); err != nil {
 		return err
 	}
 	begun := time.Now()
-	if err := b.tool(ctx, "restore", r.EndPoint(rig.A), b.path("second")); err != nil {
+	if err := b.tool(ctx, "restore", r.EndPoint(rig.A), b.path("series")); err != nil {
 		return err
 	}
 	fmt.Printf("restored into another cluster in %.0f s\n", time.Since(begun).Seconds())
