@@ -158,7 +158,7 @@ func nonMemberReason(v *meta.View, r plan.Report) string {
 	if ok && !d.Dropped {
 		return fmt.Sprintf("restored with another directory, which replaces this one: dnode %d is at %s; stop tnode here, and keep this directory until you have verified that no data is missing", d.ID, d.EndPoint)
 	}
-	return d.DroppedMessage(r.EndPoint)
+	return d.DroppedMessage()
 }
 
 // SeedReports fills the facts with the reports and tasks last received from the master. If this

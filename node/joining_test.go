@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
@@ -33,8 +34,8 @@ func TestCopiedConfiguration(t *testing.T) {
 		await(t, "the third host reports the mistake", func() bool {
 			return strings.Contains(statusError(t, third), "set fqdn here to this machine's own name")
 		})
-		if third.CountLog("RESTORE DNODE") > 0 {
-			t.Error("the third host advises RESTORE DNODE")
+		if third.CountLog("--replace") > 0 {
+			t.Error("the third host advises a replacement")
 		}
 		checkRejected(t, c, "RESTORE DNODE "+dnode, 0x03D3, "nothing to restore")
 		awaitInSync(t, c)
@@ -79,7 +80,7 @@ func TestDroppedHostRejectsStatements(t *testing.T) {
 	onB := dial(t, b)
 	refuses := func() bool {
 		_, err := onB.Query(t.Context(), "SELECT * FROM d.t")
-		return err != nil && strings.Contains(err.Error(), "was dropped: to add it as a new dnode, stop it, move the contents of its dataDir aside, start it and run CREATE DNODE '"+b.Peer+"'")
+		return err != nil && strings.Contains(err.Error(), "was dropped: to use the host as a new dnode, "+alarm.RejoinHost)
 	}
 	await(t, "the dropped host rejects statements and gives the remedy", refuses)
 	if got := statusError(t, b); !strings.Contains(got, "was dropped") || !strings.Contains(got, "move the contents of its dataDir aside") {
@@ -138,15 +139,15 @@ func TestRestoreDnode(t *testing.T) {
 		}
 		x.host.Start()
 		onOther := dial(t, x.other)
-		await(t, "the host logs the RESTORE DNODE statement", func() bool { return x.host.CountLog("RESTORE DNODE "+x.dnode+" on "+x.other.Peer) > 0 })
+		await(t, "the host logs the remedy and its proof", func() bool { return x.host.CountLog(alarm.ReplaceHost) > 0 && x.host.CountLog(" proof=") > 0 })
 		await(t, "SHOW DNODES reports the new directory", func() bool {
 			status, why := dnodeStatus(t, onOther, x.dnode)
 			return status == "offline" && strings.HasPrefix(why, "new directory: ")
 		})
-		if _, err := dial(t, x.host).PostOnce(t.Context(), "/rest/sql", []byte("SHOW DNODES")); !strings.Contains(fmt.Sprint(err), "RESTORE DNODE "+x.dnode) {
+		if _, err := dial(t, x.host).PostOnce(t.Context(), "/rest/sql", []byte("SHOW DNODES")); !strings.Contains(fmt.Sprint(err), alarm.ReplaceHost) {
 			t.Errorf("its HTTP port says %v", err)
 		}
-		checkRejected(t, onOther, "DROP DNODE "+x.dnode, 0x0334, "RESTORE DNODE "+x.dnode)
+		checkRejected(t, onOther, "DROP DNODE "+x.dnode, 0x0334, alarm.ReplaceHost)
 		insertRows(t, onOther, rows+10, rows+20)
 		query(t, onOther, "RESTORE DNODE "+x.dnode)
 		awaitInSync(t, onOther)

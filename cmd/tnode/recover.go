@@ -15,6 +15,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
@@ -138,11 +139,11 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 	fmt.Fprintf(out, `
 Done. Next steps:
   1. Start tnode here. The survivors reject the abandoned data directories.
-  2. On each abandoned host, check that firstEp or secondEp names a survivor.
+  2. On each abandoned host, stop tnode.
      After the alarm DIVERGED or a damaged WAL, first save its rows with tnode salvage.
-     Then move the contents of dataDir aside and start tnode.
+     Then move the contents of dataDir aside.
      Delete nothing until you are sure that the data is not needed.
-  3. On each of those hosts, tnode status prints a RESTORE DNODE statement. Run it here.
+  3. For each of those hosts, run tnode invite here, and the printed tnode join there with --replace.
 The arbitrator rejoins automatically once there are two data hosts.
 If it is lost, start one before step 3, with an empty directory at the same address.
 `)
@@ -183,7 +184,7 @@ func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed c
 	err := r.Fence(ctx, confirmed.overrides)
 	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
 	case superseded && !confirmed.otherSurvivor:
-		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, start tnode, and run RESTORE DNODE %d on the surviving cluster. Only if there is none, or it is also permanently lost, add --other-survivor-is-lost", err, r.Dnode())
+		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, and in the surviving cluster %s. Only if there is none, or it is also permanently lost, add --other-survivor-is-lost", err, alarm.ReplaceHost)
 	case superseded:
 		fmt.Fprintf(out, "\n%v.\nIf this host continues, all data written to that host since then is lost, and that host must never start again.\n", err)
 		if err := confirmed.confirm(ctx, "the other survivor is lost", out); err != nil {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -80,7 +81,7 @@ func (c AdmitDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if d, ok := v.DnodeOf(c.UUID); ok {
 		switch {
 		case d.Dropped:
-			return Reject(errcode.NotAdmitted, "dnode %d was %s", d.ID, d.DroppedMessage(c.EndPoint))
+			return Reject(errcode.NotAdmitted, "dnode %d was %s", d.ID, d.DroppedMessage())
 		case d.EndPoint != c.EndPoint:
 			return Reject(errcode.NotAdmitted, "this directory is dnode %d at %s", d.ID, d.EndPoint)
 		}
@@ -88,10 +89,10 @@ func (c AdmitDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	}
 	d, ok := v.DnodeAt(c.EndPoint)
 	if !ok {
-		return Reject(errcode.NoDnode, "Dnode does not exist: run CREATE DNODE '%s'%s", c.EndPoint, meta.ProofClause(c.EndPoint, c.UUID))
+		return Reject(errcode.NoDnode, "Dnode does not exist: the cluster has no host %s", c.EndPoint)
 	}
 	if !d.UUID.IsZero() && !d.Restoring {
-		return Reject(errcode.NotAdmitted, "%s", v.MissingDirectoryMessage(d, c.UUID))
+		return Reject(errcode.NotAdmitted, "%s", meta.MissingDirectoryMessage(d.ID, v.Cluster.ID))
 	}
 	if err := checkAdmission(d, c.UUID, c.Vouched); err != nil {
 		return RejectWith(err)
@@ -183,8 +184,8 @@ func CheckDroppable(v *meta.View, d meta.Dnode) (trashErr error) {
 		case len(others) < v.DesiredReplicas(g) && v.InTrash(g.ID):
 			trashErr = dnodeNeededError(v.TrashedWith(g.ID), d.ID)
 		case len(others) < v.DesiredReplicas(g) && here:
-			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and run RESTORE DNODE %d",
-				g.ID, d.ID, d.ID)
+			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and %s",
+				g.ID, d.ID, alarm.ReplaceHost)
 		case len(others) < v.DesiredReplicas(g):
 			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped", v.DesiredReplicas(g), g.ID)
 		}
@@ -222,7 +223,7 @@ func (c RestoreDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	case !ok || d.Dropped:
 		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	case d.Dropping:
-		return Reject(errcode.Conflict, "dnode %d is being dropped: run CREATE DNODE '%s' after the drop has finished", d.ID, d.EndPoint)
+		return Reject(errcode.Conflict, "dnode %d is being dropped: after the drop has finished, %s", d.ID, alarm.AddHost)
 	case d.UUID.IsZero():
 		return Reject(errcode.Conflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -65,22 +66,22 @@ const (
 	RemovalAcknowledged
 )
 
-// DroppedMessage returns the message for a dropped host that reconnects from endPoint: the reason for
-// the drop and the steps to rejoin.
-func (d Dnode) DroppedMessage(endPoint string) string {
+// DroppedMessage returns the message for a dropped host that reconnects: the reason for the drop and
+// the steps to rejoin.
+func (d Dnode) DroppedMessage() string {
 	why := "dropped"
 	if d.Removal != RemovalNone {
 		why = "dropped after being offline for longer than offlineThreshold"
 	}
-	return fmt.Sprintf("%s: to add it as a new dnode, stop it, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'", why, endPoint)
+	return why + ": to use the host as a new dnode, " + alarm.RejoinHost
 }
 
 // MissingDirectoryMessage returns the message for a host that has the end point of dnode d, but not
-// its data directory. Callers that have a View use its method of that name.
-// proof is the result of ProofClause.
-func MissingDirectoryMessage(d id.Host, c id.Cluster, proof, otherHost string) string {
-	return fmt.Sprintf("this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, run RESTORE DNODE %d%s on %s",
-		d, c, d, proof, otherHost)
+// its data directory. The host is not admitted automatically, because an empty replacement would
+// lose acknowledged writes.
+func MissingDirectoryMessage(d id.Host, c id.Cluster) string {
+	return fmt.Sprintf("this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, %s",
+		d, c, alarm.ReplaceHost)
 }
 
 // Labels give the location of a dnode, so that the replicas of a group can be placed in separate

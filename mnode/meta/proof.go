@@ -13,7 +13,7 @@ import (
 // state.
 //
 // A joining host receives the cluster secret and all password hashes, so an operator must identify
-// it. The new host prints the proof of its data directory, and the operator passes that to CREATE DNODE.
+// it. The new host logs the proof of its data directory, and the operator passes that to CREATE DNODE.
 // A proof is a fingerprint: a prefix of the directory's UUID, which is the hash of a key
 // (consensus/peer), in groups of digits that can be read aloud.
 
@@ -37,7 +37,7 @@ func Proof(u id.UUID) string {
 func ParseProof(input string) (digits string, err error) {
 	digits = strings.ToLower(strings.NewReplacer("-", "", " ", "", ":", "").Replace(input))
 	if len(digits) < minProofDigits || len(digits) > 2*len(id.UUID{}) || strings.Trim(digits, "0123456789abcdef") != "" {
-		return "", Errorf(errcode.Invalid, "Invalid parameters: PROOF '%s' is malformed: enter it as shown in the log of the new host, or by tnode status on that host", input)
+		return "", Errorf(errcode.Invalid, "Invalid parameters: PROOF '%s' is malformed: enter it as shown in the log of the new host", input)
 	}
 	return digits, nil
 }
@@ -52,7 +52,7 @@ func Loopback(endPoint string) bool {
 	return host == "localhost" || err == nil && addr.Unmap().IsLoopback()
 }
 
-// ProofClause returns the PROOF clause of CREATE DNODE or RESTORE DNODE for the host with
+// ProofClause returns the PROOF clause of CREATE DNODE for the host with
 // directory u at endPoint. It returns "" for a loopback address, which needs no proof.
 func ProofClause(endPoint string, u id.UUID) string {
 	if Loopback(endPoint) {

@@ -99,15 +99,3 @@ func (v *View) MembersStable(g Group) bool {
 func (v *View) AnyGroupMoving() bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool { return g.IsMoving() && g.State == Formed })
 }
-
-// MissingDirectoryMessage returns the message for a host that has the end point of dnode d, but
-// runs on newDirectory instead of the directory of d. The host is not admitted automatically,
-// because an empty replacement would lose acknowledged writes.
-func (v *View) MissingDirectoryMessage(d Dnode, newDirectory id.UUID) string {
-	otherHost := "another host"
-	others := slices.DeleteFunc(v.CurrentDnodes(), func(x Dnode) bool { return x.ID == d.ID || x.UUID.IsZero() })
-	if len(others) == 1 { // of several hosts, any one may be offline
-		otherHost = others[0].EndPoint
-	}
-	return MissingDirectoryMessage(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, newDirectory), otherHost)
-}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -123,7 +124,7 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 			p.addTask(g, "add replica", "dnode %d (%s) is offline: the replica of group %d will be added when it is back online", d.ID, d.EndPoint, g.ID)
 			return false
 		}
-		p.addTask(g, "add replica", "no other dnode is available for a replica of group %d: bring one back online, or add one with CREATE DNODE; use RESTORE DNODE only if a directory is permanently lost", g.ID)
+		p.addTask(g, "add replica", "no other dnode is available for a replica of group %d: bring one back online, or %s", g.ID, alarm.AddHost)
 		return false
 	}
 	if p.throttledEvacuation(g, target) && !p.tryStartEvacuation() {

@@ -296,7 +296,7 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientCo
 		return nil
 	}
 	a.logFor(user).Warn(msgLoginRefused, "user", user, "from", formatAddress(conn.from), "reason", reason)
-	return fmt.Errorf("%w %s: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrDefaultPassword, detail, user)
+	return fmt.Errorf("%w %s: tnode password -u %s", ErrDefaultPassword, detail, user)
 }
 
 // compare checks a password against the stored hash, in these steps:

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -14,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -70,7 +68,7 @@ func (h *Host) askSecondEP(ctx context.Context) (seeds []string, err error) {
 		case err != nil:
 			return nil, nil //nolint:nilerr // secondEp is unreachable
 		case answer.Known: // secondEp's cluster already has a member with this host's endpoint
-			h.logLostDirectory(answer, h.cfg.SecondEP)
+			h.logLostDirectory(answer)
 			return []string{h.cfg.SecondEP}, nil
 		case answer.Cluster != 0: // secondEp is in a cluster without this endpoint, as after DROP DNODE
 			return []string{h.cfg.SecondEP}, nil
@@ -86,10 +84,10 @@ func (h *Host) askSecondEP(ctx context.Context) (seeds []string, err error) {
 	}
 }
 
-// logLostDirectory logs the statement that restores a first host which is already a member but has lost
+// logLostDirectory reports that this first host is already a member but has lost
 // its directory. --new-cluster has no effect while another member of that cluster answers.
-func (h *Host) logLostDirectory(a lookupResponse, seed string) {
-	text := meta.MissingDirectoryMessage(a.Dnode, a.Cluster, meta.ProofClause(h.cfg.EndPoint, h.Self()), seed)
+func (h *Host) logLostDirectory(a lookupResponse) {
+	text := meta.MissingDirectoryMessage(a.Dnode, a.Cluster)
 	if a.Taken { // a running host has this endpoint
 		text = mnode.EndPointTakenMessage(a.Dnode, h.cfg.EndPoint)
 	}
@@ -178,9 +176,6 @@ func (a *lookupResponse) isOtherMachine(elapsed time.Duration) bool {
 	return a.LastContact > 0 && a.LastContact+maxInFlightDelay < elapsed
 }
 
-// maxOthersBytes bounds the end points that explainBootstrapWait repeats from the arbitrator.
-const maxOthersBytes = 512
-
 // explainBootstrapWait returns the state and a message that explains why no cluster is bootstrapped, with
 // remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
 func (h *Host) explainBootstrapWait(addr string, a lookupResponse, err error) (s ReadyState, text string) {
@@ -193,19 +188,7 @@ func (h *Host) explainBootstrapWait(addr string, a lookupResponse, err error) (s
 		return Outside, fmt.Sprintf("this host is waiting for the arbitrator at %s, which may have a record of a cluster with this endpoint (%v): start tarbitrator there. If this host was in a cluster, is the disk of its dataDir mounted? Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
 			addr, err)
 	}
-	other := h.cfg.SecondEP
-	// Without an enrolment key any machine can have left these end points at the arbitrator,
-	// and the advice would lead this host into that machine's cluster.
-	if other == "" && h.cfg.EnrolKey != (peer.Secret{}) {
-		other = printable.Line(strings.Join(a.Others, " or "), maxOthersBytes)
-	}
-	if other == h.cfg.EndPoint || other == "" {
-		other = "another host"
-	}
-	text = fmt.Sprintf("the arbitrator at %s reports: %s", addr, meta.MissingDirectoryMessage(a.Dnode, a.Cluster, meta.ProofClause(h.cfg.EndPoint, h.Self()), other))
-	if h.cfg.SecondEP == "" {
-		text += ", and set secondEp here to that host"
-	}
+	text = fmt.Sprintf("the arbitrator at %s reports: %s", addr, meta.MissingDirectoryMessage(a.Dnode, a.Cluster))
 	text += ". Only if that is another site with the same addresses, or a permanently abandoned cluster: tnode start --new-cluster"
 	return Unadmitted, text
 }

@@ -27,9 +27,9 @@ func TestWipedFirstHostDoesNotBootstrap(t *testing.T) {
 				second("")
 			}
 			a.wipe(5)
-			tc.waitFor("the host shows the statement to run", func() bool {
+			tc.waitFor("the host shows the remedy", func() bool {
 				return errors.Is(a.Readiness().Err(), &meta.Error{Code: errcode.NoDnode}) && strings.Contains(a.Readiness().Err().Error(), "check that the disk of dataDir is mounted") &&
-					strings.Contains(a.Readiness().Err().Error(), "RESTORE DNODE 1 PROOF '"+meta.Proof(a.Self())+"' on b:6030")
+					strings.Contains(a.Readiness().Err().Error(), "tnode join --replace")
 			})
 			time.Sleep(5 * time.Second)
 			if got := a.Dnode(); got != 0 {
@@ -65,7 +65,7 @@ func TestWipedFirstHostDoesNotBootstrap(t *testing.T) {
 func TestOtherSiteWithTheSameAddresses(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t)
-		tc.arb.site = lookupResponse{Known: true, Cluster: 77, Dnode: 1, Others: []string{addrB}}
+		tc.arb.site = lookupResponse{Known: true, Cluster: 77, Dnode: 1}
 		a := tc.addHost(addrA, 1)
 		a.start()
 		tc.waitFor("the host shows instructions", func() bool {

@@ -82,10 +82,11 @@ type joinResponse struct {
 
 // ensureMember makes this host a cluster member, unless it is one already. The first host bootstraps
 // the cluster, and the others join it. A first host also joins if an existing cluster has its
-// endpoint; it has then lost its directory and waits for RESTORE DNODE.
+// endpoint; it has then lost its directory and waits to be replaced.
 func (h *Host) ensureMember(ctx context.Context) error {
 	self := h.record.Identity()
 	if self.Cluster == 0 {
+		h.log.Info("data directory is in no cluster", "proof", meta.Proof(h.Self())) // for CREATE DNODE and RESTORE DNODE
 		if err := h.awaitOwnName(ctx); err != nil {
 			return err
 		}
@@ -151,8 +152,8 @@ func (h *Host) callUnauthenticated(ctx context.Context, addr string, admission p
 	return nil
 }
 
-// join sends join requests to seeds until one of them admits this host. It logs once the statement
-// that an operator must run.
+// join sends join requests to seeds until one of them admits this host. It logs each reason
+// for a refusal once.
 func (h *Host) join(ctx context.Context, seeds []string) error {
 	logged, log := map[string]string{}, loglimit.New(h.log)
 	for {
@@ -180,12 +181,6 @@ func (h *Host) join(ctx context.Context, seeds []string) error {
 	}
 }
 
-// createDnodeStatement returns the CREATE DNODE statement that admits this host. Its PROOF
-// clause ties the statement to this host's directory.
-func (h *Host) createDnodeStatement() string {
-	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, meta.ProofClause(h.cfg.EndPoint, h.Self()))
-}
-
 // logNotAdmitted logs why this host has not been admitted and updates its readiness. logged holds
 // the last error from each address, to suppress repeats.
 func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr string, err error) {
@@ -196,9 +191,11 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 	logged[addr] = text
 	switch refused, ok := errors.AsType[*peer.CallError](err); {
 	case ok && refused.Code == errcode.NoDnode:
-		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run %s on %s", h.cfg.EndPoint, h.createDnodeStatement(), addr)
+		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run tnode invite on %s, and the printed tnode join here", h.cfg.EndPoint, addr)
 		h.setWaiting(Unadmitted, text)
-		log.Warn("this host is not in the cluster yet", "run", h.createDnodeStatement(), "on", addr)
+		// The log has TDengine's way, for a configuration that was written by hand.
+		statement := fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, meta.ProofClause(h.cfg.EndPoint, h.Self()))
+		log.Warn("this host is not in the cluster yet", "run", statement, "on", addr)
 	case ok:
 		state := Outside
 		if refused.Code != 0 {
@@ -208,7 +205,7 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 		log.Warn("join request refused", "by", addr, "reason", refused.Text)
 	default:
 		if h.Readiness().State != Unadmitted { // otherwise keep the more specific instructions
-			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); start that host, and run %s there", h.cfg.EndPoint, addr, err, h.createDnodeStatement())
+			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); start that host, and run tnode status here again", h.cfg.EndPoint, addr, err)
 			h.setWaiting(Outside, text)
 		}
 		log.Info("waiting for a host of the cluster", "end_point", addr, "err", err)

@@ -77,7 +77,7 @@ func TestProofAdmitsOneDirectory(t *testing.T) {
 		tc, a, _ := startPair(t)
 		stranger, c := tc.addHost(addrC, 9), tc.addHost(addrC, 10)
 		stranger.uuid, c.uuid = id.UUID{9}, id.UUID{10}
-		if _, err := c.requestJoin(t, a, addrC, false); err == nil || !strings.Contains(err.Error(), "CREATE DNODE '"+addrC+"' PROOF '"+meta.Proof(c.uuid)+"'") {
+		if _, err := c.requestJoin(t, a, addrC, false); err == nil || !strings.Contains(err.Error(), "has no host "+addrC) {
 			t.Errorf("join before CREATE DNODE: got %v", err)
 		}
 		if _, err := a.Host.CreateDnode(t.Context(), addrC, ""); err == nil || !strings.Contains(err.Error(), "PROOF") {

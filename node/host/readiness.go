@@ -250,8 +250,7 @@ func (h *Host) initialReadiness() Readiness {
 	case h.cfg.EndPoint == h.cfg.FirstEP:
 		return Readiness{Description: fmt.Sprintf("this host (%s) is not in a cluster yet: it is starting to bootstrap one", h.cfg.EndPoint)}
 	}
-	return Readiness{Description: fmt.Sprintf("this host (%s) is not in a cluster yet: it is contacting %s; if it is not admitted, run %s there",
-		h.cfg.EndPoint, h.cfg.FirstEP, h.createDnodeStatement())}
+	return Readiness{Description: fmt.Sprintf("this host (%s) is not in a cluster yet: it is contacting %s", h.cfg.EndPoint, h.cfg.FirstEP)}
 }
 
 // setWaiting records why this host has not entered a cluster yet.

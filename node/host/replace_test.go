@@ -61,7 +61,7 @@ func TestRestoredHost(t *testing.T) {
 			d := a.Overview().Dnodes[1]
 			return d.Status == status.DnodeOffline && d.Cause == plan.NewDirectory
 		})
-		if err := a.DropDnode(t.Context(), 2); !errors.Is(err, &meta.Error{Code: errcode.OutOfDnodes}) || !strings.Contains(err.Error(), "RESTORE DNODE 2") {
+		if err := a.DropDnode(t.Context(), 2); !errors.Is(err, &meta.Error{Code: errcode.OutOfDnodes}) || !strings.Contains(err.Error(), "tnode join --replace") {
 			t.Errorf("drop of the only other host: got %v, want 0x0334 and RESTORE", err)
 		}
 		write(t, a, g, "two")

@@ -61,19 +61,3 @@ func TestUnauthenticatedCallsCauseOnlyNotice(t *testing.T) {
 		}
 	})
 }
-
-// Any machine can enrol at an arbitrator without a key, so a new host does not advise
-// joining the hosts that such an arbitrator names.
-func TestOpenArbitratorNamesNoHostToJoin(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		tc := newTestCluster(t)
-		tc.arb.site = lookupResponse{Known: true, Cluster: 66, Dnode: 1, Others: []string{"evil:6030"}}
-		a := tc.addHost(addrA, 1)
-		a.edit = func(c *Config) { c.SecondEP = "" }
-		a.start()
-		tc.waitFor("it waits", func() bool { return a.readinessContains("dnode 1 of cluster 66") })
-		if a.readinessContains("evil") {
-			t.Error(a.Readiness().Err())
-		}
-	})
-}

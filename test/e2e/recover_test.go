@@ -103,7 +103,7 @@ func TestTwoOfThreeLost(t *testing.T) {
 	}
 	arb.Start()
 	code, out := runTnode(t, "recover", "-c", b.Conf, "--yes-i-accept-the-loss")
-	if code != 0 || !strings.Contains(out, "RESTORE DNODE") {
+	if code != 0 || !strings.Contains(out, "--replace") {
 		t.Fatalf("recover: code %d, %s", code, out)
 	}
 	t.Log(out)

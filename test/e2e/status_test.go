@@ -82,7 +82,7 @@ func TestStatusOfUnjoinedHost(t *testing.T) {
 	if code != 1 {
 		t.Errorf("exit code %d, want 1", code)
 	}
-	checkContains(t, out, "not in a cluster yet", "CREATE DNODE '"+h.Peer+"'")
+	checkContains(t, out, "not in a cluster yet", "start that host")
 	whileFrozen(t, h, func() { code, out = statusOf(t, h) })
 	if code != 3 {
 		t.Errorf("a frozen host: exit code %d, want 3:\n%s", code, out)

@@ -51,6 +51,17 @@ func TestAdviceIsExplained(t *testing.T) {
 	}
 }
 
+// statementAdvice matches advice to use TDengine's statements for a task that has a command.
+var statementAdvice = regexp.MustCompile(`(?i)\b(run|use|with|prints an?) (CREATE DNODE|RESTORE DNODE|ALTER USER \S+ PASS)`)
+
+func TestMessagesAdviseOneWay(t *testing.T) {
+	for _, text := range stringLiterals(t) {
+		if statementAdvice.MatchString(text.value) {
+			t.Errorf("%s: advise tnode join or tnode password instead: %q", text.pos, text.value)
+		}
+	}
+}
+
 type literal struct{ value, pos string }
 
 // stringLiterals returns the string literals in the product's code.

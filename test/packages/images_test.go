@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -28,6 +29,7 @@ type container struct {
 		Args, Env []string
 	}
 	main *exec.Cmd // nil if it is not running
+	log  string    // the file with its standard error
 }
 
 // newContainer unpacks the image of a machine, and adds the files that examples/compose provides, except the volume.
@@ -70,17 +72,15 @@ func (c *container) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// awaitExec repeats a command until its output matches pattern, and returns the match.
-func (c *container) awaitExec(pattern, input string, args ...string) (match string) {
+// awaitExec repeats a command until its output matches pattern.
+func (c *container) awaitExec(pattern, input string, args ...string) {
 	c.b.t.Helper()
 	c.b.wait(fmt.Sprintf("%q to print %s", args, pattern), func() bool {
 		cmd := c.command(args...)
 		cmd.Stdin = strings.NewReader(input)
 		out, _ := cmd.CombinedOutput() // it may fail while the host starts
-		match = regexp.MustCompile(pattern).FindString(string(out))
-		return match != ""
+		return regexp.MustCompile(pattern).Match(out)
 	})
-	return match
 }
 
 func (c *container) expectRefusal(reason string) {
@@ -100,7 +100,13 @@ func (c *container) expectRefusal(reason string) {
 
 func (c *container) start() {
 	c.main = c.command(c.process.Args...)
-	c.main.Stderr = c.b.t.Output()
+	c.log = filepath.Join(c.b.t.TempDir(), "log")
+	log, err := os.Create(c.log)
+	if err != nil {
+		c.b.t.Fatal(err)
+	}
+	c.b.t.Cleanup(func() { log.Close() })
+	c.main.Stderr = io.MultiWriter(c.b.t.Output(), log)
 	if err := c.main.Start(); err != nil {
 		c.b.t.Fatal(err)
 	}
@@ -133,7 +139,12 @@ func TestImages(t *testing.T) {
 		c.start()
 	}
 	first := containers[rig.A]
-	admit := containers[rig.B].awaitExec(`CREATE DNODE '.*?' PROOF '.*?'`, "", "tnode", "status")
+	var admit string
+	b.wait("the second host to log its statement", func() bool {
+		log, _ := os.ReadFile(containers[rig.B].log) // start has created it
+		admit = regexp.MustCompile(`CREATE DNODE '.*?' PROOF '.*?'`).FindString(string(log))
+		return admit != ""
+	})
 	first.awaitExec("Query OK", "", "tnode", "sql", "-s", admit)
 	if out, err := first.command("tnode", "sql", "-u", "root", "-s", "SHOW USERS").CombinedOutput(); err == nil {
 		t.Errorf("the default password was accepted:\n%s", out)

@@ -68,7 +68,7 @@ func TestRecoverSite(t *testing.T) {
 			s.AwaitCount(t, "plant", 80)
 			s.AwaitCount(t, "wide", 240)
 			s.AwaitCount(t, "billing", 80)
-			awaitOutput(t, "status -c "+s.Conf, "HOST_OFFLINE dnode 2.*RESTORE DNODE 2")
+			awaitOutput(t, "status -c "+s.Conf, "HOST_OFFLINE dnode 2.*tnode join --replace")
 		}
 		b1.Run(t, "ALTER STABLE plant.meters ADD COLUMN w INT")
 		b1.Write(t, "plant", 80, 160)

@@ -45,7 +45,7 @@ func (o Overview) Findings() []alarm.Finding {
 	for _, u := range o.View.Users {
 		if u.Default {
 			add(alarm.DefaultPassword, "user "+u.Name, u.Name+" still has the default password",
-				fmt.Sprintf("run ALTER USER %s PASS '...' in tnode sql on a data host", u.Name))
+				"run tnode password -u "+u.Name+" on a data host")
 		}
 	}
 	for _, d := range o.Dnodes {
@@ -148,7 +148,7 @@ func (o Overview) findForeignHosts(add addFinding) {
 	for _, s := range o.ForeignHosts {
 		description := fmt.Sprintf("firstEp or secondEp is %s, which is in another cluster (%d)", s.EndPoint, s.Cluster)
 		add(alarm.TwoClusters, s.EndPoint, description+": clients that use both hosts write to two different clusters",
-			"keep the cluster with the rows that you want (SHOW DATABASES on both), and back up what you need from the other; on the other cluster's host, stop tnode, move the contents of its dataDir aside, correct firstEp and start it; then run CREATE DNODE with its endpoint on the host that you keep")
+			"keep the cluster with the rows that you want (SHOW DATABASES on both), and back up what you need from the other; as for the other cluster's host, "+alarm.RejoinHost)
 	}
 	if len(o.Claims) == 0 {
 		return
@@ -273,7 +273,7 @@ func (o Overview) findReplicas(add addFinding) {
 		switch mode := modes[object]; {
 		case mode == consensus.ModeAsync && lacks[object]:
 			addLacking(alarm.Async, object, "it has fewer replicas than configured: acknowledged writes are stored on fewer disks",
-				"run SHOW TRANSACTIONS to see what it is waiting for; bring back an offline host, or add another with CREATE DNODE")
+				"run SHOW TRANSACTIONS to see what it is waiting for; bring back an offline host, or "+alarm.AddHost)
 		case mode == consensus.ModeAsync:
 			add(alarm.Async, object, "new writes are not stored on every replica: "+cause, action)
 		case oneCopy[object]:
@@ -377,7 +377,7 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 	case d.Cause == plan.NewDirectory:
 		return "is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the data directory is permanently lost, " + alarm.ReplaceHost
 	case d.Cause == plan.DroppedDirectory:
-		return "its replicas were moved to other hosts: stop it, move the contents of its dataDir aside and start it"
+		return "its replicas were moved to other hosts: " + alarm.RejoinHost
 	case d.Cause == plan.Unresolved && joined:
 		return adviseName(d.Detail)
 	case d.Cause == plan.Unresolved:
@@ -385,16 +385,16 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 	case d.Cause == plan.OtherCluster && joined:
 		return "its name resolves to another machine, or it runs with a different data directory: back up what clients have written there (tnode backup), then correct the name, or start it with its own dataDir mounted"
 	case d.Cause == plan.OtherCluster:
-		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), stop tnode there, move the contents of its dataDir aside, set its firstEp to a host of this cluster and start it"
+		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), " + alarm.RejoinHost
 	case o.View.Drained(d.ID):
 		return "it is drained for maintenance: when the work is done, start tnode there and run tnode undrain"
 	}
-	return "start tnode there; if it is running, check its log and the network between the hosts"
+	return "start tnode there; if it is running, check its log and the network between the hosts; only if its data directory is permanently lost, " + alarm.ReplaceHost
 }
 
 // adviseAbandoned returns the only remedy for an abandoned dnode, whose directory can never return.
 func adviseAbandoned(d DnodeRow) string {
-	return fmt.Sprintf("tnode recover has abandoned dnode %d: check that its firstEp or secondEp names a survivor, move the contents of its dataDir aside, start it and run RESTORE DNODE %[1]d as tnode status prints it there", d.ID)
+	return fmt.Sprintf("tnode recover has abandoned dnode %d: %s", d.ID, alarm.ReplaceHost)
 }
 
 func adviseName(name string) string {
@@ -411,7 +411,7 @@ func (o Overview) findRemoved(add addFinding) {
 		action := "keep the other hosts up; run SHOW TRANSACTIONS to see the progress"
 		if d.Dropped {
 			description += "was removed: its replicas are on other hosts"
-			action = fmt.Sprintf("to continue without it, run DROP DNODE %d; to add it again, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'; either clears this alarm", d.ID, d.EndPoint)
+			action = fmt.Sprintf("to continue without it, run DROP DNODE %d; to use it again, %s; either clears this alarm", d.ID, alarm.RejoinHost)
 		} else {
 			description += "is being removed: its replicas are being rebuilt on other hosts"
 		}

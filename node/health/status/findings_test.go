@@ -164,7 +164,7 @@ func TestFindings(t *testing.T) {
 		}, "FAULTY vgroup 2 on dnode 1", "skip-entry --vgroup 2 --entry 41"},
 		{"a write has one copy for a moment", func(o *Overview) { o.Groups[0].OneCopyAge = maxOneCopyAge - 1 }, "", ""},
 		{"a write has one copy for too long", func(o *Overview) { o.Groups[0].OneCopyAge = maxOneCopyAge }, "ONE_COPY database plant", "write less"},
-		{"a replica is missing", func(o *Overview) { o.Groups[0].Missing = 1 }, "ASYNC database plant", "CREATE DNODE"},
+		{"a replica is missing", func(o *Overview) { o.Groups[0].Missing = 1 }, "ASYNC database plant", alarm.AddHost},
 		{"it is being added", func(o *Overview) { o.Groups[0].Missing, o.Groups[0].Joining = 1, 1 }, "SYNC_RECOVER database plant", "wait"},
 		{"it is being added, and another is offline", func(o *Overview) {
 			o.Groups[0].Missing, o.Groups[0].Joining, o.Groups[0].Mode = 1, 1, consensus.ModeAsync
@@ -173,7 +173,7 @@ func TestFindings(t *testing.T) {
 			o.Groups[0].Mode, o.Dnodes[1].Findings = consensus.ModeAsync, []alarm.Finding{{Code: alarm.DiskSlow, Object: "dnode 2", Description: "slow", Action: "look"}}
 		}, "ASYNC database plant, DISK_SLOW dnode 2", "the disk alarm of dnode 2"},
 		{"the other host was abandoned", func(o *Overview) { o.Dnodes[1].Status, o.Dnodes[1].Abandoned = DnodeOffline, true },
-			"HOST_OFFLINE dnode 2", "RESTORE DNODE 2"},
+			"HOST_OFFLINE dnode 2", alarm.ReplaceHost},
 		{"a host is being removed", func(o *Overview) { o.View.Dnodes = []meta.Dnode{{ID: 3, Removal: meta.RemovalUnacknowledged}} },
 			"HOST_REMOVED dnode 3", "keep the other hosts up"},
 		{"it was removed", func(o *Overview) {
@@ -189,7 +189,7 @@ func TestFindings(t *testing.T) {
 		{"it stalls because of its disk", arbitratorLink(core.LinkHealth{SyncTime: peer.SlowWitnessSync, Stalls: true}),
 			"ARBITRATOR_SLOW arbitrator", "check the disk"},
 		{"default password", func(o *Overview) { o.View.Users[0].Default = true },
-			"DEFAULT_PASSWORD user root", "ALTER USER root PASS"},
+			"DEFAULT_PASSWORD user root", "tnode password -u root"},
 		{"the other host's disk is full", func(o *Overview) {
 			o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskFull, Object: "dnode 2", Description: "full", Action: "free space"}}
 		}, "DISK_FULL dnode 2", "free space"},

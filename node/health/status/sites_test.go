@@ -59,7 +59,7 @@ func TestSiteFindings(t *testing.T) {
 		{"abandoned and started again", func(o *Overview) { o.Dnodes[1].Abandoned, o.Dnodes[1].Stale = true, true }, "STALE_DIRECTORY dnode 2", "has abandoned dnode 2"},
 		{"abandoned", func(o *Overview) {
 			o.Dnodes[1].Abandoned, o.Dnodes[1].Status, o.Groups[0].Missing = true, DnodeOffline, 1
-		}, "HOST_OFFLINE dnode 2, ASYNC database plant", "RESTORE DNODE 2"},
+		}, "HOST_OFFLINE dnode 2, ASYNC database plant", "tnode join --replace"},
 		{"faulty learner", func(o *Overview) { o.Groups[0].Learners = []MemberRow{{Dnode: 3, Fault: "x"}} }, "FAULTY vgroup 2 on dnode 3", ""},
 	} {
 		o := twoSites()

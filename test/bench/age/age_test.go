@@ -197,7 +197,7 @@ func (s *site) measureReplacement() {
 	lost := s.Hosts[1]
 	lost.Stop()
 	s.must(os.RemoveAll(filepath.Join(lost.Dir, "data")))
-	lost.Start().AwaitLog("RESTORE DNODE 2")
+	lost.Start().AwaitLog("tnode join --replace")
 	s.measure("replacing a host", s.Hosts, func() {
 		s.await("the new host is admitted", func() bool {
 			_, err := s.Client.Query(s.T.Context(), "RESTORE DNODE 2")
