@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -128,10 +129,35 @@ func (r *Runner) complete(ctx context.Context, s Schedule) {
 		if failures > 0 {
 			r.problem.Store(new(publicText(err)))
 		}
-		if loop.Pause(ctx, retryBackoff.Delay(failures)) != nil {
+		r.awaitRetry(ctx, retryBackoff.Delay(failures))
+	}
+}
+
+// awaitRetry waits for delay, or until all databases have a newer backup. The target has then probably
+// been repaired, and the alarm must not outlast that.
+func (r *Runner) awaitRetry(ctx context.Context, delay time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	before := r.View()
+	for ctx.Err() == nil {
+		changed := r.Watch()
+		if allBackedUpSince(before, r.View()) {
 			return
 		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
 	}
+}
+
+// allBackedUpSince reports whether there are databases, and each was backed up between the two views.
+func allBackedUpSince(before, now *meta.View) bool {
+	unchanged := func(db meta.Database) bool {
+		old, _ := before.Database(db.Name)
+		return db.BackedUp.Equal(old.BackedUp)
+	}
+	return len(now.Databases) > 0 && !slices.ContainsFunc(now.Databases, unchanged)
 }
 
 func publicText(err error) string {
@@ -149,6 +175,6 @@ func (r *Runner) Findings(host string) []alarm.Finding {
 	}
 	return []alarm.Finding{{
 		Code: alarm.BackupOverdue, Object: host, Description: "its scheduled backup fails: " + *problem,
-		Action: "correct the cause on that host, which tries again within 30 minutes; see tnode help operate/backup",
+		Action: "correct the cause on that host, which tries again within 30 minutes, or at once after tnode backup schedule DIR; see tnode help operate/backup",
 	}}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,6 +68,44 @@ func TestRunner(t *testing.T) {
 		}
 		if len(r.Findings("dnode 1")) == 0 {
 			t.Error("a hung job is not reported")
+		}
+	})
+}
+
+func TestGoodBackupEndsTheBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		var view *meta.View
+		changed, failure := make(chan struct{}), errors.New("not mounted")
+		update := func(plant, mill time.Time) {
+			mu.Lock()
+			view = &meta.View{
+				Settings:  map[string]meta.Setting{conf.BackupSchedule: {Value: nightly}},
+				Databases: []meta.Database{{Name: "mill", BackedUp: mill}, {Name: "plant", BackedUp: plant}},
+			}
+			close(changed)
+			changed = make(chan struct{})
+			mu.Unlock()
+			synctest.Wait()
+		}
+		update(time.Time{}, time.Time{})
+		r := &Runner{
+			View:    func() *meta.View { mu.Lock(); defer mu.Unlock(); return view },
+			Watch:   func() <-chan struct{} { mu.Lock(); defer mu.Unlock(); return changed },
+			Execute: func(context.Context, Job) error { mu.Lock(); defer mu.Unlock(); return failure },
+			Zone:    time.UTC, Log: slog.New(slog.DiscardHandler),
+		}
+		defer loop.Go(t.Context(), func(ctx context.Context) { _ = r.Run(ctx) })()
+		<-time.After(2 * time.Hour)
+		synctest.Wait()
+		failure = nil
+		update(time.Now(), time.Time{})
+		if len(r.Findings("dnode 1")) == 0 {
+			t.Error("a partial backup, as a failing job takes it, ended the backoff")
+		}
+		update(time.Now(), time.Now())
+		if got := r.Findings("dnode 1"); len(got) > 0 {
+			t.Errorf("after a good backup: %v", got)
 		}
 	})
 }
