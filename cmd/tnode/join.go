@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -190,11 +191,14 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 	return d.set(append(settings, flagSettings(c)...)...)
 }
 
-// joinerName returns the name of this machine: the one that the cluster expects, or else its host
-// name, preferably in the inviter's domain.
+// joinerName returns the name of this machine: the one that the cluster expects, or else one in the form
+// of the inviter's. That is an address, or its host name, preferably in the inviter's domain.
 func joinerName(ctx context.Context, expected []string, inviter string) (string, error) {
 	if name, err := localHostName(ctx, expected); err == nil {
 		return name, nil
+	}
+	if address, err := netip.ParseAddrPort(inviter); err == nil {
+		return localAddressFor(address)
 	}
 	machine, err := os.Hostname()
 	if err != nil {
@@ -204,6 +208,16 @@ func joinerName(ctx context.Context, expected []string, inviter string) (string,
 		machine += "." + domain
 	}
 	return localHostName(ctx, []string{machine})
+}
+
+// localAddressFor returns the address from which this machine reaches remote. It sends no packet.
+func localAddressFor(remote netip.AddrPort) (string, error) {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(remote))
+	if err != nil {
+		return "", fmt.Errorf("find the address of this machine: %w; specify it with --set fqdn=ADDRESS", err)
+	}
+	defer conn.Close()
+	return withoutPort(conn.LocalAddr().String()), nil
 }
 
 // inheritFiles adds the files of an Offer to d. A host with its own certificate does not take the CA.
