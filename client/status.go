@@ -63,7 +63,7 @@ type SetupStep struct {
 type Machine struct {
 	Name      string `json:"name"` // "dnode 1", "arbitrator"
 	EndPoint  string `json:"end_point"`
-	State     string `json:"state"`            // ready, offline, dropping
+	State     string `json:"state"`            // ready, offline, dropping; for an arbitrator also unused
 	Reason    string `json:"reason,omitempty"` // why the machine is unhealthy
 	Condition Answer `json:"condition"`        // State and Reason in a few words
 	Version   string `json:"version,omitempty"`

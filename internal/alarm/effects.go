@@ -24,6 +24,11 @@ var causes = map[Code][]Code{
 // no rows, so its disk or directory is never the reason for a missing copy.
 func mayBeCause(object string) bool { return object != "arbitrator" }
 
+// Explains reports whether f is a cause of alarms with code effect, which people then do not see.
+func (f Finding) Explains(effect Code) bool {
+	return mayBeCause(f.Object) && slices.Contains(causes[effect], f.Code)
+}
+
 // hasCauseIn reports whether one of the codes explains an alarm with code c.
 func (c Code) hasCauseIn(codes map[Code]bool) bool {
 	return slices.ContainsFunc(causes[c], func(cause Code) bool { return codes[cause] })

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,6 +54,37 @@ func TestOneCauseGivesOneAlarm(t *testing.T) {
 		}
 		if got := strings.Join(got, ", "); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+// An alert about a cause must say what the hidden ASYNC would have said.
+func TestCauseOfAsyncNamesTheMissingCopy(t *testing.T) {
+	const oneCopy = "new rows have only one copy"
+	hung := func(o *Overview) { o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskHung, Object: "dnode 2"}} }
+	for name, c := range map[string]struct {
+		fault func(*Overview)
+		code  alarm.Code
+		want  string
+	}{
+		"a dead host":       {(*Overview).otherDies, alarm.HostOffline, oneCopy},
+		"a stale host":      {func(o *Overview) { o.otherDies(); o.Dnodes[1].Stale = true }, alarm.StaleDirectory, oneCopy},
+		"a hung disk":       {func(o *Overview) { hung(o); o.Groups[0].Mode = consensus.ModeAsync }, alarm.DiskHung, oneCopy},
+		"still in sync":     {hung, alarm.DiskHung, ""},
+		"no master":         {func(o *Overview) { o.otherDies(); o.noMaster() }, alarm.HostOffline, ""},
+		"an unrelated code": {func(o *Overview) { o.otherDies(); o.View.Users[0].Default = true }, alarm.DefaultPassword, ""},
+		"the arbitrator":    {func(o *Overview) { o.otherDies(); o.Arbitrator.Stale = true }, alarm.StaleDirectory, ""},
+		"three replicas": {func(o *Overview) {
+			o.otherDies()
+			o.groups(func(g *GroupRow) { g.Members = append(g.Members, MemberRow{Dnode: 3, Role: consensus.RoleSlave}) })
+		}, alarm.HostOffline, "new rows have fewer copies than configured"},
+	} {
+		o := healthy()
+		c.fault(o)
+		found := o.Findings()
+		f := found[slices.IndexFunc(found, func(f alarm.Finding) bool { return f.Code == c.code })]
+		if _, got, _ := strings.Cut(f.Description, "; "); got != c.want {
+			t.Errorf("%s: got %q, want it to end in %q", name, f.Description, c.want)
 		}
 	}
 }

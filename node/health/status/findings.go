@@ -53,9 +53,27 @@ func (o Overview) Findings() []alarm.Finding {
 	}
 	o.findNoFailover(out, add)
 	o.findCertificates(add) // afterwards, because it does not explain a NO_FAILOVER
+	settled.noteMissingCopy(out)
 	adviseDiverged(out)
 	o.addTitles(out)
 	return out
+}
+
+// noteMissingCopy adds the consequence of ASYNC to its causes, because people see only those.
+func (o Overview) noteMissingCopy(found []alarm.Finding) {
+	if !slices.ContainsFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.Async }) {
+		return
+	}
+	note := "; new rows have fewer copies than configured"
+	hasOneCopy := func(g GroupRow) bool { return g.Mode == consensus.ModeAsync && len(g.Members) == 2 }
+	if slices.ContainsFunc(o.allGroups(), hasOneCopy) {
+		note = "; new rows have only one copy"
+	}
+	for i, f := range found {
+		if f.Explains(alarm.Async) {
+			found[i].Description += note
+		}
+	}
 }
 
 // adviseDiverged replaces the remedies that suggest waiting for a host or replacing it, if one has diverged.

@@ -208,7 +208,7 @@ func (o Overview) Summary(alarms AlarmState, s client.Status) client.Status {
 	s.Sites = siteRows(o)
 	s.Databases = databaseRows(o)
 	if a, ok := o.Spare(); ok {
-		s.Spare = &client.Machine{Name: "spare arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Condition: o.SpareCondition(a)}
+		s.Spare = &client.Machine{Name: "spare arbitrator", EndPoint: a.EndPoint, State: o.arbitratorState(a.Status), Reason: a.Reason, Condition: o.SpareCondition(a)}
 	}
 	s.Tasks = taskRows(o.Tasks)
 	s.Alarms = []client.Alarm{} // not null in JSON
@@ -258,11 +258,20 @@ func machineRows(o Overview, verdicts []Verdict) []client.Machine {
 	}
 	if a := o.Arbitrator; a != nil {
 		list = append(list, client.Machine{
-			Name: "arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Stops: without[0].Stops, SeenSeconds: a.Age.Seconds(),
+			Name: "arbitrator", EndPoint: a.EndPoint, State: o.arbitratorState(a.Status), Reason: a.Reason, Stops: without[0].Stops, SeenSeconds: a.Age.Seconds(),
 			DrainedSince: drainedSince(0), Condition: o.Condition(*a),
 		})
 	}
 	return list
+}
+
+// arbitratorState returns the Machine.State of an arbitrator. Hosts do not connect to one that no group
+// needs, so they cannot tell whether it is offline.
+func (o Overview) arbitratorState(s DnodeStatus) string {
+	if s == DnodeOffline && !o.View.NeedsArbitrator() {
+		return "unused"
+	}
+	return s.String()
 }
 
 func taskRows(all []plan.Task) []client.Task {

@@ -125,3 +125,19 @@ func TestTaskObjects(t *testing.T) {
 		}
 	}
 }
+
+// After tnode init, the only host does not connect to its arbitrator.
+func TestArbitratorThatIsNotNeededIsNotOffline(t *testing.T) {
+	o := healthy()
+	o.Arbitrator.Status = DnodeOffline
+	o.Arbitrators = []ArbitratorRow{{Role: roleSpare, Status: DnodeOffline}}
+	for _, want := range []string{"offline", "unused"} {
+		s := o.Summary(AlarmState{}, client.Status{})
+		if got := s.Machines[2].State; got != want || s.Spare.State != want {
+			t.Errorf("got the states %q and %q, want %q", got, s.Spare.State, want)
+		}
+		for i := range o.View.Groups {
+			o.View.Groups[i].Members = o.View.Groups[i].Members[:1]
+		}
+	}
+}

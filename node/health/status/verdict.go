@@ -336,9 +336,12 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 		}
 		return meta.MachineName(0)
 	}
-	object, addReplica := "the metadata", "add a host, with numOfMnodes above 1"
+	object, addReplica := "the metadata", "run ALTER CLUSTER SET numOfMnodes 3"
 	if g.ID != id.Mnode {
-		object, addReplica = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2, which uses two hosts"
+		object, addReplica = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2"
+	}
+	if len(v.EligibleHosts()) < 2 {
+		addReplica = alarm.AddHost
 	}
 	switch result.Obstacle {
 	case core.ObstacleChanging:

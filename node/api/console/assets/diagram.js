@@ -84,7 +84,7 @@ function machineBox({ machine, x, y, width }, status) {
     html('b', null, machine.name),
     html('span.muted', { title: machine.end_point }, machine.end_point),
     html('span', null, badge(tone, label)),
-    machine.state !== 'offline' && role(machine, allDatabases(status))));
+    !['offline', 'unused'].includes(machine.state) && role(machine, allDatabases(status))));
 }
 
 function role(machine, databases) {
