@@ -20,8 +20,8 @@ func TestFindings(t *testing.T) {
 		{"the disk hangs", func(s *Status) { s.Disk.State = DiskHung }, "DISK_HUNG arbitrator"},
 		{"the directory is in memory", func(s *Status) { s.Storage = mounts.Memory }, "VOLATILE_STORAGE arbitrator"},
 		{"tainted records", func(s *Status) { s.Clusters[0].Tainted = 2 }, "ARBITRATOR_NOT_ENROLLED cluster 5"},
-		{"budget exhausted", func(s *Status) { s.Budget = Budget{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
-		{"cluster limit reached", func(s *Status) { s.Clusters = append(s.Clusters, make([]ClusterStatus, MaxClusters)...) }, "ARBITRATOR_FULL arbitrator"},
+		{"budget exhausted", func(s *Status) { s.Budget = Budget{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_REFUSES arbitrator"},
+		{"cluster limit reached", func(s *Status) { s.Clusters = append(s.Clusters, make([]ClusterStatus, MaxClusters)...) }, "ARBITRATOR_REFUSES arbitrator"},
 		{"stale directory", func(s *Status) {
 			c := &s.Clusters[0]
 			c.Stale, c.Tainted = true, 3

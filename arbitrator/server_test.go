@@ -325,7 +325,7 @@ func TestClusterLimit(t *testing.T) {
 		t.Errorf("enrolment by a known cluster: %+v", got)
 	}
 	st := status(t, s.Server)
-	if found := st.Findings(); !slices.ContainsFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.ArbitratorFull }) {
+	if found := st.Findings(); !slices.ContainsFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.ArbitratorRefuses }) {
 		t.Errorf("findings: %+v", found)
 	}
 }

@@ -345,7 +345,7 @@ func (st Status) Findings() []alarm.Finding {
 		add(alarm.VolatileStorage, "arbitrator", "its data directory is "+st.Storage.String(), mounts.VolatileAction)
 	}
 	if limit := st.reachedLimit(); limit != "" {
-		add(alarm.ArbitratorFull, "arbitrator", limit+"; existing votes are not affected",
+		add(alarm.ArbitratorRefuses, "arbitrator", limit+"; existing votes are not affected",
 			"remove clusters that have left (tarbitrator forget), or move some clusters to another arbitrator (ALTER CLUSTER SET arbitrator); if unknown clusters caused this, create an enrolment key (tarbitrator key) and, while all data hosts are up, stop the arbitrator, move the contents of its directory aside and start it with --enrol-key: it is enrolled again automatically")
 	}
 	out = append(out, st.AlertFindings...)

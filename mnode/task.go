@@ -81,9 +81,6 @@ func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
 type DnodeProblem struct {
 	Dnode id.Host
 	plan.Unready
-	// RemovalBlocked is the reason a dnode is still a member although it has been offline for
-	// longer than offlineThreshold. It is empty otherwise.
-	RemovalBlocked string
 }
 
 // refusedJoinTTL is how long a rejected join is reported. Such a host retries several times a
@@ -104,7 +101,6 @@ func (m *Master) DnodeProblems() []DnodeProblem {
 			switch {
 			case t.Dnode != d.ID:
 			case t.What == plan.TaskRemove:
-				r.RemovalBlocked = t.Waiting
 				r.Unready = plan.NewUnready(plan.RemovalBlocked, t.Waiting)
 			case t.What == plan.TaskRestore:
 				r.Unready = plan.NewUnready(plan.OtherCause, t.Waiting)

@@ -54,7 +54,7 @@ func (h Host) checkArbitrators(ctx context.Context, arbitrators string, enrolKey
 func (h Host) checkArbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {
 	c := h.Config
 	if c.Arbitrator == "" {
-		if h.PID == 0 && len(otherHosts(c)) == 1 { // a running host raises NO_ARBITRATOR itself
+		if h.PID == 0 && len(otherHosts(c)) == 1 { // a running host raises NO_FAILOVER itself
 			return []Finding{critical("arbitrator", "install tarbitrator on a third machine: tnode init --arbitrator HOST ... on both hosts",
 				"none is configured: if one of the two hosts fails, the other stops serving")}
 		}

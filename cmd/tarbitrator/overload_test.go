@@ -139,8 +139,8 @@ func TestUntrustedClustersCannotExhaustCapacity(t *testing.T) {
 	} else {
 		t.Logf("%d MiB, %+v", mib, counts(t, p))
 	}
-	if _, out := runCommand(t, "status", "-p", port(p)); !strings.Contains(out, "ARBITRATOR_FULL") {
-		t.Errorf("status does not report ARBITRATOR_FULL:\n%s", out)
+	if _, out := runCommand(t, "status", "-p", port(p)); !strings.Contains(out, "ARBITRATOR_REFUSES") {
+		t.Errorf("status does not report ARBITRATOR_REFUSES:\n%s", out)
 	}
 	p.StopWith(syscall.SIGKILL)
 	p.Start()

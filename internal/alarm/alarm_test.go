@@ -57,11 +57,11 @@ func TestOrder(t *testing.T) {
 	now := time.Unix(1000, 0)
 	b.Step(now, []Finding{{Code: DefaultPassword, Object: "user root"}})
 	b.Step(now.Add(time.Second), []Finding{
-		{Code: NoArbitrator, Object: "cluster"}, {Code: DefaultPassword, Object: "user root"},
+		{Code: SingleReplica, Object: "cluster"}, {Code: DefaultPassword, Object: "user root"},
 		{Code: DiskFull, Object: "dnode 2"}, {Code: DiskFull, Object: "dnode 1"}, {Code: Async, Object: "database d"},
 	})
 	b.Step(now.Add(failoverDelay+time.Second), []Finding{
-		{Code: NoArbitrator, Object: "cluster"}, {Code: DefaultPassword, Object: "user root"},
+		{Code: SingleReplica, Object: "cluster"}, {Code: DefaultPassword, Object: "user root"},
 		{Code: DiskFull, Object: "dnode 2"}, {Code: DiskFull, Object: "dnode 1"}, {Code: Async, Object: "database d"},
 	})
 	var got []string
@@ -93,6 +93,29 @@ func TestEveryAlarmIsInTheManual(t *testing.T) {
 	for code := range documented {
 		if code.rank() < 0 {
 			t.Errorf("docs/reference/alarms.md describes %s, which is not a defined alarm", code)
+		}
+	}
+}
+
+// A host of release 0.3.0 reports and notifies former codes, and its history has them.
+func TestFormerCodesContinueAsCurrentOnes(t *testing.T) {
+	for former, code := range formerCodes {
+		if former.Level() != Warning || code.Level() != Warning || former.Topic() != code.Topic() {
+			t.Errorf("%s has the level %v and the topic %s", former, former.Level(), former.Topic())
+		}
+		var b Board
+		found := []Finding{{Code: former, Object: "dnode 2"}}
+		b.Step(time.Unix(0, 0), found)
+		b.Step(time.Unix(60, 0), found)
+		if raised := b.Raised(); len(raised) != 1 || raised[0].Code != code {
+			t.Errorf("%s raised %v, want %s", former, raised, code)
+		}
+		var l Ledger
+		l.Adopt([]Notified{{Code: former, Object: "dnode 2"}})
+		for _, second := range []int64{60, 600} {
+			if next := l.Next(time.Unix(second, 0), b.Raised()); len(next) > 0 {
+				t.Errorf("%s, which was notified before an upgrade: got %v, want no alert", former, next)
+			}
 		}
 	}
 }

@@ -14,10 +14,9 @@ var causes = map[Code][]Code{
 	HostOffline:           {CutOff},
 	ArbitratorUnreachable: {CutOff},
 	DiskDamaged:           {RowsUnreadable},
-	Async:                 {HostOffline, RemovalBlocked, StaleDirectory, Faulty, DiskFull, DiskHung, DiskSlow},
-	OneCopy:               {DiskFull, DiskHung, DiskSlow},
+	Async:                 {HostOffline, StaleDirectory, Faulty, DiskFull, DiskHung, DiskSlow},
 	NoFailover:            {NoMaster, CutOff, DiskHung, WritesBlocked},
-	MastersOutside:        {HostOffline, RemovalBlocked},
+	MastersOutside:        {HostOffline},
 }
 
 // mayBeCause reports whether an alarm about the object can explain another one. The arbitrator stores

@@ -59,7 +59,7 @@ func TestArbitratorHidesNoAlarm(t *testing.T) {
 // A fault that ends within seconds sends no alert. One that lasts sends one, although its effects are raised first.
 func TestOnlyLastingFaultsPage(t *testing.T) {
 	for _, codes := range [][]Code{
-		{DiskHung, Async, OneCopy, NoFailover}, {NoMaster, NoFailover}, {WritesBlocked, NoFailover}, {CutOff},
+		{DiskHung, Async, NoFailover}, {NoMaster, NoFailover}, {WritesBlocked, NoFailover}, {CutOff},
 	} {
 		for length, alerts := range map[int]string{2: "", 8: "", 20: "true " + string(codes[0]) + " x"} {
 			var b Board

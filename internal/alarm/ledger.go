@@ -178,7 +178,7 @@ func (l *Ledger) Notified() []Notified {
 func (l *Ledger) Adopt(notified []Notified) {
 	l.entries = make(map[alarmKey]*ledgerEntry, len(notified))
 	for _, t := range notified {
-		a := Alarm{Finding{Code: t.Code, Object: t.Object}, t.Code.kind().level, t.Since}
-		l.entries[alarmKey{t.Code, t.Object}] = &ledgerEntry{Alarm: a, notified: true}
+		a := Alarm{Finding{Code: t.Code.current(), Object: t.Object}, t.Code.Level(), t.Since}
+		l.entries[alarmKey{a.Code, a.Object}] = &ledgerEntry{Alarm: a, notified: true}
 	}
 }

@@ -151,7 +151,7 @@ func (c *courier) localAlarms(duty Duty, active []alarm.Alarm) (local []alarm.Al
 	}
 	// The findings of a host vanish when it stops reporting, which does not mean that its path works.
 	for _, sent := range c.localLedger.Notified() {
-		silent := leaderless || hasAlarm(active, sent.Object, alarm.HostOffline, alarm.HostDown, alarm.RemovalBlocked)
+		silent := leaderless || hasAlarm(active, sent.Object, alarm.HostOffline, alarm.HostDown)
 		if sent.Code == alarm.AlertFails && silent {
 			local = append(local, alarm.Alarm{Finding: alarm.Finding{Code: sent.Code, Object: sent.Object}})
 		}

@@ -234,7 +234,7 @@ func NewUnready(c Cause, detail string) Unready {
 	case SettingsDiffer:
 		text = "cfg parameters inconsistent: "
 	case RemovalBlocked:
-		text = "REMOVAL_BLOCKED: offline for longer than offlineThreshold, but "
+		text = "cannot be removed: offline for longer than offlineThreshold, but "
 	case NewDirectory:
 		text = "new directory: is its disk mounted?"
 	case DroppedDirectory:

@@ -102,8 +102,8 @@ func TestRemovalBlockedByAMissingReplica(t *testing.T) {
 		if err := a.CreateDatabase(t.Context(), "demo", o, ""); err != nil {
 			t.Fatal(err)
 		}
-		tc.waitFor("both report REMOVAL_BLOCKED", func() bool {
-			return hasFinding(a, alarm.RemovalBlocked, "too few") && hasFinding(b, alarm.RemovalBlocked, "too few")
+		tc.waitFor("both report the reason", func() bool {
+			return hasFinding(a, alarm.HostOffline, "too few") && hasFinding(b, alarm.HostOffline, "too few")
 		})
 	})
 }

@@ -319,9 +319,9 @@ func TestLongAbsence(t *testing.T) {
 		}
 		tc.waitFor("the cluster is healthy", func() bool { return a.Overview().Alive == 1 })
 		b.kill()
-		tc.waitFor("the removal is shown as blocked", func() bool { return a.Overview().Dnodes[1].RemovalBlocked != "" })
+		tc.waitFor("the removal is shown as blocked", func() bool { return a.Overview().Dnodes[1].Cause == plan.RemovalBlocked })
 		time.Sleep(time.Minute)
-		if d, _ := a.View().Dnode(2); d.Dropped || d.Dropping || !strings.HasPrefix(a.Overview().Dnodes[1].Reason, "REMOVAL_BLOCKED") {
+		if d, _ := a.View().Dnode(2); d.Dropped || d.Dropping || !strings.HasPrefix(a.Overview().Dnodes[1].Reason, "cannot be removed") {
 			t.Errorf("dnode 2 is %+v, %+v", d, a.Overview().Dnodes[1])
 		}
 		b.start()

@@ -35,7 +35,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 	const stable = "d.s (ts TIMESTAMP, v INT) TAGS (site VARCHAR(160))"
 	c.Exec("CREATE STABLE " + stable)
 	alarms := func() string { return fmt.Sprint(c.Query("SHOW ALARMS")) }
-	programs.Await(t, "VNODES_NEARLY_FULL", func() bool { return strings.Contains(alarms(), "VNODES_NEARLY_FULL") })
+	programs.Await(t, "the alarm names supportVnodes", func() bool { return strings.Contains(alarms(), "of supportVnodes") })
 
 	create := func(first, n int) string {
 		s := "CREATE TABLE"
@@ -59,7 +59,9 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 	}
 	c.Exec("CREATE STABLE IF NOT EXISTS " + strings.Replace(wide, "CREATE STABLE d.wide", "d.s", 1))
 	c.Exec("INSERT INTO d.c0 USING d.s TAGS ('x') VALUES (NOW, 1)")
-	programs.Await(t, "CATALOG_NEARLY_FULL", func() bool { return strings.Contains(alarms(), "CATALOG_NEARLY_FULL") })
+	programs.Await(t, "the alarm names both limits", func() bool {
+		return strings.Contains(alarms(), "of catalogMemory (2 MiB), and its vgroups")
+	})
 
 	c.Exec("DROP STABLE d.s")
 	c.Exec("PURGE STABLE d.s")

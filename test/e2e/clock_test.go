@@ -78,7 +78,7 @@ func TestTrustClock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		i := slices.IndexFunc(s.Alarms, func(x client.Alarm) bool { return x.Code == "CLOCK_JUMP" })
+		i := slices.IndexFunc(s.Alarms, func(x client.Alarm) bool { return x.Code == "CLOCK_SKEW" })
 		if i >= 0 {
 			found = s.Alarms[i]
 		}

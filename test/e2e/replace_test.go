@@ -178,7 +178,7 @@ func TestOfflineThreshold(t *testing.T) {
 	b.Stop()
 	await(t, "the removal is blocked", func() bool {
 		_, why := dnodeStatus(t, c, "2")
-		return strings.HasPrefix(why, "REMOVAL_BLOCKED")
+		return strings.HasPrefix(why, "cannot be removed")
 	})
 	insertRows(t, c, 0, 10)
 	b.Start()

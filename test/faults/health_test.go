@@ -64,7 +64,7 @@ func TestLargePacketsDropped(t *testing.T) {
 		master, other := cl.roles()
 		cl.awaitOK()
 		cl.must(cl.Degrade(master, []string{other}, wrongMTU))
-		cl.awaitWarning(func() { cl.writeMany(master, 2000) }, "ONE_COPY", "ASYNC")
+		cl.awaitWarning(func() { cl.writeMany(master, 2000) }, "ASYNC")
 		cl.must(cl.RestoreLines())
 		cl.checkIntact()
 	})
@@ -73,7 +73,7 @@ func TestLargePacketsDropped(t *testing.T) {
 		master, other := cl.roles()
 		cl.awaitOK()
 		cl.must(cl.Degrade(master, []string{other}, wrongMTU))
-		cl.awaitWarning(nil, "NO_FAILOVER", "ONE_COPY", "ASYNC")
+		cl.awaitWarning(nil, "NO_FAILOVER", "ASYNC")
 	})
 	t.Run("to the arbitrator", func(t *testing.T) {
 		cl := newCluster(t, rig.Options{})

@@ -178,12 +178,12 @@ func TestClockJumpsKeepTheHistory(t *testing.T) {
 		h.raise(alarm.DiskFull, "before")
 		h.jump(jump)
 		h.run(3*time.Hour, 2)
-		h.raise(alarm.ClockJump, "during")
+		h.raise(alarm.ClockSkew, "during")
 		h.expect(Span, "1 2")
 
 		h.jump(-jump)
 		h.run(3*time.Hour, 3)
-		h.raise(alarm.ClockJump)
+		h.raise(alarm.ClockSkew)
 		h.expect(day, "1 2 3")
 
 		// A process that has only ever seen the wrong time cannot be related to the others.

@@ -116,12 +116,12 @@ func TestHealth(t *testing.T) {
 		{"a new vgroup is not in the reports yet", func(p *pairState) { p.unreported(time.Second) }, "", ""},
 		{"an old vgroup is not in the reports", func(p *pairState) { p.unreported(time.Minute) }, "", alarm.NoMaster},
 		{"a vgroup from the future is not in the reports", func(p *pairState) { p.unreported(-time.Hour) }, "", alarm.NoMaster},
-		{"b gains", func(p *pairState) { p.lags(); p.trend = Trend{true, 90 * time.Second} }, "dnode 2", alarm.OneCopy},
+		{"b gains", func(p *pairState) { p.lags(); p.trend = Trend{true, 90 * time.Second} }, "dnode 2", alarm.Async},
 		{"b does not apply", func(p *pairState) { p.b.Groups[1].Behind = true }, "dnode 2", alarm.NoFailover},
 		{"large frames are lost under load", func(p *pairState) {
 			p.lags()
 			p.a.Health.Links[uuidB], p.trend.Known = failed, true
-		}, "dnode 2", alarm.OneCopy},
+		}, "dnode 2", alarm.Async},
 		{"large frames are lost while idle", func(p *pairState) { p.a.Health.Links[uuidB] = failed }, "dnode 1, dnode 2", alarm.NoFailover},
 		{"b cannot take the address", func(p *pairState) { p.b.Health.AddressProblem = "eth1 is down" }, "dnode 2, arbitrator", alarm.NoFailover},
 		{"b has no serviceAddress", func(p *pairState) { p.b.Health.ServiceAddress = "" }, "dnode 2, arbitrator", alarm.NoFailover},

@@ -8,7 +8,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
@@ -24,12 +23,11 @@ import (
 type hostStatus struct {
 	report      plan.Report // its last status report, if hasReport
 	hasReport   bool
-	online      bool               // it is online, so its report is current
-	unready     plan.Unready       // the one reason that assess chose to show; zero if it is ready
-	stale       bool               // its directory is rejected as stale
-	clockOffset time.Duration      // its clock minus this host's
-	problem     mnode.DnodeProblem // as sent by the mnode leader; kept for DnodeRow.RemovalBlocked
-	age         time.Duration      // of report
+	online      bool          // it is online, so its report is current
+	unready     plan.Unready  // the one reason that assess chose to show; zero if it is ready
+	stale       bool          // its directory is rejected as stale
+	clockOffset time.Duration // its clock minus this host's
+	age         time.Duration // of report
 }
 
 // ready reports whether the host is online and compatible with the cluster.
@@ -96,8 +94,7 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 	}
 	for _, d := range in.View.CurrentDnodes() {
 		host := out[d.ID]
-		host.problem = in.Problems[d.ID]
-		e := evidence{reported: host.hasReport, age: host.age, connected: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: host.problem.Unready}
+		e := evidence{reported: host.hasReport, age: host.age, connected: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: in.Problems[d.ID].Unready}
 		e.probed = in.Probed(d)
 		e.stale = !e.connected && in.Stale(d.UUID) // a connected directory has passed verification
 
@@ -152,7 +149,6 @@ func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 			row.Vnodes++
 		}
 	}
-	row.RemovalBlocked = host.problem.RemovalBlocked
 	if !host.hasReport {
 		row.Age = -1
 	}

@@ -70,6 +70,7 @@ func TestCauseOfAsyncNamesTheMissingCopy(t *testing.T) {
 		"a dead host":       {(*Overview).otherDies, alarm.HostOffline, oneCopy},
 		"a stale host":      {func(o *Overview) { o.otherDies(); o.Dnodes[1].Stale = true }, alarm.StaleDirectory, oneCopy},
 		"a hung disk":       {func(o *Overview) { hung(o); o.Groups[0].Mode = consensus.ModeAsync }, alarm.DiskHung, oneCopy},
+		"a lagging disk":    {func(o *Overview) { hung(o); o.Groups[0].OneCopyAge = maxOneCopyAge }, alarm.DiskHung, oneCopy},
 		"still in sync":     {hung, alarm.DiskHung, ""},
 		"no master":         {func(o *Overview) { o.otherDies(); o.noMaster() }, alarm.HostOffline, ""},
 		"an unrelated code": {func(o *Overview) { o.otherDies(); o.View.Users[0].Default = true }, alarm.DefaultPassword, ""},

@@ -65,7 +65,10 @@ func (o Overview) noteMissingCopy(found []alarm.Finding) {
 		return
 	}
 	note := "; new rows have fewer copies than configured"
-	hasOneCopy := func(g GroupRow) bool { return g.Mode == consensus.ModeAsync && len(g.Members) == 2 }
+	hasOneCopy := func(g GroupRow) bool {
+		halfOfPair := g.Mode == consensus.ModeAsync && len(g.Members) == 2
+		return halfOfPair || g.OneCopyAge >= maxOneCopyAge
+	}
 	if slices.ContainsFunc(o.allGroups(), hasOneCopy) {
 		note = "; new rows have only one copy"
 	}
@@ -83,7 +86,7 @@ func adviseDiverged(found []alarm.Finding) {
 	}
 	for i, f := range found {
 		staleArbitrator := f.Code == alarm.StaleDirectory && f.Object == "arbitrator"
-		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.HostDown, alarm.Async, alarm.OneCopy, alarm.ArbitratorNotEnrolled}, f.Code) {
+		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.HostDown, alarm.Async, alarm.ArbitratorNotEnrolled}, f.Code) {
 			found[i].Action = "resolve the alarm DIVERGED first"
 		}
 	}
@@ -131,12 +134,10 @@ func (o Overview) findHosts(add addFinding) {
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it does not serve clients",
 				alarm.AlignSettings+": "+d.Detail)
 		case d.Learner && d.Status == DnodeOffline && !here:
-			add(alarm.LearnerOffline, object, fmt.Sprintf("the learner %s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
-		case d.RemovalBlocked != "":
-			add(alarm.RemovalBlocked, object, "offline for longer than offlineThreshold, but cannot be removed: "+d.RemovalBlocked,
-				"bring it back; only if its data directory is permanently lost, "+alarm.ReplaceHost)
+			add(alarm.SpareUnavailable, object, fmt.Sprintf("the learner %s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case d.Status == DnodeOffline && !here:
 			add(alarm.HostOffline, object, fmt.Sprintf("%s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
+		case d.reports(alarm.ClockSkew): // its own finding has the better remedy
 		case max(d.ClockOffset, -d.ClockOffset) > maxClockSkew:
 			direction := "behind"
 			if d.ClockOffset > 0 {
@@ -295,7 +296,7 @@ func (o Overview) findReplicas(add addFinding) {
 		case mode == consensus.ModeAsync:
 			add(alarm.Async, object, "new writes are not stored on every replica: "+cause, action)
 		case oneCopy[object]:
-			add(alarm.OneCopy, object, "acknowledged writes have only one copy: a replica responds, but has not stored them", o.adviseOneCopy())
+			add(alarm.Async, object, "acknowledged writes have only one copy: a replica responds, but has not stored them", o.adviseOneCopy())
 		case mode == consensus.ModeSyncRecover:
 			add(alarm.SyncRecover, object, "a replica is back after being offline or unresponsive: acknowledged writes may not be on every replica yet",
 				"wait, and keep the other host up until the replica has caught up")

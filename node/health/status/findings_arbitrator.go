@@ -21,7 +21,7 @@ func (o Overview) findArbitrator(add addFinding) {
 	if o.View.Arbitrator.EndPoint == "" {
 		even := o.alarmObjects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
 		if len(even) > 0 {
-			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: losing half of them makes it unavailable",
+			add(alarm.NoFailover, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: losing half of them makes it unavailable",
 				"start tarbitrator on a third machine, and run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 		}
 		return
@@ -82,7 +82,7 @@ func (o Overview) findMissingVotes(add addFinding) {
 		}
 	}
 	if slices.ContainsFunc(o.Tasks, func(t plan.Task) bool { return t.ArbitratorFull }) {
-		add(alarm.ArbitratorFull, object, at+" has no capacity for more votes: new vgroups get none, and become unavailable if a data host fails",
+		add(alarm.ArbitratorRefuses, object, at+" has no capacity for more votes: new vgroups get none, and become unavailable if a data host fails",
 			"run tarbitrator status there; or start another arbitrator and run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 	}
 	if groups := o.rejectedGroups(peer.Tainted); groups != "" {

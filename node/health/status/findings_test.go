@@ -100,7 +100,7 @@ func TestFindings(t *testing.T) {
 			o.Dnodes[0].ReachesArbitrator = false
 		}, "ARBITRATOR_UNREACHABLE dnode 1", "network path"},
 		{"the arbitrator is full", func(o *Overview) { o.Tasks = []plan.Task{{Group: 3, ArbitratorFull: true}} },
-			"ARBITRATOR_FULL arbitrator", "ALTER CLUSTER SET arbitrator"},
+			"ARBITRATOR_REFUSES arbitrator", "ALTER CLUSTER SET arbitrator"},
 		{"an arbitrator that no group has as a member", func(o *Overview) {
 			o.Arbitrator.Status = DnodeOffline
 			for i := range o.View.Groups {
@@ -122,7 +122,7 @@ func TestFindings(t *testing.T) {
 			o.Groups[0].Members[0].Role, o.Groups[0].Mode, o.Groups[0].Status = consensus.RoleOffline, consensus.ModeUnknown, meta.Creating
 		}, "", ""},
 		{"no arbitrator is configured", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = meta.Arbitrator{}, nil },
-			"NO_ARBITRATOR cluster", "ALTER CLUSTER SET arbitrator 'HOST:6042'"},
+			"NO_FAILOVER cluster", "ALTER CLUSTER SET arbitrator 'HOST:6042'"},
 		{"the arbitrator was wiped", func(o *Overview) { o.groups(func(g *GroupRow) { g.Refusal = peer.UnknownGroup }) },
 			"ARBITRATOR_NOT_ENROLLED arbitrator", "keep both data hosts up"},
 		{"another directory answers for the arbitrator", func(o *Overview) { o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline },
@@ -147,13 +147,17 @@ func TestFindings(t *testing.T) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, plan.NewDirectory
 		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2", "tnode join --replace"},
 		{"the other host is offline for too long", func(o *Overview) {
-			o.Dnodes[1].Status, o.Dnodes[1].RemovalBlocked = DnodeOffline, "no other host can take its replicas"
-		}, "REMOVAL_BLOCKED dnode 2, HOST_DOWN dnode 2", "tnode join --replace"},
+			o.Dnodes[1].Status, o.Dnodes[1].Unready = DnodeOffline, plan.NewUnready(plan.RemovalBlocked, "no other host can take its replicas")
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2", "tnode join --replace"},
 		{"the other host's settings differ", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, plan.SettingsDiffer, "timezone"
 		}, "SETTINGS_DIFFER dnode 2", "restart again: timezone"},
 		{"its clock is ahead", func(o *Overview) { o.Dnodes[1].ClockOffset = time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
 		{"its clock is behind", func(o *Overview) { o.Dnodes[1].ClockOffset = -time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
+		{"it reports a jump of its clock", func(o *Overview) {
+			o.Dnodes[1].ClockOffset = time.Hour
+			o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.ClockSkew, Object: "dnode 2", Description: "jump", Action: "TRUST CLOCK"}}
+		}, "CLOCK_SKEW dnode 2", "TRUST CLOCK"},
 		{"its clock is nearly right", func(o *Overview) { o.Dnodes[1].ClockOffset = maxClockSkew }, "", ""},
 		{"a replica has failed", func(o *Overview) { o.Groups[0].Members[1].Fault = "open: bad block" },
 			"FAULTY vgroup 2 on dnode 2", "check the log"},
@@ -163,7 +167,7 @@ func TestFindings(t *testing.T) {
 			o.Groups[0].Status, o.Groups[0].Members = meta.Creating, []MemberRow{{Dnode: 1, Fault: "apply", FailedEntry: 41}}
 		}, "FAULTY vgroup 2 on dnode 1", "skip-entry --vgroup 2 --entry 41"},
 		{"a write has one copy for a moment", func(o *Overview) { o.Groups[0].OneCopyAge = maxOneCopyAge - 1 }, "", ""},
-		{"a write has one copy for too long", func(o *Overview) { o.Groups[0].OneCopyAge = maxOneCopyAge }, "ONE_COPY database plant", "write less"},
+		{"a write has one copy for too long", func(o *Overview) { o.Groups[0].OneCopyAge = maxOneCopyAge }, "ASYNC database plant", "write less"},
 		{"a replica is missing", func(o *Overview) { o.Groups[0].Missing = 1 }, "ASYNC database plant", alarm.AddHost},
 		{"it is being added", func(o *Overview) { o.Groups[0].Missing, o.Groups[0].Joining = 1, 1 }, "SYNC_RECOVER database plant", "wait"},
 		{"it is being added, and another is offline", func(o *Overview) {

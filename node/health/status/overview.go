@@ -52,19 +52,16 @@ type Overview struct {
 
 // DnodeRow is one line of SHOW DNODES.
 type DnodeRow struct {
-	ID           id.Host
-	EndPoint     string
-	Vnodes       int
-	Cores        int
-	RefusesRows  bool // its disk is too full for rows, but still takes other log entries
-	Space        DiskSpace
-	Status       DnodeStatus
-	Role         string // "any" for a data host, "arb" for the arbitrator
-	Created      time.Time
-	plan.Unready // why it is not ready: Cause, Reason and Detail
-	// RemovalBlocked explains why a host that has been offline for longer than offlineThreshold
-	// is still a member. It is empty for other hosts.
-	RemovalBlocked    string
+	ID                id.Host
+	EndPoint          string
+	Vnodes            int
+	Cores             int
+	RefusesRows       bool // its disk is too full for rows, but still takes other log entries
+	Space             DiskSpace
+	Status            DnodeStatus
+	Role              string // "any" for a data host, "arb" for the arbitrator
+	Created           time.Time
+	plan.Unready      // why it is not ready: Cause, Reason and Detail
 	Version           string
 	Labels            meta.Labels
 	Learner           bool            // it has the role learner, so no group needs it

@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // twoSites is like healthy, with dnode 1 in the primary site a, dnode 2 in site b, and a learner
@@ -39,7 +40,7 @@ func TestSiteFindings(t *testing.T) {
 			o.Groups[0].Uneven, o.View.Dnodes[2] = true, meta.Dnode{ID: 3, UUID: id.UUID{3}}
 		}, "SITE_UNSAFE dnode 3, SITE_UNSAFE database plant", "ALTER DNODE 3 LABELS"},
 		{"third site", func(o *Overview) { o.View.Dnodes[2].Learner = false }, "SITE_UNSAFE cluster", "mistyped"},
-		{"no arbitrator", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = meta.Arbitrator{}, nil }, "NO_ARBITRATOR cluster, SITE_UNSAFE cluster", "third location"},
+		{"no arbitrator", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = meta.Arbitrator{}, nil }, "NO_FAILOVER cluster, SITE_UNSAFE cluster", "third location"},
 		{"outside", func(o *Overview) { o.View.Placement.Primary = "b" }, "MASTERS_OUTSIDE site b", "PRIMARY SITE"},
 		{"outside, site drained", func(o *Overview) { o.View.Placement.Primary, o.View.Drain.Site = "b", "b" }, "", ""},
 		{"outside, host drained", func(o *Overview) { o.View.Placement.Primary, o.View.Drain.Dnode = "b", 2 }, "", ""},
@@ -52,10 +53,10 @@ func TestSiteFindings(t *testing.T) {
 		{"an offline learner is no remedy", func(o *Overview) {
 			o.otherDies()
 			o.Dnodes[2].Status = DnodeOffline
-		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, LEARNER_OFFLINE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
+		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, SPARE_UNAVAILABLE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
 		{"learner offline for long", func(o *Overview) {
-			o.Dnodes[2].Status, o.Dnodes[2].RemovalBlocked = DnodeOffline, "x"
-		}, "LEARNER_OFFLINE dnode 3", "start tnode"},
+			o.Dnodes[2].Status, o.Dnodes[2].Cause = DnodeOffline, plan.RemovalBlocked
+		}, "SPARE_UNAVAILABLE dnode 3", "start tnode"},
 		{"abandoned and started again", func(o *Overview) { o.Dnodes[1].Abandoned, o.Dnodes[1].Stale = true, true }, "STALE_DIRECTORY dnode 2", "has abandoned dnode 2"},
 		{"abandoned", func(o *Overview) {
 			o.Dnodes[1].Abandoned, o.Dnodes[1].Status, o.Groups[0].Missing = true, DnodeOffline, 1

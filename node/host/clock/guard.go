@@ -174,7 +174,7 @@ func (g *Guard) Run(ctx context.Context) error {
 	return nil
 }
 
-// report raises the CLOCK_JUMP alarm if excess is positive, and clears it otherwise. It logs the change.
+// report raises the CLOCK_SKEW alarm if excess is positive, and clears it otherwise. It logs the change.
 func (g *Guard) report(now time.Time, excess time.Duration) {
 	from, to := now.Add(-excess).Format(time.RFC3339), now.Format(time.RFC3339)
 	if excess == 0 {
@@ -193,7 +193,7 @@ func (g *Guard) Findings(host string) []alarm.Finding {
 		return nil
 	}
 	return []alarm.Finding{{
-		Code: alarm.ClockJump, Object: host, Description: *jump,
+		Code: alarm.ClockSkew, Object: host, Description: *jump,
 		Action: "run date on that host. If the time is wrong, correct it. If it is right (for example, the host was switched off), run ALTER CLUSTER TRUST CLOCK there",
 	}}
 }

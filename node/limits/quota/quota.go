@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -196,22 +197,22 @@ func (q *catalogQuota) release(need map[id.Host]int64) {
 	q.addLocked(need, -1)
 }
 
-// quotaFindings returns the alarms of a host with this catalog size and number of replicas.
-func quotaFindings(host string, limits plan.Quota, catalogBytes int64, vnodes int) (found []alarm.Finding) {
+// quotaFindings returns the alarm of a host with this catalog size and number of replicas, if it has one.
+func quotaFindings(host string, limits plan.Quota, catalogBytes int64, vnodes int) []alarm.Finding {
+	var uses []string
 	if catalogBytes*100 >= limits.MaxCatalogBytes*quotaAlarmPercent {
-		found = append(found, alarm.Finding{
-			Code: alarm.CatalogNearlyFull, Object: host, Action: catalogRemedy,
-			Description: fmt.Sprintf("its tables use at least %d%% of catalogMemory (%d MiB); at the limit new tables are refused", quotaAlarmPercent, limits.MaxCatalogBytes>>20),
-		})
+		uses = append(uses, fmt.Sprintf("its tables use at least %d%% of catalogMemory (%d MiB)", quotaAlarmPercent, limits.MaxCatalogBytes>>20))
 	}
 	if vnodes*100 >= limits.MaxVnodes*quotaAlarmPercent {
-		found = append(found, alarm.Finding{
-			Code: alarm.VnodesNearlyFull, Object: host,
-			Description: fmt.Sprintf("its vgroups use at least %d%% of supportVnodes (%d); at the limit new databases are refused", quotaAlarmPercent, limits.MaxVnodes),
-			Action:      "DROP and PURGE databases, add a host, or raise supportVnodes on that host; see tnode help reference/limitations#limits-on-tables-and-vgroups",
-		})
+		uses = append(uses, fmt.Sprintf("its vgroups use at least %d%% of supportVnodes (%d)", quotaAlarmPercent, limits.MaxVnodes))
 	}
-	return found
+	if len(uses) == 0 {
+		return nil
+	}
+	return []alarm.Finding{{
+		Code: alarm.CatalogNearlyFull, Object: host, Description: strings.Join(uses, ", and ") + "; at the limit new ones are refused",
+		Action: "DROP and PURGE tables or databases, or raise that limit on that host; see tnode help reference/limitations#limits-on-tables-and-vgroups",
+	}}
 }
 
 // Host is the interface to the host that has the Quota.
