@@ -34,11 +34,11 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 		begin, end func()
 		alerts     []string
 	}{
-		{"a data host dies", func() { cl.kill(rig.B) }, func() { cl.start(rig.B) }, []string{"RowsOnOneDisk"}},
-		{"the arbitrator dies", func() { cl.kill(rig.Arbitrator) }, func() { cl.start(rig.Arbitrator) }, []string{"NextFailureStopsService"}},
-		{"a disk is full", func() { cl.must(cl.FillDisk(rig.A, 8<<20)) }, func() { cl.must(cl.UnfillDisk(rig.A)) }, []string{"HostRejectsWrites"}},
+		{"a data host dies", func() { cl.kill(rig.B) }, func() { cl.start(rig.B) }, []string{"WarningAlarm"}},
+		{"the arbitrator dies", func() { cl.kill(rig.Arbitrator) }, func() { cl.start(rig.Arbitrator) }, []string{"WarningAlarm"}},
+		{"a disk is full", func() { cl.must(cl.FillDisk(rig.A, 8<<20)) }, func() { cl.must(cl.UnfillDisk(rig.A)) }, []string{"CriticalAlarm"}},
 		{"two of three die", func() { cl.kill(rig.Arbitrator, rig.B) }, func() { cl.start(rig.Arbitrator, rig.B) },
-			[]string{"NextFailureStopsService", "RowsOnOneDisk", "StatementsRefused"}},
+			[]string{"CriticalAlarm", "WarningAlarm"}},
 		{"both data hosts die", func() { cl.kill(rig.A, rig.B) }, func() { cl.start(rig.A, rig.B) }, []string{"AllHostsDown"}},
 	} {
 		t.Log(fault.name)
@@ -78,7 +78,7 @@ func (p *prometheus) checkPipeAlert() {
 	p.query(p.both(), "CREATE TABLE odd.t (ts TIMESTAMP, v INT)")
 	p.query(p.both(), fmt.Sprintf("CREATE PIPE p WITH SINK ('sink.node-urls'='%s', 'sink.password'='%s')", sink.EndPoint(rig.A), rig.Password))
 	p.awaitPanelData(true)
-	p.awaitFiring("PipeIsStopped")
+	p.awaitFiring("CriticalAlarm")
 }
 
 // prometheus is a Prometheus server that scrapes the machines of a rig from outside.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
@@ -46,62 +47,44 @@ func read(t *testing.T, path string) string {
 	return string(b)
 }
 
-// row matches a line of the manual's table, and captures a rule and the alarms that fire it.
-var row = regexp.MustCompile(`(?m)^\| ([A-Z][a-z]\w+) \| .* \| ([A-Z_, ]*)\|$`)
-
-// The manual's table has every rule and every alarm, each once.
 func TestEveryRuleIsInTheManual(t *testing.T) {
-	page := read(t, manual)
-	var inTable, inFile, alarms, codes []string
-	for _, m := range row.FindAllStringSubmatch(page, -1) {
-		inTable = append(inTable, m[1])
-		alarms = append(alarms, fields(m[2])...)
-		if heading := "\n#### " + m[1] + "\n"; fields(m[2]) == nil && !strings.Contains(page, heading) {
-			t.Errorf("the manual has no section on %s", m[1])
-		}
+	var inManual, inFile []string
+	for _, m := range regexp.MustCompile(`(?m)^(?:\||####) ([A-Z][a-z]+[A-Z]\w+)`).FindAllStringSubmatch(read(t, manual), -1) {
+		inManual = append(inManual, m[1])
 	}
 	for _, m := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(read(t, rules), -1) {
 		inFile = append(inFile, m[1])
 	}
-	for _, m := range regexp.MustCompile(`(?m)^### ([A-Z_]+)$`).FindAllStringSubmatch(page, -1) {
-		codes = append(codes, m[1])
-	}
-	if !slices.Equal(inTable, inFile) || len(inFile) == 0 {
-		t.Errorf("rules in the manual: %v\nin the file: %v", inTable, inFile)
-	}
-	alarms = append(alarms, "CLUSTER_SILENT") // no data host has it; AllHostsDown detects the same condition
-	slices.Sort(alarms)
-	slices.Sort(codes)
-	if !slices.Equal(alarms, codes) {
-		t.Errorf("alarms with a rule: %v\nall alarms: %v", alarms, codes)
+	if !slices.Equal(inManual, inFile) || len(inFile) == 0 {
+		t.Errorf("rules in the manual: %v\nin the file: %v", inManual, inFile)
 	}
 }
 
-func fields(codes string) []string {
-	return strings.FieldsFunc(codes, func(r rune) bool { return r == ' ' || r == ',' })
-}
-
-// Each alarm fires only the rule that the manual names, and only once if both hosts report it.
-func TestEachAlarmFiresItsRule(t *testing.T) {
+// An alarm fires only the rule of its level, and only once if both hosts report it.
+func TestEachLevelFiresItsRule(t *testing.T) {
 	absolute, err := filepath.Abs(rules)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "rule_files: [%s]\ntests:\n", absolute)
-	for _, m := range row.FindAllStringSubmatch(read(t, manual), -1) {
-		for _, code := range fields(m[2]) {
-			fmt.Fprintf(&b, `  - interval: 1m
+	for _, c := range []struct {
+		level                  alarm.Level
+		alert, severity, after string
+	}{
+		{alarm.Critical, "CriticalAlarm", "critical", "0m"},
+		{alarm.Warning, "WarningAlarm", "warning", "0m"},
+		{alarm.Notice, "LastingNotice", "info", "60m"},
+	} {
+		fmt.Fprintf(&b, `  - interval: 1m
     input_series:
-      - {series: 'up{job="tnode",instance="a"}', values: '1x70'}
-      - {series: 'tnode_alarm{job="tnode",instance="a",code="%[1]s",level="warning",object="x"}', values: '1x70'}
-      - {series: 'tnode_alarm{job="tnode",instance="b",code="%[1]s",level="warning",object="x"}', values: '1x70'}
+      - {series: 'tnode_alarm{job="tnode",instance="a",code="ANY",level="%[1]s",object="x"}', values: '1x70'}
+      - {series: 'tnode_alarm{job="tnode",instance="b",code="ANY",level="%[1]s",object="x"}', values: '1x70'}
     promql_expr_test:
-      - expr: count by (alertname, code) (ALERTS{alertstate="firing"})
-        eval_time: 65m
-        exp_samples: [{labels: '{alertname="%[2]s",code="%[1]s"}', value: 1}]
-`, code, m[1])
-		}
+      - expr: count by (alertname, code, severity) (ALERTS{alertstate="firing"})
+        eval_time: %[4]s
+        exp_samples: [{labels: '{alertname="%[2]s",code="ANY",severity="%[3]s"}', value: 1}]
+`, c.level, c.alert, c.severity, c.after)
 	}
 	promtool(t, b.String(), "test", "rules")
 }

@@ -28,11 +28,11 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'tnode_statements_unserved_total{job="tnode",instance="a"}', values: '0+1x20'}
-      - {series: 'tnode_alarm{job="tnode",instance="b",code="NO_MASTER",object="cluster"}', values: '1x20'}
+      - {series: 'tnode_alarm{job="tnode",instance="b",code="NO_MASTER",level="critical",object="cluster"}', values: '1x20'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
-        exp_samples: [{labels: '{alertname="StatementsRefused"}', value: 1}]
+        exp_samples: [{labels: '{alertname="CriticalAlarm"}', value: 1}]
 
   # 100 GB of which 40 are free: 0.2 GB an hour are well, 1 GB is not. A disk that is
   # still nearly empty fills as it is first used.
