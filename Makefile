@@ -45,16 +45,16 @@ demo: build ## a whole pair on this machine, with real failovers; under a minute
 	bin/tnode demo
 
 demo-grow: build ## a pair under load becomes four hosts: the plan, the spread, p99 of writes; two minutes
-	bin/tnode demo --grow
+	bin/tnode demo grow
 
 demo-pair: build ## two pairs joined by pipes, both take writes, one is killed; half a minute: SINGLE=1 for two single hosts
-	bin/tnode demo --pair $(if $(SINGLE),--single)
+	bin/tnode demo $(if $(SINGLE),single,pair)
 
 demo-sites: build ## two sites of two hosts: the primary site is killed, then a switchover; under a minute
-	bin/tnode demo --sites
+	bin/tnode demo sites
 
 demo-hub: build ## three ships and a hub: one ship loses its link and catches up, then a query across all; half a minute
-	bin/tnode demo --hub
+	bin/tnode demo hub
 
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases, the tree's checks, one real failover; no root

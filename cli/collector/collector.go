@@ -221,17 +221,16 @@ func (cfg config) createDatabase(ctx context.Context, c *client.Client) error {
 	return err
 }
 
+// limitSilence gives the database a MAX_SILENCE, unless it has one.
 func (cfg config) limitSilence(ctx context.Context, c *client.Client) error {
 	definition, err := c.Query(ctx, "SHOW CREATE DATABASE `"+cfg.Database+"`")
 	if err != nil {
 		return err
 	}
-	hasLimit := strings.Contains(definition.Text(0, 1), " MAX_SILENCE ")
-	if hasLimit && cfg.MaxSilence == 0 {
+	if strings.Contains(definition.Text(0, 1), " MAX_SILENCE ") {
 		return nil
 	}
-	limit := cmp.Or(cfg.MaxSilence, DefaultMaxSilence)
-	_, err = c.Exec(ctx, fmt.Sprintf("ALTER DATABASE `%s` MAX_SILENCE %ds", cfg.Database, limit/time.Second))
+	_, err = c.Exec(ctx, "ALTER DATABASE `"+cfg.Database+"` MAX_SILENCE 15m")
 	return err
 }
 

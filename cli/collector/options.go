@@ -6,24 +6,19 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// DefaultMaxSilence is the MAX_SILENCE that Add gives a database without one.
-const DefaultMaxSilence = 15 * time.Minute
-
 // Options describes a collector.
 type Options struct {
-	Account    string
-	Database   string
-	Program    string        // telegraf, mqtt or prometheus
-	Path       string        // where the configuration will be installed; the default depends on Program
-	CA         string        // PEM certificates that verify the hosts; empty for the system's CAs
-	MaxSilence time.Duration // zero keeps an existing limit
-	MQTT       Subscription
+	Account  string
+	Database string
+	Program  string // telegraf, mqtt or prometheus
+	Path     string // where the configuration will be installed; the default depends on Program
+	CA       string // PEM certificates that verify the hosts; empty for the system's CAs
+	MQTT     Subscription
 }
 
 // A Subscription describes the JSON messages that Telegraf reads from an MQTT broker.
@@ -55,8 +50,6 @@ func (o Options) Check() error {
 		return errors.New("--database needs " + plain)
 	case !plainName.MatchString(o.MQTT.Measurement):
 		return errors.New("--measurement needs " + plain)
-	case o.MaxSilence < 0, o.MaxSilence%time.Second != 0:
-		return errors.New("--max-silence needs a positive time in whole seconds, such as 90s or 2h")
 	case !brokerURL.MatchString(o.MQTT.Broker):
 		return errors.New("--broker needs mqtt://HOST:PORT or mqtts://HOST:PORT, without a login")
 	case !topicFilter.MatchString(o.MQTT.Topic):

@@ -1,11 +1,4 @@
-// Package demo implements tnode demo, which runs one of five scenarios on this machine:
-//
-//   - By default it writes to two data hosts with an arbitrator, kills each process in turn, and
-//     verifies that no acknowledged row is lost.
-//   - With Config.Grow it adds two hosts under load and shows how the data is rebalanced.
-//   - With Config.Pair it joins two clusters by pipes and kills one of them.
-//   - With Config.Sites it kills one of two sites of a cluster, and then switches over.
-//   - With Config.Hub it sends the rows of three ships to a hub, and cuts the link of one.
+// Package demo implements tnode demo, which runs one [Scenario] on this machine.
 //
 // The demo observes the clusters only through their client interfaces.
 package demo
@@ -26,14 +19,28 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
+// A Scenario selects what the demo shows. Only Failover has a live view.
+type Scenario string
+
+// The scenarios.
+const (
+	Failover Scenario = ""       // kill each process of a pair in turn, and verify that no acknowledged row is lost
+	Grow     Scenario = "grow"   // add two hosts under load
+	Pair     Scenario = "pair"   // join two clusters by pipes, and kill one of them
+	Single   Scenario = "single" // like Pair, with one host in each cluster
+	Sites    Scenario = "sites"  // kill one of two sites, and then switch over
+	Hub      Scenario = "hub"    // run three ships and a hub, and cut one link
+)
+
+// Valid reports whether s is one of the scenarios.
+func (s Scenario) Valid() bool {
+	return slices.Contains([]Scenario{Failover, Grow, Pair, Single, Sites, Hub}, s)
+}
+
 // Config configures the demo.
 type Config struct {
-	Grow   bool // add two hosts instead of killing any; no live view
-	Pair   bool // join two clusters by pipes and kill one of them; no live view
-	Single bool // with Pair, run each cluster as a single host
-	Sites  bool // run two sites, kill one and switch over; no live view
-	Hub    bool // run three ships and a hub, and cut one link; no live view
-	Keep   bool // leave the cluster running after a successful demo
+	Scenario Scenario
+	Keep     bool // leave the cluster running after a successful demo
 	// Out receives one line per event. If it is a terminal, the demo shows a live view and prints
 	// the lines when the view ends.
 	Out io.Writer
@@ -65,19 +72,19 @@ func Run(ctx context.Context, config Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("create the demo directory: %w", err)
 	}
-	if config.Pair {
+	if config.Scenario == Pair || config.Scenario == Single {
 		return runPair(ctx, config, dir)
 	}
-	if config.Hub {
+	if config.Scenario == Hub {
 		return runHub(ctx, config, dir)
 	}
 	s := &scenario{config: config, journal: newJournal(config.Out)}
 	hosts, extraConfig := 2, "numOfMnodes 2\n"
-	if config.Grow {
+	if config.Scenario == Grow {
 		hosts, extraConfig = grownHosts, growConfig
 	}
 	var sites []string
-	if config.Sites {
+	if config.Scenario == Sites {
 		hosts, extraConfig, sites = len(hostSites), "", hostSites
 	}
 	if s.rig, err = newRig(dir, hosts, extraConfig, config.Keep, sites...); err != nil {
@@ -86,21 +93,21 @@ func Run(ctx context.Context, config Config) (err error) {
 	defer func() { err = errors.Join(err, s.cleanup(ctx, dir, err)) }()
 	c := client.DefaultConfig()
 	c.EndPoints = []string{s.rig.hosts[0].http, s.rig.hosts[1].http}
-	if config.Sites {
+	if config.Scenario == Sites {
 		c.EndPoints[1] = s.rig.hosts[2].http // one host in each site
 	}
 	c.TryTimeout = time.Second
-	if config.Grow { // no process is killed, so retrying a slow write would only add load
+	if config.Scenario == Grow { // no process is killed, so retrying a slow write would only add load
 		c.TryTimeout, c.Timeout = progressTimeout, progressTimeout
 	}
 	if s.client, err = client.New(c); err != nil {
 		return err
 	}
 	defer s.client.Close()
-	switch {
-	case config.Grow:
+	switch config.Scenario {
+	case Grow:
 		err = s.grow(ctx)
-	case config.Sites:
+	case Sites:
 		err = s.twoSites(ctx)
 	default:
 		stopView := s.startLiveView(ctx)
@@ -122,9 +129,9 @@ func Run(ctx context.Context, config Config) (err error) {
 func (s *scenario) cleanup(ctx context.Context, dir string, err error) error {
 	if s.config.Keep && err == nil {
 		query := "SELECT COUNT(*), AVG(cpu_percent) FROM demo.machine"
-		if s.config.Grow {
+		if s.config.Scenario == Grow {
 			query = "SHOW BALANCE PLAN"
-		} else if s.config.Sites {
+		} else if s.config.Scenario == Sites {
 			query = "SHOW REPLICATION MODE"
 		}
 		fmt.Fprint(s.config.Out, s.rig.keptHelp(query, s.writer))

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file is the scenario of tnode demo --grow. It adds two hosts under a steady write load
+// This file is the scenario of tnode demo grow. It adds two hosts under a steady write load
 // (steadyload.go), and prints the latency before, during and after rebalancing. It verifies the
 // result with a census, a list of every host's replicas (census.go).
 

@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file is the scenario of tnode demo --hub. Three ships send their rows to a hub. One loses its
+// This file is the scenario of tnode demo hub. Three ships send their rows to a hub. One loses its
 // link and catches up, and another deletes its rows. A query across all ships at the hub must then find
 // every acknowledged row. To keep the demo small, each cluster is a single host.
 

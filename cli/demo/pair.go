@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file is the scenario of tnode demo --pair. Two clusters, east and west, replicate to each
+// This file is the scenario of tnode demo pair. Two clusters, east and west, replicate to each
 // other while both accept writes, and the west is killed and restarted. The scenario verifies that
 // no row is lost, delivered twice, or echoed, that is, sent back to the cluster that it came from.
 
@@ -40,7 +40,7 @@ func (ps *pairScenario) clusters() []*cluster { return []*cluster{ps.east, ps.we
 
 func (ps *pairScenario) run(ctx context.Context, dir string) error {
 	hosts := 2
-	if ps.config.Single {
+	if ps.config.Scenario == Single {
 		hosts = 1
 	}
 	for _, s := range ps.clusters() {

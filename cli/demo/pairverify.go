@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// This file computes the verdict of tnode demo --pair, in which two clusters replicate to each
+// This file computes the verdict of tnode demo pair, in which two clusters replicate to each
 // other. Each acknowledged row must be in both clusters, must have been delivered once, and must
 // not have been echoed, that is, sent back to its origin. The code runs in the scenario's
 // goroutine.

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file is the scenario of tnode demo --sites. It kills the primary site, restarts it, and then
+// This file is the scenario of tnode demo sites. It kills the primary site, restarts it, and then
 // switches over to the other site. Meanwhile a sites.Load writes numbered rows, to detect any loss.
 
 // hostSites holds the sites of hosts A to D.

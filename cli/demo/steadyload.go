@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file is the write load of tnode demo --grow. It writes at a fixed rate and records the
+// This file is the write load of tnode demo grow. It writes at a fixed rate and records the
 // latency of each statement. The rows are numbered: row n of a table has the timestamp base+n and
 // the value n, so each one can be checked afterwards.
 

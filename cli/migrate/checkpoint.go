@@ -157,7 +157,7 @@ func (c *checkpoint) save() error {
 		err = checkfile.Write(c.path, checkpointMagic, content)
 	}
 	if err != nil {
-		return fmt.Errorf("write checkpoint: %w; choose another path with --checkpoint", err)
+		return fmt.Errorf("write checkpoint: %w; run the command in a directory that you can write to", err)
 	}
 	c.changed = false
 	return nil

@@ -35,7 +35,7 @@ func ParseSource(text string) (Source, error) {
 		return Source{}, errForm
 	}
 	if _, has := u.User.Password(); has {
-		return Source{}, errors.New("a password in the address is visible to other users: use --from-password or --from-password-file")
+		return Source{}, errors.New("a password in the address is visible to other users: enter it at the prompt, or use --from-password-file")
 	}
 	s := Source{
 		Address:  net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "8086")),
@@ -117,7 +117,7 @@ func (s Source) send(ctx context.Context, statement string) (io.ReadCloser, erro
 	defer response.Body.Close()
 	switch {
 	case response.StatusCode == http.StatusUnauthorized, response.StatusCode == http.StatusForbidden:
-		return nil, fmt.Errorf("%s: name an administrator, as in influxdb://admin@%s, and add --from-password", response.Status, s)
+		return nil, fmt.Errorf("%s: name an administrator, as in influxdb://admin@%s", response.Status, s)
 	case contentType == messagePack:
 		return nil, cmp.Or(decodeResponse(response.Body, func(*series, []value) error { return nil }), errors.New(response.Status))
 	}

@@ -18,7 +18,6 @@ func collectorCommand() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` that the collector writes to; it is created if necessary"},
 		&cli.StringFlag{Name: "for", Value: "telegraf", Usage: "`PROGRAM` to configure: telegraf, mqtt (Telegraf with an MQTT broker) or prometheus"},
-		&cli.DurationFlag{Name: "max-silence", DefaultText: "the database's limit, or " + collector.DefaultMaxSilence.String(), Usage: "raise an alarm if a collector of the database stores nothing for this `TIME`"},
 		&cli.StringFlag{Name: "path", DefaultText: "where the program's service reads it", Usage: "`FILE` as which the configuration will be installed; the program reads the CA from there"},
 	}
 	add := &cli.Command{
@@ -47,7 +46,7 @@ func mqttFlags() []cli.Flag {
 func collectorOptions(c *cli.Context) (collector.Options, error) {
 	o := collector.Options{
 		Account: c.Args().First(), Database: c.String("database"), Program: c.String("for"),
-		Path: c.String("path"), MaxSilence: c.Duration("max-silence"),
+		Path: c.String("path"),
 		MQTT: collector.Subscription{
 			Broker: c.String("broker"), Topic: c.String("topic"), Measurement: c.String("measurement"),
 			Tags: c.StringSlice("tags"), TimeKey: c.String("time-key"), TimeFormat: c.String("time-format"),

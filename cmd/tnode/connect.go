@@ -90,17 +90,17 @@ func connectionConfig(c *cli.Context) (client.Config, error) {
 		return config, usage(c, errors.New("-c selects the host on this machine and cannot be combined with -h or -P"), false)
 	}
 	var err error
-	config.Password, err = readPassword(c, "password", "Password: ", config.Password)
+	config.Password, err = readPassword(c, "password", c.Bool("password"), "Password: ", config.Password)
 	return config, err
 }
 
-// readPassword returns the password from the file given by --NAME-file, or prompts for it if --NAME
-// is set. With neither flag, it returns fallback.
-func readPassword(c *cli.Context, name, prompt, fallback string) (string, error) {
+// readPassword returns the password from the file given by --NAME-file, or else prompts for it if ask
+// is true. Otherwise it returns fallback.
+func readPassword(c *cli.Context, name string, ask bool, prompt, fallback string) (string, error) {
 	switch {
 	case c.IsSet(name + "-file"):
 		return cmdline.ReadPasswordFile(c.String(name + "-file"))
-	case c.Bool(name):
+	case ask:
 		password, err := cmdline.AskPassword(c.Context, prompt)
 		if err != nil {
 			return "", fmt.Errorf("%w (scripts use --%s-file)", err, name)

@@ -179,7 +179,7 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 		fmt.Fprintln(w, "To give clients one address for both hosts, add --service-address with an unused one, such as 10.0.0.50/24.")
 	}
 	if serving && isOnlyHost(c.Context, config) {
-		return printInvitation(c, defaultTokenLifetime)
+		return printInvitation(c)
 	}
 	if !serving {
 		fmt.Fprintln(w, "Once this host serves, tnode invite prints the command that gives the other host these settings.")

@@ -22,7 +22,7 @@ func TestInit(t *testing.T) {
 	if err := os.WriteFile(path, []byte("# ours\ndebugFlag 135\nfqdn old\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "--labels", "dc=a,rack=1", "203.0.113.1", machine, "--set", "dataDir=/srv/rows"}); code != 0 {
+	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "--set", "labels=dc=a,rack=1", "203.0.113.1", machine, "--set", "dataDir=/srv/rows"}); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
 	b, err := os.ReadFile(path)

@@ -27,28 +27,20 @@ import (
 
 // This file implements tnode invite and tnode join. Package node/host/invite describes the protocol.
 
-const defaultTokenLifetime = time.Hour
+const tokenLifetime = time.Hour
 
 func inviteCommand() *cli.Command {
 	return &cli.Command{
 		Name: "invite", Usage: "print the command with which another host joins this cluster",
-		Description: "Run it as root on any running data host. The token admits one host, and revokes the previous token.\n" +
+		Description: "Run it as root on any running data host. The token admits one host within an hour, and revokes the previous token.\n" +
 			"Keep it secret until it is used, because a host has full control of the cluster.",
-		Flags: []cli.Flag{
-			&cli.DurationFlag{Name: "ttl", Usage: "`DURATION` after which the token expires", Value: defaultTokenLifetime},
-			localConfigFlag(),
-		},
-		Action: withoutArguments(func(c *cli.Context) error {
-			if c.Duration("ttl") <= 0 {
-				return usage(c, errors.New("--ttl must be positive"), false)
-			}
-			return printInvitation(c, c.Duration("ttl"))
-		}),
+		Flags:  []cli.Flag{localConfigFlag()},
+		Action: withoutArguments(printInvitation),
 	}
 }
 
 // printInvitation creates a token. Only the command goes to standard output, for scripts.
-func printInvitation(c *cli.Context, lifetime time.Duration) error {
+func printInvitation(c *cli.Context) error {
 	cluster, config, err := dialLocal(c)
 	if err != nil {
 		return err
@@ -58,7 +50,7 @@ func printInvitation(c *cli.Context, lifetime time.Duration) error {
 	if err != nil {
 		return err
 	}
-	expires := time.Now().Add(lifetime)
+	expires := time.Now().Add(tokenLifetime)
 	token, setting, err := invite.NewToken(self.UUID, expires)
 	if err == nil {
 		err = cluster.SetSetting(c.Context, conf.Invitation, setting)

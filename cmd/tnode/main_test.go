@@ -58,6 +58,8 @@ func TestFlagsAfterArguments(t *testing.T) {
 		"replica start plant --all -t b":          "either databases or --all",
 		"lease run job --duration 1h -- sleep -h": "duration",
 		"lease run job sleep -u 1":                "expected NAME -- COMMAND",
+		"demo hub sites":                          "at most one of",
+		"demo ships --keep":                       "at most one of",
 		"bakup dir --keep 1":                      "unknown command: bakup",
 	} {
 		if got := output(t, line); !strings.Contains(got, want) {

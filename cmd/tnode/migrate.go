@@ -17,17 +17,15 @@ import (
 func migrateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "migrate", Usage: "copy a database from InfluxDB 1.x, and verify the copy",
-		Description: "Run the same command again to resume, or to copy the points that have arrived since.\n" +
+		Description: "Run the same command again in the same directory to resume, or to copy the points that have arrived since.\n" +
 			"The exit code is 4 if some points were rejected and all others were stored.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "from", Usage: "`SOURCE` as influxdb://[USER@]HOST[:PORT]/DATABASE, or influxdbs:// for TLS"},
-			&cli.BoolFlag{Name: "from-password", Usage: "prompt for the password of the source's user"},
-			&cli.StringFlag{Name: "from-password-file", Usage: "`FILE` whose first line is the password of the source's user"},
-			&cli.BoolFlag{Name: "plan", Usage: "print the tables, counts and obstacles, and change nothing"},
+			&cli.StringFlag{Name: "from-password-file", Usage: "`FILE` whose first line is the password of the source's USER; without it, the command prompts"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "print the tables, counts and obstacles, and change nothing"},
 			&cli.BoolFlag{Name: "verify", Usage: "compare every value instead of copying; the next copy repairs the differences"},
 			&cli.StringFlag{Name: "since", Usage: "leave out the points before `DATE`, such as 2026-12-01, in UTC"},
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, DefaultText: "the source's name", Usage: "`DATABASE` for the default retention policy; others go to DATABASE_POLICY"},
-			&cli.StringFlag{Name: "checkpoint", DefaultText: "DATABASE.migration", Usage: "`FILE` that records the copied days; rejected lines go to FILE.rejected"},
 		}, hostFlags()...),
 		OnUsageError: hostUsage,
 		Action:       runMigrate,
@@ -42,7 +40,7 @@ func runMigrate(c *cli.Context) error {
 	if err != nil {
 		return usage(c, err, false)
 	}
-	if job.Source.Password, err = readPassword(c, "from-password", "Password for InfluxDB: ", ""); err != nil {
+	if job.Source.Password, err = readPassword(c, "from-password", job.Source.User != "", "Password for InfluxDB: ", ""); err != nil {
 		return err
 	}
 	if job.Client, err = dial(c); err != nil {
@@ -51,7 +49,7 @@ func runMigrate(c *cli.Context) error {
 	defer job.Client.Close()
 	debug.SetMemoryLimit(migrateHeapBytes)
 	switch {
-	case c.Bool("plan"):
+	case c.Bool("dry-run"):
 		err = migrate.Plan(c.Context, job)
 	case c.Bool("verify"):
 		err = migrate.Verify(c.Context, job)
@@ -69,8 +67,8 @@ func migrateJob(c *cli.Context) (job migrate.Job, err error) {
 	if c.Args().Present() {
 		return job, errors.New("expected only flags; passwords are prompted for, or read from files")
 	}
-	if c.Bool("plan") && c.Bool("verify") {
-		return job, errors.New("--plan cannot be combined with --verify")
+	if c.Bool("dry-run") && c.Bool("verify") {
+		return job, errors.New("--dry-run cannot be combined with --verify")
 	}
 	if job.Source, err = migrate.ParseSource(c.String("from")); err != nil {
 		return job, fmt.Errorf("--from: %w", err)
@@ -81,7 +79,7 @@ func migrateJob(c *cli.Context) (job migrate.Job, err error) {
 		}
 	}
 	job.Database = cmp.Or(c.String("database"), job.Source.Database)
-	job.Checkpoint = cmp.Or(c.String("checkpoint"), job.Database+".migration")
+	job.Checkpoint = job.Database + ".migration"
 	job.Out, job.Log = os.Stdout, os.Stderr
 	return job, nil
 }

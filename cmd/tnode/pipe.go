@@ -232,7 +232,7 @@ func sinkAccess(c *cli.Context, source client.Config) (a pipe.Access, err error)
 		}
 		return a, nil
 	}
-	a.Config.Password, err = readPassword(c, "sink-password", "Password at the sink: ", source.Password)
+	a.Config.Password, err = readPassword(c, "sink-password", c.Bool("sink-password"), "Password at the sink: ", source.Password)
 	return a, err
 }
 

@@ -9,7 +9,20 @@ import (
 
 // removedFlags maps each flag that release 0.3.0 had, with its command, to its replacement.
 var removedFlags = map[string]string{
-	"backup --base": "use --keep N, which adds an incremental backup to the series in a directory",
+	"backup --base":               "use --keep N, which adds an incremental backup to the series in a directory",
+	"collector add --max-silence": "run ALTER DATABASE name MAX_SILENCE 1h, before or after this command",
+	"demo --grow":                 "run tnode demo grow",
+	"demo --hub":                  "run tnode demo hub",
+	"demo --pair":                 "run tnode demo pair",
+	"demo --single":               "run tnode demo single",
+	"demo --sites":                "run tnode demo sites",
+	"init --labels":               "use --set labels=dc=a,rack=1",
+	"invite --ttl":                "a token lasts an hour; run tnode invite again for a new one",
+	"join --labels":               "use --set labels=dc=a,rack=1",
+	"migrate --checkpoint":        "run the command in the directory for the checkpoint, DATABASE.migration",
+	"migrate --from-password":     "omit it; the command prompts for the password of the USER in --from",
+	"migrate --plan":              "use --dry-run",
+	"sql --no-history":            "run HOME= tnode sql",
 }
 
 // explainRemovedFlags makes command answer a removed flag with its replacement.

@@ -31,8 +31,7 @@ import (
 // setupFlags returns the flags that a draft reads.
 func setupFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "labels", Usage: "`LABELS` of this host, such as dc=a,rack=1; dc names its site"},
-		&cli.StringSliceFlag{Name: "set", Usage: "set any other configuration key, as `KEY=VALUE`"},
+		&cli.GenericFlag{Name: "set", Value: new(textList), Usage: "set any other configuration key, as `KEY=VALUE`; repeat the flag for several"},
 		&cli.BoolFlag{Name: "no-start", Usage: "only write the files; this is the default without systemd, or with another configuration file"},
 		localConfigFlag(),
 	}
@@ -44,14 +43,13 @@ func flagSettings(c *cli.Context) (settings []conf.Setting) {
 		{"arbitrator", "arbitrator"},
 		{"service-address", "serviceAddress"},
 		{"enrol-key", "enrolKey"},
-		{"labels", "labels"},
 		{"name", "clusterName"},
 	} {
 		if value := c.String(f.flag); value != "" {
 			settings = append(settings, conf.Setting{Key: f.key, Value: value})
 		}
 	}
-	for _, line := range c.StringSlice("set") {
+	for _, line := range *c.Generic("set").(*textList) {
 		key, value, _ := strings.Cut(line, "=")
 		settings = append(settings, conf.Setting{Key: key, Value: value})
 	}

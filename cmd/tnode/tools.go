@@ -27,7 +27,6 @@ func sqlCommand() *cli.Command {
 			&cli.StringFlag{Name: "statement", Aliases: []string{"s"}, Usage: "run this `SQL` and exit; separate statements with semicolons"},
 			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "run the statements in `FILE` and exit; the first error stops them"},
 			&cli.StringFlag{Name: "format", Value: string(shell.FormatTable), Usage: "`FORMAT` of results: table, vertical, csv or json"},
-			&cli.BoolFlag{Name: "no-history", Usage: "do not read or write ~/" + historyFile},
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` for unqualified table names"},
 			&cli.StringFlag{Name: "reconnect", Usage: "`OPTIONS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
 		),
@@ -76,7 +75,7 @@ func runShell(c *cli.Context, s *shell.Shell) error {
 		}
 		return withExitCode(s.Execute(c.Context, string(script)))
 	}
-	if home, err := os.UserHomeDir(); err == nil && !c.Bool("no-history") {
+	if home, err := os.UserHomeDir(); err == nil {
 		s.HistoryFile = filepath.Join(home, historyFile)
 	}
 	return withExitCode(s.Interact(c.Context))
@@ -132,30 +131,27 @@ func withCheckCode(checkMode bool, err error) error {
 
 func demoCommand() *cli.Command {
 	return &cli.Command{
-		Name: "demo", Usage: "run an arbitrator and two hosts on this machine, and kill them in turn",
+		Name: "demo", Usage: "run an arbitrator and two hosts on this machine, and kill them in turn", ArgsUsage: "[SCENARIO]",
+		Description: "Other scenarios:\n" +
+			"  grow    add two hosts under load, and show how the data is rebalanced\n" +
+			"  pair    connect two clusters with pipes, write to both, and kill one temporarily\n" +
+			"  single  like pair, but each cluster is a single host\n" +
+			"  sites   run two hosts in each of two sites, kill the primary site, and then switch over\n" +
+			"  hub     send the rows of three ships to a hub, cut the link of one, and query across all",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "grow", Usage: "instead of killing hosts, add two under load and show how the data is rebalanced"},
-			&cli.BoolFlag{Name: "pair", Usage: "connect two such clusters with pipes, write to both, and kill one temporarily"},
-			&cli.BoolFlag{Name: "single", Usage: "with --pair: each cluster is a single host"},
-			&cli.BoolFlag{Name: "sites", Usage: "run two hosts in each of two sites, kill the primary site, and then switch over"},
-			&cli.BoolFlag{Name: "hub", Usage: "send the rows of three ships to a hub, cut the link of one, and query across all"},
-			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, with live data except for --pair and --hub, and suggest commands to try"},
+			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, with live data unless the scenario has pipes, and suggest commands to try"},
 		},
-		Action: withoutArguments(func(c *cli.Context) error {
-			config := demo.Config{
-				Grow: c.Bool("grow"), Pair: c.Bool("pair"), Single: c.Bool("single"), Sites: c.Bool("sites"), Hub: c.Bool("hub"),
-				Keep: c.Bool("keep"), Out: os.Stdout,
+		Action: func(c *cli.Context) error {
+			scenario := demo.Scenario(c.Args().First())
+			if c.NArg() > 1 || !scenario.Valid() {
+				return usage(c, errors.New("expected at most one of grow, pair, single, sites and hub"), false)
 			}
-			scenarios := slices.DeleteFunc([]string{"grow", "pair", "sites", "hub"}, func(flag string) bool { return !c.Bool(flag) })
-			if len(scenarios) > 1 || config.Single && !config.Pair {
-				return usage(c, errors.New("choose one of --grow, --sites, --hub, --pair and --pair --single"), false)
-			}
-			err := demo.Run(c.Context, config)
+			err := demo.Run(c.Context, demo.Config{Scenario: scenario, Keep: c.Bool("keep"), Out: os.Stdout})
 			if c.Context.Err() != nil {
 				return &exitError{exitFailed, nil} // interrupted by the user; no message needed
 			}
 			return err
-		}),
+		},
 	}
 }
 

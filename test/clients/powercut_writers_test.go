@@ -107,7 +107,7 @@ func (p pair) shellCommand(database string) []string {
 	if p.Hosts[1] != p.Hosts[0] {
 		hosts += "," + p.Hosts[1].HTTP
 	}
-	return []string{programs.Path("tnode"), "sql", "--no-history", "-h", hosts, "-d", database, "--password-file", tempConfig(p.T, p.password)}
+	return []string{"env", "HOME=", programs.Path("tnode"), "sql", "-h", hosts, "-d", database, "--password-file", tempConfig(p.T, p.password)}
 }
 
 // scriptWriter starts the shell anew for each row, like a cron job. The first failure ends the loop.

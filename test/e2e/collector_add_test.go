@@ -19,7 +19,8 @@ func TestCollectorAdd(t *testing.T) {
 
 	mustRunTnode(t, command("line2 --database Plant")...)
 	checkContains(t, show("CREATE DATABASE plant"), "REPLICA 2", "PRECISION 'ns'", "MAX_SILENCE 900s")
-	mustRunTnode(t, command("line2 -d plant --max-silence 1h --for prometheus")...)
+	query(t, c, "ALTER DATABASE plant MAX_SILENCE 1h")
+	mustRunTnode(t, command("line2 -d plant --for prometheus")...)
 	config := mustRunTnode(t, command("line2 -d plant")...)
 	checkContains(t, show("CREATE DATABASE plant"), "MAX_SILENCE 3600s")
 	checkContains(t, config, "http://"+a.HTTP, "http://"+b.HTTP, `token = "line2:`)
@@ -46,7 +47,6 @@ func TestCollectorAdd(t *testing.T) {
 		"new -d information_schema":             "information_schema",
 		"new -d Information_Schema":             "information_schema",
 		"new -d other --for nagios":             "--for",
-		"new -d other --max-silence 1ms":        "whole seconds",
 		"new -d other --topic a":                "needs --for mqtt",
 		"new -d other --for mqtt --topic a/#/b": "--topic",
 		"new -d other --for mqtt --broker host": "--broker",

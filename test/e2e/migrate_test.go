@@ -383,7 +383,7 @@ func TestMigrateMixedNumbersAndContinuousQueries(t *testing.T) {
 		m.influx.Exec(fmt.Sprintf("CREATE CONTINUOUS QUERY means ON %s BEGIN SELECT mean(a) INTO hourly FROM pump GROUP BY time(1h) END", db))
 	}
 	m.influx.Write("plant", "", fmt.Sprintf("pump a=0.5,b=1e30,c=0.5,d=1i %d\npump a=2i,b=2i,c=-9007199254740993i,d=0.5 %d", m.day(0), m.day(7)))
-	m.expect(m.begin(0, "--plan"), 0, "a DOUBLE, b DOUBLE, c BIGINT, d DOUBLE", `needs a stream:\n  CREATE CONTINUOUS QUERY means ON plant .* END\nFor example`)
+	m.expect(m.begin(0, "--dry-run"), 0, "a DOUBLE, b DOUBLE, c BIGINT, d DOUBLE", `needs a stream:\n  CREATE CONTINUOUS QUERY means ON plant .* END\nFor example`)
 	m.expect(m.begin(0), 0, "Copied 8 values")
 	m.expectRows("SELECT a, c, c_float, d FROM plant.pump ORDER BY _ts", "0.5||0.5|1", "2|-9007199254740993||0.5")
 	m.writeTarget(fmt.Sprintf("pump a=3i %[1]d\ntank v=3i %[1]d", m.day(8)))
@@ -402,7 +402,7 @@ func TestMigrateFromInfluxDB(t *testing.T) {
 	t.Parallel()
 	m := newMigration(t)
 	m.fill()
-	m.expect(m.begin(0, "--plan"), 0, fmt.Sprintf("Boiler.: %d values", valuesPerPoint**migratePoints), `Its boolean values go to "v_boolean"`)
+	m.expect(m.begin(0, "--dry-run"), 0, fmt.Sprintf("Boiler.: %d values", valuesPerPoint**migratePoints), `Its boolean values go to "v_boolean"`)
 	m.expectRows("SELECT name FROM information_schema.ins_databases WHERE name LIKE 'plant%'")
 	m.expect(m.begin(0, "--from-password-file", os.DevNull), 1, "401 Unauthorized")
 	m.expect(m.begin(0, "--from", "influxdb://admin:"+influxPassword+"@old/plant"), 2, "--from-password")
@@ -450,7 +450,7 @@ func TestMigrateFromInfluxDB(t *testing.T) {
 	m.measure("copy")
 	m.measure("verify", "--verify")
 
-	m.expect(m.begin(0, "--since", "1970-01-01", "--database", "recent", "--plan"), 0, "recent.old: 2 values from 1970-01-01")
+	m.expect(m.begin(0, "--since", "1970-01-01", "--database", "recent", "--dry-run"), 0, "recent.old: 2 values from 1970-01-01")
 
 	// A dropped super table is copied again. Points that cannot be stored are listed by every run.
 	programs.Query(t, m.Client, "DROP STABLE plant.old")
@@ -487,7 +487,7 @@ func TestMigrateSuggestsStreamForDashboards(t *testing.T) {
 	m.influx.Exec("CREATE CONTINUOUS QUERY cq ON plant BEGIN SELECT mean(*) INTO plant.forever.:MEASUREMENT FROM /.*/ GROUP BY time(1h), * END")
 	m.influx.Write("plant", "forever", fmt.Sprintf("pumps,id=a mean_flow=1 %d\npumps,id=a mean_flow=2 %d", m.day(0), m.day(1)))
 	m.influx.Write("plant", "", fmt.Sprintf("pumps,id=a flow=2 %d\npumps,id=a flow=4 %d\ntanks,id=a level=8 %[1]d", m.day(1), m.day(2)))
-	plan := m.begin(0, "--plan")
+	plan := m.begin(0, "--dry-run")
 	m.expect(plan, 0)
 	m.expect(m.begin(0), 0)
 	programs.Query(t, m.Client, regexp.MustCompile("CREATE STREAM .*").FindString(plan.output.String()))
@@ -503,7 +503,7 @@ func TestMigrateCreatesEmptyDefaultPolicy(t *testing.T) {
 	m.influx.Exec("CREATE DATABASE plant")
 	m.influx.Write("plant", "", "pump v=1 5")
 	m.influx.Exec("CREATE RETENTION POLICY raw ON plant DURATION 7d REPLICATION 1 DEFAULT")
-	m.expect(m.begin(0, "--plan"), 0, `database plant \(new, KEEP 10d`)
+	m.expect(m.begin(0, "--dry-run"), 0, `database plant \(new, KEEP 10d`)
 	m.expect(m.begin(0), 0, "CREATE DATABASE plant PRECISION 'ns' KEEP 10d")
 	m.expect(m.begin(0, "--verify"), 0, "All are equal")
 	awaitCell(t, m.Client, "SHOW CREATE DATABASE plant", "Create Database", "DEFAULT_POLICY 'raw'")
