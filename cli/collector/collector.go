@@ -49,7 +49,7 @@ func Add(ctx context.Context, c *client.Client, o Options, out, log io.Writer) e
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	text, err := cfg.render(cfg.Program)
+	text, err := cfg.render()
 	if err != nil {
 		return fmt.Errorf("generate configuration: %w", err)
 	}

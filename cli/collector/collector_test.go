@@ -6,37 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/test/support/golden"
 )
-
-// The examples are the templates, filled with variables or sample values.
-func TestExamples(t *testing.T) {
-	telegraf := config{
-		Options: Options{Account: "${TNODE_USER}", Database: "telegraf", MQTT: Subscription{
-			Broker: "mqtt${MQTT_CA:+s}://${MQTT_BROKER}", Topic: "plant/pumps", Measurement: "pumps",
-			Tags: []string{"pump"}, TimeKey: "time", TimeFormat: "unix_ms",
-		}},
-		Password: "${TNODE_PASSWORD}", CAFile: "${TNODE_CA:-}", ClientID: "telegraf",
-		URLs: []string{"http${TNODE_CA:+s}://${TNODE_HOST1}", "http${TNODE_CA:+s}://${TNODE_HOST2}"},
-	}
-	prometheus := config{
-		Options:  Options{Account: "prometheus", Database: "prom", Path: defaultPaths["prometheus"]},
-		Password: "change-me", CAFile: "/etc/prometheus/tnode-ca.crt",
-		URLs: []string{"https://host1:6041", "https://host2:6041"},
-	}
-	check := func(file string, cfg config, template string) {
-		text, err := cfg.render(template)
-		if err != nil {
-			t.Fatal(err)
-		}
-		golden.Check(t, "../../../examples/"+file, []byte(text))
-	}
-	check("telegraf/host.conf", telegraf, "host")
-	check("telegraf/mqtt.conf", telegraf, "subscription")
-	check("telegraf/influxdb.conf", telegraf, "output1")
-	check("telegraf/influxdb_v2.conf", telegraf, "output")
-	check("prometheus/prometheus.yml", prometheus, "prometheus")
-}
 
 var testStatus = &client.Status{Dnode: 2, Machines: []client.Machine{
 	{Dnode: 1, URL: "http://plain:6041"},
@@ -60,7 +30,8 @@ func TestPrivateKeyIsNotPrinted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for program := range defaultPaths {
-		text, err := cfg.render(program)
+		cfg.Program = program
+		text, err := cfg.render()
 		if err != nil || strings.Contains(text, "PRIVATE") || !strings.Contains(text, "\n"+certificate) {
 			t.Errorf("%s: want only the certificate, got %v:\n%s", program, err, text)
 		}

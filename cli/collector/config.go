@@ -7,8 +7,6 @@ import (
 	"text/template"
 )
 
-// The templates are also the source of the collectors' files in examples/; see TestExamples.
-//
 //go:embed templates
 var templates embed.FS
 
@@ -31,14 +29,14 @@ type config struct {
 	ClientID string // identifies the session at the MQTT broker
 }
 
-func (cfg config) render(name string) (string, error) {
+func (cfg config) render() (string, error) {
 	funcs := template.FuncMap{"quote": strconv.Quote, "list": tomlList}
 	parsed, err := template.New("").Funcs(funcs).ParseFS(templates, "templates/*")
 	if err != nil {
 		return "", err
 	}
 	var text strings.Builder
-	err = parsed.ExecuteTemplate(&text, name, cfg)
+	err = parsed.ExecuteTemplate(&text, cfg.Program, cfg)
 	return text.String(), err
 }
 

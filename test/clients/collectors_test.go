@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -32,6 +33,27 @@ func addCollector(t testing.TB, hostConfig, name string, flags ...string) string
 	config, err := cmd.Output()
 	must(t, err)
 	return string(config)
+}
+
+// collectorConfig returns the configuration of a new collector for database, with the addresses in p.Hosts.
+func (p pair) collectorConfig(database string, flags ...string) string {
+	p.T.Helper()
+	args := []string{"collector", "add", "to_" + database, "-d", database, "-h", p.Hosts[0].HTTP, "--password-file", tempConfig(p.T, p.password)}
+	cmd := exec.Command(programs.Path("tnode"), append(args, flags...)...)
+	cmd.Stderr = p.T.Output()
+	config, err := cmd.Output()
+	must(p.T, err)
+	host := -1
+	return regexp.MustCompile(`http://[^/"]+`).ReplaceAllStringFunc(string(config), func(string) string {
+		host++
+		return "http://" + p.Hosts[host].HTTP
+	})
+}
+
+// withOutput1 changes the output in a configuration of Telegraf to the API of InfluxDB 1, as root.
+func (p pair) withOutput1(config, database string) string {
+	output := fmt.Sprintf("[[outputs.influxdb]]\nusername = 'root'\npassword = %q\ndatabase = %q\n", p.password, database)
+	return regexp.MustCompile(`\[\[outputs.influxdb_v2]]\n.*token.*\n.*bucket.*\n`).ReplaceAllLiteralString(config, output)
 }
 
 // pumpFlags returns the flags of tnode collector add for the messages of feedReadings.
@@ -257,7 +279,7 @@ func scrapeNumbers(t testing.TB, base, ca string) (values []int64) {
 	return values
 }
 
-// The examples with variables use TLS, and so does the printed file without any other file.
+// The printed file uses TLS without any other file.
 func TestTelegrafWithTLS(t *testing.T) {
 	t.Parallel()
 	s := startSite(t)
@@ -265,11 +287,7 @@ func TestTelegrafWithTLS(t *testing.T) {
 	s.restartWithTLS(ca)
 	s.install("line2")
 	s.telegraf(s.file).Start()
-	agent := s.telegraf(example("telegraf/host.conf"), example("telegraf/influxdb.conf"))
-	agent.Env = append(agent.Env, "TNODE_CA="+ca)
-	agent.Start()
 	s.awaitProgress("with the printed file", s.rowCount("plant.mem"))
-	s.awaitProgress("with the examples", s.rowCount("telegraf.mem"))
 
 	code, out := programs.Run(t, "", "tnode", "collector", "add", "line3", "-d", "plant", "-c", s.rig.ConfigFile(rig.A), "--tls")
 	if code == 0 || !strings.Contains(out, "could not verify") {

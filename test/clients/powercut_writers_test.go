@@ -32,8 +32,8 @@ var powerCutClients = []struct {
 	{"Node.js, `influxdb-client`", "node2", func(p pair, db string) *writer { return p.nodeWriter(db, "influxdb-client.js") }},
 	{"`tnode sql`, at its prompt", "prompt", pair.promptWriter},
 	{"`tnode sql -s`, in a loop", "script", pair.scriptWriter},
-	{"Telegraf, `influxdb`", "telegraf1", func(p pair, db string) *writer { return p.telegrafWriter(db, "influxdb.conf") }},
-	{"Telegraf, `influxdb_v2`", "telegraf2", func(p pair, db string) *writer { return p.telegrafWriter(db, "influxdb_v2.conf") }},
+	{"Telegraf, `influxdb`", "telegraf1", func(p pair, db string) *writer { return p.telegrafWriter(db, "influxdb") }},
+	{"Telegraf, `influxdb_v2`", "telegraf2", func(p pair, db string) *writer { return p.telegrafWriter(db, "influxdb_v2") }},
 	{"Telegraf, from MQTT", "mqtt", pair.mqttWriter},
 	{"Prometheus", "prometheus", pair.prometheusWriter},
 }
@@ -142,28 +142,28 @@ func (p pair) promptWriter(database string) *writer {
 }
 
 func (p pair) telegrafWriter(database, output string) *writer {
-	output = p.exampleFor(database, "telegraf/"+output, `"telegraf"`)
-	agent := p.telegraf(example("telegraf/host.conf"), output, tempConfig(p.T, printMetrics)).Start()
+	config := p.collectorConfig(database)
+	if output == "influxdb" {
+		config = p.withOutput1(config, database)
+	}
+	agent := p.telegraf(tempConfig(p.T, config+printMetrics)).Start()
 	return &writer{process: agent, table: "cpu", check: func() { p.awaitMetrics(database, agent) }}
 }
 
 func (p pair) mqttWriter(database string) *writer {
-	_, agent, stop := p.startMQTT(p.exampleFor(database, "telegraf/influxdb_v2.conf", `"telegraf"`))
+	_, agent, stop := p.startMQTT(database)
 	return &writer{process: agent, table: "pumps", check: func() { p.awaitReadings(database, stop()) }}
 }
 
-// prometheusWriter runs the example with frequent scrapes. Prometheus's own storage is the oracle.
+// prometheusWriter runs the printed configuration with frequent scrapes. Prometheus's own storage is the oracle.
 func (p pair) prometheusWriter(database string) *writer {
-	text, err := os.ReadFile(p.exampleFor(database, "prometheus/prometheus.yml", "/prom\n"))
-	must(p.T, err)
-	config := withoutTLS.Replace(string(text))
+	config := p.collectorConfig(database, "--for", "prometheus")
 	if p.Hosts[1] == p.Hosts[0] {
-		config, _, _ = strings.Cut(config, "  - url: http://host2")
+		config = config[:strings.LastIndex(config, "  - url: ")]
 	}
 	programs.Query(p.T, p.Client, "GRANT ALL ON "+database+".* TO prometheus")
 	server := p.command(installed("prometheus/bin/prometheus"))
-	local := strings.NewReplacer("host1:6041", p.Hosts[0].HTTP, "host2:6041", p.Hosts[1].HTTP, "15s", "1s")
-	server.Args = []string{"--config.file=" + tempConfig(p.T, local.Replace(config)), "--storage.tsdb.path=" + server.Dir + "/data", "--web.listen-address=" + server.HTTP}
+	server.Args = []string{"--config.file=" + tempConfig(p.T, strings.Replace(config, "15s", "1s", 1)), "--storage.tsdb.path=" + server.Dir + "/data", "--web.listen-address=" + server.HTTP}
 	return &writer{process: server.Start(), table: "metrics", check: func() {
 		everySample := url.Values{"query": {`{job=~".+"}[1h]`}, "time": {fmt.Sprint(time.Now().Unix())}}
 		programs.AwaitAfter(p.T, maxClientDelay, database+" has every sample", func() (bool, string) {

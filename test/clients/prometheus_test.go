@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// TestPrometheus runs the example while the master is killed. Prometheus's own storage is the oracle.
+// TestPrometheus runs the printed configuration while the master is killed. Prometheus's own storage is the oracle.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
 	p := startPair(t, "CREATE DATABASE prom REPLICA 2", "CREATE DATABASE single REPLICA 2 VGROUPS 1",
@@ -51,10 +51,7 @@ func TestPrometheus(t *testing.T) {
 	}
 }
 
-// withoutTLS adapts the example to a pair that has no certificates.
-var withoutTLS = strings.NewReplacer("https:", "http:", "tls_config:", "#")
-
-// startPrometheus runs the example with the addresses of the test and frequent scrapes. In addition,
+// startPrometheus runs the printed configuration with the addresses of the test and frequent scrapes. In addition,
 // the database "single" is written through only one host, so that no second copy can hide a loss.
 func startPrometheus(t testing.TB, p pair, only *programs.Process) *programs.Process {
 	var scrapes atomic.Int64
@@ -69,16 +66,12 @@ func startPrometheus(t testing.TB, p pair, only *programs.Process) *programs.Pro
 		}
 	}))
 	t.Cleanup(target.Close)
-	config, err := os.ReadFile(example("prometheus/prometheus.yml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	config = fmt.Appendf(config, "  - {url: 'http://%s/prometheus/v1/remote_write/single', basic_auth: {username: prometheus, password: change-me}, queue_config: {batch_send_deadline: 1s}}\n", only.HTTP)
+	config := p.collectorConfig("prom", "--for", "prometheus")
+	config += fmt.Sprintf("  - {url: 'http://%s/prometheus/v1/remote_write/single', basic_auth: {username: prometheus, password: change-me}, queue_config: {batch_send_deadline: 1s}}\n", only.HTTP)
 	server := p.command(installed("prometheus/bin/prometheus"))
-	local := strings.NewReplacer("host1:6041", p.Hosts[0].HTTP, "host2:6041", p.Hosts[1].HTTP,
-		"localhost:9090", server.HTTP, "localhost:9100", target.Listener.Addr().String(), "15s", "1s")
+	local := strings.NewReplacer("localhost:9090", server.HTTP, "localhost:9100", target.Listener.Addr().String(), "15s", "1s")
 	file := filepath.Join(server.Dir, "prometheus.yml")
-	if err := os.WriteFile(file, []byte(local.Replace(withoutTLS.Replace(string(config)))), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(local.Replace(config)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	server.Args = []string{"--config.file=" + file, "--storage.tsdb.path=" + filepath.Join(server.Dir, "data"), "--web.listen-address=" + server.HTTP}

@@ -103,8 +103,8 @@ func TestNode(t *testing.T) {
 // TestMQTT also kills Telegraf, while it holds messages that it has not written.
 func TestMQTT(t *testing.T) {
 	t.Parallel()
-	p := startPair(t, "CREATE DATABASE telegraf REPLICA 2 PRECISION 'ns'")
-	broker, agent, stop := p.startMQTT(example("telegraf/influxdb_v2.conf"))
+	p := startPair(t)
+	broker, agent, stop := p.startMQTT("telegraf")
 	p.killEachHost("telegraf", "pumps")
 	p.awaitProgress("in receiving messages", func() int { return broker.CountLog("Sending PUBLISH") })
 	agent.StopWith(syscall.SIGKILL)
@@ -112,13 +112,11 @@ func TestMQTT(t *testing.T) {
 	p.awaitReadings("telegraf", stop())
 }
 
-// startMQTT starts a broker, and Telegraf with the given output file. It publishes readings until stop
+// startMQTT starts a broker, and Telegraf with an output to database. It publishes readings until stop
 // is called, as feedReadings does.
-func (p pair) startMQTT(output string) (broker, agent *programs.Process, stop func() []string) {
+func (p pair) startMQTT(database string) (broker, agent *programs.Process, stop func() []string) {
 	broker = p.startBroker()
-	agent = p.telegraf(example("telegraf/mqtt.conf"), output)
-	agent.Env = append(agent.Env, "MQTT_BROKER="+broker.HTTP)
-	agent.Start()
+	agent = p.telegraf(tempConfig(p.T, p.collectorConfig(database, pumpFlags(broker)...))).Start()
 	return broker, agent, feedReadings(p.T, p.publisher(broker))
 }
 

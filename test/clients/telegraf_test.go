@@ -58,16 +58,18 @@ func (p pair) telegraf(configs ...string) *programs.Process {
 
 func TestTelegraf(t *testing.T) {
 	t.Parallel()
-	for output, setup := range map[string][]string{
-		"influxdb":    nil, // it creates the database
-		"influxdb_v2": {"CREATE DATABASE telegraf REPLICA 2 PRECISION 'ns'"},
-	} {
+	for _, output := range []string{"influxdb", "influxdb_v2"} {
 		t.Run(output, func(t *testing.T) {
 			t.Parallel()
-			p := startPair(t, setup...)
-			agent := p.telegraf(example("telegraf/host.conf"), example("telegraf/"+output+".conf"), tempConfig(t, printMetrics)).Start()
-			p.killEachHost("telegraf", "cpu")
-			p.awaitMetrics("telegraf", agent)
+			p, database := startPair(t), "telegraf"
+			config := p.collectorConfig(database)
+			if output == "influxdb" {
+				database = "created" // by the output
+				config = p.withOutput1(config, database)
+			}
+			agent := p.telegraf(tempConfig(t, config+printMetrics)).Start()
+			p.killEachHost(database, "cpu")
+			p.awaitMetrics(database, agent)
 		})
 	}
 }
