@@ -246,7 +246,10 @@ func (cfg config) advise(log io.Writer, accountExisted bool) {
 		fmt.Fprintln(log, "Warning: the password and the rows will be sent unencrypted. See tnode help data/collectors#switch-to-tls.")
 	}
 	if cfg.Program == "mqtt" && cfg.MQTT.TimeKey == "" {
-		fmt.Fprintln(log, "Warning: without --time-key, a message that waits at the broker is stored with the time of its late delivery.")
+		fmt.Fprintln(log, "Warning: without JSON and --time-key, a message that waits at the broker is stored with the time of its late delivery.")
+	}
+	if cfg.Program == "mqtt" {
+		fmt.Fprintln(log, restartAdvice(""))
 	}
 	file, service, action := "tnode.conf", "telegraf", "restart"
 	if cfg.Program == "prometheus" {

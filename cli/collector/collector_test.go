@@ -1,6 +1,7 @@
 package collector
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -34,6 +35,45 @@ func TestPrivateKeyIsNotPrinted(t *testing.T) {
 		text, err := cfg.render()
 		if err != nil || strings.Contains(text, "PRIVATE") || !strings.Contains(text, "\n"+certificate) {
 			t.Errorf("%s: want only the certificate, got %v:\n%s", program, err, text)
+		}
+	}
+}
+
+func TestOnlyMQTTGetsTheRestartAdvice(t *testing.T) {
+	for program := range defaultPaths {
+		cfg := config{Options: Options{Program: program}}
+		var log strings.Builder
+		cfg.advise(&log, false)
+		text, err := cfg.render()
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := program == "mqtt"
+		if strings.Contains(log.String(), "RuntimeMaxSec=10min") != want || strings.Contains(text, "\n#   printf '[Service]") != want {
+			t.Errorf("%s: got the advice\n%s\nand the file\n%s", program, &log, text)
+		}
+	}
+}
+
+func TestMessageFormats(t *testing.T) {
+	for _, c := range []struct {
+		mqtt Subscription
+		want string // in the error or the file
+	}{
+		{Subscription{Format: "json", Tags: []string{"pump"}, TimeKey: "time"}, `data_format = "json"`},
+		{Subscription{Format: "value"}, `data_format = "grok"`},
+		{Subscription{Format: "value", Tags: []string{"pump"}}, "need --format json"},
+		{Subscription{Format: "value", TimeKey: "time"}, "need --format json"},
+		{Subscription{Format: "xml"}, "json or value"},
+	} {
+		c.mqtt.Broker, c.mqtt.Topic, c.mqtt.Measurement = "mqtt://broker:1883", "#", "mqtt"
+		cfg := config{Options: Options{Account: "line2", Database: "plant", Program: "mqtt", MQTT: c.mqtt}}
+		got, err := cfg.render()
+		if err := errors.Join(err, cfg.Check()); err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, c.want) || strings.Count(got, "data_format") > 1 {
+			t.Errorf("%+v: got %s, want %s in it", c.mqtt, got, c.want)
 		}
 	}
 }

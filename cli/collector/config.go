@@ -30,7 +30,7 @@ type config struct {
 }
 
 func (cfg config) render() (string, error) {
-	funcs := template.FuncMap{"quote": strconv.Quote, "list": tomlList}
+	funcs := template.FuncMap{"quote": strconv.Quote, "list": tomlList, "restartAdvice": restartAdvice}
 	parsed, err := template.New("").Funcs(funcs).ParseFS(templates, "templates/*")
 	if err != nil {
 		return "", err
@@ -38,6 +38,14 @@ func (cfg config) render() (string, error) {
 	var text strings.Builder
 	err = parsed.ExecuteTemplate(&text, cfg.Program, cfg)
 	return text.String(), err
+}
+
+// restartAdvice returns the remedy for a fault of Telegraf 1.37.2, with prefix before each line. Once a
+// reconnection to the broker has failed, Telegraf acknowledges no more messages. The interval is
+// shorter than the MAX_SILENCE of a new database.
+func restartAdvice(prefix string) string {
+	return prefix + "Telegraf stalls after an outage of the broker until it is restarted. Let systemd do that regularly:\n" +
+		prefix + `  printf '[Service]\nRestart=always\nRuntimeMaxSec=10min\n' | install -D -m 644 /dev/stdin /etc/systemd/system/telegraf.service.d/tnode.conf && systemctl daemon-reload`
 }
 
 func tomlList(texts []string) string {

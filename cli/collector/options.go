@@ -21,11 +21,12 @@ type Options struct {
 	MQTT     Subscription
 }
 
-// A Subscription describes the JSON messages that Telegraf reads from an MQTT broker.
+// A Subscription describes the messages that Telegraf reads from an MQTT broker.
 type Subscription struct {
 	Broker      string // a URL
 	Topic       string // a filter, which may have wildcards
 	Measurement string
+	Format      string   // json, or value for a bare number or word
 	Tags        []string // the keys that are stored as tags, in addition to the topic
 	TimeKey     string   // the key of the timestamp; empty for the time of delivery
 	TimeFormat  string   // Telegraf's json_time_format
@@ -50,6 +51,10 @@ func (o Options) Check() error {
 		return errors.New("--database needs " + plain)
 	case !plainName.MatchString(o.MQTT.Measurement):
 		return errors.New("--measurement needs " + plain)
+	case o.MQTT.Format != "json" && o.MQTT.Format != "value":
+		return errors.New("--format needs json or value")
+	case o.MQTT.Format == "value" && (len(o.MQTT.Tags) > 0 || o.MQTT.TimeKey != ""):
+		return errors.New("--tags and --time-key need --format json: a bare value has no keys")
 	case !brokerURL.MatchString(o.MQTT.Broker):
 		return errors.New("--broker needs mqtt://HOST:PORT or mqtts://HOST:PORT, without a login")
 	case !topicFilter.MatchString(o.MQTT.Topic):

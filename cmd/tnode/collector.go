@@ -35,7 +35,8 @@ func collectorCommand() *cli.Command {
 func mqttFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "broker", Value: "mqtt://localhost:1883", Usage: "for mqtt: `URL` of the broker"},
-		&cli.StringFlag{Name: "topic", Value: "#", Usage: "for mqtt: topic `FILTER` of the JSON messages"},
+		&cli.StringFlag{Name: "topic", Value: "#", Usage: "for mqtt: topic `FILTER` of the messages"},
+		&cli.StringFlag{Name: "format", Value: "json", Usage: "for mqtt: `FORMAT` of the messages: json, or value for a bare number or word"},
 		&cli.StringFlag{Name: "measurement", Value: "mqtt", Usage: "for mqtt: `NAME` of the super table"},
 		&cli.StringSliceFlag{Name: "tags", Usage: "for mqtt: comma-separated `KEYS` that identify a device; the topic is always a tag"},
 		&cli.StringFlag{Name: "time-key", DefaultText: "use the time of delivery", Usage: "for mqtt: `KEY` of a message's timestamp"},
@@ -49,7 +50,7 @@ func collectorOptions(c *cli.Context) (collector.Options, error) {
 		Path: c.String("path"),
 		MQTT: collector.Subscription{
 			Broker: c.String("broker"), Topic: c.String("topic"), Measurement: c.String("measurement"),
-			Tags: c.StringSlice("tags"), TimeKey: c.String("time-key"), TimeFormat: c.String("time-format"),
+			Format: c.String("format"), Tags: c.StringSlice("tags"), TimeKey: c.String("time-key"), TimeFormat: c.String("time-format"),
 		},
 	}
 	if c.NArg() != 1 {

@@ -189,6 +189,17 @@ func TestMQTTLosesNothing(t *testing.T) {
 	s.awaitText("SELECT running, `mode` FROM plant.pumps WHERE pump = '8'", "true auto")
 }
 
+// Numbers and words share a subscription. Empty messages must not fill the broker's window.
+func TestMQTTBareValues(t *testing.T) {
+	t.Parallel()
+	p := startPair(t)
+	broker := p.startBroker()
+	p.telegraf(tempConfig(t, p.collectorConfig("plant", "--for", "mqtt", "--format", "value", "--broker", "mqtt://"+broker.HTTP))).Start()
+	p.publish(broker, strings.Repeat(" \n", 1100)+"12\nON\n -1.5e3 \nnot running\n.5\nNaN\n3 bar\n")
+	p.awaitText("SELECT `value` FROM plant.mqtt WHERE topic = 'plant/pumps' AND `value` IS NOT NULL ORDER BY _ts", "[[12] [-1500] [0.5]]")
+	p.awaitText("SELECT text FROM plant.mqtt WHERE text IS NOT NULL ORDER BY _ts", "[[ON] [not running] [NaN] [3 bar]]")
+}
+
 // In the same events, Prometheus loses only the scrapes that coincide with its own reloads.
 func TestPrometheusLosesOnlyAtReload(t *testing.T) {
 	t.Parallel()
