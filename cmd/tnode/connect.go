@@ -48,7 +48,7 @@ var errPasswordArgument = errors.New("-p prompts for the password and takes no v
 // shell (-uroot -pSECRET) and never echoes a password.
 func hostUsage(c *cli.Context, err error, sub bool) error {
 	text := err.Error()
-	flag, unknown := strings.CutPrefix(text, unknownFlagPrefix)
+	flag, unknown := strings.CutPrefix(text, "flag provided but not defined: -")
 	hasValue := strings.HasSuffix(text, " for -p: parse error") || strings.HasSuffix(text, "-password: parse error")
 	switch {
 	case hasValue, unknown && strings.HasPrefix(flag, "p"):

@@ -33,9 +33,11 @@ func explainRemovedFlags(command *cli.Command, path string) {
 		report = usage
 	}
 	command.OnUsageError = func(c *cli.Context, err error, sub bool) error {
-		flag, _ := strings.CutPrefix(err.Error(), unknownFlagPrefix)
-		if replacement, ok := removedFlags[path+" --"+flag]; ok {
-			err = fmt.Errorf("--%s was removed: %s", flag, replacement)
+		for _, word := range c.Lineage()[1].Args().Tail() { // the parent has the unparsed words
+			flag, _, _ := strings.Cut(word, "=")
+			if replacement, ok := removedFlags[path+" "+flag]; ok {
+				err = fmt.Errorf("%s was removed: %s", flag, replacement)
+			}
 		}
 		return report(c, err, sub)
 	}
@@ -43,6 +45,3 @@ func explainRemovedFlags(command *cli.Command, path string) {
 		explainRemovedFlags(sub, path+" "+sub.Name)
 	}
 }
-
-// unknownFlagPrefix precedes the name of an unknown flag in the error of package flag, which has no type.
-const unknownFlagPrefix = "flag provided but not defined: -"
