@@ -166,3 +166,20 @@ func TestRestoreDnode(t *testing.T) {
 		t.Error("the wiped first host bootstrapped a second cluster")
 	}
 }
+
+func TestAdviceForOneMnodeWorks(t *testing.T) {
+	t.Parallel()
+	const advice = "ALTER CLUSTER SET numOfMnodes 3"
+	pair := testhost.New(t, 2, "numOfMnodes 1")
+	pair.Arbitrator.Start()
+	a, b := pair.Hosts[0].Start(), pair.Hosts[1].Start()
+	awaitServing(t, a)
+	c := dial(t, a)
+	query(t, c, "CREATE DNODE '"+b.Peer+"'")
+	awaitServing(t, b)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
+	alarms := func() string { return fmt.Sprint(query(t, c, "SHOW ALARMS").Data) }
+	await(t, "the alarm names the setting", func() bool { return strings.Contains(alarms(), advice) })
+	query(t, c, advice)
+	await(t, "the alarm clears", func() bool { return !strings.Contains(alarms(), "NO_FAILOVER") })
+}

@@ -27,7 +27,7 @@ func TestOfflineReasons(t *testing.T) {
 	keys := "electionTimeout '600' (master: '500')"
 	for why, advice := range map[string][]string{
 		"cfg parameters inconsistent: " + keys:   {keys},
-		"it has bootstrapped its own cluster":    {"DROP DNODE 3", "set its firstEp"},
+		"it has bootstrapped its own cluster":    {"DROP DNODE 3", "tnode join"},
 		"the name " + typo + " does not resolve": {"DROP DNODE 4", "make " + typo + " resolve"},
 	} {
 		awaitCell(t, c, "SHOW DNODES", "offline reason", why)

@@ -209,7 +209,7 @@ func TestOfflineThreshold(t *testing.T) {
 	await(t, "it raises an alarm about itself", func() bool { return third.CountLog("code=HOST_REMOVED") > 0 })
 	query(t, c, "CREATE DNODE '"+third.Peer+"'") // too early: the directory has not been wiped
 	awaitCell(t, c, "SHOW DNODES", "offline reason", "the data directory of a dropped dnode")
-	awaitCell(t, c, "SHOW ALARMS", "action", "move the contents of its dataDir aside and start it")
+	awaitCell(t, c, "SHOW ALARMS", "action", "move the contents of its dataDir aside, and add it")
 	if third.CountLog("code=NO_MASTER") > 0 {
 		t.Error("a removed host has raised an alarm about the cluster")
 	}

@@ -2,6 +2,8 @@ package quota
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,8 +20,15 @@ func TestQuotaDefaultsAndAlarms(t *testing.T) {
 	if q.MaxCatalogBytes != 256<<20 || q.MaxVnodes != 256 {
 		t.Errorf("defaults for 2 GiB: %+v", q)
 	}
-	if below, above := quotaFindings("h", q, 204<<20, 204), quotaFindings("h", q, 205<<20, 205); len(below) != 0 || len(above) != 2 {
-		t.Errorf("got %v below 80%% and %v above, want no alarm and both", below, above)
+	for _, c := range []struct {
+		catalogMiB int64
+		vnodes     int
+	}{{204, 204}, {205, 204}, {204, 205}, {205, 205}} {
+		got := fmt.Sprint(quotaFindings("h", q, c.catalogMiB<<20, c.vnodes))
+		namesCatalog, namesVnodes := strings.Contains(got, "catalogMemory"), strings.Contains(got, "supportVnodes")
+		if namesCatalog != (c.catalogMiB == 205) || namesVnodes != (c.vnodes == 205) || (got == "[]") == (namesCatalog || namesVnodes) {
+			t.Errorf("%+v: got %s, want an alarm that names the limits used to 80%%", c, got)
+		}
 	}
 }
 
