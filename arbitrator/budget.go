@@ -9,7 +9,7 @@ import (
 // This file bounds the memory of the vote records, which Machine owns. A tombstone is the record of
 // a retired replica, and a dropped group has only tombstones.
 //
-// All records share one memory budget, which holds even if a client invents clusters. Each cluster
+// All records share one memory budget. Each cluster
 // has a reserved share (Config.Share). Beyond it, clusters use a common pool (Config.Common), first
 // come, first served. MaxClusters therefore bounds the total.
 //

@@ -35,8 +35,9 @@
 //
 // # Sharing
 //
-// The clusters of an arbitrator need not trust each other. It stores public keys instead of their
-// secrets, and gives each a share of the record memory (budget.go) and its own queue (intake.go).
+// Without an enrolment key, an arbitrator serves only its first cluster (R56). The clusters that share a key need
+// not trust each other. It stores public keys instead of their secrets, and gives each
+// a share of the record memory (budget.go) and its own queue (intake.go).
 //
 // # Structure
 //

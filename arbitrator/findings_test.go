@@ -45,13 +45,6 @@ func TestFindings(t *testing.T) {
 			s.Clusters[0].Replicas, s.Clusters[0].Retired = 0, 3
 			s.Clusters[0].Hosts[0].Connected, s.Clusters[0].Hosts[1].Connected = false, false
 		}, ""},
-		{"open enrolment, one cluster reports it as stale", func(s *Status) {
-			s.Open, s.Clusters = true, append(s.Clusters, ClusterStatus{Cluster: 66, Replicas: 1, Stale: true})
-		}, "UNVERIFIED_CLAIM arbitrator"},
-		{"open enrolment, all clusters report it as stale", func(s *Status) { s.Open, s.Clusters[0].Stale = true, true }, "STALE_DIRECTORY arbitrator"},
-		{"open enrolment, stale host", func(s *Status) {
-			s.Open, s.Clusters[0].Hosts[1].Stale = true, true
-		}, "UNVERIFIED_CLAIM dnode 2 of cluster 5"},
 		{"offline host", func(s *Status) { s.Clusters[0].Hosts[1].Connected = false }, "HOST_OFFLINE dnode 2 of cluster 5"},
 		{"all hosts are offline", func(s *Status) {
 			s.Clusters[0].Hosts[0].Connected, s.Clusters[0].Hosts[1].Connected = false, false

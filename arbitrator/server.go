@@ -1,6 +1,7 @@
 package arbitrator
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -16,7 +17,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
@@ -53,14 +53,13 @@ type Server struct {
 	// Alerts, if set before Run, is reported in the Status and to the hosts.
 	Alerts Alerts
 
-	addr     string
-	enrolKey peer.Secret // enrolment key required of new clusters; zero: none
-	store    *Store
-	writer   *wal.Writer
-	net      *peer.Net
-	intake   *intake
-	log      *slog.Logger
-	started  time.Time
+	addr    string
+	store   *Store
+	writer  *wal.Writer
+	net     *peer.Net
+	intake  *intake
+	log     *slog.Logger
+	started time.Time
 
 	alertTests testLimit
 
@@ -95,14 +94,10 @@ type pendingBatch struct {
 }
 
 // NewServer returns a server for a store from OpenStore and its records. addr is the listen
-// address, used only in status output. enrolKey is the key that new clusters must have; if it is
-// zero, any cluster may enrol.
-func NewServer(store *Store, records []Record, addr string, enrolKey peer.Secret, log *slog.Logger) *Server {
-	if enrolKey == (peer.Secret{}) { // any machine can invent a cluster and cause its log records
-		log = loglimit.New(log)
-	}
+// address, used only in status output.
+func NewServer(store *Store, records []Record, addr string, log *slog.Logger) *Server {
 	s := &Server{
-		addr: addr, enrolKey: enrolKey, store: store, log: log, started: time.Now(), intake: newIntake(),
+		addr: addr, store: store, log: log, started: time.Now(), intake: newIntake(),
 		synced: loop.NewWaker(), calls: make(chan func()),
 		staleReports: make(chan peer.Remote, 16), seen: make(map[id.Cluster]time.Time), refused: make(staleRefusals),
 	}
@@ -134,7 +129,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		return errors.Join(fmt.Errorf("vote store: %w", err), s.store.Log().Close())
 	}
 	s.net = peer.NewNet(peer.Config{
-		Key: s.store.Key(), Keys: s.store, AdmissionKey: s.enrolKey, // no Addr: hosts use their configured address
+		Key: s.store.Key(), Keys: s.store, // no Addr: hosts use their configured address
 		Lineage: s.store.Lineage(), Verify: s.verify, OnRejectedAsStale: s.onRejectedAsStale, MessageCost: s.store.messageCost,
 		Storage: s.Storage,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) { s.intake.put(ctx, frame{from, msgs}) },
@@ -276,7 +271,8 @@ func (s *Server) collectSynced(events []Event) []Event {
 // receive takes frames from the intake and appends them to events. For each frame, it:
 //
 //  1. Registers the sender's cluster, if it is new and the frame would create state for it. Other
-//     frames of an unknown cluster go straight to the machine, which has no records for them.
+//     frames of an unknown cluster go straight to the machine, which has no records for them. A sender
+//     that may no longer enrol is disconnected.
 //  2. Disconnects the sender and drops the frame if the key that it proved in its handshake is not
 //     among the cluster's stored keys.
 //  3. Stores changes of the host's address and of the cluster's keys. New keys take effect only
@@ -288,6 +284,10 @@ func (s *Server) receive(events []Event) []Event {
 	links := sync.OnceValue(s.net.Links) // lists all clusters, so compute it at most once per batch
 	for _, f := range s.intake.take() {
 		clusterKeys, known := s.store.VotesKeys(f.remote.Cluster)
+		if !known && !s.mayEnrol(f.remote) {
+			s.net.Close(f.remote) // on reconnecting it receives the reason
+			continue
+		}
 		atLimit := false
 		if !known && s.createsState(f.messages) {
 			known = s.registerCluster(f.remote)
@@ -319,6 +319,16 @@ func (s *Server) receive(events []Event) []Event {
 		events = append(events, r)
 	}
 	return events
+}
+
+// mayEnrol reports whether the unknown cluster of r may enrol. Since its handshake, another cluster may have
+// enrolled, or a key may have been set.
+func (s *Server) mayEnrol(r peer.Remote) bool {
+	key, open := s.store.Admission()
+	if key != (peer.Secret{}) {
+		return r.Keyed
+	}
+	return open
 }
 
 // otherHosts returns the connected hosts in the cluster of except, without except itself.
@@ -442,11 +452,12 @@ type lookupRequest struct {
 }
 
 type lookupReply struct {
-	Known   bool       `json:"known"`
-	Cluster id.Cluster `json:"cluster,string"`
-	Dnode   id.Host    `json:"dnode"`
-	Witness string     `json:"witness"`
-	Others  []string   `json:"others,omitempty"` // endpoints of the cluster's other hosts
+	Known       bool       `json:"known"`
+	Cluster     id.Cluster `json:"cluster,string"`
+	Dnode       id.Host    `json:"dnode"`
+	Witness     string     `json:"witness"`
+	Others      []string   `json:"others,omitempty"`       // endpoints of the cluster's other hosts
+	ServesOther bool       `json:"serves_other,omitempty"` // the caller's cluster cannot enrol, because another one was first
 	// SinceContact is the time, in nanoseconds, since that host was last heard from. It is zero if
 	// the host has not been heard from since the arbitrator started.
 	SinceContact time.Duration `json:"lives,omitempty"`
@@ -466,5 +477,8 @@ func (s *Server) lookup(_ context.Context, _ peer.Remote, req []byte) ([]byte, e
 			r.SinceContact = max(1, time.Since(info.LastContact))
 		}
 	}
+	_, open := s.store.Admission()
+	_, enrolled := s.store.VotesKeys(cmp.Or(q.Cluster, r.Cluster)) // a caller without a cluster may have lost its disk
+	r.ServesOther = !open && !enrolled
 	return json.Marshal(r)
 }

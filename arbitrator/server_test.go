@@ -57,7 +57,8 @@ func serveKeyed(t *testing.T, fs wal.FS, key peer.Secret) *testServer {
 		t.Fatal(err)
 	}
 	records := store.Records()
-	s := NewServer(store, records, l.Addr().String(), key, slog.New(slog.DiscardHandler))
+	store.RequireKey(key)
+	s := NewServer(store, records, l.Addr().String(), slog.New(slog.DiscardHandler))
 	s.Alerts = workingAlerts{}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -79,7 +80,15 @@ type client struct {
 	refused chan string // reason of the first rejection as stale
 }
 
+// fleetKey is the enrolment key of an arbitrator that serves several clusters.
+var fleetKey = peer.Secret{77}
+
 func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *client {
+	t.Helper()
+	return connectKeyed(t, addr, witness, self, peer.Secret{})
+}
+
+func connectKeyed(t *testing.T, addr string, witness id.UUID, self peer.Identity, key peer.Secret) *client {
 	t.Helper()
 	c := &client{witness: witness, answers: make(chan peer.Message, 100), refused: make(chan string, 1)}
 	up := make(chan struct{}, 100)
@@ -104,7 +113,7 @@ func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *cl
 			}
 		},
 	}, self, slog.New(slog.DiscardHandler))
-	c.SetPeers([]peer.Peer{{UUID: witness, Addrs: []string{addr}, Arbitrator: true}})
+	c.SetPeers([]peer.Peer{{UUID: witness, Addrs: []string{addr}, Arbitrator: true, AdmissionKey: key}})
 	runNet(t, c.Net)
 	select {
 	case <-up:
@@ -230,7 +239,7 @@ func TestLookup(t *testing.T) {
 	unauthenticated := peer.NewNet(peer.Config{Key: peer.Key{8: 7}}, peer.Identity{}, slog.New(slog.DiscardHandler))
 	for addr, want := range map[string]lookupReply{
 		"host:6030": {Known: true, Cluster: testCluster, Dnode: 1, Witness: s.store.UUID().String()},
-		"else:6030": {Witness: s.store.UUID().String()},
+		"else:6030": {Witness: s.store.UUID().String(), ServesOther: true},
 	} {
 		req, _ := json.Marshal(lookupRequest{EndPoint: addr})
 		body, err := unauthenticated.CallAddr(t.Context(), s.addr, peer.Secret{}, "cluster.lookup", req)
@@ -262,10 +271,10 @@ func TestLookupListsOtherHosts(t *testing.T) {
 // TestLookupOfTwoSites uses two clusters with the same private addresses. A lookup without a
 // cluster returns the host that has been silent longest. With a cluster, it returns that cluster.
 func TestLookupOfTwoSites(t *testing.T) {
-	s := serve(t, waltest.NewDisk(2))
+	s := serveKeyed(t, waltest.NewDisk(2), fleetKey)
 	other := peer.Identity{Cluster: testCluster - 1, Host: 1, Secret: peer.Secret{43}}
 	for _, site := range []peer.Identity{hostOne, other} {
-		connect(t, s.addr, s.store.UUID(), site).enroll(t, 7, 3)
+		connectKeyed(t, s.addr, s.store.UUID(), site, fleetKey).enroll(t, 7, 3)
 	}
 	now := time.Now()
 	alive := func(c id.Cluster) {
@@ -309,8 +318,8 @@ func TestFirstEnrolmentWins(t *testing.T) {
 // TestClusterLimit checks that at MaxClusters a new cluster is refused and the status reports it.
 // Known clusters can still enrol replicas.
 func TestClusterLimit(t *testing.T) {
-	s := serve(t, waltest.NewDisk(5))
-	a := connect(t, s.addr, s.store.UUID(), hostOne)
+	s := serveKeyed(t, waltest.NewDisk(5), fleetKey)
+	a := connectKeyed(t, s.addr, s.store.UUID(), hostOne, fleetKey)
 	a.enroll(t, 7, 3)
 	for c := range id.Cluster(MaxClusters - 1) {
 		if _, ok := s.store.RegisterCluster(1000+c, peer.VotesKeys{Newest: peer.VotesKey{1}}); !ok {
@@ -318,7 +327,7 @@ func TestClusterLimit(t *testing.T) {
 		}
 	}
 	late := peer.Identity{Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}}
-	if got := connect(t, s.addr, s.store.UUID(), late).enroll(t, 7, 3); got.Refusal != peer.Full {
+	if got := connectKeyed(t, s.addr, s.store.UUID(), late, fleetKey).enroll(t, 7, 3); got.Refusal != peer.Full {
 		t.Errorf("enrolment beyond the limit: %+v", got)
 	}
 	if got := a.enroll(t, 8, 3); got.Kind != peer.KindEnrolled {
@@ -371,6 +380,86 @@ func TestEnrolmentKey(t *testing.T) {
 	}
 }
 
+// awaitRefusal waits until the handshake of c fails with want.
+func (c *client) awaitRefusal(t *testing.T, want error) {
+	t.Helper()
+	poll := time.NewTicker(5 * time.Millisecond)
+	defer poll.Stop()
+	for end := time.Now().Add(20 * time.Second); !errors.Is(c.Links()[0].Cause, want); <-poll.C {
+		if time.Now().After(end) {
+			t.Fatalf("the link is %+v, want the error %v", c.Links()[0], want)
+		}
+	}
+}
+
+func (c *client) requestEnrolment() {
+	c.Send(c.witness, peer.Beats, []peer.Message{{Kind: peer.KindEnroll, Group: 7, To: 3, Enroll: &peer.Enroll{Witness: c.witness}}})
+}
+
+// TestOnlyFirstClusterWithoutKey checks that a made-up cluster cannot enrol, and so cannot cause an alert, even if
+// it has connected before the first enrolment. Forgetting the first cluster frees its place.
+func TestOnlyFirstClusterWithoutKey(t *testing.T) {
+	disk := waltest.NewDisk(8)
+	s := serve(t, disk)
+	madeUp := peer.Identity{Cluster: 7000, Host: 3, Secret: peer.Secret{43}}
+	second := connect(t, s.addr, s.store.UUID(), madeUp)
+	t.Run("first", func(t *testing.T) { connect(t, s.addr, s.store.UUID(), hostOne).enroll(t, 7, 3) })
+	second.requestEnrolment()
+	second.awaitRefusal(t, peer.ErrOtherCluster)
+	if st := status(t, s.Server); len(st.Clusters) != 1 || st.Clusters[0].Cluster != testCluster {
+		t.Errorf("the arbitrator serves %+v", st.Clusters)
+	}
+	for cluster, want := range map[id.Cluster]bool{testCluster: false, madeUp.Cluster: true} {
+		req, _ := json.Marshal(lookupRequest{EndPoint: "else:6030", Cluster: cluster})
+		body, err := s.lookup(t.Context(), peer.Remote{}, req)
+		if err != nil || strings.Contains(string(body), "serves_other") != want {
+			t.Errorf("lookup by cluster %d: %s, %v", cluster, body, err)
+		}
+	}
+
+	if err := s.stop(); err != nil {
+		t.Fatal(err)
+	}
+	s = serve(t, disk)
+	if _, open := s.store.Admission(); open {
+		t.Error("a restart has opened enrolment")
+	}
+	if err := s.Forget(t.Context(), testCluster, true); err != nil {
+		t.Fatal(err)
+	}
+	if got := connect(t, s.addr, s.store.UUID(), madeUp).enroll(t, 7, 3); got.Kind != peer.KindEnrolled {
+		t.Errorf("after forget: %+v", got)
+	}
+}
+
+// TestKeyAppliesToOpenConnections sets the key after a cluster has connected without one.
+func TestKeyAppliesToOpenConnections(t *testing.T) {
+	s := serve(t, waltest.NewDisk(9))
+	early := connect(t, s.addr, s.store.UUID(), hostOne)
+	s.store.RequireKey(fleetKey)
+	early.requestEnrolment()
+	early.awaitRefusal(t, peer.ErrNeedsKey)
+	if st := status(t, s.Server); len(st.Clusters) != 0 {
+		t.Errorf("the arbitrator serves %+v", st.Clusters)
+	}
+}
+
+// TestEnrolledClustersStayWithoutKey uses a directory with two clusters, which release 0.3.0 could enrol without a key.
+func TestEnrolledClustersStayWithoutKey(t *testing.T) {
+	s := serveKeyed(t, waltest.NewDisk(10), fleetKey)
+	sites := []peer.Identity{hostOne, {Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}}}
+	for _, site := range sites {
+		connectKeyed(t, s.addr, s.store.UUID(), site, fleetKey).enroll(t, 7, 3)
+	}
+	s.store.RequireKey(peer.Secret{})
+	for _, site := range sites {
+		site.Host++
+		if got := connect(t, s.addr, s.store.UUID(), site).enroll(t, 8, 3); got.Kind != peer.KindEnrolled {
+			t.Errorf("cluster %d: %+v", site.Cluster, got)
+		}
+	}
+}
+
 // TestDiskFull checks that voting continues on a full disk, using the WAL's reserve.
 func TestDiskFull(t *testing.T) {
 	disk := waltest.NewDisk(4)
@@ -391,10 +480,10 @@ func TestDiskFull(t *testing.T) {
 // TestStatusOfStaleDirectory checks the status of a stale directory that is not reinitialized,
 // because another cluster still has votes in it. The status has exactly one finding.
 func TestStatusOfStaleDirectory(t *testing.T) {
-	s := serve(t, waltest.NewDisk(7))
-	a := connect(t, s.addr, s.store.UUID(), hostOne)
+	s := serveKeyed(t, waltest.NewDisk(7), fleetKey)
+	a := connectKeyed(t, s.addr, s.store.UUID(), hostOne, fleetKey)
 	a.enroll(t, 7, 3)
-	other := connect(t, s.addr, s.store.UUID(), peer.Identity{Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}})
+	other := connectKeyed(t, s.addr, s.store.UUID(), peer.Identity{Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}}, fleetKey)
 	other.enroll(t, 7, 3)
 	s.store.RecordHost(peer.Remote{Cluster: testCluster, Host: 2, UUID: peer.Key{8: 2}.UUID(), Addr: "knows:6030"})
 	refuser := peer.NewNet(peer.Config{
@@ -409,11 +498,6 @@ func TestStatusOfStaleDirectory(t *testing.T) {
 			t.Fatalf("the status does not report a stale directory: %+v", st)
 		}
 	}
-	// Without an enrolment key, any machine could have enrolled that cluster.
-	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.UnverifiedClaim || strings.Contains(found[0].Action, "aside") {
-		t.Errorf("with open enrolment: found %+v", found)
-	}
-	st.Open = false
 	if found := st.Findings(); len(found) != 1 || found[0].Code != alarm.StaleDirectory || !strings.Contains(found[0].Action, "stop the arbitrator, move the contents of its directory aside and start it again") {
 		t.Errorf("found %+v", found)
 	}

@@ -34,7 +34,7 @@ type Status struct {
 	Started    time.Time       `json:"started"`
 	Generation uint64          `json:"generation"` // number of durable writes of vote records
 	Batches    uint64          `json:"batches"`    // appends to the WAL by this process; each takes at most one sync
-	Open       bool            `json:"open"`       // no enrolment key is set: any cluster may enrol
+	Open       bool            `json:"open"`       // no enrolment key is set: only the first cluster may enrol
 	Disk       Disk            `json:"disk"`
 	SyncTime   time.Duration   `json:"sync_nanoseconds"` // duration of the last sync
 	Storage    mounts.Storage  `json:"volatile_storage,omitzero"`
@@ -125,9 +125,10 @@ func (s *Server) Summary(ctx context.Context) (st Status, err error) {
 }
 
 func (s *Server) summary() Status {
+	key, _ := s.store.Admission()
 	return Status{
 		Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
-		Generation: s.machine.Generation(), Open: s.enrolKey == peer.Secret{}, Disk: s.disk(), Free: s.diskMon.free.Load(), Counts: s.machine.Counts(), Budget: s.machine.Budget(),
+		Generation: s.machine.Generation(), Open: key == peer.Secret{}, Disk: s.disk(), Free: s.diskMon.free.Load(), Counts: s.machine.Counts(), Budget: s.machine.Budget(),
 		SyncTime: s.machine.speed.last, Storage: s.Storage, Batches: s.lastBatch, Clusters: []ClusterStatus{},
 	}
 }
@@ -346,40 +347,25 @@ func (st Status) Findings() []alarm.Finding {
 	}
 	if limit := st.reachedLimit(); limit != "" {
 		add(alarm.ArbitratorRefuses, "arbitrator", limit+"; existing votes are not affected",
-			"remove clusters that have left (tarbitrator forget), or move some clusters to another arbitrator (ALTER CLUSTER SET arbitrator); if unknown clusters caused this, create an enrolment key (tarbitrator key) and, while all data hosts are up, stop the arbitrator, move the contents of its directory aside and start it with --enrol-key: it is enrolled again automatically")
+			"remove clusters that have left (tarbitrator forget), or move some clusters to another arbitrator (ALTER CLUSTER SET arbitrator)")
 	}
 	out = append(out, st.AlertFindings...)
 	out = append(out, st.staleFindings()...)
 	for i := range st.Clusters {
-		out = append(out, st.Clusters[i].findings(st.Open)...)
+		out = append(out, st.Clusters[i].findings()...)
 	}
 	return out
 }
 
-// staleFindings reports that hosts refuse this directory as stale. With open enrolment, any machine can
-// enrol a cluster and make that claim, so it is only a notice until every cluster with live records
-// agrees.
+// staleFindings reports that hosts refuse this directory as stale.
 func (st *Status) staleFindings() []alarm.Finding {
-	first := slices.IndexFunc(st.Clusters, func(c ClusterStatus) bool { return c.Stale })
-	switch {
-	case first < 0:
+	if !slices.ContainsFunc(st.Clusters, func(c ClusterStatus) bool { return c.Stale }) {
 		return nil
-	case st.Open && slices.ContainsFunc(st.Clusters, func(c ClusterStatus) bool { return !c.Stale && c.Replicas > 0 }):
-		return []alarm.Finding{unverified("arbitrator",
-			fmt.Sprintf("cluster %d reports this data directory as stale, but other clusters do not", st.Clusters[first].Cluster))}
 	}
 	return []alarm.Finding{{
 		Code: alarm.StaleDirectory, Object: "arbitrator", Description: "data directory is stale and may have lost votes: hosts refuse it",
 		Action: "wait until hosts of all its clusters have refused it: it then reinitializes automatically; if the alarm persists, stop the arbitrator, move the contents of its directory aside and start it again",
 	}}
-}
-
-// unverified is the notice for a claim by a cluster that has proved no enrolment key.
-func unverified(object, description string) alarm.Finding {
-	return alarm.Finding{
-		Code: alarm.UnverifiedClaim, Object: object, Description: description + "; this is not verified, because enrolment is open",
-		Action: `if that cluster is yours, follow the advice of tnode status there; otherwise find its address in the log ("cluster enrolled") and close enrolment with tarbitrator key`,
-	}
 }
 
 // reachedLimit describes the capacity limit that is reached, or returns "" if none is.
@@ -418,7 +404,7 @@ func (c *ClusterStatus) silenceFindings() []alarm.Finding {
 
 // findings returns the problems of one cluster and its hosts. A stale arbitrator directory is
 // reported by staleFindings instead.
-func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
+func (c *ClusterStatus) findings() (out []alarm.Finding) {
 	if c.Replicas == 0 {
 		return nil // the cluster has left, or this arbitrator is its spare
 	}
@@ -434,8 +420,6 @@ func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	for _, h := range c.Hosts {
 		f := alarm.Finding{Object: fmt.Sprintf("dnode %d of cluster %d", h.Host, c.Cluster)}
 		switch {
-		case h.Stale && open: // an impostor may have claimed a healthy host's endpoint
-			f = unverified(f.Object, "the host is refused because its data directory is stale")
 		case h.Stale:
 			f.Code, f.Description = alarm.StaleDirectory, "the data directory at "+h.EndPoint+" is stale and is refused"
 			f.Action = "stop that host and restore its current data directory from the disk or machine that has it; only if that is permanently lost, see the alarms of the other host"

@@ -57,6 +57,7 @@ type Store struct {
 		sync.RWMutex
 		clusters map[id.Cluster]*knownCluster
 		unsaved  map[id.Cluster]bool // clusters with unwritten changes to their hosts
+		enrolKey peer.Secret         // required of new clusters; zero: none; not stored
 	}
 }
 
@@ -327,6 +328,20 @@ func (s *Store) Clusters() map[id.Cluster]map[id.Host]KnownHost {
 		out[c] = maps.Clone(k.hosts)
 	}
 	return out
+}
+
+// RequireKey sets the enrolment key that new clusters must prove from now on. It is safe for concurrent use.
+func (s *Store) RequireKey(key peer.Secret) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.enrolKey = key
+}
+
+// Admission implements peer.Keyring. Without an enrolment key, only the first cluster may enrol (R56).
+func (s *Store) Admission() (key peer.Secret, open bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.mu.enrolKey, s.mu.enrolKey != peer.Secret{} || len(s.mu.clusters) == 0
 }
 
 // RegisterCluster registers a new cluster and returns the operation that makes it durable. It returns false

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -119,8 +118,8 @@ func (m *Master) execute(ctx context.Context, a plan.Action) (after func(), err 
 		refusal, err := m.executor.Define(ctx, a.Group, a.Request)
 		return func() { m.recordDefinitionStep(plan.DefinitionStep{Number: a.Request.Number, Group: a.Group}, refusal) }, err
 	case plan.ProbeArbitrator:
-		u, err := m.executor.ProbeArbitrator(ctx, a.EndPoint)
-		return func() { m.recordProbe(a.EndPoint, u) }, err
+		response, err := m.executor.ProbeArbitrator(ctx, a.EndPoint)
+		return func() { m.recordProbe(response) }, err
 	}
 	panic(a) // every Action is above
 }
@@ -164,11 +163,9 @@ func (m *Master) pruneRetries() {
 	maps.DeleteFunc(m.failed, func(key string, _ actionFailure) bool { _, recent := m.retry[key]; return !recent })
 }
 
-// recordProbe records the UUID of the prospective arbitrator that responded at endPoint.
-// Only one end point is probed at a time, so the response replaces all earlier ones.
-func (m *Master) recordProbe(endPoint string, u id.UUID) {
-	response := plan.ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}
-	m.updateFacts(func(f *plan.Facts) { f.Probed = map[string]plan.ArbitratorResponse{endPoint: response} })
+// recordProbe records the response of a prospective arbitrator.
+func (m *Master) recordProbe(a plan.ArbitratorResponse) {
+	m.updateFacts(func(f *plan.Facts) { f.Probed = map[string]plan.ArbitratorResponse{a.EndPoint: a} })
 }
 
 // recordEnrollment records that the arbitrator has confirmed an Enroll.

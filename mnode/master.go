@@ -45,8 +45,8 @@ type Executor interface {
 	Push(ctx context.Context, to id.UUID, v *meta.View) error
 	// EncodeView encodes v for another host.
 	EncodeView(v *meta.View) ([]byte, error)
-	// ProbeArbitrator returns the UUID of the arbitrator at endPoint.
-	ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error)
+	// ProbeArbitrator returns the identity of the arbitrator at endPoint.
+	ProbeArbitrator(ctx context.Context, endPoint string) (plan.ArbitratorResponse, error)
 	// Linked reports whether the host or arbitrator with this UUID is connected to this host.
 	Linked(u id.UUID) bool
 }
@@ -330,7 +330,7 @@ func (m *Master) findArbitrator(ctx context.Context, now time.Time, v *meta.View
 		return
 	}
 	if !arb.UUID.IsZero() && m.executor.Linked(arb.UUID) {
-		m.recordArbitrator(arb.EndPoint, arb.UUID, now)
+		m.recordArbitrator(plan.ArbitratorResponse{EndPoint: arb.EndPoint, UUID: arb.UUID, At: now})
 		return
 	}
 	unknown := arb.UUID.IsZero() && len(v.CurrentDnodes()) > 1
@@ -339,16 +339,16 @@ func (m *Master) findArbitrator(ctx context.Context, now time.Time, v *meta.View
 	}
 	const key = "contact the arbitrator"
 	m.startAction(ctx, now, key, func(ctx context.Context) (func(), error) {
-		u, err := m.executor.ProbeArbitrator(ctx, arb.EndPoint)
+		a, err := m.executor.ProbeArbitrator(ctx, arb.EndPoint)
 		return func() {
-			m.recordArbitrator(arb.EndPoint, u, time.Now())
+			m.recordArbitrator(a)
 			m.retry[key] = time.Now().Add(m.cfg.Interval)
 		}, err
 	})
 }
 
-func (m *Master) recordArbitrator(from string, u id.UUID, at time.Time) {
-	m.updateFacts(func(f *plan.Facts) { f.Arbitrator = plan.ArbitratorResponse{EndPoint: from, UUID: u, At: at} })
+func (m *Master) recordArbitrator(a plan.ArbitratorResponse) {
+	m.updateFacts(func(f *plan.Facts) { f.Arbitrator = a })
 }
 
 // refreshBalanceFacts updates the balancing facts. It computes on the copy f so that it does not block

@@ -75,9 +75,9 @@ type wipedArbitratorExecutor struct {
 
 func (o *wipedArbitratorExecutor) Linked(id.UUID) bool { return false }
 
-func (o *wipedArbitratorExecutor) ProbeArbitrator(context.Context, string) (id.UUID, error) {
+func (o *wipedArbitratorExecutor) ProbeArbitrator(_ context.Context, endPoint string) (plan.ArbitratorResponse, error) {
 	o.asked++
-	return uuidC, nil
+	return plan.ArbitratorResponse{EndPoint: endPoint, UUID: uuidC, At: time.Now()}, nil
 }
 
 // A single host does not contact the arbitrator, unless it is the survivor of a recovery.

@@ -1,6 +1,7 @@
 package mnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -65,6 +67,9 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 			}
 		}
 	case command.SetArbitrator:
+		if !x.UUID.IsZero() {
+			return m.trustArbitrator(ctx, request, x.UUID)
+		}
 		return m.setArbitrator(ctx, request, x.EndPoint)
 	case command.BootstrapCluster, command.AddMember, command.SetVoters, command.ForgetMember, command.FormGroup, command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup, command.RemoveDnode, command.KeepDnode, command.MarkOffline, command.NoteFailover, command.Recover, command.EndSecret, command.SetLevel, command.EndMove, command.EndRound, command.EndSwitchover, command.SwapLease,
 		command.ForgetCrashes, command.NumberJob:
@@ -156,7 +161,7 @@ func (m *Master) checkLeaderAfterPropose() error {
 	return nil
 }
 
-// setArbitrator switches to the arbitrator at endPoint, provided that it responds. An empty
+// setArbitrator switches to the arbitrator at endPoint, provided that it responds and is trusted. An empty
 // endPoint removes the arbitrator.
 func (m *Master) setArbitrator(ctx context.Context, request meta.Request, endPoint string) (meta.Result, error) {
 	set := command.SetArbitrator{EndPoint: endPoint, Configured: m.mnode.View().Arbitrator.Configured}
@@ -164,17 +169,57 @@ func (m *Master) setArbitrator(ctx context.Context, request meta.Request, endPoi
 		if err := command.CheckEndPoint(endPoint); err != nil {
 			return command.RejectWith(err), nil
 		}
-		ctx, cancel := context.WithTimeout(ctx, plan.ActionTimeout)
-		defer cancel()
-		u, err := m.executor.ProbeArbitrator(ctx, endPoint)
+		a, err := m.probeArbitrator(ctx, endPoint)
 		if err != nil {
-			return command.Reject(errcode.Conflict, "no arbitrator responds at %s, so the arbitrator was not changed: check that tarbitrator is running there (%v)", endPoint, err), nil
+			return command.Reject(errcode.Conflict, "the arbitrator was not changed: %v", err), nil
 		}
-		set.UUID = u
+		if !a.Trusted(m.mnode.View()) {
+			return command.Reject(errcode.Conflict, "the arbitrator was not changed: an unknown one responds at %s; tnode status shows how to accept it", endPoint), nil
+		}
+		set.UUID = a.UUID
 	}
-	result, err := m.propose(ctx, request, set)
+	return m.proposeAndLog(ctx, request, set)
+}
+
+// trustArbitrator accepts the directory u if it responds at the end point of the arbitrator or the spare (R57).
+func (m *Master) trustArbitrator(ctx context.Context, request meta.Request, u id.UUID) (meta.Result, error) {
+	v := m.mnode.View()
+	var found []string
+	for _, endPoint := range []string{v.Arbitrator.EndPoint, v.Spare.EndPoint} {
+		if endPoint == "" {
+			continue
+		}
+		switch a, err := m.probeArbitrator(ctx, endPoint); {
+		case err != nil:
+			found = append(found, err.Error())
+		case a.UUID != u:
+			found = append(found, endPoint+" has another fingerprint")
+		default:
+			return m.proposeAndLog(ctx, request, a.Accept(m.mnode.View()))
+		}
+	}
+	why := cmp.Or(strings.Join(found, "; "), "the cluster has no arbitrator")
+	return command.Reject(errcode.Conflict, "arbitrator %s was not accepted: %s", u, why), nil
+}
+
+// probeArbitrator returns the response of the arbitrator at endPoint, or an error with its remedy.
+func (m *Master) probeArbitrator(ctx context.Context, endPoint string) (plan.ArbitratorResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, plan.ActionTimeout)
+	defer cancel()
+	a, err := m.executor.ProbeArbitrator(ctx, endPoint)
+	if description, action, rejected := peer.ExplainRejection(err); rejected {
+		return a, fmt.Errorf("%s %s: %s", endPoint, description, action)
+	}
+	if err != nil {
+		return a, fmt.Errorf("no arbitrator responds at %s: check that tarbitrator is running there (%w)", endPoint, err)
+	}
+	return a, nil
+}
+
+func (m *Master) proposeAndLog(ctx context.Context, request meta.Request, c command.Command) (meta.Result, error) {
+	result, err := m.propose(ctx, request, c)
 	if err == nil && result.Err == nil {
-		m.logCommand(set)
+		m.logCommand(c)
 	}
 	return result, err
 }

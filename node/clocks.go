@@ -34,6 +34,6 @@ func (n *Node) arbitratorClock() clock.Remotes {
 		return nil
 	}
 	return clock.Remotes{0: func(ctx context.Context) ([]byte, error) {
-		return n.net.CallAddr(ctx, at, n.config.Secrets.Enrol, peer.CallClock, nil)
+		return n.net.CallPinned(ctx, at, view.Arbitrator.UUID, view.EnrolKey(n.config.Secrets.Enrol), peer.CallClock, nil)
 	}}
 }

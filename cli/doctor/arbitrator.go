@@ -3,13 +3,13 @@ package doctor
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
-	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 )
 
 // This file has the checks that a data host makes of its arbitrator: placement on a third machine,
@@ -84,10 +84,18 @@ func (h Host) checkArbitrator(ctx context.Context, enrolKey peer.Secret) []Findi
 // enrols nothing.
 func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took time.Duration) Finding {
 	at := h.Config.Arbitrator
-	var answer struct{ Witness string }
-	switch err := call(ctx, at, enrolKey, "cluster.lookup", map[string]string{"end_point": h.Config.EndPoint()}, &answer); {
-	case errors.Is(err, peer.ErrNeedsKey), errors.Is(err, peer.ErrOtherKey):
-		return Finding{"keys", h.keyLevel(), "this host and the arbitrator at " + at + " do not have the same enrolment key", "use the same key file for enrolKey on this host and --enrol-key on the arbitrator"}
+	var answer struct {
+		Witness     string
+		ServesOther bool `json:"serves_other"`
+	}
+	err := call(ctx, at, enrolKey, "cluster.lookup", map[string]string{"end_point": h.Config.EndPoint(), "cluster": fmt.Sprint(uint64(h.Cluster))}, &answer)
+	bootstraps := h.Config.FirstEp == h.Config.EndPoint()
+	if answer.ServesOther && (h.Cluster != 0 || bootstraps) { // a host that has yet to join does not know its cluster
+		err = peer.ErrOtherCluster
+	}
+	switch description, action, rejected := peer.ExplainRejection(err); {
+	case rejected:
+		return Finding{"keys", h.keyLevel(), "the arbitrator at " + at + " " + description, action}
 	case errors.Is(err, errLargePackets):
 		return wrongMTU("arbitrator", at)
 	case err != nil:
@@ -102,15 +110,11 @@ func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took ti
 }
 
 // ProbeArbitrators returns an error if an arbitrator of config would not enrol a new cluster.
-func ProbeArbitrators(ctx context.Context, config conf.Config) error {
-	secrets, err := keyfile.ReadSecrets(conf.Config{EnrolKey: config.EnrolKey})
-	if err != nil {
-		return err
-	}
+func ProbeArbitrators(ctx context.Context, config conf.Config, enrolKey peer.Secret) error {
 	h := Host{Config: config}
 	for _, at := range conf.Arbitrators(config.Arbitrator) {
 		h.Config.Arbitrator = at
-		if f := h.probeArbitrator(ctx, secrets.Enrol, 0); f.Level == Critical {
+		if f := h.probeArbitrator(ctx, enrolKey, 0); f.Level == Critical {
 			return errors.New(f.Description + ": " + f.Action)
 		}
 	}

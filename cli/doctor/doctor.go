@@ -104,6 +104,8 @@ type Host struct {
 	Config  conf.Config
 	Cluster id.Cluster // cluster of the data directory; zero if none
 	PID     int        // zero if the host is not running
+	// StoredEnrolKey is the enrolment key that the cluster stores, or zero.
+	StoredEnrolKey [keyfile.Bytes]byte
 	// Status returns the host's view of its cluster. It is called only if PID is not zero.
 	Status func(context.Context) (*client.Status, error)
 	// SiteLinks measures the connections to other sites. It is called only if Status has several sites.
@@ -148,7 +150,7 @@ func (h Host) checkNetwork(ctx context.Context, arbitrators string) []Finding {
 	for _, endPoint := range otherHosts(h.Config) {
 		list = append(list, h.checkOtherHost(ctx, endPoint)...)
 	}
-	return append(list, h.checkArbitrators(ctx, arbitrators, keys.Enrol)...)
+	return append(list, h.checkArbitrators(ctx, arbitrators, cmp.Or(h.StoredEnrolKey, keys.Enrol))...)
 }
 
 // clusterFindings converts the status and alarms of a running host into findings.

@@ -51,9 +51,6 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 		list = append(list, doctor.CheckListen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, Description: "tarbitrator is not running on this machine", Action: "systemctl enable --now tarbitratord"})
 	default:
 		list = append(list, doctor.Finding{Check: "service", Description: statusLine(st)})
-		if st.Open {
-			list = append(list, doctor.Finding{Check: "enrolment", Level: doctor.Warning, Description: "any client that can reach " + conf.listen + " can enrol a cluster", Action: "run tarbitrator key and follow its instructions"})
-		}
 		if targets, err := readTargets(conf.dataDir); err == nil && !slices.ContainsFunc(targets, notify.Target.GetsAlerts) { // ALERT_FAILS reports a damaged file
 			list = append(list, doctor.Finding{
 				Check: "alerts", Level: doctor.Todo, Description: "no alert is sent if all hosts of a cluster are down",

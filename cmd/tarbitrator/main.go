@@ -3,7 +3,7 @@
 //
 // Without a subcommand it runs the server, whose voting rules are in package arbitrator. The status,
 // fleet and doctor subcommands inspect an arbitrator, forget removes a cluster from it, alerts
-// configures its notifications, and key generates an enrolment key.
+// configures its notifications, and key sets its enrolment key.
 package main
 
 import (
@@ -14,19 +14,15 @@ import (
 	"net"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"runtime"
 	"strconv"
-	"strings"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/cmdline"
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/journal"
-	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/logqueue"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 )
@@ -70,6 +66,7 @@ func app() *cli.App {
 	portFlag := &cli.UintFlag{Name: "port", Aliases: []string{"p"}, EnvVars: env("PORT"), Value: conf.DefaultArbitratorPort, Usage: "TCP `PORT` that hosts connect to"}
 	bindFlag := &cli.StringFlag{Name: "bind", EnvVars: env("BIND"), Usage: "`ADDR` to listen on (default: all)"}
 	dirFlag := &cli.StringFlag{Name: "data-dir", EnvVars: env("DATA_DIR"), Value: conf.DefaultArbitratorDataDir, Usage: "`DIR` that stores the votes; never copy or restore it"}
+	keyFlag := &cli.StringFlag{Name: "enrol-key", EnvVars: env("ENROL_KEY"), Usage: "`FILE` with the key that clusters need to enrol (default: " + defaultKeyFile + ", if tarbitrator key has created it)"}
 	return &cli.App{
 		Name:    "tarbitrator",
 		Usage:   "provides the third vote for clusters with two data hosts; stores no data",
@@ -77,7 +74,7 @@ func app() *cli.App {
 		Flags: []cli.Flag{
 			portFlag,
 			bindFlag,
-			&cli.StringFlag{Name: "enrol-key", EnvVars: env("ENROL_KEY"), Usage: "`FILE` with the key that clusters need to enrol (see tarbitrator key; default: no key required)"},
+			keyFlag,
 			dirFlag,
 			httpFlag,
 			&cli.BoolFlag{Name: "debug", Aliases: []string{"d"}, EnvVars: env("DEBUG"), Usage: "enable debug logging", DisableDefaultText: true},
@@ -93,10 +90,8 @@ func app() *cli.App {
 			if err != nil {
 				return err
 			}
-			if file := c.String("enrol-key"); file != "" { // read before privileges are dropped
-				if conf.enrolKey, err = keyfile.Read(file); err != nil {
-					return usageError("enrol-key: %w", err)
-				}
+			if conf.key, err = readKey(c.String("enrol-key")); err != nil { // before privileges are dropped
+				return usageError("enrol-key: %w", err)
 			}
 			log, flush := openLog(c.Bool("debug"))
 			defer flush()
@@ -105,7 +100,7 @@ func app() *cli.App {
 		Commands: []*cli.Command{
 			statusCommand(usage, portFlag, httpFlag), fleetCommand(usage, portFlag, httpFlag),
 			alertsCommand(usage, portFlag, httpFlag, dirFlag), forgetCommand(usage, portFlag, httpFlag, dirFlag),
-			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage), cmdline.VersionCommand(usage),
+			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage, keyFlag, portFlag, httpFlag, dirFlag), cmdline.VersionCommand(usage),
 		},
 	}
 }
@@ -120,11 +115,11 @@ func usageError(format string, args ...any) error {
 
 // config holds the parsed flags.
 type config struct {
-	listen   string
-	dataDir  string
-	http     string
-	httpSet  bool // --http was set, so a failure to listen on it is fatal
-	enrolKey peer.Secret
+	listen  string
+	dataDir string
+	http    string
+	httpSet bool     // --http was set, so a failure to listen on it is fatal
+	key     enrolKey // set only for the server
 }
 
 // parse reads the flags, given before or after a subcommand's name. If both places set one of
@@ -170,48 +165,4 @@ func openLog(debugLog bool) (log *slog.Logger, flush func()) {
 	signal.Ignore(syscall.SIGPIPE)
 	stderr := logqueue.Start(os.Stderr)
 	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level})), func() { logqueue.Close(stderr) }
-}
-
-// keyCommand returns the command that generates a key and prints how to install it.
-func keyCommand(usage cli.OnUsageErrorFunc) *cli.Command {
-	return &cli.Command{
-		Name: "key", Usage: "generate a key for enrolling clusters or joining hosts, and print how to install it", ArgsUsage: "[FILE]",
-		OnUsageError: usage,
-		Action: func(c *cli.Context) error {
-			if c.NArg() > 1 {
-				return usageError("key takes one file, got %q", c.Args().Slice())
-			}
-			file := conf.DefaultEnrolKey
-			if c.Args().Present() {
-				file = c.Args().First()
-			}
-			file, err := filepath.Abs(file)
-			if err != nil {
-				return fmt.Errorf("generate key: %w", err)
-			}
-			if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-				return fmt.Errorf("generate key: %w", err)
-			}
-			if err := keyfile.Create(file); err != nil {
-				return err
-			}
-			text, err := os.ReadFile(file)
-			if err != nil {
-				return fmt.Errorf("read the new key: %w", err)
-			}
-			_, err = fmt.Fprintf(c.App.Writer, `Wrote a new key to %[1]s. To require it for enrolment, start the arbitrator with
-
-  --enrol-key %[1]s
-
-(for the service, set TARBITRATOR_ENROL_KEY in /etc/default/tarbitrator). Run this on each
-data host, as root or as the user that runs tnode, before you start tnode:
-
-  (umask 077; echo '%[2]s' > %[3]s)
-  echo 'enrolKey %[3]s' >> %[4]s
-
-Clusters that are already enrolled do not need the key.
-`, file, strings.TrimSpace(string(text)), filepath.Join(filepath.Dir(conf.DefaultFile), filepath.Base(file)), conf.DefaultFile)
-			return err
-		},
-	}
 }

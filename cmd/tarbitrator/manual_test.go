@@ -19,7 +19,8 @@ func TestManual(t *testing.T) {
 	golden.Check(t, packaging+"tarbitrator.8", manual.Page(app(),
 		manual.Section{Title: "Files", Terms: [][2]string{
 			{"/etc/default/tarbitrator", "flags of the tarbitratord service, as environment variables"},
-			{conf.DefaultArbitratorDataDir, "votes and log positions; never copy or restore this directory: if it is lost, a new arbitrator is enrolled automatically"},
+			{conf.DefaultArbitratorDataDir, "votes and log positions; never copy or restore this directory: if it is lost, tnode status shows how to accept the new arbitrator"},
+			{defaultKeyFile, "the enrolment key, if tarbitrator key has created one"},
 		}},
 		manual.Section{Title: "Exit status", Terms: [][2]string{
 			{"0", "success"}, {"1", "failure"}, {"2", "usage error"}, {"3", "the arbitrator is unreachable"},

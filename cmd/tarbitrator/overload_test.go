@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
@@ -28,7 +30,7 @@ type fakeHost struct {
 }
 
 // connectHost connects a host of a simulated cluster to the arbitrator at an address.
-func connectHost(t *testing.T, at string, w id.UUID, c id.Cluster) *fakeHost {
+func connectHost(t *testing.T, at string, w id.UUID, c id.Cluster, key peer.Secret) *fakeHost {
 	t.Helper()
 	h := &fakeHost{arbitratorID: w, responses: make(chan peer.Message, 4096), up: make(chan struct{}, 10)}
 	h.Net = peer.NewNet(peer.Config{
@@ -46,7 +48,7 @@ func connectHost(t *testing.T, at string, w id.UUID, c id.Cluster) *fakeHost {
 			}
 		},
 	}, peer.Identity{Cluster: c, Host: 1, Secret: peer.Secret{byte(c), 1}}, slog.New(slog.DiscardHandler))
-	h.SetPeers([]peer.Peer{{UUID: w, Addrs: []string{at}, Arbitrator: true}})
+	h.SetPeers([]peer.Peer{{UUID: w, Addrs: []string{at}, Arbitrator: true, AdmissionKey: key}})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -91,6 +93,17 @@ func (h *fakeHost) sendForGroups(t *testing.T, kind peer.Kind, first, n int) (re
 	return refused
 }
 
+// startKeyed starts an arbitrator that serves every cluster with the returned key.
+func startKeyed(t *testing.T) (*programs.Process, peer.Secret) {
+	t.Helper()
+	p := programs.NewArbitrator(t)
+	key, err := keyfile.Read(p.RequireKey(""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p.Start(), key
+}
+
 // residentMiB returns the resident memory of a process.
 func residentMiB(t *testing.T, p *programs.Process) uint64 {
 	t.Helper()
@@ -117,21 +130,21 @@ const maxResidentMiB = 128
 // their share, and memory must stay bounded, also after a restart.
 func TestUntrustedClustersCannotExhaustCapacity(t *testing.T) {
 	sample.SkipBulk(t)
-	p := programs.NewArbitrator(t).Start()
-	w := lookupUUID(t, p.Peer)
-	honest := connectHost(t, p.Peer, w, 1)
+	p, key := startKeyed(t)
+	w := p.Fingerprint()
+	honest := connectHost(t, p.Peer, w, 1, key)
 	if n := honest.sendForGroups(t, peer.KindEnroll, 1, 10); n > 0 {
 		t.Fatalf("%d of the first records were refused", n)
 	}
 	for c := range id.Cluster(25) {
-		attacker := connectHost(t, p.Peer, w, 100+c)
+		attacker := connectHost(t, p.Peer, w, 100+c, key)
 		attacker.sendForGroups(t, peer.KindRetire, 1, 30000)
 		attacker.sendForGroups(t, peer.KindEnroll, 30001, 30000)
 	}
 	if n := honest.sendForGroups(t, peer.KindEnroll, 11, 8); n > 0 {
 		t.Errorf("%d records within an existing cluster's share were rejected", n)
 	}
-	if n := connectHost(t, p.Peer, w, 2).sendForGroups(t, peer.KindEnroll, 1, 18); n > 0 {
+	if n := connectHost(t, p.Peer, w, 2, key).sendForGroups(t, peer.KindEnroll, 1, 18); n > 0 {
 		t.Errorf("%d records within a new cluster's share were rejected", n)
 	}
 	if mib := residentMiB(t, p); mib > maxResidentMiB {
@@ -144,7 +157,7 @@ func TestUntrustedClustersCannotExhaustCapacity(t *testing.T) {
 	}
 	p.StopWith(syscall.SIGKILL)
 	p.Start()
-	lookupUUID(t, p.Peer)
+	p.Fingerprint()
 	if mib := residentMiB(t, p); mib > maxResidentMiB {
 		t.Errorf("after a restart the arbitrator uses %d MiB", mib)
 	} else {
@@ -155,13 +168,13 @@ func TestUntrustedClustersCannotExhaustCapacity(t *testing.T) {
 // Memory must stay bounded when many untrusted clusters send requests as fast as they can.
 func TestFloodIsBounded(t *testing.T) {
 	sample.SkipBulk(t)
-	p := programs.NewArbitrator(t).Start()
-	w := lookupUUID(t, p.Peer)
+	p, key := startKeyed(t)
+	w := p.Fingerprint()
 	done := make(chan struct{})
 	t.Cleanup(func() { close(done) }) // runs after the cleanups of the hosts
 	var all []*fakeHost
 	for c := range id.Cluster(100) {
-		h := connectHost(t, p.Peer, w, 1000+c)
+		h := connectHost(t, p.Peer, w, 1000+c, key)
 		go func() {
 			for {
 				select {
@@ -190,5 +203,89 @@ func TestFloodIsBounded(t *testing.T) {
 		t.Errorf("the arbitrator used %d MiB", peak)
 	} else {
 		t.Logf("%d MiB at most", peak)
+	}
+}
+
+// halfSender never sends the last byte of a large write, and keeps its connection open.
+type halfSender struct {
+	net.Conn
+	stalled func()
+}
+
+func (c halfSender) Write(b []byte) (int, error) {
+	if len(b) < 1000 {
+		return c.Conn.Write(b)
+	}
+	defer c.stalled()
+	_, err := c.Conn.Write(b[:len(b)-1])
+	return len(b), err
+}
+
+func (halfSender) Close() error { return nil }
+
+// stallConnection opens a connection that stops early. The kind selects where: before or within its hello, within
+// the largest call of an unauthenticated peer, or within a larger one.
+func stallConnection(t *testing.T, at string, kind int) {
+	nc, err := net.Dial("tcp", at)
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	t.Cleanup(func() { nc.Close() })
+	if kind < 2 {
+		_, _ = nc.Write([]byte("TARB")[:4*kind]) // the arbitrator may have closed it
+		return
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = nc.SetReadDeadline(time.Now()) }) // ends the caller's reader
+	dial := func(context.Context, string) (net.Conn, error) { return halfSender{nc, cancel}, nil }
+	caller := peer.NewNet(peer.Config{Key: peer.NewKey(), Dial: dial}, peer.Identity{}, slog.New(slog.DiscardHandler))
+	_, _ = caller.CallAddr(ctx, at, peer.Secret{}, "cluster.lookup", make([]byte, []int{16 << 10, 64 << 10}[kind-2])) // it never completes
+}
+
+// Unauthenticated connections neither exceed the documented memory, nor delay the votes of the enrolled cluster.
+func TestUnauthenticatedFlood(t *testing.T) {
+	sample.SkipBulk(t)
+	const connections, diallers, promisedBytes = 4000, 4, 32_000_000
+	p := programs.NewArbitrator(t).Start()
+	h := connectHost(t, p.Peer, p.Fingerprint(), 1, peer.Secret{})
+	h.sendForGroups(t, peer.KindEnroll, 1, 1)
+	var flood sync.WaitGroup
+	for range diallers {
+		flood.Go(func() {
+			for i := range connections / diallers {
+				stallConnection(t, p.Peer, i%4)
+			}
+		})
+	}
+	done := make(chan struct{})
+	go func() { flood.Wait(); close(done) }()
+	defer flood.Wait()
+
+	var slowest time.Duration
+	var peak uint64
+	poll := time.NewTicker(10 * time.Millisecond)
+	defer poll.Stop()
+	for term, flooding := uint64(2), true; flooding; term++ {
+		select {
+		case <-done:
+			flooding = false
+		case <-poll.C:
+		}
+		began := time.Now()
+		h.Send(h.arbitratorID, peer.Beats, []peer.Message{{Kind: peer.KindRaft, Group: 1, From: 1, To: 3, Raft: &raftpb.Message{
+			Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(3)), Term: new(term), Index: new(uint64(1)), LogTerm: new(uint64(1)),
+		}}})
+		select {
+		case <-h.responses:
+		case <-time.After(20 * time.Second):
+			t.Fatalf("no vote in term %d", term)
+		}
+		slowest, peak = max(slowest, time.Since(began)), max(peak, residentMiB(t, p))
+	}
+	t.Logf("%d MiB at most; the slowest vote took %v", peak, slowest)
+	if (peak+1)<<20 > promisedBytes || slowest > time.Second {
+		t.Error("want less than 32 MB, and at most a second")
 	}
 }

@@ -46,17 +46,17 @@ func serve(ctx context.Context, flags config, log *slog.Logger) error {
 	debug.SetGCPercent(50) // trade CPU time for memory
 	debug.SetMemoryLimit(memoryLimit)
 	for {
-		err := serveDirectory(ctx, flags, log)
+		err := serveDirectory(ctx, &flags, log)
 		if !errors.Is(err, arbitrator.ErrReinitialized) {
 			return err
 		}
-		log.Warn("stale data directory reinitialized; clusters enrol it again when both of their data hosts are online", "dir", flags.dataDir)
+		log.Warn("stale data directory reinitialized; see tnode status on each cluster", "dir", flags.dataDir)
 	}
 }
 
 // serveDirectory runs an arbitrator until processCtx ends or the data directory gets a new
-// identity.
-func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) error {
+// identity. It leaves the enrolment key that was last in force in flags.
+func serveDirectory(processCtx context.Context, flags *config, log *slog.Logger) error {
 	l, err := listen(flags.listen)
 	if err != nil {
 		return err
@@ -74,13 +74,14 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 		l.Close()
 		return err
 	}
-	httpListener, err := listenHTTP(flags, l, log)
+	httpListener, err := listenHTTP(*flags, l, log)
 	if err != nil {
 		l.Close()
 		return errors.Join(err, store.Log().Close())
 	}
 	records := store.Records()
-	server := arbitrator.NewServer(store, records, l.Addr().String(), flags.enrolKey, log)
+	store.RequireKey(flags.key.Key)
+	server := arbitrator.NewServer(store, records, l.Addr().String(), log)
 	server.Storage = mounts.WarnIfVolatile(flags.dataDir, log)
 	watcher := newWatcher(server.Status, flags.dataDir, log)
 	server.Alerts = watcher
@@ -90,6 +91,7 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	var wg sync.WaitGroup
 	if httpListener != nil {
 		admin := map[string]http.HandlerFunc{"DELETE /clusters/{id}": serveForget(server), "POST " + alertTestPath: watcher.serveTest}
+		admin["POST "+keyPath] = serveKey(store, flags.key.File)
 		handler := withAdmin(server.Handler(), admin, flags.dataDir, log)
 		if !flags.httpSet { // an explicit address may have any name, or be behind a proxy
 			handler = requireLoopbackHost(handler)
@@ -103,6 +105,7 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	err = server.Run(ctx, l)
 	stop()
 	wg.Wait()
+	flags.key.Key, _ = store.Admission()
 	if err == nil {
 		log.Info("arbitrator stopped")
 	}
@@ -221,9 +224,6 @@ func statusLine(s arbitrator.Status) string {
 	line := "votes for " + screen.Count(s.Counts.Voting, "cluster")
 	if s.Disk.State != arbitrator.DiskOK {
 		line += "; disk " + s.Disk.String()
-	}
-	if s.Open {
-		line += "; enrolment is unrestricted: run tarbitrator key"
 	}
 	return line
 }

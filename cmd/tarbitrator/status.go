@@ -99,10 +99,10 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 		disk += paint.Bad(fmt.Sprintf(", but the last sync took %d ms", st.SyncTime.Milliseconds()))
 	}
 	p.Printf("arbitrator  %s, up for %s\n", st.Address, screen.FormatDuration(now.Sub(st.Started)))
-	p.Printf("directory   %s\n", st.Identity)
+	p.Printf("fingerprint %s\n", st.Identity)
 	p.Printf("disk        %s\n", disk)
 	if st.Open {
-		p.Printf("enrolment   open to any client of this port; run tarbitrator key to restrict it\n")
+		p.Printf("enrolment   the first cluster only; to serve more, run tarbitrator key\n")
 	} else {
 		p.Printf("enrolment   key required\n")
 	}

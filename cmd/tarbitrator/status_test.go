@@ -27,7 +27,7 @@ func TestStatusScreen(t *testing.T) {
 		},
 	}
 	const want = `arbitrator  w.example.com:6042, up for 3 d 4 h
-directory   792740a396f798609f23d243ad59b146
+fingerprint 792740a396f798609f23d243ad59b146
 disk        ok
 enrolment   key required
 clusters    2, with 5 records (0 retired, 1 tainted)

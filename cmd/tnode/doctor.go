@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/doctor"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -48,8 +49,9 @@ func doctorCommand() *cli.Command {
 			defer local.Close()
 			identity, identityErr := record.ReadIdentity(config.DataDir)
 			config, _, settingsErr := node.StartConfig(config, identity.UUID)
+			view, _ := record.LoadView(config.DataDir) // empty after an error, which the host logs
 			list := doctor.Host{
-				Config: config, Cluster: identity.Cluster, PID: pid,
+				Config: config, Cluster: identity.Cluster, StoredEnrolKey: view.EnrolKey(peer.Secret{}), PID: pid,
 				Status:    func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
 				SiteLinks: func(ctx context.Context) ([]client.SiteLink, error) { return local.SiteLinks(ctx, config.EndPoint()) },
 			}.Examine(c.Context)

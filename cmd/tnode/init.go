@@ -37,7 +37,7 @@ func initCommand() *cli.Command {
 			&cli.BoolFlag{Name: "tls", Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate"},
 			&cli.StringFlag{Name: "tls-names", Usage: "add `NAMES` or addresses at which clients reach the hosts, separated by commas"},
 			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; it is created if it is missing"},
-			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
+			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires, or - for standard input (see tarbitrator key)"},
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one"},
 		}, setupFlags()...),
 		Action: initHost,
@@ -51,6 +51,9 @@ func initHost(c *cli.Context) error {
 	}
 	hosts, err := initHosts(c, d)
 	if err != nil {
+		return err
+	}
+	if err := d.readEnrolKey(c); err != nil {
 		return err
 	}
 	settings, err := initSettings(c, d, hosts)
@@ -74,6 +77,30 @@ func initHost(c *cli.Context) error {
 		return err
 	}
 	return adviseAfterInit(c, d, serving)
+}
+
+// readEnrolKey replaces --enrol-key - with a file of d that holds the key from standard input.
+func (d *draft) readEnrolKey(c *cli.Context) error {
+	if c.String("enrol-key") != "-" {
+		return nil
+	}
+	input := bufio.NewScanner(os.Stdin)
+	input.Scan() // without a line, the key is empty
+	if _, err := conf.ParseKey(input.Text()); err != nil {
+		return usage(c, errors.New("--enrol-key: expected the key that tarbitrator key prints, on standard input"), false)
+	}
+	path := filepath.Join(filepath.Dir(d.path), "enrol.key")
+	d.files[path] = []byte(input.Text() + "\n")
+	return c.Set("enrol-key", path)
+}
+
+// enrolKey returns the enrolment key of d, whose file may be unsaved, or zero.
+func (d *draft) enrolKey() ([keyfile.Bytes]byte, error) {
+	if text, ok := d.files[d.config.EnrolKey]; ok {
+		return conf.ParseKey(string(text))
+	}
+	secrets, err := keyfile.ReadSecrets(conf.Config{EnrolKey: d.config.EnrolKey})
+	return secrets.Enrol, err
 }
 
 // isFirst reports whether this host is configured to bootstrap the cluster.
@@ -138,7 +165,11 @@ func completeInit(c *cli.Context, d *draft) error {
 		}
 	}
 	if d.systemd && !d.isMember() { // the host would wait for its arbitrator
-		if err := doctor.ProbeArbitrators(c.Context, config); err != nil {
+		key, err := d.enrolKey()
+		if err != nil {
+			return err
+		}
+		if err := doctor.ProbeArbitrators(c.Context, config, key); err != nil {
 			return err
 		}
 	}

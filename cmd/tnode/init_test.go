@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/test/support/tty"
 )
 
@@ -89,6 +90,20 @@ func TestInitName(t *testing.T) {
 		code := run(t.Context(), []string{"tnode", "init", "-c", path, "--name", name, "127.0.0.1"})
 		if got, _, _ := readConfig(path); (code == 0) != valid || valid && got.ClusterName != name {
 			t.Errorf("%q: exit code %d, name %q", name, code, got.ClusterName)
+		}
+	}
+}
+
+func TestInitReadsEnrolKey(t *testing.T) {
+	for input, valid := range map[string]bool{strings.Repeat("ab", 32) + "\n": true, "abab\n": false, "": false} {
+		path := filepath.Join(t.TempDir(), "tnode.cfg")
+		tool := exec.Command(os.Args[0], "init", "-c", path, "--enrol-key", "-", "127.0.0.1")
+		tool.Env, tool.Stdin = append(os.Environ(), "RUN_AS_TNODE=1"), strings.NewReader(input)
+		out, err := tool.CombinedOutput()
+		config, _, _ := readConfig(path)        // empty if nothing was written
+		key, _ := keyfile.Read(config.EnrolKey) // zero if there is none
+		if (err == nil) != valid || (key[0] == 0xab) != valid {
+			t.Errorf("%q: %v, key %x:\n%s", input, err, key, out)
 		}
 	}
 }

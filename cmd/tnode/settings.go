@@ -20,7 +20,7 @@ import (
 func settingsCommand() *cli.Command {
 	return &cli.Command{
 		Name: "settings", Usage: "list the cluster settings, or change one on all hosts", ArgsUsage: "[NAME VALUE|DEFAULT|-]",
-		Description: "Run it on a data host, as root. Unlike ALTER CLUSTER SET, it also sets alertCommand.\n" +
+		Description: "Run it on a data host, as root. Unlike ALTER CLUSTER SET, it also sets alertCommand and enrolKey.\n" +
 			"The value - is read from standard input.",
 		Flags: []cli.Flag{localConfigFlag()},
 		Action: func(c *cli.Context) error {
@@ -70,7 +70,7 @@ func withUnit(name, value string) string {
 func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (err error) {
 	key, known := conf.FindClusterKey(name)
 	switch {
-	case known && !key.InFile():
+	case known && !key.InFile() && key.Name != conf.EnrolKey:
 		return fmt.Errorf("%s is set by a command of its own: %s", key.Name, key.Doc)
 	case strings.EqualFold(value, "default"):
 		value = ""

@@ -12,11 +12,11 @@ import (
 //	the peer claims to be          this side is    the peer must prove
 //	a host of this cluster         a host          the cluster's secret
 //	a host of a known cluster      an arbitrator   the VotesKey stored for that cluster
-//	a host of an unknown cluster   an arbitrator   the VotesKey that it presents
+//	a host of an unknown cluster   an arbitrator   the VotesKey that it presents, if Keyring.Admission is open
 //	in no cluster                  either          no membership; it may only make calls
 //
 // A VotesKey is a cluster's public key. A call is an RPC, as opposed to a Raft message. In the last two
-// cases the pre-shared Config.AdmissionKey may also apply (requireAdmissionKey).
+// cases a pre-shared admission key may also apply (requireAdmissionKey).
 //
 // The functions run concurrently and change no state. They read the links and the peers under Net.mu.
 
@@ -36,7 +36,8 @@ func (n *Net) decide(h *hello, self Identity) decision {
 	case n.atConnLimit(h):
 		return refuse(verdictFull)
 	case h.cluster == 0 && h.class == classCalls:
-		return n.requireAdmissionKey(h, decision{verdict: verdictUnauthenticated})
+		key, _ := n.admission()
+		return n.requireAdmissionKey(h, key, decision{verdict: verdictUnauthenticated})
 	case h.cluster == 0:
 		return refuse(verdictNoCluster)
 	case n.isArbitrator():
@@ -62,9 +63,16 @@ func (n *Net) decide(h *hello, self Identity) decision {
 // both sides have, which is its previous one if the arbitrator has not learned of a rotation yet.
 // Without a common key, the host is rejected.
 func (n *Net) decideAsArbitrator(h *hello) decision {
+	if h.class != Beats { // the other classes have far larger frames
+		return decision{verdict: verdictVersion}
+	}
 	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
 	if !ok && h.votes.Newest != (VotesKey{}) {
-		return n.requireAdmissionKey(h, decision{verdict: verdictIntroduce, secretVersion: h.secretVersion, votes: h.votes.Newest})
+		key, open := n.admission()
+		if !open {
+			return decision{verdict: verdictOtherCluster}
+		}
+		return n.requireAdmissionKey(h, key, decision{verdict: verdictIntroduce, secretVersion: h.secretVersion, votes: h.votes.Newest})
 	}
 	key, former := h.votes.common(known)
 	switch {
@@ -76,13 +84,21 @@ func (n *Net) decideAsArbitrator(h *hello) decision {
 	return decision{verdict: verdictMember, secretVersion: h.secretVersion, votes: key}
 }
 
+// admission is Keyring.Admission for both hosts and arbitrators.
+func (n *Net) admission() (key Secret, open bool) {
+	if n.isArbitrator() {
+		return n.cfg.Keys.Admission()
+	}
+	return n.cfg.AdmissionKey, false
+}
+
 // requireAdmissionKey adds the admission key to the decision for a non-member if both sides have one. An
 // arbitrator that has a key rejects a peer without one.
-func (n *Net) requireAdmissionKey(h *hello, r decision) decision {
+func (n *Net) requireAdmissionKey(h *hello, key Secret, r decision) decision {
 	switch {
-	case n.cfg.AdmissionKey == Secret{}:
+	case key == Secret{}:
 	case h.hasAdmissionKey:
-		r.secret, r.hasAdmissionKey = n.cfg.AdmissionKey, true
+		r.secret, r.hasAdmissionKey = key, true
 	case n.isArbitrator():
 		return decision{verdict: verdictNeedsKey}
 	}
@@ -108,9 +124,7 @@ func (n *Net) authorizedLocked(self *Identity, c *conn) bool {
 
 // atConnLimit reports whether a connection limit prevents admitting the sender of h.
 func (n *Net) atConnLimit(h *hello) bool {
-	if n.unknownCluster(h.cluster) && n.unknownClusterConns() >= n.cfg.MaxConns/unknownClusterShare {
-		return true
-	}
+	unknown := n.unknownCluster(h.cluster)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if h.cluster == 0 {
@@ -125,32 +139,18 @@ func (n *Net) atConnLimit(h *hello) bool {
 			hosts++
 		}
 	}
-	// A cluster's first reservedHosts hosts ignore MaxConns, so other clusters cannot lock it out.
-	return hosts >= maxHosts || hosts >= reservedHosts && n.mu.accepted >= n.cfg.MaxConns
+	// A known cluster's first reservedHosts hosts ignore MaxConns, so other clusters cannot lock it out.
+	if !unknown && hosts < reservedHosts {
+		return false
+	}
+	return hosts >= maxHosts || n.mu.accepted >= n.cfg.MaxConns
 }
 
-// unknownCluster reports whether this is an arbitrator that does not know cluster c. Any client can
-// make up such a cluster.
+// unknownCluster reports whether this is an arbitrator that does not know cluster c.
 func (n *Net) unknownCluster(c id.Cluster) bool {
-	if !n.isArbitrator() || c == 0 {
+	if !n.isArbitrator() {
 		return false
 	}
 	_, known := n.cfg.Keys.VotesKeys(c)
 	return !known
-}
-
-// unknownClusterConns returns the number of connections from unknown clusters.
-func (n *Net) unknownClusterConns() (count int) {
-	conns := map[id.Cluster]int{}
-	n.mu.Lock()
-	for key, l := range n.mu.links {
-		conns[key.cluster] += len(l.served)
-	}
-	n.mu.Unlock()
-	for c, k := range conns {
-		if n.unknownCluster(c) {
-			count += k
-		}
-	}
-	return count
 }

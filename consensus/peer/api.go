@@ -36,6 +36,9 @@ type Identity struct {
 // A Keyring holds the keys of the clusters that an arbitrator knows. It must not perform I/O.
 type Keyring interface {
 	VotesKeys(c id.Cluster) (VotesKeys, bool)
+	// Admission returns the admission key that non-members must prove, or zero, and whether an unknown
+	// cluster may introduce itself.
+	Admission() (key Secret, open bool)
 }
 
 // Config configures a Net. It must not change after NewNet returns.
@@ -46,11 +49,9 @@ type Config struct {
 	Version string
 	// Storage is that of an arbitrator's data directory. It is sent to each host that connects.
 	Storage mounts.Storage
-	// AdmissionKey is a pre-shared key for non-members. If it is set, a cluster that is new to an
-	// arbitrator must prove it, and a host that asks to join may prove it. Zero means none.
+	// AdmissionKey is a pre-shared key that a host which asks to join may prove. Zero means none.
 	AdmissionKey Secret
-	// Keys, if set, makes the Net an arbitrator: it accepts every cluster, never dials, and lets
-	// a cluster that is not in Keys introduce itself. It is nil on hosts.
+	// Keys, if set, makes the Net an arbitrator: it serves many clusters and never dials. It is nil on hosts.
 	Keys Keyring
 	// Lineage is the start history that this directory presents in every handshake (R42). The zero
 	// value stands for a first start.
@@ -180,6 +181,9 @@ var (
 	ErrOtherKey = errors.New("the peer does not have the key that is configured here")
 	// ErrOtherSecret means that the arbitrator knows this cluster ID with a different secret.
 	ErrOtherSecret = errors.New("the arbitrator has a different secret for this cluster ID")
+	// ErrOtherCluster means that the peer serves another cluster: it is a host of that cluster, or an
+	// arbitrator without an admission key.
+	ErrOtherCluster = errors.New("the peer serves another cluster")
 	// ErrUnreachable means that there is no connection. The call did not run.
 	ErrUnreachable = errors.New("not connected")
 	// ErrBroken means that the connection broke during the call. The call may or may not have
@@ -194,6 +198,24 @@ var (
 	// could not be sent.
 	ErrTooLarge = errors.New("body of a call is too large")
 )
+
+// ExplainRejection returns why an arbitrator rejects this cluster, and the remedy. ok is false if err is no such rejection.
+func ExplainRejection(err error) (description, action string, ok bool) {
+	const shareKey = "run tarbitrator key there, and then the command that it prints"
+	switch {
+	case errors.Is(err, ErrNeedsKey):
+		return "requires an enrolment key, and this host has none", shareKey, true
+	case errors.Is(err, ErrOtherKey):
+		return "has a different enrolment key than this host, or none", "if it is your arbitrator, " + shareKey, true
+	case errors.Is(err, ErrOtherCluster):
+		return "has no enrolment key, and so serves only its first cluster",
+			"to share it, " + shareKey + "; if its cluster no longer exists, run tarbitrator forget there", true
+	case errors.Is(err, ErrOtherSecret):
+		return "has a different secret for this cluster ID: another party has enrolled that ID, or the arbitrator missed a change of the secret",
+			"while all data hosts are up, stop it, move the contents of its data directory aside and start it; then see tnode status", true
+	}
+	return "", "", false
+}
 
 // MaxBody is the maximum size in bytes of a request or a response.
 const MaxBody = 32 << 20

@@ -30,11 +30,11 @@ const (
 // The corresponding limits for an unauthenticated peer.
 const (
 	maxUnauthRunning      = 1
-	maxUnauthBody         = 64 << 10
+	maxUnauthBody         = 16 << 10
 	maxUnauthPartialBytes = maxUnauthBody
 	maxUnauthUnread       = 16
-	maxUnauthError        = 1 << 10            // bytes of error text accepted from an unauthenticated peer
-	maxUnauthFrame        = chunkBytes + 1<<10 // one chunk of a body with its header
+	maxUnauthError        = 1 << 10               // bytes of error text accepted from an unauthenticated peer
+	maxUnauthFrame        = maxUnauthBody + 1<<10 // a body with its header
 )
 
 // failure is the reason why a call failed. The values are part of the wire format.

@@ -120,7 +120,26 @@ func (n *Net) handleConn(nc net.Conn, slot *connlimit.Slot) {
 		n.serveUnauthenticated(c)
 		return
 	}
+	if c.remote.Introduced && !c.remote.Keyed {
+		n.serveIntroduced(c)
+		return
+	}
 	n.serve(c)
+}
+
+// serveIntroduced serves the host of an unknown cluster that has proved no admission key. Any client can make up
+// such a cluster.
+func (n *Net) serveIntroduced(c *conn) {
+	slot, evicted := n.introduced.Admit(c)
+	defer slot.Release()
+	if evicted != nil {
+		evicted.Close()
+	}
+	if !n.register(c) {
+		c.Close()
+		return
+	}
+	n.unregister(c, c.serve())
 }
 
 // reportHandshakeError logs why the handshake of an accepted connection failed, unless the failure

@@ -136,6 +136,8 @@ func (e *refusedError) Is(target error) bool {
 		return target == ErrSelf
 	case verdictNeedsKey:
 		return target == ErrNeedsKey
+	case verdictOtherCluster:
+		return target == ErrOtherCluster
 	case verdictOtherSecret:
 		return target == ErrOtherSecret
 	}
@@ -147,8 +149,8 @@ var (
 	errSecret = errors.New("the peer does not have the cluster's secret")
 	// errOtherAdmission and errNoAdmission mean that this side has an admission key, and the peer
 	// has a different one or none, respectively.
-	errOtherAdmission = fmt.Errorf("%w, but a different one: give both the same key file (enrolKey, --enrol-key)", ErrOtherKey)
-	errNoAdmission    = fmt.Errorf("%w (enrolKey): give it the same key file, with --enrol-key if it is a tarbitrator", ErrOtherKey)
+	errOtherAdmission = fmt.Errorf("%w, but a different one: give both the same key", ErrOtherKey)
+	errNoAdmission    = fmt.Errorf("%w: it has none", ErrOtherKey)
 )
 
 // credentials holds the keys and secrets that the dialler can prove.

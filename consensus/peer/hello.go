@@ -66,7 +66,7 @@ var verdictTexts = map[verdict]string{
 	verdictOtherUUID:       "another data directory answers at this address",
 	verdictSelf:            "the address belongs to this host",
 	verdictFull:            "has reached its connection limit",
-	verdictNeedsKey:        "requires the enrolment key: set enrolKey to the key file",
+	verdictNeedsKey:        "requires its enrolment key",
 	verdictOldSecret:       "the cluster's secret was changed without this host: the host was dropped, or its data directory is stale",
 	verdictOtherSecret:     "the arbitrator has a different secret for this cluster ID",
 }

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,12 +13,11 @@ import (
 // still connect.
 func TestUnknownClustersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const maxConns = 16
+		const maxConns = 2 * maxIntroducedConns
 		n := newFakeNet()
 		w := n.join(t, 1, Identity{}, func(c *Config) {
 			c.Keys, c.MaxConns = keyring{testCluster: (&Identity{Secret: testSecret}).VotesKeys()}, maxConns
 		})
-		admitted := 0
 		for i := range 2 * maxConns {
 			nc, err := n.dial(t.Context(), w.addr)
 			if err != nil {
@@ -26,13 +26,13 @@ func TestUnknownClustersAreLimited(t *testing.T) {
 			defer nc.Close()
 			self := Identity{Cluster: id.Cluster(1000 + i), Host: 1, Secret: Secret{5}}
 			made := helloOf(byte(100+i), hello{class: Beats, cluster: self.Cluster, host: 1, votes: self.VotesKeys()})
-			if _, err := dialHandshake(nc, made, callerOf(byte(100+i), self), lineageExchange{own: Lineage{Start: Start{Boot: 1, Nonce: 1}}}); err == nil {
-				admitted++
-				synctest.Wait()
+			if _, err := dialHandshake(nc, made, callerOf(byte(100+i), self), lineageExchange{own: Lineage{Start: Start{Boot: 1, Nonce: 1}}}); err != nil {
+				t.Fatal(err)
 			}
+			synctest.Wait()
 		}
-		if admitted != maxConns/unknownClusterShare {
-			t.Errorf("%d unknown clusters were admitted with a limit of %d connections, want %d", admitted, maxConns, maxConns/unknownClusterShare)
+		if got := len(w.Links()); got != maxIntroducedConns {
+			t.Errorf("%d unknown clusters are connected, want %d", got, maxIntroducedConns)
 		}
 		a := n.join(t, 2, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, nil)
 		a.SetPeers([]Peer{{UUID: uuidOf(1), Addrs: []string{w.addr}, Arbitrator: true}})
@@ -41,7 +41,19 @@ func TestUnknownClustersAreLimited(t *testing.T) {
 	})
 }
 
-// Any client can become a known cluster, so a known cluster must not be able to lock out another.
+// An arbitrator accepts only the class of connection that has small frames.
+func TestArbitratorAcceptsOnlyBeats(t *testing.T) {
+	self := Identity{Cluster: testCluster, Host: 1, Secret: testSecret}
+	w := NewNet(Config{Key: NewKey(), Keys: keyring{testCluster: self.VotesKeys()}}, Identity{}, slog.New(slog.DiscardHandler))
+	for class, want := range map[Class]verdict{Beats: verdictMember, Bulk: verdictVersion, classCalls: verdictVersion} {
+		h := helloOf(2, hello{class: class, cluster: testCluster, host: 1, votes: self.VotesKeys()})
+		if got := w.decide(&h, Identity{}).verdict; got != want {
+			t.Errorf("class %d: %v, want %v", class, got, want)
+		}
+	}
+}
+
+// A known cluster must not be able to lock out another.
 func TestKnownClustersHaveReservedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const maxConns = 8

@@ -28,16 +28,16 @@ import (
 
 // Limits and timeouts of a Net.
 const (
-	handshakeTimeout    = 5 * time.Second
-	dialTimeout         = time.Second            // for a data host, which may have other addresses; an arbitrator may be distant and gets longer
-	maxHandshakes       = 256                    // accepted connections in the handshake; a new one evicts another
-	maxUnauthConns      = 64                     // unauthenticated connections; a new one evicts another
-	unauthLifetime      = 60 * time.Second       // lifetime of an unauthenticated connection
-	unknownClusterShare = 4                      // unknown clusters may use 1/unknownClusterShare of an arbitrator's connections
-	maxHosts            = 64                     // connected directories per cluster
-	reservedHosts       = 4                      // directories per cluster that are admitted even beyond MaxConns
-	warnInterval        = 10 * time.Second       // minimum interval between log lines about failed incoming connections
-	flushTimeout        = 100 * time.Millisecond // time to flush queued messages, such as KindGoodbye, at shutdown
+	handshakeTimeout   = 5 * time.Second
+	dialTimeout        = time.Second            // for a data host, which may have other addresses; an arbitrator may be distant and gets longer
+	maxHandshakes      = 256                    // accepted connections in the handshake; a new one evicts another
+	maxUnauthConns     = 64                     // unauthenticated connections; a new one evicts another
+	unauthLifetime     = 60 * time.Second       // lifetime of an unauthenticated connection
+	maxIntroducedConns = 16                     // connections of unknown clusters that proved no admission key; a new one evicts another
+	maxHosts           = 64                     // connected directories per cluster
+	reservedHosts      = 4                      // directories per cluster that are admitted even beyond MaxConns
+	warnInterval       = 10 * time.Second       // minimum interval between log lines about failed incoming connections
+	flushTimeout       = 100 * time.Millisecond // time to flush queued messages, such as KindGoodbye, at shutdown
 )
 
 // classCalls is the class of the connection for calls. It is internal to the transport and carries
@@ -60,10 +60,10 @@ type Net struct {
 	methods map[string]method // call handlers by name; fixed before Run
 	queued  atomic.Int64      // estimated bytes queued on all connections
 	kick    loop.Waker        // signals that a link needs its goroutine
-	// handshaking limits the connections in the handshake, and unauth those of unauthenticated
-	// peers. Connections from the busiest address, and silent ones, are evicted first.
-	handshaking, unauth *connlimit.Limiter
-	wg                  sync.WaitGroup // all goroutines started by Run
+	// handshaking limits the connections in the handshake, unauth those of unauthenticated peers, and introduced
+	// those of maxIntroducedConns. Connections from the busiest address, and silent ones, are evicted first.
+	handshaking, unauth, introduced *connlimit.Limiter
+	wg                              sync.WaitGroup // all goroutines started by Run
 
 	// Never call a callback or do I/O with mu held.
 	mu struct {
@@ -108,6 +108,7 @@ func NewNet(cfg Config, self Identity, log *slog.Logger) *Net {
 	}
 	n := &Net{cfg: cfg, key: cfg.Key.private(), uuid: cfg.Key.UUID(), log: log, methods: make(map[string]method), kick: loop.NewWaker()}
 	n.handshaking, n.unauth = connlimit.New(maxHandshakes), connlimit.New(maxUnauthConns)
+	n.introduced = connlimit.New(maxIntroducedConns)
 	n.mu.handshaking = make(map[net.Conn]struct{})
 	n.mu.lineage = cfg.Lineage
 	if cfg.Lineage.Boot == 0 {

@@ -231,6 +231,8 @@ func (k keyring) VotesKeys(c id.Cluster) (VotesKeys, bool) {
 	return keys, ok
 }
 
+func (keyring) Admission() (Secret, bool) { return Secret{}, true }
+
 func TestVersionReachesArbitrator(t *testing.T) {
 	for sent, want := range map[string]string{
 		"": "", "0.1.0": "0.1.0", "a\nb\x1bc": "a b c",

@@ -37,6 +37,10 @@ const (
 	Invitation     = "invitation"
 )
 
+// EnrolKey is the setting that holds the arbitrator's enrolment key. It overrides the file that the configuration
+// key of the same name refers to, which a host needs before it is in a cluster.
+const EnrolKey = "enrolKey"
+
 var clusterKeys = []ClusterKey{
 	{Name: "arbitrator"},
 	{Name: "keep"},
@@ -50,6 +54,7 @@ var clusterKeys = []ClusterKey{
 	{Name: "alertCommand", Access: LocalRoot},
 
 	{Name: AlertTargets, Access: Secret, Doc: "where alerts are sent; see tnode alerts"},
+	{Name: EnrolKey, Access: Secret, Doc: "the arbitrator's enrolment key; see tarbitrator key"},
 	{Name: AlertsTested, Access: LocalRoot},
 	{Name: Invitation, Access: Secret},
 	{Name: BackupSchedule, Access: LocalRoot, Doc: "directory, time and number of the daily backups; see tnode backup schedule"},
@@ -77,7 +82,7 @@ func (k ClusterKey) Display(value string) string {
 }
 
 // InFile reports whether k is also a key of the configuration file.
-func (k ClusterKey) InFile() bool { return k.bind(new(Config)) != nil }
+func (k ClusterKey) InFile() bool { return k.Doc == "" && k.bind(new(Config)) != nil }
 
 func (k ClusterKey) bind(c *Config) *key { return findKey(c, strings.ToLower(k.Name)) }
 
@@ -114,7 +119,7 @@ func (c Config) ClusterValues() map[string]string {
 
 // description returns the text for k in the manual and in the template file.
 func (k *key) description() string {
-	if _, stored := FindClusterKey(k.name); stored {
+	if c, stored := FindClusterKey(k.name); stored && c.InFile() {
 		return k.doc + "; a cluster setting"
 	}
 	return k.doc

@@ -348,5 +348,4 @@ const (
 
 	DefaultArbitratorPort    = 6042
 	DefaultArbitratorDataDir = "/var/lib/tarbitrator"
-	DefaultEnrolKey          = "/etc/tarbitrator/enrol.key" // on the arbitrator's machine
 )

@@ -72,7 +72,7 @@ func keysOf(c *Config) []key {
 		{name: "arbitrator", field: &c.Arbitrator, kind: kindArbitrators, port: DefaultArbitratorPort, shared: true,
 			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas; a second endpoint names a spare"},
 		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,
-			doc: "file with the enrolment key, if the arbitrator requires one (see tarbitrator key)"},
+			doc: "file with the arbitrator's enrolment key (see tarbitrator key); tnode settings enrolKey overrides it"},
 		{name: "dataDir", field: &c.DataDir, defaultValue: DefaultDataDir, kind: kindPath,
 			doc: "data directory; it identifies the host"},
 		{name: "logDir", field: &c.LogDir, defaultValue: DefaultLogDir, kind: kindPath, scope: "both",

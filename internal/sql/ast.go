@@ -52,6 +52,9 @@ type RestoreDnode struct {
 // AlterSecret is ALTER CLUSTER SECRET, which generates a new secret for the hosts of the cluster.
 type AlterSecret struct{}
 
+// TrustArbitrator is ALTER CLUSTER TRUST ARBITRATOR 'fingerprint', which accepts a replaced arbitrator or spare.
+type TrustArbitrator struct{ Fingerprint string }
+
 // TrustClock is ALTER CLUSTER TRUST CLOCK, which makes the host that runs it accept a clock jump.
 type TrustClock struct{}
 

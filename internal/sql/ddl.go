@@ -131,6 +131,8 @@ func (p *parser) alter() Statement {
 		return p.alterSetting()
 	case p.accept("cluster", "secret"):
 		return &AlterSecret{}
+	case p.accept("cluster", "trust", "arbitrator"):
+		return &TrustArbitrator{Fingerprint: p.stringLit()}
 	case p.accept("cluster", "trust", "clock"):
 		return &TrustClock{}
 	case p.accept("cluster", "compare", "replicas"):

@@ -487,12 +487,13 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"ALTER CLUSTER SET offlineThreshold '30d'", "ALTER CLUSTER SET keep DEFAULT", "ALTER CLUSTER SET arbitrator 'w2.example.com:6042'", "ALTER ALL DNODES 'balance' '1'"},
 }, {
 	Name:   "ALTER CLUSTER",
-	Syntax: "ALTER CLUSTER NAME {'name' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST CLOCK\nALTER CLUSTER COMPARE REPLICAS\nALTER CLUSTER DRILL PASSED",
+	Syntax: "ALTER CLUSTER NAME {'name' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST ARBITRATOR 'fingerprint'\nALTER CLUSTER TRUST CLOCK\nALTER CLUSTER COMPARE REPLICAS\nALTER CLUSTER DRILL PASSED",
 	Text: "NAME sets the name, of up to 64 bytes, that the console, tnode status, alerts and the arbitrator show. " +
 		"SECRET generates a new secret with which the hosts authenticate each other. " +
+		"TRUST ARBITRATOR accepts a new arbitrator or spare at the address of the old one; tarbitrator status shows its fingerprint. " +
 		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_SKEW alarm, and KEEP follows its clock at once. It is refused while the sink of a pipe shows a much earlier time. After correcting the clock of a running host, wait a minute before you run it. " +
 		"COMPARE REPLICAS compares all rows of the replicas now, in the background. tnode drill records its success with DRILL PASSED. tnode status shows both results.",
-	Examples: []string{"ALTER CLUSTER NAME 'Plant North'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST CLOCK", "ALTER CLUSTER COMPARE REPLICAS", "ALTER CLUSTER DRILL PASSED"},
+	Examples: []string{"ALTER CLUSTER NAME 'Plant North'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST ARBITRATOR '792740a396f798609f23d243ad59b146'", "ALTER CLUSTER TRUST CLOCK", "ALTER CLUSTER COMPARE REPLICAS", "ALTER CLUSTER DRILL PASSED"},
 }}
 
 // The tables in Grammar are generated from the parser's own tables.

@@ -57,6 +57,9 @@ func (*RestoreDnode) Permissions() []Permission { return superUserOnly }
 func (*AlterSecret) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
+func (*TrustArbitrator) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
 func (*TrustClock) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.

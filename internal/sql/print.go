@@ -321,6 +321,11 @@ func (s *RestoreDnode) String() string {
 func (*AlterSecret) String() string { return "ALTER CLUSTER SECRET" }
 
 // String implements Statement.
+func (s *TrustArbitrator) String() string {
+	return "ALTER CLUSTER TRUST ARBITRATOR " + quoteString(s.Fingerprint)
+}
+
+// String implements Statement.
 func (*TrustClock) String() string { return "ALTER CLUSTER TRUST CLOCK" }
 
 // String implements Statement.

@@ -127,7 +127,7 @@ func (c *chaos) loseDirectory() {
 	}
 	if c.rng.IntN(3) == 0 {
 		c.record("the arbitrator is wiped")
-		c.arb.uuid, c.arb.records = c.uuid(), map[Enrollment]bool{}
+		c.arb.replaceKeyed(c.uuid())
 		c.rounds(2, nil) // let the master detect the wipe
 		return
 	}

@@ -88,21 +88,21 @@ func (p *planner) arbitratorHasSecret() bool {
 	})
 }
 
-// updateArbitrator updates the end point and the UUID of the current arbitrator. If the arbitrator
-// was wiped or replaced, every group that has a witness replaces it (R41 in
+// updateArbitrator updates the end point and the UUID of the current arbitrator. If a trusted
+// directory replaces it, every group that has a witness replaces it (R41 in
 // docs/internals/quorum.md), starting with the mnode group.
 //
 // A statement changes the arbitrator itself. An edited file takes effect once all hosts report a
 // value that differs from the one last adopted.
 func (p *planner) updateArbitrator() {
-	known, responder := p.view.Arbitrator, p.facts.Arbitrator.UUID
+	known, responder := p.view.Arbitrator, p.facts.Arbitrator
 	if c, agreed := p.facts.configuredArbitrator(p.now, p.view); agreed && c != known.Configured {
 		p.adoptConfiguredArbitrator(c)
 		return
 	}
-	answered := known.EndPoint != "" && p.facts.Arbitrator.EndPoint == known.EndPoint && !responder.IsZero()
-	if answered && responder != known.UUID && !p.endPointGivenUp() {
-		p.addAction(Propose{command.SetArbitrator{EndPoint: known.EndPoint, UUID: responder, Configured: known.Configured}})
+	answered := known.EndPoint != "" && responder.EndPoint == known.EndPoint && !responder.UUID.IsZero()
+	if answered && responder.UUID != known.UUID && responder.Trusted(p.view) && !p.endPointGivenUp() {
+		p.addAction(Propose{responder.Accept(p.view)})
 		return
 	}
 	p.planSpare()
@@ -133,6 +133,10 @@ func (p *planner) adoptConfiguredArbitrator(setting string) {
 		if !ok || p.now.Sub(a.At) > maxMissedReports*p.facts.Interval {
 			p.tasks = append(p.tasks, Task{What: "change arbitrator", Waiting: "the arbitrator " + endPoint + " is unreachable"})
 			p.addAction(ProbeArbitrator{endPoint})
+			return
+		}
+		if !a.Trusted(p.view) {
+			p.tasks = append(p.tasks, Task{What: "change arbitrator", Waiting: "an unknown arbitrator responds at " + endPoint + ": see tnode status"})
 			return
 		}
 		set.UUID = a.UUID

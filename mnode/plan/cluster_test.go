@@ -40,6 +40,11 @@ type testCluster struct {
 	commands []command.Envelope // all committed commands
 }
 
+// replaceKeyed puts an empty arbitrator with the enrolment key in the place of a.
+func (a *testArbitrator) replaceKeyed(u id.UUID) {
+	a.uuid, a.records, a.keyed = u, map[Enrollment]bool{}, true
+}
+
 // testHost is a simulated data host. A voter's replica that it has lost is never recreated.
 type testHost struct {
 	uuid     id.UUID
@@ -58,6 +63,7 @@ type testHost struct {
 type testArbitrator struct {
 	uuid    id.UUID
 	up      bool
+	keyed   bool                // it has the cluster's enrolment key
 	full    bool                // it has no space for another record
 	records map[Enrollment]bool // false: permanently retired
 }
@@ -141,7 +147,7 @@ func (w *testCluster) reconcile() {
 	}
 	if a := w.arbs[w.v.Arbitrator.EndPoint]; a != nil {
 		if w.arb = a; a.up {
-			w.facts.Arbitrator.UUID, w.facts.Arbitrator.At, w.facts.Arbitrator.EndPoint = a.uuid, w.now, w.v.Arbitrator.EndPoint
+			w.facts.Arbitrator = ArbitratorResponse{EndPoint: w.v.Arbitrator.EndPoint, UUID: a.uuid, Keyed: a.keyed, At: w.now}
 		}
 	}
 	w.facts.Prune(w.now, w.v)
@@ -376,7 +382,7 @@ func (w *testCluster) act(a Action) {
 			fmt.Fprintf(w.log, "ask %s: no answer\n", a.EndPoint)
 		} else {
 			fmt.Fprintf(w.log, "ask %s: %s\n", a.EndPoint, arb.uuid.Short())
-			w.facts.Probed[a.EndPoint] = ArbitratorResponse{UUID: arb.uuid, At: w.now}
+			w.facts.Probed[a.EndPoint] = ArbitratorResponse{EndPoint: a.EndPoint, UUID: arb.uuid, Keyed: arb.keyed, At: w.now}
 		}
 	}
 }
@@ -591,7 +597,7 @@ func TestConvergesAcrossMasterChanges(t *testing.T) {
 		o.Replica = 2
 		w.create("demo", o, w.v.EligibleHosts())
 		w.settle(crash)
-		w.arb.uuid, w.arb.records = id.UUID{0xef}, map[Enrollment]bool{} // wiped
+		w.arb.replaceKeyed(id.UUID{0xef})
 		w.settle(crash)
 		w.create("other", o, w.v.EligibleHosts())
 		w.commit(command.DropDatabase{Name: "demo"})

@@ -7,6 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -232,8 +233,8 @@ func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.T
 			last = at
 		}
 	}
-	if f.Arbitrator.EndPoint == v.Arbitrator.EndPoint && f.Arbitrator.At.After(last) {
-		last = f.Arbitrator.At
+	if a := f.Arbitrator; a.EndPoint == v.Arbitrator.EndPoint && a.Trusted(v) && a.At.After(last) {
+		last = a.At
 	}
 	return now.Sub(last) > maxMissedReports*f.Interval
 }
@@ -242,7 +243,23 @@ func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.T
 type ArbitratorResponse struct {
 	EndPoint string
 	UUID     id.UUID
+	Keyed    bool // it has proved the cluster's enrolment key
 	At       time.Time
+}
+
+// Trusted reports whether the cluster may vote with the responder (R57 in docs/internals/quorum.md). It trusts the
+// first directory at an end point, and a later one only with the enrolment key. An operator can accept any other.
+func (a ArbitratorResponse) Trusted(v *meta.View) bool {
+	known := v.ArbitratorAt(a.EndPoint)
+	return a.Keyed || known.IsZero() || known == a.UUID
+}
+
+// Accept returns the command that makes the responder the arbitrator or the spare, according to its end point.
+func (a ArbitratorResponse) Accept(v *meta.View) command.Command {
+	if a.EndPoint == v.Arbitrator.EndPoint {
+		return command.SetArbitrator{EndPoint: a.EndPoint, UUID: a.UUID, Configured: v.Arbitrator.Configured}
+	}
+	return command.UpdateSpare{EndPoint: a.EndPoint, UUID: a.UUID}
 }
 
 // SettingArbitrator is the key of Report.Settings that names the arbitrator.

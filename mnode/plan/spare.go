@@ -80,14 +80,14 @@ func (p *planner) reachesSpare(d meta.Dnode) bool {
 	return fresh && p.view.HasSpare() && r.Reaches(p.view.Spare.UUID)
 }
 
-// identifySpare records the directory at the spare's end point, which may be new or wiped.
+// identifySpare records the directory at the spare's end point, if it is new and trusted.
 func (p *planner) identifySpare() {
 	spare := p.view.Spare
 	switch a, ok := p.facts.Probed[spare.EndPoint]; {
 	case !ok || p.now.Sub(a.At) > maxMissedReports*p.facts.Interval:
 		p.addAction(ProbeArbitrator{spare.EndPoint})
-	case a.UUID != spare.UUID:
-		p.addAction(Propose{command.UpdateSpare{EndPoint: spare.EndPoint, UUID: a.UUID}})
+	case a.UUID != spare.UUID && a.Trusted(p.view):
+		p.addAction(Propose{a.Accept(p.view)})
 	}
 }
 

@@ -87,10 +87,32 @@ func TestSpareTakesOver(t *testing.T) {
 	w.planFor(2 * takeoverDelay)
 	w.checkActive(spare)
 
-	first.uuid, first.records = id.UUID{0xe3}, map[Enrollment]bool{} // wiped
+	first.replaceKeyed(id.UUID{0xe3})
 	w.hosts[2].cutOff = spare.uuid
 	w.planFor(takeoverDelay + 10*time.Second)
 	w.checkActive(first)
+}
+
+// A new setting that names only the spare's end point does not accept another directory there.
+func TestUnknownSpareIsNotAdopted(t *testing.T) {
+	w, first, spare := newPairWithSpare(t)
+	spare.uuid, spare.records = id.UUID{0xe3}, map[Enrollment]bool{}
+	w.hosts[1].config, w.hosts[2].config = "w2:6042", "w2:6042"
+	w.planFor(15 * time.Second)
+	w.checkActive(first)
+	w.commit(w.facts.Probed["w2:6042"].Accept(w.v))
+	w.planFor(15 * time.Second)
+	w.checkActive(spare)
+}
+
+// The responses of an unknown directory do not hide the silence of the arbitrator.
+func TestUnknownArbitratorIsSilent(t *testing.T) {
+	w, first, _ := newPairWithSpare(t)
+	first.uuid = id.UUID{0xe3}
+	w.planFor(10 * time.Second)
+	if !w.facts.arbitratorSilent(w.now, w.v, time.Time{}) {
+		t.Error("the arbitrator counts as responding")
+	}
 }
 
 func TestSpareWaits(t *testing.T) {
@@ -101,7 +123,8 @@ func TestSpareWaits(t *testing.T) {
 		"down":       {func(_ *testCluster, a *testArbitrator) { a.up = false }, "dnode 1 is not connected"},
 		"one link":   {func(w *testCluster, a *testArbitrator) { w.hosts[2].cutOff = a.uuid }, "dnode 2 is not connected"},
 		"two names":  {func(w *testCluster, _ *testArbitrator) { w.arbs["w2:6042"] = w.arb }, "dnode 1 is not connected"},
-		"full":       {func(_ *testCluster, a *testArbitrator) { a.uuid, a.full = id.UUID{0xe3}, true }, "not confirmed a write"},
+		"full":       {func(_ *testCluster, a *testArbitrator) { a.uuid, a.keyed, a.full = id.UUID{0xe3}, true, true }, "not confirmed a write"},
+		"unknown":    {func(_ *testCluster, a *testArbitrator) { a.uuid = id.UUID{0xe3} }, "dnode 1 is not connected"},
 		"no replica": {func(w *testCluster, _ *testArbitrator) { delete(w.hosts[1].held, 2); delete(w.hosts[2].held, 2) }, "group 2 is not in sync"},
 	} {
 		t.Run(name, func(t *testing.T) {

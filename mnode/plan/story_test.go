@@ -112,6 +112,8 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		w.arb.full = d.Cmd == "fill-arbitrator"
 	case "wipe-arbitrator":
 		w.arb.uuid, w.arb.records = id.UUID{w.arb.uuid[0] + 1}, map[Enrollment]bool{}
+	case "trust-arbitrator": // like Master.trustArbitrator
+		return formatResult(w.commit(w.facts.Arbitrator.Accept(w.v)))
 	case "retire-all": // as the arbitrator does for tnode recover
 		for e := range w.arb.records {
 			w.arb.records[e] = false

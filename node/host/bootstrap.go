@@ -16,7 +16,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -179,8 +178,7 @@ func (a *lookupResponse) isOtherMachine(elapsed time.Duration) bool {
 // explainBootstrapWait returns the state and a message that explains why no cluster is bootstrapped, with
 // remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
 func (h *Host) explainBootstrapWait(addr string, a lookupResponse, err error) (s ReadyState, text string) {
-	if why := status.AuthError(err); why != nil {
-		description, action := status.ExplainRejection(why)
+	if description, action, rejected := peer.ExplainRejection(err); rejected {
 		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", addr, description, action)
 		return Unadmitted, text
 	}

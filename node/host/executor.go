@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -81,12 +82,13 @@ func (m masterExecutor) Push(ctx context.Context, to id.UUID, v *meta.View) erro
 }
 
 // ProbeArbitrator returns the identity of the arbitrator that answers at endPoint.
-func (m masterExecutor) ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error) {
+func (m masterExecutor) ProbeArbitrator(ctx context.Context, endPoint string) (plan.ArbitratorResponse, error) {
 	a, err := m.lookupArbitrator(ctx, endPoint)
 	if err != nil {
-		return id.UUID{}, err
+		return plan.ArbitratorResponse{}, err
 	}
-	return id.ParseUUID(a.Witness)
+	u, err := id.ParseUUID(a.Witness)
+	return plan.ArbitratorResponse{EndPoint: endPoint, UUID: u, Keyed: a.keyed, At: time.Now()}, err
 }
 
 func (m masterExecutor) Linked(u id.UUID) bool { return m.linkStates().Connected(u) }

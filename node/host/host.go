@@ -38,7 +38,7 @@ import (
 // Config configures a Host. It must not change after New.
 type Config struct {
 	DataDir    string        // contains the Record, mnode/ and vnode/
-	EnrolKey   peer.Secret   // authenticates this cluster and a new arbitrator to each other; zero if none
+	EnrolKey   peer.Secret   // authenticates this cluster and a new arbitrator to each other, unless the View has a key; zero if none
 	EndPoint   string        // address that peers dial: fqdn:serverPort
 	URL        string        // address that clients dial: http://fqdn:httpPort
 	FirstEP    string        // first host to contact; equal to EndPoint on the first host

@@ -314,6 +314,9 @@ func TestWipedArbitratorIsReplaced(t *testing.T) {
 		tc.mu.Lock()
 		tc.buildArbitrator(id.UUID{0xef})
 		tc.mu.Unlock()
+		if err := b.Exec(t.Context(), command.SetArbitrator{EndPoint: addrW, UUID: id.UUID{0xef}}); err != nil {
+			t.Fatal(err)
+		}
 		tc.waitFor("every group has the new one", func() bool {
 			for _, g := range b.View().Groups {
 				m, ok := g.Witness()

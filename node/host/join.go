@@ -56,8 +56,11 @@ type lookupResponse struct {
 	First   string     `json:"first,omitempty"`   // the responding host's firstEp
 	Host    string     `json:"host,omitempty"`    // the responding host's directory
 	// Only an arbitrator sets the following fields.
-	Others      []string      `json:"others,omitempty"` // end points of the cluster's other hosts
-	LastContact time.Duration `json:"lives,omitempty"`  // time since contact with the endpoint's host; zero if never
+	Others      []string      `json:"others,omitempty"`       // end points of the cluster's other hosts
+	LastContact time.Duration `json:"lives,omitempty"`        // time since contact with the endpoint's host; zero if never
+	ServesOther bool          `json:"serves_other,omitempty"` // it has no enrolment key, and another cluster was first
+
+	keyed bool // the arbitrator has proved the enrolment key
 }
 
 // joinRequest is the request of callJoin. The transport authenticates the sender's directory UUID.
@@ -122,11 +125,18 @@ func (h *Host) lookupWithTimeout(ctx context.Context, addr string, admission pee
 }
 
 // lookupArbitrator sends callLookup to the arbitrator at addr. It returns an error if a data host
-// answers instead, because that response would not show whether a cluster exists.
+// answers instead, because that response would not show whether a cluster exists, and peer.ErrOtherCluster
+// if the arbitrator would not enrol this cluster.
 func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupResponse, error) {
-	a, err := h.lookupWithTimeout(ctx, addr, h.cfg.EnrolKey, arbitratorTimeout)
-	if err == nil && a.Witness == "" {
+	key := h.View().EnrolKey(h.cfg.EnrolKey)
+	a, err := h.lookupWithTimeout(ctx, addr, key, arbitratorTimeout)
+	a.keyed = key != peer.Secret{}
+	switch {
+	case err != nil:
+	case a.Witness == "":
 		err = fmt.Errorf("%s is a data host, not a tarbitrator", addr)
+	case a.ServesOther:
+		err = peer.ErrOtherCluster
 	}
 	h.recordArbitratorLookup(addr, err)
 	return a, err

@@ -47,6 +47,13 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.config.AlterSetting(ctx, q.Name, q.Value)
 	case *sql.AlterSecret:
 		return e.cluster.ChangeSecret(ctx)
+	case *sql.TrustArbitrator:
+		u, err := id.ParseUUID(q.Fingerprint)
+		if err != nil || u.IsZero() {
+			return meta.Errorf(errcode.Invalid, "invalid fingerprint %.40q: copy it from tarbitrator status", q.Fingerprint)
+		}
+		// To a leader of release 0.3.0, an empty end point would mean no arbitrator.
+		return e.cluster.Exec(ctx, command.SetArbitrator{EndPoint: e.cluster.View().Arbitrator.EndPoint, UUID: u})
 	case *sql.TrustClock:
 		return e.config.TrustClock()
 	case *sql.CompareReplicas:

@@ -94,11 +94,11 @@ func TestKeysDiffer(t *testing.T) {
 	s.start(w, a)
 	s.awaitFinding(a, "ok", ":6042 is reachable")
 	s.awaitFinding(b, "ok", "settings that must be equal match")
-	s.awaitFinding(b, "critical", "same enrolment key")
+	s.awaitFinding(b, "critical", "requires an enrolment key")
 
 	s.set(b, "enrolKey", newKey(t))
 	s.set(b, "electionTimeout", "600")
-	s.awaitFinding(b, "critical", "same enrolment key")
+	s.awaitFinding(b, "critical", "a different enrolment key")
 	s.awaitFinding(b, "warning", "different values for electionTimeout")
 
 	s.must(os.Chmod(enrol, 0o644))

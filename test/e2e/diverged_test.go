@@ -6,6 +6,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // TestDiverged lets each host serve with its own copy of the arbitrator, and then follows
@@ -40,6 +42,7 @@ func TestDiverged(t *testing.T) {
 	arb.Start()
 	kept.Start()
 	c := dial(t, kept)
+	programs.TrustArbitrator(t, c, arb)
 	insertRows(t, c, 50, 60)
 	await(t, "the alarm survives the recovery", func() bool { return strings.Contains(activeAlarms(t, c), "DIVERGED") })
 	mustRunTnode(t, "salvage", "-c", stopped.Conf, file)

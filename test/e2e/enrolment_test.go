@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -65,7 +66,7 @@ func TestEnrolmentKey(t *testing.T) {
 	arb.Args = append(arb.Args, "--enrol-key", key)
 	arb.Start()
 	a := newHost(t, "", arb.Peer).Start()
-	await(t, "the host logs that the key is missing", func() bool { return a.CountLog("set enrolKey to its path") > 0 })
+	await(t, "the host logs that the key is missing", func() bool { return a.CountLog("requires an enrolment key") > 0 })
 	a.StopWith(syscall.SIGTERM)
 	a.Configure("enrolKey " + key)
 	a.Start()
@@ -74,6 +75,24 @@ func TestEnrolmentKey(t *testing.T) {
 	if got := activeAlarms(t, c); strings.Contains(got, "ARBITRATOR") {
 		t.Error(got)
 	}
+	// The key that the cluster stores overrides the file, also for tnode doctor.
+	if err := os.Remove(key); err != nil {
+		t.Fatal(err)
+	}
+	_, printed := programs.Run(t, "", "tarbitrator", "key", key, "--http", arb.HTTP, "--data-dir", filepath.Join(arb.Dir, "data"))
+	if err := os.WriteFile(key, []byte(strings.Repeat("ab", 32)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	awaitDoctor := func(want string) {
+		t.Helper()
+		programs.AwaitSeen(t, "tnode doctor prints "+want, func() (bool, string) {
+			_, out := runTnode(t, "doctor", "-c", b.Conf)
+			return strings.Contains(out, want), out
+		})
+	}
+	awaitDoctor("different enrolment key")
+	mustRun(t, strings.Split(printed, "'")[1], "settings", "-c", a.Conf, "enrolKey", "-")
+	awaitDoctor(arb.Peer + " is reachable")
 	st, err := arb.ArbitratorStatus()
 	if err != nil || st.Open || len(st.Clusters) != 1 {
 		t.Errorf("%v, %+v", err, st)
@@ -81,7 +100,7 @@ func TestEnrolmentKey(t *testing.T) {
 }
 
 // TestClusterNumberTaken lets an impostor enrol this cluster's ID first. The cluster must show the
-// arbitrator as offline, and must recover once the arbitrator's directory is wiped.
+// arbitrator as offline, and must recover once the arbitrator is wiped and accepted.
 func TestClusterNumberTaken(t *testing.T) {
 	t.Parallel()
 	arb := testhost.NewArbitrator(t).Start()
@@ -103,6 +122,7 @@ func TestClusterNumberTaken(t *testing.T) {
 	arb.Stop()
 	wipe(t, arb)
 	arb.Start()
+	programs.TrustArbitrator(t, c, arb)
 	joined := func() bool {
 		return columnHasOnly(t, c, "SHOW DNODES", "status", "ready") && !strings.Contains(activeAlarms(t, c), "ARBITRATOR")
 	}

@@ -52,7 +52,7 @@ func TestArbitratorReplaced(t *testing.T) {
 
 	second.Stop()
 	wipe(t, second)
-	second.Start()
+	programs.TrustArbitrator(t, c, second.Start())
 	await(t, "the wiped arbitrator is enrolled again", votes(second, 3))
 	awaitIdle(t, c)
 	serves(10)
@@ -261,6 +261,7 @@ func TestArbitratorWipedWithAHostDown(t *testing.T) {
 	arb.Start()
 	await(t, "again no group has a leader", func() bool { return columnHasOnly(t, onA, "SHOW CLUSTER ALIVE", "status", "0") })
 	b.Start()
+	programs.TrustArbitrator(t, c, arb)
 	awaitInSync(t, c)
 	awaitIdle(t, c)
 	insertRows(t, c, 10, 15)

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // startPartitionedPair starts a pair, inserts some rows and then blocks new connections from the
@@ -102,6 +104,7 @@ func TestBothRecoverArbitratorWiped(t *testing.T) {
 	a.Start() // it serves without any other vote
 	await(t, "the survivor accepts writes", func() bool { return !rejectsWrites(t, a) })
 	empty()
+	programs.TrustArbitrator(t, dial(t, a), arb)
 	await(t, "the survivor connects to the arbitrator after another wipe", func() bool {
 		st, err := arb.ArbitratorStatus()
 		return err == nil && a.CountLog(`msg="link up" peer=`+st.Identity[:8]) > 0

@@ -132,6 +132,7 @@ func TestArbitratorDiskFull(t *testing.T) {
 	cl.write(master, other)
 	cl.must(cl.UnfillDisk(rig.Arbitrator))
 	cl.start(rig.Arbitrator)
+	cl.trustArbitrator()
 	cl.checkIntact() // the arbitrator becomes idle only after it is enrolled again
 }
 

@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
@@ -77,7 +78,20 @@ func TestStaleHostRefusesAfterArbitratorWasWiped(t *testing.T) {
 	cl.checkWaitsFor(rig.B, "dnode 1")
 	cl.start(rig.A)
 	cl.write(rig.A)
+	cl.trustArbitrator()
 	cl.checkIntact() // the arbitrator becomes idle only after it is enrolled again
+}
+
+// trustArbitrator accepts an arbitrator that was wiped.
+func (cl *cluster) trustArbitrator() {
+	cl.await("the arbitrator is accepted", func() bool {
+		var st struct{ UUID string }
+		page, err := cl.Get(rig.Arbitrator, "http://127.0.0.1:6043/status")
+		if err != nil || json.Unmarshal([]byte(page), &st) != nil {
+			return false
+		}
+		return cl.SQL(cl.t.Context(), rig.A, "ALTER CLUSTER TRUST ARBITRATOR '"+st.UUID+"'") == nil
+	})
 }
 
 // TestAllStoppedAtOnceInSync kills all three processes while the pair is in sync. Any two that

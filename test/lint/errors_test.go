@@ -21,6 +21,7 @@ var (
 var unclassifiedErrors = map[string]string{
 	"peer.ErrSelf":           handshakeOnly,
 	"peer.ErrNeedsKey":       handshakeOnly,
+	"peer.ErrOtherCluster":   handshakeOnly,
 	"peer.ErrOtherKey":       handshakeOnly,
 	"peer.ErrOtherSecret":    handshakeOnly,
 	"route.ErrBadResponse":   "it has no code of its own, and is reported with its text",

@@ -41,6 +41,7 @@ var notFuzzed = map[string]string{
 	"node/query/expr.offsetZone":                        functionTable,
 	"cli/backups.sequence":                              "names of its own directories, matched by a pattern first",
 	"node/api.serveSetting":                             "encoding/json decodes two strings from the machine's root",
+	"cmd/tarbitrator.serveKey":                          "encoding/json decodes two strings from the machine's root",
 	"cli/collector.hostURLs":                            "the standard library parses addresses that the cluster has validated",
 	"node.ParseConfig":                                  "FuzzParse in internal/conf covers it",
 	"internal/certs.ParseCA":                            "the standard library parses a file of the machine's root",

@@ -67,7 +67,7 @@ func (b *machines) checkServiceAddress(clients *client.Client) {
 
 // checkServices checks the units with systemd's tools.
 func (b *machines) checkServices() {
-	for name, status := range map[string]string{rig.A: "is serving: master of", rig.Arbitrator: "votes for 1 cluster;"} {
+	for name, status := range map[string]string{rig.A: "is serving: master of", rig.Arbitrator: "votes for 1 cluster"} {
 		unit := program(name) + "d"
 		if out := b.sh(name, "systemd-analyze verify --man=no /usr/lib/systemd/system/"+unit+".*"); strings.Contains(out, unit) {
 			b.t.Errorf("systemd-analyze verify: %s", out) // the exit code is 0 even for an unknown key
@@ -89,7 +89,11 @@ func (b *machines) followArbitrator(clients *client.Client) {
 			b.awaitOutput(w, "tarbitrator status", "key required")
 			b.awaitHealthy(clients)
 		},
-		awaitHealthy, awaitHealthy,
+		func() { // with the key, an emptied arbitrator needs no command
+			b.sh(w, "systemctl stop tarbitratord; rm -r /var/lib/tarbitrator/*; systemctl start tarbitratord")
+			b.awaitOutput(w, "tarbitrator status", "data     sync")
+			b.awaitHealthy(clients)
+		},
 		func() {
 			if page, err := b.Get(rig.A, "http://"+b.MetricsEndPoint()+"/metrics"); !strings.Contains(page, "tarbitrator_") {
 				b.t.Errorf("metrics from another machine: %q, %v", page, err)

@@ -32,8 +32,10 @@ func TestProduction(t *testing.T) {
 		b.awaitMail("test: alerts from " + sender)
 	}
 	b.awaitNewRows(rig.A)
-	if out := b.sh(rig.B, "tnode doctor"); strings.Contains(out, "todo") {
-		t.Errorf("the page leaves something to do:\n%s", out)
+	for _, name := range rig.AllMachines { // a doctor fails with a warning
+		if out := b.sh(name, program(name)+" doctor"); strings.Contains(out, "todo") {
+			t.Errorf("the page leaves something to do on %s:\n%s", name, out)
+		}
 	}
 
 	master, other := rig.A, rig.B
@@ -62,6 +64,27 @@ func TestProduction(t *testing.T) {
 	if out, err := b.try(rig.Arbitrator, "tarbitrator status --check"); err == nil {
 		t.Errorf("the arbitrator's check passes without any host: %s", out)
 	}
+}
+
+// TestArbitratorMachineReplaced replaces the arbitrator's machine as replace-hardware.md says. The new one must
+// report the loss of both hosts.
+func TestArbitratorMachineReplaced(t *testing.T) {
+	const w = rig.Arbitrator
+	b, clients := installed(t)
+	b.destroy(w)
+	b.mountDisk(w)
+	b.start(w)
+	b.sh(w, b.startMailServer())
+	steps := b.page("guides/repair/replace-hardware.md#at-the-same-address")
+	b.follow(steps[0])
+	b.awaitOutput(rig.A, "tnode status", "ARBITRATOR_NOT_ENROLLED")
+	fingerprint := strings.Fields(b.sh(w, "tarbitrator status | grep ^fingerprint"))[1]
+	b.follow(rewritten(steps[1:], "FINGERPRINT", fingerprint)...)
+	b.awaitHealthy(clients)
+	b.awaitOutput(w, "tarbitrator status", "data     sync")
+
+	b.crash(rig.A)
+	b.killAndAwaitMail(rig.B, "raised: CLUSTER_SILENT")
 }
 
 // followInstallation runs all commands of install.md, and checks that the README has no others.

@@ -19,6 +19,7 @@ import (
 type keyring peer.VotesKeys
 
 func (k keyring) VotesKeys(id.Cluster) (peer.VotesKeys, bool) { return peer.VotesKeys(k), true }
+func (keyring) Admission() (peer.Secret, bool)                { return peer.Secret{}, false }
 
 // testIdentity is the identity of the host that is being recovered.
 var testIdentity = peer.Identity{Cluster: 7, Host: 1, Secret: peer.Secret{42}}

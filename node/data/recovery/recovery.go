@@ -60,7 +60,7 @@ type StoppedHost struct {
 	net    *peer.Net                 // nil until Connect
 	frames chan frame                // responses of the arbitrators
 	log    *slog.Logger
-	enrol  peer.Secret // contents of the enrolKey file; zero if none is configured
+	enrol  peer.Secret // the enrolment key; zero if there is none
 
 	survivors       []survivor       // this host, followed by those that Connect has found
 	arbitrators     []arbitrator     // found by Connect, in the order in which Fence asks them
@@ -80,7 +80,7 @@ var ErrNoArbitrator = errors.New("the arbitrator is unreachable")
 
 // Open locks and reads the data directory of a stopped host. enrol is the key in the enrolKey file.
 func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (h *StoppedHost, err error) {
-	h = &StoppedHost{config: config, enrol: enrol, log: log, frames: make(chan frame, 16), responded: map[id.UUID]bool{}}
+	h = &StoppedHost{config: config, log: log, frames: make(chan frame, 16), responded: map[id.UUID]bool{}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, h.Close())
@@ -92,6 +92,7 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (h *StoppedHo
 	if h.view, err = h.readView(); err != nil {
 		return h, err
 	}
+	h.enrol = h.view.EnrolKey(enrol)
 	self, ok := h.view.DnodeOf(h.record.Identity().UUID)
 	if !ok || self.Dropped {
 		return h, fmt.Errorf("the metadata has no dnode with this data directory (%s)", h.record.Identity().UUID.Short())

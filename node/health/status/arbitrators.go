@@ -30,6 +30,7 @@ type ArbitratorRow struct {
 	Groups    int       // number of groups in which it votes
 	Connected []id.Host // for a former arbitrator, only this host's connection is known
 	Reason    string    // its problem, if one is known
+	Unknown   id.UUID   // spare only: another directory that answers at its address
 }
 
 // arbitratorRows returns a row for each arbitrator in the metadata. active is the result of arbitratorRow.
@@ -42,7 +43,11 @@ func (in *Inputs) arbitratorRows(active *DnodeRow, hosts map[id.Host]hostStatus)
 	}
 	if v.Spare.EndPoint != "" {
 		row := in.newArbitratorRow(roleSpare, v.Spare.EndPoint, v.Spare.UUID, hosts)
-		if row.Reason = spareProblem(v, row.Connected, hosts); row.Reason != "" {
+		row.Reason = spareProblem(v, row.Connected, hosts)
+		if row.Unknown = in.answeredFor(v.Spare.UUID); !row.Unknown.IsZero() {
+			row.Reason = "it is not the enrolled spare: its fingerprint is " + row.Unknown.String()
+		}
+		if row.Reason != "" {
 			row.Status = DnodeOffline
 		}
 		rows = append(rows, row)
@@ -103,7 +108,7 @@ func spareProblem(v *meta.View, connected []id.Host, hosts map[id.Host]hostStatu
 	case !v.NeedsArbitrator():
 		return notInUseReason
 	case v.Spare.UUID.IsZero():
-		return "it has never responded, or requires another enrolment key"
+		return "it has never responded, serves another cluster, or requires another enrolment key"
 	case !v.HasSpare():
 		return "it is the active arbitrator under another name"
 	case len(connected) == 0:
@@ -124,10 +129,15 @@ func spareProblem(v *meta.View, connected []id.Host, hosts map[id.Host]hostStatu
 
 // findSpare reports a spare that could not take over.
 func (o Overview) findSpare(add addFinding) {
-	if a, ok := o.Spare(); ok && a.Status != DnodeReady && o.View.NeedsArbitrator() {
-		add(alarm.SpareUnavailable, "spare arbitrator", a.EndPoint+" cannot take over if the arbitrator fails: "+a.Reason,
-			"start tarbitrator there; if it is running, run tnode doctor on each data host; or correct the setting arbitrator")
+	a, ok := o.Spare()
+	if !ok || a.Status == DnodeReady || !o.View.NeedsArbitrator() {
+		return
 	}
+	action := "start tarbitrator there; if it is running, run tnode doctor on each data host; or correct the setting arbitrator"
+	if !a.Unknown.IsZero() {
+		action = acceptAdvice(a.Unknown)
+	}
+	add(alarm.SpareUnavailable, "spare arbitrator", a.EndPoint+" cannot take over if the arbitrator fails: "+a.Reason, action)
 }
 
 // Spare returns the row of the spare arbitrator, and whether the cluster has one.

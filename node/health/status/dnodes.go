@@ -164,7 +164,10 @@ func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 	return row
 }
 
-const notInUseReason = "not in use: no group has an even number of replicas"
+const (
+	notInUseReason = "not in use: no group has an even number of replicas"
+	unknownReason  = "different data directory: it cannot vote yet"
+)
 
 // arbitratorRow returns the arbitrator's status, or nil if none is configured. It is ready only
 // while a host is connected to it, because a connection is mutually authenticated and a mere
@@ -176,10 +179,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 		return nil
 	}
 	row := &DnodeRow{EndPoint: arb.EndPoint, Status: DnodeOffline, Role: "arb", Created: arb.Since, Age: in.ArbitratorAge}
-	var reach reachability
-	if !arb.UUID.IsZero() {
-		reach = NewLinks(in.Links)[arb.UUID]
-	}
+	row.Unknown = in.answeredFor(arb.UUID)
 	answeredRecently := row.Age >= 0 && row.Age <= 3*in.Interval
 	connected := false
 	for _, host := range hosts {
@@ -189,10 +189,10 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 		}
 	}
 	switch {
+	case !row.Unknown.IsZero(): // it may be a stale arbitrator that has reset itself
+		row.Reason = unknownReason
 	case in.Stale(arb.UUID):
 		row.Stale, row.Reason = true, "stale data directory: it resets itself, or must be emptied"
-	case reach == reachOtherDirectory:
-		row.Emptied, row.Reason = true, "different data directory: it cannot vote yet"
 	case connected:
 		row.Status = DnodeReady
 		if in.outdated(arb.UUID) {
@@ -205,12 +205,22 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	}
 	if row.Status == DnodeOffline && !row.Stale {
 		// An arbitrator that is needed, has its directory and answers should be connected too.
-		row.Rejection = in.arbitratorRejection(arb.UUID, answeredRecently && !row.Emptied && v.NeedsArbitrator())
+		row.Rejection = in.arbitratorRejection(arb.UUID, answeredRecently && row.Unknown.IsZero() && v.NeedsArbitrator())
 	}
 	if row.Rejection != nil {
 		row.Reason = "it does not serve this cluster: " + row.Rejection.Error()
 	}
 	return row
+}
+
+// answeredFor returns the other directory that answers at the address of u, or zero.
+func (in *Inputs) answeredFor(u id.UUID) id.UUID {
+	for _, l := range in.Links {
+		if l.Remote.UUID == u && l.State != peer.LinkUp {
+			return l.Answered
+		}
+	}
+	return id.UUID{}
 }
 
 // arbitratorDNSFailure returns a reason if the last attempt to reach the arbitrator failed in

@@ -134,6 +134,10 @@ func TestArbitratorRow(t *testing.T) {
 			in.ArbitratorAge, in.Links = 0, link(uuidW, nil)
 			in.Links[0].Answered = id.UUID{7}
 		}, "different data directory: it cannot vote yet"},
+		{"was stale, and has reset itself", func(in *Inputs) {
+			in.Links, in.Stale = link(uuidW, nil), func(id.UUID) bool { return true }
+			in.Links[0].Answered = id.UUID{7}
+		}, unknownReason},
 		{"answers with a stale directory", func(in *Inputs) {
 			in.ArbitratorAge, in.Stale = 0, func(id.UUID) bool { return true }
 		}, "stale data directory: it resets itself, or must be emptied"},

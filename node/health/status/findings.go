@@ -238,7 +238,7 @@ func (o Overview) isCutOff() bool {
 		others = true
 	}
 	if o.Arbitrator != nil {
-		return o.Arbitrator.Status != DnodeReady && !o.Arbitrator.Emptied && o.Arbitrator.Rejection == nil && others
+		return o.Arbitrator.Status != DnodeReady && o.Arbitrator.Unknown.IsZero() && o.Arbitrator.Rejection == nil && others
 	}
 	return others
 }
@@ -253,7 +253,7 @@ func (o Overview) offlineMachines() []string {
 		}
 	}
 	if a := o.Arbitrator; a != nil && a.Status != DnodeReady {
-		names = append(names, arbitratorName(a.EndPoint, a.Emptied))
+		names = append(names, arbitratorName(a.EndPoint, !a.Unknown.IsZero()))
 	}
 	return names
 }

@@ -1,13 +1,13 @@
 package status
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
@@ -34,6 +34,11 @@ func (o Overview) findArbitrator(add addFinding) {
 
 const reenrolAdvice = "keep both data hosts up: it is re-enrolled automatically; if this persists, check its log"
 
+// acceptAdvice returns the remedy for an unknown arbitrator (R57 in docs/internals/quorum.md).
+func acceptAdvice(fingerprint id.UUID) string {
+	return fmt.Sprintf(`if tarbitrator status on your own machine shows this fingerprint, run tnode sql -s "ALTER CLUSTER TRUST ARBITRATOR '%s'"; otherwise another machine has taken the address`, fingerprint)
+}
+
 // findArbitratorOutage reports at most one reason why the arbitrator as a whole cannot vote.
 func (o Overview) findArbitratorOutage(add addFinding) {
 	const object = "arbitrator"
@@ -42,15 +47,15 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 	case arb == nil:
 	case arb.Stale:
 		add(alarm.StaleDirectory, object, at+" has a stale data directory: the hosts ignore it",
-			"keep both data hosts up: it resets and is re-enrolled automatically; if this persists, other clusters have votes there: stop it, move the contents of its data directory aside and start it")
+			"keep both data hosts up: it resets itself, and is then a new arbitrator; if this persists, other clusters have votes there: stop it, move the contents of its data directory aside and start it")
 	case arb.Rejection != nil:
 		o.findRejection(add)
-	case arb.Emptied && o.View.NeedsArbitrator():
-		action := reenrolAdvice
+	case !arb.Unknown.IsZero():
+		action := acceptAdvice(arb.Unknown)
 		if offline := o.offlineHosts(); len(offline) > 0 {
-			action = "bring back " + strings.Join(offline, " and ") + ": the arbitrator is re-enrolled automatically once all data hosts are up; or restore its data directory, if that was not lost"
+			action = "bring back " + strings.Join(offline, " and ") + ", or the arbitrator's original data directory if that was not lost; then, " + action
 		}
-		add(alarm.ArbitratorNotEnrolled, object, at+" runs with a different data directory than the enrolled one: it cannot vote", action)
+		add(alarm.ArbitratorNotEnrolled, object, at+" is not the enrolled arbitrator, and gets no vote: its fingerprint is "+arb.Unknown.String(), action)
 	case arb.Status != DnodeReady && o.View.NeedsArbitrator():
 		description := at + " is unreachable: no effect now, but the next failure stops service"
 		if len(o.offlineHosts()) > 0 {
@@ -129,25 +134,12 @@ func (o Overview) rejectedGroups(why ...peer.Refusal) string {
 	return strings.Join(groups, ", ")
 }
 
-// ExplainRejection returns why the arbitrator rejects this cluster, and how to fix that.
-func ExplainRejection(why error) (description, action string) {
-	switch {
-	case errors.Is(why, peer.ErrNeedsKey):
-		return "requires an enrolment key, and this host has none",
-			"copy the arbitrator's --enrol-key file to each data host, set enrolKey to its path, and restart the hosts one at a time"
-	case errors.Is(why, peer.ErrOtherKey):
-		return "has a different enrolment key than this host, or none: it may be the wrong arbitrator",
-			"use the same key file for enrolKey on this host and --enrol-key on the arbitrator; tarbitrator key generates one"
-	case errors.Is(why, peer.ErrOtherSecret):
-		return "has a different secret for this cluster ID: another party has enrolled that ID, or the arbitrator missed a change of the secret",
-			"while all data hosts are up, stop it, move the contents of its data directory aside and start it with --enrol-key: it is re-enrolled automatically"
-	}
-	return "is reachable, but no data host is connected to it",
-		"run tarbitrator status there, and check the log of this host for the connection error"
-}
-
 // findRejection adds the finding for an arbitrator that rejects this cluster.
 func (o Overview) findRejection(add addFinding) {
-	description, action := ExplainRejection(o.Arbitrator.Rejection)
+	description, action, ok := peer.ExplainRejection(o.Arbitrator.Rejection)
+	if !ok {
+		description = "is reachable, but no data host is connected to it"
+		action = "run tarbitrator status there, and check the log of this host for the connection error"
+	}
 	add(alarm.ArbitratorRefuses, "arbitrator", o.View.Arbitrator.EndPoint+" "+description+"; no effect now, but the next failure stops service", action)
 }

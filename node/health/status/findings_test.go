@@ -89,11 +89,13 @@ func TestFindings(t *testing.T) {
 		{"the arbitrator serves others only", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, errNotConnected },
 			"ARBITRATOR_REFUSES arbitrator", "tarbitrator status"},
 		{"the arbitrator wants a key", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, peer.ErrNeedsKey },
-			"ARBITRATOR_REFUSES arbitrator", "set enrolKey to its path"},
+			"ARBITRATOR_REFUSES arbitrator", "run tarbitrator key there"},
 		{"the arbitrator has another key", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, peer.ErrOtherKey },
-			"ARBITRATOR_REFUSES arbitrator", "the same key file"},
+			"ARBITRATOR_REFUSES arbitrator", "if it is your arbitrator, run tarbitrator key"},
+		{"the arbitrator serves another cluster", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, peer.ErrOtherCluster },
+			"ARBITRATOR_REFUSES arbitrator", "the command that it prints; if its cluster no longer exists, run tarbitrator forget"},
 		{"another party has enrolled this cluster ID", func(o *Overview) { o.Arbitrator.Status, o.Arbitrator.Rejection = DnodeOffline, peer.ErrOtherSecret },
-			"ARBITRATOR_REFUSES arbitrator", "aside and start it with --enrol-key"},
+			"ARBITRATOR_REFUSES arbitrator", "aside and start it"},
 		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].ReachesArbitrator = false },
 			"ARBITRATOR_UNREACHABLE dnode 2", "network path from it"},
 		{"the master does not reach the arbitrator", func(o *Overview) {
@@ -125,11 +127,11 @@ func TestFindings(t *testing.T) {
 			"NO_FAILOVER cluster", "ALTER CLUSTER SET arbitrator 'HOST:6042'"},
 		{"the arbitrator was wiped", func(o *Overview) { o.groups(func(g *GroupRow) { g.Refusal = peer.UnknownGroup }) },
 			"ARBITRATOR_NOT_ENROLLED arbitrator", "keep both data hosts up"},
-		{"another directory answers for the arbitrator", func(o *Overview) { o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline },
-			"ARBITRATOR_NOT_ENROLLED arbitrator", "keep both data hosts up"},
+		{"another directory answers for the arbitrator", func(o *Overview) { o.Arbitrator.Unknown, o.Arbitrator.Status = id.UUID{7}, DnodeOffline },
+			"ARBITRATOR_NOT_ENROLLED arbitrator", "TRUST ARBITRATOR '07000000000000000000000000000000'"},
 		{"the arbitrator was wiped while the other host is down", func(o *Overview) {
 			o.otherDies()
-			o.Arbitrator.Emptied, o.Arbitrator.Status = true, DnodeOffline
+			o.Arbitrator.Unknown, o.Arbitrator.Status = id.UUID{7}, DnodeOffline
 			o.noMaster()
 		}, "HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, ARBITRATOR_NOT_ENROLLED arbitrator, NO_MASTER cluster", ""},
 		{"the arbitrator serves others only, and the other host is down", func(o *Overview) {

@@ -105,7 +105,7 @@ func (l Links) CutOff(v *meta.View, self id.UUID) bool {
 // AuthError returns the key or secret mismatch that err wraps, or nil if there is none. These are
 // the errors that an operator can fix.
 func AuthError(err error) error {
-	for _, why := range []error{peer.ErrNeedsKey, peer.ErrOtherKey, peer.ErrOtherSecret} {
+	for _, why := range []error{peer.ErrNeedsKey, peer.ErrOtherKey, peer.ErrOtherSecret, peer.ErrOtherCluster} {
 		if errors.Is(err, why) {
 			return why
 		}

@@ -68,7 +68,7 @@ type DnodeRow struct {
 	ShutDown          bool            // it has announced its shutdown to this host
 	Stale             bool            // its directory is rejected as stale
 	Abandoned         bool            // tnode recover has abandoned its directory
-	Emptied           bool            // arbitrator only: another directory answers at its address
+	Unknown           id.UUID         // arbitrator only: another directory that answers at its address
 	Rejection         error           // arbitrator only: why it answers but does not serve this cluster
 	URL               string          // where it serves clients; empty if it has not reported
 	Connected         bool            // it is this host, or is connected to it

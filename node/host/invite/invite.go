@@ -109,7 +109,7 @@ func (s Server) Serve(ctx context.Context, from peer.Remote, body []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	if err := s.addKeys(&offer, config, *q.Joiner); err != nil {
+	if err := s.addKeys(&offer, view, config, *q.Joiner); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
@@ -138,10 +138,10 @@ func preview(view *meta.View, config conf.Config) Offer {
 }
 
 // addKeys completes a preview. It fails if the CA cannot certify the joiner.
-func (s Server) addKeys(o *Offer, config conf.Config, g Joiner) (err error) {
+func (s Server) addKeys(o *Offer, view *meta.View, config conf.Config, g Joiner) (err error) {
 	o.Files = map[string][]byte{}
-	if config.EnrolKey != "" {
-		o.Files["enrolKey"] = hex.AppendEncode(nil, s.Secrets.Enrol[:])
+	if key := view.EnrolKey(s.Secrets.Enrol); key != (peer.Secret{}) {
+		o.Files["enrolKey"] = hex.AppendEncode(nil, key[:])
 	}
 	if ca := s.Secrets.CA; ca != nil {
 		name, _, err := net.SplitHostPort(g.EndPoint)

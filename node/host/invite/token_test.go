@@ -73,6 +73,18 @@ func (c *fixedCluster) View() *meta.View { return &c.view }
 
 func (*fixedCluster) Exec(context.Context, command.Command) error { return nil }
 
+// A host that joins inherits the enrolment key of the cluster rather than that of the inviter's file.
+func TestOfferHasStoredEnrolKey(t *testing.T) {
+	stored := strings.Repeat("ab", 32)
+	view := &meta.View{Settings: map[string]meta.Setting{conf.EnrolKey: {Value: stored}}}
+	var s Server
+	s.Secrets.Enrol[0] = 1
+	var o Offer
+	if err := s.addKeys(&o, view, conf.Default(), Joiner{}); err != nil || string(o.Files["enrolKey"]) != stored {
+		t.Errorf("got %q, %v", o.Files["enrolKey"], err)
+	}
+}
+
 // Only a request with the secret gets a response, and only one that uses up the token gets keys.
 func FuzzServe(plain *testing.F) {
 	f := fuzz.WithMutations(plain)

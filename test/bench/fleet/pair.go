@@ -42,6 +42,9 @@ type group struct {
 	electing bool
 }
 
+// enrolKey lets the clusters share the arbitrator.
+var enrolKey = peer.Secret{2}
+
 // newPair connects cluster number n to the arbitrator until ctx ends.
 func newPair(ctx context.Context, n int, witness id.UUID, addr string) *pair {
 	p := &pair{witness: witness, voted: make(chan struct{}, 1)}
@@ -57,7 +60,7 @@ func newPair(ctx context.Context, n int, witness id.UUID, addr string) *pair {
 				}
 			},
 		}, peer.Identity{Cluster: id.Cluster(n), Host: id.Host(h + 1), Secret: peer.Secret{1}}, slog.New(slog.DiscardHandler))
-		p.hosts[h].SetPeers([]peer.Peer{{UUID: witness, Addrs: []string{addr}, Arbitrator: true}})
+		p.hosts[h].SetPeers([]peer.Peer{{UUID: witness, Addrs: []string{addr}, Arbitrator: true, AdmissionKey: enrolKey}})
 		go func() { _ = p.hosts[h].Run(ctx, make(noListener)) }() // fails only when ctx ends
 	}
 	return p

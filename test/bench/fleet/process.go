@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -29,7 +30,12 @@ func start() (*process, error) {
 		return nil, err
 	}
 	p := &process{dir: dir, addr: fmt.Sprintf("127.0.0.1:%d", *port)}
-	p.cmd = exec.Command(filepath.Join(*bin, "tarbitrator"), "-p", fmt.Sprint(*port), "--bind", "127.0.0.1", "--data-dir", dir)
+	keyFile := filepath.Join(dir, "enrol.key")
+	if err := os.WriteFile(keyFile, hex.AppendEncode(nil, enrolKey[:]), 0o600); err != nil {
+		os.RemoveAll(dir)
+		return nil, err
+	}
+	p.cmd = exec.Command(filepath.Join(*bin, "tarbitrator"), "-p", fmt.Sprint(*port), "--bind", "127.0.0.1", "--data-dir", dir, "--enrol-key", keyFile)
 	p.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := p.cmd.Start(); err != nil {

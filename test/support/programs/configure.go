@@ -16,6 +16,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 )
 
 // LocalAddr returns the loopback address with the given port.
@@ -85,6 +87,43 @@ func (p *Process) ArbitratorStatus() (arbitrator.Status, error) {
 	}
 	defer resp.Body.Close()
 	return st, json.NewDecoder(resp.Body).Decode(&st)
+}
+
+// RequireKey makes an arbitrator require the enrolment key in file from its next start. If file is empty, it
+// creates one. It returns the file.
+func (p *Process) RequireKey(file string) string {
+	p.t.Helper()
+	if file == "" {
+		file = filepath.Join(p.t.TempDir(), "enrol.key")
+		if err := keyfile.Create(file); err != nil {
+			p.t.Fatal(err)
+		}
+	}
+	p.Args = append(p.Args, "--enrol-key", file)
+	return file
+}
+
+// Fingerprint waits until an arbitrator serves its status, and returns its identity.
+func (p *Process) Fingerprint() (u id.UUID) {
+	p.t.Helper()
+	AwaitSeen(p.t, "the arbitrator serves its status", func() (bool, string) {
+		st, err := p.ArbitratorStatus()
+		if err == nil {
+			u, err = id.ParseUUID(st.Identity)
+		}
+		return err == nil, fmt.Sprint(err)
+	})
+	return u
+}
+
+// TrustArbitrator accepts a replaced arbitrator as soon as the cluster has a master.
+func TrustArbitrator(t testing.TB, c *client.Client, arbitrator *Process) {
+	t.Helper()
+	statement := "ALTER CLUSTER TRUST ARBITRATOR '" + arbitrator.Fingerprint().String() + "'"
+	AwaitSeen(t, "the arbitrator is accepted", func() (bool, string) {
+		_, err := c.Exec(t.Context(), statement)
+		return err == nil, fmt.Sprint(err)
+	})
 }
 
 // Dial returns a client for the given hosts, in order.

@@ -23,6 +23,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -133,8 +134,14 @@ func adoptArbitrator(a *programs.Process) {
 	a.InProcess = func(ctx context.Context, out io.Writer) error { return runArbitrator(ctx, a, out) }
 }
 
-// runArbitrator runs an arbitrator without its flags and its alerts, until ctx ends.
-func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) error {
+// runArbitrator runs an arbitrator until ctx ends. It sends no alerts, and its only flag is --enrol-key.
+func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) (err error) {
+	var key peer.Secret
+	if i := slices.Index(a.Args, "--enrol-key"); i >= 0 {
+		if key, err = keyfile.Read(a.Args[i+1]); err != nil {
+			return err
+		}
+	}
 	files, err := wal.DirFS(filepath.Join(a.Dir, "data"))
 	if err != nil {
 		return err
@@ -153,7 +160,8 @@ func runArbitrator(ctx context.Context, a *programs.Process, out io.Writer) erro
 	if err != nil {
 		return errors.Join(err, l.Close(), store.Log().Close())
 	}
-	server := arbitrator.NewServer(store, store.Records(), a.Peer, peer.Secret{}, slog.New(slog.NewTextHandler(out, nil)))
+	store.RequireKey(key)
+	server := arbitrator.NewServer(store, store.Records(), a.Peer, slog.New(slog.NewTextHandler(out, nil)))
 	status := &httptest.Server{Listener: statusListener, Config: &http.Server{Handler: server.Handler()}}
 	status.Start()
 	defer status.Close()
