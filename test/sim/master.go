@@ -28,6 +28,7 @@ type master struct {
 	idle    bool            // the last plan was empty, and the View has not changed since
 	unsafe  map[string]bool // the objects of the alarm SiteUnsafe, for the current View
 	skipped time.Duration   // added to the planner's clock, to shorten its waits
+	keyed   bool            // the arbitrators prove the enrolment key
 }
 
 const (
@@ -99,7 +100,7 @@ func (m *master) track(record meta.Group) *group {
 		g.setInitialVoters(voters...)
 	}
 	for _, x := range record.Members {
-		i := slices.IndexFunc(cl.net.boxes, func(b *box) bool { return b.uuid == x.UUID })
+		i := slices.IndexFunc(cl.net.boxes, func(b *box) bool { return b.uuid == x.UUID || slices.Contains(b.formerUUIDs, x.UUID) })
 		g.assignments[x.Replica] = assignment{box: cl.net.boxes[i], uuid: x.UUID, witness: x.Witness}
 	}
 	g.dropped = record.State != meta.Formed
@@ -128,6 +129,10 @@ func (m *master) arbitratorAt(endPoint string) *witness {
 
 func (m *master) activeArbitrator() *witness { return m.arbitratorAt(m.view.Arbitrator.EndPoint) }
 
+func (m *master) responseOf(a *witness) plan.ArbitratorResponse {
+	return plan.ArbitratorResponse{EndPoint: a.endPoint(), UUID: a.uuid, Keyed: m.keyed, At: m.now()}
+}
+
 // round collects reports and performs one plan, if the mnode has committed since the last round.
 func (m *master) round() {
 	cl, now := m.cluster, m.now()
@@ -155,7 +160,7 @@ func (m *master) round() {
 		m.facts.Linked[a.UUID] = !leader.ifConnected(a.UUID).IsZero()
 	}
 	if a := m.activeArbitrator(); leader.reaches(&a.box) {
-		m.facts.Arbitrator = plan.ArbitratorResponse{EndPoint: a.endPoint(), UUID: a.uuid, At: now}
+		m.facts.Arbitrator = m.responseOf(a)
 	}
 	m.facts.Prune(now, m.view)
 	actions, tasks := plan.Next(now, m.view, m.facts)
@@ -210,7 +215,7 @@ func (m *master) perform(leader *host, action plan.Action) {
 		leader.post(core.EnrollWitness{Group: a.Group, To: a.Replica, Witness: a.Witness, Retire: a.Retire, Ticket: q.ticket})
 	case plan.ProbeArbitrator:
 		if w := m.arbitratorAt(a.EndPoint); leader.reaches(&w.box) {
-			m.facts.Probed = map[string]plan.ArbitratorResponse{a.EndPoint: {EndPoint: a.EndPoint, UUID: w.uuid, At: m.now()}}
+			m.facts.Probed = map[string]plan.ArbitratorResponse{a.EndPoint: m.responseOf(w)}
 		}
 	case plan.Change:
 		m.facts.ChangeRequestedAt[a.Group] = m.now()

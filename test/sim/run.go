@@ -27,6 +27,7 @@ func chaosScenarios() []scenario {
 		{"chaos-four", chaosScenario(4, false)},
 		{"promise", keepsPromise},
 		{"chaos-spare", spareChaos},
+		{"chaos-replaced", replacedChaos},
 	}
 }
 
