@@ -62,7 +62,7 @@ func wantEssentials(t *testing.T, l *wal.Log) {
 // flipEntry flips a bit in the data of e, and returns the name of its file.
 func flipEntry(t *testing.T, disk *waltest.Disk, e wal.Entry) string {
 	t.Helper()
-	files, _ := disk.List()
+	files := segments(t, disk)
 	for _, f := range files {
 		if at := bytes.Index(disk.Content(f.Name), e.Data); at >= 0 && disk.Corrupt(f.Name, int64(at+5), 1) == nil {
 			return f.Name
@@ -251,7 +251,7 @@ func TestDamagedHeaders(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	files, _ := disk.List()
+	files := segments(t, disk)
 	for i, f := range files {
 		d := disk.Clone(1)
 		if err := d.Corrupt(f.Name, int64(i*13%32), 1); err != nil {

@@ -37,7 +37,7 @@
 // After a crash, [Open] finds everything that was synced, followed by a prefix of the later
 // records. It returns a [DamageError] if data that is known to have been durable is unreadable,
 // except for entries that a checkpoint covers (damage.go).
-// Four rules make this safe:
+// Five rules make this safe:
 //
 //   - A record's checksum is seeded with its segment number and offset, so stale data in a
 //     recycled segment does not parse.
@@ -45,6 +45,8 @@
 //     a torn tail from corruption.
 //   - Every segment begins with a summary of all groups, so the newest segment determines the
 //     content of the log.
+//   - A marker file names the newest segment and its size, so its loss or truncation is not mistaken
+//     for the end of the log.
 //   - After a crash, data that may exist only in the page cache is copied to a fresh segment and
 //     synced before it is used.
 //

@@ -41,10 +41,7 @@ func goldenLog(t testing.TB) *waltest.Disk {
 // TestGolden compares the written segments with the golden files of version 1, and reads those.
 func TestGolden(t *testing.T) {
 	disk := goldenLog(t)
-	files, err := disk.List()
-	if err != nil {
-		t.Fatal(err)
-	}
+	files := segments(t, disk)
 	old := waltest.NewDisk(2)
 	for _, f := range files {
 		load(t, old, f.Name, golden.CheckFormat(t, f.Name, disk.Content(f.Name)))
@@ -74,10 +71,7 @@ func load(t testing.TB, disk *waltest.Disk, name string, content []byte) {
 func FuzzOpen(tf *testing.F) {
 	f := fuzz.WithMutations(tf)
 	disk := goldenLog(f)
-	files, err := disk.List()
-	if err != nil {
-		f.Fatal(err)
-	}
+	files := segments(f, disk)
 	first, newest := files[0].Name, files[len(files)-1].Name
 	f.Add(disk.Content(newest), true)
 	f.Add(disk.Content(newest)[:1000], false)

@@ -84,6 +84,7 @@ type Log struct {
 
 	newSpare *segment // segment being zero-filled; owned by Maintain
 	filled   int64    // bytes written to newSpare
+	marker   marker   // the one in the directory; owned by Maintain
 
 	mu struct {
 		sync.Mutex

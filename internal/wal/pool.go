@@ -90,6 +90,9 @@ func (l *Log) hasSpaceLocked(ops []Op) bool {
 //
 // A full disk is not an error here; see Full.
 func (l *Log) Maintain() (did bool, err error) {
+	if err := l.advanceMarker(); err != nil {
+		return false, err
+	}
 	l.mu.Lock()
 	err = l.mu.err
 	p := &l.mu.pool

@@ -25,7 +25,7 @@ import (
 // Open discards a torn tail, but only if it cannot contain acknowledged data. Each batch records
 // the last batch that was durable when it was written. A bad record that a later batch proves
 // durable, or that is in an older segment, is corruption. Open then returns a *DamageError, unless only
-// checkpointed entries are lost (damage.go).
+// checkpointed entries are lost (damage.go). It also does so if the newest segment is missing or truncated (newest.go).
 //
 // The writes of a killed process may exist only in the page cache. Syncing the same file again
 // proves nothing, because after a failed sync the kernel marks the pages clean and later syncs
@@ -57,6 +57,8 @@ type recovery struct {
 	summary    *summary   // of newest
 	durableEnd int64      // offset up to which newest is known to be durable
 	free       [][]byte   // reusable scanner buffers
+
+	preallocated int64 // no segment was smaller than this, in bytes
 }
 
 // scan returns a scanner of the records of s. Pass it to releaseScanner to reuse its buffer.
@@ -82,6 +84,9 @@ func (r *recovery) run() error {
 	}
 	if s := r.headerless; s != nil && (r.newest == nil || s.number > r.newest.number) {
 		return s.damage // it may have been the newest
+	}
+	if err := r.checkMarker(); err != nil {
+		return err
 	}
 	seq := uint64(1)
 	if r.newest != nil {
@@ -114,6 +119,7 @@ func (r *recovery) openSegments() ([]*segment, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list WAL directory: %w", err)
 	}
+	r.loadMarker(files)
 	for _, f := range files {
 		if f.Name == newSpareName {
 			if err := r.fs.Remove(f.Name); err != nil {
@@ -211,6 +217,9 @@ func (r *recovery) findNewest(segments []*segment) error {
 // unused or was never synced. reason is the error that stopped sc, and below lists the preceding
 // segments.
 func (r *recovery) checkMissingSummary(sc *scanner, below []*segment, reason error) error {
+	if err := r.checkSize(sc); err != nil {
+		return err
+	}
 	if n := len(below); n > 0 {
 		// Only the first segment without a summary can have been in use.
 		before := r.scan(below[n-1], below[n-1].size)
@@ -381,9 +390,12 @@ func (r *recovery) replayRecord(rec record, p location) error {
 	return nil
 }
 
-// checkTorn distinguishes a torn tail from corruption. It returns a *DamageError if a later batch
-// proves that batch bad was durable.
+// checkTorn distinguishes a torn tail from corruption. It returns a *DamageError if the file is
+// truncated, or a later batch proves that batch bad was durable.
 func (r *recovery) checkTorn(sc *scanner, bad uint64, reason error) error {
+	if err := r.checkSize(sc); err != nil {
+		return err
+	}
 	at := sc.off
 	proof, found := sc.findCommit(func(m commitMark) bool { return m.durable >= bad })
 	if sc.err != nil {
@@ -480,7 +492,7 @@ func (l *Log) confirm() error {
 			return err
 		}
 	}
-	return nil
+	return l.advanceMarker()
 }
 
 func (r *recovery) closeFiles() error {

@@ -108,6 +108,8 @@ type scanner struct {
 	buf   []byte
 	base  int64 // offset of buf[0]
 	err   error // I/O error, if any
+
+	atLimit bool // the last call of next needed bytes beyond limit
 }
 
 func newScanner(s *segment, limit int64) *scanner {
@@ -137,7 +139,8 @@ func (s *scanner) window(n int64) []byte {
 // returns an error; an I/O error also sets s.err. The body is valid until the next call.
 func (s *scanner) next() (record, location, error) {
 	size, err := parseLength(s.window(recordHeader))
-	if err == nil && size > s.limit-s.off {
+	s.atLimit = max(size, recordHeader) > s.limit-s.off
+	if err == nil && s.atLimit {
 		err = fmt.Errorf("truncated record: want %d bytes, have %d", size, s.limit-s.off)
 	}
 	if s.err != nil {
