@@ -139,7 +139,7 @@ func (m *Mnode) Checkpoint(context.Context) (id.Index, error) {
 	return v.Index, nil
 }
 
-// RepairFile rewrites the last checkpoint from memory if necessary; see checkfile.Repair.
+// RepairFile rewrites the last checkpoint from memory if necessary; see checkfile.RepairMirrored.
 func (m *Mnode) RepairFile() (damage error) {
 	m.writing <- struct{}{}
 	defer func() { <-m.writing }()
@@ -147,7 +147,7 @@ func (m *Mnode) RepairFile() (damage error) {
 		return nil
 	}
 	path := filepath.Join(m.dir, fileName)
-	return checkfile.Repair(path, fileMagic, func() error { return save(path, m.view.Load()) })
+	return checkfile.RepairMirrored(path, fileMagic, func() error { return save(path, m.view.Load()) })
 }
 
 // LeaderChanged implements consensus.StateMachine.

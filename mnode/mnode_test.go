@@ -113,7 +113,7 @@ func applyAllReplayed(t *testing.T, m *Mnode, commands []command.Command) {
 	}
 }
 
-func TestDamagedCheckpointIsRefused(t *testing.T) {
+func TestDamagedCheckpoint(t *testing.T) {
 	dir := t.TempDir()
 	m := openTest(t, dir)
 	applyAll(t, m, 2, commandtest.All()[:2]...)
@@ -127,6 +127,12 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 	}
 	b[len(b)/2] ^= 1
 	if err := os.WriteFile(path, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := openTest(t, dir).Applied(); got != m.Applied() {
+		t.Errorf("the mirror ends at entry %d, want %d", got, m.Applied())
+	}
+	if err := os.Remove(path + checkfile.MirrorSuffix); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Open(dir, 0); !errors.Is(err, checkfile.ErrCorrupt) {

@@ -34,7 +34,7 @@ const fileName = "state"
 
 // ReadCheckpoint reads the state file in dir. It returns an empty View if there is none.
 func ReadCheckpoint(dir string) (*meta.View, error) {
-	b, err := checkfile.Read(filepath.Join(dir, fileName), fileMagic)
+	b, err := checkfile.ReadMirrored(filepath.Join(dir, fileName), checkfile.Reader(fileMagic))
 	if errors.Is(err, fs.ErrNotExist) {
 		return &meta.View{}, nil
 	}
@@ -44,7 +44,7 @@ func ReadCheckpoint(dir string) (*meta.View, error) {
 	return meta.DecodeView(b)
 }
 
-// save writes v to path, as the state file or a received snapshot.
+// save writes v to path, as the state file or a received snapshot. Only the state file has a mirror.
 func save(path string, v *meta.View) error {
 	b, err := meta.EncodeView(v)
 	if err != nil {
@@ -52,6 +52,9 @@ func save(path string, v *meta.View) error {
 	}
 	if err := checkfile.MakeDir(filepath.Dir(path)); err != nil { // it may have been removed under this host
 		return err
+	}
+	if filepath.Base(path) == fileName {
+		return checkfile.WriteMirrored(path, fileMagic, b)
 	}
 	return checkfile.Write(path, fileMagic, b)
 }
@@ -181,7 +184,11 @@ func (m *Mnode) Install(index id.Index) error {
 
 // promoteSnapshot makes the received snapshot at index the state file.
 func (m *Mnode) promoteSnapshot(index id.Index) error {
-	if err := os.Rename(m.snapshotPath(index), filepath.Join(m.dir, fileName)); err != nil {
+	path := filepath.Join(m.dir, fileName)
+	if err := checkfile.RemoveMirror(path, checkfile.Reader(fileMagic)); err != nil { // RepairFile writes the new one
+		return err
+	}
+	if err := os.Rename(m.snapshotPath(index), path); err != nil {
 		return err
 	}
 	return errors.Join(checkfile.SyncDir(m.dir), m.removeSnapshots(index))

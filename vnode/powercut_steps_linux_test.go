@@ -162,7 +162,8 @@ func TestPowerCutAtEachStep(t *testing.T) {
 func TestPowerCutVolumeFullAtEachStep(t *testing.T) {
 	atEachStep(t, func(c *storeTask, n int) string {
 		step, durable, err := c.run(n, powercut.Strike{Fill: true})
-		if (err != nil || n == 0) && !store.IsShortage(err) {
+		mustFail := n == 0 && step != "remove" // removing a mirror frees the space for the manifest
+		if (err != nil || mustFail) && !store.IsShortage(err) {
 			c.Fatalf("full before step %d, %s: got %v, want a shortage", n, step, err)
 		}
 		c.volume.Fill() // take the space that the failed work has freed

@@ -59,12 +59,13 @@ func modifyFile(t testing.TB, path string, how func(content []byte) []byte) {
 	}
 }
 
-// Open returns fault.ErrDamaged if the records file is damaged.
+// Open returns fault.ErrDamaged if the records file is damaged and has no mirror.
 func TestOpenDamaged(t *testing.T) {
 	cfg, path := closedReplica(t)
 	path = filepath.Join(filepath.Dir(path), "00000002.records")
 	content, err := os.ReadFile(path)
 	must(t, err)
+	must(t, os.Remove(path+".mirror"))
 	whole := len(content)
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] ^= 0x10; return b }
@@ -109,6 +110,9 @@ func TestScrub(t *testing.T) {
 		var size, read int
 		for _, path := range find("*") {
 			if filepath.Base(path) == "store.columns" { // checked when it is read, and rebuilt from the rows
+				continue
+			}
+			if filepath.Ext(path) == ".mirror" { // compared with its file without a pause
 				continue
 			}
 			modifyFile(p, path, func(b []byte) []byte { size += len(b); return b })

@@ -162,13 +162,3 @@ func MakeDir(dir string) error {
 	}
 	return SyncDir(parent)
 }
-
-// Repair calls rewrite if the file is missing or corrupt. It then returns that damage, joined with any
-// error of rewrite. Other errors, such as a lack of file descriptors, prove no damage.
-func Repair(path string, magic Magic, rewrite func() error) (damage error) {
-	_, err := Read(path, magic)
-	if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, ErrCorrupt) {
-		return nil
-	}
-	return errors.Join(err, rewrite())
-}

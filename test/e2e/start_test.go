@@ -106,8 +106,10 @@ func TestWrongDataDirectory(t *testing.T) {
 		if err := os.CopyFS(dir, os.DirFS(data)); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Remove(filepath.Join(dir, without)); err != nil {
-			t.Fatal(err)
+		for _, name := range []string{without, without + ".mirror"} {
+			if err := os.Remove(filepath.Join(dir, name)); err != nil {
+				t.Fatal(err)
+			}
 		}
 		return dir
 	}

@@ -123,15 +123,16 @@ func writeRecords(path string, delta kv.Delta, t *fileio.Throttle) error {
 	if err != nil {
 		return errors.Join(err, out.Discard())
 	}
+	_ = updateMirror(path) // the file is complete; the scrub tries again
 	return nil
 }
 
 // readRecords applies record files to s.records, in order. The error wraps ErrDamaged if one is
-// missing or fails a checksum.
+// missing or fails a checksum, and its mirror too.
 func (s *Store) readRecords(numbers []uint64) (files recordFiles, _ error) {
 	for _, number := range numbers {
 		path := numberedPath(s.cfg.Dir, number, recordsSuffix)
-		size, err := s.applyRecordFile(path)
+		size, err := checkfile.ReadMirrored(path, s.applyRecordFile) // applying a part twice is harmless
 		if errors.Is(err, checkfile.ErrCorrupt) || errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w: %w", ErrDamaged, err)
 		}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 )
 
@@ -134,7 +136,9 @@ func TestDamagedRecordFiles(t *testing.T) {
 				s.set(file, fmt.Sprint(s.pending.index))
 				s.must(s.commitAndFlush())
 			}
-			s.must(damage(s.paths()[file]))
+			path := s.paths()[file]
+			s.must(damage(path))
+			s.must(damage(path + checkfile.MirrorSuffix))
 			if _, err := Open(s.cfg); !errors.Is(err, ErrDamaged) {
 				t.Fatalf("file %d: got %v, want ErrDamaged", file, err)
 			}

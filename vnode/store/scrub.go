@@ -11,7 +11,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
-	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
 // This file implements the scrub, which verifies every checksum on disk to find damage before a
@@ -46,11 +45,17 @@ func (s *Store) Scrub(from uint64, pause func(file uint64, bytes int) error) err
 		}
 		from++
 	}
-	return cmp.Or(s.checkManifest(func(path string) error { return verifyUncached(path, step) }), firstErr)
+	verify := func(path string) error {
+		if err := verifyUncached(path, step); err != nil {
+			return err
+		}
+		return s.repairMirror(path)
+	}
+	return cmp.Or(s.checkManifest(verify), firstErr)
 }
 
 // CheckFiles compares the directory with the manifest, and marks missing or truncated files for repair.
-// It reads no file, so it can run every few seconds.
+// Only the first call reads files, to update their mirrors, so it can run every few seconds.
 func (s *Store) CheckFiles() error {
 	if err := checkfile.MakeDir(s.cfg.Dir); err != nil {
 		return err
@@ -63,6 +68,9 @@ func (s *Store) CheckFiles() error {
 		if err := checkSize(f.path, f.size); provesDamage(err) {
 			f.mark(fmt.Errorf("%w: %w", ErrDamaged, err))
 		}
+	}
+	if !s.mirrorsChecked.Swap(true) {
+		return s.checkManifest(s.repairMirror)
 	}
 	return s.checkManifest(func(path string) error { return checkSize(path, 1) })
 }
@@ -178,11 +186,7 @@ func verifyUncached(path string, pause func(bytes int) error) error {
 	if err != nil {
 		return err
 	}
-	if filepath.Ext(path) == recordsSuffix {
-		return kv.Verify(content)
-	}
-	_, err = decodeManifest(content)
-	return err
+	return verifyFile(path, content)
 }
 
 // checkManifest applies check to the manifest, which lists the store's files, and the files of key-value

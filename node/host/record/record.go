@@ -126,7 +126,7 @@ func explainPermission(dir string, err error) error {
 // ReadIdentity returns the identity stored in the data directory dir. It modifies nothing, and
 // works while the host is running.
 func ReadIdentity(dir string) (Identity, error) {
-	b, err := checkfile.Read(filepath.Join(dir, recordName), recordMagic)
+	b, err := checkfile.ReadMirrored(filepath.Join(dir, recordName), checkfile.Reader(recordMagic))
 	if err != nil {
 		return Identity{}, fmt.Errorf("read host record: %w", err)
 	}
@@ -153,7 +153,7 @@ func lockDir(dir string) (*os.File, error) {
 
 // read loads the Record, or creates it in an empty directory.
 func (r *Record) read(dir string) error {
-	b, err := checkfile.Read(r.path, recordMagic)
+	b, err := checkfile.ReadMirrored(r.path, checkfile.Reader(recordMagic))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := checkEmpty(dir); err != nil {
@@ -245,20 +245,27 @@ func (r *Record) update(edit func(c *recordData)) error {
 	next := *r.get()
 	next.Replicas = slices.Clone(next.Replicas)
 	edit(&next)
-	b, err := json.Marshal(next)
+	return r.writeLocked(&next)
+}
+
+// writeLocked makes c the durable contents. The caller holds writeMu.
+func (r *Record) writeLocked(c *recordData) error {
+	b, err := json.Marshal(c)
 	if err != nil {
 		return fmt.Errorf("write host record: %w", err)
 	}
-	if err := checkfile.Write(r.path, recordMagic, b); err != nil {
+	if err := checkfile.WriteMirrored(r.path, recordMagic, b); err != nil {
 		return fmt.Errorf("write host record: %w", err)
 	}
-	r.current.Store(&next)
+	r.current.Store(c)
 	return nil
 }
 
-// RepairFile rewrites the Record's file from memory if necessary; see checkfile.Repair.
+// RepairFile rewrites the Record's file from memory if necessary; see checkfile.RepairMirrored.
 func (r *Record) RepairFile() (damage error) {
-	return checkfile.Repair(r.path, recordMagic, func() error { return r.update(func(*recordData) {}) })
+	r.writeMu.Lock()
+	defer r.writeMu.Unlock()
+	return checkfile.RepairMirrored(r.path, recordMagic, func() error { return r.writeLocked(r.get()) })
 }
 
 // Replicas returns the local replicas, sorted by group.

@@ -86,6 +86,12 @@ func TestOneProcessPerDirectory(t *testing.T) {
 	if err := os.Remove(dir + "/host"); err != nil {
 		t.Fatal(err)
 	}
+	if got, err := ReadIdentity(dir); err != nil || got.UUID != was.UUID {
+		t.Errorf("got %+v, %v from the mirror", got, err)
+	}
+	if err := os.Remove(dir + "/host.mirror"); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.Mkdir(dir+"/wal", 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -118,6 +124,13 @@ func TestRecordRefusesOlderPrograms(t *testing.T) {
 	}
 	b[len(b)-1]++
 	if err := os.WriteFile(path, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	mirrored, err := Open(dir)
+	if err != nil {
+		t.Fatalf("a damaged record with a mirror: %v", err)
+	}
+	if err := errors.Join(mirrored.Close(), os.Remove(path+checkfile.MirrorSuffix)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := ReadIdentity(dir); err == nil || !strings.Contains(err.Error(), "checksum") {
