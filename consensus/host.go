@@ -17,6 +17,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
@@ -411,6 +412,9 @@ func (h *Host) stopped() error {
 // Stored lists the groups in the WAL, ordered by group. At startup, the caller must attach or drop
 // each of them.
 func (h *Host) Stored() ([]Stored, error) { return core.ReadStored(h.wal) }
+
+// StoredTerms returns the term history of a group that is not running. See [core.ReadTerms].
+func (h *Host) StoredTerms(g id.Group) (terms.History, error) { return core.ReadTerms(h.wal, g) }
 
 // Attach starts a stored group with its state machine.
 func (h *Host) Attach(ctx context.Context, g id.Group, sm StateMachine) error {

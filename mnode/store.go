@@ -175,7 +175,7 @@ func (m *Mnode) Install(index id.Index) error {
 		v, err = ReadCheckpoint(m.dir)
 	}
 	if err != nil {
-		return fmt.Errorf("install metadata snapshot at entry %d: %w (the WAL already continues from it: restart this host; if that does not help, replace the replica)", index, err)
+		return fmt.Errorf("install metadata snapshot at entry %d: %w", index, err)
 	}
 	m.saved.Store(uint64(v.Index))
 	m.publish(v)

@@ -236,7 +236,7 @@ func (n *Node) open() error {
 	n.disk.Stores().LogBytes = c.WALKeepForReplica
 	n.disk.Stores().LimitIndexCache(usableMemory("/") / indexCacheShare)
 	n.config.WALKeepForReplica = min(c.WALKeepForReplica, uint64(options.SegmentBytes))
-	if n.wal, err = consensus.OpenLog(c.DataDir, options); err != nil {
+	if n.wal, err = host.OpenLog(c.DataDir, options, n.record, n.log); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
 	n.lineages = record.OpenLineages(c.DataDir, n.log)

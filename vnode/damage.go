@@ -27,6 +27,9 @@ type Damage struct {
 	All    LostRows // the times that cover all of them, without a table
 }
 
+// IsDamaged reports whether a file of the replica awaits a repair.
+func (v *Vnode) IsDamaged() bool { return v.Damage().Problem != "" }
+
 // Rows describes the damaged ranges.
 func (d Damage) Rows() string {
 	if d.Ranges == 1 {

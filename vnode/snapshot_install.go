@@ -22,7 +22,7 @@ func (v *Vnode) Install(index id.Index) error {
 	}
 	next, err := v.openInstalled(index)
 	if err != nil {
-		return fmt.Errorf("install snapshot of group %d at entry %d: %w (the WAL already depends on it: restart this host; if that does not help, replace the replica)",
+		return fmt.Errorf("install snapshot of group %d at entry %d: %w",
 			v.cfg.Group, index, err)
 	}
 	v.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -38,6 +39,28 @@ func ReadStored(log LogReader) ([]Stored, error) {
 		list = append(list, Stored{Group: s.Group, Replica: rec.self, Members: rec.conf.list(), Formed: rec.formed, Checkpoint: s.Checkpoint})
 	}
 	return list, nil
+}
+
+// ReadTerms returns the term history of a group that is not running. It is empty if the log lacks the group.
+func ReadTerms(log LogReader, g id.Group) (terms.History, error) {
+	states := log.Groups()
+	i := slices.IndexFunc(states, func(s wal.GroupState) bool { return s.Group == g })
+	if i < 0 {
+		return nil, nil
+	}
+	s := states[i]
+	rec, err := decodeRecord(s.Meta)
+	if err != nil {
+		return nil, fmt.Errorf("read the record of group %d: %w", g, err)
+	}
+	// The record omits the end of the newest term.
+	commit := max(min(s.Hard.Commit, s.Last.Index), s.Checkpoint, s.Start.Index)
+	term, err := log.Term(g, commit)
+	if err != nil {
+		return nil, fmt.Errorf("read term of entry %d of group %d: %w", commit, g, err)
+	}
+	rec.terms.Add(terms.Span{Term: term, First: commit, Last: commit})
+	return rec.terms, nil
 }
 
 // TermOf implements wal.Options.TermOf with the term history in the group's record (divergence.go).

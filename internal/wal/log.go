@@ -32,6 +32,8 @@ type Options struct {
 	CacheBytes int
 	// ID identifies the log if Open creates it. Zero selects a random ID.
 	ID uint64
+	// SkipBatches is the StartSequence of the log if Open creates it.
+	SkipBatches uint64
 	// TermOf returns the term of a group's entry as the group's state alone determines it, or zero if it
 	// does not. Open needs it to use a damaged segment (damage.go). By default no term is known.
 	TermOf func(GroupState, id.Index) id.Term

@@ -126,3 +126,16 @@ func TestSegmentSizeChanges(t *testing.T) {
 		}
 	}
 }
+
+func TestSkipBatches(t *testing.T) {
+	disk := waltest.NewDisk(1)
+	l := open(t, disk, wal.Options{SegmentBytes: 4 << 10, SkipBatches: 1000})
+	last := l.Sequence()
+	if l.StartSequence() != 1000 || last <= 1000 {
+		t.Errorf("a new log starts after batch %d, and has reached %d", l.StartSequence(), last)
+	}
+	disk.Kill()
+	if got := open(t, disk, wal.Options{SegmentBytes: 4 << 10, SkipBatches: 5000}).StartSequence(); got != last {
+		t.Errorf("an existing log starts after batch %d, want %d", got, last)
+	}
+}

@@ -88,7 +88,8 @@ func (r *recovery) run() error {
 	if err := r.checkMarker(); err != nil {
 		return err
 	}
-	seq := uint64(1)
+	r.start = r.opt.SkipBatches
+	seq := r.start + 1
 	if r.newest != nil {
 		if err := r.loadGroups(); err != nil {
 			return err

@@ -70,10 +70,15 @@ func (v *View) NeedsArbitrator() bool {
 }
 
 // DirectoryLost reports whether the directory of a data member is permanently lost, because its dnode was
-// dropped or has a different directory.
+// dropped or has a different directory, or has abandoned the replica (command.AbandonReplica).
 func (v *View) DirectoryLost(m Member) bool {
 	d, ok := v.Dnode(m.Dnode)
 	return !m.Witness && (!ok || d.Dropped || d.UUID != m.UUID)
+}
+
+// HasOtherVoter reports whether g has a data voter on another dnode than n, whose directory is not lost.
+func (v *View) HasOtherVoter(g Group, n id.Host) bool {
+	return slices.ContainsFunc(g.DataMembers(), func(m Member) bool { return m.Dnode != n && !m.Joining && !v.DirectoryLost(m) })
 }
 
 // MustLeave reports whether a data member must leave its group once it has been replaced.

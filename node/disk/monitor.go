@@ -245,6 +245,11 @@ func (m *Monitor) Shortage() int64 {
 	return 0
 }
 
+// IsShort reports whether there is a Shortage, or a snapshot waits for disk space.
+func (m *Monitor) IsShort() bool {
+	return m.Shortage() > 0 || time.Since(m.state().snapshotRejectedAt) < snapshotRetryWindow
+}
+
 // Usage returns the last measured size and free space. Both are zero before the first measurement.
 func (m *Monitor) Usage() balance.Disk { return m.state().disk }
 

@@ -85,6 +85,7 @@ type testHost struct {
 	err    error
 
 	losesMnodeFeeds atomic.Bool // the arbitrator receives no log positions of the metadata from it
+	diskIsShort     atomic.Bool
 }
 
 type registered struct {
@@ -148,6 +149,7 @@ func (h *testHost) start() {
 	cfg := Config{
 		DataDir: h.dir, EndPoint: h.addr, FirstEP: h.first, SecondEP: addrB, Arbitrator: addrW,
 		Interval: time.Second, Version: "test", Cores: 2, Settings: defaultSettings,
+		Retention: func() (time.Duration, bool) { return testGrace, h.diskIsShort.Load() },
 	}
 	if h.edit != nil {
 		h.edit(&cfg)
@@ -545,6 +547,7 @@ type fakeShard struct {
 	applied []string
 	index   id.Index
 	closed  chan struct{}
+	damaged atomic.Bool
 }
 
 func openFakeShard(s Spec) (Shard, error) {

@@ -29,13 +29,18 @@ func (h *Host) removable(ctx context.Context, v *meta.View) (list []replica, all
 	defer cancel()
 	all = true
 	for _, r := range h.replicas.due(doRemove, v, h.Self()) {
-		// adoptRemote has compared the mnode's log, and the rows of a dropped group are not needed.
-		if g, known := v.Group(r.Group); known && g.State == meta.Formed && g.ID != id.Mnode {
-			if err := h.compareWithLeader(ctx, g); err != nil {
-				h.log.Debug("replica removal postponed", "group", g.ID, "err", err)
-				all = false
-				continue
-			}
+		var err error
+		switch g, known := v.Group(r.Group); {
+		case !known || g.State != meta.Formed: // the rows of a dropped group are not needed
+		case r.isAbandoned(v):
+			r.SetAside, err = true, h.confirmOtherCopy(ctx, g)
+		case g.ID != id.Mnode: // adoptRemote has compared the mnode's log
+			err = h.compareWithLeader(ctx, g)
+		}
+		if err != nil {
+			h.log.Debug("replica removal postponed", "group", r.Group, "err", err)
+			all = false
+			continue
 		}
 		list = append(list, r)
 	}
@@ -49,40 +54,50 @@ func (h *Host) compareWithLeader(ctx context.Context, g meta.Group) error {
 	if len(own.Terms) == 0 { // the replica is not running, or has never had a leader
 		return nil
 	}
-	leader, theirs, err := h.leaderTerms(ctx, g)
+	leader, theirs, err := h.leaderTerms(ctx, g, methodLeads)
 	if err != nil {
 		return err
 	}
-	conflict := own.Terms.Compare(theirs)
+	return h.compareTerms(g.ID, leader, theirs)
+}
+
+// compareTerms returns an error if the term history of the local replica of g conflicts with that of leader.
+// It also delivers that conflict to Diverged.
+func (h *Host) compareTerms(g id.Group, leader id.UUID, theirs terms.History) error {
+	own, err := h.ownTerms(g)
+	if err != nil {
+		return err
+	}
+	conflict := own.Compare(theirs)
 	if conflict != nil {
 		select {
-		case h.diverged <- &consensus.DivergedError{Group: g.ID, Leader: leader, Conflict: conflict.Error()}:
+		case h.diverged <- &consensus.DivergedError{Group: g, Leader: leader, Conflict: conflict.Error()}:
 		default:
 		}
 	}
 	return conflict
 }
 
-// leaderTerms returns the other host that leads g, and its term history. It does not use Forward,
-// which would call the local replica if that still acts as a second master.
-func (h *Host) leaderTerms(ctx context.Context, g meta.Group) (id.UUID, terms.History, error) {
+// leaderTerms returns the other host that leads g, and the term history that method returns. It does not use
+// Forward, which would call the local replica if that still acts as a second master.
+func (h *Host) leaderTerms(ctx context.Context, g meta.Group, method string) (id.UUID, terms.History, error) {
 	for _, m := range g.DataMembers() {
 		if m.UUID == h.Self() {
 			continue
 		}
-		if reply, err := h.try(ctx, m.UUID, g.ID, methodLeads, nil); err == nil {
+		if reply, err := h.try(ctx, m.UUID, g.ID, method, nil); err == nil {
 			history, err := terms.Decode(reply)
 			return m.UUID, history, err
 		}
 	}
-	return id.UUID{}, nil, errors.New("no other member responds as the leader")
+	return id.UUID{}, nil, errors.New("no other host responds as an intact master")
 }
 
 // AskLeader runs method once on the other host that leads g. It fails if that host's log conflicts with
 // the local replica's, so the caller may delete rows according to the response.
 func (h *Host) AskLeader(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	group, _ := h.View().Group(g)
-	leader, theirs, err := h.leaderTerms(ctx, group)
+	leader, theirs, err := h.leaderTerms(ctx, group, methodLeads)
 	if err != nil {
 		return nil, err
 	}

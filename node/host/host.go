@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -75,6 +76,8 @@ type Config struct {
 	// File holds the cluster settings in the configuration file, for a cluster that this host bootstraps.
 	// If it is nil, a new host serves without waiting for the mnode leader to check its settings.
 	File map[string]string
+	// Retention returns how long the files of a replaced replica are kept, and whether disk space is too short for that.
+	Retention func() (grace time.Duration, diskIsShort bool)
 }
 
 // Check returns an error that lists all invalid fields of c, or nil.
@@ -106,6 +109,7 @@ type Net interface {
 // Groups is the interface to the Raft groups that a Host needs. *consensus.Host implements it.
 type Groups interface {
 	Stored() ([]consensus.Stored, error)
+	StoredTerms(g id.Group) (terms.History, error)
 	Attach(ctx context.Context, g id.Group, sm consensus.StateMachine) error
 	Detach(ctx context.Context, g id.Group) error
 	Create(ctx context.Context, spec consensus.GroupSpec, sm consensus.StateMachine) error
@@ -137,6 +141,8 @@ type Shard interface {
 	Size() (stored, applied uint64)
 	// CommitNoOp commits a log entry that changes no table. It fails unless this host leads.
 	CommitNoOp(ctx context.Context) error
+	// IsDamaged reports whether one of its files awaits a repair.
+	IsDamaged() bool
 	// Abandon marks the replica as about to be removed or reopened, so Close need not save anything.
 	Abandon()
 }
@@ -157,6 +163,7 @@ type Spec struct {
 //
 //	worker                        task                              writes
 //	reconcileLoop                 creates and removes replicas      replicas, reconciledIndex
+//	replaceLoop                   gives up stopped replicas         stopped, replaced
 //	reportLoop                    reports to the mnode leader       lastReply, lastRemoteReply, fetchedReports
 //	measure                       samples the replicas' sizes       meters
 //	locateHosts                   finds hosts that have moved       memberEndPoints
@@ -186,6 +193,9 @@ type Host struct {
 	failingSince    atomic.Pointer[time.Time]          // since when creating replicas fails, or nil; written by reconcile
 	meters          atomic.Pointer[map[id.Group]meter] // size and write rate of each replica; written by measure
 	splits          sync.Map                           // progress of splits: id.Group to plan.SplitProgress
+
+	stopped  atomic.Pointer[map[replicaKey]stoppedReplica] // the replicas that need to be replaced
+	replaced atomic.Pointer[error]                         // the last replacement, until RepairFiles reports it
 
 	// The latest information from other machines.
 	view            atomic.Pointer[meta.View]                    // the newest View that this host has
@@ -265,6 +275,7 @@ func (h *Host) serve(ctx context.Context) error {
 	}
 	workers := []worker{
 		h.reconcileLoop,
+		h.replaceLoop,
 		h.reportLoop,
 		h.measure,
 		h.findLeaders,

@@ -26,7 +26,7 @@ import (
 //  4. form lets the replica take part in Raft.
 //
 // From then on the replica may have voted. If it is lost, an empty one with the same ID could vote
-// twice, so the host only reports the loss (R40 in docs/internals/quorum.md).
+// twice, so it gets a successor with another ID (stopped.go, and R40 in docs/internals/quorum.md).
 
 // reconcileRetryDelay is the delay before a failed reconciliation is retried.
 const reconcileRetryDelay = time.Second
@@ -265,8 +265,8 @@ func (h *Host) form(ctx context.Context, r replica) (ok bool) {
 	return true
 }
 
-// remove permanently deletes a replica: its log, its directory and its entry in the Record. It
-// resumes a removal that a crash has interrupted.
+// remove permanently deletes a replica: its log, its entry in the Record, and its directory unless that is
+// to be set aside. It resumes a removal that a crash has interrupted.
 func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 	var err error
 	if r.state != stateRemoving {
@@ -288,6 +288,9 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 	}
 	if err == nil {
 		err = h.groups.Drop(ctx, r.Group)
+	}
+	if err == nil && r.SetAside {
+		err = setAside(h.cfg.DataDir, h.dirOf(r.Group))
 	}
 	if err == nil {
 		err = removeDir(h.dirOf(r.Group))

@@ -44,17 +44,9 @@ func (h *Host) reopenStopped(ctx context.Context) (tried bool) {
 }
 
 // stoppedBySystemCall reports whether r has stopped, or has failed to open, because of an error from
-// the operating system. Other causes, such as corruption, a divergence or a bug, need an operator.
+// the operating system. Reopening does not help against other causes, such as corruption (stopped.go).
 func (h *Host) stoppedBySystemCall(r *replica) bool {
-	var cause error
-	switch r.state {
-	case stateFaulty:
-		cause = r.openErr
-	case stateRunning:
-		s, _ := h.groups.Status(r.Group)
-		cause = s.Faulty
-	}
-	_, is := errors.AsType[syscall.Errno](cause)
+	_, is := errors.AsType[syscall.Errno](h.stopCause(r))
 	return is
 }
 

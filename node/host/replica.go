@@ -29,7 +29,7 @@ import (
 //
 // At startup, the replicas in the WAL are in state stored. A failed step is retried in every other
 // state. A running or faulty replica that a system call has stopped returns to stored (reopen.go). Any
-// other stays faulty until the next start or its removal, except that one which the Record never
+// other stays faulty until the next start or its removal (stopped.go), except that one which the Record never
 // marked as created is removed and created again.
 type replicaState uint8
 
@@ -83,7 +83,7 @@ func initialReplica(x record.Entry, inLog bool) replica {
 	case inLog:
 		r.state = stateStored
 	case x.Phase == record.PhaseCreated:
-		r.state, r.fault = stateFaulty, "this replica is missing from the WAL: it must be replaced, not recreated"
+		r.state, r.fault = stateFaulty, "its log is lost, because the WAL was damaged or removed"
 	}
 	return r
 }

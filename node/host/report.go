@@ -214,6 +214,9 @@ func (h *Host) Report() plan.Report {
 		if group.Faulty != nil && group.Fault == "" {
 			group.Fault = group.Faulty.Error()
 		}
+		if obstacle := h.replacementObstacle(x); obstacle != nil && group.Fault != "" {
+			group.Fault += "; it is not replaced: " + obstacle.Error()
+		}
 		if failed, ok := errors.AsType[*consensus.ApplyError](group.Faulty); ok {
 			group.FailedEntry = failed.Index
 		}

@@ -41,10 +41,13 @@ func (h *Host) localMnode() *mnodeReplica {
 }
 
 // RepairFiles rewrites the host's record and its metadata from memory if their files are missing or
-// corrupt, and returns that damage.
+// corrupt, and returns that damage. It also returns, once, the cause of the last replacement of a replica.
 func (h *Host) RepairFiles() (damage error) {
 	if m := h.localMnode(); m != nil {
 		damage = m.mnode.RepairFile()
+	}
+	if replaced := h.replaced.Swap(nil); replaced != nil {
+		damage = errors.Join(damage, *replaced)
 	}
 	return errors.Join(damage, h.record.RepairFile())
 }
@@ -64,7 +67,7 @@ func (h *Host) leadingMnode() *mnodeReplica {
 // go unnoticed.
 func checkApplied(sm consensus.StateMachine, checkpoint id.Index) error {
 	if at := max(sm.Applied(), 1); at < checkpoint { // entry 1 is the initial record
-		return fmt.Errorf("the data ends at entry %d but was durable up to entry %d: data was lost, and the replica must be replaced", at, checkpoint)
+		return fmt.Errorf("the data ends at entry %d but was durable up to entry %d: data was lost", at, checkpoint)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,12 +16,12 @@ import (
 
 const markedText = "a-marked-row"
 
-// flipBit flips a bit in the files of a host that match pattern. In the WAL it flips markedText, and
-// otherwise the middle of the file.
-func flipBit(t *testing.T, p *process, pattern string) {
+// damageFiles calls damage for the files of a host that match pattern, with an offset. That is the one of
+// markedText in the WAL, and otherwise the middle of the file.
+func damageFiles(t *testing.T, p *process, pattern string, damage func(path string, at int64) error) {
 	t.Helper()
 	paths, _ := filepath.Glob(filepath.Join(p.Dir, "data", pattern))
-	flipped := false
+	damaged := false
 	for _, path := range paths {
 		content, err := os.ReadFile(path)
 		at := len(content) / 2
@@ -30,17 +31,34 @@ func flipBit(t *testing.T, p *process, pattern string) {
 		if err != nil || at < 0 || len(content) == 0 {
 			continue
 		}
-		f, err := os.OpenFile(path, os.O_WRONLY, 0)
-		if err != nil {
+		if err := damage(path, int64(at)); err != nil {
 			t.Fatal(err)
 		}
-		_, err = f.WriteAt([]byte{content[at] ^ 1}, int64(at))
-		flipped = f.Close() == nil && err == nil
+		damaged = true
 	}
-	if !flipped {
-		t.Fatalf("nothing to flip in %s", pattern)
+	if !damaged {
+		t.Fatalf("nothing to damage in %s", pattern)
 	}
 }
+
+func flipBit(t *testing.T, p *process, pattern string) {
+	t.Helper()
+	damageFiles(t, p, pattern, flipBitAt)
+}
+
+func flipBitAt(path string, at int64) error {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	var b [1]byte
+	if _, err = f.ReadAt(b[:], at); err == nil {
+		_, err = f.WriteAt([]byte{b[0] ^ 1}, at)
+	}
+	return errors.Join(err, f.Close())
+}
+
+func removeAt(path string, _ int64) error { return os.Remove(path) }
 
 // writeMarked writes a row with markedText, and then others.
 func (l *randomWriter) writeMarked(t *testing.T) {
@@ -73,64 +91,112 @@ func awaitAlarmText(t *testing.T, p *process, code, text string) {
 	})
 }
 
-// TestBitFlipInEachFile damages one kind of file on a stopped host. If the other host has the rows, all stay
-// readable. If it has missed them, they stay readable too, or the damage is reported by name.
-func TestBitFlipInEachFile(t *testing.T) {
+// A fileKind is a case of TestDamageInEachFile.
+type fileKind struct {
+	patterns   string
+	crashes    bool   // the host is killed, so that the marked row is only in its newest WAL file
+	code, text string // the report if the host has the only copy
+	losesRows  bool
+}
+
+// TestDamageInEachFile flips a bit in, truncates or removes one kind of file on a stopped host. If the other host has
+// the rows, there are two copies again without an operator. If it has missed them, they stay readable, or the
+// damage is reported by name.
+func TestDamageInEachFile(t *testing.T) {
 	t.Parallel()
-	const refusesToStart = "refuses to start"
-	for name, kind := range map[string]struct {
-		patterns   string
-		code, text string // the report if the host has the only copy
-		losesRows  bool
-	}{
-		"caches":   {"view clock sightings senders history/*", "", "", false},
-		"wal":      {"wal/*.wal", "DISK_DAMAGED", ".wal", false},
-		"rows":     {"vnode/*/*/*.rows", "DISK_DAMAGED", "rows of table t from", true},
-		"records":  {"vnode/*/*/*.records", "FAULTY", ".records", true},
-		"manifest": {"vnode/*/*/store.manifest", "FAULTY", "store.manifest", true},
-		"metadata": {"mnode/state", "FAULTY", "mnode", true},
-		"record":   {"host", refusesToStart, "data/host", true},
+	for name, kind := range map[string]fileKind{
+		"caches":              {patterns: "view clock sightings senders history/*"},
+		"wal":                 {patterns: "wal/*.wal", code: "DISK_DAMAGED", text: ".wal"},
+		"newest wal":          {patterns: "wal/*.wal", crashes: true, code: "FAULTY", text: "its log is lost", losesRows: true},
+		"rows":                {patterns: "vnode/*/*/*.rows", code: "DISK_DAMAGED", text: "rows of", losesRows: true},
+		"records":             {patterns: "vnode/*/*/*.records"},
+		"manifest":            {patterns: "vnode/*/*/store.manifest"},
+		"metadata":            {patterns: "mnode/state"},
+		"record":              {patterns: "host"},
+		"records and mirrors": {patterns: "vnode/*/*/*.records*", code: "FAULTY", text: ".records", losesRows: true},
+		"manifest and mirror": {patterns: "vnode/*/*/store.manifest*", code: "FAULTY", text: "it is not replaced", losesRows: true},
+		"metadata and mirror": {patterns: "mnode/state mnode/state.mirror", code: "FAULTY", text: "it is not replaced", losesRows: true},
 	} {
-		for _, peer := range []string{"present", "absent"} {
-			t.Run(name+"/"+peer, func(t *testing.T) {
-				t.Parallel()
-				_, a, b, c := startPair(t, "scrubInterval 200ms")
-				load := newRandomWriter(t, c)
-				awaitInSync(t, c)
-				if peer == "absent" {
-					b.Stop()
-				}
-				load.writeMarked(t)
-				for pattern := range strings.FieldsSeq(kind.patterns) {
-					if writtenAtStop := strings.HasPrefix(pattern, "vnode/"); !writtenAtStop {
-						awaitFile(t, a, pattern)
-					}
-				}
-				if peer == "present" {
-					checkSameDigests(t, c, a, b, uint64(load.written))
-				}
-				awaitWALSpares(t, a)
-				a.Stop()
-				for pattern := range strings.FieldsSeq(kind.patterns) {
-					flipBit(t, a, pattern)
-				}
-				if kind.code == refusesToStart {
-					a.ExpectStartFailure("a damaged file", kind.text)
-				} else if a.Start(); peer == "absent" && kind.code != "" {
-					awaitAlarmText(t, a, kind.code, kind.text)
-				}
-				if peer == "absent" {
-					if kind.losesRows {
-						return
-					}
-					b.Start()
-				}
-				load.awaitAllRows(t, dial(t, b))
-				if kind.code == "" || kind.code == "DISK_DAMAGED" {
-					checkSameDigests(t, c, a, b, uint64(load.written))
-				}
-			})
+		for how, damage := range map[string]func(string, int64) error{"flip": flipBitAt, "truncate": os.Truncate, "remove": removeAt} {
+			for _, peer := range []string{"present", "absent"} {
+				t.Run(name+"/"+how+"/"+peer, func(t *testing.T) {
+					t.Parallel()
+					kind.run(t, damage, peer == "present")
+				})
+			}
 		}
+	}
+}
+
+func (kind fileKind) run(t *testing.T, damage func(string, int64) error, peerIsPresent bool) {
+	_, a, b, c := startPair(t, "scrubInterval 200ms")
+	load := newRandomWriter(t, c)
+	awaitInSync(t, c)
+	if !peerIsPresent {
+		b.Stop()
+	}
+	load.writeMarked(t)
+	for pattern := range strings.FieldsSeq(kind.patterns) {
+		if writtenAtStop := strings.HasPrefix(pattern, "vnode/"); !writtenAtStop {
+			awaitFile(t, a, pattern)
+		}
+	}
+	if peerIsPresent {
+		checkSameDigests(t, c, a, b, uint64(load.written))
+	}
+	awaitWALSpares(t, a)
+	if kind.crashes {
+		a.StopWith(syscall.SIGKILL)
+	} else {
+		a.Stop()
+	}
+	for pattern := range strings.FieldsSeq(kind.patterns) {
+		damageFiles(t, a, pattern, damage)
+	}
+	a.Start()
+	if !peerIsPresent {
+		if kind.code != "" {
+			awaitAlarmText(t, a, kind.code, kind.text)
+		}
+		if kind.crashes {
+			a.Stop()
+			mustRunTnode(t, "salvage", "-c", a.Conf, filepath.Join(t.TempDir(), "rows.backup"))
+		}
+		if kind.losesRows {
+			return
+		}
+		b.Start()
+	}
+	onB := dial(t, b)
+	load.awaitAllRows(t, onB)
+	awaitInSync(t, onB)
+	checkSameDigests(t, onB, a, b, uint64(load.written))
+	awaitIdle(t, onB)
+	awaitInSync(t, onB)
+	b.StopWith(syscall.SIGKILL)
+	load.awaitAllRows(t, dial(t, a))
+}
+
+// The directory of a vgroup, or the whole WAL, disappears from a host while it is off.
+func TestLostDirectoryIsReplaced(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"vnode/vnode2", "wal"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, a, b, c := startPair(t, "dropGrace 0")
+			load := newRandomWriter(t, c)
+			load.write(t)
+			checkSameDigests(t, c, a, b, uint64(load.written))
+			b.Stop()
+			if err := os.RemoveAll(filepath.Join(b.Dir, "data", name)); err != nil {
+				t.Fatal(err)
+			}
+			b.Start()
+			awaitAlarmText(t, a, "DISK_DAMAGED", "is being copied from the master again")
+			awaitInSync(t, c)
+			checkSameDigests(t, c, a, b, uint64(load.written))
+			b.AwaitLog("files of a replaced replica removed")
+		})
 	}
 }
 

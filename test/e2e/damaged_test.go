@@ -102,21 +102,6 @@ func TestDiskCorruption(t *testing.T) {
 	})
 	checkSameDigests(t, c, a, b, cubeRows)
 
-	b.StopWith(syscall.SIGTERM)
-	flipByte(t, b, vgroup, "store.manifest")
-	b.Start()
-	await(t, "the replica is stopped", func() bool {
-		got := activeAlarms(t, onA)
-		return strings.Contains(got, "FAULTY vgroup "+vgroup+" on dnode 2") && strings.Count(got, "FAULTY") == 1 && !strings.Contains(got, "HOST_OFFLINE")
-	})
-	wantCubes(t, onA, "d")
-	query(t, onA, "INSERT INTO d.t VALUES (1700000000002, 1)")
-	query(t, onA, "ALTER DATABASE d REPLICA 1")
-	awaitIdle(t, onA)
-	query(t, onA, "ALTER DATABASE d REPLICA 2")
-	awaitIdle(t, onA)
-	awaitInSync(t, c)
-	checkSameDigests(t, c, a, b, cubeRows+1)
 	await(t, "the alarms are cleared", func() bool { return activeAlarms(t, onA) == "DEFAULT_PASSWORD user root" })
 }
 

@@ -316,7 +316,7 @@ func (a *applier) applyOp(cmd op.Op) Outcome {
 }
 
 // ErrSkipsDiffer stops a replica that has skipped other entries than its leader; see vnode/skip.go.
-var ErrSkipsDiffer = errors.New("this replica and the master that wrote the entry have not skipped the same entries, so their rows may differ: replace this replica")
+var ErrSkipsDiffer = errors.New("this replica and the master that wrote the entry have not skipped the same entries, so their rows may differ")
 
 // skip treats an entry as empty. Pipes cannot read it either, so the outgoing streams resync.
 func (a *applier) skip(index id.Index) {

@@ -80,7 +80,7 @@ func Open(dir string, checkpointed id.Index) (d *Dirs, current id.Index, err err
 		}
 	}
 	if !found && len(states) > 0 {
-		return nil, 0, fmt.Errorf("%s begins with entry %d, but the WAL's checkpoint is at entry %d: the WAL does not belong to this state, so the replica must be replaced",
+		return nil, 0, fmt.Errorf("%s begins with entry %d, but the WAL's checkpoint is at entry %d: the WAL does not belong to this state",
 			d.StatePath(states[0]), states[0], checkpointed)
 	}
 	for _, index := range states {

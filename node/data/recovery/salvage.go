@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/data/backup"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -26,8 +27,8 @@ import (
 // serve. It applies each log to its end, because the stored commit index may be too low. That is
 // safe only for a directory that cannot run again without tnode recover, which does the same.
 //
-// If the WAL is damaged, StoppedHost.groups is empty. Each replica then consists of its files and of the
-// entries that are readable after them.
+// If the WAL is damaged, or was set aside for that reason, StoppedHost.groups lacks the replicas. Each then
+// consists of its files and of the entries that are readable after them.
 
 // Salvage writes the rows of a data directory that is diverged or abandoned, or whose WAL is damaged, as a backup
 // stream, and returns its manifest. An empty list of databases means all.
@@ -70,6 +71,7 @@ func (h *StoppedHost) openForSalvage() (err error) {
 	case errors.As(err, new(*wal.DamageError)), errors.Is(err, record.ErrStaleWAL):
 	case err != nil:
 		return err
+	case slices.ContainsFunc(h.record.Replicas(), h.hasLostLog):
 	case !h.record.Diverged() && h.record.StaleCause() != peer.Abandoned:
 		return errors.New("this host has not stopped as diverged or abandoned, and its WAL is usable: start it, and use tnode backup")
 	}
@@ -79,6 +81,24 @@ func (h *StoppedHost) openForSalvage() (err error) {
 		h.view, err = record.LoadView(h.config.DataDir)
 	}
 	return err
+}
+
+// hasLostLog reports whether the WAL lacks a replica that was created.
+func (h *StoppedHost) hasLostLog(e record.Entry) bool {
+	_, inLog := h.groupState(e.Group)
+	return e.Phase == record.PhaseCreated && !inLog
+}
+
+// damagedWAL returns the WAL that has the entries of the replicas whose log is lost.
+func (h *StoppedHost) damagedWAL() (wal.FS, error) {
+	dir, err := host.SetAsideWAL(h.config.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	if h.wal == nil || dir == "" { // it is still in its place
+		dir = filepath.Join(h.config.DataDir, "wal")
+	}
+	return wal.DirFS(dir)
 }
 
 // salvageReplica opens one replica, applies the rest of its log, and writes its rows.
@@ -112,7 +132,7 @@ func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, grou
 
 // replayReadable applies the entries that a damaged WAL still has for v. It skips the others, as tnode skip-entry does.
 func (h *StoppedHost) replayReadable(v *vnode.Vnode, lost func(string)) error {
-	files, err := wal.DirFS(filepath.Join(h.config.DataDir, "wal"))
+	files, err := h.damagedWAL()
 	if err != nil {
 		return err
 	}

@@ -316,10 +316,8 @@ func (o Overview) adviseOneCopy() string {
 // adviseFaulty returns the remedy for a stopped replica.
 func adviseFaulty(g GroupRow, m MemberRow) string {
 	switch {
-	case m.FailedEntry == 0:
-		return "check the log of that host: after an error of the operating system, the replica restarts by itself once the cause is gone; otherwise leave its directory as it is until another replica of this vgroup is master (SHOW VGROUPS), then replace the disk or the host"
-	case g.hasLeader():
-		return "the cause is a log entry, not the disk, and this vgroup has a master: follow tnode help reference/rare-failures#skip-a-log-entry"
+	case m.FailedEntry == 0 || g.hasLeader():
+		return "leave its directory as it is, and keep the other hosts up: the replica restarts or is copied from the master by itself; if this alarm lasts a minute, see tnode help reference/alarms#faulty"
 	}
 	return fmt.Sprintf("the cause is a log entry, not the disk: if every replica stops at it, run tnode skip-entry --vgroup %d --entry %d on their hosts and restart them; see tnode help reference/rare-failures#skip-a-log-entry",
 		g.Group, m.FailedEntry)

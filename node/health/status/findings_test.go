@@ -162,9 +162,9 @@ func TestFindings(t *testing.T) {
 		}, "CLOCK_SKEW dnode 2", "TRUST CLOCK"},
 		{"its clock is nearly right", func(o *Overview) { o.Dnodes[1].ClockOffset = maxClockSkew }, "", ""},
 		{"a replica has failed", func(o *Overview) { o.Groups[0].Members[1].Fault = "open: bad block" },
-			"FAULTY vgroup 2 on dnode 2", "check the log"},
+			"FAULTY vgroup 2 on dnode 2", "leave its directory as it is"},
 		{"a replica cannot apply an entry", func(o *Overview) { o.Groups[0].Members[1].Fault, o.Groups[0].Members[1].FailedEntry = "apply", 41 },
-			"FAULTY vgroup 2 on dnode 2", "the cause is a log entry, not the disk"},
+			"FAULTY vgroup 2 on dnode 2", "copied from the master"},
 		{"no replica can apply an entry", func(o *Overview) {
 			o.Groups[0].Status, o.Groups[0].Members = meta.Creating, []MemberRow{{Dnode: 1, Fault: "apply", FailedEntry: 41}}
 		}, "FAULTY vgroup 2 on dnode 1", "skip-entry --vgroup 2 --entry 41"},

@@ -56,6 +56,8 @@ type Entry struct {
 	Replica id.Replica
 	Epoch   uint64 // index of the metadata entry that created its group
 	Phase   Phase
+	// SetAside is set in PhaseRemoving if the replica's directory is to be kept for a while (R23).
+	SetAside bool `json:",omitzero"`
 	// Database and Options allow opening the shard without a View.
 	Database string
 	Options  meta.Options

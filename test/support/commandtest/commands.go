@@ -28,7 +28,7 @@ var (
 func All() []command.Command {
 	o := meta.DefaultOptions()
 	o.Replica, o.Others = 2, []meta.Option{{Name: "comp", Value: "2"}}
-	return append([]command.Command{
+	return slices.Concat([]command.Command{
 		command.BootstrapCluster{Cluster: 7, Name: "plant", Secret: peer.Secret{1, 2}, EndPoint: "a:6030", UUID: uuidA, Arbitrator: "w:6042", Witness: uuidW, RootHash: testHash},
 		command.CreateDnode{EndPoint: "b:6030"},
 		command.AdmitDnode{EndPoint: "b:6030", UUID: uuidB, Vouched: true},
@@ -117,7 +117,9 @@ func All() []command.Command {
 		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
 		command.ForgetTables{Database: "back", Tables: []string{"pumps"}, Grace: meta.Grace{Dropped: 5, Until: 6}},
 		command.ReleaseGrants{Database: "back", Table: "pumps", Dropped: 5, Purge: true, As: "copy", Except: []string{"p1"}},
-	}, pipeCommands()...)
+	}, pipeCommands(), []command.Command{
+		command.AbandonReplica{Group: 2, Replica: 2, UUID: uuidB},
+	})
 }
 
 // pipeCommands returns the pipe-related part of All.
