@@ -2,8 +2,14 @@
 // SQL calls a rollup a stream. There is no incremental state: the vgroups of the source mark the time
 // ranges that change (vnode/apply/rollup.go), and their leaders run the query again over those windows.
 //
-// A table lives in one vgroup, so each leader works alone, in a job (job.go). A rollup of db.* has a
-// part for each super table, with its own marks and passes (part.go). A pass has these steps:
+// A table lives in one vgroup, so each leader works alone:
+//
+//	job    one rollup in one vgroup; a goroutine that runs rounds (job.go)
+//	part   the state of a job for one super table; a rollup of db.* has many (part.go)
+//	round  one visit of each part, which runs a pass if windows are due
+//	pass   one bounded computation of the changed windows of a part (pass.go)
+//
+// A pass has these steps:
 //
 //  1. A log entry of the source moves the marked ranges to the taken ones.
 //  2. Every vgroup of the target issues a fencing token, and refuses the writes of earlier passes.

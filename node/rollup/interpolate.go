@@ -28,7 +28,7 @@ func (p *pass) computeAfterOldRows(ctx context.Context, changed block.Ranges) er
 	}
 	old := block.Range{From: changed[0].From, To: p.bounds.From}
 	noWindow := block.Range{From: p.bounds.From, To: p.bounds.From}
-	for tables := range slices.Chunk(p.names, p.tables) {
+	for tables := range slices.Chunk(p.names, p.size.tables) {
 		if err := p.computeInterpolated(ctx, tables, old, noWindow); err != nil {
 			return err
 		}

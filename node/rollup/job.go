@@ -36,16 +36,6 @@ const (
 	restFactor = 30
 	minRest    = time.Second
 	maxRest    = 15 * time.Second // a long pass has often just waited for a leader
-
-	// The number of windows of a pass adapts, so that a backlog delays a new window by about passDuration.
-	passDuration = time.Second
-	minWindows   = 2 // the new window, and one of the backlog
-	maxWindows   = 1024
-	// maxTables bounds the tables of one query. Each query waits for the log behind the writes of clients,
-	// so it is as large as sql.MaxStatement allows for the longest names.
-	maxTables = 2048
-	// reducedFor is how long a job names fewer tables after a query has needed too much memory or time.
-	reducedFor = time.Hour
 )
 
 var retryBackoff = rate.Backoff{Min: 250 * time.Millisecond, Max: 10 * time.Second}
@@ -77,14 +67,11 @@ type job struct {
 	stats stats
 }
 
-// A round gives each part of a job the chance of one pass.
+// A round runs at most one pass for each part of a job.
 type round struct {
 	now           time.Time
 	to            int64 // the end of the windows that may be written
 	checksTargets bool
-
-	took    time.Duration // the sum of its passes
-	backlog bool
 }
 
 // stats is the part of a job's status that is not replicated.
@@ -116,7 +103,7 @@ func (j *job) run(ctx context.Context) {
 		if r == nil {
 			continue
 		}
-		err := j.runRound(ctx, r)
+		passes, err := j.runRound(ctx, *r)
 		if ctx.Err() != nil {
 			return
 		}
@@ -129,7 +116,7 @@ func (j *job) run(ctx context.Context) {
 		}
 		j.updateStats(func(s *stats) {
 			s.Err = reason
-			if !r.backlog {
+			if !passes.backlog {
 				s.behindSince = time.Time{}
 			}
 		})
@@ -153,14 +140,14 @@ func (j *job) nextRound() *round {
 	return r
 }
 
-// runRound returns the error of the first part that is failing.
-func (j *job) runRound(ctx context.Context, r *round) (failure error) {
+// runRound returns the sum of its passes, and the error of the first part that is failing.
+func (j *job) runRound(ctx context.Context, r round) (passes passResult, failure error) {
 	began := time.Now()
 	if r.checksTargets {
 		targets, err := j.service.serials(ctx, j.record.Target)
 		if err != nil {
 			j.earliest = time.Now().Add(minRest)
-			return fmt.Errorf("open the target %s: %w: if its database was dropped, UNDROP or restore it, or drop the stream", j.record.Target, err)
+			return passes, fmt.Errorf("open the target %s: %w: if its database was dropped, UNDROP or restore it, or drop the stream", j.record.Target, err)
 		}
 		j.targets, j.targetsAt = targets, began
 	}
@@ -168,11 +155,15 @@ func (j *job) runRound(ctx context.Context, r *round) (failure error) {
 	for _, name := range j.sources() {
 		p := j.parts[name]
 		if p == nil {
-			p = &part{job: j, definition: j.stream.forStable(name), windows: minWindows, tables: maxTables}
+			p = newPart(j, name)
 		}
 		parts[name] = p
 		if time.Now().After(p.retryAt) {
-			if p.noteOutcome(p.step(ctx, r)); p.err != nil {
+			result, err := p.runIfDue(ctx, r)
+			p.noteOutcome(err)
+			passes.took += result.took
+			passes.backlog = passes.backlog || result.backlog
+			if err != nil {
 				j.targetsAt = time.Time{} // its target may have been dropped
 			}
 		}
@@ -184,18 +175,18 @@ func (j *job) runRound(ctx context.Context, r *round) (failure error) {
 		}
 	}
 	j.parts = parts
-	if r.took > 0 || r.checksTargets {
+	if passes.took > 0 || r.checksTargets {
 		j.deleted = j.checkDeletions()
 	}
-	j.earliest = time.Now().Add(r.took + time.Duration(len(parts))*pollPerPart)
+	j.earliest = time.Now().Add(passes.took + time.Duration(len(parts))*pollPerPart)
 	j.restUntil = j.earliest
-	if r.took > 0 && !r.backlog {
-		j.restUntil = time.Now().Add(min(max(restFactor*r.took, minRest), maxRest))
+	if passes.took > 0 && !passes.backlog {
+		j.restUntil = time.Now().Add(min(max(restFactor*passes.took, minRest), maxRest))
 	}
-	if r.took > 0 && r.to > j.closedTo {
+	if passes.took > 0 && r.to > j.closedTo {
 		j.openPassAt = began
 	}
-	return cmp.Or(j.deleted, failure)
+	return passes, cmp.Or(j.deleted, failure)
 }
 
 // sources returns the super tables that the job reads.

@@ -147,8 +147,8 @@ func TestPassAdaptsItsWindows(t *testing.T) {
 		{maxWindows - 1, 0, true, maxWindows},
 		{minWindows, 10 * passDuration, true, 4 * minWindows}, // that is the fixed cost
 	} {
-		p := &part{windows: c.windows}
-		if p.resize(c.took, c.backlog); p.windows != c.want {
+		p := passSize{windows: c.windows}
+		if p.adapt(passResult{c.took, c.backlog}); p.windows != c.want {
 			t.Errorf("%+v: got %d windows", c, p.windows)
 		}
 	}
@@ -158,10 +158,10 @@ func TestExpensiveQueryReducesTables(t *testing.T) {
 	for err, want := range map[error]int{
 		&sql.Error{Code: errcode.NoMemory}: maxTables / 4, &sql.Error{Code: errcode.QueryTimeout}: maxTables / 4, errors.New("other"): maxTables,
 	} {
-		p := &part{definition: mustCompile(t, "SUM(*)", "1h", "UTC"), tables: maxTables}
+		p := &part{definition: mustCompile(t, "SUM(*)", "1h", "UTC"), size: passSize{tables: maxTables}}
 		p.noteOutcome(err)
-		if p.resize(0, false); p.tables != want || p.backoff == 0 {
-			t.Errorf("%#v: got %d tables and the backoff %v", err, p.tables, p.backoff)
+		if p.size.adapt(passResult{}); p.size.tables != want || p.backoff == 0 {
+			t.Errorf("%#v: got %d tables and the backoff %v", err, p.size.tables, p.backoff)
 		}
 	}
 }

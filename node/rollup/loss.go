@@ -24,7 +24,7 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 	if expiry.KeepOnDisk == expiry.Keep {
 		return nil
 	}
-	from := max(p.oldestResult(now), p.ceil(p.precision.Of(now.Add(-expiry.KeepOnDisk))))
+	from := max(p.job.oldestResult(now), p.ceil(p.precision.Of(now.Add(-expiry.KeepOnDisk))))
 	for _, mark := range slices.Concat(state.Taken.Rows, state.Marked.Rows) {
 		span := block.Range{From: max(mark.From, from), To: min(mark.To, expiry.VisibleFrom)}
 		first, err := p.firstStored(ctx, stable, span)
@@ -41,7 +41,7 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 		if isLost {
 			const day = 24 * time.Hour
 			return fmt.Errorf("a shorter KEEP hid rows of %s before the stream had summarized them, and deletes them at %s: run ALTER DATABASE %s KEEP %dd, and shorten it again when the stream is ready",
-				p.source, p.formatTime(expiry.GraceEnd.Time()), sql.TableName{Name: p.source.Database}, (expiry.KeepOnDisk-1)/day+1)
+				p.source, p.job.formatTime(expiry.GraceEnd.Time()), sql.TableName{Name: p.source.Database}, (expiry.KeepOnDisk-1)/day+1)
 		}
 	}
 	return nil

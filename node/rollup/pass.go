@@ -44,11 +44,11 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err != nil {
 		return false, err
 	}
-	if err := p.target.fence(ctx, p.shard); err != nil {
+	if err := p.target.fence(ctx, p.job.shard); err != nil {
 		return false, err
 	}
 	// Not earlier, or the rollups of an unavailable target would block all others.
-	for _, semaphore := range []chan struct{}{p.share, p.service.passes} {
+	for _, semaphore := range []chan struct{}{p.job.share, p.service.passes} {
 		select {
 		case semaphore <- struct{}{}:
 			defer func() { <-semaphore }()
@@ -65,8 +65,8 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err != nil {
 		return false, err
 	}
-	p.bounds = block.Range{From: min(p.closedWindows(state, now).From, to), To: to}
-	from := p.relevantFrom(state, p.bounds.From)
+	p.bounds = block.Range{From: min(p.job.closedWindows(state, now).From, to), To: to}
+	from := p.job.relevantFrom(state, p.bounds.From)
 	taken := state.Taken.Rows
 	due, err := p.computeNewest(ctx, p.align(taken.Within(p.bounds.From, to)))
 	if err != nil {
@@ -97,8 +97,8 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if _, err := p.propose(ctx, op.RollupStep{Action: op.RollupFinish, Pass: number, Rest: rest}); err != nil {
 		return false, err
 	}
-	p.finished.Store(p.source.Name, number)
-	p.updateStats(func(s *stats) {
+	p.job.finished.Store(p.source.Name, number)
+	p.job.updateStats(func(s *stats) {
 		s.Rows += p.target.written
 		s.Kept += p.kept
 		s.LastPass = time.Now()
@@ -113,7 +113,7 @@ func (p *pass) confirmedState(ctx context.Context) (sourceState, error) {
 	if err := p.vnode.Read(ctx); err != nil {
 		return sourceState{}, err
 	}
-	return p.state(p.source.Name)
+	return p.job.state(p.source.Name)
 }
 
 // listTables returns the tables of the source, and gives the target the tags and columns that it lacks.
@@ -140,9 +140,9 @@ func (p *pass) listTables(ctx context.Context) (tables []*catalog.Table, err err
 	return tables, nil
 }
 
-// computeNewest computes up to p.windows of the due windows, newest first, and returns the others.
+// computeNewest computes up to p.size.windows of the due windows, newest first, and returns the others.
 func (p *pass) computeNewest(ctx context.Context, due block.Ranges) (block.Ranges, error) {
-	for budget := p.windows; budget > 0 && len(due) > 0; {
+	for budget := p.size.windows; budget > 0 && len(due) > 0; {
 		newest := due[len(due)-1]
 		part, n := p.lastWindows(newest, budget)
 		if part != newest { // skip the windows without rows or results at its end
@@ -157,7 +157,7 @@ func (p *pass) computeNewest(ctx context.Context, due block.Ranges) (block.Range
 			newest.To = p.window(last).To
 			part, n = p.lastWindows(newest, budget)
 		}
-		for tables := range slices.Chunk(p.names, p.tables) {
+		for tables := range slices.Chunk(p.names, p.size.tables) {
 			if err := p.computeTables(ctx, tables, part); err != nil {
 				return nil, err
 			}
@@ -193,7 +193,7 @@ func (p *pass) outermostRow(ctx context.Context, function string, span block.Ran
 			ts, found = at, true
 		}
 	}
-	for tables := range slices.Chunk(p.names, p.tables) {
+	for tables := range slices.Chunk(p.names, p.size.tables) {
 		results := p.outermost(function, rowTime, nil, p.childNames(tables), span)
 		results.From = &sql.Source{Table: p.Target}
 		for _, q := range []*sql.Select{p.outermost(function, rowTime, nil, tables, span), results} {

@@ -1,0 +1,98 @@
+package rollup
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file divides a layout among queries, and adds the bookkeeping columns to each. It performs no I/O.
+
+// A projection is the part of a target's row that one query computes.
+type projection struct {
+	columns  []column // the start of the window, the results, the previous times, _end, _n and the other counts
+	results  int      // the index after the last result
+	rowCount int      // the index of _n
+	measures []measure
+}
+
+// A measure is a bookkeeping column that must not fall: the count of a source column, or the time of the
+// previous value of an interpolation.
+type measure struct {
+	column     int
+	dependents []int // the columns that it protects, a result first
+}
+
+// projections yields the projections that cover the named items and some fields. There is at least one.
+func (l *layout) projections(fields []field) iter.Seq[*projection] {
+	return func(yield func(*projection) bool) {
+		for {
+			n := min(len(fields), maxFields)
+			if !yield(l.project(fields[:n])) || n == len(fields) {
+				return
+			}
+			fields = fields[n:]
+		}
+	}
+}
+
+// project returns the projection for the named items and the given fields.
+func (l *layout) project(fields []field) *projection {
+	p := &projection{columns: slices.Clone(l.named)}
+	for _, f := range fields {
+		p.columns = append(p.columns, f.columns...)
+	}
+	p.results = len(p.columns)
+	l.addPreviousTimes(p)
+	p.add(column{name: fit.WindowEndColumn, expr: ref("_wend")})
+	p.rowCount = p.add(column{name: fit.RowCountColumn, expr: call("count", &sql.Star{})})
+	p.addCounts()
+	for i, in := range l.interpolated { // a result that is kept also keeps its previous time
+		for j, m := range p.measures {
+			if slices.Contains(m.dependents, in.item) {
+				p.measures[j].dependents = append(m.dependents, p.results+i)
+			}
+		}
+	}
+	return p
+}
+
+// add appends a column, and returns its index.
+func (p *projection) add(c column) int {
+	p.columns = append(p.columns, c)
+	return len(p.columns) - 1
+}
+
+// addPreviousTimes adds a measure for each interpolation: x_prev_ts for the first in the item x, then x_prev_ts2.
+func (l *layout) addPreviousTimes(p *projection) {
+	calls := map[int]int{} // by item
+	for _, in := range l.interpolated {
+		item := l.named[in.item].name
+		name := item + "_prev_ts"
+		calls[in.item]++
+		if calls[in.item] > 1 {
+			name += fmt.Sprint(calls[in.item])
+		}
+		previous := p.add(column{fit.DerivedName(item, name), call("prev_ts", in.value), l.columnsIn(in.value)})
+		p.measures = append(p.measures, measure{previous, []int{in.item}})
+	}
+}
+
+// addCounts adds a measure for each source column on which a result depends.
+func (p *projection) addCounts() {
+	counted := map[string]int{} // by source column, the index in p.measures
+	for result := 1; result < p.results; result++ {
+		for _, name := range p.columns[result].reads {
+			if _, ok := counted[name]; !ok {
+				counted[name] = len(p.measures)
+				count := p.add(column{fit.CountColumn(name), call("count", ref(name)), []string{name}})
+				p.measures = append(p.measures, measure{column: count})
+			}
+			m := &p.measures[counted[name]]
+			m.dependents = append(m.dependents, result)
+		}
+	}
+}
