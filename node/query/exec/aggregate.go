@@ -35,6 +35,8 @@ type Aggregation struct {
 	Required *Node
 	// OmitNull returns no row if all calls yield NULL. It requires that there is at most one group.
 	OmitNull bool
+	// Holding is set if a call is HELD_AVG. It excludes Sequence and overlapping windows.
+	Holding *Holding
 }
 
 // AggregateCall is an aggregate function with the input columns of its arguments or state.
@@ -69,6 +71,10 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 	if a.Partial {
 		name = "Merge aggregates"
 	}
+	inputs := withKeys(in, a.Required)
+	if a.Holding != nil && a.Holding.Previous != nil {
+		inputs = append(inputs, a.Holding.Previous)
+	}
 	return NewNode(name, columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		t := newGroupTable(a, keys, m, m)
 		if err := in.Run(ctx, m, func(b *Batch) error { return t.add(ctx, b) }); err != nil {
@@ -79,11 +85,16 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 				return err
 			}
 		}
+		if a.Holding != nil {
+			if err := t.hold(ctx); err != nil {
+				return err
+			}
+		}
 		if a.OmitNull {
 			emit = omitNull(emit, len(keys)+len(WindowColumns))
 		}
 		return t.emitResults(ctx, newBuilder(m, columns, emit))
-	}, withKeys(in, a.Required)...)
+	}, inputs...)
 }
 
 // withKeys returns the inputs that EXPLAIN shows for an operator with an optional input of keys.

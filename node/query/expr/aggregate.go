@@ -21,6 +21,8 @@ type Aggregate struct {
 	State      []sql.Column
 	NeedsTime  bool // the result is meaningless without timestamps
 	NeedsOrder bool // the rows of each group must arrive in ascending time
+	// HoldLimit is positive if the accumulator is a Holder. It is the longest time for which a value is held.
+	HoldLimit int64
 
 	call   *call
 	inputs []sql.Column // the types of Args

@@ -33,7 +33,7 @@ type Function struct {
 	Kind         Kind
 	Selector     bool // each result comes from one input row
 	MultiRow     bool // an aggregate with any number of results for a group
-	Interpolates bool // an aggregate whose accumulator is an Extender
+	Interpolates bool // an aggregate that depends on the rows around its window
 	Description  string
 	Example      string // a SELECT over the table of ExampleSetup
 
@@ -106,6 +106,7 @@ var (
 	bytesClass     = &class{"a text or binary data", isBytes, varcharType(0)}
 	fixedClass     = &class{"a number, a timestamp or a boolean", func(t sql.Type) bool { return !isBytes(t) }, doubleType}
 	measureClass   = &class{"a number or a timestamp", func(t sql.Type) bool { return t.Numeric() || t == sql.TypeTimestamp }, doubleType}
+	signalClass    = &class{"a number or a boolean", func(t sql.Type) bool { return t.Numeric() || t == sql.TypeBool }, doubleType}
 	timestampClass = &class{"a timestamp", func(t sql.Type) bool { return t == sql.TypeTimestamp }, sql.Column{}}
 	durationClass  = &class{description: "a duration of fixed length, such as 1s"}
 	timeClass      = &class{"a timestamp, an integer or a time as text",

@@ -44,11 +44,15 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	if err := q.checkElapsed(bound); err != nil {
 		return stage{}, err
 	}
+	holding, err := p.holding(q, keys.exprs, bound)
+	if err != nil {
+		return stage{}, err
+	}
 	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound, empty)
 	if err != nil {
 		return stage{}, err
 	}
-	a.OmitNull = omitNull
+	a.OmitNull, a.Holding = omitNull, holding
 	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(p.env.Memory, keys.exprs, windowColumns, values.exprs)}
 	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
 		return out, err
@@ -198,7 +202,7 @@ func (p *planner) grid(q *query, bound []*expr.Aggregate) (*exec.Grid, error) {
 	}
 	grid, err := exec.NewGrid(q.Window, p.env, q.span.From)
 	if err == nil && grid.Overlaps() && interpolates(bound) {
-		return nil, sql.Unsupported("TWA, ELAPSED or PREV_TS with SLIDING")
+		return nil, sql.Unsupported("HELD_AVG, TWA, ELAPSED or PREV_TS with SLIDING")
 	}
 	return grid, err
 }

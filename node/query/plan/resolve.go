@@ -121,7 +121,7 @@ func (r *resolver) add(e sql.Expr, name string) {
 	r.q.names = alloc.Append(r.env.Memory, r.q.names, name)
 }
 
-// addItem adds an element of the select list. *, LAST(*) and LAST(a, b) yield several items.
+// addItem adds an element of the select list. *, LAST(*), LAST(a, b) and HELD_AVG(*) yield several items.
 func (r *resolver) addItem(item sql.Item) {
 	if star, ok := item.Expr.(*sql.Star); ok {
 		for _, f := range r.expand(star, func(f *field) bool { return r.q.Tags && f.perTable() || !r.q.Tags && !f.hidden }) {
@@ -130,6 +130,12 @@ func (r *resolver) addItem(item sql.Item) {
 		return
 	}
 	c, ok := item.Expr.(*sql.Call)
+	if ok && c.Name == expr.HeldAvg && len(c.Args) > 0 {
+		if star, isStar := c.Args[0].(*sql.Star); isStar {
+			r.addHeldAvgs(c, star)
+			return
+		}
+	}
 	if !ok || !takesColumnList(c) {
 		r.add(r.expr(item.Expr, inItem), item.Name())
 		return
@@ -148,6 +154,18 @@ func (r *resolver) addItem(item sql.Item) {
 				addCall(r.substitute(f.expr()), f.Name)
 			}
 		}
+	}
+}
+
+// addHeldAvgs adds a call like c for each number and boolean among the columns of star.
+func (r *resolver) addHeldAvgs(c *sql.Call, star *sql.Star) {
+	isSignal := func(f *field) bool {
+		hasMean := f.Type.Numeric() || f.Type == sql.TypeBool
+		return hasMean && !f.hidden && !f.perTable()
+	}
+	for _, f := range r.expand(star, isSignal) {
+		args := append([]sql.Expr{r.substitute(f.expr())}, c.Args[1:]...)
+		r.add(&sql.Call{Name: c.Name, Args: args, Pos: c.Pos}, c.Name+"("+f.Name+")")
 	}
 }
 
