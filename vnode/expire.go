@@ -43,10 +43,13 @@ func (s *tableSweep) beginIfDue(now time.Time, keep time.Duration) bool {
 	return changed || now.Sub(s.ended).Abs() >= timeUpdateInterval(keep) // the clock may have been set back
 }
 
+// An ExpiryFilter returns those of the unused tables of v that may expire. It may overwrite tables.
+type ExpiryFilter func(ctx context.Context, v *Vnode, tables []*catalog.Table) ([]*catalog.Table, error)
+
 // ExpireTables removes the unused tables of the next page, if this replica leads and a pass is due.
 // It reports whether the pass has more pages. A page that fails is left to the next pass.
-// ExpireTables must not be called concurrently.
-func (v *Vnode) ExpireTables(ctx context.Context) (more bool, err error) {
+// approve may be nil. ExpireTables must not be called concurrently.
+func (v *Vnode) ExpireTables(ctx context.Context, approve ExpiryFilter) (more bool, err error) {
 	sweep := &v.sweep
 	if v.LeaderTerm() == 0 || v.Sealed() != 0 || !sweep.beginIfDue(v.now(), v.cfg.retention().KeepOnDisk(v.position())) {
 		return false, nil
@@ -60,6 +63,9 @@ func (v *Vnode) ExpireTables(ctx context.Context) (more bool, err error) {
 			sweep.next, sweep.ended = 0, v.now()
 		}
 		candidates, err := v.expiredAmong(view, page)
+		if err == nil && len(candidates) > 0 && approve != nil {
+			candidates, err = v.approvedAmong(ctx, view, candidates, approve)
+		}
 		switch {
 		case err != nil:
 			return err
@@ -69,6 +75,21 @@ func (v *Vnode) ExpireTables(ctx context.Context) (more bool, err error) {
 		return v.markAndExpire(ctx, view, candidates)
 	})
 	return more, err
+}
+
+// approvedAmong applies approve to the tables with the given IDs.
+func (v *Vnode) approvedAmong(ctx context.Context, view *apply.LiveView, ids []catalog.ObjectID, approve ExpiryFilter) (approved []catalog.ObjectID, _ error) {
+	var tables []*catalog.Table
+	for _, of := range ids {
+		if t := view.Catalog().TableByID(of); t != nil {
+			tables = append(tables, t)
+		}
+	}
+	tables, err := approve(ctx, v, tables)
+	for _, t := range tables {
+		approved = append(approved, t.ID)
+	}
+	return approved, err
 }
 
 // markAndExpire marks the candidates, checks them again, and removes those that are still unused.

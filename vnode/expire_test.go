@@ -50,7 +50,7 @@ func wantAfterSweep(t *testing.T, v *Vnode, want ...string) {
 	v.sweep = tableSweep{}
 	for more := true; more; {
 		var err error
-		more, err = v.ExpireTables(t.Context())
+		more, err = v.ExpireTables(t.Context(), nil)
 		must(t, err)
 	}
 	wantLines(t, namesOfTables(v.Tables()), want...)

@@ -107,6 +107,7 @@ var Grammar = []Topic{{
 		"The target is created if necessary. It has the tags of the source, and a table for each source table, named stable_tbname unless SUBTABLE is given. " +
 		"With db.* on both sides, each present and future super table gets a target of the same name, and its tables keep their names. " +
 		"AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*) and STDDEV(*) stand for each numeric field, and FIRST(*) and LAST(*) for each field. " +
+		"HELD_AVG(*) replaces AVG(*), and implies LAST(*). " +
 		"A window is written once it has closed by the clock; MAX_DELAY also writes the open window that often. " +
 		"Fewer values never replace more, unless a DELETE with a start time covers part of the window. " +
 		"The query may use columns and any aggregate with one result, but no tag, and no function such as NOW. Both databases need the same PRECISION, and a KEEP of two windows, or three with TWA or ELAPSED. " +

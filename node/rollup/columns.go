@@ -39,11 +39,14 @@ type layout struct {
 	named  []column // one for each of Query.Items
 	fields []field
 	exists map[string]bool // the columns of the source, without the timestamp
+
+	starCalls []string // definition.functions, and LAST if HELD_AVG(*) needs it
+	holdLimit int64    // the result of longestHold
 }
 
-// newLayout returns the layout for the columns of a source. names has the name of each of d.Query.Items.
-func newLayout(d *definition, source []sql.Column, names []string) (*layout, error) {
-	l := &layout{definition: d, exists: map[string]bool{}}
+// newLayout returns the layout for the columns and tags of a source. names has the name of each of d.Query.Items.
+func newLayout(d *definition, source, tags []sql.Column, names []string) (*layout, error) {
+	l := &layout{definition: d, exists: map[string]bool{}, starCalls: d.functions, holdLimit: d.longestHold(source, tags)}
 	for _, c := range source[1:] {
 		l.exists[c.Name] = true
 	}
@@ -53,7 +56,14 @@ func newLayout(d *definition, source []sql.Column, names []string) (*layout, err
 	if fit.IsSummary(source) {
 		return l, l.addSummarizedFields(source[1:])
 	}
-	l.addRawFields(source[1:])
+	if !d.holdsFields(source, tags) {
+		l.addRawFields(source[1:], averageOf)
+		return l, nil
+	}
+	if !slices.Contains(l.starCalls, "last") {
+		l.starCalls = append(slices.Clip(l.starCalls), "last")
+	}
+	l.addRawFields(source[1:], l.heldAverageOf)
 	return l, nil
 }
 
@@ -85,13 +95,13 @@ type output struct {
 // outputsOf returns the results of a field. The field's own name always holds a typical value, the mean or
 // else the last, so a changed stream mixes no sums or peaks into it.
 func (l *layout) outputsOf(name string, kind fieldKind) (outputs []output) {
-	for _, function := range l.functions {
+	for _, function := range l.starCalls {
 		result := fit.ResultColumn(name, function)
 		switch {
 		case function == "avg" && kind == numberField, function == "last" && kind != numberField:
 			result = name
 		case function == "avg" && kind == booleanField: // the share of true
-		case function == "last" && !slices.Contains(l.functions, "avg"):
+		case function == "last" && !slices.Contains(l.starCalls, "avg"):
 			outputs = append(outputs, output{name, function, result})
 		case kind != numberField && slices.Contains(numericFunctions, function):
 			continue
@@ -101,23 +111,35 @@ func (l *layout) outputsOf(name string, kind fieldKind) (outputs []output) {
 	return outputs
 }
 
-// addRawFields adds a field for each column of a source that is not a summary.
-func (l *layout) addRawFields(source []sql.Column) {
+// addRawFields adds a field for each column of a source that is not a summary. meanOf returns the call
+// for the mean of a column.
+func (l *layout) addRawFields(source []sql.Column, meanOf func(sql.Column) sql.Expr) {
 	for _, c := range source {
 		holdsNaN := strings.HasPrefix(l.source.Name, fit.MetricsTable) && c.Name == "bits" && c.Type == sql.TypeUBigInt // for remote write
 		if holdsNaN {
 			continue
 		}
-		f, kind := field{name: c.Name}, kindOf(c.Type)
-		for _, o := range l.outputsOf(c.Name, kind) {
-			value := ref(c.Name)
-			if o.function == "avg" && kind == booleanField {
-				value = &sql.Call{Name: "cast", Args: []sql.Expr{value}, Type: fixed("", sql.TypeInt)}
+		f := field{name: c.Name}
+		for _, o := range l.outputsOf(c.Name, kindOf(c.Type)) {
+			result := call(o.function, ref(c.Name))
+			if o.function == "avg" {
+				result = meanOf(c)
 			}
-			f.columns = append(f.columns, column{name: o.name, expr: call(o.function, value)})
+			f.columns = append(f.columns, column{name: o.name, expr: result})
 		}
 		l.addField(f)
 	}
+}
+
+func averageOf(c sql.Column) sql.Expr {
+	if c.Type == sql.TypeBool {
+		return call("avg", &sql.Call{Name: "cast", Args: []sql.Expr{ref(c.Name)}, Type: fixed("", sql.TypeInt)})
+	}
+	return call("avg", ref(c.Name))
+}
+
+func (l *layout) heldAverageOf(c sql.Column) sql.Expr {
+	return &sql.Call{Name: l.heldStar.Name, Args: append([]sql.Expr{ref(c.Name)}, l.heldStar.Args[1:]...)}
 }
 
 // addSummarizedFields adds the fields of a source that another stream writes. Each function reads its own

@@ -32,6 +32,9 @@ type definition struct {
 	columns      []string // the names that the query uses
 	functions    []string // those with the argument *, AVG first
 	wildcard     bool     // the statement has db.*
+
+	heldStar *sql.Call // the item HELD_AVG(*), which functions lists as AVG; nil without one
+	holds    bool      // an item is HELD_AVG
 }
 
 // An interpolation is a call of TWA or ELAPSED, whose result depends on the nearest value on each side
@@ -55,7 +58,9 @@ func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location)
 		zone = local
 	}
 	d := &definition{CreateStream: q, source: q.Query.From.Table, precision: precision, wildcard: q.Target.IsWildcard()}
-	d.separateStars()
+	if err := d.separateStars(); err != nil {
+		return nil, err
+	}
 	d.session = access.Session{User: q.Owner, Address: "stream " + q.Name, Database: q.Target.Database, Zone: zone}
 	env := &expr.Env{Time: sql.TimeContext{Zone: zone}, Precision: precision}
 	if d.grid.Grid, err = exec.NewGrid(q.Query.Window, env, math.MinInt64); err != nil {
@@ -77,23 +82,70 @@ func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location)
 }
 
 // separateStars moves the items such as AVG(*) from the query to d.functions.
-func (d *definition) separateStars() {
+func (d *definition) separateStars() error {
 	items := d.Query.Items
+	hasAvg := false
 	d.CreateStream = new(*d.CreateStream)
 	d.Query = new(*d.Query)
 	d.Query.Items = nil
 	for _, item := range items {
 		i := slices.IndexFunc(starFunctions, func(name string) bool { return sql.Equal(item.Expr, call(name, &sql.Star{})) })
+		held := heldCall(item.Expr)
+		d.holds = d.holds || held != nil
 		switch {
+		case held != nil && item.Alias == "" && sql.Equal(held.Args[0], &sql.Star{}):
+			d.heldStar = held
+			d.functions = slices.Insert(d.functions, 0, "avg")
 		case i < 0 || item.Alias != "":
 			d.Query.Items = append(d.Query.Items, item)
 		case starFunctions[i] == "avg":
+			hasAvg = true
 			d.functions = slices.Insert(d.functions, 0, "avg")
 		default:
 			d.functions = append(d.functions, starFunctions[i])
 		}
 	}
+	switch {
+	case d.heldStar == nil:
+	case hasAvg:
+		return sql.UnsupportedInStream("AVG(*) beside HELD_AVG(*)", "both write the column with the name of the field; choose one")
+	case expr.HoldLimit(d.heldStar, d.precision) <= 0: // the planner sees no call until the source has a field
+		return invalid("the limit of HELD_AVG must be a duration of fixed length, such as 30d")
+	}
+	return nil
 }
+
+// heldCall returns e if it is a call of HELD_AVG with arguments, and otherwise nil.
+func heldCall(e sql.Expr) *sql.Call {
+	if c, ok := e.(*sql.Call); ok && c.Name == expr.HeldAvg && len(c.Args) > 0 {
+		return c
+	}
+	return nil
+}
+
+// holdsFields reports whether the means of the fields of a source are HELD_AVG. HELD_AVG(*) stands for AVG(*)
+// in a summary, whose windows weigh the same, and for remote write, whose series end with their last sample.
+func (d *definition) holdsFields(columns, tags []sql.Column) bool {
+	hasLabels := len(tags) == 1 && tags[0].Type == sql.TypeJSON
+	isRemoteWrite := hasLabels && strings.HasPrefix(d.source.Name, fit.MetricsTable)
+	return d.heldStar != nil && !isRemoteWrite && !fit.IsSummary(columns)
+}
+
+// longestHold returns the longest time for which a value of a source is held, or zero.
+func (d *definition) longestHold(columns, tags []sql.Column) (limit int64) {
+	if d.holdsFields(columns, tags) {
+		limit = expr.HoldLimit(d.heldStar, d.precision)
+	}
+	for _, item := range d.Query.Items {
+		if c := heldCall(item.Expr); c != nil {
+			limit = max(limit, expr.HoldLimit(c, d.precision))
+		}
+	}
+	return limit
+}
+
+// readsOtherWindows reports whether a result can depend on the rows around its window.
+func (d *definition) readsOtherWindows() bool { return d.holds || len(d.interpolated) > 0 }
 
 // forStable returns the definition for one of the super tables that d reads.
 func (d *definition) forStable(name string) *definition {
@@ -116,7 +168,7 @@ func isCountAll(c *sql.Call) bool {
 func (d *definition) inspect(e sql.Expr, item int) error {
 	switch e := e.(type) {
 	case *sql.Star:
-		return sql.UnsupportedInStream("this use of *", "write AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) or LAST(*) as an item without AS, or name each column")
+		return sql.UnsupportedInStream("this use of *", "write HELD_AVG(*), AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) or LAST(*) as an item without AS, or name each column")
 	case *sql.Ref:
 		if slices.Contains([]string{"_qstart", "_qend", "_qduration"}, e.Name) {
 			return sql.UnsupportedInStream(e.Name, "a stream has no time range; use _wstart, _wend or _wduration")
@@ -129,6 +181,10 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "the result of a window must depend only on its rows")
 		case f.MultiRow:
 			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "a window must have one row of results")
+		case f.Name == expr.HeldAvg:
+			if e != d.Query.Items[item].Expr {
+				return sql.UnsupportedInStream("HELD_AVG within an expression", "select it by itself, and compute the rest when you query the target")
+			}
 		case f.Interpolates && len(e.Args) > 0:
 			d.interpolated = append(d.interpolated, interpolation{e.Args[0], item})
 		}
@@ -328,6 +384,15 @@ func (g grid) lastWindows(r block.Range, limit int) (part block.Range, n int) {
 		part.From = g.window(part.From - 1).From
 	}
 	return part, n
+}
+
+// firstWindows returns up to limit windows at the start of an aligned range.
+func (g grid) firstWindows(r block.Range, limit int) block.Range {
+	part := block.Range{From: r.From, To: r.From}
+	for n := 0; n < limit && part.To < r.To; n++ {
+		part.To = g.window(part.To).To
+	}
+	return part
 }
 
 // count returns the number of windows in aligned ranges. It is an estimate if their lengths differ.

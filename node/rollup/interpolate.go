@@ -23,7 +23,7 @@ import (
 
 // computeAfterOldRows computes the results that may be interpolated from changed rows before p.bounds.
 func (p *pass) computeAfterOldRows(ctx context.Context, changed block.Ranges) error {
-	if len(changed) == 0 {
+	if len(changed) == 0 || len(p.interpolated) == 0 {
 		return nil
 	}
 	old := block.Range{From: changed[0].From, To: p.bounds.From}
@@ -40,7 +40,7 @@ func (p *pass) computeAfterOldRows(ctx context.Context, changed block.Ranges) er
 // the previous and the next value, which in turn depend on the values beyond them.
 func (p *pass) computeInterpolated(ctx context.Context, tables []string, changed, span block.Range) error {
 	hasRows := map[string]bool{}
-	err := p.eachTime(ctx, p.outermost("last", rowTime, nil, tables, changed), func(table string, _ int64) { hasRows[table] = true })
+	err := p.service.eachTime(ctx, p.session, p.outermost("last", rowTime, nil, tables, changed), func(table string, _ int64) { hasRows[table] = true })
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (p *pass) withNeighbors(ctx context.Context, tables []string, span block.Ra
 		previous := p.outermost("last", in.value, p.Query.Where, tables, block.Range{From: math.MinInt64, To: span.From})
 		next := p.outermost("first", in.value, p.Query.Where, tables, block.Range{From: span.To, To: math.MaxInt64})
 		for _, q := range []*sql.Select{previous, next} {
-			if err := p.eachTime(ctx, q, extend); err != nil {
+			if err := p.service.eachTime(ctx, p.session, q, extend); err != nil {
 				return err
 			}
 		}

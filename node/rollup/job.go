@@ -230,11 +230,11 @@ func (j *job) pending(state sourceState, now time.Time, to int64) block.Ranges {
 	return j.stream.align(state.Marked.Rows.Within(markedFrom, to).Union(state.Taken.Rows.Within(takenFrom, to)))
 }
 
-// relevantFrom returns the start of the rows that can change a result since from. With interpolation,
-// those are all rows within KEEP.
+// relevantFrom returns the start of the rows that can change a result since from. With interpolation or
+// held values, those are all rows within KEEP.
 func (j *job) relevantFrom(state sourceState, from int64) int64 {
 	expiry := state.applied.Expiry
-	if len(j.stream.interpolated) == 0 || !expiry.HasRows {
+	if !j.stream.readsOtherWindows() || !expiry.HasRows {
 		return from
 	}
 	return min(from, j.stream.window(max(j.vnode.OldestWritable(0), expiry.OldestRow)).From)

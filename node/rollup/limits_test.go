@@ -95,7 +95,7 @@ func TestBitsOfRemoteWriteAreNoField(t *testing.T) {
 		{"metrics", "bits", sql.TypeUBigInt, 0}, {"m", "bits", sql.TypeUBigInt, 1}, {"metrics", "v", sql.TypeUBigInt, 1}, {"metrics", "bits", sql.TypeBigInt, 1},
 	} {
 		d := mustCompile(t, "SUM(*)", "1h", "UTC").forStable(c.stable)
-		l, err := newLayout(d, []sql.Column{fixed("ts", sql.TypeTimestamp), fixed(c.column, c.kind)}, []string{"ts"})
+		l, err := newLayout(d, []sql.Column{fixed("ts", sql.TypeTimestamp), fixed(c.column, c.kind)}, nil, []string{"ts"})
 		if err != nil || len(l.fields) != c.fields {
 			t.Errorf("%+v: got %+v, %v", c, l, err)
 		}

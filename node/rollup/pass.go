@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -30,6 +31,7 @@ type pass struct {
 	stable   *catalog.Stable // the source
 	names    []string        // of its tables in this vgroup, in ascending order
 	skipped  block.Ranges    // windows outside bounds that its changes affect through interpolation
+	stale    block.Ranges    // windows that checkNext has found out of date
 	kept     int64           // the results that U2 has protected
 
 	settledBefore int64 // checkHiddenRows has found the earlier rows summarized
@@ -68,13 +70,19 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	p.bounds = block.Range{From: min(p.job.closedWindows(state, now).From, to), To: to}
 	from := p.job.relevantFrom(state, p.bounds.From)
 	taken := state.Taken.Rows
-	due, err := p.computeNewest(ctx, p.align(taken.Within(p.bounds.From, to)))
+	due := p.align(taken.Within(p.bounds.From, to))
+	oldRows := taken.Within(from, p.bounds.From)
+	if p.layout.holdLimit > 0 && len(oldRows) > 0 { // their last value may be held in the first window
+		due = due.Add(p.firstWindows(p.bounds, 1))
+	}
+	due, err = p.computeNewest(ctx, due)
 	if err != nil {
 		return false, err
 	}
-	if err := p.computeAfterOldRows(ctx, taken.Within(from, p.bounds.From)); err != nil {
+	if err := p.computeAfterOldRows(ctx, oldRows); err != nil {
 		return false, err
 	}
+	due = due.Union(p.stale)
 	if !state.Taken.Tags { // a new table may replace a dropped one with other tags
 		tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return dedup.Position(t.ID).Index() < p.lastPass })
 	}
@@ -86,6 +94,9 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	future, err := p.trimFuture(ctx, taken.Within(to, math.MaxInt64))
 	if err != nil {
 		return false, err
+	}
+	if p.layout.holdLimit > 0 { // results change and appear without a write
+		future = block.Ranges{{From: p.job.closedBefore(now), To: math.MaxInt64}}
 	}
 	// A longer KEEP of either database, or a corrected clock, may still bring back windows that are too old.
 	oldest := max(state.applied.StoredRange().From, state.applied.Expiry.OldestRow)
@@ -146,7 +157,8 @@ func (p *pass) computeNewest(ctx context.Context, due block.Ranges) (block.Range
 		newest := due[len(due)-1]
 		part, n := p.lastWindows(newest, budget)
 		if part != newest { // skip the windows without rows or results at its end
-			last, found, err := p.outermostRow(ctx, "last", newest)
+			limit := p.layout.holdLimit
+			last, found, err := p.outermostRow(ctx, "last", block.Range{From: earlier(newest.From, limit), To: newest.To})
 			if err != nil {
 				return nil, err
 			}
@@ -154,7 +166,7 @@ func (p *pass) computeNewest(ctx context.Context, due block.Ranges) (block.Range
 				due = due[:len(due)-1]
 				continue
 			}
-			newest.To = p.window(last).To
+			newest.To = p.window(min(last, earlier(newest.To-1, limit)) + limit).To
 			part, n = p.lastWindows(newest, budget)
 		}
 		for tables := range slices.Chunk(p.names, p.size.tables) {
@@ -163,7 +175,8 @@ func (p *pass) computeNewest(ctx context.Context, due block.Ranges) (block.Range
 			}
 		}
 		budget -= n
-		due = due.Within(math.MinInt64, part.From)
+		due = due.Within(math.MinInt64, part.From).Union(p.stale)
+		p.stale = nil
 	}
 	return due, nil
 }
@@ -197,7 +210,7 @@ func (p *pass) outermostRow(ctx context.Context, function string, span block.Ran
 		results := p.outermost(function, rowTime, nil, p.childNames(tables), span)
 		results.From = &sql.Source{Table: p.Target}
 		for _, q := range []*sql.Select{p.outermost(function, rowTime, nil, tables, span), results} {
-			if err := p.eachTime(ctx, q, note); err != nil {
+			if err := p.service.eachTime(ctx, p.session, q, note); err != nil {
 				return 0, false, err
 			}
 		}
@@ -206,8 +219,8 @@ func (p *pass) outermostRow(ctx context.Context, function string, span block.Ran
 }
 
 // eachTime runs a query of definition.outermost, and calls visit for each table that has a value.
-func (p *pass) eachTime(ctx context.Context, q *sql.Select, visit func(table string, ts int64)) error {
-	return p.service.eachPage(ctx, p.session, q, func(page *query.Result) error {
+func (s *Service) eachTime(ctx context.Context, session access.Session, q *sql.Select, visit func(table string, ts int64)) error {
+	return s.eachPage(ctx, session, q, func(page *query.Result) error {
 		for row := range page.Rows {
 			if !page.Columns[1].Value(row).IsNull() {
 				visit(page.Columns[2].Value(row).Text, page.Columns[0].Value(row).Int)

@@ -7,6 +7,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // This file divides a layout among queries, and adds the bookkeeping columns to each. It performs no I/O.
@@ -17,6 +19,9 @@ type projection struct {
 	results  int      // the index after the last result
 	rowCount int      // the index of _n
 	measures []measure
+	holds    []hold
+	// sharesRows is set if another projection may hold a value in a window for which this one has no result.
+	sharesRows bool
 }
 
 // A measure is a bookkeeping column that must not fall: the count of a source column, or the time of the
@@ -28,10 +33,13 @@ type measure struct {
 
 // projections yields the projections that cover the named items and some fields. There is at least one.
 func (l *layout) projections(fields []field) iter.Seq[*projection] {
+	sharesRows := l.holdLimit > 0 && len(fields) > maxFields
 	return func(yield func(*projection) bool) {
 		for {
 			n := min(len(fields), maxFields)
-			if !yield(l.project(fields[:n])) || n == len(fields) {
+			p := l.project(fields[:n])
+			p.sharesRows = sharesRows
+			if !yield(p) || n == len(fields) {
 				return
 			}
 			fields = fields[n:]
@@ -45,11 +53,15 @@ func (l *layout) project(fields []field) *projection {
 	for _, f := range fields {
 		p.columns = append(p.columns, f.columns...)
 	}
+	l.addHolds(p)
 	p.results = len(p.columns)
 	l.addPreviousTimes(p)
 	p.add(column{name: fit.WindowEndColumn, expr: ref("_wend")})
 	p.rowCount = p.add(column{name: fit.RowCountColumn, expr: call("count", &sql.Star{})})
 	p.addCounts()
+	for i, h := range p.holds {
+		p.holds[i].counts = slices.DeleteFunc(slices.Clone(p.measures), func(m measure) bool { return !slices.Contains(m.dependents, h.mean) })
+	}
 	for i, in := range l.interpolated { // a result that is kept also keeps its previous time
 		for j, m := range p.measures {
 			if slices.Contains(m.dependents, in.item) {
@@ -64,6 +76,23 @@ func (l *layout) project(fields []field) *projection {
 func (p *projection) add(c column) int {
 	p.columns = append(p.columns, c)
 	return len(p.columns) - 1
+}
+
+// addHolds finds the calls of HELD_AVG. For one in the column x, it adds x__last unless another result has
+// the last value of the argument.
+func (l *layout) addHolds(p *projection) {
+	for mean, c := range p.columns {
+		held := heldCall(c.expr)
+		if held == nil {
+			continue
+		}
+		lastValue := call("last", held.Args[0])
+		last := slices.IndexFunc(p.columns, func(other column) bool { return sql.Equal(other.expr, lastValue) })
+		if last < 0 {
+			last = p.add(column{fit.ResultColumn(c.name, "last"), lastValue, c.reads})
+		}
+		p.holds = append(p.holds, hold{mean: mean, last: last, value: held.Args[0], limit: expr.HoldLimit(held, l.precision)})
+	}
 }
 
 // addPreviousTimes adds a measure for each interpolation: x_prev_ts for the first in the item x, then x_prev_ts2.
@@ -93,6 +122,25 @@ func (p *projection) addCounts() {
 			}
 			m := &p.measures[counted[name]]
 			m.dependents = append(m.dependents, result)
+		}
+	}
+}
+
+// setWindow makes row the result of a window. It sets a missing count of rows to zero.
+func (p *projection) setWindow(row []sql.Value, window block.Range) {
+	row[0] = sql.Value{Type: sql.TypeTimestamp, Int: window.From}
+	row[p.rowCount-1] = sql.Value{Type: sql.TypeTimestamp, Int: window.To}
+	row[p.rowCount] = integer(row[p.rowCount].Int)
+}
+
+// setZeroCounts replaces NULL with zero in the counts of the values that row holds.
+func (p *projection) setZeroCounts(row []sql.Value) {
+	for _, h := range p.holds {
+		if row[h.mean].IsNull() {
+			continue
+		}
+		for _, m := range h.counts {
+			row[m.column] = integer(row[m.column].Int)
 		}
 	}
 }

@@ -257,7 +257,7 @@ func (s *Service) listSummaries(ctx context.Context, list *route.Part, session a
 	for _, item := range d.Query.Items {
 		names = append(names, cmp.Or(item.Alias, item.Text))
 	}
-	l, err := newLayout(d, schema.Columns, names)
+	l, err := newLayout(d, schema.Columns, schema.Tags, names)
 	if err != nil {
 		return err
 	}
@@ -268,7 +268,8 @@ func (s *Service) listSummaries(ctx context.Context, list *route.Part, session a
 	seconds := integer(int64(d.width(s.Now()) / time.Second))
 	for i, c := range columns {
 		f, isCall := c.expr.(*sql.Call)
-		if !isCall || len(f.Args) != 1 || len(c.reads) != 1 {
+		isOfOneValue := isCall && len(f.Args) == 1 || heldCall(c.expr) != nil
+		if !isOfOneValue || len(c.reads) != 1 {
 			continue
 		}
 		operand := f.Args[0]

@@ -45,7 +45,7 @@ func (c *cluster) expireTables() {
 			continue
 		}
 		before := g.master.Tables()
-		if _, err := g.master.ExpireTables(ctx); err != nil {
+		if _, err := g.master.ExpireTables(ctx, nil); err != nil {
 			c.w.tracef("    %s refuses: %v", g, err)
 		}
 		for _, t := range before {
