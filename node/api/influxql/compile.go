@@ -177,7 +177,8 @@ func (s *selection) matchingKeys(ctx context.Context, e ql.Expr, role ql.DataTyp
 			keys = t.tags
 		}
 		for name := range keys {
-			if role != ql.Tag && t.hides(name) {
+			isHiddenField := role != ql.Tag && t.hides(name)
+			if isHiddenField || name == timeName {
 				continue
 			}
 			if pattern == nil || matches(ctx, pattern, name) {

@@ -44,13 +44,15 @@ func TestInfluxQLOnSQLTables(t *testing.T) {
 	t.Parallel()
 	h, root := testhost.Single(t)
 	for _, s := range []string{
-		"CREATE DATABASE d KEEP 36500", "CREATE DATABASE d_hourly KEEP 365000", "CREATE DATABASE e", "CREATE DATABASE e_autogen",
+		"CREATE DATABASE d KEEP 36500", "CREATE DATABASE d_hourly KEEP 365000", "CREATE DATABASE e", "CREATE DATABASE e_autogen KEEP 36500",
 		"CREATE STABLE e_autogen.old (ts TIMESTAMP, a_dot_b INT) TAGS (k INT)",
 		"CREATE STABLE d.s (ts TIMESTAMP, f FLOAT, n TINYINT, u BIGINT UNSIGNED, at TIMESTAMP, raw VARBINARY(8)) TAGS (id INT, ok BOOL, site VARCHAR(8))",
 		"INSERT INTO d.a USING d.s TAGS (1, true, NULL) VALUES (1000, 0.1, -3, 18446744073709551615, 5, 'x') (3000, 2, 5, 1, NULL, NULL)",
 		"INSERT INTO d.b USING d.s TAGS (2, false, '') (ts, n) VALUES (2000, 7)",
 		"CREATE STABLE d_hourly.s (ts TIMESTAMP, f DOUBLE, `_n_f` BIGINT, `_end` TIMESTAMP, `_n` BIGINT) TAGS (k INT)",
 		"INSERT INTO d_hourly.a USING d_hourly.s TAGS (1) VALUES (0, 1.5, 2, 3600000, 3)",
+		"CREATE STABLE e_autogen.tf (ts TIMESTAMP, v INT, `time` INT) TAGS (k INT)", "INSERT INTO e_autogen.tf1 USING e_autogen.tf TAGS (1) VALUES (1000, 2, 3)",
+		"CREATE STABLE e_autogen.tt (ts TIMESTAMP, v INT) TAGS (`time` INT)", "INSERT INTO e_autogen.tt1 USING e_autogen.tt TAGS (1) VALUES (1000, 2)",
 		"CREATE STABLE d.j (ts TIMESTAMP, v DOUBLE) TAGS (labels JSON)",
 		`INSERT INTO d.j1 USING d.j TAGS ('{"job":"x","n":1}') VALUES (1000, 1) d.j2 USING d.j TAGS ('{"job":"y"}') VALUES (2000, 2)`,
 	} {
@@ -67,6 +69,11 @@ func TestInfluxQLOnSQLTables(t *testing.T) {
 		"SELECT last(n) FROM s GROUP BY tbname":                   `{"tbname":"b"},"columns":["time","last"],"values":[[2000,7]]`,
 		"SELECT n FROM s WHERE time > 1000000001 AND time < 3s":   `[[2000,7]]`,
 		"SELECT sum(n) FROM s" + during + "GROUP BY time(1500u)":  "precision",
+		"SELECT * FROM e_autogen..tf":                             `["time","k","v"],"values":[[1000,"1",2]]`,
+		"SELECT /time|v/ FROM e_autogen..tf":                      `["time","v"],"values":[[1000,2]]`,
+		"SELECT max(*) FROM e_autogen..tf":                        `["time","max_v"]`,
+		"SHOW FIELD KEYS ON e_autogen FROM tf":                    `[["v","integer"]]`,
+		"SELECT * FROM e_autogen..tt":                             `["time","v"],"values":[[1000,2]]`,
 		"SELECT * FROM j":                                         `[[1000,"x","1",1],[2000,"y",null,2]]`,
 		"SELECT v FROM j WHERE job =~ /x|y/ AND n = ''":           `[[2000,2]]`,
 		"SELECT *, _n FROM hourly.s":                              `[[0,1.5,"1",3]]`,
