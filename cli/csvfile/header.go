@@ -9,6 +9,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -217,6 +218,11 @@ func (h *header) noColumn(s schema, field int) error {
 	return fmt.Errorf("the table has no column %.80q: add it with --create, omit it with --skip-columns %s, or rename all columns with --header and --skip-lines 1", text, name)
 }
 
+// hasDeviceTags reports whether s is a super table with another tag than the placeholder.
+func (s schema) hasDeviceTags() bool {
+	return slices.ContainsFunc(s.columns[len(s.columns)-s.tags:], func(tag sql.Column) bool { return s.super && tag.Name != fit.PlaceholderTag })
+}
+
 // bind finds the column of each kept field: by its text, or else by the name that --create gives it.
 // A field without a column gets a new one, which has no type yet.
 func (h *header) bind(s schema) (bindings []binding, _ error) {
@@ -237,7 +243,7 @@ func (h *header) bind(s schema) (bindings []binding, _ error) {
 		bindings = append(bindings, binding{Column: s.columns[i], field: field, isTag: i >= len(s.columns)-s.tags})
 	}
 	hasTag := slices.ContainsFunc(bindings, func(b binding) bool { return b.isTag })
-	if s.super && !taken[tbname] && !hasTag {
+	if s.hasDeviceTags() && !taken[tbname] && !hasTag {
 		return nil, errors.New(`column "tbname" is missing: a super table needs it, or a tag, to select the child table`)
 	}
 	return bindings, nil

@@ -100,7 +100,7 @@ func TestInfer(t *testing.T) {
 		{file: "sep=;\nts;v\n", want: "use --skip-lines"},
 		{file: "ts,v\r" + day + ",1\r", want: "CR alone"},
 		{file: "t\x00s\x00", want: "not in UTF-8"},
-		{file: "tbname,ts,v\np," + day + ",1", want: "name its tags with --tags"},
+		{file: "tbname,ts,v\np," + day + ",1", want: "(ts TIMESTAMP, v DOUBLE) TAGS (_tag_null NCHAR(1))"},
 		{file: "ts,v\n01/02/2026,1\n01/13/2026,1", options: Options{TimeFormat: "%d/%m/%Y"}, want: "cannot import"},
 		{file: "ts,v\n01/13/2026,1\n13/01/2026,1", options: Options{TimeFormat: "%d/%m/%Y"}, want: "1 line would be rejected"},
 	} {

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -246,10 +247,11 @@ func (c *csvCodec) inferSchema(ctx context.Context) (s schema, doubt, err error)
 	switch {
 	case len(tags) < len(tagFields):
 		return s, nil, errors.New("--tags must not name tbname, the time, a skipped column, or one column twice")
-	case taken[tbname] && len(tags) == 0:
-		return s, nil, errors.New("the column tbname needs a super table: name its tags with --tags")
 	case len(columns) == 1:
 		return s, nil, fmt.Errorf("cannot create %s: the file has no values besides the time and the tags", c.Table)
+	}
+	if len(tags) == 0 { // InfluxQL, PromQL and streams read only super tables
+		tags = []sql.Column{{Name: fit.PlaceholderTag, Type: sql.TypeNChar, Length: 1}}
 	}
 	return newSchema(columns, tags), doubt, nil
 }
@@ -297,7 +299,7 @@ func (c *csvCodec) checkTags() error {
 	return err
 }
 
-// createStatement returns the statement that creates a table with the schema s.
+// createStatement returns the statement that creates a super table with the schema s.
 func createStatement(table sql.TableName, s schema) string {
 	list := func(columns []sql.Column) string {
 		texts := make([]string, len(columns))
@@ -305,9 +307,6 @@ func createStatement(table sql.TableName, s schema) string {
 			texts[i] = c.String()
 		}
 		return strings.Join(texts, ", ")
-	}
-	if !s.super {
-		return fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (%s)", table, list(s.columns))
 	}
 	firstTag := len(s.columns) - s.tags
 	return fmt.Sprintf("CREATE STABLE IF NOT EXISTS %s (%s) TAGS (%s)", table, list(s.columns[s.key:firstTag]), list(s.columns[firstTag:]))

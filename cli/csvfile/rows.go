@@ -225,8 +225,8 @@ func (c *csvCodec) preview(rows []*row) [][]string {
 }
 
 func (c *csvCodec) duplicateAdvice() string {
-	if c.schema.super {
+	if c.schema.hasDeviceTags() {
 		return "The later line replaces the earlier one of its child table."
 	}
-	return "The later line replaces the earlier one. Several devices need a super table: see --create and --tags."
+	return "The later line replaces the earlier one. Several devices need tags: see --create and --tags."
 }

@@ -33,8 +33,8 @@ func importCommand() *cli.Command {
 			"The exit code is 4 if some lines were rejected and all others were stored. It is 1 if most lines overwrite each other.",
 		Flags: csvFlags(
 			&cli.BoolFlag{Name: "dry-run", Usage: "read the whole file, show the schema, the first rows and the summary, and store nothing"},
-			&cli.BoolFlag{Name: "create", Usage: "create the table from the columns of the file, or add those that it lacks"},
-			&cli.StringFlag{Name: "tags", Usage: "with --create, make a super table with these comma-separated `COLUMNS` as its tags"},
+			&cli.BoolFlag{Name: "create", Usage: "create a super table from the columns of the file, or add those that it lacks"},
+			&cli.StringFlag{Name: "tags", Usage: "with --create, the comma-separated `COLUMNS` that identify a device"},
 			&cli.StringFlag{Name: "format", Value: string(csvfile.CSV), Usage: "`FORMAT` of the file: csv, taos (CSV from TDengine's shell), or lp (line protocol, without --table)"},
 			&cli.StringFlag{Name: "encoding", DefaultText: "utf-8", Usage: "`ENCODING` of a file without a byte order mark, such as windows-1252, shift_jis or gbk"},
 			&cli.StringFlag{Name: "time-column", Usage: "`COLUMN` with the time, or several that are joined by spaces, such as Date,Time"},

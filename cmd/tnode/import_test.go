@@ -106,7 +106,9 @@ func TestImportForeignFiles(t *testing.T) {
 	if _, _, out := runPiped(t, "ts,v\n2026-12-02,2", csvArgs("import", h.HTTP, "d.plain", "--rejects", t.TempDir()+"/r", "-")...); !strings.Contains(out, "last line") {
 		t.Errorf("a pipe that ends in the middle of a line: got %q, want a warning", out)
 	}
-	checkData(t, c, "SELECT * FROM d.plain", "[[2026-12-01T08:00:00.000Z a 1] [2026-12-02T00:00:00.000Z <nil> 2]]")
+	checkData(t, c, "SELECT ts, pump, v FROM d.plain", "[[2026-12-01T08:00:00.000Z a 1] [2026-12-02T00:00:00.000Z <nil> 2]]")
+
+	checkData(t, c, "SELECT COUNT(*) FROM information_schema.ins_tables WHERE stable_name = 'plain'", "[[1]]")
 
 	programs.Query(t, c, "CREATE STABLE d.taos (ts TIMESTAMP, v FLOAT, note NCHAR(20)) TAGS (n INT)")
 	const taos2 = "tbname,ts,v,note,n\n'a','1796112000000',1.50000,'it's, \"x\"',1\n'a','1796112000001',NULL,NULL,1\n"

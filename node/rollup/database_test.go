@@ -60,6 +60,7 @@ func TestStreamOfDatabase(t *testing.T) {
 
 	c.Exec("CREATE TABLE plant.plain (ts TIMESTAMP, v INT)")
 	awaitStreamError(t, c.Client, "no super table")
+	programs.Await(t, "the stream is partial", func() bool { return programs.ColumnHasOnly(t, c.Client, "SHOW STREAMS", "status", "partial") })
 }
 
 // The fields are either spread over as many tables, as with OPC UA, or all in one.

@@ -207,12 +207,14 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 			status = "waiting"
 		case p.Pending > 0:
 			status = "computing"
+		case p.Omitted > 0:
+			status = "partial"
 		}
 		if p.Err != "" && r.Source.IsWildcard() && !user.MayRead(r.Source.Database, "", "") { // it would name a table
 			p.Err = "the owner may no longer read " + r.Source.String()
 		}
 		if p.Err == "" && p.Omitted > 0 {
-			p.Err = fmt.Sprintf("%d tables are not summarized, because they have no super table", p.Omitted)
+			p.Err = fmt.Sprintf("%d tables are not summarized, because they have no super table: copy the rows of each with tnode export and tnode import --create, and then drop it", p.Omitted)
 		}
 		list.AddRow(text(r.Name), text(status), lag, pending, integer(p.Rows), timestamp(p.LastPass), text(p.Err),
 			text(r.Source.String()), text(r.Target.String()), timestamp(r.Created), text(r.SQL()), integer(p.Kept))
