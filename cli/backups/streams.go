@@ -65,6 +65,10 @@ func (r *restoreState) createStream(ctx context.Context, q *sql.CreateStream, co
 	if !complete {
 		return errors.New("some rows were not restored")
 	}
+	// The statement would create an empty database in place of the one with the older summaries.
+	if _, err := r.tool.client.Query(ctx, "SHOW CREATE DATABASE "+sql.TableName{Name: q.Target.Database}.String()); err != nil {
+		return err
+	}
 	if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
 		return err
 	}

@@ -141,3 +141,10 @@ func TestCounterInSummaries(t *testing.T) {
 	form := url.Values{"query": {"increase(m_c[3h]) < bool 10"}, "time": {fmt.Sprint(start/1000 + 7200)}}
 	checkPost(c, "/prometheus/history/api/v1/query", form.Encode(), `,"1"]}]`)
 }
+
+func TestStreamCreatesTargetDatabase(t *testing.T) {
+	t.Parallel()
+	c := testhost.StartPair(t)
+	c.Exec("CREATE DATABASE plant PRECISION 'ns' KEEP 30d REPLICA 2 VGROUPS 1", wholeDatabase)
+	c.CheckCells("SELECT `precision`, `replica`, `keep` FROM information_schema.ins_databases WHERE name = 'history'", "ns 2 3650d,3650d,3650d")
+}

@@ -232,7 +232,7 @@ func (d *definition) checkDatabases(source, target meta.Database, now time.Time)
 	}
 	switch {
 	case target.Options.TimeUnit() != d.precision:
-		remedy := fmt.Sprintf("use a new database with PRECISION '%s', like %s; if %s is still empty, drop it and create it again", source.Options.Precision, source.Name, target.Name)
+		remedy := fmt.Sprintf("name a new database, which the stream creates with PRECISION '%s', like %s; if %s is still empty, you may drop it", source.Options.Precision, source.Name, target.Name)
 		return sql.UnsupportedInStream("a target with another PRECISION", remedy)
 	case len(target.Sources) > 0 && !target.NoReplicate:
 		return invalid("a pipe writes into database %s: choose a target in a database with REPLICATE 0, so that each cluster computes its own", target.Name)

@@ -97,7 +97,8 @@ func TestStreamRefusals(t *testing.T) {
 		{"d.x", "d.r", "another stream"},
 		{"d.x", "d.m", "its own results"},
 		{"d.x AS SELECT _wstart, SUM(v) AS total FROM d.m", "d.m AS SELECT _wstart, SUM(total) FROM d.r", "its own results"},
-		{"d.x", "fine.x", "new database with PRECISION 'ms'"},
+		{"d.x", "fine.x", "creates with PRECISION 'ms'"},
+		{"d.x AS SELECT _wstart, SUM(v) AS total FROM d.m PARTITION BY tbname INTERVAL(1s)", "fresh.x AS SELECT _wstart, SUM(v) FROM d.m PARTITION BY tbname INTERVAL(9y)", "KEEP"},
 		{"d.m", "d.a", "not a super table"},
 		{"d.m", "d.m WHERE site = 1", "the tag site"},
 		{"d.m", "d.m WHERE ts > NOW - 1h", "NOW"},
@@ -121,6 +122,9 @@ func TestStreamRefusals(t *testing.T) {
 		if _, err := c.Client.Exec(t.Context(), statement); err == nil || !strings.Contains(err.Error(), x[2]) {
 			t.Errorf("%s: got %v, want an error with %q", statement, err, x[2])
 		}
+	}
+	if slices.Contains(c.Column("SHOW DATABASES", "name"), "fresh") {
+		t.Error("a refused statement has created its target database")
 	}
 	if got := c.Column("SHOW d.STABLES", "stable_name"); !slices.Equal(got, []string{"m", "r"}) {
 		t.Errorf("the refused statements have left the super tables %v", got)
