@@ -17,7 +17,7 @@
 // A collector writes changing series and fields during all steps. ledger_test.go
 // has its oracle. A seed fixes the steps and the batches, but not how they interleave.
 //
-// TestRollups has its own model and steps, for streams.
+// TestRollups and TestHeldValues have their own models and steps, for streams.
 //
 // A new statement or feature joins the test as an entry in a table of steps.
 // Not covered: conflicting writes on two clusters (see test/sim/pipes), and
