@@ -38,12 +38,14 @@ func startWithSummaries(t *testing.T, start, cut time.Time) *programs.Cluster {
 			return err == nil && strings.Join(programs.Column(t, rows, "n"), "") == want, fmt.Sprint(rows, err)
 		})
 	}
-	programs.Query(t, c.Client, "CREATE STREAM hourly INTO history.* AS SELECT _wstart, AVG(*), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)")
-	await("SELECT COUNT(*) AS n FROM history.pumps", fmt.Sprint((365+50)*8))
-	await("SELECT COUNT(*) AS n FROM history.tanks", "5")
-	await("SELECT COUNT(*) AS n FROM history.valves", "3")
+	programs.Query(t, c.Client, "CREATE STREAM hourly INTO history.* AS SELECT _wstart, HELD_AVG(*), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)")
+	await("SELECT COUNT(*) AS n FROM history.pumps WHERE _n > 0", fmt.Sprint((365+50)*8))
+	await("SELECT COUNT(*) AS n FROM history.tanks WHERE _n > 0", "5")
+	await("SELECT COUNT(*) AS n FROM history.valves WHERE _n > 0", "3")
+	awaitStreams(t, c)
 	programs.Query(t, c.Client, "CREATE STREAM daily INTO archive.peaks AS SELECT _wstart, MAX(level__max) AS peak FROM history.tanks PARTITION BY tbname INTERVAL(24h)")
-	await("SELECT COUNT(*) AS n FROM archive.peaks", "1")
+	await("SELECT COUNT(peak) AS n FROM archive.peaks", "1")
+	awaitStreams(t, c)
 	for _, table := range []string{"pumps", "tanks", "valves"} {
 		programs.Query(t, c.Client, fmt.Sprintf("DELETE FROM plant.%s WHERE _ts < %d", table, cut.UnixMilli()))
 	}
@@ -92,8 +94,8 @@ func TestTrendsOfSummaries(t *testing.T) {
 		t.Errorf("the valve was closed for a quarter of the second day:\n%s", got)
 	}
 	p.followRange(start, 365*day, "table", "tanks", "field", "level")
-	if got := p.csv("level"); !strings.Contains(got, `",20,10,50,7,20,`) {
-		t.Errorf("the summaries are not weighted by their number of values:\n%s", got)
+	if got := p.csv("level"); !strings.Contains(got, `",20.833333333333332,10,50,7,20,`) {
+		t.Errorf("the hours of the tank's first day do not weigh the same:\n%s", got)
 	}
 	p.followRange(start.Add(10*day), time.Hour, "table", "tanks", "field", "filling")
 	p.expect(".states", "true", "false") // although the hour ends with false

@@ -186,7 +186,7 @@ func TestTrendsOfLastNight(t *testing.T) {
 	}
 	p.press("Open in Query: flow")
 	p.press("Run")
-	p.expect(".result", "400 rows") // 420 windows, less the gap
+	p.expect(".result", "420 rows")
 	p.MustEval(`() => history.back()`)
 
 	p.MustSetViewport(1280, 920, 1, false) // the whole page, so that the screenshot keeps the cursor

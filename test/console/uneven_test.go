@@ -29,7 +29,7 @@ func TestUnevenSignals(t *testing.T) {
 		add(600*cycle+30, `flow=0,busy=false,mode="idle"`)
 	}
 	add(605, `mode="jam"`)
-	for hour, reading := range []int{5000, 5010, 0, 5030} {
+	for hour, reading := range []int{5000, 5010, 3, 23} {
 		add(3600*hour, "kwh=%d", reading)
 	}
 	add(18*3600, "young=false")

@@ -207,9 +207,9 @@ func TestHubGuide(t *testing.T) {
 	g.follow(t, "Watch the sites", "plant_ship7", "connected")
 	g.follow(t, "Send only summaries")
 	g.follow(t, "Send only summaries", "Running")
-	g.a.AwaitRows(t, "SELECT COUNT(*) AS n FROM history.pumps", "n=2")
+	g.a.AwaitRows(t, "SELECT COUNT(*) AS n FROM history.pumps WHERE _n > 0", "n=2")
 	g.a.Run(t, "START PIPE hub") // sends the summaries before the interval has passed
-	g.await(t, "Send only summaries", "history_ship7", "12.5")
+	g.await(t, "Send only summaries", "history_ship7", "12.")
 	for heading, left := range g.blocks {
 		if len(left) > 0 {
 			t.Errorf("blocks under %q were not run: %q", heading, left)

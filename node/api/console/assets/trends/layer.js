@@ -6,17 +6,16 @@ import { anyOf, maxLines, rows, timeLiteral, where } from './source.js';
 
 const maxLayers = 5;
 
-const step = (start, mean, end, last) => [{ time: start, value: mean }, { time: end, value: last }];
-
 /**
  * Returns {layers, failure}: the layers of a field, the finest first, including summaries of summaries.
  * failure is an error in finding summaries, which must not hide the raw rows.
  */
-export async function layersOf(source, field, filters, signal) {
+export async function layersOf(source, { field, filters, counter }, signal) {
   const mean = source.column(field);
   const [min, max, last] = ['min', 'max', 'last'].map((name) => source.resultOf(mean, name));
-  const columns = { mean, min, max, last };
-  const layers = [new Layer({ source, field, filters, signal, columns, kind: source.kind(field), windowMs: 0, prefix: '', suffix: '' })];
+  const columns = { mean, min, max, last, count: source.countOf(mean) };
+  const skipsZero = Boolean(counter) && source.holdsValues;
+  const layers = [new Layer({ source, field, filters, signal, columns, skipsZero, kind: source.kind(field), windowMs: 0, prefix: '', suffix: '' })];
   let failure;
   try {
     for (let i = 0; i < layers.length && layers.length < maxLayers; i++) layers.push(...await layers[i].summaries());
@@ -32,7 +31,8 @@ class Layer {
   kind; // of the field
   filters;
   signal;
-  columns; // the names of the columns mean, min, max, last and, if there is one, weight
+  columns; // the names of the columns mean, min, max, last and, if there is one, count
+  skipsZero; // a meter's reading of 0 is false, as from a restarted gateway
   functions; // the names of the stream's functions that the columns hold
   windowMs; // 0 for raw rows
   prefix; // with suffix, turns the name of a raw child table into that in this layer
@@ -48,7 +48,7 @@ class Layer {
     for (const { target, outputs } of await this.source.summaries(this.signal)) {
       const find = (role, name) => outputs.find((output) => output.field === this.columns[role] && output.function === name);
       const [min, max, last] = ['min', 'max', 'last'].map((name) => find(name, name));
-      const mean = find('mean', 'avg') ?? find('mean', 'twa') ?? last ?? find('mean', 'first') ?? max ?? min;
+      const mean = find('mean', 'held_avg') ?? find('mean', 'avg') ?? find('mean', 'twa') ?? last ?? find('mean', 'first') ?? max ?? min;
       const canFilter = [...this.filters.keys()].every((tag) => target.hasTag(tag));
       if (!mean || !canFilter) continue;
       const roles = Object.entries({ mean, min: min ?? mean, max: max ?? mean, last: last ?? mean });
@@ -56,7 +56,7 @@ class Layer {
       layers.push(new Layer({
         ...this,
         source: target,
-        columns: { ...columns, weight: target.weightOf(mean.field) },
+        columns: { ...columns, count: target.countOf(mean.field) },
         functions: [...new Set(roles.map(([, output]) => output.function.toUpperCase()))],
         windowMs: 1000 * Math.max(mean.window_seconds, 1),
         prefix: mean.table_prefix + this.prefix,
@@ -69,7 +69,7 @@ class Layer {
   #ownName = (table) => this.prefix + table + this.suffix;
   #rawName = (table) => table.slice(this.prefix.length, table.length - this.suffix.length);
   #named = (tables) => this.source.tagCondition('tbname', tables.map(this.#ownName));
-  #present = () => `${quoteName(this.columns.last)} IS NOT NULL`;
+  #present = () => `${quoteName(this.columns.last)} ${this.skipsZero ? '<> 0' : 'IS NOT NULL'}`;
 
   /** Numbers and booleans become numbers. A large integer arrives as a text. */
   #parse = (value) => (this.kind === 'text' ? value : Number(value));
@@ -99,59 +99,28 @@ class Layer {
 
   /** Returns the last values before a time as {table, tags, time, value}, the newest first. Both arguments are optional. */
   async lastBefore(time, series) {
-    const conditions = [time !== undefined && this.#ends('<', time), series ? this.#rowsOf(series) : this.#filtered()].flat();
+    const conditions = [time !== undefined && this.#ends('<', time), series ? this.#rowsOf(series) : this.#filtered(), this.#present()].flat();
     const found = await this.source.lastValues(this.columns.last, conditions, `ORDER BY 2 DESC LIMIT ${maxLines + 1}`, this.signal);
     return found.map((last) => ({ ...last, table: this.#rawName(last.table), value: this.#parse(last.value) }));
   }
 
-  /** Returns the first rows of each series in the range, as a map from its table to a list of {time, value, mean}. Only a summary has a mean. */
-  async values(series, range, limit) {
-    const columns = this.windowMs > 0 ? [this.columns.last, this.columns.mean] : [this.columns.last];
-    const found = await rows(`SELECT ${this.source.time}, tbname, ${columns.map(quoteName).join(', ')} FROM ${this.source.from}
-      ${where(this.#overlaps(range), this.#rowsOf(series), this.#present())} PARTITION BY tbname LIMIT ${limit}`, this.signal);
-    const values = found.map(([time, table, value, mean]) => ({ table, time: Date.parse(time), value: this.#parse(value), mean: this.#parse(mean) }));
-    return Map.groupBy(values, ({ table }) => this.#rawName(table));
+  /** Returns the first rows of each series in the range, as a map from its table to a list of {time, value}. */
+  values(series, range, limit) {
+    return this.#timedValues(`${this.source.time}, ${quoteName(this.columns.last)}`, series, range, `LIMIT ${limit}`);
   }
 
-  /**
-   * Returns a map from each table to its first steps. A step is a list of {time, value}, in which each value applies
-   * until the next. Within each window of interval, the steps have the same mean or states over time as the rows.
-   */
-  async steps(series, range, interval, limit) {
-    const isSummary = this.windowMs > 0;
-    const steps = new Map();
-    for (const [table, values] of await this.values(series, range, isSummary ? limit : 1)) { // DIFF omits the first raw row
-      steps.set(table, values.map(({ time, mean, value }) => step(time, isSummary ? mean : value, time + this.windowMs, value)));
-    }
-    if (isSummary) return steps;
-    const input = `${this.source.from} ${where(this.#overlaps(range), this.#rowsOf(series), this.#present())} PARTITION BY tbname`;
-    const found = this.kind === 'text' ? await this.#runs(input, limit) : await this.#heldMeans(input, range.from, interval);
-    for (const [table, next] of found) steps.get(table)?.push(next);
-    return steps;
-  }
-
-  /** Returns [table, step] for each run of equal texts. */
-  async #runs(input, limit) {
+  /** Is like values, but omits the raw rows that repeat a text. */
+  changes(series, range, limit) {
+    if (this.windowMs > 0) return this.values(series, range, limit);
     const text = quoteName(this.columns.last);
-    const found = await rows(`SELECT _wstart, _wend, LAST(${text}), tbname FROM ${input} STATE_WINDOW(${text}) LIMIT ${limit}`, this.signal);
-    return found.map(([start, end, value, table]) => [table, step(Date.parse(start), value, Date.parse(end), value)]);
+    return this.#timedValues(`_wstart, LAST(${text})`, series, range, `STATE_WINDOW(${text}) LIMIT ${limit}`);
   }
 
-  /**
-   * Returns [table, step] for each window, with the mean from its first to its last row. It uses summation by parts:
-   * the area is that of the last value, less each change times the time that preceded it.
-   */
-  async #heldMeans(input, origin, interval) {
-    const value = `CAST(${quoteName(this.columns.last)} AS DOUBLE)`;
-    const found = await rows(`SELECT _table, MIN(_ms), MAX(_ms), LAST(_value), SUM(_change), SUM(_change * _ms)
-      FROM (SELECT DIFF(${value}) AS _change, ${value} AS _value, TIMEDIFF(${this.source.time}, ${timeLiteral(origin)}, 1a) AS _ms,
-        tbname AS _table FROM ${input})
-      PARTITION BY _table INTERVAL(${interval.sql})`, this.signal);
-    return found.map(([table, ...numbers]) => {
-      const [start, end, last, change, moment] = numbers.map(Number);
-      const mean = end > start ? last - (moment - change * start) / (end - start) : last;
-      return [table, step(origin + start, mean, origin + end, last)];
-    });
+  async #timedValues(items, series, range, clauses) {
+    const found = await rows(`SELECT ${items}, tbname FROM ${this.source.from}
+      ${where(this.#overlaps(range), this.#rowsOf(series), this.#present())} PARTITION BY tbname ${clauses}`, this.signal);
+    const values = found.map(([time, value, table]) => ({ table, time: Date.parse(time), value: this.#parse(value) }));
+    return Map.groupBy(values, ({ table }) => this.#rawName(table));
   }
 
   /**
@@ -174,15 +143,23 @@ class Layer {
     const statement = `SELECT _wstart AS time, _wend, ${items.join(', ')},
   ${keys}\nFROM ${input}\nPARTITION BY ${keys} INTERVAL(${(counter?.period ?? interval).sql})`;
 
-    const points = (await rows(statement, this.signal)).map(([start, end, ...values]) => {
-      const row = Object.fromEntries([...Object.keys(aggregates), 'table'].map((name, i) => [name, values[i]]));
-      const [mean, min, max, last] = [row.mean, row.minimum, row.maximum, row.latest].map((value) => this.#parse(row.increase ?? value));
-      const time = Date.parse(start);
-      const until = Math.max(Date.parse(end), time + this.windowMs);
-      return { table: row.table, time, end: until, mean, min, max, last, count: row.samples, hasFallen: row.least < 0, isSummary: this.windowMs > 0 };
+    const names = [...Object.keys(aggregates), 'table'];
+    const points = (await rows(statement, this.signal)).flatMap(([start, end, ...values]) => {
+      const row = Object.fromEntries(names.map((name, i) => [name, values[i]]));
+      return row.samples > 0 || row.mean != null ? [this.#point(row, Date.parse(start), Date.parse(end))] : [];
     });
-    const ordered = points.filter((point) => point.count > 0).sort((a, b) => a.time - b.time);
-    return { statement, points: Map.groupBy(ordered, ({ table }) => this.#rawName(table)) };
+    return { statement, points: Map.groupBy(points.sort((a, b) => a.time - b.time), ({ table }) => this.#rawName(table)) };
+  }
+
+  /** Returns the point for a row of windows. The extremes include a value that is held from before the window. */
+  #point(row, time, end) {
+    const [mean, min, max, last] = [row.mean, row.minimum, row.maximum, row.latest].map((value) => this.#parse(row.increase ?? value ?? row.mean));
+    const extremes = this.kind === 'text' ? { min, max } : { min: Math.min(min, mean), max: Math.max(max, mean) };
+    const isSummary = this.windowMs > 0;
+    return {
+      table: row.table, time, end: Math.max(end, time + this.windowMs), mean, ...extremes, last, count: row.samples,
+      hasFallen: row.least < 0, isSummary, isUnweighted: isSummary && !this.functions.includes('HELD_AVG'),
+    };
   }
 
   /** Returns the SQL for the results of a window, by name. */
@@ -195,9 +172,9 @@ class Layer {
     const others = { minimum: `MIN(${min})`, maximum: `MAX(${max})`, samples: `COUNT(${mean})`, latest: `LAST(${last})` };
     if (this.kind === 'text') return others;
     if (counter) return { mean: 'SUM(_change * _elapsed) / SUM(_elapsed)', ...others };
-    if (!this.columns.weight) return { mean: `AVG(${mean})`, ...others };
-    const weight = `NVL2(${mean}, IFNULL(${quoteName(this.columns.weight)}, 1), 0)`; // a restored result may have no weight
-    return { mean: `SUM(${mean} * ${weight}) / SUM(${weight})`, ...others, samples: `SUM(${weight})` };
+    if (this.source.holdsValues && !this.source.isSummary && this.windowMs === 0) return { mean: `HELD_AVG(${quoteName(this.columns.mean)})`, ...others };
+    if (this.columns.count) others.samples = `SUM(NVL2(${mean}, IFNULL(${quoteName(this.columns.count)}, 1), 0))`; // a restored result may have no count
+    return { mean: `AVG(${mean})`, ...others };
   }
 
   /** Reports whether more tables pass the filters than a chart has lines. A statement would read those that lack the field, too. */

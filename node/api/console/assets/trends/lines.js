@@ -6,15 +6,15 @@
 // A series is {table, tags, label, points, first, prior, lastTime, samplingMs, parts}. first is its oldest value in the range so far, and
 // prior the last one before the range. Both are {time, value}. lastTime is that of its last raw value up to the end of the range.
 // samplingMs is set if the samples are regular.
-// parts maps each layer to what it has supplied: {table, points, samplingMs}, and first as it was before that layer.
+// parts maps each layer to what it has supplied: {table, points}, and first as it was before that layer.
 
 import { layersOf } from './layer.js';
-import { reportsChanges, samplingInterval, segmentsOf, silenceAt, weighByTime } from './segments.js';
+import { addShares, samplingInterval, segmentsOf, silenceAt } from './segments.js';
 import { labelled, labelTags, maxLines } from './source.js';
 
 const probedValues = 20; // show whether a series is regular
-const maxWeighedRows = 20e6; // take the host a few seconds
-const maxSteps = 50000; // about 4 MB
+const maxTextRows = 20e6; // take the host a few seconds
+const maxChanges = 50000; // about 4 MB
 const maxBars = 4000;
 
 /**
@@ -24,11 +24,11 @@ const maxBars = 4000;
  * failure is that of layersOf. fallen lists the starts of the bars in which a counter has decreased.
  */
 export async function loadLines(source, request, signal) {
-  const { field, filters, counter, now } = request;
+  const { field, counter, now } = request;
   const period = counter?.period;
   const range = period ? wholePeriods(request.range, period) : request.range;
   const holds = source.holdsValues && !counter;
-  const { layers: all, failure } = await layersOf(source, field, filters, signal);
+  const { layers: all, failure } = await layersOf(source, request, signal);
   const layers = all.filter((layer) => !period || layer.windowMs <= period.ms);
   const found = await findSeries(layers, range, holds);
   const tags = labelTags(found.slice(0, maxLines));
@@ -39,7 +39,7 @@ export async function loadLines(source, request, signal) {
     if (incomplete.length > 0) await readLayer(layer, incomplete, { ...request, range }, chart);
   }
   const drawn = { from: range.from, to: Math.min(range.to, now) };
-  for (const layer of holds ? layers : []) await weighSeries(layer, series, drawn, request.interval);
+  for (const layer of source.kind(field) === 'text' ? layers : []) await readShares(layer, series, drawn);
   for (const s of series) {
     if (period) addIncrease(s, s.prior, period);
     s.segments = period ? s.points : segmentsOf(s, drawn, holds);
@@ -80,45 +80,34 @@ async function readLayer(layer, series, request, chart) {
     s.lastTime ??= lasts.find(({ table }) => table === s.table)?.time;
     const older = points.get(s.table) ?? [];
     if (s.prior || probe) ends.push(s.first?.time ?? older.at(-1)?.end ?? range.from);
-    if (!probe) continue;
-    const samplingMs = samplingInterval(probe, layer.kind);
-    s.parts.set(layer, { table: s.table, first: s.first, points: older, samplingMs });
-    if (s.points.length > 0 && !counter?.period) s.points[0].time = s.first.time; // two layers may share a window
+    const sharesWindow = s.first && s.points.length > 0 && older.length > 0;
+    if (sharesWindow && !counter?.period) s.points[0].time = s.first.time;
     s.points.unshift(...older);
+    if (!probe) continue;
+    s.parts.set(layer, { table: s.table, first: s.first, points: older });
     if (s.first && counter?.period) addIncrease(s, (await layer.lastBefore(s.first.time, [s]))[0], counter.period);
     s.first = probe[0];
-    if (isRaw) s.samplingMs = samplingMs;
+    if (isRaw) s.samplingMs = samplingInterval(probe, layer.kind);
   }
   if (isRaw || ends.length > 0) chart.statements.push(statement);
   if (!isRaw && ends.length > 0) chart.summaries.push({ layer, until: Math.max(...ends) });
 }
 
-/**
- * Reads the steps of the series whose windows would mislead: a count of changes says nothing about their
- * durations, and texts have no mean. A series that has too many gets the property approximate.
- */
-async function weighSeries(layer, series, range, interval) {
-  const partOf = (s) => s.parts.get(layer);
-  const rowsIn = ({ time, end, count }) => (layer.windowMs > 0 ? Math.min(count, Math.ceil((end - time) / layer.windowMs)) : count);
-  const size = (s) => partOf(s).points.reduce((sum, point) => sum + rowsIn(point), 0);
-  const candidates = series.filter(partOf).filter((s) => reportsChanges(partOf(s)) || layer.kind === 'text');
-  const chosen = [];
-  let total = 0;
-  for (const s of candidates.sort((a, b) => size(a) - size(b))) {
-    total += size(s);
-    if (total > maxWeighedRows) s.approximate = true;
-    else chosen.push(s);
-  }
-  if (chosen.length === 0) return;
-  const limit = Math.floor(maxSteps / chosen.length);
-  const found = await layer.steps(chosen.map(partOf), range, interval, limit);
-  for (const s of chosen) {
-    const { points } = partOf(s);
+/** Reads how long each text lasted, because texts have no mean. A series that has too many gets the property approximate. */
+async function readShares(layer, series, range) {
+  const present = series.filter((s) => s.parts.has(layer));
+  const parts = present.map((s) => s.parts.get(layer));
+  const rowCount = parts.flatMap((part) => part.points).reduce((sum, point) => sum + point.count, 0);
+  const limit = Math.floor(maxChanges / present.length);
+  const isAffordable = layer.windowMs > 0 || rowCount <= maxTextRows;
+  const found = present.length > 0 && isAffordable ? await layer.changes(parts, range, limit) : new Map();
+  present.forEach((s, i) => {
+    const { points } = parts[i];
     const earlier = s.points[s.points.indexOf(points[0]) - 1]?.last ?? s.prior?.value;
-    const steps = found.get(s.table) ?? [];
-    if (steps.length >= limit) s.approximate = true;
-    else weighByTime(points, earlier, steps.flat(), range, layer.kind);
-  }
+    const changes = found.get(s.table);
+    if (changes?.length < limit) addShares(points, earlier, changes, range);
+    else s.approximate = true;
+  });
 }
 
 /** Widens a range, so that its first and its last bar are complete. */

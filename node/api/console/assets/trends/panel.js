@@ -80,7 +80,7 @@ export class Panel {
         chart.summaries.map(summaryNotice),
         chart.failure && notice('warn', 'Older values may be missing, because the summaries cannot be read: ', chart.failure.message),
         chart.truncated && notice('info', `More than ${maxLines} series match, and only ${maxLines} are drawn. Choose tag values to see the others.`),
-        lines.some((line) => line.approximate) && notice('info', 'There are too many values to weight them by their duration, or to show each state. Zoom in for that.'),
+        lines.some((line) => line.approximate) && notice('info', 'There are too many values to show each state. Zoom in for that.'),
         chart.fallen.length > 0 && fallenNotice(chart.fallen),
         !hasValues && this.#noValues(chart.newest),
         hasValues && lines.length === 0 && note('An increase needs two values that do not decrease. Choose a longer range.'));
@@ -115,13 +115,13 @@ const nameOf = ({ database, table }) => `${database}.${table}`;
 function summaryNotice({ layer: { source, functions, windowMs, kind }, until }) {
   return notice('info', `Before ${format.time(until)}, summaries replace the missing raw rows: `,
     `${functions.join(', ')} of each ${format.elapsed(0, windowMs)}, from ${nameOf(source)}. `,
-    kind === 'text' ? 'Briefer states are missing.' : 'They do not record how long each value lasted.');
+    kind === 'text' ? 'Briefer states are missing.' : !functions.includes('HELD_AVG') && 'They do not record how long each value lasted.');
 }
 
 function fallenNotice(times) {
   const bars = [...new Set(times)].sort((a, b) => b - a).map((time) => format.time(time));
   return notice('info', `The counter fell in the bars of ${format.list(bars, 2)}. `,
-    'After a reset, they lack one step. After a false reading of 0, they or the next include the whole total.');
+    'After a reset, they lack one step.');
 }
 
 function openInQuery({ target }) {

@@ -3,14 +3,13 @@
 // There is one rule: a value applies until the next one. Where no regular sample confirms it, it is "held", and
 // is drawn faintly. The rows cannot show whether such a value was unchanged, or its sender was down.
 //
-// A point is a window with values: {time, end, mean, min, max, last, count}. A segment is a point, or the time
+// A point is a window with a mean: {time, end, mean, min, max, last, count}. A segment is a point with values, or the time
 // between two, whose count is 0. A held segment also has heldSince. Booleans are 0 and 1.
 
 const gapFactor = 1.5;
 const minRegularValues = 5;
 const maxJitter = 0.25; // of the sampling interval
 const minPunctualShare = 0.75;
-const maxIncompleteShare = 0.1; // of the windows of regular samples, as at the edges of an outage
 
 const median = (numbers) => numbers.toSorted((a, b) => a - b)[(numbers.length - 1) >> 1];
 const distances = (list) => list.slice(1).map(({ time }, i) => time - list[i].time);
@@ -27,65 +26,43 @@ export function samplingInterval(values, kind) {
   return punctual.length >= minPunctualShare * all.length ? usual : undefined;
 }
 
-/** Reports whether a series is sent on change, either instead of regular samples or between them. */
-export function reportsChanges({ points, samplingMs }) {
-  if (samplingMs === undefined) return true;
-  const raw = points.filter((point) => !point.isSummary);
-  const expected = ({ time, end }) => (end - time) / samplingMs;
-  const hasExtraValues = raw.some((point) => point.count > Math.ceil((1 + maxJitter) * expected(point)));
-  const incomplete = raw.filter((point) => point.count < Math.floor((1 - maxJitter) * expected(point)));
-  return hasExtraValues || incomplete.length > maxIncompleteShare * raw.length;
-}
-
-/** Gives each point the mean over its time, or the share of it that each text had. earlier is the value before the points. */
-export function weighByTime(points, earlier, values, range, kind) {
+/** Gives each point the share of its time that each text had. text is the value before the points, and changes lists {time, value}. */
+export function addShares(points, text, changes, range) {
   let next = 0;
-  points.forEach((point, i) => {
-    const before = i > 0 ? points[i - 1].last : earlier;
-    let value = before;
+  for (const point of points) {
     let since = Math.max(point.time, range.from);
     const end = Math.min(point.end, range.to);
-    if (since >= end) return;
     const durations = new Map();
     const advance = (time) => {
-      if (value !== undefined && time > since) addTo(durations, value, time - since);
-      since = time;
+      if (text !== undefined && time > since) addTo(durations, text, time - since);
+      since = Math.max(since, time);
     };
-    for (; values[next]?.time < end; next++) {
-      advance(values[next].time);
-      value = values[next].value;
+    for (; changes[next]?.time < end; next++) {
+      advance(changes[next].time);
+      text = changes[next].value;
     }
-    point.lastTime = since;
     advance(end);
     const total = [...durations.values()].reduce((sum, ms) => sum + ms, 0);
-    const shares = [...durations].map(([state, ms]) => [state, ms / total]);
-    if (kind === 'text') {
-      point.shares = shares;
-      return;
-    }
-    const held = [...durations.keys()].filter((number) => point.isSummary || number === before); // a summary may lack its extremes
-    point.min = Math.min(point.min, ...held);
-    point.max = Math.max(point.max, ...held);
-    const mean = shares.reduce((sum, [number, share]) => sum + number * share, 0);
-    point.mean = Math.min(Math.max(mean, point.min), point.max); // despite rounding errors
-  });
+    if (total > 0) point.shares = [...durations].map(([state, ms]) => [state, ms / total]);
+  }
 }
 
 /**
  * Returns the segments of a series up to the end of the range. Without holds, the held ones are left out.
  * An empty window does not make a value held by itself, because a window may be shorter than the sampling interval.
  */
-export function segmentsOf({ points, first, prior, samplingMs }, range, holds) {
+export function segmentsOf({ points: all, first, prior, samplingMs }, range, holds) {
+  const points = all.filter((point) => point.count > 0);
   const raw = points.filter((point) => !point.isSummary);
   const usualMs = Math.max(median(distances(raw)) / median(raw.map((point) => point.count)), samplingMs ?? 0);
   const confirmedMs = samplingMs !== undefined || !holds ? gapFactor * usualMs : 0;
   const segments = [];
-  function hold(value, since, until = range.to, heldSince = since) {
+  function hold(value, since, until = range.to) {
     const time = Math.max(since, range.from);
     if (until <= time) return;
     const segment = { time, end: until, mean: value, min: value, max: value, last: value, count: 0 };
     if (until - since <= confirmedMs) segments.push(segment);
-    else if (holds) segments.push({ ...segment, heldSince });
+    else if (holds) segments.push({ ...segment, heldSince: since });
   }
   if (prior && holds) hold(prior.value, prior.time, points[0]?.time);
   points.forEach((point, i) => {
@@ -93,7 +70,7 @@ export function segmentsOf({ points, first, prior, samplingMs }, range, holds) {
     const end = Math.min(point.end, next ?? Math.max(range.to, point.time + 1));
     const time = i === 0 && !prior ? Math.max(point.time, first?.time ?? 0) : point.time; // a new series begins within a window
     segments.push({ ...point, time, end });
-    hold(point.last, end, next, point.lastTime);
+    hold(point.last, end, next);
   });
   return segments;
 }

@@ -147,7 +147,7 @@ class Source {
   }
 
   /** Returns the name of the column in which this summary counts the raw values of a field, or undefined. */
-  weightOf(field) {
+  countOf(field) {
     return this.#columns.find((name) => name === `_n_${field}`);
   }
 

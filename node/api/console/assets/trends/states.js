@@ -53,7 +53,7 @@ export class StatePlot extends Plot {
       for (const [state, share] of sharesOf(segment)) addTo(durations, state, share * ms);
     }
     const total = [...durations.values()].reduce((sum, ms) => sum + ms, 0);
-    const known = !approximate && !segments.some((segment) => segment.isSummary);
+    const known = !approximate && !segments.some((segment) => segment.isUnweighted);
     const items = [...durations].sort((a, b) => b[1] - a[1]).slice(0, maxListedStates).map(([state, ms]) => {
       const swatch = html('i');
       swatch.style.background = this.#colour(state);
