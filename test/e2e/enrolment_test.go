@@ -90,7 +90,7 @@ func TestEnrolmentKey(t *testing.T) {
 			return strings.Contains(out, want), out
 		})
 	}
-	awaitDoctor("different enrolment key")
+	awaitDoctor("has a different")
 	mustRun(t, strings.Split(printed, "'")[1], "settings", "-c", a.Conf, "enrolKey", "-")
 	awaitDoctor(arb.Peer + " is reachable")
 	st, err := arb.ArbitratorStatus()
