@@ -63,10 +63,11 @@ func (n *Net) decide(h *hello, self Identity) decision {
 // both sides have, which is its previous one if the arbitrator has not learned of a rotation yet.
 // Without a common key, the host is rejected.
 func (n *Net) decideAsArbitrator(h *hello) decision {
-	if h.class != Beats { // the other classes have far larger frames
+	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
+	mayCall := ok && h.class == classCalls
+	if h.class != Beats && !mayCall { // the other classes have far larger frames
 		return decision{verdict: verdictVersion}
 	}
-	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
 	if !ok && h.votes.Newest != (VotesKey{}) {
 		key, open := n.admission()
 		if !open {

@@ -41,15 +41,19 @@ func TestUnknownClustersAreLimited(t *testing.T) {
 	})
 }
 
-// An arbitrator accepts only the class of connection that has small frames.
-func TestArbitratorAcceptsOnlyBeats(t *testing.T) {
+// An arbitrator accepts only the class of connection that has small frames, and the calls of a known cluster.
+func TestArbitratorLimitsClasses(t *testing.T) {
 	self := Identity{Cluster: testCluster, Host: 1, Secret: testSecret}
 	w := NewNet(Config{Key: NewKey(), Keys: keyring{testCluster: self.VotesKeys()}}, Identity{}, slog.New(slog.DiscardHandler))
-	for class, want := range map[Class]verdict{Beats: verdictMember, Bulk: verdictVersion, classCalls: verdictVersion} {
+	for class, want := range map[Class]verdict{Beats: verdictMember, Bulk: verdictVersion, classCalls: verdictMember} {
 		h := helloOf(2, hello{class: class, cluster: testCluster, host: 1, votes: self.VotesKeys()})
 		if got := w.decide(&h, Identity{}).verdict; got != want {
 			t.Errorf("class %d: %v, want %v", class, got, want)
 		}
+	}
+	unknown := helloOf(2, hello{class: classCalls, cluster: testCluster + 1, host: 1, votes: self.VotesKeys()})
+	if got := w.decide(&unknown, Identity{}).verdict; got != verdictVersion {
+		t.Errorf("calls of an unknown cluster: %v", got)
 	}
 }
 
