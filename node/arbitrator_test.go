@@ -60,7 +60,7 @@ func TestUnknownArbitratorGetsNoVote(t *testing.T) {
 	checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR '"+enrolled+"'", "has another fingerprint")
 	checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR '"+strings.Repeat("0", 32)+"'", "invalid fingerprint")
 	checkFails(t, c, "ALTER CLUSTER TRUST ARBITRATOR 'w'", "invalid fingerprint")
-	programs.MustExec(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+"'") // the address alone accepts nothing
+	programs.Query(t, c, "ALTER CLUSTER SET arbitrator '"+arb.Peer+"'") // the address alone accepts nothing
 
 	b.Stop()
 	onA := dial(t, a)
