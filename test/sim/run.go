@@ -31,7 +31,7 @@ func chaosScenarios() []scenario {
 	}
 }
 
-// scenarioFor selects by seed. Of ten seeds, two run chaos on a pair, one chaos with a spare arbitrator,
+// scenarioFor selects by seed. Of ten seeds, two run chaos on a pair, one chaos with a spare or a replaced arbitrator in turn,
 // one lasting faults, one chaos with membership changes, one chaos on four hosts, one the site scenarios
 // in turn, and three the scripted scenarios in turn.
 func scenarioFor(seed uint64) scenario {
@@ -40,7 +40,7 @@ func scenarioFor(seed uint64) scenario {
 	case 0, 1:
 		return s[0]
 	case 2:
-		return s[4]
+		return s[4+turn/10%2]
 	case 3:
 		return s[3]
 	case 4:
