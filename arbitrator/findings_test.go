@@ -45,6 +45,7 @@ func TestFindings(t *testing.T) {
 			s.Clusters[0].Replicas, s.Clusters[0].Retired = 0, 3
 			s.Clusters[0].Hosts[0].Connected, s.Clusters[0].Hosts[1].Connected = false, false
 		}, ""},
+		{"only one host has ever connected", func(s *Status) { s.Clusters[0].Hosts = []HostStatus{{Host: 1}} }, ""},
 		{"offline host", func(s *Status) { s.Clusters[0].Hosts[1].Connected = false }, "HOST_OFFLINE dnode 2 of cluster 5"},
 		{"all hosts are offline", func(s *Status) {
 			s.Clusters[0].Hosts[0].Connected, s.Clusters[0].Hosts[1].Connected = false, false

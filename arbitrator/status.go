@@ -390,9 +390,6 @@ func (c *ClusterStatus) silenceFindings() []alarm.Finding {
 		}
 		endPoints = append(endPoints, h.EndPoint)
 	}
-	if len(endPoints) == 0 {
-		return nil
-	}
 	number := fmt.Sprint(uint64(c.Cluster))
 	return []alarm.Finding{{
 		Code: alarm.ClusterSilent, Object: "cluster " + number,
@@ -408,8 +405,11 @@ func (c *ClusterStatus) findings() (out []alarm.Finding) {
 	if c.Replicas == 0 {
 		return nil // the cluster has left, or this arbitrator is its spare
 	}
+	if len(c.Hosts) < 2 {
+		return nil // a vote is for two hosts, so the enrolment is incomplete
+	}
 	out = c.silenceFindings()
-	awaited := len(c.Hosts) > 0 && !slices.ContainsFunc(c.Hosts, func(h HostStatus) bool { return !h.Awaited })
+	awaited := !slices.ContainsFunc(c.Hosts, func(h HostStatus) bool { return !h.Awaited })
 	if c.Tainted > 0 && !c.Stale && !awaited {
 		out = append(out, alarm.Finding{
 			Code: alarm.ArbitratorNotEnrolled, Object: fmt.Sprintf("cluster %d", c.Cluster),

@@ -145,7 +145,8 @@ Done. Next steps:
      Delete nothing until you are sure that the data is not needed.
   3. For each of those hosts, run tnode invite here, and the printed tnode join there with --replace.
 The arbitrator rejoins automatically once there are two data hosts.
-If it is lost, start one before step 3, with an empty directory at the same address.
+If it is lost, start an empty one at the same address before step 3, and run
+tnode sql -s "ALTER CLUSTER TRUST ARBITRATOR 'FINGERPRINT'" with the fingerprint from tarbitrator status.
 `)
 	if site := r.LostPrimarySite(); site != "" {
 		fmt.Fprintf(out, "\nSite %s is no longer the primary site, because none of its hosts survives.\nTo set one again: ALTER CLUSTER PRIMARY SITE 'SITE'\n", site)
