@@ -61,8 +61,8 @@ test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases
 	$(GOTEST) -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
 	$(GOTEST) ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
-test-long: ## the same unit tests with their whole loops, and those that need much data; no root
-	$(GOTEST) -timeout 30m -p 3 -skip PowerCut $(SLOWEST) $(PRODUCT)
+test-long: ## the unit tests that "make test" shortens or skips, whole: long loops and much data; no root
+	$(GOTEST) -timeout 30m -p 3 -skip PowerCut $(SHORTENED)
 
 e2e: ## the other tests that need no root, most of them with real processes
 	$(GOTEST) -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/lint$$')
@@ -81,6 +81,7 @@ install-clients:
 check: build ## what CI runs; prints the time of each target
 	$(MAKE) timed-test
 	$(MAKE) -j2 timed-e2e idle-lint
+	$(MAKE) timed-test-long
 	$(MAKE) timed-race PACKAGES="$(CORE)"
 	$(MAKE) -j2 check-faults idle-sim
 
@@ -92,7 +93,7 @@ check-all: ## check, and all slower tests; installs their tools; must pass befor
 	CI=1 $(MAKE) -j1 check check-slow
 
 check-slow: build
-	$(MAKE) -j3 timed-test-long timed-powercut timed-test-packages
+	$(MAKE) -j2 timed-powercut timed-test-packages
 	$(MAKE) -j2 check-slow-faults idle-install-clients
 	$(MAKE) -j1 timed-clients timed-promqltest timed-race
 
@@ -112,6 +113,8 @@ AS_ROOT = @[ "$$(id -u)" = 0 ] || { echo "$@: skipped, it needs root"; [ -z "$$C
 PRODUCT = $$($(GO) list ./... | grep -v /test/)
 # Those of them that use goroutines or synchronization, in their code or their tests.
 CONCURRENT = $$(git grep -lE '^\s*go |\.Go\(|"sync|httptest|AfterFunc' -- '*.go' ':!test' | xargs dirname | sort -u | sed 's|^|./|')
+# Those of them whose tests -short changes. Fuzz tests only run fewer mutations; see "make fuzz".
+SHORTENED = $$(git grep -lE 'testing\.Short|support/sample"' -- '*_test.go' ':!test' | xargs dirname | sort -ur | sed 's|^|./|')
 # These start first, so that none of them runs alone at the end.
 SLOWEST = ./node ./node/rollup ./node/pipes ./node/query ./vnode
 # "make check" runs these under the race detector: the log, the quorum, the replicas, and whole clusters.
