@@ -81,6 +81,7 @@ func TestHeldValueOutlivesItsRow(t *testing.T) {
 			p := startHeldPlant(t)
 			p.write(0, "m v=2,w=1")
 			p.write(2.5, "m v=8")
+			p.write(19, "m w=1") // otherwise the table would expire under the first stream
 			p.createStream("AVG(*), LAST(*)", "")
 			p.expect("v", 0, 20, "2 8")
 			lose(p)

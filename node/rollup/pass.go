@@ -91,12 +91,11 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	}
 	p.lastPass = number
 	taken = taken.Union(p.skipped)
-	future, err := p.trimFuture(ctx, taken.Within(to, math.MaxInt64))
-	if err != nil {
-		return false, err
-	}
-	if p.layout.holdLimit > 0 { // results change and appear without a write
-		future = block.Ranges{{From: p.job.closedBefore(now), To: math.MaxInt64}}
+	future := block.Ranges{{From: p.job.closedBefore(now), To: math.MaxInt64}} // a held value has results without a write
+	if p.layout.holdLimit == 0 {
+		if future, err = p.trimFuture(ctx, taken.Within(to, math.MaxInt64)); err != nil {
+			return false, err
+		}
 	}
 	// A longer KEEP of either database, or a corrected clock, may still bring back windows that are too old.
 	oldest := max(state.applied.StoredRange().From, state.applied.Expiry.OldestRow)

@@ -218,7 +218,7 @@ func TestStreamIsNotLostByRestore(t *testing.T) {
 	if err := restore(); !strings.Contains(fmt.Sprint(err), "stream s was not restored") {
 		t.Errorf("got %v, want that the stream is reported", err)
 	}
-	c.Exec("CREATE STREAM s INTO d.other" + perSecond)
+	c.Exec("CREATE DATABASE h VGROUPS 1", "CREATE STREAM s INTO d.other"+perSecond)
 	if err := restore(); !strings.Contains(fmt.Sprint(err), "Stream already exists") {
 		t.Errorf("got %v, want that the stream is reported", err)
 	}

@@ -79,7 +79,7 @@ async function readLayer(layer, series, request, chart) {
     s.prior = priors.find(({ table }) => table === s.table);
     s.lastTime ??= lasts.find(({ table }) => table === s.table)?.time;
     const older = points.get(s.table) ?? [];
-    if (s.prior || probe) ends.push(s.first?.time ?? older.at(-1)?.end ?? range.from);
+    if (s.prior || probe) ends.push(s.first?.time ?? older.findLast((point) => point.count > 0)?.end ?? range.from);
     const sharesWindow = s.first && s.points.length > 0 && older.length > 0;
     if (sharesWindow && !counter?.period) s.points[0].time = s.first.time;
     s.points.unshift(...older);
