@@ -122,7 +122,12 @@ func closeFile(f io.Closer, err error) error { return cmp.Or(err, f.Close()) }
 // Verify reads a backup and decodes every value. The error lists missing and damaged data.
 func (t *Tool) Verify(from string) error {
 	var parts []backup.PartSummary
-	missing, err := t.readAll(from, nil, func(p backup.PartSummary) {
+	in, err := t.open(from, Selection{})
+	if err != nil {
+		return err
+	}
+	defer in.close()
+	missing, err := t.readAll(in, func(p backup.PartSummary) {
 		parts = append(parts, p)
 		t.printf("%s", partSummary(p))
 	})
@@ -139,8 +144,12 @@ func (t *Tool) Verify(from string) error {
 const verifiedMessage = "The backup was verified: no damage was found."
 
 // verifyNew verifies a backup that was saved completely, except for the files that it shares with a base.
-func (t *Tool) verifyNew(dir string, bases []string) error {
-	missing, err := t.readAll(dir, bases, func(backup.PartSummary) {})
+func (t *Tool) verifyNew(dir location, bases []location) error {
+	in := &source{dir: dir, bases: bases}
+	if err := in.readContents(); err != nil {
+		return fmt.Errorf("verify the new backup: %w", err)
+	}
+	missing, err := t.readAll(in, func(backup.PartSummary) {})
 	if err != nil {
 		return fmt.Errorf("verify the new backup: %w", err)
 	}
@@ -156,16 +165,10 @@ func (t *Tool) verifyNew(dir string, bases []string) error {
 }
 
 // readAll decodes every value of a backup, and calls done after each vgroup. It returns the missing
-// and damaged data. It skips the day files that are also files of the newest of bases.
-func (t *Tool) readAll(from string, bases []string, done func(backup.PartSummary)) (missing []string, _ error) {
-	in, err := t.open(from, Selection{})
-	if err != nil {
-		return nil, err
-	}
-	defer in.close()
-	in.bases = bases
+// and damaged data. It skips the day files that are also files of the newest of in.bases.
+func (t *Tool) readAll(in *source, done func(backup.PartSummary)) (missing []string, _ error) {
 	t.estimate = estimate{time.Now(), in.vgroups}
-	err = in.walk(func(f backup.Frame, p backup.PartSummary) (err error) {
+	err := in.walk(func(f backup.Frame, p backup.PartSummary) (err error) {
 		switch f.Kind {
 		case backup.KindStable:
 			_, err = f.Stable()

@@ -156,7 +156,7 @@ func TestUnreadableVgroupsAreSkipped(t *testing.T) {
 
 	h.down[3].Store(true)
 	dir = t.TempDir()
-	if err := h.tool(t).Save(t.Context(), nil, dir); err == nil || exists(filepath.Join(dir, manifestName)) {
+	if err := h.tool(t).Save(t.Context(), nil, dir); err == nil || at(t, dir).join(manifestName).exists() {
 		t.Errorf("a backup of nothing was finished: %v", err)
 	}
 }
@@ -171,10 +171,10 @@ func TestIncompleteBackupsDoNotPushOutCompleteOnes(t *testing.T) {
 		if err := h.tool(t).SaveNext(t.Context(), nil, dir, 2); down != (err != nil) {
 			t.Fatalf("want series %s: %v", want, err)
 		}
-		paths, _ := series(dir)
+		paths, _ := series(at(t, dir))
 		got := ""
 		for _, path := range paths {
-			got += map[bool]string{true: "C", false: "i"}[h.tool(t).Verify(path) == nil]
+			got += map[bool]string{true: "C", false: "i"}[h.tool(t).Verify(path.String()) == nil]
 		}
 		if got != want {
 			t.Fatalf("the series is %s, want %s", got, want)
@@ -193,7 +193,7 @@ func TestSeriesIgnoresTheClock(t *testing.T) {
 		if err := tool.SaveNext(t.Context(), nil, dir, 2); err != nil {
 			t.Fatal(err)
 		}
-		paths, _ := series(dir)
+		paths, _ := series(at(t, dir))
 		if len(paths) != 2 || sequence(paths[0]) != want[0] || sequence(paths[1]) != want[1] {
 			t.Fatalf("the series is %v, want the numbers %v", paths, want)
 		}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -65,8 +64,8 @@ func dayRange(days []backup.Day, sep string) string {
 }
 
 // dayFiles returns the names of a vgroup's day files in dir, oldest first.
-func dayFiles(dir string, g id.Group) (names []string, err error) {
-	files, err := os.ReadDir(dir)
+func dayFiles(dir location, g id.Group) (names []string, err error) {
+	files, err := dir.readDir()
 	for _, f := range files {
 		if name := f.Name(); strings.HasPrefix(name, vgroupFileName(g)+".") && backupFileRE.MatchString(name) && !strings.HasSuffix(name, tempSuffix) {
 			names = append(names, name)
@@ -91,8 +90,8 @@ func cutDays(days []backup.Day, name string) (before, within, after []backup.Day
 // of that part. After damage it resumes at the next part, so damage costs only the rest of
 // one day. It returns the first damage, which includes a failure to open the file, and
 // separately the error of visit that ended the scan.
-func scanFile(name string, visit func(f backup.Frame, p backup.PartSummary, offset int64) error) (damage, visitErr error) {
-	file, err := os.Open(name)
+func scanFile(path location, visit func(f backup.Frame, p backup.PartSummary, offset int64) error) (damage, visitErr error) {
+	file, err := path.open()
 	if err != nil {
 		return err, nil
 	}
@@ -113,7 +112,7 @@ func scanFile(name string, visit func(f backup.Frame, p backup.PartSummary, offs
 			}
 			continue
 		}
-		damage = cmp.Or(damage, fmt.Errorf("%s: %w", name, err))
+		damage = cmp.Or(damage, fmt.Errorf("%s: %w", path, err))
 		if _, err := file.Seek(offset+1, io.SeekStart); err != nil {
 			return damage, nil
 		}

@@ -46,23 +46,15 @@ func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup
 	}
 }
 
-// basesOf returns base, which may be empty, as a list.
-func basesOf(base string) []string {
-	if base == "" {
-		return nil
-	}
-	return []string{base}
-}
-
 // saveDays takes a backup in which vgroup 1 has these days, and returns its day files.
 func saveDays(t *testing.T, h *fakeHost, days []backup.Day, base string) (dir string, files map[string]os.FileInfo) {
 	t.Helper()
 	h.days.Store(&days)
 	dir, files = t.TempDir(), map[string]os.FileInfo{}
-	if err := errors.Join(h.tool(t).save(t.Context(), nil, dir, basesOf(base)), h.tool(t).Verify(dir)); err != nil {
+	if err := errors.Join(saveWithBase(t, h.tool(t), nil, dir, base), h.tool(t).Verify(dir)); err != nil {
 		t.Fatal(err)
 	}
-	names, _ := dayFiles(dir, 1)
+	names, _ := dayFiles(at(t, dir), 1)
 	for _, name := range names {
 		files[name], _ = os.Stat(filepath.Join(dir, name))
 	}
@@ -164,7 +156,7 @@ func rot(t *testing.T, path string) {
 // comes last.
 func saveRotten(t *testing.T, h *fakeHost, days []backup.Day) (dir string) {
 	dir, _ = saveDays(t, h, days, "")
-	names, _ := dayFiles(dir, 1)
+	names, _ := dayFiles(at(t, dir), 1)
 	rot(t, filepath.Join(dir, names[len(names)-1]))
 	anHourAgo := time.Now().Add(-time.Hour) // file times are too coarse to order the steps of a test
 	for _, name := range append(names, manifestName) {
@@ -182,7 +174,7 @@ func TestSharedFilesAreVerifiedInRotation(t *testing.T) {
 	for generation := 1; generation < verifyGenerations; generation++ {
 		dir, tool := t.TempDir(), h.tool(t)
 		tool.verifySaved = true
-		if err := tool.save(t.Context(), nil, dir, []string{base}); err != nil {
+		if err := saveWithBase(t, tool, nil, dir, base); err != nil {
 			t.Fatal(err)
 		}
 		found := h.known.Load() == minFileDays-1

@@ -46,12 +46,12 @@ func fileNames(p backup.PartSummary) []string {
 var backupFileRE = regexp.MustCompile(`^(vgroup-\d+(\.\d{4}-\d\d-\d\d){0,2}|whole)(\.\d+\.unfinished)?$`)
 
 // writeFile writes the file name in dir atomically and durably.
-func (t *Tool) writeFile(dir, name string, write func(io.Writer) error) error {
-	f, err := os.CreateTemp(dir, name+".*"+tempSuffix)
+func (t *Tool) writeFile(dir location, name string, write func(io.Writer) error) error {
+	temp := dir.join(name).temp()
+	f, err := temp.create()
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
-	defer os.Remove(f.Name()) // a no-op after the rename
 	to := bufio.NewWriterSize(t.protectDataDisk(f), 64<<10)
 	if err = write(to); err == nil {
 		err = to.Flush()
@@ -60,9 +60,9 @@ func (t *Tool) writeFile(dir, name string, write func(io.Writer) error) error {
 		err = f.Sync()
 	}
 	if err = closeFile(f, err); err != nil {
-		return err
+		return errors.Join(err, temp.removeAll())
 	}
-	return checkfile.Rename(f.Name(), filepath.Join(dir, name))
+	return temp.rename(dir.join(name))
 }
 
 // protectDataDisk returns a writer for f. If f is on the file system of the host's data directory, the
@@ -91,8 +91,19 @@ func (g *guardedFile) Write(b []byte) (int, error) {
 	return g.file.Write(b)
 }
 
-// createDir creates dir if necessary. The parent directory must exist. Otherwise a missing mount would
-// fill the file system below it.
+// createTarget is openTarget, but creates dir if necessary. The parent directory must exist. Otherwise a
+// missing mount would fill the file system below it.
+func createTarget(dir string) (location, error) {
+	if err := createDir(dir); err != nil {
+		return location{}, err
+	}
+	target, err := openTarget(dir)
+	if err != nil {
+		return location{}, fmt.Errorf("write backup: %w", err)
+	}
+	return target, nil
+}
+
 func createDir(dir string) error {
 	absolute, err := filepath.Abs(dir)
 	if err != nil {
@@ -112,12 +123,12 @@ func createDir(dir string) error {
 
 var errLocked = errors.New("another tnode backup is writing")
 
-// lockDir calls createDir, and locks dir against other backups until lock is closed.
-func lockDir(dir string) (lock io.Closer, err error) {
-	if err := createDir(dir); err != nil {
-		return nil, err
+// lockDir creates dir if necessary, and locks it against other backups until lock is closed.
+func lockDir(dir location) (lock io.Closer, err error) {
+	if err := dir.makeDir(); err != nil {
+		return nil, fmt.Errorf("write backup: %w", err)
 	}
-	d, err := os.Open(dir)
+	d, err := dir.openDir()
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
@@ -129,8 +140,8 @@ func lockDir(dir string) (lock io.Closer, err error) {
 }
 
 // checkUnused refuses a directory that holds anything but an interrupted backup.
-func checkUnused(dir string) error {
-	files, err := os.ReadDir(dir)
+func checkUnused(dir location) error {
+	files, err := dir.readDir()
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
@@ -147,8 +158,8 @@ func checkUnused(dir string) error {
 
 // prune removes files, left by an interrupted backup or inherited from the base, that parts do
 // not need.
-func prune(dir string, parts []backup.PartSummary) error {
-	files, err := os.ReadDir(dir)
+func prune(dir location, parts []backup.PartSummary) error {
+	files, err := dir.readDir()
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
@@ -160,7 +171,7 @@ func prune(dir string, parts []backup.PartSummary) error {
 	}
 	for _, f := range files {
 		if !needed[f.Name()] && backupFileRE.MatchString(f.Name()) {
-			if err := os.Remove(filepath.Join(dir, f.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if err := dir.join(f.Name()).removeAll(); err != nil {
 				return fmt.Errorf("write backup: %w", err)
 			}
 		}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
@@ -33,9 +32,9 @@ func (s *source) walkGroup(listed backup.PartSummary, visit visitor) error {
 		return err
 	}
 	name := vgroupFileName(listed.Shard.Group)
-	stored, err := readVgroupFile(filepath.Join(s.dir, name))
+	stored, err := readVgroupFile(s.dir.join(name))
 	if err == nil && !bytes.Equal(stored.Sum, listed.Sum) {
-		err = fmt.Errorf("%s: %w", filepath.Join(s.dir, name), errWrongBackup)
+		err = fmt.Errorf("%s: %w", s.dir.join(name), errWrongBackup)
 	}
 	if err != nil {
 		g.recordLoss("the tables without rows, and the list of days", err)
@@ -91,13 +90,13 @@ func (g *groupReader) readAll(vgroup backup.PartSummary) error {
 	return nil
 }
 
-// isShared reports whether a file of dir is a hard link to that of base, which may be "".
-func isShared(name, dir, base string) bool {
-	if base == "" {
+// isShared reports whether a file of dir is a hard link to that of base, which may be zero.
+func isShared(name string, dir, base location) bool {
+	if base.isZero() {
 		return false
 	}
-	own, ownErr := os.Stat(filepath.Join(dir, name))
-	other, err := os.Stat(filepath.Join(base, name))
+	own, ownErr := dir.join(name).stat()
+	other, err := base.join(name).stat()
 	return ownErr == nil && err == nil && os.SameFile(own, other)
 }
 
@@ -156,7 +155,7 @@ func (g *groupReader) salvage() error {
 // If wantDays is nil, as for the vgroup's own file and during salvage, the whole file is visited.
 func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visitor) error {
 	progress := map[backup.Day]backup.PartSummary{}
-	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, day backup.PartSummary, _ int64) error {
+	damage, err := scanFile(g.dir.join(name), func(f backup.Frame, day backup.PartSummary, _ int64) error {
 		if wantDays != nil && (!slices.Contains(wantDays, day.Day) || !g.selection.includesDay(day.Day)) {
 			return nil
 		}
@@ -173,7 +172,7 @@ func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visito
 	}
 	lost := g.recordLostDays(wantDays, progress, cmp.Or(damage, fmt.Errorf("%s: %w", name, errWrongBackup)))
 	if damage != nil || lost {
-		distrust(filepath.Join(g.dir, name))
+		distrust(g.dir.join(name))
 	}
 	unselected := func(d backup.Day) bool { return !g.selection.includesDay(d) }
 	// Report damage that no lost day accounts for, unless it may lie in a day that was not
@@ -185,8 +184,8 @@ func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visito
 }
 
 // readVgroupFile verifies and returns the single part in a vgroup's own file.
-func readVgroupFile(name string) (backup.PartSummary, error) {
-	f, err := os.Open(name)
+func readVgroupFile(path location) (backup.PartSummary, error) {
+	f, err := path.open()
 	if err != nil {
 		return backup.PartSummary{}, err
 	}
@@ -194,10 +193,10 @@ func readVgroupFile(name string) (backup.PartSummary, error) {
 	from := bufio.NewReaderSize(f, 64<<10)
 	p, err := backup.ReadPart(from, func(backup.Frame, backup.PartSummary) error { return nil })
 	if err != nil {
-		return p, fmt.Errorf("%s: %w", name, err)
+		return p, fmt.Errorf("%s: %w", path, err)
 	}
 	if _, err := from.ReadByte(); !errors.Is(err, io.EOF) {
-		return p, fmt.Errorf("%s: %w: unexpected data after the end frame", name, backup.ErrCorrupt)
+		return p, fmt.Errorf("%s: %w: unexpected data after the end frame", path, backup.ErrCorrupt)
 	}
 	return p, nil
 }

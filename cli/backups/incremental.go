@@ -8,8 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"math"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
@@ -24,10 +22,10 @@ import (
 // Invariant: a file with its final name is replaced or removed, but never modified, because another
 // backup may share it.
 
-// newestWith returns the newest of the bases that has a vgroup, or "". bases is sorted oldest first.
-func newestWith(bases []string, g id.Group) (base string) {
+// newestWith returns the newest of the bases that has a vgroup, or zero. bases is sorted oldest first.
+func newestWith(bases []location, g id.Group) (base location) {
 	for _, b := range bases {
-		if exists(filepath.Join(b, vgroupFileName(g))) {
+		if b.join(vgroupFileName(g)).exists() {
 			base = b
 		}
 	}
@@ -36,8 +34,8 @@ func newestWith(bases []string, g id.Group) (base string) {
 
 // linkFromBase links or copies the days of a vgroup from base into dir. It does not check the files;
 // intactDays does.
-func (t *Tool) linkFromBase(ctx context.Context, dir, base string, g id.Group) error {
-	if base == "" {
+func (t *Tool) linkFromBase(ctx context.Context, dir, base location, g id.Group) error {
+	if base.isZero() {
 		return nil
 	}
 	names, err := dayFiles(base, g)
@@ -48,8 +46,8 @@ func (t *Tool) linkFromBase(ctx context.Context, dir, base string, g id.Group) e
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		from := filepath.Join(base, name)
-		if err := os.Link(from, filepath.Join(dir, name)); err == nil || errors.Is(err, fs.ErrExist) {
+		from := base.join(name)
+		if err := dir.target.Link(from.name, dir.join(name).name); err == nil || errors.Is(err, fs.ErrExist) {
 			continue
 		}
 		if err := t.writeFile(dir, name, func(to io.Writer) error { return copyRange(to, from, 0, math.MaxInt64) }); err != nil {
@@ -60,8 +58,8 @@ func (t *Tool) linkFromBase(ctx context.Context, dir, base string, g id.Group) e
 }
 
 // copyRange copies up to n bytes of a file, starting at offset.
-func copyRange(to io.Writer, name string, offset, n int64) error {
-	f, err := os.Open(name)
+func copyRange(to io.Writer, path location, offset, n int64) error {
+	f, err := path.open()
 	if err != nil {
 		return err
 	}
@@ -98,7 +96,7 @@ func (x dayIndex) known(s backup.Shard) backup.Known {
 // storedDay is the summary of one day and its location on disk.
 type storedDay struct {
 	backup.PartSummary
-	path   string
+	path   location
 	offset int64
 	// trusted means that the file was not read. The offset is unknown, and its first day has all its bytes.
 	trusted bool
@@ -109,18 +107,18 @@ const verifyGenerations = 30
 
 // A baseGroup is what a finished backup has of one vgroup. The zero value has nothing.
 type baseGroup struct {
-	dir      string
+	dir      location
 	finished time.Time          // when its manifest was written
 	part     backup.PartSummary // of the vgroup; zero if its file is damaged
 }
 
 // openBase reads the vgroup's file in the newest of the bases that has one.
-func openBase(bases []string, g id.Group) (b baseGroup) {
-	if b.dir = newestWith(bases, g); b.dir == "" {
+func openBase(bases []location, g id.Group) (b baseGroup) {
+	if b.dir = newestWith(bases, g); b.dir.isZero() {
 		return b
 	}
-	info, statErr := os.Stat(filepath.Join(b.dir, manifestName))
-	part, err := readVgroupFile(filepath.Join(b.dir, vgroupFileName(g)))
+	info, statErr := b.dir.join(manifestName).stat()
+	part, err := readVgroupFile(b.dir.join(vgroupFileName(g)))
 	if statErr == nil && err == nil { // otherwise the tool and the host read all days
 		b.finished, b.part = info.ModTime(), part
 	}
@@ -129,9 +127,9 @@ func openBase(bases []string, g id.Group) (b baseGroup) {
 
 // trustedDays returns the days that the base lists for a file in dir, and the file's size. It returns none if
 // the file must be verified: because its turn has come, or because it is not as the base has left it.
-func (b baseGroup) trustedDays(dir, name string, generation uint64) (_ []backup.Day, bytes uint64) {
+func (b baseGroup) trustedDays(dir location, name string, generation uint64) (_ []backup.Day, bytes uint64) {
 	_, days, _ := cutDays(b.part.Days, name)
-	info, err := os.Stat(filepath.Join(dir, name))
+	info, err := dir.join(name).stat()
 	if err != nil || len(days) == 0 || !isShared(name, dir, b.dir) {
 		return nil, 0
 	}
@@ -144,15 +142,15 @@ func (b baseGroup) trustedDays(dir, name string, generation uint64) (_ []backup.
 
 // distrust makes the next backup verify a file in which damage was found, and so replace it. If the file is
 // read-only, the rotation does that later.
-func distrust(path string) {
-	_ = os.Chtimes(path, time.Time{}, time.Now())
+func distrust(path location) {
+	_ = path.target.Chtimes(path.name, time.Time{}, time.Now())
 }
 
 // intactDays returns the days of a vgroup in dir that are trusted or pass verification. That keeps damage
 // in the base from spreading to more than verifyGenerations newer backups.
-func (t *Tool) intactDays(ctx context.Context, dir string, base baseGroup, g id.Group) (dayIndex, error) {
+func (t *Tool) intactDays(ctx context.Context, dir location, base baseGroup, g id.Group) (dayIndex, error) {
 	x := dayIndex{days: map[backup.Day]storedDay{}, files: map[string][]backup.Day{}, base: base.part}
-	if part, err := readVgroupFile(filepath.Join(dir, vgroupFileName(g))); err == nil { // of an interrupted attempt
+	if part, err := readVgroupFile(dir.join(vgroupFileName(g))); err == nil { // of an interrupted attempt
 		x.base = part
 	}
 	names, err := dayFiles(dir, g)
@@ -160,7 +158,7 @@ func (t *Tool) intactDays(ctx context.Context, dir string, base baseGroup, g id.
 		return x, fmt.Errorf("write backup: %w", err)
 	}
 	for _, name := range names {
-		path := filepath.Join(dir, name)
+		path := dir.join(name)
 		if days, bytes := base.trustedDays(dir, name, t.generation); days != nil {
 			x.files[name] = days
 			for _, d := range days {
@@ -181,8 +179,8 @@ func (t *Tool) intactDays(ctx context.Context, dir string, base baseGroup, g id.
 }
 
 // verify reads a file and adds its intact days. It returns the results of scanFile.
-func (x dayIndex) verify(ctx context.Context, path string) (damage, _ error) {
-	name := filepath.Base(path)
+func (x dayIndex) verify(ctx context.Context, path location) (damage, _ error) {
+	name := path.base()
 	var days []backup.Day
 	damage, err := scanFile(path, func(f backup.Frame, p backup.PartSummary, offset int64) error {
 		if f.Kind == backup.KindEnd {

@@ -53,7 +53,7 @@ func (h realHost) tool() *Tool { return New(h.client, tempFile(h.T)) }
 func (h realHost) save(base string, databases ...string) string {
 	h.Helper()
 	dir := h.TempDir()
-	if err := h.tool().save(h.Context(), databases, dir, basesOf(base)); err != nil {
+	if err := saveWithBase(h.T, h.tool(), databases, dir, base); err != nil {
 		h.Fatal(err)
 	}
 	return dir

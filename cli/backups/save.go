@@ -29,15 +29,20 @@ import (
 // If some vgroups cannot be read, Save finishes a restorable backup of the others and
 // returns an error that lists the missing ones.
 func (t *Tool) Save(ctx context.Context, databases []string, dir string) error {
-	return t.save(ctx, databases, dir, nil)
-}
-
-// save is Save with bases: earlier backups, oldest first, whose unchanged days the new one shares.
-func (t *Tool) save(ctx context.Context, databases []string, dir string, bases []string) error {
 	shards, err := t.fetchPlan(ctx, databases)
 	if err != nil {
 		return err
 	}
+	target, err := createTarget(dir)
+	if err != nil {
+		return err
+	}
+	defer target.close()
+	return t.save(ctx, shards, target, nil)
+}
+
+// save is Save with bases: earlier backups, oldest first, whose unchanged days the new one shares.
+func (t *Tool) save(ctx context.Context, shards []backup.Shard, dir location, bases []location) error {
 	lock, err := lockDir(dir)
 	if err != nil {
 		return err
@@ -69,7 +74,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 }
 
 // nextGeneration returns the Manifest.Generation of a backup with these bases.
-func nextGeneration(bases []string) uint64 {
+func nextGeneration(bases []location) uint64 {
 	if len(bases) == 0 {
 		return 0
 	}
@@ -205,7 +210,7 @@ const maxVgroupAttempts = 10
 
 // saveGroup saves the current state of a vgroup in dir. It downloads only the days that are in
 // neither dir nor the base.
-func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases []string) (backup.PartSummary, error) {
+func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir location, bases []location) (backup.PartSummary, error) {
 	base := openBase(bases, s.Group)
 	if err := t.linkFromBase(ctx, dir, base.dir, s.Group); err != nil {
 		return backup.PartSummary{}, err

@@ -24,11 +24,12 @@ var hostSeriesRE = regexp.MustCompile(`^cluster-(\w+)-dnode-\d+$`)
 // RunJob takes a scheduled backup, if it is due. It verifies the backup before it removes older ones.
 // It waits for a running backup of the same host, because a command can coincide with the host's own job.
 func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, dnode id.Host) error {
-	dir := filepath.Join(j.Dir, fmt.Sprintf("cluster-%v-dnode-%d", cluster, dnode))
-	if err := prepareTarget(j, dir); err != nil {
+	dir, err := prepareTarget(j, fmt.Sprintf("cluster-%v-dnode-%d", cluster, dnode))
+	if err != nil {
 		return &schedule.Failure{Text: err.Error(), Public: true}
 	}
-	err := t.saveIfDue(ctx, j, dir)
+	defer dir.close()
+	err = t.saveIfDue(ctx, j, dir)
 	if errors.Is(err, errLocked) {
 		t.printf("Waiting for another backup to %s.", dir)
 	}
@@ -41,9 +42,9 @@ func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, d
 const lockRetryInterval = 500 * time.Millisecond
 
 // saveIfDue is one attempt of RunJob, for the series in dir.
-func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir string) error {
+func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir location) error {
 	if j.KeepOmitted {
-		all, _ := series(dir) // SaveNext reports the error
+		all, _ := series(dir) // saveNext reports the error
 		if len(expired(all, j.Keep)) > 0 {
 			return fmt.Errorf("%s has %d backups, of which only %d would remain: choose the number with --keep", dir, len(all), j.Keep)
 		}
@@ -53,12 +54,12 @@ func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir string) error 
 		return nil
 	}
 	t.verifySaved = true
-	err := t.SaveNext(ctx, nil, dir, j.Keep)
+	err := t.saveNext(ctx, nil, dir, j.Keep)
 	switch {
 	case errors.Is(err, errNoDatabase):
 		t.printf("There is no database yet. The first backup follows as soon as there is one.")
 		return nil
-	case errors.Is(err, errIncomplete) && exists(previous):
+	case errors.Is(err, errIncomplete) && previous.exists():
 		// Retries must not displace the incomplete backups of earlier days.
 		return errors.Join(err, remove(previous))
 	case errors.Is(err, syscall.ENOSPC):
@@ -67,35 +68,48 @@ func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir string) error 
 	return err
 }
 
-// newestSince returns the newest backup of a series, or "" unless it was taken between since and now.
-func newestSince(dir string, since time.Time) (path string, complete bool) {
+// newestSince returns the newest backup of a series, or zero unless it was taken between since and now.
+func newestSince(dir location, since time.Time) (path location, complete bool) {
 	all, err := series(dir)
 	if err != nil || len(all) == 0 || since.IsZero() {
-		return "", false
+		return location{}, false
 	}
 	path = all[len(all)-1]
 	manifest, err := readManifest(path)
 	if err != nil || manifest.Taken.Before(since) || manifest.Taken.After(time.Now()) {
-		return "", false
+		return location{}, false
 	}
 	return path, len(manifest.Missing) == 0
 }
 
-// prepareTarget checks the directory of j, and creates the series dir in it.
-func prepareTarget(j schedule.Job, dir string) error {
+// prepareTarget checks the directory of j, and creates the named series in it. The caller must close the result.
+func prepareTarget(j schedule.Job, name string) (location, error) {
 	if err := checkMounted(j); err != nil {
+		return location{}, err
+	}
+	target, err := createTarget(j.Dir)
+	if err != nil {
+		return location{}, adviseOnTarget(err)
+	}
+	dir := target.join(name)
+	if err := checkWritable(dir); err != nil {
+		target.close()
+		return location{}, adviseOnTarget(err)
+	}
+	return dir, nil
+}
+
+// checkWritable creates dir if necessary, and creates and removes a file in it.
+func checkWritable(dir location) error {
+	if err := dir.makeDir(); err != nil {
 		return err
 	}
-	for _, d := range []string{j.Dir, dir} {
-		if err := createDir(d); err != nil {
-			return adviseOnTarget(err)
-		}
-	}
-	probe, err := os.CreateTemp(dir, ".tnode-probe")
+	probe := dir.join(".tnode-probe").temp()
+	f, err := probe.create()
 	if err != nil {
-		return adviseOnTarget(err)
+		return err
 	}
-	return errors.Join(probe.Close(), os.Remove(probe.Name()))
+	return errors.Join(f.Close(), probe.removeAll())
 }
 
 func adviseOnTarget(err error) error {
@@ -129,11 +143,11 @@ func checkMounted(j schedule.Job) error {
 	return nil
 }
 
-// newestScheduled returns the newest backup in the directory of a schedule, or "" if it has none.
-func newestScheduled(dir string) (newest string, _ error) {
-	files, err := os.ReadDir(dir)
+// newestScheduled returns the newest backup in the directory of a schedule, or zero if it has none.
+func newestScheduled(dir location) (newest location, _ error) {
+	files, err := dir.readDir()
 	if err != nil {
-		return "", fmt.Errorf("list backups: %w", err)
+		return location{}, fmt.Errorf("list backups: %w", err)
 	}
 	clusters := map[string]bool{}
 	var candidates []string
@@ -143,23 +157,23 @@ func newestScheduled(dir string) (newest string, _ error) {
 		if name == nil {
 			continue
 		}
-		all, err := series(filepath.Join(dir, f.Name()))
+		all, err := series(dir.join(f.Name()))
 		if err != nil {
-			return "", err
+			return location{}, err
 		}
 		if len(all) == 0 {
 			continue
 		}
 		clusters[name[1]] = true
 		last := all[len(all)-1]
-		candidates = append(candidates, last)
+		candidates = append(candidates, last.String())
 		manifest, _ := readManifest(last) // a damaged one counts as the oldest
 		if !manifest.Taken.Before(taken) {
 			newest, taken = last, manifest.Taken
 		}
 	}
 	if len(clusters) > 1 {
-		return "", fmt.Errorf("%s has backups of several clusters: specify one of these, which are the newest of each host; "+
+		return location{}, fmt.Errorf("%s has backups of several clusters: specify one of these, which are the newest of each host; "+
 			"a rebuilt cluster has a new ID, which tnode status shows\n  %s", dir, strings.Join(candidates, "\n  "))
 	}
 	return newest, nil

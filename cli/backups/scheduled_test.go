@@ -44,14 +44,14 @@ func TestDamagedNewBackupDoesNotCountAsIncomplete(t *testing.T) {
 	h := startHost(t)
 	dir := h.save("")
 	h.flipBit(fileOfDay(dir, 1))
-	if err := h.tool().verifyNew(dir, nil); err == nil || errors.Is(err, errIncomplete) {
+	if err := h.tool().verifyNew(at(t, dir), nil); err == nil || errors.Is(err, errIncomplete) {
 		t.Errorf("got %v, want an error that keeps the backup out of its series", err)
 	}
 }
 
 func TestJobWaitsForAnotherBackup(t *testing.T) {
 	j := schedule.Job{Schedule: schedule.Schedule{Dir: t.TempDir(), Keep: 1, LocalDisk: true}}
-	lock, err := lockDir(filepath.Join(j.Dir, "cluster-7-dnode-1"))
+	lock, err := lockDir(at(t, filepath.Join(j.Dir, "cluster-7-dnode-1")))
 	if err != nil {
 		t.Fatal(err)
 	}

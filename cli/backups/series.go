@@ -4,15 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"time"
-
-	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
 // This file implements tnode backup --keep, which adds an incremental backup to a series and
@@ -34,54 +29,62 @@ const (
 var seriesNameRE = regexp.MustCompile(`^(\d{6,18})-\d{4}-\d\d-\d\dT\d{6}Z$`)
 
 // sequence returns the sequence number of a backup in a series, or 0 for any other path.
-func sequence(path string) (n int) {
-	if m := seriesNameRE.FindStringSubmatch(filepath.Base(path)); m != nil {
+func sequence(path location) (n int) {
+	if m := seriesNameRE.FindStringSubmatch(path.base()); m != nil {
 		n, _ = strconv.Atoi(m[1]) // the pattern admits only numbers that fit
 	}
 	return n
 }
 
 // series returns the paths of the backups in a directory, oldest first.
-func series(dir string) (paths []string, err error) {
-	files, err := os.ReadDir(dir)
+func series(dir location) (paths []location, err error) {
+	files, err := dir.readDir()
 	if err != nil {
 		return nil, fmt.Errorf("list backups: %w", err)
 	}
 	for _, f := range files {
-		if path := filepath.Join(dir, f.Name()); f.IsDir() && sequence(path) > 0 && exists(filepath.Join(path, manifestName)) {
+		if path := dir.join(f.Name()); f.IsDir() && sequence(path) > 0 && path.join(manifestName).exists() {
 			paths = append(paths, path)
 		}
 	}
-	slices.SortStableFunc(paths, func(a, b string) int { return sequence(a) - sequence(b) })
+	slices.SortStableFunc(paths, func(a, b location) int { return sequence(a) - sequence(b) })
 	return paths, nil
-}
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
 }
 
 // SaveNext adds a backup to the series in a directory, and then removes the expired ones.
 // If some vgroups cannot be read, it keeps the backup and returns an error that lists them.
 func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, count int) error {
+	target, err := createTarget(dir)
+	if err != nil {
+		return err
+	}
+	defer target.close()
+	return t.saveNext(ctx, databases, target, count)
+}
+
+func (t *Tool) saveNext(ctx context.Context, databases []string, dir location, count int) error {
 	lock, err := lockDir(dir)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	if exists(filepath.Join(dir, manifestName)) {
+	if dir.join(manifestName).exists() {
 		return fmt.Errorf("%s is a single backup; with --keep, specify the directory that contains the series", dir)
+	}
+	shards, err := t.fetchPlan(ctx, databases)
+	if err != nil {
+		return err
 	}
 	older, err := series(dir)
 	if err != nil {
 		return err
 	}
-	next := filepath.Join(dir, nextName)
+	next := dir.join(nextName)
 	// A previous run may have crashed after it wrote the manifest, but before the rename.
-	if err := os.Remove(filepath.Join(next, manifestName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := next.join(manifestName).removeAll(); err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
-	result := t.save(ctx, databases, next, older)
+	result := t.save(ctx, shards, next, older)
 	if result != nil && !errors.Is(result, errIncomplete) {
 		return result
 	}
@@ -89,8 +92,8 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 	if len(older) > 0 {
 		number += sequence(older[len(older)-1])
 	}
-	path := filepath.Join(dir, fmt.Sprintf("%06d-%s", number, time.Now().UTC().Format(seriesLayout)))
-	if err := checkfile.Rename(next, path); err != nil {
+	path := dir.join(fmt.Sprintf("%06d-%s", number, time.Now().UTC().Format(seriesLayout)))
+	if err := next.rename(path); err != nil {
 		return fmt.Errorf("rename backup: %w", err)
 	}
 	t.printf("Saved to %s.", path)
@@ -105,7 +108,7 @@ func (t *Tool) SaveNext(ctx context.Context, databases []string, dir string, cou
 
 // expired returns the backups to delete. A complete backup expires when there are count newer
 // complete ones. An incomplete backup expires when there are count newer ones of any kind.
-func expired(paths []string, count int) (old []string) {
+func expired(paths []location, count int) (old []location) {
 	newer, newerComplete := 0, 0
 	for _, path := range slices.Backward(paths) {
 		manifest, err := readManifest(path)
@@ -124,13 +127,13 @@ func expired(paths []string, count int) (old []string) {
 
 // remove deletes a backup of a series. It renames the backup first, so that a crash cannot leave
 // a partial backup in the series.
-func remove(path string) error {
-	removed := filepath.Join(filepath.Dir(path), removedName)
-	if err := os.RemoveAll(removed); err != nil {
+func remove(path location) error {
+	removed := path.parent().join(removedName)
+	if err := removed.removeAll(); err != nil {
 		return err
 	}
-	if err := checkfile.Rename(path, removed); err != nil {
+	if err := path.rename(removed); err != nil {
 		return err
 	}
-	return os.RemoveAll(removed)
+	return removed.removeAll()
 }

@@ -1,13 +1,13 @@
 package backups
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -33,8 +33,8 @@ import (
 type source struct {
 	selection Selection
 	stream    io.ReadCloser // nil for a directory
-	dir       string
-	bases     []string             // day files that dir shares with these backups are skipped
+	dir       location
+	bases     []location           // day files that dir shares with these backups are skipped
 	vgroups   []backup.PartSummary // the wanted vgroups of a directory; nil for a stream
 	users     []backup.User        // of a stream, known only once it has been read
 	missing   []string             // data found missing from the chosen databases so far
@@ -60,22 +60,39 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 		s.stream, err = os.Open(from)
 		return s, err
 	}
-	all, err := series(from)
-	if err != nil {
-		return nil, err
+	if s.dir, err = openTarget(from); err != nil {
+		return nil, fmt.Errorf("open backup: %w", err)
 	}
-	s.dir = from
-	newest, err := newestScheduled(from) // preferred to a series from before the schedule
-	if err != nil {
-		return nil, err
-	}
-	if newest == "" && len(all) > 0 {
-		newest = all[len(all)-1]
-	}
-	if newest != "" {
+	newest, err := newestIn(s.dir)
+	if !newest.isZero() {
 		s.dir = newest
 		t.printf("Using the newest backup, %s.", s.dir)
 	}
+	if err == nil {
+		err = s.readContents()
+	}
+	if err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// newestIn returns the newest backup in the directory of a schedule or a series. It is zero for any other directory.
+func newestIn(dir location) (location, error) {
+	all, err := series(dir)
+	if err != nil {
+		return location{}, err
+	}
+	newest, err := newestScheduled(dir) // preferred to a series from before the schedule
+	if err == nil && newest.isZero() && len(all) > 0 {
+		newest = all[len(all)-1]
+	}
+	return newest, err
+}
+
+// readContents reads the lists of vgroups and users of s.dir.
+func (s *source) readContents() error {
 	manifest, err := readManifest(s.dir)
 	if err != nil { // salvage the readable vgroups; the caller reports s.missing and fails
 		manifest.Parts = findVgroups(s.dir)
@@ -85,13 +102,13 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	}
 	for _, vgroup := range manifest.Parts {
 		if err := vgroup.Shard.Check(); err != nil {
-			return nil, fmt.Errorf("%s: %w", s.dir, err)
+			return fmt.Errorf("%s: %w", s.dir, err)
 		}
 	}
 	s.users = manifest.Users
-	s.vgroups = slices.DeleteFunc(manifest.Parts, func(vgroup backup.PartSummary) bool { return !sel.includes(vgroup.Shard.Database) })
-	s.missing = append(s.missing, missingLines(manifest.Missing, sel)...)
-	return s, err
+	s.vgroups = slices.DeleteFunc(manifest.Parts, func(vgroup backup.PartSummary) bool { return !s.selection.includes(vgroup.Shard.Database) })
+	s.missing = append(s.missing, missingLines(manifest.Missing, s.selection)...)
+	return err
 }
 
 // visits reports whether walk visits the rows of a day. In a stream, it cannot skip any.
@@ -101,15 +118,17 @@ func (s *source) visits(d backup.Day) bool { return s.stream != nil || s.selecti
 func (s *source) close() {
 	if s.stream != nil {
 		_ = s.stream.Close()
+	} else {
+		s.dir.close()
 	}
 }
 
 // findVgroups returns the vgroups whose files in dir can be read.
-func findVgroups(dir string) (vgroups []backup.PartSummary) {
-	files, _ := os.ReadDir(dir) // the caller has an error to report already
+func findVgroups(dir location) (vgroups []backup.PartSummary) {
+	files, _ := dir.readDir() // the caller has an error to report already
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), vgroupFilePrefix) && !strings.Contains(f.Name(), ".") {
-			if vgroup, err := readVgroupFile(filepath.Join(dir, f.Name())); err == nil {
+			if vgroup, err := readVgroupFile(dir.join(f.Name())); err == nil {
 				vgroups = append(vgroups, vgroup)
 			}
 		}
@@ -117,9 +136,13 @@ func findVgroups(dir string) (vgroups []backup.PartSummary) {
 	return vgroups
 }
 
+// maxManifestBytes exceeds the size of the largest frame.
+const maxManifestBytes = 32 << 20
+
 // readManifest reads the manifest of the backup in dir.
-func readManifest(dir string) (backup.Manifest, error) {
-	b, err := os.ReadFile(filepath.Join(dir, manifestName))
+func readManifest(dir location) (backup.Manifest, error) {
+	var b bytes.Buffer
+	err := copyRange(&b, dir.join(manifestName), 0, maxManifestBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return backup.Manifest{}, fmt.Errorf("%w: %s lacks the file %q: it is not a backup, the file was lost, or tnode backup was interrupted. "+
 			"Running tnode backup on this directory would replace its contents with current data", backup.ErrTruncated, dir, manifestName)
@@ -127,9 +150,9 @@ func readManifest(dir string) (backup.Manifest, error) {
 	if err != nil {
 		return backup.Manifest{}, fmt.Errorf("open backup: %w", err)
 	}
-	manifest, err := backup.DecodeManifest(b)
+	manifest, err := backup.DecodeManifest(b.Bytes())
 	if err != nil {
-		return manifest, fmt.Errorf("%s: %w", filepath.Join(dir, manifestName), err)
+		return manifest, fmt.Errorf("%s: %w", dir.join(manifestName), err)
 	}
 	return manifest, nil
 }
