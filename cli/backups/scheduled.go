@@ -62,11 +62,13 @@ func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir location) erro
 	case errors.Is(err, errIncomplete) && previous.exists():
 		// Retries must not displace the incomplete backups of earlier days.
 		return errors.Join(err, remove(previous))
-	case errors.Is(err, syscall.ENOSPC):
+	case isFull(err):
 		return &schedule.Failure{Text: j.Dir + " is full: free some space, or schedule a smaller --keep", Public: true}
 	}
 	return err
 }
+
+func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // newestSince returns the newest backup of a series, or zero unless it was taken between since and now.
 func newestSince(dir location, since time.Time) (path location, complete bool) {
@@ -92,7 +94,7 @@ func prepareTarget(j schedule.Job, name string) (location, error) {
 		return location{}, adviseOnTarget(err)
 	}
 	dir := target.join(name)
-	if err := checkWritable(dir); err != nil {
+	if err := checkWritable(dir); err != nil && !isFull(err) { // the job may free space
 		target.close()
 		return location{}, adviseOnTarget(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -68,5 +69,24 @@ func TestJobWaitsForAnotherBackup(t *testing.T) {
 	tool := New(newFakeHost(t).tool(t).client, out)
 	if err := tool.RunJob(t.Context(), j, 7, 1); err != nil {
 		t.Error(err)
+	}
+}
+
+// A full share must gain space from a smaller Keep before anything is written.
+func TestExpiredBackupsAreRemovedFirst(t *testing.T) {
+	t.Parallel()
+	s := newShare(t)
+	for range 3 {
+		s.must(s.run())
+	}
+	before := s.backups()
+	series := filepath.Dir(before[0])
+	s.must(os.WriteFile(filepath.Join(series, nextName), nil, 0o600)) // no backup can be written
+	s.must(os.Mkdir(filepath.Join(series, removedName), 0o700))
+	for _, keep := range []int{4, 2} {
+		s.job.Keep = keep
+		if err := s.run(); err == nil || !slices.Equal(s.backups(), before[4-keep:]) || at(t, series).join(removedName).exists() {
+			t.Errorf("keep %d: got %v and %v", keep, err, s.backups())
+		}
 	}
 }

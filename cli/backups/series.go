@@ -75,7 +75,7 @@ func (t *Tool) saveNext(ctx context.Context, databases []string, dir location, c
 	if err != nil {
 		return err
 	}
-	older, err := series(dir)
+	older, err := t.removeExpired(dir, count) // after count was lowered, the new backup may need their space
 	if err != nil {
 		return err
 	}
@@ -97,13 +97,28 @@ func (t *Tool) saveNext(ctx context.Context, databases []string, dir location, c
 		return fmt.Errorf("rename backup: %w", err)
 	}
 	t.printf("Saved to %s.", path)
-	for _, old := range expired(append(older, path), count) {
+	if _, err := t.removeExpired(dir, count); err != nil {
+		return err
+	}
+	return result
+}
+
+// removeExpired removes the expired backups of a series, and returns the others.
+func (t *Tool) removeExpired(dir location, count int) (kept []location, _ error) {
+	if err := dir.join(removedName).removeAll(); err != nil { // of an interrupted removal
+		return nil, fmt.Errorf("remove an old backup: %w", err)
+	}
+	all, err := series(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, old := range expired(all, count) {
 		if err := remove(old); err != nil {
-			return fmt.Errorf("remove an old backup: %w", err)
+			return nil, fmt.Errorf("remove an old backup: %w", err)
 		}
 		t.printf("Removed %s.", old)
 	}
-	return result
+	return series(dir)
 }
 
 // expired returns the backups to delete. A complete backup expires when there are count newer
@@ -129,9 +144,6 @@ func expired(paths []location, count int) (old []location) {
 // a partial backup in the series.
 func remove(path location) error {
 	removed := path.parent().join(removedName)
-	if err := removed.removeAll(); err != nil {
-		return err
-	}
 	if err := path.rename(removed); err != nil {
 		return err
 	}
