@@ -108,21 +108,25 @@ const verifyGenerations = 30
 // A baseGroup is what a finished backup has of one vgroup. The zero value has nothing.
 type baseGroup struct {
 	dir      location
+	all      []location         // dir and the other bases
 	finished time.Time          // when its manifest was written
 	part     backup.PartSummary // of the vgroup; zero if its file is damaged
 }
 
 // openBase reads the vgroup's file in the newest of the bases that has one.
-func openBase(bases []location, g id.Group) (b baseGroup) {
-	if b.dir = newestWith(bases, g); b.dir.isZero() {
-		return b
+func openBase(bases []location, g id.Group) (b baseGroup, _ error) {
+	if b.dir, b.all = newestWith(bases, g), bases; b.dir.isZero() {
+		return b, nil
 	}
 	info, statErr := b.dir.join(manifestName).stat()
 	part, err := readVgroupFile(b.dir.join(vgroupFileName(g)))
 	if statErr == nil && err == nil { // otherwise the tool and the host read all days
 		b.finished, b.part = info.ModTime(), part
 	}
-	return b
+	if isRot(err) {
+		return b, markDamaged(b.dir, bases, vgroupFileName(g))
+	}
+	return b, nil
 }
 
 // trustedDays returns the days that the base lists for a file in dir, and the file's size. It returns none if
@@ -171,8 +175,12 @@ func (t *Tool) intactDays(ctx context.Context, dir location, base baseGroup, g i
 		if err != nil {
 			return x, err
 		}
-		if damage != nil {
-			t.printf("%v: downloading the damaged rows from the cluster; verify the older backups, which may share the file", damage)
+		if damage == nil {
+			continue
+		}
+		t.printf("%v: downloading the damaged rows from the cluster; verify the older backups, which may share the file", damage)
+		if err := base.markIfRotten(name); err != nil {
+			return x, err
 		}
 	}
 	return x, nil

@@ -211,7 +211,10 @@ const maxVgroupAttempts = 10
 // saveGroup saves the current state of a vgroup in dir. It downloads only the days that are in
 // neither dir nor the base.
 func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir location, bases []location) (backup.PartSummary, error) {
-	base := openBase(bases, s.Group)
+	base, err := openBase(bases, s.Group)
+	if err != nil {
+		return backup.PartSummary{}, err
+	}
 	if err := t.linkFromBase(ctx, dir, base.dir, s.Group); err != nil {
 		return backup.PartSummary{}, err
 	}

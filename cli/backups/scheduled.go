@@ -23,6 +23,7 @@ var hostSeriesRE = regexp.MustCompile(`^cluster-(\w+)-dnode-\d+$`)
 
 // RunJob takes a scheduled backup, if it is due. It verifies the backup before it removes older ones.
 // It waits for a running backup of the same host, because a command can coincide with the host's own job.
+// The host's own job also fails while the series has a backup that is known to be damaged.
 func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, dnode id.Host) error {
 	dir, err := prepareTarget(j, fmt.Sprintf("cluster-%v-dnode-%d", cluster, dnode))
 	if err != nil {
@@ -36,7 +37,10 @@ func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, d
 	for errors.Is(err, errLocked) && loop.Pause(ctx, lockRetryInterval) == nil {
 		err = t.saveIfDue(ctx, j, dir)
 	}
-	return err
+	if err != nil || j.Due.IsZero() { // a command must still be able to change the schedule
+		return err
+	}
+	return checkUndamaged(dir)
 }
 
 const lockRetryInterval = 500 * time.Millisecond

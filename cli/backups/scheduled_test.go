@@ -90,3 +90,28 @@ func TestExpiredBackupsAreRemovedFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestRotIsReportedWhileItsBackupsExist(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]string{"vgroup-1.1970-01-01": "damaged 2 of the 3", "vgroup-1": "damaged 1 of the 3"} {
+		s := newShare(t)
+		s.must(s.run())
+		ownJob := func() error {
+			s.job.Due = time.Now().Add(-time.Hour) // nothing is due
+			defer func() { s.job.Due = time.Time{} }()
+			return s.run()
+		}
+		s.must(ownJob())
+		path := filepath.Join(s.backups()[1], name)
+		rot(t, path)
+		s.must(os.Chtimes(path, time.Time{}, time.Now().Add(time.Hour))) // its turn has come
+		s.must(s.run())
+		s.must(s.host.tool(t).Verify(s.job.Dir))
+		if f, ok := errors.AsType[*schedule.Failure](ownJob()); !ok || !f.Public || !strings.Contains(f.Text, want) {
+			t.Errorf("%s: got %v, want %q", name, f, want)
+		}
+		s.job.Keep = 1
+		s.must(s.run())
+		s.must(ownJob())
+	}
+}

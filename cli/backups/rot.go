@@ -1,0 +1,67 @@
+package backups
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"syscall"
+
+	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
+)
+
+// A new backup downloads again what has rotted in its base, but the older backups stay damaged, and their disk
+// may be failing. This file marks those backups, so that scheduled jobs report them for as long as they exist.
+
+// damagedName is an empty file in a backup in which a later one has found damage.
+const damagedName = "damaged"
+
+// isRot reports whether an error of reading a file is the fault of that file.
+func isRot(err error) bool {
+	return errors.Is(err, backup.ErrCorrupt) || errors.Is(err, backup.ErrTruncated) || errors.Is(err, syscall.EIO)
+}
+
+// markDamaged marks base, whose file name is damaged, and those of the older backups that share the file.
+func markDamaged(base location, older []location, name string) error {
+	for _, dir := range older {
+		if dir != base && !isShared(name, dir, base) {
+			continue
+		}
+		f, err := dir.join(damagedName).create()
+		if err == nil {
+			err = f.Close()
+		}
+		if err != nil && !errors.Is(err, fs.ErrExist) {
+			return fmt.Errorf("mark a damaged backup: %w", err)
+		}
+	}
+	return nil
+}
+
+// markIfRotten calls markDamaged if a day file of the base is damaged.
+func (b baseGroup) markIfRotten(name string) error {
+	if b.dir.isZero() {
+		return nil
+	}
+	damage, _ := scanFile(b.dir.join(name), func(backup.Frame, backup.PartSummary, int64) error { return nil })
+	if !isRot(damage) {
+		return nil
+	}
+	return markDamaged(b.dir, b.all, name)
+}
+
+// checkUndamaged returns a failure if the series has a marked backup.
+func checkUndamaged(dir location) error {
+	all, err := series(dir)
+	damaged := 0
+	for _, path := range all {
+		if path.join(damagedName).exists() {
+			damaged++
+		}
+	}
+	if damaged == 0 {
+		return err
+	}
+	return &schedule.Failure{Public: true, Text: fmt.Sprintf("the disk has damaged %d of the %d backups in %s, and the newer ones are complete again: "+
+		"check that disk; this ends when those that contain the file %q have expired or are removed", damaged, len(all), dir, damagedName)}
+}
