@@ -33,6 +33,8 @@ type fakeHost struct {
 	restored [backup.KindBlocks + 1]atomic.Int32 // frames by kind
 	down     [4]atomic.Bool                      // by vgroup
 	requests [4]atomic.Int32                     // by vgroup
+
+	onRestore func(tables, rows uint64) // if not nil, it is called for each frame
 }
 
 func newFakeHost(t *testing.T) *fakeHost {
@@ -72,7 +74,10 @@ func newFakeHost(t *testing.T) *fakeHost {
 	})
 	mux.HandleFunc("/api/v1/restore/", func(w http.ResponseWriter, r *http.Request) {
 		f, _ := backup.ReadFrame(r.Body)
-		_, rows, _ := f.Counts()
+		tables, rows, _ := f.Counts()
+		if h.onRestore != nil {
+			h.onRestore(tables, rows)
+		}
 		h.restored[f.Kind].Add(1)
 		fmt.Fprintf(w, `{"code":0,"rows":%d}`, rows)
 	})

@@ -55,6 +55,7 @@ type restoreState struct {
 	apiPath   string                   // where frames are posted
 	precision sql.Precision            // of the backup
 	senders   *errgroup.Group          // the goroutines that post frames; nil between vgroups
+	defining  bool                     // they may be posting definitions of tables
 	sendCtx   context.Context          //nolint:containedctx // the context of senders
 }
 
@@ -198,6 +199,14 @@ func (r *restoreState) restoreRows(ctx context.Context, f backup.Frame, vgroup b
 	if err != nil {
 		return err
 	}
+	// The part of a day may be older than a SET TAG, so it must not be the one that creates a table.
+	if rows > 0 && r.defining {
+		if err := r.wait(); err != nil {
+			return err
+		}
+		r.startSenders(ctx)
+	}
+	r.defining = r.defining || tables > 0
 	r.tables, r.rows = r.tables+tables, r.rows+rows
 	r.senders.Go(func() error { return r.send(r.sendCtx, f) })
 	return nil
@@ -310,9 +319,15 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	if r.selection.Overwrite {
 		r.apiPath += "&overwrite"
 	}
+	r.startSenders(ctx)
+	return nil
+}
+
+// startSenders allows frames to be sent. None may be in flight.
+func (r *restoreState) startSenders(ctx context.Context) {
 	r.senders, r.sendCtx = errgroup.WithContext(ctx)
 	r.senders.SetLimit(maxInFlight)
-	return nil
+	r.defining = false
 }
 
 // ensureStable creates a super table if necessary. Every vgroup repeats all super tables of its database.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -243,7 +244,48 @@ func TestRestoreOfBlocks(t *testing.T) {
 	}
 }
 
-// Each day has definitions of tables, and a restore may create a table from any of them.
+// The shared days have the old tag, and no kind of restore may use it.
+func TestSetTagChangesNoDay(t *testing.T) {
+	h := startHost(t)
+	h.addBlocks()
+	base := h.save("")
+	h.exec("ALTER TABLE d.p1 SET TAG site = 8")
+	dir := h.save(base)
+	if !isShared("vgroup-2.2026-01-01", at(t, dir), at(t, base)) {
+		t.Error("the day was stored again")
+	}
+	h.exec("ALTER TABLE d.p1 SET TAG site = 9")
+	for name, sel := range map[string]Selection{
+		"d": {Overwrite: true},
+		"e": {As: "e"},
+		"f": {As: "f", Tables: []string{"p1"}, To: time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)},
+	} {
+		h.restore(dir, sel)
+		h.wantRows("SELECT site, v FROM "+name+".p1", "[[8 1]]")
+	}
+}
+
+func TestRowsWaitForDefinitions(t *testing.T) {
+	h := startHost(t)
+	h.addBlocks()
+	to := newFakeHost(t)
+	var defining atomic.Bool
+	to.onRestore = func(tables, rows uint64) {
+		if defining.Load() && rows > 0 {
+			t.Error("rows were sent while definitions were in flight")
+		}
+		if tables > 0 {
+			defining.Store(true)
+			<-time.After(100 * time.Millisecond) // a slow host
+			defining.Store(false)
+		}
+	}
+	if err := to.tool(t).Restore(t.Context(), h.save(""), Selection{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Apart from the values of tags, each day has the current definitions of its tables.
 func TestSharedDaysHaveCurrentDefinitions(t *testing.T) {
 	h := startHost(t)
 	h.exec("CREATE TABLE d.notes (ts TIMESTAMP, note VARCHAR(4))", "INSERT INTO d.notes VALUES ('2026-01-01T12:00:00Z', 'a')", "ALTER TABLE d.p2 TTL 30000")

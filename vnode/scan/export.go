@@ -103,8 +103,8 @@ type Day struct {
 	Number int64 // days since 1970-01-01 UTC
 	Rows   uint64
 	// Digest covers the timestamps, versions and values of the rows (see RowHasher), and the
-	// identity, columns, tags and TTL of their tables. It does not depend on how rows are laid
-	// out in blocks, so all replicas of a group agree.
+	// identity, schema and TTL of their tables. It omits the values of tags, so that SET TAG changes no
+	// day. It does not depend on how rows are laid out in blocks, so all replicas of a group agree.
 	Digest [sha256.Size]byte
 }
 
@@ -148,7 +148,7 @@ type dayScan struct {
 	days   map[int64]*daySum
 
 	// The current table:
-	definition []byte       // its encoded IDs, name, columns and tags
+	definition []byte       // its encoded IDs, name and schema
 	tableSpan  *block.Range // the days in which it has rows, so far
 	day        int64        // the day of its latest row
 	sum        *RowHasher   // its rows in that day
@@ -232,6 +232,9 @@ func (e *Export) Digest(ctx context.Context) (sum Digest, _ error) {
 			return sum, fmt.Errorf("checksum of group %d: %w", e.group, err)
 		}
 		definition := appendDefinition(nil, t, t.Schema(), sql.NarrowColumns)
+		if t.Stable != nil {
+			definition = catalog.AppendValues(definition, t.TagsIn(t.Schema()))
+		}
 		hash.Write(unpack.AppendPrefixed(rows.Append(nil), definition))
 		sum.Rows += int64(rows.Rows)
 	}
@@ -239,7 +242,7 @@ func (e *Export) Digest(ctx context.Context) (sum Digest, _ error) {
 	return sum, nil
 }
 
-// appendDefinition appends the name, columns and tags of a table. If it has more than maxListed columns,
+// appendDefinition appends the name and the schema of a table. If it has more than maxListed columns,
 // it appends their hash instead, which all children of a super table share.
 func appendDefinition(dst []byte, t *catalog.Table, s *catalog.Schema, maxListed int) []byte {
 	if dst = unpack.AppendPrefixed(dst, t.Name); len(s.All()) > maxListed {
@@ -249,7 +252,6 @@ func appendDefinition(dst []byte, t *catalog.Table, s *catalog.Schema, maxListed
 	}
 	if t.Stable != nil {
 		dst = catalog.AppendColumns(unpack.AppendPrefixed(dst, t.Stable.Name), s.Tags())
-		dst = catalog.AppendValues(dst, t.TagsIn(s))
 	}
 	return dst
 }

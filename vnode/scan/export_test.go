@@ -65,7 +65,7 @@ func TestDigestsOfDays(t *testing.T) {
 		{"a row with an old version", []op.Op{restored}, []int64{1}},
 		{"the same once more", []op.Op{restored}, nil},
 		{"a recreated table", []op.Op{op.Trash{Name: "b"}, restored}, []int64{1}},
-		{"another tag", []op.Op{op.SetTags{Table: "b", Names: []string{"x"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 1}}}}, []int64{1}},
+		{"another tag", []op.Op{op.SetTags{Table: "b", Names: []string{"x"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 1}}}}, nil},
 		{"a table dropped", []op.Op{op.Trash{Name: "b"}}, []int64{1}},
 		{"another column", []op.Op{vtest.AddColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt})}, []int64{-1, 0, 1, 5}},
 	} {
