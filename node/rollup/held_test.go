@@ -83,7 +83,7 @@ func TestHeldValueOutlivesItsRow(t *testing.T) {
 			p.write(2.5, "m v=8")
 			p.write(19, "m w=1") // otherwise the table would expire under the first stream
 			p.createStream("AVG(*), LAST(*)", "")
-			p.expect("v", 0, 20, "2 8")
+			p.expect("v", 0, 19, "2 8")
 			lose(p)
 			p.createStream("HELD_AVG(*)", "")
 			p.expect("COUNT(v), SUM(v), SUM(_n_v)", 6, 20, "14 112 0")
