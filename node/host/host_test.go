@@ -284,25 +284,33 @@ func TestCreateDatabaseSurvivesLeaderCrash(t *testing.T) {
 	}
 }
 
-// A replica whose WAL is lost is not recreated, because it would vote without its history (R40).
+// A replica whose WAL is lost is not recreated under its ID, because it would vote without its history (R40).
 func TestLostReplicaIsNotRecreated(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
-		createDemo(t, a, 1)
+		vgroup := createDemo(t, a, 1).Groups[0]
+		write(t, a, vgroup, "one")
+		lost := b.record.Replicas()
 		b.kill()
 		b.disk = waltest.NewDisk(99)
 		b.start()
 		tc.waitFor("b reports the lost replica", func() bool {
 			for _, g := range a.Overview().Groups {
-				if len(g.Members) == 2 && strings.Contains(g.Members[0].Fault+g.Members[1].Fault, "missing from the WAL") {
+				if len(g.Members) == 2 && strings.Contains(g.Members[0].Fault+g.Members[1].Fault, "its log is lost") {
 					return true
 				}
 			}
 			return false
 		})
-		time.Sleep(10 * time.Second)
-		if stored, err := b.groups.Stored(); err != nil || len(stored) != 0 {
-			t.Errorf("b has recreated %+v, %v", stored, err)
+		b.awaitTwoCopies(vgroup, "one")
+		stored, err := b.groups.Stored()
+		if err != nil || len(stored) != len(lost) {
+			t.Fatalf("b has %+v, %v", stored, err)
+		}
+		for i, s := range stored {
+			if s.Replica <= lost[i].Replica {
+				t.Errorf("b has recreated %+v", s)
+			}
 		}
 	})
 }

@@ -141,7 +141,7 @@ func OpenLog(dataDir string, options wal.Options, rec *record.Record, log *slog.
 	if !isDamaged {
 		return l, err
 	}
-	log.Error("WAL is damaged; setting it aside to replace all replicas", "file", damage.Path, "offset", damage.Offset, "reason", damage.Reason)
+	log.Error("WAL is damaged; all replicas of this host will be replaced", "file", damage.Path, "offset", damage.Offset, "reason", damage.Reason)
 	if err := setAside(dataDir, filepath.Join(dataDir, walName)); err != nil {
 		return nil, errors.Join(damage, err)
 	}
