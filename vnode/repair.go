@@ -56,8 +56,7 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 		return nil, err
 	}
 	for _, d := range damage {
-		if d.HasUnregistered {
-			s.store.RegisterDamage(d, series, applied.HLCTime)
+		if d.HasUnregistered && s.store.RegisterDamage(d, series, applied.HLCTime) {
 			s.repairs.lastProgress = time.Now()
 		}
 	}

@@ -88,8 +88,8 @@ func (s *Store) flushSoonLocked() {
 }
 
 // RegisterDamage turns the lost regions found in a file into damaged ranges. series lists all
-// existing series, sorted. newest is the HLC timestamp of the last statement.
-func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) {
+// existing series, sorted. newest is the HLC timestamp of the last statement. It reports whether any region was new.
+func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) bool {
 	newest = s.firstDamageHLCTime(d.file, newest)
 	l, regions := s.lossOf(d.file), map[int64]region{}
 	ranges := slices.Clone(l.ranges)
@@ -101,13 +101,14 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 		}
 	}
 	if len(regions) == 0 {
-		return
+		return false
 	}
 	maps.Copy(regions, l.regions)
 	l.regions, l.ranges = regions, mergeRanges(ranges)
 	s.Lock()
 	defer s.Unlock()
 	s.setLossLocked(d.file, l)
+	return true
 }
 
 // Fill adds blocks from another replica to the head and reduces the file's damaged ranges to left.
