@@ -104,10 +104,10 @@ func TestKeyedArbitratorIsAccepted(t *testing.T) {
 	}
 	replaceArbitrator(t, arb)
 	root := testhost.DialSocket(t, a)
-	if err := root.SetSetting(t.Context(), "enrolKey", "/etc/tnode/enrol.key"); err == nil {
+	if err := root.SetSetting(t.Context(), "arbitratorKey", "/etc/tnode/enrol.key"); err == nil {
 		t.Error("a path was accepted as the key")
 	}
-	if err := root.SetSetting(t.Context(), "enrolKey", strings.TrimSpace(string(key))); err != nil {
+	if err := root.SetSetting(t.Context(), "arbitratorKey", strings.TrimSpace(string(key))); err != nil {
 		t.Fatal(err)
 	}
 	awaitVotes(t, arb, 3)

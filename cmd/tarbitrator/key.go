@@ -88,7 +88,7 @@ func keyCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 
 On one data host of each cluster, run as root:
 
-  echo '%[3]s' | tnode settings enrolKey -
+  echo '%[3]s' | tnode settings arbitratorKey -
 
 To create a cluster, pass the key to tnode init --enrol-key - in the same way.
 `, k.File, state, base64.StdEncoding.EncodeToString(k.Key[:]))

@@ -23,7 +23,7 @@ func TestKeyCommand(t *testing.T) {
 		t.Helper()
 		code, out := runCommand(t, "key", "-p", port(p), "--data-dir", filepath.Join(p.Dir, "data"), file)
 		text, err := os.ReadFile(file)
-		command := "echo '" + strings.TrimSpace(string(text)) + "' | tnode settings enrolKey -\n"
+		command := "echo '" + strings.TrimSpace(string(text)) + "' | tnode settings arbitratorKey -\n"
 		if err != nil || code != 0 || !strings.Contains(out, want) || !strings.Contains(out, command) {
 			t.Fatalf("%v, exit code %d, want %q and %q in:\n%s", err, code, want, command, out)
 		}

@@ -16,7 +16,7 @@ var removedFlags = map[string]string{
 	"demo --pair":                 "run tnode demo pair",
 	"demo --single":               "run tnode demo single",
 	"demo --sites":                "run tnode demo sites",
-	"init --join-key":             "admit hosts with tnode invite and tnode join, or with CREATE DNODE and its PROOF",
+	"init --join-key":             "admit hosts with tnode invite and tnode join",
 	"init --labels":               "use --set labels=dc=a,rack=1",
 	"invite --ttl":                "a token lasts an hour; run tnode invite again for a new one",
 	"join --labels":               "use --set labels=dc=a,rack=1",

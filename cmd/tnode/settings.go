@@ -20,7 +20,7 @@ import (
 func settingsCommand() *cli.Command {
 	return &cli.Command{
 		Name: "settings", Usage: "list the cluster settings, or change one on all hosts", ArgsUsage: "[NAME VALUE|DEFAULT|-]",
-		Description: "Run it on a data host, as root. Unlike ALTER CLUSTER SET, it also sets alertCommand and enrolKey.\n" +
+		Description: "Run it on a data host, as root. Unlike ALTER CLUSTER SET, it also sets alertCommand and arbitratorKey.\n" +
 			"The value - is read from standard input.",
 		Flags: []cli.Flag{localConfigFlag()},
 		Action: func(c *cli.Context) error {

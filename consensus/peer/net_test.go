@@ -295,7 +295,8 @@ func TestClusterName(t *testing.T) {
 func TestAlerting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
-		w := n.join(t, 9, Identity{}, func(c *Config) { c.Keys = keyring{} })
+		enrolled := Identity{Cluster: testCluster, Host: 1, Secret: testSecret}
+		w := n.join(t, 9, Identity{}, func(c *Config) { c.Keys = keyring{testCluster: enrolled.VotesKeys()} })
 		w.SetAlerting(AlertingNoTarget)
 		a := n.join(t, 1, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, func(c *Config) {
 			c.OnFrame = func(_ Remote, _ Class, msgs []Message) {

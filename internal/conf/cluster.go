@@ -38,8 +38,8 @@ const (
 )
 
 // EnrolKey is the setting that holds the arbitrator's enrolment key. It overrides the file that the configuration
-// key of the same name refers to, which a host needs before it is in a cluster.
-const EnrolKey = "enrolKey"
+// key enrolKey names, which a host needs before it is in a cluster.
+const EnrolKey = "arbitratorKey"
 
 var clusterKeys = []ClusterKey{
 	{Name: "arbitrator"},
@@ -82,7 +82,7 @@ func (k ClusterKey) Display(value string) string {
 }
 
 // InFile reports whether k is also a key of the configuration file.
-func (k ClusterKey) InFile() bool { return k.Doc == "" && k.bind(new(Config)) != nil }
+func (k ClusterKey) InFile() bool { return k.bind(new(Config)) != nil }
 
 func (k ClusterKey) bind(c *Config) *key { return findKey(c, strings.ToLower(k.Name)) }
 
@@ -119,7 +119,7 @@ func (c Config) ClusterValues() map[string]string {
 
 // description returns the text for k in the manual and in the template file.
 func (k *key) description() string {
-	if c, stored := FindClusterKey(k.name); stored && c.InFile() {
+	if _, stored := FindClusterKey(k.name); stored {
 		return k.doc + "; a cluster setting"
 	}
 	return k.doc

@@ -131,3 +131,23 @@ func TestAlertCommandOfAnotherHost(t *testing.T) {
 		}
 	}
 }
+
+// Any account may list the settings.
+func TestListShowsNoSecret(t *testing.T) {
+	const secret = "c2VjcmV0"
+	v := &meta.View{Settings: map[string]meta.Setting{}}
+	for _, k := range conf.ClusterKeys() {
+		if k.Access == conf.Secret {
+			v.Settings[k.Name] = meta.Setting{Value: secret}
+		}
+	}
+	r, err := NewResolver(conf.Default(), id.UUID{1}, v, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range r.List(v) {
+		if strings.Contains(row.Value+row.Source+row.Info, secret) {
+			t.Errorf("the secret is in %+v", row)
+		}
+	}
+}

@@ -91,7 +91,7 @@ func TestEnrolmentKey(t *testing.T) {
 		})
 	}
 	awaitDoctor("has a different")
-	mustRun(t, strings.Split(printed, "'")[1], "settings", "-c", a.Conf, "enrolKey", "-")
+	mustRun(t, strings.Split(printed, "'")[1], "settings", "-c", a.Conf, "arbitratorKey", "-")
 	awaitDoctor(arb.Peer + " is reachable")
 	st, err := arb.ArbitratorStatus()
 	if err != nil || st.Open || len(st.Clusters) != 1 {

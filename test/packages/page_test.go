@@ -41,7 +41,7 @@ func (b *machines) page(name string) (blocks []block) {
 // examples matches the placeholder values that a reader copies from a program's earlier output.
 var examples = []*regexp.Regexp{
 	regexp.MustCompile(`tnode join \S+ (TOKEN|[a-z2-7]{48})`),
-	regexp.MustCompile(`echo '[^']+' \| tnode settings enrolKey`),
+	regexp.MustCompile(`echo '[^']+' \| tnode settings arbitratorKey`),
 }
 
 // follow runs blocks verbatim, except that it substitutes examples and answers password prompts.
