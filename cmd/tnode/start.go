@@ -56,6 +56,9 @@ func start(c *cli.Context) error {
 	}
 	if c.Bool("print-config") {
 		printConfig(c.App.Writer, config)
+		for _, w := range warnings {
+			fmt.Fprintln(c.App.ErrWriter, "Warning:", w)
+		}
 		if err := checkKeyFiles(config); err != nil {
 			return &exitError{exitUsage, err}
 		}

@@ -42,6 +42,7 @@ func TestCommandLine(t *testing.T) {
 	mars := write("mars.cfg", "firstEp a:6030\ntimezone Mars/Olympus\n")
 	noCert := write("cert.cfg", "firstEp a:6030\ntlsCert /missing.crt\ntlsKey /missing.key\n")
 	noKey := write("key.cfg", "firstEp a:6030\nenrolKey /missing.key\n")
+	removed := write("removed.cfg", "firstEp a:6030\nfailoverTimeout 300ms\n")
 	password := write("password", "taosdata\n")
 	_, closed, _ := strings.Cut(programs.LocalAddr(programs.FreePort(t)), ":")
 	for _, c := range []struct {
@@ -64,6 +65,7 @@ func TestCommandLine(t *testing.T) {
 		{"status", []string{"status", "-h", host, "-P", port}, 0, "fully available"},
 		{"status of an unreachable host", []string{"status", "-h", host, "-P", closed}, 3, "refused"},
 		{"effective configuration", append([]string{"start", "-C"}, h.Args[1:]...), 0, "numOfMnodes"},
+		{"a removed key", []string{"start", "-C", "-c", removed}, 0, "failoverTimeout was removed"},
 		{"a missing certificate", []string{"start", "-C", "-c", noCert}, 2, "read tlsCert"},
 		{"a missing key file", []string{"start", "-C", "-c", noKey}, 2, "no such file"},
 		{"a misspelt key", []string{"start", "-c", bad}, 2, "electionTimeout"},
