@@ -94,12 +94,12 @@ func FuzzServe(plain *testing.F) {
 		f.Fatal(err)
 	}
 	config := conf.Default()
-	config.EnrolKey = "/enrol.key"
 	s := Server{
 		Cluster: &fixedCluster{meta.View{Settings: map[string]meta.Setting{conf.Invitation: {Value: string(stored)}}}},
 		Config:  func() conf.Config { return config },
 		Log:     slog.New(slog.DiscardHandler),
 	}
+	s.Secrets.Enrol[0] = 1
 	f.Add([]byte(`{"Secret":"YWJj"}`))
 	f.Add([]byte(`{"Secret":"YWJj","Joiner":{"EndPoint":"b:6030"}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
