@@ -38,13 +38,28 @@ func newArbitratorOnly() (*arbitratorOnly, *Sender) {
 	return a, &Sender{config: SenderConfig{Host: a, Net: a, Command: func(*meta.View) (string, error) { return "", nil }}}
 }
 
-func TestOnlyTheActiveArbitratorRaisesAlertFails(t *testing.T) {
+func TestOnlyCurrentArbitratorsRaiseAlertFails(t *testing.T) {
 	a, s := newArbitratorOnly()
 	for state, want := range map[peer.Alerting]int{peer.AlertingUnknown: 0, peer.AlertingNoTarget: 0, peer.AlertingWorks: 0, peer.AlertingFails: 1} {
 		a.links = []peer.Link{{Remote: peer.Remote{UUID: id.UUID{8}}, Alerting: peer.AlertingFails}, {Remote: peer.Remote{UUID: id.UUID{9}}, Alerting: state}}
 		if found := s.ArbitratorFindings(); len(found) != want {
 			t.Errorf("state %d: %v", state, found)
 		}
+	}
+}
+
+// A spare can take over at any time, and is then the only one to report the loss of all hosts.
+func TestSpareCounts(t *testing.T) {
+	a, s := newArbitratorOnly()
+	a.view.Spare = meta.Spare{EndPoint: "w2:6042", UUID: id.UUID{8}}
+	for _, state := range []peer.Alerting{peer.AlertingNoTarget, peer.AlertingFails} {
+		a.links = []peer.Link{{Remote: peer.Remote{UUID: id.UUID{9}}, Alerting: peer.AlertingWorks}, {Remote: peer.Remote{UUID: id.UUID{8}}, Alerting: state}}
+		if got := s.ArbitratorState(); got != state {
+			t.Errorf("got the state %d, want %d", got, state)
+		}
+	}
+	if got := fmt.Sprint(s.TestAll(t.Context(), nil)); !strings.Contains(got, "spare arbitrator") {
+		t.Errorf("the spare was not tested: %s", got)
 	}
 }
 

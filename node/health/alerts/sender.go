@@ -86,12 +86,15 @@ func (s *Sender) TestAll(ctx context.Context, targets []notify.Target) []notify.
 	defer cancel()
 	view := s.config.Host.View()
 	dnodes := view.CurrentDnodes()
-	results := make([][]notify.Result, len(dnodes)+1)
+	results := make([][]notify.Result, len(dnodes)+2) // the last are for the arbitrator and its spare
 	var calls sync.WaitGroup
 	configured, _ := s.targets() // testOn reports the error
 	testsConfigured := len(targets) == 0 && len(configured) > 0
 	if testsConfigured && view.NeedsArbitrator() && view.Arbitrator.EndPoint != "" {
-		calls.Go(func() { results[len(dnodes)] = s.testArbitrator(ctx, view.Arbitrator.UUID) })
+		calls.Go(func() { results[len(dnodes)] = s.testArbitrator(ctx, view.Arbitrator.UUID, notify.Arbitrator) })
+		if view.HasSpare() {
+			calls.Go(func() { results[len(dnodes)+1] = s.testArbitrator(ctx, view.Spare.UUID, "spare arbitrator") })
+		}
 	}
 	for i, d := range dnodes {
 		calls.Go(func() { results[i] = s.testOn(ctx, d, targets) })

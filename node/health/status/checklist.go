@@ -61,7 +61,7 @@ func (s Setup) alerts() client.SetupStep {
 	case s.isRaised(alarm.AlertFails):
 		step.Text, step.Command = "a machine cannot send alerts", test
 	case s.Arbitrator == peer.AlertingNoTarget:
-		step.Text = "the arbitrator cannot report the loss of all hosts; run this on its machine"
+		step.Text = "the arbitrator cannot report the loss of all hosts; run this on its machine, and on that of a spare"
 		step.Command = "tarbitrator alerts add 'smtp://USER@HOST?to=ADDRESS'"
 	case tested.IsZero():
 		step.Text, step.Command = "alerts are untested", test
