@@ -131,12 +131,12 @@ func TestRefusedHostChangesNothing(t *testing.T) {
 		t.Helper()
 		await(t, "the host is refused", func() bool {
 			_, err := onThird.Exec(t.Context(), "INSERT INTO d.t VALUES (NOW, 1)")
-			return err != nil && strings.Contains(err.Error(), "cfg parameters inconsistent: timezone")
+			return err != nil && strings.Contains(err.Error(), "cfg parameters inconsistent")
 		})
 	}
 	awaitRefusal()
 	awaitCell(t, c, "SHOW DNODES", "offline reason", "cfg parameters inconsistent")
-	third.Configure("timezone UTC+11", "keep 8") // a failed correction is no edit of a member's file
+	third.Configure("electionTimeout 600", "keep 8") // a failed correction is no edit of a member's file
 	restart(third)
 	awaitRefusal()
 	third.Stop()

@@ -186,9 +186,7 @@ func (c Config) Inherited() (list []Setting) {
 	if c.WaitReplicaTimeout == c.defaultWaitReplica() {
 		c.WaitReplicaTimeout = 0
 	}
-	if c.Timezone == "" && c.Zone != nil && c.Zone.String() != "Local" {
-		c.Timezone = c.Zone.String() // the new machine may be in another zone
-	}
+	c.Timezone = c.ZoneName() // the new machine may be in another zone
 	defaults := keysOf(new(Default()))
 	for i, k := range keysOf(&c) {
 		stored, isStored := FindClusterKey(k.name)

@@ -126,7 +126,7 @@ func keysOf(c *Config) []key {
 		{name: "httpCodeServerError", field: &c.HTTPCodeServerError, defaultValue: "0", max: 1,
 			doc: "1: SQL errors return a specific HTTP status code instead of 200"},
 		{name: "timezone", field: &c.Timezone, kind: kindZone, scope: "both", shared: true,
-			doc: "time zone for timestamps that specify none, such as Europe/Berlin; the machine's time zone if empty"},
+			doc: "time zone for timestamps that specify none, such as Europe/Berlin; if empty, a new cluster keeps the zone of its first machine"},
 		{name: "debugFlag", field: &c.DebugFlag, defaultValue: "131", max: 255, scope: "both",
 			doc: "log level: 131 for normal operation, 135 or 143 for debugging"},
 	}

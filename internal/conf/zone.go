@@ -39,6 +39,14 @@ func ZoneName(value string) (string, error) {
 	return "", fmt.Errorf("%q is not a time zone name, such as Europe/Berlin, or an offset in whole hours, such as UTC-8", value)
 }
 
+// ZoneName returns the name of the zone in force, which may be the machine's. It is empty if that has no name.
+func (c Config) ZoneName() string {
+	if c.Timezone != "" || c.Zone == nil || c.Zone.String() == "Local" {
+		return c.Timezone
+	}
+	return c.Zone.String()
+}
+
 // describeZone returns the name of zone and, in parentheses, its UTC offsets:
 // "Asia/Tokyo (+0900)". If the offset changes, a checksum of the changes follows.
 func describeZone(zone *time.Location) string {

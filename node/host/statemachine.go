@@ -40,6 +40,9 @@ func (h *Host) localMnode() *mnodeReplica {
 	return nil
 }
 
+// LeadsMnode reports whether this host believes that it leads the mnode.
+func (h *Host) LeadsMnode() bool { return h.leadingMnode() != nil }
+
 // RepairFiles rewrites the host's record and its metadata from memory if their files are missing or
 // corrupt, and returns that damage. It also returns, once, the cause of the last replacement of a replica.
 func (h *Host) RepairFiles() (damage error) {

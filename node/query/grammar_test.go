@@ -21,7 +21,7 @@ func TestDocumentedStatements(t *testing.T) {
 	config := client.DefaultConfig()
 	config.Database = "plant"
 	c := programs.DialWith(t, config, h)
-	machines := regexp.MustCompile(`DNODE|ARBITRATOR|ALTER SITE|SWITCHOVER|COMPARE REPLICAS|BALANCE VGROUP|RESUME|KILL|CREATE PIPE|SKIP PIPE`)
+	machines := regexp.MustCompile(`DNODE|ARBITRATOR|SET arbitrator|ALTER SITE|SWITCHOVER|COMPARE REPLICAS|BALANCE VGROUP|RESUME|KILL|CREATE PIPE|SKIP PIPE`)
 	if _, err := c.Exec(t.Context(), "CREATE PIPE ab WITH SINK ('sink.node-urls'='127.0.0.1:1')"); err != nil {
 		t.Fatal(err)
 	}

@@ -1,11 +1,14 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -70,4 +73,26 @@ func TestEffectiveTimeZoneIsCompared(t *testing.T) {
 	b.Configure(`timezone ""`)
 	b.Start()
 	awaitCell(t, dial(t, a), "SHOW ALARMS", "action", "timezone 'UTC (+0000)' (master: 'Local (+0800)')")
+}
+
+// The machines' zones change after the installation. Neither a restart nor a failover may change what a time means.
+func TestClusterKeepsItsZone(t *testing.T) {
+	t.Setenv("TZ", "Asia/Tokyo")
+	_, a, b, c := startPairWithTable(t)
+	await(t, "the zone is on disk", func() bool {
+		return !slices.ContainsFunc([]*process{a, b}, func(h *process) bool {
+			view, _ := record.LoadView(filepath.Join(h.Dir, "data")) // empty after an error
+			return view.Setting("timezone") == ""
+		})
+	})
+	for i, h := range []*process{a, b} {
+		awaitInSync(t, c)
+		h.Stop()
+		h.Env = append(h.Env, "TZ=Europe/Berlin")
+		awaitServing(t, h.Start())
+		query(t, dial(t, h), fmt.Sprintf("INSERT INTO d.t VALUES ('2026-12-01 09:00:00.00%d', 1)", i))
+	}
+	if n, _ := query(t, c, "SELECT COUNT(*) FROM d.t WHERE ts BETWEEN '2026-12-01T00:00:00Z' AND '2026-12-01T00:00:01Z'").Int(0, 0); n != 2 {
+		t.Errorf("%d of 2 rows are in the zone of the installation", n)
+	}
 }
