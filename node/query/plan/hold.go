@@ -34,16 +34,33 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 		return nil, invalid("HELD_AVG follows the values of one table: write PARTITION BY tbname (dbname, tbname for several databases), and combine the tables in an outer query")
 	case q.Window != nil && q.Window.Kind != sql.WindowInterval:
 		return nil, sql.UnsupportedUse("HELD_AVG with this window", "use INTERVAL")
-	case h.Span.From == math.MinInt64 || q.span.From >= q.span.To:
-		return h, nil
+	case slices.ContainsFunc(lastValues, q.src.readsSeveralColumns):
+		return nil, sql.UnsupportedUse("HELD_AVG of several columns", "each may change in a row of its own; select HELD_AVG of each with a short INTERVAL, and combine them in an outer query")
 	}
 	_, where, err := splitTimeRange(p.env, q.src, q.where)
-	if err != nil {
+	switch {
+	case err != nil:
 		return nil, err
+	case contains(q.src.isTime, where...):
+		return nil, sql.UnsupportedUse("HELD_AVG with a condition on time that is not one range", "select it with INTERVAL, and choose the windows in an outer query")
+	case h.Span.From == math.MinInt64 || q.span.From >= q.span.To:
+		return h, nil
 	}
 	before := block.Range{From: max(h.Span.From, math.MinInt64+limit) - limit, To: h.Span.From}
 	f := fragmentOf(q.src.table, lastValues, appendWithin(slices.Clip(where), q.src.time, before))
 	f.PartitionBy = keys
 	h.Previous, err = p.gather(q.src, f, route.GroupsOfRows)
 	return h, err
+}
+
+// readsSeveralColumns reports whether e depends on more than one column that is not a tag.
+func (s *source) readsSeveralColumns(e sql.Expr) bool {
+	columns := map[string]bool{}
+	sql.Walk(e, func(e sql.Expr) bool {
+		if f := s.fieldOf(e); f != nil && !f.perTable() {
+			columns[f.Name] = true
+		}
+		return true
+	})
+	return len(columns) > 1
 }
