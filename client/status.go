@@ -48,6 +48,8 @@ type Status struct {
 	ComparisonRound time.Duration `json:"comparison_round_ns,omitzero"`
 
 	Checklist []SetupStep `json:"checklist,omitempty"`
+	// SessionSeed is part of the MQTT client IDs of collectors. Release 0.3.0 omits it, and uses Cluster.
+	SessionSeed string `json:"session_seed,omitempty"`
 }
 
 // SetupStep is one item of the checklist for production.

@@ -28,6 +28,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api/remotewrite"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/api/ws"
+	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
 	"github.com/tarbitrator/tarbitrator/node/data/recovery"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 	"github.com/tarbitrator/tarbitrator/node/disk"
@@ -153,12 +154,16 @@ func (n *Node) buildHost() (err error) {
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(hints.MethodInfo, n.gossip.Serve)
 	n.net.Handle(recovery.Method, n.serveRecover)
-	n.net.HandleAll(invite.Method, invite.Server{Cluster: n.host, Config: n.settings, Secrets: c.Secrets, Log: n.log}.Serve)
+	n.net.HandleAll(invite.Method, n.inviter().Serve)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
 	n.net.HandleAll(probe.Method, func(ctx context.Context, _ peer.Remote, body []byte) ([]byte, error) {
 		return probe.Host{Config: n.settings(), Cluster: cluster, Now: time.Now}.Answer(ctx, body)
 	})
 	return err
+}
+
+func (n *Node) inviter() invite.Server {
+	return invite.Server{Cluster: n.host, Config: n.settings, Secrets: n.config.Secrets, Log: n.log}
 }
 
 // fillReport implements host.Config.FillReport.
@@ -317,7 +322,8 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	api.RegisterSiteLinks(n.server, auth, n.services.Access, n.host.MeasureSiteLinks)
 	api.RegisterLeases(n.server, auth, n.services.Access, n.host.Lease)
 	api.RegisterSettings(n.server, auth, n.clusterSettings)
-	api.RegisterBackups(n.server, auth, n.services.Backups, n.disk.BackupDisk)
+	rebuilder := &rebuild.Service{Cluster: n.host, Offer: n.inviter().Offer, MaxWait: c.MaxRetryWaitTime}
+	api.RegisterBackups(n.server, auth, n.services.Backups, rebuilder, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.services.Engine) // after remote write, whose path has the same prefix
 	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {
@@ -329,6 +335,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	}
 	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.services.Engine.TableSchema, DatabaseName: n.services.Engine.DatabaseName, WriteLines: writeLines})
 	api.RegisterChecksums(n.server, auth, n.services.Backups)
+	n.server.SetSocketOnly(rebuilder.InProgress)
 	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil

@@ -27,9 +27,10 @@ type Tool struct {
 	client       *client.Client // nil if the tool only verifies
 	progressOut  *os.File
 	lastProgress time.Time
-	estimate     estimate      // of the running command
-	disk         backup.Disk   // data disk of the host that serves the backup
-	users        []backup.User // users to include in the backup
+	estimate     estimate        // of the running command
+	disk         backup.Disk     // data disk of the host that serves the backup
+	users        []backup.User   // users to include in the backup
+	rebuild      *backup.Rebuild // likewise
 	// noRetry is set once a vgroup has been skipped. The tool has then already waited for a
 	// failover, and does not wait again for each remaining vgroup.
 	noRetry     bool

@@ -41,7 +41,7 @@ func newFakeHost(t *testing.T) *fakeHost {
 	h, mux := &fakeHost{}, http.NewServeMux()
 	var shards []backup.Shard
 	for g := 1; g <= 3; g++ {
-		s := backup.Shard{Database: fmt.Sprint("db", g), Group: id.Group(g)}
+		s := backup.Shard{Database: fmt.Sprint("db", g), Group: id.Group(g), Cluster: 7}
 		shards = append(shards, s)
 		mux.HandleFunc(fmt.Sprint("/api/v1/backup/", g), func(w http.ResponseWriter, r *http.Request) {
 			if h.requests[g].Add(1); h.down[g].Load() {

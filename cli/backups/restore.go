@@ -72,7 +72,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, lacksDegrade: map[string]*sql.AlterDatabase{}, found: map[string]bool{},
 		precisions: map[string]sql.Precision{}, changes: map[string]bool{}, defined: map[sql.TableName]bool{}, failed: map[string]error{},
 	}
-	r.users, r.sites = in.users, map[string]*backup.Site{}
+	r.users, r.sites = in.manifest.Users, map[string]*backup.Site{}
 	missingErr := func() error {
 		err := incompleteError(in.missing, "To fill the gaps, restore another backup with --merge.")
 		if conflicts := r.report.Err(); conflicts != nil {
@@ -120,7 +120,11 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	if withinKeep := stored + uint64(r.report.Misfits); withinKeep < r.rows {
 		t.printf("Skipped %s older than KEEP: to get all rows, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatRows(r.rows-withinKeep))
 	}
-	return errors.Join(missingErr(), streamsErr)
+	err = errors.Join(missingErr(), streamsErr)
+	if err != nil && len(r.failed) == 0 {
+		return GapsError{err}
+	}
+	return err
 }
 
 // restoreAll restores the chosen data, and fails if a chosen database or table is not in the backup.

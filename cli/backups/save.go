@@ -111,7 +111,7 @@ func isServerError(err error) bool {
 // saveEach calls save for each vgroup. A vgroup whose error is skippable is recorded as
 // missing. saveEach fails on any other error, and if no vgroup was saved.
 func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.PartSummary, skippable bool, err error)) (backup.Manifest, error) {
-	manifest := backup.Manifest{Users: t.users, Generation: t.generation}
+	manifest := backup.Manifest{Users: t.users, Rebuild: t.rebuild, Generation: t.generation}
 	t.estimate = estimate{began: time.Now()}
 	for _, s := range shards {
 		t.estimate.vgroups = append(t.estimate.vgroups, backup.PartSummary{Shard: s})
@@ -201,7 +201,7 @@ func (t *Tool) fetchPlan(ctx context.Context, databases []string) ([]backup.Shar
 	if len(list.Shards) == 0 {
 		return nil, errNoDatabase
 	}
-	t.disk, t.users = list.Disk, list.Users
+	t.disk, t.users, t.rebuild = list.Disk, list.Users, list.Rebuild
 	return list.Shards, nil
 }
 

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,23 +20,24 @@ import (
 
 // Each host has its own series in the directory of a schedule, so the directory may be shared. The name
 // includes the cluster's ID: a cluster that was rebuilt empty must not prune the backups of the lost one.
+// Only after a complete restore does tnode init --from continue the series (Job.Series).
 var hostSeriesRE = regexp.MustCompile(`^cluster-(\w+)-dnode-\d+$`)
 
 // RunJob takes a scheduled backup, if it is due. It verifies the backup before it removes older ones.
 // It waits for a running backup of the same host, because a command can coincide with the host's own job.
 // The host's own job also fails while the series has a backup that is known to be damaged.
 func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, dnode id.Host) error {
-	dir, err := prepareTarget(j, fmt.Sprintf("cluster-%v-dnode-%d", cluster, dnode))
+	dir, err := prepareTarget(j, fmt.Sprintf("cluster-%v-dnode-%d", cmp.Or(j.Series, cluster), dnode))
 	if err != nil {
 		return &schedule.Failure{Text: err.Error(), Public: true}
 	}
 	defer dir.close()
-	err = t.saveIfDue(ctx, j, dir)
+	err = t.saveIfDue(ctx, j, dir, cluster)
 	if errors.Is(err, errLocked) {
 		t.printf("Waiting for another backup to %s.", dir)
 	}
 	for errors.Is(err, errLocked) && loop.Pause(ctx, lockRetryInterval) == nil {
-		err = t.saveIfDue(ctx, j, dir)
+		err = t.saveIfDue(ctx, j, dir, cluster)
 	}
 	if err != nil || j.Due.IsZero() { // a command must still be able to change the schedule
 		return err
@@ -46,14 +48,14 @@ func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, d
 const lockRetryInterval = 500 * time.Millisecond
 
 // saveIfDue is one attempt of RunJob, for the series in dir.
-func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir location) error {
+func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir location, cluster id.Cluster) error {
 	if j.KeepOmitted {
 		all, _ := series(dir) // saveNext reports the error
 		if len(expired(all, j.Keep)) > 0 {
 			return fmt.Errorf("%s has %d backups, of which only %d would remain: choose the number with --keep", dir, len(all), j.Keep)
 		}
 	}
-	previous, complete := newestSince(dir, j.Due)
+	previous, complete := newestSince(dir, j.Due, cluster)
 	if complete {
 		return nil
 	}
@@ -74,8 +76,8 @@ func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir location) erro
 
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// newestSince returns the newest backup of a series, or zero unless it was taken between since and now.
-func newestSince(dir location, since time.Time) (path location, complete bool) {
+// newestSince returns the newest backup of a series, or zero unless it was taken of cluster between since and now.
+func newestSince(dir location, since time.Time, cluster id.Cluster) (path location, complete bool) {
 	all, err := series(dir)
 	if err != nil || len(all) == 0 || since.IsZero() {
 		return location{}, false
@@ -83,6 +85,9 @@ func newestSince(dir location, since time.Time) (path location, complete bool) {
 	path = all[len(all)-1]
 	manifest, err := readManifest(path)
 	if err != nil || manifest.Taken.Before(since) || manifest.Taken.After(time.Now()) {
+		return location{}, false
+	}
+	if len(manifest.Parts) > 0 && manifest.Parts[0].Shard.Cluster != cluster {
 		return location{}, false
 	}
 	return path, len(manifest.Missing) == 0
@@ -180,7 +185,7 @@ func newestScheduled(dir location) (newest location, _ error) {
 	}
 	if len(clusters) > 1 {
 		return location{}, fmt.Errorf("%s has backups of several clusters: specify one of these, which are the newest of each host; "+
-			"a rebuilt cluster has a new ID, which tnode status shows\n  %s", dir, strings.Join(candidates, "\n  "))
+			"tnode status shows the ID of a running cluster\n  %s", dir, strings.Join(candidates, "\n  "))
 	}
 	return newest, nil
 }

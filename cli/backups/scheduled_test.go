@@ -31,6 +31,12 @@ func TestScheduledJobs(t *testing.T) {
 			t.Fatalf("%s: got %v and %v, want %v and %d backups", step.name, err, all, step.want, step.backups)
 		}
 	}
+	rebuilt := j
+	rebuilt.Series = 7
+	err := h.tool(t).RunJob(t.Context(), rebuilt, 9, 1)
+	if all, _ := filepath.Glob(j.Dir + "/cluster-7-dnode-1/0*"); err != nil || len(all) != 3 {
+		t.Fatalf("a rebuilt cluster must add its own backup to the series at once: got %v and %v", err, all)
+	}
 	if err := h.tool(t).RunJob(t.Context(), j, 8, 1); err != nil {
 		t.Fatal(err)
 	}

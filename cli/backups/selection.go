@@ -26,6 +26,8 @@ type Selection struct {
 	// An existing database is not changed unless Merge or Overwrite is set.
 	Merge     bool // only absent cells are written
 	Overwrite bool // the backup's values replace existing ones
+
+	streams *[]string // if not nil, the statements that replace those of the backup
 }
 
 func (sel *Selection) includes(database string) bool {

@@ -36,7 +36,7 @@ type source struct {
 	dir       location
 	bases     []location           // day files that dir shares with these backups are skipped
 	vgroups   []backup.PartSummary // the wanted vgroups of a directory; nil for a stream
-	users     []backup.User        // of a stream, known only once it has been read
+	manifest  backup.Manifest      // of a stream, known only once it has been read
 	missing   []string             // data found missing from the chosen databases so far
 }
 
@@ -105,8 +105,8 @@ func (s *source) readContents() error {
 			return fmt.Errorf("%s: %w", s.dir, err)
 		}
 	}
-	s.users = manifest.Users
-	s.vgroups = slices.DeleteFunc(manifest.Parts, func(vgroup backup.PartSummary) bool { return !s.selection.includes(vgroup.Shard.Database) })
+	s.manifest = manifest
+	s.vgroups = slices.DeleteFunc(slices.Clone(manifest.Parts), func(vgroup backup.PartSummary) bool { return !s.selection.includes(vgroup.Shard.Database) })
 	s.missing = append(s.missing, missingLines(manifest.Missing, s.selection)...)
 	return err
 }
@@ -193,9 +193,8 @@ func (s *source) walkStream(visit visitor) error {
 		case err != nil:
 			return err
 		case f.Kind == backup.KindManifest:
-			var manifest backup.Manifest
-			manifest, err = f.Manifest()
-			s.missing, s.users, ended = missingLines(manifest.Missing, s.selection), manifest.Users, true
+			s.manifest, err = f.Manifest()
+			s.missing, ended = missingLines(s.manifest.Missing, s.selection), true
 		default:
 			err = visit(f, r.Summary())
 		}

@@ -27,6 +27,9 @@ func (r *restoreState) createStreams(ctx context.Context, complete bool) (missin
 	for _, vgroup := range r.vgroups {
 		texts = append(texts, vgroup.Shard.Streams...)
 	}
+	if r.selection.streams != nil {
+		texts = *r.selection.streams
+	}
 	seen := map[string]bool{}
 	for _, text := range texts {
 		q, err := meta.Rollup{Text: meta.SQL(text)}.Statement()

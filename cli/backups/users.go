@@ -27,7 +27,7 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string) error {
 			return err
 		}
 	}
-	if len(in.users) == 0 {
+	if len(in.manifest.Users) == 0 {
 		return errors.Join(errors.New("the backup has no users: they are saved only when a super user backs up all databases"), incompleteError(in.missing, "Try another backup."))
 	}
 	databases, err := t.client.Query(ctx, "SHOW DATABASES")
@@ -37,7 +37,7 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string) error {
 	missing := func(g backup.Grant) bool {
 		return g.Database != "" && !slices.ContainsFunc(databases.Data, func(row []any) bool { return row[0] == g.Database })
 	}
-	for _, u := range in.users {
+	for _, u := range in.manifest.Users {
 		if err := t.restoreUser(ctx, u, missing); err != nil {
 			return fmt.Errorf("restore user %s: %w", u.Name, err)
 		}

@@ -80,9 +80,9 @@ func newConfig(o Options, status *client.Status) (config, error) {
 	if !slices.ContainsFunc(status.Databases, func(d client.Database) bool { return d.Name == o.Database }) {
 		cfg.Database = strings.ToLower(o.Database)
 	}
-	// The ID omits the account, so that the broker's queue survives a change of account. It covers the
-	// topic, because Telegraf does not subscribe again in an existing session.
-	session := fmt.Appendln(nil, status.Cluster, cfg.Database, o.MQTT.Measurement, o.MQTT.Topic)
+	// The ID omits the account and the cluster, so that the broker's queue survives the replacement of either.
+	// It covers the topic, because Telegraf does not subscribe again in an existing session.
+	session := fmt.Appendln(nil, cmp.Or(status.SessionSeed, status.Cluster), cfg.Database, o.MQTT.Measurement, o.MQTT.Topic)
 	cfg.ClientID = fmt.Sprintf("tnode%08x", crc32.ChecksumIEEE(session))
 	return cfg, nil
 }

@@ -39,6 +39,9 @@ func initCommand() *cli.Command {
 			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; it is created if it is missing"},
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires, or - for standard input (see tarbitrator key)"},
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one"},
+			&cli.StringFlag{Name: "from", Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; the hosts and all flags default to the saved ones"},
+			&cli.StringFlag{Name: "recovery-key", Usage: "`FILE` with the key that tnode backup schedule has printed; on a terminal, --from asks for it"},
+			&cli.BoolFlag{Name: "without-key", Usage: "with --from, restore only the databases and streams"},
 		}, setupFlags()...),
 		Action: initHost,
 	}
@@ -49,21 +52,16 @@ func initHost(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	hosts, err := initHosts(c, d)
-	if err != nil {
-		return err
-	}
 	if err := d.readEnrolKey(c); err != nil {
 		return err
 	}
-	settings, err := initSettings(c, d, hosts)
-	if err != nil {
-		return err
+	if c.IsSet("from") {
+		return rebuildSite(c, d)
 	}
-	if err := d.set(settings...); err != nil {
-		return err
+	if c.IsSet("recovery-key") || c.IsSet("without-key") {
+		return usage(c, errors.New("--recovery-key and --without-key need --from"), false)
 	}
-	if err := d.addTLSNames(c.String("tls-names")); err != nil {
+	if err := applyArguments(c, d); err != nil {
 		return err
 	}
 	if err := completeInit(c, d); err != nil {
@@ -77,6 +75,27 @@ func initHost(c *cli.Context) error {
 		return err
 	}
 	return adviseAfterInit(c, d, serving)
+}
+
+// applyArguments adds the hosts and the flags of the command line to d.
+func applyArguments(c *cli.Context, d *draft) error {
+	hosts, err := initHosts(c, d)
+	if err != nil {
+		return err
+	}
+	return applyHosts(c, d, hosts)
+}
+
+// applyHosts is applyArguments for given hosts.
+func applyHosts(c *cli.Context, d *draft, hosts []string) error {
+	settings, err := initSettings(c, d, hosts)
+	if err != nil {
+		return err
+	}
+	if err := d.set(settings...); err != nil {
+		return err
+	}
+	return d.addTLSNames(c.String("tls-names"))
 }
 
 // readEnrolKey replaces --enrol-key - with a file of d that holds the key from standard input.
@@ -179,7 +198,7 @@ func completeInit(c *cli.Context, d *draft) error {
 	if config.TLSCAKey == "" {
 		return nil
 	}
-	ca, err := keyfile.ReadCA(config.TLSCAKey)
+	ca, err := d.readCA(config.TLSCAKey)
 	if err != nil {
 		return err
 	}

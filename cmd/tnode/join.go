@@ -144,10 +144,12 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 	return inheritFiles(d, offer.Files)
 }
 
+var errOwnCertificate = errors.New("the hosts have their own certificates: install one here, and add --set tlsCert=FILE --set tlsKey=FILE")
+
 // inheritSettings adds the settings of the cluster, and the place of this host in it, to d. Flags take precedence.
 func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 	if offer.OwnCertificate && !d.config.UsesTLS() {
-		return errors.New("the hosts have their own certificates: install one here, and add --set tlsCert=FILE --set tlsKey=FILE")
+		return errOwnCertificate
 	}
 	hosts := slices.DeleteFunc(slices.Sorted(maps.Keys(offer.Hosts)), func(host string) bool { return host == offer.Inviter })
 	if !conf.IsSet(d.text, "fqdn") {

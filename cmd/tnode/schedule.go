@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/cli/backups"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
+	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -30,11 +33,12 @@ func scheduleCommand() *cli.Command {
 			&cli.StringFlag{Name: "at", Value: "02:30", Usage: "`TIME` of day, in the cluster's time zone"},
 			&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep the newest `N` complete backups of each host"},
 			&cli.BoolFlag{Name: "local-disk", DisableDefaultText: true, Usage: "permit a DIR on the system disk or the data disk"},
+			&cli.BoolFlag{Name: "new-key", DisableDefaultText: true, Usage: "replace the recovery key; earlier backups still need the old one"},
 			&cli.BoolFlag{Name: "off", DisableDefaultText: true, Usage: "stop taking and removing backups"},
 		},
 		OnUsageError: usage,
 		Action: func(c *cli.Context) error {
-			changes := c.Args().Present() || c.IsSet("at") || c.IsSet("keep") || c.IsSet("local-disk")
+			changes := c.Args().Present() || c.IsSet("at") || c.IsSet("keep") || c.IsSet("local-disk") || c.IsSet("new-key")
 			if changes && (c.NArg() != 1 || c.Bool("off")) {
 				return usage(c, errors.New("expected either one directory with its flags, or --off"), false)
 			}
@@ -65,7 +69,17 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	if _, err := owner.Become(dataDir); err != nil {
 		return err
 	}
-	job := schedule.Job{Schedule: s, DataDir: dataDir, KeepOmitted: !c.IsSet("keep")}
+	series, err := cluster.Setting(c.Context, conf.BackupSeries)
+	if err != nil {
+		return err
+	}
+	seriesID, _ := strconv.ParseUint(series, 10, 64) // zero if it is unset
+	reminder, err := ensureRecoveryKey(c, cluster)
+	if err != nil {
+		return err
+	}
+	defer fmt.Fprint(c.App.Writer, reminder)
+	job := schedule.Job{Schedule: s, DataDir: dataDir, Series: id.Cluster(seriesID), KeepOmitted: !c.IsSet("keep")}
 	if err := job.Run(c.Context, socket, c.App.Writer); err != nil {
 		return fmt.Errorf("the schedule was not changed: %w", err)
 	}
@@ -87,6 +101,29 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	}
 	fmt.Fprintf(c.App.Writer, "%s\nThe other hosts start now. If a backup fails or is missed, tnode status shows BACKUP_OVERDUE.\n", describeSchedule(s))
 	return nil
+}
+
+// ensureRecoveryKey creates a recovery key if there is none, or if --new-key is set. It prints the key before it
+// stores it, so that no backup depends on an unknown one. reminder is for the end of the output.
+func ensureRecoveryKey(c *cli.Context, cluster *client.Client) (reminder string, _ error) {
+	stored, err := cluster.Setting(c.Context, conf.RecoveryKey)
+	if err != nil {
+		return "", err
+	}
+	if stored != "" && !c.Bool("new-key") {
+		return "", nil
+	}
+	private, public, err := rebuild.NewKey()
+	if err != nil {
+		return "", err
+	}
+	if _, err := fmt.Fprintf(c.App.Writer, "The recovery key, with which tnode init --from rebuilds this site:\n\n%s\n\n", private); err != nil {
+		return "", fmt.Errorf("print the recovery key: %w", err)
+	}
+	if err := cluster.SetSetting(c.Context, conf.RecoveryKey, public); err != nil {
+		return "", fmt.Errorf("store the recovery key: %w: repeat this command with --new-key", err)
+	}
+	return "Keep the recovery key above outside this site, and never with the backups. It is not shown again.\n", nil
 }
 
 // requestedSchedule returns the schedule of the command line. An omitted flag keeps its stored value.

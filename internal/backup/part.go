@@ -64,6 +64,8 @@ type Plan struct {
 	Shards []Shard `json:"shards"`
 	Disk   Disk    `json:"disk"`
 	Users  []User  `json:"users,omitempty"`
+
+	Rebuild *Rebuild `json:"rebuild,omitempty"`
 }
 
 // Disk specifies how much space a backup must leave free on the file system of a host's data
@@ -99,8 +101,9 @@ type Manifest struct {
 	Generation uint64 `json:"generation,omitempty"`
 	// Missing lists the vgroups that could not be read. A backup is complete if there are none.
 	Missing []MissingVgroup `json:"missing,omitempty"`
-	// Users is set only in a super user's backup of all databases.
-	Users []User `json:"users,omitempty"`
+	// Users and Rebuild are set only in a super user's backup of all databases.
+	Users   []User   `json:"users,omitempty"`
+	Rebuild *Rebuild `json:"rebuild,omitempty"`
 }
 
 // MissingVgroup records why a vgroup could not be backed up.

@@ -34,7 +34,11 @@ const (
 	AlertTargets   = "alertTargets"
 	AlertsTested   = "alertsTested"
 	BackupSchedule = "backupSchedule"
+	BackupSeries   = "backupSeries" // see meta.View.BackupSeries
 	Invitation     = "invitation"
+	Rebuilding     = "rebuilding"  // set until tnode init --from has finished
+	RecoveryKey    = "recoveryKey" // its public half; see package node/data/rebuild
+	SessionSeed    = "sessionSeed" // see meta.View.SessionSeed
 )
 
 // EnrolKey is the setting that holds the arbitrator's enrolment key. It overrides the file that the configuration
@@ -58,6 +62,10 @@ var clusterKeys = []ClusterKey{
 	{Name: AlertsTested, Access: LocalRoot},
 	{Name: Invitation, Access: Secret},
 	{Name: BackupSchedule, Access: LocalRoot, Doc: "directory, time and number of the daily backups; see tnode backup schedule"},
+	{Name: BackupSeries, Access: LocalRoot},
+	{Name: Rebuilding, Access: LocalRoot},
+	{Name: RecoveryKey, Access: Secret},
+	{Name: SessionSeed, Access: LocalRoot},
 }
 
 // ClusterKeys returns all cluster settings.

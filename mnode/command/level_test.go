@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -145,6 +146,18 @@ func TestUnknownFieldIsOlderOrNewer(t *testing.T) {
 	for l, want := range map[level.Level]error{level.OldestPeer: meta.ErrOlder, level.Newest + 1: meta.ErrNewer} {
 		if _, err := meta.DecodeView(fmt.Appendf(nil, view, l)); !errors.Is(err, want) {
 			t.Errorf("level %d: got %v, want %v", l, err, want)
+		}
+	}
+}
+
+// Brokers hold messages for the client IDs of release 0.3.0, which include the cluster's ID.
+func TestUpgradeKeepsTheSessionSeed(t *testing.T) {
+	for first, want := range map[level.Level]id.Cluster{level.Third: 77, level.Fourth: 0} {
+		v := &meta.View{Level: first, Cluster: meta.Cluster{ID: 77}}
+		before := v.SessionSeed()
+		SetLevel{Level: level.Fourth}.apply(v, t0)
+		if after := v.SessionSeed(); before != want || after != want {
+			t.Errorf("from level %d: the seed is %d and then %d, want %d", first, before, after, want)
 		}
 	}
 }

@@ -1,9 +1,12 @@
 package meta
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
@@ -17,6 +20,24 @@ type Setting struct {
 
 // Setting returns the stored value of a cluster setting, or "" if there is none.
 func (v *View) Setting(name string) string { return v.Settings[name].Value }
+
+// BackupSeries returns the ID in the names of the directories of scheduled backups. A rebuilt cluster
+// continues those of the lost one.
+func (v *View) BackupSeries() id.Cluster { return cmp.Or(v.idSetting(conf.BackupSeries), v.Cluster.ID) }
+
+// SessionSeed returns the cluster ID that is part of the collectors' MQTT client IDs, or zero for none.
+// Release 0.3.0 always included its own. A site keeps that value, because brokers hold messages for those IDs.
+func (v *View) SessionSeed() id.Cluster {
+	if !v.Level.Has(level.Fourth) {
+		return v.Cluster.ID
+	}
+	return v.idSetting(conf.SessionSeed)
+}
+
+func (v *View) idSetting(name string) id.Cluster {
+	n, _ := strconv.ParseUint(v.Setting(name), 10, 64) // zero if it is unset
+	return id.Cluster(n)
+}
 
 // SettingsWith returns a copy of v.Settings after the adoption of the values in a host's configuration file.
 //

@@ -26,6 +26,7 @@ import (
 // Archiver creates and restores backups. *backup.Service implements it.
 type Archiver interface {
 	Shards(ctx context.Context, s access.Session, databases []string) ([]format.Shard, error)
+	IsSuper(s access.Session) bool
 	Users(s access.Session) []format.User
 	// AdmitList waits until there is memory to decode a list of users or databases.
 	AdmitList(ctx context.Context, s access.Session) (leave func(), err error)
@@ -38,26 +39,29 @@ type Archiver interface {
 
 // backupHandler serves the paths of tnode backup and tnode restore.
 type backupHandler struct {
-	server   *Server
-	archiver Archiver
-	disk     func() format.Disk
+	server    *Server
+	archiver  Archiver
+	rebuilder Rebuilder
+	disk      func() format.Disk
 }
 
 // RegisterBackups registers the backup and restore endpoints on server:
 //
 //	POST /api/v1/restore-user                   restores the user in the JSON body
 //	POST /api/v1/restore-site                   admits the site of a restored database, given its vgroup as JSON
+//	POST /api/v1/rebuild                        restores the rebuild.Records in the JSON body
 //	POST /api/v1/backup/done                    records a complete backup; one database per line
 //	GET  /api/v1/backup?database=a&database=b   lists the vgroups to back up, as JSON
 //	POST /api/v1/backup/7                       exports a vgroup, skipping the day digests in the body
 //	POST /api/v1/restore/a[?overwrite&partial]  restores one frame of tables; with &site, those of a site
-func RegisterBackups(server *Server, auth *Authenticator, archiver Archiver, disk func() format.Disk) {
-	h := &backupHandler{server, archiver, disk}
+func RegisterBackups(server *Server, auth *Authenticator, archiver Archiver, rebuilder Rebuilder, disk func() format.Disk) {
+	h := &backupHandler{server, archiver, rebuilder, disk}
 	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, h.listShards))
 	server.Handle("/api/v1/backup/done", auth.guard(http.MethodPost, h.withAck(h.recordBackup)))
 	server.Handle("/api/v1/backup/", auth.guard(http.MethodPost, h.exportVgroup))
 	server.Handle("/api/v1/restore-user", auth.guard(http.MethodPost, h.withAck(h.restoreUser)))
 	server.Handle("/api/v1/restore-site", auth.guard(http.MethodPost, h.withAck(h.resumeSite)))
+	server.Handle("/api/v1/rebuild", auth.guard(http.MethodPost, h.restoreRecords))
 	server.Handle("/api/v1/restore/", auth.guard(http.MethodPost, h.restore))
 }
 
@@ -68,8 +72,11 @@ func (h *backupHandler) listShards(w http.ResponseWriter, r *http.Request, s acc
 		return err
 	}
 	plan := format.Plan{Shards: shards, Disk: h.disk()}
-	if !r.URL.Query().Has("database") { // a backup of one database may be handed to others
+	if h.archiver.IsSuper(s) && !r.URL.Query().Has("database") { // a backup of one database may be handed to others
 		plan.Users = h.archiver.Users(s)
+		if plan.Rebuild, err = h.rebuilder.Save(); err != nil {
+			return err
+		}
 	}
 	writeJSON(w, plan)
 	return nil

@@ -76,6 +76,7 @@ type Server struct {
 	http   *http.Server
 
 	ready         func(context.Context) error // fixed before Run
+	socketOnly    func() error                // see SetSocketOnly
 	reachesMaster func() error                // fixed before Run
 	stopping      atomic.Bool
 	pages         http.Handler // fixed before Run; nil if there is no console
@@ -216,6 +217,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.serveBrowser(w, r) {
 		return
 	}
+	if s.socketOnly != nil && !overSocket(r.Context()) {
+		if err := s.socketOnly(); err != nil {
+			writeUnavailable(w, err)
+			return
+		}
+	}
 	if isHealthCheck(r) {
 		if err := s.Available(); err != nil {
 			writeUnavailable(w, err)
@@ -269,6 +276,10 @@ func (s *Server) paths() []string {
 // clients retry or try another host. ready may block until its context is done. If the context is
 // already done, it must return the current state. SetReady must be called before Run.
 func (s *Server) SetReady(ready func(context.Context) error) { s.ready = ready }
+
+// SetSocketOnly sets a check that must not block. While it returns an error, the server is unavailable
+// except on the Unix socket. SetSocketOnly must be called before Run.
+func (s *Server) SetSocketOnly(check func() error) { s.socketOnly = check }
 
 // SetReachesMaster sets the check whether a ready host can reach any master. It must not block.
 // SetReachesMaster must be called before Run.

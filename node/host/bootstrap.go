@@ -187,6 +187,7 @@ func (h *Host) explainBootstrapWait(addr string, a lookupResponse, err error) (s
 			addr, err)
 	}
 	text = fmt.Sprintf("the arbitrator at %s reports: %s", addr, meta.MissingDirectoryMessage(a.Dnode, a.Cluster))
+	text += fmt.Sprintf(". Only if all data hosts are lost: stop tnode, run tarbitrator forget --force %d on the arbitrator, and then tnode init --from DIR here", uint64(a.Cluster))
 	text += ". Only if that is another site with the same addresses, or a permanently abandoned cluster: tnode start --new-cluster"
 	return Unadmitted, text
 }

@@ -16,10 +16,13 @@ import (
 // administrator is saved as an ordinary account, so that only root can ever appoint one.
 // The mnode owns the accounts; no state is kept here.
 
+// IsSuper reports whether s is a super user's session, whose backups may include more than rows.
+func (b *Service) IsSuper(s access.Session) bool { return b.access.UserOf(s).Super }
+
 // Users returns the accounts for a backup. They include password hashes, so the list is
 // empty unless the session is a super user's.
 func (b *Service) Users(s access.Session) (users []format.User) {
-	if !b.access.UserOf(s).Super {
+	if !b.IsSuper(s) {
 		return nil
 	}
 	for _, u := range b.cluster.View().Users {

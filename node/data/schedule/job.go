@@ -11,6 +11,8 @@ import (
 	"os"
 	"os/exec"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // The process of a job, "tnode backup job", reads the Job as JSON from standard input, and is cancelled
@@ -30,6 +32,8 @@ const (
 type Job struct {
 	Schedule
 	DataDir string // of the host that serves the backup
+	// Series names the directory of the backups (meta.View.BackupSeries). Zero means the cluster's ID.
+	Series id.Cluster
 	// Due is the scheduled time. If a complete backup has been taken since, the job only checks the
 	// target. Zero takes a backup in any case.
 	Due time.Time

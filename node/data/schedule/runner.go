@@ -113,7 +113,7 @@ const slowJob = 20 * time.Hour
 // complete repeats a job until it succeeds. One failure is not reported, because a failover can cause it.
 func (r *Runner) complete(ctx context.Context, s Schedule) {
 	for failures := 0; ctx.Err() == nil; failures++ {
-		j := Job{Schedule: s, Due: r.lastDue(s)}
+		j := Job{Schedule: s, Series: r.View().BackupSeries(), Due: r.lastDue(s)}
 		slow := time.AfterFunc(slowJob, func() { r.problem.Store(new("it does not finish; check that " + j.Dir + " responds")) })
 		err := r.Execute(ctx, j)
 		slow.Stop()

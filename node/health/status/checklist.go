@@ -90,6 +90,8 @@ func (s Setup) backup() client.SetupStep {
 		step.Text, step.Command = "a backup is overdue", schedule
 	case scheduled && step.Last.IsZero():
 		step.Text, step.Command = "backups are scheduled, but no database has one yet", schedule
+	case scheduled && s.View.Setting(conf.RecoveryKey) == "":
+		step.Text, step.Command = "there is no recovery key, so backups lack the settings and the CA", schedule
 	case scheduled:
 		step.Text = "backups are scheduled"
 	case monitored && !step.Last.IsZero(): // the site has its own schedule

@@ -34,6 +34,7 @@ func TestChecklist(t *testing.T) {
 		{"arbitrator with a target", func(s *Setup) { s.Arbitrator = peer.AlertingWorks }, ""},
 		{"TLS on only this host", raise(alarm.CertificatesDiffer), "encryption"},
 		{"scheduled, but never taken", func(s *Setup) { s.View.Databases[0].BackedUp = time.Time{} }, "backup"},
+		{"no recovery key", func(s *Setup) { delete(s.View.Settings, conf.RecoveryKey) }, "backup"},
 		{"overdue backup", raise(alarm.BackupOverdue), "backup"},
 		{"one manual backup", func(s *Setup) { delete(s.View.Settings, conf.BackupSchedule) }, "backup"},
 		{"own schedule", func(s *Setup) {
@@ -44,7 +45,7 @@ func TestChecklist(t *testing.T) {
 		s := Setup{Config: conf.Config{TLSCAKey: "ca.key"}, Targets: []notify.Target{{URL: "https://a"}}, View: &meta.View{
 			Dnodes:      []meta.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}}},
 			Databases:   []meta.Database{{BackedUp: at, MaxSilence: time.Hour}, {}},
-			Settings:    map[string]meta.Setting{conf.AlertsTested: {Value: at.Format(time.RFC3339)}, conf.BackupSchedule: {Value: "{}"}},
+			Settings:    map[string]meta.Setting{conf.AlertsTested: {Value: at.Format(time.RFC3339)}, conf.BackupSchedule: {Value: "{}"}, conf.RecoveryKey: {Value: "age1"}},
 			DrillPassed: at,
 		}}
 		c.change(&s)

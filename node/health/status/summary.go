@@ -189,6 +189,7 @@ func DnodeName(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
 func (o Overview) Summary(alarms AlarmState, s client.Status) client.Status {
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Name = o.View.Cluster.Name
+	s.SessionSeed = strconv.FormatUint(uint64(o.View.SessionSeed()), 10)
 	s.Level = int(o.View.Level)
 	s.Comparing = o.View.Comparison.Running
 	s.ComparisonPassed = o.View.Comparison.Passed

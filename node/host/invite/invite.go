@@ -37,7 +37,7 @@ type Joiner struct {
 	Member   bool // its directory has joined a cluster before
 }
 
-// An Offer is what a new host inherits.
+// An Offer is what a new host inherits. Backups store it too (package node/data/rebuild).
 type Offer struct {
 	Inviter        string            // its endpoint
 	Hosts          map[string]string // the labels of each present or planned host, by endpoint
@@ -138,11 +138,7 @@ func preview(view *meta.View, config conf.Config) Offer {
 }
 
 // addKeys completes a preview. It fails if the CA cannot certify the joiner.
-func (s Server) addKeys(o *Offer, view *meta.View, config conf.Config, g Joiner) (err error) {
-	o.Files = map[string][]byte{}
-	if key := view.EnrolKey(s.Secrets.Enrol); key != (peer.Secret{}) {
-		o.Files["enrolKey"] = hex.AppendEncode(nil, key[:])
-	}
+func (s Server) addKeys(o *Offer, view *meta.View, config conf.Config, g Joiner) error {
 	if ca := s.Secrets.CA; ca != nil {
 		name, _, err := net.SplitHostPort(g.EndPoint)
 		if err != nil {
@@ -151,6 +147,24 @@ func (s Server) addKeys(o *Offer, view *meta.View, config conf.Config, g Joiner)
 		if _, err := ca.Issue([]string{name}, time.Now()); err != nil {
 			return err
 		}
+	}
+	return s.addFiles(o, view, config)
+}
+
+// Offer returns the complete Offer, with its secrets.
+func (s Server) Offer() (Offer, error) {
+	view, config := s.Cluster.View(), s.Config()
+	o := preview(view, config)
+	err := s.addFiles(&o, view, config)
+	return o, err
+}
+
+func (s Server) addFiles(o *Offer, view *meta.View, config conf.Config) (err error) {
+	o.Files = map[string][]byte{}
+	if key := view.EnrolKey(s.Secrets.Enrol); key != (peer.Secret{}) {
+		o.Files["enrolKey"] = hex.AppendEncode(nil, key[:])
+	}
+	if ca := s.Secrets.CA; ca != nil {
 		o.Files["tlsCAKey"] = ca.PEM()
 	}
 	if config.TLSClientCA != "" {

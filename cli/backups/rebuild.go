@@ -1,0 +1,107 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
+)
+
+// This file fills the new cluster of tnode init --from. Every step is idempotent.
+//
+// Invariant: accounts, settings and pipes come only from a rebuild.State, which the recovery key authenticates.
+
+// An Origin is the backup from which a site is rebuilt. Only State is authenticated.
+type Origin struct {
+	Path      string
+	Cluster   id.Cluster
+	Taken     time.Time
+	Databases []string
+	backup.Rebuild
+	State *rebuild.State // nil until Unseal succeeds
+}
+
+// ReadOrigin reads the manifest of a backup. from is as for Restore, but cannot be standard input.
+func (t *Tool) ReadOrigin(from string) (*Origin, error) {
+	if from == "-" {
+		return nil, errors.New("a rebuild reads its backup twice: save the stream to a file")
+	}
+	in, err := t.open(from, Selection{})
+	if err != nil {
+		return nil, err
+	}
+	defer in.close()
+	if in.stream != nil { // the manifest is at the end
+		if err := in.walkStream(func(backup.Frame, backup.PartSummary) error { return nil }); err != nil {
+			return nil, err
+		}
+	}
+	m := in.manifest
+	if len(m.Parts) == 0 {
+		return nil, fmt.Errorf("%s has no database: specify another backup", from)
+	}
+	first := m.Parts[0].Shard
+	o := &Origin{Path: from, Cluster: first.Cluster, Taken: first.Taken}
+	o.Rebuild = backup.Rebuild{Series: o.Cluster, SessionSeed: o.Cluster} // as in release 0.3.0
+	if m.Rebuild != nil {
+		o.Rebuild = *m.Rebuild
+	}
+	for _, p := range m.Parts {
+		o.Databases = append(o.Databases, p.Shard.Database)
+	}
+	o.Databases = slices.Compact(o.Databases)
+	return o, nil
+}
+
+// Unseal sets o.State, and replaces the fields that it authenticates.
+func (o *Origin) Unseal(key string) (err error) {
+	if o.State, err = rebuild.Open(o.Sealed, key); err != nil {
+		return err
+	}
+	o.Cluster, o.Taken = o.State.Cluster, o.State.Taken
+	return nil
+}
+
+// Rebuild restores o, and ends the rebuild. The client must be root on the Unix socket, and conf.Rebuilding
+// must be set. After a GapsError the rebuild has ended too. After any other error it must be repeated.
+func (t *Tool) Rebuild(ctx context.Context, o *Origin) error {
+	sel := Selection{Merge: true}
+	settings := map[string]string{}
+	if o.State != nil {
+		sel.streams = &o.State.Streams
+		maps.Copy(settings, o.State.Settings)
+	}
+	gaps := t.Restore(ctx, o.Path, sel)
+	if gaps != nil && !errors.As(gaps, new(GapsError)) {
+		return gaps
+	}
+	if o.State != nil {
+		if err := t.post(ctx, "/api/v1/rebuild", o.State.Records); err != nil {
+			return err
+		}
+	}
+	settings[conf.SessionSeed] = fmt.Sprint(uint64(o.SessionSeed))
+	if gaps == nil { // otherwise new backups must not displace those that can fill the gaps
+		settings[conf.BackupSeries] = fmt.Sprint(uint64(o.Series))
+	}
+	last := []string{conf.BackupSchedule, conf.Rebuilding} // the first backup needs all other settings
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), func(name string) bool { return slices.Contains(last, name) })
+	for _, name := range append(names, last...) {
+		if err := t.client.SetSetting(ctx, name, settings[name]); err != nil {
+			return fmt.Errorf("restore the setting %s: %w", name, err)
+		}
+	}
+	return gaps
+}
+
+// A GapsError reports that a restore has ended, and that the backup lacks data or a stream is missing.
+type GapsError struct{ error }
+
+func (e GapsError) Unwrap() error { return e.error }

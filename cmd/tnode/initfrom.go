@@ -1,0 +1,249 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/tarbitrator/tarbitrator/cli/backups"
+	"github.com/tarbitrator/tarbitrator/cli/cmdline"
+	"github.com/tarbitrator/tarbitrator/cli/doctor"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+)
+
+// This file implements tnode init --from, which configures the first host of a new cluster like a lost one,
+// and restores a backup into it.
+//
+// Invariant: it changes only a cluster that it has created, and only until it has finished. Until the host
+// serves, the file rebuildMarker identifies that cluster. Afterwards, the setting conf.Rebuilding does.
+
+// rebuildMarker is beside the configuration file.
+const rebuildMarker = "rebuilding"
+
+func (d *draft) markerPath() string { return filepath.Join(filepath.Dir(d.path), rebuildMarker) }
+
+// rebuildID is the content of both markers. It keeps a repeated command from mixing the backups of two sites.
+func rebuildID(o *backups.Origin) string { return fmt.Sprint(uint64(o.Series)) }
+
+func rebuildSite(c *cli.Context, d *draft) error {
+	origin, err := backups.New(nil, os.Stderr).ReadOrigin(c.String("from"))
+	if err == nil {
+		err = unseal(c, origin)
+	}
+	if err != nil {
+		return fmt.Errorf("nothing was written: %w", err)
+	}
+	if err := d.set(flagSettings(c)...); err != nil { // isMember needs dataDir
+		return err
+	}
+	if d.isMember() {
+		err = checkResumable(c, d, origin)
+	} else {
+		err = startFromOrigin(c, d, origin)
+	}
+	if err != nil {
+		return err
+	}
+	if !d.systemd && !d.isMember() {
+		fmt.Fprintln(c.App.Writer, "Then repeat this command, which restores the backup.")
+		return nil
+	}
+	fmt.Fprintf(c.App.Writer, "Restoring the state of %s. Clients are refused until that is done.\n", origin.Taken.Local().Format(time.DateTime))
+	gaps := restoreOrigin(c, d, origin)
+	if gaps != nil && !errors.As(gaps, new(backups.GapsError)) {
+		return fmt.Errorf("%w\nTo resume the rebuild, repeat this command unchanged", gaps)
+	}
+	return errors.Join(gaps, adviseAfterRebuild(c, d, origin))
+}
+
+// unseal opens o with the recovery key, unless the operator has chosen to continue without it.
+func unseal(c *cli.Context, o *backups.Origin) error {
+	if c.Bool("without-key") {
+		return nil
+	}
+	key, err := readRecoveryKey(c, o)
+	if err == nil {
+		err = o.Unseal(key)
+	}
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w\nWithout the key, only these databases and their streams can be restored: %s.\n"+
+		"Accounts, settings, alerts, pipes and the CA cannot, so clients must be set up again.\n"+
+		"To accept that, add --without-key, and the hosts and flags of a new cluster", err, printable.Escape(strings.Join(o.Databases, ", ")))
+}
+
+func readRecoveryKey(c *cli.Context, o *backups.Origin) (string, error) {
+	switch {
+	case len(o.Sealed) == 0:
+		return "", errors.New("the backup was taken without a recovery key, or its manifest is damaged")
+	case c.IsSet("recovery-key"):
+		return cmdline.ReadPasswordFile(c.String("recovery-key"))
+	case term.IsTerminal(int(os.Stdin.Fd())):
+		return cmdline.AskPassword(c.Context, "Recovery key: ")
+	}
+	return "", errors.New("expected the key that tnode backup schedule has printed: add --recovery-key FILE")
+}
+
+// checkResumable returns an error unless this host's cluster is an unfinished rebuild of o.
+func checkResumable(c *cli.Context, d *draft, o *backups.Origin) error {
+	if hasContent(d.markerPath(), []byte(rebuildID(o))) {
+		return nil
+	}
+	self, err := record.ReadIdentity(d.config.DataDir)
+	if err != nil {
+		return err
+	}
+	cluster, _, err := dialLocal(c)
+	if err != nil {
+		return fmt.Errorf("nothing was written: this host is already in a cluster: %w", err)
+	}
+	defer cluster.Close()
+	if current, err := cluster.Setting(c.Context, conf.Rebuilding); err != nil || current == rebuildID(o) {
+		return err
+	}
+	return fmt.Errorf("nothing was written: this host is already in cluster %d. To add a host, run tnode invite; to get rows back, tnode restore.\n"+
+		"Only if that cluster has nothing that you need: stop tnode, move the contents of dataDir aside, "+
+		"run tarbitrator forget --force %[1]d on its arbitrator, and repeat this command", uint64(self.Cluster))
+}
+
+// startFromOrigin configures and starts the first host, after all checks have passed.
+func startFromOrigin(c *cli.Context, d *draft, o *backups.Origin) (err error) {
+	lost := doctor.LostCluster{ID: o.Cluster}
+	if o.State == nil {
+		err = applyArguments(c, d)
+	} else {
+		lost.Hosts = slices.Sorted(maps.Keys(o.State.Host.Hosts))
+		if err := d.set(savedSettings(d, o.State)...); err != nil {
+			return err
+		}
+		lost.Arbitrators = conf.Arbitrators(d.config.Arbitrator)
+		err = applyState(c, d, o.State)
+	}
+	if err != nil {
+		return err
+	}
+	if !d.isFirst() {
+		return usage(c, errors.New("nothing was written: list this host first"), false)
+	}
+	lost.Hosts = union(lost.Hosts, []string{d.config.FirstEp, d.config.SecondEp})
+	lost.Arbitrators = union(lost.Arbitrators, conf.Arbitrators(d.config.Arbitrator))
+	if lost.EnrolKey, err = d.enrolKey(); err != nil {
+		return err
+	}
+	fmt.Fprintln(c.App.Writer, "Checking that the old hosts are gone.")
+	if err = lost.Check(c.Context, d.config); err == nil {
+		err = completeInit(c, d)
+	}
+	if err != nil {
+		return fmt.Errorf("nothing was written: %w", err)
+	}
+	d.files[d.markerPath()] = []byte(rebuildID(o))
+	_, err = d.saveAndStart(c)
+	return err
+}
+
+// union returns the distinct texts of a and b, without the empty one.
+func union(a, b []string) []string {
+	all := slices.DeleteFunc(slices.Concat(a, b), func(text string) bool { return text == "" })
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// savedSettings returns the lines of the lost cluster's configuration.
+func savedSettings(d *draft, s *rebuild.State) []conf.Setting {
+	hasOwnPort := func(line conf.Setting) bool { return line.Key == "httpPort" && conf.IsSet(d.text, line.Key) }
+	return append(slices.DeleteFunc(slices.Clone(s.Host.Settings), hasOwnPort), conf.Setting{Key: "clusterName", Value: s.Name})
+}
+
+// applyState gives d the hosts and the key files of the lost cluster. The command line takes precedence.
+func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
+	if c.Args().Present() {
+		err = applyArguments(c, d)
+	} else {
+		err = applySavedHosts(c, d, s.Host.Hosts)
+	}
+	if err != nil {
+		return err
+	}
+	if s.Host.OwnCertificate && !d.config.UsesTLS() && !c.Bool("tls") {
+		return errOwnCertificate
+	}
+	files := maps.Clone(s.Host.Files)
+	if c.IsSet("enrol-key") {
+		delete(files, "enrolKey")
+	}
+	if c.IsSet("ca-key") {
+		delete(files, "tlsCAKey")
+	}
+	return inheritFiles(d, files)
+}
+
+// applySavedHosts makes this machine the first host, whichever it was before. labels has those of each endpoint.
+func applySavedHosts(c *cli.Context, d *draft, labels map[string]string) error {
+	hosts := slices.Sorted(maps.Keys(labels))
+	if err := applyHosts(c, d, hosts); err != nil {
+		return err
+	}
+	self := d.config.EndPoint()
+	settings := append(d.unset(conf.Setting{Key: "labels", Value: labels[self]}), conf.Setting{Key: "firstEp", Value: self})
+	if i := slices.IndexFunc(hosts, func(host string) bool { return host != self }); i >= 0 {
+		settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[i]})
+	}
+	return d.set(settings...)
+}
+
+// restoreOrigin fills the cluster of the local host. Its errors are those of backups.Tool.Rebuild.
+func restoreOrigin(c *cli.Context, d *draft, o *backups.Origin) error {
+	if err := awaitServing(c.Context, d.config); err != nil {
+		return err
+	}
+	cluster, err := socketClient(d.config)
+	if err != nil {
+		return err
+	}
+	defer cluster.Close()
+	if err := cluster.SetSetting(c.Context, conf.Rebuilding, rebuildID(o)); err != nil {
+		return err
+	}
+	if err := os.Remove(d.markerPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if o.State != nil {
+		for _, given := range flagSettings(c) { // the command line takes precedence
+			key, _ := conf.FindClusterKey(given.Key)
+			delete(o.State.Settings, key.Name)
+		}
+	}
+	return backups.New(cluster, os.Stderr).Rebuild(c.Context, o)
+}
+
+func adviseAfterRebuild(c *cli.Context, d *draft, o *backups.Origin) error {
+	w := printable.NewWriter(c.App.Writer)
+	if o.State == nil {
+		fmt.Fprintf(w, "The databases are restored. Run tnode password, and the steps that tnode doctor lists.\n"+
+			"Only if no stranger could write to the backup, restore its accounts: tnode restore --users %s\n", o.Path)
+	} else {
+		fmt.Fprintln(w, "The accounts, settings, alerts and backup schedule are restored.")
+		for _, p := range o.State.Records.Pipes {
+			fmt.Fprintf(w, "Pipe %s is stopped, because its sink may have newer rows: see tnode help sites/replication-operations#undo-and-restore-with-pipes\n", p.Name)
+		}
+	}
+	if d.config.SecondEp == "" || !isOnlyHost(c.Context, d.config) {
+		return nil
+	}
+	fmt.Fprintln(w, "All rows have one copy until the second host has joined.")
+	return printInvitation(c)
+}

@@ -1,0 +1,253 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+)
+
+// newRecoveryKey returns a file with a new key. Unless h is nil, its cluster uses the key.
+func newRecoveryKey(t *testing.T, h *programs.Process) string {
+	private, public, err := rebuild.NewKey()
+	vtest.Must(t, err)
+	if h != nil {
+		vtest.Must(t, testhost.DialSocket(t, h).SetSetting(t.Context(), conf.RecoveryKey, public))
+	}
+	path := filepath.Join(t.TempDir(), "key")
+	vtest.Must(t, os.WriteFile(path, []byte(private+"\n"), 0o600))
+	return path
+}
+
+// burn destroys a host. Its new configuration has only the lines that tell apart the hosts of one machine.
+func burn(t *testing.T, h *programs.Process) {
+	h.Stop()
+	programs.Wipe(t, h)
+	own := regexp.MustCompile(`(?m)^(fqdn|bind|serverPort|httpPort|gossipPort|dataDir|logDir) .*\n`)
+	vtest.Must(t, os.WriteFile(h.Conf, bytes.Join(own.FindAll(contentOf(t, h.Conf), -1), nil), 0o600))
+	vtest.Must(t, os.RemoveAll(filepath.Join(h.Dir, caKeyName)))
+}
+
+func contentOf(t *testing.T, path string) []byte {
+	b, err := os.ReadFile(path)
+	vtest.Must(t, err)
+	return b
+}
+
+// startHost starts h, and returns a client on its socket.
+func startHost(t *testing.T, h *programs.Process) *client.Client {
+	h.Start()
+	programs.Await(t, "the host serves", func() bool {
+		code, _ := runTnode(t, "sql", "-c", h.Conf, "-s", "SHOW DATABASES")
+		return code == 0
+	})
+	return testhost.DialSocket(t, h)
+}
+
+func mqttClientID(t *testing.T, h *programs.Process, account string) string {
+	out := mustRunTnode(t, "collector", "add", account, "-c", h.Conf, "--database", "plant", "--for", "mqtt", "--topic", "plant/#")
+	return regexp.MustCompile(`client_id = ".+"`).FindString(out)
+}
+
+func editManifest(t *testing.T, dir string, edit func(*backup.Manifest)) {
+	path := filepath.Join(dir, "whole")
+	m, err := backup.DecodeManifest(contentOf(t, path))
+	vtest.Must(t, err)
+	edit(&m)
+	b, err := m.Append(nil)
+	vtest.Must(t, err)
+	vtest.Must(t, os.WriteFile(path, b, 0o600))
+}
+
+// savedState takes a backup, and opens it with the key in a file.
+func savedState(t *testing.T, h *programs.Process, key string) *rebuild.State {
+	dir := filepath.Join(t.TempDir(), "b")
+	mustRunTnode(t, "backup", "-c", h.Conf, dir)
+	m, err := backup.DecodeManifest(contentOf(t, filepath.Join(dir, "whole")))
+	vtest.Must(t, err)
+	state, err := rebuild.Open(m.Rebuild.Sealed, string(contentOf(t, key)))
+	vtest.Must(t, err)
+	return state
+}
+
+func TestRebuildPair(t *testing.T) {
+	t.Parallel()
+	arbitrator, a, b, c := testhost.Pair(t, "httpCodeServerError 1")
+	for _, statement := range []string{
+		"CREATE DATABASE plant REPLICA 2 VGROUPS 2", "CREATE DATABASE archive REPLICA 2",
+		"CREATE STABLE plant.pumps (ts TIMESTAMP, v DOUBLE) TAGS (n INT)", "INSERT INTO plant.p USING plant.pumps TAGS (1) VALUES (NOW, 2.5)",
+		"CREATE STREAM hourly INTO history.pumps AS SELECT _wstart, AVG(v) AS v FROM plant.pumps PARTITION BY tbname INTERVAL(1h)",
+		"CREATE USER chief PASS 'first-Secret-1'", "ALTER USER chief SUPER 1",
+		"CREATE USER display PASS 'second-Secret-1' SYSINFO 0", "GRANT READ ON plant.pumps TO display",
+		"CREATE PIPE office WITH SINK ('sink.node-urls'='127.0.0.1:1', 'sink.password'='sink-Secret-1')",
+		"ALTER DATABASE archive READONLY 1", "ALTER CLUSTER NAME 'North'", "ALTER CLUSTER SET maxFutureTime '2h'", "ALTER CLUSTER SET keep '40'",
+		"ALTER USER root PASS 'root-Secret-1'",
+	} {
+		programs.Query(t, c, statement)
+	}
+	local := testhost.DialSocket(t, a)
+	session, key, dir := mqttClientID(t, a, "pumps"), newRecoveryKey(t, a), filepath.Join(t.TempDir(), "b")
+	const targets = `[{"url":"http://127.0.0.1:1/hook-Secret"}]`
+	vtest.Must(t, local.SetSetting(t.Context(), conf.AlertTargets, targets))
+	grants := fmt.Sprint(programs.Query(t, local, "SHOW GRANTS").Data)
+	mustRunTnode(t, "backup", "-c", a.Conf, dir)
+	editManifest(t, dir, func(m *backup.Manifest) {
+		m.Users = append(m.Users, backup.User{Name: "intruder", Hash: m.Users[0].Hash, Enabled: true})
+	})
+
+	// The former second host becomes the first one.
+	command := []string{"init", "-c", b.Conf, "--from", dir, "--recovery-key", key, "--set", "keep=50", "--set", "fqdn=127.0.0.1"}
+	checkTnodeFails(t, "this host is already in cluster", command...)
+	burn(t, b)
+	blank := contentOf(t, b.Conf)
+	checkTnodeFails(t, a.Peer+" still runs in the cluster of this backup", command...)
+	burn(t, a)
+	checkTnodeFails(t, "add --recovery-key", command[:5]...)
+	checkTnodeFails(t, "can be restored: archive, history, plant.", "init", "-c", b.Conf, "--from", dir, "--recovery-key", newRecoveryKey(t, nil))
+	checkTnodeFails(t, "tarbitrator forget --force ", command...)
+	if !bytes.Equal(contentOf(t, b.Conf), blank) {
+		t.Fatal("a refused command has changed the configuration")
+	}
+	checkTnodeFails(t, "tarbitrator forget --force ", append(command, "--arbitrator", "127.0.0.1:1")...) // the old one could still elect an old host
+	arbitrator.Stop()
+	programs.Wipe(t, arbitrator)
+	arbitrator.Start()
+	mustRunTnode(t, command...)
+	local = startHost(t, b)
+
+	// An attempt that fails halfway keeps the clients out.
+	programs.Query(t, local, "CREATE DATABASE plant REPLICA 1 READONLY 1")
+	checkTnodeFails(t, "To resume the rebuild", command...)
+	write, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+b.HTTP+"/api/v2/write?bucket=plant", strings.NewReader("m v=1"))
+	vtest.Must(t, err)
+	if status, text := testhost.Do(t, write); status != http.StatusServiceUnavailable {
+		t.Errorf("a write during the rebuild: %d %s", status, text)
+	}
+	programs.Query(t, local, "DROP DATABASE plant")
+	out := mustRunTnode(t, command...)
+	checkTnodeFails(t, "this host is already in cluster", command...)
+	if _, err := local.PostOnce(t.Context(), "/api/v1/rebuild", []byte("{}")); err == nil {
+		t.Error("accounts can be restored after the rebuild")
+	}
+
+	join := regexp.MustCompile(`(?m)^tnode (join .*)`).FindStringSubmatch(out)
+	if join == nil || !strings.Contains(out, "Pipe office is stopped") {
+		t.Fatalf("the output lacks the next steps:\n%s", out)
+	}
+	mustRunTnode(t, append(strings.Fields(join[1]), "-c", a.Conf)...)
+	startHost(t, a)
+	programs.AwaitInSync(t, local)
+	programs.AwaitCell(t, local, "SHOW CREATE DATABASE plant", "Create Database", "REPLICA 2")
+	programs.AwaitCell(t, local, "SHOW CREATE DATABASE archive", "Create Database", "READONLY 1")
+	programs.AwaitCell(t, local, "SHOW STREAMS", "stream_name", "hourly")
+	checkData(t, local, "SHOW GRANTS", grants)
+	for user, password := range map[string]string{"root": "root-Secret-1", "chief": "first-Secret-1", "display": "second-Secret-1"} {
+		config := client.DefaultConfig()
+		config.User, config.Password = user, password
+		remote := programs.DialWith(t, config, a)
+		checkData(t, remote, "SELECT v FROM plant.pumps", "[[2.5]]")
+		if _, err := remote.PostOnce(t.Context(), "/api/v1/rebuild", []byte("{}")); err == nil || !strings.Contains(err.Error(), "Permission denied") {
+			t.Errorf("%s restores accounts over the network: %v", user, err)
+		}
+		if _, err := remote.Exec(t.Context(), "ALTER USER display SYSINFO 0"); (err != nil) != (user == "display") {
+			t.Errorf("%s manages accounts: %v", user, err)
+		}
+	}
+	for name, want := range map[string]string{conf.AlertTargets: targets, "maxFutureTime": "2h", "keep": "50"} {
+		if got, err := local.Setting(t.Context(), name); got != want {
+			t.Errorf("%s is %q, %v, want %q", name, got, err, want)
+		}
+	}
+	state := savedState(t, b, key)
+	pipe := state.Records.Pipes[0]
+	if state.Name != "North" || len(state.Records.Users) != 4 || !pipe.Stopped || pipe.Sink.Password != "sink-Secret-1" {
+		t.Errorf("the next backup has %+v", state)
+	}
+	if config, _, err := readConfig(a.Conf); err != nil || !config.HTTPCodeServerError {
+		t.Errorf("the configuration was not restored: %v", err)
+	}
+	if got := mqttClientID(t, a, "second"); got != session {
+		t.Errorf("got %s, want %s", got, session)
+	}
+}
+
+func TestRebuildRestoresTheCA(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE plant")
+	mustRunTnode(t, "init", "-c", h.Conf, "--tls", "--tls-names", "db.example.com")
+	h.Stop()
+	vtest.Must(t, startHost(t, h).SetSetting(t.Context(), conf.SessionSeed, "77"))
+	session := mqttClientID(t, h, "pumps")
+	ca, key := contentOf(t, filepath.Join(h.Dir, caKeyName)), newRecoveryKey(t, h)
+	code, stream, log := runPiped(t, "", "backup", "-c", h.Conf, "-")
+	if code != 0 || strings.Contains(stream, "PRIVATE KEY") {
+		t.Fatalf("exit code %d, or the CA is not encrypted: %s", code, log)
+	}
+	file := filepath.Join(t.TempDir(), "backup")
+	vtest.Must(t, os.WriteFile(file, []byte(stream), 0o600))
+	burn(t, h)
+
+	command := []string{"init", "-c", h.Conf, "--from", file, "--recovery-key", key, "--tls"}
+	expectExit(t, 0, "Then repeat this command", command)
+	startHost(t, h)
+	mustRunTnode(t, command...)
+	config, _, err := readConfig(h.Conf)
+	if err != nil || config.TLSNames != "db.example.com" || config.DefaultPassword || !bytes.Equal(contentOf(t, config.TLSCAKey), ca) {
+		t.Errorf("the CA or its names have changed: %v\n%s", err, contentOf(t, h.Conf))
+	}
+	if got := mqttClientID(t, h, "second"); got != session {
+		t.Errorf("got %s, want %s", got, session)
+	}
+}
+
+func TestRebuildWithoutKey(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	session := mqttClientID(t, h, "pumps")
+	programs.Query(t, c, "CREATE TABLE plant.t (ts TIMESTAMP, n INT)")
+	programs.Query(t, c, "INSERT INTO plant.t VALUES (NOW, 1)")
+	dir := filepath.Join(t.TempDir(), "b")
+	mustRunTnode(t, "backup", "-c", h.Conf, dir)
+	editManifest(t, dir, func(m *backup.Manifest) { m.Missing = []backup.MissingVgroup{{Database: "lost"}} })
+	burn(t, h)
+
+	checkTnodeFails(t, "taken without a recovery key", "init", "-c", h.Conf, "--from", dir)
+	command := []string{"init", "-c", h.Conf, "--from", dir, "--without-key", h.Peer}
+	mustRunTnode(t, command...)
+	local := startHost(t, h)
+	checkTnodeFails(t, "lost, vgroup 0: not backed up", command...)
+	checkData(t, local, "SELECT n FROM plant.t", "[[1]]")
+	if users := programs.Query(t, local, "SHOW USERS").Data; len(users) != 1 {
+		t.Errorf("accounts were restored without the key: %v", users)
+	}
+	for _, name := range []string{conf.Rebuilding, conf.BackupSeries} { // the backup has gaps
+		if value, err := local.Setting(t.Context(), name); value != "" || err != nil {
+			t.Errorf("%s is %q, %v", name, value, err)
+		}
+	}
+	if got := mqttClientID(t, h, "pumps"); got != session {
+		t.Errorf("got %s, want %s", got, session)
+	}
+}
+
+func TestMQTTClientIDIsTheSameInAnotherCluster(t *testing.T) {
+	t.Parallel()
+	a, _ := testhost.Single(t)
+	b, _ := testhost.Single(t)
+	if first, second := mqttClientID(t, a, "pumps"), mqttClientID(t, b, "other"); first != second || first == "" {
+		t.Errorf("got %s and %s", first, second)
+	}
+}

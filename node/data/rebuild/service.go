@@ -1,0 +1,143 @@
+package rebuild
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/invite"
+)
+
+// A Service is a host's part in a rebuild. All fields are required. It is safe for concurrent use.
+type Service struct {
+	Cluster invite.Cluster
+	Offer   func() (invite.Offer, error)
+	MaxWait time.Duration // how long one change waits for the mnode's leader
+}
+
+// Save returns what a backup of all databases holds for a rebuild.
+func (s *Service) Save() (*backup.Rebuild, error) {
+	v := s.Cluster.View()
+	saved := &backup.Rebuild{Series: v.BackupSeries(), SessionSeed: v.SessionSeed()}
+	key := v.Setting(conf.RecoveryKey)
+	if key == "" {
+		return saved, nil
+	}
+	host, err := s.Offer()
+	if err == nil {
+		saved.Sealed, err = stateOf(v, host).Seal(key)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("save the settings: %w", err)
+	}
+	return saved, nil
+}
+
+// unsavedSettings are restored by other means, or are only valid for the present machines.
+var unsavedSettings = []string{
+	"arbitrator", conf.EnrolKey, // in State.Host
+	conf.BackupSeries, conf.SessionSeed, // in backup.Rebuild
+	conf.AlertsTested, conf.Invitation, conf.Rebuilding,
+}
+
+func stateOf(v *meta.View, host invite.Offer) State {
+	s := State{Cluster: v.Cluster.ID, Name: v.Cluster.Name, Taken: time.Now().UTC(), Host: host, Settings: map[string]string{}}
+	for _, k := range conf.ClusterKeys() {
+		savedElsewhere := k.AtStart || slices.Contains(unsavedSettings, k.Name)
+		if value := v.Setting(k.Name); value != "" && !savedElsewhere {
+			s.Settings[k.Name] = value
+		}
+	}
+	for _, r := range v.Rollups() {
+		s.Streams = append(s.Streams, r.SQL())
+	}
+	s.Records.Users = v.Users
+	for _, p := range v.Pipes {
+		p.Sink = v.SinkOf(p)
+		s.Records.Pipes = append(s.Records.Pipes, p)
+	}
+	for _, db := range v.Databases {
+		if db.ReadOnly {
+			s.Records.ReadOnly = append(s.Records.ReadOnly, db.Name)
+		}
+	}
+	return s
+}
+
+// InProgress returns an error during a rebuild. Clients then get that error and retry, whereas some
+// would discard their rows if their account or database were missing.
+func (s *Service) InProgress() error {
+	if s.Cluster.View().Setting(conf.Rebuilding) == "" {
+		return nil
+	}
+	return errors.New("the cluster is being rebuilt from a backup: if tnode init --from was interrupted, repeat it")
+}
+
+// Restore creates the missing accounts and pipes of r, and sets root's password. The pipes are stopped.
+// It omits what refers to a missing database. It is idempotent, and fails unless a rebuild is in progress.
+func (s *Service) Restore(ctx context.Context, r Records) error {
+	if s.InProgress() == nil {
+		return meta.Errorf(errcode.Conflict, "restore accounts and pipes: the cluster is not being rebuilt; use tnode init --from")
+	}
+	v := s.Cluster.View()
+	for _, name := range r.ReadOnly {
+		if err := s.exec(ctx, command.SetReadOnly{Database: name, On: true}, errcode.NoDatabase); err != nil {
+			return fmt.Errorf("restore READONLY of %s: %w", name, err)
+		}
+	}
+	for _, u := range r.Users {
+		if err := s.exec(ctx, userCommand(v, u), errcode.UserExists); err != nil {
+			return fmt.Errorf("restore user %s: %w", u.Name, err)
+		}
+	}
+	for _, p := range r.Pipes {
+		if err := s.exec(ctx, pipeCommand(p)); err != nil {
+			return fmt.Errorf("restore pipe %s: %w", p.Name, err)
+		}
+	}
+	return nil
+}
+
+// exec runs c. It ignores a rejection with one of the harmless codes.
+func (s *Service) exec(ctx context.Context, c command.Command, harmless ...uint16) error {
+	ctx, cancel := context.WithTimeout(ctx, s.MaxWait)
+	defer cancel()
+	err := s.Cluster.Exec(ctx, c)
+	if rejected, ok := errors.AsType[*meta.Error](err); ok && slices.Contains(harmless, rejected.Code) {
+		return nil
+	}
+	return err
+}
+
+func userCommand(v *meta.View, u meta.User) command.Command {
+	if u.IsRoot() {
+		return command.AlterUser{Name: u.Name, Hash: u.Hash, Default: u.Default}
+	}
+	lacksDatabase := func(g meta.Grant) bool {
+		_, exists := v.Database(g.Database)
+		return g.Database != "" && !exists
+	}
+	account := command.Account{Enable: &u.Enabled, Sysinfo: &u.Sysinfo, CreateDB: &u.CreateDB, ImportUsers: &u.ImportUsers, Super: &u.Super}
+	return command.RestoreUser{
+		User:   command.CreateUser{Name: u.Name, Hash: u.Hash, Default: u.Default, Account: account},
+		Grants: slices.DeleteFunc(slices.Clone(u.Grants), lacksDatabase),
+	}
+}
+
+func pipeCommand(p meta.Pipe) command.Command {
+	sink := p.Sink
+	return command.CreatePipe{
+		Name: p.Name, Lenient: true, Stopped: true, Suffix: p.Suffix, NoRemovals: p.NoRemovals,
+		Change: command.PipeChange{
+			All: p.All, Databases: p.Databases, Forwarding: new(!p.OwnOnly), Users: &p.Users, Merge: &p.Merge,
+			Hosts: sink.URLs, User: sink.User, Password: sink.Password, CA: &sink.CA, Interval: &sink.Interval,
+		},
+	}
+}

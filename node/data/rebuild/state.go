@@ -1,0 +1,98 @@
+// Package rebuild saves and restores what a cluster has besides its rows: the configuration, the CA,
+// accounts, settings and pipes. tnode init --from uses it to rebuild a lost site.
+//
+// A host seals its State with the cluster's recovery key, an X25519 key of age (https://age-encryption.org/v1),
+// and each backup of all databases carries the result. Only the operator has the private half of the key.
+//
+// Invariant: the public half is a secret of the cluster too. A sealed State does not reveal it, so write
+// access to a backup is not enough to forge one. It is enough to replace a State with an older one.
+package rebuild
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/invite"
+)
+
+const stateVersion = 1
+
+// A State describes a cluster without its tables and rows. See docs/internals/format/backup.md.
+type State struct {
+	Version  byte
+	Cluster  id.Cluster
+	Name     string
+	Taken    time.Time
+	Host     invite.Offer      // the configuration and the key files, as a joining host inherits them
+	Settings map[string]string // the cluster settings that Host lacks
+	Streams  []string          // CREATE STREAM statements
+	Records  Records
+}
+
+// Records is the part of a State that only a host can restore, because SQL cannot express it.
+type Records struct {
+	Users    []meta.User
+	Pipes    []meta.Pipe // with passwords in plain text
+	ReadOnly []string    // databases
+}
+
+// NewKey returns a recovery key. The operator keeps private, and the setting conf.RecoveryKey holds public.
+func NewKey() (private, public string, _ error) {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		return "", "", fmt.Errorf("create a recovery key: %w", err)
+	}
+	return key.String(), key.Recipient().String(), nil
+}
+
+// Seal encrypts s with the public half of a recovery key.
+func (s State) Seal(public string) ([]byte, error) {
+	recipient, err := age.ParseX25519Recipient(public)
+	if err != nil { // its text would reveal the key
+		return nil, errors.New("the stored recovery key is invalid: replace it with tnode backup schedule --new-key DIR")
+	}
+	var sealed bytes.Buffer
+	w, err := age.Encrypt(&sealed, recipient)
+	if err != nil {
+		return nil, err
+	}
+	s.Version = stateVersion
+	if err := errors.Join(json.NewEncoder(w).Encode(s), w.Close()); err != nil {
+		return nil, err
+	}
+	return sealed.Bytes(), nil
+}
+
+// Open authenticates and decrypts the result of Seal. It ignores the case of private, and surrounding spaces.
+func Open(sealed []byte, private string) (*State, error) {
+	key, err := age.ParseX25519Identity(strings.ToUpper(strings.TrimSpace(private)))
+	if err != nil { // its text could reveal a part of the key
+		return nil, errors.New("the recovery key is mistyped: expected the 74 characters that begin with AGE-SECRET-KEY-1")
+	}
+	var text []byte
+	r, err := age.Decrypt(bytes.NewReader(sealed), key)
+	if err == nil {
+		text, err = io.ReadAll(r)
+	}
+	if err != nil {
+		return nil, errors.New("the recovery key does not fit this backup: it is another key, or the backup was altered")
+	}
+	var s State
+	if err := json.Unmarshal(text, &s); err != nil {
+		return nil, fmt.Errorf("read the saved settings: %w", err)
+	}
+	if err := unpack.CheckVersion("saved settings", s.Version, stateVersion); err != nil {
+		return nil, err
+	}
+	return &s, nil
+}
