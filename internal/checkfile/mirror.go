@@ -50,8 +50,8 @@ func WriteMirrored(path string, magic Magic, content []byte) error {
 // If both fail, it returns the first error. That wraps fs.ErrNotExist only if both files are missing.
 func ReadMirrored[T any](path string, read func(path string) (T, error)) (T, error) {
 	result, err := read(path)
-	if err == nil {
-		return result, nil
+	if err == nil || errors.Is(err, fs.ErrPermission) { // a wrong owner is no damage
+		return result, err
 	}
 	result, mirrorErr := read(path + MirrorSuffix)
 	if mirrorErr == nil || errors.Is(err, fs.ErrNotExist) && !errors.Is(mirrorErr, fs.ErrNotExist) {

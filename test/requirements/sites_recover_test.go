@@ -97,6 +97,7 @@ func TestRecoverSite(t *testing.T) {
 			}
 			p.Start()
 		}
+		programs.TrustArbitrator(t, programs.Dial(t, b2.Process), c.Arbitrator)
 		programs.Await(t, "all hosts store the metadata", c.Ready)
 		b2.awaitVgroupsInSync(t, databases...)
 		b2.Await(t, "SHOW TRANSACTIONS", "no rows", func(l listing) bool { return len(l) == 0 })
