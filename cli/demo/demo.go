@@ -129,9 +129,10 @@ func Run(ctx context.Context, config Config) (err error) {
 func (s *scenario) cleanup(ctx context.Context, dir string, err error) error {
 	if s.config.Keep && err == nil {
 		query := "SELECT COUNT(*), AVG(cpu_percent) FROM demo.machine"
-		if s.config.Scenario == Grow {
+		switch s.config.Scenario {
+		case Grow:
 			query = "SHOW BALANCE PLAN"
-		} else if s.config.Scenario == Sites {
+		case Sites:
 			query = "SHOW REPLICATION MODE"
 		}
 		fmt.Fprint(s.config.Out, s.rig.keptHelp(query, s.writer))

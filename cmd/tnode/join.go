@@ -210,8 +210,7 @@ func localAddressFor(remote netip.AddrPort) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find the address of this machine: %w; specify it with --set fqdn=ADDRESS", err)
 	}
-	defer conn.Close()
-	return withoutPort(conn.LocalAddr().String()), nil
+	return withoutPort(conn.LocalAddr().String()), conn.Close()
 }
 
 // inheritFiles adds the files of an Offer to d. A host with its own certificate does not take the CA.

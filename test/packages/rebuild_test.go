@@ -23,7 +23,7 @@ func TestBurntSite(t *testing.T) {
 	}
 	b.installTelegraf()
 	b.followInstallation()
-	key := regexp.MustCompile(`AGE-SECRET-KEY-1\w+`).FindString(b.printed)
+	key := regexp.MustCompile(`AGE-SECRET-KEY-PQ-1\w+`).FindString(b.printed)
 
 	b.sh(w, writeFile("/etc/mosquitto/conf.d/queue.conf", string(read(t, "../../examples/mosquitto/queue.conf")))+"systemctl start mosquitto")
 	file := b.sh(rig.A, "tnode collector add pumps --database plant --for mqtt --topic plant/pumps --measurement pumps --time-key time 2>/dev/null")

@@ -1,7 +1,7 @@
 // Package rebuild saves and restores what a cluster has besides its rows: the configuration, the CA,
 // accounts, settings and pipes. tnode init --from uses it to rebuild a lost site.
 //
-// A host seals its State with the cluster's recovery key, an X25519 key of age (https://age-encryption.org/v1),
+// A host seals its State with the cluster's recovery key, a hybrid ML-KEM-768 and X25519 key of age (https://age-encryption.org/v1),
 // and each backup of all databases carries the result. Only the operator has the private half of the key.
 //
 // Invariant: the public half is a secret of the cluster too. A sealed State does not reveal it, so write
@@ -48,7 +48,7 @@ type Records struct {
 
 // NewKey returns a recovery key. The operator keeps private, and the setting conf.RecoveryKey holds public.
 func NewKey() (private, public string, _ error) {
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	if err != nil {
 		return "", "", fmt.Errorf("create a recovery key: %w", err)
 	}
@@ -57,7 +57,7 @@ func NewKey() (private, public string, _ error) {
 
 // Seal encrypts s with the public half of a recovery key.
 func (s State) Seal(public string) ([]byte, error) {
-	recipient, err := age.ParseX25519Recipient(public)
+	recipient, err := age.ParseHybridRecipient(public)
 	if err != nil { // its text would reveal the key
 		return nil, errors.New("the stored recovery key is invalid: replace it with tnode backup schedule --new-key DIR")
 	}
@@ -75,9 +75,9 @@ func (s State) Seal(public string) ([]byte, error) {
 
 // Open authenticates and decrypts the result of Seal. It ignores the case of private, and surrounding spaces.
 func Open(sealed []byte, private string) (*State, error) {
-	key, err := age.ParseX25519Identity(strings.ToUpper(strings.TrimSpace(private)))
+	key, err := age.ParseHybridIdentity(strings.ToUpper(strings.TrimSpace(private)))
 	if err != nil { // its text could reveal a part of the key
-		return nil, errors.New("the recovery key is mistyped: expected the 74 characters that begin with AGE-SECRET-KEY-1")
+		return nil, errors.New("the recovery key is mistyped: expected the 77 characters that begin with AGE-SECRET-KEY-PQ-1")
 	}
 	var text []byte
 	r, err := age.Decrypt(bytes.NewReader(sealed), key)
