@@ -86,7 +86,7 @@ check: build ## what CI runs; prints the time of each target
 	$(MAKE) -j2 check-faults idle-sim
 
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,demo upgrade chaos console)
+	$(MAKE) -j1 $(addprefix timed-,demo upgrade chaos console doctors)
 
 check-all: ## check, and all slower tests; installs their tools; must pass before a release (root, Debian)
 	.ci/install all
@@ -98,7 +98,7 @@ check-slow: build
 	$(MAKE) -j1 timed-clients timed-promqltest timed-race
 
 check-slow-faults:
-	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults doctors chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
+	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
 
 idle-%:
 	chrt --idle 0 $(MAKE) timed-$*

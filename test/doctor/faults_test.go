@@ -59,7 +59,7 @@ func TestArbitrator(t *testing.T) {
 	s := newSite(t)
 	s.awaitFinding(w, "warning", "tarbitrator is not running on this machine")
 	s.start(w, a)
-	s.awaitFinding(w, "warning", "any client that can reach")
+	s.awaitFinding(w, "ok", "votes for")
 	s.awaitFinding(b, "ok", ":6042 is reachable")
 	s.firewall(w, 6042, "drop")
 	s.awaitFinding(b, "critical", ":6042 is unreachable")
