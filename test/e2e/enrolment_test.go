@@ -31,7 +31,7 @@ func enrolImpostor(t *testing.T, arb *process, c id.Cluster, endPoint string) {
 	})
 	enrolled := make(chan struct{}, 16)
 	n := peer.NewNet(peer.Config{Key: peer.NewKey(), Addr: endPoint, OnFrame: func(_ peer.Remote, _ peer.Class, msgs []peer.Message) {
-		if msgs[0].Kind == peer.KindEnrolled {
+		if len(msgs) > 0 && msgs[0].Kind == peer.KindEnrolled {
 			enrolled <- struct{}{}
 		}
 	}}, peer.Identity{Cluster: c, Host: 1, Secret: peer.Secret{66}}, slog.New(slog.DiscardHandler))

@@ -45,7 +45,7 @@ func newArbitrator(t *testing.T, k peer.Key, reply *peer.RecoveryResponse) arbit
 	var n *peer.Net
 	n = peer.NewNet(peer.Config{Key: k, Keys: keyring(testIdentity.VotesKeys()), OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 		answer := peer.Message{Kind: peer.KindPong}
-		if msgs[0].Kind == peer.KindRecoveryRequest {
+		if len(msgs) > 0 && msgs[0].Kind == peer.KindRecoveryRequest {
 			if reply == nil {
 				n.Close(from)
 				return
