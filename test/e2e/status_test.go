@@ -76,6 +76,7 @@ func TestStatus(t *testing.T) {
 func TestStatusOfUnjoinedHost(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, programs.LocalAddr(programs.FreePort(t)), "").Start() // its firstEp is unreachable
+	h.AwaitLog("waiting for a host of the cluster")
 	var code int
 	var out string
 	await(t, "the host answers", func() bool { code, out = statusOf(t, h); return code != 3 })
