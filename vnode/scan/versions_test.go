@@ -139,7 +139,8 @@ func TestManyPartsInLittleMemory(t *testing.T) {
 	t.Run("sparse", func(t *testing.T) { testManyParts(t, 1, 201) })
 }
 
-// testManyParts gives each column its value in an insert that also writes up to width-1 later columns.
+// testManyParts gives each column its value in an insert that also writes width-1 later columns.
+// The last insert gives all of its columns their values.
 func testManyParts(t *testing.T, width, maxBlocks int) {
 	v, _ := replica.Leader(t, vnode.Config{})
 	columns, want := make([]sql.Column, 200), make([]string, 100)
@@ -147,16 +148,22 @@ func testManyParts(t *testing.T, width, maxBlocks int) {
 		columns[j] = sql.Column{Name: fmt.Sprint("c", j), Type: sql.TypeInt}
 	}
 	vtest.Write(t, v, op.CreateTable{Name: "d", Columns: testrows.TableColumns(columns...)})
-	for j := range columns {
-		rows := sql.NewRows(columns[j:min(j+width, len(columns))], 0)
+	last := len(columns) - width
+	for j := range last + 1 {
+		rows := sql.NewRows(columns[j:j+width], 0)
 		for i := range want {
 			rows.Timestamps = append(rows.Timestamps, vtest.Now.UnixMilli()+int64(i))
 			for c := range rows.Columns {
 				rows.Columns[c].Ints = append(rows.Columns[c].Ints, int64(i*j))
 			}
-			want[i] = fmt.Sprint(cmp.Or(want[i], fmt.Sprint("d ", i)), " ", i*j)
 		}
 		vtest.Write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows}}})
+	}
+	for i := range want {
+		want[i] = fmt.Sprint("d ", i)
+		for j := range columns {
+			want[i] += fmt.Sprint(" ", i*min(j, last))
+		}
 	}
 	view := vtest.LiveView(t, v).OpenAll()
 	defer view.Close()
