@@ -31,7 +31,7 @@ func newRecoveryKey(t *testing.T, h *programs.Process) string {
 	return path
 }
 
-// burn destroys a host. Its new configuration has only the lines that tell apart the hosts of one machine.
+// burn destroys a host. Its new configuration has only the lines that distinguish the hosts of one machine.
 func burn(t *testing.T, h *programs.Process) {
 	h.Stop()
 	programs.Wipe(t, h)

@@ -40,7 +40,7 @@ func (h *Host) localMnode() *mnodeReplica {
 	return nil
 }
 
-// LeadsMnode reports whether this host believes that it leads the mnode.
+// LeadsMnode reports whether this host leads the mnode. The result may be stale.
 func (h *Host) LeadsMnode() bool { return h.leadingMnode() != nil }
 
 // RepairFiles rewrites the host's record and its metadata from memory if their files are missing or

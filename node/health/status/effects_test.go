@@ -58,7 +58,7 @@ func TestOneCauseGivesOneAlarm(t *testing.T) {
 	}
 }
 
-// An alert about a cause must say what the hidden ASYNC would have said.
+// A cause hides the alarm ASYNC, so its description must mention the missing copy.
 func TestCauseOfAsyncNamesTheMissingCopy(t *testing.T) {
 	const oneCopy = "new rows have only one copy"
 	hung := func(o *Overview) { o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskHung, Object: "dnode 2"}} }

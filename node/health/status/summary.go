@@ -267,7 +267,7 @@ func machineRows(o Overview, verdicts []Verdict) []client.Machine {
 }
 
 // arbitratorState returns the Machine.State of an arbitrator. Hosts do not connect to one that no group
-// needs, so they cannot tell whether it is offline.
+// needs, so its state is unknown.
 func (o Overview) arbitratorState(s DnodeStatus) string {
 	if s == DnodeOffline && !o.View.NeedsArbitrator() {
 		return "unused"
