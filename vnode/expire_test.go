@@ -242,6 +242,9 @@ func TestSummaryOmitsEmptySeries(t *testing.T) {
 func TestExpiryDuringRestore(t *testing.T) {
 	a, _ := newExpiringSites(t)
 	beforeSecondWrite(a.Vnode, func() { wantAfterSweep(t, a.Vnode) })
+	if err := a.Restore(t.Context(), pump(1, 1, 1).Tables); !errors.Is(err, fault.ErrNoTable) {
+		t.Fatalf("got %v, want %v", err, fault.ErrNoTable)
+	}
 	restore(t, a.Vnode, pump(1, 1, 1))
 	wantLines(t, scanText(t, a.Vnode, scanRequest{Table: "p"}), "p 1 1 1")
 }

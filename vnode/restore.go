@@ -24,6 +24,7 @@ import (
 // tables. It changes no live value, and a NULL that was written is a live value. A NULL in
 // tables is not written, but its row is. Each element of tables must have its own Rows, in
 // ascending order of time. Restore is idempotent, and returns the errors of Write and Scan.
+// After fault.ErrNoTable the caller should repeat it: a table that is still empty may expire at any time.
 //
 // Reading the absent cells and then inserting them would overwrite a write that commits
 // in between. So Restore first commits an insert without rows, then reads, and then writes
@@ -33,15 +34,6 @@ import (
 // If a table has Saved versions, its rows get those instead, so that they also lose to earlier writes that a
 // pipe has yet to deliver. Its tags then get block.Oldest. Restore removes the versions that a tombstone would hide.
 func (v *Vnode) Restore(ctx context.Context, tables []op.TableRows) error {
-	err := v.reserveAndFill(ctx, tables)
-	if errors.Is(err, fault.ErrNoTable) { // an empty table may have expired between the two writes
-		err = v.reserveAndFill(ctx, tables)
-	}
-	return err
-}
-
-// reserveAndFill makes one attempt of Restore.
-func (v *Vnode) reserveAndFill(ctx context.Context, tables []op.TableRows) error {
 	empty := slices.Clone(tables)
 	for i := range empty {
 		empty[i].Rows = scan.EmptyLike(empty[i].Rows)

@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 func TestShardsListEachVgroupOnce(t *testing.T) {
@@ -163,5 +164,38 @@ func TestRestoreSkipsRowsBeforeKeep(t *testing.T) {
 	report, err := h.restore(t, "root", false, table)
 	if got := h.Column("SELECT v FROM d.p", "v"); err != nil || report.Rows != 2 || !slices.Equal(got, []string{"100", "100"}) {
 		t.Errorf("got %v, %+v, %v; want two rows", got, report, err)
+	}
+}
+
+// expiringTables refuses the first requests, like a leader that is removing a frame's empty tables.
+type expiringTables struct {
+	withoutReplicas
+	refusals int
+}
+
+func (c *expiringTables) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	if method == backup.MethodRestore && c.refusals > 0 {
+		c.refusals--
+		return nil, fault.ErrNoTable
+	}
+	return c.Cluster.Forward(ctx, g, method, body)
+}
+
+func TestRestoreOutlastsExpiryOfEmptyTables(t *testing.T) {
+	t.Parallel()
+	h, _ := newService(t, 0)
+	services := h.Services(0)
+	cluster := &expiringTables{withoutReplicas: withoutReplicas{Cluster: services.Cluster}}
+	cfg := backup.Config{
+		MaxWait: time.Minute, Memory: services.Memory, MaxFrameBytes: 1 << 20,
+		Extend: func(context.Context, access.Session, []sql.Statement) error { return nil }, // the schema fits
+	}
+	h.service = backup.New(cfg, cluster, route.New(cluster, time.UTC, 1), services.Access, slog.New(slog.DiscardHandler))
+	for _, overwrite := range []bool{false, true} {
+		cluster.refusals = 2
+		report, err := h.restore(t, "root", overwrite, savedTable("p", 3, 1))
+		if err != nil || report.Rows != 3 || cluster.refusals != 0 {
+			t.Errorf("overwrite %t: got %+v, %v, with %d refusals left; want 3 rows", overwrite, report, err, cluster.refusals)
+		}
 	}
 }
