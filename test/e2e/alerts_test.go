@@ -67,13 +67,17 @@ func TestMailAlerts(t *testing.T) {
 	}
 	await(t, "both hosts call the heartbeat URL after its test", func() bool { return beats.Load() >= 4 })
 
+	await(t, "the arbitrator knows both hosts", func() bool {
+		status, err := arb.ArbitratorStatus()
+		return err == nil && len(status.Clusters) == 1 && len(status.Clusters[0].Hosts) == 2
+	})
 	b.StopWith(syscall.SIGKILL)
 	await(t, "a test fails without the second host", func() bool {
 		code, out := runTnode(t, "alerts", "test", "-c", a.Conf)
 		return code == 1 && strings.Contains(out, "dnode 2: not tested: it is offline")
 	})
 	a.StopWith(syscall.SIGKILL)
-	arb.StopWith(syscall.SIGKILL)
+	arb.Stop() // it saves the hosts at a stop, and otherwise only every few seconds
 	arb.Start()
 	programs.AwaitSeen(t, "the restarted arbitrator's check fails", func() (bool, string) {
 		code, out := programs.Run(t, "", "tarbitrator", "status", "--check", "--http", arb.HTTP)
