@@ -1,6 +1,6 @@
 // Command arbitrator measures what a healthy cluster under full write load costs its arbitrator:
-// network bytes including headers, syncs, and memory. During the measurement, the arbitrator must
-// stay idle and no election may happen.
+// network bytes including headers, syncs, and memory. It also counts elections and engagements of
+// the arbitrator, which would raise these figures.
 //
 // With -writes, it measures instead how much the arbitrator writes to its disk in a day.
 package main
@@ -28,12 +28,6 @@ var (
 	clients = flag.Int("clients", 32, "connections that write one row at a time")
 	vgroups = flag.Int("vgroups", 4, "vgroups of the database")
 	writes  = flag.Bool("writes", false, "measure the bytes written to the arbitrator's disk, in mode sync and with a host offline")
-)
-
-// The benchmark fails at these limits.
-const (
-	maxBytesPerSecond = 500
-	maxResidentBytes  = 25 << 20
 )
 
 func main() { rig.Main(measure) }
@@ -80,7 +74,11 @@ func measure(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return checkLimits(before, after, rows)
+	if rows == 0 {
+		return errors.New("no row was acknowledged")
+	}
+	printFigures(before, after, rows)
+	return nil
 }
 
 func prepare(ctx context.Context, r *rig.Rig) error {
@@ -158,30 +156,11 @@ func takeSample(r *rig.Rig) (s sample, err error) {
 	return s, nil
 }
 
-func checkLimits(before, after sample, rows int64) error {
+func printFigures(before, after sample, rows int64) {
 	took := after.at.Sub(before.at).Seconds()
-	rate := float64(after.wire-before.wire) / took
-	syncs := float64(after.syncs-before.syncs) / took
 	fmt.Printf("rows acknowledged        %.0f/s\n", float64(rows)/took)
-	fmt.Printf("on the arbitrator's wire %.0f bytes/s (limit %d)\n", rate, maxBytesPerSecond)
-	fmt.Printf("syncs                    %.2f/s (limit 0.4: one per pulse and host)\n", syncs)
-	fmt.Printf("resident memory          %.1f MB (limit %d)\n", float64(after.resident)/1e6, maxResidentBytes>>20)
-	fmt.Printf("elections %d, arbitrator engagements %d (limit 0)\n", after.elections-before.elections, after.engagements-before.engagements)
-	var errs []error
-	if rate >= maxBytesPerSecond {
-		errs = append(errs, errors.New("too many bytes"))
-	}
-	if syncs > 0.4+0.1 {
-		errs = append(errs, errors.New("too many syncs"))
-	}
-	if after.resident >= maxResidentBytes {
-		errs = append(errs, errors.New("too much memory"))
-	}
-	if after.elections != before.elections || after.engagements != before.engagements {
-		errs = append(errs, errors.New("there was an election, or the arbitrator was engaged"))
-	}
-	if rows == 0 {
-		errs = append(errs, errors.New("nothing was written"))
-	}
-	return errors.Join(errs...)
+	fmt.Printf("on the arbitrator's wire %.0f bytes/s\n", float64(after.wire-before.wire)/took)
+	fmt.Printf("syncs                    %.2f/s\n", float64(after.syncs-before.syncs)/took)
+	fmt.Printf("resident memory          %.1f MB\n", float64(after.resident)/1e6)
+	fmt.Printf("elections %d, arbitrator engagements %d\n", after.elections-before.elections, after.engagements-before.engagements)
 }

@@ -1,3 +1,3 @@
-// Package churn sends short-lived series through a pair with a pipe, and checks that the memory, disk
-// space and tables of all hosts stay flat. It does not need root. See docs/benchmarks/churn.md.
+// Package churn sends short-lived series through a pair with a pipe, and measures the memory, disk
+// space and tables of all hosts. It does not need root. See docs/benchmarks/churn.md.
 package churn

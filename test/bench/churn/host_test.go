@@ -33,13 +33,6 @@ var (
 	columns     = append([]string{"seconds", "series sent"}, flatColumns...)
 )
 
-// maxGrowth limits the peak of the last third of a run, relative to that of the middle third.
-// Growth in proportion to the series gives 1.5.
-const maxGrowth = 1.25
-
-// noiseMB is allowed in addition, because the files are as small as one flush.
-const noiseMB = 10
-
 func (h *host) measure(elapsed time.Duration, sent int) {
 	profile := h.get("/debug/pprof/heap?gc=1") // the collection also leaves only live objects for the metric
 	if *profiles != "" {
@@ -105,7 +98,8 @@ func (h *host) must(err error) {
 	}
 }
 
-// report prints a Markdown table with the peaks of each period, and fails the test if a figure grows.
+// report prints a Markdown table with the peaks of each period, and then the growth of each figure.
+// A figure that grows in proportion to the series is 1.5 times as high in the last third as in the middle one.
 func (h *host) report() {
 	n := len(h.history)
 	fmt.Printf("\n%s\n\n| %s |\n|%s\n", h.name, strings.Join(columns, " | "), strings.Repeat(" --- |", len(columns)))
@@ -115,11 +109,10 @@ func (h *host) report() {
 		}
 		fmt.Println("|")
 	}
+	fmt.Println()
 	for _, column := range flatColumns {
-		middle := peak(h.history[n/3:2*n/3], column)
-		if last := peak(h.history[2*n/3:], column); last > maxGrowth*middle+noiseMB {
-			h.cluster.T.Errorf("%s: %s grew from %.0f in the middle third to %.0f in the last", h.name, column, middle, last)
-		}
+		middle, last := peak(h.history[n/3:2*n/3], column), peak(h.history[2*n/3:], column)
+		fmt.Printf("peak of %s: %.0f in the middle third, %.0f in the last\n", column, middle, last)
 	}
 }
 

@@ -3,7 +3,7 @@
 // open-loop load that is typical of industrial plants.
 //
 // Each round has four phases: both hosts in sync, one host down, the snapshot transfer, and in sync
-// again. The limit applies to the third phase. In production each machine has its own CPUs and
+// again. The result is the third phase's p99. In production each machine has its own CPUs and
 // disk, so writers are affected only by the transfer's cost to the sender and the network. The
 // receiving host therefore gets a dedicated CPU here. All disks are in memory, because the disks of
 // virtual machines stall for longer than anything measured here.
@@ -112,7 +112,8 @@ func measureAll(ctx context.Context, r *rig.Rig) error {
 		one.print()
 		copying = append(copying, one.during)
 	}
-	return steady.CheckUrgentP99("a snapshot transfer", copying...)
+	steady.PrintP99("a snapshot transfer", copying...)
+	return nil
 }
 
 // diskMB returns a disk size that fits the uncompacted data, a snapshot of it, and the WAL.

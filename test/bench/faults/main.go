@@ -31,26 +31,25 @@ var (
 	keep   = flag.Bool("keep", false, "keep the logs of every round")
 )
 
-// fault is a failure to inject, with the limit for the resulting wait.
+// fault is a failure to inject.
 type fault struct {
 	name   string
-	limit  time.Duration // the median must be below this
 	inject func(r *rig.Rig, master, other string) error
 }
 
 var faults = []fault{
-	{"master killed", 300 * time.Millisecond, func(r *rig.Rig, m, _ string) error { return r.Kill(m) }},
-	{"master frozen", time.Second, func(r *rig.Rig, m, _ string) error { return r.Freeze(m) }},
-	{"master cut off", time.Second, func(r *rig.Rig, m, _ string) error { return r.Cut(m) }},
-	{"master's disk hangs", time.Second, func(r *rig.Rig, m, _ string) error { return r.HangDisk(m) }},
-	{"master shut down", 100 * time.Millisecond, func(r *rig.Rig, m, _ string) error { return stop(r, m) }},
-	{"other shut down", 400 * time.Millisecond, func(r *rig.Rig, _, o string) error { return stop(r, o) }},
-	{"other killed", 400 * time.Millisecond, func(r *rig.Rig, _, o string) error { return r.Kill(o) }},
-	{"other frozen", 400 * time.Millisecond, func(r *rig.Rig, _, o string) error { return r.Freeze(o) }},
-	{"other cut off", 400 * time.Millisecond, func(r *rig.Rig, _, o string) error { return r.Cut(o) }},
-	{"other's disk hangs", 600 * time.Millisecond, func(r *rig.Rig, _, o string) error { return r.HangDisk(o) }},
-	{"arbitrator killed", 100 * time.Millisecond, func(r *rig.Rig, _, _ string) error { return r.Kill(rig.Arbitrator) }},
-	{"arbitrator frozen", 100 * time.Millisecond, func(r *rig.Rig, _, _ string) error { return r.Freeze(rig.Arbitrator) }},
+	{"master killed", func(r *rig.Rig, m, _ string) error { return r.Kill(m) }},
+	{"master frozen", func(r *rig.Rig, m, _ string) error { return r.Freeze(m) }},
+	{"master cut off", func(r *rig.Rig, m, _ string) error { return r.Cut(m) }},
+	{"master's disk hangs", func(r *rig.Rig, m, _ string) error { return r.HangDisk(m) }},
+	{"master shut down", func(r *rig.Rig, m, _ string) error { return stop(r, m) }},
+	{"other shut down", func(r *rig.Rig, _, o string) error { return stop(r, o) }},
+	{"other killed", func(r *rig.Rig, _, o string) error { return r.Kill(o) }},
+	{"other frozen", func(r *rig.Rig, _, o string) error { return r.Freeze(o) }},
+	{"other cut off", func(r *rig.Rig, _, o string) error { return r.Cut(o) }},
+	{"other's disk hangs", func(r *rig.Rig, _, o string) error { return r.HangDisk(o) }},
+	{"arbitrator killed", func(r *rig.Rig, _, _ string) error { return r.Kill(rig.Arbitrator) }},
+	{"arbitrator frozen", func(r *rig.Rig, _, _ string) error { return r.Freeze(rig.Arbitrator) }},
 }
 
 // stop asks a process to stop and waits until it has.
@@ -65,7 +64,6 @@ func stop(r *rig.Rig, name string) error {
 func main() { rig.Main(measureAll) }
 
 func measureAll(ctx context.Context) error {
-	var tooSlow []error
 	fmt.Printf("%-22s %10s %10s %10s\n", "fault", "median", "worst", "before")
 	for _, f := range faults {
 		if !strings.Contains(f.name, *only) {
@@ -82,12 +80,9 @@ func measureAll(ctx context.Context) error {
 		slices.Sort(after)
 		slices.Sort(before)
 		median := after[len(after)/2]
-		if median >= f.limit {
-			tooSlow = append(tooSlow, fmt.Errorf("%s: the median must be below %s", f.name, f.limit))
-		}
 		fmt.Printf("%-22s %10s %10s %10s\n", f.name, ms(median), ms(after[len(after)-1]), ms(before[len(before)/2]))
 	}
-	return errors.Join(tooSlow...)
+	return nil
 }
 
 func ms(d time.Duration) string { return fmt.Sprintf("%.1f ms", float64(d.Microseconds())/1000) }

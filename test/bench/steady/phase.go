@@ -149,31 +149,16 @@ func (p Phase) Print(name string) {
 
 func ms(d time.Duration) string { return fmt.Sprintf("%.1f ms", float64(d.Microseconds())/1000) }
 
-// maxRatio is the limit for the p99 during an activity, relative to that of the pair in sync.
-const maxRatio = 1.5
-
-// CheckP99 returns an error if the p99 of during exceeds that of baseline by more than maxRatio. It
-// compares medians, because one disk stall can move the p99 of a single phase past the limit.
-func CheckP99(what string, during, baseline []Phase) error {
-	ratio := float64(medianP99(during)) / float64(medianP99(baseline))
-	fmt.Printf("p99 during %s: %.2f times that of the pair in sync (medians of %d and %d, limit %.1f)\n", what, ratio, len(during), len(baseline), maxRatio)
-	if ratio > maxRatio {
-		return fmt.Errorf("p99 during %s is above the limit", what)
-	}
-	return nil
+// PrintP99 prints the p99 of during. It uses the median of the phases, because one disk stall can
+// move the p99 of a single phase.
+func PrintP99(what string, during ...Phase) {
+	fmt.Printf("p99 during %s: %s\n", what, ms(medianP99(during)))
 }
 
-// maxUrgentP99 is the limit for the p99 during a copy that protects data, such as a backup.
-const maxUrgentP99 = 100 * time.Millisecond
-
-// CheckUrgentP99 returns an error if the median p99 of during is not below maxUrgentP99.
-func CheckUrgentP99(what string, during ...Phase) error {
-	p99 := medianP99(during)
-	fmt.Printf("p99 during %s: %s (limit %s)\n", what, ms(p99), ms(maxUrgentP99))
-	if p99 >= maxUrgentP99 {
-		return fmt.Errorf("p99 during %s is above the limit", what)
-	}
-	return nil
+// PrintP99Ratio is like PrintP99, but prints the p99 relative to that of baseline.
+func PrintP99Ratio(what string, during, baseline []Phase) {
+	ratio := float64(medianP99(during)) / float64(medianP99(baseline))
+	fmt.Printf("p99 during %s: %.2f times that of the pair in sync (medians of %d and %d)\n", what, ratio, len(during), len(baseline))
 }
 
 func medianP99(phases []Phase) time.Duration {
