@@ -8,7 +8,6 @@
 //	go run ./test/sim/plant                  every patch
 //	go run ./test/sim/plant -only jump-lost  one of them
 //	go run ./test/sim/plant -only 'pipes-*'  those that test/sim/pipes has to find
-//	go run ./test/sim/plant -record docs/benchmarks/planted.md
 package main
 
 import (
@@ -16,7 +15,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -36,15 +34,14 @@ func main() {
 	only := flag.String("only", "*", "plant only the names that match this `pattern`")
 	seeds := flag.Int("seeds", 2000, "maximum number of seeds per patch")
 	from := flag.Int("from", 1, "first `seed`")
-	record := flag.String("record", "", "write the table to this `file` too")
 	flag.Parse()
-	if err := run(*only, *from, *seeds, *record); err != nil {
+	if err := run(*only, *from, *seeds); err != nil {
 		fmt.Fprintln(os.Stderr, "plant:", err)
 		os.Exit(1)
 	}
 }
 
-func run(only string, from, seeds int, record string) error {
+func run(only string, from, seeds int) error {
 	files, err := filepath.Glob(filepath.Join(patchDir, "*.patch"))
 	if err != nil {
 		return fmt.Errorf("list patches: %w", err)
@@ -52,9 +49,7 @@ func run(only string, from, seeds int, record string) error {
 	if len(files) == 0 {
 		return fmt.Errorf("no patches in %s: run it from the root of the tree", patchDir)
 	}
-	var table bytes.Buffer
-	out := io.MultiWriter(os.Stdout, &table)
-	fmt.Fprintf(out, "| patch | bug | seeds until found | found by | took |\n| --- | --- | --- | --- | --- |\n")
+	fmt.Print("| patch | bug | seeds until found | found by | took |\n| --- | --- | --- | --- | --- |\n")
 	missed := 0
 	for _, f := range files {
 		name := strings.TrimSuffix(filepath.Base(f), ".patch")
@@ -74,71 +69,13 @@ func run(only string, from, seeds int, record string) error {
 		if found.seed > 0 {
 			count = fmt.Sprint(found.seed - from + 1)
 		}
-		fmt.Fprintf(out, "| %s | %s | %s | %s | %.0f s |\n", name, bug, count, found.by, time.Since(start).Seconds())
-	}
-	if record != "" {
-		if err := os.WriteFile(record, append([]byte(title), table.Bytes()...), 0o644); err != nil {
-			return fmt.Errorf("write the table: %w", err)
-		}
+		fmt.Printf("| %s | %s | %s | %s | %.0f s |\n", name, bug, count, found.by, time.Since(start).Seconds())
 	}
 	if missed > 0 {
 		return fmt.Errorf("%d planted bugs were not found", missed)
 	}
 	return nil
 }
-
-const title = `# Planted bugs
-
-This page shows whether the [simulators](sim.md) detect real bugs, and how quickly. The method is mutation testing: we plant one
-deliberate bug, a patch from test/sim/planted, and run the unmodified checks until one fails. A bug that they miss is marked NOT FOUND.
-
-To try one patch, or to run all of them and regenerate this page:
-
-    go run ./test/sim/plant -only local-read
-    go run ./test/sim/plant -record docs/benchmarks/planted.md
-
-## Terms
-
-Most of the bugs are in Raft replication between two data hosts, a leader and a follower, which each have a write-ahead log (WAL).
-
-| term | meaning |
-| --- | --- |
-| arbitrator, witness | A third voter, which stores votes and log positions but no data. |
-| idle, engaged | The arbitrator is normally idle. If the follower fails, the leader engages it to acknowledge writes instead. |
-| statement ID | Identifies a client's statement, so that a retry is not executed twice. |
-| stale data directory | A directory that was restored from an older copy. It has forgotten votes and writes, so it must be refused. |
-| forced recovery | An operator makes one data host continue alone. |
-| scenario | A simulated cluster and its faults. The *chaos* scenarios choose faults at random. |
-| seed | One reproducible run of a scenario. The fewer seeds a bug needs, the easier it is to find. |
-
-## Checks
-
-The column *found by* names the check that failed and the scenario. For example, "I8 in chaos-members" means that a read missed a write
-in the scenario chaos-members. If no simulator covers the patched code, the column names a Go test and its package.
-
-| check | fails when |
-| --- | --- |
-| I1 | a term has two leaders, or a replica votes twice in it |
-| I2 | replicas apply different entries, or skip one |
-| I3 | a new leader lacks an applied entry |
-| I4 | an acknowledged write is not durable on a majority |
-| I7 | a healthy replica could not win the vote of an idle arbitrator |
-| I8 | a read misses an acknowledged write |
-| I9 | the cluster does not recover within seconds after the faults end |
-| I10 | the arbitrator responds for a replica that is not registered in its data directory |
-| changes | there are too many elections |
-| disk | a crash loses data that the WAL reported as durable |
-| gap | writes pause for too long |
-| livelock | hosts exchange millions of messages in one run |
-| promise | a member reports a vote or an entry before syncing it |
-| register | reads are not linearizable |
-| other numbers | that rule of the [quorum protocol](../internals/quorum.md) (I, R), of [sites](../internals/sites.md#invariants) (S) or of [replication between clusters](../internals/pipes.md#invariants) (P) is broken |
-
-## Results
-
-Each description ends with the number of the rule that the bug breaks. The time includes the build.
-
-`
 
 // finding describes what detected a bug: the first failing seed and its violation, or a test.
 type finding struct {
