@@ -7,7 +7,7 @@
 //	Due            reports whether the imbalance justifies automatic balancing
 //
 // All three use the same measure. The load of a host is its share of the cluster's bytes, relative
-// to its disk size, plus its share of the write rate. See docs/internals/decisions/0014-balance.md.
+// to its disk size, plus its share of the write rate.
 //
 // A pinned replica (Group.Pinned) is not moved to balance load. The caller pins a replica for some
 // time after it has moved, so that it is not copied again at once.

@@ -27,7 +27,7 @@ import (
 // A received snapshot is saved under its own name, and is renamed over the state file only after the
 // WAL has recorded it. Open completes a rename that a crash has prevented.
 
-// fileMagic is the magic number of the state file; see docs/internals/format/mnode.md.
+// fileMagic is the magic number of the state file.
 var fileMagic = checkfile.Magic{'T', 'A', 'R', 'M', 'N', 'O', 'D', '1'}
 
 const fileName = "state"

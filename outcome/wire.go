@@ -12,9 +12,8 @@ import (
 // This file encodes the result of a call between hosts, so that the caller learns whether a failed
 // call may have taken effect. A response that cannot be decoded counts as an unknown outcome.
 
-// reply is the first byte of a response between hosts (docs/internals/format/host.md). A cluster may run two
-// versions at once, so a value never changes its meaning, and an unrecognized value is treated as an
-// unknown outcome.
+// reply is the first byte of a response between hosts. A cluster may run two versions at once, so a value never
+// changes its meaning, and an unrecognized value is treated as an unknown outcome.
 type reply uint8
 
 // The replies, each with its effect and cause. The error text follows, unless stated otherwise.

@@ -15,8 +15,7 @@ import (
 // MaxRequestBytes limits the size of a request, both compressed and uncompressed.
 const MaxRequestBytes = 4 << 20
 
-// Encode returns the wire encoding of r: a line of JSON followed by the payload. See
-// docs/internals/format/pipe.md.
+// Encode returns the wire encoding of r: a line of JSON followed by the payload.
 func (r *DeliveryRequest) Encode() ([]byte, error) {
 	header, err := json.Marshal(r)
 	return slices.Concat(header, []byte{'\n'}, r.Payload), err

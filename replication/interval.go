@@ -4,8 +4,7 @@ import "time"
 
 // On a metered link the requests cost more than the rows: a delivery has about 1 KB of headers and
 // acknowledgements, and a new TLS connection 5 KB. The option 'sink.interval' trades delay for fewer
-// requests, and this file derives all periods of a stream from it. See
-// docs/internals/decisions/0059-thin-links.md.
+// requests, and this file derives all periods of a stream from it.
 
 // An Interval is the value of 'sink.interval'. The zero value sends rows as soon as possible.
 type Interval time.Duration

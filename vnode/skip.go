@@ -27,7 +27,7 @@ import (
 // checksum into every entry. A leader proposes only after it has applied or skipped all earlier
 // entries, so a replica with another checksum has another state. It stops at that entry.
 
-// The names of the files are these prefixes and an index. See docs/internals/format/vnode.md.
+// The names of the files are these prefixes and an index.
 const (
 	failedPrefix  = "failed-entry-"
 	skippedPrefix = "skipped-entry-"

@@ -16,7 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
-// This file writes an output file that can be resumed. docs/internals/format/csv.md has the format.
+// This file writes an output file that can be resumed. Rows are appended to OUTPUT.partial, which is
+// synced before OUTPUT.checkpoint is replaced. At the end the output is renamed, and the checkpoint removed.
 
 const (
 	partialSuffix    = ".partial"

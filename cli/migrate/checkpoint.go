@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
-// This file keeps the list of copied units. docs/internals/format/migrate.md describes the file.
+// This file keeps the list of copied units, as JSON in a checksummed file.
 
 var checkpointMagic = checkfile.Magic([]byte("TMIGCP01"))
 

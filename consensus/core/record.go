@@ -17,7 +17,7 @@ import (
 // membership change entries. It keeps no state. A witness is an arbitrator, and a replica is formed
 // once all members of its group are known to exist.
 
-// record is a group's metadata in the WAL (wal.Op.Meta). See docs/internals/format/group.md:
+// record is a group's metadata in the WAL (wal.Op.Meta):
 //
 //	u8 version, u8 flags (bit 0: formed, bit 1: has terms), uvarint own replica,
 //	uvarint length and encoding of the terms if present, uvarint index of

@@ -77,7 +77,7 @@ func overlapError(s, next Span) error {
 	return fmt.Errorf("term %d continued to entry %d, although term %d had begun by entry %d", s.Term, s.Last, next.Term, next.First)
 }
 
-// Encode returns the encoding of h (docs/internals/format/group.md).
+// Encode returns the encoding of h: a count, and four uvarints for each term.
 func (h History) Encode() []byte {
 	b := binary.AppendUvarint(nil, uint64(len(h)))
 	for _, s := range h {

@@ -22,7 +22,7 @@ const networkTimeout = 20 * time.Second
 // maxTargetsBytes limits the result of EncodeTargets in a request.
 const maxTargetsBytes = 64 << 10
 
-// A Target is a destination of alerts. Its JSON form is stored; see docs/internals/format/alerts.md.
+// A Target is a destination of alerts. Its JSON form is stored.
 type Target struct {
 	URL       string `json:"url"`
 	CA        string `json:"ca,omitempty"`        // PEM certificates that replace the system's CAs

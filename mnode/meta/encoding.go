@@ -12,9 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
-// This file encodes a View as JSON, for checkpoints, for snapshots and for hosts without a metadata
-// replica (docs/internals/format/mnode.md). Decoding rejects unknown fields and runs View.Check, so
-// other code can rely on the invariants listed there.
+// This file encodes a View as JSON, for checkpoints, for snapshots and for hosts without a metadata replica.
+// Decoding rejects unknown fields and runs View.Check, so other code can rely on the invariants listed there.
 
 // ErrNewer indicates that a command or a View was written by a newer version. The replica stops,
 // because skipping unknown data would make it silently diverge.

@@ -25,7 +25,7 @@ import (
 // change the state under Monitor.mu, and onChange is called with that lock held.
 
 // SpaceLevel is the free space level of a disk. As the disk fills, the host sheds work in stages, so
-// that there is always space for the statements that free space (docs/internals/decisions/0018-disk-space.md).
+// that there is always space for the statements that free space.
 type SpaceLevel uint8
 
 // The levels, in order of decreasing free space.

@@ -51,7 +51,7 @@ type Scrubber struct {
 	progress atomic.Pointer[plan.Scrub] // a copy of state.Scrub; nil before Run, and if scrubbing is disabled
 }
 
-// scrubState is the content of the file; see docs/internals/format/host.md.
+// scrubState is the content of the file.
 type scrubState struct {
 	plan.Scrub
 	// A running scrub resumes at this file of this replica. Group is zero if none is running.

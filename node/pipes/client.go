@@ -25,7 +25,7 @@ import (
 // between the sink's hosts: the configured ones, and those that a handshake has discovered
 // (sink.go). Its mutable fields are atomic.
 
-// The HTTP paths of a sink. See docs/internals/format/pipe.md.
+// The HTTP paths of a sink.
 const (
 	PathHandshake = "/pipe/v1/greet"
 	PathDeliver   = "/pipe/v1/deliver"

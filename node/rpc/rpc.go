@@ -9,7 +9,7 @@
 //	h.Handle(methodLease.Serve(h.serveLease))
 //	reply, err := methodLease.Call(ctx, h.Forward, id.Mnode, request)
 //
-// Names and messages are part of the wire protocol (docs/internals/format/host.md). The package has no state.
+// Names and messages are part of the wire protocol. The package has no state.
 package rpc
 
 import (

@@ -1,5 +1,5 @@
 // Package requirements has the acceptance tests of pipes between clusters, and of clusters with two sites.
-// Decisions 0022 and 0028 in docs/internals/decisions name the products that these features are modelled on.
+// Pipes are modelled on the replication of TDengine, IoTDB and DolphinDB, and two sites on TiDB's DR Auto-Sync.
 //
 // The tests run the real commands, and use only the interfaces of operators and clients. A host is a process
 // only if the test sends it a signal or sets its clock. They do not measure speed and do not need root.

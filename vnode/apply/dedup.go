@@ -115,7 +115,7 @@ type executed struct {
 
 const executedVersion = 1
 
-// append appends the record of the statement. See docs/internals/format/vnode.md.
+// append appends the record of the statement.
 func (e *executed) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, executedVersion), e.Floor)
 	dst = binary.AppendUvarint(dst, uint64(e.pos))

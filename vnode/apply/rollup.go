@@ -67,7 +67,7 @@ const maxMarkedRanges = 16
 
 const rollupVersion = 1
 
-// append appends the record. See docs/internals/format/vnode.md.
+// append appends the record.
 func (r *RollupState) append(dst []byte) []byte {
 	dst = r.RollupSource.Append(append(dst, rollupVersion))
 	dst = r.Taken.append(r.Marked.append(dst))

@@ -42,7 +42,7 @@ type splitState struct {
 
 const splitVersion = 1
 
-// append encodes the record. See docs/internals/format/vnode.md.
+// append encodes the record.
 func (s *splitState) append(dst []byte) []byte {
 	dst = unpack.AppendBool(binary.AppendUvarint(append(dst, splitVersion), s.sealRound), s.sealed)
 	return binary.AppendUvarint(binary.AppendUvarint(s.catalogToken.Append(dst), uint64(s.catalogPos)), s.closedRound)

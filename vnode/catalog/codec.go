@@ -11,7 +11,7 @@ import (
 
 // This file encodes the names, columns and values that appear in both table records and log statements.
 // A Decode function reports malformed input through its unpack.Reader, so the caller must check that
-// before it uses the result. See docs/internals/format/vnode.md.
+// before it uses the result.
 
 // AppendColumn appends the name, type, length and scale of a column.
 func AppendColumn(dst []byte, c sql.Column) []byte {

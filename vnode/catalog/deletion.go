@@ -45,7 +45,7 @@ type Deletion struct {
 
 const deletionVersion = 1
 
-// Append appends the record. See docs/internals/format/vnode.md.
+// Append appends the record.
 func (x Deletion) Append(dst []byte) []byte {
 	dst = append(dst, deletionVersion)
 	dst = binary.AppendUvarint(dst, uint64(x.Owner))
@@ -120,7 +120,7 @@ type Holds struct {
 	Final RangeTombstones // compaction discards what these cover, even if a hold covers it too
 }
 
-// Append appends the record. See docs/internals/format/vnode.md.
+// Append appends the record.
 func (h Holds) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, deletionVersion), uint64(len(h.Held)))
 	for _, x := range h.Held {

@@ -60,7 +60,6 @@ func (ident Identity) Key() []byte {
 }
 
 // DropRecord is the stored summary of all replicated drops of one Identity.
-// docs/internals/format/pipe.md has its encoding.
 type DropRecord struct {
 	Identity                // the key
 	TableTombstone          // when the dropped table got its name (TableSince), and when it was dropped (DroppedAt)

@@ -11,8 +11,7 @@ import (
 // Besides rows, a replica's store holds key-value records. This file assigns the first byte of every
 // key, including those of the records that package apply encodes. These bytes must never change.
 
-// The key prefixes of the records. docs/internals/format/vnode.md describes the keys and their values.
-// Numbers in keys are big-endian, so keys sort in numeric order.
+// The key prefixes of the records. Numbers in keys are big-endian, so keys sort in numeric order.
 //
 // Each comment has the form "rest of the key: value". Without a colon, the prefix is the whole key.
 // A series is the ID under which a table's rows are stored. A range tombstone records a DELETE, and a

@@ -38,7 +38,6 @@ import (
 // whatever the order of arrival, because each applies them in the same sorted order.
 
 // Naming records when the columns and tags of a schema got their names. It is immutable.
-// See docs/internals/format/pipe.md.
 type Naming struct {
 	created hlc.Timestamp          // when the schema was created
 	later   map[string]Incarnation // columns and tags that were added or renamed since
@@ -300,7 +299,7 @@ func (list Retirements) withheld(f Field) bool {
 	return end-first > MaxClusters || slices.ContainsFunc(list[first:end], func(r Retirement) bool { return r.NewName != "" && r.NewName != f.Name })
 }
 
-// Append appends the encoding of r. See docs/internals/format/pipe.md.
+// Append appends the encoding of r.
 func (r Retirement) Append(dst []byte) []byte {
 	dst = AppendColumn(dst, r.Column)
 	dst = append(dst, byte(r.Role))

@@ -13,8 +13,7 @@ import (
 )
 
 // This file encodes the records of tables and super tables, together called objects, and loads the
-// catalog from them. Each object has one record in the store, which Apply rewrites at every change. See
-// docs/internals/format/vnode.md.
+// catalog from them. Each object has one record in the store, which Apply rewrites at every change.
 //
 // A plain table has its own schema, and a child table uses that of its super table. An Incarnation
 // distinguishes the tables that have had the same name. A series is the key of a table's rows in the

@@ -45,7 +45,7 @@ func (list RangeTombstones) hasNoStart() bool {
 	return slices.ContainsFunc(list, func(e RangeTombstone) bool { return e.NoStart })
 }
 
-// Append appends the record of the list. See docs/internals/format/vnode.md.
+// Append appends the record of the list.
 func (list RangeTombstones) Append(dst []byte) []byte {
 	version := byte(rangeTombstonesVersion)
 	if list.hasNoStart() {

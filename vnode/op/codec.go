@@ -14,9 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file encodes and decodes the bodies of the statements about tables and retention. The encodings
-// are stored in the log (docs/internals/format/log-entry.md), so they must not change. Decoders report
-// malformed input through their unpack.Reader, and reject everything that Apply could not execute.
+// This file encodes and decodes the bodies of the statements about tables and retention. The encodings are
+// stored in the log, so they must not change. Decoders report malformed input through their unpack.Reader, and
+// reject everything that Apply could not execute.
 //
 // Append and Decode select the statement type. Each type then has an append method and a decode function,
 // which list the same fields in the order in which they are stored.

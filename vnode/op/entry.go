@@ -14,8 +14,7 @@ import (
 // This file encodes and decodes the frame of a log entry: its header and the headers of its statements.
 // The functions keep no state.
 
-// A log entry is a batch of statements, to which the leader has assigned HLC timestamps. See
-// docs/internals/format/log-entry.md.
+// A log entry is a batch of statements, to which the leader has assigned HLC timestamps.
 //
 //	byte     version | hasSkips | tracksDays
 //	[uint64  checksum of the entries that the leader has skipped]

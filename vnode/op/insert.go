@@ -12,7 +12,7 @@ import (
 )
 
 // This file has the format of an insert's body: the number of tables, and for each a header followed by
-// its length-prefixed blocks. Decoded blocks alias the input. See docs/internals/format/log-entry.md.
+// its length-prefixed blocks. Decoded blocks alias the input.
 
 // An insert refers to a table by id (refID) or by name and USING clause (refUsing). The flag
 // refForeign means that the rows have their own version: the HLC timestamp and the cluster of the

@@ -37,8 +37,7 @@ const (
 	KindEndDelete     Kind = 46
 )
 
-// The internal kinds, which have no Op type. See docs/internals/format/split.md and
-// docs/internals/format/pipe.md.
+// The internal kinds, which have no Op type.
 const (
 	KindSeal            Kind = 14 // split: seal or unseal the old vgroup
 	KindAdoptTables     Kind = 15 // split: a CatalogBatch

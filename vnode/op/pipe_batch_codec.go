@@ -14,7 +14,7 @@ import (
 
 // This file encodes the elements of a PipeBatch (pipe_batch.go), and decodes a whole batch. It keeps no
 // state. The bytes come from another cluster, so DecodePipeBatch does not trust them: if it succeeds,
-// every index is in range and every table with rows has a schema. See docs/internals/format/pipe.md.
+// every index is in range and every table with rows has a schema.
 //
 // A definition here is a SchemaDef: the schema of a super table, which its children in the batch share,
 // or that of one plain table. It is not a statement that the mnode numbers.

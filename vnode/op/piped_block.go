@@ -12,7 +12,7 @@ import (
 )
 
 // This file encodes the blocks of rows that a pipe carries between clusters, both on the wire and in
-// the receiver's log (docs/internals/format/pipe.md). It labels each block with:
+// the receiver's log. It labels each block with:
 //
 //   - its table;
 //   - its version, the time and cluster of the write, so that the newer value wins in every cluster;

@@ -11,7 +11,7 @@ import (
 )
 
 // A split copies a vgroup to new vgroups, its successors. The old vgroup ships batches, and a successor
-// adopts each as one statement in its own log. This file encodes them (docs/internals/format/split.md):
+// adopts each as one statement in its own log. This file encodes them:
 //
 //	KindAdoptTables       CatalogBatch          tables to add and remove
 //	KindAdoptRows         ShippedBlocks         rows, with their original versions
@@ -116,8 +116,7 @@ func (b *ShippedBlock) Oldest() hlc.Timestamp {
 	return b.Newest.HLCTime
 }
 
-// TombstoneBatch is a batch of range tombstones, the body of KindAdoptTombstones. See
-// docs/internals/format/split.md.
+// TombstoneBatch is a batch of range tombstones, the body of KindAdoptTombstones.
 type TombstoneBatch struct {
 	FencingToken
 	Tombstones []ShippedTombstone

@@ -19,7 +19,13 @@ import (
 // RowHasher computes the row checksum of one table, which backups, splits, pipes and replica
 // digests all use. It is the sum of a hash for each row and for each value that is not absent.
 // The hashes cover the table name, timestamp, column name, version and value. The checksum
-// detects accidents, not forgeries. docs/internals/format/pipe.md has the formula.
+// detects accidents, not forgeries.
+//
+// Modulo 2^64, a row adds h(p), and a value adds h(p + xxh64(column name) + v), where:
+//
+//	p    = Mix(xxh64(table name) + timestamp)
+//	h(x) = Mix(Mix(x + HLC timestamp) + origin)
+//	v    = 0 for NULL, xxh64 of a text, Mix(bits + 0x9e3779b97f4a7c15) for a number
 type RowHasher struct {
 	block.RowSum               // the result so far: Rows and Sum
 	cut          hlc.Timestamp // cutoff time: later writes are excluded, so a changing table can be compared

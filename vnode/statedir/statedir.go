@@ -28,7 +28,7 @@ import (
 // The receiver of a snapshot calls Receive, fills PartialPath, and calls MarkFinished. It calls
 // ClosePartial even after a failure. Install follows once the log has recorded the snapshot.
 
-// The names in the directory of a replica. See docs/internals/format/vnode.md.
+// The names in the directory of a replica.
 const (
 	statePrefix     = "state-" // a complete state; followed by the index of its snapshot, or 0
 	PartialName     = "copy"   // a snapshot that is being received

@@ -15,5 +15,4 @@
 // so a wrong clock cannot erase the history.
 //
 // Only one goroutine touches the files, and neither sampling nor queries wait for it.
-// docs/internals/format/history.md specifies the files.
 package history

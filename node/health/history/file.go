@@ -18,9 +18,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file stores each ring in a file of fixed-size slots (docs/internals/format/history.md). Every slot
-// has its own checksum, so damage costs only the slots that it hits. Slots are overwritten in place and
-// never synced: the page cache survives the process, and a sync would delay those of the WAL.
+// This file stores each ring in a file of fixed-size slots. Record n is in slot n modulo the number
+// of slots, as a checkfile image of the uvarint n and the value. Every slot thus has its own checksum,
+// so damage costs only the slots that it hits. Slots are overwritten in place and never synced: the
+// page cache survives the process, and a sync would delay those of the WAL.
 
 // slotBytes is the size of a disk sector, so a power failure does not tear a slot.
 const slotBytes = 512

@@ -16,7 +16,7 @@ import (
 // This file combines the records of all hosts. They send each other ages instead of times, so
 // their clocks need not agree.
 
-// The calls between hosts; see docs/internals/format/query.md.
+// The calls between hosts.
 const (
 	MethodTotals rpc.Direct[rpc.None, map[string]status.Arrival] = "senders.totals"
 	MethodList   rpc.Direct[rpc.Raw, []Sender]                   = "senders.list" // the request is the name of an account

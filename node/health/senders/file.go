@@ -15,8 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
-// This file saves the totals, so that they survive a restart of all hosts. The file is safe to
-// lose; see docs/internals/format/host.md.
+// This file saves the totals, so that they survive a restart of all hosts. The file is safe to lose.
 
 var fileMagic = checkfile.Magic([]byte("TARSEND1"))
 

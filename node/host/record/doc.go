@@ -1,5 +1,5 @@
 // Package record stores the identity of a data host and the list of its replicas. It manages four
-// small files at the top of the data directory (docs/internals/format/host.md):
+// small files at the top of the data directory:
 //
 //	host       the [Record]: identity, replicas, past starts and the last recovery
 //	lock       keeps a second process out of the directory

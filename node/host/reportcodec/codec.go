@@ -1,9 +1,8 @@
 // Package reportcodec encodes the status reports that hosts send to the mnode leader, and the leader's
 // responses, which relay the reports of all other hosts.
 //
-// Every host thus decodes the status of every replica in the cluster once a second. The Binary format
-// makes that cheap: it packs the fields that grow with the number of groups, and keeps JSON for the
-// others. See docs/internals/format/host.md.
+// Every host thus decodes the status of every replica in the cluster once a second. The Binary format makes
+// that cheap: it packs the fields that grow with the number of groups, and keeps JSON for the others.
 package reportcodec
 
 import (

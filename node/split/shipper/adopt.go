@@ -34,9 +34,9 @@ type Target interface {
 	CheckLeader() error
 }
 
-// A split's request to a successor is one byte followed by a body; see docs/internals/format/split.md. The
-// byte is one of these queries, or the kind of statement that the body becomes in the successor's
-// log: op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptHolds or op.KindAdoptDrops.
+// A split's request to a successor is one byte followed by a body. The byte is one of these queries, or the
+// kind of statement that the body becomes in the successor's log: op.KindAdoptTables, op.KindAdoptRows,
+// op.KindAdoptTombstones, op.KindAdoptHolds or op.KindAdoptDrops.
 const (
 	queryItems = 1 // list the tables and super tables
 	queryRows  = 2 // compare the checksums of row ranges

@@ -99,7 +99,7 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 	defer func() { g.proposing = nested }()
 	if _, inserts := client.(op.Insert); inserts || client == nil {
 		before := g.last()
-		if g.c.w.interrupt(); g.last() > before { // it would have had a later HLC timestamp than those: docs/internals/format/log-entry.md
+		if g.c.w.interrupt(); g.last() > before { // it would have had a later HLC timestamp than those; see op.EntryHeader
 			binary.BigEndian.PutUint64(data[1:], max(binary.BigEndian.Uint64(data[1:]), uint64(g.master.AppliedHLCTime()+1)))
 		}
 	}
