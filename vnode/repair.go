@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -274,15 +276,35 @@ func (s *state) requestRepairData(ctx context.Context, peer Peer, q store.Repair
 // RepairData returns the repair data that another replica has requested for its lost rows. It does not
 // wait for a local repair, which may itself be waiting for that replica.
 func (v *Vnode) RepairData(request []byte) ([]byte, error) {
-	q, err := store.ParseRepairRequest(request)
-	if err != nil {
-		return nil, err
-	}
 	s, err := v.acquireState()
 	if err != nil {
 		return nil, err
 	}
 	defer s.release()
+	return s.repairData(request)
+}
+
+// RepairDataIn is Vnode.RepairData for the replica in cfg.Dir, which must not be open. It changes no file.
+// It uses only the fields of cfg that identify the replica, and Precision and Keep.
+func RepairDataIn(cfg Config, request []byte, log *slog.Logger) ([]byte, error) {
+	dir, start, err := statedir.Newest(cfg.Dir)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Disk = store.NewDisk(nil)
+	s, err := (&Vnode{cfg: cfg, log: log}).openState(dir, start)
+	if err != nil {
+		return nil, err
+	}
+	defer s.close()
+	return s.repairData(request)
+}
+
+func (s *state) repairData(request []byte) ([]byte, error) {
+	q, err := store.ParseRepairRequest(request)
+	if err != nil {
+		return nil, err
+	}
 	series := make([]store.Series, len(q.Ranges))
 	for i, g := range q.Ranges {
 		series[i] = g.Series

@@ -109,13 +109,23 @@ func (r *Repairer) Peers(g id.Group) (list []vnode.Peer) {
 	return list
 }
 
-// Serve handles MethodRepair.
-func (r *Repairer) Serve(_ context.Context, _ id.UUID, g id.Group, request []byte) ([]byte, error) {
-	v, ok := r.Host.AnyVnode(g)
-	if !ok {
-		return nil, consensus.ErrNoGroup
+// Serve handles MethodRepair. While this host's replica is being replaced, the old files may have the only intact copy.
+func (r *Repairer) Serve(_ context.Context, _ id.UUID, g id.Group, request []byte) (data []byte, err error) {
+	err = consensus.ErrNoGroup
+	if v, ok := r.Host.AnyVnode(g); ok {
+		if data, err = v.RepairData(request); err == nil {
+			return data, nil
+		}
 	}
-	return v.RepairData(request)
+	dir, dirErr := r.Host.StoppedDir(g)
+	if dir == "" {
+		return nil, errors.Join(err, dirErr)
+	}
+	view := r.Host.View()
+	group, _ := view.Group(g)
+	db, _ := view.Database(group.Database)
+	cfg := vnode.Config{Dir: dir, Group: g, Cluster: view.Cluster.ID, Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep()}
+	return vnode.RepairDataIn(cfg, request, r.Log)
 }
 
 // AcceptLoss handles MethodAcceptLoss.

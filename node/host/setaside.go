@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -21,7 +22,7 @@ import (
 )
 
 // This file keeps the directories of replaced replicas, and a damaged WAL, until they are no longer needed.
-// They are the last resort if the leader's copy turns out to be damaged while the new replica receives it.
+// If the leader's copy turns out to be damaged while the new replica receives it, it is repaired from them.
 //
 // Invariant: time alone removes none of them. See checkReplaced.
 
@@ -50,10 +51,21 @@ func setAside(dataDir, dir string) error {
 }
 
 // SetAsideWAL returns the directory of the WAL that OpenLog has last set aside in dataDir, or "" if there is none.
-func SetAsideWAL(dataDir string) (string, error) {
+func SetAsideWAL(dataDir string) (string, error) { return lastSetAside(dataDir, walName) }
+
+// StoppedDir returns the directory of the replica of g that awaits its replacement, or else that of the last
+// one that was replaced. It returns "" if there is none. The directory may be moved or removed at any time.
+func (h *Host) StoppedDir(g id.Group) (string, error) {
+	if r := h.replicas.get(g); r.state == stateFaulty && h.needsReplacement(&r) {
+		return h.dirOf(g), nil
+	}
+	return lastSetAside(h.cfg.DataDir, filepath.Base(h.dirOf(g)))
+}
+
+func lastSetAside(dataDir, formerName string) (string, error) {
 	entries, err := readSetAside(dataDir)
 	for _, e := range slices.Backward(entries) {
-		if strings.HasSuffix(e.Name(), "-"+walName) {
+		if strings.HasSuffix(e.Name(), "-"+formerName) {
 			return filepath.Join(dataDir, setAsideName, e.Name()), nil
 		}
 	}

@@ -200,6 +200,36 @@ func TestLostDirectoryIsReplaced(t *testing.T) {
 	}
 }
 
+// One host loses its WAL while the other has a bad block that it has not read yet. Only the files of the
+// replica that is being replaced have those rows.
+func TestMasterIsRepairedFromReplacedReplica(t *testing.T) {
+	t.Parallel()
+	for _, isFoundEarly := range []bool{false, true} { // before the replacement, which then waits for the repair
+		t.Run(fmt.Sprint("early=", isFoundEarly), func(t *testing.T) {
+			t.Parallel()
+			_, a, b, c := startPair(t)
+			vgroup := writeCubes(t, c, "d", 2)
+			checkSameDigests(t, c, a, b, cubeRows)
+			awaitInSync(t, c)
+			b.Stop()
+			a.Stop()
+			flipByte(t, a, vgroup, "*.rows")
+			if err := os.RemoveAll(filepath.Join(b.Dir, "data", "wal")); err != nil {
+				t.Fatal(err)
+			}
+			if isFoundEarly {
+				a.Configure("scrubInterval 200ms")
+			}
+			a.Start()
+			b.Start()
+			a.AwaitLog("damaged rows repaired from another host")
+			awaitInSync(t, c)
+			checkSameDigests(t, c, a, b, cubeRows)
+			wantCubes(t, c, "d")
+		})
+	}
+}
+
 // awaitFile waits until a file that matches pattern has content.
 func awaitFile(t *testing.T, p *process, pattern string) {
 	t.Helper()

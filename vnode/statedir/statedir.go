@@ -108,6 +108,20 @@ func Open(dir string, checkpointed id.Index) (d *Dirs, current id.Index, err err
 	return d, current, errors.Join(checkfile.SyncDir(dir), checkfile.SyncDir(filepath.Dir(dir)))
 }
 
+// Newest returns the path and the index of the newest state in dir. Unlike Open, it changes nothing.
+func Newest(dir string) (path string, index id.Index, err error) {
+	d := Dirs{Root: dir}
+	states, err := d.states()
+	if err != nil {
+		return "", 0, err
+	}
+	if len(states) == 0 {
+		return "", 0, fmt.Errorf("%s has no state: %w", dir, fs.ErrNotExist)
+	}
+	index = slices.Max(states)
+	return d.StatePath(index), index, nil
+}
+
 // StatePath returns the directory of the state that was created at index.
 func (d *Dirs) StatePath(index id.Index) string {
 	return filepath.Join(d.Root, fmt.Sprintf("%s%020d", statePrefix, index))
