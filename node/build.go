@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"runtime"
@@ -335,7 +336,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	}
 	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.services.Engine.TableSchema, DatabaseName: n.services.Engine.DatabaseName, WriteLines: writeLines})
 	api.RegisterChecksums(n.server, auth, n.services.Backups)
-	n.server.SetSocketOnly(rebuilder.InProgress)
+	n.server.SetSocketOnly(func() error { return cmp.Or(rebuilder.InProgress(), n.host.CheckNotSucceeded()) })
 	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil

@@ -36,6 +36,7 @@ const (
 	BackupSchedule = "backupSchedule"
 	BackupSeries   = "backupSeries" // see meta.View.BackupSeries
 	Invitation     = "invitation"
+	Predecessor    = "predecessor" // the meta.View.SuccessorToken of the cluster that this one was rebuilt from
 	Rebuilding     = "rebuilding"  // set until tnode init --from has finished
 	RecoveryKey    = "recoveryKey" // its public half; see package node/data/rebuild
 	SessionSeed    = "sessionSeed" // see meta.View.SessionSeed
@@ -63,6 +64,7 @@ var clusterKeys = []ClusterKey{
 	{Name: Invitation, Access: Secret},
 	{Name: BackupSchedule, Access: LocalRoot, Doc: "directory, time and number of the daily backups; see tnode backup schedule"},
 	{Name: BackupSeries, Access: LocalRoot},
+	{Name: Predecessor, Access: LocalRoot},
 	{Name: Rebuilding, Access: LocalRoot},
 	{Name: RecoveryKey, Access: Secret},
 	{Name: SessionSeed, Access: LocalRoot},

@@ -2,6 +2,8 @@ package meta
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -32,6 +34,16 @@ func (v *View) SessionSeed() id.Cluster {
 		return v.Cluster.ID
 	}
 	return v.idSetting(conf.SessionSeed)
+}
+
+// SuccessorToken returns the text by which hosts recognize a cluster that was rebuilt from a backup of this one.
+// It leaves the cluster only under the recovery key, and is empty if there is none.
+func (v *View) SuccessorToken() string {
+	key := v.Setting(conf.RecoveryKey)
+	if key == "" {
+		return ""
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "successor of %d %s", uint64(v.Cluster.ID), key)))
 }
 
 func (v *View) idSetting(name string) id.Cluster {

@@ -167,7 +167,7 @@ type Spec struct {
 //	reportLoop                    reports to the mnode leader       lastReply, lastRemoteReply, fetchedReports
 //	measure                       samples the replicas' sizes       meters
 //	locateHosts                   finds hosts that have moved       memberEndPoints
-//	watchForeignHosts             polls firstEp and secondEp        foreignHosts, seeds
+//	watchForeignHosts             polls firstEp and secondEp        foreignHosts, seeds, successor
 //	probeDisconnected             finds why a dnode is offline      probed
 //	watchClientPorts              probes the others' client ports   closedPorts
 //	findLeaders, watchLeaders     cancel calls to former leaders    inflight, as do the calls themselves
@@ -207,6 +207,7 @@ type Host struct {
 	seeds           atomic.Pointer[[]peer.Peer]                  // the members at firstEp and secondEp; dialled while there is no View
 	probed          atomic.Pointer[map[probeTarget]plan.Unready] // probe results for disconnected dnodes
 	closedPorts     atomic.Pointer[map[id.UUID]string]           // for core.HostHealth.ClosedPorts
+	successor       atomic.Pointer[string]                       // the endpoint of a cluster that has replaced this one, or nil
 	foreignHosts    ttlMap[string, status.ForeignHost]           // answers from firstEp and secondEp that named another cluster
 	claims          ttlMap[netip.Addr, netip.Addr]               // addresses of callers that claimed to be in another cluster
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -55,6 +56,8 @@ type lookupResponse struct {
 	Taken   bool       `json:"taken,omitempty"`   // the member with that endpoint is running
 	First   string     `json:"first,omitempty"`   // the responding host's firstEp
 	Host    string     `json:"host,omitempty"`    // the responding host's directory
+	// Predecessor is the setting conf.Predecessor of the responding host's cluster.
+	Predecessor string `json:"predecessor,omitempty"`
 	// Only an arbitrator sets the following fields.
 	Others      []string      `json:"others,omitempty"`       // end points of the cluster's other hosts
 	LastContact time.Duration `json:"lives,omitempty"`        // time since contact with the endpoint's host; zero if never
@@ -249,7 +252,7 @@ func (h *Host) handleLookup(_ context.Context, from peer.Remote, body []byte) ([
 		h.claims.put(from.Source, from.Source) // unauthenticated, so store none of its content
 	}
 	v := h.View()
-	a := lookupResponse{Cluster: h.record.Identity().Cluster, First: h.cfg.FirstEP, Host: h.Self().String()}
+	a := lookupResponse{Cluster: h.record.Identity().Cluster, First: h.cfg.FirstEP, Host: h.Self().String(), Predecessor: v.Setting(conf.Predecessor)}
 	if d, ok := v.DnodeAt(q.EndPoint); ok && !d.UUID.IsZero() {
 		a.Known, a.Dnode, a.Taken = true, d.ID, d.UUID == h.Self() || h.linkStates().Connected(d.UUID)
 	}

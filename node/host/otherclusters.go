@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -27,7 +28,8 @@ import (
 //	Host.foreignHosts   configured hosts that are in another cluster    TWO_CLUSTERS
 //	Host.claims         callers that claim to be in another cluster     UNVERIFIED_CLAIM
 //
-// The same poll finds the peers of a host that has lost its cached metadata (Host.seeds).
+// The same poll finds the peers of a host that has lost its cached metadata (Host.seeds), and the cluster
+// that tnode init --from has built in place of this host's (Host.successor).
 
 const (
 	// foreignHostsInterval is the polling interval. A response remains valid for foreignHostsTTL,
@@ -92,6 +94,9 @@ func (h *Host) watchForeignHosts(ctx context.Context) error {
 			if err != nil || a.Witness != "" || a.Cluster == 0 { // unreachable, an arbitrator, or in no cluster
 				continue
 			}
+			if a.Predecessor != "" && a.Predecessor == h.View().SuccessorToken() && h.successor.Swap(&addr) == nil {
+				h.log.Error("refusing clients", "err", h.CheckNotSucceeded())
+			}
 			if a.Cluster != h.record.Identity().Cluster {
 				h.foreignHosts.put(addr, status.ForeignHost{EndPoint: addr, Cluster: a.Cluster})
 			} else if u, err := id.ParseUUID(a.Host); err == nil {
@@ -106,4 +111,14 @@ func (h *Host) watchForeignHosts(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// CheckNotSucceeded returns an error once this process has met a cluster that was rebuilt from a backup of its own.
+// Clients cannot distinguish the two clusters, so this host must refuse them.
+func (h *Host) CheckNotSucceeded() error {
+	addr := h.successor.Load()
+	if addr == nil {
+		return nil
+	}
+	return fmt.Errorf("the cluster of this host was rebuilt from a backup, and now runs at %s: see tnode help repair/restore#an-old-host-turns-up", *addr)
 }

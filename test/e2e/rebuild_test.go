@@ -73,12 +73,12 @@ func TestRebuildBesideTheOldArbitrator(t *testing.T) {
 	mustRunTnode(t, "backup", "verify", nas)
 
 	b.Start() // with its old directory
-	await(t, "the old host responds", func() bool { return programs.AcceptsStatements(c, b) })
-	for _, statement := range []string{"SELECT COUNT(*) FROM d.t", "INSERT INTO d.t VALUES (NOW, 1)"} {
+	b.AwaitLog("refusing clients")
+	for _, statement := range []string{"SELECT COUNT(*) FROM d.t", "INSERT INTO d.t VALUES (NOW, 1)", "SHOW DATABASES"} {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+b.HTTP+"/rest/sql", strings.NewReader(statement))
 		vtest.Must(t, err)
 		r.SetBasicAuth("root", "taosdata")
-		if _, response := testhost.Do(t, r); !strings.Contains(response, "has no master") {
+		if _, response := testhost.Do(t, r); !strings.Contains(response, "was rebuilt from a backup") {
 			t.Errorf("the old host answers %s with %s", statement, response)
 		}
 	}

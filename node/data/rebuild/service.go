@@ -55,6 +55,7 @@ func stateOf(v *meta.View, host invite.Offer) State {
 			s.Settings[k.Name] = value
 		}
 	}
+	s.Settings[conf.Predecessor] = v.SuccessorToken()
 	for _, r := range v.Rollups() {
 		s.Streams = append(s.Streams, r.SQL())
 	}
