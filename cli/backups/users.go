@@ -9,14 +9,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
 )
 
 // This file implements tnode restore --users, which restores the accounts in the manifest of a
 // backup.
 
 // RestoreUsers creates the users of a backup that the cluster lacks, with their grants. It never
-// changes an existing user, and it restores no rows.
-func (t *Tool) RestoreUsers(ctx context.Context, from string) error {
+// changes an existing user, and it restores no rows. It calls readKey if the backup has a recovery key.
+func (t *Tool) RestoreUsers(ctx context.Context, from string, readKey func() (string, error)) error {
 	in, err := t.open(from, Selection{})
 	if err != nil {
 		return err
@@ -30,6 +31,9 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string) error {
 	if len(in.manifest.Users) == 0 {
 		return errors.Join(errors.New("the backup has no users: they are saved only when a super user backs up all databases"), incompleteError(in.missing, "Try another backup."))
 	}
+	if err := unsealHashes(&in.manifest, readKey); err != nil {
+		return err
+	}
 	databases, err := t.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {
 		return err
@@ -41,6 +45,29 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string) error {
 		if err := t.restoreUser(ctx, u, missing); err != nil {
 			return fmt.Errorf("restore user %s: %w", u.Name, err)
 		}
+	}
+	return nil
+}
+
+// unsealHashes gives the users of m the password hashes that its recovery key protects, if it has one.
+func unsealHashes(m *backup.Manifest, readKey func() (string, error)) error {
+	if m.Rebuild == nil || len(m.Rebuild.Sealed) == 0 {
+		return nil
+	}
+	key, err := readKey()
+	if err != nil {
+		return err
+	}
+	state, err := rebuild.Open(m.Rebuild.Sealed, key)
+	if err != nil {
+		return err
+	}
+	hashes := map[string]string{}
+	for _, u := range state.Records.Users {
+		hashes[u.Name] = u.Hash
+	}
+	for i := range m.Users {
+		m.Users[i].Hash = hashes[m.Users[i].Name] // the cluster refuses an empty one
 	}
 	return nil
 }

@@ -86,6 +86,7 @@ func restoreCommand() *cli.Command {
 			databaseFlag("restore only this `DATABASE`; can be repeated"),
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only this `TABLE`, or all child tables if it is a super table; can be repeated"},
 			&cli.BoolFlag{Name: "users", Usage: "restore missing users with their passwords and grants, instead of rows; existing users are not changed"},
+			recoveryKeyFlag("--users"),
 			&cli.StringFlag{Name: "from", Usage: "restore only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
 			&cli.StringFlag{Name: "to", Usage: "restore only rows before `TIME`"},
 			&cli.StringFlag{Name: "as", Usage: "restore the database as `NAME`, with REPLICATE 0 so that no pipe replicates it"},
@@ -116,7 +117,7 @@ func restoreCommand() *cli.Command {
 			defer cluster.Close()
 			tool := backups.New(cluster, os.Stderr)
 			if c.Bool("users") {
-				return withExitCode(tool.RestoreUsers(c.Context, from))
+				return withExitCode(tool.RestoreUsers(c.Context, from, func() (string, error) { return readRecoveryKey(c) }))
 			}
 			return withExitCode(tool.Restore(c.Context, from, backups.Selection{
 				Databases: c.StringSlice("database"), Tables: c.StringSlice("table"), As: c.String("as"), Replica: c.Int("replica"),

@@ -40,7 +40,7 @@ func initCommand() *cli.Command {
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires, or - for standard input (see tarbitrator key)"},
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one"},
 			&cli.StringFlag{Name: "from", Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; the hosts and all flags default to the saved ones"},
-			&cli.StringFlag{Name: "recovery-key", Usage: "`FILE` with the key that tnode backup schedule has printed; on a terminal, --from asks for it"},
+			recoveryKeyFlag("--from"),
 			&cli.BoolFlag{Name: "without-key", Usage: "with --from, restore only the databases and streams"},
 		}, setupFlags()...),
 		Action: initHost,

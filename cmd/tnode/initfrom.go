@@ -73,9 +73,12 @@ func unseal(c *cli.Context, o *backups.Origin) error {
 	if c.Bool("without-key") {
 		return nil
 	}
-	key, err := readRecoveryKey(c, o)
-	if err == nil {
-		err = o.Unseal(key)
+	err := errors.New("the backup was taken without a recovery key, or its manifest is damaged")
+	if len(o.Sealed) > 0 {
+		var key string
+		if key, err = readRecoveryKey(c); err == nil {
+			err = o.Unseal(key)
+		}
 	}
 	if err == nil {
 		return nil
@@ -85,10 +88,12 @@ func unseal(c *cli.Context, o *backups.Origin) error {
 		"To accept that, add --without-key, and the hosts and flags of a new cluster", err, printable.Escape(strings.Join(o.Databases, ", ")))
 }
 
-func readRecoveryKey(c *cli.Context, o *backups.Origin) (string, error) {
+func recoveryKeyFlag(user string) cli.Flag {
+	return &cli.StringFlag{Name: "recovery-key", Usage: "`FILE` with the key that tnode backup schedule has printed; on a terminal, " + user + " asks for it"}
+}
+
+func readRecoveryKey(c *cli.Context) (string, error) {
 	switch {
-	case len(o.Sealed) == 0:
-		return "", errors.New("the backup was taken without a recovery key, or its manifest is damaged")
 	case c.IsSet("recovery-key"):
 		return cmdline.ReadPasswordFile(c.String("recovery-key"))
 	case term.IsTerminal(int(os.Stdin.Fd())):
@@ -233,8 +238,10 @@ func restoreOrigin(c *cli.Context, d *draft, o *backups.Origin) error {
 func adviseAfterRebuild(c *cli.Context, d *draft, o *backups.Origin) error {
 	w := printable.NewWriter(c.App.Writer)
 	if o.State == nil {
-		fmt.Fprintf(w, "The databases are restored. Run tnode password, and the steps that tnode doctor lists.\n"+
-			"Only if no stranger could write to the backup, restore its accounts: tnode restore --users %s\n", o.Path)
+		fmt.Fprintln(w, "The databases are restored. Run tnode password, and the steps that tnode doctor lists.")
+		if len(o.Sealed) == 0 {
+			fmt.Fprintf(w, "Only if no stranger could write to the backup, restore its accounts: tnode restore --users %s\n", o.Path)
+		}
 	} else {
 		fmt.Fprintln(w, "The accounts, settings, alerts and backup schedule are restored.")
 		for _, p := range o.State.Records.Pipes {

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -71,6 +73,24 @@ func TestRestoreUsers(t *testing.T) {
 	mustRunTnode(t, as("writer", "first-Secret-2", "sql", "-s", "INSERT INTO d.p1 VALUES (NOW, 1, 'x')")...)
 	checkTnodeFails(t, "denied", as("writer", "first-Secret-2", "sql", "-s", "INSERT INTO d.p2 VALUES (NOW, 1, 'x')")...)
 	checkTnodeFails(t, "denied", as("reader", "second-Secret-1", "sql", "-s", "SELECT * FROM d.p1")...)
+}
+
+func TestRecoveryKeyProtectsPasswordHashes(t *testing.T) {
+	t.Parallel()
+	h, c := startWithThreeDays(t)
+	programs.Query(t, c, "CREATE USER anna PASS 'first-Secret-1'")
+	key, file := newRecoveryKey(t, h), filepath.Join(t.TempDir(), "all")
+	mustRunTnode(t, "backup", "-h", h.HTTP, file)
+	if manifest := contentOf(t, filepath.Join(file, "whole")); !bytes.Contains(manifest, []byte("anna")) || bytes.Contains(manifest, []byte("argon2")) {
+		t.Errorf("the manifest lacks the user, or has a hash: %s", manifest)
+	}
+	programs.Query(t, c, "DROP USER anna")
+	checkTnodeFails(t, "add --recovery-key", "restore", "-h", h.HTTP, "--users", file)
+	checkTnodeFails(t, "does not fit", "restore", "-h", h.HTTP, "--users", "--recovery-key", newRecoveryKey(t, nil), file)
+	mustRunTnode(t, "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)
+	config := client.DefaultConfig()
+	config.User, config.Password = "anna", "first-Secret-1"
+	programs.Query(t, programs.DialWith(t, config, h), "SHOW DATABASES")
 }
 
 func TestDatabaseOptionsSurviveShowCreateAndRestore(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 // User is an account with its grants. Root is never backed up, and neither is the option SUPER.
 type User struct {
 	Name     string  `json:"name"`
-	Hash     string  `json:"password_hash"`              // argon2id in PHC form
+	Hash     string  `json:"password_hash"`              // argon2id in PHC form; empty if Rebuild.Sealed has it
 	Default  bool    `json:"default_password,omitempty"` // the password is the well-known initial one
 	Enabled  bool    `json:"enabled"`
 	Sysinfo  bool    `json:"sysinfo"`

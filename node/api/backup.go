@@ -77,6 +77,11 @@ func (h *backupHandler) listShards(w http.ResponseWriter, r *http.Request, s acc
 		if plan.Rebuild, err = h.rebuilder.Save(); err != nil {
 			return err
 		}
+		if len(plan.Rebuild.Sealed) > 0 {
+			for i := range plan.Users {
+				plan.Users[i].Hash = "" // only the sealed part has it
+			}
+		}
 	}
 	writeJSON(w, plan)
 	return nil
