@@ -323,7 +323,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	api.RegisterSiteLinks(n.server, auth, n.services.Access, n.host.MeasureSiteLinks)
 	api.RegisterLeases(n.server, auth, n.services.Access, n.host.Lease)
 	api.RegisterSettings(n.server, auth, n.clusterSettings)
-	rebuilder := &rebuild.Service{Cluster: n.host, Offer: n.inviter().Offer, MaxWait: c.MaxRetryWaitTime}
+	rebuilder := &rebuild.Service{Cluster: n.host, Offer: n.inviter().Offer, MaxWait: c.MaxRetryWaitTime, Awaited: c.AwaitsRebuild}
 	api.RegisterBackups(n.server, auth, n.services.Backups, rebuilder, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.services.Engine) // after remote write, whose path has the same prefix

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
@@ -21,6 +22,9 @@ func ParseConfig(path string, r io.Reader) (conf.Config, []string, error) {
 	var text strings.Builder
 	config, warnings, err := conf.Parse(path, io.TeeReader(r, &text))
 	config.FileText = text.String()
+	if _, err := os.Stat(filepath.Join(filepath.Dir(path), conf.RebuildMarker)); err == nil {
+		config.AwaitsRebuild = true
+	}
 	if err != nil {
 		return config, warnings, err
 	}

@@ -121,13 +121,33 @@ func missingLines(missing []backup.MissingVgroup, sel Selection) (lines []string
 func closeFile(f io.Closer, err error) error { return cmp.Or(err, f.Close()) }
 
 // Verify reads a backup and decodes every value. The error lists missing and damaged data.
+// In the directory of a schedule, it reads the newest backup of each host.
 func (t *Tool) Verify(from string) error {
-	var parts []backup.PartSummary
 	in, err := t.open(from, Selection{})
 	if err != nil {
 		return err
 	}
 	defer in.close()
+	err = t.verify(in)
+	for _, dir := range in.others {
+		t.printf("Verifying %s.", dir)
+		other := &source{dir: dir}
+		damage := other.readContents()
+		if damage == nil {
+			damage = t.verify(other)
+		}
+		if damage != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", dir, damage))
+		}
+	}
+	if err == nil {
+		t.printf(verifiedMessage)
+	}
+	return err
+}
+
+func (t *Tool) verify(in *source) error {
+	var parts []backup.PartSummary
 	missing, err := t.readAll(in, func(p backup.PartSummary) {
 		parts = append(parts, p)
 		t.printf("%s", partSummary(p))
@@ -135,11 +155,7 @@ func (t *Tool) Verify(from string) error {
 	if err != nil {
 		return err
 	}
-	if err := t.report(parts, missing, "Everything else can be restored. Take a new backup."); err != nil {
-		return err
-	}
-	t.printf(verifiedMessage)
-	return nil
+	return t.report(parts, missing, "Everything else can be restored. Take a new backup.")
 }
 
 const verifiedMessage = "The backup was verified: no damage was found."

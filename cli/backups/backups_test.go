@@ -37,11 +37,13 @@ type fakeHost struct {
 	onRestore func(tables, rows uint64) // if not nil, it is called for each frame
 }
 
-func newFakeHost(t *testing.T) *fakeHost {
+func newFakeHost(t *testing.T) *fakeHost { return newFakeHostOf(t, 7) }
+
+func newFakeHostOf(t *testing.T, cluster id.Cluster) *fakeHost {
 	h, mux := &fakeHost{}, http.NewServeMux()
 	var shards []backup.Shard
 	for g := 1; g <= 3; g++ {
-		s := backup.Shard{Database: fmt.Sprint("db", g), Group: id.Group(g), Cluster: 7}
+		s := backup.Shard{Database: fmt.Sprint("db", g), Group: id.Group(g), Cluster: cluster}
 		shards = append(shards, s)
 		mux.HandleFunc(fmt.Sprint("/api/v1/backup/", g), func(w http.ResponseWriter, r *http.Request) {
 			if h.requests[g].Add(1); h.down[g].Load() {

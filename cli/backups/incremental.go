@@ -126,7 +126,7 @@ func openBase(bases []location, g id.Group) (b baseGroup, _ error) {
 	if isRot(err) {
 		return b, markDamaged(b.dir, bases, vgroupFileName(g))
 	}
-	return b, nil
+	return b, b.markIfDayIsMissing()
 }
 
 // trustedDays returns the days that the base lists for a file in dir, and the file's size. It returns none if

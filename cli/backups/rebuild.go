@@ -72,7 +72,7 @@ func (o *Origin) Unseal(key string) (err error) {
 // Rebuild restores o, and ends the rebuild. The client must be root on the Unix socket, and conf.Rebuilding
 // must be set. After a GapsError the rebuild has ended too. After any other error it must be repeated.
 func (t *Tool) Rebuild(ctx context.Context, o *Origin) error {
-	sel := Selection{Merge: true}
+	sel := Selection{Merge: true, rebuilds: true}
 	settings := map[string]string{}
 	if o.State != nil {
 		sel.streams = &o.State.Streams

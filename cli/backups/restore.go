@@ -74,7 +74,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	}
 	r.users, r.sites = in.manifest.Users, map[string]*backup.Site{}
 	missingErr := func() error {
-		err := incompleteError(in.missing, "To fill the gaps, restore another backup with --merge.")
+		err := incompleteError(in.missing, in.gapAdvice())
 		if conflicts := r.report.Err(); conflicts != nil {
 			err = errors.Join(err, fmt.Errorf("%w\nRENAME the conflicting column or tag and repeat the restore, or use --as to restore under another name", conflicts))
 		}
@@ -90,6 +90,9 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	}
 	orderForStreams(in.vgroups)
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
+	if err != nil && sel.rebuilds {
+		return err // the caller has its own advice, and creates the streams when it is repeated
+	}
 	complete := err == nil && missingErr() == nil
 	streamsErr := r.createStreams(ctx, complete)
 	r.setDegrade(ctx)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"syscall"
 
 	"github.com/tarbitrator/tarbitrator/internal/backup"
@@ -18,7 +19,10 @@ const damagedName = "damaged"
 
 // isRot reports whether an error of reading a file is the fault of that file.
 func isRot(err error) bool {
-	return errors.Is(err, backup.ErrCorrupt) || errors.Is(err, backup.ErrTruncated) || errors.Is(err, syscall.EIO)
+	if errno, is := errors.AsType[syscall.Errno](err); is {
+		return errno == syscall.EIO // others concern the share or the rights
+	}
+	return err != nil && !errors.Is(err, backup.ErrOlder)
 }
 
 // markDamaged marks base, whose file name is damaged, and those of the older backups that share the file.
@@ -50,11 +54,47 @@ func (b baseGroup) markIfRotten(name string) error {
 	return markDamaged(b.dir, b.all, name)
 }
 
+// markIfDayIsMissing marks the base if none of its files has one of the days that it lists.
+func (b baseGroup) markIfDayIsMissing() error {
+	if len(b.part.Days) == 0 {
+		return nil
+	}
+	names, err := dayFiles(b.dir, b.part.Shard.Group)
+	if err != nil {
+		return fmt.Errorf("read the base backup: %w", err)
+	}
+	found := map[backup.Day]bool{}
+	for _, name := range names {
+		_, days, _ := cutDays(b.part.Days, name)
+		for _, d := range days {
+			found[d] = true
+		}
+	}
+	if len(found) == len(b.part.Days) {
+		return nil
+	}
+	return markDamaged(b.dir, []location{b.dir}, "")
+}
+
+// lacksVgroups reports whether the manifest of a backup is damaged, or lists a vgroup without a file.
+func lacksVgroups(dir location) bool {
+	manifest, err := readManifest(dir)
+	return isRot(err) || slices.ContainsFunc(manifest.Parts, func(p backup.PartSummary) bool {
+		_, err := dir.join(vgroupFileName(p.Shard.Group)).stat()
+		return errors.Is(err, fs.ErrNotExist)
+	})
+}
+
 // checkUndamaged returns a failure if the series has a marked backup.
 func checkUndamaged(dir location) error {
 	all, err := series(dir)
 	damaged := 0
 	for _, path := range all {
+		if lacksVgroups(path) {
+			if err := markDamaged(path, []location{path}, manifestName); err != nil {
+				return err
+			}
+		}
 		if path.join(damagedName).exists() {
 			damaged++
 		}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -25,7 +26,7 @@ var hostSeriesRE = regexp.MustCompile(`^cluster-(\w+)-dnode-\d+$`)
 
 // RunJob takes a scheduled backup, if it is due. It verifies the backup before it removes older ones.
 // It waits for a running backup of the same host, because a command can coincide with the host's own job.
-// The host's own job also fails while the series has a backup that is known to be damaged.
+// The host's own job also fails while the series has a backup that is known to be damaged, or a second writer.
 func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, dnode id.Host) error {
 	dir, err := prepareTarget(j, fmt.Sprintf("cluster-%v-dnode-%d", cmp.Or(j.Series, cluster), dnode))
 	if err != nil {
@@ -42,7 +43,28 @@ func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, d
 	if err != nil || j.Due.IsZero() { // a command must still be able to change the schedule
 		return err
 	}
+	if err := checkOnlyWriter(dir, cluster); err != nil {
+		return err
+	}
 	return checkUndamaged(dir)
+}
+
+// checkOnlyWriter returns a failure if another cluster has added a backup to the series since the first one of cluster.
+func checkOnlyWriter(dir location, cluster id.Cluster) error {
+	all, err := series(dir)
+	begun := false
+	for _, path := range all {
+		manifest, _ := readManifest(path) // checkUndamaged reports the error
+		isOther := isOfOtherCluster(manifest, cluster)
+		if isOther && begun {
+			return &schedule.Failure{Public: true, Text: fmt.Sprintf("%s is a backup of cluster %d, which was rebuilt from this series or preceded this cluster: "+
+				"on the cluster that is not in use, run tnode backup schedule --off, and then remove its backups", path, uint64(manifest.Parts[0].Shard.Cluster))}
+		}
+		if len(manifest.Parts) > 0 && !isOther {
+			begun = true
+		}
+	}
+	return err
 }
 
 const lockRetryInterval = 500 * time.Millisecond
@@ -51,7 +73,7 @@ const lockRetryInterval = 500 * time.Millisecond
 func (t *Tool) saveIfDue(ctx context.Context, j schedule.Job, dir location, cluster id.Cluster) error {
 	if j.KeepOmitted {
 		all, _ := series(dir) // saveNext reports the error
-		if len(expired(all, j.Keep)) > 0 {
+		if len(expired(all, j.Keep, cluster)) > 0 {
 			return fmt.Errorf("%s has %d backups, of which only %d would remain: choose the number with --keep", dir, len(all), j.Keep)
 		}
 	}
@@ -87,7 +109,7 @@ func newestSince(dir location, since time.Time, cluster id.Cluster) (path locati
 	if err != nil || manifest.Taken.Before(since) || manifest.Taken.After(time.Now()) {
 		return location{}, false
 	}
-	if len(manifest.Parts) > 0 && manifest.Parts[0].Shard.Cluster != cluster {
+	if isOfOtherCluster(manifest, cluster) {
 		return location{}, false
 	}
 	return path, len(manifest.Missing) == 0
@@ -154,38 +176,53 @@ func checkMounted(j schedule.Job) error {
 	return nil
 }
 
-// newestScheduled returns the newest backup in the directory of a schedule, or zero if it has none.
-func newestScheduled(dir location) (newest location, _ error) {
+// hostSeries returns the series in the directory of a schedule, except empty ones. It fails if they
+// belong to several clusters.
+func hostSeries(dir location) (list [][]location, _ error) {
 	files, err := dir.readDir()
 	if err != nil {
-		return location{}, fmt.Errorf("list backups: %w", err)
+		return nil, fmt.Errorf("list backups: %w", err)
 	}
 	clusters := map[string]bool{}
-	var candidates []string
-	var taken time.Time
+	var newest []string
 	for _, f := range files {
 		name := hostSeriesRE.FindStringSubmatch(f.Name())
-		if name == nil {
+		if name == nil || !f.IsDir() {
 			continue
 		}
 		all, err := series(dir.join(f.Name()))
 		if err != nil {
-			return location{}, err
+			return nil, err
 		}
-		if len(all) == 0 {
-			continue
-		}
-		clusters[name[1]] = true
-		last := all[len(all)-1]
-		candidates = append(candidates, last.String())
-		manifest, _ := readManifest(last) // a damaged one counts as the oldest
-		if !manifest.Taken.Before(taken) {
-			newest, taken = last, manifest.Taken
+		if len(all) > 0 {
+			clusters[name[1]] = true
+			list = append(list, all)
+			newest = append(newest, all[len(all)-1].String())
 		}
 	}
 	if len(clusters) > 1 {
-		return location{}, fmt.Errorf("%s has backups of several clusters: specify one of these, which are the newest of each host; "+
-			"tnode status shows the ID of a running cluster\n  %s", dir, strings.Join(candidates, "\n  "))
+		return nil, fmt.Errorf("%s has backups of several clusters: specify one of these, which are the newest of each host; "+
+			"tnode status shows the ID of a running cluster\n  %s", dir, strings.Join(newest, "\n  "))
 	}
-	return newest, nil
+	return list, nil
+}
+
+// newestAmong returns the newest backup of several series that has a readable manifest, or else any one.
+func (t *Tool) newestAmong(list [][]location) location {
+	newest := list[0][len(list[0])-1]
+	var taken time.Time
+	for _, all := range list {
+		for _, path := range slices.Backward(all) {
+			manifest, err := readManifest(path)
+			if err != nil {
+				t.printf("Skipping a damaged backup: %v", err)
+				continue
+			}
+			if !manifest.Taken.Before(taken) {
+				newest, taken = path, manifest.Taken
+			}
+			break
+		}
+	}
+	return newest
 }

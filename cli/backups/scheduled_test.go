@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 )
 
@@ -102,22 +103,99 @@ func TestRotIsReportedWhileItsBackupsExist(t *testing.T) {
 	for name, want := range map[string]string{"vgroup-1.1970-01-01": "damaged 2 of the 3", "vgroup-1": "damaged 1 of the 3"} {
 		s := newShare(t)
 		s.must(s.run())
-		ownJob := func() error {
-			s.job.Due = time.Now().Add(-time.Hour) // nothing is due
-			defer func() { s.job.Due = time.Time{} }()
-			return s.run()
-		}
-		s.must(ownJob())
+		s.must(s.ownJob())
 		path := filepath.Join(s.backups()[1], name)
 		rot(t, path)
 		s.must(os.Chtimes(path, time.Time{}, time.Now().Add(time.Hour))) // its turn has come
 		s.must(s.run())
 		s.must(s.host.tool(t).Verify(s.job.Dir))
-		if f, ok := errors.AsType[*schedule.Failure](ownJob()); !ok || !f.Public || !strings.Contains(f.Text, want) {
+		if f, ok := errors.AsType[*schedule.Failure](s.ownJob()); !ok || !f.Public || !strings.Contains(f.Text, want) {
 			t.Errorf("%s: got %v, want %q", name, f, want)
 		}
 		s.job.Keep = 1
 		s.must(s.run())
-		s.must(ownJob())
+		s.must(s.ownJob())
+	}
+}
+
+func TestDamageInSeriesOfEitherHost(t *testing.T) {
+	t.Parallel()
+	h := newFakeHost(t)
+	h.days.Store(new(smallDays(2)))
+	j := schedule.Job{Schedule: schedule.Schedule{Dir: t.TempDir(), Keep: 5, LocalDisk: true}}
+	for _, dnode := range []id.Host{1, 2, 2} {
+		if err := h.tool(t).RunJob(t.Context(), j, 7, dnode); err != nil {
+			t.Fatal(err)
+		}
+	}
+	all, _ := filepath.Glob(j.Dir + "/*/0*") // oldest first
+	check := func(wantChosen, wantDamaged string) {
+		t.Helper()
+		in, err := h.tool(t).open(j.Dir, Selection{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer in.close()
+		if in.dir.String() != wantChosen || !strings.HasSuffix(in.gapAdvice(), "--merge "+all[0]) {
+			t.Errorf("got %s and the advice %q, want %s", in.dir, in.gapAdvice(), wantChosen)
+		}
+		if err := h.tool(t).Verify(j.Dir); err == nil || !strings.Contains(err.Error(), wantDamaged) {
+			t.Errorf("got %v, want damage in %s", err, wantDamaged)
+		}
+	}
+	rot(t, filepath.Join(all[0], "vgroup-1.1970-01-01"))
+	check(all[2], all[0])
+	rot(t, filepath.Join(all[2], manifestName))
+	check(all[1], all[2])
+}
+
+// ownJob runs the host's job when no backup is due.
+func (s *share) ownJob() error {
+	j := s.job
+	j.Due = time.Now().Add(-time.Hour)
+	return s.host.tool(s.T).RunJob(s.Context(), j, 7, 1)
+}
+
+func TestEachKindOfRotIsReported(t *testing.T) {
+	t.Parallel()
+	zero := func(path string) error { return os.WriteFile(path, make([]byte, 100), 0o600) }
+	for _, name := range []string{"vgroup-1.1970-01-01", "vgroup-1", manifestName} {
+		for how, damage := range map[string]func(string) error{"zeroed": zero, "removed": os.Remove} {
+			if how == "removed" && name == manifestName { // the directory is then no backup
+				continue
+			}
+			s := newShare(t)
+			path := filepath.Join(s.backups()[0], name)
+			s.must(damage(path))
+			_ = os.Chtimes(path, time.Time{}, time.Now().Add(time.Hour)) // its turn has come, if it exists
+			s.must(s.run())
+			if err := s.ownJob(); err == nil || !strings.Contains(err.Error(), "damaged 1 of the 2") {
+				t.Errorf("%s %s: got %v", name, how, err)
+			}
+		}
+	}
+}
+
+// A rehearsal continues the series of a cluster that still runs.
+func TestTwoClustersInOneSeries(t *testing.T) {
+	t.Parallel()
+	s := newShare(t)
+	s.job.Keep = 2
+	s.must(s.run())
+	rehearsal, j := newFakeHostOf(t, 9), s.job
+	j.Series = 7
+	rehearse := func() error { return rehearsal.tool(t).RunJob(t.Context(), j, 9, 1) }
+	s.must(rehearse())
+	j.Due = time.Now().Add(-time.Hour)
+	s.must(rehearse()) // so far it looks like a real rebuild
+	if n := len(s.backups()); n != 3 {
+		t.Errorf("got %d backups, want 3", n)
+	}
+	s.must(s.run())
+	if err := s.ownJob(); err == nil || !strings.Contains(err.Error(), "is a backup of cluster 9") {
+		t.Errorf("the first cluster reports %v", err)
+	}
+	if err := rehearse(); err == nil || !strings.Contains(err.Error(), "is a backup of cluster 7") {
+		t.Errorf("the rehearsal reports %v", err)
 	}
 }

@@ -27,7 +27,8 @@ type Selection struct {
 	Merge     bool // only absent cells are written
 	Overwrite bool // the backup's values replace existing ones
 
-	streams *[]string // if not nil, the statements that replace those of the backup
+	rebuilds bool      // the restore is a part of Tool.Rebuild
+	streams  *[]string // if not nil, the statements that replace those of the backup
 }
 
 func (sel *Selection) includes(database string) bool {

@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // This file implements tnode backup --keep, which adds an incremental backup to a series and
@@ -75,7 +78,7 @@ func (t *Tool) saveNext(ctx context.Context, databases []string, dir location, c
 	if err != nil {
 		return err
 	}
-	older, err := t.removeExpired(dir, count) // after count was lowered, the new backup may need their space
+	older, err := t.removeExpired(dir, count, shards[0].Cluster) // after count was lowered, the new backup may need their space
 	if err != nil {
 		return err
 	}
@@ -97,14 +100,14 @@ func (t *Tool) saveNext(ctx context.Context, databases []string, dir location, c
 		return fmt.Errorf("rename backup: %w", err)
 	}
 	t.printf("Saved to %s.", path)
-	if _, err := t.removeExpired(dir, count); err != nil {
+	if _, err := t.removeExpired(dir, count, shards[0].Cluster); err != nil {
 		return err
 	}
 	return result
 }
 
 // removeExpired removes the expired backups of a series, and returns the others.
-func (t *Tool) removeExpired(dir location, count int) (kept []location, _ error) {
+func (t *Tool) removeExpired(dir location, count int, cluster id.Cluster) (kept []location, _ error) {
 	if err := dir.join(removedName).removeAll(); err != nil { // of an interrupted removal
 		return nil, fmt.Errorf("remove an old backup: %w", err)
 	}
@@ -112,7 +115,7 @@ func (t *Tool) removeExpired(dir location, count int) (kept []location, _ error)
 	if err != nil {
 		return nil, err
 	}
-	for _, old := range expired(all, count) {
+	for _, old := range expired(all, count, cluster) {
 		if err := remove(old); err != nil {
 			return nil, fmt.Errorf("remove an old backup: %w", err)
 		}
@@ -123,7 +126,10 @@ func (t *Tool) removeExpired(dir location, count int) (kept []location, _ error)
 
 // expired returns the backups to delete. A complete backup expires when there are count newer
 // complete ones. An incomplete backup expires when there are count newer ones of any kind.
-func expired(paths []location, count int) (old []location) {
+//
+// Only the backups of cluster count as newer ones. A cluster that was rebuilt as a rehearsal continues the
+// series of one that still runs, and must not displace its backups.
+func expired(paths []location, count int, cluster id.Cluster) (old []location) {
 	newer, newerComplete := 0, 0
 	for _, path := range slices.Backward(paths) {
 		manifest, err := readManifest(path)
@@ -133,11 +139,18 @@ func expired(paths []location, count int) (old []location) {
 		if newerComplete >= count || newer >= count && len(manifest.Missing) > 0 {
 			old = append(old, path)
 		}
+		if isOfOtherCluster(manifest, cluster) {
+			continue
+		}
 		if newer++; complete {
 			newerComplete++
 		}
 	}
 	return old
+}
+
+func isOfOtherCluster(m backup.Manifest, cluster id.Cluster) bool {
+	return len(m.Parts) > 0 && m.Parts[0].Shard.Cluster != cluster
 }
 
 // remove deletes a backup of a series. It renames the backup first, so that a crash cannot leave

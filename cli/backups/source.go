@@ -34,6 +34,7 @@ type source struct {
 	selection Selection
 	stream    io.ReadCloser // nil for a directory
 	dir       location
+	others    []location           // in the directory of a schedule, the newest backup of each host, except dir
 	bases     []location           // day files that dir shares with these backups are skipped
 	vgroups   []backup.PartSummary // the wanted vgroups of a directory; nil for a stream
 	manifest  backup.Manifest      // of a stream, known only once it has been read
@@ -63,12 +64,7 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	if s.dir, err = openTarget(from); err != nil {
 		return nil, fmt.Errorf("open backup: %w", err)
 	}
-	newest, err := newestIn(s.dir)
-	if !newest.isZero() {
-		s.dir = newest
-		t.printf("Using the newest backup, %s.", s.dir)
-	}
-	if err == nil {
+	if err = t.chooseNewest(s); err == nil {
 		err = s.readContents()
 	}
 	if err != nil {
@@ -78,17 +74,42 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	return s, nil
 }
 
-// newestIn returns the newest backup in the directory of a schedule or a series. It is zero for any other directory.
-func newestIn(dir location) (location, error) {
-	all, err := series(dir)
+// chooseNewest moves s.dir to the newest backup in it, if it is the directory of a schedule or of a series.
+func (t *Tool) chooseNewest(s *source) error {
+	all, err := series(s.dir)
 	if err != nil {
-		return location{}, err
+		return err
 	}
-	newest, err := newestScheduled(dir) // preferred to a series from before the schedule
-	if err == nil && newest.isZero() && len(all) > 0 {
-		newest = all[len(all)-1]
+	hosts, err := hostSeries(s.dir)
+	switch {
+	case err != nil:
+		return err
+	case len(hosts) > 0: // preferred to a series from before the schedule
+		s.dir = t.newestAmong(hosts)
+	case len(all) > 0:
+		s.dir = all[len(all)-1]
+	default:
+		return nil
 	}
-	return newest, err
+	for _, all := range hosts {
+		if last := all[len(all)-1]; last != s.dir {
+			s.others = append(s.others, last)
+		}
+	}
+	t.printf("Using the newest backup, %s.", s.dir)
+	return nil
+}
+
+// gapAdvice returns the remedy for the data that s lacks. The backups of one host share their unchanged
+// files, and thus their damage.
+func (s *source) gapAdvice() string {
+	advice := "To fill the gaps, restore another backup with --merge."
+	for _, other := range s.others {
+		if other.parent() != s.dir.parent() {
+			advice += fmt.Sprintf("\nAnother host has its own copy: tnode restore --merge %s", other)
+		}
+	}
+	return advice
 }
 
 // readContents reads the lists of vgroups and users of s.dir.
@@ -144,6 +165,9 @@ func readManifest(dir location) (backup.Manifest, error) {
 	var b bytes.Buffer
 	err := copyRange(&b, dir.join(manifestName), 0, maxManifestBytes)
 	if errors.Is(err, fs.ErrNotExist) {
+		if files, err := dir.readDir(); err == nil && len(files) == 0 {
+			return backup.Manifest{}, fmt.Errorf("%s is empty: if it is a share, mount it", dir)
+		}
 		return backup.Manifest{}, fmt.Errorf("%w: %s lacks the file %q: it is not a backup, the file was lost, or tnode backup was interrupted. "+
 			"Running tnode backup on this directory would replace its contents with current data", backup.ErrTruncated, dir, manifestName)
 	}

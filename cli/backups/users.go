@@ -16,8 +16,8 @@ import (
 // backup.
 
 // RestoreUsers creates the users of a backup that the cluster lacks, with their grants. It never
-// changes an existing user, and it restores no rows. It calls readKey if the backup has a recovery key.
-func (t *Tool) RestoreUsers(ctx context.Context, from string, readKey func() (string, error)) error {
+// changes an existing user, and it restores no rows. It calls askKey if it needs a recovery key and key is empty.
+func (t *Tool) RestoreUsers(ctx context.Context, from, key string, askKey func() (string, error)) error {
 	in, err := t.open(from, Selection{})
 	if err != nil {
 		return err
@@ -31,7 +31,8 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string, readKey func() (st
 	if len(in.manifest.Users) == 0 {
 		return errors.Join(errors.New("the backup has no users: they are saved only when a super user backs up all databases"), incompleteError(in.missing, "Try another backup."))
 	}
-	if err := unsealHashes(&in.manifest, readKey); err != nil {
+	users, err := usersOf(in.manifest, key, askKey)
+	if err != nil {
 		return err
 	}
 	databases, err := t.client.Query(ctx, "SHOW DATABASES")
@@ -41,7 +42,7 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string, readKey func() (st
 	missing := func(g backup.Grant) bool {
 		return g.Database != "" && !slices.ContainsFunc(databases.Data, func(row []any) bool { return row[0] == g.Database })
 	}
-	for _, u := range in.manifest.Users {
+	for _, u := range users {
 		if err := t.restoreUser(ctx, u, missing); err != nil {
 			return fmt.Errorf("restore user %s: %w", u.Name, err)
 		}
@@ -49,27 +50,24 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string, readKey func() (st
 	return nil
 }
 
-// unsealHashes gives the users of m the password hashes that its recovery key protects, if it has one.
-func unsealHashes(m *backup.Manifest, readKey func() (string, error)) error {
+// usersOf returns the users of m. If m has a recovery key, they are the ones that the key authenticates.
+func usersOf(m backup.Manifest, key string, askKey func() (string, error)) (_ []backup.User, err error) {
 	if m.Rebuild == nil || len(m.Rebuild.Sealed) == 0 {
-		return nil
+		if key != "" {
+			return nil, errors.New("the backup was taken without a recovery key, or was altered: only if no stranger could write to it, omit the key")
+		}
+		return m.Users, nil
 	}
-	key, err := readKey()
-	if err != nil {
-		return err
+	if key == "" {
+		if key, err = askKey(); err != nil {
+			return nil, err
+		}
 	}
 	state, err := rebuild.Open(m.Rebuild.Sealed, key)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	hashes := map[string]string{}
-	for _, u := range state.Records.Users {
-		hashes[u.Name] = u.Hash
-	}
-	for i := range m.Users {
-		m.Users[i].Hash = hashes[m.Users[i].Name] // the cluster refuses an empty one
-	}
-	return nil
+	return rebuild.PlainUsers(state.Records.Users), nil
 }
 
 // restoreUser creates one user, without the grants whose database is missing.

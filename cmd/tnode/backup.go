@@ -117,7 +117,7 @@ func restoreCommand() *cli.Command {
 			defer cluster.Close()
 			tool := backups.New(cluster, os.Stderr)
 			if c.Bool("users") {
-				return withExitCode(tool.RestoreUsers(c.Context, from, func() (string, error) { return readRecoveryKey(c) }))
+				return withExitCode(restoreUsers(c, tool, from))
 			}
 			return withExitCode(tool.Restore(c.Context, from, backups.Selection{
 				Databases: c.StringSlice("database"), Tables: c.StringSlice("table"), As: c.String("as"), Replica: c.Int("replica"),
@@ -125,6 +125,16 @@ func restoreCommand() *cli.Command {
 			}))
 		},
 	}
+}
+
+func restoreUsers(c *cli.Context, tool *backups.Tool, from string) (err error) {
+	var key string
+	if c.IsSet("recovery-key") {
+		if key, err = readRecoveryKey(c); err != nil {
+			return err
+		}
+	}
+	return tool.RestoreUsers(c.Context, from, key, func() (string, error) { return readRecoveryKey(c) })
 }
 
 // timeRange reads --from and --to. A flag that is not set gives the zero time.

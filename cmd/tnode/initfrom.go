@@ -27,12 +27,16 @@ import (
 // and restores a backup into it.
 //
 // Invariant: it changes only a cluster that it has created, and only until it has finished. Until the host
-// serves, the file rebuildMarker identifies that cluster. Afterwards, the setting conf.Rebuilding does.
+// serves, the file conf.RebuildMarker identifies that cluster. Afterwards, the setting conf.Rebuilding does.
 
-// rebuildMarker is beside the configuration file.
-const rebuildMarker = "rebuilding"
+func (d *draft) markerPath() string { return filepath.Join(filepath.Dir(d.path), conf.RebuildMarker) }
 
-func (d *draft) markerPath() string { return filepath.Join(filepath.Dir(d.path), rebuildMarker) }
+func (d *draft) removeMarker() error {
+	if err := os.Remove(d.markerPath()); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
 
 // rebuildID is the content of both markers. It keeps a repeated command from mixing the backups of two sites.
 func rebuildID(o *backups.Origin) string { return fmt.Sprint(uint64(o.Series)) }
@@ -152,6 +156,9 @@ func startFromOrigin(c *cli.Context, d *draft, o *backups.Origin) (err error) {
 	if err = lost.Check(c.Context, d.config); err == nil {
 		err = completeInit(c, d)
 	}
+	if err == nil && !d.systemd { // completeInit allows a new cluster to start its arbitrator later
+		err = doctor.ProbeArbitrators(c.Context, d.config, lost.EnrolKey)
+	}
 	if err != nil {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
@@ -223,7 +230,7 @@ func restoreOrigin(c *cli.Context, d *draft, o *backups.Origin) error {
 	if err := cluster.SetSetting(c.Context, conf.Rebuilding, rebuildID(o)); err != nil {
 		return err
 	}
-	if err := os.Remove(d.markerPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := d.removeMarker(); err != nil {
 		return err
 	}
 	if o.State != nil {

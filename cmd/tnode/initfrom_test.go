@@ -123,18 +123,24 @@ func TestRebuildPair(t *testing.T) {
 	checkTnodeFails(t, "tarbitrator forget --force ", append(command, "--arbitrator", "127.0.0.1:1")...) // the old one could still elect an old host
 	arbitrator.Stop()
 	programs.Wipe(t, arbitrator)
+	checkTnodeFails(t, "does not respond as an arbitrator", command...)
 	arbitrator.Start()
 	mustRunTnode(t, command...)
 	local = startHost(t, b)
+	checkWriteIsPostponed := func() {
+		t.Helper()
+		write, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+b.HTTP+"/api/v2/write?bucket=plant", strings.NewReader("m v=1"))
+		vtest.Must(t, err)
+		if status, text := testhost.Do(t, write); status != http.StatusServiceUnavailable {
+			t.Errorf("a write during the rebuild: %d %s", status, text)
+		}
+	}
+	checkWriteIsPostponed()
 
 	// An attempt that fails halfway keeps the clients out.
 	programs.Query(t, local, "CREATE DATABASE plant REPLICA 1 READONLY 1")
 	checkTnodeFails(t, "To resume the rebuild", command...)
-	write, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+b.HTTP+"/api/v2/write?bucket=plant", strings.NewReader("m v=1"))
-	vtest.Must(t, err)
-	if status, text := testhost.Do(t, write); status != http.StatusServiceUnavailable {
-		t.Errorf("a write during the rebuild: %d %s", status, text)
-	}
+	checkWriteIsPostponed()
 	programs.Query(t, local, "DROP DATABASE plant")
 	out := mustRunTnode(t, command...)
 	checkTnodeFails(t, "this host is already in cluster", command...)

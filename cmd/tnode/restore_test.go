@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
@@ -85,12 +86,17 @@ func TestRecoveryKeyProtectsPasswordHashes(t *testing.T) {
 		t.Errorf("the manifest lacks the user, or has a hash: %s", manifest)
 	}
 	programs.Query(t, c, "DROP USER anna")
+	editManifest(t, file, func(m *backup.Manifest) { m.Users[0].Grants = []backup.Grant{{Read: true}} })
 	checkTnodeFails(t, "add --recovery-key", "restore", "-h", h.HTTP, "--users", file)
 	checkTnodeFails(t, "does not fit", "restore", "-h", h.HTTP, "--users", "--recovery-key", newRecoveryKey(t, nil), file)
 	mustRunTnode(t, "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)
 	config := client.DefaultConfig()
 	config.User, config.Password = "anna", "first-Secret-1"
-	programs.Query(t, programs.DialWith(t, config, h), "SHOW DATABASES")
+	if _, err := programs.DialWith(t, config, h).Query(t.Context(), "SELECT * FROM d.p1"); err == nil || !strings.Contains(err.Error(), "denied") {
+		t.Errorf("got %v, want a login without the forged grant", err)
+	}
+	editManifest(t, file, func(m *backup.Manifest) { m.Rebuild = nil })
+	checkTnodeFails(t, "or was altered", "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)
 }
 
 func TestDatabaseOptionsSurviveShowCreateAndRestore(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -79,6 +80,7 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 		return err
 	}
 	defer fmt.Fprint(c.App.Writer, reminder)
+	s.Since = time.Now().Unix()
 	job := schedule.Job{Schedule: s, DataDir: dataDir, Series: id.Cluster(seriesID), KeepOmitted: !c.IsSet("keep")}
 	if err := job.Run(c.Context, socket, c.App.Writer); err != nil {
 		return fmt.Errorf("the schedule was not changed: %w", err)

@@ -122,6 +122,11 @@ func (d *draft) stopUnlessMember(c *cli.Context) error {
 
 // save writes each file atomically, and the configuration last. It reports whether any has changed.
 func (d *draft) save() (changed bool, err error) {
+	if _, rebuilds := d.files[d.markerPath()]; !rebuilds && !d.isMember() { // a rebuild was given up
+		if err := d.removeMarker(); err != nil {
+			return false, err
+		}
+	}
 	for path, text := range d.files {
 		changed = changed || !hasContent(path, text)
 		if filepath.Ext(path) == ".crt" {

@@ -42,6 +42,10 @@ const (
 	SessionSeed    = "sessionSeed" // see meta.View.SessionSeed
 )
 
+// RebuildMarker is a file beside the configuration file. It stands in for the setting Rebuilding until the
+// new cluster exists.
+const RebuildMarker = "rebuilding"
+
 // EnrolKey is the setting that holds the arbitrator's enrolment key. It overrides the file that the configuration
 // key enrolKey names, which a host needs before it is in a cluster.
 const EnrolKey = "arbitratorKey"

@@ -89,6 +89,8 @@ type Config struct {
 	// FileText is the text of the file. It is not a key either. If the caller sets it, ClusterValues
 	// includes the lines that repeat a default.
 	FileText string
+	// AwaitsRebuild is set by the caller if the file RebuildMarker exists.
+	AwaitsRebuild bool
 }
 
 // Default returns the configuration that an empty file produces.

@@ -283,7 +283,7 @@ func TestAdministrators(t *testing.T) {
 	}
 	c.Exec("ALTER USER anna SUPER 0")
 	c.Exec("DROP USER ben")
-	if err := tool.RestoreUsers(t.Context(), backup, nil); err != nil {
+	if err := tool.RestoreUsers(t.Context(), backup, "", nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"anna", "ben"} {

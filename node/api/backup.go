@@ -27,7 +27,6 @@ import (
 type Archiver interface {
 	Shards(ctx context.Context, s access.Session, databases []string) ([]format.Shard, error)
 	IsSuper(s access.Session) bool
-	Users(s access.Session) []format.User
 	// AdmitList waits until there is memory to decode a list of users or databases.
 	AdmitList(ctx context.Context, s access.Session) (leave func(), err error)
 	RestoreUser(ctx context.Context, s access.Session, u format.User) error
@@ -73,14 +72,8 @@ func (h *backupHandler) listShards(w http.ResponseWriter, r *http.Request, s acc
 	}
 	plan := format.Plan{Shards: shards, Disk: h.disk()}
 	if h.archiver.IsSuper(s) && !r.URL.Query().Has("database") { // a backup of one database may be handed to others
-		plan.Users = h.archiver.Users(s)
-		if plan.Rebuild, err = h.rebuilder.Save(); err != nil {
+		if plan.Rebuild, plan.Users, err = h.rebuilder.Save(); err != nil {
 			return err
-		}
-		if len(plan.Rebuild.Sealed) > 0 {
-			for i := range plan.Users {
-				plan.Users[i].Hash = "" // only the sealed part has it
-			}
 		}
 	}
 	writeJSON(w, plan)

@@ -14,7 +14,7 @@ import (
 
 // Rebuilder saves and restores what a cluster has besides its rows. *rebuild.Service implements it.
 type Rebuilder interface {
-	Save() (*format.Rebuild, error)
+	Save() (*format.Rebuild, []format.User, error)
 	Restore(ctx context.Context, r rebuild.Records) error
 }
 

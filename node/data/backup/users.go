@@ -11,31 +11,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
-// This file saves and restores accounts with their grants and password hashes. Both directions
-// require a super user. Root is never saved, and a restore never replaces an existing account. An
-// administrator is saved as an ordinary account, so that only root can ever appoint one.
+// This file restores accounts with their grants and password hashes. That requires a super user, and
+// never replaces an existing account.
 // The mnode owns the accounts; no state is kept here.
 
 // IsSuper reports whether s is a super user's session, whose backups may include more than rows.
 func (b *Service) IsSuper(s access.Session) bool { return b.access.UserOf(s).Super }
-
-// Users returns the accounts for a backup. They include password hashes, so the list is
-// empty unless the session is a super user's.
-func (b *Service) Users(s access.Session) (users []format.User) {
-	if !b.IsSuper(s) {
-		return nil
-	}
-	for _, u := range b.cluster.View().Users {
-		saved := format.User{Name: u.Name, Hash: u.Hash, Default: u.Default, Enabled: u.Enabled, Sysinfo: u.Sysinfo, CreateDB: u.CreateDB, ImportUsers: u.ImportUsers}
-		for _, g := range u.Grants {
-			saved.Grants = append(saved.Grants, format.Grant(g))
-		}
-		if !u.IsRoot() {
-			users = append(users, saved)
-		}
-	}
-	return users
-}
 
 // AdmitList waits until the account may read or send a list of users. The caller must call leave
 // when it is done.

@@ -20,24 +20,45 @@ type Service struct {
 	Cluster invite.Cluster
 	Offer   func() (invite.Offer, error)
 	MaxWait time.Duration // how long one change waits for the mnode's leader
+	Awaited bool          // conf.Config.AwaitsRebuild
 }
 
-// Save returns what a backup of all databases holds for a rebuild.
-func (s *Service) Save() (*backup.Rebuild, error) {
+// Save returns what a super user's backup of all databases holds besides them. If the cluster has a
+// recovery key, the users lack their password hashes.
+func (s *Service) Save() (*backup.Rebuild, []backup.User, error) {
 	v := s.Cluster.View()
 	saved := &backup.Rebuild{Series: v.BackupSeries(), SessionSeed: v.SessionSeed()}
+	users := PlainUsers(v.Users)
 	key := v.Setting(conf.RecoveryKey)
 	if key == "" {
-		return saved, nil
+		return saved, users, nil
+	}
+	for i := range users {
+		users[i].Hash = ""
 	}
 	host, err := s.Offer()
 	if err == nil {
 		saved.Sealed, err = stateOf(v, host).Seal(key)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("save the settings: %w", err)
+		return nil, nil, fmt.Errorf("save the settings: %w", err)
 	}
-	return saved, nil
+	return saved, users, nil
+}
+
+// PlainUsers returns the accounts that any super user may restore. It omits root, and makes administrators
+// ordinary accounts, so that only root can ever appoint one.
+func PlainUsers(all []meta.User) (users []backup.User) {
+	for _, u := range all {
+		saved := backup.User{Name: u.Name, Hash: u.Hash, Default: u.Default, Enabled: u.Enabled, Sysinfo: u.Sysinfo, CreateDB: u.CreateDB, ImportUsers: u.ImportUsers}
+		for _, g := range u.Grants {
+			saved.Grants = append(saved.Grants, backup.Grant(g))
+		}
+		if !u.IsRoot() {
+			users = append(users, saved)
+		}
+	}
+	return users
 }
 
 // unsavedSettings are restored by other means, or are only valid for the present machines.
@@ -75,7 +96,9 @@ func stateOf(v *meta.View, host invite.Offer) State {
 // InProgress returns an error during a rebuild. Clients then get that error and retry, whereas some
 // would discard their rows if their account or database were missing.
 func (s *Service) InProgress() error {
-	if s.Cluster.View().Setting(conf.Rebuilding) == "" {
+	v := s.Cluster.View()
+	notBegun := s.Awaited && v.Setting(conf.SessionSeed) == "" // every rebuild sets it
+	if v.Setting(conf.Rebuilding) == "" && !notBegun {
 		return nil
 	}
 	return errors.New("the cluster is being rebuilt from a backup: if tnode init --from was interrupted, repeat it")

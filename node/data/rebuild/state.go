@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"time"
 
@@ -26,6 +27,8 @@ import (
 )
 
 const stateVersion = 1
+
+var keyRE = regexp.MustCompile(`AGE-SECRET-KEY-\S+`)
 
 // A State describes a cluster without its tables and rows. See docs/internals/format/backup.md.
 type State struct {
@@ -73,9 +76,9 @@ func (s State) Seal(public string) ([]byte, error) {
 	return sealed.Bytes(), nil
 }
 
-// Open authenticates and decrypts the result of Seal. It ignores the case of private, and surrounding spaces.
+// Open authenticates and decrypts the result of Seal. It ignores the case of private, and text around the key.
 func Open(sealed []byte, private string) (*State, error) {
-	key, err := age.ParseHybridIdentity(strings.ToUpper(strings.TrimSpace(private)))
+	key, err := age.ParseHybridIdentity(keyRE.FindString(strings.ToUpper(private)))
 	if err != nil { // its text could reveal a part of the key
 		return nil, errors.New("the recovery key is mistyped: expected the 77 characters that begin with AGE-SECRET-KEY-PQ-1")
 	}
@@ -85,7 +88,7 @@ func Open(sealed []byte, private string) (*State, error) {
 		text, err = io.ReadAll(r)
 	}
 	if err != nil {
-		return nil, errors.New("the recovery key does not fit this backup: it is another key, or the backup was altered")
+		return nil, errors.New("the recovery key does not fit this backup: it is another key, or the backup was altered; if the key was replaced, specify an older backup")
 	}
 	var s State
 	if err := json.Unmarshal(text, &s); err != nil {

@@ -26,7 +26,7 @@ func TestSeal(t *testing.T) {
 	if err != nil || bytes.Contains(sealed, []byte("North")) || bytes.Contains(sealed, []byte(public)) {
 		t.Fatalf("got %q, %v", sealed, err)
 	}
-	if s, err := Open(sealed, " "+strings.ToLower(private)+"\n"); err != nil || s.Name != "Plant North" {
+	if s, err := Open(sealed, "The key:\n"+strings.ToLower(private)+"\nKeep it."); err != nil || s.Name != "Plant North" {
 		t.Errorf("got %+v, %v", s, err)
 	}
 	altered := slices.Clone(sealed)

@@ -114,6 +114,9 @@ const slowJob = 20 * time.Hour
 func (r *Runner) complete(ctx context.Context, s Schedule) {
 	for failures := 0; ctx.Err() == nil; failures++ {
 		j := Job{Schedule: s, Series: r.View().BackupSeries(), Due: r.lastDue(s)}
+		if since := time.Unix(s.Since, 0); since.After(j.Due) && since.Before(time.Now()) {
+			j.Due = since
+		}
 		slow := time.AfterFunc(slowJob, func() { r.problem.Store(new("it does not finish; check that " + j.Dir + " responds")) })
 		err := r.Execute(ctx, j)
 		slow.Stop()

@@ -22,6 +22,8 @@ type Schedule struct {
 	Keep int    `json:"keep"` // complete backups of each host
 	// LocalDisk permits a Dir on the file system of / or of the data directory.
 	LocalDisk bool `json:"local_disk,omitzero"`
+	// Since is when the schedule was last set, in Unix seconds. Each host needs a backup from after that time.
+	Since int64 `json:"since,omitzero"`
 }
 
 // Parse decodes and checks the value of the setting.

@@ -131,3 +131,20 @@ func FuzzMessages(tf *testing.F) {
 		}
 	})
 }
+
+func TestNewScheduleIsDueAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		now := time.Now()
+		for since, want := range map[time.Duration]time.Duration{-time.Minute: -time.Minute, -30 * time.Hour: -12 * time.Hour, time.Hour: -12 * time.Hour} {
+			r := &Runner{View: func() *meta.View { return &meta.View{} }, Zone: time.UTC, Log: slog.New(slog.DiscardHandler)}
+			var got time.Duration
+			r.Execute = func(_ context.Context, j Job) error {
+				got = j.Due.Sub(now)
+				return nil
+			}
+			if r.complete(t.Context(), Schedule{At: "12:00", Since: now.Add(since).Unix()}); got != want {
+				t.Errorf("set at %v: due at %v, want %v", since, got, want)
+			}
+		}
+	})
+}

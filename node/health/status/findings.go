@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
@@ -42,6 +43,9 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findMastersOutside(add)
 	o.findParkedJobs(add)
 	o.findArrivals(add)
+	if o.View.Setting(conf.Rebuilding) != "" {
+		add(alarm.WritesBlocked, "cluster", "it is being rebuilt from a backup, and refuses all clients", "wait for tnode init --from; if it was interrupted, repeat it")
+	}
 	for _, u := range o.View.Users {
 		if u.Default {
 			add(alarm.DefaultPassword, "user "+u.Name, u.Name+" still has the default password",
