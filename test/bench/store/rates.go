@@ -19,11 +19,9 @@ const warmUp = 500 * time.Millisecond
 
 // rates measures one load after the other.
 func (t *trial) rates(ctx context.Context) error {
-	syncs, err := sender.SyncLatencies(ctx, t.dir, 200*time.Millisecond, 0)
-	if err != nil {
+	if err := t.floor(ctx); err != nil {
 		return err
 	}
-	t.record("a bare write and fdatasync: median, ms", ms(syncs[len(syncs)/2]))
 	if err := t.makeSeries(ctx); err != nil {
 		return err
 	}
@@ -35,6 +33,25 @@ func (t *trial) rates(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", l.name, err)
 		}
 	}
+	return nil
+}
+
+// floor measures the least time that a pair needs to acknowledge a write: a round trip to the
+// master, a round trip to the other host, and one sync, because both hosts sync concurrently.
+func (t *trial) floor(ctx context.Context) error {
+	const probeLength = 200 * time.Millisecond
+	syncs, err := sender.SyncLatencies(ctx, t.dir, probeLength, 0)
+	if err != nil {
+		return err
+	}
+	trips, err := sender.RoundTrips(ctx, probeLength)
+	if err != nil {
+		return err
+	}
+	sync, trip := syncs[len(syncs)/2], trips[len(trips)/2]
+	t.record("a bare write and fdatasync: median, ms", ms(sync))
+	t.record("a bare round trip: median, ms", ms(trip))
+	t.record("the floor for a pair, one sync and two round trips: ms", ms(sync+2*trip))
 	return nil
 }
 
