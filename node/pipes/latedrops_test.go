@@ -1,8 +1,14 @@
 package pipes_test
 
 import (
+	"fmt"
 	"regexp"
+	"strconv"
+	"strings"
 	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
 // TestUnseenRowsAlarm removes rows that only the sink has, undoes that at the source, and follows the
@@ -39,11 +45,35 @@ func TestUnseenRowsAlarm(t *testing.T) {
 	cleared := func(l listing) bool { return len(l.Where(code)) == 0 }
 	b.Await(t, "SHOW ALARMS", "no hidden rows", cleared)
 
-	a.Run(t, "DELETE FROM d.meters", "UNDELETE FROM d.meters")
+	a.Run(t, "DELETE FROM d.m1", "UNDELETE FROM d.m1") // it reaches only one of the vgroups
 	undelete := advice("d", "UNDELETE")
 	b.Run(t, "START PIPE p")
 	converge(t, a, b, "d", 8)
 	b.Run(t, undelete)
 	converge(t, a, b, "d", 9)
 	b.Await(t, "SHOW ALARMS", "no hidden rows", cleared)
+}
+
+// A DELETE that spans two seconds at its source arrives as two deletions.
+func TestDeliveredDeleteOfTwoSeconds(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.Create(t, "d", "VGROUPS 2")
+	a.Write(t, "d", 0, 8)
+	startPipe(t, a, b, twoWay)
+	settle(t, a, b)
+	a.Run(t, "DELETE FROM d.m1")
+	first := b.AwaitRows(t, "SHOW d.DELETES", "name=meters").Cell("id")
+	firstID, _ := strconv.ParseInt(first, 10, 64)
+	programs.Await(t, "the next second begins", func() bool { return time.Now().UnixMilli() >= firstID+1000 })
+	a.Run(t, "DELETE FROM d.m2") // in the other vgroup
+	converge(t, a, b, "d", 6)
+	adjacent := len(b.Show(t, "SHOW d.DELETES").Where(fmt.Sprint("id=", firstID+1000))) > 0 // unless the machine has stalled
+
+	_, err := b.Client.Exec(t.Context(), "UNDELETE FROM d.meters ID "+first)
+	if advice := fmt.Sprint("run: UNDELETE FROM d.meters ID ", firstID+1000); strings.Contains(fmt.Sprint(err), advice) != adjacent || (err != nil) != adjacent {
+		t.Errorf("got %v; the deletions are adjacent: %t", err, adjacent)
+	}
+	b.Run(t, "UNDELETE FROM d.meters")
+	converge(t, a, b, "d", 8)
 }
