@@ -24,19 +24,28 @@ type accessRule struct {
 	allowed   []bool
 }
 
-var accessRuleRow = regexp.MustCompile("(?m)^\\| `([^`]+)`[^|]*((?:\\| (?:yes|no) )+)\\|$")
+// accessRuleRow matches a line of testdata/rules.txt, and captures its four answers and its request.
+var accessRuleRow = regexp.MustCompile(`^((?:(?:yes|no) +){4})(.+)$`)
 
-// readAccessRules reads the table in docs/reference/security.md.
+// readAccessRules reads the table in testdata/rules.txt.
 func readAccessRules(t *testing.T) []accessRule {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/reference/security.md")
+	file, err := os.ReadFile("testdata/rules.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var list []accessRule
-	for _, row := range accessRuleRow.FindAllStringSubmatch(string(page), -1) {
-		d := accessRule{statement: row[1]}
-		for _, cell := range strings.Fields(strings.ReplaceAll(row[2], "|", " ")) {
+	for line := range strings.Lines(string(file)) {
+		line, _, _ = strings.Cut(line, "#")
+		if line = strings.TrimSpace(line); line == "" {
+			continue
+		}
+		row := accessRuleRow.FindStringSubmatch(line)
+		if row == nil {
+			t.Fatalf("want four answers and a request, got %q", line)
+		}
+		d := accessRule{statement: row[2]}
+		for cell := range strings.FieldsSeq(row[1]) {
 			d.allowed = append(d.allowed, cell == "yes")
 		}
 		list = append(list, d)
@@ -44,7 +53,7 @@ func readAccessRules(t *testing.T) []accessRule {
 	return list
 }
 
-// TestAccessControlTable verifies every row of the table in the manual. Each kind of account sends
+// TestAccessControlTable verifies every row of testdata/rules.txt. Each kind of account sends
 // every request. Root goes last, because its requests all take effect.
 func TestAccessControlTable(t *testing.T) {
 	t.Parallel()
@@ -59,7 +68,7 @@ func TestAccessControlTable(t *testing.T) {
 	)
 	table := readAccessRules(t)
 	if len(table) < 30 {
-		t.Fatalf("only %d rows found in the manual", len(table))
+		t.Fatalf("only %d rows found", len(table))
 	}
 	checkComplete(t, h, table)
 	for _, d := range table {
@@ -78,7 +87,7 @@ func TestAccessControlTable(t *testing.T) {
 			ask := strings.ReplaceAll(d.statement, "$me", user)
 			refused := isDenied(t, h, user, password, ask)
 			if refused == d.allowed[i] {
-				t.Errorf("%s, %s: refused is %v, the manual says otherwise", user, ask, refused)
+				t.Errorf("%s, %s: refused is %v, the table says otherwise", user, ask, refused)
 			}
 			if _, path, _ := asRequest(ask); refused && path == "/rest/sql/" {
 				if r := wstest.Login(t, h.HTTP, user, password).Query(1, ask); !strings.Contains(r.Message, "Permission denied") {
@@ -186,7 +195,7 @@ func checkComplete(t *testing.T, h *programs.Process, table []accessRule) {
 	}
 	for _, name := range slices.Concat(routes, statementTypes(t)) {
 		if !covered[name] {
-			t.Errorf("%s has no row in the table of docs/reference/security.md", name)
+			t.Errorf("%s has no row in testdata/rules.txt", name)
 		}
 	}
 }

@@ -7,46 +7,62 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/docs"
 )
 
-const faultsTable = "../../docs/reference/faults.md"
-
-// Every row of the fault table names tests that exist, and every test in test/faults has a row.
+// Every row of the fault tables has tests that exist, and every test in test/faults has a row.
 func TestEveryFaultHasItsTest(t *testing.T) {
-	page, err := os.ReadFile(faultsTable)
-	if err != nil {
-		t.Fatal(err)
-	}
-	named := map[string]bool{}
-	rows := 0
-	for line := range strings.Lines(string(page)) {
-		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), " | ")
-		if !strings.HasPrefix(line, "| ") || strings.HasPrefix(line, "| fault |") || strings.HasPrefix(line, "| --- |") {
-			continue
-		}
-		rows++
-		if len(cells) != 4 {
-			t.Errorf("%d cells, want 4: %s", len(cells), line)
-			continue
-		}
-		for testRef := range strings.SplitSeq(strings.TrimSpace(cells[3]), ", ") {
-			named[testRef] = true
-			if err := checkTestExists(testRef); err != nil {
-				t.Errorf("%s: %v", strings.TrimSpace(cells[0]), err)
-			}
-		}
-	}
-	if rows < 20 {
-		t.Errorf("%d rows: is this still the table of faults?", rows)
-	}
+	named := checkRows(t, "reference/faults.md", "testdata/faults.txt")
 	for _, name := range testsIn(t, "../faults") {
 		if !named["test test/faults "+name] {
-			t.Errorf("test/faults %s has no row in docs/reference/faults.md", name)
+			t.Errorf("test/faults %s has no row in testdata/faults.txt", name)
 		}
 	}
 }
 
-// checkTestExists returns an error unless the test that a row names exists. A reference has the
+// tableHeader matches the header of a Markdown table, with the line below it.
+var tableHeader = regexp.MustCompile(`(?m)^\|.*\n\| --- .*\n`)
+
+// checkRows checks that a file lists existing tests for exactly the table rows of a page or section,
+// and returns these tests. The file has the first cell of each row on a line, and below it an
+// indented line for each test. Lines that start with # are comments.
+func checkRows(t *testing.T, page, file string) (named map[string]bool) {
+	t.Helper()
+	list, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	named = map[string]bool{}
+	tested := map[string]bool{}
+	row := ""
+	for line := range strings.Lines(string(list)) {
+		switch text := strings.TrimSpace(line); {
+		case text == "", line[0] == '#':
+		case line[0] == '\t':
+			named[text], tested[row] = true, true
+			if err := checkTestExists(text); err != nil {
+				t.Errorf("%s: %s: %v", file, row, err)
+			}
+		default:
+			row = text
+		}
+	}
+	for line := range strings.Lines(tableHeader.ReplaceAllString(docs.Read(t, page), "")) {
+		cells, isRow := strings.CutPrefix(line, "| ")
+		row, _, _ := strings.Cut(cells, " | ")
+		if isRow && !tested[row] {
+			t.Errorf("%s lists no test for the row %q of %s", file, row, page)
+		}
+		delete(tested, row)
+	}
+	for row := range tested {
+		t.Errorf("%s lists %q, which is no row of %s", file, row, page)
+	}
+	return named
+}
+
+// checkTestExists returns an error unless the test that a reference names exists. A reference has the
 // form "test DIR NAME" or "scenario NAME".
 func checkTestExists(testRef string) error {
 	switch words := strings.Fields(testRef); {

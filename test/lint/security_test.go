@@ -8,17 +8,17 @@ import (
 	"testing"
 )
 
-const securityPage = "../../docs/reference/security.md"
+const accessRules = "../../node/access/testdata/rules.txt"
 
 var (
 	handleCall = regexp.MustCompile(`\.Handle\((?:"(/[^"]*)"|(\w+)),`)
 	constants  = regexp.MustCompile(`(?m)^\s*(?:const )?(\w+)\s*= "(/[^"]*)"`)
 )
 
-// Every HTTP path that a data host serves appears in the manual's page on access control, so that
+// Every HTTP path that a data host serves appears in the table of access rules, so that
 // adding a path requires a decision about its access.
-func TestEveryPathIsInTheManual(t *testing.T) {
-	page, err := os.ReadFile(securityPage)
+func TestEveryPathHasAnAccessRule(t *testing.T) {
+	rules, err := os.ReadFile(accessRules)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,8 +50,8 @@ func TestEveryPathIsInTheManual(t *testing.T) {
 				continue
 			}
 			found++
-			if !strings.Contains(string(page), path) {
-				t.Errorf("%s serves %s, but docs/reference/security.md does not document its access", file, path)
+			if !strings.Contains(string(rules), path) {
+				t.Errorf("%s serves %s, but %s has no rule for it", file, path, accessRules)
 			}
 		}
 	}
@@ -60,24 +60,7 @@ func TestEveryPathIsInTheManual(t *testing.T) {
 	}
 }
 
-// Every row of the port table on that page names tests that exist.
+// Every row of the manual's port table has tests that exist.
 func TestEveryPortHasItsTest(t *testing.T) {
-	page, err := os.ReadFile(securityPage)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, _ := strings.Cut(string(page), "| port |")
-	table, _, _ = strings.Cut(table, "\n\n")
-	rows := strings.Split(table, "\n")
-	if len(rows) < 7 {
-		t.Fatalf("%d rows: is this still the table of ports?", len(rows))
-	}
-	for _, row := range rows[2:] {
-		cells := strings.Split(strings.Trim(row, "| "), " | ")
-		for testRef := range strings.SplitSeq(cells[len(cells)-1], ", ") {
-			if err := checkTestExists(testRef); err != nil {
-				t.Errorf("%s: %v", cells[0], err)
-			}
-		}
-	}
+	checkRows(t, "reference/security.md#ports", "testdata/ports.txt")
 }
