@@ -26,26 +26,20 @@ type Topic struct {
 var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
 	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]... [RESTORED]",
-	Text: "Only REPLICA, VGROUPS, KEEP, PRECISION, WAL_RETENTION_SIZE, DEGRADE, READONLY, MAX_SILENCE, MAX_BACKFILL, DEFAULT_POLICY, REPLICATE and RESTORED take effect. " +
-		"DEFAULT_POLICY is the name of the retention policy by which clients of InfluxDB reach this database; tnode migrate sets it. The other options are accepted for compatibility. " +
-		"DEGRADE and READONLY require a super user. " +
-		"REPLICA is the number of hosts that store each row, VGROUPS the number of shards, KEEP the age at which rows expire " +
-		"(days, or with the unit m, h or d), PRECISION the unit of timestamps. " +
-		"The configuration keys replica and keep change the defaults of REPLICA and KEEP. " +
-		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for pipes that are behind (0: 8 GiB, at most a tenth of the disk; -1: no limit); beyond that they resync. " +
-		"UPDATE of TDengine 2.x is refused: a row with an existing timestamp always replaces the columns that it names. " +
-		"These options of TDengine's SHOW CREATE DATABASE are accepted and not stored: ENCRYPT_ALGORITHM 'none', " +
+	Text: "REPLICA is the number of hosts that store each row, and VGROUPS the number of shards. KEEP is the age at which rows expire, in days or with the unit m, h or d. " +
+		"PRECISION is the unit of timestamps. The configuration keys replica and keep change the defaults. " +
+		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for a pipe that is behind (0: 8 GiB, at most a tenth of the disk; -1: no limit). " +
+		"DEFAULT_POLICY is the retention policy by which clients of InfluxDB reach this database. " +
+		"DEGRADE, READONLY, MAX_SILENCE, MAX_BACKFILL and REPLICATE have their own topics. " +
+		"TDengine's other options in the table are accepted and have no effect, and so are ENCRYPT_ALGORITHM 'none', " +
 		strings.ToUpper(strings.Join(ignoredDatabaseOptions, ", ")) + ".",
 	Table:    optionTable,
 	Examples: []string{"CREATE DATABASE plant REPLICA 1 KEEP 36500d PRECISION 'ms'"},
 }, {
 	Name:   "ALTER DATABASE",
 	Syntax: "ALTER DATABASE db option value [option value]...",
-	Text: "Sets options of CREATE DATABASE, except PRECISION and DURATION. They are set one at a time; if one fails, the error lists those that were set. " +
-		"REPLICA adds or removes replicas, and VGROUPS splits the database into a multiple of its current vgroups, while it stays online. SHOW TRANSACTIONS shows the progress. " +
-		"A shorter KEEP hides the older rows at once and deletes them after dropGrace, or sooner if disk space is low. Until then a longer KEEP brings them back. " +
-		"A longer KEEP also accepts older rows again, so rows that were already deleted can be restored from a backup. " +
-		"The options that have no effect in CREATE DATABASE are accepted and not stored.",
+	Text: "Sets options of CREATE DATABASE, except PRECISION and DURATION. REPLICA and VGROUPS change while the database stays online, and SHOW TRANSACTIONS shows the progress. " +
+		"A shorter KEEP hides the older rows at once, and deletes them after dropGrace, or sooner if disk space is low. Until then, a longer KEEP brings the rows back.",
 	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2", "ALTER DATABASE plant KEEP 36000d", "ALTER DATABASE plant WAL_RETENTION_SIZE 1048576"},
 }, {
 	Name:   "ACCEPT LOSS",
@@ -70,10 +64,9 @@ var Grammar = []Topic{{
 	Name: "CREATE TABLE",
 	Syntax: "CREATE TABLE [IF NOT EXISTS] [db.]table (column TIMESTAMP, column type, ...)\n  [TTL days]\n" +
 		"CREATE TABLE {[IF NOT EXISTS] [db.]table\n  USING [db.]stable [(tag, ...)] TAGS (value, ...) [TTL days]}...",
-	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes, and must be valid UTF-8 without control characters. They have up to 192 bytes, and may contain dots in back quotes. Double quotes enclose a string; a query refuses one that seems to be meant as a name. " +
-		"TDengine's column options ENCODE, COMPRESS and LEVEL and its table options COMMENT and SMA are accepted and not stored, also for super tables. " +
-		"A table's KEEP is refused unless it is 0. A table with a TTL is removed once it is that many days old and has no rows; " +
-		"unlike in TDengine, only the database's KEEP deletes rows.",
+	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes. " +
+		"A table with TTL 30 is removed once it is 30 days old and has no rows; only the database's KEEP deletes rows. " +
+		"TDengine's options ENCODE, COMPRESS, LEVEL, COMMENT and SMA are accepted and have no effect.",
 	Examples: []string{"CREATE TABLE notes (ts TIMESTAMP, note NCHAR(200))", "CREATE TABLE p1 USING pumps TAGS ('north')"},
 }, {
 	Name: "INSERT",
@@ -103,16 +96,13 @@ var Grammar = []Topic{{
   INTO {[db.]stable | db.*} [SUBTABLE(CONCAT('prefix', tbname [, 'suffix']))]
   AS SELECT _wstart, aggregate [AS name], ... FROM {[db.]stable | db.*}
   [WHERE condition] PARTITION BY tbname INTERVAL(duration [, offset])`,
-	Text: "Keeps a super table, the target, equal to the result of the query. Existing, late and corrected rows always count, so WATERMARK and DELETE_MARK are refused. " +
-		"The target is created if necessary. It has the tags of the source, and a table for each source table, named stable_tbname unless SUBTABLE is given. " +
-		"With db.* on both sides, each present and future super table gets a target of the same name, and its tables keep their names. " +
-		"AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*) and STDDEV(*) stand for each numeric field, and FIRST(*) and LAST(*) for each field. " +
-		"HELD_AVG(*) replaces AVG(*), and implies LAST(*). " +
-		"A window is written once it has closed by the clock; MAX_DELAY also writes the open window that often. " +
-		"Fewer values never replace more, unless a DELETE with a start time covers part of the window. " +
-		"The query may use columns and any aggregate with one result, but no tag, and no function such as NOW. Both databases need the same PRECISION, and a KEEP of two windows, or three with TWA or ELAPSED. " +
-		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. Only a super user may name another account. A super user's stream belongs to root. " +
-		"FROZEN BEFORE is ignored. TIMEZONE applies to windows of days or longer, and defaults to that of the connection. A cluster can have 256 streams, and an ordinary account 64. See tnode help data/rollups.",
+	Text: "Keeps a super table, the target, equal to the result of the query. A window is written once it has closed; MAX_DELAY 1m also writes the open window every minute. " +
+		"The target is created if necessary, with the tags of the source. In the example, the summaries of p1 go to the table pumps_1h_p1, unless SUBTABLE gives another name. " +
+		"With db.* on both sides, each present and future super table gets a target of the same name. " +
+		"In AVG(*), HELD_AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) and LAST(*), the star stands for each field that the function accepts. " +
+		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. " +
+		"TIMEZONE applies to windows of days or longer, and defaults to that of the connection. " +
+		"Late and corrected rows always count, so WATERMARK and DELETE_MARK are refused, and FROZEN BEFORE is ignored. See tnode help data/rollups.",
 	Examples:    []string{"CREATE STREAM hourly INTO pumps_1h AS\n  SELECT _wstart, AVG(flow) AS flow FROM pumps PARTITION BY tbname INTERVAL(1h)"},
 	Unsupported: []string{"CREATE STREAM sites INTO sites_1h AS\n  SELECT _wstart, AVG(flow) FROM pumps PARTITION BY site INTERVAL(1h)"},
 }, {
@@ -128,16 +118,13 @@ var Grammar = []Topic{{
   [window | GROUP BY expression, ...] [HAVING condition]
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
-	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. SLIMIT counts partitions. LIMIT counts the rows of each partition of PARTITION BY. ORDER BY makes one partition of all rows. " +
-		"A group exists if one of its rows matches WHERE. Without windows, COUNT and HYPERLOGLOG also return 0 for the other groups, if there are no keys or only tags and tbname. " +
-		"GROUP BY tbname includes empty tables if the query uses no aggregate and no column. Without keys and windows, FIRST and LAST return no row if all aggregates are NULL. " +
-		"Other columns may accompany a single selector, such as MAX or LAST, and then come from its row. " +
-		"Windows and functions such as LAST and DIFF follow the row time, which is the first column of a table. A subquery passes on its row time, _wstart or _irowts, even without selecting it. " +
-		"To follow _wend, LAST(ts) or ts plus a constant instead, select it AS ts, and omit the original time. " +
-		"If a subquery selects only such a time, under another name, then windows and functions that measure time are refused. After DISTINCT, UNION without ALL, or an aggregation without windows, " +
-		"the time must be selected, under any name, and may be truncated. No other TIMESTAMP column replaces it. " +
-		"TAGS returns one row for each table, including empty tables, unless the query uses a column; SHOW TABLE TAGS [tag, ...] FROM stable is the same as SELECT TAGS. " +
-		"A statement has at most 128 SELECTs and reads from at most 64 named tables. Hints are ignored.",
+	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. " +
+		"LIMIT counts the rows of each partition, so PARTITION BY tbname LIMIT 1 returns one row for each table. With ORDER BY, LIMIT counts all rows. SLIMIT counts partitions. " +
+		"Other columns may accompany a single selector: SELECT ts, MAX(flow) returns the time of the maximum. " +
+		"Without windows, COUNT also returns 0 for a tag value or a table that has no matching row. " +
+		"Windows and functions such as LAST and DIFF follow the first column of a table. A subquery passes on that column, or its _wstart, even without selecting it. " +
+		"To follow another time, such as _wend, select that time AS ts, and omit the original one. " +
+		"TAGS returns one row for each table, including empty tables, as does SHOW TABLE TAGS FROM stable.",
 	Examples: []string{
 		"SELECT * FROM p1 WHERE ts > NOW - 1h ORDER BY ts DESC LIMIT 10",
 		"SELECT tbname, LAST(flow) FROM pumps GROUP BY tbname",
@@ -188,13 +175,10 @@ COUNT_WINDOW(rows [, step])`,
 }, {
 	Name:   "Database patterns",
 	Syntax: "FROM `pattern`.table",
-	Text: "Reads the tables of one name in several databases, such as those of the sites at a hub. Each * in the pattern stands for any text, and case matters. " +
-		"A database is left out if it has no such table, or if the account may not read it. If none remains, the query fails. " +
-		"The pseudo column dbname has the database of a row, and a condition on it alone skips the other databases. " +
-		"Tables in different databases may have the same name: PARTITION BY tbname combines them, and PARTITION BY dbname, tbname keeps each series apart. " +
-		"Columns and tags are matched by name, and are NULL in a database that lacks them. One that is itself named dbname or tbname is hidden. " +
-		"If a database differs from most others in its precision, in the name of its timestamp or in the type of a column that the query reads, the query fails and names it. " +
-		"Only a query takes a pattern, and a new database cannot have a * in its name. The patterns of a statement match at most 4,096 databases in all.",
+	Text: "Reads the tables of one name in several databases: `plant_*`.pumps reads plant_ship7.pumps and plant_ship8.pumps. " +
+		"A database is left out if it has no such table, or if the account may not read it. The pseudo column dbname has the database of a row. " +
+		"If both ships have a table p1, PARTITION BY tbname combines the two, and PARTITION BY dbname, tbname keeps them apart. " +
+		"A column or tag is NULL in a database that lacks it. If a database has another precision or type, the query fails and names the database.",
 	Examples: []string{
 		"SELECT dbname, AVG(flow) FROM `plant*`.pumps PARTITION BY dbname",
 		"SELECT dbname, tbname, LAST(flow) FROM `*`.pumps GROUP BY dbname, tbname",
@@ -227,8 +211,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"A constant that is compared with a column is read as INSERT reads it: integers are exact, and a number is rounded to 32 bits for a FLOAT. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
 		"Months and years follow the calendar of the connection's time zone. Except in DELETE, the other durations also count as numbers in the precision of the database. " +
-		"In a pattern, % matches any string and _ one character; a backslash escapes only these two. LIKE ignores the case of ASCII letters, and in NCHAR and JSON that of all letters. A string literal on either side of the operator LIKE has at most 256 bytes. " +
-		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it starts with, or as 0. DELETE requires CAST for that. A string literal must be a valid number.",
+		"In a pattern, % matches any string and _ one character; a backslash escapes only these two. LIKE ignores the case of ASCII letters, and in NCHAR and JSON that of all letters. " +
+		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it starts with, or as 0.",
 	Examples: []string{
 		"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2",
 		"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'",
@@ -492,7 +476,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "NAME sets the name, of up to 64 bytes, that the console, tnode status, alerts and the arbitrator show. " +
 		"SECRET generates a new secret with which the hosts authenticate each other. " +
 		"TRUST ARBITRATOR accepts a new arbitrator or spare at the address of the old one; tarbitrator status shows its fingerprint. " +
-		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_SKEW alarm, and KEEP follows its clock at once. It is refused while the sink of a pipe shows a much earlier time. After correcting the clock of a running host, wait a minute before you run it. " +
+		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_SKEW alarm, and KEEP follows its clock at once. After correcting the clock of a running host, wait a minute before you run it. " +
 		"COMPARE REPLICAS compares all rows of the replicas now, in the background. tnode drill records its success with DRILL PASSED. tnode status shows both results.",
 	Examples: []string{"ALTER CLUSTER NAME 'Plant North'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST ARBITRATOR '792740a396f798609f23d243ad59b146'", "ALTER CLUSTER TRUST CLOCK", "ALTER CLUSTER COMPARE REPLICAS", "ALTER CLUSTER DRILL PASSED"},
 }}

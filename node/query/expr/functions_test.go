@@ -165,7 +165,7 @@ func writeEntry(b *strings.Builder, f *Function) {
 	fmt.Fprintf(b, "\n### %s\n\n`%s`: %s\n\n", names, f.Signature(), f.Description)
 	list := ""
 	for _, p := range f.params {
-		if p.class != anyClass {
+		if p.choices != nil || p.low != p.high || p.isConstant { // an error explains a wrong type
 			list += fmt.Sprintf("- `%s`: %s\n", p.name, p.requirement())
 		}
 	}
