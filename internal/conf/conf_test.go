@@ -222,7 +222,7 @@ func manual() string {
 		"`tnode init` writes the file, and `tnode start -C` prints the effective configuration.\n" +
 		"A [cluster setting](../guides/operate/maintenance.md#change-a-cluster-setting) is set once for all hosts, and the stored value overrides the file.\n" +
 		"For the settings of the arbitrator, run `tarbitrator --help`.\n" +
-		"[Set up a cluster](../getting-started/set-up.md#steps) has an example file, and\n" +
+		"[Set up a cluster](../getting-started/set-up.md#write-the-configuration-by-hand) has an example file, and\n" +
 		"[Concepts](../getting-started/overview.md#parts-of-a-cluster) defines terms such as vgroup, master and mnode.\n")
 	sections := map[string]string{ // by their first key
 		"firstEp":          "Addresses, ports and keys",
