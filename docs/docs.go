@@ -25,3 +25,6 @@ var Manual = sync.OnceValue(func() manual.Manual {
 	}
 	return m
 })
+
+// Index returns the search index of the pages, which it builds at the first call. It takes about 1.2 MiB.
+var Index = sync.OnceValue(func() *manual.Index { return manual.NewIndex(Manual()) })

@@ -31,8 +31,8 @@ func TestHelpTopics(t *testing.T) {
 		}
 	}
 	for _, query := range []string{"xyzzy", "?"} {
-		if got, err := help(t, query); err == nil {
-			t.Errorf("%q: want an error, got:\n%s", query, got)
+		if got, err := help(t, query); err == nil || !strings.HasPrefix(got, "# Troubleshooting") {
+			t.Errorf("%q: want an error and the troubleshooting page, got:\n%s", query, got)
 		}
 	}
 }

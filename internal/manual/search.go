@@ -2,109 +2,226 @@ package manual
 
 import (
 	"cmp"
+	"maps"
+	"math"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/kljensen/snowball/english"
 )
+
+// This file ranks sections by BM25F (Robertson and Zaragoza, "The Probabilistic Relevance Framework", 2009).
+// It has no table of synonyms. A symptom on the troubleshooting page counts as text of the sections
+// that its row links to, so that page is the place for the words that operators use.
+
+// Troubleshooting is the topic of the page that lists symptoms. It is shown if a search has no hit.
+const Troubleshooting = "repair/troubleshooting"
 
 // These limits bound the work of a search, which needs no login.
 const (
 	maxQueryBytes   = 200
-	maxWords        = 10
 	maxHits         = 15
 	maxExcerptWords = 30
 )
 
-// The weights of a search. A word counts 1 in the text, and 1 more in the excerpt.
+// The parameters of the ranking. A word in a text of average length has the weight 1.
 const (
-	headingWeight = 4 // of each word in the heading
-	phraseWeight  = 2 // of all words in their order
-	guideWeight   = 2 // steps are more useful than rules
+	saturation      = 2.0 // BM25's k1
+	lengthEffect    = 0.5 // BM25's b; it applies only to the text
+	titleWeight     = 2.0
+	headingWeight   = 4.0
+	symptomWeight   = 8.0
+	referenceFactor = 0.75 // multiplies the score of a reference page: steps are more useful than rules
 )
+
+// An Index is an inverted index of a Manual. It is immutable, and safe for concurrent use.
+type Index struct {
+	entries  []entry
+	stems    map[string]string    // of each word in the manual
+	postings map[string][]posting // by stem
+}
+
+// An entry is a section that can be a hit.
+type entry struct {
+	topic, title string // as in Hit
+	page         page
+	section      Section
+}
+
+// A posting is the frequency of a stem in an entry, weighted by the fields in which it occurs.
+type posting struct {
+	entry     int32
+	frequency float32
+}
+
+// NewIndex indexes all pages except the contents, the benchmarks and the tables of symptoms.
+func NewIndex(m Manual) *Index {
+	x := &Index{stems: map[string]string{}, postings: map[string][]posting{}}
+	totalBytes := 0
+	for _, topic := range slices.Sorted(maps.Keys(m)) {
+		p := m[topic]
+		if topic == Contents || p.dir == "docs/benchmarks" {
+			continue
+		}
+		for _, s := range p.sections {
+			e := entry{topic, p.sections[0].Heading, p, s}
+			if s.Level > 1 {
+				if topic == Troubleshooting {
+					break
+				}
+				e.topic += "#" + s.Anchor
+				e.title += ": " + s.Heading
+			}
+			x.entries = append(x.entries, e)
+			totalBytes += len(s.Text)
+		}
+	}
+	symptoms := m.symptoms()
+	for i, e := range x.entries {
+		relativeLength := float64(len(e.section.Text)*len(x.entries)) / float64(totalBytes)
+		x.add(i, e.section.Text, 1/(1-lengthEffect+lengthEffect*relativeLength))
+		x.add(i, e.page.sections[0].Heading, titleWeight)
+		x.add(i, e.section.Heading, headingWeight)
+		x.add(i, symptoms[e.topic], symptomWeight)
+	}
+	return x
+}
+
+// symptoms maps each topic to the first cells of the troubleshooting page's rows that link to it.
+func (m Manual) symptoms() map[string]string {
+	symptoms := map[string]string{}
+	text, _ := m.Read(Troubleshooting, "")
+	for line := range strings.Lines(text) {
+		row, isRow := strings.CutPrefix(line, "|")
+		if !isRow {
+			continue
+		}
+		symptom, guides, _ := strings.Cut(row, "|")
+		for _, parts := range link.FindAllStringSubmatch(guides, -1) {
+			symptoms[parts[3]+parts[4]] += symptom
+		}
+	}
+	return symptoms
+}
+
+// add indexes one field of an entry. Entries must be added in ascending order.
+func (x *Index) add(entry int, field string, weight float64) {
+	for _, word := range words(field) {
+		stem, known := x.stems[word]
+		if !known {
+			word = strings.Clone(word) // a substring would keep a copy of the field alive
+			stem = english.Stem(word, true)
+			x.stems[word] = stem
+		}
+		list := x.postings[stem]
+		if len(list) == 0 || list[len(list)-1].entry != int32(entry) {
+			list = append(list, posting{entry: int32(entry)})
+			x.postings[stem] = list
+		}
+		list[len(list)-1].frequency += float32(weight)
+	}
+}
+
+// words returns the words of Markdown in lower case, without stop words and the targets of links.
+// A name such as DISK_FULL is a word, and so is each of its parts.
+func words(text string) []string {
+	var list []string
+	for word := range strings.FieldsFuncSeq(strings.ToLower(withoutLinks(text)), isSeparator) {
+		list = append(list, word)
+		if strings.Contains(word, "_") {
+			list = append(list, strings.Split(word, "_")...)
+		}
+	}
+	return slices.DeleteFunc(list, isStopWord)
+}
+
+func isSeparator(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+
+func isStopWord(word string) bool {
+	switch word {
+	case "down", "off", "both", "only": // these describe failures
+		return false
+	case "get", "got", "want", "need", "something", "everything", "someone": // frequent only in questions
+		return true
+	}
+	return word == "" || english.IsStopWord(word)
+}
+
+// withoutLinks replaces each link by its label.
+func withoutLinks(text string) string {
+	if !strings.Contains(text, "](") { // much faster than the regular expression
+		return text
+	}
+	return link.ReplaceAllString(text, "$2")
+}
 
 // A Hit is a section that matches a search.
 type Hit struct {
 	Topic   string
 	Title   string // of the page and of the section
 	Excerpt string // the line that has the most words of the query
-	score   int
 }
 
-// Search returns the sections that contain the words of query in any case, the best first.
-// A section may lack up to a third of the words, so that a question or a pasted message finds something.
-func (m Manual) Search(query string) []Hit {
-	query = strings.ToLower(query[:min(len(query), maxQueryBytes)])
-	words := strings.FieldsFunc(query, isSeparator)
-	words = slices.DeleteFunc(words, func(w string) bool { return slices.Contains(stopWords, w) })
-	words = words[:min(len(words), maxWords)]
-	needed := max(1, len(words)-len(words)/3)
-	var hits []Hit
-	for topic, p := range m {
-		if topic == Contents || p.dir == "docs/benchmarks" {
-			continue
-		}
-		for _, s := range p.sections {
-			lower := strings.ToLower(s.Text)
-			if count(lower, words) < needed {
-				continue
+// Search returns up to 15 sections that contain a word of query in any case or inflection, the best
+// first. It reads only the first 200 bytes of query.
+func (x *Index) Search(query string) []Hit {
+	var stems []string
+	for _, word := range words(query[:min(len(query), maxQueryBytes)]) {
+		stems = append(stems, english.Stem(word, true))
+	}
+	slices.Sort(stems)
+	stems = slices.Compact(stems)
+
+	scores := map[int32]float64{}
+	for _, stem := range stems {
+		list := x.postings[stem]
+		idf := math.Log((float64(len(x.entries)) + 1) / (float64(len(list)) + 0.5))
+		for _, p := range list {
+			score := idf * float64(p.frequency/(p.frequency+saturation))
+			if x.entries[p.entry].page.dir == "docs/reference" {
+				score *= referenceFactor
 			}
-			line, found := bestLine(s, words)
-			hit := Hit{Topic: topic, Title: p.sections[0].Heading, Excerpt: line}
-			if s.Level > 1 {
-				hit.Topic += "#" + s.Anchor
-				hit.Title += ": " + s.Heading
-			}
-			hit.score = count(lower, words) + found + headingWeight*count(s.Anchor, words)
-			if strings.Contains(lower, query) {
-				hit.score += phraseWeight
-			}
-			if p.dir != "docs/reference" {
-				hit.score += guideWeight
-			}
-			hits = append(hits, hit)
+			scores[p.entry] += score
 		}
 	}
-	slices.SortFunc(hits, func(a, b Hit) int { return cmp.Or(b.score-a.score, cmp.Compare(a.Topic, b.Topic)) })
-	hits = hits[:min(len(hits), maxHits)]
-	for i := range hits {
-		hits[i].Excerpt = excerpt(hits[i].Excerpt)
+	ranked := slices.SortedFunc(maps.Keys(scores), func(a, b int32) int {
+		return cmp.Or(cmp.Compare(scores[b], scores[a]), cmp.Compare(a, b))
+	})
+	var hits []Hit
+	for _, i := range ranked[:min(len(ranked), maxHits)] {
+		e := x.entries[i]
+		hits = append(hits, Hit{e.topic, e.title, excerpt(x.bestLine(e.section, stems))})
 	}
 	return hits
 }
 
-var stopWords = strings.Fields("a an do how i is my of the to what")
-
-func isSeparator(r rune) bool { return r != '_' && !unicode.In(r, unicode.Letter, unicode.Digit) }
-
-// count returns how many of words occur in text.
-func count(text string, words []string) (n int) {
-	for _, word := range words {
-		if strings.Contains(text, word) {
-			n++
-		}
-	}
-	return n
-}
-
-// bestLine returns the first line below the heading that has the most words, and their number.
-func bestLine(s Section, words []string) (best string, most int) {
+// bestLine returns the first line below the heading that has the most of the stems.
+func (x *Index) bestLine(s Section, stems []string) (best string) {
 	_, body, _ := strings.Cut(s.Text, "\n")
+	most := -1
 	for line := range strings.Lines(strings.TrimSpace(body)) {
-		if n := count(strings.ToLower(line), words); best == "" || n > most {
-			best, most = line, n
+		found := map[string]bool{}
+		for _, word := range words(line) {
+			if stem := x.stems[word]; slices.Contains(stems, stem) {
+				found[stem] = true
+			}
+		}
+		if len(found) > most {
+			best, most = line, len(found)
 		}
 	}
-	return best, most
+	return best
 }
 
 var markup = strings.NewReplacer("`", "", "**", "", " | ", " – ")
 
 // excerpt returns the beginning of a line of Markdown as plain text.
 func excerpt(line string) string {
-	line = link.ReplaceAllString(strings.Trim(line, "|- \n"), "$2")
-	words := strings.Fields(markup.Replace(line))
-	if len(words) > maxExcerptWords {
-		words = append(words[:maxExcerptWords], "…")
+	line = withoutLinks(strings.Trim(line, "|- \n"))
+	fields := strings.Fields(markup.Replace(line))
+	if len(fields) > maxExcerptWords {
+		fields = append(fields[:maxExcerptWords], "…")
 	}
-	return strings.Join(words, " ")
+	return strings.Join(fields, " ")
 }

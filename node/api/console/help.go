@@ -25,7 +25,7 @@ var helpLayout string
 
 var helpTemplate = template.Must(template.New("help").Parse(helpLayout))
 
-// A helpPage is the data of help.html: a page of the manual or, without a Body, the result of a search.
+// A helpPage is the data of help.html: a page of the manual, or the hits of a search.
 type helpPage struct {
 	Title    string
 	Body     template.HTML
@@ -62,13 +62,14 @@ func (anchors) Generate(heading []byte, _ ast.NodeKind) []byte {
 
 func (anchors) Put([]byte) {}
 
-// searching lets clients without a login use at most one core for searches.
-var searching sync.Mutex
-
-func search(query string) helpPage {
-	searching.Lock()
-	defer searching.Unlock()
-	return helpPage{Title: "Search", Query: query, Hits: docs.Manual().Search(query)}
+// search returns the hits for query or, if there are none, the troubleshooting page.
+func search(pages map[string]helpPage, query string) helpPage {
+	page := helpPage{Title: "Search", Hits: docs.Index().Search(query)}
+	if len(page.Hits) == 0 {
+		page = pages[manual.Troubleshooting]
+	}
+	page.Query = query
+	return page
 }
 
 func serveHelp(w http.ResponseWriter, r *http.Request) {
@@ -82,12 +83,12 @@ func serveHelp(w http.ResponseWriter, r *http.Request) {
 	page, found := pages[topic]
 	switch {
 	case query != "":
-		page = search(query)
+		page = search(pages, query)
 	case topic == "":
 		page = pages[manual.Contents]
 	case !found: // another release may have cited it
 		w.WriteHeader(http.StatusNotFound)
-		page = search(topic)
+		page = search(pages, topic)
 	}
 	_ = helpTemplate.Execute(w, page) // fails only if the client has left
 }

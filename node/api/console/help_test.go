@@ -60,6 +60,15 @@ func TestUnknownPageIsSearched(t *testing.T) {
 	}
 }
 
+func TestSearchWithoutHitsShowsTroubleshooting(t *testing.T) {
+	for query, want := range map[string]bool{"xyzzy": true, "disk": false} {
+		_, body := get("?q=" + query)
+		if strings.Contains(body, "Nothing was found") != want || strings.Contains(body, `<h1 id="troubleshooting"`) != want {
+			t.Errorf("%s:\n%s", query, body)
+		}
+	}
+}
+
 func TestQueryIsEscaped(t *testing.T) {
 	if _, body := get(`?q="><marquee>`); strings.Contains(body, "<marquee") {
 		t.Error(body)

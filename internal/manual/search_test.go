@@ -1,0 +1,71 @@
+package manual
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func indexOf(t *testing.T, pages map[string]string) *Index {
+	t.Helper()
+	tree := fstest.MapFS{}
+	for name, text := range pages {
+		tree[name+".md"] = &fstest.MapFile{Data: []byte(text)}
+	}
+	m, err := Load(tree)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return NewIndex(m)
+}
+
+// In each case, the order of the topics is the reverse of the order that breaks ties.
+func TestRanking(t *testing.T) {
+	type pages = map[string]string
+	const symptoms = "# Troubleshooting\n## Leaks\n| A pump leaks. | [Seal](../../d.md#seal), or [this](../../e.md) |\n"
+	for name, c := range map[string]struct {
+		pages       pages
+		query, want string
+	}{
+		"symptom, heading, title, text": {pages{
+			"a": "# A\n## Part\npump", "b": "# Pump\n## Part\nx", "c": "# C\n## Pump\nx", "d": "# D\n## Seal\nx",
+			"guides/repair/troubleshooting": symptoms,
+		}, "pump", "d#seal b c#pump b#part a#part"},
+		"every link of a row":   {pages{"d": "# D\n## Seal", "e": "# E", "guides/repair/troubleshooting": symptoms}, "leak", "d#seal e"},
+		"stems":                 {pages{"a": "# A\nRebooting", "b": "# B\nboot"}, "REBOOTED?", "a"},
+		"rare word":             {pages{"a": "# A\npump", "b": "# B\npump", "c": "# C\nseal"}, "pump seal", "c a b"},
+		"frequent word":         {pages{"a": "# A\npump seal", "b": "# B\npump pump"}, "pump", "b a"},
+		"saturation":            {pages{"a": "# A\npump pump pump", "b": "# B\npump seal pipe", "c": "# C\nseal pipe pipe"}, "pump seal", "b a c"},
+		"repeated in the query": {pages{"a": "# A\npump", "b": "# B\nseal"}, "seal pump seals", "a b"},
+		"short text":            {pages{"a": "# A\npump and much more", "b": "# B\npump"}, "pump", "b a"},
+		"guide":                 {pages{"reference/a": "# A\npump", "z": "# Z\npump"}, "pump", "z reference/a"},
+		"whole name":            {pages{"a": "# A\ndisk full", "b": "# B\nDISK_FULL"}, "disk_full", "b a"},
+		"part of a name":        {pages{"a": "# A\nDISK_FULL"}, "full", "a"},
+		"stop words":            {pages{"a": "# A\nhow do I get _", "b": "# B\ndown"}, "how do I get down _x", "b"},
+		"target of a link":      {pages{"a": "# A\n[seal](pump.md)", "b": "# B\n[pump](seal.md)"}, "pump", "b"},
+		"omitted pages":         {pages{"README": "# Pump", "benchmarks/a": "# Pump", "b": "# B"}, "pump", ""},
+		"longest query":         {pages{"a": "# A\npump"}, strings.Repeat(" ", 196) + "pumpkin", "a"},
+	} {
+		var got []string
+		for _, hit := range indexOf(t, c.pages).Search(c.query) {
+			got = append(got, hit.Topic)
+		}
+		if !slices.Equal(got, strings.Fields(c.want)) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestHits(t *testing.T) {
+	page := "# Plant\n"
+	for i := range 16 {
+		page += fmt.Sprintf("## Part %d\n\npump pump pump\n- `Pumps` have [seals](a.md)%s\nseal pump\n", i, strings.Repeat(" x", 28))
+	}
+	hits := indexOf(t, map[string]string{"a": page}).Search("pump seal")
+	want := Hit{"a#part-0", "Plant: Part 0", "Pumps have seals" + strings.Repeat(" x", 27) + " …"}
+	if len(hits) != 15 || hits[0] != want {
+		t.Errorf("got %d hits: %v", len(hits), hits)
+	}
+}
