@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -555,6 +556,26 @@ func TestFailedSync(t *testing.T) {
 		// If the server stops before it writes this batch, its final sync fails instead.
 		t.Errorf("after a failed sync: %v", err)
 	}
+}
+
+// Requests for the status need no login, so they must not pile up in front of the loop that votes.
+func TestStatusRequestsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := new(Server).Handler() // its loop never responds
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		for _, path := range []string{"/status", "/alarms", "/healthz", "/metrics"} {
+			for range 4 {
+				go h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", path, nil))
+			}
+			synctest.Wait()
+			rec := httptest.NewRecorder()
+			h.ServeHTTP(rec, httptest.NewRequestWithContext(ctx, "GET", path, nil))
+			if !strings.Contains(rec.Body.String(), "too many requests") {
+				t.Errorf("%s: the fifth request got %q", path, rec.Body)
+			}
+		}
+	})
 }
 
 func TestMetrics(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
@@ -204,21 +205,21 @@ func (s *Server) Handler() http.Handler {
 	page := web.Handler(fleetPage)
 	mux.Handle("GET /{$}", page)
 	mux.Handle("GET "+web.Prefix, page)
-	mux.HandleFunc("GET /alarms", s.withStatus(writeAlarms))
-	mux.HandleFunc("GET /status", s.withStatus(func(w http.ResponseWriter, st Status) {
+	mux.Handle("GET /alarms", s.withStatus(writeAlarms))
+	mux.Handle("GET /status", s.withStatus(func(w http.ResponseWriter, st Status) {
 		w.Header().Set("Content-Type", "application/json")
 		enc := json.NewEncoder(w)
 		enc.SetIndent("", "  ")
 		_ = enc.Encode(st) // fails only if the client has disconnected
 	}))
-	mux.HandleFunc("GET /healthz", s.withStatus(func(w http.ResponseWriter, st Status) {
+	mux.Handle("GET /healthz", s.withStatus(func(w http.ResponseWriter, st Status) {
 		if !st.Disk.writable() {
 			http.Error(w, "disk: "+st.Disk.String(), http.StatusServiceUnavailable)
 			return
 		}
 		_, _ = io.WriteString(w, "ok\n")
 	}))
-	mux.HandleFunc("GET /metrics", s.withStatus(func(w http.ResponseWriter, st Status) {
+	mux.Handle("GET /metrics", s.withStatus(func(w http.ResponseWriter, st Status) {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 		writeMetrics(w, st)
 		writeClusterMetrics(w, st.Clusters)
@@ -239,9 +240,9 @@ func writeAlarms(w http.ResponseWriter, st Status) {
 }
 
 // withStatus returns a handler that calls answer with the current status. It responds with 503 if
-// the loop is unresponsive for 2 s.
-func (s *Server) withStatus(answer func(http.ResponseWriter, Status)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
+// the loop is unresponsive for 2 s, or if too many requests are in progress.
+func (s *Server) withStatus(answer func(http.ResponseWriter, Status)) http.Handler {
+	return connlimit.Bounded(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second)
 		defer cancel()
 		st, err := s.Status(ctx)
@@ -250,7 +251,7 @@ func (s *Server) withStatus(answer func(http.ResponseWriter, Status)) http.Handl
 			return
 		}
 		answer(w, st)
-	}
+	}))
 }
 
 // writeMetrics writes the Prometheus text format. A client library for these

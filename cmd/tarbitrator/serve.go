@@ -24,6 +24,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
@@ -176,6 +177,10 @@ func requireLoopbackHost(next http.Handler) http.Handler {
 	})
 }
 
+// maxHTTPConns keeps the clients of the HTTP port from using up the memory and the file descriptors
+// that voting needs.
+const maxHTTPConns = 64
+
 func serveHTTP(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) {
 	srv := &http.Server{
 		Handler: h, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second,
@@ -183,7 +188,7 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler, log *slog.Lo
 	}
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
-	if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+	if err := srv.Serve(connlimit.Listener(l, maxHTTPConns)); !errors.Is(err, http.ErrServerClosed) {
 		log.Warn("HTTP server failed", "err", err)
 	}
 }

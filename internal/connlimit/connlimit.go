@@ -1,7 +1,10 @@
-// Package connlimit limits the number of connections on a port. At the limit, it selects a
-// connection to evict in favour of the new one.
+// Package connlimit keeps clients that have not authenticated from locking others out. Every port of
+// both programs follows one rule: what such a client uses is bounded, is counted by its address, and
+// is taken away or refused instead of queued.
 //
-// It performs no I/O. The caller closes the evicted connections.
+//   - Its connections count in a [Limiter] and are never busy, so a new connection can evict them.
+//   - Its HTTP requests pass through [Bounded] if the response must be computed. Constant responses,
+//     such as pings and static files, cost no more than a refusal.
 package connlimit
 
 import (
@@ -85,8 +88,10 @@ func (l *Limiter) Admit(nc net.Conn) (slot *Slot, evicted net.Conn) {
 
 // AddressOf returns the source of a connection: its IPv4 address or its IPv6 /64 network. An IPv6
 // client usually controls all 2^64 addresses of that network.
-func AddressOf(nc net.Conn) netip.Prefix {
-	at, err := netip.ParseAddrPort(nc.RemoteAddr().String())
+func AddressOf(nc net.Conn) netip.Prefix { return parseAddress(nc.RemoteAddr().String()) }
+
+func parseAddress(hostPort string) netip.Prefix {
+	at, err := netip.ParseAddrPort(hostPort)
 	if err != nil {
 		return netip.Prefix{} // not an IP connection
 	}

@@ -17,17 +17,19 @@ import (
 // share of the requests in progress. At the limit, a new connection evicts one that is waiting,
 // never a busy one. The connlimit.Limiter owns these states.
 
-// The states of a waiting connection, in eviction order. A connection whose request is
-// being served is busy.
+// The states of a waiting connection, in eviction order.
 //
-//	 accepted           a request       waits for its client           answered
-//	──────────▶ connNew ─────────▶ busy ◀──────────────────▶ connSlow ─────────▶ connIdle
-//	                                ▲                                               │
-//	                                └───────────────────────────────────────────────┘
+// Invariant: a connection is busy only while it counts against an account (beginRequest).
+//
+//	 accepted           a request            answered
+//	──────────▶ connNew ─────────▶ connSlow ◀─────────▶ connIdle
+//	                                 │  ▲    a request
+//	                       logged in ▼  │ waits for its client
+//	                                 busy
 const (
 	connNew  = iota // waiting for its first request
 	connIdle        // waiting for the next request
-	connSlow        // waiting for the client to send or read
+	connSlow        // in a request: not logged in, or waiting for the client to send or read
 )
 
 // writeTimeout applies to each writeChunkBytes of a response. There is no timeout for the whole
@@ -50,14 +52,33 @@ type clientConn struct {
 
 	loginValid atomic.Pointer[func() bool] // of the current request or Stream; nil before its login
 
+	cancel atomic.Pointer[context.CancelFunc] // ends the context of its requests; nil until net/http serves it
+
 	hijacked atomic.Bool // a Stream has taken the connection over from net/http
 
 	serverDeadline atomic.Pointer[time.Time] // write deadline set by the server, such as for a TLS handshake
 	writeDeadline  atomic.Int64              // write deadline of Conn in Unix nanoseconds; 0 forces a renewal
 }
 
-func newClientConn(nc net.Conn, slot *connlimit.Slot) *clientConn {
-	return &clientConn{Conn: nc, Slot: slot, from: connlimit.AddressOf(nc), local: isLocalConn(nc)}
+func newClientConn(nc net.Conn) *clientConn {
+	return &clientConn{Conn: nc, from: connlimit.AddressOf(nc), local: isLocalConn(nc)}
+}
+
+// newContext returns the context for the requests of c. Close cancels it.
+func (c *clientConn) newContext(parent context.Context) context.Context {
+	ctx, cancel := context.WithCancel(parent)
+	c.cancel.Store(&cancel)
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+// Close closes the connection and cancels its request. net/http does not notice an eviction while
+// input is unread, so waiting requests could otherwise outnumber the connections without limit.
+func (c *clientConn) Close() error {
+	err := c.Conn.Close()
+	if cancel := c.cancel.Load(); cancel != nil {
+		(*cancel)()
+	}
+	return err
 }
 
 // isLocalConn reports whether the peer is on this machine: its address is a loopback address,
@@ -145,7 +166,7 @@ func clientConnOf(c net.Conn) *clientConn {
 }
 
 // markWaiting marks the request's connection as slow, and thus evictable, until done is called.
-// It is used while a request waits for its client or for the host to become ready.
+// It is used while an authenticated request waits for its client.
 func markWaiting(ctx context.Context) (done func()) {
 	c, _ := ctx.Value(connKey{}).(*clientConn)
 	if c == nil || !c.MarkWaitingIfBusy(connSlow) {
@@ -174,19 +195,21 @@ func (s *Server) AllowThinLink(r *http.Request, maxBytes, bytesPerSecond int64) 
 
 var errTooManyRequests = fmt.Errorf("%w: this account is using its full share of the host's connections", ErrOverloaded)
 
-// beginRequest counts an authenticated request against its account until its handler returns.
-// A busy connection is never evicted, so one account must not make all connections busy.
+// beginRequest counts an authenticated request against its account until its handler returns, and makes
+// its connection busy. A busy connection is never evicted, so one account must not make all connections busy.
 func beginRequest(r *http.Request, account string) error {
 	c, _ := r.Context().Value(connKey{}).(*clientConn)
-	if c == nil || c.requests == nil || c.account != "" {
+	if c == nil || c.account != "" {
 		return nil
 	}
-	if !c.requests.Reserve(account, 1) {
-		defer markWaiting(r.Context())()
-		drain(r)
-		return errTooManyRequests
+	if c.requests != nil {
+		if !c.requests.Reserve(account, 1) {
+			drain(r)
+			return errTooManyRequests
+		}
+		c.account = account
 	}
-	c.account = account
+	c.MarkBusy()
 	return nil
 }
 
@@ -213,13 +236,13 @@ func (l limitedListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		slot, evicted := l.limiter.Admit(nc)
+		c := newClientConn(nc)
+		slot, evicted := l.limiter.Admit(c)
 		if evicted != nil {
 			evicted.Close()
 		}
 		if slot != nil {
-			c := newClientConn(nc, slot)
-			c.requests = l.requests
+			c.Slot, c.requests = slot, l.requests
 			return c, nil
 		}
 		nc.Close()

@@ -3,10 +3,12 @@ package api
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"sync/atomic"
 	"testing"
@@ -45,6 +47,13 @@ func run(t *testing.T, s *Server) (addr string) {
 	return l.Addr().String()
 }
 
+// logIn treats r as a request that has authenticated.
+func logIn(t *testing.T, r *http.Request, account string) {
+	if err := beginRequest(r, account); err != nil {
+		t.Error(err)
+	}
+}
+
 // dialAndSend connects to addr and writes data, which need not be a complete request.
 func dialAndSend(t *testing.T, addr, data string) net.Conn {
 	t.Helper()
@@ -75,10 +84,11 @@ func get(c net.Conn, path string) (string, error) {
 }
 
 // Many clients connect and send nothing or an incomplete request. The connection limit must hold,
-// a new request must be served, and a request that was already running must finish.
+// a new request must be served, and an authenticated request that was already running must finish.
 func TestIdleConnectionsAreEvicted(t *testing.T) {
 	begun, finish := make(chan struct{}), make(chan struct{})
-	s, addr := startServer(t, 8, func(w http.ResponseWriter, _ *http.Request) {
+	s, addr := startServer(t, 8, func(w http.ResponseWriter, r *http.Request) {
+		logIn(t, r, "app")
 		close(begun)
 		<-finish
 		io.WriteString(w, "done")
@@ -161,8 +171,8 @@ func TestWriteTimeout(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				client, server := net.Pipe()
 				defer client.Close()
-				slot, _ := connlimit.New(1).Admit(server)
-				v := newClientConn(server, slot)
+				v := newClientConn(server)
+				v.Slot, _ = connlimit.New(1).Admit(v)
 				const chunks = 10
 				wrote := make(chan error, 1)
 				go func() {
@@ -187,13 +197,17 @@ func TestWriteTimeout(t *testing.T) {
 	}
 }
 
-// A new connection is rejected when all connections are serving requests.
+// A new connection is rejected when all connections are serving authenticated requests.
 func TestRejectsWhenAllConnectionsAreBusy(t *testing.T) {
 	begun, finish := make(chan struct{}), make(chan struct{})
-	_, addr := startServer(t, 2, func(http.ResponseWriter, *http.Request) {
+	s := newTestServer(t, func(c *Config) { c.MaxConnections = 2 })
+	s.requests = nil // as on the socket; on the port, the shares of accounts always leave a connection
+	s.Handle("/slow", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		logIn(t, r, "app")
 		begun <- struct{}{}
 		<-finish
-	})
+	}))
+	addr := run(t, s)
 	for range 2 {
 		dialAndSend(t, addr, "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
 		<-begun
@@ -247,4 +261,44 @@ func TestOneAccountCannotOccupyAllConnections(t *testing.T) {
 		expect(c, http.StatusOK)
 	}
 	expect(send("/fast", "app:secret"), http.StatusOK)
+}
+
+// Requests without a login must not keep a client out, whatever their handlers wait for. An evicted
+// request ends, even if net/http cannot notice the eviction because the body is unread.
+func TestRequestsWithoutLoginAreEvicted(t *testing.T) {
+	const limit = 4
+	begun, ended := make(chan struct{}, 2*limit), make(chan struct{}, 2*limit)
+	_, addr := startServer(t, limit, func(_ http.ResponseWriter, r *http.Request) {
+		begun <- struct{}{}
+		<-r.Context().Done()
+		ended <- struct{}{}
+	})
+	var strangers []net.Conn
+	for range limit {
+		strangers = append(strangers, dialAndSend(t, addr, "POST /slow HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n"))
+		<-begun
+	}
+	if got, err := get(dialFrom(t, "127.0.0.3", addr), "/hello"); got != "hello" {
+		t.Fatalf("another client got %q, %v", got, err)
+	}
+	<-ended
+	if _, err := strangers[0].Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+		t.Errorf("the oldest request: got %v, want a closed connection", err)
+	}
+}
+
+func TestScrapesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		finish := make(chan struct{})
+		defer close(finish)
+		h := Metrics(discardLog, Collectors{func(*Scrape) { <-finish }})
+		for range 4 {
+			go h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		}
+		synctest.Wait()
+		w := httptest.NewRecorder()
+		if h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil)); w.Code != http.StatusServiceUnavailable {
+			t.Errorf("the fifth scrape got status %d", w.Code)
+		}
+	})
 }

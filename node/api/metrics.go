@@ -11,6 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 )
 
 // Metrics returns the handler of /metrics. It serves the metrics of the Go runtime, of the process
@@ -18,10 +20,10 @@ import (
 func Metrics(log *slog.Logger, list ...prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(append(list, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
+	return connlimit.Bounded(promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug), ErrorHandling: promhttp.ContinueOnError,
 		DisableCompression: true, // anyone may scrape, and a compressor needs about 1 MiB
-	})
+	}))
 }
 
 // Collectors is a prometheus.Collector for values that are read from the host's state during a

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
@@ -45,12 +46,16 @@ type Senders struct {
 	metadata   Metadata
 	table      *senders.Table
 	refreshing *semaphore.Weighted // one refresh at a time, because any client can cause one
+	confirming *rate.Pool          // the requests that run or wait for a refresh, by address
 }
+
+// maxConfirming is the size of Senders.confirming. An address gets half of what the others leave.
+const maxConfirming = 64
 
 // NewSenders returns the Senders of a server. It must be called before Server.Run, because it also
 // makes server and auth record failed handshakes and logins in table.
 func NewSenders(server *Server, auth *Authenticator, metadata Metadata, table *senders.Table) *Senders {
-	s := &Senders{server, auth, metadata, table, semaphore.NewWeighted(1)}
+	s := &Senders{server, auth, metadata, table, semaphore.NewWeighted(1), rate.NewPool(maxConfirming, 1)}
 	server.handshakeFailed, auth.senders = s.recordHandshake, table
 	return s
 }
@@ -167,8 +172,8 @@ func hasGrantInTrash(v *meta.View, user, database string) bool {
 
 // confirmDenial returns err, or a temporary error if err denies access by accounts that may be outdated.
 func (s *Senders) confirmDenial(r *http.Request, used *meta.View, err error) error {
-	if err == nil {
-		return nil
+	if err == nil || errors.Is(err, ErrNoAuth) { // no account was used
+		return err
 	}
 	status := SenderStatus(err)
 	denied := status == http.StatusUnauthorized || status == http.StatusForbidden
@@ -185,7 +190,6 @@ func (s *Senders) login(r *http.Request) (session access.Session, err error) {
 		session, err = s.auth.authenticateSender(r)
 	}
 	if err != nil {
-		defer markWaiting(r.Context())()
 		drainUnread(r)
 	}
 	return session, err
@@ -204,7 +208,13 @@ func (s *Senders) serve(r *http.Request, session access.Session, limit int64, se
 const refreshTimeout = 5 * time.Second
 
 // hasCurrentAccounts reports whether the metadata's leader has the same accounts and grants as v.
+// It returns false at once if the client's address has too many such checks in progress.
 func (s *Senders) hasCurrentAccounts(ctx context.Context, v *meta.View) bool {
+	from := clientAddress(ctx).String()
+	if !s.confirming.Reserve(from, 1) {
+		return false
+	}
+	defer s.confirming.Release(from, 1)
 	defer markWaiting(ctx)()
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()

@@ -12,9 +12,11 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -200,4 +202,53 @@ func TestTLSMistakesAreListed(t *testing.T) {
 	check("http://app:right@"+addr+"/prometheus/v1/remote_write/d", "d: "+plainHTTPText)
 	table.Stored(senders.Key{Account: "app", Address: "127.0.0.1", Database: "d"}, 1)
 	check("https://"+addr, "d: TLS handshake failed")
+}
+
+// stalledMetadata is a leader that answers once the channel is closed.
+type stalledMetadata chan struct{}
+
+func (stalledMetadata) View() *meta.View { return &meta.View{} }
+
+func (m stalledMetadata) Refresh(context.Context) (*meta.View, error) {
+	<-m
+	return &meta.View{}, nil
+}
+
+// Wrong credentials of one address do not queue without limit for the metadata's leader.
+func TestConfirmationsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leader := make(stalledMetadata)
+		s := NewSenders(newTestServer(t, nil), NewAuthenticator(newFakeUsers(), secret, discardLog), leader, nil)
+		statuses := make(chan int, maxConfirming)
+		send := func(from, header string) {
+			conn := newClientConn(fakeConn{from: from, to: "10.0.0.1"})
+			conn.Slot, _ = connlimit.New(1).Admit(conn)
+			r := httptest.NewRequestWithContext(conn.newContext(t.Context()), http.MethodPost, "/write", nil)
+			r.Header.Set("Authorization", header)
+			go func() { statuses <- SenderStatus(s.Serve(r, 1, nil)) }()
+			synctest.Wait()
+		}
+		expect := func(count, status int) {
+			t.Helper()
+			if synctest.Wait(); len(statuses) != count {
+				t.Errorf("got %d responses, want %d", len(statuses), count)
+			}
+			for len(statuses) > 0 {
+				if got := <-statuses; got != status {
+					t.Errorf("got status %d, want %d", got, status)
+				}
+			}
+		}
+		for range 33 {
+			send("10.0.0.2", "Token opaque")
+		}
+		send("10.0.0.3", "Token opaque")
+		expect(1, http.StatusServiceUnavailable)
+		send("10.0.0.2", "") // gets its challenge without the leader
+		expect(1, http.StatusUnauthorized)
+		close(leader)
+		expect(33, http.StatusUnauthorized)
+		send("10.0.0.2", "Token opaque")
+		expect(1, http.StatusUnauthorized)
+	})
 }

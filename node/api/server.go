@@ -123,7 +123,7 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, connKey{}, clientConnOf(c))
+			return clientConnOf(c).newContext(ctx)
 		},
 		ConnState: func(c net.Conn, state http.ConnState) {
 			conn := clientConnOf(c)
@@ -209,7 +209,7 @@ func (s *Server) Connections() int { return s.limiter.Len() }
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.logPanic(r)
 	if conn, _ := r.Context().Value(connKey{}).(*clientConn); conn != nil {
-		conn.MarkBusy()
+		conn.MarkWaiting(connSlow)
 		conn.rebound = conn.local && s.mayBeRebound(r, conn)
 		defer conn.endRequest()
 		defer conn.MarkWaiting(connSlow) // the client may still be reading the response or sending an unused body
@@ -339,9 +339,7 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 		body = s.bufferBody(r)
 	}
 	if body != nil {
-		done := markWaiting(r.Context())
 		err = cmp.Or(s.ready(r.Context()), r.Context().Err())
-		done()
 	}
 	if err != nil {
 		writeUnavailable(w, err)

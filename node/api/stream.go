@@ -123,13 +123,7 @@ func (st *Stream) Login(a *Authenticator, user, password string) (access.Session
 
 // Admit counts the connection against the share of the account that has logged in, and protects it
 // from eviction. It returns ErrOverloaded if that share is used up.
-func (st *Stream) Admit() error {
-	err := beginRequest(st.request, st.account)
-	if err == nil {
-		st.conn.MarkBusy()
-	}
-	return err
-}
+func (st *Stream) Admit() error { return beginRequest(st.request, st.account) }
 
 // CheckLogin returns ErrAuthFailed if the account was dropped, disabled or given a new password since Login.
 func (st *Stream) CheckLogin() error { return checkLogin(st.request.Context()) }

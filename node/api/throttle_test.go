@@ -24,7 +24,7 @@ func address(ip string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port
 
 // contextFrom returns the context of a request from the given address.
 func contextFrom(t *testing.T, from string) context.Context {
-	return context.WithValue(t.Context(), connKey{}, newClientConn(fakeConn{from: from, to: "10.0.0.1"}, nil))
+	return context.WithValue(t.Context(), connKey{}, newClientConn(fakeConn{from: from, to: "10.0.0.1"}))
 }
 
 // An address that guesses passwords must wait longer after each guess. Root can still log in from

@@ -10,6 +10,7 @@ import (
 	"net/http"
 
 	"github.com/tarbitrator/tarbitrator/docs"
+	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/web"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
@@ -23,9 +24,10 @@ const HelpLink = api.HelpPath + "?page="
 // Register serves the console and the manual at the root of server.
 func Register(server *api.Server) {
 	static := web.Handler(files, docs.Images)
+	help := connlimit.Bounded(http.HandlerFunc(serveHelp))
 	server.HandlePages(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == api.HelpPath {
-			serveHelp(w, r)
+			help.ServeHTTP(w, r)
 			return
 		}
 		static.ServeHTTP(w, r)
