@@ -120,5 +120,5 @@ func (h *Host) CheckNotSucceeded() error {
 	if addr == nil {
 		return nil
 	}
-	return fmt.Errorf("the cluster of this host was rebuilt from a backup, and now runs at %s: see tnode help repair/restore#an-old-host-turns-up", *addr)
+	return fmt.Errorf("the cluster of this host was rebuilt from a backup, and now runs at %s: see tnode help repair/restore#an-old-host-returns", *addr)
 }
