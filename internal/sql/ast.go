@@ -283,6 +283,10 @@ type Select struct {
 	OrderBy     []Order
 	SLimit      *Limit // limits groups
 	Limit       *Limit // limits rows
+
+	// NewestFirst reverses the time order of the plain rows within each partition, so that LIMIT keeps
+	// the newest. SQL has no syntax for it; only the translation of InfluxQL sets it.
+	NewestFirst bool
 }
 
 // Union is one branch of a UNION.

@@ -173,27 +173,20 @@ func (r *reading) queryPoints(ctx context.Context, where sql.Expr) error {
 		return r.collect(ctx, q)
 	}
 	q.Limit = &sql.Limit{Count: min(uint64(r.q.Limit)+uint64(r.q.Offset), math.MaxInt64)}
-	if len(r.keys) == 0 {
-		return r.collect(ctx, q)
+	if q.PartitionBy = withoutConstants(r.keys); len(q.PartitionBy) > 0 {
+		// LIMIT counts the rows of each series, but in SQL those of all if there is an ORDER BY.
+		q.NewestFirst = q.OrderBy[0].Desc
+		q.OrderBy = nil
 	}
-	// LIMIT counts the rows of each series, but in SQL those of all if there is an ORDER BY.
-	var tags []key
-	for _, name := range r.tagKeys {
-		tags = append(tags, t.tag(name))
-	}
-	filter := r.filters[t]
-	if t.readsFields(filter) {
-		filter = nil
-	}
-	sets, err := t.tagSets(ctx, filter, tags...)
-	for i := 0; i < len(sets) && err == nil; i++ {
-		q.Where = where
-		for j, value := range sets[i] {
-			q.Where = combine(sql.OpAnd, q.Where, tags[j].equals(value))
-		}
-		err = r.collect(ctx, q)
-	}
-	return err
+	return r.collect(ctx, q)
+}
+
+// withoutConstants returns the keys that can tell rows apart.
+func withoutConstants(keys []sql.Expr) []sql.Expr {
+	return slices.DeleteFunc(slices.Clone(keys), func(e sql.Expr) bool {
+		_, isConstant := e.(*sql.Literal)
+		return isConstant
+	})
 }
 
 // aggregate returns the SQL for the call. It yields a candidate for each value of further keys.
@@ -242,8 +235,7 @@ func (r *reading) queryAggregate(ctx context.Context) (err error) {
 		at = column("_wstart")
 	}
 	q := r.newSelect(at, value)
-	isConstant := func(e sql.Expr) bool { _, ok := e.(*sql.Literal); return ok }
-	q.PartitionBy = slices.DeleteFunc(slices.Concat(r.keys, keys), isConstant)
+	q.PartitionBy = withoutConstants(slices.Concat(r.keys, keys))
 	if r.reduce != nil {
 		q.OrderBy = []sql.Order{{Expr: at}}
 	}

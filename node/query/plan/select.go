@@ -186,7 +186,7 @@ func (q *query) readRows(out *output) (*exec.Node, error) {
 	if len(out.partition) > 0 {
 		r.order, r.partition = ascending(out.partition...), len(out.partition)
 		if q.src.time != nil && !r.tags && !r.distinct {
-			r.order = append(r.order, exec.SortKey{Column: r.columns.add(q.src.time)})
+			r.order = append(r.order, exec.SortKey{Column: r.columns.add(q.src.time), Desc: q.NewestFirst})
 		}
 	}
 	// The source may stop at the limit unless the rows are sorted again, or deduplicated again.
