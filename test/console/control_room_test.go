@@ -7,12 +7,14 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/support/apitest"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -169,6 +171,22 @@ func testCurrentValues(t *testing.T, c *programs.Cluster, p tab) {
 	expectRows("inside 4", "20")
 	writeLines(t, c, "plant", "kiln,zone=4 inside=21.25")
 	p.expect(".values", "21.25")
+
+	writeLines(t, c, "plant", `gauge,k=1 a=21.3456789,b=1234567.89,c=0.000123456789,d=9007199254740993i,e=true,f="on"`)
+	p.MustEval(`() => {
+		const send = fetch;
+		window.statements = new Set();
+		window.fetch = (path, options) => (statements.add(String(options?.body)), send(path, options));
+	}`)
+	expectRows("gauge", "21.346", "1,234,568", "0.00012346", "9007199254740993", "true", "on")
+	if reads := p.MustEval(`() => [...statements].filter((s) => /FROM .plant.\..gauge./.test(s))`).Arr(); len(reads) != 1 {
+		t.Errorf("the fields of one measurement took %d statements: %v", len(reads), reads)
+	}
+	// Each word costs a regular expression for each field, and a statement may have only 64.
+	writeLines(t, c, "plant", "panel,line=xyz "+apitest.FormatList(40, "f#=7"))
+	expectRows("panel x y z", slices.Repeat([]string{"7"}, 40)...)
+
+	expectRows("inside 4", "21.25")
 	p.press("inside")
 	p.expectLines("zone=4")
 }

@@ -13,7 +13,8 @@ const pauseFactor = 4; // an open page keeps the host busy for a fifth of the ti
 const searchDelayMs = 300;
 const maxSearchedTables = 1000;
 const maxTextLength = 200;
-const digits = new Intl.NumberFormat('en', { maximumSignificantDigits: 9, maximumFractionDigits: 0, roundingPriority: 'morePrecision' });
+// A value has at most five significant digits, but keeps all of its integer part.
+const digits = new Intl.NumberFormat('en', { maximumSignificantDigits: 5, maximumFractionDigits: 0, roundingPriority: 'morePrecision' });
 
 export function valuesPage(root, signal) {
   let request = new AbortController();

@@ -9,6 +9,9 @@ export const maxListed = 100;
 export const maxLines = 12;
 export const maxSearchLength = 60; // a pattern of LIKE has at most 256 bytes
 const maxSampledSeries = 200; // for the keys of a JSON tag
+// The branches of a UNION share the limits of one statement: 64 regular expressions, 1 MiB of text and 32,000 columns.
+const maxUnionWords = 32; // of the search, in all branches; a branch without a word counts as one
+const maxUnionColumns = 24000;
 const summariesTtlMs = 60000; // the list of a wide table has megabytes
 const timeoutMs = 120000;
 
@@ -244,10 +247,18 @@ class Source {
 
   /** Returns the newest value of a column in each series as {table, tags, time, value}. limit is the end of the statement. */
   async lastValues(column, conditions, limit, signal) {
-    const name = quoteName(column);
-    const found = await rows(`SELECT ${[`LAST(${name})`, this.time, 'tbname', ...this.tagColumns].join(', ')} FROM ${this.from}
-      ${where(conditions, `${name} IS NOT NULL`)} PARTITION BY tbname ${limit}`, signal);
-    return found.map(([value, time, table, ...tags]) => ({ table, tags: this.tagsOf(tags), time: Date.parse(time), value }));
+    const found = await rows(`${this.#selectLast(column, [`LAST(${quoteName(column)})`], conditions)} ${limit}`, signal);
+    return found.map(([value, ...series]) => this.#lastValue(value, series));
+  }
+
+  /** Returns the SELECT of the newest value of a column in each series. Its time and its series follow the items. */
+  #selectLast(column, items, conditions) {
+    return `SELECT ${[...items, this.time, 'tbname', ...this.tagColumns].join(', ')} FROM ${this.from}
+      ${where(conditions, `${quoteName(column)} IS NOT NULL`)} PARTITION BY tbname`;
+  }
+
+  #lastValue(value, [time, table, ...tags]) {
+    return { table, tags: this.tagsOf(tags), time: Date.parse(time), value };
   }
 
   /**
@@ -257,18 +268,37 @@ class Source {
   async currentValues(words, limit, signal) {
     const remainder = (field) => words.filter((word) => !`${this.database}.${this.table} ${field}`.toLowerCase().includes(word)).join(' ');
     const values = [];
-    for (const [search, fields] of Map.groupBy(this.#fields.keys(), remainder)) {
+    for (const [search, matching] of Map.groupBy(this.#fields.keys(), remainder)) {
       const conditions = searchWords(search).map((word) => this.#seriesContains(word));
-      // One statement finds the fields that these series have. A table may have thousands of others.
-      const [newest = []] = await rows(`SELECT LAST(*) FROM ${this.from} ${where(conditions)}`, signal);
-      const present = new Set(this.#columns.filter((_name, i) => newest[i] != null));
-      for (const field of fields.filter((name) => present.has(name))) {
-        if (values.length >= limit) break;
-        const found = await this.lastValues(field, conditions, `SLIMIT ${limit - values.length}`, signal);
-        values.push(...found.map((last) => this.#currentValue(field, last)));
+      const fitting = Math.min(maxUnionWords / (conditions.length || 1), maxUnionColumns / (this.#columns.length + 2 * this.#tags.size));
+      const perStatement = Math.max(1, Math.floor(fitting));
+      const fields = matching.length > perStatement ? await this.#presentFields(matching, conditions, signal) : matching;
+      while (fields.length > 0 && values.length < limit) {
+        values.push(...await this.#valuesOf(fields.splice(0, perStatement), conditions, limit - values.length, signal));
       }
     }
     return values.sort((a, b) => naturalOrder(a.label, b.label));
+  }
+
+  /** Returns those of the fields that the series have. A table may have thousands of others. */
+  async #presentFields(fields, conditions, signal) {
+    const [newest = []] = await rows(`SELECT LAST(*) FROM ${this.from} ${where(conditions)}`, signal);
+    const present = new Set(this.#columns.filter((_name, i) => newest[i] != null));
+    return fields.filter((name) => present.has(name));
+  }
+
+  /** Reads up to limit current values in one statement. Each type has its own column, so that UNION converts no value. */
+  async #valuesOf(fields, conditions, limit, signal) {
+    const types = [...new Set(fields.map((field) => this.#fields.get(field)))];
+    const branches = fields.map((field, i) => {
+      const byType = types.map((type) => (type === this.#fields.get(field) ? `LAST(${quoteName(field)})` : 'NULL'));
+      return `(${this.#selectLast(field, [i, ...byType], conditions)} SLIMIT ${limit})`;
+    });
+    const found = await rows(`SELECT * FROM (${branches.join(' UNION ALL ')}) LIMIT ${limit}`, signal);
+    return found.map(([i, ...rest]) => {
+      const value = rest[types.indexOf(this.#fields.get(fields[i]))];
+      return this.#currentValue(fields[i], this.#lastValue(value, rest.slice(types.length)));
+    });
   }
 
   /** Returns the condition that the label of #currentValue contains a word. */
