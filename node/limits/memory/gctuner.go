@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"runtime/debug"
+	"runtime/metrics"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -15,7 +16,14 @@ const (
 	largeCatalogBytes     = 512 << 20
 	largeCatalogGCPercent = 40
 	defaultGCPercent      = 100
-	tuneGCInterval        = 10 * time.Second
+	tuneGCInterval        = 5 * time.Second
+)
+
+const (
+	// quietBytes is the most that a quiet host allocates in one tuneGCInterval.
+	quietBytes = 2 << 20
+	// minReleaseBytes is the least garbage that is worth a collection.
+	minReleaseBytes = 2 << 20
 )
 
 const (
@@ -25,7 +33,7 @@ const (
 )
 
 // A GCTuner adapts the garbage collector to the start of a host and to the size of its catalog,
-// unless GOGC is set.
+// unless GOGC is set. It also returns the garbage of a quiet host to the operating system.
 type GCTuner struct {
 	Started         <-chan struct{} // closed once the host has opened its replicas
 	CatalogBytes    func() int64
@@ -36,7 +44,11 @@ type GCTuner struct {
 func (t GCTuner) Run(ctx context.Context) error {
 	t.prioritizeStartup(ctx)
 	current := defaultGCPercent
+	var garbage garbageMeter
 	for range loop.NowAndEvery(ctx, tuneGCInterval) {
+		if garbage.shouldRelease(heapCounters()) {
+			debug.FreeOSMemory()
+		}
 		percent := defaultGCPercent
 		if t.CatalogBytes() >= largeCatalogBytes && os.Getenv("GOGC") == "" {
 			percent = largeCatalogGCPercent
@@ -47,6 +59,31 @@ func (t GCTuner) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// A garbageMeter decides when to return memory. The runtime keeps enough to reach its next heap target,
+// so an idle host would never return what its start, a password hash or a large statement has used.
+type garbageMeter struct {
+	atLastCall, atLastRelease uint64 // total bytes allocated
+}
+
+// shouldRelease is called once per tuneGCInterval with the result of heapCounters. It reports whether
+// the host is quiet, and has allocated enough since the last release to justify the scan of its heap.
+func (g *garbageMeter) shouldRelease(allocated, scannable uint64) bool {
+	quiet := allocated-g.atLastCall <= quietBytes
+	g.atLastCall = allocated
+	if !quiet || allocated-g.atLastRelease < max(minReleaseBytes, scannable/2) {
+		return false
+	}
+	g.atLastRelease = allocated
+	return true
+}
+
+// heapCounters returns the bytes that the process has ever allocated, and those that a collection scans.
+func heapCounters() (allocated, scannable uint64) {
+	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/scan/heap:bytes"}}
+	metrics.Read(samples)
+	return samples[0].Value.Uint64(), samples[1].Value.Uint64()
 }
 
 // prioritizeStartup reduces background work, and blocks until the host has opened its replicas.
