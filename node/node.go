@@ -358,13 +358,11 @@ func (n *Node) runHTTP(ctx context.Context) error {
 // serve blocks until ctx ends, a component fails or tnode recover requests a pause.
 func (n *Node) serve(ctx context.Context) error {
 	started := n.host.Started()
-	heartbeat := time.NewTicker(heartbeatInterval)
-	defer heartbeat.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-heartbeat.C:
+		case <-time.After(loop.UntilTick(n.components.root, heartbeatInterval)):
 			if n.host.Readiness().State <= host.Unadmitted { // joining may take indefinitely
 				n.config.Ready()
 			}

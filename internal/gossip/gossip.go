@@ -93,9 +93,10 @@ const (
 	streamTimeout    = time.Second // timeout for one exchange over TCP
 	pushPullInterval = 15 * time.Second
 	memberRetention  = 30 * time.Second // retention of a member that has failed or left
-	// An update is sent four times, once per gossipInterval. A leaving host waits for all four, so that
-	// a lost packet or a busy machine does not make a clean shutdown look like a crash.
-	gossipInterval = 50 * time.Millisecond
+	// An update is sent four times: once per gossipInterval, and with each probe and its response. A leaving
+	// host waits for all four, so that a lost packet or a busy machine does not make a clean shutdown look
+	// like a crash. The library's ticker wakes an idle host once per gossipInterval, even without updates.
+	gossipInterval = 200 * time.Millisecond
 	leaveTimeout   = 500 * time.Millisecond // timeout for each step of leaving
 )
 

@@ -60,6 +60,7 @@ func (h *Host) reportLoop(ctx context.Context) error {
 		if groupsChanging(h.View()) {
 			interval = min(interval, max(busyInterval, debounce))
 		}
+		interval = loop.UntilTick(ctx, interval)
 		due := time.Now().Add(interval)
 		select {
 		case <-ctx.Done():

@@ -160,7 +160,7 @@ func (c *Clock) pollHosts(ctx context.Context, out chan<- []hlc.Reading) {
 		last := maps.Clone(*c.lastReadings.Load())
 		maps.Copy(last, c.poll(ctx, c.hosts(), out))
 		c.lastReadings.Store(&last)
-		pause = hostClockInterval
+		pause = loop.UntilTick(ctx, hostClockInterval)
 		if c.median.Load() == nil {
 			pause = initialClockInterval
 		}
