@@ -108,6 +108,28 @@ func TestInfluxQLOnSQLTables(t *testing.T) {
 	}
 }
 
+// One query takes 65 allocations for each series, and a query of its own 780. The test is not parallel,
+// because it counts those of the whole process.
+func TestLatestRowsTakeOneQuery(t *testing.T) {
+	const series, maxAllocationsEach = 2000, 250
+	h, root := testhost.Single(t)
+	programs.Query(t, root, "CREATE DATABASE d KEEP 36500")
+	for _, line := range []string{"m,id=# v=2 2000\n", "m,id=# v=1 1000\n"} {
+		lines := strings.ReplaceAll(apitest.FormatList(series, line), "\n,", "\n")
+		apitest.CheckPost(t, h, "/write?db=d&precision=ms", lines, http.StatusNoContent, "")
+	}
+	var got string
+	allocations := testing.AllocsPerRun(1, func() {
+		_, got = apitest.Post(t, h, "/query?db=d&epoch=ms", influxdb.Form("SELECT * FROM m GROUP BY * ORDER BY time DESC LIMIT 1"))
+	})
+	if n := strings.Count(got, `"values":[[2000,2]]`); n != series {
+		t.Errorf("%d of %d series have their latest row: %.300s", n, series, got)
+	}
+	if allocations > series*maxAllocationsEach {
+		t.Errorf("each series took %.0f allocations, want at most %d", allocations/series, maxAllocationsEach)
+	}
+}
+
 func TestInfluxQLShowsOnlyReadableTables(t *testing.T) {
 	t.Parallel()
 	h, root := testhost.Single(t)
