@@ -182,9 +182,11 @@ func testCurrentValues(t *testing.T, c *programs.Cluster, p tab) {
 	if reads := p.MustEval(`() => [...statements].filter((s) => /FROM .plant.\..gauge./.test(s))`).Arr(); len(reads) != 1 {
 		t.Errorf("the fields of one measurement took %d statements: %v", len(reads), reads)
 	}
-	// Each word costs a regular expression for each field, and a statement may have only 64.
+	// One statement for all these fields would have too many regular expressions, or too many operators.
 	writeLines(t, c, "plant", "panel,line=xyz "+apitest.FormatList(40, "f#=7"))
 	expectRows("panel x y z", slices.Repeat([]string{"7"}, 40)...)
+	writeLines(t, c, "plant", "cabinet,"+apitest.FormatList(100, "t#=xyz")+" "+apitest.FormatList(30, "f#=8"))
+	expectRows("cabinet x", slices.Repeat([]string{"8"}, 30)...)
 
 	expectRows("inside 4", "21.25")
 	p.press("inside")

@@ -9,9 +9,10 @@ export const maxListed = 100;
 export const maxLines = 12;
 export const maxSearchLength = 60; // a pattern of LIKE has at most 256 bytes
 const maxSampledSeries = 200; // for the keys of a JSON tag
-// The branches of a UNION share the limits of one statement: 64 regular expressions, 1 MiB of text and 32,000 columns.
-const maxUnionWords = 32; // of the search, in all branches; a branch without a word counts as one
-const maxUnionColumns = 24000;
+// The branches of a UNION share the limits of one statement.
+const maxUnionWords = 32; // each word of a search takes one of 64 regular expressions
+const maxUnionComparisons = 1500; // of a word with a tag; each takes five of 10,000 operators
+const maxUnionColumns = 24000; // of 32,000
 const summariesTtlMs = 60000; // the list of a wide table has megabytes
 const timeoutMs = 120000;
 
@@ -270,14 +271,21 @@ class Source {
     const values = [];
     for (const [search, matching] of Map.groupBy(this.#fields.keys(), remainder)) {
       const conditions = searchWords(search).map((word) => this.#seriesContains(word));
-      const fitting = Math.min(maxUnionWords / (conditions.length || 1), maxUnionColumns / (this.#columns.length + 2 * this.#tags.size));
-      const perStatement = Math.max(1, Math.floor(fitting));
+      const perStatement = this.#fieldsPerStatement(conditions.length);
       const fields = matching.length > perStatement ? await this.#presentFields(matching, conditions, signal) : matching;
       while (fields.length > 0 && values.length < limit) {
         values.push(...await this.#valuesOf(fields.splice(0, perStatement), conditions, limit - values.length, signal));
       }
     }
     return values.sort((a, b) => naturalOrder(a.label, b.label));
+  }
+
+  /** Returns how many fields #valuesOf can read at once, if it searches the series for this many words. */
+  #fieldsPerStatement(words) {
+    const tags = this.#tags.size;
+    const byWords = Math.min(maxUnionWords, maxUnionComparisons / (1 + tags)) / Math.max(1, words);
+    const byColumns = maxUnionColumns / (this.#columns.length + 2 * tags);
+    return Math.max(1, Math.floor(Math.min(byWords, byColumns)));
   }
 
   /** Returns those of the fields that the series have. A table may have thousands of others. */
