@@ -96,7 +96,7 @@ const (
 	// An update is sent four times: once per gossipInterval, and with each probe and its response. A leaving
 	// host waits for all four, so that a lost packet or a busy machine does not make a clean shutdown look
 	// like a crash. The library's ticker wakes an idle host once per gossipInterval, even without updates.
-	gossipInterval = 200 * time.Millisecond
+	gossipInterval = 100 * time.Millisecond
 	leaveTimeout   = 500 * time.Millisecond // timeout for each step of leaving
 )
 
