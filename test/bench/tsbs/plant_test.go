@@ -151,12 +151,16 @@ func (s *system) forceMerge() {
 
 // A shape is what a collector sends: one sample of each series at a time.
 type shape struct {
-	series, fields int // no fields means remote write
+	series, fields int  // no fields means remote write
+	shuffled       bool // the order of the lines changes every time, as with MQTT
 }
 
 func (c shape) String() string {
 	if c.fields == 0 {
 		return fmt.Sprintf("remote write, %d series", c.series)
+	}
+	if c.shuffled {
+		return fmt.Sprintf("%d-field lines, %d series in changing order", c.fields, c.series)
 	}
 	return fmt.Sprintf("%d-field lines, %d series", c.fields, c.series)
 }
@@ -172,7 +176,14 @@ func (c shape) requests(from, to int) (bodies [][]byte) {
 				fields[i] = fmt.Appendf(fields[i], ",f%d=%.2f", f, values[(i+5*f)%period])
 			}
 		}
+		var order []int
 		return lineRequests(c.series, from, to, func(b []byte, s, point int) []byte {
+			if c.shuffled {
+				if s == 0 {
+					order = rand.New(rand.NewPCG(1, uint64(point))).Perm(c.series)
+				}
+				s = order[s]
+			}
 			return fmt.Appendf(b, "plant,hall=h%d,sensor=s%05d %s %d", s%20, s, fields[(s+point)%period][1:], plantEpoch+point*second)
 		})
 	}
@@ -193,7 +204,11 @@ func (c shape) requests(from, to int) (bodies [][]byte) {
 func measureCollectors(t *testing.T, r *report, sizes []int) {
 	const clients = 4
 	n := sizes[0]
-	for _, c := range []shape{{n, 0}, {20 * n, 0}, {n, 1}, {max(1, n*2/5), 10}, {max(1, n/100), 200}} {
+	for _, c := range []shape{
+		{series: n}, {series: 20 * n},
+		{series: n, fields: 1}, {series: n, fields: 1, shuffled: true},
+		{series: max(1, n*2/5), fields: 10}, {series: max(1, n/100), fields: 200},
+	} {
 		t.Run(c.String(), func(t *testing.T) {
 			write, table := (*system).writeLines, "plant"
 			if c.fields == 0 {
