@@ -73,7 +73,7 @@ func (v *Vnode) childBytes(name string, u *op.Using) int64 {
 func (v *Vnode) insertGrowth(tables []op.TableRows) (bytes int64) {
 	counted, finder := map[string]bool{}, v.Finder()
 	for i := range tables {
-		if t := &tables[i]; t.Using != nil && finder.Table(t.Table) == nil && !counted[t.Table] {
+		if t := &tables[i]; t.Using != nil && finder.Table(t.Table, t.Handle) == nil && !counted[t.Table] {
 			counted[t.Table] = true
 			bytes += v.childBytes(t.Table, t.Using)
 		}

@@ -86,9 +86,20 @@ func (w *Writer) Allowance(s access.Session, admitted int64) memory.Allowance {
 	return w.memory.Allow(s.Account(), admitted)
 }
 
-// resolve prepares the nth table of a write, before the caller parses its rows. It checks the
-// session's rights, returns the table's database and vgroup, and stores its schema in
-// work.tableRefs[n]. request describes the write in a permission error.
+// locate checks the session's rights, and returns the database and the vgroup of a table. request
+// describes the write in a permission error.
+func (w *Writer) locate(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion) (_ *destination, _ *vgroupRoute, err error) {
+	dest := work.destination(cmp.Or(target.Table.Database, s.Database))
+	if dest == nil || !dest.allowed {
+		if dest, err = w.authorize(ctx, s, request, target, work); err != nil {
+			return nil, nil, err
+		}
+	}
+	return dest, w.routeOf(work, dest, target.Table.Name), nil
+}
+
+// resolve prepares the nth table of a write, before the caller parses its rows. It returns the results
+// of locate, and stores the table's schema and handle in work.tableRefs[n].
 //
 // A retry keeps a schema that a leader has supplied during this write, either for this table
 // (ref.fetched) or for another table that had the same stale schema (ref.borrowed).
@@ -101,17 +112,13 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 		}
 	}
 	ref := &work.tableRefs[n]
-	var err error
-	dest := work.destination(cmp.Or(target.Table.Database, s.Database))
-	if dest == nil || !dest.allowed {
-		if dest, err = w.authorize(ctx, s, request, target, work); err != nil {
-			return nil, nil, err
-		}
+	dest, vgroup, err := w.locate(ctx, s, request, target, work)
+	if err != nil {
+		return nil, nil, err
 	}
-	vgroup := w.routeOf(work, dest, target.Table.Name)
 	ref.group = vgroup.group
 	if !ref.fetched && !ref.borrowed && !ref.stored {
-		if local := vgroup.localSchema(ref.target); local != nil {
+		if local := vgroup.localSchema(ref); local != nil {
 			ref.schema = route.SchemaOf(local, false)
 		} else {
 			ref.schema, err = w.remoteSchema(ctx, work, &dest.db, vgroup, ref.target)

@@ -29,7 +29,7 @@ import (
 
 // insertion holds the state and buffers of one INSERT. It is pooled.
 //
-// Each table that the statement names has a tableRef, each database a destination, and each vgroup
+// Each table that must be resolved has a tableRef, each database a destination, and each vgroup
 // of those databases a route. A route that receives rows gets a batch. Only tableRefs, storedRows and
 // the schemas carry over to the next attempt.
 type insertion struct {
@@ -40,6 +40,7 @@ type insertion struct {
 	destinations []destination     // resolved in the current attempt
 	routes       []vgroupRoute     // of all destinations
 	storedRows   int64             // in all attempts so far
+	isRetry      bool              // an earlier attempt has failed
 	needs        [1]sql.Permission // permission needed for the current table
 	// refreshed maps stale schemas to the replacements fetched from leaders during this statement.
 	// It is nil until a schema has been fetched.
@@ -115,8 +116,9 @@ type batch struct {
 // borrowed mark their replacements, which the next attempt must keep.
 type tableRef struct {
 	target   tableTarget
-	schema   route.Schema // schema used to parse the values
-	fetched  bool         // schema was fetched from the leader during this statement
+	handle   *catalog.Table // in this host's replica, or nil
+	schema   route.Schema   // schema used to parse the values
+	fetched  bool           // schema was fetched from the leader during this statement
 	group    id.Group
 	borrowed bool // schema was fetched for another table with the same stale schema
 	stale    staleReason
@@ -180,6 +182,13 @@ func (i *insertion) add(r *vgroupRoute, t op.TableRows, n int) {
 	if p.stored {
 		return
 	}
+	t.Handle = p.handle
+	b := i.appendToBatch(r, &t)
+	b.refIndexes = alloc.Append(i.rows.Memory, b.refIndexes, n)
+}
+
+// appendToBatch appends t to the batch of a route, and returns that batch.
+func (i *insertion) appendToBatch(r *vgroupRoute, t *op.TableRows) *batch {
 	if r.batch == noBatch {
 		r.batch = len(i.batches)
 		i.batches = slices.Grow(i.batches, 1)[:r.batch+1] // reuses the buffers of a pooled batch
@@ -189,15 +198,15 @@ func (i *insertion) add(r *vgroupRoute, t op.TableRows, n int) {
 	if len(b.tables) == 0 || b.tables[len(b.tables)-1].Rows != t.Rows {
 		i.rows.Memory.Charge(alloc.Size[sql.Values](len(t.Rows.Columns))) // the leader copies the columns of each run
 	}
-	b.tables = alloc.Append(i.rows.Memory, b.tables, t)
-	b.refIndexes = alloc.Append(i.rows.Memory, b.refIndexes, n)
+	b.tables = alloc.Append(i.rows.Memory, b.tables, *t)
+	return b
 }
 
 // forRetry returns an insertion for a retry, with the schemas and progress of i. It has new
 // buffers, because after an error another goroutine may still be reading the rows.
 func (i *insertion) forRetry() *insertion {
 	i.rows.Memory.Release()
-	return &insertion{tableRefs: i.tableRefs, storedRows: i.storedRows, refreshed: i.refreshed, fetched: i.fetched, memory: i.memory}
+	return &insertion{isRetry: true, tableRefs: i.tableRefs, storedRows: i.storedRows, refreshed: i.refreshed, fetched: i.fetched, memory: i.memory}
 }
 
 // resetSchemas discards the schemas that were fetched from superseded vgroups.

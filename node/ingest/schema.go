@@ -60,15 +60,16 @@ func (w *Writer) fetchTargetSchema(ctx context.Context, work *insertion, db meta
 	return super, nil
 }
 
-// localSchema returns the schema of the target table in the local replica or, if USING will create the
+// localSchema returns the schema of a table in the local replica or, if USING will create the
 // table, that of its super table. It returns nil if this host has neither, or if the table is not a
-// child of the super table in USING.
-func (r *vgroupRoute) localSchema(target tableTarget) *catalog.Schema {
+// child of the super table in USING. It sets ref.handle.
+func (r *vgroupRoute) localSchema(ref *tableRef) *catalog.Schema {
 	if r.replica == nil {
 		return nil
 	}
-	switch t := r.finder.Table(target.Name); {
-	case t != nil && (target.superTable == "" || t.Stable != nil && t.Stable.Name == target.superTable):
+	ref.handle = r.finder.Table(ref.target.Name, nil)
+	switch t, target := ref.handle, &ref.target; {
+	case t != nil && (target.superTable == "" || t.IsChildOf(target.superTable)):
 		return t.Schema()
 	case t == nil && target.superTable != "":
 		if st := r.replica.Stable(target.superTable); st != nil {

@@ -3,11 +3,13 @@ package ingest
 import (
 	"context"
 	"fmt"
+	"iter"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -30,9 +32,12 @@ type TableRows struct {
 	TagNames   []string
 	TagValues  []sql.Value
 	TTLDays    uint32 // of a table that is created
-	// TagsOmitted saves the cost of the tags of a child table that should exist. If it is missing
-	// or has just been altered, Write fails, and the caller must try again with the tags.
+	// TagsOmitted saves the cost of the tags of a child table that should exist. Such a write is not
+	// retried: if a table is missing, altered or moved, the caller must try again with the tags.
 	TagsOmitted bool
+	// Handle is nil, or a result of looking up Table on this host, which may be stale. With TagsOmitted
+	// and Rows, it sends the rows directly to their batch. A PartialError does not list such a table.
+	Handle *catalog.Table
 
 	// Columns names the values of a row, and must include the timestamp column. If it is empty,
 	// a row has all columns in table order.
@@ -42,27 +47,19 @@ type TableRows struct {
 
 	// If Rows is set, its rows [From, To) replace Columns and Values. Several tables may share it.
 	// It is not copied, so it must not be modified after an error. Only the leader validates it.
+	// It requires WriteAll.
 	Rows     *sql.Rows
 	From, To int
 }
 
-// MaxWriteBytes bounds the sum of TableRows.Bytes in one Write. It is the limit of an SQL statement.
+// MaxWriteBytes bounds the size of one write; see TableRows.Bytes. It is the limit of an SQL statement.
 const MaxWriteBytes = sql.MaxStatement
 
-// Bytes returns the size of t, which is close to its length in an INSERT.
+// Bytes returns the size of t without t.Rows, which is close to its length in an INSERT.
 func (t *TableRows) Bytes() int {
 	n := len(t.Table) + len(t.SuperTable)
 	n += sizeOfNames(t.TagNames) + sizeOfValues(t.TagValues)
-	n += sizeOfNames(t.Columns) + sizeOfValues(t.Values)
-	if t.Rows == nil {
-		return n
-	}
-	for i := range t.Rows.Columns {
-		if c := &t.Rows.Columns[i]; len(c.Ends) > 0 {
-			n += len(c.Bytes(t.From)) + int(c.Ends[t.To-1]-c.Ends[t.From])
-		}
-	}
-	return n + valueBytes*(t.To-t.From)*(1+len(t.Rows.Columns))
+	return n + sizeOfNames(t.Columns) + sizeOfValues(t.Values)
 }
 
 const valueBytes = 8
@@ -90,9 +87,27 @@ func sizeOfValues(values []sql.Value) (n int) {
 // A leader may still refuse its batch, for example for a timestamp beyond KEEP. If other batches
 // were stored, the error is a *PartialError. outcome.MayHaveTakenEffect reports an unknown outcome.
 func (w *Writer) Write(ctx context.Context, s access.Session, database string, tables []TableRows) (int64, error) {
-	bytes, err := checkRequest(database, tables)
-	if err != nil {
+	bytes := 0
+	for i := range tables {
+		bytes += tables[i].Bytes()
+	}
+	return w.WriteAll(ctx, s, database, bytes, func(yield func(*TableRows) bool) {
+		for i := range tables {
+			if !yield(&tables[i]) {
+				return
+			}
+		}
+	})
+}
+
+// WriteAll is like Write for a caller that has no list, and knows the size of its rows. tables must
+// yield the same sequence each time, and may reuse one TableRows for all its elements.
+func (w *Writer) WriteAll(ctx context.Context, s access.Session, database string, bytes int, tables iter.Seq[*TableRows]) (int64, error) {
+	if err := sql.CheckDatabaseName(database); err != nil {
 		return 0, err
+	}
+	if bytes > MaxWriteBytes {
+		return 0, fmt.Errorf("%w: the rows exceed %d KiB: send them in several requests", fault.ErrTooLarge, MaxWriteBytes>>10)
 	}
 	s.Database = database
 	ctx = rpc.WithWriter(ctx, w.cluster.View(), s.User)
@@ -103,11 +118,21 @@ func (w *Writer) Write(ctx context.Context, s access.Session, database string, t
 		return 0, err
 	}
 	defer leave()
-	return w.run(ctx, s, bytes, func(work *insertion) error {
+	return w.run(ctx, s, bytes, func(work *insertion) (err error) {
 		var target typedTarget
-		for n := range tables {
-			target.set(&tables[n])
-			if err := w.copyTable(ctx, s, &target, &tables[n], work, n); err != nil {
+		n := 0 // counts the tableRefs
+		for t := range tables {
+			target.set(t)
+			switch {
+			case t.TagsOmitted && work.isRetry:
+				return fault.ErrSchemaChanged
+			case t.isResolved():
+				err = w.appendResolved(ctx, s, &target, t, work)
+			default:
+				err = w.copyTable(ctx, s, &target, t, work, n)
+				n++
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -115,57 +140,64 @@ func (w *Writer) Write(ctx context.Context, s access.Session, database string, t
 	})
 }
 
-// checkRequest checks the names and the size of a Write, as the parser does for an INSERT, and
-// returns the size. Table names must be valid before they reach a leader or the audit log.
-func checkRequest(database string, tables []TableRows) (bytes int, err error) {
-	if err := sql.CheckDatabaseName(database); err != nil {
-		return 0, err
+// isResolved reports whether t.Handle supplies all that resolve would look up.
+func (t *TableRows) isResolved() bool {
+	return t.TagsOmitted && t.Rows != nil && t.Handle != nil && t.Handle.IsChildOf(t.SuperTable)
+}
+
+// appendResolved appends the rows of a resolved table to their batch. If the handle is stale, the leader
+// looks the name up, and refuses a table with another schema.
+func (w *Writer) appendResolved(ctx context.Context, s access.Session, target *typedTarget, from *TableRows, work *insertion) error {
+	dest, r, err := w.locate(ctx, s, target, &target.Target, work)
+	if err != nil {
+		return err
 	}
-	for i := range tables {
-		t := &tables[i]
-		err := sql.CheckTableName(t.Table)
-		checked := i > 0 && t.SuperTable != "" && t.SuperTable == tables[i-1].SuperTable
-		needsSuperTable := t.SuperTable != "" || len(t.TagNames)+len(t.TagValues) > 0
-		if err == nil && needsSuperTable && !checked {
-			err = sql.CheckTableName(t.SuperTable)
-		}
-		if err != nil {
-			return 0, err
-		}
-		if bytes += t.Bytes(); bytes > MaxWriteBytes {
-			return 0, fmt.Errorf("%w: the rows exceed %d KiB: send them in several requests", fault.ErrTooLarge, MaxWriteBytes>>10)
-		}
+	t := op.TableRows{Table: from.Table, Handle: from.Handle, SchemaHash: from.Handle.Schema().Hash(), Rows: from.Rows, From: from.From, To: from.To}
+	ref := tableRef{target: tableTarget{target.Table, from.SuperTable}}
+	if err := w.checkBackfill(ctx, s, dest, &ref, &t); err != nil {
+		return err
 	}
-	return bytes, nil
+	work.appendToBatch(r, &t)
+	return nil
+}
+
+// checkNames checks the names as the parser does for an INSERT, before they reach a leader or the audit log.
+func (t *TableRows) checkNames() error {
+	err := sql.CheckTableName(t.Table)
+	needsSuperTable := t.SuperTable != "" || len(t.TagNames)+len(t.TagValues) > 0
+	if err == nil && needsSuperTable {
+		err = sql.CheckTableName(t.SuperTable)
+	}
+	return err
 }
 
 // typedTarget is the current table of a Write, in the form that an INSERT has.
-type typedTarget struct{ sql.Target }
+type typedTarget struct {
+	sql.Target
+	using sql.Using // the memory of Target.Using
+}
 
 // String describes the write in a permission error and in the audit log.
 func (t *typedTarget) String() string { return "write into " + t.Table.String() }
 
 // set makes rows.Table the current table.
 func (t *typedTarget) set(rows *TableRows) {
-	t.Table.Name = rows.Table
-	switch {
-	case rows.SuperTable == "":
-		t.Using = nil
-	case t.Using == nil || t.Using.Table.Name != rows.SuperTable:
-		t.Using = &sql.Using{Table: sql.TableName{Name: rows.SuperTable}}
+	t.Table.Name, t.Using = rows.Table, nil
+	if rows.SuperTable != "" {
+		t.using.Table.Name, t.Using = rows.SuperTable, &t.using
 	}
 }
 
 // copyTable validates the nth table of a Write, and copies its rows into their batch.
 func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedTarget, from *TableRows, work *insertion, n int) error {
+	if err := from.checkNames(); err != nil {
+		return err
+	}
 	dest, r, err := w.resolve(ctx, s, target, &target.Target, work, n)
 	if err != nil {
 		return err
 	}
 	ref := &work.tableRefs[n]
-	if from.TagsOmitted && (ref.fetched || ref.borrowed) && !ref.stored { // the leader has rejected an attempt
-		return fault.ErrSchemaChanged
-	}
 	schema := &ref.schema
 	t := op.TableRows{Table: from.Table, SchemaHash: schema.Hash, Rows: from.Rows, From: from.From, To: from.To}
 	if t.Rows == nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/outcome"
+	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -126,6 +127,9 @@ func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) 
 
 // convertTime converts a timestamp to another unit, rounding down.
 func convertTime(ts int64, from, to time.Duration) (int64, error) {
+	if from == to {
+		return ts, nil
+	}
 	if from < to {
 		divisor := int64(to / from)
 		if ts%divisor < 0 {
@@ -143,13 +147,13 @@ func convertTime(ts int64, from, to time.Duration) (int64, error) {
 func (b *Batch) flush() error {
 	defer b.chunk.reset()
 	points, maxBytes := b.chunk.groupByTable(), ingest.MaxWriteBytes
-	b.resendLostTags()
+	b.resolveTables()
 	if err := b.fitEarly(points); err != nil {
 		return err
 	}
 	for refusals := 0; len(points) > 0; {
-		list, n := b.chunk.nextWrite(points, maxBytes)
-		_, err := b.w.config.Writer.Write(b.ctx, b.session, b.session.Database, list)
+		n, bytes := b.chunk.nextWrite(points, maxBytes)
+		_, err := b.w.config.Writer.WriteAll(b.ctx, b.session, b.session.Database, bytes, b.chunk.tableRows(points[:n]))
 		b.chunk.lent = err != nil
 		switch {
 		case err == nil:
@@ -185,32 +189,42 @@ func (b *Batch) flush() error {
 	return nil
 }
 
-// resendLostTags sends the tags of the known series that have lost one to DROP TAG. The tag is then added
-// again, and the leader restores its value. Only series with a replica on this host are detected.
-func (b *Batch) resendLostTags() {
-	intact := map[string]bool{} // the super tables without dropped tags
-	lastIntact := ""
-	for i := range b.chunk.tables {
-		table := &b.chunk.tables[i]
-		if !table.exists || table.exactName == lastIntact {
+// resolveTables finds the chunk's tables in this host's replicas. A known series sends its tags again
+// if its table is missing there, or has lost a tag to DROP TAG. The leader then restores that value.
+func (b *Batch) resolveTables() {
+	tables, finders := b.chunk.tables, map[id.Group]*catalog.Finder{}
+	for i := range tables {
+		t := &tables[i]
+		g := route.ShardOf(t.table, b.db.Groups)
+		finder, ok := finders[g]
+		if !ok {
+			if v := b.localReplica(g); v != nil {
+				finder = new(v.Finder())
+			}
+			finders[g] = finder
+		}
+		t.finder, t.local = finder, t.handle.Load()
+	}
+	for i := range tables { // in a short loop, the processor overlaps the cache misses
+		t := &tables[i]
+		if t.finder == nil {
+			t.local = nil
 			continue
 		}
-		if intact[table.exactName] {
-			lastIntact = table.exactName
-			continue
+		if found := t.finder.Table(t.table, t.local); found != t.local {
+			t.local = found
+			t.handle.Store(found)
 		}
-		if t := b.localTable(table.table); t != nil {
-			schema := t.Schema()
-			intact[table.exactName] = !schema.HasDroppedTags()
-			table.exists = len(schema.LostTagValues(t)) == 0
+		if t.local == nil || len(t.local.Schema().LostTagValues(t.local)) > 0 {
+			t.exists = false
 		}
 	}
 }
 
-// localTable returns a table from this host's replica of its vgroup, or nil.
-func (b *Batch) localTable(name string) *catalog.Table {
-	if v, ok := b.w.config.Router.UsableReplica(route.ShardOf(name, b.db.Groups)); ok {
-		return v.Table(name)
+// localReplica returns this host's usable replica of a vgroup, or nil.
+func (b *Batch) localReplica(g id.Group) *vnode.Vnode {
+	if v, ok := b.w.config.Router.UsableReplica(g); ok {
+		return v
 	}
 	return nil
 }

@@ -76,13 +76,14 @@ func TestLayoutsAreReused(t *testing.T) {
 			l, _ := c.layoutOf(fields[i])
 			c.add(chunkTable{series: s, exists: true}, point{layout: l}, fields[i])
 		}
-		list, _ := c.nextWrite(c.groupByTable(), math.MaxInt)
-		for i := range list {
-			if v := &list[i].Rows.Columns[0]; v.Name != string(fields[i][0].Key) || v.Len() != 1 || v.Ints[0] != int64(i) {
+		points := c.groupByTable()
+		c.nextWrite(points, math.MaxInt)
+		for i, p := range points {
+			if v := &p.layout.rows.Columns[0]; v.Name != string(fields[i][0].Key) || v.Len() != 1 || v.Ints[0] != int64(i) {
 				t.Fatalf("point %d became %+v", i, v)
 			}
 		}
-		return list[0].Rows
+		return points[0].layout.rows
 	}
 	if n := testing.AllocsPerRun(10, func() { write(); c.reset() }); n > 2*sensors {
 		t.Errorf("got %v allocations for %d points, want about one for each", n, sensors)
@@ -95,11 +96,40 @@ func TestLayoutsAreReused(t *testing.T) {
 	}
 }
 
+func TestWriteHasRunsWithinItsLimit(t *testing.T) {
+	c := chunkPool.New().(*chunk)
+	a, b := &series{table: "a"}, &series{table: "b", tableHash: 1}
+	for i, p := range []struct {
+		*series
+		field string
+	}{{a, "x"}, {b, "x"}, {a, "x"}, {a, "y"}, {b, "x"}} {
+		fields := []Field{{Key: []byte(p.field), Type: sql.TypeBigInt, Bits: uint64(i)}}
+		l, _ := c.layoutOf(fields)
+		c.add(chunkTable{series: p.series, exists: true}, point{layout: l}, fields)
+	}
+	points := c.groupByTable()
+	const all = 5*2*valueBytes + 3*len("a")
+	for maxBytes, want := range map[int]string{all: "a x[0 2] a y[3] b x[1 4] ", all - 1: "a x[0 2] a y[3] b x[1] ", 0: "a x[0] "} {
+		n, bytes := c.nextWrite(points, maxBytes)
+		got := ""
+		for rows := range c.tableRows(points[:n]) {
+			column := &rows.Rows.Columns[0]
+			got += fmt.Sprintf("%s %s%v ", rows.Table, column.Name, column.Ints[rows.From:rows.To])
+		}
+		if got != want || (bytes == all) != (n == len(points)) {
+			t.Errorf("limit %d: got %q of %d bytes, want %q", maxBytes, got, bytes, want)
+		}
+	}
+}
+
 func TestConvertTime(t *testing.T) {
 	for ts, want := range map[int64]int64{1999: 1, -1: -1, -1000: -1, -1001: -2} {
 		if got, err := convertTime(ts, time.Microsecond, time.Millisecond); got != want || err != nil {
 			t.Errorf("%d µs: got %d ms, %v, want %d", ts, got, err, want)
 		}
+	}
+	if got, err := convertTime(-7, time.Second, time.Second); got != -7 || err != nil {
+		t.Errorf("equal units: got %d, %v, want -7", got, err)
 	}
 	if got, err := convertTime(math.MaxInt64/1000+1, time.Second, time.Millisecond); err == nil {
 		t.Errorf("got %d, want an overflow", got)

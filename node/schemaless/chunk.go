@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"sync"
@@ -27,7 +28,7 @@ const (
 	maxChunkBytes = 6 << 20
 )
 
-// valueBytes is the size of a number, as ingest.TableRows.Bytes counts it.
+// valueBytes is the size of a number in a write.
 const valueBytes = 8
 
 // A chunk holds the points of a Batch that are not stored yet. It is pooled.
@@ -46,10 +47,9 @@ type chunk struct {
 	lent      bool                  // a failed write may still be reading the rows of the layouts
 	newSeries map[string]*series    // those missing from the Writer's cache, by key
 
-	lastLayout *layout            // the last result of layoutOf
-	signature  []byte             // scratch of layoutOf
-	sorted     []point            // scratch of groupByTable
-	write      []ingest.TableRows // the last result of nextWrite
+	lastLayout *layout // the last result of layoutOf
+	signature  []byte  // scratch of layoutOf
+	sorted     []point // scratch of groupByTable
 }
 
 type point struct {
@@ -58,14 +58,17 @@ type point struct {
 	tableIndex int32   // in chunk.tables
 	values     int32   // index of its first value in chunk.values
 	position   int32   // in the request
-	bytes      int32   // as ingest.TableRows.Bytes counts them
+	bytes      int32   // its size in a write
+	row        int32   // in the rows of its layout; set by nextWrite
 	counted    bool    // it was counted as rejected, but may still have fields to store
 }
 
 // A chunkTable is a child table with points in a chunk.
 type chunkTable struct {
 	*series
-	exists bool // it is assumed to exist, so its tags are not sent
+	finder *catalog.Finder // of this host's replica of its vgroup, or nil
+	local  *catalog.Table  // in that replica, or nil; see Batch.resolveTables
+	exists bool            // it is assumed to exist, so its tags are not sent
 	points int
 
 	superTable string
@@ -102,7 +105,6 @@ func (c *chunk) reset() {
 	clear(c.points)
 	clear(c.sorted)
 	clear(c.tables)
-	c.clearWrite()
 	c.keepSpareLayouts()
 	c.byName = c.byName[:0]
 	clear(c.layouts)
@@ -135,11 +137,6 @@ func (c *chunk) keepSpareLayouts() {
 		}
 	}
 	c.sent, c.lent = slices.Delete(c.sent, 0, len(c.sent)), false
-}
-
-func (c *chunk) clearWrite() {
-	clear(c.write)
-	c.write = c.write[:0]
 }
 
 func (c *chunk) release() {
@@ -251,7 +248,7 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 		t.superTable = t.exactName
 		c.tables = append(c.tables, t)
 		*slot = int32(len(c.tables))
-		c.memory.Charge(alloc.Size[chunkTable](1) + alloc.Size[ingest.TableRows](1))
+		c.memory.Charge(alloc.Size[chunkTable](1))
 		if !t.exists {
 			c.memory.Charge(t.bytes())
 			c.newSeries[t.key] = t.series
@@ -313,45 +310,70 @@ func (c *chunk) groupByTable() []point {
 	return c.sorted
 }
 
-// nextWrite converts the first n points, which must be grouped by table. It takes as many as fit
-// into maxBytes, and at least one. Adjacent points with the same table and layout form one element
-// of list, and all points with the same layout share their sql.Rows. list is valid until the next call.
-func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows, n int) {
+// nextWrite converts the first n points, which must be grouped by table, and returns their size. It takes as
+// many as fit into maxBytes, and at least one. All points with the same layout share their sql.Rows.
+func (c *chunk) nextWrite(points []point, maxBytes int) (n, bytes int) {
 	for _, l := range c.sent {
 		l.points, l.rows = 0, nil
 	}
 	for _, l := range c.fitted {
 		l.points, l.rows = 0, nil
 	}
-	c.clearWrite()
-	list = slices.Grow(c.write, min(len(points), len(c.tables)))
 	for ; n < len(points); n++ {
-		p, listed := &points[n], len(list)
-		if n == 0 || p.tableIndex != points[n-1].tableIndex || p.layout != points[n-1].layout {
-			t := &c.tables[p.tableIndex]
-			list = append(list, ingest.TableRows{})
-			t.describe(&list[listed])
-			list[listed].From = p.layout.points
-			maxBytes -= list[listed].Bytes()
+		p := &points[n]
+		size := int(p.bytes)
+		if n == 0 || !p.continues(&points[n-1]) {
+			size += c.tables[p.tableIndex].headerBytes()
 		}
-		if maxBytes -= int(p.bytes); maxBytes < 0 && n > 0 {
-			list = slices.Delete(list, listed, len(list))
+		if n > 0 && bytes+size > maxBytes {
 			break
 		}
+		bytes += size
+		p.row = int32(p.layout.points)
 		p.layout.points++
-		list[len(list)-1].To = p.layout.points
 	}
 	c.fillRows(points[:n])
-	for i := range list {
-		list[i].Rows, points = points[0].layout.rows, points[list[i].To-list[i].From:]
+	return n, bytes
+}
+
+// continues reports whether p has the table and the layout of the point before it.
+func (p *point) continues(previous *point) bool {
+	return p.tableIndex == previous.tableIndex && p.layout == previous.layout
+}
+
+// tableRows yields the points that nextWrite has converted, with one element for each run of points
+// that continue one another.
+func (c *chunk) tableRows(points []point) iter.Seq[*ingest.TableRows] {
+	return func(yield func(*ingest.TableRows) bool) {
+		var rows ingest.TableRows
+		for rest := points; len(rest) > 0; {
+			first, n := &rest[0], 1
+			for n < len(rest) && rest[n].continues(first) {
+				n++
+			}
+			c.tables[first.tableIndex].describe(&rows)
+			rows.Rows, rows.From, rows.To = first.layout.rows, int(first.row), int(first.row)+n
+			if !yield(&rows) {
+				return
+			}
+			rest = rest[n:]
+		}
 	}
-	c.write = list
-	return list, n
+}
+
+// headerBytes estimates the size of the table's names and tags in a write.
+func (t *chunkTable) headerBytes() int {
+	bytes := len(t.table) + len(t.superTable)
+	if !t.exists {
+		bytes += 2 * len(t.key)
+	}
+	return bytes
 }
 
 // describe sets the names and tags of an element of a write.
 func (t *chunkTable) describe(rows *ingest.TableRows) {
-	rows.Table, rows.SuperTable, rows.TagsOmitted = t.table, t.superTable, t.exists
+	rows.Table, rows.SuperTable, rows.Handle = t.table, t.superTable, t.local
+	rows.TagsOmitted, rows.TagNames, rows.TagValues = t.exists, nil, nil
 	if t.exists {
 		return
 	}

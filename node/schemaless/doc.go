@@ -9,7 +9,9 @@
 //     It creates and widens super tables as the sender's account, rejects the points that can never
 //     be stored, and writes the others again. Writing a point twice is harmless.
 //
-// No schema is cached here, so ALTER, DROP, UNDROP, splits and pipes need no invalidation.
+// The Writer remembers the table of each known series as a handle, which the catalog validates at each
+// use (catalog.Finder). No schema, right or route is cached here, so ALTER, DROP, UNDROP, REVOKE,
+// splits and pipes need no invalidation.
 //
 // Invariant: if Writer.Write returns nil or a *RejectedError, every point that was not rejected is
 // durable. A point is rejected only for a cause that was verified for that point: its syntax, a

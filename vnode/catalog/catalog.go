@@ -27,6 +27,8 @@ import (
 // The children of a super table in the trash stay in the maps and are skipped by
 // lookups, so that DROP and UNDROP of a super table do not visit them.
 type Catalog struct {
+	identity *identity // see finder.go
+
 	mu      sync.RWMutex
 	tables  map[string]*Table       // by name; a visible table takes precedence over a hidden child
 	byID    map[ObjectID]*Table     // all tables that are not in the trash themselves
@@ -47,11 +49,12 @@ type Catalog struct {
 // newCatalog returns an empty catalog with room for the given number of tables.
 func newCatalog(tables int) *Catalog {
 	return &Catalog{
-		tables:  make(map[string]*Table, tables),
-		byID:    make(map[ObjectID]*Table, tables),
-		stables: make(map[string]*Stable),
-		ordered: make(map[ObjectID]*tableList),
-		trash:   make(map[ObjectID]*Trashed),
+		identity: &identity{},
+		tables:   make(map[string]*Table, tables),
+		byID:     make(map[ObjectID]*Table, tables),
+		stables:  make(map[string]*Stable),
+		ordered:  make(map[ObjectID]*tableList),
+		trash:    make(map[ObjectID]*Trashed),
 	}
 }
 

@@ -43,8 +43,7 @@ func (c Editor) AddStable(s *Stable) (displaced []*Table) {
 		case c.inUseLocked(t.Name):
 			displaced = append(displaced, t)
 		default:
-			c.freeNameLocked(t.Name)
-			c.tables[t.Name] = t
+			c.indexLocked(t)
 		}
 	}
 	s.unnamed = nil
@@ -68,8 +67,7 @@ func (c Editor) PutTable(t *Table) {
 	if t.Hidden() && (c.tables[t.Name] != nil || c.stables[t.Name] != nil) {
 		t.Stable.unnamed = append(t.Stable.unnamed, t.ID)
 	} else {
-		c.freeNameLocked(t.Name)
-		c.tables[t.Name] = t
+		c.indexLocked(t)
 	}
 	if t.Stable == nil {
 		c.plain++
@@ -88,7 +86,7 @@ func (c Editor) RemoveTable(of ObjectID) {
 // freeNameLocked removes a name from the hidden child that holds it, if any.
 func (c *Catalog) freeNameLocked(name string) {
 	if t := c.tables[name]; t != nil && t.Hidden() {
-		delete(c.tables, name)
+		c.unindexLocked(t)
 		t.Stable.unnamed = append(t.Stable.unnamed, t.ID)
 	}
 }
@@ -100,10 +98,8 @@ func (c *Catalog) removeLocked(of ObjectID) {
 		return
 	}
 	c.removals.Add(1)
-	t.hint.next.Store(nil)
-	if delete(c.byID, of); c.tables[t.Name] == t {
-		delete(c.tables, t.Name)
-	}
+	delete(c.byID, of)
+	c.unindexLocked(t)
 	if list := c.ordered[t.StableID()]; list != nil { // an orphan is in no list
 		list.remove(t)
 	}

@@ -1,94 +1,126 @@
 package catalog
 
-import "sync/atomic"
-
-// A Finder looks up the tables of one statement by name. A collector names its tables in the same
-// order in every INSERT, so each table records the table that was looked up after it. If that
-// prediction is right, a lookup needs neither the catalog's lock nor its index.
+// A lookup by name takes the catalog's lock and several cache misses. A writer therefore looks a table up
+// once, and then passes the result along with the name, as a handle. A collector's series keeps its handle
+// between requests. An INSERT has only names, but usually in the order of the previous one, so each table
+// also records the table that was looked up after it (Table.next).
 //
-// A Finder belongs to one goroutine. Any number of them may run concurrently with Apply.
+// One rule validates both: a table is current while it is visible and in this catalog's index of names. A
+// table leaves the index when it is dropped, or replaced by a clone as for SET TAG. A table of another
+// vgroup, or from before a snapshot was installed, is in another index. Its schema is read at each use.
+//
+// Invariants:
+//
+//   - t.indexedIn is c.identity if and only if c.tables[t.Name] is t.
+//   - t.next is nil while t is in no index. Otherwise a handle could keep an unbounded chain of dropped
+//     tables in memory. Finders write it with Catalog.mu read-locked, and Apply without the lock.
+
+// An identity distinguishes a catalog from all others, without keeping it in memory.
+type identity struct{ _ byte } // values of size zero may share an address
+
+// indexLocked gives t its name, which must be free or belong to a hidden child.
+func (c *Catalog) indexLocked(t *Table) {
+	c.freeNameLocked(t.Name)
+	c.tables[t.Name] = t
+	t.indexedIn.Store(c.identity)
+}
+
+// unindexLocked undoes indexLocked, if t has its name.
+func (c *Catalog) unindexLocked(t *Table) {
+	if c.tables[t.Name] == t {
+		t.indexedIn.Store(nil)
+		t.next.Store(nil)
+		delete(c.tables, t.Name)
+	}
+}
+
+// isCurrent reports whether t, which may be nil, is the result of Table for its name.
+func (c *Catalog) isCurrent(t *Table) bool {
+	return t != nil && t.indexedIn.Load() == c.identity && !t.Hidden()
+}
+
+// Unlink keeps the handles of a catalog that is no longer used from holding its other tables in memory.
+func (c *Catalog) Unlink() {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for _, t := range c.tables {
+		t.next.Store(nil)
+	}
+}
+
+// A Finder looks up the tables of one statement. It belongs to one goroutine. Any number of them may run
+// concurrently with Apply.
 type Finder struct {
 	catalog *Catalog
 	last    *Table // the previous result that was not nil
 }
 
-// finderHint is the part of a Table that Finders share. They write it with Catalog.mu read-locked.
-// Apply writes it without the lock.
-type finderHint struct {
-	// next is the table that was last looked up after this one.
-	//
-	// Invariant: it is nil once this table has left the catalog. Otherwise an idle table could keep
-	// an unbounded chain of dropped tables in memory.
-	next atomic.Pointer[Table]
-	// foundAt is the RemovalCount at which the table was last found in the index. While the count
-	// is unchanged, the table is visible and has its name.
-	foundAt atomic.Uint64
-}
-
 // Finder returns a new Finder.
 func (c *Catalog) Finder() Finder { return Finder{catalog: c} }
 
-// Table returns the same result as Catalog.Table.
-func (f *Finder) Table(name string) *Table {
-	if t := f.predicted(); t != nil && t.Name == name && f.isCurrent(t) {
+// Table returns the same result as Catalog.Table. handle is nil, or an earlier result of any catalog
+// for the same name.
+func (f *Finder) Table(name string, handle *Table) *Table {
+	if !f.catalog.isCurrent(handle) {
+		return f.lookUp(name)
+	}
+	f.last = handle
+	return handle
+}
+
+// lookUp tries the predicted table, and then the index.
+func (f *Finder) lookUp(name string) *Table {
+	c := f.catalog
+	if t := f.last.successor(); c.isCurrent(t) && t.Name == name {
 		f.last = t
 		return t
 	}
-	return f.lookUp(name)
-}
-
-// predicted returns the table that last followed the previous result, or nil.
-func (f *Finder) predicted() *Table {
-	if f.last == nil {
-		return nil
-	}
-	return f.last.hint.next.Load()
-}
-
-// isCurrent reports whether no table was hidden or replaced since a Finder last found t in the index.
-func (f *Finder) isCurrent(t *Table) bool { return t.hint.foundAt.Load() == f.catalog.RemovalCount() }
-
-// lookUp finds a table in the index, and records it as the successor of the previous one.
-func (f *Finder) lookUp(name string) *Table {
-	c := f.catalog
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	t := visible(c.tables[name])
 	if t != nil {
-		f.recordLocked(t)
+		c.linkLocked(f.last, t)
+		f.last = t
 	}
 	return t
 }
 
-// recordLocked records a visible table as the successor of the previous result.
-func (f *Finder) recordLocked(t *Table) {
-	if !f.isCurrent(t) {
-		t.hint.foundAt.Store(f.catalog.RemovalCount())
+// successor returns the table that last followed t, or nil. t may be nil.
+func (t *Table) successor() *Table {
+	if t == nil {
+		return nil
 	}
-	if f.last != nil && f.isCurrent(f.last) {
-		f.last.hint.next.Store(t)
-	}
-	f.last = t
+	return t.next.Load()
 }
 
-// LookupAll sets tables[i] to Lookup(ids[i]). It makes the same predictions as a Finder. It records the
-// wrong ones in a second loop, because an atomic store keeps the processor from overlapping cache misses.
-func (c Editor) LookupAll(tables []*Table, ids []ObjectID) {
-	f, mispredicted := c.Finder(), false
-	for i, of := range ids {
-		t := f.predicted()
-		if t == nil || t.ID != of || !f.isCurrent(t) {
-			t, mispredicted = c.Lookup(of), i > 0
-		}
-		tables[i], f.last = t, t
+func (c *Catalog) linkLocked(previous, next *Table) {
+	if c.isCurrent(previous) {
+		previous.next.Store(next)
 	}
-	if !mispredicted {
+}
+
+// LookupAll sets tables[i] to Lookup(ids[i]). It follows the predictions up to the first wrong one. The
+// remaining steps have a loop each, so that the processor overlaps their cache misses.
+func (c Editor) LookupAll(tables []*Table, ids []ObjectID) {
+	if len(ids) == 0 {
 		return
 	}
-	f.last = nil
-	for _, t := range tables {
-		if t != nil {
-			f.recordLocked(t)
+	tables[0] = c.Lookup(ids[0])
+	found := 1
+	for ; found < len(ids); found++ {
+		t := tables[found-1].successor()
+		if !c.isCurrent(t) || t.ID != ids[found] {
+			break
 		}
+		tables[found] = t
+	}
+	for i := found; i < len(ids); i++ {
+		tables[i] = c.byID[ids[i]]
+	}
+	for i := found; i < len(ids); i++ {
+		tables[i] = visible(tables[i])
+	}
+	for i := found; i < len(ids); i++ {
+		c.linkLocked(tables[i-1], tables[i])
 	}
 }

@@ -65,18 +65,20 @@ func (s *Stable) ClearRetirements() bool { return clearRetirements(&s.schema) }
 
 // Table is a table that holds rows: a plain table or a child of a super table.
 type Table struct {
-	hint finderHint
-
 	Name    string
-	Stable  *Stable // nil for a plain table
 	Created time.Time
 	TTL     TTL
-
-	ID      ObjectID
-	Series  store.Series           // the key of its new rows in the store; normally equal to ID (series.go)
 	schema  atomic.Pointer[Schema] // plain tables only; written by Apply only
 	tags    encodedTags            // child tables only; constant once the table is in the catalog
 	History                        // where it was created and when it got its name, for pipes and splits
+
+	// Every write uses the remaining fields. They are adjacent to save a cache miss.
+
+	indexedIn atomic.Pointer[identity] // see finder.go
+	next      atomic.Pointer[Table]    // see finder.go
+	Stable    *Stable                  // nil for a plain table
+	ID        ObjectID
+	Series    store.Series // the key of its new rows in the store; normally equal to ID (series.go)
 	// NewestWrite is an upper bound of the HLC timestamps of the table's rows and range tombstones,
 	// or zero if unknown. It is not persisted, and is guarded by the store's lock.
 	NewestWrite hlc.Timestamp
@@ -102,6 +104,9 @@ func (t *Table) StableID() ObjectID {
 	}
 	return t.Stable.ID
 }
+
+// IsChildOf reports whether t belongs to a super table with the given name.
+func (t *Table) IsChildOf(stable string) bool { return t.Stable != nil && t.Stable.Name == stable }
 
 // HasSeriesName reports whether t is a child table with a name such as collectors generate: "t_" and
 // 32 hexadecimal digits.

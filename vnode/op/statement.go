@@ -153,6 +153,8 @@ type TableRows struct {
 
 	SkipNulls bool             `json:"-"` // a NULL leaves its cell unchanged
 	ID        catalog.ObjectID `json:"-"` // if not zero, another table of that name is refused
+	// Handle is nil, or a result of looking up Table on this host. It only saves time; see catalog.Finder.
+	Handle *catalog.Table `json:"-"`
 }
 
 // Span returns the range [from, to) of t.Rows that belongs to the table.
