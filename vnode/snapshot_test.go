@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/support/sample"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -478,8 +479,13 @@ func TestReadersOfAnOldState(t *testing.T) {
 		return err == nil && len(names) == 1
 	})
 	wantStates(t, to, index)
-	if rows, err = read(func() { go func() { _ = to.Close() }(); <-to.stopped.Done(); <-to.current.Load().lifetime.Done() }); !errors.Is(err, fault.ErrClosed) {
-		t.Errorf("a scan of a replica that closes: got %d rows, %v", rows, err)
+	err = to.WithView(t.Context(), func(ctx context.Context, _ *apply.LiveView) error {
+		go func() { _ = to.Close() }() // it waits for this reader
+		<-ctx.Done()
+		return context.Cause(ctx)
+	})
+	if !errors.Is(err, fault.ErrClosed) {
+		t.Errorf("a reader of a replica that closes: got %v", err)
 	}
 	if err := <-running; !errors.Is(err, context.Canceled) {
 		t.Errorf("run ended with %v", err)

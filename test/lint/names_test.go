@@ -44,6 +44,8 @@ func markdownFiles(t *testing.T) []string {
 			return err
 		case d.IsDir() && strings.HasPrefix(d.Name(), ".") && path != "../..":
 			return fs.SkipDir
+		case path == "../../bin": // make test-packages puts a Debian system there
+			return fs.SkipDir
 		case filepath.Ext(path) == ".md":
 			list = append(list, path)
 		}
