@@ -164,7 +164,7 @@ var restricted = map[string]struct {
 	values []string // in lower case
 	reason string
 }{
-	"update":            {nil, "a row with an existing timestamp always replaces the columns that it names"},
+	"update":            {[]string{"1", "2"}, "a row with an existing timestamp always replaces the columns that it names"},
 	"charset":           {[]string{"utf-8", "utf8"}, "text is always UTF-8"},
 	"enablemicrosecond": {[]string{"0"}, "use PRECISION 'us' in CREATE DATABASE"},
 	"encryptalgorithm":  {nil, "files are not encrypted; use an encrypted file system"},
@@ -179,7 +179,7 @@ var ignoredKeys = words(`
 	locale charset http maxSQLLength minimalDataDirGB minimalLogDirGB minimalTmpDirGB minimalTempDirGB monitor
 	shellActivityTimer rpcTimer rpcMaxTime rpcForceTcp rpcRetryLimit rpcRetryInterval
 	arbHeartBeatIntervalSec arbCheckSyncIntervalSec arbSetAssignedTimeoutSec arbHeartBeatMissTimeoutSec
-	cacheLast cacheLastRow partitions minIntervalTime maxNumOfDistinctRes maxNumOfOrderedRes
+	cacheLast cacheLastRow update partitions minIntervalTime maxNumOfDistinctRes maxNumOfOrderedRes
 	maxStreamCompDelay maxFirstStreamCompDelay retryStreamCompDelay streamCompDelayRatio streamMax
 	maxConnections maxShellConns maxMeterConnections maxMgmtConnections maxUsers maxDbs maxTables maxAccts
 	maxVnodeConnections maxVgroups minSlidingTime minRowsPerFileBlock numOfThreadsPerCore numOfCommitThreads

@@ -31,7 +31,7 @@ var Grammar = []Topic{{
 		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for a pipe that is behind (0: 8 GiB, at most a tenth of the disk; -1: no limit). " +
 		"DEFAULT_POLICY is the retention policy by which clients of InfluxDB reach this database. " +
 		"DEGRADE, READONLY, MAX_SILENCE, MAX_BACKFILL and REPLICATE have their own topics. " +
-		"TDengine's other options in the table are accepted and have no effect, and so are ENCRYPT_ALGORITHM 'none', " +
+		"TDengine's other options in the table are accepted and have no effect, and so are UPDATE 1, UPDATE 2, ENCRYPT_ALGORITHM 'none', " +
 		strings.ToUpper(strings.Join(ignoredDatabaseOptions, ", ")) + ".",
 	Table:    optionTable,
 	Examples: []string{"CREATE DATABASE plant REPLICA 1 KEEP 36500d PRECISION 'ms'"},

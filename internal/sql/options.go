@@ -187,12 +187,6 @@ func (p *parser) settings(given []Setting) []Setting {
 			continue
 		}
 		written := fold(p.tok.text)
-		if written == "update" {
-			// None of TDengine 2.x's three modes matches what INSERT does here.
-			p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: UPDATE is not supported: "+
-				"a row with an existing timestamp always replaces the columns that it names, also with NULL; remove the option"))
-			return nil
-		}
 		o := optionsByName[written]
 		if o == nil {
 			p.unsupported("the database option ", []string{"dnodes", "retentions"})
@@ -414,12 +408,23 @@ var ignoredDatabaseOptions = []string{
 	"ss_chunkpages", "ss_keeplocal", "ss_compact",
 }
 
+// errDiscardingUpdate refuses the mode of TDengine 2.x in which the first row of a timestamp wins.
+// In its modes 1 and 2 the last row wins, as it does here.
+var errDiscardingUpdate = errorf(errcode.DatabaseOpt, "Invalid database option: UPDATE 0 discards a row whose timestamp exists, "+
+	"but here such a row always replaces the columns that it names; remove the option, and check that no writer relies on the first row being kept")
+
 // skipDatabaseOption skips one option that has no effect, and reports whether there was one.
 func (p *parser) skipDatabaseOption() bool {
 	p.unsupported("database option ", []string{"retentions"})
 	if p.accept("encrypt_algorithm") {
 		if fold(p.stringLit()) != "none" {
 			p.fail(errorf(errcode.NotSupported, "ENCRYPT_ALGORITHM is not supported in this version: leave it out and encrypt the disk"))
+		}
+		return true
+	}
+	if p.accept("update") {
+		if p.optionInt(&option{names: "update", max: 2}) == 0 {
+			p.fail(errDiscardingUpdate)
 		}
 		return true
 	}
