@@ -73,11 +73,25 @@ func (l *Lister) showArbitrators() *route.Part {
 
 func (l *Lister) showMnodes() *route.Part {
 	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
-		column("create_time", sql.TypeTimestamp), seenColumn)
+		column("role_time", sql.TypeTimestamp), column("create_time", sql.TypeTimestamp), seenColumn)
+	failovers := l.config.Cluster.Failovers()
 	for _, m := range l.config.Cluster.Overview().Mnodes {
-		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), timeOrNull(m.Created), formatAge(m.Age))
+		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), timeOrNull(roleTime(m, failovers)), timeOrNull(m.Created), formatAge(m.Age))
 	}
 	return t
+}
+
+// roleTime returns when m last became the mnode's master or ceased to be, according to failovers,
+// which are ordered newest first. If neither has happened, it returns when m was created.
+func roleTime(m status.MnodeRow, failovers []meta.Failover) time.Time {
+	isMnode := func(l consensus.Leadership) bool { return l.Group == id.Mnode }
+	for _, f := range failovers {
+		involved := f.From == m.ID || f.To == m.ID
+		if involved && slices.ContainsFunc(f.Ended, isMnode) && f.At.After(m.Created) {
+			return f.At
+		}
+	}
+	return m.Created
 }
 
 // showVgroups lists the groups of a database, or of all.

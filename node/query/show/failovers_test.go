@@ -1,11 +1,14 @@
 package show
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/health/status"
 )
 
 // failoverCluster is a cluster that has recorded one leader change.
@@ -54,6 +57,54 @@ func TestFailoverColumns(t *testing.T) {
 				if got[column] != want {
 					t.Errorf("%s: got %s, want %s", column, got[column], want)
 				}
+			}
+		})
+	}
+}
+
+// mnodeCluster is a cluster with one mnode replica and a history of leader changes, newest first.
+type mnodeCluster struct {
+	Cluster
+	mnode   status.MnodeRow
+	history []meta.Failover
+}
+
+func (c mnodeCluster) Failovers() []meta.Failover { return c.history }
+
+func (c mnodeCluster) Overview() status.Overview {
+	return status.Overview{Mnodes: []status.MnodeRow{c.mnode}}
+}
+
+// TestMnodeRoleTime checks the value of role_time, and its position, by which scripts for TDengine 2.x read it.
+func TestMnodeRoleTime(t *testing.T) {
+	const vgroup = id.Mnode + 1
+	change := func(atMs int64, from, to id.Host, groups ...id.Group) meta.Failover {
+		f := meta.Failover{At: time.UnixMilli(atMs), From: from, To: to}
+		for _, g := range groups {
+			f.Ended = append(f.Ended, consensus.Leadership{Group: g})
+		}
+		return f
+	}
+	for _, c := range []struct {
+		name    string
+		history []meta.Failover
+		want    string
+	}{
+		{"no change", nil, "100"},
+		{"became master", []meta.Failover{change(300, 2, 1, id.Mnode, vgroup), change(200, 1, 2, id.Mnode)}, "300"},
+		{"ceased to be master", []meta.Failover{change(200, 1, 2, id.Mnode)}, "200"},
+		{"only a vgroup moved", []meta.Failover{change(300, 2, 1, vgroup), change(200, 1, 2, id.Mnode)}, "200"},
+		{"between other hosts", []meta.Failover{change(300, 2, 3, id.Mnode)}, "100"},
+		{"an earlier replica on this host", []meta.Failover{change(99, 1, 2, id.Mnode)}, "100"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			cluster := mnodeCluster{mnode: status.MnodeRow{ID: 1, Created: time.UnixMilli(100)}, history: c.history}
+			var got []string
+			for _, v := range New(Config{Cluster: cluster}).showMnodes().Columns[3:5] {
+				got = append(got, v.Name, v.Value(0).SQL())
+			}
+			if want := []string{"role_time", c.want, "create_time", "100"}; !slices.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
 			}
 		})
 	}
