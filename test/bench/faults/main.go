@@ -1,9 +1,11 @@
 // Command faults measures how long a client waits when a part of the cluster dies, freezes, is cut
 // off, or has its disk hang.
 //
-// The client has one INSERT in flight, gives each attempt 250 ms, and then tries the other host.
+// The client has one INSERT in flight, gives each attempt 250 ms by default, and then tries the other host.
 // The command reports the longest time between two acknowledgements in a window after the fault,
 // and in an equally long window before it.
+//
+// With -tdengine it instead compares the outage and the lost rows with those of TDengine 2.7.
 package main
 
 import (
@@ -19,16 +21,19 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/test/bench/sender"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
 var (
-	bin    = flag.String("bin", "bin", "directory of tnode and tarbitrator")
-	rounds = flag.Int("rounds", 5, "measurements of each fault; the median is reported")
-	only   = flag.String("fault", "", "measure only faults whose name contains this")
-	window = flag.Duration("window", 4*time.Second, "how long to watch before and after the event")
-	logs   = flag.Bool("logs-on-disk", false, "put logDir on the disk that hangs")
-	keep   = flag.Bool("keep", false, "keep the logs of every round")
+	bin      = flag.String("bin", "bin", "directory of tnode and tarbitrator")
+	rounds   = flag.Int("rounds", 5, "measurements of each fault; the median is reported")
+	only     = flag.String("fault", "", "measure only faults whose name contains this")
+	window   = flag.Duration("window", 4*time.Second, "how long to watch before and after the event")
+	logs     = flag.Bool("logs-on-disk", false, "put logDir on the disk that hangs")
+	keep     = flag.Bool("keep", false, "keep the logs of every round")
+	attempt  = flag.Duration("attempt", 250*time.Millisecond, "how long the client waits for a response")
+	tdengine = flag.String("tdengine", "", "directory of TDengine's taosd and tarbitrator: compare with them; use -window 40s")
 )
 
 // fault is a failure to inject.
@@ -64,6 +69,9 @@ func stop(r *rig.Rig, name string) error {
 func main() { rig.Main(measureAll) }
 
 func measureAll(ctx context.Context) error {
+	if *tdengine != "" {
+		return compareAll(ctx)
+	}
 	fmt.Printf("%-22s %10s %10s %10s\n", "fault", "median", "worst", "before")
 	for _, f := range faults {
 		if !strings.Contains(f.name, *only) {
@@ -89,43 +97,52 @@ func ms(d time.Duration) string { return fmt.Sprintf("%.1f ms", float64(d.Micros
 
 // measure runs one fault on a fresh cluster.
 func measure(ctx context.Context, f fault) (after, before time.Duration, err error) {
+	options := rig.Options{Bin: *bin, Disks: strings.Contains(f.name, "disk"), LogsOnDisk: *logs}
+	err = withPair(ctx, f.name, options, func(r *rig.Rig, master, other string) error {
+		after, before, err = watch(ctx, r, f, master, other)
+		return err
+	})
+	return after, before, err
+}
+
+// withPair calls do with a fresh cluster that is in sync, and has a table for each writer.
+func withPair(ctx context.Context, name string, options rig.Options, do func(r *rig.Rig, master, other string) error) (err error) {
 	dir, err := os.MkdirTemp("", "faults")
 	if err != nil {
-		return 0, 0, err
+		return err
 	}
 	if *keep {
-		fmt.Fprintln(os.Stderr, f.name, "in", dir)
+		fmt.Fprintln(os.Stderr, name, "in", dir)
 	} else {
 		defer os.RemoveAll(dir)
 	}
-	r, err := rig.New(dir, rig.Options{Bin: *bin, Disks: strings.Contains(f.name, "disk"), LogsOnDisk: *logs})
+	r, err := rig.New(dir, options)
 	if err != nil {
-		return 0, 0, err
+		return err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	up, cancel := context.WithTimeout(ctx, 30*time.Second)
+	up, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if err := r.Up(up); err != nil {
-		return 0, 0, err
+	var statements []string
+	for _, table := range []string{bothTable, masterTable, otherTable} {
+		statements = append(statements, "CREATE TABLE "+table+" (ts TIMESTAMP, v BIGINT)")
 	}
-	for _, s := range []string{"CREATE DATABASE d REPLICA 2 VGROUPS 1", "CREATE TABLE d.t (ts TIMESTAMP, v BIGINT)"} {
-		if err := r.SQL(up, rig.A, s); err != nil {
-			return 0, 0, err
-		}
+	if err := sender.Prepare(up, r, 1, statements...); err != nil {
+		return err
 	}
-	master, other, err := findMaster(up, r)
+	master, other, err := sender.Leader(up, r, 1)
 	if err != nil {
-		return 0, 0, err
+		return err
 	}
-	return watch(ctx, r, f, master, other)
+	return do(r, master, other)
 }
 
 // watch writes while it injects f, and returns the longest gaps after and before the fault.
 func watch(ctx context.Context, r *rig.Rig, f fault, master, other string) (after, before time.Duration, err error) {
-	w := newWriter(r.EndPoint(master), r.EndPoint(other))
+	w := &writer{table: bothTable, hosts: []string{master, other}}
 	ctx, cancel := context.WithCancel(ctx)
 	var done sync.WaitGroup
-	done.Go(func() { w.run(ctx) })
+	done.Go(func() { w.run(ctx, r) })
 	time.Sleep(2*time.Second + *window) // two seconds to warm up
 	event := time.Now()
 	err = f.inject(r, master, other)
@@ -136,45 +153,29 @@ func watch(ctx context.Context, r *rig.Rig, f fault, master, other string) (afte
 	return w.longest(event, end), w.longest(event.Add(-*window), event), err
 }
 
-// findMaster waits until the vgroup is in sync, and returns its master and the other host.
-func findMaster(ctx context.Context, r *rig.Rig) (master, other string, err error) {
-	c := &http.Client{Timeout: time.Second}
-	for ctx.Err() == nil {
-		if body, err := rig.PostSQL(ctx, c, r.EndPoint(rig.A), "SHOW d.VGROUPS"); err == nil && strings.Contains(body, `"idle"`) {
-			// IDs are assigned in order of joining, so dnode 1 is A.
-			if strings.Contains(body, `1,"master"`) {
-				return rig.A, rig.B, nil
-			}
-			return rig.B, rig.A, nil
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	return "", "", errors.New("no vgroup in sync: see SHOW VGROUPS")
-}
+// The tables of the writers, named after the hosts that each writer uses.
+const bothTable, masterTable, otherTable = "d.via_both", "d.via_master", "d.via_other"
 
-// writer inserts one row after another.
+// writer inserts one row after another, with v counting from 0. After a failure it sends the same
+// row to the next of its hosts.
 type writer struct {
+	table string
 	hosts []string
+	pause time.Duration // after each attempt
 	acked []time.Time
 }
 
-func newWriter(master, other string) *writer {
-	return &writer{hosts: []string{master, other}}
-}
-
-const attemptTimeout = 250 * time.Millisecond
-
-func (w *writer) run(ctx context.Context) {
+func (w *writer) run(ctx context.Context, r *rig.Rig) {
 	c := &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 2,
-		DialContext:         (&net.Dialer{Timeout: attemptTimeout}).DialContext,
+		DialContext:         (&net.Dialer{Timeout: *attempt}).DialContext,
 	}}
-	for i, host := int64(0), 0; ctx.Err() == nil; {
-		statement := fmt.Sprintf("INSERT INTO d.t VALUES (%d, %d)", 1_700_000_000_000+i, i)
-		try, cancel := context.WithTimeout(ctx, attemptTimeout)
-		body, err := rig.PostSQL(try, c, w.hosts[host%2], statement)
+	for i, host := int64(0), 0; ctx.Err() == nil; time.Sleep(w.pause) {
+		statement := fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", w.table, 1_700_000_000_000+i, i)
+		try, cancel := context.WithTimeout(ctx, *attempt)
+		body, err := r.Post(try, c, w.hosts[host%len(w.hosts)], statement)
 		cancel()
-		if err == nil && strings.HasPrefix(body, `{"code":0`) {
+		if err == nil && rig.Succeeded(body) {
 			w.acked = append(w.acked, time.Now())
 			i++
 			continue

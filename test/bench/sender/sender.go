@@ -9,7 +9,9 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"net/http/httputil"
 	"slices"
 	"strconv"
 	"time"
@@ -28,13 +30,19 @@ type Body func(dst []byte, connection int) []byte
 type sender struct {
 	conn   net.Conn
 	in     *bufio.Reader
-	header []byte // start of every request, up to the Content-Length value
+	header []byte       // start of every request, up to the Content-Length value
+	body   bytes.Buffer // of the last response
 	times  []time.Duration
 }
 
 // Dial opens connections for requests to a path.
 func Dial(ctx context.Context, host, path string, connections int) (Senders, error) {
-	user := base64.StdEncoding.EncodeToString([]byte("root:" + rig.Password))
+	return DialWithPassword(ctx, host, path, rig.Password, connections)
+}
+
+// DialWithPassword is like Dial, for a server on which root has another password.
+func DialWithPassword(ctx context.Context, host, path, password string, connections int) (Senders, error) {
+	user := base64.StdEncoding.EncodeToString([]byte("root:" + password))
 	head := fmt.Appendf(nil, "POST %s HTTP/1.1\r\nHost: %s\r\nAuthorization: Basic %s\r\nContent-Length: ", path, host, user)
 	var all Senders
 	for range connections {
@@ -95,9 +103,9 @@ func (s *sender) send(end time.Time, connection int, next Body) error {
 	return nil
 }
 
-// readResponse reads one response. Success is code 0, or status 204 for the line protocol.
+// readResponse reads one response. Success is that of rig.Succeeded, or status 204 for the line protocol.
 func (s *sender) readResponse() error {
-	length, noContent := 0, false
+	length, noContent, chunked := 0, false, false
 	for {
 		line, err := s.in.ReadSlice('\n')
 		if err != nil {
@@ -107,19 +115,27 @@ func (s *sender) readResponse() error {
 			break
 		}
 		noContent = noContent || bytes.HasPrefix(line, []byte("HTTP/1.1 204"))
+		chunked = chunked || bytes.HasPrefix(line, []byte("Transfer-Encoding: chunked"))
 		if rest, ok := bytes.CutPrefix(line, []byte("Content-Length: ")); ok {
 			if length, err = strconv.Atoi(string(bytes.TrimSpace(rest))); err != nil {
 				return err
 			}
 		}
 	}
-	body, err := s.in.Peek(length)
-	if err != nil {
+	body := io.LimitReader(s.in, int64(length))
+	if chunked { // TDengine
+		body = httputil.NewChunkedReader(s.in)
+	}
+	s.body.Reset()
+	if _, err := s.body.ReadFrom(body); err != nil {
 		return err
 	}
-	if !noContent && !bytes.HasPrefix(body, []byte(`{"code":0,`)) {
-		return fmt.Errorf("refused: %s", body)
+	if !noContent && !rig.Succeeded(s.body.String()) {
+		return fmt.Errorf("refused: %s", &s.body)
 	}
-	_, err = s.in.Discard(length)
-	return err
+	if chunked {
+		_, err := s.in.ReadSlice('\n') // the empty line after the last chunk
+		return err
+	}
+	return nil
 }

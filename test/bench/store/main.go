@@ -6,6 +6,8 @@
 //	apt-get install influxdb
 //	bin/bench/store -bin bin,../before/bin
 //
+// With -tdengine it also runs TDengine 2.7 as a pair, with its default settings and its safest ones.
+//
 // All get the same rows over the same network, and an empty directory for each trial. It prints a
 // Markdown table of medians, and each individual result to standard error.
 package main
@@ -24,15 +26,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
-const allRows = "single,singles,batch,wide,using,longest,create,autocreate"
+const allRows = "single,singles,batch,wide,using,idle,longest,create,autocreate"
 
 var (
 	bins       = flag.String("bin", "bin", "comma-separated directories of tnode and tarbitrator")
 	withPeers  = flag.Bool("peers", true, "measure VictoriaMetrics and InfluxDB too, if they are installed")
+	tdengine   = flag.String("tdengine", "", "directory of TDengine's taosd and tarbitrator, to measure them too")
 	rows       = flag.String("rows", allRows, "what to measure")
 	length     = flag.Duration("for", 2500*time.Millisecond, "length of one measurement of a rate")
 	rounds     = flag.Int("rounds", 3, "number of trials for the rates")
-	longRounds = flag.Int("long-rounds", 1, "number of trials for longest, create and autocreate")
+	longRounds = flag.Int("long-rounds", 1, "number of trials for idle, longest, create and autocreate")
 	longestFor = flag.Duration("longest-for", time.Minute, "length of the ingest for longest")
 	thousands  = flag.Int("thousands", 100, "thousands of tables for create and autocreate")
 	vgroups    = flag.Int("vgroups", 2, "vgroups of the database")
@@ -41,28 +44,34 @@ var (
 
 func wanted(row string) bool { return slices.Contains(strings.Split(*rows, ","), row) }
 
-// contender is one column of the table: a build of ours, or a peer.
+// contender is one column of the table: a pair, or a peer on one host.
 type contender struct {
-	name string // for our builds, the directory
-	peer *peer  // nil for our builds
+	name string      // for our builds, the directory
+	pair rig.Options // zero for a peer
+	peer *peer       // nil for a pair
 }
 
-func contenders() (ours, all []contender) {
+// contenders returns our builds, those and the pairs of TDengine, and those and the peers.
+func contenders() (ours, pairs, all []contender) {
 	for dir := range strings.SplitSeq(*bins, ",") {
-		ours = append(ours, contender{name: dir})
+		ours = append(ours, contender{name: dir, pair: rig.Options{Bin: dir}})
 	}
-	all = slices.Clone(ours)
+	pairs = slices.Clone(ours)
+	for _, p := range rig.TDengine(*tdengine) {
+		pairs = append(pairs, contender{name: p.Name, pair: p.Options})
+	}
+	all = slices.Clone(pairs)
 	if !*withPeers {
-		return ours, all
+		return ours, pairs, all
 	}
 	for _, p := range peers {
 		if _, err := exec.LookPath(p.program); err != nil {
 			fmt.Fprintf(os.Stderr, "%s is left out: apt-get install %s\n", p.name, p.debian)
 			continue
 		}
-		all = append(all, contender{p.name, &p})
+		all = append(all, contender{name: p.name, peer: &p})
 	}
-	return ours, all
+	return ours, pairs, all
 }
 
 func main() { rig.Main(run) }
@@ -73,7 +82,7 @@ func run(ctx context.Context) error {
 			return fmt.Errorf("-rows: %q is none of %s", row, allRows)
 		}
 	}
-	ours, all := contenders()
+	ours, pairs, all := contenders()
 	results := &table{}
 	defer results.print(all) // print partial results after an error, too
 	var errs []error
@@ -84,6 +93,7 @@ func run(ctx context.Context) error {
 		measure func(*trial, context.Context) error
 	}{
 		{slices.ContainsFunc(loads, func(l load) bool { return wanted(l.name) }), *rounds, all, (*trial).rates},
+		{wanted("idle"), *longRounds, pairs, (*trial).idle},
 		{wanted("longest"), *longRounds, ours, (*trial).longest},
 		{wanted("create"), *longRounds, ours, (*trial).create},
 		{wanted("autocreate"), *longRounds, ours, (*trial).autocreate},

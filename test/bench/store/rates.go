@@ -90,7 +90,7 @@ func (t *trial) rate(ctx context.Context, l load) error {
 	return err
 }
 
-// cpuTime returns the CPU time that our two hosts have used so far, or zero for a peer.
+// cpuTime returns the CPU time that the two hosts have used so far, or zero for a peer.
 func (t *trial) cpuTime() (time.Duration, error) {
 	if t.peer != nil {
 		return 0, nil
@@ -106,7 +106,7 @@ func (t *trial) send(ctx context.Context, l load, length time.Duration) ([]time.
 	if t.peer != nil {
 		path, appendBody = linePath, l.appendLines
 	}
-	senders, err := sender.Dial(ctx, t.rig.EndPoint(t.host), path, l.clients)
+	senders, err := sender.DialWithPassword(ctx, t.rig.EndPoint(t.host), path, t.rig.RootPassword(), l.clients)
 	if err != nil {
 		return nil, err
 	}

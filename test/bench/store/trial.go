@@ -38,7 +38,7 @@ func (t *trial) run(ctx context.Context, measure func(*trial, context.Context) e
 		return err
 	}
 	defer os.RemoveAll(t.dir)
-	if t.rig, err = rig.New(t.dir, rig.Options{Bin: t.name}); err != nil {
+	if t.rig, err = rig.New(t.dir, t.pair); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, t.rig.Close()) }()
@@ -59,16 +59,12 @@ func (t *trial) run(ctx context.Context, measure func(*trial, context.Context) e
 func (t *trial) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if err := t.rig.Up(ctx); err != nil {
-		return err
+	statements := []string{"CREATE STABLE d.m (ts TIMESTAMP, v DOUBLE, n BIGINT) TAGS (place INT)"}
+	if t.pair.TDengine { // it has no vgroup until it has a table
+		statements = append(statements, "CREATE TABLE d.t0 USING d.m TAGS (0)")
 	}
-	for _, statement := range []string{
-		fmt.Sprintf("CREATE DATABASE d REPLICA 2 VGROUPS %d", *vgroups),
-		"CREATE STABLE d.m (ts TIMESTAMP, v DOUBLE, n BIGINT) TAGS (place INT)",
-	} {
-		if err := t.rig.SQL(ctx, rig.A, statement); err != nil {
-			return err
-		}
+	if err := sender.Prepare(ctx, t.rig, *vgroups, statements...); err != nil {
+		return err
 	}
 	time.Sleep(preallocationDelay)
 	leader, other, err := sender.Leader(ctx, t.rig, *vgroups)
@@ -84,7 +80,7 @@ func (t *trial) exec(ctx context.Context, statement []byte) error {
 }
 
 func (t *trial) expect(ctx context.Context, statement, want string) error {
-	got, err := rig.PostSQL(ctx, http.DefaultClient, t.rig.EndPoint(t.host), statement)
+	got, err := t.rig.Post(ctx, http.DefaultClient, t.host, statement)
 	if err == nil && !strings.Contains(got, want) {
 		err = fmt.Errorf("%.60s: got %s, want %s", statement, got, want)
 	}

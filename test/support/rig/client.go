@@ -29,6 +29,17 @@ func (r *Rig) MetricsEndPoint() string { return net.JoinHostPort(r.net.address(A
 // itself, and tests connect from another namespace.
 const Password = "outside the machines"
 
+// defaultPassword is root's password in a new cluster.
+const defaultPassword = "taosdata"
+
+// RootPassword returns Password, or the default for TDengine, which accepts that from anywhere.
+func (r *Rig) RootPassword() string {
+	if r.tdengine {
+		return defaultPassword
+	}
+	return Password
+}
+
 // setPassword sets root's password, connecting from the namespace of the first host.
 func (r *Rig) setPassword(ctx context.Context) error {
 	inside := &http.Client{Transport: &http.Transport{
@@ -38,8 +49,8 @@ func (r *Rig) setPassword(ctx context.Context) error {
 		},
 	}}
 	for {
-		body, err := postSQLAs(ctx, inside, r.EndPoint(A), "ALTER USER root PASS '"+Password+"'", "taosdata")
-		if err == nil && strings.HasPrefix(body, `{"code":0`) {
+		body, err := postSQLAs(ctx, inside, r.EndPoint(A), "ALTER USER root PASS '"+Password+"'", defaultPassword)
+		if err == nil && Succeeded(body) {
 			return nil
 		}
 		select {
@@ -77,7 +88,7 @@ func (r *Rig) clientConfig(names ...string) client.Config {
 func (r *Rig) SQL(ctx context.Context, name, statement string) error {
 	var last error
 	for ctx.Err() == nil {
-		if last = post(ctx, r.EndPoint(name), statement); last == nil || strings.Contains(last.Error(), "exists") {
+		if last = r.exec(ctx, name, statement); last == nil || strings.Contains(last.Error(), "exists") {
 			return nil
 		}
 		select {
@@ -88,12 +99,22 @@ func (r *Rig) SQL(ctx context.Context, name, statement string) error {
 	return fmt.Errorf("%s at %s: %w", statement, name, last)
 }
 
-func post(ctx context.Context, endPoint, statement string) error {
-	body, err := PostSQL(ctx, http.DefaultClient, endPoint, statement)
-	if err == nil && !strings.HasPrefix(body, `{"code":0`) {
+// Post posts one statement to a host and returns the response body.
+func (r *Rig) Post(ctx context.Context, c *http.Client, name, statement string) (string, error) {
+	return postSQLAs(ctx, c, r.EndPoint(name), statement, r.RootPassword())
+}
+
+func (r *Rig) exec(ctx context.Context, name, statement string) error {
+	body, err := r.Post(ctx, http.DefaultClient, name, statement)
+	if err == nil && !Succeeded(body) {
 		err = errors.New(body)
 	}
 	return err
+}
+
+// Succeeded reports whether body is the response to a successful statement, here or in TDengine 2.x.
+func Succeeded(body string) bool {
+	return strings.HasPrefix(body, `{"code":0,`) || strings.HasPrefix(body, `{"status":"succ"`)
 }
 
 // PostSQL posts one statement and returns the response body.

@@ -26,6 +26,9 @@ func (r *Rig) Start(name string) error {
 	if name == Arbitrator {
 		argv = append([]string{filepath.Join(r.bin, "tarbitrator"), "--data-dir", filepath.Join(r.data(name), dataName)}, r.flags...)
 	}
+	if r.tdengine {
+		argv = r.tdengineCommand(name)
+	}
 	if name == r.isolated {
 		argv = append([]string{"taskset", "--cpu-list", strconv.Itoa(lastProcessor())}, argv...)
 	}

@@ -27,9 +27,10 @@ const (
 // AllMachines lists the machines of the cluster that Up creates.
 var AllMachines = []string{A, B, Arbitrator}
 
-// A Rig is one cluster. Only EndPoint, Client and Log are safe for concurrent use.
+// A Rig is one cluster. Only EndPoint, Client, Post and Log are safe for concurrent use.
 type Rig struct {
 	dir, bin   string
+	tdengine   bool
 	logsOnDisk bool
 	diskMB     int
 	memory     bool
@@ -64,6 +65,8 @@ type Options struct {
 	Sites map[string][]string
 	// ServiceAddress configures Rig.ServiceAddress as the virtual IP address of the data hosts.
 	ServiceAddress bool
+	// TDengine runs the programs of TDengine 2.7 in Bin instead of ours. Only benchmarks use it.
+	TDengine bool
 }
 
 // rigCount is the number of rigs that this process has created. Each has its own subnet.
@@ -82,7 +85,7 @@ func New(dir string, o Options) (*Rig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find binaries: %w", err)
 	}
-	r := &Rig{dir: dir, bin: bin, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, fullBlocks: o.FullBlocks, isolated: o.Isolated, config: o.Config, flags: o.Flags, sites: o.Sites, procs: map[string]*process{}, disks: map[string]*disk{}}
+	r := &Rig{dir: dir, bin: bin, tdengine: o.TDengine, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, fullBlocks: o.FullBlocks, isolated: o.Isolated, config: o.Config, flags: o.Flags, sites: o.Sites, procs: map[string]*process{}, disks: map[string]*disk{}}
 	if r.isolated != "" {
 		if err := avoidLastProcessor(); err != nil {
 			return nil, err
@@ -172,6 +175,9 @@ func (r *Rig) ConfigFile(name string) string { return filepath.Join(r.dir, name+
 // Up starts the arbitrator and hosts A and B, forms a cluster, and waits until both hosts have a
 // replica of the metadata.
 func (r *Rig) Up(ctx context.Context) error {
+	if r.tdengine {
+		return r.upTDengine(ctx)
+	}
 	for _, n := range []string{Arbitrator, A, B} {
 		if err := r.Start(n); err != nil {
 			return err
