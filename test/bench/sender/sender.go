@@ -83,9 +83,15 @@ func (all Senders) Send(ctx context.Context, length time.Duration, body Body) ([
 	return times, err
 }
 
+// responseTimeout ends a run in which a server never answers a request.
+const responseTimeout = time.Minute
+
 func (s *sender) send(end time.Time, connection int, next Body) error {
 	var body, request []byte
 	s.times = s.times[:0]
+	if err := s.conn.SetDeadline(end.Add(responseTimeout)); err != nil {
+		return err
+	}
 	for now := time.Now(); now.Before(end); {
 		body = next(body[:0], connection)
 		request = strconv.AppendInt(append(request[:0], s.header...), int64(len(body)), 10)
