@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
@@ -149,7 +150,7 @@ func TestRestoreDnode(t *testing.T) {
 		}
 		checkRejected(t, onOther, "DROP DNODE "+x.dnode, 0x0334, alarm.ReplaceHost)
 		insertRows(t, onOther, rows+10, rows+20)
-		query(t, onOther, "RESTORE DNODE "+x.dnode)
+		programs.RestoreDnode(t, onOther, x.dnode)
 		awaitInSync(t, onOther)
 		awaitIdle(t, onOther)
 		rows += 20

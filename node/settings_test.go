@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
 )
 
@@ -160,7 +161,7 @@ func TestReplacementChangesNothing(t *testing.T) {
 	want := clusterSettings(t, b)
 	a.Stop() // its file has set the values
 	wipe(t, a)
-	query(t, c, "RESTORE DNODE 1")
+	programs.RestoreDnode(t, c, "1")
 	a.Configure("secondEp "+b.Peer, "keep 7", "balance 0", "numOfMnodes 1", "offlineThreshold 5", "maxFutureTime 2h", "alertCommand /bin/true")
 	awaitServing(t, a.Start())
 	awaitCell(t, c, "SHOW MNODES", "role", "slave")

@@ -125,7 +125,7 @@ func TestRestoreDnodeWithStaleDirectory(t *testing.T) {
 	awaitStaleError(t, b, "")
 	onA := dial(t, a)
 	insertRows(t, onA, 10, 20)
-	query(t, onA, "RESTORE DNODE 2") // run first, as the error message advises
+	programs.RestoreDnode(t, onA, "2") // run first, as the error message advises
 	b.Stop()
 	wipe(t, b)
 	b.Start()
@@ -150,7 +150,7 @@ func TestRestoreWithCrashes(t *testing.T) {
 		wipe(t, b)
 		b.Start()
 		onA := dial(t, a)
-		query(t, onA, "RESTORE DNODE 2")
+		programs.RestoreDnode(t, onA, "2")
 		await(t, "the host is admitted", func() bool { return strings.Contains(transactions(t, onA), "replica") || isDnodeReady(t, onA, "2") })
 		victim.StopWith(syscall.SIGKILL)
 		victim.Start()
@@ -284,7 +284,7 @@ func TestRestoreFromSnapshot(t *testing.T) {
 	load := randomWriter{client: onA}
 	load.writeUntilCompacted(t)
 	b.Start()
-	query(t, onA, "RESTORE DNODE 2")
+	programs.RestoreDnode(t, onA, "2")
 	await(t, "the snapshot is installed", func() bool { return b.CountLog("snapshot installed") > 0 })
 	load.write(t)
 	awaitInSync(t, c)

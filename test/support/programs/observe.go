@@ -141,3 +141,15 @@ func ActiveAlarms(t testing.TB, c *client.Client) string {
 	}
 	return strings.Join(list, ", ")
 }
+
+// RestoreDnode runs RESTORE DNODE for a host that has just stopped, as soon as the master has noticed that.
+func RestoreDnode(t testing.TB, c *client.Client, dnode string) {
+	t.Helper()
+	AwaitSeen(t, "RESTORE DNODE "+dnode+" succeeds", func() (bool, string) {
+		_, err := c.Exec(t.Context(), "RESTORE DNODE "+dnode)
+		if err != nil && !strings.Contains(err.Error(), "is running at") {
+			t.Fatalf("RESTORE DNODE %s: %v", dnode, err)
+		}
+		return err == nil, fmt.Sprint(err)
+	})
+}
