@@ -148,7 +148,7 @@ func (c *clientConn) CloseWrite() error {
 // closeIfHijacked closes a hijacked connection and frees its slot. It is idempotent.
 func (c *clientConn) closeIfHijacked() {
 	if c.hijacked.Load() {
-		c.Close()
+		_ = c.Close() // it may be closed already
 		c.Release()
 	}
 }

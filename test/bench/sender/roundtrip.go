@@ -19,7 +19,7 @@ func RoundTrips(ctx context.Context, length time.Duration) (times []time.Duratio
 	if err != nil {
 		return nil, err
 	}
-	defer listener.Close()
+	defer func() { _ = listener.Close() }() // it only accepts
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", listener.Addr().String())
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func startEcho(ctx context.Context, listener *net.TCPListener) (*exec.Cmd, error
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
+	defer func() { _ = conn.Close() }() // the process has its own descriptor
 	socket, err := conn.File()
 	if err != nil {
 		return nil, err
