@@ -33,6 +33,11 @@ type hold struct {
 	limit      int64
 }
 
+// measuresOf returns the counts that protect the stored results of h. As in judge, they include that of all rows.
+func (p *projection) measuresOf(h hold) []measure {
+	return append(slices.Clone(h.counts), measure{column: p.rowCount})
+}
+
 // earlier returns ts - d, or the first possible time. d must not be negative.
 func earlier(ts, d int64) int64 { return max(ts, math.MinInt64+d) - d }
 
@@ -143,7 +148,7 @@ func meanWithLead(mean float64, held expr.Held, first, from, to int64) float64 {
 func (c *comparison) findLostValues(ctx context.Context, h hold, tables []string, span block.Range, values map[string]expr.Held) error {
 	q := c.lastOfEach(tables, span)
 	q.Items = []sql.Item{{Expr: rowTime}, {Expr: call("last", ref(c.pr.columns[h.last].name))}}
-	for _, m := range h.counts {
+	for _, m := range c.pr.measuresOf(h) {
 		q.Items = append(q.Items, sql.Item{Expr: ref(c.pr.columns[m.column].name)})
 	}
 	q.Items = append(q.Items, sql.Item{Expr: tbname})
@@ -159,7 +164,7 @@ func (c *comparison) findLostValues(ctx context.Context, h hold, tables []string
 				continue
 			}
 			stored[h.last] = row[1]
-			for i, m := range h.counts {
+			for i, m := range c.pr.measuresOf(h) {
 				stored[m.column] = row[2+i]
 			}
 			w := c.window(start)
@@ -203,7 +208,7 @@ func (s sourceTable) hasLost(ctx context.Context, pr *projection, h hold, stored
 		return true, nil
 	}
 	empty := make([]sql.Value, len(stored))
-	for _, m := range h.counts {
+	for _, m := range pr.measuresOf(h) {
 		if isLost, err := pr.isLost(ctx, m, empty, stored, window, s); isLost || err != nil {
 			return isLost, err
 		}

@@ -96,6 +96,19 @@ func TestHeldValueOutlivesItsRow(t *testing.T) {
 	}
 }
 
+// The window of the lost value still has a row, whose NULL must not pass for a correction of that value.
+func TestHeldValueOutlivesItsRowBesideNull(t *testing.T) {
+	t.Parallel()
+	p := startHeldPlant(t)
+	p.Exec("CREATE STABLE plant.m (ts TIMESTAMP, v INT) TAGS (n INT)",
+		fmt.Sprintf("INSERT INTO plant.t USING plant.m TAGS (1) VALUES (%d, 4) (%d, 2) (%d, NULL)", p.at(0), p.at(1), p.at(1.75)))
+	p.createStream("HELD_AVG(*)", "")
+	p.expect("v", 0, 3, "4 2 2")
+	p.Exec(fmt.Sprint("DELETE FROM plant.m WHERE ts < ", p.at(1.5)))
+	p.createStream("HELD_AVG(*)", "")
+	p.expect("v", 0, 3, "4 2 2")
+}
+
 func TestHeldCondition(t *testing.T) {
 	t.Parallel()
 	p := startHeldPlant(t)
