@@ -24,7 +24,7 @@ var shows = []struct {
 	{"dropped tables", ShowDroppedTables, RightWrite, "", "tables that UNDROP can restore"},
 	{"deletes", ShowDeletes, RightRead, "", "DELETE statements that UNDELETE can undo"},
 	{"dnodes", ShowDnodes, RightSysinfo, "", "the data hosts and the arbitrator"},
-	{"mnodes", ShowMnodes, RightSysinfo, "", "the replicas of the metadata, and their roles"},
+	{"mnodes", ShowMnodes, RightSysinfo, "", "the replicas of the metadata"},
 	{"vgroups", ShowVgroups, RightSysinfo, "", "shards and their replication state"},
 	{"vnodes", ShowVnodes, RightSysinfo, " [ON DNODE id]", "the replicas of the shards"},
 	{"disk usage", ShowDiskUsage, RightSysinfo, "", "what fills the disk of each data host"},

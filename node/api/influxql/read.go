@@ -181,7 +181,7 @@ func (r *reading) queryPoints(ctx context.Context, where sql.Expr) error {
 	return r.collect(ctx, q)
 }
 
-// withoutConstants returns the keys that can tell rows apart.
+// withoutConstants returns the keys that can distinguish rows.
 func withoutConstants(keys []sql.Expr) []sql.Expr {
 	return slices.DeleteFunc(slices.Clone(keys), func(e sql.Expr) bool {
 		_, isConstant := e.(*sql.Literal)
