@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -28,11 +29,17 @@ import (
 //
 //	go test ./mnode/plan -run TestRecord -record NAME
 func TestRecordedLogReplaysIdentically(t *testing.T) {
-	applyRecorded(t, "third")
+	files, _ := filepath.Glob("testdata/*.recorded") // the pattern is valid
+	if len(files) == 0 {
+		t.Fatal("no recordings in testdata")
+	}
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) { applyRecorded(t, file) })
+	}
 }
 
-func applyRecorded(t *testing.T, name string) {
-	log, err := os.ReadFile("testdata/" + name + ".recorded")
+func applyRecorded(t *testing.T, file string) {
+	log, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}

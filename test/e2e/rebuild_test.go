@@ -30,7 +30,7 @@ func TestRebuildBesideTheOldArbitrator(t *testing.T) {
 	nas, keyFile := filepath.Join(t.TempDir(), "nas"), filepath.Join(t.TempDir(), "key")
 	schedule := func(more ...string) (key string) {
 		out := mustRunTnode(t, append([]string{"backup", "schedule", nas, "--local-disk", "--keep", "1", "-c", a.Conf}, more...)...)
-		return regexp.MustCompile(`AGE-SECRET-KEY-PQ-1\w+`).FindString(out)
+		return recoveryKey.FindString(out)
 	}
 	first, again, key := schedule(), schedule(), schedule("--new-key")
 	if first == "" || again != "" || key == "" || key == first {

@@ -79,11 +79,11 @@ func awaitMeans(t *testing.T, h *process, want string, databases ...string) {
 	}
 }
 
-// checkHubState starts the ship of the recording in dir. The collector, the pipe and the rollups
+// checkHubState starts and returns the ship of the recording in dir. The collector, the pipe and the rollups
 // must continue, and both backups must be restorable.
-func checkHubState(t *testing.T, hub *process, dir string) {
+func checkHubState(t *testing.T, hub *process, dir string) (ship *process) {
 	t.Helper()
-	ship := newHost(t, "", "")
+	ship = newHost(t, "", "")
 	runCommand(t, "mv", filepath.Join(dir, "ship"), filepath.Join(ship.Dir, "data"))
 	awaitServing(t, ship.Start())
 	atShip, atHub := dial(t, ship), dial(t, hub)
@@ -107,8 +107,9 @@ func checkHubState(t *testing.T, hub *process, dir string) {
 	query(t, atShip, "DROP PIPE hub")
 	query(t, atShip, "DROP DATABASE engine")
 	mustRunTnode(t, "restore", "-h", ship.HTTP, filepath.Join(dir, shipBackup))
-	awaitCell(t, atShip, "SHOW STREAMS", "status", "ready")
+	await(t, "the streams are ready", func() bool { return columnHasOnly(t, atShip, "SHOW STREAMS", "status", "ready") })
 	awaitMeans(t, ship, recordedMeans, "engine")
 	writePressure(t, ship, 60, 120)
 	awaitMeans(t, ship, withPeak, "engine")
+	return ship
 }

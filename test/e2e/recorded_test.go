@@ -89,8 +89,11 @@ func readRecording(t *testing.T, archive string) {
 	}
 	query(t, c, "INSERT INTO d.p0 VALUES (NOW, 1, 'today')")
 	checkLevel2State(t, a, filepath.Join(dir, level2Backup))
-	checkHubState(t, a, dir)
+	ship := checkHubState(t, a, dir)
 	checkLevel3State(t, a, filepath.Join(dir, level3Backup))
+	if filepath.Base(archive) != "0.3.0.tar.gz" {
+		checkLevel4State(t, ship, dir)
+	}
 }
 
 // startIsolatedPair starts a pair on an address that no other test uses, because hosts that are
@@ -170,6 +173,7 @@ func TestRecordCluster(t *testing.T) {
 	writeShipRows(t, ship, a, 1)
 	writeLevel3Rows(t, c, a, 1)
 	backUpLevel3(t, a, filepath.Join(dir, level3Base), filepath.Join(dir, level3Backup))
+	recordLevel4State(t, ship, dir)
 	mustRunTnode(t, "backup", "-h", ship.HTTP, "-d", "engine", filepath.Join(dir, shipBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "engine_ship8", filepath.Join(dir, hubBackup))
 	mustRunTnode(t, "backup", "-h", a.HTTP, "-d", "d", filepath.Join(dir, "backup"))
