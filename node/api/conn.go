@@ -157,12 +157,15 @@ func (c *clientConn) closeIfHijacked() {
 type connKey struct{}
 
 // clientConnOf returns the clientConn underlying c, which may be a TLS connection, or nil.
-func clientConnOf(c net.Conn) *clientConn {
-	if outer, ok := c.(interface{ NetConn() net.Conn }); ok {
-		return clientConnOf(outer.NetConn())
+func clientConnOf(c net.Conn) *clientConn { return findConn[*clientConn](c) }
+
+// findConn returns the layer of c that has the type T, or nil.
+func findConn[T net.Conn](c net.Conn) T {
+	layer, found := c.(T)
+	if outer, wraps := c.(interface{ NetConn() net.Conn }); wraps && !found {
+		return findConn[T](outer.NetConn())
 	}
-	conn, _ := c.(*clientConn)
-	return conn
+	return layer
 }
 
 // markWaiting marks the request's connection as slow, and thus evictable, until done is called.

@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/http"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 )
 
 // This file answers plain HTTP on a port with TLS. net/http would send status 400, on which a
@@ -26,10 +28,11 @@ type plainHTTPError struct{ request *http.Request }
 
 func (*plainHTTPError) Error() string { return plainHTTPText }
 
-// tlsListener is like the result of tls.NewListener, except for its response to plain HTTP.
+// tlsListener is like the result of tls.NewListener, except that it answers plain HTTP, and that handshakes take turns.
 type tlsListener struct {
 	net.Listener
-	config *tls.Config
+	config     *tls.Config
+	handshakes *connlimit.Gate
 }
 
 // Accept implements net.Listener.
@@ -38,14 +41,15 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return tls.Server(&sniffingConn{Conn: c}, l.config), nil
+	gated := &gatedConn{Conn: &sniffingConn{Conn: c}, gate: l.handshakes, from: connlimit.AddressOf(c)}
+	return tls.Server(gated, l.config), nil
 }
 
 // handshakeError returns the error of the TLS handshake of a closed connection. It returns nil if the
 // client has sent nothing, as in a load balancer's check of the port.
 func handshakeError(c net.Conn) error {
 	secure, ok := c.(*tls.Conn)
-	if !ok || !secure.NetConn().(*sniffingConn).started {
+	if !ok || !findConn[*sniffingConn](c).started {
 		return nil
 	}
 	return secure.HandshakeContext(context.Background()) // returns the earlier result

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -85,8 +86,9 @@ type Server struct {
 	handshakeFailed func(*clientConn, error) // fixed before Run; may be nil
 
 	limiter                  *connlimit.Limiter
-	portBodies, socketBodies *rate.Pool // in bytes
-	requests                 *rate.Pool // authenticated requests in progress on the port
+	handshakes               *connlimit.Gate // of TLS; they get at most half of the cores
+	portBodies, socketBodies *rate.Pool      // in bytes
+	requests                 *rate.Pool      // authenticated requests in progress on the port
 	streams                  streamSet
 }
 
@@ -112,6 +114,7 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{config: config, log: log, limiter: connlimit.New(config.MaxConnections)}
+	s.handshakes = connlimit.NewGate(max(1, runtime.GOMAXPROCS(0)/2))
 	s.portBodies, s.socketBodies = rate.NewPool(config.MaxQueuedBytes, bodyRatio), rate.NewPool(socketBodyBytes, bodyRatio)
 	s.requests = rate.NewPool(int64(config.MaxConnections), requestRatio)
 	s.streams.open = map[*Stream]struct{}{}
@@ -123,9 +126,16 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return clientConnOf(c).newContext(ctx)
+			ctx = clientConnOf(c).newContext(ctx)
+			if gated := gatedConnOf(c); gated != nil {
+				gated.ctx = ctx
+			}
+			return ctx
 		},
 		ConnState: func(c net.Conn, state http.ConnState) {
+			if gated := gatedConnOf(c); gated != nil && state != http.StateNew {
+				gated.ungate()
+			}
 			conn := clientConnOf(c)
 			switch {
 			case conn == nil:
@@ -166,7 +176,7 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 		if _, own := l.(*Socket); own {
 			in = limitedListener{l, connlimit.New(maxSocketConns), nil}
 		} else if s.config.Certificates != nil {
-			in = tlsListener{in, s.config.Certificates.config()}
+			in = tlsListener{in, s.config.Certificates.config(), s.handshakes}
 		}
 		go func() { served <- s.http.Serve(in) }()
 	}
