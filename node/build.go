@@ -138,6 +138,7 @@ func (n *Node) buildHost() (err error) {
 		NewCluster:     c.NewCluster,
 		ClusterName:    c.ClusterName,
 		NoRootPassword: !c.DefaultPassword,
+		AwaitsRebuild:  c.AwaitsRebuild,
 		EnrolKey:       n.config.Secrets.Enrol,
 		Version:        version.Build(),
 		Cores:          runtime.NumCPU(),

@@ -134,6 +134,9 @@ func TestRebuildPair(t *testing.T) {
 		if status, text := testhost.Do(t, write); status != http.StatusServiceUnavailable {
 			t.Errorf("a write during the rebuild: %d %s", status, text)
 		}
+		if out := mustRunTnode(t, "status", "-c", b.Conf); !strings.Contains(out, "not available: the cluster is being rebuilt") {
+			t.Errorf("the status during the rebuild:\n%s", out)
+		}
 	}
 	checkWriteIsPostponed()
 
@@ -149,8 +152,8 @@ func TestRebuildPair(t *testing.T) {
 	}
 
 	join := regexp.MustCompile(`(?m)^tnode (join .*)`).FindStringSubmatch(out)
-	if join == nil || !strings.Contains(out, "Pipe office is stopped") {
-		t.Fatalf("the output lacks the next steps:\n%s", out)
+	if join == nil || !strings.Contains(out, "Pipe office is stopped") || strings.Contains(out, "--replace") {
+		t.Fatalf("the output has the wrong next steps:\n%s", out)
 	}
 	mustRunTnode(t, append(strings.Fields(join[1]), "-c", a.Conf)...)
 	startHost(t, a)

@@ -58,7 +58,11 @@ func printInvitation(c *cli.Context) error {
 	if err != nil {
 		return withExitCode(fmt.Errorf("create a token: %w", err))
 	}
-	fmt.Fprintf(c.App.ErrWriter, "Run this on the new host before %s. If it replaces a dead host, add --replace.\n", expires.Format("2006-01-02 15:04 MST"))
+	advice := "Run this on the new host before " + expires.Format("2006-01-02 15:04 MST") + "."
+	if !isOnlyHost(c.Context, config) {
+		advice += " If it replaces a dead host, add --replace."
+	}
+	fmt.Fprintln(c.App.ErrWriter, advice)
 	address := config.EndPoint()
 	if config.ServerPort == conf.DefaultPort {
 		address = config.FQDN

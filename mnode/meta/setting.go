@@ -36,6 +36,13 @@ func (v *View) SessionSeed() id.Cluster {
 	return v.idSetting(conf.SessionSeed)
 }
 
+// IsRebuilding reports whether the cluster is being filled from the backup of a lost one, and so refuses clients.
+// awaited is conf.Config.AwaitsRebuild, which covers the time before the rebuild has changed any setting.
+func (v *View) IsRebuilding(awaited bool) bool {
+	notBegun := awaited && v.Setting(conf.SessionSeed) == "" // every rebuild sets it
+	return notBegun || v.Setting(conf.Rebuilding) != ""
+}
+
 // SuccessorToken returns the text by which hosts recognize a cluster that was rebuilt from a backup of this one.
 // It leaves the cluster only under the recovery key, and is empty if there is none.
 func (v *View) SuccessorToken() string {

@@ -48,6 +48,7 @@ type Config struct {
 	Interval   time.Duration // interval between status reports; default 1 s
 	// NoRootPassword makes a cluster that this host bootstraps start without the default password.
 	NoRootPassword bool
+	AwaitsRebuild  bool   // see conf.Config.AwaitsRebuild
 	NewCluster     bool   // bootstrap even if the arbitrator is unreachable or has a cluster with EndPoint
 	Version        string // for display only
 	Cores          int    // for display only

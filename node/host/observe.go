@@ -29,7 +29,7 @@ import (
 func (h *Host) Overview() status.Overview {
 	now, v := time.Now(), h.View()
 	in := status.Inputs{
-		Now: now, View: v, Interval: h.cfg.Interval,
+		Now: now, View: v, Interval: h.cfg.Interval, Rebuilding: v.IsRebuilding(h.cfg.AwaitsRebuild),
 		Self: h.Dnode(), Directory: h.Self(), OwnReport: h.Report, LocalStatus: h.groups.Status,
 		Master: h.mnodeLeader(now, v), NoMaster: h.noMaster(now), Reports: h.lastReports(now), ArbitratorAge: h.arbitratorAge(now),
 		Links: h.net.Links(), ForeignHosts: h.foreignHosts.values(), Claims: h.claims.values(),

@@ -96,9 +96,7 @@ func stateOf(v *meta.View, host invite.Offer) State {
 // InProgress returns an error during a rebuild. Clients then get that error and retry, whereas some
 // would discard their rows if their account or database were missing.
 func (s *Service) InProgress() error {
-	v := s.Cluster.View()
-	notBegun := s.Awaited && v.Setting(conf.SessionSeed) == "" // every rebuild sets it
-	if v.Setting(conf.Rebuilding) == "" && !notBegun {
+	if !s.Cluster.View().IsRebuilding(s.Awaited) {
 		return nil
 	}
 	return errors.New("the cluster is being rebuilt from a backup: if tnode init --from was interrupted, repeat it")

@@ -78,6 +78,8 @@ func (o Overview) serving() client.Answer {
 	}
 	leaderless := o.alarmObjects(GroupRow.lacksLeader)
 	switch refusals := o.refusals(); {
+	case o.Rebuilding:
+		return critical("writes_rejected", "Not serving", "the cluster is being rebuilt from a backup; if tnode init --from has ended, repeat it")
 	case o.Alive == 0:
 		return critical("no_master", "Not serving", machines+"this host finds no master")
 	case len(leaderless) > 0:
@@ -226,6 +228,8 @@ func (o Overview) switchOff(verdicts []Verdict, alarms []alarm.Alarm) (_ client.
 	anyOne := strings.Join(titles, " or ")
 	survivable := slices.IndexFunc(verdicts, func(v Verdict) bool { return len(v.Stops) == 0 && len(v.Reasons) > 0 })
 	switch {
+	case o.Rebuilding:
+		return critical("writes_rejected", "Nothing", "first finish the rebuild"), nil
 	case o.Alive == 0:
 		return critical("no_master", "Nothing", "first start the missing machines, or repair the network to them"), nil
 	case len(may) == 0 && survivable >= 0:

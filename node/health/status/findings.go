@@ -9,7 +9,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
@@ -43,7 +42,7 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findMastersOutside(add)
 	o.findParkedJobs(add)
 	o.findArrivals(add)
-	if o.View.Setting(conf.Rebuilding) != "" {
+	if o.Rebuilding {
 		add(alarm.WritesBlocked, "cluster", "it is being rebuilt from a backup, and refuses all clients", "wait for tnode init --from; if it was interrupted, repeat it")
 	}
 	for _, u := range o.View.Users {

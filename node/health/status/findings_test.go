@@ -11,7 +11,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -78,7 +77,7 @@ func TestFindings(t *testing.T) {
 		next   string // a substring of the first finding's remedy
 	}{
 		{"healthy", func(*Overview) {}, "", ""},
-		{"a rebuild is unfinished", func(o *Overview) { o.View.Settings = map[string]meta.Setting{conf.Rebuilding: {Value: "7"}} },
+		{"a rebuild is unfinished", func(o *Overview) { o.Rebuilding = true },
 			"WRITES_BLOCKED cluster", "repeat it"},
 		{"the other host dies", (*Overview).otherDies,
 			"HOST_OFFLINE dnode 2, HOST_DOWN dnode 2, ASYNC metadata, ASYNC database plant", "start tnode there"},

@@ -36,6 +36,7 @@ type Overview struct {
 	Tasks        []plan.Task   // cluster changes in progress, such as the removal of a dnode
 	ForeignHosts []ForeignHost // hosts of other clusters that answer at the join addresses, firstEp or secondEp
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
+	Rebuilding   bool          // see meta.View.IsRebuilding
 	Alive        int           // SHOW CLUSTER ALIVE: 0 no, 1 fully, 2 partly
 
 	// Arrivals has an element for each database, and is set by the caller of Build. The empty name
@@ -144,9 +145,10 @@ type SnapshotProgress struct{ Done, Bytes uint64 }
 // Inputs holds one host's information about the cluster at one moment. The functions must not be
 // nil, and must not block.
 type Inputs struct {
-	Now      time.Time
-	View     *meta.View
-	Interval time.Duration // between status reports
+	Now        time.Time
+	View       *meta.View
+	Interval   time.Duration // between status reports
+	Rebuilding bool          // see meta.View.IsRebuilding
 
 	// The observing host.
 	Self        id.Host // zero until it is a member
@@ -184,7 +186,7 @@ type Inputs struct {
 func Build(in *Inputs) Overview {
 	in.View = withMovedArbitrators(in.View, in.Links)
 	v, hosts, links := in.View, in.hostStatuses(), NewLinks(in.Links)
-	o := Overview{View: v, Self: in.Self, Master: in.Master, ForeignHosts: in.ForeignHosts, Claims: in.Claims}
+	o := Overview{View: v, Self: in.Self, Master: in.Master, ForeignHosts: in.ForeignHosts, Claims: in.Claims, Rebuilding: in.Rebuilding}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)
 	for _, d := range v.CurrentDnodes() {
 		row := dnodeRow(d, hosts[d.ID])
@@ -251,7 +253,7 @@ func clusterAlive(o Overview) int {
 		}
 	}
 	switch {
-	case o.Master == 0 && ledGroups == 0, len(o.Groups) > 0 && ledGroups == 0:
+	case o.Rebuilding, o.Master == 0 && ledGroups == 0, len(o.Groups) > 0 && ledGroups == 0:
 		return 0
 	case healthy && o.Master != 0:
 		return 1
