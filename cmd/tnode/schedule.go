@@ -113,7 +113,7 @@ func ensureRecoveryKey(c *cli.Context, cluster *client.Client) (reminder string,
 		return "", err
 	}
 	if stored != "" && !c.Bool("new-key") {
-		return "", nil
+		return "The backups use the recovery key that was printed earlier. If you do not have that key, repeat this command with --new-key.\n", nil
 	}
 	private, public, err := rebuild.NewKey()
 	if err != nil {
