@@ -13,11 +13,12 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
 
-// installed boots three machines and creates a cluster as in install.md, but without TLS. Afterwards
-// the database plant has one row, in the table p1.
-func installed(t *testing.T) (*machines, *client.Client) {
+// installed boots three machines and creates a cluster of one of the versions as in install.md, but without TLS.
+// Afterwards the database plant has one row, in the table p1.
+func installed(t *testing.T, version string) (*machines, *client.Client) {
 	t.Helper()
 	b := boot(t)
+	b.version = version
 	b.follow(rewritten(b.page("getting-started/install.md#create-the-cluster"), " --tls", "")...)
 	b.sh(rig.A, `tnode sql -s "CREATE DATABASE plant; CREATE TABLE plant.p1 (ts TIMESTAMP, temp DOUBLE); INSERT INTO plant.p1 VALUES (NOW, 21.5)"`)
 	clients := b.clients()
@@ -39,7 +40,7 @@ func (b *machines) rows(c *client.Client, name string) (sum uint64) {
 
 // TestManual follows the manual's pages for a healthy cluster, one after another.
 func TestManual(t *testing.T) {
-	b, clients := installed(t)
+	b, clients := installed(t, "now")
 	b.checkServices()
 	b.followArbitrator(clients)
 	b.followBackup(clients)

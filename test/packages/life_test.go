@@ -18,7 +18,7 @@ var seed = flag.Uint64("seed", rand.Uint64(), "seed for the order in which machi
 // TestLife kills, freezes and reboots each kind of machine under a write load. The services must
 // recover by themselves every time, and no acknowledged row may be lost.
 func TestLife(t *testing.T) {
-	b, clients := installed(t)
+	b, clients := installed(t, "now")
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
 	const master = "" // stands for the master at the time of the step
 	l := load.Start(t, clients, "plant.t")

@@ -23,7 +23,7 @@ type machines struct {
 	t        *testing.T
 	dir      string
 	initPID  map[string]int // PID of process 1 of each running machine
-	version  string         // package directory in which commands run: now or next
+	version  string         // package directory in which commands run; see versions
 	printed  string         // output of all commands run from the manual, newest first
 }
 
@@ -73,12 +73,15 @@ func (b *machines) root(name string) string { return filepath.Join(b.dir, name, 
 // allowVolatile is in the environment of all services and commands, because the disks are overlays.
 const allowVolatile = mounts.AllowVolatileEnv + "=1"
 
-// createDisk creates a machine's disk as a writable overlay on the base image. The packages of this
-// version are in /root/now, and those of a later one in /root/next.
+// versions names the directories in /root that hold packages: those of the previous release, those of
+// this tree, and those of this tree with a higher version and other configuration files.
+var versions = []string{"previous", "now", "next"}
+
+// createDisk creates a machine's disk as a writable overlay on the base image.
 func (b *machines) createDisk(name string) {
 	b.t.Helper()
 	upper, disk, root := filepath.Join(b.dir, name, "upper"), filepath.Join(b.dir, name, "disk"), b.root(name)
-	for _, dir := range []string{disk, root, filepath.Join(upper, "root/now"), filepath.Join(upper, "root/next"), filepath.Join(upper, "etc/systemd/system.conf.d")} {
+	for _, dir := range []string{disk, root, filepath.Join(upper, "root"), filepath.Join(upper, "etc/systemd/system.conf.d")} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			b.t.Fatal(err)
 		}
@@ -101,12 +104,12 @@ func (b *machines) createDisk(name string) {
 			b.t.Fatal(err)
 		}
 	}
-	for _, from := range []string{"now", "next"} {
+	for _, from := range versions {
 		packages, err := filepath.Glob(b.artifact("packages/" + from + "/*.deb"))
 		if err != nil || len(packages) == 0 {
 			b.t.Fatalf("no packages (make test-packages makes them): %v", err)
 		}
-		b.runLocal(append(append([]string{"cp", "-t"}, filepath.Join(upper, "root", from)), packages...)...)
+		b.runLocal(append([]string{"install", "-D", "-t", filepath.Join(upper, "root", from)}, packages...)...)
 	}
 	b.mountDisk(name)
 	b.t.Cleanup(func() {

@@ -70,7 +70,7 @@ func TestProduction(t *testing.T) {
 // report the loss of both hosts.
 func TestArbitratorMachineReplaced(t *testing.T) {
 	const w = rig.Arbitrator
-	b, clients := installed(t)
+	b, clients := installed(t, "now")
 	b.destroy(w)
 	b.mountDisk(w)
 	b.start(w)

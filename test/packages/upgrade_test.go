@@ -1,6 +1,7 @@
 package packages
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -10,14 +11,15 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
 )
 
-// TestUpgrade replaces the packages on one machine after another under a write load. A modified
-// configuration file must be kept although the new package ships a different one.
+// TestUpgrade replaces the packages of the previous release on one machine after another under a write load.
+// A modified configuration file must be kept although the new package ships a different one.
 func TestUpgrade(t *testing.T) {
-	b, clients := installed(t)
+	b, clients := installed(t, "previous")
 	must(t, clients, "CREATE TABLE plant.t (ts TIMESTAMP, n BIGINT)")
 	configs := map[string]string{rig.A: "/etc/tnode/tnode.cfg", rig.Arbitrator: "/etc/default/tarbitrator"}
 	for name, file := range configs {
@@ -31,14 +33,18 @@ func TestUpgrade(t *testing.T) {
 	arbitrator, second, first, back := page[0], page[1], page[2], page[3]
 	b.replacePackage(clients, l, arbitrator, "next")
 	b.replacePackage(clients, l, second, "next")
-	b.replacePackage(clients, l, back, "now")
+	b.replacePackage(clients, l, back, "previous")
 	b.replacePackage(clients, l, second, "next")
 	b.replacePackage(clients, l, first, "next")
+	b.awaitOutput(rig.A, "tnode status", fmt.Sprintf(", level %d", level.Newest))
 	l.Check()
 	for name, file := range configs {
 		b.sh(name, "grep -x '# ours' "+file)
 	}
 	b.sh(rig.Arbitrator, "test -e /etc/default/tarbitrator.dpkg-dist")
+	for _, name := range rig.AllMachines {
+		b.awaitOutput(name, program(name)+" doctor && echo nothing found", "nothing found")
+	}
 }
 
 // maxStall is longer than any leader transfer, even on a busy machine. It catches waits that are not
@@ -100,7 +106,7 @@ func (b *machines) terms() map[string]int {
 // TestUninstall checks that removing a package keeps the data, so that the host resumes after a
 // reinstall, and that purging deletes the data in the default directory.
 func TestUninstall(t *testing.T) {
-	b, clients := installed(t)
+	b, clients := installed(t, "now")
 	// Data often has its own disk: a uses another path, and b a mount at the default path.
 	b.sh(rig.A, "systemctl stop tnoded; mv /var/lib/tnode /srv/rows; echo 'dataDir /srv/rows' >>/etc/tnode/tnode.cfg; systemctl start tnoded")
 	b.awaitHealthy(clients)

@@ -1,41 +1,41 @@
 package upgrade
 
 import (
+	_ "embed"
 	"flag"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/prereq"
 )
 
-// A release is a published version.
-type release struct {
-	version string
-	commit  string
-	dir     *string // of its programs, if a flag supplies them
-}
+// previousRelease has the version and the commit of the last published release. packaging/test reads the same file.
+//
+//go:embed previous-release
+var previousRelease string
 
-var previousRelease = release{"0.3.0", "40d4b82371deb17e0910ca3d0b6d42d59046f58f",
-	flag.String("before", "", "directory with the programs of the version to upgrade from")}
+var previousPrograms = flag.String("before", "", "directory with the programs of the version to upgrade from")
 
-// build builds the programs of the release, with the dependencies in its own go.mod.
+// buildPrevious builds the programs of the previous release, with the dependencies in its own go.mod.
 // Unchanged packages come from the build cache, because -trimpath hides the location of the source.
-func (r release) build(t *testing.T) (dir string) {
+func buildPrevious(t *testing.T) (dir string) {
 	t.Helper()
-	if *r.dir != "" {
-		return *r.dir
+	if *previousPrograms != "" {
+		return *previousPrograms
 	}
-	if out, err := exec.Command("git", "cat-file", "-e", r.commit).CombinedOutput(); err != nil {
-		prereq.Missing(t, "release ", r.version, " is not in the git history; use a full clone, or -before: ", err, " ", string(out))
+	version, commit, _ := strings.Cut(strings.TrimSpace(previousRelease), " ")
+	if out, err := exec.Command("git", "cat-file", "-e", commit).CombinedOutput(); err != nil {
+		prereq.Missing(t, "release ", version, " is not in the git history; use a full clone, or -before: ", err, " ", string(out))
 	}
 	source := t.TempDir()
 	archive := filepath.Join(source, "source.tar")
-	runIn(t, "../..", "git", "archive", "-o", archive, r.commit)
+	runIn(t, "../..", "git", "archive", "-o", archive, commit)
 	runIn(t, source, "tar", "-xf", archive)
 
 	dir = t.TempDir()
-	setVersion := "-X github.com/tarbitrator/tarbitrator/internal/version.build=" + r.version
+	setVersion := "-X github.com/tarbitrator/tarbitrator/internal/version.build=" + version
 	runIn(t, source, "go", "build", "-trimpath", "-ldflags", setVersion, "-o", dir, "./cmd/...")
 	return dir
 }

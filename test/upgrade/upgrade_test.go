@@ -33,7 +33,7 @@ func TestRollingUpgrade(t *testing.T) {
 	if !*long {
 		t.Skip("make upgrade runs it")
 	}
-	before, now := previousRelease.build(t), programs.Path("")
+	before, now := buildPrevious(t), programs.Path("")
 	t.Run("arbitrator first", func(t *testing.T) { upgradeArbitratorFirst(t, before, now) })
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
 	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
