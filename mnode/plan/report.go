@@ -236,7 +236,7 @@ func NewUnready(c Cause, detail string) Unready {
 	case RemovalBlocked:
 		text = "cannot be removed: offline for longer than offlineThreshold, but "
 	case NewDirectory:
-		text = "new directory: is its disk mounted?"
+		text = "new directory: its disk may not be mounted"
 	case DroppedDirectory:
 		text = "the host uses the data directory of a dropped dnode"
 	case OutdatedBinary:
