@@ -2,7 +2,7 @@ module github.com/tarbitrator/tarbitrator
 
 go 1.26.7
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	filippo.io/age v1.4.0
