@@ -48,10 +48,13 @@ func (r *Rig) setPassword(ctx context.Context) error {
 			return r.net.dialIn(ctx, A, address)
 		},
 	}}
-	for {
-		body, err := postSQLAs(ctx, inside, r.EndPoint(A), "ALTER USER root PASS '"+Password+"'", defaultPassword)
+	for current := defaultPassword; ; {
+		body, err := postSQLAs(ctx, inside, r.EndPoint(A), "ALTER USER root PASS '"+Password+"'", current)
 		if err == nil && Succeeded(body) {
 			return nil
+		}
+		if strings.Contains(body, "Authentication failure") { // an attempt that timed out has taken effect
+			current = Password
 		}
 		select {
 		case <-ctx.Done():
