@@ -109,7 +109,7 @@ func digest(t *testing.T, v *meta.View) uint32 {
 
 var recording = flag.String("record", "", "record what commands do now, in testdata/NAME.recorded")
 
-// TestRecord records one cluster that applies every command and three with random operations.
+// TestRecord records one cluster that applies every command, three with random operations, and a rebuilt one.
 func TestRecord(t *testing.T) {
 	if *recording == "" {
 		t.Skip("without -record")
@@ -129,6 +129,31 @@ func TestRecord(t *testing.T) {
 		c.run(t, seed)
 		record(t, f, c.commands)
 	}
+	record(t, f, level4Commands(t))
+}
+
+// level4Commands returns the log of a rebuilt pair, in which the commands and fields of feature level 4 take effect.
+func level4Commands(t *testing.T) []command.Envelope {
+	w := newChaos(t, 0)
+	bootstrap := w.commands[0].Command.(command.BootstrapCluster)
+	bootstrap.File = map[string]string{"keep": "30"}
+	w.commands[0].Command = bootstrap
+	mustCommit := func(c command.Command) {
+		if r := w.commit(c); r.Err != nil {
+			t.Fatalf("%+v: %v", c, r.Err)
+		}
+	}
+
+	options := meta.DefaultOptions()
+	options.Replica = 2
+	options.Vgroups = 1
+	mustCommit(command.CreateDatabase{Name: "plant", Options: options, Hosts: [][]id.Host{{1}}, Restored: true, BeforeHosts: true})
+	mustCommit(command.CreatePipe{Name: "office", Stopped: true, Change: command.PipeChange{All: true, Hosts: []string{"b1:6041"}, User: "u", Password: "p"}})
+	w.join()
+	w.settle(nil)
+	g := w.v.Groups[1]
+	mustCommit(command.AbandonReplica{Group: g.ID, Replica: g.Members[0].Replica, UUID: g.Members[0].UUID})
+	return w.commands
 }
 
 func record(t *testing.T, f io.Writer, commands []command.Envelope) {
