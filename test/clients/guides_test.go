@@ -176,6 +176,7 @@ func TestOffsiteBackupGuide(t *testing.T) {
 		programs.Query(t, old.Client, s)
 	}
 	b := backupHost{t, t.TempDir()}
+	b.must(host, "tnode backup schedule --local-disk $HOME/nas | grep ^AGE-SECRET-KEY >key.txt")
 	b.must(host, "mkdir storage; rclone config create storage alias remote=$HOME/storage\n"+setUp)
 	writeScript(t, filepath.Join(b.home, "alert"), "#!/bin/sh\necho alert sent: $ALERT_SUBJECT\n")
 	for i := range 3 {
