@@ -254,17 +254,17 @@ bench-speed: bench-programs ## rates and latencies; it needs an idle machine
 	bin/bench/backup -million 100 -window 10s
 	bin/bench/pipe -only 'trading day'
 	bin/bench/pipe -only statements
+	bin/bench/pipe -only 'idle hub'
+	$(MEASURE) ./test/bench/churn -series 2000000
 	bin/bench/ingest -rollup -for 65s -rounds 2
 	$(GOTEST) -p 1 -run xxx -bench . ./balance ./internal/sql ./internal/wal ./consensus/core ./vnode ./vnode/block ./vnode/scan ./replication/delta ./node/split/shipper ./node/api/rest
 
 bench-cost: bench-programs ## bytes, memory and slow links; it mostly waits, so other work may run beside it
 	bin/bench/pipe -only 'thin link'
-	bin/bench/pipe -only 'idle hub'
 	bin/bench/arbitrator -writes
 	bin/bench/arbitrator -for 30s
 	bin/bench/line -window 25s
-	$(MEASURE) ./test/bench/churn -series 2000000
-	bin/bench/ingest -sensors 24h -backfill
+	bin/bench/ingest -sensors 6h -backfill
 	bin/bench/ingest -sensors 10m -count 100000 -backfill
 	bin/bench/ingest -sensors 65m
 
