@@ -9,8 +9,7 @@ import (
 // BenchmarkPair measures the cost per proposal for both machines of a healthy pair, without disk,
 // network or state machine. It keeps 1,024 proposals of 16 bytes in flight.
 func BenchmarkPair(b *testing.B) {
-	s := &cluster{hosts: map[string]*host{}, offline: map[string]bool{}, hung: map[string]bool{}, arbitratorMsgs: map[string]int{}}
-	s.arb = newArbitrator()
+	s := newCluster(nil) // no check runs, so it needs no *testing.T
 	s.form(2, []string{"a", "b"})
 	s.run(6e9)
 	leader := s.hosts["a"]
