@@ -227,7 +227,6 @@ bench: bench-speed bench-cost ## the figures of docs/benchmarks; both of the fol
 bench-programs: build
 	$(GO) build -o bin/bench/ ./test/bench/...
 
-# The commands are those of the pages.
 MEASURE = $(GOTEST) -count=1 -v -timeout 1h
 
 bench-speed: bench-programs ## rates and latencies; it needs an idle machine

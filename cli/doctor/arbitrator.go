@@ -99,7 +99,8 @@ func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took ti
 	case errors.Is(err, errLargePackets):
 		return wrongMTU("arbitrator", at)
 	case err != nil:
-		return critical("arbitrator", "install tarbitrator on that machine, and run tarbitrator doctor there; or correct the arbitrator's address", "%s does not respond as an arbitrator: %v", at, err)
+		const remedy = "check the arbitrator's address; on that machine, install tarbitrator if it is missing, and run tarbitrator doctor"
+		return critical("arbitrator", remedy, "%s does not respond as an arbitrator: %v", at, err)
 	case answer.Witness == "":
 		return critical("arbitrator", "correct arbitrator in the configuration", "%s is a data host, not an arbitrator", at)
 	case took > slowArbitrator:
