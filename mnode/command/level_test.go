@@ -17,9 +17,10 @@ import (
 )
 
 // Every command and every field of the metadata either states an unreleased level or is listed in
-// testdata. That list describes the oldest supported release.
+// testdata. Each list describes a supported release.
 func TestEveryFieldStatesItsLevel(t *testing.T) {
 	checkReleasedLevel(t, level.Third, "testdata/third-level")
+	checkReleasedLevel(t, level.Fourth, "testdata/fourth-level")
 }
 
 func checkReleasedLevel(t *testing.T, want level.Level, file string) {
