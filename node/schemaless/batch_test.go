@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 func newCache(maxBytes int64) seriesCache {
@@ -59,6 +60,28 @@ func TestSeriesCacheFollowsCatalog(t *testing.T) {
 		}
 		if len(c.byKey) != megabytes-1 {
 			t.Errorf("the cache has %d MiB beside a catalog of %d MiB", len(c.byKey), megabytes)
+		}
+	}
+}
+
+// The handle of an entry keeps an expired table in memory, and the cache's limit does not count that.
+func TestSeriesCacheEvictsDroppedTables(t *testing.T) {
+	const generations, size = 10, 1000
+	c := newCache(math.MaxInt)
+	for generation := range generations {
+		for _, s := range c.byKey {
+			s.handle.Store(&catalog.Table{}) // it is in no index
+		}
+		for i := range size {
+			c.put(&series{key: fmt.Sprint(generation, "-", i)})
+		}
+	}
+	if len(c.byKey) > 2*size {
+		t.Errorf("the cache has %d series, and only %d have a table", len(c.byKey), size)
+	}
+	for i := range size {
+		if key := fmt.Append(nil, generations-1, "-", i); c.get(nil, key) == nil {
+			t.Fatalf("series %s was evicted, although the cache is not full", key)
 		}
 	}
 }

@@ -34,6 +34,9 @@ func (c *Catalog) unindexLocked(t *Table) {
 	}
 }
 
+// IsIndexed reports whether t is in a catalog's index of names. It may run concurrently with Apply.
+func (t *Table) IsIndexed() bool { return t.indexedIn.Load() != nil }
+
 // isCurrent reports whether t, which may be nil, is the result of Table for its name.
 func (c *Catalog) isCurrent(t *Table) bool {
 	return t != nil && t.indexedIn.Load() == c.identity && !t.Hidden()
