@@ -19,6 +19,11 @@ func installed(t *testing.T, version string) (*machines, *client.Client) {
 	t.Helper()
 	b := boot(t)
 	b.version = version
+	if version == "previous" { // release 0.3.0 cannot be set up with Debian's line for the machine's own name
+		for _, name := range rig.AllMachines {
+			b.sh(name, "sed -i s/^127.0.1.1/"+b.Address(name)+"/ /etc/hosts")
+		}
+	}
 	b.follow(rewritten(b.page("getting-started/install.md#create-the-cluster"), " --tls", "")...)
 	b.sh(rig.A, `tnode sql -s "CREATE DATABASE plant; CREATE TABLE plant.p1 (ts TIMESTAMP, temp DOUBLE); INSERT INTO plant.p1 VALUES (NOW, 21.5)"`)
 	clients := b.clients()
