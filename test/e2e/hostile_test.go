@@ -127,7 +127,10 @@ func TestHostileWrites(t *testing.T) {
 	}
 	// The rate-limited comparison would take minutes to end. The digests read the same rows at once.
 	query(t, c.Client, "ALTER CLUSTER COMPARE REPLICAS")
-	vnodes, err := c.Client.Vnodes(t.Context(), c.Hosts[0].HTTP)
+	config := client.DefaultConfig()
+	config.Timeout = 3 * time.Minute // the digests share two cores with the comparison and with other tests
+	patient := programs.DialWith(t, config, c.Hosts...)
+	vnodes, err := patient.Vnodes(t.Context(), c.Hosts[0].HTTP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +139,7 @@ func TestHostileWrites(t *testing.T) {
 	c.RestartHosts()
 	// The client would not repeat an INSERT with NOW that waits too long for the election.
 	query(t, c.Client, fmt.Sprintf("INSERT INTO d.t VALUES (%d, 1)", time.Now().UnixMilli()))
-	checkSameDigests(t, c.Client, c.Hosts[0], c.Hosts[1], vnodes[0].Rows+vnodes[1].Rows+1)
+	checkSameDigests(t, patient, c.Hosts[0], c.Hosts[1], vnodes[0].Rows+vnodes[1].Rows+1)
 	checkPeakMemory(t, c)
 }
 
