@@ -216,6 +216,11 @@ func (r *Rig) Admit(ctx context.Context, member, name string) error {
 	return r.SQL(ctx, member, statement)
 }
 
+// SavedView returns the metadata with which a host would start now.
+func (r *Rig) SavedView(name string) (*meta.View, error) {
+	return record.LoadView(filepath.Join(r.data(name), dataName))
+}
+
 // AdmissionStatement returns the statement that admits a host. It waits until that host has created its directory.
 func (r *Rig) AdmissionStatement(ctx context.Context, name string) (string, error) {
 	for {
