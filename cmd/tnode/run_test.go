@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 	"github.com/tarbitrator/tarbitrator/test/support/vtest"
@@ -15,6 +17,22 @@ import (
 
 // commandMu lets one command run at a time, because the standard streams and the flags for help are global.
 var commandMu sync.Mutex
+
+var realStderr = os.Stderr
+
+// duplicateStderr gives os.Stderr its own descriptor. The runtime still writes panics to realStderr.
+func duplicateStderr() {
+	fd, err := unix.FcntlInt(realStderr.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		panic(err)
+	}
+	os.Stderr = os.NewFile(uintptr(fd), realStderr.Name())
+}
+
+// redirectStderr does not assign os.Stderr, because the gossip library of a host in this process reads that variable.
+func redirectStderr(t *testing.T, to *os.File) {
+	vtest.Must(t, unix.Dup3(int(to.Fd()), int(os.Stderr.Fd()), unix.O_CLOEXEC))
+}
 
 // runPiped runs a command line in this process. Its standard input is a pipe that delivers input.
 func runPiped(t *testing.T, input string, args ...string) (code int, stdout, stderr string) {
@@ -42,8 +60,10 @@ func runPiped(t *testing.T, input string, args ...string) (code int, stdout, std
 
 	commandMu.Lock()
 	defer commandMu.Unlock()
-	defer func(in, out, log *os.File) { os.Stdin, os.Stdout, os.Stderr = in, out, log }(os.Stdin, os.Stdout, os.Stderr)
-	os.Stdin, os.Stdout, os.Stderr = in, out, log
+	defer func(in, out *os.File) { os.Stdin, os.Stdout = in, out }(os.Stdin, os.Stdout)
+	os.Stdin, os.Stdout = in, out
+	redirectStderr(t, log)
+	defer redirectStderr(t, realStderr)
 	code = run(t.Context(), append([]string{"tnode"}, args...))
 	return code, stdout, stderr // the deferred calls fill in the texts
 }

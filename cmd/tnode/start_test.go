@@ -14,6 +14,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("RUN_AS_TNODE") != "" {
 		main()
 	}
+	duplicateStderr()
 	os.Exit(m.Run())
 }
 
