@@ -32,7 +32,8 @@ const patchDir = "test/sim/planted"
 
 func main() {
 	only := flag.String("only", "*", "plant only the names that match this `pattern`")
-	seeds := flag.Int("seeds", 2000, "maximum number of seeds per patch")
+	// A scripted scenario gets about one seed in 400, and may expose a bug with only one in six of them.
+	seeds := flag.Int("seeds", 20_000, "maximum number of seeds per patch")
 	from := flag.Int("from", 1, "first `seed`")
 	flag.Parse()
 	if err := run(*only, *from, *seeds); err != nil {
