@@ -63,7 +63,7 @@ func DnodeStatus(t testing.TB, c *client.Client, dnode string) (status, why stri
 func InsertRows(t testing.TB, c *client.Client, from, to int) {
 	t.Helper()
 	for n := from; n < to; n++ {
-		Query(t, c, fmt.Sprintf("INSERT INTO d.t VALUES (%d, %d)", 1_700_000_000_000+n, n))
+		Query(t, c, fmt.Sprintf("INSERT INTO d.t VALUES (%d, %d)", 1_700_000_000_000+int64(n), n))
 	}
 }
 
