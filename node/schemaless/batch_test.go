@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
 func newCache(maxBytes int64) seriesCache {
@@ -66,23 +67,41 @@ func TestSeriesCacheFollowsCatalog(t *testing.T) {
 
 // The handle of an entry keeps an expired table in memory, and the cache's limit does not count that.
 func TestSeriesCacheEvictsDroppedTables(t *testing.T) {
-	const generations, size = 10, 1000
+	const live, total = 1000, 10_000
+	tables, err := catalog.Load(kv.New().Map)
+	if err != nil {
+		t.Fatal(err)
+	}
 	c := newCache(math.MaxInt)
-	for generation := range generations {
-		for _, s := range c.byKey {
-			s.handle.Store(&catalog.Table{}) // it is in no index
+	for n := 1; n <= total; n++ {
+		s := &series{key: fmt.Sprint(n)}
+		table := &catalog.Table{Name: s.key, ID: catalog.ObjectID(n)}
+		tables.PutTable(table)
+		if n%2 == 0 { // a series that was written only once has no handle yet
+			s.handle.Store(table)
 		}
-		for i := range size {
-			c.put(&series{key: fmt.Sprint(generation, "-", i)})
+		c.put(s)
+		if n > live {
+			tables.RemoveTable(catalog.ObjectID(n - live))
 		}
 	}
-	if len(c.byKey) > 2*size {
-		t.Errorf("the cache has %d series, and only %d have a table", len(c.byKey), size)
-	}
-	for i := range size {
-		if key := fmt.Append(nil, generations-1, "-", i); c.get(nil, key) == nil {
-			t.Fatalf("series %s was evicted, although the cache is not full", key)
+	for n := total - live + 1; n <= total; n++ {
+		if c.get(nil, fmt.Append(nil, n)) == nil {
+			t.Fatalf("series %d was evicted, although it has a table and the cache is not full", n)
 		}
+	}
+	dropped, bytes := 0, int64(0)
+	for _, s := range c.byKey {
+		bytes += s.bytes()
+		if s.handle.Load() != nil && tables.Table(s.key) == nil {
+			dropped++
+		}
+	}
+	if dropped > len(c.byKey)/sampledEntries {
+		t.Errorf("%d of %d entries keep a dropped table in memory", dropped, len(c.byKey))
+	}
+	if bytes != c.bytes {
+		t.Errorf("the cache counts %d bytes, and has %d", c.bytes, bytes)
 	}
 }
 

@@ -88,7 +88,8 @@ func (cl *cluster) bootstrap() {
 		cl.must(cl.SQL(ctx, rig.A, "CREATE TABLE "+table(i)+" (ts TIMESTAMP, n BIGINT)"))
 	}
 	cl.awaitHealthy()
-	// Until then, a host that restarts is still new: it serves nothing before a master has checked its settings.
+	// The metadata must list the configuration files of both hosts. Otherwise a restarted B would count
+	// as a new host, which refuses all clients until a master has checked its settings.
 	cl.await("the join of the second host is complete", func() bool {
 		v, err := cl.SavedView(rig.B)
 		return err == nil && len(v.Files) == 2

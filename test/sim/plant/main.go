@@ -32,7 +32,7 @@ const patchDir = "test/sim/planted"
 
 func main() {
 	only := flag.String("only", "*", "plant only the names that match this `pattern`")
-	// A scripted scenario gets about one seed in 400, and may expose a bug with only one in six of them.
+	// A scripted scenario gets about one seed in 400, and only one in six of those seeds may expose a bug.
 	seeds := flag.Int("seeds", 20_000, "maximum number of seeds per patch")
 	from := flag.Int("from", 1, "first `seed`")
 	flag.Parse()

@@ -216,7 +216,7 @@ func (r *Rig) Admit(ctx context.Context, member, name string) error {
 	return r.SQL(ctx, member, statement)
 }
 
-// SavedView returns the metadata with which a host would start now.
+// SavedView returns the copy of the metadata in a host's data directory.
 func (r *Rig) SavedView(name string) (*meta.View, error) {
 	return record.LoadView(filepath.Join(r.data(name), dataName))
 }
