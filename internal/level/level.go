@@ -22,14 +22,18 @@ const (
 	None   Level = 0 // no requirement; also the level of a cluster before its bootstrap
 	Third  Level = 3 // everything in release 0.3.0
 	Fourth Level = 4 // everything that release 0.4.0 adds
+	Fifth  Level = 5 // everything that release 0.5.0 adds
 )
 
 // Newest is the highest level that this program supports.
-const Newest = Fourth
+const Newest = Fifth
 
 // OldestPeer is the level of the oldest program that this one connects to: the previous release.
-// It is also the level of the oldest data that this program reads.
-const OldestPeer = Third
+const OldestPeer = Fourth
+
+// OldestData is the level of the oldest data directory or backup that this program reads.
+// Unlike OldestPeer, it does not rise with a release, because a backup must stay readable for years.
+const OldestData = Third
 
 // Max is the highest level that the handshake between hosts can encode.
 const Max Level = 127
@@ -37,8 +41,8 @@ const Max Level = 127
 // Has reports whether level l includes feature.
 func (l Level) Has(feature Level) bool { return l >= feature }
 
-// IsRetired reports whether l is the level of a release that this program no longer supports.
-func (l Level) IsRetired() bool { return l != None && l < OldestPeer }
+// IsRetired reports whether l is the level of a release whose data this program cannot read.
+func (l Level) IsRetired() bool { return l != None && l < OldestData }
 
 // Of returns the level that is needed to read v: the highest level of its non-zero fields. A field
 // declares its level with a struct tag such as `level:"4"`. Of does not look inside maps.

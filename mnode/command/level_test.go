@@ -26,7 +26,7 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 func checkReleasedLevel(t *testing.T, want level.Level, file string) {
 	var found []string
 	visit := func(path string, l level.Level) {
-		if max(l, level.OldestPeer) == want {
+		if max(l, level.OldestData) == want {
 			found = append(found, path)
 		}
 	}
@@ -125,7 +125,7 @@ func TestNewerLevelStopsTheReplica(t *testing.T) {
 }
 
 func TestRetiredLevelIsRefused(t *testing.T) {
-	for l, want := range map[level.Level]error{level.None: nil, 1: meta.ErrOlder, level.OldestPeer - 1: meta.ErrOlder, level.OldestPeer: nil} {
+	for l, want := range map[level.Level]error{level.None: nil, 1: meta.ErrOlder, level.OldestData - 1: meta.ErrOlder, level.OldestData: nil} {
 		for _, c := range []Command{BootstrapCluster{Level: l}, SetLevel{Level: l}} {
 			b, err := Envelope{At: t0, Command: c}.Encode()
 			if err != nil {
@@ -144,7 +144,7 @@ func TestRetiredLevelIsRefused(t *testing.T) {
 // A stream that release 0.2.0 has created keeps its retired fields at level 3.
 func TestUnknownFieldIsOlderOrNewer(t *testing.T) {
 	const view = `{"Databases":[{"Rollups":[{"TargetSerial":7}]}],"Level":%d}`
-	for l, want := range map[level.Level]error{level.OldestPeer: meta.ErrOlder, level.Newest + 1: meta.ErrNewer} {
+	for l, want := range map[level.Level]error{level.OldestData: meta.ErrOlder, level.Newest + 1: meta.ErrNewer} {
 		if _, err := meta.DecodeView(fmt.Appendf(nil, view, l)); !errors.Is(err, want) {
 			t.Errorf("level %d: got %v, want %v", l, err, want)
 		}

@@ -38,7 +38,7 @@ func DecodeView(b []byte) (*View, error) {
 	v := new(View)
 	err := DecodeStrict(b, v) // an unknown field does not stop the decoding of the others
 	// No later release adds a field to an earlier level, so an unknown one there has been retired.
-	hasRetiredField := err != nil && v.Level == level.OldestPeer
+	hasRetiredField := err != nil && v.Level == level.OldestData
 	if v.Level.IsRetired() || hasRetiredField {
 		return nil, fmt.Errorf("decode view of feature level %d: %w", v.Level, ErrOlder)
 	}

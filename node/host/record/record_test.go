@@ -148,7 +148,7 @@ func TestRecordRefusesOlderPrograms(t *testing.T) {
 
 // Any of three files may show that an unsupported release has written the directory.
 func TestRecordRefusesOlderDirectories(t *testing.T) {
-	old := &meta.View{Level: level.OldestPeer - 1}
+	old := &meta.View{Level: level.OldestData - 1}
 	for name, write := range map[string]func(dir string, r *Record) error{
 		"record": func(_ string, r *Record) error { return r.RaiseLevel(old.Level) },
 		"view":   func(dir string, _ *Record) error { return SaveView(dir, old) },
