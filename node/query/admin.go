@@ -77,9 +77,13 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 
 	// Users and grants.
 	case *sql.CreateUser:
-		return access.WithGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, command.Account(q.Account)) })
+		return access.WithGate(ctx, e.hashing, s, "account changes", func() error {
+			return e.cluster.CreateUser(ctx, q.Name, q.Password, command.Account(q.Account))
+		})
 	case *sql.AlterUser:
-		return access.WithGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, command.Account(q.Account)) })
+		return access.WithGate(ctx, e.hashing, s, "account changes", func() error {
+			return e.cluster.AlterUser(ctx, q.Name, q.Password, command.Account(q.Account))
+		})
 	case *sql.DropUser:
 		return e.cluster.Exec(ctx, command.DropUser{Name: q.Name})
 	case *sql.Grant:
@@ -89,7 +93,9 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 
 	// Placement of replicas and leaders.
 	case *sql.Balance:
-		return e.cluster.Exec(ctx, command.BeginRound{Scope: meta.Scope{Leaders: q.Leader, Database: q.Database, Group: id.Group(q.Vgroup)}})
+		return e.cluster.Exec(ctx, command.BeginRound{
+			Scope: meta.Scope{Leaders: q.Leader, Database: q.Database, Group: id.Group(q.Vgroup)},
+		})
 	case *sql.Redistribute:
 		c := command.MoveGroup{Group: id.Group(q.Vgroup), Reason: "REDISTRIBUTE VGROUP"}
 		for _, n := range q.Dnodes {
@@ -127,7 +133,13 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		}
 		c.All = len(c.Databases) == 0
 		noRemovals := q.Source.Removals != nil && !*q.Source.Removals
-		return e.execEverywhere(ctx, command.CreatePipe{Name: q.Name, Lenient: q.IfNotExists, Change: c, Suffix: q.Sink.Suffix, NoRemovals: noRemovals})
+		return e.execEverywhere(ctx, command.CreatePipe{
+			Name:       q.Name,
+			Lenient:    q.IfNotExists,
+			Change:     c,
+			Suffix:     q.Sink.Suffix,
+			NoRemovals: noRemovals,
+		})
 	case *sql.AlterPipe:
 		c, err := pipeChange(q.Source, q.Sink)
 		if err != nil {
@@ -200,7 +212,8 @@ func (e *Engine) resumeJob(ctx context.Context, job uint64) error {
 // its programs and paths, which SQL alone does not allow.
 func (e *Engine) admitHost(s access.Session, run func() error) error {
 	if e.config.LocalAdmission && s.Address != access.SocketAddress {
-		return meta.Errorf(errcode.Denied, "Permission denied: only root on a data host can admit a host (remoteAdmission 0): run tnode invite or tnode sql there")
+		return meta.Errorf(errcode.Denied,
+			"Permission denied: only root on a data host can admit a host (remoteAdmission 0): run tnode invite or tnode sql there")
 	}
 	return run()
 }

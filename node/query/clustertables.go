@@ -53,7 +53,10 @@ func showSystemTables(ctx context.Context, q *sql.Show) (*Result, error) {
 func (s *selection) clusterTable(ctx context.Context, name sql.TableName) (*plan.Table, error) {
 	q := &sql.Show{Kind: clusterTables[name.Name]}
 	if q.Kind == 0 {
-		return nil, &sql.Error{Code: errcode.NotSupported, Text: sql.UnsupportedWord(name.String(), name.Name).Error() + sql.Suggest(name.Name, systemTableNames())}
+		return nil, &sql.Error{
+			Code: errcode.NotSupported,
+			Text: sql.UnsupportedWord(name.String(), name.Name).Error() + sql.Suggest(name.Name, systemTableNames()),
+		}
 	}
 	if err := s.access.Allow(ctx, s.session, selectOf(s.parsed), q.Permissions()...); err != nil {
 		return nil, err
@@ -80,6 +83,7 @@ func inVersion3Terms(kind sql.ShowKind, shown *route.Part) *route.Part {
 	if kind == sql.ShowMnodes {
 		columns = append(columns, varchar("status", 9))
 	}
+
 	p := route.NewPart(columns...)
 	for _, row := range shown.AllRows() {
 		if kind == sql.ShowDnodes && row[0].Int == 0 { // the arbitrator is not a dnode

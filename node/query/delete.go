@@ -106,8 +106,16 @@ func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *sou
 	if err := checkNoUser(q.Where); err != nil {
 		return op.Delete{}, err
 	}
+
 	// Without StrictText, "site = 0" would match every site that does not start with a number.
-	env := &expr.Env{Time: r.Time, Precision: src.Vnode.Precision(), Memory: m, Database: r.Database, Cancelled: exec.CancelCheck(ctx), StrictText: true}
+	env := &expr.Env{
+		Time:       r.Time,
+		Precision:  src.Vnode.Precision(),
+		Memory:     m,
+		Database:   r.Database,
+		Cancelled:  exec.CancelCheck(ctx),
+		StrictText: true,
+	}
 	w, err := queryplan.Where(q.Where, env, &queryplan.Table{Name: q.Table, Schema: src.declaration()}, func(where sql.Expr, scope expr.Scope) error {
 		return checkBoolean(env, where, scope)
 	})
@@ -119,7 +127,14 @@ func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *sou
 			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
 				"find the timestamps with SELECT, and delete each range separately", src.Schema.Time.Name)}
 	}
-	return op.Delete{Table: src.Name, Stable: src.isSuperTable(), SchemaHash: src.Schema.Hash(), Range: w.Range, Tables: w.TablePredicate(m, src.Schema)}, nil
+
+	return op.Delete{
+		Table:      src.Name,
+		Stable:     src.isSuperTable(),
+		SchemaHash: src.Schema.Hash(),
+		Range:      w.Range,
+		Tables:     w.TablePredicate(m, src.Schema),
+	}, nil
 }
 
 // checkBoolean refuses a DELETE condition unless it, and every operand of AND, OR and NOT in it,
@@ -162,7 +177,9 @@ func checkNoUser(where sql.Expr) (err error) {
 }
 
 // compileAndCountDelete compiles and validates a DELETE, and counts the rows that it matches.
-func (e *Engine) compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request) (op.Op, int64, error) {
+func (e *Engine) compileAndCountDelete(
+	ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request,
+) (op.Op, int64, error) {
 	op, err := e.selectDelete(ctx, src, q, r)
 	if err == nil {
 		err = v.CheckDelete(op)
@@ -204,6 +221,7 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 	if err != nil {
 		return nil, fmt.Errorf("%w: time zone of a DELETE: %w", outcome.ErrNotRun, err)
 	}
+
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
@@ -211,6 +229,7 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 	if err != nil {
 		return nil, err
 	}
+
 	g, _ := e.cluster.View().Group(v.Group())
 	r := &route.Request{
 		Account: cmp.Or(req.Account, forwardedAccount), Text: string(req.Text), Database: g.Database,
@@ -224,6 +243,7 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 	if r.Grace != (meta.Grace{}) {
 		r.Grace.Dropped = superTableDeleteID(r.Grace.Dropped, req.Number)
 	}
+
 	return e.deletePlans.get(plan.DefinitionStep{Number: req.Number, Group: v.Group()}, req.Floor, func() (change op.Delete, err error) {
 		err = e.config.Attempts.Do(ctx, req.Job, 0, func(ctx context.Context) (err error) {
 			if e.cluster.View().Job(req.Job).Failures > 0 { // it may have killed a host that is not back yet

@@ -211,6 +211,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		return nil, &sql.Error{Code: errcode.Identifier, Text: fmt.Sprintf(
 			"Invalid identifier name: the default database has %d bytes, at most %d", len(s.Database), sql.MaxDatabaseName)}
 	}
+
 	waitCtx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
 	leave, err := e.admit(waitCtx, s, statement)
@@ -219,11 +220,13 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	}
 	leave = sync.OnceFunc(leave)
 	defer leave()
+
 	text := string(statement)
 	parsed, err := e.parse(waitCtx, s, statement, text)
 	if err != nil {
 		return nil, err
 	}
+
 	s.Database = e.DatabaseName(s.Database)
 	s.Zone = cmp.Or(s.Zone, e.config.Zone)
 	properties, view := sql.PropertiesOf(parsed), e.cluster.View()
@@ -234,12 +237,14 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if properties.Effect != sql.ReadsOnly {
 		waitCtx = rpc.WithWriter(waitCtx, view, s.User)
 	}
+
 	needs, matches, err := e.expandPatterns(waitCtx, s, parsed)
 	if err != nil {
 		return nil, err
 	}
 	s.Permit = e.access.NewPermit(s, needs...)
 	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, needs...) })
+
 	var result *Result
 	if err == nil {
 		var endChange func()
@@ -258,12 +263,16 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 			result, err = e.runReserved(waitCtx, c)
 		}
 	}
+
+	// The caller reads the rows after Run has returned, so the result keeps the permit. The account may already
+	// have lost a right while the first page was computed.
 	if err == nil && !result.IsRowCount() {
 		result.permit = s.Permit
 		if err = s.Permit.Check(ctx); err != nil {
 			result.Close()
 		}
 	}
+
 	e.access.AuditStatement(s, parsed, err)
 	if err != nil {
 		if ctxErr := ctx.Err(); ctxErr != nil {
@@ -292,6 +301,7 @@ func (e *Engine) run(ctx context.Context, c Call) (*Result, error) {
 	if h := e.handlers[kindOf(parsed)]; h != nil {
 		return h(ctx, c)
 	}
+
 	moment := sql.TimeContext{Now: time.Now(), Zone: s.Zone}
 	switch q := parsed.(type) {
 	case *sql.Insert:
@@ -319,5 +329,6 @@ func (e *Engine) run(ctx context.Context, c Call) (*Result, error) {
 	case sql.Change:
 		return e.runChange(ctx, s, q.Target(), &route.Request{Time: moment, Text: text, Parsed: q, Account: s.Account()})
 	}
+
 	return &Result{}, e.administer(ctx, s, parsed)
 }

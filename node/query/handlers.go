@@ -63,7 +63,9 @@ func HandlePart[S sql.Statement](e *Engine, example S, h func(context.Context, *
 
 // List returns the rows that build collects from all hosts or vgroups, up to 2 MiB from each. Only a few
 // lists are built at a time. description is as for access.Enter.
-func (e *Engine) List(ctx context.Context, s access.Session, description string, build func() (*route.Part, error)) (result *Result, err error) {
+func (e *Engine) List(
+	ctx context.Context, s access.Session, description string, build func() (*route.Part, error),
+) (result *Result, err error) {
 	err = access.WithGate(ctx, e.listing, s, description, func() error {
 		p, err := build()
 		if err == nil {
@@ -77,7 +79,9 @@ func (e *Engine) List(ctx context.Context, s access.Session, description string,
 // RunCopy runs a long statement that copies rows, and returns the number that work has counted. SHOW QUERIES
 // has that number in rows_read, and KILL QUERY cancels work. queryTimeout does not apply.
 // work is called again if a split replaces the vgroups.
-func (e *Engine) RunCopy(ctx context.Context, s access.Session, q sql.Statement, work func(context.Context, *atomic.Int64) error) (rows int64, _ error) {
+func (e *Engine) RunCopy(
+	ctx context.Context, s access.Session, q sql.Statement, work func(context.Context, *atomic.Int64) error,
+) (rows int64, _ error) {
 	running := e.queries.begin(ctx, s, q.String(), nil, nil)
 	defer running.end()
 	defer context.AfterFunc(ctx, func() { running.cancel(context.Cause(ctx)) })()

@@ -57,6 +57,7 @@ type resultWriter struct {
 func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, result *Result) (*resultWriter, error) {
 	ctx, cancel := s.WithMaxWait(ctx)
 	defer cancel()
+
 	db, err := s.router.Database(ctx, s.session.DatabaseOf(q.Table))
 	if err != nil {
 		return nil, err
@@ -68,10 +69,17 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 	if schema.Super {
 		return nil, sql.Unsupported("INSERT ... SELECT into a super table")
 	}
-	w := &resultWriter{selection: s, table: sql.TableName{Database: db.Name, Name: q.Table.Name}, names: q.Columns, precision: db.Options.TimeUnit()}
+
+	w := &resultWriter{
+		selection: s,
+		table:     sql.TableName{Database: db.Name, Name: q.Table.Name},
+		names:     q.Columns,
+		precision: db.Options.TimeUnit(),
+	}
 	if w.precision != result.Precision {
 		return nil, sql.Unsupported("INSERT ... SELECT between different precisions")
 	}
+
 	all := make([]string, len(schema.Columns))
 	for i, c := range schema.Columns {
 		all[i] = c.Name
@@ -80,8 +88,10 @@ func (s *selection) newResultWriter(ctx context.Context, q *sql.InsertSelect, re
 		w.names = all
 	}
 	if len(w.names) != len(result.Columns) {
-		return nil, &sql.Error{Code: errcode.ColumnCount, Text: fmt.Sprintf("Illegal number of columns: the query returns %d for the %d of %s", len(result.Columns), len(w.names), q.Table.Name)}
+		return nil, &sql.Error{Code: errcode.ColumnCount, Text: fmt.Sprintf(
+			"Illegal number of columns: the query returns %d for the %d of %s", len(result.Columns), len(w.names), q.Table.Name)}
 	}
+
 	for _, name := range w.names {
 		i := slices.Index(all, name)
 		if i < 0 {

@@ -33,7 +33,9 @@ import (
 const maxPageDuration = time.Second
 
 // open returns a function that fetches pages for each vgroup with matching tables.
-func (s *selection) open(db meta.Database, t *plan.Table, r route.PageRequest, leaf *exec.Leaf, missing missingColumns) (fetches []exec.Fetch) {
+func (s *selection) open(
+	db meta.Database, t *plan.Table, r route.PageRequest, leaf *exec.Leaf, missing missingColumns,
+) (fetches []exec.Fetch) {
 	names := leaf.Names
 	if !t.Super {
 		names = []string{t.Name.Name}
@@ -89,10 +91,12 @@ func (s *selection) fetcher(db meta.Database, g id.Group, first route.PageReques
 	return func(ctx context.Context, m *alloc.Allocator, after *route.Position, bytes int) (_ *route.Page, err error) {
 		defer recoverQuery(s.log, &err)
 		defer alloc.Recover(&err)
+
 		r := first
 		if r.After, r.Bytes = after, min(bytes, s.config.PageBytes); after != nil {
 			r.Schema = 0 // a later ALTER matters only if it changes the columns of the pages
 		}
+
 		ctx, cancel := s.WithMaxWait(ctx)
 		defer cancel()
 		p, err := s.fetchAtHorizon(ctx, m, g, &r, horizon)
@@ -133,12 +137,15 @@ func (h *horizons) of(g id.Group, r *route.PageRequest) *atomic.Uint64 {
 
 // fetchAtHorizon is fetchPage at a shared horizon. Of concurrent first pages, the fastest sets the
 // horizon, and those with another one are fetched again.
-func (s *selection) fetchAtHorizon(ctx context.Context, m *alloc.Allocator, g id.Group, r *route.PageRequest, horizon *atomic.Uint64) (*route.Page, error) {
+func (s *selection) fetchAtHorizon(
+	ctx context.Context, m *alloc.Allocator, g id.Group, r *route.PageRequest, horizon *atomic.Uint64,
+) (*route.Page, error) {
 	r.Horizon = horizon.Load()
 	p, err := s.fetchPage(ctx, m, g, r)
 	if err != nil || r.Horizon != 0 {
 		return p, err
 	}
+
 	horizon.CompareAndSwap(0, p.Horizon)
 	if r.Horizon = horizon.Load(); r.Horizon == p.Horizon {
 		return p, nil
@@ -239,6 +246,7 @@ func tablePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *exp
 	if err != nil {
 		return nil, err
 	}
+
 	schema := src.declaration()
 	if r.Merged != nil {
 		schema = *r.Merged
@@ -247,6 +255,7 @@ func tablePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *exp
 	if err != nil { // the coordinator has compiled the same fragment
 		return nil, causeOr(ctx, fault.ErrSchemaChanged)
 	}
+
 	if r.Merged != nil {
 		if err := leaf.Bind(r.Fragment.From.Table.Database, src.Schema); err != nil {
 			return nil, err
@@ -257,5 +266,6 @@ func tablePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *exp
 			return nil, err
 		}
 	}
+
 	return leaf.Page(ctx, m, exec.Source(*src), r)
 }

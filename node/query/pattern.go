@@ -52,13 +52,16 @@ func (e *Engine) expandPatterns(ctx context.Context, s access.Session, parsed sq
 	if database := sql.PropertiesOf(parsed).Database; e.isPattern(database) {
 		return nil, nil, sql.MisplacedPattern(database)
 	}
+
 	needs := parsed.Permissions()
 	if !slices.ContainsFunc(needs, func(n sql.Permission) bool { return sql.HasWildcard(n.On.Database) }) {
 		return needs, nil, nil
 	}
+
 	refreshCtx, cancel := context.WithTimeout(ctx, patternRefreshTimeout)
 	defer cancel()
 	_, _ = e.cluster.Refresh(refreshCtx) // without an mnode leader, this host's view serves
+
 	var expanded []sql.Permission
 	matches := patternMatches{}
 	for _, n := range needs {
@@ -72,6 +75,7 @@ func (e *Engine) expandPatterns(ctx context.Context, s access.Session, parsed sq
 		case seen:
 			continue
 		}
+
 		databases, err := e.readableMatches(ctx, s, n.On)
 		if err != nil {
 			return nil, nil, err
@@ -82,7 +86,8 @@ func (e *Engine) expandPatterns(ctx context.Context, s access.Session, parsed sq
 		}
 		if len(expanded) > maxPatternMatches {
 			return nil, nil, &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
-				"Invalid parameters: the patterns of the statement match more than %d databases in all: use fewer or narrower patterns", maxPatternMatches)}
+				"Invalid parameters: the patterns of the statement match more than %d databases in all: use fewer or narrower patterns",
+				maxPatternMatches)}
 		}
 	}
 	return expanded, matches, nil
@@ -122,8 +127,10 @@ func (s *selection) lookUpPattern(ctx context.Context, pattern sql.TableName) (*
 		return nil, 0, err
 	}
 	if len(members) == 0 {
-		return nil, 0, route.NoTableError(fmt.Sprintf("%s: no matching database has such a table that user %s may read", pattern, s.session.User))
+		return nil, 0, route.NoTableError(fmt.Sprintf(
+			"%s: no matching database has such a table that user %s may read", pattern, s.session.User))
 	}
+
 	t := &plan.Table{Name: pattern}
 	var precision sql.Precision
 	t.Schema, precision = mergeMembers(s.env.Memory, members)
@@ -159,6 +166,7 @@ func (s *selection) findMembers(ctx context.Context, pattern sql.TableName) ([]*
 		}
 		members = append(members, m)
 	}
+
 	// fetchSchema charges a MiB for each response in progress. Each round is charged before the next one begins.
 	const concurrentSchemas = 4
 	for round := range slices.Chunk(remote, concurrentSchemas) {
@@ -220,7 +228,10 @@ func (s *selection) openMember(m *member, r route.PageRequest, leaf *exec.Leaf, 
 		fetches[i] = func(ctx context.Context, a *alloc.Allocator, after *route.Position, bytes int) (*route.Page, error) {
 			p, err := fetch(ctx, a, after, bytes)
 			if err != nil && s.isGone(m, err) { // this code restarts the query, unless the client has received rows
-				err = &sql.Error{Code: sql.Code(outcome.Coded(fault.ErrSchemaChanged).Code), Text: m.Name.String() + " was dropped while the query read it; retry the query"}
+				err = &sql.Error{
+					Code: sql.Code(outcome.Coded(fault.ErrSchemaChanged).Code),
+					Text: m.Name.String() + " was dropped while the query read it; retry the query",
+				}
 			}
 			return p, err
 		}

@@ -87,6 +87,7 @@ func mergeMembers(memory *alloc.Allocator, members []*member) (route.Schema, sql
 		times.vote(m.timeForm())
 	}
 	time := times.winner
+
 	var columns []mergedColumn
 	indexes := map[string]int{}
 	for _, m := range members {
@@ -98,6 +99,8 @@ func mergeMembers(memory *alloc.Allocator, members []*member) (route.Schema, sql
 			columns[indexes[c.Name]].form.vote(form)
 		}
 	}
+
+	// The winners are known only after all members have voted, so a second pass finds the conflicts and lengths.
 	merged := route.Schema{Merged: true, Columns: []sql.Column{members[0].Columns[0]}}
 	merged.Columns[0].Name = time.name
 	for _, m := range members {
@@ -113,6 +116,7 @@ func mergeMembers(memory *alloc.Allocator, members []*member) (route.Schema, sql
 			}
 		}
 	}
+
 	for _, u := range columns {
 		c := sql.Column{Name: u.name, Type: u.form.winner.Type, Length: u.length}
 		if u.form.winner.isTag {

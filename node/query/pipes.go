@@ -45,7 +45,10 @@ func (e *Engine) execEverywhere(ctx context.Context, c command.Command) error {
 // pipeChange converts the options of CREATE PIPE or ALTER PIPE for the mnode.
 func pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, error) {
 	if ca := sink.CA; ca != nil && *ca != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(*ca)) {
-		return command.PipeChange{}, &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name"}
+		return command.PipeChange{}, &sql.Error{
+			Code: errcode.Invalid,
+			Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name",
+		}
 	}
 	return command.PipeChange{
 		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,

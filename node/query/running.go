@@ -33,9 +33,15 @@ import (
 
 var errKilled = &sql.Error{Code: errcode.Killed, Text: "Query killed: it was stopped by KILL QUERY"}
 
-var errInternal = &sql.Error{Code: errcode.Internal, Text: "Internal error: the query failed because of a bug; please report it with the log of tnode"}
+var errInternal = &sql.Error{
+	Code: errcode.Internal,
+	Text: "Internal error: the query failed because of a bug; please report it with the log of tnode",
+}
 
-var errColumnTooLong = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: the query must hold more than 2 GiB of one column: narrow the time range or add a LIMIT"}
+var errColumnTooLong = &sql.Error{
+	Code: errcode.Invalid,
+	Text: "Invalid parameters: the query must hold more than 2 GiB of one column: narrow the time range or add a LIMIT",
+}
 
 // recoverQuery, when deferred, turns a panic into errInternal. A query only reads, so a bug in it
 // need not stop the host.
@@ -84,7 +90,14 @@ type runningQuery struct {
 
 // begin registers a query. w is nil if share is that of a Task. The caller must call end.
 func (r *queryRegistry) begin(ctx context.Context, s access.Session, text string, w *memory.Work, share *memory.Share) *runningQuery {
-	q := &runningQuery{registry: r, session: s, text: sql.Truncate(text, show.MaxSQLBytes), textBytes: len(text), started: time.Now(), share: share}
+	q := &runningQuery{
+		registry:  r,
+		session:   s,
+		text:      sql.Truncate(text, show.MaxSQLBytes),
+		textBytes: len(text),
+		started:   time.Now(),
+		share:     share,
+	}
 	if w != nil {
 		q.ctx, q.cancel = w.Context()
 	} else {
@@ -126,7 +139,10 @@ func (q *runningQuery) startTimeout() (stop func()) {
 		return func() {}
 	}
 	timer := time.AfterFunc(limit-q.busy, func() {
-		q.cancel(&sql.Error{Code: errcode.QueryTimeout, Text: fmt.Sprintf("Query timed out after %s: narrow the query, or raise queryTimeout", limit)})
+		q.cancel(&sql.Error{
+			Code: errcode.QueryTimeout,
+			Text: fmt.Sprintf("Query timed out after %s: narrow the query, or raise queryTimeout", limit),
+		})
 	})
 	return func() { timer.Stop() }
 }
@@ -163,8 +179,8 @@ func (q *runningQuery) end() {
 	delete(r.queries, q.number)
 	r.mu.Unlock()
 	if limit := r.config.SlowQuery; limit > 0 && q.busy >= limit {
-		r.log.Warn("slow query", "user", q.session.User, "from", q.session.Address, "database", q.session.Database, "duration", q.busy.Round(time.Millisecond),
-			"rows_read", q.rowsRead.Load(), "statement", q.text, "err", q.err)
+		r.log.Warn("slow query", "user", q.session.User, "from", q.session.Address, "database", q.session.Database,
+			"duration", q.busy.Round(time.Millisecond), "rows_read", q.rowsRead.Load(), "statement", q.text, "err", q.err)
 	}
 }
 
@@ -178,7 +194,8 @@ type queriesRequest struct {
 }
 
 var queryColumns = []sql.Column{
-	varchar("kill_id", 40), varchar("user", 24), varchar("client", 64), varchar("db", sql.MaxDatabaseName), column("create_time", sql.TypeTimestamp),
+	varchar("kill_id", 40), varchar("user", 24), varchar("client", 64), varchar("db", sql.MaxDatabaseName),
+	column("create_time", sql.TypeTimestamp),
 	bigint("exec_usec"), bigint("rows_read"), bigint("memory_bytes"), varchar("sql", show.MaxSQLBytes),
 }
 
@@ -230,13 +247,17 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 	if all = e.queries.serve(request); kill != "" && all.Rows > 0 {
 		return all, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
 	defer cancel()
-	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool { return d.Dropped || d.UUID.IsZero() || d.UUID == e.cluster.Self() })
+	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool {
+		return d.Dropped || d.UUID.IsZero() || d.UUID == e.cluster.Self()
+	})
 	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
 	route.FanOut(len(hosts), func(i int) {
 		parts[i], errs[i] = route.AskHost(ctx, e.cluster.Ask, hosts[i].UUID, methodQueries, request)
 	})
+
 	for i, p := range parts {
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("dnode %d did not answer: %w", hosts[i].ID, errs[i])
@@ -263,7 +284,10 @@ func (e *Engine) showQueries(ctx context.Context, s access.Session) (result *Res
 
 // killQuery cancels a query on any host.
 func (e *Engine) killQuery(ctx context.Context, s access.Session, q *sql.KillQuery) error {
-	notFound := &sql.Error{Code: errcode.NoQuery, Text: "Invalid query id: no such query of yours is running; SHOW QUERIES lists each kill_id"}
+	notFound := &sql.Error{
+		Code: errcode.NoQuery,
+		Text: "Invalid query id: no such query of yours is running; SHOW QUERIES lists each kill_id",
+	}
 	if q.ID == "" {
 		return notFound
 	}

@@ -68,7 +68,9 @@ type selection struct {
 
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT. It calls leave, which releases
 // the memory for parsing, once the statement has memory of its own.
-func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sql.Statement, matches patternMatches, text string, leave func()) (*Result, error) {
+func (e *Engine) runQuery(
+	ctx context.Context, session access.Session, parsed sql.Statement, matches patternMatches, text string, leave func(),
+) (*Result, error) {
 	ctx = e.cpu.Begin(ctx, session.Account())
 	waitCtx, cancel := e.WithMaxWait(ctx)
 	w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
@@ -159,6 +161,7 @@ func (s *selection) shouldReroute(ctx context.Context, view *meta.View, err erro
 func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec.Node, err error) {
 	ctx, cancel := s.WithMaxWait(ctx)
 	defer cancel()
+
 	s.horizons = &horizons{oneScan: len(names) == 1}
 	tables := map[sql.TableName]*plan.Table{}
 	for _, name := range names {
@@ -176,6 +179,7 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 			s.env.Memory.Charge(alloc.Size[sql.Column](len(t.Columns) + len(t.Tags)))
 		}
 	}
+
 	if q, ok := s.parsed.(*sql.InsertSelect); ok && len(names) == 0 { // NOW has the precision of the target
 		db, err := s.router.Database(ctx, s.session.DatabaseOf(q.Table))
 		if err != nil {
@@ -183,6 +187,7 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 		}
 		s.env.Precision = db.Options.TimeUnit()
 	}
+
 	if s.sampling != nil {
 		return s.planSampling(tables[names[0]])
 	}
@@ -198,6 +203,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	if _, isPattern := s.matches[name]; isPattern {
 		return s.lookUpPattern(ctx, name)
 	}
+
 	name.Database = s.session.DatabaseOf(name)
 	if name.Database == sql.InformationSchema {
 		t, err := s.systemTable(ctx, name)
@@ -206,6 +212,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	if name.Database == "performance_schema" {
 		return nil, 0, sql.UnsupportedWord("database "+name.Database, name.Name)
 	}
+
 	db, err := s.router.Database(ctx, name.Database)
 	if err != nil {
 		return nil, 0, err
@@ -220,6 +227,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		}
 		s.running.pins.add(db.Groups)
 	}
+
 	var missing missingColumns
 	if s.mixedSchemas && t.Super {
 		if missing, err = s.uniteSchemas(ctx, db, t); err != nil {
@@ -229,6 +237,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	if len(t.Columns) == 0 {
 		return nil, 0, route.ErrBadResponse
 	}
+
 	t.Open = func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, star bool) []exec.Fetch {
 		r := s.pageRequest(fragment)
 		r.Groups = groups
@@ -279,6 +288,7 @@ func (s *selection) suggestTable(err error, db meta.Database, name string) error
 	if outcome.Coded(err).Code != missing.Code {
 		return err
 	}
+
 	var known []string
 	u := s.access.UserOf(s.session)
 	for _, g := range db.Groups {
@@ -290,6 +300,7 @@ func (s *selection) suggestTable(err error, db meta.Database, name string) error
 			}
 		}
 	}
+
 	known = slices.DeleteFunc(known, func(other string) bool { return other == name || !u.MaySee(db.Name, other, "") })
 	hint := sql.SuggestName(name, known)
 	if hint == "" && strings.Contains(name, ".") {

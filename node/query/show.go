@@ -56,6 +56,7 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 	case sql.ShowCreateDatabase:
 		return e.showCreateDatabase(ctx, q)
 	}
+
 	p, err := e.lister.Show(ctx, s, q)
 	if err != nil {
 		return nil, err
@@ -84,9 +85,11 @@ func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, 
 
 func (e *Engine) showUsers(s access.Session) *Result {
 	t := route.NewPart(varchar("name", 24), column("super", sql.TypeTinyInt), column("enable", sql.TypeTinyInt),
-		column("sysinfo", sql.TypeTinyInt), column("createdb", sql.TypeTinyInt), column("create_time", sql.TypeTimestamp), column("importusers", sql.TypeTinyInt))
+		column("sysinfo", sql.TypeTinyInt), column("createdb", sql.TypeTinyInt), column("create_time", sql.TypeTimestamp),
+		column("importusers", sql.TypeTinyInt))
 	for _, u := range e.visibleUsers(s) {
-		t.AddRow(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB), timeOrNull(u.Created), zeroOrOne(u.ImportUsers))
+		t.AddRow(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB),
+			timeOrNull(u.Created), zeroOrOne(u.ImportUsers))
 	}
 	return ResultOf(t)
 }
@@ -120,9 +123,11 @@ func (e *Engine) handleVariables(context.Context, id.Group, []byte) (*route.Part
 func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
 	defer cancel()
+
 	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool {
 		return d.Dropped || d.UUID.IsZero() || only != 0 && d.ID != only
 	})
+
 	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
 	route.FanOut(len(hosts), func(i int) {
 		if hosts[i].UUID == e.cluster.Self() {
@@ -131,6 +136,7 @@ func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result,
 			parts[i], errs[i] = route.AskHost(ctx, e.cluster.Ask, hosts[i].UUID, methodVariables, nil)
 		}
 	})
+
 	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, variableColumns...)...)
 	for i, p := range parts {
 		if errs[i] != nil {
@@ -141,6 +147,7 @@ func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result,
 			t.AddRow(append([]sql.Value{integer(int64(hosts[i].ID))}, row...)...)
 		}
 	}
+
 	if only != 0 && t.Rows == 0 {
 		return nil, &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf("dnode %d does not exist or did not answer: see SHOW DNODES", only)}
 	}
@@ -153,10 +160,12 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 	if name == sql.InformationSchema {
 		return showSystemTables(ctx, q)
 	}
+
 	db, err := e.router.Database(ctx, name)
 	if err != nil {
 		return nil, err
 	}
+
 	r := &route.Request{Database: name, Text: statement, Parsed: q, Time: sql.TimeContext{Zone: s.Zone}, Share: share, Account: s.Account()}
 	groups := db.Groups
 	if q.Kind == sql.ShowStables {
@@ -169,6 +178,7 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 	if len(responses[0].Columns) != 2 {
 		return nil, route.ErrBadResponse
 	}
+
 	u, all := e.access.UserOf(s), route.NewPart(responses[0].Columns[0].Column)
 	for _, p := range responses {
 		if len(p.Columns) != 2 {
@@ -183,6 +193,7 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 			}
 		}
 	}
+
 	err = SortByName(ctx, all)
 	return ResultOf(all), err
 }
@@ -207,6 +218,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	if q.Table.Name != "" {
 		return showTablePart(v, q)
 	}
+
 	title := "table_name"
 	if q.Kind == sql.ShowStables {
 		title = "stable_name"
@@ -221,6 +233,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 			t.AddRow(text(name), text(stable))
 		}
 	}
+
 	if q.Kind == sql.ShowStables {
 		for _, st := range v.Stables() {
 			add(st.Name, "")

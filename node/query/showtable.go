@@ -98,7 +98,13 @@ func (e *Engine) showTable(ctx context.Context, s access.Session, q *sql.Show) (
 		return nil, err
 	}
 	q.Table.Database = db.Name
-	p, err := e.FetchPart(ctx, &route.Request{Group: route.ShardOf(q.Table.Name, db.Groups), Database: db.Name, Time: sql.TimeContext{Zone: s.Zone}, Text: q.String(), Parsed: q})
+	p, err := e.FetchPart(ctx, &route.Request{
+		Group:    route.ShardOf(q.Table.Name, db.Groups),
+		Database: db.Name,
+		Time:     sql.TimeContext{Zone: s.Zone},
+		Text:     q.String(),
+		Parsed:   q,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -151,8 +157,8 @@ func createStatement(src *source) string {
 		}
 		names, values = append(names, "`"+tag.Name+"`"), append(values, value)
 	}
-	return fmt.Sprintf("CREATE TABLE `%s` USING `%s` (%s) TAGS (%s)", src.Name, src.Stable.Name, strings.Join(names, ", "), strings.Join(values, ", ")) +
-		sql.TTLClause(src.Table.TTL.Days)
+	return fmt.Sprintf("CREATE TABLE `%s` USING `%s` (%s) TAGS (%s)",
+		src.Name, src.Stable.Name, strings.Join(names, ", "), strings.Join(values, ", ")) + sql.TTLClause(src.Table.TTL.Days)
 }
 
 // tagText formats v as an SQL literal without quotes.

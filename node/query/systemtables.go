@@ -72,14 +72,18 @@ var systemTables = map[string]systemTable{
 	// There are no views or named indexes, but drivers ask for them.
 	"ins_views": {columns: []sql.Column{viewName, databaseName, createTime}},
 	"ins_indexes": {columns: []sql.Column{
-		varchar("index_name", catalog.MaxNameBytes), databaseName, tableName, column("vgroup_id", sql.TypeInt), createTime, varchar("column_name", sql.MaxName),
+		varchar("index_name", catalog.MaxNameBytes), databaseName, tableName, column("vgroup_id", sql.TypeInt),
+		createTime, varchar("column_name", sql.MaxName),
 	}},
 }
 
 // nullColumns are further columns of TDengine, for properties that are not stored. The coordinator
 // appends them, so they are not part of a page.
 var nullColumns = map[string][]sql.Column{
-	"ins_stables": {column("last_update", sql.TypeTimestamp), tableComment, varchar("watermark", 64), varchar("max_delay", 64), varchar("rollup", 128)},
+	"ins_stables": {
+		column("last_update", sql.TypeTimestamp), tableComment,
+		varchar("watermark", 64), varchar("max_delay", 64), varchar("rollup", 128),
+	},
 	"ins_columns": {column("col_precision", sql.TypeInt), column("col_scale", sql.TypeInt), column("col_nullable", sql.TypeInt)},
 }
 
@@ -96,13 +100,15 @@ func (t catalogEntry) kind() (kind, superTable sql.Value) {
 
 func listStable(t catalogEntry, add func(...sql.Value)) {
 	if t.Table == nil {
-		add(text(t.Name), text(t.database), timeOrNull(t.Stable.Created), integer(int64(len(t.Schema.All()))), integer(int64(len(t.Schema.Tags()))))
+		add(text(t.Name), text(t.database), timeOrNull(t.Stable.Created),
+			integer(int64(len(t.Schema.All()))), integer(int64(len(t.Schema.Tags()))))
 	}
 }
 
 func listTable(t catalogEntry, add func(...sql.Value)) {
 	if kind, superTable := t.kind(); t.Table != nil {
-		add(text(t.Name), text(t.database), timeOrNull(t.Table.Created), integer(int64(len(t.Schema.All()))), superTable, integer(int64(t.group)), integer(int64(t.Table.TTL.Days)), sql.Value{}, kind)
+		add(text(t.Name), text(t.database), timeOrNull(t.Table.Created), integer(int64(len(t.Schema.All()))),
+			superTable, integer(int64(t.group)), integer(int64(t.Table.TTL.Days)), sql.Value{}, kind)
 	}
 }
 
@@ -244,6 +250,7 @@ func catalogPage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *e
 	if !ok || system.rows == nil {
 		return nil, sql.Unsupported(from.Table.String())
 	}
+
 	all, page := &route.Part{Columns: exec.NewBatch(env.Memory, system.pageColumns()).Columns}, &route.Page{}
 	var entries []catalogEntry
 	for src := range sourcesFrom(v, cmp.Or(r.After, &route.Position{}).Table) {
@@ -254,11 +261,13 @@ func catalogPage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *e
 		env.Memory.Charge(alloc.Size[source](1))
 		entries = alloc.Append(env.Memory, entries, catalogEntry{source: src, database: from.Alias, group: v.Group()})
 	}
+
 	if from.Table.Name == "ins_columns" {
 		if err := selectColumns(ctx, env, entries, r.Fragment.Where); err != nil {
 			return nil, err
 		}
 	}
+
 	for _, t := range entries {
 		if all.Rows > 0 && all.Bytes() >= r.Bytes {
 			page.Next = &route.Position{Table: t.Name}
@@ -267,6 +276,7 @@ func catalogPage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *e
 		_, superTable := t.kind()
 		system.rows(t, func(values ...sql.Value) { all.AddRow(append(values, superTable)...) })
 	}
+
 	found, err := filterPart(ctx, m, env, all, r.Fragment.Where)
 	if err != nil {
 		return nil, err
@@ -321,11 +331,13 @@ func (s *selection) readCatalog(ctx context.Context, name sql.TableName, db meta
 		// Leaders would evaluate the conditions on hidden rows too, and their duration would reveal the values.
 		conditions = nil
 	}
+
 	m := s.env.Memory.Fork(ctx)
 	defer m.Release()
 	fragment, visible := plan.SystemFragment(name, conditions), exec.NewBatch(m, system.columns)
 	nulls := exec.NewBatch(m, nullColumns[name.Name])
 	fragment.From.Alias = db.Name
+
 	for _, g := range db.Groups {
 		pages := exec.Gather(&exec.Leaf{Columns: system.pageColumns()}, []exec.Fetch{s.fetcher(db, g, s.pageRequest(fragment))})
 		err := pages.Run(ctx, m, func(b *exec.Batch) error {
@@ -337,6 +349,7 @@ func (s *selection) readCatalog(ctx context.Context, name sql.TableName, db meta
 					exec.Append(visible, b, row, row+1)
 				}
 			}
+
 			exec.Reset(nulls)
 			for i := range nulls.Columns {
 				nulls.Columns[i].AppendNulls(visible.Rows)

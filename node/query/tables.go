@@ -34,13 +34,16 @@ import (
 
 // createOrDropTables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
 // to. A super table lives in every vgroup of its database; see Define.
-func (e *Engine) createOrDropTables(ctx context.Context, s access.Session, parsed sql.Statement, m sql.TimeContext, text string) (*Result, error) {
+func (e *Engine) createOrDropTables(
+	ctx context.Context, s access.Session, parsed sql.Statement, m sql.TimeContext, text string,
+) (*Result, error) {
 	if q, ok := parsed.(*sql.CreateTable); ok && len(q.Tags) > 0 {
 		return &Result{}, e.createStable(ctx, s, q)
 	}
 	if q, ok := parsed.(*sql.DropTable); ok && q.Stable {
 		return &Result{}, e.dropStables(ctx, s, q)
 	}
+
 	if q, ok := parsed.(*sql.CreateChildTables); ok {
 		for _, t := range q.Tables {
 			if err := t.Using.CheckDatabase(s.DatabaseOf(t.Table), t.Table); err != nil {
@@ -48,6 +51,7 @@ func (e *Engine) createOrDropTables(ctx context.Context, s access.Session, parse
 			}
 		}
 	}
+
 	byDatabase, err := e.findTargets(ctx, s, parsed)
 	if err != nil {
 		return nil, err
@@ -55,6 +59,7 @@ func (e *Engine) createOrDropTables(ctx context.Context, s access.Session, parse
 	if len(byDatabase) > 1 {
 		text = qualify(s, parsed)
 	}
+
 	idCount := 0 // ids are offsets in the whole statement, so each database needs the full range
 	for _, t := range byDatabase {
 		idCount += t.tables
@@ -90,10 +95,12 @@ func (e *Engine) dropTables(ctx context.Context, target ddlTarget, q *sql.DropTa
 	if err := e.dropGrants(ctx, target.db, q, r.Grace); err != nil {
 		return err
 	}
+
 	responses, err := e.FetchParts(ctx, r, target.groups)
 	if err != nil {
 		return err
 	}
+
 	found, super := foundIn(responses)
 	var errs []error
 	anyDropped := false
@@ -109,6 +116,7 @@ func (e *Engine) dropTables(ctx context.Context, target ddlTarget, q *sql.DropTa
 	if err := route.MostSevere(errs); err != nil {
 		return route.UnknownIfPartial(anyDropped, err)
 	}
+
 	if err := e.dropGrants(ctx, target.db, q, r.Grace); err != nil {
 		return route.UnknownIfPartial(anyDropped, err)
 	}
@@ -342,7 +350,10 @@ func (d *vgroupDDL) childOp(t *sql.ChildTable) (op.Op, error) {
 		return nil, err
 	}
 	return op.CreateChild{
-		Name: t.Table.Name, Using: op.Using{Stable: st.Name, Tags: tags, TTLDays: t.Using.TTLDays}, SchemaHash: schema.Hash(), IfNotExists: t.IfNotExists,
+		Name:        t.Table.Name,
+		Using:       op.Using{Stable: st.Name, Tags: tags, TTLDays: t.Using.TTLDays},
+		SchemaHash:  schema.Hash(),
+		IfNotExists: t.IfNotExists,
 	}, nil
 }
 
@@ -386,6 +397,7 @@ func (e *Engine) forwardToSuccessors(ctx context.Context, d *vgroupDDL) (*route.
 	if err != nil {
 		return nil, err
 	}
+
 	found := newFoundPart()
 	var successors []id.Group
 	rest := *d.r
@@ -402,6 +414,7 @@ func (e *Engine) forwardToSuccessors(ctx context.Context, d *vgroupDDL) (*route.
 		}
 		return !applied
 	})
+
 	if len(successors) > 0 {
 		rest.Text = rest.Parsed.String()
 	}

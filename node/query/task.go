@@ -56,11 +56,15 @@ var describeDatabase = sql.Permission{Right: sql.RightDescribe}
 
 // RunUnboundTask is like RunTask for a query that names its databases itself, with Task.In.
 // It needs no right, and its Task has no SuperTables.
-func (e *Engine) RunUnboundTask(ctx context.Context, s access.Session, text string, run func(context.Context, *Task) error) (*Result, error) {
+func (e *Engine) RunUnboundTask(
+	ctx context.Context, s access.Session, text string, run func(context.Context, *Task) error,
+) (*Result, error) {
 	return e.runTask(ctx, s, text, run)
 }
 
-func (e *Engine) runTask(ctx context.Context, s access.Session, text string, run func(context.Context, *Task) error, needs ...sql.Permission) (*Result, error) {
+func (e *Engine) runTask(
+	ctx context.Context, s access.Session, text string, run func(context.Context, *Task) error, needs ...sql.Permission,
+) (*Result, error) {
 	s.Zone = e.config.Zone
 	ctx = e.cpu.Begin(vnode.WithReadScope(ctx), s.Account())
 	waitCtx, cancel := e.WithMaxWait(ctx)
@@ -186,10 +190,19 @@ func (t *Task) Select(ctx context.Context, q *sql.Select, hint *route.TagHint, v
 // SelectFrom is like Select, but the table of q consists of rows. Their first column is the row time,
 // in nanoseconds. They may be in any order.
 func (t *Task) SelectFrom(ctx context.Context, q *sql.Select, rows *exec.Batch, visit exec.Emit) error {
-	env := &expr.Env{Time: sql.TimeContext{Zone: time.UTC}, Precision: sql.Nanosecond, Cancelled: exec.CancelCheck(ctx), Memory: t.Memory.Fork(ctx)}
+	env := &expr.Env{
+		Time:      sql.TimeContext{Zone: time.UTC},
+		Precision: sql.Nanosecond,
+		Cancelled: exec.CancelCheck(ctx),
+		Memory:    t.Memory.Fork(ctx),
+	}
 	defer env.Memory.Release()
 	input := exec.Values(rows)
-	table := &plan.Table{Schema: route.Schema{Columns: input.Columns}, List: func([]sql.Expr) *exec.Node { return input }, ListHasTime: true}
+	table := &plan.Table{
+		Schema:      route.Schema{Columns: input.Columns},
+		List:        func([]sql.Expr) *exec.Node { return input },
+		ListHasTime: true,
+	}
 	root, err := plan.Build(q, env, map[sql.TableName]*plan.Table{q.From.Table: table})
 	if err == nil {
 		err = root.Run(ctx, env.Memory, visit)
@@ -212,6 +225,7 @@ func (t *Task) read(ctx context.Context, s *selection, visit func(page *Result) 
 	defer alloc.Recover(&err)
 	s.Engine, s.session = t.engine, t.session
 	s.inTask = true
+
 	text := s.parsed.String()
 	tree := t.Memory.Fork(ctx)
 	defer tree.Release()
@@ -221,17 +235,20 @@ func (t *Task) read(ctx context.Context, s *selection, visit func(page *Result) 
 			tree.Charge(sampledTableBytes + 2*int64(len(name)))
 		}
 	}
+
 	needs := s.parsed.Permissions()
 	s.session.Permit = s.access.NewPermit(s.session, needs...)
 	if err := t.retry(ctx, func(ctx context.Context) error { return s.access.Allow(ctx, s.session, s.parsed, needs...) }); err != nil {
 		return err
 	}
+
 	result, err := s.execute(ctx, text, nil, t.share)
 	if err != nil {
 		return err
 	}
 	defer result.Close()
 	result.permit = s.session.Permit
+
 	err = result.Err(ctx)
 	for more := true; more && err == nil; {
 		if err := cpu.Yield(ctx); err != nil {

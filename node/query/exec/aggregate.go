@@ -67,6 +67,7 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 	for _, c := range a.Calls {
 		columns = append(columns, c.Column)
 	}
+
 	name := "Aggregate"
 	if a.Partial {
 		name = "Merge aggregates"
@@ -75,6 +76,7 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 	if a.Holding != nil && a.Holding.Previous != nil {
 		inputs = append(inputs, a.Holding.Previous)
 	}
+
 	return NewNode(name, columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		t := newGroupTable(a, keys, m, m)
 		if err := in.Run(ctx, m, func(b *Batch) error { return t.add(ctx, b) }); err != nil {
@@ -90,6 +92,7 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 				return err
 			}
 		}
+
 		if a.OmitNull {
 			emit = omitNull(emit, len(keys)+len(WindowColumns))
 		}
@@ -406,6 +409,7 @@ func (t *groupTable) sortedGroups(ctx context.Context) []int32 {
 	if !t.hasWindows() {
 		return partitions
 	}
+
 	// A counting sort by partition leaves the windows of each in the order of their creation, which
 	// is usually the right one.
 	order, next := alloc.Make[int32](t.scratch, len(t.groups)), alloc.Make[int32](t.scratch, keys.Rows)
@@ -421,6 +425,8 @@ func (t *groupTable) sortedGroups(ctx context.Context) []int32 {
 		order[*at] = int32(i)
 		*at++
 	}
+
+	// Now next[p] is the end of the groups of partition p.
 	from, cancelled := int32(0), CancelCheck(ctx)
 	for _, p := range partitions {
 		if cancelled() {
@@ -429,6 +435,7 @@ func (t *groupTable) sortedGroups(ctx context.Context) []int32 {
 		expr.Sort(order[from:next[p]], cancelled, func(i, j int32) int { return cmp.Compare(t.groups[i].window, t.groups[j].window) })
 		from = next[p]
 	}
+
 	if t.Sequence != nil {
 		order = slices.DeleteFunc(order, func(i int32) bool { return !t.Sequence.complete(&t.groups[i]) })
 	}
@@ -444,9 +451,11 @@ func (t *groupTable) emitResults(ctx context.Context, out *builder) error {
 			t.extend(e, order)
 		}
 	}
+
 	if t.Calls[0].Function.MultiRow {
 		return t.emitRowsOfGroups(order, out)
 	}
+
 	results := out.Columns[keys+len(WindowColumns):]
 	for groups := range slices.Chunk(order, out.maxRows) {
 		t.appendGroups(out.Batch, groups)

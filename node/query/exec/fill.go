@@ -85,11 +85,13 @@ func Fill(in, required *Node, keys int, grid *Grid, span block.Range, f Filling)
 	if span.From == math.MinInt64 || span.To == math.MaxInt64 {
 		return nil, &sql.Error{Code: errcode.FillRange, Text: "Invalid time range for FILL: WHERE must give both a start and an end time"}
 	}
+
 	first, errFirst := grid.paneOf(span.From)
 	last, errLast := grid.paneOf(span.To - 1)
 	if errFirst != nil || errLast != nil || uint64(last.last-first.first) >= maxFilledRows {
 		return nil, tooManyFilledRows("windows")
 	}
+
 	return NewNode("Fill", in.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		w := &windowFiller{Filling: f, grid: grid, first: first.first, last: last.last, keys: keys,
 			rows: NewBatch(m, in.Columns), out: newBuilder(m, in.Columns, emit)}
@@ -105,6 +107,7 @@ func Fill(in, required *Node, keys int, grid *Grid, span block.Range, f Filling)
 				return nil
 			})
 		})
+
 		if err == nil && w.rows.Rows > 0 {
 			err = w.emitPartition(w.rows)
 		} else if err == nil && required != nil {
@@ -136,12 +139,14 @@ func (w *windowFiller) emitPartition(keys *Batch) error {
 	before := make([]point, len(values)) // the last usable value of each column
 	after := make([]int, len(values))    // the row of its next usable value
 	usable := func(column, row int) bool { return w.Mode == sql.FillLinear || !values[column].Nulls.Get(row) }
+
 	row := 0
 	for window := w.first; window <= w.last; window++ {
 		start, end := w.grid.start(window), w.grid.end(window)
 		if start == end { // the time zone has skipped this day
 			continue
 		}
+
 		exists := row < len(starts) && starts[row] == start && ends[row] == end
 		Append(&Batch{Columns: w.out.Columns[:w.keys]}, keys, 0, 1)
 		appendWindow(w.out.Columns[w.keys:], start, end)
@@ -160,6 +165,7 @@ func (w *windowFiller) emitPartition(keys *Batch) error {
 			}
 			w.out.Columns[base+c].AppendValue(w.at(c, start, before[c], next))
 		}
+
 		if exists {
 			row++
 		}
@@ -197,6 +203,7 @@ func Interp(in *Node, spec *Interpolation) (*Node, error) {
 		return nil, tooManyFilledRows("instants")
 	}
 	columns := slices.Concat(pick(in.Columns, spec.Keys), InterpColumns, pick(in.Columns, spec.Inputs))
+
 	return NewNode("Interpolate", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		p := &interpolator{Interpolation: spec, count: int64(steps) + 1,
 			key: NewBatch(m, pick(in.Columns, spec.Keys)), previous: NewBatch(m, in.Columns), out: newBuilder(m, columns, emit)}
@@ -210,6 +217,7 @@ func Interp(in *Node, spec *Interpolation) (*Node, error) {
 		if err != nil && !errors.Is(err, errDone) {
 			return err
 		}
+
 		if !p.open && spec.Required != nil {
 			err := spec.Required.Run(ctx, m, func(keys *Batch) error {
 				return p.beginPartition(rowRef{Batch: keys}, Indexes(0, len(keys.Columns)))
@@ -218,6 +226,7 @@ func Interp(in *Node, spec *Interpolation) (*Node, error) {
 				return err
 			}
 		}
+
 		if err := p.endPartition(); err != nil {
 			return err
 		}
@@ -314,6 +323,7 @@ func (p *interpolator) emitUntil(before, after rowRef) error {
 		if after.exists() && ts > afterTime {
 			break
 		}
+
 		exact, nearest := after.exists() && ts == afterTime, after
 		if !after.exists() || before.exists() && ts-beforeTime <= afterTime-ts {
 			nearest = before
@@ -327,6 +337,7 @@ func (p *interpolator) emitUntil(before, after rowRef) error {
 			p.done += (afterTime - ts - 1) / p.Every
 			continue
 		}
+
 		columns := p.out.Columns
 		Append(&Batch{Columns: columns[:len(p.Keys)]}, p.key, 0, 1)
 		columns = columns[len(p.Keys):]

@@ -188,6 +188,7 @@ func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, e
 		order := compareRows(keys, &a.current.Batch, row, &b.current.Batch, b.row)
 		return order < 0 || order == 0 && a.index < b.index
 	}
+
 	var queue []*stream // the streams that have rows; the one with the first row is last
 	enqueue := func(s *stream) error {
 		for s.row == s.current.Rows {
@@ -198,6 +199,9 @@ func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, e
 		queue = slices.Insert(queue, sort.Search(len(queue), func(i int) bool { return before(queue[i], queue[i].row, s) }), s)
 		return nil
 	}
+
+	// enqueue waits for the first page of a stream. Without prefetching, the streams would fetch their first pages
+	// one after another.
 	for _, s := range streams[1:] {
 		g.prefetch(ctx, s)
 	}
@@ -206,15 +210,19 @@ func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, e
 			return err
 		}
 	}
+
 	out := newBuilder(g.memory, g.columns, emit)
 	for len(queue) > 0 {
 		s := queue[len(queue)-1]
 		queue = queue[:len(queue)-1]
+
+		// Take the rows of s that precede the first row of the next stream, so that they are copied in one piece.
 		from, end := s.row, min(s.current.Rows, s.row+out.maxRows-out.Rows)
 		s.row = end
 		if len(queue) > 0 {
 			s.row = gallop(from+1, end, func(row int) bool { return !before(s, row, queue[len(queue)-1]) })
 		}
+
 		Append(out.Batch, &s.current.Batch, from, s.row)
 		if err := out.added(0); err != nil {
 			return err

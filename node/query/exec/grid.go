@@ -47,6 +47,7 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 		}
 		return monthGrid(months, w.Offset, env), nil
 	}
+
 	if _, ok := w.Offset.Months(); ok {
 		return nil, outOfRange(errcode.IntervalOffset, "an offset of %s needs an INTERVAL of months or years", w.Offset)
 	}
@@ -62,8 +63,10 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 	case g.offset >= g.width:
 		return nil, outOfRange(errcode.IntervalOffset, "the offset %s must be shorter than INTERVAL(%s)", w.Offset, w.Width)
 	case g.step <= 0 || g.step > g.width || g.width/g.step > MaxOverlap:
-		return nil, outOfRange(errcode.SlidingStep, "SLIDING(%s) must be between 1/%d of INTERVAL(%s) and all of it", w.Sliding, MaxOverlap, w.Width)
+		return nil, outOfRange(errcode.SlidingStep, "SLIDING(%s) must be between 1/%d of INTERVAL(%s) and all of it",
+			w.Sliding, MaxOverlap, w.Width)
 	}
+
 	if w.Width.Unit == 'd' || w.Width.Unit == 'w' {
 		// A position is a wall-clock time, in which all days are equally long.
 		g.instant = func(wall int64) int64 { return p.Of(sql.FirstInstant(p.Time(wall), zone)) }
@@ -73,6 +76,7 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 		}
 		from = g.position(from)
 	}
+
 	if auto {
 		g.offset = from % g.step
 	}

@@ -36,12 +36,14 @@ func (t *groupTable) hold(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if t.Grid == nil {
 		for partition := range int32(t.groupCount()) {
 			h.holdGroup(partition, t.Holding.Span)
 		}
 		return nil
 	}
+
 	windows := alloc.Make[[]int32](t.scratch, t.partitions.keys.Rows) // the groups of each partition
 	for order := t.sortedGroups(ctx); len(order) > 0; {
 		partition, n := t.groups[order[0]].partition, 1
@@ -50,6 +52,7 @@ func (t *groupTable) hold(ctx context.Context) error {
 		}
 		windows[partition], order = order[:n], order[n:]
 	}
+
 	for partition, groups := range windows {
 		if err := h.holdPartition(ctx, int64(partition), groups); err != nil {
 			return err

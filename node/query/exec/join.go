@@ -110,9 +110,12 @@ func (j *joiner) nextGroup() (err error) {
 			}
 		}
 	}
+
 	Reset(j.group)
 	j.keys.reset()
 	j.first, j.sameKey, j.matched = j.first[:0], j.sameKey[:0], j.matched[:0]
+
+	// The rows of one timestamp may span several batches of the input.
 	for j.input != nil {
 		if j.row == j.input.Rows {
 			if j.input, err = j.next(); err != nil {
@@ -121,6 +124,7 @@ func (j *joiner) nextGroup() (err error) {
 			j.row = 0
 			continue
 		}
+
 		times := &j.input.Columns[j.right.Time]
 		if j.group.Rows > 0 && !equalValues(times, j.row, &j.group.Columns[j.right.Time], 0) {
 			break
@@ -132,6 +136,7 @@ func (j *joiner) nextGroup() (err error) {
 			j.sameKey = alloc.Append(j.memory, j.sameKey, key) // until linkRows
 		}
 	}
+
 	j.linkRows()
 	return nil
 }
@@ -206,6 +211,7 @@ func (j *joiner) joinRow(ctx context.Context, left rowRef, partner int32) error 
 				continue
 			}
 		}
+
 		found, j.matched[partner] = true, true
 		j.leftRows = alloc.Append(j.memory, j.leftRows, int32(left.row))
 		j.rightRows = alloc.Append(j.memory, j.rightRows, partner)
@@ -215,6 +221,7 @@ func (j *joiner) joinRow(ctx context.Context, left rowRef, partner int32) error 
 			}
 		}
 	}
+
 	if found || !j.left.Outer {
 		return nil
 	}

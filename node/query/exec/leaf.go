@@ -159,6 +159,7 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 	if l.Reducer != nil { // it bounds its own output
 		s.width = RowWidth(fields) + evalWidth(l.Outputs...)
 	}
+
 	s.fixHorizon()
 	s.applyTagHint()
 	var err error
@@ -176,6 +177,7 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 	if err := cmp.Or(cpu.Yield(ctx), err); err != nil {
 		return nil, err
 	}
+
 	return &route.Page{Columns: s.out.Columns, Rows: s.out.Rows, Next: s.next, RowsRead: s.rowsRead, Horizon: uint64(s.horizon)}, nil
 }
 
@@ -253,6 +255,7 @@ func (s *pageScan) emitRows(ctx context.Context, tables []*catalog.Table, emit E
 	if len(s.TopBy) > 0 {
 		limit = 0
 	}
+
 	return s.read(ctx, tables, tableReader{
 		firstRows: limit,
 		begin: func(i int) block.Range {
@@ -315,6 +318,7 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 	if r.needs != nil {
 		visitor.Needs = r.needs
 	}
+
 	if s.Filter != nil || r.block != nil {
 		visitor.Block = func(b *scan.Summary) bool {
 			if s.overdue() || cpu.Yield(ctx) != nil { // only r.rows can end the page
@@ -326,6 +330,7 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 			return r.block(current, b)
 		}
 	}
+
 	return s.visit(ctx, tables, r.firstRows, visitor)
 }
 

@@ -51,9 +51,15 @@ func (s *pageScan) aggregate(ctx context.Context) error {
 	m := s.scratch.Fork(ctx)
 	defer m.Release()
 	keys := s.Columns[:len(s.TableKeys)+len(s.Aggregation.Keys)]
-	a := &pageAggregation{pageScan: s, groups: newGroupTable(s.Aggregation, keys, m, s.scratch), keyColumns: Indexes(0, len(keys)), end: math.MaxInt64}
+	a := &pageAggregation{
+		pageScan:   s,
+		groups:     newGroupTable(s.Aggregation, keys, m, s.scratch),
+		keyColumns: Indexes(0, len(keys)),
+		end:        math.MaxInt64,
+	}
 	a.groups.byPane = true
 	a.emptyBytes = m.Used()
+
 	reader := tableReader{firstRows: limitRowsHint * s.Limit, begin: a.beginTable}
 	reader.rows = func(i int, b *Batch, last int64) error { return a.addRows(ctx, i, b, last) }
 	if s.FirstValues {
@@ -62,6 +68,7 @@ func (s *pageScan) aggregate(ctx context.Context) error {
 	} else if len(s.Aggregation.Keys) == 0 {
 		reader.block = a.addSummary
 	}
+
 	sparse := newSparseAggregation(a)
 	err := s.inTableOrder(ctx, a.full, func(tables []*catalog.Table, keys *Batch) error {
 		a.tables, a.keys = tables, keys
@@ -76,6 +83,7 @@ func (s *pageScan) aggregate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	a.groups.appendStates(s.out)
 	return nil
 }
@@ -112,7 +120,11 @@ func (a *pageAggregation) addRows(ctx context.Context, i int, b *Batch, last int
 	if len(a.Aggregation.Keys) > 0 {
 		err = a.groups.add(ctx, b)
 	} else if b.Rows > 0 {
-		err = cmp.Or(a.groups.assign(ctx, a.partitionOf(i), b, 0, b.Rows), a.groups.flush(ctx, b), a.countWindows(b.Columns[a.Aggregation.Time].Ints...))
+		err = cmp.Or(
+			a.groups.assign(ctx, a.partitionOf(i), b, 0, b.Rows),
+			a.groups.flush(ctx, b),
+			a.countWindows(b.Columns[a.Aggregation.Time].Ints...),
+		)
 		a.missing = slices.DeleteFunc(a.missing, func(output int) bool { return hasValue(&b.Columns[output]) })
 	}
 	switch {

@@ -33,6 +33,7 @@ func (s *pageScan) mergePartitions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	keys := slices.Sorted(maps.Keys(partitions))
 	tables := alloc.Make[[]*catalog.Table](m, len(keys))
 	for i, key := range keys {
@@ -41,6 +42,7 @@ func (s *pageScan) mergePartitions(ctx context.Context) error {
 	if err := s.checkResumed(tables...); err != nil {
 		return err
 	}
+
 	s.deadline = time.Now().Add(s.request.Duration)
 	for i, key := range keys {
 		start := route.Position{Key: key, Time: math.MinInt64}

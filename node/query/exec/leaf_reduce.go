@@ -40,6 +40,7 @@ func (s *pageScan) reduce(ctx context.Context) error {
 		}
 		return cpu.Yield(ctx)
 	}
+
 	// moveTo ends the current table, and begins t unless it is nil.
 	moveTo := func(t *catalog.Table) error {
 		if current != nil {
@@ -52,6 +53,7 @@ func (s *pageScan) reduce(ctx context.Context) error {
 		}
 		return nil
 	}
+
 	return s.inTableOrder(ctx, s.full, func(tables []*catalog.Table, _ *Batch) error {
 		err := s.read(ctx, tables, tableReader{
 			begin: func(i int) block.Range { return s.Reducer.Range(s.startOf(tables[i])) },

@@ -49,11 +49,13 @@ func newSparseAggregation(a *pageAggregation) *sparseAggregation {
 	if !a.FirstValues || len(a.Stored) <= catalog.ManyColumns || slices.Contains(a.OutputFields, -1) {
 		return nil
 	}
+
 	s := &sparseAggregation{pageAggregation: a, lastRow: len(a.NotNull) == 0}
 	s.callOf = alloc.Make[int](a.scratch, len(a.Stored))
 	for i := range s.callOf {
 		s.callOf[i] = -1
 	}
+
 	isStored := func(output int) bool { return a.Fields[a.OutputFields[output]].Kind == FieldColumn }
 	for i, c := range a.Aggregation.Calls {
 		switch {
@@ -73,6 +75,7 @@ func newSparseAggregation(a *pageAggregation) *sparseAggregation {
 			s.callOf[stored] = i
 		}
 	}
+
 	s.finished = alloc.Make[*catalog.Table](a.scratch, len(a.Stored))
 	s.stepRows = batchRows(RowWidth(columnsOfFields(a.Fields[:a.FilterFields])) + evalWidth(a.Filter))
 	return s
@@ -228,6 +231,7 @@ func (s *sparseAggregation) accumulate(rows *sql.Rows) error {
 		}
 		s.times[group] = rows.Timestamps[first]
 	}
+
 	for _, call := range s.common { // the timestamp and the tags depend only on the first row in scan order
 		s.inputs = s.inputs[:0]
 		for _, output := range s.Aggregation.Calls[call].Inputs {
@@ -239,6 +243,7 @@ func (s *sparseAggregation) accumulate(rows *sql.Rows) error {
 			return err
 		}
 	}
+
 	for j := range rows.Columns {
 		stored := s.storedIndex(j)
 		if !s.needsValue(stored) {

@@ -100,6 +100,7 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 		width += RowWidth(s.Columns)
 	}
 	size := min(batchRows(width), maxChunkTables)
+
 	fields, selected, keys := NewBatch(m, columns), newSelection(m, columns), NewBatch(m, ColumnsOf(s.TableKeys))
 	flush := func(tables []*catalog.Table) error {
 		b := fields
@@ -117,6 +118,7 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 		}
 		return visit(tables, eval(keys, s.TableKeys, b))
 	}
+
 	var chunk []*catalog.Table
 	for t := range s.candidates(from) {
 		if len(chunk) == size {
@@ -128,6 +130,7 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 				return nil
 			}
 		}
+
 		if !s.inSlice(t) {
 			continue
 		}

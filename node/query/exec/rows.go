@@ -152,6 +152,7 @@ func Limit(in *Node, keys []int, partitions, rows sql.Limit) *Node {
 		if len(keys) == 0 {
 			lastPartition = min(lastPartition, 1)
 		}
+
 		var partition, seen uint64             // the current partition, counted from 1, and its rows so far
 		errDone := errors.New("limit reached") // distinct from that of a Limit further up
 		err := in.Run(ctx, m, func(b *Batch) error {
@@ -159,6 +160,7 @@ func Limit(in *Node, keys []int, partitions, rows sql.Limit) *Node {
 				if begins {
 					partition, seen = partition+1, 0
 				}
+
 				n := uint64(to - from)
 				first, end := max(seen, rows.Offset), min(seen+n, lastRow)
 				if partition > partitions.Offset && partition <= lastPartition && first < end {
@@ -218,6 +220,7 @@ func Series(in *Node, keys []int, time int, calls []SeriesCall) *Node {
 		added = append(added, c.Column)
 	}
 	columns := slices.Concat(in.Columns, added)
+
 	return NewNode("Series functions", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		results, kept, s := NewBatch(m, added), newSelection(m, columns), splitter{memory: m, keys: keys}
 		return runInSteps(ctx, m, in, 2*RowWidth(columns), func(b *Batch) error {
@@ -237,6 +240,7 @@ func Series(in *Node, keys []int, time int, calls []SeriesCall) *Node {
 			if err != nil {
 				return err
 			}
+
 			kept.reset(b)
 			for row, ok := range keep {
 				if ok {

@@ -59,9 +59,11 @@ func (t *groupTable) assignInSequence(partition int64, b *Batch, row int) {
 	case sql.WindowCount:
 		begins = at.rows%s.Step == 0
 	}
+
 	if at.open = true; begins {
 		t.groups = alloc.Append(t.memory, t.groups, group{groupID: groupID{partition, int64(len(t.groups))}, start: ts})
 	}
+
 	first, last := len(t.groups)-1, len(t.groups)-1
 	switch s.Kind {
 	case sql.WindowEvent:
@@ -72,6 +74,7 @@ func (t *groupTable) assignInSequence(partition int64, b *Batch, row int) {
 		first = at.firstGroup + int(max(0, floorDiv(at.rows-s.Count, s.Step)+1))
 		at.rows++
 	}
+
 	for i := first; i <= last; i++ {
 		t.groups[i].end = ts
 		t.addRun(int32(i), row, row+1)

@@ -102,12 +102,14 @@ func Merge(sorted, extra *Node, keys []SortKey) *Node {
 		if err != nil {
 			return err
 		}
+
 		pending := SortedRows(ctx, m, held, keys)
 		emitPending := func() error {
 			appendRows(out.Batch, held, pending[:1])
 			pending = pending[1:]
 			return out.added(0)
 		}
+
 		err = sorted.Run(ctx, m, func(b *Batch) error {
 			afterPending := func(row int) bool { return len(pending) > 0 && compareRows(keys, b, row, held, int(pending[0])) > 0 }
 			for from := 0; ; {
@@ -121,6 +123,7 @@ func Merge(sorted, extra *Node, keys []SortKey) *Node {
 				}
 			}
 		})
+
 		for err == nil && len(pending) > 0 {
 			err = emitPending()
 		}
@@ -142,6 +145,7 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 		})
 		return order
 	}
+
 	values := alloc.Make[int64](m, b.Rows)
 	defer alloc.Drop(m, values)
 	for _, k := range slices.Backward(keys) { // each sort is stable, so the first key is sorted last
@@ -155,6 +159,9 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 		if len(v.Nulls) == 0 {
 			continue
 		}
+
+		// No number can stand for NULL, because a value may have any. A second sort therefore moves the NULLs to
+		// one end.
 		nullsLast := k.NullsLargest != k.Desc
 		for row := range values {
 			if values[row] = 0; v.Nulls.Get(row) == nullsLast {
@@ -245,6 +252,7 @@ func radixSort(m *alloc.Allocator, order []int32, values []int64, cancelled func
 	if slices.IsSortedFunc(order, func(i, j int32) int { return cmp.Compare(values[i], values[j]) }) {
 		return order
 	}
+
 	next, low := alloc.Make[int32](m, len(values)), slices.Min(values)
 	defer alloc.Drop(m, next)
 	for shift, spread := 0, uint64(slices.Max(values)-low); spread>>shift != 0; shift += 8 {
@@ -256,6 +264,7 @@ func radixSort(m *alloc.Allocator, order []int32, values []int64, cancelled func
 		for digit, count := range starts {
 			starts[digit], total = total, total+count
 		}
+
 		for rows := range slices.Chunk(order, rowsPerCancelCheck) {
 			if cancelled() {
 				return order

@@ -214,6 +214,7 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 	case *sql.Star, sql.Duration:
 		return nil, invalid(bound.source, errcode.ArgumentType, "%s cannot be %s", p.name, e)
 	}
+
 	x, err := c.compile(e)
 	if err != nil {
 		return nil, err
@@ -224,12 +225,14 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 			return nil, err
 		}
 	}
+
 	if !p.class.accepts(x.Column.Type) {
 		return nil, invalid(bound.source, errcode.ArgumentType, "%s is a %s; expected %s", sql.Brief(e), given, p.requirement())
 	}
 	if code := p.check(x); code != 0 {
 		return nil, invalid(bound.source, code, "%s must be %s", p.name, p.requirement())
 	}
+
 	if x.Column.Type != given { // adding zero coerces to a number in the same way
 		e = &sql.Binary{Op: sql.OpAdd, X: e, Y: &sql.Literal{Value: integer(0)}}
 	}
@@ -293,7 +296,8 @@ func (c *call) invalidValue(format string, args ...any) error {
 }
 
 func (c *call) duplicateTime(ts int64) error {
-	return invalid(c.source, errcode.DuplicateTime, "two rows have the time %s; add PARTITION BY tbname", c.localTime(ts).Format(time.RFC3339Nano))
+	return invalid(c.source, errcode.DuplicateTime, "two rows have the time %s; add PARTITION BY tbname",
+		c.localTime(ts).Format(time.RFC3339Nano))
 }
 
 // noFunctionError returns the error for an unsupported or unknown function.
@@ -301,5 +305,6 @@ func noFunctionError(e *sql.Call) error {
 	if slices.Contains(unsupportedFunctions, e.Name) {
 		return errorAt(e, errcode.NotSupported, sql.Unsupported("function "+e.Name+"()").Error())
 	}
-	return errorAt(e, errcode.NoFunction, "Function does not exist: "+e.Name+"()"+sql.Suggest(e.Name, slices.Sorted(maps.Keys(functionsByName))))
+	return errorAt(e, errcode.NoFunction,
+		"Function does not exist: "+e.Name+"()"+sql.Suggest(e.Name, slices.Sorted(maps.Keys(functionsByName))))
 }

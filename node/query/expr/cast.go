@@ -196,12 +196,14 @@ func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
 		common = next
 		alternatives[i] = Alternative{args[i].Column.Type, args[i].value}
 	}
+
 	common = NarrowType(common, alternatives)
 	if common.Type == sql.TypeDouble {
 		if err := env.checkExact(e, args...); err != nil {
 			return common, err
 		}
 	}
+
 	for i, x := range args {
 		if x.Column.Type != common.Type {
 			args[i] = env.cast(x, common)

@@ -67,9 +67,12 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	if x.isNull() || y.isNull() {
 		return env.null(boolType)
 	}
+
+	// The cases below look for a constant only on the right.
 	if x.isConstant {
 		want, x, y = want.mirror(), y, x
 	}
+
 	var result *Expr
 	switch a, b := x.Column.Type, y.Column.Type; {
 	case isBytes(a) != isBytes(b): // the minimum and maximum of texts do not bound their numbers
@@ -86,6 +89,8 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	default:
 		result = compareNumbers(env, want, x, y, y.value.Int)
 	}
+
+	// A block can be skipped if no value between its minimum and its maximum gives a wanted outcome.
 	if x.isInput && y.isConstant {
 		result.mayMatch = rangeFilter(x, func(low, high sql.Value) bool {
 			from, to := Compare(low, y.value), Compare(high, y.value)

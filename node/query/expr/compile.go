@@ -76,6 +76,7 @@ func (c *compiler) compile(e sql.Expr) (*Expr, error) {
 	if err := c.Err(); err != nil {
 		return nil, err
 	}
+
 	if c.scope != nil {
 		index, column, err := c.scope(e)
 		if err != nil {
@@ -86,6 +87,8 @@ func (c *compiler) compile(e sql.Expr) (*Expr, error) {
 			return c.input(index, column), nil
 		}
 	}
+
+	// c.reads starts empty, so that it tells whether e alone depends on just one text column.
 	c.Memory.Charge(frameBytes)
 	before := c.reads
 	c.reads = onNothing

@@ -96,6 +96,7 @@ func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
 		selectRank(values[rank+1:], 0, a.env.isCancelled)
 		return interpolate(values[rank], values[rank+1], fraction)
 	}
+
 	switch {
 	case len(values) == 0:
 		dst.AppendNull()
@@ -190,6 +191,7 @@ func binBounds(binType string, description []byte) (bounds []float64, err error)
 		}
 		return bounds, nil
 	}
+
 	var d struct {
 		Start, Width, Factor float64
 		Count                int
@@ -198,6 +200,7 @@ func binBounds(binType string, description []byte) (bounds []float64, err error)
 	if json.Unmarshal(description, &d) != nil || d.Count < 1 || d.Count > maxBins || binType == "log_bin" && d.Factor <= 0 {
 		return nil, fmt.Errorf("bins must be a JSON object with a start, a width or a positive factor, and a count from 1 to %d", maxBins)
 	}
+
 	for i := range d.Count + 1 {
 		if binType == "log_bin" {
 			bounds = append(bounds, d.Start*math.Pow(d.Factor, float64(i)))

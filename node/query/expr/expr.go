@@ -183,6 +183,7 @@ func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
 				columns[j] = arg.Eval(b)
 			}
 		}
+
 		work := 0
 		for i := range b.Rows {
 			for j, values := range columns {
@@ -196,12 +197,15 @@ func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
 					break
 				}
 			}
+
 			result := f(row)
 			if work += len(result.Text); len(result.Text) > limit {
 				result = sql.Value{}
 			}
 			out.AppendValue(result)
 		}
+
+		// After a cancellation, rows are missing. The caller still expects a value for each row.
 		clear(row)
 		out.AppendNulls(b.Rows - out.Len())
 	})
@@ -239,10 +243,15 @@ func (env *Env) share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error
 	if err != nil {
 		return nil, err
 	}
-	return env.newExpr(Expr{Column: body.Column, rowBytes: x.rowBytes + body.rowBytes, floatBound: body.bound(), eval: func(b *Batch) *sql.Values {
-		current = x.Eval(b)
-		return body.Eval(b)
-	}}), nil
+	return env.newExpr(Expr{
+		Column:     body.Column,
+		rowBytes:   x.rowBytes + body.rowBytes,
+		floatBound: body.bound(),
+		eval: func(b *Batch) *sql.Values {
+			current = x.Eval(b)
+			return body.Eval(b)
+		},
+	}), nil
 }
 
 // copyNulls sets out, which has a fixed-size type, to NULL in the rows where an argument is NULL.

@@ -134,7 +134,8 @@ var sections = []struct {
 		{Name: "concat_ws", params: params{textClass.named("separator"), textS, textClass.named("t").upTo(7)},
 			scalar:      compileConcatWS,
 			Description: "Joins two to eight texts with a separator.", Example: "SELECT CONCAT_WS('-', 'well', mark) FROM well"},
-		{Name: "substr", Aliases: []string{"substring"}, params: params{textS, numberClass.named("start"), numberClass.named("length").optional()},
+		{Name: "substr", Aliases: []string{"substring"},
+			params: params{textS, numberClass.named("start"), numberClass.named("length").optional()},
 			scalar: keepsType(substring),
 			Description: "The characters from position start, which counts from 1, or from the end if it is negative. Also written " +
 				"`SUBSTRING(s FROM start FOR length)`.",
@@ -281,7 +282,11 @@ var sections = []struct {
 		{Name: "hyperloglog", params: params{anyX}, aggregate: bindHyperLogLog,
 			Description: "The number of distinct values. Above 1,024 it is an estimate with a standard error of about 1%.",
 			Example:     "SELECT HYPERLOGLOG(mark) FROM well"},
-		{Name: "histogram", params: params{numberX, textClass.named("type").oneOf("user_input linear_bin log_bin"), textClass.named("bins").constant(), flagParam("normalized")},
+		{Name: "histogram",
+			params: params{
+				numberX, textClass.named("type").oneOf("user_input linear_bin log_bin"),
+				textClass.named("bins").constant(), flagParam("normalized"),
+			},
 			aggregate: bindHistogram, MultiRow: true,
 			Description: "One row for each bin, with its count or its share. A bin includes its upper bound. For user_input, bins " +
 				"lists the bounds. For linear_bin it has the form `{\"start\": 0, \"width\": 5, \"count\": 4, \"infinity\": " +
@@ -291,7 +296,8 @@ var sections = []struct {
 			aggregate:   bindLeastSquares,
 			Description: "The regression line, as a text. The values lie at start, start + step and so on.",
 			Example:     "SELECT LEASTSQUARES(litres, 0, 1) FROM well"},
-		{Name: HeldAvg, Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit").optional()}, aggregate: bindHeldAvg,
+		{Name: HeldAvg, Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit").optional()},
+			aggregate: bindHeldAvg,
 			Description: "The mean over time, if each value is held until the next one, until now, or for `limit` (366d). For a condition, that is " +
 				"the share of the time in which it was true. It starts from the last value before the time range, and INTERVAL also yields the " +
 				"windows without rows in which a value is held. `*` stands for each number and boolean. A super table needs PARTITION BY tbname. " +

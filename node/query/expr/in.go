@@ -16,6 +16,7 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 	if x.Column.Type == sql.TypeJSON {
 		return nil, sql.Unsupported("IN with a key of a JSON tag")
 	}
+
 	set := newValueSet(c.Memory)
 	var rest []*Expr
 	for _, item := range e.List {
@@ -27,6 +28,7 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		_, isLiteral := item.(*sql.Literal)
 		if y.isConstant && (y.isNull() || isBytes(y.Column.Type) || !isBytes(x.Column.Type) || isLiteral && c.convertsText(x)) {
 			if y, err = c.convertOperand(item, y, x.Column.Type); err != nil {
@@ -39,6 +41,7 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 			set.add(y.value)
 			continue
 		}
+
 		switch same, err := c.comparison(sql.OpEq, e.X, x, item, y); {
 		case err != nil:
 			return nil, err
@@ -50,6 +53,7 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 			set.add(x.value)
 		}
 	}
+
 	result := c.inSet(x, set)
 	for _, same := range rest {
 		result = c.logical(sql.OpOr, result, same)

@@ -24,9 +24,11 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 			return nil, invalid(e, errcode.Operand, "%s requires text, not %s", e.Op, t)
 		}
 		if n := len(arg.value.Text); n > maxRereadBytes {
-			return nil, errorAt(e, errcode.Operand, fmt.Sprintf("Invalid operation: a %s constant has %d bytes, at most %d", e.Op, n, maxRereadBytes))
+			return nil, errorAt(e, errcode.Operand,
+				fmt.Sprintf("Invalid operation: a %s constant has %d bytes, at most %d", e.Op, n, maxRereadBytes))
 		}
 	}
+
 	if e.Op == sql.OpLike || e.Op == sql.OpNotLike {
 		foldsAll := x.Column.Type != sql.TypeVarchar
 		return c.strict(boolType, args, func(v []sql.Value) sql.Value {
@@ -37,6 +39,7 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 			return sql.Bool(Like(s, pattern, c.isCancelled) == (e.Op == sql.OpLike))
 		}), nil
 	}
+
 	re, err := c.compileRegexp(args[1])
 	if err != nil {
 		return nil, invalid(e, errcode.Operand, "%v", err)
@@ -87,6 +90,7 @@ func Like(s, pattern string, cancelled func() bool) bool {
 		if steps%stepsPerCancelCheck == 0 && cancelled() {
 			return false
 		}
+
 		if patternPos < len(pattern) && pattern[patternPos] == '%' {
 			patternPos++
 			if patternPos == len(pattern) {
@@ -95,11 +99,13 @@ func Like(s, pattern string, cancelled func() bool) bool {
 			retryText, retryPattern = textPos, patternPos
 			continue
 		}
+
 		if textBytes, patternBytes := matchOne(s[textPos:], pattern[patternPos:]); patternBytes > 0 {
 			textPos += textBytes
 			patternPos += patternBytes
 			continue
 		}
+
 		if retryText < 0 || retryText >= len(s) {
 			return false
 		}

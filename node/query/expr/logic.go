@@ -36,6 +36,7 @@ func (env *Env) logical(op sql.Op, x, y *Expr) *Expr {
 		for i := range dst {
 			dst[i] = xs[i]&ys[i] | isOr&(xs[i]|ys[i])
 		}
+
 		if len(left.Nulls)+len(right.Nulls) == 0 {
 			return
 		}
@@ -47,6 +48,7 @@ func (env *Env) logical(op sql.Op, x, y *Expr) *Expr {
 			}
 		}
 	})
+
 	if !result.isConstant {
 		result.mayMatch = func(columns summaries, rows int) bool {
 			if op == sql.OpOr {

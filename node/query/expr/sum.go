@@ -167,7 +167,8 @@ func (x int128) float() float64 { return float64(x.high-x.low>>63)*(1<<64) + flo
 func (c *call) narrow(sum int128) (sql.Value, error) {
 	t := sumType(c.args[0].Column.Type).Type
 	if sum != widen(sum.low, signMask(t)) {
-		return sql.Value{}, errorAt(c.source, errcode.OutOfRange, "Value out of range: "+sql.Brief(c.source)+" does not fit into "+t.String())
+		return sql.Value{}, errorAt(c.source, errcode.OutOfRange,
+			"Value out of range: "+sql.Brief(c.source)+" does not fit into "+t.String())
 	}
 	return sql.Value{Type: t, Int: sum.low}, nil
 }

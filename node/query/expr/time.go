@@ -31,6 +31,7 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 	if err != nil {
 		return nil, err
 	}
+
 	if x.Column.Type.Numeric() {
 		y, err := c.durationAsNumber(d)
 		if err != nil {
@@ -41,6 +42,7 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 	if x.Column.Type != sql.TypeTimestamp {
 		return nil, invalid(e, errcode.ValueType, "a duration can only be added to or subtracted from a time or a number")
 	}
+
 	if x.isConstant && !x.isNull() {
 		ts, err := c.Time.Add(x.value.Int, d, e.Op == sql.OpSub, c.Precision)
 		return c.literal(timestamp(ts)), err
@@ -48,6 +50,8 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 	if ticks, ok := d.Ticks(c.Precision); ok {
 		return c.intArithmetic(timestampType, e.Op, x, c.literal(integer(ticks))), nil
 	}
+
+	// Months and years have no fixed length, so each row needs the calendar.
 	return c.strict(timestampType, []*Expr{x}, func(v []sql.Value) sql.Value {
 		ts, err := c.Time.Add(v[0].Int, d, e.Op == sql.OpSub, c.Precision)
 		if err != nil {

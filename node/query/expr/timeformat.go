@@ -98,6 +98,7 @@ func formatTime(t time.Time, format string) string {
 		fieldMinute: t.Minute(), fieldSecond: t.Second(), fieldZoneHours: offset / 3600,
 		fieldMilli: t.Nanosecond() / 1e6, fieldMicro: t.Nanosecond() / 1e3, fieldNano: t.Nanosecond(),
 	}
+
 	var b strings.Builder
 	for format != "" && b.Len() <= maxTextBytes {
 		p, element, rest := nextElement(format)
@@ -136,6 +137,7 @@ func (p *timePattern) read(s string) (n int, rest string, ok bool) {
 			return i + 1, s[len(name):], true
 		}
 	}
+
 	accepted := "0123456789"
 	if p.field == fieldZoneHours {
 		accepted = "+-0123456789"
@@ -143,6 +145,7 @@ func (p *timePattern) read(s string) (n int, rest string, ok bool) {
 	head := s[:min(len(s), p.width)]
 	digits := len(head) - len(strings.TrimLeft(head, accepted))
 	n, err := strconv.Atoi(s[:digits])
+
 	switch {
 	case p.field >= fieldMilli && p.field <= fieldNano: // a decimal fraction, returned as nanoseconds
 		n *= int(math.Pow10(9 - digits))
@@ -201,12 +204,14 @@ func (env *Env) fieldsToTime(f [fieldCount]int) sql.Value {
 		}
 		hour = hour%12 + 12*int(bit(f[fieldMeridiem] == 2))
 	}
+
 	if f[fieldYearDay] != 0 {
 		t := time.Date(f[fieldYear], time.January, f[fieldYearDay], 0, 0, 0, 0, time.UTC)
 		if f[fieldMonth], f[fieldDay] = int(t.Month()), t.Day(); t.Year() != f[fieldYear] {
 			return sql.Value{}
 		}
 	}
+
 	s := fmt.Sprintf("%04d-%d-%d %d:%d:%d.%09d", f[fieldYear], f[fieldMonth], f[fieldDay],
 		hour, f[fieldMinute], f[fieldSecond], f[fieldMilli]+f[fieldMicro]+f[fieldNano])
 	if f[fieldZoneHours] != noZone {

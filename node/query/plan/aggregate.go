@@ -23,6 +23,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		state = q.windowInputs[0]
 		known = listOf(p.env.Memory, keys.exprs, q.windowInputs)
 	}
+
 	values, names := dissect(p.env, q.results(), expr.KindAggregate, known)
 	empty := q.emptyGroups(values.exprs)
 	omitNull := q.omitsNullRow(values.exprs)
@@ -30,6 +31,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		values.add(q.placeholder(empty))
 	}
 	values.addAll(q.addImpliedKeys(keys, names.exprs))
+
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
 	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == errcode.NotGrouped && len(q.groupBy) > 0 {
 		e.Code = errcode.NotInGroupBy
@@ -44,6 +46,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	if err := q.checkElapsed(bound); err != nil {
 		return stage{}, err
 	}
+
 	holding, err := p.holding(q, keys.exprs, bound)
 	if err != nil {
 		return stage{}, err
@@ -54,6 +57,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	}
 	a.OmitNull, a.Holding = omitNull, holding
 	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(p.env.Memory, keys.exprs, windowColumns, values.exprs)}
+
 	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
 		return out, err
 	}
@@ -87,13 +91,16 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 		switch f := src.fieldOf(e); {
 		case isCall && kindOf(c) == expr.KindAggregate:
 			if calls(expr.KindAggregate, c.Args...) {
-				return nil, errorAt(c.Pos, errcode.NestedAggregate, "Aggregate functions do not support nesting: %s: use a subquery", sql.Brief(c))
+				return nil, errorAt(c.Pos, errcode.NestedAggregate,
+					"Aggregate functions do not support nesting: %s: use a subquery", sql.Brief(c))
 			}
 			if a, err = env.BindAggregate(c, src.scope); err != nil {
 				return nil, err
 			}
 			if len(bound) > 0 && (a.Function.MultiRow || bound[0].Function.MultiRow) {
-				return nil, errorAt(c.Pos, errcode.MixedFunctions, "Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows", sql.Brief(values[0]), sql.Brief(c))
+				return nil, errorAt(c.Pos, errcode.MixedFunctions,
+					"Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows",
+					sql.Brief(values[0]), sql.Brief(c))
 			}
 			if a.NeedsTime || a.NeedsOrder {
 				if err := src.requireTimeFor(c); err != nil {
@@ -112,7 +119,8 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 }
 
 func notGrouped(e sql.Expr) error {
-	err := errorf(errcode.NotGrouped, "Not a single-group group function: %s must be used in an aggregate or appear in GROUP BY or PARTITION BY", sql.Brief(e))
+	err := errorf(errcode.NotGrouped,
+		"Not a single-group group function: %s must be used in an aggregate or appear in GROUP BY or PARTITION BY", sql.Brief(e))
 	if r, ok := e.(*sql.Ref); ok {
 		err.Pos = r.Pos
 	}
@@ -148,7 +156,9 @@ func aggregationOver(inputs *exprList, keys []sql.Expr, time sql.Expr, bound []*
 
 // aggregateInput returns the input of the coordinator's aggregation: partial states if the leaders
 // can compute them, and otherwise rows.
-func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*expr.Aggregate, empty emptyGroups) (in *exec.Node, a *exec.Aggregation, err error) {
+func (p *planner) aggregateInput(
+	q *query, keys, values []sql.Expr, bound []*expr.Aggregate, empty emptyGroups,
+) (in *exec.Node, a *exec.Aggregation, err error) {
 	grid, err := p.grid(q, bound)
 	if err != nil {
 		return nil, nil, err
@@ -156,6 +166,7 @@ func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*exp
 	if grid != nil && q.Window.Fill == sql.FillNone && !q.Window.AutoOffset && !interpolates(bound) {
 		q.separateWindows = grid
 	}
+
 	inSequence := q.Window != nil && grid == nil
 	partial := q.src.table != nil && !inSequence && mergeable(bound)
 	groups := route.GroupsOfRows
@@ -165,6 +176,7 @@ func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*exp
 	} else if required, err = q.readKeys(empty, keys); err != nil {
 		return nil, nil, err
 	}
+
 	if partial {
 		a = &exec.Aggregation{Keys: exec.Indexes(0, len(keys)), Time: len(keys), Grid: grid, Partial: true, Required: required}
 		next := a.Time + 1
@@ -175,6 +187,7 @@ func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*exp
 		in, err = p.gather(q.src, q.aggregateFragment(keys, values, grid != nil && !grid.Overlaps() && !interpolates(bound)), groups)
 		return in, a, err
 	}
+
 	r := request{columns: listOf(p.env.Memory), where: q.where}
 	if inSequence || slices.ContainsFunc(bound, func(a *expr.Aggregate) bool { return a.NeedsOrder }) {
 		r = q.inTimeOrder(keys)
@@ -188,6 +201,7 @@ func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*exp
 			return nil, nil, err
 		}
 	}
+
 	in, err = q.src.read(r)
 	return in, a, err
 }
@@ -239,6 +253,7 @@ func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
 	if s.MinDuration, fixed = w.TrueFor.Ticks(p.env.Precision); !fixed && !w.TrueFor.IsZero() {
 		return nil, invalid("TRUE_FOR takes no months or years")
 	}
+
 	switch w.Kind {
 	case sql.WindowSession:
 		if s.Gap, fixed = w.Gap.Ticks(p.env.Precision); !fixed {

@@ -162,6 +162,7 @@ func Leaf(f *sql.Select, groups route.Groups, env *expr.Env, schema route.Schema
 	if err != nil {
 		return nil, err
 	}
+
 	items := make([]sql.Expr, len(f.Items))
 	for i, item := range f.Items {
 		items[i] = item.Expr
@@ -180,6 +181,7 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 	if b.Range, conditions, err = splitTimeRange(b.env, b.src, conditions); err != nil {
 		return err
 	}
+
 	var onDatabases, onTables, onRows []sql.Expr
 	for _, c := range conditions {
 		if b.src.perDatabase(c) {
@@ -192,6 +194,7 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 			onRows = append(onRows, c)
 		}
 	}
+
 	if onTables != nil {
 		b.TableFilter, err = b.env.CompileCondition(and(onTables), b.tableScope)
 	}
@@ -201,6 +204,7 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 	if onRows != nil && err == nil {
 		b.Filter, err = b.env.CompileCondition(and(onRows), b.rowScope)
 	}
+
 	b.FilterFields = len(b.Fields)
 	for i := range b.Fields { // until an output uses them
 		b.Fields[i].FilterOnly = true
@@ -223,6 +227,7 @@ func (b *leafBuilder) compileRows(f *sql.Select, items []sql.Expr) (err error) {
 	if err != nil || len(f.OrderBy) == 0 {
 		return err
 	}
+
 	order, keys := make([]exec.SortKey, len(f.OrderBy)), make([]sql.Expr, len(f.OrderBy))
 	for i, o := range f.OrderBy {
 		position, _ := constant(b.env, o.Expr)
@@ -231,6 +236,7 @@ func (b *leafBuilder) compileRows(f *sql.Select, items []sql.Expr) (err error) {
 		}
 		order[i], keys[i] = sortKey(int(position.Int-1), o), items[position.Int-1]
 	}
+
 	switch {
 	case b.src.scanOrder(items, order):
 		b.Order, b.Descending = order, order[len(order)-1].Desc
@@ -257,6 +263,7 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, groups route.Groups, item
 	if !mergeable(bound) || f.Window != nil && f.Window.Kind != sql.WindowInterval {
 		return invalid("a fragment has aggregates that cannot be merged")
 	}
+
 	tableKeys, rowKeys := f.PartitionBy, []sql.Expr(nil)
 	if !b.src.perTable(tableKeys...) {
 		tableKeys, rowKeys = nil, f.PartitionBy
@@ -273,6 +280,7 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, groups route.Groups, item
 		index, _, _ := b.rowScope(e) // this scope never fails
 		b.OutputFields = append(b.OutputFields, index)
 	}
+
 	b.Aggregation, b.Columns = a, exec.ColumnsOf(b.TableKeys)
 	for _, i := range append(slices.Clone(a.Keys), a.Time) {
 		b.Columns = append(b.Columns, b.Outputs[i].Column)
@@ -280,6 +288,7 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, groups route.Groups, item
 	for _, c := range bound {
 		b.Columns = append(b.Columns, c.State...)
 	}
+
 	if f.Window == nil {
 		if groups == route.GroupsUnstated && b.src.table.Super && slices.ContainsFunc(items, isCount) {
 			groups = route.GroupsOfTables
@@ -289,6 +298,7 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, groups route.Groups, item
 		b.readFromOneEnd(items)
 		return nil
 	}
+
 	b.Descending = len(f.OrderBy) > 0 && f.OrderBy[0].Desc
 	a.Grid, err = exec.NewGrid(f.Window, b.env, b.Range.From)
 	return err

@@ -25,6 +25,7 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 			limit = max(limit, a.HoldLimit)
 		}
 	}
+
 	switch {
 	case len(h.Calls) == 0:
 		return nil, nil
@@ -37,6 +38,7 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 	case slices.ContainsFunc(lastValues, q.src.readsSeveralColumns):
 		return nil, sql.UnsupportedUse("HELD_AVG of several columns", "each may change in a row of its own; select HELD_AVG of each with a short INTERVAL, and combine them in an outer query")
 	}
+
 	_, where, err := splitTimeRange(p.env, q.src, q.where)
 	switch {
 	case err != nil:
@@ -46,6 +48,9 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 	case h.Span.From == math.MinInt64 || q.span.From >= q.span.To:
 		return h, nil
 	}
+
+	// A value that is older than the longest limit is no longer held when the range begins. The max prevents an
+	// overflow.
 	before := block.Range{From: max(h.Span.From, math.MinInt64+limit) - limit, To: h.Span.From}
 	f := fragmentOf(q.src.table, lastValues, appendWithin(slices.Clip(where), q.src.time, before))
 	f.PartitionBy = keys

@@ -32,11 +32,13 @@ func (p *planner) join(j *sql.Join) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, f := range right.fields {
 		if _, taken := left.byRef[f.ref]; taken {
 			return nil, errorf(errcode.Ambiguous, "Not unique table/alias: %s: give each table of the join its own alias", f.ref.table)
 		}
 	}
+
 	p.env.Memory.Charge(alloc.Size[field](len(left.fields) + len(right.fields)))
 	s := newSource(p.env.Memory, slices.Concat(left.fields, right.fields))
 	s.setJoinTime(j.Kind, left, right)
@@ -44,6 +46,7 @@ func (p *planner) join(j *sql.Join) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.read = func(r request) (*exec.Node, error) {
 		return p.readJoin(r, on.where,
 			&joinSide{source: left, outer: j.Kind == sql.JoinLeft || j.Kind == sql.JoinFull},
@@ -58,9 +61,11 @@ func (p *planner) readJoin(r request, on []sql.Expr, left, right *joinSide) (*ex
 	if inner { // ON and WHERE are equivalent
 		on, r.where = slices.Concat(on, r.where), nil
 	}
+
 	// WHERE must see the NULLs that stand for a missing partner. ON must not remove outer rows.
 	r.where = right.pushDown(left.pushDown(r.where, !right.outer), !left.outer)
 	on = right.pushDown(left.pushDown(on, !left.outer), !right.outer)
+
 	on = slices.DeleteFunc(on, func(c sql.Expr) bool { return p.addJoinKey(c, left, right) })
 	if left.key == nil {
 		return nil, sql.Unsupported("a join without a condition that equates a timestamp of each side, such as a.ts = b.ts,")
@@ -70,6 +75,7 @@ func (p *planner) readJoin(r request, on []sql.Expr, left, right *joinSide) (*ex
 	if inner { // a filter works on whole batches
 		on, r.where = nil, on
 	}
+
 	used := slices.Concat(r.columns.exprs, r.where, on)
 	leftInput, leftColumns, err := left.input(used)
 	if err != nil {
@@ -79,6 +85,7 @@ func (p *planner) readJoin(r request, on []sql.Expr, left, right *joinSide) (*ex
 	if err != nil {
 		return nil, err
 	}
+
 	joined := stage{exec.Join(leftInput, rightInput, nil), listOf(p.env.Memory, leftColumns, rightColumns)}
 	if len(on) > 0 {
 		condition, err := p.env.CompileCondition(and(on), joined.scope)
@@ -88,6 +95,9 @@ func (p *planner) readJoin(r request, on []sql.Expr, left, right *joinSide) (*ex
 		joined.Node = exec.Join(leftInput, rightInput, condition)
 	}
 	describe(joined.Node, &sql.Binary{Op: sql.OpEq, X: left.key, Y: right.key})
+
+	// The result is not sorted by the key of one side if the other side is outer, because that key is NULL in the
+	// rows without a partner.
 	var sortedBy []sql.Expr
 	if !right.outer {
 		sortedBy = append(sortedBy, left.key)

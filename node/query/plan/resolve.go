@@ -75,18 +75,22 @@ func (p *planner) resolve(s *sql.Select, src *source) (*query, error) {
 	if err := src.checkQuotes(s); err != nil {
 		return nil, err
 	}
+
+	// WHERE comes first, because _qstart and _qend in the other clauses stand for the ends of its time range.
 	q := &query{Select: new(*s), src: src, span: allTime}
 	r := &resolver{planner: p, q: q}
 	if q.where = conjuncts(nil, r.expr(s.Where, inRow)); r.err == nil {
 		q.span, _, r.err = splitTimeRange(p.env, src, q.where)
 	}
 	r.spanKnown = true
+
 	for _, item := range s.Items {
 		r.addItem(item)
 		if r.err != nil {
 			return nil, r.err
 		}
 	}
+
 	q.partitionBy, q.groupBy = r.keys(s.PartitionBy), r.keys(s.GroupBy)
 	q.having = conjuncts(nil, r.expr(s.Having, inResult))
 	q.OrderBy = nil
@@ -95,6 +99,7 @@ func (p *planner) resolve(s *sql.Select, src *source) (*query, error) {
 			q.OrderBy, q.orderBy = append(q.OrderBy, o), append(q.orderBy, key)
 		}
 	}
+
 	if w := s.Window; w != nil {
 		for _, e := range []sql.Expr{w.Column, w.Start, w.End} {
 			if e != nil {
@@ -129,6 +134,7 @@ func (r *resolver) addItem(item sql.Item) {
 		}
 		return
 	}
+
 	c, ok := item.Expr.(*sql.Call)
 	if ok && c.Name == expr.HeldAvg && len(c.Args) > 0 {
 		if star, isStar := c.Args[0].(*sql.Star); isStar {
@@ -140,6 +146,7 @@ func (r *resolver) addItem(item sql.Item) {
 		r.add(r.expr(item.Expr, inItem), item.Name())
 		return
 	}
+
 	addCall := func(arg sql.Expr, name string) {
 		r.add(&sql.Call{Name: c.Name, Args: []sql.Expr{arg}, Pos: c.Pos}, c.Name+"("+name+")")
 	}
@@ -315,7 +322,8 @@ func (r *resolver) substitute(e sql.Expr) sql.Expr {
 	size := len(e.String())
 	if _, isField := e.(*sql.Ref); !isField {
 		if r.expandedBytes > maxExpandedBytes {
-			return r.fail(invalid("the aliases and pseudo columns in the statement stand for more than %d KiB of SQL: use a subquery", maxExpandedBytes>>10))
+			return r.fail(invalid("the aliases and pseudo columns in the statement stand for more than %d KiB of SQL: use a subquery",
+				maxExpandedBytes>>10))
 		}
 		r.expandedBytes += size
 	}
@@ -331,7 +339,8 @@ func (r *resolver) alias(ref *sql.Ref) sql.Expr {
 	}
 	for j := i + 1; j < len(r.q.names); j++ {
 		if r.q.names[j] == ref.Name && !sql.Equal(r.q.items[i], r.q.items[j]) {
-			return r.fail(errorAt(ref.Pos, errcode.Ambiguous, "Column ambiguously defined: %s names items %d and %d of the select list: give them different aliases", ref.Name, i+1, j+1))
+			return r.fail(errorAt(ref.Pos, errcode.Ambiguous,
+				"Column ambiguously defined: %s names items %d and %d of the select list: give them different aliases", ref.Name, i+1, j+1))
 		}
 	}
 	return r.q.items[i]
@@ -366,7 +375,8 @@ func (r *resolver) field(ref *sql.Ref) sql.Expr {
 			continue
 		}
 		if found != nil {
-			return r.fail(errorAt(ref.Pos, errcode.Ambiguous, "Column ambiguously defined: %s: prefix it with its table, or give the columns different aliases", ref.Name))
+			return r.fail(errorAt(ref.Pos, errcode.Ambiguous,
+				"Column ambiguously defined: %s: prefix it with its table, or give the columns different aliases", ref.Name))
 		}
 		found = f
 	}
@@ -391,6 +401,7 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 		}
 		return &sql.Call{Name: "cast", Args: []sql.Expr{value}, Type: sql.Column{Type: t, Length: t.Width()}}
 	}
+
 	switch ref.Name {
 	case "_rowts", "_c0":
 		if ref.Table == "" && src.time != nil {
@@ -408,12 +419,14 @@ func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	case "_qduration":
 		return bound(span.To-1-span.From, span.From != math.MinInt64 && span.To != math.MaxInt64, sql.TypeBigInt)
 	case "_wstart", "_wend", "_wduration":
-		return r.fail(errorAt(ref.Pos, errcode.NoWindow, "Invalid window pseudo column: %s needs INTERVAL or another window, and is not allowed in WHERE or in an aggregate", ref.Name))
+		return r.fail(errorAt(ref.Pos, errcode.NoWindow,
+			"Invalid window pseudo column: %s needs INTERVAL or another window, and is not allowed in WHERE or in an aggregate", ref.Name))
 	case "_irowts", "_isfilled":
 		return r.fail(errorAt(ref.Pos, errcode.NoWindow, "Invalid pseudo column: %s needs INTERP with RANGE", ref.Name))
 	case "_irowts_origin":
 		return r.fail(sql.Unsupported(ref.Name))
 	}
+
 	hint := src.suggestColumn(*ref)
 	if hint == "" && ref.Table != "" { // the qualifiers may be the start of a name with dots
 		dotted := strings.TrimPrefix(ref.Database+"."+ref.Table+"."+ref.Name, ".")

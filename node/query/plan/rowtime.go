@@ -104,6 +104,7 @@ func (q *query) chooseRowTime(kind expr.Kind, mayHide bool) rowTime {
 			t.timings[i] = q.timingOf(e)
 		}
 	}
+
 	own := q.ownTime(kind)
 	t.time = slices.IndexFunc(q.items, func(e sql.Expr) bool { return own != nil && sql.Equal(e, own) })
 	named := q.namedTime(own, t.timings)
@@ -124,6 +125,7 @@ func (q *query) chooseRowTime(kind expr.Kind, mayHide bool) rowTime {
 		t.time = q.onlyTime(t.timings)
 		return t
 	}
+
 	// Windows, series and the rows of one table are in the order of their own time.
 	inOrder := kind != expr.KindScalar || q.src.ordered
 	t.ordered = inOrder && len(q.partitionBy) == 0
@@ -283,7 +285,8 @@ func (s *source) setJoinTime(kind sql.JoinKind, left, right *source) {
 func (q *query) checkElapsed(aggregates []*expr.Aggregate) error {
 	for _, a := range aggregates {
 		if a.Function.Name == "elapsed" && q.timingOf(a.Args[0]) == notTime {
-			return errorf(errcode.ArgumentType, "Invalid parameter data type: elapsed() takes the timestamp of the rows, not %s: use SPREAD", sql.Brief(a.Args[0]))
+			return errorf(errcode.ArgumentType,
+				"Invalid parameter data type: elapsed() takes the timestamp of the rows, not %s: use SPREAD", sql.Brief(a.Args[0]))
 		}
 	}
 	return nil

@@ -210,12 +210,14 @@ func (q *query) finish(n *exec.Node, out *output, sorted bool) *exec.Node {
 	if q.Distinct {
 		n = exec.Distinct(n)
 	}
+
 	overall := q.Limit
 	if q.limitsEachPartition() {
 		n, overall = limit(n, out.partition, q.SLimit, q.Limit), nil
 	} else {
 		n = limit(n, out.partition, q.SLimit, nil)
 	}
+
 	// Rows that differ only in hidden columns become duplicates when these are removed.
 	needed, distinctAgain := rowsNeeded(overall), q.Distinct && out.hidden
 	if distinctAgain {
@@ -224,6 +226,7 @@ func (q *query) finish(n *exec.Node, out *output, sorted bool) *exec.Node {
 	if !sorted {
 		n = sortBy(n, out.columns.exprs, out.order, needed)
 	}
+
 	if n = exec.Pick(n, out.items); distinctAgain {
 		n = exec.Distinct(n)
 	}
@@ -257,6 +260,7 @@ func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 			distinct = i + 1
 		}
 	}
+
 	var columns []sql.Column
 	var queries []*relation
 	for _, u := range s.Unions {
@@ -269,11 +273,13 @@ func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 		}
 		queries = append(queries, r)
 	}
+
 	p.narrowColumns(columns, queries)
 	t := unionRowTime(queries)
 	if t.hiddenTime {
 		columns = append(columns, queries[0].columns[t.time])
 	}
+
 	src := p.derived(columns, nil, "", func(d demand) (narrowed, error) { return p.unite(queries, columns, distinct, d) })
 	src.setRowTime(t)
 	return p.selectFrom(&sql.Select{Items: []sql.Item{{Expr: &sql.Star{}}}, OrderBy: s.OrderBy, SLimit: s.SLimit, Limit: s.Limit}, src, nested)
@@ -285,12 +291,14 @@ func commonColumns(columns, next []sql.Column) ([]sql.Column, error) {
 		return next, nil
 	}
 	if len(next) != len(columns) {
-		return nil, errorf(errcode.UnionColumns, "Query block has incorrect number of result columns: the queries of a UNION have %d and %d", len(columns), len(next))
+		return nil, errorf(errcode.UnionColumns,
+			"Query block has incorrect number of result columns: the queries of a UNION have %d and %d", len(columns), len(next))
 	}
 	for i, c := range columns {
 		common, ok := expr.CommonType(c, next[i])
 		if !ok {
-			return nil, errorf(errcode.ValueType, "Invalid value type: column %d of a UNION is both %s and %s: use CAST", i+1, c.Type, next[i].Type)
+			return nil, errorf(errcode.ValueType, "Invalid value type: column %d of a UNION is both %s and %s: use CAST",
+				i+1, c.Type, next[i].Type)
 		}
 		columns[i], columns[i].Name = common, c.Name
 	}

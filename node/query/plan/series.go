@@ -41,6 +41,7 @@ func (p *planner) series(q *query) (stage, error) {
 			return stage{}, err
 		}
 	}
+
 	r := q.inTimeOrder(q.partitionBy)
 	r.columns.addAll(names.exprs)
 	var bound []exec.SeriesCall
@@ -51,6 +52,7 @@ func (p *planner) series(q *query) (stage, error) {
 		}
 		bound = append(bound, exec.SeriesCall{Series: s, Input: r.columns.add(s.Arg)})
 	}
+
 	q.limitSeriesInput(&r, bound)
 	in, err := q.src.read(r)
 	if err != nil {
@@ -87,10 +89,12 @@ func (p *planner) interp(q *query) (stage, error) {
 	if rest := q.addImpliedKeys(keys, names.exprs); len(rest) > 0 {
 		return stage{}, notGrouped(rest[0])
 	}
+
 	spec, err := p.instants(q.Interp)
 	if err := cmp.Or(err, q.src.requireTime("INTERP")); err != nil {
 		return stage{}, err
 	}
+
 	r := q.inTimeOrder(keys.exprs)
 	spec.Keys, spec.Time = exec.Indexes(0, r.partition), r.columns.index(q.src.time)
 	for _, e := range found.exprs {
@@ -105,6 +109,7 @@ func (p *planner) interp(q *query) (stage, error) {
 	if spec.Required, err = q.readKeys(q.emptyPartitions(), keys.exprs); err != nil {
 		return stage{}, err
 	}
+
 	in, err := p.readAround(q.src, r, spec)
 	if err == nil {
 		in, err = exec.Interp(in, spec)
@@ -112,6 +117,7 @@ func (p *planner) interp(q *query) (stage, error) {
 	if err != nil {
 		return stage{}, err
 	}
+
 	values := in.Columns[len(spec.Keys)+len(interpColumns):]
 	spec.Filling, err = p.filling(q.Interp.Fill, q.Interp.Values, values, exec.Indexes(0, len(values)))
 	return stage{describe(in, found.exprs...), listOf(p.env.Memory, keys.exprs, interpColumns, found.exprs)}, err
@@ -123,6 +129,7 @@ func (p *planner) readAround(src *source, r request, spec *exec.Interpolation) (
 	if !src.perTable(r.columns.exprs[:r.partition]...) {
 		return src.read(r)
 	}
+
 	read := func(condition sql.Expr, newestFirst bool, rows int) (*exec.Node, error) {
 		part := r
 		part.where, part.order, part.limit = append(slices.Clip(r.where), condition), slices.Clone(r.order), rows
@@ -133,11 +140,13 @@ func (p *planner) readAround(src *source, r request, spec *exec.Interpolation) (
 		}
 		return limit(n, exec.Indexes(0, r.partition), nil, &sql.Limit{Count: uint64(rows)}), nil
 	}
+
 	var notNull []sql.Expr
 	for _, column := range spec.NotNull {
 		notNull = append(notNull, &sql.IsNull{X: r.columns.exprs[column], Not: true})
 	}
 	usable := func(condition sql.Expr) sql.Expr { return and(append(slices.Clip(notNull), condition)) }
+
 	from, to := integer(spec.From), integer(spec.To)
 	// The second row before the range reveals a duplicate timestamp.
 	before, errBefore := read(usable(&sql.Binary{Op: sql.OpLt, X: src.time, Y: from}), true, 2)
@@ -146,6 +155,7 @@ func (p *planner) readAround(src *source, r request, spec *exec.Interpolation) (
 	if err := cmp.Or(errBefore, errWithin, errAfter); err != nil {
 		return nil, err
 	}
+
 	extra := []*exec.Node{before, after}
 	if len(notNull) > 0 && spec.Required == nil && spec.CanFill(false, false) {
 		// One ignored row reveals a partition that has no others.

@@ -149,6 +149,7 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	if from == nil {
 		return p.derived(nil, nil, "", func(demand) (narrowed, error) { return whole(exec.Values(&exec.Batch{Rows: 1})), nil }), nil
 	}
+
 	qualifiers, prefix := []sql.TableName{{Name: from.Alias}, {Name: from.Table.Name}}, ""
 	if joined {
 		prefix = cmp.Or(from.Alias, from.Table.Name, fmt.Sprint("subquery ", p.columns))
@@ -159,6 +160,7 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	if t != nil && !hiddenByAlias {
 		qualifiers = append(qualifiers, t.Name)
 	}
+
 	switch {
 	case from.Join != nil:
 		s, err = p.join(from.Join)
@@ -178,6 +180,7 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if joined && from.Join == nil {
 		for i := range s.fields {
 			s.fields[i].rowTime = s.time
@@ -193,6 +196,7 @@ func usedColumns(m *alloc.Allocator, t *Table, statement *sql.Select) []sql.Colu
 	if finder == nil {
 		return t.Columns[1:]
 	}
+
 	var indexes []int
 	use := func(name string) {
 		if i := finder.IndexInLive(name); i >= 0 {
@@ -222,6 +226,7 @@ func usedColumns(m *alloc.Allocator, t *Table, statement *sql.Select) []sql.Colu
 	if star {
 		return t.Columns[1:]
 	}
+
 	slices.Sort(indexes)
 	indexes = slices.Compact(indexes)
 	columns := alloc.Make[sql.Column](m, len(indexes))
@@ -252,6 +257,7 @@ func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers
 			fields = append(fields, newField(exec.Field{Column: c, Kind: kind, Index: i}, hidden))
 		}
 	}
+
 	add(exec.FieldTime, false, t.Columns[0])
 	fields[0].timing = exactTime
 	add(exec.FieldColumn, false, used...)
@@ -264,6 +270,7 @@ func tableSource(m *alloc.Allocator, t *Table, statement *sql.Select, qualifiers
 		name := exec.Field{Column: exec.DatabaseColumn, Kind: exec.FieldDatabaseName}
 		fields = slices.Insert(fields, 1+len(used), newField(name, true))
 	}
+
 	s := newSource(m, fields)
 	s.table, s.time, s.ordered = t, fields[0].expr(), t.isSingle()
 	s.omitsColumns = 1+len(used) < len(t.Columns)

@@ -208,6 +208,7 @@ func alternatives(m *alloc.Allocator, e sql.Expr, values []*sql.Literal) (sql.Ex
 			}
 		}
 	}
+
 	values = alloc.Grow(m, values, len(list))
 	for _, item := range list {
 		l, ok := item.(*sql.Literal)

@@ -50,7 +50,14 @@ func newReducer(m *alloc.Allocator, in []sql.Column, s route.Sampling, p sql.Pre
 	if !isInput(in) {
 		return nil, exec.ErrAltered
 	}
-	r := &reducer{Sampling: s, rangeMillis: s.Range.Milliseconds(), precision: p, hasBits: len(in) > 2, memory: m, out: exec.NewBatch(m, Columns)}
+	r := &reducer{
+		Sampling:    s,
+		rangeMillis: s.Range.Milliseconds(),
+		precision:   p,
+		hasBits:     len(in) > 2,
+		memory:      m,
+		out:         exec.NewBatch(m, Columns),
+	}
 	if s.Function == "" {
 		return r, nil
 	}
@@ -224,6 +231,7 @@ func (r *reducer) nextWindow(nextRow int64, emit exec.EmitUpTo) error {
 		}
 		r.work += len(window)
 	}
+
 	r.end += r.Step
 	for r.first < len(r.samples) && r.samples[r.first].T <= r.end-r.rangeMillis {
 		r.first++
@@ -231,6 +239,7 @@ func (r *reducer) nextWindow(nextRow int64, emit exec.EmitUpTo) error {
 	if r.first == len(r.samples) && nextRow > r.end {
 		r.end = r.endFrom(nextRow)
 	}
+
 	if r.work += windowWork; r.work < maxWork {
 		return nil
 	}

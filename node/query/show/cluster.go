@@ -76,7 +76,8 @@ func (l *Lister) showMnodes() *route.Part {
 		column("role_time", sql.TypeTimestamp), column("create_time", sql.TypeTimestamp), seenColumn)
 	failovers := l.config.Cluster.Failovers()
 	for _, m := range l.config.Cluster.Overview().Mnodes {
-		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), timeOrNull(roleTime(m, failovers)), timeOrNull(m.Created), formatAge(m.Age))
+		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()),
+			timeOrNull(roleTime(m, failovers)), timeOrNull(m.Created), formatAge(m.Age))
 	}
 	return t
 }
@@ -104,6 +105,7 @@ func (l *Lister) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 			}
 		}
 	}
+
 	var rows []status.GroupRow
 	replicas := 1
 	u := l.config.Access.UserOf(s)
@@ -113,11 +115,16 @@ func (l *Lister) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 			replicas = max(replicas, len(g.Members))
 		}
 	}
-	columns := []sql.Column{column("vgId", sql.TypeInt), column("tables", sql.TypeInt), varchar("status", 10), column("onlines", sql.TypeInt)}
+
+	columns := []sql.Column{
+		column("vgId", sql.TypeInt), column("tables", sql.TypeInt), varchar("status", 10), column("onlines", sql.TypeInt),
+	}
 	for i := range replicas {
 		columns = append(columns, column(fmt.Sprintf("v%d_dnode", i+1), sql.TypeSmallInt), varchar(fmt.Sprintf("v%d_status", i+1), 9))
 	}
-	t := route.NewPart(append(columns, varchar("mode", 12), varchar("arbitrator", 9), varchar("db_name", 64), varchar("waits_for", 256), varchar("snapshot_progress", 64), seenColumn)...)
+	t := route.NewPart(append(columns, varchar("mode", 12), varchar("arbitrator", 9), varchar("db_name", 64),
+		varchar("waits_for", 256), varchar("snapshot_progress", 64), seenColumn)...)
+
 	for _, g := range rows {
 		row := []sql.Value{integer(int64(g.Group)), integer(g.Tables), text(g.Status.String()), integer(int64(g.Onlines))}
 		for i := range replicas {
@@ -127,7 +134,8 @@ func (l *Lister) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 				row = append(row, sql.Value{}, sql.Value{})
 			}
 		}
-		t.AddRow(append(row, modeOrNull(g.EffectiveMode()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
+		t.AddRow(append(row, modeOrNull(g.EffectiveMode()), text(g.Arbitrator.String()), text(g.Database),
+			text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
 	}
 	return t, nil
 }
@@ -182,6 +190,7 @@ func (l *Lister) showTransactions(s access.Session) *route.Part {
 		varchar("sql", MaxSQLBytes))
 	o, u, mask := l.config.Cluster.Overview(), l.config.Access.UserOf(s), l.config.Cluster.View().Masker(s.User).Text
 	work := o.View.StoredWork()
+
 	for _, task := range withParkedJobs(o.Tasks, o.View) {
 		stage, job := "running", o.View.Job(task.ID)
 		if job.Parked != "" {
@@ -190,6 +199,7 @@ func (l *Lister) showTransactions(s access.Session) *route.Part {
 		} else if task.Waiting != "" {
 			stage = "waiting"
 		}
+
 		var database, stable, statement sql.Value
 		if g, ok := o.View.Group(task.Group); ok && g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
@@ -200,14 +210,17 @@ func (l *Lister) showTransactions(s access.Session) *route.Part {
 		if task.Table != "" && u.MaySee(task.Database, task.Table, "") {
 			stable = text(task.Table)
 		}
+
 		if w := work[task.ID]; w.Kind == meta.JobDelete {
 			task.Since = time.Unix(0, w.Delete.Now)
 			if u.Super { // as in SHOW QUERIES: the statement may be that of another account
 				statement = text(sql.Truncate(string(w.Text), MaxSQLBytes))
 			}
 		}
-		t.AddRow(idOrNull(task.ID), timeOrNull(task.Since), text(stage), text(task.What), database, stable, integer(int64(job.Failures)), sql.Value{},
-			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode), integer(int64(job.Attempts)), statement)
+
+		t.AddRow(idOrNull(task.ID), timeOrNull(task.Since), text(stage), text(task.What), database, stable,
+			integer(int64(job.Failures)), sql.Value{}, text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode),
+			integer(int64(job.Attempts)), statement)
 	}
 	return t
 }
@@ -218,7 +231,14 @@ func withParkedJobs(reported []plan.Task, v *meta.View) []plan.Task {
 	tasks := slices.DeleteFunc(slices.Clone(reported), func(t plan.Task) bool { return v.Job(t.ID).Parked != "" })
 	for _, j := range v.ParkedJobs() {
 		w := j.Work
-		tasks = append(tasks, plan.Task{ID: j.ID, What: string(w.Kind), Database: w.Database, Table: w.Table, Group: w.Group, Waiting: j.Parked})
+		tasks = append(tasks, plan.Task{
+			ID:       j.ID,
+			What:     string(w.Kind),
+			Database: w.Database,
+			Table:    w.Table,
+			Group:    w.Group,
+			Waiting:  j.Parked,
+		})
 	}
 	return tasks
 }
@@ -245,7 +265,8 @@ func (l *Lister) showAlarms(s access.Session) *route.Part {
 	masker := l.config.Cluster.View().Masker(s.User)
 	for _, a := range l.config.Cluster.Alarms() {
 		mask := masker.ForAlarm(a.Code)
-		t.AddRow(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), timeOrNull(a.Since), text(mask(a.Description)), text(mask(a.Action)))
+		t.AddRow(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), timeOrNull(a.Since),
+			text(mask(a.Description)), text(mask(a.Action)))
 	}
 	return t
 }

@@ -22,7 +22,8 @@ import (
 const MethodDiskUsage rpc.JSON[any, rpc.Raw] = "query.diskusage"
 
 var diskUsageColumns = []sql.Column{
-	varchar("kind", 11), databaseName, varchar("stable_name", 192), bigint("bytes"), bigint("rows"), column("days_until_full", sql.TypeDouble),
+	varchar("kind", 11), databaseName, varchar("stable_name", 192), bigint("bytes"), bigint("rows"),
+	column("days_until_full", sql.TypeDouble),
 }
 
 // HandleDiskUsage serves MethodDiskUsage.
@@ -31,6 +32,7 @@ func (l *Lister) HandleDiskUsage(context.Context, id.Group, []byte) (*route.Part
 	if u == nil {
 		return nil, errors.New("disk usage has not been measured yet")
 	}
+
 	var null, days sql.Value
 	t := route.NewPart(diskUsageColumns...)
 	for _, name := range slices.Sorted(maps.Keys(u.Databases)) {
@@ -47,6 +49,7 @@ func (l *Lister) HandleDiskUsage(context.Context, id.Group, []byte) (*route.Part
 			add("stable", text(stable), db.Parts[stable])
 		}
 	}
+
 	if u.Growing {
 		days = doubleValue(u.DaysUntilFull)
 	}
@@ -61,6 +64,7 @@ func (l *Lister) HandleDiskUsage(context.Context, id.Group, []byte) (*route.Part
 func (l *Lister) showDiskUsage(ctx context.Context, s access.Session) *route.Part {
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
+
 	hosts := l.config.Cluster.View().CurrentDnodes()
 	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
 	var calls sync.WaitGroup // not route.FanOut, in which silent hosts could use up the time of the others
@@ -72,6 +76,7 @@ func (l *Lister) showDiskUsage(ctx context.Context, s access.Session) *route.Par
 		}
 	}
 	calls.Wait()
+
 	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, diskUsageColumns...)...)
 	user := l.config.Access.UserOf(s)
 	for i, p := range parts {

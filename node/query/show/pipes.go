@@ -37,11 +37,13 @@ func (l *Lister) showReplication(ctx context.Context, s access.Session, q *sql.S
 	if len(view.Pipes) == 0 && (q.Kind == sql.ShowReplicationTasks || q.Kind == sql.ShowReplicationMetrics) {
 		return nil, &meta.Error{Code: errcode.Invalid, Text: meta.NoPipes}
 	}
+
 	maySee := func(database string) bool { return u.MaySee(database, "", "") }
 	survey := func() client.Replication {
 		window, _ := q.Last.Fixed()
 		return l.config.Pipes.ClusterStatus(ctx, window, q.Kind == sql.ShowReplicationTasks)
 	}
+
 	var t *route.Part
 	switch q.Kind {
 	case sql.ShowReplicationDatabases:
@@ -67,9 +69,10 @@ func (l *Lister) showReplication(ctx context.Context, s access.Session, q *sql.S
 // listPipes shows the account at the sink only to a super user, and masks the databases that u may not see.
 func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 	masker := view.Masker(u.Name)
-	t := route.NewPart(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
-		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt),
-		varchar("sink_suffix", 32), column("removals", sql.TypeTinyInt), bigint("interval_seconds"))
+	t := route.NewPart(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20),
+		varchar("databases", 4096), refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24),
+		column("copies_users", sql.TypeTinyInt), varchar("sink_suffix", 32), column("removals", sql.TypeTinyInt),
+		bigint("interval_seconds"))
 	for _, p := range pipes {
 		stored, _ := view.Pipe(p.Name)
 		shown := meta.Pipe{All: stored.All}
@@ -80,9 +83,10 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 		if u.Super {
 			user = text(stored.Sink.User)
 		}
-		t.AddRow(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(shown.DatabaseList()),
-			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(masker.PipeText(p.Note)), timeOrNull(p.Created), user, zeroOrOne(stored.Users),
-			text(stored.Suffix), zeroOrOne(!stored.NoRemovals), integer(int64(stored.Sink.Interval.Seconds())))
+		t.AddRow(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster),
+			text(shown.DatabaseList()), text(p.Refused()), integerOrNull(p.RunwaySeconds), text(masker.PipeText(p.Note)),
+			timeOrNull(p.Created), user, zeroOrOne(stored.Users), text(stored.Suffix), zeroOrOne(!stored.NoRemovals),
+			integer(int64(stored.Sink.Interval.Seconds())))
 	}
 	return t
 }
@@ -100,8 +104,9 @@ func listStreams(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 			if x.Source != "" {
 				current, latest, diff = integer(int64(x.Current)), integer(int64(x.Latest)), integer(int64(x.Diff))
 			}
-			t.AddRow(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.State), text(x.Status), text(x.Source), text(strings.Join(p.Sink, ",")),
-				current, latest, diff, text(x.Refused()), integerOrNull(x.ResyncPercent), integer(x.ResyncedRows), integerOrNull(x.RunwaySeconds), text(x.Note),
+			t.AddRow(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.State), text(x.Status),
+				text(x.Source), text(strings.Join(p.Sink, ",")), current, latest, diff, text(x.Refused()),
+				integerOrNull(x.ResyncPercent), integer(x.ResyncedRows), integerOrNull(x.RunwaySeconds), text(x.Note),
 				zeroOrOne(x.Lingering))
 		}
 	}
@@ -109,8 +114,8 @@ func listStreams(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 }
 
 func listTasks(pipes []client.Pipe, maySee func(string) bool) *route.Part {
-	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"), bigint("rows"),
-		column("end_time", sql.TypeTimestamp), column("duration_ms", sql.TypeDouble), varchar("details", 4096))
+	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, varchar("kind", 8), stateColumn, bigint("last_entry"),
+		bigint("rows"), column("end_time", sql.TypeTimestamp), column("duration_ms", sql.TypeDouble), varchar("details", 4096))
 	for _, p := range pipes {
 		for _, x := range p.Tasks {
 			var rows, took sql.Value
@@ -118,8 +123,8 @@ func listTasks(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 				rows, took = integer(x.Rows), doubleValue(x.Milliseconds)
 			}
 			if maySee(x.Database) {
-				t.AddRow(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.Kind), text(x.State), integer(int64(x.Last)), rows,
-					timeOrNull(x.Ended), took, text(x.Details))
+				t.AddRow(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.Kind), text(x.State),
+					integer(int64(x.Last)), rows, timeOrNull(x.Ended), took, text(x.Details))
 			}
 		}
 	}
@@ -127,13 +132,14 @@ func listTasks(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 }
 
 func listMetrics(pipes []client.Pipe) *route.Part {
-	t := route.NewPart(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble), bigint("bytes"), bigint("sent_rows"),
-		bigint("stored_rows"), bigint("filtered_rows"), bigint("resynced_rows"), bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"),
-		bigint("conflict_rows"))
+	t := route.NewPart(pipeColumn, bigint("tasks"), column("mean_ms", sql.TypeDouble), column("lag_ms", sql.TypeDouble),
+		bigint("bytes"), bigint("sent_rows"), bigint("stored_rows"), bigint("filtered_rows"), bigint("resynced_rows"),
+		bigint("too_old_rows"), bigint("dropped_rows"), bigint("skipped_rows"), bigint("conflict_rows"))
 	for _, p := range pipes {
 		m := p.Metrics
 		t.AddRow(text(p.Name), integer(m.Tasks), doubleValue(m.MeanMs), doubleValue(m.LagMs), integer(m.Bytes), integer(m.Sent),
-			integer(m.Stored), integer(m.Filtered), integer(m.Resynced), integer(m.TooOld), integer(m.Dropped), integer(m.Skipped), integer(m.Conflicts))
+			integer(m.Stored), integer(m.Filtered), integer(m.Resynced),
+			integer(m.TooOld), integer(m.Dropped), integer(m.Skipped), integer(m.Conflicts))
 	}
 	return t
 }
@@ -167,7 +173,8 @@ func listIncoming(databases []client.IncomingDatabase, maySee func(string) bool)
 // listReplicated lists the replication settings of databases. The column enabled is 1 if a
 // pipe includes the database, and replicate shows the database's own REPLICATE option.
 func listReplicated(view *meta.View, databases []meta.Database) *route.Part {
-	t := route.NewPart(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn, varchar("schema_owner", 300), column("readonly", sql.TypeTinyInt))
+	t := route.NewPart(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn,
+		varchar("schema_owner", 300), column("readonly", sql.TypeTinyInt))
 	for _, db := range databases {
 		var names []string
 		for _, p := range view.PipesOf(db.Name) {
@@ -177,7 +184,8 @@ func listReplicated(view *meta.View, databases []meta.Database) *route.Part {
 		if !view.OwnsSchema(db.Name) {
 			owner = view.SchemaOwner(db.Name).String()
 		}
-		t.AddRow(text(db.Name), zeroOrOne(names != nil), text(strings.Join(names, ",")), zeroOrOne(!db.NoReplicate), text(owner), zeroOrOne(db.ReadOnly))
+		t.AddRow(text(db.Name), zeroOrOne(names != nil), text(strings.Join(names, ",")), zeroOrOne(!db.NoReplicate),
+			text(owner), zeroOrOne(db.ReadOnly))
 	}
 	return t
 }
@@ -185,12 +193,12 @@ func listReplicated(view *meta.View, databases []meta.Database) *route.Part {
 var replicateColumn = column("replicate", sql.TypeTinyInt)
 
 func listSkips(skips []meta.Skip, maySee func(string) bool) *route.Part {
-	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName, varchar("user", 24),
-		column("skip_time", sql.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
+	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName,
+		varchar("user", 24), column("skip_time", sql.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
 	for _, k := range skips {
 		if maySee(k.Database) {
-			t.AddRow(text(k.Pipe), text(k.Database), idOrNull(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"), integer(int64(k.Last)),
-				text(k.Table), text(k.User), timeOrNull(k.At), text(k.Reason), text(exportQuery(k)))
+			t.AddRow(text(k.Pipe), text(k.Database), idOrNull(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"),
+				integer(int64(k.Last)), text(k.Table), text(k.User), timeOrNull(k.At), text(k.Reason), text(exportQuery(k)))
 		}
 	}
 	return t
@@ -200,7 +208,8 @@ func listSkips(skips []meta.Skip, maySee func(string) bool) *route.Part {
 // of the vgroup, the query lists those tables instead.
 func exportQuery(k meta.Skip) string {
 	if k.Table == "" {
-		return fmt.Sprintf("SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND vgroup_id = %d", text(k.Database).SQL(), k.Group)
+		return fmt.Sprintf("SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND vgroup_id = %d",
+			text(k.Database).SQL(), k.Group)
 	}
 	return "SELECT tbname, * FROM " + sql.TableName{Database: k.Database, Name: k.Table}.String()
 }

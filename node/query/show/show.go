@@ -120,5 +120,7 @@ func (l *Lister) Show(ctx context.Context, s access.Session, q *sql.Show) (*rout
 // Databases returns the databases that the account may see.
 func (l *Lister) Databases(s access.Session) []meta.Database {
 	u := l.config.Access.UserOf(s)
-	return slices.DeleteFunc(slices.Clone(l.config.Cluster.View().Databases), func(db meta.Database) bool { return !u.MaySee(db.Name, "", "") })
+	return slices.DeleteFunc(slices.Clone(l.config.Cluster.View().Databases), func(db meta.Database) bool {
+		return !u.MaySee(db.Name, "", "")
+	})
 }
