@@ -92,7 +92,8 @@ func inVersion3Terms(kind sql.ShowKind, shown *route.Part) *route.Part {
 		status := text("ready")
 		for i, v := range row {
 			if name := columns[i].Name; name == "role" || strings.HasSuffix(name, "_status") {
-				if row[i].Text = show.Version3Role(v.Text); v.Text == "offline" {
+				row[i].Text = show.Version3Role(v.Text)
+				if v.Text == "offline" {
 					status = v
 				}
 			}

@@ -116,7 +116,8 @@ func (e *Engine) compileDelete(ctx context.Context, m *alloc.Allocator, src *sou
 		Cancelled:  exec.CancelCheck(ctx),
 		StrictText: true,
 	}
-	w, err := queryplan.Where(q.Where, env, &queryplan.Table{Name: q.Table, Schema: src.declaration()}, func(where sql.Expr, scope expr.Scope) error {
+	table := &queryplan.Table{Name: q.Table, Schema: src.declaration()}
+	w, err := queryplan.Where(q.Where, env, table, func(where sql.Expr, scope expr.Scope) error {
 		return checkBoolean(env, where, scope)
 	})
 	if err != nil {
@@ -235,7 +236,8 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 		Account: cmp.Or(req.Account, forwardedAccount), Text: string(req.Text), Database: g.Database,
 		Time: sql.TimeContext{Now: time.Unix(0, req.Moment.Now), Zone: e.router.SenderZone(zone)},
 	}
-	if r.Grace = req.Grace; r.Grace == (meta.Grace{}) { // RESUME TRANSACTION starts a new grace period
+	r.Grace = req.Grace
+	if r.Grace == (meta.Grace{}) { // RESUME TRANSACTION starts a new grace period
 		if fresh := e.deleteGrace(); fresh != (meta.Grace{}) {
 			r.Grace = meta.Grace{Dropped: r.Time.Now.UnixMilli(), Until: fresh.Until}
 		}

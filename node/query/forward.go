@@ -98,7 +98,8 @@ const forwardedAccount = "forwarded:"
 
 // runForwardedPart calls runPart for another host, with a separate memory reservation.
 func (e *Engine) runForwardedPart(ctx context.Context, r *route.Request) (*route.Part, error) {
-	return withShare(ctx, e, forwardedAccount+rpc.WriterOf(ctx), len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
+	account := forwardedAccount + rpc.WriterOf(ctx)
+	return withShare(ctx, e, account, len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
 		r.Share = share
 		return e.runPart(ctx, r)
 	})

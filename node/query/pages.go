@@ -93,7 +93,8 @@ func (s *selection) fetcher(db meta.Database, g id.Group, first route.PageReques
 		defer alloc.Recover(&err)
 
 		r := first
-		if r.After, r.Bytes = after, min(bytes, s.config.PageBytes); after != nil {
+		r.After, r.Bytes = after, min(bytes, s.config.PageBytes)
+		if after != nil {
 			r.Schema = 0 // a later ALTER matters only if it changes the columns of the pages
 		}
 
@@ -147,7 +148,8 @@ func (s *selection) fetchAtHorizon(
 	}
 
 	horizon.CompareAndSwap(0, p.Horizon)
-	if r.Horizon = horizon.Load(); r.Horizon == p.Horizon {
+	r.Horizon = horizon.Load()
+	if r.Horizon == p.Horizon {
 		return p, nil
 	}
 	return s.fetchPage(ctx, m, g, r)

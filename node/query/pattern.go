@@ -161,7 +161,8 @@ func (s *selection) findMembers(ctx context.Context, pattern sql.TableName) ([]*
 			continue
 		}
 		m := alloc.New(s.env.Memory, member{Table: plan.Table{Name: sql.TableName{Database: name, Name: pattern.Name}}, db: db})
-		if m.Schema, m.local = s.schemaInReplica(db, route.ShardOf(pattern.Name, db.Groups), pattern.Name); !m.local {
+		m.Schema, m.local = s.schemaInReplica(db, route.ShardOf(pattern.Name, db.Groups), pattern.Name)
+		if !m.local {
 			remote = append(remote, m)
 		}
 		members = append(members, m)

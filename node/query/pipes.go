@@ -81,5 +81,6 @@ func (e *Engine) skipPipeTask(ctx context.Context, s access.Session, q *sql.Skip
 		return nil
 	}
 	return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
-		"Invalid parameters: task '%d-%d' of pipe %s has not failed, or skipping would not help: see SHOW REPLICATION TASKS for the statement to run", q.Vgroup, q.Index, p.Name)}
+		"Invalid parameters: task '%d-%d' of pipe %s has not failed, or skipping would not help: "+
+			"see SHOW REPLICATION TASKS for the statement to run", q.Vgroup, q.Index, p.Name)}
 }

@@ -244,7 +244,8 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 	if !e.access.UserOf(s).Super {
 		request.User = s.User
 	}
-	if all = e.queries.serve(request); kill != "" && all.Rows > 0 {
+	all = e.queries.serve(request)
+	if kill != "" && all.Rows > 0 {
 		return all, nil
 	}
 
@@ -274,7 +275,8 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 func (e *Engine) showQueries(ctx context.Context, s access.Session) (result *Result, err error) {
 	err = access.WithGate(ctx, e.describing, s, "SHOW QUERIES", func() error {
 		all, unreachable := e.clusterQueries(ctx, s, "")
-		if result = ResultOf(all); unreachable != nil {
+		result = ResultOf(all)
+		if unreachable != nil {
 			e.log.Debug("listing the queries of other hosts failed", "err", unreachable)
 		}
 		return nil

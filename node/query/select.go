@@ -221,7 +221,8 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	if s.inTask { // during an ALTER, another vgroup may lack a column that Task.Schema has returned
 		home = s.nearestGroup(db)
 	}
-	if t.Schema, s.localSchema = s.schemaInReplica(db, home, name.Name); !s.localSchema {
+	t.Schema, s.localSchema = s.schemaInReplica(db, home, name.Name)
+	if !s.localSchema {
 		if t.Schema, err = s.fetchSchema(ctx, db, home, name.Name); err != nil {
 			return nil, 0, s.suggestTable(err, db, name.Name)
 		}
@@ -294,7 +295,8 @@ func (s *selection) suggestTable(err error, db meta.Database, name string) error
 	for _, g := range db.Groups {
 		if v, ok := s.cluster.Vnode(g); ok {
 			for src := range sourcesFrom(v, "") {
-				if known = append(known, src.Name); len(known) > maxSuggestionTables {
+				known = append(known, src.Name)
+				if len(known) > maxSuggestionTables {
 					break
 				}
 			}

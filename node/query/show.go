@@ -125,7 +125,8 @@ func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result,
 	defer cancel()
 
 	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool {
-		return d.Dropped || d.UUID.IsZero() || only != 0 && d.ID != only
+		notAskedFor := only != 0 && d.ID != only
+		return d.Dropped || d.UUID.IsZero() || notAskedFor
 	})
 
 	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
@@ -240,7 +241,9 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 		}
 	} else {
 		for table := range v.TablesFrom("") {
-			if child := table.Stable != nil; child && !q.Normal || !child && !q.Child {
+			isChild := table.Stable != nil
+			excluded := isChild && q.Normal || !isChild && q.Child
+			if !excluded {
 				add(table.Name, route.SuperTableName(table))
 			}
 		}

@@ -82,7 +82,8 @@ func Bytes(b *Batch) (n int64) {
 // rowBytes returns the size of the values in one row of b, or slightly more.
 func rowBytes(b *Batch, row int) (n int64) {
 	for i := range b.Columns {
-		if n += 9; len(b.Columns[i].Ends) > 0 { // a number or an offset, and a bit for NULL
+		n += 9 // a number or an offset, and a bit for NULL
+		if len(b.Columns[i].Ends) > 0 {
 			n += int64(len(b.Columns[i].Bytes(row)))
 		}
 	}
@@ -127,7 +128,8 @@ func (b *builder) flush() error {
 
 // added records that n values were appended to every column, and emits the batch if it is full.
 func (b *builder) added(n int) error {
-	if b.Rows += n; b.Rows < b.maxRows {
+	b.Rows += n
+	if b.Rows < b.maxRows {
 		return nil
 	}
 	return b.flush()

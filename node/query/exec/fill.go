@@ -156,7 +156,8 @@ func (w *windowFiller) emitPartition(keys *Batch) error {
 				w.out.Columns[base+c].AppendValue(before[c].value)
 				continue
 			}
-			for after[c] = max(after[c], row); after[c] < len(starts) && !usable(c, after[c]); {
+			after[c] = max(after[c], row)
+			for after[c] < len(starts) && !usable(c, after[c]) {
 				after[c]++
 			}
 			var next point

@@ -42,7 +42,8 @@ func outOfRange(code sql.Code, format string, args ...any) error {
 func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 	auto := w.AutoOffset && from != math.MinInt64
 	if months, ok := w.Width.Months(); ok {
-		if auto || !w.Sliding.IsZero() && w.Sliding != w.Width {
+		slides := !w.Sliding.IsZero() && w.Sliding != w.Width
+		if auto || slides {
 			return nil, sql.Unsupported("SLIDING or AUTO with an INTERVAL of months or years")
 		}
 		return monthGrid(months, w.Offset, env), nil
@@ -54,7 +55,8 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 	g, p, zone := &Grid{}, env.Precision, env.Time.Zone
 	g.width, _ = w.Width.Ticks(p)
 	g.offset, _ = w.Offset.Ticks(p)
-	if g.step = g.width; !w.Sliding.IsZero() {
+	g.step = g.width
+	if !w.Sliding.IsZero() {
 		g.step, _ = w.Sliding.Ticks(p)
 	}
 	switch {

@@ -113,7 +113,8 @@ func repeatsText(v *sql.Values, from, to int) bool {
 	start := v.Ends[from-1]
 	length, end := uint32(len(v.Bytes(from-1))), start
 	for _, next := range v.Ends[from:to] {
-		if end += length; next != end {
+		end += length
+		if next != end {
 			return false
 		}
 	}

@@ -68,7 +68,8 @@ func (s *pageScan) listPartitions(ctx context.Context, m *alloc.Allocator) (map[
 	var key []byte
 	err := s.listTables(ctx, "", func() bool { return false }, func(tables []*catalog.Table, keys *Batch) error {
 		for i, t := range tables {
-			if key = appendKey(m, key[:0], keys, columns, i); string(key) < s.from.Key {
+			key = appendKey(m, key[:0], keys, columns, i)
+			if string(key) < s.from.Key {
 				continue
 			}
 			list := partitions[string(key)]
@@ -138,7 +139,9 @@ func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) erro
 		},
 		rows: func(i int, b *Batch, last int64) error {
 			m.add(tables[i], b, last)
-			if taken += b.Rows; last >= m.end.Time || m.Limit > 0 && taken >= m.Limit {
+			taken += b.Rows
+			reachedLimit := m.Limit > 0 && taken >= m.Limit
+			if last >= m.end.Time || reachedLimit {
 				return scan.ErrStop
 			}
 			return nil

@@ -48,7 +48,8 @@ func (s *pageScan) reduce(ctx context.Context) error {
 				return err
 			}
 		}
-		if current = t; t != nil {
+		current = t
+		if t != nil {
 			s.Reducer.Begin(t.Name, s.startOf(t))
 		}
 		return nil

@@ -104,7 +104,8 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 	fields, selected, keys := NewBatch(m, columns), newSelection(m, columns), NewBatch(m, ColumnsOf(s.TableKeys))
 	flush := func(tables []*catalog.Table) error {
 		b := fields
-		if s.loadTables(b, s.src.Schema, tables...); s.TableFilter != nil {
+		s.loadTables(b, s.src.Schema, tables...)
+		if s.TableFilter != nil {
 			b = selected.filter(b, s.TableFilter)
 			tables = pick(tables, selected.rows)
 		}
@@ -125,7 +126,8 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 			if err := flush(chunk); err != nil {
 				return err
 			}
-			if chunk = chunk[:0]; full() {
+			chunk = chunk[:0]
+			if full() {
 				s.next = &route.Position{Table: t.Name, Time: math.MinInt64, Tables: s.tableSet()}
 				return nil
 			}
@@ -134,7 +136,8 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 		if !s.inSlice(t) {
 			continue
 		}
-		if t = s.atHorizon(t); t != nil {
+		t = s.atHorizon(t)
+		if t != nil {
 			chunk = alloc.Append(m, chunk, t)
 		}
 	}

@@ -166,7 +166,9 @@ func Limit(in *Node, keys []int, partitions, rows sql.Limit) *Node {
 				if partition > partitions.Offset && partition <= lastPartition && first < end {
 					Append(out.Batch, b, from+int(first-seen), from+int(end-seen))
 				}
-				if seen += n; partition > lastPartition || partition == lastPartition && seen >= lastRow {
+				seen += n
+				endsLastPartition := partition == lastPartition && seen >= lastRow
+				if partition > lastPartition || endsLastPartition {
 					return errDone
 				}
 				return out.added(0)

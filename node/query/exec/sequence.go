@@ -60,14 +60,16 @@ func (t *groupTable) assignInSequence(partition int64, b *Batch, row int) {
 		begins = at.rows%s.Step == 0
 	}
 
-	if at.open = true; begins {
+	at.open = true
+	if begins {
 		t.groups = alloc.Append(t.memory, t.groups, group{groupID: groupID{partition, int64(len(t.groups))}, start: ts})
 	}
 
 	first, last := len(t.groups)-1, len(t.groups)-1
 	switch s.Kind {
 	case sql.WindowEvent:
-		if t.groups[last].window = unfinished; isTrue(1) {
+		t.groups[last].window = unfinished
+		if isTrue(1) {
 			t.groups[last].window, at.open = int64(last), false
 		}
 	case sql.WindowCount: // earlier windows may not be full yet

@@ -115,7 +115,8 @@ func Merge(sorted, extra *Node, keys []SortKey) *Node {
 			for from := 0; ; {
 				to := max(from, sort.Search(b.Rows, afterPending))
 				Append(out.Batch, b, from, to)
-				if from = to; to == b.Rows {
+				from = to
+				if to == b.Rows {
 					return out.added(0)
 				}
 				if err := emitPending(); err != nil {
@@ -151,7 +152,8 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 	for _, k := range slices.Backward(keys) { // each sort is stable, so the first key is sorted last
 		v := &b.Columns[k.Column]
 		for row := range values {
-			if values[row] = 0; !v.Nulls.Get(row) {
+			values[row] = 0
+			if !v.Nulls.Get(row) {
 				values[row] = sortValue(v, row, k.Desc)
 			}
 		}
@@ -164,7 +166,8 @@ func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKe
 		// one end.
 		nullsLast := k.NullsLargest != k.Desc
 		for row := range values {
-			if values[row] = 0; v.Nulls.Get(row) == nullsLast {
+			values[row] = 0
+			if v.Nulls.Get(row) == nullsLast {
 				values[row] = 1
 			}
 		}

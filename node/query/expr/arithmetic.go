@@ -130,7 +130,8 @@ func (env *Env) intArithmetic(column sql.Column, op sql.Op, x, y *Expr) *Expr {
 		left, right := args[0].Eval(b), args[1].Eval(b)
 		for i := range alloc.Extend(out.Memory, &out.Ints, b.Rows) {
 			var ok bool
-			if out.Ints[i], ok = intOperator(op, left.Ints[i], right.Ints[i]); !ok {
+			out.Ints[i], ok = intOperator(op, left.Ints[i], right.Ints[i])
+			if !ok {
 				setNull(out, i)
 			}
 		}
@@ -198,7 +199,8 @@ func compileAbs(c *call) (*Expr, error) {
 	return c.node(x.Column, c.args, func(out *sql.Values, b *Batch) {
 		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		for i, n := range v.Ints {
-			if dst[i] = max(n, -n); n == minimum {
+			dst[i] = max(n, -n)
+			if n == minimum {
 				setNull(out, i)
 			}
 		}
@@ -235,7 +237,8 @@ func (env *Env) roundFloats(x, constant *Expr, round func(float64) float64) *Exp
 		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
 		for i, f := range v.Floats {
 			result := roundFloat(sql.Value{Type: v.Type, Float: f}, digits, round)
-			if dst[i] = result.Float; result.IsNull() {
+			dst[i] = result.Float
+			if result.IsNull() {
 				out.SetNull(i)
 			}
 		}

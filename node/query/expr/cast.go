@@ -144,10 +144,12 @@ func CommonType(a, b sql.Column) (sql.Column, bool) {
 	case !isBytes(a.Type) && !isBytes(b.Type):
 		a = fixedType(commonNumberType(a.Type, b.Type))
 	default:
-		if a, b = asTextType(a), asTextType(b); !isText(a.Type) || !isText(b.Type) {
+		a, b = asTextType(a), asTextType(b)
+		if !isText(a.Type) || !isText(b.Type) {
 			return sql.Column{}, false
 		}
-		if a.Length = max(a.Length, b.Length); b.Type == sql.TypeNChar {
+		a.Length = max(a.Length, b.Length)
+		if b.Type == sql.TypeNChar {
 			a.Type = b.Type
 		}
 	}

@@ -94,7 +94,8 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	if x.isInput && y.isConstant {
 		result.mayMatch = rangeFilter(x, func(low, high sql.Value) bool {
 			from, to := Compare(low, y.value), Compare(high, y.value)
-			return want.has(from) || want.has(to) || want.has(0) && from < 0 && to > 0
+			spansConstant := from < 0 && to > 0
+			return want.has(from) || want.has(to) || want.has(0) && spansConstant
 		})
 	}
 	return result

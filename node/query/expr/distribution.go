@@ -45,7 +45,8 @@ const floatBytes = 8
 
 func bindPercentile(c *call, a *Aggregate) error {
 	percents := c.args[1:]
-	if a.Column = doubleType; len(percents) > 1 {
+	a.Column = doubleType
+	if len(percents) > 1 {
 		a.Column = varcharType(len(percents) * (maxNumberChars + len(", ")))
 	}
 	a.State = []sql.Column{{Type: sql.TypeVarBinary, Length: floatBytes}}
@@ -197,7 +198,9 @@ func binBounds(binType string, description []byte) (bounds []float64, err error)
 		Count                int
 		Infinity             bool
 	}
-	if json.Unmarshal(description, &d) != nil || d.Count < 1 || d.Count > maxBins || binType == "log_bin" && d.Factor <= 0 {
+	valid := json.Unmarshal(description, &d) == nil && d.Count >= 1 && d.Count <= maxBins
+	lacksFactor := binType == "log_bin" && d.Factor <= 0
+	if !valid || lacksFactor {
 		return nil, fmt.Errorf("bins must be a JSON object with a start, a width or a positive factor, and a count from 1 to %d", maxBins)
 	}
 

@@ -179,7 +179,8 @@ func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
 	limit := textBytes(column)
 	return env.node(column, args, func(out *sql.Values, b *Batch) {
 		for j, arg := range args {
-			if row[j] = arg.value; !arg.isConstant {
+			row[j] = arg.value
+			if !arg.isConstant {
 				columns[j] = arg.Eval(b)
 			}
 		}
@@ -193,13 +194,15 @@ func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
 				work += 1 + len(row[j].Text)
 			}
 			if work > bytesPerCancelCheck {
-				if work = 0; env.isCancelled() {
+				work = 0
+				if env.isCancelled() {
 					break
 				}
 			}
 
 			result := f(row)
-			if work += len(result.Text); len(result.Text) > limit {
+			work += len(result.Text)
+			if len(result.Text) > limit {
 				result = sql.Value{}
 			}
 			out.AppendValue(result)

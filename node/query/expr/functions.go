@@ -298,10 +298,11 @@ var sections = []struct {
 			Example:     "SELECT LEASTSQUARES(litres, 0, 1) FROM well"},
 		{Name: HeldAvg, Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit").optional()},
 			aggregate: bindHeldAvg,
-			Description: "The mean over time, if each value is held until the next one, until now, or for `limit` (366d). For a condition, that is " +
-				"the share of the time in which it was true. It starts from the last value before the time range, and INTERVAL also yields the " +
-				"windows without rows in which a value is held. `*` stands for each number and boolean. A super table needs PARTITION BY tbname. " +
-				"TDengine lacks this function.",
+			Description: "The mean over time, if each value is held until the next one, until now, or for `limit` (366d). " +
+				"For a condition, that is the share of the time in which it was true. " +
+				"It starts from the last value before the time range, " +
+				"and INTERVAL also yields the windows without rows in which a value is held. " +
+				"`*` stands for each number and boolean. A super table needs PARTITION BY tbname. TDengine lacks this function.",
 			Example: "SELECT _wstart, HELD_AVG(mark = 'low') FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
 		{Name: "twa", Interpolates: true, params: params{numberX}, aggregate: bindTWA,
 			Description: "The time-weighted average. With INTERVAL, values are interpolated at the bounds of the window.",
@@ -369,6 +370,7 @@ var sections = []struct {
 			Example:     "SELECT STATEDURATION(litres, 'GT', 40, 1s) FROM well"},
 		{Name: "interp", params: params{fixedClass.named("x"), flagParam("ignore_null").optional()}, Kind: KindInterp,
 			Description: "The value at each time of RANGE and EVERY. FILL says how to compute it if no row has that time.",
-			Example:     "SELECT _irowts, INTERP(depth) FROM well RANGE('2026-03-01T06:00:40Z', '2026-03-01T06:01:00Z') EVERY(10s) FILL(LINEAR)"},
+			Example: "SELECT _irowts, INTERP(depth) FROM well RANGE('2026-03-01T06:00:40Z', '2026-03-01T06:01:00Z') " +
+				"EVERY(10s) FILL(LINEAR)"},
 	}},
 }

@@ -79,7 +79,8 @@ func (s *steps) add(value float64, from, to int64) {
 }
 
 func bindHeldAvg(c *call, a *Aggregate) error {
-	if a.HoldLimit = HoldLimit(c.source, c.Precision); a.HoldLimit <= 0 {
+	a.HoldLimit = HoldLimit(c.source, c.Precision)
+	if a.HoldLimit <= 0 {
 		return c.invalidValue("limit must be %s", durationClass.description)
 	}
 	a.Column, a.NeedsTime, a.NeedsOrder = doubleType, true, true
@@ -110,7 +111,8 @@ func (a *heldMean) Add(times []int64, args []sql.Values, runs []Run) error {
 
 func (a *heldMean) AppendState(dst []sql.Values) {
 	for _, s := range a.groups {
-		for i, v := range [...]sql.Value{timestamp(s.first), timestamp(s.last.time), double(s.last.value), double(s.area), double(s.duration)} {
+		state := [...]sql.Value{timestamp(s.first), timestamp(s.last.time), double(s.last.value), double(s.area), double(s.duration)}
+		for i, v := range state {
 			appendIf(&dst[i], s.valid, v)
 		}
 	}

@@ -76,7 +76,8 @@ func (env *Env) inSet(x *Expr, set *valueSet) *Expr {
 			if !repeats {
 				found = set.has(v, i)
 			}
-			if out.Ints[i] = bit(found); !found && set.null {
+			out.Ints[i] = bit(found)
+			if !found && set.null {
 				out.SetNull(i)
 			}
 		}

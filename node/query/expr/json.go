@@ -77,7 +77,8 @@ func (env *Env) compareMembers(want outcomes, x, y *Expr) *Expr {
 	return env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value {
 		member, other := v[0], v[1]
 		if other.Type != sql.TypeJSON {
-			if member = jsonScalar(member.Text); jsonKind(member.Type) != jsonKind(other.Type) {
+			member = jsonScalar(member.Text)
+			if jsonKind(member.Type) != jsonKind(other.Type) {
 				return sql.Value{}
 			}
 		}
@@ -91,7 +92,8 @@ func compileToJSON(c *call) (*Expr, error) {
 	if column.CheckText([]byte(s)) != nil || len(s) > maxJSONBytes || json.Compact(&compact, []byte(s)) != nil {
 		return nil, c.invalidValue("expected a JSON object of at most %d bytes", maxJSONBytes)
 	}
-	if s = compact.String(); s == "{}" {
+	s = compact.String()
+	if s == "{}" {
 		return c.null(column), nil
 	}
 	return c.constant(sql.Value{Type: sql.TypeJSON, Text: s}, column), nil

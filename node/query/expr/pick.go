@@ -247,7 +247,8 @@ func (a *extremum[T]) AppendState(dst []sql.Values) { appendOptionals(&dst[0], a
 func appendOptionals[T number](dst *sql.Values, list []optional[T]) {
 	at, values := dst.Len(), alloc.Extend(dst.Memory, numbers[T](dst), len(list))
 	for i, o := range list {
-		if values[i] = o.value; !o.valid {
+		values[i] = o.value
+		if !o.valid {
 			dst.SetNull(at + i)
 		}
 	}

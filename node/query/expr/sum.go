@@ -53,7 +53,8 @@ func (a *counter) Merge(state []sql.Values, runs []Run) {
 func (a *counter) CanSummarize(*scan.Summary, []*scan.ColumnSummary) bool { return true }
 
 func (a *counter) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSummary) {
-	if a.groups[group] += int64(b.Rows); len(args) > 0 {
+	a.groups[group] += int64(b.Rows)
+	if len(args) > 0 {
 		a.groups[group] -= int64(args[0].Nulls)
 	}
 }
@@ -72,7 +73,8 @@ func sumType(t sql.Type) sql.Column {
 // bindSum binds SUM and AVG.
 func bindSum(c *call, a *Aggregate) error {
 	t, average := a.Column.Type, c.function.Name == "avg"
-	if a.Column = sumType(t); average {
+	a.Column = sumType(t)
+	if average {
 		a.Column = doubleType
 	}
 	if isFloat(t) {

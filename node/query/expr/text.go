@@ -145,7 +145,8 @@ func substring(v []sql.Value) sql.Value {
 	if start < 1 {
 		return text("")
 	}
-	if s = s[charOffset(s, start-1):]; len(v) > 2 {
+	s = s[charOffset(s, start-1):]
+	if len(v) > 2 {
 		s = s[:charOffset(s, asCount(v[2]))]
 	}
 	return text(s)

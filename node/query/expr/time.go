@@ -107,7 +107,8 @@ func compileToISO8601(c *call) (*Expr, error) {
 		layout += "-0700"
 	} else {
 		suffix = c.args[1].value.Text
-		if zone = offsetZone(suffix); zone == nil {
+		zone = offsetZone(suffix)
+		if zone == nil {
 			return nil, c.invalidValue("the zone must be Z, ±hh, ±hhmm or ±hh:mm")
 		}
 	}

@@ -102,7 +102,8 @@ func formatTime(t time.Time, format string) string {
 	var b strings.Builder
 	for format != "" && b.Len() <= maxTextBytes {
 		p, element, rest := nextElement(format)
-		if format = rest; p != nil {
+		format = rest
+		if p != nil {
 			element = p.format(fields[p.field], element)
 		}
 		b.WriteString(element)
@@ -133,7 +134,8 @@ func (p *timePattern) format(n int, written string) string {
 // read consumes the value of p from the start of s.
 func (p *timePattern) read(s string) (n int, rest string, ok bool) {
 	for i, name := range p.names {
-		if name = name[:min(len(name), p.width)]; hasPrefixFold(s, name) {
+		name = name[:min(len(name), p.width)]
+		if hasPrefixFold(s, name) {
 			return i + 1, s[len(name):], true
 		}
 	}
@@ -151,7 +153,8 @@ func (p *timePattern) read(s string) (n int, rest string, ok bool) {
 		n *= int(math.Pow10(9 - digits))
 	case p.field == fieldYear && p.width < 4: // the year nearest to 2020, as in PostgreSQL
 		period := int(math.Pow10(max(p.width, 2)))
-		if n += 2000; n >= 2020+period/2 {
+		n += 2000
+		if n >= 2020+period/2 {
 			n -= period
 		}
 	}
@@ -176,14 +179,16 @@ const noZone = math.MaxInt
 func readTimeFields(s, format string) (fields [fieldCount]int, ok bool) {
 	fields = [fieldCount]int{fieldYear: 1970, fieldMonth: 1, fieldDay: 1, fieldZoneHours: noZone}
 	for format != "" {
-		if s = strings.TrimSpace(s); s == "" {
+		s = strings.TrimSpace(s)
+		if s == "" {
 			break
 		}
 		p, element, rest := nextElement(format)
 		format, element = rest, strings.TrimSpace(element)
 		switch {
 		case p != nil:
-			if fields[p.field], s, ok = p.read(s); !ok {
+			fields[p.field], s, ok = p.read(s)
+			if !ok {
 				return fields, false
 			}
 		case hasPrefixFold(s, element):
@@ -207,7 +212,8 @@ func (env *Env) fieldsToTime(f [fieldCount]int) sql.Value {
 
 	if f[fieldYearDay] != 0 {
 		t := time.Date(f[fieldYear], time.January, f[fieldYearDay], 0, 0, 0, 0, time.UTC)
-		if f[fieldMonth], f[fieldDay] = int(t.Month()), t.Day(); t.Year() != f[fieldYear] {
+		f[fieldMonth], f[fieldDay] = int(t.Month()), t.Day()
+		if t.Year() != f[fieldYear] {
 			return sql.Value{}
 		}
 	}

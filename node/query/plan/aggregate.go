@@ -107,7 +107,8 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 					return nil, err
 				}
 			}
-			oneRow = oneRow && a.Function.Selector && (len(bound) == 0 || c.Name == "last_row" && a.Function == bound[0].Function)
+			sameRow := len(bound) == 0 || c.Name == "last_row" && a.Function == bound[0].Function
+			oneRow = oneRow && a.Function.Selector && sameRow
 		case f != nil && oneRow:
 			a = bound[0].Companion(e, f.Column)
 		default:
@@ -196,7 +197,8 @@ func (p *planner) aggregateInput(
 	}
 	a = aggregationOver(r.columns, keys, cmp.Or(q.src.time, integer(0)), bound)
 	a.Required = required
-	if a.Grid = grid; inSequence {
+	a.Grid = grid
+	if inSequence {
 		if a.Sequence, err = p.sequence(q, r.columns); err != nil {
 			return nil, nil, err
 		}
@@ -250,13 +252,15 @@ func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
 	w := q.Window
 	s := &exec.Sequence{Kind: w.Kind, Count: w.Count, Step: w.Step}
 	var fixed bool
-	if s.MinDuration, fixed = w.TrueFor.Ticks(p.env.Precision); !fixed && !w.TrueFor.IsZero() {
+	s.MinDuration, fixed = w.TrueFor.Ticks(p.env.Precision)
+	if !fixed && !w.TrueFor.IsZero() {
 		return nil, invalid("TRUE_FOR takes no months or years")
 	}
 
 	switch w.Kind {
 	case sql.WindowSession:
-		if s.Gap, fixed = w.Gap.Ticks(p.env.Precision); !fixed {
+		s.Gap, fixed = w.Gap.Ticks(p.env.Precision)
+		if !fixed {
 			return nil, errorf(errcode.SessionGap, "The gap of SESSION cannot be in months or years")
 		}
 		if !q.src.isTime(q.windowInputs[0]) {

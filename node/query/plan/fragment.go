@@ -167,7 +167,8 @@ func Leaf(f *sql.Select, groups route.Groups, env *expr.Env, schema route.Schema
 	for i, item := range f.Items {
 		items[i] = item.Expr
 	}
-	if b.Limit = rowsNeeded(f.Limit); kindOf(items[0]) == expr.KindAggregate {
+	b.Limit = rowsNeeded(f.Limit)
+	if kindOf(items[0]) == expr.KindAggregate {
 		err = b.compileAggregates(f, groups, items)
 	} else {
 		err = b.compileRows(f, items)
@@ -214,7 +215,8 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 
 // compileRows compiles a fragment without aggregates.
 func (b *leafBuilder) compileRows(f *sql.Select, items []sql.Expr) (err error) {
-	if b.Distinct, b.TagsOnly = f.Distinct, f.Tags; f.Tags {
+	b.Distinct, b.TagsOnly = f.Distinct, f.Tags
+	if f.Tags {
 		if !b.src.perTable(items...) || b.Filter != nil || b.Range != allTime {
 			return invalid("SELECT TAGS takes tags and tbname only: to select columns, omit TAGS")
 		}

@@ -32,11 +32,14 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 	case q.src.table == nil:
 		return nil, sql.UnsupportedUse("HELD_AVG of a subquery or a join", "apply it to the table, inside the subquery")
 	case !q.src.identifiesTable(keys) || !q.src.perTable(keys...):
-		return nil, invalid("HELD_AVG follows the values of one table: write PARTITION BY tbname (dbname, tbname for several databases), and combine the tables in an outer query")
+		return nil, invalid("HELD_AVG follows the values of one table: " +
+			"write PARTITION BY tbname (dbname, tbname for several databases), " +
+			"and combine the tables in an outer query")
 	case q.Window != nil && q.Window.Kind != sql.WindowInterval:
 		return nil, sql.UnsupportedUse("HELD_AVG with this window", "use INTERVAL")
 	case slices.ContainsFunc(lastValues, q.src.readsSeveralColumns):
-		return nil, sql.UnsupportedUse("HELD_AVG of several columns", "each may change in a row of its own; select HELD_AVG of each with a short INTERVAL, and combine them in an outer query")
+		return nil, sql.UnsupportedUse("HELD_AVG of several columns",
+			"each may change in a row of its own; select HELD_AVG of each with a short INTERVAL, and combine them in an outer query")
 	}
 
 	_, where, err := splitTimeRange(p.env, q.src, q.where)
@@ -44,7 +47,8 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 	case err != nil:
 		return nil, err
 	case contains(q.src.isTime, where...):
-		return nil, sql.UnsupportedUse("HELD_AVG with a condition on time that is not one range", "select it with INTERVAL, and choose the windows in an outer query")
+		return nil, sql.UnsupportedUse("HELD_AVG with a condition on time that is not one range",
+			"select it with INTERVAL, and choose the windows in an outer query")
 	case h.Span.From == math.MinInt64 || q.span.From >= q.span.To:
 		return h, nil
 	}

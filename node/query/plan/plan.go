@@ -89,7 +89,8 @@ func errorAt(pos int, code sql.Code, format string, args ...any) error {
 func (p *planner) countColumns(n int) error {
 	const uses = 4 // the table, SELECT *, and a query of that
 	limit := MaxColumns + uses*p.extraColumns
-	if p.columns += n; p.columns > limit {
+	p.columns += n
+	if p.columns > limit {
 		return invalid("the tables and subqueries of the statement have more than %d columns in all", limit)
 	}
 	return nil
@@ -180,7 +181,8 @@ func compileAll(env *expr.Env, exprs []sql.Expr, scope expr.Scope) (compiled []*
 			return nil, err
 		}
 		compiled = alloc.Append(env.Memory, compiled, c)
-		if width += expr.Width(c.Column); width > maxRowWidth { // stop early, because constants take memory
+		width += expr.Width(c.Column)
+		if width > maxRowWidth { // stop early, because constants take memory
 			return nil, checkWidth(exec.ColumnsOf(compiled))
 		}
 	}

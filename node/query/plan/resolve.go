@@ -79,7 +79,8 @@ func (p *planner) resolve(s *sql.Select, src *source) (*query, error) {
 	// WHERE comes first, because _qstart and _qend in the other clauses stand for the ends of its time range.
 	q := &query{Select: new(*s), src: src, span: allTime}
 	r := &resolver{planner: p, q: q}
-	if q.where = conjuncts(nil, r.expr(s.Where, inRow)); r.err == nil {
+	q.where = conjuncts(nil, r.expr(s.Where, inRow))
+	if r.err == nil {
 		q.span, _, r.err = splitTimeRange(p.env, src, q.where)
 	}
 	r.spanKnown = true
@@ -129,7 +130,13 @@ func (r *resolver) add(e sql.Expr, name string) {
 // addItem adds an element of the select list. *, LAST(*), LAST(a, b) and HELD_AVG(*) yield several items.
 func (r *resolver) addItem(item sql.Item) {
 	if star, ok := item.Expr.(*sql.Star); ok {
-		for _, f := range r.expand(star, func(f *field) bool { return r.q.Tags && f.perTable() || !r.q.Tags && !f.hidden }) {
+		selected := func(f *field) bool {
+			if r.q.Tags {
+				return f.perTable()
+			}
+			return !f.hidden
+		}
+		for _, f := range r.expand(star, selected) {
 			r.add(r.substitute(f.expr()), f.Name)
 		}
 		return
@@ -227,7 +234,8 @@ func (r *resolver) key(e sql.Expr, in clause) sql.Expr {
 // expr resolves an expression, which may be nil.
 func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 	return sql.Rewrite(e, func(e sql.Expr) sql.Expr {
-		if r.err = cmp.Or(r.err, r.env.Err()); r.err != nil {
+		r.err = cmp.Or(r.err, r.env.Err())
+		if r.err != nil {
 			return e
 		}
 		r.env.Memory.Charge(copyBytes(e))

@@ -116,7 +116,8 @@ func (q *query) findKind() (expr.Kind, error) {
 			continue
 		}
 		if kind != expr.KindScalar {
-			return 0, errorf(errcode.MixedFunctions, "Illegal use of a function: a SELECT can have only one of aggregation, series functions such as DIFF, and INTERP: move one into a subquery")
+			return 0, errorf(errcode.MixedFunctions, "Illegal use of a function: "+
+				"a SELECT can have only one of aggregation, series functions such as DIFF, and INTERP: move one into a subquery")
 		}
 		kind = k
 	}
@@ -227,7 +228,8 @@ func (q *query) finish(n *exec.Node, out *output, sorted bool) *exec.Node {
 		n = sortBy(n, out.columns.exprs, out.order, needed)
 	}
 
-	if n = exec.Pick(n, out.items); distinctAgain {
+	n = exec.Pick(n, out.items)
+	if distinctAgain {
 		n = exec.Distinct(n)
 	}
 	return limit(n, nil, nil, overall)
@@ -282,7 +284,8 @@ func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 
 	src := p.derived(columns, nil, "", func(d demand) (narrowed, error) { return p.unite(queries, columns, distinct, d) })
 	src.setRowTime(t)
-	return p.selectFrom(&sql.Select{Items: []sql.Item{{Expr: &sql.Star{}}}, OrderBy: s.OrderBy, SLimit: s.SLimit, Limit: s.Limit}, src, nested)
+	all := &sql.Select{Items: []sql.Item{{Expr: &sql.Star{}}}, OrderBy: s.OrderBy, SLimit: s.SLimit, Limit: s.Limit}
+	return p.selectFrom(all, src, nested)
 }
 
 // commonColumns widens the columns of the earlier queries of a UNION for those of the next one.

@@ -74,7 +74,8 @@ func (q *query) limitSeriesInput(r *request, calls []exec.SeriesCall) {
 	if !ok || nulls && (len(calls) > 1 || contains(isRandom, first.Arg)) {
 		return
 	}
-	if r.limit = needed + leading; nulls {
+	r.limit = needed + leading
+	if nulls {
 		r.where = append(r.where, &sql.IsNull{X: first.Arg, Not: true})
 	}
 }
@@ -102,7 +103,8 @@ func (p *planner) interp(q *query) (stage, error) {
 		if err != nil {
 			return stage{}, err
 		}
-		if spec.Inputs = append(spec.Inputs, r.columns.add(arg)); skipNull {
+		spec.Inputs = append(spec.Inputs, r.columns.add(arg))
+		if skipNull {
 			spec.NotNull = append(spec.NotNull, r.columns.add(arg))
 		}
 	}

@@ -53,7 +53,8 @@ func splitTimeRange(env *expr.Env, src *source, conditions []sql.Expr) (span blo
 		if err != nil {
 			return span, nil, err
 		}
-		if span = intersect(span, allowed); !exact {
+		span = intersect(span, allowed)
+		if !exact {
 			rest = append(rest, c)
 		}
 	}

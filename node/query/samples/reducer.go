@@ -240,7 +240,8 @@ func (r *reducer) nextWindow(nextRow int64, emit exec.EmitUpTo) error {
 		r.end = r.endFrom(nextRow)
 	}
 
-	if r.work += windowWork; r.work < maxWork {
+	r.work += windowWork
+	if r.work < maxWork {
 		return nil
 	}
 	return r.flush(emit)
