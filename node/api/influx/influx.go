@@ -60,7 +60,13 @@ func ping(w http.ResponseWriter, r *http.Request) {
 }
 
 func health(w http.ResponseWriter, _ *http.Request) {
-	respond(w, map[string]any{"name": "influxdb", "status": "pass", "message": "ready for writes", "checks": []any{}, "version": version}, nil)
+	respond(w, map[string]any{
+		"name":    "influxdb",
+		"status":  "pass",
+		"message": "ready for writes",
+		"checks":  []any{},
+		"version": version,
+	}, nil)
 }
 
 // statusError is an error with its HTTP status.

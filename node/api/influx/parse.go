@@ -127,6 +127,7 @@ func (p *parser) parseLine() error {
 			break
 		}
 	}
+
 	if p.hasTime = p.skipBlanks(); !p.hasTime {
 		return nil
 	}
@@ -168,6 +169,7 @@ func (p *parser) parseValue(f *schemaless.Field) bool {
 		f.Type = sql.TypeNChar
 		return p.parseString(f, b[2:]) && utf8.Valid(f.Text)
 	}
+
 	// The most common cases are an integer and a short decimal number.
 	if i, n := parseInt(b); n > 0 && n+1 < len(b) && b[n] == 'i' && valueEnds[b[n+1]] {
 		f.Type, f.Bits, p.rest = sql.TypeBigInt, uint64(i), b[n+1:]
@@ -177,6 +179,7 @@ func (p *parser) parseValue(f *schemaless.Field) bool {
 		f.Type, f.Bits, p.rest = sql.TypeDouble, math.Float64bits(x), b[n:]
 		return true
 	}
+
 	n := valueEnds.index(b)
 	switch p.rest = b[n:]; string(b[:n]) {
 	case "t", "T", "true", "True", "TRUE":
@@ -233,6 +236,7 @@ func parseShortDecimal(b []byte) (value float64, n int) {
 	if negative {
 		n = 1
 	}
+
 	var mantissa int64
 	digits, point := 0, -1 // point is the number of digits before the decimal point
 	for ; n < len(b); n++ {
@@ -248,6 +252,7 @@ func parseShortDecimal(b []byte) (value float64, n int) {
 	if digits == 0 || digits > maxDigits {
 		return 0, 0
 	}
+
 	value = float64(mantissa)
 	if point >= 0 {
 		value /= math.Pow10(digits - point)

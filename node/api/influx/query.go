@@ -100,6 +100,7 @@ func (h *handler) read(w http.ResponseWriter, r *http.Request, s access.Session,
 	if err != nil {
 		return badRequest(err)
 	}
+
 	s.Database = sql.Truncate(form.Get("db"), sql.MaxName)
 	request := influxql.Request{
 		Text: form.Get("q"), Params: form.Get("params"), Database: s.Database, Policy: form.Get("rp"),
@@ -117,9 +118,12 @@ func (h *handler) read(w http.ResponseWriter, r *http.Request, s access.Session,
 		return err
 	}
 	defer held.Close()
+
+	// An error that a retry or another account may avoid needs an HTTP status, and not a place in the results.
 	if err := results[len(results)-1].Err; err != nil && !isFaultOfQuery(err) {
 		return err
 	}
+
 	w.Header().Set("X-Influxdb-Version", version)
 	w.Header().Set("Content-Type", "application/json")
 	out, stop := api.NewResultWriter(w, held)

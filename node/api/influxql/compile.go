@@ -212,6 +212,7 @@ func (s *selection) compileColumns(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, f := range fields {
 		if err := cpu.Yield(ctx); err != nil {
 			return err
@@ -230,6 +231,7 @@ func (s *selection) compileColumns(ctx context.Context) error {
 			}
 		}
 	}
+
 	s.q.Fields = fields
 	s.names = s.q.ColumnNames()
 	return nil
@@ -286,6 +288,7 @@ func (s *selection) expand(ctx context.Context, f *ql.Field) (fields ql.Fields) 
 	default:
 		return ql.Fields{f}
 	}
+
 	var refs []*ql.VarRef
 	if only != ql.TAG {
 		refs = s.matchingKeys(ctx, e, ql.AnyField)
@@ -295,6 +298,7 @@ func (s *selection) expand(ctx context.Context, f *ql.Field) (fields ql.Fields) 
 		refs = append(refs, slices.DeleteFunc(s.matchingKeys(ctx, e, ql.Tag), isGrouped)...)
 		slices.SortStableFunc(refs, func(a, b *ql.VarRef) int { return cmp.Compare(a.Val, b.Val) })
 	}
+
 	for _, ref := range refs {
 		field := &ql.Field{Expr: ref}
 		if len(around) > 0 {

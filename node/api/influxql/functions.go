@@ -145,10 +145,12 @@ func (c *call) setOptions(args []ql.Expr) bool {
 		}
 		c.perTags = append(c.perTags, tag.Val)
 	}
+
 	hasCount := isRanking(c.name) || c.name == "moving_average"
 	if len(args) != 1 {
 		return len(args) == 0 && !hasCount && c.name != "percentile"
 	}
+
 	switch e := args[0].(type) {
 	case *ql.DurationLiteral:
 		c.unit = e.Val
@@ -288,6 +290,7 @@ func (s *selection) mathTerm(e *ql.Call) (term, error) {
 	if len(e.Args) != arity {
 		return term{}, fmt.Errorf("invalid number of arguments for %s, expected %d, got %d", e.Name, arity, len(e.Args))
 	}
+
 	result := term{typ: ql.Float, isConstant: true}
 	var args []term
 	for _, arg := range e.Args {
@@ -304,6 +307,7 @@ func (s *selection) mathTerm(e *ql.Call) (term, error) {
 	if typ := args[0].typ; keepsType(e.Name) && typ != ql.Float {
 		return integerMath(e.Name, args[0]), nil
 	}
+
 	result.eval = func(o *operands) any {
 		var numbers [2]float64
 		for i, arg := range args {

@@ -130,6 +130,7 @@ func (r *runner) execute(ctx context.Context, statement ql.Statement) (Result, e
 	case *ql.CreateDatabaseStatement:
 		alternative = "send CREATE DATABASE alone and without options, or send SQL to /rest/sql"
 	}
+
 	return Result{}, fmt.Errorf("%s is not supported: %w: %s", keywordsOf(statement), errNotReadOnly, alternative)
 }
 

@@ -37,6 +37,7 @@ func parse(ctx context.Context, m *alloc.Allocator, text, encodedParams string) 
 	if strings.Count(text, "(")-strings.Count(text, `\(`) > maxParentheses {
 		return nil, fmt.Errorf("the query has more than %d pairs of parentheses: simplify it", maxParentheses)
 	}
+
 	m.Charge(parseFactor * int64(len(text)+len(encodedParams)))
 	var params map[string]any
 	decoder := json.NewDecoder(strings.NewReader(cmp.Or(encodedParams, "{}")))
@@ -47,6 +48,7 @@ func parse(ctx context.Context, m *alloc.Allocator, text, encodedParams string) 
 	if err := reserveExpansions(m, text, params); err != nil {
 		return nil, err
 	}
+
 	parser := ql.NewParser(yieldingReader{ctx, strings.NewReader(text)})
 	parser.SetParams(params)
 	q, err := parser.ParseQuery()
@@ -58,6 +60,7 @@ func parse(ctx context.Context, m *alloc.Allocator, text, encodedParams string) 
 	case len(q.Statements) == 0:
 		return nil, errors.New(`missing required parameter "q"`)
 	}
+
 	nodes := 0
 	ql.WalkFunc(q, func(ql.Node) { nodes++ })
 	if nodes > maxNodes {
@@ -76,12 +79,15 @@ func reserveExpansions(m *alloc.Allocator, text string, params map[string]any) e
 		m.Charge(int64(regexcost.Bytes(pattern)))
 		return nil
 	}
+
+	// The text has not been parsed yet, so anything between two slashes may be a regular expression.
 	between := strings.Split(strings.ReplaceAll(text, `\/`, "_"), "/")
 	for i := 1; i < len(between)-1; i++ {
 		if err := reserve(between[i]); err != nil {
 			return err
 		}
 	}
+
 	quotedUses := strings.Count(text, `$"`)
 	boundBytes := 0
 	for name, param := range params {

@@ -154,11 +154,13 @@ func interpolate(x, y float64, step, steps int64) float64 {
 // It frees points, which must not be empty.
 func (e *execution) fillWindows(ctx context.Context, c *call, points []point, times span) (all []point, err error) {
 	defer alloc.Drop(e.scratch, points)
+
 	if !times.hasStart() {
 		times.from = min(points[0].time, points[len(points)-1].time)
 	}
 	times = e.windows.safe(times)
 	expected := uint64(max(times.to, times.from)-times.from)/uint64(e.windows.width) + 2
+
 	// Without a transform, LIMIT bounds the windows.
 	needed := uint64(math.MaxUint64)
 	if e.q.Limit > 0 && slices.Contains(e.calls, c) {
@@ -167,6 +169,7 @@ func (e *execution) fillWindows(ctx context.Context, c *call, points []point, ti
 	if min(expected, needed) > math.MaxInt32 {
 		return nil, errors.New("GROUP BY time has too many windows: choose a longer interval, a shorter range or fill(none)")
 	}
+
 	all = alloc.Grow(e.scratch, all, int(min(expected, needed)))
 	for times.from <= times.to && uint64(len(all)) < needed {
 		if err := yieldAt(ctx, len(all)); err != nil {
@@ -187,6 +190,7 @@ func (e *execution) fillWindows(ctx context.Context, c *call, points []point, ti
 		}
 		all = alloc.Append(e.scratch, all, p)
 	}
+
 	all = append(alloc.Grow(e.scratch, all, len(points)), points...)
 	e.fillValues(c, all)
 	return all, nil
@@ -234,6 +238,7 @@ func (e *execution) transform(c *call, points []point) []point {
 	case "elapsed":
 		return mapPairs(points, func(a, b point) any { return (b.time - a.time) / int64(max(c.unit, 1)) })
 	}
+
 	minus := newOperator(ql.SUB)
 	unit := cmp.Or(c.unit, time.Duration(e.windows.width), time.Second)
 	omitsNegative := strings.HasPrefix(c.name, "non_negative_")

@@ -125,6 +125,7 @@ func (r *reading) query(ctx context.Context) (err error) {
 	if len(present) == 0 || r.times.from > r.times.to {
 		return nil
 	}
+
 	for _, name := range r.tagKeys {
 		r.keys = append(r.keys, t.tag(name).text())
 	}
@@ -133,11 +134,13 @@ func (r *reading) query(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	const maxRanked = 100 // by SQL's TOP and BOTTOM
 	ranksMore := r.call.count > maxRanked && r.call.perTags == nil
 	if r.call.sql != "" && !ranksMore {
 		return r.queryAggregate(ctx)
 	}
+
 	if t.db == nil && r.field == nil { // every row of a subquery counts
 		present = nil
 	}
@@ -169,6 +172,7 @@ func (r *reading) queryPoints(ctx context.Context, where sql.Expr) error {
 	if r.field == nil && len(r.subqueries) == 1 && r.subqueries[0].picksTimes() {
 		q.OrderBy = nil // InfluxDB leaves these rows in the order of their tags
 	}
+
 	if r.field != nil || r.q.Limit == 0 || t.db == nil {
 		return r.collect(ctx, q)
 	}
@@ -219,6 +223,7 @@ func (r *reading) aggregate() (value sql.Expr, keys []sql.Expr) {
 		}
 		return function(map[string]string{"top": "max", "bottom": "min"}[c.name], r.field), keys
 	}
+
 	return value, nil
 }
 
@@ -262,6 +267,7 @@ func (r *reading) collect(ctx context.Context, q *sql.Select) error {
 	id := append(prefix, r.table.name...)
 	nameBytes := len(id)
 	var s *series
+
 	return r.table.each(ctx, q, nil, func(columns []sql.Values, row int) {
 		tags, rest := columns[:len(r.keys)], columns[len(r.keys):]
 		p := point{time: rest[0].Ints[row] * r.table.unit, value: valueAt(&rest[1], row)}
@@ -272,6 +278,8 @@ func (r *reading) collect(ctx context.Context, q *sql.Select) error {
 		for i := range p.refs {
 			p.refs[i] = valueAt(&rest[2+i], row)
 		}
+
+		// Each part of the ID begins with its length, so that different names and tags cannot give the same ID.
 		id = id[:nameBytes]
 		for i := range tags {
 			id = binary.AppendUvarint(id, uint64(len(tags[i].Bytes(row))))

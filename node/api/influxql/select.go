@@ -41,8 +41,15 @@ type execution struct {
 
 // run returns the rows of s, and charges them to m. An outer query passes its time range and its tags.
 func (s *selection) run(ctx context.Context, m *alloc.Allocator, times span, outerTags []string) (result Result, err error) {
-	e := &execution{selection: s, scratch: m.Fork(ctx), tagKeys: union(s.groupBy, outerTags), inputs: map[span][]*table{}, filters: map[*table]sql.Expr{}}
+	e := &execution{
+		selection: s,
+		scratch:   m.Fork(ctx),
+		tagKeys:   union(s.groupBy, outerTags),
+		inputs:    map[span][]*table{},
+		filters:   map[*table]sql.Expr{},
+	}
 	defer e.scratch.Release()
+
 	if times = times.intersect(s.times); times.to == allTime.to && s.grid.width > 0 {
 		times.to = s.now.UnixNano()
 	}
@@ -53,6 +60,7 @@ func (s *selection) run(ctx context.Context, m *alloc.Allocator, times span, out
 	if err != nil {
 		return result, err
 	}
+
 	result = Result{Columns: s.names, TagKeys: e.tagKeys, Zone: cmp.Or(s.q.Location, time.UTC)}
 	for _, one := range e.selectSeries(byCall) {
 		lists := make([][]point, len(byCall))
@@ -119,6 +127,7 @@ func (e *execution) join(ctx context.Context, m *alloc.Allocator, lists [][]poin
 		if err := yieldAt(ctx, len(rows)); err != nil {
 			return nil, err
 		}
+
 		var p point
 		for i, list := range lists {
 			if p = (point{}); len(list) > 0 && list[0].time == at {
@@ -135,6 +144,7 @@ func (e *execution) join(ctx context.Context, m *alloc.Allocator, lists [][]poin
 			}
 			e.setOperand(&o.refs[i], value, e.refTypes[i])
 		}
+
 		values := alloc.Make[any](m, len(e.columns))
 		for i, c := range e.columns {
 			values[i] = c.eval(o)

@@ -83,6 +83,7 @@ func (r *runner) list(ctx context.Context, l listing, add func(s *Series, t *tab
 	if len(l.sources) == 0 {
 		l.sources = ql.Sources{everyMeasurement}
 	}
+
 	condition, err := splitTime(l.condition, &ql.NowValuer{Now: r.now}, &span{})
 	if err != nil {
 		return Result{}, err
@@ -91,6 +92,7 @@ func (r *runner) list(ctx context.Context, l listing, add func(s *Series, t *tab
 	if err != nil {
 		return Result{}, err
 	}
+
 	var all []*Series
 	refs := untypedRefs(condition)
 	for _, t := range tables {
@@ -107,6 +109,7 @@ func (r *runner) list(ctx context.Context, l listing, add func(s *Series, t *tab
 		if t.readsFields(where) {
 			return Result{}, unsupported("SHOW with a condition on a field")
 		}
+
 		s := cmp.Or(l.into, alloc.New(r.memory, Series{Name: t.name}))
 		if err := add(s, t, where); err != nil {
 			return Result{}, err
@@ -145,6 +148,7 @@ func (r *runner) showMeasurements(ctx context.Context, q *ql.ShowMeasurementsSta
 	if len(q.SortFields) > 0 {
 		return Result{}, errOrderedList
 	}
+
 	m, _ := q.Source.(*ql.Measurement)
 	m = cmp.Or(m, everyMeasurement)
 	s := &Series{Name: "measurements"}
@@ -162,6 +166,7 @@ func (r *runner) showMeasurements(ctx context.Context, q *ql.ShowMeasurementsSta
 			return err
 		})
 	}
+
 	// This is a health check of Grafana, so it reads no schemas.
 	db, err := r.open(ctx, cmp.Or(m.Database, q.Database), cmp.Or(m.RetentionPolicy, r.Policy))
 	if err != nil {
@@ -216,6 +221,7 @@ func (r *runner) showTagValues(ctx context.Context, q *ql.ShowTagValuesStatement
 	case *ql.RegexLiteral:
 		pattern = e
 	}
+
 	negated := q.Op == ql.NEQ || q.Op == ql.NEQREGEX
 	l := listing{q.Database, q.Sources, q.Condition, q.SortFields, q.Offset, q.Limit, []string{"key", "value"}, nil}
 	return r.list(ctx, l, func(s *Series, t *table, where sql.Expr) error {
@@ -227,6 +233,7 @@ func (r *runner) showTagValues(ctx context.Context, q *ql.ShowTagValuesStatement
 			if selected == negated || t.tag(name).expr == nil {
 				continue
 			}
+
 			sets, err := t.tagSets(ctx, where, t.tag(name))
 			if err != nil {
 				return err

@@ -34,6 +34,7 @@ func (s *selection) newSubqueryTable(m *alloc.Allocator, name string, tags []str
 			}
 		}
 	}
+
 	m.Charge(keyBytes * int64(1+len(types)+len(tags)))
 	t := &table{name: name, task: s.task, time: column("0"), unit: 1, fields: map[string]key{}, tags: map[string]key{}}
 	columns := []sql.Column{{Name: "0", Type: sql.TypeTimestamp}}
@@ -60,6 +61,7 @@ func (e *execution) sources(ctx context.Context, c *call, times span) ([]*table,
 	if tables, ok := e.inputs[times]; ok && c.perTags == nil {
 		return tables, nil
 	}
+
 	tags := union(e.tagKeys, c.perTags)
 	byName := map[string]*table{}
 	rows := e.scratch.Fork(ctx)
@@ -78,6 +80,7 @@ func (e *execution) sources(ctx context.Context, c *call, times span) ([]*table,
 			byName[s.Name].appendSeries(result, s)
 		}
 	}
+
 	e.inputs[times] = slices.Collect(maps.Values(byName))
 	return e.inputs[times], nil
 }
@@ -94,6 +97,7 @@ func (t *table) appendSeries(result Result, s *Series) {
 			v.AppendValue(value)
 		}
 	}
+
 	fill(key{}, func(row Row) any { return row.Time })
 	for i, name := range result.Columns[1:] {
 		if k, ok := t.fields[name]; ok {
@@ -104,6 +108,8 @@ func (t *table) appendSeries(result Result, s *Series) {
 		var value any = s.Tags[i]
 		fill(t.tags[name], func(Row) any { return value })
 	}
+
+	// The columns that this subquery lacks must have as many rows as the others.
 	t.rows.Rows += len(s.Rows)
 	for i := range t.rows.Columns {
 		v := &t.rows.Columns[i]

@@ -182,6 +182,7 @@ func (t *table) match(ctx context.Context, op sql.Op, x key, pattern *ql.RegexLi
 	if pattern == nil || op != sql.OpMatch && op != sql.OpNotMatch {
 		return nil, errors.New("invalid condition expression: =~ and !~ take a regular expression, and other operators take none")
 	}
+
 	accepts := func(value string) bool { return matches(ctx, pattern, value) == (op == sql.OpMatch) }
 	text := pattern.Val.String()
 	values := spelledOut(text)
@@ -194,6 +195,7 @@ func (t *table) match(ctx context.Context, op sql.Op, x key, pattern *ql.RegexLi
 	case x.typ != ql.Tag:
 		return literal(x.typ == ql.Unknown && accepts("")), nil
 	}
+
 	if values == nil || op == sql.OpNotMatch {
 		sets, err := t.tagSets(ctx, nil, x)
 		if err != nil {

@@ -70,7 +70,8 @@ func (g grid) within(s span) (grid, error) {
 	shift := floorMod(g.utcOffset(s.to), g.width)
 	for at := s.start(); at < s.to; at = g.nextClockChange(at) {
 		if floorMod(g.utcOffset(at), g.width) != shift {
-			return g, sql.UnsupportedUse(fmt.Sprintf("GROUP BY time(%s) across a clock change", time.Duration(g.width)), "choose an interval that divides the change, or omit tz()")
+			return g, sql.UnsupportedUse(fmt.Sprintf("GROUP BY time(%s) across a clock change", time.Duration(g.width)),
+				"choose an interval that divides the change, or omit tz()")
 		}
 	}
 	return grid{width: g.width, offset: floorMod(g.offset-shift, g.width)}, nil

@@ -110,17 +110,20 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 		h.recordFailure(access.Session{User: name, Address: address}, f, pipes.Refusal{})
 		return nil, f
 	}
+
 	h.server.AllowThinLink(r, replication.MaxRequestBytes, pipes.MinBytesPerSecond)
 	compressed, err := h.server.ReadBodyUpTo(r, s.User, replication.MaxRequestBytes)
 	if err != nil {
 		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
 	}
 	defer compressed.Release()
+
 	release, err := h.rights.AdmitPipe(ctx, s)
 	if err != nil {
 		return nil, &replication.Failure{Cause: replication.Unavailable, Text: err.Error()}
 	}
 	defer release()
+
 	body, err := replication.Decompress(compressed.Bytes())
 	if err != nil {
 		return nil, err
@@ -183,12 +186,14 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 	defer func() {
 		h.recordFailure(s, err, pipes.Refusal{Database: req.Database, Stream: req.Stream, Site: req.NoRemovals, Interval: req.Interval})
 	}()
+
 	if err := h.checkClusterID(req.To); err != nil {
 		return nil, err
 	}
 	if req.Stream.Source == h.host.Origin() {
 		return nil, errors.New("the sink is the source itself, or was cloned from its disks: specify the hosts of another cluster")
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, outcome.ErrWaitTimeout)
 	defer cancel()
 	if _, ok := h.host.View().Database(req.Database); !ok {
@@ -199,6 +204,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 	if err := h.checkReplicate(ctx, s, req.Database, req.NoRemovals); err != nil {
 		return nil, err
 	}
+
 	resp, err := replication.Receiver{Host: h.host}.Handshake(ctx, req)
 	if err != nil {
 		return nil, err
@@ -206,6 +212,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 	if err := h.admitSource(ctx, s, req, resp); err != nil {
 		return nil, err
 	}
+
 	h.host.RecordHandshake(req)
 	if !req.NoRemovals { // such a source drops and renames nothing here
 		h.recordSchemaOwner(ctx, s, req.Database, req.SchemaOwner)
@@ -298,6 +305,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 			return err
 		}
 	}
+
 	view, err := h.host.Refresh(ctx)
 	if err != nil {
 		return err
@@ -309,12 +317,14 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 		h.host.RecordHandshake(*req) // so that tnode restore can see the waiting stream
 		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; otherwise run ALTER DATABASE %s REPLICATE 0 at the source", name, req.SourceDatabase())
 	}
+
 	if err := h.rights.Allow(ctx, s, pipeRequest(name), sql.Permission{Right: sql.RightCreateDB}); err != nil {
 		return err
 	}
 	if err := cmp.Or(sql.CheckDatabaseName(name), query.CheckOptions(o)); err != nil {
 		return err
 	}
+
 	// Adapt the replica count: at least two with an arbitrator, but at most one for each data host. A
 	// single replica is marked as implicit unless the source has explicitly chosen it.
 	if view.Arbitrator.EndPoint != "" {
@@ -325,6 +335,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	if req.NoRemovals { // the source's KEEP would remove the history that this cluster is meant to keep
 		o.KeepMinutes = max(o.KeepMinutes, meta.DefaultOptions().KeepMinutes)
 	}
+
 	owner := s.User
 	if account.MayReplicate(name) { // ownership would grant more rights than the account needs
 		owner = ""
@@ -374,6 +385,7 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 		return nil, err
 	}
 	defer release()
+
 	var offer pipes.UsersRequest
 	if err := json.Unmarshal(body, &offer); err != nil {
 		return nil, fmt.Errorf("read users: %w", err)
@@ -381,6 +393,7 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 	if err := h.checkClusterID(offer.To); err != nil {
 		return nil, err
 	}
+
 	importer, _ := h.host.View().User(s.User)
 	imported := 0
 	for _, offered := range offer.Users {

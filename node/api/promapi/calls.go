@@ -48,7 +48,9 @@ func installFunctions() {
 			continue
 		}
 		windowArg := slices.Index(f.ArgTypes, parser.ValueTypeMatrix)
-		promql.FunctionCalls[name] = func(in []promql.Vector, window promql.Matrix, args parser.Expressions, h *promql.EvalNodeHelper) (promql.Vector, annotations.Annotations) {
+		promql.FunctionCalls[name] = func(
+			in []promql.Vector, window promql.Matrix, args parser.Expressions, h *promql.EvalNodeHelper,
+		) (promql.Vector, annotations.Annotations) {
 			if isComputed(args[windowArg]) {
 				return append(h.Out, promql.Sample{F: window[0].Floats[0].F}), nil
 			}
@@ -60,7 +62,10 @@ func installFunctions() {
 			return original(in, window, args, h)
 		}
 	}
-	promql.FunctionCalls[relabelFunction.Name] = func(in []promql.Vector, _ promql.Matrix, args parser.Expressions, h *promql.EvalNodeHelper) (promql.Vector, annotations.Annotations) {
+
+	promql.FunctionCalls[relabelFunction.Name] = func(
+		in []promql.Vector, _ promql.Matrix, args parser.Expressions, h *promql.EvalNodeHelper,
+	) (promql.Vector, annotations.Annotations) {
 		c, _ := runningCalls.Load(&args[0])
 		return c.(*runningCall).relabel(h.Out, in[0]), nil
 	}

@@ -205,6 +205,7 @@ func (e *estimator) visit(node parser.Expr, g grid) shape {
 	case *parser.StringLiteral, nil:
 		return s
 	}
+
 	if s.labelBytes > maxLabelBytes {
 		e.err = errLongLabels
 	}
@@ -275,10 +276,15 @@ func (e *estimator) binary(n *parser.BinaryExpr, g grid) shape {
 	case n.RHS.Type() == parser.ValueTypeScalar, n.Op == parser.LAND, n.Op == parser.LUNLESS:
 		return s
 	case n.Op == parser.LOR:
-		return shape{series: s.series + other.series, labelBytes: max(s.labelBytes, other.labelBytes), valueBytes: max(s.valueBytes, other.valueBytes)}
+		return shape{
+			series:     s.series + other.series,
+			labelBytes: max(s.labelBytes, other.labelBytes),
+			valueBytes: max(s.valueBytes, other.valueBytes),
+		}
 	case m.Card == parser.CardOneToMany:
 		s, other = other, s
 	}
+
 	if len(m.Include) > 0 { // a series may take labels from another partner at each step
 		partners := other.series
 		if m.On {

@@ -44,6 +44,7 @@ func (r *request) evaluate(ctx context.Context, isRange bool) (response, error) 
 	if err := r.prepareParsing(ctx, &r.query); err != nil {
 		return response{}, err
 	}
+
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	source := &querier{LabelQuerier: storage.NoopQuerier(), ctx: ctx, request: r, fail: fail, selected: map[*labels.Matcher]shape{}}
@@ -52,6 +53,7 @@ func (r *request) evaluate(ctx context.Context, isRange bool) (response, error) 
 	if err != nil {
 		return response{}, fmt.Errorf("%w: %w", errParameter, err)
 	}
+
 	source.statement = q.Statement().(*parser.EvalStmt)
 	if source.calls, err = findCalls(ctx, source.statement.Expr, &r.patterns); err != nil {
 		return response{}, err
@@ -60,11 +62,13 @@ func (r *request) evaluate(ctx context.Context, isRange bool) (response, error) 
 	if err := r.extendLookback(ctx, source.statement); err != nil {
 		return response{}, err
 	}
+
 	source.hints = findHints(source.statement)
 	source.unread = len(parser.ExtractSelectors(source.statement.Expr))
 	if err := source.reserveOnceRead(ctx); err != nil {
 		return response{}, err
 	}
+
 	result := q.Exec(ctx)
 	if err := cmp.Or(context.Cause(ctx), result.Err); err != nil {
 		return response{}, err

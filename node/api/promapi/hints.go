@@ -52,6 +52,7 @@ func hintOf(s *parser.EvalStmt, selector *parser.VectorSelector, path []parser.N
 	if !ok || selector.Anchored || selector.Smoothed { // these modifiers also use samples outside a window
 		return h, false
 	}
+
 	h.Range = s.LookbackDelta
 	if len(path) > 0 {
 		h.window, _ = path[len(path)-1].(*parser.MatrixSelector)
@@ -62,11 +63,13 @@ func hintOf(s *parser.EvalStmt, selector *parser.VectorSelector, path []parser.N
 			return h, false
 		}
 	}
+
 	// The engine has several special cases for @. The selector then has only one window to read anyway.
 	evaluatedOnce := h.window != nil && times.first == times.last && !times.ofSubquery
 	if selector.Timestamp != nil && !evaluatedOnce {
 		return h, false
 	}
+
 	h.Offset = offsetOf(selector.OriginalOffset, selector.Timestamp, s)
 	h.First = times.first - h.Offset.Milliseconds()
 	h.Last = times.last - h.Offset.Milliseconds()

@@ -65,10 +65,12 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	database, endpoint, ok := strings.Cut(strings.TrimPrefix(r.URL.Path, "/prometheus/"), "/api/v1/")
 	if !ok || endpoint == "write" {
 		return errNoPath
 	}
+
 	body, err := h.server.ReadBodyUpTo(r, session.User, maxFormBytes)
 	if err != nil {
 		return err
@@ -78,6 +80,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(p.timeout, math.MaxInt64))
 	defer cancel()
 	session.Database = database
@@ -91,7 +94,9 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 }
 
 // answer computes a response. The result holds its memory until the caller closes it.
-func (h *handler) answer(ctx context.Context, s access.Session, endpoint string, p params) (answer response, result *query.Result, err error) {
+func (h *handler) answer(
+	ctx context.Context, s access.Session, endpoint string, p params,
+) (answer response, result *query.Result, err error) {
 	result, err = h.engine.RunTask(ctx, s, "PromQL: "+cmp.Or(p.query, endpoint), func(ctx context.Context, t *query.Task) (err error) {
 		q := &request{params: p, task: t, kept: counter{t.Memory}, tables: map[string][]*table{}}
 		answer, err = q.dispatch(ctx, endpoint)

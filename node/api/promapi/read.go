@@ -204,6 +204,7 @@ func (r *request) visitNarrowed(ctx context.Context, c chunk, times span, visit 
 	if len(c.metrics) <= maxListedMetrics {
 		return visit(&c)
 	}
+
 	var active []metric
 	err := r.task.Select(ctx, c.selectLast(c.metrics, times), nil, func(page *query.Result) error {
 		for i, m := range c.metrics {
@@ -216,10 +217,12 @@ func (r *request) visitNarrowed(ctx context.Context, c chunk, times span, visit 
 	if err != nil || len(active) == 0 {
 		return err
 	}
+
 	c.metrics = active
 	if len(active) <= maxListedMetrics || len(c.children) <= maxListedMetrics {
 		return visit(&c)
 	}
+
 	for names := range slices.Chunk(slices.Sorted(maps.Keys(c.children)), 1+len(c.children)/narrowingParts) {
 		part := chunk{c.candidates, map[string]labels.Labels{}, active}
 		for _, name := range names {
@@ -234,7 +237,9 @@ func (r *request) visitNarrowed(ctx context.Context, c chunk, times span, visit 
 
 // readSeries returns the matching series that have points, sorted by their labels. The points are
 // computed from the samples within bounds.
-func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, bounds *storage.SelectHints, s route.Sampling) ([]promql.Series, error) {
+func (r *request) readSeries(
+	ctx context.Context, matchers []*labels.Matcher, bounds *storage.SelectHints, s route.Sampling,
+) ([]promql.Series, error) {
 	times := span{bounds.Start, bounds.End}
 	var all []tableSeries
 	readChunk := func(c *chunk) error {
@@ -258,6 +263,7 @@ func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, bo
 		}
 		return nil
 	}
+
 	err := r.visitCandidates(ctx, r.patterns.resolve(matchers), "", func(c *candidates) error {
 		if c.omitUnnamedResults(); len(c.metrics) == 0 {
 			return nil

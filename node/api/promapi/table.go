@@ -159,10 +159,12 @@ func (t *table) condition(m matcher) sql.Expr {
 	if m.Name == tableLabel && m.Type == labels.MatchEqual && hashedName.MatchString(m.Value) {
 		return &sql.Binary{Op: sql.OpEq, X: tableName, Y: textLiteral(m.Value)}
 	}
+
 	values := m.acceptedValues()
 	if len(values) > maxAlternatives {
 		return nil
 	}
+
 	operand, typ := t.operand(m.Name)
 	var alternatives []sql.Expr
 	for _, v := range values {

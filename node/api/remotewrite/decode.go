@@ -93,7 +93,10 @@ type decoder struct {
 
 // decodeRequest passes all samples to b. A malformed part counts as one rejected sample.
 func decodeRequest(body []byte, b batch) error {
-	d := decoder{batch: b, fields: []schemaless.Field{{Key: []byte("v"), Type: sql.TypeDouble}, {Key: []byte("bits"), Type: sql.TypeUBigInt}}}
+	d := decoder{
+		batch:  b,
+		fields: []schemaless.Field{{Key: []byte("v"), Type: sql.TypeDouble}, {Key: []byte("bits"), Type: sql.TypeUBigInt}},
+	}
 	m := message{rest: body}
 	for m.next() {
 		if m.tag != requestSeries {
@@ -127,6 +130,7 @@ func (d *decoder) decodeSeries(encoded []byte) error {
 		d.batch.Reject(d.position, errMalformed)
 		return nil
 	}
+
 	d.batch.SetSeries(encoded[from:to])
 	for m.rest = others; m.next(); {
 		switch m.tag {

@@ -69,7 +69,9 @@ func typeName(c *sql.Column) string {
 
 // appendAll appends the rows of all pages of r and returns their number. Whenever b reaches
 // chunkBytes it calls flush, which writes the buffer and returns it emptied.
-func (e *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flush func([]byte) ([]byte, error)) (_ []byte, rows int, err error) {
+func (e *encoder) appendAll(
+	ctx context.Context, b []byte, r *query.Result, flush func([]byte) ([]byte, error),
+) (_ []byte, rows int, err error) {
 	keys := e.keys(r.Columns)
 	times := timeFormatter{zone: e.zone, precision: r.Precision}
 	for {
@@ -89,11 +91,14 @@ func (e *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flus
 
 // appendRows appends the rows of the current page. first is true if the response has
 // no rows yet.
-func (e *encoder) appendRows(b []byte, r *query.Result, first bool, keys [][]byte, times *timeFormatter, flush func([]byte) ([]byte, error)) ([]byte, error) {
+func (e *encoder) appendRows(
+	b []byte, r *query.Result, first bool, keys [][]byte, times *timeFormatter, flush func([]byte) ([]byte, error),
+) ([]byte, error) {
 	opening, closing := byte('['), byte(']')
 	if e.asMaps {
 		opening, closing = '{', '}'
 	}
+
 	for row := range r.Rows {
 		if !first || row > 0 {
 			b = append(b, ',')

@@ -29,6 +29,7 @@ func parseParams(r *http.Request) (p params, err error) {
 	if err != nil {
 		return p, fmt.Errorf("illegal param, %w", err)
 	}
+
 	if p.outputZone, err = zoneOf(values.Get("tz")); err != nil {
 		return p, err
 	}
@@ -38,6 +39,7 @@ func parseParams(r *http.Request) (p params, err error) {
 	if p.literalZone != nil {
 		p.outputZone = p.literalZone
 	}
+
 	if s := values.Get("req_id"); s != "" {
 		if _, err = strconv.ParseInt(s, 10, 64); err != nil {
 			return p, errors.New("illegal param, req_id must be numeric " + strconv.Quote(s))

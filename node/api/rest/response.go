@@ -35,17 +35,20 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 			buffers.Put(pooled)
 		}
 	}()
+
 	if result.IsRowCount() {
 		b = e.appendAffected(b, result.Affected)
 		b = appendTail(b, -1, timing, time.Since(start))
 		w.Write(b) //nolint:errcheck // the client has disconnected
 		return
 	}
+
 	control := http.NewResponseController(w)
 	// If the query is aborted to free memory, a deadline in the past interrupts a blocked write.
 	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
 	stopOnEnd := result.OnEnd(func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) })
 	defer stopOnEnd()
+
 	// to is w, or a gzip writer around it. finish ends the compressed stream.
 	to, finish, release := maybeCompress(w, r, result)
 	defer release()
@@ -54,11 +57,15 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 		_, err := to.Write(chunk)
 		return chunk[:0], err
 	}
+
 	b = appendHead(b, result.Columns)
 	b, rows, err := e.appendAll(r.Context(), b, result, func(chunk []byte) ([]byte, error) {
 		defer result.Yield()
 		return flush(chunk)
 	})
+
+	// The status 200 may have been sent already. An aborted connection tells the client that the result is
+	// incomplete.
 	if truncated, ok := errors.AsType[*truncatedError](err); ok {
 		stopOnEnd()
 		_ = control.SetWriteDeadline(time.Time{})
@@ -72,6 +79,7 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 	if err != nil {
 		return
 	}
+
 	b = appendTail(b, rows, timing, time.Since(start))
 	if b, err = flush(b); err == nil {
 		finish()

@@ -67,12 +67,14 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 		h.sendCode(w, http.StatusBadRequest, errcode.Uncoded, err.Error())
 		return
 	}
+
 	session, err := h.auth.Authenticate(r)
 	if err != nil {
 		h.auth.RecordFailure(r, session.User, err)
 		h.fail(w, err, start)
 		return
 	}
+
 	body, err := h.server.ReadBody(r, session.User)
 	if err != nil {
 		h.fail(w, err, start)
@@ -88,6 +90,7 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 		h.sendCode(w, http.StatusBadRequest, errcode.NoStatement, "no sql input")
 		return
 	}
+
 	session.Database, session.Zone = database, p.literalZone
 	result, err := h.runner.Run(statementContext(r), session, statement)
 	if err != nil {
@@ -100,6 +103,7 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer result.Close()
+
 	e := encoder{zone: p.outputZone, asMaps: p.asMaps}
 	e.write(w, r, result, p.timing, start)
 }

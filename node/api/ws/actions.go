@@ -32,6 +32,7 @@ func (c *conn) execute(ctx context.Context, req *request, out *response) error {
 	if err := c.stream.CheckLogin(); err != nil {
 		return err
 	}
+
 	switch req.Action {
 	case "options_connection":
 		return c.setOptions(req)

@@ -21,8 +21,11 @@ import (
 // statement, and not on the counts in the message.
 
 var (
-	errBindFormat = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: the bound values are malformed or have an unsupported type"}
-	errBindCount  = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: the bound values do not match the placeholders"}
+	errBindFormat = &sql.Error{
+		Code: errcode.Invalid,
+		Text: "Invalid parameters: the bound values are malformed or have an unsupported type",
+	}
+	errBindCount = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: the bound values do not match the placeholders"}
 )
 
 // rowFunc receives a value for each placeholder. first is true for the first row of a table.

@@ -109,6 +109,7 @@ func appendVariable(b []byte, v *sql.Values, from, to int) (_ []byte, dataBytes 
 			le.PutUint32(offset, math.MaxUint32)
 			continue
 		}
+
 		le.PutUint32(offset, uint32(start-data))
 		if b = append(b, 0, 0); v.Type == sql.TypeNChar {
 			for _, r := range string(v.Bytes(row)) {
@@ -117,9 +118,11 @@ func appendVariable(b []byte, v *sql.Values, from, to int) (_ []byte, dataBytes 
 		} else {
 			b = append(b, v.Bytes(row)...)
 		}
+
 		length := len(b) - start - 2
 		if length > math.MaxUint16 {
-			return nil, 0, fmt.Errorf("a value of %s has %d bytes, but the protocol allows %d: shorten it with SUBSTR", v.Name, length, math.MaxUint16)
+			return nil, 0, fmt.Errorf("a value of %s has %d bytes, but the protocol allows %d: shorten it with SUBSTR",
+				v.Name, length, math.MaxUint16)
 		}
 		le.PutUint16(b[start:], uint16(length))
 	}

@@ -136,6 +136,8 @@ func (c *conn) awaitLogin(ctx context.Context) bool {
 // serve answers requests until the socket closes or the stream ends.
 func (c *conn) serve(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
+
+	// Reading continues while a request runs, so that a closed socket cancels the request.
 	queue := make(chan message, maxQueued)
 	go func() {
 		defer close(queue)
@@ -148,12 +150,16 @@ func (c *conn) serve(ctx context.Context) {
 			queue <- m
 		}
 	}()
+
+	// Draining the queue releases the unanswered messages, and waits for the reader, which may be blocked on a
+	// full queue.
 	defer func() {
 		cancel()
 		for m := range queue {
 			m.release()
 		}
 	}()
+
 	for {
 		select {
 		case <-c.stream.Ending():

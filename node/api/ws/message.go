@@ -83,6 +83,7 @@ func decodeRequest(m message) (*request, error) {
 		}
 		return req, nil
 	}
+
 	r := unpack.From(m.data)
 	req.Args.ReqID = r.Uint64()
 	id, kind := r.Uint64(), r.Uint64()
@@ -93,6 +94,7 @@ func decodeRequest(m message) (*request, error) {
 		}
 		return req, m.err
 	}
+
 	format := r.Next(2)
 	switch kind {
 	case kindQuery:

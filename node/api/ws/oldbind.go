@@ -33,6 +33,7 @@ func decodeBlock(data []byte, maxColumns int) (columns []valueReader, rows int, 
 		return nil, 0, errBindCount
 	}
 	r.Next(12) // the flags and the group
+
 	types, lengths := unpack.From(r.Bytes(5*count)), unpack.From(r.Bytes(4*count))
 	for range count {
 		c := &blockColumn{typ: sql.Type(types.Byte())}

@@ -72,6 +72,7 @@ func (s *statement) setTags(req *request, scratch *api.Charge) error {
 	if err := t.setName(name); err != nil {
 		return err
 	}
+
 	data, decode := req.payload, decodeBlock
 	if data == nil {
 		data, decode = req.Args.Tags, decodeJSONTags
@@ -83,6 +84,7 @@ func (s *statement) setTags(req *request, scratch *api.Charge) error {
 	if err := t.charge.Add(len(data) + count*valueBytes); err != nil {
 		return err
 	}
+
 	columns, rows, err := decode(data, count)
 	if err != nil {
 		return err
@@ -90,6 +92,7 @@ func (s *statement) setTags(req *request, scratch *api.Charge) error {
 	if rows == 0 || len(columns) != count {
 		return errBindCount
 	}
+
 	tags := make([]sql.Value, count)
 	for i := range tags {
 		if tags[i], err = columns[i].next(); err != nil {
@@ -122,6 +125,7 @@ func emitColumns(p *sql.Prepared, name string, tags []sql.Value, columns []value
 	if !complete && len(columns) != p.Count(sql.ParamColumn) {
 		return errBindCount
 	}
+
 	values := make([]sql.Value, len(p.Params))
 	targets := make([]*sql.Value, 0, len(columns))
 	for i, param := range p.Params {
@@ -136,6 +140,7 @@ func emitColumns(p *sql.Prepared, name string, tags []sql.Value, columns []value
 			return errNoTable
 		}
 	}
+
 	tableVaries := len(columns) > p.Count(sql.ParamColumn)
 	for row := range rows {
 		for i, target := range targets {
@@ -159,7 +164,10 @@ func (c *conn) describeFields(ctx context.Context, s *statement, ofTags bool, ou
 		}
 	}
 	if !p.Typed() {
-		return &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: the types of the placeholders are unknown: they need an INSERT whose table name is set"}
+		return &sql.Error{
+			Code: errcode.Invalid,
+			Text: "Invalid parameters: the types of the placeholders are unknown: they need an INSERT whose table name is set",
+		}
 	}
 	hasTable := s.table.name != "" || s.table.tags != nil
 	out.Fields = describeParams(p, func(kind sql.ParamKind) bool {

@@ -75,6 +75,7 @@ func (c *conn) executeOnStatement(ctx context.Context, req *request, out *respon
 	if s == nil {
 		return errNoStatement
 	}
+
 	switch req.Action {
 	case "stmt2_prepare", "prepare":
 		if err := c.prepare(ctx, s, req.Args.SQL, out); err != nil || req.Action == "prepare" {
@@ -92,6 +93,7 @@ func (c *conn) executeOnStatement(ctx context.Context, req *request, out *respon
 	case "stmt2_result", "use_result":
 		return c.useResult(ctx, s, out)
 	}
+
 	if s.prepared == nil {
 		return errNotBound
 	}
@@ -151,7 +153,13 @@ func describeParams(p *sql.Prepared, include func(sql.ParamKind) bool) []field {
 	fields := []field{}
 	for _, param := range p.Params {
 		if include(param.Kind) {
-			fields = append(fields, field{Name: param.Name, Type: param.Type, Precision: p.Precision, Bytes: param.DisplayLength(), Kind: param.Kind})
+			fields = append(fields, field{
+				Name:      param.Name,
+				Type:      param.Type,
+				Precision: p.Precision,
+				Bytes:     param.DisplayLength(),
+				Kind:      param.Kind,
+			})
 		}
 	}
 	return fields
@@ -177,10 +185,12 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 	if len(s.bindings) == 0 && len(s.prepared.Params) > 0 {
 		return errNotBound
 	}
+
 	if current := c.session.Database; s.database != "" && s.database != current {
 		c.session.Database = s.database
 		defer func() { c.session.Database = current }()
 	}
+
 	part, deduplicate := 0, c.requestIDs.admit(requestID)
 	b := batch{statement: s, charge: &out.charge, run: func(text []byte) error {
 		if part++; deduplicate {
@@ -189,6 +199,7 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 		return c.run(ctx, text, out)
 	}}
 	err = b.runAll()
+
 	s.result, out.Affected = out.ID, out.AffectedRows
 	s.counted, s.affected = err == nil && out.IsUpdate, out.Affected
 	switch {
