@@ -143,7 +143,8 @@ func (h *handler) write(r *http.Request, s access.Session, policy string, body [
 // rejectPolicy rejects and counts all lines for another retention policy. In InfluxDB they would have
 // their own rows, so they must not overwrite those of the database.
 func (h *handler) rejectPolicy(ctx context.Context, s access.Session, policy string, lines []byte) error {
-	reason := fmt.Errorf("retention policy not found: %.64q; a database has only its default policy, so send these lines to the database %s, without a policy",
+	reason := fmt.Errorf("retention policy not found: %.64q; "+
+		"a database has only its default policy, so send these lines to the database %s, without a policy",
 		policy, schemaless.PolicyDatabase(s.Database, sql.Truncate(policy, 64)))
 	_, err := h.writer.Write(ctx, s, protocol, 0, func(b *schemaless.Batch) error {
 		for p := (parser{rest: lines}); p.next(); {

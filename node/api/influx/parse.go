@@ -81,7 +81,8 @@ func cut(b []byte, separator byte) (before, after []byte, found bool) {
 		if n < 0 {
 			return b, nil, false
 		}
-		if i += n; i == 0 || b[i-1] != '\\' {
+		i += n
+		if i == 0 || b[i-1] != '\\' {
 			return b[:i], b[i+1:], true
 		}
 	}
@@ -128,12 +129,14 @@ func (p *parser) parseLine() error {
 		}
 	}
 
-	if p.hasTime = p.skipBlanks(); !p.hasTime {
+	p.hasTime = p.skipBlanks()
+	if !p.hasTime {
 		return nil
 	}
 	var n int
 	p.time, n = parseInt(p.rest)
-	if p.rest = p.rest[n:]; p.skipBlanks() {
+	p.rest = p.rest[n:]
+	if p.skipBlanks() {
 		return errTimestamp
 	}
 	return nil
@@ -149,7 +152,8 @@ func (p *parser) parseField(f *schemaless.Field) error {
 	if n == 0 || n == len(b) || b[n] != '=' {
 		return errNoFields
 	}
-	if f.Key, p.rest = b[:n], b[n+1:]; escaped {
+	f.Key, p.rest = b[:n], b[n+1:]
+	if escaped {
 		f.Key = inKeys.unescape(f.Key)
 	}
 	if !p.parseValue(f) {
@@ -181,7 +185,8 @@ func (p *parser) parseValue(f *schemaless.Field) bool {
 	}
 
 	n := valueEnds.index(b)
-	switch p.rest = b[n:]; string(b[:n]) {
+	p.rest = b[n:]
+	switch string(b[:n]) {
 	case "t", "T", "true", "True", "TRUE":
 		f.Type, f.Bits = sql.TypeBool, 1
 	case "f", "F", "false", "False", "FALSE":

@@ -153,7 +153,8 @@ func newEncoder(r *http.Request, form url.Values) (*encoder, error) {
 	}
 	e := &encoder{}
 	if name := form.Get("epoch"); name != "" && name != "rfc3339" {
-		if e.epoch = precisions[name]; e.epoch == 0 {
+		e.epoch = precisions[name]
+		if e.epoch == 0 {
 			return nil, errors.New("epoch must be ns, u, ms, s, m or h")
 		}
 	}

@@ -249,7 +249,8 @@ func (s *selection) expandFields(ctx context.Context) (fields ql.Fields, _ error
 			f.Expr = d.NewCall()
 		}
 		for _, field := range s.expand(ctx, f) {
-			if size += columnBytes(field); size > maxColumnBytes {
+			size += columnBytes(field)
+			if size > maxColumnBytes {
 				return nil, errors.New("the query selects too many columns, or their names are too long: use fewer wildcards")
 			}
 			fields = append(fields, field)
@@ -325,7 +326,8 @@ func (s *selection) checkCombination() error {
 	case isRaw && (s.q.Fill == ql.NoFill || s.q.Fill == ql.LinearFill):
 		return errors.New("fill(none) and fill(linear) must be used with a function")
 	case !isRaw && len(s.refs) > 0 && !s.hasSoleSelector():
-		return errors.New("mixing aggregate and non-aggregate queries is not supported: only a single selector, such as last(), may have other fields beside it")
+		return errors.New("mixing aggregate and non-aggregate queries is not supported: " +
+			"only a single selector, such as last(), may have other fields beside it")
 	}
 	for _, c := range s.calls {
 		hasManyRows := isRanking(c.name) || c.name == "distinct"

@@ -159,7 +159,8 @@ func (c *call) setOptions(args []ql.Expr) bool {
 		c.percent = e.Val
 	case *ql.IntegerLiteral:
 		c.percent = float64(e.Val)
-		if c.count = int(min(e.Val, math.MaxInt32)); hasCount {
+		c.count = int(min(e.Val, math.MaxInt32))
+		if hasCount {
 			return e.Val > 0
 		}
 	default:
@@ -231,7 +232,8 @@ func (s *selection) operatorTerm(e *ql.BinaryExpr) (term, error) {
 	op := newOperator(e.Op)
 	typ := cmp.Or(x.typ, y.typ)
 	if x.typ != ql.Unknown && y.typ != ql.Unknown {
-		if typ = ql.InspectDataType(op.apply(x.typ.Zero(), y.typ.Zero())); typ == ql.Unknown {
+		typ = ql.InspectDataType(op.apply(x.typ.Zero(), y.typ.Zero()))
+		if typ == ql.Unknown {
 			return term{}, fmt.Errorf("incompatible types: %s %s %s", x.typ, e.Op, y.typ)
 		}
 	}

@@ -93,7 +93,8 @@ func reserveExpansions(m *alloc.Allocator, text string, params map[string]any) e
 	for name, param := range params {
 		value := ql.BindValue(param)
 		uses := strings.Count(text, "$"+name) + quotedUses
-		if boundBytes += uses * len(value.Value()); len(text)+boundBytes > MaxQueryBytes {
+		boundBytes += uses * len(value.Value())
+		if len(text)+boundBytes > MaxQueryBytes {
 			return fmt.Errorf("with its parameters, the query has more than %d bytes: shorten it", MaxQueryBytes)
 		}
 		for ; uses > 0 && value.TokenType() == ql.REGEX; uses-- {

@@ -273,7 +273,8 @@ func movingAverage(points []point, count int) []point {
 	results := points[:0]
 	sum := 0.0
 	for i, p := range points {
-		if sum += number[float64](p.value); i+1 >= count {
+		sum += number[float64](p.value)
+		if i+1 >= count {
 			mean := point{time: p.time, value: sum / float64(count)}
 			sum -= number[float64](points[i+1-count].value)
 			results = append(results, mean)

@@ -177,7 +177,8 @@ func (r *reading) queryPoints(ctx context.Context, where sql.Expr) error {
 		return r.collect(ctx, q)
 	}
 	q.Limit = &sql.Limit{Count: min(uint64(r.q.Limit)+uint64(r.q.Offset), math.MaxInt64)}
-	if q.PartitionBy = withoutConstants(r.keys); len(q.PartitionBy) > 0 {
+	q.PartitionBy = withoutConstants(r.keys)
+	if len(q.PartitionBy) > 0 {
 		// LIMIT counts the rows of each series, but in SQL those of all if there is an ORDER BY.
 		q.NewestFirst = q.OrderBy[0].Desc
 		q.OrderBy = nil
@@ -203,7 +204,8 @@ func (r *reading) aggregate() (value sql.Expr, keys []sql.Expr) {
 	case "median":
 		return function(c.sql, r.field, literal(int64(50))), nil
 	case "stddev":
-		return function("if", &sql.Binary{Op: sql.OpEq, X: function("count", r.field), Y: literal(int64(1))}, literal(undefinedDeviation), value), nil
+		isSingle := &sql.Binary{Op: sql.OpEq, X: function("count", r.field), Y: literal(int64(1))}
+		return function("if", isSingle, literal(undefinedDeviation), value), nil
 	case "distinct", countDistinct:
 		if r.descending {
 			value = function("last", r.field)
@@ -270,13 +272,14 @@ func (r *reading) collect(ctx context.Context, q *sql.Select) error {
 
 	return r.table.each(ctx, q, nil, func(columns []sql.Values, row int) {
 		tags, rest := columns[:len(r.keys)], columns[len(r.keys):]
-		p := point{time: rest[0].Ints[row] * r.table.unit, value: valueAt(&rest[1], row)}
+		times, values, others := &rest[0], &rest[1], rest[2:]
+		p := point{time: times.Ints[row] * r.table.unit, value: valueAt(values, row)}
 		if p.value == nil && r.field != nil {
 			return
 		}
 		p.refs = make([]any, len(r.others))
 		for i := range p.refs {
-			p.refs[i] = valueAt(&rest[2+i], row)
+			p.refs[i] = valueAt(&others[i], row)
 		}
 
 		// Each part of the ID begins with its length, so that different names and tags cannot give the same ID.

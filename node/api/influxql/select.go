@@ -50,7 +50,8 @@ func (s *selection) run(ctx context.Context, m *alloc.Allocator, times span, out
 	}
 	defer e.scratch.Release()
 
-	if times = times.intersect(s.times); times.to == allTime.to && s.grid.width > 0 {
+	times = times.intersect(s.times)
+	if times.to == allTime.to && s.grid.width > 0 {
 		times.to = s.now.UnixNano()
 	}
 	if e.windows, err = s.grid.within(times); err != nil {
@@ -130,7 +131,8 @@ func (e *execution) join(ctx context.Context, m *alloc.Allocator, lists [][]poin
 
 		var p point
 		for i, list := range lists {
-			if p = (point{}); len(list) > 0 && list[0].time == at {
+			p = (point{})
+			if len(list) > 0 && list[0].time == at {
 				p, lists[i] = list[0], list[1:]
 			}
 			if len(e.calls) > 0 && e.calls[i].typ != ql.Unknown {

@@ -22,7 +22,7 @@ func (s *selection) newSubqueryTable(m *alloc.Allocator, name string, tags []str
 	for _, inner := range s.subqueries {
 		tags = union(tags, inner.groupBy)
 		for i, c := range inner.columns {
-			name := inner.names[1+i]
+			name := inner.names[1+i] // the first name is that of the time
 			switch other := types[name]; {
 			case c.typ == ql.Unknown, c.typ == other:
 			case other == ql.Unknown:

@@ -159,12 +159,14 @@ func (h *handler) checkReplicate(ctx context.Context, s access.Session, database
 		account, _ := h.host.View().User(s.User)
 		isSite := slices.ContainsFunc(account.Grants, func(g meta.Grant) bool { return g.Upload })
 		if isSite && !noRemovals {
-			return fmt.Errorf("user %s has only UPLOAD, and this pipe would also replicate DELETE and DROP into database %s: remove it, and create it with tnode pipe start --as-site", s.User, database)
+			return fmt.Errorf("user %s has only UPLOAD, and this pipe would also replicate DELETE and DROP into database %s: "+
+				"remove it, and create it with tnode pipe start --as-site", s.User, database)
 		}
 		return err
 	}
 	if db, ok := h.host.View().Database(database); ok && db.NoReplicate {
-		return fmt.Errorf("database %s has REPLICATE 0 at the sink. To keep the two databases separate, also set REPLICATE 0 on the source's; "+
+		return fmt.Errorf("database %s has REPLICATE 0 at the sink. "+
+			"To keep the two databases separate, also set REPLICATE 0 on the source's; "+
 			"to merge them, run ALTER DATABASE %[1]s REPLICATE 1 at the sink", database)
 	}
 	return nil
@@ -223,15 +225,20 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 }
 
 const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]s, which could replace newer data of the other cluster. " +
-	"To keep one cluster's data, on the other one stop writes, run tnode backup, DROP DATABASE %[1]s and CREATE it empty; then run tnode pipe start -f KEPT_HOST -t EMPTY_HOST %[1]s. " +
-	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. See tnode help reference/pipes#restored-databases"
+	"To keep one cluster's data, on the other one stop writes, run tnode backup, DROP DATABASE %[1]s and CREATE it empty; " +
+	"then run tnode pipe start -f KEPT_HOST -t EMPTY_HOST %[1]s. " +
+	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. " +
+	"See tnode help reference/pipes#restored-databases"
 
 // restoredSiteAdvice never suggests dropping the sink's database, which has rows that the source lacks.
-const restoredSiteAdvice = "database %[1]s holds data restored from a backup at the source, which would replace values that the sink has received since that backup. " +
-	"To accept that, run at the source: ALTER DATABASE %[1]s REPLICATE 1. To keep those values, see tnode help reference/hub#refill-a-lost-site"
+const restoredSiteAdvice = "database %[1]s holds data restored from a backup at the source, " +
+	"which would replace values that the sink has received since that backup. " +
+	"To accept that, run at the source: ALTER DATABASE %[1]s REPLICATE 1. " +
+	"To keep those values, see tnode help reference/hub#refill-a-lost-site"
 
 // restoredHubAdvice is its counterpart for a restored sink.
-const restoredHubAdvice = "database %s is being restored at the sink. If tnode restore has ended there, see tnode help reference/hub#restore-a-hub"
+const restoredHubAdvice = "database %s is being restored at the sink. " +
+	"If tnode restore has ended there, see tnode help reference/hub#restore-a-hub"
 
 // checkRestored keeps rows from an old backup from replacing newer rows in the other cluster. A
 // restored database carries a restore mark, and the handshake fails unless the marks of source and
@@ -315,7 +322,8 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	}
 	if slices.Contains(view.DroppedNames, name) {
 		h.host.RecordHandshake(*req) // so that tnode restore can see the waiting stream
-		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; otherwise run ALTER DATABASE %s REPLICATE 0 at the source", name, req.SourceDatabase())
+		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; "+
+			"otherwise run ALTER DATABASE %s REPLICATE 0 at the source", name, req.SourceDatabase())
 	}
 
 	if err := h.rights.Allow(ctx, s, pipeRequest(name), sql.Permission{Right: sql.RightCreateDB}); err != nil {
@@ -343,7 +351,8 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, req *rep
 	switch err = h.host.CreateDatabase(ctx, name, o, owner); {
 	case err == nil:
 		h.rights.AuditChange(s, "pipe: create database with "+o.String(), name)
-	case errors.Is(err, &meta.Error{Code: errcode.DatabaseExists}), errors.Is(err, &meta.Error{Code: errcode.Creating}): // by another stream
+	case errors.Is(err, &meta.Error{Code: errcode.DatabaseExists}),
+		errors.Is(err, &meta.Error{Code: errcode.Creating}): // by another stream
 		_, err = h.host.Refresh(ctx)
 	}
 	return err

@@ -59,7 +59,8 @@ func hintOf(s *parser.EvalStmt, selector *parser.VectorSelector, path []parser.N
 	}
 	if h.window != nil {
 		h.Range = h.window.Range
-		if h.Function, h.Argument, ok = callAround(path[:len(path)-1]); !ok {
+		h.Function, h.Argument, ok = callAround(path[:len(path)-1])
+		if !ok {
 			return h, false
 		}
 	}
@@ -106,7 +107,8 @@ func stepsAt(s *parser.EvalStmt, path []parser.Node) (steps, bool) {
 				}
 				t.last = t.first
 			}
-			if t.step = cmp.Or(n.Step, subqueryStep).Milliseconds(); t.step <= 0 {
+			t.step = cmp.Or(n.Step, subqueryStep).Milliseconds()
+			if t.step <= 0 {
 				return t, false
 			}
 			offset := offsetOf(n.OriginalOffset, n.Timestamp, s).Milliseconds()
@@ -152,7 +154,8 @@ func callAround(path []parser.Node) (function string, argument float64, ok bool)
 		if arg.Type() != parser.ValueTypeScalar {
 			continue
 		}
-		if argument, ok = constantOf(arg); !ok {
+		argument, ok = constantOf(arg)
+		if !ok {
 			return "", 0, false
 		}
 	}

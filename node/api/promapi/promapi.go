@@ -39,7 +39,8 @@ const engineVersion = "3.16.0"
 
 var (
 	errParameter = errors.New("invalid parameter")
-	errNoPath    = errors.New("no such path: the URL of the data source must end in /prometheus/DATABASE, and that of remote write in /prometheus/v1/remote_write/DATABASE")
+	errNoPath    = errors.New("no such path: the URL of the data source must end in /prometheus/DATABASE, " +
+		"and that of remote write in /prometheus/v1/remote_write/DATABASE")
 )
 
 // Register adds the API to server. Other paths below /prometheus/ must be registered before it.

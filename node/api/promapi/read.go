@@ -265,7 +265,8 @@ func (r *request) readSeries(
 	}
 
 	err := r.visitCandidates(ctx, r.patterns.resolve(matchers), "", func(c *candidates) error {
-		if c.omitUnnamedResults(); len(c.metrics) == 0 {
+		c.omitUnnamedResults()
+		if len(c.metrics) == 0 {
 			return nil
 		}
 		return r.visitChunks(ctx, c, allRows, times, readChunk)

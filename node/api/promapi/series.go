@@ -64,7 +64,8 @@ func (it *floatIterator) Seek(t unixMillis) chunkenc.ValueType {
 }
 
 func (it *floatIterator) moveTo(at int) chunkenc.ValueType {
-	if it.at = min(at, len(it.points)); it.at == len(it.points) {
+	it.at = min(at, len(it.points))
+	if it.at == len(it.points) {
 		return chunkenc.ValNone
 	}
 	return chunkenc.ValFloat

@@ -122,7 +122,8 @@ func (d *decoder) decodeSeries(encoded []byte) error {
 		} else if from == to {
 			from, to = end, end
 		}
-		if leading = leading && m.tag == seriesLabel; leading {
+		leading = leading && m.tag == seriesLabel
+		if leading {
 			others = m.rest
 		}
 	}

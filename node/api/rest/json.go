@@ -111,7 +111,8 @@ func (e *encoder) appendRows(
 			if e.asMaps {
 				b = append(b, keys[i]...)
 			}
-			if b = appendCell(b, &r.Columns[i], row, times); len(b) >= chunkBytes {
+			b = appendCell(b, &r.Columns[i], row, times)
+			if len(b) >= chunkBytes {
 				var err error
 				if b, err = flush(b); err != nil {
 					return b, err

@@ -127,7 +127,8 @@ func (c *conn) setOptions(req *request) error {
 // loadZone returns the time zone with an IANA name, or nil if name is empty.
 func loadZone(name string) (*time.Location, error) {
 	const maxNameBytes = 64
-	if name = sql.Truncate(name, maxNameBytes); name == "" {
+	name = sql.Truncate(name, maxNameBytes)
+	if name == "" {
 		return nil, nil
 	}
 	zone, err := time.LoadLocation(name)

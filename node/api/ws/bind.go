@@ -140,7 +140,8 @@ func (v *vector) next() (sql.Value, error) {
 		return sql.Value{}, errBindFormat
 	}
 	null, size := v.nulls[0] != 0, uint64(v.typ.Width())
-	if v.nulls = v.nulls[1:]; size == 0 {
+	v.nulls = v.nulls[1:]
+	if size == 0 {
 		size = uint64(v.lengths.Uint32())
 	}
 	raw := v.data.Bytes(size)

@@ -111,7 +111,8 @@ func appendVariable(b []byte, v *sql.Values, from, to int) (_ []byte, dataBytes 
 		}
 
 		le.PutUint32(offset, uint32(start-data))
-		if b = append(b, 0, 0); v.Type == sql.TypeNChar {
+		b = append(b, 0, 0)
+		if v.Type == sql.TypeNChar {
 			for _, r := range string(v.Bytes(row)) {
 				b = le.AppendUint32(b, uint32(r))
 			}

@@ -78,7 +78,8 @@ func decodeRequest(m message) (*request, error) {
 			return req, errMalformed
 		}
 		err := json.Unmarshal(m.data, req)
-		if req.Action = sql.Truncate(req.Action, maxActionBytes); err != nil {
+		req.Action = sql.Truncate(req.Action, maxActionBytes)
+		if err != nil {
 			return req, errMalformed
 		}
 		return req, nil
@@ -194,7 +195,8 @@ func (r *response) encodeFetch() []byte {
 	b = le.AppendUint32(b, uint32(r.Code))
 	b = append(le.AppendUint32(b, uint32(len(r.Message))), r.Message...)
 	b = le.AppendUint64(b, r.ID)
-	if b = unpack.AppendBool(b, r.block == nil); r.block == nil {
+	b = unpack.AppendBool(b, r.block == nil)
+	if r.block == nil {
 		return b
 	}
 	return append(le.AppendUint32(b, uint32(len(r.block))), r.block...)

@@ -113,7 +113,8 @@ func decodeNChar(raw []byte) (sql.Value, error) {
 		r := rune(le.Uint32(raw))
 		if utf16.IsSurrogate(r) && len(raw) > ncharBytes {
 			raw = raw[ncharBytes:]
-			if r = utf16.DecodeRune(r, rune(le.Uint32(raw))); r == utf8.RuneError {
+			r = utf16.DecodeRune(r, rune(le.Uint32(raw)))
+			if r == utf8.RuneError {
 				return sql.Value{}, errBindFormat
 			}
 		}

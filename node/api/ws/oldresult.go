@@ -18,7 +18,8 @@ func (c *conn) advance(ctx context.Context, id uint64, out *response) error {
 	if err := c.fetch(ctx, id, out); err != nil {
 		return err
 	}
-	if out.Completed = out.block == nil; out.Completed {
+	out.Completed = out.block == nil
+	if out.Completed {
 		return nil
 	}
 	r := c.results[id]

@@ -81,7 +81,8 @@ func (c *conn) executeOnStatement(ctx context.Context, req *request, out *respon
 		if err := c.prepare(ctx, s, req.Args.SQL, out); err != nil || req.Action == "prepare" {
 			return err
 		}
-		if s.described = out.IsInsert; s.described {
+		s.described = out.IsInsert
+		if s.described {
 			out.Fields = describeParams(s.prepared, anyParam)
 		}
 		return nil
@@ -193,7 +194,8 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 
 	part, deduplicate := 0, c.requestIDs.admit(requestID)
 	b := batch{statement: s, charge: &out.charge, run: func(text []byte) error {
-		if part++; deduplicate {
+		part++
+		if deduplicate {
 			return c.run(c.withRequestKey(ctx, requestID, part, text), text, out)
 		}
 		return c.run(ctx, text, out)
@@ -300,7 +302,8 @@ func (b *batch) checkTimestamps(values []sql.Value) error {
 		}
 		if unit := sql.BoundPrecision(v.Int); unit > b.prepared.Precision || unit < b.prepared.Precision && b.described {
 			return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
-				"Invalid parameters: the unit of the timestamp %d is ambiguous: bind it in %s, and write a time before 1979 or after 9999 into the statement", v.Int, b.prepared.Precision)}
+				"Invalid parameters: the unit of the timestamp %d is ambiguous: "+
+					"bind it in %s, and write a time before 1979 or after 9999 into the statement", v.Int, b.prepared.Precision)}
 		}
 	}
 	return nil
