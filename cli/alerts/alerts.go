@@ -48,7 +48,11 @@ If a test message fails, nothing is stored. To change a password, add the target
 // Command returns the command with its subcommands.
 func (t Tool) Command() *cli.Command {
 	addCommand := t.subcommand("add", "URL", "send a test message to a target, and store the target", add,
-		&cli.BoolFlag{Name: "heartbeat", Usage: "instead of sending alerts, call the URL every minute while serving", DisableDefaultText: true},
+		&cli.BoolFlag{
+			Name:               "heartbeat",
+			Usage:              "instead of sending alerts, call the URL every minute while serving",
+			DisableDefaultText: true,
+		},
 		&cli.StringFlag{Name: "mail-password-file", Usage: "`FILE` whose first line is the password of the mail account"},
 		&cli.StringFlag{Name: "server-ca", Usage: "trust the certificates in `FILE` for this target, instead of the system's CAs"})
 	addCommand.Description = addHelp

@@ -46,6 +46,7 @@ func flagsFirst(command *cli.Command, args []string) []string {
 		}
 		rest = rest[1:]
 	}
+
 	if wantsHelp {
 		return ordered // an argument would be read as a help topic
 	}

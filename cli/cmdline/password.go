@@ -28,8 +28,11 @@ func AskPassword(ctx context.Context, prompt string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("prompt for password: %w", err)
 	}
+
 	fmt.Fprint(os.Stderr, prompt)
 	defer fmt.Fprintln(os.Stderr)
+
+	// ReadPassword cannot be cancelled, so it runs in its own goroutine.
 	type answer struct {
 		line []byte
 		err  error
@@ -39,6 +42,7 @@ func AskPassword(ctx context.Context, prompt string) (string, error) {
 		line, err := term.ReadPassword(terminal)
 		answers <- answer{line, err}
 	}()
+
 	select {
 	case a := <-answers:
 		if a.err != nil {

@@ -67,6 +67,7 @@ func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 		return s, err
 	}
 	defer rows.Close()
+
 	var columns, tags []sql.Column
 	for rows.Next() {
 		switch c, isTag := parseColumn(rows.Row()); {
@@ -83,6 +84,7 @@ func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 	if err := rows.Err(); err != nil {
 		return s, err
 	}
+
 	created, super, err := j.findTable(ctx)
 	if !super {
 		tags = nil // those of a child table are not part of its rows
@@ -112,7 +114,8 @@ var errNoTable = errors.New("not a stored table")
 // findTable returns the creation time of j.Table, and whether it is a super table.
 func (j *Job) findTable(ctx context.Context) (created string, super bool, err error) {
 	for _, kind := range []string{"stable", "table"} {
-		rows, err := j.Client.Query(ctx, fmt.Sprintf("SELECT create_time FROM information_schema.ins_%ss WHERE db_name = %s AND %s_name = %s",
+		rows, err := j.Client.Query(ctx, fmt.Sprintf(
+			"SELECT create_time FROM information_schema.ins_%ss WHERE db_name = %s AND %s_name = %s",
 			kind, quoteText(j.Table.Database), kind, quoteText(j.Table.Name)))
 		if err != nil {
 			return "", false, err

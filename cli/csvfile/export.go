@@ -66,6 +66,7 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 			e.items = []string{tbname, "*"}
 		}
 	}
+
 	for i, c := range s.columns {
 		items := selectItems(c)
 		if i == s.key {
@@ -78,6 +79,7 @@ func newExporter(j Job, s schema, from, to time.Time) *exporter {
 		}
 		e.fields = append(e.fields, Field{Text: c.Name})
 	}
+
 	if !from.IsZero() {
 		e.conditions = append(e.conditions, e.keyName()+" >= "+quoteText(from.UTC().Format(time.RFC3339Nano)))
 	}

@@ -41,7 +41,8 @@ func (f Format) AppendRecord(b []byte, fields []Field) []byte {
 		}
 		switch s := field.Text; {
 		case field.Null:
-		case s == "", isNullWord(s), strings.ContainsAny(s, "\"\r\n"), strings.IndexByte(s, f.Delimiter) >= 0, strings.HasPrefix(s, ByteOrderMark):
+		case s == "", isNullWord(s), strings.ContainsAny(s, "\"\r\n"), strings.IndexByte(s, f.Delimiter) >= 0,
+			strings.HasPrefix(s, ByteOrderMark):
 			b = append(append(append(b, '"'), strings.ReplaceAll(s, `"`, `""`)...), '"')
 		default:
 			b = append(b, s...)
@@ -116,6 +117,7 @@ func (r *reader) next() (record, error) {
 	if start, _ := r.in.Peek(len(ByteOrderMark)); r.offset == 0 && string(start) == ByteOrderMark {
 		r.consume(start)
 	}
+
 	data, _ := r.in.Peek(r.in.Buffered()) // cannot fail
 	fields, n, fault := r.split(data)
 	if n == len(data) { // the record may continue
@@ -127,6 +129,7 @@ func (r *reader) next() (record, error) {
 			fault = errLongLine
 		}
 	}
+
 	if fault != nil {
 		return r.skipLine(fault)
 	}
@@ -166,6 +169,7 @@ func parseRecord(data []byte, delimiter byte, syntax Syntax) (fields []Field, n 
 		if !closed {
 			return nil, len(data), errOpenQuote
 		}
+
 		start := n + len(quoted)
 		end := start
 		for end < len(data) && data[end] != delimiter && data[end] != '\n' {
@@ -175,6 +179,7 @@ func parseRecord(data []byte, delimiter byte, syntax Syntax) (fields []Field, n 
 		if n = min(end+1, len(data)); last {
 			bare = bytes.TrimSuffix(bare, []byte("\r"))
 		}
+
 		switch {
 		case quoted == nil:
 			fields = append(fields, Field{Text: string(bare), Null: len(bare) == 0})

@@ -35,12 +35,14 @@ func newHeader(rec record, o Options) (h header, err error) {
 	case strings.Contains(strings.ReplaceAll(rec.text, "\r\n", ""), "\r"):
 		return h, errors.New(`lines end in CR alone: convert them with tr '\r' '\n'`)
 	}
+
 	taken := map[string]bool{}
 	for i, f := range rec.fields {
 		h.texts = append(h.texts, f.Text)
 		h.names = append(h.names, freeName(plainName(f.Text, i), taken))
 		taken[h.names[i]] = true
 	}
+
 	skipped, err := h.find("--skip-columns", o.SkipColumns)
 	if err != nil {
 		return h, err
@@ -147,6 +149,7 @@ func (h *header) selectTime(columns []sql.Column, sample []Field) error {
 	if len(h.time) > 0 {
 		return nil
 	}
+
 	var candidates []int
 	for _, i := range h.kept {
 		column := findColumn(columns, h.texts[i], nil)
@@ -157,6 +160,7 @@ func (h *header) selectTime(columns []sql.Column, sample []Field) error {
 			candidates = []int{i}
 			break
 		}
+
 		value := ""
 		if i < len(sample) {
 			value = strings.TrimSpace(sample[i].Text)
@@ -166,6 +170,7 @@ func (h *header) selectTime(columns []sql.Column, sample []Field) error {
 			candidates = append(candidates, i)
 		}
 	}
+
 	switch len(candidates) {
 	case 0:
 		return fmt.Errorf("column %q is missing: name the column with the time in --time-column; if the first line does not name the columns, use --header or --skip-lines", columns[0].Name)
@@ -220,7 +225,9 @@ func (h *header) noColumn(s schema, field int) error {
 
 // hasDeviceTags reports whether s is a super table with another tag than the placeholder.
 func (s schema) hasDeviceTags() bool {
-	return slices.ContainsFunc(s.columns[len(s.columns)-s.tags:], func(tag sql.Column) bool { return s.super && tag.Name != fit.PlaceholderTag })
+	return slices.ContainsFunc(s.columns[len(s.columns)-s.tags:], func(tag sql.Column) bool {
+		return s.super && tag.Name != fit.PlaceholderTag
+	})
 }
 
 // bind finds the column of each kept field: by its text, or else by the name that --create gives it.

@@ -113,6 +113,7 @@ func Import(ctx context.Context, j Job, o Options) (err error) {
 		return err
 	}
 	defer m.in.file.Close()
+
 	created, err := m.prepare(ctx)
 	if err != nil {
 		return err
@@ -120,6 +121,7 @@ func Import(ctx context.Context, j Job, o Options) (err error) {
 	if o.DryRun {
 		return m.dryRun(ctx)
 	}
+
 	m.out, err = j.openOutput(o.Rejects, identity{
 		Arguments: fmt.Sprintf("import %s, %s, %s", m.target(), j.Format, o.describe()),
 		Table:     created,
@@ -129,6 +131,7 @@ func Import(ctx context.Context, j Job, o Options) (err error) {
 		return err
 	}
 	defer m.out.close()
+
 	report, err := m.run(ctx)
 	if errors.Is(err, errTooManyRejects) {
 		return err
@@ -136,6 +139,7 @@ func Import(ctx context.Context, j Job, o Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("the import is incomplete; the same command resumes it: %w", err)
 	}
+
 	fmt.Fprint(j.Log, report)
 	if m.out.Rejected > 0 {
 		err = fmt.Errorf("%w %s: see %s", ErrRejected, screen.Count(m.out.Rejected, "line"), o.Rejects)
@@ -239,6 +243,7 @@ func (m *importer) dryRun(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	report, err := m.report("Would import")
 	if err != nil {
 		return err
@@ -262,6 +267,7 @@ func (m *importer) run(ctx context.Context) (report string, err error) {
 	if err := m.replay(r); err != nil {
 		return "", err
 	}
+
 	for r.offset < m.in.size {
 		if m.in.compressed && m.out.OutputBytes > maxCompressedRejectBytes {
 			return "", fmt.Errorf("%w: see %s; to import the file anyway, decompress it first", errTooManyRejects, m.out.file.Name())
@@ -282,6 +288,7 @@ func (m *importer) run(ctx context.Context) (report string, err error) {
 			return "", err
 		}
 	}
+
 	if report, err = m.report("Imported"); err != nil {
 		return "", err
 	}
@@ -293,11 +300,13 @@ func (m *importer) replay(r *reader) error {
 	if m.out.Offset == 0 {
 		return nil
 	}
+
 	f, err := os.Open(m.out.currentName())
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+
 	rejects := bufio.NewReader(f)
 	var rejected int64 // the next rejected line
 	for r.offset < m.out.Offset {

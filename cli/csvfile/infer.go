@@ -51,6 +51,7 @@ func (c cellReader) kindOf(s string) kind {
 		}
 		return kindInteger
 	}
+
 	isNumber := func(f Format) bool {
 		v, err := f.parseNumber(s, sql.TypeDouble)
 		return err == nil && math.Abs(v.Float) <= math.MaxFloat64
@@ -170,7 +171,8 @@ func (p *profile) doubt() error {
 	mostlyWords := words > numbers && p.severalWords
 	switch {
 	case p.values == 0 && p.bareNull.line > 0:
-		return fmt.Errorf("line %d has %q, and no line has another value: if that means no value, use --null '%[2]s'", p.bareNull.line, p.bareNull.text)
+		return fmt.Errorf("line %d has %q, and no line has another value: if that means no value, use --null '%[2]s'",
+			p.bareNull.line, p.bareNull.text)
 	case numbers == 0 || mostlyWords:
 		return nil
 	case p.otherNumber.line > 0 && strings.Contains(p.otherNumber.text, ","):
@@ -180,7 +182,8 @@ func (p *profile) doubt() error {
 	case strings.ContainsAny(p.word.text, digits): // --null would discard a measurement
 		return fmt.Errorf("line %d has %q among numbers: export the file without units and thousands separators", p.word.line, p.word.text)
 	case words > 0:
-		return fmt.Errorf("line %d has %q among numbers: if that means no value, use --null '%[2]s'", p.word.line, screen.Printable(p.word.text))
+		return fmt.Errorf("line %d has %q among numbers: if that means no value, use --null '%[2]s'",
+			p.word.line, screen.Printable(p.word.text))
 	}
 	return nil
 }
@@ -201,6 +204,7 @@ func (c *csvCodec) profileFields(ctx context.Context, fields []int) ([]profile, 
 			}
 			return true, nil
 		}
+
 		valid = true
 		for _, i := range fields {
 			if !utf8.ValidString(r.fields[i].Text) {
@@ -210,6 +214,7 @@ func (c *csvCodec) profileFields(ctx context.Context, fields []int) ([]profile, 
 		}
 		return true, nil
 	})
+
 	if err == nil && !valid && firstFault != nil {
 		return nil, c.nothingValid(firstFault)
 	}
@@ -227,6 +232,7 @@ func (c *csvCodec) inferSchema(ctx context.Context) (s schema, doubt, err error)
 	if err != nil {
 		return s, nil, err
 	}
+
 	columns := []sql.Column{{Name: createdKey, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}}
 	var tags []sql.Column
 	taken := map[string]bool{createdKey: true}
@@ -244,6 +250,7 @@ func (c *csvCodec) inferSchema(ctx context.Context) (s schema, doubt, err error)
 			}
 		}
 	}
+
 	switch {
 	case len(tags) < len(tagFields):
 		return s, nil, errors.New("--tags must not name tbname, the time, a skipped column, or one column twice")
@@ -268,10 +275,12 @@ func (c *csvCodec) inferNewColumns(ctx context.Context) error {
 	if len(fields) == 0 {
 		return nil
 	}
+
 	profiles, err := c.profileFields(ctx, fields)
 	if err != nil {
 		return err
 	}
+
 	c.bindings = slices.DeleteFunc(c.bindings, func(b binding) bool { return b.isNew && profiles[b.field].isEmpty() })
 	for i, b := range c.bindings {
 		if !b.isNew {

@@ -91,11 +91,13 @@ func (s *keySorter) each(visit func(key)) error {
 		}
 		return nil
 	}
+
 	if len(s.pending) > 0 {
 		if err := s.writeRun(); err != nil {
 			return err
 		}
 	}
+
 	var runs runHeap
 	runBytes := int64(s.runKeys) * keyBytes
 	for i := range s.runs {
@@ -105,6 +107,7 @@ func (s *keySorter) each(visit func(key)) error {
 		}
 		heap.Push(&runs, r)
 	}
+
 	for len(runs) > 0 {
 		visit(runs[0].head)
 		switch err := runs[0].advance(); {

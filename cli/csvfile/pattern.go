@@ -66,6 +66,7 @@ func parsePattern(pattern, s string) (iso string, ok bool) {
 			followsDirective = false
 			continue
 		}
+
 		directive := pattern[1]
 		pattern = pattern[2:]
 		// Without a separator, 2026111 could be in January or November.
@@ -76,6 +77,7 @@ func parsePattern(pattern, s string) (iso string, ok bool) {
 		}
 		followsDirective = directive != 'b' && directive != 'B'
 	}
+
 	if !ok || s != "" {
 		return "", false
 	}
@@ -96,6 +98,7 @@ func (p *timeParts) scan(directive byte, s string, padded bool) (rest string, ok
 	if padded {
 		minDigits = 2
 	}
+
 	switch directive {
 	case 'Y':
 		return number(&p.year, 4, 4)
@@ -146,6 +149,7 @@ func (p *timeParts) iso() (string, bool) {
 	default:
 		p.year = "20" + p.year
 	}
+
 	date := p.year + "-" + p.month + "-" + p.day
 	if p.hour == "" {
 		return date, true
@@ -161,6 +165,7 @@ func (p *timeParts) iso() (string, bool) {
 		}
 		p.hour = strconv.Itoa(hour)
 	}
+
 	iso := date + " " + p.hour + ":" + p.minute + ":" + p.second + "." + p.fraction
 	if p.offset != "" {
 		iso += " " + p.offset

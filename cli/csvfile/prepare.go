@@ -55,7 +55,8 @@ func (j *Job) fetchDatabase(ctx context.Context) (db database, err error) {
 // fetchFirstCreated returns the creation time of the oldest super table, or "" if there is none. It
 // identifies the target of line protocol. The creation time of the database would need SYSINFO.
 func (j *Job) fetchFirstCreated(ctx context.Context) (string, error) {
-	rows, err := j.Client.Query(ctx, fmt.Sprintf("SELECT create_time FROM information_schema.ins_stables WHERE db_name = %s ORDER BY create_time LIMIT 1",
+	rows, err := j.Client.Query(ctx, fmt.Sprintf(
+		"SELECT create_time FROM information_schema.ins_stables WHERE db_name = %s ORDER BY create_time LIMIT 1",
 		quoteText(j.Table.Database)))
 	if err != nil || len(rows.Data) == 0 {
 		return "", err
@@ -72,6 +73,7 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 		format: m.TimeFormat, zone: cmp.Or(m.Zone, time.UTC), now: m.db.now,
 		precision: m.db.precision, defaultUnit: m.db.precision.Unit(), allowUnlikely: m.AllowUnlikelyTimes,
 	}
+
 	if m.Syntax == LineProtocol {
 		m.times.defaultUnit = time.Nanosecond
 		c := &lineCodec{importer: m}
@@ -84,6 +86,7 @@ func (m *importer) prepare(ctx context.Context) (created string, err error) {
 		}
 		return m.fetchFirstCreated(ctx)
 	}
+
 	m.cells = cellReader{format: m.Format, times: m.times, nulls: m.Nulls}
 	if m.Syntax == Taos {
 		m.cells.nulls = append([]string{"NULL"}, m.Nulls...)
@@ -120,6 +123,7 @@ func (c *csvCodec) useTable(ctx context.Context) error {
 		}
 		return err
 	}
+
 	if err := c.readHeader(ctx, s.columns[s.key:]); err != nil {
 		return err
 	}
@@ -129,6 +133,7 @@ func (c *csvCodec) useTable(ctx context.Context) error {
 	if err := c.checkTags(); err != nil {
 		return err
 	}
+
 	stored := slices.Clone(c.bindings)
 	if err := c.fitTexts(ctx); err != nil {
 		return err
@@ -139,6 +144,8 @@ func (c *csvCodec) useTable(ctx context.Context) error {
 	if err := c.probe(ctx); err != nil {
 		return err
 	}
+
+	// The table is altered last, so that a file that fails a check leaves the table unchanged.
 	if err := c.addColumns(ctx); err != nil {
 		return err
 	}
@@ -154,6 +161,7 @@ func (c *csvCodec) createTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := c.setSchema(ctx, s); err != nil {
 		return err
 	}
@@ -163,6 +171,7 @@ func (c *csvCodec) createTable(ctx context.Context) error {
 	if err := c.probe(ctx); err != nil {
 		return err
 	}
+
 	statement := createStatement(c.Table, s)
 	if _, err := sql.Parse(statement); err != nil {
 		return fmt.Errorf("cannot create %s: %w", c.Table, err)
@@ -174,6 +183,7 @@ func (c *csvCodec) createTable(ctx context.Context) error {
 	if doubt != nil {
 		return doubt
 	}
+
 	if _, err := c.Client.Exec(ctx, statement); err != nil {
 		return fmt.Errorf("create %s: %w", c.Table, err)
 	}
@@ -205,6 +215,7 @@ func (c *csvCodec) parseHeader(r *reader, columns []sql.Column) error {
 	if err != nil {
 		return err
 	}
+
 	first, err := r.next()
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
@@ -214,6 +225,7 @@ func (c *csvCodec) parseHeader(r *reader, columns []sql.Column) error {
 			return err
 		}
 	}
+
 	if c.header, err = newHeader(names, c.Options); err != nil {
 		return err
 	}
@@ -246,12 +258,14 @@ func (m *importer) probe(ctx context.Context) error {
 		if errors.Is(r.fault, errSwapped) && swapped == nil {
 			swapped = r.describeFault()
 		}
+		// A day above 12 cannot be a month, so it proves the order.
 		if r.hasTime && m.db.precision.Time(r.time).In(m.times.zone).Day() > 12 {
 			orderKnown = true
 		}
 		valid = valid || r.fault == nil
 		return !valid || !orderKnown, nil
 	})
+
 	switch {
 	case err != nil:
 		return err

@@ -165,6 +165,7 @@ func (c *csvCodec) readValues(r *row) ([]string, error) {
 		}
 	}
 	r.tags = tags.Sum64()
+
 	if c.derivesName {
 		var err error
 		// This is the table that line protocol would use for these tags.

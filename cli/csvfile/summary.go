@@ -110,6 +110,7 @@ func (m *importer) report(verb string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("count the lines with equal timestamps: %w", err)
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %s into %s", verb, screen.Count(s.lines-duplicates.count, "row"), m.target())
 	if s.lines > 0 {
@@ -119,6 +120,7 @@ func (m *importer) report(verb string) (string, error) {
 	if s.local && m.Zone == nil {
 		b.WriteString("Times without an offset are read as UTC. For another zone, use --timezone.\n")
 	}
+
 	if f := duplicates; f.count > 0 {
 		fmt.Fprintf(&b, "Warning: %s with a duplicate timestamp, such as lines %d and %d. %s\n",
 			screen.Count(f.count, "line"), f.other, f.line, m.codec.duplicateAdvice())
@@ -136,7 +138,8 @@ func (m *importer) report(verb string) (string, error) {
 			screen.Count(f.count, "line"), f.line)
 	}
 	if f := s.garbled; f.count > 0 {
-		fmt.Fprintf(&b, "Warning: %s with invalid characters, such as line %d. To correct them, %s.\n", screen.Count(f.count, "line"), f.line, encodingAdvice)
+		fmt.Fprintf(&b, "Warning: %s with invalid characters, such as line %d. To correct them, %s.\n",
+			screen.Count(f.count, "line"), f.line, encodingAdvice)
 	}
 	if f := s.omitted; f.count > 0 {
 		fmt.Fprintf(&b, "Warning: %s with empty fields, such as line %d. With more than %d columns, an empty field keeps the value of an existing row "+

@@ -105,6 +105,7 @@ func (c cellReader) value(r *row, field Field, column sql.Column) (sql.Value, er
 		r.noteTime(ts)
 		return sql.Value{Type: sql.TypeTimestamp, Int: ts.ticks}, err
 	}
+
 	v, err := c.format.parseNumber(trimmed, column.Type)
 	if cmp.Or(err, column.CheckValue(v)) != nil {
 		return v, fmt.Errorf("'%.40s' is not a valid %s%s", trimmed, column.Type, c.numberAdvice(trimmed, column))

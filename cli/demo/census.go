@@ -149,7 +149,8 @@ func (s *scenario) showCensus(ctx context.Context, hosts []*process) (census, er
 	const bar = 60 // characters for all rows
 	for i, p := range hosts {
 		h := shares[i]
-		s.logf("%s  replicas %d  leaders %d  rows %6d  %s", p.name, h.replicas, h.leaders, h.rows, strings.Repeat("#", int(bar*h.rows/max(rows, 1))))
+		s.logf("%s  replicas %d  leaders %d  rows %6d  %s",
+			p.name, h.replicas, h.leaders, h.rows, strings.Repeat("#", int(bar*h.rows/max(rows, 1))))
 	}
 	return c, nil
 }

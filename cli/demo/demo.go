@@ -72,12 +72,14 @@ func Run(ctx context.Context, config Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("create the demo directory: %w", err)
 	}
+
 	if config.Scenario == Pair || config.Scenario == Single {
 		return runPair(ctx, config, dir)
 	}
 	if config.Scenario == Hub {
 		return runHub(ctx, config, dir)
 	}
+
 	s := &scenario{config: config, journal: newJournal(config.Out)}
 	hosts, extraConfig := 2, "numOfMnodes 2\n"
 	if config.Scenario == Grow {
@@ -91,6 +93,7 @@ func Run(ctx context.Context, config Config) (err error) {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	defer func() { err = errors.Join(err, s.cleanup(ctx, dir, err)) }()
+
 	c := client.DefaultConfig()
 	c.EndPoints = []string{s.rig.hosts[0].http, s.rig.hosts[1].http}
 	if config.Scenario == Sites {
@@ -104,6 +107,7 @@ func Run(ctx context.Context, config Config) (err error) {
 		return err
 	}
 	defer s.client.Close()
+
 	switch config.Scenario {
 	case Grow:
 		err = s.grow(ctx)
@@ -114,6 +118,7 @@ func Run(ctx context.Context, config Config) (err error) {
 		err = s.run(ctx)
 		stopView()
 	}
+
 	if ctx.Err() != nil {
 		s.logf("stopped")
 		return ctx.Err()
@@ -237,7 +242,8 @@ func (s *scenario) awaitPaired(ctx context.Context) error {
 		if err != nil {
 			return false, err
 		}
-		return len(mnodes.Data) == 2 && allRowsMatch(mnodes, "role", "master", "slave") && len(dnodes.Data) == 3 && allRowsMatch(dnodes, "status", "ready"), nil
+		return len(mnodes.Data) == 2 && allRowsMatch(mnodes, "role", "master", "slave") &&
+			len(dnodes.Data) == 3 && allRowsMatch(dnodes, "status", "ready"), nil
 	})
 }
 
@@ -290,6 +296,7 @@ func (s *scenario) killAndRestart(ctx context.Context, p *process) error {
 	}
 	s.journal.killed(p, at)
 	s.logf("SIGKILL %s, %s", p.name, role)
+
 	err = await(ctx, "writes resume", failoverTimeout, func(context.Context) (bool, error) {
 		_, _, failed := s.load.counts()
 		return s.load.ackedAfter(at), failed
@@ -302,6 +309,7 @@ func (s *scenario) killAndRestart(ctx context.Context, p *process) error {
 	}
 	longest := s.load.stall(at, time.Now())
 	s.logf("writes continued; the longest time without an acknowledgement was %d ms", longest.Milliseconds())
+
 	if err := p.start(); err != nil {
 		return err
 	}
@@ -344,8 +352,8 @@ func (s *scenario) awaitHealthy(ctx context.Context) error {
 		if _, err := s.rig.arbitrator.get(ctx, "/healthz"); err != nil {
 			return false, err
 		}
-		return len(groups.Data) > 0 && allRowsMatch(groups, "mode", "sync") && allRowsMatch(groups, "arbitrator", "idle") && allRowsMatch(groups, "onlines", "2") &&
-			allRowsMatch(dnodes, "status", "ready"), nil
+		return len(groups.Data) > 0 && allRowsMatch(groups, "mode", "sync") && allRowsMatch(groups, "arbitrator", "idle") &&
+			allRowsMatch(groups, "onlines", "2") && allRowsMatch(dnodes, "status", "ready"), nil
 	})
 }
 
@@ -461,7 +469,8 @@ func (s *scenario) countMissing(ctx context.Context, base int64, acked []int64) 
 	for w, count := range acked {
 		found := map[int64]bool{}
 		for from := int64(0); from < count; from += page {
-			rows, err := s.client.Query(ctx, fmt.Sprintf("SELECT ts, n FROM "+tableName+" WHERE ts >= %d AND ts < %d", w, base+from, base+min(from+page, count)))
+			rows, err := s.client.Query(ctx, fmt.Sprintf("SELECT ts, n FROM "+tableName+" WHERE ts >= %d AND ts < %d",
+				w, base+from, base+min(from+page, count)))
 			if err != nil {
 				return 0, fmt.Errorf("read back: %w", err)
 			}

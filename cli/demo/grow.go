@@ -103,11 +103,13 @@ func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 		if plan, groups, tasks = show("BALANCE PLAN"), show("demo.VGROUPS"), show("TRANSACTIONS"); err != nil {
 			return moving, fmt.Errorf("watch the moves: %w", err)
 		}
+
 		empty := allRowsMatch(plan, "kind", "none")
 		if !planned && !empty && allRowsMatch(dnodes, "status", "ready") {
 			planned, moving.from = true, time.Now()
 			s.printPlan(plan)
 		}
+
 		shares := sharesOf(groups)
 		if line := shares.String(); line != shown {
 			shown, changed = line, time.Now()
@@ -117,6 +119,7 @@ func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 			break
 		}
 	}
+
 	moving.to = time.Now()
 	return moving, nil
 }
@@ -126,7 +129,8 @@ func (s *scenario) printPlan(plan *client.Rows) {
 	for i := range plan.Data {
 		cell := func(name string) string { return plan.Text(i, plan.Index(name)) }
 		bytes, _ := plan.Int(i, plan.Index("bytes"))
-		s.logf("  %-7s of vgroup %s, %s to %s, %2d MB: %s", cell("kind"), cell("vgroup_id"), cell("from_dnode"), cell("to_dnode"), bytes/1_000_000, cell("reason"))
+		s.logf("  %-7s of vgroup %s, %s to %s, %2d MB: %s",
+			cell("kind"), cell("vgroup_id"), cell("from_dnode"), cell("to_dnode"), bytes/1_000_000, cell("reason"))
 	}
 }
 

@@ -31,7 +31,11 @@ const fleetQuery = "SELECT dbname, COUNT(*), SUM(n) FROM `demo_*`.numbered PARTI
 
 // runHub is Run for a hub.
 func runHub(ctx context.Context, config Config, dir string) error {
-	hs := &hubScenario{journal: newJournal(config.Out), hub: &cluster{name: "hub"}, ships: []*cluster{{name: "ship1"}, {name: "ship2"}, {name: "ship3"}}}
+	hs := &hubScenario{
+		journal: newJournal(config.Out),
+		hub:     &cluster{name: "hub"},
+		ships:   []*cluster{{name: "ship1"}, {name: "ship2"}, {name: "ship3"}},
+	}
 	err := hs.run(ctx, dir, config.Keep)
 	if config.Keep && err == nil {
 		fmt.Fprint(config.Out, hs.keptHelp(dir))
@@ -48,11 +52,13 @@ func (hs *hubScenario) run(ctx context.Context, dir string, keep bool) (err erro
 			return err
 		}
 	}
+
 	hubAddress := hs.hub.endPoints()[0]
 	if hs.link, err = newLink(hubAddress); err != nil {
 		return err
 	}
 	defer hs.link.close()
+
 	passwords := make([]string, len(hs.ships))
 	for i, address := range []string{hubAddress, hubAddress, hs.link.address} {
 		passwords[i] = rand.Text()
@@ -63,6 +69,7 @@ func (hs *hubScenario) run(ctx context.Context, dir string, keep bool) (err erro
 			return err
 		}
 	}
+
 	hs.logf("all ships write to tables with the same names")
 	if err := writeOnAll(ctx, hs.ships, hs.runOutage); err != nil {
 		return err
@@ -75,7 +82,11 @@ func (hs *hubScenario) run(ctx context.Context, dir string, keep bool) (err erro
 
 // prepare creates the tables of a ship, and its database and account at the hub.
 func (hs *hubScenario) prepare(ctx context.Context, ship *cluster, password string) error {
-	atShip := []string{"CREATE DATABASE demo VGROUPS 1 KEEP 30d", "CREATE STABLE demo.numbered (ts TIMESTAMP, n BIGINT) TAGS (writer INT)", "CREATE TABLE"}
+	atShip := []string{
+		"CREATE DATABASE demo VGROUPS 1 KEEP 30d",
+		"CREATE STABLE demo.numbered (ts TIMESTAMP, n BIGINT) TAGS (writer INT)",
+		"CREATE TABLE",
+	}
 	for w := range writers {
 		atShip[2] += fmt.Sprintf(" "+tableName+" USING demo.numbered TAGS (%d)", w, w)
 	}
@@ -107,7 +118,8 @@ func (hs *hubScenario) connect(ctx context.Context, ship *cluster, hubAddress, p
 	}
 	defer tool.Close()
 	tool.Sink.Config.User, tool.Sink.Config.Password = ship.name, password
-	hs.logf("%s: tnode pipe start -t %s --as-site %[1]s --interval 1s --sink-user %[1]s --sink-password demo", ship.name, tool.Sink.Hosts[0])
+	hs.logf("%s: tnode pipe start -t %s --as-site %[1]s --interval 1s --sink-user %[1]s --sink-password demo",
+		ship.name, tool.Sink.Hosts[0])
 	return tool.Start(ctx, pipe.StartOptions{Databases: []string{database}, Site: ship.name, Interval: new(time.Second), Wait: true})
 }
 
@@ -116,7 +128,9 @@ func writeOnAll(ctx context.Context, ships []*cluster, meanwhile func(context.Co
 	if len(ships) == 0 {
 		return meanwhile(ctx)
 	}
-	return ships[0].writeDuring(ctx, time.Now().Add(-time.Hour), func(ctx context.Context) error { return writeOnAll(ctx, ships[1:], meanwhile) })
+	return ships[0].writeDuring(ctx, time.Now().Add(-time.Hour), func(ctx context.Context) error {
+		return writeOnAll(ctx, ships[1:], meanwhile)
+	})
 }
 
 // runOutage cuts the link of the last ship, and restores it.

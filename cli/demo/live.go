@@ -129,14 +129,23 @@ func (l *live) view(width int) *view {
 	l.mu.Lock()
 	status, traffic := l.mu.status, l.mu.traffic
 	l.mu.Unlock()
+
 	j := l.journal
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	now := time.Now()
-	v := &view{now: now, elapsed: now.Sub(j.start), arbBytes: -1, stallSinceKill: -1, processEvents: j.mu.processEvents, events: j.mu.events}
+	v := &view{
+		now:            now,
+		elapsed:        now.Sub(j.start),
+		arbBytes:       -1,
+		stallSinceKill: -1,
+		processEvents:  j.mu.processEvents,
+		events:         j.mu.events,
+	}
 	if n := len(traffic); n > 1 {
 		v.arbBytes = float64(traffic[n-1].bytes-traffic[0].bytes) / traffic[n-1].at.Sub(traffic[0].at).Seconds()
 	}
+
 	if status != nil {
 		v.service, v.mode = status.Service, status.Mode
 		for _, d := range status.Databases {
@@ -148,6 +157,7 @@ func (l *live) view(width int) *view {
 	for _, p := range []*process{l.rig.hosts[0], l.rig.hosts[1], l.rig.arbitrator} {
 		v.processes = append(v.processes, shownProcess{p.name, p.listen, j.mu.pids[p.name], roleOf(status, p)})
 	}
+
 	if j.mu.load != nil {
 		_, v.rows, _ = j.mu.load.counts()
 		v.columns = j.mu.load.columns(now, columnSpan, min(width, int(v.elapsed/columnSpan)+1))

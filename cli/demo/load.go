@@ -151,7 +151,8 @@ func (m *machineMetrics) run(ctx context.Context, host string) {
 		if !ok {
 			continue
 		}
-		statement := fmt.Sprintf("INSERT INTO demo.this_machine USING demo.machine TAGS ('%s') VALUES (%d, %s)", host, at.UnixMilli(), values)
+		statement := fmt.Sprintf("INSERT INTO demo.this_machine USING demo.machine TAGS ('%s') VALUES (%d, %s)",
+			host, at.UnixMilli(), values)
 		n, err := m.client.Exec(context.WithoutCancel(ctx), statement)
 		if err == nil {
 			m.acked.Add(n)

@@ -27,7 +27,13 @@ const outageDuration = 4 * time.Second
 
 // runPair is Run for two clusters.
 func runPair(ctx context.Context, config Config, dir string) error {
-	ps := &pairScenario{journal: newJournal(config.Out), config: config, east: &cluster{name: "east"}, west: &cluster{name: "west"}, base: time.Now()}
+	ps := &pairScenario{
+		journal: newJournal(config.Out),
+		config:  config,
+		east:    &cluster{name: "east"},
+		west:    &cluster{name: "west"},
+		base:    time.Now(),
+	}
 	err := ps.run(ctx, dir)
 	if config.Keep && err == nil {
 		fmt.Fprint(config.Out, ps.keptHelp(dir))
@@ -95,6 +101,7 @@ func (ps *pairScenario) runOutage(ctx context.Context) (err error) {
 	if ps.west.beforeKill, err = ps.west.readPipeCounters(ctx); err != nil {
 		return err
 	}
+
 	at, before := time.Now(), ps.east.written()
 	for _, p := range ps.west.processes() {
 		if _, err := p.kill(); err != nil {
@@ -102,11 +109,13 @@ func (ps *pairScenario) runOutage(ctx context.Context) (err error) {
 		}
 		ps.logf("SIGKILL %s", p.name)
 	}
+
 	if err := loop.Pause(ctx, outageDuration); err != nil {
 		return err
 	}
 	ps.logf("the east accepted %d rows during the outage; its longest time without an acknowledgement was %d ms",
 		ps.east.written()-before, ps.east.loads[0].stall(at, time.Now()).Milliseconds())
+
 	if err := ps.west.start(ps.west.processes()...); err != nil {
 		return err
 	}

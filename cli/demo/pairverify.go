@@ -139,7 +139,8 @@ func (ps *pairScenario) printVerdict(east, west clusterResults) error {
 		duplicates += max(0, f.delivered-f.written) + max(0, f.rows+f.lost-east.written-west.written)
 	}
 	ps.logf("rows acknowledged    %d in the east, %d in the west", east.written, west.written)
-	ps.logf("rows stored          %d in the east, %d in the west; checksums %016x and %016x", east.rows, west.rows, east.checksum.Sum, west.checksum.Sum)
+	ps.logf("rows stored          %d in the east, %d in the west; checksums %016x and %016x",
+		east.rows, west.rows, east.checksum.Sum, west.checksum.Sum)
 	ps.logf("lost                 %d (each row was read back on both sides)", lost)
 	ps.logf("duplicated           %d (deliveries of %d and %d rows were counted)", duplicates, east.delivered, west.delivered)
 	ps.logf("echo                 %d (rows that a side sent while only the other wrote)", echo)

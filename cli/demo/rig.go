@@ -57,19 +57,25 @@ func newRig(dir string, hosts int, config string, keep bool, sites ...string) (*
 	if _, err := os.Stat(tarbitrator); err != nil {
 		return nil, fmt.Errorf("the demo needs tarbitrator in the same directory as tnode: %w", err)
 	}
+
 	ports, err := freePorts(2 + 3*hosts)
 	if err != nil {
 		return nil, err
 	}
 	at := func(i int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[i])) }
+
 	r := &rig{dir: dir, hosts: make([]*process, hosts)}
 	r.arbitrator = &process{
 		name: "arbitrator", keep: keep, path: tarbitrator, listen: at(0), http: at(1), log: filepath.Join(dir, "arbitrator.log"),
-		args: []string{"-p", strconv.Itoa(ports[0]), "--bind", "127.0.0.1", "--http", at(1), "--data-dir", filepath.Join(dir, "arbitrator")},
+		args: []string{
+			"-p", strconv.Itoa(ports[0]), "--bind", "127.0.0.1", "--http", at(1),
+			"--data-dir", filepath.Join(dir, "arbitrator"),
+		},
 	}
 	if hosts > 1 {
 		config += "arbitrator " + r.arbitrator.listen + "\n"
 	}
+
 	for i := range r.hosts {
 		name := string(rune('A' + i))
 		file := filepath.Join(dir, name+".cfg")
@@ -78,6 +84,7 @@ func newRig(dir string, hosts int, config string, keep bool, sites ...string) (*
 			listen: at(2 + 3*i), http: at(3 + 3*i), log: filepath.Join(dir, name+".log"),
 		}
 		r.hosts[i] = h
+
 		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\nserverPort %d\nhttpPort %d\ngossipPort %d\ndataDir %s\nlogDir %s\n",
 			r.hosts[0].listen, ports[2+3*i], ports[3+3*i], ports[4+3*i], filepath.Join(dir, name), filepath.Join(dir, name+"-log"))
 		if len(sites) > 0 {

@@ -87,6 +87,7 @@ func (l *steadyLoad) during(ctx context.Context, f func(context.Context) error) 
 	running, stop := context.WithCancel(ctx)
 	var ended atomic.Pointer[time.Time]
 	began := time.Now()
+
 	for t := range steadyTables {
 		all.Go(func() error {
 			for due := began.Add(time.Duration(t) * step); ; due = due.Add(steadyTables * step) {
@@ -101,6 +102,7 @@ func (l *steadyLoad) during(ctx context.Context, f func(context.Context) error) 
 			}
 		})
 	}
+
 	all.Go(func() error {
 		err := f(ctx)
 		end := time.Now()

@@ -51,7 +51,11 @@ func frame(v *view, width, height int, paint screen.Paint) []string {
 	if width < minWidth || height < minHeight {
 		return smallFrame(v, width, height)
 	}
-	lines := []string{fmt.Sprintf("two hosts and an arbitrator, killed in turn %*s", width-44, fmt.Sprintf("%.1f s", v.elapsed.Seconds())), ""}
+
+	lines := []string{
+		fmt.Sprintf("two hosts and an arbitrator, killed in turn %*s", width-44, fmt.Sprintf("%.1f s", v.elapsed.Seconds())),
+		"",
+	}
 	for _, p := range v.processes {
 		state := paint.Bad("killed")
 		if p.pid != 0 {
@@ -59,6 +63,7 @@ func frame(v *view, width, height int, paint screen.Paint) []string {
 		}
 		lines = append(lines, fmt.Sprintf("%-11s %-17s %s", p.name, p.address, state))
 	}
+
 	lines = append(lines, "", "data        "+v.safety(paint))
 	lines = append(lines, fmt.Sprintf("rows        %d acknowledged, %d/s now", v.rows, v.perSecond()))
 	lines = append(lines, "stall       "+v.stalls())
@@ -67,9 +72,11 @@ func frame(v *view, width, height int, paint screen.Paint) []string {
 		traffic = fmt.Sprintf("%.0f bytes/s to and from it over the last %v", v.arbBytes, rateWindow)
 	}
 	lines = append(lines, "arbitrator  "+traffic)
+
 	if freeLines := height - len(lines); freeLines >= 10 && len(v.columns) > 0 {
 		lines = append(lines, "", fmt.Sprintf("rows acknowledged, one column per %v", columnSpan), bars(v.columns, width), v.marks(width))
 	}
+
 	lines = append(lines, "")
 	for _, e := range v.events[max(0, len(v.events)-(height-len(lines))):] {
 		lines = append(lines, truncate(e.line(), width))

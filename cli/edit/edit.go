@@ -66,6 +66,7 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 		return "", fmt.Errorf("prepare the terminal: %w", err)
 	}
 	defer func() { _ = term.Restore(int(e.in.Fd()), state) }() // fails only if the terminal is gone
+
 	e.shown, e.shownHint = layout{}, ""
 	s := session{Editor: e, firstPrompt: first, nextPrompt: next, historyIndex: len(e.history)}
 	for {
@@ -80,6 +81,7 @@ func (e *Editor) Read(ctx context.Context, first, next string) (string, error) {
 			e.keys.bytes = append(e.keys.bytes, b...)
 			continue
 		}
+
 		switch {
 		case k.key == interrupt:
 			s.finish("^C")

@@ -42,8 +42,9 @@ type keystroke struct {
 
 // controls maps control characters to actions. 'A' - '@' is Ctrl-A, the byte 1.
 var controls = map[byte]key{
-	'A' - '@': home, 'B' - '@': left, 'C' - '@': interrupt, 'D' - '@': deleteOrEOF, 'E' - '@': end, 'F' - '@': right, 'H' - '@': backspace,
-	'K' - '@': cutToEnd, 'L' - '@': clearScreen, 'N' - '@': down, 'P' - '@': up, 'R' - '@': search, 'U' - '@': cutToStart, 'W' - '@': cutWord, 'Y' - '@': paste,
+	'A' - '@': home, 'B' - '@': left, 'C' - '@': interrupt, 'D' - '@': deleteOrEOF, 'E' - '@': end, 'F' - '@': right,
+	'H' - '@': backspace, 'K' - '@': cutToEnd, 'L' - '@': clearScreen, 'N' - '@': down, 'P' - '@': up, 'R' - '@': search,
+	'U' - '@': cutToStart, 'W' - '@': cutWord, 'Y' - '@': paste,
 	0x7f: backspace,
 }
 

@@ -158,6 +158,7 @@ func (t *text) layOut(width int, first, next string) (l layout) {
 		row.WriteString(begin)
 		x = uniseg.StringWidth(begin)
 	}
+
 	for i, grapheme := range t.graphemes {
 		shown := visible(grapheme)
 		wide := uniseg.StringWidth(shown)
@@ -174,6 +175,7 @@ func (t *text) layOut(width int, first, next string) (l layout) {
 		row.WriteString(shown)
 		x += wide
 	}
+
 	if t.cursor == len(t.graphemes) {
 		l.y, l.x = len(l.rows), x
 	}

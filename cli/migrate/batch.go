@@ -56,6 +56,7 @@ func (b *batch) add(s *series, row []value) int {
 	if p.to = len(b.cells); p.to == p.from {
 		return 0
 	}
+
 	if len(b.points) == 0 || b.points[len(b.points)-1].series != s {
 		b.bytes += seriesBytes
 	}
@@ -145,7 +146,8 @@ func (p *pipeline[R]) confirmShrunk(ctx context.Context, m *measurement, u unit,
 		return err
 	}
 	if counted := countValues(units); read < counted {
-		return fmt.Errorf("InfluxDB counts %d values of measurement %q %s, but returned %d: look for errors in its log", counted, m.name, u.days(), read)
+		return fmt.Errorf("InfluxDB counts %d values of measurement %q %s, but returned %d: look for errors in its log",
+			counted, m.name, u.days(), read)
 	}
 	return nil
 }

@@ -84,7 +84,8 @@ func (c *checkpoint) bind(s Source, p *policy) error {
 	if db == nil || db.Created != p.created || db.Created == "" {
 		c.Databases[p.database] = &copiedDatabase{Source: source, Created: p.created, Units: unitNumbers{}}
 	} else if db.Source != source {
-		return fmt.Errorf("database %s was copied from %q, not from %q: choose another with --database, or remove %s to merge them", p.database, db.Source, source, c.path)
+		return fmt.Errorf("database %s was copied from %q, not from %q: choose another with --database, or remove %s to merge them",
+			p.database, db.Source, source, c.path)
 	}
 	return nil
 }

@@ -42,14 +42,21 @@ func Copy(ctx context.Context, j Job) error {
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
+
 	all, pending := m.totals()
 	c.progress = newProgress(j.Log, "Copied", pending)
-	p := pipeline[[]line]{source: j.Source, process: c.write, finish: func(b *batch, rejected []line) error { return c.finish(ctx, b, rejected) }}
+	p := pipeline[[]line]{
+		source:  j.Source,
+		process: c.write,
+		finish:  func(b *batch, rejected []line) error { return c.finish(ctx, b, rejected) },
+	}
 	err = p.run(ctx, m.measurements(), m.pending)
 	if err := errors.Join(err, m.checkpoint.save()); err != nil {
 		return fmt.Errorf("%w; run the same command again to resume", err)
 	}
-	fmt.Fprintf(j.Out, "Copied %s in %s. %d were copied earlier.\n", screen.Count(c.progress.done-c.rejectedValues, "value"), c.progress.elapsed(), all-pending)
+
+	fmt.Fprintf(j.Out, "Copied %s in %s. %d were copied earlier.\n",
+		screen.Count(c.progress.done-c.rejectedValues, "value"), c.progress.elapsed(), all-pending)
 	if c.rejectedLines > 0 {
 		return fmt.Errorf("%w %s with %s, see %s; the first reason: %s", ErrRejected,
 			screen.Count(c.rejectedLines, "point"), screen.Count(c.rejectedValues, "value"), c.rejectedPath(), c.firstReason)

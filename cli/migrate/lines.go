@@ -31,6 +31,7 @@ func (b *batch) lines() []line {
 		if i == 0 || p.series != b.points[i-1].series {
 			key, keyIsValid = seriesKey(b.measurement.name, p.series)
 		}
+
 		start, valid := len(buffer), keyIsValid
 		buffer = append(buffer, key...)
 		separator := byte(' ')
@@ -41,6 +42,7 @@ func (b *batch) lines() []line {
 			separator = ','
 		}
 		buffer = append(strconv.AppendInt(append(buffer, ' '), p.time, 10), '\n')
+
 		lines[i] = line{text: buffer[start:], values: p.to - p.from}
 		if !valid {
 			lines[i].reason = "line protocol cannot express one of its names or tags"

@@ -111,18 +111,21 @@ func (m *migration) countPolicy(ctx context.Context, p *policy) error {
 	if err != nil {
 		return err
 	}
+
 	spans := disjoint(p.shardGroups, nanoseconds(m.Since))
 	printed := time.Now()
 	for i, each := range all {
 		err := m.countUnits(ctx, each, spans, func(within span) {
 			if time.Since(printed) >= progressInterval {
 				printed = time.Now()
-				fmt.Fprintf(m.Log, "Counting measurement %d of %d in retention policy %q, at %s\n", i+1, len(all), p.name, date(within.first))
+				fmt.Fprintf(m.Log, "Counting measurement %d of %d in retention policy %q, at %s\n",
+					i+1, len(all), p.name, date(within.first))
 			}
 		})
 		if err != nil {
 			return err
 		}
+
 		if m.unitCount += len(each.units); m.unitCount > maxUnits {
 			return fmt.Errorf("the plan needs more than %d queries to read the values: limit them with --since", maxUnits)
 		}
@@ -162,6 +165,7 @@ func (m *migration) chooseTypes(ctx context.Context, each *measurement, columns,
 			keys = append(keys, each.movedKey(key, typ))
 		}
 	}
+
 	each.columns = map[string]sql.Column{}
 	each.storedColumns, each.storedTags = columns, tags
 	if len(columns) > 0 {
@@ -172,6 +176,7 @@ func (m *migration) chooseTypes(ctx context.Context, each *measurement, columns,
 			}
 		}
 	}
+
 	for _, f := range each.fields {
 		switch column, exists := each.columns[f.key]; {
 		case exists:
@@ -243,11 +248,13 @@ func (m *migration) printPlan(continuousQueries []string) {
 				fields = append(fields, fmt.Sprintf("%s %s", printable.Escape(key), each.fields[key].column))
 			}
 			first, last := each.units[0], each.units[len(each.units)-1]
-			page.Printf("  %s: %s from %s to %s\n", each.table(), screen.Count(countValues(each.units), "value"), date(first.first), date(last.last))
+			page.Printf("  %s: %s from %s to %s\n",
+				each.table(), screen.Count(countValues(each.units), "value"), date(first.first), date(last.last))
 			page.Wrapped("    ", strings.Join(fields, ", "))
 		}
 		page.Printf("\n")
 	}
+
 	if len(continuousQueries) > 0 {
 		page.Printf("These continuous queries are not copied, only their past results. Each needs a stream:\n")
 		for _, text := range continuousQueries {
@@ -258,6 +265,7 @@ func (m *migration) printPlan(continuousQueries []string) {
 			sql.TableName{Name: schemaless.PolicyDatabase(m.Database, "forever")}, sql.TableName{Name: m.Database})
 		page.Printf("Dashboards keep working if it writes to the database of the query's policy, and names each result as the query did.\n\n")
 	}
+
 	fmt.Fprint(m.Out, page.String())
 	m.printNotes()
 	all, pending := m.totals()

@@ -136,6 +136,7 @@ func (d *decoder) sourceError() error {
 func (d *decoder) series() error {
 	d.textBytes = 0
 	var head series
+
 	return d.members(func(key string) (err error) {
 		switch key {
 		case "name":
@@ -192,6 +193,7 @@ func (d *decoder) value() (value, error) {
 	if err != nil {
 		return value{}, err
 	}
+
 	switch kind {
 	case msgp.NilType:
 		return value{}, d.ReadNil()

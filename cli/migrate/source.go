@@ -106,6 +106,7 @@ func (s Source) send(ctx context.Context, statement string) (io.ReadCloser, erro
 	if s.User != "" {
 		request.SetBasicAuth(s.User, s.Password)
 	}
+
 	response, err := http.DefaultTransport.RoundTrip(request) // follows no redirect
 	if err != nil {
 		return nil, err
@@ -114,6 +115,7 @@ func (s Source) send(ctx context.Context, statement string) (io.ReadCloser, erro
 	if response.StatusCode == http.StatusOK && contentType == messagePack {
 		return response.Body, nil
 	}
+
 	defer response.Body.Close()
 	switch {
 	case response.StatusCode == http.StatusUnauthorized, response.StatusCode == http.StatusForbidden:
@@ -202,8 +204,20 @@ func (p *policy) parseShardGroup(start, end string) error {
 
 // fieldTypes maps the types of InfluxDB to those of columns, and typeNames is its inverse.
 var (
-	fieldTypes = map[string]sql.Type{"float": sql.TypeDouble, "integer": sql.TypeBigInt, "unsigned": sql.TypeUBigInt, "string": sql.TypeVarchar, "boolean": sql.TypeBool}
-	typeNames  = map[sql.Type]string{sql.TypeDouble: "float", sql.TypeBigInt: "integer", sql.TypeUBigInt: "unsigned", sql.TypeVarchar: "string", sql.TypeBool: "boolean"}
+	fieldTypes = map[string]sql.Type{
+		"float":    sql.TypeDouble,
+		"integer":  sql.TypeBigInt,
+		"unsigned": sql.TypeUBigInt,
+		"string":   sql.TypeVarchar,
+		"boolean":  sql.TypeBool,
+	}
+	typeNames = map[sql.Type]string{
+		sql.TypeDouble:  "float",
+		sql.TypeBigInt:  "integer",
+		sql.TypeUBigInt: "unsigned",
+		sql.TypeVarchar: "string",
+		sql.TypeBool:    "boolean",
+	}
 )
 
 // maxFields limits the fields of all measurements of a retention policy, and thus the measurements.

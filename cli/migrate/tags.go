@@ -33,6 +33,7 @@ func (l *lookup) compareTags(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	defer rows.Close()
+
 	l.tagFaults = map[string]tagFault{}
 	var keys, names []string // of the last series; most have the same
 	for rows.Next() {
@@ -45,6 +46,7 @@ func (l *lookup) compareTags(ctx context.Context, c *client.Client) error {
 		if s == nil {
 			continue
 		}
+
 		if own := s.tagKeys(); !slices.Equal(own, keys) {
 			keys, names = own, schemaless.TagColumns(own, m.storedColumns, m.storedTags)
 		}
@@ -81,7 +83,8 @@ func (m *measurement) findTagFault(table string, s *series, names []string, stor
 		}
 		child := sql.TableName{Database: m.policy.database, Name: table}
 		value := sql.Value{Type: sql.TypeVarchar, Text: tag.Value}
-		remedy := fmt.Sprintf("; a copy does not change a tag that has a value, so first run ALTER TABLE %s SET TAG %s = %s", child, quoted(names[i]), value.SQL())
+		remedy := fmt.Sprintf("; a copy does not change a tag that has a value, so first run ALTER TABLE %s SET TAG %s = %s",
+			child, quoted(names[i]), value.SQL())
 		return tagFault{cellDifferent, example + remedy}, true
 	}
 	return tagFault{}, false

@@ -35,7 +35,8 @@ func (m *migration) inspectTarget(ctx context.Context, p *policy) error {
 		return fmt.Errorf("name the database for retention policy %q: %w; choose another name with --database", p.name, err)
 	}
 	if at := slices.IndexFunc(m.policies, func(other *policy) bool { return other.database == p.database }); at >= 0 {
-		return fmt.Errorf("retention policies %q and %q would share database %s: make one of them the default policy", m.policies[at].name, p.name, p.database)
+		return fmt.Errorf("retention policies %q and %q would share database %s: make one of them the default policy",
+			m.policies[at].name, p.name, p.database)
 	}
 	if err := m.findDatabase(ctx, p); err != nil {
 		return err
@@ -142,6 +143,7 @@ func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing 
 	for _, each := range p.measurements {
 		exactNames[schemaless.SuperTableNames(each.name)[0]] = true
 	}
+
 	for _, each := range p.measurements {
 		var columns, tags []sql.Column
 		names := schemaless.SuperTableNames(each.name)
@@ -161,6 +163,7 @@ func (m *migration) inspectSuperTables(ctx context.Context, p *policy, existing 
 			}
 			each.superTable = names[len(names)-1]
 		}
+
 		m.checkpoint.bindTable(each, existing[each.superTable])
 		if err := m.chooseTypes(ctx, each, columns, tags); err != nil {
 			return err

@@ -42,6 +42,7 @@ func (m *migration) countUnits(ctx context.Context, each *measurement, pieces []
 	if err := m.Source.readFields(ctx, each); err != nil || len(each.fields) == 0 {
 		return err
 	}
+
 	crosses, err := m.Source.mayCrossGroups(ctx, each)
 	if err != nil {
 		return err
@@ -50,6 +51,7 @@ func (m *migration) countUnits(ctx context.Context, each *measurement, pieces []
 	if crosses {
 		step = groupsPerCount
 	}
+
 	today := nanoseconds(time.Now().Truncate(day))
 	for chunk := range slices.Chunk(pieces, step) {
 		within := span{chunk[0].first, chunk[len(chunk)-1].last}
@@ -57,6 +59,7 @@ func (m *migration) countUnits(ctx context.Context, each *measurement, pieces []
 		if err != nil {
 			return err
 		}
+
 		for i, next := range days {
 			oneQuery := crosses || i > 0
 			complete := next.first < today // the next run would repeat the days that are joined with today

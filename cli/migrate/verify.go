@@ -58,6 +58,7 @@ func Verify(ctx context.Context, j Job) error {
 	if err := errors.Join(m.obstacles...); err != nil {
 		return err
 	}
+
 	all, _ := m.totals()
 	v := &verifier{migration: m, progress: newProgress(j.Log, "Compared", all), found: map[*measurement]int64{}}
 	p := pipeline[comparison]{source: j.Source, process: v.compare, finish: v.finish}
@@ -68,11 +69,13 @@ func Verify(ctx context.Context, j Job) error {
 	if err != nil {
 		return err
 	}
+
 	for _, each := range m.measurements() {
 		if err := v.printSurplus(ctx, each); err != nil {
 			return err
 		}
 	}
+
 	if v.differingUnits > 0 {
 		return fmt.Errorf("of %s, the target lacks %d and has changed %d: run the command without --verify to copy those days again",
 			screen.Count(v.progress.done, "value"), v.total.missing, v.total.different)
@@ -89,7 +92,8 @@ func (v *verifier) finish(b *batch, result comparison) error {
 		return nil
 	}
 	if v.differingUnits++; v.differingUnits <= maxExamples {
-		fmt.Fprintf(v.Out, "%s %s: %d missing, %d changed, such as %s\n", b.measurement.table(), b.unit.days(), v.unit.missing, v.unit.different, v.unit.example)
+		fmt.Fprintf(v.Out, "%s %s: %d missing, %d changed, such as %s\n",
+			b.measurement.table(), b.unit.days(), v.unit.missing, v.unit.different, v.unit.example)
 	}
 	v.total.add(v.unit)
 	v.unit = comparison{}
@@ -217,11 +221,13 @@ func (l *lookup) match(row []any) error {
 	if err != nil {
 		return err
 	}
+
 	table := client.Text(row[0])
 	index, ok := l.tables[table][at]
 	if !ok {
 		return nil
 	}
+
 	fault, wrongTags := l.tagFaults[table]
 	for i := l.points[index].from; i < l.points[index].to; i++ {
 		column, exists := l.indexOf[l.cells[i].key]
@@ -287,6 +293,7 @@ func (v *verifier) printSurplus(ctx context.Context, m *measurement) error {
 	if len(counts) == 0 {
 		return nil
 	}
+
 	statement := fmt.Sprintf("SELECT %s FROM %s", strings.Join(counts, ", "), m.table())
 	if !v.Since.IsZero() {
 		statement += fmt.Sprintf(" WHERE %s >= %d", quoted(m.timeColumn), nanoseconds(v.Since))
@@ -295,6 +302,7 @@ func (v *verifier) printSurplus(ctx context.Context, m *measurement) error {
 	if err != nil {
 		return fmt.Errorf("count the values of %s: %w", m.table(), err)
 	}
+
 	surplus := -v.found[m]
 	for row := range rows.Data {
 		for column := range rows.Columns {
@@ -303,7 +311,8 @@ func (v *verifier) printSurplus(ctx context.Context, m *measurement) error {
 		}
 	}
 	if surplus > 0 {
-		fmt.Fprintf(v.Out, "%s has %s more than the source: written only here, or deleted there.\n", m.table(), screen.Count(surplus, "value"))
+		fmt.Fprintf(v.Out, "%s has %s more than the source: written only here, or deleted there.\n",
+			m.table(), screen.Count(surplus, "value"))
 	}
 	return nil
 }

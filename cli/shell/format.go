@@ -95,6 +95,7 @@ func writeJSON(out io.Writer, rows *client.Stream) (count int, err error) {
 		}
 		b = b[:0]
 	}
+
 	if rows.Err() == nil {
 		b = append(b, "\n]"...)
 	}

@@ -66,11 +66,15 @@ func (s *Shell) Interact(ctx context.Context) error {
 		}
 		return s.Execute(ctx, string(b))
 	}
+
 	rows, err := s.client.Query(ctx, "SELECT SERVER_VERSION()")
 	if err != nil {
 		return s.explain(ctx, err)
 	}
-	fmt.Fprintf(printable.NewWriter(s.out), "Connected to %s, version %s.\nStatements end with a semicolon. Enter help for help, or exit to quit.\n", strings.Join(s.config.EndPoints, ", "), rows.Text(0, 0))
+	fmt.Fprintf(printable.NewWriter(s.out),
+		"Connected to %s, version %s.\nStatements end with a semicolon. Enter help for help, or exit to quit.\n",
+		strings.Join(s.config.EndPoints, ", "), rows.Text(0, 0))
+
 	// Ctrl-C during a statement cancels the caller's context, but must not end the prompt.
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGTERM)
 	defer stop()
@@ -85,6 +89,7 @@ func (s *Shell) Interact(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
+
 		switch command(text) {
 		case cmdExit:
 			return nil
@@ -207,6 +212,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 		fmt.Fprint(s.out, help(about))
 		return nil
 	}
+
 	start := time.Now()
 	rows, err := s.client.Stream(ctx, statement)
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == int(errcode.DatabaseNotChosen) {
@@ -216,6 +222,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 		return s.explain(ctx, err)
 	}
 	defer rows.Close()
+
 	parsed, _ := sql.Parse(statement) // the host accepted it; a newer host may support more syntax
 	switch q := parsed.(type) {
 	case *sql.Use:
@@ -276,6 +283,7 @@ func Split(text string) []string {
 		}
 		start, nonEmpty = at+1, false
 	}
+
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case c == ';':

@@ -65,6 +65,7 @@ func (t *Tool) switchTo(ctx context.Context, to string) (time.Duration, error) {
 func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began time.Time) (took time.Duration, err error) {
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), followTimeout)
 	defer cancel()
+
 	count := masterCountPrinter{tool: t}
 	for range polls(detached) {
 		var m *client.ReplicationMode
@@ -74,6 +75,7 @@ func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began ti
 		if err != nil || m.Switchover.Number < minNumber {
 			continue
 		}
+
 		count.print(m)
 		if took == 0 && leadsAll(m, to) {
 			took = time.Since(began)
@@ -83,7 +85,8 @@ func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began ti
 			return 0, fmt.Errorf("another command has since started a switchover to site %s", s.To)
 		case s.Failure != "":
 			t.print("rollback", s.Failure)
-			return 0, errors.Join(fmt.Errorf("the switchover was rolled back to site %s: %s", s.From, s.Failure), count.await(detached, s.From))
+			return 0, errors.Join(fmt.Errorf("the switchover was rolled back to site %s: %s", s.From, s.Failure),
+				count.await(detached, s.From))
 		case !s.Moving:
 			if took == 0 { // this host has yet to learn of the last transfers
 				if err := count.await(detached, to); err != nil {
@@ -99,6 +102,7 @@ func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began ti
 			}
 		}
 	}
+
 	return 0, errors.Join(errors.New("the outcome is unknown; the cluster completes the switchover or rolls it back by itself: see tnode status"), err)
 }
 

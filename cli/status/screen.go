@@ -81,7 +81,8 @@ func (p *page) printSites(sites []client.Site) {
 // printDrained prints the site or the machine that is drained, if any.
 func (p *page) printDrained(s *client.Status) {
 	field := func(name string, since time.Time, argument string) {
-		p.Field("drained", fmt.Sprintf("%s for %s: when the work is done, run tnode undrain %s", name, screen.FormatDuration(s.At.Sub(since)), argument))
+		p.Field("drained", fmt.Sprintf("%s for %s: when the work is done, run tnode undrain %s",
+			name, screen.FormatDuration(s.At.Sub(since)), argument))
 	}
 	for _, site := range s.Sites {
 		if !site.DrainedSince.IsZero() {
@@ -329,7 +330,9 @@ func (p *page) printPipes(list []client.Pipe) {
 		if x.RunwaySeconds != nil {
 			runway = screen.FormatDuration(time.Duration(*x.RunwaySeconds) * time.Second)
 		}
-		rows = append(rows, []string{x.Name, strings.TrimPrefix(printable.List(x.Sink, 1), "http://"), state, x.Status, fmt.Sprint(x.Diff), runway})
+		rows = append(rows, []string{
+			x.Name, strings.TrimPrefix(printable.List(x.Sink, 1), "http://"), state, x.Status, fmt.Sprint(x.Diff), runway,
+		})
 	}
 	p.Table(rows)
 	for _, x := range list {
@@ -355,6 +358,7 @@ func (p *page) printIncoming(list []client.IncomingDatabase) {
 	if len(list) == 0 {
 		return
 	}
+
 	rows := [][]string{{"incoming", "from", "state", "last contact", "lag", "received", "version", "health"}}
 	shown := min(len(list), maxShownSources)
 	for _, x := range list[:shown] {
@@ -366,9 +370,13 @@ func (p *page) printIncoming(list []client.IncomingDatabase) {
 			lag = screen.FormatDuration(time.Duration(*x.LagSeconds) * time.Second)
 		}
 		health := cmp.Or(strings.Join(x.Health.Alarms, ","), x.Health.Level, "-")
-		rows = append(rows, []string{x.Database, cmp.Or(x.From, "-"), x.State, contact, lag, fmt.Sprintf("%.1f MB", float64(x.Bytes)/1e6), cmp.Or(x.Health.Version, "-"), health})
+		rows = append(rows, []string{
+			x.Database, cmp.Or(x.From, "-"), x.State, contact, lag,
+			fmt.Sprintf("%.1f MB", float64(x.Bytes)/1e6), cmp.Or(x.Health.Version, "-"), health,
+		})
 	}
 	p.Table(rows)
+
 	if shown == len(list) {
 		return
 	}
