@@ -102,7 +102,8 @@ func add(c *cli.Context, server Server) error {
 	printResults(c.App.Writer, results)
 	// An offline host is no obstacle. It probes the target when it returns.
 	if slices.ContainsFunc(results, func(r notify.Result) bool { return r.Failed() && !r.Offline }) {
-		return errors.New("the test failed, and the target was not stored: check the URL, the password and the firewall. A local mail relay without encryption needs smtp://HOST:25?to=ADDRESS&tls=off (see --help)")
+		return errors.New("the test failed, and the target was not stored: check the URL, the password and the firewall. " +
+			"A local mail relay without encryption needs smtp://HOST:25?to=ADDRESS&tls=off (see --help)")
 	}
 	err = server.Update(c.Context, func(targets []notify.Target) []notify.Target {
 		return append(slices.DeleteFunc(targets, named(target.Name())), target)

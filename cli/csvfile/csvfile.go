@@ -74,7 +74,8 @@ func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 		case c.Type == sql.TypeNull:
 			return s, fmt.Errorf("column %q has an unknown type: upgrade tnode", c.Name)
 		case c.Name == tbname:
-			return s, fmt.Errorf("%s has a column or tag named tbname, which a file uses for table names: rename it with ALTER TABLE", j.Table)
+			return s, fmt.Errorf("%s has a column or tag named tbname, which a file uses for table names: "+
+				"rename it with ALTER TABLE", j.Table)
 		case isTag:
 			tags = append(tags, c)
 		default:

@@ -193,7 +193,8 @@ func (e *exporter) appendRow(cells []any) (err error) {
 	}
 	e.out.pending = e.Format.AppendRecord(e.out.pending, e.fields)
 	e.out.Rows++
-	if e.out.LastTime = e.fields[e.key].Text; e.super {
+	e.out.LastTime = e.fields[e.key].Text
+	if e.super {
 		e.out.LastTable = e.fields[0].Text
 	}
 	return nil

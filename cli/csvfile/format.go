@@ -125,7 +125,8 @@ func (r *reader) next() (record, error) {
 		if data, err = r.in.Peek(maxRecordBytes); err != nil && (len(data) == 0 || !errors.Is(err, io.EOF)) {
 			return record{}, err
 		}
-		if fields, n, fault = r.split(data); fault == nil && n == maxRecordBytes {
+		fields, n, fault = r.split(data)
+		if fault == nil && n == maxRecordBytes {
 			fault = errLongLine
 		}
 	}
@@ -176,7 +177,8 @@ func parseRecord(data []byte, delimiter byte, syntax Syntax) (fields []Field, n 
 			end++
 		}
 		bare, last := data[start:end], end == len(data) || data[end] == '\n'
-		if n = min(end+1, len(data)); last {
+		n = min(end+1, len(data))
+		if last {
 			bare = bytes.TrimSuffix(bare, []byte("\r"))
 		}
 

@@ -173,7 +173,8 @@ func (h *header) selectTime(columns []sql.Column, sample []Field) error {
 
 	switch len(candidates) {
 	case 0:
-		return fmt.Errorf("column %q is missing: name the column with the time in --time-column; if the first line does not name the columns, use --header or --skip-lines", columns[0].Name)
+		return fmt.Errorf("column %q is missing: name the column with the time in --time-column; "+
+			"if the first line does not name the columns, use --header or --skip-lines", columns[0].Name)
 	case 1:
 		h.time = candidates
 		h.kept = slices.DeleteFunc(h.kept, func(i int) bool { return i == candidates[0] })
@@ -220,7 +221,8 @@ func (h *header) noColumn(s schema, field int) error {
 	case findColumn(s.columns, text, nil) >= 0:
 		return fmt.Errorf("column %q appears twice: add the second with --create, or omit it with --skip-columns %s", text, name)
 	}
-	return fmt.Errorf("the table has no column %.80q: add it with --create, omit it with --skip-columns %s, or rename all columns with --header and --skip-lines 1", text, name)
+	return fmt.Errorf("the table has no column %.80q: add it with --create, omit it with --skip-columns %s, "+
+		"or rename all columns with --header and --skip-lines 1", text, name)
 }
 
 // hasDeviceTags reports whether s is a super table with another tag than the placeholder.

@@ -246,7 +246,8 @@ func (c *csvCodec) inferSchema(ctx context.Context) (s schema, doubt, err error)
 		case !p.isEmpty():
 			columns = append(columns, p.column(name))
 			if err := p.doubt(); err != nil && doubt == nil {
-				doubt = fmt.Errorf("cannot infer the type of column %s: %w; otherwise create the table in SQL, starting from the output of --dry-run", name, err)
+				doubt = fmt.Errorf("cannot infer the type of column %s: %w; "+
+					"otherwise create the table in SQL, starting from the output of --dry-run", name, err)
 			}
 		}
 	}

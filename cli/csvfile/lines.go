@@ -57,8 +57,8 @@ func (c *lineCodec) checkContexts(ctx context.Context) error {
 		}
 		value = strings.TrimSpace(value)
 		if first, ok := seen[name]; ok && value != first {
-			return false, fmt.Errorf("cannot import %s: line %d changes from %.80q to %.80q: export each database and retention policy to its own file",
-				c.in.name, rec.line, first, value)
+			return false, fmt.Errorf("cannot import %s: line %d changes from %.80q to %.80q: "+
+				"export each database and retention policy to its own file", c.in.name, rec.line, first, value)
 		}
 		seen[name] = value
 		return true, nil

@@ -52,7 +52,8 @@ func (o Options) Check() error {
 		return errors.New("--tags needs --create; an existing super table already has its tags")
 	case o.Syntax != LineProtocol:
 	case namesColumns || o.Create:
-		return errors.New("line protocol names its own tables and columns: omit --create, --header, --null, --skip-columns and --time-column")
+		return errors.New("line protocol names its own tables and columns: " +
+			"omit --create, --header, --null, --skip-columns and --time-column")
 	case hasPattern:
 		return errors.New("for line protocol, --time-format must be s, ms, us or ns")
 	}

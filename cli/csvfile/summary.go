@@ -100,7 +100,8 @@ func (s *summary) checkCollisions() error {
 		return nil
 	}
 	return fmt.Errorf("%d of %d lines overwrite each other, because they have the same table and time: "+
-		"check that tags identify each device (--create --tags), that the time is complete (--time-column), and the database's PRECISION", s.colliding, s.lines)
+		"check that tags identify each device (--create --tags), "+
+		"that the time is complete (--time-column), and the database's PRECISION", s.colliding, s.lines)
 }
 
 // report returns the summary as text. Its count is that of distinct rows, not of lines.
@@ -142,8 +143,9 @@ func (m *importer) report(verb string) (string, error) {
 			screen.Count(f.count, "line"), f.line, encodingAdvice)
 	}
 	if f := s.omitted; f.count > 0 {
-		fmt.Fprintf(&b, "Warning: %s with empty fields, such as line %d. With more than %d columns, an empty field keeps the value of an existing row "+
-			"or an earlier line. To replace rows, DELETE them and import again.\n", screen.Count(f.count, "line"), f.line, sql.NarrowColumns)
+		fmt.Fprintf(&b, "Warning: %s with empty fields, such as line %d. "+
+			"With more than %d columns, an empty field keeps the value of an existing row or an earlier line. "+
+			"To replace rows, DELETE them and import again.\n", screen.Count(f.count, "line"), f.line, sql.NarrowColumns)
 	}
 	if m.Path == Stdin && m.in.endsMidLine { // as if the other end of the pipe had failed
 		b.WriteString("Warning: standard input ends without a line break. Check that its last line is complete.\n")

@@ -23,11 +23,13 @@ var units = map[string]time.Duration{"s": time.Second, "ms": time.Millisecond, "
 var firstPlausible = time.Unix(1e9, 0) // 2001-09-09
 
 var (
-	errNotTime  = errors.New("not a time")
-	errSwapped  = errors.New("day and month seem to be swapped")
-	errRange    = errors.New("the time is outside the range of the database: check --time-format")
-	errSkipped  = errors.New("the time zone skips this time: if the source ignores daylight saving time, use a fixed offset, such as --timezone +01:00")
-	errRepeated = errors.New("the time zone repeats this time, and the order of the lines does not tell which is meant: add its offset, or import the line with a fixed one, such as --timezone +01:00")
+	errNotTime = errors.New("not a time")
+	errSwapped = errors.New("day and month seem to be swapped")
+	errRange   = errors.New("the time is outside the range of the database: check --time-format")
+	errSkipped = errors.New("the time zone skips this time: " +
+		"if the source ignores daylight saving time, use a fixed offset, such as --timezone +01:00")
+	errRepeated = errors.New("the time zone repeats this time, and the order of the lines does not tell which is meant: " +
+		"add its offset, or import the line with a fixed one, such as --timezone +01:00")
 )
 
 // ParseZone parses the value of --timezone: a name such as Europe/Berlin, or an offset such as +01:00.

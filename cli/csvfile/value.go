@@ -118,7 +118,8 @@ func (c cellReader) value(r *row, field Field, column sql.Column) (sql.Value, er
 
 // roundsInteger reports whether s is an integer that differs from x, and from the text that Export writes for x.
 func roundsInteger(s string, x float64) bool {
-	if x = math.Abs(x); x < 1<<53 {
+	x = math.Abs(x)
+	if x < 1<<53 {
 		return false
 	}
 	plain := strings.TrimLeft(withoutSign(s), "0")

@@ -242,8 +242,9 @@ func (s *scenario) awaitPaired(ctx context.Context) error {
 		if err != nil {
 			return false, err
 		}
-		return len(mnodes.Data) == 2 && allRowsMatch(mnodes, "role", "master", "slave") &&
-			len(dnodes.Data) == 3 && allRowsMatch(dnodes, "status", "ready"), nil
+		mnodesReady := len(mnodes.Data) == 2 && allRowsMatch(mnodes, "role", "master", "slave")
+		dnodesReady := len(dnodes.Data) == 3 && allRowsMatch(dnodes, "status", "ready")
+		return mnodesReady && dnodesReady, nil
 	})
 }
 

@@ -91,7 +91,6 @@ func (s *scenario) runPhases(ctx context.Context) ([]phase, error) {
 func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 	moving, planned, shown := phase{name: "while moving", from: time.Now()}, false, ""
 	for changed := time.Now(); time.Since(changed) < progressTimeout; {
-		var plan, groups, tasks *client.Rows
 		err := loop.Pause(ctx, movePollInterval)
 		show := func(what string) (rows *client.Rows) {
 			if err == nil {
@@ -100,7 +99,8 @@ func (s *scenario) watchMoves(ctx context.Context) (phase, error) {
 			return rows
 		}
 		dnodes := show("DNODES")
-		if plan, groups, tasks = show("BALANCE PLAN"), show("demo.VGROUPS"), show("TRANSACTIONS"); err != nil {
+		plan, groups, tasks := show("BALANCE PLAN"), show("demo.VGROUPS"), show("TRANSACTIONS")
+		if err != nil {
 			return moving, fmt.Errorf("watch the moves: %w", err)
 		}
 

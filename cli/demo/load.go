@@ -140,7 +140,8 @@ type machineMetrics struct {
 
 const (
 	sampleInterval = 100 * time.Millisecond
-	createMachine  = "CREATE STABLE IF NOT EXISTS demo.machine (ts TIMESTAMP, cpu_percent DOUBLE, memory_percent DOUBLE, disk_written BIGINT, net_sent BIGINT, net_received BIGINT) TAGS (host VARCHAR(64))"
+	createMachine  = "CREATE STABLE IF NOT EXISTS demo.machine (ts TIMESTAMP, cpu_percent DOUBLE, memory_percent DOUBLE, " +
+		"disk_written BIGINT, net_sent BIGINT, net_received BIGINT) TAGS (host VARCHAR(64))"
 )
 
 // run takes samples until ctx ends. Samples that cannot be read or stored are skipped and not

@@ -71,7 +71,8 @@ func (ps *pairScenario) run(ctx context.Context, dir string) error {
 func (ps *pairScenario) join(ctx context.Context) error {
 	for i, s := range ps.clusters() {
 		to := ps.clusters()[1-i]
-		if err := s.exec(ctx, fmt.Sprintf("CREATE PIPE to_%s WITH SINK ('sink.node-urls'='%s')", to.name, strings.Join(to.endPoints(), ","))); err != nil {
+		statement := fmt.Sprintf("CREATE PIPE to_%s WITH SINK ('sink.node-urls'='%s')", to.name, strings.Join(to.endPoints(), ","))
+		if err := s.exec(ctx, statement); err != nil {
 			return err
 		}
 	}

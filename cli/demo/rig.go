@@ -58,7 +58,8 @@ func newRig(dir string, hosts int, config string, keep bool, sites ...string) (*
 		return nil, fmt.Errorf("the demo needs tarbitrator in the same directory as tnode: %w", err)
 	}
 
-	ports, err := freePorts(2 + 3*hosts)
+	const arbitratorPorts, hostPorts = 2, 3
+	ports, err := freePorts(arbitratorPorts + hostPorts*hosts)
 	if err != nil {
 		return nil, err
 	}
@@ -79,14 +80,18 @@ func newRig(dir string, hosts int, config string, keep bool, sites ...string) (*
 	for i := range r.hosts {
 		name := string(rune('A' + i))
 		file := filepath.Join(dir, name+".cfg")
+		first := arbitratorPorts + hostPorts*i
+		serverIndex, httpIndex, gossipIndex := first, first+1, first+2
 		h := &process{
 			name: "host " + name, keep: keep, path: tnode, args: []string{"start", "-c", file},
-			listen: at(2 + 3*i), http: at(3 + 3*i), log: filepath.Join(dir, name+".log"),
+			listen: at(serverIndex), http: at(httpIndex), log: filepath.Join(dir, name+".log"),
 		}
 		r.hosts[i] = h
 
-		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\nserverPort %d\nhttpPort %d\ngossipPort %d\ndataDir %s\nlogDir %s\n",
-			r.hosts[0].listen, ports[2+3*i], ports[3+3*i], ports[4+3*i], filepath.Join(dir, name), filepath.Join(dir, name+"-log"))
+		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\n"+
+			"serverPort %d\nhttpPort %d\ngossipPort %d\ndataDir %s\nlogDir %s\n",
+			r.hosts[0].listen, ports[serverIndex], ports[httpIndex], ports[gossipIndex],
+			filepath.Join(dir, name), filepath.Join(dir, name+"-log"))
 		if len(sites) > 0 {
 			text += "labels dc=" + sites[i] + "\n"
 		}

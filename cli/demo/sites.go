@@ -68,7 +68,8 @@ func (s *scenario) bootstrapSites(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := s.exec(ctx, "ALTER CLUSTER PRIMARY SITE 'a'", fmt.Sprintf("CREATE DATABASE demo REPLICA 4 VGROUPS %d", sitesVgroups)); err != nil {
+	createDatabase := fmt.Sprintf("CREATE DATABASE demo REPLICA 4 VGROUPS %d", sitesVgroups)
+	if err := s.exec(ctx, "ALTER CLUSTER PRIMARY SITE 'a'", createDatabase); err != nil {
 		return err
 	}
 	return s.awaitMasters(ctx, "a", "sync")
@@ -121,7 +122,8 @@ func (s *scenario) awaitMasters(ctx context.Context, site, mode string) error {
 	what := fmt.Sprintf("all %d masters are in site %s, mode %s", groups, site, mode)
 	err := await(ctx, what, sitesTimeout, func(ctx context.Context) (bool, error) {
 		m, err := s.client.ReplicationMode(ctx, s.rig.hosts[3].http)
-		return err == nil && m.State == mode && slices.ContainsFunc(m.Sites, func(x client.Site) bool { return x.Name == site && x.Masters == groups }), err
+		hasAllMasters := func(x client.Site) bool { return x.Name == site && x.Masters == groups }
+		return err == nil && m.State == mode && slices.ContainsFunc(m.Sites, hasAllMasters), err
 	})
 	if err == nil {
 		s.logf("%s", what)

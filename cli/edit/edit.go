@@ -211,7 +211,8 @@ func (s *session) recall(index int) {
 	if s.historyIndex == len(s.history) {
 		s.draft = s.String()
 	}
-	if s.historyIndex = index; index == len(s.history) {
+	s.historyIndex = index
+	if index == len(s.history) {
 		s.set(s.draft)
 		return
 	}

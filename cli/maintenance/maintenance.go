@@ -64,7 +64,8 @@ func (t Tool) Drain(ctx context.Context) error {
 		v, err := t.queryVerdict(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("do not switch off the %s yet; it remains drained: run tnode drain %s to resume waiting, or tnode undrain %[2]s to cancel", t.noun(), t.argument())
+			return fmt.Errorf("do not switch off the %s yet; it remains drained: "+
+				"run tnode drain %s to resume waiting, or tnode undrain %[2]s to cancel", t.noun(), t.argument())
 		case err != nil:
 			return fmt.Errorf("the %s remains drained; run tnode drain %s to resume waiting: %w", t.noun(), t.argument(), err)
 		case !v.Drained:
@@ -186,7 +187,8 @@ func progress(v *client.Verdict) string {
 // reasons explains a negative verdict.
 func reasons(v *client.Verdict) (list []string) {
 	for _, name := range v.Blocks {
-		list = append(list, fmt.Sprintf("database %s would refuse writes: to accept a single copy during the work, run ALTER DATABASE %[1]s DEGRADE DEFAULT", name))
+		list = append(list, fmt.Sprintf("database %s would refuse writes: "+
+			"to accept a single copy during the work, run ALTER DATABASE %[1]s DEGRADE DEFAULT", name))
 	}
 	return append(list, v.Reasons...)
 }

@@ -53,7 +53,8 @@ func (b *batch) add(s *series, row []value) int {
 			b.bytes += len(key) + len(v.text) + numberBytes
 		}
 	}
-	if p.to = len(b.cells); p.to == p.from {
+	p.to = len(b.cells)
+	if p.to == p.from {
 		return 0
 	}
 

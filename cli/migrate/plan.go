@@ -126,7 +126,8 @@ func (m *migration) countPolicy(ctx context.Context, p *policy) error {
 			return err
 		}
 
-		if m.unitCount += len(each.units); m.unitCount > maxUnits {
+		m.unitCount += len(each.units)
+		if m.unitCount > maxUnits {
 			return fmt.Errorf("the plan needs more than %d queries to read the values: limit them with --since", maxUnits)
 		}
 		if len(each.units) > 0 {
@@ -261,9 +262,11 @@ func (m *migration) printPlan(continuousQueries []string) {
 			page.Printf("  %s\n", printable.Escape(text))
 		}
 		page.Printf("For example, this stream replaces mean(*) INTO forever.:MEASUREMENT for the measurement pumps:\n")
-		page.Printf("  CREATE STREAM hourly INTO %s.pumps SUBTABLE(tbname) AS SELECT _wstart, AVG(flow) AS mean_flow FROM %s.pumps PARTITION BY tbname INTERVAL(1h)\n",
+		page.Printf("  CREATE STREAM hourly INTO %s.pumps SUBTABLE(tbname) "+
+			"AS SELECT _wstart, AVG(flow) AS mean_flow FROM %s.pumps PARTITION BY tbname INTERVAL(1h)\n",
 			sql.TableName{Name: schemaless.PolicyDatabase(m.Database, "forever")}, sql.TableName{Name: m.Database})
-		page.Printf("Dashboards keep working if it writes to the database of the query's policy, and names each result as the query did.\n\n")
+		page.Printf("Dashboards keep working if it writes to the database of the query's policy, " +
+			"and names each result as the query did.\n\n")
 	}
 
 	fmt.Fprint(m.Out, page.String())
@@ -287,7 +290,8 @@ func (m *migration) printNotes() {
 				}
 				fmt.Fprintf(m.Out, "Field %q of %s is %s. Its %s go to %q.\n", key, each.table(), f.column, which, each.movedKey(key, typ))
 				if column := each.columns[key]; column.Type.Integer() && typ == sql.TypeDouble {
-					fmt.Fprintf(m.Out, "  For one column, if no integer exceeds 2^53: run ALTER STABLE %s MODIFY COLUMN %s DOUBLE, then --verify, and copy again.\n",
+					fmt.Fprintf(m.Out, "  For one column, if no integer exceeds 2^53: "+
+						"run ALTER STABLE %s MODIFY COLUMN %s DOUBLE, then --verify, and copy again.\n",
 						each.table(), quoted(column.Name))
 				}
 			}

@@ -35,7 +35,8 @@ func ParseSource(text string) (Source, error) {
 		return Source{}, errForm
 	}
 	if _, has := u.User.Password(); has {
-		return Source{}, errors.New("a password in the address is visible to other users: enter it at the prompt, or use --from-password-file")
+		return Source{}, errors.New("a password in the address is visible to other users: " +
+			"enter it at the prompt, or use --from-password-file")
 	}
 	s := Source{
 		Address:  net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "8086")),

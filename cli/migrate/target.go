@@ -101,11 +101,13 @@ func (m *migration) checkOptions(ctx context.Context, p *policy) error {
 		return fmt.Errorf("read the options of database %s: %w: use the cluster's version of tnode", p.database, err)
 	}
 	if existing.Options.Precision != sql.Nanosecond {
-		m.obstacles = append(m.obstacles, fmt.Errorf("database %s has PRECISION '%s', which would round timestamps and merge points: choose a new database with --database",
+		m.obstacles = append(m.obstacles, fmt.Errorf("database %s has PRECISION '%s', which would round timestamps and merge points: "+
+			"choose a new database with --database",
 			p.database, existing.Options.Precision))
 	}
 	if keepDays := existing.Options.KeepMinutes[2] / minutesPerDay; keepDays < p.ageDays() {
-		m.obstacles = append(m.obstacles, fmt.Errorf("database %s has KEEP %dd, but the source has points of %s: run ALTER DATABASE %s KEEP %dd, or leave them out with --since",
+		m.obstacles = append(m.obstacles, fmt.Errorf("database %s has KEEP %dd, but the source has points of %s: "+
+			"run ALTER DATABASE %s KEEP %dd, or leave them out with --since",
 			p.database, keepDays, date(p.oldest()), sql.TableName{Name: p.database}, p.keepDays()))
 	}
 	return nil

@@ -214,8 +214,9 @@ func (l *lookup) run(ctx context.Context, c *client.Client) error {
 
 // match compares a row of the statement with its point, if the batch has one.
 func (l *lookup) match(row []any) error {
-	if len(row) != 2+len(l.keys) {
-		return fmt.Errorf("a row has %d values for %d columns", len(row), 2+len(l.keys))
+	const firstValue = 2 // after the table name and the time
+	if len(row) != firstValue+len(l.keys) {
+		return fmt.Errorf("a row has %d values for %d columns", len(row), firstValue+len(l.keys))
 	}
 	at, err := strconv.ParseInt(client.Text(row[1]), 10, 64)
 	if err != nil {
@@ -232,12 +233,12 @@ func (l *lookup) match(row []any) error {
 	for i := l.points[index].from; i < l.points[index].to; i++ {
 		column, exists := l.indexOf[l.cells[i].key]
 		switch {
-		case !exists || row[2+column] == nil:
+		case !exists || row[firstValue+column] == nil:
 			l.states[i] = cellMissing
 		case wrongTags:
 			l.states[i] = fault.state
 			l.tagExample = fault.example
-		case l.cells[i].equals(client.Text(row[2+column])):
+		case l.cells[i].equals(client.Text(row[firstValue+column])):
 			l.states[i] = cellEqual
 		default:
 			l.states[i] = cellDifferent

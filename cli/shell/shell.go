@@ -184,7 +184,8 @@ func command(text string) string {
 func complete(text string) bool {
 	text = strings.TrimSpace(text)
 	_, isHelp := helpArgument(text)
-	return text == "" || isHelp || strings.HasSuffix(text, ";") || strings.HasSuffix(text, verticalEnd) || strings.HasPrefix(text, `\`) || command(text) != ""
+	terminated := strings.HasSuffix(text, ";") || strings.HasSuffix(text, verticalEnd)
+	return text == "" || isHelp || terminated || strings.HasPrefix(text, `\`) || command(text) != ""
 }
 
 // hint returns the hint shown below an unfinished multi-line statement, or "".
@@ -196,7 +197,8 @@ func hint(text string) string {
 }
 
 // errNotUTF8 rejects input that is not UTF-8, which would be stored as unreadable text.
-var errNotUTF8 = errors.New("the statement is not valid UTF-8 and was not run: set the terminal and LANG to UTF-8, or convert the file (iconv)")
+var errNotUTF8 = errors.New("the statement is not valid UTF-8 and was not run: " +
+	"set the terminal and LANG to UTF-8, or convert the file (iconv)")
 
 // run executes one statement or help command and prints its result. After USE, or a change of the
 // user's own password, it updates s.config for the following statements.

@@ -29,7 +29,8 @@ func (t *Tool) planPairDrill(ctx context.Context) (h handover, home, other strin
 	}
 	hosts := slices.DeleteFunc(s.Machines, func(m client.Machine) bool { return m.Dnode == 0 || m.Learner })
 	if len(hosts) != 2 {
-		return nil, "", "", fmt.Errorf("a drill needs two sites of which one is primary, or two data hosts, and the cluster has %d: see SHOW PLACEMENT", len(hosts))
+		return nil, "", "", fmt.Errorf("a drill needs two sites of which one is primary, or two data hosts, "+
+			"and the cluster has %d: see SHOW PLACEMENT", len(hosts))
 	}
 	if leadsEverything(s, hosts[1].Name) {
 		slices.Reverse(hosts)

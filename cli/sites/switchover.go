@@ -103,7 +103,8 @@ func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began ti
 		}
 	}
 
-	return 0, errors.Join(errors.New("the outcome is unknown; the cluster completes the switchover or rolls it back by itself: see tnode status"), err)
+	unknown := errors.New("the outcome is unknown; the cluster completes the switchover or rolls it back by itself: see tnode status")
+	return 0, errors.Join(unknown, err)
 }
 
 // leadsAll reports whether every group has its master in site.
