@@ -242,9 +242,9 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if err != nil {
 		return nil, err
 	}
+
 	s.Permit = e.access.NewPermit(s, needs...)
 	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, needs...) })
-
 	var result *Result
 	if err == nil {
 		var endChange func()

@@ -201,9 +201,9 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 		return c.run(ctx, text, out)
 	}}
 	err = b.runAll()
-
 	s.result, out.Affected = out.ID, out.AffectedRows
 	s.counted, s.affected = err == nil && out.IsUpdate, out.Affected
+
 	switch {
 	case err == nil || !out.IsUpdate:
 		return err

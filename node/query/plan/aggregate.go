@@ -97,6 +97,7 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 			if a, err = env.BindAggregate(c, src.scope); err != nil {
 				return nil, err
 			}
+
 			if len(bound) > 0 && (a.Function.MultiRow || bound[0].Function.MultiRow) {
 				return nil, errorAt(c.Pos, errcode.MixedFunctions,
 					"Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows",
@@ -107,6 +108,7 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 					return nil, err
 				}
 			}
+
 			sameRow := len(bound) == 0 || c.Name == "last_row" && a.Function == bound[0].Function
 			oneRow = oneRow && a.Function.Selector && sameRow
 		case f != nil && oneRow:
