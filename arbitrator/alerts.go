@@ -49,6 +49,7 @@ func (s *Server) testAlerts(ctx context.Context, from peer.Remote, _ []byte) ([]
 	if !s.alertTests.allow(time.Now()) {
 		return nil, errors.New("it has sent too many test messages: try again in a minute")
 	}
+
 	results, err := s.Alerts.Test(ctx)
 	if err != nil {
 		return nil, err

@@ -99,6 +99,7 @@ func (m *Machine) evictGroup(c *cluster, g id.Group) bool {
 			return false
 		}
 	}
+
 	for _, rep := range c.groups[g] {
 		m.remove(c, rep)
 	}
@@ -113,9 +114,11 @@ func (m *Machine) remove(c *cluster, rep *replica) {
 	if left == 0 {
 		delete(c.groups, rep.Group)
 	}
+
 	c.retired--
 	m.charge(c, groupCost(left)-groupCost(left+1))
 	c.updateDropped(rep.Group)
+
 	m.removed = append(m.removed, rep.Key)
 	m.write = true
 }
@@ -127,6 +130,7 @@ func (c *cluster) updateDropped(g id.Group) {
 	for _, rep := range c.groups[g] {
 		dropped = dropped && rep.Retired
 	}
+
 	switch i, found := slices.BinarySearch(c.dropped, g); {
 	case dropped && !found:
 		c.dropped = slices.Insert(c.dropped, i, g)

@@ -84,6 +84,7 @@ func (s *Server) disk() Disk {
 			return d
 		}
 	}
+
 	if s.diskMon.walFull.Load() || s.diskMon.low.Load() {
 		return Disk{State: DiskFull}
 	}
@@ -135,9 +136,11 @@ func (m *diskMonitor) updateLow(free uint64) {
 	if low == was {
 		return
 	}
+
 	m.low.Store(low)
 	if low {
-		m.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory", "free_mib", free>>20, "needed_mib", minFreeBytes*5/4>>20)
+		m.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory",
+			"free_mib", free>>20, "needed_mib", minFreeBytes*5/4>>20)
 	} else {
 		m.log.Info("disk space available again", "free_mib", free>>20)
 	}

@@ -22,12 +22,14 @@ func (m *Machine) lookup(k Key) *replica {
 	if c == nil {
 		return nil
 	}
+
 	if rep := c.record(k.Group, k.Replica); rep != nil {
 		return rep
 	}
 	if t := c.rangeTombstone(k); t != nil {
 		return t
 	}
+
 	var newest *replica
 	for _, rep := range c.groups[k.Group] {
 		if rep.Retired && rep.Replica > k.Replica && (newest == nil || rep.Replica > newest.Replica) {
@@ -63,6 +65,7 @@ func (m *Machine) add(c *cluster, rep *replica) {
 		c.forgotten = append(c.forgotten, rep)
 		return
 	}
+
 	replicas := append(c.groups[rep.Group], rep)
 	c.groups[rep.Group] = replicas
 	if rep.Retired {
@@ -73,6 +76,7 @@ func (m *Machine) add(c *cluster, rep *replica) {
 	if rep.Tainted {
 		m.counts.Tainted++
 	}
+
 	m.charge(c, groupCost(len(replicas))-groupCost(len(replicas)-1))
 	c.updateDropped(rep.Group)
 	m.removed = slices.DeleteFunc(m.removed, func(k Key) bool { return k == rep.Key }) // cancel a pending removal
@@ -84,6 +88,7 @@ func (m *Machine) add(c *cluster, rep *replica) {
 func (m *Machine) identify(r *Received, msg *peer.Message) *replica {
 	key := Key{r.Cluster, msg.Group, msg.To}
 	rep := m.lookup(key)
+
 	var why peer.Refusal
 	switch {
 	case r.To != m.self:
@@ -100,6 +105,7 @@ func (m *Machine) identify(r *Received, msg *peer.Message) *replica {
 		rep.reported = 0
 		return rep
 	}
+
 	m.refuseHost(r.Cluster, r.From, rep, msg, why)
 	return nil
 }
@@ -118,6 +124,7 @@ func (m *Machine) refuseHost(c id.Cluster, from id.UUID, rep *replica, msg *peer
 		m.send(c, from, out)
 		return
 	}
+
 	if rep.reported != why { // log once, until the record accepts a message again
 		rep.reported = why
 		m.report(false, "message refused", rep.Key, "reason", why.String(), "host", from.Short())
@@ -149,10 +156,12 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 	default:
 		rep, why = m.admit(key)
 	}
+
 	if why != 0 {
 		m.refuseHost(r.Cluster, r.From, rep, msg, why)
 		return
 	}
+
 	kind := peer.KindEnrolled
 	if retire {
 		kind = peer.KindRetired
@@ -175,6 +184,7 @@ func (m *Machine) admit(key Key) (*replica, peer.Refusal) {
 		}
 		return nil, peer.Full
 	}
+
 	c.full = false
 	rep := &replica{Record: Record{Key: key}, changed: mustSync}
 	m.expirePermission(c) // the cluster has a leader, so a permission for tnode recover expires
@@ -200,6 +210,7 @@ func (m *Machine) retire(key Key, rep *replica) *replica {
 		m.add(c, rep)
 		m.queueChanges(rep, nil)
 	}
+
 	m.pruneTombstones(c, rep)
 	m.report(false, "replica retired", key)
 	return rep
@@ -212,10 +223,12 @@ func (m *Machine) makeTombstone(c *cluster, rep *replica) {
 	if rep.Tainted {
 		m.counts.Tainted--
 	}
+
 	rep.Record, rep.leaseUntil = Record{Key: rep.Key, Retired: true}, 0
 	m.dropResponses(&rep.pendingResponses)
 	rep.changed = mustSync
 	m.queueChanges(rep, nil)
+
 	c.updateDropped(rep.Group)
 	m.trim(c, 0) // evict old dropped groups if c exceeds its share of memory
 }

@@ -46,7 +46,14 @@ const recordRuns = 8
 // DefaultConfig returns the hosts' default election timeout, and limits far above the needs of a
 // two-host cluster.
 func DefaultConfig() Config {
-	return Config{Election: 500 * time.Millisecond, MaxGroups: 4096, Share: 36 << 10, Common: 28 << 20, Runs: recordRuns, RecoveryWait: 5 * time.Second}
+	return Config{
+		Election:     500 * time.Millisecond,
+		MaxGroups:    4096,
+		Share:        36 << 10,
+		Common:       28 << 20,
+		Runs:         recordRuns,
+		RecoveryWait: 5 * time.Second,
+	}
 }
 
 // Key identifies a Record. Replica is the arbitrator's own replica ID in the group.

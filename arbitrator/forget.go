@@ -43,6 +43,7 @@ func (s *Server) Forget(ctx context.Context, c id.Cluster, force bool) error {
 		if refusal = s.checkForget(c, force); refusal != nil {
 			return
 		}
+
 		s.machine.Forget(c)
 		s.applyEffects(s.machine.Step(time.Since(s.started), nil))
 		s.append([]wal.Op{s.store.DropCluster(c)}, 0)
@@ -55,6 +56,7 @@ func (s *Server) Forget(ctx context.Context, c id.Cluster, force bool) error {
 	if err = errors.Join(err, refusal); err != nil {
 		return err
 	}
+
 	select {
 	case <-durable:
 		return nil
@@ -86,15 +88,20 @@ func (m *Machine) Forget(clusterID id.Cluster) {
 	if c == nil || len(c.groups) == 0 {
 		return
 	}
+
 	old := c.forgotten
 	for _, replicas := range c.groups {
 		old = append(old, replicas...)
 	}
 	slices.SortFunc(old, func(a, b *replica) int { return a.Compare(b.Key) })
+
+	// The tombstone must cover every forgotten id. Otherwise a repeated enrolment could create a record that votes
+	// a second time in a term.
 	top := Key{Cluster: clusterID}
 	for _, rep := range old {
 		top.Group, top.Replica = max(top.Group, rep.Group), max(top.Replica, rep.Replica)
 	}
+
 	for _, rep := range old {
 		if rep.Tainted {
 			m.counts.Tainted--
@@ -103,6 +110,7 @@ func (m *Machine) Forget(clusterID id.Cluster) {
 			m.removed = append(m.removed, rep.Key)
 		}
 	}
+
 	m.dirty = slices.DeleteFunc(m.dirty, func(rep *replica) bool { return rep.Cluster == clusterID })
 	m.waiting = slices.DeleteFunc(m.waiting, func(r queuedResponse) bool { return r.cluster == clusterID })
 	m.charge(c, -c.bytes)

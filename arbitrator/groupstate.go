@@ -92,12 +92,14 @@ func (m *Machine) dataStatus(c id.Cluster, s *connView) (d DataStatus, ledBy map
 	if cl == nil {
 		return d, ledBy
 	}
+
 	s.retryWindow = m.voteRetryWindow(c)
 	for _, replicas := range cl.groups {
 		rep := activeRecord(replicas)
 		if rep == nil {
 			continue
 		}
+
 		d.Groups++
 		switch rep.inferState(s) {
 		case groupInSync:

@@ -13,17 +13,20 @@ func (m *Machine) handleHostHeartbeat(now time.Duration, r *Received, msg *peer.
 	m.counts.Heartbeats++
 	lease := m.leaseDuration(r.Cluster)
 	accepted := make([]peer.Heartbeat, 0, len(msg.Heartbeats))
+
 	for _, h := range msg.Heartbeats {
 		rep := m.lookup(Key{r.Cluster, h.Group, h.Witness})
 		if rep == nil || r.To != m.self || !m.answersAtOnce(now, rep) || !rep.agreesWith(h) {
 			m.receive(now, r, h.Request(msg.Lease))
 			continue
 		}
+
 		rep.setLease(now, lease, r.From, msg.Lease)
 		rep.activity.recordLeader(now, !h.Idle)
 		h.Commit = 0
 		accepted = append(accepted, h)
 	}
+
 	m.send(r.Cluster, r.From, peer.Message{Kind: peer.KindHostHeartbeatAck, Heartbeats: accepted})
 }
 

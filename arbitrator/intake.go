@@ -79,15 +79,20 @@ func (in *intake) put(ctx context.Context, f frame) {
 func (in *intake) offer(f frame) (space <-chan struct{}) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	q := in.mu.queues[f.remote.Cluster]
 	if q == nil {
 		q = &queue{cluster: f.remote.Cluster}
 		in.mu.queues[q.cluster] = q
 		in.mu.order = append(in.mu.order, q)
 	}
+
+	// The message limits do not apply to an empty queue. Otherwise a large frame would block its connection
+	// forever.
 	if len(q.frames) >= maxFrames || q.queued > 0 && (q.queued+len(f.messages) > maxClusterQueued || in.mu.totalQueued > maxTotalQueued) {
 		return q.space.Watch()
 	}
+
 	q.frames = append(q.frames, f)
 	q.queued += len(f.messages)
 	in.mu.totalQueued += len(f.messages)
@@ -100,6 +105,7 @@ func (in *intake) offer(f frame) (space <-chan struct{}) {
 func (in *intake) take() []frame {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	var out []frame
 	var rest []*queue
 	quota := min(maxQuota, max(minQuota, maxTotalQueued/max(1, len(in.mu.order))))
@@ -112,10 +118,13 @@ func (in *intake) take() []frame {
 			delete(in.mu.queues, q.cluster)
 		}
 	}
+
 	in.mu.order = rest
 	for i := range out {
 		in.mu.totalQueued -= len(out[i].messages)
 	}
+
+	// The loop takes frames only when it is woken, and no further frame may arrive to wake it.
 	if len(rest) > 0 {
 		in.ready.Wake()
 	}

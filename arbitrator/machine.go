@@ -152,6 +152,7 @@ func NewMachine(cfg Config, self id.UUID, generation uint64, records []Record, s
 func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	m.step++
 	m.findNewestFeeds(events)
+
 	for _, e := range events {
 		switch e := e.(type) {
 		case Synced:
@@ -164,9 +165,13 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 			}
 		}
 	}
+
+	// Pulses and probes share any Write that is needed anyway. On their own, they get at most one Write per
+	// PulseDelay (R19).
 	if m.write || m.deferred && now >= m.deferUntil {
 		m.write, m.deferred, m.deferUntil = true, false, now+m.cfg.PulseDelay
 	}
+
 	effects := m.takeEffects()
 	m.speed.start(now, m.lastWrite, m.durable)
 	return effects
@@ -205,6 +210,7 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 		if !isValidReplicaID(msg.From) || msg.From == msg.To || (msg.Kind == peer.KindFeed) != (msg.Feed != nil) {
 			return
 		}
+
 		rep := m.identify(r, msg)
 		switch {
 		case rep == nil:
@@ -224,6 +230,7 @@ func (m *Machine) findNewestFeeds(events []Event) {
 		if !ok {
 			continue
 		}
+
 		for i := range r.Messages {
 			msg := &r.Messages[i]
 			if msg.Feed == nil {
@@ -300,6 +307,7 @@ func (m *Machine) rolledBack(c id.Cluster) {
 		return
 	}
 	m.stale = true
+
 	ended := 0
 	for _, g := range slices.Sorted(maps.Keys(cl.groups)) {
 		for _, rep := range cl.groups[g] {
@@ -309,6 +317,7 @@ func (m *Machine) rolledBack(c id.Cluster) {
 			}
 		}
 	}
+
 	if ended > 0 {
 		m.reports = append(m.reports, Report{
 			Message: "data directory is stale: voting disabled for the cluster",
@@ -323,6 +332,7 @@ func (m *Machine) CanReinitialize() bool {
 	if !m.stale {
 		return false
 	}
+
 	for _, cl := range m.clusters {
 		for _, g := range cl.groups {
 			for _, rep := range g {
@@ -345,11 +355,13 @@ func (m *Machine) queueChanges(rep *replica, err error) {
 	if rep.changed == unchanged {
 		return
 	}
+
 	rep.trimRuns(m.cfg.Runs) // a run is a range of log entries with the same term
 	if !rep.inDirty {
 		rep.inDirty = true
 		m.dirty = append(m.dirty, rep)
 	}
+
 	switch rep.changed {
 	case syncSoon:
 		rep.due, m.deferred = m.lastWrite+1, true
@@ -380,11 +392,13 @@ func (m *Machine) takeEffects() []Effect {
 		out = append(out, w)
 		m.dirty, m.removed, m.survivors, m.write = m.dirty[:0], nil, nil, false
 	}
+
 	for _, s := range m.sends {
 		out = append(out, s)
 		delete(m.sendIndex, recipient{s.Cluster, s.To})
 	}
 	clear(m.sends) // release the messages
+
 	for _, r := range m.reports {
 		out = append(out, r)
 	}

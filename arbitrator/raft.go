@@ -40,19 +40,25 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 	if in == nil || in.GetFrom() != uint64(msg.From) || in.GetTo() != uint64(msg.To) || in.GetTerm() == 0 {
 		return
 	}
+
 	term := id.Term(in.GetTerm())
 	switch in.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		if u, ok := peer.ParseLeaderGone(in.GetContext()); ok && rep.leaseFrom == u {
 			rep.leaseUntil = 0 // R32: the lease holder's process has exited
 		}
+		// A host that has merely lost its link to the leader must not depose that leader. A planned transfer is
+		// exempt.
 		if now < rep.leaseUntil && term > rep.Term && !bytes.Equal(in.GetContext(), campaignTransfer) {
 			m.counts.Leased++
 			return // R26: the leader's lease is still valid
 		}
+
 		rep.activity.recordVoteRequest(now, m.voteRetryWindow(rep.Cluster))
 		m.counts.Votes++
 	case raftpb.MsgHeartbeat:
+		// A heartbeat commits only entries that this record has acknowledged. If the record lacks them, it has
+		// lost state.
 		if term == rep.Term && id.Index(in.GetCommit()) > rep.Last {
 			m.taint(rep, "commit", in.GetCommit(), "last", rep.Last)
 			m.refuse(rep, from, msg, peer.Tainted)
@@ -62,12 +68,14 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 	default:
 		return
 	}
+
 	out, err := rep.run(nil, in)
 	m.queueChanges(rep, err)
 	if err != nil {
 		m.refuse(rep, from, msg, peer.Tainted)
 		return
 	}
+
 	if in.GetType() == raftpb.MsgHeartbeat && term == rep.Term {
 		rep.setLease(now, m.leaseDuration(rep.Cluster), from, msg.Lease)
 		rep.activity.recordLeader(now, true) // R9: an idle arbitrator receives no heartbeats
@@ -75,6 +83,7 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 	if rep.isFailover(from, in) {
 		m.clusters[rep.Cluster].lastFailover = now
 	}
+
 	isVote := in.GetType() == raftpb.MsgVote
 	for _, o := range out {
 		response := peer.Message{Kind: peer.KindRaft, Group: msg.Group, From: msg.To, To: msg.From, Raft: o}
@@ -86,6 +95,9 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 			m.respond(rep, from, response)
 		}
 	}
+
+	// The vote waits for the disk. Without this notice, the candidate could time out and start another election
+	// first (R47).
 	if syncTime := m.speed.estimate(now); isVote && syncTime >= notableSync {
 		m.send(rep.Cluster, from, peer.Message{Kind: peer.KindDiskResponse, SyncTime: syncTime})
 	}
@@ -105,6 +117,7 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 		m.counts.Superseded++
 		return // a newer one came in the same batch (R12)
 	}
+
 	m.counts.Feeds++
 	if f.Last >= f.Base && f.Last-f.Base > peer.MaxFeedEntries { // R11b
 		m.refuse(rep, from, msg, peer.TooLong)
@@ -113,6 +126,7 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 	if f.Check() != nil {
 		return // the decoder would have closed the connection
 	}
+
 	pulse := f.Term == rep.Term && f.BaseCommitted && f.Last == f.Base && !f.Lease // no commit waits for it
 	previousLast := rep.Last
 	out, err := rep.run(f, rep.fromFeed(f, msg.From)...)
@@ -124,15 +138,18 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 	if pulse {
 		rep.changed = min(rep.changed, syncSoon)
 	}
+
 	m.queueChanges(rep, err)
 	if err != nil {
 		m.refuse(rep, from, msg, peer.Tainted)
 		return
 	}
+
 	if f.Term == rep.Term {
 		rep.setLease(now, m.leaseDuration(rep.Cluster), from, f.Lease)
 		rep.activity.recordLeader(now, f.Lease || f.Last > f.Base) // otherwise it is the periodic feed of an idle arbitrator (R19)
 	}
+
 	if len(out) == 0 {
 		return
 	}
@@ -141,6 +158,7 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 	if !a.Reject && a.Term == f.Term {
 		a.Last = id.Index(last.GetIndex())
 	}
+
 	answer := peer.Message{Kind: peer.KindAnswer, Group: msg.Group, From: msg.To, To: msg.From, Answer: a}
 	if pulse {
 		m.sendWhenDurable(&rep.pendingResponses, rep.Cluster, from, answer)
@@ -179,6 +197,7 @@ func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Messag
 			out, err = nil, fmt.Errorf("raft library: %v", p)
 		}
 	}()
+
 	node, err := raft.NewRawNode(&raft.Config{
 		ID: uint64(r.Replica), Storage: storage{&r.Record, f},
 		ElectionTick: 10, HeartbeatTick: 1, // it never ticks
@@ -191,11 +210,13 @@ func (r *replica) run(f *peer.Feed, in ...*raftpb.Message) (out []*raftpb.Messag
 	if err != nil {
 		return nil, fmt.Errorf("build node: %w", err)
 	}
+
 	for _, msg := range in {
 		if err := node.Step(msg); err != nil && !errors.Is(err, raft.ErrProposalDropped) {
 			return nil, fmt.Errorf("step %v: %w", msg.GetType(), err)
 		}
 	}
+
 	if !node.HasReady() {
 		return nil, nil
 	}
@@ -212,10 +233,12 @@ func (r *replica) applyReady(rd *raft.Ready, f *peer.Feed) {
 		next.jump(id.Index(at.GetIndex()), id.Term(at.GetTerm()))
 		r.changed = mustSync
 	}
+
 	if len(rd.Entries) > 0 {
 		next.replace(rd.Entries)
 		r.changed = mustSync
 	}
+
 	if !raft.IsEmptyHardState(rd.HardState) {
 		if id.Term(rd.GetTerm()) != r.Term {
 			r.leaseUntil = 0 // the lease belonged to the previous leader
@@ -225,6 +248,9 @@ func (r *replica) applyReady(rd *raft.Ready, f *peer.Feed) {
 		if next.Term != r.Term || next.Vote != r.Vote {
 			r.changed = newTerm
 		}
+
+		// Advancing Commit needs the term of that entry. If the record has discarded that term, only the feed can
+		// supply it.
 		if c := id.Index(rd.GetCommit()); c > next.Commit {
 			term, known := feedTermAt(f, c)
 			if !next.termDiscarded(c) {
@@ -236,5 +262,6 @@ func (r *replica) applyReady(rd *raft.Ready, f *peer.Feed) {
 			}
 		}
 	}
+
 	r.Record = next
 }

@@ -43,6 +43,7 @@ func (r *Record) Check() error {
 	case r.Retired && (r.Term != 0 || r.Vote != 0 || r.Last != 0 || r.Tainted):
 		return fmt.Errorf("retired record of replica %d is not empty", r.Replica)
 	}
+
 	at, term := r.Commit, r.CommitTerm
 	for i, run := range r.Runs {
 		if run.First <= at || run.First > r.Last {
@@ -130,6 +131,7 @@ func (r *Record) replace(entries []*raftpb.Entry) {
 	for kept < len(r.Runs) && r.Runs[kept].First < first {
 		kept++
 	}
+
 	runs := append([]peer.Run(nil), r.Runs[:kept]...)
 	for _, e := range entries {
 		if term := id.Term(e.GetTerm()); len(runs) == 0 || runs[len(runs)-1].Term != term {
@@ -199,6 +201,7 @@ func (s storage) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 	if id.Index(hi) > s.rec.Last+1 {
 		return nil, raft.ErrUnavailable
 	}
+
 	const entryBytes = 16 // approximate size of an entry without data
 	n := min(hi-lo, max(1, maxBytes/entryBytes))
 	out := newSlab(int(n))

@@ -72,6 +72,7 @@ func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.Recov
 	if r.To != m.self || req.Witness != m.self {
 		return // the handshake already rules this out
 	}
+
 	c := m.cluster(r.Cluster)
 	answer, group := m.decideRecovery(now, c, r, req)
 	// A repeated request needs no Write, unless a crash cut the first one short and left records that
@@ -83,10 +84,15 @@ func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.Recov
 			"cluster", uint64(c.id), "host", uint32(req.Dnode), "directory", r.From.Short(), "others_lost", req.OthersLost,
 		}})
 	}
+
 	if answer.Permission == peer.Permitted {
 		answer.Directory = c.survivor.Superseded // also for a repeated request
 	}
-	m.sendWhenDurable(&c.pendingResponses, c.id, r.From, peer.Message{Kind: peer.KindRecoveryResponse, Group: group, RecoveryResponse: &answer})
+	m.sendWhenDurable(&c.pendingResponses, c.id, r.From, peer.Message{
+		Kind:             peer.KindRecoveryResponse,
+		Group:            group,
+		RecoveryResponse: &answer,
+	})
 }
 
 // decideRecovery returns the response to a forced recovery request, and updates c.recoveryWait. The first
@@ -111,6 +117,7 @@ func (m *Machine) decideRecovery(now time.Duration, c *cluster, r *Received, req
 	if !c.recoveryWait.elapsed(now, r.From, m.cfg.RecoveryWait) {
 		return peer.RecoveryResponse{Permission: peer.RetryLater}, 0
 	}
+
 	if req.OthersLost || c.permitted(r.From) {
 		return peer.RecoveryResponse{Permission: peer.Permitted}, 0
 	}
@@ -120,6 +127,7 @@ func (m *Machine) decideRecovery(now time.Duration, c *cluster, r *Received, req
 		rep := c.record(s.Group, s.Replica)
 		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have missed a forced recovery
 	})
+
 	s := c.survivor
 	switch {
 	case firstInvalid < 0 && (len(req.Replicas) > 0 || s.Directory.IsZero()):

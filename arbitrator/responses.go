@@ -117,10 +117,12 @@ func (m *Machine) handlePing(r *Received, msg *peer.Message) {
 	if cl := m.clusters[r.Cluster]; cl != nil && msg.Ping.Election > 0 {
 		cl.election = min(msg.Ping.Election, maxElectionTimeout)
 	}
+
 	if msg.Group == 0 {
 		m.send(r.Cluster, r.From, peer.Message{Kind: peer.KindPong, Ping: msg.Ping})
 		return
 	}
+
 	if rep := m.identify(r, msg); rep != nil {
 		rep.changed = mustSync
 		m.queueChanges(rep, nil)
@@ -141,6 +143,7 @@ func (m *Machine) handleProbe(r *Received, msg *peer.Message) {
 	if owner.numPending == maxPendingResponses || r.To != m.self {
 		return
 	}
+
 	owner.due = m.lastWrite + 1
 	m.deferred = true
 	m.sendWhenDurable(owner, r.Cluster, r.From, peer.Message{

@@ -102,6 +102,7 @@ func NewServer(store *Store, records []Record, addr string, log *slog.Logger) *S
 		staleReports: make(chan peer.Remote, 16), seen: make(map[id.Cluster]time.Time), refused: make(staleRefusals),
 	}
 	s.diskMon.disk, s.diskMon.log = store.disk, log
+
 	cfg := DefaultConfig()
 	cfg.PulseDelay = ServerPulseDelay
 	s.machine = NewMachine(cfg, store.UUID(), store.Generation(), records, store.Survivors()...)
@@ -122,12 +123,14 @@ var ErrReinitialized = errors.New("the data directory was stale and has been rei
 func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+
 	var nonce [8]byte
 	rand.Read(nonce[:]) // never fails (crypto/rand, Go 1.24)
 	if err := s.store.Begin(binary.LittleEndian.Uint64(nonce[:])); err != nil {
 		l.Close()
 		return errors.Join(fmt.Errorf("vote store: %w", err), s.store.Log().Close())
 	}
+
 	s.net = peer.NewNet(peer.Config{
 		Key: s.store.Key(), Keys: s.store, // no Addr: hosts use their configured address
 		Lineage: s.store.Lineage(), Verify: s.verify, OnRejectedAsStale: s.onRejectedAsStale, MessageCost: s.store.messageCost,
@@ -140,6 +143,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 			}
 		},
 	}, peer.Identity{}, s.log)
+
 	s.net.HandleAll("cluster.lookup", s.lookup)
 	s.net.HandleAll(peer.CallClock, peer.AnswerClock)
 	if s.Alerts != nil {
@@ -161,16 +165,19 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		}
 	})
 	stopDiskMon := loop.Go(background, s.diskMon.run)
+
 	reinitialize := s.loop(ctx)
 	stopNet()
 	stopDiskMon()
 	stopWriter()
+
 	if reinitialize && writeErr == nil {
 		writeErr = s.store.Reinitialize()
 	}
 	if err := s.store.Log().Close(); err != nil && writeErr == nil {
 		writeErr = fmt.Errorf("close vote store: %w", err)
 	}
+
 	if writeErr != nil {
 		return fmt.Errorf("vote store: %w", writeErr)
 	}
@@ -193,15 +200,18 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 		s.saveHosts()
 		s.broadcastGeneration() // final update before shutdown
 	}()
+
 	var deadline <-chan time.Time // the machine's; it only moves forward, so an early timer is harmless
 	for ctx.Err() == nil {
 		if at, ok := s.machine.Deadline(); ok && deadline == nil {
 			deadline = time.After(at - time.Since(s.started))
 		}
+
 		ready := s.intake.ready
 		if s.pendingOps >= maxPendingOps {
 			ready = nil // take no frames until a sync finishes
 		}
+
 		var events []Event
 		select {
 		case <-ctx.Done():
@@ -231,6 +241,7 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 				continue
 			}
 		}
+
 		s.applyEffects(s.machine.Step(time.Since(s.started), events))
 	}
 	return false
@@ -262,6 +273,7 @@ func (s *Server) collectSynced(events []Event) []Event {
 		s.pendingOps -= s.pending[0].ops
 		s.pending = s.pending[1:]
 	}
+
 	if seq == 0 {
 		return events
 	}
@@ -288,16 +300,20 @@ func (s *Server) receive(events []Event) []Event {
 			s.net.Close(f.remote) // on reconnecting it receives the reason
 			continue
 		}
+
 		atLimit := false
 		if !known && s.createsState(f.messages) {
 			known = s.registerCluster(f.remote)
 			clusterKeys, atLimit = f.remote.VotesKeys, !known
 		}
+
 		if known && !clusterKeys.Has(f.remote.Proved) {
-			s.log.Warn("host disconnected: its secret is no longer valid, or another cluster has the same ID", "cluster", uint64(f.remote.Cluster), "addr", f.remote.Source)
+			s.log.Warn("host disconnected: its secret is no longer valid, or another cluster has the same ID",
+				"cluster", uint64(f.remote.Cluster), "addr", f.remote.Source)
 			s.net.Close(f.remote)
 			continue
 		}
+
 		if known {
 			s.seen[f.remote.Cluster] = now
 			if op, isNew := s.store.RecordHost(f.remote); isNew {
@@ -309,10 +325,18 @@ func (s *Server) receive(events []Event) []Event {
 				s.pending[len(s.pending)-1].keys = keyUpdate{f.remote.Cluster, f.remote.VotesKeys}
 			}
 		}
+
 		if len(f.messages) == 0 {
 			continue
 		}
-		r := Received{Cluster: f.remote.Cluster, From: f.remote.UUID, To: s.store.UUID(), Messages: f.messages, Process: f.remote.Start.Nonce, ClusterLimit: atLimit}
+		r := Received{
+			Cluster:      f.remote.Cluster,
+			From:         f.remote.UUID,
+			To:           s.store.UUID(),
+			Messages:     f.messages,
+			Process:      f.remote.Start.Nonce,
+			ClusterLimit: atLimit,
+		}
 		if slices.ContainsFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindRecoveryRequest }) {
 			r.Others = otherHosts(links(), f.remote)
 		}
@@ -356,11 +380,13 @@ func (s *Server) registerCluster(r peer.Remote) bool {
 	op, ok := s.store.RegisterCluster(r.Cluster, r.VotesKeys)
 	if !ok {
 		if !s.limitLogged {
-			s.log.Error("cluster limit reached, enrolment refused: see tarbitrator status", "cluster", uint64(r.Cluster), "addr", r.Source, "limit", MaxClusters)
+			s.log.Error("cluster limit reached, enrolment refused: see tarbitrator status",
+				"cluster", uint64(r.Cluster), "addr", r.Source, "limit", MaxClusters)
 		}
 		s.limitLogged = true
 		return false
 	}
+
 	s.append([]wal.Op{op}, 0)
 	if c := s.machine.clusters[r.Cluster]; c != nil { // it was forgotten
 		s.store.markLost(&c.survivor)
@@ -384,7 +410,8 @@ func (s *Server) onSequence(from peer.Remote, sequence uint64) {
 	s.store.RecordSequence(from, sequence)
 	s.store.MarkAlive(from, time.Now())
 	if s.store.FenceIfLost(from) {
-		s.log.Error("host refused: it was declared lost but is still serving", "cluster", uint64(from.Cluster), "host", uint32(from.Host), "addr", from.Source)
+		s.log.Error("host refused: it was declared lost but is still serving",
+			"cluster", uint64(from.Cluster), "host", uint32(from.Host), "addr", from.Source)
 		s.net.Close(from) // on reconnecting it receives the reason and stops
 	}
 }
@@ -470,6 +497,7 @@ func (s *Server) lookup(_ context.Context, _ peer.Remote, req []byte) ([]byte, e
 	if err := json.Unmarshal(req, &q); err != nil {
 		return nil, fmt.Errorf("read cluster.lookup: %w", err)
 	}
+
 	r := lookupReply{Witness: s.store.UUID().String()}
 	if info, ok := s.store.Lookup(q.EndPoint, q.Cluster); ok {
 		r.Known, r.Cluster, r.Dnode, r.Others = true, info.Cluster, info.Dnode, info.Others
@@ -477,6 +505,7 @@ func (s *Server) lookup(_ context.Context, _ peer.Remote, req []byte) ([]byte, e
 			r.SinceContact = max(1, time.Since(info.LastContact))
 		}
 	}
+
 	_, open := s.store.Admission()
 	_, enrolled := s.store.VotesKeys(cmp.Or(q.Cluster, r.Cluster)) // a caller without a cluster may have lost its disk
 	r.ServesOther = !open && !enrolled

@@ -128,9 +128,19 @@ func (s *Server) Summary(ctx context.Context) (st Status, err error) {
 func (s *Server) summary() Status {
 	key, _ := s.store.Admission()
 	return Status{
-		Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
-		Generation: s.machine.Generation(), Open: key == peer.Secret{}, Disk: s.disk(), Free: s.diskMon.free.Load(), Counts: s.machine.Counts(), Budget: s.machine.Budget(),
-		SyncTime: s.machine.speed.last, Storage: s.Storage, Batches: s.lastBatch, Clusters: []ClusterStatus{},
+		Identity:   s.store.UUID().String(),
+		Address:    s.addr,
+		Started:    s.started,
+		Generation: s.machine.Generation(),
+		Open:       key == peer.Secret{},
+		Disk:       s.disk(),
+		Free:       s.diskMon.free.Load(),
+		Counts:     s.machine.Counts(),
+		Budget:     s.machine.Budget(),
+		SyncTime:   s.machine.speed.last,
+		Storage:    s.Storage,
+		Batches:    s.lastBatch,
+		Clusters:   []ClusterStatus{},
 	}
 }
 
@@ -144,6 +154,7 @@ func (s *Server) status() Status {
 		st.Sent += l.Sent
 		st.Received += l.Received
 	}
+
 	for cluster, hosts := range s.store.Clusters() {
 		st.Clusters = append(st.Clusters, s.clusterStatus(cluster, hosts, connected, versions))
 	}
@@ -151,9 +162,12 @@ func (s *Server) status() Status {
 	return st
 }
 
-func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, connected map[id.UUID]bool, versions map[id.UUID]string) ClusterStatus {
+func (s *Server) clusterStatus(
+	cluster id.Cluster, hosts map[id.Host]KnownHost, connected map[id.UUID]bool, versions map[id.UUID]string,
+) ClusterStatus {
 	c := ClusterStatus{Cluster: cluster, Hosts: []HostStatus{}}
 	c.Replicas, c.Retired, c.Tainted = s.machine.ClusterCounts(cluster)
+
 	now := time.Now()
 	view := connView{now: now.Sub(s.started), connected: connected, allConnected: true}
 	if at, ok := s.seen[cluster]; ok {
@@ -164,6 +178,7 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, 
 	}
 	data, leads := s.machine.dataStatus(cluster, &view)
 	c.Data, c.Stale = data, s.refused.inEffect(cluster, hosts, connected, now)
+
 	for host, m := range hosts {
 		h := HostStatus{
 			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Version: versions[m.UUID], Level: m.level,
@@ -174,6 +189,7 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, 
 		c.Hosts = append(c.Hosts, h)
 	}
 	slices.SortFunc(c.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
+
 	c.Name = clusterName(hosts, leads)
 	c.State = c.state()
 	if cl := s.machine.clusters[cluster]; cl != nil && cl.lastFailover > 0 {
@@ -205,6 +221,7 @@ func (s *Server) Handler() http.Handler {
 	page := web.Handler(fleetPage)
 	mux.Handle("GET /{$}", page)
 	mux.Handle("GET "+web.Prefix, page)
+
 	mux.Handle("GET /alarms", s.withStatus(writeAlarms))
 	mux.Handle("GET /status", s.withStatus(func(w http.ResponseWriter, st Status) {
 		w.Header().Set("Content-Type", "application/json")
@@ -264,11 +281,13 @@ func writeMetrics(w io.Writer, st Status) {
 	if st.Disk.full() {
 		full = 1
 	}
+
 	hosts, connected := 0, 0
 	for _, c := range st.Clusters {
 		hosts += len(c.Hosts)
 		connected += c.Connected()
 	}
+
 	for _, m := range []struct {
 		name, kind, help string
 		value            any
@@ -280,7 +299,8 @@ func writeMetrics(w io.Writer, st Status) {
 		{"replicas_retired", "gauge", "Tombstones of retired replicas, which cannot be enrolled again.", st.Counts.Retired},
 		{"replicas_tainted", "gauge", "Records that can no longer vote and must be replaced.", st.Counts.Tainted},
 		{"capacity_used_bytes", "gauge", "Bytes in use of the record capacity that clusters share.", st.Budget.Common},
-		{"capacity_bytes", "gauge", "Size of the shared record capacity; once it is full, a cluster cannot enrol beyond its own quota.", st.Budget.Limit},
+		{"capacity_bytes", "gauge", "Size of the shared record capacity; once it is full, a cluster cannot enrol beyond its own quota.",
+			st.Budget.Limit},
 		{"disk_ok", "gauge", "1 while the disk accepts writes.", healthy},
 		{"disk_full", "gauge", "1 while the disk is full; voting continues as long as disk_ok is 1.", full},
 		{"disk_free_bytes", "gauge", "Available bytes on the disk of the data directory; 0 if unknown.", st.Free},
@@ -311,17 +331,19 @@ func writeClusterMetrics(w io.Writer, clusters []ClusterStatus) {
 			fmt.Fprintf(w, "%s{cluster_id=\"%d\"} %d\n", name, clusters[i].Cluster, value(&clusters[i]))
 		}
 	}
+
 	gauge("hosts", "Known hosts.", func(c *ClusterStatus) any { return len(c.Hosts) })
 	gauge("hosts_connected", "Connected hosts.", func(c *ClusterStatus) any { return c.Connected() })
 	gauge("groups", "Groups in which the arbitrator votes.", func(c *ClusterStatus) any { return c.Data.Groups })
 	gauge("groups_async", "Groups that need the arbitrator to commit.", func(c *ClusterStatus) any { return c.Data.Async })
 	gauge("groups_leaderless", "Groups whose elections keep failing.", func(c *ClusterStatus) any { return c.Data.Leaderless })
-	gauge("last_failover_time_seconds", "Unix time of the last failover; 0 if none since the arbitrator started.", func(c *ClusterStatus) any {
-		if c.LastFailover == nil {
-			return 0
-		}
-		return c.LastFailover.Unix()
-	})
+	gauge("last_failover_time_seconds", "Unix time of the last failover; 0 if none since the arbitrator started.",
+		func(c *ClusterStatus) any {
+			if c.LastFailover == nil {
+				return 0
+			}
+			return c.LastFailover.Unix()
+		})
 }
 
 // Findings returns the problems of the arbitrator and of its clusters' connections to it, each with
@@ -332,17 +354,20 @@ func (st Status) Findings() []alarm.Finding {
 	add := func(code alarm.Code, object, description, action string) {
 		out = append(out, alarm.Finding{Code: code, Object: object, Description: description, Action: action})
 	}
+
 	const freeSpaceAdvice = "free space on the disk of the data directory, but delete nothing in it, or enlarge the disk; the arbitrator recovers automatically"
 	switch st.Disk.State {
 	case DiskOK:
 	case DiskFull:
 		add(alarm.DiskFull, "arbitrator", "disk is full: voting continues by overwriting old records", freeSpaceAdvice)
 	case DiskStuck:
-		add(alarm.DiskFull, "arbitrator", "disk is full: requests that need a disk sync get no response", freeSpaceAdvice+", and clusters in sync do not need it meanwhile")
+		add(alarm.DiskFull, "arbitrator", "disk is full: requests that need a disk sync get no response",
+			freeSpaceAdvice+", and clusters in sync do not need it meanwhile")
 	default:
 		add(alarm.DiskHung, "arbitrator", "disk is not responding: "+st.Disk.String(),
 			"check dmesg and the underlying storage; clusters in sync do not need the arbitrator meanwhile")
 	}
+
 	if st.Storage != mounts.Durable {
 		add(alarm.VolatileStorage, "arbitrator", "its data directory is "+st.Storage.String(), mounts.VolatileAction)
 	}
@@ -350,6 +375,7 @@ func (st Status) Findings() []alarm.Finding {
 		add(alarm.ArbitratorRefuses, "arbitrator", limit+"; existing votes are not affected",
 			"remove clusters that have left (tarbitrator forget), or move some clusters to another arbitrator (ALTER CLUSTER SET arbitrator)")
 	}
+
 	out = append(out, st.AlertFindings...)
 	out = append(out, st.staleFindings()...)
 	for i := range st.Clusters {
@@ -376,7 +402,8 @@ func (st *Status) reachedLimit() string {
 		return fmt.Sprintf("the limit of %d clusters is reached", len(st.Clusters))
 	case len(st.Clusters) > 0 && st.Budget.Limit > 0 && st.Budget.Full():
 		most := slices.MaxFunc(st.Clusters, func(a, b ClusterStatus) int { return a.Replicas + a.Retired - b.Replicas - b.Retired })
-		return fmt.Sprintf("the capacity for vote records is exhausted, and cluster %d uses the most: new databases get no arbitrator vote", most.Cluster)
+		return fmt.Sprintf("the capacity for vote records is exhausted, and cluster %d uses the most: new databases get no arbitrator vote",
+			most.Cluster)
 	}
 	return ""
 }
@@ -391,6 +418,7 @@ func (c *ClusterStatus) silenceFindings() []alarm.Finding {
 		}
 		endPoints = append(endPoints, h.EndPoint)
 	}
+
 	number := fmt.Sprint(uint64(c.Cluster))
 	return []alarm.Finding{{
 		Code: alarm.ClusterSilent, Object: "cluster " + number,
@@ -409,6 +437,7 @@ func (c *ClusterStatus) findings() (out []alarm.Finding) {
 	if len(c.Hosts) < 2 {
 		return nil // a vote is for two hosts, so the enrolment is incomplete
 	}
+
 	out = c.silenceFindings()
 	awaited := !slices.ContainsFunc(c.Hosts, func(h HostStatus) bool { return !h.Awaited })
 	if c.Tainted > 0 && !c.Stale && !awaited {
@@ -418,6 +447,7 @@ func (c *ClusterStatus) findings() (out []alarm.Finding) {
 			Action:      "keep both data hosts of that cluster up: they enrol new records automatically",
 		})
 	}
+
 	for _, h := range c.Hosts {
 		f := alarm.Finding{Object: fmt.Sprintf("dnode %d of cluster %d", h.Host, c.Cluster)}
 		switch {

@@ -107,6 +107,7 @@ func OpenStore(fs wal.FS, opt wal.Options) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open vote store: %w", err)
 	}
+
 	s := &Store{log: log, slots: make(map[Key]id.Group), next: identitySlot + 1}
 	s.disk, _ = fs.(wal.SpaceReporter)
 	s.mu.clusters, s.mu.unsaved = make(map[id.Cluster]*knownCluster), make(map[id.Cluster]bool)
@@ -128,6 +129,7 @@ func (s *Store) load() error {
 	if len(groups) > 0 && s.uuid.IsZero() {
 		return errors.New("vote store: found records but no identity")
 	}
+
 	used := make(map[id.Group]bool, len(groups))
 	for _, g := range groups {
 		used[g.Group] = true
@@ -138,14 +140,17 @@ func (s *Store) load() error {
 	for i := range s.survivors {
 		s.markLost(&s.survivors[i])
 	}
+
 	for slot := identitySlot + 1; slot < s.next; slot++ {
 		if !used[slot] {
 			s.free = append(s.free, slot)
 		}
 	}
+
 	if !s.uuid.IsZero() {
 		return nil
 	}
+
 	s.newIdentity()
 	if err := s.write([]wal.Op{s.identityOp()}); err != nil {
 		return fmt.Errorf("write identity: %w", err)
@@ -165,6 +170,7 @@ func (s *Store) Reinitialize() error {
 			ops = append(ops, wal.Op{Group: g.Group, Drop: true})
 		}
 	}
+
 	if err := s.write(ops); err != nil {
 		return fmt.Errorf("reinitialize: %w", err)
 	}
@@ -224,12 +230,16 @@ func (s *Store) Ops(w Write) []wal.Op {
 		rec := &w.Records[i]
 		ops = append(ops, wal.Op{Group: s.slot(rec.Key), Meta: appendRecord(nil, rec)})
 	}
+
 	for _, k := range w.Removed {
 		ops = append(ops, wal.Op{Group: s.slots[k], Drop: true})
 		s.free = append(s.free, s.slots[k])
 		delete(s.slots, k)
 		s.countRecords(k.Cluster, -1)
 	}
+
+	// The generation is written last. A crash may keep only a prefix of the operations, and the generation must
+	// not count a Write that is incomplete.
 	s.generation = w.Seq
 	return append(ops, s.identityOp())
 }
@@ -284,6 +294,7 @@ type HostInfo struct {
 func (s *Store) Lookup(addr string, of id.Cluster) (info HostInfo, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+
 	for _, c := range slices.Sorted(maps.Keys(s.mu.clusters)) {
 		if of != 0 && of != c {
 			continue
@@ -297,6 +308,7 @@ func (s *Store) Lookup(addr string, of id.Cluster) (info HostInfo, ok bool) {
 	if !ok {
 		return info, false
 	}
+
 	for n, m := range s.mu.clusters[info.Cluster].hosts {
 		if n != info.Dnode && m.Addr != "" {
 			info.Others = append(info.Others, m.Addr)
@@ -379,6 +391,7 @@ func (s *Store) recordHostLocked(k *knownCluster, r peer.Remote) bool {
 	if known && m.UUID == r.UUID && m.Addr == r.Addr {
 		return false
 	}
+
 	if m.UUID != r.UUID {
 		m = KnownHost{UUID: r.UUID, Seen: peer.LastSeen{Start: r.Start, Highest: r.Start.Sequence}}
 	}

@@ -48,6 +48,7 @@ func appendCluster(b []byte, c id.Cluster, k *knownCluster) []byte {
 	keys := k.newest()
 	b = binary.AppendUvarint(b, uint64(keys.SecretVersion))
 	b = append(append(b, keys.Newest[:]...), keys.Former[:]...)
+
 	b = binary.AppendUvarint(b, uint64(len(k.hosts)))
 	for _, host := range slices.Sorted(maps.Keys(k.hosts)) {
 		m := k.hosts[host]
@@ -98,6 +99,7 @@ func appendRecord(b []byte, r *Record) []byte {
 	if r.Range {
 		flags |= recordRange
 	}
+
 	b = append(b, slotRecord, flags)
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Cluster))
 	for _, v := range [...]uint64{
@@ -106,6 +108,7 @@ func appendRecord(b []byte, r *Record) []byte {
 	} {
 		b = binary.AppendUvarint(b, v)
 	}
+
 	for _, run := range r.Runs {
 		b = binary.AppendUvarint(b, uint64(run.First))
 		b = binary.AppendUvarint(b, uint64(run.Term))
@@ -124,10 +127,12 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 		d.Fill(s.key[:])
 		s.uuid = s.key.UUID()
 		s.generation = d.Uint64()
+
 	case slotCluster:
 		c, k := d.cluster()
 		k.slot = slot
 		s.mu.clusters[c] = k
+
 	case slotRecord:
 		rec := d.record()
 		d.Fail(rec.Check())
@@ -136,6 +141,7 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 		}
 		s.slots[rec.Key] = slot
 		s.records = append(s.records, rec)
+
 	case slotSurvivor:
 		x := d.survivor()
 		if _, duplicate := s.slots[Key{Cluster: x.Cluster}]; duplicate {
@@ -143,6 +149,7 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 		}
 		s.slots[Key{Cluster: x.Cluster}] = slot
 		s.survivors = append(s.survivors, x)
+
 	case slotStarts:
 		var err error
 		if s.starts, err = peer.DecodeLineage(d.Rest()); err != nil || s.startsSlot != 0 {
@@ -150,6 +157,7 @@ func (s *Store) read(slot id.Group, meta []byte) error {
 		}
 		s.startsSlot = slot
 		return nil
+
 	default:
 		d.Fail(fmt.Errorf("unknown kind %d", kind))
 	}
@@ -165,6 +173,7 @@ func (d *metaReader) cluster() (id.Cluster, *knownCluster) {
 	k.keys.SecretVersion = uint32(min(d.Uvarint(), math.MaxUint32))
 	d.Fill(k.keys.Newest[:])
 	d.Fill(k.keys.Former[:])
+
 	// A host takes at least 29 bytes: a UUID (16), a nonce (8), an address length and four varints.
 	for range d.Count(maxHostsPerCluster, 29) {
 		host := id.Host(d.Uvarint())
@@ -195,6 +204,7 @@ func (d *metaReader) record() Record {
 	r.Group, r.Replica = id.Group(d.Uvarint()), id.Replica(d.Uvarint())
 	r.Term, r.Vote = id.Term(d.Uvarint()), id.Replica(d.Uvarint())
 	r.Commit, r.CommitTerm, r.Last = id.Index(d.Uvarint()), id.Term(d.Uvarint()), id.Index(d.Uvarint())
+
 	if n := d.Count(recordRuns, 2); n > 0 {
 		r.Runs = make([]peer.Run, n)
 		for i := range r.Runs {

@@ -42,6 +42,7 @@ func (s *Store) Lineage() peer.Lineage { return s.starts }
 func (s *Store) Verify(clusterID id.Cluster, directory id.UUID, lineage peer.Lineage) (newlyStale bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	cluster := s.mu.clusters[clusterID]
 	if cluster == nil {
 		return false, nil
@@ -49,16 +50,19 @@ func (s *Store) Verify(clusterID id.Cluster, directory id.UUID, lineage peer.Lin
 	if cluster.lostDirectory == directory && cluster.lostNonce == lineage.Nonce && !directory.IsZero() {
 		return false, errors.New(peer.AbandonedPrefix + " --other-survivor-is-lost: another host was recovered in its place")
 	}
+
 	for dnode, host := range cluster.hosts {
 		if host.UUID != directory {
 			continue
 		}
+
 		seen, err := host.Seen.Verify(lineage)
 		if err != nil {
 			newlyStale, host.Stale = !host.Stale, true
 			cluster.hosts[dnode] = host
 			return newlyStale, err
 		}
+
 		if seen != host.Seen {
 			s.mu.unsaved[clusterID] = true
 		}
@@ -73,10 +77,12 @@ func (s *Store) Verify(clusterID id.Cluster, directory id.UUID, lineage peer.Lin
 func (s *Store) RecordSequence(from peer.Remote, sequence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	k := s.mu.clusters[from.Cluster]
 	if k == nil {
 		return
 	}
+
 	if s.recordHostLocked(k, from) {
 		s.mu.unsaved[from.Cluster] = true
 	}
@@ -91,6 +97,7 @@ func (s *Store) RecordSequence(from peer.Remote, sequence uint64) {
 func (s *Store) TakeUnsavedHosts() []wal.Op {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if len(s.mu.unsaved) == 0 {
 		return nil
 	}
