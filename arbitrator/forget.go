@@ -40,7 +40,8 @@ func (s *Server) Forget(ctx context.Context, c id.Cluster, force bool) error {
 	var refusal error
 	durable := make(chan struct{})
 	err := s.inLoop(ctx, func() {
-		if refusal = s.checkForget(c, force); refusal != nil {
+		refusal = s.checkForget(c, force)
+		if refusal != nil {
 			return
 		}
 

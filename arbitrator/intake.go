@@ -89,7 +89,8 @@ func (in *intake) offer(f frame) (space <-chan struct{}) {
 
 	// The message limits do not apply to an empty queue. Otherwise a large frame would block its connection
 	// forever.
-	if len(q.frames) >= maxFrames || q.queued > 0 && (q.queued+len(f.messages) > maxClusterQueued || in.mu.totalQueued > maxTotalQueued) {
+	overLimit := q.queued+len(f.messages) > maxClusterQueued || in.mu.totalQueued > maxTotalQueued
+	if len(q.frames) >= maxFrames || q.queued > 0 && overLimit {
 		return q.space.Watch()
 	}
 
@@ -139,7 +140,8 @@ func (q *queue) take(out []frame, left int) []frame {
 		out = append(out, frame{f.remote, f.messages[:n]})
 		left -= n
 		q.queued -= n
-		if f.messages = f.messages[n:]; len(f.messages) == 0 {
+		f.messages = f.messages[n:]
+		if len(f.messages) == 0 {
 			q.frames = q.frames[1:]
 		}
 	}

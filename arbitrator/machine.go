@@ -168,7 +168,8 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 
 	// Pulses and probes share any Write that is needed anyway. On their own, they get at most one Write per
 	// PulseDelay (R19).
-	if m.write || m.deferred && now >= m.deferUntil {
+	deferredDue := m.deferred && now >= m.deferUntil
+	if m.write || deferredDue {
 		m.write, m.deferred, m.deferUntil = true, false, now+m.cfg.PulseDelay
 	}
 
@@ -265,7 +266,9 @@ func (m *Machine) electionTimeout(c id.Cluster) time.Duration {
 // setLease grants or ends a lease, as requested by the leader of the current term. Leases are not
 // stored: losing one may cost an election, but never data (R26).
 func (r *replica) setLease(now, length time.Duration, from id.UUID, wanted bool) {
-	if r.leaseUntil, r.leaseFrom = 0, from; wanted {
+	r.leaseFrom = from
+	r.leaseUntil = 0
+	if wanted {
 		r.leaseUntil = now + length
 	}
 }

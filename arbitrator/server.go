@@ -237,7 +237,8 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 		case <-s.synced:
 			events = s.collectSynced(events)
 		case <-ready:
-			if events = s.receive(events); len(events) == 0 {
+			events = s.receive(events)
+			if len(events) == 0 {
 				continue
 			}
 		}
@@ -369,8 +370,13 @@ func otherHosts(links []peer.Link, except peer.Remote) (list []ConnectedHost) {
 // enrolment, a retirement or a forced recovery.
 func (s *Server) createsState(messages []peer.Message) bool {
 	return slices.ContainsFunc(messages, func(m peer.Message) bool {
-		return (m.Kind == peer.KindEnroll || m.Kind == peer.KindRetire) && m.Enroll.Witness == s.store.UUID() ||
-			m.Kind == peer.KindRecoveryRequest && m.RecoveryRequest.Witness == s.store.UUID()
+		switch m.Kind {
+		case peer.KindEnroll, peer.KindRetire:
+			return m.Enroll.Witness == s.store.UUID()
+		case peer.KindRecoveryRequest:
+			return m.RecoveryRequest.Witness == s.store.UUID()
+		}
+		return false
 	})
 }
 

@@ -355,7 +355,8 @@ func (st Status) Findings() []alarm.Finding {
 		out = append(out, alarm.Finding{Code: code, Object: object, Description: description, Action: action})
 	}
 
-	const freeSpaceAdvice = "free space on the disk of the data directory, but delete nothing in it, or enlarge the disk; the arbitrator recovers automatically"
+	const freeSpaceAdvice = "free space on the disk of the data directory, but delete nothing in it, or enlarge the disk; " +
+		"the arbitrator recovers automatically"
 	switch st.Disk.State {
 	case DiskOK:
 	case DiskFull:
@@ -373,7 +374,8 @@ func (st Status) Findings() []alarm.Finding {
 	}
 	if limit := st.reachedLimit(); limit != "" {
 		add(alarm.ArbitratorRefuses, "arbitrator", limit+"; existing votes are not affected",
-			"remove clusters that have left (tarbitrator forget), or move some clusters to another arbitrator (ALTER CLUSTER SET arbitrator)")
+			"remove clusters that have left (tarbitrator forget), "+
+				"or move some clusters to another arbitrator (ALTER CLUSTER SET arbitrator)")
 	}
 
 	out = append(out, st.AlertFindings...)
@@ -391,7 +393,8 @@ func (st *Status) staleFindings() []alarm.Finding {
 	}
 	return []alarm.Finding{{
 		Code: alarm.StaleDirectory, Object: "arbitrator", Description: "data directory is stale and may have lost votes: hosts refuse it",
-		Action: "wait until hosts of all its clusters have refused it: it then reinitializes automatically; if the alarm persists, stop the arbitrator, move the contents of its directory aside and start it again",
+		Action: "wait until hosts of all its clusters have refused it: it then reinitializes automatically; " +
+			"if the alarm persists, stop the arbitrator, move the contents of its directory aside and start it again",
 	}}
 }
 
@@ -402,7 +405,8 @@ func (st *Status) reachedLimit() string {
 		return fmt.Sprintf("the limit of %d clusters is reached", len(st.Clusters))
 	case len(st.Clusters) > 0 && st.Budget.Limit > 0 && st.Budget.Full():
 		most := slices.MaxFunc(st.Clusters, func(a, b ClusterStatus) int { return a.Replicas + a.Retired - b.Replicas - b.Retired })
-		return fmt.Sprintf("the capacity for vote records is exhausted, and cluster %d uses the most: new databases get no arbitrator vote",
+		return fmt.Sprintf("the capacity for vote records is exhausted, and cluster %d uses the most: "+
+			"new databases get no arbitrator vote",
 			most.Cluster)
 	}
 	return ""
@@ -453,7 +457,8 @@ func (c *ClusterStatus) findings() (out []alarm.Finding) {
 		switch {
 		case h.Stale:
 			f.Code, f.Description = alarm.StaleDirectory, "the data directory at "+h.EndPoint+" is stale and is refused"
-			f.Action = "stop that host and restore its current data directory from the disk or machine that has it; only if that is permanently lost, see the alarms of the other host"
+			f.Action = "stop that host and restore its current data directory from the disk or machine that has it; " +
+				"only if that is permanently lost, see the alarms of the other host"
 		case h.Connected, h.Refuses, h.Awaited:
 			continue
 		default:

@@ -407,7 +407,8 @@ func (s *Store) recordHostLocked(k *knownCluster, r peer.Remote) bool {
 // shown to operators of other clusters.
 func isEndPoint(addr string) bool {
 	invalid := func(r rune) bool {
-		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_:[]%", r)
+		allowed := unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune(".-_:[]%", r)
+		return r > unicode.MaxASCII || !allowed
 	}
 	return addr != "" && len(addr) <= maxAddr && !strings.ContainsFunc(addr, invalid)
 }
