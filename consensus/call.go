@@ -44,6 +44,7 @@ func (r *replies) register(on *replica) (uint64, chan outcome) {
 	out := make(chan outcome, 1)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.mu.last++
 	if r.mu.ended {
 		out <- outcome{err: core.ErrStopped}
@@ -99,6 +100,7 @@ func (h *Host) halt(e core.Halt) {
 	if r == nil {
 		return
 	}
+
 	r.end()
 	h.replies.mu.Lock()
 	defer h.replies.mu.Unlock()
@@ -127,12 +129,14 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 	if r == nil {
 		return nil, core.ErrNoGroup
 	}
+
 	start := time.Now()
 	ticket, out := h.replies.register(r)
 	if err := h.inbox.propose(g, ticket, data); err != nil {
 		h.replies.take(ticket)
 		return nil, err
 	}
+
 	select {
 	case o := <-out:
 		if o.err == nil {
@@ -152,6 +156,7 @@ func (h *Host) ConfirmCopies(ctx context.Context, g id.Group) error {
 	if p := h.placement.Load(); p == nil || p.DegradeAfter[g] == 0 {
 		return nil
 	}
+
 	err := h.request(ctx, g, func(ticket uint64) core.Event { return core.ConfirmCopies{Group: g, Ticket: ticket} })
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
@@ -189,6 +194,7 @@ func (h *Host) wait(ctx context.Context, r *replica, event func(ticket uint64) c
 		h.replies.take(ticket)
 		return core.ErrStopped
 	}
+
 	select {
 	case o := <-out:
 		return o.err
@@ -245,8 +251,10 @@ func (h *Host) HandOver(ctx context.Context) error {
 	if err := h.do(ctx, core.Stopping{}); err != nil {
 		return err
 	}
+
 	left := h.numLed()
 	for left > 0 && ctx.Err() == nil {
+		// Watch before counting. Otherwise a transfer that completes in between would not end the wait.
 		changed := h.Changed()
 		if left = h.numLed(); left == 0 {
 			break
@@ -256,6 +264,9 @@ func (h *Host) HandOver(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
+
+	// The peers learn of the shutdown even if the transfers have timed out, so that they need not wait for an
+	// election timeout (R32).
 	if err := h.do(context.WithoutCancel(ctx), core.Leaving{}); err != nil {
 		return err
 	}
@@ -284,6 +295,7 @@ func (h *Host) CheckHealth(ctx context.Context) (core.HealthReport, error) {
 	if !h.inbox.put(core.HealthCheck{Ticket: ticket}) {
 		return core.HealthReport{}, core.ErrStopped
 	}
+
 	select {
 	case o := <-out:
 		report, _ := o.result.(core.HealthReport)

@@ -71,10 +71,12 @@ func (h *Host) Committed(ctx context.Context, g id.Group, after id.Index, bytes 
 	if r == nil {
 		return nil, ErrNoGroup
 	}
+
 	last, err := r.appliedBeyond(ctx, after)
 	if err != nil {
 		return nil, err
 	}
+
 	entries, err := core.ReadEntries(h.wal, g, after, last, uint64(bytes))
 	switch {
 	case errors.Is(err, wal.ErrCompacted):
@@ -104,6 +106,7 @@ func (r *replica) appliedBeyond(ctx context.Context, index id.Index) (id.Index, 
 			return 0, context.Cause(ctx)
 		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return max(r.attached, r.mu.applied), nil
@@ -126,6 +129,7 @@ func (h *Host) CommittedAnywhere(ctx context.Context, g id.Group, after id.Index
 	if !errors.Is(err, ErrLogCompacted) {
 		return entries, err
 	}
+
 	for _, member := range h.otherMembers(g) {
 		if entries, err = h.readRemoteLog(ctx, member, g, after, bytes); err == nil {
 			return entries, nil
@@ -167,9 +171,11 @@ func (h *Host) serveReadLog(ctx context.Context, from id.UUID, request []byte) (
 	if err := r.End(); err != nil {
 		return nil, fmt.Errorf("read a request for entries: %w", err)
 	}
+
 	if !slices.Contains(h.otherMembers(g), from) {
 		return nil, core.ErrNotMember
 	}
+
 	entries, err := h.Committed(ctx, g, after, int(bytes))
 	for _, e := range entries {
 		resp = append(appendUvarints(resp, uint64(e.Term), uint64(len(e.Data))), e.Data...)

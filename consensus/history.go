@@ -38,6 +38,7 @@ func (h *Host) History() History {
 func (h *Host) recordFailover(now time.Duration, e core.FailedOver) {
 	epoch := time.Now().Add(-now).UTC().Round(0)
 	e.At, e.Heard = epoch.Add(e.ElectedAt), epoch.Add(e.HeardAt)
+
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	list := &h.shared.history.Failovers

@@ -112,11 +112,13 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.replies.init()
 	h.shared.replicas = map[id.Group]*replica{}
 	h.shared.heard = map[id.UUID]time.Duration{}
+
 	h.machine = core.NewMachine(conf, self, log)
 	h.shared.health = h.machine.Health()
 	h.toFetch = make(chan core.Fetch, numFetchers)
 	h.diverged = make(chan *DivergedError, 1)
 	h.limiter.bytesPerSecond = conf.SnapshotBytesPerSecond
+
 	for range applyWorkers + 1 {
 		h.workers = append(h.workers, newWorker(h))
 	}
@@ -177,12 +179,15 @@ func (h *Host) Run(ctx context.Context) error {
 	}
 	workers.Go(func() error { h.runCheckpoints(work); return nil })
 	workers.Go(func() error { h.closeIdleSnapshots(work); return nil })
+
+	// The workers have a context of their own, so that they stop only after the loop, which gives them their jobs.
 	h.loop(ctx)
 	stop()
 	for _, w := range h.workers {
 		w.ready.Wake()
 	}
 	_ = workers.Wait() // workers report through the inbox and return nil
+
 	h.checkpointAtStop(context.WithoutCancel(ctx))
 	h.end()
 	return context.Cause(ctx)
@@ -202,6 +207,7 @@ func (h *Host) loop(ctx context.Context) {
 			timer.Reset(loop.UntilTick(ctx, h.conf.Tick))
 			ticked = true
 		}
+
 		events, after := h.inbox.take()
 		if ticked {
 			events = append(events, core.Tick{})
@@ -220,8 +226,10 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.release(w.Seq)
 		}
 	}
+
 	now := time.Since(h.start)
 	effects := h.machine.Step(now, events)
+
 	lastSeq := uint64(0)
 	changed := false
 	for _, e := range effects {
@@ -280,9 +288,11 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.recordDeposition(e)
 		}
 	}
+
 	if ticked || changed || len(after) > 0 {
 		h.publish(now, changed)
 	}
+
 	for _, done := range after {
 		if lastSeq > 0 {
 			h.barriers = append(h.barriers, barrier{seq: lastSeq, done: done})
@@ -319,6 +329,7 @@ func (h *Host) publish(now time.Duration, changed bool) {
 	statuses := h.machine.Status()
 	h.diskSlow.Store(h.machine.DiskSlow())
 	h.transfers.addTo(statuses)
+
 	h.shared.Lock()
 	h.shared.ticked = now
 	h.shared.statuses = statuses
@@ -327,6 +338,7 @@ func (h *Host) publish(now time.Duration, changed bool) {
 	h.shared.heartbeats = h.machine.HeartbeatStats()
 	maps.Insert(h.shared.heard, h.machine.Heard())
 	h.shared.Unlock()
+
 	if changed {
 		h.changed.Notify()
 	}
@@ -373,9 +385,11 @@ func (h *Host) end() {
 	h.shared.ended = true
 	h.shared.Unlock()
 	h.changed.Notify()
+
 	for _, r := range replicas {
 		r.close(h.log)
 	}
+
 	h.replies.end()
 	for _, b := range h.barriers {
 		close(b.done)
@@ -392,6 +406,7 @@ func (h *Host) do(ctx context.Context, e core.Event) error {
 	if !h.inbox.putThen(e, done) {
 		return core.ErrStopped
 	}
+
 	select {
 	case <-done:
 		return h.stopped()
@@ -430,6 +445,7 @@ func (h *Host) Create(ctx context.Context, spec GroupSpec, sm StateMachine) erro
 // startReplica registers the group's state machine and then submits e, which starts the replica.
 func (h *Host) startReplica(ctx context.Context, g id.Group, sm StateMachine, e core.Event) error {
 	r := newReplica(g, sm)
+
 	h.shared.Lock()
 	if h.shared.ended || h.shared.replicas[g] != nil {
 		ended := h.shared.ended
@@ -441,6 +457,7 @@ func (h *Host) startReplica(ctx context.Context, g id.Group, sm StateMachine, e 
 	}
 	h.shared.replicas[g] = r
 	h.shared.Unlock()
+
 	return h.do(ctx, e)
 }
 
@@ -463,6 +480,7 @@ func (h *Host) Detach(ctx context.Context, g id.Group) error {
 	if err := h.do(ctx, core.Sync{}); err != nil {
 		return err
 	}
+
 	flushed := make(flushJob) // a queued job must not reach the next state machine
 	h.workerOf(g).add(flushed)
 	select {
@@ -470,6 +488,7 @@ func (h *Host) Detach(ctx context.Context, g id.Group) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	h.closeReplica(g)
 	return nil
 }

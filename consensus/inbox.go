@@ -53,6 +53,7 @@ func (b *inbox) putThen(e core.Event, done chan struct{}) bool {
 	if b.mu.closed {
 		return false
 	}
+
 	b.mu.events = append(b.mu.events, e)
 	if done != nil {
 		b.mu.after = append(b.mu.after, done)
@@ -71,6 +72,7 @@ func (b *inbox) putFrame(e core.Event) {
 	if b.mu.closed {
 		return
 	}
+
 	b.mu.frames++
 	b.mu.events = append(b.mu.events, e)
 	b.ready.Wake()
@@ -86,6 +88,7 @@ func (b *inbox) propose(g id.Group, ticket uint64, data []byte) error {
 	case b.mu.waiting >= maxProposals:
 		return core.ErrBusy
 	}
+
 	b.mu.waiting++
 	at, ok := b.mu.proposals[g]
 	if !ok {
@@ -93,6 +96,7 @@ func (b *inbox) propose(g id.Group, ticket uint64, data []byte) error {
 		b.mu.proposals[g] = at
 		b.mu.events = append(b.mu.events, &core.Propose{Group: g})
 	}
+
 	p := b.mu.events[at].(*core.Propose)
 	p.Tickets = append(p.Tickets, ticket)
 	p.Data = append(p.Data, data)
@@ -109,6 +113,7 @@ func (b *inbox) take() ([]core.Event, []chan struct{}) {
 	b.mu.frames, b.mu.waiting = 0, 0
 	clear(b.mu.proposals)
 	b.notFull.Broadcast()
+
 	for i, e := range events {
 		if p, ok := e.(*core.Propose); ok {
 			events[i] = *p

@@ -102,6 +102,7 @@ func (l *rateLimiter) takeWork(workBytes, sentBytes int, profile rateProfile) ti
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.adjustLocked(now)
+
 	if profile == urgentProfile {
 		l.mu.urgentAt = now
 	}
@@ -109,10 +110,12 @@ func (l *rateLimiter) takeWork(workBytes, sentBytes int, profile rateProfile) ti
 	if profile == urgentProfile || now.Sub(l.mu.urgentAt) >= baselineDelay {
 		l.mu.profile = profile
 	}
+
 	if l.mu.rate == 0 {
 		l.mu.rate, l.mu.bucket = l.mu.profile.initialRate, rate.Bucket{}
 		l.mu.bucket.Take(now, rateCredit) // a new transfer has no time to make up for
 	}
+
 	// The bucket counts time: n bytes cost n/rate seconds, so 1 MB at 10 MB/s costs 100 ms. The
 	// caller waits for the remaining cost of earlier chunks. Its own chunk delays the next caller.
 	delay := l.mu.bucket.Debt(now) - rateCredit
@@ -147,6 +150,7 @@ func profileFor(s Status) rateProfile {
 			return urgentProfile
 		}
 	}
+
 	if voters < 2 {
 		return urgentProfile
 	}
@@ -184,19 +188,23 @@ func (l *rateLimiter) adjustLocked(now time.Time) {
 	if now.Sub(w.since) < rateWindow {
 		return
 	}
+
 	// latency is the measure of rateLimiter, in seconds. Writes of 2 ms each give 2 ms. Fifty
 	// of them and one stall of 100 ms give (50·2² + 100²) / 200 = 51 ms.
 	var latency float64
 	if w.sum > 0 {
 		latency = w.squares / w.sum
 	}
+
 	profile, ceiling := l.mu.profile, ordinaryRate
 	if profile == urgentProfile {
 		throughput := w.workBytes / now.Sub(w.since).Seconds()
 		ceiling = max(ceiling, 2*throughput)
 	}
+
 	w.since, w.sum, w.squares = now, 0, 0
 	w.workBytes, l.mu.exhausted = 0, false
+
 	switch {
 	case now.Sub(l.mu.sent) >= baselineDelay:
 		// No transfer is running, so this window shows the normal write latency.

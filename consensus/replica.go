@@ -107,6 +107,7 @@ func (r *replica) expectApplied(index id.Index, out chan<- outcome) {
 func (r *replica) advanceApplied(entries []Entry, results []any, last id.Index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for i, e := range entries {
 		p, ok := r.mu.proposals[e.Index]
 		if !ok {
@@ -119,6 +120,7 @@ func (r *replica) advanceApplied(entries []Entry, results []any, last id.Index) 
 			p.out <- outcome{err: ErrLost}
 		}
 	}
+
 	if len(entries) < int(last-r.mu.applied) { // some entries had no data for sm
 		for index, p := range r.mu.proposals {
 			if index <= last {
@@ -127,6 +129,7 @@ func (r *replica) advanceApplied(entries []Entry, results []any, last id.Index) 
 			}
 		}
 	}
+
 	r.mu.applied = last
 	r.mu.readers = slices.DeleteFunc(r.mu.readers, func(w reader) bool {
 		if w.index <= last {
@@ -157,6 +160,7 @@ func (r *replica) end() {
 	readers := r.mu.readers
 	r.mu.readers = nil
 	r.mu.Unlock()
+
 	r.failProposals()
 	for _, w := range readers {
 		w.out <- outcome{err: core.ErrStopped}
@@ -171,6 +175,7 @@ func (r *replica) close(log *slog.Logger) {
 			log.Error("snapshot did not close cleanly", "group", r.group, "err", err)
 		}
 	}
+
 	r.busy.Lock() // wait for running calls into sm
 	defer r.busy.Unlock()
 	if err := r.sm.Close(); err != nil {
@@ -215,10 +220,12 @@ func (w *worker) run(ctx context.Context) {
 			return
 		case <-w.ready:
 		}
+
 		w.mu.Lock()
 		jobs := w.mu.jobs
 		w.mu.jobs = nil
 		w.mu.Unlock()
+
 		for _, e := range jobs {
 			switch e := e.(type) {
 			case core.Apply:
@@ -241,6 +248,7 @@ func (w *worker) apply(a core.Apply) {
 	if r == nil {
 		return
 	}
+
 	// Hold busy until the result is in the inbox. Otherwise the result could be attributed to a
 	// later replica of the same group.
 	r.busy.RLock()
@@ -248,12 +256,14 @@ func (w *worker) apply(a core.Apply) {
 	if r.hasEnded() {
 		return
 	}
+
 	results, err := r.apply(a.Entries)
 	if err != nil {
 		w.host.inbox.put(core.Failed{Group: a.Group, Err: err})
 		r.end()
 		return
 	}
+
 	w.reportApplied(r, a.Index)
 	r.advanceApplied(a.Entries, results, a.Index)
 }
@@ -263,11 +273,13 @@ func (r *replica) apply(entries []Entry) (results []any, err error) {
 	if len(entries) == 0 {
 		return nil, nil
 	}
+
 	defer func() {
 		if p := recover(); p != nil { // one faulty group must not crash the host (R5)
 			err = fmt.Errorf("state machine: broken invariant: %v", p)
 		}
 	}()
+
 	results, err = r.sm.Apply(entries)
 	if err == nil && len(results) != len(entries) {
 		err = fmt.Errorf("state machine returned %d results for %d entries", len(results), len(entries))
@@ -301,6 +313,7 @@ func (h *Host) runCheckpoints(ctx context.Context) {
 func (h *Host) checkpoint(ctx context.Context, r *replica) {
 	r.busy.RLock()
 	defer r.busy.RUnlock()
+
 	r.mu.Lock()
 	applied := r.mu.applied
 	idle := r.mu.ended || applied <= r.checkpointed
@@ -308,6 +321,7 @@ func (h *Host) checkpoint(ctx context.Context, r *replica) {
 	if idle || ctx.Err() != nil {
 		return
 	}
+
 	// smApplied may be below applied: the state machine does not see elections or membership
 	// changes.
 	smApplied := r.sm.Applied()
@@ -338,6 +352,7 @@ func (h *Host) checkpointAtStop(ctx context.Context) {
 			events = append(events, core.Checkpointed{Group: r.group, Index: index})
 		}
 	}
+
 	for _, e := range h.machine.Step(time.Since(h.start), events) {
 		if w, ok := e.(core.Write); ok {
 			h.wal.Append(w.Seq, w.Ops)

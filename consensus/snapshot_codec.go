@@ -123,6 +123,7 @@ func (l chunkList) encode() []byte {
 	for _, x := range l.list {
 		size += len(x.data) + len(x.next) + 2*binary.MaxVarintLen32
 	}
+
 	b := make([]byte, 1, size)
 	if l.end {
 		b[0] = 1
@@ -173,6 +174,7 @@ func decodeChunks(b []byte) (chunkList, error) {
 	if err != nil {
 		return chunkList{}, err
 	}
+
 	d := unpack.From(b)
 	p := chunkList{end: d.Flags(1) != 0}
 	for len(d.Rest()) > 0 {
@@ -182,6 +184,7 @@ func decodeChunks(b []byte) (chunkList, error) {
 		}
 		p.list = append(p.list, x)
 	}
+
 	if !p.end && len(p.list) == 0 {
 		d.Fail(errors.New("response has neither a snapshot chunk nor an end marker"))
 	}

@@ -66,6 +66,7 @@ func (h *Host) fetch(ctx context.Context, f core.Fetch) {
 	} else {
 		log.Info("snapshot download complete", "index", meta.Index, "duration", time.Since(start))
 	}
+
 	disconnected := errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrBroken) || errors.Is(err, errNoResponse)
 	h.inbox.put(core.Fetched{Group: f.Group, Attempt: f.Attempt, Meta: meta, Err: err, Disconnected: disconnected})
 }
@@ -78,6 +79,7 @@ func (h *Host) downloadSnapshot(ctx context.Context, f core.Fetch) (SnapshotMeta
 	if r == nil {
 		return SnapshotMeta{}, core.ErrNoGroup
 	}
+
 	r.busy.RLock()
 	defer r.busy.RUnlock()
 	ctx, done, ok := r.fetchContext(ctx)
@@ -85,9 +87,11 @@ func (h *Host) downloadSnapshot(ctx context.Context, f core.Fetch) (SnapshotMeta
 		return SnapshotMeta{}, core.ErrStopped
 	}
 	defer done()
+
 	if meta, ok := r.finishedSnapshot(f); ok {
 		return meta, nil
 	}
+
 	base, err := r.snapshotBase(ctx, f)
 	if err != nil {
 		return SnapshotMeta{}, fmt.Errorf("prepare for a snapshot: %w", err)
@@ -96,6 +100,7 @@ func (h *Host) downloadSnapshot(ctx context.Context, f core.Fetch) (SnapshotMeta
 	if err != nil {
 		return SnapshotMeta{}, err
 	}
+
 	o, err := decodeOpenResponse(resp)
 	if err == nil && o.meta.Index <= f.Above {
 		err = fmt.Errorf("it ends at entry %d, but this replica already has entry %d", o.meta.Index, f.Above)
@@ -104,6 +109,7 @@ func (h *Host) downloadSnapshot(ctx context.Context, f core.Fetch) (SnapshotMeta
 		return SnapshotMeta{}, fmt.Errorf("open snapshot on host %s: %w", f.From.Short(), err)
 	}
 	h.inbox.put(core.Opened{Group: f.Group, Attempt: f.Attempt, Index: o.meta.Index})
+
 	var c IncomingSnapshot
 	err = r.guarded(func(sm Snapshotter) (err error) {
 		c, err = sm.Receive(o.snapshot, o.meta)
@@ -112,6 +118,7 @@ func (h *Host) downloadSnapshot(ctx context.Context, f core.Fetch) (SnapshotMeta
 	if err != nil {
 		return SnapshotMeta{}, fmt.Errorf("receive snapshot: %w", err)
 	}
+
 	err = h.receive(ctx, f, o, c)
 	if err := errors.Join(err, c.Close()); err != nil {
 		return SnapshotMeta{}, err
@@ -162,6 +169,7 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openResponse, c Inco
 	log.Info("snapshot download started", "bytes", o.bytes, "resumed", at.after != nil)
 	p := h.transfers.begin(f.Group, h.self, o.bytes)
 	defer p.end()
+
 	loggedAt := time.Now()
 	for end := false; !end; {
 		resp, err := h.fetchCall(ctx, f.From, callReadSnapshot, at.encode(), 0)
@@ -172,6 +180,7 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openResponse, c Inco
 		if err != nil {
 			return fmt.Errorf("read snapshot: %w", err)
 		}
+
 		for _, x := range got.list {
 			if err := c.Write(x.data, x.next); err != nil {
 				return fmt.Errorf("write snapshot: %w", err)
@@ -179,12 +188,14 @@ func (h *Host) receive(ctx context.Context, f core.Fetch, o openResponse, c Inco
 			p.add(len(x.data))
 			at.after = x.next
 		}
+
 		end = got.end
 		if time.Since(loggedAt) >= progressLogInterval {
 			loggedAt = time.Now()
 			log.Info("snapshot download in progress", "done", p.done.Load(), "bytes", o.bytes)
 		}
 	}
+
 	digestReq := readRequest{group: f.Group, snapshot: o.snapshot}
 	digest, err := h.fetchCall(ctx, f.From, callDigestSnapshot, digestReq.encode(), o.bytes)
 	if err != nil {
@@ -234,22 +245,26 @@ func (w *worker) install(e core.Install) {
 	if r == nil {
 		return
 	}
+
 	for _, s := range r.outgoingSnapshots() { // snapshots of the state that is being replaced
 		if err := s.close(); err != nil {
 			w.host.log.Error("snapshot did not close cleanly", "group", e.Group, "err", err)
 		}
 	}
+
 	r.busy.Lock()
 	defer r.busy.Unlock()
 	if r.hasEnded() {
 		return
 	}
+
 	err := r.guarded(func(sm Snapshotter) error { return sm.Install(e.Index) })
 	if err != nil {
 		w.host.inbox.put(core.Failed{Group: e.Group, Err: fmt.Errorf("install snapshot: %w", err)})
 		r.end()
 		return
 	}
+
 	w.reportApplied(r, e.Index)
 	r.failProposals() // the snapshot does not show the results of pending proposals
 	r.advanceApplied(nil, nil, e.Index)

@@ -82,6 +82,7 @@ func (s *outgoingSnapshot) use(ctx context.Context, f func(context.Context, Snap
 		return context.Cause(ctx)
 	}
 	defer func() { s.sem <- struct{}{} }()
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	s.mu.Lock()
@@ -91,6 +92,7 @@ func (s *outgoingSnapshot) use(ctx context.Context, f func(context.Context, Snap
 	if ended != nil {
 		return ended
 	}
+
 	return f(ctx, s.snap)
 }
 
@@ -129,6 +131,7 @@ func (s *outgoingSnapshot) close() error {
 	s.end(core.ErrNoSnapshot)
 	<-s.sem
 	defer func() { s.sem <- struct{}{} }()
+
 	if s.snap == nil {
 		return nil
 	}
@@ -159,20 +162,24 @@ func (h *Host) serveOpen(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	if err != nil {
 		return nil, fmt.Errorf("open snapshot: %w", err)
 	}
+
 	r := h.replica(o.group)
 	if r == nil {
 		return nil, core.ErrNoGroup
 	}
+
 	if s := r.outgoingFor(from); s != nil && s.meta.Index > o.above && s.base == o.base {
 		if ended, _ := s.state(); !ended {
 			return s.encode(), nil
 		}
 	}
+
 	ticket, out := h.replies.register(r)
 	if !h.inbox.put(core.RequestSnapshot{Group: o.group, For: from, Above: o.above, Base: o.base, Ticket: ticket}) {
 		h.replies.take(ticket)
 		return nil, core.ErrStopped
 	}
+
 	select {
 	case a := <-out:
 		if a.err != nil {
@@ -205,8 +212,10 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 	if r == nil {
 		return nil, core.ErrNoGroup
 	}
+
 	r.busy.RLock()
 	defer r.busy.RUnlock()
+
 	var snap Snapshot
 	err := r.guarded(func(sm Snapshotter) (err error) {
 		if incremental, ok := sm.(IncrementalSnapshotter); ok {
@@ -219,6 +228,7 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a snapshot of group %d: %w", c.Group, err)
 	}
+
 	s := &outgoingSnapshot{replica: r, receiver: c.For, base: c.Base, snap: snap, sem: make(chan struct{}, 1)}
 	s.meta, s.bytes = c.Meta, snap.Bytes()
 	s.pinner, _ = snap.(SpacePinner)
@@ -226,6 +236,7 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 	s.mu.idleSince = time.Now()
 	s.progress = w.host.transfers.begin(c.Group, c.For, s.bytes)
 	s.sem <- struct{}{}
+
 	old, ok := r.addOutgoing(s)
 	if !ok {
 		return nil, errors.Join(core.ErrStopped, s.close())
@@ -235,7 +246,9 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 			w.host.log.Error("snapshot did not close cleanly", "group", c.Group, "err", err)
 		}
 	}
-	w.host.log.Info("snapshot upload started", "group", c.Group, "peer", c.For.Short(), "index", c.Meta.Index, "bytes", s.bytes, "incremental", c.Base != "")
+
+	w.host.log.Info("snapshot upload started",
+		"group", c.Group, "peer", c.For.Short(), "index", c.Meta.Index, "bytes", s.bytes, "incremental", c.Base != "")
 	return s, nil
 }
 
@@ -263,17 +276,20 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	if err != nil {
 		return nil, err
 	}
+
 	var p chunkList
 	status, _ := h.Status(a.group)
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
 		// A request for the first chunk after earlier reads means that the receiver started over.
 		s.restarted = s.restarted || len(a.after) == 0 && s.furthest != nil
+
 		wait, began := time.Duration(0), time.Now()
 		for n := 0; n < maxResponseBytes && wait <= 0; {
 			advancing := bytes.Equal(a.after, s.furthest) // false if the receiver rereads chunks that it lost
 			if advancing {
 				s.resetIdleTimeout()
 			}
+
 			data, next, err := snap.Read(a.after)
 			if errors.Is(err, io.EOF) {
 				p.end = true
@@ -282,6 +298,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 			if err != nil {
 				return s.failed(fmt.Errorf("read a snapshot of group %d: %w", a.group, err))
 			}
+
 			if advancing {
 				s.furthest = next
 			}
@@ -289,10 +306,12 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 			n, a.after = n+len(data), next
 			s.progress.add(len(data))
 			wait = h.limiter.take(len(data), profileFor(status))
+
 			if time.Since(began) >= maxResponseTime {
 				break
 			}
 		}
+
 		if !s.respondedAt.IsZero() {
 			wait = max(wait, h.limiter.linkPause(began.Sub(s.respondedAt)))
 		}
@@ -303,6 +322,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	if err != nil {
 		return nil, toCallError(err)
 	}
+
 	if s.base != "" { // only then does the receiver expect compression
 		return compressChunks(p.encode()), nil
 	}
@@ -333,6 +353,7 @@ func (h *Host) dismiss(e core.Dismiss) {
 	if s == nil || s.meta.Index != e.Index {
 		return
 	}
+
 	log := h.log.With("group", e.Group, "peer", e.For.Short(), "index", e.Index)
 	if e.Err != nil {
 		log.Warn("snapshot upload cannot continue", "err", e.Err)
@@ -358,19 +379,24 @@ func (h *Host) closeIdleSnapshots(ctx context.Context) {
 func (h *Host) closeIfUnused(s *outgoingSnapshot) {
 	ended, idle := s.state()
 	if !ended && h.lowOnDisk.Load() && s.pinner != nil && s.pinner.PinsSpace() {
-		h.log.Warn("snapshot upload aborted to reclaim the disk space of deleted rows", "group", s.replica.group, "peer", s.receiver.Short(), "index", s.meta.Index)
+		h.log.Warn("snapshot upload aborted to reclaim the disk space of deleted rows",
+			"group", s.replica.group, "peer", s.receiver.Short(), "index", s.meta.Index)
 		ended = true
 	}
+
 	inUse := len(s.sem) == 0
 	if !ended && (inUse || idle < snapshotIdleTimeout) {
 		return
 	}
+
 	if err := s.close(); err != nil {
 		h.log.Error("snapshot did not close cleanly", "group", s.replica.group, "err", err)
 	}
 	if !ended {
-		h.log.Warn("snapshot upload aborted: the receiver is making no progress", "group", s.replica.group, "peer", s.receiver.Short(), "index", s.meta.Index)
+		h.log.Warn("snapshot upload aborted: the receiver is making no progress",
+			"group", s.replica.group, "peer", s.receiver.Short(), "index", s.meta.Index)
 	}
+
 	if s.replica.removeOutgoing(s) {
 		h.inbox.put(core.Release{Group: s.replica.group, For: s.receiver, Index: s.meta.Index})
 	}

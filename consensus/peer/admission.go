@@ -47,6 +47,7 @@ func (n *Net) decide(h *hello, self Identity) decision {
 	case self.Cluster != h.cluster:
 		return refuse(verdictOtherCluster)
 	}
+
 	version := min(h.secretVersion, self.SecretVersion)
 	n.mu.Lock()
 	admitted := n.secretAdmitsLocked(&self, version, h.uuid())
@@ -54,6 +55,7 @@ func (n *Net) decide(h *hello, self Identity) decision {
 	if !admitted {
 		return refuse(verdictOldSecret)
 	}
+
 	secret, _ := self.secret(version)
 	return decision{verdict: verdictMember, secret: secret, secretVersion: version}
 }
@@ -64,10 +66,12 @@ func (n *Net) decide(h *hello, self Identity) decision {
 // Without a common key, the host is rejected.
 func (n *Net) decideAsArbitrator(h *hello) decision {
 	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
+	// A host needs only Beats. It may open a connection for calls once its cluster is known.
 	mayCall := ok && h.class == classCalls
 	if h.class != Beats && !mayCall { // the other classes have far larger frames
 		return decision{verdict: verdictVersion}
 	}
+
 	if !ok && h.votes.Newest != (VotesKey{}) {
 		key, open := n.admission()
 		if !open {
@@ -75,6 +79,7 @@ func (n *Net) decideAsArbitrator(h *hello) decision {
 		}
 		return n.requireAdmissionKey(h, key, decision{verdict: verdictIntroduce, secretVersion: h.secretVersion, votes: h.votes.Newest})
 	}
+
 	key, former := h.votes.common(known)
 	switch {
 	case key == VotesKey{}:
@@ -128,18 +133,21 @@ func (n *Net) atConnLimit(h *hello) bool {
 	unknown := n.unknownCluster(h.cluster)
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if h.cluster == 0 {
 		return false // another unauthenticated connection is evicted
 	}
 	if n.mu.links[linkKey{h.cluster, h.uuid()}] != nil {
 		return false // it replaces its older connection
 	}
+
 	hosts := 0
 	for key := range n.mu.links {
 		if key.cluster == h.cluster {
 			hosts++
 		}
 	}
+
 	// A known cluster's first reservedHosts hosts ignore MaxConns, so other clusters cannot lock it out.
 	if !unknown && hosts < reservedHosts {
 		return false

@@ -131,6 +131,7 @@ func (s *calls) end() {
 		cancel(ErrBroken)
 	}
 	s.mu.Unlock()
+
 	if s.done != nil { // set only on a connection for calls
 		close(s.done)
 	}
@@ -151,6 +152,7 @@ func (c *conn) do(ctx context.Context, method string, req []byte) ([]byte, error
 	if err := context.Cause(ctx); err != nil {
 		return nil, fmt.Errorf("call %s: %w", method, err)
 	}
+
 	answer := make(chan outcome, 1)
 	s := &c.calls
 	s.mu.Lock()
@@ -166,8 +168,10 @@ func (c *conn) do(ctx context.Context, method string, req []byte) ([]byte, error
 	number := s.mu.last
 	s.mu.pending[number] = answer
 	s.mu.Unlock()
+
 	queued := &outgoing{kind: frameRequest, id: number, method: method, body: req}
 	c.queueBody(queued)
+
 	select {
 	case o := <-answer:
 		if o.err != nil {
@@ -212,6 +216,7 @@ func (c *conn) queueControl(s control) {
 func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 	buf, start := beginFrame(buf, o.kind)
 	buf = binary.AppendUvarint(buf, o.id)
+
 	chunk := o.body[o.sent:min(len(o.body), o.sent+chunkBytes)]
 	flags := byte(0)
 	if !o.begun {
@@ -221,6 +226,7 @@ func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 		flags |= chunkLast
 	}
 	buf = append(buf, flags)
+
 	if !o.begun {
 		if o.kind == frameRequest {
 			buf = append(buf, byte(len(o.method)))
@@ -233,6 +239,7 @@ func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 		}
 		buf = binary.AppendUvarint(buf, uint64(len(o.body)))
 	}
+
 	buf = append(buf, chunk...)
 	o.begun, o.sent = true, o.sent+len(chunk)
 	return c.seal.end(buf, start)
@@ -250,6 +257,7 @@ func (c *conn) handleCallFrame(kind frameType, payload []byte) error {
 	if kind == frameRequest && c.unread() > c.bounds().unread {
 		return errUnread
 	}
+
 	d := unpack.From(payload)
 	number := d.Uvarint()
 	if kind == frameCancel {
@@ -258,6 +266,7 @@ func (c *conn) handleCallFrame(kind frameType, payload []byte) error {
 		}
 		return d.Err()
 	}
+
 	bodies := c.calls.requests
 	if kind == frameReply {
 		bodies = c.calls.replies
@@ -266,6 +275,8 @@ func (c *conn) handleCallFrame(kind frameType, payload []byte) error {
 	if err != nil || !last {
 		return err
 	}
+
+	// The body is complete, so it no longer counts against the limits for partly received bodies.
 	delete(bodies, number)
 	c.calls.partialBytes -= in.size
 	if kind == frameReply {
@@ -280,12 +291,15 @@ func (c *conn) handleCallFrame(kind frameType, payload []byte) error {
 //
 // The first chunk carries the method or the failure, and the total size. That size is checked
 // against the limits before the body is allocated. An error closes the connection.
-func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*partialBody, number uint64) (in *partialBody, last bool, err error) {
+func (c *conn) addChunk(
+	d *unpack.Reader, kind frameType, bodies map[uint64]*partialBody, number uint64,
+) (in *partialBody, last bool, err error) {
 	flags := d.Flags(2)
 	in = bodies[number]
 	if (flags&chunkFirst != 0) != (in == nil) {
 		return nil, false, fmt.Errorf("chunk of call %d is out of order", number)
 	}
+
 	if in == nil {
 		in = new(partialBody)
 		if kind == frameRequest {
@@ -293,6 +307,7 @@ func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*par
 		} else if in.fail = failure(d.Byte()); in.fail == failHandler {
 			in.code = uint16(d.Byte()) | uint16(d.Byte())<<8
 		}
+
 		size := d.Uvarint()
 		bounds := c.bounds()
 		if size > bounds.body {
@@ -304,13 +319,16 @@ func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*par
 		}
 		bodies[number] = in
 	}
+
 	if d.Err() != nil {
 		return nil, false, d.Err()
 	}
+
 	last = flags&chunkLast != 0
 	if n := len(in.body) + len(d.Rest()); n > in.size || last != (n == in.size) {
 		return nil, false, fmt.Errorf("body of call %d has %d bytes of %d", number, n, in.size)
 	}
+
 	if last && in.body == nil {
 		in.body = d.Rest() // a single chunk needs no copy
 	} else {
@@ -350,6 +368,7 @@ func (c *conn) deliverReply(number uint64, in *partialBody) {
 	if answer == nil {
 		return
 	}
+
 	var o outcome
 	switch in.fail {
 	case failNone:
@@ -384,6 +403,7 @@ func (c *conn) start(number uint64, in *partialBody) {
 		c.queueControl(control{frameReply, number, failNoMethod})
 		return
 	}
+
 	s := &c.calls
 	ctx, cancel := context.WithCancelCause(context.Background())
 	s.mu.Lock()
@@ -398,6 +418,7 @@ func (c *conn) start(number uint64, in *partialBody) {
 		c.queueControl(control{frameReply, number, failBusy})
 		return
 	}
+
 	r := request{number, h, in.body, ctx, cancel}
 	select {
 	case s.next <- r: // reuse an idle goroutine, whose stack has already grown
@@ -423,6 +444,7 @@ func (c *conn) handle(first request) {
 func (c *conn) answer(r request) {
 	body, err := r.method.run(r.ctx, c.remote, r.body)
 	r.cancel(nil)
+
 	s := &c.calls
 	s.mu.Lock()
 	delete(s.mu.cancels, r.number)

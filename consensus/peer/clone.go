@@ -39,6 +39,7 @@ func (n *Net) checkClone(r Remote) error {
 	n.mu.Lock()
 	first := n.connLocked(linkKey{r.Cluster, r.UUID}, Beats)
 	n.mu.Unlock()
+
 	if first == nil || first.remote.Start == r.Start || !first.alive(livenessTimeout) {
 		return nil
 	}
@@ -60,6 +61,7 @@ func (c *conn) alive(timeout time.Duration) bool {
 	}
 	c.mu.probes[number] = answer // bounded by the number of concurrent handshakes
 	c.mu.Unlock()
+
 	c.queueControl(control{kind: frameProbe, id: number})
 	select {
 	case <-answer:
@@ -67,6 +69,7 @@ func (c *conn) alive(timeout time.Duration) bool {
 	case <-c.closing:
 	case <-time.After(timeout):
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.mu.probes, number)
@@ -85,6 +88,7 @@ func (c *conn) handleProbe(kind frameType, payload []byte) error {
 		c.queueControl(control{kind: frameProbeReply, id: number})
 		return nil
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if answer := c.mu.probes[number]; answer != nil {

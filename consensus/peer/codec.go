@@ -86,6 +86,7 @@ func appendMessage(dst []byte, m *Message) []byte {
 	dst = binary.AppendUvarint(dst, uint64(m.Group))
 	dst = binary.AppendUvarint(dst, uint64(m.From))
 	dst = binary.AppendUvarint(dst, uint64(m.To))
+
 	switch m.Kind {
 	case KindRaft:
 		return appendRaft(dst, m)
@@ -119,6 +120,7 @@ func appendMessage(dst []byte, m *Message) []byte {
 	case KindGoodbye, KindBeacon:
 		return dst
 	}
+
 	// The remaining kinds have a length prefix, so that older versions can skip them.
 	start := len(dst)
 	dst = appendSizedBody(dst, m)
@@ -198,6 +200,7 @@ type decoder struct {
 func (d *decoder) message(m *Message) {
 	m.Kind = Kind(d.Byte())
 	m.Group, m.From, m.To = d.group(), id.Replica(d.Uvarint()), id.Replica(d.Uvarint())
+
 	switch m.Kind {
 	case KindRaft:
 		d.raft(m)
@@ -235,6 +238,7 @@ const kindSkipped Kind = 0
 // sizedBody decodes a body that starts with its length.
 func (d *decoder) sizedBody(m *Message) {
 	body := decoder{Reader: unpack.From(d.Prefixed()), heartbeatsLeft: d.heartbeatsLeft}
+
 	switch m.Kind {
 	case KindHostHeartbeat, KindHostHeartbeatAck:
 		body.heartbeats(m)
@@ -258,6 +262,7 @@ func (d *decoder) sizedBody(m *Message) {
 		m.Kind = kindSkipped
 		return
 	}
+
 	d.heartbeatsLeft = body.heartbeatsLeft
 	d.Fail(body.End())
 }
@@ -300,12 +305,14 @@ func (d *decoder) feed(m *Message) {
 		Seq: d.Uvarint(), Term: id.Term(d.Uvarint()), Base: id.Index(d.Uvarint()), BaseTerm: id.Term(d.Uvarint()),
 		Last: id.Index(d.Uvarint()), Commit: id.Index(d.Uvarint()),
 	}
+
 	if n := d.Count(MaxFeedEntries, 2); n > 0 {
 		f.Runs = make([]Run, n)
 		for i := range f.Runs {
 			f.Runs[i] = Run{First: id.Index(d.Uvarint()), Term: id.Term(d.Uvarint())}
 		}
 	}
+
 	tooLong := f.Last > f.Base && f.Last-f.Base > MaxFeedEntries
 	if d.Err() == nil && !tooLong {
 		d.Fail(f.Check())
@@ -368,6 +375,7 @@ func appendRaft(dst []byte, m *Message) []byte {
 			fields |= isReject << i
 		}
 	}
+
 	dst = append(dst, byte(r.GetType()))
 	dst = binary.LittleEndian.AppendUint16(dst, fields)
 	for _, v := range numbers {
@@ -375,6 +383,7 @@ func appendRaft(dst []byte, m *Message) []byte {
 			dst = binary.AppendUvarint(dst, v)
 		}
 	}
+
 	if fields&hasFromTo != 0 {
 		dst = binary.AppendUvarint(dst, r.GetFrom())
 		dst = binary.AppendUvarint(dst, r.GetTo())
@@ -409,6 +418,7 @@ func appendEntries(dst []byte, r *raftpb.Message) []byte {
 		if e.GetTerm() != term {
 			head |= entryHasTerm
 		}
+
 		dst = append(dst, head)
 		if head&entryHasIndex != 0 {
 			index = e.GetIndex()
@@ -428,6 +438,7 @@ func appendSnapshot(dst []byte, s *raftpb.Snapshot) []byte {
 	conf := meta.GetConfState()
 	dst = binary.AppendUvarint(dst, meta.GetIndex())
 	dst = binary.AppendUvarint(dst, meta.GetTerm())
+
 	for _, ids := range [...][]uint64{conf.GetVoters(), conf.GetLearners(), conf.GetVotersOutgoing(), conf.GetLearnersNext()} {
 		dst = binary.AppendUvarint(dst, uint64(len(ids)))
 		for _, v := range ids {
@@ -454,11 +465,13 @@ func (d *decoder) raft(m *Message) {
 		d.Fail(fmt.Errorf("unknown Raft message %d", r.kind))
 		return
 	}
+
 	fields := uint16(d.Byte()) | uint16(d.Byte())<<8
 	if fields >= firstUnknownField {
 		d.Fail(fmt.Errorf("unknown Raft fields 0x%04x", fields))
 		return
 	}
+
 	r.Type = &r.kind
 	for i, field := range [...]**uint64{&r.Term, &r.LogTerm, &r.Index, &r.Commit, &r.Vote, &r.RejectHint} {
 		if fields&(1<<i) != 0 {
@@ -466,11 +479,13 @@ func (d *decoder) raft(m *Message) {
 			*field = &r.numbers[i]
 		}
 	}
+
 	r.fromTo = [2]uint64{uint64(m.From), uint64(m.To)}
 	if fields&hasFromTo != 0 {
 		r.fromTo = [2]uint64{d.Uvarint(), d.Uvarint()}
 	}
 	r.From, r.To = &r.fromTo[0], &r.fromTo[1]
+
 	if fields&isReject != 0 {
 		r.Reject = new(true)
 	}
@@ -483,6 +498,7 @@ func (d *decoder) raft(m *Message) {
 	if fields&hasEntries != 0 {
 		r.Entries = d.entriesOf(r.GetIndex(), r.GetLogTerm())
 	}
+
 	m.Lease = fields&hasLease != 0
 	m.Raft = &r.Message
 }
@@ -492,15 +508,18 @@ func (d *decoder) raft(m *Message) {
 func (d *decoder) entriesOf(index, term uint64) []*raftpb.Entry {
 	n := d.Count(uint64(d.entriesLeft), minEntryBytes)
 	d.entriesLeft -= n
+
 	entries := make([]*raftpb.Entry, n)
 	values := make([]raftpb.Entry, n)
 	numbers := make([]uint64, 2*n)
+
 	for i := range entries {
 		head := d.Byte()
 		kind := head & entryTypeMask
 		if head >= firstUnknownEntryBit || int(kind) >= len(entryTypes) {
 			d.Fail(fmt.Errorf("invalid entry header 0x%02x", head))
 		}
+
 		if index++; head&entryHasIndex != 0 {
 			index = d.Uvarint()
 		}
@@ -511,6 +530,7 @@ func (d *decoder) entriesOf(index, term uint64) []*raftpb.Entry {
 		if d.Err() != nil {
 			return nil
 		}
+
 		e, at := &values[i], numbers[2*i:2*i+2]
 		at[0], at[1] = index, term
 		e.Index, e.Term, e.Type, e.Data = &at[0], &at[1], entryTypes[kind], data

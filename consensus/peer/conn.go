@@ -137,6 +137,7 @@ func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn
 	if arbitrator && s.remote.Cluster != 0 {
 		c.keepAliveInterval = keepAliveArbitrator
 	}
+
 	size := 2 << 10 // larger reads bypass the buffer
 	if s.class != Beats {
 		size = 16 << 10
@@ -144,6 +145,7 @@ func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn
 		size = 384 // an arbitrator has thousands of connections
 	}
 	c.buf = bufio.NewReaderSize(countingReader{nc, &c.received}, size)
+
 	if s.class == classCalls {
 		c.calls.init()
 	}
@@ -183,6 +185,9 @@ func (c *conn) serve() error {
 	c.mu.keepAlive.timer, c.mu.writerIdle = timer, true
 	c.startWriterLocked()
 	c.mu.Unlock()
+
+	// fail closes the connection, which also ends a write that is blocked. Only then is it safe to wait for the
+	// writer.
 	c.fail(c.read())
 	timer.Stop()
 	c.writer.Wait()
@@ -198,10 +203,12 @@ func (c *conn) push(msgs []Message) bool {
 	if c.class == Beats {
 		limit = maxBeatsQueueBytes
 	}
+
 	size := 0
 	for _, f := range frames {
 		size += f.bytes
 	}
+
 	c.mu.Lock()
 	// An arbitrator also limits the total of all its queues. An empty queue accepts any size, so
 	// that every connection makes progress.
@@ -224,6 +231,7 @@ func splitFrames(msgs []Message, class Class) (frames []queued) {
 	if class == Beats {
 		limit = splitBeatsBytes
 	}
+
 	for len(msgs) > 0 {
 		n, size := 1, estimateSize(msgs[:1])
 		for n < len(msgs) && n < splitMessages {
@@ -264,11 +272,13 @@ func (c *conn) read() error {
 	if c.unauthenticated() {
 		limit = maxUnauthFrame
 	}
+
 	for {
 		kind, payload, err := c.open.readFrame(c.buf, limit)
 		if err != nil {
 			return fmt.Errorf("read: %w", err)
 		}
+
 		switch kind {
 		case frameNop:
 		case frameMessages:
@@ -315,22 +325,26 @@ func (c *conn) deliver(msgs []Message) {
 		c.version.Store(new(printable.Line(msgs[i].Version, maxVersionBytes)))
 		msgs = slices.DeleteFunc(msgs, isVersion)
 	}
+
 	isStorage := func(m Message) bool { return m.Kind == KindStorage }
 	if i := slices.IndexFunc(msgs, isStorage); i >= 0 {
 		c.storage.Store(uint32(msgs[i].Storage))
 		msgs = slices.DeleteFunc(msgs, isStorage)
 	}
+
 	for _, m := range msgs { // the last one counts
 		if m.Kind == KindAlerting {
 			c.alerting.Store(uint32(m.Alerting))
 		}
 	}
 	msgs = slices.DeleteFunc(msgs, func(m Message) bool { return m.Kind == KindAlerting })
+
 	isName := func(m Message) bool { return m.Kind == KindClusterName }
 	if i := slices.IndexFunc(msgs, isName); i >= 0 {
 		c.receivedName = printable.Line(msgs[i].ClusterName, id.MaxClusterNameBytes)
 		msgs = slices.DeleteFunc(msgs, isName)
 	}
+
 	if f := c.owner.cfg.OnFrame; f != nil {
 		f(c.sender(), c.class, msgs)
 	}
@@ -349,6 +363,7 @@ func (c *conn) throttle(n int) {
 	if cost == nil {
 		return
 	}
+
 	now := time.Now()
 	c.incoming.Take(now, time.Duration(max(n, 1))*cost(c.remote.Cluster))
 	if wait := c.incoming.Debt(now) - time.Second; wait > 0 {
@@ -364,6 +379,7 @@ func (c *conn) handleSequence(payload []byte) error {
 	if c.remote.Cluster == 0 || c.class != Beats {
 		return fmt.Errorf("not on a connection of class %d of cluster %d", c.class, c.remote.Cluster)
 	}
+
 	d := unpack.From(payload)
 	sequence := d.Uvarint()
 	if err := d.End(); err != nil {
@@ -406,6 +422,7 @@ func (c *conn) write() {
 			more, err = c.continueWriting()
 		}
 	}
+
 	if err != nil {
 		c.fail(err)
 	}
@@ -437,6 +454,7 @@ func (c *conn) writeBatch(buf []byte) ([]byte, error) {
 	if err != nil {
 		return buf, err
 	}
+
 	for slice := range slices.Chunk(buf, writeSliceBytes) {
 		if err := c.writeWithDeadline(slice); err != nil {
 			return buf, fmt.Errorf("write: %w", err)
@@ -470,6 +488,7 @@ func (c *conn) keepAliveTick() {
 	} else {
 		c.silentIntervals.Add(1)
 	}
+
 	dead := c.silentIntervals.Load() >= maxSilentIntervals
 	if sent := c.sent.Load(); c.arbitrator && sent > k.sent {
 		k.sent = sent
@@ -478,6 +497,7 @@ func (c *conn) keepAliveTick() {
 		c.mu.controls = append(c.mu.controls, control{kind: frameNop})
 		c.startWriterLocked()
 	}
+
 	if c.mu.err == nil {
 		k.timer.Reset(c.untilKeepAlive())
 	}
@@ -519,12 +539,14 @@ func (c *conn) fill(buf []byte) ([]byte, error) {
 	for _, s := range controls {
 		buf = c.appendControl(buf, s)
 	}
+
 	for _, q := range queue {
 		var err error
 		if buf, err = c.appendMessages(buf, q.msgs); err != nil {
 			return buf, err
 		}
 	}
+
 	finished := 0
 	for len(buf) < batchBytes && finished < len(bodies) {
 		for _, o := range bodies {
@@ -551,12 +573,14 @@ func (c *conn) takeBatch() (queue []queued, controls []control, bodies []*outgoi
 		size += c.mu.queue[n].bytes
 		n++
 	}
+
 	queue = c.mu.queue[:n:n]
 	if c.mu.queue = c.mu.queue[n:]; len(c.mu.queue) == 0 {
 		c.mu.queue = nil
 	}
 	c.mu.bytes -= size
 	c.owner.queued.Add(-int64(size))
+
 	controls, c.mu.controls = c.mu.controls, nil
 	return queue, controls, c.mu.bodies
 }

@@ -30,6 +30,8 @@ import (
 // with any data directory. The caller must serve the connection.
 func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity, p Peer) (*conn, error) {
 	timeout := handshakeTimeout
+	// A data host may have other addresses, which should be tried soon. An arbitrator may be distant, so it keeps
+	// the longer timeout.
 	if self.Cluster != 0 && !p.UUID.IsZero() && !p.Arbitrator {
 		timeout = dialTimeout
 	}
@@ -39,12 +41,15 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 	if err != nil {
 		return nil, err
 	}
+
+	// The handshake takes no context, so only closing the connection can interrupt it.
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	defer stop()
 	if err := nc.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
+
 	hello := n.newHello(class, self, p.UUID)
 	if p.Arbitrator {
 		hello.votes = self.VotesKeys()
@@ -55,6 +60,7 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 		n.notifyIfStale(err)
 		return nil, fmt.Errorf("handshake with %s: %w", addr, explainHandshakeError(ctx, err))
 	}
+
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("set deadline: %w", err)
@@ -80,8 +86,14 @@ func explainHandshakeError(ctx context.Context, err error) error {
 // newHello returns this side's first handshake message.
 func (n *Net) newHello(class Class, self Identity, expected id.UUID) hello {
 	return hello{
-		class: class, cluster: self.Cluster, host: self.Host, secretVersion: self.SecretVersion, expected: expected, addr: n.cfg.Addr, level: level.Newest,
-		identityKey: [32]byte(n.key.PublicKey().Bytes()),
+		class:         class,
+		cluster:       self.Cluster,
+		host:          self.Host,
+		secretVersion: self.SecretVersion,
+		expected:      expected,
+		addr:          n.cfg.Addr,
+		level:         level.Newest,
+		identityKey:   [32]byte(n.key.PublicKey().Bytes()),
 	}
 }
 
@@ -98,6 +110,7 @@ func (n *Net) accept(ctx context.Context, l net.Listener) error {
 			}
 			continue
 		}
+
 		if errors.Is(err, net.ErrClosed) || ctx.Err() != nil {
 			return fmt.Errorf("accept connection: %w", err)
 		}
@@ -116,6 +129,7 @@ func (n *Net) handleConn(nc net.Conn, slot *connlimit.Slot) {
 		n.reportHandshakeError(nc, err)
 		return
 	}
+
 	if c.remote.Cluster == 0 {
 		n.serveUnauthenticated(c)
 		return
@@ -135,6 +149,7 @@ func (n *Net) serveIntroduced(c *conn) {
 	if evicted != nil {
 		evicted.Close()
 	}
+
 	if !n.register(c) {
 		c.Close()
 		return
@@ -151,7 +166,8 @@ func (n *Net) reportHandshakeError(nc net.Conn, err error) {
 	switch {
 	case errors.As(err, &clone):
 		n.notifyIfStale(err)
-		n.warnLimited("cloned data directory refused: the original is running", "clone_addr", nc.RemoteAddr().String(), "original_addr", clone.first,
+		n.warnLimited("cloned data directory refused: the original is running",
+			"clone_addr", nc.RemoteAddr().String(), "original_addr", clone.first,
 			"action", "stop tnode on the machine with the copy")
 	case errors.Is(err, io.EOF): // a probe of whether the port is open
 	case errors.Is(err, ErrSelf): // the dialler logs it
@@ -173,6 +189,7 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 	if err := nc.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
+
 	n.mu.Lock()
 	self := n.mu.self
 	n.mu.Unlock()
@@ -184,6 +201,7 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 	if err != nil {
 		return nil, err
 	}
+
 	s.remote.Source = ipOf(nc.RemoteAddr())
 	s.remote.Local = s.remote.Source.IsLoopback()
 	if err := nc.SetDeadline(time.Time{}); err != nil {
@@ -212,6 +230,7 @@ func (n *Net) acquireSlot(nc net.Conn) *connlimit.Slot {
 	if stopped {
 		return nil
 	}
+
 	slot, evicted := n.handshaking.Admit(nc) // always succeeds, because no slot is ever busy
 	if evicted != nil {
 		evicted.Close()
@@ -234,17 +253,20 @@ func (n *Net) serveUnauthenticated(c *conn) {
 	if evicted != nil {
 		evicted.Close()
 	}
+
 	n.mu.Lock()
 	ok := !n.mu.stopped
 	if ok {
 		n.mu.unauth[c] = struct{}{}
 	}
 	n.mu.Unlock()
+
 	if !ok || c.SetReadDeadline(time.Now().Add(unauthLifetime)) != nil {
 		c.Close()
 	} else {
 		_ = c.serve() // a disconnect is not worth logging
 	}
+
 	n.mu.Lock()
 	delete(n.mu.unauth, c)
 	n.mu.Unlock()

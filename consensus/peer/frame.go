@@ -98,6 +98,7 @@ func (s *sealer) readFrame(r io.Reader, limit int) (frameType, []byte, error) {
 	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return 0, nil, err
 	}
+
 	n := int64(binary.LittleEndian.Uint32(header[4:])) // an int of 32 bits could be negative
 	if n > int64(limit) {
 		return 0, nil, fmt.Errorf("frame of %d bytes: at most %d", n, limit)
@@ -106,6 +107,7 @@ func (s *sealer) readFrame(r io.Reader, limit int) (frameType, []byte, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+
 	nonce := s.nonce()
 	payload, err := s.aead.Open(sealed[:0], nonce[:], sealed, header[:])
 	if err != nil {

@@ -89,6 +89,7 @@ func deriveKeys(agreements []keyAgreement, secret Secret, messages ...[]byte) (k
 		}
 		shared = append(shared, s...)
 	}
+
 	transcript := sha256.New()
 	for _, s := range messages {
 		transcript.Write(s)
@@ -177,6 +178,7 @@ type credentials struct {
 func (c *credentials) keyInputs(own, theirs *hello) (secret Secret, extra []keyAgreement, err error) {
 	refuse := &refusedError{theirs.verdict, theirs.uuid()}
 	toArbitrator := own.votes.Newest != VotesKey{}
+
 	switch v := theirs.verdict; {
 	case v.rejects():
 		return secret, nil, refuse
@@ -201,6 +203,7 @@ func (c *credentials) keyInputs(own, theirs *hello) (secret Secret, extra []keyA
 	default:
 		return secret, nil, refuse
 	}
+
 	// The peers are not members of one cluster, so the admission key applies.
 	if c.admissionKey != (Secret{}) && !theirs.hasAdmissionKey {
 		return secret, nil, errNoAdmission
@@ -225,6 +228,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 	if _, err := rw.Write(ownBytes); err != nil {
 		return s, err
 	}
+
 	theirs, theirBytes, err := readHello(rw)
 	if err != nil {
 		return s, err
@@ -233,11 +237,17 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 	if err != nil {
 		return s, err
 	}
-	agreements := append([]keyAgreement{{ephemeral, theirs.ephemeral}, {ephemeral, theirs.identityKey}, {c.identityKey, theirs.ephemeral}}, extra...)
+
+	agreements := append([]keyAgreement{
+		{ephemeral, theirs.ephemeral},
+		{ephemeral, theirs.identityKey},
+		{c.identityKey, theirs.ephemeral},
+	}, extra...)
 	k, err := deriveKeys(agreements, secret, ownBytes, theirBytes)
 	if err != nil {
 		return s, err
 	}
+
 	var proof [proofBytes]byte
 	if _, err := io.ReadFull(rw, proof[:]); err != nil {
 		return s, err
@@ -248,6 +258,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 		}
 		return s, errSecret
 	}
+
 	if s.seal, s.open, err = k.newSealers(true); err != nil {
 		return s, err
 	}
@@ -256,10 +267,12 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 		Cluster: own.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level,
 		Introduced: theirs.verdict == verdictIntroduce, Keyed: own.hasAdmissionKey && theirs.hasAdmissionKey,
 	}
+
 	if theirs.verdict == verdictUnauthenticated {
 		_, err := rw.Write(k.diallerProof)
 		return s, err
 	}
+
 	return s, lineages.dial(rw, &s, append([]byte(nil), k.diallerProof...))
 }
 
@@ -275,7 +288,9 @@ type decision struct {
 // acceptHandshake reads the dialler's hello and responds with the verdict of decide. A rejection is
 // sent too, so that the dialler can report the reason. Otherwise it sends its proof and verifies
 // the dialler's. Members also exchange lineages. The session is valid only if err is nil.
-func acceptHandshake(rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, decide func(*hello) decision, lineages lineageExchange) (s session, err error) {
+func acceptHandshake(
+	rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, decide func(*hello) decision, lineages lineageExchange,
+) (s session, err error) {
 	theirs, theirBytes, err := readHello(rw)
 	var decided decision
 	switch {
@@ -286,6 +301,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, 
 	default:
 		return s, err
 	}
+
 	ephemeral, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return s, fmt.Errorf("generate key: %w", err)
@@ -293,12 +309,14 @@ func acceptHandshake(rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, 
 	copy(own.ephemeral[:], ephemeral.PublicKey().Bytes())
 	own.verdict, own.secretVersion, own.hasAdmissionKey = decided.verdict, decided.secretVersion, decided.hasAdmissionKey
 	answer := own.append(nil)
+
 	if decided.verdict.rejects() {
 		if _, err := rw.Write(answer); err != nil {
 			return s, err
 		}
 		return s, &refusedError{decided.verdict, theirs.uuid()}
 	}
+
 	// These mirror the key agreements of dialHandshake, in the same order, so both sides get the same
 	// secrets.
 	agreements := []keyAgreement{{ephemeral, theirs.ephemeral}, {identityKey, theirs.ephemeral}, {ephemeral, theirs.identityKey}}
@@ -312,6 +330,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, 
 	if s.seal, s.open, err = k.newSealers(false); err != nil {
 		return s, err
 	}
+
 	unauthenticated := decided.verdict == verdictUnauthenticated
 	answer = append(answer, k.acceptorProof...)
 	if !unauthenticated {
@@ -320,6 +339,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, 
 	if _, err := rw.Write(answer); err != nil {
 		return s, err
 	}
+
 	var proof [proofBytes]byte
 	if _, err := io.ReadFull(rw, proof[:]); err != nil {
 		return s, err
@@ -327,13 +347,23 @@ func acceptHandshake(rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, 
 	if !hmac.Equal(proof[:], k.diallerProof) {
 		return s, errSecret
 	}
+
 	s.class, s.secretVersion = theirs.class, decided.secretVersion
 	s.remote = Remote{
-		Cluster: theirs.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level, VotesKeys: theirs.votes, Proved: decided.votes,
-		Introduced: decided.verdict == verdictIntroduce, Keyed: decided.hasAdmissionKey,
+		Cluster:    theirs.cluster,
+		UUID:       theirs.uuid(),
+		Host:       theirs.host,
+		Addr:       theirs.addr,
+		Level:      theirs.level,
+		VotesKeys:  theirs.votes,
+		Proved:     decided.votes,
+		Introduced: decided.verdict == verdictIntroduce,
+		Keyed:      decided.hasAdmissionKey,
 	}
+
 	if unauthenticated {
 		return s, nil
 	}
+
 	return s, lineages.accept(rw, &s)
 }

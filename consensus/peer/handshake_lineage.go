@@ -91,10 +91,12 @@ func (a lineageExchange) dial(rw io.ReadWriter, s *session, unsent []byte) error
 	if err != nil {
 		return err
 	}
+
 	unsent = appendVerdict(unsent, s.seal, ownVerdict)
 	if _, err := rw.Write(a.appendLineage(unsent, s.seal)); err != nil {
 		return err
 	}
+
 	peerVerdict, err := readVerdict(rw, s)
 	if err != nil {
 		return errors.Join(verdictError(s, ownVerdict, ""), err)
@@ -108,10 +110,12 @@ func (a lineageExchange) accept(rw io.ReadWriter, s *session) error {
 	if err != nil {
 		return err
 	}
+
 	ownVerdict, err := a.verifyNext(rw, s)
 	if err != nil {
 		return errors.Join(verdictError(s, nil, peerVerdict), err)
 	}
+
 	if _, err := rw.Write(appendVerdict(nil, s.seal, ownVerdict)); err != nil {
 		return errors.Join(verdictError(s, ownVerdict, peerVerdict), err)
 	}
@@ -128,10 +132,12 @@ func (a lineageExchange) verifyNext(r io.Reader, s *session) (ownVerdict, err er
 	if kind != frameLineage {
 		return nil, fmt.Errorf("got frame type %d, want a lineage", kind)
 	}
+
 	l, err := DecodeLineage(payload)
 	if err != nil {
 		return nil, err
 	}
+
 	s.remote.Start = l.Start
 	if a.verify == nil {
 		return nil, nil

@@ -113,6 +113,7 @@ func (h *hello) append(dst []byte) []byte {
 	body = append(append(body, h.identityKey[:]...), h.ephemeral[:]...)
 	body = append(append(body, h.votes.Newest[:]...), h.votes.Former[:]...)
 	body = append(body, h.addr[:min(len(h.addr), maxAddr)]...)
+
 	dst = append(dst, magic[:]...)
 	dst = binary.LittleEndian.AppendUint16(dst, wireVersion)
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(len(body)))
@@ -129,6 +130,7 @@ func readHello(r io.Reader) (h hello, raw []byte, err error) {
 	if [4]byte(head[:4]) != magic {
 		return h, nil, errNotPeer
 	}
+
 	if _, err := io.ReadFull(r, head[4:]); err != nil {
 		return h, nil, err
 	}
@@ -140,12 +142,15 @@ func readHello(r io.Reader) (h hello, raw []byte, err error) {
 	if _, err := io.ReadFull(r, raw[8:]); err != nil {
 		return h, nil, err
 	}
+
+	// The version is checked before the minimum length, because another version may have a shorter hello.
 	if v := binary.LittleEndian.Uint16(head[4:]); v != wireVersion {
 		return h, raw, fmt.Errorf("%w: got %d, want %d", errVersion, v, wireVersion)
 	}
 	if n < helloFixed {
 		return h, nil, fmt.Errorf("invalid hello length: %d bytes", n)
 	}
+
 	if h = parseHello(raw[8:]); !h.level.Has(level.OldestPeer) {
 		return h, raw, fmt.Errorf("%w: %s", errVersion, versionRemedy)
 	}

@@ -48,6 +48,7 @@ func (l *Lineage) Check() error {
 	if len(l.History) > MaxHistory || uint64(len(l.History)) >= l.Boot {
 		return fmt.Errorf("lineage of start %d lists %d earlier starts", l.Boot, len(l.History))
 	}
+
 	for i, s := range l.History {
 		next := l.Start
 		if i+1 < len(l.History) {
@@ -124,6 +125,7 @@ func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
 	if l.Boot < s.Boot {
 		return s, &StaleDirError{Seen: s, Offered: l.Start}
 	}
+
 	for _, x := range l.History {
 		if err := s.contradicts(x); err != nil {
 			return s, err
@@ -163,6 +165,7 @@ func (s *LastSeen) ObserveSequence(x Start, sequence uint64) bool {
 func AppendLineage(dst []byte, l *Lineage) []byte {
 	dst = binary.AppendUvarint(dst, l.Boot)
 	dst = append(dst, byte(len(l.History))|bits(l.Stale)<<7)
+
 	before := uint64(0)
 	for i := range len(l.History) + 1 {
 		x := l.Start
@@ -187,6 +190,7 @@ func DecodeLineage(b []byte) (Lineage, error) {
 	if d.Err() == nil && (l.Boot == 0 || earlier > MaxHistory || earlier >= l.Boot) {
 		return Lineage{}, fmt.Errorf("decode lineage: start %d with %d earlier ones", l.Boot, earlier)
 	}
+
 	if earlier > 0 && d.Err() == nil {
 		l.History = make([]Start, 0, earlier)
 	}
@@ -200,6 +204,7 @@ func DecodeLineage(b []byte) (Lineage, error) {
 		if d.Err() != nil {
 			return Lineage{}, fmt.Errorf("decode lineage: %w", d.Err())
 		}
+
 		at += more
 		x := Start{Boot: l.Boot - earlier + i, Nonce: binary.LittleEndian.Uint64(nonce), Sequence: at}
 		if i == earlier {
@@ -208,6 +213,7 @@ func DecodeLineage(b []byte) (Lineage, error) {
 			l.History = append(l.History, x)
 		}
 	}
+
 	if err := d.End(); err != nil {
 		return Lineage{}, fmt.Errorf("decode lineage: %w", err)
 	}

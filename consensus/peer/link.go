@@ -81,7 +81,15 @@ func (l *link) all() []*conn {
 }
 
 func (l *link) statusLocked() Link {
-	s := Link{Remote: l.remote, State: l.state, Cause: l.dialErr, Answered: l.answered, Sent: l.sent, Received: l.received, Alerting: l.alerting}
+	s := Link{
+		Remote:   l.remote,
+		State:    l.state,
+		Cause:    l.dialErr,
+		Answered: l.answered,
+		Sent:     l.sent,
+		Received: l.received,
+		Alerting: l.alerting,
+	}
 	if l.dialErr != nil {
 		s.Err = l.dialErr.Error()
 	}
@@ -89,6 +97,7 @@ func (l *link) statusLocked() Link {
 		s.Dialled = l.dialled
 	}
 	s.Remote.Cluster, s.Remote.UUID = l.key.cluster, l.key.uuid
+
 	for class, c := range l.conns {
 		s.Classes[class] = c != nil
 	}
@@ -100,10 +109,13 @@ func (l *link) statusLocked() Link {
 			s.Version = *v
 		}
 	}
+
 	for c := range l.served {
 		s.Sent += c.sent.Load()
 		s.Received += c.received.Load()
 	}
+
+	// On an arbitrator, a link has no goroutine that would update its state.
 	if l.net.isArbitrator() && l.conns[Beats] != nil {
 		s.State = LinkUp
 	}
@@ -132,10 +144,12 @@ func (l *link) takeCopy() linkCopy {
 		hint: l.hint,
 	}
 	l.lost, l.lostErr, l.hint = nil, nil, false
+
 	if l.peer == nil || l.key.cluster != n.mu.self.Cluster || l.key.cluster == 0 {
 		v.peer = nil
 		return v
 	}
+
 	for _, class := range []Class{Beats, classCalls, Bulk} {
 		needed := class == Beats || !l.peer.Arbitrator // an arbitrator needs only Beats
 		renew := class == Beats && l.renew
@@ -174,12 +188,14 @@ func (l *link) run(ctx context.Context) {
 		if v.peer == nil && l.removeIfUnused() {
 			return
 		}
+
 		if v.up && len(v.missing) == 0 {
 			d.clearFailures(v)
 		}
 		if v.hint {
 			d.resetBackoff(v)
 		}
+
 		var timer <-chan time.Time
 		if act, at := d.plan(v); act != nil {
 			wait := time.Until(at)
@@ -189,6 +205,7 @@ func (l *link) run(ctx context.Context) {
 			}
 			timer = time.After(wait)
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-l.notice:
@@ -234,16 +251,19 @@ func (d *dialler) reportChanges(ctx context.Context, v linkCopy) {
 			state = LinkRefused
 			d.drain()
 		}
+
 		d.setState(d.reported, state)
 		d.waitForPeerDial(v)
 		d.probeUntil, d.nextProbe = time.Now().Add(peerDialDelay), time.Now().Add(exitProbeInterval)
 	}
+
 	if !v.up {
 		return
 	}
 	if d.state == LinkUp && d.reported.Start != v.remote.Start {
 		d.setState(d.reported, LinkDown) // the peer restarted between two iterations of run
 	}
+
 	if d.state != LinkUp {
 		d.wasUp, d.reported = true, v.remote
 		d.setState(v.remote, LinkUp)
@@ -330,6 +350,7 @@ func (d *dialler) drain() {
 		}
 	}
 	n.mu.Unlock()
+
 	for _, c := range old {
 		c.fail(errClosed)
 	}
@@ -354,6 +375,7 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 	if d.nextAddr >= len(addrs) {
 		d.nextAddr = 0
 	}
+
 	addr := addrs[d.nextAddr]
 	c, err := d.net.dial(ctx, addr, v.missing[0], v.self, *v.peer)
 	if err == nil {
@@ -363,12 +385,14 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 		}
 		return
 	}
+
 	if ctx.Err() != nil {
 		return
 	}
 	if d.wasUp && d.state == LinkDown && addr == d.reported.Addr && errors.Is(err, syscall.ECONNREFUSED) {
 		d.setState(d.reported, LinkRefused)
 	}
+
 	stale := errors.As(err, new(*staleError))
 	// An arbitrator's further addresses are guesses, at which its spare usually answers.
 	guessed := v.peer.Arbitrator && d.nextAddr > 0
@@ -379,6 +403,7 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 		d.nextDial = time.Now().Add(staleRedialDelay)
 		return
 	}
+
 	if d.nextAddr++; d.nextAddr >= len(addrs) {
 		d.backoff = rate.Backoff{Min: minRedialDelay, Max: maxRedialDelay}.Next(d.backoff)
 		d.nextDial = time.Now().Add(d.backoff/2 + rand.N(d.backoff/2))
@@ -411,6 +436,7 @@ func (d *dialler) recordFailure(addr string, err error) {
 	case errors.Is(err, errSecret):
 		kind = errSecret.Error()
 	}
+
 	n := d.net
 	n.mu.Lock()
 	d.dialErr = err
@@ -419,6 +445,7 @@ func (d *dialler) recordFailure(addr string, err error) {
 		d.answered = refused.uuid
 	}
 	n.mu.Unlock()
+
 	if d.loggedErrors[addr] != kind {
 		if len(d.loggedErrors) > maxLoggedErrors {
 			clear(d.loggedErrors) // the peer has changed its address often

@@ -192,6 +192,7 @@ func (f *Feed) Check() error {
 	case (len(f.Runs) == 0) != (f.Last == f.Base):
 		return fmt.Errorf("feed of entries %d to %d has %d runs", f.Base, f.Last, len(f.Runs))
 	}
+
 	at, term := f.Base, f.BaseTerm
 	for i, r := range f.Runs {
 		switch {

@@ -29,7 +29,7 @@ import (
 // Limits and timeouts of a Net.
 const (
 	handshakeTimeout   = 5 * time.Second
-	dialTimeout        = time.Second            // for a data host, which may have other addresses; an arbitrator may be distant and gets longer
+	dialTimeout        = time.Second            // for a data host, which may have other addresses; a possibly distant arbitrator gets longer
 	maxHandshakes      = 256                    // accepted connections in the handshake; a new one evicts another
 	maxUnauthConns     = 64                     // unauthenticated connections; a new one evicts another
 	unauthLifetime     = 60 * time.Second       // lifetime of an unauthenticated connection
@@ -106,10 +106,12 @@ func NewNet(cfg Config, self Identity, log *slog.Logger) *Net {
 			return d.DialContext(ctx, "tcp", addr)
 		}
 	}
+
 	n := &Net{cfg: cfg, key: cfg.Key.private(), uuid: cfg.Key.UUID(), log: log, methods: make(map[string]method), kick: loop.NewWaker()}
 	n.handshaking, n.unauth = connlimit.New(maxHandshakes), connlimit.New(maxUnauthConns)
 	n.introduced = connlimit.New(maxIntroducedConns)
 	n.mu.handshaking = make(map[net.Conn]struct{})
+
 	n.mu.lineage = cfg.Lineage
 	if cfg.Lineage.Boot == 0 {
 		var nonce [8]byte
@@ -130,6 +132,7 @@ func (n *Net) Run(ctx context.Context, l net.Listener) error {
 	defer stop(nil)
 	n.wg.Go(func() { stop(n.accept(ctx, l)) })
 	n.kick.Wake()
+
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -137,6 +140,7 @@ func (n *Net) Run(ctx context.Context, l net.Listener) error {
 			n.startLinks(ctx)
 		}
 	}
+
 	l.Close()
 	n.stop()
 	n.wg.Wait()
@@ -155,9 +159,11 @@ func (n *Net) stop() {
 	}
 	serving = slices.AppendSeq(serving, maps.Keys(n.mu.unauth))
 	n.mu.Unlock()
+
 	for _, nc := range handshaking {
 		nc.Close()
 	}
+
 	flushTimer := time.NewTimer(flushTimeout)
 	defer flushTimer.Stop()
 	for _, c := range serving {
@@ -211,6 +217,7 @@ func (n *Net) SetIdentity(self Identity) {
 		n.syncLinksLocked()
 	}
 	n.mu.Unlock()
+
 	n.kick.Wake()
 	for _, c := range closing {
 		c.fail(errClosed)
@@ -246,6 +253,7 @@ func (n *Net) syncLinksLocked() (closing []*conn) {
 	if n.isArbitrator() {
 		return nil // an arbitrator has no list of peers
 	}
+
 	wanted := make(map[linkKey]bool, len(n.mu.peers))
 	for _, p := range n.mu.peers {
 		if p.UUID.IsZero() || p.UUID == n.uuid {
@@ -259,6 +267,7 @@ func (n *Net) syncLinksLocked() (closing []*conn) {
 		l.sendNameLocked()
 		l.notice.Wake()
 	}
+
 	for key, l := range n.mu.links {
 		if !wanted[key] {
 			l.peer = nil
@@ -338,6 +347,7 @@ func (n *Net) AnnounceSequence(sequence uint64) {
 		}
 	}
 	n.mu.Unlock()
+
 	for _, c := range beats {
 		c.queueControl(control{kind: frameSequence, id: sequence})
 	}
@@ -394,10 +404,12 @@ func (n *Net) callOnce(ctx context.Context, addr string, self Identity, p Peer, 
 	if err != nil {
 		return nil, fmt.Errorf("call %s: %w: %w", name, ErrUnreachable, err) // err includes addr
 	}
+
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = c.serve() })
 	defer serving.Wait()
 	defer c.fail(errClosed)
+
 	body, err := c.do(ctx, name, req)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", addr, err)

@@ -33,12 +33,14 @@ func (n *Net) register(c *conn) bool {
 	if c.class == Beats && n.cfg.Storage != mounts.Durable {
 		c.push([]Message{{Kind: KindStorage, Storage: n.cfg.Storage}}) // the queue is still empty, so it has room
 	}
+
 	n.mu.Lock()
 	self := n.mu.self
 	if n.mu.stopped || !n.isArbitrator() && !n.authorizedLocked(&self, c) {
 		n.mu.Unlock()
 		return false // stopped, or SetIdentity was called during the handshake
 	}
+
 	l := n.linkLocked(linkKey{c.remote.Cluster, c.remote.UUID})
 	var closing []*conn
 	if l.remote.Start != c.remote.Start {
@@ -49,6 +51,7 @@ func (n *Net) register(c *conn) bool {
 	} else if c.class == Beats && l.renew {
 		l.lost, l.lostErr = nil, nil // the arbitrator closed the connection that c replaces; the link was not lost
 	}
+
 	l.conns[c.class], l.remote = c, c.remote
 	l.dialled = c.addr
 	if c.class == Beats {
@@ -56,6 +59,7 @@ func (n *Net) register(c *conn) bool {
 		provedPreviousSecret := c.secretVersion != self.SecretVersion
 		l.renew = dialledArbitrator && provedPreviousSecret
 	}
+
 	l.served[c] = struct{}{}
 	if c.accepted() {
 		n.mu.accepted++
@@ -65,12 +69,14 @@ func (n *Net) register(c *conn) bool {
 	l.notice.Wake()
 	sequence := n.mu.sequence
 	n.mu.Unlock()
+
 	if c.class == Beats && sequence > 0 {
 		c.queueControl(control{kind: frameSequence, id: sequence})
 	}
 	if c.arbitrator && !c.accepted() && n.cfg.Version != "" {
 		c.push([]Message{{Kind: KindVersion, Version: n.cfg.Version}}) // only for display, so a loss is harmless
 	}
+
 	n.kick.Wake()
 	for _, old := range closing {
 		old.fail(errReplaced)
@@ -106,6 +112,7 @@ func (n *Net) unregister(c *conn, err error) {
 	if c.accepted() {
 		n.mu.accepted--
 	}
+
 	if l.conns[c.class] == c {
 		l.conns[c.class] = nil
 		if c.class == Beats {
@@ -113,6 +120,7 @@ func (n *Net) unregister(c *conn, err error) {
 			l.alerting = Alerting(c.alerting.Load())
 		}
 	}
+
 	if !l.started && len(l.served) == 0 && l.peer == nil {
 		delete(n.mu.links, key)
 	}
