@@ -256,7 +256,8 @@ func (h *Host) HandOver(ctx context.Context) error {
 	for left > 0 && ctx.Err() == nil {
 		// Watch before counting. Otherwise a transfer that completes in between would not end the wait.
 		changed := h.Changed()
-		if left = h.numLed(); left == 0 {
+		left = h.numLed()
+		if left == 0 {
 			break
 		}
 		select {

@@ -146,7 +146,8 @@ func profileFor(s Status) rateProfile {
 		if m.Witness || m.Learner {
 			continue
 		}
-		if voters++; m.Role != RoleMaster && m.Role != RoleSlave {
+		voters++
+		if m.Role != RoleMaster && m.Role != RoleSlave {
 			return urgentProfile
 		}
 	}

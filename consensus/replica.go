@@ -298,7 +298,8 @@ const (
 func (h *Host) runCheckpoints(ctx context.Context) {
 	var waited time.Duration
 	for range loop.Every(ctx, lowDiskCheckpointInterval) {
-		if waited += lowDiskCheckpointInterval; waited < checkpointInterval && !h.lowOnDisk.Load() {
+		waited += lowDiskCheckpointInterval
+		if waited < checkpointInterval && !h.lowOnDisk.Load() {
 			continue
 		}
 		waited = 0
@@ -333,7 +334,8 @@ func (h *Host) checkpoint(ctx context.Context, r *replica) {
 		h.inbox.put(core.Failed{Group: r.group, Err: fmt.Errorf("checkpoint: %w", err)})
 	case index <= r.checkpointed && index < smApplied: // no checkpoint is due yet
 	case h.do(ctx, core.Checkpointed{Group: r.group, Index: index}) == nil:
-		if r.checkpointed = index; index >= smApplied { // the entries between index and applied carry no data
+		r.checkpointed = index
+		if index >= smApplied { // the entries between index and applied carry no data
 			r.checkpointed = max(index, applied)
 		}
 	}

@@ -281,7 +281,8 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	status, _ := h.Status(a.group)
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
 		// A request for the first chunk after earlier reads means that the receiver started over.
-		s.restarted = s.restarted || len(a.after) == 0 && s.furthest != nil
+		startedOver := len(a.after) == 0 && s.furthest != nil
+		s.restarted = s.restarted || startedOver
 
 		wait, began := time.Duration(0), time.Now()
 		for n := 0; n < maxResponseBytes && wait <= 0; {

@@ -211,7 +211,8 @@ func ExplainRejection(err error) (description, action string, ok bool) {
 		return "has no enrolment key, and so serves only its first cluster",
 			"to share it, " + shareKey + "; if its cluster no longer exists, run tarbitrator forget there", true
 	case errors.Is(err, ErrOtherSecret):
-		return "has a different secret for this cluster ID: another party has enrolled that ID, or the arbitrator missed a change of the secret",
+		return "has a different secret for this cluster ID: " +
+				"another party has enrolled that ID, or the arbitrator missed a change of the secret",
 			"while all data hosts are up, stop it, move the contents of its data directory aside and start it; then see tnode status", true
 	}
 	return "", "", false

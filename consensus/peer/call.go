@@ -304,8 +304,11 @@ func (c *conn) addChunk(
 		in = new(partialBody)
 		if kind == frameRequest {
 			in.method = string(d.Bytes(min(uint64(d.Byte()), maxMethod)))
-		} else if in.fail = failure(d.Byte()); in.fail == failHandler {
-			in.code = uint16(d.Byte()) | uint16(d.Byte())<<8
+		} else {
+			in.fail = failure(d.Byte())
+			if in.fail == failHandler {
+				in.code = uint16(d.Byte()) | uint16(d.Byte())<<8
+			}
 		}
 
 		size := d.Uvarint()
@@ -314,7 +317,8 @@ func (c *conn) addChunk(
 			return nil, false, fmt.Errorf("body of %d bytes: at most %d", size, bounds.body)
 		}
 		in.size = int(size)
-		if c.calls.partialBytes += in.size; c.calls.partialBytes > bounds.partialBytes || len(bodies) >= bounds.partialBodies {
+		c.calls.partialBytes += in.size
+		if c.calls.partialBytes > bounds.partialBytes || len(bodies) >= bounds.partialBodies {
 			return nil, false, fmt.Errorf("%d bytes in %d partly received bodies exceed the limit", c.calls.partialBytes, len(bodies))
 		}
 		bodies[number] = in

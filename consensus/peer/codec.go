@@ -520,7 +520,8 @@ func (d *decoder) entriesOf(index, term uint64) []*raftpb.Entry {
 			d.Fail(fmt.Errorf("invalid entry header 0x%02x", head))
 		}
 
-		if index++; head&entryHasIndex != 0 {
+		index++
+		if head&entryHasIndex != 0 {
 			index = d.Uvarint()
 		}
 		if head&entryHasTerm != 0 {

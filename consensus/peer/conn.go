@@ -551,7 +551,8 @@ func (c *conn) fill(buf []byte) ([]byte, error) {
 	for len(buf) < batchBytes && finished < len(bodies) {
 		for _, o := range bodies {
 			if o.hasMoreChunks() {
-				if buf = c.appendChunk(buf, o); o.sent == len(o.body) {
+				buf = c.appendChunk(buf, o)
+				if o.sent == len(o.body) {
 					finished++
 				}
 			}
@@ -575,7 +576,8 @@ func (c *conn) takeBatch() (queue []queued, controls []control, bodies []*outgoi
 	}
 
 	queue = c.mu.queue[:n:n]
-	if c.mu.queue = c.mu.queue[n:]; len(c.mu.queue) == 0 {
+	c.mu.queue = c.mu.queue[n:]
+	if len(c.mu.queue) == 0 {
 		c.mu.queue = nil
 	}
 	c.mu.bytes -= size

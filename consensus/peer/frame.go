@@ -125,7 +125,8 @@ func readBytes(r io.Reader, n int) ([]byte, error) {
 		if _, err := io.ReadFull(r, b[read:]); err != nil {
 			return nil, err
 		}
-		if read = len(b); read == n {
+		read = len(b)
+		if read == n {
 			return b, nil
 		}
 		more := min(n-read, read) // double the buffer

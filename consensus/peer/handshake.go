@@ -273,7 +273,9 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 		return s, err
 	}
 
-	return s, lineages.dial(rw, &s, append([]byte(nil), k.diallerProof...))
+	// The exchange sets s.remote.Start, so it must finish before s is copied into the result.
+	err = lineages.dial(rw, &s, append([]byte(nil), k.diallerProof...))
+	return s, err
 }
 
 // decision is the acceptor's response to a hello: the verdict and the credentials to be proved.
@@ -365,5 +367,7 @@ func acceptHandshake(
 		return s, nil
 	}
 
-	return s, lineages.accept(rw, &s)
+	// The exchange sets s.remote.Start, so it must finish before s is copied into the result.
+	err = lineages.accept(rw, &s)
+	return s, err
 }

@@ -169,7 +169,8 @@ func verdictError(s *session, ownVerdict error, peerVerdict string) error {
 // ignores a peer that has not proved the secret, as is the case when an arbitrator does not know the
 // cluster yet (Remote.Introduced).
 func (n *Net) notifyIfStale(err error) {
-	if stale, ok := errors.AsType[*staleError](err); ok && stale.rejectedByPeer && !stale.remote.Introduced && n.cfg.OnRejectedAsStale != nil {
+	stale, ok := errors.AsType[*staleError](err)
+	if ok && stale.rejectedByPeer && !stale.remote.Introduced && n.cfg.OnRejectedAsStale != nil {
 		n.cfg.OnRejectedAsStale(stale.remote, CauseOf(stale.peerVerdict), stale.peerVerdict)
 	}
 }

@@ -151,7 +151,8 @@ func readHello(r io.Reader) (h hello, raw []byte, err error) {
 		return h, nil, fmt.Errorf("invalid hello length: %d bytes", n)
 	}
 
-	if h = parseHello(raw[8:]); !h.level.Has(level.OldestPeer) {
+	h = parseHello(raw[8:])
+	if !h.level.Has(level.OldestPeer) {
 		return h, raw, fmt.Errorf("%w: %s", errVersion, versionRemedy)
 	}
 	return h, raw, nil

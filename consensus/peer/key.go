@@ -93,7 +93,10 @@ func (i *Identity) VotesKeys() VotesKeys {
 // NewerThan reports whether k is a later stage of secret rotation than old. A rotation first adds a
 // secret, and then revokes the previous one.
 func (k VotesKeys) NewerThan(old VotesKeys) bool {
-	return k.SecretVersion > old.SecretVersion || k.SecretVersion == old.SecretVersion && k.Former == VotesKey{} && old.Former != VotesKey{}
+	if k.SecretVersion != old.SecretVersion {
+		return k.SecretVersion > old.SecretVersion
+	}
+	return k.Former == VotesKey{} && old.Former != VotesKey{}
 }
 
 // Has reports whether key is k.Newest or k.Former. The zero key never matches.

@@ -229,7 +229,8 @@ func (d *dialler) plan(v linkCopy) (act func(context.Context, linkCopy), at time
 func (l *link) removeIfUnused() bool {
 	l.net.mu.Lock()
 	defer l.net.mu.Unlock()
-	if l.peer != nil && l.key.cluster == l.net.mu.self.Cluster || len(l.served) > 0 {
+	wanted := l.peer != nil && l.key.cluster == l.net.mu.self.Cluster
+	if wanted || len(l.served) > 0 {
 		return false
 	}
 	delete(l.net.mu.links, l.key)
@@ -244,7 +245,8 @@ func (d *dialler) reportChanges(ctx context.Context, v linkCopy) {
 		d.net.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostErr)
 		state := LinkDown
 		// Probe the dialled address or, if the peer had dialled, the one that it advertised.
-		if d.lostAddr = v.lost.addr; d.lostAddr == "" {
+		d.lostAddr = v.lost.addr
+		if d.lostAddr == "" {
 			d.lostAddr = v.lost.remote.Addr
 		}
 		if !v.up && d.exited(ctx, probeTimeout) {
@@ -404,7 +406,8 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 		return
 	}
 
-	if d.nextAddr++; d.nextAddr >= len(addrs) {
+	d.nextAddr++
+	if d.nextAddr >= len(addrs) {
 		d.backoff = rate.Backoff{Min: minRedialDelay, Max: maxRedialDelay}.Next(d.backoff)
 		d.nextDial = time.Now().Add(d.backoff/2 + rand.N(d.backoff/2))
 	}

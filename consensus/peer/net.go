@@ -205,7 +205,8 @@ func (n *Net) SetIdentity(self Identity) {
 	if was != self {
 		for _, l := range n.mu.links {
 			for c := range l.served {
-				if !same || l.peer == nil && !n.authorizedLocked(&self, c) {
+				revoked := l.peer == nil && !n.authorizedLocked(&self, c)
+				if !same || revoked {
 					closing = append(closing, c)
 				}
 			}
