@@ -115,13 +115,19 @@ func NewLayout(c Cluster) *Layout {
 			written += float64(len(g.Hosts)) * float64(g.WrittenPerSecond)
 		}
 	}
+
 	known := true
 	for _, h := range c.Hosts {
 		disks += float64(h.DiskBytes)
 		known = known && h.DiskBytes > 0
 	}
+
 	n := float64(len(c.Hosts))
-	l := &Layout{byID: map[id.Host]*host{}, loadPerWriteRate: n / (written + halfWeightWriteRate), fairLoad: 1 + written/(written+halfWeightWriteRate)}
+	l := &Layout{
+		byID:             map[id.Host]*host{},
+		loadPerWriteRate: n / (written + halfWeightWriteRate),
+		fairLoad:         1 + written/(written+halfWeightWriteRate),
+	}
 	for _, h := range c.Hosts {
 		parts := n
 		if known {
@@ -130,6 +136,7 @@ func NewLayout(c Cluster) *Layout {
 		l.byID[h.ID] = &host{Host: h, loadPerByte: parts / max(bytes, replicaBytes)}
 		l.hosts = append(l.hosts, l.byID[h.ID])
 	}
+
 	for i := range c.Groups {
 		for _, n := range c.Groups[i].Hosts {
 			if h := l.byID[n]; h != nil {

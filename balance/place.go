@@ -45,10 +45,13 @@ func (l *Layout) Remove(g Group) {
 // choose filters the candidates by each criterion in turn and returns the best, or nil. Their order
 // only breaks ties, so the winner would also win if it were listed first.
 func (l *Layout) choose(g *Group, existing []*host, candidates []Candidate) *host {
-	candidates = slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool { return l.byID[c.ID] == nil || slices.Contains(existing, l.byID[c.ID]) })
+	candidates = slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool {
+		return l.byID[c.ID] == nil || slices.Contains(existing, l.byID[c.ID])
+	})
 	if len(candidates) == 0 {
 		return nil
 	}
+
 	keepCheapest := func(tolerance float64, cost func(rank int, h *host) float64) {
 		low := math.Inf(1)
 		for _, c := range candidates {
@@ -56,6 +59,7 @@ func (l *Layout) choose(g *Group, existing []*host, candidates []Candidate) *hos
 		}
 		candidates = slices.DeleteFunc(candidates, func(c Candidate) bool { return cost(c.Rank, l.byID[c.ID]) > low+tolerance })
 	}
+
 	keepCheapest(0, func(rank int, _ *host) float64 { return float64(rank) })
 	keepCheapest(0, func(_ int, h *host) float64 {
 		if h.Unlabeled {

@@ -135,10 +135,12 @@ func newPlanner(c Cluster) *planner {
 	if len(c.Hosts) < MinHosts {
 		return p
 	}
+
 	hostCount, written := float64(len(c.Hosts)), float64(halfWeightWriteRate)
 	for _, g := range c.Groups {
 		written += float64(g.WrittenPerSecond)
 	}
+
 	for i := range c.Groups {
 		g := &group{Group: &c.Groups[i], pinned: slices.Clip(c.Groups[i].Pinned)}
 		g.hosts, g.order = p.lookup(g.Hosts), p.weight(g.Group, p.hosts[0])
@@ -150,6 +152,7 @@ func newPlanner(c Cluster) *planner {
 		g.setLeader(p.byID[g.Leader])
 		p.groups = append(p.groups, g)
 	}
+
 	slices.SortFunc(p.groups, func(a, b *group) int { return cmp.Or(cmp.Compare(b.order, a.order), cmp.Compare(a.ID, b.ID)) })
 	return p
 }
@@ -178,16 +181,19 @@ func (p *planner) moveLeader(g *group, accept func(moveLoads) bool) bool {
 	if g.leader == nil || g.LeaderPinned || g.ID == id.Mnode || p.draining {
 		return false
 	}
+
 	to := g.leader
 	for _, h := range g.hosts {
 		if h.LeaderRank == to.LeaderRank && less(h.leaderLoad, to.leaderLoad) {
 			to = h
 		}
 	}
+
 	loads := moveLoads{from: g.leader.leaderLoad, to: to.leaderLoad, removed: g.leaderLoad, added: g.leaderLoad, fair: p.fairLeaderLoad}
 	if !accept(loads) {
 		return false
 	}
+
 	m := Move{Kind: Leader, Reason: LeadsMore, Group: g.ID, From: g.leader.ID, To: to.ID}
 	m.FromLoad, m.ToLoad = loads.relativeChanges()
 	p.moves = append(p.moves, m)
@@ -219,6 +225,7 @@ func (p *planner) exchange(g *group, accept func(moveLoads) bool) bool {
 		if p.draining || !accept(loadGap(source.load(), p.fairLoad)) || !accept(loadGap(p.weight(g.Group, source), 0)) {
 			continue
 		}
+
 		for _, target := range p.hosts {
 			back := p.exchangeSet(g, source, target, accept)
 			if back == nil {
@@ -243,6 +250,7 @@ func (p *planner) exchangeSet(g *group, source, target *host, accept func(moveLo
 	if !g.canMove(source, target) {
 		return nil
 	}
+
 	loads := p.newReplicaMove(g, source, target).moveLoads
 	backLoad, backBytes := moveCostFraction*loads.removed, uint64(0) // totals moving to source; the cost of the move counts as load
 	for _, small := range p.groups {
@@ -251,6 +259,7 @@ func (p *planner) exchangeSet(g *group, source, target *host, accept func(moveLo
 		if !small.canMove(target, source) || !accept(loadGap(loads.removed, backLoad+weight)) || !source.HasSpace(backBytes+small.Bytes) {
 			continue
 		}
+
 		back = append(back, small)
 		backLoad += weight
 		backBytes += small.Bytes
@@ -264,7 +273,8 @@ func (p *planner) exchangeSet(g *group, source, target *host, accept func(moveLo
 
 // canMove reports whether g has a replica on source that may move to target for the sake of load.
 func (g *group) canMove(source, target *host) bool {
-	return g.ID != id.Mnode && slices.Contains(g.hosts, source) && !slices.Contains(g.hosts, target) && !slices.Contains(g.pinned, source.ID) &&
+	return g.ID != id.Mnode && slices.Contains(g.hosts, source) && !slices.Contains(g.hosts, target) &&
+		!slices.Contains(g.pinned, source.ID) &&
 		target.accepts(g.Group) && target.crowding(g.hosts, source) <= source.crowding(g.hosts, source)
 }
 
@@ -277,8 +287,16 @@ type replicaMove struct {
 
 func (p *planner) newReplicaMove(g *group, source, target *host) replicaMove {
 	return replicaMove{
-		source: source, target: target, crowdingGain: source.crowding(g.hosts, source) - target.crowding(g.hosts, source),
-		moveLoads: moveLoads{from: source.load(), to: target.load(), removed: p.weight(g.Group, source), added: p.weight(g.Group, target), fair: p.fairLoad},
+		source:       source,
+		target:       target,
+		crowdingGain: source.crowding(g.hosts, source) - target.crowding(g.hosts, source),
+		moveLoads: moveLoads{
+			from:    source.load(),
+			to:      target.load(),
+			removed: p.weight(g.Group, source),
+			added:   p.weight(g.Group, target),
+			fair:    p.fairLoad,
+		},
 	}
 }
 
@@ -311,6 +329,7 @@ func (p *planner) moveReplica(g *group, accept func(moveLoads) bool) bool {
 			}
 		}
 	}
+
 	if best.source != nil {
 		p.addMove(g, best, why)
 	}
@@ -352,6 +371,7 @@ func (p *planner) addMove(g *group, r replicaMove, why Reason) {
 	m := Move{Kind: Replica, Reason: why, Group: g.ID, From: r.source.ID, To: r.target.ID, Bytes: g.Bytes}
 	m.FromLoad, m.ToLoad = r.relativeChanges()
 	p.moves = append(p.moves, m)
+
 	p.remove(g.Group, r.source)
 	p.add(g.Group, r.target)
 	g.pinned = append(g.pinned, r.target.ID)

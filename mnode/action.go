@@ -46,6 +46,7 @@ func (m *Master) startActions(ctx context.Context, now time.Time, actions []plan
 			held[d.Request.Account]++
 		}
 	}
+
 	for _, a := range actions {
 		d, _ := a.(plan.ApplyDefinition)
 		before := len(m.running)
@@ -70,6 +71,7 @@ func (m *Master) startAction(ctx context.Context, now time.Time, key string, act
 		}
 		return
 	}
+
 	m.running[key] = true
 	done := m.done
 	m.wg.Go(func() {
@@ -94,11 +96,13 @@ func (m *Master) execute(ctx context.Context, a plan.Action) (after func(), err 
 		if !m.executor.Linked(a.Witness) {
 			return nil, errors.New("the arbitrator is not connected")
 		}
+
 		if a.Retire {
 			err = m.executor.Retire(ctx, a.Group, a.Replica, a.Witness)
 		} else {
 			err = m.executor.Enroll(ctx, a.Group, a.Replica, a.Witness)
 		}
+
 		if errors.Is(err, consensus.ErrRetired) {
 			a.Retire, err = true, nil // the witness is already retired: record that instead
 		}
@@ -128,6 +132,7 @@ func (m *Master) execute(ctx context.Context, a plan.Action) (after func(), err 
 func (m *Master) finishAction(result actionResult) {
 	defer m.pruneRetries()
 	delete(m.running, result.key)
+
 	if result.err == nil {
 		m.retry[result.key] = time.Now().Add(repeatDelay)
 		if m.failed[result.key].logged {
@@ -139,10 +144,12 @@ func (m *Master) finishAction(result actionResult) {
 		}
 		return
 	}
+
 	m.retry[result.key] = time.Now().Add(retryDelay)
 	if errors.Is(result.err, context.Canceled) || result.quiet {
 		return
 	}
+
 	previous, current := m.failed[result.key], actionFailure{err: result.err.Error(), logged: true}
 	switch {
 	case previous.err != current.err:
@@ -221,7 +228,8 @@ func (m *Master) logSplit(c command.StepSplit) {
 	case c.Why == "":
 		m.log.Info("database split changed phase", "database", c.Name, "phase", c.To.String())
 	case c.To == meta.NoSplit:
-		m.log.Error("database split canceled: provide more disk space or catalogMemory, then run ALTER DATABASE again", "database", c.Name, "reason", c.Why)
+		m.log.Error("database split canceled: provide more disk space or catalogMemory, then run ALTER DATABASE again",
+			"database", c.Name, "reason", c.Why)
 	default:
 		m.log.Warn("switch to new vgroups postponed", "database", c.Name, "reason", c.Why)
 	}
@@ -235,5 +243,6 @@ func (m *Master) logFailover(f meta.Failover) {
 		log = log.With("last_contact", lastHealthy)
 	}
 	log.Info("master change recorded", "from", f.From, "to", f.To, "cause", f.Cause.String(), "info", f.Info(), "groups", f.Groups,
-		"detection", detection.Round(time.Millisecond), "vote", f.Vote.Round(time.Millisecond), "first_write", write.Round(time.Millisecond), "mode", f.Mode.String())
+		"detection", detection.Round(time.Millisecond), "vote", f.Vote.Round(time.Millisecond),
+		"first_write", write.Round(time.Millisecond), "mode", f.Mode.String())
 }

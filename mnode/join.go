@@ -19,10 +19,13 @@ import (
 // Join admits a host by binding its directory u to the dnode created for endPoint. It is
 // idempotent, so a host may retry after a lost response. vouched is set if the host
 // runs on the machine that it contacted. hostLevel is the feature level of its binary.
-func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, hostLevel level.Level) (meta.Dnode, *meta.View, error) {
+func (m *Master) Join(
+	ctx context.Context, endPoint string, u id.UUID, vouched bool, hostLevel level.Level,
+) (meta.Dnode, *meta.View, error) {
 	if _, err := m.Newest(ctx); err != nil {
 		return meta.Dnode{}, nil, err
 	}
+
 	admit := command.AdmitDnode{EndPoint: endPoint, UUID: u, Vouched: vouched}
 	// Check the command against the current View before proposing it, so that a host that retries
 	// twice a second does not fill the log with rejected commands.
@@ -39,6 +42,7 @@ func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 	if refusal := m.checkHostLevel(endPoint, hostLevel); refusal != nil {
 		return meta.Dnode{}, nil, refusal
 	}
+
 	result, err := m.propose(ctx, meta.Request{}, admit)
 	if err == nil {
 		err = result.Error()
@@ -46,6 +50,7 @@ func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 	if err != nil {
 		return meta.Dnode{}, nil, err
 	}
+
 	v = m.mnode.View()
 	d, _ = v.DnodeOf(u)
 	return d, v, nil

@@ -27,6 +27,7 @@ func (m *Master) Lease(ctx context.Context, r lease.Request) (lease.Reply, error
 	if err := r.Check(); err != nil {
 		return lease.Reply{}, command.RejectWith(err).Error()
 	}
+
 	term, leads := m.mnode.Leads()
 	if !leads {
 		return lease.Reply{}, &consensus.NotLeaderError{Group: id.Mnode}
@@ -47,6 +48,7 @@ func (m *Master) stepLease(ctx context.Context, term id.Term, r lease.Request) (
 	if swap == nil {
 		return reply, nil
 	}
+
 	c := command.SwapLease(*swap)
 	if err := c.CheckLimit(v); err != nil {
 		return lease.Reply{}, err

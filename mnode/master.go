@@ -123,7 +123,14 @@ type Master struct {
 
 // NewMaster returns a Master for a metadata replica. The caller must call Run.
 func NewMaster(cfg MasterConfig, replica *Mnode, executor Executor, log *slog.Logger) *Master {
-	m := &Master{cfg: cfg, mnode: replica, executor: executor, log: log, placing: make(chan struct{}, 1), requiredLevel: command.RequiredLevel}
+	m := &Master{
+		cfg:           cfg,
+		mnode:         replica,
+		executor:      executor,
+		log:           log,
+		placing:       make(chan struct{}, 1),
+		requiredLevel: command.RequiredLevel,
+	}
 	m.mu.outdated = map[string]bool{}
 	m.mu.facts = m.newFacts()
 	return m
@@ -181,19 +188,24 @@ func (m *Master) lead(ctx context.Context, term id.Term) {
 		m.wg.Wait()
 		m.log.Info("no longer mnode master", "term", term)
 	}()
+
 	for {
+		// Watch before reading the state. Otherwise a change during the plan would not start the next plan.
 		changed, reported := m.mnode.Watch(), m.reported.Watch()
 		if current, leads := m.mnode.Leads(); !leads || current != term {
 			return
 		}
+
 		// A plan visits every group, so one plan for each finished action would take quadratic time.
 		for len(m.done) > 0 {
 			m.finishAction(<-m.done)
 		}
+
 		due := time.After(m.reconcile(ctx))
 		if loop.Pause(ctx, planPause(len(m.mnode.View().Groups))) != nil {
 			return
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -216,6 +228,7 @@ func (m *Master) beginTerm(term id.Term) {
 	m.running, m.retry, m.failed = map[string]bool{}, map[string]time.Time{}, map[string]actionFailure{}
 	m.pushed, m.warned, m.taskLogs = map[id.Host]id.Index{}, false, map[string]taskLogState{}
 	m.done = make(chan actionResult, maxActions) // never blocks: at most maxActions are under way
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	previous := m.mu.facts.Hosts
@@ -235,6 +248,7 @@ func (m *Master) reconcile(ctx context.Context) time.Duration {
 	v := m.mnode.View()
 	m.findArbitrator(ctx, now, v)
 	m.updateFacts(func(f *plan.Facts) { f.Prune(now, v) })
+
 	facts := m.Facts()
 	for _, a := range v.Former {
 		facts.Linked[a.UUID] = m.executor.Linked(a.UUID)
@@ -244,14 +258,17 @@ func (m *Master) reconcile(ctx context.Context) time.Duration {
 			facts.Linked[d.UUID] = m.executor.Linked(d.UUID)
 		}
 	}
+
 	m.refreshBalanceFacts(now, v, &facts)
 	actions, tasks := plan.Next(now, v, &facts)
 	m.startActions(ctx, now, actions)
+
 	for i := range tasks {
 		if tasks[i].Waiting == "" && tasks[i].Table == "" {
 			tasks[i].Waiting = m.failed[plan.Change{Group: tasks[i].Group}.Key()].err
 		}
 	}
+
 	m.storeTasks(now, tasks)
 	m.push(ctx, now, v, &facts)
 	m.warnEvenReplicas(v)
@@ -271,6 +288,7 @@ func (m *Master) push(ctx context.Context, now time.Time, v *meta.View, f *plan.
 		if f.FollowsMetadata(now, d.ID) {
 			continue // if its replica falls behind, the response to its next report carries v
 		}
+
 		m.startAction(ctx, now, pushKey+d.EndPoint, func(ctx context.Context) (func(), error) {
 			err := m.executor.Push(ctx, d.UUID, v)
 			return func() { m.pushed[d.ID] = v.Index }, err
@@ -329,14 +347,17 @@ func (m *Master) findArbitrator(ctx context.Context, now time.Time, v *meta.View
 	if arb.EndPoint == "" {
 		return
 	}
+
 	if !arb.UUID.IsZero() && m.executor.Linked(arb.UUID) {
 		m.recordArbitrator(plan.ArbitratorResponse{EndPoint: arb.EndPoint, UUID: arb.UUID, At: now})
 		return
 	}
+
 	unknown := arb.UUID.IsZero() && len(v.CurrentDnodes()) > 1
 	if !v.NeedsArbitrator() && !unknown && !m.cfg.Recovered {
 		return
 	}
+
 	const key = "contact the arbitrator"
 	m.startAction(ctx, now, key, func(ctx context.Context) (func(), error) {
 		a, err := m.executor.ProbeArbitrator(ctx, arb.EndPoint)

@@ -56,11 +56,13 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
 	}
+
 	m := &Mnode{dir: dir, writing: make(chan struct{}, 1)}
 	v, err := ReadCheckpoint(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	adopted, err := m.recoverSnapshot(v.Index, checkpointed)
 	if err != nil {
 		return nil, fmt.Errorf("open metadata: %w", err)
@@ -70,6 +72,7 @@ func Open(dir string, checkpointed id.Index) (*Mnode, error) {
 			return nil, err
 		}
 	}
+
 	m.view.Store(v)
 	m.saved.Store(uint64(v.Index))
 	return m, nil
@@ -98,6 +101,7 @@ func (m *Mnode) Apply(entries []consensus.Entry) ([]any, error) {
 	results := make([]any, len(entries))
 	was := m.view.Load()
 	next := was.Clone()
+
 	for i, e := range entries {
 		if e.Index <= was.Index {
 			continue // replayed after a restart
@@ -108,6 +112,7 @@ func (m *Mnode) Apply(entries []consensus.Entry) ([]any, error) {
 		}
 		results[i] = envelope.Apply(next, e.Index, e.Term)
 	}
+
 	if next.Index != was.Index {
 		m.publish(next)
 	}
@@ -124,10 +129,12 @@ func (m *Mnode) publish(v *meta.View) {
 func (m *Mnode) Checkpoint(context.Context) (id.Index, error) {
 	m.writing <- struct{}{}
 	defer func() { <-m.writing }()
+
 	v := m.view.Load()
 	if uint64(v.Index) <= m.saved.Load() {
 		return v.Index, nil
 	}
+
 	err := save(filepath.Join(m.dir, fileName), v)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // the old file is intact
 		err = fmt.Errorf("%w: %w", consensus.ErrDiskFull, err)
@@ -135,6 +142,7 @@ func (m *Mnode) Checkpoint(context.Context) (id.Index, error) {
 	if err != nil {
 		return 0, fmt.Errorf("checkpoint metadata %d: %w", v.Index, err)
 	}
+
 	m.saved.Store(uint64(v.Index))
 	return v.Index, nil
 }
@@ -178,10 +186,12 @@ func propose(ctx context.Context, log Proposer, e command.Envelope) (meta.Result
 	if err != nil {
 		return meta.Result{}, err
 	}
+
 	applied, err := log.Propose(ctx, id.Mnode, data)
 	if err != nil {
 		return meta.Result{}, fmt.Errorf("propose metadata: %w", err)
 	}
+
 	result, ok := applied.(meta.Result)
 	if !ok { // the entry arrived in a snapshot, so its result is unknown
 		return meta.Result{}, fmt.Errorf("propose metadata: %w", consensus.ErrUnknownOutcome)
@@ -200,6 +210,7 @@ func Bootstrap(ctx context.Context, log Proposer, c command.BootstrapCluster) er
 	if err != nil {
 		return err
 	}
+
 	c.RootHash, c.Level = hash, level.Newest
 	result, err := propose(ctx, log, command.Envelope{At: time.Now().UTC(), Command: c})
 	if err != nil {

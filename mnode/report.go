@@ -58,6 +58,7 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 	if err := m.checkLeader(); err != nil {
 		return ReportResponse{}, err
 	}
+
 	now, v := time.Now(), m.mnode.View()
 	d, ok := v.DnodeOf(r.UUID)
 	if !ok || d.Dropped || d.ID != r.Dnode {
@@ -66,20 +67,30 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 		if created, found := v.DnodeAt(r.EndPoint); found && created.UUID.IsZero() && !created.Restoring && d.Dropped {
 			m.updateFacts(func(f *plan.Facts) { f.RefusedJoins[created.ID] = now })
 		}
-		return ReportResponse{}, meta.Errorf(errcode.NotAdmitted, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), nonMemberReason(v, r))
+		return ReportResponse{}, meta.Errorf(errcode.NotAdmitted, "dnode %d with directory %s is not a member: it was %s",
+			r.Dnode, r.UUID.Short(), nonMemberReason(v, r))
 	}
 	if refusal := m.checkHostLevel(d.EndPoint, r.Level); refusal != nil {
 		return ReportResponse{}, refusal
 	}
+
 	h := plan.ReceivedReport{Report: r, At: now, Unready: m.checkSettings(v, r)}
 	if m.storeReport(d, h) {
 		m.log.Warn("host settings check result changed", "host", d.ID, "reason", h.Reason)
 	}
-	response := ReportResponse{Master: m.cfg.Self, Unready: h.Unready, ArbitratorSilence: -1, DnodeProblems: m.DnodeProblems(), Tasks: m.Tasks()}
+
+	response := ReportResponse{
+		Master:            m.cfg.Self,
+		Unready:           h.Unready,
+		ArbitratorSilence: -1,
+		DnodeProblems:     m.DnodeProblems(),
+		Tasks:             m.Tasks(),
+	}
 	response.Tasks = slices.Clone(response.Tasks[:min(len(response.Tasks), maxTasks)])
 	for i := range response.Tasks {
 		response.Tasks[i].Age = now.Sub(response.Tasks[i].Since)
 	}
+
 	if r.Seen < v.Index {
 		b, err := m.executor.EncodeView(v)
 		if err != nil {
@@ -87,10 +98,15 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 		}
 		response.View = b
 	}
+
 	f := m.Facts()
 	for n, other := range f.Hosts {
 		if n != d.ID {
-			response.Others = append(response.Others, RelayedReport{Report: other.Report.ForDisplay(), Unready: other.Unready, Ago: now.Sub(other.At)})
+			response.Others = append(response.Others, RelayedReport{
+				Report:  other.Report.ForDisplay(),
+				Unready: other.Unready,
+				Ago:     now.Sub(other.At),
+			})
 		}
 	}
 	slices.SortFunc(response.Others, func(a, b RelayedReport) int { return cmp.Compare(a.Report.Dnode, b.Report.Dnode) })
@@ -142,12 +158,15 @@ func (m *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 			keys = append(keys, fmt.Sprintf("%s '%s' (master: '%s')", k, got, want))
 		}
 	}
+
 	if f := m.Facts(); len(keys) == 0 {
 		if other, there := f.ConfirmedAt(time.Now(), v, r.EndPoint); there && other.ID != r.Dnode {
-			return plan.NewUnready(plan.OtherCause, fmt.Sprintf("fqdn and serverPort give the endpoint %s, which belongs to dnode %d", r.EndPoint, other.ID))
+			return plan.NewUnready(plan.OtherCause,
+				fmt.Sprintf("fqdn and serverPort give the endpoint %s, which belongs to dnode %d", r.EndPoint, other.ID))
 		}
 		return plan.Unready{}
 	}
+
 	slices.Sort(keys)
 	return plan.NewUnready(plan.SettingsDiffer, strings.Join(keys, ", "))
 }
@@ -187,11 +206,14 @@ func (m *Master) checkHostLevel(endPoint string, hostLevel level.Level) *meta.Er
 	logged := m.mu.outdated[endPoint]
 	m.mu.outdated[endPoint] = !hostLevel.Has(current)
 	m.mu.Unlock()
+
 	if hostLevel.Has(current) {
 		return nil
 	}
 	if !logged {
-		m.log.Error("host rejected: "+plan.OutdatedBinaryReason+", and restart it", "end_point", endPoint, "host_level", hostLevel, "cluster_level", current)
+		m.log.Error("host rejected: "+plan.OutdatedBinaryReason+", and restart it",
+			"end_point", endPoint, "host_level", hostLevel, "cluster_level", current)
 	}
-	return meta.Errorf(errcode.NotAdmitted, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it", endPoint, hostLevel, current)
+	return meta.Errorf(errcode.NotAdmitted, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it",
+		endPoint, hostLevel, current)
 }

@@ -35,6 +35,7 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 	if err := m.checkLeader(); err != nil {
 		return meta.Result{}, err
 	}
+
 	switch x := c.(type) {
 	case command.CreateDatabase:
 		return m.createDatabase(ctx, request, x)
@@ -46,7 +47,9 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 		request = meta.Request{} // they are idempotent, and would displace the results of statements
 	case command.DropDnode:
 		if d, ok := m.mnode.View().Dnode(x.Dnode); ok && d.UUID == m.cfg.Self {
-			return command.Reject(errcode.MnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
+			return command.Reject(errcode.MnodeMaster,
+				"Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry",
+				d.ID, d.ID), nil
 		}
 	case command.RestoreDnode:
 		return m.restoreDnode(ctx, request, x)
@@ -71,10 +74,14 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 			return m.trustArbitrator(ctx, request, x.UUID)
 		}
 		return m.setArbitrator(ctx, request, x.EndPoint)
-	case command.BootstrapCluster, command.AddMember, command.SetVoters, command.ForgetMember, command.FormGroup, command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup, command.RemoveDnode, command.KeepDnode, command.MarkOffline, command.NoteFailover, command.Recover, command.EndSecret, command.SetLevel, command.EndMove, command.EndRound, command.EndSwitchover, command.SwapLease,
+	case command.BootstrapCluster, command.AddMember, command.SetVoters, command.ForgetMember, command.FormGroup,
+		command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup, command.RemoveDnode, command.KeepDnode, command.MarkOffline,
+		command.NoteFailover, command.Recover, command.EndSecret, command.SetLevel, command.EndMove, command.EndRound,
+		command.EndSwitchover, command.SwapLease,
 		command.ForgetCrashes, command.NumberJob:
 		return command.Reject(errcode.Invalid, "Invalid parameters: %T is an internal command", c), nil
 	}
+
 	return m.propose(ctx, request, command.EncryptPipePassword(m.mnode.View().Cluster, c))
 }
 
@@ -85,14 +92,18 @@ const restoreElectionWait = 5 * time.Second
 func (m *Master) restoreDnode(ctx context.Context, request meta.Request, c command.RestoreDnode) (meta.Result, error) {
 	wait, cancel := context.WithTimeout(ctx, restoreElectionWait)
 	defer cancel()
+
 	var database string
 	for range m.changes(wait) {
 		if err := m.checkLeader(); err != nil {
 			return meta.Result{}, err
 		}
 		if d, running := m.dnodeRunning(c.Dnode); running {
-			return command.Reject(errcode.Conflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
+			return command.Reject(errcode.Conflict,
+				"dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry",
+				d.ID, d.EndPoint), nil
 		}
+
 		v := m.mnode.View()
 		if err := command.CheckRestorable(v, c.Dnode); err != nil {
 			return meta.Result{Err: err}, nil
@@ -103,8 +114,10 @@ func (m *Master) restoreDnode(ctx context.Context, request meta.Request, c comma
 		}
 		database = g.Database
 	}
-	return command.Reject(errcode.Conflict, "dnode %d may have the only copy of acknowledged rows, because database %s has no master without it: "+
-		"keep its data directory, follow the action for NO_MASTER in tnode status, and then retry", c.Dnode, database), nil
+
+	return command.Reject(errcode.Conflict,
+		"dnode %d may have the only copy of acknowledged rows, because database %s has no master without it: "+
+			"keep its data directory, follow the action for NO_MASTER in tnode status, and then retry", c.Dnode, database), nil
 }
 
 // Newest performs a linearizable read: the returned View includes every change that was visible on
@@ -140,7 +153,8 @@ func (m *Master) propose(ctx context.Context, request meta.Request, c command.Co
 
 // RejectLevel returns the result of a statement that needs a higher feature level than the cluster has.
 func RejectLevel(need, current level.Level) meta.Result {
-	return command.Reject(errcode.Conflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; the level rises once every data host is online with the new version", need, current)
+	return command.Reject(errcode.Conflict,
+		"all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; the level rises once every data host is online with the new version", need, current)
 }
 
 // proposalTime returns the proposal time of c. The time of a Define becomes an HLC timestamp that other
@@ -174,10 +188,12 @@ func (m *Master) setArbitrator(ctx context.Context, request meta.Request, endPoi
 			return command.Reject(errcode.Conflict, "the arbitrator was not changed: %v", err), nil
 		}
 		if !a.Trusted(m.mnode.View()) {
-			return command.Reject(errcode.Conflict, "the arbitrator was not changed: an unknown one responds at %s; tnode status shows how to accept it", endPoint), nil
+			return command.Reject(errcode.Conflict,
+				"the arbitrator was not changed: an unknown one responds at %s; tnode status shows how to accept it", endPoint), nil
 		}
 		set.UUID = a.UUID
 	}
+
 	return m.proposeAndLog(ctx, request, set)
 }
 
@@ -198,6 +214,7 @@ func (m *Master) trustArbitrator(ctx context.Context, request meta.Request, u id
 			return m.proposeAndLog(ctx, request, a.Accept(m.mnode.View()))
 		}
 	}
+
 	why := cmp.Or(strings.Join(found, "; "), "the cluster has no arbitrator")
 	return command.Reject(errcode.Conflict, "arbitrator %s was not accepted: %s", u, why), nil
 }
@@ -236,6 +253,7 @@ func (m *Master) define(ctx context.Context, request meta.Request, c command.Def
 	if err != nil || result.Err != nil {
 		return result, err
 	}
+
 	for answers := 0; ; {
 		if ended, done, err := m.awaitDefinition(ctx, result.Number); done || err != nil {
 			return ended, err
@@ -243,9 +261,11 @@ func (m *Master) define(ctx context.Context, request meta.Request, c command.Def
 		if ctx.Err() != nil {
 			return meta.Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
 		}
+
 		before, reason := answers, m.defineWaitReason(c)
 		if answers = m.countAnswers(result.Number); answers == before || reason != "" {
-			return result, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
+			return result, meta.Errorf(errcode.Conflict,
+				"Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
 				strings.TrimSuffix(c.Database+"."+c.Table, "."), reason)
 		}
 	}
@@ -303,6 +323,7 @@ func (m *Master) createDatabase(ctx context.Context, request meta.Request, c com
 	if err := m.awaitDnodes(waiting, c); err != nil {
 		return meta.Result{}, err
 	}
+
 	result, err := m.proposeDatabase(waiting, request, c)
 	if err != nil || result.Err != nil {
 		return result, err
@@ -316,12 +337,14 @@ func (m *Master) proposeDatabase(ctx context.Context, request meta.Request, c co
 	if err := c.Options.Check(); err != nil {
 		return command.RejectWith(err), nil
 	}
+
 	select {
 	case m.placing <- struct{}{}:
 		defer func() { <-m.placing }()
 	case <-ctx.Done():
 		return meta.Result{}, fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
 	}
+
 	return m.proposePlaced(ctx, request, func(v *meta.View, f *plan.Facts, hosts []id.Host) (_ command.Command, err error) {
 		// For a retry or a command that fails anyway, apply determines the result.
 		if c.Hosts, err = plan.PlaceDatabase(c, v, f, hosts); err != nil && c.Check(v) == nil && !v.HasResult(request) {
@@ -333,7 +356,10 @@ func (m *Master) proposeDatabase(ctx context.Context, request meta.Request, c co
 
 // proposePlaced proposes the command that place returns, or rejects the request with its error. It
 // repeats both steps if the placement is stale by the time it is applied.
-func (m *Master) proposePlaced(ctx context.Context, request meta.Request, place func(*meta.View, *plan.Facts, []id.Host) (command.Command, error)) (meta.Result, error) {
+func (m *Master) proposePlaced(
+	ctx context.Context, request meta.Request,
+	place func(*meta.View, *plan.Facts, []id.Host) (command.Command, error),
+) (meta.Result, error) {
 	for {
 		hosts, err := m.awaitReports(ctx)
 		if err != nil {
@@ -381,8 +407,10 @@ func (m *Master) awaitDnodes(ctx context.Context, c command.CreateDatabase) erro
 			return nil
 		}
 	}
+
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %d for REPLICA %d; not reported yet: %s; check that tnode is running there",
+		return meta.Errorf(errcode.OutOfDnodes,
+			"more dnodes are needed: %d for REPLICA %d; not reported yet: %s; check that tnode is running there",
 			c.Options.Replica, c.Options.Replica, strings.Join(unjoined, ", "))
 	}
 	return fmt.Errorf("create database %s: %w", c.Name, ctx.Err())
@@ -411,8 +439,11 @@ func (m *Master) awaitInService(ctx context.Context, database string) error {
 			return nil // in service, or dropped during creation
 		}
 	}
+
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return meta.Errorf(errcode.Creating, "Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s", database, m.createWaitReason(m.mnode.View(), database))
+		return meta.Errorf(errcode.Creating,
+			"Database in creating status: %s is still being created, see SHOW CLUSTER DATABASES%s",
+			database, m.createWaitReason(m.mnode.View(), database))
 	}
 	return fmt.Errorf("create database %s: %w", database, ctx.Err())
 }

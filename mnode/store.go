@@ -50,6 +50,7 @@ func save(path string, v *meta.View) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkfile.MakeDir(filepath.Dir(path)); err != nil { // it may have been removed under this host
 		return err
 	}
@@ -97,6 +98,7 @@ func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 	} else if len(after) > 0 {
 		return nil, nil, fmt.Errorf("read metadata snapshot: bad position %x", after)
 	}
+
 	if from >= uint64(len(s.encoded)) {
 		return nil, nil, io.EOF
 	}
@@ -148,6 +150,7 @@ func (in *incomingSnapshot) Finish(_ context.Context, digest []byte) error {
 	if sum := sha256.Sum256(in.encoded); !bytes.Equal(sum[:], digest) {
 		return fmt.Errorf("metadata snapshot at entry %d: checksum is %x, want %x", in.index, sum, digest)
 	}
+
 	v, err := meta.DecodeView(in.encoded)
 	if err != nil {
 		return fmt.Errorf("metadata snapshot at entry %d: %w", in.index, err)
@@ -155,6 +158,7 @@ func (in *incomingSnapshot) Finish(_ context.Context, digest []byte) error {
 	if v.Index > in.index {
 		return fmt.Errorf("metadata snapshot at entry %d: contains later entry %d", in.index, v.Index)
 	}
+
 	v.Index = in.index // the entries in between contain no commands
 	if err := save(in.m.snapshotPath(in.index), v); err != nil {
 		return fmt.Errorf("metadata snapshot at entry %d: %w", in.index, err)
@@ -167,6 +171,7 @@ func (m *Mnode) Install(index id.Index) error {
 	if m.Applied() >= index { // Open has already installed it
 		return nil
 	}
+
 	m.writing <- struct{}{}
 	defer func() { <-m.writing }()
 	err := m.promoteSnapshot(index)
@@ -177,6 +182,7 @@ func (m *Mnode) Install(index id.Index) error {
 	if err != nil {
 		return fmt.Errorf("install metadata snapshot at entry %d: %w", index, err)
 	}
+
 	m.saved.Store(uint64(v.Index))
 	m.publish(v)
 	return nil
@@ -205,6 +211,7 @@ func (m *Mnode) recoverSnapshot(saved, checkpointed id.Index) (promoted bool, er
 	if err != nil {
 		return false, err
 	}
+
 	for _, i := range slices.Backward(indexes) {
 		if i > saved && i <= checkpointed {
 			if err := m.promoteSnapshot(i); err != nil {

@@ -39,6 +39,7 @@ func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
 	m.mu.Lock()
 	began := m.mu.taskStarts
 	m.mu.Unlock()
+
 	open := map[string]bool{}
 	for i, t := range tasks {
 		key := t.Key()
@@ -54,6 +55,7 @@ func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
 			}
 		}
 		tasks[i].Since = was.since
+
 		if t.Waiting != was.waiting && now.Sub(was.at) >= taskLogInterval {
 			was.waiting, was.at = t.Waiting, now
 			logf := m.log.Info
@@ -64,6 +66,7 @@ func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
 		}
 		m.taskLogs[key] = was
 	}
+
 	for key, was := range m.taskLogs {
 		if !open[key] {
 			delete(m.taskLogs, key)
@@ -72,6 +75,7 @@ func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
 			}
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.tasks = tasks
@@ -94,6 +98,7 @@ func (m *Master) DnodeProblems() []DnodeProblem {
 	now, v := time.Now(), m.mnode.View()
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var list []DnodeProblem
 	for _, d := range v.CurrentDnodes() {
 		r := DnodeProblem{Dnode: d.ID}
@@ -106,12 +111,14 @@ func (m *Master) DnodeProblems() []DnodeProblem {
 				r.Unready = plan.NewUnready(plan.OtherCause, t.Waiting)
 			}
 		}
+
 		if at, ok := m.mu.facts.RefusedJoins[d.ID]; ok && now.Sub(at) < refusedJoinTTL && d.UUID.IsZero() && !d.Restoring {
 			r.Unready = plan.NewUnready(plan.DroppedDirectory, "")
 		}
 		if m.mu.outdated[d.EndPoint] {
 			r.Unready = plan.NewUnready(plan.OutdatedBinary, "")
 		}
+
 		if r.Reason != "" {
 			list = append(list, r)
 		}

@@ -42,12 +42,14 @@ func (f *ConflictFile) save(ctx context.Context, database string, rows []delta.C
 		insert := sql.InsertText(sql.TableName{Database: database, Name: r.Table}, r.Columns, r.Values)
 		text = fmt.Appendf(text, "%s; -- written %s\n", insert, r.Written.UTC().Format(time.RFC3339Nano))
 	}
+
 	select {
 	case f.sem <- struct{}{}:
 		defer func() { <-f.sem }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	if err := appendAllOrNothing(f.path, text); err != nil {
 		return &Failure{Cause: Refused, Text: fmt.Sprintf(
 			"the sink cannot save conflicting rows: %v; make its conflictFile writable, or remove that setting and restart the sink", err)}
@@ -62,6 +64,7 @@ func appendAllOrNothing(path string, text []byte) error {
 	if err != nil {
 		return err // err includes the path
 	}
+
 	size, err := f.Seek(0, io.SeekEnd)
 	if err == nil {
 		if _, err = f.Write(text); err != nil {

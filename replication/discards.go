@@ -38,6 +38,7 @@ func (d *discards) record(now time.Time, rows delta.RowCounts) {
 	default:
 		return
 	}
+
 	if now.Sub(d.last) >= discardPause+d.interval {
 		*d = discards{interval: d.interval, first: now}
 	}

@@ -43,6 +43,7 @@ func FailureOf(err error) *Failure {
 	if f, ok := errors.AsType[*Failure](err); ok {
 		return f
 	}
+
 	f, code := &Failure{Cause: Unavailable, Text: err.Error()}, outcome.Coded(err).Code
 	switch conflict, conflicts := errors.AsType[*catalog.ConflictError](err); {
 	case conflicts:

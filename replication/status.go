@@ -76,15 +76,18 @@ func (s *Sender) publishStatus(now time.Duration) {
 	if next.Held > 0 {
 		next.Skip = s.skipFor(next.Failure, stream.Held[next.Held-1].First)
 	}
+
 	if stream.ResyncStart.Index == 0 { // the stream has not loaded its pin yet
 		next = StatusOf(s.cfg.Vnode, s.cfg.Pipe.Number)
 	}
 	if stream.Phase == StartingResync {
 		next.Resync = Resync{Pass: 1, Why: stream.resyncCause}
 	}
+
 	next.Sink, next.Skew = s.sinkState.Cluster, s.skew
 	next.Lingering = stream.last.WakeOnFullBatch
 	next.Discarding = s.discards.lastingCause(s.cfg.Now())
+
 	// Stale and UnknownTable normally resolve on the next attempt, so report them only if they
 	// persist.
 	transient := retry.Cause == Stale || retry.Cause == UnknownTable
@@ -92,11 +95,13 @@ func (s *Sender) publishStatus(now time.Duration) {
 		next.Failure, next.Failing, next.Refusals = retry.Failure, now-retry.Since, retry.Refusals
 		next.Held, next.Skip = 0, meta.Skip{}
 	}
+
 	// Suggest entries to exclude only if the sink refused the last batch. In a resync, only a single
 	// table can be excluded.
 	if retry.Cause == Refused && retry.Action == s.lastTask.Action && (retry.Action == Ship || retry.Table != "") {
 		next.Skip = s.skipFor(retry.Failure, s.lastTask.First)
 	}
+
 	s.status.Store(&next)
 	s.logChanges(next)
 }
@@ -121,6 +126,7 @@ func (s *Sender) logChanges(status Status) {
 	if status.Failing < failureLogDelay {
 		status.Failure = Failure{}
 	}
+
 	switch was := s.lastLogged; {
 	case status.Stopped() && !was.Stopped():
 		s.cfg.Log.Error("pipe stopped, retrying once a minute: see SHOW PIPES", "refusals", status.Refusals, "err", status.Failure.Text)
@@ -129,11 +135,13 @@ func (s *Sender) logChanges(status Status) {
 	case status.Failure.Cause == "" && was.Failure.Cause != "":
 		s.cfg.Log.Info("pipe resumed", "index", status.Current)
 	}
+
 	switch was := s.lastLogged.Resync; {
 	case status.Resync.Pass > 0 && was.Pass == 0:
 		s.cfg.Log.Info("pipe resync started", "reason", status.Resync.Why)
 	case status.Resync.Pass == 0 && was.Pass > 0:
 		s.cfg.Log.Info("pipe resync finished", "resynced_rows", status.Resync.RepairedRows)
 	}
+
 	s.lastLogged = status
 }

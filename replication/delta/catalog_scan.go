@@ -79,6 +79,7 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 	if n := len(scanner.spans); n > 0 {
 		bounds = block.Range{From: scanner.spans[0].From, To: scanner.spans[n-1].To}
 	}
+
 	page := s.OpenPage(catalog.ObjectID(scanner.Table), maxTablesPerStep, scanner.resyncStart.Index, bounds)
 	defer page.Rows.Close()
 	spans := scanner.spans.Within(page.Span.From, page.Span.To)
@@ -94,6 +95,7 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 		if scanner.budget <= 0 {
 			return nil
 		}
+
 		if t := page.Tables[objectID]; t != nil {
 			if err := scanner.scanTable(ctx, from, catalog.WithCurrentSchema(t), spans); err != nil || scanner.Begun {
 				return err
@@ -105,10 +107,12 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 		} else if stable := stables[objectID]; stable != nil && s.Catalog().Stable(stable.Name) == stable {
 			scanner.onStable(stable)
 		}
+
 		scanner.Table++
 		scanner.Begun = false
 		scanner.budget -= tableCost
 	}
+
 	scanner.End = len(page.IDs) < maxTablesPerStep
 	return nil
 }
@@ -121,6 +125,7 @@ func (scanner *catalogScan) scanTable(ctx context.Context, from *scan.Reader, t 
 	} else {
 		scanner.onTable(t)
 	}
+
 	scanner.Begun = false
 	for _, span := range spans {
 		if err := scanner.scanRows(ctx, from, t, span); err != nil || scanner.Begun {
@@ -140,18 +145,21 @@ func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t c
 		}
 		sum.RowSum = block.RowSum{}
 	}
+
 	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.RowRun) error {
 		times, before := r.Cursor.Values.Timestamps, sum.RowSum
 		scanner.Time = times[r.Lo]
 		if scanner.budget <= 0 {
 			return scan.ErrStop
 		}
+
 		// Rows newer than the resync start cost no budget. Otherwise the scan might never catch
 		// up with a writer.
 		sum.Add(r)
 		if sum.RowSum == before {
 			return nil
 		}
+
 		if before == (block.RowSum{}) {
 			rowRange.From = times[r.Lo]
 		}
@@ -162,6 +170,7 @@ func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t c
 		}
 		return nil
 	})
+
 	if scanner.Begun = errors.Is(err, scan.ErrStop); err != nil && !scanner.Begun {
 		return fmt.Errorf("table %s: %w", t.Name, err)
 	}

@@ -53,6 +53,7 @@ const maxConflictBufferBytes = 1 << 20
 func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {
 	times, tombstones := c.Values.Timestamps, catalog.RangeTombstonesOf(x.records, to.Table.Series)
 	next := 0 // the first row that has not been checked
+
 	// checkUpTo checks the delivered rows from next to end-1. If local is not nil, it is a local block,
 	// and localRow is the index of its row with the same timestamp as row end-1.
 	checkUpTo := func(end int, local *scan.Cursor, localRow int) (err error) {
@@ -67,6 +68,7 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 		}
 		return err
 	}
+
 	err := x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.RowRun) (err error) {
 		for localRow := r.Lo; localRow < r.Hi && err == nil; localRow++ {
 			if row, found := slices.BinarySearch(times, r.Cursor.Values.Timestamps[localRow]); found {
@@ -85,10 +87,13 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 // values. A value loses to a newer DELETE, or to a newer and different value, unless the same cluster
 // wrote both. If a local row has the same timestamp, local is its block and localRow its index.
 // Otherwise local is nil.
-func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destination, tombstones catalog.RangeTombstones, local *scan.Cursor, localRow int) error {
+func (x *translation) checkConflict(
+	c *scan.Cursor, row int, to *apply.Destination, tombstones catalog.RangeTombstones, local *scan.Cursor, localRow int,
+) error {
 	ts := c.Values.Timestamps[row]
 	deleted := tombstones.Overlapping(ts, ts).Newest()
 	lost := Conflict{Table: to.Table.Name, Written: c.Version(row).HLCTime.Time()}
+
 	for j := range c.Values.Columns {
 		v, winner := c.Versions.Cell(j, row), deleted
 		if k, stored := localCell(c, j, local, localRow); stored != block.Absent {
@@ -102,6 +107,7 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 			lost.Values = append(lost.Values, c.Values.Columns[j].Value(row))
 		}
 	}
+
 	if len(lost.Values) == 0 {
 		return nil
 	}
@@ -109,12 +115,14 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 	if x.SaveConflicts == nil {
 		return nil
 	}
+
 	lost.Columns = slices.Insert(lost.Columns, 0, to.Schema.Time.Name)
 	lost.Values = slices.Insert(lost.Values, 0, sql.Value{Type: sql.TypeTimestamp, Int: ts})
 	for _, v := range lost.Values {
 		x.conflicts.bytes += op.ValueBytes + len(v.Text)
 	}
 	x.conflicts.rows = append(x.conflicts.rows, lost)
+
 	if x.conflicts.bytes < maxConflictBufferBytes {
 		return nil
 	}

@@ -42,9 +42,11 @@ func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Bat
 		return nil, err
 	}
 	defer release()
+
 	if after < view.Pipes().ResyncBefore { // check first: Apply may have skipped one of the entries
 		return nil, fault.ErrGap
 	}
+
 	x := &extraction{batchBuilder: newBatchBuilder(view, to), localPath: []id.Cluster{to.Stream.Source}}
 	if !to.Describe {
 		x.tombstonesAfter = after
@@ -53,6 +55,7 @@ func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Bat
 		records := view.Records()
 		x.unstored = &records
 	}
+
 	for _, e := range entries {
 		if err := x.add(e); err != nil {
 			return nil, fmt.Errorf("read entry %d of group %d: %w", e.Index, view.Config().Group, err)
@@ -69,6 +72,7 @@ func Describe(v Source, name string, after id.Index, to Sink) (*Batch, error) {
 		return nil, err
 	}
 	defer release()
+
 	to.Skips, to.Describe = nil, true
 	x := newBatchBuilder(view, to)
 	x.isResync = true // the state belongs to no entry
@@ -88,22 +92,26 @@ func (x *extraction) add(e consensus.Entry) error {
 	if len(e.Data) == 0 {
 		return nil
 	}
+
 	d := unpack.Checked(e.Data)
 	// A table's ID is the log position of its creation. next tracks the position after each statement,
 	// so that a table can be distinguished from a later one of the same name.
 	header, next := op.DecodeEntryHeader(&d), catalog.ObjectID(e.Index)<<catalog.PositionBits
+
 	for i := 0; i < header.Count && d.Err() == nil; i++ {
 		kind, _, body := op.DecodeStatement(&d)
 		next += op.PositionCount(kind, body)
 		if d.Err() != nil || !op.HasPipeData(kind, body) {
 			continue
 		}
+
 		x.entry = e.Index
 		x.Last = op.Position{Index: e.Index, HLCTime: header.First}
 		x.FirstHLCTime = cmp.Or(x.FirstHLCTime, header.First)
 		if x.unstored != nil && x.unstored.Get(apply.UnstoredKey(e.Index, i)) != nil {
 			continue
 		}
+
 		statement := unpack.Checked(body)
 		switch kind {
 		case op.KindInsert:
@@ -115,7 +123,8 @@ func (x *extraction) add(e consensus.Entry) error {
 			for _, t := range op.DecodePipeBatch(&statement).Tables {
 				x.addTableState(t.Name)
 			}
-		case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops: // data of a split, which arrived late and was refused
+		case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops:
+			// This is data of a split, which arrived late and was refused.
 		default:
 			x.addNamedTables(op.Decode(&statement, kind))
 		}
@@ -131,6 +140,7 @@ func (x *extraction) addInsert(d *unpack.Reader, version block.Version, end cata
 		if x.Skips == nil && x.tryAddSingleRow(d, &row) {
 			continue
 		}
+
 		in := op.DecodeInsertTable(d)
 		t := x.view.Catalog().TableByID(in.ID)
 		if in.ID == 0 { // the insert names the table, and may have created it
@@ -139,6 +149,7 @@ func (x *extraction) addInsert(d *unpack.Reader, version block.Version, end cata
 				t = nil
 			}
 		}
+
 		for ; in.Blocks > 0 && d.Err() == nil; in.Blocks-- {
 			b := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: cmp.Or(in.Version, version), Block: d.Prefixed()}, Path: x.localPath}
 			d.Fail(b.Header.Parse(b.Block))
@@ -154,10 +165,12 @@ func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool 
 	if encoded == nil || !block.IsOneRow(encoded) {
 		return false
 	}
+
 	cached := x.Cache.find(table)
 	if cached == nil || x.entry <= x.Applied[cached.vgroup] { // not cached, or the sink already has this entry
 		return false
 	}
+
 	writer := x.writerFor(cached.vgroup)
 	if cached.payload != writer.serial { // the current payload does not list the table yet
 		if x.Describe || cached.stable == nil {
@@ -165,6 +178,7 @@ func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool 
 		}
 		x.addChildByName(writer, cached, cached.stable.Schema())
 	}
+
 	row.Block = encoded
 	writer.AddBlock(cached.number, row)
 	d.SkipTo(rest)
@@ -191,6 +205,7 @@ func (x *extraction) forward(d *unpack.Reader) {
 			d.Fail(fault.ErrGap) // the sink wrote these rows and may have lost them; only a resync returns them
 			return
 		}
+
 		switch {
 		case x.OwnOnly, slices.Contains(b.Path, x.Stream.Sink):
 		case !slices.Contains(x.Direct, b.Path[0]):
@@ -212,6 +227,7 @@ func (x *extraction) sinkMayHaveLost(b *op.PipedBlock) bool {
 	if path[0] >= op.ResyncPathFlag { // not a cluster, but the time at which a resync sent the block
 		path, sent = path[1:], hlc.Timestamp(path[0]-op.ResyncPathFlag)
 	}
+
 	if len(path) < 2 || path[0] != x.Stream.Sink || len(x.LostBefore) != len(x.Applied) {
 		return false
 	}

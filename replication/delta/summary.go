@@ -32,16 +32,26 @@ func (s *Summary) Add(o Summary) {
 // Summarize returns the summary of the next rows in a range of time. It reads about the given
 // number of bytes and advances the cursor, which starts as the zero value. Every vgroup has
 // every super table, so it counts only those for which owns returns true.
-func Summarize(ctx context.Context, v Source, cursor *Cursor, span block.Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
+func Summarize(
+	ctx context.Context, v Source, cursor *Cursor, span block.Range, bytes int, owns func(name string) bool,
+) (sum Summary, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) error {
 		sum = Summary{} // WithRepair calls this function again after it has repaired a damaged block
+
 		// The scan ignores writes after resyncStart, so the largest position includes them all.
-		scanner := catalogScan{Cursor: *cursor, view: view, spans: block.Ranges{span.OrAllTime()}, resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64}, budget: bytes}
+		scanner := catalogScan{
+			Cursor:      *cursor,
+			view:        view,
+			spans:       block.Ranges{span.OrAllTime()},
+			resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64},
+			budget:      bytes,
+		}
 		scanner.onStable = func(s *catalog.Stable) {
 			if owns(s.Name) {
 				sum.Add(summaryOf(s.Identity(), s.Schema(), nil))
 			}
 		}
+
 		// Each cluster expires its own series and tables with a TTL, so their definitions count only with their first rows.
 		var deferred Summary
 		scanner.onTable = func(t catalog.TableWithSchema) {
@@ -56,6 +66,7 @@ func Summarize(ctx context.Context, v Source, cursor *Cursor, span block.Range, 
 			deferred = Summary{}
 			sum.Add(Summary{Rows: rows.Rows, Sum: rows.Sum})
 		}
+
 		if err := scanner.step(ctx); err != nil {
 			return err
 		}

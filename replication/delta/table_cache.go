@@ -42,6 +42,7 @@ func (c *TableCache) referenceTo(def *op.SchemaDef, vgroup int) op.SchemaDigest 
 	if !def.MayBeReferenced() {
 		return op.SchemaDigest{}
 	}
+
 	s := c.sent[def.Name]
 	if s == nil || s.schema != def.Schema {
 		total := c.sentColumns + len(def.Schema.Columns)
@@ -54,6 +55,7 @@ func (c *TableCache) referenceTo(def *op.SchemaDef, vgroup int) op.SchemaDigest 
 		s = &sentSchema{schema: def.Schema, digest: op.DigestOf(def.Schema)}
 		c.sent[def.Name], c.sentColumns = s, total
 	}
+
 	if s.vgroups.Get(vgroup) {
 		return s.digest
 	}
@@ -87,7 +89,12 @@ type cachedTable struct {
 func (c *TableCache) begin(tables *catalog.Catalog, vgroups int) {
 	if key := (tableCacheKey{tables, tables.RemovalCount(), vgroups}); key != c.validFor {
 		clear(c.entries)
-		*c = TableCache{validFor: key, entries: c.entries[:0], indexes: make(map[catalog.ObjectID]int, len(c.entries)), sent: map[string]*sentSchema{}}
+		*c = TableCache{
+			validFor: key,
+			entries:  c.entries[:0],
+			indexes:  make(map[catalog.ObjectID]int, len(c.entries)),
+			sent:     map[string]*sentSchema{},
+		}
 	}
 }
 
@@ -111,6 +118,13 @@ func (c *TableCache) findOrAdd(view *apply.LiveView, t *catalog.Table, vgroup in
 	}
 	last := view.TableTombstone(t.Identity())
 	c.indexes[t.ID] = len(c.entries)
-	c.entries = append(c.entries, cachedTable{table: t.ID, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.Incarnation, tombstone: last})
+	c.entries = append(c.entries, cachedTable{
+		table:       t.ID,
+		name:        t.Name,
+		stable:      t.Stable,
+		vgroup:      vgroup,
+		incarnation: t.Incarnation,
+		tombstone:   last,
+	})
 	return &c.entries[len(c.entries)-1]
 }
