@@ -69,5 +69,6 @@ func (m *Master) dnodeRunning(n id.Host) (meta.Dnode, bool) {
 // EndPointTakenMessage returns the message for a host whose end point belongs to a running member, as happens
 // when the configuration was copied from that member.
 func EndPointTakenMessage(d id.Host, endPoint string) string {
-	return fmt.Sprintf("dnode %d is already running at %s on another machine, with its own data directory: set fqdn here to this machine's own name, and restart tnode", d, endPoint)
+	return fmt.Sprintf("dnode %d is already running at %s on another machine, with its own data directory: "+
+		"set fqdn here to this machine's own name, and restart tnode", d, endPoint)
 }

@@ -335,7 +335,8 @@ func (m *Master) warnEvenReplicas(v *meta.View) {
 	even := slices.ContainsFunc(v.Groups, func(g meta.Group) bool { return len(g.DataMembers())%2 == 0 })
 	if even && v.Arbitrator.EndPoint == "" && !m.warned {
 		m.warned = true
-		m.log.Warn("groups with an even number of replicas have no arbitrator: they become unavailable if half of their hosts are down; run ALTER CLUSTER SET arbitrator 'HOST:6042'")
+		m.log.Warn("groups with an even number of replicas have no arbitrator: they become unavailable if half of their hosts are down; " +
+			"run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 	}
 }
 

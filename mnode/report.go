@@ -175,7 +175,8 @@ func (m *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 func nonMemberReason(v *meta.View, r plan.Report) string {
 	d, ok := v.Dnode(r.Dnode)
 	if ok && !d.Dropped {
-		return fmt.Sprintf("restored with another directory, which replaces this one: dnode %d is at %s; stop tnode here, and keep this directory until you have verified that no data is missing", d.ID, d.EndPoint)
+		return fmt.Sprintf("restored with another directory, which replaces this one: dnode %d is at %s; "+
+			"stop tnode here, and keep this directory until you have verified that no data is missing", d.ID, d.EndPoint)
 	}
 	return d.DroppedMessage()
 }
@@ -214,6 +215,7 @@ func (m *Master) checkHostLevel(endPoint string, hostLevel level.Level) *meta.Er
 		m.log.Error("host rejected: "+plan.OutdatedBinaryReason+", and restart it",
 			"end_point", endPoint, "host_level", hostLevel, "cluster_level", current)
 	}
-	return meta.Errorf(errcode.NotAdmitted, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; install the version that the other hosts run, and restart it",
+	return meta.Errorf(errcode.NotAdmitted, "tnode at %s is too old: it supports feature level %d, and the cluster is at level %d; "+
+		"install the version that the other hosts run, and restart it",
 		endPoint, hostLevel, current)
 }

@@ -100,7 +100,9 @@ func (m *Master) restoreDnode(ctx context.Context, request meta.Request, c comma
 		}
 		if d, running := m.dnodeRunning(c.Dnode); running {
 			return command.Reject(errcode.Conflict,
-				"dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry",
+				"dnode %d is running at %s with its data directory: there is nothing to restore. "+
+					"If another machine suggested this statement, its fqdn is wrong; "+
+					"to use a new disk, stop tnode first, then retry",
 				d.ID, d.EndPoint), nil
 		}
 
@@ -154,7 +156,8 @@ func (m *Master) propose(ctx context.Context, request meta.Request, c command.Co
 // RejectLevel returns the result of a statement that needs a higher feature level than the cluster has.
 func RejectLevel(need, current level.Level) meta.Result {
 	return command.Reject(errcode.Conflict,
-		"all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; the level rises once every data host is online with the new version", need, current)
+		"all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; "+
+			"the level rises once every data host is online with the new version", need, current)
 }
 
 // proposalTime returns the proposal time of c. The time of a Define becomes an HLC timestamp that other
@@ -263,9 +266,11 @@ func (m *Master) define(ctx context.Context, request meta.Request, c command.Def
 		}
 
 		before, reason := answers, m.defineWaitReason(c)
-		if answers = m.countAnswers(result.Number); answers == before || reason != "" {
+		answers = m.countAnswers(result.Number)
+		if answers == before || reason != "" {
 			return result, meta.Errorf(errcode.Conflict,
-				"Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
+				"Conflict transaction not completed: "+
+					"the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
 				strings.TrimSuffix(c.Database+"."+c.Table, "."), reason)
 		}
 	}

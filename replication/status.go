@@ -91,7 +91,7 @@ func (s *Sender) publishStatus(now time.Duration) {
 	// Stale and UnknownTable normally resolve on the next attempt, so report them only if they
 	// persist.
 	transient := retry.Cause == Stale || retry.Cause == UnknownTable
-	if retry.Tries > 2 || retry.Tries > 0 && !transient {
+	if retry.Tries > 2 || (retry.Tries > 0 && !transient) {
 		next.Failure, next.Failing, next.Refusals = retry.Failure, now-retry.Since, retry.Refusals
 		next.Held, next.Skip = 0, meta.Skip{}
 	}

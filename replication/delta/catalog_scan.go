@@ -171,7 +171,8 @@ func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t c
 		return nil
 	})
 
-	if scanner.Begun = errors.Is(err, scan.ErrStop); err != nil && !scanner.Begun {
+	scanner.Begun = errors.Is(err, scan.ErrStop)
+	if err != nil && !scanner.Begun {
 		return fmt.Errorf("table %s: %w", t.Name, err)
 	}
 	end()

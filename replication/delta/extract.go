@@ -145,7 +145,8 @@ func (x *extraction) addInsert(d *unpack.Reader, version block.Version, end cata
 		t := x.view.Catalog().TableByID(in.ID)
 		if in.ID == 0 { // the insert names the table, and may have created it
 			x.addTableState(in.Name)
-			if t = x.view.Catalog().Table(in.Name); t != nil && t.ID >= end { // a later table of the same name
+			t = x.view.Catalog().Table(in.Name)
+			if t != nil && t.ID >= end { // a later table of the same name
 				t = nil
 			}
 		}

@@ -103,7 +103,8 @@ func (c *TableCache) find(table catalog.ObjectID) *cachedTable {
 	at := c.next // clients usually write their tables in the same order each time
 	if at == len(c.entries) || c.entries[at].table != table {
 		var known bool
-		if at, known = c.indexes[table]; !known {
+		at, known = c.indexes[table]
+		if !known {
 			return nil
 		}
 	}
