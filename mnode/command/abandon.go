@@ -30,6 +30,7 @@ func (c AbandonReplica) Check(v *meta.View, now time.Time) error {
 	if !known || g.State != meta.Formed {
 		return meta.Errorf(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
+
 	m, member := g.MemberByUUID(c.UUID)
 	replacedRecently := func(r meta.Replacement) bool {
 		return r.Dnode == m.Dnode && now.Sub(r.At).Abs() < minReplacementInterval
@@ -51,10 +52,12 @@ func (c AbandonReplica) apply(v *meta.View, now time.Time) meta.Result {
 	if err := c.Check(v, now); err != nil {
 		return RejectWith(err)
 	}
+
 	g := mutableGroup(v, c.Group)
 	m := &g.Members[slices.IndexFunc(g.Members, func(m meta.Member) bool { return m.Replica == c.Replica })]
 	others := slices.DeleteFunc(slices.Clone(g.Replacements), func(r meta.Replacement) bool { return r.Dnode == m.Dnode })
 	g.Replacements = append(others, meta.Replacement{Dnode: m.Dnode, At: now})
+
 	for i := range m.UUID {
 		m.UUID[i] ^= 0xff
 	}

@@ -31,17 +31,20 @@ func (c SetArbitrator) apply(v *meta.View, now time.Time) meta.Result {
 			return RejectWith(err)
 		}
 	}
+
 	was, next := v.Arbitrator, meta.Arbitrator{EndPoint: c.EndPoint, UUID: c.UUID, Since: now, Configured: c.Configured}
 	if c.EndPoint != "" && (c.UUID.IsZero() || c.UUID == was.UUID) {
 		// A new address does not imply a new directory.
 		next.UUID, next.Since = was.UUID, was.Since
 	}
 	v.Arbitrator = next
+
 	assignSpare(v, was)
 	if was.EndPoint != next.EndPoint {
 		v.Former = append(v.Former, was)
 		undrain(v, 0) // zero means the arbitrator
 	}
+
 	pruneFormerArbitrators(v)
 	bindWitnesses(v)
 	return meta.Result{}
@@ -74,6 +77,7 @@ func bindWitnesses(v *meta.View) {
 		if g.State != meta.Creating || !slices.ContainsFunc(g.Members, unbound) {
 			continue
 		}
+
 		if v.Arbitrator.EndPoint == "" {
 			g.Members = slices.DeleteFunc(g.Members, unbound)
 		}

@@ -56,7 +56,11 @@ func (c BeginRound) apply(v *meta.View, now time.Time) meta.Result {
 	case automatic && (v.Balance.Round.InProgress() || v.Balance.Switch == meta.BalanceOff):
 		return Reject(errcode.Conflict, "balancing is already in progress or is disabled")
 	}
-	v.Balance = meta.Balance{Switch: v.Balance.Switch, Round: meta.BalanceRound{Number: uint64(v.Index), Since: now, Scope: c.Scope, Reason: c.Reason}}
+
+	v.Balance = meta.Balance{
+		Switch: v.Balance.Switch,
+		Round:  meta.BalanceRound{Number: uint64(v.Index), Since: now, Scope: c.Scope, Reason: c.Reason},
+	}
 	return meta.Result{Number: uint64(v.Index)}
 }
 

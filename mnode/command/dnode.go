@@ -50,6 +50,7 @@ func (c CreateDnode) apply(v *meta.View, now time.Time) meta.Result {
 	if c.Proof != "" && err != nil { // the proof is optional
 		return RejectWith(err)
 	}
+
 	if d, ok := v.DnodeAt(c.EndPoint); ok {
 		if d.UUID.IsZero() && proof != "" && proof != d.Proof {
 			mutableDnode(v, d.ID).Proof = proof
@@ -60,6 +61,7 @@ func (c CreateDnode) apply(v *meta.View, now time.Time) meta.Result {
 	if len(v.Dnodes) >= maxDnodes {
 		return Reject(errcode.OutOfDnodes, "too many dnodes: %d were created", len(v.Dnodes))
 	}
+
 	acknowledgeRemovalAt(v, c.EndPoint)
 	d := meta.Dnode{ID: v.NextDnode, EndPoint: c.EndPoint, Proof: proof, Created: now}
 	v.NextDnode++
@@ -78,6 +80,7 @@ func (c AdmitDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if c.UUID.IsZero() {
 		return Reject(errcode.Invalid, "Invalid parameters: the host has no directory ID")
 	}
+
 	if d, ok := v.DnodeOf(c.UUID); ok {
 		switch {
 		case d.Dropped:
@@ -87,6 +90,7 @@ func (c AdmitDnode) apply(v *meta.View, _ time.Time) meta.Result {
 		}
 		return meta.Result{Number: uint64(d.ID)}
 	}
+
 	d, ok := v.DnodeAt(c.EndPoint)
 	if !ok {
 		return Reject(errcode.NoDnode, "Dnode does not exist: the cluster has no host %s", c.EndPoint)
@@ -97,6 +101,7 @@ func (c AdmitDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if err := checkAdmission(d, c.UUID, c.Vouched); err != nil {
 		return RejectWith(err)
 	}
+
 	p := mutableDnode(v, d.ID)
 	p.UUID, p.Proof, p.Restoring, p.OfflineSince = c.UUID, "", false, time.Time{}
 	return meta.Result{Number: uint64(d.ID)}
@@ -109,7 +114,9 @@ func (c AdmitDnode) Check(v *meta.View) *meta.Error { return c.apply(v.Clone(), 
 func checkAdmission(d meta.Dnode, u id.UUID, vouched bool) error {
 	switch {
 	case d.Proof != "" && !strings.HasPrefix(u.String(), d.Proof):
-		return meta.Errorf(errcode.NotAdmitted, "dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement", d.ID, d.EndPoint, meta.Proof(u))
+		return meta.Errorf(errcode.NotAdmitted,
+			"dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement",
+			d.ID, d.EndPoint, meta.Proof(u))
 	case d.Proof == "" && !vouched:
 		return meta.Errorf(errcode.NoDnode, "dnode %d was created without the proof of its directory", d.ID)
 	}
@@ -130,6 +137,7 @@ func (c MoveDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if !ok || d.Dropped {
 		return Reject(errcode.NoDnode, "Dnode does not exist: no member has directory %s", c.UUID.Short())
 	}
+
 	// Two dnodes never share an end point. The previous holder of this one must have moved too,
 	// so it gets the vacated end point until it reports its new one.
 	if other, taken := v.DnodeAt(c.EndPoint); taken {
@@ -153,14 +161,17 @@ func (c DropDnode) apply(v *meta.View, _ time.Time) meta.Result {
 		mutableDnode(v, d.ID).Removal = meta.RemovalAcknowledged
 		return meta.Result{Number: uint64(d.ID)}
 	}
+
 	if !ok || d.Dropped {
 		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
+
 	after := v.Clone()
 	mutableDnode(after, d.ID).Dropping = true
 	if err := cmp.Or(CheckDroppable(v, d), checkSitesRemain(v, after)); err != nil {
 		return RejectWith(err)
 	}
+
 	if c.Overdue && !d.Dropping {
 		mutableDnode(v, d.ID).Removal = meta.RemovalUnacknowledged
 	}
@@ -184,10 +195,13 @@ func CheckDroppable(v *meta.View, d meta.Dnode) (trashErr error) {
 		case len(others) < v.DesiredReplicas(g) && v.InTrash(g.ID):
 			trashErr = dnodeNeededError(v.TrashedWith(g.ID), d.ID)
 		case len(others) < v.DesiredReplicas(g) && here:
-			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and %s",
+			return meta.Errorf(errcode.OutOfDnodes,
+				"more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and %s",
 				g.ID, d.ID, alarm.ReplaceHost)
 		case len(others) < v.DesiredReplicas(g):
-			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped", v.DesiredReplicas(g), g.ID)
+			return meta.Errorf(errcode.OutOfDnodes,
+				"more dnodes are needed: %d for vgroup %d, which must move off another dnode that is being dropped",
+				v.DesiredReplicas(g), g.ID)
 		}
 	}
 	return trashErr // reported last, so that the operator purges only if that suffices
@@ -204,6 +218,7 @@ func (c RemoveDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if g, busy := v.GroupOn(d.ID); busy {
 		return Reject(errcode.Conflict, "dnode %d still holds a replica of group %d", d.ID, g)
 	}
+
 	p := mutableDnode(v, d.ID)
 	p.Dropped, p.Dropping, p.Restoring = true, false, false
 	undrain(v, d.ID)
@@ -227,10 +242,12 @@ func (c RestoreDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	case d.UUID.IsZero():
 		return Reject(errcode.Conflict, "dnode %d has never reported, so there is nothing to restore: start tnode at %s", d.ID, d.EndPoint)
 	}
+
 	proof, err := meta.ParseProof(c.Proof)
 	if c.Proof != "" && err != nil { // the proof is optional
 		return RejectWith(err)
 	}
+
 	p := mutableDnode(v, d.ID)
 	p.Restoring, p.Proof = true, proof
 	return meta.Result{Number: uint64(d.ID)}
@@ -268,13 +285,16 @@ func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 	d, _ := v.Dnode(n)
 	for _, g := range v.Groups {
 		here := slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return m.UUID == d.UUID && !m.Joining })
-		elsewhere := slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return m.UUID != d.UUID && !m.Joining && !v.DirectoryLost(m) })
+		elsewhere := slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool {
+			return m.UUID != d.UUID && !m.Joining && !v.DirectoryLost(m)
+		})
 		switch {
 		case g.ID == id.Mnode || g.State != meta.Formed || !here || elsewhere:
 		case v.InTrash(g.ID):
 			trashErr = dnodeNeededError(v.TrashedWith(g.ID), n)
 		default:
-			return meta.Errorf(errcode.Conflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s DIRECTORY, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
+			return meta.Errorf(errcode.Conflict,
+				"dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s DIRECTORY, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
 				n, g.Database)
 		}
 	}
@@ -284,7 +304,8 @@ func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 // dnodeNeededError returns the error for dropping or restoring a dnode that t depends on. The message includes
 // the ID of the drop, because a live database may have the same name.
 func dnodeNeededError(t *meta.TrashedDatabase, n id.Host) *meta.Error {
-	return meta.Errorf(errcode.Conflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
+	return meta.Errorf(errcode.Conflict,
+		"dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
 		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
 }
 
@@ -311,6 +332,7 @@ func (c SetLabels) apply(v *meta.View, _ time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
 		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
+
 	after := v.Clone()
 	d := mutableDnode(after, c.Dnode)
 	d.Labels = c.Labels
@@ -318,13 +340,16 @@ func (c SetLabels) apply(v *meta.View, _ time.Time) meta.Result {
 		d.Configured = c.Labels
 	}
 	markLearners(after)
+
 	if err := cmp.Or(checkVoterHosts(v, after), checkSitesRemain(v, after)); err != nil {
 		return RejectWith(err)
 	}
+
 	// Hosts that have joined without labels may already violate the rules. They are labeled one at a time.
 	if err := checkLeaderHosts(after); err != nil && checkLeaderHosts(v) == nil {
 		return RejectWith(err)
 	}
+
 	*v = *after
 	return meta.Result{}
 }

@@ -50,6 +50,7 @@ func (c GrantRights) apply(v *meta.View, _ time.Time) meta.Result {
 	case u.Super:
 		return meta.Result{} // a superuser already has all privileges
 	}
+
 	i, found := slices.BinarySearchFunc(u.Grants, scope, meta.CompareGrants)
 	if !found {
 		if countGrants(v) >= maxGrants {
@@ -102,13 +103,16 @@ func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 	case u.Super:
 		return Reject(errcode.InvalidUser, "Invalid user: %s is a super user and always has all privileges", c.User)
 	}
+
 	scope := meta.Grant{Database: c.Database, Table: c.Table}
 	for _, g := range u.Grants {
 		wider := !g.Within(scope) && g.Covers(c.Database, c.Table, c.Of)
 		if wider && g.Allows()&c.revoked() != 0 {
-			return Reject(errcode.Conflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
+			return Reject(errcode.Conflict,
+				"user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
 		}
 	}
+
 	for i := range u.Grants {
 		if g := &u.Grants[i]; g.Within(scope) {
 			remaining := g.Without(c.revoked())
@@ -119,6 +123,7 @@ func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 			*g = remaining
 		}
 	}
+
 	u.Grants = slices.DeleteFunc(u.Grants, func(g meta.Grant) bool { return g.Privileges() == 0 })
 	revokeSaved(v, c)
 	return meta.Result{}
@@ -155,11 +160,18 @@ func removeGrants(v *meta.View, db meta.Database, grace meta.Grace, withDatabase
 			}
 			addGrantTombstone(v, u, g.With(g.Allows()), now)
 			if grace != (meta.Grace{}) {
-				saved = append(saved, meta.SavedGrant{User: u.Name, Grant: g, Grace: grace, WithDatabase: withDatabase, Created: db.Created})
+				saved = append(saved, meta.SavedGrant{
+					User:         u.Name,
+					Grant:        g,
+					Grace:        grace,
+					WithDatabase: withDatabase,
+					Created:      db.Created,
+				})
 			}
 		}
 		v.Users[i].Grants = slices.DeleteFunc(v.Users[i].Grants, match)
 	}
+
 	v.SavedGrants = saved[max(0, len(saved)-maxGrants):]
 }
 
@@ -232,12 +244,16 @@ const maxGrantTombstones = 4096
 // A tombstone applies only to accounts created at or before its time. Its time is therefore at least
 // u.Created, which may come from another cluster whose clock is ahead.
 func addGrantTombstone(v *meta.View, u meta.User, g meta.Grant, now time.Time) {
-	list := slices.DeleteFunc(v.GrantTombstones, func(t meta.GrantTombstone) bool { return t.User == u.Name && (t.Grant == g || g == meta.Grant{}) })
+	list := slices.DeleteFunc(v.GrantTombstones, func(t meta.GrantTombstone) bool {
+		return t.User == u.Name && (t.Grant == g || g == meta.Grant{})
+	})
+
 	// Discarding a tombstone could let a revoked privilege return. A full list instead merges its two
 	// oldest into one without a user, which blocks imports for all accounts created up to then.
 	if len(list) >= maxGrantTombstones {
 		list = slices.Replace(list, 0, 2, meta.GrantTombstone{At: later(list[0].At, list[1].At)})
 	}
+
 	list = append(list, meta.GrantTombstone{User: u.Name, Grant: g, At: later(now, u.Created)})
 	v.GrantTombstones = list
 }

@@ -49,10 +49,12 @@ func addGroup(v *meta.View, database string, hosts []id.Host, arbitrated bool, n
 		g.Members = append(g.Members, meta.Member{Replica: g.NextReplica, Dnode: n, UUID: d.UUID, Created: now})
 		g.NextReplica++
 	}
+
 	if len(hosts)%2 == 0 && arbitrated && v.Arbitrator.EndPoint != "" {
 		g.Members = append(g.Members, meta.Member{Replica: g.NextReplica, UUID: v.Arbitrator.UUID, Witness: true, Created: now})
 		g.NextReplica++
 	}
+
 	g.Founders = slices.Clone(g.Members)
 	v.Groups = append(v.Groups, g)
 	return g.ID
@@ -79,6 +81,7 @@ func (c PlaceGroup) apply(v *meta.View, now time.Time) meta.Result {
 	if !validPlacement(v, [][]id.Host{c.Hosts}, db.Options.Replica) {
 		return meta.Result{Err: ErrStalePlacement}
 	}
+
 	old.State, old.DropIndex = meta.Dropping, uint64(v.Index)
 	n := addGroup(v, db.Name, c.Hosts, !c.Unarbitrated, now)
 	vgroups := db.Siblings(c.Group)
@@ -108,6 +111,7 @@ func (c FormGroup) apply(v *meta.View, _ time.Time) meta.Result {
 	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID.IsZero() }):
 		return Reject(errcode.Conflict, "vgroup %d: the arbitrator has never responded", c.Group)
 	}
+
 	g.State = meta.Formed
 	if db := mutableDatabase(v, g.Database); db != nil {
 		db.Ready = !slices.ContainsFunc(db.Groups, func(n id.Group) bool { return mutableGroup(v, n).State != meta.Formed })
@@ -126,6 +130,7 @@ func (c RemoveGroup) apply(v *meta.View, _ time.Time) meta.Result {
 	if g == nil || g.Epoch != c.Epoch || g.State != meta.Dropping {
 		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
 	}
+
 	deferRetirement(v, g.ID, g.Members...)
 	v.Groups = slices.DeleteFunc(v.Groups, func(x meta.Group) bool { return x.ID == c.Group })
 	pruneFormerArbitrators(v)
@@ -147,12 +152,14 @@ func (c AddMember) apply(v *meta.View, now time.Time) meta.Result {
 	if g == nil || g.State != meta.Formed {
 		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
+
 	witness := c.Dnode == 0
 	for _, m := range g.Members {
 		if m.Witness == witness && m.UUID == c.UUID && !m.Leaving {
 			return meta.Result{Number: uint64(m.Replica)} // duplicate command
 		}
 	}
+
 	d, known := v.Dnode(c.Dnode)
 	switch {
 	case c.As != 0 && c.As != g.NextReplica:
@@ -164,7 +171,16 @@ func (c AddMember) apply(v *meta.View, now time.Time) meta.Result {
 	case !witness && slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == c.Dnode && !v.DirectoryLost(m) }):
 		return Reject(errcode.Conflict, "dnode %d has a replica of group %d", c.Dnode, c.Group)
 	}
-	m := meta.Member{Replica: g.NextReplica, Dnode: c.Dnode, UUID: c.UUID, Witness: witness, Joining: true, Learner: d.Learner, Created: now}
+
+	m := meta.Member{
+		Replica: g.NextReplica,
+		Dnode:   c.Dnode,
+		UUID:    c.UUID,
+		Witness: witness,
+		Joining: true,
+		Learner: d.Learner,
+		Created: now,
+	}
 	g.NextReplica++
 	g.Members = append(g.Members, m)
 	return meta.Result{Number: uint64(m.Replica)}
@@ -190,6 +206,7 @@ func (c SetVoters) apply(v *meta.View, _ time.Time) meta.Result {
 	if !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return !m.Witness && slices.Contains(c.Voters, m.Replica) }) {
 		return Reject(errcode.Conflict, "group %d needs a data replica", c.Group)
 	}
+
 	for i := range g.Members {
 		m := &g.Members[i]
 		switch votes := slices.Contains(c.Voters, m.Replica); {
@@ -213,6 +230,7 @@ func (c ForgetMember) apply(v *meta.View, _ time.Time) meta.Result {
 	if g == nil {
 		return Reject(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	}
+
 	i := slices.IndexFunc(g.Members, func(m meta.Member) bool { return m.Replica == c.Replica })
 	if i < 0 {
 		return meta.Result{} // duplicate command
@@ -220,6 +238,7 @@ func (c ForgetMember) apply(v *meta.View, _ time.Time) meta.Result {
 	if m := g.Members[i]; !m.Leaving && !m.Joining {
 		return Reject(errcode.Conflict, "replica %d of group %d is a voter", c.Replica, c.Group)
 	}
+
 	deferRetirement(v, g.ID, g.Members[i])
 	g.Members = slices.Delete(g.Members, i, i+1)
 	pruneFormerArbitrators(v)

@@ -36,6 +36,7 @@ func (c BeginAttempt) apply(v *meta.View, _ time.Time) meta.Result {
 	if v.Blocks(c.Job, c.Attempt) {
 		return Reject(errcode.Conflict, "another host is working on transaction %d", c.Job)
 	}
+
 	if j := mutableJob(v, c.Job); !slices.Contains(j.Running, c.Attempt) {
 		j.Attempts++
 		j.Running = append(slices.Clip(j.Running), c.Attempt)
@@ -65,6 +66,7 @@ func (c EndAttempt) apply(v *meta.View, now time.Time) meta.Result {
 	if !slices.Contains(v.Job(c.Job).Unreported(), c.Attempt) {
 		return meta.Result{} // duplicate command, or the job has ended
 	}
+
 	j := mutableJob(v, c.Job)
 	if c.End != Returned && slices.Contains(j.Running, c.Attempt) {
 		j.Failures++
@@ -74,6 +76,7 @@ func (c EndAttempt) apply(v *meta.View, now time.Time) meta.Result {
 	if c.End == Silent {
 		j.Expired = append(j.Expired, c.Attempt)
 	}
+
 	switch {
 	case c.End == Crashed:
 		return park(v, c.Job, now, fmt.Sprintf("dnode %d crashed while it worked on it", c.Attempt.Dnode))
@@ -100,6 +103,7 @@ func park(v *meta.View, job uint64, now time.Time, why string) meta.Result {
 	if !j.Work.Kind.Retries() {
 		return Kill{Number: job}.cancel(v, now, why)
 	}
+
 	j.Crashes++
 	j.Changed = now
 	return meta.Result{}
@@ -183,6 +187,7 @@ func markParked(v *meta.View, job uint64, why string) {
 		i := evictionIndex(parked, work.Account, func(j meta.Job) string { return j.Work.Account })
 		removeJob(v, parked[i].ID)
 	}
+
 	j := mutableJob(v, job)
 	j.Parked, j.Work = why, work
 	j.Running, j.Expired = nil, nil
@@ -211,12 +216,14 @@ func pruneJobs(v *meta.View) {
 	if len(v.Jobs) == 0 {
 		return
 	}
+
 	stored := v.StoredWork()
 	v.Jobs = slices.DeleteFunc(v.Jobs, func(j meta.Job) bool {
 		if !awaitsOperator(j) {
 			_, continues := stored[j.ID]
 			return !continues
 		}
+
 		for _, w := range stored {
 			if w.Repeats(j.Work) {
 				return true

@@ -35,15 +35,20 @@ func (c Kill) cancel(v *meta.View, now time.Time, why string) meta.Result {
 	if i := slices.IndexFunc(v.Definitions, func(d meta.Definition) bool { return d.ID == c.Number }); i >= 0 && c.Number != 0 {
 		return killDefinition(v, v.Definitions[i], now, why)
 	}
-	killed := stopRound(&v.Balance, c.Number, now, why) || killSplit(v, c.Number) || endSwitchover(v, c.Number, why) || killComparison(v, c.Number, now)
+
+	killed := stopRound(&v.Balance, c.Number, now, why) || killSplit(v, c.Number) ||
+		endSwitchover(v, c.Number, why) || killComparison(v, c.Number, now)
 	for i := range v.Groups {
 		if m := &v.Groups[i].Move; c.Number != 0 && (m.Number == c.Number || m.Round == c.Number) {
 			stopRound(&v.Balance, m.Round, now, why)
 			*m, killed = meta.Move{}, true
 		}
 	}
+
 	if !killed {
-		return Reject(errcode.NoTransaction, "Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled", c.Number)
+		return Reject(errcode.NoTransaction,
+			"Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled",
+			c.Number)
 	}
 	return meta.Result{}
 }

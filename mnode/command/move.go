@@ -39,14 +39,17 @@ func (c MoveGroup) Check(v *meta.View) error {
 	case !ok || g.State == meta.Dropping:
 		return meta.Errorf(errcode.NoVgroup, "Vgroup does not exist: %d", c.Group)
 	case g.IsMoving():
-		return meta.Errorf(errcode.Conflict, "vgroup %d is being moved: wait for the move to finish, or run KILL TRANSACTION %d", g.ID, g.Move.Number)
+		return meta.Errorf(errcode.Conflict, "vgroup %d is being moved: wait for the move to finish, or run KILL TRANSACTION %d",
+			g.ID, g.Move.Number)
 	case !v.MembersStable(g):
 		return meta.Errorf(errcode.Conflict, "the members of vgroup %d are changing: wait until SHOW TRANSACTIONS no longer lists it", g.ID)
 	case len(c.Hosts) != len(g.DataMembers()):
-		return meta.Errorf(errcode.Replica, "vgroup %d has %d replicas: specify a DNODE for each, including those that do not move", g.ID, len(g.DataMembers()))
+		return meta.Errorf(errcode.Replica, "vgroup %d has %d replicas: specify a DNODE for each, including those that do not move",
+			g.ID, len(g.DataMembers()))
 	case c.Round != 0 && c.planOutdated(v, g):
 		return meta.Errorf(errcode.Conflict, "the plan for vgroup %d is out of date", g.ID)
 	}
+
 	for i, n := range c.Hosts {
 		switch d, ok := v.Dnode(n); {
 		case !ok || d.Dropped:
@@ -54,7 +57,8 @@ func (c MoveGroup) Check(v *meta.View) error {
 		case !d.CanHoldReplicas():
 			return meta.Errorf(errcode.Conflict, "dnode %d is a learner, is being dropped or has never joined: choose another dnode", n)
 		case slices.Contains(c.Hosts[:i], n):
-			return meta.Errorf(errcode.Invalid, "Invalid parameters: dnode %d is listed twice, but can hold only one replica of a vgroup", n)
+			return meta.Errorf(errcode.Invalid,
+				"Invalid parameters: dnode %d is listed twice, but can hold only one replica of a vgroup", n)
 		}
 	}
 	return nil
@@ -89,6 +93,7 @@ func (c EndMove) apply(v *meta.View, now time.Time) meta.Result {
 	if g == nil || g.Move.Number != c.Number {
 		return meta.Result{} // duplicate command
 	}
+
 	if c.Lasting {
 		stopRound(&v.Balance, g.Move.Round, now, c.Failure)
 	}

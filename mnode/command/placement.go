@@ -33,6 +33,7 @@ func (c SetPlacement) apply(v *meta.View, _ time.Time) meta.Result {
 	if s := v.Switchover; s.Moving {
 		return Reject(errcode.Conflict, "a switchover to site %s is in progress: wait for it, or run KILL TRANSACTION %d", s.To, s.Number)
 	}
+
 	after := v.Clone()
 	after.Placement = c.Placement
 	after.Placement.Rules = append([]meta.Rule(nil), c.Placement.Rules...)
@@ -40,6 +41,7 @@ func (c SetPlacement) apply(v *meta.View, _ time.Time) meta.Result {
 	if err := cmp.Or(checkRules(after), checkVoterHosts(v, after), checkLeaderHosts(after), checkSitesRemain(v, after)); err != nil {
 		return RejectWith(err)
 	}
+
 	*v = *after
 	return meta.Result{}
 }
@@ -63,6 +65,7 @@ func (c SetRole) apply(v *meta.View, now time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
 		return Reject(errcode.NoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
+
 	p := v.Placement
 	p.Rules = slices.DeleteFunc(slices.Clone(p.Rules), func(r meta.Rule) bool { return r.Dnode == c.Dnode })
 	if c.Role != "" {
@@ -91,16 +94,19 @@ func checkRules(v *meta.View) error {
 	if n := len(v.Placement.Rules); n > maxRules {
 		return meta.Errorf(errcode.Invalid, "Invalid parameters: %d placement rules, at most %d", n, maxRules)
 	}
+
 	for i, r := range v.Placement.Rules {
 		labels := meta.Labels{Site: r.Site, Rack: r.Rack}
 		parsed, err := meta.ParseLabels(labels.String())
 		switch {
 		case r.Role != meta.Voter && r.Role != meta.Follower && r.Role != meta.Learner:
-			return meta.Errorf(errcode.Invalid, "Invalid parameters: rule %d has the role %.40q, want voter, follower or learner", i+1, r.Role)
+			return meta.Errorf(errcode.Invalid, "Invalid parameters: rule %d has the role %.40q, want voter, follower or learner",
+				i+1, r.Role)
 		case r == meta.Rule{Role: r.Role}:
 			return meta.Errorf(errcode.Invalid, "Invalid parameters: rule %d needs a dnode, dc or rack", i+1)
 		case err != nil || parsed != labels:
-			return meta.Errorf(errcode.Invalid, "Invalid parameters: dc and rack of rule %d must have up to 32 lower-case letters, digits, dots and dashes", i+1)
+			return meta.Errorf(errcode.Invalid,
+				"Invalid parameters: dc and rack of rule %d must have up to 32 lower-case letters, digits, dots and dashes", i+1)
 		case r.Dnode >= v.NextDnode:
 			return meta.Errorf(errcode.NoDnode, "Dnode does not exist: %d, in rule %d", r.Dnode, i+1)
 		}
@@ -115,10 +121,12 @@ func checkVoterHosts(before, after *meta.View) error {
 	if !slices.ContainsFunc(before.EligibleHosts(), func(n id.Host) bool { return !slices.Contains(hosts, n) }) {
 		return nil
 	}
+
 	inSite := map[string]int{}
 	for _, n := range hosts {
 		inSite[after.SiteOf(n)]++
 	}
+
 	sites := before.Sites()
 	for _, g := range before.Groups {
 		name, need := "database "+g.Database, before.DesiredReplicas(g)
@@ -126,11 +134,14 @@ func checkVoterHosts(before, after *meta.View) error {
 			name, need = "the metadata", min(len(g.DataMembers()), 2)
 		}
 		if len(hosts) < need {
-			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %s needs %d that are not learners, and %d would remain", name, need, len(hosts))
+			return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %s needs %d that are not learners, and %d would remain",
+				name, need, len(hosts))
 		}
 		for _, site := range sites {
 			if len(sites) == 2 && !before.UnevenAcrossSites(g) && inSite[site] < need/2 {
-				return meta.Errorf(errcode.OutOfDnodes, "more dnodes are needed: %s needs %d in site %s, not counting learners, and %d would remain", name, need/2, site, inSite[site])
+				return meta.Errorf(errcode.OutOfDnodes,
+					"more dnodes are needed: %s needs %d in site %s, not counting learners, and %d would remain",
+					name, need/2, site, inSite[site])
 			}
 		}
 	}
@@ -144,17 +155,22 @@ func checkLeaderHosts(v *meta.View) error {
 	if p.Primary != "" && !slices.Contains(v.Sites(), p.Primary) {
 		return meta.Errorf(errcode.Invalid, "Invalid parameters: site %.40q has no host that can vote: see SHOW PLACEMENT", p.Primary)
 	}
+
 	for _, d := range v.Dnodes {
 		if !d.CanHoldReplicas() || p.Role(d) != meta.Voter {
 			continue
 		}
 		if p.Outside(d) {
-			return meta.Errorf(errcode.Conflict, "a rule makes dnode %d a voter outside the primary site %s: remove it with ALTER DNODE %[1]d ROLE DEFAULT or tnode placement apply", d.ID, p.Primary)
+			return meta.Errorf(errcode.Conflict,
+				"a rule makes dnode %d a voter outside the primary site %s: remove it with ALTER DNODE %[1]d ROLE DEFAULT or tnode placement apply",
+				d.ID, p.Primary)
 		}
 		voters++
 	}
+
 	if voters == 0 {
-		return meta.Errorf(errcode.Conflict, "no host would have the role voter: remove a follower or learner rule; see tnode placement show")
+		return meta.Errorf(errcode.Conflict,
+			"no host would have the role voter: remove a follower or learner rule; see tnode placement show")
 	}
 	return nil
 }
@@ -173,11 +189,13 @@ func checkSitesRemain(before, after *meta.View) error {
 			remedy = "run tnode undrain --site " + site
 		case len(sites) < 2 && len(before.Sites()) > 1:
 			if needy := after.TwoCopyDatabases(); len(needy) > 0 {
-				remedy = "accept copies in one site with ALTER DATABASE " + needy[0].Name + " DEGRADE DEFAULT, after UNDROP if it was dropped"
+				remedy = "accept copies in one site with ALTER DATABASE " + needy[0].Name +
+					" DEGRADE DEFAULT, after UNDROP if it was dropped"
 			}
 		}
 		if remedy != "" {
-			return meta.Errorf(errcode.Conflict, "site %s is still needed, and would lose its last voting host: first add another host there, or %s", site, remedy)
+			return meta.Errorf(errcode.Conflict,
+				"site %s is still needed, and would lose its last voting host: first add another host there, or %s", site, remedy)
 		}
 	}
 	return nil
@@ -200,6 +218,7 @@ func (c BeginSwitchover) apply(v *meta.View, now time.Time) meta.Result {
 	case from == "":
 		return Reject(errcode.Conflict, "the cluster has no primary site to switch from: set one with ALTER CLUSTER PRIMARY SITE")
 	}
+
 	if result := (SetPrimarySite{c.To}).apply(v, now); result.Err != nil {
 		return result
 	}
@@ -224,6 +243,7 @@ func endSwitchover(v *meta.View, number uint64, failure string) bool {
 	if !s.Moving || s.Number != number {
 		return false
 	}
+
 	s.Moving, s.Failure = false, failure
 	if failure != "" {
 		v.Placement.Primary = s.From
@@ -240,7 +260,9 @@ type SetDegrade struct {
 
 func (c SetDegrade) apply(v *meta.View, _ time.Time) meta.Result {
 	if db, ok := v.Database(c.Database); ok && c.After != 0 && db.Options.Replica < 2 {
-		return Reject(errcode.Replica, "Invalid replica: %s has one replica, so it could never store a second copy: run ALTER DATABASE %[1]s REPLICA 2 first", c.Database)
+		return Reject(errcode.Replica,
+			"Invalid replica: %s has one replica, so it could never store a second copy: run ALTER DATABASE %[1]s REPLICA 2 first",
+			c.Database)
 	}
 	return changeDatabase(v, c.Database, func(db *meta.Database) { db.DegradeAfter = c.After })
 }

@@ -58,11 +58,14 @@ func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
 			return RejectWith(err)
 		}
 	}
+
 	for _, r := range c.Replicas {
 		c.makeSoleVoter(v, r)
 	}
 	markLearners(v)
 	c.cancelOperations(v)
+
+	// The lost entries may have allocated definition numbers and group IDs, which must never be used again.
 	v.History = v.History.Later(c.History)
 	v.LastDefinition += definitionNumberGap
 	v.NextGroup += groupIDGap
@@ -78,6 +81,7 @@ func (c Recover) cancelOperations(v *meta.View) {
 			endSplit(v, db)
 		}
 	}
+
 	endSwitchover(v, v.Switchover.Number, "tnode recover was run")
 	if c.LostPrimarySite(v) != "" {
 		v.Placement.Primary = ""
@@ -108,6 +112,7 @@ func (c Recover) makeSoleVoter(v *meta.View, r Renumbered) {
 	g := mutableGroup(v, r.Group)
 	d := mutableDnode(v, cmp.Or(r.Dnode, c.MetadataHost))
 	old, _ := g.MemberByUUID(d.UUID)
+
 	members := []meta.Member{{Replica: r.To, Dnode: d.ID, UUID: d.UUID, Created: old.Created}}
 	for _, m := range g.Members {
 		onArbitrator := m.Witness && !m.UUID.IsZero()
@@ -117,6 +122,7 @@ func (c Recover) makeSoleVoter(v *meta.View, r Renumbered) {
 			members = append(members, m)
 		}
 	}
+
 	g.Members, g.NextReplica = members, r.To+1
 	d.Dropping = false
 	if d.Learner {
@@ -151,6 +157,7 @@ func (c Recover) alignDatabases(v *meta.View, now time.Time) {
 			ForgetTables{Database: d.Database, Tables: []string{d.Table}}.apply(v, now)
 		}
 	}
+
 	for _, db := range v.Databases {
 		v.Definitions = c.queueAlignment(v, v.Definitions, db, v.Piped(db.Name), now)
 	}
@@ -168,15 +175,23 @@ func (c Recover) queueAlignment(v *meta.View, pending []meta.Definition, db meta
 	surviving := slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool {
 		return !slices.ContainsFunc(c.Replicas, func(r Renumbered) bool { return r.Group == g })
 	})
+
 	pending = slices.DeleteFunc(slices.Clone(pending), func(d meta.Definition) bool {
 		changesSuperTable := d.Table != "" && !d.IsDelete()
 		return d.Database == db.Name && (d.IsAlign() || changesSuperTable && len(surviving) > 1)
 	})
+
 	if len(surviving) < 2 {
 		return pending
 	}
 	v.LastDefinition++
-	return append(pending, meta.Definition{Number: v.LastDefinition, Database: db.Name, Created: now, Date: meta.Date{HLCTime: hlc.At(now), Piped: piped}, Align: surviving})
+	return append(pending, meta.Definition{
+		Number:   v.LastDefinition,
+		Database: db.Name,
+		Created:  now,
+		Date:     meta.Date{HLCTime: hlc.At(now), Piped: piped},
+		Align:    surviving,
+	})
 }
 
 // checkRenumber returns an error if r is not a valid renumbering of one of the survivor's replicas.

@@ -28,6 +28,7 @@ func (c SetSetting) apply(v *meta.View, _ time.Time) meta.Result {
 	if c.Previous != nil && *c.Previous != v.Setting(c.Name) {
 		return Reject(errcode.Conflict, "set %s: another command has changed it meanwhile; try again", c.Name)
 	}
+
 	if v.Settings == nil {
 		v.Settings = map[string]meta.Setting{}
 	}
@@ -45,6 +46,7 @@ func (c AdoptFile) apply(v *meta.View, _ time.Time) meta.Result {
 	if !isCurrentDnode(v, c.Host) {
 		return Reject(errcode.NoDnode, "adopt settings: directory %s is not a member", c.Host.Short())
 	}
+
 	v.Settings = v.SettingsWith(c.Host, c.Values)
 	if _, known := v.Files[c.Host]; !known && !v.Level.Has(level.Fourth) {
 		addSettings(v, c.Host, c.Values) // as release 0.3.0 did
@@ -52,6 +54,7 @@ func (c AdoptFile) apply(v *meta.View, _ time.Time) meta.Result {
 	if len(v.Settings) == 0 {
 		v.Settings = nil // as after decoding
 	}
+
 	if v.Files == nil {
 		v.Files = map[id.UUID]map[string]string{}
 	}

@@ -31,6 +31,7 @@ func (c UpdateSpare) apply(v *meta.View, _ time.Time) meta.Result {
 	if s.EndPoint == "" || s.EndPoint != c.EndPoint {
 		return Reject(errcode.Conflict, "%s is not the spare arbitrator", c.EndPoint)
 	}
+
 	if s.UUID != c.UUID {
 		s.UUID, s.Unretired = c.UUID, []peer.WitnessReplica{TrialWitness}
 	}
@@ -49,6 +50,7 @@ func assignSpare(v *meta.View, was meta.Arbitrator) {
 		v.Spare = meta.Spare{}
 		return
 	}
+
 	others := slices.DeleteFunc(configured, func(endPoint string) bool { return endPoint == current })
 	switch {
 	case slices.Contains(others, v.Spare.EndPoint): // unchanged

@@ -33,20 +33,29 @@ func (c SplitDatabase) Check(v *meta.View) (needed bool, err *meta.Error) {
 	case !ok:
 		return false, meta.Errorf(errcode.NoDatabase, "Database not exist: %s", c.Name)
 	case db.Split.BeforeSwitch() && c.Vgroups != len(db.Split.Groups):
-		return false, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: %s is being split into %d vgroups; see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION", c.Name, len(db.Split.Groups))
+		return false, meta.Errorf(errcode.Conflict,
+			"Conflict transaction not completed: %s is being split into %d vgroups; see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION",
+			c.Name, len(db.Split.Groups))
 	case db.Split.BeforeSwitch(), c.Vgroups == current:
 		return false, nil
 	case c.Vgroups < current || c.Vgroups%current != 0 || c.Vgroups > meta.MaxVgroups:
-		return false, meta.Errorf(errcode.Options, "Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d", c.Vgroups, current, c.Name, meta.MaxVgroups)
+		return false, meta.Errorf(errcode.Options,
+			"Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d",
+			c.Vgroups, current, c.Name, meta.MaxVgroups)
 	case db.Split.Phase == meta.Switched:
-		return false, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: %s has just been split; retry when SHOW TRANSACTIONS is empty", c.Name)
+		return false, meta.Errorf(errcode.Conflict,
+			"Conflict transaction not completed: %s has just been split; retry when SHOW TRANSACTIONS is empty", c.Name)
 	case !db.Ready:
 		return false, meta.Errorf(errcode.Creating, "Database in creating status: %s", c.Name)
 	case len(v.Groups)+c.Vgroups > maxGroups:
 		return false, meta.Errorf(errcode.Options, "Invalid database options: too many vgroups")
 	}
-	if i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.BeforeSwitch() }); i >= 0 { // two splits would count on the same disk space
-		return false, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: %s is being split, and only one database can be split at a time; see SHOW TRANSACTIONS", v.Databases[i].Name)
+
+	// Two splits would count on the same disk space.
+	if i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.BeforeSwitch() }); i >= 0 {
+		return false, meta.Errorf(errcode.Conflict,
+			"Conflict transaction not completed: %s is being split, and only one database can be split at a time; see SHOW TRANSACTIONS",
+			v.Databases[i].Name)
 	}
 	return true, nil
 }
@@ -55,10 +64,12 @@ func (c SplitDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	if needed, err := c.Check(v); !needed {
 		return meta.Result{Err: err}
 	}
+
 	db := mutableDatabase(v, c.Name)
 	if len(c.Hosts) != c.Vgroups || !validPlacement(v, c.Hosts, db.Options.Replica) {
 		return meta.Result{Err: ErrStalePlacement}
 	}
+
 	db.Split = meta.Split{Epoch: uint64(v.Index)}
 	for _, hosts := range c.Hosts {
 		db.Split.Groups = append(db.Split.Groups, addGroup(v, c.Name, hosts, true, now))
@@ -82,6 +93,7 @@ func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 	if db == nil || db.Split.Phase == meta.NoSplit || db.Split.Round != c.Round {
 		return Reject(errcode.Conflict, "database %s is not in round %d of a split", c.Name, c.Round)
 	}
+
 	switch from := db.Split.Phase; {
 	case c.To == meta.NoSplit:
 		endSplit(v, db)
@@ -92,11 +104,15 @@ func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 	case from == meta.Sealed && c.To == meta.Switched:
 		db.Groups, db.Split.Groups = db.Split.Groups, db.Groups
 		db.Options.Vgroups, db.Grown = len(db.Groups), true
+
 		for i, d := range v.Definitions { // added during the seal, so no vgroup has applied them
 			if d.Database == db.Name {
 				v.Definitions[i].First = meta.Shard(d.Table, len(db.Groups))
 			}
 		}
+
+		// The tables of such a definition may now belong to different vgroups, so no single vgroup can check their
+		// names.
 		for _, d := range slices.Clone(v.Definitions) {
 			if d.Database == db.Name && len(d.Tables) > 1 {
 				EndDefinition{Number: d.Number, Refusal: errTablesMoved}.apply(v, now)
@@ -105,6 +121,7 @@ func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 	default:
 		return Reject(errcode.Conflict, "the split of %s cannot go from phase %d to %d now", c.Name, from, c.To)
 	}
+
 	nextSplitRound(v, db, c.To, now)
 	return meta.Result{}
 }

@@ -80,7 +80,8 @@ func (d Dnode) DroppedMessage() string {
 // its data directory. The host is not admitted automatically, because an empty replacement would
 // lose acknowledged writes.
 func MissingDirectoryMessage(d id.Host, c id.Cluster) string {
-	return fmt.Sprintf("this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, %s",
+	return fmt.Sprintf(
+		"this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, %s",
 		d, c, alarm.ReplaceHost)
 }
 
@@ -133,7 +134,8 @@ func (d Drain) ConflictMessage() string {
 	if d.Site != "" {
 		name = "site " + d.Site
 	}
-	return fmt.Sprintf("%s has been drained since %s UTC, and only one machine or site can be drained at a time: when its maintenance is done, run tnode undrain %s",
+	return fmt.Sprintf(
+		"%s has been drained since %s UTC, and only one machine or site can be drained at a time: when its maintenance is done, run tnode undrain %s",
 		name, d.Since.UTC().Format(time.DateTime), d.Argument())
 }
 

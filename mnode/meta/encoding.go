@@ -37,6 +37,7 @@ func EncodeView(v *View) ([]byte, error) {
 func DecodeView(b []byte) (*View, error) {
 	v := new(View)
 	err := DecodeStrict(b, v) // an unknown field does not stop the decoding of the others
+
 	// No later release adds a field to an earlier level, so an unknown one there has been retired.
 	hasRetiredField := err != nil && v.Level == level.OldestData
 	if v.Level.IsRetired() || hasRetiredField {
@@ -48,6 +49,7 @@ func DecodeView(b []byte) (*View, error) {
 	if !level.Newest.Has(v.Level) {
 		return nil, fmt.Errorf("decode view: level %d: %w", v.Level, ErrNewer)
 	}
+
 	if err := v.Check(); err != nil {
 		return nil, fmt.Errorf("decode view %d: %w", v.Index, err)
 	}
@@ -73,6 +75,7 @@ func (v *View) Check() error {
 	if slices.ContainsFunc(v.Pipes, func(p Pipe) bool { return len(p.Sink.URLs) == 0 }) {
 		return errors.New("a pipe has no sink")
 	}
+
 	for _, u := range v.Users {
 		if !strictlySorted(u.Grants, CompareGrants) {
 			return fmt.Errorf("grants of user %s: not sorted", u.Name)
@@ -83,6 +86,7 @@ func (v *View) Check() error {
 			return fmt.Errorf("dnode %d, next is %d", d.ID, v.NextDnode)
 		}
 	}
+
 	if err := v.checkGroups(); err != nil {
 		return err
 	}
@@ -108,9 +112,11 @@ func (v *View) checkGroups() error {
 func (v *View) checkDatabases() error {
 	for _, d := range v.Definitions {
 		if db, ok := v.Database(d.Database); !ok || d.First < 0 || d.First >= len(db.Groups) || d.Number > v.LastDefinition {
-			return fmt.Errorf("definition %d of %s.%s matches no database, last definition is %d", d.Number, d.Database, d.Table, v.LastDefinition)
+			return fmt.Errorf("definition %d of %s.%s matches no database, last definition is %d",
+				d.Number, d.Database, d.Table, v.LastDefinition)
 		}
 	}
+
 	databases := slices.Clone(v.Databases)
 	for _, t := range v.Trash {
 		if slices.ContainsFunc(t.Definitions, func(d Definition) bool { return d.First < 0 || d.First >= len(t.Groups) }) {
@@ -118,16 +124,19 @@ func (v *View) checkDatabases() error {
 		}
 		databases = append(databases, t.Database)
 	}
+
 	for _, db := range databases {
 		if len(db.Groups) == 0 {
 			return fmt.Errorf("database %s has no vgroup", db.Name)
 		}
+
 		s := db.Split
 		groupsMatchPhase := (s.Phase == NoSplit) == (len(s.Groups) == 0)
 		dividesEvenly := !s.BeforeSwitch() || len(s.Groups)%len(db.Groups) == 0
 		if s.Phase > Switched || !groupsMatchPhase || !dividesEvenly {
 			return fmt.Errorf("database %s: split in phase %d with %d vgroups", db.Name, s.Phase, len(s.Groups))
 		}
+
 		for _, n := range slices.Concat(db.Groups, db.Split.Groups) {
 			if g, ok := v.Group(n); !ok || g.Database != db.Name {
 				return fmt.Errorf("database %s: group %d does not belong to it", db.Name, n)
@@ -153,6 +162,7 @@ func DecodeStrict(b []byte, to any) error {
 	if string(bytes.TrimSpace(b)) == "null" {
 		return errors.New("unexpected null")
 	}
+
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(to); err != nil {

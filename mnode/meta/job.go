@@ -95,6 +95,7 @@ func (v *View) StoredWork() map[uint64]Work {
 			all[d.ID] = Work{Kind: JobDelete, Database: d.Database, Table: d.Table, Text: d.Text, Account: d.Account, Delete: d.Delete}
 		}
 	}
+
 	for _, db := range v.Databases {
 		if db.Split.BeforeSwitch() {
 			all[db.Split.Epoch] = Work{Kind: JobSplit, Database: db.Name, Vgroups: len(db.Split.Groups)}
@@ -103,11 +104,13 @@ func (v *View) StoredWork() map[uint64]Work {
 			all[r.ID] = Work{Kind: JobRollup, Database: db.Name, Table: r.Source.Name}
 		}
 	}
+
 	for _, g := range v.Groups {
 		if g.IsMoving() {
 			all[g.Move.Number] = Work{Kind: JobMove, Database: g.Database, Group: g.ID, Hosts: g.Move.Hosts}
 		}
 	}
+
 	if v.Comparison.Running {
 		all[v.Comparison.ID] = Work{Kind: JobCompare}
 	}
@@ -116,6 +119,7 @@ func (v *View) StoredWork() map[uint64]Work {
 			all[p.Job] = Work{Kind: JobPipe, Pipe: p.Name}
 		}
 	}
+
 	delete(all, 0) // see command.NumberJob
 	return all
 }

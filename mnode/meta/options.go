@@ -89,6 +89,7 @@ func (o Options) Check() error {
 	case len(o.Others) > maxOthers:
 		return Errorf(errcode.Options, "Invalid database options: %d options, at most %d", len(o.Others), maxOthers)
 	}
+
 	for _, x := range o.Others {
 		if len(x.Name) > maxOptionBytes || len(x.Value) > maxOptionBytes {
 			return Errorf(errcode.Options, "Invalid database options: an option is longer than %d bytes", maxOptionBytes)
@@ -113,7 +114,8 @@ func CheckDatabaseName(name string) error {
 		return Errorf(errcode.Options, "Invalid database options: name %s is reserved", name)
 	}
 	if name == "" || len(name) > maxDatabaseNameBytes || strings.ContainsAny(name, "./`\x00") {
-		return Errorf(errcode.Options, "Invalid database options: name %q, want 1 to %d bytes without dots, slashes or backquotes", name, maxDatabaseNameBytes)
+		return Errorf(errcode.Options, "Invalid database options: name %q, want 1 to %d bytes without dots, slashes or backquotes",
+			name, maxDatabaseNameBytes)
 	}
 	return nil
 }
@@ -135,6 +137,7 @@ func OptionsText(o Options) string {
 	if o.Strict {
 		strict = "on"
 	}
+
 	given := []sql.Setting{
 		{Option: "replica", Ints: []int64{int64(o.Replica)}}, {Option: "vgroups", Ints: []int64{int64(o.Vgroups)}},
 		{Option: "keep", Ints: []int64{o.KeepMinutes}}, {Option: "duration", Ints: []int64{o.DurationMinutes}},
@@ -143,6 +146,7 @@ func OptionsText(o Options) string {
 	if o.ImplicitReplica {
 		given = given[1:] // the cluster that restores the backup applies its own default
 	}
+
 	parts := make([]string, 0, len(given)+len(o.Others))
 	for _, s := range given {
 		parts = append(parts, s.String())

@@ -48,6 +48,7 @@ func HashPassword(password string) (string, error) {
 	if len(password) < minPassword || len(password) > maxPassword {
 		return "", Errorf(errcode.InvalidPass, "Invalid password: want %d to %d bytes", minPassword, maxPassword)
 	}
+
 	salt := make([]byte, saltBytes)
 	rand.Read(salt) // never fails (crypto/rand, Go 1.24)
 	key := argon2.IDKey([]byte(password), salt, argonPasses, hashMemoryKiB, argonThreads, keyBytes)
@@ -77,6 +78,7 @@ func parseHash(s string) (hash, error) {
 	if len(s) > maxHash {
 		return h, fmt.Errorf("password hash: %d bytes, at most %d", len(s), maxHash)
 	}
+
 	parts := strings.Split(s, "$")
 	if len(parts) != 6 || parts[0] != "" || parts[1] != "argon2id" || parts[2] != fmt.Sprintf("v=%d", argon2.Version) {
 		return h, fmt.Errorf("password hash: want argon2id version %d", argon2.Version)
@@ -84,12 +86,14 @@ func parseHash(s string) (hash, error) {
 	if _, err := fmt.Sscanf(parts[3], "m=%d,t=%d,p=%d", &h.memoryKiB, &h.passes, &h.threads); err != nil {
 		return h, fmt.Errorf("password hash: %w", err)
 	}
+
 	// Unauthenticated clients can trigger this computation, so an imported hash must not set its
 	// cost.
 	knownMemory := h.memoryKiB == argonMemoryKiB || h.memoryKiB == hashMemoryKiB
 	if !knownMemory || h.passes != argonPasses || h.threads != argonThreads {
 		return h, fmt.Errorf("password hash: cost is %s, want m=%d,t=%d,p=%d", parts[3], argonMemoryKiB, argonPasses, argonThreads)
 	}
+
 	var err error
 	if h.salt, err = base64.RawStdEncoding.DecodeString(parts[4]); err != nil {
 		return h, fmt.Errorf("password hash: salt: %w", err)
@@ -100,6 +104,7 @@ func parseHash(s string) (hash, error) {
 	if len(h.salt) < 8 || len(h.key) < 16 {
 		return h, fmt.Errorf("password hash: salt of %d and key of %d bytes are too short", len(h.salt), len(h.key))
 	}
+
 	if h.String() != s {
 		return h, errors.New("password hash: not in canonical form")
 	}

@@ -111,6 +111,7 @@ func (v *View) UnevenAcrossSites(g Group) bool {
 	if len(sites) != 2 {
 		return false
 	}
+
 	var voters, staying []id.Host
 	for _, m := range g.DataMembers() {
 		if !m.Joining {
@@ -120,6 +121,7 @@ func (v *View) UnevenAcrossSites(g Group) bool {
 			staying = append(staying, m.Dnode)
 		}
 	}
+
 	switch {
 	case !v.halves(sites, voters):
 		return true
@@ -128,6 +130,7 @@ func (v *View) UnevenAcrossSites(g Group) bool {
 	case g.ID == id.Mnode: // it has no REPLICA option, and the planner keeps it even
 		return false
 	}
+
 	// Once enough members are joining, the staying members are the future voters.
 	desired := v.DesiredReplicas(g)
 	return desired%2 == 1 || len(staying) == desired && !v.halves(sites, staying)

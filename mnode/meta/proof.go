@@ -37,7 +37,8 @@ func Proof(u id.UUID) string {
 func ParseProof(input string) (digits string, err error) {
 	digits = strings.ToLower(strings.NewReplacer("-", "", " ", "", ":", "").Replace(input))
 	if len(digits) < minProofDigits || len(digits) > 2*len(id.UUID{}) || strings.Trim(digits, "0123456789abcdef") != "" {
-		return "", Errorf(errcode.Invalid, "Invalid parameters: PROOF '%s' is malformed: enter it as shown in the log of the new host", input)
+		return "", Errorf(errcode.Invalid,
+			"Invalid parameters: PROOF '%s' is malformed: enter it as shown in the log of the new host", input)
 	}
 	return digits, nil
 }

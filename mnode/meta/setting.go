@@ -70,11 +70,13 @@ func (v *View) SettingsWith(host id.UUID, file map[string]string) map[string]Set
 	if !known {
 		return settings
 	}
+
 	for name, value := range file {
 		if old, hadLine := previous[name]; !hadLine || old != value {
 			settings[name] = Setting{Value: value, File: host}
 		}
 	}
+
 	for name, old := range previous {
 		_, hasLine := file[name]
 		s := settings[name]
