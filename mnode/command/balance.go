@@ -23,7 +23,8 @@ import (
 
 // TooFewHosts explains why a cluster of two hosts is not balanced (invariant M6 of package
 // balance).
-const TooFewHosts = "there is nothing to balance with fewer than three data hosts: with two, one is master of all vgroups, so that it can continue alone if the link between them fails"
+const TooFewHosts = "there is nothing to balance with fewer than three data hosts: " +
+	"with two, one is master of all vgroups, so that it can continue alone if the link between them fails"
 
 // SetBalance turns automatic balancing on or off, and ends the pause after a cancelled round. Turning
 // it off also ends a round that started automatically.

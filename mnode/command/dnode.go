@@ -115,7 +115,8 @@ func checkAdmission(d meta.Dnode, u id.UUID, vouched bool) error {
 	switch {
 	case d.Proof != "" && !strings.HasPrefix(u.String(), d.Proof):
 		return meta.Errorf(errcode.NotAdmitted,
-			"dnode %d expects a different directory than the one at %s: compare the proof of that host (%s) with the PROOF in the statement",
+			"dnode %d expects a different directory than the one at %s: "+
+				"compare the proof of that host (%s) with the PROOF in the statement",
 			d.ID, d.EndPoint, meta.Proof(u))
 	case d.Proof == "" && !vouched:
 		return meta.Errorf(errcode.NoDnode, "dnode %d was created without the proof of its directory", d.ID)
@@ -186,7 +187,8 @@ func CheckDroppable(v *meta.View, d meta.Dnode) (trashErr error) {
 	others := slices.DeleteFunc(slices.Clone(all), func(n id.Host) bool { return n == d.ID })
 	for _, g := range v.Groups {
 		here := slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return m.Dnode == d.ID })
-		if g.State == meta.Dropping || !here && len(others) == len(all) {
+		unaffected := !here && len(others) == len(all)
+		if g.State == meta.Dropping || unaffected {
 			continue
 		}
 		switch {
@@ -196,7 +198,8 @@ func CheckDroppable(v *meta.View, d meta.Dnode) (trashErr error) {
 			trashErr = dnodeNeededError(v.TrashedWith(g.ID), d.ID)
 		case len(others) < v.DesiredReplicas(g) && here:
 			return meta.Errorf(errcode.OutOfDnodes,
-				"more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; if its directory is permanently lost, keep the dnode and %s",
+				"more dnodes are needed: a replica of vgroup %d on dnode %d cannot be moved to another host; "+
+					"if its directory is permanently lost, keep the dnode and %s",
 				g.ID, d.ID, alarm.ReplaceHost)
 		case len(others) < v.DesiredReplicas(g):
 			return meta.Errorf(errcode.OutOfDnodes,
@@ -294,7 +297,9 @@ func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 			trashErr = dnodeNeededError(v.TrashedWith(g.ID), n)
 		default:
 			return meta.Errorf(errcode.Conflict,
-				"dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s DIRECTORY, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
+				"dnode %d has the only copy of a part of database %s: find its directory and start it there. "+
+					"If it is lost, save the other vgroups with tnode backup --database %[2]s DIRECTORY, "+
+					"run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
 				n, g.Database)
 		}
 	}
@@ -305,7 +310,8 @@ func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 // the ID of the drop, because a live database may have the same name.
 func dnodeNeededError(t *meta.TrashedDatabase, n id.Host) *meta.Error {
 	return meta.Errorf(errcode.Conflict,
-		"dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
+		"dnode %d is needed for the dropped database %s, which is kept until %s: "+
+			"wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
 		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
 }
 

@@ -47,7 +47,8 @@ func (c Kill) cancel(v *meta.View, now time.Time, why string) meta.Result {
 
 	if !killed {
 		return Reject(errcode.NoTransaction,
-			"Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled",
+			"Transaction not exist: %d has finished or never existed: "+
+				"SHOW TRANSACTIONS shows an id for each transaction that can be canceled",
 			c.Number)
 	}
 	return meta.Result{}

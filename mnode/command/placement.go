@@ -162,7 +162,8 @@ func checkLeaderHosts(v *meta.View) error {
 		}
 		if p.Outside(d) {
 			return meta.Errorf(errcode.Conflict,
-				"a rule makes dnode %d a voter outside the primary site %s: remove it with ALTER DNODE %[1]d ROLE DEFAULT or tnode placement apply",
+				"a rule makes dnode %d a voter outside the primary site %s: "+
+					"remove it with ALTER DNODE %[1]d ROLE DEFAULT or tnode placement apply",
 				d.ID, p.Primary)
 		}
 		voters++

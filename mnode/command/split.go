@@ -34,7 +34,8 @@ func (c SplitDatabase) Check(v *meta.View) (needed bool, err *meta.Error) {
 		return false, meta.Errorf(errcode.NoDatabase, "Database not exist: %s", c.Name)
 	case db.Split.BeforeSwitch() && c.Vgroups != len(db.Split.Groups):
 		return false, meta.Errorf(errcode.Conflict,
-			"Conflict transaction not completed: %s is being split into %d vgroups; see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION",
+			"Conflict transaction not completed: %s is being split into %d vgroups; "+
+				"see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION",
 			c.Name, len(db.Split.Groups))
 	case db.Split.BeforeSwitch(), c.Vgroups == current:
 		return false, nil
@@ -54,7 +55,8 @@ func (c SplitDatabase) Check(v *meta.View) (needed bool, err *meta.Error) {
 	// Two splits would count on the same disk space.
 	if i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.BeforeSwitch() }); i >= 0 {
 		return false, meta.Errorf(errcode.Conflict,
-			"Conflict transaction not completed: %s is being split, and only one database can be split at a time; see SHOW TRANSACTIONS",
+			"Conflict transaction not completed: "+
+				"%s is being split, and only one database can be split at a time; see SHOW TRANSACTIONS",
 			v.Databases[i].Name)
 	}
 	return true, nil

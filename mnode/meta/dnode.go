@@ -81,7 +81,9 @@ func (d Dnode) DroppedMessage() string {
 // lose acknowledged writes.
 func MissingDirectoryMessage(d id.Host, c id.Cluster) string {
 	return fmt.Sprintf(
-		"this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, %s",
+		"this endpoint is dnode %d of cluster %d, but its data directory is missing: "+
+			"check that the disk of dataDir is mounted and that fqdn names this machine. "+
+			"Only if the directory is permanently lost, %s",
 		d, c, alarm.ReplaceHost)
 }
 
@@ -135,7 +137,8 @@ func (d Drain) ConflictMessage() string {
 		name = "site " + d.Site
 	}
 	return fmt.Sprintf(
-		"%s has been drained since %s UTC, and only one machine or site can be drained at a time: when its maintenance is done, run tnode undrain %s",
+		"%s has been drained since %s UTC, and only one machine or site can be drained at a time: "+
+			"when its maintenance is done, run tnode undrain %s",
 		name, d.Since.UTC().Format(time.DateTime), d.Argument())
 }
 

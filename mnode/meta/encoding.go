@@ -21,7 +21,8 @@ var ErrNewer = errors.New("written by a newer version: upgrade this host")
 
 // ErrOlder indicates a cluster whose level is retired, or that has metadata of such a level.
 var ErrOlder = errors.New("the cluster has data of a release before 0.3.0, which this version cannot read: " +
-	"start release 0.3.0 again; then prepare it for the upgrade, or back up with 0.3.0 and restore; see tnode help operate/upgrade#older-releases")
+	"start release 0.3.0 again; then prepare it for the upgrade, or back up with 0.3.0 and restore; " +
+	"see tnode help operate/upgrade#older-releases")
 
 // EncodeView returns the encoding of v that is used on disk and on the wire.
 func EncodeView(v *View) ([]byte, error) {

@@ -133,7 +133,8 @@ func (v *View) UnevenAcrossSites(g Group) bool {
 
 	// Once enough members are joining, the staying members are the future voters.
 	desired := v.DesiredReplicas(g)
-	return desired%2 == 1 || len(staying) == desired && !v.halves(sites, staying)
+	becomesUneven := len(staying) == desired && !v.halves(sites, staying)
+	return desired%2 == 1 || becomesUneven
 }
 
 // HostsSplitEvenly reports whether the cluster has two sites, and each has half of hosts.

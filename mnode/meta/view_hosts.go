@@ -84,7 +84,8 @@ func (v *View) HasOtherVoter(g Group, n id.Host) bool {
 // MustLeave reports whether a data member must leave its group once it has been replaced.
 func (v *View) MustLeave(m Member) bool {
 	d, _ := v.Dnode(m.Dnode)
-	return !m.Witness && (d.Dropping || d.Learner && !m.Learner || v.DirectoryLost(m))
+	votesOnLearnerHost := d.Learner && !m.Learner
+	return !m.Witness && (d.Dropping || votesOnLearnerHost || v.DirectoryLost(m))
 }
 
 // DesiredReplicas returns the REPLICA option of the database of g. It returns zero for the mnode
