@@ -75,10 +75,10 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 		}
 		return m.setArbitrator(ctx, request, x.EndPoint)
 	case command.BootstrapCluster, command.AddMember, command.SetVoters, command.ForgetMember, command.FormGroup,
-		command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup, command.RemoveDnode, command.KeepDnode, command.MarkOffline,
-		command.NoteFailover, command.Recover, command.EndSecret, command.SetLevel, command.EndMove, command.EndRound,
-		command.EndSwitchover, command.SwapLease,
-		command.ForgetCrashes, command.NumberJob:
+		command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup,
+		command.RemoveDnode, command.KeepDnode, command.MarkOffline, command.NoteFailover, command.Recover,
+		command.EndSecret, command.SetLevel, command.EndMove, command.EndRound,
+		command.EndSwitchover, command.SwapLease, command.ForgetCrashes, command.NumberJob:
 		return command.Reject(errcode.Invalid, "Invalid parameters: %T is an internal command", c), nil
 	}
 

@@ -276,7 +276,6 @@ func (c *conn) handleCallFrame(kind frameType, payload []byte) error {
 		return err
 	}
 
-	// The body is complete, so it no longer counts against the limits for partly received bodies.
 	delete(bodies, number)
 	c.calls.partialBytes -= in.size
 	if kind == frameReply {

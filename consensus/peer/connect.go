@@ -42,7 +42,7 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 		return nil, err
 	}
 
-	// The handshake takes no context, so only closing the connection can interrupt it.
+	// The handshake takes no context, so it is interrupted by closing the connection.
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	defer stop()
 	if err := nc.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {

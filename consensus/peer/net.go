@@ -29,7 +29,7 @@ import (
 // Limits and timeouts of a Net.
 const (
 	handshakeTimeout   = 5 * time.Second
-	dialTimeout        = time.Second            // for a data host, which may have other addresses; a possibly distant arbitrator gets longer
+	dialTimeout        = time.Second            // for a data host; an arbitrator may be distant and gets longer
 	maxHandshakes      = 256                    // accepted connections in the handshake; a new one evicts another
 	maxUnauthConns     = 64                     // unauthenticated connections; a new one evicts another
 	unauthLifetime     = 60 * time.Second       // lifetime of an unauthenticated connection
