@@ -139,7 +139,8 @@ func (m *diskMonitor) updateLow(free uint64) {
 
 	m.low.Store(low)
 	if low {
-		m.log.Error("disk full, voting continues by overwriting old records: free space on the disk, but delete nothing in the data directory",
+		m.log.Error("disk full, voting continues by overwriting old records: "+
+			"free space on the disk, but delete nothing in the data directory",
 			"free_mib", free>>20, "needed_mib", minFreeBytes*5/4>>20)
 	} else {
 		m.log.Info("disk space available again", "free_mib", free>>20)
