@@ -36,6 +36,7 @@ func withAdmin(public http.Handler, admin map[string]http.HandlerFunc, dataDir s
 	if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
 		log.Warn("cannot write the token; the commands forget and alerts are unavailable until a restart", "err", err)
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle("/", public)
 	for pattern, handler := range admin {
@@ -57,6 +58,7 @@ func callAdmin(ctx context.Context, conf config, method, path string, body []byt
 	if err != nil {
 		return nil, fmt.Errorf("%w: run this on the arbitrator's machine, as root or as the owner of its --data-dir", err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+conf.http+path, bytes.NewReader(body))
@@ -64,6 +66,7 @@ func callAdmin(ctx context.Context, conf config, method, path string, body []byt
 		return nil, usageError("http %q: %w", conf.http, err)
 	}
 	req.Header.Set("Authorization", "Bearer "+string(token))
+
 	resp, err := new(http.Transport).RoundTrip(req) // the token must not pass through a proxy
 	if err != nil {
 		return nil, cli.Exit(fmt.Errorf("no response from the arbitrator at %s: %w", conf.http, err), exitUnreachable)

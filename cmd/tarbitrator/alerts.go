@@ -98,12 +98,14 @@ func (w *watcher) Test(ctx context.Context) ([]notify.Result, error) {
 func (w *watcher) run(ctx context.Context) {
 	ctx = loop.Align(ctx)
 	defer loop.Go(ctx, func(ctx context.Context) { _ = w.notifier.Run(ctx) })() // Run returns nil
+
 	var board alarm.Board
 	for range loop.Every(ctx, watchInterval) {
 		st, err := w.status(ctx)
 		if err != nil {
 			return // ctx has ended
 		}
+
 		// A cluster with a running host sends its own alerts.
 		found := slices.DeleteFunc(st.Findings(), func(f alarm.Finding) bool {
 			return f.Code != alarm.ClusterSilent && f.Code != alarm.AlertFails

@@ -48,10 +48,16 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 	var list []doctor.Finding
 	switch st, err := fetchStatus(ctx, conf.http); {
 	case err != nil: // not running, or another program has the port
-		list = append(list, doctor.CheckListen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, Description: "tarbitrator is not running on this machine", Action: "systemctl enable --now tarbitratord"})
+		list = append(list, doctor.CheckListen(conf.listen, "--port or --bind"), doctor.Finding{
+			Check:       "service",
+			Level:       doctor.Warning,
+			Description: "tarbitrator is not running on this machine",
+			Action:      "systemctl enable --now tarbitratord",
+		})
 	default:
 		list = append(list, doctor.Finding{Check: "service", Description: statusLine(st)})
-		if targets, err := readTargets(conf.dataDir); err == nil && !slices.ContainsFunc(targets, notify.Target.GetsAlerts) { // ALERT_FAILS reports a damaged file
+		// A damaged file of targets needs no finding here, because ALERT_FAILS reports it.
+		if targets, err := readTargets(conf.dataDir); err == nil && !slices.ContainsFunc(targets, notify.Target.GetsAlerts) {
 			list = append(list, doctor.Finding{
 				Check: "alerts", Level: doctor.Todo, Description: "no alert is sent if all hosts of a cluster are down",
 				Action: "tarbitrator alerts add 'smtp://USER@HOST?to=ADDRESS'",
@@ -59,6 +65,7 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 		}
 		list = append(list, clusterFindings(ctx, st)...)
 	}
+
 	list = append(list, doctor.CheckDisk(conf.dataDir, minFreeBytes)...)
 	return int(doctor.Worst(list)), doctor.Print(w, list, json)
 }
@@ -69,6 +76,7 @@ func clusterFindings(ctx context.Context, st arbitrator.Status) (list []doctor.F
 	for _, f := range st.Findings() {
 		list = append(list, alarmFinding(f))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	for _, c := range st.Clusters {
@@ -86,5 +94,10 @@ func alarmFinding(f alarm.Finding) doctor.Finding {
 	if f.Code.Level() == alarm.Critical {
 		level = doctor.Critical
 	}
-	return doctor.Finding{Check: "clusters", Level: level, Description: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.Description), Action: f.Action}
+	return doctor.Finding{
+		Check:       "clusters",
+		Level:       level,
+		Description: fmt.Sprintf("%s %s: %s", f.Code, f.Object, f.Description),
+		Action:      f.Action,
+	}
 }

@@ -47,6 +47,7 @@ func printFleet(out io.Writer, clusters []arbitrator.ClusterStatus, now time.Tim
 				versions = append(versions, cmp.Or(h.Version, "unknown"))
 			}
 		}
+
 		failover := "-"
 		if c.LastFailover != nil {
 			failover = screen.FormatDuration(now.Sub(*c.LastFailover)) + " ago"

@@ -30,7 +30,11 @@ func serveForget(server *arbitrator.Server) http.HandlerFunc {
 func forgetCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 	return &cli.Command{
 		Name: "forget", Usage: "free the place of a cluster that has left", ArgsUsage: "CLUSTER",
-		Flags:        append(flags, &cli.BoolFlag{Name: "force", Usage: "forget the cluster even if it still has votes here", DisableDefaultText: true}),
+		Flags: append(flags, &cli.BoolFlag{
+			Name:               "force",
+			Usage:              "forget the cluster even if it still has votes here",
+			DisableDefaultText: true,
+		}),
 		OnUsageError: usage,
 		Action: func(c *cli.Context) error {
 			cluster, err := parseClusterID(c.Args().First())
@@ -41,6 +45,7 @@ func forgetCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 			if err != nil {
 				return err
 			}
+
 			if err := forget(c.Context, conf, cluster, c.Bool("force")); err != nil {
 				return fmt.Errorf("forget cluster %d: %w", cluster, err)
 			}

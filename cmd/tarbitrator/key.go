@@ -75,15 +75,18 @@ func keyCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 			if err != nil {
 				return err
 			}
+
 			k, err := ensureKey(cmp.Or(c.Args().First(), c.String("enrol-key"), defaultKeyFile))
 			if err != nil {
 				return err
 			}
+
 			state := "The arbitrator now requires it from new clusters."
 			body, _ := json.Marshal(k) // cannot fail for this type
 			if _, err := callAdmin(c.Context, conf, http.MethodPost, keyPath, body); err != nil {
 				state = fmt.Sprintf("No running arbitrator has taken it (%v).\nStart the arbitrator with --enrol-key %s", err, k.File)
 			}
+
 			_, err = fmt.Fprintf(c.App.Writer, `The key is in %s. %s
 
 On one data host of each cluster, run as root:

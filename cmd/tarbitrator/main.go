@@ -47,6 +47,7 @@ func run(ctx context.Context, args []string) int {
 	if err == nil {
 		return 0
 	}
+
 	if err.Error() != "" { // an empty message reports only the exit code
 		logqueue.WriteFinal(os.Stderr, fmt.Sprintf("tarbitrator: %v", err)) // a full pipe must not block the exit
 	}
@@ -61,12 +62,34 @@ func app() *cli.App {
 	cli.VersionPrinter = func(c *cli.Context) {
 		fmt.Fprintf(c.App.Writer, "tarbitrator %s %s/%s\n", version.Build(), runtime.GOOS, runtime.GOARCH)
 	}
+
 	usage := func(_ *cli.Context, err error, _ bool) error { return usageError("%w (see tarbitrator --help)", err) }
-	httpFlag := &cli.StringFlag{Name: "http", EnvVars: env("HTTP"), Usage: "`ADDR` for the web page, /metrics, /healthz and /status (default: 127.0.0.1, port + 1)"}
-	portFlag := &cli.UintFlag{Name: "port", Aliases: []string{"p"}, EnvVars: env("PORT"), Value: conf.DefaultArbitratorPort, Usage: "TCP `PORT` that hosts connect to"}
+
+	httpFlag := &cli.StringFlag{
+		Name:    "http",
+		EnvVars: env("HTTP"),
+		Usage:   "`ADDR` for the web page, /metrics, /healthz and /status (default: 127.0.0.1, port + 1)",
+	}
+	portFlag := &cli.UintFlag{
+		Name:    "port",
+		Aliases: []string{"p"},
+		EnvVars: env("PORT"),
+		Value:   conf.DefaultArbitratorPort,
+		Usage:   "TCP `PORT` that hosts connect to",
+	}
 	bindFlag := &cli.StringFlag{Name: "bind", EnvVars: env("BIND"), Usage: "`ADDR` to listen on (default: all)"}
-	dirFlag := &cli.StringFlag{Name: "data-dir", EnvVars: env("DATA_DIR"), Value: conf.DefaultArbitratorDataDir, Usage: "`DIR` that stores the votes; never copy or restore it"}
-	keyFlag := &cli.StringFlag{Name: "enrol-key", EnvVars: env("ENROL_KEY"), Usage: "`FILE` with the key that clusters need to enrol (default: " + defaultKeyFile + ", if tarbitrator key has created it)"}
+	dirFlag := &cli.StringFlag{
+		Name:    "data-dir",
+		EnvVars: env("DATA_DIR"),
+		Value:   conf.DefaultArbitratorDataDir,
+		Usage:   "`DIR` that stores the votes; never copy or restore it",
+	}
+	keyFlag := &cli.StringFlag{
+		Name:    "enrol-key",
+		EnvVars: env("ENROL_KEY"),
+		Usage:   "`FILE` with the key that clusters need to enrol (default: " + defaultKeyFile + ", if tarbitrator key has created it)",
+	}
+
 	return &cli.App{
 		Name:    "tarbitrator",
 		Usage:   "provides the third vote for clusters with two data hosts; stores no data",
@@ -77,7 +100,13 @@ func app() *cli.App {
 			keyFlag,
 			dirFlag,
 			httpFlag,
-			&cli.BoolFlag{Name: "debug", Aliases: []string{"d"}, EnvVars: env("DEBUG"), Usage: "enable debug logging", DisableDefaultText: true},
+			&cli.BoolFlag{
+				Name:               "debug",
+				Aliases:            []string{"d"},
+				EnvVars:            env("DEBUG"),
+				Usage:              "enable debug logging",
+				DisableDefaultText: true,
+			},
 		},
 		HideHelpCommand: true,
 		OnUsageError:    usage,
@@ -86,6 +115,7 @@ func app() *cli.App {
 			if c.Args().Present() {
 				return usageError("unknown command %q (see tarbitrator --help)", c.Args().First())
 			}
+
 			conf, err := parse(c)
 			if err != nil {
 				return err
@@ -93,14 +123,19 @@ func app() *cli.App {
 			if conf.key, err = readKey(c.String("enrol-key")); err != nil { // before privileges are dropped
 				return usageError("enrol-key: %w", err)
 			}
+
 			log, flush := openLog(c.Bool("debug"))
 			defer flush()
 			return serve(c.Context, conf, log)
 		},
 		Commands: []*cli.Command{
-			statusCommand(usage, portFlag, httpFlag), fleetCommand(usage, portFlag, httpFlag),
-			alertsCommand(usage, portFlag, httpFlag, dirFlag), forgetCommand(usage, portFlag, httpFlag, dirFlag),
-			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage, keyFlag, portFlag, httpFlag, dirFlag), cmdline.VersionCommand(usage),
+			statusCommand(usage, portFlag, httpFlag),
+			fleetCommand(usage, portFlag, httpFlag),
+			alertsCommand(usage, portFlag, httpFlag, dirFlag),
+			forgetCommand(usage, portFlag, httpFlag, dirFlag),
+			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag),
+			keyCommand(usage, keyFlag, portFlag, httpFlag, dirFlag),
+			cmdline.VersionCommand(usage),
 		},
 	}
 }
@@ -131,10 +166,12 @@ func parse(c *cli.Context) (config, error) {
 			break
 		}
 	}
+
 	port := c.Uint("port")
 	if port < 1 || port > 65534 {
 		return config{}, usageError("port %d: want 1 to 65534, because port + 1 is used for HTTP", port)
 	}
+
 	conf := config{
 		listen:  net.JoinHostPort(c.String("bind"), strconv.FormatUint(uint64(port), 10)),
 		dataDir: c.String("data-dir"), http: c.String("http"), httpSet: c.IsSet("http"),
@@ -144,6 +181,7 @@ func parse(c *cli.Context) (config, error) {
 			return config{}, usageError("bind %q: %w", bind, err)
 		}
 	}
+
 	if !conf.httpSet {
 		conf.http = net.JoinHostPort("127.0.0.1", strconv.FormatUint(uint64(port)+1, 10))
 	} else if _, _, err := net.SplitHostPort(conf.http); err != nil {
@@ -162,6 +200,7 @@ func openLog(debugLog bool) (log *slog.Logger, flush func()) {
 	if service := journal.Open(level); service != nil {
 		return slog.New(service), service.Close
 	}
+
 	signal.Ignore(syscall.SIGPIPE)
 	stderr := logqueue.Start(os.Stderr)
 	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level})), func() { logqueue.Close(stderr) }

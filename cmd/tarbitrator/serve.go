@@ -44,8 +44,10 @@ func serve(ctx context.Context, flags config, log *slog.Logger) error {
 	if err := mounts.CheckVolume(flags.dataDir); err != nil {
 		return err
 	}
+
 	debug.SetGCPercent(50) // trade CPU time for memory
 	debug.SetMemoryLimit(memoryLimit)
+
 	for {
 		err := serveDirectory(ctx, &flags, log)
 		if !errors.Is(err, arbitrator.ErrReinitialized) {
@@ -62,6 +64,7 @@ func serveDirectory(processCtx context.Context, flags *config, log *slog.Logger)
 	if err != nil {
 		return err
 	}
+
 	ownerName, err := owner.Become(flags.dataDir)
 	if err != nil {
 		l.Close()
@@ -70,6 +73,7 @@ func serveDirectory(processCtx context.Context, flags *config, log *slog.Logger)
 	if ownerName != "" {
 		log.Warn("started as root; switched to the owner of the data directory", "owner", ownerName, "dir", flags.dataDir)
 	}
+
 	store, err := openStore(flags.dataDir)
 	if err != nil {
 		l.Close()
@@ -80,6 +84,7 @@ func serveDirectory(processCtx context.Context, flags *config, log *slog.Logger)
 		l.Close()
 		return errors.Join(err, store.Log().Close())
 	}
+
 	records := store.Records()
 	store.RequireKey(flags.key.Key)
 	server := arbitrator.NewServer(store, records, l.Addr().String(), log)
@@ -101,6 +106,7 @@ func serveDirectory(processCtx context.Context, flags *config, log *slog.Logger)
 	}
 	wg.Go(func() { watcher.run(ctx) })
 	wg.Go(func() { notifySystemd(ctx, processCtx, server, log) })
+
 	log.Info("arbitrator started", "addr", l.Addr().String(), "data_dir", flags.dataDir, "uuid", store.UUID().String(),
 		"records", len(records), "generation", store.Generation(), "version", version.Build())
 	err = server.Run(ctx, l)
@@ -118,15 +124,18 @@ func serveDirectory(processCtx context.Context, flags *config, log *slog.Logger)
 func openStore(dir string) (*arbitrator.Store, error) {
 	for _, name := range []string{"host", "vnode", "mnode"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
-			return nil, fmt.Errorf("data directory %s belongs to a data host: choose a separate one for the arbitrator with --data-dir", dir)
+			return nil, fmt.Errorf(
+				"data directory %s belongs to a data host: choose a separate one for the arbitrator with --data-dir", dir)
 		}
 	}
+
 	entries, _ := os.ReadDir(dir) // opening the store below reports any error
 	if !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return filepath.Ext(e.Name()) == wal.SegmentSuffix }) {
 		if err := mounts.Check(dir); err != nil {
 			return nil, err
 		}
 	}
+
 	files, err := wal.DirFS(dir)
 	if err == nil {
 		var store *arbitrator.Store
@@ -134,6 +143,7 @@ func openStore(dir string) (*arbitrator.Store, error) {
 			return store, nil
 		}
 	}
+
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("data directory %s: %w: run as its owner, or choose another with --data-dir", dir, err)
@@ -156,6 +166,7 @@ func listenHTTP(flags config, votes net.Listener, log *slog.Logger) (net.Listene
 	if err == nil {
 		return l, nil
 	}
+
 	err = conf.ListenError(err, "--http", "--http")
 	if flags.httpSet {
 		return nil, err
@@ -170,7 +181,9 @@ func requireLoopbackHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := (&url.URL{Host: r.Host}).Hostname()
 		if name != "" && !strings.EqualFold(name, "localhost") && !net.ParseIP(name).IsLoopback() {
-			http.Error(w, "unexpected host name: use 127.0.0.1 or localhost in the URL, or start tarbitrator with --http to allow all names", http.StatusForbidden)
+			http.Error(w,
+				"unexpected host name: use 127.0.0.1 or localhost in the URL, or start tarbitrator with --http to allow all names",
+				http.StatusForbidden)
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -213,6 +226,7 @@ func notifySystemd(ctx, processCtx context.Context, server *arbitrator.Server, l
 			notify(daemon.SdNotifyStopping)
 		}
 	}()
+
 	state := daemon.SdNotifyReady
 	for range loop.NowAndEvery(ctx, notifyInterval) {
 		s, err := server.Summary(ctx)

@@ -27,7 +27,11 @@ import (
 // was removed from its group. A tainted one may have lost state, and never votes again.
 
 func statusCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
-	check := &cli.BoolFlag{Name: "check", Usage: "print one line, and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unreachable)", DisableDefaultText: true}
+	check := &cli.BoolFlag{
+		Name:               "check",
+		Usage:              "print one line, and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unreachable)",
+		DisableDefaultText: true,
+	}
 	return &cli.Command{
 		Name: "status", Usage: "show the status of a running arbitrator and its clusters",
 		Flags: append(flags, check), OnUsageError: usage,
@@ -65,6 +69,7 @@ func fetchStatus(ctx context.Context, addr string) (st arbitrator.Status, err er
 	if err != nil {
 		return st, usageError("http %q: %w", addr, err)
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return st, cli.Exit(fmt.Errorf("cannot reach the arbitrator at %s: %w", addr, err), exitUnreachable)
@@ -98,6 +103,7 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	if st.SyncTime >= peer.SlowWitnessSync {
 		disk += paint.Bad(fmt.Sprintf(", but the last sync took %d ms", st.SyncTime.Milliseconds()))
 	}
+
 	p.Printf("arbitrator  %s, up for %s\n", st.Address, screen.FormatDuration(now.Sub(st.Started)))
 	p.Printf("fingerprint %s\n", st.Identity)
 	p.Printf("disk        %s\n", disk)
@@ -111,9 +117,11 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	if used := 100 * st.Budget.Common / max(1, st.Budget.Limit); used >= 50 {
 		p.Printf("capacity    %d %% of the shared record capacity is in use\n", used)
 	}
+
 	if len(st.Clusters) == 0 {
 		p.Printf("\nNo cluster has enrolled yet: set 'arbitrator HOST:PORT' in the hosts'\nconfiguration.\n")
 	}
+
 	slices.SortStableFunc(st.Clusters, func(a, b arbitrator.ClusterStatus) int { return problemCount(b) - problemCount(a) })
 	for _, c := range st.Clusters[:min(len(st.Clusters), maxShownClusters)] {
 		printCluster(p, c, now)
@@ -121,6 +129,7 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	if more := len(st.Clusters) - maxShownClusters; more > 0 {
 		p.Printf("\nand %s, see tarbitrator fleet\n", screen.Count(more, "more cluster"))
 	}
+
 	printFindings(p, st.Findings())
 	return p.String()
 }
@@ -140,6 +149,7 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 	if c.Name != "" {
 		title = fmt.Sprintf("cluster %s (%d)", screen.Printable(c.Name), c.Cluster)
 	}
+
 	if c.State == "standby" {
 		p.Printf("\n%s: standby, with %s connected and no votes here\n", title, screen.Count(c.Connected(), "host"))
 		return
@@ -148,6 +158,7 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 		p.Printf("\n%s: moved to another arbitrator (%s)\n", title, screen.Count(c.Retired, "retired replica"))
 		return
 	}
+
 	p.Printf("\n%s: %s, %s", title, screen.Count(c.Replicas, "replica"), lastSeen)
 	rows := [][]string{}
 	for _, h := range c.Hosts {
@@ -168,15 +179,18 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 		}
 		rows = append(rows, []string{fmt.Sprintf("  dnode %d", h.Host), h.EndPoint, state, leads})
 	}
+
 	if len(rows) > 0 {
 		p.Table(rows)
 	} else {
 		p.Printf("\n")
 	}
+
 	// With more than two hosts, the replicas that commit a write can all be in one of two sites.
 	if len(c.Hosts) > 2 && c.Data.Sync > 0 {
 		p.Wrapped("  sites    ", "not checked: sync may mean one site only; see tnode status")
 	}
+
 	if c.Data.Sync == c.Data.Groups {
 		p.Printf("  data     %s\n", p.Paint.Good("sync"))
 		return
@@ -191,6 +205,7 @@ func dataText(c arbitrator.ClusterStatus) string {
 	if !slices.ContainsFunc(c.Hosts, func(h arbitrator.HostStatus) bool { return !h.Connected }) {
 		unknown = "not yet known, leaders report within seconds of a write"
 	}
+
 	var parts []string
 	for _, x := range []struct {
 		groups int
@@ -224,6 +239,7 @@ func bestHost(hosts []arbitrator.HostStatus) string {
 			best = h
 		}
 	}
+
 	if name, _, err := net.SplitHostPort(best.EndPoint); err == nil {
 		return name
 	}

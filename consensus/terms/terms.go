@@ -36,6 +36,7 @@ func (h *History) Add(s Span) bool {
 		*h = (*h)[max(0, len(*h)-MaxSpans):]
 		return true
 	}
+
 	was := (*h)[i]
 	s.Leader, s.Last = cmp.Or(was.Leader, s.Leader), max(was.Last, s.Last)
 	if s.First == 0 || was.First != 0 && was.First < s.First {
@@ -93,6 +94,7 @@ func Decode(b []byte) (History, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
+
 	d := unpack.From(b)
 	var h History
 	for i := range d.Count(MaxSpans, 4) {

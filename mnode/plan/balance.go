@@ -38,11 +38,13 @@ func (p *planner) balance() {
 		}
 		return
 	}
+
 	task := Task{ID: round.Number, What: taskBalance, Waiting: p.balanceBlocker()}
 	if task.Waiting == "" && round.Automatic() && p.facts.Balance.inMovePause(p.now) {
 		task.Waiting = "pausing after a move"
 	}
 	p.tasks = append(p.tasks, task)
+
 	if len(p.view.EligibleHosts()) < balance.MinHosts || round.Automatic() && p.balanceDisabledReason() != "" {
 		p.addAction(Propose{command.EndRound{Number: round.Number}})
 	} else if task.Waiting == "" {
@@ -61,6 +63,7 @@ func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due
 	if b.Since.IsZero() { // there is no imbalance
 		return command.BeginRound{}, 0, false
 	}
+
 	delay := imbalanceIntervals * b.DelayUnit
 	wait = delay - p.now.Sub(p.facts.MasterSince)
 	if b.Due.Reason == balance.EmptyHost || b.Due.Reason == balance.DrainedHost {
@@ -79,6 +82,7 @@ func (p *planner) nextRoundStep(round meta.BalanceRound) Action {
 	if len(moves) == 0 {
 		return Propose{command.EndRound{Number: round.Number}}
 	}
+
 	m := moves[0]
 	g, _ := p.view.Group(m.Group)
 	if m.Kind == balance.Leader {
@@ -86,6 +90,7 @@ func (p *planner) nextRoundStep(round meta.BalanceRound) Action {
 		to, _ := g.MemberOnDnode(m.To)
 		return BalanceLeader{Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica}, report.Term}
 	}
+
 	stay := slices.DeleteFunc(meta.HostsOf(g.DataMembers()), func(n id.Host) bool { return n == m.From })
 	return Propose{command.MoveGroup{Group: g.ID, Hosts: append(stay, m.To), Reason: m.Why(), Round: round.Number, As: g.NextReplica}}
 }
@@ -99,6 +104,7 @@ func (p *planner) balanceDisabledReason() string {
 	case meta.BalanceOn:
 		return ""
 	}
+
 	for _, n := range p.view.EligibleHosts() {
 		if r, ok := p.facts.FreshReport(p.now, n); ok && !r.Balance {
 			return fmt.Sprintf("balance is 0 in the configuration of dnode %d", n)
@@ -119,6 +125,7 @@ func (p *planner) balanceBlocker() string {
 	if site := p.view.Drain.Site; site != "" {
 		return "site " + site + " is drained"
 	}
+
 	for _, d := range p.view.CurrentDnodes() {
 		switch {
 		case d.UUID.IsZero(), d.Learner:
@@ -130,6 +137,7 @@ func (p *planner) balanceBlocker() string {
 			return fmt.Sprintf("the disk of dnode %d is failing: see SHOW ALARMS", d.ID)
 		}
 	}
+
 	for _, g := range p.view.Groups {
 		if why := p.groupBalanceBlocker(g); why != "" && g.State != meta.Dropping {
 			return fmt.Sprintf("vgroup %d %s", g.ID, why)
@@ -151,7 +159,8 @@ func (p *planner) groupBalanceBlocker(g meta.Group) string {
 		return "is changing its master"
 	case arbitrated && (!p.arbitratorReachable(w) || p.view.Drained(0)): // 0 stands for the arbitrator
 		return "has no available arbitrator"
-	case report.Arbitrator > consensus.ArbitratorIdle, slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return !inSync(report, m) }):
+	case report.Arbitrator > consensus.ArbitratorIdle,
+		slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return !inSync(report, m) }):
 		return "is not in sync"
 	}
 	return ""

@@ -34,6 +34,7 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.BalanceRound) b
 		if g.IsMoving() && !slices.Contains(out.Hosts, out.Leader) {
 			out.Leader = out.Hosts[0] // the leader is moving away: assume that this host takes over
 		}
+
 		for _, n := range out.Hosts {
 			m, exists := g.MemberOnDnode(n)
 			added := int(m.Replica) > len(g.Founders) // the initial members have the lowest IDs
@@ -63,9 +64,18 @@ func (f *Facts) balanceCluster(v *meta.View) (c balance.Cluster) {
 	twoSites := len(v.Sites()) == 2
 	for _, d := range v.Dnodes {
 		if d.CanHoldReplicas() {
-			c.Hosts = append(c.Hosts, balance.Host{ID: d.ID, Site: d.Labels.Site, Rack: d.Labels.Rack, Disk: f.disk(d.ID), Drained: v.Drained(d.ID), LeaderRank: v.LeaderRank(d), Unlabeled: twoSites && d.Labels.Site == ""})
+			c.Hosts = append(c.Hosts, balance.Host{
+				ID:         d.ID,
+				Site:       d.Labels.Site,
+				Rack:       d.Labels.Rack,
+				Disk:       f.disk(d.ID),
+				Drained:    v.Drained(d.ID),
+				LeaderRank: v.LeaderRank(d),
+				Unlabeled:  twoSites && d.Labels.Site == "",
+			})
 		}
 	}
+
 	for _, g := range v.Groups {
 		if g.State != meta.Dropping {
 			c.Groups = append(c.Groups, f.balanceGroup(v, g))
@@ -89,6 +99,7 @@ func (f *Facts) balanceGroup(v *meta.View, g meta.Group) balance.Group {
 			best = report.Usage
 		}
 	}
+
 	out := balance.Group{ID: g.ID, Hosts: g.Move.Hosts, Size: balance.Size{Bytes: best.Bytes, WrittenPerSecond: best.WrittenPerSecond}}
 	if !g.IsMoving() {
 		out.Hosts = meta.HostsOf(slices.DeleteFunc(g.DataMembers(), v.MustLeave))

@@ -40,6 +40,7 @@ func (p *planner) planRows() (rows []BalanceRow) {
 			rows = append(rows, p.movingRows(g)...)
 		}
 	}
+
 	round, status := p.displayedRound()
 	for _, m := range p.facts.remainingMoves(p.now, p.view, round) {
 		rows = append(rows, BalanceRow{
@@ -47,6 +48,7 @@ func (p *planner) planRows() (rows []BalanceRow) {
 			FromLoad: m.FromLoad.String(), ToLoad: m.ToLoad.String(), Reason: m.Why(), Status: status,
 		})
 	}
+
 	if len(rows) == 0 {
 		return []BalanceRow{{Kind: "none", Reason: p.emptyPlanReason(), Status: p.balanceDisabledReason()}}
 	}
@@ -59,8 +61,13 @@ func (p *planner) movingRows(g meta.Group) (rows []BalanceRow) {
 	for _, n := range g.Move.Hosts {
 		if m, there := g.MemberOnDnode(n); (!there || m.Joining) && len(rows) < len(sources) {
 			rows = append(rows, BalanceRow{
-				Kind: balance.Replica.String(), Group: g.ID, From: sources[len(rows)].Dnode, To: n, Bytes: p.facts.balanceGroup(p.view, g).Bytes,
-				Reason: g.Move.Reason, Status: fmt.Sprintf("in progress: transaction %d", g.Move.Number),
+				Kind:   balance.Replica.String(),
+				Group:  g.ID,
+				From:   sources[len(rows)].Dnode,
+				To:     n,
+				Bytes:  p.facts.balanceGroup(p.view, g).Bytes,
+				Reason: g.Move.Reason,
+				Status: fmt.Sprintf("in progress: transaction %d", g.Move.Number),
 			})
 		}
 	}
@@ -83,6 +90,7 @@ func (p *planner) displayedRound() (meta.BalanceRound, string) {
 	default:
 		return meta.BalanceRound{Since: p.now}, "only by BALANCE VGROUP: the gain is small, or these replicas moved recently"
 	}
+
 	switch wait = wait.Round(time.Second); {
 	case blocker != "":
 		return round, "waiting: " + blocker
@@ -100,6 +108,7 @@ func (p *planner) emptyPlanReason() string {
 	if len(hosts) < balance.MinHosts {
 		return command.TooFewHosts
 	}
+
 	var loads []string
 	for _, n := range hosts {
 		if p.view.Drained(n) {

@@ -38,6 +38,7 @@ func (p *planner) raiseLevel() {
 			next, waitReason = r.Level, fmt.Sprintf("dnode %d runs an older version: %s", d.ID, r.Version)
 		}
 	}
+
 	if next > p.view.Level {
 		p.addAction(Propose{command.SetLevel{Level: next}})
 	} else if waitReason != "" && !p.view.Level.Has(level.Newest) {
@@ -51,31 +52,38 @@ func (p *planner) finishSecretChange() {
 	if c.Former == (peer.Secret{}) { // no previous secret is valid, so no rotation is in progress
 		return
 	}
+
 	wait := func(format string, args ...any) {
 		p.tasks = append(p.tasks, Task{What: "change secret", Waiting: fmt.Sprintf(format, args...)})
 	}
+
 	for _, d := range p.view.CurrentDnodes() {
 		if d.UUID.IsZero() {
 			continue // it receives the new secret when it joins
 		}
 		if r, ok := p.facts.FreshReport(p.now, d.ID); !ok || r.UUID != d.UUID || r.Secret != c.SecretNumber {
-			wait("dnode %d has not received the new secret: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
+			wait(
+				"dnode %d has not received the new secret: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d",
+				d.ID, d.ID)
 			return
 		}
 	}
+
 	// Wait even for an unused arbitrator: it must recognize the cluster when it is needed again.
 	if arb := p.view.Arbitrator; !arb.UUID.IsZero() && !p.arbitratorHasSecret() {
 		wait("the arbitrator %s has not received the new secret: start it, or replace it with ALTER CLUSTER SET arbitrator", arb.EndPoint)
 		return
 	}
 	if p.view.HasSpare() && !p.spareHasSecret() {
-		wait("the spare arbitrator %s has not received the new secret: start it, or remove it from the setting arbitrator", p.view.Spare.EndPoint)
+		wait("the spare arbitrator %s has not received the new secret: start it, or remove it from the setting arbitrator",
+			p.view.Spare.EndPoint)
 		return
 	}
 	if len(p.view.Former) > 0 {
 		wait("the former arbitrator %s is still being removed", p.view.Former[0].EndPoint)
 		return
 	}
+
 	p.addAction(Propose{command.EndSecret{Number: c.SecretNumber}})
 }
 
@@ -100,6 +108,7 @@ func (p *planner) updateArbitrator() {
 		p.adoptConfiguredArbitrator(c)
 		return
 	}
+
 	answered := known.EndPoint != "" && responder.EndPoint == known.EndPoint && !responder.UUID.IsZero()
 	if answered && responder.UUID != known.UUID && responder.Trusted(p.view) && !p.endPointGivenUp() {
 		p.addAction(Propose{responder.Accept(p.view)})
@@ -127,6 +136,7 @@ func (p *planner) adoptConfiguredArbitrator(setting string) {
 	if second != "" && second == p.view.Arbitrator.EndPoint {
 		endPoint = second
 	}
+
 	set := command.SetArbitrator{EndPoint: endPoint, Configured: setting}
 	if known := p.view.Arbitrator; endPoint != "" && endPoint != known.EndPoint {
 		a, ok := p.facts.Probed[endPoint]
@@ -136,7 +146,10 @@ func (p *planner) adoptConfiguredArbitrator(setting string) {
 			return
 		}
 		if !a.Trusted(p.view) {
-			p.tasks = append(p.tasks, Task{What: "change arbitrator", Waiting: "an unknown arbitrator responds at " + endPoint + ": see tnode status"})
+			p.tasks = append(p.tasks, Task{
+				What:    "change arbitrator",
+				Waiting: "an unknown arbitrator responds at " + endPoint + ": see tnode status",
+			})
 			return
 		}
 		set.UUID = a.UUID

@@ -34,6 +34,7 @@ func (p *planner) planDefinitions() {
 	for _, d := range p.view.Definitions {
 		aligning[d.Database] = aligning[d.Database] || d.IsAlign()
 	}
+
 	for _, d := range p.view.Definitions {
 		waits := false
 		for _, table := range d.AllTables() {
@@ -41,6 +42,7 @@ func (p *planner) planDefinitions() {
 			waits = waits || busy[name]
 			busy[name] = true
 		}
+
 		switch {
 		case p.view.Job(d.ID).Parked != "":
 			p.addDefinitionTask(d, 0, "it is parked")
@@ -67,6 +69,7 @@ func (p *planner) planDefinition(d meta.Definition) {
 		p.planDelete(d, db)
 		return
 	}
+
 	decider := db.Groups[d.First]
 	refusal, done := p.facts.DefinitionResults[DefinitionStep{d.Number, decider}]
 	switch {
@@ -77,6 +80,7 @@ func (p *planner) planDefinition(d meta.Definition) {
 		p.addAction(Propose{command.EndDefinition{Number: d.Number, Refusal: refusal}})
 		return
 	}
+
 	if p.sendToRemaining(d, db) {
 		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
 	}
@@ -89,6 +93,7 @@ func (p *planner) planDelete(d meta.Definition, db meta.Database) {
 	if !p.sendToRemaining(d, db) {
 		return
 	}
+
 	end, invalid := command.EndDefinition{Number: d.Number}, true
 	for _, g := range db.Groups {
 		refusal := p.facts.DefinitionResults[DefinitionStep{d.Number, g}]
@@ -97,6 +102,7 @@ func (p *planner) planDelete(d meta.Definition, db meta.Database) {
 			invalid = false
 		}
 	}
+
 	if end.Refusal != nil && !invalid {
 		end.Park = d.ID != 0
 		if !end.Park { // parking adds this code and warning itself
@@ -141,6 +147,7 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 		p.addDefinitionTask(d, n, "vgroup %d has no master; the statement resumes automatically once it has one", n)
 		return
 	}
+
 	p.addDefinitionTask(d, n, "")
 	p.addAction(ApplyDefinition{Group: n, Request: DefinitionRequest{
 		Number:  d.Number,

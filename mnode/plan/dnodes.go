@@ -47,7 +47,11 @@ func (p *planner) restoreDnodes() {
 			p.addAction(Propose{command.KeepDnode{Dnode: d.ID}})
 			continue
 		}
-		p.tasks = append(p.tasks, Task{Dnode: d.ID, What: TaskRestore, Waiting: "waiting for a host with an empty directory to report from " + d.EndPoint})
+		p.tasks = append(p.tasks, Task{
+			Dnode:   d.ID,
+			What:    TaskRestore,
+			Waiting: "waiting for a host with an empty directory to report from " + d.EndPoint,
+		})
 	}
 }
 
@@ -58,7 +62,12 @@ func (p *planner) dropDnodes() {
 			continue
 		}
 		if g, busy := p.view.GroupOn(d.ID); busy {
-			p.tasks = append(p.tasks, Task{Group: g, Dnode: d.ID, What: taskDrop, Waiting: fmt.Sprintf("dnode %d is still a member of group %d", d.ID, g)})
+			p.tasks = append(p.tasks, Task{
+				Group:   g,
+				Dnode:   d.ID,
+				What:    taskDrop,
+				Waiting: fmt.Sprintf("dnode %d is still a member of group %d", d.ID, g),
+			})
 			continue
 		}
 		p.addAction(Propose{command.RemoveDnode{Dnode: d.ID}})
@@ -92,6 +101,7 @@ func (p *planner) trackOfflineDnodes() {
 		if d.UUID.IsZero() || d.Dropping || threshold <= 0 {
 			continue
 		}
+
 		silent := p.facts.silenceOf(p.now, d)
 		_, fresh := p.facts.FreshReport(p.now, d.ID)
 		switch {
@@ -127,12 +137,14 @@ func (p *planner) removalBlocker(d meta.Dnode) string {
 			inSite = inSite || x.Labels.Site == d.Labels.Site
 		}
 	}
+
 	if sites := p.view.Sites(); len(sites) >= 2 && slices.Contains(sites, d.Labels.Site) && !inSite {
 		return "no other host of its site is available to hold its replicas"
 	}
 	if others < 2 {
 		return "fewer than two other hosts are available to hold its replicas"
 	}
+
 	for _, g := range p.view.Groups {
 		m, on := g.MemberOnDnode(d.ID)
 		if !on || m.Leaving || g.State == meta.Dropping {
@@ -145,6 +157,7 @@ func (p *planner) removalBlocker(d meta.Dnode) string {
 			return noLeaderMessage(p.view, g.ID) + " without it"
 		}
 	}
+
 	if command.CheckDroppable(p.view, d) != nil {
 		return "too few hosts would remain for the REPLICA setting of a database"
 	}

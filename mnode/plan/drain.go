@@ -21,16 +21,19 @@ func (p *planner) drain() {
 	if p.view.Drain.Dnode == 0 && p.view.Drain.Site == "" {
 		return
 	}
+
 	for _, g := range p.view.Groups {
 		report, from, led := p.facts.leader(p.now, p.view, g)
 		members := g.DataMembers()
 		if !led || g.State != meta.Formed || !p.view.Drained(from.ID) || len(members) < 2 {
 			continue
 		}
+
 		task := Task{Group: g.ID, Dnode: p.view.Drain.Dnode, What: taskDrain, Waiting: "waiting for another replica to become master"}
 		hasSuccessor := slices.ContainsFunc(members, func(m meta.Member) bool { return p.canTakeOver(report, m) })
 		if !hasSuccessor || report.Arbitrator > consensus.ArbitratorIdle { // engaged or releasing
-			task.Waiting = fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %s for details", p.view.Drain.Argument())
+			task.Waiting = fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %s for details",
+				p.view.Drain.Argument())
 		}
 		p.tasks = append(p.tasks, task)
 	}

@@ -86,9 +86,11 @@ func (f *Facts) Prune(now time.Time, v *meta.View) {
 		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return removed(e.Group) && !retiring(e) })
 	}
 	maps.DeleteFunc(f.ChangeRequestedAt, func(n id.Group, _ time.Time) bool { return removed(n) })
+
 	gone := func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || d.Dropped }
 	maps.DeleteFunc(f.Hosts, func(n id.Host, _ ReceivedReport) bool { return gone(n) })
 	maps.DeleteFunc(f.RefusedJoins, func(n id.Host, _ time.Time) bool { return gone(n) })
+
 	known := make(map[id.UUID]time.Time, len(v.Dnodes))
 	for _, d := range v.CurrentDnodes() {
 		if at, ok := f.FirstSeen[d.UUID]; ok {
@@ -98,10 +100,12 @@ func (f *Facts) Prune(now time.Time, v *meta.View) {
 		}
 	}
 	f.FirstSeen = known
+
 	f.trackOutage(now, v)
 	if n := v.Switchover.Number; n != f.Switchover.Number {
 		f.Switchover = SwitchoverFacts{Number: n, Since: now}
 	}
+
 	unfinished := func(s DefinitionStep) bool { is, _ := v.DefinitionState(s.Number); return is }
 	maps.DeleteFunc(f.DefinitionResults, func(s DefinitionStep, _ *meta.Error) bool { return !unfinished(s) })
 }
@@ -227,6 +231,7 @@ func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.T
 			return true
 		}
 	}
+
 	last := f.MasterSince
 	for _, at := range []time.Time{neededSince, v.Arbitrator.Since} {
 		if at.After(last) && at.Sub(now) < f.Interval { // a later time is from a master whose clock was ahead
@@ -320,6 +325,7 @@ func InService(now time.Time, v *meta.View, f *Facts, database string) bool {
 		if _, _, led := f.leader(now, v, g); !led {
 			return false
 		}
+
 		for _, m := range g.DataMembers() {
 			if d, _ := v.Dnode(m.Dnode); f.down(now, d) {
 				continue

@@ -106,6 +106,7 @@ func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	if v.AnyGroupMoving() || f.evacuating(now, v) {
 		b.movedAt = now
 	}
+
 	if hosts, _ := f.AvailableHosts(now, v); len(hosts) < max(len(v.EligibleHosts()), balance.MinHosts) || v.Balance.Round.InProgress() {
 		b.Since = time.Time{}
 		return
@@ -113,6 +114,7 @@ func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	if now.Sub(b.checkedAt) < f.Interval {
 		return
 	}
+
 	move, due := balance.Due(f.balanceInput(now, v, automaticRound(now)))
 	if !due {
 		b.Since = time.Time{}

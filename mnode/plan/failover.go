@@ -27,6 +27,7 @@ func (p *planner) recordFailovers() {
 		return
 	}
 	list := slices.Clone(p.view.Failovers)
+
 	// Add the reports of the new leaders.
 	for _, d := range p.view.Dnodes {
 		r, ok := p.facts.FreshReport(p.now, d.ID)
@@ -37,6 +38,7 @@ func (p *planner) recordFailovers() {
 			list = p.mergeFailover(list, d, f)
 		}
 	}
+
 	// Complete each record with the report of its former leader.
 	for i, f := range list {
 		r, ok := p.facts.FreshReport(p.now, f.From)
@@ -52,6 +54,7 @@ func (p *planner) recordFailovers() {
 			list[i].Cause = consensus.CauseKilled // it has restarted since
 		}
 	}
+
 	for _, f := range list {
 		if i := meta.FailoverIndex(p.view.Failovers, f.Name); i < 0 || !sameFailover(p.view.Failovers[i], f) {
 			p.addAction(Propose{command.NoteFailover{Failover: f}})
@@ -68,6 +71,7 @@ func (p *planner) mergeFailover(list []meta.Failover, to meta.Dnode, c consensus
 	if len(list) >= meta.MaxFailovers && c.At.Before(list[0].At) {
 		return list // already evicted from the list
 	}
+
 	from, _ := p.view.DnodeOf(c.From)
 	f := meta.Failover{Name: c.Leadership, From: from.ID, To: to.ID, At: c.At, LastContact: c.Heard}
 	if h, ok := p.facts.Hosts[from.ID]; ok {
@@ -129,8 +133,9 @@ func matchesDeposition(f meta.Failover, from id.Host, d consensus.Deposition) bo
 
 func sameFailover(f, o meta.Failover) bool {
 	ended := slices.Equal(f.Ended, o.Ended)
-	return ended && f.At.Equal(o.At) && f.LastContact.Equal(o.LastContact) && f.Name == o.Name && f.Groups == o.Groups && f.From == o.From && f.To == o.To && f.Cause == o.Cause &&
-		f.Mode == o.Mode && f.Detection == o.Detection && f.Vote == o.Vote && f.FirstWrite == o.FirstWrite && f.StalledFor == o.StalledFor &&
+	return ended && f.At.Equal(o.At) && f.LastContact.Equal(o.LastContact) &&
+		f.Name == o.Name && f.Groups == o.Groups && f.From == o.From && f.To == o.To && f.Cause == o.Cause && f.Mode == o.Mode &&
+		f.Detection == o.Detection && f.Vote == o.Vote && f.FirstWrite == o.FirstWrite && f.StalledFor == o.StalledFor &&
 		f.Boot == o.Boot && f.OldLeaderReported == o.OldLeaderReported
 }
 
@@ -142,6 +147,7 @@ func UnrecordedHistory(v *meta.View, host id.Host, h consensus.History) consensu
 			unrecorded.Failovers = append(unrecorded.Failovers, f)
 		}
 	}
+
 	for _, d := range h.Depositions {
 		if !slices.ContainsFunc(v.Failovers, func(f meta.Failover) bool { return f.OldLeaderReported && matchesDeposition(f, host, d) }) {
 			unrecorded.Depositions = append(unrecorded.Depositions, d)

@@ -35,6 +35,7 @@ func (p *planner) createGroup(g meta.Group) {
 		p.placeAgain(g, hosts)
 		return
 	}
+
 	for _, m := range g.Members {
 		switch {
 		case m.UUID.IsZero():
@@ -48,6 +49,7 @@ func (p *planner) createGroup(g meta.Group) {
 			return
 		}
 	}
+
 	p.addTask(g, "create vgroup", "")
 	p.addAction(Propose{command.FormGroup{Group: g.ID, Epoch: g.Epoch}})
 }
@@ -95,12 +97,14 @@ func (p *planner) dropGroup(g meta.Group) {
 			return
 		}
 	}
+
 	for _, m := range g.Members {
 		if m.Witness && !p.ensureRetired(g, m) {
 			p.addTask(g, "drop vgroup", "waiting for the arbitrator %s to remove its record", p.view.Arbitrator.EndPoint)
 			return
 		}
 	}
+
 	p.addTask(g, "drop vgroup", "")
 	p.addAction(Propose{command.RemoveGroup{Group: g.ID, Epoch: g.Epoch}})
 }

@@ -38,14 +38,17 @@ func (p *planner) reconcileMembers(g meta.Group) {
 		p.reportLeaderless(g)
 		return
 	}
+
 	target := p.targetReplicas(g)
 	if p.syncVoters(g, report) || p.cancelJoin(g, report, leader, target) || p.deleteLeavingMembers(g) || p.addMissingReplica(g, target) {
 		return
 	}
+
 	want, ready := p.chooseVoters(g, report, leader, target)
 	if !ready {
 		return
 	}
+
 	change, differs := voterChange(report, want)
 	if !differs {
 		p.maintainLearners(g, report, leader)
@@ -85,7 +88,9 @@ func (p *planner) reportLeaderless(g meta.Group) {
 	data := g.DataMembers()
 	switch {
 	case !p.view.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.view.DirectoryLost(m) }):
-		p.addTask(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of database %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
+		p.addTask(g, "change members",
+			"every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of database %s are still available: copy their rows before you run DROP DATABASE",
+			g.ID, g.Database)
 	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Changing() || p.view.MustLeave(m) }):
 		p.addTask(g, "change members", "%s", noLeaderMessage(p.view, g.ID))
 	}
@@ -101,15 +106,18 @@ func (p *planner) syncVoters(g meta.Group, report GroupReport) bool {
 			recorded = append(recorded, m.Replica)
 		}
 	}
+
 	for _, m := range g.Members {
 		if m.Leaving && slices.Contains(voters, m.Replica) {
 			return false // the report is older than the View
 		}
 	}
+
 	// Ignore a voter whose join was cancelled too late. A later change removes it.
 	voters = slices.DeleteFunc(voters, func(r id.Replica) bool {
 		return !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Replica == r })
 	})
+
 	slices.Sort(recorded)
 	slices.Sort(voters)
 	if slices.Equal(recorded, voters) || len(voters) == 0 {
@@ -138,12 +146,17 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 		default:
 			continue
 		}
+
 		if !p.noChangeInFlight(g) {
 			p.addTask(g, "remove replica", "canceling the addition of replica %d", m.Replica)
 			return true
 		}
 		if _, inRaft := report.member(m.Replica); inRaft {
-			p.addAction(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{Remove: []id.Replica{m.Replica}, Voters: report.voters()}})
+			p.addAction(Change{
+				Group:  g.ID,
+				Leader: leader.UUID,
+				Change: consensus.Change{Remove: []id.Replica{m.Replica}, Voters: report.voters()},
+			})
 		} else if !m.Witness || p.ensureRetired(g, m) {
 			p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: m.Replica}})
 		}
@@ -168,12 +181,14 @@ func (p *planner) deleteLeavingMembers(g meta.Group) bool {
 		if !m.Leaving {
 			continue
 		}
+
 		for _, other := range p.stayingMembers(g) {
 			if !other.Joining && !p.appliedRemoval(g, other, m) {
 				p.addTask(g, "remove replica", "waiting for dnode %d to apply the change", other.Dnode)
 				return true
 			}
 		}
+
 		if m.Witness && !p.ensureRetired(g, m) {
 			p.addTask(g, "remove replica", "waiting for the arbitrator %s to remove its record", arbitratorEndPoint(p.view, m.UUID))
 			continue
@@ -204,6 +219,7 @@ func voterChange(report GroupReport, want []meta.Member) (consensus.Change, bool
 			c.AddVoter = append(c.AddVoter, consensus.Member{Replica: m.Replica, UUID: m.UUID, Witness: m.Witness})
 		}
 	}
+
 	for _, r := range have {
 		if !slices.ContainsFunc(want, func(m meta.Member) bool { return m.Replica == r }) {
 			c.Remove = append(c.Remove, r)

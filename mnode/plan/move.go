@@ -37,6 +37,7 @@ func (p *planner) move(g meta.Group) {
 	} else if !p.view.MembersStable(g) || len(g.DataMembers()) != len(g.Move.Hosts) || !p.addNextTarget(g) {
 		p.reconcileMembers(g)
 	}
+
 	task := Task{ID: g.Move.Number, Group: g.ID, What: taskMove}
 	for _, step := range p.tasks[before:] {
 		task.Waiting, task.ArbitratorFull = cmp.Or(task.Waiting, step.Waiting), task.ArbitratorFull || step.ArbitratorFull
@@ -72,11 +73,13 @@ func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
 	if site := p.vacatedSite(g, g.Move.Hosts); site != "" {
 		return fmt.Sprintf("site %s would lose its last replica", site), true
 	}
+
 	for _, n := range g.Move.Hosts {
 		d, _ := p.view.Dnode(n)
 		m, there := g.MemberByUUID(d.UUID)
 		r := p.facts.Hosts[n].Report
 		report, _ := r.Group(g.ID)
+
 		switch {
 		case d.Learner:
 			return fmt.Sprintf("dnode %d has become a learner", n), false

@@ -30,6 +30,7 @@ func PlaceDatabase(c command.CreateDatabase, v *meta.View, f *Facts, hosts []id.
 			return nil, err
 		}
 	}
+
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(places...)))) {
 		if err := f.checkVnodeShare(v, c.Owner, n, p.replicaCounts[n]); err != nil {
 			return nil, err
@@ -49,17 +50,20 @@ func (f *Facts) checkVnodeShare(v *meta.View, account string, n id.Host, total i
 	if !known || u.Super || limit == 0 {
 		return nil
 	}
+
 	held := total - v.Vnodes(n)
 	for _, g := range v.Vgroups("") {
 		if _, there := g.MemberOnDnode(n); there && u.MayReplicate(g.Database) {
 			held++
 		}
 	}
+
 	if rate.WithinShare(held, limit-total, vnodeShareRatio) {
 		return nil
 	}
-	return meta.Errorf(errcode.OutOfVnodes, "Vnodes exhausted: user %s would have %d vgroups on dnode %d, which exceeds its share of supportVnodes (%d): "+
-		"use fewer VGROUPS, create the database as root, or raise supportVnodes", account, held, n, limit)
+	return meta.Errorf(errcode.OutOfVnodes,
+		"Vnodes exhausted: user %s would have %d vgroups on dnode %d, which exceeds its share of supportVnodes (%d): "+
+			"use fewer VGROUPS, create the database as root, or raise supportVnodes", account, held, n, limit)
 }
 
 // PlaceSplit chooses the hosts of the new vgroups of a split, as if the old vgroups were gone. It
@@ -80,6 +84,7 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 	if why != "" {
 		return nil, meta.Errorf(errcode.Conflict, "Conflict transaction not completed: %s cannot be split now: %s", c.Name, why)
 	}
+
 	p, splitFactor := f.placer(v, hosts), uint64(c.Vgroups/len(db.Groups))
 	var shares []balance.Size
 	for _, n := range db.Groups {
@@ -87,6 +92,7 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 		p.layout.Remove(old)
 		shares = append(shares, balance.Size{Bytes: old.Bytes / splitFactor, WrittenPerSecond: old.WrittenPerSecond / splitFactor})
 	}
+
 	places, addedBytes := make([][]id.Host, c.Vgroups), map[id.Host]uint64{}
 	for i := range places {
 		share := shares[i%len(shares)]
@@ -98,11 +104,13 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 			addedBytes[n] += share.Bytes
 		}
 	}
+
 	for _, n := range hosts {
 		added, getsVgroup := addedBytes[n]
 		need := added*3/2 + splitReserve(f.Hosts[n].Report.DiskPressure, p.replicaCounts[n]) // headroom for uneven tables and compaction
 		if free := f.Hosts[n].Report.FreeBytes; getsVgroup && free > 0 && free < need {
-			return nil, meta.Errorf(errcode.Conflict, "not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
+			return nil, meta.Errorf(errcode.Conflict,
+				"not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
 				c.Name, n, need>>20, free>>20)
 		}
 	}
@@ -129,10 +137,13 @@ func (f *Facts) checkSplitCatalog(db meta.Database, places [][]id.Host) error {
 			added[n] += oldBytes / splitFactor
 		}
 	}
+
 	for _, n := range slices.Sorted(maps.Keys(added)) {
 		if q := f.quota(n); q.MaxCatalogBytes > 0 && q.CatalogTotal()+added[n] > q.MaxCatalogBytes {
-			return meta.Errorf(errcode.CatalogFull, "not enough memory to split %s: until the split ends dnode %d needs %d MiB for tables, and its catalogMemory is %d MiB: "+
-				"raise catalogMemory, or add a host; see tnode help reference/limitations#limits-on-tables-and-vgroups", db.Name, n, (q.CatalogTotal()+added[n])>>20+1, q.MaxCatalogBytes>>20)
+			return meta.Errorf(errcode.CatalogFull,
+				"not enough memory to split %s: until the split ends dnode %d needs %d MiB for tables, and its catalogMemory is %d MiB: "+
+					"raise catalogMemory, or add a host; see tnode help reference/limitations#limits-on-tables-and-vgroups",
+				db.Name, n, (q.CatalogTotal()+added[n])>>20+1, q.MaxCatalogBytes>>20)
 		}
 	}
 	return nil
@@ -144,6 +155,7 @@ func CheckMoveFeasible(c command.MoveGroup, now time.Time, v *meta.View, f *Fact
 	if err := c.Check(v); err != nil {
 		return err
 	}
+
 	g, _ := v.Group(c.Group)
 	current := f.balanceGroup(v, g)
 	for _, n := range c.Hosts {
@@ -154,11 +166,16 @@ func CheckMoveFeasible(c command.MoveGroup, now time.Time, v *meta.View, f *Fact
 		case v.Drained(n):
 			return meta.Errorf(errcode.Conflict, "dnode %d is drained: choose another dnode, or run tnode undrain %d", n, n)
 		case f.disk(n).Full(current.Bytes):
-			return meta.Errorf(errcode.Conflict, "with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: choose another dnode", current.Bytes/1e6, g.ID, n, balance.FullPercent)
+			return meta.Errorf(errcode.Conflict,
+				"with the %d MB of vgroup %d the disk of dnode %d would be more than %d%% full: choose another dnode",
+				current.Bytes/1e6, g.ID, n, balance.FullPercent)
 		}
 	}
+
 	if l := f.layout(v); l.Crowding(c.Hosts) > l.Crowding(current.Hosts) {
-		return meta.Errorf(errcode.Conflict, "replicas of vgroup %d would share a rack or site and could be lost together: choose other dnodes, or correct their LABELS", g.ID)
+		return meta.Errorf(errcode.Conflict,
+			"replicas of vgroup %d would share a rack or site and could be lost together: choose other dnodes, or correct their LABELS",
+			g.ID)
 	}
 	return nil
 }
@@ -185,9 +202,12 @@ func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
 	belowLimit := slices.DeleteFunc(slices.Clone(p.hosts), full)
 	if len(belowLimit) < min(replicas, len(p.hosts)) {
 		n := p.hosts[slices.IndexFunc(p.hosts, full)]
-		return nil, meta.Errorf(errcode.OutOfVnodes, "Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
-			"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see tnode help reference/limitations#limits-on-tables-and-vgroups", n, p.facts.quota(n).MaxVnodes)
+		return nil, meta.Errorf(errcode.OutOfVnodes,
+			"Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
+				"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see tnode help reference/limitations#limits-on-tables-and-vgroups",
+			n, p.facts.quota(n).MaxVnodes)
 	}
+
 	chosen := p.layout.Place(g, replicas, candidates(belowLimit))
 	for _, n := range chosen {
 		p.replicaCounts[n]++

@@ -31,11 +31,13 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	if v.Cluster.ID == 0 {
 		return nil, nil
 	}
+
 	p := &planner{now: now, view: v, facts: f}
 	p.updateArbitrator()
 	p.updateEndPoints()
 	p.restoreDnodes()
 	p.adoptLabels()
+
 	for _, g := range v.Groups {
 		switch g.State {
 		case meta.Creating:
@@ -50,15 +52,18 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 			}
 		}
 	}
+
 	p.planDefinitions()
 	p.planSplits()
 	p.expireAttempts()
 	p.retryJobs()
 	p.numberJobs()
+
 	p.dropDnodes()
 	p.drain()
 	p.spread()
 	p.switchover()
+
 	p.recordFailovers()
 	p.trackOfflineDnodes()
 	p.finishSecretChange()

@@ -65,6 +65,7 @@ func (p *planner) uncoveredSite(g meta.Group, members []meta.Member, hosts []id.
 	if len(members) == 0 || len(sites) < 2 || p.targetReplicas(g) < 2 {
 		return ""
 	}
+
 	covered := slices.DeleteFunc(slices.Clone(sites), func(site string) bool {
 		return !slices.ContainsFunc(hosts, func(n id.Host) bool { return p.view.SiteOf(n) == site })
 	})
@@ -95,7 +96,8 @@ func (p *planner) unbalancesSites(current, next []meta.Member) bool {
 
 // awaitSite adds the task of a change that waits because it would vacate site.
 func (p *planner) awaitSite(g meta.Group, site string) {
-	p.addTask(g, "change members", "site %s would lose its last replica of group %d: waiting until its hosts are online and in sync", site, g.ID)
+	p.addTask(g, "change members", "site %s would lose its last replica of group %d: waiting until its hosts are online and in sync",
+		site, g.ID)
 }
 
 // mnodesPerSite returns how many replicas of the mnode group g each of two sites should hold: half
@@ -108,6 +110,7 @@ func (p *planner) mnodesPerSite(g meta.Group) int {
 	if len(sites) != 2 || p.view.Arbitrator.EndPoint == "" || unlabeled && p.view.UnevenAcrossSites(g) {
 		return 0
 	}
+
 	available, staying := map[string]int{}, meta.HostsOf(p.stayingMembers(g))
 	for _, d := range p.view.CurrentDnodes() {
 		if slices.Contains(staying, d.ID) || p.canAddReplica(g, d) || p.needsRebuild(g, d) {
@@ -127,12 +130,14 @@ func (p *planner) spread() {
 	if !ok {
 		return
 	}
+
 	moves := 0
 	for _, g := range p.view.Groups {
 		if g.IsMoving() && g.State == meta.Formed {
 			moves++
 		}
 	}
+
 	for _, g := range p.view.Groups {
 		if !p.view.UnevenAcrossSites(g) || g.IsMoving() || !p.view.MembersStable(g) || len(g.DataMembers()) != p.targetReplicas(g) {
 			continue
@@ -157,10 +162,12 @@ func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
 	for _, m := range g.DataMembers() {
 		members[p.view.SiteOf(m.Dnode)] = append(members[p.view.SiteOf(m.Dnode)], m)
 	}
+
 	from, to := sites[0], sites[1]
 	if len(members[from]) < len(members[to]) {
 		from, to = to, from
 	}
+
 	group := p.facts.balanceGroup(p.view, g)
 	var targets []id.Host
 	for _, d := range p.view.CurrentDnodes() {
@@ -168,18 +175,25 @@ func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
 			targets = append(targets, d.ID)
 		}
 	}
+
 	_, _, led := p.facts.leader(p.now, p.view, g)
 	if !led || len(targets) == 0 || len(members[from]) < len(members[to])+2 {
 		return nil
 	}
+
 	// The replica that leaves is an unreachable one, or else the one on the busiest host.
 	leaves := slices.MaxFunc(members[from], func(a, b meta.Member) int {
-		return cmp.Or(compareBool(!p.reachable(a), !p.reachable(b)), cmp.Compare(p.layout().Load(a.Dnode), p.layout().Load(b.Dnode)), cmp.Compare(a.Replica, b.Replica))
+		return cmp.Or(
+			compareBool(!p.reachable(a), !p.reachable(b)),
+			cmp.Compare(p.layout().Load(a.Dnode), p.layout().Load(b.Dnode)),
+			cmp.Compare(a.Replica, b.Replica),
+		)
 	})
 	stay := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Replica == leaves.Replica })
 	if slices.ContainsFunc(stay, func(m meta.Member) bool { return !p.reachable(m) }) {
 		return nil // the move could not finish (invariant M2 in mnode/meta/group.go)
 	}
+
 	p.layout().Remove(balance.Group{ID: g.ID, Size: group.Size, Hosts: []id.Host{leaves.Dnode}})
 	group.Hosts = meta.HostsOf(stay)
 	return append(group.Hosts, p.layout().Place(group, 1, candidates(targets))...)
@@ -192,6 +206,7 @@ func (p *planner) maintainLearners(g meta.Group, report GroupReport, leader meta
 		if !d.Learner || !p.facts.ready(p.now, d) || slices.ContainsFunc(g.Members, meta.Member.Changing) {
 			continue
 		}
+
 		m, exists := g.MemberByUUID(d.UUID)
 		if exists && !m.Learner {
 			continue // a voter that has yet to be replaced
@@ -201,6 +216,7 @@ func (p *planner) maintainLearners(g meta.Group, report GroupReport, leader meta
 			p.addAction(Propose{command.AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})
 			return
 		}
+
 		// Match stays zero until the learner has its first copy. Later lag is not a task.
 		if s, _ := report.member(m.Replica); s.Match == 0 {
 			p.ensureCaughtUp(g, report, leader, m)

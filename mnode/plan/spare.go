@@ -59,11 +59,13 @@ func (p *planner) planSpare() {
 	if spare.EndPoint == "" || !p.view.NeedsArbitrator() {
 		return
 	}
+
 	if slices.ContainsFunc(votingDnodes(p.view), p.reachesSpare) {
 		p.retireAtSpare()
 	} else {
 		p.identifySpare()
 	}
+
 	if since := p.facts.outage.since; since.IsZero() || p.now.Sub(since) < takeoverDelay {
 		return
 	}
@@ -103,6 +105,7 @@ func (p *planner) retireAtSpare() {
 			confirmed = false
 		}
 	}
+
 	if confirmed {
 		p.addAction(Propose{command.UpdateSpare{EndPoint: spare.EndPoint, UUID: spare.UUID, Retired: batch}})
 	}
@@ -118,6 +121,7 @@ func (p *planner) takeoverObstacle() string {
 	if len(p.view.Spare.Unretired) > 0 {
 		return "it has not confirmed a write: run tarbitrator status there"
 	}
+
 	for _, g := range p.view.Groups {
 		if _, has := g.Witness(); !has || g.State != meta.Formed {
 			continue

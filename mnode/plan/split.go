@@ -71,6 +71,7 @@ func (p *planner) planSplit(db meta.Database) (waitReason string) {
 	step := func(to meta.SplitPhase, why string) {
 		p.addAction(Propose{command.StepSplit{Name: db.Name, Round: s.Round, To: to, Why: why}})
 	}
+
 	lasted := p.now.Sub(s.Since).Abs() // the clock of another master may be ahead
 	if s.Phase == meta.Switched {
 		for _, n := range db.Groups {
@@ -86,10 +87,12 @@ func (p *planner) planSplit(db meta.Database) (waitReason string) {
 		}
 		return fmt.Sprintf("%d new vgroups are in service; the old ones are dropped after a minute", len(db.Groups))
 	}
+
 	if why := p.exhaustedResource(db); why != "" {
 		step(meta.NoSplit, why)
 		return why
 	}
+
 	blocker := p.switchBlocker(db)
 	behind, final := p.shippingStatus(db)
 	if s.Phase == meta.Sealed {
@@ -103,6 +106,7 @@ func (p *planner) planSplit(db meta.Database) (waitReason string) {
 		}
 		return "clients are blocked while the final changes are copied"
 	}
+
 	pause := rate.Backoff{Min: sealTimeout, Max: maxSealBackoff}.Delay(s.Seals)
 	switch {
 	case blocker != "", behind != "":
@@ -158,6 +162,7 @@ func (p *planner) switchBlocker(db meta.Database) string {
 	if site := p.siteMissingFromSuccessors(db); site != "" {
 		return fmt.Sprintf("some new vgroups have no replica in site %s yet", site)
 	}
+
 	for _, n := range slices.Concat(db.Split.Groups, db.Groups, []id.Group{id.Mnode}) {
 		g := existingGroup(p.view, n)
 		report, _, led := p.facts.leader(p.now, p.view, g)
@@ -167,6 +172,7 @@ func (p *planner) switchBlocker(db meta.Database) string {
 		if len(g.DataMembers()) < p.view.DesiredReplicas(g) {
 			return fmt.Sprintf("vgroup %d is missing a replica", n)
 		}
+
 		if w, has := g.Witness(); len(g.DataMembers())%2 == 0 && p.view.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorReachable(w)) {
 			return fmt.Sprintf("vgroup %d has no available arbitrator", n)
 		}

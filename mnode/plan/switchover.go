@@ -37,6 +37,7 @@ func CheckSwitchover(c command.BeginSwitchover, now time.Time, v *meta.View, f *
 	if err := c.Check(v); err != nil || v.Switchover.Moving {
 		return err
 	}
+
 	p := &planner{now: now, view: v, facts: f}
 	why := p.failedHost()
 	for _, g := range v.Groups {
@@ -84,20 +85,26 @@ func (p *planner) switchover() {
 	if !s.Moving {
 		return
 	}
+
 	remaining := 0
 	for _, g := range p.view.Groups {
 		if _, leader, _ := p.facts.leader(p.now, p.view, g); g.State == meta.Formed && leader.Labels.Site != s.To {
 			remaining++
 		}
 	}
+
 	progress := fmt.Sprintf("masters not yet in site %s: %d", s.To, remaining)
 	p.tasks = append(p.tasks, Task{ID: s.Number, What: TaskSwitchover, Waiting: progress})
+
 	switch failure := p.failedHost(); {
 	case remaining == 0:
 		p.addAction(Propose{command.EndSwitchover{Number: s.Number}})
 	case failure != "":
 		p.addAction(Propose{command.EndSwitchover{Number: s.Number, Failure: failure}})
 	case p.now.Sub(p.facts.Switchover.Since) > switchoverTimeout:
-		p.addAction(Propose{command.EndSwitchover{Number: s.Number, Failure: fmt.Sprintf("timed out after %s; %s", switchoverTimeout, progress)}})
+		p.addAction(Propose{command.EndSwitchover{
+			Number:  s.Number,
+			Failure: fmt.Sprintf("timed out after %s; %s", switchoverTimeout, progress),
+		}})
 	}
 }

@@ -41,6 +41,7 @@ func WithRecordedTasks(v *meta.View, now time.Time, reported []Task) []Task {
 			tasks = append(tasks, t)
 		}
 	}
+
 	for _, g := range v.Groups {
 		if g.State == meta.Formed {
 			add(Task{ID: g.Move.Number, Group: g.ID, What: taskMove, Since: now})
@@ -62,7 +63,9 @@ func WithRecordedTasks(v *meta.View, now time.Time, reported []Task) []Task {
 // trash, so for those it also explains how to end the wait.
 func noLeaderMessage(v *meta.View, g id.Group) string {
 	if t := v.TrashedWith(g); t != nil {
-		return fmt.Sprintf("group %d of the dropped database %s (if it is no longer needed, run PURGE DATABASE %[2]s ID %d) has no master", g, t.Name, t.Dropped)
+		return fmt.Sprintf(
+			"group %d of the dropped database %s (if it is no longer needed, run PURGE DATABASE %[2]s ID %d) has no master",
+			g, t.Name, t.Dropped)
 	}
 	return fmt.Sprintf("group %d has no master", g)
 }

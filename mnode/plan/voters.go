@@ -45,6 +45,7 @@ func (p *planner) targetReplicas(g meta.Group) int {
 	if n := p.mnodesPerSite(g); n > 0 {
 		return 2 * n
 	}
+
 	available := len(p.stayingMembers(g))
 	for _, d := range p.view.CurrentDnodes() {
 		if p.canAddReplica(g, d) || p.needsRebuild(g, d) {
@@ -92,6 +93,7 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 	if !missing && requiredSite == "" {
 		return false
 	}
+
 	var hosts []id.Host
 	for _, d := range p.view.CurrentDnodes() {
 		rebuild := missing && p.needsRebuild(g, d)
@@ -110,6 +112,7 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 			hosts = append(hosts, d.ID)
 		}
 	}
+
 	if len(hosts) == 0 && requiredSite != "" {
 		p.awaitSite(g, requiredSite)
 		return false
@@ -121,16 +124,20 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 				p.addTask(g, "add replica", "dnode %d cannot write to its disk: see SHOW ALARMS and the log of that host", d.ID)
 				return false
 			}
-			p.addTask(g, "add replica", "dnode %d (%s) is offline: the replica of group %d will be added when it is back online", d.ID, d.EndPoint, g.ID)
+			p.addTask(g, "add replica", "dnode %d (%s) is offline: the replica of group %d will be added when it is back online",
+				d.ID, d.EndPoint, g.ID)
 			return false
 		}
-		p.addTask(g, "add replica", "no other dnode is available for a replica of group %d: bring one back online, or %s", g.ID, alarm.AddHost)
+		p.addTask(g, "add replica", "no other dnode is available for a replica of group %d: bring one back online, or %s",
+			g.ID, alarm.AddHost)
 		return false
 	}
+
 	if p.throttledEvacuation(g, target) && !p.tryStartEvacuation() {
 		p.addTask(g, "add replica", evacuationThrottledReason)
 		return false
 	}
+
 	group := p.facts.balanceGroup(p.view, g)
 	group.Hosts = meta.HostsOf(p.stayingMembers(g))
 	d, _ := p.view.Dnode(p.layout().Place(group, 1, candidates(hosts))[0])
@@ -151,12 +158,14 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 // The witness is the arbitrator's vote, which an even number of data voters needs.
 func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dnode, target int) (want []meta.Member, ready bool) {
 	keep, leave := p.partitionMembers(g, report, leader, target)
+
 	// Departing members stay until enough replacements have caught up (R23).
 	stillNeeded := min(max(target-len(keep), 0), len(leave))
 	keep, leave = append(keep, leave[:stillNeeded]...), leave[stillNeeded:]
 	if g.IsMoving() && len(leave) > 0 && !p.remainingInSync(g, report, keep) {
 		return nil, false
 	}
+
 	// A voter leaves only if its site keeps an up-to-date one. Until then, only the witness may change.
 	upToDate := slices.DeleteFunc(slices.Clone(keep), func(m meta.Member) bool { return !m.Joining && !inSync(report, m) })
 	current := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Joining })
@@ -167,6 +176,7 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 	if len(keep) < target && p.unbalancesSites(current, keep) {
 		keep, leave = current, nil // promote the new members in pairs, one from each site (S1)
 	}
+
 	isLeader := func(m meta.Member) bool { return m.UUID == leader.UUID }
 	if i := slices.IndexFunc(leave, isLeader); i >= 0 { // R21: never remove the leader
 		if to, ok := p.successor(keep, report); ok {
@@ -176,9 +186,11 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 		}
 		keep = append(keep, leave[i]) // no voter can take over yet
 	}
+
 	if len(keep)%2 == 1 || p.view.Arbitrator.EndPoint == "" {
 		return keep, len(keep) > 0
 	}
+
 	witness, ok := p.ensureWitness(g)
 	if _, inRaft := report.member(witness.Replica); ok && inRaft && (report.Refusal == peer.Retired || report.Refusal == peer.Tainted) {
 		return keep, true // this ID cannot vote again: remove it, then add a new one (R23)
@@ -210,10 +222,12 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 			keep = append(keep, m)
 		}
 	}
+
 	slices.SortStableFunc(leave, func(a, b meta.Member) int {
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), -compareBool(p.reachable(a), p.reachable(b)),
 			compareBool(p.view.DirectoryLost(a), p.view.DirectoryLost(b)))
 	})
+
 	// New members displace current voters, but at least one current voter stays.
 	if n := max(target-len(caughtUp), 1); len(keep) > n {
 		var others []meta.Member
@@ -225,10 +239,13 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 
 // trimVoters selects n voters of list to keep beside the added ones. It prefers, in this order, move
 // targets, reachable members, members in sync, the choice of package balance, and the leader.
-func (p *planner) trimVoters(g meta.Group, list, added []meta.Member, n int, report GroupReport, leader meta.Dnode) (keep, others []meta.Member) {
+func (p *planner) trimVoters(
+	g meta.Group, list, added []meta.Member, n int, report GroupReport, leader meta.Dnode,
+) (keep, others []meta.Member) {
 	leaderFirst := slices.SortedFunc(slices.Values(list), func(a, b meta.Member) int {
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), cmp.Compare(a.Replica, b.Replica))
 	})
+
 	ranked := candidates(meta.HostsOf(leaderFirst))
 	// Place prefers the lowest rank. A member gets 4 if it is not a move target, plus 2 if it is
 	// unreachable, plus 1 if it is not in sync.
@@ -237,11 +254,13 @@ func (p *planner) trimVoters(g meta.Group, list, added []meta.Member, n int, rep
 			ranked[i].Rank = 2*ranked[i].Rank + compareBool(flaw, false)
 		}
 	}
+
 	// Take the group out of the layout, and place n replicas as if they were new.
 	group := p.facts.balanceGroup(p.view, g)
 	p.layout().Remove(group)
 	group.Hosts = meta.HostsOf(added)
 	stay := p.layout().Place(group, n, ranked)
+
 	for _, m := range list {
 		if slices.Contains(stay, m.Dnode) {
 			keep = append(keep, m)
@@ -296,7 +315,8 @@ func (p *planner) ensureCaughtUp(g meta.Group, report GroupReport, leader meta.D
 		p.addTask(g, "add replica", "waiting for dnode %d to become a learner", m.Dnode)
 		p.addAction(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{AddLearner: []consensus.Member{learner}}})
 	case status.CopyBytes > 0 && status.Match == 0:
-		p.addTask(g, "add replica", "dnode %d has %d%% of %d MB", m.Dnode, 100*status.CopyDone/status.CopyBytes, (status.CopyBytes+999_999)/1_000_000)
+		p.addTask(g, "add replica", "dnode %d has %d%% of %d MB",
+			m.Dnode, 100*status.CopyDone/status.CopyBytes, (status.CopyBytes+999_999)/1_000_000)
 	case status.Match+caughtUpEntries < report.Last || status.Match == 0:
 		p.addTask(g, "add replica", "dnode %d has %d of %d entries", m.Dnode, status.Match, report.Last)
 	default:

@@ -27,11 +27,13 @@ func (p *planner) ensureWitness(g meta.Group) (meta.Member, bool) {
 		p.addTask(g, "add arbitrator", "the arbitrator %s has never responded", arb.EndPoint)
 		return meta.Member{}, false
 	}
+
 	w, has := g.Witness()
 	if !has || w.UUID != arb.UUID {
 		p.addAction(Propose{command.AddMember{Group: g.ID, UUID: arb.UUID, As: g.NextReplica}})
 		return meta.Member{}, false
 	}
+
 	switch e := (Enrollment{g.ID, w.Replica, w.UUID}); {
 	case w.Joining && p.facts.Retired[e]: // retired before it was needed again
 		p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: w.Replica}})
@@ -58,6 +60,7 @@ func (p *planner) removeUnneededWitness(g meta.Group, report GroupReport) {
 	if slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return m.Joining || p.view.MustLeave(m) }) {
 		return
 	}
+
 	for _, m := range g.Members {
 		if _, inRaft := report.member(m.Replica); !m.Witness || !m.Joining || inRaft {
 			continue
