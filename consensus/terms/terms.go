@@ -39,7 +39,8 @@ func (h *History) Add(s Span) bool {
 
 	was := (*h)[i]
 	s.Leader, s.Last = cmp.Or(was.Leader, s.Leader), max(was.Last, s.Last)
-	if s.First == 0 || was.First != 0 && was.First < s.First {
+	wasEarlier := was.First != 0 && was.First < s.First
+	if s.First == 0 || wasEarlier {
 		s.First = was.First
 	}
 	(*h)[i] = s

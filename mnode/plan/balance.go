@@ -45,7 +45,8 @@ func (p *planner) balance() {
 	}
 	p.tasks = append(p.tasks, task)
 
-	if len(p.view.EligibleHosts()) < balance.MinHosts || round.Automatic() && p.balanceDisabledReason() != "" {
+	disabled := round.Automatic() && p.balanceDisabledReason() != ""
+	if len(p.view.EligibleHosts()) < balance.MinHosts || disabled {
 		p.addAction(Propose{command.EndRound{Number: round.Number}})
 	} else if task.Waiting == "" {
 		p.addAction(p.nextRoundStep(round))

@@ -91,7 +91,8 @@ func (p *planner) displayedRound() (meta.BalanceRound, string) {
 		return meta.BalanceRound{Since: p.now}, "only by BALANCE VGROUP: the gain is small, or these replicas moved recently"
 	}
 
-	switch wait = wait.Round(time.Second); {
+	wait = wait.Round(time.Second)
+	switch {
 	case blocker != "":
 		return round, "waiting: " + blocker
 	case round.InProgress() || wait <= 0:

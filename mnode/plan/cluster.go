@@ -33,7 +33,9 @@ func (p *planner) raiseLevel() {
 		case !offline && (!ok || r.UUID != d.UUID): // a report is expected shortly
 			next = level.None
 		case offline:
-			next, waitReason = level.None, fmt.Sprintf("dnode %d is offline: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
+			next = level.None
+			waitReason = fmt.Sprintf(
+				"dnode %d is offline: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
 		case r.Level < next:
 			next, waitReason = r.Level, fmt.Sprintf("dnode %d runs an older version: %s", d.ID, r.Version)
 		}

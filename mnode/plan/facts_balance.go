@@ -133,7 +133,8 @@ func automaticRound(now time.Time) meta.BalanceRound {
 // evacuating reports whether a replica on a dnode that is being dropped is being replaced.
 func (f *Facts) evacuating(now time.Time, v *meta.View) bool {
 	return slices.ContainsFunc(v.Groups, func(g meta.Group) bool {
-		if !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining && !m.Witness && !m.Learner }) || !needsEvacuation(v, g) {
+		joining := func(m meta.Member) bool { return m.Joining && !m.Witness && !m.Learner }
+		if !slices.ContainsFunc(g.Members, joining) || !needsEvacuation(v, g) {
 			return false
 		}
 		_, _, led := f.leader(now, v, g)

@@ -89,7 +89,8 @@ func withNewLeaderReport(v *meta.View, f meta.Failover, c consensus.Failover) me
 	}
 	f.Groups, f.Ended = c.Groups, c.Ended
 	f.Detection, f.Vote, f.FirstWrite = c.Detection, c.Vote, c.FirstWrite
-	if !f.OldLeaderReported && c.Cause != consensus.CauseSilent || f.Cause == consensus.CauseUnknown {
+	knowsCause := !f.OldLeaderReported && c.Cause != consensus.CauseSilent
+	if knowsCause || f.Cause == consensus.CauseUnknown {
 		f.Cause = c.Cause
 	}
 	return f
@@ -102,7 +103,8 @@ func failoverMode(v *meta.View, c consensus.Failover) consensus.Mode {
 	truncated := len(c.Ended) < c.Groups
 	for _, g := range v.Groups {
 		i := slices.IndexFunc(c.Ended, func(l consensus.Leadership) bool { return l.Group >= g.ID })
-		moved := i >= 0 && c.Ended[i].Group == g.ID || i < 0 && truncated
+		listed := i >= 0 && c.Ended[i].Group == g.ID
+		moved := listed || (i < 0 && truncated)
 		if moved && v.UnevenAcrossSites(g) {
 			return min(c.Mode, consensus.ModeAsync)
 		}
@@ -143,7 +145,8 @@ func sameFailover(f, o meta.Failover) bool {
 func UnrecordedHistory(v *meta.View, host id.Host, h consensus.History) consensus.History {
 	var unrecorded consensus.History
 	for _, f := range h.Failovers {
-		if i := meta.FailoverIndex(v.Failovers, f.Leadership); i < 0 || !sameFailover(v.Failovers[i], withNewLeaderReport(v, v.Failovers[i], f)) {
+		i := meta.FailoverIndex(v.Failovers, f.Leadership)
+		if i < 0 || !sameFailover(v.Failovers[i], withNewLeaderReport(v, v.Failovers[i], f)) {
 			unrecorded.Failovers = append(unrecorded.Failovers, f)
 		}
 	}

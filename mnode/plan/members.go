@@ -89,7 +89,9 @@ func (p *planner) reportLeaderless(g meta.Group) {
 	switch {
 	case !p.view.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.view.DirectoryLost(m) }):
 		p.addTask(g, "change members",
-			"every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of database %s are still available: copy their rows before you run DROP DATABASE",
+			"every replica of vgroup %d was in an abandoned data directory: "+
+				"keep that directory, it has the only copy of the rows. "+
+				"The other vgroups of database %s are still available: copy their rows before you run DROP DATABASE",
 			g.ID, g.Database)
 	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Changing() || p.view.MustLeave(m) }):
 		p.addTask(g, "change members", "%s", noLeaderMessage(p.view, g.ID))
@@ -170,7 +172,8 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 func (p *planner) replaceable(g meta.Group, m meta.Member) bool {
 	d, _ := p.view.Dnode(m.Dnode)
 	restored := slices.ContainsFunc(g.DataMembers(), func(x meta.Member) bool { return x.Dnode == d.ID && p.view.DirectoryLost(x) })
-	return !restored && p.facts.downFor(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.view.CurrentDnodes(), func(x meta.Dnode) bool { return p.canAddReplica(g, x) })
+	canReplace := func(x meta.Dnode) bool { return p.canAddReplica(g, x) }
+	return !restored && p.facts.downFor(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.view.CurrentDnodes(), canReplace)
 }
 
 // deleteLeavingMembers deletes a former member once every remaining data replica has applied its

@@ -110,7 +110,8 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 		need := added*3/2 + splitReserve(f.Hosts[n].Report.DiskPressure, p.replicaCounts[n]) // headroom for uneven tables and compaction
 		if free := f.Hosts[n].Report.FreeBytes; getsVgroup && free > 0 && free < need {
 			return nil, meta.Errorf(errcode.Conflict,
-				"not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
+				"not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: "+
+					"free up disk space there or add a host, then retry",
 				c.Name, n, need>>20, free>>20)
 		}
 	}
@@ -141,7 +142,8 @@ func (f *Facts) checkSplitCatalog(db meta.Database, places [][]id.Host) error {
 	for _, n := range slices.Sorted(maps.Keys(added)) {
 		if q := f.quota(n); q.MaxCatalogBytes > 0 && q.CatalogTotal()+added[n] > q.MaxCatalogBytes {
 			return meta.Errorf(errcode.CatalogFull,
-				"not enough memory to split %s: until the split ends dnode %d needs %d MiB for tables, and its catalogMemory is %d MiB: "+
+				"not enough memory to split %s: "+
+					"until the split ends dnode %d needs %d MiB for tables, and its catalogMemory is %d MiB: "+
 					"raise catalogMemory, or add a host; see tnode help reference/limitations#limits-on-tables-and-vgroups",
 				db.Name, n, (q.CatalogTotal()+added[n])>>20+1, q.MaxCatalogBytes>>20)
 		}
@@ -204,7 +206,8 @@ func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
 		n := p.hosts[slices.IndexFunc(p.hosts, full)]
 		return nil, meta.Errorf(errcode.OutOfVnodes,
 			"Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
-				"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see tnode help reference/limitations#limits-on-tables-and-vgroups",
+				"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; "+
+				"see tnode help reference/limitations#limits-on-tables-and-vgroups",
 			n, p.facts.quota(n).MaxVnodes)
 	}
 

@@ -146,7 +146,8 @@ func (p *planner) spread() {
 		if hosts == nil {
 			continue
 		}
-		if moves++; moves > maxSpreadMoves {
+		moves++
+		if moves > maxSpreadMoves {
 			p.addTask(g, taskMove, "waiting for other vgroups to be spread over the sites")
 			continue
 		}

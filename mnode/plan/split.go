@@ -173,7 +173,9 @@ func (p *planner) switchBlocker(db meta.Database) string {
 			return fmt.Sprintf("vgroup %d is missing a replica", n)
 		}
 
-		if w, has := g.Witness(); len(g.DataMembers())%2 == 0 && p.view.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorReachable(w)) {
+		w, has := g.Witness()
+		needsWitness := len(g.DataMembers())%2 == 0 && p.view.Arbitrator.EndPoint != ""
+		if needsWitness && (!has || w.Joining || !p.arbitratorReachable(w)) {
 			return fmt.Sprintf("vgroup %d has no available arbitrator", n)
 		}
 		for _, m := range g.DataMembers() {
@@ -227,9 +229,14 @@ func existingGroup(v *meta.View, n id.Group) meta.Group {
 func (p *planner) exhaustedResource(db meta.Database) string {
 	for _, n := range db.Split.Groups {
 		for _, m := range existingGroup(p.view, n).DataMembers() {
-			if r, ok := p.facts.FreshReport(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
+			r, ok := p.facts.FreshReport(p.now, m.Dnode)
+			if !ok {
+				continue
+			}
+			if r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
 				return fmt.Sprintf("dnode %d has only %d MiB left on its disk", m.Dnode, r.FreeBytes>>20)
-			} else if ok && r.Quota.overrun() {
+			}
+			if r.Quota.overrun() {
 				return fmt.Sprintf("the tables on dnode %d exceed its catalogMemory of %d MiB", m.Dnode, r.Quota.MaxCatalogBytes>>20)
 			}
 		}

@@ -297,7 +297,8 @@ func inSync(report GroupReport, m meta.Member) bool {
 
 // successor returns a voter that can take over leadership.
 func (p *planner) successor(keep []meta.Member, report GroupReport) (meta.Member, bool) {
-	if i := slices.IndexFunc(keep, func(m meta.Member) bool { return inSync(report, m) && p.reachable(m) && !p.view.Drained(m.Dnode) }); i >= 0 {
+	canLead := func(m meta.Member) bool { return inSync(report, m) && p.reachable(m) && !p.view.Drained(m.Dnode) }
+	if i := slices.IndexFunc(keep, canLead); i >= 0 {
 		return keep[i], true
 	}
 	return meta.Member{}, false

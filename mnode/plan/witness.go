@@ -50,7 +50,9 @@ func (p *planner) enroll(g meta.Group, what string, e Enrollment) {
 	p.addTask(g, what, "waiting for the arbitrator %s to confirm", p.view.Arbitrator.EndPoint)
 	if p.facts.ArbitratorFull[e] {
 		t := &p.tasks[len(p.tasks)-1]
-		t.ArbitratorFull, t.Waiting = true, fmt.Sprintf("the arbitrator %s is full: run tarbitrator status on its machine for the remedy", p.view.Arbitrator.EndPoint)
+		t.ArbitratorFull = true
+		t.Waiting = fmt.Sprintf("the arbitrator %s is full: run tarbitrator status on its machine for the remedy",
+			p.view.Arbitrator.EndPoint)
 	}
 	p.addAction(Enroll{Enrollment: e})
 }
@@ -90,7 +92,8 @@ func (p *planner) ensureRetired(g meta.Group, m meta.Member) bool {
 // arbitratorReachable reports whether the arbitrator that holds witness m is reachable. It compares
 // UUIDs, because a different directory at the same address cannot vote for m.
 func (p *planner) arbitratorReachable(m meta.Member) bool {
-	return p.facts.Linked[m.UUID] || m.UUID == p.facts.Arbitrator.UUID && p.now.Sub(p.facts.Arbitrator.At) <= maxMissedReports*p.facts.Interval
+	respondedRecently := m.UUID == p.facts.Arbitrator.UUID && p.now.Sub(p.facts.Arbitrator.At) <= maxMissedReports*p.facts.Interval
+	return p.facts.Linked[m.UUID] || respondedRecently
 }
 
 // arbitratorEndPoint returns the end point of the arbitrator with this UUID.
