@@ -47,10 +47,9 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 		if u, ok := peer.ParseLeaderGone(in.GetContext()); ok && rep.leaseFrom == u {
 			rep.leaseUntil = 0 // R32: the lease holder's process has exited
 		}
-		// A host that has merely lost its link to the leader must not depose that leader. A planned transfer is
-		// exempt.
 		if now < rep.leaseUntil && term > rep.Term && !bytes.Equal(in.GetContext(), campaignTransfer) {
 			m.counts.Leased++
+			// A host that has merely lost its link to the leader must not depose that leader.
 			return // R26: the leader's lease is still valid
 		}
 

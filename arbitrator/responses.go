@@ -143,7 +143,6 @@ func (m *Machine) handleProbe(r *Received, msg *peer.Message) {
 	if owner.numPending == maxPendingResponses || r.To != m.self {
 		return
 	}
-
 	owner.due = m.lastWrite + 1
 	m.deferred = true
 	m.sendWhenDurable(owner, r.Cluster, r.From, peer.Message{

@@ -97,10 +97,10 @@ func (s *Store) RecordSequence(from peer.Remote, sequence uint64) {
 func (s *Store) TakeUnsavedHosts() []wal.Op {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
 	if len(s.mu.unsaved) == 0 {
 		return nil
 	}
+
 	ops := make([]wal.Op, 0, len(s.mu.unsaved))
 	for _, c := range slices.Sorted(maps.Keys(s.mu.unsaved)) {
 		k := s.mu.clusters[c]
