@@ -142,9 +142,7 @@ func (s LastSeen) Verify(l Lineage) (LastSeen, error) {
 
 // contradicts returns a *StaleDirError if x is inconsistent with s.
 func (s LastSeen) contradicts(x Start) error {
-	otherProcess := x.Boot == s.Boot && x.Nonce != s.Nonce
-	lostWrites := x.Boot > s.Boot && x.Sequence < s.Highest
-	if otherProcess || lostWrites {
+	if x.Boot == s.Boot && x.Nonce != s.Nonce || x.Boot > s.Boot && x.Sequence < s.Highest {
 		return &StaleDirError{Seen: s, Offered: x}
 	}
 	return nil
