@@ -92,15 +92,18 @@ func New(config Config) (*Client, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
+
 	dial := (&net.Dialer{Timeout: config.TryTimeout, KeepAliveConfig: keepAlive}).DialContext
 	if config.Dial != nil {
 		dial = func(ctx context.Context, _, endPoint string) (net.Conn, error) { return config.Dial(ctx, endPoint) }
 	}
+
 	first := newRoute(config.EndPoints)
 	either := first
 	if second := config.Reconnect.Secondary; len(second) > 0 {
 		either = newRoute(config.EndPoints, second)
 	}
+
 	unlimited := &http.Transport{
 		Proxy:               config.Proxy,
 		DialContext:         dial,
@@ -111,6 +114,7 @@ func New(config Config) (*Client, error) {
 	}
 	limited := unlimited.Clone()
 	limited.ResponseHeaderTimeout = config.Timeout
+
 	return &Client{
 		config: config, primary: first, anyCluster: either,
 		http: &http.Client{Transport: limited}, unlimited: &http.Client{Transport: unlimited},
@@ -173,6 +177,7 @@ func (c *Client) failOver(ctx, caller context.Context, statement string, attempt
 	if forEitherCluster(statement) {
 		r = c.anyCluster
 	}
+
 	retry := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
 	for {
 		host, at := r.current()
@@ -184,11 +189,13 @@ func (c *Client) failOver(ctx, caller context.Context, statement string, attempt
 			r.resetFailures(at)
 			return nil
 		}
+
 		if isFinal(err) {
 			r.resetFailures(at)
 		} else if !errors.Is(context.Cause(ctx), context.Canceled) {
 			retry.hostSlow = c.advanceRoute(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
 		}
+
 		if err := retry.recordFailure(ctx, host, err); err != nil {
 			return err
 		}

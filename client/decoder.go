@@ -84,11 +84,13 @@ func (r *resultDecoder) readHeader() (o outcome, err error) {
 	if err := expect(d, '{'); err != nil {
 		return o, err
 	}
+
 	for {
 		key, err := d.Token()
 		if err != nil {
 			return o, err
 		}
+
 		switch key {
 		case json.Delim('}'):
 			return o, nil

@@ -34,6 +34,7 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 		cancel()
 		return nil, fmt.Errorf("create request to %s: %w", host, err)
 	}
+
 	if c.config.User != "" {
 		req.SetBasicAuth(c.config.User, c.config.Password)
 	}
@@ -41,12 +42,14 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	if method == http.MethodPost && len(c.config.Reconnect.Secondary) == 0 {
 		req.Header.Set("Prefer", preferredWait(ctx, cmp.Or(idleTimeout, c.config.Timeout)))
 	}
+
 	r := &response{host: host, body: http.NoBody, idleTimeout: idleTimeout, cancel: cancel}
 	r.watchdog = time.AfterFunc(forever, func() {
 		r.timedOut.Store(true)
 		cancel()
 	})
 	r.resetWatchdog()
+
 	httpClient := c.http
 	if ctx.Value(unlimitedKey{}) != nil {
 		httpClient = c.unlimited
@@ -59,6 +62,7 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 		}
 		return nil, r.translateError(fmt.Errorf("request to %s: %w", host, err))
 	}
+
 	r.status, r.header, r.body = resp.StatusCode, resp.Header, resp.Body
 	return r, nil
 }

@@ -77,6 +77,7 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	} else {
 		s.noClusterCount = 0
 	}
+
 	switch {
 	case s.noClusterCount > 0:
 		if s.noClusterCount >= s.hosts && time.Since(s.began) >= noClusterRetryTime {
@@ -91,6 +92,7 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	case s.crashedHosts > maxCrashedHosts:
 		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err)
 	}
+
 	switch {
 	case isServerErr: // keep it even if the remaining hosts of this round are unreachable
 		s.bestErr, s.keepBestUntil = err, s.failed+s.hosts-1
@@ -99,6 +101,7 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	}
 	s.reached = s.reached || !dialFailed(err)
 	s.mayHaveRun = s.mayHaveRun || mayHaveRun(err)
+
 	if s.exhausted() || errors.As(s.bestErr, new(*Error)) && s.nearDeadline(ctx) {
 		return s.finalError()
 	}

@@ -42,6 +42,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 	// deadline cannot be lifted, so a timer cancels the context instead.
 	limited, cancel := context.WithCancelCause(context.WithValue(ctx, firstRowDeadline{}, time.Now().Add(c.config.statementTimeout())))
 	timer := time.AfterFunc(c.config.statementTimeout(), func() { cancel(context.DeadlineExceeded) })
+
 	s := &Stream{}
 	err := c.run(limited, ctx, statement, func(x *exchange) error {
 		var err error
@@ -52,6 +53,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		s.exchange = x
 		return nil
 	})
+
 	if !timer.Stop() && err == nil && !copiesRows(statement) { // the timeout fired just as the attempt succeeded
 		s.Close()
 		err = fmt.Errorf("no host responded in time: %w", context.DeadlineExceeded)
@@ -60,6 +62,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		cancel(nil)
 		return nil, err
 	}
+
 	// From here on, the timeout applies to each read, and Close must also release limited.
 	s.exchange.idleTimeout = c.config.Timeout
 	end := s.exchange.cancel
@@ -190,11 +193,13 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 		if err == nil {
 			return resp, nil
 		}
+
 		var serverErr *Error
 		isServerErr, endOfRound := errors.As(err, &serverErr), try%len(c.config.EndPoints) == 0
 		if isServerErr {
 			refusal = err
 		}
+
 		elapsed := time.Since(began)
 		// Another host may have a missing vgroup, so that error is final only once all were asked.
 		final := isServerErr && !serverErr.Temporary() && (serverErr.Code != codeNoVgroup || endOfRound)
@@ -206,6 +211,7 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 		case elapsed > c.config.Timeout, staysUnreachable, postOnceRefused:
 			return nil, cmp.Or(refusal, err)
 		}
+
 		c.advanceRoute(ctx, c.primary, at, err)
 		if endOfRound {
 			wait(ctx, backoff(try/len(c.config.EndPoints)))

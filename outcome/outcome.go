@@ -101,7 +101,8 @@ func (e *NoMasterError) Error() string {
 		return fmt.Sprintf("group %d: %v", e.Group, consensus.ErrOneCopy)
 	}
 	if e.CutOff {
-		return fmt.Sprintf("group %d has no master that this host can reach; this host is cut off and is waiting for %s: %v", e.Group, e.WaitingFor, e.Err)
+		return fmt.Sprintf("group %d has no master that this host can reach; this host is cut off and is waiting for %s: %v",
+			e.Group, e.WaitingFor, e.Err)
 	}
 	if e.WaitingFor != "" {
 		return fmt.Sprintf("group %d has no master and is waiting for %s: %v", e.Group, e.WaitingFor, e.Err)

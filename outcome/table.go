@@ -54,28 +54,52 @@ const (
 // The codes are TDengine's. An error that arrives with only a code has the outcome of the first row
 // with that code (ofCode).
 var table = []row{
-	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: errcode.UnknownOutcome, text: "outcome unknown: the statement may or may not have been stored; retry it if it is safe to run twice"},
-	{err: consensus.ErrOneCopy, outcome: Elsewhere, reply: replyOneCopy, code: errcode.OutOfService, text: unavailable + consensus.ErrOneCopy.Error()},
+	{
+		err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: errcode.UnknownOutcome,
+		text: "outcome unknown: the statement may or may not have been stored; retry it if it is safe to run twice",
+	},
+	{
+		err: consensus.ErrOneCopy, outcome: Elsewhere, reply: replyOneCopy, code: errcode.OutOfService,
+		text: unavailable + consensus.ErrOneCopy.Error(),
+	},
 	{match: cutOff, outcome: Elsewhere, reply: replyNotRun, code: errcode.CutOff, text: "Unable to establish connection: %v"},
 	{match: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: errcode.OutOfService, text: unavailable + "%v"},
 	{match: typed[*sql.Error], text: "%v"}, // this row and the next take the outcome from the error's code
 	{match: typed[coded]},                  // any error with an SQLCode method
-	{match: typed[*consensus.NotLeaderError], outcome: Elsewhere, reply: replyNotLeader, code: errcode.OutOfService, text: unavailable + "%v"},
+	{
+		match: typed[*consensus.NotLeaderError], outcome: Elsewhere, reply: replyNotLeader, code: errcode.OutOfService,
+		text: unavailable + "%v",
+	},
 
 	// The replicated log.
 	{err: ErrDropped, outcome: Refused, code: errcode.NoVgroup, text: "Vgroup does not exist"},
 	{err: consensus.ErrNoGroup, outcome: Elsewhere, reply: replyNotRun, code: errcode.NoVgroup, text: "Vgroup does not exist"},
 	{err: consensus.ErrStopped, outcome: Elsewhere, reply: replyNotRun, code: errcode.OutOfService, text: stopping},
-	{err: consensus.ErrLost, outcome: Elsewhere, reply: replyLost, code: errcode.NotReady, text: "Sync not ready to propose: the statement was not stored, retry it"},
-	{err: consensus.ErrBusy, outcome: Later, reply: replyBusy, code: errcode.Busy, text: "Sync write stall: too many writes are waiting to be committed, try again"},
-	{err: consensus.ErrDiskFull, outcome: Later, reply: replyFull, code: errcode.Busy, text: "Sync write stall: the disk of the master is full"},
-	{err: consensus.ErrChanging, outcome: Refused, code: errcode.Conflict, text: "Conflict transaction not completed: another membership change is in progress"},
+	{
+		err: consensus.ErrLost, outcome: Elsewhere, reply: replyLost, code: errcode.NotReady,
+		text: "Sync not ready to propose: the statement was not stored, retry it",
+	},
+	{
+		err: consensus.ErrBusy, outcome: Later, reply: replyBusy, code: errcode.Busy,
+		text: "Sync write stall: too many writes are waiting to be committed, try again",
+	},
+	{
+		err: consensus.ErrDiskFull, outcome: Later, reply: replyFull, code: errcode.Busy,
+		text: "Sync write stall: the disk of the master is full",
+	},
+	{
+		err: consensus.ErrChanging, outcome: Refused, code: errcode.Conflict,
+		text: "Conflict transaction not completed: another membership change is in progress",
+	},
 	{err: consensus.ErrLogCompacted, outcome: Refused},
 	{err: consensus.ErrRetired, outcome: Refused},
 	{err: consensus.ErrWitnessFull, outcome: Refused},
 
 	// A replica of a vgroup.
-	{err: fault.ErrReplaced, outcome: Elsewhere, reply: replyNotRun, code: errcode.Restoring, text: "Sync leader is restoring: the statement was not stored, retry it"},
+	{
+		err: fault.ErrReplaced, outcome: Elsewhere, reply: replyNotRun, code: errcode.Restoring,
+		text: "Sync leader is restoring: the statement was not stored, retry it",
+	},
 	{err: fault.ErrClosed, outcome: Elsewhere, reply: replyNotRun, code: errcode.OutOfService, text: stopping},
 	{err: fault.ErrSealed, outcome: Elsewhere, reply: replyNotRun, code: errcode.OutOfService, text: unavailable + "%v"},
 	{err: fault.ErrDiskFailure, outcome: Elsewhere, reply: replyNotRun, code: errcode.OutOfService, text: unavailable + "%v"},
@@ -125,9 +149,18 @@ var table = []row{
 
 	// Timeouts and client disconnects. Only ErrWaitTimeout implies that nothing was done. Between
 	// hosts it travels as an unknown outcome all the same, which is the safe assumption.
-	{err: ErrWaitTimeout, outcome: Later, reply: replyUnknown, code: errcode.OutOfService, text: unavailable + "timed out waiting for a response"},
-	{err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: errcode.OutOfService, text: unavailable + "timed out waiting for a response"},
-	{err: context.Canceled, outcome: Unknown, reply: replyUnknown, code: errcode.UnknownOutcome, text: "outcome unknown: the statement was cancelled, for example because the host is stopping; retry it if it is safe to run twice"},
+	{
+		err: ErrWaitTimeout, outcome: Later, reply: replyUnknown, code: errcode.OutOfService,
+		text: unavailable + "timed out waiting for a response",
+	},
+	{
+		err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: errcode.OutOfService,
+		text: unavailable + "timed out waiting for a response",
+	},
+	{
+		err: context.Canceled, outcome: Unknown, reply: replyUnknown, code: errcode.UnknownOutcome,
+		text: "outcome unknown: the statement was cancelled, for example because the host is stopping; retry it if it is safe to run twice",
+	},
 }
 
 // find returns the row that matches err, and the matching error in its chain.

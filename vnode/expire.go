@@ -78,7 +78,9 @@ func (v *Vnode) ExpireTables(ctx context.Context, approve ExpiryFilter) (more bo
 }
 
 // approvedAmong applies approve to the tables with the given IDs.
-func (v *Vnode) approvedAmong(ctx context.Context, view *apply.LiveView, ids []catalog.ObjectID, approve ExpiryFilter) (approved []catalog.ObjectID, _ error) {
+func (v *Vnode) approvedAmong(
+	ctx context.Context, view *apply.LiveView, ids []catalog.ObjectID, approve ExpiryFilter,
+) (approved []catalog.ObjectID, _ error) {
 	var tables []*catalog.Table
 	for _, of := range ids {
 		if t := view.Catalog().TableByID(of); t != nil {

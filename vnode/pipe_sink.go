@@ -48,7 +48,8 @@ func (v *Vnode) AdmitBatch(source id.Cluster, payload []byte, owns func(table st
 	}
 	newest, now := in.Newest(), v.now()
 	if newest > v.AppliedHLCTime() && newest.Ahead(now.UnixNano()) > maxAhead {
-		return nil, fmt.Errorf("%w: %s at the source, %s at the sink", fault.ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("%w: %s at the source, %s at the sink",
+			fault.ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	v.batcher.raiseFloor(newest)
 	return in, nil

@@ -48,6 +48,7 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 	if len(damage) == 0 {
 		return nil, nil
 	}
+
 	records := s.Records() // read after the files, so the records cover all their series
 	applied, err := catalog.ReadApplied(records)
 	if err != nil {
@@ -57,11 +58,13 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, d := range damage {
 		if d.HasUnregistered && s.store.RegisterDamage(d, series, applied.HLCTime) {
 			s.repairs.lastProgress = time.Now()
 		}
 	}
+
 	for _, d := range s.store.Damage() {
 		// Keep only the ranges worth fetching: the table still exists, and the rows have neither expired
 		// nor been purged. Fill without blocks just records the shorter list.
@@ -74,6 +77,7 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 				needed = deleted.Union(expired).AppendUncovered(needed, lost)
 			}
 		}
+
 		if _, err := s.store.Fill(&d, nil, needed); err != nil {
 			return nil, err
 		}
@@ -175,18 +179,21 @@ func (s *state) repair(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+
 	for {
 		unrepaired, err := s.assessDamage()
 		// Back off if the last repair has just given up and nothing has changed since.
 		if len(unrepaired) > 0 && !r.lastProgress.After(r.lastFailure) && time.Since(r.lastFailure) < repairBackoff {
 			return
 		}
+
 		for _, d := range unrepaired {
 			err = cmp.Or(err, s.fetch(ctx, &d))
 		}
 		if err != nil && s.reread() {
 			continue
 		}
+
 		switch {
 		case err == nil:
 			r.failure.Store(nil)
@@ -237,7 +244,10 @@ func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error
 	var lost []store.DamagedRange
 	for todo := d.Ranges; len(todo) > 0; {
 		// MinApplied may be an election entry, which no peer reports as applied, so LastEntry caps it.
-		response, err := s.requestRepairData(ctx, peer, store.RepairRequest{Applied: min(d.MinApplied, s.LastEntry()), Ranges: todo[:min(len(todo), maxRangesPerRequest)]})
+		response, err := s.requestRepairData(ctx, peer, store.RepairRequest{
+			Applied: min(d.MinApplied, s.LastEntry()),
+			Ranges:  todo[:min(len(todo), maxRangesPerRequest)],
+		})
 		if err != nil {
 			return err
 		}
@@ -305,12 +315,14 @@ func (s *state) repairData(request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	series := make([]store.Series, len(q.Ranges))
 	for i, g := range q.Ranges {
 		series[i] = g.Series
 	}
 	view := s.OpenSeries(slices.Compact(series), store.AllTime)
 	defer view.Close()
+
 	at, err := catalog.ReadApplied(view.Records)
 	if err != nil {
 		return nil, err
@@ -318,13 +330,18 @@ func (s *state) repairData(request []byte) ([]byte, error) {
 	if at.Index < q.Applied {
 		return nil, fmt.Errorf("the other replica is behind: it has applied entry %d, but entry %d is required", at.Index, q.Applied)
 	}
+
 	p, err := view.ReadRepairData(q.Ranges)
 	if err != nil {
 		return nil, err
 	}
+
+	// A file system that was shut down fails every read. The other replica must not conclude that the rows are
+	// lost here.
 	if len(p.Lost) > 0 && !s.store.Reachable() {
 		return nil, fault.ErrDiskFailure
 	}
+
 	p.Applied = at.Index
 	return p.Encode(), nil
 }

@@ -67,7 +67,15 @@ func (v *Vnode) fill(ctx context.Context, tables []op.TableRows, at block.Versio
 			if piped, _ := v.OutgoingPipes(); piped && len(v.position().Expiry.Tombstones.Overlapping(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
 				return fmt.Errorf("table %s: %w", t.Table, fault.ErrExpiredHere)
 			}
-			cmd.Tables = append(cmd.Tables, op.TableRows{Table: t.Table, Rows: rows, SchemaHash: schemaHash, HLCTime: at.HLCTime, Origin: at.Origin, Saved: t.Saved, SkipNulls: true})
+			cmd.Tables = append(cmd.Tables, op.TableRows{
+				Table:      t.Table,
+				Rows:       rows,
+				SchemaHash: schemaHash,
+				HLCTime:    at.HLCTime,
+				Origin:     at.Origin,
+				Saved:      t.Saved,
+				SkipNulls:  true,
+			})
 		}
 	}
 	if len(cmd.Tables) == 0 {
@@ -80,7 +88,9 @@ func (v *Vnode) fill(ctx context.Context, tables []op.TableRows, at block.Versio
 // absentCells returns rows with NULL in place of every cell that the table has, and without
 // the existing rows that would gain nothing. The result is valid for the returned schema hash.
 // It removes the timestamps of deleted and expired rows from saved.
-func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows, saved map[int64]block.Version) (out *sql.Rows, schemaHash catalog.SchemaHash, err error) {
+func (v *Vnode) absentCells(
+	ctx context.Context, table string, rows *sql.Rows, saved map[int64]block.Version,
+) (out *sql.Rows, schemaHash catalog.SchemaHash, err error) {
 	times := rows.Timestamps
 	if len(times) == 0 {
 		return rows, schemaHash, nil
@@ -88,6 +98,7 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows, s
 	if !slices.IsSorted(times) {
 		return nil, schemaHash, fmt.Errorf("%w: rows are not sorted by timestamp", fault.ErrBadStatement)
 	}
+
 	var names []string
 	for j := range rows.Columns {
 		names = append(names, rows.Columns[j].Name)
@@ -97,6 +108,7 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows, s
 		if t == nil {
 			return fmt.Errorf("%w: %s", fault.ErrNoTable, table)
 		}
+
 		span := block.Range{From: times[0], To: times[len(times)-1] + 1}
 		in, err := st.OpenQuery(&scan.Query{Name: table, Tables: []*catalog.Table{t}, Columns: names, Range: span})
 		if err != nil {
@@ -104,12 +116,14 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows, s
 		}
 		defer in.View.Close()
 		schemaHash = in.Schema.Hash()
+
 		deleted, expired := catalog.RangeTombstonesOf(in.View.Records, t.Series), st.Applied().Expiry.Tombstones
 		for _, ts := range times {
 			if len(deleted.Overlapping(ts, ts))+len(expired.Overlapping(ts, ts)) > 0 {
 				delete(saved, ts)
 			}
 		}
+
 		out, err = in.SubtractFrom(ctx, rows)
 		return err
 	})

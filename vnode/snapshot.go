@@ -110,15 +110,19 @@ func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 		return nil, nil, err
 	}
 	defer s.state.release()
+
 	chunk, next = make([]byte, 0, chunkBytes), bytes.Clone(after)
 	err = s.dump.Walk(s.state.lifetime, after, func(key, value []byte) error {
 		at := len(chunk)
 		if at > 0 && at+len(key)+len(value)+2*binary.MaxVarintLen32 > chunkBytes {
 			return scan.ErrStop
 		}
+
 		chunk = appendPair(chunk, key, value)
 		s.sum.add(next, key, chunk[at:])
 		next = append(next[:0], key...)
+		// Walk may have read the index of a whole file to get here. End the chunk, so that one call does not take
+		// too long.
 		if store.EndsRun(key) {
 			return scan.ErrStop
 		}

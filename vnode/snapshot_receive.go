@@ -55,7 +55,12 @@ func (v *Vnode) Receive(snapshot consensus.SnapshotID, meta consensus.SnapshotMe
 	if err := v.dirs.Receive(meta.Index); err != nil {
 		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, meta.Index, err)
 	}
-	c := &snapshotReceiver{v: v, dir: v.dirs.PartialPath(), Progress: statedir.Progress{Snapshot: snapshot, Meta: meta}, hash: sha256.New().(resumableHash)}
+	c := &snapshotReceiver{
+		v:        v,
+		dir:      v.dirs.PartialPath(),
+		Progress: statedir.Progress{Snapshot: snapshot, Meta: meta},
+		hash:     sha256.New().(resumableHash),
+	}
 	err := c.resume()
 	if errors.Is(err, statedir.ErrNoPartialSnapshot) {
 		err = c.begin()

@@ -55,6 +55,7 @@ func readTrashPage(ctx context.Context, st *apply.LiveView, dropped *catalog.Tra
 			page.Next = &TrashCursor{object, span.From}
 			break
 		}
+
 		if s := stables[object]; dropped == nil && s != nil && st.Catalog().Stable(s.Name) == s {
 			page.Stables = append(page.Stables, s)
 			bytes += schemaBytes(s.Schema())
@@ -62,6 +63,7 @@ func readTrashPage(ctx context.Context, st *apply.LiveView, dropped *catalog.Tra
 		if !st.Catalog().DroppedWith(object, dropped) {
 			continue
 		}
+
 		in, err := st.OpenStored(object, span)
 		if err != nil {
 			return page, err

@@ -61,7 +61,9 @@ func (v *Vnode) Deletions(table string) []apply.Deletion {
 //
 // It does not write the rows of tables that were dropped and created again, because the new schema may
 // differ. It returns them, and the caller must merge them before it continues with next.
-func (v *Vnode) Undelete(ctx context.Context, x apply.Deletion, at UndeleteProgress) (next UndeleteProgress, toMerge []TrashedRows, _ error) {
+func (v *Vnode) Undelete(
+	ctx context.Context, x apply.Deletion, at UndeleteProgress,
+) (next UndeleteProgress, toMerge []TrashedRows, _ error) {
 	reserved, err := v.Propose(ctx, op.KindNewSeries, nil) // see CommitNoOp
 	if err != nil {
 		return at, nil, err
@@ -97,10 +99,13 @@ func (v *Vnode) HidesValues(ctx context.Context, x apply.Deletion, matches func(
 }
 
 // readDeleted returns the page that starts at p, and advances p. See scan.DeletedPage for only.
-func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.Deletion, only func(block.Version) bool, p *UndeleteProgress) (out []op.TableRows, toMerge []TrashedRows, _ error) {
+func (v *Vnode) readDeleted(
+	ctx context.Context, view *apply.LiveView, x apply.Deletion, only func(block.Version) bool, p *UndeleteProgress,
+) (out []op.TableRows, toMerge []TrashedRows, _ error) {
 	ids := view.HeldTables(x, p.Table, undeletePageTables)
 	tables, dropped, stored := view.OpenHeld(ids)
 	defer stored.Close()
+
 	current, ok := catalog.FindDeletion(stored.Records, x.DeletionKey)
 	if !ok {
 		return nil, nil, fault.ErrNoDeletion
@@ -108,6 +113,7 @@ func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.D
 	if current.Incomplete {
 		p.Gaps |= GapPurged
 	}
+
 	page := scan.DeletedPage{View: stored, Deletion: x.DeletionKey, Only: only}
 	var mergeBytes int64 // includes tags, unlike the page
 	for _, of := range ids {
@@ -118,6 +124,7 @@ func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.D
 			p.Gaps |= GapDropped
 			continue
 		}
+
 		t := catalog.WithCurrentSchema(tables[of])
 		rows, err := v.readDeletedTable(ctx, &page, t, p)
 		if err != nil {
@@ -137,13 +144,16 @@ func (v *Vnode) readDeleted(ctx context.Context, view *apply.LiveView, x apply.D
 			return out, toMerge, nil
 		}
 	}
+
 	p.Table, p.From = p.Table+1, math.MinInt64
 	p.Done = len(ids) < undeletePageTables
 	return out, toMerge, nil
 }
 
 // readDeletedTable is the part of readDeleted for one table.
-func (v *Vnode) readDeletedTable(ctx context.Context, page *scan.DeletedPage, t catalog.TableWithSchema, p *UndeleteProgress) (out op.TableRows, err error) {
+func (v *Vnode) readDeletedTable(
+	ctx context.Context, page *scan.DeletedPage, t catalog.TableWithSchema, p *UndeleteProgress,
+) (out op.TableRows, err error) {
 	// Rows that have reached the end of KEEP are no gap: they would be gone without the DELETE too.
 	// The retention time of a healthy leader is less than hlc.MaxJump behind.
 	at := v.position()

@@ -128,6 +128,7 @@ func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 		}
 		return op.Check(cmd)
 	}
+
 	return d.End()
 }
 

@@ -39,11 +39,13 @@ func (a *Adopted) adoptList(l, other *List, saved, savedOther []sql.Values) (fit
 	for i := range saved {
 		isSaved[saved[i].Name] = true
 	}
+
 	for _, v := range saved {
 		isPlaceholder := l.tags && v.Name == PlaceholderTag && v.Nulls.Get(0)
 		if isPlaceholder && !l.Has(v.Name) {
 			continue
 		}
+
 		if !l.Has(v.Name) {
 			if live := l.otherSpelling(v.Name); live != "" && !isSaved[live] {
 				v.Name = live
@@ -53,6 +55,7 @@ func (a *Adopted) adoptList(l, other *List, saved, savedOther []sql.Values) (fit
 		if to := l.TypeFor(v.Name, v.Type); to != v.Type {
 			v = a.convert(&v, to)
 		}
+
 		_, err := l.check([]sql.Column{v.Column}, other)
 		if used[v.Name] {
 			err = fmt.Errorf("two saved %ss would share the name %q", l.Kind(), v.Name)
@@ -63,6 +66,7 @@ func (a *Adopted) adoptList(l, other *List, saved, savedOther []sql.Values) (fit
 			}
 			continue
 		}
+
 		if l.growth(v.Column) > 0 {
 			l.put(v.Column)
 		}

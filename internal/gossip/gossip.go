@@ -285,6 +285,7 @@ func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, events <-chan serf
 	joining := false
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -297,8 +298,12 @@ func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, events <-chan serf
 			joining = false
 		case <-timer.C:
 		}
+
 		now := time.Now()
 		g.logBlockages(now)
+
+		// A join waits for the network, so it runs beside the loop. Only one runs at a time, so the send to joined
+		// never blocks.
 		if !joining {
 			if addrs := g.scheduler.addrsToJoin(now, g.table.alive); len(addrs) > 0 {
 				joining = true

@@ -78,6 +78,7 @@ func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	if tags[tagCluster] != strconv.FormatUint(uint64(cluster), 10) {
 		return Host{}, fmt.Errorf("host belongs to another cluster: %.20q", tags[tagCluster])
 	}
+
 	u, err := id.ParseUUID(tags[tagUUID])
 	if err != nil {
 		return Host{}, err
@@ -90,6 +91,7 @@ func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	if err != nil {
 		return Host{}, fmt.Errorf("parse start number: %w", err)
 	}
+
 	endPoint := tags[tagEndPoint]
 	host, port, err := net.SplitHostPort(endPoint)
 	if err != nil {
@@ -98,6 +100,7 @@ func parseTags(tags map[string]string, cluster id.Cluster) (Host, error) {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" || len(endPoint) > maxEndPointBytes {
 		return Host{}, errors.New("invalid endpoint")
 	}
+
 	if u.IsZero() || dnode == 0 {
 		return Host{}, errors.New("UUID or dnode ID is zero")
 	}

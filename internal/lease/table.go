@@ -35,8 +35,10 @@ func (t *Table) Step(now time.Time, term id.Term, records []Record, r Request) (
 		return Reply{}, nil
 	}
 	if term > t.term || t.timers == nil {
-		t.term, t.timers = term, map[uint64]*timer{} // L3
+		// The former leader may have renewed any lease, so each timer starts again with a whole duration (L3).
+		t.term, t.timers = term, map[uint64]*timer{}
 	}
+
 	swap := &Swap{Name: r.Name, Term: term}
 	if !r.Release {
 		swap.Holder = r.Holder
@@ -48,6 +50,7 @@ func (t *Table) Step(now time.Time, term id.Term, records []Record, r Request) (
 		}
 		return Reply{}, swap
 	}
+
 	timer, holds := t.timerOf(now, records, current), current.Holder == r.Holder
 	switch {
 	case holds && !r.Release && !timer.revoked:
@@ -58,6 +61,7 @@ func (t *Table) Step(now time.Time, term id.Term, records []Record, r Request) (
 		timer.wanted = timer.wanted || !r.Release && !r.Drained
 		return Reply{Wait: timer.expiry.Sub(now)}, nil
 	}
+
 	// The lease is released, expired or already revoked. The Swap may commit, so renewals must end.
 	timer.revoked, swap.Previous = true, current.Token // L4
 	return Reply{}, swap

@@ -77,6 +77,7 @@ func NewIndex(m Manual) *Index {
 			totalBytes += len(s.Text)
 		}
 	}
+
 	symptoms := m.symptoms()
 	for i, e := range x.entries {
 		relativeLength := float64(len(e.section.Text)*len(x.entries)) / float64(totalBytes)

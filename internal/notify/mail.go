@@ -31,6 +31,7 @@ func parseMailbox(u *url.URL) (mailbox, error) {
 	if err != nil || len(u.Path) > 1 {
 		return mailbox{}, errors.New("malformed mail URL: expected smtp://USER@HOST?to=ADDRESS")
 	}
+
 	box := mailbox{to: options.Get("to"), implicitTLS: u.Scheme == "smtps", plaintext: options.Get("tls") == "off"}
 	if len(options["to"]) != 1 || !isAddress(box.to) {
 		return mailbox{}, errors.New("a mail URL needs one recipient, such as ?to=ops@example.com; add a target for each recipient")
@@ -42,6 +43,7 @@ func parseMailbox(u *url.URL) (mailbox, error) {
 			return mailbox{}, errors.New("a mail URL takes only the options to=ADDRESS, from=ADDRESS and tls=off")
 		}
 	}
+
 	defaultSender := box.to
 	if isAddress(u.User.Username()) {
 		defaultSender = u.User.Username()
@@ -50,6 +52,7 @@ func parseMailbox(u *url.URL) (mailbox, error) {
 	if !isAddress(box.from) {
 		return mailbox{}, errors.New("the option from needs an address, such as tnode@example.com")
 	}
+
 	defaultPort := "587"
 	switch {
 	case box.plaintext && u.User != nil:
@@ -120,6 +123,7 @@ func (t Target) withEnvelope(ctx context.Context, use func(mailbox, *smtp.Client
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, networkTimeout)
 	defer cancel()
 	// The library neither closes its connection after a failed login nor watches ctx, so it gets ours.
@@ -128,6 +132,7 @@ func (t Target) withEnvelope(ctx context.Context, use func(mailbox, *smtp.Client
 		return err
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
+
 	client, err := mail.NewClient(u.Hostname(), t.mailOptions(box, conn)...)
 	if err != nil {
 		return err
@@ -137,11 +142,13 @@ func (t Target) withEnvelope(ctx context.Context, use func(mailbox, *smtp.Client
 			err = fmt.Errorf("%s did not respond in time; note that port 465 needs smtps://", box.server)
 		}
 	}()
+
 	session, err := client.DialToSMTPClientWithContext(ctx)
 	if err != nil {
 		return sessionError(err)
 	}
 	defer session.Quit() //nolint:errcheck // the server has already accepted or rejected the mail
+
 	if err := session.Mail("<" + box.from + ">"); err != nil {
 		return mailError(err, "the sender was rejected: authenticate with USER@HOST, or choose another with from=ADDRESS")
 	}

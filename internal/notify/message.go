@@ -34,8 +34,15 @@ type message struct {
 func newMessage(changes []alarm.Change, from Duty) message {
 	c := changes[0]
 	m := message{
-		State: "cleared", Code: string(c.Code), Object: Sanitize(joinObjects(changes)), Level: c.Level.String(), Since: c.Since.UTC().Truncate(time.Second),
-		Description: "the alarm has cleared", Action: "nothing", From: from.Self, Cluster: Sanitize(from.ClusterName),
+		State:       "cleared",
+		Code:        string(c.Code),
+		Object:      Sanitize(joinObjects(changes)),
+		Level:       c.Level.String(),
+		Since:       c.Since.UTC().Truncate(time.Second),
+		Description: "the alarm has cleared",
+		Action:      "nothing",
+		From:        from.Self,
+		Cluster:     Sanitize(from.ClusterName),
 	}
 	if c.Raised {
 		m.State, m.Description, m.Action = "raised", Sanitize(c.Description), Sanitize(c.Action)

@@ -56,7 +56,12 @@ func (t Target) request(ctx context.Context, method, address string, body []byte
 		req.Header.Set("Content-Type", "application/json")
 	}
 	client := http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, OnProxyConnectResponse: checkTunnel, TLSClientConfig: t.tlsConfig(), DisableKeepAlives: true},
+		Transport: &http.Transport{
+			Proxy:                  http.ProxyFromEnvironment,
+			OnProxyConnectResponse: checkTunnel,
+			TLSClientConfig:        t.tlsConfig(),
+			DisableKeepAlives:      true,
+		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Timeout:       networkTimeout,
 	}

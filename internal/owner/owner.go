@@ -31,7 +31,8 @@ func Become(dir string) (name string, err error) {
 		err = syscall.Setuid(int(stat.Uid))
 	}
 	if err != nil {
-		return "", fmt.Errorf("data directory %s belongs to %s, and root cannot switch to that user (%w): run this command as %s", dir, name, err, name)
+		return "", fmt.Errorf("data directory %s belongs to %s, and root cannot switch to that user (%w): run this command as %s",
+			dir, name, err, name)
 	}
 	return name, nil
 }

@@ -31,7 +31,13 @@ func (p *parser) alterUser() Statement {
 
 // settings returns the keyword of each account setting and a pointer to its field in a.
 func (a *Account) settings() []accountSetting {
-	return []accountSetting{{"enable", &a.Enable}, {"sysinfo", &a.Sysinfo}, {"createdb", &a.CreateDB}, {"importusers", &a.ImportUsers}, {"super", &a.Super}}
+	return []accountSetting{
+		{"enable", &a.Enable},
+		{"sysinfo", &a.Sysinfo},
+		{"createdb", &a.CreateDB},
+		{"importusers", &a.ImportUsers},
+		{"super", &a.Super},
+	}
 }
 
 type accountSetting struct {
@@ -79,13 +85,16 @@ func (p *parser) privilege(preposition string) *Grant {
 		}
 	}
 	p.expect("on")
+
 	on := p.scope()
 	if forPipes := privileges & (Replication | Uploading); forPipes != 0 && on.Table != "" {
-		p.fail(errorf(errcode.Invalid, "Invalid parameters: %s applies to whole databases: use ON %s", forPipes, Scope{Database: on.Database}))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: %s applies to whole databases: use ON %s",
+			forPipes, Scope{Database: on.Database}))
 	}
 	if p.is("with") {
 		p.fail(Unsupported("a privilege with a condition"))
 	}
+
 	p.expect(preposition)
 	return &Grant{Privilege: privileges, On: on, User: p.userName()}
 }
@@ -99,7 +108,8 @@ func (p *parser) scope() Scope {
 	}
 	s := Scope{Database: p.ident(MaxDatabaseName)}
 	if p.err == nil && !p.isSymbol(".") {
-		p.fail(errorf(errcode.Syntax, "syntax error after ON %s: want %s.* or %s.table", quoteName(s.Database), quoteName(s.Database), quoteName(s.Database)))
+		p.fail(errorf(errcode.Syntax, "syntax error after ON %s: want %s.* or %s.table",
+			quoteName(s.Database), quoteName(s.Database), quoteName(s.Database)))
 	}
 	p.expectSymbol(".")
 	if !p.acceptSymbol("*") {
@@ -111,7 +121,8 @@ func (p *parser) scope() Scope {
 // userName parses a user name.
 func (p *parser) userName() string {
 	if len(p.tok.text) > maxUserName {
-		p.fail(errorf(errcode.NameTooLong, "Name or password too long: user %s: %d bytes, at most %d", clip(p.tok.text), len(p.tok.text), maxUserName))
+		p.fail(errorf(errcode.NameTooLong, "Name or password too long: user %s: %d bytes, at most %d",
+			clip(p.tok.text), len(p.tok.text), maxUserName))
 	}
 	return p.ident(maxUserName)
 }

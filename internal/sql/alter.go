@@ -95,6 +95,7 @@ func (p *parser) alterTable(stable bool) Statement {
 		}
 		p.unexpected()
 	}
+
 	if s.Tag = p.accept("tag"); !s.Tag {
 		p.expect("column")
 	}

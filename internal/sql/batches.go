@@ -176,6 +176,7 @@ func columnIndexes(table []Column, finder ColumnFinder, names []string) ([]int, 
 			return -1
 		}
 	}
+
 	indexes := make([]int, len(names))
 	seen := make(Bitmap, (len(table)+63)/64)
 	for k, name := range names {
@@ -189,6 +190,7 @@ func columnIndexes(table []Column, finder ColumnFinder, names []string) ([]int, 
 		seen.Set(i)
 		indexes[k] = i
 	}
+
 	if !seen.Get(0) {
 		return nil, errorf(errcode.ColumnName, "Invalid column name: %s, the timestamp, must be among the columns", table[0].Name)
 	}

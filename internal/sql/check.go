@@ -56,7 +56,8 @@ func (r nameRule) check(name string) error {
 	case name == "":
 		return errorf(errcode.Identifier, "Invalid identifier name: a name cannot be empty")
 	case !r.dots && strings.Contains(name, "."):
-		return errorf(errcode.Identifier, "Invalid identifier name: `%s`: only the name of a table, column or tag can contain a dot", clip(name))
+		return errorf(errcode.Identifier, "Invalid identifier name: `%s`: only the name of a table, column or tag can contain a dot",
+			clip(name))
 	case !utf8.ValidString(name): // names are stored and sent as JSON, which would alter invalid UTF-8
 		return errorf(errcode.Identifier, "Invalid identifier name: %q is not valid UTF-8: convert the statement to UTF-8", clip(name))
 	case strings.ContainsFunc(name, unicode.IsControl): // names are printed, sometimes one per line

@@ -43,6 +43,7 @@ func (tc TimeContext) Comparand(l *Literal, other Type, p Precision) (Value, err
 	if v.Type == TypeNChar {
 		v.Type = TypeVarchar
 	}
+
 	quoted := v.Type == TypeVarchar
 	switch {
 	case quoted && other.Binary():
@@ -55,6 +56,7 @@ func (tc TimeContext) Comparand(l *Literal, other Type, p Precision) (Value, err
 	case v.Type.Storage() != StoreBytes && !v.Type.Numeric():
 		return l.Value, nil
 	}
+
 	n, err := numeric(v, c)
 	if err != nil {
 		return Value{}, errorf(errcode.ValueType, "Invalid value type: %s: not a number", v)
@@ -62,6 +64,9 @@ func (tc TimeContext) Comparand(l *Literal, other Type, p Precision) (Value, err
 	if other.Storage() == StoreInts && n.Type.Storage() == StoreFloats {
 		return integerComparand(n, v)
 	}
+
+	// A FLOAT column holds values rounded to 32 bits, which a constant such as 0.1 equals only after the same
+	// rounding.
 	if other == TypeFloat {
 		if rounded, err := coerceFloat(n, v, c); err == nil {
 			return rounded, nil
@@ -184,6 +189,7 @@ func (tc TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) 
 	if v.IsNull() || !text && v.Type == TypeVarchar && len(v.Text) == len("null") && strings.EqualFold(v.Text, "null") {
 		return Value{}, nil
 	}
+
 	switch {
 	case c.Type == TypeTimestamp && v.Type == TypeVarchar:
 		ts, err := ParseTime(v.Text, tc.Zone, p)
@@ -197,6 +203,7 @@ func (tc TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) 
 	case text || c.Type.Storage() == StoreNone:
 		return coerceText(v, c)
 	}
+
 	n, err := numeric(v, c)
 	if err != nil {
 		return Value{}, err
@@ -343,6 +350,7 @@ func distinctMembers(object string) (Value, error) {
 	if _, err := d.Token(); err != nil { // the opening brace
 		return Value{}, err
 	}
+
 	seen := map[json.Token]bool{"": true}
 	var kept []string
 	var value json.RawMessage
@@ -358,6 +366,7 @@ func distinctMembers(object string) (Value, error) {
 		}
 		seen[key] = true
 	}
+
 	if len(kept) == 0 {
 		return Value{}, nil
 	}

@@ -61,6 +61,7 @@ func (p *parser) create() Statement {
 	case p.accept("stream"):
 		return p.createStream()
 	}
+
 	p.unsupported("CREATE ", unsupportedCreate)
 	p.unexpected()
 	return nil
@@ -106,17 +107,20 @@ func (p *parser) alter() Statement {
 		if p.accept("schema", "owner", "local") {
 			return &SetSchemaOwner{Database: s.Name}
 		}
+
 		options := p.tok.pos
 		s.Given = p.settings(nil)
 		if p.tok.pos == options {
 			p.unexpected()
 		}
+
 		for _, g := range s.Given {
 			if optionsByName[g.Option].fixed {
 				p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s is fixed when a database is created", g.Option))
 			}
 		}
 		p.applySettings(DefaultOptions(), s.Given) // checks the options against each other
+
 		if len(s.Given) == 0 {
 			return p.noOp(TableName{Database: s.Name})
 		}
@@ -162,6 +166,7 @@ func (p *parser) alter() Statement {
 	case p.accept("pipe"):
 		return p.alterPipe()
 	}
+
 	p.unsupported("ALTER ", unsupportedAlter)
 	p.unexpected()
 	return nil
@@ -395,10 +400,12 @@ func (p *parser) columnType(name string) Column {
 		p.unexpected()
 		return c
 	}
+
 	p.advance()
 	if c.Type >= TypeTinyInt && c.Type <= TypeBigInt && p.accept("unsigned") {
 		c.Type += TypeUTinyInt - TypeTinyInt
 	}
+
 	_, c.Length = c.Type.lengthRange()
 	switch c.Type {
 	case TypeVarchar, TypeNChar, TypeVarBinary, TypeGeometry:
@@ -445,10 +452,12 @@ func CheckTable(columns, tags []Column) error {
 	if columns[0].Type != TypeTimestamp {
 		return errorf(errcode.FirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", columns[0])
 	}
+
 	declarationBytes := 0
 	for _, c := range columns {
 		declarationBytes += c.DeclarationBytes()
 	}
+
 	seen := make(map[string]bool, len(columns)+len(tags))
 	for i, c := range slices.Concat(columns, tags) {
 		tag := i >= len(columns)
@@ -460,11 +469,14 @@ func CheckTable(columns, tags []Column) error {
 		}
 		seen[c.Name] = true
 	}
+
 	if len(tags) == 0 && len(columns) > NarrowColumns {
-		return errorf(errcode.Invalid, "Invalid parameters: %d columns, at most %d: only a super table may have more", len(columns), NarrowColumns)
+		return errorf(errcode.Invalid, "Invalid parameters: %d columns, at most %d: only a super table may have more",
+			len(columns), NarrowColumns)
 	}
 	if declarationBytes > MaxDeclarationBytes {
-		return errorf(errcode.Invalid, "Invalid parameters: the names and types of the columns take %d bytes, at most %d: use shorter names", declarationBytes, MaxDeclarationBytes)
+		return errorf(errcode.Invalid, "Invalid parameters: the names and types of the columns take %d bytes, at most %d: use shorter names",
+			declarationBytes, MaxDeclarationBytes)
 	}
 	if rowBytes := DeclaredBytes(columns); len(tags) == 0 && rowBytes > NarrowRowBytes {
 		return errorf(errcode.Invalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, NarrowRowBytes)

@@ -171,11 +171,13 @@ func (p *parser) condition() Expr {
 		p.advance()
 		return p.binary(op, e, p.bitwise())
 	}
+
 	if p.accept("is") {
 		not := p.accept("not")
 		p.expect("null")
 		return p.counted(&IsNull{X: e, Not: not})
 	}
+
 	before := p.mark()
 	not := p.accept("not")
 	switch {
@@ -207,6 +209,7 @@ func (p *parser) condition() Expr {
 	case !not && p.accept("nmatch"):
 		return p.binary(OpNotMatch, e, p.bitwise())
 	}
+
 	if not {
 		p.reset(before)
 	}
@@ -310,6 +313,7 @@ func (p *parser) wordExpr() Expr {
 		p.fail(Unsupported("a subquery outside FROM"))
 		return &Literal{}
 	}
+
 	before := p.mark()
 	name := fold(p.tok.text)
 	p.advance()
@@ -317,6 +321,7 @@ func (p *parser) wordExpr() Expr {
 		// Adding a duration converts a text to a timestamp.
 		return p.binary(OpAdd, p.primary(), Duration{Unit: 's'})
 	}
+
 	isTime := name == "now" || name == "today"
 	if !p.isSymbol("(") {
 		if isTime {
@@ -325,11 +330,13 @@ func (p *parser) wordExpr() Expr {
 		p.reset(before)
 		return p.ref()
 	}
+
 	if isReserved(name) && !isTime || isModifier(name) {
 		p.reset(before)
 		p.unexpected()
 		return &Literal{}
 	}
+
 	p.advance()
 	c := &Call{Name: name, Pos: before.tok.pos + 1}
 	p.arguments(c)
@@ -358,6 +365,7 @@ func (p *parser) arguments(c *Call) {
 	default:
 		c.Args = commaList(p, p.argument)
 	}
+
 	if c.Name == "cast" && p.accept("as") {
 		c.Type = p.castType()
 	}

@@ -40,7 +40,12 @@ var Grammar = []Topic{{
 	Syntax: "ALTER DATABASE db option value [option value]...",
 	Text: "Sets options of CREATE DATABASE, except PRECISION and DURATION. REPLICA and VGROUPS change while the database stays online, and SHOW TRANSACTIONS shows the progress. " +
 		"A shorter KEEP hides the older rows at once, and deletes them after dropGrace, or sooner if disk space is low. Until then, a longer KEEP brings the rows back.",
-	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2", "ALTER DATABASE plant KEEP 36000d", "ALTER DATABASE plant WAL_RETENTION_SIZE 1048576"},
+	Examples: []string{
+		"ALTER DATABASE plant REPLICA 1",
+		"ALTER DATABASE plant VGROUPS 2",
+		"ALTER DATABASE plant KEEP 36000d",
+		"ALTER DATABASE plant WAL_RETENTION_SIZE 1048576",
+	},
 }, {
 	Name:   "ACCEPT LOSS",
 	Syntax: "ALTER DATABASE db ACCEPT LOSS",
@@ -103,7 +108,9 @@ var Grammar = []Topic{{
 		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. " +
 		"TIMEZONE applies to windows of days or longer, and defaults to that of the connection. " +
 		"Late and corrected rows always count, so WATERMARK and DELETE_MARK are refused, and FROZEN BEFORE is ignored. See tnode help data/rollups.",
-	Examples:    []string{"CREATE STREAM hourly INTO pumps_1h AS\n  SELECT _wstart, AVG(flow) AS flow FROM pumps PARTITION BY tbname INTERVAL(1h)"},
+	Examples: []string{
+		"CREATE STREAM hourly INTO pumps_1h AS\n  SELECT _wstart, AVG(flow) AS flow FROM pumps PARTITION BY tbname INTERVAL(1h)",
+	},
 	Unsupported: []string{"CREATE STREAM sites INTO sites_1h AS\n  SELECT _wstart, AVG(flow) FROM pumps PARTITION BY site INTERVAL(1h)"},
 }, {
 	Name:     "DROP STREAM",
@@ -466,10 +473,15 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Starts a parked operation again, under a new id unless it is a pipe or a schema change. A DELETE keeps its value of NOW, and also deletes the matching rows that were written since.",
 	Examples: []string{"RESUME TRANSACTION 57"},
 }, {
-	Name:     "ALTER CLUSTER SET",
-	Syntax:   "ALTER CLUSTER SET name {'value' | DEFAULT}",
-	Text:     "Changes a cluster setting on all hosts. The value has the syntax of the configuration file. SHOW CLUSTER VARIABLES lists the settings, their sources, and those that need a restart.",
-	Examples: []string{"ALTER CLUSTER SET offlineThreshold '30d'", "ALTER CLUSTER SET keep DEFAULT", "ALTER CLUSTER SET arbitrator 'w2.example.com:6042'", "ALTER ALL DNODES 'balance' '1'"},
+	Name:   "ALTER CLUSTER SET",
+	Syntax: "ALTER CLUSTER SET name {'value' | DEFAULT}",
+	Text:   "Changes a cluster setting on all hosts. The value has the syntax of the configuration file. SHOW CLUSTER VARIABLES lists the settings, their sources, and those that need a restart.",
+	Examples: []string{
+		"ALTER CLUSTER SET offlineThreshold '30d'",
+		"ALTER CLUSTER SET keep DEFAULT",
+		"ALTER CLUSTER SET arbitrator 'w2.example.com:6042'",
+		"ALTER ALL DNODES 'balance' '1'",
+	},
 }, {
 	Name:   "ALTER CLUSTER",
 	Syntax: "ALTER CLUSTER NAME {'name' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST ARBITRATOR 'fingerprint'\nALTER CLUSTER TRUST CLOCK\nALTER CLUSTER COMPARE REPLICAS\nALTER CLUSTER DRILL PASSED",
@@ -478,7 +490,14 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"TRUST ARBITRATOR accepts a new arbitrator or spare at the address of the old one; tarbitrator status shows its fingerprint. " +
 		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_SKEW alarm, and KEEP follows its clock at once. After correcting the clock of a running host, wait a minute before you run it. " +
 		"COMPARE REPLICAS compares all rows of the replicas now, in the background. tnode drill records its success with DRILL PASSED. tnode status shows both results.",
-	Examples: []string{"ALTER CLUSTER NAME 'Plant North'", "ALTER CLUSTER SECRET", "ALTER CLUSTER TRUST ARBITRATOR '792740a396f798609f23d243ad59b146'", "ALTER CLUSTER TRUST CLOCK", "ALTER CLUSTER COMPARE REPLICAS", "ALTER CLUSTER DRILL PASSED"},
+	Examples: []string{
+		"ALTER CLUSTER NAME 'Plant North'",
+		"ALTER CLUSTER SECRET",
+		"ALTER CLUSTER TRUST ARBITRATOR '792740a396f798609f23d243ad59b146'",
+		"ALTER CLUSTER TRUST CLOCK",
+		"ALTER CLUSTER COMPARE REPLICAS",
+		"ALTER CLUSTER DRILL PASSED",
+	},
 }}
 
 // The tables in Grammar are generated from the parser's own tables.

@@ -134,6 +134,7 @@ func (r *reader) parseGroups() {
 			return
 		}
 	}
+
 	s, i := p.src, p.pos
 	for {
 		if i = r.parseGroup(s, i); i < 0 {
@@ -143,6 +144,7 @@ func (r *reader) parseGroups() {
 			i++
 			continue
 		}
+
 		p.pos = i
 		if p.advance(); p.tok.kind != symbol { // usually the next table
 			return
@@ -222,6 +224,7 @@ func (r *reader) parseValue(dst *slot, i int) int {
 		dst.values.AppendNull()
 		return i + len("null,")
 	}
+
 	p.pos = i
 	p.advance()
 	first := p.tok
@@ -232,6 +235,7 @@ func (r *reader) parseValue(dst *slot, i int) int {
 		}
 		return -1
 	}
+
 	v, err := r.timeCtx.coerce(constant{v, p.src[first.pos:max(first.pos, p.last)]}, dst.column, r.precision)
 	if err == nil && dst.values == nil && v.IsNull() {
 		err = errorf(errcode.ValueType, "Invalid value type: the timestamp cannot be NULL")
@@ -248,10 +252,12 @@ func (r *reader) parseValue(dst *slot, i int) int {
 		p.fail(r.annotate(err, dst))
 		return -1
 	}
+
 	if p.tok.kind != symbol || p.tok.text[0] != dst.delim {
 		r.badDelimiter(first, dst)
 		return -1
 	}
+
 	if dst.values == nil {
 		r.rows.Timestamps = alloc.Append(dst.memory, r.rows.Timestamps, v.Int)
 	} else {
@@ -284,7 +290,8 @@ func (r *reader) rowNumber() int {
 	return n - r.first + 1
 }
 
-var errValueExpression = errorf(errcode.NotSupported, "an expression in VALUES is not supported in this version: use a constant, or INSERT ... SELECT")
+var errValueExpression = errorf(errcode.NotSupported,
+	"an expression in VALUES is not supported in this version: use a constant, or INSERT ... SELECT")
 
 // badDelimiter records the error for a wrong delimiter after the value that began at first.
 func (r *reader) badDelimiter(first token, dst *slot) {
@@ -358,6 +365,7 @@ func (r *reader) parseWordConstant() Value {
 	case p.peek().text == "(":
 		p.fail(errValueExpression)
 	}
+
 	p.unexpected()
 	return Value{}
 }
@@ -380,6 +388,7 @@ func (s *Insert) parseHeader() {
 	if p.err != nil {
 		return
 	}
+
 	// Find where the table name starts and ends, to save the text around it in s.header.
 	suffixStart := p.last
 	nameStart := suffixStart - len(s.target.Table.Name)
@@ -387,6 +396,7 @@ func (s *Insert) parseHeader() {
 		nameStart -= len("``")
 	}
 	s.header = tableHeader{before: p.src[start:nameStart]}
+
 	for p.err == nil && !p.is("values") {
 		switch {
 		case p.isSymbol("(") && s.target.Columns == nil:

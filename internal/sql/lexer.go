@@ -156,6 +156,7 @@ func (l *lexer) skipDigits(i int) int {
 func (l *lexer) number(start int) token {
 	i := l.skipDigits(start)
 	t := token{kind: integer, pos: start}
+
 	loneZero := i < len(l.src) && i == start+1 && l.src[start] == '0'
 	if loneZero && (l.src[i] == 'x' || l.src[i] == 'X' ||
 		(l.src[i]|0x20 == 'b' && i+1 < len(l.src) && isDigit(l.src[i+1]))) {
@@ -163,6 +164,7 @@ func (l *lexer) number(start int) token {
 		t.text = l.src[start:l.pos]
 		return t
 	}
+
 	if i < len(l.src) && l.src[i] == '.' {
 		t.kind = decimal
 		i = l.skipDigits(i + 1)
@@ -177,6 +179,7 @@ func (l *lexer) number(start int) token {
 			i = k
 		}
 	}
+
 	if stop := l.skipWord(i); stop > i {
 		if stop != i+1 || !isUnit(l.src[i]) {
 			l.pos = stop
@@ -185,6 +188,7 @@ func (l *lexer) number(start int) token {
 		t.kind = span
 		i = stop
 	}
+
 	l.pos = i
 	t.text = l.src[start:i]
 	return t
@@ -236,6 +240,7 @@ func (t token) string() string {
 	if t.quote == 0 {
 		return t.text
 	}
+
 	var b strings.Builder
 	b.Grow(len(t.text))
 	for i := 0; i < len(t.text); i++ {
@@ -247,6 +252,7 @@ func (t token) string() string {
 			}
 			continue
 		}
+
 		i++ // a backslash is never the last byte: it would have escaped the quote
 		switch e := t.text[i]; e {
 		case 'n':

@@ -77,6 +77,7 @@ func fastFloat(s string, i int) (f float64, stop int) {
 	if minus {
 		j++
 	}
+
 	first := j
 	n, j := appendDigits(0, s, j)
 	digits, decimals := j-first, 0
@@ -90,6 +91,7 @@ func fastFloat(s string, i int) (f float64, stop int) {
 	if digits == 0 || digits > maxExactDigits {
 		return 0, i
 	}
+
 	f = float64(n)
 	if decimals > 0 {
 		f /= pow10[decimals]
@@ -113,6 +115,7 @@ func parseNumber(t token, minus bool) (Value, error) {
 				base, digits = 2, digits[2:]
 			}
 		}
+
 		u, err := strconv.ParseUint(digits, base, 64)
 		switch {
 		case err == nil && minus && u <= 1<<63:
@@ -125,6 +128,7 @@ func parseNumber(t token, minus bool) (Value, error) {
 			return Value{}, errorf(errcode.Syntax, "syntax error near \"%s\": not a number of at most 64 bits", clip(t.text))
 		}
 	}
+
 	f, err := strconv.ParseFloat(t.text, 64)
 	if err != nil {
 		return Value{}, errorf(errcode.OutOfRange, "Value out of range: %s", clip(t.text))

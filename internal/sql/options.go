@@ -216,6 +216,7 @@ func (p *parser) setting(o *option, written string) Setting {
 		if o.name() == "default_policy" && len(s.Text) > MaxName {
 			p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s has more than %d bytes", written, MaxName))
 		}
+
 		if o.choices == "" {
 			break
 		}
@@ -268,7 +269,8 @@ func (o *option) keywords() string { return strings.ToUpper(strings.ReplaceAll(o
 // wholeSeconds parses a positive duration. An error names the option, and the keywords that it also accepts.
 func (p *parser) wholeSeconds(option, keywords string) time.Duration {
 	if p.tok.kind == integer {
-		p.fail(errorf(errcode.Syntax, "syntax error near %q: %s needs %s or a time with a unit, such as 15s or 7d", clip(p.tok.text), option, keywords))
+		p.fail(errorf(errcode.Syntax, "syntax error near %q: %s needs %s or a time with a unit, such as 15s or 7d",
+			clip(p.tok.text), option, keywords))
 	}
 	d := p.duration()
 	length, _ := d.Fixed() // zero for months and years
@@ -317,8 +319,10 @@ func (p *parser) minutes(o *option, written string) int64 {
 		p.unexpected()
 		return 0
 	}
+
 	if p.err == nil && (n < o.min || n > o.max) {
-		p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s %s: must be %s to %s", written, clip(value), formatMinutes(o.min), formatMinutes(o.max)))
+		p.fail(errorf(errcode.DatabaseOpt, "Invalid database option: %s %s: must be %s to %s",
+			written, clip(value), formatMinutes(o.min), formatMinutes(o.max)))
 	}
 	return n
 }
@@ -350,17 +354,20 @@ func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	}
 	keep := base.KeepMinutes
 	if keep[1] < keep[0] || keep[2] < keep[1] {
-		return base, errorf(errcode.DatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one", formatKeep(keep))
+		return base, errorf(errcode.DatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one",
+			formatKeep(keep))
 	}
 	if !hasOption(given, "duration") {
 		base.DurationMinutes = min(base.DurationMinutes, keep[0])
 	}
 	if keep[0] < base.DurationMinutes {
-		return base, errorf(errcode.DatabaseOpt, "Invalid database option: keep %s: must be at least duration %s", formatKeep(keep), formatMinutes(base.DurationMinutes))
+		return base, errorf(errcode.DatabaseOpt, "Invalid database option: keep %s: must be at least duration %s",
+			formatKeep(keep), formatMinutes(base.DurationMinutes))
 	}
 	// Without REPLICA, the count comes from the server's configuration, so the server checks again.
 	if hasOption(given, "replica") && base.Quorum > base.Replica {
-		return base, errorf(errcode.DatabaseOpt, "Invalid database option: quorum %d: must be at most replica %d", base.Quorum, base.Replica)
+		return base, errorf(errcode.DatabaseOpt, "Invalid database option: quorum %d: must be at most replica %d",
+			base.Quorum, base.Replica)
 	}
 	return base, nil
 }
@@ -472,7 +479,8 @@ func (p *parser) tableOptions() (ttlDays uint32, hasTTL bool) {
 			hasTTL = true
 		case name == "keep" && (p.tok.kind == integer || p.tok.kind == span):
 			if p.tok.text != "0" {
-				p.fail(errorf(errcode.NotSupported, "table option %s is not supported in this version: leave it out and set KEEP on the database", before.tok.text))
+				p.fail(errorf(errcode.NotSupported, "table option %s is not supported in this version: leave it out and set KEEP on the database",
+					before.tok.text))
 			}
 			p.advance()
 		default:

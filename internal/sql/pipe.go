@@ -77,7 +77,8 @@ func (p *parser) createPipe() Statement {
 	}
 	p.expect("with", "sink")
 	if s.Sink = p.pipeSink(); len(s.Sink.Hosts) == 0 {
-		p.fail(errorf(errcode.Invalid, "Invalid parameters: name a host of the other cluster: WITH SINK ('%s'='host:%d')", keyURLs, httpPort))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: name a host of the other cluster: WITH SINK ('%s'='host:%d')",
+			keyURLs, httpPort))
 	}
 	return s
 }
@@ -101,7 +102,8 @@ func (p *parser) alterPipe() Statement {
 		p.unexpected()
 	}
 	if s.Source.Removals != nil || s.Sink.Suffix != "" {
-		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' and '%s' cannot be changed: DROP the pipe and CREATE it again", keyRemovals, keySuffix))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' and '%s' cannot be changed: DROP the pipe and CREATE it again",
+			keyRemovals, keySuffix))
 	}
 	return s
 }
@@ -139,7 +141,8 @@ func (p *parser) lastSpan() Duration {
 	}
 	d := p.duration()
 	if length, _ := d.Fixed(); length < time.Second || length > PipeMetricsRetention {
-		p.fail(errorf(errcode.OutOfRange, "Value out of range: LAST takes 1s to 1d; without it, the totals since the hosts started are shown"))
+		p.fail(errorf(errcode.OutOfRange,
+			"Value out of range: LAST takes 1s to 1d; without it, the totals since the hosts started are shown"))
 	}
 	return d
 }
@@ -159,13 +162,15 @@ func (s *CreatePipe) String() string {
 // String implements Statement.
 func (s *AlterPipe) String() string {
 	source, sink := s.Source.String(), s.Sink.String()
-	return "ALTER PIPE " + quoteName(s.Name) + when(s.Add != nil, " ADD DATABASE "+joinNames(s.Add)) + when(s.AddAll, " ADD ALL DATABASES") +
+	return "ALTER PIPE " + quoteName(s.Name) +
+		when(s.Add != nil, " ADD DATABASE "+joinNames(s.Add)) + when(s.AddAll, " ADD ALL DATABASES") +
 		when(source != "", " MODIFY SOURCE ("+source+")") + when(sink != "", " MODIFY SINK ("+sink+")")
 }
 
 // String implements Statement.
 func (s *SwitchPipe) String() string {
-	return when(s.Stop, "STOP") + when(!s.Stop, "START") + " PIPE " + quoteName(s.Name) + when(len(s.Databases) > 0, " DATABASE "+joinNames(s.Databases))
+	return when(s.Stop, "STOP") + when(!s.Stop, "START") + " PIPE " + quoteName(s.Name) +
+		when(len(s.Databases) > 0, " DATABASE "+joinNames(s.Databases))
 }
 
 // String implements Statement.
@@ -287,7 +292,8 @@ func (p *parser) pipeKeys(known ...string) map[string]string {
 		key := fold(p.stringLit())
 		want(p.acceptSymbol("=") && p.tok.kind == text)
 		if _, twice := given[key]; twice || !slices.Contains(known, key) {
-			p.fail(errorf(errcode.Invalid, "Invalid parameters: key '%s': want '%s', each at most once", clip(address(key)), strings.Join(known, "', '")))
+			p.fail(errorf(errcode.Invalid, "Invalid parameters: key '%s': want '%s', each at most once",
+				clip(address(key)), strings.Join(known, "', '")))
 		}
 		given[key] = p.utf8Lit()
 	}
@@ -302,7 +308,8 @@ func (p *parser) pipeSource(given map[string]string) PipeSource {
 		list := newParser(names)
 		s.Databases = list.databases()
 		if list.finish(); list.err != nil {
-			p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be '*' or a comma-separated list of database names, quoted as in SQL", keyDatabases))
+			p.fail(errorf(errcode.Invalid,
+				"Invalid parameters: '%s' must be '*' or a comma-separated list of database names, quoted as in SQL", keyDatabases))
 		}
 	}
 	return s

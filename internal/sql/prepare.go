@@ -130,6 +130,7 @@ func (s *Prepared) scanQuery(p *parser) {
 			allowed = false
 			continue
 		}
+
 		s.evaluates = s.evaluates || p.is("select") || p.is("where")
 		compared.observe(p)
 		switch {
@@ -149,6 +150,7 @@ func (s *Prepared) scanQuery(p *parser) {
 		case p.isSymbol(")"):
 			keyDepth--
 		}
+
 		beginsKey = p.is("by") || keyDepth == 0 && p.isSymbol(",") || beginsKey && p.isSymbol("(")
 		opensOperand := p.tok.kind == symbol && !p.isSymbol(")") && !p.isSymbol(".")
 		allowed = opensOperand && !beginsKey || slices.ContainsFunc(beforeOperand, p.is)

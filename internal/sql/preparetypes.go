@@ -57,6 +57,7 @@ func (s *Prepared) Resolve(schemaOf SchemaFunc) error {
 		}
 		own := params[:n]
 		params = params[n:]
+
 		needsSchema := c.schema.Name != "" && (s.Insert || n > 0)
 		if needsSchema && c.schema != known {
 			var precision Precision
@@ -72,6 +73,7 @@ func (s *Prepared) Resolve(schemaOf SchemaFunc) error {
 		if !needsSchema {
 			continue
 		}
+
 		for j := range own {
 			if err := s.resolveParam(&own[j], i, columns, tags); err != nil {
 				return err
@@ -83,6 +85,8 @@ func (s *Prepared) Resolve(schemaOf SchemaFunc) error {
 			return errBoundTooLong
 		}
 	}
+
+	// The inserted names have moved the text that follows them.
 	for i := range s.Params {
 		param := &s.Params[i]
 		from := edit.offset(param.from)
@@ -116,6 +120,7 @@ func (s *Prepared) resolveParam(param *Param, clause int, columns, tags []Column
 		param.Column = tbnameColumn
 		return nil
 	}
+
 	list := columns
 	if param.isTag || indexOf(tags, param.Name) >= 0 {
 		list = tags
@@ -123,6 +128,7 @@ func (s *Prepared) resolveParam(param *Param, clause int, columns, tags []Column
 			param.Kind = ParamTag
 		}
 	}
+
 	at := param.position
 	if param.Name != "" {
 		at = indexOf(list, param.Name)

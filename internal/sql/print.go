@@ -351,7 +351,8 @@ func (s *CreateDatabase) String() string {
 // Clauses formats the clauses that follow the list of options, each with a leading space.
 func (s *CreateDatabase) Clauses() string {
 	return when(s.DegradeAfter != 0, " DEGRADE "+FormatDegrade(s.DegradeAfter)) + when(s.ReadOnly, " READONLY 1") +
-		when(s.MaxSilence != 0, " MAX_SILENCE "+FormatDegrade(s.MaxSilence)) + when(s.MaxBackfill != 0, " MAX_BACKFILL "+FormatDegrade(s.MaxBackfill)) +
+		when(s.MaxSilence != 0, " MAX_SILENCE "+FormatDegrade(s.MaxSilence)) +
+		when(s.MaxBackfill != 0, " MAX_BACKFILL "+FormatDegrade(s.MaxBackfill)) +
 		when(s.DefaultPolicy != "", " DEFAULT_POLICY "+quoteString(s.DefaultPolicy)) +
 		when(s.NoReplicate, " REPLICATE 0") + when(s.Restored, " RESTORED")
 }
@@ -483,12 +484,14 @@ func (s *Select) printBranch(b []byte) []byte {
 			b = append(b, " AS "+quoteName(item.Alias)...)
 		}
 	}
+
 	if s.From != nil {
 		b = s.From.print(append(b, " FROM "...))
 	}
 	if s.Where != nil {
 		b = s.Where.print(append(b, " WHERE "...))
 	}
+
 	if len(s.PartitionBy) > 0 {
 		b = printList(append(b, " PARTITION BY "...), s.PartitionBy)
 	}

@@ -259,7 +259,8 @@ func (p *parser) source() *Source {
 	}
 	table := p.tableName()
 	if table.Database == "" && p.isSymbol("*") {
-		p.fail(errorf(errcode.Syntax, "syntax error near %s*: write a database pattern in backquotes, as in `%[1]s*`.table", clip(table.Name)))
+		p.fail(errorf(errcode.Syntax, "syntax error near %s*: write a database pattern in backquotes, as in `%[1]s*`.table",
+			clip(table.Name)))
 	}
 	return &Source{Table: table, Alias: p.alias()}
 }

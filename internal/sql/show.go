@@ -77,6 +77,7 @@ func (p *parser) show() Statement {
 	if p.accept("table", "tags") {
 		return p.showTableTags()
 	}
+
 	s := &Show{}
 	if !p.beforeDot() {
 		s.Normal = p.accept("normal")
@@ -87,6 +88,7 @@ func (p *parser) show() Statement {
 		s.Database = p.ident(MaxDatabaseName)
 		p.expectSymbol(".")
 	}
+
 	p.unsupported("SHOW ", unsupportedShow)
 	before := p.mark()
 	s.Kind = p.showKind()
@@ -94,6 +96,7 @@ func (p *parser) show() Statement {
 		p.reset(before)
 		p.unexpected()
 	}
+
 	switch s.Kind {
 	case ShowTables, ShowStables, ShowViews:
 		if p.accept("like") {
@@ -116,6 +119,7 @@ func (p *parser) show() Statement {
 	case ShowTags, ShowSummaries:
 		s.Table = p.tableFromDatabase()
 	}
+
 	if p.is("like") {
 		p.fail(Unsupported(clip(s.String()) + " with LIKE"))
 	}

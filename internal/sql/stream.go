@@ -93,6 +93,7 @@ func (p *parser) streamOption(s *CreateStream) bool {
 			p.refuseInStream(fmt.Sprint(option, " ", got), everyRowCounts)
 		}
 	}
+
 	switch {
 	case p.accept("trigger", "window_close"):
 		s.MaxDelay = 0
@@ -162,7 +163,8 @@ func checkStreamQuery(q *Select) error {
 	case len(q.Unions) > 0 || q.From == nil || q.From.Join != nil || q.From.Query != nil:
 		return UnsupportedInStream("a join, subquery or UNION", "a stream reads one super table")
 	case len(q.PartitionBy) != 1 || !isTableName(q.PartitionBy[0]) || len(q.GroupBy) > 0:
-		return UnsupportedInStream("a partition other than PARTITION BY tbname", "each table is summarized on its own; group by tags when you query the target")
+		return UnsupportedInStream("a partition other than PARTITION BY tbname",
+			"each table is summarized on its own; group by tags when you query the target")
 	case w == nil || w.Kind != WindowInterval || w.AutoOffset || q.Interp != nil:
 		return UnsupportedInStream("a window other than INTERVAL with a fixed offset", "a late row would move the bounds of other windows")
 	case !w.Sliding.IsZero() && w.Sliding != w.Width:

@@ -46,7 +46,8 @@ const minEpochDigits = 10
 // int64.
 func toTimestamp(t time.Time, p Precision) (int64, error) {
 	if p == Nanosecond && (t.Before(firstNano) || t.After(lastNano)) {
-		return 0, errorf(errcode.OutOfRange, "Value out of range: %s does not fit into a 64-bit nanosecond timestamp", t.Format(time.RFC3339))
+		return 0, errorf(errcode.OutOfRange, "Value out of range: %s does not fit into a 64-bit nanosecond timestamp",
+			t.Format(time.RFC3339))
 	}
 	return p.Of(t), nil
 }
@@ -357,12 +358,14 @@ func parseDuration(s string) (Duration, bool) {
 	if err != nil {
 		return Duration{}, false
 	}
+
 	d := Duration{N: int64(n), Unit: unit}
 	length := unitLengths[unit]
 	if length == 0 {
 		months, _ := d.Months()
 		return d, fraction == "" && d.N <= 12*292 && months <= 12*292 // an int64 holds 292 years of nanoseconds
 	}
+
 	// d.N holds the digits without the decimal point. For 1.5h it is 15 and the divisor is 10. The
 	// result is not a whole number of hours, so it becomes 90m.
 	divisor := int64(1)
@@ -379,6 +382,7 @@ func parseDuration(s string) (Duration, bool) {
 		return d, false
 	}
 	nanos /= divisor
+
 	for nanos%int64(unitLengths[d.Unit]) != 0 {
 		d.Unit = fixedUnits[strings.IndexByte(fixedUnits, d.Unit)-1] // the next finer unit
 	}

@@ -39,7 +39,8 @@ func (p *parser) undrop() Statement {
 	default:
 		as := p.tableName()
 		if s.As = as.Name; as.Database != "" && as.Database != s.Object.Database {
-			p.fail(errorf(errcode.Invalid, "Invalid parameters: UNDROP cannot move a table to another database: write AS %s", quoteName(as.Name)))
+			p.fail(errorf(errcode.Invalid, "Invalid parameters: UNDROP cannot move a table to another database: write AS %s",
+				quoteName(as.Name)))
 		}
 	}
 	return s

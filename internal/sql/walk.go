@@ -54,6 +54,7 @@ func Rewrite(e Expr, replace func(Expr) Expr) Expr {
 	if r := replace(e); r != nil {
 		return r
 	}
+
 	switch e := e.(type) {
 	case *Call:
 		return &Call{Name: e.Name, Args: rewriteList(e.Args, replace), Type: e.Type, Pos: e.Pos}

@@ -48,12 +48,14 @@ func (w *Writer) run(ctx context.Context, s access.Session, textBytes int, read 
 	defer allowance.Release()
 	work := w.inserts.get()
 	work.memory = alloc.From(ctx, allowance)
+
 	defer func() {
 		if err != nil {
 			err = work.partialError(err)
 		}
 	}()
 	defer alloc.Recover(&err)
+
 	for tries := 1; ; tries++ {
 		view := w.cluster.View()
 		work.rows.Memory = work.memory.Fork(ctx)
@@ -67,6 +69,7 @@ func (w *Writer) run(ctx context.Context, s access.Session, textBytes int, read 
 			w.inserts.put(work)
 			return affected, nil
 		}
+
 		work = work.forRetry()
 		if tries < route.MaxAttempts && !route.IsSuperseded(err) {
 			err = w.refreshSchemas(ctx, s, work, err)
@@ -88,7 +91,9 @@ func (w *Writer) Allowance(s access.Session, admitted int64) memory.Allowance {
 
 // locate checks the session's rights, and returns the database and the vgroup of a table. request
 // describes the write in a permission error.
-func (w *Writer) locate(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion) (_ *destination, _ *vgroupRoute, err error) {
+func (w *Writer) locate(
+	ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion,
+) (_ *destination, _ *vgroupRoute, err error) {
 	dest := work.destination(cmp.Or(target.Table.Database, s.Database))
 	if dest == nil || !dest.allowed {
 		if dest, err = w.authorize(ctx, s, request, target, work); err != nil {
@@ -103,7 +108,9 @@ func (w *Writer) locate(ctx context.Context, s access.Session, request fmt.Strin
 //
 // A retry keeps a schema that a leader has supplied during this write, either for this table
 // (ref.fetched) or for another table that had the same stale schema (ref.borrowed).
-func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion, n int) (*destination, *vgroupRoute, error) {
+func (w *Writer) resolve(
+	ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion, n int,
+) (*destination, *vgroupRoute, error) {
 	if n == len(work.tableRefs) {
 		work.tableRefs = alloc.Grow(work.memory, work.tableRefs, 1)[:n+1]
 		work.tableRefs[n].target.TableName = target.Table
@@ -111,12 +118,14 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 			work.tableRefs[n].target.superTable = target.Using.Table.Name
 		}
 	}
+
 	ref := &work.tableRefs[n]
 	dest, vgroup, err := w.locate(ctx, s, request, target, work)
 	if err != nil {
 		return nil, nil, err
 	}
 	ref.group = vgroup.group
+
 	if !ref.fetched && !ref.borrowed && !ref.stored {
 		if local := vgroup.localSchema(ref); local != nil {
 			ref.schema = route.SchemaOf(local, false)
@@ -130,6 +139,7 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 			return nil, nil, err
 		}
 	}
+
 	// If the caller now fails to read the rows, this mark makes run check the schema with the leader.
 	ref.stale = rowMismatch // cleared by insertion.add
 	return dest, vgroup, nil
@@ -166,7 +176,9 @@ func (i *insertion) destination(name string) *destination {
 
 // authorize checks that the session may write to the target table, and
 // returns the table's database. The pointer is valid until the next call.
-func (w *Writer) authorize(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion) (*destination, error) {
+func (w *Writer) authorize(
+	ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion,
+) (*destination, error) {
 	work.needs[0] = target.Permission()
 	if err := w.access.Allow(ctx, s, request, work.needs[:]...); err != nil {
 		return nil, err
@@ -179,7 +191,9 @@ func (w *Writer) authorize(ctx context.Context, s access.Session, request fmt.St
 	if err != nil {
 		return nil, err
 	}
-	work.destinations = append(work.destinations, destination{db, db.Options.TimeUnit(), w.access.AllowsAllTables(s, name), len(work.routes)})
+	work.destinations = append(work.destinations, destination{
+		db, db.Options.TimeUnit(), w.access.AllowsAllTables(s, name), len(work.routes),
+	})
 	work.routes = append(work.routes, make([]vgroupRoute, len(db.Groups))...)
 	return &work.destinations[len(work.destinations)-1], nil
 }

@@ -206,7 +206,14 @@ func (i *insertion) appendToBatch(r *vgroupRoute, t *op.TableRows) *batch {
 // buffers, because after an error another goroutine may still be reading the rows.
 func (i *insertion) forRetry() *insertion {
 	i.rows.Memory.Release()
-	return &insertion{isRetry: true, tableRefs: i.tableRefs, storedRows: i.storedRows, refreshed: i.refreshed, fetched: i.fetched, memory: i.memory}
+	return &insertion{
+		isRetry:    true,
+		tableRefs:  i.tableRefs,
+		storedRows: i.storedRows,
+		refreshed:  i.refreshed,
+		fetched:    i.fetched,
+		memory:     i.memory,
+	}
 }
 
 // resetSchemas discards the schemas that were fetched from superseded vgroups.

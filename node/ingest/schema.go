@@ -25,7 +25,9 @@ import (
 
 // remoteSchema returns the schema for a target that the local replica lacks. It uses the cache, which may
 // be stale, if there is no usable replica. Otherwise it queries the leader.
-func (w *Writer) remoteSchema(ctx context.Context, work *insertion, db *meta.Database, r *vgroupRoute, target tableTarget) (route.Schema, error) {
+func (w *Writer) remoteSchema(
+	ctx context.Context, work *insertion, db *meta.Database, r *vgroupRoute, target tableTarget,
+) (route.Schema, error) {
 	if _, ok := w.router.UsableReplica(r.group); !ok {
 		return w.cachedTargetSchema(ctx, work, *db, r.group, target)
 	}
@@ -38,7 +40,9 @@ func (w *Writer) remoteSchema(ctx context.Context, work *insertion, db *meta.Dat
 //
 // With USING, an error for the table itself is ignored, because the write may be about to create
 // it.
-func (w *Writer) fetchTargetSchema(ctx context.Context, work *insertion, db meta.Database, g id.Group, target tableTarget) (route.Schema, error) {
+func (w *Writer) fetchTargetSchema(
+	ctx context.Context, work *insertion, db meta.Database, g id.Group, target tableTarget,
+) (route.Schema, error) {
 	table, tableErr := w.router.FetchSchema(ctx, db, g, target.Name)
 	if target.superTable == "" {
 		if tableErr == nil && table.Super {
@@ -158,7 +162,9 @@ func (c *schemaCache) evictLocked(k schemaKey) {
 }
 
 // cachedTargetSchema is fetchTargetSchema with caching. It fetches one schema for all children of a super table.
-func (w *Writer) cachedTargetSchema(ctx context.Context, work *insertion, db meta.Database, g id.Group, target tableTarget) (s route.Schema, err error) {
+func (w *Writer) cachedTargetSchema(
+	ctx context.Context, work *insertion, db meta.Database, g id.Group, target tableTarget,
+) (s route.Schema, err error) {
 	key := schemaKeyOf(g, target)
 	if s, ok := w.schemas.get(key); ok {
 		return s, nil
@@ -252,7 +258,9 @@ func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *inse
 }
 
 // refetchSchema evicts the cached schema of ref and fetches it from the vgroup leader.
-func (w *Writer) refetchSchema(ctx context.Context, s access.Session, work *insertion, ref *tableRef, reason staleReason) (route.Schema, error) {
+func (w *Writer) refetchSchema(
+	ctx context.Context, s access.Session, work *insertion, ref *tableRef, reason staleReason,
+) (route.Schema, error) {
 	if reason == rowMismatch {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, schemaCheckTimeout)

@@ -62,6 +62,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 	if err != nil {
 		return err
 	}
+
 	p := &work.tableRefs[n]
 	q.SetTags(p.schema.Tags)
 	work.rows.Finder = p.schema.Finder()
@@ -73,6 +74,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 	if err := w.checkBackfill(ctx, s, to, p, &t); err != nil {
 		return err
 	}
+
 	if u := target.Using; u != nil {
 		if err := u.CheckDatabase(to.db.Name, target.Table); err != nil {
 			return err
@@ -84,6 +86,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 		t.Using = work.using(u.Table.Name, first)
 		t.Using.TTLDays = u.TTLDays
 	}
+
 	work.add(r, t, n)
 	return nil
 }

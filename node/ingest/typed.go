@@ -109,6 +109,7 @@ func (w *Writer) WriteAll(ctx context.Context, s access.Session, database string
 	if bytes > MaxWriteBytes {
 		return 0, fmt.Errorf("%w: the rows exceed %d KiB: send them in several requests", fault.ErrTooLarge, MaxWriteBytes>>10)
 	}
+
 	s.Database = database
 	ctx = rpc.WithWriter(ctx, w.cluster.View(), s.User)
 	ctx, cancel := context.WithTimeoutCause(ctx, w.maxWait, outcome.ErrWaitTimeout)
@@ -118,6 +119,7 @@ func (w *Writer) WriteAll(ctx context.Context, s access.Session, database string
 		return 0, err
 	}
 	defer leave()
+
 	return w.run(ctx, s, bytes, func(work *insertion) (err error) {
 		var target typedTarget
 		n := 0 // counts the tableRefs
@@ -152,7 +154,14 @@ func (w *Writer) appendResolved(ctx context.Context, s access.Session, target *t
 	if err != nil {
 		return err
 	}
-	t := op.TableRows{Table: from.Table, Handle: from.Handle, SchemaHash: from.Handle.Schema().Hash(), Rows: from.Rows, From: from.From, To: from.To}
+	t := op.TableRows{
+		Table:      from.Table,
+		Handle:     from.Handle,
+		SchemaHash: from.Handle.Schema().Hash(),
+		Rows:       from.Rows,
+		From:       from.From,
+		To:         from.To,
+	}
 	ref := tableRef{target: tableTarget{target.Table, from.SuperTable}}
 	if err := w.checkBackfill(ctx, s, dest, &ref, &t); err != nil {
 		return err
@@ -197,6 +206,7 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 	if err != nil {
 		return err
 	}
+
 	ref := &work.tableRefs[n]
 	schema := &ref.schema
 	t := op.TableRows{Table: from.Table, SchemaHash: schema.Hash, Rows: from.Rows, From: from.From, To: from.To}
@@ -210,6 +220,7 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 	if err := w.checkBackfill(ctx, s, dest, ref, &t); err != nil {
 		return err
 	}
+
 	if from.SuperTable != "" && !from.TagsOmitted {
 		first := work.reserve(work.rows.Memory, len(schema.Tags))
 		if work.tags, err = sql.AppendTypedTags(work.tags, schema.Tags, from.TagNames, from.TagValues); err != nil {
@@ -218,6 +229,7 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 		t.Using = work.using(from.SuperTable, first)
 		t.Using.TTLDays = from.TTLDays
 	}
+
 	work.add(r, t, n)
 	return nil
 }

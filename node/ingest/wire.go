@@ -67,6 +67,7 @@ func appendRun(out []byte, tables []op.TableRows, scratch *sql.Values) []byte {
 		inOrder = inOrder && from == rows
 		rows += to - from
 	}
+
 	selectRows := func(column *sql.Values) *sql.Values {
 		if inOrder && rows == all.Len() {
 			return column
@@ -79,12 +80,14 @@ func appendRun(out []byte, tables []op.TableRows, scratch *sql.Values) []byte {
 		}
 		return scratch
 	}
+
 	out = binary.AppendUvarint(out, uint64(rows))
 	out = binary.AppendUvarint(out, uint64(len(all.Columns)))
 	out = route.AppendColumn(out, selectRows(&sql.Values{Column: sql.Column{Type: sql.TypeTimestamp, Length: 8}, Ints: all.Timestamps}))
 	for i := range all.Columns {
 		out = route.AppendColumn(out, selectRows(&all.Columns[i]))
 	}
+
 	for i := range tables {
 		out = appendTable(out, &tables[i])
 	}

@@ -58,7 +58,16 @@ type Writer struct {
 
 // New returns a Writer. The caller must serve MethodInsert with its HandleInsert.
 func New(c Config) *Writer {
-	return &Writer{cluster: c.Cluster, router: c.Router, access: c.Access, memory: c.Memory, senders: c.Senders, statements: c.Statements, maxWait: c.MaxWait, now: c.Now}
+	return &Writer{
+		cluster:    c.Cluster,
+		router:     c.Router,
+		access:     c.Access,
+		memory:     c.Memory,
+		senders:    c.Senders,
+		statements: c.Statements,
+		maxWait:    c.MaxWait,
+		now:        c.Now,
+	}
 }
 
 // MethodInsert is the RPC method that carries the rows for one vgroup to its leader.
@@ -110,11 +119,13 @@ func (w *Writer) writeAll(ctx context.Context, work *insertion) error {
 			b.storedRows, b.err = w.writeBatch(ctx, b)
 		})
 	}
+
 	retryable := true
 	for i := range work.batches {
 		err := work.batches[i].err
 		retryable = retryable && (err == nil || isStaleError(err))
 	}
+
 	var worst error
 	for i := range work.batches {
 		b := &work.batches[i]

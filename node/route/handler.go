@@ -50,7 +50,9 @@ func PartHandler[P interface{ Encode() []byte }](run func(context.Context, id.Gr
 }
 
 // AskHost calls a method on another host, and returns the rows of the response.
-func AskHost[Request any](ctx context.Context, ask rpc.AskFunc, host id.UUID, method rpc.JSON[Request, rpc.Raw], request Request) (*Part, error) {
+func AskHost[Request any](
+	ctx context.Context, ask rpc.AskFunc, host id.UUID, method rpc.JSON[Request, rpc.Raw], request Request,
+) (*Part, error) {
 	body, err := method.Ask(ctx, ask, host, 0, request)
 	if err != nil {
 		return nil, err

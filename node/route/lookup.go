@@ -101,7 +101,12 @@ func schemaOfPart(p *Part) (Schema, error) {
 		return Schema{}, ErrBadResponse
 	}
 	firstTag := len(p.Columns) - int(p.Affected)
-	return Schema{Hash: p.schemaHash, Super: p.Super, Columns: Declarations(p.Columns[:firstTag]), Tags: Declarations(p.Columns[firstTag:])}, nil
+	return Schema{
+		Hash:    p.schemaHash,
+		Super:   p.Super,
+		Columns: Declarations(p.Columns[:firstTag]),
+		Tags:    Declarations(p.Columns[firstTag:]),
+	}, nil
 }
 
 // DescribePart returns a table's schema as a part without rows. The last Part.Affected columns
@@ -115,7 +120,12 @@ func DescribePart(ctx context.Context, v *vnode.Vnode, name string) (*Part, erro
 		return nil, NoTableError(name)
 	}
 	columns := slices.Concat(schema.All(), schema.Tags())
-	return &Part{Super: v.Table(name) == nil, schemaHash: schema.Hash(), Columns: NewPart(columns...).Columns, Affected: int64(len(schema.Tags()))}, nil
+	return &Part{
+		Super:      v.Table(name) == nil,
+		schemaHash: schema.Hash(),
+		Columns:    NewPart(columns...).Columns,
+		Affected:   int64(len(schema.Tags())),
+	}, nil
 }
 
 // SchemaIn returns the schema of a table or super table in v, or nil if v has neither.

@@ -109,7 +109,8 @@ type Page struct {
 // Encode returns the wire format of r. Sizes are in bytes, and other numbers
 // are uvarints.
 //
-//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon [1 sampling | 2 tagHint | 3 merged]
+//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups horizon
+//	           [1 sampling | 2 tagHint | 3 merged]
 //	position = 0 | 1 key table time:8 span:8
 func (r *PageRequest) Encode() []byte {
 	b := []byte{pageVersion2}

@@ -109,10 +109,12 @@ func (r *Reader) ColumnInto(v *sql.Values, rows int) {
 	v.Type = catalog.DecodeType(&r.Reader)
 	v.Length = int(r.UpTo(math.MaxInt32))
 	v.Scale = int(r.UpTo(math.MaxInt32))
+
 	words := r.Bytes(8 * r.UpTo(uint64(rows+63)/64))
 	for ; len(words) > 0; words = words[8:] {
 		v.Nulls = append(v.Nulls, binary.LittleEndian.Uint64(words))
 	}
+
 	switch v.Type.Storage() {
 	case sql.StoreInts:
 		if b := r.Bytes(8 * uint64(rows)); r.Err() == nil {

@@ -151,6 +151,7 @@ func (b *Batch) flush() error {
 	if err := b.fitEarly(points); err != nil {
 		return err
 	}
+
 	for refusals := 0; len(points) > 0; {
 		n, bytes := b.chunk.nextWrite(points, maxBytes)
 		_, err := b.w.config.Writer.WriteAll(b.ctx, b.session, b.session.Database, bytes, b.chunk.tableRows(points[:n]))
@@ -205,6 +206,7 @@ func (b *Batch) resolveTables() {
 		}
 		t.finder, t.local = finder, t.handle.Load()
 	}
+
 	for i := range tables { // in a short loop, the processor overlaps the cache misses
 		t := &tables[i]
 		if t.finder == nil {

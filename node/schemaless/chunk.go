@@ -162,6 +162,7 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 		if f.OutOfRange {
 			return nil, f.RangeError()
 		}
+
 		header := uint32(len(f.Key))<<9 | uint32(f.Type)<<1
 		if f.Null {
 			header |= 1
@@ -169,6 +170,7 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 		signature = append(binary.LittleEndian.AppendUint32(signature, header), f.Key...)
 	}
 	c.signature = signature
+
 	if l := c.lastLayout; l != nil && l.signature == string(signature) {
 		return l, nil
 	}
@@ -254,6 +256,7 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 			c.newSeries[t.key] = t.series
 		}
 	}
+
 	p.tableIndex = *slot - 1
 	p.values, p.bytes = int32(len(c.values)), int32(valueBytes*(1+len(fields)))
 	for i := range fields {
@@ -265,6 +268,7 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 		}
 		c.values = append(c.values, value)
 	}
+
 	c.tables[p.tableIndex].points++
 	c.points = append(c.points, p)
 	c.memory.Charge(2 * (alloc.Size[point](1) + int64(p.bytes))) // groupByTable and nextWrite copy it
@@ -413,6 +417,7 @@ func (c *chunk) appendRows(points []point) {
 	default:
 		l.rows = sql.NewRows(l.columns, l.points)
 	}
+
 	for _, p := range points {
 		l.rows.Timestamps = append(l.rows.Timestamps, p.time)
 	}

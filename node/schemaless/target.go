@@ -61,6 +61,7 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 	if t.exists() && !t.stored.Super {
 		return errNotSuperTable
 	}
+
 	table, sent := &c.tables[p.tableIndex], p.layout
 	var tagNames []string
 	var tags []sql.Column
@@ -71,6 +72,7 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 	if !known {
 		l = t.fitLayout(sent, tagNames)
 	}
+
 	t.needed = t.needed[:0]
 	for i := range l.columns {
 		column, err := t.neededColumn(c, p, l, i)
@@ -81,9 +83,13 @@ func (t *target) fitPoint(c *chunk, p *point) error {
 			t.needed = append(t.needed, column)
 		}
 	}
+
 	if err := t.schema.Extend(t.needed, tags); err != nil {
 		return t.suggestRename(err)
 	}
+
+	// Cache the layout only after Extend has succeeded, because later points with a known layout do not add its
+	// fixed-size columns again.
 	if !known {
 		t.layouts[sent] = l
 		c.fitted = append(c.fitted, l)

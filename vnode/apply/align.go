@@ -167,10 +167,12 @@ func (a *applier) alignStable(cmd op.AlignStable) Outcome {
 	// Mark the Number as executed, and update PipeState.HasOutgoing. The work is done outside runOnce,
 	// because all records of an alignment have the same Number.
 	a.runOnce(cmd.Numbered, func() Outcome { return Outcome{} })
+
 	// A record is obsolete once a later statement has run.
 	if len(cmd.State) == 0 || slices.ContainsFunc(a.state.executed, func(x executed) bool { return x.Number > cmd.Number }) {
 		return Outcome{}
 	}
+
 	drop, planned, err := parseSuperTableRecord(cmd.State)
 	if err != nil {
 		return Outcome{Fault: fault.BadStatement}
@@ -180,6 +182,7 @@ func (a *applier) alignStable(cmd op.AlignStable) Outcome {
 		a.mergeDropRecord(drop)
 		return Outcome{}
 	}
+
 	var local *catalog.Stable
 	for _, s := range a.state.catalog.StablesByID() {
 		if s.Serial == planned.Serial {
@@ -189,6 +192,7 @@ func (a *applier) alignStable(cmd op.AlignStable) Outcome {
 	if local != nil && local.Schema().Revision >= planned.Schema.Revision {
 		return Outcome{}
 	}
+
 	if s := a.stable(planned.Name); planned.Trashed == nil && s != nil && s != local {
 		return Outcome{Fault: fault.NameTaken} // not expected: the plan moves that one to the trash first
 	}

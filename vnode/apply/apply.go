@@ -28,10 +28,12 @@ import (
 
 // Outcome is the result of one statement. Apply returns it to the leader that proposed it.
 type Outcome struct {
-	Result  op.Result
-	Fault   fault.Code
-	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split, or of a KindDigest, KindMarkTables, KindRollup or KindFence
-	Version block.Version    // the statement's HLC timestamp and origin cluster; set by the proposer, not by Apply
+	Result op.Result
+	Fault  fault.Code
+	// Pos is the log position of a statement that adopts tables in a split, or of a KindDigest, KindMarkTables,
+	// KindRollup or KindFence.
+	Pos     catalog.ObjectID
+	Version block.Version // the statement's HLC timestamp and origin cluster; set by the proposer, not by Apply
 }
 
 // applier holds the state of one call of Apply.
@@ -69,12 +71,14 @@ func (s *State) Apply(entries []consensus.Entry, results []any, skip func(id.Ind
 			n, err = min(n, len(entries)-1), fmt.Errorf("panic: %v", p)
 		}
 	}()
+
 	a, weight := applier{state: s, applied: s.Applied()}, 0
 	for ; n < len(entries) && (weight == 0 || !s.store.HeadFull()); n++ {
 		e := entries[n]
 		if e.Index <= s.openedAt { // replayed and already in the store; no caller waits for it
 			continue
 		}
+
 		if skip(e.Index) {
 			a.skip(e.Index)
 		} else if results[n], err = a.applyEntry(e); err != nil {
@@ -82,12 +86,15 @@ func (s *State) Apply(entries []consensus.Entry, results []any, skip func(id.Ind
 		}
 		weight += len(e.Data) + entryWeight
 		bytes += uint64(len(e.Data))
+
+		// A digest must see the state as of its own entry, so no later entry is applied before the slice is open.
 		if a.slice != nil {
 			a.commit(weight)
 			s.slice = s.openSliceLocked(*a.slice, a.pos)
 			return n + 1, bytes, nil
 		}
 	}
+
 	if weight > 0 {
 		a.commit(weight)
 	}
@@ -134,12 +141,14 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	if a.header.Skips != a.applied.Skips { // checksums of the entries that an operator has skipped
 		return nil, ErrSkipsDiffer
 	}
+
 	// An entry built before a leader change may refer to statement ids that have since expired.
 	a.header.DedupFrom = max(a.header.DedupFrom, a.applied.DedupFrom)
 	outcomes := make([]Outcome, a.header.Count)
 	a.dedupRecord, a.lastDedupID = nil, op.StatementID{}
 	prevHLCTime, hasPipeData := a.applied.HLCTime, false
 	next := catalog.ObjectID(e.Index) << catalog.PositionBits
+
 	for i := range outcomes {
 		kind, stmtID, body := op.DecodeStatement(&d)
 		if d.Err() != nil {
@@ -150,6 +159,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 		a.pos, a.date, a.number = pos, op.Date{}, 0
 		hasPipeData = hasPipeData || a.state.pipes.HasOutgoing && op.HasPipeData(kind, body)
 		a.version = block.Version{HLCTime: a.header.First + hlc.Timestamp(i), Origin: a.header.Origin}
+
 		if !stmtID.IsZero() {
 			if r, ok := a.state.dedup.Seen(stmtID, dedup.Position(a.pos), a.header.DedupFrom); ok {
 				outcomes[i] = Outcome{Result: r.result(), Fault: r.fault}
@@ -157,6 +167,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 				continue
 			}
 		}
+
 		out, err := a.applyStatement(kind, stmtID, body)
 		if err != nil {
 			return nil, fmt.Errorf("statement %d: %w", i, err)
@@ -171,6 +182,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 			a.recordOutcome(pos, stmtID, out)
 		}
 	}
+
 	if err := d.End(); err != nil {
 		return nil, err
 	}
@@ -258,6 +270,7 @@ func (a *applier) applyStatement(kind op.Kind, stmtID op.StatementID, body []byt
 	case kind == op.KindFence:
 		return a.fence(&d)
 	}
+
 	cmd := op.Decode(&d, kind)
 	if err := d.End(); err != nil {
 		return Outcome{}, err
@@ -271,14 +284,24 @@ func (a *applier) applyOp(cmd op.Op) Outcome {
 	case op.CreateStable:
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.createStable(cmd) })
 	case op.CreateTable:
-		o := catalog.Object{Kind: catalog.ObjectPlain, Name: cmd.Name, TTL: a.initialTTL(cmd.TTLDays), Schema: catalog.NewSchema(cmd.Columns, nil, a.pos, a.version.HLCTime)}
+		o := catalog.Object{
+			Kind:   catalog.ObjectPlain,
+			Name:   cmd.Name,
+			TTL:    a.initialTTL(cmd.TTLDays),
+			Schema: catalog.NewSchema(cmd.Columns, nil, a.pos, a.version.HLCTime),
+		}
 		return a.createTable(&o, nil, cmd.IfNotExists)
 	case op.CreateChild:
 		stable := a.stable(cmd.Using.Stable)
 		if code := checkParent(stable, cmd.StableID); code != fault.None {
 			return Outcome{Fault: code}
 		}
-		o := catalog.Object{Kind: catalog.ObjectChild, Name: cmd.Name, TTL: a.initialTTL(cmd.Using.TTLDays), Values: catalog.TagValues{Values: cmd.Using.Tags, Set: a.pos}}
+		o := catalog.Object{
+			Kind:   catalog.ObjectChild,
+			Name:   cmd.Name,
+			TTL:    a.initialTTL(cmd.Using.TTLDays),
+			Values: catalog.TagValues{Values: cmd.Using.Tags, Set: a.pos},
+		}
 		return a.createTable(&o, stable, cmd.IfNotExists)
 	case op.Trash:
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.trash(cmd) })
@@ -316,7 +339,8 @@ func (a *applier) applyOp(cmd op.Op) Outcome {
 }
 
 // ErrSkipsDiffer stops a replica that has skipped other entries than its leader; see vnode/skip.go.
-var ErrSkipsDiffer = errors.New("this replica and the master that wrote the entry have not skipped the same entries, so their rows may differ")
+var ErrSkipsDiffer = errors.New(
+	"this replica and the master that wrote the entry have not skipped the same entries, so their rows may differ")
 
 // skip treats an entry as empty. Pipes cannot read it either, so the outgoing streams resync.
 func (a *applier) skip(index id.Index) {

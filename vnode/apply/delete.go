@@ -37,7 +37,8 @@ func (a *applier) delete(cmd op.Delete) Outcome {
 
 // SharedRangeTombstones returns the shared range tombstones of a table.
 func (p *PipeState) SharedRangeTombstones(records store.Records, table catalog.ObjectID) catalog.RangeTombstones {
-	list, _ := catalog.ParseRangeTombstones(records.Get(catalog.ObjectKey(catalog.KeySharedRangeTombstones, table))) // Load has checked all records
+	// Load has checked all records.
+	list, _ := catalog.ParseRangeTombstones(records.Get(catalog.ObjectKey(catalog.KeySharedRangeTombstones, table)))
 	return slices.DeleteFunc(list, func(e catalog.RangeTombstone) bool { return !p.shares(e.Index) })
 }
 

@@ -114,7 +114,8 @@ func (a *applier) recordDrop(ident catalog.Identity, since hlc.Timestamp) hlc.Ti
 // at least its super table's generation, so a drop in an earlier super table of that name does not
 // cover it.
 func (a *applier) newIncarnation(ident catalog.Identity, stable *catalog.Stable) catalog.Incarnation {
-	lastDrop := catalog.DropRecordOf(a.state.store.Records(), ident).TableTombstone // even if it is no longer shared: generations do not repeat
+	// The last drop counts even if it is no longer shared: generations do not repeat.
+	lastDrop := catalog.DropRecordOf(a.state.store.Records(), ident).TableTombstone
 	if stable != nil {
 		lastDrop.DroppedAt = max(lastDrop.DroppedAt, stable.Schema().Incarnation.Generation)
 	}

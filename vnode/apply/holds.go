@@ -42,12 +42,15 @@ func (a *applier) holdRows(cmd op.Delete, tables []*catalog.Table) {
 	if hold.From >= hold.To {
 		tables = nil
 	}
+
+	// Without a grace period there is nothing for UNDELETE to restore, so the tombstones are final at once.
 	if cmd.Grace == (catalog.Grace{}) {
 		for _, t := range tables {
 			a.addFinal(t, catalog.RangeTombstones{hold.Tombstone()})
 		}
 		return
 	}
+
 	s := a.state.store
 	key := catalog.DeletionKey{Owner: a.state.objectNamed(cmd.Table), ID: hold.ID}
 	for !cmd.Stable && s.Records().Get(key.Bytes()) != nil { // another DELETE had the same time
@@ -55,7 +58,14 @@ func (a *applier) holdRows(cmd op.Delete, tables []*catalog.Table) {
 	}
 	hold.ID = key.ID
 	before, _ := catalog.FindDeletion(s.Records(), key) // a large DELETE takes several entries
-	a.putDeletion(catalog.Deletion{DeletionKey: key, Until: cmd.Grace.Until, HLCTime: a.version.HLCTime, Text: cmd.Text, Incomplete: before.Incomplete})
+	a.putDeletion(catalog.Deletion{
+		DeletionKey: key,
+		Until:       cmd.Grace.Until,
+		HLCTime:     a.version.HLCTime,
+		Text:        cmd.Text,
+		Incomplete:  before.Incomplete,
+	})
+
 	for _, t := range tables {
 		for _, series := range catalog.AppendSeries(nil, s.Records(), t.ID) {
 			h := catalog.HoldsOf(s.Records(), series)
@@ -84,11 +94,13 @@ func (a *applier) holdDelivered(t *catalog.Table, tombstones catalog.RangeTombst
 	if len(tombstones) == 0 {
 		return
 	}
+
 	s := a.state.store
 	if len(tombstones)+len(catalog.RangeTombstonesOf(s.Records(), store.Series(t.ID))) > maxFinalTombstones {
 		a.addFinal(t, tombstones)
 		return
 	}
+
 	held, final := newestTombstones(tombstones, maxDeliveredHolds)
 	holds := make([]catalog.Hold, len(held))
 	for i, e := range held {
@@ -101,6 +113,7 @@ func (a *applier) holdDelivered(t *catalog.Table, tombstones catalog.RangeTombst
 			Text: cmp.Or(before.Text, "(from another cluster)"), Incomplete: before.Incomplete, Delivered: true,
 		})
 	}
+
 	for _, series := range catalog.AppendSeries(nil, s.Records(), t.ID) {
 		h := catalog.HoldsOf(s.Records(), series)
 		for _, hold := range holds {
@@ -339,7 +352,9 @@ func (v *LiveView) Deletions(name string) (list []Deletion) {
 
 // OpenHeld opens the rows of the tables among ids that UNDELETE can restore: the visible ones, and the
 // dropped ones that were created again. It reports the latter in dropped. The caller closes the store.View.
-func (v *LiveView) OpenHeld(ids []catalog.ObjectID) (tables map[catalog.ObjectID]*catalog.Table, dropped map[catalog.ObjectID]bool, _ *store.View) {
+func (v *LiveView) OpenHeld(
+	ids []catalog.ObjectID,
+) (tables map[catalog.ObjectID]*catalog.Table, dropped map[catalog.ObjectID]bool, _ *store.View) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	tables = map[catalog.ObjectID]*catalog.Table{}

@@ -52,7 +52,8 @@ func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 	case cmd.Grace == 0:
 		keepOnDisk = cmd.Keep
 	case cmd.Keep < oldKeep:
-		expiry.GraceEnd = max(expiry.GraceEnd, max(cmd.Wall, a.applied.RetentionTime)+hlc.Timestamp(cmd.Grace)) // the leader's clock may be behind
+		// The leader's clock may be behind.
+		expiry.GraceEnd = max(expiry.GraceEnd, max(cmd.Wall, a.applied.RetentionTime)+hlc.Timestamp(cmd.Grace))
 	}
 	// Use the earlier of RetentionTime and the leader's clock, so one wrong clock cannot expire rows.
 	now := min(cmp.Or(a.applied.RetentionTime, cmd.Wall), cmd.Wall)
@@ -76,7 +77,11 @@ func (a *applier) markExpiredGarbage() {
 func (a *applier) reopenExpiredRange() {
 	expiry := &a.applied.Expiry
 	upTo := block.Version{HLCTime: max(a.applied.HLCTime, a.version.HLCTime), Origin: math.MaxUint64}
-	expiry.Tombstones = expiry.Tombstones.With(catalog.RangeTombstone{Range: block.Range{From: math.MinInt64, To: expiry.StoredFrom}, UpTo: upTo, Index: a.index()})
+	expiry.Tombstones = expiry.Tombstones.With(catalog.RangeTombstone{
+		Range: block.Range{From: math.MinInt64, To: expiry.StoredFrom},
+		UpTo:  upTo,
+		Index: a.index(),
+	})
 	a.changeDays(math.MinInt64, expiry.StoredFrom)
 	expiry.OldestRow, expiry.StoredFrom = max(expiry.OldestRow, expiry.StoredFrom), math.MinInt64
 	a.forceResync() // pipes refill the range

@@ -107,7 +107,13 @@ func (a *applier) createRemoteTable(remote *op.TableState) {
 	a.pos++ // allocate the table's ID
 	schema := *a.withRetirements(remote.Identity(), remote.Def.Schema, incarnation)
 	schema.Changed = a.pos
-	o := catalog.Object{Name: remote.Name, Created: remote.Created.HLCTime, TTL: remote.TTL, Schema: &schema, History: catalog.History{Origin: remote.Created.Origin, Incarnation: remote.Incarnation}}
+	o := catalog.Object{
+		Name:    remote.Name,
+		Created: remote.Created.HLCTime,
+		TTL:     remote.TTL,
+		Schema:  &schema,
+		History: catalog.History{Origin: remote.Created.Origin, Incarnation: remote.Incarnation},
+	}
 	t := catalog.NewTable(a.pos, &o, stable)
 	if stable != nil {
 		tags := make([]op.TagState, len(stable.Schema().Tags()))

@@ -122,7 +122,8 @@ func (v *LiveView) planMergeLocked(p TablePlan, remote *op.TableState, at catalo
 	}
 	p.Work += op.ValueBytes * len(known)
 	if p.Tombstones != nil && len(known)+len(p.Tombstones) > MaxDeliveredTombstones {
-		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", fault.ErrTooLarge, remote.Name, MaxDeliveredTombstones)
+		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them",
+			fault.ErrTooLarge, remote.Name, MaxDeliveredTombstones)
 	}
 	if p.changesRecord(remote) || p.Tombstones != nil {
 		p.Step = StepMerge

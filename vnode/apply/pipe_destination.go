@@ -59,6 +59,7 @@ func (d *Destination) Frozen() *catalog.Table {
 func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
+
 	destinations := make([]Destination, len(batch.Tables))
 	var toCompare []*catalog.Table // the tables that the view must cover
 	anyDrops := catalog.HasRecords(v.store.Records(), catalog.KeyTableTombstone)
@@ -66,6 +67,7 @@ func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts
 	if err := v.matchStablesLocked(batch, conversions, dropUnseen); err != nil {
 		return nil, nil, err
 	}
+
 	for i := range batch.Tables {
 		remote := &batch.Tables[i]
 		local, conversion := v.catalog.Table(remote.Name), conversions[remote.Def]
@@ -74,6 +76,7 @@ func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts
 		if droppedAtSource || parentDropped {
 			continue
 		}
+
 		if local == nil || local.Identity() != remote.Identity() {
 			local = nil
 		}
@@ -81,6 +84,7 @@ func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts
 		if anyDrops {
 			lastDrop = v.tableTombstoneLocked(remote.Identity())
 		}
+
 		// The table is missing here, or was created at another time. Skip it if a DROP covers it. Otherwise
 		// its definition must have been merged, or the source has to send it.
 		if local == nil || local.Incarnation != remote.Incarnation {
@@ -91,16 +95,19 @@ func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts
 				return nil, nil, fault.ErrUndescribed
 			}
 		}
+
 		if conversion == nil { // a plain table
 			if p, err := v.planTableLocked(remote, v.Applied()); err != nil || p.Step != StepNone {
 				return nil, nil, fault.ErrStaleDelivery
 			}
 			conversion = &Conversion{Remote: remote.Def.Schema, Local: local.Schema()}
 		}
+
 		dest := &destinations[i]
 		// If the tombstone here adds anything to the source's, the source has not seen a DROP or UNDROP.
 		tableDropUnseen := lastDrop.Merge(remote.TableTombstone) != remote.TableTombstone
 		*dest = Destination{Table: local, Schema: local.Schema(), From: conversion, DropUnseen: dropUnseen[remote.Def] || tableDropUnseen}
+
 		// A conflict needs a local write that is as new as some delivered row. Zero means unknown.
 		if written := cmp.Or(local.NewestWrite, math.MaxUint64); written >= batch.Oldest && detectConflicts {
 			dest.NewestWrite = written
@@ -109,6 +116,7 @@ func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts
 			toCompare = append(toCompare, local)
 		}
 	}
+
 	if len(toCompare) == 0 && !resync {
 		return destinations, nil, nil
 	}
@@ -117,7 +125,9 @@ func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts
 
 // matchStablesLocked adds each super table of the batch that is visible here to conversions, and also
 // to dropUnseen if the source has not seen its last drop.
-func (v *LiveView) matchStablesLocked(batch *op.PipeBatch, conversions map[*op.SchemaDef]*Conversion, dropUnseen map[*op.SchemaDef]bool) error {
+func (v *LiveView) matchStablesLocked(
+	batch *op.PipeBatch, conversions map[*op.SchemaDef]*Conversion, dropUnseen map[*op.SchemaDef]bool,
+) error {
 	for _, def := range batch.Schemas {
 		if def.Name == "" { // the schema of a plain table
 			continue

@@ -53,7 +53,8 @@ func readStreamCheckpoints(records store.Records) (map[op.StreamID]op.StreamChec
 func (a *applier) resetStreamCheckpoints(except id.Cluster) {
 	s, exceptPrefix := a.state.store, binary.AppendUvarint([]byte{catalog.KeyStreamCheckpoint}, uint64(except))
 	var keys [][]byte
-	_ = s.Records().Walk([]byte{catalog.KeyStreamCheckpoint}, func(key, _ []byte) error { keys = append(keys, key); return nil }) // only the callback can fail
+	// Only the callback can fail.
+	_ = s.Records().Walk([]byte{catalog.KeyStreamCheckpoint}, func(key, _ []byte) error { keys = append(keys, key); return nil })
 	count := uint64(a.version.HLCTime)
 	if len(keys) >= maxStreamCheckpoints {
 		for _, key := range keys {
@@ -90,6 +91,7 @@ func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 	if err := d.End(); err != nil || stale {
 		return Outcome{Fault: fault.StaleDelivery}, err
 	}
+
 	for b := (op.PipedBlock{}); op.DecodePipedBlock(&blocks, &b); tables = tables[1:] {
 		if err := a.putPiped(tables[0], &b); err != nil {
 			return Outcome{}, err
@@ -98,6 +100,7 @@ func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 	if blocks.Err() != nil {
 		return Outcome{}, blocks.Err()
 	}
+
 	// The first delivery of a stream makes the streams of all other clusters resync. Suppose that
 	// cluster A sends to B, and both send here. B does not forward A's rows, because A sends them itself.
 	// But A may have removed rows since it sent them to B, and only a resync with B supplies those.

@@ -157,7 +157,8 @@ func (a *applier) markUnstored(kind op.Kind, statement int) {
 // deleteUnstored deletes the catalog.KeyUnstored records of the entries up to and including upTo.
 func (a *applier) deleteUnstored(upTo id.Index) {
 	var gone []catalog.ObjectID
-	_ = catalog.WalkObjects(a.state.store.Records(), []byte{catalog.KeyUnstored}, func(at catalog.ObjectID, _ []byte) error { // scan.ErrStop only stops the walk
+	// The only error is scan.ErrStop, which stops the walk.
+	_ = catalog.WalkObjects(a.state.store.Records(), []byte{catalog.KeyUnstored}, func(at catalog.ObjectID, _ []byte) error {
 		if dedup.Position(at).Index() > upTo {
 			return scan.ErrStop
 		}

@@ -41,7 +41,9 @@ const pipeStateVersion = 2
 
 func (p *PipeState) append(dst []byte) []byte {
 	dst = unpack.AppendBool(append(dst, pipeStateVersion), p.HasOutgoing)
-	for _, n := range [...]uint64{uint64(p.sharedFrom), uint64(p.LastDataIndex), uint64(p.ResyncBefore), uint64(p.Unstored), p.initialCount, uint64(p.DataLossAt)} {
+	for _, n := range [...]uint64{
+		uint64(p.sharedFrom), uint64(p.LastDataIndex), uint64(p.ResyncBefore), uint64(p.Unstored), p.initialCount, uint64(p.DataLossAt),
+	} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	for _, pin := range p.Pins {
@@ -56,10 +58,21 @@ func parsePipeState(src []byte) (PipeState, error) {
 	}
 	d := unpack.Checked(src)
 	d.Fail(unpack.CheckVersion("pipe state record", d.Byte(), pipeStateVersion))
-	p := PipeState{Used: true, HasOutgoing: d.Byte() != 0, sharedFrom: id.Index(d.Uvarint()), LastDataIndex: id.Index(d.Uvarint()), ResyncBefore: id.Index(d.Uvarint())}
+	p := PipeState{
+		Used:          true,
+		HasOutgoing:   d.Byte() != 0,
+		sharedFrom:    id.Index(d.Uvarint()),
+		LastDataIndex: id.Index(d.Uvarint()),
+		ResyncBefore:  id.Index(d.Uvarint()),
+	}
 	p.Unstored, p.initialCount, p.DataLossAt = int(d.Uvarint()), d.Uvarint(), hlc.Timestamp(d.Uvarint())
 	for len(d.Rest()) > 0 {
-		p.Pins = append(p.Pins, RetentionPin{Pipe: d.Uvarint(), ResyncStart: op.DecodePosition(&d), Confirmed: op.DecodePosition(&d), RetainAfter: id.Index(d.Uvarint())})
+		p.Pins = append(p.Pins, RetentionPin{
+			Pipe:        d.Uvarint(),
+			ResyncStart: op.DecodePosition(&d),
+			Confirmed:   op.DecodePosition(&d),
+			RetainAfter: id.Index(d.Uvarint()),
+		})
 	}
 	return p, d.End()
 }

@@ -77,7 +77,12 @@ func (r *RollupState) append(dst []byte) []byte {
 func parseRollupState(record []byte) (*RollupState, error) {
 	d := unpack.Checked(record)
 	d.Fail(unpack.CheckVersion("rollup record", d.Byte(), rollupVersion))
-	r := &RollupState{RollupSource: op.DecodeRollupSource(&d), Marked: decodeChanged(&d), Taken: decodeChanged(&d), Pass: id.Index(d.Uvarint())}
+	r := &RollupState{
+		RollupSource: op.DecodeRollupSource(&d),
+		Marked:       decodeChanged(&d),
+		Taken:        decodeChanged(&d),
+		Pass:         id.Index(d.Uvarint()),
+	}
 	return r, d.End()
 }
 
@@ -201,6 +206,7 @@ func (a *applier) stepRollup(d *unpack.Reader) (Outcome, error) {
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
+
 	all := &a.state.rollups
 	i := all.indexOf(step.RollupSource)
 	switch step.Action {
@@ -216,15 +222,20 @@ func (a *applier) stepRollup(d *unpack.Reader) (Outcome, error) {
 		all.reindex()
 		return Outcome{}, nil
 	}
+
+	// Only the pass that began last may finish. An earlier pass would clear changes from Taken that it has not
+	// computed.
 	if i < 0 || step.Action == op.RollupFinish && step.Pass != all.all[i].Pass {
 		return Outcome{Fault: fault.Fenced}, nil
 	}
+
 	r := all.all[i]
 	r.dirty = true
 	if step.Action == op.RollupFinish {
 		r.Taken = Changed{Rows: step.Rest}
 		return Outcome{}, nil
 	}
+
 	r.Taken = r.Taken.Union(r.Marked)
 	r.Marked = Changed{}
 	r.Pass = a.index()

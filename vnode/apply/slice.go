@@ -19,7 +19,8 @@ import (
 // objectsFrom yields the IDs of the objects that have a record, in ascending order.
 func objectsFrom(records store.Records, first catalog.ObjectID) iter.Seq[catalog.ObjectID] {
 	return func(yield func(catalog.ObjectID) bool) {
-		_ = records.WalkFrom(catalog.ObjectKey(catalog.KeyObject, first), []byte{catalog.KeyObject}, func(key, _ []byte) error { // the only error is scan.ErrStop
+		// The only error is scan.ErrStop.
+		_ = records.WalkFrom(catalog.ObjectKey(catalog.KeyObject, first), []byte{catalog.KeyObject}, func(key, _ []byte) error {
 			d := unpack.Checked(key[1:])
 			if !yield(catalog.ObjectID(d.BigUint64())) {
 				return scan.ErrStop

@@ -53,7 +53,13 @@ func loadSplit(records store.Records) (*splitState, error) {
 	return s, records.Walk([]byte{catalog.KeySplit}, func(_, record []byte) error {
 		d := unpack.Checked(record)
 		d.Fail(unpack.CheckVersion("split record", d.Byte(), splitVersion))
-		*s = splitState{sealRound: d.Uvarint(), sealed: d.Byte() != 0, catalogToken: op.DecodeFencingToken(&d), catalogPos: catalog.ObjectID(d.Uvarint()), closedRound: d.Uvarint()}
+		*s = splitState{
+			sealRound:    d.Uvarint(),
+			sealed:       d.Byte() != 0,
+			catalogToken: op.DecodeFencingToken(&d),
+			catalogPos:   catalog.ObjectID(d.Uvarint()),
+			closedRound:  d.Uvarint(),
+		}
 		return d.End()
 	})
 }
@@ -102,6 +108,7 @@ func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
+
 	s := *a.state.split.Load()
 	switch {
 	case in.FencingToken == s.catalogToken: // a duplicate
@@ -109,6 +116,7 @@ func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 	case !s.admits(in.FencingToken):
 		return Outcome{Fault: fault.StaleBatch}, nil
 	}
+
 	for _, of := range in.Remove {
 		a.removeAdopted(of)
 	}
@@ -120,10 +128,12 @@ func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 		}
 		a.adopt(a.pos+1+catalog.ObjectID(i), o, stables[o.Stable])
 	}
+
 	// Later writes must win over all of the sender's data, and rows must expire as they do there.
 	a.applied.HLCTime = max(a.applied.HLCTime, in.HLCTime)
 	a.applied.RetentionTime = cmp.Or(in.RetentionTime, a.applied.RetentionTime)
 	a.adoptExpiry(in.Expiry)
+
 	s.catalogToken, s.catalogPos = in.FencingToken, a.pos
 	if in.Closes {
 		s.closedRound = in.Round

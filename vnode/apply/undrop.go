@@ -57,7 +57,8 @@ func (a *applier) undropStable(t *catalog.Trashed, incarnation catalog.Incarnati
 	}
 	drops := a.dropsUnder(s)
 	for _, child := range a.childrenCoveredByDrops(s, drops) {
-		if lastDrop := a.state.tableTombstoneLocked(child.Identity()); lastDrop.TableSince > max(child.Since, trashedAt) { // a later table of that name was dropped
+		if lastDrop := a.state.tableTombstoneLocked(child.Identity()); lastDrop.TableSince > max(child.Since, trashedAt) {
+			// A later table of that name was dropped.
 			a.restoreTable(child, a.undropIncarnation(child.Identity(), s, child.Incarnation, true))
 		} else {
 			a.trashTable(child, t.Grace, lastDrop.DroppedAt)
@@ -90,7 +91,9 @@ func (a *applier) restoreUndroppedChild(ident catalog.Identity, lastDrop catalog
 // undropIncarnation returns the incarnation that UNDROP gives a table. After a local drop no other
 // cluster has a copy in its trash, so for them the table is a new one. After the shared drop of a
 // child, it also adds the UNDROP to the drop record.
-func (a *applier) undropIncarnation(ident catalog.Identity, parent *catalog.Stable, old catalog.Incarnation, shared bool) catalog.Incarnation {
+func (a *applier) undropIncarnation(
+	ident catalog.Identity, parent *catalog.Stable, old catalog.Incarnation, shared bool,
+) catalog.Incarnation {
 	next := a.newIncarnation(ident, parent)
 	next.Since = max(next.Since, old.Since) // a later DROP must cover the copies of a cluster whose clock is ahead
 	if shared {

@@ -116,6 +116,7 @@ func ParseHeader(src []byte) (Header, error) {
 	if h.OneRow && h.HasRowVersions { // never written: the format has no field for the version
 		return Header{}, unpack.Corruptf("compacted block in the one-row format")
 	}
+
 	schema := d.Uvarint()
 	h.SchemaVersion = uint32(schema)
 	if h.Sparse = flags&formatSparse != 0; h.Sparse {
@@ -137,9 +138,11 @@ func ParseHeader(src []byte) (Header, error) {
 			h.versionsBytes = decodeSize(&d)
 		}
 	}
+
 	if d.Err() == nil && (h.Last < h.First || schema == 0 || schema > 1<<31) {
 		return Header{}, unpack.Corruptf("invalid block header: schema version %d, timestamps %d to %d", schema, h.First, h.Last)
 	}
+
 	if h.Compact {
 		h.leading = d.Next(h.timesBytes + h.versionsBytes)
 	}
@@ -220,6 +223,7 @@ func (dir *directory) parseEntries(h *Header, columns []sql.Column, count int, n
 	if n := d.Uvarint(); n != uint64(len(columns)) {
 		return unpack.Corruptf("block has %d columns, but its schema has %d", n, len(columns))
 	}
+
 	if cap(dir.columns) < len(columns) {
 		dir.columns = make([]ColumnHeader, len(columns))
 	}
@@ -238,6 +242,7 @@ func (dir *directory) parseEntries(h *Header, columns []sql.Column, count int, n
 				d.Invalid("more NULLs than rows")
 			}
 		}
+
 		if c.HasAggregates && !needAggregates && columns[i].Type.Storage() == sql.StoreInts {
 			d.Next(intAggregateBytes(d.Rest()))
 		} else if c.HasAggregates {

@@ -24,6 +24,7 @@ func Boundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
 	if rows.Len() == 0 {
 		return boundaries
 	}
+
 	fixed := minRowBytes(columns - len(rows.Columns)) // the raw size of a row without its texts
 	var texts []*sql.Values
 	for i := range rows.Columns {
@@ -33,9 +34,12 @@ func Boundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
 			fixed += 9 // 8 bytes for the number, and 1 for its NULL flag
 		}
 	}
-	if n := rows.Len(); len(texts) == 0 && n <= TargetRows && n*fixed <= TargetBytes && rows.Timestamps[n-1]-rows.Timestamps[0] <= maxSpan {
+
+	if n := rows.Len(); len(texts) == 0 && n <= TargetRows && n*fixed <= TargetBytes &&
+		rows.Timestamps[n-1]-rows.Timestamps[0] <= maxSpan {
 		return append(boundaries, n) // the usual case: all rows fit into one block
 	}
+
 	start, size := 0, 0
 	for i, ts := range rows.Timestamps {
 		more := fixed

@@ -81,7 +81,9 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 
 // DecodeRange is a faster Decode for a caller that needs only the values in span, which must overlap
 // the block. They become rows [lo, hi) of dst. The other rows of dst and the versions are unspecified.
-func (dec *Decoder) DecodeRange(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection, span Range) (lo, hi int, err error) {
+func (dec *Decoder) DecodeRange(
+	dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection, span Range,
+) (lo, hi int, err error) {
 	lastRowOnly := span.From == h.Last
 	if err := dec.begin(dst, versions, h, columns, lastRowOnly); err != nil {
 		return 0, 0, err
@@ -226,6 +228,7 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 		v.AppendNulls(rows)
 		return d.End()
 	}
+
 	if c.Nulls > 0 {
 		for i, octet := range d.Next((rows + 7) / 8) {
 			if octet == 0 {
@@ -241,11 +244,13 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 			d.Invalid("NULL count does not match the column directory")
 		}
 	}
+
 	nonNull := rows - c.Nulls
 	if nonNull == 0 || d.Err() != nil {
 		d.Invalid("no values")
 		return d.Err()
 	}
+
 	need = rowRange{max(need.lo-c.Nulls, 0), min(need.hi, nonNull)} // NULLs are not stored
 	switch stored.Storage() {
 	case sql.StoreInts:
@@ -307,6 +312,7 @@ func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bo
 		d.Invalid("bad decimal")
 		return
 	}
+
 	scaled := Resize(dec.ints, len(dst))
 	dec.ints = scaled
 	if flags&decimalDeltas != 0 {
@@ -317,6 +323,7 @@ func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bo
 	if d.Err() != nil {
 		return
 	}
+
 	p, out := powersOfTen[digits], dst[need.lo:need.hi]
 	scaled = scaled[need.lo:need.hi]
 	switch {
@@ -333,6 +340,7 @@ func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bo
 			out[i] = float64(n) / p
 		}
 	}
+
 	if flags&hasExceptions == 0 {
 		return
 	}
@@ -375,6 +383,7 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint
 		d.Invalid("unknown text codec")
 		return
 	}
+
 	next := 0
 	for i := range rows {
 		var text []byte
@@ -394,6 +403,7 @@ func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *sql.Values, rows, nonN
 	}
 	indexes := dec.ints[:nonNull]
 	dec.decodeInts(d, indexes)
+
 	codes := alloc.Extend(v.Memory, &v.Codes, rows)
 	for row := 0; row < rows; {
 		if v.Nulls.Get(row) {
@@ -402,6 +412,7 @@ func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *sql.Values, rows, nonN
 			row++
 			continue
 		}
+
 		index, n := indexes[0], 0 // the next n rows have this index
 		for n < len(indexes) && indexes[n] == index && !v.Nulls.Get(row+n) {
 			codes[row+n] = uint8(index)
@@ -415,6 +426,7 @@ func (dec *Decoder) decodeDictionary(d *unpack.Reader, v *sql.Values, rows, nonN
 		dec.expandedBytes += n * len(texts[index])
 		indexes, row = indexes[n:], row+n
 	}
+
 	if len(texts) > math.MaxUint8 { // the format allows that, although no encoder writes it
 		v.Codes = v.Codes[:0]
 	}
@@ -432,12 +444,14 @@ func DecodeOneRow(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql
 	if h.nulls {
 		nulls = d.Next((len(columns) + 7) / 8)
 	}
+
 	for j, blockColumn := range want.From {
 		if blockColumn < 0 || hasBit(absent, blockColumn) {
 			dst.Columns[j].AppendNull()
 			clear(versions.EnsureCells(j, 1))
 		}
 	}
+
 	for blockColumn, c := range columns {
 		into := want.To[blockColumn]
 		if hasBit(absent, blockColumn) {

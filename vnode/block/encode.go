@@ -54,6 +54,7 @@ func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to 
 	if to-from == 1 && !hasRowVersions && len(versions.Cells) == 0 {
 		return AppendOneRow(dst, p, columns, from, schema)
 	}
+
 	n, rows := to-from, p.Rows
 	e.directory = binary.AppendUvarint(e.directory[:0], uint64(columns))
 	times := rows.Timestamps[from:to]
@@ -63,6 +64,7 @@ func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to 
 		e.bodies = e.appendRowVersions(e.bodies, versions)
 	}
 	versionsBytes := len(e.bodies) - timesBytes
+
 	next := 0
 	for i := range rows.Columns {
 		e.appendAbsent(p.schemaIndex(i)-next, n)
@@ -70,11 +72,13 @@ func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to 
 		e.appendValues(&rows.Columns[i], from, to, versions, i)
 	}
 	e.appendAbsent(columns-next, n)
+
 	h := Header{
 		SchemaVersion: schema, Rows: n, First: times[0], Last: times[n-1], timesBytes: timesBytes, versionsBytes: versionsBytes,
 		Partial: p.isPartial(columns) || len(versions.Cells) > 0, HasRowVersions: hasRowVersions, Compact: e.Compact,
 	}
 	dst = h.append(dst)
+
 	leading := 0 // the bytes that precede the directory
 	if e.Compact {
 		leading = timesBytes + versionsBytes
@@ -119,12 +123,14 @@ func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersion
 		e.appendAbsent(1, nulls)
 		return
 	}
+
 	if len(cellVersions) > 0 {
 		e.bodies = e.appendCellVersions(e.bodies, versions, j)
 	}
 	if nulls > 0 && nulls < to-from {
 		e.bodies = appendNulls(e.bodies, v.Nulls, from, to)
 	}
+
 	codecAt := len(e.directory)
 	e.directory = append(e.directory, 0)
 	var codec byte
@@ -141,6 +147,7 @@ func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersion
 	default:
 		codec = e.appendTextColumn(v, from, to)
 	}
+
 	if len(cellVersions) > 0 {
 		codec |= columnHasCellVersions
 	}
@@ -265,6 +272,7 @@ func (e *Encoder) appendDecimals(values []float64, isFloat32 bool) bool {
 			digits = n
 		}
 	}
+
 	scaled := Resize(e.ints, len(values))
 	e.ints = scaled
 	var exceptions []int
@@ -285,18 +293,22 @@ func (e *Encoder) appendDecimals(values []float64, isFloat32 bool) bool {
 				return false
 			}
 			scaled[at] = 0
+			// Repeat the previous value as the placeholder: a zero could widen the range of the values to be
+			// packed.
 			if at > 0 {
 				scaled[at] = scaled[at-1]
 			}
 			at++
 		}
 	}
+
 	flagsAt := len(e.bodies)
 	e.bodies = append(e.bodies, byte(digits))
 	low, high := minMax(scaled)
 	if e.appendIntsOrDeltas(scaled, low, high) == codecDeltas {
 		e.bodies[flagsAt] |= decimalDeltas
 	}
+
 	if len(exceptions) > 0 {
 		e.bodies[flagsAt] |= hasExceptions
 	} else {
@@ -365,6 +377,7 @@ func (e *Encoder) appendDictionary(v *sql.Values, from, to int) bool {
 		e.dictIndex = make(map[string]int64)
 	}
 	clear(e.dictIndex)
+
 	var distinct []string
 	codes := e.deltas[:0]
 	for i := from; i < to; i++ {
@@ -385,6 +398,7 @@ func (e *Encoder) appendDictionary(v *sql.Values, from, to int) bool {
 		codes = append(codes, code)
 	}
 	e.deltas = codes
+
 	e.bodies = binary.AppendUvarint(e.bodies, uint64(len(distinct)))
 	for _, text := range distinct {
 		e.bodies = unpack.AppendPrefixed(e.bodies, text)
@@ -399,6 +413,7 @@ func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []
 	dst = append(dst, formatComplete|flagOneRow)
 	dst = binary.AppendUvarint(dst, uint64(schema))
 	dst = binary.AppendVarint(dst, rows.Timestamps[row])
+
 	if p.isPartial(columns) {
 		dst[start] = formatPartial | flagOneRow
 		dst = p.appendColumnBitmap(dst, columns, func(*sql.Values) bool { return true }) // the absent columns
@@ -411,6 +426,7 @@ func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []
 		dst[start] |= flagNulls
 		dst = p.appendColumnBitmap(dst, columns, func(c *sql.Values) bool { return !c.Nulls.Get(row) })
 	}
+
 	for i := range rows.Columns {
 		c := &rows.Columns[i]
 		if c.Nulls.Get(row) {

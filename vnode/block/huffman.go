@@ -199,11 +199,13 @@ func (dec *Decoder) decodeHuffman(d *unpack.Reader, dst []int64, need rowRange) 
 	if d.Err() != nil {
 		return
 	}
+
 	symbols, err := dec.decodeSymbols(codes, len(dst))
 	if err != nil || len(symbols) != len(dst) {
 		d.Invalid("invalid Huffman code")
 		return
 	}
+
 	if widest == 0 {
 		out := dst[need.lo:need.hi]
 		for i, bin := range symbols[need.lo:need.hi] {
@@ -211,6 +213,8 @@ func (dec *Decoder) decodeHuffman(d *unpack.Reader, dst []int64, need rowRange) 
 		}
 		return
 	}
+
+	// The offsets vary in width, so they can only be read from the first row on.
 	r := bitReader{src: offsets}
 	for i, bin := range symbols[:need.hi] {
 		dst[i] = lows[bin] + int64(r.get(int(widths[bin])))

@@ -54,6 +54,7 @@ func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []b
 	if width > maxPackedWidth {
 		width, exceptions = 64, 0
 	}
+
 	flags := byte(width)
 	if exceptions > 0 {
 		flags |= hasExceptions
@@ -64,6 +65,7 @@ func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []b
 	if exceptions == 0 {
 		return dst
 	}
+
 	dst = binary.AppendUvarint(dst, uint64(exceptions))
 	before := 0
 	for i, v := range values {
@@ -291,11 +293,13 @@ func unpackInts(dst []int64, src []byte, base int64, width int) {
 		}
 		return
 	}
+
 	mask := uint64(1)<<width - 1 // all bits if width is 64
 	i := 0
 	if width <= maxNarrowWidth {
 		i = unpackNarrow(dst, src, base, uint(width))
 	}
+
 	at := i * width
 	// Each load reads 8 bytes, so the last values need the padded copy below.
 	for end := len(src) - 8; i < len(dst) && at>>3 <= end; i++ {
@@ -306,6 +310,7 @@ func unpackInts(dst []int64, src []byte, base int64, width int) {
 	if i == len(dst) {
 		return
 	}
+
 	var tail [16]byte
 	start := at >> 3
 	copy(tail[:], src[start:])

@@ -149,12 +149,14 @@ func appendRowValues(columns []sql.Values, flags byte, body []byte) bool {
 		return false
 	}
 	nulls, body := body[:nullBytes], body[nullBytes:]
+
 	for i := range columns {
 		c := &columns[i]
 		if hasBit(nulls, i) {
 			c.AppendNull()
 			continue
 		}
+
 		storage, digits := c.Type.Storage(), 0
 		if storage == sql.StoreFloats && len(body) > 0 {
 			digits, body = int(body[0]), body[1:]
@@ -164,6 +166,7 @@ func appendRowValues(columns []sql.Values, flags byte, body []byte) bool {
 			body = body[8:]
 			continue
 		}
+
 		x, n := binary.Uvarint(body) // an integer, a scaled decimal or the length of a text
 		if n <= 0 || digits >= len(powersOfTen) {
 			return false

@@ -86,7 +86,8 @@ func (dec *Decoder) measureParsed(h *Header) (size store.DecodedSize, err error)
 		}
 	}
 	if text > budget {
-		return size, fmt.Errorf("%w: a block of %d rows and %d columns decodes to more than %d KiB", fault.ErrTooLarge, h.Rows, len(columns), MaxBytes>>10)
+		return size, fmt.Errorf("%w: a block of %d rows and %d columns decodes to more than %d KiB",
+			fault.ErrTooLarge, h.Rows, len(columns), MaxBytes>>10)
 	}
 	return store.DecodedSize{Bytes: total + text, TextBytes: text}, nil
 }
@@ -109,6 +110,7 @@ func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err e
 	if rows < AggregateRows {
 		return 0, unpack.Corruptf("dictionary in a block of %d rows", rows)
 	}
+
 	d := unpack.Checked(c.body)
 	dec.ints = Resize(dec.ints, rows)
 	if c.hasCellVersions {
@@ -119,10 +121,12 @@ func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err e
 	if c.Nulls > 0 {
 		d.Next((rows + 7) / 8) // skip the bitmap, one bit per row
 	}
+
 	dec.texts = Resize(dec.texts, d.ListLen(1))
 	for i := range dec.texts {
 		dec.texts[i] = d.Prefixed()
 	}
+
 	indexes := dec.ints[:rows-c.Nulls]
 	dec.decodeInts(&d, indexes)
 	for _, n := range indexes {

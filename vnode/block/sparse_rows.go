@@ -60,11 +60,13 @@ func selectColumns(indexOf func(name string) int, rows *sql.Rows) (SparseRows, e
 	if usable {
 		return SparseRows{Rows: rows, Indexes: indexes}, nil
 	}
+
 	order := make([]int, len(indexes))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortFunc(order, func(a, b int) int { return indexes[a] - indexes[b] })
+
 	p := SparseRows{
 		Rows:    &sql.Rows{Timestamps: rows.Timestamps, Columns: make([]sql.Values, 0, len(order))},
 		Indexes: make([]int, 0, len(order)),
@@ -174,11 +176,14 @@ func (s *SparseRows) SortByTime() {
 	if ordered {
 		return
 	}
+
+	// Rows with equal timestamps keep their order, because the last of them must win.
 	order := make([]int, len(times))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortFunc(order, func(a, b int) int { return cmp.Or(cmp.Compare(times[a], times[b]), a-b) })
+
 	sorted := &sql.Rows{Timestamps: slices.Compact(slices.Sorted(slices.Values(times))), Columns: make([]sql.Values, len(s.Rows.Columns))}
 	for j := range sorted.Columns {
 		c, from := &sorted.Columns[j], &s.Rows.Columns[j]
@@ -216,6 +221,7 @@ func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 	if len(list) == 1 {
 		return list[0], nil
 	}
+
 	var schemaIndexes []int
 	rows, values := 0, 0
 	for i := range list {
@@ -229,6 +235,7 @@ func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 	}
 	slices.Sort(schemaIndexes)
 	schemaIndexes = slices.Compact(schemaIndexes)
+
 	columns := make([]sql.Column, len(schemaIndexes))
 	for i, at := range schemaIndexes {
 		columns[i] = schema[at]
@@ -236,6 +243,7 @@ func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 	if nulls := rows*len(schemaIndexes) - values; nulls > freeNulls+nullsPerValue*values {
 		return SparseRows{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", fault.ErrTooLarge, rows, len(schemaIndexes))
 	}
+
 	all, absent := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
 	for p := range list {
 		from := &list[p]

@@ -77,7 +77,9 @@ func (dec *Decoder) parseStandalone(data []byte, columns []sql.Column) (s Standa
 
 // DecodeStandalone returns the rows of an untrusted Standalone, the version of each, and its DecodedBytes.
 // columns excludes the timestamp. The caller must check the values and versions before it stores them.
-func (dec *Decoder) DecodeStandalone(data []byte, columns []sql.Column) (_ *sql.Rows, _ []hlc.Timestamp, _ []id.Cluster, decodedBytes int, _ error) {
+func (dec *Decoder) DecodeStandalone(
+	data []byte, columns []sql.Column,
+) (_ *sql.Rows, _ []hlc.Timestamp, _ []id.Cluster, decodedBytes int, _ error) {
 	s, h, v, err := dec.parseStandalone(data, columns)
 	if err != nil {
 		return nil, nil, nil, 0, err

@@ -181,10 +181,12 @@ func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp
 			newest, oldest, differ = newest.Max(v), min(oldest, v.HLCTime), true
 		}
 	}
+
 	part.All = newest
 	if differ { // keep a version for each row
 		part.hlcTimes, part.origins = rv.hlcTimes[lo:hi], rv.origins[lo:hi]
 	}
+
 	// Keep the versions of a column only if some value differs from its row.
 	for j, cells := range rv.Cells {
 		for row := lo; row < min(hi, len(cells)); row++ {

@@ -23,6 +23,7 @@ import (
 func (s *Schema) WithAlteration(x sql.Alteration) (*Schema, fault.Code) {
 	next := *s
 	next.Columns, next.tags = slices.Clone(s.Columns), slices.Clone(s.tags)
+
 	c := next.find(x.Column.Name, x.Tag)
 	refusal := fault.None
 	switch {
@@ -46,6 +47,7 @@ func (s *Schema) WithAlteration(x sql.Alteration) (*Schema, fault.Code) {
 	default:
 		refusal = fault.NotWider
 	}
+
 	if refusal == fault.None && !next.complete().withinLimits() {
 		refusal = fault.TableLimit
 	}

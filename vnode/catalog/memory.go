@@ -94,7 +94,8 @@ func AlterationBytes(x sql.Alteration) int64 {
 // record, so the sum over all records covers every way in which the catalog can grow.
 func RecordMemory(key, value []byte) int64 {
 	switch key[0] {
-	case KeyApplied, KeyDedup, KeyExecuted, KeySenderState, KeyPipeState, KeyStreamCheckpoint, KeySplit, KeyUnstored, KeyExpiryMark, KeyDayVersion:
+	case KeyApplied, KeyDedup, KeyExecuted, KeySenderState, KeyPipeState, KeyStreamCheckpoint,
+		KeySplit, KeyUnstored, KeyExpiryMark, KeyDayVersion:
 		return 0 // these have bounds of their own
 	case KeyObject:
 		if o, err := PeekObject(value); err == nil && o.Schema != nil {

@@ -170,6 +170,7 @@ func (s *Schema) withFields(fields []Field) *Schema {
 	next.tags = nil
 	next.droppedSlots = slices.Clone(s.droppedSlots)
 	next.Naming.later = nil
+
 	live := s.LiveColumns()
 	for i, f := range fields {
 		next.Naming.set(f.Name, f.Incarnation)
@@ -199,6 +200,7 @@ func (s *Schema) withFields(fields []Field) *Schema {
 			c.Column = f.Column
 		}
 	}
+
 	slices.Sort(next.droppedSlots)
 	return next.complete()
 }

@@ -242,6 +242,7 @@ func (list Retirements) resolve(fields []Field) []Field {
 	for i := range list {
 		byName[list[i].Name] = append(byName[list[i].Name], i)
 	}
+
 	fields, resolved := slices.Clone(fields), slices.Clone(fields)
 	for pass, totalSteps, again := 0, 0, len(list) > 0; again; pass++ {
 		again = false
@@ -255,6 +256,7 @@ func (list Retirements) resolve(fields []Field) []Field {
 			}
 			nameCounts[resolved[i].Name]++
 		}
+
 		for i, f := range resolved {
 			renamed := f.Name != "" && f.Name != fields[i].Name
 			if renamed && nameCounts[f.Name] > 1 {
@@ -296,7 +298,8 @@ func (list Retirements) withheld(f Field) bool {
 	first := sort.Search(len(list), func(i int) bool { return list[i].Next.Since >= f.Since })
 	end := sort.Search(len(list), func(i int) bool { return list[i].Next.Since > f.Since })
 	// Only a crafted list has many retirements with one timestamp.
-	return end-first > MaxClusters || slices.ContainsFunc(list[first:end], func(r Retirement) bool { return r.NewName != "" && r.NewName != f.Name })
+	return end-first > MaxClusters ||
+		slices.ContainsFunc(list[first:end], func(r Retirement) bool { return r.NewName != "" && r.NewName != f.Name })
 }
 
 // Append appends the encoding of r.

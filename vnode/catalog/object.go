@@ -155,6 +155,7 @@ func PeekObject(src []byte) (Object, error) {
 	if d.Err() == nil && v != objectVersion {
 		d.Fail(unpack.CheckVersion("table record", v, trashedVersion))
 	}
+
 	o := Object{Kind: d.Byte(), Created: hlc.Timestamp(d.BigUint64()), Name: borrowName(&d)}
 	if o.Kind&hasTTL != 0 {
 		o.Kind &^= hasTTL
@@ -163,6 +164,7 @@ func PeekObject(src []byte) (Object, error) {
 	if o.Kind != ObjectStable {
 		o.History = History{id.Cluster(d.Uvarint()), DecodeIncarnation(&d), hlc.Timestamp(d.Uvarint())}
 	}
+
 	switch o.Kind {
 	case ObjectStable:
 		o.Schema = DecodeSchema(&d)
@@ -175,8 +177,14 @@ func PeekObject(src []byte) (Object, error) {
 	default:
 		d.Invalid("unknown table kind")
 	}
+
 	if v == trashedVersion {
-		o.Trashed = &Trashed{Name: strings.Clone(o.Name), Pos: ObjectID(d.Uvarint()), Grace: DecodeGrace(&d), SharedAt: hlc.Timestamp(d.Uvarint())}
+		o.Trashed = &Trashed{
+			Name:     strings.Clone(o.Name),
+			Pos:      ObjectID(d.Uvarint()),
+			Grace:    DecodeGrace(&d),
+			SharedAt: hlc.Timestamp(d.Uvarint()),
+		}
 	}
 	return o, d.End()
 }
@@ -191,7 +199,16 @@ func NewStable(of ObjectID, o *Object) *Stable {
 // NewTable returns the table that o describes, as a child of stable unless that is nil. It does not add
 // it to a catalog.
 func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
-	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), TTL: o.TTL, ID: of, Series: store.Series(of), History: o.History, NewestWrite: neverWritten}
+	t := &Table{
+		Name:        o.Name,
+		Stable:      stable,
+		Created:     o.Created.Time(),
+		TTL:         o.TTL,
+		ID:          of,
+		Series:      store.Series(of),
+		History:     o.History,
+		NewestWrite: neverWritten,
+	}
 	if stable == nil {
 		t.schema.Store(o.Schema)
 	} else if t.tags = o.tags; t.tags == "" {
@@ -204,6 +221,7 @@ func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
 func Load(records store.Records) (Editor, error) {
 	objects := 0
 	_ = records.Walk([]byte{KeyObject}, func(_, _ []byte) error { objects++; return nil }) // only the callback can fail
+
 	c, stables := Editor{newCatalog(objects)}, map[ObjectID]*Stable{}
 	err := WalkObjects(records, []byte{KeyObject}, func(of ObjectID, value []byte) error {
 		o, err := PeekObject(value)
@@ -224,6 +242,7 @@ func Load(records store.Records) (Editor, error) {
 	if err != nil {
 		return Editor{}, err
 	}
+
 	return c, walkSeries(records, []byte{KeySeries}, func(table ObjectID, series store.Series) {
 		if t := c.Stored(table); t != nil {
 			t.Series = series

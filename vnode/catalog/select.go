@@ -148,6 +148,7 @@ func (c *cursor) readPage() {
 	default:
 		c.list = nil
 	}
+
 	var unindexed *segment
 	switch {
 	case len(c.lookups) == 0:
@@ -161,6 +162,7 @@ func (c *cursor) readPage() {
 		c.omitter.begin(s)
 	}
 	c.catalog.mu.RUnlock()
+
 	if unindexed != nil {
 		c.buildIndex(s, unindexed, at)
 	}

@@ -92,7 +92,16 @@ const neverWritten hlc.Timestamp = 1
 
 // Clone returns a copy of a table for Apply to change. Readers may still use t.
 func (t *Table) Clone() *Table {
-	c := &Table{Name: t.Name, Stable: t.Stable, Created: t.Created, TTL: t.TTL, ID: t.ID, Series: t.Series, tags: t.tags, History: t.History}
+	c := &Table{
+		Name:    t.Name,
+		Stable:  t.Stable,
+		Created: t.Created,
+		TTL:     t.TTL,
+		ID:      t.ID,
+		Series:  t.Series,
+		tags:    t.tags,
+		History: t.History,
+	}
 	c.schema.Store(t.schema.Load())
 	return c
 }

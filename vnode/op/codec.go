@@ -68,6 +68,7 @@ func Decode(d *unpack.Reader, kind Kind) Op {
 	case KindSetKeep:
 		return decodeSetKeep(d)
 	}
+
 	d.Fail(fmt.Errorf("statement of kind %d: %w", kind, fault.ErrNewer))
 	return nil
 }

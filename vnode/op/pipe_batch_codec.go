@@ -121,7 +121,12 @@ func (t *TableState) append(dst []byte) []byte {
 
 // decodeTableState reads the output of TableState.append. def determines the number of tags.
 func decodeTableState(d *unpack.Reader, def *SchemaDef) TableState {
-	t := TableState{Name: catalog.DecodeName(d), Def: def, Incarnation: catalog.DecodeIncarnation(d), TableTombstone: catalog.DecodeTableTombstone(d)}
+	t := TableState{
+		Name:           catalog.DecodeName(d),
+		Def:            def,
+		Incarnation:    catalog.DecodeIncarnation(d),
+		TableTombstone: catalog.DecodeTableTombstone(d),
+	}
 	switch d.Byte() {
 	case formNamed:
 		return t
@@ -157,6 +162,7 @@ func DecodeDeliveredBatch(d *unpack.Reader, known KnownSchemas) *PipeBatch {
 	if v := d.Byte(); d.Err() == nil {
 		d.Fail(unpack.CheckVersion("batch", v, pipeBatchVersion))
 	}
+
 	checkBelow := func(n uint64, limit int) int {
 		if n >= uint64(limit) {
 			d.Invalid("count or index out of range in a batch")
@@ -174,21 +180,25 @@ func DecodeDeliveredBatch(d *unpack.Reader, known KnownSchemas) *PipeBatch {
 		p.DecodedBytes += bytes
 		d.Fail(CheckDecoded(p.DecodedBytes))
 	}
+
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
 		p.Schemas = append(p.Schemas, decodeSchemaDef(d, known))
 		addDecodedBytes(p.Schemas[len(p.Schemas)-1].Schema.DecodedBytes())
 	}
+
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
 		if def := checkBelow(d.Uvarint(), len(p.Schemas)); d.Err() == nil {
 			p.Tables = append(slices.Grow(p.Tables, min(n, len(d.Rest()))), decodeTableState(d, p.Schemas[def]))
 			addDecodedBytes(p.Tables[len(p.Tables)-1].DecodedBytes())
 		}
 	}
+
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
 		c := DecodeRangeChecksum(d)
 		checkHasSchema(c.Table)
 		p.Checksums = append(p.Checksums, c)
 	}
+
 	p.Blocks, p.Oldest = d.Rest(), math.MaxUint64
 	for b := (PipedBlock{}); DecodePipedBytes(d, &b); {
 		checkHasSchema(uint64(b.Table))

@@ -70,7 +70,12 @@ func (b *CatalogBatch) Append(dst []byte) []byte {
 
 // DecodeCatalogBatch decodes a batch of catalog changes, and the objects that it adds.
 func DecodeCatalogBatch(d *unpack.Reader) (s CatalogBatch, added []catalog.Object) {
-	s = CatalogBatch{FencingToken: DecodeFencingToken(d), HLCTime: hlc.Timestamp(d.BigUint64()), RetentionTime: hlc.Timestamp(d.BigUint64()), Closes: d.Byte() != 0}
+	s = CatalogBatch{
+		FencingToken:  DecodeFencingToken(d),
+		HLCTime:       hlc.Timestamp(d.BigUint64()),
+		RetentionTime: hlc.Timestamp(d.BigUint64()),
+		Closes:        d.Byte() != 0,
+	}
 	for range d.ListLen(1) {
 		s.Remove = append(s.Remove, catalog.ObjectID(d.Uvarint()))
 	}
@@ -101,7 +106,11 @@ func (b *ShippedBlock) Append(dst []byte) []byte {
 // which alias the input.
 func DecodeRowBatch(d *unpack.Reader) (t FencingToken, blocks []ShippedBlock) {
 	for t = DecodeFencingToken(d); len(d.Rest()) > 0 && d.Err() == nil; {
-		b := ShippedBlock{Table: catalog.ObjectID(d.Uvarint()), Newest: block.Version{HLCTime: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64())}, Block: d.Prefixed()}
+		b := ShippedBlock{
+			Table:  catalog.ObjectID(d.Uvarint()),
+			Newest: block.Version{HLCTime: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64())},
+			Block:  d.Prefixed(),
+		}
 		d.Fail(b.Header.Parse(b.Block))
 		blocks = append(blocks, b)
 	}
@@ -146,7 +155,11 @@ func (b *TombstoneBatch) Append(dst []byte) []byte {
 func DecodeTombstoneBatch(d *unpack.Reader) TombstoneBatch {
 	s := TombstoneBatch{FencingToken: DecodeFencingToken(d)}
 	for len(d.Rest()) > 0 {
-		e := ShippedTombstone{Table: catalog.ObjectID(d.Uvarint()), Range: block.Range{From: d.Varint(), To: d.Varint()}, UpTo: block.DecodeVersion(d)}
+		e := ShippedTombstone{
+			Table: catalog.ObjectID(d.Uvarint()),
+			Range: block.Range{From: d.Varint(), To: d.Varint()},
+			UpTo:  block.DecodeVersion(d),
+		}
 		e.Shared, e.NoStart = decodeTwoFlags(d)
 		s.Tombstones = append(s.Tombstones, e)
 	}

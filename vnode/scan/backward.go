@@ -34,6 +34,7 @@ func (s *Scanner) scanBackward(ctx context.Context) error {
 		if err := s.skipLastRows(); err != nil || s.remaining.From == s.remaining.To {
 			return err
 		}
+
 		window := s.remaining
 		latest, ok, err := s.reader.latest(window)
 		if err != nil || !ok {
@@ -45,6 +46,7 @@ func (s *Scanner) scanBackward(ctx context.Context) error {
 		} else if !exact {
 			window.From = max(s.remaining.From, min(window.From, latest.First))
 		}
+
 		err = s.readWindow(ctx, window)
 		if exact = errors.Is(err, errWindowTooLarge); exact {
 			length = max(1, lengthOf(window)/16)
@@ -56,6 +58,7 @@ func (s *Scanner) scanBackward(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		s.remaining.To, length = window.From, s.nextLength(length, window, latest)
 	}
 	return nil

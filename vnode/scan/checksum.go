@@ -44,7 +44,9 @@ func (r *Reader) Checksum(ctx context.Context, t *catalog.Table, span block.Rang
 
 // ChecksumUpTo is like Checksum, but excludes the versions after cut. It stops early once it has
 // counted more than maxRows rows.
-func (r *Reader) ChecksumUpTo(ctx context.Context, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp, maxRows uint64) (block.RowSum, error) {
+func (r *Reader) ChecksumUpTo(
+	ctx context.Context, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp, maxRows uint64,
+) (block.RowSum, error) {
 	s := NewRowHasher(t.Name, cut)
 	err := r.ReadRows(ctx, t.Frozen(), span, func(x RowRun) error {
 		if s.Add(x); s.Rows > maxRows {

@@ -42,9 +42,11 @@ func (r *Reader) mappingFor(h *block.Header) (*columnMapping, error) {
 			return m, nil
 		}
 	}
+
 	if h.SchemaVersion > r.schema.Version {
 		return nil, unpack.Corruptf("unknown schema version %d", h.SchemaVersion)
 	}
+
 	m := &columnMapping{schemaVersion: h.SchemaVersion, sparse: h.Sparse, columnList: bytes.Clone(h.ColumnList)}
 	var ids []uint16 // of m.columns, ascending
 	if h.Sparse {
@@ -59,6 +61,7 @@ func (r *Reader) mappingFor(h *block.Header) (*columnMapping, error) {
 		}
 		m.layout = r.denseLayout(ids)
 	}
+
 	from := make([]int, len(m.layout.columnsOf(r.wanted)))
 	for j := range from {
 		var found bool
@@ -69,6 +72,7 @@ func (r *Reader) mappingFor(h *block.Header) (*columnMapping, error) {
 		}
 	}
 	m.projection = block.Project(from, len(m.columns))
+
 	if len(r.mappings) == maxFree { // the cache is full
 		r.mappings = nil
 	}

@@ -229,6 +229,7 @@ func (r *Reader) columnsWithValues(source *store.Reader, b *store.Block, found f
 	if err := r.load(c); err != nil {
 		return err
 	}
+
 	var hasValue func(j int) bool // j is a column of the block's layout
 	if c.Header.OneRow {          // it has no directory
 		if err := r.decode(c); err != nil {
@@ -242,6 +243,7 @@ func (r *Reader) columnsWithValues(source *store.Reader, b *store.Block, found f
 		}
 		hasValue = func(j int) bool { return directory[c.mapping.projection.From[j]].Nulls < c.Rows }
 	}
+
 	found(store.TimeColumn)
 	for j, blockColumn := range c.mapping.projection.From {
 		if blockColumn >= 0 && hasValue(j) {
@@ -290,17 +292,22 @@ func (r *Reader) combine(dst, newest *Cursor, sources []*Cursor, deletedUpTo blo
 	row, rowVersion := dst.Values.Len(), newest.Version(newest.nextRow)
 	dst.Values.Timestamps = append(dst.Values.Timestamps, newest.time())
 	dst.Versions.Add(rowVersion)
+
 	winners := block.Resize(r.winners, dst.width())
 	for _, src := range sources {
 		for k := range src.Values.Columns {
 			j, _ := src.ColumnIn(dst, k)
 			best, version := &winners[j], src.Versions.Cell(k, src.nextRow)
 			tied := version == best.version && version != block.Absent
-			if version.NewerThan(best.version) || tied && src.ValueHash(k, src.nextRow) > best.source.ValueHash(best.column, best.source.nextRow) {
+			// Of two values with the same version the larger hash wins, so the result does not depend on the order
+			// of the sources.
+			if version.NewerThan(best.version) ||
+				tied && src.ValueHash(k, src.nextRow) > best.source.ValueHash(best.column, best.source.nextRow) {
 				*best = winner{src, k, version}
 			}
 		}
 	}
+
 	for j, best := range winners {
 		if best.version.NewerThan(deletedUpTo) {
 			dst.Values.Columns[j].Append(&best.source.Values.Columns[best.column], best.source.nextRow, best.source.nextRow+1)

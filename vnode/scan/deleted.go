@@ -47,12 +47,14 @@ func (p *DeletedPage) Read(ctx context.Context, table catalog.TableWithSchema, f
 	t := table.Frozen()
 	own, _, lost := catalog.HoldsOf(p.View.Records, store.Series(t.ID)).Around(t, p.Deletion) // the first series has all holds
 	p.Lost = p.Lost || lost
+
 	r := NewReader(p.View)
 	defer r.Close()
 	r.Tombstones = func(records store.Records, t *catalog.Table, of store.Series) catalog.RangeTombstones {
 		_, others, _ := catalog.HoldsOf(records, of).Around(t, p.Deletion)
 		return others
 	}
+
 	out := newTableCopy(table)
 	for _, e := range own.Overlapping(from, math.MaxInt64) {
 		addRun := func(run RowRun) error {
@@ -82,6 +84,7 @@ func (p *DeletedPage) Read(ctx context.Context, table catalog.TableWithSchema, f
 			return nil, 0, err
 		}
 	}
+
 	p.bytes += columnOverhead * len(out.rows.Columns)
 	return out.rows, math.MaxInt64, nil
 }

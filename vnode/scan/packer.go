@@ -134,6 +134,7 @@ func (b *Builder) Flush() error {
 		b.encode(b)
 		return nil
 	}
+
 	target := b.schema.BlockTarget()
 	at := b.boundaries(target)
 	for i, hi := range at[1:] {
@@ -271,6 +272,7 @@ func (p *Packer) add(r RowRun) error {
 	if !r.whole {
 		return p.b.add(r)
 	}
+
 	switch err := p.r.load(c); {
 	case err != nil:
 		return err
@@ -291,6 +293,7 @@ func (p *Packer) add(r RowRun) error {
 			return p.b.flushIfFull()
 		}
 	}
+
 	if err := p.r.decode(c); err != nil {
 		return err
 	}

@@ -266,6 +266,7 @@ func (r *Reader) advance() (err error) {
 // Use decodeRun to read its rows.
 func (r *Reader) next() (_ RowRun, ok bool, err error) {
 	r.requeueTaken()
+
 	// A row can be returned only after every block that starts at or before it has been considered.
 	for {
 		limit := r.runLimit()
@@ -275,6 +276,7 @@ func (r *Reader) next() (_ RowRun, ok bool, err error) {
 			}
 			continue
 		}
+
 		c := r.ahead
 		if c == nil || c.First > limit {
 			break
@@ -282,6 +284,7 @@ func (r *Reader) next() (_ RowRun, ok bool, err error) {
 		if err := r.advance(); err != nil {
 			return RowRun{}, false, err
 		}
+
 		// Skip decoding if no row is deleted, outside the range, or interleaved with another block.
 		inRange := r.unclipped || c.First >= r.span.From && c.Last < r.span.To
 		if c.tombstones == nil && inRange && min(c.Last, r.span.To-1) < r.runLimit() {
@@ -293,6 +296,7 @@ func (r *Reader) next() (_ RowRun, ok bool, err error) {
 			return RowRun{}, false, err
 		}
 	}
+
 	if len(r.active) == 0 {
 		return RowRun{}, false, nil
 	}
@@ -370,17 +374,20 @@ func (r *Reader) takeEarliest() RowRun {
 			newest = c
 		}
 	}
+
 	if lo := newest.nextRow; len(r.taken) == 1 { // the run extends to the next row of another block
 		more, _ := slices.BinarySearch(newest.Values.Timestamps[lo+1:min(newest.endRow, lo+block.MaxRows)], r.runLimit())
 		newest.nextRow += 1 + more
 		return RowRun{Cursor: newest, Lo: lo, Hi: newest.nextRow}
 	}
+
 	if n := r.countResent(newest); n > 0 {
 		for _, c := range r.taken {
 			c.nextRow += n
 		}
 		return RowRun{Cursor: newest, Lo: newest.nextRow - n, Hi: newest.nextRow}
 	}
+
 	// Several blocks have this timestamp. The newest row wins as a whole, unless it omits a column or
 	// another row has the same version. Then the rows are combined column by column.
 	row := RowRun{Cursor: newest, Lo: newest.nextRow, Hi: newest.nextRow + 1}
@@ -397,6 +404,7 @@ func (r *Reader) takeEarliest() RowRun {
 		c.Block, c.nextRow, c.endRow = newest.Block, 0, 1
 		row, r.taken = RowRun{Cursor: c, Hi: 1}, append(r.taken, c)
 	}
+
 	for _, c := range r.taken {
 		c.nextRow++
 	}

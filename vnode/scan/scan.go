@@ -108,6 +108,7 @@ func (s *Scanner) scanTable(ctx context.Context, t *catalog.Table, span block.Ra
 	if s.remaining.From >= s.remaining.To {
 		return nil
 	}
+
 	if s.visitor.Present != nil {
 		s.setLayout(newLayout(s.reader.wanted, nil))
 	}
@@ -115,6 +116,7 @@ func (s *Scanner) scanTable(ctx context.Context, t *catalog.Table, span block.Ra
 	if s.query.FirstRows > 0 {
 		s.batchLimit = min(s.query.FirstRows, s.maxBatchRows)
 	}
+
 	s.reader.openIterators(t)
 	if s.query.Descending {
 		return s.scanBackward(ctx)

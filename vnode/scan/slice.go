@@ -48,12 +48,14 @@ type TableDigest struct {
 func (s *Slice) Digest(ctx context.Context) (d SliceDigest, _ error) {
 	r := NewReader(s.View)
 	defer r.Close()
+
 	budget := s.MaxValues
 	for _, t := range s.Tables {
 		times := s.Times
 		if t.ID == s.Start.Table {
 			times = times.Within(s.Start.From, math.MaxInt64)
 		}
+
 		sum := NewRowHasher(t.Name, AllVersions)
 		err := r.readRanges(ctx, t.Frozen(), times, func(x RowRun) error {
 			end := x.Hi
@@ -74,12 +76,14 @@ func (s *Slice) Digest(ctx context.Context) (d SliceDigest, _ error) {
 		if err != nil && !full {
 			return d, fmt.Errorf("checksum of table %s: %w", t.Name, err)
 		}
+
 		hashed := appendDefinition(sum.RowSum.Append(nil), t.Table, t.ReadSchema, catalog.ManyColumns)
 		d.Tables = append(d.Tables, TableDigest{ID: t.ID, Name: t.Name, Sum: xxhash.Sum64(hashed)})
 		if full {
 			return d, nil
 		}
 	}
+
 	if s.Last < math.MaxUint64 {
 		d.Next = SliceStart{Table: s.Last + 1, From: math.MinInt64}
 	}

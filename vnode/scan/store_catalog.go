@@ -44,7 +44,12 @@ func newStoreCatalog(c catalog.Retention, records store.Records) (*storeCatalog,
 	if err != nil {
 		return nil, err
 	}
-	s := &storeCatalog{records: records, retained: at.StoredRange(), expired: at.Expiry.Tombstones, stables: map[catalog.ObjectID]*catalog.Schema{}}
+	s := &storeCatalog{
+		records:  records,
+		retained: at.StoredRange(),
+		expired:  at.Expiry.Tombstones,
+		stables:  map[catalog.ObjectID]*catalog.Schema{},
+	}
 	s.b.MaxSpan, s.b.enc.Compact = c.Window(at), true
 	s.owners, err = catalog.ReadSeriesOwners(records)
 	s.hasDeletions = catalog.HasTombstones(records)

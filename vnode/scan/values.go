@@ -55,6 +55,7 @@ func (r *Reader) summarize(c *Cursor, dst *Summary, present func([]int)) error {
 	if len(r.wanted) == 0 {
 		return nil
 	}
+
 	if err := r.load(c); err != nil {
 		return err
 	}
@@ -66,6 +67,7 @@ func (r *Reader) summarize(c *Cursor, dst *Summary, present func([]int)) error {
 	if err != nil {
 		return c.wrapError(err)
 	}
+
 	to, within := (*layout)(nil), c.mapping.layout // the columns of dst, and those of the block among them
 	if present != nil {
 		to, within = c.mapping.layout, nil
@@ -75,6 +77,7 @@ func (r *Reader) summarize(c *Cursor, dst *Summary, present func([]int)) error {
 	for j := range dst.Columns {
 		dst.Columns[j] = ColumnSummary{Nulls: c.Rows}
 	}
+
 	for j, blockColumn := range from {
 		if blockColumn < 0 {
 			continue

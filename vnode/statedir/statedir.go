@@ -69,6 +69,7 @@ func Open(dir string, checkpointed id.Index) (d *Dirs, current id.Index, err err
 	d = &Dirs{Root: dir, sem: make(chan struct{}, 1), Discarded: loop.NewWaker(), maxCheckpoint: checkpointed}
 	d.sem <- struct{}{}
 	d.Discarded.Wake() // delete the leftovers of the previous run
+
 	states, err := d.states()
 	if err != nil {
 		return nil, 0, err
@@ -83,6 +84,7 @@ func Open(dir string, checkpointed id.Index) (d *Dirs, current id.Index, err err
 		return nil, 0, fmt.Errorf("%s begins with entry %d, but the WAL's checkpoint is at entry %d: the WAL does not belong to this state",
 			d.StatePath(states[0]), states[0], checkpointed)
 	}
+
 	for _, index := range states {
 		switch {
 		case index < current:
@@ -99,6 +101,7 @@ func Open(dir string, checkpointed id.Index) (d *Dirs, current id.Index, err err
 			return nil, 0, err
 		}
 	}
+
 	if p, err := ReadProgress(d.PartialPath()); err == nil {
 		d.partialIndex = p.Meta.Index
 	}

@@ -173,6 +173,7 @@ func (s *Store) coverFiles(t *fileio.Throttle) (did bool, err error) {
 	s.Lock()
 	files, saved, old := s.files, s.saved, s.columnTimes
 	s.Unlock()
+
 	dueAt := coverFactor * int64(max(len(old.encoded), minColumnTimesBytes))
 	var covered, next []*file
 	for _, f := range files {
@@ -185,10 +186,12 @@ func (s *Store) coverFiles(t *fileio.Throttle) (did bool, err error) {
 	if sizeOf(next) < dueAt {
 		return false, nil
 	}
+
 	next = next[:min(len(next), maxOpen)]
 	for len(next) > 1 && sizeOf(next) > max(dueAt, s.cfg.Disk.maxFileBytes()) { // other compactions are waiting
 		next = next[:len(next)-1]
 	}
+
 	catalog, err := s.cfg.Catalog(saved.records)
 	if err != nil {
 		return false, err
@@ -203,12 +206,14 @@ func (s *Store) coverFiles(t *fileio.Throttle) (did bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("find column times: %w", err)
 	}
+
 	covered = append(covered, next...)
 	c, err := indexColumnTimes(infos(covered), encoded)
 	if err != nil {
 		return false, err
 	}
 	s.setColumnTimes(c) // first, so that a full disk does not cause the files to be read again
+
 	list := make([]coveredFile, len(covered))
 	for i, f := range covered {
 		list[i] = coveredFile{f.fileInfo, f.usage.Load()}

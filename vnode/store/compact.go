@@ -84,6 +84,7 @@ func (s *Store) compactOnce(t *fileio.Throttle) (did bool, err error) {
 	s.Lock()
 	files, saved := s.files, s.saved
 	s.Unlock()
+
 	lowSpace := s.cfg.Disk.lowSpace.Load()
 	scanDue := s.garbageScan.isDue(saved, lowSpace)
 	// If the last step found no work, only a flush, a new scan or a read of overlapping blocks can change that.
@@ -93,6 +94,7 @@ func (s *Store) compactOnce(t *fileio.Throttle) (did bool, err error) {
 		return false, nil
 	}
 	s.garbageScan.noWorkAt, s.garbageScan.overlapBytes = nil, overlapBytes
+
 	catalog, err := s.cfg.Catalog(saved.records)
 	if err != nil {
 		return false, err
@@ -101,11 +103,13 @@ func (s *Store) compactOnce(t *fileio.Throttle) (did bool, err error) {
 	if expired := slices.DeleteFunc(slices.Clone(files), func(f *file) bool { return f.last >= oldest }); len(expired) > 0 {
 		return true, s.replace(expired, &writer{}, nil)
 	}
+
 	if scanDue {
 		if err := s.garbageScan.run(files, catalog, saved, lowSpace, t); err != nil {
 			return false, fmt.Errorf("scan for garbage: %w", err)
 		}
 	}
+
 	inputs, release := s.chooseCompaction(files, saved, lowSpace)
 	if inputs == nil {
 		return false, nil
@@ -147,6 +151,7 @@ func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) 
 		files          []*file
 		garbage, spare int64 // bytes that the output omits, and bytes that must stay free
 	}
+
 	disk := s.cfg.Disk
 	headroom := 2*int64(disk.Needed()) + mergeHeadroom
 	var rewrite job
@@ -155,14 +160,17 @@ func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) 
 	} else {
 		s.collectedIndex.Store(uint64(s.garbageScan.index))
 	}
+
 	jobs := []job{
 		rewrite,
 		{files: chooseMerge(all, disk.maxFileBytes(), s.lastFileNumber.Load()), spare: headroom},
-		{files: chooseMerge(all, min(disk.maxFileBytes(), maxMergeFiles*smallFile), s.lastFileNumber.Load())}, // low disk space causes many small files
+		// Low disk space causes many small files.
+		{files: chooseMerge(all, min(disk.maxFileBytes(), maxMergeFiles*smallFile), s.lastFileNumber.Load())},
 	}
 	if jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil }); len(jobs) == 0 {
 		s.garbageScan.noWorkAt = saved
 	}
+
 	for _, j := range jobs {
 		// The inputs are not freed while a reader holds them, possibly for hours. If readers already
 		// hold other replaced files, require headroom, so that the copies cannot fill the disk.
@@ -201,10 +209,12 @@ func (g *garbageScan) run(files []*file, catalog Catalog, saved *generation, low
 	if lowSpace && !g.lowSpace {
 		touched = spanSet{AllTime}
 	}
+
 	found, began := map[*file]int64{}, time.Now()
 	oldest, windowWidth := catalog.Retention()
 	r := newReader(nil, files)
 	defer r.Close()
+
 	for i, f := range files {
 		expired := Span{From: math.MinInt64, To: oldest}
 		// If the whole file expires within two windows, removing it then is cheaper than rewriting it now.
@@ -216,6 +226,7 @@ func (g *garbageScan) run(files []*file, catalog Catalog, saved *generation, low
 			found[f] = g.garbage[f]
 			continue
 		}
+
 		var blockBytes, garbageBytes float64
 		err := r.files[i].eachBlock(0, func(_ int, b *Block) error {
 			garbage, err := catalog.Garbage(b, f.asOf)
@@ -230,6 +241,7 @@ func (g *garbageScan) run(files []*file, catalog Catalog, saved *generation, low
 			found[f] = int64(float64(f.size) * (garbageBytes / blockBytes))
 		}
 	}
+
 	*g = garbageScan{garbage: found, index: saved.index, lowSpace: lowSpace, ended: time.Now(), took: time.Since(began)}
 	return nil
 }

@@ -154,7 +154,11 @@ func (c *fileCursor) readError(p region, cause error) error {
 	if !provesDamage(cause) {
 		return cause
 	}
-	e := &DamageError{file: c.file, known: c.lost, text: fmt.Sprintf("%s: %v: %d bytes at %d: %v", c.path, ErrDamaged, p.size, p.offset, cause)}
+	e := &DamageError{
+		file:  c.file,
+		known: c.lost,
+		text:  fmt.Sprintf("%s: %v: %d bytes at %d: %v", c.path, ErrDamaged, p.size, p.offset, cause),
+	}
 	if errors.Is(cause, fs.ErrNotExist) {
 		p, e.text = c.trailer(), fmt.Sprintf("%s: %v: the file is missing", c.path, ErrDamaged)
 	}

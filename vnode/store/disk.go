@@ -129,5 +129,6 @@ func (d *Disk) reserve(bytes, spare int64) (release func(), err error) {
 // IsShortage reports whether err is caused by a lack of disk space or file descriptors. No data
 // is lost in that case, and a retry may succeed.
 func IsShortage(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) ||
+		errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }

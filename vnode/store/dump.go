@@ -111,6 +111,7 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	if err := d.Check(); err != nil {
 		return err
 	}
+
 	var run, n int // resume at block n of this run
 	switch {
 	case len(after) == 0:
@@ -128,6 +129,7 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	case len(after) > 1:
 		return fmt.Errorf("%w: invalid snapshot position %x", ErrCorrupt, after)
 	}
+
 	for ; run < len(d.reader.files); run, n = run+1, 0 {
 		if err := d.walkFile(run, n, do); err != nil {
 			return err

@@ -161,11 +161,14 @@ func (w *writer) add(b *Block) error {
 		}
 	}
 	if b.Series < w.previous.series || b.Series == w.previous.series && b.First < w.previous.first {
-		return fmt.Errorf("%w: blocks out of order: block %d of series %d follows block %d of series %d", ErrCorrupt, b.First, b.Series, w.previous.first, w.previous.series)
+		return fmt.Errorf("%w: blocks out of order: block %d of series %d follows block %d of series %d",
+			ErrCorrupt, b.First, b.Series, w.previous.first, w.previous.series)
 	}
+
 	stored := *b
 	stored.Data = w.sharing.encode(b.Data, w.out.Size())
 	stored.Size, b = len(stored.Data), &stored
+
 	if w.count == 0 {
 		w.page, w.previous = b.region(), base{}
 	}
@@ -173,6 +176,7 @@ func (w *writer) add(b *Block) error {
 	w.info.first, w.info.last = min(w.info.first, b.First), max(w.info.last, b.Last)
 	w.entries = binary.LittleEndian.AppendUint32(b.appendEntry(w.entries, w.previous), checksum(b.Data))
 	w.previous, w.count = b.base(), w.count+1
+
 	switch err := w.out.Write(b.Data); {
 	case err != nil:
 		return err

@@ -180,6 +180,7 @@ func (s *Store) save(g *generation, t *fileio.Throttle) error {
 	if err != nil {
 		return err
 	}
+
 	_, width := packed.catalog.Retention()
 	delta, deltaBytes, kept := s.planRecords(g.records)
 	planned, need := intoWindows(packed.blocks, width), deltaBytes+overhead
@@ -191,12 +192,14 @@ func (s *Store) save(g *generation, t *fileio.Throttle) error {
 		return err
 	}
 	defer release()
+
 	w := s.newWriter(fileInfo{asOf: g.index})
 	for _, f := range planned {
 		if err := f.write(w, t); err != nil {
 			return errors.Join(err, w.discard())
 		}
 	}
+
 	number := s.lastFileNumber.Add(1)
 	g.recordFiles = kept.with(number, deltaBytes)
 	path := numberedPath(s.cfg.Dir, number, recordsSuffix)
@@ -204,6 +207,8 @@ func (s *Store) save(g *generation, t *fileio.Throttle) error {
 		return errors.Join(err, w.discard())
 	}
 	s.cfg.Disk.written.Add(deltaBytes)
+
+	// After errInDoubt the manifest on disk may list the file of records, so that file must stay.
 	if err = s.replace(nil, w, g); err != nil && !errors.Is(err, errInDoubt) {
 		s.removeLater(path)
 	}

@@ -233,6 +233,7 @@ func (s *Store) copyHead(series []Series) (c *headCopy) {
 		c = &headCopy{head: make(head, n)}
 	}
 	c.series = slices.Grow(c.series[:0], n)
+
 	share := func(key Series, x *memSeries) {
 		x.shared = true // keeps the writer from reusing a buffer that the view reads
 		c.series = append(c.series, *x)

@@ -212,8 +212,10 @@ func (s *Store) linkFiles(dir string, first, last id.Index, offset uint64) (link
 	s.Unlock()
 	defer v.Close()
 	if index < first || index > last {
-		return nil, 0, fmt.Errorf("%w: the snapshot needs row files as of an entry from %d to %d, but they are as of entry %d", ErrCorrupt, first, last, index)
+		return nil, 0, fmt.Errorf("%w: the snapshot needs row files as of an entry from %d to %d, but they are as of entry %d",
+			ErrCorrupt, first, last, index)
 	}
+
 	var covered []coveredFile
 	for _, f := range v.files {
 		info := f.fileInfo
@@ -227,6 +229,7 @@ func (s *Store) linkFiles(dir string, first, last id.Index, offset uint64) (link
 				return nil, 0, fmt.Errorf("%w: %w", ErrNoLinks, err)
 			}
 		}
+
 		linked = append(linked, info)
 		if v.columnTimes.covered[f.fileInfo] {
 			covered = append(covered, coveredFile{info, f.usage.Load()})

@@ -68,6 +68,7 @@ func (l *Loader) Add(key, value []byte) error {
 			return err
 		}
 	}
+
 	switch {
 	case !l.begun && bytes.Equal(key, []byte{dumpStart}):
 		if l.base, l.begun = parseDumpHeader(value); l.begun {
@@ -128,6 +129,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index, current *Store) err
 	if err := l.w.finishFile(); err != nil {
 		return err
 	}
+
 	t := fileio.NewThrottle(ctx, l.disk.lowSpace.Load)
 	for _, f := range l.w.done {
 		if err := f.findDamage(nil, t); err != nil {
@@ -140,6 +142,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index, current *Store) err
 	if err := l.w.writeDamaged(mergeRanges(l.damage)); err != nil {
 		return err
 	}
+
 	m := manifest{index: index, records: recordFiles{base: l.w.nextNumber()}, files: infos(l.w.done)}
 	if l.base > 0 {
 		// The links take the numbers after those of the received files, but must sort as older (byAge).
@@ -153,6 +156,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index, current *Store) err
 		m.files = append(m.files, linked...)
 		m.records.base += highest + 1
 	}
+
 	if err := writeRecords(numberedPath(l.w.dir, m.records.base, recordsSuffix), kv.Delta{To: l.records.Map}, t); err != nil {
 		return err
 	}

@@ -29,6 +29,7 @@ func (v *View) MergeHead(series Series, pack Packer) error {
 	if x == nil || x.overlappingRows == 0 || x.overlappingRows < x.rows/maxOverlapShare {
 		return nil
 	}
+
 	old, merged := *x, memSeries{}
 	budget := len(old.tail.bytes) + overlapWeight*old.overlappingRows
 	for i := range old.blocks {
@@ -47,6 +48,7 @@ func (v *View) MergeHead(series Series, pack Packer) error {
 	} else if err != nil {
 		return err
 	}
+
 	merged.overlappingRows = 0
 	*x = merged
 	v.store.replaceSeries(series, &old, merged)

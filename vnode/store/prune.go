@@ -49,6 +49,7 @@ func (s *Store) pruneFile(f *file, deleted DeletedFunc, t *fileio.Throttle) erro
 	if !current || f.damaged.Load() {
 		return nil
 	}
+
 	r := newReader(nil, []*file{f})
 	defer r.Close()
 	omit, garbage, err := findDeleted(r, deleted)
@@ -58,11 +59,13 @@ func (s *Store) pruneFile(f *file, deleted DeletedFunc, t *fileio.Throttle) erro
 	if !slices.Contains(omit, false) {
 		return s.replace([]*file{f}, &writer{}, nil)
 	}
+
 	release, err := s.cfg.Disk.reserve(f.size-garbage+overhead, 0)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	w := s.newWriter(fileInfo{window: f.window, firstNumber: f.firstNumber, asOf: f.asOf})
 	w.limit = math.MaxInt64
 	var memory []byte
@@ -81,6 +84,7 @@ func (s *Store) pruneFile(f *file, deleted DeletedFunc, t *fileio.Throttle) erro
 	if err != nil {
 		return errors.Join(err, w.discard())
 	}
+
 	return s.replace([]*file{f}, w, nil)
 }
 

@@ -33,7 +33,14 @@ type View struct {
 // View returns a view of the given series in span, or of all series if series is nil. The caller
 // holds the store's lock.
 func (s *Store) View(series []Series, span Span) *View {
-	v := &View{Records: s.records.Snapshot(), store: s, backdated: s.backdated, rowTimes: s.saved.rowTimes, losses: s.losses, columnTimes: s.columnTimes}
+	v := &View{
+		Records:     s.records.Snapshot(),
+		store:       s,
+		backdated:   s.backdated,
+		rowTimes:    s.saved.rowTimes,
+		losses:      s.losses,
+		columnTimes: s.columnTimes,
+	}
 	v.headCopy = s.copyHead(series)
 	v.heads = []head{v.headCopy.head}
 	if s.frozen != nil {
@@ -212,6 +219,7 @@ func (r *Reader) peekHeads() (next *Block, run int) {
 // the following call continues after it.
 func (r *Reader) Next() (next *Block, err error) {
 	next, run := r.peekHeads()
+
 	// Look for an earlier block in the files. They are sorted by first timestamp, so a file becomes
 	// active only when it starts before the best block so far.
 	var from *fileCursor
@@ -236,6 +244,7 @@ func (r *Reader) Next() (next *Block, err error) {
 		}
 		i++
 	}
+
 	switch {
 	case from != nil:
 		from.nextBlock++

@@ -227,6 +227,7 @@ func (s *Store) repairOne(t *fileio.Throttle) (did bool, err error) {
 	s.Lock()
 	files, saved, known := s.files, s.saved, s.losses
 	s.Unlock()
+
 	for _, f := range files {
 		if !f.damaged.Load() {
 			continue
@@ -234,6 +235,7 @@ func (s *Store) repairOne(t *fileio.Throttle) (did bool, err error) {
 		if !f.examined.Load() {
 			return true, s.examine(f, t)
 		}
+
 		reason, hasUnregistered := f.damageStatus()
 		// Wait until all lost regions are registered and their repair data has been flushed.
 		flushed := saved.losses[f]
@@ -242,6 +244,7 @@ func (s *Store) repairOne(t *fileio.Throttle) (did bool, err error) {
 		if hasUnregistered || changedSinceFlush || rowsMissing {
 			continue
 		}
+
 		if err := s.rewrite(f, saved, t); IsShortage(err) {
 			continue // compaction may free disk space
 		} else if err != nil {

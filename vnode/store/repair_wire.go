@@ -70,7 +70,12 @@ func (q RepairRequest) ParseResponse(src []byte) (*RepairData, error) {
 	r := unpack.From(src)
 	sum := r.Uint32()
 	ok := sum == checksum(r.Rest())
-	d := &RepairData{Applied: id.Index(r.Uvarint()), Answered: int(r.UpTo(uint64(len(q.Ranges)))), Lost: decodeRanges(&r), Rest: decodeRanges(&r)}
+	d := &RepairData{
+		Applied:  id.Index(r.Uvarint()),
+		Answered: int(r.UpTo(uint64(len(q.Ranges)))),
+		Lost:     decodeRanges(&r),
+		Rest:     decodeRanges(&r),
+	}
 	for ok && r.Err() == nil && len(r.Rest()) > 0 {
 		var b Block
 		ok = b.readEntry(&r, base{})

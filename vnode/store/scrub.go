@@ -199,6 +199,7 @@ func (s *Store) checkManifest(check func(path string) error) error {
 	if files.base == 0 { // there are no files before the first flush
 		return nil
 	}
+
 	path := filepath.Join(s.cfg.Dir, manifestName)
 	err := check(path)
 	for rest := files.numbers(); err == nil && len(rest) > 0; rest = rest[1:] {
@@ -208,6 +209,7 @@ func (s *Store) checkManifest(check func(path string) error) error {
 	if !provesDamage(err) {
 		return err
 	}
+
 	s.Lock()
 	current := s.saved.recordFiles.base == files.base // otherwise all these files have been rewritten
 	if current {

@@ -66,6 +66,7 @@ func (s *sharing) encode(data []byte, offset int64) []byte {
 	if s.bytes > maxSharingBytes {
 		s.forget()
 	}
+
 	var repeated, fresh [][2]int
 	for _, bounds := range [][2]int{{from, mid}, {mid, to}} {
 		section := data[bounds[0]:bounds[1]]
@@ -78,6 +79,7 @@ func (s *sharing) encode(data []byte, offset int64) []byte {
 			fresh = append(fresh, bounds)
 		}
 	}
+
 	stored := data
 	if len(repeated) > 0 || data[0] == referenceMark {
 		stored = s.withReferences(data, repeated)
@@ -113,6 +115,8 @@ func (c *fileCursor) readBlock(p region, buf []byte) ([]byte, error) {
 	if err != nil || buf[0] != referenceMark {
 		return buf, err
 	}
+
+	// The block is rebuilt in buf, so the stored form must be copied out of buf first.
 	c.reader.pageBuffer = append(c.reader.pageBuffer[:0], buf[1:]...)
 	r := unpack.Checked(c.reader.pageBuffer)
 	buf = buf[:0]
@@ -124,6 +128,7 @@ func (c *fileCursor) readBlock(p region, buf []byte) ([]byte, error) {
 		if r.Err() != nil {
 			break
 		}
+
 		buf = slices.Grow(buf, size)[:len(buf)+size]
 		section := buf[len(buf)-size:]
 		_, err := c.fd.ReadAt(section, int64(offset)) // readAt would move the read-ahead buffer
@@ -134,6 +139,7 @@ func (c *fileCursor) readBlock(p region, buf []byte) ([]byte, error) {
 			return nil, c.readError(p, fmt.Errorf("shared section at %d: %w", offset, err))
 		}
 	}
+
 	if r.Err() != nil {
 		return nil, fmt.Errorf("%s: references of the block at %d: %w", c.path, p.offset, r.Err())
 	}

@@ -80,7 +80,11 @@ func cutRow(rest []byte) (Row, []byte) {
 	if end == rowHeaderBytes {
 		return Row{}, rest[2:]
 	}
-	return Row{int64(binary.LittleEndian.Uint64(rest[2:])), hlc.Timestamp(binary.LittleEndian.Uint64(rest[10:])), rest[rowHeaderBytes:end]}, rest[end:]
+	return Row{
+		int64(binary.LittleEndian.Uint64(rest[2:])),
+		hlc.Timestamp(binary.LittleEndian.Uint64(rest[10:])),
+		rest[rowHeaderBytes:end],
+	}, rest[end:]
 }
 
 // bytesNear returns a suffix of t.bytes that has every block that overlaps span.
@@ -160,7 +164,8 @@ const (
 // The caller must be the only user of v, and must not hold the store's lock. pack runs without it.
 func (v *View) CompactTail(series Series, span Span, pack Packer) error {
 	x := v.heads[0][series]
-	if x == nil || x.tail.fragments < maxFragments || len(x.tail.bytes) > maxCompactedTail || len(x.tail.bytesNear(span)) < len(x.tail.bytes) {
+	if x == nil || x.tail.fragments < maxFragments || len(x.tail.bytes) > maxCompactedTail ||
+		len(x.tail.bytesNear(span)) < len(x.tail.bytes) {
 		return nil
 	}
 	if v.tailReader == nil {

@@ -136,6 +136,7 @@ const InitialShareBytes = 256 << 10
 func (s *Share) Grow(ctx context.Context, want int64) error {
 	b := s.budget
 	b.mu.Lock()
+
 	// The large query skips the queues, and so does an account that holds little. Any other
 	// request must not overtake one of the same or a higher priority.
 	skipsQueues := b.largeQuery == s || b.isSmallAccountLocked(s, want)
@@ -150,6 +151,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 		b.mu.Unlock()
 		return nil
 	}
+
 	w := &request{share: s, want: want, granted: make(chan struct{})}
 	queue := &b.beginning
 	if s.held > 0 {
@@ -159,6 +161,8 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	s.waiters++
 	b.grantQueuedLocked() // the requests ahead may all be waiting for the large-query slot
 	b.mu.Unlock()
+
+	// A statement that only waits must not keep other statements from using its CPU slot.
 	cpu.Release(ctx)
 	err := b.wait(ctx, w, queue, elem)
 	if errors.Is(err, outcome.ErrWaitTimeout) {
@@ -184,6 +188,7 @@ func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *l
 				continue
 			}
 		}
+
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		select {
@@ -228,6 +233,7 @@ func (b *Budget) reclaimLocked(w *request) {
 	if missing <= 0 {
 		return
 	}
+
 	missing += b.headroom // so that the statement's next requests do not wait again
 	slices.SortFunc(unread, b.compareSizeLocked)
 	slices.SortFunc(active, b.compareSizeLocked)
@@ -429,5 +435,6 @@ func (b *Budget) noMemoryError(why string) error {
 
 // busyError returns the retryable error for a statement that timed out waiting for memory.
 func (b *Budget) busyError() error {
-	return &sql.Error{Code: errcode.Busy, Text: fmt.Sprintf("Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
+	return &sql.Error{Code: errcode.Busy, Text: fmt.Sprintf(
+		"Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
 }

@@ -130,6 +130,7 @@ func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (
 			need[m.Dnode] += bytes
 		}
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, need := range []map[id.Host]int64{shared, unshared} {
@@ -139,6 +140,7 @@ func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (
 			}
 		}
 	}
+
 	q.addLocked(shared, 1)
 	q.addLocked(unshared, 1)
 	return func() {
@@ -201,7 +203,8 @@ func (q *catalogQuota) release(need map[id.Host]int64) {
 func quotaFindings(host string, limits plan.Quota, catalogBytes int64, vnodes int) []alarm.Finding {
 	var uses []string
 	if catalogBytes*100 >= limits.MaxCatalogBytes*quotaAlarmPercent {
-		uses = append(uses, fmt.Sprintf("its tables use at least %d%% of catalogMemory (%d MiB)", quotaAlarmPercent, limits.MaxCatalogBytes>>20))
+		uses = append(uses, fmt.Sprintf("its tables use at least %d%% of catalogMemory (%d MiB)",
+			quotaAlarmPercent, limits.MaxCatalogBytes>>20))
 	}
 	if vnodes*100 >= limits.MaxVnodes*quotaAlarmPercent {
 		uses = append(uses, fmt.Sprintf("its vgroups use at least %d%% of supportVnodes (%d)", quotaAlarmPercent, limits.MaxVnodes))

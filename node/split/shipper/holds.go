@@ -63,6 +63,7 @@ func (s *successor) shipHolds(ctx context.Context, snapshot *apply.SplitSnapshot
 	if !catalog.HasRecords(records, catalog.KeyHoldsUsed) {
 		return nil
 	}
+
 	var batch []byte
 	var count int
 	send := func() error {
@@ -71,6 +72,7 @@ func (s *successor) shipHolds(ctx context.Context, snapshot *apply.SplitSnapshot
 		_, err := s.route.Send(ctx, s.number, request)
 		return err
 	}
+
 	for _, it := range items {
 		if s.remoteIDs[it] == 0 {
 			continue
@@ -90,6 +92,7 @@ func (s *successor) shipHolds(ctx context.Context, snapshot *apply.SplitSnapshot
 				return err
 			}
 		}
+
 	}
 	if count == 0 {
 		return nil

@@ -81,7 +81,9 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 
 // findDifferences returns the successor's items that are not in the snapshot, and the rows that its
 // other tables lack.
-func (s *successor) findDifferences(ctx context.Context, rows *rowSender, stables, tables []catalog.Item) (obsolete []catalog.ObjectID, changed apply.Changes, err error) {
+func (s *successor) findDifferences(
+	ctx context.Context, rows *rowSender, stables, tables []catalog.Item,
+) (obsolete []catalog.ObjectID, changed apply.Changes, err error) {
 	snapshot, items := rows.snapshot, slices.Concat(stables, tables)
 	if s.remoteIDs != nil { // the replica has tracked the changes since the previous pass
 		return s.retainOnly(items), snapshot.Changes, nil
@@ -105,11 +107,13 @@ func (s *successor) shipChanges(ctx context.Context, rows *rowSender, stables, t
 	s.done.Add(int64(len(tables) - len(work)))
 	pending := slices.Collect(maps.Keys(work))
 	catalog.SortItems(pending)
+
 	for _, items := range [][]catalog.Item{stables, pending} { // a child needs the id of its super table
 		if err := s.shipItems(ctx, snapshot, items); err != nil {
 			return err
 		}
 	}
+
 	if err := s.shipTableTombstones(ctx, snapshot); err != nil {
 		return err
 	}
@@ -120,6 +124,7 @@ func (s *successor) shipChanges(ctx context.Context, rows *rowSender, stables, t
 	if err := s.shipRangeTombstones(ctx, snapshot, withDeletes); err != nil {
 		return err
 	}
+
 	for _, it := range pending {
 		if err := rows.shipTable(ctx, it, work[it]); err != nil {
 			return err
@@ -149,6 +154,7 @@ func (s *successor) findCopiedItems(ctx context.Context, snapshot *apply.SplitSn
 	if err := s.fence(ctx, snapshot); err != nil {
 		return nil, err
 	}
+
 	remote := map[catalog.Fingerprint]catalog.ObjectID{}
 	for last, more := catalog.ObjectID(0), true; more; {
 		response, err := s.route.Send(ctx, s.number, binary.AppendUvarint([]byte{queryItems}, uint64(last)))
@@ -165,6 +171,7 @@ func (s *successor) findCopiedItems(ctx context.Context, snapshot *apply.SplitSn
 		}
 		more = len(response) > 0
 	}
+
 	s.remoteIDs = make(map[catalog.Item]catalog.ObjectID, len(items))
 	fingerprints := catalog.Fingerprints{}
 	for _, it := range items {
