@@ -235,7 +235,8 @@ func (s *scanner) scan(b []byte) (int, bool) {
 			case '\\':
 				s.escaped = true
 			case '"':
-				if s.quoted = false; s.depth == 0 {
+				s.quoted = false
+				if s.depth == 0 {
 					return i + 1, true
 				}
 			}
@@ -247,7 +248,8 @@ func (s *scanner) scan(b []byte) (int, bool) {
 			if s.depth == 0 {
 				return i, true // the end of the enclosing array or object ends a number or keyword
 			}
-			if s.depth--; s.depth == 0 {
+			s.depth--
+			if s.depth == 0 {
 				return i + 1, true
 			}
 		case s.depth > 0:

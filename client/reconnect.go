@@ -108,7 +108,8 @@ func (r *Reconnect) set(keys url.Values) error {
 		case "batchfetch": // ignored: rows are always streamed
 			_, err = strconv.ParseBool(value)
 		default:
-			return fmt.Errorf("unknown key %q: use slaveClusterHost, slaveClusterPort, enableAutoReconnect, reconnectIntervalMs, reconnectRetryCount or batchfetch", key)
+			return fmt.Errorf("unknown key %q: use slaveClusterHost, slaveClusterPort, "+
+				"enableAutoReconnect, reconnectIntervalMs, reconnectRetryCount or batchfetch", key)
 		}
 		if err != nil {
 			return fmt.Errorf("%s=%s: %w", key, keys.Get(key), errors.Unwrap(err))

@@ -90,7 +90,8 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	case !Repeatable(s.statement) && (mayHaveRun(err) || isServerErr && hasMultipleTables(s.statement)):
 		return unknownOutcomeError{err}
 	case s.crashedHosts > maxCrashedHosts:
-		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err)
+		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; "+
+			"check their logs before running it again: %w", s.crashedHosts, err)
 	}
 
 	switch {

@@ -159,7 +159,8 @@ var table = []row{
 	},
 	{
 		err: context.Canceled, outcome: Unknown, reply: replyUnknown, code: errcode.UnknownOutcome,
-		text: "outcome unknown: the statement was cancelled, for example because the host is stopping; retry it if it is safe to run twice",
+		text: "outcome unknown: the statement was cancelled, for example because the host is stopping; " +
+			"retry it if it is safe to run twice",
 	},
 }
 
@@ -214,7 +215,8 @@ func cutOff(err error) error {
 // Describe returns the client-visible code and text of err.
 func Describe(err error) (code uint16, text string) {
 	r, found := find(err)
-	if text = err.Error(); r.text != "" {
+	text = err.Error()
+	if r.text != "" {
 		text = strings.Replace(r.text, "%v", found.Error(), 1)
 	}
 	if r.text != "" && r.outcome == Unknown && errors.Is(err, consensus.ErrOneCopy) { // a retry alone does not help

@@ -54,14 +54,17 @@ func (v *Vnode) ExpireTables(ctx context.Context, approve ExpiryFilter) (more bo
 	if v.LeaderTerm() == 0 || v.Sealed() != 0 || !sweep.beginIfDue(v.now(), v.cfg.retention().KeepOnDisk(v.position())) {
 		return false, nil
 	}
+
 	err = v.WithView(ctx, func(ctx context.Context, view *apply.LiveView) error {
 		began := time.Now()
 		page := view.ObjectIDs(sweep.next, sweepPageTables)
-		if more = len(page) == sweepPageTables; more {
+		more = len(page) == sweepPageTables
+		if more {
 			sweep.next = page[len(page)-1] + 1
 		} else {
 			sweep.next, sweep.ended = 0, v.now()
 		}
+
 		candidates, err := v.expiredAmong(view, page)
 		if err == nil && len(candidates) > 0 && approve != nil {
 			candidates, err = v.approvedAmong(ctx, view, candidates, approve)

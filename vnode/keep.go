@@ -29,7 +29,8 @@ import (
 // passed: the time then, minus KEEP. The result is never in the range that has already expired.
 func (v *Vnode) OldestWritable(after time.Duration) int64 {
 	applied := v.position()
-	return max(v.cfg.Precision.Of(v.trustedTime().Time().Add(after-v.cfg.retention().Keep(applied))), v.cfg.retention().VisibleFrom(applied))
+	keptFrom := v.trustedTime().Time().Add(after - v.cfg.retention().Keep(applied))
+	return max(v.cfg.Precision.Of(keptFrom), v.cfg.retention().VisibleFrom(applied))
 }
 
 // lowDiskDelay is how long disk space must stay low before a grace period ends early. It is long

@@ -51,7 +51,8 @@ func (k sourceSchemas) Add(name string, digest op.SchemaDigest, s *catalog.Schem
 	e := cachedSchema{digest, s, len(s.Columns) + s.Slots() + len(s.Naming.Retired)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.columns += e.size - c.entries[key].size; c.entries == nil || c.columns > maxCachedColumns {
+	c.columns += e.size - c.entries[key].size
+	if c.entries == nil || c.columns > maxCachedColumns {
 		c.entries, c.columns = map[schemaKey]cachedSchema{}, e.size
 	}
 	c.entries[key] = e

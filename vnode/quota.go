@@ -144,8 +144,10 @@ func (v *Vnode) CheckDelete(cmd op.Delete) error {
 	defer view.Close()
 	for _, t := range tables {
 		// The first series of a table has all of its tombstones.
-		if old := catalog.RangeTombstonesOf(view.Records, store.Series(t.ID)); len(old) >= exemptTombstones && len(old.With(newest)) > len(old) {
-			return fmt.Errorf("%w; or delete one range that covers the earlier ones, because a table already has %d separate deleted ranges", refusal, len(old))
+		old := catalog.RangeTombstonesOf(view.Records, store.Series(t.ID))
+		if len(old) >= exemptTombstones && len(old.With(newest)) > len(old) {
+			return fmt.Errorf("%w; or delete one range that covers the earlier ones, "+
+				"because a table already has %d separate deleted ranges", refusal, len(old))
 		}
 	}
 	return nil

@@ -64,7 +64,8 @@ func (v *Vnode) fill(ctx context.Context, tables []op.TableRows, at block.Versio
 		}
 		if n := rows.Len(); n > 0 {
 			// Pipes do not replicate the expiry of rows under KEEP, so a sink may have newer values of these cells.
-			if piped, _ := v.OutgoingPipes(); piped && len(v.position().Expiry.Tombstones.Overlapping(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
+			piped, _ := v.OutgoingPipes()
+			if piped && len(v.position().Expiry.Tombstones.Overlapping(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
 				return fmt.Errorf("table %s: %w", t.Table, fault.ErrExpiredHere)
 			}
 			cmd.Tables = append(cmd.Tables, op.TableRows{
@@ -78,6 +79,7 @@ func (v *Vnode) fill(ctx context.Context, tables []op.TableRows, at block.Versio
 			})
 		}
 	}
+
 	if len(cmd.Tables) == 0 {
 		return nil
 	}

@@ -44,13 +44,15 @@ func savedEntryPath(dir, prefix string, index id.Index) string {
 // it was last opened. The replica may be open. SkipEntry is idempotent.
 func SkipEntry(dir string, index id.Index) (path string, err error) {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("skip entry %d: this host has no replica of that vgroup (%s does not exist); SHOW ALARMS names the host and the vgroup", index, dir)
+		return "", fmt.Errorf("skip entry %d: this host has no replica of that vgroup (%s does not exist); "+
+			"SHOW ALARMS names the host and the vgroup", index, dir)
 	}
 	path = savedEntryPath(dir, skippedPrefix, index)
 	err = os.Rename(savedEntryPath(dir, failedPrefix, index), path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err = os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("skip entry %d: the replica in %s has not failed to apply it; SHOW ALARMS names the host, the vgroup and the entry", index, dir)
+			return "", fmt.Errorf("skip entry %d: the replica in %s has not failed to apply it; "+
+				"SHOW ALARMS names the host, the vgroup and the entry", index, dir)
 		}
 	}
 	if err == nil {

@@ -87,7 +87,8 @@ func NewIndexed(columns []sql.Column, finder sql.ColumnFinder, tags []sql.Column
 
 // index returns the index in l.planned of the column with a name.
 func (l *List) index(name string) (i int, ok bool) {
-	if i, ok = l.byName[name]; ok || l.finder == nil {
+	i, ok = l.byName[name]
+	if ok || l.finder == nil {
 		return i, ok
 	}
 	i = sql.FindColumn(l.stored, l.finder, name)

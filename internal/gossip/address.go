@@ -34,7 +34,8 @@ func (g *Gossip) awaitAddress(ctx context.Context) netip.AddrPort {
 		}
 		if !logged && ctx.Err() == nil && !errors.Is(err, errNoRoute) {
 			logged = true
-			g.log.Warn("gossip delayed: this host's name does not resolve, so other hosts cannot find it by name; check fqdn and the DNS server",
+			g.log.Warn("gossip delayed: this host's name does not resolve, so other hosts cannot find it by name; "+
+				"check fqdn and the DNS server",
 				"name", name, "err", err)
 		}
 		if loop.Pause(ctx, lookupTimeout) != nil {

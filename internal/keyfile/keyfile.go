@@ -66,7 +66,8 @@ func readPrivate(path string) ([]byte, error) {
 		return nil, fmt.Errorf("read key file: %w", err)
 	}
 	if open := info.Mode().Perm() & 0o077; open != 0 {
-		return nil, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 %s; if another user may have read it, create a new key", path, info.Mode().Perm(), path)
+		return nil, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 %s; "+
+			"if another user may have read it, create a new key", path, info.Mode().Perm(), path)
 	}
 	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes))
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 // Check returns an error if the disk for the empty directory dir is not mounted.
 func Check(dir string) error {
 	if at := Missing(dir); at != "" {
-		return fmt.Errorf("data directory %s is empty, and the disk that /etc/fstab lists for %s is not mounted: mount it and restart; if the disk no longer exists, remove it from /etc/fstab", dir, at)
+		return fmt.Errorf("data directory %s is empty, and the disk that /etc/fstab lists for %s is not mounted: "+
+			"mount it and restart; if the disk no longer exists, remove it from /etc/fstab", dir, at)
 	}
 	return nil
 }

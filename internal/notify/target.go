@@ -79,7 +79,8 @@ func (t Target) isMail() bool {
 func (t Target) Check() error {
 	switch u := t.parsed(); {
 	case u.Hostname() == "", u.Fragment != "":
-		return errors.New("malformed URL: expected smtp://USER@HOST?to=ADDRESS or https://HOST/PATH; omit a mail password with special characters, and enter it at the prompt")
+		return errors.New("malformed URL: expected smtp://USER@HOST?to=ADDRESS or https://HOST/PATH; " +
+			"omit a mail password with special characters, and enter it at the prompt")
 	case u.Scheme == "http", u.Scheme == "https":
 		return nil
 	case t.Heartbeat:

@@ -34,7 +34,8 @@ func (p *Pool) Release(account string, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free += n
-	if p.held[account] -= n; p.held[account] == 0 {
+	p.held[account] -= n
+	if p.held[account] == 0 {
 		delete(p.held, account)
 	}
 }

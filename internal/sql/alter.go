@@ -96,7 +96,8 @@ func (p *parser) alterTable(stable bool) Statement {
 		p.unexpected()
 	}
 
-	if s.Tag = p.accept("tag"); !s.Tag {
+	s.Tag = p.accept("tag")
+	if !s.Tag {
 		p.expect("column")
 	}
 	switch s.Action {

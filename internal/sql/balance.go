@@ -45,7 +45,8 @@ func (p *parser) balance() Statement {
 	case p.accept("database"):
 		s.Database = p.ident(MaxDatabaseName)
 	case p.accept("on"):
-		if s.Vgroup = p.id(); s.Vgroup == 0 && p.err == nil {
+		s.Vgroup = p.id()
+		if s.Vgroup == 0 && p.err == nil {
 			p.fail(errorf(errcode.OutOfRange, "Value out of range: there is no vgroup 0"))
 		}
 	}

@@ -186,7 +186,8 @@ func valueCode(c Code) Code {
 // that must be converted.
 func (tc TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) {
 	text := c.Type.Storage() == StoreBytes
-	if v.IsNull() || !text && v.Type == TypeVarchar && len(v.Text) == len("null") && strings.EqualFold(v.Text, "null") {
+	isNullText := !text && v.Type == TypeVarchar && len(v.Text) == len("null") && strings.EqualFold(v.Text, "null")
+	if v.IsNull() || isNullText {
 		return Value{}, nil
 	}
 
@@ -267,7 +268,8 @@ func numeric(v constant, c *Column) (Value, error) {
 // constant, for error messages.
 func coerceInt(n Value, v constant, c *Column) (Value, error) {
 	if n.Type.Storage() == StoreFloats {
-		if n, _ = nearestInteger(n.Float, v); n.IsNull() {
+		n, _ = nearestInteger(n.Float, v)
+		if n.IsNull() {
 			return n, outOfRange(v, c)
 		}
 	}
@@ -316,7 +318,8 @@ func coerceText(v constant, c *Column) (Value, error) {
 		}
 		out.Text = string(b)
 	} else if c.Type == TypeGeometry {
-		if out.Text, ok = wktToWKB(out.Text); !ok {
+		out.Text, ok = wktToWKB(out.Text)
+		if !ok {
 			return out, mismatch(v, c)
 		}
 	}

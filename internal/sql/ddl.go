@@ -44,7 +44,8 @@ func (p *parser) create() Statement {
 		s := &CreateDatabase{IfNotExists: p.accept("if", "not", "exists")}
 		s.Name = p.ident(MaxDatabaseName)
 		s.Given = p.settings(nil)
-		if s.Restored = p.accept("restored"); s.Restored {
+		s.Restored = p.accept("restored")
+		if s.Restored {
 			s.Given = p.settings(s.Given)
 		}
 		s.Given = slices.DeleteFunc(s.Given, s.setField)
@@ -475,7 +476,8 @@ func CheckTable(columns, tags []Column) error {
 			len(columns), NarrowColumns)
 	}
 	if declarationBytes > MaxDeclarationBytes {
-		return errorf(errcode.Invalid, "Invalid parameters: the names and types of the columns take %d bytes, at most %d: use shorter names",
+		return errorf(errcode.Invalid,
+			"Invalid parameters: the names and types of the columns take %d bytes, at most %d: use shorter names",
 			declarationBytes, MaxDeclarationBytes)
 	}
 	if rowBytes := DeclaredBytes(columns); len(tags) == 0 && rowBytes > NarrowRowBytes {

@@ -370,7 +370,8 @@ func (p *parser) arguments(c *Call) {
 		c.Type = p.castType()
 	}
 	if (c.Name == "substring" || c.Name == "substr") && len(c.Args) == 1 && p.accept("from") {
-		if c.Args = append(c.Args, p.expr()); p.accept("for") {
+		c.Args = append(c.Args, p.expr())
+		if p.accept("for") {
 			c.Args = append(c.Args, p.expr())
 		}
 	}
@@ -493,7 +494,8 @@ func (p *parser) unary(op Op, x Expr) Expr { return p.counted(&Unary{Op: op, X: 
 
 // counted counts e against maxOperators and returns it. It records an error if the limit is exceeded.
 func (p *parser) counted(e Expr) Expr {
-	if p.operators++; p.operators > p.scaled(maxOperators) {
+	p.operators++
+	if p.operators > p.scaled(maxOperators) {
 		p.fail(errorf(errcode.Syntax, "more than %d operators and calls in one statement", p.scaled(maxOperators)))
 	}
 	return e

@@ -69,7 +69,8 @@ func (w *wktParser) shape(code int) {
 // list parses EMPTY or (item, ...). In WKB, the number of items precedes them.
 func (w *wktParser) list(item func()) {
 	countAt := len(w.wkb)
-	if w.wkb = append(w.wkb, 0, 0, 0, 0); w.accept("empty") {
+	w.wkb = append(w.wkb, 0, 0, 0, 0)
+	if w.accept("empty") {
 		return
 	}
 	w.expectSymbol("(")

@@ -26,9 +26,11 @@ type Topic struct {
 var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
 	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]... [RESTORED]",
-	Text: "REPLICA is the number of hosts that store each row, and VGROUPS the number of shards. KEEP is the age at which rows expire, in days or with the unit m, h or d. " +
+	Text: "REPLICA is the number of hosts that store each row, and VGROUPS the number of shards. " +
+		"KEEP is the age at which rows expire, in days or with the unit m, h or d. " +
 		"PRECISION is the unit of timestamps. The configuration keys replica and keep change the defaults. " +
-		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for a pipe that is behind (0: 8 GiB, at most a tenth of the disk; -1: no limit). " +
+		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for a pipe that is behind " +
+		"(0: 8 GiB, at most a tenth of the disk; -1: no limit). " +
 		"DEFAULT_POLICY is the retention policy by which clients of InfluxDB reach this database. " +
 		"DEGRADE, READONLY, MAX_SILENCE, MAX_BACKFILL and REPLICATE have their own topics. " +
 		"TDengine's other options in the table are accepted and have no effect, and so are UPDATE 1, UPDATE 2, ENCRYPT_ALGORITHM 'none', " +
@@ -38,8 +40,10 @@ var Grammar = []Topic{{
 }, {
 	Name:   "ALTER DATABASE",
 	Syntax: "ALTER DATABASE db option value [option value]...",
-	Text: "Sets options of CREATE DATABASE, except PRECISION and DURATION. REPLICA and VGROUPS change while the database stays online, and SHOW TRANSACTIONS shows the progress. " +
-		"A shorter KEEP hides the older rows at once, and deletes them after dropGrace, or sooner if disk space is low. Until then, a longer KEEP brings the rows back.",
+	Text: "Sets options of CREATE DATABASE, except PRECISION and DURATION. " +
+		"REPLICA and VGROUPS change while the database stays online, and SHOW TRANSACTIONS shows the progress. " +
+		"A shorter KEEP hides the older rows at once, and deletes them after dropGrace, or sooner if disk space is low. " +
+		"Until then, a longer KEEP brings the rows back.",
 	Examples: []string{
 		"ALTER DATABASE plant REPLICA 1",
 		"ALTER DATABASE plant VGROUPS 2",
@@ -49,8 +53,10 @@ var Grammar = []Topic{{
 }, {
 	Name:   "ACCEPT LOSS",
 	Syntax: "ALTER DATABASE db ACCEPT LOSS",
-	Text: "Gives up the rows that damaged disks have lost on all replicas, so that their time ranges can be queried again and DISK_DAMAGED clears. " +
-		"Every row that any replica can read is kept. It is refused while a replica that may have the rows is offline or catching up. It cannot be undone.",
+	Text: "Gives up the rows that damaged disks have lost on all replicas, " +
+		"so that their time ranges can be queried again and DISK_DAMAGED clears. " +
+		"Every row that any replica can read is kept. It is refused while a replica that may have the rows is offline or catching up. " +
+		"It cannot be undone.",
 	Examples: []string{"ALTER DATABASE plant ACCEPT LOSS"},
 }, {
 	Name:     "USE",
@@ -61,9 +67,10 @@ var Grammar = []Topic{{
 	Name: "Types",
 	Text: "The data types of columns and tags. Every value except a row's timestamp may be NULL.", Table: typeTable,
 }, {
-	Name:     "CREATE STABLE",
-	Syntax:   "CREATE {STABLE | TABLE} [IF NOT EXISTS] [db.]stable\n  (column TIMESTAMP, column type, ...) TAGS (tag type, ...)",
-	Text:     "A super table is a template for many child tables, one for each device. They share its columns, and each has its own tag values.",
+	Name:   "CREATE STABLE",
+	Syntax: "CREATE {STABLE | TABLE} [IF NOT EXISTS] [db.]stable\n  (column TIMESTAMP, column type, ...) TAGS (tag type, ...)",
+	Text: "A super table is a template for many child tables, one for each device. " +
+		"They share its columns, and each has its own tag values.",
 	Examples: []string{"CREATE STABLE pumps (ts TIMESTAMP, flow DOUBLE) TAGS (site VARCHAR(20))"},
 }, {
 	Name: "CREATE TABLE",
@@ -81,16 +88,18 @@ var Grammar = []Topic{{
 	Text: "If a row with the same timestamp exists, the named columns are replaced, even by NULL; the others keep their values. " +
 		"A text column or tag stores an unquoted number as it is written. " +
 		"USING creates the table if it does not exist, and fails if the table exists and does not belong to that super table. " +
-		"With tbname among the columns, each row names its child table in a case-sensitive string. A missing table is created as by USING; an existing one keeps its tags.",
+		"With tbname among the columns, each row names its child table in a case-sensitive string. " +
+		"A missing table is created as by USING; an existing one keeps its tags.",
 	Examples: []string{
 		"INSERT INTO p1 VALUES ('2026-12-22T08:00:00Z', 1.5) (NOW, 1.75)",
 		"INSERT INTO p2 USING pumps TAGS ('south') (ts, flow) VALUES (NOW - 1m, 2)",
 		"INSERT INTO pumps (tbname, site, ts, flow) VALUES ('p2', 'south', NOW, 3)",
 	},
 }, {
-	Name:     "INSERT SELECT",
-	Syntax:   "INSERT INTO [db.]table [(column, ...)] query",
-	Text:     "Writes the result of a query to an existing table. The columns are matched by position, and must include the timestamp. A value that does not fit its column is an error. The statement is not atomic: after an error, the rows written so far remain.",
+	Name:   "INSERT SELECT",
+	Syntax: "INSERT INTO [db.]table [(column, ...)] query",
+	Text: "Writes the result of a query to an existing table. The columns are matched by position, and must include the timestamp. " +
+		"A value that does not fit its column is an error. The statement is not atomic: after an error, the rows written so far remain.",
 	Examples: []string{"INSERT INTO p2 (ts, flow) SELECT _wstart, AVG(flow) FROM p1 INTERVAL(1h)"},
 }, {
 	Name: "CREATE STREAM",
@@ -101,21 +110,26 @@ var Grammar = []Topic{{
   INTO {[db.]stable | db.*} [SUBTABLE(CONCAT('prefix', tbname [, 'suffix']))]
   AS SELECT _wstart, aggregate [AS name], ... FROM {[db.]stable | db.*}
   [WHERE condition] PARTITION BY tbname INTERVAL(duration [, offset])`,
-	Text: "Keeps a super table, the target, equal to the result of the query. A window is written once it has closed; MAX_DELAY 1m also writes the open window every minute. " +
-		"The target is created if necessary, with the tags of the source. In the example, the summaries of p1 go to the table pumps_1h_p1, unless SUBTABLE gives another name. " +
+	Text: "Keeps a super table, the target, equal to the result of the query. " +
+		"A window is written once it has closed; MAX_DELAY 1m also writes the open window every minute. " +
+		"The target is created if necessary, with the tags of the source. " +
+		"In the example, the summaries of p1 go to the table pumps_1h_p1, unless SUBTABLE gives another name. " +
 		"With db.* on both sides, each present and future super table gets a target of the same name. " +
-		"In AVG(*), HELD_AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) and LAST(*), the star stands for each field that the function accepts. " +
+		"In AVG(*), HELD_AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) and LAST(*), " +
+		"the star stands for each field that the function accepts. " +
 		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. " +
 		"TIMEZONE applies to windows of days or longer, and defaults to that of the connection. " +
-		"Late and corrected rows always count, so WATERMARK and DELETE_MARK are refused, and FROZEN BEFORE is ignored. See tnode help data/rollups.",
+		"Late and corrected rows always count, so WATERMARK and DELETE_MARK are refused, and FROZEN BEFORE is ignored. " +
+		"See tnode help data/rollups.",
 	Examples: []string{
 		"CREATE STREAM hourly INTO pumps_1h AS\n  SELECT _wstart, AVG(flow) AS flow FROM pumps PARTITION BY tbname INTERVAL(1h)",
 	},
 	Unsupported: []string{"CREATE STREAM sites INTO sites_1h AS\n  SELECT _wstart, AVG(flow) FROM pumps PARTITION BY site INTERVAL(1h)"},
 }, {
-	Name:     "DROP STREAM",
-	Syntax:   "DROP STREAM [IF EXISTS] stream",
-	Text:     "Removes a stream, and keeps its target. Only its owner or a super user may do that. A stream also goes to the trash with the database that it reads.",
+	Name:   "DROP STREAM",
+	Syntax: "DROP STREAM [IF EXISTS] stream",
+	Text: "Removes a stream, and keeps its target. Only its owner or a super user may do that. " +
+		"A stream also goes to the trash with the database that it reads.",
 	Examples: []string{"DROP STREAM hourly"},
 }, {
 	Name: "SELECT",
@@ -126,10 +140,12 @@ var Grammar = []Topic{{
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
 	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. " +
-		"LIMIT counts the rows of each partition, so PARTITION BY tbname LIMIT 1 returns one row for each table. With ORDER BY, LIMIT counts all rows. SLIMIT counts partitions. " +
+		"LIMIT counts the rows of each partition, so PARTITION BY tbname LIMIT 1 returns one row for each table. " +
+		"With ORDER BY, LIMIT counts all rows. SLIMIT counts partitions. " +
 		"Other columns may accompany a single selector: SELECT ts, MAX(flow) returns the time of the maximum. " +
 		"Without windows, COUNT also returns 0 for a tag value or a table that has no matching row. " +
-		"Windows and functions such as LAST and DIFF follow the first column of a table. A subquery passes on that column, or its _wstart, even without selecting it. " +
+		"Windows and functions such as LAST and DIFF follow the first column of a table. " +
+		"A subquery passes on that column, or its _wstart, even without selecting it. " +
 		"To follow another time, such as _wend, select that time AS ts, and omit the original one. " +
 		"TAGS returns one row for each table, including empty tables, as does SHOW TABLE TAGS FROM stable.",
 	Examples: []string{
@@ -150,8 +166,11 @@ STATE_WINDOW(expression) [TRUE_FOR(duration)]
 EVENT_WINDOW START WITH condition END WITH condition [TRUE_FOR(duration)]
 COUNT_WINDOW(rows [, step])`,
 	Text: "A window clause computes the aggregates of a SELECT for each window, which has the columns _wstart, _wend and _wduration. " +
-		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. FILL adds the empty windows, and needs a start and an end time in WHERE; " +
-		"without PARTITION BY, NULL_F and VALUE_F do so even if the whole range is empty. PREV, NEXT and VALUE also replace a NULL in a window that has rows. A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
+		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. " +
+		"FILL adds the empty windows, and needs a start and an end time in WHERE; " +
+		"without PARTITION BY, NULL_F and VALUE_F do so even if the whole range is empty. " +
+		"PREV, NEXT and VALUE also replace a NULL in a window that has rows. " +
+		"A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
 		"TRUE_FOR omits shorter windows. A duration without a unit is in the precision of the database.",
 	Examples: []string{
 		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",
@@ -166,35 +185,43 @@ COUNT_WINDOW(rows [, step])`,
   [PARTITION BY expression, ...]
   {RANGE(time) | RANGE(from, to) EVERY(duration)}
   FILL({NONE | NULL | PREV | NEXT | NEAR | LINEAR | VALUE, value, ...})`,
-	Text:     "Returns values at the given instants, which are in the column _irowts. FILL determines the value at an instant that has no row.",
+	Text: "Returns values at the given instants, which are in the column _irowts. " +
+		"FILL determines the value at an instant that has no row.",
 	Examples: []string{"SELECT INTERP(flow) FROM p1 RANGE(NOW - 1h, NOW) EVERY(10m) FILL(PREV)"},
 }, {
-	Name:        "JOIN",
-	Syntax:      "FROM source [INNER | {LEFT | RIGHT | FULL} [OUTER]] JOIN source ON condition\nFROM source, source WHERE condition",
-	Text:        "Combines the rows of two sources. The condition must equate a timestamp of each side, and may have further parts joined by AND. A source is a table, a subquery or another join.",
+	Name:   "JOIN",
+	Syntax: "FROM source [INNER | {LEFT | RIGHT | FULL} [OUTER]] JOIN source ON condition\nFROM source, source WHERE condition",
+	Text: "Combines the rows of two sources. " +
+		"The condition must equate a timestamp of each side, and may have further parts joined by AND. " +
+		"A source is a table, a subquery or another join.",
 	Examples:    []string{"SELECT a.ts, a.flow - b.flow FROM p1 a JOIN p2 b ON a.ts = b.ts"},
 	Unsupported: []string{"SELECT * FROM p1 a LEFT ASOF JOIN p2 b ON a.ts >= b.ts"},
 }, {
-	Name:     "UNION",
-	Syntax:   "query {UNION [ALL] query}... [ORDER BY ...] [LIMIT n [OFFSET n]]",
-	Text:     "Returns the rows of all queries. Without ALL, it removes duplicates. A query with its own ORDER BY or LIMIT must be in parentheses.",
+	Name:   "UNION",
+	Syntax: "query {UNION [ALL] query}... [ORDER BY ...] [LIMIT n [OFFSET n]]",
+	Text: "Returns the rows of all queries. Without ALL, it removes duplicates. " +
+		"A query with its own ORDER BY or LIMIT must be in parentheses.",
 	Examples: []string{"SELECT ts, flow FROM p1 UNION ALL SELECT ts, flow FROM p2 ORDER BY ts"},
 }, {
 	Name:   "Database patterns",
 	Syntax: "FROM `pattern`.table",
 	Text: "Reads the tables of one name in several databases: `plant_*`.pumps reads plant_ship7.pumps and plant_ship8.pumps. " +
-		"A database is left out if it has no such table, or if the account may not read it. The pseudo column dbname has the database of a row. " +
+		"A database is left out if it has no such table, or if the account may not read it. " +
+		"The pseudo column dbname has the database of a row. " +
 		"If both ships have a table p1, PARTITION BY tbname combines the two, and PARTITION BY dbname, tbname keeps them apart. " +
-		"A column or tag is NULL in a database that lacks it. If a database has another precision or type, the query fails and names the database.",
+		"A column or tag is NULL in a database that lacks it. " +
+		"If a database has another precision or type, the query fails and names the database.",
 	Examples: []string{
 		"SELECT dbname, AVG(flow) FROM `plant*`.pumps PARTITION BY dbname",
 		"SELECT dbname, tbname, LAST(flow) FROM `*`.pumps GROUP BY dbname, tbname",
 	},
 	Unsupported: []string{"DELETE FROM `plant*`.pumps"},
 }, {
-	Name:     "EXPLAIN",
-	Syntax:   "EXPLAIN [ANALYZE] [VERBOSE {TRUE | FALSE}] [RATIO fraction] query",
-	Text:     "Shows the plan of a query. Each line is an operator, with its inputs indented below it. A Scan shows the SQL that each vgroup runs. ANALYZE also runs the query, and adds rows and times. VERBOSE and RATIO have no effect.",
+	Name:   "EXPLAIN",
+	Syntax: "EXPLAIN [ANALYZE] [VERBOSE {TRUE | FALSE}] [RATIO fraction] query",
+	Text: "Shows the plan of a query. Each line is an operator, with its inputs indented below it. " +
+		"A Scan shows the SQL that each vgroup runs. ANALYZE also runs the query, and adds rows and times. " +
+		"VERBOSE and RATIO have no effect.",
 	Examples: []string{"EXPLAIN SELECT AVG(flow) FROM pumps WHERE site = 'north'"},
 }, {
 	Name:     "KILL QUERY",
@@ -214,11 +241,15 @@ SUBSTRING(text FROM start [FOR length]), POSITION(part IN text)
 TRIM([BOTH | LEADING | TRAILING] [part] FROM text)
 json_tag->'key', json_tag CONTAINS 'key'
 SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
-	Text: "A time is a string such as '2026-12-22 08:00:00' or '20261222T080000', optionally with Z, UTC or an offset (+02, +0200, +02:00), or a number in the precision of the database. " +
-		"A constant that is compared with a column is read as INSERT reads it: integers are exact, and a number is rounded to 32 bits for a FLOAT. A duration is a number with a unit: " +
+	Text: "A time is a string such as '2026-12-22 08:00:00' or '20261222T080000', " +
+		"optionally with Z, UTC or an offset (+02, +0200, +02:00), or a number in the precision of the database. " +
+		"A constant that is compared with a column is read as INSERT reads it: " +
+		"integers are exact, and a number is rounded to 32 bits for a FLOAT. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
-		"Months and years follow the calendar of the connection's time zone. Except in DELETE, the other durations also count as numbers in the precision of the database. " +
-		"In a pattern, % matches any string and _ one character; a backslash escapes only these two. LIKE ignores the case of ASCII letters, and in NCHAR and JSON that of all letters. " +
+		"Months and years follow the calendar of the connection's time zone. " +
+		"Except in DELETE, the other durations also count as numbers in the precision of the database. " +
+		"In a pattern, % matches any string and _ one character; a backslash escapes only these two. " +
+		"LIKE ignores the case of ASCII letters, and in NCHAR and JSON that of all letters. " +
 		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it starts with, or as 0.",
 	Examples: []string{
 		"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2",
@@ -226,9 +257,10 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"SELECT CAST(flow AS INT) FROM p1",
 	},
 }, {
-	Name:     "FLUSH DATABASE",
-	Syntax:   "{FLUSH | TRIM | COMPACT} DATABASE db\nRESET QUERY CACHE\nALTER {TABLE | STABLE} [db.]name COMMENT 'text'",
-	Text:     "These statements of TDengine are accepted and have no effect. An acknowledged row is already durable, expiry and compaction are automatic, and there is no query cache.",
+	Name:   "FLUSH DATABASE",
+	Syntax: "{FLUSH | TRIM | COMPACT} DATABASE db\nRESET QUERY CACHE\nALTER {TABLE | STABLE} [db.]name COMMENT 'text'",
+	Text: "These statements of TDengine are accepted and have no effect. " +
+		"An acknowledged row is already durable, expiry and compaction are automatic, and there is no query cache.",
 	Examples: []string{"FLUSH DATABASE plant", "RESET QUERY CACHE"},
 }, {
 	Name:     "DESCRIBE",
@@ -237,20 +269,29 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"DESCRIBE pumps"},
 }, {
 	Name: "SHOW",
-	Text: "Lists the objects that the account may see. SHOW NORMAL TABLES lists only tables without a super table, SHOW CHILD TABLES the others. " +
-		"SHOW DISK USAGE has the columns dnode_id, kind, db_name, stable_name, bytes, rows and days_until_full; see tnode help reference/disk-space.",
+	Text: "Lists the objects that the account may see. " +
+		"SHOW NORMAL TABLES lists only tables without a super table, SHOW CHILD TABLES the others. " +
+		"SHOW DISK USAGE has the columns dnode_id, kind, db_name, stable_name, bytes, rows and days_until_full; " +
+		"see tnode help reference/disk-space.",
 	Table:       showTable,
 	Examples:    []string{"SHOW plant.TABLES LIKE 'p%'"},
 	Unsupported: []string{"SHOW ARBGROUPS"},
 }, {
-	Name:     "information_schema",
-	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges\n  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster\n  | ins_vnodes | ins_dnode_variables | ins_replication_sites\n  | ins_views | ins_indexes}",
-	Text:     "Provides the lists of SHOW as tables, for use in any query. As in TDengine 3, roles are called leader and follower here. ins_dnode_variables omits the hosts that do not answer. ins_views and ins_indexes are always empty.",
+	Name: "information_schema",
+	Syntax: "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n" +
+		"  | ins_columns | ins_tags | ins_users | ins_user_privileges\n" +
+		"  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster\n" +
+		"  | ins_vnodes | ins_dnode_variables | ins_replication_sites\n" +
+		"  | ins_views | ins_indexes}",
+	Text: "Provides the lists of SHOW as tables, for use in any query. " +
+		"As in TDengine 3, roles are called leader and follower here. " +
+		"ins_dnode_variables omits the hosts that do not answer. ins_views and ins_indexes are always empty.",
 	Examples: []string{"SELECT * FROM information_schema.ins_tags WHERE tag_value = 'north'"},
 }, {
 	Name:   "DELETE",
 	Syntax: "DELETE FROM [db.]{table | stable} [WHERE condition]",
-	Text: "Deletes rows and returns their number. UNDELETE can restore them until dropGrace expires. The condition is one time range, any condition on tags and tbname, or both, joined by AND. " +
+	Text: "Deletes rows and returns their number. UNDELETE can restore them until dropGrace expires. " +
+		"The condition is one time range, any condition on tags and tbname, or both, joined by AND. " +
 		"Every operand of AND, OR and NOT must be boolean: hall = 3 OR 4 is refused. The tables are not dropped.",
 	Examples: []string{"DELETE FROM p1 WHERE ts = '2026-12-22T08:00:00Z'", "DELETE FROM pumps WHERE ts < NOW - 30d AND site = 'south'"},
 }, {
@@ -266,7 +307,9 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"ALTER {TABLE | STABLE} [db.]name {RENAME | CHANGE} {COLUMN | TAG} old new\n" +
 		"ALTER TABLE [db.]table SET TAG tag = value, ...\n" +
 		"ALTER TABLE [db.]table TTL days",
-	Text: "An added column or tag is NULL until it is written; a dropped one is deleted permanently. MODIFY increases the maximum length, or turns an integer column into DOUBLE and keeps its values; those beyond 2^53 are rounded. " +
+	Text: "An added column or tag is NULL until it is written; a dropped one is deleted permanently. " +
+		"MODIFY increases the maximum length, or turns an integer column into DOUBLE and keeps its values; " +
+		"those beyond 2^53 are rounded. " +
 		"The tables of a super table change with it. A new tag value also applies to existing rows.",
 	Examples: []string{
 		"ALTER STABLE pumps ADD COLUMN rpm INT", "ALTER STABLE pumps MODIFY TAG site VARCHAR(40)",
@@ -286,23 +329,31 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "UNDROP",
 	Syntax: "UNDROP DATABASE db [ID n] [AS name]\nUNDROP TABLE [db.]table [ID n] [AS name]\nUNDROP STABLE [db.]table [ID n]",
 	Text: "Restores a database or table that SHOW DROPPED lists, with its rows and grants. ID selects one if several had that name. " +
-		"If the name is in use again, the rows are merged into the object that has it. UNDROP TABLE ... AS copies the table to a new name, and leaves the dropped one in the trash.",
+		"If the name is in use again, the rows are merged into the object that has it. " +
+		"UNDROP TABLE ... AS copies the table to a new name, and leaves the dropped one in the trash.",
 	Examples: []string{"UNDROP DATABASE plant", "UNDROP TABLE plant.p2 AS p2_old", "UNDROP TABLE plant.p2"},
 }, {
-	Name:     "PURGE",
-	Syntax:   "PURGE DATABASE db [ID n]\nPURGE {TABLE | STABLE} [db.]table [ID n]\nPURGE DELETE FROM [db.]{table | stable} [ID n]",
-	Text:     "Permanently deletes a database or table that SHOW DROPPED lists. It never deletes one that is in use. PURGE DELETE discards the deleted rows in the range of a statement that SHOW DELETES lists.",
+	Name:   "PURGE",
+	Syntax: "PURGE DATABASE db [ID n]\nPURGE {TABLE | STABLE} [db.]table [ID n]\nPURGE DELETE FROM [db.]{table | stable} [ID n]",
+	Text: "Permanently deletes a database or table that SHOW DROPPED lists. It never deletes one that is in use. " +
+		"PURGE DELETE discards the deleted rows in the range of a statement that SHOW DELETES lists.",
 	Examples: []string{"PURGE TABLE plant.notes"},
 }, {
-	Name:   "CREATE USER",
-	Syntax: "CREATE USER user PASS 'password'\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]\n  [SUPER {0 | 1}]",
-	Text: "ENABLE lets the account log in, SYSINFO see the state of the cluster, CREATEDB create databases, IMPORTUSERS import users through a pipe. " +
+	Name: "CREATE USER",
+	Syntax: "CREATE USER user PASS 'password'\n" +
+		"  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]\n" +
+		"  [SUPER {0 | 1}]",
+	Text: "ENABLE lets the account log in, SYSINFO see the state of the cluster, CREATEDB create databases, " +
+		"IMPORTUSERS import users through a pipe. " +
 		"Any other read or write requires a GRANT. SUPER, which only root may set, makes the account an administrator with all privileges.",
 	Examples: []string{"CREATE USER grafana PASS 'a long one'"},
 }, {
-	Name:     "ALTER USER",
-	Syntax:   "ALTER USER user [PASS 'password']\n  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]\n  [SUPER {0 | 1}]",
-	Text:     "Changes only the given settings. An account may change its own password, unless it has INSERT without WRITE. Only root may make any other change to root or an administrator.",
+	Name: "ALTER USER",
+	Syntax: "ALTER USER user [PASS 'password']\n" +
+		"  [ENABLE {0 | 1}] [SYSINFO {0 | 1}] [CREATEDB {0 | 1}] [IMPORTUSERS {0 | 1}]\n" +
+		"  [SUPER {0 | 1}]",
+	Text: "Changes only the given settings. An account may change its own password, unless it has INSERT without WRITE. " +
+		"Only root may make any other change to root or an administrator.",
 	Examples: []string{"ALTER USER grafana SYSINFO 0"},
 }, {
 	Name:   "GRANT",
@@ -310,7 +361,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "INSERT writes rows, and creates and widens tables. WRITE can also delete, drop, rename and set tags. " +
 		"Neither includes READ. A grant on a super table applies to all its child tables. ALL is READ and WRITE. " +
 		"REPLICATE, which pipes and tnode restore need, applies to whole databases and includes READ, WRITE and UPLOAD. " +
-		"UPLOAD is for a site's account at a hub. It admits only a pipe with 'source.removals'='false', and neither queries nor changes through SQL.",
+		"UPLOAD is for a site's account at a hub. " +
+		"It admits only a pipe with 'source.removals'='false', and neither queries nor changes through SQL.",
 	Examples: []string{"GRANT READ ON plant.* TO grafana"},
 }, {
 	Name:   "REVOKE",
@@ -326,17 +378,21 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:   "CREATE PIPE",
 	Syntax: "CREATE PIPE [IF NOT EXISTS] pipe [WITH SOURCE ('key'='value', ...)]\n  WITH SINK ('key'='value', ...)",
-	Text: "Replicates existing data and later changes of databases to another cluster, the sink. A reverse pipe makes the two active-active; rows do not loop. " +
-		"The pipe starts immediately and does not wait for the sink: SHOW PIPES shows its status. A cluster can have at most 16 outgoing pipes. " +
+	Text: "Replicates existing data and later changes of databases to another cluster, the sink. " +
+		"A reverse pipe makes the two active-active; rows do not loop. " +
+		"The pipe starts immediately and does not wait for the sink: SHOW PIPES shows its status. " +
+		"A cluster can have at most 16 outgoing pipes. " +
 		"One host of the sink is enough, unless it is behind a proxy: the pipe discovers the others. " +
-		"With source.users, which needs IMPORTUSERS on the sink, the sink receives the users and grants that it lacks and has not removed itself; " +
+		"With source.users, which needs IMPORTUSERS on the sink, " +
+		"the sink receives the users and grants that it lacks and has not removed itself; " +
 		"run ALTER USER, REVOKE and DROP USER on both clusters.",
 	Table:    pipeKeyTable,
 	Examples: []string{"CREATE PIPE ab WITH SINK ('sink.node-urls'='b1.example.com:6041')"},
 }, {
-	Name:     "ALTER PIPE",
-	Syntax:   "ALTER PIPE pipe {ADD DATABASE db, ... | ADD ALL DATABASES}\nALTER PIPE pipe MODIFY {SOURCE | SINK} ('key'='value', ...)",
-	Text:     "Changes only the given settings. The pipe continues from its current position. A change of the sink's hosts, user or CA needs sink.password again.",
+	Name:   "ALTER PIPE",
+	Syntax: "ALTER PIPE pipe {ADD DATABASE db, ... | ADD ALL DATABASES}\nALTER PIPE pipe MODIFY {SOURCE | SINK} ('key'='value', ...)",
+	Text: "Changes only the given settings. The pipe continues from its current position. " +
+		"A change of the sink's hosts, user or CA needs sink.password again.",
 	Examples: []string{"ALTER PIPE ab ADD DATABASE log", "ALTER PIPE ab MODIFY SINK ('sink.password'='a new one')"},
 }, {
 	Name:   "STOP PIPE",
@@ -346,21 +402,25 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"START also immediately retries a pipe that the sink has refused.",
 	Examples: []string{"STOP PIPE ab DATABASE plant", "START PIPE ab"},
 }, {
-	Name:     "REPAIR PIPE",
-	Syntax:   "REPAIR PIPE pipe",
-	Text:     "Resyncs: compares all rows and sends those that the sink lacks, including skipped ones. A pipe does this automatically if the WAL is not enough.",
+	Name:   "REPAIR PIPE",
+	Syntax: "REPAIR PIPE pipe",
+	Text: "Resyncs: compares all rows and sends those that the sink lacks, including skipped ones. " +
+		"A pipe does this automatically if the WAL is not enough.",
 	Examples: []string{"REPAIR PIPE ab"},
 }, {
-	Name:     "SKIP PIPE",
-	Syntax:   "SKIP PIPE pipe TASK 'vgroup-index'",
-	Text:     "Skips a task that SHOW REPLICATION TASKS lists as FAILED. The sink then lacks its rows; SHOW REPLICATION SKIPS keeps a permanent record.",
+	Name:   "SKIP PIPE",
+	Syntax: "SKIP PIPE pipe TASK 'vgroup-index'",
+	Text: "Skips a task that SHOW REPLICATION TASKS lists as FAILED. " +
+		"The sink then lacks its rows; SHOW REPLICATION SKIPS keeps a permanent record.",
 	Examples: []string{"SKIP PIPE ab TASK '2-938'"},
 }, {
 	Name:   "REPLICATE",
 	Syntax: "ALTER DATABASE db REPLICATE {0 | 1}",
-	Text: "With 0, no pipe reads or writes the database, and no WAL is retained for pipes. When it is set back to 1, the default, its pipes resync all rows. " +
+	Text: "With 0, no pipe reads or writes the database, and no WAL is retained for pipes. " +
+		"When it is set back to 1, the default, its pipes resync all rows. " +
 		"In CREATE DATABASE, REPLICATE 0 keeps a database out of all pipes from the start. " +
-		"RESTORED, which tnode restore adds, keeps pipes from joining it to another copy that has tables, until ALTER DATABASE sets REPLICATE 1.",
+		"RESTORED, which tnode restore adds, keeps pipes from joining it to another copy that has tables, " +
+		"until ALTER DATABASE sets REPLICATE 1.",
 	Examples: []string{"ALTER DATABASE plant REPLICATE 0"},
 }, {
 	Name:   "READONLY",
@@ -371,20 +431,23 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 }, {
 	Name:   "DEGRADE",
 	Syntax: "ALTER DATABASE db DEGRADE {NEVER | DEFAULT | duration}",
-	Text: "Sets how long writes wait for a second copy before they are acknowledged without it. The second copy must be in another site, or on another host if there are no sites. " +
+	Text: "Sets how long writes wait for a second copy before they are acknowledged without it. " +
+		"The second copy must be in another site, or on another host if there are no sites. " +
 		"With DEFAULT they wait for waitReplicaTimeout only. Queries never wait. Backups keep the setting, but pipes do not copy it.",
 	Examples: []string{"ALTER DATABASE plant DEGRADE DEFAULT"},
 }, {
 	Name:   "MAX_SILENCE",
 	Syntax: "ALTER DATABASE db MAX_SILENCE {duration | DEFAULT}",
-	Text: "Raises the alarm NO_DATA when the database has received no row for this long, or none from one of the accounts that have the INSERT grant on it. DEFAULT turns the alarm off. " +
+	Text: "Raises the alarm NO_DATA when the database has received no row for this long, " +
+		"or none from one of the accounts that have the INSERT grant on it. DEFAULT turns the alarm off. " +
 		"If a pipe with an interval feeds the database, that interval is added, and its source may also make no contact for this long. " +
 		"Backups keep the setting, but pipes do not copy it.",
 	Examples: []string{"ALTER DATABASE plant MAX_SILENCE 15m"},
 }, {
 	Name:   "MAX_BACKFILL",
 	Syntax: "ALTER DATABASE db MAX_BACKFILL {duration | DEFAULT}",
-	Text: "Closes history: an account that has INSERT on a table, but not WRITE, cannot add or replace rows that are older than this. DEFAULT sets no limit. " +
+	Text: "Closes history: an account that has INSERT on a table, but not WRITE, cannot add or replace rows that are older than this. " +
+		"DEFAULT sets no limit. " +
 		"Choose more than the longest outage that a collector can buffer, because its older samples are rejected. " +
 		"Backups keep the setting. Pipes do not copy it, and it does not restrict them.",
 	Examples: []string{"ALTER DATABASE plant MAX_BACKFILL 7d"},
@@ -406,14 +469,16 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples:    []string{"CREATE DNODE 'b.example.com:6030' PROOF '3f9a-1c22-07be-55d1-90ac'"},
 	Unsupported: []string{"CREATE MNODE ON DNODE 2"},
 }, {
-	Name:     "RESTORE DNODE",
-	Syntax:   "RESTORE DNODE id [PROOF 'digits']",
-	Text:     "Readmits a host that has lost its data directory; it receives its data from the other hosts. To restore a backup, use tnode restore.",
+	Name:   "RESTORE DNODE",
+	Syntax: "RESTORE DNODE id [PROOF 'digits']",
+	Text: "Readmits a host that has lost its data directory; it receives its data from the other hosts. " +
+		"To restore a backup, use tnode restore.",
 	Examples: []string{"RESTORE DNODE 2 PROOF '3f9a-1c22-07be-55d1-90ac'"},
 }, {
-	Name:     "DRAIN",
-	Syntax:   "ALTER DNODE id {DRAIN | UNDRAIN}\nALTER ARBITRATOR {DRAIN | UNDRAIN}",
-	Text:     "Starts or ends maintenance of one machine at a time. The statement returns immediately; tnode drain waits until the machine may be switched off.",
+	Name:   "DRAIN",
+	Syntax: "ALTER DNODE id {DRAIN | UNDRAIN}\nALTER ARBITRATOR {DRAIN | UNDRAIN}",
+	Text: "Starts or ends maintenance of one machine at a time. " +
+		"The statement returns immediately; tnode drain waits until the machine may be switched off.",
 	Examples: []string{"ALTER DNODE 2 DRAIN", "ALTER DNODE 2 UNDRAIN", "ALTER ARBITRATOR DRAIN"},
 }, {
 	Name:        "DROP DNODE",
@@ -422,24 +487,29 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples:    []string{"DROP DNODE 2"},
 	Unsupported: []string{"DROP DNODE 2 UNSAFE", "DROP MNODE ON DNODE 2"},
 }, {
-	Name:     "ALTER DNODE LABELS",
-	Syntax:   "ALTER DNODE id LABELS 'rack=name,dc=name'",
-	Text:     "Sets the location of a host. The replicas of a vgroup are kept in different sites (dc) and racks where that is possible. '' removes the labels.",
+	Name:   "ALTER DNODE LABELS",
+	Syntax: "ALTER DNODE id LABELS 'rack=name,dc=name'",
+	Text: "Sets the location of a host. " +
+		"The replicas of a vgroup are kept in different sites (dc) and racks where that is possible. '' removes the labels.",
 	Examples: []string{"ALTER DNODE 1 LABELS 'rack=7,dc=b'"},
 }, {
-	Name:     "ALTER CLUSTER PRIMARY SITE",
-	Syntax:   "ALTER CLUSTER PRIMARY SITE 'site'",
-	Text:     "Names the site (the label dc) in which the masters belong. They move there as soon as its replicas are in sync. '' means no site.",
+	Name:   "ALTER CLUSTER PRIMARY SITE",
+	Syntax: "ALTER CLUSTER PRIMARY SITE 'site'",
+	Text: "Names the site (the label dc) in which the masters belong. " +
+		"They move there as soon as its replicas are in sync. '' means no site.",
 	Examples: []string{"ALTER CLUSTER PRIMARY SITE ''"},
 }, {
-	Name:     "ALTER CLUSTER SWITCHOVER",
-	Syntax:   "ALTER CLUSTER SWITCHOVER TO 'site'",
-	Text:     "Starts a change of the primary site, if every group can move now. It is rolled back if a host fails, after 30 seconds, or by KILL TRANSACTION. tnode switchover runs it and shows its progress.",
+	Name:   "ALTER CLUSTER SWITCHOVER",
+	Syntax: "ALTER CLUSTER SWITCHOVER TO 'site'",
+	Text: "Starts a change of the primary site, if every group can move now. " +
+		"It is rolled back if a host fails, after 30 seconds, or by KILL TRANSACTION. tnode switchover runs it and shows its progress.",
 	Examples: []string{"ALTER CLUSTER SWITCHOVER TO 'b'"},
 }, {
-	Name:     "ALTER DNODE ROLE",
-	Syntax:   "ALTER DNODE id ROLE {VOTER | FOLLOWER | LEARNER | DEFAULT}",
-	Text:     "A follower votes, but is master only while no voter can be. A learner holds an additional copy of all data, and never votes. By default, hosts outside the primary site are followers, and all others are voters.",
+	Name:   "ALTER DNODE ROLE",
+	Syntax: "ALTER DNODE id ROLE {VOTER | FOLLOWER | LEARNER | DEFAULT}",
+	Text: "A follower votes, but is master only while no voter can be. " +
+		"A learner holds an additional copy of all data, and never votes. " +
+		"By default, hosts outside the primary site are followers, and all others are voters.",
 	Examples: []string{"ALTER DNODE 1 ROLE DEFAULT"},
 }, {
 	Name:     "ALTER CLUSTER PLACEMENT",
@@ -447,9 +517,10 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Replaces the primary site and all roles at once. tnode placement apply runs it with the contents of a file.",
 	Examples: []string{"ALTER CLUSTER PLACEMENT '{}'"},
 }, {
-	Name:     "ALTER SITE",
-	Syntax:   "ALTER SITE 'site' {DRAIN | UNDRAIN}",
-	Text:     "Takes all hosts of a site out of service for maintenance, or returns them. Prefer tnode drain --site, which first checks that this is safe.",
+	Name:   "ALTER SITE",
+	Syntax: "ALTER SITE 'site' {DRAIN | UNDRAIN}",
+	Text: "Takes all hosts of a site out of service for maintenance, or returns them. " +
+		"Prefer tnode drain --site, which first checks that this is safe.",
 	Examples: []string{"ALTER SITE 'b' UNDRAIN"},
 }, {
 	Name:     "BALANCE VGROUP",
@@ -465,17 +536,21 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name:   "KILL TRANSACTION",
 	Syntax: "KILL TRANSACTION id",
 	Text: "Cancels an operation that has an id in SHOW TRANSACTIONS. Completed replicas are kept; an incomplete one is removed. " +
-		"A DELETE is not undone in the vgroups that have run it. A change of a super table can be cancelled before its first attempt, or when it is parked; it still completes if a vgroup has applied it.",
+		"A DELETE is not undone in the vgroups that have run it. " +
+		"A change of a super table can be cancelled before its first attempt, or when it is parked; " +
+		"it still completes if a vgroup has applied it.",
 	Examples: []string{"KILL TRANSACTION 57"},
 }, {
-	Name:     "RESUME TRANSACTION",
-	Syntax:   "RESUME TRANSACTION id",
-	Text:     "Starts a parked operation again, under a new id unless it is a pipe or a schema change. A DELETE keeps its value of NOW, and also deletes the matching rows that were written since.",
+	Name:   "RESUME TRANSACTION",
+	Syntax: "RESUME TRANSACTION id",
+	Text: "Starts a parked operation again, under a new id unless it is a pipe or a schema change. " +
+		"A DELETE keeps its value of NOW, and also deletes the matching rows that were written since.",
 	Examples: []string{"RESUME TRANSACTION 57"},
 }, {
 	Name:   "ALTER CLUSTER SET",
 	Syntax: "ALTER CLUSTER SET name {'value' | DEFAULT}",
-	Text:   "Changes a cluster setting on all hosts. The value has the syntax of the configuration file. SHOW CLUSTER VARIABLES lists the settings, their sources, and those that need a restart.",
+	Text: "Changes a cluster setting on all hosts. The value has the syntax of the configuration file. " +
+		"SHOW CLUSTER VARIABLES lists the settings, their sources, and those that need a restart.",
 	Examples: []string{
 		"ALTER CLUSTER SET offlineThreshold '30d'",
 		"ALTER CLUSTER SET keep DEFAULT",
@@ -483,13 +558,21 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"ALTER ALL DNODES 'balance' '1'",
 	},
 }, {
-	Name:   "ALTER CLUSTER",
-	Syntax: "ALTER CLUSTER NAME {'name' | ''}\nALTER CLUSTER SECRET\nALTER CLUSTER TRUST ARBITRATOR 'fingerprint'\nALTER CLUSTER TRUST CLOCK\nALTER CLUSTER COMPARE REPLICAS\nALTER CLUSTER DRILL PASSED",
+	Name: "ALTER CLUSTER",
+	Syntax: "ALTER CLUSTER NAME {'name' | ''}\n" +
+		"ALTER CLUSTER SECRET\n" +
+		"ALTER CLUSTER TRUST ARBITRATOR 'fingerprint'\n" +
+		"ALTER CLUSTER TRUST CLOCK\n" +
+		"ALTER CLUSTER COMPARE REPLICAS\n" +
+		"ALTER CLUSTER DRILL PASSED",
 	Text: "NAME sets the name, of up to 64 bytes, that the console, tnode status, alerts and the arbitrator show. " +
 		"SECRET generates a new secret with which the hosts authenticate each other. " +
 		"TRUST ARBITRATOR accepts a new arbitrator or spare at the address of the old one; tarbitrator status shows its fingerprint. " +
-		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. It clears that host's CLOCK_SKEW alarm, and KEEP follows its clock at once. After correcting the clock of a running host, wait a minute before you run it. " +
-		"COMPARE REPLICAS compares all rows of the replicas now, in the background. tnode drill records its success with DRILL PASSED. tnode status shows both results.",
+		"TRUST CLOCK confirms that the clock of the host that runs the statement is correct. " +
+		"It clears that host's CLOCK_SKEW alarm, and KEEP follows its clock at once. " +
+		"After correcting the clock of a running host, wait a minute before you run it. " +
+		"COMPARE REPLICAS compares all rows of the replicas now, in the background. " +
+		"tnode drill records its success with DRILL PASSED. tnode status shows both results.",
 	Examples: []string{
 		"ALTER CLUSTER NAME 'Plant North'",
 		"ALTER CLUSTER SECRET",

@@ -75,9 +75,11 @@ func (s *Insert) Next() bool {
 		p.finish()
 		return false
 	}
-	if s.tables++; s.tables == 1 || s.super != nil || !s.reuseHeader() {
+	s.tables++
+	if s.tables == 1 || s.super != nil || !s.reuseHeader() {
 		s.parseHeader()
-		if s.super = p.superClause(&s.target); s.super != nil {
+		s.super = p.superClause(&s.target)
+		if s.super != nil {
 			return s.nextChild()
 		}
 	}
@@ -137,7 +139,8 @@ func (r *reader) parseGroups() {
 
 	s, i := p.src, p.pos
 	for {
-		if i = r.parseGroup(s, i); i < 0 {
+		i = r.parseGroup(s, i)
+		if i < 0 {
 			return
 		}
 		if i < len(s) && s[i] == '(' {
@@ -191,7 +194,8 @@ func (r *reader) parseGroup(s string, i int) int {
 				continue
 			}
 		}
-		if i = r.parseValue(dst, i); i < 0 {
+		i = r.parseValue(dst, i)
+		if i < 0 {
 			return i
 		}
 	}
@@ -422,7 +426,8 @@ func (s *Insert) reuseHeader() bool {
 	}
 	p := &s.p
 	before := *p
-	if p.pos = p.tok.pos; p.skipText(s.header.before) {
+	p.pos = p.tok.pos
+	if p.skipText(s.header.before) {
 		p.advance()
 		s.target.Table.Name = p.peekIdent(extendedName)
 		// The last test rejects a longer word that only begins with VALUES.
@@ -445,7 +450,8 @@ func (s *Insert) reusePlainHeader() bool {
 	if name == "" || isDigit(name[0]) || len(name) > MaxName || isReserved(name) {
 		return false
 	}
-	if l.pos += len(name); !l.skipText(s.header.toValues) || l.skipWord(l.pos) != l.pos {
+	l.pos += len(name)
+	if !l.skipText(s.header.toValues) || l.skipWord(l.pos) != l.pos {
 		return false
 	}
 	s.target.Table.Name, s.p.pos = name, l.pos
@@ -473,7 +479,8 @@ func (s *Insert) reuseUsing() bool {
 			continue
 		}
 		p.advance()
-		if u.Values[i] = p.expr(); !p.isSymbol(delim) {
+		u.Values[i] = p.expr()
+		if !p.isSymbol(delim) {
 			return false
 		}
 	}

@@ -88,7 +88,8 @@ func (c *superClause) scanGroup(p *parser) {
 	c.pending, c.row, c.offsets = true, c.row+1, c.offsets[:0]
 	p.expectSymbol("(")
 	for more := true; more && len(c.offsets) <= len(c.names); more = p.acceptSymbol(",") {
-		if c.offsets = append(c.offsets, p.tok.pos); len(c.offsets)-1 == c.nameAt {
+		c.offsets = append(c.offsets, p.tok.pos)
+		if len(c.offsets)-1 == c.nameAt {
 			c.child = p.stringLit()
 			p.check(extendedName.check(c.child))
 		} else {
@@ -128,7 +129,8 @@ func (c *superClause) readChild(r reader) {
 	for child := c.child; p.err == nil && c.pending && c.child == child; {
 		c.readColumns(&r)
 		p.acceptSymbol(",")
-		if c.pending = p.isSymbol("("); c.pending {
+		c.pending = p.isSymbol("(")
+		if c.pending {
 			c.scanGroup(p)
 		}
 	}
@@ -140,7 +142,8 @@ func (c *superClause) readTags(p *parser) {
 	for i, at := range c.tagsAt {
 		p.pos = c.offsets[at]
 		p.advance()
-		if c.using.Values[i] = p.expr(); !p.isSymbol(",") {
+		c.using.Values[i] = p.expr()
+		if !p.isSymbol(",") {
 			p.expectSymbol(")")
 		}
 	}
@@ -151,7 +154,8 @@ func (c *superClause) readColumns(r *reader) {
 	defer r.p.reset(r.p.mark())
 	for i, at := range c.columnsAt {
 		dst := r.plan[i]
-		if dst.delim = ','; at == len(c.names)-1 {
+		dst.delim = ','
+		if at == len(c.names)-1 {
 			dst.delim = ')'
 		}
 		if r.parseValue(&dst, c.offsets[at]) < 0 {

@@ -158,8 +158,9 @@ func (l *lexer) number(start int) token {
 	t := token{kind: integer, pos: start}
 
 	loneZero := i < len(l.src) && i == start+1 && l.src[start] == '0'
-	if loneZero && (l.src[i] == 'x' || l.src[i] == 'X' ||
-		(l.src[i]|0x20 == 'b' && i+1 < len(l.src) && isDigit(l.src[i+1]))) {
+	isHex := loneZero && (l.src[i] == 'x' || l.src[i] == 'X')
+	isBinary := loneZero && l.src[i]|0x20 == 'b' && i+1 < len(l.src) && isDigit(l.src[i+1])
+	if isHex || isBinary {
 		l.pos = l.skipWord(i)
 		t.text = l.src[start:l.pos]
 		return t

@@ -354,8 +354,8 @@ func Apply(base DatabaseOptions, given []Setting) (DatabaseOptions, error) {
 	}
 	keep := base.KeepMinutes
 	if keep[1] < keep[0] || keep[2] < keep[1] {
-		return base, errorf(errcode.DatabaseOpt, "Invalid database option: keep %s: each level must be at least as long as the previous one",
-			formatKeep(keep))
+		return base, errorf(errcode.DatabaseOpt,
+			"Invalid database option: keep %s: each level must be at least as long as the previous one", formatKeep(keep))
 	}
 	if !hasOption(given, "duration") {
 		base.DurationMinutes = min(base.DurationMinutes, keep[0])
@@ -418,7 +418,8 @@ var ignoredDatabaseOptions = []string{
 // errDiscardingUpdate refuses the mode of TDengine 2.x in which the first row of a timestamp wins.
 // In its modes 1 and 2 the last row wins, as it does here.
 var errDiscardingUpdate = errorf(errcode.DatabaseOpt, "Invalid database option: UPDATE 0 discards a row whose timestamp exists, "+
-	"but here such a row always replaces the columns that it names; remove the option, and check that no writer relies on the first row being kept")
+	"but here such a row always replaces the columns that it names; "+
+	"remove the option, and check that no writer relies on the first row being kept")
 
 // skipDatabaseOption skips one option that has no effect, and reports whether there was one.
 func (p *parser) skipDatabaseOption() bool {
@@ -479,8 +480,8 @@ func (p *parser) tableOptions() (ttlDays uint32, hasTTL bool) {
 			hasTTL = true
 		case name == "keep" && (p.tok.kind == integer || p.tok.kind == span):
 			if p.tok.text != "0" {
-				p.fail(errorf(errcode.NotSupported, "table option %s is not supported in this version: leave it out and set KEEP on the database",
-					before.tok.text))
+				p.fail(errorf(errcode.NotSupported,
+					"table option %s is not supported in this version: leave it out and set KEEP on the database", before.tok.text))
 			}
 			p.advance()
 		default:

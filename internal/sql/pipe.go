@@ -76,7 +76,8 @@ func (p *parser) createPipe() Statement {
 		s.Source = p.pipeSource(p.pipeKeys(keyDatabases, keyForwarding, keyUsers, keyRemovals))
 	}
 	p.expect("with", "sink")
-	if s.Sink = p.pipeSink(); len(s.Sink.Hosts) == 0 {
+	s.Sink = p.pipeSink()
+	if len(s.Sink.Hosts) == 0 {
 		p.fail(errorf(errcode.Invalid, "Invalid parameters: name a host of the other cluster: WITH SINK ('%s'='host:%d')",
 			keyURLs, httpPort))
 	}
@@ -95,7 +96,8 @@ func (p *parser) alterPipe() Statement {
 	case p.accept("modify", "source"):
 		s.Source = p.pipeSource(p.pipeKeys(keyForwarding, keyUsers, keyRemovals))
 	case p.accept("modify", "sink"):
-		if s.Sink = p.pipeSink(); s.Sink.String() == "" {
+		s.Sink = p.pipeSink()
+		if s.Sink.String() == "" {
 			p.fail(errorf(errcode.Invalid, "Invalid parameters: MODIFY SINK names nothing to change"))
 		}
 	default:
@@ -331,7 +333,8 @@ func (p *parser) optionalBool(given map[string]string, key string) *bool {
 func (p *parser) pipeSink() PipeSink {
 	given := p.pipeKeys(keyURLs, keyIP, keyPort, keyUser, keyPassword, keyCA, keyMerge, keySuffix, keyInterval, keyPlugin)
 	s := PipeSink{User: given[keyUser], Password: given[keyPassword], Merge: p.optionalBool(given, keyMerge)}
-	if s.Suffix = given[keySuffix]; !IsPipeSuffix(s.Suffix) {
+	s.Suffix = given[keySuffix]
+	if !IsPipeSuffix(s.Suffix) {
 		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be at most 32 lower-case letters, digits and underscores", keySuffix))
 	}
 	if value, ok := given[keyInterval]; ok {
@@ -361,7 +364,8 @@ const MaxPipeInterval = 30 * time.Minute
 func (p *parser) pipeInterval(value string) time.Duration {
 	d, err := time.ParseDuration(value)
 	if err != nil || !IsPipeInterval(d) {
-		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be whole seconds or minutes up to '30m', such as '15s' or '1m', or '0' to send rows at once", keyInterval))
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: '%s' must be whole seconds or minutes up to '30m', "+
+			"such as '15s' or '1m', or '0' to send rows at once", keyInterval))
 	}
 	return d
 }
@@ -380,10 +384,12 @@ func (p *parser) sinkHost(written string) string {
 	at, err := parseEndPoint(rest)
 	switch {
 	case err != nil:
-		p.fail(errorf(errcode.EndPoint, "Endpoint should be in the format of 'fqdn:port': a sink host may also be 'https://fqdn:port'; set its account with '%s' and '%s'",
+		p.fail(errorf(errcode.EndPoint, "Endpoint should be in the format of 'fqdn:port': a sink host may also be 'https://fqdn:port'; "+
+			"set its account with '%s' and '%s'",
 			keyUser, keyPassword))
 	case at.Port == peerPort && scheme == "":
-		p.fail(errorf(errcode.Invalid, "Invalid parameters: port %d is for traffic within a cluster, and a pipe needs the sink's HTTP port, %d by default. "+
+		p.fail(errorf(errcode.Invalid, "Invalid parameters: port %d is for traffic within a cluster, "+
+			"and a pipe needs the sink's HTTP port, %d by default. "+
 			"If the sink does serve HTTP on that port, write '%s'='http://%s'", peerPort, httpPort, keyURLs, at))
 	}
 	at.Port = cmp.Or(at.Port, httpPort)

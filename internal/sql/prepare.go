@@ -81,7 +81,8 @@ func ParsePrepared(statement string) (*Prepared, error) {
 	p := newParser(statement)
 	s := &Prepared{src: statement, row: len(statement), end: len(statement)}
 	s.Update = slices.ContainsFunc([]string{"insert", "delete", "create", "alter", "drop"}, p.is)
-	if s.Insert = p.accept("insert", "into") && !p.beforeInsertSelect(); s.Insert {
+	s.Insert = p.accept("insert", "into") && !p.beforeInsertSelect()
+	if s.Insert {
 		s.scanInsert(&p)
 	} else {
 		s.scanQuery(&p)
@@ -107,7 +108,8 @@ var (
 // add consumes the current token, which is the placeholder of param.
 func (s *Prepared) add(p *parser, param Param) {
 	param.to, param.clause = p.pos, len(s.clauses)-1
-	if s.Params = append(s.Params, param); len(s.Params) > MaxParams {
+	s.Params = append(s.Params, param)
+	if len(s.Params) > MaxParams {
 		p.fail(errorf(errcode.Invalid, "Invalid parameters: more than %d placeholders", MaxParams))
 	}
 	p.advance()
@@ -151,7 +153,9 @@ func (s *Prepared) scanQuery(p *parser) {
 			keyDepth--
 		}
 
-		beginsKey = p.is("by") || keyDepth == 0 && p.isSymbol(",") || beginsKey && p.isSymbol("(")
+		beginsNextKey := keyDepth == 0 && p.isSymbol(",")
+		stillBeginsKey := beginsKey && p.isSymbol("(")
+		beginsKey = p.is("by") || beginsNextKey || stillBeginsKey
 		opensOperand := p.tok.kind == symbol && !p.isSymbol(")") && !p.isSymbol(".")
 		allowed = opensOperand && !beginsKey || slices.ContainsFunc(beforeOperand, p.is)
 		p.advance()
@@ -175,7 +179,8 @@ func (s *Prepared) scanChangedTable(p *parser) bool {
 }
 
 func (s *Prepared) addClause(p *parser) *clause {
-	if s.clauses = append(s.clauses, clause{}); len(s.clauses) > MaxParams {
+	s.clauses = append(s.clauses, clause{})
+	if len(s.clauses) > MaxParams {
 		p.fail(errorf(errcode.Invalid, "Invalid parameters: a prepared statement names more than %d tables", MaxParams))
 	}
 	return &s.clauses[len(s.clauses)-1]

@@ -120,7 +120,8 @@ func (l *Literal) print(b []byte) []byte {
 }
 
 func (d Duration) print(b []byte) []byte {
-	if b = strconv.AppendInt(b, d.N, 10); d.Unit == UnitTicks {
+	b = strconv.AppendInt(b, d.N, 10)
+	if d.Unit == UnitTicks {
 		return b
 	}
 	return append(b, d.Unit)
@@ -284,7 +285,8 @@ func (c Column) String() string { return quoteName(c.Name) + " " + c.Declaration
 func InsertText(table TableName, columns []string, values []Value) string {
 	names, constants := make([]string, len(columns)), make([]string, len(columns))
 	for i, v := range values {
-		if names[i], constants[i] = quoteName(columns[i]), v.SQL(); v.Type.Binary() {
+		names[i], constants[i] = quoteName(columns[i]), v.SQL()
+		if v.Type.Binary() {
 			constants[i] = fmt.Sprintf(`'\x%x'`, v.Text)
 		}
 	}

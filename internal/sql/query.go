@@ -57,7 +57,8 @@ func (p *parser) branch() *Select {
 		return inParentheses(p, p.query)
 	}
 	p.expect("select")
-	if p.selects++; p.selects > maxSelects {
+	p.selects++
+	if p.selects > maxSelects {
 		p.fail(errorf(errcode.Syntax, "more than %d SELECTs in one statement", maxSelects))
 	}
 	s := &Select{Distinct: !p.acceptModifier("all") && p.accept("distinct"), Tags: p.accept("tags")}
@@ -254,7 +255,8 @@ func (p *parser) source() *Source {
 		}
 		return s
 	}
-	if p.tables++; p.tables > maxTables {
+	p.tables++
+	if p.tables > maxTables {
 		p.fail(errorf(errcode.Syntax, "more than %d tables in one query", maxTables))
 	}
 	table := p.tableName()

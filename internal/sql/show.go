@@ -92,7 +92,9 @@ func (p *parser) show() Statement {
 	p.unsupported("SHOW ", unsupportedShow)
 	before := p.mark()
 	s.Kind = p.showKind()
-	if s.Kind == 0 || inDatabase && !s.Kind.inDatabase() || (s.Normal || s.Child) && s.Kind != ShowTables {
+	wrongDatabase := inDatabase && !s.Kind.inDatabase()
+	wrongFilter := (s.Normal || s.Child) && s.Kind != ShowTables
+	if s.Kind == 0 || wrongDatabase || wrongFilter {
 		p.reset(before)
 		p.unexpected()
 	}

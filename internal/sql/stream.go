@@ -69,7 +69,8 @@ func (p *parser) createStream() *CreateStream {
 		s.Subtable = inParentheses(p, p.subtable)
 	}
 	p.expect("as")
-	if s.Query = p.query(); p.err == nil {
+	s.Query = p.query()
+	if p.err == nil {
 		p.check(checkStreamQuery(s.Query))
 	}
 	if p.err == nil && s.Target.IsWildcard() != s.Query.From.Table.IsWildcard() {

@@ -105,7 +105,8 @@ func FirstInstant(wall time.Time, zone *time.Location) time.Time {
 		return t
 	}
 	change, _ := t.ZoneBounds()
-	if t = t.Add(time.Duration(oldOffset-newOffset) * time.Second); t.Before(change) {
+	t = t.Add(time.Duration(oldOffset-newOffset) * time.Second)
+	if t.Before(change) {
 		return change
 	}
 	return t
@@ -370,7 +371,8 @@ func parseDuration(s string) (Duration, bool) {
 	// result is not a whole number of hours, so it becomes 90m.
 	divisor := int64(1)
 	for range fraction {
-		if divisor *= 10; divisor > 1e9 {
+		divisor *= 10
+		if divisor > 1e9 {
 			return d, false
 		}
 	}

@@ -38,7 +38,8 @@ func (p *parser) undrop() Statement {
 		s.As = p.ident(MaxDatabaseName)
 	default:
 		as := p.tableName()
-		if s.As = as.Name; as.Database != "" && as.Database != s.Object.Database {
+		s.As = as.Name
+		if as.Database != "" && as.Database != s.Object.Database {
 			p.fail(errorf(errcode.Invalid, "Invalid parameters: UNDROP cannot move a table to another database: write AS %s",
 				quoteName(as.Name)))
 		}

@@ -36,7 +36,8 @@ func (p *parser) interval() *Window {
 	p.expectSymbol("(")
 	w := &Window{Width: p.nonzero("INTERVAL", p.windowDuration())}
 	if p.acceptSymbol(",") {
-		if w.AutoOffset = p.accept("auto"); !w.AutoOffset {
+		w.AutoOffset = p.accept("auto")
+		if !w.AutoOffset {
 			w.Offset = p.windowDuration()
 		}
 	}
@@ -155,7 +156,8 @@ func (p *parser) fill() (mode Fill, values []Expr) {
 		return FillNone, nil
 	}
 	p.advance()
-	if mode = Fill(i); mode == FillValue || mode == FillValueForced {
+	mode = Fill(i)
+	if mode == FillValue || mode == FillValueForced {
 		p.expectSymbol(",")
 		values = commaList(p, p.expr)
 	} else if p.isSymbol(",") {

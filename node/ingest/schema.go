@@ -279,7 +279,8 @@ func (w *Writer) refetchSchema(
 // differs from the one that the rows were encoded for.
 func isStaleError(err error) bool {
 	code, _ := outcome.Describe(err) // errors from other hosts can only be compared by code
-	return slices.ContainsFunc([]error{fault.ErrSchemaChanged, fault.ErrNoTable, fault.ErrNoStable, fault.ErrSuperseded, outcome.ErrDropped}, func(stale error) bool {
+	staleErrors := []error{fault.ErrSchemaChanged, fault.ErrNoTable, fault.ErrNoStable, fault.ErrSuperseded, outcome.ErrDropped}
+	return slices.ContainsFunc(staleErrors, func(stale error) bool {
 		staleCode, _ := outcome.Describe(stale)
 		return code == staleCode
 	})

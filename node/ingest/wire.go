@@ -187,7 +187,8 @@ func (r *insertReader) readRows() *sql.Rows {
 // readTable decodes a table whose first row is at index from of rows.
 func (r *insertReader) readTable(rows *sql.Rows, from int) op.TableRows {
 	t := op.TableRows{Table: r.readText(route.MaxNameBytes), SchemaHash: catalog.SchemaHash(r.UpTo(math.MaxUint64)), Rows: rows, From: from}
-	if t.To = from + int(r.UpTo(uint64(rows.Len()-from))); t.To == from {
+	t.To = from + int(r.UpTo(uint64(rows.Len()-from)))
+	if t.To == from {
 		r.Reject("table without rows")
 	}
 	stable, tags := r.readText(route.MaxNameBytes), int(r.UpTo(catalog.MaxTags))

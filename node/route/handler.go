@@ -38,7 +38,8 @@ func PartHandler[P interface{ Encode() []byte }](run func(context.Context, id.Gr
 		p, err := run(ctx, g, body)
 		var response []byte
 		if err == nil {
-			if response = p.Encode(); len(response) > MaxResponseBytes {
+			response = p.Encode()
+			if len(response) > MaxResponseBytes {
 				return nil, errResponseTooLarge
 			}
 		}

@@ -157,7 +157,8 @@ func (r *Router) LookupSuperTable(ctx context.Context, database, table string) (
 	}
 	g := ShardOf(table, db.Groups)
 	if v, ok := r.cluster.Vnode(g); ok && r.cluster.UpToDate(g) {
-		if stable, exists = superTableIn(v, table); exists {
+		stable, exists = superTableIn(v, table)
+		if exists {
 			return stable, true, nil
 		}
 	}

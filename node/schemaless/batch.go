@@ -73,7 +73,8 @@ func (b *Batch) reject(position int, s *series, reason error) {
 	if b.rejected.denial == nil && lacksRight(reason) {
 		b.rejected.denial = reason
 	}
-	if b.rejected.Count++; b.rejected.Count > 1 {
+	b.rejected.Count++
+	if b.rejected.Count > 1 {
 		return
 	}
 	b.rejected.Position = fmt.Sprintf("%s %d", b.protocol.Item, position)
@@ -179,7 +180,8 @@ func (b *Batch) flush() error {
 				refusals++
 			}
 		default:
-			if refusals++; refusals > 1 { // another sender's ALTER may not have reached every vgroup
+			refusals++
+			if refusals > 1 { // another sender's ALTER may not have reached every vgroup
 				time.Sleep(retryBackoff.Delay(refusals))
 			}
 			if points, err = b.handleRefusal(points, err, refusals == 1); err != nil {
@@ -330,7 +332,8 @@ func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points [
 			if r.oldest, r.newest, err = b.w.config.Router.FetchWritable(ctx, g); err != nil {
 				return err
 			}
-			r.reason = fmt.Errorf("timestamp out of range: KEEP and maxFutureTime allow %s to %s; check the precision and the sender's clock",
+			r.reason = fmt.Errorf("timestamp out of range: KEEP and maxFutureTime allow %s to %s; "+
+				"check the precision and the sender's clock",
 				b.precision.Time(r.oldest).Format(time.RFC3339), b.precision.Time(r.newest).Format(time.RFC3339))
 			byGroup[g] = r
 		}
@@ -376,7 +379,8 @@ func (b *Batch) rejectTakenNames(points []point) error {
 				return err
 			}
 			reason = nil
-			if t.confirmed = t.mayBelongTo(super); t.confirmed {
+			t.confirmed = t.mayBelongTo(super)
+			if t.confirmed {
 				t.superTable = super
 			} else if exists {
 				reason = fmt.Errorf("table %s exists, but is not a child of %s", t.table, t.superTable)

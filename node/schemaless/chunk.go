@@ -156,7 +156,8 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 	signature, size := c.signature[:0], 0
 	for i := range fields {
 		f := &fields[i]
-		if size += len(f.Key) + len(f.Text); size > maxPointBytes {
+		size += len(f.Key) + len(f.Text)
+		if size > maxPointBytes {
 			return nil, errPointTooLong
 		}
 		if f.OutOfRange {
@@ -207,7 +208,8 @@ func (c *chunk) newLayout(signature string, fields []Field) (l *layout) {
 		const headerBytes = 4
 		f := &fields[i]
 		key := signature[headerBytes:][:len(f.Key)]
-		if signature = signature[headerBytes+len(key):]; isRepeated.Get(i) {
+		signature = signature[headerBytes+len(key):]
+		if isRepeated.Get(i) {
 			continue
 		}
 		if f.Null {

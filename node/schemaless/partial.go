@@ -38,7 +38,8 @@ func (t *target) fitRest(c *chunk, p point) *layout {
 	// New columns that fit one at a time may exceed a limit together.
 	fitsExisting := func(i int) bool { return t.schema.Columns.Has(named.columns[i].Name) && fits(i) }
 	for _, keep := range []func(int) bool{fits, fitsExisting} {
-		if p.layout = c.subset(sent, keep); p.layout != nil && t.fitPoint(c, &p) == nil {
+		p.layout = c.subset(sent, keep)
+		if p.layout != nil && t.fitPoint(c, &p) == nil {
 			return p.layout
 		}
 	}

@@ -35,7 +35,8 @@ type encodedRecord = []byte
 func (v *LiveView) SuperTableRecords() (records []encodedRecord) {
 	v.store.Lock()
 	defer v.store.Unlock()
-	for _, drop := range v.pipes.SharedDrops(v.store.Records(), catalog.AllDrops, func(drop catalog.DropRecord) bool { return drop.Stable }) {
+	isStable := func(drop catalog.DropRecord) bool { return drop.Stable }
+	for _, drop := range v.pipes.SharedDrops(v.store.Records(), catalog.AllDrops, isStable) {
 		records = append(records, append(drop.Key(), drop.Value()...))
 	}
 	for _, it := range v.catalog.StableItems() {

@@ -29,7 +29,8 @@ func (a *applier) delete(cmd op.Delete) Outcome {
 	a.holdRows(cmd, tables)
 	for _, t := range tables {
 		if cmd.Range.From < cmd.Range.To {
-			a.addRangeTombstones(t, catalog.RangeTombstones{{Range: cmd.Range, UpTo: a.version, NoStart: cmd.NoStart}}, a.state.pipes.HasOutgoing)
+			tombstone := catalog.RangeTombstone{Range: cmd.Range, UpTo: a.version, NoStart: cmd.NoStart}
+			a.addRangeTombstones(t, catalog.RangeTombstones{tombstone}, a.state.pipes.HasOutgoing)
 		}
 	}
 	return Outcome{Result: op.Result{Rows: cmd.Rows}}
@@ -46,10 +47,12 @@ func (p *PipeState) SharedRangeTombstones(records store.Records, table catalog.O
 func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombstones, shared bool) {
 	s := a.state.store
 	for _, series := range catalog.AppendSeries(nil, s.Records(), t.ID) {
-		a.putRangeTombstones(catalog.ObjectKey(catalog.KeyRangeTombstones, catalog.ObjectID(series)), catalog.RangeTombstonesOf(s.Records(), series), more)
+		key := catalog.ObjectKey(catalog.KeyRangeTombstones, catalog.ObjectID(series))
+		a.putRangeTombstones(key, catalog.RangeTombstonesOf(s.Records(), series), more)
 	}
 	if shared {
-		a.putRangeTombstones(catalog.ObjectKey(catalog.KeySharedRangeTombstones, t.ID), a.state.pipes.SharedRangeTombstones(s.Records(), t.ID), more)
+		key := catalog.ObjectKey(catalog.KeySharedRangeTombstones, t.ID)
+		a.putRangeTombstones(key, a.state.pipes.SharedRangeTombstones(s.Records(), t.ID), more)
 	}
 	a.trackNewestWrite(t, more.Newest())
 	a.state.changes.recordTombstone(t.ID)

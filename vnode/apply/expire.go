@@ -86,7 +86,8 @@ func (a *applier) expireTables(d *unpack.Reader) (Outcome, error) {
 // ObjectIDs returns up to limit IDs of tables and super tables, in ascending order from first on.
 func (v *LiveView) ObjectIDs(first catalog.ObjectID, limit int) (ids []catalog.ObjectID) {
 	for of := range objectsFrom(v.Records(), first) {
-		if ids = append(ids, of); len(ids) == limit {
+		ids = append(ids, of)
+		if len(ids) == limit {
 			break
 		}
 	}

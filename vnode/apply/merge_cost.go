@@ -55,7 +55,8 @@ func (p TablePlan) Growth(remote *op.TableState, stable *catalog.Stable) (bytes 
 	case stable == nil:
 		bytes = catalog.TableBytes(remote.Name) + remote.Def.Schema.MemoryBytes() + int64(len(remote.Tombstones))*catalog.TombstoneBytes
 	default:
-		bytes = catalog.TableBytes(remote.Name) + tagStateBytes(stable.Schema().Slots(), remote.Tags) + int64(len(remote.Tombstones))*catalog.TombstoneBytes
+		bytes = catalog.TableBytes(remote.Name) + tagStateBytes(stable.Schema().Slots(), remote.Tags)
+		bytes += int64(len(remote.Tombstones)) * catalog.TombstoneBytes
 		bytes += int64(len(remote.Tags)) * catalog.TagVersionBytes
 	}
 	return bytes

@@ -83,7 +83,8 @@ func (a *applier) applyPin(d *unpack.Reader) (Outcome, error) {
 			// has no checkpoint yet. Changing it makes those streams repeat their handshakes too.
 			p.initialCount = uint64(a.version.HLCTime)
 		}
-		p.Pins = append(slices.DeleteFunc(p.Pins, func(pin RetentionPin) bool { return pin.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
+		p.Pins = slices.DeleteFunc(p.Pins, func(pin RetentionPin) bool { return pin.Pipe == pipe })
+		p.Pins = append(p.Pins, RetentionPin{Pipe: pipe, ResyncStart: at})
 	}
 	if pin := p.pinOf(pipe); pin != nil && at.Index >= pin.Confirmed.Index {
 		pin.Confirmed, pin.RetainAfter = at, max(pin.RetainAfter, at.Index)
@@ -148,7 +149,8 @@ func (a *applier) markUnstored(kind op.Kind, statement int) {
 		return
 	}
 	a.state.store.Set(UnstoredKey(a.index(), statement), []byte{1})
-	if p.Unstored++; p.Unstored > maxUnstored {
+	p.Unstored++
+	if p.Unstored > maxUnstored {
 		a.deleteUnstored(a.index())
 		p.ResyncBefore = a.index()
 	}

@@ -47,7 +47,10 @@ func (p *PipeState) append(dst []byte) []byte {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	for _, pin := range p.Pins {
-		dst = binary.AppendUvarint(pin.Confirmed.Append(pin.ResyncStart.Append(binary.AppendUvarint(dst, pin.Pipe))), uint64(pin.RetainAfter))
+		dst = binary.AppendUvarint(dst, pin.Pipe)
+		dst = pin.ResyncStart.Append(dst)
+		dst = pin.Confirmed.Append(dst)
+		dst = binary.AppendUvarint(dst, uint64(pin.RetainAfter))
 	}
 	return dst
 }
@@ -82,7 +85,8 @@ func (s *State) loadPipeState(records store.Records) (err error) {
 	s.pipes, err = parsePipeState(records.Get([]byte{catalog.KeyPipeState}))
 	s.publishPipeState()
 	_, checkpointErr := readStreamCheckpoints(records)
-	return errors.Join(err, checkpointErr, catalog.WalkDrops(records, catalog.AllDrops, catalog.AllDrops, func(catalog.DropRecord) error { return nil }))
+	dropsErr := catalog.WalkDrops(records, catalog.AllDrops, catalog.AllDrops, func(catalog.DropRecord) error { return nil })
+	return errors.Join(err, checkpointErr, dropsErr)
 }
 
 // PipeStateView is an immutable copy of a PipeState, for readers that do not hold the store's lock.

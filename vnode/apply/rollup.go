@@ -124,10 +124,11 @@ func (r *rollups) load(records store.Records) error {
 	})
 	r.reindex()
 	r.fences = map[catalog.ObjectID][]id.Index{}
-	return errors.Join(err, catalog.WalkObjects(records, []byte{catalog.KeyFence}, func(stable catalog.ObjectID, record []byte) (err error) {
+	fencesErr := catalog.WalkObjects(records, []byte{catalog.KeyFence}, func(stable catalog.ObjectID, record []byte) (err error) {
 		r.fences[stable], err = parseTokens(record)
 		return err
-	}))
+	})
+	return errors.Join(err, fencesErr)
 }
 
 func (r *rollups) reindex() {

@@ -34,7 +34,8 @@ func objectsFrom(records store.Records, first catalog.ObjectID) iter.Seq[catalog
 // leader counts, because replicas delete the records of orphans in different orders.
 func (v *LiveView) SliceEnd(first catalog.ObjectID, n int) catalog.ObjectID {
 	for of := range objectsFrom(v.Records(), first) {
-		if n--; n == 0 {
+		n--
+		if n == 0 {
 			return of
 		}
 	}

@@ -161,7 +161,8 @@ func (a *applier) removeAdopted(of catalog.ObjectID) {
 	c := a.state.catalog
 	gone := &catalog.Trashed{Table: c.Stored(of)}
 	if gone.Table == nil {
-		if gone.Stable = c.StablesByID()[of]; gone.Stable == nil {
+		gone.Stable = c.StablesByID()[of]
+		if gone.Stable == nil {
 			return // already removed with its super table
 		}
 		gone.Name = gone.Stable.Name

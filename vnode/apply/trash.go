@@ -22,7 +22,8 @@ func (a *applier) trash(cmd op.Trash) Outcome {
 	s, t := a.stable(cmd.Name), a.table(cmd.Name)
 	switch {
 	case cmd.Stable && s != nil:
-		a.moveToTrash(&catalog.Trashed{Name: cmd.Name, Stable: s, Grace: cmd.Grace, SharedAt: a.recordDrop(s.Identity(), s.Schema().Incarnation.Since)})
+		sharedAt := a.recordDrop(s.Identity(), s.Schema().Incarnation.Since)
+		a.moveToTrash(&catalog.Trashed{Name: cmd.Name, Stable: s, Grace: cmd.Grace, SharedAt: sharedAt})
 	case !cmd.Stable && t != nil:
 		a.trashTable(t, cmd.Grace, a.recordDrop(t.Identity(), a.visibleSince(t)))
 	case cmd.IfExists:

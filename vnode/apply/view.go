@@ -188,7 +188,8 @@ func (v *LiveView) OpenWrittenAfter(t *catalog.Trashed, limit hlc.Timestamp) (*s
 	if t.Stable != nil {
 		tables = v.catalog.StoredChildren(t.Stable)
 	}
-	series := catalog.SeriesOf(v.store.Records(), slices.DeleteFunc(tables, func(t *catalog.Table) bool { return t.NewestWrite != 0 && t.NewestWrite <= limit }))
+	tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return t.NewestWrite != 0 && t.NewestWrite <= limit })
+	series := catalog.SeriesOf(v.store.Records(), tables)
 	return v.store.View(series, store.AllTime), series
 }
 

@@ -174,7 +174,8 @@ func (v *LiveView) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombs
 		}
 		shared := v.pipes.SharedRangeTombstones(records, t.ID)
 		isShared := func(e catalog.RangeTombstone) bool { return !shared.Lacks(e, v.Applied().StoredRange().From) }
-		if list := slices.DeleteFunc(catalog.RangeTombstonesOf(records, t.Series), isShared).Union(expired.ForSeries(t.Series)); len(list) > 0 {
+		unshared := slices.DeleteFunc(catalog.RangeTombstonesOf(records, t.Series), isShared)
+		if list := unshared.Union(expired.ForSeries(t.Series)); len(list) > 0 {
 			local[i] = TableWithTombstones{t.ID, list}
 		}
 	}

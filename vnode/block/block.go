@@ -119,7 +119,8 @@ func ParseHeader(src []byte) (Header, error) {
 
 	schema := d.Uvarint()
 	h.SchemaVersion = uint32(schema)
-	if h.Sparse = flags&formatSparse != 0; h.Sparse {
+	h.Sparse = flags&formatSparse != 0
+	if h.Sparse {
 		h.ColumnList = d.Prefixed()
 	}
 	if h.OneRow {
@@ -256,7 +257,8 @@ func (dir *directory) parseEntries(h *Header, columns []sql.Column, count int, n
 // locateSections finds the timestamps, versions and column bodies of the block. Call parse first.
 func (dir *directory) locateSections(h *Header) error {
 	d := unpack.Checked(dir.rest)
-	if dir.compact = h.Compact; h.Compact {
+	dir.compact = h.Compact
+	if h.Compact {
 		dir.times, dir.versions = h.leading[:h.timesBytes], h.leading[h.timesBytes:]
 	} else {
 		dir.times = d.Next(h.timesBytes)
@@ -291,7 +293,8 @@ func decodeAggregate(d *unpack.Reader, c *ColumnHeader, t sql.Type) {
 func intAggregateBytes(src []byte) int {
 	varints := 5
 	for i, b := range src {
-		if varints -= int(^b >> 7); varints == 0 { // a varint ends with a byte below 0x80
+		varints -= int(^b >> 7) // a varint ends with a byte below 0x80
+		if varints == 0 {
 			return i + 1
 		}
 	}

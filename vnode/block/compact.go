@@ -134,7 +134,8 @@ func commonFactor(values []int64, low int64) (factor uint64) {
 			if factor == 0 {
 				factor = rest
 			}
-			if rest %= factor; rest != 0 {
+			rest %= factor
+			if rest != 0 {
 				factor, rest = rest, factor
 			}
 		}

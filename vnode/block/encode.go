@@ -289,7 +289,8 @@ func (e *Encoder) appendDecimals(values []float64, isFloat32 bool) bool {
 				digits, restart = n, true
 				break
 			}
-			if exceptions = append(exceptions, at); len(exceptions) > len(values)/16 {
+			exceptions = append(exceptions, at)
+			if len(exceptions) > len(values)/16 {
 				return false
 			}
 			scaled[at] = 0

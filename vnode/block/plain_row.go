@@ -171,7 +171,8 @@ func appendRowValues(columns []sql.Values, flags byte, body []byte) bool {
 		if n <= 0 || digits >= len(powersOfTen) {
 			return false
 		}
-		switch body = body[n:]; {
+		body = body[n:]
+		switch {
 		case storage == sql.StoreInts:
 			c.Ints = append(c.Ints, unzigzag(x))
 		case storage == sql.StoreFloats:

@@ -51,7 +51,8 @@ func selectColumns(indexOf func(name string) int, rows *sql.Rows) (SparseRows, e
 	indexes, usable := make([]int, len(rows.Columns)), true
 	for i := range rows.Columns {
 		c := &rows.Columns[i]
-		if indexes[i] = indexOf(c.Name); indexes[i] < 0 {
+		indexes[i] = indexOf(c.Name)
+		if indexes[i] < 0 {
 			return SparseRows{}, fmt.Errorf("%w: %s", fault.ErrNoColumn, c.Name)
 		}
 		inOrder := i == 0 || indexes[i-1] < indexes[i]
@@ -241,7 +242,8 @@ func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 		columns[i] = schema[at]
 	}
 	if nulls := rows*len(schemaIndexes) - values; nulls > freeNulls+nullsPerValue*values {
-		return SparseRows{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", fault.ErrTooLarge, rows, len(schemaIndexes))
+		return SparseRows{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; "+
+			"send them in several statements", fault.ErrTooLarge, rows, len(schemaIndexes))
 	}
 
 	all, absent := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))

@@ -150,7 +150,12 @@ func (t TableTombstone) Admits(remote, local Incarnation) bool {
 
 // Merge combines two tombstones of a name. It keeps the latest times and the latest UNDROP.
 func (t TableTombstone) Merge(o TableTombstone) TableTombstone {
-	if cmp.Or(cmp.Compare(o.Undrop.Since, t.Undrop.Since), cmp.Compare(o.Undrop.Generation, t.Undrop.Generation), cmp.Compare(o.Undrop.Span, t.Undrop.Span)) > 0 {
+	order := cmp.Or(
+		cmp.Compare(o.Undrop.Since, t.Undrop.Since),
+		cmp.Compare(o.Undrop.Generation, t.Undrop.Generation),
+		cmp.Compare(o.Undrop.Span, t.Undrop.Span),
+	)
+	if order > 0 {
 		t.Undrop = o.Undrop
 	}
 	return TableTombstone{max(t.TableSince, o.TableSince), max(t.DroppedAt, o.DroppedAt), t.Undrop}

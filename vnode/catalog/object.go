@@ -115,7 +115,8 @@ func AppendTable(dst []byte, t *Table) []byte {
 	dst = binary.BigEndian.AppendUint64(append(dst, objectVersion, kind), uint64(hlc.At(t.Created)))
 	dst = t.TTL.Append(unpack.AppendPrefixed(dst, t.Name))
 	dst = t.Incarnation.Append(binary.AppendUvarint(dst, uint64(t.Origin)))
-	if dst = binary.AppendUvarint(dst, uint64(t.SeriesSince)); t.Stable == nil {
+	dst = binary.AppendUvarint(dst, uint64(t.SeriesSince))
+	if t.Stable == nil {
 		return AppendSchema(dst, t.Schema())
 	}
 	return append(binary.AppendUvarint(dst, uint64(t.Stable.ID)), t.tags...)
@@ -211,7 +212,10 @@ func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
 	}
 	if stable == nil {
 		t.schema.Store(o.Schema)
-	} else if t.tags = o.tags; t.tags == "" {
+		return t
+	}
+	t.tags = o.tags
+	if t.tags == "" {
 		t.SetTags(&o.Values)
 	}
 	return t

@@ -125,7 +125,8 @@ func (list RangeTombstones) FullyCover(b *store.Block) bool {
 // With returns a new list that includes e. Where two tombstones overlap, the newer version wins.
 func (list RangeTombstones) With(e RangeTombstone) (next RangeTombstones) {
 	add := func(x RangeTombstone, from, to int64) {
-		if x.From, x.To = max(x.From, from), min(x.To, to); x.From < x.To {
+		x.From, x.To = max(x.From, from), min(x.To, to)
+		if x.From < x.To {
 			next = append(next, x)
 		}
 	}

@@ -59,7 +59,8 @@ func (e Expiry) Append(dst []byte) []byte {
 	for _, n := range [...]int64{int64(e.Keep), int64(e.KeepOnDisk), int64(e.GraceEnd), e.VisibleFrom, e.StoredFrom, e.OldestRow} {
 		dst = binary.AppendVarint(dst, n)
 	}
-	if dst = unpack.AppendBool(dst, e.HasRows); len(e.Tombstones) > 0 {
+	dst = unpack.AppendBool(dst, e.HasRows)
+	if len(e.Tombstones) > 0 {
 		dst = e.Tombstones.Append(dst)
 	}
 	return dst

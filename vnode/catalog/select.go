@@ -179,7 +179,8 @@ func (c *cursor) buildIndex(s, private *segment, from int) {
 			private.index[l.slot] = buildPostings(private.tables, l.slot)
 		}
 	}
-	if c.page = private.matches(c.lookups, from); len(private.tables) < minIndexedTables {
+	c.page = private.matches(c.lookups, from)
+	if len(private.tables) < minIndexedTables {
 		return
 	}
 	c.catalog.mu.Lock()

@@ -27,17 +27,26 @@ var (
 	// ErrOtherStable means that USING names a super table that an existing table does not belong to.
 	ErrOtherStable = errors.New("table already exists and does not belong to that super table: correct USING, or choose another table name")
 	// Errors of Alter.
-	ErrCannotDrop = errors.New("cannot drop the timestamp column, the only other column or the only tag: ADD another one first, or RENAME it")
-	ErrNotWider   = errors.New("MODIFY can only increase the length of a text type or, once all hosts are upgraded, turn an integer column into DOUBLE: for another type or a shorter length, ADD a new column or tag")
-	ErrTableLimit = errors.New("a table is limited to 32768 columns with 960 KiB of names and types, and to 1024 tags, including dropped ones, and to 16 KiB of tag values; " +
-		"a plain table, and any table before all hosts are upgraded, may declare 4096 columns of 64 KiB and 128 tags of 16 KiB; JSON is allowed only as the sole tag")
+	ErrCannotDrop = errors.New("cannot drop the timestamp column, the only other column or the only tag: " +
+		"ADD another one first, or RENAME it")
+	ErrNotWider = errors.New("MODIFY can only increase the length of a text type or, once all hosts are upgraded, " +
+		"turn an integer column into DOUBLE: " +
+		"for another type or a shorter length, ADD a new column or tag")
+	ErrTableLimit = errors.New("a table is limited to 32768 columns with 960 KiB of names and types, " +
+		"and to 1024 tags, including dropped ones, and to 16 KiB of tag values; " +
+		"a plain table, and any table before all hosts are upgraded, may declare 4096 columns of 64 KiB and 128 tags of 16 KiB; " +
+		"JSON is allowed only as the sole tag")
 	// Errors of Undrop and Purge.
-	ErrNotInTrash    = errors.New("table is not in the trash: see SHOW DROPPED TABLES; use UNDROP STABLE to restore the child tables of a dropped super table")
-	ErrNoDeletion    = errors.New("no such DELETE can be undone: SHOW DELETES lists those that can, with their tables; otherwise restore the rows from a backup")
+	ErrNotInTrash = errors.New("table is not in the trash: see SHOW DROPPED TABLES; " +
+		"use UNDROP STABLE to restore the child tables of a dropped super table")
+	ErrNoDeletion = errors.New("no such DELETE can be undone: SHOW DELETES lists those that can, with their tables; " +
+		"otherwise restore the rows from a backup")
 	ErrStableInTrash = errors.New("its super table is also dropped: UNDROP the super table first")
-	ErrNameTaken     = errors.New("another table has that name now: copy the dropped table with UNDROP TABLE ... AS; for a super table, see tnode help repair/restore")
+	ErrNameTaken     = errors.New("another table has that name now: copy the dropped table with UNDROP TABLE ... AS; " +
+		"for a super table, see tnode help repair/restore")
 	// ErrExpiredHere is returned by Restore for rows that expired here under a shorter KEEP.
-	ErrExpiredHere = errors.New("these rows expired here under a shorter KEEP, and a pipe would overwrite newer values with the restored ones " +
+	ErrExpiredHere = errors.New("these rows expired here under a shorter KEEP, " +
+		"and a pipe would overwrite newer values with the restored ones " +
 		"on the other cluster. A pipe from that cluster refills them; otherwise restore with --as, or leave them out with --from")
 	// ErrSchemaChanged means that the table's columns were altered while the statement was in
 	// flight. It is safe to retry.

@@ -199,7 +199,8 @@ func decodeSetTags(d *unpack.Reader) (op SetTags) {
 	for n := d.ListLen(2); n > 0 && d.Err() == nil; n-- {
 		op.Names = append(op.Names, catalog.DecodeName(d))
 	}
-	if op.Tags = catalog.DecodeValues(d, catalog.MaxTags); len(op.Tags) != len(op.Names) {
+	op.Tags = catalog.DecodeValues(d, catalog.MaxTags)
+	if len(op.Tags) != len(op.Names) {
 		d.Invalid("tag count does not match the number of tag names")
 	}
 	return op

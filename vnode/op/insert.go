@@ -72,11 +72,15 @@ func DecodeInsertTable(d *unpack.Reader) InsertTable {
 	ref := d.Byte()
 	switch ref &^ refForeign {
 	case refID:
-		if t.ID = catalog.ObjectID(d.Uvarint()); t.ID == 0 {
+		t.ID = catalog.ObjectID(d.Uvarint())
+		if t.ID == 0 {
 			d.Invalid("invalid table ID 0")
 		}
 	case refUsing, refUsing | refTTL:
-		t.Name, t.Stable, t.StableID, t.Tags = catalog.DecodeName(d), catalog.DecodeName(d), catalog.ObjectID(d.Uvarint()), catalog.DecodeValues(d, catalog.MaxTagSlots)
+		t.Name = catalog.DecodeName(d)
+		t.Stable = catalog.DecodeName(d)
+		t.StableID = catalog.ObjectID(d.Uvarint())
+		t.Tags = catalog.DecodeValues(d, catalog.MaxTagSlots)
 		if ref&refTTL != 0 {
 			t.TTLDays = catalog.DecodeTTL(d)
 		}

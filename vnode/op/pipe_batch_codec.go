@@ -61,7 +61,8 @@ func decodeSchemaDef(d *unpack.Reader, known KnownSchemas) *SchemaDef {
 	if form == schemaByReference && known != nil {
 		var digest SchemaDigest
 		copy(digest[:], d.Next(len(digest)))
-		if def.Schema = known.Find(def.Name, digest); def.Schema == nil {
+		def.Schema = known.Find(def.Name, digest)
+		if def.Schema == nil {
 			d.Fail(fault.ErrUndescribed)
 		}
 		return def

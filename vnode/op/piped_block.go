@@ -65,7 +65,8 @@ type BlockChain struct {
 // Append appends the next block of the sequence. It retains path.
 func (c *BlockChain) Append(dst []byte, table catalog.ObjectID, newest block.Version, path []id.Cluster, encoded []byte) []byte {
 	same := newest == c.newest && slices.Equal(path, c.path)
-	if dst = unpack.AppendBool(dst, same); !same {
+	dst = unpack.AppendBool(dst, same)
+	if !same {
 		dst, c.newest, c.path = appendClusters(block.AppendVersion(dst, newest), path), newest, path
 	}
 	dst, c.table = binary.AppendVarint(dst, int64(table-c.table)), table
@@ -92,7 +93,8 @@ func DecodePipedBytes(d *unpack.Reader, b *PipedBlock) bool {
 		b.Newest, b.Path = block.DecodeVersion(d), decodeClusters(d)
 	}
 	b.Table += catalog.ObjectID(d.Varint())
-	if b.Block = d.Prefixed(); len(b.Block) == 0 || len(b.Path) == 0 {
+	b.Block = d.Prefixed()
+	if len(b.Block) == 0 || len(b.Path) == 0 {
 		d.Invalid("block without bytes or path")
 	}
 	return d.Err() == nil

@@ -276,7 +276,8 @@ func (op Delete) Targets(c *catalog.Catalog) (tables []*catalog.Table, ok bool) 
 	s := c.Stable(op.Table)
 	if s == nil || !op.Stable || !op.Filtered {
 		tables, schema := c.Named(op.Table, op.Stable)
-		return slices.DeleteFunc(tables, func(t *catalog.Table) bool { return op.Filtered && !slices.Contains(op.TableIDs, t.ID) }), schema != nil
+		filteredOut := func(t *catalog.Table) bool { return op.Filtered && !slices.Contains(op.TableIDs, t.ID) }
+		return slices.DeleteFunc(tables, filteredOut), schema != nil
 	}
 	for _, of := range op.TableIDs {
 		if t := c.TableByID(of); t != nil && t.Stable == s {

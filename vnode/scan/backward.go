@@ -48,7 +48,8 @@ func (s *Scanner) scanBackward(ctx context.Context) error {
 		}
 
 		err = s.readWindow(ctx, window)
-		if exact = errors.Is(err, errWindowTooLarge); exact {
+		exact = errors.Is(err, errWindowTooLarge)
+		if exact {
 			length = max(1, lengthOf(window)/16)
 			continue
 		}

@@ -65,7 +65,8 @@ func (r *Reader) mappingFor(h *block.Header) (*columnMapping, error) {
 	from := make([]int, len(m.layout.columnsOf(r.wanted)))
 	for j := range from {
 		var found bool
-		if from[j], found = slices.BinarySearch(ids, r.ids[m.layout.wantedIndex(j)]); !found {
+		from[j], found = slices.BinarySearch(ids, r.ids[m.layout.wantedIndex(j)])
+		if !found {
 			from[j], m.missingColumns = -1, true
 		} else if m.columns[from[j]].Type != r.wanted[m.layout.wantedIndex(j)].Type {
 			m.converts = true

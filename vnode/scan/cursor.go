@@ -129,7 +129,8 @@ func (r *Reader) acquire() *Cursor {
 // acquireRows gives a cursor empty rows with a layout.
 func (r *Reader) acquireRows(c *Cursor, l *layout) {
 	columns := l.columnsOf(r.wanted)
-	if c.layout = l; l != nil {
+	c.layout = l
+	if l != nil {
 		c.Versions.Cells = nil // do not keep the memory of a wider cursor
 	}
 	for i, rows := range slices.Backward(r.freeRows) {

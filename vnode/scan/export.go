@@ -245,7 +245,8 @@ func (e *Export) Digest(ctx context.Context) (sum Digest, _ error) {
 // appendDefinition appends the name and the schema of a table. If it has more than maxListed columns,
 // it appends their hash instead, which all children of a super table share.
 func appendDefinition(dst []byte, t *catalog.Table, s *catalog.Schema, maxListed int) []byte {
-	if dst = unpack.AppendPrefixed(dst, t.Name); len(s.All()) > maxListed {
+	dst = unpack.AppendPrefixed(dst, t.Name)
+	if len(s.All()) > maxListed {
 		dst = binary.AppendUvarint(dst, s.ColumnsHash())
 	} else {
 		dst = catalog.AppendColumns(dst, s.All())

@@ -60,7 +60,8 @@ func (b *Builder) prepare(l *layout, rows int) error {
 	if b.rows.Len() > 0 {
 		both := union(b.columns, b.layout, l)
 		padded := (b.rows.Len() + rows) * len(both.columnsOf(b.columns))
-		if b.values += values; padded <= freePadding+paddingPerValue*b.values {
+		b.values += values
+		if padded <= freePadding+paddingPerValue*b.values {
 			if both != b.layout {
 				addColumns(&b.rows, &b.versions, b.columns, b.layout, both)
 				b.layout = both

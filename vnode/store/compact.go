@@ -167,7 +167,8 @@ func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) 
 		// Low disk space causes many small files.
 		{files: chooseMerge(all, min(disk.maxFileBytes(), maxMergeFiles*smallFile), s.lastFileNumber.Load())},
 	}
-	if jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil }); len(jobs) == 0 {
+	jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil })
+	if len(jobs) == 0 {
 		s.garbageScan.noWorkAt = saved
 	}
 

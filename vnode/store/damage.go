@@ -134,8 +134,8 @@ var errChecksum = errors.New("checksum mismatch")
 // provesDamage reports whether err is a disk fault, as opposed to a failure such as too many
 // open files. A file system reports a mismatch of its own checksums as EBADMSG.
 func provesDamage(err error) bool {
-	return slices.ContainsFunc([]error{errChecksum, checkfile.ErrCorrupt, io.EOF, fs.ErrNotExist, syscall.EIO, syscall.EBADMSG, fileio.ErrBadStructure},
-		func(proof error) bool { return errors.Is(err, proof) })
+	proofs := []error{errChecksum, checkfile.ErrCorrupt, io.EOF, fs.ErrNotExist, syscall.EIO, syscall.EBADMSG, fileio.ErrBadStructure}
+	return slices.ContainsFunc(proofs, func(proof error) bool { return errors.Is(err, proof) })
 }
 
 // trailer returns the file's trailer as a region on which all rows of the file depend.

@@ -111,7 +111,8 @@ func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
 		blocks = append(blocks, Block{})
 		b := &blocks[len(blocks)-1]
 		ok := b.readEntry(&r, from)
-		if b.sum = r.Uint32(); !ok || r.Err() != nil {
+		b.sum = r.Uint32()
+		if !ok || r.Err() != nil {
 			return nil, fmt.Errorf("%w: invalid index page at offset %d", ErrCorrupt, offset)
 		}
 		from = b.base()

@@ -98,7 +98,8 @@ func (s *Store) addTo(x *memSeries, b *Block, pack Packer) error {
 		return nil
 	}
 	x.tail.add(b)
-	if x.rowsUntilPack -= int32(b.Rows); x.rowsUntilPack > 0 {
+	x.rowsUntilPack -= int32(b.Rows)
+	if x.rowsUntilPack > 0 {
 		return nil
 	}
 	return s.packTail(b.Series, x, pack)

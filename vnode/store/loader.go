@@ -71,14 +71,16 @@ func (l *Loader) Add(key, value []byte) error {
 
 	switch {
 	case !l.begun && bytes.Equal(key, []byte{dumpStart}):
-		if l.base, l.begun = parseDumpHeader(value); l.begun {
+		l.base, l.begun = parseDumpHeader(value)
+		if l.begun {
 			return nil
 		}
 	case l.base > 0 && EndsRun(key) && len(value) == 0:
 		return nil
 	case l.base > 0 && len(key) == damageKeyBytes && key[0] == dumpDamage:
 		r := unpack.From(value)
-		if l.damage = append(l.damage, decodeRanges(&r)...); r.End() == nil {
+		l.damage = append(l.damage, decodeRanges(&r)...)
+		if r.End() == nil {
 			return nil
 		}
 	case l.begun && len(key) > 0 && key[0] > dumpDamage:

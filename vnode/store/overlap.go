@@ -36,7 +36,8 @@ func (v *View) MergeHead(series Series, pack Packer) error {
 		budget += old.blocks[i].Size
 	}
 	err := pack(newReader([]head{{series: &old}}, nil), series, func(b *Block) error {
-		if budget -= b.Size; budget < 0 {
+		budget -= b.Size
+		if budget < 0 {
 			return errHeadGrows
 		}
 		merged.add(b)

@@ -99,7 +99,8 @@ func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 	var bytes, sum, largest int64 // sum and largest count each file as at least smallFile
 	var overlapBytes int64
 	for i, f := range files {
-		if bytes += f.size; bytes > limit || f.damaged.Load() {
+		bytes += f.size
+		if bytes > limit || f.damaged.Load() {
 			break
 		}
 		sum, largest = sum+max(f.size, smallFile), max(largest, f.size, smallFile)

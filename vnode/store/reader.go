@@ -284,7 +284,8 @@ func (r *Reader) searches(c *fileCursor, span Span) bool {
 func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 	if b.Data == nil {
 		*memory, err = b.cursor.readBlock(b.region(), *memory)
-		if b.Data = *memory; err == nil {
+		b.Data = *memory
+		if err == nil {
 			b.Size = len(b.Data)
 		}
 	}

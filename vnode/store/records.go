@@ -87,7 +87,8 @@ func (f recordFiles) numbers() []uint64 {
 
 // with returns f with one more file. The first file is the base.
 func (f recordFiles) with(number uint64, bytes int64) recordFiles {
-	if f.cost += max(bytes, minRecordFileCost); f.base == 0 {
+	f.cost += max(bytes, minRecordFileCost)
+	if f.base == 0 {
 		f.base = number
 	} else {
 		f.deltas = append(slices.Clip(f.deltas), number)
@@ -101,7 +102,8 @@ func (s *Store) planRecords(records Records) (delta kv.Delta, bytes int64, kept 
 	s.Lock()
 	saved, damaged := s.saved, s.damagedBase
 	s.Unlock()
-	if kept = saved.recordFiles; kept.base != 0 && kept.base != damaged {
+	kept = saved.recordFiles
+	if kept.base != 0 && kept.base != damaged {
 		delta = kv.Delta{From: saved.records, To: records}
 		bytes = delta.DiskBytes()
 		if bytes < records.DiskBytes() && kept.cost+max(bytes, minRecordFileCost) < 2*records.DiskBytes() {

@@ -116,7 +116,8 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 // unchanged. Otherwise it also updates d.Ranges.
 func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bool, err error) {
 	l := s.lossOf(d.file)
-	if left = mergeRanges(left); slices.Equal(left, l.ranges) {
+	left = mergeRanges(left)
+	if slices.Equal(left, l.ranges) {
 		return false, nil
 	}
 	if err := s.AddFetched(blocks); err != nil {

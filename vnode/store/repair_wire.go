@@ -138,7 +138,8 @@ func decodeRanges(r *unpack.Reader) (ranges []DamagedRange) {
 	const minBytes = 4
 	for range r.Count(uint64(len(r.Rest())), minBytes) {
 		dr := DamagedRange{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Timestamp(r.Uvarint())}
-		if ranges = append(ranges, dr); dr.Series == 0 || dr.From >= dr.To {
+		ranges = append(ranges, dr)
+		if dr.Series == 0 || dr.From >= dr.To {
 			r.Fail(ErrCorrupt)
 		}
 	}

@@ -106,7 +106,8 @@ func (t *tail) bytesNear(span Span) []byte {
 func (t *tail) appendBlocks(list []Block, span Span) []Block {
 	for rest := t.bytesNear(span); len(rest) > 0; {
 		var row Row
-		if row, rest = cutRow(rest); row.Data == nil {
+		row, rest = cutRow(rest)
+		if row.Data == nil {
 			var b Block
 			r := unpack.From(rest)
 			b.readEntry(&r, t.base) // written by add, so it is valid

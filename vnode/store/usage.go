@@ -115,7 +115,8 @@ func (s *Store) Usage(ctx context.Context, deadline time.Time) (u Usage[Owner]) 
 func (h head) sample() []Series {
 	list := make([]Series, 0, min(len(h), headSampleSeries))
 	for series := range h {
-		if list = append(list, series); len(list) == headSampleSeries {
+		list = append(list, series)
+		if len(list) == headSampleSeries {
 			break
 		}
 	}

@@ -106,7 +106,8 @@ func (b *Budget) shed(heap, usableBytes int64) (aborted int) {
 		}
 		if heap > limit && s.aborted == nil {
 			s.abortLocked(&sql.Error{Code: errcode.NoMemory, Text: fmt.Sprintf(
-				"Query buffer limit has reached: the host uses %d of its %d MiB of memory. Narrow the query, run fewer at once, or lower statementMemory",
+				"Query buffer limit has reached: the host uses %d of its %d MiB of memory. "+
+					"Narrow the query, run fewer at once, or lower statementMemory",
 				heap>>20, usableBytes>>20)})
 			aborted++
 		}

@@ -413,7 +413,8 @@ func (s *Share) Release() {
 		return
 	}
 	b.free += s.held
-	if b.held[s.account] -= s.held; b.held[s.account] == 0 {
+	b.held[s.account] -= s.held
+	if b.held[s.account] == 0 {
 		delete(b.held, s.account)
 	}
 	s.held = 0
@@ -430,7 +431,11 @@ func (s *Share) Aborted() error {
 }
 
 func (b *Budget) noMemoryError(why string) error {
-	return &sql.Error{Code: errcode.NoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, select fewer rows or groups, add a LIMIT, sort by time only, run fewer statements at once, or raise statementMemory", b.total>>20, why)}
+	return &sql.Error{Code: errcode.NoMemory, Text: fmt.Sprintf(
+		"Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. "+
+			"Narrow the time range, select fewer rows or groups, add a LIMIT, sort by time only, "+
+			"run fewer statements at once, or raise statementMemory",
+		b.total>>20, why)}
 }
 
 // busyError returns the retryable error for a statement that timed out waiting for memory.

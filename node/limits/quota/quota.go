@@ -46,7 +46,8 @@ const (
 	quotaInterval = 250 * time.Millisecond
 )
 
-const catalogRemedy = "DROP and PURGE tables or databases, or raise catalogMemory on that host; see tnode help reference/limitations#limits-on-tables-and-vgroups"
+const catalogRemedy = "DROP and PURGE tables or databases, or raise catalogMemory on that host; " +
+	"see tnode help reference/limitations#limits-on-tables-and-vgroups"
 
 // quotaLimits returns the configured limits, or their defaults for the given usable memory.
 func quotaLimits(c conf.Config, usable int64) plan.Quota {
@@ -214,7 +215,8 @@ func quotaFindings(host string, limits plan.Quota, catalogBytes int64, vnodes in
 	}
 	return []alarm.Finding{{
 		Code: alarm.CatalogNearlyFull, Object: host, Description: strings.Join(uses, ", and ") + "; at the limit new ones are refused",
-		Action: "DROP and PURGE tables or databases, or raise that limit on that host; see tnode help reference/limitations#limits-on-tables-and-vgroups",
+		Action: "DROP and PURGE tables or databases, or raise that limit on that host; " +
+			"see tnode help reference/limitations#limits-on-tables-and-vgroups",
 	}}
 }
 
@@ -282,7 +284,8 @@ func (q *Quota) checkCatalogShare(view *meta.View, database string, groups []met
 	if rate.WithinShare(held, free, catalogShareRatio) {
 		return nil
 	}
-	return fmt.Errorf("%w: database %s uses %.1f MiB of the %d MiB (catalogMemory) of dnode %d, and the rest is kept for other databases: %s",
+	return fmt.Errorf("%w: database %s uses %.1f MiB of the %d MiB (catalogMemory) of dnode %d, "+
+		"and the rest is kept for other databases: %s",
 		fault.ErrCatalogFull, database, float64(held)/(1<<20), limit>>20, host, catalogRemedy)
 }
 

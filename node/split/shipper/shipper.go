@@ -99,7 +99,8 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 	}
 	started := false
 	err = s.replica.WithView(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
-		if started = s.term != 0 && s.replica.LeaderTerm() == s.term && view == s.view; started {
+		started = s.term != 0 && s.replica.LeaderTerm() == s.term && view == s.view
+		if started {
 			final, err = s.shipSnapshot(ctx, round)
 		}
 		return err

@@ -137,7 +137,8 @@ func (s *successor) shipChanges(ctx context.Context, rows *rowSender, stables, t
 // pendingWork returns the rows to ship for each table: everything for a table that the successor lacks,
 // and the changed rows for the others.
 func (s *successor) pendingWork(tables []catalog.Item, changed apply.Changes) map[catalog.Item]*apply.TableChanges {
-	work, everything := map[catalog.Item]*apply.TableChanges{}, &apply.TableChanges{Spans: []block.Range{block.Range{}.OrAllTime()}, HasTombstones: true}
+	work := map[catalog.Item]*apply.TableChanges{}
+	everything := &apply.TableChanges{Spans: []block.Range{block.Range{}.OrAllTime()}, HasTombstones: true}
 	for _, it := range tables {
 		if s.remoteIDs[it] == 0 {
 			work[it] = everything

@@ -77,7 +77,8 @@ func ReadUncached(path string, pause func(bytes int) error) (content []byte, err
 		at := len(content)
 		content = slices.Grow(content, ReadChunkBytes)
 		n, err = in.ReadAt(content[at:at+ReadChunkBytes], int64(at))
-		if content = content[:at+n]; errors.Is(err, io.EOF) {
+		content = content[:at+n]
+		if errors.Is(err, io.EOF) {
 			return content, pause(n)
 		} else if err == nil {
 			err = pause(n)

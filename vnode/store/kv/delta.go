@@ -61,7 +61,8 @@ type cursor struct {
 }
 
 func (c *cursor) fill(from []byte) {
-	if c.rest = c.batch[:0]; c.m.tree == nil {
+	c.rest = c.batch[:0]
+	if c.m.tree == nil {
 		return
 	}
 	c.m.tree.AscendGreaterOrEqual(keyOnly(from), func(x record) bool {
@@ -72,7 +73,8 @@ func (c *cursor) fill(from []byte) {
 
 func (c *cursor) next() record {
 	x := c.rest[0]
-	if c.rest = c.rest[1:]; len(c.rest) == 0 {
+	c.rest = c.rest[1:]
+	if len(c.rest) == 0 {
 		c.fill(append(x.key(), 0))
 	}
 	return x
