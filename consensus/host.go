@@ -134,6 +134,12 @@ func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
 // Withdraw sets the groups that must continue without this host. See [core.Withdraw]. It does not block.
 func (h *Host) Withdraw(groups []id.Group) { h.inbox.put(core.Withdraw{Groups: groups}) }
 
+// PowerLost reports that the machine has lost power. See [core.PowerLost]. It does not block.
+func (h *Host) PowerLost(wait time.Duration) { h.inbox.put(core.PowerLost{Wait: wait}) }
+
+// EndPeerWait ends the wait of PowerLost for one group. It does not block.
+func (h *Host) EndPeerWait(g id.Group) { h.inbox.put(core.EndPeerWait{Group: g}) }
+
 // DiskSlow reports whether this host's disk is much slower than that of another host (R51).
 func (h *Host) DiskSlow() bool { return h.diskSlow.Load() }
 

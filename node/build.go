@@ -101,6 +101,10 @@ func (n *Node) build() {
 
 	// The Raft groups.
 	n.groups = consensus.New(groupConfig(c.Config), identity.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
+	if n.lastExit.LostPower {
+		log.Warn("machine has restarted without an orderly stop; waiting for the other host before serving alone", "limit", powerCutWait)
+		n.groups.PowerLost(powerCutWait)
+	}
 	for method, h := range n.groups.Methods() {
 		n.net.Handle(method, h)
 	}
@@ -111,6 +115,10 @@ func (n *Node) build() {
 	n.alarms.OnChange = n.history.SetAlarms
 	n.net.Handle(history.Method.Serve(n.history.Serve))
 }
+
+// powerCutWait is how long a host waits for the other one after a power cut (R58). It allows for
+// servers whose self-tests differ by that much, and is the longest outage if only one returns.
+const powerCutWait = 2 * time.Minute
 
 // groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
@@ -219,7 +227,7 @@ func (n *Node) buildServices() error {
 	n.net.Handle(senders.MethodTotals.Serve(n.senders.ServeTotals))
 	n.net.Handle(senders.MethodList.Serve(n.senders.ServeList))
 	n.address = &holder.ServiceAddress{Config: c.Config, Host: n.host, Log: n.log}
-	n.attempts = attempt.New(n.host, n.crashed, n.log)
+	n.attempts = attempt.New(n.host, n.lastExit.Crashed, n.log)
 	n.streams = pipes.New(pipeHost{cluster.vnodeHost, n}, n.attempts, c.EndPoint(), n.log)
 	n.lateDrops = &pipes.LateDrops{Streams: n.streams}
 	n.retention = &pipes.Retention{

@@ -19,6 +19,7 @@ import (
 // both raise the alarm. The state is in the Record.
 
 const divergedAction = "keep both data directories: each may have rows that the other lacks; " +
+	"the cause is a disk that has lost writes in a power cut, or an arbitrator that ran twice; " +
 	"make sure that the arbitrator runs only once, and follow tnode help reference/rare-failures#two-masters"
 
 // methodDiverged informs a host that the caller has stopped because their logs conflict. It has no body.
@@ -67,6 +68,6 @@ func (n *Node) divergedFindings() []alarm.Finding {
 	}
 	return []alarm.Finding{{
 		Code: alarm.Diverged, Object: status.DnodeName(d.ID), Action: divergedAction,
-		Description: fmt.Sprintf("%s has diverged from %s: there were two masters, and its writes of that time are missing here", d.EndPoint, n.host.Name()),
+		Description: fmt.Sprintf("%s has diverged from %s: it has writes that are missing here", d.EndPoint, n.host.Name()),
 	}}
 }

@@ -135,8 +135,8 @@ type Node struct {
 	ignoredOnce sync.Once               // logs once that a later rejection by that arbitrator is ignored
 	diverged    atomic.Bool             // this host stopped because it diverged; the Record lacks the mark if the disk is full
 
-	storage mounts.Storage // of the data directory, at the start
-	crashed bool           // the previous process crashed
+	storage  mounts.Storage // of the data directory, at the start
+	lastExit attempt.Exit   // of the previous process
 
 	pause loop.Waker // tnode recover on another host needs this one to stop
 
@@ -224,7 +224,7 @@ func (n *Node) open() error {
 	if err := n.record.CheckRecovered(); err != nil {
 		return err
 	}
-	if n.crashed, err = attempt.WatchCrashes(c.DataDir); err != nil {
+	if n.lastExit, err = attempt.WatchCrashes(c.DataDir); err != nil {
 		n.log.Info("crash detection is limited; a job that crashes this host may be parked late or not at all", "err", err)
 	}
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {

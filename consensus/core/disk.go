@@ -211,7 +211,7 @@ type writes struct {
 
 	queued    bool           // in Machine.lazy
 	hard      *wal.HardState // deferred hard state, in which only Commit changed; nil: none
-	terms     bool           // group.terms has changed
+	record    bool           // group.terms or group.ahead has changed
 	compactTo id.Index       // deferred compaction index; zero: none
 }
 

@@ -59,7 +59,7 @@ func (l *groupLog) addTerms(h *terms.History, from, to id.Index) (changed bool) 
 // needs no write, because a restart recovers it from the commit index.
 func (m *Machine) recordCommitted(g *group, from, to id.Index) {
 	if g.log.addTerms(&g.terms, from, to) {
-		g.writes.terms = true
+		g.writes.record = true
 		m.writeLazily(g)
 	}
 }
@@ -67,17 +67,17 @@ func (m *Machine) recordCommitted(g *group, from, to id.Index) {
 // recordLeader adds the current leader to g.terms. It is written with that leader's first entries.
 func (m *Machine) recordLeader(g *group) {
 	if g.leader != 0 && g.terms.Add(terms.Span{Term: g.term, Leader: g.leader}) {
-		g.writes.terms = true
+		g.writes.record = true
 		m.writeLazily(g)
 	}
 }
 
-// takeUnsavedRecord returns the group's record if g.terms must be written, and otherwise nil.
+// takeUnsavedRecord returns the group's record if it must be written, and otherwise nil.
 func (g *group) takeUnsavedRecord() []byte {
-	if !g.writes.terms {
+	if !g.writes.record {
 		return nil
 	}
-	g.writes.terms = false
+	g.writes.record = false
 	return g.record()
 }
 

@@ -45,6 +45,7 @@ type election struct {
 	tie        tie            // a split vote that this replica will retry early
 	takeover   takeover       // an attempt to replace a leader whose disk hangs
 	lastMove   lastMove       // backoff for moving the group to a better host
+	awaitsPeer bool           // it has known no leader since it was attached; see Machine.peerWait
 
 	scheduled   scheduledCampaign // a campaign that is due later
 	requestedAt time.Duration     // when the arbitrator was last asked for its vote

@@ -12,7 +12,7 @@ import (
 // as R40 are in docs/internals/quorum.md.
 //
 // The shell is the caller of Step, which does all I/O. A few more events and effects are declared
-// with their features, in baddisk.go, copies.go, failover.go, healthcheck.go, probe.go and sites.go.
+// with their features, in baddisk.go, copies.go, failover.go, healthcheck.go, powercut.go, probe.go and sites.go.
 
 // An Event is an input to the machine. The shell passes events to Machine.Step in the order in
 // which they happened.

@@ -36,9 +36,11 @@ func (m *Machine) lead(g *group) {
 	g.backlog = g.backlog.after(g.heldByVoters())
 	if len(g.feeders) > 0 {
 		was := g.engagement.state
-		if next := g.engagement.step(m.conf, m.quorumView(g, commit)); next != was {
+		view := m.quorumView(g, commit)
+		if next := g.engagement.step(m.conf, view); next != was {
 			m.out.reports = append(m.out.reports, ArbitratorChange{Group: g.id, From: was, To: next, Index: commit})
 		}
+		m.recordAhead(g, g.engagement.state == ArbitratorEngaged && !view.keepsUp)
 		m.feedWitnesses(g)
 	}
 	m.checkCopies(g)

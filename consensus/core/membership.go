@@ -90,6 +90,11 @@ func replicas(ids []uint64) []id.Replica {
 // alone reports whether there is one voter only.
 func (c *configuration) alone() bool { return len(c.voters[0]) == 1 && len(c.voters[1]) == 0 }
 
+// hasWitness reports whether an arbitrator is a member.
+func (c *configuration) hasWitness() bool {
+	return slices.ContainsFunc(c.ordered, func(mem Member) bool { return mem.Witness })
+}
+
 // joint reports whether a change of members has begun and not ended.
 func (c *configuration) joint() bool { return len(c.voters[1]) > 0 }
 

@@ -195,6 +195,10 @@ func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 	}
 	g.role, g.leader, g.term = s.RaftState, lead, g.raftTerm()
 	m.recordLeader(g)
+	if lead != 0 {
+		g.election.awaitsPeer = false
+		m.recordAhead(g, g.ahead && lead == g.self)
+	}
 	switch {
 	case g.leading() && !wasLeading:
 		m.elected(g)

@@ -164,7 +164,11 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		return
 	case raftpb.MsgVote:
 		m.detectSplitVote(g, r)
-	case raftpb.MsgPreVote, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
+	case raftpb.MsgPreVoteResp:
+		if m.ignoresPreVote(g, sender, r) {
+			return
+		}
+	case raftpb.MsgPreVote, raftpb.MsgVoteResp:
 	case raftpb.MsgTimeoutNow:
 		if !g.servesSoon(m.now) {
 			m.out.send(from, peer.Beats, peer.Message{

@@ -19,16 +19,17 @@ import (
 
 // record is a group's metadata in the WAL (wal.Op.Meta):
 //
-//	u8 version, u8 flags (bit 0: formed, bit 1: has terms), uvarint own replica,
+//	u8 version, u8 flags (bit 0: formed, bit 1: has terms, bit 2: ahead), uvarint own replica,
 //	uvarint length and encoding of the terms if present, uvarint index of
 //	the configuration, uvarint length of the ConfState, ConfState (protobuf),
 //	members
 //
 // members is a uvarint count, then for each member a uvarint replica, a 16-byte UUID and u8 flags
-// (bit 0: witness).
+// (bit 0: witness). Release 0.4.0 ignores the flag ahead, and clears it when it writes the record.
 type record struct {
 	self   id.Replica
 	formed bool
+	ahead  bool
 	terms  terms.History
 	conf   configuration
 }
@@ -38,18 +39,22 @@ const recordVersion = 1
 const (
 	flagFormed  = 1
 	flagTerms   = 2
+	flagAhead   = 4
 	flagWitness = 1
 )
 
 // record returns the group's current record, encoded.
 func (g *group) record() []byte {
-	return record{self: g.self, formed: g.formed, terms: g.terms, conf: g.conf}.encode()
+	return record{self: g.self, formed: g.formed, ahead: g.ahead, terms: g.terms, conf: g.conf}.encode()
 }
 
 func (r record) encode() []byte {
 	b := []byte{recordVersion, 0}
 	if r.formed {
 		b[1] |= flagFormed
+	}
+	if r.ahead {
+		b[1] |= flagAhead
 	}
 	b = binary.AppendUvarint(b, uint64(r.self))
 	if len(r.terms) > 0 {
@@ -66,7 +71,7 @@ func decodeRecord(b []byte) (record, error) {
 		return record{}, fmt.Errorf("unknown version of the group's record (%d bytes)", len(b))
 	}
 	d := unpack.From(b[2:])
-	r := record{self: id.Replica(d.Uvarint()), formed: b[1]&flagFormed != 0}
+	r := record{self: id.Replica(d.Uvarint()), formed: b[1]&flagFormed != 0, ahead: b[1]&flagAhead != 0}
 	var err error
 	if b[1]&flagTerms != 0 {
 		r.terms, err = terms.Decode(d.Bytes(d.Uvarint()))

@@ -1,8 +1,6 @@
 package core
 
 import (
-	"slices"
-
 	"go.etcd.io/raft/v3"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -171,7 +169,7 @@ func (m *Machine) campaignsInStep(g *group) bool {
 			return false
 		}
 	}
-	return slices.ContainsFunc(g.conf.ordered, func(mem Member) bool { return mem.Witness })
+	return g.conf.hasWitness()
 }
 
 // campaignInStep replaces the library's election timer while campaignsInStep holds.

@@ -87,6 +87,7 @@ func (m *Machine) status(g *group) Status {
 	s.Changing = g.conf.joint()
 	if g.leader == 0 {
 		s.Leaderless = m.now - g.leaderSince
+		s.PeerWait = m.peerWait(g)
 	}
 	if g.leading() {
 		s.Changing = s.Changing || g.conf.proposed > g.applied || g.transferring()

@@ -51,6 +51,8 @@ type host struct {
 	uuid      id.UUID
 	m         *Machine
 	log       *waltest.MemoryLog
+	written   []wal.Op // everything in log
+	cached    int      // the disk loses written[cached:] in a power cut; zero: nothing
 	inbox     []Event
 	pending   []Event        // Written events withheld while the disk hangs
 	bulkQueue []Event        // frames queued while slowBulk is set
@@ -164,6 +166,7 @@ func (cl *cluster) perform(a *host, effects []Effect) {
 		switch e := e.(type) {
 		case Write:
 			a.log.Do(e.Ops)
+			a.written = append(a.written, e.Ops...)
 			a.pending = append(a.pending, Written{Seq: e.Seq})
 		case Send:
 			cl.send(a, e)
@@ -342,6 +345,18 @@ func (cl *cluster) restart(name string) {
 	delete(cl.offline, name)
 }
 
+// reboot restarts a host after a power cut, in which its disk loses the writes in its cache.
+func (cl *cluster) reboot(name string) {
+	a := cl.host(name)
+	if a.cached > 0 {
+		a.written, a.cached = a.written[:a.cached], 0
+		a.log = waltest.NewMemoryLog()
+		a.log.Do(a.written)
+	}
+	cl.restart(name)
+	a.inbox = append(a.inbox, PowerLost{Wait: 2 * time.Minute})
+}
+
 func (cl *cluster) status(g id.Group) {
 	for _, n := range cl.names() {
 		if cl.offline[n] {
@@ -453,8 +468,18 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 		if a := cl.hosts[name()]; a != nil { // nil for the arbitrator
 			a.inbox = nil
 		}
-	case "restart":
-		cl.restart(name())
+	case "ignore-flushes": // the disk keeps all further writes in its cache
+		a := cl.host(name())
+		a.cached = len(a.written)
+	case "end-wait":
+		a := cl.host(name())
+		a.inbox = append(a.inbox, EndPeerWait{Group: group})
+	case "restart", "reboot":
+		if d.Cmd == "reboot" {
+			cl.reboot(name())
+		} else {
+			cl.restart(name())
+		}
 		for _, n := range cl.names() {
 			cl.hosts[n].inbox = append(cl.hosts[n].inbox, Link{Peer: cl.host(name()).uuid, State: peer.LinkUp})
 		}

@@ -129,6 +129,7 @@ type Groups interface {
 	Changed() <-chan struct{}
 	History() consensus.History
 	Place(p consensus.Placement)
+	EndPeerWait(g id.Group)
 }
 
 // A Shard is the state machine of one vgroup replica. *vnode.Vnode implements it.
@@ -286,6 +287,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.probeDisconnected,
 		h.watchClientPorts,
 		h.watchLeaders,
+		h.endNeedlessWaits,
 	}
 	if h.record.Identity().Bootstrapping {
 		workers = append(workers, h.finishBootstrap)

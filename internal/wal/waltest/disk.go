@@ -40,6 +40,9 @@ type Disk struct {
 	capacity      int64 // in bytes; zero means no limit
 	failSyncs     int   // number of upcoming syncs that fail
 	ops           int   // modifying operations so far
+
+	lastWritten *inode // the file of the last write
+	lastEnd     int64  // the offset after that write
 }
 
 // inode is one file. Its visible content equals its durable content with writes applied, unless a
@@ -169,6 +172,19 @@ func (d *Disk) Content(name string) []byte {
 		return slices.Clone(f.visible)
 	}
 	return nil
+}
+
+// LastWrite returns the file that was last written to, and the offset after that write. The name is
+// empty if that file no longer exists.
+func (d *Disk) LastWrite() (name string, end int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for name, f := range d.files {
+		if f == d.lastWritten {
+			return name, d.lastEnd
+		}
+	}
+	return "", 0
 }
 
 // Clone returns a copy of the disk that uses seed for its random decisions.
@@ -445,6 +461,7 @@ func (h *handle) WriteAt(b []byte, off int64) (int, error) {
 		b = b[:max(0, min(int64(len(b)), int64(len(h.file.visible))-off))]
 	}
 	h.file.write(b, off)
+	d.lastWritten, d.lastEnd = h.file, off+int64(len(b))
 	return len(b), err
 }
 

@@ -77,9 +77,12 @@ func (o Overview) serving() client.Answer {
 		machines = printable.List(impaired, maxNames) + "; "
 	}
 	leaderless := o.alarmObjects(GroupRow.lacksLeader)
+	wait := o.explainPeerWait()
 	switch refusals := o.refusals(); {
 	case o.Rebuilding:
 		return critical("writes_rejected", "Not serving", "the cluster is being rebuilt from a backup; if tnode init --from has ended, repeat it")
+	case o.Alive == 0 && wait != "" && !o.isCutOff():
+		return critical("no_master", "Not serving", machines+wait)
 	case o.Alive == 0:
 		return critical("no_master", "Not serving", machines+"this host finds no master")
 	case len(leaderless) > 0:

@@ -196,12 +196,15 @@ func (o Overview) findLeaderless(add addFinding) {
 		action = "bring back " + strings.Join(offline, " and ")
 	}
 	action += ". If only the network has failed, another host may still be serving: run tnode status there"
+	recovery, wait := o.adviseRecovery(), o.explainPeerWait()
 	switch {
 	case o.isCutOff():
 		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
-			"check the network of this machine, then "+strings.Join(offline, " and ")+o.adviseRecovery())
+			"check the network of this machine, then "+strings.Join(offline, " and ")+recovery)
 		return
-	case len(offline) == 0 && o.adviseRecovery() != "":
+	case wait != "": // the host will probably serve afterwards, so it is too early for tnode recover
+		action, recovery = wait, ""
+	case len(offline) == 0 && recovery != "":
 		action = "a replica that may have had the newest writes has stopped or was replaced; if so, no election can succeed without its data"
 	case len(offline) == 0:
 		action = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
@@ -210,7 +213,7 @@ func (o Overview) findLeaderless(add addFinding) {
 		objects = []string{"cluster"}
 	}
 	for _, object := range objects {
-		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", action+o.adviseRecovery())
+		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", action+recovery)
 	}
 }
 

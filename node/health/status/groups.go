@@ -73,6 +73,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 	if hasLocal && local.Role == consensus.RoleMaster {
 		leaderStatus = local
 	}
+	row.PeerWait = local.PeerWait
 	row.Mode = leaderStatus.Mode
 	row.Arbitrator = leaderStatus.Arbitrator
 	row.Refusal = leaderStatus.Refusal

@@ -122,7 +122,8 @@ type GroupRow struct {
 	Refusal      peer.Refusal  // why the arbitrator no longer votes in this group
 	OneCopyAge   time.Duration // see consensus.Status
 	OneCopyBytes uint64
-	WaitingFor   string // the machines that the group is waiting for, if it has no leader
+	PeerWait     time.Duration // of the local replica; see consensus.Status
+	WaitingFor   string        // the machines that the group is waiting for, if it has no leader
 	Age          time.Duration
 }
 

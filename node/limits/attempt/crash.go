@@ -8,35 +8,47 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 )
 
-// This file tells a crash, which a job may have caused, from a power cut or a kill -9. The file
+// This file tells apart a crash, which a job may have caused, a power cut, and a kill -9. The file
 // "crash" exists while a host runs. Its first line is the machine's state at the start, and the Go
 // runtime appends its report of a panic or a fatal error. The kernel's OOM killer leaves no report,
-// but raises a counter. The file is only evidence: it is not synced, and is safe to lose.
+// but raises a counter. The file is only evidence, and the host starts without it.
 
 const crashFileName = "crash"
 
 // machineState is the ID of a boot of the machine, and the number of OOM kills since then.
 type machineState struct{ bootID, oomKills string }
 
-// WatchCrashes reports whether the previous process in dataDir crashed, and collects the evidence
-// for the next one until StopWatchingCrashes. crashed is valid even after an error.
-func WatchCrashes(dataDir string) (crashed bool, err error) {
+// An Exit describes how a process has ended. It is zero after an orderly stop or a kill -9.
+type Exit struct {
+	Crashed   bool // it has panicked, or was killed for lack of memory
+	LostPower bool // it has not stopped in order, and the machine has restarted since
+}
+
+// WatchCrashes returns how the previous process in dataDir has ended, and collects the evidence
+// for the next one until StopWatchingCrashes. The result is valid even after an error.
+func WatchCrashes(dataDir string) (Exit, error) {
 	path := filepath.Join(dataDir, crashFileName)
-	previous, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
-	}
 	now, stateErr := readMachineState()
-	crashed = showsCrash(string(previous), now)
+
+	var previous Exit
+	content, err := os.ReadFile(path)
+	if !errors.Is(err, fs.ErrNotExist) { // a file that cannot be read counts as empty
+		previous = parseExit(string(content), now)
+	}
+
+	// The file is synced, because power that has just returned often fails again.
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return crashed, err
+		return previous, err
 	}
 	defer f.Close()
 	_, err = fmt.Fprintln(f, now.bootID, now.oomKills)
-	return crashed, errors.Join(err, stateErr, debug.SetCrashOutput(f, debug.CrashOptions{}))
+	syncErr := errors.Join(f.Sync(), checkfile.SyncDir(dataDir))
+	return previous, errors.Join(err, syncErr, stateErr, debug.SetCrashOutput(f, debug.CrashOptions{}))
 }
 
 // StopWatchingCrashes records an orderly end of the process.
@@ -44,12 +56,12 @@ func StopWatchingCrashes(dataDir string) error {
 	return errors.Join(debug.SetCrashOutput(nil, debug.CrashOptions{}), os.RemoveAll(filepath.Join(dataDir, crashFileName)))
 }
 
-// showsCrash interprets the content of the file.
-func showsCrash(content string, now machineState) bool {
+// parseExit interprets the content of the file.
+func parseExit(content string, now machineState) Exit {
 	header, report, _ := strings.Cut(content, "\n")
 	bootID, oomKills, _ := strings.Cut(header, " ")
 	killedForMemory := bootID == now.bootID && oomKills != now.oomKills
-	return report != "" || killedForMemory
+	return Exit{Crashed: report != "" || killedForMemory, LostPower: bootID != now.bootID}
 }
 
 func readMachineState() (machineState, error) {

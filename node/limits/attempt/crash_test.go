@@ -1,20 +1,38 @@
 package attempt
 
-import "testing"
+import (
+	"os"
+	"testing"
+)
 
-func TestShowsCrash(t *testing.T) {
+func TestParseExit(t *testing.T) {
 	for _, c := range []struct {
 		name, content string
-		want          bool
+		want          Exit
 	}{
-		{"orderly end", "", false},
-		{"kill -9", "this 4\n", false},
-		{"power cut", "earlier 7\n", false},
-		{"OOM killer", "this 3\n", true},
-		{"panic", "this 4\npanic: bug\n", true},
+		{"kill -9", "this 4\n", Exit{}},
+		{"power cut", "earlier 7\n", Exit{LostPower: true}},
+		{"power cut during the start", "", Exit{LostPower: true}},
+		{"OOM killer", "this 3\n", Exit{Crashed: true}},
+		{"panic", "this 4\npanic: bug\n", Exit{Crashed: true}},
 	} {
-		if got := showsCrash(c.content, machineState{"this", "4"}); got != c.want {
-			t.Errorf("%s: got %t", c.name, got)
+		if got := parseExit(c.content, machineState{"this", "4"}); got != c.want {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
 		}
+	}
+}
+
+func TestOnlyOrderlyStopLeavesNoEvidence(t *testing.T) {
+	dir := t.TempDir()
+	for _, start := range []string{"first start", "after a kill"} {
+		if got, err := WatchCrashes(dir); got.LostPower || err != nil {
+			t.Errorf("%s: got %+v, %v", start, got, err)
+		}
+	}
+	if err := StopWatchingCrashes(dir); err != nil {
+		t.Fatal(err)
+	}
+	if files, err := os.ReadDir(dir); len(files) > 0 || err != nil {
+		t.Errorf("an orderly stop has left %v, %v", files, err)
 	}
 }

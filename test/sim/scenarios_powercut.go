@@ -1,0 +1,139 @@
+package main
+
+import (
+	"errors"
+
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
+)
+
+// peerWait is the wait after a power cut. It is shorter than the product's, which changes no decision.
+const peerWait = 8 * sec
+
+// powerCutScenarios covers power cuts of the whole site (R58).
+func powerCutScenarios() []scenario {
+	return []scenario{
+		{"power-cut", powerCutWithBadDisk},
+		{"power-cut-one-returns", pair(onlyOneHostReturns)},
+		{"power-cut-while-alone", pair(powerCutWhileAlone)},
+	}
+}
+
+// reboot starts the process of a machine that has lost power.
+func (h *host) reboot() {
+	h.start()
+	h.post(core.PowerLost{Wait: peerWait})
+}
+
+// cutPower switches all machines off in a random order. Their power supplies last for different
+// times, but not long enough for a failover.
+func (cl *cluster) cutPower() {
+	machines := cl.faultTargets()
+	for _, i := range cl.rng.Perm(len(machines)) {
+		machines[i].powerOff()
+		cl.run(cl.between(0, 30*ms))
+	}
+}
+
+// powerCutWithBadDisk cuts the power of a pair that is in sync. The disk of one host loses its last synced
+// writes, or garbles its last page. The machines return in any order within the wait. The ordinary
+// checks (I2, I3 and the registers) then find any acknowledged write that is lost.
+func powerCutWithBadDisk(cl *cluster) {
+	cl.setUp(2, 1+cl.pick(3))
+	if cl.chance(0.5) { // an earlier outage must leave no mark that skips the wait
+		away := cl.hosts[cl.pick(2)]
+		cl.crash(away)
+		cl.run(cl.between(500*ms, 3*sec))
+		away.start()
+		cl.wantArbitratorIdle(8 * sec)
+	}
+	cl.run(cl.between(0, 6*sec))
+	cl.wantArbitratorIdle(8 * sec)
+
+	n := cl.pick(2)
+	bad, intact := cl.hosts[n], cl.hosts[1-n]
+	canVote := true
+	if cl.chance(0.7) {
+		flushed := bad.backup()
+		cl.run(cl.between(0, 200*ms))
+		cl.cutPower()
+		flushed.dir = bad.dir.clone() // only the log and the state machines are affected
+		bad.restore(flushed)
+	} else {
+		cl.cutPower()
+		canVote = bad.garbleLastPage()
+	}
+
+	// Half of the runs boot all machines together.
+	spread := peerWait - sec
+	if cl.chance(0.5) {
+		spread = 100 * ms
+	}
+	cl.after(cl.between(0, spread), cl.arb().start)
+	cl.after(cl.between(0, spread), intact.reboot)
+	if canVote {
+		cl.after(cl.between(0, spread), bad.reboot)
+	}
+	cl.run(spread + 200*ms)
+
+	// The shell learns from the other host's reports that its replicas cannot vote.
+	if !canVote || bad.dir.stale {
+		for _, g := range cl.groups {
+			intact.post(core.EndPeerWait{Group: g.id})
+		}
+		cl.wantService(3 * sec)
+		return
+	}
+	cl.wantService(3 * sec)
+	cl.wantArbitratorIdle(8 * sec)
+}
+
+// garbleLastPage overwrites the end of the page to which the log of a dead host was last written.
+// It reports whether the replicas can still start. They cannot if the log shows the damage, or if it
+// now ends before a state machine.
+func (h *host) garbleLastPage() (canVote bool) {
+	const pageBytes = 4096
+	cl := h.cluster
+	garbled := h.backup()
+
+	name, end := h.store.disk.LastWrite()
+	end = min(end, int64(len(garbled.disk.Content(name)))) // the power cut may have undone the write
+	for at := max(end-1, 0) / pageBytes * pageBytes; at < end; at++ {
+		h.store.must("garble", garbled.disk.Corrupt(name, at, byte(1+cl.pick(255))))
+	}
+
+	log, err := wal.Open(garbled.disk.Clone(1), logOptions) // use a clone, because Open writes
+	if _, damaged := errors.AsType[*wal.DamageError](err); damaged {
+		return false
+	}
+	h.store.must("open the garbled log", err)
+	for _, s := range log.Groups() {
+		if garbled.states[s.Group].index > s.Last.Index {
+			return false
+		}
+	}
+	h.restore(garbled)
+	return true
+}
+
+// onlyOneHostReturns checks that the wait ends.
+func onlyOneHostReturns(cl *cluster) {
+	cl.run(cl.between(0, sec))
+	cl.cutPower()
+	cl.arb().start()
+	cl.hosts[cl.pick(2)].reboot()
+	cl.wantNoAcks(peerWait - 100*ms)
+	cl.wantService(3 * sec)
+}
+
+// powerCutWhileAlone checks that a master does not wait for a host that was already offline.
+func powerCutWhileAlone(cl *cluster) {
+	n := cl.pick(2)
+	cl.crash(cl.hosts[n])
+	cl.run(cl.between(3*sec, 4*sec))
+	cl.cutPower()
+	cl.run(cl.between(0, sec))
+	cl.arb().start()
+	cl.hosts[1-n].reboot()
+	cl.wantService(3 * sec)
+}
