@@ -33,6 +33,8 @@ type feeder struct {
 	sent  id.Index // highest index that it may have received
 	// rebase is set after a rejection: the next feed starts at the commit index (R13).
 	rebase bool
+	// baseCommitted is set if the newest feed starts at a committed entry, which the arbitrator must accept.
+	baseCommitted bool
 
 	seq          uint64           // of the newest feed
 	lastPulse    uint64           // seq of the newest pulse
@@ -213,10 +215,11 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 	}
 	f.sentAt[f.seq%uint64(len(f.sentAt))] = m.now
 	f.inflight, f.sent = true, max(f.sent, last)
+	f.baseCommitted = base <= commit
 	m.out.send(f.to.UUID, peer.Beats, peer.Message{
 		Kind: peer.KindFeed, Group: g.id, From: g.self, To: f.to.Replica,
 		Feed: &peer.Feed{
-			Seq: f.seq, Term: g.term, Base: base, BaseTerm: baseTerm, BaseCommitted: base <= commit,
+			Seq: f.seq, Term: g.term, Base: base, BaseTerm: baseTerm, BaseCommitted: f.baseCommitted,
 			Runs: runs, Last: last, Commit: min(commit, last), Lease: !pulse && !m.disk.hung,
 		},
 	})
@@ -251,8 +254,9 @@ func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 	if f == nil || !g.leading() || a.Term != g.term {
 		return
 	}
-	f.refusal, f.waitingSince = 0, m.now // a late response also shows that the arbitrator works
 	newest := a.Seq == f.seq
+	m.checkWitnessLog(g, f, a, newest)
+	f.waitingSince = m.now // a late response also shows that the arbitrator works
 	if a.Seq > f.lastPulse {
 		f.observeResponse(a.Seq, m.now)
 	} else { // the response to a pulse may have waited for a shared sync (R19)
@@ -268,6 +272,26 @@ func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 		f.rebase = f.rebase && !newest
 		m.stepAppResp(g, from.Replica, a.Term, a.Last)
 	}
+}
+
+// checkWitnessLog sets f.refusal according to the response a, which is to the newest feed or an older one.
+//
+// A leader has every committed entry (I3), unless a disk has lost synced writes that were on no other
+// host. The arbitrator then has committed positions that contradict the leader's log. It never gives
+// those up, so it could acknowledge nothing after a failover. Its record counts as tainted, and the
+// mnode replaces it (R23, R25).
+func (m *Machine) checkWitnessLog(g *group, f *feeder, a *peer.Answer, newest bool) {
+	beyondLog := a.Last > f.sent
+	otherTerm := a.Reject && newest && f.baseCommitted
+	if !beyondLog && !otherTerm {
+		f.refusal = 0
+		return
+	}
+
+	if f.refusal != peer.Tainted {
+		m.out.report(g.id, true, "arbitrator has recorded entries that no host has; a disk has lost synced writes")
+	}
+	f.refusal = peer.Tainted
 }
 
 // stepAppResp passes the arbitrator's acknowledgement to the Raft library. The library advances

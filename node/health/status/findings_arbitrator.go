@@ -91,7 +91,7 @@ func (o Overview) findMissingVotes(add addFinding) {
 			"run tarbitrator status there; or start another arbitrator and run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 	}
 	if groups := o.rejectedGroups(peer.Tainted); groups != "" {
-		add(alarm.ArbitratorNotEnrolled, object, "it has lost acknowledged state for "+groups+" and no longer votes there", reenrolAdvice)
+		add(alarm.ArbitratorNotEnrolled, object, "its disk or that of a host has lost synced writes of "+groups+", so it cannot vote there", reenrolAdvice)
 	}
 	if groups := o.rejectedGroups(peer.WrongWitness, peer.UnknownGroup, peer.Retired); groups != "" {
 		add(alarm.ArbitratorNotEnrolled, object, "its data directory is not the one that was enrolled for "+groups, reenrolAdvice)
