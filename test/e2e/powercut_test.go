@@ -1,0 +1,173 @@
+package e2e
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// cutPower ends the processes at the same moment. At the next start of a host, its machine seems to have rebooted.
+func cutPower(t *testing.T, machines ...*process) {
+	t.Helper()
+	for _, p := range machines {
+		p.Freeze()
+	}
+
+	for _, p := range machines {
+		p.StopWith(syscall.SIGKILL)
+		if p.Name != "tnode" {
+			continue
+		}
+		if err := os.WriteFile(filepath.Join(p.Dir, "data", "crash"), []byte("an-earlier-boot 0\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// loseEntries removes the last n entries from the log of each vgroup of a dead host that has them after its
+// checkpoint, as a disk does that has ignored flushes.
+func loseEntries(t *testing.T, p *process, n id.Index) {
+	t.Helper()
+	dir := filepath.Join(p.Dir, "data")
+	log, err := consensus.OpenLog(dir, wal.OptionsFor(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var ops []wal.Op
+	for _, g := range log.Groups() {
+		if g.Group == id.Mnode || g.Last.Index <= max(g.Checkpoint, g.Start.Index)+n {
+			continue
+		}
+		last := g.Last.Index - n
+		entries, err := log.Entries(g.Group, last, last+1, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.Hard.Commit = min(g.Hard.Commit, last)
+		ops = append(ops, wal.Op{Group: g.Group, Hard: &g.Hard, Entries: entries}) // it replaces all later entries
+	}
+	if len(ops) == 0 {
+		t.Fatalf("no vgroup has %d entries to lose", n)
+	}
+
+	if err := errors.Join(log.Append(ops), log.Flush(), log.Sync(), log.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// insertAndCutPower writes rows until the power fails while the pair is in sync, and returns their number. A
+// host that has recorded a lag of the other one would rightly not wait for it.
+func insertAndCutPower(t *testing.T, c *client.Client, arb, a, b *process) (rows int) {
+	t.Helper()
+	const batch = 30
+	await(t, "a batch is written while the arbitrator is idle", func() bool {
+		awaitInSync(t, c)
+		engagements := a.CountLog("to=engaged") + b.CountLog("to=engaged")
+		insertRows(t, c, rows, rows+batch)
+		rows += batch
+
+		a.Freeze()
+		b.Freeze()
+		if a.CountLog("to=engaged")+b.CountLog("to=engaged") == engagements {
+			return true
+		}
+		a.Thaw()
+		b.Thaw()
+		return false
+	})
+	cutPower(t, a, b, arb)
+	return rows
+}
+
+func awaitPeerWait(t *testing.T, p *process) {
+	t.Helper()
+	awaitAlarmText(t, p, "NO_MASTER", "after a power cut this host waits")
+}
+
+// The host whose disk has lost acknowledged rows boots first.
+func TestBetterDiskWins(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPairWithTable(t)
+	rows := insertAndCutPower(t, c, arb, a, b)
+	loseEntries(t, a, 20)
+
+	arb.Start()
+	a.Start()
+	awaitPeerWait(t, a)
+	b.Start()
+
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, uint64(rows))
+}
+
+// The alarm advises a restart of the service.
+func TestRestartEndsTheWait(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPairWithTable(t)
+	rows := insertAndCutPower(t, c, arb, a, b)
+
+	arb.Start()
+	b.Start()
+	awaitPeerWait(t, b)
+	b.Stop()
+	b.Start()
+
+	programs.AwaitServing(t, b)
+	if got := countRows(t, dial(t, b)); got != int64(rows) {
+		t.Errorf("got %d rows, want %d", got, rows)
+	}
+}
+
+// The other host is back, but its WAL is garbled. The wait would outlast every wait of this test.
+func TestNoWaitForDamagedHost(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPair(t)
+	load := newRandomWriter(t, c)
+	awaitInSync(t, c)
+	load.writeMarked(t)
+	checkSameDigests(t, c, a, b, uint64(load.written))
+	awaitWALSpares(t, a)
+	cutPower(t, a, b, arb)
+	flipBit(t, a, "wal/*.wal")
+
+	arb.Start()
+	a.Start()
+	b.Start()
+
+	onB := dial(t, b)
+	load.awaitAllRows(t, onB)
+	awaitInSync(t, onB)
+	checkSameDigests(t, onB, a, b, uint64(load.written))
+}
+
+// The master's disk loses rows that the standby never had, and whose positions the arbitrator has recorded.
+func TestArbitratorAheadIsReplaced(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPairWithTable(t)
+	b.Stop()
+	insertRows(t, dial(t, a), 0, 40)
+	cutPower(t, a, arb)
+	loseEntries(t, a, 20)
+
+	arb.Start()
+	a.Start()
+	b.Start()
+	await(t, "a master finds the contradiction", func() bool {
+		const message = "arbitrator has recorded entries that no host has"
+		return a.CountLog(message)+b.CountLog(message) > 0
+	})
+	awaitIdle(t, c)
+	awaitInSync(t, c)
+
+	a.StopWith(syscall.SIGKILL)
+	insertRows(t, dial(t, b), 40, 41)
+}
