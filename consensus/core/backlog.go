@@ -84,6 +84,7 @@ func (m *Machine) oneCopy(g *group) (age time.Duration, bytes uint64) {
 	if len(g.feeders) == 0 || g.engagement.state == ArbitratorIdle {
 		return 0, 0
 	}
+
 	var copied id.Index
 	for _, r := range g.conf.dataVoters() {
 		end := g.match(r)
@@ -91,6 +92,7 @@ func (m *Machine) oneCopy(g *group) (age time.Duration, bytes uint64) {
 			copied = max(copied, end)
 		}
 	}
+
 	if copied >= g.commit() {
 		return 0, 0
 	}

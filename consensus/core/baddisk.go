@@ -103,10 +103,12 @@ func (m *Machine) compareDisks() {
 	if own <= minSlowSync {
 		return
 	}
+
 	// A host that catches up writes more than the others. One that is already slow may lag as a result.
 	if !m.DiskSlow() && slices.ContainsFunc(m.sorted(), (*group).lags) {
 		return
 	}
+
 	for _, l := range m.peers {
 		if other := l.hostState(m.now).SyncTime; other > 0 && own > slowFactor*other {
 			m.speed.slowUntil = m.now + slowCooldown

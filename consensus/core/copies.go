@@ -68,6 +68,7 @@ func (m *Machine) checkCopies(g *group) {
 	} else if g.oneCopySince == 0 {
 		g.oneCopySince = m.now
 	}
+
 	g.copyWaiters = slices.DeleteFunc(g.copyWaiters, func(w copyWaiter) bool {
 		switch {
 		case m.acceptsOneCopy(g) || m.twoCopies(g, func(r id.Replica) bool { return g.match(r) >= w.index }):

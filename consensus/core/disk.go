@@ -97,12 +97,15 @@ func (m *Machine) written(seq uint64) {
 		n++
 	}
 	done := m.disk.writes[:n:n]
+
 	if n > 0 {
 		m.speed.observe(m.now - max(done[0].since, m.disk.syncedAt)) // without the wait for an earlier sync
 		m.disk.syncedAt = m.now
 	}
 	m.disk.writes = append([]pendingWrite(nil), m.disk.writes[n:]...)
 	m.disk.probeAt = m.now + probeInterval
+
+	// Advance the durable index of every group first, so that it is current when the messages are delivered.
 	for _, w := range done {
 		for _, g := range w.groups {
 			if g.fault == nil {
@@ -117,6 +120,7 @@ func (m *Machine) written(seq uint64) {
 			}
 		}
 	}
+
 	m.watchDisk()
 }
 
@@ -154,14 +158,17 @@ func (m *Machine) deliver(g *group, msgs []*raftpb.Message) {
 // watchDisk decides whether the disk hangs: the oldest Write is older than
 // Config.HungAfter. An idle disk is probed with an empty Write (R43).
 func (m *Machine) watchDisk() {
+	// Without a write in progress, a disk that hangs would be noticed only by the next client.
 	if len(m.disk.writes) == 0 && m.now >= m.disk.probeAt {
 		m.disk.probeAt = m.now + probeInterval
 		m.out.mustSync = true
 	}
+
 	hung := len(m.disk.writes) > 0 && m.now-max(m.disk.writes[0].since, m.disk.syncedAt) >= m.conf.HungAfter
 	if hung == m.disk.hung {
 		return
 	}
+
 	m.disk.hung = hung
 	if hung {
 		m.disk.hungSince = m.now
@@ -187,6 +194,7 @@ func (m *Machine) reportHung() {
 		return
 	}
 	m.disk.hungReportedAt = m.now
+
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.leading() {
 			continue

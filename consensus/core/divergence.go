@@ -44,6 +44,7 @@ func (l *groupLog) addTerms(h *terms.History, from, to id.Index) (changed bool) 
 		}
 		return t
 	}
+
 	for from = max(from, l.start.Index); from <= to; {
 		s := terms.Span{Term: termAt(from), First: from, Last: to}
 		if termAt(to) != s.Term {
@@ -102,11 +103,13 @@ func (g *group) attachTerms(msg *raftpb.Message) bool {
 	if !g.leading() {
 		return false
 	}
+
 	h, last := slices.Clone(g.terms), g.log.last
 	g.log.addTerms(&h, g.log.hard.Commit+1, last.Index)
 	if last.Term < g.term { // the library sends the term's first entry before it appends it
 		h.Add(terms.Span{Term: g.term, First: last.Index + 1, Last: last.Index + 1})
 	}
+
 	msg.Context = h.Encode()
 	return true
 }
@@ -144,6 +147,7 @@ func (m *Machine) checkTerms(g *group, from id.UUID, msg *raftpb.Message) bool {
 	case msg.GetType() == raftpb.MsgHeartbeat && sender.Leader != g.leader:
 		conflict = g.terms.Compare(terms.History{sender})
 	}
+
 	if conflict == nil {
 		return true
 	}

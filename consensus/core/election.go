@@ -103,6 +103,7 @@ func (m *Machine) peerExited(u id.UUID, cause Cause) {
 	l := m.peer(u)
 	l.exited, l.goodbye = true, l.goodbye || cause == CauseStopped
 	m.recordCause(u, cause)
+
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
 			continue
@@ -111,6 +112,7 @@ func (m *Machine) peerExited(u id.UUID, cause Cause) {
 		if g.leader == 0 || g.conf.members[g.leader].UUID != u || !g.canLead() {
 			continue
 		}
+
 		m.guard(g, func() {
 			switch {
 			case m.sites.several:
@@ -118,6 +120,7 @@ func (m *Machine) peerExited(u id.UUID, cause Cause) {
 			case g.firstAlive(m) == g.self:
 				g.campaign()
 			default:
+				// A follower that still knows its leader would ignore the candidate until its election timeout.
 				_ = g.node.ForgetLeader()
 			}
 		})
@@ -152,6 +155,7 @@ func (m *Machine) campaignIfDue(g *group) {
 		return
 	}
 	g.election.scheduled = scheduledCampaign{}
+
 	s := g.node.BasicStatus()
 	if due.unlessVoted && s.GetVote() != raft.None {
 		return
@@ -204,6 +208,7 @@ func (m *Machine) breakTie(g *group) {
 	if g.election.tie.term == 0 {
 		return
 	}
+
 	wait := m.conf.SilentAfter
 	// The loss of a site can take two elections in a row, and neighbouring turns can collide (R50).
 	if m.sites.several || len(g.conf.dataVoters()) > 2 {
@@ -212,6 +217,7 @@ func (m *Machine) breakTie(g *group) {
 	if m.now-g.election.tie.at < wait+2*m.witnessRTT(g)+m.voteDelay(g) {
 		return
 	}
+
 	if own := g.node.BasicStatus(); own.RaftState == raft.StateCandidate && id.Term(own.GetTerm()) == g.election.tie.term {
 		_ = g.node.Campaign()
 	}
@@ -298,15 +304,18 @@ func (m *Machine) tickRaft(g *group) {
 	if g.leader == 0 {
 		m.drain(g) // a message of this Step may have changed its role
 	}
+
 	if g.leading() && len(g.feeders) > 0 && m.avoidsWitness(g) || m.awaitsRetransmission(g) {
 		m.sendHeartbeats(g)
 		return
 	}
+
 	m.repeatVoteRequest(g)
 	if m.campaignsInStep(g) {
 		m.campaignInStep(g)
 		return
 	}
+
 	if g.role != raft.StateFollower {
 		election := m.conf.election()
 		// Pass on the fraction election/whole of the ticks. With a timeout of 500 ms and an
@@ -318,6 +327,7 @@ func (m *Machine) tickRaft(g *group) {
 		}
 		g.election.partOfTick -= whole
 	}
+
 	g.node.Tick()
 }
 

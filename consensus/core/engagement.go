@@ -92,6 +92,7 @@ func (e *engagement) step(conf Config, s quorumView) ArbitratorState {
 	case e.healthyFrom < 0:
 		e.healthyFrom = s.now
 	}
+
 	next := e.state
 	switch {
 	case !s.answering || s.stalled:
@@ -104,12 +105,15 @@ func (e *engagement) step(conf Config, s quorumView) ArbitratorState {
 	case e.state == ArbitratorReleasing && s.hasAllFed:
 		next = ArbitratorIdle
 	}
+
 	if s.deferred && next == ArbitratorEngaged && e.state != ArbitratorEngaged {
 		next = ArbitratorReleasing
 	}
+
 	if next == e.state {
 		return next
 	}
+
 	if e.state == ArbitratorIdle { // a failed release does not count as a new engagement
 		if e.engagedAt >= 0 && s.now-e.engagedAt < flapWindow {
 			e.healthyFor = min(2*e.healthyFor, maxHealthyFor)
@@ -118,6 +122,7 @@ func (e *engagement) step(conf Config, s quorumView) ArbitratorState {
 		}
 		e.engagedAt = s.now
 	}
+
 	e.state, e.since = next, s.now
 	return next
 }

@@ -208,6 +208,8 @@ func (m *Machine) recordElection(g *group) {
 	if prev.campaignAt == 0 {
 		prev.campaignAt = m.now
 	}
+
+	// The groups that are taken over from the same host share one report.
 	c := m.findOpenFailover(prev.leader)
 	if c == nil {
 		c = &pendingFailover{
@@ -220,6 +222,7 @@ func (m *Machine) recordElection(g *group) {
 	if c.Cause == CauseSilent { // this group may have a more specific cause
 		c.Cause = prev.cause
 	}
+
 	c.Groups++
 	c.Ended = insertLeadership(c.Ended, Leadership{g.id, prev.term})
 	c.campaignAt = min(c.campaignAt, prev.campaignAt)
@@ -299,6 +302,7 @@ func (m *Machine) lossCause(g *group) (why Cause, stalledFor time.Duration) {
 	if m.disk.hung {
 		return CauseDiskHung, m.now - m.disk.writes[0].since
 	}
+
 	// A pause slightly shorter than the failover timeout is enough to cause an election,
 	// because the heartbeat interval and the network latency add to it.
 	tracker := &m.failovers
@@ -322,24 +326,29 @@ func (m *Machine) reportLeaderChanges() {
 		tracker.lastPause, tracker.pauseEnd = gap, m.now
 	}
 	tracker.tickedAt = m.now
+
 	if tracker.lost != nil && m.now-tracker.lostAt >= m.changeWindow() {
 		m.out.reports = append(m.out.reports, Deposed{*tracker.lost})
 		tracker.lost = nil
 	}
+
 	tracker.recent = slices.DeleteFunc(tracker.recent, func(c *pendingFailover) bool {
 		age := m.now - c.electedAt
 		if age < coalesceWindow {
 			return false
 		}
+
 		if c.FirstWrite == 0 {
 			m.updateMode(c)
 		}
+
 		if c.dirty {
 			report := c.Failover
 			report.Ended = slices.Clone(c.Ended)
 			m.out.reports = append(m.out.reports, FailedOver{Failover: report, ElectedAt: c.electedAt, HeardAt: c.heardAt})
 			c.reported, c.dirty = true, false
 		}
+
 		// A change is complete when no further group can join it and no first write is awaited.
 		complete := age >= m.changeWindow() && (c.FirstWrite > 0 || !c.hasVgroup || age >= firstWriteTimeout)
 		if complete {

@@ -158,6 +158,7 @@ func (m *Machine) feedWitnesses(g *group) {
 	if g.engagement.state != ArbitratorEngaged {
 		return
 	}
+
 	limit := g.feedLimit()
 	if limit < g.termStart || g.termStart == 0 {
 		return // this feed could commit nothing, and would delay the next one
@@ -165,6 +166,7 @@ func (m *Machine) feedWitnesses(g *group) {
 	if m.awaitClaim(g, limit) {
 		return
 	}
+
 	for _, f := range g.feeders {
 		due := f.match < limit || f.rebase
 		if f.inflight && f.seq != f.lastPulse { // the arbitrator may defer its response to a pulse
@@ -186,6 +188,8 @@ func (m *Machine) feedWitnesses(g *group) {
 // Except in a pulse, a leader with a working disk also requests a lease, during which the
 // arbitrator refuses other candidates (R26).
 func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
+	// Choose the range. After a rejection, start again at the commit index: the arbitrator may jump to a committed
+	// position without the entries before it.
 	commit := g.commit()
 	base := max(commit, f.match)
 	if f.rebase || pulse {
@@ -196,6 +200,8 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 	if pulse {
 		last = base
 	}
+
+	// The arbitrator stores no data. It needs only the terms, to compare the logs of candidates.
 	baseTerm, err := g.log.term(base)
 	if err != nil {
 		return // the log is compacted above it; the next commit moves the base
@@ -204,6 +210,7 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 	if err != nil {
 		return
 	}
+
 	if f.inflight {
 		f.resends++
 	} else {
@@ -216,6 +223,7 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 	f.sentAt[f.seq%uint64(len(f.sentAt))] = m.now
 	f.inflight, f.sent = true, max(f.sent, last)
 	f.baseCommitted = base <= commit
+
 	m.out.send(f.to.UUID, peer.Beats, peer.Message{
 		Kind: peer.KindFeed, Group: g.id, From: g.self, To: f.to.Replica,
 		Feed: &peer.Feed{
@@ -250,10 +258,12 @@ func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 		m.stepAppResp(g, from.Replica, a.Term, 0)
 		return
 	}
+
 	f := findFeeder(g.feeders, from.Replica)
 	if f == nil || !g.leading() || a.Term != g.term {
 		return
 	}
+
 	newest := a.Seq == f.seq
 	m.checkWitnessLog(g, f, a, newest)
 	f.waitingSince = m.now // a late response also shows that the arbitrator works
@@ -263,10 +273,12 @@ func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 		f.responseTime += (m.peer(from.UUID).rtt.min() - f.responseTime) / 4
 		f.resends = 0
 	}
+
 	f.inflight = f.inflight && !newest
 	switch {
 	case a.Reject && newest:
 		f.match, f.rebase = 0, true
+	// An acknowledgement beyond f.sent is not for this leader's entries, and must not commit them.
 	case !a.Reject && a.Last <= f.sent:
 		f.match = max(f.match, a.Last)
 		f.rebase = f.rebase && !newest
@@ -308,10 +320,12 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 	if m.avoidsWitness(g) {
 		return
 	}
+
 	switch msg.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		g.election.requestedAt = m.now
 		g.election.waited = 0
+		// Without this hint, the arbitrator would refuse its vote until the dead leader's lease has expired (R32).
 		if u := g.election.previous.leader; !u.IsZero() && m.peer(u).exited && len(msg.GetContext()) == 0 {
 			msg.Context = peer.LeaderGone(u)
 		}
@@ -325,6 +339,7 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 	default:
 		return // feeds replace appends
 	}
+
 	out := peer.Message{
 		Kind: peer.KindRaft, Group: g.id, From: g.self, To: to.Replica, Raft: msg,
 		Lease: msg.GetType() == raftpb.MsgHeartbeat && !m.disk.hung,
@@ -342,10 +357,12 @@ func (m *Machine) pulse() {
 		return
 	}
 	m.pulseAt = m.now + m.conf.PulseInterval
+
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.leading() || g.engagement.state != ArbitratorIdle {
 			continue
 		}
+
 		commit := g.commit()
 		// Send only an index that a quorum of data replicas has, so that each can still win the vote.
 		held := g.conf.quorum(func(mem Member) bool { return !mem.Witness && g.match(mem.Replica) >= commit })

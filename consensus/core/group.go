@@ -115,6 +115,7 @@ func (m *Machine) create(spec GroupSpec) {
 		m.out.report(spec.Group, true, "cannot create group: it already exists")
 		return
 	}
+
 	first := wal.Position{Index: 1, Term: 1}
 	cs := &raftpb.ConfState{}
 	for _, mem := range spec.Members {
@@ -122,11 +123,13 @@ func (m *Machine) create(spec GroupSpec) {
 	}
 	g := &group{id: spec.Group, self: spec.Replica, formed: spec.Formed, conf: newConfiguration(first.Index, spec.Members...)}
 	g.conf.set(cs)
+
 	g.applied, g.retention = first.Index, retention{checkpoint: first.Index, allowed: first.Index}
 	g.log = &groupLog{
 		group: g.id, reader: m.reader, start: first, last: first, durable: 1,
 		hard: wal.HardState{Term: 1, Commit: 1}, initial: cs,
 	}
+
 	hard := g.log.hard
 	m.write(g, wal.Op{Start: &first, Hard: &hard, Meta: g.record(), Checkpoint: 1})
 	m.open(g)
@@ -136,17 +139,20 @@ func (m *Machine) create(spec GroupSpec) {
 func (m *Machine) attach(e Attach) {
 	gid := e.Group
 	if old := m.groups[gid]; old != nil {
+		// A failed replica is read from the WAL again, so all its writes must have arrived there.
 		if old.fault == nil || m.disk.pending(old.writes.seq, m.seq) {
 			return
 		}
 		m.remove(gid) // to the other members, this is a crash and a restart
 	}
+
 	states := m.reader.Groups()
 	at, ok := slices.BinarySearchFunc(states, gid, func(s wal.GroupState, g id.Group) int { return int(s.Group) - int(g) })
 	if !ok {
 		m.out.report(gid, true, "cannot attach group: it is not in the WAL")
 		return
 	}
+
 	s := states[at]
 	rec, err := decodeRecord(s.Meta)
 	g := &group{id: gid, self: rec.self, formed: rec.formed, ahead: rec.ahead, conf: rec.conf, terms: rec.terms}
@@ -156,8 +162,10 @@ func (m *Machine) attach(e Attach) {
 		m.fail(g, fmt.Errorf("read the record of group %d: %w", gid, err))
 		return
 	}
+
 	g.retention = retention{checkpoint: max(s.Checkpoint, s.Start.Index), allowed: s.Start.Index, pin: retentionPin{after: e.Retained}}
 	g.applying = applying{applied: g.retention.checkpoint, replayTo: e.Applied}
+
 	// The stored commit index may be too low, because it is written lazily. Applied entries and
 	// the last configuration change are known to be committed (R4). It may also be too high: it
 	// is written before the entries that arrived with it, and a crash may have cut those off.
@@ -166,11 +174,13 @@ func (m *Machine) attach(e Attach) {
 		group: gid, reader: m.reader, start: s.Start, last: s.Last, durable: s.Last.Index,
 		hard: s.Hard, initial: g.conf.state,
 	}
+
 	if s.Hard.Commit > s.Last.Index {
 		m.add(g)
 		m.fail(g, fmt.Errorf("the WAL ends at entry %d, before committed entry %d", s.Last.Index, s.Hard.Commit))
 		return
 	}
+
 	m.open(g)
 }
 
@@ -179,12 +189,14 @@ func (m *Machine) open(g *group) {
 	m.add(g)
 	g.leaderSince = m.now
 	g.log.snapshot = g.raftSnapshot
+
 	m.guard(g, func() {
 		node, err := raft.NewRawNode(m.raftConfig(g))
 		if err != nil {
 			m.fail(g, fmt.Errorf("start raft: %w", err))
 			return
 		}
+
 		g.node, g.term, g.election.previous.heardAt = node, g.log.hard.Term, m.now
 		m.touch(g)
 		m.recordCommitted(g, g.log.start.Index, g.log.hard.Commit)

@@ -95,6 +95,7 @@ func (m *Machine) stepHealthChecks() {
 			m.pingVoters(c)
 		}
 		c.probed = slices.DeleteFunc(c.probed, func(u id.UUID) bool { return m.peer(u).probe.echoedAt >= c.pingedAt })
+
 		complete := c.synced && len(c.awaited) == 0 && len(c.probed) == 0
 		over := complete || m.now-c.began >= HealthCheckTimeout
 		if over {
@@ -108,6 +109,7 @@ func (m *Machine) stepHealthChecks() {
 // those that are disconnected.
 func (m *Machine) pingVoters(c *pendingCheck) {
 	c.synced, c.pingedAt = true, m.now
+
 	for _, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
 			continue
@@ -121,11 +123,13 @@ func (m *Machine) pingVoters(c *pendingCheck) {
 			if l.exited || !l.connected {
 				continue
 			}
+
 			if !slices.Contains(c.probed, to.UUID) {
 				c.probed = append(c.probed, to.UUID)
 				l.probe.largeDueAt = m.now
 				m.sendProbe(to.UUID, l)
 			}
+
 			c.awaited[voter{g.id, to.Replica}] = to.UUID
 			m.out.send(to.UUID, peer.Beats, peer.Message{
 				Kind: peer.KindPing, Group: g.id, From: g.self, To: to.Replica, Ping: peer.Ping{At: m.now},
@@ -159,10 +163,14 @@ func (m *Machine) healthReport(c *pendingCheck) HealthReport {
 	for _, u := range c.probed {
 		r.Links[u] = LinkHealth{Result: ProbeFailed}
 	}
+
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
 			r.Groups[g.id] = GroupHealth{
-				Status: m.status(g), Answers: c.answers[g.id], ElectionExtension: m.electionExtension(g) + m.voteDelay(g), Resend: m.untilResend(g),
+				Status:            m.status(g),
+				Answers:           c.answers[g.id],
+				ElectionExtension: m.electionExtension(g) + m.voteDelay(g),
+				Resend:            m.untilResend(g),
 			}
 		}
 	}

@@ -49,6 +49,7 @@ func (m *Machine) collectHeartbeat(g *group) {
 		if !f.listed {
 			continue
 		}
+
 		h := &m.peer(f.to.UUID).heartbeat
 		if len(h.groups) == 0 {
 			m.heartbeatsTo = append(m.heartbeatsTo, f.to.UUID)
@@ -66,6 +67,9 @@ func (m *Machine) sendHostHeartbeats() {
 	for _, to := range m.heartbeatsTo {
 		l := m.peer(to)
 		h := &l.heartbeat
+
+		// A nearby arbitrator responds within a tick, so the heartbeat or its response was lost. Waiting for the
+		// next regular one could let the lease expire.
 		overdue := h.unanswered && l.rtt.min() < m.conf.Tick
 		if h.hasNew || h.lease != lease || overdue || m.ticks-h.sentTick >= l.heartbeatTicks() {
 			for groups := range slices.Chunk(h.groups, peer.MaxHeartbeats) {
@@ -76,6 +80,7 @@ func (m *Machine) sendHostHeartbeats() {
 				l.awaitedSince = m.now
 			}
 		}
+
 		h.groups = h.groups[:0]
 	}
 	m.heartbeatsTo = m.heartbeatsTo[:0]

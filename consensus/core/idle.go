@@ -51,6 +51,7 @@ func (m *Machine) trySkipTick(g *group, position int) bool {
 	if !m.sites.ShareHeartbeats || g.id == id.Mnode {
 		return false
 	}
+
 	if !g.leading() {
 		if g.leader == 0 || g.idle.skipsLeft == 0 {
 			g.idle.skipsLeft = 0
@@ -59,10 +60,12 @@ func (m *Machine) trySkipTick(g *group, position int) bool {
 		g.idle.skipsLeft--
 		return true
 	}
+
 	due := (m.ticks+position)%idleTicks == 0 || m.now-g.idle.tickedAt >= idleTicks*m.conf.Tick
 	if g.idle.settled && m.borrowResponses(g) && !g.dirty && !due {
 		return true
 	}
+
 	g.idle.tickedAt, g.idle.tickedCommit = m.now, g.commit()
 	if g.idle.settled { // only a group whose replicas answer can stand in for others
 		for _, mem := range g.conf.ordered {

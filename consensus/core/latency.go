@@ -80,6 +80,7 @@ func (m *Machine) awaitsRetransmission(g *group) bool {
 	if !g.leading() && g.role != raft.StateCandidate || m.electionExtension(g) == 0 {
 		return false
 	}
+
 	rtt := m.witnessRTT(g)
 	stalled := slices.ContainsFunc(g.conf.ordered, func(mem Member) bool {
 		l := m.peer(mem.UUID)
@@ -88,6 +89,7 @@ func (m *Machine) awaitsRetransmission(g *group) bool {
 		inTransit := l.echoedAt <= max(g.election.requestedAt, g.engagement.since) || g.leading() && silence > rtt
 		return mem.Witness && inTransit && silence < min(stallRoundTrips*rtt, maxStall)
 	})
+
 	return stalled && !g.conf.quorum(func(mem Member) bool {
 		return mem.Replica == g.self || !mem.Witness && m.now-m.peer(mem.UUID).heardAt <= m.conf.SilentAfter
 	})
@@ -133,6 +135,8 @@ func (m *Machine) pingWitnesses() {
 			silent = true
 		}
 	}
+
+	// The order of a map varies, and the effects must be deterministic.
 	slices.SortFunc(witnesses, func(a, b id.UUID) int { return slices.Compare(a[:], b[:]) })
 	for _, u := range witnesses {
 		l := m.peer(u)
@@ -143,6 +147,7 @@ func (m *Machine) pingWitnesses() {
 		case m.now-l.heardAt >= m.conf.PulseInterval:
 			interval = m.conf.PulseInterval
 		}
+
 		if m.now-l.pingedAt >= interval {
 			l.pingedAt = m.now
 			m.out.send(u, peer.Beats, peer.Message{Kind: peer.KindPing, Ping: peer.Ping{At: m.now, Election: m.conf.election()}})

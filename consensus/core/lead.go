@@ -25,15 +25,18 @@ func (m *Machine) lead(g *group) {
 	if !g.leading() {
 		return
 	}
+
 	g.node.WithProgress(func(r uint64, _ raft.ProgressType, p tracker.Progress) {
 		g.progress[id.Replica(r)] = p
 	})
+
 	commit, n := g.commit(), 0
 	for n < len(g.waiting) && g.waiting[n].last <= commit {
 		n++
 	}
 	g.waiting = g.waiting[n:]
 	g.backlog = g.backlog.after(g.heldByVoters())
+
 	if len(g.feeders) > 0 {
 		was := g.engagement.state
 		view := m.quorumView(g, commit)
@@ -43,6 +46,7 @@ func (m *Machine) lead(g *group) {
 		m.recordAhead(g, g.engagement.state == ArbitratorEngaged && !view.keepsUp)
 		m.feedWitnesses(g)
 	}
+
 	m.checkCopies(g)
 	m.endJoint(g)
 }
@@ -93,6 +97,7 @@ func (g *group) heldBy(counts func(id.Replica) bool) (held id.Index, quorum bool
 		if len(half) == 0 {
 			continue
 		}
+
 		var buf [8]id.Index
 		ends := buf[:0]
 		for _, r := range half {
@@ -100,6 +105,7 @@ func (g *group) heldBy(counts func(id.Replica) bool) (held id.Index, quorum bool
 				ends = append(ends, g.match(r))
 			}
 		}
+
 		majority := len(half)/2 + 1
 		if len(ends) < majority {
 			return 0, false
@@ -146,15 +152,19 @@ func (m *Machine) groupEverySecond(g *group) {
 	if !g.leading() {
 		return
 	}
+
 	g.commitSeen = g.commit()
 	m.repeatOffers(g)
 	m.unpinDone(g)
+
 	limit := m.compactLimit(g)
 	if limit <= g.retention.allowed {
 		return
 	}
 	g.retention.allowed = limit
 	m.compact(g)
+
+	// The followers do not know each other's positions, so the leader sets the limit for all replicas.
 	for _, r := range g.conf.dataMembers() {
 		if r != g.self {
 			m.out.send(g.conf.members[r].UUID, peer.Beats, peer.Message{
@@ -170,13 +180,16 @@ func (m *Machine) endJoint(g *group) {
 	if !g.conf.joint() || g.applied < g.conf.index || m.stopping || !g.ready() {
 		return
 	}
+
 	if !in(g.conf.voters[0], g.self) {
 		m.preferLeader(g)
 		return
 	}
+
 	if g.leaveAt > g.applied {
 		return // proposed, not applied yet
 	}
+
 	m.drain(g)
 	if g.leading() && g.node.ProposeConfChange(&raftpb.ConfChangeV2{}) == nil {
 		g.lastIndex++

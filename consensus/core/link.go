@@ -95,6 +95,7 @@ func (m *Machine) linkChanged(e Link) {
 	if l.probe.result == ProbePassed {
 		m.setProbeResult(e.Peer, ProbeUntested)
 	}
+
 	switch e.State {
 	case peer.LinkUp:
 		l.probe.arbitrator = e.Arbitrator

@@ -240,10 +240,12 @@ func (m *Machine) fail(g *group, err error) {
 	if g.fault != nil {
 		return
 	}
+
 	g.fault, g.statusStale = err, true
 	m.releaseProposals(g)
 	m.unpinAll(g)
 	m.refuseAll(g, fmt.Errorf("%w: %w", ErrStopped, err))
+
 	m.out.responses = append(m.out.responses, Halt{Group: g.id, Err: err})
 	m.out.report(g.id, true, "group stopped after a fault", "err", err)
 	if g.announced.serving {
@@ -259,6 +261,7 @@ func (m *Machine) tick() {
 	m.tickSites()
 	m.announceState()
 	m.expireClaim()
+
 	for i, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
 			continue
@@ -274,11 +277,13 @@ func (m *Machine) tick() {
 			m.collectHeartbeat(g)
 		})
 	}
+
 	m.sendHostHeartbeats()
 	m.reportHung()
 	m.pulse()
 	m.probeLinks()
 	m.reportLeaderChanges()
+
 	if m.now >= m.secondAt {
 		m.secondAt = m.now + time.Second
 		m.everySecond()
@@ -318,6 +323,7 @@ func (m *Machine) settle(g *group) {
 	if g.fault != nil || m.groups[g.id] != g {
 		return
 	}
+
 	m.guard(g, func() {
 		m.drain(g)
 		m.lead(g)

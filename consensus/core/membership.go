@@ -66,6 +66,7 @@ func (c *configuration) set(cs *raftpb.ConfState) (removed []id.Replica) {
 			c.learners = append(c.learners, r)
 		}
 	}
+
 	for r, mem := range c.members {
 		mem.Learner = in(c.learners, r)
 		c.members[r] = mem
@@ -74,6 +75,7 @@ func (c *configuration) set(cs *raftpb.ConfState) (removed []id.Replica) {
 			removed = append(removed, r)
 		}
 	}
+
 	c.sortMembers()
 	return removed
 }
@@ -178,6 +180,8 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 	case in(e.Change.Remove, g.self):
 		return ErrRemovesLeader
 	}
+
+	// The mnode repeats a request until it sees the result, so a change that is already in force succeeds.
 	if g.satisfies(e.Change) {
 		m.out.responses = append(m.out.responses, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.applied, Term: g.term})
 		return nil
@@ -185,10 +189,12 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 	if expected := e.Change.Voters; len(expected) > 0 && !slices.Equal(slices.Sorted(slices.Values(expected)), slices.Sorted(slices.Values(g.conf.voters[0]))) {
 		return ErrChanging
 	}
+
 	cc := &raftpb.ConfChangeV2{Context: encodeMembers(nil, append(slices.Clone(e.Change.AddLearner), e.Change.AddVoter...))}
 	add := func(kind raftpb.ConfChangeType, r id.Replica) {
 		cc.Changes = append(cc.Changes, &raftpb.ConfChangeSingle{Type: kind.Enum(), NodeId: proto.Uint64(uint64(r))})
 	}
+
 	for _, mem := range e.Change.AddVoter {
 		add(raftpb.ConfChangeAddNode, mem.Replica)
 	}
@@ -201,9 +207,11 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 	for _, mem := range e.Change.AddLearner {
 		add(raftpb.ConfChangeAddLearnerNode, mem.Replica)
 	}
+
 	if err := g.node.ProposeConfChange(cc); err != nil {
 		return proposalError(g, err)
 	}
+
 	g.lastIndex++
 	g.conf.proposed = g.lastIndex
 	m.touch(g)
@@ -237,9 +245,11 @@ func (g *group) satisfies(c Change) bool {
 // older.
 func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 	index := id.Index(e.GetIndex())
+	// The group's record already includes the changes that are replayed after a restart.
 	if index <= g.conf.index {
 		return
 	}
+
 	cc, bound, err := decodeChange(e.GetData())
 	if err != nil {
 		panic(fmt.Sprintf("membership change at entry %d: %v", index, err))
@@ -247,6 +257,7 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 	g.reconfigure(index, bound, g.node.ApplyConfChange(cc))
 	m.write(g, wal.Op{Meta: g.record()})
 	m.markWitnessLinks(g)
+
 	if g.leading() {
 		for _, r := range g.conf.dataVoters() {
 			if _, ok := g.heard[r]; !ok {
@@ -258,9 +269,12 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 			g.engagement = newEngagement(m.conf, m.now)
 		}
 		if g.engagement.recheck(m.now) {
-			m.out.reports = append(m.out.reports, ArbitratorChange{Group: g.id, From: ArbitratorIdle, To: ArbitratorReleasing, Index: index})
+			m.out.reports = append(m.out.reports, ArbitratorChange{
+				Group: g.id, From: ArbitratorIdle, To: ArbitratorReleasing, Index: index,
+			})
 		}
 	}
+
 	m.out.report(g.id, false, "members changed", "index", index,
 		"voters", fmt.Sprint(g.conf.voters[0]), "outgoing", fmt.Sprint(g.conf.voters[1]), "learners", fmt.Sprint(g.conf.learners))
 }

@@ -64,6 +64,7 @@ func (m *Machine) flush() []Effect {
 	o := &m.out
 	clear(m.list)
 	list := m.list[:0]
+
 	if o.mustSync {
 		m.seq++
 		m.disk.begin(m.seq, m.now, o.writers)
@@ -76,6 +77,7 @@ func (m *Machine) flush() []Effect {
 	list = append(list, o.responses...)
 	list = append(list, o.leaders...)
 	list = append(list, o.reports...)
+
 	m.list = list
 	o.reset()
 	return list

@@ -67,6 +67,7 @@ func (m *Machine) standingOf(g *group, mem Member) standing {
 		placed = m.sites.byUUID[m.self]
 	}
 	s := standing{drained: placed.Drained, rank: placed.Rank}
+
 	state := peer.HostState{Disk: m.diskCondition(), Ahead: m.state.Ahead}
 	switch {
 	case mem.Replica != g.self:
@@ -77,6 +78,7 @@ func (m *Machine) standingOf(g *group, mem Member) standing {
 	case !in(g.conf.voters[0], g.self):
 		s.leaving = CauseMembers
 	}
+
 	s.disk = state.Disk
 	s.servingSide = m.onServingSide(g, mem.UUID, state.Ahead)
 	return s
@@ -89,10 +91,12 @@ func (m *Machine) successor(g *group) (id.Replica, Cause) {
 	own := m.standingOf(g, Member{Replica: g.self, UUID: m.self})
 	best := own
 	var equals []id.Replica
+
 	for _, mem := range g.conf.ordered {
 		if mem.Witness || mem.Replica == g.self || !in(g.conf.voters[0], mem.Replica) {
 			continue
 		}
+
 		s := m.standingOf(g, mem)
 		if better, why := prefer(s, own); !better || !m.canTakeOver(g, mem.Replica, why) {
 			continue
@@ -105,10 +109,12 @@ func (m *Machine) successor(g *group) (id.Replica, Cause) {
 			equals = append(equals, mem.Replica)
 		}
 	}
+
 	if len(equals) == 0 {
 		return 0, CauseUnknown
 	}
 	_, why := prefer(best, own)
+	// The group's ID spreads the groups over equal voters, and each retry picks the next voter.
 	return equals[(int(g.id)+g.handover.tries)%len(equals)], why
 }
 
@@ -175,26 +181,31 @@ func (m *Machine) preferLeader(g *group) {
 	if !g.leading() {
 		return
 	}
+
 	h := &g.handover
 	to, why := m.successor(g)
 	if to == 0 || g.transferring() {
 		h.quietFrom = m.now
 		return
 	}
+
 	mustLeave := why == CauseStopped || why == CauseMembers || m.full
 	mustWait := m.now < h.retryAt || m.sites.transfers >= m.transfersPerTick()
 	if mustWait && !mustLeave {
 		return
 	}
+
 	move := &g.election.lastMove
 	quietFor := m.now - max(h.quietFrom, g.leaderSince)
 	if m.needsQuietPeriod(g, why) && quietFor < max(move.stableFor, m.conf.StableFor) {
 		return
 	}
+
 	if why.optional() {
 		h.noWaitUntil = max(h.noWaitUntil, move.noWaitUntil)
 		move.record(m.now, m.conf.StableFor)
 	}
+
 	h.quietFrom = m.now
 	h.retryAt = m.now + transferBackoff.Delay(h.tries)
 	h.tries++

@@ -115,6 +115,7 @@ func (m *Machine) sendProbe(u id.UUID, l *link) {
 	} else if m.now >= p.largeDueAt && !m.needsWitness() {
 		msg.PaddingBytes = witnessProbeBytes
 	}
+
 	if p.unanswered == 0 {
 		p.waitingSince = m.now
 	}
@@ -149,6 +150,7 @@ func (m *Machine) handleProbeReply(from id.UUID, reply *peer.Message) {
 	if !l.connected || m.now-sentAt >= ProbeTimeout {
 		return
 	}
+
 	if l.probe.arbitrator {
 		l.witnessSync = reply.SyncTime
 	}
@@ -160,6 +162,7 @@ func (m *Machine) handleProbeReply(from id.UUID, reply *peer.Message) {
 	default:
 		l.probe.hostRTT.add(m.now - sentAt)
 	}
+
 	if reply.PaddingBytes > 0 {
 		l.probe.largeDueAt = sentAt + largeWitnessProbeInterval
 	}
@@ -211,6 +214,7 @@ func (m *Machine) Health() HostHealth {
 		h.Unfit = "is stopping"
 	}
 	h.Unfit = cmp.Or(h.Unfit, unfitDisk[m.diskCondition()])
+
 	for _, u := range m.probed {
 		l := m.peer(u)
 		h.Links[u] = LinkHealth{

@@ -81,6 +81,7 @@ func (m *Machine) proposeTo(g *group, e Propose) error {
 	if m.lacksCopy(g) {
 		return ErrOneCopy
 	}
+
 	entries := make([]*raftpb.Entry, len(e.Data))
 	var bytes uint64
 	for i, data := range e.Data {
@@ -91,11 +92,13 @@ func (m *Machine) proposeTo(g *group, e Propose) error {
 		return proposalError(g, err)
 	}
 	m.touch(g)
+
 	first := g.lastIndex + 1
 	g.lastIndex += id.Index(len(entries))
 	g.proposed = append(g.proposed, proposedBytes{last: g.lastIndex, bytes: bytes})
 	m.uncommitted += bytes
 	g.newBytes += bytes
+
 	for i, t := range e.Tickets {
 		m.out.responses = append(m.out.responses, Accepted{
 			Group: g.id, Ticket: t, Index: first + id.Index(i), Term: g.term,

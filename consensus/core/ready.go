@@ -32,6 +32,7 @@ func (m *Machine) drain(g *group) {
 		if rd.SoftState != nil {
 			m.handleSoftState(g, *rd.SoftState)
 		}
+
 		var voteRequests []*raftpb.Message
 		for _, msg := range rd.Messages {
 			switch {
@@ -45,6 +46,7 @@ func (m *Machine) drain(g *group) {
 				m.route(g, msg)
 			}
 		}
+
 		m.onceDurable(g, voteRequests)
 		m.readsConfirmed(g, rd.ReadStates)
 	}
@@ -74,10 +76,12 @@ func (m *Machine) append(g *group, msg *raftpb.Message) {
 			Term: id.Term(msg.GetTerm()), Vote: id.Replica(msg.GetVote()), Commit: id.Index(msg.GetCommit()),
 		}
 	}
+
 	if s := msg.GetSnapshot(); !raft.IsEmptySnap(s) {
 		m.restartLogAtSnapshot(g, hard, s)
 		g.log.hard = hard
 	}
+
 	voted := hard.Term != g.log.hard.Term || hard.Vote != g.log.hard.Vote
 	if voted || len(msg.GetEntries()) > 0 {
 		op := wal.Op{Meta: g.takeUnsavedRecord(), Entries: walEntries(msg.GetEntries())}
@@ -91,6 +95,7 @@ func (m *Machine) append(g *group, msg *raftpb.Message) {
 		g.writes.hard = &hard
 		m.writeLazily(g)
 	}
+
 	m.recordCommitted(g, uncommitted, hard.Commit)
 	if hard.Term != g.term {
 		g.term = hard.Term
@@ -131,6 +136,7 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 	es := msg.GetEntries()
 	last := id.Index(es[len(es)-1].GetIndex())
 	data := make([]Entry, 0, len(es))
+
 	for _, e := range es {
 		if id.Index(e.GetIndex()) == g.termStart {
 			m.recordServing(g)
@@ -147,6 +153,7 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 			}
 		}
 	}
+
 	g.batches = append(g.batches, batch{last: last, since: m.now, msgs: msg.GetResponses()})
 	m.releaseCommitted(g, last)
 	m.out.applies = append(m.out.applies, Apply{Group: g.id, Entries: data, Index: last})
@@ -193,12 +200,15 @@ func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 	if lead != g.leader {
 		g.leaderSince = m.now
 	}
+
 	g.role, g.leader, g.term = s.RaftState, lead, g.raftTerm()
 	m.recordLeader(g)
 	if lead != 0 {
+		// The wait after a power cut ends with the first leader, so that it delays no later failover (R58).
 		g.election.awaitsPeer = false
 		m.recordAhead(g, g.ahead && lead == g.self)
 	}
+
 	switch {
 	case g.leading() && !wasLeading:
 		m.elected(g)
@@ -217,6 +227,7 @@ func (m *Machine) elected(g *group) {
 		probing:    map[id.Replica]sentAppend{},
 		catchingUp: map[id.Replica]catchUp{},
 	}
+
 	for r, mem := range g.conf.members {
 		if l := m.peer(mem.UUID); l.heard && !m.isSilent(l) && m.now-l.heardAt <= m.conf.SilentAfter {
 			g.heard[r] = m.now
@@ -225,6 +236,7 @@ func (m *Machine) elected(g *group) {
 			g.heard[r] = m.now - 2*m.conf.SilentAfter
 		}
 	}
+
 	g.backlog.add(backlogRange{last: g.lastIndex, since: m.now})
 	m.syncFeeders(g)
 	m.recordElection(g)

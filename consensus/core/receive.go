@@ -22,6 +22,7 @@ import (
 func (m *Machine) receive(e Received) {
 	l := m.peer(e.From)
 	l.heard, l.heardAt, l.heardTick = true, m.now, m.ticks
+
 	for i := range e.Messages {
 		msg := &e.Messages[i]
 		switch msg.Kind {
@@ -76,6 +77,7 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 	if g == nil || g.fault != nil || !g.formed || msg.To != g.self {
 		return
 	}
+
 	sender, known := g.conf.members[msg.From]
 	if known && sender.UUID != from {
 		return
@@ -83,6 +85,7 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 	if !known {
 		g.recordUnknownSender(msg.From, from)
 	}
+
 	m.guard(g, func() {
 		m.touch(g)
 		switch msg.Kind {
@@ -127,10 +130,12 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	if r == nil || id.Replica(r.GetFrom()) != msg.From || id.Replica(r.GetTo()) != g.self || !m.checkTerms(g, from, r) {
 		return
 	}
+
 	sender, known := g.conf.members[msg.From]
 	if t := r.GetType(); (t == raftpb.MsgApp || t == raftpb.MsgHeartbeat) && g.ignoresHungLeader(msg.From, m.now) {
 		return
 	}
+
 	switch r.GetType() {
 	case raftpb.MsgApp:
 		if (m.full || m.withdrawnFrom(g)) && len(r.GetEntries()) > 0 {
@@ -180,6 +185,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	default:
 		return // hosts exchange no other message types
 	}
+
 	_ = g.node.Step(r)
 }
 

@@ -56,6 +56,7 @@ func (r record) encode() []byte {
 	if r.ahead {
 		b[1] |= flagAhead
 	}
+
 	b = binary.AppendUvarint(b, uint64(r.self))
 	if len(r.terms) > 0 {
 		b[1] |= flagTerms
@@ -70,6 +71,7 @@ func decodeRecord(b []byte) (record, error) {
 	if len(b) < 2 || b[0] != recordVersion {
 		return record{}, fmt.Errorf("unknown version of the group's record (%d bytes)", len(b))
 	}
+
 	d := unpack.From(b[2:])
 	r := record{self: id.Replica(d.Uvarint()), formed: b[1]&flagFormed != 0, ahead: b[1]&flagAhead != 0}
 	var err error
@@ -80,6 +82,7 @@ func decodeRecord(b []byte) (record, error) {
 	if d.Err() != nil {
 		return record{}, d.Err()
 	}
+
 	r.conf, err = decodeConf(d.Rest())
 	return r, err
 }
@@ -103,6 +106,7 @@ func decodeConf(b []byte) (configuration, error) {
 	if d.Err() != nil {
 		return configuration{}, d.Err()
 	}
+
 	if err := proto.Unmarshal(state, cs); err != nil {
 		return configuration{}, fmt.Errorf("configuration: %w", err)
 	}
@@ -110,6 +114,7 @@ func decodeConf(b []byte) (configuration, error) {
 	if err != nil {
 		return configuration{}, err
 	}
+
 	c := newConfiguration(index, members...)
 	c.set(cs)
 	return c, nil

@@ -36,7 +36,13 @@ func ReadStored(log LogReader) ([]Stored, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read the record of group %d: %w", s.Group, err)
 		}
-		list = append(list, Stored{Group: s.Group, Replica: rec.self, Members: rec.conf.list(), Formed: rec.formed, Checkpoint: s.Checkpoint})
+		list = append(list, Stored{
+			Group:      s.Group,
+			Replica:    rec.self,
+			Members:    rec.conf.list(),
+			Formed:     rec.formed,
+			Checkpoint: s.Checkpoint,
+		})
 	}
 	return list, nil
 }
@@ -48,11 +54,13 @@ func ReadTerms(log LogReader, g id.Group) (terms.History, error) {
 	if i < 0 {
 		return nil, nil
 	}
+
 	s := states[i]
 	rec, err := decodeRecord(s.Meta)
 	if err != nil {
 		return nil, fmt.Errorf("read the record of group %d: %w", g, err)
 	}
+
 	// The record omits the end of the newest term.
 	commit := max(min(s.Hard.Commit, s.Last.Index), s.Checkpoint, s.Start.Index)
 	term, err := log.Term(g, commit)
@@ -68,6 +76,7 @@ func TermOf(s wal.GroupState, index id.Index) id.Term {
 	if index == s.Last.Index {
 		return s.Last.Term
 	}
+
 	rec, err := decodeRecord(s.Meta)
 	if err != nil {
 		return 0
@@ -127,12 +136,15 @@ func confAt(log LogReader, g id.Group, rec record, from, last id.Index) (cs *raf
 			err = fmt.Errorf("broken invariant: %v", p)
 		}
 	}()
+
 	cs = rec.conf.state
+	// The library computes the configurations. Its node needs only a log to start from, which is never used.
 	first := wal.Position{Index: 1, Term: 1}
 	l := &groupLog{start: first, last: first, hard: wal.HardState{Term: 1, Commit: 1}, initial: cs}
 	node, err := raft.NewRawNode(&raft.Config{
 		ID: uint64(rec.self), Storage: l, Applied: 1, ElectionTick: 10, HeartbeatTick: 1, MaxInflightMsgs: 1, Logger: peer.RaftLogger{},
 	})
+
 	for i := from + 1; err == nil && i <= last; {
 		var stored []wal.Entry
 		if stored, err = log.Entries(g, i, last+1, 1<<20); err != nil {
@@ -194,6 +206,7 @@ func (r RecoveryState) ForceSingleMember(newID id.Replica, directory id.UUID, da
 		last++
 		op.Entries = append(op.Entries, wal.Entry{Index: last, Term: term, Type: uint8(kind), Data: data})
 	}
+
 	member := Member{Replica: newID, UUID: directory}
 	if len(r.conf.GetVotersOutgoing()) > 0 {
 		add(raftpb.EntryConfChangeV2, nil) // an empty change leaves the unfinished joint configuration
@@ -203,6 +216,7 @@ func (r RecoveryState) ForceSingleMember(newID id.Replica, directory id.UUID, da
 	for _, d := range data {
 		add(raftpb.EntryNormal, d)
 	}
+
 	// Store the final configuration at index last, so that replay skips the changes above.
 	conf := newConfiguration(last, member)
 	conf.set(&raftpb.ConfState{Voters: []uint64{uint64(newID)}})
@@ -217,11 +231,13 @@ func (r RecoveryState) encodeReplacement(to Member) []byte {
 		Transition: raftpb.ConfChangeTransitionJointExplicit.Enum(), Context: encodeMembers(nil, []Member{to}),
 		Changes: []*raftpb.ConfChangeSingle{{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(uint64(to.Replica))}},
 	}
+
 	gone := slices.Concat(r.conf.GetVoters(), r.conf.GetLearners(), r.conf.GetLearnersNext())
 	slices.Sort(gone)
 	for _, n := range slices.Compact(gone) {
 		cc.Changes = append(cc.Changes, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(n)})
 	}
+
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(cc)
 	if err != nil {
 		panic(fmt.Sprintf("group %d: encode membership change: %v", r.Group, err))

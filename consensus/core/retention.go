@@ -134,20 +134,24 @@ func (m *Machine) catchUpLimit(g *group, sizeLimit id.Index) id.Index {
 	for _, r := range g.conf.dataMembers() {
 		best, offered := g.catchingUp[r]
 		match := min(g.match(r), g.commitSeen)
+
 		// If r has not responded to this new leader yet, it may be installing a snapshot from the
 		// previous leader, at an unknown index. Keep the whole log for now.
 		if match == 0 && !m.lowOnDisk() && m.now-g.leaderSince < m.conf.CatchUpTimeout {
 			to = min(to, g.log.start.Index)
 		}
+
 		// Skip r if it was offered no snapshot, or has not installed it yet. During the transfer, a
 		// snapshotPin retains the log.
 		if !offered || match < g.log.start.Index {
 			continue
 		}
+
 		if lag := g.commitSeen - match; lag < best.lag {
 			best = catchUp{lag: lag, since: m.now}
 			g.catchingUp[r] = best
 		}
+
 		caughtUp := match >= max(sizeLimit, g.commitBefore) // commitBefore is the commit index of a second ago
 		lagStoppedShrinking := m.now-best.since >= m.conf.CatchUpTimeout
 		if caughtUp || m.lowOnDisk() || lagStoppedShrinking {
@@ -178,6 +182,7 @@ func (m *Machine) retentionPinLimit(g *group, to id.Index) id.Index {
 	if pin.after == 0 || to <= keepAfter {
 		return to
 	}
+
 	if m.lowOnDisk() {
 		keepAfter = min(to, max(keepAfter, m.reader.CompactableIndex(g.id, m.tight.KeepBytes)))
 	}
@@ -185,6 +190,7 @@ func (m *Machine) retentionPinLimit(g *group, to id.Index) id.Index {
 	if pin.budgetBytes > 0 && !fits(0) { // drop only the excess: faster readers may use the rest
 		keepAfter += id.Index(sort.Search(int(to-keepAfter), fits))
 	}
+
 	if g.log.start.Index <= pin.after && pin.after < keepAfter {
 		m.out.report(g.id, false, "WAL retained for pipes was truncated: pipes that still need it will resync",
 			"retained_after", pin.after, "budget_bytes", pin.budgetBytes, "low_disk_space", m.lowOnDisk())

@@ -39,6 +39,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		}
 		to = Member{Replica: id.Replica(msg.GetTo()), UUID: u}
 	}
+
 	if msg.GetType() == raftpb.MsgPreVote && g.installingSnapshot() {
 		return // this replica could not serve as leader yet; see campaignAfterSnapshot
 	}
@@ -46,12 +47,14 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		m.toWitness(g, to, msg)
 		return
 	}
+
 	if msg.GetType() == raftpb.MsgHeartbeatResp && (m.disk.hung || m.withdrawnFrom(g)) {
 		return // R43, R52: a replica that stores nothing must not appear alive
 	}
 	if g.isCommitOnly(msg) || !m.admitAppend(g, to, msg) {
 		return
 	}
+
 	if msg.GetType() == raftpb.MsgSnap {
 		msg = g.withLogStart(msg)
 		g.trackCatchUp(to.Replica)
@@ -62,6 +65,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	if !g.attachTerms(msg) {
 		return
 	}
+
 	class := peer.Beats
 	if msg.GetType() == raftpb.MsgApp {
 		// Empty appends use the same class, because they also name the preceding entry. One that
@@ -108,10 +112,12 @@ func (m *Machine) admitAppend(g *group, to Member, msg *raftpb.Message) bool {
 	for _, e := range msg.GetEntries() {
 		bytes += len(e.GetData())
 	}
+
 	delay := min(time.Duration(bytes)*time.Second/resendBytesPerSecond, maxAppendPause)
 	if delay < m.conf.Tick || !g.leading() || g.currentProgress(msg.GetTo()).State != tracker.StateProbe {
 		return true
 	}
+
 	last := g.probing[to.Replica]
 	mayBeInFlight := last.after == msg.GetIndex() && last.at >= m.peer(to.UUID).changedAt
 	if mayBeInFlight && m.now-last.at < delay {

@@ -39,9 +39,11 @@ func (m *Machine) claim(g *group) {
 	if !twoSides || g.engagement.state != ArbitratorEngaged || g.heldByVoters() < g.lastIndex {
 		return
 	}
+
 	if _, answering := m.heldByQuorum(g); answering {
 		return
 	}
+
 	ahead := m.state.Ahead
 	for _, l := range m.peers {
 		if l.hostState(m.now).Ahead && !m.isSilent(l) {
@@ -121,6 +123,7 @@ func (m *Machine) advanceClaim() {
 		}
 		m.side.state = claimSyncing
 	}
+
 	if m.side.state == claimSyncing && !m.disk.pending(m.side.seq, m.seq) {
 		m.side.state = claimed
 		for _, g := range m.sorted() {
@@ -135,8 +138,10 @@ func (m *Machine) joinClaim(g *group) {
 	if !cut || len(g.feeders) == 0 {
 		return
 	}
+
 	g.heard[r] = min(g.heard[r], m.now-m.conf.SilentAfter) // its own timeout may end a little later
 	m.lead(g)
+
 	// The follower may have entries that it could not acknowledge. If it has never responded in this
 	// term, the entry that began the term suffices.
 	if g.match(r) > 0 && m.appendEmpty(g) {

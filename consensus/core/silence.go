@@ -96,6 +96,7 @@ func (m *Machine) recordHeartbeat(l *link) {
 	if first || gap == 0 || l.isWitness {
 		return
 	}
+
 	j := &m.jitter
 	for i, bound := range gapBounds {
 		if gap <= bound {
@@ -104,6 +105,7 @@ func (m *Machine) recordHeartbeat(l *link) {
 	}
 	j.stats.Count++
 	j.stats.Sum += gap
+
 	if m.now >= j.windowEnd {
 		j.longest, j.previous, j.windowEnd = 0, j.longest, m.now+jitterWindow
 	}

@@ -62,6 +62,7 @@ func (m *Machine) place(p Placement) {
 	s.Placement = p
 	s.byUUID = make(map[id.UUID]PlacedHost, len(p.Hosts))
 	s.several = false
+
 	for _, h := range p.Hosts {
 		s.byUUID[h.UUID] = h
 		s.several = s.several || h.Site != ""
@@ -69,6 +70,7 @@ func (m *Machine) place(p Placement) {
 			reranked = true
 		}
 	}
+
 	if reranked {
 		for _, g := range m.groups {
 			g.election.lastMove = lastMove{noWaitUntil: m.now + noWaitWindow}
@@ -89,6 +91,7 @@ func (m *Machine) tickSites() {
 	if !m.sites.several {
 		return
 	}
+
 	m.sites.beaconAge += m.conf.Tick
 	mn := m.groups[id.Mnode]
 	leads := mn != nil && mn.fault == nil && mn.leading() && !mn.transferring()
@@ -156,6 +159,7 @@ func (m *Machine) scheduleCampaign(g *group) {
 			turn++
 		}
 	}
+
 	at := m.now + turn*turnLength - m.conf.Tick/4 // a tick can be slightly early
 	g.election.scheduled = scheduledCampaign{
 		term: g.term, at: at, retryAfter: time.Duration(len(voters)) * turnLength, retryUntil: at + m.conf.election(),

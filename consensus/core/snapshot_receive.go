@@ -106,9 +106,11 @@ func (m *Machine) handleOffer(g *group, from id.UUID, msg *raftpb.Message) {
 	m.drain(g) // bring g.log up to date with the library
 	logStart := wal.Position{Index: id.Index(msg.GetIndex()), Term: id.Term(msg.GetLogTerm())}
 	g.inbound.offer, g.inbound.offerBy = msg, from
+
 	if m.abortIfOutdated(g, msg, logStart) {
 		return
 	}
+
 	if in := &g.inbound; in.state == inboundFetched {
 		switch {
 		case in.meta.Index <= g.commit():
@@ -119,10 +121,12 @@ func (m *Machine) handleOffer(g *group, from id.UUID, msg *raftpb.Message) {
 			return
 		}
 	}
+
 	if g.holds(logStart) {
 		m.stepSnapshot(g, msg, logStart, g.conf.state)
 		return
 	}
+
 	if g.role == raft.StateFollower && g.leader == id.Replica(msg.GetFrom()) && uint64(g.raftTerm()) == msg.GetTerm() {
 		m.fetch(g, from, msg)
 	}
@@ -136,6 +140,7 @@ func (m *Machine) abortIfOutdated(g *group, offer *raftpb.Message, logStart wal.
 	if in.meta.Index == 0 || in.meta.Index >= logStart.Index || offer.GetTerm() < uint64(g.raftTerm()) {
 		return false
 	}
+
 	switch in.state {
 	case inboundFetching:
 		m.out.responses = append(m.out.responses, AbortFetch{Group: g.id})
@@ -180,6 +185,7 @@ func (m *Machine) fetch(g *group, from id.UUID, offer *raftpb.Message) {
 	if g.id != id.Mnode && m.vgroupFetches() >= MaxFetches {
 		return
 	}
+
 	m.attempts++
 	g.inbound.state, g.inbound.attempt = inboundFetching, m.attempts
 	m.out.responses = append(m.out.responses, Fetch{
@@ -210,6 +216,7 @@ func (m *Machine) fetched(g *group, e Fetched) {
 	if in.state != inboundFetching || in.attempt != e.Attempt {
 		return
 	}
+
 	if e.Disconnected {
 		// The next offer proves that the link works again, and the transfer then resumes.
 		// A growing backoff would only prolong the time without this replica (I9).
@@ -220,6 +227,7 @@ func (m *Machine) fetched(g *group, e Fetched) {
 		m.abortWithBackoff(in)
 		return
 	}
+
 	conf, err := decodeConf(e.Meta.Record)
 	if err == nil {
 		err = conf.admits(g.self, m.self)
@@ -228,6 +236,7 @@ func (m *Machine) fetched(g *group, e Fetched) {
 		m.rejectSnapshot(g, e.Meta, err)
 		return
 	}
+
 	in.conf = conf
 	in.state, in.meta = inboundFetched, e.Meta
 	// An offer from an older term is not replayed; the next offer decides whether the
@@ -272,9 +281,11 @@ func (m *Machine) restartLogAtSnapshot(g *group, hard wal.HardState, s *raftpb.S
 		panic(fmt.Sprintf("Raft snapshot at entry %d, downloaded snapshot at %d (state %d), applied %d",
 			at.Index, in.meta.Index, in.state, g.applied))
 	}
+
 	in.state = inboundRecorded
 	g.reconfigure(in.conf.index, in.conf.list(), in.conf.state)
 	m.markWitnessLinks(g)
+
 	m.write(g, wal.Op{Start: &at, Hard: &hard, Meta: g.record(), Checkpoint: at.Index})
 	g.log.restart(g.writes.seq, at)
 	g.retention.checkpoint, g.retention.allowed = at.Index, max(g.retention.allowed, at.Index)

@@ -68,6 +68,7 @@ func (g *group) snapshotMeta() (SnapshotMeta, bool) {
 	if handed < max(g.conf.index, g.replayTo) || g.installingSnapshot() {
 		return SnapshotMeta{}, false
 	}
+
 	term, err := g.log.term(handed)
 	if err != nil {
 		return SnapshotMeta{}, false
@@ -98,6 +99,7 @@ func (m *Machine) requestSnapshot(e RequestSnapshot) {
 		m.out.refuse(e.Ticket, err)
 		return
 	}
+
 	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool { return p.group == g && p.by == e.For })
 	m.pins = append(m.pins, snapshotPin{group: g, by: e.For, index: meta.Index})
 	m.out.applies = append(m.out.applies, Capture{Group: g.id, Ticket: e.Ticket, For: e.For, Base: e.Base, Meta: meta})
@@ -114,12 +116,14 @@ func (m *Machine) checkSnapshotRequest(g *group, e RequestSnapshot) (SnapshotMet
 	case !g.hasReplicaAt(e.For):
 		return SnapshotMeta{}, ErrNotMember
 	}
+
 	m.touch(g)
 	m.drain(g)
 	meta, ok := g.snapshotMeta()
 	if !ok || meta.Index <= e.Above {
 		return SnapshotMeta{}, ErrNoSnapshot
 	}
+
 	others := 0
 	for _, p := range m.pins {
 		if p.group != g || p.by != e.For {

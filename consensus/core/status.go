@@ -72,6 +72,7 @@ func (m *Machine) status(g *group) Status {
 		Group: g.id, Self: g.self, Term: v.Term, Leader: v.Leader, Arbitrator: v.Arbitrator, Formed: v.Formed,
 		Applied: g.applied, Faulty: g.fault,
 	}
+
 	if s.Terms = g.status.Terms; !slices.Equal(s.Terms, g.terms) {
 		s.Terms = slices.Clone(g.terms)
 	}
@@ -81,6 +82,7 @@ func (m *Machine) status(g *group) Status {
 	if g.node == nil {
 		return s
 	}
+
 	s.Commit = g.commit()
 	s.Role = g.roleOf(m, g.self)
 	s.Behind = !g.servesSoon(m.now)
@@ -89,6 +91,7 @@ func (m *Machine) status(g *group) Status {
 		s.Leaderless = m.now - g.leaderSince
 		s.PeerWait = m.peerWait(g)
 	}
+
 	if g.leading() {
 		s.Changing = s.Changing || g.conf.proposed > g.applied || g.transferring()
 		s.OneCopyAge, s.OneCopyBytes = m.oneCopy(g)
@@ -98,6 +101,7 @@ func (m *Machine) status(g *group) Status {
 			s.Unanswered = max(s.Unanswered, f.unanswered(m.now)-m.peer(f.to.UUID).rtt.min())
 		}
 	}
+
 	members := make([]MemberStatus, 0, 8) // on the stack
 	for _, mem := range g.conf.ordered {
 		members = append(members, MemberStatus{Member: mem, Role: g.roleOf(m, mem.Replica), Match: g.match(mem.Replica)})

@@ -112,6 +112,7 @@ func (l *groupLog) term(i id.Index) (id.Term, error) {
 	case i >= l.oldest():
 		return id.Term(l.recent[i-l.oldest()].GetTerm()), nil
 	}
+
 	t, err := l.reader.Term(l.group, i)
 	if err != nil {
 		return 0, fmt.Errorf("read term of entry %d of group %d: %w", i, l.group, err)
@@ -126,9 +127,11 @@ func (l *groupLog) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 	case id.Index(hi) > l.last.Index+1:
 		return nil, raft.ErrUnavailable
 	}
+
 	if id.Index(lo) < l.oldest() {
 		return l.entriesFromDisk(id.Index(lo), min(id.Index(hi), l.oldest()), maxBytes)
 	}
+
 	from := l.recent[id.Index(lo)-l.oldest() : id.Index(hi)-l.oldest()]
 	var bytes uint64
 	for i, e := range from {
@@ -150,6 +153,7 @@ func (l *groupLog) entriesFromDisk(lo, hi id.Index, maxBytes uint64) ([]*raftpb.
 	if len(stored) == 0 {
 		return nil, errors.New("the WAL returned no entries")
 	}
+
 	es := make([]*raftpb.Entry, len(stored))
 	for i := range stored {
 		es[i] = raftEntry(&stored[i])
@@ -166,9 +170,11 @@ func (l *groupLog) append(seq uint64, es []*raftpb.Entry) {
 	if first > l.last.Index+1 || first <= l.start.Index {
 		panic(fmt.Sprintf("group %d: append from %d to a log from %d to %d", l.group, first, l.start.Index, l.last.Index))
 	}
+
 	if first <= l.last.Index {
 		l.truncate(first)
 	}
+
 	l.recent = append(l.recent, es...)
 	for _, e := range es {
 		l.recentBytes += entryBytes(e)
@@ -188,6 +194,7 @@ func (l *groupLog) truncate(first id.Index) {
 	} else {
 		l.recent, l.recentBytes = nil, 0
 	}
+
 	l.durable = min(l.durable, first-1)
 	for i := range l.unsynced {
 		l.unsynced[i].last = min(l.unsynced[i].last, first-1)

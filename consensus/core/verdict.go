@@ -65,9 +65,11 @@ func (reports HealthReports) WithoutAll(machines []id.UUID, g id.Group) Verdict 
 	if !led {
 		return Verdict{Obstacle: ObstacleNoLeader}
 	}
+
 	voters := slices.DeleteFunc(slices.Clone(lead.Members), func(m MemberStatus) bool { return m.Learner })
 	remaining := slices.DeleteFunc(slices.Clone(voters), func(m MemberStatus) bool { return slices.Contains(machines, m.UUID) })
 	leads := slices.Contains(machines, lead.Leader)
+
 	v := Verdict{Obstacle: ObstacleNone}
 	switch {
 	case lead.Changing:
@@ -107,6 +109,7 @@ func (reports HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
 func (reports HealthReports) checkRemaining(remaining []MemberStatus, lead GroupHealth, elect bool) Verdict {
 	dataVoters := slices.DeleteFunc(slices.Clone(remaining), func(m MemberStatus) bool { return m.Witness })
 	arbitratorRemains := len(dataVoters) < len(remaining)
+
 	// While the arbitrator is engaged or releasing, an acknowledged entry may have reached its
 	// majority only through the leader and the arbitrator (I5, I7). If either of them is to be
 	// stopped, the followers count as behind.
@@ -118,6 +121,7 @@ func (reports HealthReports) checkRemaining(remaining []MemberStatus, lead Group
 		}
 		t.election, t.silence = max(t.election, reports[m.UUID].Election), max(t.silence, reports[m.UUID].Silence)
 	}
+
 	for _, m := range dataVoters {
 		report := reports[m.UUID]
 		own := report.Groups[lead.Group]
@@ -133,6 +137,7 @@ func (reports HealthReports) checkRemaining(remaining []MemberStatus, lead Group
 			t.exchange = max(t.exchange, own.Answers[other.Replica])
 		}
 	}
+
 	return Verdict{Obstacle: ObstacleNone, Stall: t.stall(elect, arbitratorRemains, len(dataVoters))}
 }
 
@@ -142,6 +147,7 @@ func (r HealthReport) linkObstacle(lead GroupHealth, other Member) Obstacle {
 	link := r.Links[other.UUID]
 	took, answered := own.Answers[other.Replica]
 	took -= 2 * link.SyncTime // unlike this response, that to a heartbeat waits for no sync (R47)
+
 	switch {
 	case link.TooFar:
 		return ObstacleSlow
