@@ -250,7 +250,8 @@ func (m *Machine) gatherLazy() {
 	slices.SortFunc(m.lazy, func(a, b *group) int { return int(a.id) - int(b.id) })
 	for _, g := range m.lazy {
 		if m.groups[g.id] == g && g.fault == nil {
-			m.out.ops = append(m.out.ops, wal.Op{Group: g.id, Hard: g.writes.hard, Meta: g.takeUnsavedRecord(), Compact: g.writes.compactTo})
+			op := wal.Op{Group: g.id, Hard: g.writes.hard, Meta: g.takeUnsavedRecord(), Compact: g.writes.compactTo}
+			m.out.ops = append(m.out.ops, op)
 		}
 		g.writes = writes{seq: g.writes.seq}
 	}

@@ -305,7 +305,8 @@ func (m *Machine) tickRaft(g *group) {
 		m.drain(g) // a message of this Step may have changed its role
 	}
 
-	if g.leading() && len(g.feeders) > 0 && m.avoidsWitness(g) || m.awaitsRetransmission(g) {
+	mayNotEngage := g.leading() && len(g.feeders) > 0 && m.avoidsWitness(g)
+	if mayNotEngage || m.awaitsRetransmission(g) {
 		m.sendHeartbeats(g)
 		return
 	}
@@ -321,7 +322,8 @@ func (m *Machine) tickRaft(g *group) {
 		// Pass on the fraction election/whole of the ticks. With a timeout of 500 ms and an
 		// extension of 500 ms, that is every second tick.
 		whole := m.extendedTimeout(g)
-		if g.election.partOfTick += election; g.election.partOfTick < whole {
+		g.election.partOfTick += election
+		if g.election.partOfTick < whole {
 			m.sendHeartbeats(g)
 			return
 		}

@@ -77,7 +77,8 @@ const (
 // whose response may still be in transit. One lost packet stalls a whole TCP connection,
 // so the messages of a new election could only queue behind it (R47).
 func (m *Machine) awaitsRetransmission(g *group) bool {
-	if !g.leading() && g.role != raft.StateCandidate || m.electionExtension(g) == 0 {
+	needsResponse := g.leading() || g.role == raft.StateCandidate
+	if !needsResponse || m.electionExtension(g) == 0 {
 		return false
 	}
 
@@ -86,7 +87,9 @@ func (m *Machine) awaitsRetransmission(g *group) bool {
 		l := m.peer(mem.UUID)
 		silence := m.now - l.heardAt
 		// The connection is ordered, so only the pong to a later ping shows that a request has arrived.
-		inTransit := l.echoedAt <= max(g.election.requestedAt, g.engagement.since) || g.leading() && silence > rtt
+		unconfirmed := l.echoedAt <= max(g.election.requestedAt, g.engagement.since)
+		overdue := g.leading() && silence > rtt
+		inTransit := unconfirmed || overdue
 		return mem.Witness && inTransit && silence < min(stallRoundTrips*rtt, maxStall)
 	})
 

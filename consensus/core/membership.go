@@ -186,7 +186,8 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 		m.out.responses = append(m.out.responses, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.applied, Term: g.term})
 		return nil
 	}
-	if expected := e.Change.Voters; len(expected) > 0 && !slices.Equal(slices.Sorted(slices.Values(expected)), slices.Sorted(slices.Values(g.conf.voters[0]))) {
+	expected := slices.Sorted(slices.Values(e.Change.Voters))
+	if len(expected) > 0 && !slices.Equal(expected, slices.Sorted(slices.Values(g.conf.voters[0]))) {
 		return ErrChanging
 	}
 
@@ -265,7 +266,8 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 			}
 		}
 		had := len(g.feeders) > 0
-		if m.syncFeeders(g); !had {
+		m.syncFeeders(g)
+		if !had {
 			g.engagement = newEngagement(m.conf, m.now)
 		}
 		if g.engagement.recheck(m.now) {

@@ -73,7 +73,9 @@ func (m *Machine) status(g *group) Status {
 		Applied: g.applied, Faulty: g.fault,
 	}
 
-	if s.Terms = g.status.Terms; !slices.Equal(s.Terms, g.terms) {
+	// The previous result may still be in use, so its slices are reused only if they are unchanged.
+	s.Terms = g.status.Terms
+	if !slices.Equal(s.Terms, g.terms) {
 		s.Terms = slices.Clone(g.terms)
 	}
 	if g.log != nil {
@@ -106,7 +108,8 @@ func (m *Machine) status(g *group) Status {
 	for _, mem := range g.conf.ordered {
 		members = append(members, MemberStatus{Member: mem, Role: g.roleOf(m, mem.Replica), Match: g.match(mem.Replica)})
 	}
-	if s.Members = g.status.Members; !slices.Equal(s.Members, members) {
+	s.Members = g.status.Members
+	if !slices.Equal(s.Members, members) {
 		s.Members = append([]MemberStatus(nil), members...)
 	}
 	return s

@@ -135,7 +135,8 @@ func (l *groupLog) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 	from := l.recent[id.Index(lo)-l.oldest() : id.Index(hi)-l.oldest()]
 	var bytes uint64
 	for i, e := range from {
-		if bytes += entryBytes(e); bytes > maxBytes && i > 0 {
+		bytes += entryBytes(e)
+		if bytes > maxBytes && i > 0 {
 			return from[:i:i], nil
 		}
 	}

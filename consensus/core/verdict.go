@@ -126,9 +126,10 @@ func (reports HealthReports) checkRemaining(remaining []MemberStatus, lead Group
 		report := reports[m.UUID]
 		own := report.Groups[lead.Group]
 		for _, other := range lead.Members {
-			if other.Replica == m.Replica || other.Replica != lead.Self && !slices.Contains(remaining, other) {
-				// The leader must be reachable even if it is the machine to be stopped, because it
-				// is about to commit without any replica that it cannot reach.
+			// The leader must be reachable even if it is the machine to be stopped, because it
+			// is about to commit without any replica that it cannot reach.
+			needed := other.Replica == lead.Self || slices.Contains(remaining, other)
+			if other.Replica == m.Replica || !needed {
 				continue
 			}
 			if o := report.linkObstacle(lead, other.Member); o != ObstacleNone {
