@@ -41,6 +41,9 @@ type Status struct {
 	Failovers   []Failover `json:"failovers"` // the latest rows of SHOW FAILOVERS, newest first
 	Replication            // about a second old
 
+	// SinkCAs holds the option sink.ssl.ca of each pipe that has one, by the pipe's name. Unlike Replication, it is current.
+	SinkCAs map[string]string `json:"sink_cas,omitempty"`
+
 	Comparing        bool      `json:"comparing,omitzero"`         // a comparison of the replicas is running
 	ComparisonPassed time.Time `json:"comparison_passed,omitzero"` // when one last found all replicas equal
 	DrillPassed      time.Time `json:"drill_passed,omitzero"`      // when tnode drill last succeeded

@@ -6,6 +6,8 @@ package pipe
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -152,13 +154,33 @@ func (t *Tool) withReverse(ctx context.Context, pipes []pipe) ([]pipe, error) {
 	return pipes, nil
 }
 
-// openSink opens a new connection to the sink of p.
+// openSink opens a new connection to the sink of p. Unless the operator gave TLS options, it trusts the same
+// certificates as the pipe. p.source is nil if the operator named the sink instead of a pipe.
 func (t *Tool) openSink(ctx context.Context, p pipe) (*cluster, error) {
 	access, err := t.Sink.forPipe(p)
 	if err != nil {
 		return nil, err
 	}
+	if access.Config.TLS == nil && p.source != nil {
+		if access.Config.TLS, err = p.sinkTLS(ctx); err != nil {
+			return nil, err
+		}
+	}
 	return t.open(ctx, "sink", access)
+}
+
+// sinkTLS returns a configuration that trusts the CA of p. It returns nil if p has none, or if the source runs
+// release 0.4.0, which does not report it.
+func (p pipe) sinkTLS(ctx context.Context) (config *tls.Config, _ error) {
+	status, err := p.source.client.Status(ctx, p.source.client.EndPoint())
+	if err != nil {
+		return nil, p.source.wrapError(err)
+	}
+	if ca := status.SinkCAs[p.name]; ca != "" {
+		config = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: x509.NewCertPool()}
+		config.RootCAs.AppendCertsFromPEM([]byte(ca)) // CREATE PIPE has checked it
+	}
+	return config, nil
 }
 
 // quoted returns names as a comma-separated list of SQL identifiers.

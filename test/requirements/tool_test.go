@@ -2,6 +2,7 @@ package requirements
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -145,4 +146,25 @@ func testLimitAndRemove(t *testing.T, a, b *site, id string) {
 		a.Show(t, "SHOW PIPES").Want(t, 14).Want(t, 0, "name=p2|"+id)
 		converge(t, a, b, "ship", 1002)
 	})
+}
+
+// A pipe trusts a sink's own certificate, and later commands trust what the pipe does.
+func TestPipeOverTLS(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.Create(t, "d", "VGROUPS 1")
+	a.pipe(t, 0, "start -i p -t "+b.Peer)
+
+	cert, key := filepath.Join(b.Dir, "crt"), filepath.Join(b.Dir, "key")
+	const selfSigned = "req -x509 -newkey ed25519 -nodes -subj /CN=b -addext subjectAltName=IP:127.0.0.1"
+	checkCommand(t, command(t, "openssl", append(strings.Fields(selfSigned), "-out", cert, "-keyout", key)...), 0)
+	b.Stop()
+	b.Configure("tlsCert "+cert, "tlsKey "+key)
+	b.Start()
+	programs.Await(t, "the sink serves", func() bool { return b.CountLog("msg=serving") == 2 })
+
+	a.pipe(t, 3, "start -t https://"+b.HTTP, "unknown authority", "--sink-ca")
+	a.pipe(t, 0, "start -t https://"+b.HTTP+" --sink-ca "+cert, "Running").Want(t, 1, "pipe=p", "sink=https://"+b.HTTP)
+	a.pipe(t, 0, "status --both")
+	a.pipe(t, 3, "check -t https://"+b.HTTP, "unknown authority") // -t may name any cluster
 }

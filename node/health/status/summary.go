@@ -124,6 +124,17 @@ func Restrict(s client.Status, v *meta.View, user string) client.Status {
 	return s
 }
 
+// sinkCAs returns client.Status.SinkCAs.
+func sinkCAs(pipes []meta.Pipe) map[string]string {
+	cas := map[string]string{}
+	for _, p := range pipes {
+		if p.Sink.CA != "" {
+			cas[p.Name] = p.Sink.CA
+		}
+	}
+	return cas
+}
+
 // sumHidden returns client.Status.Hidden.
 func sumHidden(databases []client.Database, hidden func(name string) bool) (sum *client.Database) {
 	for _, d := range databases {
@@ -195,6 +206,7 @@ func (o Overview) Summary(alarms AlarmState, s client.Status) client.Status {
 	s.ComparisonPassed = o.View.Comparison.Passed
 	s.ComparisonRound = o.View.ComparisonRound()
 	s.DrillPassed = o.View.DrillPassed
+	s.SinkCAs = sinkCAs(o.View.Pipes)
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
 	// The last alarm check may be a second old. If it saw another replication mode (such as sync
 	// or async), the current mode has just begun.
