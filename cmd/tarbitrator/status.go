@@ -196,7 +196,7 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 		return
 	}
 	p.Wrapped("  data     ", dataText(c))
-	p.Wrapped("  details  ", "tnode status -h "+bestHost(c.Hosts))
+	p.Wrapped("  details  ", "run tnode status on "+bestHost(c.Hosts))
 }
 
 // dataText describes the replication state of a cluster whose groups are not all in sync.

@@ -36,7 +36,7 @@ cluster 6: 2 replicas, not seen since this arbitrator started
   dnode 1  c.example.com:6030  connected
   dnode 2  d.example.com:6030  not connected
   data     unknown, no leader has contacted this arbitrator recently
-  details  tnode status -h c.example.com
+  details  run tnode status on c.example.com
 
 cluster 5: 3 replicas, last seen 2 s ago
   dnode 1  a.example.com:6030  connected  leads 3 of 3
@@ -71,16 +71,16 @@ func TestStatusOfData(t *testing.T) {
 	}{
 		{arbitrator.DataStatus{Groups: 3, Sync: 3}, false, "  data     sync\n"},
 		{arbitrator.DataStatus{Groups: 3, Async: 3}, true, `  data     async, new rows may be on one data host only
-  details  tnode status -h b.example.com
+  details  run tnode status on b.example.com
 `},
 		{arbitrator.DataStatus{Groups: 4, Leaderless: 1, Async: 1, Sync: 1}, true, `  data     1 of 4 groups: no leader, writes are blocked; 1 of 4 groups: async,
            new rows may be on one data host only; 1 of 4 groups: unknown, no
            leader has contacted this arbitrator recently; 1 of 4 groups: sync
-  details  tnode status -h b.example.com
+  details  run tnode status on b.example.com
 `},
 		{arbitrator.DataStatus{Groups: 3, Sync: 2}, false, `  data     1 of 3 groups: not yet known, leaders report within seconds of a
            write; 2 of 3 groups: sync
-  details  tnode status -h b.example.com
+  details  run tnode status on b.example.com
 `},
 	} {
 		p := &screen.Page{}
