@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 )
@@ -24,24 +25,43 @@ func main() {
 	}
 }
 
-func run(ctx context.Context) error {
+func connect() (*client.Client, error) {
 	config := client.DefaultConfig()
 	config.EndPoints = []string{os.Getenv("TNODE_HOST1"), os.Getenv("TNODE_HOST2")}
 	config.User, config.Password = os.Getenv("TNODE_USER"), os.Getenv("TNODE_PASSWORD")
 	config.Database = "plant"
-	db, err := client.New(config)
+	if ca := os.Getenv("TNODE_CA"); ca != "" {
+		trusted, err := client.TLS(ca, "", "")
+		if err != nil {
+			return nil, err
+		}
+		config.TLS = trusted
+	}
+	return client.New(config)
+}
+
+func run(ctx context.Context) error {
+	db, err := connect()
 	if err != nil {
 		return err
 	}
 	defer db.Close()
+
+	const create = "CREATE STABLE IF NOT EXISTS pumps (ts TIMESTAMP, flow DOUBLE) TAGS (pump VARCHAR(16))"
+	if _, err := db.Exec(ctx, create); err != nil {
+		return fmt.Errorf("create the table: %w", err)
+	}
 
 	for input := json.NewDecoder(os.Stdin); input.More(); {
 		var r reading
 		if err := input.Decode(&r); err != nil {
 			return fmt.Errorf("read input: %w", err)
 		}
+
 		// The row has an explicit timestamp, so the client can safely resend it to the other host.
-		insert := fmt.Sprintf("INSERT INTO p%d USING pumps TAGS (%[1]d) VALUES (%d, %g)", r.Pump, r.UnixMilli, r.Flow)
+		// A date is right in every database, whereas a number would have to be in its precision.
+		at := time.UnixMilli(r.UnixMilli).UTC().Format(time.RFC3339Nano)
+		insert := fmt.Sprintf("INSERT INTO p%d USING pumps TAGS (%[1]d) VALUES ('%s', %g)", r.Pump, at, r.Flow)
 		if _, err := db.Exec(ctx, insert); err != nil {
 			return fmt.Errorf("store a reading: %w", err)
 		}

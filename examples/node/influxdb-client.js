@@ -1,4 +1,5 @@
 // Stores readings from standard input with the client for InfluxDB 2. See docs/guides/data/clients.md#nodejs.
+const { readFileSync } = require("node:fs");
 const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { InfluxDB, Point } = require("@influxdata/influxdb-client");
@@ -6,10 +7,12 @@ const { InfluxDB, Point } = require("@influxdata/influxdb-client");
 // The client takes one URL, so there is a writer for each host. Background
 // flushes and retries are off, so that flush reports every failure.
 // A host that has lost power never answers, so only the timeout ends a request to it.
-const { TNODE_HOST1, TNODE_HOST2, TNODE_USER, TNODE_PASSWORD } = process.env;
+const { TNODE_HOST1, TNODE_HOST2, TNODE_USER, TNODE_PASSWORD, TNODE_CA } = process.env;
+const [scheme, transportOptions] = TNODE_CA ? ["https", { ca: readFileSync(TNODE_CA) }] : ["http", {}];
 const writers = [TNODE_HOST1, TNODE_HOST2].map((address) => {
-  const db = new InfluxDB({ url: `http://${address}`, token: `${TNODE_USER}:${TNODE_PASSWORD}`, timeout: 3000 });
-  return db.getWriteApi("", "sensors", "ms", { flushInterval: 0, maxRetries: 0 });
+  const token = `${TNODE_USER}:${TNODE_PASSWORD}`;
+  const db = new InfluxDB({ url: `${scheme}://${address}`, transportOptions, token, timeout: 3000 });
+  return db.getWriteApi("", "plant", "ms", { flushInterval: 0, maxRetries: 0 });
 });
 
 // write returns when the points are durable. Pass fewer than 1,000 points: at

@@ -1,17 +1,19 @@
 #!/bin/sh
 # Ships a day of quotes to another cluster: 5,000 securities, 242 minutes each.
 #
-#   source.sh SINK:6041 FILE [OPTION...]
+#   source.sh SINK:6041 CA FILE [OPTION...]
 #
-# FILE has the password of root at the sink, without ' or \. The options are those of tnode sql for the source.
+# CA is a copy of the sink's ca.crt. FILE has the password of root at the sink, without ' or \.
+# The options are those of tnode sql for the source.
 # To be rid of it all: DROP PIPE example here, and DROP DATABASE example on both sides.
 set -eu
-sink=$1 password=$(cat "$2")
-shift 2
+sink=$1 ca=$(cat "$2") password=$(cat "$3")
+shift 3
 
 tnode sql "$@" <<END
-CREATE DATABASE example;
-CREATE PIPE example WITH SOURCE ('source.databases'='example') WITH SINK ('sink.node-urls'='$sink', 'sink.password'='$password');
+CREATE DATABASE example PRECISION 'ms';
+CREATE PIPE example WITH SOURCE ('source.databases'='example')
+  WITH SINK ('sink.node-urls'='https://$sink', 'sink.ssl.ca'='$ca', 'sink.password'='$password');
 CREATE STABLE example.quotes (ts TIMESTAMP, price DOUBLE, volume INT) TAGS (security INT);
 END
 

@@ -7,6 +7,7 @@ import os
 import sys
 import threading
 import time
+from datetime import datetime, timezone
 from urllib.parse import quote
 
 import pandas
@@ -15,12 +16,22 @@ import taosws
 
 hosts = [os.environ["TNODE_HOST1"], os.environ["TNODE_HOST2"]]
 login = f"{os.environ['TNODE_USER']}:{quote(os.environ['TNODE_PASSWORD'], safe='')}"
+ca = os.environ.get("TNODE_CA")
 insert = None  # a prepared statement on hosts[0]
 
 
 def connect():
     # A host that has lost power never answers. Keep read_timeout above your slowest statement.
-    return taosws.connect(f"ws://{login}@{hosts[0]}/plant?read_timeout=3&conn_timeout=3&conn_retries=0")
+    url = f"{login}@{hosts[0]}/plant?read_timeout=3&conn_timeout=3&conn_retries=0"
+    if not ca:
+        return taosws.connect(f"ws://{url}")
+    # Without tls_mode, the driver accepts any certificate, even if it has tls_ca.
+    return taosws.connect(f"wss://{url}&tls_mode=verify_identity&tls_ca={quote(ca)}")
+
+
+def timestamp():
+    """Returns the time as a date, which is right in every database. A number would have to be in its precision."""
+    return datetime.now(timezone.utc).isoformat(timespec="milliseconds")
 
 
 def prepare():
@@ -55,7 +66,7 @@ def reading(meter, now):
         table_name=f"meter{meter}",
         tags=[taosws.varchar_to_tag("north" if meter < 5 else "south")],
         columns=[
-            taosws.millis_timestamps_to_column([now]),
+            taosws.varchar_to_column([now]),
             taosws.doubles_to_column([225.0 + meter]),
         ],
     )
@@ -63,13 +74,13 @@ def reading(meter, now):
 
 keyboard = threading.Thread(target=input, daemon=True)
 keyboard.start()
-rows, start = 0, time.time_ns() // 1_000_000
+rows, start = 0, timestamp()
 while keyboard.is_alive():
-    write(time.time_ns() // 1_000_000)
+    write(timestamp())
     rows += 10
     time.sleep(0.1)
 print(f"wrote {rows} rows")
 
 engine = sqlalchemy.create_engine("taosws://", creator=connect)
-query = f"SELECT site, COUNT(*) AS readings, AVG(volts) AS volts FROM meters WHERE ts >= {start} GROUP BY site ORDER BY site"
+query = f"SELECT site, COUNT(*) AS readings, AVG(volts) AS volts FROM meters WHERE ts >= '{start}' GROUP BY site ORDER BY site"
 print(pandas.read_sql(query, engine))
