@@ -38,15 +38,22 @@ func addCollector(t testing.TB, hostConfig, name string, flags ...string) string
 // collectorConfig returns the configuration of a new collector for database, with the addresses in p.Hosts.
 func (p pair) collectorConfig(database string, flags ...string) string {
 	p.T.Helper()
-	args := []string{"collector", "add", "to_" + database, "-d", database, "-h", p.Hosts[0].HTTP, "--password-file", tempConfig(p.T, p.password)}
+	file := filepath.Join(p.T.TempDir(), "tnode.conf") // the configuration refers to this copy for the CA
+	args := []string{"collector", "add", "to_" + database, "-d", database, "-h", p.Hosts[0].HTTP,
+		"--password-file", tempConfig(p.T, p.password)}
+	if p.ca != "" {
+		args = append(args, "--ca", p.ca, "--path", file)
+	}
 	cmd := exec.Command(programs.Path("tnode"), append(args, flags...)...)
 	cmd.Stderr = p.T.Output()
 	config, err := cmd.Output()
 	must(p.T, err)
+	must(p.T, os.WriteFile(file, config, 0o600))
+
 	host := -1
-	return regexp.MustCompile(`http://[^/"]+`).ReplaceAllStringFunc(string(config), func(string) string {
+	return regexp.MustCompile(`https?://[^/"]+`).ReplaceAllStringFunc(string(config), func(string) string {
 		host++
-		return "http://" + p.Hosts[host].HTTP
+		return p.url(p.Hosts[host].HTTP)
 	})
 }
 
@@ -192,7 +199,7 @@ func TestMQTTLosesNothing(t *testing.T) {
 // Numbers and words share a subscription. Empty messages must not fill the broker's window.
 func TestMQTTBareValues(t *testing.T) {
 	t.Parallel()
-	p := startPair(t)
+	p := installPair(t)
 	broker := p.startBroker()
 	p.telegraf(tempConfig(t, p.collectorConfig("plant", "--for", "mqtt", "--format", "value", "--broker", "mqtt://"+broker.HTTP))).Start()
 	p.publish(broker, strings.Repeat(" \n", 1100)+"12\nON\n -1.5e3 \nnot running\n.5\nNaN\n3 bar\n")
@@ -312,9 +319,10 @@ func TestTelegrafFailsOver(t *testing.T) {
 	if os.Geteuid() != 0 {
 		prereq.Missing(t, "setpriv needs root")
 	}
-	p := startPair(t)
+	p := installPair(t)
 	broker, progress := p.startBroker(), p.rowCount("plant.pumps")
-	file := tempConfig(t, addCollector(t, p.Hosts[0].Conf, "line2", pumpFlags(broker)...))
+	file := filepath.Join(t.TempDir(), "tnode.conf")
+	must(t, os.WriteFile(file, []byte(addCollector(t, p.Hosts[0].Conf, "pumps", append(pumpFlags(broker), "--path", file)...)), 0o600))
 	start := func(host *programs.Process) *programs.Process {
 		local := strings.NewReplacer("\\\n", "", "lease run", "lease run -c "+host.Conf, "id=telegraf", "id=root",
 			"/usr/bin/telegraf", installed("telegraf/bin/telegraf"), "/etc/telegraf/telegraf.d", filepath.Dir(file),

@@ -52,7 +52,7 @@ func startWriter(t testing.TB, program *programs.Process) (finish func(...pair) 
 
 func TestDriverJavaExample(t *testing.T) {
 	t.Parallel()
-	p := startPair(t, createPlant)
+	p := installPair(t)
 	master, program := p.Master("plant"), p.java(example("java/Meters.java"))
 	// The driver connects to the first host.
 	program.Env = append(program.Env, "TNODE_HOST1="+p.Hosts[master].HTTP, "TNODE_HOST2="+p.Hosts[1-master].HTTP)
@@ -63,7 +63,7 @@ func TestDriverJavaExample(t *testing.T) {
 
 func TestDriverPythonExample(t *testing.T) {
 	t.Parallel()
-	p := startPair(t, createPlant)
+	p := installPair(t)
 	finish, progress := startWriter(t, p.python(example("python/meters.py"))), p.batchCount()
 	p.killHost(1-p.killMaster("plant", progress), progress) // the driver may have chosen either host
 	checkAverage(t, finish(p))

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -21,15 +20,6 @@ import (
 )
 
 const createPumps = "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE, temp DOUBLE) TAGS (hall VARCHAR(20))"
-
-// codeBlocks returns the code blocks of a guide that are marked with a language.
-func codeBlocks(t testing.TB, guide, language string) (blocks []string) {
-	t.Helper()
-	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(docs.Read(t, "guides/"+guide), -1) {
-		blocks = append(blocks, m[1])
-	}
-	return blocks
-}
 
 func readText(t testing.TB, path string) string {
 	t.Helper()
@@ -51,8 +41,8 @@ func writeScript(t testing.TB, path, text string) {
 // TestAlertRulesGuide runs the guide's statements, unit and rules, and kills the host that evaluates them.
 func TestAlertRulesGuide(t *testing.T) {
 	t.Parallel()
-	statements := codeBlocks(t, "data/prometheus.md#alert-on-your-own-data", "sql")
-	p := startPair(t, "CREATE DATABASE plant REPLICA 2 VGROUPS 1", createPumps,
+	statements := docs.Blocks(t, "guides/data/prometheus.md#alert-on-your-own-data", "sql")
+	p := installPair(t, createPumps,
 		"INSERT INTO plant.cool USING plant.pumps TAGS ('a') VALUES (NOW, 1, 20)",
 		"INSERT INTO plant.dead USING plant.pumps TAGS ('a') VALUES (NOW - 1h, 1, 20)")
 	for _, block := range statements {
@@ -85,12 +75,12 @@ func TestAlertRulesGuide(t *testing.T) {
 	}
 	p.Hosts[0].StopWith(syscall.SIGKILL)
 	standby.AwaitLog("lease acquired")
-	programs.Query(t, programs.Dial(t, p.Hosts[1]), "INSERT INTO plant.late USING plant.pumps TAGS ('a') VALUES (NOW, 1, 99)")
+	programs.Query(t, p.Client, "INSERT INTO plant.late USING plant.pumps TAGS ('a') VALUES (NOW, 1, 99)")
 	awaitAlert("late is at 99 degrees")
 
 	// A table of line protocol has a generated name, and therefore no label tbname.
 	const generated = "plant.t_0123456789abcdef0123456789abcdef"
-	programs.Query(t, programs.Dial(t, p.Hosts[1]), "INSERT INTO "+generated+" USING plant.pumps TAGS ('north') VALUES (NOW, 1, 97)")
+	programs.Query(t, p.Client, "INSERT INTO "+generated+" USING plant.pumps TAGS ('north') VALUES (NOW, 1, 97)")
 	awaitAlert("hall:north] is at 97 degrees")
 }
 
@@ -101,7 +91,7 @@ func startVmalert(t testing.TB, p pair, host, manager *programs.Process) *progra
 	faster := strings.NewReplacer("interval: 15s", "interval: 500ms", "for: 1m", "for: 500ms")
 	writeScript(t, filepath.Join(service.Dir, "rules.yml"), faster.Replace(readText(t, example("vmalert/rules.yml"))))
 	writeScript(t, filepath.Join(service.Dir, "password"), "a long password\n")
-	local := strings.NewReplacer("\\\n", "", "lease run", "lease run -c "+host.Conf, "/etc/vmalert", service.Dir,
+	local := strings.NewReplacer("\\\n", "", "lease run", "lease run -c "+host.Conf, "/etc/vmalert", service.Dir, "/etc/tnode", host.Dir,
 		"127.0.0.1:8880", service.HTTP, "127.0.0.1:6041", host.HTTP, "alertmanager.example.com:9093", manager.HTTP)
 	_, command, _ := strings.Cut(local.Replace(readText(t, example("vmalert/vmalert.service"))), "ExecStart=/usr/bin/tnode")
 	command, _, _ = strings.Cut(command, "\n")
@@ -161,7 +151,7 @@ func (b backupHost) must(host *programs.Process, script string) string {
 // TestOffsiteBackupGuide runs the guide's commands, lets backups fail, and restores into a new cluster.
 func TestOffsiteBackupGuide(t *testing.T) {
 	t.Parallel()
-	blocks := codeBlocks(t, "operate/backup.md#keep-encrypted-backups-off-site", "sh")
+	blocks := docs.Blocks(t, "guides/operate/backup.md#keep-encrypted-backups-off-site", "sh")
 	if len(blocks) != 3 {
 		t.Fatalf("the guide has %d shell blocks, want 3", len(blocks))
 	}
@@ -170,11 +160,8 @@ func TestOffsiteBackupGuide(t *testing.T) {
 	monitor := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { heartbeats.Add(1) }))
 	defer monitor.Close()
 	upload = "export HEARTBEAT_URL=" + monitor.URL + "\n" + upload
-	old, fresh := programs.NewCluster(t, 1).Start(), programs.NewCluster(t, 1).Start()
+	old, fresh := installPair(t, createPumps, "CREATE USER grafana PASS 'a long password'"), programs.NewCluster(t, 2).Start()
 	host := old.Hosts[0]
-	for _, s := range []string{"CREATE DATABASE plant VGROUPS 1", createPumps, "CREATE USER grafana PASS 'a long password'"} {
-		programs.Query(t, old.Client, s)
-	}
 	b := backupHost{t, t.TempDir()}
 	b.must(host, "tnode backup schedule --local-disk $HOME/nas | grep ^AGE-SECRET-KEY >key.txt")
 	b.must(host, "mkdir storage; rclone config create storage alias remote=$HOME/storage\n"+setUp)

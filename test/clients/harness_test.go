@@ -1,17 +1,19 @@
 package clients
 
 import (
-	"context"
+	"crypto/tls"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
-	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/readme"
 )
 
 // maxClientDelay is how long a client may take to start, or to notice a failure and retry.
@@ -22,14 +24,7 @@ func TestMain(m *testing.M) {
 		fmt.Println(`skipped: CLIENTS_DIR is not set; run "make clients"`)
 		return
 	}
-	if _, inside := rig.Inside(); !inside && os.Geteuid() == 0 { // for TestPowerCut
-		code, err := rig.Enter(context.Background())
-		if err == nil {
-			os.Exit(code)
-		}
-		fmt.Println("running without network namespaces:", err)
-	}
-	os.Exit(programs.Main(m, "../.."))
+	os.Exit(readme.Main(m, "../.."))
 }
 
 // installed returns the path of a file of the installation, such as "prometheus/bin/prometheus".
@@ -42,14 +37,72 @@ func example(name string) string { return filepath.Join("../../examples", name) 
 type pair struct {
 	*programs.Cluster
 	password string // of root
+	ca       string // the file that clients must trust; empty without TLS
 }
 
-// startPair starts a pair, runs the statements, and waits until the pair is healthy.
+// installPair sets up a pair on the loopback interface with the README's commands, so it has TLS, a password, and the
+// database plant in nanoseconds. It then runs the statements, and waits until the pair is healthy.
+func installPair(t testing.TB, statements ...string) pair {
+	t.Helper()
+	p := pair{Cluster: programs.NewCluster(t, 2), password: readme.Password}
+	a, b := p.Hosts[0], p.Hosts[1]
+	p.Arbitrator.Start()
+	peers := strings.NewReplacer("a.example.com", a.Peer, "b.example.com", b.Peer, "w.example.com", p.Arbitrator.Peer)
+	runOn(t, a, "", peers.Replace(readme.Command(t, "tnode init "))+" --set fqdn=127.0.0.1")
+	a.Start().AwaitLog("msg=serving")
+	runOn(t, a, p.password+"\n", "tnode password")
+	runOn(t, b, "", runOn(t, a, "", "tnode invite"))
+	b.Start().AwaitLog("msg=serving")
+
+	p.ca = filepath.Join(a.Dir, "ca.crt")
+	config := client.DefaultConfig()
+	config.Password, config.TLS = p.password, p.trusted()
+	p.Client = programs.DialWith(t, config, p.Hosts...)
+	p.AwaitHealthy()
+
+	addCollector, _, _ := strings.Cut(readme.Command(t, "tnode collector add"), ">")
+	runOn(t, a, "", addCollector)
+	return p.prepare(statements)
+}
+
+// runOn runs a tnode command for a host on this machine, and returns its standard output.
+func runOn(t testing.TB, host *programs.Process, input, command string) string {
+	t.Helper()
+	cmd := exec.Command(programs.Path("tnode"), append(strings.Fields(command)[1:], "-c", host.Conf)...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(input), t.Output()
+	out, err := cmd.Output()
+	must(t, err)
+	return string(out)
+}
+
+// trusted returns the TLS configuration for a client of p, which is nil without TLS.
+func (p pair) trusted() *tls.Config {
+	if p.ca == "" {
+		return nil
+	}
+	config, err := client.TLS(p.ca, "", "")
+	must(p.T, err)
+	return config
+}
+
+// url returns the URL of one of the hosts.
+func (p pair) url(endPoint string) string {
+	if p.ca == "" {
+		return "http://" + endPoint
+	}
+	return "https://" + endPoint
+}
+
+// startPair is like installPair, without TLS, password and database. It is for the tests of protocols, not of examples.
 func startPair(t testing.TB, statements ...string) pair {
 	t.Helper()
-	p := pair{programs.NewCluster(t, 2).Start(), "taosdata"}
+	return pair{Cluster: programs.NewCluster(t, 2).Start(), password: "taosdata"}.prepare(statements)
+}
+
+func (p pair) prepare(statements []string) pair {
+	p.T.Helper()
 	for _, statement := range statements {
-		programs.Query(t, p.Client, statement)
+		programs.Query(p.T, p.Client, statement)
 	}
 	p.AwaitHealthy()
 	return p
@@ -66,6 +119,9 @@ func (p pair) command(program string, args ...string) *programs.Process {
 	c := programs.NewExternal(p.T, path)
 	c.Args = args
 	c.Env = []string{"TNODE_HOST1=" + p.Hosts[0].HTTP, "TNODE_HOST2=" + p.Hosts[1].HTTP, "TNODE_USER=root", "TNODE_PASSWORD=" + p.password}
+	if p.ca != "" {
+		c.Env = append(c.Env, "TNODE_CA="+p.ca)
+	}
 	return c
 }
 

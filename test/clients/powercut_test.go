@@ -103,7 +103,7 @@ func startRig(t testing.TB, m mode) (*rig.Rig, pair) {
 		service := &programs.Process{HTTP: r.ServiceAddress() + ":6041"}
 		hosts = []*programs.Process{service, service}
 	}
-	p := pair{&programs.Cluster{T: t, Hosts: hosts, Arbitrator: &programs.Process{}}, rig.Password}
+	p := pair{Cluster: &programs.Cluster{T: t, Hosts: hosts, Arbitrator: &programs.Process{}}, password: rig.Password}
 	p.Client, err = r.Client(rig.A, rig.B)
 	must(t, err)
 	t.Cleanup(p.Client.Close)

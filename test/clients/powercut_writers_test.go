@@ -87,14 +87,13 @@ func (p pair) readingsWriter(database string, program *programs.Process) *writer
 }
 
 func (p pair) goWriter(database string) *writer {
-	programs.Query(p.T, p.Client, "CREATE STABLE "+database+".pumps (ts TIMESTAMP, flow DOUBLE) TAGS (pump INT)")
 	program := filepath.Join(p.T.TempDir(), "example")
 	p.command("go", "build", "-o", program, p.exampleFor(database, "go/main.go", `"plant"`)).Start().Wait(5 * time.Minute)
 	return p.readingsWriter(database, p.command(program))
 }
 
 func (p pair) nodeWriter(database, script string) *writer {
-	node := p.command("node", p.exampleFor(database, "node/"+script, `"sensors"`))
+	node := p.command("node", p.exampleFor(database, "node/"+script, `"plant"`))
 	node.Env = append(node.Env, "NODE_PATH="+installed("node/node_modules"))
 	return p.readingsWriter(database, node)
 }
@@ -167,8 +166,8 @@ func (p pair) prometheusWriter(database string) *writer {
 	return &writer{process: server.Start(), table: "metrics", check: func() {
 		everySample := url.Values{"query": {`{job=~".+"}[1h]`}, "time": {fmt.Sprint(time.Now().Unix())}}
 		programs.AwaitAfter(p.T, maxClientDelay, database+" has every sample", func() (bool, string) {
-			want := promData(p.T, server.HTTP, "query", everySample)
-			got := promData(p.T, p.Client.EndPoint()+"/prometheus/"+database, "query", everySample)
+			want := p.promData("http://"+server.HTTP, "query", everySample)
+			got := p.promData(p.url(p.Client.EndPoint())+"/prometheus/"+database, "query", everySample)
 			return got == want, fmt.Sprintf("got %.2000s\nwant %.2000s", got, want)
 		})
 	}}

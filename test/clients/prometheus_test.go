@@ -19,7 +19,7 @@ import (
 // TestPrometheus runs the printed configuration while the master is killed. Prometheus's own storage is the oracle.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
-	p := startPair(t, "CREATE DATABASE prom REPLICA 2", "CREATE DATABASE single REPLICA 2 VGROUPS 1",
+	p := installPair(t, "CREATE DATABASE prom REPLICA 2", "CREATE DATABASE single REPLICA 2 VGROUPS 1",
 		"CREATE USER prometheus PASS 'change-me'", "GRANT ALL ON prom.* TO prometheus", "GRANT ALL ON single.* TO prometheus")
 	master, start := p.Master("prom"), time.Now().Unix()
 	server := startPrometheus(t, p, p.Hosts[master])
@@ -31,7 +31,8 @@ func TestPrometheus(t *testing.T) {
 		t.Helper()
 		for _, h := range p.Hosts {
 			programs.AwaitAfter(t, maxClientDelay, fmt.Sprint("equal answers in ", database, " to ", endpoint, form), func() (bool, string) {
-				want, got := promData(t, server.HTTP, endpoint, form), promData(t, h.HTTP+"/prometheus/"+database, endpoint, form)
+				want := p.promData("http://"+server.HTTP, endpoint, form)
+				got := p.promData(p.url(h.HTTP)+"/prometheus/"+database, endpoint, form)
 				return got == want && !strings.Contains(want, "result:[]"), fmt.Sprintf("got %.2000s\nwant %.2000s", got, want)
 			})
 		}
@@ -66,8 +67,9 @@ func startPrometheus(t testing.TB, p pair, only *programs.Process) *programs.Pro
 		}
 	}))
 	t.Cleanup(target.Close)
-	config := p.collectorConfig("prom", "--for", "prometheus")
-	config += fmt.Sprintf("  - {url: 'http://%s/prometheus/v1/remote_write/single', basic_auth: {username: prometheus, password: change-me}, queue_config: {batch_send_deadline: 1s}}\n", only.HTTP)
+	config, _, _ := strings.Cut(p.collectorConfig("prom", "--for", "prometheus"), "\n---\n") // a copy of the CA follows
+	config += fmt.Sprintf("\n  - {url: 'https://%s/prometheus/v1/remote_write/single', tls_config: {ca_file: '%s'}, "+
+		"basic_auth: {username: prometheus, password: change-me}, queue_config: {batch_send_deadline: 1s}}\n", only.HTTP, p.ca)
 	server := p.command(installed("prometheus/bin/prometheus"))
 	local := strings.NewReplacer("localhost:9090", server.HTTP, "localhost:9100", target.Listener.Addr().String(), "15s", "1s")
 	file := filepath.Join(server.Dir, "prometheus.yml")
@@ -79,9 +81,13 @@ func startPrometheus(t testing.TB, p pair, only *programs.Process) *programs.Pro
 }
 
 // promData returns the data of a successful response as text. Prometheus ignores the credentials.
-func promData(t testing.TB, base, endpoint string, form url.Values) string {
+func (p pair) promData(base, endpoint string, form url.Values) string {
+	t := p.T
 	t.Helper()
-	resp, err := http.Get("http://prometheus:change-me@" + base + "/api/v1/" + endpoint + "?" + form.Encode())
+	request, err := http.NewRequest(http.MethodGet, base+"/api/v1/"+endpoint+"?"+form.Encode(), nil)
+	must(t, err)
+	request.SetBasicAuth("prometheus", "change-me")
+	resp, err := (&http.Transport{TLSClientConfig: p.trusted(), DisableKeepAlives: true}).RoundTrip(request)
 	if err != nil {
 		t.Fatal(err)
 	}

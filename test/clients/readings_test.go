@@ -81,7 +81,7 @@ func (p pair) checkWriter(writer *programs.Process, database, summary string) {
 
 func TestGo(t *testing.T) {
 	t.Parallel()
-	p := startPair(t, "CREATE DATABASE plant REPLICA 2", "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE) TAGS (pump INT)")
+	p := installPair(t)
 	program := filepath.Join(t.TempDir(), "example")
 	p.command("go", "build", "-o", program, example("go")).Start().Wait(5 * time.Minute)
 	p.checkWriter(p.command(program), "plant", "pump 0: last flow ")
@@ -92,10 +92,10 @@ func TestNode(t *testing.T) {
 	for _, script := range []string{"influx.js", "influxdb-client.js"} {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()
-			p := startPair(t, "CREATE DATABASE sensors REPLICA 2")
+			p := installPair(t)
 			node := p.command("node", example("node/"+script))
 			node.Env = append(node.Env, "NODE_PATH="+installed("node/node_modules"))
-			p.checkWriter(node, "sensors", "readings stored: ")
+			p.checkWriter(node, "plant", "readings stored: ")
 		})
 	}
 }
@@ -103,13 +103,13 @@ func TestNode(t *testing.T) {
 // TestMQTT also kills Telegraf, while it holds messages that it has not written.
 func TestMQTT(t *testing.T) {
 	t.Parallel()
-	p := startPair(t)
-	broker, agent, stop := p.startMQTT("telegraf")
-	p.killEachHost("telegraf", "pumps")
+	p := installPair(t)
+	broker, agent, stop := p.startMQTT("plant")
+	p.killEachHost("plant", "pumps")
 	p.awaitProgress("in receiving messages", func() int { return broker.CountLog("Sending PUBLISH") })
 	agent.StopWith(syscall.SIGKILL)
 	agent.Start()
-	p.awaitReadings("telegraf", stop())
+	p.awaitReadings("plant", stop())
 }
 
 // startMQTT starts a broker, and Telegraf with an output to database. It publishes readings until stop

@@ -61,7 +61,7 @@ func TestTelegraf(t *testing.T) {
 	for _, output := range []string{"influxdb", "influxdb_v2"} {
 		t.Run(output, func(t *testing.T) {
 			t.Parallel()
-			p, database := startPair(t), "telegraf"
+			p, database := installPair(t), "plant"
 			config := p.collectorConfig(database)
 			if output == "influxdb" {
 				database = "created" // by the output

@@ -190,7 +190,7 @@ func TestEmulatedArbitrators(t *testing.T) {
 // checkFailovers kills and restarts each machine of a new cluster in turn, and writes while it is
 // down. The last failover depends on the votes that the arbitrator has read back from its disk.
 func (b *machines) checkFailovers(kill, start func(name string)) {
-	clients := b.clients()
+	clients := b.clients(nil)
 	run := func(statement string) {
 		if _, err := clients.Query(b.t.Context(), statement); err != nil {
 			b.t.Fatalf("%s: %v", statement, err)

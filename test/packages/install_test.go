@@ -13,20 +13,16 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
 
-// installed boots three machines and creates a cluster of one of the versions as in install.md, but without TLS.
-// Afterwards the database plant has one row, in the table p1.
+// installed boots three machines and creates a cluster of one of the versions as in install.md, with a collector's account.
+// Afterwards the collector's database plant has one row, in the table p1.
 func installed(t *testing.T, version string) (*machines, *client.Client) {
 	t.Helper()
 	b := boot(t)
 	b.version = version
-	if version == "previous" { // release 0.3.0 cannot be set up with Debian's line for the machine's own name
-		for _, name := range rig.AllMachines {
-			b.sh(name, "sed -i s/^127.0.1.1/"+b.Address(name)+"/ /etc/hosts")
-		}
-	}
-	b.follow(rewritten(b.page("getting-started/install.md#create-the-cluster"), " --tls", "")...)
-	b.sh(rig.A, `tnode sql -s "CREATE DATABASE plant; CREATE TABLE plant.p1 (ts TIMESTAMP, temp DOUBLE); INSERT INTO plant.p1 VALUES (NOW, 21.5)"`)
-	clients := b.clients()
+	b.follow(b.page("getting-started/install.md#create-the-cluster")...)
+	b.follow(b.page("getting-started/install.md#connect-a-collector")[0]) // the second block needs Telegraf
+	b.sh(rig.A, `tnode sql -s "CREATE TABLE plant.p1 (ts TIMESTAMP, temp DOUBLE); INSERT INTO plant.p1 VALUES (NOW, 21.5)"`)
+	clients := b.clients(b.trusted())
 	for _, name := range []string{rig.A, rig.B} {
 		b.wait("the first row on "+name, func() bool { return b.rows(clients, name) == 1 })
 	}
@@ -36,7 +32,7 @@ func installed(t *testing.T, version string) (*machines, *client.Client) {
 
 // rows returns the number of rows in a host's local replicas.
 func (b *machines) rows(c *client.Client, name string) (sum uint64) {
-	replicas, _ := c.Vnodes(b.t.Context(), b.EndPoint(name)) // empty while the host does not respond
+	replicas, _ := c.Vnodes(b.t.Context(), endPoint(name)) // empty while the host does not respond
 	for _, r := range replicas {
 		sum += r.Rows
 	}

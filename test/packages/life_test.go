@@ -1,8 +1,12 @@
 package packages
 
 import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"flag"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -64,7 +68,7 @@ func TestLife(t *testing.T) {
 func (b *machines) master(c *client.Client) (name string) {
 	b.t.Helper()
 	b.wait("one host to lead everything", func() bool {
-		s, err := c.Status(b.t.Context(), b.EndPoint(rig.A))
+		s, err := c.Status(b.t.Context(), endPoint(rig.A))
 		for i := 0; err == nil && i < 2; i++ {
 			if m := s.Machines[i]; m.Leads == m.Groups {
 				name = rig.AllMachines[i]
@@ -121,9 +125,29 @@ func must(t *testing.T, c *client.Client, statement string) *client.Rows {
 	return rows
 }
 
-func (b *machines) clients() *client.Client {
+// endPoint returns the name and port at which clients reach a data host.
+func endPoint(name string) string { return name + ".example.com:6041" }
+
+// dial connects to an endPoint. Only the machines resolve those names.
+func (b *machines) dial(ctx context.Context, endPoint string) (net.Conn, error) {
+	name, _, _ := strings.Cut(endPoint, ".")
+	return new(net.Dialer).DialContext(ctx, "tcp", b.EndPoint(name))
+}
+
+// trusted returns a TLS configuration with the present ca.crt of a.
+func (b *machines) trusted() *tls.Config {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(b.sh(rig.A, "cat /etc/tnode/ca.crt")))
+	return &tls.Config{RootCAs: roots}
+}
+
+// clients returns a client for both data hosts. trusted is nil for a cluster without TLS.
+func (b *machines) clients(trusted *tls.Config) *client.Client {
 	b.t.Helper()
-	c, err := b.Client(rig.A, rig.B)
+	config := client.DefaultConfig()
+	config.EndPoints = []string{endPoint(rig.A), endPoint(rig.B)}
+	config.Password, config.TLS, config.Dial = rig.Password, trusted, b.dial
+	c, err := client.New(config)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -136,7 +160,7 @@ func (b *machines) awaitHealthy(c *client.Client) {
 	b.t.Helper()
 	for _, name := range []string{rig.A, rig.B} {
 		b.wait("a healthy cluster", func() bool {
-			s, err := c.Status(b.t.Context(), b.EndPoint(name))
+			s, err := c.Status(b.t.Context(), endPoint(name))
 			if err != nil || s.Service != "full" || s.Mode != "sync" || len(s.Machines) != 3 {
 				return false
 			}

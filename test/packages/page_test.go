@@ -71,11 +71,11 @@ func onTerminal(line string, answers ...string) string {
 	return fmt.Sprintf("script -qec %q /dev/null <<<'%s'", line, strings.Join(answers, "\n"))
 }
 
-// rewritten replaces text in the lines of blocks, and returns them.
-func rewritten(blocks []block, from, to string) []block {
+// filledIn replaces a placeholder, such as FINGERPRINT, in the lines of blocks, and returns them.
+func filledIn(blocks []block, placeholder, value string) []block {
 	for _, k := range blocks {
 		for i, line := range k.lines {
-			k.lines[i] = strings.ReplaceAll(line, from, to)
+			k.lines[i] = strings.ReplaceAll(line, placeholder, value)
 		}
 	}
 	return blocks

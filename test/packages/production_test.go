@@ -79,7 +79,7 @@ func TestArbitratorMachineReplaced(t *testing.T) {
 	b.follow(steps[0])
 	b.awaitOutput(rig.A, "tnode status", "ARBITRATOR_NOT_ENROLLED")
 	fingerprint := strings.Fields(b.sh(w, "tarbitrator status | grep ^fingerprint"))[1]
-	b.follow(rewritten(steps[1:], "FINGERPRINT", fingerprint)...)
+	b.follow(filledIn(steps[1:], "FINGERPRINT", fingerprint)...)
 	b.awaitHealthy(clients)
 	b.awaitOutput(w, "tarbitrator status", "data     sync")
 

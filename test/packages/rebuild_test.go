@@ -64,7 +64,7 @@ func TestBurntSite(t *testing.T) {
 	if cluster == nil {
 		t.Fatalf("the command for the arbitrator is missing:\n%s", refusal)
 	}
-	b.follow(rewritten([]block{forget}, "CLUSTER", cluster[1])...)
+	b.follow(filledIn([]block{forget}, "CLUSTER", cluster[1])...)
 	b.follow(first, second)
 
 	b.awaitOutput(rig.B, "tnode safe a.example.com && echo confirmed", "confirmed")

@@ -1,7 +1,11 @@
 package packages
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -73,7 +77,7 @@ func (b *machines) replacePackage(clients *client.Client, l *load.Load, k block,
 	}
 	if want == 1 { // it must be a leader transfer, not an election after a timeout
 		b.wait("a change of master with the cause stopped", func() bool {
-			s, err := clients.Status(b.t.Context(), b.EndPoint(k.machine))
+			s, err := clients.Status(b.t.Context(), endPoint(k.machine))
 			return err == nil && len(s.Failovers) > 0 && s.Failovers[0].Cause == "stopped"
 		})
 	}
@@ -91,7 +95,7 @@ func (b *machines) terms() map[string]int {
 	b.t.Helper()
 	terms := map[string]int{}
 	for _, name := range []string{rig.A, rig.B} {
-		page, err := b.Get(name, "http://"+b.EndPoint(name)+"/metrics")
+		page, err := b.metrics(name)
 		for _, m := range termSample.FindAllStringSubmatch(page, -1) {
 			term, _ := strconv.Atoi(m[2]) // the pattern matches only digits
 			terms[m[1]] = max(terms[m[1]], term)
@@ -101,6 +105,22 @@ func (b *machines) terms() map[string]int {
 		}
 	}
 	return terms
+}
+
+// metrics returns the page /metrics of a data host.
+func (b *machines) metrics(name string) (string, error) {
+	transport := &http.Transport{
+		TLSClientConfig:   b.trusted(),
+		DialContext:       func(ctx context.Context, _, endPoint string) (net.Conn, error) { return b.dial(ctx, endPoint) },
+		DisableKeepAlives: true,
+	}
+	response, err := (&http.Client{Transport: transport, Timeout: maxStall}).Get("https://" + endPoint(name) + "/metrics")
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	page, err := io.ReadAll(response.Body)
+	return string(page), err
 }
 
 // TestUninstall checks that removing a package keeps the data, so that the host resumes after a

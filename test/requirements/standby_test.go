@@ -12,17 +12,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
-// TestReadOnlyStandby follows docs/guides/sites/replication.md#run-a-read-only-standby.
+// TestReadOnlyStandby checks what READONLY refuses. test/guides follows the failover to a standby.
 func TestReadOnlyStandby(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t, pipeGuides...)
-	a, b := g.a, g.b
-	password := " --password-file " + g.dir + "/root.txt "
+	a, b := twoSites(t)
 	a.Create(t, "plant", "VGROUPS 1")
 	a.Write(t, "plant", 0, 20)
-	a.pipe(t, 0, "start -i p -t "+b.Peer+password)
+	a.pipe(t, 0, "start -i p -t "+b.Peer)
 	b.Run(t, "CREATE DATABASE own VGROUPS 1", "CREATE TABLE own.t (ts TIMESTAMP, v INT)")
-	g.follow(t, "Make it read-only", "readonly")
+	b.Run(t, "ALTER DATABASE plant READONLY 1")
 	b.Stop()
 	b.Boot(t)
 
@@ -37,8 +35,8 @@ func TestReadOnlyStandby(t *testing.T) {
 			b.CheckRejected(t, statement, "read-only", remedy)
 		}
 		backup := t.TempDir() + "/backup"
-		tnode(t, 0, "backup -h "+b.HTTP+password+backup)
-		tnode(t, 1, "restore --merge -h "+b.HTTP+password+backup, remedy)
+		tnode(t, 0, "backup -h "+b.HTTP+" "+backup)
+		tnode(t, 1, "restore --merge -h "+b.HTTP+" "+backup, remedy)
 	})
 	step(t, "everything else works", func(t *testing.T) {
 		b.Run(t, "INSERT INTO own.t VALUES (NOW, 1)", "SHOW plant.DROPPED TABLES", "ALTER DATABASE plant KEEP 3000d")
@@ -46,16 +44,6 @@ func TestReadOnlyStandby(t *testing.T) {
 		a.Run(t, "ALTER STABLE plant.meters ADD COLUMN x INT", "DROP TABLE plant.m0")
 		a.Write(t, "plant", 21, 24)
 		converge(t, a, b, "plant", 20)
-	})
-	step(t, "fail over", func(t *testing.T) {
-		b.Run(t, "DROP DATABASE own")
-		for range 3 {
-			g.follow(t, "Fail over")
-		}
-		b.Run(t, "ALTER STABLE plant.meters DROP COLUMN x")
-		b.Write(t, "plant", 25, 30)
-		converge(t, a, b, "plant", 25)
-		a.CheckRejected(t, "DELETE FROM plant.meters", "read-only")
 	})
 }
 

@@ -4,6 +4,7 @@ package docs
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -25,6 +26,28 @@ func Read(t testing.TB, ref string) string {
 		t.Fatalf("docs/%s has no section #%s", name, anchor)
 	}
 	return text
+}
+
+// Blocks returns the code blocks of a page or section that are marked with a language, without their indentation.
+func Blocks(t testing.TB, ref, language string) (blocks []string) {
+	t.Helper()
+	for _, m := range regexp.MustCompile("(?s)( *)```"+language+"\n(.*?)\n *```").FindAllStringSubmatch(Read(t, ref), -1) {
+		indentation := regexp.MustCompile("(?m)^" + m[1])
+		blocks = append(blocks, indentation.ReplaceAllString(m[2], "")+"\n")
+	}
+	return blocks
+}
+
+// Command returns the first command of a page or section that begins with prefix. It is a line of a code block, with its
+// continuation lines and without a prompt, or a span of code in the text.
+func Command(t testing.TB, ref, prefix string) string {
+	t.Helper()
+	start := regexp.QuoteMeta(prefix)
+	m := regexp.MustCompile(`(?m)^ *(?:\$ )?(` + start + `(?:.*\\\n)*.*)|` + "`(" + start + "[^`]*)`").FindStringSubmatch(Read(t, ref))
+	if m == nil {
+		t.Fatalf("docs/%s has no command that begins with %q", ref, prefix)
+	}
+	return m[1] + m[2]
 }
 
 // root returns the relative path of the directory that contains go.mod.

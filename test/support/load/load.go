@@ -62,8 +62,9 @@ func Start(t *testing.T, clients *client.Client, tables ...string) *Load {
 func (l *Load) write(table string, n int64) bool {
 	l.pause.RLock()
 	defer l.pause.RUnlock()
+	at := time.UnixMilli(firstTimestamp + n).UTC().Format(time.RFC3339Nano) // a date suits every precision
 	began := time.Now()
-	if _, err := l.clients.Exec(context.Background(), fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table, firstTimestamp+n, n)); err != nil {
+	if _, err := l.clients.Exec(context.Background(), fmt.Sprintf("INSERT INTO %s VALUES ('%s', %d)", table, at, n)); err != nil {
 		l.t.Errorf("row %d of %s: %v", n, table, err)
 		return false
 	}
