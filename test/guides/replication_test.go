@@ -104,7 +104,8 @@ func TestReplication(t *testing.T) {
 		g.follow(t, "Drop or rename a column", "local")
 	})
 	testsite.Step(t, "other accounts, and removing the pipes", func(t *testing.T) {
-		a.Hosts[0].Run(t, readme.WithPassword(docs.Command(t, "reference/pipes.md#accounts-of-pipes", "tnode pipe start -i twin")), "Running")
+		renew := docs.Command(t, "reference/pipes.md#accounts-of-pipes", "tnode pipe start -i twin")
+		a.Hosts[0].Run(t, readme.WithPassword(renew), "Running")
 		g.follow(t, "Create an account manually")
 		a.AwaitRows(t, "SHOW GRANTS", "user_name=mirror") // otherwise check would report a difference
 		b.AwaitRows(t, "SHOW GRANTS", "user_name=ann")

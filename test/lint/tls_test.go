@@ -22,7 +22,7 @@ const dataHost = `(?:[\w.-]+:6041|\b[ab]\d*\.example\.com)`
 
 var tlsRules = []tlsRule{
 	{regexp.MustCompile(`\b(http|ws)://` + dataHost), nil, "use https:// or wss://"},
-	{regexp.MustCompile(`\bcurl .*` + dataHost), regexp.MustCompile(`--cacert .*https://|https://.* --cacert `), "use https:// and --cacert"},
+	{regexp.MustCompile(`\bcurl .*` + dataHost), regexp.MustCompile(`--cacert .*https:|https:.* --cacert `), "use https:// and --cacert"},
 	{regexp.MustCompile(`(^|\btnode .*\s)(-h|--host)[ =]\S`), regexp.MustCompile(`--ca[ =]`), "add --ca"},
 	{regexp.MustCompile(`(^-f [A-Z_]*HOST|\btnode pipe .*\s(-f|--from)[ =]\S)`), regexp.MustCompile(`--ca[ =]`), "add --ca"},
 	{regexp.MustCompile(`^-t \S|\btnode pipe .*\s(-t|--to)[ =]\S`), regexp.MustCompile(`--sink-ca[ =]`), "add --sink-ca"},
