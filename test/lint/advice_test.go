@@ -83,13 +83,26 @@ func stringLiterals(t *testing.T) (all []literal) {
 			t.Fatal(err)
 		}
 		ast.Inspect(f, func(n ast.Node) bool {
-			if l, ok := n.(*ast.BasicLit); ok && l.Kind == token.STRING {
-				if phrase, err := strconv.Unquote(l.Value); err == nil {
-					all = append(all, literal{phrase, files.Position(l.Pos()).String()})
-				}
+			text, isText := literalText(n)
+			if isText {
+				all = append(all, literal{text, files.Position(n.Pos()).String()})
 			}
-			return true
+			return !isText
 		})
 	}
 	return all
+}
+
+// literalText returns the text of a string literal, or of several that are joined with +.
+func literalText(n ast.Node) (text string, ok bool) {
+	switch n := n.(type) {
+	case *ast.BasicLit:
+		text, err := strconv.Unquote(n.Value)
+		return text, n.Kind == token.STRING && err == nil
+	case *ast.BinaryExpr:
+		left, leftOK := literalText(n.X)
+		right, rightOK := literalText(n.Y)
+		return left + right, n.Op == token.ADD && leftOK && rightOK
+	}
+	return "", false
 }
