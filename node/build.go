@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"path/filepath"
 	"runtime"
 	"time"
@@ -296,6 +297,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	c := n.config
 	httpConfig := api.DefaultConfig()
 	httpConfig.Certificates = n.certificates
+	httpConfig.AdmitsPlain = func(client netip.Addr) bool { return n.settings().AdmitsPlain(client) }
 	httpConfig.FQDN = c.FQDN
 	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memoryBytes/2)
 	affordable := int(usableMemory("/") / 2 / connectionBytes) // connections may use half of the memory

@@ -63,7 +63,7 @@ func (inv inventory) omitAdministrators(other inventory) {
 // hostSpecificSettings are the settings that name a machine or its files, or matter only at its first start.
 // They are not compared.
 var hostSpecificSettings = strings.Fields(`firstEp secondEp fqdn bind serverPort gossipPort httpPort tlsCert tlsKey
-	tlsCAKey tlsNames tlsClientCA arbitrator enrolKey dataDir logDir numOfMnodes alertCommand defaultPassword remoteAdmission`)
+	tlsCAKey tlsNames tlsClientCA arbitrator enrolKey dataDir logDir numOfMnodes alertCommand defaultPassword remoteAdmission plainClients`)
 
 // reader runs a series of queries on one cluster and stops at the first error.
 type reader struct {

@@ -50,6 +50,10 @@ const RebuildMarker = "rebuilding"
 // key enrolKey names, which a host needs before it is in a cluster.
 const EnrolKey = "arbitratorKey"
 
+// PlainClients is the name of the setting Config.PlainClients. The cluster stores it, so that a program
+// is also admitted after a failover, by a new host, and after a rebuild.
+const PlainClients = "plainClients"
+
 var clusterKeys = []ClusterKey{
 	{Name: "arbitrator"},
 	{Name: "keep"},
@@ -58,6 +62,7 @@ var clusterKeys = []ClusterKey{
 	{Name: "balance"},
 	{Name: "maxFutureTime"},
 	{Name: "backupMaxAge"},
+	{Name: PlainClients},
 	{Name: "electionTimeout", AtStart: true},
 	{Name: "timezone", AtStart: true},
 	{Name: "alertCommand", Access: LocalRoot},

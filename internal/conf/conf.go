@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,6 +40,8 @@ type Config struct {
 	TLSCert     string // the site's own certificate file for HTTPPort; default none
 	TLSKey      string // private key file for TLSCert
 	TLSClientCA string // CA file for verifying client certificates; default none, which requires no certificate
+
+	PlainClients string // addresses and subnets that may use plain HTTP despite TLS (see AdmitsPlain); default none
 
 	RemoteAdmission bool // CREATE DNODE and RESTORE DNODE are accepted from the network; default true
 	DefaultPassword bool // root starts with the public default password in a cluster that this host bootstraps; default true
@@ -163,6 +166,13 @@ func (c Config) checkTLS() error {
 
 // UsesTLS reports whether the host serves clients with TLS.
 func (c Config) UsesTLS() bool { return c.TLSCert != "" || c.TLSCAKey != "" }
+
+// AdmitsPlain reports whether PlainClients includes the address of a client.
+func (c Config) AdmitsPlain(client netip.Addr) bool {
+	client = client.Unmap().WithZone("")
+	subnets, err := parseSubnets(c.PlainClients)
+	return err == nil && slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(client) })
+}
 
 // SharedNames returns the names and addresses at which clients may reach any host of the cluster.
 func (c Config) SharedNames() (names []string) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -250,6 +251,28 @@ func TestArbitratorList(t *testing.T) {
 	for value, want := range map[string]string{"w1,w2:7": "w1:6042,w2:7", "w1,": "", "w1,w1:6042": "", "w1,w2,w3": ""} {
 		if got, err := arbitratorList(value, DefaultArbitratorPort); got != want || (err != nil) != (want == "") {
 			t.Errorf("%q: got %q, %v; want %q", value, got, err, want)
+		}
+	}
+}
+
+func TestPlainClients(t *testing.T) {
+	c, _, err := Parse("file", strings.NewReader("plainClients 10.0.0.7,10.1.0.0/24,fe80::1,2001:db8::/48"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for address, want := range map[string]bool{
+		"10.0.0.7": true, "::ffff:10.0.0.7": true, "10.1.0.255": true, "fe80::1%eth0": true, "2001:db8:0:5::1": true,
+		"10.0.0.70": false, "::ffff:10.0.0.8": false, "::10.0.0.7": false, "10.1.1.0": false, "fe80::2": false, "127.0.0.1": false,
+	} {
+		client := netip.MustParseAddr(address)
+		if got := c.AdmitsPlain(client); got != want || Default().AdmitsPlain(client) {
+			t.Errorf("%s: got %t, want %t, and false by default", address, got, want)
+		}
+	}
+
+	for _, value := range []string{"app.example.com", "10.0.0.7/24", "10.0.0.0/33", "10.0.0.7:6041", "::ffff:10.0.0.7", "*"} {
+		if _, _, err := Parse("file", strings.NewReader("plainClients "+value)); err == nil {
+			t.Errorf("%s was accepted", value)
 		}
 	}
 }

@@ -67,6 +67,8 @@ func keysOf(c *Config) []key {
 			doc: "private key file for tlsCert"},
 		{name: "tlsClientCA", field: &c.TLSClientCA, kind: kindPath,
 			doc: "CA certificates file; clients must present a certificate signed by one of these CAs; none is required if empty"},
+		{name: PlainClients, field: &c.PlainClients, kind: kindSubnets,
+			doc: "clients that may also use plain HTTP and ws:// although httpPort has TLS; it has no effect with tlsClientCA"},
 		{name: "defaultPassword", field: &c.DefaultPassword, defaultValue: "1", max: 1,
 			doc: "0: in a cluster that this host bootstraps, root has no password, and so no login, until tnode password sets one; no effect on an existing cluster"},
 		{name: "arbitrator", field: &c.Arbitrator, kind: kindArbitrators, port: DefaultArbitratorPort, shared: true,
@@ -259,6 +261,8 @@ func (k *key) limits() string {
 		return "name or address"
 	case kindHosts:
 		return "names or addresses, separated by commas"
+	case kindSubnets:
+		return "IP addresses or subnets, separated by commas"
 	case kindZone:
 		return "IANA name, or an offset with the POSIX sign: UTC-8 is 8 hours east of Greenwich"
 	case kindClusterName:

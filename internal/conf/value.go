@@ -31,6 +31,7 @@ const (
 	kindPrefix
 	kindArbitrators
 	kindClusterName
+	kindSubnets
 )
 
 // keyBytes is the length of a secret key after decoding.
@@ -136,6 +137,9 @@ func (k *key) parseString(value string) (string, error) {
 	case kindPrefix:
 		_, err := ParseServiceAddress(value)
 		return value, err
+	case kindSubnets:
+		_, err := parseSubnets(value)
+		return strings.ReplaceAll(value, " ", ""), err
 	case kindClusterName:
 		return value, CheckClusterName(value)
 	case kindLabels:
@@ -152,6 +156,25 @@ func ParseServiceAddress(value string) (netip.Prefix, error) {
 		return netip.Prefix{}, fmt.Errorf("%q is not an IPv4 address with the prefix length of its subnet, such as 10.0.0.50/24", value)
 	}
 	return p, nil
+}
+
+// parseSubnets parses a list such as "10.0.0.7,10.1.0.0/24". It refuses 10.0.0.7/24, which may be meant as
+// one machine, and the IPv4-mapped form, which would match no client.
+func parseSubnets(list string) (subnets []netip.Prefix, _ error) {
+	for item := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
+		item = strings.TrimSpace(item)
+		subnet, err := netip.ParsePrefix(item)
+		if !strings.Contains(item, "/") {
+			var address netip.Addr
+			address, err = netip.ParseAddr(item)
+			subnet = netip.PrefixFrom(address, address.BitLen())
+		}
+		if err != nil || subnet != subnet.Masked() || subnet.Addr().Is4In6() {
+			return nil, fmt.Errorf("%.60q is neither an IP address such as 10.0.0.7 nor a subnet such as 10.0.0.0/24", item)
+		}
+		subnets = append(subnets, subnet)
+	}
+	return subnets, nil
 }
 
 // ParseKey decodes a secret key from hexadecimal, or from standard or URL-safe base64 with or without

@@ -55,6 +55,7 @@ type clientConn struct {
 	cancel atomic.Pointer[context.CancelFunc] // ends the context of its requests; nil until net/http serves it
 
 	hijacked atomic.Bool // a Stream has taken the connection over from net/http
+	plain    atomic.Bool // the port has TLS, and the client was admitted without it
 
 	serverDeadline atomic.Pointer[time.Time] // write deadline set by the server, such as for a TLS handshake
 	writeDeadline  atomic.Int64              // write deadline of Conn in Unix nanoseconds; 0 forces a renewal

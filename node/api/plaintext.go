@@ -9,30 +9,68 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 )
 
-// This file answers plain HTTP on a port with TLS. net/http would send status 400, on which a
-// collector discards its samples. With 503, it keeps them until an operator corrects its URL.
+// This file handles plain HTTP on a port with TLS. It serves the clients in the setting plainClients, and
+// refuses all others. net/http would send status 400, on which a collector discards its samples. With 503,
+// it keeps them until an operator corrects its URL.
 //
-// Invariant: such a request reaches no handler. It is answered below the TLS layer, within the
-// deadline of the handshake, which then fails.
+// Invariant: a plain request reaches a handler only if Server.admitsPlain holds. On a new connection, any other
+// is answered below the TLS layer, within the deadline of the handshake, which then fails.
+//
+// An admitted client skips only the handshake. Its logins and limits are those of any other client.
 
 // plainHTTPText contains the words of net/http's own response, which clients recognize.
-const plainHTTPText = "the client sent an HTTP request to an HTTPS server: change its URL to https://, and give it the CA certificate"
+const plainHTTPText = "the client sent an HTTP request to an HTTPS server: change its URL to https://, and give it the CA certificate. " +
+	"If it cannot use TLS, add its address to the setting plainClients (not with tlsClientCA): see tnode help operate/tls-and-passwords#programs-without-tls"
+
+// errPlainAdmitted ends the handshake of an admitted client that has sent an HTTP request.
+var errPlainAdmitted = errors.New("the client is admitted without TLS")
 
 // plainHTTPError is the handshake error of a client that sent an HTTP request.
 type plainHTTPError struct{ request *http.Request }
 
 func (*plainHTTPError) Error() string { return plainHTTPText }
 
+// admitsPlain reports whether the client of c may use plain HTTP. It could not show a certificate, so none
+// may if the port requires one.
+func (s *Server) admitsPlain(c net.Conn) bool {
+	if s.config.AdmitsPlain == nil || s.config.Certificates.source.clientCA != "" {
+		return false
+	}
+	from, err := netip.ParseAddrPort(c.RemoteAddr().String())
+	return err == nil && s.config.AdmitsPlain(from.Addr())
+}
+
+// lostAdmission reports whether c uses plain HTTP, and its address has since been removed from the setting.
+func (s *Server) lostAdmission(c *clientConn) bool { return c.plain.Load() && !s.admitsPlain(c) }
+
+// refusePlainRequest refuses a request of an admitted connection if it needs TLS after all. It reports whether
+// it has responded.
+func (s *Server) refusePlainRequest(w http.ResponseWriter, r *http.Request, c *clientConn) bool {
+	switch {
+	case s.lostAdmission(c):
+		w.Header().Set("Connection", "close")
+		writeUnavailable(w, &plainHTTPError{r})
+	case c.plain.Load() && isPage(r.URL.Path):
+		// A browser tries http:// first, and its user would then send root's password without noticing.
+		http.Error(w, "the console requires TLS, also in plainClients: change the URL to https://", http.StatusForbidden)
+	default:
+		return false
+	}
+	return true
+}
+
 // tlsListener is like the result of tls.NewListener, except that it answers plain HTTP, and that handshakes take turns.
 type tlsListener struct {
 	net.Listener
-	config     *tls.Config
-	handshakes *connlimit.Gate
+	config      *tls.Config
+	handshakes  *connlimit.Gate
+	admitsPlain func(net.Conn) bool
 }
 
 // Accept implements net.Listener.
@@ -41,15 +79,58 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	gated := &gatedConn{Conn: &sniffingConn{Conn: c}, gate: l.handshakes, from: connlimit.AddressOf(c)}
-	return tls.Server(gated, l.config), nil
+
+	sniffer := &sniffingConn{Conn: c, admitted: l.admitsPlain(c)}
+	secure := tls.Server(&gatedConn{Conn: sniffer, gate: l.handshakes, from: connlimit.AddressOf(c)}, l.config)
+	if sniffer.admitted {
+		return &optionalTLSConn{Conn: secure, sniffer: sniffer, client: clientConnOf(c)}, nil
+	}
+	return secure, nil
+}
+
+// An optionalTLSConn uses TLS unless its client begins with plain HTTP. The first Read decides, because
+// Accept must not wait for a client.
+type optionalTLSConn struct {
+	net.Conn // the *tls.Conn; its deadlines and Close also work after a failed handshake
+	sniffer  *sniffingConn
+	client   *clientConn
+}
+
+// NetConn returns the underlying connection.
+func (c *optionalTLSConn) NetConn() net.Conn { return c.Conn }
+
+// Read implements net.Conn.
+func (c *optionalTLSConn) Read(b []byte) (int, error) {
+	if !c.client.plain.Load() {
+		n, err := c.Conn.Read(b)
+		if !errors.Is(err, errPlainAdmitted) {
+			return n, err
+		}
+		c.client.plain.Store(true)
+	}
+	return c.sniffer.plainInput.Read(b)
+}
+
+// Write implements net.Conn.
+func (c *optionalTLSConn) Write(b []byte) (int, error) { return c.chosen().Write(b) }
+
+// CloseWrite is like that of clientConn.
+func (c *optionalTLSConn) CloseWrite() error {
+	return c.chosen().(interface{ CloseWrite() error }).CloseWrite()
+}
+
+func (c *optionalTLSConn) chosen() net.Conn {
+	if c.client.plain.Load() {
+		return c.client
+	}
+	return c.Conn
 }
 
 // handshakeError returns the error of the TLS handshake of a closed connection. It returns nil if the
-// client has sent nothing, as in a load balancer's check of the port.
+// client has sent nothing, as in a load balancer's check of the port, or was admitted without TLS.
 func handshakeError(c net.Conn) error {
-	secure, ok := c.(*tls.Conn)
-	if !ok || !findConn[*sniffingConn](c).started {
+	secure := findConn[*tls.Conn](c)
+	if secure == nil || !findConn[*sniffingConn](c).started || clientConnOf(c).plain.Load() {
 		return nil
 	}
 	return secure.HandshakeContext(context.Background()) // returns the earlier result
@@ -58,7 +139,9 @@ func handshakeError(c net.Conn) error {
 // sniffingConn examines the first byte that a client sends.
 type sniffingConn struct {
 	net.Conn
-	started bool // that byte has arrived
+	admitted   bool      // the client may use plain HTTP
+	started    bool      // that byte has arrived
+	plainInput io.Reader // all that the client sends, if it begins with plain HTTP
 }
 
 // NetConn returns the underlying connection.
@@ -71,15 +154,20 @@ func (c *sniffingConn) Read(b []byte) (int, error) {
 		return n, err
 	}
 	c.started = true
-	if beginsMethod := 'A' <= b[0] && b[0] <= 'Z'; beginsMethod { // no type of TLS record is a letter
-		return 0, c.refusePlainHTTP(b[:n])
+	if beginsMethod := 'A' <= b[0] && b[0] <= 'Z'; !beginsMethod { // no type of TLS record is a letter
+		return n, err
 	}
-	return n, err
+
+	c.plainInput = io.MultiReader(bytes.NewReader(bytes.Clone(b[:n])), c.Conn)
+	if c.admitted {
+		return 0, errPlainAdmitted
+	}
+	return 0, c.refusePlainHTTP()
 }
 
-// refusePlainHTTP answers the request that begins with prefix. It always returns an error.
-func (c *sniffingConn) refusePlainHTTP(prefix []byte) error {
-	in := &io.LimitedReader{R: io.MultiReader(bytes.NewReader(prefix), c.Conn), N: maxHeaderBytes}
+// refusePlainHTTP answers the first request. It always returns an error.
+func (c *sniffingConn) refusePlainHTTP() error {
+	in := &io.LimitedReader{R: c.plainInput, N: maxHeaderBytes}
 	r, err := http.ReadRequest(bufio.NewReader(in))
 	if err != nil {
 		return errors.New("the client sent neither TLS nor HTTP") // err may quote a password

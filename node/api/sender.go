@@ -128,8 +128,12 @@ func (s *Senders) recordHandshake(conn *clientConn, err error) {
 	session, err := s.auth.authenticateSender(r)
 	if database := writtenDatabase(r); err == nil && database != "" {
 		s.table.Refused(session.Sender(database), plainHTTPText)
-	} else {
-		s.table.LockedOut(session.User, hostOf(remote), plainHTTPText)
+		return
+	}
+
+	s.table.LockedOut(session.User, hostOf(remote), plainHTTPText)
+	if err == nil { // list a new program, but without an alarm: it may only read
+		s.table.Deferred(session.Sender(""), plainHTTPText)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -43,6 +44,10 @@ type Config struct {
 	IdleTimeout    time.Duration // between two requests; default 10 min
 	Certificates   *Certificates // enables TLS on the port; default nil, no TLS
 	FQDN           string        // the name of this host, under which local tools may use the default password
+
+	// AdmitsPlain reports whether a client may use plain HTTP although the port has TLS. Its answers may
+	// change at any time. The default is nil, which admits none.
+	AdmitsPlain func(client netip.Addr) bool
 }
 
 // DefaultConfig returns the default limits.
@@ -176,7 +181,7 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 		if _, own := l.(*Socket); own {
 			in = limitedListener{l, connlimit.New(maxSocketConns), nil}
 		} else if s.config.Certificates != nil {
-			in = tlsListener{in, s.config.Certificates.config(), s.handshakes}
+			in = tlsListener{in, s.config.Certificates.config(), s.handshakes, s.admitsPlain}
 		}
 		go func() { served <- s.http.Serve(in) }()
 	}
@@ -223,6 +228,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		conn.rebound = conn.local && s.mayBeRebound(r, conn)
 		defer conn.endRequest()
 		defer conn.MarkWaiting(connSlow) // the client may still be reading the response or sending an unused body
+		if s.refusePlainRequest(w, r, conn) {
+			return
+		}
 	}
 	if s.serveBrowser(w, r) {
 		return

@@ -96,13 +96,13 @@ func (s *Server) watchStreams(ctx context.Context) {
 	}
 }
 
-// checkStreams ends the streams whose login is revoked, or all of them if the host is unavailable.
+// checkStreams ends the streams whose login or admission without TLS is revoked, or all of them if the host is unavailable.
 func (s *Server) checkStreams() {
 	s.streams.mu.Lock()
 	defer s.streams.mu.Unlock()
 	unavailable := len(s.streams.open) > 0 && s.Available() != nil
 	for st := range s.streams.open {
-		if unavailable || st.CheckLogin() != nil {
+		if unavailable || st.CheckLogin() != nil || s.lostAdmission(st.conn) {
 			st.end()
 		}
 	}

@@ -47,6 +47,9 @@ func (s Setup) tls() client.SetupStep {
 	if !s.Config.UsesTLS() {
 		return client.SetupStep{Name: "encryption", Text: "clients send their passwords unencrypted", Command: "tnode init --tls"}
 	}
+	if s.Config.PlainClients != "" && s.Config.TLSClientCA == "" {
+		return client.SetupStep{Name: "encryption", Text: "clients use TLS, except those in plainClients"}
+	}
 	return client.SetupStep{Name: "encryption", Text: "clients use TLS"}
 }
 
