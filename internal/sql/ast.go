@@ -200,6 +200,8 @@ const (
 	ShowQueries
 	ShowSummaries
 	ShowDiskUsage
+	ShowTopics
+	ShowFunctions
 )
 
 // Show is a SHOW statement. Kind determines which of the other fields apply.

@@ -61,6 +61,8 @@ func (p *parser) create() Statement {
 		return p.createPipe()
 	case p.accept("stream"):
 		return p.createStream()
+	case p.accept("index"):
+		return p.createIndex()
 	}
 
 	p.unsupported("CREATE ", unsupportedCreate)
@@ -91,6 +93,14 @@ func (p *parser) drop() Statement {
 		return &DropPipe{IfExists: p.accept("if", "exists"), Name: p.ident(MaxPipeName)}
 	case p.accept("stream"):
 		return &DropStream{IfExists: p.accept("if", "exists"), Name: p.ident(MaxStreamName)}
+	case p.accept("index"):
+		p.accept("if", "exists")
+		p.tableName()
+		return p.noOp(TableName{})
+	case p.accept("topic", "if", "exists"):
+		p.accept("force")
+		p.tableName()
+		return p.noOp(TableName{})
 	}
 	p.unsupported("DROP ", unsupportedCreate)
 	p.unexpected()

@@ -97,7 +97,7 @@ var (
 
 // subscriptionWords are the keywords and system tables that belong to subscriptions.
 var subscriptionWords = []string{
-	"topic", "topics", "consumer group", "consumers", "subscribe", "subscriptions", "ins_topics", "ins_subscriptions", "perf_consumers",
+	"topic", "consumer group", "consumers", "subscribe", "subscriptions", "ins_subscriptions", "perf_consumers",
 }
 
 // UnsupportedWord is like Unsupported for a feature that a keyword or a system table identifies. It

@@ -257,11 +257,12 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"SELECT CAST(flow AS INT) FROM p1",
 	},
 }, {
-	Name:   "FLUSH DATABASE",
-	Syntax: "{FLUSH | TRIM | COMPACT} DATABASE db\nRESET QUERY CACHE\nALTER {TABLE | STABLE} [db.]name COMMENT 'text'",
-	Text: "These statements of TDengine are accepted and have no effect. " +
-		"An acknowledged row is already durable, expiry and compaction are automatic, and there is no query cache.",
-	Examples: []string{"FLUSH DATABASE plant", "RESET QUERY CACHE"},
+	Name: "FLUSH DATABASE",
+	Syntax: "{FLUSH | TRIM | COMPACT} DATABASE db\nRESET QUERY CACHE\nALTER {TABLE | STABLE} [db.]name COMMENT 'text'\n" +
+		"CREATE INDEX [IF NOT EXISTS] name ON [db.]stable (tag)\nDROP INDEX [IF EXISTS] name\nDROP TOPIC IF EXISTS name",
+	Text: "These statements of TDengine are accepted and have no effect. An acknowledged row is already durable, " +
+		"expiry and compaction are automatic, every tag has an index, and there are no topics and no query cache.",
+	Examples: []string{"FLUSH DATABASE plant", "RESET QUERY CACHE", "DROP INDEX by_site"},
 }, {
 	Name:     "DESCRIBE",
 	Syntax:   "{DESCRIBE | DESC} [db.]table",
@@ -282,10 +283,10 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"  | ins_columns | ins_tags | ins_users | ins_user_privileges\n" +
 		"  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster\n" +
 		"  | ins_vnodes | ins_dnode_variables | ins_replication_sites\n" +
-		"  | ins_views | ins_indexes}",
+		"  | ins_streams | ins_views | ins_indexes | ins_topics | ins_functions}",
 	Text: "Provides the lists of SHOW as tables, for use in any query. " +
 		"As in TDengine 3, roles are called leader and follower here. " +
-		"ins_dnode_variables omits the hosts that do not answer. ins_views and ins_indexes are always empty.",
+		"ins_dnode_variables omits the hosts that do not answer. The last four are always empty.",
 	Examples: []string{"SELECT * FROM information_schema.ins_tags WHERE tag_value = 'north'"},
 }, {
 	Name:   "DELETE",

@@ -373,7 +373,6 @@ func TestUnsupportedStatements(t *testing.T) {
 		"CREATE TOPIC t AS DATABASE d",
 		"DROP CONSUMER GROUP g ON t",
 		"CREATE AGGREGATE FUNCTION f AS 'f.so' OUTPUTTYPE INT",
-		"CREATE INDEX i ON st (site)",
 		"CREATE RECURSIVE TSMA b ON a INTERVAL(1h)",
 		"CREATE VTABLE v (ts TIMESTAMP, x INT FROM a.v)",
 		"CREATE ANODE 'h:6090'",

@@ -20,6 +20,8 @@ var shows = []struct {
 	{"tables", ShowTables, RightDescribe, " [LIKE 'pattern']", "tables"},
 	{"stables", ShowStables, RightDescribe, " [LIKE 'pattern']", "super tables"},
 	{"views", ShowViews, RightNone, " [LIKE 'pattern']", "nothing; drivers ask for it"},
+	{"topics", ShowTopics, RightNone, "", "nothing; there are no subscriptions"},
+	{"functions", ShowFunctions, RightNone, "", "nothing; users cannot define any"},
 	{"dropped databases", ShowDroppedDatabases, RightSuper, "", "databases that UNDROP can restore"},
 	{"dropped tables", ShowDroppedTables, RightWrite, "", "tables that UNDROP can restore"},
 	{"deletes", ShowDeletes, RightRead, "", "DELETE statements that UNDELETE can undo"},

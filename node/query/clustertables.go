@@ -24,6 +24,7 @@ var clusterTables = map[string]sql.ShowKind{
 	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
 	"ins_dnodes": sql.ShowDnodes, "ins_mnodes": sql.ShowMnodes, "ins_vgroups": sql.ShowVgroups, "ins_cluster": sql.ShowCluster,
 	"ins_vnodes": sql.ShowVnodes, "ins_dnode_variables": sql.ShowDnodeVariables, "ins_replication_sites": sql.ShowReplicationSites,
+	"ins_streams": sql.ShowStreams,
 }
 
 var renamedColumns = map[string]string{"end_point": "endpoint", "offline reason": "note", "vgId": "vgroup_id"}
@@ -63,7 +64,7 @@ func (s *selection) clusterTable(ctx context.Context, name sql.TableName) (*plan
 	}
 	session := s.session
 	session.Database = "" // SHOW VGROUPS would list only the default database
-	shown, err := s.show(ctx, session, q, "")
+	shown, err := s.run(ctx, Call{Session: session, Release: func() {}, parsed: q})
 	if err != nil {
 		return nil, err
 	}

@@ -319,7 +319,7 @@ func (e *Engine) run(ctx context.Context, c Call) (*Result, error) {
 		}
 		return &Result{Database: q.Database}, nil
 	case *sql.NoOp:
-		return &Result{}, e.checkExists(ctx, s, q.Object)
+		return &Result{}, e.checkExists(ctx, s, q)
 	case *sql.Show:
 		return e.show(ctx, s, q, text)
 	case *sql.Describe:

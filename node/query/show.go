@@ -39,6 +39,10 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		})
 	case sql.ShowViews:
 		return ResultOf(route.NewPart(viewName)), nil
+	case sql.ShowTopics:
+		return ResultOf(route.NewPart(topicName)), nil
+	case sql.ShowFunctions:
+		return ResultOf(route.NewPart(functionName)), nil
 	case sql.ShowQueries:
 		return e.showQueries(ctx, s)
 	case sql.ShowUsers:

@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -61,11 +62,17 @@ func (e *Engine) TableSchema(ctx context.Context, s access.Session, name sql.Tab
 }
 
 // checkExists returns an error if the object of an sql.NoOp does not exist.
-func (e *Engine) checkExists(ctx context.Context, s access.Session, object sql.TableName) (err error) {
-	if object.Name != "" {
-		_, _, err = e.TableSchema(ctx, s, object)
-	} else if object.Database != "" {
-		_, err = e.router.Database(ctx, object.Database)
+func (e *Engine) checkExists(ctx context.Context, s access.Session, q *sql.NoOp) (err error) {
+	var schema route.Schema
+	if q.Object.Name != "" {
+		schema, _, err = e.TableSchema(ctx, s, q.Object)
+	} else if q.Object.Database != "" {
+		_, err = e.router.Database(ctx, q.Object.Database)
+	}
+
+	hasTag := slices.ContainsFunc(schema.Tags, func(c sql.Column) bool { return c.Name == q.Tag })
+	if err == nil && q.Tag != "" && !hasTag {
+		return sql.UnsupportedUse("an index on "+q.Tag, "only tags have an index, and "+q.Object.String()+" has no such tag")
 	}
 	return err
 }

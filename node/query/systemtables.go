@@ -46,6 +46,8 @@ var (
 	tableName    = varchar("table_name", catalog.MaxNameBytes)
 	stableName   = varchar("stable_name", catalog.MaxNameBytes)
 	viewName     = varchar("view_name", catalog.MaxNameBytes)
+	topicName    = varchar("topic_name", catalog.MaxNameBytes)
+	functionName = varchar("name", sql.MaxName)
 	databaseName = varchar("db_name", sql.MaxDatabaseName)
 	tableComment = varchar("table_comment", 1024) // always NULL, because COMMENT is not stored
 	createTime   = column("create_time", sql.TypeTimestamp)
@@ -69,8 +71,13 @@ var systemTables = map[string]systemTable{
 	"ins_tags": {[]sql.Column{
 		tableName, databaseName, stableName, varchar("tag_name", sql.MaxName), varchar("tag_type", 32), varchar("tag_value", 16<<10),
 	}, sql.RightRead, listTags},
-	// There are no views or named indexes, but drivers ask for them.
-	"ins_views": {columns: []sql.Column{viewName, databaseName, createTime}},
+	// There are no views, topics, user-defined functions or named indexes, but drivers and applications ask for them.
+	"ins_views":  {columns: []sql.Column{viewName, databaseName, createTime}},
+	"ins_topics": {columns: []sql.Column{topicName, databaseName, createTime, varchar("sql", 2048)}},
+	"ins_functions": {columns: []sql.Column{
+		functionName, varchar("comment", 4095), column("aggregate", sql.TypeInt), varchar("output_type", 31), createTime,
+		column("code_len", sql.TypeInt), column("bufsize", sql.TypeInt), varchar("func_language", 31),
+	}},
 	"ins_indexes": {columns: []sql.Column{
 		varchar("index_name", catalog.MaxNameBytes), databaseName, tableName, column("vgroup_id", sql.TypeInt),
 		createTime, varchar("column_name", sql.MaxName),

@@ -181,7 +181,8 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 		fixed("lag_seconds", sql.TypeBigInt), fixed("pending_windows", sql.TypeBigInt), fixed("rows_written", sql.TypeBigInt),
 		fixed("last_pass", sql.TypeTimestamp), varchar("error", maxErrorBytes),
 		varchar("source_table", tableBytes), varchar("target_table", tableBytes),
-		fixed("create_time", sql.TypeTimestamp), varchar("sql", sql.MaxStreamBytes), fixed("kept_results", sql.TypeBigInt))
+		fixed("create_time", sql.TypeTimestamp), varchar("sql", sql.MaxStreamBytes), fixed("kept_results", sql.TypeBigInt),
+		varchar("source_db", sql.MaxDatabaseName), varchar("target_db", sql.MaxDatabaseName))
 	view, user := s.Host.View(), s.Access.UserOf(session)
 	visible := slices.DeleteFunc(view.Rollups(), func(r meta.Rollup) bool { return !maySee(user, r) })
 	if len(visible) == 0 {
@@ -217,7 +218,8 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 			p.Err = fmt.Sprintf("%d tables are not summarized, because they have no super table: copy the rows of each with tnode export and tnode import --create, and then drop it", p.Omitted)
 		}
 		list.AddRow(text(r.Name), text(status), lag, pending, integer(p.Rows), timestamp(p.LastPass), text(p.Err),
-			text(r.Source.String()), text(r.Target.String()), timestamp(r.Created), text(r.SQL()), integer(p.Kept))
+			text(r.Source.String()), text(r.Target.String()), timestamp(r.Created), text(r.SQL()), integer(p.Kept),
+			text(r.Source.Database), text(r.Target.Database))
 	}
 	return list
 }
