@@ -78,7 +78,7 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 	host := s.streams.host
 	db, _ := host.View().Database(h.Database)
 	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
-	h.Sources = db.Sources
+	h.Sources, h.RollupTarget = db.Sources, host.View().IsRollupTarget(h.Database)
 	h.Database += s.pipe.Suffix
 	h.Suffix = s.pipe.Suffix
 	h.Health = healthFor(s.pipe, host.Alarms())

@@ -100,13 +100,17 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 	return all
 }
 
-// incoming returns a row for each database that a pipe feeds or has fed, the worst first. REPLICATE 0 retires a source.
+// incoming returns a row for each database that a pipe feeds or has fed, the worst first. REPLICATE 0 retires a source,
+// and so does the removal of its generated account.
 func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) {
 	records, refusals := s.sourceRecords(), s.refusals(now)
 	for _, db := range s.view.Databases {
 		x, contacted := records[db.Name]
 		_, refused := refusals[db.Name]
-		hasSource := contacted || refused || silentAfter(db) > 0
+		_, hasAccount := s.view.User(db.SourceAccount)
+		removed := db.SourceAccount != "" && !hasAccount
+		expected := contacted || silentAfter(db) > 0
+		hasSource := refused || expected && !removed
 		if db.NoReplicate || !hasSource {
 			continue
 		}

@@ -230,12 +230,9 @@ func (d *definition) checkDatabases(source, target meta.Database, now time.Time)
 	if len(d.interpolated) > 0 {
 		needed++ // the result is final only when the next window has closed
 	}
-	switch {
-	case target.Options.TimeUnit() != d.precision:
+	if target.Options.TimeUnit() != d.precision {
 		remedy := fmt.Sprintf("name a new database, which the stream creates with PRECISION '%s', like %s; if %s is still empty, you may drop it", source.Options.Precision, source.Name, target.Name)
 		return sql.UnsupportedInStream("a target with another PRECISION", remedy)
-	case len(target.Sources) > 0 && !target.NoReplicate:
-		return invalid("a pipe writes into database %s: choose a target in a database with REPLICATE 0, so that each cluster computes its own", target.Name)
 	}
 	for _, db := range []meta.Database{source, target} {
 		if meta.KeepOf(db.Options.KeepMinutes)/time.Duration(needed) < width {

@@ -32,6 +32,8 @@
 //   - U3. A window that starts before KEEP is frozen: it is neither written nor removed. NULL replaces no tag.
 //   - U4. A write of an earlier pass never replaces one of a later pass.
 //   - U5. No write of a client waits for a rollup. A failing rollup keeps its marks, and raises an alarm.
+//   - U6. No pipe stops a rollup. Instead, a sink refuses a pipe if both clusters have rollups into its database:
+//     while they are apart, each would summarize a part of the rows, and the later result would win.
 //
 // docs/internals/decisions/0056-rollups.md has the reasons.
 package rollup

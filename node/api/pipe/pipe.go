@@ -219,7 +219,7 @@ func (h *handler) handshake(ctx context.Context, s access.Session, body []byte, 
 	if !req.NoRemovals { // such a source drops and renames nothing here
 		h.recordSchemaOwner(ctx, s, req.Database, req.SchemaOwner)
 	}
-	h.recordInterval(ctx, req)
+	h.recordInterval(ctx, s.User, req)
 	resp.Hosts = h.host.URLs()
 	return resp, nil
 }
