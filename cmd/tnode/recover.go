@@ -147,6 +147,7 @@ Done. Next steps:
 The arbitrator rejoins automatically once there are two data hosts.
 If it is lost, start an empty one at the same address before step 3, and run
 tnode sql -s "ALTER CLUSTER TRUST ARBITRATOR 'FINGERPRINT'" with the fingerprint from tarbitrator status.
+Add its alert targets again, with tarbitrator alerts add URL.
 `)
 	if site := r.LostPrimarySite(); site != "" {
 		fmt.Fprintf(out, "\nSite %s is no longer the primary site, because none of its hosts survives.\nTo set one again: ALTER CLUSTER PRIMARY SITE 'SITE'\n", site)

@@ -39,6 +39,9 @@ func (h *Host) Overview() status.Overview {
 	if last, _ := h.record.Recovery(); last.Done {
 		in.Abandoned = last.Abandoned
 	}
+	if addr := h.successor.Load(); addr != nil {
+		in.Successor = *addr
+	}
 	if reply := h.lastReply.Load(); reply != nil {
 		in.OwnUnready = reply.response.Unready
 	}

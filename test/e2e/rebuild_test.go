@@ -1,12 +1,16 @@
 package e2e
 
 import (
+	"bytes"
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -26,6 +30,15 @@ func TestRebuildBesideTheOldArbitrator(t *testing.T) {
 	query(t, c, "CREATE TABLE d.t (ts TIMESTAMP, n BIGINT)")
 	programs.InsertRows(t, c, 0, 10)
 	awaitInSync(t, c)
+	var toldOfRebuild atomic.Bool
+	webhook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		alert, _ := io.ReadAll(r.Body) // a partial alert does not match
+		if bytes.Contains(alert, []byte("TWO_CLUSTERS")) && bytes.Contains(alert, []byte("an-old-host-returns")) {
+			toldOfRebuild.Store(true)
+		}
+	}))
+	defer webhook.Close()
+	mustRunTnode(t, "alerts", "add", webhook.URL, "-c", a.Conf)
 
 	nas, keyFile := filepath.Join(t.TempDir(), "nas"), filepath.Join(t.TempDir(), "key")
 	schedule := func(more ...string) (key string) {
@@ -81,6 +94,10 @@ func TestRebuildBesideTheOldArbitrator(t *testing.T) {
 		if _, response := testhost.Do(t, r); !strings.Contains(response, "was rebuilt from a backup") {
 			t.Errorf("the old host answers %s with %s", statement, response)
 		}
+	}
+	await(t, "the old host sends an alert", toldOfRebuild.Load)
+	if _, out := runTnode(t, "status", "-c", b.Conf); !strings.Contains(out, "TWO_CLUSTERS") || strings.Contains(out, "recover") {
+		t.Errorf("the status of the old host has the wrong advice:\n%s", out)
 	}
 	b.Stop()
 	programs.Wipe(t, b)

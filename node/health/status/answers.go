@@ -81,6 +81,8 @@ func (o Overview) serving() client.Answer {
 	switch refusals := o.refusals(); {
 	case o.Rebuilding:
 		return critical("writes_rejected", "Not serving", "the cluster is being rebuilt from a backup; if tnode init --from has ended, repeat it")
+	case o.Successor != "":
+		return critical("writes_rejected", "Not serving", "the cluster was rebuilt from a backup, and now runs at "+o.Successor)
 	case o.Alive == 0 && wait != "" && !o.isCutOff():
 		return critical("no_master", "Not serving", machines+wait)
 	case o.Alive == 0:

@@ -25,6 +25,14 @@ const maxClockSkew = 5 * time.Second
 // Findings returns the cluster's problems as seen from this host (R36), each with a remedy. It is
 // a pure function of the Overview.
 func (o Overview) Findings() []alarm.Finding {
+	if o.Successor != "" { // any other remedy would revive the cluster that was replaced
+		return []alarm.Finding{{
+			Code: alarm.TwoClusters, Object: o.Successor,
+			Description: "the cluster of this host was rebuilt from a backup, and now runs there: this host refuses all clients",
+			Action:      "this host may have rows that are newer than the backup; to save them and reuse it, see tnode help repair/restore#an-old-host-returns",
+		}}
+	}
+
 	var out []alarm.Finding
 	add := func(code alarm.Code, object, description, action string) {
 		out = append(out, alarm.Finding{Code: code, Object: object, Description: description, Action: action})
@@ -190,6 +198,10 @@ func (o Overview) findLeaderless(add addFinding) {
 	if len(objects) == 0 {
 		return
 	}
+	if slices.ContainsFunc(o.ForeignHosts, o.replacesDnode) { // after tnode recover, both clusters would serve
+		add = add.withAction("resolve the alarm TWO_CLUSTERS first")
+	}
+
 	offline := append(o.neededDroppingHosts(), o.offlineMachines()...)
 	action := "two of three are enough if one has the newest rows: bring back " + strings.Join(offline, " or ")
 	if len(offline) == 1 || len(o.View.Sites()) > 1 && len(o.View.EligibleHosts()) > 2 {
@@ -215,6 +227,11 @@ func (o Overview) findLeaderless(add addFinding) {
 	for _, object := range objects {
 		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", action+recovery)
 	}
+}
+
+// replacesDnode reports whether a host of another cluster responds at the endpoint of a dnode.
+func (o Overview) replacesDnode(h ForeignHost) bool {
+	return slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.EndPoint == h.EndPoint })
 }
 
 // neededDroppingHosts returns the names of the offline hosts that are being dropped and have a replica

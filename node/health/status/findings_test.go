@@ -131,6 +131,8 @@ func TestFindings(t *testing.T) {
 			"ARBITRATOR_NOT_ENROLLED arbitrator", "keep both data hosts up"},
 		{"another directory answers for the arbitrator", func(o *Overview) { o.Arbitrator.Unknown, o.Arbitrator.Status = id.UUID{7}, DnodeOffline },
 			"ARBITRATOR_NOT_ENROLLED arbitrator", "TRUST ARBITRATOR '07000000000000000000000000000000'"},
+		{"its replacement has no alert targets", func(o *Overview) { o.Arbitrator.Unknown, o.Arbitrator.Status = id.UUID{7}, DnodeOffline },
+			"ARBITRATOR_NOT_ENROLLED arbitrator", "tarbitrator alerts add"},
 		{"the arbitrator was wiped while the other host is down", func(o *Overview) {
 			o.otherDies()
 			o.Arbitrator.Unknown, o.Arbitrator.Status = id.UUID{7}, DnodeOffline
@@ -220,6 +222,27 @@ func TestFindings(t *testing.T) {
 				t.Errorf("next is %q, want %q in it", found[0].Action, c.next)
 			}
 		})
+	}
+}
+
+// tnode recover would make a host serve beside the cluster that has taken its partner's name.
+func TestNoRecoveryBesideAnotherCluster(t *testing.T) {
+	o := healthy()
+	o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
+	o.otherDies()
+	o.Arbitrator.Status = DnodeOffline
+	o.noMaster()
+	advisesRecovery := func() bool {
+		return slices.ContainsFunc(o.Findings(), func(f alarm.Finding) bool { return strings.Contains(f.Action, "tnode recover") })
+	}
+
+	o.ForeignHosts = []ForeignHost{{EndPoint: "stranger:6030", Cluster: 9}}
+	if !advisesRecovery() {
+		t.Errorf("a mistake in secondEp hides the remedy: %v", o.Findings())
+	}
+	o.ForeignHosts[0].EndPoint = o.Dnodes[1].EndPoint
+	if advisesRecovery() {
+		t.Errorf("got %v, want no advice to recover", o.Findings())
 	}
 }
 

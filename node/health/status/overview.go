@@ -36,6 +36,7 @@ type Overview struct {
 	Tasks        []plan.Task   // cluster changes in progress, such as the removal of a dnode
 	ForeignHosts []ForeignHost // hosts of other clusters that answer at the join addresses, firstEp or secondEp
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
+	Successor    string        // the endpoint of a cluster that was rebuilt in place of this one; empty if none is known
 	Rebuilding   bool          // see meta.View.IsRebuilding
 	Alive        int           // SHOW CLUSTER ALIVE: 0 no, 1 fully, 2 partly
 
@@ -170,6 +171,7 @@ type Inputs struct {
 	Links         []peer.Link
 	ArbitratorErr error         // result of the last lookup call to the arbitrator
 	ForeignHosts  []ForeignHost // as in Overview
+	Successor     string        // as in Overview
 	Claims        []netip.Addr  // as in Overview; Build sorts it in place
 	Abandoned     []id.UUID     // the directories that tnode recover has abandoned
 	// Stale reports whether this host rejects a directory as stale.
@@ -187,7 +189,10 @@ type Inputs struct {
 func Build(in *Inputs) Overview {
 	in.View = withMovedArbitrators(in.View, in.Links)
 	v, hosts, links := in.View, in.hostStatuses(), NewLinks(in.Links)
-	o := Overview{View: v, Self: in.Self, Master: in.Master, ForeignHosts: in.ForeignHosts, Claims: in.Claims, Rebuilding: in.Rebuilding}
+	o := Overview{
+		View: v, Self: in.Self, Master: in.Master, Rebuilding: in.Rebuilding,
+		ForeignHosts: in.ForeignHosts, Successor: in.Successor, Claims: in.Claims,
+	}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)
 	for _, d := range v.CurrentDnodes() {
 		row := dnodeRow(d, hosts[d.ID])
