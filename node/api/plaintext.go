@@ -26,7 +26,8 @@ import (
 
 // plainHTTPText contains the words of net/http's own response, which clients recognize.
 const plainHTTPText = "the client sent an HTTP request to an HTTPS server: change its URL to https://, and give it the CA certificate. " +
-	"If it cannot use TLS, add its address to the setting plainClients (not with tlsClientCA): see tnode help operate/tls-and-passwords#programs-without-tls"
+	"If it cannot use TLS, add its address to the setting plainClients (not with tlsClientCA): " +
+	"see tnode help operate/tls-and-passwords#programs-without-tls"
 
 // errPlainAdmitted ends the handshake of an admitted client that has sent an HTTP request.
 var errPlainAdmitted = errors.New("the client is admitted without TLS")

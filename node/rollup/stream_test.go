@@ -131,6 +131,19 @@ func TestStreamRefusals(t *testing.T) {
 	}
 }
 
+// Database browsers read the streams from information_schema. An account sees the same ones as in SHOW STREAMS.
+func TestStreamsInInformationSchema(t *testing.T) {
+	t.Parallel()
+	c := startWithSource(t)
+	c.Exec("CREATE STREAM s INTO h.r"+perSecond, "CREATE USER visitor PASS 'something'")
+
+	const list = "SELECT stream_name FROM information_schema.ins_streams WHERE source_db = 'd' AND target_db = 'h'"
+	c.CheckCells(list, "s")
+	if rows := programs.Query(t, c.As("visitor", "something"), list); len(rows.Data) != 0 {
+		t.Errorf("an account without grants sees %v", rows.Data)
+	}
+}
+
 // A stream follows live rows, also through a second stream, and then writes no log entry.
 func TestIdleStream(t *testing.T) {
 	t.Parallel()

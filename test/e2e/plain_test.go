@@ -70,7 +70,8 @@ func TestPlainClients(t *testing.T) {
 
 	var sockets []*websocket.Conn
 	for _, scheme := range []string{"ws", "wss"} {
-		socket, _, err := websocket.Dial(t.Context(), scheme+"://"+a.HTTP+"/ws", &websocket.DialOptions{HTTPClient: program}) //nolint:bodyclose // Dial does
+		options := &websocket.DialOptions{HTTPClient: program}
+		socket, _, err := websocket.Dial(t.Context(), scheme+"://"+a.HTTP+"/ws", options) //nolint:bodyclose // Dial does
 		vtest.Must(t, err)
 		defer socket.CloseNow()
 		const login = `{"action":"conn","args":{"req_id":1,"user":"app","password":"a-long-password"}}`

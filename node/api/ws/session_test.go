@@ -141,7 +141,8 @@ func TestNotSupported(t *testing.T) {
 	for alternative, requests := range map[string][]string{
 		"poll with SELECT": {
 			"CREATE TOPIC t AS DATABASE d", "DROP TOPIC t", "DROP CONSUMER GROUP g ON t", "SHOW CONSUMERS",
-			"SHOW SUBSCRIPTIONS", "GRANT SUBSCRIBE ON t TO root", "SELECT * FROM information_schema.ins_subscriptions", "action subscribe", "action poll",
+			"SHOW SUBSCRIPTIONS", "GRANT SUBSCRIBE ON t TO root", "SELECT * FROM information_schema.ins_subscriptions",
+			"action subscribe", "action poll",
 		},
 		"line protocol": {"action insert", "/opentsdb/v1/put/json/d", "/api/put"},
 		"remote write":  {"/v1/metrics", "/api/v1/otlp/v1/metrics"},

@@ -29,7 +29,8 @@ func (o Overview) Findings() []alarm.Finding {
 		return []alarm.Finding{{
 			Code: alarm.TwoClusters, Object: o.Successor,
 			Description: "the cluster of this host was rebuilt from a backup, and now runs there: this host refuses all clients",
-			Action:      "this host may have rows that are newer than the backup; to save them and reuse it, see tnode help repair/restore#an-old-host-returns",
+			Action: "this host may have rows that are newer than the backup; " +
+				"to save them and reuse it, see tnode help repair/restore#an-old-host-returns",
 		}}
 	}
 

@@ -36,8 +36,9 @@ const reenrolAdvice = "keep both data hosts up: it is re-enrolled automatically;
 
 // acceptAdvice returns the remedy for an unknown arbitrator (R57 in docs/internals/quorum.md).
 func acceptAdvice(fingerprint id.UUID) string {
-	return fmt.Sprintf(`if tarbitrator status on your own machine shows this fingerprint, run tnode sql -s "ALTER CLUSTER TRUST ARBITRATOR '%s'", `+
-		`and tarbitrator alerts add URL on that machine, which lacks the old alert targets; otherwise another machine has taken the address`, fingerprint)
+	return fmt.Sprintf(`if tarbitrator status on your own machine shows this fingerprint, `+
+		`run tnode sql -s "ALTER CLUSTER TRUST ARBITRATOR '%s'", and tarbitrator alerts add URL on that machine, `+
+		`which lacks the old alert targets; otherwise another machine has taken the address`, fingerprint)
 }
 
 // findArbitratorOutage reports at most one reason why the arbitrator as a whole cannot vote.
