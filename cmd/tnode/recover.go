@@ -23,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/node/data/recovery"
 	"github.com/tarbitrator/tarbitrator/node/health/status"
+	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
 // This file implements tnode recover, a last resort that can lose data. It shows the loss, asks for
@@ -125,8 +126,13 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 	} else if err != nil && !errors.Is(err, recovery.ErrNoArbitrator) {
 		return err
 	}
+	oldFiles, err := r.OldFiles()
+	if err != nil {
+		return err
+	}
 	fmt.Fprintf(out, "To continue: %s. To be abandoned permanently: %s.\n\n", dnodeNames(r.Survivors()), lostHosts)
 	printLosses(out, losses)
+	printOldFiles(out, oldFiles)
 	if err := confirmed.confirm(ctx, "abandon "+lostHosts, out); err != nil {
 		return err
 	}
@@ -162,6 +168,18 @@ func dnodeNames(hosts []id.Host) string {
 		names = append(names, fmt.Sprintf("dnode %d", n))
 	}
 	return strings.Join(names, ", ")
+}
+
+// printOldFiles names the files of replaced replicas, and explains how to get their rows.
+func printOldFiles(out io.Writer, list []host.OldFiles) {
+	if len(list) == 0 {
+		return
+	}
+	fmt.Fprintln(out, "\nThis host also has old files, which may have rows that are listed as lost. They are kept:")
+	for _, old := range list {
+		fmt.Fprintf(out, "  vgroup %d: %s\n", old.Group, old.Dir)
+	}
+	fmt.Fprintln(out, "Before you start tnode, save their rows with tnode salvage. See tnode help reference/rare-failures#rows-in-old-files")
 }
 
 // printBlocked explains how to write to the databases that require two copies.

@@ -20,7 +20,9 @@ import (
 func salvageCommand() *cli.Command {
 	return &cli.Command{
 		Name: "salvage", Usage: "save the rows of a host that cannot serve again to a backup file", ArgsUsage: "FILE",
-		Description: "Run it on a stopped host that is diverged or abandoned, or whose WAL is damaged. FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks." + whichRecovery,
+		Description: "Run it on a stopped host that is diverged or abandoned, whose WAL is damaged, " +
+			"or that has old files of a replaced replica. " +
+			"FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks." + whichRecovery,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 			&cli.StringSliceFlag{Name: "database", Aliases: []string{"d"}, Usage: "save only this `DATABASE`; may be repeated"},

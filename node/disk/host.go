@@ -26,8 +26,8 @@ type Host interface {
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 	AnyVnode(g id.Group) (*vnode.Vnode, bool)
 	Vnodes() []*vnode.Vnode
-	// StoppedDir returns the files of a stopped or replaced replica of g, or "".
-	StoppedDir(g id.Group) (string, error)
+	// StoppedDirs returns the directories of the stopped and replaced replicas of g, newest first.
+	StoppedDirs(g id.Group) ([]string, error)
 	// UpToDate reports whether this host's replica of g has the committed entries.
 	UpToDate(g id.Group) bool
 

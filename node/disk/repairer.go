@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file supports the repair of damaged ranges, which are rows that a disk has lost. The vnodes
@@ -109,23 +111,49 @@ func (r *Repairer) Peers(g id.Group) (list []vnode.Peer) {
 	return list
 }
 
-// Serve handles MethodRepair. While this host's replica is being replaced, the old files may have the only intact copy.
-func (r *Repairer) Serve(_ context.Context, _ id.UUID, g id.Group, request []byte) (data []byte, err error) {
-	err = consensus.ErrNoGroup
-	if v, ok := r.Host.AnyVnode(g); ok {
-		if data, err = v.RepairData(request); err == nil {
-			return data, nil
-		}
-	}
-	dir, dirErr := r.Host.StoppedDir(g)
-	if dir == "" {
-		return nil, errors.Join(err, dirErr)
+// Serve handles MethodRepair. The files of a replaced replica may have the only intact copy, so it returns the first
+// response without a lost range from the running replica or from those files. Failing that, it returns the first of all.
+func (r *Repairer) Serve(_ context.Context, _ id.UUID, g id.Group, request []byte) (first []byte, err error) {
+	dirs, err := r.Host.StoppedDirs(g)
+	var sources []func() ([]byte, error)
+
+	// A new replica that is still empty would tell ACCEPT LOSS that there is nothing to fetch.
+	if v, ok := r.Host.AnyVnode(g); ok && (len(dirs) == 0 || v.AppliedHLCTime() > 0) {
+		sources = append(sources, func() ([]byte, error) { return v.RepairData(request) })
 	}
 	view := r.Host.View()
 	group, _ := view.Group(g)
 	db, _ := view.Database(group.Database)
-	cfg := vnode.Config{Dir: dir, Group: g, Cluster: view.Cluster.ID, Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep()}
-	return vnode.RepairDataIn(cfg, request, r.Log)
+	for _, dir := range dirs {
+		cfg := vnode.Config{Dir: dir, Group: g, Cluster: view.Cluster.ID, Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep()}
+		sources = append(sources, func() ([]byte, error) { return vnode.RepairDataIn(cfg, request, r.Log) })
+	}
+
+	for _, source := range sources {
+		response, sourceErr := source()
+		switch {
+		case sourceErr != nil:
+			err = cmp.Or(err, sourceErr)
+		case hasNoLostRange(request, response):
+			return response, nil
+		case first == nil:
+			first = response
+		}
+	}
+	if first == nil {
+		return nil, cmp.Or(err, consensus.ErrNoGroup)
+	}
+	return first, nil
+}
+
+// hasNoLostRange reports whether the sender of a response to MethodRepair could read all rows of the request.
+func hasNoLostRange(request, response []byte) bool {
+	q, err := store.ParseRepairRequest(request)
+	if err != nil {
+		return false
+	}
+	data, err := q.ParseResponse(response)
+	return err == nil && len(data.Lost) == 0
 }
 
 // AcceptLoss handles MethodAcceptLoss.

@@ -548,6 +548,7 @@ type fakeShard struct {
 	index   id.Index
 	closed  chan struct{}
 	damaged atomic.Bool
+	rotten  atomic.Bool // a scrub would find damage
 }
 
 func openFakeShard(s Spec) (Shard, error) {

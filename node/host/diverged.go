@@ -31,6 +31,7 @@ func (h *Host) removable(ctx context.Context, v *meta.View) (list []replica, all
 	for _, r := range h.replicas.due(doRemove, v, h.Self()) {
 		var err error
 		switch g, known := v.Group(r.Group); {
+		case r.SetAside: // resumed after a crash; it no longer has a log, and the leader may be lost
 		case !known || g.State != meta.Formed: // the rows of a dropped group are not needed
 		case r.isAbandoned(v):
 			r.SetAside, err = true, h.confirmOtherCopy(ctx, g)

@@ -77,7 +77,7 @@ type Config struct {
 	// File holds the cluster settings in the configuration file, for a cluster that this host bootstraps.
 	// If it is nil, a new host serves without waiting for the mnode leader to check its settings.
 	File map[string]string
-	// Retention returns how long the files of a replaced replica are kept, and whether disk space is too short for that.
+	// Retention returns the least time for which the files of a replaced replica are kept, and whether disk space is too short for that.
 	Retention func() (grace time.Duration, diskIsShort bool)
 }
 
@@ -111,6 +111,7 @@ type Net interface {
 type Groups interface {
 	Stored() ([]consensus.Stored, error)
 	StoredTerms(g id.Group) (terms.History, error)
+	CopyLog(g id.Group, dir string) error
 	Attach(ctx context.Context, g id.Group, sm consensus.StateMachine) error
 	Detach(ctx context.Context, g id.Group) error
 	Create(ctx context.Context, spec consensus.GroupSpec, sm consensus.StateMachine) error
@@ -130,6 +131,7 @@ type Groups interface {
 	History() consensus.History
 	Place(p consensus.Placement)
 	EndPeerWait(g id.Group)
+	ThrottleWork(ctx context.Context, workBytes, sentBytes int) error
 }
 
 // A Shard is the state machine of one vgroup replica. *vnode.Vnode implements it.
@@ -145,6 +147,8 @@ type Shard interface {
 	CommitNoOp(ctx context.Context) error
 	// IsDamaged reports whether one of its files awaits a repair.
 	IsDamaged() bool
+	// Scrub reads its files, all of them if from is zero. IsDamaged reports the damage that it finds.
+	Scrub(ctx context.Context, from uint64, throttle func(ctx context.Context, file uint64, bytes int) error) error
 	// Abandon marks the replica as about to be removed or reopened, so Close need not save anything.
 	Abandon()
 }
@@ -166,6 +170,7 @@ type Spec struct {
 //	worker                        task                              writes
 //	reconcileLoop                 creates and removes replicas      replicas, reconciledIndex
 //	replaceLoop                   gives up stopped replicas         stopped, replaced
+//	oldFilesLoop                  removes replaced replicas' files  keptFiles
 //	reportLoop                    reports to the mnode leader       lastReply, lastRemoteReply, fetchedReports
 //	measure                       samples the replicas' sizes       meters
 //	locateHosts                   finds hosts that have moved       memberEndPoints
@@ -198,6 +203,8 @@ type Host struct {
 
 	stopped  atomic.Pointer[map[replicaKey]stoppedReplica] // the replicas that need to be replaced
 	replaced atomic.Pointer[error]                         // the last replacement, until RepairFiles reports it
+
+	keptFiles atomic.Pointer[[]alarm.Finding] // see OldFileFindings
 
 	// The latest information from other machines.
 	view            atomic.Pointer[meta.View]                    // the newest View that this host has
@@ -279,6 +286,7 @@ func (h *Host) serve(ctx context.Context) error {
 	workers := []worker{
 		h.reconcileLoop,
 		h.replaceLoop,
+		h.oldFilesLoop,
 		h.reportLoop,
 		h.measure,
 		h.findLeaders,

@@ -274,7 +274,9 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 			// A former mnode host keeps serving its View until it is stopped, but no longer votes.
 			h.log.Info("this host is no longer an mnode")
 		}
-		if r.open.shard != nil {
+		if r.SetAside { // its last flush, on closing, lets the files repair more of the leader's rows
+			h.keepLog(r.Group)
+		} else if r.open.shard != nil {
 			r.open.shard.Abandon()
 		}
 		stopWorkers := r.open.stopWorkers
@@ -290,7 +292,7 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 		err = h.groups.Drop(ctx, r.Group)
 	}
 	if err == nil && r.SetAside {
-		err = setAside(h.cfg.DataDir, h.dirOf(r.Group))
+		err = setAside(h.cfg.DataDir, h.dirOf(r.Group), h.record)
 	}
 	if err == nil {
 		err = removeDir(h.dirOf(r.Group))

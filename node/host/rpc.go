@@ -42,6 +42,8 @@ const (
 	methodJoin rpc.JSON[joinForward, rpc.Raw] = "cluster.join"
 	// methodChange asks the leader of a group to change its members.
 	methodChange rpc.JSON[consensus.Change, rpc.None] = "group.change"
+	// methodVerify asks any host whether its replica of a vgroup is free of damage.
+	methodVerify rpc.JSON[verifyRequest, rpc.None] = "group.verify"
 	// methodHealthCheck asks any host to check its health now.
 	methodHealthCheck rpc.JSON[rpc.None, core.HealthReport] = "host.rollcall"
 )
@@ -66,6 +68,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodTransfer, h.serveTransfer)
 	h.Handle(methodLeads, h.serveLeads)
 	h.Handle(methodIntact, h.serveIntact)
+	h.Handle(methodVerify.Serve(h.serveVerify))
 	h.Handle(methodFence, h.serveFence)
 	h.Handle(methodHealthCheck.Serve(h.serveHealthCheck))
 	h.Handle(methodDiscard, serveDiscard)

@@ -1,15 +1,15 @@
 package host
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -17,29 +17,91 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// This file keeps the directories of replaced replicas, and a damaged WAL, until they are no longer needed.
-// If the leader's copy turns out to be damaged while the new replica receives it, it is repaired from them.
-//
-// Invariant: time alone removes none of them. See checkReplaced.
+// This file sets aside the directories of replaced replicas, and a damaged WAL. These old files may turn out to
+// be the only intact copy of some rows. A damaged leader is repaired from them, and tnode salvage reads them if
+// the leader is lost. oldfiles.go decides when they are removed.
 
 const (
-	// setAsideName is the directory in the data directory. Each entry is named by a time, a hyphen and its former name.
-	setAsideName = "replaced"
+	setAsideName = "replaced" // in the data directory
 	setAsideTime = "20060102T150405.000Z"
 	walName      = "wal"
 )
 
+// setAsidePattern matches the name of a directory that is set aside, such as 20270102T105246.000Z-0-vnode2. The
+// name has the time, the number of the cluster's last recovery, and the former name. Release 0.4.0 omits the number.
+var setAsidePattern = regexp.MustCompile(`^([0-9T.]+Z)-(?:(\d+)-)?(wal|mnode|vnode(\d+))(\.removed)*$`)
+
+// OldFiles describes a directory that is set aside.
+type OldFiles struct {
+	Dir   string
+	Group id.Group // zero unless it is the replica of a vgroup
+	WAL   string   // the newest WAL that was set aside until then, which may be Dir; empty if there is none
+
+	since         time.Time
+	recoveries    uint64 // meta.History.Number at that time
+	partlyRemoved bool   // a crash has interrupted removeDir
+}
+
+// LogDir returns the WAL that has the entries after the replica's last flush, or "" if there is none.
+func (o OldFiles) LogDir() string {
+	own := filepath.Join(o.Dir, walName) // see keepLog
+	if _, err := os.Stat(own); err == nil {
+		return own
+	}
+	return o.WAL
+}
+
+// predatesRecovery reports whether tnode recover has run since o was set aside. The group may then have
+// continued from an incomplete replica, and its log indexes no longer describe the rows of o.
+func (o OldFiles) predatesRecovery(rec *record.Record) bool {
+	return o.recoveries < uint64(rec.History().Number)
+}
+
+// ListOldFiles returns the directories that are set aside in dataDir, newest first.
+func ListOldFiles(dataDir string) (list []OldFiles, _ error) {
+	entries, err := os.ReadDir(filepath.Join(dataDir, setAsideName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("list the files of replaced replicas: %w", err)
+	}
+
+	lastWAL := ""
+	for _, e := range entries {
+		fields := setAsidePattern.FindStringSubmatch(e.Name())
+		if fields == nil {
+			continue
+		}
+
+		// A field that is absent leaves zero.
+		old := OldFiles{Dir: filepath.Join(dataDir, setAsideName, e.Name())}
+		old.since, _ = time.Parse(setAsideTime, fields[1])
+		old.recoveries, _ = strconv.ParseUint(fields[2], 10, 64)
+		group, _ := strconv.ParseUint(fields[4], 10, 32)
+
+		switch {
+		case fields[5] != "":
+			old.partlyRemoved = true
+		case fields[3] == walName:
+			lastWAL = old.Dir
+		default:
+			old.Group = id.Group(group)
+		}
+		old.WAL = lastWAL
+		list = append(list, old)
+	}
+	slices.Reverse(list)
+	return list, nil
+}
+
 // setAside durably moves dir, if it exists, to the directories that are set aside in dataDir.
-func setAside(dataDir, dir string) error {
+func setAside(dataDir, dir string, rec *record.Record) error {
 	parent := filepath.Join(dataDir, setAsideName)
 	if err := checkfile.MakeDir(parent); err != nil {
 		return err
 	}
-	name := time.Now().UTC().Format(setAsideTime) + "-" + filepath.Base(dir)
+	name := fmt.Sprintf("%s-%d-%s", time.Now().UTC().Format(setAsideTime), rec.History().Number, filepath.Base(dir))
 	err := checkfile.Rename(dir, filepath.Join(parent, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -50,90 +112,28 @@ func setAside(dataDir, dir string) error {
 	return checkfile.SyncDir(filepath.Dir(dir))
 }
 
-// SetAsideWAL returns the directory of the WAL that OpenLog has last set aside in dataDir, or "" if there is none.
-func SetAsideWAL(dataDir string) (string, error) { return lastSetAside(dataDir, walName) }
+// keepLog copies the entries that the files of g lack into its directory, before its log is dropped. A failure
+// does not prevent the replacement, because the damage that has stopped the replica may be its cause.
+func (h *Host) keepLog(g id.Group) {
+	if err := h.groups.CopyLog(g, filepath.Join(h.dirOf(g), walName)); err != nil {
+		h.log.Warn("keeping the log of a replaced replica failed", "group", g, "err", err)
+	}
+}
 
-// StoppedDir returns the directory of the replica of g that awaits its replacement, or else that of the last
-// one that was replaced. It returns "" if there is none. The directory may be moved or removed at any time.
-func (h *Host) StoppedDir(g id.Group) (string, error) {
+// StoppedDirs returns the directories from which rows of g can be repaired, newest first: that of the replica that
+// awaits its replacement, and those that are set aside. They may be moved or removed at any time.
+func (h *Host) StoppedDirs(g id.Group) (dirs []string, _ error) {
 	if r := h.replicas.get(g); r.state == stateFaulty && h.needsReplacement(&r) {
-		return h.dirOf(g), nil
+		dirs = append(dirs, h.dirOf(g))
 	}
-	return lastSetAside(h.cfg.DataDir, filepath.Base(h.dirOf(g)))
-}
 
-func lastSetAside(dataDir, formerName string) (string, error) {
-	entries, err := readSetAside(dataDir)
-	for _, e := range slices.Backward(entries) {
-		if strings.HasSuffix(e.Name(), "-"+formerName) {
-			return filepath.Join(dataDir, setAsideName, e.Name()), nil
+	list, err := ListOldFiles(h.cfg.DataDir)
+	for _, old := range list {
+		if old.Group == g && !old.predatesRecovery(h.record) {
+			dirs = append(dirs, old.Dir)
 		}
 	}
-	return "", err
-}
-
-// readSetAside lists the directories that are set aside, oldest first.
-func readSetAside(dataDir string) ([]fs.DirEntry, error) {
-	entries, err := os.ReadDir(filepath.Join(dataDir, setAsideName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	return entries, err
-}
-
-// removeSetAside removes the directories whose grace period has ended, or all if disk space is short.
-func (h *Host) removeSetAside(ctx context.Context) error {
-	entries, err := readSetAside(h.cfg.DataDir)
-	if err != nil || len(entries) == 0 {
-		return err
-	}
-	grace, diskIsShort := h.cfg.Retention()
-	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
-		text, _, _ := strings.Cut(e.Name(), "-")
-		at, err := time.Parse(setAsideTime, text)
-		expired := diskIsShort || time.Since(at) >= grace
-		return err != nil || !expired
-	})
-	if len(entries) == 0 {
-		return nil
-	}
-	if err := h.checkReplaced(ctx, diskIsShort); err != nil {
-		return err
-	}
-	for _, e := range entries {
-		dir := filepath.Join(h.cfg.DataDir, setAsideName, e.Name())
-		if err := os.RemoveAll(dir); err != nil {
-			return err
-		}
-		h.log.Info("files of a replaced replica removed", "dir", dir)
-	}
-	return nil
-}
-
-// checkReplaced returns nil if no local replica is stopped, and all successors have become voters. If disk
-// space is short, a successor may need that of its predecessor. The leader's confirmation then suffices.
-func (h *Host) checkReplaced(ctx context.Context, diskIsShort bool) error {
-	for _, r := range h.replicas.list() {
-		if h.stopCause(r) != nil {
-			return fmt.Errorf("the replica of group %d is stopped", r.Group)
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, replaceTimeout)
-	defer cancel()
-	v := h.View()
-	awaitsSuccessor := func(m meta.Member) bool { return m.Dnode == h.Dnode() && v.DirectoryLost(m) }
-	for _, g := range v.Groups {
-		if !slices.ContainsFunc(g.Members, awaitsSuccessor) {
-			continue
-		}
-		if !diskIsShort {
-			return fmt.Errorf("the new replica of group %d is incomplete", g.ID)
-		}
-		if err := h.confirmOtherCopy(ctx, g); err != nil {
-			return err
-		}
-	}
-	return nil
+	return dirs, err
 }
 
 // lostWALBatches exceeds the number of batches that one process can write. The numbers of a new WAL
@@ -154,7 +154,7 @@ func OpenLog(dataDir string, options wal.Options, rec *record.Record, log *slog.
 		return l, err
 	}
 	log.Error("WAL is damaged; all replicas of this host will be replaced", "file", damage.Path, "offset", damage.Offset, "reason", damage.Reason)
-	if err := setAside(dataDir, filepath.Join(dataDir, walName)); err != nil {
+	if err := setAside(dataDir, filepath.Join(dataDir, walName), rec); err != nil {
 		return nil, errors.Join(damage, err)
 	}
 	return consensus.OpenLog(dataDir, options)

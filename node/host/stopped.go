@@ -21,7 +21,7 @@ import (
 //
 //  1. replaceLoop has the leader confirm its copy, and runs command.AbandonReplica.
 //  2. The member now counts as one whose directory is lost. reconcile has the leader confirm its copy
-//     again, discards the log, and sets the replica's directory aside (setaside.go).
+//     again, and sets the replica's directory aside with the end of its log (setaside.go).
 //  3. The mnode adds a member with a new ID on this host, as after the replacement of a host (R23).
 //
 // Invariant: a replica is given up only while another host has every acknowledged row of its group.
@@ -54,7 +54,7 @@ type replicaKey struct {
 
 func (r *replica) key() replicaKey { return replicaKey{r.Group, r.Replica} }
 
-// replaceLoop replaces the replicas that stay stopped, and removes the files that are no longer needed.
+// replaceLoop replaces the replicas that stay stopped.
 func (h *Host) replaceLoop(ctx context.Context) error {
 	stopped := map[replicaKey]stoppedReplica{}
 	for loop.Tick(ctx, replaceCheckInterval) == nil {
@@ -74,9 +74,6 @@ func (h *Host) replaceLoop(ctx context.Context) error {
 		}
 		stopped = next
 		h.stopped.Store(&next)
-		if err := h.removeSetAside(ctx); err != nil {
-			h.log.Debug("removing the files of replaced replicas postponed", "err", err)
-		}
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -24,6 +26,13 @@ import (
 const testGrace = 20 * time.Second
 
 func (s *fakeShard) IsDamaged() bool { return s.damaged.Load() }
+
+func (s *fakeShard) Scrub(context.Context, uint64, func(context.Context, uint64, int) error) error {
+	if s.rotten.Swap(false) {
+		s.damaged.Store(true)
+	}
+	return nil
+}
 
 var errBadFile = errors.New("bad checksum")
 
@@ -199,28 +208,145 @@ func TestOnlyCopyIsNotReplaced(t *testing.T) {
 	})
 }
 
-func TestOldFilesStayUntilSuccessorVotes(t *testing.T) {
+// keepsOldFiles checks that h still has the files of one replica after twice the grace period, and reports them.
+func (h *testHost) keepsOldFiles(reason string) {
+	t := h.cluster.t
+	t.Helper()
+	start := time.Now()
+	h.cluster.waitFor("time passes", func() bool { return time.Since(start) > 2*testGrace })
+	files, found := h.setAsideFiles(), h.OldFileFindings()
+	if len(files) != 1 || len(found) != 1 {
+		t.Fatalf("the old files are %v, and the findings %v", files, found)
+	}
+	if text := found[0].Description; !strings.Contains(text, filepath.Dir(files[0])) || !strings.Contains(text, reason) {
+		t.Errorf("got %q, want the directory and %q", text, reason)
+	}
+}
+
+func (h *testHost) awaitNoOldFiles() {
+	h.cluster.t.Helper()
+	h.cluster.waitFor("the old files are removed", func() bool { return len(h.setAsideFiles())+len(h.OldFileFindings()) == 0 })
+}
+
+func (h *testHost) fakeShard(g id.Group) *fakeShard {
+	shard, _ := h.Shard(g)
+	return shard.(*fakeShard)
+}
+
+func TestOldFilesMakeWayOnlyAfterMasterHasReadItsCopy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
 		g := createDemo(t, a, 1).Groups[0]
 		b.restartBroken(g, errBadFile).Store(true)
 		tc.waitFor("the files are set aside", func() bool { return len(b.setAsideFiles()) == 1 })
-		staysFor := func(d time.Duration) {
-			t.Helper()
-			start := time.Now()
-			tc.waitFor("time passes", func() bool { return time.Since(start) > d })
-			if len(b.setAsideFiles()) == 0 {
-				t.Fatal("the files were removed")
-			}
-		}
-		staysFor(2 * testGrace)
-		shard, _ := a.Shard(g)
-		shard.(*fakeShard).damaged.Store(true)
+		b.keepsOldFiles("incomplete")
+
+		a.fakeShard(g).rotten.Store(true)
 		b.diskIsShort.Store(true)
-		staysFor(3 * replaceCheckInterval)
-		shard.(*fakeShard).damaged.Store(false)
-		tc.waitFor("the files make way for the successor", func() bool { return len(b.setAsideFiles()) == 0 })
+		b.keepsOldFiles("damaged")
+
+		a.fakeShard(g).damaged.Store(false)
+		b.awaitNoOldFiles()
 	})
+}
+
+func TestOldFilesStayUntilTwoCopiesAreIntact(t *testing.T) {
+	for name, fail := range map[string]func(master, standby *testHost, g id.Group) (repair func()){
+		"the master has rotted": func(master, _ *testHost, g id.Group) func() {
+			master.fakeShard(g).rotten.Store(true)
+			return func() { master.fakeShard(g).damaged.Store(false) }
+		},
+		"the new replica has rotted": func(_, standby *testHost, g id.Group) func() {
+			standby.fakeShard(g).rotten.Store(true)
+			return func() { standby.fakeShard(g).damaged.Store(false) }
+		},
+		"the master is offline": func(master, _ *testHost, _ id.Group) func() {
+			master.kill()
+			return func() { master.start() }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				_, a, b := startPair(t)
+				g := createDemo(t, a, 1).Groups[0]
+				write(t, a, g, "one")
+				b.restartBroken(g, errBadFile)
+				b.awaitTwoCopies(g, "one")
+
+				repair := fail(a, b, g)
+				b.keepsOldFiles("offline or damaged")
+				repair()
+				b.awaitNoOldFiles()
+			})
+		})
+	}
+}
+
+// After tnode recover, two intact voters may both be copies of an empty replica.
+func TestOldFilesOutliveRecovery(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		_, a, b := startPair(t)
+		g := createDemo(t, a, 1).Groups[0]
+		write(t, a, g, "one")
+		b.restartBroken(g, errBadFile)
+		b.awaitTwoCopies(g, "one")
+		if dirs, err := b.StoppedDirs(g); len(dirs) != 1 {
+			t.Errorf("repairs can use %v: %v", dirs, err)
+		}
+
+		if err := b.record.SaveHistory(&meta.View{History: meta.History{Number: 1}}); err != nil {
+			t.Fatal(err)
+		}
+		b.diskIsShort.Store(true)
+		b.keepsOldFiles("tnode recover")
+		if dirs, err := b.StoppedDirs(g); len(dirs) != 0 || err != nil {
+			t.Errorf("repairs would use %v, whose log indexes belong to another history: %v", dirs, err)
+		}
+	})
+}
+
+func TestOldFilesIncludeTheLog(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		_, a, b := startPair(t)
+		g := createDemo(t, a, 1).Groups[0]
+		write(t, a, g, "not flushed")
+		b.restartBroken(g, errBadFile)
+		b.awaitTwoCopies(g, "not flushed")
+
+		list, err := ListOldFiles(b.dir)
+		if len(list) != 1 {
+			t.Fatal(list, err)
+		}
+		files, err := wal.DirFS(list[0].LogDir())
+		if err != nil {
+			t.Fatal(err)
+		}
+		entries, err := wal.Salvage(files, g, 1)
+		if !slices.ContainsFunc(entries, func(e wal.Entry) bool { return strings.Contains(string(e.Data), "not flushed") }) {
+			t.Errorf("got %v, %v", entries, err)
+		}
+	})
+}
+
+func TestListOldFiles(t *testing.T) {
+	dataDir := t.TempDir()
+	for _, name := range []string{
+		"20270101T000000.000Z-vnode2", // by release 0.4.0
+		"20270102T000000.000Z-1-wal", "20270103T000000.000Z-1-vnode2", "20270104T000000.000Z-1-vnode3.removed", "notes",
+	} {
+		if err := os.MkdirAll(filepath.Join(dataDir, setAsideName, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	list, err := ListOldFiles(dataDir)
+	var got []string
+	for _, old := range list {
+		got = append(got, fmt.Sprint(old.since.Day(), old.Group, old.recoveries, old.partlyRemoved, old.LogDir() != ""))
+	}
+	want := []string{"4 0 1 true true", "3 2 1 false true", "2 0 1 false true", "1 2 0 false false"}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
 }
 
 // openDamagedLog stops h, and calls OpenLog on a WAL whose segments are missing.
@@ -250,7 +376,10 @@ func openDamagedLog(t *testing.T, h *testHost, edit func(*record.Record) error) 
 		}
 		err = l.Close()
 	}
-	setAside, listErr := SetAsideWAL(h.dir)
+	list, listErr := ListOldFiles(h.dir)
+	if len(list) > 0 {
+		setAside = list[0].WAL
+	}
 	return setAside, errors.Join(err, listErr)
 }
 

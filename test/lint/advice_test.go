@@ -12,7 +12,7 @@ import (
 )
 
 // riskyAdvice matches advice that can lose data if an operator follows it in the wrong situation.
-var riskyAdvice = regexp.MustCompile(`RESTORE DNODE|\bDROP (DNODE|DATABASE)|PURGE DATABASE|--new-cluster|start --trust-directory|--[a-z-]+-is-lost|\baside\b|empty (it|its|the|one|directory)\b|lost for good|permanently lost|give up that range|[Ss]top (it|tnode|that|this|the other)\b|replace (its|the) disk|kill this|free space`)
+var riskyAdvice = regexp.MustCompile(`RESTORE DNODE|\bDROP (DNODE|DATABASE)|PURGE DATABASE|--new-cluster|start --trust-directory|--[a-z-]+-is-lost|\baside\b|empty (it|its|the|one|directory)\b|lost for good|permanently lost|give up that range|[Ss]top (it|tnode|that|this|the other)\b|replace (its|the) disk|kill this|free space|remove that directory`)
 
 // excerpt matches the first column of a row in the manual's table of such advice.
 var excerpt = regexp.MustCompile("^\\| `([^`]+)`")

@@ -30,7 +30,7 @@ var notFuzzed = map[string]string{
 	"internal/level.OfField":                            "struct tags in the program itself",
 	"mnode.Mnode.snapshotIndexes":                       "names of its own files",
 	"vnode/statedir.Dirs.states":                        "names of its own directories",
-	"node/host.Host.removeSetAside":                     "names of its own directories",
+	"node/host.ListOldFiles":                            "names of its own directories",
 	"vnode/catalog.WalkObjects":                         "it needs a store, so the fuzz tests of vnode cover it",
 	"node/query/exec.pageScan.tableSet":                 "a hash that it has computed itself",
 	"node/query/expr.binBounds":                         "it needs tables, so FuzzQuery in node/query covers it",

@@ -50,17 +50,17 @@ func (h *StoppedHost) lastCommitTime(db meta.Database, g consensus.RecoveryState
 			return header.First, d.Err()
 		}
 	}
-	v, err := h.openReplica(db, g)
+	v, err := h.openReplica(db, g, host.ReplicaDir(h.config.DataDir, g.Group))
 	if err != nil {
 		return 0, err
 	}
 	return v.AppliedHLCTime(), v.Close()
 }
 
-// openReplica opens the files of a vgroup as of its checkpoint. The caller must close the result.
-func (h *StoppedHost) openReplica(db meta.Database, g consensus.RecoveryState) (*vnode.Vnode, error) {
+// openReplica opens the files of a vgroup in dir as of its checkpoint. The caller must close the result.
+func (h *StoppedHost) openReplica(db meta.Database, g consensus.RecoveryState, dir string) (*vnode.Vnode, error) {
 	v, err := vnode.Open(vnode.Config{
-		Dir: host.ReplicaDir(h.config.DataDir, g.Group), Group: g.Group, Cluster: h.record.Identity().Cluster,
+		Dir: dir, Group: g.Group, Cluster: h.record.Identity().Cluster,
 		Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep(),
 	}, g.Checkpoint, nil, time.Now, h.log)
 	if err != nil {

@@ -90,15 +90,25 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (h *StoppedHo
 		return h, err
 	}
 	if h.view, err = h.readView(); err != nil {
-		return h, err
+		return h, h.adviseSalvage(err)
 	}
 	h.enrol = h.view.EnrolKey(enrol)
 	self, ok := h.view.DnodeOf(h.record.Identity().UUID)
 	if !ok || self.Dropped {
-		return h, fmt.Errorf("the metadata has no dnode with this data directory (%s)", h.record.Identity().UUID.Short())
+		return h, h.adviseSalvage(fmt.Errorf("the metadata has no dnode with this data directory (%s)", h.record.Identity().UUID.Short()))
 	}
 	h.survivors = []survivor{{self, newInventory(h.record, h.groups)}}
 	return h, nil
+}
+
+// adviseSalvage adds the way to the rows of old files, if there are any, to an error that prevents the recovery.
+func (h *StoppedHost) adviseSalvage(cause error) error {
+	old, err := h.OldFiles()
+	if len(old) == 0 {
+		return errors.Join(cause, err)
+	}
+	return fmt.Errorf("%w. This host has old files with rows, such as %s: keep them, and "+
+		"see tnode help reference/rare-failures#rows-in-old-files", cause, old[0].Dir)
 }
 
 // open opens the Record and the WAL. The caller must call Close, even after an error.

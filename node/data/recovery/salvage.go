@@ -1,12 +1,15 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -23,37 +26,44 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file implements tnode salvage, which takes a backup of a stopped host that can no longer
-// serve. It applies each log to its end, because the stored commit index may be too low. That is
-// safe only for a directory that cannot run again without tnode recover, which does the same.
+// This file implements tnode salvage, which takes a backup of the rows that a stopped host cannot serve.
+// It applies each log to its end, because the stored commit index may be too low. It flushes the result
+// only in a directory that cannot run again without tnode recover, which does the same.
 //
-// If the WAL is damaged, or was set aside for that reason, StoppedHost.groups lacks the replicas. Each then
-// consists of its files and of the entries that are readable after them.
+// StoppedHost.groups lacks a replica that was replaced, or whose WAL is damaged. Such old files are saved
+// with the entries that are readable after them. They follow the current replica in the backup, newest
+// first, because a merge keeps the first value.
 
-// Salvage writes the rows of a data directory that is diverged or abandoned, or whose WAL is damaged, as a backup
-// stream, and returns its manifest. An empty list of databases means all.
-// It omits the vgroups of other hosts. It calls lost with a description of each loss that it finds.
+// Salvage writes rows of a stopped host as a backup stream, and returns its manifest. It saves the old files of replaced
+// replicas. If the host is diverged or abandoned, or has lost its WAL or its metadata, it also saves the current replicas.
+// An empty list of databases means all. It calls lost with a description of each loss that it finds.
 func Salvage(ctx context.Context, config conf.Config, databases []string, to io.Writer, lost func(string)) (m format.Manifest, err error) {
 	h := &StoppedHost{config: config, log: slog.New(slog.DiscardHandler)}
 	defer func() { err = errors.Join(err, h.Close()) }()
-	if err := h.openForSalvage(); err != nil {
+	sources, err := h.openForSalvage()
+	if err != nil {
 		return m, err
 	}
+
 	for _, db := range h.view.Databases {
 		named := slices.ContainsFunc(databases, func(name string) bool { return h.view.DatabaseName(name) == db.Name })
 		selected := named || len(databases) == 0
-		for _, g := range db.Groups {
-			local := slices.ContainsFunc(h.record.Replicas(), func(e record.Entry) bool { return e.Group == g && e.Phase == record.PhaseCreated })
-			if !local || !selected {
+		for _, s := range sources {
+			if !selected || !slices.Contains(db.Groups, s.Group) {
 				continue
 			}
-			part, err := h.salvageReplica(ctx, db, g, to, func(what string) { lost(fmt.Sprintf("%s, vgroup %d: %s", db.Name, g, what)) })
+			lostHere := func(what string) { lost(fmt.Sprintf("%s, vgroup %d: %s", db.Name, s.Group, what)) }
+			part, err := h.salvageReplica(ctx, db, s, to, lostHere)
+			if errors.Is(err, errSkipped) {
+				continue
+			}
 			if err != nil {
-				return m, fmt.Errorf("save vgroup %d of database %s: %w", g, db.Name, err)
+				return m, fmt.Errorf("save vgroup %d of database %s: %w", s.Group, db.Name, err)
 			}
 			m.Parts = append(m.Parts, part)
 		}
 	}
+
 	if len(m.Parts) == 0 {
 		return m, errors.New("this host has no vgroup to save")
 	}
@@ -65,22 +75,77 @@ func Salvage(ctx context.Context, config conf.Config, databases []string, to io.
 	return m, err
 }
 
-// openForSalvage opens the data directory, and reads its newest metadata.
-func (h *StoppedHost) openForSalvage() (err error) {
-	switch err := h.open(); {
-	case errors.As(err, new(*wal.DamageError)), errors.Is(err, record.ErrStaleWAL):
-	case err != nil:
-		return err
-	case slices.ContainsFunc(h.record.Replicas(), h.hasLostLog):
-	case !h.record.Diverged() && h.record.StaleCause() != peer.Abandoned:
-		return errors.New("this host has not stopped as diverged or abandoned, and its WAL is usable: start it, and use tnode backup")
+// A source is a directory with rows of a vgroup.
+type source struct {
+	host.OldFiles
+	current bool // it is the replica whose log is in StoppedHost.wal
+}
+
+// openForSalvage opens the data directory, and reads its newest metadata. It returns the directories to save.
+func (h *StoppedHost) openForSalvage() (sources []source, _ error) {
+	err := h.open()
+	lacksWAL := errors.As(err, new(*wal.DamageError)) || errors.Is(err, record.ErrStaleWAL)
+	if err != nil && !lacksWAL {
+		return nil, err
 	}
-	if _, ok := h.groupState(id.Mnode); ok {
-		h.view, err = h.readView()
-	} else {
-		h.view, err = record.LoadView(h.config.DataDir)
+	setAside, err := host.ListOldFiles(h.config.DataDir)
+	if err != nil {
+		return nil, err
 	}
-	return err
+
+	// A replica of the mnode that replaces another may still be incomplete. tnode recover then cannot use this host.
+	logged, logErr := h.readView()
+	cached, cacheErr := record.LoadView(h.config.DataDir)
+	h.view = logged
+	lacksMetadata := len(setAside) > 0 && (logErr != nil || cacheErr == nil && cached.After(logged))
+	if logErr != nil || lacksMetadata {
+		if cacheErr != nil {
+			return nil, errors.Join(logErr, cacheErr)
+		}
+		h.view = cached
+	}
+
+	if lacksWAL || lacksMetadata || h.isExcluded() || slices.ContainsFunc(h.record.Replicas(), h.hasLostLog) {
+		for _, g := range slices.Sorted(maps.Keys(newInventory(h.record, h.groups).Replicas)) {
+			sources = append(sources, source{host.OldFiles{Dir: host.ReplicaDir(h.config.DataDir, g), Group: g}, true})
+		}
+	}
+	for _, old := range h.withStoppedReplicas(setAside) {
+		sources = append(sources, source{OldFiles: old})
+	}
+	if len(sources) == 0 {
+		return nil, errors.New("this host is neither diverged nor abandoned, has a usable WAL, and has no files of a replaced replica: " +
+			"start it, and use tnode backup")
+	}
+	return sources, nil
+}
+
+// isExcluded reports whether the host cannot run again without tnode recover.
+func (h *StoppedHost) isExcluded() bool {
+	return h.record.Diverged() || h.record.StaleCause() == peer.Abandoned
+}
+
+// OldFiles returns the directories with rows that a recovery does not use, newest first. Salvage saves those rows.
+func (h *StoppedHost) OldFiles() ([]host.OldFiles, error) {
+	setAside, err := host.ListOldFiles(h.config.DataDir)
+	return h.withStoppedReplicas(setAside), err
+}
+
+// withStoppedReplicas returns the replicas of vgroups in setAside, after those that are not set aside yet.
+func (h *StoppedHost) withStoppedReplicas(setAside []host.OldFiles) (list []host.OldFiles) {
+	lostWAL := filepath.Join(h.config.DataDir, "wal")
+	if h.wal != nil && len(setAside) > 0 { // otherwise it is still in its place
+		lostWAL = cmp.Or(setAside[0].WAL, lostWAL)
+	}
+	for _, e := range h.record.Replicas() {
+		dir := host.ReplicaDir(h.config.DataDir, e.Group)
+		_, err := os.Stat(dir)
+		awaitsMove := e.SetAside && err == nil
+		if awaitsMove || h.hasLostLog(e) {
+			list = append(list, host.OldFiles{Dir: dir, Group: e.Group, WAL: lostWAL})
+		}
+	}
+	return slices.DeleteFunc(append(list, setAside...), func(old host.OldFiles) bool { return old.Group <= id.Mnode })
 }
 
 // hasLostLog reports whether the WAL lacks a replica that was created.
@@ -89,37 +154,37 @@ func (h *StoppedHost) hasLostLog(e record.Entry) bool {
 	return e.Phase == record.PhaseCreated && !inLog
 }
 
-// damagedWAL returns the WAL that has the entries of the replicas whose log is lost.
-func (h *StoppedHost) damagedWAL() (wal.FS, error) {
-	dir, err := host.SetAsideWAL(h.config.DataDir)
-	if err != nil {
-		return nil, err
-	}
-	if h.wal == nil || dir == "" { // it is still in its place
-		dir = filepath.Join(h.config.DataDir, "wal")
-	}
-	return wal.DirFS(dir)
-}
+// errSkipped means that salvageReplica has written nothing, and has reported that as a loss.
+var errSkipped = errors.New("skipped")
 
 // salvageReplica opens one replica, applies the rest of its log, and writes its rows.
-func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, group id.Group, to io.Writer, lost func(string)) (_ format.PartSummary, err error) {
-	g, inLog := h.groupState(group)
-	if !inLog {
-		g.Group, g.Checkpoint = group, math.MaxUint64 // selects the newest state
+func (h *StoppedHost) salvageReplica(
+	ctx context.Context, db meta.Database, s source, to io.Writer, lost func(string),
+) (_ format.PartSummary, err error) {
+	g, _ := h.groupState(s.Group)
+	if !s.current {
+		g.Group, g.Checkpoint = s.Group, math.MaxUint64 // selects the newest state
 	}
-	v, err := h.openReplica(db, g)
+	v, err := h.openReplica(db, g, s.Dir)
+	if err != nil && !s.current { // this may be why it was replaced, and the other directories may be intact
+		lost(fmt.Sprintf("the files in %s: %v", s.Dir, err))
+		return format.PartSummary{}, errSkipped
+	}
 	if err != nil {
 		return format.PartSummary{}, err
 	}
 	defer func() { err = errors.Join(err, v.Close()) }()
+
 	switch {
-	case !inLog:
-		err = h.replayReadable(v, lost)
+	case !s.current:
+		err = replayReadable(v, s.LogDir(), lost)
 	case max(v.Applied(), 1) < g.Checkpoint:
 		err = fmt.Errorf("its files end at entry %d, but were durable up to entry %d", v.Applied(), g.Checkpoint)
 	default:
-		go func() { _ = v.Run(ctx) }() // flushes during a long replay; Close ends it
-		err = h.replay(v, group, g.Checkpoint, g.Last.Index)
+		if h.isExcluded() {
+			go func() { _ = v.Run(ctx) }() // flushes during a long replay; Close ends it
+		}
+		err = h.replay(v, s.Group, g.Checkpoint, g.Last.Index)
 	}
 	if err == nil {
 		err = skipDamagedRows(ctx, v, lost)
@@ -130,9 +195,12 @@ func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, grou
 	return backup.WriteReplica(ctx, h.record.Identity().Cluster, db, v, to)
 }
 
-// replayReadable applies the entries that a damaged WAL still has for v. It skips the others, as tnode skip-entry does.
-func (h *StoppedHost) replayReadable(v *vnode.Vnode, lost func(string)) error {
-	files, err := h.damagedWAL()
+// replayReadable applies the entries that the WAL in dir, if any, still has for v. It skips the others, as tnode skip-entry does.
+func replayReadable(v *vnode.Vnode, dir string, lost func(string)) error {
+	if dir == "" {
+		return nil
+	}
+	files, err := wal.DirFS(dir)
 	if err != nil {
 		return err
 	}
