@@ -14,10 +14,24 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
-// ErrCorrupt means that a file has the wrong magic number, length or checksum.
+// ErrCorrupt means that a file has the wrong magic number, length or checksum, or that the disk cannot read it.
 var ErrCorrupt = errors.New("file is damaged")
+
+// IsUnreadable reports whether err is how a disk or a file system reports a bad sector or a failed checksum.
+func IsUnreadable(err error) bool {
+	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG)
+}
+
+// readError returns the error of a read. For a bad sector it wraps ErrCorrupt, so that callers treat it like wrong bytes.
+func readError(err error) error {
+	if IsUnreadable(err) {
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	return err
+}
 
 // headerBytes is the size of the magic number, the length and the checksum.
 const headerBytes = 8 + 4 + 4
@@ -69,7 +83,7 @@ func ReadNext(r io.Reader, magic Magic, buf *bytes.Buffer) ([]byte, error) {
 		_, err = io.CopyN(buf, r, int64(min(binary.LittleEndian.Uint32(buf.Bytes()[8:]), MaxBytes)))
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
+		return nil, readError(err)
 	}
 	return Decode(magic, buf.Bytes())
 }
@@ -86,7 +100,7 @@ func Read(path string, magic Magic) ([]byte, error) {
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {
-		return nil, err
+		return nil, readError(err)
 	}
 	content, err := Decode(magic, b)
 	if err != nil {

@@ -70,7 +70,7 @@ func Reader(magic Magic) func(path string) ([]byte, error) {
 func UpdateMirror(path string, verify func(file []byte) error) error {
 	file, err := os.ReadFile(path)
 	if err != nil {
-		return err
+		return readError(err)
 	}
 	if err := verify(file); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)

@@ -85,3 +85,22 @@ func TestRepairMirrored(t *testing.T) {
 		t.Errorf("the mirror has %q, %v", got, err)
 	}
 }
+
+// A bad sector is damage, like wrong bytes. Reading the start of /proc/self/mem fails with EIO.
+func TestUnreadableFileIsRepaired(t *testing.T) {
+	path := mirrored(t, "old")
+	if err := errors.Join(os.Remove(path), os.Symlink("/proc/self/mem", path)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.ReadFile(path); !IsUnreadable(err) {
+		t.Skip("this system has no file that fails with EIO: ", err)
+	}
+	if _, err := Read(path, mirrorMagic); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("got %v, want ErrCorrupt", err)
+	}
+
+	damage := RepairMirrored(path, mirrorMagic, func() error { return WriteMirrored(path, mirrorMagic, []byte("new")) })
+	if got, err := Read(path, mirrorMagic); damage == nil || string(got) != "new" {
+		t.Errorf("the damage is %v, and then the file has %q, %v", damage, got, err)
+	}
+}

@@ -36,7 +36,7 @@
 //
 // After a crash, [Open] finds everything that was synced, followed by a prefix of the later
 // records. It returns a [DamageError] if data that is known to have been durable is unreadable,
-// except for entries that a checkpoint covers (damage.go).
+// except for entries that a checkpoint covers (damage.go). A bad sector counts as such damage (sector.go).
 // Five rules make this safe:
 //
 //   - A record's checksum is seeded with its segment number and offset, so stale data in a

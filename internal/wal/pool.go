@@ -145,7 +145,7 @@ func (l *Log) recycle(s *segment) error {
 	l.renumber(s)
 	err := l.fs.Rename(was, s.name())
 	if err == nil {
-		_, err = s.file.WriteAt(encodeHeader(l.id, s.number), 0)
+		err = l.write(s, encodeHeader(l.id, s.number), 0)
 	}
 	if err == nil {
 		err = s.file.Sync()

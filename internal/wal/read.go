@@ -142,10 +142,14 @@ func (l *Log) readSpan(out []Entry, seg *segment, g id.Group, e extent) ([]Entry
 	l.mu.Lock()
 	b := l.cachedLocked(seg, &e)
 	l.mu.Unlock()
+	var unreadable []int64
 	var err error
 	if b == nil {
 		b = make([]byte, e.span)
-		_, err = seg.file.ReadAt(b, e.offset())
+		unreadable, err = seg.read(b, e.offset())
+	}
+	if len(unreadable) > 0 {
+		l.markDamaged(seg, unreadable[0], errUnreadable)
 	}
 	if err == nil {
 		out, err = l.collectSpan(out, b, seg, g, e)

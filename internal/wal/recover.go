@@ -104,6 +104,7 @@ func (r *recovery) run() error {
 			return err
 		}
 	}
+	r.markUnreadable(segments)
 	r.mu.tail.lastNonEmpty, r.mu.tail.lastDurableData = r.start, r.start
 	if err := r.collectSpares(); err != nil {
 		return err
@@ -236,7 +237,7 @@ func (r *recovery) checkMissingSummary(sc *scanner, below []*segment, reason err
 	if sc.err != nil {
 		return sc.err
 	}
-	if found {
+	if found || errors.Is(reason, errUnreadable) {
 		return &DamageError{Path: r.fs.Path(sc.seg.name()), Offset: at, Reason: reason.Error()}
 	}
 	return nil
@@ -336,6 +337,9 @@ func (r *recovery) replay() (uint64, error) {
 			s.end = sc.off
 			if p.bytes > 0 { // the checksum is valid, so this is not a torn write
 				return 0, &DamageError{Path: r.fs.Path(s.name()), Offset: p.off, Reason: err.Error()}
+			}
+			if errors.Is(err, errUnreadable) { // the sector may hide synced batches, and also the proof of that
+				return 0, &DamageError{Path: r.fs.Path(s.name()), Offset: sc.off, Reason: err.Error()}
 			}
 			if err := r.checkTorn(sc, seq, err); err != nil {
 				return 0, err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"strconv"
 	"strings"
 )
@@ -60,6 +59,8 @@ type segment struct {
 	pins   int   // readers that use file without the lock
 	salt   salt
 	damage *DamageError // the first damage found, or nil (damage.go)
+
+	unreadable []int64 // offsets of the bad sectors that scanners have met (sector.go)
 }
 
 func (s *segment) damaged() bool { return s.damage != nil }
@@ -107,7 +108,7 @@ type scanner struct {
 	off   int64 // offset of the next record
 	buf   []byte
 	base  int64 // offset of buf[0]
-	err   error // I/O error, if any
+	err   error // I/O error, if any, except for unreadable sectors
 
 	atLimit bool // the last call of next needed bytes beyond limit
 }
@@ -127,7 +128,7 @@ func (s *scanner) window(n int64) []byte {
 			s.buf = append(make([]byte, 0, want), s.buf[:kept]...)
 		}
 		s.buf, s.base = s.buf[:want], s.off
-		if _, err := s.seg.file.ReadAt(s.buf[kept:], s.base+int64(kept)); err != nil && !errors.Is(err, io.EOF) {
+		if err := s.fill(s.buf[kept:], s.base+int64(kept)); err != nil {
 			s.err = fmt.Errorf("read segment %s at %d: %w", s.seg.name(), s.base+int64(kept), err)
 			s.buf = s.buf[:kept]
 		}
@@ -136,7 +137,8 @@ func (s *scanner) window(n int64) []byte {
 }
 
 // next returns the record at s.off with its location, and advances. If there is no valid record it
-// returns an error; an I/O error also sets s.err. The body is valid until the next call.
+// returns an error; an I/O error also sets s.err. The error is errUnreadable if a bad sector may hide a record.
+// The body is valid until the next call.
 func (s *scanner) next() (record, location, error) {
 	size, err := parseLength(s.window(recordHeader))
 	s.atLimit = max(size, recordHeader) > s.limit-s.off
@@ -147,11 +149,11 @@ func (s *scanner) next() (record, location, error) {
 		return record{}, location{}, s.err
 	}
 	if err != nil {
-		return record{}, location{}, err
+		return record{}, location{}, s.cause(err, recordHeader)
 	}
 	rec, n, err := parseRecord(s.window(size), s.seg.salt, s.off)
 	if err != nil {
-		return record{}, location{}, err
+		return record{}, location{}, s.cause(err, size)
 	}
 	p := location{seg: s.seg, off: s.off, bytes: int64(n)}
 	s.off += int64(n)

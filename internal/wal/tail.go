@@ -218,7 +218,7 @@ func (l *Log) Flush() error {
 
 func (l *Log) writeChunk(c chunk) error {
 	seg := c.slab.seg
-	if _, err := seg.file.WriteAt(c.bytes, c.off); err != nil {
+	if err := l.write(seg, c.bytes, c.off); err != nil {
 		if isNoSpace(err) {
 			return fmt.Errorf("write %s at %d: %w: %w", l.fs.Path(seg.name()), c.off, ErrFull, err)
 		}

@@ -52,6 +52,21 @@ type inode struct {
 	durable []byte
 	writes  []write // since the last sync, in order
 	data    []byte  // concatenated data of writes
+	bad     []int64 // offsets of the unreadable pages
+}
+
+// pageBytes is the unit in which the kernel reads a file.
+const pageBytes = 4 << 10
+
+// overwriteBad repairs the unreadable pages that a write of [from, to) covers entirely. As in a real kernel, the write
+// fails if it covers only a part of one, because the rest would have to be read.
+func (f *inode) overwriteBad(from, to int64) (ok bool) {
+	f.bad = slices.DeleteFunc(f.bad, func(page int64) bool { return from <= page && page+pageBytes <= to })
+	return !f.hasBad(from, to)
+}
+
+func (f *inode) hasBad(from, to int64) bool {
+	return slices.ContainsFunc(f.bad, func(page int64) bool { return page < to && from < page+pageBytes })
 }
 
 // write is the file range of one unsynced write. Its content is in inode.data.
@@ -164,6 +179,13 @@ func (d *Disk) Corrupt(name string, off int64, flip byte) error {
 	return nil
 }
 
+// MakeUnreadable makes reads of the page of a file that holds off fail with EIO, until that page is overwritten.
+func (d *Disk) MakeUnreadable(name string, off int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.files[name].bad = append(d.files[name].bad, off-off%pageBytes)
+}
+
 // Content returns a copy of the visible content of a file, or nil if it does not exist.
 func (d *Disk) Content(name string) []byte {
 	d.mu.Lock()
@@ -197,6 +219,7 @@ func (d *Disk) Clone(seed uint64) *Disk {
 		if f != nil && copies[f] == nil {
 			copies[f] = &inode{
 				visible: slices.Clone(f.visible), durable: slices.Clone(f.durable), writes: slices.Clone(f.writes), data: slices.Clone(f.data),
+				bad: slices.Clone(f.bad),
 			}
 		}
 		return copies[f]
@@ -435,6 +458,9 @@ func (h *handle) ReadAt(b []byte, off int64) (int, error) {
 	if off >= int64(len(h.file.visible)) {
 		return 0, io.EOF
 	}
+	if h.file.hasBad(off, off+int64(len(b))) {
+		return 0, fmt.Errorf("read %s: %w", h.name, syscall.EIO)
+	}
 	n := copy(b, h.file.visible[off:])
 	if n < len(b) {
 		return n, io.EOF
@@ -452,6 +478,9 @@ func (h *handle) WriteAt(b []byte, off int64) (int, error) {
 	}
 	if len(b) == 0 {
 		return 0, nil
+	}
+	if !h.file.overwriteBad(off, off+int64(len(b))) {
+		return 0, fmt.Errorf("write %s: %w", h.name, syscall.EIO)
 	}
 	var err error
 	if !d.survivesOpLocked() {
