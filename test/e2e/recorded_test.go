@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
 )
 
@@ -79,6 +80,7 @@ func readRecording(t *testing.T, archive string) {
 	awaitServing(t, a)
 	awaitServing(t, b)
 	c := dial(t, a, b)
+	awaitCell(t, c, "SHOW CLUSTER", "level", fmt.Sprint(level.Newest))
 	mustRunTnode(t, "restore", "-h", a.HTTP, "--as", "e", "--replica", "1", "--overwrite", filepath.Join(dir, "backup"))
 	reader := client.DefaultConfig()
 	reader.User, reader.Password = "reader", recordedPassword

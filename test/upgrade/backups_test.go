@@ -4,11 +4,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
 	"github.com/tarbitrator/tarbitrator/test/support/programs"
+	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // runTnode runs a subcommand of the tnode in the directory version against the first host.
@@ -33,65 +36,28 @@ func mixTools(t *testing.T, before, now string) {
 	}
 }
 
-// moveOlderCluster follows the guide for a cluster that release 0.2.0 has created, with a stream.
-func moveOlderCluster(t *testing.T, before, now string) {
-	dir := t.TempDir()
-	runIn(t, ".", "tar", "--no-same-owner", "-xzf", "../e2e/testdata/unsupported/0.2.0.tar.gz", "-C", dir)
-	old := &cluster{programs.NewCluster(t, 2)}
-	for i, name := range []string{"arbitrator", "a", "b"} {
-		p := old.Processes()[i]
-		if err := os.Rename(filepath.Join(dir, name), filepath.Join(p.Dir, "data")); err != nil {
-			t.Fatal(err)
+// mixSeals backs up a pair with one host of each version, through each host with each tool. Both versions open every
+// seal. It is bound to its manifest only if the previous release took no part.
+func mixSeals(t *testing.T, before, now string) {
+	c := newCluster(t, before)
+	c.must("CREATE USER anna PASS 'something'")
+	private, public, err := rebuild.NewKey()
+	vtest.Must(t, err)
+	key := filepath.Join(t.TempDir(), "key")
+	vtest.Must(t, os.WriteFile(key, []byte(private), 0o600))
+	vtest.Must(t, testhost.DialSocket(t, c.Hosts[0]).SetSetting(t.Context(), conf.RecoveryKey, public))
+	c.upgrade(c.Hosts[1], now)
+
+	for _, h := range c.Hosts {
+		for _, tool := range []string{before, now} {
+			backup := filepath.Join(t.TempDir(), "backup")
+			runIn(t, ".", filepath.Join(tool, "tnode"), "backup", "-h", h.HTTP, backup)
+			c.runTnode(before, "restore", "--users", "--recovery-key", key, backup)
+			code, out := programs.Run(t, "", "tnode", "restore", "-h", h.HTTP, "--users", "--recovery-key", key, backup)
+			bound := tool == now && h.BinDir == now
+			if code != 0 || strings.Contains(out, "not bound") == bound {
+				t.Errorf("host %s, tool %s: exit code %d: %s", h.BinDir, tool, code, out)
+			}
 		}
-		p.BinDir = before
-		p.Start()
 	}
-	old.Client = programs.Dial(t, old.Hosts...)
-	old.AwaitHealthy()
-	old.awaitLevel(level.OldestPeer)
-
-	b := old.Hosts[1]
-	b.Stop()
-	runIn(t, b.Dir, "cp", "-a", "data", filepath.Join(dir, "stopped"))
-	b.BinDir = now
-	b.ExpectStartFailure("a directory with a stream of release 0.2.0", "back up with 0.3.0 and restore")
-	runIn(t, b.Dir, "diff", "-r", "data", filepath.Join(dir, "stopped"))
-	b.BinDir = before
-	b.Start()
-	old.AwaitHealthy()
-
-	backup := filepath.Join(dir, "next")
-	old.runTnode(before, "backup", "-d", "site", "--base", filepath.Join(dir, "site.backup"), backup)
-	fresh := newCluster(t, now)
-	fresh.runTnode(now, "restore", backup)
-	for _, query := range []string{"SELECT COUNT(*), SUM(s0), SUM(s99) FROM site.opc_dot_ua", "SELECT total FROM site.meters_1h"} {
-		fresh.awaitText(query, fmt.Sprint(old.must(query).Data))
-	}
-	fresh.awaitText("SHOW STREAMS", "ready")
-	fresh.sendLines(fresh.Hosts[0], "site", "opc.ua,id=0 s0=1000")
-	fresh.awaitText("SELECT MAX(s0) FROM site.opc_dot_ua", "[[1000]]")
-
-	// The other way in the guide creates the stream again, and upgrades in place.
-	streams := old.must("SHOW STREAMS")
-	for i, name := range programs.Column(t, streams, "stream_name") {
-		old.must("DROP STREAM " + name)
-		old.must(programs.Column(t, streams, "sql")[i])
-	}
-	for _, h := range old.Hosts {
-		old.upgrade(h, before)
-		old.AwaitHealthy()
-	}
-	for _, h := range old.Hosts { // the guide's wait: 0.3.0 saves its metadata every 5 s, and not when it stops
-		programs.Await(t, "the host has saved the new metadata", func() bool {
-			saved, err := mnode.ReadCheckpoint(filepath.Join(h.Dir, "data", "mnode"))
-			return err == nil && saved.Level == level.OldestPeer
-		})
-	}
-	for _, h := range old.Hosts {
-		old.upgrade(h, now)
-		old.AwaitHealthy()
-	}
-	old.awaitLevel(level.Newest)
-	const totals = "SELECT total FROM site.meters_1h"
-	old.awaitText(totals, fmt.Sprint(fresh.must(totals).Data))
 }

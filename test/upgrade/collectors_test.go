@@ -134,23 +134,3 @@ func without(lines, others []string) string {
 	rest := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(others, line) })
 	return strings.Join(rest, "\n")
 }
-
-// upgradeRestoredNames checks a restored database, in which release 0.3.0 takes a.b for an existing a_b.
-func upgradeRestoredNames(t *testing.T, before, now string) {
-	c := newCluster(t, before)
-	a, b := c.Hosts[0], c.Hosts[1]
-	c.must("CREATE DATABASE earlier REPLICA 2 VGROUPS 2 RESTORED")
-	c.sendLines(a, "earlier", "disk_io,dev=a v=1")
-	c.sendLines(a, "earlier", "disk.io,dev=b v=2")
-	c.upgrade(b, now)
-	c.sendLines(b, "earlier", "disk.io,dev=b v=4\ndisk.io,dev=c v=8")
-	c.awaitText("SELECT SUM(v) FROM earlier.disk_io", "[[7]]")
-	c.awaitText("SELECT SUM(v) FROM earlier.`disk.io`", "[[8]]")
-
-	// Both versions keep the keys apart in a database that this one has created.
-	programs.Query(t, programs.Dial(t, b), "CREATE DATABASE later REPLICA 2 VGROUPS 1 RESTORED")
-	c.sendLines(a, "later", "pump motor_temp=20")
-	c.sendLines(a, "later", "pump motor.temp=99")
-	c.awaitText("SELECT SUM(motor_temp), SUM(`motor.temp`) FROM later.pump", "[[20 99]]")
-	c.compareDigests()
-}

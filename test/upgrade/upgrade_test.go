@@ -38,10 +38,9 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
 	t.Run("collector data", func(t *testing.T) { upgradeCollectorData(t, before, now) })
 	t.Run("summaries", func(t *testing.T) { upgradeSummaries(t, before, now) })
-	t.Run("restored names", func(t *testing.T) { upgradeRestoredNames(t, before, now) })
 	t.Run("pipes", func(t *testing.T) { upgradePipes(t, before, now) })
 	t.Run("tools", func(t *testing.T) { mixTools(t, before, now) })
-	t.Run("older cluster", func(t *testing.T) { moveOlderCluster(t, before, now) })
+	t.Run("seals", func(t *testing.T) { mixSeals(t, before, now) })
 }
 
 // upgradeArbitratorFirst follows the guide. Each version leads the other for a while. A downgrade
