@@ -80,7 +80,7 @@ func newConfig(o Options, status *client.Status) (config, error) {
 	if !slices.ContainsFunc(status.Databases, func(d client.Database) bool { return d.Name == o.Database }) {
 		cfg.Database = strings.ToLower(o.Database)
 	}
-	// The ID omits the account and the cluster, so that the broker's queue survives the replacement of either.
+	// The ID omits the account, and a rebuild keeps the seed, so that the broker's queue survives both.
 	// It covers the topic, because Telegraf does not subscribe again in an existing session.
 	session := fmt.Appendln(nil, cmp.Or(status.SessionSeed, status.Cluster), cfg.Database, o.MQTT.Measurement, o.MQTT.Topic)
 	cfg.ClientID = fmt.Sprintf("tnode%08x", crc32.ChecksumIEEE(session))

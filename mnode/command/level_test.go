@@ -156,7 +156,7 @@ func TestUpgradeKeepsTheSessionSeed(t *testing.T) {
 	for first, want := range map[level.Level]id.Cluster{level.Third: 77, level.Fourth: 0} {
 		v := &meta.View{Level: first, Cluster: meta.Cluster{ID: 77}}
 		before := v.SessionSeed()
-		SetLevel{Level: level.Fourth}.apply(v, t0)
+		SetLevel{Level: level.Newest}.apply(v, t0)
 		if after := v.SessionSeed(); before != want || after != want {
 			t.Errorf("from level %d: the seed is %d and then %d, want %d", first, before, after, want)
 		}

@@ -27,8 +27,9 @@ func (v *View) Setting(name string) string { return v.Settings[name].Value }
 // continues those of the lost one.
 func (v *View) BackupSeries() id.Cluster { return cmp.Or(v.idSetting(conf.BackupSeries), v.Cluster.ID) }
 
-// SessionSeed returns the cluster ID that is part of the collectors' MQTT client IDs, or zero for none.
-// Release 0.3.0 always included its own. A site keeps that value, because brokers hold messages for those IDs.
+// SessionSeed returns the cluster ID that is part of the collectors' MQTT client IDs: that of this cluster, or of
+// the one that it was rebuilt from. It is zero if release 0.4.0 has created the site. A site keeps its value,
+// because brokers hold messages for those IDs.
 func (v *View) SessionSeed() id.Cluster {
 	if !v.Level.Has(level.Fourth) {
 		return v.Cluster.ID
@@ -39,7 +40,7 @@ func (v *View) SessionSeed() id.Cluster {
 // IsRebuilding reports whether the cluster is being filled from the backup of a lost one, and so refuses clients.
 // awaited is conf.Config.AwaitsRebuild, which covers the time before the rebuild has changed any setting.
 func (v *View) IsRebuilding(awaited bool) bool {
-	notBegun := awaited && v.Setting(conf.SessionSeed) == "" // every rebuild sets it
+	notBegun := awaited && v.SessionSeed() == v.Cluster.ID // every rebuild replaces it with that of the lost cluster
 	return notBegun || v.Setting(conf.Rebuilding) != ""
 }
 
