@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
@@ -27,10 +28,11 @@ type Tool struct {
 	client       *client.Client // nil if the tool only verifies
 	progressOut  *os.File
 	lastProgress time.Time
-	estimate     estimate        // of the running command
-	disk         backup.Disk     // data disk of the host that serves the backup
-	users        []backup.User   // users to include in the backup
-	rebuild      *backup.Rebuild // likewise
+	estimate     estimate           // of the running command
+	disk         backup.Disk        // data disk of the host that serves the backup
+	users        []backup.User      // users to include in the backup
+	rebuild      *backup.Rebuild    // likewise
+	newSchedule  *schedule.Schedule // not nil if the command stores it after this backup
 	// noRetry is set once a vgroup has been skipped. The tool has then already waited for a
 	// failover, and does not wait again for each remaining vgroup.
 	noRetry     bool

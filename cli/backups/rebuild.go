@@ -18,18 +18,19 @@ import (
 //
 // Invariant: accounts, settings and pipes come only from a rebuild.State, which the recovery key authenticates.
 
-// An Origin is the backup from which a site is rebuilt. Only State is authenticated.
+// An Origin is the backup from which a site is rebuilt.
 type Origin struct {
 	Path      string
 	Cluster   id.Cluster
 	Taken     time.Time
 	Databases []string
 	backup.Rebuild
-	State *rebuild.State // nil until Unseal succeeds
+	State *rebuild.State // nil without the recovery key
 }
 
 // ReadOrigin reads the manifest of a backup. from is as for Restore, but cannot be standard input.
-func (t *Tool) ReadOrigin(from string) (*Origin, error) {
+// Unless askKey is nil, it authenticates the manifest. If only that fails, it returns the Origin with the error.
+func (t *Tool) ReadOrigin(from string, askKey func() (string, error)) (*Origin, error) {
 	if from == "-" {
 		return nil, errors.New("a rebuild reads its backup twice: save the stream to a file")
 	}
@@ -57,16 +58,22 @@ func (t *Tool) ReadOrigin(from string) (*Origin, error) {
 		o.Databases = append(o.Databases, p.Shard.Database)
 	}
 	o.Databases = slices.Compact(o.Databases)
-	return o, nil
-}
-
-// Unseal sets o.State, and replaces the fields that it authenticates.
-func (o *Origin) Unseal(key string) (err error) {
-	if o.State, err = rebuild.Open(o.Sealed, key); err != nil {
-		return err
+	if askKey == nil {
+		return o, nil
 	}
-	o.Cluster, o.Taken = o.State.Cluster, o.State.Taken
-	return nil
+
+	if !m.IsSealed() {
+		return o, errors.New("the backup was taken without a recovery key, or its manifest is damaged or altered" + in.olderAdvice())
+	}
+	key, err := askKey()
+	if err != nil {
+		return o, err
+	}
+	o.State, err = t.unseal(in, key)
+	if err == nil {
+		o.Cluster, o.Taken = o.State.Cluster, o.State.Taken
+	}
+	return o, err
 }
 
 // Rebuild restores o, and ends the rebuild. The client must be root on the Unix socket, and conf.Rebuilding
@@ -76,6 +83,7 @@ func (t *Tool) Rebuild(ctx context.Context, o *Origin) error {
 	settings := map[string]string{}
 	if o.State != nil {
 		sel.streams = &o.State.Streams
+		sel.manifestSum = o.ManifestSum
 		maps.Copy(settings, o.State.Settings)
 	}
 	gaps := t.Restore(ctx, o.Path, sel)

@@ -62,7 +62,7 @@ func (t *Tool) save(ctx context.Context, shards []backup.Shard, dir location, ba
 	if err := prune(dir, manifest.Parts); err != nil {
 		return err
 	}
-	if err := t.writeFile(dir, manifestName, func(to io.Writer) error { return writeManifest(to, manifest) }); err != nil {
+	if err := t.writeFile(dir, manifestName, func(to io.Writer) error { return t.writeManifest(ctx, to, manifest) }); err != nil {
 		return err
 	}
 	if t.verifySaved && len(manifest.Missing) == 0 {
@@ -97,7 +97,7 @@ func (t *Tool) Stream(ctx context.Context, databases []string, file *os.File) er
 	if err != nil {
 		return err
 	}
-	if err := writeManifest(to, manifest); err != nil {
+	if err := t.writeManifest(ctx, to, manifest); err != nil {
 		return err
 	}
 	return t.reportSaved(ctx, manifest)
@@ -172,9 +172,15 @@ func (t *Tool) report(parts []backup.PartSummary, missing []string, remedy strin
 	return incompleteError(missing, remedy)
 }
 
-// writeManifest writes the manifest of a backup, with the current time.
-func writeManifest(to io.Writer, manifest backup.Manifest) error {
+// writeManifest writes the manifest of a backup, with the current time and a new seal.
+func (t *Tool) writeManifest(ctx context.Context, to io.Writer, manifest backup.Manifest) error {
 	manifest.Taken = time.Now().UTC().Truncate(time.Second)
+	if manifest.IsSealed() {
+		if err := t.seal(ctx, manifest); err != nil {
+			return fmt.Errorf("seal the backup: %w", err)
+		}
+	}
+
 	b, err := manifest.Append(nil)
 	if err != nil {
 		return err
@@ -189,20 +195,27 @@ var errNoDatabase = errors.New("there is no database to back up")
 
 // fetchPlan returns the vgroups to back up. It also stores the host's data disk and the users in t.
 func (t *Tool) fetchPlan(ctx context.Context, databases []string) ([]backup.Shard, error) {
-	resp, err := t.client.Get(ctx, "/api/v1/backup?"+url.Values{"database": databases}.Encode())
+	list, err := t.requestPlan(ctx, url.Values{"database": databases})
 	if err != nil {
 		return nil, err
-	}
-	defer resp.Close()
-	var list backup.Plan
-	if err := json.NewDecoder(resp).Decode(&list); err != nil {
-		return nil, fmt.Errorf("read the backup plan: %w", err)
 	}
 	if len(list.Shards) == 0 {
 		return nil, errNoDatabase
 	}
 	t.disk, t.users, t.rebuild = list.Disk, list.Users, list.Rebuild
 	return list.Shards, nil
+}
+
+func (t *Tool) requestPlan(ctx context.Context, query url.Values) (plan backup.Plan, _ error) {
+	resp, err := t.client.Get(ctx, "/api/v1/backup?"+query.Encode())
+	if err != nil {
+		return plan, err
+	}
+	defer resp.Close()
+	if err := json.NewDecoder(resp).Decode(&plan); err != nil {
+		return plan, fmt.Errorf("read the backup plan: %w", err)
+	}
+	return plan, nil
 }
 
 // maxVgroupAttempts is the maximum number of requests for a vgroup whose connection keeps breaking.

@@ -33,6 +33,9 @@ func (t *Tool) RunJob(ctx context.Context, j schedule.Job, cluster id.Cluster, d
 		return &schedule.Failure{Text: err.Error(), Public: true}
 	}
 	defer dir.close()
+	if j.Due.IsZero() {
+		t.newSchedule = &j.Schedule
+	}
 	err = t.saveIfDue(ctx, j, dir, cluster)
 	if errors.Is(err, errLocked) {
 		t.printf("Waiting for another backup to %s.", dir)

@@ -67,6 +67,9 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	if err = t.chooseNewest(s); err == nil {
 		err = s.readContents()
 	}
+	if err == nil && sel.manifestSum != nil && !s.hasManifest(sel.manifestSum) {
+		err = fmt.Errorf("%s has changed since its seal was checked", from)
+	}
 	if err != nil {
 		s.close()
 		return nil, err

@@ -31,7 +31,7 @@ func (t *Tool) RestoreUsers(ctx context.Context, from, key string, askKey func()
 	if len(in.manifest.Users) == 0 {
 		return errors.Join(errors.New("the backup has no users: they are saved only when a super user backs up all databases"), incompleteError(in.missing, "Try another backup."))
 	}
-	users, err := usersOf(in.manifest, key, askKey)
+	users, err := t.usersOf(in, key, askKey)
 	if err != nil {
 		return err
 	}
@@ -50,20 +50,20 @@ func (t *Tool) RestoreUsers(ctx context.Context, from, key string, askKey func()
 	return nil
 }
 
-// usersOf returns the users of m. If m has a recovery key, they are the ones that the key authenticates.
-func usersOf(m backup.Manifest, key string, askKey func() (string, error)) (_ []backup.User, err error) {
-	if m.Rebuild == nil || len(m.Rebuild.Sealed) == 0 {
+// usersOf returns the users of a backup. If it has a recovery key, they are the ones that the key authenticates.
+func (t *Tool) usersOf(in *source, key string, askKey func() (string, error)) (_ []backup.User, err error) {
+	if !in.manifest.IsSealed() {
 		if key != "" {
 			return nil, errors.New("the backup was taken without a recovery key, or was altered: only if no stranger could write to it, omit the key")
 		}
-		return m.Users, nil
+		return in.manifest.Users, nil
 	}
 	if key == "" {
 		if key, err = askKey(); err != nil {
 			return nil, err
 		}
 	}
-	state, err := rebuild.Open(m.Rebuild.Sealed, key)
+	state, err := t.unseal(in, key)
 	if err != nil {
 		return nil, err
 	}

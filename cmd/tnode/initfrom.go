@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -42,10 +43,7 @@ func (d *draft) removeMarker() error {
 func rebuildID(o *backups.Origin) string { return fmt.Sprint(uint64(o.Series)) }
 
 func rebuildSite(c *cli.Context, d *draft) error {
-	origin, err := backups.New(nil, os.Stderr).ReadOrigin(c.String("from"))
-	if err == nil {
-		err = unseal(c, origin)
-	}
+	origin, err := readOrigin(c)
 	if err != nil {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
@@ -72,22 +70,17 @@ func rebuildSite(c *cli.Context, d *draft) error {
 	return errors.Join(gaps, adviseAfterRebuild(c, d, origin))
 }
 
-// unseal opens o with the recovery key, unless the operator has chosen to continue without it.
-func unseal(c *cli.Context, o *backups.Origin) error {
+// readOrigin opens the backup with the recovery key, unless the operator has chosen to continue without it.
+func readOrigin(c *cli.Context) (*backups.Origin, error) {
+	askKey := func() (string, error) { return readRecoveryKey(c) }
 	if c.Bool("without-key") {
-		return nil
+		askKey = nil
 	}
-	err := errors.New("the backup was taken without a recovery key, or its manifest is damaged")
-	if len(o.Sealed) > 0 {
-		var key string
-		if key, err = readRecoveryKey(c); err == nil {
-			err = o.Unseal(key)
-		}
+	o, err := backups.New(nil, os.Stderr).ReadOrigin(c.String("from"), askKey)
+	if err == nil || o == nil {
+		return o, err
 	}
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%w\nWithout the key, only these databases and their streams can be restored: %s.\n"+
+	return nil, fmt.Errorf("%w\nWithout the key, only these databases and their streams can be restored: %s.\n"+
 		"Accounts, settings, alerts, pipes and the CA cannot, so clients must be set up again.\n"+
 		"To accept that, add --without-key, and the hosts and flags of a new cluster", err, printable.Escape(strings.Join(o.Databases, ", ")))
 }
@@ -185,9 +178,12 @@ func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
 	if c.Args().Present() {
 		err = applyArguments(c, d)
 	} else {
-		err = applySavedHosts(c, d, s.Host.Hosts)
+		err = applySavedHosts(c, d, slices.Sorted(maps.Keys(s.Host.Hosts)))
 	}
 	if err != nil {
+		return err
+	}
+	if err := d.set(d.unset(conf.Setting{Key: "labels", Value: s.Host.Hosts[d.config.EndPoint()]})...); err != nil {
 		return err
 	}
 	if s.Host.OwnCertificate && !d.config.UsesTLS() && !c.Bool("tls") {
@@ -203,14 +199,13 @@ func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
 	return inheritFiles(d, files)
 }
 
-// applySavedHosts makes this machine the first host, whichever it was before. labels has those of each endpoint.
-func applySavedHosts(c *cli.Context, d *draft, labels map[string]string) error {
-	hosts := slices.Sorted(maps.Keys(labels))
+// applySavedHosts makes this machine the first host, whichever it was before.
+func applySavedHosts(c *cli.Context, d *draft, hosts []string) error {
 	if err := applyHosts(c, d, hosts); err != nil {
 		return err
 	}
 	self := d.config.EndPoint()
-	settings := append(d.unset(conf.Setting{Key: "labels", Value: labels[self]}), conf.Setting{Key: "firstEp", Value: self})
+	settings := []conf.Setting{{Key: "firstEp", Value: self}}
 	if i := slices.IndexFunc(hosts, func(host string) bool { return host != self }); i >= 0 {
 		settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[i]})
 	}
@@ -244,20 +239,45 @@ func restoreOrigin(c *cli.Context, d *draft, o *backups.Origin) error {
 
 func adviseAfterRebuild(c *cli.Context, d *draft, o *backups.Origin) error {
 	w := printable.NewWriter(c.App.Writer)
+	var joinFlags []string
 	if o.State == nil {
 		fmt.Fprintln(w, "The databases are restored. Run tnode password, and the steps that tnode doctor lists.")
 		if len(o.Sealed) == 0 {
 			fmt.Fprintf(w, "Only if no stranger could write to the backup, restore its accounts: tnode restore --users %s\n", o.Path)
 		}
 	} else {
-		fmt.Fprintln(w, "The accounts, settings, alerts and backup schedule are restored.")
-		for _, p := range o.State.Records.Pipes {
-			fmt.Fprintf(w, "Pipe %s is stopped, because its sink may have newer rows: see tnode help sites/replication-operations#undo-and-restore-with-pipes\n", p.Name)
+		adviseOnState(w, d.config, o.State)
+		if labels := o.State.Host.Hosts[d.config.SecondEp]; labels != "" {
+			joinFlags = []string{"--set", "labels=" + labels}
 		}
 	}
 	if d.config.SecondEp == "" || !isOnlyHost(c.Context, d.config) {
 		return nil
 	}
 	fmt.Fprintln(w, "All rows have one copy until the second host has joined.")
-	return printInvitation(c)
+	return printInvitation(c, joinFlags...)
+}
+
+// adviseOnState prints what has returned of s, and what the operator must restore by hand.
+func adviseOnState(w io.Writer, config conf.Config, s *rebuild.State) {
+	if s.Settings[conf.BackupSchedule] == "" {
+		fmt.Fprintln(w, "The accounts, settings and alerts are restored. The backup has no schedule: run tnode backup schedule DIR.")
+	} else {
+		fmt.Fprintln(w, "The accounts, settings, alerts and backup schedule are restored.")
+	}
+	for _, p := range s.Records.Pipes {
+		fmt.Fprintf(w, "Pipe %s is stopped, because its sink may have newer rows: "+
+			"see tnode help sites/replication-operations#undo-and-restore-with-pipes\n", p.Name)
+	}
+
+	for _, host := range slices.Sorted(maps.Keys(s.Host.Hosts)) {
+		returns := host == config.EndPoint() || host == config.SecondEp
+		if labels := s.Host.Hosts[host]; labels != "" && !returns {
+			fmt.Fprintf(w, "For the host that takes the place of %s, run ALTER DNODE n LABELS '%s' with its number.\n", host, labels)
+		}
+	}
+	site, _, _ := conf.ParseLabels(config.Labels) // the host has started with them
+	if primary := s.Records.PrimarySite; primary != "" && primary != site {
+		fmt.Fprintf(w, "Once site %s has a host, run ALTER CLUSTER PRIMARY SITE '%[1]s'.\n", primary)
+	}
 }

@@ -2,6 +2,8 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -9,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/backup"
@@ -93,6 +96,7 @@ func TestRebuildPair(t *testing.T) {
 		"CREATE USER display PASS 'second-Secret-1' SYSINFO 0", "GRANT READ ON plant.pumps TO display",
 		"CREATE PIPE office WITH SINK ('sink.node-urls'='127.0.0.1:1', 'sink.password'='sink-Secret-1')",
 		"ALTER DATABASE archive READONLY 1", "ALTER CLUSTER NAME 'North'", "ALTER CLUSTER SET maxFutureTime '2h'", "ALTER CLUSTER SET keep '40'",
+		"ALTER DNODE 1 LABELS 'dc=east'", "ALTER DNODE 2 LABELS 'dc=west,rack=7'",
 		"ALTER USER root PASS 'root-Secret-1'",
 	} {
 		programs.Query(t, c, statement)
@@ -102,10 +106,8 @@ func TestRebuildPair(t *testing.T) {
 	const targets = `[{"url":"http://127.0.0.1:1/hook-Secret"}]`
 	vtest.Must(t, local.SetSetting(t.Context(), conf.AlertTargets, targets))
 	grants := fmt.Sprint(programs.Query(t, local, "SHOW GRANTS").Data)
+	programs.Query(t, local, "ALTER CLUSTER PRIMARY SITE 'west'") // last, because it moves the masters
 	mustRunTnode(t, "backup", "-c", a.Conf, dir)
-	editManifest(t, dir, func(m *backup.Manifest) {
-		m.Users = append(m.Users, backup.User{Name: "intruder", Hash: m.Users[0].Hash, Enabled: true})
-	})
 
 	// The former second host becomes the first one.
 	command := []string{"init", "-c", b.Conf, "--from", dir, "--recovery-key", key, "--set", "keep=50", "--set", "fqdn=127.0.0.1"}
@@ -152,7 +154,7 @@ func TestRebuildPair(t *testing.T) {
 	}
 
 	join := regexp.MustCompile(`(?m)^tnode (join .*)`).FindStringSubmatch(out)
-	if join == nil || !strings.Contains(out, "Pipe office is stopped") || strings.Contains(out, "--replace") {
+	if join == nil || !strings.Contains(out, "Pipe office is stopped") || strings.Contains(out, "--replace") || !strings.Contains(out, "no schedule") {
 		t.Fatalf("the output has the wrong next steps:\n%s", out)
 	}
 	mustRunTnode(t, append(strings.Fields(join[1]), "-c", a.Conf)...)
@@ -184,11 +186,97 @@ func TestRebuildPair(t *testing.T) {
 	if state.Name != "North" || len(state.Records.Users) != 4 || !pipe.Stopped || pipe.Sink.Password != "sink-Secret-1" {
 		t.Errorf("the next backup has %+v", state)
 	}
+	if hosts := state.Host.Hosts; state.Records.PrimarySite != "west" || hosts[a.Peer] != "dc=east" || !strings.Contains(hosts[b.Peer], "rack=7") {
+		t.Errorf("the primary site is %q, and the labels are %v", state.Records.PrimarySite, hosts)
+	}
 	if config, _, err := readConfig(a.Conf); err != nil || !config.HTTPCodeServerError {
 		t.Errorf("the configuration was not restored: %v", err)
 	}
 	if got := mqttClientID(t, a, "second"); got != session {
 		t.Errorf("got %s, want %s", got, session)
+	}
+}
+
+// A writer of the share, who has no key, alters the newest backup.
+func TestRebuildRefusesAnAlteredBackup(t *testing.T) {
+	t.Parallel()
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE plant")
+	programs.Query(t, c, "CREATE USER anna PASS 'first-Secret-1'")
+	key, share := newRecoveryKey(t, h), t.TempDir()
+	mustRunTnode(t, "backup", "-c", h.Conf, "--keep", "9", share)
+	programs.Query(t, c, "DROP USER anna")
+	mustRunTnode(t, "backup", "-c", h.Conf, "--keep", "9", share)
+	all, _ := filepath.Glob(filepath.Join(share, "0*"))
+	older, err := backup.DecodeManifest(contentOf(t, filepath.Join(all[0], "whole")))
+	vtest.Must(t, err)
+	newest := filepath.Join(all[1], "whole")
+	intact := contentOf(t, newest)
+
+	// Release 0.4.0 sealed a backup when it began, without the hash.
+	resp, err := c.Get(t.Context(), "/api/v1/backup")
+	vtest.Must(t, err)
+	var plan backup.Plan
+	vtest.Must(t, errors.Join(json.NewDecoder(resp).Decode(&plan), resp.Close()))
+
+	restoreUsers := []string{"restore", "-c", h.Conf, "--users", "--recovery-key", key, share}
+	for name, alter := range map[string]func(*backup.Manifest){
+		"an older seal": func(m *backup.Manifest) { m.Rebuild = older.Rebuild },
+		"no seal":       func(m *backup.Manifest) { m.Rebuild = nil },
+		"options":       func(m *backup.Manifest) { m.Parts[0].Shard.Options += " KEEP 1" },
+		"definitions":   func(m *backup.Manifest) { m.Parts[0].Sum[0]++ },
+		"vgroups":       func(m *backup.Manifest) { m.Parts = append(m.Parts, m.Parts[0]) },
+		"series":        func(m *backup.Manifest) { m.Rebuild.Series++ },
+		"seed":          func(m *backup.Manifest) { m.Rebuild.SessionSeed++ },
+		"date":          func(m *backup.Manifest) { m.Taken = m.Taken.AddDate(1, 0, 0) },
+	} {
+		editManifest(t, all[1], alter)
+		for _, from := range []string{share, all[1]} {
+			code, out := runTnode(t, "init", "-c", h.Conf, "--from", from, "--recovery-key", key)
+			if code == 0 || !strings.Contains(out, "altered") || !strings.Contains(out, "accounts, is "+all[0]) {
+				t.Errorf("%s: exit code %d: %s", name, code, out)
+			}
+		}
+		vtest.Must(t, os.WriteFile(newest, intact, 0o600))
+	}
+	editManifest(t, all[1], func(m *backup.Manifest) { m.Rebuild, m.Users = older.Rebuild, older.Users })
+	checkTnodeFails(t, "the backup was altered", restoreUsers...)
+
+	editManifest(t, all[1], func(m *backup.Manifest) { m.Rebuild, m.Taken = plan.Rebuild, m.Taken.AddDate(1, 0, 0) })
+	state, err := rebuild.Open(plan.Rebuild.Sealed, string(contentOf(t, key)))
+	vtest.Must(t, err)
+	expectExit(t, 0, "not bound to this backup. Its accounts and settings are those of "+state.Taken.Local().Format(time.DateTime), restoreUsers)
+
+	// The advice works.
+	burn(t, h)
+	command := []string{"init", "-c", h.Conf, "--from", all[0], "--recovery-key", key}
+	mustRunTnode(t, command...)
+	local := startHost(t, h)
+	if out := mustRunTnode(t, command...); strings.Contains(out, "not bound") {
+		t.Errorf("an intact backup has a note: %s", out)
+	}
+	programs.Query(t, local, "DROP USER anna")
+}
+
+// The command stores a schedule only after its first backup, which must have that schedule anyway.
+func TestFirstBackupHasItsSchedule(t *testing.T) {
+	t.Setenv("RUN_AS_TNODE", "1") // each job starts this executable
+	h, c := testhost.Single(t)
+	programs.Query(t, c, "CREATE DATABASE plant")
+	key := newRecoveryKey(t, h)
+	for _, share := range []string{t.TempDir(), t.TempDir()} {
+		mustRunTnode(t, "backup", "schedule", "-c", h.Conf, "--local-disk", share)
+		first, _ := filepath.Glob(filepath.Join(share, "*", "000001-*", "whole"))
+		m, err := backup.DecodeManifest(contentOf(t, first[0]))
+		vtest.Must(t, err)
+		state, err := rebuild.Open(m.Rebuild.Sealed, string(contentOf(t, key)))
+		vtest.Must(t, err)
+		if s := state.Settings; !strings.Contains(s[conf.BackupSchedule], share) || s["backupMaxAge"] == "" {
+			t.Errorf("the first backup in %s has the settings %v", share, s)
+		}
+	}
+	if _, err := c.Get(t.Context(), "/api/v1/backup?schedule=x"); err == nil || !strings.Contains(err.Error(), "Permission denied") {
+		t.Errorf("a remote account seals a schedule: %v", err)
 	}
 }
 
@@ -252,11 +340,11 @@ func TestRebuildWithoutKey(t *testing.T) {
 	}
 }
 
-func TestMQTTClientIDIsTheSameInAnotherCluster(t *testing.T) {
+func TestMQTTClientIDDiffersInAnotherCluster(t *testing.T) {
 	t.Parallel()
 	a, _ := testhost.Single(t)
 	b, _ := testhost.Single(t)
-	if first, second := mqttClientID(t, a, "pumps"), mqttClientID(t, b, "other"); first != second || first == "" {
+	if first, second := mqttClientID(t, a, "pumps"), mqttClientID(t, b, "pumps"); first == second {
 		t.Errorf("got %s and %s", first, second)
 	}
 }

@@ -35,12 +35,12 @@ func inviteCommand() *cli.Command {
 		Description: "Run it as root on any running data host. The token admits one host within an hour, and revokes the previous token.\n" +
 			"Keep it secret until it is used, because a host has full control of the cluster.",
 		Flags:  []cli.Flag{localConfigFlag()},
-		Action: withoutArguments(printInvitation),
+		Action: withoutArguments(func(c *cli.Context) error { return printInvitation(c) }),
 	}
 }
 
 // printInvitation creates a token. Only the command goes to standard output, for scripts.
-func printInvitation(c *cli.Context) error {
+func printInvitation(c *cli.Context, joinFlags ...string) error {
 	cluster, config, err := dialLocal(c)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func printInvitation(c *cli.Context) error {
 	if config.ServerPort == conf.DefaultPort {
 		address = config.FQDN
 	}
-	fmt.Fprintln(c.App.Writer, "tnode join", address, token.Text())
+	fmt.Fprintln(c.App.Writer, "tnode join", strings.Join(append(joinFlags, address, token.Text()), " "))
 	return nil
 }
 

@@ -86,15 +86,14 @@ func TestRecoveryKeyProtectsPasswordHashes(t *testing.T) {
 		t.Errorf("the manifest lacks the user, or has a hash: %s", manifest)
 	}
 	programs.Query(t, c, "DROP USER anna")
-	editManifest(t, file, func(m *backup.Manifest) { m.Users[0].Grants = []backup.Grant{{Read: true}} })
 	checkTnodeFails(t, "add --recovery-key", "restore", "-h", h.HTTP, "--users", file)
 	checkTnodeFails(t, "does not fit", "restore", "-h", h.HTTP, "--users", "--recovery-key", newRecoveryKey(t, nil), file)
 	mustRunTnode(t, "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)
 	config := client.DefaultConfig()
 	config.User, config.Password = "anna", "first-Secret-1"
-	if _, err := programs.DialWith(t, config, h).Query(t.Context(), "SELECT * FROM d.p1"); err == nil || !strings.Contains(err.Error(), "denied") {
-		t.Errorf("got %v, want a login without the forged grant", err)
-	}
+	programs.Query(t, programs.DialWith(t, config, h), "SHOW DATABASES")
+	editManifest(t, file, func(m *backup.Manifest) { m.Users[0].Grants = []backup.Grant{{Read: true}} })
+	checkTnodeFails(t, "the backup was altered", "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)
 	editManifest(t, file, func(m *backup.Manifest) { m.Rebuild = nil })
 	checkTnodeFails(t, "or was altered", "restore", "-h", h.HTTP, "--users", "--recovery-key", key, file)
 }

@@ -22,9 +22,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// scheduledMaxAge is the backupMaxAge for daily backups. It allows two hours for a backup.
-const scheduledMaxAge = "26h"
-
 func scheduleCommand() *cli.Command {
 	return &cli.Command{
 		Name: "schedule", Usage: "take a backup now, and then every day on every host", ArgsUsage: "[DIR]",
@@ -92,12 +89,7 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	if err := cluster.SetSetting(c.Context, conf.BackupSchedule, string(value)); err != nil {
 		return fmt.Errorf("store the schedule: %w", err)
 	}
-	err = cluster.UpdateSetting(c.Context, "backupMaxAge", func(old string) (string, error) {
-		if old == "" || old == "0s" {
-			return scheduledMaxAge, nil
-		}
-		return old, nil
-	})
+	err = cluster.UpdateSetting(c.Context, "backupMaxAge", func(old string) (string, error) { return schedule.MaxAge(old), nil })
 	if err != nil {
 		return fmt.Errorf("set backupMaxAge: %w: run this command again", err)
 	}

@@ -122,7 +122,13 @@ func (m MissingVgroup) String() string {
 func (f Frame) Shard() (s Shard, err error) { return s, f.json(KindShard, &s) }
 
 // Manifest decodes a KindManifest frame.
-func (f Frame) Manifest() (m Manifest, err error) { return m, f.json(KindManifest, &m) }
+func (f Frame) Manifest() (m Manifest, err error) {
+	err = f.json(KindManifest, &m)
+	if m.IsSealed() {
+		m.Rebuild.ManifestSum = sumWithoutSeal(f.Payload, m.Rebuild.Sealed)
+	}
+	return m, err
+}
 
 func (f Frame) json(want Kind, to any) error {
 	if f.Kind != want {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"net/http"
 
@@ -14,8 +15,26 @@ import (
 
 // Rebuilder saves and restores what a cluster has besides its rows. *rebuild.Service implements it.
 type Rebuilder interface {
-	Save() (*format.Rebuild, []format.User, error)
+	Save(manifestSum []byte, newSchedule string) (*format.Rebuild, []format.User, error)
 	Restore(ctx context.Context, r rebuild.Records) error
+}
+
+// addRebuild completes the plan of a super user's backup of all databases. Only root on the Unix socket may
+// name a schedule, because the hosts of a rebuilt cluster write to its directory as root.
+func (h *backupHandler) addRebuild(plan *format.Plan, r *http.Request, s access.Session) error {
+	query := r.URL.Query()
+	if query.Has("schedule") {
+		if err := requireLocalRoot(r, s); err != nil {
+			return err
+		}
+	}
+	manifestSum, err := hex.DecodeString(query.Get("manifest"))
+	if err != nil {
+		return &outcome.CodedError{Code: errcode.Unreadable, Text: "seal a backup: expected the hash of its manifest in hexadecimal"}
+	}
+
+	plan.Rebuild, plan.Users, err = h.rebuilder.Save(manifestSum, query.Get("schedule"))
+	return err
 }
 
 // restoreRecords serves only root on the Unix socket, because it sets root's password and creates administrators.

@@ -65,7 +65,7 @@ func checkLevel4State(t *testing.T, ship *process, dir string) {
 	rebuilt.Start()
 	programs.AwaitSeen(t, "the rebuild ends", func() (bool, string) {
 		code, out := runTnode(t, command...)
-		return code == 0 && strings.Contains(out, "schedule are restored"), out
+		return code == 0 && strings.Contains(out, "are restored"), out
 	})
 	checkLevel4Site(t, rebuilt)
 }

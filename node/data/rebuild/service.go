@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/errcode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/data/schedule"
 	"github.com/tarbitrator/tarbitrator/node/host/invite"
 )
 
@@ -24,8 +25,10 @@ type Service struct {
 }
 
 // Save returns what a super user's backup of all databases holds besides them. If the cluster has a
-// recovery key, the users lack their password hashes.
-func (s *Service) Save() (*backup.Rebuild, []backup.User, error) {
+// recovery key, the users lack their password hashes, and the seal holds manifestSum.
+//
+// newSchedule, unless it is empty, is the schedule that will be stored once this backup has succeeded.
+func (s *Service) Save(manifestSum []byte, newSchedule string) (*backup.Rebuild, []backup.User, error) {
 	v := s.Cluster.View()
 	saved := &backup.Rebuild{Series: v.BackupSeries(), SessionSeed: v.SessionSeed()}
 	users := PlainUsers(v.Users)
@@ -36,14 +39,19 @@ func (s *Service) Save() (*backup.Rebuild, []backup.User, error) {
 	for i := range users {
 		users[i].Hash = ""
 	}
+
 	host, err := s.Offer()
-	if err == nil {
-		saved.Sealed, err = stateOf(v, host).Seal(key)
-	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("save the settings: %w", err)
 	}
-	return saved, users, nil
+	state := stateOf(v, host)
+	state.ManifestSum = manifestSum
+	if newSchedule != "" {
+		state.Settings[conf.BackupSchedule] = newSchedule
+		state.Settings["backupMaxAge"] = schedule.MaxAge(state.Settings["backupMaxAge"])
+	}
+	saved.Sealed, err = state.Seal(key)
+	return saved, users, err
 }
 
 // PlainUsers returns the accounts that any super user may restore. It omits root, and makes administrators
@@ -80,6 +88,10 @@ func stateOf(v *meta.View, host invite.Offer) State {
 	for _, r := range v.Rollups() {
 		s.Streams = append(s.Streams, r.SQL())
 	}
+	for _, d := range v.CurrentDnodes() {
+		s.Host.Hosts[d.EndPoint] = d.Labels.String() // the Offer has those of the files, which ALTER DNODE overrides
+	}
+	s.Records.PrimarySite = v.Placement.Primary
 	s.Records.Users = v.Users
 	for _, p := range v.Pipes {
 		p.Sink = v.SinkOf(p)
@@ -103,7 +115,7 @@ func (s *Service) InProgress() error {
 }
 
 // Restore creates the missing accounts and pipes of r, and sets root's password. The pipes are stopped.
-// It omits what refers to a missing database. It is idempotent, and fails unless a rebuild is in progress.
+// It omits what refers to a missing database or site. It is idempotent, and fails unless a rebuild is in progress.
 func (s *Service) Restore(ctx context.Context, r Records) error {
 	if s.InProgress() == nil {
 		return meta.Errorf(errcode.Conflict, "restore accounts and pipes: the cluster is not being rebuilt; use tnode init --from")
@@ -122,6 +134,11 @@ func (s *Service) Restore(ctx context.Context, r Records) error {
 	for _, p := range r.Pipes {
 		if err := s.exec(ctx, pipeCommand(p)); err != nil {
 			return fmt.Errorf("restore pipe %s: %w", p.Name, err)
+		}
+	}
+	if slices.Contains(v.Sites(), r.PrimarySite) {
+		if err := s.exec(ctx, command.SetPrimarySite{Site: r.PrimarySite}); err != nil {
+			return fmt.Errorf("restore the primary site: %w", err)
 		}
 	}
 	return nil

@@ -5,7 +5,8 @@
 // and each backup of all databases carries the result. Only the operator has the private half of the key.
 //
 // Invariant: the public half is a secret of the cluster too. A sealed State does not reveal it, so write
-// access to a backup is not enough to forge one. It is enough to replace a State with an older one.
+// access to a backup is not enough to forge one. A State holds the hash of its backup's manifest, so it fits no
+// other backup. Only a State of release 0.4.0 lacks that hash.
 package rebuild
 
 import (
@@ -28,6 +29,9 @@ import (
 
 const stateVersion = 1
 
+// ErrWrongKey means that a well-formed recovery key does not open a seal.
+var ErrWrongKey = errors.New("the recovery key does not fit this backup: it is another key, or the backup was altered")
+
 var keyRE = regexp.MustCompile(`AGE-SECRET-KEY-\S+`)
 
 // A State describes a cluster without its tables and rows. See docs/internals/format/backup.md.
@@ -40,6 +44,8 @@ type State struct {
 	Settings map[string]string // the cluster settings that Host lacks
 	Streams  []string          // CREATE STREAM statements
 	Records  Records
+	// ManifestSum is the backup.Rebuild.ManifestSum of the backup. It is empty if release 0.4.0 took part in the backup.
+	ManifestSum []byte `json:",omitempty"`
 }
 
 // Records is the part of a State that only a host can restore, because SQL cannot express it.
@@ -47,6 +53,8 @@ type Records struct {
 	Users    []meta.User
 	Pipes    []meta.Pipe // with passwords in plain text
 	ReadOnly []string    // databases
+
+	PrimarySite string `json:",omitempty"`
 }
 
 // NewKey returns a recovery key. The operator keeps private, and the setting conf.RecoveryKey holds public.
@@ -88,7 +96,7 @@ func Open(sealed []byte, private string) (*State, error) {
 		text, err = io.ReadAll(r)
 	}
 	if err != nil {
-		return nil, errors.New("the recovery key does not fit this backup: it is another key, or the backup was altered; if the key was replaced, specify an older backup")
+		return nil, ErrWrongKey
 	}
 	var s State
 	if err := json.Unmarshal(text, &s); err != nil {

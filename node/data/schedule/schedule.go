@@ -48,6 +48,15 @@ func (s Schedule) Check() error {
 	return nil
 }
 
+// MaxAge returns the setting backupMaxAge of a cluster with a schedule, given its value so far.
+// The default allows two hours for a daily backup.
+func MaxAge(stored string) string {
+	if stored == "" || stored == "0s" {
+		return "26h"
+	}
+	return stored
+}
+
 // lastDue returns the last scheduled time that is not after now, in the zone of now. s must be valid.
 func (s Schedule) lastDue(now time.Time) time.Time {
 	at, _ := time.Parse(timeOfDay, s.At) // see Check

@@ -1,0 +1,100 @@
+package backups
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/backup"
+	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
+)
+
+// The seal of a backup is a rebuild.State, encrypted with the recovery key. It is made last, and holds the hash
+// of the manifest. The manifest has the options of each database, and the hash of each vgroup's definitions.
+// Nothing authenticates the rows.
+//
+// Invariant: a seal is used only with its own manifest, or with a note that it is not bound to one.
+
+// seal replaces the seal that came with the plan by one for m. A host of release 0.4.0 ignores the
+// parameters, and returns a seal that is not bound.
+func (t *Tool) seal(ctx context.Context, m backup.Manifest) error {
+	sum, err := m.Sum()
+	if err != nil {
+		return err
+	}
+	query := url.Values{"manifest": {hex.EncodeToString(sum)}}
+	if t.newSchedule != nil {
+		value, err := json.Marshal(t.newSchedule)
+		if err != nil {
+			return err
+		}
+		query.Set("schedule", string(value))
+	}
+
+	plan, err := t.requestPlan(ctx, query)
+	if err != nil {
+		return err
+	}
+	if plan.Rebuild == nil || len(plan.Rebuild.Sealed) == 0 {
+		return errors.New("the account is no longer a super user, or the recovery key was removed: repeat the command")
+	}
+	m.Rebuild.Sealed = plan.Rebuild.Sealed
+	return nil
+}
+
+var errAltered = errors.New("the seal does not match the manifest, so the backup was altered: find out who can write to it")
+
+// unseal authenticates the manifest of in, which must be sealed, and returns its State.
+func (t *Tool) unseal(in *source, key string) (*rebuild.State, error) {
+	state, err := rebuild.Open(in.manifest.Rebuild.Sealed, key)
+	switch {
+	case errors.Is(err, rebuild.ErrWrongKey):
+		return nil, fmt.Errorf("%w%s", err, in.olderAdvice())
+	case err != nil:
+		return nil, err
+	case len(state.ManifestSum) == 0:
+		t.printf("Note: the seal is from release 0.4.0, and is not bound to this backup. Its accounts and settings are those of %s.\n"+
+			"If the backup was taken later than that, it was altered, and may bring back dropped accounts and former passwords.",
+			state.Taken.Local().Format(time.DateTime))
+	case !bytes.Equal(state.ManifestSum, in.manifest.Rebuild.ManifestSum):
+		return nil, fmt.Errorf("%w%s", errAltered, in.olderAdvice())
+	}
+	return state, nil
+}
+
+// olderAdvice names the backups that the operator can specify instead of s. Each line begins with a newline.
+func (s *source) olderAdvice() (advice string) {
+	if s.stream != nil {
+		return ""
+	}
+	for _, other := range s.others {
+		if other.parent() != s.dir.parent() {
+			advice += fmt.Sprintf("\nThe newest backup of another host is %s", other)
+		}
+	}
+
+	// The command may have named the backup itself, so its series can lie outside of the target.
+	path := s.dir.String()
+	parent, err := openTarget(filepath.Dir(path))
+	if err != nil {
+		return advice
+	}
+	defer parent.close()
+	all, _ := series(parent) // without the list, there is nothing to advise
+	if i := slices.IndexFunc(all, func(l location) bool { return l.String() == path }); i > 0 {
+		advice += fmt.Sprintf("\nThe next older backup, which lacks the later rows and changes of accounts, is %s", all[i-1])
+	}
+	return advice
+}
+
+// hasManifest reports whether the manifest of s has this backup.Rebuild.ManifestSum.
+func (s *source) hasManifest(sum []byte) bool {
+	return s.manifest.IsSealed() && bytes.Equal(s.manifest.Rebuild.ManifestSum, sum)
+}
