@@ -119,7 +119,11 @@ func (m MissingVgroup) String() string {
 }
 
 // Shard decodes a KindShard frame.
-func (f Frame) Shard() (s Shard, err error) { return s, f.json(KindShard, &s) }
+func (f Frame) Shard() (Shard, error) {
+	var s Shard
+	err := f.json(KindShard, &s)
+	return s, err
+}
 
 // Manifest decodes a KindManifest frame.
 func (f Frame) Manifest() (m Manifest, err error) {

@@ -86,7 +86,8 @@ func (p *Process) ArbitratorStatus() (arbitrator.Status, error) {
 		return st, err
 	}
 	defer resp.Body.Close()
-	return st, json.NewDecoder(resp.Body).Decode(&st)
+	err = json.NewDecoder(resp.Body).Decode(&st)
+	return st, err
 }
 
 // RequireKey makes an arbitrator require the enrolment key in file from its next start. If file is empty, it
