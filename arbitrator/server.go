@@ -144,7 +144,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		},
 	}, peer.Identity{}, s.log)
 
-	s.net.HandleAll("cluster.lookup", s.lookup)
+	s.net.HandleAll(peer.CallLookup, s.lookup)
 	s.net.HandleAll(peer.CallClock, peer.AnswerClock)
 	if s.Alerts != nil {
 		s.net.HandleAll(peer.CallAlertTest, s.testAlerts)
@@ -477,7 +477,7 @@ func (s *Server) applyEffects(effects []Effect) {
 	}
 }
 
-// lookupRequest and lookupReply are the messages of the cluster.lookup call, which finds the
+// lookupRequest and lookupReply are the messages of peer.CallLookup, which finds the
 // cluster that has a host with a given endpoint.
 type lookupRequest struct {
 	EndPoint string     `json:"end_point"`
@@ -501,7 +501,7 @@ type lookupReply struct {
 func (s *Server) lookup(_ context.Context, _ peer.Remote, req []byte) ([]byte, error) {
 	var q lookupRequest
 	if err := json.Unmarshal(req, &q); err != nil {
-		return nil, fmt.Errorf("read cluster.lookup: %w", err)
+		return nil, fmt.Errorf("read %s: %w", peer.CallLookup, err)
 	}
 
 	r := lookupReply{Witness: s.store.UUID().String()}

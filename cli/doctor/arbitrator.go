@@ -88,7 +88,8 @@ func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took ti
 		Witness     string
 		ServesOther bool `json:"serves_other"`
 	}
-	err := call(ctx, at, enrolKey, "cluster.lookup", map[string]string{"end_point": h.Config.EndPoint(), "cluster": fmt.Sprint(uint64(h.Cluster))}, &answer)
+	request := map[string]string{"end_point": h.Config.EndPoint(), "cluster": fmt.Sprint(uint64(h.Cluster))}
+	err := call(ctx, at, enrolKey, peer.CallLookup, request, &answer)
 	bootstraps := h.Config.FirstEp == h.Config.EndPoint()
 	if answer.ServesOther && (h.Cluster != 0 || bootstraps) { // a host that has yet to join does not know its cluster
 		err = peer.ErrOtherCluster

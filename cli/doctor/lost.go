@@ -50,7 +50,7 @@ func (l LostCluster) isEnrolledAt(ctx context.Context, arbitrator string) bool {
 			Cluster id.Cluster `json:"cluster,string"`
 		}
 		request := map[string]string{"end_point": host, "cluster": fmt.Sprint(uint64(l.ID))}
-		if call(ctx, arbitrator, l.EnrolKey, "cluster.lookup", request, &answer) != nil {
+		if call(ctx, arbitrator, l.EnrolKey, peer.CallLookup, request, &answer) != nil {
 			return false
 		}
 		if answer.Cluster == l.ID {

@@ -221,6 +221,9 @@ func ExplainRejection(err error) (description, action string, ok bool) {
 // MaxBody is the maximum size in bytes of a request or a response.
 const MaxBody = 32 << 20
 
+// CallLookup is the method that asks a host or an arbitrator which cluster has a given endpoint. It needs no cluster secret.
+const CallLookup = "cluster.lookup"
+
 // CallClock is the method that reads the wall clock of a host or an arbitrator.
 const CallClock = "clock"
 

@@ -379,7 +379,7 @@ func (h *testHost) Call(ctx context.Context, to id.UUID, method string, req []by
 }
 
 func (h *testHost) CallPinned(ctx context.Context, addr string, _ id.UUID, _ peer.Secret, method string, req []byte) ([]byte, error) {
-	if addr == addrW && method == callLookup && h.reachesArbitrator(id.UUID{}) {
+	if addr == addrW && method == peer.CallLookup && h.reachesArbitrator(id.UUID{}) {
 		return h.cluster.lookup(req)
 	}
 	if addr == h.alias || addr == h.addr {

@@ -97,7 +97,8 @@ func FuzzCalls(tf *testing.F) {
 				t.Errorf("%s of %q has panicked: %v", method, body, err)
 			}
 			discarded := method == callPrefix+methodDiscard && len(answer) == 0
-			if err == nil && !discarded && method != callLookup && method != callPrefix+methodCachedView && method != callPrefix+methodOwnReport {
+			open := method == peer.CallLookup || method == callPrefix+methodCachedView || method == callPrefix+methodOwnReport
+			if err == nil && !discarded && !open {
 				t.Errorf("%s of %q: got %q", method, body, answer)
 			}
 		}

@@ -28,11 +28,8 @@ import (
 // firstEp and secondEp are settings: the endpoints of the cluster's first host and of a fallback.
 // A "directory" is the identity of a host or an arbitrator: the UUID of its data directory.
 
-// The calls that an unauthenticated peer may make.
-const (
-	callLookup = "cluster.lookup" // lookupRequest: asks whether a cluster has this endpoint
-	callJoin   = "cluster.join"   // joinRequest: asks for admission to the cluster
-)
+// callJoin asks for admission to the cluster, with a joinRequest. Like peer.CallLookup, it is unauthenticated.
+const callJoin = "cluster.join"
 
 const (
 	joinRetryInterval      = 300 * time.Millisecond // join retry interval, to join within 1 s of CREATE DNODE
@@ -46,7 +43,7 @@ type lookupRequest struct {
 	Cluster  id.Cluster `json:"cluster,omitempty,string"` // the caller's cluster, if any
 }
 
-// lookupResponse is the response to callLookup. If Known is set, the caller's endpoint belongs to
+// lookupResponse is the response to peer.CallLookup. If Known is set, the caller's endpoint belongs to
 // the given Dnode of Cluster.
 type lookupResponse struct {
 	Known   bool       `json:"known"`
@@ -114,7 +111,7 @@ func (h *Host) ensureMember(ctx context.Context) error {
 	return nil
 }
 
-// lookup sends callLookup to the data host at addr.
+// lookup sends peer.CallLookup to the data host at addr.
 func (h *Host) lookup(ctx context.Context, addr string) (lookupResponse, error) {
 	return h.lookupWithTimeout(ctx, addr, peer.Secret{}, lookupTimeout)
 }
@@ -123,11 +120,11 @@ func (h *Host) lookupWithTimeout(ctx context.Context, addr string, admission pee
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	var a lookupResponse
-	err := h.callUnauthenticated(ctx, addr, admission, callLookup, lookupRequest{h.cfg.EndPoint, h.record.Identity().Cluster}, &a)
+	err := h.callUnauthenticated(ctx, addr, admission, peer.CallLookup, lookupRequest{h.cfg.EndPoint, h.record.Identity().Cluster}, &a)
 	return a, err
 }
 
-// lookupArbitrator sends callLookup to the arbitrator at addr. It returns an error if a data host
+// lookupArbitrator sends peer.CallLookup to the arbitrator at addr. It returns an error if a data host
 // answers instead, because that response would not show whether a cluster exists, and peer.ErrOtherCluster
 // if the arbitrator would not enrol this cluster.
 func (h *Host) lookupArbitrator(ctx context.Context, addr string) (lookupResponse, error) {
@@ -242,7 +239,7 @@ func (h *Host) finishJoin(a joinResponse) error {
 	return nil
 }
 
-// handleLookup handles callLookup. It responds whether the caller's endpoint belongs to a member.
+// handleLookup handles peer.CallLookup. It responds whether the caller's endpoint belongs to a member.
 func (h *Host) handleLookup(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q lookupRequest
 	if err := json.Unmarshal(body, &q); err != nil {

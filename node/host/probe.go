@@ -63,7 +63,7 @@ func (h *Host) probe(ctx context.Context, d meta.Dnode) plan.Unready {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	var a lookupResponse
-	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, callLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
+	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, peer.CallLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
 	switch {
 	case err != nil || a.Witness != "": // no data host answered
 		return status.DNSFailure(err)

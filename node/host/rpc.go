@@ -3,6 +3,7 @@ package host
 import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -53,7 +54,7 @@ const callPush = "host.view"
 
 // registerCalls registers the handlers for calls from members and unauthenticated peers.
 func (h *Host) registerCalls() {
-	h.net.HandleAll(callLookup, h.handleLookup)
+	h.net.HandleAll(peer.CallLookup, h.handleLookup)
 	h.net.HandleAll(callJoin, h.handleJoin)
 	h.net.Handle(callPush, h.servePush)
 	h.Handle(methodJoin.Serve(h.serveJoin))

@@ -27,7 +27,10 @@ func TestUnauthenticatedCallsCauseOnlyNotice(t *testing.T) {
 		caller.uuid = id.UUID{9}
 		for i := range 20 {
 			for _, endPoint := range []string{addrA, addrB, "URGENT \x1b[2J"} {
-				requests := map[string]any{callLookup: lookupRequest{endPoint, id.Cluster(i + 2)}, callJoin: joinRequest{endPoint, level.Newest}}
+				requests := map[string]any{
+					peer.CallLookup: lookupRequest{endPoint, id.Cluster(i + 2)},
+					callJoin:        joinRequest{endPoint, level.Newest},
+				}
 				for method, handler := range a.handlers {
 					if !handler.public || method == callVouchedJoin {
 						continue

@@ -91,7 +91,7 @@ func (h *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UU
 	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
 	defer cancel()
 	body, _ := json.Marshal(map[string]string{"end_point": h.config.EndPoint()}) // cannot fail for a map of strings
-	reply, err := h.net.CallAddr(ctx, addr, h.enrol, "cluster.lookup", body)
+	reply, err := h.net.CallAddr(ctx, addr, h.enrol, peer.CallLookup, body)
 	var response struct{ Witness string }
 	if err != nil || json.Unmarshal(reply, &response) != nil {
 		return id.UUID{}

@@ -285,7 +285,7 @@ func (h *StoppedHost) isReachable(ctx context.Context, d meta.Dnode) bool {
 	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
 	body, _ := json.Marshal(map[string]string{"end_point": h.config.EndPoint()}) // cannot fail for a map of strings
-	_, err := h.net.CallAddr(ctx, d.EndPoint, peer.Secret{}, "cluster.lookup", body)
+	_, err := h.net.CallAddr(ctx, d.EndPoint, peer.Secret{}, peer.CallLookup, body)
 	return err == nil || errors.As(err, new(*peer.CallError)) || errors.Is(err, peer.ErrNoMethod) // a paused host lacks this call
 }
 
