@@ -41,10 +41,10 @@ func newRaftModel(t *testing.T, seed uint64) *raftModel {
 // send delivers msg and returns the arbitrator's response, or nil.
 func (h *raftModel) send(msg peer.Message) *peer.Message {
 	msg.Group, msg.To = 7, 3
-	effects := h.m.Step(0, []Event{Received{Cluster: 1, From: hostA, To: selfUUID, Messages: []peer.Message{msg}}})
+	effects := checkedStep(h.m, 0, []Event{Received{Cluster: 1, From: hostA, To: selfUUID, Messages: []peer.Message{msg}}})
 	for _, e := range effects {
 		if w, ok := e.(Write); ok {
-			effects = append(effects, h.m.Step(0, []Event{Synced{Seq: w.Seq}})...)
+			effects = append(effects, checkedStep(h.m, 0, []Event{Synced{Seq: w.Seq}})...)
 		}
 	}
 	for _, e := range effects {

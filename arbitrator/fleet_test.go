@@ -45,7 +45,7 @@ func TestPulsesShareAWrite(t *testing.T) {
 		{time.Second, []Event{Synced{3}}, 0, 2},
 	} {
 		writes, responses := 0, 0
-		for _, e := range m.Step(step.now, step.events) {
+		for _, e := range checkedStep(m, step.now, step.events) {
 			switch e := e.(type) {
 			case Write:
 				writes++
@@ -64,14 +64,14 @@ func TestForgottenRecordsNeverVoteTwice(t *testing.T) {
 	voted := []Record{{Key: Key{testCluster, 7, 5}, Term: 2, Vote: 1}, {Key: Key{testCluster, 8, 3}, Term: 2, Vote: 1}}
 	m := NewMachine(DefaultConfig(), selfUUID, 0, voted)
 	m.Forget(testCluster)
-	w := m.Step(0, nil)[0].(Write)
+	w := checkedStep(m, 0, nil)[0].(Write)
 	if m.Counts() != (Counts{}) || len(w.Removed) != len(voted) {
 		t.Fatalf("after %+v: %+v", w, m.Counts())
 	}
 	for removed := range len(voted) + 1 {
 		m = NewMachine(DefaultConfig(), selfUUID, 1, slices.Concat(w.Records, voted[removed:]))
 		events := frameOf(t, "enroll 7/5", "enroll 8/3", "vote 7/5 from=2 term=2", "vote 8/3 from=2 term=2")
-		for _, e := range m.Step(0, events) {
+		for _, e := range checkedStep(m, 0, events) {
 			if w, ok := e.(Write); ok {
 				t.Errorf("%d records removed: an enrolment or a vote is written: %+v", removed, w)
 			}
@@ -114,7 +114,7 @@ func TestForget(t *testing.T) {
 func TestLastFailover(t *testing.T) {
 	for flag, want := range map[string]time.Duration{"last=5": time.Hour, "last=4": 0, "last=5 transfer": 0} {
 		m := NewMachine(DefaultConfig(), selfUUID, 0, []Record{{Key: Key{testCluster, 7, 3}, Term: 1, Commit: 5, CommitTerm: 1, Last: 5}})
-		m.Step(time.Hour, frameOf(t, "vote 7/3 from=1 term=2 lastterm=1 "+flag))
+		checkedStep(m, time.Hour, frameOf(t, "vote 7/3 from=1 term=2 lastterm=1 "+flag))
 		if got := m.clusters[testCluster].lastFailover; got != want {
 			t.Errorf("%s: got %v, want %v", flag, got, want)
 		}
@@ -131,7 +131,7 @@ func TestProbesShareASync(t *testing.T) {
 	}
 	var got []string
 	for i, e := range []Event{probe(1), probe(2), probe(3), Synced{1}, Synced{}, Synced{2}} {
-		for _, effect := range m.Step(time.Duration(i)*250*time.Millisecond, []Event{e}) {
+		for _, effect := range checkedStep(m, time.Duration(i)*250*time.Millisecond, []Event{e}) {
 			switch effect := effect.(type) {
 			case Write:
 				got = append(got, "write")

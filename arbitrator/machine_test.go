@@ -157,6 +157,15 @@ func (o messageGen) feed(term uint64) *peer.Feed {
 	return f
 }
 
+// checkedStep steps m, and panics if that breaks an invariant.
+func checkedStep(m *Machine, now time.Duration, events []Event) []Effect {
+	effects := m.Step(now, events)
+	if err := m.CheckInvariants(); err != nil {
+		panic(err)
+	}
+	return effects
+}
+
 // runRandom drives a machine through seeded random messages, syncs and power cuts.
 func runRandom(t *testing.T, seed uint64, steps int) {
 	o := messageGen{rand.New(rand.NewPCG(seed, 1))}
@@ -177,13 +186,13 @@ func runRandom(t *testing.T, seed uint64, steps int) {
 			}
 			m = NewMachine(cfg, selfUUID, d.seq, records, d.survivor)
 		case 1, 2, 3, 4:
-			d.handleEffects(m.Step(now, []Event{Synced{Seq: d.sync(o.IntN(len(d.pending) + 1))}}))
+			d.handleEffects(checkedStep(m, now, []Event{Synced{Seq: d.sync(o.IntN(len(d.pending) + 1))}}))
 		default:
 			r := Received{Cluster: testCluster, From: []id.UUID{hostA, hostB}[o.IntN(2)], To: selfUUID}
 			for range 1 + o.IntN(4) {
 				r.Messages = append(r.Messages, o.message())
 			}
-			d.handleEffects(m.Step(now, []Event{r}))
+			d.handleEffects(checkedStep(m, now, []Event{r}))
 		}
 	}
 }
@@ -205,7 +214,10 @@ func FuzzStep(tf *testing.F) {
 		d := &checkedDisk{t: t, durable: map[Key]Record{}}
 		m := NewMachine(DefaultConfig(), selfUUID, 0, nil)
 		enroll := peer.Message{Kind: peer.KindEnroll, Group: 1, To: 3, Enroll: &peer.Enroll{Witness: selfUUID}}
-		d.handleEffects(m.Step(0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{enroll}}}))
+		receive := func(messages ...peer.Message) {
+			d.handleEffects(checkedStep(m, 0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: messages}}))
+		}
+		receive(enroll)
 		for range 4 {
 			fuzzed := o.message()
 			fuzzed.Group, fuzzed.To, fuzzed.From = 1, 3, id.Replica(from)
@@ -217,8 +229,8 @@ func FuzzStep(tf *testing.F) {
 				fuzzed.Feed.Term, fuzzed.Feed.Base, fuzzed.Feed.BaseTerm = id.Term(term), id.Index(base), id.Term(baseTerm)
 				fuzzed.Feed.Last, fuzzed.Feed.Commit, fuzzed.Feed.BaseCommitted = id.Index(last), id.Index(commit), committed
 			}
-			d.handleEffects(m.Step(0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{fuzzed, o.message()}}}))
-			d.handleEffects(m.Step(0, []Event{Synced{Seq: d.sync(len(d.pending))}}))
+			receive(fuzzed, o.message())
+			d.handleEffects(checkedStep(m, 0, []Event{Synced{Seq: d.sync(len(d.pending))}}))
 		}
 	})
 }
@@ -228,7 +240,7 @@ func TestPendingResponsesAreBounded(t *testing.T) {
 	m := NewMachine(DefaultConfig(), selfUUID, 0, nil)
 	enroll := peer.Message{Kind: peer.KindEnroll, Group: 1, To: 3, Enroll: &peer.Enroll{Witness: selfUUID}}
 	for range 100 {
-		m.Step(0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{enroll}}})
+		checkedStep(m, 0, []Event{Received{Cluster: testCluster, From: hostA, To: selfUUID, Messages: []peer.Message{enroll}}})
 	}
 	if len(m.waiting) != maxPendingResponses || m.Counts().Dropped != 100-maxPendingResponses {
 		t.Errorf("%d answers wait, %d dropped; want %d and %d", len(m.waiting), m.Counts().Dropped, maxPendingResponses, 100-maxPendingResponses)
@@ -282,7 +294,7 @@ func TestCanReinitialize(t *testing.T) {
 		want    bool
 	}{{0, false}, {1, false}, {1, false}, {2, true}} {
 		if c.cluster > 0 {
-			m.Step(0, []Event{RolledBack{Cluster: c.cluster}})
+			checkedStep(m, 0, []Event{RolledBack{Cluster: c.cluster}})
 		}
 		if got := m.CanReinitialize(); got != c.want {
 			t.Errorf("after a stale report from cluster %d: CanReinitialize = %v, want %v", c.cluster, got, c.want)
@@ -294,7 +306,7 @@ func TestCanReinitialize(t *testing.T) {
 // identity when an unknown cluster reports it as stale.
 func TestUnknownClusterCannotReinitialize(t *testing.T) {
 	m := NewMachine(DefaultConfig(), id.UUID{0xee}, 0, nil)
-	m.Step(0, []Event{RolledBack{Cluster: 1}})
+	checkedStep(m, 0, []Event{RolledBack{Cluster: 1}})
 	if m.CanReinitialize() {
 		t.Error("a report from an unknown cluster allows reinitialization")
 	}

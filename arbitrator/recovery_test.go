@@ -90,7 +90,7 @@ func TestRecoveryResumesAfterPartialWrite(t *testing.T) {
 			Witness: selfUUID, Replicas: []peer.WitnessReplica{{Group: 7, Replica: 3}, {Group: 8, Replica: 3}},
 		}}}}
 		for now := m.cfg.RecoveryWait; now <= 3*m.cfg.RecoveryWait; now += maxRecoveryRequestGap / 2 {
-			for _, effects := range [][]Effect{m.Step(now, []Event{r}), m.Step(now, []Event{Synced{Seq: m.lastWrite}})} {
+			for _, effects := range [][]Effect{checkedStep(m, now, []Event{r}), checkedStep(m, now, []Event{Synced{Seq: m.lastWrite}})} {
 				for _, e := range effects {
 					if s, ok := e.(Send); ok {
 						last = s.Messages[0].RecoveryResponse.Permission

@@ -77,7 +77,7 @@ func (s *scriptRunner) do(t *testing.T, d *datadriven.TestData) string {
 			r.Messages = append(r.Messages, parseMessage(t, line))
 		}
 		s.lastFrame = s.now
-		return s.show(s.m.Step(s.now, []Event{r}))
+		return s.show(checkedStep(s.m, s.now, []Event{r}))
 	case "ask": // like "say", but repeats while the response is "ask again"
 		for {
 			output := s.do(t, &datadriven.TestData{Pos: d.Pos, Cmd: "say", CmdArgs: d.CmdArgs, Input: d.Input})
@@ -100,7 +100,7 @@ func (s *scriptRunner) do(t *testing.T, d *datadriven.TestData) string {
 			s.durable = w.Seq
 		}
 		s.pending = nil
-		return s.show(s.m.Step(s.now, []Event{Synced{Seq: s.durable}}))
+		return s.show(checkedStep(s.m, s.now, []Event{Synced{Seq: s.durable}}))
 	case "after":
 		d, err := time.ParseDuration(d.CmdArgs[0].Key)
 		if err != nil {
@@ -127,7 +127,7 @@ func (s *scriptRunner) do(t *testing.T, d *datadriven.TestData) string {
 		s.m, s.pending = NewMachine(s.m.cfg, selfUUID, s.durable, records, s.survivors...), nil
 		return s.records()
 	case "rolled-back":
-		return s.show(s.m.Step(s.now, []Event{RolledBack{Cluster: testCluster}}))
+		return s.show(checkedStep(s.m, s.now, []Event{RolledBack{Cluster: testCluster}}))
 	case "records":
 		return s.records()
 	case "status": // the arguments name the connected hosts

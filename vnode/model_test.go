@@ -113,6 +113,7 @@ func (g *generator) step() {
 	default:
 		g.insert()
 	}
+	must(g.t, g.v.CheckInvariants())
 }
 
 func (g *generator) createTable() {

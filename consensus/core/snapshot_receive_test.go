@@ -42,7 +42,7 @@ func (l *lagging) members() []Member {
 // step runs the machine, completes its Writes immediately, and returns the other effects.
 func (l *lagging) step(events ...Event) (rest []Effect) {
 	for len(events) > 0 {
-		effects := l.m.Step(l.now, events)
+		effects := checkedStep(l.m, l.now, events)
 		events = nil
 		for _, e := range effects {
 			if w, ok := e.(Write); ok {

@@ -150,7 +150,7 @@ func (cl *cluster) settle() {
 			busy = true
 			events := a.inbox
 			a.inbox = nil
-			effects := a.m.Step(cl.now, events)
+			effects := checkedStep(a.m, cl.now, events)
 			if cl.observe != nil {
 				effects = cl.observe(a, events, effects)
 			}
@@ -159,6 +159,15 @@ func (cl *cluster) settle() {
 			}
 		}
 	}
+}
+
+// checkedStep steps m, and panics if that breaks an invariant.
+func checkedStep(m *Machine, now time.Duration, events []Event) []Effect {
+	effects := m.Step(now, events)
+	if err := m.CheckInvariants(); err != nil {
+		panic(err)
+	}
+	return effects
 }
 
 func (cl *cluster) perform(a *host, effects []Effect) {

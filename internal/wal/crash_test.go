@@ -75,6 +75,7 @@ func (c *crashRun) open() {
 		c.revive()
 	}
 	c.disk.DieAfter(0)
+	checkInvariants(c.t, c.log)
 	got := read(c.t, c.log)
 	digest := got.digest()
 	at := -1
@@ -149,6 +150,7 @@ func (c *crashRun) runUntilCrash() {
 				}
 			}
 		}
+		checkInvariants(c.t, c.log)
 		if errors.Is(err, wal.ErrFull) {
 			if c.r.IntN(30) == 0 {
 				c.disk.SetCapacity(0)

@@ -19,7 +19,15 @@ func open(t testing.TB, fs wal.FS, opt wal.Options) *wal.Log {
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}
+	checkInvariants(t, l)
 	return l
+}
+
+func checkInvariants(t testing.TB, l *wal.Log) {
+	t.Helper()
+	if err := l.CheckInvariants(); err != nil {
+		t.Fatalf("broken invariant: %v", err)
+	}
 }
 
 // put appends ops and makes them durable.
@@ -39,6 +47,7 @@ func flushSync(t testing.TB, l *wal.Log) {
 	if err := l.Sync(); err != nil {
 		t.Fatalf("sync: %v", err)
 	}
+	checkInvariants(t, l)
 }
 
 // maintain calls Maintain until it has no work left.
@@ -49,6 +58,7 @@ func maintain(t testing.TB, l *wal.Log) {
 		if err != nil {
 			t.Fatalf("maintain: %v", err)
 		}
+		checkInvariants(t, l)
 		if !did {
 			return
 		}

@@ -140,6 +140,7 @@ func (h *host) step() {
 	h.inbox = h.handled[:0]
 	h.allowForcedCompaction(events)
 	effects := h.stepMachine(events)
+	h.cluster.checkInvariants(h.name, h.machine)
 	clear(events)
 	h.handled = events
 	h.markArbitratorChanges(effects)

@@ -23,6 +23,7 @@ type realLog interface {
 	Sequence() uint64
 	StartSequence() uint64
 	LastDataSequence() uint64
+	CheckInvariants() error
 	Close() error
 }
 
@@ -206,6 +207,7 @@ func (s *storage) finish(wait time.Duration, target uint64, early bool) {
 
 // synced makes all flushed data durable. It returns false if the host died.
 func (s *storage) synced() bool {
+	s.h.cluster.checkInvariants(s.h.name, s.log)
 	if !s.ok("sync", s.log.Sync()) {
 		return false
 	}

@@ -259,6 +259,13 @@ func (cl *cluster) checkAfterStep(h *host) {
 	}
 }
 
+// checkInvariants fails the run if a state machine or a WAL of the named machine violates its own invariants.
+func (cl *cluster) checkInvariants(name string, of interface{ CheckInvariants() error }) {
+	if err := of.CheckInvariants(); err != nil {
+		cl.fail("invariant", "%s: %T: %v", name, of, err)
+	}
+}
+
 func (cl *cluster) checkIfIdle(h *host, g *group) {
 	r := h.replicas[g.id]
 	if !h.up || h.paused || r == nil || g.leaders[g.newestTerm] != r.id || g.arbitratorState(h) != core.ArbitratorIdle {

@@ -180,7 +180,9 @@ func (a *witness) step() {
 	if !a.up {
 		return
 	}
-	a.perform(a.stepMachine(events))
+	effects := a.stepMachine(events)
+	a.cluster.checkInvariants(a.name, a.machine)
+	a.perform(effects)
 }
 
 func (a *witness) perform(effects []arbitrator.Effect) {
@@ -272,6 +274,7 @@ func (a *witness) sync() {
 
 // synced makes everything durable up to Write seq.
 func (a *witness) synced(seq uint64) bool {
+	a.cluster.checkInvariants(a.name, a.store.Log())
 	if !a.ok("sync", a.store.Log().Sync()) {
 		return false
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
 // A Finder agrees with Catalog.Table for every handle of a name, from either of two catalogs, and LookupAll
@@ -25,6 +27,7 @@ func TestFinderMatchesTable(t *testing.T) {
 		switch table, action := c.Table(name), rng.IntN(12); {
 		case table == nil && action < 4:
 			table = &Table{Name: name, ID: ObjectID(2 + step)}
+			table.schema.Store(&Schema{})
 			if !stable.IsDropped() {
 				table.Stable = stable
 			}
@@ -45,6 +48,9 @@ func TestFinderMatchesTable(t *testing.T) {
 			for _, displaced := range c.AddStable(stable) {
 				c.AddTrashed(&Trashed{Name: displaced.Name, Table: displaced})
 			}
+		}
+		if err := c.CheckInvariants(kv.New().Map); err != nil {
+			t.Fatalf("step %d: %v", step, err)
 		}
 		finder := c.Finder()
 		for i := range names {

@@ -61,12 +61,21 @@ func (y *yearlyStore) apply(change func()) {
 	y.Commit(y.index, 1, math.MinInt64)
 	y.Unlock()
 	y.must(y.Flush(y.t.Context()))
+	y.checkInvariants()
+}
+
+func (y *yearlyStore) checkInvariants() {
+	y.t.Helper()
+	y.Lock()
+	defer y.Unlock()
+	y.must(y.CheckInvariants())
 }
 
 func (y *yearlyStore) wantScanned(after string, years ...int64) {
 	y.t.Helper()
 	y.scanned, y.garbageScan.took = nil, 0
 	y.must(y.Compact(y.t.Context()))
+	y.checkInvariants()
 	if !slices.Equal(y.scanned, years) {
 		y.t.Errorf("after %s: scanned the years %v, want %v", after, y.scanned, years)
 	}

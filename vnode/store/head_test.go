@@ -44,6 +44,9 @@ func TestHeadFindsBlocks(t *testing.T) {
 				want = append(want, b.First)
 			}
 		}
+		if err := (head{1: x}).check(); err != nil {
+			t.Fatalf("round %d: %v", round, err)
+		}
 		slices.Sort(want)
 		r := newReader([]head{{1: x}}, nil)
 		if got := firstTimestamps(t, r, span); !slices.Equal(got, want) {

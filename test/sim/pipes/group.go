@@ -66,8 +66,15 @@ func (r *replica) close() {
 	}
 }
 
+// apply applies entries, and checks the invariants of the store and the catalog.
+func (r *replica) apply(entries []consensus.Entry) []any {
+	results := must(r.Apply(entries))
+	check(r.CheckInvariants())
+	return results
+}
+
 func (g *group) replay(r *replica) *replica {
-	must(r.Apply(g.log[r.Applied():]))
+	r.apply(g.log[r.Applied():])
 	return r
 }
 
@@ -109,7 +116,7 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 		}
 	}
 	g.log = append(g.log, consensus.Entry{Index: g.last() + 1, Data: data})
-	results := must(g.master.Apply(g.log[g.last()-1:]))
+	results := g.master.apply(g.log[g.last()-1:])
 	if nested {
 		g.follower()
 	}
@@ -162,7 +169,7 @@ func (g *group) restart(flush bool) {
 	}
 	check(g.master.Close())
 	g.master = g.open(g.master.dir, checkpoint)
-	must(g.master.Apply(g.log[checkpoint:]))
+	g.master.apply(g.log[checkpoint:])
 	g.endStreams()
 }
 

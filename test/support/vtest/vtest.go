@@ -9,6 +9,7 @@ package vtest
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"runtime"
 	"sync"
@@ -37,6 +38,7 @@ type Replica interface {
 	LeaderChanged(term id.Term, leader id.UUID, self bool)
 	RunProposals(context.Context)
 	FlushAndCompact(context.Context) error
+	CheckInvariants() error
 	Abandon()
 	Close() error
 
@@ -76,6 +78,10 @@ type Log struct {
 	After   func(n int) error // called after entry n is applied
 }
 
+// checkedEntries is the number of entries after each of which a Log checks the replica's invariants. A check
+// visits all tables, so without a limit it would dominate benchmarks and tests of size.
+const checkedEntries = 100
+
 // Propose implements vnode.Replicator.
 func (l *Log) Propose(_ context.Context, group id.Group, data []byte) (any, error) {
 	l.mu.Lock()
@@ -91,6 +97,11 @@ func (l *Log) Propose(_ context.Context, group id.Group, data []byte) (any, erro
 	results, err := l.Replica.Apply([]consensus.Entry{e})
 	if err != nil {
 		return nil, err
+	}
+	if n <= checkedEntries {
+		if err := l.Replica.CheckInvariants(); err != nil {
+			panic(fmt.Sprintf("after entry %d: %v", n, err)) // the test might expect an error
+		}
 	}
 	if l.After != nil {
 		if err := l.After(n); err != nil {
