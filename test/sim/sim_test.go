@@ -46,7 +46,7 @@ func TestEveryRuleHasATest(t *testing.T) {
 	}
 }
 
-// TestEveryPlantedBugHasARule checks that the docs list every patch under a rule.
+// TestEveryPlantedBugHasARule checks that the docs list every patch under a rule, or under the package whose invariant it breaks.
 func TestEveryPlantedBugHasARule(t *testing.T) {
 	files, err := filepath.Glob("planted/*.patch")
 	if err != nil || len(files) == 0 {
@@ -57,7 +57,7 @@ func TestEveryPlantedBugHasARule(t *testing.T) {
 		t.Fatal(err)
 	}
 	var named []byte
-	for _, page := range []string{"pipes.md", "sites.md"} {
+	for _, page := range []string{"README.md", "pipes.md", "sites.md"} {
 		text, err := os.ReadFile("../../docs/internals/" + page)
 		if err != nil {
 			t.Fatal(err)
@@ -70,7 +70,7 @@ func TestEveryPlantedBugHasARule(t *testing.T) {
 	for _, f := range files {
 		name := "planted/" + f[len("planted/"):len(f)-len(".patch")] + ", "
 		if !bytes.Contains(named, []byte(name)) {
-			t.Errorf("%s guards no rule in %s, pipes.md or sites.md", f, rulesFile)
+			t.Errorf("%s guards no rule in %s, README.md, pipes.md or sites.md", f, rulesFile)
 		}
 	}
 }
