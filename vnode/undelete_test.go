@@ -137,6 +137,9 @@ func TestUndeleteAfterSplit(t *testing.T) {
 	if list := next.Deletions(""); len(list) != 2 {
 		t.Errorf("got %v, want the two that were not purged", list)
 	}
+	if held := catalog.HoldsOf(next.current.Load().Records(), next.Table("p").Series).Held; len(held) != 2 {
+		t.Errorf("got holds %v, want one for each deletion", held)
+	}
 	wantLines(t, scanText(t, next, scanRequest{Table: "p"}))
 	wantUndelete(t, next, 3, 2, 0)
 	wantUndelete(t, next, 2, 1, 0)

@@ -16,7 +16,8 @@ import (
 // A Deletion describes one DELETE, and belongs to the table or super table that the statement named.
 // Each affected series has a Holds record, which defines what compaction may discard meanwhile.
 //
-// Invariant: every Hold has a Deletion, whose purge releases it.
+// Invariant: every Hold has a Deletion, whose purge releases it. In the successor of a split this is true only
+// after a complete pass, which replaces deletions and holds in separate entries.
 
 // DeletionKey identifies a DELETE within a vgroup.
 type DeletionKey struct {

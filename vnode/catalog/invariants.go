@@ -118,9 +118,11 @@ func (c *Catalog) checkIDs() error {
 
 // checkHolds checks that every Hold has a Deletion. Otherwise its rows would stay on disk.
 func (c *Catalog) checkHolds(records store.Records) error {
-	if !HasRecords(records, KeyHolds) {
+	// The records do not show whether the pass of a split is complete, so vgroups with a split are not checked.
+	if !HasRecords(records, KeyHolds) || HasRecords(records, KeySplit) {
 		return nil
 	}
+
 	for t := range c.AllStored {
 		for _, series := range AppendSeries(nil, records, t.ID) {
 			for _, hold := range HoldsOf(records, series).Held {
