@@ -23,7 +23,7 @@ import (
 // replaces the Raft library's appends, which would read and send every entry since the arbitrator
 // was last engaged. A feed conveys the same information in one message, whatever the lag.
 //
-// Invariant: sent never exceeds the index that was durable on this host at the time of sending
+// Invariant: a feed never ends beyond the index that is durable on this host when it is sent
 // (R10). Otherwise a crash could leave the arbitrator ahead of every data replica, and it would vote
 // for none. A leader that is being removed has a further limit (R10b).
 type feeder struct {
