@@ -53,6 +53,6 @@ func (o Overview) explainPeerWait() string {
 	}
 
 	return fmt.Sprintf("after a power cut this host waits %s more for %s, which may have writes that this disk has lost; "+
-		"to end the wait now, run systemctl restart tnode here",
+		"to end the wait now, run systemctl restart tnoded here",
 		printable.Duration(max(longest, time.Second)), printable.List(names, maxNames))
 }
