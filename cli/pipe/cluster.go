@@ -22,6 +22,8 @@ type Access struct {
 	Hosts  []string
 	Config client.Config
 	CA     string // CA certificates of Config.TLS in PEM, for a pipe to this cluster
+	// ExplicitCA is true if the operator passed --sink-ca. An existing pipe must then trust CA.
+	ExplicitCA bool
 	// ExplicitUser is true if the operator passed --sink-user. An existing pipe then switches to
 	// that account. If it is a super user, the tool creates a new account for the pipe instead,
 	// because a pipe never stores such a password.

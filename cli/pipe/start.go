@@ -148,6 +148,9 @@ func (t *Tool) planByID(ctx context.Context, opts StartOptions) (changes []pipeC
 		if err != nil {
 			return nil, err
 		}
+		if len(options) == 0 && i == 0 && t.Sink.ExplicitCA {
+			options = t.Sink.withCA(nil) // without credentials, the source refuses a CA that the pipe does not have yet
+		}
 		if len(options) > 0 {
 			s.statements = slices.Insert(s.statements, 0, modifySink(p.name, options...))
 		}

@@ -210,7 +210,7 @@ func sourceAccess(c *cli.Context) (a pipe.Access, err error) {
 // source, but a secret password is reused only for hosts that the operator named with -t.
 func sinkAccess(c *cli.Context, source client.Config) (a pipe.Access, err error) {
 	a = pipe.Access{Hosts: hostList(c.String("to")), Config: source}
-	a.ExplicitUser = c.IsSet("sink-user")
+	a.ExplicitUser, a.ExplicitCA = c.IsSet("sink-user"), c.IsSet("sink-ca")
 	a.Config.User, a.Config.TLS = cmp.Or(c.String("sink-user"), c.String("user")), nil
 	if ca := cmp.Or(c.String("sink-ca"), c.String("ca")); ca != "" || c.Bool("tls") || c.IsSet("cert") {
 		if a.Config.TLS, err = client.TLS(ca, c.String("cert"), c.String("key")); err == nil {
