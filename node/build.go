@@ -44,6 +44,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/hints"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
 	"github.com/tarbitrator/tarbitrator/node/host/invite"
+	"github.com/tarbitrator/tarbitrator/node/host/names"
 	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
 	"github.com/tarbitrator/tarbitrator/node/limits/quota"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
@@ -228,6 +229,7 @@ func (n *Node) buildServices() error {
 	n.net.Handle(senders.MethodTotals.Serve(n.senders.ServeTotals))
 	n.net.Handle(senders.MethodList.Serve(n.senders.ServeList))
 	n.address = &holder.ServiceAddress{Config: c.Config, Host: n.host, Log: n.log}
+	n.names = &names.Keeper{Host: n.host, Config: c.Config, CA: c.Secrets.CA, Serve: n.certificates.SetNames, Log: n.log}
 	n.attempts = attempt.New(n.host, n.lastExit.Crashed, n.log)
 	n.streams = pipes.New(pipeHost{cluster.vnodeHost, n}, n.attempts, c.EndPoint(), n.log)
 	n.lateDrops = &pipes.LateDrops{Streams: n.streams}

@@ -36,6 +36,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/clock"
 	"github.com/tarbitrator/tarbitrator/node/host/hints"
 	"github.com/tarbitrator/tarbitrator/node/host/holder"
+	"github.com/tarbitrator/tarbitrator/node/host/names"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/limits/attempt"
 	"github.com/tarbitrator/tarbitrator/node/limits/memory"
@@ -107,6 +108,7 @@ type Node struct {
 	clockGuard  *clock.Guard       // clock, without unconfirmed jumps ahead
 	lagTracker  *alerts.LagTracker // warns at shutdown if other hosts lack committed entries
 	address     *holder.ServiceAddress
+	names       *names.Keeper
 	comparer    *compare.Comparer
 	history     *history.Recorder
 	senders     *senders.Table
@@ -311,6 +313,9 @@ func (n *Node) start() error {
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("settings", n.clusterSettings.Run)
+	if n.config.Secrets.CA != nil {
+		n.components.start("names", n.names.Run)
+	}
 	n.components.start("attempts", n.attempts.Run)
 	n.components.start("peer disk space", n.space.Run)
 	n.components.start("own disk space", n.withdrawer.Run)

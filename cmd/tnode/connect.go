@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/cli/cmdline"
 	"github.com/tarbitrator/tarbitrator/cli/shell"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node/api"
 )
@@ -122,12 +122,14 @@ func useLocalHost(c *cli.Context, config *client.Config) error {
 	}
 	config.EndPoints = []string{net.JoinHostPort(cmp.Or(hostConfig.Bind, c.String("host")), fmt.Sprint(hostConfig.HTTPPort))}
 	if hostConfig.UsesTLS() && config.TLS == nil {
-		// The certificate may contain only the host's FQDN.
-		trusted := cmp.Or(hostConfig.TLSCert, filepath.Join(filepath.Dir(hostConfig.TLSCAKey), caCertName))
+		trusted, name := hostConfig.CACertFile(), certs.LocalName // a new FQDN is served only after the restart
+		if hostConfig.TLSCert != "" {
+			trusted, name = hostConfig.TLSCert, hostConfig.FQDN // it may have no other name
+		}
 		if config.TLS, err = client.TLS(trusted, "", ""); err != nil {
 			return err
 		}
-		config.TLS.ServerName = hostConfig.FQDN
+		config.TLS.ServerName = name
 	}
 	conn, err := api.DialSocket(c.Context, hostConfig.DataDir)
 	if err != nil {
@@ -198,6 +200,8 @@ func withExitCode(err error) error {
 		return err
 	case errors.As(err, new(x509.HostnameError)):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: give -h a name that the certificate covers", err)}
+	case certs.IsOutdated(err):
+		return &exitError{exitUnreachable, fmt.Errorf("%w: the name is newer than the file of --ca: copy ca.crt from a data host again", err)}
 	case errors.Is(err, client.ErrTLS):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption; if the host requires a client certificate, add --cert and --key", err)}
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(*shell.UnavailableError)):

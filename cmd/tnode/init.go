@@ -210,10 +210,11 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 	w, config := c.App.Writer, d.config
 	if c.Bool("tls") {
 		fmt.Fprintf(w, "Clients and browsers must trust %s. The hosts renew their certificates themselves.\n", filepath.Join(filepath.Dir(d.path), caCertName))
-		fmt.Fprintln(w, "The CA certifies only the present names. For a further host or a service address, see tnode help operate/tls-and-passwords#names")
 	}
 	if d.isMember() && !serving { // an existing cluster is being reconfigured
-		if c.Bool("tls") {
+		if d.keepsOutgoingCA {
+			fmt.Fprintln(w, "Until the restart, ca.crt also has the old CA. Give it to all clients first: tnode help operate/tls-and-passwords#replace-the-ca")
+		} else if c.Bool("tls") {
 			fmt.Fprintln(w, "After the restart, this host refuses plain HTTP. Switch such collectors first: tnode help data/collectors#switch-to-tls")
 		}
 		fmt.Fprintln(w, "To copy this configuration to another host, run tnode invite here after the restart.")
@@ -225,7 +226,7 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 	if config.SecondEp == "" {
 		return nil
 	}
-	if config.ServiceAddress == "" && config.TLSCAKey == "" {
+	if config.ServiceAddress == "" {
 		fmt.Fprintln(w, "To give clients one address for both hosts, add --service-address with an unused one, such as 10.0.0.50/24.")
 	}
 	if serving && isOnlyHost(c.Context, config) {

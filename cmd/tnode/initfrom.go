@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/node/data/rebuild"
+	"github.com/tarbitrator/tarbitrator/node/host/invite"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -189,6 +190,9 @@ func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
 	if s.Host.OwnCertificate && !d.config.UsesTLS() && !c.Bool("tls") {
 		return errOwnCertificate
 	}
+	if err := keepOldNames(d, s.Host); err != nil {
+		return err
+	}
 	files := maps.Clone(s.Host.Files)
 	if c.IsSet("enrol-key") {
 		delete(files, "enrolKey")
@@ -197,6 +201,23 @@ func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
 		delete(files, "tlsCAKey")
 	}
 	return inheritFiles(d, files)
+}
+
+// keepOldNames adds the names of the lost cluster to tlsNames, so that its clients can verify the new one from the first start.
+func keepOldNames(d *draft, lost invite.Offer) error {
+	if _, hadCA := lost.Files["tlsCAKey"]; !hadCA || d.config.TLSCert != "" {
+		return nil
+	}
+	d.inheritedNames = lost.Names
+	if len(lost.Names) == 0 { // the backup is from release 0.4.0
+		for host := range lost.Hosts {
+			d.inheritedNames = d.inheritedNames.With(withoutPort(host))
+		}
+	}
+
+	inUse := d.config.CertificateNames()
+	old := slices.DeleteFunc(slices.Clone(d.inheritedNames), func(name string) bool { return slices.Contains(inUse, name) })
+	return d.addTLSNames(old.String())
 }
 
 // applySavedHosts makes this machine the first host, whichever it was before.

@@ -145,6 +145,7 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 	if err := inheritSettings(c, d, offer); err != nil {
 		return err
 	}
+	d.inheritedNames = offer.Names
 	return inheritFiles(d, offer.Files)
 }
 

@@ -69,8 +69,9 @@ func withUnit(name, value string) string {
 
 func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (err error) {
 	key, known := conf.FindClusterKey(name)
+	forgetsNames := key.Name == conf.CertificateNames && strings.EqualFold(value, "default") // the hosts add their present ones again
 	switch {
-	case known && !key.InFile() && key.Name != conf.EnrolKey:
+	case known && !key.InFile() && key.Name != conf.EnrolKey && !forgetsNames:
 		return fmt.Errorf("%s is set by a command of its own: %s", key.Name, key.Doc)
 	case strings.EqualFold(value, "default"):
 		value = ""

@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -64,6 +65,10 @@ type draft struct {
 	warnings []string          // of the parser
 	files    map[string][]byte // by path; only those that end in .crt are public
 	systemd  bool              // the command manages the service tnoded
+
+	inheritedNames  certs.Names // those that the inviting or the lost cluster has had
+	addedNames      certs.Names // those that useCA has added to the CA
+	keepsOutgoingCA bool        // see outgoingCA
 }
 
 // openDraft reads the configuration file. If there is none, it starts from the template.
@@ -157,6 +162,7 @@ func (d *draft) saveAndStart(c *cli.Context) (serving bool, err error) {
 		return false, fmt.Errorf("write configuration: %w", err)
 	}
 	fmt.Fprintf(c.App.Writer, "Saved to %s. This host is %s.\n", d.path, d.config.EndPoint())
+	d.adviseOnNames(c.App.Writer)
 	if !d.systemd {
 		fmt.Fprintf(c.App.Writer, "Next, start or restart it, with your service manager or with: tnode start -c %s\n", d.path)
 		return false, nil

@@ -2,7 +2,7 @@
 //
 // A CA is one PEM file that holds its private key and its certificate. Every data host has a copy,
 // and issues its own certificate from it, so a renewal needs neither another host nor a change to
-// the clients. Name constraints (RFC 5280, 4.2.1.10) limit the CA to the names that it was created for.
+// the clients. Name constraints (RFC 5280, 4.2.1.10) limit the CA to the cluster's names. CA.With adds to them.
 //
 // The package performs no I/O, and its values are immutable.
 package certs
@@ -30,6 +30,9 @@ const (
 	// until lifetime after it. The sum is below 398 days, the stricter of Apple's two limits.
 	backdate = 30 * day
 	lifetime = 365 * day
+
+	// subjectPrefix tells the CAs of NewCA, in all releases, from a site's own.
+	subjectPrefix = "tnode CA of "
 )
 
 // earliestIssue precedes the first release of this package. A clock that is before it has not been set.
@@ -41,8 +44,11 @@ type CA struct {
 	text []byte
 }
 
+// LocalName is a name that every version of every CA can verify.
+const LocalName = "localhost"
+
 // localNames are permitted by every CA and are in every certificate, for clients on the host itself.
-var localNames = []string{"localhost", "127.0.0.1"}
+var localNames = []string{LocalName, "127.0.0.1"}
 
 // NewCA creates a CA that can certify only localhost and the given names and IP addresses, of which there
 // must be at least one. As in all name constraints, a DNS name includes the names below it.
@@ -51,7 +57,7 @@ func NewCA(names []string, now time.Time) (*CA, error) {
 		now = earliestIssue
 	}
 	template := &x509.Certificate{
-		Subject:     pkix.Name{Organization: []string{"tnode CA of " + names[0]}},
+		Subject:     pkix.Name{Organization: []string{subjectPrefix + names[0]}},
 		NotBefore:   time.Unix(0, 0), // this machine's clock may be ahead
 		NotAfter:    now.AddDate(caYears, 0, 0),
 		KeyUsage:    x509.KeyUsageCertSign,
@@ -62,7 +68,8 @@ func NewCA(names []string, now time.Time) (*CA, error) {
 		MaxPathLenZero:              true,
 		PermittedDNSDomainsCritical: true,
 	}
-	template.PermittedDNSDomains, template.PermittedIPRanges = constraints(names)
+	// With the local names, neither list is empty, which would permit everything.
+	template.PermittedDNSDomains, template.PermittedIPRanges = constraints(Names{}.With(names...).With(localNames...))
 	pair, err := create(template, nil)
 	if err != nil {
 		return nil, fmt.Errorf("create CA: %w", err)
@@ -76,11 +83,9 @@ func NewCA(names []string, now time.Time) (*CA, error) {
 	return ca, nil
 }
 
-// constraints returns the name constraints for names. Neither list is empty, which would permit everything.
-func constraints(names []string) (domains []string, subnets []*net.IPNet) {
-	all := slices.Concat(names, localNames)
-	slices.Sort(all)
-	for _, name := range slices.Compact(all) {
+// constraints returns the name constraints for names.
+func constraints(names Names) (domains []string, subnets []*net.IPNet) {
+	for _, name := range names {
 		ip := net.ParseIP(name)
 		switch {
 		case ip.To4() != nil:
@@ -106,7 +111,7 @@ func ParseCA(text []byte) (*CA, error) {
 	return &CA{pair, text}, nil
 }
 
-// PEM returns the private key and the certificate.
+// PEM returns the private key and the first certificate.
 func (ca *CA) PEM() []byte { return ca.text }
 
 // Cert returns the certificate that clients must trust, in PEM form.
@@ -140,8 +145,7 @@ func (ca *CA) Issue(names []string, now time.Time) (tls.Certificate, error) {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.pair.Leaf)
 	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now}); err != nil {
-		return tls.Certificate{}, fmt.Errorf("issue certificate: %w: the CA is limited to %v and %v; any other name needs a new CA: see tnode help operate/tls-and-passwords#replace-the-ca",
-			err, ca.pair.Leaf.PermittedDNSDomains, ca.pair.Leaf.PermittedIPRanges)
+		return tls.Certificate{}, fmt.Errorf("issue certificate: %w", err)
 	}
 	return pair, nil
 }

@@ -31,15 +31,16 @@ type ClusterKey struct {
 // The settings that are not keys of the configuration file. The command that sets one defines and
 // validates its value.
 const (
-	AlertTargets   = "alertTargets"
-	AlertsTested   = "alertsTested"
-	BackupSchedule = "backupSchedule"
-	BackupSeries   = "backupSeries" // see meta.View.BackupSeries
-	Invitation     = "invitation"
-	Predecessor    = "predecessor" // the meta.View.SuccessorToken of the cluster that this one was rebuilt from
-	Rebuilding     = "rebuilding"  // set until tnode init --from has finished
-	RecoveryKey    = "recoveryKey" // its public half; see package node/data/rebuild
-	SessionSeed    = "sessionSeed" // see meta.View.SessionSeed
+	AlertTargets     = "alertTargets"
+	AlertsTested     = "alertsTested"
+	BackupSchedule   = "backupSchedule"
+	BackupSeries     = "backupSeries"     // see meta.View.BackupSeries
+	CertificateNames = "certificateNames" // see package node/host/names
+	Invitation       = "invitation"
+	Predecessor      = "predecessor" // the meta.View.SuccessorToken of the cluster that this one was rebuilt from
+	Rebuilding       = "rebuilding"  // set until tnode init --from has finished
+	RecoveryKey      = "recoveryKey" // its public half; see package node/data/rebuild
+	SessionSeed      = "sessionSeed" // see meta.View.SessionSeed
 )
 
 // RebuildMarker is a file beside the configuration file. It stands in for the setting Rebuilding until the
@@ -73,6 +74,7 @@ var clusterKeys = []ClusterKey{
 	{Name: Invitation, Access: Secret},
 	{Name: BackupSchedule, Access: LocalRoot, Doc: "directory, time and number of the daily backups; see tnode backup schedule"},
 	{Name: BackupSeries, Access: LocalRoot},
+	{Name: CertificateNames, Access: LocalRoot, Doc: "every name and address that the hosts have had, for TLS; see tnode init --tls-names"},
 	{Name: Predecessor, Access: LocalRoot},
 	{Name: Rebuilding, Access: LocalRoot},
 	{Name: RecoveryKey, Access: Secret},

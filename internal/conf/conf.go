@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -173,6 +174,9 @@ func (c Config) AdmitsPlain(client netip.Addr) bool {
 	subnets, err := parseSubnets(c.PlainClients)
 	return err == nil && slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(client) })
 }
+
+// CACertFile returns the path of the certificate that clients must trust, which is beside TLSCAKey.
+func (c Config) CACertFile() string { return filepath.Join(filepath.Dir(c.TLSCAKey), "ca.crt") }
 
 // SharedNames returns the names and addresses at which clients may reach any host of the cluster.
 func (c Config) SharedNames() (names []string) {

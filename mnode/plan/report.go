@@ -70,7 +70,7 @@ type Report struct {
 type TLS struct {
 	Issuers     []string `json:",omitempty"` // identify the CAs of its chain
 	CoversFQDN  bool     `json:",omitzero"`
-	SharedNames []string `json:",omitempty"` // those of serviceAddress and tlsNames that it covers
+	SharedNames []string `json:",omitempty"` // those of serviceAddress, tlsNames and certificateNames that it covers
 }
 
 // Reaches reports whether the host is connected to u, its arbitrator or the spare, and its probes

@@ -29,6 +29,8 @@ type Certificates struct {
 	source certificateSource
 	log    *slog.Logger
 
+	names       atomic.Pointer[certs.Names] // that source.ca is to certify
+	renamed     loop.Waker                  // signals a change of names
 	current     atomic.Pointer[certificate]
 	reloadError atomic.Pointer[string] // error from the last reload; nil if the files are valid
 }
@@ -37,13 +39,13 @@ type Certificates struct {
 type certificateSource struct {
 	cert, key, clientCA string    // the paths tlsCert, tlsKey and tlsClientCA
 	ca                  *certs.CA // if not nil, it issues the certificate, and cert and key are empty
-	names               []string  // that ca certifies
 }
 
 // certificate is the result of one successful load of the files.
 type certificate struct {
 	config  *tls.Config
-	expires time.Time // NotAfter of the leaf certificate
+	leaf    *x509.Certificate // see Certificates.Leaf
+	names   certs.Names       // Certificates.names at load time
 	issuers []string
 	state   string // certificateSource.state at load time
 }
@@ -56,17 +58,18 @@ const (
 // OpenCertificates loads a certificate and its key. If clientCA is not empty, clients must
 // present a certificate signed by a CA in that file.
 func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificates, error) {
-	return newCertificates(certificateSource{cert: cert, key: key, clientCA: clientCA}, log)
+	return newCertificates(certificateSource{cert: cert, key: key, clientCA: clientCA}, nil, log)
 }
 
-// IssueCertificates is like OpenCertificates, but issues a certificate for names, which is kept only in memory.
-func IssueCertificates(ca *certs.CA, names []string, clientCA string, log *slog.Logger) (*Certificates, error) {
-	return newCertificates(certificateSource{ca: ca, names: names, clientCA: clientCA}, log)
+// IssueCertificates is like OpenCertificates, but issues certificates for names, which are kept only in memory.
+func IssueCertificates(ca *certs.CA, names certs.Names, clientCA string, log *slog.Logger) (*Certificates, error) {
+	return newCertificates(certificateSource{ca: ca, clientCA: clientCA}, names, log)
 }
 
-func newCertificates(source certificateSource, log *slog.Logger) (*Certificates, error) {
-	c := &Certificates{source: source, log: log}
-	loaded, err := c.source.read()
+func newCertificates(source certificateSource, names certs.Names, log *slog.Logger) (*Certificates, error) {
+	c := &Certificates{source: source, log: log, renamed: loop.NewWaker()}
+	c.names.Store(&names)
+	loaded, err := c.source.read(names)
 	if err != nil {
 		return nil, err
 	}
@@ -74,8 +77,15 @@ func newCertificates(source certificateSource, log *slog.Logger) (*Certificates,
 	return c, nil
 }
 
-// Leaf returns the certificate that is in use. The caller must not modify it.
-func (c *Certificates) Leaf() *x509.Certificate { return c.current.Load().config.Certificates[0].Leaf }
+// SetNames replaces the names of IssueCertificates. It does not wait for the new certificates.
+func (c *Certificates) SetNames(names certs.Names) {
+	c.names.Store(&names)
+	c.renamed.Wake()
+}
+
+// Leaf returns the certificate that is in use or, if the host issues them, one with the names of all.
+// The caller must not modify it.
+func (c *Certificates) Leaf() *x509.Certificate { return c.current.Load().leaf }
 
 // Issuers identifies the CAs that vouch for the certificate. A client that trusts one of them accepts it.
 func (c *Certificates) Issuers() []string { return c.current.Load().issuers }
@@ -100,10 +110,17 @@ func issuersOf(pair tls.Certificate) (issuers []string) {
 	return issuers
 }
 
-func (f certificateSource) keyPair() (tls.Certificate, error) {
+// install makes config serve the certificates of f. It returns the one that describes them.
+func (f certificateSource) install(config *tls.Config, names certs.Names) (tls.Certificate, error) {
 	if f.ca != nil {
-		return f.ca.Issue(f.names, time.Now())
+		set, err := f.ca.IssueSet(names, time.Now())
+		if err != nil {
+			return tls.Certificate{}, err
+		}
+		config.GetCertificate = set.For
+		return set.All, nil
 	}
+
 	// The group may read the key, as Debian's ssl-cert does. LoadX509KeyPair reports a missing file.
 	if info, err := os.Stat(f.key); err == nil && info.Mode()&0o004 != 0 {
 		return tls.Certificate{}, fmt.Errorf("tlsKey %s is world-readable (mode %04o): run chmod o-rwx %[1]s, and replace the key if it may have been read", f.key, info.Mode().Perm())
@@ -112,19 +129,21 @@ func (f certificateSource) keyPair() (tls.Certificate, error) {
 	if err != nil {
 		return pair, fmt.Errorf("read tlsCert %s with tlsKey %s: %w", f.cert, f.key, err)
 	}
+	config.Certificates = []tls.Certificate{pair}
 	return pair, nil
 }
 
-func (f certificateSource) read() (*certificate, error) {
+func (f certificateSource) read(names certs.Names) (*certificate, error) {
 	state := f.state()
-	pair, err := f.keyPair()
+	config := &tls.Config{
+		MinVersion: tls.VersionTLS12,
+		NextProtos: []string{"http/1.1"}, // the server's limits assume one request at a time per connection
+	}
+	pair, err := f.install(config, names)
 	if err != nil {
 		return nil, err
 	}
-	config := &tls.Config{
-		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair},
-		NextProtos: []string{"http/1.1"}, // the server's limits assume one request at a time per connection
-	}
+
 	if f.clientCA != "" {
 		if config.ClientCAs, err = readCAPool(f.clientCA); err != nil {
 			return nil, fmt.Errorf("read tlsClientCA: %w", err)
@@ -132,7 +151,7 @@ func (f certificateSource) read() (*certificate, error) {
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 		config.SessionTicketsDisabled = true // a ticket would stay valid after its CA is removed
 	}
-	return &certificate{config: config, expires: pair.Leaf.NotAfter, issuers: issuersOf(pair), state: state}, nil
+	return &certificate{config: config, leaf: pair.Leaf, names: names, issuers: issuersOf(pair), state: state}, nil
 }
 
 func readCAPool(file string) (*x509.CertPool, error) {
@@ -167,9 +186,15 @@ func (c *Certificates) config() *tls.Config {
 	}
 }
 
-// run polls the files until ctx is done.
+// run polls the files and follows SetNames until ctx is done.
 func (c *Certificates) run(ctx context.Context) {
-	for range loop.Every(ctx, certPollInterval) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.renamed:
+		case <-time.After(loop.UntilTick(ctx, certPollInterval)):
+		}
 		c.reload()
 	}
 }
@@ -177,11 +202,12 @@ func (c *Certificates) run(ctx context.Context) {
 // reload reads the files again if they have changed since the last successful load, and renews an issued certificate.
 func (c *Certificates) reload() {
 	renew := c.source.ca != nil && c.source.ca.RenewalDue(c.Leaf(), time.Now())
-	if !renew && c.source.state() == c.current.Load().state {
+	names, current := *c.names.Load(), c.current.Load()
+	if !renew && slices.Equal(names, current.names) && c.source.state() == current.state {
 		c.reloadError.Store(nil)
 		return
 	}
-	loaded, err := c.source.read()
+	loaded, err := c.source.read(names)
 	if err != nil {
 		reason := err.Error()
 		if previous := c.reloadError.Swap(&reason); previous == nil {
@@ -191,7 +217,7 @@ func (c *Certificates) reload() {
 	}
 	c.current.Store(loaded)
 	c.reloadError.Store(nil)
-	c.log.Info("certificate reloaded", "file", c.source.cert, "expires", loaded.expires)
+	c.log.Info("certificate reloaded", "file", c.source.cert, "expires", loaded.leaf.NotAfter)
 }
 
 // Findings returns alarms for invalid files and for a certificate that has expired or
@@ -204,7 +230,7 @@ func (c *Certificates) Findings(host string) []alarm.Finding {
 			Action: "install valid files, which are reloaded automatically; the host cannot start with the current ones",
 		})
 	}
-	until := c.current.Load().expires
+	until := c.Leaf().NotAfter
 	if left := time.Until(until); left < expiryWarningPeriod {
 		description := "its certificate expires on " + until.UTC().Format(time.DateOnly) + ": clients will then reject it"
 		if left < 0 {

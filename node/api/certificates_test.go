@@ -239,16 +239,19 @@ func TestIssuedCertificateIsRenewed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, err := IssueCertificates(ca, []string{"a"}, "", discardLog)
+		c, err := IssueCertificates(ca, certs.Names{"a"}, "", discardLog)
 		if err != nil {
 			t.Fatal(err)
 		}
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(ca.Cert())
-		for week := range 3 * 52 {
+		c.SetNames(certs.Names{"a", "later"})
+		conn, _ := net.Pipe()
+		for week := range 10 * 52 {
 			<-time.After(7 * 24 * time.Hour)
 			c.reload()
-			if _, err := c.Leaf().Verify(x509.VerifyOptions{DNSName: "a", Roots: roots}); err != nil || len(c.Findings("a")) > 0 {
+			served, _ := c.current.Load().config.GetCertificate(&tls.ClientHelloInfo{ServerName: "a", Conn: conn})
+			if _, err := served.Leaf.Verify(x509.VerifyOptions{DNSName: "a", Roots: roots}); err != nil || len(c.Findings("a")) > 0 {
 				t.Fatalf("week %d: error %v, alarms %v", week, err, c.Findings("a"))
 			}
 		}

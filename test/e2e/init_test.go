@@ -118,7 +118,6 @@ func TestJoinAndReplace(t *testing.T) {
 	refuseJoin(t, b, "token is wrong", host, revoked)
 	refuseJoin(t, b, "another data directory", w.Peer, token)
 	refuseJoin(t, c, "to replace", host, token, "--replace")
-	refuseJoin(t, c, "not permitted", host, token, "--set", "fqdn=mail.example.net")
 	mustRun(t, "", "join", "-c", b.Conf, host, token)
 	mustRun(t, "", "join", "-c", b.Conf, host, token)
 	refuseJoin(t, c, "already used", host, token)

@@ -62,6 +62,8 @@ func TestManual(t *testing.T) {
 func (b *machines) checkServiceAddress(clients *client.Client) {
 	b.sh(rig.A, "tnode init --service-address "+b.ServiceAddress()+"/24; systemctl restart tnoded")
 	b.wait("the service address on a", func() bool { return b.HasServiceAddress(rig.A) })
+	// The service on b may write this one file of root's directory.
+	b.awaitOutput(rig.B, "cat /etc/tnode/ca.crt", b.sh(rig.A, "cat /etc/tnode/ca.crt"))
 	// The cluster is not healthy until the second host can take the address too.
 	b.sh(rig.B, b.sh(rig.A, "tnode invite 2>/dev/null")+"systemctl restart tnoded")
 	b.awaitHealthy(clients)

@@ -71,7 +71,7 @@ func PlainUsers(all []meta.User) (users []backup.User) {
 
 // unsavedSettings are restored by other means, or are only valid for the present machines.
 var unsavedSettings = []string{
-	"arbitrator", conf.EnrolKey, // in State.Host
+	"arbitrator", conf.EnrolKey, conf.CertificateNames, // in State.Host
 	conf.BackupSeries, conf.SessionSeed, // in backup.Rebuild
 	conf.AlertsTested, conf.Invitation, conf.Rebuilding,
 }

@@ -63,7 +63,7 @@ func FuzzOpen(tf *testing.F) {
 	}
 	r := s.Records
 	got := fmt.Sprintln(uint64(s.Cluster), s.Name, s.Host, s.Settings, s.Streams, r.Users[0].Name, r.Users[0].Super, r.Pipes[0].Name, r.ReadOnly)
-	if want := "7 North { map[a:6030:dc=x] [{replica 2}] true map[tlsCAKey:[99 97]]} map[keep:40] [stream] chief true office [archive]\n"; got != want {
+	if want := "7 North { map[a:6030:dc=x] [{replica 2}] true map[tlsCAKey:[99 97]] } map[keep:40] [stream] chief true office [archive]\n"; got != want {
 		f.Errorf("got %q, want %q", got, want)
 	}
 	f.Add(sealed)

@@ -12,11 +12,13 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/names"
 )
 
 // Method is the call that Server.Serve handles. Its caller need not be a member.
@@ -44,6 +46,7 @@ type Offer struct {
 	Settings       []conf.Setting
 	OwnCertificate bool              // the site supplies the certificate of each host
 	Files          map[string][]byte // by the configuration key that names them; empty in a preview
+	Names          certs.Names       `json:",omitempty"` // all that the CA in Files must cover; see package node/host/names
 }
 
 // Preview returns the Offer of the host at addr without its keys. key identifies the caller's directory.
@@ -144,7 +147,10 @@ func (s Server) addKeys(o *Offer, view *meta.View, config conf.Config, g Joiner)
 		if err != nil {
 			return err
 		}
-		if _, err := ca.Issue([]string{name}, time.Now()); err != nil {
+		if err := names.CheckAddable(view, ca, certs.Names{name}); err != nil {
+			return err
+		}
+		if _, err := ca.With(certs.Names{name}); err != nil {
 			return err
 		}
 	}
@@ -166,6 +172,7 @@ func (s Server) addFiles(o *Offer, view *meta.View, config conf.Config) (err err
 	}
 	if ca := s.Secrets.CA; ca != nil {
 		o.Files["tlsCAKey"] = ca.PEM()
+		o.Names = names.Served(view, config)
 	}
 	if config.TLSClientCA != "" {
 		o.Files["tlsClientCA"], err = os.ReadFile(config.TLSClientCA)
