@@ -18,17 +18,17 @@ GOTEST  := $(GO) test $(COMPILE) -vet=off
 check check-all lint govulncheck test-release bench-speed bench-cost: export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test test-long e2e race upgrade faults failovers doctors clients console test-release bench-speed bench-cost
+WITH_PROGRAMS := test test-long e2e race upgrade faults failovers doctors clients life console test-release bench-speed bench-cost
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
 # The tests start hundreds of hosts, and each fills its WAL files with zeros. Their files therefore
 # go to memory if 8 GiB are free there. The fault, chaos and power cut tests always use the disk.
 MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
-test test-long e2e race clients upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+test test-long e2e race clients life upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 # "make help" lists the targets in three groups. A target that is in neither of these tests faults.
-DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|race|check|clients|console|promqltest
+DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|race|check|clients|life|console|promqltest
 RELEASE := check-all|govulncheck|upgrade|bench[a-z-]*|screenshot|deb rpm image|install|test-packages|release|test-release
 TARGETS  = grep -hE '^[a-z0-9 -]+:.* \#\# ' $(MAKEFILE_LIST)
 FORMAT   = sed 's/^/  /; s/:.*\#\# /\t/' | expand -t 18
@@ -68,13 +68,19 @@ e2e: ## the other tests that need no root, most of them with real processes
 	$(GOTEST) -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/lint$$')
 
 # The dot hides the installed files from the go command and from test/lint.
-clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
+clients life install-clients install-telegraf: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
 
 clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, InfluxDB 1, vmalert, Alertmanager, rclone, mosquitto or micromamba)
-	$(GOTEST) -count=1 -parallel 4 ./test/clients
+	$(GOTEST) -count=1 -parallel 4 -skip TestSiteLife ./test/clients
 
 install-clients:
 	test/clients/install
+
+life: install-telegraf ## the README's site gets new names, burns and is rebuilt, while its first clients keep writing (root, Prometheus)
+	$(AS_ROOT) $(GOTEST) -count=1 -timeout 20m -run TestSiteLife ./test/clients
+
+install-telegraf:
+	test/clients/install telegraf
 
 # Each line runs its targets side by side, so that tests which wait share the cores with work that
 # computes. Beside the tests of faults, that work gets only idle CPU time and delays no failover.
@@ -83,10 +89,10 @@ check: build ## what CI runs; prints the time of each target
 	$(MAKE) -j2 timed-e2e idle-lint
 	$(MAKE) timed-test-long
 	$(MAKE) timed-race PACKAGES="$(CORE)"
-	$(MAKE) -j2 check-faults idle-sim
+	$(MAKE) -j3 check-faults idle-sim idle-install-telegraf
 
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,demo upgrade chaos console doctors)
+	$(MAKE) -j1 $(addprefix timed-,demo upgrade chaos console doctors life)
 
 check-all: ## check, and all slower tests; installs their tools; must pass before a release (root, Debian)
 	.ci/install all
@@ -272,4 +278,4 @@ $(LINTER): tools/go.mod go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-programs bench-speed bench-cost deb rpm install test-packages
-.PHONY: govulncheck image release test-release console screenshot promqltest test-long check-all check-slow check-slow-faults check-faults clients install-clients
+.PHONY: govulncheck image release test-release console screenshot promqltest test-long check-all check-slow check-slow-faults check-faults clients install-clients life install-telegraf
