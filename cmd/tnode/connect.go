@@ -201,7 +201,7 @@ func withExitCode(err error) error {
 	case errors.As(err, new(x509.HostnameError)):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: give -h a name that the certificate covers", err)}
 	case certs.IsOutdated(err):
-		return &exitError{exitUnreachable, fmt.Errorf("%w: the name is newer than the file of --ca: copy ca.crt from a data host again", err)}
+		return &exitError{exitUnreachable, fmt.Errorf("%w: the name is newer than your CA file: copy ca.crt from a host again", err)}
 	case errors.Is(err, client.ErrTLS):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption; if the host requires a client certificate, add --cert and --key", err)}
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(*shell.UnavailableError)):

@@ -213,7 +213,8 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 	}
 	if d.isMember() && !serving { // an existing cluster is being reconfigured
 		if d.keepsOutgoingCA {
-			fmt.Fprintln(w, "Until the restart, ca.crt also has the old CA. Give it to all clients first: tnode help operate/tls-and-passwords#replace-the-ca")
+			fmt.Fprintln(w, "Until the restart, ca.crt also has the old CA. Give it to all clients first: "+
+				"tnode help operate/tls-and-passwords#replace-the-ca")
 		} else if c.Bool("tls") {
 			fmt.Fprintln(w, "After the restart, this host refuses plain HTTP. Switch such collectors first: tnode help data/collectors#switch-to-tls")
 		}

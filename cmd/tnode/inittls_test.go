@@ -111,6 +111,10 @@ func awaitHandshake(t *testing.T, h *programs.Process, name string, file func() 
 	})
 }
 
+func awaitListed(t *testing.T, h *programs.Process, name string) {
+	programs.Await(t, name+" is listed", func() bool { return strings.Contains(mustRunTnode(t, "settings", "-c", h.Conf), name) })
+}
+
 // joinAs adds a host with a loopback address as its name to the cluster of inviter.
 func joinAs(t *testing.T, inviter *programs.Process, address string) *programs.Process {
 	h := testhost.NewHost(t, "", "")
@@ -165,7 +169,7 @@ func TestMistakenNameCanBeDropped(t *testing.T) {
 	h, first := startWithTLS(t)
 	mustRunTnode(t, "init", "-c", h.Conf, "--tls-names", "example.com")
 	restartHost(t, h)
-	programs.Await(t, "the name is listed", func() bool { return strings.Contains(mustRunTnode(t, "settings", "-c", h.Conf), "example.com") })
+	awaitListed(t, h, "example.com")
 
 	mustRunTnode(t, "init", "-c", h.Conf, "--set", "tlsNames=")
 	restartHost(t, h)
@@ -197,7 +201,10 @@ func TestRebuildUnderAnotherName(t *testing.T) {
 // A backup of release 0.4.0 has no list of names.
 func TestRebuildKeepsTheHostsOfAnOldBackup(t *testing.T) {
 	d := &draft{text: "firstEp x.plant.test\nfqdn x.plant.test\n"}
-	lost := invite.Offer{Hosts: map[string]string{"a.plant.test:6030": "", "b.plant.test:6030": ""}, Files: map[string][]byte{"tlsCAKey": nil}}
+	lost := invite.Offer{
+		Hosts: map[string]string{"a.plant.test:6030": "", "b.plant.test:6030": ""},
+		Files: map[string][]byte{"tlsCAKey": nil},
+	}
 	if err := keepOldNames(d, lost); err != nil || d.config.TLSNames != "a.plant.test,b.plant.test" {
 		t.Errorf("got tlsNames %q and %v, want both old hosts", d.config.TLSNames, err)
 	}
@@ -223,7 +230,7 @@ func replaceCA(t *testing.T, h *programs.Process) {
 func TestReplaceCAKeepsCollectors(t *testing.T) {
 	t.Parallel()
 	h, stolen := startWithTLS(t, "--tls-names", "old.plant.test")
-	programs.Await(t, "the name is listed", func() bool { return strings.Contains(mustRunTnode(t, "settings", "-c", h.Conf), "old.plant") })
+	awaitListed(t, h, "old.plant.test")
 	mustRunTnode(t, "init", "-c", h.Conf, "--set", "tlsNames=")
 	replaceCA(t, h)
 	mustRunTnode(t, "init", "-c", h.Conf, "--tls") // it can be repeated

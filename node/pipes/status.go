@@ -273,7 +273,8 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 	case x.Failure.Cause == replication.Blocked:
 		return "bring back the other site or host of this cluster, or accept a single copy with " + sql.AlterOption(database, "degrade", 0).String()
 	case x.Failure.Cause != replication.Refused:
-		return "replication resumes automatically when the sink is available. If the sink's address or CA has changed, run " + reconnectCommand(p, true)
+		return "replication resumes automatically when the sink is available. " +
+			"If the sink's address or CA has changed, run " + reconnectCommand(p, true)
 	case x.Failure.Login:
 		return "if the sink was reinstalled, or the account was dropped or changed there, run " + reconnectCommand(p, false)
 	}

@@ -115,7 +115,8 @@ func (m *machine) command(script string) *exec.Cmd {
 		mount -n --bind %q /mnt; for d in var/lib var/log etc; do mount -n --bind $d /$d; done
 		cd home; export PATH=%q:$PATH PASSWORD=%q; set +e
 		`
-	argv := []string{"unshare", "--mount", "--uts", "bash", "-c", fmt.Sprintf(enter, m.dir, m.name, m.share, programs.Path(""), rig.Password) + script}
+	script = fmt.Sprintf(enter, m.dir, m.name, m.share, programs.Path(""), rig.Password) + script
+	argv := []string{"unshare", "--mount", "--uts", "bash", "-c", script}
 	if m.place != "" {
 		argv = append([]string{"nsenter", "--net=/run/netns/" + m.rig.Namespace(m.place)}, argv...)
 	}
