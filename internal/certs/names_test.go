@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/support/fuzz"
 )
 
 func with(t *testing.T, ca *CA, names ...string) *CA {
@@ -119,4 +121,16 @@ func TestWithOtherCAs(t *testing.T) {
 	if _, err := foreignCA(t, "Plant", "example.com", "10.0.0.0/24").With(Names{"hub.example.org"}); err == nil {
 		t.Error("the constraints of a site's own CA were widened")
 	}
+}
+
+// If the stored text were not stable, the hosts would rewrite it forever.
+func FuzzParseNames(plain *testing.F) {
+	f := fuzz.WithMutations(plain)
+	f.Add("B.example.com,,2001:DB8:0::1,10.0.0.50,b.example.com")
+	f.Fuzz(func(t *testing.T, text string) {
+		names := ParseNames(text)
+		if again := ParseNames(names.String()); !slices.Equal(again, names) {
+			t.Errorf("got %q, and then %q", names, again)
+		}
+	})
 }
