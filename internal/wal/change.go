@@ -91,6 +91,7 @@ func nextChange(op *Op, i int) (change, int) {
 			c.meta = op.Meta
 		}
 	}
+
 	if i < len(op.Entries) {
 		j := changeEnd(op.Entries, i)
 		c.flags |= hasEntries
@@ -100,6 +101,9 @@ func nextChange(op *Op, i int) (change, int) {
 		}
 		i = j
 	}
+
+	// The checkpoint and the compaction may refer to the op's own entries, so they must not take effect before the
+	// last of those.
 	if i == len(op.Entries) {
 		if op.Checkpoint != 0 {
 			c.flags |= hasCheckpoint
@@ -191,6 +195,7 @@ func parseChange(rec record) (change, error) {
 	if c.flags >= hasEntries<<1 {
 		return c, fmt.Errorf("change of group %d has unknown flags %#x", rec.group, c.flags)
 	}
+
 	r := reader{unpack.From(rec.body)}
 	if c.flags&hasStart != 0 {
 		c.start = r.position()
@@ -221,6 +226,7 @@ func parseChange(rec record) (change, error) {
 			}
 		}
 	}
+
 	if max(c.start.Index, c.compact.Index) > maxIndex {
 		return c, fmt.Errorf("change of group %d has an index out of range", rec.group)
 	}
@@ -238,6 +244,7 @@ func (e *entryBlock) check() error {
 	if e.first == 0 || e.count == 0 || e.first > maxIndex {
 		return fmt.Errorf("invalid range of %d entries starting at index %d", e.count, e.first)
 	}
+
 	rest := e.bytes
 	for i := range e.count {
 		_, after, err := nextEntry(rest)

@@ -34,13 +34,16 @@ func (l *Log) copyOldForward() bool {
 			from = s
 		}
 	}
+	// A copy never causes a rollover, so it must fit in the active segment.
 	if from == nil || !l.fitsLocked(2*from.live+commitSize) {
 		l.mu.Unlock()
 		return false
 	}
+
 	list := l.extentsInLocked(from, 0)
 	from.pins++
 	l.mu.Unlock()
+
 	err := l.copyForward(from, list, false)
 	l.unpin(from)
 	return err == nil
@@ -58,6 +61,8 @@ func (l *Log) copyTailsForward() {
 		l.mu.Unlock()
 		return
 	}
+
+	// The share of each group is limited so that all tails together leave a segment nearly empty.
 	limit := min(maxTailBytes, l.opt.SegmentBytes/nearlyEmptyDivisor/int64(len(l.mu.groups)+1))
 	tails := map[*segment][]groupExtent{}
 	for _, g := range l.groupsLocked() {
@@ -66,6 +71,7 @@ func (l *Log) copyTailsForward() {
 		}
 	}
 	l.mu.Unlock()
+
 	for _, s := range older { // only this goroutine recycles segments, so they need no pins
 		_ = l.copyForward(s, tails[s], false) // TakeDamage reports its error
 	}
@@ -107,6 +113,7 @@ func (l *Log) copyForward(from *segment, list []groupExtent, all bool) (damage e
 			damage = err
 			continue
 		}
+
 		l.mu.Lock()
 		if all || l.fitsLocked(int64(w.extent.span)+commitSize) {
 			l.copyForwardLocked(from, &w, entries)
@@ -122,14 +129,17 @@ func (l *Log) copyForwardLocked(from *segment, w *groupExtent, entries []Entry) 
 	if g == nil {
 		return
 	}
+
 	seg, e := g.index.at(max(w.extent.first, g.start.Index+1))
 	if seg != from || e.off != w.extent.off || e.first >= w.extent.end() {
 		return // compacted or replaced in the meantime
 	}
+
 	first, end := max(e.first, w.extent.first), min(e.end(), w.extent.end())
 	entries = entries[first-w.extent.first : end-w.extent.first]
 	b := entryBlock{first: first, term: e.term, count: uint32(len(entries)), list: entries}
 	c := change{flags: hasEntries, entries: b}
+
 	dst, p := l.allocInActiveLocked(recordSize(c.size()))
 	sealRecord(c.append(dst), p.seg.salt, p.off, kindCopied, c.flags, g.id)
 	l.mu.tail.hasRecords = true

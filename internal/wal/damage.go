@@ -39,6 +39,7 @@ func (l *Log) TakeDamage() error {
 	if d == nil {
 		return nil
 	}
+
 	if !l.mu.active.damaged() && !slices.ContainsFunc(l.mu.older, (*segment).damaged) {
 		l.mu.damage = nil
 	}
@@ -96,6 +97,7 @@ func (l *Log) CheckFiles() error {
 		sizes[i] = s.size
 	}
 	l.mu.Unlock()
+
 	files, err := l.fs.List()
 	if errors.Is(err, fs.ErrNotExist) {
 		return l.poison(fmt.Errorf("its directory was removed or unmounted: %w", err))
@@ -103,6 +105,7 @@ func (l *Log) CheckFiles() error {
 	if err != nil {
 		return nil //nolint:nilerr // a lack of file descriptors says nothing about the files
 	}
+
 	found := make(map[string]int64, len(files))
 	for _, f := range files {
 		found[f.Name] = f.Size
@@ -112,6 +115,8 @@ func (l *Log) CheckFiles() error {
 			l.markDamaged(s, size, errMissing)
 		}
 	}
+
+	// A rollover must not choose a spare whose file is gone.
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := &l.mu.pool
@@ -146,6 +151,7 @@ func (r *recovery) discardLost(g *group) error {
 	if damage == nil {
 		return nil
 	}
+
 	start := Position{Index: g.checkpoint, Term: r.opt.TermOf(g.state(), g.checkpoint)}
 	if lastLost > start.Index || start.Term == 0 {
 		return damage

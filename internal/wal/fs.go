@@ -75,6 +75,7 @@ func DirFS(dir string) (FS, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create WAL directory: %w", err)
 	}
+	// Without this sync, a power failure could lose a new directory with all its segments.
 	if err := dirFS(filepath.Dir(filepath.Clean(dir))).SyncDir(); err != nil {
 		return nil, fmt.Errorf("sync parent of WAL directory: %w", err)
 	}
@@ -94,11 +95,13 @@ func OptionsFor(dir string) Options {
 	if syscall.Statfs(dir, &fs) != nil || fs.Blocks == 0 {
 		return o
 	}
+
 	const minSize = 4 << 20
 	const tmpfsMagic = 0x01021994 // statfs(2)
 	if fs.Type == tmpfsMagic {
 		o.SegmentBytes = minSize
 	}
+
 	for o.SegmentBytes > minSize && uint64(o.SegmentBytes) >= fs.Blocks*uint64(fs.Bsize)/32 {
 		o.SegmentBytes /= 2
 	}
@@ -123,6 +126,7 @@ func (d dirFS) Lock() (io.Closer, error) {
 	if err == nil {
 		return f, nil
 	}
+
 	f.Close()
 	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return nil, fmt.Errorf("%s is in use by another process: stop it, or choose another data directory", string(d))
@@ -135,6 +139,7 @@ func (d dirFS) List() ([]FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var files []FileInfo
 	for _, e := range entries {
 		if !e.Type().IsRegular() {

@@ -126,7 +126,8 @@ func (g *group) check(c *change) error {
 	}
 	if c.flags&hasEntries != 0 {
 		if c.entries.first <= start || c.entries.first > last+1 {
-			return fmt.Errorf("entries of group %d starting at %d do not fit a log with entries %d to %d", g.id, c.entries.first, start+1, last)
+			return fmt.Errorf("entries of group %d starting at %d do not fit a log with entries %d to %d",
+				g.id, c.entries.first, start+1, last)
 		}
 		last = c.entries.last()
 	}
@@ -142,6 +143,7 @@ func (g *group) completeCompact(c *change) {
 	if c.flags&hasCompact == 0 {
 		return
 	}
+
 	start := g.start
 	if c.flags&hasStart != 0 {
 		start = c.start

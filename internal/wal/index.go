@@ -231,6 +231,7 @@ func (e *extent) slice(lo, hi id.Index) extent {
 func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 	end := b.last() + 1
 	i := sort.Search(len(x.runs), func(i int) bool { return x.runs[i].end() > b.first })
+
 	var left, middle, right run
 	nextRun, nextExtent := i, 0 // x.runs[nextRun].extents[nextExtent] is the next extent to examine
 	if i < len(x.runs) {
@@ -238,6 +239,7 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 		nextExtent = sort.Search(len(extents), func(j int) bool { return extents[j].end() > b.first })
 		left = run{seg: x.runs[i].seg, extents: extents[:nextExtent:nextExtent]}
 	}
+
 	// Remove the extents that overlap b, but keep their parts before and after it.
 	for nextRun < len(x.runs) && x.runs[nextRun].extents[nextExtent].first < end {
 		r := &x.runs[nextRun]
@@ -257,11 +259,13 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 			nextRun, nextExtent = nextRun+1, 0
 		}
 	}
+
 	// If the loop stopped within a run, the rest of that run goes to the right.
 	if nextRun < len(x.runs) && (nextExtent > 0 || nextRun == i) {
 		right = run{seg: x.runs[nextRun].seg, extents: append(right.extents, x.runs[nextRun].extents[nextExtent:]...)}
 		nextRun++
 	}
+
 	x.addLiveBytes(seg, bytes)
 	middle = run{seg: seg, extents: []extent{newExtent(b, off, bytes)}}
 	// If the preceding run is already in seg, extend it instead of adding a run.
@@ -269,6 +273,7 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 		x.runs[i-1].extents = append(x.runs[i-1].extents, middle.extents[0])
 		middle.extents = nil
 	}
+
 	replacement := slices.DeleteFunc([]run{left, middle, right}, func(r run) bool { return len(r.extents) == 0 })
 	x.runs = slices.Replace(x.runs, i, nextRun, replacement...)
 	x.sealed = true
@@ -284,6 +289,7 @@ func (x *entryIndex) between(lo, hi id.Index) (out []extent, complete bool) {
 			complete = false
 		}
 	}
+
 	for i := range x.runs {
 		for _, e := range x.runs[i].extents {
 			first, end := max(e.first, lo), min(e.end(), hi+1)
@@ -325,6 +331,7 @@ func (x *segmentIndex) replay(rec record, p location) error {
 	if err != nil {
 		return err
 	}
+
 	index := x.of(rec.group)
 	if c.flags&(hasDrop|hasStart) != 0 {
 		index.clear()
@@ -332,6 +339,7 @@ func (x *segmentIndex) replay(rec record, p location) error {
 	if c.flags&hasEntries == 0 {
 		return nil
 	}
+
 	if rec.kind == kindCopied {
 		index.relocate(&x.scratch, &c.entries, p.off, p.bytes)
 		return nil

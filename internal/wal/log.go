@@ -115,6 +115,7 @@ func (l *Log) Append(ops []Op) error {
 	if !l.hasSpaceLocked(ops) {
 		return ErrFull
 	}
+
 	l.mu.tail.batchRequested = true
 	for i := range ops {
 		l.appendOpLocked(&ops[i])
@@ -133,6 +134,7 @@ func (l *Log) appendOpLocked(op *Op) {
 		if c.flags == 0 {
 			return
 		}
+
 		g := l.groupForLocked(op.Group, &c)
 		if g == nil {
 			return
@@ -141,6 +143,7 @@ func (l *Log) appendOpLocked(op *Op) {
 			panic("wal: " + err.Error())
 		}
 		g.completeCompact(&c)
+
 		size := recordSize(c.size())
 		b, p := l.allocLocked(size, entries)
 		b = c.append(b)
@@ -254,6 +257,7 @@ func (l *Log) closeFiles() error {
 	}
 	l.mu.err = ErrClosed
 	l.mu.Unlock()
+
 	var errs []error
 	for _, s := range files {
 		errs = append(errs, s.file.Close())

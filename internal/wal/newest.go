@@ -41,6 +41,7 @@ func (l *Log) advanceMarker() error {
 	if !durable || next == l.marker {
 		return nil
 	}
+
 	switch err := l.writeMarker(next); {
 	case err == nil:
 		l.marker = next
@@ -52,6 +53,7 @@ func (l *Log) advanceMarker() error {
 
 func (l *Log) writeMarker(next marker) error {
 	err := l.fs.Rename(l.marker.name(), next.name())
+	// A new log has no marker to rename, and neither has a log of release 0.3.0.
 	if errors.Is(err, fs.ErrNotExist) {
 		var f File
 		if f, err = l.fs.Create(next.name()); err == nil {
@@ -73,6 +75,7 @@ func (r *recovery) loadMarker(files []FileInfo) {
 			r.marker = m
 		}
 	}
+
 	r.preallocated = r.marker.segmentBytes
 	if r.marker == (marker{}) { // release 0.3.0 writes none, and its disk may have been smaller
 		r.preallocated = min(r.opt.SegmentBytes, largest)
@@ -88,7 +91,10 @@ func (r *recovery) checkMarker() error {
 	if newest >= r.marker.segment {
 		return nil
 	}
-	return &DamageError{Path: r.fs.Path(segmentName(r.marker.segment)), Reason: "the file was in use, but is missing or has lost its summary"}
+	return &DamageError{
+		Path:   r.fs.Path(segmentName(r.marker.segment)),
+		Reason: "the file was in use, but is missing or has lost its summary",
+	}
 }
 
 // checkSize examines a segment in which sc has found no further record. It returns a *DamageError if the

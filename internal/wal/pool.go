@@ -61,6 +61,7 @@ func (l *Log) hasSpaceLocked(ops []Op) bool {
 	if !l.mu.pool.noSpace {
 		return true
 	}
+
 	var size int64
 	anyEntries := false
 	for i := range ops {
@@ -74,6 +75,7 @@ func (l *Log) hasSpaceLocked(ops []Op) bool {
 	if !anyEntries || l.fitsLocked(size+commitSize) {
 		return true
 	}
+
 	// The entries need further segments. Each loses space to its summary, and up to about one record at
 	// its end. Enough spares must be ready now, and those left over, together with the segments that
 	// are about to be freed, must still make up the reserve.
@@ -93,6 +95,7 @@ func (l *Log) Maintain() (did bool, err error) {
 	if err := l.advanceMarker(); err != nil {
 		return false, err
 	}
+
 	l.mu.Lock()
 	err = l.mu.err
 	p := &l.mu.pool
@@ -101,6 +104,7 @@ func (l *Log) Maintain() (did bool, err error) {
 	needsNewFile := len(p.spares)+len(p.retiring)+len(p.dead) <= l.opt.Reserve // recycling will not be enough: create a spare
 	dead := p.takeDead()
 	l.mu.Unlock()
+
 	switch {
 	case err != nil:
 		return false, err
@@ -115,6 +119,8 @@ func (l *Log) Maintain() (did bool, err error) {
 			return did, err
 		}
 	}
+
+	// No segment was created, recycled or removed. Empty the older ones, so that a rollover can free them.
 	if l.copyOldForward() {
 		return true, nil
 	}
@@ -143,6 +149,8 @@ func (p *pool) takeDead() *segment {
 func (l *Log) recycle(s *segment) error {
 	was := s.name()
 	l.renumber(s)
+
+	// The new number changes the salt, so the old records no longer parse and the file needs no zeros.
 	err := l.fs.Rename(was, s.name())
 	if err == nil {
 		err = l.write(s, encodeHeader(l.id, s.number), 0)
@@ -156,6 +164,7 @@ func (l *Log) recycle(s *segment) error {
 	if err != nil {
 		return l.poison(fmt.Errorf("recycle segment %s as %s: %w", l.fs.Path(was), s.name(), err))
 	}
+
 	l.addSpare(s)
 	return nil
 }
@@ -210,6 +219,7 @@ func (l *Log) makeSpare() (bool, error) {
 	if err == nil {
 		return true, nil
 	}
+
 	if !isNoSpace(err) {
 		return false, l.poison(fmt.Errorf("create segment: %w", err))
 	}
@@ -250,6 +260,7 @@ func (l *Log) fillStep() error {
 		}
 		l.newSpare, l.filled = &segment{file: f, size: l.opt.SegmentBytes}, 0
 	}
+
 	n := min(int64(len(zeros)), l.opt.SegmentBytes-l.filled)
 	if _, err := l.newSpare.file.WriteAt(zeros[:n], l.filled); err != nil {
 		return err
@@ -262,12 +273,15 @@ func (l *Log) fillStep() error {
 func (l *Log) finishSpare() error {
 	s := l.newSpare
 	l.renumber(s)
+
 	if _, err := s.file.WriteAt(encodeHeader(l.id, s.number), 0); err != nil {
 		return err
 	}
 	if err := s.file.Sync(); err != nil {
 		return err
 	}
+
+	// The file gets a segment's name only after that sync, so Open never finds a segment that is partly filled.
 	if err := l.fs.Rename(newSpareName, s.name()); err != nil {
 		return err
 	}
@@ -310,6 +324,7 @@ func (l *Log) rollToFree() bool {
 			damaged = damaged || s.damaged()
 		}
 	}
+
 	due := unneeded >= 2 || damaged
 	if !due || len(l.mu.pool.spares) == 0 {
 		return false
@@ -335,6 +350,7 @@ func (l *Log) Pinned(g id.Group, after id.Index) uint64 {
 	if !ok {
 		return 0
 	}
+
 	pinned := map[*segment]int64{} // copied entries can create several runs in one segment
 	for _, r := range state.index.runs[first:] {
 		// r locates consecutive entries in one segment. Only the first r can have earlier ones to skip.
@@ -347,6 +363,7 @@ func (l *Log) Pinned(g id.Group, after id.Index) uint64 {
 			pinned[r.seg] += int64(e.slice(max(e.first, after+1), e.end()).bytes)
 		}
 	}
+
 	var bytes uint64
 	for _, n := range pinned {
 		bytes += uint64(n)

@@ -45,6 +45,7 @@ func (l *Log) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 	if state == nil || keepBytes > math.MaxInt64 {
 		return 0
 	}
+
 	oldestKept, kept := l.mu.active, l.mu.active.end
 	for _, s := range slices.Backward(l.mu.older) {
 		if kept < max(int64(keepBytes), l.opt.SegmentBytes) {
@@ -52,6 +53,7 @@ func (l *Log) CompactableIndex(g id.Group, keepBytes uint64) id.Index {
 			kept += s.end
 		}
 	}
+
 	tooOld := state.index.lastIn(func(s *segment) bool { return s.number < oldestKept.number })
 	return max(state.index.compactableIndex(int64(keepBytes)), tooOld)
 }
@@ -67,6 +69,7 @@ func (l *Log) Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]Entry, er
 		if out, err = l.readExtent(g, at, hi, out); err != nil {
 			return nil, err
 		}
+
 		for i := before; i < len(out); i++ {
 			bytes += uint64(len(out[i].Data))
 			if bytes > maxBytes && i > 0 {
@@ -88,11 +91,13 @@ func (l *Log) readExtent(g id.Group, lo, hi id.Index, out []Entry) ([]Entry, err
 		l.mu.Unlock()
 		return nil, err
 	}
+
 	seg, found := l.mu.groups[g].index.at(lo)
 	e := *found // copied, because the index may change after Unlock
 	seg.pins++
 	l.mu.Unlock()
 	defer l.unpin(seg)
+
 	out, err := l.readSpan(out, seg, g, e.slice(lo, min(hi, e.end())))
 	if err != nil {
 		return nil, l.readFailed(g, lo, err)
@@ -142,6 +147,7 @@ func (l *Log) readSpan(out []Entry, seg *segment, g id.Group, e extent) ([]Entry
 	l.mu.Lock()
 	b := l.cachedLocked(seg, &e)
 	l.mu.Unlock()
+
 	var unreadable []int64
 	var err error
 	if b == nil {
@@ -151,6 +157,7 @@ func (l *Log) readSpan(out []Entry, seg *segment, g id.Group, e extent) ([]Entry
 	if len(unreadable) > 0 {
 		l.markDamaged(seg, unreadable[0], errUnreadable)
 	}
+
 	if err == nil {
 		out, err = l.collectSpan(out, b, seg, g, e)
 	}
@@ -168,6 +175,7 @@ func (l *Log) collectSpan(out []Entry, b []byte, seg *segment, g id.Group, e ext
 		if at == len(b) {
 			return nil, fmt.Errorf("entry %d of group %d is missing", next, g)
 		}
+
 		off := e.offset() + int64(at)
 		rec, size, err := parseRecord(b[at:], seg.salt, off)
 		if err != nil {
@@ -176,6 +184,7 @@ func (l *Log) collectSpan(out []Entry, b []byte, seg *segment, g id.Group, e ext
 			continue
 		}
 		at += size
+
 		if !rec.hasEntriesOf(g) {
 			continue
 		}
@@ -186,6 +195,7 @@ func (l *Log) collectSpan(out []Entry, b []byte, seg *segment, g id.Group, e ext
 		if c.entries.first > next || c.entries.last() < next || c.entries.term != e.term {
 			continue // same group, but other entries
 		}
+
 		if out, err = c.entries.collect(out, next, e.end()); err != nil {
 			return nil, err
 		}

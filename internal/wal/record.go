@@ -132,6 +132,7 @@ func parseRecord(b []byte, s salt, off int64) (record, int, error) {
 	if size > int64(len(b)) {
 		return record{}, 0, fmt.Errorf("truncated record: want %d bytes, have %d", size, len(b))
 	}
+
 	end := recordHeader + recordLength(b)
 	if crc32.Update(s.seed(off), castagnoli, b[4:end]) != binary.LittleEndian.Uint32(b) {
 		return record{}, 0, fmt.Errorf("checksum mismatch in a record of %d bytes", size)

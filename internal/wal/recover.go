@@ -33,12 +33,15 @@ import (
 func Open(fs FS, opt Options) (*Log, error) {
 	opt = opt.withDefaults()
 	if opt.SegmentBytes < minSegmentBytes || opt.SegmentBytes%recordAlign != 0 {
-		return nil, fmt.Errorf("invalid segment size of %d bytes: must be at least %d and a multiple of %d", opt.SegmentBytes, minSegmentBytes, recordAlign)
+		return nil, fmt.Errorf("invalid segment size of %d bytes: must be at least %d and a multiple of %d",
+			opt.SegmentBytes, minSegmentBytes, recordAlign)
 	}
+
 	lock, err := fs.Lock()
 	if err != nil {
 		return nil, err
 	}
+
 	l := &Log{fs: fs, opt: opt, lock: lock, id: opt.ID}
 	l.mu.groups = make(map[id.Group]*group)
 	r := recovery{Log: l}
@@ -88,6 +91,8 @@ func (r *recovery) run() error {
 	if err := r.checkMarker(); err != nil {
 		return err
 	}
+
+	// Rebuild the groups. A new log has none, and numbers its batches after SkipBatches.
 	r.start = r.opt.SkipBatches
 	seq := r.start + 1
 	if r.newest != nil {
@@ -99,6 +104,7 @@ func (r *recovery) run() error {
 		}
 		r.start = seq - 2 // the last complete batch; replay skips one number for a torn batch
 	}
+
 	for _, g := range r.groupsLocked() {
 		if err := r.discardLost(g); err != nil {
 			return err
@@ -106,6 +112,7 @@ func (r *recovery) run() error {
 	}
 	r.markUnreadable(segments)
 	r.mu.tail.lastNonEmpty, r.mu.tail.lastDurableData = r.start, r.start
+
 	if err := r.collectSpares(); err != nil {
 		return err
 	}
@@ -122,19 +129,23 @@ func (r *recovery) openSegments() ([]*segment, error) {
 		return nil, fmt.Errorf("list WAL directory: %w", err)
 	}
 	r.loadMarker(files)
+
 	for _, f := range files {
 		if f.Name == newSpareName {
 			if err := r.fs.Remove(f.Name); err != nil {
 				return nil, fmt.Errorf("remove an unfinished segment: %w", err)
 			}
 		}
+
 		number, ok := parseName(f.Name)
 		if !ok {
 			if strings.HasSuffix(f.Name, SegmentSuffix) {
-				return nil, fmt.Errorf("%s is not a valid segment name: move the file elsewhere if it does not belong to the WAL", r.fs.Path(f.Name))
+				return nil, fmt.Errorf("%s is not a valid segment name: move the file elsewhere if it does not belong to the WAL",
+					r.fs.Path(f.Name))
 			}
 			continue
 		}
+
 		file, err := r.fs.Open(f.Name)
 		if err != nil {
 			return nil, fmt.Errorf("open segment: %w", err)
@@ -169,9 +180,11 @@ func (r *recovery) readHeaders() (own []*segment, _ error) {
 			own = append(own, s)
 		}
 	}
+
 	if first == nil && len(own) > 0 { // without the ID, no record can be verified
 		return nil, own[0].damage
 	}
+
 	for _, s := range r.unused {
 		s.salt = newSalt(r.id, s.number)
 		r.mu.pool.next = max(r.mu.pool.next, s.number+1)
@@ -231,6 +244,7 @@ func (r *recovery) checkMissingSummary(sc *scanner, below []*segment, reason err
 			return nil
 		}
 	}
+
 	at := sc.off
 	// The summary is in the segment's first batch. Look for proof that this batch was durable.
 	_, found := sc.findCommit(func(m commitMark) bool { return m.durable >= m.first })
@@ -255,12 +269,14 @@ func (r *recovery) loadGroups() error {
 		s, local := r.loadOlder(want)
 		locals[want.number], segments[want.number] = local, s
 	}
+
 	for i := range r.summary.groups {
 		c := &r.summary.groups[i]
 		g := &group{
 			id: c.state.Group, hard: c.state.Hard, start: c.state.Start, last: c.state.Last,
 			checkpoint: c.state.Checkpoint, meta: c.state.Meta,
 		}
+
 		for _, want := range c.runs {
 			local := locals[want.segment]
 			if local == nil {
@@ -276,6 +292,7 @@ func (r *recovery) loadGroups() error {
 			}
 			g.index.runs = append(g.index.runs, run{seg: s, extents: extents})
 		}
+
 		g.index.sealed = true
 		r.mu.groups[g.id] = g
 	}
@@ -301,6 +318,7 @@ func (r *recovery) loadOlder(want segmentEnd) (*segment, *segmentIndex) {
 	if s.end = want.end; s.end > s.size {
 		r.markDamaged(s, s.size, errMissing)
 	}
+
 	sc := r.scan(s, min(s.end, s.size))
 	defer r.releaseScanner(sc)
 	for sc.off < sc.limit {
@@ -325,6 +343,7 @@ func (r *recovery) replay() (uint64, error) {
 	seq := r.summary.ready.first
 	var ends []int64 // end offsets of the batches, starting with ready.first
 	var durable uint64
+
 	for {
 		rec, p, err := sc.next()
 		if err == nil {
@@ -346,16 +365,22 @@ func (r *recovery) replay() (uint64, error) {
 			}
 			break
 		}
+
 		if rec.kind == kindCommit {
 			m, err := parseCommit(rec.body)
 			if err != nil || m.seq != seq || m.durable >= seq {
-				return 0, &DamageError{Path: r.fs.Path(s.name()), Offset: p.off, Reason: fmt.Sprintf("batch %d follows batch %d", m.seq, seq-1)}
+				return 0, &DamageError{
+					Path:   r.fs.Path(s.name()),
+					Offset: p.off,
+					Reason: fmt.Sprintf("batch %d follows batch %d", m.seq, seq-1),
+				}
 			}
 			ends = append(ends, sc.off)
 			durable = max(durable, m.durable)
 			seq++
 		}
 	}
+
 	if first := r.summary.ready.first; durable >= first {
 		r.durableEnd = ends[durable-first]
 	}
@@ -372,6 +397,7 @@ func (r *recovery) replayRecord(rec record, p location) error {
 	default:
 		return fmt.Errorf("record of kind %d after the summary", rec.kind)
 	}
+
 	c, err := parseChange(rec)
 	if err != nil {
 		return err
@@ -385,6 +411,7 @@ func (r *recovery) replayRecord(rec record, p location) error {
 		g.index.relocate(p.seg, e, p.off, p.bytes)
 		return nil
 	}
+
 	if g == nil {
 		return nil
 	}
@@ -401,6 +428,7 @@ func (r *recovery) checkTorn(sc *scanner, bad uint64, reason error) error {
 	if err := r.checkSize(sc); err != nil {
 		return err
 	}
+
 	at := sc.off
 	proof, found := sc.findCommit(func(m commitMark) bool { return m.durable >= bad })
 	if sc.err != nil {
@@ -425,9 +453,11 @@ func (r *recovery) collectSpares() error {
 		rand.Read(b[:])
 		r.id = binary.LittleEndian.Uint64(b[:])
 	}
+
 	rest := r.unused
 	r.unused = nil
 	for i, s := range rest {
+		// If this process crashes too, the next Open may find no summary in the newest segment, and then needs s.
 		if r.newest != nil && s.number < r.newest.number && r.durableEnd == 0 {
 			r.mu.pool.retiring = append(r.mu.pool.retiring, s)
 			continue
@@ -441,6 +471,8 @@ func (r *recovery) collectSpares() error {
 			return err
 		}
 	}
+
+	// startFreshSegment needs one spare.
 	for len(r.mu.pool.spares) == 0 {
 		if dead := r.mu.pool.takeDead(); dead != nil { // its disk space may be all that is available
 			if err := r.remove(dead); err != nil {
@@ -467,18 +499,22 @@ func (r *recovery) startFreshSegment(seq uint64) error {
 	old := r.newest
 	r.startLocked(next)
 	r.mu.pool.retireSeq = seq
+
 	if old != nil {
 		after := r.durableEnd
+		// Copy a nearly empty segment completely, so that repeated restarts do not each leave a segment behind.
 		if old.live <= r.opt.SegmentBytes/nearlyEmptyDivisor {
 			after = 0
 		}
 		if err := r.copyForward(old, r.extentsInLocked(old, after), true); err != nil {
 			return err
 		}
+		// The new summary must not list bytes that a power failure could still lose.
 		old.end = max(r.durableEnd, headerBytes)
 		r.retireLocked(old)
 		r.newest = nil
 	}
+
 	r.summarizeLocked()
 	return nil
 }

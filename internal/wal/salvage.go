@@ -16,16 +16,19 @@ import (
 func Salvage(fs FS, g id.Group, after id.Index) (entries []Entry, err error) {
 	r := recovery{Log: &Log{fs: fs, lock: io.NopCloser(nil)}}
 	defer func() { err = errors.Join(err, r.closeFiles()) }()
+
 	segments, err := r.openSegments()
 	if err != nil && !errors.As(err, new(*DamageError)) {
 		return nil, err
 	}
+
 	found := map[id.Index]Entry{}
 	for _, s := range segments {
 		if err := salvageSegment(found, s, g, after); err != nil {
 			return nil, err
 		}
 	}
+
 	// Terms never decrease within a log, so a lower one marks an entry that was truncated.
 	var term id.Term
 	for _, index := range slices.Sorted(maps.Keys(found)) {
@@ -45,9 +48,12 @@ func salvageSegment(found map[id.Index]Entry, s *segment, g id.Group, after id.I
 			sc.off, more = sc.findCommit(func(commitMark) bool { return true })
 			continue
 		}
+
 		if !rec.hasEntriesOf(g) {
 			continue
 		}
+
+		// The entries alias the body, and the scanner reuses its buffer.
 		rec.body = bytes.Clone(rec.body)
 		c, err := parseChange(rec)
 		if err != nil {

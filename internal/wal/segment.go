@@ -151,10 +151,12 @@ func (s *scanner) next() (record, location, error) {
 	if err != nil {
 		return record{}, location{}, s.cause(err, recordHeader)
 	}
+
 	rec, n, err := parseRecord(s.window(size), s.seg.salt, s.off)
 	if err != nil {
 		return record{}, location{}, s.cause(err, size)
 	}
+
 	p := location{seg: s.seg, off: s.off, bytes: int64(n)}
 	s.off += int64(n)
 	return rec, p, nil
@@ -178,6 +180,7 @@ func (s *scanner) findCommit(proves func(commitMark) bool) (int64, bool) {
 	for s.off%recordAlign != 0 {
 		s.off++
 	}
+
 	for s.off+commitSize <= s.limit {
 		b := s.window(scanBytes)
 		if s.err != nil {
@@ -195,6 +198,8 @@ func (s *scanner) findCommit(proves func(commitMark) bool) (int64, bool) {
 				return s.off + int64(at), true
 			}
 		}
+
+		// Windows overlap, so that a mark that crosses the end of one is found in the next.
 		s.off += int64(len(b)-commitSize)/recordAlign*recordAlign + recordAlign
 	}
 	return 0, false

@@ -72,6 +72,7 @@ func parseSegments(body []byte) ([]segmentEnd, error) {
 	if len(body)%16 != 0 {
 		return nil, fmt.Errorf("segment list has the wrong length %d", len(body))
 	}
+
 	r := reader{unpack.From(body)}
 	list := make([]segmentEnd, len(body)/16)
 	for i := range list {
@@ -114,9 +115,11 @@ func parseGroup(group id.Group, body []byte) (groupSummary, error) {
 	if max(c.state.Start.Index, c.state.Last.Index) > maxIndex {
 		return c, fmt.Errorf("summary of group %d has an index out of range", group)
 	}
+	// Check n against the length of the record before allocating n runs.
 	if r.Err() != nil || uint64(n)*24 > uint64(len(r.Rest())) {
 		return c, fmt.Errorf("summary of group %d is too short for %d runs", group, n)
 	}
+
 	c.runs = make([]runRange, n)
 	next := c.state.Start.Index + 1
 	for i := range c.runs {
@@ -130,6 +133,7 @@ func parseGroup(group id.Group, body []byte) (groupSummary, error) {
 	if next != c.state.Last.Index+1 {
 		return c, fmt.Errorf("summary of group %d ends at entry %d, not at %d", group, next-1, c.state.Last.Index)
 	}
+
 	if len(r.Rest()) > MaxMeta {
 		return c, fmt.Errorf("metadata of group %d has %d bytes, the limit is %d", group, len(r.Rest()), MaxMeta)
 	}
@@ -199,6 +203,7 @@ func (s *summary) addRecord(rec record, p location) (err error) {
 	case kindGroup:
 		var g groupSummary
 		g, err = parseGroup(rec.group, rec.body)
+		// Meta aliases the buffer that the scanner reuses.
 		g.state.Meta = slices.Clone(g.state.Meta)
 		s.groups = append(s.groups, g)
 	case kindReady:

@@ -71,6 +71,7 @@ func (l *Log) allocInActiveLocked(size int) ([]byte, location) {
 		s = &slab{seg: a, off: a.end, buf: make([]byte, 0, max(min(slabBytes, int(l.opt.SegmentBytes)), size))}
 		t.slabs = append(t.slabs, s)
 	}
+
 	n := len(s.buf)
 	s.buf = s.buf[:n+size]
 	p := location{seg: a, off: a.end, bytes: int64(size), slabStart: s.off}
@@ -84,6 +85,7 @@ func (l *Log) commitLocked() {
 	b, p := l.allocInActiveLocked(commitSize)
 	b = appendCommit(b, commitMark{seq: t.seq, durable: t.durable, first: t.first})
 	sealRecord(b, p.seg.salt, p.off, kindCommit, 0, 0)
+
 	if t.hasRecords {
 		t.lastNonEmpty = t.seq
 	}
@@ -112,6 +114,7 @@ func (l *Log) rollLocked() {
 	if l.mu.tail.hasRecords {
 		l.commitLocked()
 	}
+
 	next := l.mu.pool.spares[0]
 	l.mu.pool.spares = l.mu.pool.spares[1:]
 	l.retireLocked(l.mu.active)
@@ -151,11 +154,13 @@ func (l *Log) summarizeLocked() {
 	}
 	b, p := l.allocInActiveLocked(recordSize(segmentsSize(len(list))))
 	sealRecord(appendSegments(b, list), a.salt, p.off, kindSegments, 0, 0)
+
 	groups := l.groupsLocked()
 	for _, g := range groups {
 		b, p = l.allocInActiveLocked(recordSize(groupSize(len(g.index.runs), g.meta)))
 		sealRecord(appendGroup(b, g), a.salt, p.off, kindGroup, 0, g.id)
 	}
+
 	b, p = l.allocInActiveLocked(recordSize(readyBody))
 	b = appendReady(b, readyMark{first: t.first, groups: uint64(len(groups))})
 	sealRecord(b, a.salt, p.off, kindReady, 0, 0)
@@ -181,13 +186,17 @@ func (l *Log) Flush() error {
 		l.mu.Unlock()
 		return err
 	}
+
 	t := &l.mu.tail
 	if t.hasRecords || t.batchRequested {
+		// The empty batches of an idle log also fill the segment, and no Append would roll it over.
 		if !t.hasRecords && !l.fitsLocked(commitSize) && l.mayRollLocked(false) {
 			l.rollLocked()
 		}
 		l.commitLocked()
 	}
+
+	// The bytes in a slab never change, so they can be written after the lock is released.
 	var work []chunk
 	for _, s := range t.slabs {
 		if s.written < len(s.buf) {
@@ -210,6 +219,7 @@ func (l *Log) Flush() error {
 			return err
 		}
 	}
+
 	l.mu.Lock()
 	t.written = seq
 	l.mu.Unlock()
@@ -240,14 +250,18 @@ func (l *Log) Sync() error {
 	if err != nil || dirty == nil {
 		return err
 	}
+
 	if err := l.syncSegment(dirty); err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.mu.tail
 	t.durable, t.lastDurableData = seq, min(seq, t.lastNonEmpty)
 	t.trim(l.opt.CacheBytes)
+
+	// Once the summary that omits the retiring segments is durable, recovery no longer looks for them.
 	if p := &l.mu.pool; len(p.retiring) > 0 && p.retireSeq <= t.durable {
 		p.dead = append(p.dead, p.retiring...)
 		p.retiring = nil
@@ -262,6 +276,7 @@ func (l *Log) syncSegment(s *segment) error {
 	if err != nil && !isNoSpace(err) {
 		return l.poison(fmt.Errorf("sync %s: %w", l.fs.Path(s.name()), err))
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, b := range l.mu.tail.slabs {
@@ -273,6 +288,7 @@ func (l *Log) syncSegment(s *segment) error {
 			b.synced = b.written
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("sync %s: %w: %w", l.fs.Path(s.name()), ErrFull, err)
 	}
@@ -286,6 +302,7 @@ func (t *tail) trim(keep int) {
 	for _, s := range t.slabs {
 		held += cap(s.buf)
 	}
+
 	drop := 0
 	for drop < len(t.slabs)-1 && held > keep && t.slabs[drop].synced == len(t.slabs[drop].buf) {
 		held -= cap(t.slabs[drop].buf)

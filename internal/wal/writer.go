@@ -81,6 +81,7 @@ func NewWriter(log *Log, cfg WriterConfig) *Writer {
 // entries after the Full callback.
 func (w *Writer) Append(seq uint64, ops []Op) {
 	w.mu.Lock()
+	// An Append must not overtake a queued one, even if it needs no space: Done covers all earlier numbers.
 	if len(w.mu.waiting) > 0 || errors.Is(w.log.Append(ops), ErrFull) {
 		w.mu.waiting = append(w.mu.waiting, queuedAppend{seq: seq, ops: ops})
 	} else {
@@ -100,6 +101,7 @@ func (w *Writer) Run(ctx context.Context) error {
 		defer stop()
 		maintained <- w.maintain(ctx)
 	}()
+
 	err := w.write(ctx)
 	stop()
 	if other := <-maintained; err == nil {
@@ -119,10 +121,12 @@ func (w *Writer) write(ctx context.Context) error {
 		case <-w.work:
 		case <-retry.C:
 			retry.Reset(loop.UntilTick(ctx, retryInterval))
+			// The timer only retries a full disk. Otherwise, w.work announces everything that is to be written.
 			if !w.full {
 				continue
 			}
 		}
+
 		if err := w.syncBatch(); err != nil {
 			return err
 		}
@@ -136,6 +140,7 @@ func (w *Writer) write(ctx context.Context) error {
 
 // syncBatch writes and syncs everything appended so far.
 func (w *Writer) syncBatch() error {
+	// Take seq before the Flush: an Append that arrives later may not be in this batch.
 	seq := w.admit()
 	err := w.log.Flush()
 	if err == nil {
@@ -144,6 +149,7 @@ func (w *Writer) syncBatch() error {
 	if w.stuck = errors.Is(err, ErrFull); w.stuck {
 		return nil
 	}
+
 	if err == nil && seq > w.done {
 		w.done = seq
 		w.cfg.Done(seq)
@@ -174,6 +180,7 @@ func (w *Writer) reportFull() {
 	if full == w.full {
 		return
 	}
+
 	w.full = full
 	if full {
 		w.cfg.Log.Error("disk full: WAL is rejecting new entries")
@@ -192,6 +199,7 @@ func (w *Writer) maintain(ctx context.Context) error {
 	defer retry.Stop()
 	refresh := time.NewTicker(refreshInterval)
 	defer refresh.Stop()
+
 	for {
 		if err := w.log.CheckFiles(); err != nil {
 			return err
@@ -206,6 +214,7 @@ func (w *Writer) maintain(ctx context.Context) error {
 			}
 		}
 		w.work.Wake() // Maintain may have appended records or found the disk full
+
 		select {
 		case <-ctx.Done():
 			return nil

@@ -213,17 +213,22 @@ func (d *Disk) LastWrite() (name string, end int64) {
 func (d *Disk) Clone(seed uint64) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	c := NewDisk(seed)
 	copies := make(map[*inode]*inode)
 	clone := func(f *inode) *inode {
 		if f != nil && copies[f] == nil {
 			copies[f] = &inode{
-				visible: slices.Clone(f.visible), durable: slices.Clone(f.durable), writes: slices.Clone(f.writes), data: slices.Clone(f.data),
-				bad: slices.Clone(f.bad),
+				visible: slices.Clone(f.visible),
+				durable: slices.Clone(f.durable),
+				writes:  slices.Clone(f.writes),
+				data:    slices.Clone(f.data),
+				bad:     slices.Clone(f.bad),
 			}
 		}
 		return copies[f]
 	}
+
 	for name, f := range d.files {
 		c.files[name] = clone(f)
 	}
@@ -249,6 +254,7 @@ func (d *Disk) loseLocked() {
 	mode := d.random.IntN(4) // 0: keep nothing, 1: keep everything, otherwise: keep a random subset
 	keep := func() bool { return mode == 1 || mode > 1 && d.random.IntN(2) == 0 }
 	inOrder := d.random.IntN(2) == 0 // a journal loses only the latest directory changes
+
 	for _, n := range d.names {
 		if keep() {
 			n.apply(d.durable)
@@ -258,6 +264,8 @@ func (d *Disk) loseLocked() {
 	}
 	d.names = nil
 	d.files = maps.Clone(d.durable)
+
+	// The order is fixed, so that a seed always loses the same sectors.
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		d.files[name].lose(keep)
 	}
@@ -461,6 +469,7 @@ func (h *handle) ReadAt(b []byte, off int64) (int, error) {
 	if h.file.hasBad(off, off+int64(len(b))) {
 		return 0, fmt.Errorf("read %s: %w", h.name, syscall.EIO)
 	}
+
 	n := copy(b, h.file.visible[off:])
 	if n < len(b) {
 		return n, io.EOF
@@ -482,6 +491,7 @@ func (h *handle) WriteAt(b []byte, off int64) (int, error) {
 	if !h.file.overwriteBad(off, off+int64(len(b))) {
 		return 0, fmt.Errorf("write %s: %w", h.name, syscall.EIO)
 	}
+
 	var err error
 	if !d.survivesOpLocked() {
 		b, err = d.tornLocked(b, off), ErrDead
@@ -489,6 +499,7 @@ func (h *handle) WriteAt(b []byte, off int64) (int, error) {
 		err = fmt.Errorf("write %s: %w", h.name, syscall.ENOSPC)
 		b = b[:max(0, min(int64(len(b)), int64(len(h.file.visible))-off))]
 	}
+
 	h.file.write(b, off)
 	d.lastWritten, d.lastEnd = h.file, off+int64(len(b))
 	return len(b), err
@@ -524,6 +535,7 @@ func (h *handle) Sync() error {
 		h.file.clearWrites() // the writes stay visible until a power failure, but never become durable
 		return fmt.Errorf("sync %s: %w", h.name, syscall.EIO)
 	}
+
 	f := h.file
 	f.drainWrites(func(off int64, data []byte) {
 		f.durable = extend(f.durable, off+int64(len(data)))

@@ -37,6 +37,7 @@ func (l *MemoryLog) Do(ops []wal.Op) {
 			delete(l.groups, op.Group)
 			continue
 		}
+
 		if op.Start != nil {
 			g.state.Start, g.state.Last, g.entries = *op.Start, *op.Start, nil
 		}
@@ -52,6 +53,7 @@ func (l *MemoryLog) Do(ops []wal.Op) {
 			last := g.entries[len(g.entries)-1]
 			g.state.Last = wal.Position{Index: last.Index, Term: last.Term}
 		}
+
 		g.state.Checkpoint = max(g.state.Checkpoint, op.Checkpoint)
 		if n := int(op.Compact) - int(g.state.Start.Index); n > 0 {
 			g.state.Start = wal.Position{Index: op.Compact, Term: g.entries[n-1].Term}
@@ -79,6 +81,7 @@ func (l *MemoryLog) Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]wal
 	if m == nil || hi > m.state.Last.Index+1 {
 		return nil, fmt.Errorf("no entries %d to %d", lo, hi)
 	}
+
 	list := m.entries[lo-m.state.Start.Index-1 : hi-m.state.Start.Index-1]
 	bytes := uint64(0)
 	for i := range list {

@@ -18,6 +18,7 @@ func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 		if _, err := fs.Lock(); err == nil {
 			t.Error("the directory was locked twice")
 		}
+
 		if err := lock.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -28,6 +29,7 @@ func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 			t.Fatal(err)
 		}
 	})
+
 	t.Run("names", func(t *testing.T) {
 		fs := open(t)
 		for _, name := range []string{"b", "a"} {
@@ -39,6 +41,7 @@ func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 		if _, err := fs.Open("c"); err == nil {
 			t.Error("Open succeeded for a missing file")
 		}
+
 		held := create(t, fs, "c", "c")
 		if err := fs.Rename("c", "b"); err != nil {
 			t.Fatal(err)
@@ -46,12 +49,14 @@ func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 		if _, err := held.WriteAt([]byte("C"), 0); err != nil {
 			t.Errorf("write to a renamed file: %v", err)
 		}
+
 		if err := fs.Remove("a"); err != nil {
 			t.Fatal(err)
 		}
 		if err := fs.SyncDir(); err != nil {
 			t.Fatal(err)
 		}
+
 		if got := list(t, fs); len(got) != 1 || got[0] != (wal.FileInfo{Name: "b", Size: 1}) {
 			t.Errorf("got files %v, want b of 1 byte", got)
 		}
@@ -59,6 +64,7 @@ func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 			t.Errorf("b holds %q, want %q", got, "C")
 		}
 	})
+
 	t.Run("content", func(t *testing.T) {
 		fs := open(t)
 		f := create(t, fs, "a", "abc")
@@ -68,6 +74,7 @@ func RunFS(t *testing.T, open func(t *testing.T) wal.FS) {
 		if err := f.Sync(); err != nil {
 			t.Fatal(err)
 		}
+
 		if got := content(t, fs, "a", 8); !bytes.Equal(got, []byte("abc\x00\x00xyz")) {
 			t.Errorf("got %q", got)
 		}
