@@ -38,6 +38,7 @@ func Add(ctx context.Context, c *client.Client, o Options, out, log io.Writer) e
 	if err != nil {
 		return fmt.Errorf("list hosts: %w", err)
 	}
+
 	cfg, err := newConfig(o, status)
 	if err != nil {
 		return err
@@ -49,10 +50,14 @@ func Add(ctx context.Context, c *client.Client, o Options, out, log io.Writer) e
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
+
+	// Render before the first change: a failure afterwards would leave the account with a password that was never
+	// printed.
 	text, err := cfg.render()
 	if err != nil {
 		return fmt.Errorf("generate configuration: %w", err)
 	}
+
 	if err := cfg.apply(ctx, c, exists); err != nil {
 		return err
 	}
@@ -146,6 +151,7 @@ func (cfg config) checkAccount(ctx context.Context, c *client.Client, users *cli
 	if len(found) == 0 {
 		return false, nil
 	}
+
 	grants, err := c.Query(ctx, "SHOW GRANTS")
 	if err != nil {
 		return true, fmt.Errorf("list grants: %w", err)
@@ -156,8 +162,10 @@ func (cfg config) checkAccount(ctx context.Context, c *client.Client, users *cli
 	user := found[0]
 	hasOtherRight := user["sysinfo"] == "1" || user["createdb"] == "1" || user["importusers"] == "1"
 	if hasOtherGrant || hasOtherRight {
-		return true, fmt.Errorf("account %s exists with rights other than INSERT on database %s: choose another name", cfg.Account, cfg.Database)
+		return true, fmt.Errorf("account %s exists with rights other than INSERT on database %s: choose another name",
+			cfg.Account, cfg.Database)
 	}
+
 	senders, err := c.Query(ctx, "SHOW SENDERS")
 	if err != nil {
 		return true, fmt.Errorf("list senders: %w", err)
@@ -246,7 +254,8 @@ func (cfg config) advise(log io.Writer, accountExisted bool) {
 		fmt.Fprintln(log, "Warning: the password and the rows will be sent unencrypted. See tnode help data/collectors#switch-to-tls.")
 	}
 	if cfg.Program == "mqtt" && cfg.MQTT.TimeKey == "" {
-		fmt.Fprintln(log, "Warning: without JSON and --time-key, a message that waits at the broker is stored with the time of its late delivery.")
+		fmt.Fprintln(log,
+			"Warning: without JSON and --time-key, a message that waits at the broker is stored with the time of its late delivery.")
 	}
 	if cfg.Program == "mqtt" {
 		fmt.Fprintln(log, restartAdvice(""))

@@ -55,11 +55,15 @@ func (h Host) checkArbitrator(ctx context.Context, enrolKey peer.Secret) []Findi
 	c := h.Config
 	if c.Arbitrator == "" {
 		if h.PID == 0 && len(otherHosts(c)) == 1 { // a running host raises NO_FAILOVER itself
-			return []Finding{critical("arbitrator", "install tarbitrator on a third machine: tnode init --arbitrator HOST ... on both hosts",
+			return []Finding{critical("arbitrator",
+				"install tarbitrator on a third machine: tnode init --arbitrator HOST ... on both hosts",
 				"none is configured: if one of the two hosts fails, the other stops serving")}
 		}
 		return nil
 	}
+
+	// An arbitrator on the machine of a data host fails together with that host, and the other host is then no
+	// majority.
 	at := lookupFirst(ctx, hostOf(c.Arbitrator))
 	if OnThisMachine(ctx, c.Arbitrator) || at.IsLoopback() && OnThisMachine(ctx, c.EndPoint()) {
 		return []Finding{SharedMachine(c.EndPoint())}
@@ -69,13 +73,15 @@ func (h Host) checkArbitrator(ctx context.Context, enrolKey peer.Secret) []Findi
 			return []Finding{SharedMachine(endPoint)}
 		}
 	}
+
 	took, err := roundTrip(ctx, c.Arbitrator)
 	if err != nil {
 		return []Finding{unreachable("arbitrator", c.Arbitrator, "tarbitrator", err)}
 	}
 	if took > farArbitrator {
 		return []Finding{critical("arbitrator", "move the arbitrator closer: tnode help operate/arbitrator",
-			"a round trip to %s takes %v, but elections wait only %v for its vote", c.Arbitrator, took.Round(time.Millisecond), farArbitrator)}
+			"a round trip to %s takes %v, but elections wait only %v for its vote",
+			c.Arbitrator, took.Round(time.Millisecond), farArbitrator)}
 	}
 	return []Finding{h.probeArbitrator(ctx, enrolKey, took)}
 }
@@ -90,10 +96,12 @@ func (h Host) probeArbitrator(ctx context.Context, enrolKey peer.Secret, took ti
 	}
 	request := map[string]string{"end_point": h.Config.EndPoint(), "cluster": fmt.Sprint(uint64(h.Cluster))}
 	err := call(ctx, at, enrolKey, peer.CallLookup, request, &answer)
+
 	bootstraps := h.Config.FirstEp == h.Config.EndPoint()
 	if answer.ServesOther && (h.Cluster != 0 || bootstraps) { // a host that has yet to join does not know its cluster
 		err = peer.ErrOtherCluster
 	}
+
 	switch description, action, rejected := peer.ExplainRejection(err); {
 	case rejected:
 		return Finding{"keys", h.keyLevel(), "the arbitrator at " + at + " " + description, action}

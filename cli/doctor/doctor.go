@@ -202,7 +202,8 @@ func checkOpenFiles(pid int) Finding {
 		return warning("files", "", "cannot read the open file limit: %v", err)
 	}
 	if limits.OpenFiles < minOpenFiles-1 { // a Go program raises its soft limit to one below the hard limit
-		return critical("files", "set LimitNOFILE=65536 in the service unit, or raise ulimit -n", "the open file limit is %d, but tnode needs %d", limits.OpenFiles, minOpenFiles)
+		return critical("files", "set LimitNOFILE=65536 in the service unit, or raise ulimit -n",
+			"the open file limit is %d, but tnode needs %d", limits.OpenFiles, minOpenFiles)
 	}
 	return okFinding("files", "the open file limit is %d", limits.OpenFiles)
 }
@@ -217,15 +218,19 @@ const (
 // CheckDisk checks that the disk of the data directory dir is mounted, is not volatile and has
 // minFree bytes free, and measures its fsync latency.
 func CheckDisk(dir string, minFree uint64) []Finding {
+	// An unmounted disk leaves an empty mount point. The checks below would then measure the disk that holds the
+	// mount point.
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || isEmptyDir(dir) {
 		if at := mounts.Missing(dir); at != "" {
 			return []Finding{critical("disk", "mount "+at, "%s is empty, and %s is listed in /etc/fstab but is not mounted", dir, at)}
 		}
 	}
+
 	existing := dir
 	for _, err := os.Stat(existing); errors.Is(err, fs.ErrNotExist) && existing != filepath.Dir(existing); _, err = os.Stat(existing) {
 		existing = filepath.Dir(existing) // the first start creates the missing directories
 	}
+
 	var list []Finding
 	switch storage := mounts.StorageOf(dir); storage {
 	case mounts.Durable:
@@ -234,24 +239,30 @@ func CheckDisk(dir string, minFree uint64) []Finding {
 	default:
 		list = append(list, critical("disk", mounts.VolatileAction, "%s is %v", dir, storage))
 	}
+
 	var stat unix.Statfs_t
 	if err := unix.Statfs(existing, &stat); err != nil {
 		return []Finding{critical("disk", "", "cannot read the disk usage of %s: %v", existing, err)}
 	}
 	free := stat.Bavail * uint64(stat.Bsize) //nolint:gosec // a size is not negative
 	if free < minFree {
-		list = append(list, critical("disk", "free disk space, or configure another directory", "%s has %d MiB free, but needs %d MiB", dir, free>>20, minFree>>20))
+		list = append(list, critical("disk", "free disk space, or configure another directory",
+			"%s has %d MiB free, but needs %d MiB", dir, free>>20, minFree>>20))
 	}
+
 	took, err := syncTime(existing)
 	switch {
 	case err != nil:
-		list = append(list, critical("disk", "check the owner of the directory and the kernel log (dmesg)", "%s is not writable: %v", existing, err))
+		list = append(list, critical("disk", "check the owner of the directory and the kernel log (dmesg)",
+			"%s is not writable: %v", existing, err))
 	case took > slowSync:
 		list = append(list, warning("disk", "use a disk with a power-loss-protected cache to speed up all writes",
 			"fsync in %s takes %v, and every write waits for it", existing, took.Round(time.Millisecond)))
 	}
+
 	if len(list) == 0 {
-		list = append(list, okFinding("disk", "%s has %.1f GiB free, and fsync takes %v", dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
+		list = append(list, okFinding("disk", "%s has %.1f GiB free, and fsync takes %v",
+			dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
 	}
 	return list
 }

@@ -28,7 +28,8 @@ func (l LostCluster) Check(ctx context.Context, config conf.Config) error {
 			continue
 		}
 		if a.Cluster == l.ID {
-			return fmt.Errorf("%s still runs in the cluster of this backup, and has newer rows: see tnode help repair/replace-hardware", host)
+			return fmt.Errorf("%s still runs in the cluster of this backup, and has newer rows: see tnode help repair/replace-hardware",
+				host)
 		}
 		if a.Cluster != 0 && host == config.SecondEp {
 			return fmt.Errorf("%s is already in cluster %d: if that is the rebuilt one, run tnode invite there, and the command that it prints here", host, uint64(a.Cluster))

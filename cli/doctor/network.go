@@ -36,7 +36,8 @@ func checkNames(ctx context.Context, c conf.Config) (list []Finding) {
 		addresses, err := lookup(ctx, name)
 		switch {
 		case err != nil:
-			list = append(list, critical("names", "add the name to DNS, or to /etc/hosts on all machines", "cannot resolve %s: %v", name, err))
+			list = append(list, critical("names", "add the name to DNS, or to /etc/hosts on all machines",
+				"cannot resolve %s: %v", name, err))
 		case name == c.FQDN && len(others) > 0 && spellsLoopback(endPoint) && !lookupFirst(ctx, hostOf(others[0])).IsLoopback():
 			list = append(list, critical("names", "set fqdn to the name at which other machines reach this one",
 				"fqdn is %s: with that name, other machines would connect to themselves", name))
@@ -91,17 +92,20 @@ func CheckListen(address, key string) Finding {
 
 func portInUse(address, key string, err error) Finding {
 	_, port, _ := net.SplitHostPort(address)
-	return critical("ports", fmt.Sprintf("stop the process that uses the port (ss -ltnp 'sport = :%s'), or set %s", port, key), "cannot listen on %s: %v", address, cause(err))
+	return critical("ports", fmt.Sprintf("stop the process that uses the port (ss -ltnp 'sport = :%s'), or set %s", port, key),
+		"cannot listen on %s: %v", address, cause(err))
 }
 
 // unreachable returns the finding for a failed connection. A refused connection and a missing
 // response have different remedies.
 func unreachable(check, endPoint, program string, err error) Finding {
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		return critical(check, "start "+program+" there; if it is running, check its bind address and ports", "nothing is listening on %s", endPoint)
+		return critical(check, "start "+program+" there; if it is running, check its bind address and ports",
+			"nothing is listening on %s", endPoint)
 	}
 	_, port, _ := net.SplitHostPort(endPoint)
-	return critical(check, "check that the machine is up, and open port "+port+" in its firewall and any in between", "%s is unreachable: %v", endPoint, cause(err))
+	return critical(check, "check that the machine is up, and open port "+port+" in its firewall and any in between",
+		"%s is unreachable: %v", endPoint, cause(err))
 }
 
 // roundTrip returns the round-trip time to endPoint. It takes the fastest of three connections, to
@@ -123,7 +127,8 @@ var errLargePackets = errors.New("large packets are lost")
 
 // wrongMTU returns the finding for errLargePackets.
 func wrongMTU(check, endPoint string) Finding {
-	return critical(check, "set the same MTU on both machines and everything between them, or lower it on both (ip link set DEVICE mtu 1280)",
+	return critical(check,
+		"set the same MTU on both machines and everything between them, or lower it on both (ip link set DEVICE mtu 1280)",
 		"the network to or from %s loses large packets, but passes small ones: its MTU is wrong", endPoint)
 }
 
@@ -136,6 +141,7 @@ func call(ctx context.Context, endPoint string, key peer.Secret, method string, 
 		return err
 	}
 	body = probe.Pad(body)
+
 	try := func(dialer net.Dialer) (response []byte, stalled bool, err error) {
 		ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // a handshake takes several round trips
 		defer cancel()
@@ -147,12 +153,14 @@ func call(ctx context.Context, endPoint string, key peer.Secret, method string, 
 		response, err = unauthenticated.CallAddr(ctx, endPoint, key, method, body)
 		return response, err != nil && time.Since(began) > requestTimeout, err
 	}
+
 	response, stalled, err := try(net.Dialer{})
 	if stalled {
 		if _, stalled, _ = try(net.Dialer{Control: useSmallPackets}); !stalled && ctx.Err() == nil {
 			return errLargePackets
 		}
 	}
+
 	if err != nil {
 		return err
 	}

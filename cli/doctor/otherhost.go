@@ -36,9 +36,11 @@ func (h Host) checkOtherHost(ctx context.Context, endPoint string) []Finding {
 	case errors.Is(err, errLargePackets):
 		return append(list, wrongMTU("other host", endPoint))
 	case errors.Is(err, peer.ErrNoMethod):
-		return append(list, warning("other host", "upgrade it, or correct firstEp and secondEp", "%s is an older tnode, or an arbitrator: the reverse connection, its clock and its keys were not checked", endPoint))
+		return append(list, warning("other host", "upgrade it, or correct firstEp and secondEp",
+			"%s is an older tnode, or an arbitrator: the reverse connection, its clock and its keys were not checked", endPoint))
 	case err != nil:
-		return append(list, critical("other host", "correct firstEp and secondEp, or read the log of that host", "%s does not respond as a data host: %v", endPoint, err))
+		return append(list, critical("other host", "correct firstEp and secondEp, or read the log of that host",
+			"%s does not respond as a data host: %v", endPoint, err))
 	}
 	list = append(list, checkClock(name, time.Until(a.Time)+took/2), checkSettings(name, a))
 	for _, port := range []uint16{a.GossipPort, a.HTTPPort} {
@@ -67,7 +69,9 @@ func (h Host) checkLatency(name string, took time.Duration) Finding {
 		return okFinding("other host", "%s is reachable, round trip %v", name, took.Round(10*time.Microsecond))
 	}
 	ms := took.Milliseconds()
-	f := warning("other host", fmt.Sprintf("use a faster link, or set waitReplicaTimeout %dms and electionTimeout %dms on all hosts", 4*ms, max(8*ms, h.Config.ElectionTimeout.Milliseconds())),
+	f := warning("other host",
+		fmt.Sprintf("use a faster link, or set waitReplicaTimeout %dms and electionTimeout %dms on all hosts",
+			4*ms, max(8*ms, h.Config.ElectionTimeout.Milliseconds())),
 		"a round trip to %s takes %dms, and a host counts as unreachable after %v without a response", name, ms, limit)
 	if took >= limit {
 		f.Level = Critical
@@ -86,7 +90,8 @@ func (h Host) checkSiteLinks(ctx context.Context) (list []Finding) {
 	for _, link := range links {
 		name := link.EndPoint + " in site " + link.Site
 		if link.Error != "" {
-			list = append(list, warning(check, "check that host and the network between the sites", "the link to %s was not measured: %s", name, link.Error))
+			list = append(list, warning(check, "check that host and the network between the sites",
+				"the link to %s was not measured: %s", name, link.Error))
 			continue
 		}
 		f := h.checkLatency(name, link.RoundTrip)

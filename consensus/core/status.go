@@ -135,6 +135,7 @@ func (m *Machine) mode(g *group) Mode {
 // A replica counts as up to date if its log reaches g.commitBefore, the commit index of a second ago.
 func (g *group) roleOf(m *Machine, r id.Replica) Role {
 	mem := g.conf.members[r]
+
 	switch {
 	case g.fault != nil || !g.formed:
 		return RoleOffline
@@ -152,6 +153,8 @@ func (g *group) roleOf(m *Machine, r id.Replica) Role {
 			return RoleUnsynced
 		}
 		return RoleSlave
+	// Another data member: only a leader knows how far its log reaches, so any other replica goes by when it last
+	// heard from that host.
 	case !g.leading():
 		if l := m.peer(mem.UUID); l.heard && m.now-l.heardAt <= m.conf.SilentAfter {
 			return RoleSlave

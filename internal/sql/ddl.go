@@ -94,6 +94,7 @@ func (p *parser) drop() Statement {
 	case p.accept("stream"):
 		return &DropStream{IfExists: p.accept("if", "exists"), Name: p.ident(MaxStreamName)}
 	case p.accept("index"):
+		// An index or a topic is parsed, but the statement has no effect.
 		p.accept("if", "exists")
 		p.tableName()
 		return p.noOp(TableName{})
@@ -102,6 +103,7 @@ func (p *parser) drop() Statement {
 		p.tableName()
 		return p.noOp(TableName{})
 	}
+
 	p.unsupported("DROP ", unsupportedCreate)
 	p.unexpected()
 	return nil

@@ -457,7 +457,7 @@ func (r *recovery) collectSpares() error {
 	rest := r.unused
 	r.unused = nil
 	for i, s := range rest {
-		// If this process crashes too, the next Open may find no summary in the newest segment, and then needs s.
+		// A power failure could still lose the summary of the newest segment, and the next Open would then need s.
 		if r.newest != nil && s.number < r.newest.number && r.durableEnd == 0 {
 			r.mu.pool.retiring = append(r.mu.pool.retiring, s)
 			continue

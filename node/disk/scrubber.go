@@ -85,6 +85,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 func (s *Scrubber) scrub(ctx context.Context) {
 	list := s.Replicas()
 	slices.SortFunc(list, func(a, b *vnode.Vnode) int { return cmp.Compare(a.Group(), b.Group()) })
+
 	state := &s.state
 	state.Bytes = 0
 	for _, v := range list {
@@ -92,6 +93,7 @@ func (s *Scrubber) scrub(ctx context.Context) {
 		state.Bytes += stored
 	}
 	state.Round = s.Interval + time.Duration(state.Bytes/scrubRate)*time.Second
+
 	for _, v := range list {
 		if v.Group() < state.Group {
 			continue
@@ -100,11 +102,14 @@ func (s *Scrubber) scrub(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		// A replica that was closed or replaced during the read is no sign of a bad disk.
 		if err != nil && !errors.Is(err, fault.ErrClosed) && !errors.Is(err, fault.ErrReplaced) {
 			s.Log.Warn("scrub did not complete", "group", v.Group(), "err", err)
 			state.Failed = true
 		}
 	}
+
+	// A scrub that could not read everything leaves Ended as it was, so that it does not count as complete.
 	if !state.Failed {
 		state.Ended = time.Now().UTC()
 	}

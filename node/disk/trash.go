@@ -28,6 +28,7 @@ func (tr *Trash) List() []TrashItem {
 		return s.Role == consensus.RoleMaster
 	}
 	tight := tr.Space.Monitor.Level() >= SpaceTight
+
 	var list []TrashItem
 	indexes := map[sql.Dropped]int{} // a super table is in every vgroup
 	add := func(d sql.Dropped, until int64, led, needsSpace bool, size func(context.Context) (int64, error)) {
@@ -41,11 +42,13 @@ func (tr *Trash) List() []TrashItem {
 			item.Sizes = append(item.Sizes, size)
 		}
 	}
+
 	view := tr.Host.View()
 	for _, t := range view.Trash {
 		d := sql.Dropped{Object: sql.TableName{Database: t.Name}, ID: t.Dropped}
 		add(d, t.Until, leads(id.Mnode), tight, func(context.Context) (int64, error) { return tr.replicaBytes(t.Groups), nil })
 	}
+
 	for _, g := range view.Vgroups("") {
 		v, ok := tr.Host.Vnode(g.ID)
 		if !ok || !view.Serves(g) {
@@ -62,11 +65,13 @@ func (tr *Trash) List() []TrashItem {
 			add(d, x.Until, led, needsSpace, func(ctx context.Context) (int64, error) { return v.HeldBytes(ctx, x) })
 		}
 	}
+
 	// tnode recover may have lost the UNDROP of an item that was dropped before this start.
 	survived := tr.Recovered()
 	for i := range list {
 		list[i].ExtraGrace = survived && list[i].ID < tr.Started.UnixMilli()
 	}
+
 	slices.SortStableFunc(list, func(a, b TrashItem) int { return cmp.Compare(a.ID, b.ID) })
 	return list
 }

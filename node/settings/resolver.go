@@ -146,7 +146,8 @@ func (r *Resolver) AlertCommand(v *meta.View, configDir string) (string, error) 
 		return path, nil
 	}
 	if path != filepath.Join(configDir, filepath.Base(path)) {
-		return "", fmt.Errorf("alertCommand %s is not run: name it in this host's configuration file, or use a program in %s", path, configDir)
+		return "", fmt.Errorf("alertCommand %s is not run: name it in this host's configuration file, or use a program in %s",
+			path, configDir)
 	}
 	return path, nil
 }
@@ -159,6 +160,7 @@ func (r *Resolver) List(v *meta.View) (list []conf.Variable) {
 		if !ok {
 			continue
 		}
+
 		s := r.setting(v, k)
 		row.Source = source(v, s)
 		if next, err := r.with(c, k, s.Value); err != nil {
@@ -174,6 +176,8 @@ func (r *Resolver) List(v *meta.View) (list []conf.Variable) {
 		}
 		list = append(list, row)
 	}
+
+	// Settings that are not keys of the configuration file have no row yet.
 	for _, k := range conf.ClusterKeys() {
 		if s := v.Settings[k.Name]; k.Doc != "" {
 			list = append(list, conf.Variable{Name: k.Name, Value: k.Display(s.Value), Scope: "server", Info: k.Doc, Source: source(v, s)})

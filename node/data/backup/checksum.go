@@ -51,11 +51,13 @@ func (b *Service) Checksum(ctx context.Context, s access.Session, r ChecksumRequ
 	if err := b.access.Allow(ctx, s, access.RequestName("checksum of "+r.Database), need); err != nil {
 		return page, err
 	}
+
 	leave, err := access.Enter(ctx, b.transfers, s, 1, transferKinds)
 	if err != nil {
 		return page, err
 	}
 	defer leave()
+
 	db, err := b.router.Database(ctx, r.Database)
 	if err != nil {
 		return page, err
@@ -63,11 +65,15 @@ func (b *Service) Checksum(ctx context.Context, s access.Session, r ChecksumRequ
 	r.From.Group = cmp.Or(r.From.Group, db.Groups[0])
 	groupIndex := slices.Index(db.Groups, r.From.Group)
 	if groupIndex < 0 {
-		return page, noVgroupError(fmt.Sprintf("the vgroups of database %s changed while its checksum was computed: request it again", db.Name))
+		return page, noVgroupError(
+			fmt.Sprintf("the vgroups of database %s changed while its checksum was computed: request it again", db.Name))
 	}
+
 	if page, err = methodChecksum.Call(ctx, b.cluster.Forward, r.From.Group, r); err != nil {
 		return page, err
 	}
+
+	// A page never spans two vgroups. After the last page of the last vgroup, Next stays zero.
 	if page.Next.Cursor.End {
 		page.Next = ChecksumPosition{}
 		if groupIndex+1 < len(db.Groups) {

@@ -46,11 +46,14 @@ type exporter struct {
 // write encodes the whole export. It is the callback for Vnode.Export.
 func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	defer context.AfterFunc(ctx, func() { x.interrupt(context.Cause(ctx)) })()
+
 	plan := planDays(x.known, from.Versions, from.Retention)
 	x.shard.DayVersions = plan.versions
 	if err := x.writeDefinitions(ctx, from); err != nil {
 		return err
 	}
+
+	// The vgroup's part ends with the digests of all days, so the days are scanned before any row is written.
 	days, err := x.scanDays(ctx, from, plan.read)
 	if err != nil {
 		return err
@@ -60,6 +63,7 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	if err := x.w.EndPart(days...); err != nil {
 		return err
 	}
+
 	for _, d := range days {
 		if x.known.Digests[d.Digest] {
 			continue

@@ -45,7 +45,10 @@ type relayedExport struct {
 	last []byte     // previous chunk, kept for retries
 }
 
-var errRelay = &sql.Error{Code: errcode.Uncoded, Text: "the master of the vgroup changed or timed out: the backup of this vgroup must start again"}
+var errRelay = &sql.Error{
+	Code: errcode.Uncoded,
+	Text: "the master of the vgroup changed or timed out: the backup of this vgroup must start again",
+}
 
 // relay copies the backup of g from its leader to the writer. A random key identifies the export
 // at the leader. The messages, with sizes in bytes, are:
@@ -142,7 +145,14 @@ func (b *Service) openRelay(ctx context.Context, g id.Group, key uint64, known f
 		b.relays.CompareAndDelete(key, x) // a retry of the first request may have replaced x
 	})
 	b.relays.Store(key, x)
-	out := &exporter{db: db, shard: b.shard(db, g), known: known, to: to, throttle: b.config.Throttle, interrupt: func(cause error) { to.CloseWithError(cause) }}
+	out := &exporter{
+		db:        db,
+		shard:     b.shard(db, g),
+		known:     known,
+		to:        to,
+		throttle:  b.config.Throttle,
+		interrupt: func(cause error) { to.CloseWithError(cause) },
+	}
 	go func() { to.CloseWithError(v.Export(context.WithoutCancel(ctx), out.write)) }()
 	return x, nil
 }

@@ -34,7 +34,12 @@ func (b *Service) RestoreUser(ctx context.Context, s access.Session, saved forma
 	}
 	c := command.RestoreUser{User: command.CreateUser{
 		Name: saved.Name, Hash: saved.Hash, Default: saved.Default,
-		Account: command.Account{Enable: &saved.Enabled, Sysinfo: &saved.Sysinfo, CreateDB: &saved.CreateDB, ImportUsers: &saved.ImportUsers},
+		Account: command.Account{
+			Enable:      &saved.Enabled,
+			Sysinfo:     &saved.Sysinfo,
+			CreateDB:    &saved.CreateDB,
+			ImportUsers: &saved.ImportUsers,
+		},
 	}}
 	for _, g := range saved.Grants {
 		c.Grants = append(c.Grants, meta.Grant(g))

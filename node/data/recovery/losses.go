@@ -88,13 +88,16 @@ type witness struct {
 // queryWitnesses sends a message of the given kind to every arbitrator replica and returns the
 // responses. The accept function selects them, so that responses to earlier requests are ignored.
 // On timeout, it returns the responses so far and ErrNoArbitrator.
-func (h *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept func(peer.Message) bool) (map[witness]peer.Message, error) {
+func (h *StoppedHost) queryWitnesses(
+	ctx context.Context, kind peer.Kind, accept func(peer.Message) bool,
+) (map[witness]peer.Message, error) {
 	got := map[witness]peer.Message{}
 	want := 0
 	ctx, cancel := context.WithTimeout(ctx, arbitratorTimeout)
 	defer cancel()
 	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
+
 	for u, replicas := range h.witnesses() {
 		want += len(replicas)
 		for len(got) < want {
@@ -106,6 +109,7 @@ func (h *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept
 				}
 			}
 			h.net.Send(u, peer.Beats, pending) // resent until it is answered
+
 			select {
 			case <-retry.C:
 			case f := <-h.frames:

@@ -122,6 +122,8 @@ func Participate(ctx context.Context, config conf.Config, heartbeat func(), log 
 	if h.view, err = record.LoadView(config.DataDir); err != nil {
 		return err
 	}
+
+	// The handler only passes each request to serveCalls, so that requests change the directory one at a time.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	calls := make(chan pendingCall)
@@ -145,6 +147,7 @@ func Participate(ctx context.Context, config conf.Config, heartbeat func(), log 
 	if err != nil {
 		return err
 	}
+
 	log.Warn("paused for tnode recover", "action", "if it was interrupted, run it again on the same host")
 	err = h.serveCalls(ctx, calls, heartbeat)
 	cancel()

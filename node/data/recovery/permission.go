@@ -59,6 +59,7 @@ func (h *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 	for _, addr := range conf.Arbitrators(h.config.Arbitrator) {
 		configured[h.identifyArbitrator(ctx, addr)] = addr
 	}
+
 	var list []arbitrator
 	add := func(a arbitrator) {
 		a.addr = cmp.Or(configured[a.uuid], a.addr)
@@ -66,6 +67,7 @@ func (h *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 			list = append(list, a)
 		}
 	}
+
 	for u := range h.witnesses() {
 		add(arbitrator{uuid: u, addr: h.addressOf(u), replicas: h.witnessReplicas(u)})
 	}
@@ -76,9 +78,11 @@ func (h *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 	for _, a := range slices.Clone(list) {
 		add(arbitrator{uuid: h.identifyArbitrator(ctx, a.addr), addr: a.addr, rank: 1})
 	}
+
 	slices.SortFunc(list, func(a, b arbitrator) int {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), slices.Compare(a.uuid[:], b.uuid[:]))
 	})
+	// The spare is added after the sort, so that it is asked last.
 	add(arbitrator{uuid: h.view.Spare.UUID, addr: h.view.Spare.EndPoint, spare: true})
 	return list
 }
@@ -160,6 +164,7 @@ func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 	retry, timeout := time.NewTicker(retryInterval), time.NewTimer(arbitratorTimeout)
 	defer retry.Stop()
 	defer timeout.Stop()
+
 	for {
 		select {
 		case <-retry.C:

@@ -258,10 +258,12 @@ func (h *StoppedHost) listen(ctx context.Context, handler peer.Handler) (done <-
 		},
 	}, identity.Peer(), h.log)
 	h.net.Handle(Method, handler)
+
 	l, err := net.Listen("tcp", h.config.Listen(h.config.ServerPort))
 	if err != nil {
 		return nil, fmt.Errorf("listen on this host's port (is tnode still running?): %w", err)
 	}
+
 	ended := make(chan struct{})
 	var running sync.WaitGroup
 	running.Go(func() { _ = h.net.Run(ctx, l) }) // both end with ctx
@@ -314,11 +316,13 @@ func (h *StoppedHost) execute(plan record.Recovery) error {
 // rewriteLog applies plan to the WAL in one write. It is idempotent.
 func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
 	recoverEntry, err := command.Envelope{
-		At: plan.At, Command: command.Recover{MetadataHost: plan.Self, Survivors: plan.Survivors, Replicas: plan.Replicas, History: plan.History},
+		At:      plan.At,
+		Command: command.Recover{MetadataHost: plan.Self, Survivors: plan.Survivors, Replicas: plan.Replicas, History: plan.History},
 	}.Encode()
 	if err != nil {
 		return err
 	}
+
 	var ops []wal.Op
 	for _, n := range plan.Replicas {
 		g, ok := h.groupState(n.Group)
@@ -334,6 +338,7 @@ func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
 			ops = append(ops, g.ForceSingleMember(n.To, h.record.Identity().UUID))
 		}
 	}
+
 	err = h.wal.Append(ops)
 	if err == nil {
 		err = h.wal.Flush()

@@ -40,7 +40,12 @@ func (svc *Service) showDroppedTables(ctx context.Context, c query.Call, q *sql.
 		return nil, err
 	}
 	all := route.NewPart(droppedColumns...)
-	responses, err := svc.Engine.FetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: c.Session.Zone}}, db.Groups)
+	responses, err := svc.Engine.FetchParts(ctx, &route.Request{
+		Database: db.Name,
+		Text:     q.String(),
+		Parsed:   q,
+		Time:     sql.TimeContext{Zone: c.Session.Zone},
+	}, db.Groups)
 	if err != nil {
 		return nil, err
 	}

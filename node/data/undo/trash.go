@@ -118,7 +118,12 @@ func (svc *Service) undropOrPurgeTable(ctx context.Context, s access.Session, db
 // trashRequest addresses the statement to the vgroup that the dropped name hashes to.
 func (svc *Service) trashRequest(db meta.Database, u sql.UndropOrPurge) *route.Request {
 	return &route.Request{
-		Group: route.ShardOf(u.Object.Name, db.Groups), ID: svc.Router.AllocateIDs(1), Database: db.Name, Time: sql.TimeContext{Zone: time.UTC}, Text: u.String(), Parsed: &u,
+		Group:    route.ShardOf(u.Object.Name, db.Groups),
+		ID:       svc.Router.AllocateIDs(1),
+		Database: db.Name,
+		Time:     sql.TimeContext{Zone: time.UTC},
+		Text:     u.String(),
+		Parsed:   &u,
 	}
 }
 
@@ -161,7 +166,9 @@ var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of
 //	a super table   check the statement; return the id, and set Part.Super
 //	u has no id     return the id
 //	otherwise       undrop or purge the table; only this case writes
-func (svc *Service) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route.Request, statement *sql.UndropOrPurge) (*route.Part, error) {
+func (svc *Service) undropOrPurgePart(
+	ctx context.Context, v *vnode.Vnode, r *route.Request, statement *sql.UndropOrPurge,
+) (*route.Part, error) {
 	u := *statement
 	err := v.Read(ctx) // waits until all acknowledged writes are applied
 	// A resent request that was already applied succeeds, even if a split has since replaced v.

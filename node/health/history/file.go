@@ -133,6 +133,7 @@ func loadRing[T any](r *ring[T], path string, magic checkfile.Magic, read func(*
 		return 0, err
 	}
 	defer f.Close()
+
 	var found []record[T]
 	var slot, unused [slotBytes]byte
 	for i := range r.capacity {
@@ -140,6 +141,7 @@ func loadRing[T any](r *ring[T], path string, magic checkfile.Magic, read func(*
 		if n == 0 && errors.Is(err, io.EOF) {
 			break
 		}
+		// A slot of zeros was never written, which is not damage.
 		if n > 0 && bytes.Equal(slot[:n], unused[:n]) {
 			continue
 		}
@@ -149,6 +151,8 @@ func loadRing[T any](r *ring[T], path string, magic checkfile.Magic, read func(*
 			damaged++
 		}
 	}
+
+	// Once the ring has wrapped around, the order of the slots is not that of the records.
 	slices.SortFunc(found, func(a, b record[T]) int { return cmp.Compare(a.seq, b.seq) })
 	for _, x := range found {
 		r.add(x)

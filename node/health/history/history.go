@@ -104,7 +104,13 @@ type writeTotals struct {
 
 // New returns a Recorder. It does no I/O.
 func New(config Config) *Recorder {
-	r := &Recorder{config: config, dir: filepath.Join(config.DataDir, "history"), process: rand.Uint32(), started: time.Now(), changed: loop.NewWaker()}
+	r := &Recorder{
+		config:  config,
+		dir:     filepath.Join(config.DataDir, "history"),
+		process: rand.Uint32(),
+		started: time.Now(),
+		changed: loop.NewWaker(),
+	}
 	r.mu.store = newStore()
 	return r
 }
@@ -229,7 +235,8 @@ func (r *Recorder) persist(ctx context.Context) {
 			err = r.save()
 		}
 		if err != nil && !failing {
-			r.config.Log.Warn("cannot access the history of the console; it is kept in memory until the disk works again", "dir", r.dir, "err", err)
+			r.config.Log.Warn("cannot access the history of the console; it is kept in memory until the disk works again",
+				"dir", r.dir, "err", err)
 		}
 		failing = err != nil
 		select {

@@ -91,6 +91,7 @@ func columnsOf(points []column, from, to time.Time, pointStep, step time.Duratio
 		if !previous.at.IsZero() {
 			interrupted = interrupted || p.process != previous.process || p.at.Sub(previous.at) > maxSpacing
 		}
+
 		last := len(columns) - 1
 		switch {
 		case p.at.Before(from):
@@ -98,6 +99,7 @@ func columnsOf(points []column, from, to time.Time, pointStep, step time.Duratio
 		case last >= 0 && p.at.Truncate(step).Equal(columns[last].at.Truncate(step)):
 			columns[last].hosts = mergeHosts(columns[last].hosts, p.hosts)
 		case interrupted && last < 0:
+			// A gap is a column without hosts.
 			columns = append(columns, column{at: from.Add(-time.Millisecond)}, p)
 			interrupted = false
 		case interrupted:
@@ -108,6 +110,8 @@ func columnsOf(points []column, from, to time.Time, pointStep, step time.Duratio
 		}
 		previous = p
 	}
+
+	// The samples end before the range does, so the series ends with a gap.
 	if len(columns) > 0 && to.Sub(previous.at) > maxSpacing {
 		columns = append(columns, column{at: to})
 	}
@@ -129,7 +133,12 @@ func seriesOf(columns []column) []client.HistorySeries {
 	all := []client.HistorySeries{}
 	for m, name := range metricNames {
 		for _, dnode := range slices.Sorted(maps.Keys(seen)) {
-			series := client.HistorySeries{Metric: name, Dnode: uint32(dnode), Mean: make([]*float32, len(columns)), Max: make([]*float32, len(columns))}
+			series := client.HistorySeries{
+				Metric: name,
+				Dnode:  uint32(dnode),
+				Mean:   make([]*float32, len(columns)),
+				Max:    make([]*float32, len(columns)),
+			}
 			for i, c := range columns {
 				for _, h := range c.hosts {
 					if s := h.Stats[m]; h.Dnode == dnode && s.Count > 0 {
@@ -155,6 +164,7 @@ func (s *store) alarmsBetween(now moment, from, to time.Time) []client.PastAlarm
 			}
 		}
 	}
+
 	list := []client.PastAlarm{}
 	for _, x := range slices.Backward(s.alarms.records) {
 		a := x.value
@@ -164,9 +174,11 @@ func (s *store) alarmsBetween(now moment, from, to time.Time) []client.PastAlarm
 			state, until = "active", dates.now
 			since = until.Add(-now.since(a.since))
 		} else if a.lasted == 0 {
+			// The process ended while the alarm was raised. Its last sample is the best estimate of that time.
 			last := cmp.Or(lastSample[a.since.Process], a.since)
 			state, until = "interrupted", since.Add(max(0, last.since(a.since)))
 		}
+
 		if ok && !since.After(to) && !until.Before(from) {
 			list = append(list, client.PastAlarm{
 				Code: a.code, Level: alarm.Code(a.code).Level().String(), Object: a.object, Description: a.description,
@@ -174,6 +186,7 @@ func (s *store) alarmsBetween(now moment, from, to time.Time) []client.PastAlarm
 			})
 		}
 	}
+
 	slices.SortStableFunc(list, func(a, b client.PastAlarm) int { return b.Since.Compare(a.Since) })
 	return list
 }

@@ -247,6 +247,8 @@ func (s *store) setAlarms(now moment, wall time.Time, raised []alarm.Alarm) {
 	for _, a := range raised {
 		unrecorded[keyOf(a)] = now.add(a.Since.Sub(wall))
 	}
+
+	// Continue or end the records of this process. A record of an earlier process stays as that process left it.
 	open := map[string]int{} // by code
 	for i := range slices.Backward(s.alarms.records) {
 		r := &s.alarms.records[i]
@@ -254,6 +256,7 @@ func (s *store) setAlarms(now moment, wall time.Time, raised []alarm.Alarm) {
 		if a.since.Process != now.Process {
 			continue
 		}
+
 		began, isRaised := unrecorded[a.alarmKey]
 		wasOpen := a.lasted == 0
 		continues := wasOpen || began.since(a.since) < a.lasted
@@ -264,10 +267,12 @@ func (s *store) setAlarms(now moment, wall time.Time, raised []alarm.Alarm) {
 			a.lasted = 0
 			r.unsaved = r.unsaved || !wasOpen
 		case wasOpen:
+			// A duration of zero would mean that the alarm is still raised.
 			a.lasted = max(now.since(a.since), time.Millisecond)
 			r.unsaved = true
 		}
 	}
+
 	for _, a := range raised {
 		k := keyOf(a)
 		began, ok := unrecorded[k]

@@ -214,7 +214,9 @@ func (t *Table) localList(account string) (visible []Sender) {
 
 // fetch calls all other hosts in parallel, and decodes their responses. It omits a host whose call
 // fails: that host is offline, which has its own alarm.
-func fetch[Request, Response any](ctx context.Context, c Config, method rpc.Direct[Request, Response], request Request) (responses []Response) {
+func fetch[Request, Response any](
+	ctx context.Context, c Config, method rpc.Direct[Request, Response], request Request,
+) (responses []Response) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	var calls sync.WaitGroup

@@ -76,11 +76,14 @@ func (o Overview) serving() client.Answer {
 	if len(impaired) > 0 {
 		machines = printable.List(impaired, maxNames) + "; "
 	}
+
 	leaderless := o.alarmObjects(GroupRow.lacksLeader)
 	wait := o.explainPeerWait()
+	// The cases go from the worst to the mildest, because only the first that applies is shown.
 	switch refusals := o.refusals(); {
 	case o.Rebuilding:
-		return critical("writes_rejected", "Not serving", "the cluster is being rebuilt from a backup; if tnode init --from has ended, repeat it")
+		return critical("writes_rejected", "Not serving",
+			"the cluster is being rebuilt from a backup; if tnode init --from has ended, repeat it")
 	case o.Successor != "":
 		return critical("writes_rejected", "Not serving", "the cluster was rebuilt from a backup, and now runs at "+o.Successor)
 	case o.Alive == 0 && wait != "" && !o.isCutOff():
@@ -109,7 +112,8 @@ func (o Overview) refusals() (list []string) {
 	}
 	byDisk := o.BlockedByDisk()
 	for _, n := range slices.Sorted(maps.Keys(byDisk)) {
-		list = append(list, fmt.Sprintf("%s rejects writes to %s (its disk is full or hangs)", o.title(n), printable.List(byDisk[n], maxNames)))
+		list = append(list, fmt.Sprintf("%s rejects writes to %s (its disk is full or hangs)",
+			o.title(n), printable.List(byDisk[n], maxNames)))
 	}
 	return list
 }
@@ -117,6 +121,7 @@ func (o Overview) refusals() (list []string) {
 // Condition returns the state of one machine in a few words. It has no Text.
 func (o Overview) Condition(d DnodeRow) client.Answer {
 	drained := o.View.Drained(d.ID)
+
 	switch {
 	case d.Cause == plan.NotInUse:
 		return notice("not_in_use", "not in use", "")
@@ -168,6 +173,7 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 	if a, ok := alarm.CopiesDiffer.First(alarms); ok {
 		return critical("copies_differ", "Copies differ", "the copies differ; "+seeAlarm(a))
 	}
+
 	stored, missing := "all its replicas", "offline replicas are missing new rows"
 	if len(o.View.Sites()) == 2 {
 		stored, missing = "a disk in each site", "new rows may be in one site only"
@@ -179,6 +185,7 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 		oldest = "; the oldest write with one copy is " + printable.Duration(age) + " old"
 	}
 	estimate := "a replica is catching up, and needs about " + printable.Duration(trend.Remaining)
+
 	switch mode := o.WorstMode(); {
 	case mode == consensus.ModeUnknown && !slices.ContainsFunc(o.allGroups(), GroupRow.lacksLeader):
 		return warning("no_report", "Unknown", "this host has no recent report from a master, and may lack rows; ask the other host")
@@ -196,6 +203,8 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 	default:
 		return warning("catching_up", "Catching up", "a replica is catching up"+oldest)
 	}
+
+	// Every replica is in sync. That is not enough if a group has only one, or if a pipe has halted.
 	if single := o.alarmObjects(func(g GroupRow) bool { return len(g.Members) == 1 }); len(single) > 0 {
 		return warning("single_replica", "One copy only", "there is no second replica of "+printable.List(single, maxNames))
 	}
@@ -203,6 +212,7 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 	if a, ok := alarm.RisksRows.First(alarms); ok {
 		return warning("rows_at_risk", "Rows are at risk", text+", but "+seeAlarm(a))
 	}
+
 	var halted []string
 	for _, p := range pipes {
 		if p.Status != "RUNNING" {
@@ -230,6 +240,7 @@ func (o Overview) switchOff(verdicts []Verdict, alarms []alarm.Alarm) (_ client.
 			titles = append(titles, o.title(v.Dnode))
 		}
 	}
+
 	anyOne := strings.Join(titles, " or ")
 	survivable := slices.IndexFunc(verdicts, func(v Verdict) bool { return len(v.Stops) == 0 && len(v.Reasons) > 0 })
 	switch {
@@ -248,9 +259,12 @@ func (o Overview) switchOff(verdicts []Verdict, alarms []alarm.Alarm) (_ client.
 	case len(needed) > 0:
 		return warning("some_needed", "Only "+strings.Join(may, " or "), anyOne+"; not "+strings.Join(needed, ", not ")), may
 	}
+
 	if a, ok := alarm.RisksFailover.First(alarms); ok { // an intermittent problem, which the last probes have missed
-		return warning("failover_unreliable", "Failover is unreliable", "any one of "+strings.Join(may, ", ")+" at this moment, but "+seeAlarm(a)), may
+		return warning("failover_unreliable", "Failover is unreliable",
+			"any one of "+strings.Join(may, ", ")+" at this moment, but "+seeAlarm(a)), may
 	}
+
 	title := "Any one machine"
 	essential := func(s SiteRow) bool { return s.Offline || len(s.Stops)+len(s.Blocks) > 0 }
 	if sites := o.Sites(); len(sites) > 1 && !slices.ContainsFunc(sites, essential) {

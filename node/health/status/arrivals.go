@@ -111,7 +111,8 @@ func (o Overview) sourcesIn(states ...string) (objects []string) {
 func (o Overview) findArrivals(add addFinding) {
 	reasons := o.discarding()
 	for _, object := range slices.Sorted(maps.Keys(reasons)) {
-		add(alarm.SamplesDiscarded, object, "samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow)+reasons[object],
+		add(alarm.SamplesDiscarded, object,
+			"samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow)+reasons[object],
 			"correct the sender's last error, which administrators see under Senders in the console, or with SHOW SENDERS; the alarm clears "+printable.Duration(ArrivalWindow)+" after the last discarded sample")
 	}
 	for _, object := range o.sourcesIn(client.SourceSilent) {
@@ -128,23 +129,29 @@ func (o Overview) findArrivals(add addFinding) {
 // arriving answers whether data is arriving.
 func (o Overview) arriving() client.Answer {
 	if objects := slices.Sorted(maps.Keys(o.discarding())); len(objects) > 0 {
-		return warning("samples_discarded", "Samples are discarded", "samples for "+printable.List(objects, maxNames)+" were not stored; see the senders")
+		return warning("samples_discarded", "Samples are discarded",
+			"samples for "+printable.List(objects, maxNames)+" were not stored; see the senders")
 	}
 	if objects := o.sourcesIn(client.SourceSilent, client.SourceRefused); len(objects) > 0 {
-		return warning("source_silent", "Data is missing", "rows do not arrive from the source of "+printable.List(objects, maxNames)+"; see SHOW REPLICATION SITES")
+		return warning("source_silent", "Data is missing",
+			"rows do not arrive from the source of "+printable.List(objects, maxNames)+"; see SHOW REPLICATION SITES")
 	}
 	if objects := o.silent(); len(objects) > 0 {
 		return warning("silent", "Data is missing", "no rows within MAX_SILENCE for "+printable.List(objects, maxNames)+"; see the senders")
 	}
+
 	age, rate := Never, 0.0
 	for _, a := range o.Arrivals {
 		age = min(age, a.WriteAge)
 		rate += a.RowsPerSecond
 	}
+
+	// A database whose source ships rows at intervals would otherwise look idle between two shipments.
 	window := ArrivalWindow
 	for _, db := range o.View.Databases {
 		window = max(window, ArrivalWindow+db.SourceInterval)
 	}
+
 	last := "the last row arrived " + printable.Duration(age) + " ago"
 	switch {
 	case age < window && rate >= 2:

@@ -50,6 +50,7 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 			last.snapshotBytes += g.bytesToCopy()
 		}
 	}
+
 	caughtUp := last.entries == 0 && last.snapshotBytes == 0
 	// The start of a snapshot changes the unit of the work, and adds to it.
 	if n := len(c.samples); caughtUp || n > 0 && last.snapshotBytes > c.samples[n-1].snapshotBytes {
@@ -59,11 +60,14 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 	for now.Sub(c.samples[0].at) > trendWindow {
 		c.samples = c.samples[1:]
 	}
+
+	// Compare the oldest sample in the window with the newest. Too short a span would give an erratic estimate.
 	first := c.samples[0]
 	elapsed := now.Sub(first.at)
 	if elapsed < trendWindow/4 {
 		return Trend{}
 	}
+
 	before, left := first.entries, last.entries
 	switch {
 	case last.snapshotBytes > 0:
@@ -74,6 +78,7 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 	if left >= before { // on a slow link, the first acknowledgement takes seconds
 		return Trend{Known: elapsed >= trendWindow*3/4}
 	}
+
 	const longest = 365 * 24 * time.Hour // avoids an overflow
 	remaining := min(float64(elapsed)*float64(left)/float64(before-left), float64(longest))
 	return Trend{Known: true, Remaining: max(time.Duration(remaining), time.Second)}

@@ -42,7 +42,11 @@ func (s Setup) hosts() client.SetupStep {
 
 func (s Setup) tls() client.SetupStep {
 	if s.isRaised(alarm.CertificatesDiffer) { // on a host without TLS, tnode init would create a second CA
-		return client.SetupStep{Name: "encryption", Text: "clients cannot verify every host: see CERTIFICATES_DIFFER", Command: "tnode status"}
+		return client.SetupStep{
+			Name:    "encryption",
+			Text:    "clients cannot verify every host: see CERTIFICATES_DIFFER",
+			Command: "tnode status",
+		}
 	}
 	if !s.Config.UsesTLS() {
 		return client.SetupStep{Name: "encryption", Text: "clients send their passwords unencrypted", Command: "tnode init --tls"}

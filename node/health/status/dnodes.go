@@ -94,7 +94,14 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 	}
 	for _, d := range in.View.CurrentDnodes() {
 		host := out[d.ID]
-		e := evidence{reported: host.hasReport, age: host.age, connected: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: in.Problems[d.ID].Unready}
+		e := evidence{
+			reported:  host.hasReport,
+			age:       host.age,
+			connected: links.Connected(d.UUID),
+			noMaster:  in.NoMaster,
+			objection: host.unready,
+			problem:   in.Problems[d.ID].Unready,
+		}
 		e.probed = in.Probed(d)
 		e.stale = !e.connected && in.Stale(d.UUID) // a connected directory has passed verification
 
@@ -141,8 +148,18 @@ const divergedReason = "it has diverged and does not serve"
 
 func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 	row := DnodeRow{
-		ID: d.ID, EndPoint: d.EndPoint, Cores: host.report.Cores, Status: DnodeOffline, Role: "any",
-		Created: d.Created, Labels: d.Labels, Unready: host.unready, Version: host.report.Version, Stale: host.stale, ClockOffset: host.clockOffset, Age: host.age,
+		ID:          d.ID,
+		EndPoint:    d.EndPoint,
+		Cores:       host.report.Cores,
+		Status:      DnodeOffline,
+		Role:        "any",
+		Created:     d.Created,
+		Labels:      d.Labels,
+		Unready:     host.unready,
+		Version:     host.report.Version,
+		Stale:       host.stale,
+		ClockOffset: host.clockOffset,
+		Age:         host.age,
 	}
 	for _, g := range host.report.Groups {
 		if g.Group != id.Mnode {
@@ -178,6 +195,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	if arb.EndPoint == "" {
 		return nil
 	}
+
 	row := &DnodeRow{EndPoint: arb.EndPoint, Status: DnodeOffline, Role: "arb", Created: arb.Since, Age: in.ArbitratorAge}
 	row.Unknown = in.answeredFor(arb.UUID)
 	answeredRecently := row.Age >= 0 && row.Age <= 3*in.Interval
@@ -188,6 +206,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 			row.Age = min(max(row.Age, 0), host.age)
 		}
 	}
+
 	switch {
 	case !row.Unknown.IsZero(): // it may be a stale arbitrator that has reset itself
 		row.Reason = unknownReason
@@ -203,6 +222,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	default:
 		row.Unready = in.arbitratorDNSFailure(arb.UUID)
 	}
+
 	if row.Status == DnodeOffline && !row.Stale {
 		// An arbitrator that is needed, has its directory and answers should be connected too.
 		row.Rejection = in.arbitratorRejection(arb.UUID, answeredRecently && row.Unknown.IsZero() && v.NeedsArbitrator())

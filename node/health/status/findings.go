@@ -52,7 +52,8 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findParkedJobs(add)
 	o.findArrivals(add)
 	if o.Rebuilding {
-		add(alarm.WritesBlocked, "cluster", "it is being rebuilt from a backup, and refuses all clients", "wait for tnode init --from; if it was interrupted, repeat it")
+		add(alarm.WritesBlocked, "cluster", "it is being rebuilt from a backup, and refuses all clients",
+			"wait for tnode init --from; if it was interrupted, repeat it")
 	}
 	for _, u := range o.View.Users {
 		if u.Default {
@@ -212,7 +213,8 @@ func (o Overview) findLeaderless(add addFinding) {
 	recovery, wait := o.adviseRecovery(), o.explainPeerWait()
 	switch {
 	case o.isCutOff():
-		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
+		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self),
+			"this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
 			"check the network of this machine, then "+strings.Join(offline, " and ")+recovery)
 		return
 	case wait != "": // the host will probably serve afterwards, so it is too early for tnode recover
@@ -293,6 +295,8 @@ func (o Overview) findReplicas(add addFinding) {
 				add(alarm.Faulty, replicaObject(g, m), "this replica is stopped: "+m.Fault, adviseFaulty(g, m))
 			}
 		}
+
+		// A database gets one alarm, however many vgroups it has.
 		object := alarmObject(g)
 		mode := g.modeForReplicaCount() // findUnsafeSites reports uneven groups
 		if mode == consensus.ModeUnknown || g.Blocked {
@@ -307,11 +311,13 @@ func (o Overview) findReplicas(add addFinding) {
 		lacks[object] = lacks[object] || g.Missing > g.Joining
 		oneCopy[object] = oneCopy[object] || g.OneCopyAge >= maxOneCopyAge
 	}
+
 	cause, action := o.explainAsync()
 	addLacking := add
 	if i := slices.IndexFunc(o.Dnodes, func(d DnodeRow) bool { return d.Abandoned && !d.Learner }); i >= 0 {
 		addLacking = add.withAction(adviseAbandoned(o.Dnodes[i]))
 	}
+
 	for _, object := range objects {
 		switch mode := modes[object]; {
 		case mode == consensus.ModeAsync && lacks[object]:
@@ -320,9 +326,11 @@ func (o Overview) findReplicas(add addFinding) {
 		case mode == consensus.ModeAsync:
 			add(alarm.Async, object, "new writes are not stored on every replica: "+cause, action)
 		case oneCopy[object]:
-			add(alarm.Async, object, "acknowledged writes have only one copy: a replica responds, but has not stored them", o.adviseOneCopy())
+			add(alarm.Async, object, "acknowledged writes have only one copy: a replica responds, but has not stored them",
+				o.adviseOneCopy())
 		case mode == consensus.ModeSyncRecover:
-			add(alarm.SyncRecover, object, "a replica is back after being offline or unresponsive: acknowledged writes may not be on every replica yet",
+			add(alarm.SyncRecover, object,
+				"a replica is back after being offline or unresponsive: acknowledged writes may not be on every replica yet",
 				"wait, and keep the other host up until the replica has caught up")
 		}
 	}

@@ -21,7 +21,8 @@ func (o Overview) findArbitrator(add addFinding) {
 	if o.View.Arbitrator.EndPoint == "" {
 		even := o.alarmObjects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
 		if len(even) > 0 {
-			add(alarm.NoFailover, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: losing half of them makes it unavailable",
+			add(alarm.NoFailover, "cluster",
+				"no arbitrator is configured and "+even[0]+" has an even number of replicas: losing half of them makes it unavailable",
 				"start tarbitrator on a third machine, and run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 		}
 		return
@@ -45,6 +46,7 @@ func acceptAdvice(fingerprint id.UUID) string {
 func (o Overview) findArbitratorOutage(add addFinding) {
 	const object = "arbitrator"
 	at := o.View.Arbitrator.EndPoint
+
 	switch arb := o.Arbitrator; {
 	case arb == nil:
 	case arb.Stale:
@@ -57,7 +59,8 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 		if offline := o.offlineHosts(); len(offline) > 0 {
 			action = "bring back " + strings.Join(offline, " and ") + ", or the arbitrator's original data directory if that was not lost; then, " + action
 		}
-		add(alarm.ArbitratorNotEnrolled, object, at+" is not the enrolled arbitrator, and gets no vote: its fingerprint is "+arb.Unknown.String(), action)
+		add(alarm.ArbitratorNotEnrolled, object,
+			at+" is not the enrolled arbitrator, and gets no vote: its fingerprint is "+arb.Unknown.String(), action)
 	case arb.Status != DnodeReady && o.View.NeedsArbitrator():
 		description := at + " is unreachable: no effect now, but the next failure stops service"
 		if len(o.offlineHosts()) > 0 {
@@ -65,6 +68,7 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 		} else if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.reports(alarm.DiskFull, alarm.DiskHung) }) {
 			description = at + " is unreachable, and the disk of a data host is full or hangs"
 		}
+
 		action := "start tarbitrator there; if it is running, check the network path to its port"
 		if arb.Cause == plan.Unresolved {
 			action = adviseName(arb.Detail)
@@ -83,17 +87,20 @@ func (o Overview) findMissingVotes(add addFinding) {
 	if arb := o.Arbitrator; arb != nil && arb.Status == DnodeReady && o.View.NeedsArbitrator() && !o.arbitratorSilent() {
 		for _, d := range o.Dnodes {
 			if d.Status == DnodeReady && !d.Learner && !d.ReachesArbitrator {
-				add(alarm.ArbitratorUnreachable, fmt.Sprintf("dnode %d", d.ID), "it cannot reach the arbitrator at "+at+": it cannot take over if the other data host fails",
+				add(alarm.ArbitratorUnreachable, fmt.Sprintf("dnode %d", d.ID),
+					"it cannot reach the arbitrator at "+at+": it cannot take over if the other data host fails",
 					"check that host's log and the network path from it to the arbitrator's port, including its MTU")
 			}
 		}
 	}
 	if slices.ContainsFunc(o.Tasks, func(t plan.Task) bool { return t.ArbitratorFull }) {
-		add(alarm.ArbitratorRefuses, object, at+" has no capacity for more votes: new vgroups get none, and become unavailable if a data host fails",
+		add(alarm.ArbitratorRefuses, object,
+			at+" has no capacity for more votes: new vgroups get none, and become unavailable if a data host fails",
 			"run tarbitrator status there; or start another arbitrator and run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 	}
 	if groups := o.rejectedGroups(peer.Tainted); groups != "" {
-		add(alarm.ArbitratorNotEnrolled, object, "its disk or that of a host has lost synced writes of "+groups+", so it cannot vote there", reenrolAdvice)
+		add(alarm.ArbitratorNotEnrolled, object,
+			"its disk or that of a host has lost synced writes of "+groups+", so it cannot vote there", reenrolAdvice)
 	}
 	if groups := o.rejectedGroups(peer.WrongWitness, peer.UnknownGroup, peer.Retired); groups != "" {
 		add(alarm.ArbitratorNotEnrolled, object, "its data directory is not the one that was enrolled for "+groups, reenrolAdvice)
@@ -116,10 +123,13 @@ func (o Overview) findWeakArbitrator(add addFinding) {
 		switch link := d.Health.Links[arb.UUID]; {
 		case d.Learner, !d.ReachesArbitrator:
 		case link.TooFar, link.Stalls && link.SyncTime < peer.SlowWitnessSync:
-			add(alarm.ArbitratorSlow, object, fmt.Sprintf("its responses take more than a second to reach dnode %d: failover to that host is unreliable", d.ID),
+			add(alarm.ArbitratorSlow, object,
+				fmt.Sprintf("its responses take more than a second to reach dnode %d: failover to that host is unreliable", d.ID),
 				"check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine")
 		case link.SyncTime >= peer.SlowWitnessSync:
-			add(alarm.ArbitratorSlow, object, fmt.Sprintf("a sync of its disk takes %v or more: a failover, and each write after it, would wait for that disk", peer.SlowWitnessSync),
+			add(alarm.ArbitratorSlow, object,
+				fmt.Sprintf("a sync of its disk takes %v or more: a failover, and each write after it, would wait for that disk",
+					peer.SlowWitnessSync),
 				"check the disk of "+arb.EndPoint+" and other programs that use it; replace a worn memory card; tarbitrator status there shows the measured time")
 		}
 	}
@@ -143,5 +153,6 @@ func (o Overview) findRejection(add addFinding) {
 		description = "is reachable, but no data host is connected to it"
 		action = "run tarbitrator status there, and check the log of this host for the connection error"
 	}
-	add(alarm.ArbitratorRefuses, "arbitrator", o.View.Arbitrator.EndPoint+" "+description+"; no effect now, but the next failure stops service", action)
+	add(alarm.ArbitratorRefuses, "arbitrator",
+		o.View.Arbitrator.EndPoint+" "+description+"; no effect now, but the next failure stops service", action)
 }

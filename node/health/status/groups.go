@@ -39,13 +39,19 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 	local, hasLocal := in.LocalStatus(g.ID)
 	leader := local.Leader
 	var leaderStatus consensus.Status // the leader's own status
+
 	members := displayedMembers(g)
 	row.Members = slices.Grow(row.Members, len(members))
 	for _, m := range members {
 		host := hosts[m.Dnode]
 		report, reported := host.report.Group(g.ID)
 		reported = reported && report.Self == m.Replica // not an earlier replica on the same host
-		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: findSnapshot(m.Replica, local.Members, snapshots)}
+		member := MemberRow{
+			Dnode:       m.Dnode,
+			Fault:       report.Fault,
+			FailedEntry: report.FailedEntry,
+			Snapshot:    findSnapshot(m.Replica, local.Members, snapshots),
+		}
 		member.Joining, member.Bytes = m.Joining, report.Bytes
 		switch {
 		case !host.online, !reported, report.Fault != "", !report.Formed: // shown as offline
@@ -56,6 +62,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 		default:
 			member.Role = report.Role
 		}
+
 		if member.Role == consensus.RoleMaster || member.Role == consensus.RoleSlave {
 			row.Onlines++
 		}
@@ -70,6 +77,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 		}
 		row.Members = append(row.Members, member)
 	}
+
 	if hasLocal && local.Role == consensus.RoleMaster {
 		leaderStatus = local
 	}
@@ -82,6 +90,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 	row.Missing, row.Joining = missingReplicas(g, in.View)
 	row.Uneven = in.View.UnevenAcrossSites(g)
 	row.Blocked = leaderStatus.Blocked
+
 	row.readProgress(g, leaderStatus, hosts)
 	if leader.IsZero() && !row.hasLeader() {
 		row.WaitingFor = NewLinks(in.Links).WaitingFor(g, in.View, in.Directory)

@@ -194,6 +194,7 @@ func Build(in *Inputs) Overview {
 		ForeignHosts: in.ForeignHosts, Successor: in.Successor, Claims: in.Claims,
 	}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)
+
 	for _, d := range v.CurrentDnodes() {
 		row := dnodeRow(d, hosts[d.ID])
 		row.ReachesArbitrator = hosts[d.ID].reachesArbitrator(v.Arbitrator)
@@ -211,8 +212,10 @@ func Build(in *Inputs) Overview {
 		}
 		o.Dnodes = append(o.Dnodes, row)
 	}
+
 	o.Arbitrator = in.arbitratorRow(hosts)
 	o.Arbitrators = in.arbitratorRows(o.Arbitrator, hosts)
+
 	o.Groups = slices.Grow(o.Groups, len(v.Groups))
 	snapshots := reportedSnapshots(hosts)
 	for _, g := range v.Groups {
@@ -226,12 +229,20 @@ func Build(in *Inputs) Overview {
 			}
 			continue
 		}
+
 		o.Metadata = row
 		for i, m := range displayedMembers(g) {
 			d, _ := v.Dnode(m.Dnode)
-			o.Mnodes = append(o.Mnodes, MnodeRow{ID: d.ID, EndPoint: d.EndPoint, Role: row.Members[i].Role, Created: m.Created, Age: row.Age})
+			o.Mnodes = append(o.Mnodes, MnodeRow{
+				ID:       d.ID,
+				EndPoint: d.EndPoint,
+				Role:     row.Members[i].Role,
+				Created:  m.Created,
+				Age:      row.Age,
+			})
 		}
 	}
+
 	o.Alive = clusterAlive(o)
 	o.Tasks = plan.WithRecordedTasks(v, in.Now, in.Tasks)
 	return o

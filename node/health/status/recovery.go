@@ -72,6 +72,7 @@ func (o Overview) adviseRecovery() string {
 	if len(names) == 0 {
 		return ""
 	}
+
 	kept := horizons.Sentence()
 	if kept != "" {
 		kept = ". " + kept

@@ -173,22 +173,27 @@ func (o Overview) findUnsafeSites(add addFinding) {
 	if len(sites) != 2 {
 		return
 	}
+
 	if o.View.Arbitrator.EndPoint == "" {
 		add(alarm.SiteUnsafe, "cluster", "it has two sites and no arbitrator: the loss of a site can stop service",
 			"start tarbitrator in a third location, and run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 	}
+
 	action := "replicas move automatically once each site has enough online hosts and disk capacity, and the cluster has an arbitrator: see SHOW PLACEMENT and SHOW TRANSACTIONS"
 	if d, found := o.View.DnodeWithoutSite(); found {
 		action = fmt.Sprintf("run ALTER DNODE %d LABELS 'dc=SITE'", d.ID)
 		add(alarm.SiteUnsafe, meta.MachineName(d.ID), "it is in neither site, so no replica is moved between the sites", action)
 	}
+
+	// An odd number of replicas cannot be divided evenly between two sites, so no move helps such a database.
 	odd := func(g GroupRow) bool {
 		db, _ := o.View.Database(g.Database)
 		return db.Options.Replica%2 == 1
 	}
 	const risk = ": the loss of a site can make it unavailable and lose acknowledged writes"
 	for _, object := range o.alarmObjects(func(g GroupRow) bool { return g.Uneven && odd(g) }) {
-		add(alarm.SiteUnsafe, object, "it has an odd number of replicas"+risk, "run ALTER DATABASE name REPLICA 2, or REPLICA 4 if each site has two hosts")
+		add(alarm.SiteUnsafe, object, "it has an odd number of replicas"+risk,
+			"run ALTER DATABASE name REPLICA 2, or REPLICA 4 if each site has two hosts")
 	}
 	for _, object := range o.alarmObjects(func(g GroupRow) bool { return g.Uneven && !odd(g) }) {
 		add(alarm.SiteUnsafe, object, "the sites do not each hold half of its replicas"+risk, action)

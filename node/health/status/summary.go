@@ -91,8 +91,10 @@ func Restrict(s client.Status, v *meta.View, user string) client.Status {
 	hidden := func(database string) bool { return database != "" && !account.MaySee(database, "", "") }
 	masker := v.Masker(user)
 	mask := masker.Text
+
 	s.Hidden = sumHidden(s.Databases, hidden)
 	s.Databases = slices.DeleteFunc(s.Databases, func(d client.Database) bool { return hidden(d.Name) })
+
 	for i := range s.Machines {
 		m := &s.Machines[i]
 		m.Stops, m.Blocks, m.Refuses = maskAll(m.Stops, mask), maskAll(m.Blocks, mask), maskAll(m.Refuses, mask)
@@ -110,6 +112,7 @@ func Restrict(s client.Status, v *meta.View, user string) client.Status {
 		t := &s.Tasks[i]
 		t.Description, t.Waiting = mask(t.Description), mask(t.Waiting)
 	}
+
 	// All requests share the slices of s.Replication.
 	s.Sources = slices.DeleteFunc(slices.Clone(s.Sources), func(x client.PipeSource) bool { return hidden(x.Database) })
 	s.Incoming = slices.DeleteFunc(slices.Clone(s.Incoming), func(x client.IncomingDatabase) bool { return hidden(x.Database) })
@@ -182,8 +185,14 @@ func FailoverRows(all []meta.Failover) []client.Failover {
 	for _, f := range all {
 		_, detection, firstWrite := f.Times()
 		c := client.Failover{
-			At: f.At, To: DnodeName(f.To), Cause: f.Cause.String(), Info: f.Info(), Milliseconds: (f.Detection + f.Vote).Milliseconds(),
-			DetectionMilliseconds: detection.Milliseconds(), VoteMilliseconds: f.Vote.Milliseconds(), FirstWriteMilliseconds: firstWrite.Milliseconds(),
+			At:                     f.At,
+			To:                     DnodeName(f.To),
+			Cause:                  f.Cause.String(),
+			Info:                   f.Info(),
+			Milliseconds:           (f.Detection + f.Vote).Milliseconds(),
+			DetectionMilliseconds:  detection.Milliseconds(),
+			VoteMilliseconds:       f.Vote.Milliseconds(),
+			FirstWriteMilliseconds: firstWrite.Milliseconds(),
 		}
 		if f.From != 0 {
 			c.From = DnodeName(f.From)
@@ -208,6 +217,7 @@ func (o Overview) Summary(alarms AlarmState, s client.Status) client.Status {
 	s.DrillPassed = o.View.DrillPassed
 	s.SinkCAs = sinkCAs(o.View.Pipes)
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
+
 	// The last alarm check may be a second old. If it saw another replication mode (such as sync
 	// or async), the current mode has just begun.
 	mode := o.WorstMode()
@@ -215,19 +225,33 @@ func (o Overview) Summary(alarms AlarmState, s client.Status) client.Status {
 	if alarms.Mode == mode && !alarms.Since.IsZero() {
 		s.ModeSince = alarms.Since
 	}
+
 	verdicts := o.Verdicts()
 	s.Health = o.Health(verdicts, alarms.Alarms, alarms.Trend, s.Pipes)
 	s.Machines = machineRows(o, verdicts)
 	s.Sites = siteRows(o)
 	s.Databases = databaseRows(o)
 	if a, ok := o.Spare(); ok {
-		s.Spare = &client.Machine{Name: "spare arbitrator", EndPoint: a.EndPoint, State: o.arbitratorState(a.Status), Reason: a.Reason, Condition: o.SpareCondition(a)}
+		s.Spare = &client.Machine{
+			Name:      "spare arbitrator",
+			EndPoint:  a.EndPoint,
+			State:     o.arbitratorState(a.Status),
+			Reason:    a.Reason,
+			Condition: o.SpareCondition(a),
+		}
 	}
 	s.Tasks = taskRows(o.Tasks)
+
 	s.Alarms = []client.Alarm{} // not null in JSON
 	for _, a := range alarm.WithoutEffects(alarms.Alarms) {
 		s.Alarms = append(s.Alarms, client.Alarm{
-			Code: string(a.Code), Level: a.Level.String(), Object: a.Object, Title: a.Title, Since: a.Since, Description: a.Description, Action: a.Action,
+			Code:        string(a.Code),
+			Level:       a.Level.String(),
+			Object:      a.Object,
+			Title:       a.Title,
+			Since:       a.Since,
+			Description: a.Description,
+			Action:      a.Action,
 		})
 	}
 	return s
@@ -246,17 +270,33 @@ func machineRows(o Overview, verdicts []Verdict) []client.Machine {
 		}
 		return time.Time{}
 	}
+
 	list := []client.Machine{}
 	for _, d := range o.Dnodes {
 		m := client.Machine{
-			Name: DnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: d.Reason, Version: d.Version,
-			Stops: without[d.ID].Stops, Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
-			Scrub: client.Scrub(d.Scrub), Learner: d.Learner, Blocks: without[d.ID].BlockedObjects(), Condition: o.Condition(d), CatchingUp: o.CatchingUp(d),
-			Dnode: uint32(d.ID), URL: d.URL, Connected: d.Connected, ReachesArbitrator: d.ReachesArbitrator,
+			Name:              DnodeName(d.ID),
+			EndPoint:          d.EndPoint,
+			State:             d.Status.String(),
+			Reason:            d.Reason,
+			Version:           d.Version,
+			Stops:             without[d.ID].Stops,
+			Refuses:           refuses[d.ID],
+			SeenSeconds:       d.Age.Seconds(),
+			DrainedSince:      drainedSince(d.ID),
+			Scrub:             client.Scrub(d.Scrub),
+			Learner:           d.Learner,
+			Blocks:            without[d.ID].BlockedObjects(),
+			Condition:         o.Condition(d),
+			CatchingUp:        o.CatchingUp(d),
+			Dnode:             uint32(d.ID),
+			URL:               d.URL,
+			Connected:         d.Connected,
+			ReachesArbitrator: d.ReachesArbitrator,
 		}
 		if slices.ContainsFunc(d.Findings, alarm.CannotTakeOver.In) {
 			m.Reason = cmp.Or(m.Reason, m.Condition.Title+": see the alarms")
 		}
+
 		for _, g := range o.Groups {
 			for _, member := range g.Members {
 				if member.Dnode == d.ID {
@@ -269,10 +309,17 @@ func machineRows(o Overview, verdicts []Verdict) []client.Machine {
 		}
 		list = append(list, m)
 	}
+
 	if a := o.Arbitrator; a != nil {
 		list = append(list, client.Machine{
-			Name: "arbitrator", EndPoint: a.EndPoint, State: o.arbitratorState(a.Status), Reason: a.Reason, Stops: without[0].Stops, SeenSeconds: a.Age.Seconds(),
-			DrainedSince: drainedSince(0), Condition: o.Condition(*a),
+			Name:         "arbitrator",
+			EndPoint:     a.EndPoint,
+			State:        o.arbitratorState(a.Status),
+			Reason:       a.Reason,
+			Stops:        without[0].Stops,
+			SeenSeconds:  a.Age.Seconds(),
+			DrainedSince: drainedSince(0),
+			Condition:    o.Condition(*a),
 		})
 	}
 	return list
@@ -317,6 +364,7 @@ func databaseRows(o Overview) []client.Database {
 			list = append(list, client.Database{Name: g.Database, Masters: []string{}, ReadOnly: db.ReadOnly, BackedUp: db.BackedUp})
 			modes[g.Database] = g.EffectiveMode()
 		}
+
 		d := &list[i]
 		d.Vgroups++
 		d.Blocked = d.Blocked || g.Blocked
@@ -325,6 +373,7 @@ func databaseRows(o Overview) []client.Database {
 		d.Replicas = max(d.Replicas, len(g.Members))
 		modes[g.Database] = min(modes[g.Database], g.EffectiveMode()) // the least safe group
 		d.Mode = modes[g.Database].String()
+
 		for _, m := range g.Members {
 			if m.Role != consensus.RoleMaster {
 				continue

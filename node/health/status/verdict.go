@@ -78,6 +78,8 @@ func FindMachine(v *meta.View, name string) (meta.Dnode, error) {
 		if name == key {
 			return d, nil
 		}
+
+		// The first part of an IP address is no short name: "10" must not match 10.0.0.1.
 		host, _, _ := net.SplitHostPort(d.EndPoint)
 		names := []string{d.EndPoint, host}
 		if short, _, _ := strings.Cut(host, "."); net.ParseIP(host) == nil {
@@ -88,13 +90,15 @@ func FindMachine(v *meta.View, name string) (meta.Dnode, error) {
 		}
 		choices = append(choices, fmt.Sprintf("%s (%s)", key, d.EndPoint))
 	}
+
 	switch list := strings.Join(choices, ", "); len(found) {
 	case 0:
 		return meta.Dnode{}, fmt.Errorf("this cluster has no machine %q: specify one of %s", name, list)
 	case 1:
 		return found[0], nil
 	default:
-		return meta.Dnode{}, fmt.Errorf("%d members run on %s, and would stop together: to stop only one, specify it: %s", len(found), name, list)
+		return meta.Dnode{}, fmt.Errorf("%d members run on %s, and would stop together: to stop only one, specify it: %s",
+			len(found), name, list)
 	}
 }
 
@@ -150,6 +154,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 	addReason := func(reason string) {
 		verdict.Reasons = appendNew(verdict.Reasons, reason)
 	}
+
 	if !viewConfirmed {
 		addReason("this host cannot reach the mnode master: run tnode status, or try another host")
 	}
@@ -161,14 +166,19 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 			addReason("database " + db.Name + " is switching to its new vgroups: try again in a few seconds")
 		}
 	}
+
 	for _, g := range v.Groups {
-		isMember := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return slices.Contains(absent, m.UUID) && !m.Leaving && !m.Learner })
+		isMember := slices.ContainsFunc(g.Members, func(m meta.Member) bool {
+			return slices.Contains(absent, m.UUID) && !m.Leaving && !m.Learner
+		})
 		if !isMember || g.State == meta.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
 			continue
 		}
+
 		if db, _ := v.DatabaseOf(g); db.DegradeAfter != 0 && !keepsTwoCopies(v, g, absent) && !slices.Contains(verdict.Blocks, db.Name) {
 			verdict.Blocks = append(verdict.Blocks, db.Name)
 		}
+
 		groupResult := reports.WithoutAll(absent, g.ID)
 		if groupResult.Leads {
 			verdict.Leads++
@@ -176,12 +186,14 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		if groupResult.Leads && len(g.DataMembers()) < len(v.CurrentDnodes()) {
 			groupResult.Stall += leaderSearch // a host without a replica sees no election, and has to find the new leader
 		}
+
 		if groupResult.Obstacle != core.ObstacleNone && g.State == meta.Formed {
 			verdict.Stops = appendNew(verdict.Stops, alarmObject(GroupRow{Database: g.Database}))
 			if verdict.Risk == "" && wantsFailover(v, g) && !slices.Contains(target.newGroups, g.ID) {
 				verdict.Risk = explainObstacle(v, g, reports, groupResult)
 			}
 		}
+
 		// A planned change replaces any other obstacle, except that of a missing majority.
 		if changePlanned(v, g, absent) && groupResult.Obstacle != core.ObstacleMinority {
 			groupResult.Obstacle = core.ObstacleChanging
@@ -194,6 +206,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		}
 		verdict.Stall = max(verdict.Stall, groupResult.Stall)
 	}
+
 	if reason := portObstacle(v, reports, absent); reason != "" {
 		addReason(reason)
 		verdict.Stops = append(verdict.Stops, "access for clients")
@@ -204,6 +217,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		verdict.Stops = append(verdict.Stops, "the service address")
 		verdict.Risk = cmp.Or(verdict.Risk, reason)
 	}
+
 	for _, d := range v.CurrentDnodes() {
 		if !reports[d.UUID].Diverged.IsZero() { // any other advice would be wrong
 			verdict.Reasons = []string{"the hosts have diverged, and each may have rows that the other lacks: resolve the alarm DIVERGED first"}
@@ -336,6 +350,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 		}
 		return meta.MachineName(0)
 	}
+
 	object, addReplica := "the metadata", "run ALTER CLUSTER SET numOfMnodes 3"
 	if g.ID != id.Mnode {
 		object, addReplica = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2"
@@ -343,11 +358,13 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	if len(v.EligibleHosts()) < 2 {
 		addReplica = alarm.AddHost
 	}
+
 	switch result.Obstacle {
 	case core.ObstacleChanging:
 		return cmp.Or(v.SplitMessage(g), object+" is changing its members or its master: wait; run SHOW TRANSACTIONS for details")
 	case core.ObstacleOnlyVoter:
-		return fmt.Sprintf("%s has its only replica there, and is unavailable until the machine is back: to avoid that, %s", object, addReplica)
+		return fmt.Sprintf("%s has its only replica there, and is unavailable until the machine is back: to avoid that, %s",
+			object, addReplica)
 	case core.ObstacleMinority:
 		if v.Arbitrator.EndPoint != "" {
 			return object + " has no majority without it, because the arbitrator does not vote there yet: run SHOW TRANSACTIONS for the reason"

@@ -111,6 +111,7 @@ func (c *Clock) Run(ctx context.Context) error {
 	c.needArbitrator.Store(true)
 	pollers.Go(func() { c.pollHosts(ctx, fromHosts) })
 	pollers.Go(func() { c.pollArbitrator(ctx, fromArbitrator) })
+
 	var hosts, arbitrator []hlc.Reading
 	deadline, waiting := time.After(initialClockTimeout), true
 	for last := time.Now(); ; last = time.Now() {
@@ -123,6 +124,7 @@ func (c *Clock) Run(ctx context.Context) error {
 			c.step(nil, 0) // unblock callers of Now
 			return nil
 		}
+
 		_, own := c.readLocal()
 		c.needArbitrator.Store(!hlc.Confirmed(own, hosts))
 		others := slices.Concat(hosts, arbitrator)
@@ -148,7 +150,8 @@ func (c *Clock) step(others []hlc.Reading, elapsed time.Duration) {
 	c.median.Store(&median)
 	switch by := median.Correction(own); {
 	case by != 0 && !c.correcting:
-		c.log.Warn("HLC timestamps no longer follow the local clock, which has jumped or differs from the other clocks; run NTP on all machines", "ahead", -by.Round(time.Second))
+		c.log.Warn("HLC timestamps no longer follow the local clock, which has jumped or differs from the other clocks; run NTP on all machines",
+			"ahead", -by.Round(time.Second))
 	case by == 0 && c.correcting:
 		c.log.Info("HLC timestamps follow the local clock again")
 	}

@@ -182,7 +182,8 @@ func (g *Guard) report(now time.Time, excess time.Duration) {
 		g.jump.Store(nil)
 		return
 	}
-	g.log.Warn("clock jumped ahead and no second clock confirms it; write timestamps continue from the last trusted time", "trusted", from, "clock", to)
+	g.log.Warn("clock jumped ahead and no second clock confirms it; write timestamps continue from the last trusted time",
+		"trusted", from, "clock", to)
 	g.jump.Store(new(fmt.Sprintf("its clock went from %s to %s, and no second clock confirms the new time", from, to)))
 }
 

@@ -64,11 +64,14 @@ func (g *Gossip) updatePeers(ctx context.Context, m *gossip.Gossip, h Host, net 
 	wait := minGossipBackoff
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
+		// Watch before reading the state, so that a change during this round is not missed.
 		changed := h.Watch()
 		links := net.Links()
 		g.useKeys(m, keysOf(h.Secrets()))
 		m.SetExpected(g.expectedHosts(h.View(), h.Self(), links, h.Addrs))
+
 		if pending := g.pendingHosts(links); len(pending) > 0 {
 			for _, r := range pending {
 				calls.Go(func() { g.fetchInfo(ctx, net, r) })
@@ -79,6 +82,7 @@ func (g *Gossip) updatePeers(ctx context.Context, m *gossip.Gossip, h Host, net 
 		} else {
 			wait = minGossipBackoff
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -98,7 +102,8 @@ type gossipKeys struct {
 
 // accepts reports whether the key with the given fingerprint is accepted.
 func (k *gossipKeys) accepts(fingerprint string) bool {
-	return k.newest.Fingerprint() == fingerprint || slices.ContainsFunc(k.others, func(o gossip.Key) bool { return o.Fingerprint() == fingerprint })
+	return k.newest.Fingerprint() == fingerprint ||
+		slices.ContainsFunc(k.others, func(o gossip.Key) bool { return o.Fingerprint() == fingerprint })
 }
 
 // keysOf returns the gossip keys that are derived from the cluster secrets.
@@ -148,7 +153,8 @@ func (g *Gossip) recordReply(r peer.Remote, info gossipInfo) {
 	g.wake.Wake()
 	switch {
 	case now.keyMismatch && !prev.keyMismatch:
-		g.log.Warn("gossip: key mismatch prevents gossip with another host until it has the current secret and release", "host", r.Host, "addr", r.Addr)
+		g.log.Warn("gossip: key mismatch prevents gossip with another host until it has the current secret and release",
+			"host", r.Host, "addr", r.Addr)
 	case prev.keyMismatch && !now.keyMismatch:
 		g.log.Info("gossip: keys match again", "host", r.Host)
 	}
@@ -175,14 +181,17 @@ func (g *Gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, en
 			up[l.Remote.UUID] = l.Remote
 		}
 	}
+
 	g.mu.Lock()
 	replies := maps.Clone(g.mu.replies)
 	g.mu.Unlock()
+
 	var list []gossip.ExpectedHost
 	for _, d := range v.CurrentDnodes() {
 		if d.UUID.IsZero() || d.UUID == self {
 			continue
 		}
+
 		x := gossip.ExpectedHost{UUID: d.UUID, Dnode: d.ID}
 		remote, linked := up[d.UUID]
 		reply := replies[d.UUID]

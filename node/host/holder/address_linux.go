@@ -171,8 +171,9 @@ func (a *address) announce() error {
 	if err != nil {
 		return err
 	}
-	header := []byte{0, 1, 8, 0, macBytes, net.IPv4len, 0, 1}                                                   // Ethernet, IPv4, their sizes, request
-	_ = unix.Sendto(fd, slices.Concat(header, mac, ip, make([]byte, macBytes), ip), 0, &unix.SockaddrLinklayer{ // a lost packet is repeated
+	header := []byte{0, 1, 8, 0, macBytes, net.IPv4len, 0, 1} // Ethernet, IPv4, their sizes, request
+	// The error is ignored, because a lost packet is repeated.
+	_ = unix.Sendto(fd, slices.Concat(header, mac, ip, make([]byte, macBytes), ip), 0, &unix.SockaddrLinklayer{
 		Protocol: binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ARP)),
 		Ifindex:  a.link.Attrs().Index, Halen: macBytes, Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff},
 	})

@@ -26,7 +26,8 @@ func newWatchdog() (w watchdog, err error) {
 		signal int32
 		_      [56]byte
 	}{signal: int32(unix.SIGKILL)}
-	if _, _, errno := unix.Syscall(unix.SYS_TIMER_CREATE, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&w))); errno != 0 {
+	if _, _, errno := unix.Syscall(unix.SYS_TIMER_CREATE, unix.CLOCK_BOOTTIME,
+		uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&w))); errno != 0 {
 		return 0, fmt.Errorf("create watchdog timer: %w", errno)
 	}
 	return w, nil
@@ -35,7 +36,8 @@ func newWatchdog() (w watchdog, err error) {
 // set makes w fire at the given time, or at once if that has passed. Zero disarms it.
 func (w watchdog) set(at time.Duration) error {
 	spec := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}
-	if _, _, errno := unix.Syscall6(unix.SYS_TIMER_SETTIME, uintptr(w), unix.TIMER_ABSTIME, uintptr(unsafe.Pointer(&spec)), 0, 0, 0); errno != 0 {
+	if _, _, errno := unix.Syscall6(unix.SYS_TIMER_SETTIME, uintptr(w), unix.TIMER_ABSTIME,
+		uintptr(unsafe.Pointer(&spec)), 0, 0, 0); errno != 0 {
 		return fmt.Errorf("set watchdog timer: %w", errno)
 	}
 	return nil
