@@ -172,7 +172,8 @@ func (cfg config) checkAccount(ctx context.Context, c *client.Client, users *cli
 	}
 	for _, sender := range rowsOf(senders, cfg.Account) {
 		if sender["last_write"] != "" {
-			return true, fmt.Errorf("collector %s is in use, and a new password would lock it out: add it under another name, install that file, and then run DROP USER `%[1]s`", cfg.Account)
+			return true, fmt.Errorf("collector %s is in use, and a new password would lock it out: "+
+				"add it under another name, install that file, and then run DROP USER `%[1]s`", cfg.Account)
 		}
 	}
 	return true, nil

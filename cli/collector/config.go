@@ -45,7 +45,8 @@ func (cfg config) render() (string, error) {
 // shorter than the MAX_SILENCE of a new database.
 func restartAdvice(prefix string) string {
 	return prefix + "Telegraf stalls after an outage of the broker until it is restarted. Let systemd do that regularly:\n" +
-		prefix + `  printf '[Service]\nRestart=always\nRuntimeMaxSec=10min\n' | install -D -m 644 /dev/stdin /etc/systemd/system/telegraf.service.d/tnode.conf && systemctl daemon-reload`
+		prefix + `  printf '[Service]\nRestart=always\nRuntimeMaxSec=10min\n' | ` +
+		`install -D -m 644 /dev/stdin /etc/systemd/system/telegraf.service.d/tnode.conf && systemctl daemon-reload`
 }
 
 func tomlList(texts []string) string {

@@ -32,13 +32,15 @@ func (l LostCluster) Check(ctx context.Context, config conf.Config) error {
 				host)
 		}
 		if a.Cluster != 0 && host == config.SecondEp {
-			return fmt.Errorf("%s is already in cluster %d: if that is the rebuilt one, run tnode invite there, and the command that it prints here", host, uint64(a.Cluster))
+			return fmt.Errorf("%s is already in cluster %d: "+
+				"if that is the rebuilt one, run tnode invite there, and the command that it prints here", host, uint64(a.Cluster))
 		}
 	}
 	var remedies []error
 	for _, at := range l.Arbitrators {
 		if l.isEnrolledAt(ctx, at) {
-			remedies = append(remedies, fmt.Errorf("the arbitrator at %s still votes for the old hosts. Only if all of them are permanently lost, run this there, and repeat this command:\n"+
+			remedies = append(remedies, fmt.Errorf("the arbitrator at %s still votes for the old hosts. "+
+				"Only if all of them are permanently lost, run this there, and repeat this command:\n"+
 				"  tarbitrator forget --force %d", at, uint64(l.ID)))
 		}
 	}

@@ -156,7 +156,8 @@ func call(ctx context.Context, endPoint string, key peer.Secret, method string, 
 
 	response, stalled, err := try(net.Dialer{})
 	if stalled {
-		if _, stalled, _ = try(net.Dialer{Control: useSmallPackets}); !stalled && ctx.Err() == nil {
+		_, stalled, _ = try(net.Dialer{Control: useSmallPackets})
+		if !stalled && ctx.Err() == nil {
 			return errLargePackets
 		}
 	}

@@ -139,7 +139,8 @@ func checkClock(name string, ahead time.Duration) Finding {
 func checkSettings(name string, a probe.Answer) Finding {
 	switch {
 	case len(a.DialBacks) == 0:
-		return okFinding("settings", "not compared, and the reverse connection was not tested: %s was not started with this host as firstEp or secondEp", name)
+		return okFinding("settings", "not compared, and the reverse connection was not tested: "+
+			"%s was not started with this host as firstEp or secondEp", name)
 	case len(a.DifferingKeys) > 0:
 		return warning("settings", "choose one value with tnode settings, and restart each host that has an old one",
 			"%s has different values for %s", name, strings.Join(a.DifferingKeys, ", "))

@@ -71,7 +71,8 @@ func (x *entryIndex) compactableIndex(keep int64) id.Index {
 	for i := range x.runs {
 		for j := range x.runs[i].extents {
 			e := &x.runs[i].extents[j]
-			if left -= int64(e.bytes); left < keep {
+			left -= int64(e.bytes)
+			if left < keep {
 				return last
 			}
 			last = e.end() - 1
@@ -98,7 +99,8 @@ func (x *entryIndex) tail(after id.Index, maxBytes int64) (runs []run) {
 			return runs
 		}
 		part := e.slice(at, e.end())
-		if maxBytes -= int64(part.bytes); maxBytes < 0 {
+		maxBytes -= int64(part.bytes)
+		if maxBytes < 0 {
 			return nil
 		}
 		runs, at = append(runs, run{seg, []extent{part}}), e.end()

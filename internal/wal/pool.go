@@ -355,7 +355,8 @@ func (l *Log) Pinned(g id.Group, after id.Index) uint64 {
 	for _, r := range state.index.runs[first:] {
 		// r locates consecutive entries in one segment. Only the first r can have earlier ones to skip.
 		extents := r.extents[skip:]
-		if skip = 0; r.seg.live > l.opt.SegmentBytes/nearlyEmptyDivisor {
+		skip = 0
+		if r.seg.live > l.opt.SegmentBytes/nearlyEmptyDivisor {
 			pinned[r.seg] = max(pinned[r.seg], r.seg.end-extents[0].offset())
 			continue
 		}

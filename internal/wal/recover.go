@@ -315,7 +315,8 @@ func (r *recovery) loadOlder(want segmentEnd) (*segment, *segmentIndex) {
 		r.mu.older = append(r.mu.older, s)
 		r.markUsed(s)
 	}
-	if s.end = want.end; s.end > s.size {
+	s.end = want.end
+	if s.end > s.size {
 		r.markDamaged(s, s.size, errMissing)
 	}
 

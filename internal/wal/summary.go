@@ -77,7 +77,8 @@ func parseSegments(body []byte) ([]segmentEnd, error) {
 	list := make([]segmentEnd, len(body)/16)
 	for i := range list {
 		list[i] = segmentEnd{number: r.Uint64(), end: int64(r.Uint64())}
-		if list[i].end < headerBytes || i > 0 && list[i].number <= list[i-1].number {
+		outOfOrder := i > 0 && list[i].number <= list[i-1].number
+		if list[i].end < headerBytes || outOfOrder {
 			return nil, fmt.Errorf("segment list is invalid at segment %d", list[i].number)
 		}
 	}

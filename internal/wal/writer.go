@@ -146,7 +146,8 @@ func (w *Writer) syncBatch() error {
 	if err == nil {
 		err = w.log.Sync()
 	}
-	if w.stuck = errors.Is(err, ErrFull); w.stuck {
+	w.stuck = errors.Is(err, ErrFull)
+	if w.stuck {
 		return nil
 	}
 

@@ -79,7 +79,8 @@ func (w watermarks) recoveryMark(level SpaceLevel) uint64 { return w.below[level
 // level returns the level for the given free bytes and previous level.
 func (w watermarks) level(free uint64, prev SpaceLevel) SpaceLevel {
 	for level := SpaceNone; level > SpaceAmple; level-- {
-		if free < w.below[level] || level <= prev && free < w.recoveryMark(level) {
+		persists := level <= prev && free < w.recoveryMark(level)
+		if free < w.below[level] || persists {
 			return level
 		}
 	}
@@ -284,7 +285,8 @@ func (m *Monitor) Findings(host string) []alarm.Finding {
 	case SpaceFull:
 		f.Description += " is full: rows are refused"
 	case SpaceNone:
-		f.Description, f.Action = f.Description+" is full: this host has stopped all writes", RemedyFreeDisk+"; see tnode help repair/disks#the-disk-is-full-of-my-data"
+		f.Description += " is full: this host has stopped all writes"
+		f.Action = RemedyFreeDisk + "; see tnode help repair/disks#the-disk-is-full-of-my-data"
 	}
 	if time.Since(st.snapshotRejectedAt) < snapshotRetryWindow {
 		f.Description += ", and there is no space for a snapshot that this host needs to catch up"

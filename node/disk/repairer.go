@@ -166,13 +166,15 @@ func (r *Repairer) AcceptLoss(ctx context.Context, g id.Group, none rpc.None) (r
 		return none, err
 	}
 	if err := v.AcceptLoss(ctx); err != nil {
-		return none, meta.Errorf(errcode.Invalid, "ACCEPT LOSS in vgroup %d: %v; repeat the statement when all hosts are online and have caught up. "+
+		return none, meta.Errorf(errcode.Invalid, "ACCEPT LOSS in vgroup %d: %v; "+
+			"repeat the statement when all hosts are online and have caught up. "+
 			"Replace a host that is permanently lost first", g, err)
 	}
 	return none, nil
 }
 
-const repairingAction = "nothing yet: the file is being repaired. If this persists, see the log of that host for the reason; if it recurs, check the disk"
+const repairingAction = "nothing yet: the file is being repaired. " +
+	"If this persists, see the log of that host for the reason; if it recurs, check the disk"
 
 // Findings returns a finding for each local replica with damaged files, and one for other files. host names this host.
 func (r *Repairer) Findings(host string) (found []alarm.Finding) {
@@ -204,6 +206,7 @@ func explainDamage(d vnode.Damage, database string, singleReplica bool) (descrip
 	if singleReplica {
 		action = "there is no other replica of this vgroup. If the disk does not recover"
 	}
-	action += ", give up the lost rows and restore them from a backup (tnode help repair/disks#accept-a-loss). This keeps every readable row: "
+	action += ", give up the lost rows and restore them from a backup (tnode help repair/disks#accept-a-loss). " +
+		"This keeps every readable row: "
 	return description, action + (&sql.AcceptLoss{Database: database}).String()
 }

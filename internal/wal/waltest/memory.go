@@ -85,7 +85,8 @@ func (l *MemoryLog) Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]wal
 	list := m.entries[lo-m.state.Start.Index-1 : hi-m.state.Start.Index-1]
 	bytes := uint64(0)
 	for i := range list {
-		if bytes += uint64(len(list[i].Data)); bytes > maxBytes && i > 0 {
+		bytes += uint64(len(list[i].Data))
+		if bytes > maxBytes && i > 0 {
 			return list[:i], nil
 		}
 	}

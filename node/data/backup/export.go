@@ -145,7 +145,8 @@ func (x *exporter) writeTable(ctx context.Context, b *scan.ExportBatch) error {
 
 // applyRateLimit accounts for bytes of work and applies the rate limit, to leave capacity for writes.
 func (x *exporter) applyRateLimit(ctx context.Context, bytes int) error {
-	if x.unthrottledBytes += bytes; x.throttle == nil || x.unthrottledBytes < throttleBytes {
+	x.unthrottledBytes += bytes
+	if x.throttle == nil || x.unthrottledBytes < throttleBytes {
 		return nil
 	}
 	work, sent := x.unthrottledBytes, x.sentBytes

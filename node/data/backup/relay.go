@@ -138,6 +138,7 @@ func (b *Service) openRelay(ctx context.Context, g id.Group, key uint64, known f
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
+
 	from, to := io.Pipe()
 	x := &relayedExport{from: from}
 	x.idle = time.AfterFunc(relayIdleTimeout, func() {
@@ -145,6 +146,7 @@ func (b *Service) openRelay(ctx context.Context, g id.Group, key uint64, known f
 		b.relays.CompareAndDelete(key, x) // a retry of the first request may have replaced x
 	})
 	b.relays.Store(key, x)
+
 	out := &exporter{
 		db:        db,
 		shard:     b.shard(db, g),
@@ -153,6 +155,7 @@ func (b *Service) openRelay(ctx context.Context, g id.Group, key uint64, known f
 		throttle:  b.config.Throttle,
 		interrupt: func(cause error) { to.CloseWithError(cause) },
 	}
+	// The export outlives this request: later requests read its other chunks.
 	go func() { to.CloseWithError(v.Export(context.WithoutCancel(ctx), out.write)) }()
 	return x, nil
 }

@@ -71,7 +71,8 @@ func (h *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 
 // addressOf returns the last known endpoint of arbitrator u, or "".
 func (h *StoppedHost) addressOf(u id.UUID) string {
-	for _, a := range append([]meta.Arbitrator{h.view.Arbitrator, {EndPoint: h.view.Spare.EndPoint, UUID: h.view.Spare.UUID}}, h.view.Former...) {
+	spare := meta.Arbitrator{EndPoint: h.view.Spare.EndPoint, UUID: h.view.Spare.UUID}
+	for _, a := range append([]meta.Arbitrator{h.view.Arbitrator, spare}, h.view.Former...) {
 		if a.UUID == u {
 			return a.EndPoint
 		}
@@ -190,7 +191,9 @@ func (h *StoppedHost) unlistedGroups() (list []Loss) {
 	unlisted := map[id.Group]bool{}
 	for _, s := range h.survivors {
 		for n, r := range s.Replicas {
-			if g, known := h.view.Group(n); r.Formed && (n >= h.view.NextGroup || known && g.State == meta.Creating) {
+			g, known := h.view.Group(n)
+			stillCreating := known && g.State == meta.Creating
+			if r.Formed && (n >= h.view.NextGroup || stillCreating) {
 				unlisted[n] = true
 			}
 		}

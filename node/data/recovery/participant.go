@@ -165,6 +165,7 @@ type pendingCall struct {
 func (h *StoppedHost) serveCalls(ctx context.Context, calls <-chan pendingCall, heartbeat func()) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+
 	lastCall, executed := time.Now(), false
 	for {
 		select {
@@ -172,7 +173,9 @@ func (h *StoppedHost) serveCalls(ctx context.Context, calls <-chan pendingCall, 
 			return nil
 		case <-tick.C:
 			heartbeat()
-			if _, decided := h.record.PendingRecovery(); executed || !decided && time.Since(lastCall) > pauseTimeout {
+			_, decided := h.record.PendingRecovery()
+			pauseExpired := !decided && time.Since(lastCall) > pauseTimeout
+			if executed || pauseExpired {
 				return nil
 			}
 		case c := <-calls:

@@ -190,7 +190,9 @@ func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 			}
 		case <-timeout.C:
 			if h.responded[a.uuid] {
-				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: if it runs an older version than this program, upgrade it; otherwise check its log", a.addr, h.linkError(a.uuid))
+				return fmt.Errorf("the arbitrator at %s is running but did not respond to the recovery request%s: "+
+					"if it runs an older version than this program, upgrade it; otherwise check its log",
+					a.addr, h.linkError(a.uuid))
 			}
 			return fmt.Errorf("%w at %s%s", ErrNoArbitrator, a.addr, h.linkError(a.uuid))
 		case <-ctx.Done():
@@ -216,21 +218,27 @@ func (h *StoppedHost) permissionError(a arbitrator, m peer.Message) error {
 	if s.Dnode == h.Dnode() {
 		other += fmt.Sprintf(" with a different data directory (%s)", s.Directory.Short())
 	}
+
 	switch s.Permission {
 	case peer.Permitted:
 		h.replacesEarlier = h.replacesEarlier || !s.Directory.IsZero()
 		return nil
 	case peer.OtherAlive:
 		if _, known := h.view.DnodeOf(s.Directory); !known {
-			return fmt.Errorf("%s is connected to the arbitrator at %s, and joined after this host's last metadata: it is not lost, and may have newer data; "+
-				"run tnode status there, and back up what it serves; a recovery here requires stopping it, and abandons its data", other, a.addr)
+			return fmt.Errorf("%s is connected to the arbitrator at %s, and joined after this host's last metadata: "+
+				"it is not lost, and may have newer data; "+
+				"run tnode status there, and back up what it serves; "+
+				"a recovery here requires stopping it, and abandons its data", other, a.addr)
 		}
-		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; start this host, and run tnode status (if the other host has just lost power, try again in half a minute)", other, a.addr)
+		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; "+
+			"start this host, and run tnode status (if the other host has just lost power, try again in half a minute)", other, a.addr)
 	case peer.OtherContinued:
 		return fmt.Errorf("%w: tnode recover allowed %s to continue alone on %s, according to the arbitrator at %s",
 			ErrSuperseded, other, time.Unix(int64(s.At), 0).UTC().Format(time.RFC3339), a.addr)
 	case peer.LeftBehind:
-		return fmt.Errorf("%w: the arbitrator at %s no longer has the vote in group %d that this host's WAL lists, so the membership may have changed, unless tarbitrator forget removed this cluster", ErrSuperseded, a.addr, m.Group)
+		return fmt.Errorf("%w: the arbitrator at %s no longer has the vote in group %d that this host's WAL lists, "+
+			"so the membership may have changed, unless tarbitrator forget removed this cluster",
+			ErrSuperseded, a.addr, m.Group)
 	}
 	return fmt.Errorf("the arbitrator at %s sent an unknown response (%d): upgrade this program", a.addr, s.Permission)
 }

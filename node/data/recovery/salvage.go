@@ -97,7 +97,8 @@ func (h *StoppedHost) openForSalvage() (sources []source, _ error) {
 	logged, logErr := h.readView()
 	cached, cacheErr := record.LoadView(h.config.DataDir)
 	h.view = logged
-	lacksMetadata := len(setAside) > 0 && (logErr != nil || cacheErr == nil && cached.After(logged))
+	cacheIsNewer := logErr == nil && cacheErr == nil && cached.After(logged)
+	lacksMetadata := len(setAside) > 0 && (logErr != nil || cacheIsNewer)
 	if logErr != nil || lacksMetadata {
 		if cacheErr != nil {
 			return nil, errors.Join(logErr, cacheErr)
@@ -210,7 +211,8 @@ func replayReadable(v *vnode.Vnode, dir string, lost func(string)) error {
 		return err
 	}
 	if missing := int(stored[len(stored)-1].Index-after) - len(stored); missing > 0 {
-		lost(fmt.Sprintf("%d of the %d entries since the last flush; if they created or altered a table, also its later rows", missing, missing+len(stored)))
+		lost(fmt.Sprintf("%d of the %d entries since the last flush; if they created or altered a table, also its later rows",
+			missing, missing+len(stored)))
 	}
 	if err := applyStored(v, stored); err != nil {
 		lost(fmt.Sprint("the entries from this one on: ", err))

@@ -71,12 +71,15 @@ func (h *StoppedHost) findSurvivors(ctx context.Context, declaredLost []id.Host)
 		}
 	}
 	if others := h.others(); len(others) > 0 && len(h.Lost()) == 0 {
-		return fmt.Errorf("dnode %d is reachable at %s: it is not lost; start this host, and run tnode status. Only if it runs without its data, stop it and repeat this command", others[0].ID, others[0].EndPoint)
+		return fmt.Errorf("dnode %d is reachable at %s: it is not lost; start this host, and run tnode status. "+
+			"Only if it runs without its data, stop it and repeat this command", others[0].ID, others[0].EndPoint)
 	}
 	for _, d := range missing {
 		sameSite := func(s survivor) bool { return s.Labels.Site == d.Labels.Site }
-		if interrupted || len(h.view.Sites()) > 1 && slices.ContainsFunc(h.survivors, sameSite) {
-			return fmt.Errorf("dnode %d does not respond at %s, but is expected to survive: start tnode there; only if it is permanently lost, add --dnode-is-lost %[1]d", d.ID, d.EndPoint)
+		siteSurvives := len(h.view.Sites()) > 1 && slices.ContainsFunc(h.survivors, sameSite)
+		if interrupted || siteSurvives {
+			return fmt.Errorf("dnode %d does not respond at %s, but is expected to survive: start tnode there; "+
+				"only if it is permanently lost, add --dnode-is-lost %[1]d", d.ID, d.EndPoint)
 		}
 	}
 	return nil
@@ -90,7 +93,8 @@ func (h *StoppedHost) callOthers(ctx context.Context, r request) error {
 	}
 	for i, s := range h.others() {
 		if h.others()[i].inventory, err = h.call(ctx, s.UUID, body); err != nil {
-			return fmt.Errorf("dnode %d at %s did not complete the step %q: %w%s; check its log, and run tnode recover again", s.ID, s.EndPoint, r.Step, err, h.linkError(s.UUID))
+			return fmt.Errorf("dnode %d at %s did not complete the step %q: %w%s; check its log, and run tnode recover again",
+				s.ID, s.EndPoint, r.Step, err, h.linkError(s.UUID))
 		}
 	}
 	return h.checkSurvivors()
@@ -116,11 +120,13 @@ func (h *StoppedHost) call(ctx context.Context, to id.UUID, body []byte) (result
 func (h *StoppedHost) checkSurvivors() error {
 	for _, s := range h.others() {
 		if slices.ContainsFunc(s.Abandoned, h.survives) {
-			return fmt.Errorf("dnode %d has abandoned a host that is reachable again: start tnode here; if the cluster still does not serve, stop tnode at %s and run tnode recover there", s.ID, s.EndPoint)
+			return fmt.Errorf("dnode %d has abandoned a host that is reachable again: start tnode here; "+
+				"if the cluster still does not serve, stop tnode at %s and run tnode recover there", s.ID, s.EndPoint)
 		}
 		own, _ := h.groupState(id.Mnode)
 		if compareLogs(s.Replicas[id.Mnode], replica{RecoveryState: own}) > 0 {
-			return fmt.Errorf("dnode %d has newer metadata: start tnode here; if the cluster still does not serve, stop tnode at %s and run tnode recover there", s.ID, s.EndPoint)
+			return fmt.Errorf("dnode %d has newer metadata: start tnode here; "+
+				"if the cluster still does not serve, stop tnode at %s and run tnode recover there", s.ID, s.EndPoint)
 		}
 	}
 	return nil
@@ -136,7 +142,8 @@ func compareLogs(a, b replica) int {
 func (h *StoppedHost) newestReplica(g meta.Group) (best replica, on meta.Dnode, found bool) {
 	for _, s := range h.survivors {
 		r, has := s.Replicas[g.ID]
-		if !has || g.State != meta.Formed || g.ID != id.Mnode && r.Epoch != g.Epoch {
+		otherEpoch := g.ID != id.Mnode && r.Epoch != g.Epoch
+		if !has || g.State != meta.Formed || otherEpoch {
 			continue
 		}
 		order := compareLogs(r, best)

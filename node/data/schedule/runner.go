@@ -178,6 +178,7 @@ func (r *Runner) Findings(host string) []alarm.Finding {
 	}
 	return []alarm.Finding{{
 		Code: alarm.BackupOverdue, Object: host, Description: "its scheduled backup fails: " + *problem,
-		Action: "correct the cause on that host, which tries again within 30 minutes, or at once after tnode backup schedule DIR; see tnode help operate/backup",
+		Action: "correct the cause on that host, which tries again within 30 minutes, " +
+			"or at once after tnode backup schedule DIR; see tnode help operate/backup",
 	}}
 }

@@ -39,6 +39,7 @@ func (svc *Service) showDroppedTables(ctx context.Context, c query.Call, q *sql.
 	if err != nil {
 		return nil, err
 	}
+
 	all := route.NewPart(droppedColumns...)
 	responses, err := svc.Engine.FetchParts(ctx, &route.Request{
 		Database: db.Name,
@@ -49,6 +50,7 @@ func (svc *Service) showDroppedTables(ctx context.Context, c query.Call, q *sql.
 	if err != nil {
 		return nil, err
 	}
+
 	for g, p := range responses {
 		if len(p.Columns) != len(droppedColumns) {
 			return nil, route.ErrBadResponse
@@ -60,6 +62,7 @@ func (svc *Service) showDroppedTables(ctx context.Context, c query.Call, q *sql.
 			}
 		}
 	}
+
 	err = query.SortByName(ctx, all)
 	return query.ResultOf(all), err
 }

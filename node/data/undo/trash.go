@@ -46,7 +46,8 @@ func matchesDropped(u sql.UndropOrPurge, name string, dropped int64) bool {
 func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 	u.ID = last
 	return &sql.Error{Code: errcode.Invalid, Text: fmt.Sprintf(
-		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s", n, list, &u)}
+		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s",
+		n, list, &u)}
 }
 
 // runUndrop runs UNDROP or PURGE. It merges the rows if the object cannot simply leave the trash.

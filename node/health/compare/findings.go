@@ -18,9 +18,11 @@ func Findings(v *meta.View) (found []alarm.Finding) {
 			found = append(found, alarm.Finding{
 				Code:   alarm.ReplicasDiffer,
 				Object: fmt.Sprintf("vgroup %d", g.ID),
-				Description: fmt.Sprintf("dnode %d and dnode %d hold different data in database %s, first in table %s: a failover changes the results of queries",
+				Description: fmt.Sprintf("dnode %d and dnode %d hold different data in database %s, first in table %s: "+
+					"a failover changes the results of queries",
 					hosts[0], hosts[1], g.Database, g.Difference.Table),
-				Action: "either copy may be the right one, so save both data directories before you change anything; see tnode help reference/rare-failures#replicas-that-differ",
+				Action: "either copy may be the right one, so save both data directories before you change anything; " +
+					"see tnode help reference/rare-failures#replicas-that-differ",
 			})
 		}
 	}

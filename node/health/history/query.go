@@ -122,6 +122,7 @@ func columnsOf(points []column, from, to time.Time, pointStep, step time.Duratio
 const maxShownHosts = 2 * maxHosts
 
 func seriesOf(columns []column) []client.HistorySeries {
+	// The columns are read backwards, so that the most recent hosts are shown if there are too many.
 	seen := map[id.Host]bool{}
 	for _, c := range slices.Backward(columns) {
 		for _, h := range c.hosts {
@@ -130,6 +131,7 @@ func seriesOf(columns []column) []client.HistorySeries {
 			}
 		}
 	}
+
 	all := []client.HistorySeries{}
 	for m, name := range metricNames {
 		for _, dnode := range slices.Sorted(maps.Keys(seen)) {

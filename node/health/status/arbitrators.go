@@ -44,7 +44,8 @@ func (in *Inputs) arbitratorRows(active *DnodeRow, hosts map[id.Host]hostStatus)
 	if v.Spare.EndPoint != "" {
 		row := in.newArbitratorRow(roleSpare, v.Spare.EndPoint, v.Spare.UUID, hosts)
 		row.Reason = spareProblem(v, row.Connected, hosts)
-		if row.Unknown = in.answeredFor(v.Spare.UUID); !row.Unknown.IsZero() {
+		row.Unknown = in.answeredFor(v.Spare.UUID)
+		if !row.Unknown.IsZero() {
 			row.Reason = "it is not the enrolled spare: its fingerprint is " + row.Unknown.String()
 		}
 		if row.Reason != "" {
@@ -95,7 +96,8 @@ func (in *Inputs) newArbitratorRow(role, endPoint string, u id.UUID, hosts map[i
 	for _, d := range in.View.CurrentDnodes() {
 		h := hosts[d.ID]
 		reported := h.online && (h.report.Arbitrator == u || h.report.Spare == u)
-		if reported || d.ID == in.Self && NewLinks(in.Links).Connected(u) {
+		linkedHere := d.ID == in.Self && NewLinks(in.Links).Connected(u)
+		if reported || linkedHere {
 			row.Status, row.Connected = DnodeReady, append(row.Connected, d.ID)
 		}
 	}

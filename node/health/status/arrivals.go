@@ -113,7 +113,8 @@ func (o Overview) findArrivals(add addFinding) {
 	for _, object := range slices.Sorted(maps.Keys(reasons)) {
 		add(alarm.SamplesDiscarded, object,
 			"samples were sent, but not stored, in the last "+printable.Duration(ArrivalWindow)+reasons[object],
-			"correct the sender's last error, which administrators see under Senders in the console, or with SHOW SENDERS; the alarm clears "+printable.Duration(ArrivalWindow)+" after the last discarded sample")
+			"correct the sender's last error, which administrators see under Senders in the console, or with SHOW SENDERS; "+
+				"the alarm clears "+printable.Duration(ArrivalWindow)+" after the last discarded sample")
 	}
 	for _, object := range o.sourcesIn(client.SourceSilent) {
 		add(alarm.NoData, object, "the cluster that replicates it here has stopped making contact for one or all of its vgroups",
@@ -122,7 +123,9 @@ func (o Overview) findArrivals(add addFinding) {
 	}
 	for _, object := range o.silent() {
 		add(alarm.NoData, object, "no row has arrived for longer than its MAX_SILENCE",
-			"check the sender that has stopped and its network; administrators find it under Senders in the console, or with SHOW SENDERS; if a collector is retired, drop its account or revoke its INSERT")
+			"check the sender that has stopped and its network; "+
+				"administrators find it under Senders in the console, or with SHOW SENDERS; "+
+				"if a collector is retired, drop its account or revoke its INSERT")
 	}
 }
 

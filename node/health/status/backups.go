@@ -27,6 +27,7 @@ func (o Overview) BackupFindings(maxAge time.Duration, now time.Time) []alarm.Fi
 	return []alarm.Finding{{
 		Code: alarm.BackupOverdue, Object: "cluster",
 		Description: "no complete backup within backupMaxAge for: " + printable.List(overdue, maxNames),
-		Action:      "run tnode backup schedule DIR, which takes a backup or prints why it cannot; if you need none, run ALTER CLUSTER SET backupMaxAge 0",
+		Action: "run tnode backup schedule DIR, which takes a backup or prints why it cannot; " +
+			"if you need none, run ALTER CLUSTER SET backupMaxAge 0",
 	}}
 }

@@ -53,7 +53,9 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 
 	caughtUp := last.entries == 0 && last.snapshotBytes == 0
 	// The start of a snapshot changes the unit of the work, and adds to it.
-	if n := len(c.samples); caughtUp || n > 0 && last.snapshotBytes > c.samples[n-1].snapshotBytes {
+	n := len(c.samples)
+	snapshotBegan := n > 0 && last.snapshotBytes > c.samples[n-1].snapshotBytes
+	if caughtUp || snapshotBegan {
 		c.samples = nil
 	}
 	c.samples = append(c.samples, last)

@@ -31,7 +31,11 @@ func (o Overview) BlockedByDisk() map[id.Host][]string {
 		}
 		refusing := o.alarmObjects(func(g GroupRow) bool {
 			leads := slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID && m.Role == consensus.RoleMaster })
-			return d.stopsRows(g) || leads && !d.RefusesRows
+			if d.stopsRows(g) {
+				return true
+			}
+			diskUnusable := !d.RefusesRows // completely full, or hung
+			return leads && diskUnusable
 		})
 		if len(refusing) > 0 {
 			out[d.ID] = refusing
@@ -128,7 +132,8 @@ func (o Overview) Withdrawals(previous []id.Group) (groups []id.Group) {
 				arbitratorVotes = arbitratorVotes && d.ReachesArbitrator
 			}
 		}
-		if withdrawn || 2*votes > len(g.Members) || 2*votes == len(g.Members) && arbitratorVotes {
+		arbitratorBreaksTie := 2*votes == len(g.Members) && arbitratorVotes
+		if withdrawn || 2*votes > len(g.Members) || arbitratorBreaksTie {
 			groups = append(groups, g.Group)
 		}
 	}

@@ -161,6 +161,7 @@ func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 		ClockOffset: host.clockOffset,
 		Age:         host.age,
 	}
+
 	for _, g := range host.report.Groups {
 		if g.Group != id.Mnode {
 			row.Vnodes++
@@ -169,6 +170,7 @@ func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 	if !host.hasReport {
 		row.Age = -1
 	}
+
 	switch {
 	case d.Dropping:
 		row.Status = DnodeDropping

@@ -97,9 +97,12 @@ func adviseDiverged(found []alarm.Finding) {
 	if !slices.ContainsFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.Diverged }) {
 		return
 	}
+	secondary := []alarm.Code{
+		alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.HostDown, alarm.Async, alarm.ArbitratorNotEnrolled,
+	}
 	for i, f := range found {
 		staleArbitrator := f.Code == alarm.StaleDirectory && f.Object == "arbitrator"
-		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.HostDown, alarm.Async, alarm.ArbitratorNotEnrolled}, f.Code) {
+		if staleArbitrator || slices.Contains(secondary, f.Code) {
 			found[i].Action = "resolve the alarm DIVERGED first"
 		}
 	}
@@ -125,7 +128,8 @@ func (o Overview) findParkedJobs(add addFinding) {
 		}
 		action := "see SHOW TRANSACTIONS; remove the cause and run RESUME TRANSACTION %d, or discard the job with KILL TRANSACTION %[1]d"
 		if j.Work.Kind.Retries() {
-			action = "look for the cause of the crash. The job resumes automatically, or at once with RESUME TRANSACTION %d; KILL TRANSACTION %[1]d stops it"
+			action = "look for the cause of the crash. The job resumes automatically, or at once with RESUME TRANSACTION %d; " +
+				"KILL TRANSACTION %[1]d stops it"
 		}
 		add(alarm.JobParked, fmt.Sprint("transaction ", j.ID), what+" is parked: "+j.Parked, fmt.Sprintf(action, j.ID))
 	}
@@ -142,7 +146,8 @@ func (o Overview) findHosts(add addFinding) {
 		switch {
 		case d.Stale:
 			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
-				"stop it and restore its current data directory from the disk or machine that has it; only if that is permanently lost, "+alarm.ReplaceHost)
+				"stop it and restore its current data directory from the disk or machine that has it; "+
+					"only if that is permanently lost, "+alarm.ReplaceHost)
 		case d.Cause == plan.SettingsDiffer:
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it does not serve clients",
 				alarm.AlignSettings+": "+d.Detail)
@@ -161,7 +166,8 @@ func (o Overview) findHosts(add addFinding) {
 		}
 		if o.isMissed(d) {
 			add(alarm.HostDown, object, d.EndPoint+" has been offline for longer than a reboot takes: its replicas lack the new rows",
-				fmt.Sprintf("check its power, its disk and its log, and see its other alarm; if it is off on purpose, run ALTER DNODE %d DRAIN", d.ID))
+				fmt.Sprintf("check its power, its disk and its log, and see its other alarm; "+
+					"if it is off on purpose, run ALTER DNODE %d DRAIN", d.ID))
 		}
 	}
 }
@@ -180,7 +186,8 @@ func (o Overview) findForeignHosts(add addFinding) {
 	for _, s := range o.ForeignHosts {
 		description := fmt.Sprintf("firstEp or secondEp is %s, which is in another cluster (%d)", s.EndPoint, s.Cluster)
 		add(alarm.TwoClusters, s.EndPoint, description+": clients that use both hosts write to two different clusters",
-			"keep the cluster with the rows that you want (SHOW DATABASES on both), and back up what you need from the other; as for the other cluster's host, "+alarm.RejoinHost)
+			"keep the cluster with the rows that you want (SHOW DATABASES on both), and back up what you need from the other; "+
+				"as for the other cluster's host, "+alarm.RejoinHost)
 	}
 	if len(o.Claims) == 0 {
 		return
@@ -190,7 +197,9 @@ func (o Overview) findForeignHosts(add addFinding) {
 		sources = append(sources, a.String())
 	}
 	add(alarm.UnverifiedClaim, fmt.Sprintf("dnode %d", o.Self),
-		"a caller at "+strings.Join(sources, ", ")+" claims to be in another cluster and to have this host as firstEp or secondEp; this is not verified",
+		"a caller at "+strings.Join(sources, ", ")+
+			" claims to be in another cluster and to have this host as firstEp or secondEp; "+
+			"this is not verified",
 		"if that machine is yours, run tnode status there and check for TWO_CLUSTERS; otherwise block it from serverPort")
 }
 
@@ -206,7 +215,8 @@ func (o Overview) findLeaderless(add addFinding) {
 
 	offline := append(o.neededDroppingHosts(), o.offlineMachines()...)
 	action := "two of three are enough if one has the newest rows: bring back " + strings.Join(offline, " or ")
-	if len(offline) == 1 || len(o.View.Sites()) > 1 && len(o.View.EligibleHosts()) > 2 {
+	largeCluster := len(o.View.Sites()) > 1 && len(o.View.EligibleHosts()) > 2
+	if len(offline) == 1 || largeCluster {
 		action = "bring back " + strings.Join(offline, " and ")
 	}
 	action += ". If only the network has failed, another host may still be serving: run tnode status there"
@@ -220,7 +230,8 @@ func (o Overview) findLeaderless(add addFinding) {
 	case wait != "": // the host will probably serve afterwards, so it is too early for tnode recover
 		action, recovery = wait, ""
 	case len(offline) == 0 && recovery != "":
-		action = "a replica that may have had the newest writes has stopped or was replaced; if so, no election can succeed without its data"
+		action = "a replica that may have had the newest writes has stopped or was replaced; " +
+			"if so, no election can succeed without its data"
 	case len(offline) == 0:
 		action = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
 	}
@@ -349,9 +360,13 @@ func (o Overview) adviseOneCopy() string {
 func adviseFaulty(g GroupRow, m MemberRow) string {
 	switch {
 	case m.FailedEntry == 0 || g.hasLeader():
-		return "leave its directory as it is, and keep the other hosts up: the replica restarts or is copied from the master by itself; if this alarm lasts a minute, see tnode help reference/alarms#faulty"
+		return "leave its directory as it is, and keep the other hosts up: " +
+			"the replica restarts or is copied from the master by itself; " +
+			"if this alarm lasts a minute, see tnode help reference/alarms#faulty"
 	}
-	return fmt.Sprintf("the cause is a log entry, not the disk: if every replica stops at it, run tnode skip-entry --vgroup %d --entry %d on their hosts and restart them; see tnode help reference/rare-failures#skip-a-log-entry",
+	return fmt.Sprintf("the cause is a log entry, not the disk: "+
+		"if every replica stops at it, run tnode skip-entry --vgroup %d --entry %d on their hosts and restart them; "+
+		"see tnode help reference/rare-failures#skip-a-log-entry",
 		g.Group, m.FailedEntry)
 }
 
@@ -364,7 +379,8 @@ func (o Overview) findSingleReplicas(add addFinding) {
 	for _, db := range o.View.Databases {
 		if db.Options.ImplicitReplica {
 			add(alarm.SingleReplica, "database "+db.Name, "it was created without REPLICA and has one replica: losing a host loses rows",
-				"run ALTER DATABASE name REPLICA 2, and set replica 2 in the configuration of all hosts; if one replica is intended, run ALTER DATABASE name REPLICA 1")
+				"run ALTER DATABASE name REPLICA 2, and set replica 2 in the configuration of all hosts; "+
+					"if one replica is intended, run ALTER DATABASE name REPLICA 1")
 		}
 	}
 }
@@ -424,7 +440,8 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 	mistyped := fmt.Sprintf("if its endpoint was mistyped, run DROP DNODE %d; otherwise ", d.ID)
 	switch {
 	case d.Cause == plan.NewDirectory:
-		return "is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the data directory is permanently lost, " + alarm.ReplaceHost
+		return "is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. " +
+			"Only if the data directory is permanently lost, " + alarm.ReplaceHost
 	case d.Cause == plan.DroppedDirectory:
 		return "its replicas were moved to other hosts: " + alarm.RejoinHost
 	case d.Cause == plan.Unresolved && joined:
@@ -432,13 +449,16 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 	case d.Cause == plan.Unresolved:
 		return mistyped + adviseName(d.Detail)
 	case d.Cause == plan.OtherCluster && joined:
-		return "its name resolves to another machine, or it runs with a different data directory: back up what clients have written there (tnode backup), then correct the name, or start it with its own dataDir mounted"
+		return "its name resolves to another machine, or it runs with a different data directory: " +
+			"back up what clients have written there (tnode backup), " +
+			"then correct the name, or start it with its own dataDir mounted"
 	case d.Cause == plan.OtherCluster:
 		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), " + alarm.RejoinHost
 	case o.View.Drained(d.ID):
 		return "it is drained for maintenance: when the work is done, start tnode there and run tnode undrain"
 	}
-	return "start tnode there; if it is running, check its log and the network between the hosts; only if its data directory is permanently lost, " + alarm.ReplaceHost
+	return "start tnode there; if it is running, check its log and the network between the hosts; " +
+		"only if its data directory is permanently lost, " + alarm.ReplaceHost
 }
 
 // adviseAbandoned returns the only remedy for an abandoned dnode, whose directory can never return.
@@ -460,7 +480,8 @@ func (o Overview) findRemoved(add addFinding) {
 		action := "keep the other hosts up; run SHOW TRANSACTIONS to see the progress"
 		if d.Dropped {
 			description += "was removed: its replicas are on other hosts"
-			action = fmt.Sprintf("to continue without it, run DROP DNODE %d; to use it again, %s; either clears this alarm", d.ID, alarm.RejoinHost)
+			action = fmt.Sprintf("to continue without it, run DROP DNODE %d; to use it again, %s; either clears this alarm",
+				d.ID, alarm.RejoinHost)
 		} else {
 			description += "is being removed: its replicas are being rebuilt on other hosts"
 		}

@@ -51,13 +51,15 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 	case arb == nil:
 	case arb.Stale:
 		add(alarm.StaleDirectory, object, at+" has a stale data directory: the hosts ignore it",
-			"keep both data hosts up: it resets itself, and is then a new arbitrator; if this persists, other clusters have votes there: stop it, move the contents of its data directory aside and start it")
+			"keep both data hosts up: it resets itself, and is then a new arbitrator; "+
+				"if this persists, other clusters have votes there: stop it, move the contents of its data directory aside and start it")
 	case arb.Rejection != nil:
 		o.findRejection(add)
 	case !arb.Unknown.IsZero():
 		action := acceptAdvice(arb.Unknown)
 		if offline := o.offlineHosts(); len(offline) > 0 {
-			action = "bring back " + strings.Join(offline, " and ") + ", or the arbitrator's original data directory if that was not lost; then, " + action
+			action = "bring back " + strings.Join(offline, " and ") +
+				", or the arbitrator's original data directory if that was not lost; then, " + action
 		}
 		add(alarm.ArbitratorNotEnrolled, object,
 			at+" is not the enrolled arbitrator, and gets no vote: its fingerprint is "+arb.Unknown.String(), action)
@@ -130,7 +132,8 @@ func (o Overview) findWeakArbitrator(add addFinding) {
 			add(alarm.ArbitratorSlow, object,
 				fmt.Sprintf("a sync of its disk takes %v or more: a failover, and each write after it, would wait for that disk",
 					peer.SlowWitnessSync),
-				"check the disk of "+arb.EndPoint+" and other programs that use it; replace a worn memory card; tarbitrator status there shows the measured time")
+				"check the disk of "+arb.EndPoint+" and other programs that use it; "+
+					"replace a worn memory card; tarbitrator status there shows the measured time")
 		}
 	}
 }

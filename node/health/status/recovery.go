@@ -78,8 +78,10 @@ func (o Overview) adviseRecovery() string {
 		kept = ". " + kept
 	}
 	return kept + fmt.Sprintf(". Nothing is lost if you wait until the data of %s is back. "+
-		"Only if that data is permanently lost, and there is no master although all remaining machines run, keep %[1]s switched off and use tnode recover on a survivor: "+
-		"it loses the acknowledged writes that were stored only there, and shows that loss before it changes anything; see tnode help repair/disaster-recovery",
+		"Only if that data is permanently lost, and there is no master although all remaining machines run, "+
+		"keep %[1]s switched off and use tnode recover on a survivor: "+
+		"it loses the acknowledged writes that were stored only there, and shows that loss before it changes anything; "+
+		"see tnode help repair/disaster-recovery",
 		strings.Join(names, " and "))
 }
 

@@ -158,7 +158,8 @@ func (o Overview) LearnerProgress(n id.Host) (upToDate, groups int) {
 func (o Overview) findBlocked(add addFinding) {
 	for _, object := range o.alarmObjects(func(g GroupRow) bool { return g.Blocked }) {
 		add(alarm.WritesBlocked, object, "writes are rejected: its DEGRADE option requires a second copy, which cannot be stored now",
-			"bring back the other site or host, and wait until it has caught up; to accept a single copy, run ALTER DATABASE name DEGRADE DEFAULT")
+			"bring back the other site or host, and wait until it has caught up; "+
+				"to accept a single copy, run ALTER DATABASE name DEGRADE DEFAULT")
 	}
 }
 
@@ -167,8 +168,11 @@ func (o Overview) findBlocked(add addFinding) {
 func (o Overview) findUnsafeSites(add addFinding) {
 	sites := o.View.Sites()
 	if len(sites) > 2 && o.View.Arbitrator.EndPoint != "" { // three intended sites need no arbitrator
-		add(alarm.SiteUnsafe, "cluster", fmt.Sprintf("its voters are in %d sites (%s): if two of them are one location, its loss can lose acknowledged writes", len(sites), strings.Join(sites, ", ")),
-			"see SHOW PLACEMENT; correct a mistyped label with ALTER DNODE id LABELS 'dc=SITE', or run ALTER DNODE id ROLE LEARNER for the hosts of a third location")
+		add(alarm.SiteUnsafe, "cluster",
+			fmt.Sprintf("its voters are in %d sites (%s): if two of them are one location, its loss can lose acknowledged writes",
+				len(sites), strings.Join(sites, ", ")),
+			"see SHOW PLACEMENT; correct a mistyped label with ALTER DNODE id LABELS 'dc=SITE', "+
+				"or run ALTER DNODE id ROLE LEARNER for the hosts of a third location")
 	}
 	if len(sites) != 2 {
 		return
@@ -179,7 +183,8 @@ func (o Overview) findUnsafeSites(add addFinding) {
 			"start tarbitrator in a third location, and run ALTER CLUSTER SET arbitrator 'HOST:6042'")
 	}
 
-	action := "replicas move automatically once each site has enough online hosts and disk capacity, and the cluster has an arbitrator: see SHOW PLACEMENT and SHOW TRANSACTIONS"
+	action := "replicas move automatically once each site has enough online hosts and disk capacity, " +
+		"and the cluster has an arbitrator: see SHOW PLACEMENT and SHOW TRANSACTIONS"
 	if d, found := o.View.DnodeWithoutSite(); found {
 		action = fmt.Sprintf("run ALTER DNODE %d LABELS 'dc=SITE'", d.ID)
 		add(alarm.SiteUnsafe, meta.MachineName(d.ID), "it is in neither site, so no replica is moved between the sites", action)
@@ -209,5 +214,6 @@ func (o Overview) findMastersOutside(add addFinding) {
 		return
 	}
 	add(alarm.MastersOutside, "site "+v.Placement.Primary, "it is the primary site, but some masters are elsewhere: see SHOW PLACEMENT",
-		"masters return once that site has a replica in sync, so resolve the other alarms first; to keep them where they are, run ALTER CLUSTER PRIMARY SITE 'SITE'")
+		"masters return once that site has a replica in sync, so resolve the other alarms first; "+
+			"to keep them where they are, run ALTER CLUSTER PRIMARY SITE 'SITE'")
 }

@@ -158,7 +158,8 @@ func (o Overview) adviseLink() string {
 		for _, to := range o.Dnodes {
 			record, _ := o.View.Dnode(to.ID)
 			if from.Health.Links[record.UUID].Result == core.ProbeFailed && to.Status == DnodeReady && !to.Learner {
-				return fmt.Sprintf("large frames between dnode %d and dnode %d do not arrive in time: check the MTU and the bandwidth of the network between them", from.ID, to.ID)
+				return fmt.Sprintf("large frames between dnode %d and dnode %d do not arrive in time: "+
+					"check the MTU and the bandwidth of the network between them", from.ID, to.ID)
 			}
 		}
 	}

@@ -116,7 +116,8 @@ func FindTarget(v *meta.View, machine, site string) (Target, error) {
 		d, err := FindMachine(v, machine)
 		return Target{Machine: d}, err
 	}
-	if site = strings.ToLower(site); !slices.Contains(v.Sites(), site) {
+	site = strings.ToLower(site)
+	if !slices.Contains(v.Sites(), site) {
 		return Target{}, fmt.Errorf("this cluster has no site %q with a host that can vote: see SHOW PLACEMENT", site)
 	}
 	return Target{Site: site}, nil
@@ -220,7 +221,9 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 
 	for _, d := range v.CurrentDnodes() {
 		if !reports[d.UUID].Diverged.IsZero() { // any other advice would be wrong
-			verdict.Reasons = []string{"the hosts have diverged, and each may have rows that the other lacks: resolve the alarm DIVERGED first"}
+			verdict.Reasons = []string{
+				"the hosts have diverged, and each may have rows that the other lacks: resolve the alarm DIVERGED first",
+			}
 		}
 	}
 	if len(verdict.Reasons) > 0 {
@@ -277,7 +280,8 @@ func portObstacle(v *meta.View, reports core.HealthReports, absent []id.UUID) (r
 		if address == "" {
 			return ""
 		}
-		reason = fmt.Sprintf("the client port %s of dnode %d is unreachable: open it in the firewall, for the clients and for the other data hosts", address, d.ID)
+		reason = fmt.Sprintf("the client port %s of dnode %d is unreachable: "+
+			"open it in the firewall, for the clients and for the other data hosts", address, d.ID)
 	}
 	return reason
 }
@@ -288,7 +292,8 @@ func closedPort(reports core.HealthReports, host id.UUID) (address string) {
 		if u == host {
 			continue
 		}
-		if address = r.ClosedPorts[host]; address == "" {
+		address = r.ClosedPorts[host]
+		if address == "" {
 			return ""
 		}
 	}
@@ -335,7 +340,8 @@ func changePlanned(v *meta.View, g meta.Group, absent []id.UUID) bool {
 	otherWillLeave := slices.ContainsFunc(g.Members, func(m meta.Member) bool {
 		d, _ := v.Dnode(m.Dnode)
 		onReplacedArbitrator := m.Witness && m.UUID != v.Arbitrator.UUID
-		mustLeave := (d.Dropping || d.Learner) && !m.Learner || onReplacedArbitrator
+		losesVote := (d.Dropping || d.Learner) && !m.Learner
+		mustLeave := losesVote || onReplacedArbitrator
 		return !slices.Contains(absent, m.UUID) && mustLeave && !m.Leaving // its removal has yet to begin
 	})
 	tooManyVoters := known && len(voters) > db.Options.Replica // as after REPLICA was lowered
@@ -367,7 +373,8 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 			object, addReplica)
 	case core.ObstacleMinority:
 		if v.Arbitrator.EndPoint != "" {
-			return object + " has no majority without it, because the arbitrator does not vote there yet: run SHOW TRANSACTIONS for the reason"
+			return object + " has no majority without it, because the arbitrator does not vote there yet: " +
+				"run SHOW TRANSACTIONS for the reason"
 		}
 		return object + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER SET arbitrator 'HOST:6042'"
 	case core.ObstacleSilent:
@@ -377,11 +384,16 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	case core.ObstacleStopped:
 		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", object, name(result.Host))
 	case core.ObstacleBehind:
-		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up; if this recurs, check that host for pauses, a slow disk or a slow network", object, name(result.Host))
+		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up; "+
+			"if this recurs, check that host for pauses, a slow disk or a slow network", object, name(result.Host))
 	case core.ObstacleSlow:
-		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network, or raise electionTimeout", name(result.Host), name(result.Peer))
+		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; "+
+			"if this persists, check their disks and the network, or raise electionTimeout",
+			name(result.Host), name(result.Peer))
 	case core.ObstacleUnreachable:
-		return fmt.Sprintf("%s gets no response from %s: check that it is running, and check its disk and the network between them, including the MTU", name(result.Host), name(result.Peer))
+		return fmt.Sprintf("%s gets no response from %s: "+
+			"check that it is running, and check its disk and the network between them, including the MTU",
+			name(result.Host), name(result.Peer))
 	}
 	return cmp.Or(v.SplitMessage(g), object+" is waiting for a new master: if this persists, run tnode status")
 }

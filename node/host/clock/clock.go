@@ -150,7 +150,8 @@ func (c *Clock) step(others []hlc.Reading, elapsed time.Duration) {
 	c.median.Store(&median)
 	switch by := median.Correction(own); {
 	case by != 0 && !c.correcting:
-		c.log.Warn("HLC timestamps no longer follow the local clock, which has jumped or differs from the other clocks; run NTP on all machines",
+		c.log.Warn("HLC timestamps no longer follow the local clock, which has jumped or differs from the other clocks; "+
+			"run NTP on all machines",
 			"ahead", -by.Round(time.Second))
 	case by == 0 && c.correcting:
 		c.log.Info("HLC timestamps follow the local clock again")

@@ -123,8 +123,11 @@ func (g *Guard) ObserveSink(t time.Time) {
 func (g *Guard) Trust() error {
 	if g.Excess() > 0 && int64(time.Since(g.clock.start)) < g.refuseTrustUntil.Load() {
 		// HLC timestamps never decrease, so a wrong confirmation would stop the pipe for the length of the jump.
-		return &sql.Error{Code: errcode.OutOfRange, Text: "TRUST CLOCK refused: the sink of a pipe shows a much earlier time than this host; " +
-			"correct the wrong clock, or run STOP PIPE and try again after a minute"}
+		return &sql.Error{
+			Code: errcode.OutOfRange,
+			Text: "TRUST CLOCK refused: the sink of a pipe shows a much earlier time than this host; " +
+				"correct the wrong clock, or run STOP PIPE and try again after a minute",
+		}
 	}
 	g.Observe(g.clock.Now())
 	g.justTrustedUntil.Store(int64(time.Since(g.clock.start) + time.Minute))
@@ -195,6 +198,7 @@ func (g *Guard) Findings(host string) []alarm.Finding {
 	}
 	return []alarm.Finding{{
 		Code: alarm.ClockSkew, Object: host, Description: *jump,
-		Action: "run date on that host. If the time is wrong, correct it. If it is right (for example, the host was switched off), run ALTER CLUSTER TRUST CLOCK there",
+		Action: "run date on that host. If the time is wrong, correct it. " +
+			"If it is right (for example, the host was switched off), run ALTER CLUSTER TRUST CLOCK there",
 	}}
 }

@@ -48,7 +48,8 @@ func NewAddress(prefix netip.Prefix) (Resource, error) {
 		return nil, fmt.Errorf("read capabilities: %w", err)
 	}
 	if sets[0].Effective&needed != needed {
-		return nil, errors.New("the process lacks CAP_NET_ADMIN or CAP_NET_RAW: run systemctl daemon-reload and restart tnoded, or see tnode help operate/service-address")
+		return nil, errors.New("the process lacks CAP_NET_ADMIN or CAP_NET_RAW: " +
+			"run systemctl daemon-reload and restart tnoded, or see tnode help operate/service-address")
 	}
 	return &address{prefix: prefix}, nil
 }
@@ -72,7 +73,8 @@ func (a *address) Check() error {
 	if err != nil {
 		return fmt.Errorf("read the interface of %s: %w", a.prefix, err)
 	}
-	if a.link = link; link.Attrs().RawFlags&unix.IFF_RUNNING == 0 {
+	a.link = link
+	if link.Attrs().RawFlags&unix.IFF_RUNNING == 0 {
 		return fmt.Errorf("interface %s is down", link.Attrs().Name)
 	}
 	return nil
