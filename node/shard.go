@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/health/alerts"
 	"github.com/tarbitrator/tarbitrator/node/host"
@@ -33,11 +34,25 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
 			return n.quota.Reserve(s.Group, bytes, allGroups)
 		},
-	}, s.Checkpoint, n.groups, n.clock.Now, n.log)
+	}, s.Checkpoint, replicator{n.groups, n.host}, n.clock.Now, n.log)
 	if err != nil {
 		return nil, err // not a nil *Vnode in an interface
 	}
 	return v, nil
+}
+
+// replicator implements vnode.Replicator. It adds the reads without a master to the Raft groups.
+type replicator struct {
+	*consensus.Host
+	replicas *host.Host
+}
+
+// Read skips the barrier if host.Host.AdmitStaleRead allows that.
+func (r replicator) Read(ctx context.Context, g id.Group) error {
+	if r.replicas.AdmitStaleRead(ctx, g) {
+		return nil
+	}
+	return r.Host.Read(ctx, g)
 }
 
 // vnodeHost is a host whose replicas have their concrete type. Most components reach the host through it.

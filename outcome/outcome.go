@@ -93,10 +93,18 @@ type NoMasterError struct {
 	CutOff     bool   // this host cannot reach any other
 	WaitingFor string // the machines that the group appears to be waiting for
 	Err        error  // the error of the last attempt
+	Remedy     string // may be empty
 }
 
 // Error names the group and, if they are known, the machines that it is waiting for.
 func (e *NoMasterError) Error() string {
+	if e.Remedy == "" {
+		return e.cause()
+	}
+	return e.cause() + "; " + e.Remedy
+}
+
+func (e *NoMasterError) cause() string {
 	if errors.Is(e.Err, consensus.ErrOneCopy) { // only a master returns this
 		return fmt.Sprintf("group %d: %v", e.Group, consensus.ErrOneCopy)
 	}

@@ -19,7 +19,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/health/senders"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
+	"github.com/tarbitrator/tarbitrator/outcome"
 )
 
 // This file has what the endpoints for collectors share. A sender, such as Telegraf or Prometheus,
@@ -190,6 +192,9 @@ func (s *Senders) confirmDenial(r *http.Request, used *meta.View, err error) err
 // login authenticates r. After a wrong password, the session still names the claimed account.
 func (s *Senders) login(r *http.Request) (session access.Session, err error) {
 	err = s.server.Available()
+	if rpc.AcceptsStale(r.Context()) && errors.Is(err, &outcome.CodedError{Code: errcode.CutOff}) {
+		err = nil // the query needs no master
+	}
 	if err == nil {
 		session, err = s.auth.authenticateSender(r)
 	}
@@ -283,14 +288,8 @@ func ApplyPreference(w http.ResponseWriter, r *http.Request, err error) error {
 }
 
 func prefersLenient(h http.Header) bool {
-	for preference := range strings.SplitSeq(strings.Join(h.Values("Prefer"), ","), ",") {
-		preference, _, _ = strings.Cut(preference, ";") // its parameters
-		name, value, _ := strings.Cut(preference, "=")
-		if strings.EqualFold(strings.TrimSpace(name), "handling") {
-			return strings.EqualFold(strings.Trim(value, " \t\""), "lenient")
-		}
-	}
-	return false
+	handling, _ := Preference(h, "handling")
+	return strings.EqualFold(handling, "lenient")
 }
 
 // WriteSenderHeader sends a status with the headers that belong to it.

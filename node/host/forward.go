@@ -306,6 +306,7 @@ func (s *leaderSearch) noMasterError(ctx context.Context) error {
 	v, links := s.h.View(), s.h.linkStates()
 	g, _ := v.Group(s.group)
 	e := &outcome.NoMasterError{Group: s.group, CutOff: links.CutOff(v, s.h.Self()), WaitingFor: links.WaitingFor(g, v, s.h.Self()), Err: s.last}
+	e.Remedy = s.h.staleAdvice(ctx, s.group)
 	switch {
 	case s.mayHaveRun:
 		e.Err = fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, s.last)

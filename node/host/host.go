@@ -27,6 +27,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/health/status"
 	"github.com/tarbitrator/tarbitrator/node/host/inflight"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/host/watermark"
 )
 
 // This file defines the Host, its dependencies and its startup. Run first makes the host a member
@@ -177,6 +178,7 @@ type Spec struct {
 //	watchForeignHosts             polls firstEp and secondEp        foreignHosts, seeds, successor
 //	probeDisconnected             finds why a dnode is offline      probed
 //	watchClientPorts              probes the others' client ports   closedPorts
+//	collectWatermarks             dates the replicas' contents      watermarks
 //	findLeaders, watchLeaders     cancel calls to former leaders    inflight, as do the calls themselves
 //	finishBootstrap               proposes the first command        record, as does reconcileLoop
 //	fetchView                     replaces a missing View           view
@@ -199,6 +201,7 @@ type Host struct {
 	reconciledIndex atomic.Uint64                      // View.Index of the last complete reconciliation
 	failingSince    atomic.Pointer[time.Time]          // since when creating replicas fails, or nil; written by reconcile
 	meters          atomic.Pointer[map[id.Group]meter] // size and write rate of each replica; written by measure
+	watermarks      *watermark.Table                   // until when each replica is complete
 	splits          sync.Map                           // progress of splits: id.Group to plan.SplitProgress
 
 	stopped  atomic.Pointer[map[replicaKey]stoppedReplica] // the replicas that need to be replaced
@@ -249,7 +252,7 @@ func New(cfg Config, rec *record.Record, net Net, groups Groups, open func(Spec)
 	h := &Host{
 		cfg: cfg, self: rec.Identity().UUID, record: rec, net: net, groups: groups, open: open, log: log,
 		wakeReconcile: loop.NewWaker(), wakeReport: loop.NewWaker(), started: make(chan struct{}),
-		diverged: make(chan *consensus.DivergedError, 1),
+		diverged: make(chan *consensus.DivergedError, 1), watermarks: watermark.Open(cfg.DataDir, log),
 	}
 	h.view.Store(v)
 	h.meters.Store(new(map[id.Group]meter))
@@ -289,6 +292,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.oldFilesLoop,
 		h.reportLoop,
 		h.measure,
+		h.collectWatermarks,
 		h.findLeaders,
 		h.locateHosts,
 		h.watchForeignHosts,
@@ -344,6 +348,14 @@ func (h *Host) Shards() iter.Seq2[id.Group, Shard] {
 			}
 		}
 	}
+}
+
+// now returns the time of Config.Now.
+func (h *Host) now() hlc.Timestamp {
+	if h.cfg.Now == nil {
+		return hlc.At(time.Now())
+	}
+	return h.cfg.Now()
 }
 
 // Boot returns a random number that identifies this start among all starts of all hosts.

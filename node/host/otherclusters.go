@@ -95,6 +95,7 @@ func (h *Host) watchForeignHosts(ctx context.Context) error {
 				continue
 			}
 			if a.Predecessor != "" && a.Predecessor == h.View().SuccessorToken() && h.successor.Swap(&addr) == nil {
+				h.setRetired(true)
 				h.log.Error("refusing clients", "err", h.CheckNotSucceeded())
 			}
 			if a.Cluster != h.record.Identity().Cluster {

@@ -221,7 +221,8 @@ func (h *Host) ReachesMaster() error {
 	if reaches {
 		return nil
 	}
-	return &outcome.CodedError{Code: errcode.CutOff, Text: "this host cannot reach any master: use another host, and see tnode status"}
+	const text = "this host cannot reach any master: use another host, and see tnode status; " + staleRemedy
+	return &outcome.CodedError{Code: errcode.CutOff, Text: text}
 }
 
 // decisiveGroups returns the running groups. It omits vgroups with one replica if there are others,

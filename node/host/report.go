@@ -78,6 +78,7 @@ func (h *Host) reportLoop(ctx context.Context) error {
 func (h *Host) stopIfRejected(err error) {
 	var coded interface{ SQLCode() uint16 }
 	if errors.As(err, &coded) && coded.SQLCode() == errcode.NotAdmitted {
+		h.setRetired(true)
 		h.readiness.step(func(r Readiness) Readiness { return r.rejected(err.Error()) })
 	}
 }
@@ -163,6 +164,7 @@ func (h *Host) handleReportReply(a mnode.ReportResponse, at time.Time) {
 		a.Tasks[i].Since = at.Add(-a.Tasks[i].Age)
 	}
 	h.lastReply.Store(&reportReply{response: a, at: at})
+	h.setRetired(h.successor.Load() != nil)
 	h.readiness.step(func(r Readiness) Readiness { return r.reported(a.Unready) })
 	if a.Master != h.Self() {
 		h.lastRemoteReply.Store(h.lastReply.Load())

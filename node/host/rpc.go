@@ -4,6 +4,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
@@ -47,6 +48,8 @@ const (
 	methodVerify rpc.JSON[verifyRequest, rpc.None] = "group.verify"
 	// methodHealthCheck asks any host to check its health now.
 	methodHealthCheck rpc.JSON[rpc.None, core.HealthReport] = "host.rollcall"
+	// methodPositions asks any host for the applied indexes of those groups that it leads, behind a read barrier.
+	methodPositions rpc.JSON[[]id.Group, positions] = "host.positions"
 )
 
 // callPush carries a View to any host, from the mnode leader or after a prohibition.
@@ -72,5 +75,6 @@ func (h *Host) registerCalls() {
 	h.Handle(methodVerify.Serve(h.serveVerify))
 	h.Handle(methodFence, h.serveFence)
 	h.Handle(methodHealthCheck.Serve(h.serveHealthCheck))
+	h.Handle(methodPositions.Serve(h.servePositions))
 	h.Handle(methodDiscard, serveDiscard)
 }

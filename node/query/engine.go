@@ -235,7 +235,9 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		defer cancel()
 	}
 	if properties.Effect != sql.ReadsOnly {
-		waitCtx = rpc.WithWriter(waitCtx, view, s.User)
+		// A change must not be based on stale rows, whatever the client prefers.
+		ctx = rpc.WithStaleRead(ctx, nil)
+		waitCtx = rpc.WithWriter(rpc.WithStaleRead(waitCtx, nil), view, s.User)
 	}
 
 	needs, matches, err := e.expandPatterns(waitCtx, s, parsed)

@@ -34,7 +34,8 @@ const (
 )
 
 func (h *handler) query(w http.ResponseWriter, r *http.Request) {
-	err := h.senders.Serve(r, maxFormBytes, func(s access.Session, body []byte) error {
+	reading := api.AcceptStale(r)
+	err := h.senders.Serve(reading, maxFormBytes, func(s access.Session, body []byte) error {
 		form, err := parseForm(string(body) + "&" + r.URL.RawQuery)
 		if err != nil {
 			return badRequest(err)
@@ -45,7 +46,7 @@ func (h *handler) query(w http.ResponseWriter, r *http.Request) {
 		case name != "":
 			return h.create(w, r, s, name)
 		}
-		return h.read(w, r, s, form)
+		return h.read(w, reading, s, form)
 	})
 	if err != nil {
 		respond(w, nil, err)
@@ -124,6 +125,7 @@ func (h *handler) read(w http.ResponseWriter, r *http.Request, s access.Session,
 		return err
 	}
 
+	e.warning = api.ReportStale(w, r)
 	w.Header().Set("X-Influxdb-Version", version)
 	w.Header().Set("Content-Type", "application/json")
 	out, stop := api.NewResultWriter(w, held)
@@ -145,6 +147,7 @@ type encoder struct {
 	out       *bufio.Writer
 	epoch     time.Duration // the unit of times; zero selects RFC 3339
 	chunkRows int           // zero selects a single JSON object
+	warning   string        // for every result; may be empty
 }
 
 func newEncoder(r *http.Request, form url.Values) (*encoder, error) {
@@ -223,6 +226,11 @@ func (e *encoder) result(id int, r influxql.Result, more partial) {
 	}
 	if len(r.Series) > 0 {
 		e.list(`,"series":[`, len(r.Series), func(i int) { e.series(r, r.Series[i], more.series) }, "]")
+	}
+	if e.warning != "" {
+		e.text(`,"messages":[{"level":"warning","text":`)
+		e.quoted(e.warning)
+		e.text("}]")
 	}
 	e.endObject(more.result)
 }

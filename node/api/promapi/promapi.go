@@ -82,6 +82,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
+	r = api.AcceptStale(r)
 	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(p.timeout, math.MaxInt64))
 	defer cancel()
 	session.Database = database
@@ -90,6 +91,9 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer result.Close()
+	if warning := api.ReportStale(w, r); warning != "" {
+		answer.warnings = append(answer.warnings, warning)
+	}
 	answer.send(w, result, p.limit)
 	return nil
 }

@@ -92,7 +92,13 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	}
 
 	session.Database, session.Zone = database, p.literalZone
+	r = api.AcceptStale(r)
 	result, err := h.runner.Run(statementContext(r), session, statement)
+	warning := api.ReportStale(w, r)
+	if err != nil && warning != "" { // a missing table, for example, may have been created since
+		code, text := outcome.Describe(err)
+		err = &outcome.CodedError{Code: code, Text: text + ". " + warning}
+	}
 	if err != nil {
 		if r.Context().Err() != nil {
 			// The client has disconnected or the host is stopping. Returning would send an
@@ -109,9 +115,9 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 }
 
 // statementContext applies the header "Prefer: wait=SECONDS" (RFC 7240) to writes that the option
-// DEGRADE blocks. Any other preference is ignored.
+// DEGRADE blocks.
 func statementContext(r *http.Request) context.Context {
-	if text, ok := strings.CutPrefix(r.Header.Get("Prefer"), "wait="); ok {
+	if text, ok := api.Preference(r.Header, "wait"); ok {
 		if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
 			return outcome.WithBlockedWait(r.Context(), time.Duration(seconds)*time.Second)
 		}

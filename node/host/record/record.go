@@ -73,6 +73,7 @@ type recordData struct {
 	DivergedFrom      id.UUID      `json:",omitzero"`         // set while StaleReason is a conflict with that directory
 	DivergedPeer      id.UUID      `json:",omitzero"`         // the last directory whose log conflicted with this one's (R53)
 	IgnoredArbitrator id.UUID      `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
+	Retired           bool         `json:",omitzero"`         // see Record.Retired
 	Replicas          []Entry      // sorted by Group
 	Recovery          *Recovery    `json:",omitempty"` // the last tnode recover on this host (R35); nil if none
 	History           meta.History `json:",omitzero"`  // identifies the cluster's last recovery, on any host

@@ -66,3 +66,15 @@ func (r *Record) Trust() error {
 	}
 	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy, c.IgnoredArbitrator = "", id.UUID{}, detectedBy })
 }
+
+// Retired reports whether this host has learnt that it was removed, or that its cluster was rebuilt elsewhere.
+// Its replicas then must not answer without a master.
+func (r *Record) Retired() bool { return r.get().Retired }
+
+// SetRetired sets the result of Retired. It writes nothing if that is unchanged.
+func (r *Record) SetRetired(retired bool) error {
+	if r.Retired() == retired {
+		return nil
+	}
+	return r.update(func(c *recordData) { c.Retired = retired })
+}

@@ -1,0 +1,214 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loglimit"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/watermark"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
+)
+
+// This file lets a replica without a master answer a client that asks for it. That is the only exception to I8.
+//
+// The answer states until when it is complete. The timestamp of the last entry would not do: it is hours old
+// in an idle vgroup, and a pipe or a split can push it ahead. Instead, while there are masters, the host
+// reads the clock and then asks each master for its index behind a read barrier. The pair is a watermark.Mark.
+// A deposed leader fails the barrier, and a follower counts a mark only once it has applied that index.
+//
+// The metadata has marks too, and they limit those of every vgroup. A host that has missed a split, or the
+// replacement of a database, therefore states a time before that change.
+
+const (
+	// markPausePerGroup lengthens the interval between marks on a host with many groups, to 20 barriers a second.
+	markPausePerGroup = 50 * time.Millisecond
+	// markTimeout limits the barriers of one host. The call gets twice as long, so that it returns those that have passed.
+	markTimeout = time.Second
+)
+
+// positions is the response to methodPositions.
+type positions struct {
+	Now     hlc.Timestamp         // the clock of the responding host before its barriers
+	Applied map[id.Group]id.Index // of the groups that it leads
+}
+
+// collectWatermarks adds a mark for the metadata and for each local vgroup, about once a second.
+func (h *Host) collectWatermarks(ctx context.Context) error {
+	log := loglimit.New(h.log)
+	keep := func(g id.Group) bool { return g == id.Mnode || h.replicas.get(g).state != stateAbsent }
+	for pause := h.cfg.Interval; loop.Tick(ctx, pause) == nil; {
+		// The successors of a split get no marks before the switch: the writes are still acknowledged elsewhere.
+		view, groups := h.View(), []id.Group{id.Mnode}
+		for g := range h.Shards() {
+			if group, _ := view.Group(g); view.Serves(group) {
+				groups = append(groups, g)
+			}
+		}
+		pause = max(h.cfg.Interval, time.Duration(len(groups))*markPausePerGroup)
+
+		if !h.addWatermarks(ctx, view, groups) {
+			continue
+		}
+		if err := h.watermarks.Save(keep); err != nil {
+			log.Warn("saving the watermarks failed; after a restart, reads without a master will state too early a time", "err", err)
+		}
+	}
+	return nil
+}
+
+// addWatermarks asks every connected host for the positions of groups, and reports whether it got any.
+// This host comes last, and each mark gets the earliest clock so far. One clock that is ahead thus has no effect.
+func (h *Host) addWatermarks(ctx context.Context, view *meta.View, groups []id.Group) (added bool) {
+	var hosts []id.UUID
+	for _, d := range view.CurrentDnodes() {
+		if d.UUID != h.Self() && h.linkStates().Connected(d.UUID) {
+			hosts = append(hosts, d.UUID)
+		}
+	}
+
+	now := h.now()
+	for _, target := range append(hosts, h.Self()) {
+		call, cancel := context.WithTimeout(ctx, 2*markTimeout)
+		p, err := methodPositions.Ask(call, h.try, target, id.Mnode, groups)
+		cancel()
+		if err != nil {
+			continue // its groups keep their older marks
+		}
+
+		now = min(now, p.Now)
+		for g, index := range p.Applied {
+			h.watermarks.Add(watermark.Mark{Group: g, Index: index, Time: now}, h.appliedIndex(view, g))
+			added = true
+		}
+	}
+	return added
+}
+
+// servePositions runs a read barrier in each of the groups that this host leads.
+func (h *Host) servePositions(ctx context.Context, _ id.Group, groups []id.Group) (positions, error) {
+	ctx, cancel := context.WithTimeout(ctx, markTimeout)
+	defer cancel()
+	p := positions{Now: h.now(), Applied: map[id.Group]id.Index{}}
+	var mu sync.Mutex // guards p.Applied
+
+	var barriers sync.WaitGroup
+	for _, g := range groups {
+		status, _ := h.groups.Status(g)
+		r := h.replicas.get(g)
+		if status.Leader != h.Self() || r.state != stateRunning {
+			continue
+		}
+		barriers.Go(func() {
+			if h.groups.Read(ctx, g) == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				p.Applied[g] = r.open.Applied() // that of the status may be a tick old
+			}
+		})
+	}
+	barriers.Wait()
+	return p, nil
+}
+
+// appliedIndex returns the index that the local state of g has reached. For the metadata, that state is view.
+func (h *Host) appliedIndex(view *meta.View, g id.Group) id.Index {
+	if g == id.Mnode {
+		return view.Index
+	}
+	status, _ := h.groups.Status(g)
+	return status.Applied
+}
+
+// Reasons why a replica cannot answer without a master.
+var (
+	errRetired   = errors.New("this host was removed from its cluster, or the cluster was rebuilt elsewhere")
+	errNoCopy    = errors.New("this host has no complete copy of the vgroup")
+	errReplaying = errors.New("this host is still applying its log")
+)
+
+// completeUntil returns a time such that the local replica of g has every write that was acknowledged before it.
+func (h *Host) completeUntil(view *meta.View, g id.Group) (time.Time, error) {
+	group, _ := view.Group(g)
+	member, isMember := group.MemberByUUID(h.Self())
+	status, runs := h.groups.Status(g)
+	metadata, _ := h.groups.Status(id.Mnode) // zero if this host has no replica of it
+	isCurrent := isMember && member.Replica == status.Self && view.Serves(group) && !view.DirectoryLost(member)
+	switch {
+	case h.record.Retired(), h.CheckNotSucceeded() != nil:
+		return time.Time{}, errRetired
+	case !isCurrent, member.Joining, member.Leaving, !runs, !status.Formed, status.Faulty != nil:
+		return time.Time{}, errNoCopy
+	case status.Behind, status.Applied < status.Commit, metadata.Applied < metadata.Commit:
+		return time.Time{}, errReplaying
+	}
+
+	until := min(h.watermarks.CompleteUntil(g, status.Applied), h.watermarks.CompleteUntil(id.Mnode, view.Index))
+	if until != 0 {
+		return until.Time(), nil
+	}
+
+	// There is no mark just after an upgrade or the creation of a vgroup. The successor of a split may then still lack its rows.
+	db, _ := view.DatabaseOf(group)
+	if db.Grown {
+		return time.Time{}, errNoCopy
+	}
+	return db.Created, nil
+}
+
+// isMasterless reports whether the local replica of g has known no leader for longer than a failover takes.
+func (h *Host) isMasterless(g id.Group) bool {
+	status, _ := h.groups.Status(g)
+	return status.Leader.IsZero() && status.Leaderless >= 3*h.cfg.Interval
+}
+
+// AdmitStaleRead reports whether the request of ctx may read the local replica of g without a barrier.
+// If so, it records the time of the answer in the request's rpc.StaleRead. It does not block.
+func (h *Host) AdmitStaleRead(ctx context.Context, g id.Group) bool {
+	if !rpc.AcceptsStale(ctx) || !h.isMasterless(g) {
+		return false
+	}
+	view := h.View()
+	until, err := h.completeUntil(view, g)
+	if err != nil {
+		return false
+	}
+
+	// A query may reach further vgroups after its response has begun, so the time must hold for all of them.
+	for other := range h.Shards() {
+		status, _ := h.groups.Status(other)
+		if t, err := h.completeUntil(view, other); err == nil && status.Leader.IsZero() && t.Before(until) {
+			until = t
+		}
+	}
+	return rpc.StaleReadOf(ctx).Admit(until)
+}
+
+// staleAdvice returns the remedy for a client's read that has found no master of g, or "" for other requests.
+func (h *Host) staleAdvice(ctx context.Context, g id.Group) string {
+	if rpc.StaleReadOf(ctx) == nil || g == id.Mnode {
+		return ""
+	}
+	if _, err := h.completeUntil(h.View(), g); err != nil {
+		return "--stale cannot help here: " + err.Error()
+	}
+	if rpc.AcceptsStale(ctx) {
+		return "send the query again"
+	}
+	return staleRemedy
+}
+
+const staleRemedy = `to read this host's copy, use tnode sql --stale, tnode export --stale or the header "Prefer: stale"`
+
+// setRetired durably records whether this host has learnt that its cluster continues without it. After a
+// restart it may reach no machine that tells it again.
+func (h *Host) setRetired(retired bool) {
+	if err := h.record.SetRetired(retired); err != nil {
+		h.log.Error("saving whether this host was removed failed", "removed", retired, "err", err)
+	}
+}
