@@ -38,6 +38,9 @@ type Config struct {
 	// costs a round trip, but such a statement then skips a host that is frozen or cut off, instead of
 	// failing with ErrUnknownOutcome. It suits short-lived programs, which always start at the first host.
 	PingFirst bool
+	// Stale lets a host that has no master answer queries from its own replicas. Such a result has a
+	// CompleteUntil, and may lack the rows that were acknowledged after that time.
+	Stale bool
 	// Dial, if not nil, is used instead of TCP to connect to a host, for example through a local
 	// socket.
 	Dial func(ctx context.Context, endPoint string) (net.Conn, error)
@@ -157,7 +160,11 @@ func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 	err := c.run(limited, ctx, statement, func(x *exchange) (err error) {
 		defer x.close()
 		rows, err = x.all()
-		return err
+		if err != nil {
+			return err
+		}
+		rows.CompleteUntil = x.completeUntil()
+		return nil
 	})
 	return rows, err
 }

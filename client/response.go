@@ -42,6 +42,9 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	if method == http.MethodPost && len(c.config.Reconnect.Secondary) == 0 {
 		req.Header.Set("Prefer", preferredWait(ctx, cmp.Or(idleTimeout, c.config.Timeout)))
 	}
+	if c.config.Stale {
+		req.Header.Add("Prefer", "stale")
+	}
 
 	r := &response{host: host, body: http.NoBody, idleTimeout: idleTimeout, cancel: cancel}
 	r.watchdog = time.AfterFunc(forever, func() {
@@ -77,6 +80,12 @@ func preferredWait(ctx context.Context, timeout time.Duration) string {
 		timeout = min(timeout, time.Until(deadline))
 	}
 	return "wait=" + strconv.Itoa(int(max(timeout-responseMargin, 0).Seconds()))
+}
+
+// completeUntil returns the time in the header Complete-Until, or zero if there is none.
+func (r *response) completeUntil() time.Time {
+	until, _ := time.Parse(time.RFC3339, r.header.Get("Complete-Until"))
+	return until
 }
 
 func (r *response) resetWatchdog() {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 )
 
 // This file defines a query result that is held in memory. Stream reads a result of any size.
@@ -21,6 +22,8 @@ type Column struct {
 type Rows struct {
 	Columns []Column
 	Data    [][]any
+	// CompleteUntil is zero unless a host without a master has answered; see Config.Stale.
+	CompleteUntil time.Time
 }
 
 // decode parses a response body that is already in memory.

@@ -88,6 +88,9 @@ func deadlineOf(ctx context.Context) (time.Time, bool) {
 // Columns returns the columns of the result.
 func (s *Stream) Columns() []Column { return s.exchange.columns }
 
+// CompleteUntil is like the field of Rows.
+func (s *Stream) CompleteUntil() time.Time { return s.exchange.completeUntil() }
+
 // Next advances to the next row. It returns false at the end of the result or on an error; see Err.
 func (s *Stream) Next() bool {
 	if s.first {

@@ -37,6 +37,7 @@ func Export(ctx context.Context, j Job, from, to time.Time) error {
 		return fmt.Errorf("the export is incomplete; the same command resumes it: %w", err)
 	}
 	fmt.Fprintf(j.Log, "Exported %s to %s.\n", screen.Count(e.out.Rows, "row"), j.Path)
+	screen.WarnIfStale(j.Log, e.out.CompleteUntil)
 	return nil
 }
 
@@ -123,6 +124,12 @@ func (e *exporter) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		until := rows.CompleteUntil()
+		isEarliest := e.out.CompleteUntil.IsZero() || until.Before(e.out.CompleteUntil)
+		if isEarliest && !until.IsZero() {
+			e.out.CompleteUntil = until
+		}
+
 		before := e.out.Rows
 		if err := e.copyRows(rows); err != nil {
 			return err

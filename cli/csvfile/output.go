@@ -40,6 +40,8 @@ type checkpoint struct {
 
 	Offset, Lines, Rejected int64  // import: the bytes and lines consumed, and the records rejected
 	LastTable, LastTime     string // export: the last row written
+
+	CompleteUntil time.Time `json:",omitzero"` // export: the earliest time of the results from a host without a master
 }
 
 func decodeCheckpoint(b []byte) (c checkpoint, err error) {

@@ -224,6 +224,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 		return s.explain(ctx, err)
 	}
 	defer rows.Close()
+	defer screen.WarnIfStale(os.Stderr, rows.CompleteUntil()) // below the rows, and not into a CSV file
 
 	parsed, _ := sql.Parse(statement) // the host accepted it; a newer host may support more syntax
 	switch q := parsed.(type) {

@@ -69,7 +69,7 @@ func (s *Shell) diagnose(ctx context.Context, host string, statementErr error) s
 	case pingErr == nil:
 		return "it responds: tnode status there shows whether a database lacks a master"
 	case refused && refusal.Code == client.CodeNoConnection:
-		return "no master: tnode status there names the machines to start"
+		return "no master: tnode status there names the machines to start, and --stale reads its own copy"
 	case refused:
 		return "not ready: " + refusal.Text
 	case isDialError(pingErr), isTimeout(pingErr) && !connected.Load():

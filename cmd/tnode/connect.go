@@ -40,6 +40,11 @@ func hostFlags() []cli.Flag {
 	}
 }
 
+// staleFlag returns the flag of the commands that can read without a master.
+func staleFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "stale", Usage: "if there is no master, read the host's own copy, and print until when it is complete"}
+}
+
 // errPasswordArgument rejects -p SECRET and -pSECRET, which other shells accept. The password would
 // be visible in the process list and in the shell history.
 var errPasswordArgument = errors.New("-p prompts for the password and takes no value; in scripts, use --password-file")
@@ -81,7 +86,7 @@ func connectionConfig(c *cli.Context) (client.Config, error) {
 			return config, &exitError{exitUsage, err}
 		}
 	}
-	config.User = c.String("user")
+	config.User, config.Stale = c.String("user"), c.Bool("stale")
 	if !c.IsSet("host") && !c.IsSet("port") {
 		if err := useLocalHost(c, &config); err != nil {
 			return config, err

@@ -122,6 +122,7 @@ func exportCommand() *cli.Command {
 			&cli.StringFlag{Name: "from", Usage: "export only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
 			&cli.StringFlag{Name: "to", Usage: "export only rows before `TIME`"},
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing FILE"},
+			staleFlag(),
 		),
 		OnUsageError: hostUsage,
 		Action: func(c *cli.Context) error {

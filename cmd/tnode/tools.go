@@ -28,6 +28,7 @@ func sqlCommand() *cli.Command {
 			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "run the statements in `FILE` and exit; the first error stops them"},
 			&cli.StringFlag{Name: "format", Value: string(shell.FormatTable), Usage: "`FORMAT` of results: table, vertical, csv or json"},
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` for unqualified table names"},
+			staleFlag(),
 			&cli.StringFlag{Name: "reconnect", Usage: "`OPTIONS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
 		),
 		OnUsageError: hostUsage,

@@ -103,6 +103,9 @@ func TestBetterDiskWins(t *testing.T) {
 	arb.Start()
 	a.Start()
 	awaitPeerWait(t, a)
+	if body, until := staleSQL("SELECT COUNT(*) FROM d.t").await(t, a, `"data"`); until.IsZero() {
+		t.Errorf("during the wait, a marked read gets %s without a time", body)
+	}
 	b.Start()
 
 	awaitInSync(t, c)

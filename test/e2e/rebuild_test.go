@@ -99,6 +99,13 @@ func TestRebuildBesideTheOldArbitrator(t *testing.T) {
 	if _, out := runTnode(t, "status", "-c", b.Conf); !strings.Contains(out, "TWO_CLUSTERS") || strings.Contains(out, "recover") {
 		t.Errorf("the status of the old host has the wrong advice:\n%s", out)
 	}
+
+	// It remembers that, even if the new cluster is down at its next start.
+	a.Stop()
+	b.Stop()
+	staleSQL("SELECT COUNT(*) FROM d.t").await(t, b.Start(), "was rebuilt elsewhere")
+	awaitServing(t, a.Start())
+
 	b.Stop()
 	programs.Wipe(t, b)
 	join := regexp.MustCompile(`(?m)^tnode (join .*)`).FindStringSubmatch(mustRunTnode(t, "invite", "-c", a.Conf))
