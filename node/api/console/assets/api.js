@@ -6,6 +6,7 @@ import { zone } from './format.js';
 const maxResponseBytes = 16e6;
 const defaultTimeoutMs = 15000;
 const codeAuthFailure = 0x0357;
+const codesNoMaster = [0x000b, 0x0020];
 const codeNoTable = 0x2603;
 const codeDenied = 0x2644;
 
@@ -20,9 +21,12 @@ export class RequestError extends Error {
     this.status = status;
     this.unanswered = status === 0;
     this.noTable = code === codeNoTable;
+    this.unavailable = status === 0 || status >= 500 || codesNoMaster.includes(code);
     this.denied = code === codeDenied;
   }
 }
+
+let stale; // {until, statement, elapsedMs} since a host without a master has answered
 
 const login = () => JSON.parse(localStorage.login ?? '{}');
 
@@ -49,7 +53,28 @@ export function logOut() {
 export const get = (path, timeoutMs = defaultTimeoutMs) => request(`api/v1/${path}`, { signal: AbortSignal.timeout(timeoutMs) });
 
 /** Runs a statement and returns the REST response. If signal is given, it replaces the timeout. */
-export const execute = (statement, signal) => request(sqlPath, { method: 'POST', body: statement, signal });
+export async function execute(statement, signal) {
+  const start = performance.now();
+  const result = await request(sqlPath, { method: 'POST', body: statement, signal });
+  const elapsedMs = performance.now() - start;
+  if (result.completeUntil) {
+    stale = { ...(stale?.elapsedMs < elapsedMs ? stale : { statement, elapsedMs }), until: result.completeUntil };
+    dispatchEvent(new Event('stalechange'));
+  }
+  return result;
+}
+
+/** Returns until when the results are complete, in Unix milliseconds, or undefined while masters answer. */
+export const completeUntil = () => stale?.until;
+
+/** Repeats the quickest statement that had no master. completeUntil ends if a master answers or refuses it. It does not throw. */
+export async function checkForMaster() {
+  if (!stale) return;
+  const isStale = await execute(stale.statement).then((result) => result.completeUntil, (error) => error.unavailable);
+  if (isStale) return;
+  stale = undefined;
+  dispatchEvent(new Event('stalechange'));
+}
 
 /** Runs a statement and returns its rows as objects, keyed by column name. */
 export async function query(statement, signal) {
@@ -82,7 +107,7 @@ async function request(path, options) {
 
 /** Returns the JSON body of a successful response. It throws a RequestError for any other outcome. */
 async function send(path, authorization, { method, body, signal = AbortSignal.timeout(defaultTimeoutMs) }) {
-  const headers = { Authorization: authorization, 'X-Requested-With': 'tnode-console' };
+  const headers = { Authorization: authorization, 'X-Requested-With': 'tnode-console', Prefer: 'stale' };
   let response, result;
   try {
     response = await fetch(path, { method, body, signal, headers, cache: 'no-store' });
@@ -93,7 +118,8 @@ async function send(path, authorization, { method, body, signal = AbortSignal.ti
     throw error instanceof RequestError ? error : new RequestError(0, `${location.host} did not send a complete response.`);
   }
   if (result.code || !response.ok) throw new RequestError(result.code === codeAuthFailure ? 401 : response.status, result.desc, result.code);
-  return result;
+  const until = response.headers.get('Complete-Until');
+  return until ? { ...result, completeUntil: Date.parse(until) } : result;
 }
 
 async function readText(response) {

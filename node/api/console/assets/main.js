@@ -11,6 +11,7 @@ import { historyPage } from './history.js';
 import { operationsPage } from './operations.js';
 import { otherConsoles, overviewPage } from './overview.js';
 import { queryPage } from './query.js';
+import { notLive } from './result.js';
 import { trashPage } from './trash.js';
 import { allDatabases, present } from './labels.js';
 import { trendsPage } from './trends/page.js';
@@ -147,6 +148,13 @@ addEventListener('loginended', () => {
   navigate();
   update(byId('banner'), notice('info', 'Your login has expired or was revoked. Log in again.'));
 });
+// api.js dispatches this event for each answer without a master, and when a master is back.
+addEventListener('stalechange', () => {
+  const until = api.completeUntil();
+  update(byId('stale'), until && notLive(until));
+  if (!until && /^#(values|trends)/.test(location.hash)) navigate(); // their old values would look current
+});
+poll(new AbortController().signal, () => minPauseMs, () => api.currentUser() && api.checkForMaster());
 // Another tab has logged in or out.
 addEventListener('storage', ({ key }) => {
   if (key !== 'login') return;

@@ -43,9 +43,9 @@ export function overviewPage(root, signal) {
 
 /** Returns links to the consoles of the other data hosts, or false if none is known. */
 export function otherConsoles(status) {
-  const others = status.machines.filter((m) => m.dnode !== status.dnode && /^https?:\/\//.test(m.url));
+  const others = status.machines.filter((m) => /^https?:\/\//.test(m.url) && m.url !== location.origin);
   return others.length > 0 && html('p.row', null, 'Another host may still be serving. Open the console of',
-    others.map((m) => html('a', { href: m.url }, m.name)));
+    others.map((m) => html('a', { href: m.url }, `${m.name} (${new URL(m.url).hostname})`)));
 }
 
 const spareLine = (spare) => html('p.row', null, `Spare arbitrator at ${spare.end_point}`, badge(...machineState(spare)));

@@ -15,6 +15,13 @@ const columnsOf = (result) => result.column_meta.map(([name, type], index) => ({
   name, index, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
 }));
 
+/** Returns the notice for data from a host without a master. The time has a date unless it is today's. */
+export function notLive(until) {
+  const today = format.time(Date.now()).split(' ')[0];
+  return notice('bad', html('b', null, `Not live: complete until ${format.time(until).replace(`${today} `, '')}`),
+    '. This is the copy of a host without a master. Later values may be missing.');
+}
+
 /**
  * Returns the view of a result. Its chart is released when signal is aborted. If the rows are just a sample of
  * a table, trendsHash is the link to its trends, which takes the place of the chart.
@@ -36,6 +43,7 @@ export function resultView(result, elapsedMs, signal, trendsHash) {
   }
   show(false);
   return html('div.stack', null,
+    result.completeUntil && notLive(result.completeUntil), // it stays when a master is back
     html('div.row', null, trendsHash ? html('a', { href: trendsHash }, 'Show trends') : [tableButton, chartButton],
       html('button', { onclick: () => download(result, 'result.csv') }, 'Download CSV'),
       note(`${format.count(rows.length, 'row')} in ${format.duration(elapsedMs)}`)),

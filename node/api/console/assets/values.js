@@ -1,6 +1,7 @@
 // This module is the page of current values: the newest value of each field of each series, with its age.
 // Its URL holds the search, as in #values?search=pump+3+flow.
 
+import { completeUntil } from './api.js';
 import { debounce, html, poll, refreshing, update } from './dom.js';
 import * as format from './format.js';
 import { listTables, maxListed, maxSearchLength, naturalOrder, openSource, searchWords, serverTime } from './trends/source.js';
@@ -74,7 +75,7 @@ async function load(words, signal) {
     values.length > maxListed && notice('info', `Only ${maxListed} values are listed. Search for the others.`),
     table(['Measurement', 'Series', 'Field', numeric('Value'), numeric('Age')],
       values.slice(0, maxListed).map((value) => row(value, now)), 'No value that you may read matches.'),
-    note(`As of ${format.time(now)}. An old value is either unchanged, or its sender is down.`),
+    note(`As of ${format.time(completeUntil() ?? now)}. An old value is either unchanged, or its sender is down.`),
   ];
 }
 
@@ -83,7 +84,8 @@ function row({ source: { database, table }, field, filters, label, value, time }
     `${database}.${table}`,
     label,
     html('a', { href: viewHash({ database, table, fields: [field], filters }) }, field),
-    html('b', null, typeof value === 'number' ? digits.format(value) : String(value).slice(0, maxTextLength)),
+    html(completeUntil() ? 'span.muted' : 'b', null,
+      typeof value === 'number' ? digits.format(value) : String(value).slice(0, maxTextLength)),
     html('span', { title: format.time(time) }, time > now ? `${format.elapsed(now, time)} ahead` : format.elapsed(time, now)),
   ];
 }

@@ -8,6 +8,7 @@
 // samplingMs is set if the samples are regular.
 // parts maps each layer to what it has supplied: {table, points}, and first as it was before that layer.
 
+import { completeUntil } from '../api.js';
 import { layersOf } from './layer.js';
 import { addShares, samplingInterval, segmentsOf, silenceAt } from './segments.js';
 import { labelled, labelTags, maxLines } from './source.js';
@@ -38,7 +39,7 @@ export async function loadLines(source, request, signal) {
     const incomplete = series.filter((s) => !s.prior);
     if (incomplete.length > 0) await readLayer(layer, incomplete, { ...request, range }, chart);
   }
-  const drawn = { from: range.from, to: Math.min(range.to, now) };
+  const drawn = { from: range.from, to: Math.min(range.to, now, completeUntil() ?? now) }; // no value is held beyond what is known
   for (const layer of source.kind(field) === 'text' ? layers : []) await readShares(layer, series, drawn);
   for (const s of series) {
     if (period) addIncrease(s, s.prior, period);
