@@ -32,8 +32,10 @@ var actions = []action{
 	{added, (*growScenario).add, 5 * time.Second},
 	{"drop dead", (*growScenario).dropDead, 4 * time.Second},
 	{"shift heat", (*growScenario).shiftHotTables, 15 * time.Second}, // a replica that has just moved stays for 12 s
-	{"more vgroups", (*growScenario).split, 0},
+	{splitAction, (*growScenario).split, 0},
 }
+
+const splitAction = "more vgroups"
 
 // quickActions is the number of actions in the first round. "make check" has time for no more.
 const quickActions = 7
@@ -197,7 +199,10 @@ func (g *growScenario) killTransaction(ctx context.Context) error {
 // split doubles the vgroups of a database whose rows are checked, at most once per database. The
 // next fault hits either the data transfer or the switch to the new vgroups.
 func (g *growScenario) split(ctx context.Context) error {
-	name := pick(g.random, []string{"d", registerDatabase})
+	name := "d"
+	if g.tally.counts[splitAction] > 0 {
+		name = registerDatabase
+	}
 	if len(g.layout.where(func(x group) bool { return x.database == name })) != initialVgroups {
 		return errNotReady
 	}

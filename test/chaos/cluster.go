@@ -276,4 +276,5 @@ func (cl *cluster) summary() {
 	c := cl.registers.counts()
 	fmt.Printf("%d operations completed on %d registers by %d clients, %d writes and %d reads of unknown outcome, %d refused; %d faults of %d kinds; %d rows\n",
 		c.completed, *keys, *clients, c.unknownWrites, c.unknownReads, c.refused, cl.faults, len(cl.kinds), cl.load.acknowledged())
+	fmt.Printf("%d marked reads were answered without a master\n", cl.load.staleAnswers.Load())
 }

@@ -97,9 +97,13 @@ func (g *growScenario) step(ctx context.Context, a action) error {
 	g.tally.counts[a.name]++
 	victim, role := g.pickVictim(ctx, a.moveTimeout)
 	others := without(g.running, victim)
-	f, err := g.nextFault(hostFaults(victim, pick(g.random, others), others))
+	faults := append(hostFaults(victim, pick(g.random, others), others), isolatedHost(victim, others...))
+	f, err := g.nextFault(faults)
 	if err = errors.Join(err, g.checkAlive(), ctx.Err()); err != nil {
 		return err
+	}
+	if a.name == splitAction && g.tally.counts[splitAction] == 1 { // marked reads must meet the split of the writers' database
+		f = isolatedHost(victim, others...)
 	}
 	if f.kind == "arbitrator" {
 		role = atAnyMachine

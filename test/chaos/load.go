@@ -25,7 +25,10 @@ type load struct {
 	delays  clientDelays
 	client  *http.Client
 	writers []*writer
-	mu      struct {
+
+	staleAnswers atomic.Int64 // marked reads that a host without a master has answered
+
+	mu struct {
 		sync.Mutex
 		violations  []error
 		errorCounts map[string]int       // error responses, by normalized text
@@ -53,6 +56,9 @@ type writer struct {
 	acked  atomic.Int64 // rows 0 to acked-1 are stored
 	last   atomic.Int64 // time of the last acknowledgement, in Unix nanoseconds
 	waited atomic.Int64 // longest wait for an acknowledgement
+
+	mu       sync.Mutex
+	ackTimes []int64 // of each row, in Unix nanoseconds
 }
 
 func table(i int) string { return fmt.Sprintf("d.t%d", i) }
@@ -87,6 +93,9 @@ func (l *load) run(ctx context.Context, ddl bool) {
 		all.Go(func() { l.write(ctx, w, i) })
 	}
 	all.Go(func() { l.read(ctx) })
+	for _, host := range l.hosts {
+		all.Go(func() { l.readMarked(ctx, host) })
+	}
 	if ddl {
 		all.Go(func() { l.runDDL(ctx) })
 	}
@@ -129,6 +138,7 @@ func (l *load) write(ctx context.Context, w *writer, host int) {
 		now := time.Now().UnixNano()
 		w.waited.Store(max(w.waited.Load(), now-w.last.Load()))
 		w.last.Store(now)
+		w.recordAck(now)
 		w.acked.Store(row + 1)
 		sleep(ctx, l.delays.row)
 	}

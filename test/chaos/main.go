@@ -4,7 +4,8 @@
 // Some clients read and write a few shared rows through both hosts. All their operations are
 // recorded, and the whole history must be linearizable: some order of the operations must explain
 // every read. Other clients append rows to their own tables and retry each until it is
-// acknowledged, so the number of their rows is known.
+// acknowledged, so the number of their rows is known. Reads with "Prefer: stale" must have those
+// that were acknowledged before the stated time.
 //
 // A round injects several faults: processes are killed, stopped and frozen, links fail in one or
 // both directions, and disks hang, fill up and lose power. A host stays offline until it needs a

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,7 +25,7 @@ func (pair) serving() []string { return []string{rig.A, rig.B} }
 func (p pair) injectFaults(ctx context.Context, _ int) (string, error) {
 	var names []string
 	for range *faultsPerRound {
-		f, err := p.nextFault(append(pairFaults(), absenceFaults()...))
+		f, err := p.nextFault(slices.Concat(pairFaults(), absenceFaults(), lastHostFaults()))
 		if err == nil {
 			names = append(names, f.String())
 			err = p.injectAndHeal(ctx, f)
@@ -72,6 +73,9 @@ func (cl *cluster) checkMinimums() error {
 func (p pair) vacuous() error {
 	if err := p.checkMinimums(); err != nil {
 		return err
+	}
+	if p.load.staleAnswers.Load() == 0 {
+		return errors.New("vacuous: no host has answered without a master")
 	}
 	if !p.Logged(rig.A, incrementalSnapshot) && !p.Logged(rig.B, incrementalSnapshot) {
 		return errors.New("vacuous: no host has sent an incremental snapshot")
