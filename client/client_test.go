@@ -259,8 +259,11 @@ func TestChunkedResponseAndConnectionReuse(t *testing.T) {
 		t.Fatal(err)
 	}
 	rows, err := a.all()
-	if got := fmt.Sprint(rows); err != nil || got != `&{[{n DOUBLE 8} {j JSON 9}] [[-1.5e-7 map[a:[1 }]]] [true é] [] [false 12]]}` {
-		t.Errorf("got %s, %v", got, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(rows.Columns, rows.Data); got != `[{n DOUBLE 8} {j JSON 9}] [[-1.5e-7 map[a:[1 }]]] [true é] [] [false 12]]` {
+		t.Errorf("got %s", got)
 	}
 	from := make(chan string, 5)
 	h := serve(t, func(w http.ResponseWriter, r *http.Request) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net/http"
 	"reflect"
 	"strings"
 	"testing"
@@ -76,6 +77,18 @@ func FuzzCells(tf *testing.F) {
 		}
 		if err != nil || len(got)+len(want) > 0 && !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %q, %v, want %q", row, got, err, want)
+		}
+	})
+}
+
+// FuzzCompleteUntil checks that the header yields a time only if it has a date.
+func FuzzCompleteUntil(tf *testing.F) {
+	f := fuzz.WithMutations(tf)
+	f.Add("2026-12-31T03:12:07.000Z")
+	f.Fuzz(func(t *testing.T, text string) {
+		r := &response{header: http.Header{"Complete-Until": {text}}}
+		if until := r.completeUntil(); !until.IsZero() && !strings.HasPrefix(text, until.Format("2006-01-02")) {
+			t.Errorf("%q was read as %v", text, until)
 		}
 	})
 }
