@@ -202,6 +202,8 @@ const (
 	ShowDiskUsage
 	ShowTopics
 	ShowFunctions
+	ShowAlarmRules
+	ShowValueAlarms
 )
 
 // Show is a SHOW statement. Kind determines which of the other fields apply.

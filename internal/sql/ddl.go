@@ -63,6 +63,8 @@ func (p *parser) create() Statement {
 		return p.createStream()
 	case p.accept("index"):
 		return p.createIndex()
+	case p.accept("alarm"):
+		return p.createAlarm()
 	}
 
 	p.unsupported("CREATE ", unsupportedCreate)
@@ -102,6 +104,8 @@ func (p *parser) drop() Statement {
 		p.accept("force")
 		p.tableName()
 		return p.noOp(TableName{})
+	case p.accept("alarm"):
+		return &DropAlarm{IfExists: p.accept("if", "exists"), Name: p.ident(MaxAlarmName)}
 	}
 
 	p.unsupported("DROP ", unsupportedCreate)

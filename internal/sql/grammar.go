@@ -132,6 +132,26 @@ var Grammar = []Topic{{
 		"A stream also goes to the trash with the database that it reads.",
 	Examples: []string{"DROP STREAM hourly"},
 }, {
+	Name: "CREATE ALARM",
+	Syntax: `CREATE ALARM [IF NOT EXISTS] alarm ON [db.]table
+  WHEN {condition [FOR duration] [UNTIL condition] | SILENT FOR duration}
+  [SINCE 'time']`,
+	Text: "Watches each series of a table, and sends an alert when the condition has held for the duration. " +
+		"A condition reads tags, and the last value of each field. The alarm clears when WHEN no longer holds, and UNTIL does. " +
+		"The result lists the series that had ended before the alarm was created, or before SINCE. They are ignored until their next row. " +
+		"It needs READ on the table and WRITE on its database. See tnode help data/alarms.",
+	Examples: []string{"CREATE ALARM runs_dry ON pumps WHEN flow < 1 FOR 30s UNTIL flow > 2"},
+}, {
+	Name:     "CLEAR ALARM",
+	Syntax:   "CLEAR ALARM alarm [WHERE condition]",
+	Text:     "Ends an alarm for the series whose tags match, until their next row. It needs the same privileges as CREATE ALARM.",
+	Examples: []string{"CLEAR ALARM runs_dry WHERE tbname = 'p1'"},
+}, {
+	Name:     "DROP ALARM",
+	Syntax:   "DROP ALARM [IF EXISTS] alarm",
+	Text:     "Removes an alarm, and keeps its history. It needs the same privileges as CREATE ALARM.",
+	Examples: []string{"DROP ALARM runs_dry"},
+}, {
 	Name: "SELECT",
 	Syntax: `SELECT [ALL | DISTINCT] [TAGS] {* | expression [[AS] name]}, ...
   [FROM {[db.]table | (query)} [[AS] name]] [WHERE condition]

@@ -111,6 +111,8 @@ func All() []command.Command {
 		command.SetDefaultPolicy{Database: "back", Name: "one_year"},
 		command.CreateRollup{Rollup: meta.Rollup{Name: "hourly", Owner: "root", Source: sql.TableName{Database: "back", Name: "a"}, Target: sql.TableName{Database: "back", Name: "b"}, Text: "CREATE STREAM"}},
 		command.DropRollup{ID: 1},
+		command.CreateAlarm{Alarm: meta.Alarm{Name: "full", Table: sql.TableName{Database: "back", Name: "a"}, Text: "CREATE ALARM"}},
+		command.DropAlarm{Name: "full"},
 		command.AddSources{Database: "back", Clusters: []id.Cluster{7, 8}, IfFirst: true},
 		command.SetSourceInterval{Database: "back", Interval: time.Minute},
 		command.ResumeSite{Source: command.SetSourceInterval{Database: "back", Interval: time.Minute}, Accounts: []string{"missing"}},

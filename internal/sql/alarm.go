@@ -1,0 +1,140 @@
+package sql
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+)
+
+// This file parses and prints the statements about alarms on values. Package node/valuealarm runs them.
+
+const (
+	// MaxAlarmName limits the name of an alarm, in bytes.
+	MaxAlarmName = 64
+	// MaxAlarmBytes limits a CREATE ALARM, which the metadata stores.
+	MaxAlarmBytes = 2 << 10
+	maxAlarmDelay = 366 * 24 * time.Hour
+)
+
+// CreateAlarm is CREATE ALARM name ON table WHEN {condition | SILENT} [FOR duration] [UNTIL condition] [SINCE 'time'].
+type CreateAlarm struct {
+	Name        string
+	IfNotExists bool
+	Table       TableName
+
+	When  Expr          // nil for SILENT
+	For   time.Duration // the on-delay; zero without FOR
+	Until Expr          // nil without UNTIL
+	Since string        // the time of creation, which a backup preserves; empty means now
+}
+
+// DropAlarm is DROP ALARM [IF EXISTS] name.
+type DropAlarm struct {
+	Name     string
+	IfExists bool
+}
+
+// ClearAlarm is CLEAR ALARM name [WHERE condition].
+type ClearAlarm struct {
+	Name  string
+	Where Expr // on tags; nil for all series
+}
+
+// createAlarm parses the rest of CREATE ALARM.
+func (p *parser) createAlarm() *CreateAlarm {
+	s := &CreateAlarm{IfNotExists: p.accept("if", "not", "exists")}
+	s.Name = p.ident(MaxAlarmName)
+	p.expect("on")
+	s.Table = p.tableName()
+
+	p.expect("when")
+	if p.accept("silent", "for") {
+		s.For = p.alarmDelay()
+	} else {
+		s.When = p.expr()
+		if p.accept("for") {
+			s.For = p.alarmDelay()
+		}
+		if p.accept("until") {
+			s.Until = p.expr()
+		}
+	}
+
+	if p.accept("since") {
+		s.Since = p.stringLit()
+	}
+	return s
+}
+
+// alarmDelay parses the duration after FOR.
+func (p *parser) alarmDelay() time.Duration {
+	delay := p.wholeSeconds("FOR", "minutes, hours, days")
+	if delay > maxAlarmDelay {
+		p.fail(errorf(errcode.OutOfRange, "Value out of range: FOR is at most 366d"))
+	}
+	return delay
+}
+
+// clearAlarm parses the rest of CLEAR ALARM.
+func (p *parser) clearAlarm() *ClearAlarm {
+	s := &ClearAlarm{Name: p.ident(MaxAlarmName)}
+	if p.accept("where") {
+		s.Where = p.expr()
+	}
+	return s
+}
+
+// Trigger returns the part of the statement that says when the alarm is raised, such as "level > 90 FOR 5m".
+func (s *CreateAlarm) Trigger() string {
+	text := "SILENT"
+	if s.When != nil {
+		text = s.When.String()
+	}
+	if isRef(s.When, "silent") { // a field of that name
+		text = "(" + text + ")"
+	}
+	return text + when(s.For != 0, " FOR "+formatDelay(s.For))
+}
+
+// formatDelay formats whole seconds in the largest unit that divides them.
+func formatDelay(d time.Duration) string {
+	if d%time.Minute == 0 {
+		return formatMinutes(int64(d / time.Minute))
+	}
+	return fmt.Sprintf("%ds", d/time.Second)
+}
+
+// String implements Statement.
+func (s *CreateAlarm) String() string {
+	text := "CREATE ALARM " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name) + " ON " + s.Table.String() + " WHEN " + s.Trigger()
+	if s.Until != nil {
+		text += " UNTIL " + s.Until.String()
+	}
+	return text + when(s.Since != "", " SINCE "+quoteString(s.Since))
+}
+
+// Permissions implements Statement. Dropping or clearing the alarm needs the same.
+func (s *CreateAlarm) Permissions() []Permission {
+	return []Permission{{Right: RightRead, On: s.Table}, s.Table.onDatabase(RightWrite)}
+}
+
+// String implements Statement.
+func (s *DropAlarm) String() string {
+	return "DROP ALARM " + when(s.IfExists, "IF EXISTS ") + quoteName(s.Name)
+}
+
+// Permissions implements Statement. The executor checks those of the alarm's CREATE ALARM.
+func (*DropAlarm) Permissions() []Permission { return nil }
+
+// String implements Statement.
+func (s *ClearAlarm) String() string {
+	text := "CLEAR ALARM " + quoteName(s.Name)
+	if s.Where != nil {
+		text += " WHERE " + s.Where.String()
+	}
+	return text
+}
+
+// Permissions implements Statement. The executor checks those of the alarm's CREATE ALARM.
+func (*ClearAlarm) Permissions() []Permission { return nil }
