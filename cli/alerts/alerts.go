@@ -34,6 +34,8 @@ type Tool struct {
 	Flags   []cli.Flag // select the server
 	Open    func(*cli.Context) (Server, error)
 	OnUsage cli.OnUsageErrorFunc
+	// HasValues means that the server has alarms on values, so that a target can be limited to a topic.
+	HasValues bool
 }
 
 const addHelp = `URL is one of these. Put it in quotes.
@@ -56,6 +58,10 @@ func (t Tool) Command() *cli.Command {
 		&cli.StringFlag{Name: "mail-password-file", Usage: "`FILE` whose first line is the password of the mail account"},
 		&cli.StringFlag{Name: "server-ca", Usage: "trust the certificates in `FILE` for this target, instead of the system's CAs"})
 	addCommand.Description = addHelp
+	if t.HasValues {
+		only := &cli.StringFlag{Name: "only", Usage: "send only the alerts of this `KIND`: values (see CREATE ALARM) or cluster"}
+		addCommand.Flags = append(addCommand.Flags, only)
+	}
 	return &cli.Command{
 		Name: "alerts", Usage: "send alerts by mail or to a webhook", HideHelpCommand: true, OnUsageError: t.OnUsage,
 		Subcommands: []*cli.Command{
@@ -117,7 +123,7 @@ func add(c *cli.Context, server Server) error {
 
 // readTarget returns the target that the arguments of add describe.
 func readTarget(c *cli.Context) (target notify.Target, err error) {
-	target = notify.Target{URL: c.Args().First(), Heartbeat: c.Bool("heartbeat")}
+	target = notify.Target{URL: c.Args().First(), Heartbeat: c.Bool("heartbeat"), Only: notify.Topic(c.String("only"))}
 	if err := target.Check(); err != nil {
 		return target, err
 	}
@@ -165,7 +171,11 @@ func list(c *cli.Context, server Server) error {
 		fmt.Fprintf(c.App.Writer, "There are no targets. Add one with %s alerts add URL.\n", c.App.Name)
 	}
 	for _, t := range targets {
-		fmt.Fprintf(c.App.Writer, "%-17s %s\n", t.Name(), t)
+		description := t.String()
+		if t.Only != "" {
+			description += " (only " + string(t.Only) + ")"
+		}
+		fmt.Fprintf(c.App.Writer, "%-17s %s\n", t.Name(), description)
 	}
 	return nil
 }

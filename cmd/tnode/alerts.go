@@ -21,7 +21,7 @@ func alertsCommand() *cli.Command {
 		cluster, _, err := dialLocal(c)
 		return clusterAlerts{cluster}, err
 	}
-	return alerts.Tool{Flags: []cli.Flag{localConfigFlag()}, Open: open, OnUsage: usage}.Command()
+	return alerts.Tool{Flags: []cli.Flag{localConfigFlag()}, Open: open, OnUsage: usage, HasValues: true}.Command()
 }
 
 // clusterAlerts implements alerts.Server with the cluster's settings.

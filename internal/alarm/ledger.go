@@ -48,6 +48,9 @@ const (
 	maxBackoff = 5 * time.Minute
 )
 
+// RetryBackoff is the backoff after a failed notification.
+var RetryBackoff = rate.Backoff{Min: minBackoff, Max: maxBackoff}
+
 // clearDelay returns how long an alarm must stay cleared before that is notified. It is longer than a
 // new Board needs to raise the alarm again.
 func (l *Ledger) clearDelay() time.Duration { return 2*sustainedDelay + l.MaxElectionTime }
@@ -147,7 +150,7 @@ func (l *Ledger) Done(changes []Change) {
 func (l *Ledger) Failed(now time.Time, changes []Change) {
 	for _, c := range changes {
 		if entry := l.entries[alarmKey{c.Code, c.Object}]; entry != nil {
-			entry.backoff = rate.Backoff{Min: minBackoff, Max: maxBackoff}.Next(entry.backoff)
+			entry.backoff = RetryBackoff.Next(entry.backoff)
 			entry.due = now.Add(entry.backoff)
 		}
 	}

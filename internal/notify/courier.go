@@ -46,7 +46,7 @@ type courier struct {
 	log    *slog.Logger
 	stop   func() // owned by Notifier.Run
 
-	notified atomic.Pointer[[]alarm.Notified] // snapshot of clusterLedger; nil for a heartbeat
+	notified atomic.Pointer[[]alarm.Notified] // snapshot of clusterLedger; nil unless the target gets those alerts
 
 	mu          sync.Mutex
 	unreachable error
@@ -60,6 +60,7 @@ type courier struct {
 	nextCheck        time.Time
 	backoff          time.Duration // zero unless the last check failed
 	failedProbes     int           // in a row
+	values           valueQueue
 
 	marked bool // the marker file exists; owned by keepMarker while that runs
 }
@@ -106,7 +107,7 @@ func (c *courier) beat(ctx context.Context) {
 // The leader is responsible for the cluster's alerts. While it cannot send, the other hosts are too.
 func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 	duty, active := c.n.Duty(), c.n.Alarms()
-	leads := duty.Leader == duty.Self
+	leads := duty.Leads()
 	standsIn := !leads && hasAlarm(active, duty.Leader, alarm.AlertFails)
 	if duty.Notified != nil && duty.NotifiedAt.After(c.adoptedAt) { // even if that leader has just died
 		c.adoptedAt = duty.NotifiedAt
@@ -121,7 +122,11 @@ func (c *courier) sendPending(ctx context.Context) (attempted bool) {
 		c.responsibleSince = time.Now()
 	case time.Since(c.responsibleSince) >= takeoverDelay:
 		raised := slices.DeleteFunc(slices.Clone(active), duty.isPathFailure)
-		attempted = c.sendNext(ctx, &c.clusterLedger, raised)
+		attempted = c.target.GetsAlerts() && c.sendNext(ctx, &c.clusterLedger, raised)
+		attempted = c.sendValueAlert(ctx) || attempted
+	}
+	if !c.target.GetsAlerts() {
+		return attempted
 	}
 	c.notified.Store(new(c.clusterLedger.Notified()))
 	return c.sendNext(ctx, &c.localLedger, c.localAlarms(duty, active)) || attempted
@@ -181,7 +186,7 @@ func (c *courier) sendNext(ctx context.Context, l *alarm.Ledger, raised []alarm.
 // checkPath probes the target if that is due. If a delivery has failed and no alert is left to retry,
 // it sends a message instead.
 func (c *courier) checkPath(ctx context.Context) {
-	retriesForCluster := !c.responsibleSince.IsZero() && c.clusterLedger.RetryPending()
+	retriesForCluster := !c.responsibleSince.IsZero() && (c.clusterLedger.RetryPending() || c.values.backoff > 0)
 	if retriesForCluster || c.localLedger.RetryPending() || time.Now().Before(c.nextCheck) {
 		return
 	}

@@ -25,9 +25,10 @@ type message struct {
 	Since       time.Time `json:"since"`
 	Description string    `json:"description"`
 	Action      string    `json:"action"`
-	Help        string    `json:"help"`    // the URL of a raised alarm in the manual, or empty
-	From        string    `json:"from"`    // the sending host
-	Cluster     string    `json:"cluster"` // the cluster's name, or empty
+	Help        string    `json:"help"`            // the URL of a raised alarm in the manual, or empty
+	Trend       string    `json:"trend,omitempty"` // the URL of a chart; only for an alarm on values
+	From        string    `json:"from"`            // the sending host
+	Cluster     string    `json:"cluster"`         // the cluster's name, or empty
 	Subject     string    `json:"subject"`
 }
 
@@ -96,6 +97,10 @@ func joinNames(changes []alarm.Change, name func(alarm.Change) string) string {
 
 // String returns the message as readable text.
 func (m message) String() string {
+	if m.Trend != "" {
+		return fmt.Sprintf("%s\n\n%s\n\nTrend: %s\nSent by %s.\n", m.Subject, m.Description, m.Trend, m.From)
+	}
+
 	text := fmt.Sprintf("%s\n\n%s\nAction: %s\n", m.Subject, m.Description, m.Action)
 	if m.Help != "" {
 		text += fmt.Sprintf("Help: %s or tnode help %s\n", m.Help, m.Code)

@@ -33,6 +33,9 @@ type Duty struct {
 	NotifiedAt time.Time // time of that response
 }
 
+// Leads reports whether this machine is the leader.
+func (d Duty) Leads() bool { return d.Leader == d.Self }
+
 // A Notifier sends the alerts of one machine. Set the exported fields before calling any method.
 // The functions in them are called concurrently. The methods are safe for concurrent use.
 //
@@ -43,6 +46,7 @@ type Notifier struct {
 	Dir          string                   // the data directory
 	Targets      func() ([]Target, error) // any targets are used even if there is an error
 	Alarms       func() []alarm.Alarm     // returns the active alarms
+	Outbox       Outbox                   // nil for an arbitrator
 	Duty         func() Duty
 	Serving      func() bool   // reports whether heartbeat URLs should be called
 	ElectionTime time.Duration // the longest expected duration of an election

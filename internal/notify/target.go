@@ -27,10 +27,20 @@ type Target struct {
 	URL       string `json:"url"`
 	CA        string `json:"ca,omitempty"`        // PEM certificates that replace the system's CAs
 	Heartbeat bool   `json:"heartbeat,omitempty"` // the URL gets regular calls instead of alerts
+	Only      Topic  `json:"only,omitempty"`      // empty for all alerts
 	// Command is the path of a program, which replaces all other fields. It is never decoded, so that
 	// no request can run a program.
 	Command string `json:"-"`
 }
+
+// A Topic is a kind of alerts to which a target can be limited.
+type Topic string
+
+// The topics.
+const (
+	ClusterAlerts Topic = "cluster"
+	ValueAlerts   Topic = "values"
+)
 
 // DecodeTargets decodes the result of EncodeTargets. Its error does not quote the text.
 func DecodeTargets(text string) (targets []Target, _ error) {
@@ -67,8 +77,11 @@ func (t Target) parsed() *url.URL {
 	return u
 }
 
-// GetsAlerts reports whether t receives alerts, which a heartbeat URL does not.
-func (t Target) GetsAlerts() bool { return !t.Heartbeat }
+// GetsAlerts reports whether t receives the cluster's alerts, which a heartbeat URL does not.
+func (t Target) GetsAlerts() bool { return !t.Heartbeat && t.Only != ValueAlerts }
+
+// GetsValueAlerts reports whether t receives the alerts of alarms on values.
+func (t Target) GetsValueAlerts() bool { return !t.Heartbeat && t.Only != ClusterAlerts }
 
 func (t Target) isMail() bool {
 	scheme := t.parsed().Scheme
@@ -81,6 +94,8 @@ func (t Target) Check() error {
 	case u.Hostname() == "", u.Fragment != "":
 		return errors.New("malformed URL: expected smtp://USER@HOST?to=ADDRESS or https://HOST/PATH; " +
 			"omit a mail password with special characters, and enter it at the prompt")
+	case t.Only != "" && t.Only != ClusterAlerts && t.Only != ValueAlerts:
+		return errors.New("--only must be values or cluster")
 	case u.Scheme == "http", u.Scheme == "https":
 		return nil
 	case t.Heartbeat:
