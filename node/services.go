@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/rollup"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/node/valuealarm"
 )
 
 // Services are the components of a host that execute statements, whichever protocol carries them.
@@ -27,6 +28,7 @@ type Services struct {
 	Engine  *query.Engine // executes SQL
 	Backups *backup.Service
 	Rollups *rollup.Service
+	Alarms  *valuealarm.Service
 	Undo    *undo.Service
 }
 
@@ -36,6 +38,7 @@ func (s *Services) Handlers() rpc.Handlers {
 	maps.Copy(handlers, s.Backups.Handlers())
 	maps.Copy(handlers, s.Undo.Handlers())
 	maps.Copy(handlers, s.Rollups.Handlers())
+	maps.Copy(handlers, s.Alarms.Handlers())
 	return handlers
 }
 
@@ -61,6 +64,12 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 	s.Rollups = rollup.New(rollup.Config{
 		Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Writer: s.Writer, Attempts: n.attempts, Memory: s.Memory,
 		Now: n.clock.Now, Zone: c.Zone, MaxWait: c.MaxWait, Log: n.log,
+	})
+	s.Alarms = valuealarm.New(valuealarm.Config{
+		Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Writer: s.Writer, Memory: s.Memory,
+		Leads:      func() bool { return n.host.AlertDuty().Leads() },
+		Targets:    func() []string { return n.alerts.ValueTargets() },
+		ConsoleURL: n.url(), Now: n.clock.Now, Zone: c.Zone, Log: n.log,
 	})
 	s.Undo = undo.New(undo.Config{Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Backups: s.Backups})
 	for method, h := range s.Handlers() {

@@ -246,6 +246,8 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 		return []string{objectName(s, q.Table)}
 	case *sql.CreateStream:
 		return []string{objectName(s, q.Query.From.Table), objectName(s, q.Target)}
+	case *sql.CreateAlarm:
+		return []string{objectName(s, q.Table)}
 	case *sql.UndropOrPurge:
 		return []string{objectName(s, q.Object)}
 	case *sql.ExtendStables:

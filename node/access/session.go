@@ -22,6 +22,7 @@ type Session struct {
 	Zone     *time.Location // for time literals without a zone; nil means the host's zone
 	Token    bool           // authenticated by a token, which does not prove knowledge of the password
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
+	Internal bool           // the host's own records, which do not count as arriving data
 
 	Permit *Permit // of the current statement; set by the query engine
 }

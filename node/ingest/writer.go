@@ -151,7 +151,9 @@ func (w *Writer) recordStored(s access.Session, work *insertion) {
 				rows += work.batches[r.batch].storedRows
 			}
 		}
-		w.senders.Stored(s.Sender(dest.db.Name), rows)
+		if !s.Internal {
+			w.senders.Stored(s.Sender(dest.db.Name), rows)
+		}
 	}
 }
 

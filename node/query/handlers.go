@@ -76,6 +76,28 @@ func (e *Engine) List(
 	return result, err
 }
 
+// EachPage runs a statement on behalf of a feature, and calls visit for each page that has rows.
+func (e *Engine) EachPage(ctx context.Context, s access.Session, statement string, visit func(*Result) error) error {
+	result, err := e.Run(ctx, s, []byte(statement))
+	if err != nil {
+		return err
+	}
+	defer result.Close()
+
+	for more := true; more; {
+		result.MarkProgress() // frees the CPU slot, because visit may wait for a leader
+		if result.Rows > 0 {
+			if err := visit(result); err != nil {
+				return err
+			}
+		}
+		if more, err = result.Next(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // RunCopy runs a long statement that copies rows, and returns the number that work has counted. SHOW QUERIES
 // has that number in rows_read, and KILL QUERY cancels work. queryTimeout does not apply.
 // work is called again if a split replaces the vgroups.

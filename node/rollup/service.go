@@ -239,23 +239,7 @@ func (s *Service) fetchSchema(ctx context.Context, db meta.Database, table strin
 
 // eachPage runs a query, and calls visit for each page that has rows.
 func (s *Service) eachPage(ctx context.Context, session access.Session, q *sql.Select, visit func(*query.Result) error) error {
-	result, err := s.Engine.Run(ctx, session, []byte(q.String()))
-	if err != nil {
-		return err
-	}
-	defer result.Close()
-	for more := true; more; {
-		result.MarkProgress() // frees the CPU slot, because visit may wait for a leader
-		if result.Rows > 0 {
-			if err := visit(result); err != nil {
-				return err
-			}
-		}
-		if more, err = result.Next(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
+	return s.Engine.EachPage(ctx, session, q.String(), visit)
 }
 
 // firstRow runs a query for one row. Without a row, all values are NULL.

@@ -18,6 +18,7 @@
 // has its oracle. A seed fixes the steps and the batches, but not how they interleave.
 //
 // TestRollups and TestHeldValues have their own models and steps, for streams.
+// TestAlarmHistory has one for alarms on values.
 //
 // A new statement or feature joins the test as an entry in a table of steps.
 // Not covered: conflicting writes on two clusters (see test/sim/pipes), and

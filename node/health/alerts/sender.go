@@ -38,6 +38,7 @@ type SenderConfig struct {
 	Host    Host
 	Net     Net
 	Monitor *Monitor
+	Outbox  notify.Outbox
 	DataDir string
 	HelpURL string                           // see notify.Duty
 	Command func(*meta.View) (string, error) // returns the program that receives alerts, or ""
@@ -56,7 +57,7 @@ func NewSender(c SenderConfig) *Sender {
 	s := &Sender{config: c}
 	s.Notifier = &notify.Notifier{
 		Program: "tnode", Dir: c.DataDir, Targets: s.targets, Alarms: c.Monitor.Alarms, Duty: s.duty, Serving: c.Host.ClusterServes,
-		ElectionTime: c.Monitor.ElectionTime, Log: c.Log,
+		Outbox: c.Outbox, ElectionTime: c.Monitor.ElectionTime, Log: c.Log,
 	}
 	c.Host.Handle(methodTest.Serve(s.serveTest))
 	return s

@@ -1,0 +1,171 @@
+package valuealarm
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/outcome"
+)
+
+// This file reads and writes the database meta.AlarmDatabase. docs/reference/value-alarms.md describes its tables.
+
+// The lengths of the columns, in bytes.
+const (
+	nameBytes  = 264 // a qualified table in backquotes
+	textBytes  = 512
+	trendBytes = 4096
+	linesBytes = 16000
+)
+
+const (
+	historyTable = meta.AlarmDatabase + ".history"
+	outboxTable  = meta.AlarmDatabase + ".outbox"
+	uptimeTable  = meta.AlarmDatabase + ".uptime"
+
+	// maxUptimes bounds the outages that SILENT skips. Older ones count as silence.
+	maxUptimes = 100
+)
+
+// declarations has the super tables by name.
+var declarations = map[string]string{
+	"history": fmt.Sprintf("(ts TIMESTAMP, state VARCHAR(16), series VARCHAR(%[2]d), reading VARCHAR(%[2]d), trend VARCHAR(%[3]d)) "+
+		"TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d))", nameBytes, textBytes, trendBytes),
+	"outbox": fmt.Sprintf("(ts TIMESTAMP, sent BOOL, urgent BOOL, alarm VARCHAR(%[1]d), state VARCHAR(16), since TIMESTAMP, "+
+		"series VARCHAR(%[2]d), events VARCHAR(%[4]d), trend VARCHAR(%[3]d)) "+
+		"TAGS (target VARCHAR(%[1]d))", nameBytes, textBytes, trendBytes, linesBytes),
+	"uptime": fmt.Sprintf("(ts TIMESTAMP, ended TIMESTAMP) TAGS (source VARCHAR(%d))", nameBytes),
+}
+
+// createHistory creates the database and its super tables, unless they exist.
+func (s *Service) createHistory(ctx context.Context) error {
+	view := s.Host.View()
+	if _, exists := view.Database(meta.AlarmDatabase); !exists {
+		statement := "CREATE DATABASE IF NOT EXISTS " + meta.AlarmDatabase + " PRECISION 'ns' KEEP 3650d VGROUPS 1 REPLICATE 0"
+		if view.DataHosts() > 1 {
+			statement += " REPLICA 2"
+		}
+		if err := s.query(ctx, statement, nil); err != nil {
+			return fmt.Errorf("create the database %s: %w", meta.AlarmDatabase, err)
+		}
+	}
+
+	for name, declaration := range declarations {
+		t, err := s.openTable(ctx, sql.TableName{Database: meta.AlarmDatabase, Name: name})
+		if err != nil && outcome.Coded(err).Code == errcode.NoTable {
+			err = s.query(ctx, fmt.Sprintf("CREATE STABLE IF NOT EXISTS %s %s", t.name, declaration), nil)
+		}
+		if err != nil {
+			return fmt.Errorf("open %s: %w", t.name, err)
+		}
+		if t.precision != sql.Nanosecond {
+			return invalid("the history needs the database %s in nanoseconds: restore the present one under another name, and drop it",
+				meta.AlarmDatabase)
+		}
+	}
+	return nil
+}
+
+// A change is a row of the history.
+type change struct {
+	state
+	series, reading, trend string
+	alarm, source, child   string // the tags
+}
+
+func (c change) row() ingest.TableRows {
+	return ingest.TableRows{
+		Table:      childName("history", c.alarm, c.source, c.child),
+		SuperTable: "history",
+		TagNames:   []string{"alarm", "source", "child"},
+		TagValues:  []sql.Value{text(c.alarm), text(c.source), text(c.child)},
+		Columns:    []string{"ts", "state", "series", "reading", "trend"},
+		Values: []sql.Value{
+			timestamp(c.since), text(string(c.phase)), clipped(c.series, textBytes), clipped(c.reading, textBytes), clipped(c.trend, trendBytes),
+		},
+	}
+}
+
+// childName returns the name of the child table with these tags.
+func childName(stable string, tags ...string) string {
+	hash := sha256.Sum256(fmt.Appendf(nil, "%q", tags))
+	return fmt.Sprintf("%s_%x", stable, hash[:16])
+}
+
+func sourceIs(t sql.TableName) string { return "source = " + text(t.String()).SQL() }
+
+// lastChanges visits the last change before t of each alarm and series. filter is a condition on tags, or empty.
+func (s *Service) lastChanges(ctx context.Context, filter string, t int64, visit func(change)) error {
+	return s.readChanges(ctx, "LAST(ts), LAST(state), LAST(series), LAST(reading), LAST(trend)", filter, fmt.Sprint("ts < ", t), visit)
+}
+
+// changesIn visits the changes of a table in a period, those of each alarm and series in time order.
+func (s *Service) changesIn(ctx context.Context, t sql.TableName, p period, visit func(change)) error {
+	return s.readChanges(ctx, "ts, state, series, reading, trend", sourceIs(t), fmt.Sprintf("ts BETWEEN %d AND %d", p.from, p.to), visit)
+}
+
+func (s *Service) readChanges(ctx context.Context, items, filter, times string, visit func(change)) error {
+	conditions := where(filter, times, "state <> "+text(string(withdrawn)).SQL())
+	statement := fmt.Sprintf("SELECT %s, alarm, source, child FROM %s %s PARTITION BY tbname", items, historyTable, conditions)
+	return s.query(ctx, statement, func(row []sql.Value) {
+		if row[0].IsNull() {
+			return
+		}
+		visit(change{
+			state:  state{phase(row[1].Text), row[0].Int},
+			series: row[2].Text, reading: row[3].Text, trend: row[4].Text,
+			alarm: row[5].Text, source: row[6].Text, child: row[7].Text,
+		})
+	})
+}
+
+// uptimeRow returns the row of a period in which a table was watched without an outage.
+func uptimeRow(t sql.TableName, p period) ingest.TableRows {
+	return ingest.TableRows{
+		Table:      childName("uptime", t.String()),
+		SuperTable: "uptime",
+		TagNames:   []string{"source"},
+		TagValues:  []sql.Value{text(t.String())},
+		Columns:    []string{"ts", "ended"},
+		Values:     []sql.Value{timestamp(p.from), timestamp(p.to)},
+	}
+}
+
+// readUptimes returns the last periods of uptimeRow that have begun by now, in ascending order.
+func (s *Service) readUptimes(ctx context.Context, t sql.TableName, now int64) (uptimes []period, _ error) {
+	statement := fmt.Sprintf("SELECT ts, ended FROM %s WHERE %s AND ts <= %d ORDER BY ts DESC LIMIT %d",
+		uptimeTable, sourceIs(t), now, maxUptimes)
+	err := s.query(ctx, statement, func(row []sql.Value) { uptimes = append(uptimes, period{row[0].Int, row[1].Int}) })
+	slices.Reverse(uptimes)
+	return uptimes, err
+}
+
+// write stores rows in order, in as few statements as possible.
+func (s *Service) write(ctx context.Context, rows []ingest.TableRows) error {
+	for len(rows) > 0 {
+		n := 0
+		for bytes := 0; n < len(rows) && bytes < ingest.MaxWriteBytes/2; n++ {
+			bytes += rows[n].Bytes()
+		}
+		if _, err := s.Writer.Write(ctx, session, meta.AlarmDatabase, rows[:n]); err != nil {
+			return fmt.Errorf("write to %s: %w", meta.AlarmDatabase, err)
+		}
+		rows = rows[n:]
+	}
+	return nil
+}
+
+func text(s string) sql.Value { return sql.Value{Type: sql.TypeVarchar, Text: s} }
+
+func clipped(s string, maxBytes int) sql.Value { return text(sql.Truncate(s, maxBytes)) }
+
+func timestamp(ns int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ns} }
+
+func varchar(name string, length int) sql.Column {
+	return sql.Column{Name: name, Type: sql.TypeVarchar, Length: length}
+}

@@ -1,0 +1,235 @@
+package valuealarm
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file reads a table as batches of samples: rows in which each field has its last value.
+
+const (
+	batchRows = 1024
+	noTag     = -1
+)
+
+// A table is a watched table as of one moment.
+type table struct {
+	name      sql.TableName
+	schema    route.Schema
+	precision sql.Precision
+}
+
+// A reader reads one table for some rules. It lasts for one pass or statement.
+type reader struct {
+	*Service
+	table
+	memory *alloc.Allocator
+	tags   []sql.Column // tbname, and then those of the schema
+	inputs []input      // the columns of a batch
+}
+
+// An input is a field or tag that a condition reads.
+type input struct {
+	sql.Column
+	tag int // its index in reader.tags, or noTag for a field
+}
+
+// A series is a child table during a scan.
+type series struct {
+	name   string
+	tags   []sql.Value // as in reader.tags
+	values []sql.Value // as in reader.inputs; the last value of each
+	last   int64       // the time of its last row; zero if it has none
+}
+
+// A batch holds samples. Those of one series are in time order.
+type batch struct {
+	*expr.Batch
+	series []*series
+	times  []int64
+	// settled means that each sample stands for all rows of its series before the scanned range.
+	settled bool
+}
+
+// withReader calls use with a reader whose memory counts like that of a statement.
+func (s *Service) withReader(ctx context.Context, t table, use func(*reader) error) (err error) {
+	allowance := s.Memory.Allow(session.Account(), 0)
+	defer allowance.Release()
+	defer alloc.Recover(&err)
+
+	tags := append([]sql.Column{varchar("tbname", sql.MaxName)}, t.schema.Tags...)
+	r := &reader{Service: s, table: t, memory: alloc.From(ctx, allowance), tags: tags}
+	defer r.memory.Release()
+	return use(r)
+}
+
+// scan visits the last sample of each series before from, and then its samples from from to to, both inclusive.
+// filter is a condition on tags, or empty. No query is open while visit has a settled batch.
+func (r *reader) scan(ctx context.Context, filter string, from, to int64, visit func(*batch) error) error {
+	all, err := r.seriesBefore(ctx, filter, from)
+	if err != nil {
+		return err
+	}
+
+	var columns []sql.Column
+	for _, in := range r.inputs {
+		columns = append(columns, in.Column)
+	}
+	b := &batch{Batch: exec.NewBatch(r.memory, columns), settled: true}
+	for _, s := range all {
+		if s.last == 0 {
+			continue
+		}
+		if err := b.add(s, visit); err != nil {
+			return err
+		}
+	}
+	if err := b.flush(visit); err != nil {
+		return err
+	}
+
+	b.settled = false
+	inRange := r.timeCondition(">=", from) + " AND " + r.timeCondition("<=", to)
+	err = r.eachRow(ctx, all, "%s", where(filter, inRange), func(s *series) error { return b.add(s, visit) })
+	if err != nil {
+		return err
+	}
+	return b.flush(visit)
+}
+
+// add appends the current sample of s, and flushes a full batch.
+func (b *batch) add(s *series, visit func(*batch) error) error {
+	for i, v := range s.values {
+		b.Columns[i].AppendValue(v)
+	}
+	b.series = append(b.series, s)
+	b.times = append(b.times, s.last)
+	b.Rows++
+
+	if b.Rows < batchRows {
+		return nil
+	}
+	return b.flush(visit)
+}
+
+func (b *batch) flush(visit func(*batch) error) error {
+	if b.Rows == 0 {
+		return nil
+	}
+	err := visit(b)
+	exec.Reset(b.Batch)
+	b.series, b.times = b.series[:0], b.times[:0]
+	return err
+}
+
+// seriesBefore returns the series that pass filter by name, each with its last values before t.
+func (r *reader) seriesBefore(ctx context.Context, filter string, t int64) (map[string]*series, error) {
+	var tags []string
+	for _, c := range r.tags {
+		tags = append(tags, quoteName(c.Name))
+	}
+
+	all := map[string]*series{}
+	statement := fmt.Sprintf("SELECT TAGS %s FROM %s %s", strings.Join(tags, ", "), r.name, where(filter))
+	err := r.query(ctx, statement, func(row []sql.Value) {
+		s := &series{name: row[0].Text, tags: slices.Clone(row), values: alloc.Make[sql.Value](r.memory, len(r.inputs))}
+		for i, in := range r.inputs {
+			if in.tag != noTag {
+				s.values[i] = row[in.tag]
+			}
+		}
+		for _, v := range row {
+			r.memory.Charge(alloc.Size[sql.Value](1) + int64(len(v.Text)))
+		}
+		alloc.Put(r.memory, all, s.name, s)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return all, r.eachRow(ctx, all, "LAST(%s)", where(filter, r.timeCondition("<", t)), func(*series) error { return nil })
+}
+
+// eachRow selects the time and the fields of each series, each in the given format. It applies each row to its
+// series, and then calls visit. A series that is not in all is new, and is left to the next pass.
+func (r *reader) eachRow(ctx context.Context, all map[string]*series, format, where string, visit func(*series) error) error {
+	items := []string{"tbname", fmt.Sprintf(format, quoteName(r.schema.Columns[0].Name))}
+	var fields []int
+	for i, in := range r.inputs {
+		if in.tag == noTag {
+			items = append(items, fmt.Sprintf(format, quoteName(in.Name)))
+			fields = append(fields, i)
+		}
+	}
+
+	var s *series
+	unit := int64(r.precision.Unit())
+	statement := fmt.Sprintf("SELECT %s FROM %s %s PARTITION BY tbname", strings.Join(items, ", "), r.name, where)
+	return r.Engine.EachPage(ctx, session, statement, func(page *query.Result) error {
+		names, times, values := &page.Columns[0], &page.Columns[1], page.Columns[2:]
+		for row := range page.Rows {
+			if s == nil || s.name != string(names.Bytes(row)) {
+				s = all[string(names.Bytes(row))]
+			}
+			if s == nil || times.Nulls.Get(row) {
+				continue
+			}
+
+			s.last = times.Ints[row] * unit
+			for i, field := range fields {
+				if !values[i].Nulls.Get(row) {
+					s.values[field] = values[i].Value(row)
+				}
+			}
+			if err := visit(s); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// timeCondition compares the time of a row with t, which must be a whole number of milliseconds.
+func (r *reader) timeCondition(operator string, t int64) string {
+	return fmt.Sprint(quoteName(r.schema.Columns[0].Name), " ", operator, " ", t/int64(r.precision.Unit()))
+}
+
+// generatedName matches the name of a table that was created for a collector's series.
+var generatedName = regexp.MustCompile(`^t_[0-9a-f]{32}$`)
+
+// label returns the name of a series for people, such as "area=north, tank=3".
+func (r *reader) label(s *series) string {
+	var parts []string
+	for i, v := range s.tags[1:] {
+		if !v.IsNull() {
+			parts = append(parts, formatPair(r.tags[1+i].Name, v))
+		}
+	}
+	if !generatedName.MatchString(s.name) {
+		parts = slices.Insert(parts, 0, s.name)
+	}
+	if len(parts) == 0 {
+		return r.name.Name
+	}
+	return strings.Join(parts, ", ")
+}
+
+// where returns a WHERE clause with the conditions that are not empty.
+func where(conditions ...string) string {
+	conditions = slices.DeleteFunc(conditions, func(c string) bool { return c == "" })
+	if len(conditions) == 0 {
+		return ""
+	}
+	return "WHERE " + strings.Join(conditions, " AND ")
+}
+
+func quoteName(name string) string { return (&sql.Ref{Name: name}).String() }

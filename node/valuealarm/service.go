@@ -1,0 +1,210 @@
+package valuealarm
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/jobs"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/limits/memory"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
+)
+
+// This file starts and stops the watchers of a host, and reports their failures.
+
+// session runs the package's own statements. An alarm outlives the account that has created it.
+var session = access.Session{User: meta.Root, Address: "alarms", Internal: true}
+
+// Host is the interface to the host on which a Service runs. Package node/host documents the methods.
+type Host interface {
+	View() *meta.View
+	Refresh(ctx context.Context) (*meta.View, error)
+	Exec(ctx context.Context, c command.Command) error
+	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
+}
+
+// Config connects a Service to its host. All fields are required.
+type Config struct {
+	Host   Host
+	Engine *query.Engine
+	Router *route.Router
+	Access *access.Controller
+	Writer *ingest.Writer
+	Memory *memory.Budget
+
+	Leads      func() bool     // reports whether this host leads the mnode
+	Targets    func() []string // returns the names of the targets that get alerts on values
+	ConsoleURL string          // of this host
+
+	Now  func() time.Time // the cluster's clock
+	Zone *time.Location   // the cluster's time zone
+	Log  *slog.Logger
+}
+
+// A Service runs the statements about alarms on values, and evaluates the alarms while its host leads the mnode.
+// It is safe for concurrent use.
+type Service struct {
+	Config
+	watching atomic.Int64 // the number of running watchers
+
+	mu         sync.Mutex
+	failures   map[string]string // why each alarm's last pass has failed, or ""; only for those that this host evaluates
+	lastQueued int64             // see uniqueNow
+}
+
+// New returns a Service, and registers its statements with c.Engine. The caller must call Run, and serve its Handlers.
+func New(c Config) *Service {
+	s := &Service{Config: c, failures: map[string]string{}}
+	query.Handle(c.Engine, &sql.CreateAlarm{}, s.runCreate)
+	query.Handle(c.Engine, &sql.DropAlarm{}, s.runDrop)
+	query.Handle(c.Engine, &sql.ClearAlarm{}, s.runClear)
+	query.Handle(c.Engine, &sql.Show{Kind: sql.ShowAlarmRules}, s.showRules)
+	query.Handle(c.Engine, &sql.Show{Kind: sql.ShowValueAlarms}, s.showActive)
+	return s
+}
+
+// Run starts and stops watchers until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	var running jobs.Set[string]
+	defer running.Reconcile(ctx, nil)
+	for range loop.Every(ctx, time.Second) {
+		running.Reconcile(ctx, s.watchers())
+	}
+	return nil
+}
+
+// watchers returns the watchers that should run. A changed alarm changes the key of its table's watcher, which then
+// starts again as after a failover.
+func (s *Service) watchers() map[string]func(context.Context) {
+	view := s.Host.View()
+	if len(view.Alarms) == 0 || !s.Leads() || view.IsRebuilding(false) { // a rebuild restores the targets last
+		return nil
+	}
+
+	byTable := map[sql.TableName][]meta.Alarm{}
+	for _, a := range view.Alarms {
+		byTable[a.Table] = append(byTable[a.Table], a)
+	}
+	wanted := map[string]func(context.Context){}
+	for _, alarms := range byTable {
+		wanted[fmt.Sprint(alarms)] = func(ctx context.Context) {
+			w := &watcher{Service: s, alarms: alarms, buckets: map[string]*rate.Bucket{}}
+			for _, a := range alarms {
+				w.buckets[a.Name] = &rate.Bucket{}
+			}
+			w.run(ctx)
+		}
+	}
+	return wanted
+}
+
+// report records the outcome of a pass for one alarm.
+func (s *Service) report(a meta.Alarm, err error) {
+	var reason string
+	if err != nil {
+		reason = sql.Truncate(err.Error(), textBytes)
+	}
+
+	s.mu.Lock()
+	previous := s.failures[a.Name]
+	s.failures[a.Name] = reason
+	s.mu.Unlock()
+
+	if reason != "" && previous == "" {
+		s.Log.Warn("alarm on values not evaluated; retrying", "alarm", a.Name, "err", reason)
+	}
+}
+
+// forget undoes report.
+func (s *Service) forget(alarms []meta.Alarm) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, a := range alarms {
+		delete(s.failures, a.Name)
+	}
+}
+
+func (s *Service) currentFailures() map[string]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.failures)
+}
+
+// Findings returns the alarms that this host fails to evaluate (A4). It omits their errors, which may quote tables that
+// the reader of a finding must not see.
+func (s *Service) Findings() (found []alarm.Finding) {
+	failures := s.currentFailures()
+	for _, a := range s.Host.View().Alarms {
+		if failures[a.Name] != "" {
+			found = append(found, alarm.Finding{
+				Code:        alarm.ValueAlarmFailing,
+				Object:      "alarm " + a.Name,
+				Description: "it cannot be evaluated, so a wrong value in database " + a.Table.Database + " is not reported",
+				Action:      "run SHOW ALARM RULES; remove the cause in its column error, or replace the alarm with DROP ALARM and CREATE ALARM",
+			})
+		}
+	}
+	return found
+}
+
+const methodFailures rpc.JSON[rpc.None, map[string]string] = "valuealarm.failures"
+
+// Handlers returns the handlers for the calls of other hosts, by method name.
+func (s *Service) Handlers() rpc.Handlers {
+	handlers := rpc.Handlers{}
+	handlers.Add(methodFailures.Serve(func(context.Context, id.Group, rpc.None) (map[string]string, error) {
+		if !s.Leads() {
+			return nil, &consensus.NotLeaderError{Group: id.Mnode}
+		}
+		return s.currentFailures(), nil
+	}))
+	return handlers
+}
+
+// now returns the cluster's time in whole milliseconds, which every precision can express.
+func (s *Service) now() int64 { return s.Now().Truncate(time.Millisecond).UnixNano() }
+
+func (s *Service) formatTime(ns int64) string {
+	return time.Unix(0, ns).In(s.Zone).Format("2006-01-02 15:04:05 MST")
+}
+
+// openTable returns the current schema of a table. After an error, the other fields are set as far as they are known.
+func (s *Service) openTable(ctx context.Context, name sql.TableName) (table, error) {
+	ctx, cancel := s.Engine.WithMaxWait(ctx)
+	defer cancel()
+
+	t := table{name: name}
+	db, err := s.Router.Database(ctx, name.Database)
+	if err != nil {
+		return t, err
+	}
+	t.precision = db.Options.TimeUnit()
+	t.schema, err = s.Router.FetchSchema(ctx, db, route.ShardOf(name.Name, db.Groups), name.Name)
+	return t, err
+}
+
+// query runs a statement, and calls visit for each row. visit must not retain the slice.
+func (s *Service) query(ctx context.Context, statement string, visit func(row []sql.Value)) error {
+	return s.Engine.EachPage(ctx, session, statement, func(page *query.Result) error {
+		for _, row := range (&route.Part{Columns: page.Columns, Rows: page.Rows}).AllRows() {
+			visit(row)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,323 @@
+package valuealarm
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/errcode"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
+	"github.com/tarbitrator/tarbitrator/node/query/show"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/rpc"
+	"github.com/tarbitrator/tarbitrator/outcome"
+)
+
+// This file runs the statements about alarms. Any host runs them.
+
+// maxListed bounds the series in the result of a statement.
+const maxListed = 10_000
+
+// runCreate stores an alarm, and lists the series that it ignores.
+func (s *Service) runCreate(ctx context.Context, c query.Call, q *sql.CreateAlarm) (*query.Result, error) {
+	c.Release() // it runs statements
+	view, err := s.refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !view.Level.Has(level.Fifth) {
+		return nil, mnode.RejectLevel(level.Fifth, view.Level).Error()
+	}
+	if _, exists := view.Alarm(q.Name); exists && q.IfNotExists {
+		return &query.Result{}, nil
+	}
+
+	a, err := s.definition(c.Session, *q)
+	if err != nil {
+		return nil, err
+	}
+	ended, err := s.check(ctx, a, q)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.createHistory(ctx); err != nil {
+		return nil, err
+	}
+
+	err = s.exec(ctx, c, command.CreateAlarm{Alarm: a, Account: s.limitedAccount(c.Session)})
+	if err != nil || ended.Rows == 0 {
+		return &query.Result{}, err
+	}
+	return query.ResultOf(ended), nil
+}
+
+// definition returns the record for q. It does not depend on the session.
+func (s *Service) definition(caller access.Session, q sql.CreateAlarm) (meta.Alarm, error) {
+	created := s.now()
+	if q.Since != "" {
+		since, err := sql.ParseTime(q.Since, caller.Zone, sql.Nanosecond)
+		if err != nil {
+			return meta.Alarm{}, err
+		}
+		created = min(since, created)
+	}
+
+	q.Table.Database = caller.DatabaseOf(q.Table)
+	q.IfNotExists, q.Since = false, ""
+	a := meta.Alarm{Name: q.Name, Table: q.Table, Created: time.Unix(0, created).UTC(), Text: meta.SQL(q.String())}
+	if len(a.Text) > sql.MaxAlarmBytes {
+		return a, invalid("CREATE ALARM has %d bytes, at most %d: split it into several alarms", len(a.Text), sql.MaxAlarmBytes)
+	}
+	return a, nil
+}
+
+// check returns an error unless a can be evaluated, and otherwise the series that have ended. written is the
+// statement as the client has sent it.
+func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAlarm) (*route.Part, error) {
+	t, err := s.openTable(ctx, a.Table)
+	if err != nil {
+		return nil, err
+	}
+	if err := plan.CheckQuotes(&sql.Select{Where: written.When, Having: written.Until}, &plan.Table{Schema: t.schema}); err != nil {
+		return nil, err
+	}
+
+	ended := route.NewPart(varchar("ignored_series", textBytes), timeColumn("last_row"))
+	return ended, s.withReader(ctx, t, func(r *reader) error {
+		u, err := r.compile(a)
+		if err != nil {
+			return err
+		}
+		all, err := r.seriesBefore(ctx, "", s.now()+int64(time.Millisecond))
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			if last := all[name].last; last != 0 && last <= u.endedBefore() && ended.Rows < maxListed {
+				ended.AddRow(clipped(r.label(all[name]), textBytes), listedTime(last))
+			}
+		}
+		return err
+	})
+}
+
+// runDrop removes an alarm, and ends its periods in the history.
+func (s *Service) runDrop(ctx context.Context, c query.Call, q *sql.DropAlarm) (*query.Result, error) {
+	c.Release() // it runs statements
+	a, err := s.authorize(ctx, c.Session, q, q.Name)
+	if q.IfExists && errors.Is(err, errNoAlarm) {
+		return &query.Result{}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if err := s.exec(ctx, c, command.DropAlarm{Name: a.Name, Account: s.limitedAccount(c.Session)}); err != nil {
+		return nil, err
+	}
+	if _, err := s.end(ctx, a, normal, "DROP ALARM by "+c.Session.User, func(string) bool { return true }); err != nil {
+		return nil, fmt.Errorf("the alarm was dropped, but its history lacks the end: %w", err)
+	}
+	return &query.Result{}, nil
+}
+
+// runClear retires the raised series that match, and returns their number.
+func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm) (*query.Result, error) {
+	c.Release() // it runs statements
+	a, err := s.authorize(ctx, c.Session, q, q.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	matches := map[string]bool{}
+	names := []sql.Item{{Expr: &sql.Ref{Name: "tbname"}}}
+	selection := sql.Select{Tags: true, Items: names, From: &sql.Source{Table: a.Table}, Where: q.Where}
+	if err := s.query(ctx, selection.String(), func(row []sql.Value) { matches[row[0].Text] = true }); err != nil {
+		return nil, err
+	}
+	cleared, err := s.end(ctx, a, retired, "CLEAR ALARM by "+c.Session.User, func(child string) bool { return matches[child] })
+	return &query.Result{Affected: int64(cleared)}, err
+}
+
+// end writes a change to p for the raised series of an alarm that match, and returns their number.
+func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string, matches func(child string) bool) (int, error) {
+	n := &news{urgent: true}
+	now := s.now()
+	err := s.eachRaised(ctx, sourceIs(a.Table)+" AND alarm = "+text(a.Name).SQL(), func(c change) {
+		if matches(c.child) {
+			c.state, c.reading = state{p, max(now, c.since+1)}, reason
+			n.ends = append(n.ends, c)
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	rows := s.outboxRows(n)
+	for _, c := range n.ends {
+		rows = append(rows, c.row())
+	}
+	return len(n.ends), s.write(ctx, rows)
+}
+
+// eachRaised visits the start of each alarm that has not ended. filter is as for lastChanges.
+func (s *Service) eachRaised(ctx context.Context, filter string, visit func(change)) error {
+	if _, exists := s.Host.View().Database(meta.AlarmDatabase); !exists {
+		return nil
+	}
+	return s.lastChanges(ctx, filter, s.now()+int64(lateness), func(c change) { // another host's clock may be ahead
+		if c.phase == raised {
+			visit(c)
+		}
+	})
+}
+
+var errNoAlarm = &sql.Error{Code: errcode.Invalid, Text: "Invalid parameters: no alarm has this name: see SHOW ALARM RULES"}
+
+// authorize returns the named alarm if the caller could have created it. q is for the audit log.
+func (s *Service) authorize(ctx context.Context, caller access.Session, q sql.Statement, name string) (meta.Alarm, error) {
+	view, err := s.refresh(ctx)
+	if err != nil {
+		return meta.Alarm{}, err
+	}
+	a, exists := view.Alarm(name)
+	if !exists {
+		return a, errNoAlarm
+	}
+	if s.Access.UserOf(caller).Super { // even if the database is gone or read-only
+		return a, nil
+	}
+	return a, s.Access.Allow(ctx, caller, q, (&sql.CreateAlarm{Table: a.Table}).Permissions()...)
+}
+
+// readable returns the alarms whose tables the caller may read, by name.
+func (s *Service) readable(ctx context.Context, caller access.Session) (map[string]meta.Alarm, error) {
+	alarms := map[string]meta.Alarm{}
+	for _, a := range s.Host.View().Alarms {
+		may, err := s.Access.MayRead(ctx, caller, a.Table)
+		if err != nil && outcome.Coded(err).Code != errcode.NoDatabase {
+			return nil, err
+		}
+		if may || s.Access.UserOf(caller).Super {
+			alarms[a.Name] = a
+		}
+	}
+	return alarms, nil
+}
+
+// showRules lists the alarms of the tables that the caller may read.
+func (s *Service) showRules(ctx context.Context, c query.Call, _ *sql.Show) (*query.Result, error) {
+	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("status", 16), varchar("error", textBytes),
+		varchar("sql", sql.MaxAlarmBytes), varchar("db_name", sql.MaxDatabaseName), varchar("table_name", sql.MaxName),
+		varchar("limits", 2*sql.MaxAlarmBytes), timeColumn("create_time"))
+	return s.Engine.List(ctx, c.Session, "lists of alarms", func() (*route.Part, error) {
+		alarms, err := s.readable(ctx, c.Session)
+		if err != nil || len(alarms) == 0 {
+			return list, err
+		}
+		failures := s.leaderFailures(ctx)
+
+		for _, name := range slices.Sorted(maps.Keys(alarms)) {
+			a := alarms[name]
+			q, err := a.Statement()
+			if err != nil {
+				return nil, err
+			}
+			limits, _ := json.Marshal(limitsOf(q.When)) // cannot fail, because literals are finite
+
+			status := "waiting"
+			if failure, evaluated := failures[name]; failure != "" {
+				status = "failing"
+			} else if evaluated {
+				status = "ready"
+			}
+			list.AddRow(text(name), text(status), text(failures[name]), text(string(a.Text)),
+				text(a.Table.Database), text(a.Table.Name), text(string(limits)), listedTime(a.Created.UnixNano()))
+		}
+		return list, nil
+	})
+}
+
+// leaderFailures returns Service.failures of the host that evaluates, or nil if it does not respond promptly.
+func (s *Service) leaderFailures(ctx context.Context) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
+	defer cancel()
+	failures, err := methodFailures.Call(ctx, s.Host.Forward, id.Mnode, rpc.None{})
+	if err != nil {
+		s.Log.Debug("asking the master about alarms on values failed", "err", err) // NO_MASTER reports it
+	}
+	return failures
+}
+
+// showActive lists the raised series that the caller may read, the newest first.
+func (s *Service) showActive(ctx context.Context, c query.Call, _ *sql.Show) (*query.Result, error) {
+	c.Release() // it runs a statement
+	list := route.NewPart(varchar("alarm", sql.MaxAlarmName), varchar("series", textBytes), varchar("reading", textBytes),
+		timeColumn("since"), varchar("db_name", sql.MaxDatabaseName), varchar("table_name", sql.MaxName),
+		varchar("child", sql.MaxName), varchar("trend", trendBytes))
+	return s.Engine.List(ctx, c.Session, "lists of alarms", func() (*route.Part, error) {
+		view, user := s.Host.View(), s.Access.UserOf(c.Session)
+		readable, err := s.readable(ctx, c.Session)
+		if err != nil || len(view.Alarms) == 0 {
+			return list, err
+		}
+
+		var active []change
+		err = s.eachRaised(ctx, "", func(start change) {
+			a, exists := view.Alarm(start.alarm)
+			isCurrent := exists && start.source == a.Table.String()
+			mayRead := readable[a.Name].Name != "" || user.MayRead(a.Table.Database, start.child, "")
+			if isCurrent && mayRead && len(active) < maxListed {
+				active = append(active, start)
+			}
+		})
+		slices.SortFunc(active, func(a, b change) int {
+			return cmp.Or(cmp.Compare(b.since, a.since), cmp.Compare(a.alarm, b.alarm), cmp.Compare(a.series, b.series))
+		})
+
+		for _, start := range active {
+			a, _ := view.Alarm(start.alarm)
+			list.AddRow(text(a.Name), text(start.series), text(start.reading), listedTime(start.since),
+				text(a.Table.Database), text(a.Table.Name), text(start.child), text(start.trend))
+		}
+		return list, err
+	})
+}
+
+func (s *Service) refresh(ctx context.Context) (*meta.View, error) {
+	ctx, cancel := s.Engine.WithMaxWait(ctx)
+	defer cancel()
+	return s.Host.Refresh(ctx)
+}
+
+// exec changes the metadata on behalf of a statement.
+func (s *Service) exec(ctx context.Context, c query.Call, change command.Command) error {
+	ctx, cancel := s.Engine.WithMaxWait(rpc.WithWriter(ctx, c.View, c.Session.User))
+	defer cancel()
+	return s.Host.Exec(ctx, change)
+}
+
+// limitedAccount returns the caller's account, or "" for a super user.
+func (s *Service) limitedAccount(caller access.Session) string {
+	if s.Access.UserOf(caller).Super {
+		return ""
+	}
+	return caller.User
+}
+
+func timeColumn(name string) sql.Column {
+	return sql.Column{Name: name, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}
+}
+
+// listedTime returns a value for timeColumn. Lists have times in milliseconds.
+func listedTime(ns int64) sql.Value { return timestamp(ns / int64(time.Millisecond)) }
