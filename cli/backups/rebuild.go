@@ -84,6 +84,7 @@ func (t *Tool) Rebuild(ctx context.Context, o *Origin) error {
 	if o.State != nil {
 		sel.streams = &o.State.Streams
 		sel.manifestSum = o.ManifestSum
+		sel.alarms = &o.State.Alarms
 		maps.Copy(settings, o.State.Settings)
 	}
 	gaps := t.Restore(ctx, o.Path, sel)

@@ -94,7 +94,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		return err // the caller has its own advice, and creates the streams when it is repeated
 	}
 	complete := err == nil && missingErr() == nil
-	streamsErr := r.createStreams(ctx, complete)
+	streamsErr := errors.Join(r.createStreams(ctx, complete), r.createAlarms(ctx))
 	r.setDegrade(ctx)
 	for _, statement := range slices.Sorted(maps.Keys(r.changes)) {
 		t.printf("Schema changed: %s", statement)

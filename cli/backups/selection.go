@@ -29,6 +29,7 @@ type Selection struct {
 
 	rebuilds bool      // the restore is a part of Tool.Rebuild
 	streams  *[]string // if not nil, the statements that replace those of the backup
+	alarms   *[]string // likewise
 	// manifestSum, if it is not nil, identifies the manifest that the recovery key has authenticated.
 	manifestSum []byte
 }

@@ -92,6 +92,7 @@ func TestRebuildPair(t *testing.T) {
 		"CREATE DATABASE plant REPLICA 2 VGROUPS 2", "CREATE DATABASE archive REPLICA 2",
 		"CREATE STABLE plant.pumps (ts TIMESTAMP, v DOUBLE) TAGS (n INT)", "INSERT INTO plant.p USING plant.pumps TAGS (1) VALUES (NOW, 2.5)",
 		"CREATE STREAM hourly INTO history.pumps AS SELECT _wstart, AVG(v) AS v FROM plant.pumps PARTITION BY tbname INTERVAL(1h)",
+		"CREATE ALARM fast ON plant.pumps WHEN v > 2 SINCE '2026-01-02T03:04:05Z'",
 		"CREATE USER chief PASS 'first-Secret-1'", "ALTER USER chief SUPER 1",
 		"CREATE USER display PASS 'second-Secret-1' SYSINFO 0", "GRANT READ ON plant.pumps TO display",
 		"CREATE PIPE office WITH SINK ('sink.node-urls'='127.0.0.1:1', 'sink.password'='sink-Secret-1')",
@@ -163,6 +164,8 @@ func TestRebuildPair(t *testing.T) {
 	programs.AwaitCell(t, local, "SHOW CREATE DATABASE plant", "Create Database", "REPLICA 2")
 	programs.AwaitCell(t, local, "SHOW CREATE DATABASE archive", "Create Database", "READONLY 1")
 	programs.AwaitCell(t, local, "SHOW STREAMS", "stream_name", "hourly")
+	programs.AwaitCell(t, local, "SHOW ALARM RULES", "create_time", "2026-01-0")
+	programs.AwaitCell(t, local, "SHOW VALUE ALARMS", "reading", "v=2.5")
 	checkData(t, local, "SHOW GRANTS", grants)
 	for user, password := range map[string]string{"root": "root-Secret-1", "chief": "first-Secret-1", "display": "second-Secret-1"} {
 		config := client.DefaultConfig()

@@ -38,6 +38,8 @@ type Shard struct {
 	Blocks bool `json:"blocks,omitempty"`
 	// Streams has a CREATE STREAM for each rollup that reads the database.
 	Streams []string `json:"streams,omitempty"`
+	// Alarms has a CREATE ALARM for each alarm on a table of the database.
+	Alarms []string `json:"alarms,omitempty"`
 }
 
 // Check returns ErrOlder if the vgroup was read from a cluster below feature level 3.

@@ -92,6 +92,9 @@ func stateOf(v *meta.View, host invite.Offer) State {
 		s.Host.Hosts[d.EndPoint] = d.Labels.String() // the Offer has those of the files, which ALTER DNODE overrides
 	}
 	s.Records.PrimarySite = v.Placement.Primary
+	for _, a := range v.Alarms {
+		s.Alarms = append(s.Alarms, a.SQL())
+	}
 	s.Records.Users = v.Users
 	for _, p := range v.Pipes {
 		p.Sink = v.SinkOf(p)

@@ -43,6 +43,7 @@ type State struct {
 	Host     invite.Offer      // the configuration and the key files, as a joining host inherits them
 	Settings map[string]string // the cluster settings that Host lacks
 	Streams  []string          // CREATE STREAM statements
+	Alarms   []string          `json:",omitempty"` // CREATE ALARM statements
 	Records  Records
 	// ManifestSum is the backup.Rebuild.ManifestSum of the backup. It is empty if release 0.4.0 took part in the backup.
 	ManifestSum []byte `json:",omitempty"`
