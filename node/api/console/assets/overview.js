@@ -1,5 +1,6 @@
 // This module is the overview page. It needs only the status, which a host provides even without a master.
 
+import { valueAlarmCard } from './alarms.js';
 import { diagram } from './diagram.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
@@ -17,7 +18,8 @@ export function overviewPage(root, signal) {
   const footer = html('div.stack');
   const failover = html('div');
   const pipeNotices = html('div.stack');
-  root.append(answers, pipeNotices, html('div.halves', null, html('div.stack', null, card('Cluster', drawing), failover), details), senderCard(signal), footer);
+  root.append(answers, valueAlarmCard(signal), pipeNotices,
+    html('div.halves', null, html('div.stack', null, card('Cluster', drawing), failover), details), senderCard(signal), footer);
   return (status) => {
     const { health } = status;
     const mayFail = present(health.switch_off);

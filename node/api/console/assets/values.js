@@ -1,12 +1,13 @@
 // This module is the page of current values: the newest value of each field of each series, with its age.
 // Its URL holds the search, as in #values?search=pump+3+flow.
 
+import { activeAlarms, concerns, historyDatabase } from './alarms.js';
 import { completeUntil } from './api.js';
 import { debounce, html, poll, refreshing, update } from './dom.js';
 import * as format from './format.js';
 import { listTables, maxListed, maxSearchLength, naturalOrder, openSource, searchWords, serverTime } from './trends/source.js';
 import { viewHash } from './trends/view.js';
-import { card, note, notice, numeric, table } from './widgets.js';
+import { badge, card, note, notice, numeric, table } from './widgets.js';
 
 const minPauseMs = 5000;
 const maxPauseMs = 20000; // a slow refresh may only have waited for a failover
@@ -53,7 +54,7 @@ export function valuesPage(root, signal) {
 
 /** Returns the table of the values that match all words. A measurement that fails does not hide the others. */
 async function load(words, signal) {
-  const tables = await listTables('', '', signal, maxSearchedTables);
+  const tables = (await listTables('', '', signal, maxSearchedTables)).filter(({ database }) => database !== historyDatabase);
   const queue = tables.sort((a, b) => naturalOrder(a.database, b.database) || naturalOrder(a.table, b.table)).slice(0, maxSearchedTables);
   const values = [];
   const failures = [];
@@ -68,21 +69,27 @@ async function load(words, signal) {
       if (!error.denied) failures.push(`${database}.${table}: ${error.message}`);
     }
   }
+  const alarms = await activeAlarms(AbortSignal.any([signal, AbortSignal.timeout(maxPauseMs)])).catch((error) => {
+    failures.push(`the alarms: ${error.message}`);
+    return [];
+  });
   const now = await serverTime(signal);
   return [
     failures.length > 0 && notice('warn', 'Cannot read ', format.list(failures, 1)),
     tables.length > maxSearchedTables && notice('info', `Only ${maxSearchedTables} measurements were searched. Trends finds the others.`),
     values.length > maxListed && notice('info', `Only ${maxListed} values are listed. Search for the others.`),
     table(['Measurement', 'Series', 'Field', numeric('Value'), numeric('Age')],
-      values.slice(0, maxListed).map((value) => row(value, now)), 'No value that you may read matches.'),
+      values.slice(0, maxListed).map((value) => row(value, now, alarms)), 'No value that you may read matches.'),
     note(`As of ${format.time(completeUntil() ?? now)}. An old value is either unchanged, or its sender is down.`),
   ];
 }
 
-function row({ source: { database, table }, field, filters, label, value, time }, now) {
+function row({ source, child, field, filters, label, value, time }, now, alarms) {
+  const { database, table } = source;
+  const raised = alarms.filter((alarm) => concerns(alarm, database, child, source.column(field)));
   return [
     `${database}.${table}`,
-    label,
+    html('span.marked', null, label, raised.map(({ alarm }) => badge('bad', alarm))),
     html('a', { href: viewHash({ database, table, fields: [field], filters }) }, field),
     html(completeUntil() ? 'span.muted' : 'b', null,
       typeof value === 'number' ? digits.format(value) : String(value).slice(0, maxTextLength)),

@@ -41,6 +41,7 @@ export function trendsPage(root, signal) {
   const actions = {
     setMode: (source, field, mode) => changeSelection(source, { modes: new Map(selectionOf(source).modes).set(field, mode) }),
     remove: (source, field) => changeSelection(source, { fields: selectionOf(source).fields.filter((other) => other !== field) }),
+    reload: show,
     zoom: (from, to) => change({ range: fixedRange(from, to), live: false }),
     reveal: (time) => actions.zoom(time - 0.95 * (range.to - range.from), time + 0.05 * (range.to - range.from)),
   };

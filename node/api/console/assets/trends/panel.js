@@ -4,6 +4,7 @@ import { html, update } from '../dom.js';
 import * as format from '../format.js';
 import { download } from '../result.js';
 import { note, notice } from '../widgets.js';
+import { loadAlarms, openLimitDialog } from './limits.js';
 import { loadLines } from './lines.js';
 import { Plot } from './plot.js';
 import { maxLines, naturalOrder } from './source.js';
@@ -24,8 +25,10 @@ export class Panel {
   #sql = html('div.statement', { hidden: true });
   #mode;
   #csvButton;
+  #limitButton;
+  #filters; // of the chart
 
-  /** actions has the functions setMode(source, field, mode), remove(source, field), zoom(from, to) and reveal(time). */
+  /** actions has the functions setMode(source, field, mode), remove(source, field), zoom(from, to), reveal(time) and reload(). */
   constructor(source, field, actions) {
     this.source = source;
     this.#field = field;
@@ -40,9 +43,12 @@ export class Panel {
     this.#mode = html('select', { 'aria-label': `Show: ${field}`, hidden: this.#kind !== 'number', onchange },
       html('option', { value: '' }, 'Value'), [...counters].map(([value, { label }]) => html('option', { value }, `Increase ${label}`)));
     this.#csvButton = this.#button('CSV', () => download(asResult(this.#chart, this.#kind), `${field}.csv`), 'Download the windows of this chart');
+    const setLimit = () => openLimitDialog(source, field, this.#filters, this.#lifetime.signal, actions.reload);
+    this.#limitButton = this.#button('Limit', setLimit, 'Raise an alarm when the value passes a limit');
     const remove = html('button', { 'aria-label': `Remove: ${field}`, title: 'Remove this chart', onclick: () => actions.remove(source, field) }, '×');
     this.element = html('section.card.panel', null,
-      html('div.row', null, html('h2', null, field), this.#subtitle, html('div.row.actions', null, this.#mode, sqlButton, this.#csvButton, remove)),
+      html('div.row', null, html('h2', null, field), this.#subtitle,
+        html('div.row.actions', null, this.#mode, this.#limitButton, sqlButton, this.#csvButton, remove)),
       this.#sql, this.#plot.element, this.#message);
     this.#showChart(undefined);
   }
@@ -68,7 +74,12 @@ export class Panel {
     try {
       const filters = await this.source.filtersOf(field, selection.filters, signal);
       const chart = await loadLines(this.source, { field, filters, counter, range, interval, now }, signal);
+      const alarms = await loadAlarms(this.source, { field, range, tables: chart.lines.map((line) => line.table) }, signal)
+        .catch((failure) => ({ limits: [], periods: [], failure }));
       if (signal.aborted) return;
+      this.#filters = filters;
+      this.#plot.limits = this.#kind === 'number' && !counter ? alarms.limits : [];
+      this.#plot.periods = alarms.periods.map(({ from, to }) => ({ from, to: Math.min(to, now) }));
       const lines = chart.lines.map((line) => ({ ...line, label: line.label || field, isBars: Boolean(counter?.period) }));
       update(this.#sql, chart.statements.map((statement) => [html('code', null, statement), this.#button('Open in Query', openInQuery)]));
       const choices = [...filters].map(([tag, values]) => `${tag}=${format.list(values.toSorted(naturalOrder), 3)}`);
@@ -79,6 +90,8 @@ export class Panel {
       update(this.#message,
         chart.summaries.map(summaryNotice),
         chart.failure && notice('warn', 'Older values may be missing, because the summaries cannot be read: ', chart.failure.message),
+        alarms.failure && notice('warn', 'The alarms cannot be drawn: ', alarms.failure.message),
+        alarms.isPartial && note('Only active alarms are shaded. Past ones need READ on alarm_log.'),
         chart.truncated && notice('info', `More than ${maxLines} series match, and only ${maxLines} are drawn. Choose tag values to see the others.`),
         lines.some((line) => line.approximate) && notice('info', 'There are too many values to show each state. Zoom in for that.'),
         chart.fallen.length > 0 && fallenNotice(chart.fallen),
@@ -100,6 +113,7 @@ export class Panel {
     this.#chart = chart;
     this.#plot.element.hidden = !chart;
     this.#csvButton.disabled = !chart;
+    this.#limitButton.hidden = !chart || this.#kind !== 'number' || Boolean(chart.counter);
     this.element.ariaBusy = false;
   }
 

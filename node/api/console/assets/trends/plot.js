@@ -13,6 +13,8 @@ const edgePixels = 1.5; // the least width of a spike, and its distance from the
 const height = 230;
 const heldOpacity = 0.4;
 const barShare = 0.85; // of a period's width
+const alarmColour = '#e5484d';
+const periodOpacity = 0.14;
 
 const prefixes = [[1e18, 'E'], [1e15, 'P'], [1e12, 'T'], [1e9, 'G'], [1e6, 'M'], [1e-3, ''], [1e-6, 'µ'], [1e-9, 'n'], [1e-12, 'p']];
 const axisDigits = new Intl.NumberFormat('en', { maximumSignificantDigits: 15 }); // ticks are round numbers
@@ -71,6 +73,8 @@ function cursorTimes(lines, range, windowMs) {
 /** A chart whose cursor is shared with all others on the page. A subclass may replace configure, describe and drawLine. */
 export class Plot {
   lines = [];
+  limits = []; // {value, label} of alarms
+  periods = []; // {from, to} in which an alarm was raised
   range;
   #chart;
   #times;
@@ -143,14 +147,15 @@ export class Plot {
     return this.lines.filter(({ index }) => plot.series[index + 1]?.show);
   }
 
-  /** Returns a range that includes the bands. */
+  /** Returns a range that includes the bands and the limits. */
   #valueRange(plot) {
     const points = this.#shownLines(plot).flatMap((line) => line.segments);
     if (points.length === 0) return [-0.1, 1.1];
     const min = points.reduce((least, point) => Math.min(least, point.min), Infinity);
     const max = points.reduce((greatest, point) => Math.max(greatest, point.max), -Infinity);
     if (this.lines[0].isBars) return [0, 1.08 * max || 1];
-    return uPlot.rangeNum(min, max, 0.08, true);
+    const limits = this.limits.map(({ value }) => value);
+    return uPlot.rangeNum(Math.min(min, ...limits), Math.max(max, ...limits), 0.08, true);
   }
 
   #formatTime(time) {
@@ -188,6 +193,7 @@ export class Plot {
     const left = bbox.left + edgePixels * devicePixelRatio;
     const x = (time) => Math.min(Math.max(plot.valToPos(time, 'x', true), left), bbox.left + bbox.width);
     const y = (value) => plot.valToPos(value, 'y', true);
+    this.#drawAlarms(plot, x, y);
     ctx.save();
     ctx.lineJoin = 'round';
     for (const line of this.#shownLines(plot)) {
@@ -195,6 +201,30 @@ export class Plot {
       ctx.fillStyle = colours[line.index];
       ctx.strokeStyle = colours[line.index];
       this.drawLine(plot, { ...line, segments, opacity: plot.series[line.index + 1].alpha }, x, y);
+    }
+    ctx.restore();
+  }
+
+  /** Shades the periods, and draws each limit as a dashed line with its name. */
+  #drawAlarms({ ctx, bbox }, x, y) {
+    const shade = new Path2D(); // one path, so that overlapping periods are no darker
+    for (const { from, to } of this.periods.filter(({ from, to }) => to > this.range.from && from < this.range.to)) {
+      shade.rect(x(from), bbox.top, Math.max(x(to) - x(from), edgePixels * devicePixelRatio), bbox.height);
+    }
+    ctx.save();
+    ctx.fillStyle = ctx.strokeStyle = alarmColour;
+    ctx.globalAlpha = periodOpacity;
+    ctx.fill(shade);
+
+    ctx.globalAlpha = 1;
+    ctx.lineWidth = devicePixelRatio;
+    ctx.setLineDash([6 * devicePixelRatio, 4 * devicePixelRatio]);
+    ctx.font = `${12 * devicePixelRatio}px ${getComputedStyle(document.body).fontFamily}`;
+    ctx.textAlign = 'left';
+    ctx.textBaseline = 'bottom';
+    for (const { value, label } of this.limits) {
+      ctx.stroke(new Path2D(`M${bbox.left} ${y(value)}h${bbox.width}`));
+      ctx.fillText(`${label}: ${value}`, bbox.left + 4 * devicePixelRatio, y(value) - devicePixelRatio);
     }
     ctx.restore();
   }

@@ -263,7 +263,7 @@ class Source {
   }
 
   /**
-   * Returns up to limit newest values as {source, field, filters, label, time, value}. Each of the words, which are in
+   * Returns up to limit newest values as {source, child, field, filters, label, time, value}. Each of the words, which are in
    * lower case, occurs in the name of the table, of the field or of the series.
    */
   async currentValues(words, limit, signal) {
@@ -324,7 +324,7 @@ class Source {
     const isNamed = table !== this.table && !generatedName.test(table);
     const label = [isNamed && table, ...shown.map((name) => `${name}=${tags.get(name)}`)].filter(Boolean).join(', ');
     const filters = isNamed ? [['tbname', [table]]] : shown.map((name) => [name, [tags.get(name)]]);
-    return { source: this, field: this.fieldOf(column, tags), filters, label, time, value };
+    return { source: this, child: table, field: this.fieldOf(column, tags), filters, label, time, value };
   }
 
   /** Returns the field that a column holds in a series with these tags. */

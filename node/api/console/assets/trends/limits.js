@@ -1,0 +1,123 @@
+// This module connects a chart with the alarms on its field: it loads their limits and periods, and has the
+// dialog that sets a limit.
+
+import { activeAlarms, historyDatabase } from '../alarms.js';
+import { execute, query, quoteName, quoteString } from '../api.js';
+import { html, update } from '../dom.js';
+import { note, notice } from '../widgets.js';
+import { rows, timeLiteral, where } from './source.js';
+import { parseView } from './view.js';
+
+const maxEvents = 5000;
+const maxNameLength = 64;
+
+/** Returns the rows of SHOW ALARM RULES for a field. Each also has values, the numbers that it compares the field with. */
+async function rulesOf(source, field, signal) {
+  const column = source.column(field);
+  const isOnField = (rule) => column === field || rule.sql.includes(quoteString(field)); // all metrics share one column
+  return (await query('SHOW ALARM RULES', signal))
+    .filter((rule) => rule.db_name === source.database && rule.table_name === source.table && isOnField(rule))
+    .map((rule) => ({ ...rule, values: JSON.parse(rule.limits)[column] ?? [] }));
+}
+
+/**
+ * Returns {limits, periods, isPartial} for the child tables of a chart. A limit is {value, label}, and a period {from, to}.
+ * isPartial means that the account may not read the history, so that only the active alarms have a period.
+ */
+export async function loadAlarms(source, { field, tables, range }, signal) {
+  const rules = await rulesOf(source, field, signal);
+  const limits = rules.flatMap((rule) => rule.values.map((value) => ({ value, label: rule.alarm })));
+  if (rules.length === 0 || tables.length === 0) return { limits, periods: [] };
+
+  let events;
+  let isPartial = false;
+  try {
+    events = await history(rules, tables, range, signal);
+  } catch (error) {
+    if (!error.denied) throw error;
+    isPartial = true;
+    const active = (await activeAlarms(signal)).filter((alarm) => alarm.db_name === source.database && tables.includes(alarm.child));
+    events = active.map((alarm) => [alarm.since, 'raised', alarm.trend]);
+  }
+
+  const periods = events.flatMap(([time, state, trend, key], i) => {
+    if (state !== 'raised' || !parseView(trend).fields.includes(source.column(field))) return [];
+    const [end, , , nextKey] = events[i + 1] ?? [];
+    return [{ from: Date.parse(time), to: key && key === nextKey ? Date.parse(end) : Infinity }];
+  });
+  return { limits, periods, isPartial };
+}
+
+/** Returns the events in a range and the last before it as [time, state, trend, key], ordered by key and time. */
+async function history(rules, tables, range, signal) {
+  const isAmong = (tag, values) => `${tag} IN (${values.map(quoteString).join(', ')})`;
+  const from = (time) => `FROM ${historyDatabase}.history
+    ${where(isAmong('alarm', rules.map((rule) => rule.alarm)), isAmong('child', tables), "state <> 'withdrawn'", time)}`;
+  const [start, end] = [range.from, range.to].map(timeLiteral);
+  return rows(`SELECT * FROM (
+    (SELECT LAST(ts) AS t, LAST(state), LAST(trend), tbname AS k ${from(`ts < ${start}`)} PARTITION BY tbname) UNION ALL
+    (SELECT ts, state, trend, tbname ${from(`ts >= ${start} AND ts < ${end}`)} ORDER BY ts LIMIT ${maxEvents})) ORDER BY k, t`, signal);
+}
+
+/** Opens the dialog that sets a limit on a field, for the series that pass filters. It calls onChange after a change. */
+export function openLimitDialog(source, field, filters, signal, onChange) {
+  const input = (name, attributes) => html('input', { name, type: 'number', step: 'any', ...attributes });
+  const labelled = (text, ...controls) => html('label', null, html('span', null, text), controls);
+  const statement = html('code');
+  const existing = html('div.stack');
+  const outcome = html('div', { role: 'alert' });
+  const scope = [...filters].map(([tag, values]) => `${tag}=${values.join(', ')}`).join('; ') || `each series of ${source.table}`;
+  const form = html('form.stack.limit', { oninput: () => update(statement, form.checkValidity() && statementOf(form)), onsubmit: create },
+    html('h2', null, `Set a limit on ${field}`),
+    note(`It applies to ${scope}. The targets of tnode alerts get a message when it is passed.`),
+    labelled('Raise an alarm', html('select', { name: 'side' }, html('option', { value: '>' }, 'above'), html('option', { value: '<' }, 'below')),
+      input('limit', { required: true, autofocus: true, 'aria-label': 'Limit' })),
+    labelled('after this many seconds', input('seconds', { min: 0, step: 1, value: 60, required: true })),
+    labelled('Clear it beyond', input('until', { placeholder: 'the limit' })),
+    labelled('Name', input('alarm', { type: 'text', required: true, maxlength: maxNameLength, pattern: '\\w+', value: defaultName(source, field) })),
+    statement, existing, outcome,
+    html('div.row', null, html('button', { type: 'button', onclick: () => dialog.close() }, 'Close'), html('button.primary', null, 'Set the limit')));
+  const dialog = html('dialog', { 'aria-label': 'Set a limit', onclose: () => dialog.remove() }, form);
+
+  function statementOf({ elements: { side, limit, seconds, until, alarm } }) {
+    const column = quoteName(source.column(field));
+    const series = [source.fieldCondition([field]), ...[...filters].map(([tag, values]) => source.tagCondition(tag, values))];
+    return [
+      `CREATE ALARM ${quoteName(alarm.value)} ON ${source.from}`,
+      `WHEN ${[`${column} ${side.value} ${limit.valueAsNumber}`, ...series].filter(Boolean).join(' AND ')}`,
+      seconds.valueAsNumber > 0 && `FOR ${seconds.valueAsNumber}s`,
+      until.value && `UNTIL ${column} ${side.value === '>' ? '<' : '>'} ${until.valueAsNumber}`,
+    ].filter(Boolean).join(' ');
+  }
+
+  async function run(text, success) {
+    try {
+      const { column_meta: [[first]], data } = await execute(text);
+      const ignored = first === 'ignored_series' && ` It ignores ${data.length} series that ended long ago, such as ${data[0][0]}.`;
+      update(outcome, notice('good', success, ignored));
+      onChange();
+      await listExisting();
+    } catch (error) {
+      update(outcome, notice('bad', error.message, error.unanswered && ' The statement may have taken effect.'));
+    }
+  }
+
+  function create(event) {
+    event.preventDefault();
+    run(statementOf(form), 'The limit is set.');
+  }
+
+  async function listExisting() {
+    const rules = (await rulesOf(source, field, signal)).filter((rule) => rule.values.length > 0);
+    update(existing, rules.map(({ alarm, sql }) => html('div.rule', null, html('code', null, sql), html('button', {
+      type: 'button', 'aria-label': `Drop: ${alarm}`, onclick: () => run(`DROP ALARM ${quoteName(alarm)}`, `${alarm} is dropped.`),
+    }, 'Drop'))));
+  }
+
+  signal.addEventListener('abort', () => dialog.close());
+  document.body.append(dialog);
+  dialog.showModal();
+  listExisting().catch((error) => update(outcome, notice('warn', 'Cannot list the alarms: ', error.message)));
+}
+
+const defaultName = (source, field) => `${source.table}_${field}`.toLowerCase().replace(/\W/g, '_').slice(0, maxNameLength);

@@ -1,0 +1,80 @@
+package console
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/support/expect"
+	"github.com/tarbitrator/tarbitrator/test/support/programs"
+)
+
+// awaitAlarmColour waits until a chart has a limit, which is opaque red, and a period, which is translucent.
+func (p tab) awaitAlarmColour() {
+	p.t.Helper()
+	programs.Await(p.t, "a limit and a period are drawn", func() bool {
+		return p.MustEval(`() => {
+			const canvas = document.querySelector('.panel canvas');
+			if (!canvas?.width) return false;
+			const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);
+			let [line, shade] = [0, 0];
+			for (let i = 0; i < data.length; i += 4) {
+				if (data[i] < 215 || data[i + 1] > 90) continue;
+				if (data[i + 3] > 100) line++; else shade++;
+			}
+			return line > 300 && shade > 3000;
+		}`).Bool()
+	})
+}
+
+func TestSetLimit(t *testing.T) {
+	t.Parallel()
+	c := startWith(t, "CREATE DATABASE plant PRECISION 'ns'", "CREATE USER shift PASS 'a long password'", "GRANT READ ON plant.* TO shift")
+	var lines strings.Builder
+	for age := range 150 {
+		at := time.Now().Add(-time.Duration(age) * 2 * time.Second).UnixMilli()
+		fmt.Fprintf(&lines, "tanks,tank=north level=%.1f %d\n", 94-float64(age)/8, at)
+		fmt.Fprintf(&lines, "tanks,tank=south level=%.1f %d\n", 60+5*math.Sin(float64(age)/10), at)
+	}
+	writeLines(t, c, "plant", lines.String())
+
+	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
+	p.expect("main", "Is it serving?")
+	p.follow("db", "plant", "table", "tanks", "field", "level", "last", "5m", "live", "1")
+	p.press("Limit: level")
+	p.MustElement("[name=limit]").MustInput("90")
+	p.MustElement("[name=seconds]").MustSelectAllText().MustInput("10")
+	p.MustElement("[name=until]").MustInput("85")
+	p.press("Set the limit")
+	p.expect("dialog", "The limit is set.", "Drop")
+	p.capture("limit-dialog")
+	p.press("Close")
+	rules := programs.Column(t, programs.Query(t, c.Client, "SHOW ALARM RULES"), "sql")
+	expect.Equal(t, rules[0], "CREATE ALARM tanks_level ON plant.tanks WHEN level > 90 FOR 10s UNTIL level < 85")
+	p.awaitAlarmColour()
+	p.capture("limit-trend")
+
+	p.press("Values")
+	p.expect(".marked:has(.badge)", "tank=north", "tanks_level")
+	expect.Equal(t, strings.Contains(p.text(".marked:has(.badge)"), "south"), false, "the other tank is marked")
+	expect.Equal(t, strings.Contains(p.text("main"), "alarm_log"), false, "the history is among the values")
+	p.capture("limit-values")
+	p.press("Overview")
+	p.expect(".value-alarms", "tanks_level", "tank=north", "level=9")
+	p.capture("limit-overview")
+	p.press("tank=north")
+	p.expectLines("tank=north")
+
+	// An account without the history still sees the active period, and cannot drop the alarm.
+	p.MustEval(`() => localStorage.clear()`)
+	p.load(c.Hosts[0].HTTP)
+	p.logIn("shift", "a long password").expect(".value-alarms", "tank=north")
+	p.follow("db", "plant", "table", "tanks", "field", "level", "last", "5m")
+	p.expect(".panel", "Only active alarms are shaded")
+	p.awaitAlarmColour()
+	p.press("Limit: level")
+	p.press("Drop: tanks_level")
+	p.expect("dialog", "Permission denied")
+}
