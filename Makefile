@@ -70,7 +70,7 @@ e2e: ## the other tests that need no root, most of them with real processes
 # The dot hides the installed files from the go command and from test/lint.
 clients life install-clients install-telegraf: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
 
-clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, InfluxDB 1, vmalert, Alertmanager, rclone, mosquitto or micromamba)
+clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, InfluxDB 1, rclone, mosquitto or micromamba)
 	$(GOTEST) -count=1 -parallel 4 -skip TestSiteLife ./test/clients
 
 install-clients:
@@ -245,6 +245,7 @@ bench-speed: bench-programs ## rates and latencies; it needs an idle machine
 		-suites dashboard:20,year:365,stored:4000,collectors:10000x3000000,fields:2000x150,adhoc:400x10000,return:300x400,return:300x8000
 	$(MEASURE) ./test/bench/tsbs -run Measure -suites lines:100x24,lines:4000x1,influxql:100x24 -influx /usr/bin/influxd
 	$(MEASURE) ./test/bench/age -days 30,365,3650
+	$(MEASURE) ./test/bench/alarms -window 2m
 	bin/bench/consensus -for 3s
 	bin/bench/consensus -for 3s -groups 16
 	bin/bench/consensus -for 3s -flight 1

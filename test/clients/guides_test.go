@@ -2,7 +2,6 @@ package clients
 
 import (
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -12,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/test/support/docs"
@@ -36,81 +34,6 @@ func writeScript(t testing.TB, path, text string) {
 	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// TestAlertRulesGuide runs the guide's statements, unit and rules, and kills the host that evaluates them.
-func TestAlertRulesGuide(t *testing.T) {
-	t.Parallel()
-	statements := docs.Blocks(t, "guides/data/prometheus.md#alert-on-your-own-data", "sql")
-	p := installPair(t, createPumps,
-		"INSERT INTO plant.cool USING plant.pumps TAGS ('a') VALUES (NOW, 1, 20)",
-		"INSERT INTO plant.dead USING plant.pumps TAGS ('a') VALUES (NOW - 1h, 1, 20)")
-	for _, block := range statements {
-		if code, out := programs.Run(t, "", "tnode", "sql", "-c", p.Hosts[0].Conf, "-s", block); code != 0 {
-			t.Fatalf("%s: %s", block, out)
-		}
-	}
-	manager := p.command("prometheus-alertmanager")
-	config := filepath.Join(manager.Dir, "alertmanager.yml")
-	writeScript(t, config, "route: {receiver: none}\nreceivers: [{name: none}]\n")
-	manager.Args = []string{"--config.file=" + config, "--storage.path=" + manager.Dir, "--web.listen-address=" + manager.HTTP, "--cluster.listen-address="}
-	manager.Start()
-	awaitAlert := func(summary string) {
-		t.Helper()
-		programs.AwaitAfter(t, maxClientDelay, summary, func() (bool, string) {
-			alerts := activeAlerts(manager)
-			if strings.Contains(alerts, "cool") {
-				t.Fatalf("a healthy pump has an alert: %s", alerts)
-			}
-			return strings.Contains(alerts, summary), alerts
-		})
-	}
-
-	startVmalert(t, p, p.Hosts[0], manager).AwaitLog("lease acquired")
-	standby := startVmalert(t, p, p.Hosts[1], manager)
-	awaitAlert("test is at 95 degrees")
-	awaitAlert("dead has sent nothing")
-	if standby.CountLog("lease acquired") > 0 {
-		t.Fatal("both hosts have run vmalert")
-	}
-	p.Hosts[0].StopWith(syscall.SIGKILL)
-	standby.AwaitLog("lease acquired")
-	programs.Query(t, p.Client, "INSERT INTO plant.late USING plant.pumps TAGS ('a') VALUES (NOW, 1, 99)")
-	awaitAlert("late is at 99 degrees")
-
-	// A table of line protocol has a generated name, and therefore no label tbname.
-	const generated = "plant.t_0123456789abcdef0123456789abcdef"
-	programs.Query(t, p.Client, "INSERT INTO "+generated+" USING plant.pumps TAGS ('north') VALUES (NOW, 1, 97)")
-	awaitAlert("hall:north] is at 97 degrees")
-}
-
-// startVmalert runs the command of the example unit for one host, with shorter times in the rules.
-func startVmalert(t testing.TB, p pair, host, manager *programs.Process) *programs.Process {
-	t.Helper()
-	service := p.command(programs.Path("tnode"))
-	faster := strings.NewReplacer("interval: 15s", "interval: 500ms", "for: 1m", "for: 500ms")
-	writeScript(t, filepath.Join(service.Dir, "rules.yml"), faster.Replace(readText(t, example("vmalert/rules.yml"))))
-	writeScript(t, filepath.Join(service.Dir, "password"), "a long password\n")
-	local := strings.NewReplacer("\\\n", "", "lease run", "lease run -c "+host.Conf, "/etc/vmalert", service.Dir, "/etc/tnode", host.Dir,
-		"127.0.0.1:8880", service.HTTP, "127.0.0.1:6041", host.HTTP, "alertmanager.example.com:9093", manager.HTTP)
-	_, command, _ := strings.Cut(local.Replace(readText(t, example("vmalert/vmalert.service"))), "ExecStart=/usr/bin/tnode")
-	command, _, _ = strings.Cut(command, "\n")
-	service.Args = strings.Fields(command)
-	return service.Start()
-}
-
-// activeAlerts returns an Alertmanager's alerts as JSON, or the text of an error.
-func activeAlerts(manager *programs.Process) string {
-	resp, err := http.Get("http://" + manager.HTTP + "/api/v2/alerts")
-	if err != nil {
-		return err.Error()
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return err.Error()
-	}
-	return string(b)
 }
 
 // A backupHost runs shell commands as if on the data host a. Its home directory holds rclone's storage.

@@ -208,7 +208,7 @@ func checkNotice(t *testing.T, c component, section string) {
 func TestArtifactHasExamples(t *testing.T) {
 	t.Parallel()
 	for _, file := range artifacts(t, "tnode_*.deb") {
-		shLocal(t, "cd "+unpack(t, file)+"/usr/share/tnode/examples; test -x rclone/offsite-backup; ls vmalert/rules.yml vmalert/vmalert.service telegraf/telegraf.service mosquitto/queue.conf")
+		shLocal(t, "cd "+unpack(t, file)+"/usr/share/tnode/examples; test -x rclone/offsite-backup; ls telegraf/telegraf.service mosquitto/queue.conf")
 	}
 }
 
