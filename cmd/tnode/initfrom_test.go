@@ -118,7 +118,7 @@ func TestRebuildPair(t *testing.T) {
 	checkTnodeFails(t, a.Peer+" still runs in the cluster of this backup", command...)
 	burn(t, a)
 	checkTnodeFails(t, "add --recovery-key", command[:5]...)
-	checkTnodeFails(t, "can be restored: archive, history, plant.", "init", "-c", b.Conf, "--from", dir, "--recovery-key", newRecoveryKey(t, nil))
+	checkTnodeFails(t, "can be restored: alarm_log, archive, history, plant.", "init", "-c", b.Conf, "--from", dir, "--recovery-key", newRecoveryKey(t, nil))
 	checkTnodeFails(t, "tarbitrator forget --force ", command...)
 	if !bytes.Equal(contentOf(t, b.Conf), blank) {
 		t.Fatal("a refused command has changed the configuration")
