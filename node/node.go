@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -140,6 +141,9 @@ type Node struct {
 	storage  mounts.Storage // of the data directory, at the start
 	lastExit attempt.Exit   // of the previous process
 
+	// awaitsPeer is true if this process followed a power cut, unless shutDown has found the wait of R58 over.
+	awaitsPeer bool
+
 	pause loop.Waker // tnode recover on another host needs this one to stop
 
 	peers, http  net.Listener      // serverPort and httpPort
@@ -229,6 +233,7 @@ func (n *Node) open() error {
 	if n.lastExit, err = attempt.WatchCrashes(c.DataDir); err != nil {
 		n.log.Info("crash detection is limited; a job that crashes this host may be parked late or not at all", "err", err)
 	}
+	n.awaitsPeer = n.lastExit.LostPower
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {
 		n.log.Warn("cannot listen on the local socket; tools on this machine need a password", "err", err)
 	}
@@ -268,7 +273,7 @@ func (n *Node) close() {
 		}
 	}
 	if n.record != nil {
-		if err := attempt.StopWatchingCrashes(n.config.DataDir); err != nil {
+		if err := attempt.StopWatchingCrashes(n.config.DataDir, n.awaitsPeer); err != nil {
 			n.log.Info("removing the crash file failed", "err", err)
 		}
 		_ = n.record.Close() // it only unlocks
@@ -397,6 +402,11 @@ func (n *Node) serve(ctx context.Context) error {
 // stops the network first instead, so that other hosts take over at once even if the rest is slow
 // to stop.
 func (n *Node) shutDown(ctx context.Context) {
+	// Without any status, the replicas have not been attached yet.
+	if statuses := n.groups.Statuses(); len(statuses) > 0 {
+		n.awaitsPeer = slices.ContainsFunc(statuses, func(s consensus.Status) bool { return s.PeerWait > 0 })
+	}
+
 	if ctx.Err() == nil {
 		n.components.stopOnly("network")
 	} else if n.host != nil && !n.isStale() {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -23,12 +24,19 @@ func cutPower(t *testing.T, machines ...*process) {
 
 	for _, p := range machines {
 		p.StopWith(syscall.SIGKILL)
-		if p.Name != "tnode" {
-			continue
-		}
-		if err := os.WriteFile(filepath.Join(p.Dir, "data", "crash"), []byte("an-earlier-boot 0\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		reboot(t, p)
+	}
+}
+
+// reboot makes the boot ID that a stopped host has left behind, if any, differ from that of this machine.
+func reboot(t *testing.T, p *process) {
+	t.Helper()
+	path := filepath.Join(p.Dir, "data", "crash")
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	if err := os.WriteFile(path, []byte("an-earlier-boot 0\n"), 0o600); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -106,6 +114,26 @@ func TestBetterDiskWins(t *testing.T) {
 	if body, until := staleSQL("SELECT COUNT(*) FROM d.t").await(t, a, `"data"`); until.IsZero() {
 		t.Errorf("during the wait, a marked read gets %s without a time", body)
 	}
+	b.Start()
+
+	awaitInSync(t, c)
+	checkSameDigests(t, c, a, b, uint64(rows))
+}
+
+// People reboot a server that does not serve, and so does a UPS that is nearly empty.
+func TestRebootDoesNotEndTheWait(t *testing.T) {
+	t.Parallel()
+	arb, a, b, c := startPairWithTable(t)
+	rows := insertAndCutPower(t, c, arb, a, b)
+	loseEntries(t, a, 20)
+
+	arb.Start()
+	a.Start()
+	awaitPeerWait(t, a)
+	a.Stop()
+	reboot(t, a)
+	a.Start()
+	awaitPeerWait(t, a)
 	b.Start()
 
 	awaitInSync(t, c)

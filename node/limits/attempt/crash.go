@@ -51,9 +51,14 @@ func WatchCrashes(dataDir string) (Exit, error) {
 	return previous, errors.Join(err, syncErr, stateErr, debug.SetCrashOutput(f, debug.CrashOptions{}))
 }
 
-// StopWatchingCrashes records an orderly end of the process.
-func StopWatchingCrashes(dataDir string) error {
-	return errors.Join(debug.SetCrashOutput(nil, debug.CrashOptions{}), os.RemoveAll(filepath.Join(dataDir, crashFileName)))
+// StopWatchingCrashes records an orderly end of the process. If the host is still dealing with a power cut,
+// the file stays, so that a start after another reboot also gets Exit.LostPower.
+func StopWatchingCrashes(dataDir string, afterPowerCut bool) error {
+	err := debug.SetCrashOutput(nil, debug.CrashOptions{})
+	if afterPowerCut {
+		return err
+	}
+	return errors.Join(err, os.RemoveAll(filepath.Join(dataDir, crashFileName)))
 }
 
 // parseExit interprets the content of the file.

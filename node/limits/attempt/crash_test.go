@@ -29,7 +29,7 @@ func TestOnlyOrderlyStopLeavesNoEvidence(t *testing.T) {
 			t.Errorf("%s: got %+v, %v", start, got, err)
 		}
 	}
-	if err := StopWatchingCrashes(dir); err != nil {
+	if err := StopWatchingCrashes(dir, false); err != nil {
 		t.Fatal(err)
 	}
 	if files, err := os.ReadDir(dir); len(files) > 0 || err != nil {
