@@ -50,9 +50,11 @@ func newLayout(d *definition, source, tags []sql.Column, names []string) (*layou
 	for _, c := range source[1:] {
 		l.exists[c.Name] = true
 	}
+
 	for i, item := range d.Query.Items {
 		l.named = append(l.named, column{names[i], item.Expr, l.columnsIn(item.Expr, d.Query.Where)})
 	}
+
 	if fit.IsSummary(source) {
 		return l, l.addSummarizedFields(source[1:])
 	}
@@ -60,6 +62,8 @@ func newLayout(d *definition, source, tags []sql.Column, names []string) (*layou
 		l.addRawFields(source[1:], averageOf)
 		return l, nil
 	}
+
+	// A held value must outlive its row, so the target needs the last value of each window (held.go).
 	if !slices.Contains(l.starCalls, "last") {
 		l.starCalls = append(slices.Clip(l.starCalls), "last")
 	}
@@ -115,10 +119,12 @@ func (l *layout) outputsOf(name string, kind fieldKind) (outputs []output) {
 // for the mean of a column.
 func (l *layout) addRawFields(source []sql.Column, meanOf func(sql.Column) sql.Expr) {
 	for _, c := range source {
-		holdsNaN := strings.HasPrefix(l.source.Name, fit.MetricsTable) && c.Name == "bits" && c.Type == sql.TypeUBigInt // for remote write
+		// Remote write stores the bits of a NaN in this column. They are no measurement.
+		holdsNaN := strings.HasPrefix(l.source.Name, fit.MetricsTable) && c.Name == "bits" && c.Type == sql.TypeUBigInt
 		if holdsNaN {
 			continue
 		}
+
 		f := field{name: c.Name}
 		for _, o := range l.outputsOf(c.Name, kindOf(c.Type)) {
 			result := call(o.function, ref(c.Name))
@@ -151,16 +157,20 @@ func (l *layout) addSummarizedFields(source []sql.Column) error {
 		if covered[c.Name] || fit.IsBookkeeping(name) {
 			continue
 		}
+
 		covered[name] = true
 		for _, function := range starFunctions {
 			covered[fit.ResultColumn(name, function)] = true
 		}
+
 		kind := otherField
+		// Only the mean of a boolean has the suffix __avg; see outputsOf.
 		if l.exists[fit.ResultColumn(name, "avg")] {
 			kind = booleanField
 		} else if kindOf(c.Type) == numberField {
 			kind = numberField
 		}
+
 		f := field{name: c.Name}
 		for _, o := range l.outputsOf(name, kind) {
 			if !l.exists[o.input] || o.function == "spread" || o.function == "stddev" {

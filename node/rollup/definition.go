@@ -57,21 +57,25 @@ func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location)
 	if zone == time.Local {
 		zone = local
 	}
+
 	d := &definition{CreateStream: q, source: q.Query.From.Table, precision: precision, wildcard: q.Target.IsWildcard()}
 	if err := d.separateStars(); err != nil {
 		return nil, err
 	}
+
 	d.session = access.Session{User: q.Owner, Address: "stream " + q.Name, Database: q.Target.Database, Zone: zone}
 	env := &expr.Env{Time: sql.TimeContext{Zone: zone}, Precision: precision}
 	if d.grid.Grid, err = exec.NewGrid(q.Query.Window, env, math.MinInt64); err != nil {
 		return nil, err
 	}
+
 	var item int
 	visit := func(e sql.Expr) bool {
 		if err == nil {
 			err = d.inspect(e, item)
 		}
 		c, isCall := e.(*sql.Call)
+		// The star of COUNT(*) is skipped, because inspect refuses every other star.
 		return !isCall || !isCountAll(c)
 	}
 	for item = range d.Query.Items {
@@ -85,6 +89,7 @@ func compile(q *sql.CreateStream, precision sql.Precision, local *time.Location)
 func (d *definition) separateStars() error {
 	items := d.Query.Items
 	hasAvg := false
+	// The statement belongs to the caller, so the items are removed from a copy.
 	d.CreateStream = new(*d.CreateStream)
 	d.Query = new(*d.Query)
 	d.Query.Items = nil
@@ -105,6 +110,7 @@ func (d *definition) separateStars() error {
 			d.functions = append(d.functions, starFunctions[i])
 		}
 	}
+
 	switch {
 	case d.heldStar == nil:
 	case hasAvg:
@@ -183,7 +189,8 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "a window must have one row of results")
 		case f.Name == expr.HeldAvg:
 			if e != d.Query.Items[item].Expr {
-				return sql.UnsupportedInStream("HELD_AVG within an expression", "select it by itself, and compute the rest when you query the target")
+				return sql.UnsupportedInStream("HELD_AVG within an expression",
+					"select it by itself, and compute the rest when you query the target")
 			}
 		case f.Interpolates && len(e.Args) > 0:
 			d.interpolated = append(d.interpolated, interpolation{e.Args[0], item})
@@ -195,11 +202,13 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 // checkSource refuses a source that the rollup cannot read.
 func (d *definition) checkSource(tags []sql.Column) error {
 	if len(tags) == 0 {
-		return sql.UnsupportedInStream("a source that is not a super table", "select from a super table; WHERE tbname = 'name' picks one table")
+		return sql.UnsupportedInStream("a source that is not a super table",
+			"select from a super table; WHERE tbname = 'name' picks one table")
 	}
 	for _, tag := range tags {
 		if slices.Contains(d.columns, tag.Name) {
-			return sql.UnsupportedInStream("the tag "+tag.Name, "tags can change, and the target has them all; use them when you query the target")
+			return sql.UnsupportedInStream("the tag "+tag.Name,
+				"tags can change, and the target has them all; use them when you query the target")
 		}
 	}
 	return nil
@@ -234,6 +243,7 @@ func (d *definition) checkDatabases(source, target meta.Database, now time.Time)
 		remedy := fmt.Sprintf("name a new database, which the stream creates with PRECISION '%s', like %s; if %s is still empty, you may drop it", source.Options.Precision, source.Name, target.Name)
 		return sql.UnsupportedInStream("a target with another PRECISION", remedy)
 	}
+
 	for _, db := range []meta.Database{source, target} {
 		if meta.KeepOf(db.Options.KeepMinutes)/time.Duration(needed) < width {
 			return invalid("the KEEP of database %s is shorter than %d windows of %s: lengthen it, or summarize the target of a stream with a shorter INTERVAL", db.Name, needed, d.Query.Window.Width)

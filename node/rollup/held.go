@@ -50,6 +50,7 @@ func (g grid) heldBefore(ts, limit int64) block.Range {
 // continueLostValues completes the results in span for the series of which the source has no earlier value.
 // The results must include the window before span.
 func (c *comparison) continueLostValues(ctx context.Context, span block.Range) error {
+	// The result for the instant before span has a mean if, and only if, the source still has a held value.
 	before := c.window(span.From - 1).From
 	lacking := make([][]string, len(c.pr.holds)) // the tables, by hold
 	for i, h := range c.pr.holds {
@@ -58,6 +59,7 @@ func (c *comparison) continueLostValues(ctx context.Context, span block.Range) e
 	if !slices.ContainsFunc(lacking, func(tables []string) bool { return len(tables) > 0 }) {
 		return nil
 	}
+
 	// Most of these series never had a value. One query finds the others.
 	q := c.lastOfEach(c.tables, block.Range{From: c.heldBefore(span.From, c.layout.holdLimit).From, To: span.To})
 	q.Items = []sql.Item{{Expr: &sql.Literal{Value: integer(0)}}}
@@ -69,6 +71,7 @@ func (c *comparison) continueLostValues(ctx context.Context, span block.Range) e
 	if err != nil {
 		return err
 	}
+
 	for i, h := range c.pr.holds {
 		tables := slices.DeleteFunc(lacking[i], func(name string) bool { return !hasValue(summarized[c.childName(name)][0], 1+i) })
 		if err := c.continueHold(ctx, h, tables, span); err != nil {
@@ -83,7 +86,11 @@ func hasValue(row []sql.Value, column int) bool { return row != nil && !row[colu
 
 // lastOfEach returns a query without items for the results of each table in span.
 func (c *comparison) lastOfEach(tables []string, span block.Range) *sql.Select {
-	return &sql.Select{From: &sql.Source{Table: c.Target}, Where: restrict(nil, c.childNames(tables), span), PartitionBy: []sql.Expr{tbname}}
+	return &sql.Select{
+		From:        &sql.Source{Table: c.Target},
+		Where:       restrict(nil, c.childNames(tables), span),
+		PartitionBy: []sql.Expr{tbname},
+	}
 }
 
 // continueHold is continueLostValues for one hold.
@@ -91,6 +98,7 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 	if len(tables) == 0 {
 		return nil
 	}
+
 	values := map[string]expr.Held{}
 	if err := c.findLostValues(ctx, h, tables, c.heldBefore(span.From, h.limit), values); err != nil {
 		return err
@@ -100,15 +108,18 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 	if err := c.service.eachTime(ctx, c.session, first, func(table string, ts int64) { firstTimes[table] = ts }); err != nil {
 		return err
 	}
+
 	for _, name := range tables {
 		source, exists := c.sourceTable(name)
 		if !exists {
 			continue
 		}
+
 		held, found := values[name]
 		if !found {
 			held = expr.NotHeld
 		}
+		// The lost value is held up to the first window for which the source has a value of its own.
 		for w := c.window(span.From); w.From < span.To; w = c.window(w.To) {
 			if row := c.results[name][w.From]; hasValue(row, h.mean) {
 				if first, ok := firstTimes[name]; ok {
@@ -145,7 +156,9 @@ func meanWithLead(mean float64, held expr.Held, first, from, to int64) float64 {
 
 // findLostValues sets values to the last value in span that the target has and the source has lost, for each
 // table that has one. The target knows only its window, so the value counts as that of the window's end.
-func (c *comparison) findLostValues(ctx context.Context, h hold, tables []string, span block.Range, values map[string]expr.Held) error {
+func (c *comparison) findLostValues(
+	ctx context.Context, h hold, tables []string, span block.Range, values map[string]expr.Held,
+) error {
 	q := c.lastOfEach(tables, span)
 	q.Items = []sql.Item{{Expr: rowTime}, {Expr: call("last", ref(c.pr.columns[h.last].name))}}
 	for _, m := range c.pr.measuresOf(h) {
@@ -156,6 +169,7 @@ func (c *comparison) findLostValues(ctx context.Context, h hold, tables []string
 	if err != nil {
 		return err
 	}
+
 	stored := make([]sql.Value, len(c.pr.columns))
 	for _, name := range tables {
 		source, exists := c.sourceTable(name)
@@ -167,6 +181,7 @@ func (c *comparison) findLostValues(ctx context.Context, h hold, tables []string
 			for i, m := range c.pr.measuresOf(h) {
 				stored[m.column] = row[2+i]
 			}
+
 			w := c.window(start)
 			isLost, err := source.hasLost(ctx, c.pr, h, stored, w)
 			if isLost {
@@ -184,12 +199,15 @@ func (c *comparison) findLostValues(ctx context.Context, h hold, tables []string
 
 // findBeforeCorrection is findLostValues without the last window of span. If a DELETE covers that window,
 // it also skips the other windows of that DELETE.
-func (c *comparison) findBeforeCorrection(ctx context.Context, h hold, source sourceTable, span block.Range, values map[string]expr.Held) error {
+func (c *comparison) findBeforeCorrection(
+	ctx context.Context, h hold, source sourceTable, span block.Range, values map[string]expr.Held,
+) error {
 	last := c.window(span.To - 1)
 	removal, err := c.vnode.LastRemoval(source.table, last)
 	if err != nil {
 		return err
 	}
+
 	span.To = last.From
 	if removal.UpTo != block.Absent && !removal.NoStart {
 		unfrozen := max(removal.From, c.ceil(c.vnode.OldestWritable(0)))
@@ -207,6 +225,7 @@ func (s sourceTable) hasLost(ctx context.Context, pr *projection, h hold, stored
 	if window.From < s.vnode.OldestWritable(0) { // frozen
 		return true, nil
 	}
+
 	empty := make([]sql.Value, len(stored))
 	for _, m := range pr.measuresOf(h) {
 		if isLost, err := pr.isLost(ctx, m, empty, stored, window, s); isLost || err != nil {
@@ -219,6 +238,7 @@ func (s sourceTable) hasLost(ctx context.Context, pr *projection, h hold, stored
 // checkNext compares the held means of a window that the pass does not write. If one differs, it adds the
 // window to p.stale. If the window has no value of its own, it also adds the following ones.
 func (s sourceTable) checkNext(ctx context.Context, pr *projection, row, stored []sql.Value, window block.Range) error {
+	// A missing row counts as one of NULLs, so that a result that appears or vanishes is a difference.
 	if row == nil {
 		row = make([]sql.Value, len(pr.columns))
 	}
@@ -227,6 +247,7 @@ func (s sourceTable) checkNext(ctx context.Context, pr *projection, row, stored 
 	} else if v, err := pr.judge(ctx, row, stored, window, s); v == keepAll || err != nil {
 		return err
 	}
+
 	for _, h := range pr.holds {
 		if row[h.mean] == stored[h.mean] {
 			continue

@@ -40,10 +40,12 @@ func (p *pass) computeAfterOldRows(ctx context.Context, changed block.Ranges) er
 // the previous and the next value, which in turn depend on the values beyond them.
 func (p *pass) computeInterpolated(ctx context.Context, tables []string, changed, span block.Range) error {
 	hasRows := map[string]bool{}
-	err := p.service.eachTime(ctx, p.session, p.outermost("last", rowTime, nil, tables, changed), func(table string, _ int64) { hasRows[table] = true })
+	err := p.service.eachTime(ctx, p.session, p.outermost("last", rowTime, nil, tables, changed),
+		func(table string, _ int64) { hasRows[table] = true })
 	if err != nil {
 		return err
 	}
+
 	// A DELETE marks all time, so the tables without rows only need their emptied windows removed.
 	empty := slices.DeleteFunc(slices.Clone(tables), func(name string) bool { return hasRows[name] })
 	if len(empty) > 0 && span.From < span.To {
@@ -52,6 +54,7 @@ func (p *pass) computeInterpolated(ctx context.Context, tables []string, changed
 	if err != nil || len(hasRows) == 0 {
 		return err
 	}
+
 	active := slices.Sorted(maps.Keys(hasRows))
 	return p.withNeighbors(ctx, active, span, func(tables []string, affected block.Range) error {
 		return p.withNeighbors(ctx, tables, affected, func(tables []string, read block.Range) error {
@@ -72,6 +75,7 @@ func (p *pass) withNeighbors(ctx context.Context, tables []string, span block.Ra
 		r.From = min(r.From, w.From)
 		r.To = max(r.To, w.To)
 	}
+
 	for _, in := range p.interpolated {
 		previous := p.outermost("last", in.value, p.Query.Where, tables, block.Range{From: math.MinInt64, To: span.From})
 		next := p.outermost("first", in.value, p.Query.Where, tables, block.Range{From: span.To, To: math.MaxInt64})
@@ -81,6 +85,8 @@ func (p *pass) withNeighbors(ctx context.Context, tables []string, span block.Ra
 			}
 		}
 	}
+
+	// Tables with the same range share their queries.
 	groups := map[block.Range][]string{}
 	for _, name := range tables {
 		groups[*extended[name]] = append(groups[*extended[name]], name)

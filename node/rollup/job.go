@@ -107,13 +107,16 @@ func (j *job) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		var reason string
 		if err != nil {
 			reason = sql.Truncate(err.Error(), maxErrorBytes)
 		}
+		// Only the first of a series of failures is logged. SHOW STREAMS has the current error.
 		if err != nil && j.currentStats().Err == "" {
 			j.service.Log.Warn("stream failed; retrying", "stream", j.record.Name, "group", j.vnode.Group(), "err", reason)
 		}
+
 		j.updateStats(func(s *stats) {
 			s.Err = reason
 			if !passes.backlog {
@@ -128,6 +131,7 @@ func (j *job) nextRound() *round {
 	if time.Now().Before(j.earliest) || j.vnode.Sealed() != 0 {
 		return nil
 	}
+
 	d, now := j.stream, j.service.Now()
 	closedTo := j.closedBefore(now)
 	r := &round{now: now, to: closedTo, checksTargets: time.Since(j.targetsAt) >= targetCheckInterval}
@@ -151,6 +155,7 @@ func (j *job) runRound(ctx context.Context, r round) (passes passResult, failure
 		}
 		j.targets, j.targetsAt = targets, began
 	}
+
 	parts := map[string]*part{}
 	for _, name := range j.sources() {
 		p := j.parts[name]
@@ -169,15 +174,19 @@ func (j *job) runRound(ctx context.Context, r round) (passes passResult, failure
 		}
 		failure = cmp.Or(failure, p.hidden, p.err)
 	}
+
 	for name := range j.parts {
 		if parts[name] == nil {
 			j.finished.Delete(name)
 		}
 	}
 	j.parts = parts
+
 	if passes.took > 0 || r.checksTargets {
 		j.deleted = j.checkDeletions()
 	}
+
+	// Every round is followed by a pause; see restFactor.
 	j.earliest = time.Now().Add(passes.took + time.Duration(len(parts))*pollPerPart)
 	j.restUntil = j.earliest
 	if passes.took > 0 && !passes.backlog {

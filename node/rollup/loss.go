@@ -24,6 +24,7 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 	if expiry.KeepOnDisk == expiry.Keep {
 		return nil
 	}
+
 	from := max(p.job.oldestResult(now), p.ceil(p.precision.Of(now.Add(-expiry.KeepOnDisk))))
 	for _, mark := range slices.Concat(state.Taken.Rows, state.Marked.Rows) {
 		span := block.Range{From: max(mark.From, from), To: min(mark.To, expiry.VisibleFrom)}
@@ -35,6 +36,7 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 			}
 			isLost, err = p.lacksResult(ctx, stable, first, span)
 		}
+
 		if err != nil {
 			return err
 		}
@@ -66,6 +68,7 @@ func (p *part) lacksResult(ctx context.Context, stable *catalog.Stable, row *vno
 	if err != nil {
 		return false, err
 	}
+
 	q := &sql.Select{From: &sql.Source{Table: p.Target}, Where: restrict(nil, []string{p.childName(row.Table)}, span)}
 	isNull := func(name string) bool { return !row.HasValue[name] }
 	all := l.project(l.fields)
@@ -74,6 +77,7 @@ func (p *part) lacksResult(ctx context.Context, stable *catalog.Stable, row *vno
 			q.Items = append(q.Items, sql.Item{Expr: call("last", ref(c.name))})
 		}
 	}
+
 	results, err := p.service.firstRow(ctx, p.session, q)
 	return slices.ContainsFunc(results, sql.Value.IsNull), err
 }
@@ -85,6 +89,7 @@ func (j *job) checkDeletions() (failure error) {
 		if x.Undone || x.HLCTime.Time().Before(j.record.Created) {
 			continue
 		}
+
 		tooEarly, known := j.deletions[x.DeletionKey]
 		if !known {
 			var err error
@@ -92,6 +97,7 @@ func (j *job) checkDeletions() (failure error) {
 				return err
 			}
 		}
+
 		verdicts[x.DeletionKey] = tooEarly
 		if tooEarly {
 			table := sql.TableName{Database: j.record.Source.Database, Name: x.Table}
@@ -115,6 +121,7 @@ func (j *job) cameTooEarly(x apply.Deletion) (bool, error) {
 	if stable == nil || j.parts[stable.Name] == nil {
 		return false, nil
 	}
+
 	at := x.HLCTime.Time()
 	state, err := j.state(stable.Name)
 	if err != nil {
@@ -125,9 +132,11 @@ func (j *job) cameTooEarly(x apply.Deletion) (bool, error) {
 	if j.parts[stable.Name].isNew {
 		marks = block.Ranges{block.Range{}.OrAllTime()}
 	}
+
 	open := j.stream.window(j.stream.precision.Of(at))
 	windows := j.stream.align(marks.Within(j.closedWindows(state, at).From, open.From)).Add(open)
 	began := time.UnixMilli(x.ID).Add(-time.Second) // an ID is not exact
+
 	for _, t := range tables {
 		for _, span := range windows {
 			last, err := j.vnode.LastRemoval(t, span)

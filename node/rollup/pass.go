@@ -42,6 +42,7 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if p.target, err = p.service.openTarget(ctx, p.definition, p.session); err != nil {
 		return false, err
 	}
+
 	number, err := p.propose(ctx, op.RollupStep{Action: op.RollupBegin})
 	if err != nil {
 		return false, err
@@ -49,7 +50,8 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err := p.target.fence(ctx, p.job.shard); err != nil {
 		return false, err
 	}
-	// Not earlier, or the rollups of an unavailable target would block all others.
+
+	// The semaphores are taken only after the fence, or the rollups of an unavailable target would block all others.
 	for _, semaphore := range []chan struct{}{p.job.share, p.service.passes} {
 		select {
 		case semaphore <- struct{}{}:
@@ -59,6 +61,7 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 		}
 	}
 	p.admitted = time.Now()
+
 	state, err := p.confirmedState(ctx)
 	if err != nil {
 		return false, err
@@ -67,6 +70,7 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if err != nil {
 		return false, err
 	}
+
 	p.bounds = block.Range{From: min(p.job.closedWindows(state, now).From, to), To: to}
 	from := p.job.relevantFrom(state, p.bounds.From)
 	taken := state.Taken.Rows
@@ -75,6 +79,7 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 	if p.layout.holdLimit > 0 && len(oldRows) > 0 { // their last value may be held in the first window
 		due = due.Add(p.firstWindows(p.bounds, 1))
 	}
+
 	due, err = p.computeNewest(ctx, due)
 	if err != nil {
 		return false, err
@@ -83,30 +88,40 @@ func (p *pass) run(ctx context.Context, now time.Time, to int64) (backlog bool, 
 		return false, err
 	}
 	due = due.Union(p.stale)
-	if !state.Taken.Tags { // a new table may replace a dropped one with other tags
+
+	// Unless a tag has changed, only the tables that are newer than the last pass need their tags copied: a new
+	// table may replace a dropped one with other tags.
+	if !state.Taken.Tags {
 		tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return dedup.Position(t.ID).Index() < p.lastPass })
 	}
 	if err := p.target.setTags(ctx, tables); err != nil {
 		return false, err
 	}
 	p.lastPass = number
+
+	// Whatever is not in the ranges that the pass leaves counts as done. A held value has results without a write,
+	// so with HELD_AVG the whole future stays marked.
 	taken = taken.Union(p.skipped)
-	future := block.Ranges{{From: p.job.closedBefore(now), To: math.MaxInt64}} // a held value has results without a write
+	future := block.Ranges{{From: p.job.closedBefore(now), To: math.MaxInt64}}
 	if p.layout.holdLimit == 0 {
 		if future, err = p.trimFuture(ctx, taken.Within(to, math.MaxInt64)); err != nil {
 			return false, err
 		}
 	}
+
 	// A longer KEEP of either database, or a corrected clock, may still bring back windows that are too old.
 	oldest := max(state.applied.StoredRange().From, state.applied.Expiry.OldestRow)
-	if p.settledBefore != math.MinInt64 && p.ceil(state.applied.Expiry.VisibleFrom) >= p.settledBefore { // a longer KEEP will mark them again
+	// A longer KEEP will mark the summarized rows again.
+	if p.settledBefore != math.MinInt64 && p.ceil(state.applied.Expiry.VisibleFrom) >= p.settledBefore {
 		oldest = max(oldest, p.settledBefore)
 	}
 	tooOld := taken.Within(oldest, p.bounds.From).Union(p.skipped.Within(oldest, to))
 	rest := tooOld.Limit(keptRanges).Union(due.Limit(keptRanges)).Union(future.Limit(keptRanges))
+
 	if _, err := p.propose(ctx, op.RollupStep{Action: op.RollupFinish, Pass: number, Rest: rest}); err != nil {
 		return false, err
 	}
+
 	p.job.finished.Store(p.source.Name, number)
 	p.job.updateStats(func(s *stats) {
 		s.Rows += p.target.written
@@ -135,12 +150,14 @@ func (p *pass) listTables(ctx context.Context) (tables []*catalog.Table, err err
 	if err := p.target.checkDeliveredWindows(ctx, schema.All()); err != nil {
 		return nil, err
 	}
+
 	if schema != p.prepared {
 		if p.layout, err = p.target.prepare(ctx, schema.All(), schema.Tags()); err != nil {
 			return nil, err
 		}
 		p.prepared = schema
 	}
+
 	p.target.sourceSchema, p.target.tagNames = schema, namesOf(schema.Tags())
 	tables = p.vnode.Children(p.stable)
 	p.names = make([]string, len(tables))
@@ -165,9 +182,11 @@ func (p *pass) computeNewest(ctx context.Context, due block.Ranges) (block.Range
 				due = due[:len(due)-1]
 				continue
 			}
+			// The last result can be up to one limit after the last row. The min keeps the sum within the range.
 			newest.To = p.window(min(last, earlier(newest.To-1, limit)) + limit).To
 			part, n = p.lastWindows(newest, budget)
 		}
+
 		for tables := range slices.Chunk(p.names, p.size.tables) {
 			if err := p.computeTables(ctx, tables, part); err != nil {
 				return nil, err
@@ -187,6 +206,7 @@ func (p *pass) trimFuture(ctx context.Context, future block.Ranges) (block.Range
 	if len(future) == 0 || future[0].From >= openEnd || future[0].To <= p.window(openEnd).To {
 		return future, nil
 	}
+
 	first, found, err := p.outermostRow(ctx, "first", future[0])
 	if err != nil || !found {
 		return future[1:], err
@@ -205,6 +225,7 @@ func (p *pass) outermostRow(ctx context.Context, function string, span block.Ran
 			ts, found = at, true
 		}
 	}
+
 	for tables := range slices.Chunk(p.names, p.size.tables) {
 		results := p.outermost(function, rowTime, nil, p.childNames(tables), span)
 		results.From = &sql.Source{Table: p.Target}

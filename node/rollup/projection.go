@@ -55,14 +55,21 @@ func (l *layout) project(fields []field) *projection {
 	}
 	l.addHolds(p)
 	p.results = len(p.columns)
+
 	l.addPreviousTimes(p)
 	p.add(column{name: fit.WindowEndColumn, expr: ref("_wend")})
 	p.rowCount = p.add(column{name: fit.RowCountColumn, expr: call("count", &sql.Star{})})
 	p.addCounts()
+
+	// A held mean is protected by the counts of the columns that it reads.
 	for i, h := range p.holds {
-		p.holds[i].counts = slices.DeleteFunc(slices.Clone(p.measures), func(m measure) bool { return !slices.Contains(m.dependents, h.mean) })
+		p.holds[i].counts = slices.DeleteFunc(slices.Clone(p.measures), func(m measure) bool {
+			return !slices.Contains(m.dependents, h.mean)
+		})
 	}
-	for i, in := range l.interpolated { // a result that is kept also keeps its previous time
+
+	// A result that is kept also keeps its previous time.
+	for i, in := range l.interpolated {
 		for j, m := range p.measures {
 			if slices.Contains(m.dependents, in.item) {
 				p.measures[j].dependents = append(m.dependents, p.results+i)
@@ -86,6 +93,7 @@ func (l *layout) addHolds(p *projection) {
 		if held == nil {
 			continue
 		}
+
 		lastValue := call("last", held.Args[0])
 		last := slices.IndexFunc(p.columns, func(other column) bool { return sql.Equal(other.expr, lastValue) })
 		if last < 0 {

@@ -120,11 +120,13 @@ func (s *Service) Run(ctx context.Context) error {
 				}
 			}
 		}
+
 		running.Reconcile(ctx, wanted)
 		maps.DeleteFunc(s.shares, func(owner string, _ chan struct{}) bool {
 			_, exists := view.User(owner)
 			return !exists
 		})
+
 		if interval = pollInterval; len(view.Rollups()) == 0 {
 			interval = time.Second
 		}
@@ -133,14 +135,18 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // addJobs adds the jobs for a vgroup that this host leads to wanted.
-func (s *Service) addJobs(view *meta.View, db meta.Database, shard int, v *vnode.Vnode, wanted map[jobKey]func(context.Context)) {
+func (s *Service) addJobs(
+	view *meta.View, db meta.Database, shard int, v *vnode.Vnode, wanted map[jobKey]func(context.Context),
+) {
 	if len(droppedRollups(view, db.Name, v)) > 0 {
 		wanted[jobKey{vnode: v}] = func(ctx context.Context) { s.forgetLoop(ctx, db.Name, v) }
 	}
+
 	for _, r := range db.Rollups {
 		if view.Job(r.ID).Parked != "" {
 			continue
 		}
+
 		key := jobKey{r.ID, v, v.LeaderTerm(), view.History.Number, view.Job(r.ID).Crashes, r.Owner}
 		fence := op.Fence{Shard: shard, Shards: len(db.Groups)}
 		if s.shares[r.Owner] == nil {
@@ -162,11 +168,13 @@ func (s *Service) runJob(ctx context.Context, key jobKey, j *job) {
 		j.stream = nil
 		j.stats.Err = sql.Truncate(err.Error(), maxErrorBytes)
 	}
+
 	s.running.Store(key, j)
 	defer s.running.Delete(key)
 	if err == nil {
 		j.run(ctx)
 	}
+	// A job that cannot be compiled stays registered, so that SHOW STREAMS and the alarm report its error.
 	<-ctx.Done()
 }
 
@@ -186,8 +194,10 @@ func droppedRollups(view *meta.View, database string, v *vnode.Vnode) (dropped [
 		return nil
 	}
 	defer release()
+
 	db, _ := view.Database(database)
 	for _, r := range state.Rollups() {
+		// If this host's metadata is older than the record, the rollup may be missing only because it is new.
 		viewIsNewer := view.History.Number > r.History || view.History.Number == r.History && uint64(view.Index) >= r.ID
 		isDropped := viewIsNewer && !slices.ContainsFunc(db.Rollups, func(x meta.Rollup) bool { return x.ID == r.ID })
 		lacksSource := r.Wildcard && v.Stable(r.Stable) == nil
@@ -204,7 +214,8 @@ func (s *Service) forgetLoop(ctx context.Context, database string, v *vnode.Vnod
 		for _, rollup := range droppedRollups(s.Host.View(), database, v) {
 			step := op.RollupStep{Action: op.RollupForget, RollupSource: rollup}
 			if _, err := s.propose(ctx, v, op.KindRollup, step.Append(nil)); err != nil {
-				s.Log.Debug("removing a dropped stream from a vgroup failed", "group", v.Group(), "err", err) // the group's alarms report why
+				// The group's alarms report why.
+				s.Log.Debug("removing a dropped stream from a vgroup failed", "group", v.Group(), "err", err)
 			}
 		}
 	}
@@ -273,6 +284,7 @@ func (s *Service) serials(ctx context.Context, name sql.TableName) (map[string]u
 	if err != nil {
 		return nil, err
 	}
+
 	found, err := methodIdentify.Call(ctx, s.Host.Forward, route.ShardOf(name.Name, db.Groups), identifyRequest{name.Name})
 	switch {
 	case outcome.HasCodeOf(err, fault.ErrNoStable):
@@ -289,6 +301,7 @@ func (s *Service) serveIdentify(ctx context.Context, g id.Group, r identifyReque
 	if err != nil {
 		return identity{}, err
 	}
+
 	if r.Stable == "" {
 		all := map[string]uint64{}
 		for _, stable := range v.Stables() {
@@ -296,6 +309,7 @@ func (s *Service) serveIdentify(ctx context.Context, g id.Group, r identifyReque
 		}
 		return identity{All: all}, nil
 	}
+
 	stable := v.Stable(r.Stable)
 	if stable == nil {
 		return identity{}, fault.ErrNoStable

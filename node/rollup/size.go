@@ -39,6 +39,7 @@ func (s *passSize) adapt(last passResult) {
 	if s.windows == minWindows {
 		s.fixedCost = last.took
 	}
+
 	limit := max(passDuration, 4*s.fixedCost)
 	switch {
 	case last.took > limit:

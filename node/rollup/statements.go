@@ -47,6 +47,7 @@ func (s *Service) drop(ctx context.Context, session access.Session, q *sql.DropS
 	if err != nil {
 		return err
 	}
+
 	r, ok := view.Rollup(q.Name)
 	if !ok || !maySee(s.Access.UserOf(session), r) {
 		if q.IfExists {
@@ -54,6 +55,7 @@ func (s *Service) drop(ctx context.Context, session access.Session, q *sql.DropS
 		}
 		return meta.Errorf(errcode.NoStream, "Stream not exist: %s: see SHOW STREAMS", q.Name)
 	}
+
 	if err := s.Access.Allow(ctx, session, q, sql.Permission{Right: sql.RightAccount, User: r.Owner}); err != nil {
 		return err
 	}
@@ -97,6 +99,7 @@ func (j *job) progress() progress {
 	if d == nil {
 		return p
 	}
+
 	for _, name := range j.sources() {
 		state, err := j.state(name)
 		if err != nil || state.ID == 0 || state.History != j.history {
@@ -106,6 +109,7 @@ func (j *job) progress() progress {
 			p.add(progress{Pending: d.count(due), Lag: now.Sub(d.precision.Time(d.window(due[0].From).To))})
 		}
 	}
+
 	if d.wildcard {
 		p.Omitted = j.vnode.PlainTables()
 	}
@@ -135,6 +139,7 @@ func (s *Service) jobs(yield func(*job) bool) {
 func (s *Service) clusterProgress(ctx context.Context, view *meta.View) map[uint64]progress {
 	ctx, cancel := context.WithTimeout(ctx, show.AskTimeout)
 	defer cancel()
+
 	hosts := view.CurrentDnodes()
 	reports, errs := make([]map[uint64]progress, len(hosts)), make([]error, len(hosts))
 	var calls sync.WaitGroup
@@ -146,6 +151,7 @@ func (s *Service) clusterProgress(ctx context.Context, view *meta.View) map[uint
 		}
 	}
 	calls.Wait()
+
 	all := map[uint64]progress{}
 	for i, report := range reports {
 		if errs[i] != nil {
@@ -183,12 +189,14 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 		varchar("source_table", tableBytes), varchar("target_table", tableBytes),
 		fixed("create_time", sql.TypeTimestamp), varchar("sql", sql.MaxStreamBytes), fixed("kept_results", sql.TypeBigInt),
 		varchar("source_db", sql.MaxDatabaseName), varchar("target_db", sql.MaxDatabaseName))
+
 	view, user := s.Host.View(), s.Access.UserOf(session)
 	visible := slices.DeleteFunc(view.Rollups(), func(r meta.Rollup) bool { return !maySee(user, r) })
 	if len(visible) == 0 {
 		return list
 	}
 	slices.SortFunc(visible, func(a, b meta.Rollup) int { return cmp.Compare(a.Name, b.Name) })
+
 	all := s.clusterProgress(ctx, view)
 	for _, r := range visible {
 		p := all[r.ID]
@@ -198,6 +206,7 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 		if incomplete {
 			lag, pending = sql.Value{}, sql.Value{}
 		}
+
 		status := "ready"
 		switch parked := view.Job(r.ID).Parked; {
 		case parked != "":
@@ -211,12 +220,14 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 		case p.Omitted > 0:
 			status = "partial"
 		}
+
 		if p.Err != "" && r.Source.IsWildcard() && !user.MayRead(r.Source.Database, "", "") { // it would name a table
 			p.Err = "the owner may no longer read " + r.Source.String()
 		}
 		if p.Err == "" && p.Omitted > 0 {
 			p.Err = fmt.Sprintf("%d tables are not summarized, because they have no super table: copy the rows of each with tnode export and tnode import --create, and then drop it", p.Omitted)
 		}
+
 		list.AddRow(text(r.Name), text(status), lag, pending, integer(p.Rows), timestamp(p.LastPass), text(p.Err),
 			text(r.Source.String()), text(r.Target.String()), timestamp(r.Created), text(r.SQL()), integer(p.Kept),
 			text(r.Source.Database), text(r.Target.Database))
@@ -232,6 +243,7 @@ func (s *Service) runShowSummaries(ctx context.Context, c query.Call, q *sql.Sho
 		varchar("target_database", sql.MaxDatabaseName), varchar("target_table", sql.MaxName), varchar("target_column", sql.MaxName),
 		fixed("window_seconds", sql.TypeBigInt), varchar("table_prefix", sql.MaxName), varchar("table_suffix", sql.MaxName),
 		varchar("stream_name", sql.MaxStreamName))
+
 	return s.Engine.List(ctx, c.Session, "lists of summaries", func() (*route.Part, error) {
 		db, err := s.Router.Database(ctx, name.Database)
 		if err != nil {
@@ -251,12 +263,16 @@ func (s *Service) runShowSummaries(ctx context.Context, c query.Call, q *sql.Sho
 // maxSummaries is the number of rows after which SHOW SUMMARIES omits further rollups.
 const maxSummaries = sql.MaxColumns
 
-func (s *Service) listSummaries(ctx context.Context, list *route.Part, session access.Session, r meta.Rollup, db meta.Database, stable string, schema route.Schema) error {
+func (s *Service) listSummaries(
+	ctx context.Context, list *route.Part, session access.Session,
+	r meta.Rollup, db meta.Database, stable string, schema route.Schema,
+) error {
 	d, err := s.compileRecord(r, db.Options.TimeUnit())
 	if err != nil || d.Query.Where != nil {
 		return err
 	}
 	d = d.forStable(stable)
+
 	var names []string
 	for _, item := range d.Query.Items {
 		names = append(names, cmp.Or(item.Alias, item.Text))
@@ -265,10 +281,12 @@ func (s *Service) listSummaries(ctx context.Context, list *route.Part, session a
 	if err != nil {
 		return err
 	}
+
 	columns := l.named
 	for _, f := range l.fields {
 		columns = append(columns, f.columns...)
 	}
+
 	seconds := integer(int64(d.width(s.Now()) / time.Second))
 	for i, c := range columns {
 		f, isCall := c.expr.(*sql.Call)
@@ -276,6 +294,7 @@ func (s *Service) listSummaries(ctx context.Context, list *route.Part, session a
 		if !isOfOneValue || len(c.reads) != 1 {
 			continue
 		}
+
 		operand := f.Args[0]
 		if cast, isCast := operand.(*sql.Call); isCast && i >= len(l.named) { // of a boolean
 			operand = cast.Args[0]
@@ -313,6 +332,7 @@ func (s *Service) Findings() (found []alarm.Finding) {
 		}
 		found = append(found, f)
 	}
+
 	slices.SortFunc(found, func(a, b alarm.Finding) int { return cmp.Compare(a.Object, b.Object) })
 	return found
 }
