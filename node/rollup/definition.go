@@ -174,7 +174,9 @@ func isCountAll(c *sql.Call) bool {
 func (d *definition) inspect(e sql.Expr, item int) error {
 	switch e := e.(type) {
 	case *sql.Star:
-		return sql.UnsupportedInStream("this use of *", "write HELD_AVG(*), AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) or LAST(*) as an item without AS, or name each column")
+		return sql.UnsupportedInStream("this use of *",
+			"write HELD_AVG(*), AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) or LAST(*) "+
+				"as an item without AS, or name each column")
 	case *sql.Ref:
 		if slices.Contains([]string{"_qstart", "_qend", "_qduration"}, e.Name) {
 			return sql.UnsupportedInStream(e.Name, "a stream has no time range; use _wstart, _wend or _wduration")
@@ -240,13 +242,15 @@ func (d *definition) checkDatabases(source, target meta.Database, now time.Time)
 		needed++ // the result is final only when the next window has closed
 	}
 	if target.Options.TimeUnit() != d.precision {
-		remedy := fmt.Sprintf("name a new database, which the stream creates with PRECISION '%s', like %s; if %s is still empty, you may drop it", source.Options.Precision, source.Name, target.Name)
+		remedy := fmt.Sprintf("name a new database, which the stream creates with PRECISION '%s', like %s; "+
+			"if %s is still empty, you may drop it", source.Options.Precision, source.Name, target.Name)
 		return sql.UnsupportedInStream("a target with another PRECISION", remedy)
 	}
 
 	for _, db := range []meta.Database{source, target} {
 		if meta.KeepOf(db.Options.KeepMinutes)/time.Duration(needed) < width {
-			return invalid("the KEEP of database %s is shorter than %d windows of %s: lengthen it, or summarize the target of a stream with a shorter INTERVAL", db.Name, needed, d.Query.Window.Width)
+			return invalid("the KEEP of database %s is shorter than %d windows of %s: "+
+				"lengthen it, or summarize the target of a stream with a shorter INTERVAL", db.Name, needed, d.Query.Window.Width)
 		}
 	}
 	return nil

@@ -73,7 +73,8 @@ func (c *comparison) continueLostValues(ctx context.Context, span block.Range) e
 	}
 
 	for i, h := range c.pr.holds {
-		tables := slices.DeleteFunc(lacking[i], func(name string) bool { return !hasValue(summarized[c.childName(name)][0], 1+i) })
+		lastValue := 1 + i // after the constant, which stands for the window 0
+		tables := slices.DeleteFunc(lacking[i], func(name string) bool { return !hasValue(summarized[c.childName(name)][0], lastValue) })
 		if err := c.continueHold(ctx, h, tables, span); err != nil {
 			return err
 		}
@@ -159,6 +160,7 @@ func meanWithLead(mean float64, held expr.Held, first, from, to int64) float64 {
 func (c *comparison) findLostValues(
 	ctx context.Context, h hold, tables []string, span block.Range, values map[string]expr.Held,
 ) error {
+	const lastValue, firstCount = 1, 2 // the columns of q; the first is the start of the window with that value
 	q := c.lastOfEach(tables, span)
 	q.Items = []sql.Item{{Expr: rowTime}, {Expr: call("last", ref(c.pr.columns[h.last].name))}}
 	for _, m := range c.pr.measuresOf(h) {
@@ -174,18 +176,18 @@ func (c *comparison) findLostValues(
 	for _, name := range tables {
 		source, exists := c.sourceTable(name)
 		for start, row := range found[c.childName(name)] { // at most one
-			if !exists || row[1].IsNull() {
+			if !exists || row[lastValue].IsNull() {
 				continue
 			}
-			stored[h.last] = row[1]
+			stored[h.last] = row[lastValue]
 			for i, m := range c.pr.measuresOf(h) {
-				stored[m.column] = row[2+i]
+				stored[m.column] = row[firstCount+i]
 			}
 
 			w := c.window(start)
 			isLost, err := source.hasLost(ctx, c.pr, h, stored, w)
 			if isLost {
-				values[name] = expr.HeldFrom(row[1], w.To-1, h.limit)
+				values[name] = expr.HeldFrom(row[lastValue], w.To-1, h.limit)
 			} else if err == nil { // the value was corrected, and a pass has yet to remove it from the target
 				err = c.findBeforeCorrection(ctx, h, source, block.Range{From: span.From, To: w.To}, values)
 			}

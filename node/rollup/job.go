@@ -151,7 +151,8 @@ func (j *job) runRound(ctx context.Context, r round) (passes passResult, failure
 		targets, err := j.service.serials(ctx, j.record.Target)
 		if err != nil {
 			j.earliest = time.Now().Add(minRest)
-			return passes, fmt.Errorf("open the target %s: %w: if its database was dropped, UNDROP or restore it, or drop the stream", j.record.Target, err)
+			return passes, fmt.Errorf("open the target %s: %w: "+
+				"if its database was dropped, UNDROP or restore it, or drop the stream", j.record.Target, err)
 		}
 		j.targets, j.targetsAt = targets, began
 	}

@@ -42,7 +42,8 @@ func (p *part) checkHiddenRows(ctx context.Context, stable *catalog.Stable, stat
 		}
 		if isLost {
 			const day = 24 * time.Hour
-			return fmt.Errorf("a shorter KEEP hid rows of %s before the stream had summarized them, and deletes them at %s: run ALTER DATABASE %s KEEP %dd, and shorten it again when the stream is ready",
+			return fmt.Errorf("a shorter KEEP hid rows of %s before the stream had summarized them, and deletes them at %s: "+
+				"run ALTER DATABASE %s KEEP %dd, and shorten it again when the stream is ready",
 				p.source, p.job.formatTime(expiry.GraceEnd.Time()), sql.TableName{Name: p.source.Database}, (expiry.KeepOnDisk-1)/day+1)
 		}
 	}
@@ -101,7 +102,9 @@ func (j *job) checkDeletions() (failure error) {
 		verdicts[x.DeletionKey] = tooEarly
 		if tooEarly {
 			table := sql.TableName{Database: j.record.Source.Database, Name: x.Table}
-			failure = fmt.Errorf("a DELETE removed rows before the stream had summarized their window: until %s, run UNDELETE FROM %s ID %d, and delete only closed windows when the stream is ready; PURGE DELETE accepts the loss",
+			failure = fmt.Errorf("a DELETE removed rows before the stream had summarized their window: "+
+				"until %s, run UNDELETE FROM %s ID %d, "+
+				"and delete only closed windows when the stream is ready; PURGE DELETE accepts the loss",
 				j.formatTime(time.UnixMilli(x.Until)), table, x.ID)
 		}
 	}
@@ -140,9 +143,14 @@ func (j *job) cameTooEarly(x apply.Deletion) (bool, error) {
 	for _, t := range tables {
 		for _, span := range windows {
 			last, err := j.vnode.LastRemoval(t, span)
+			if err != nil {
+				return false, err
+			}
+
 			isOwn := last.UpTo.HLCTime <= x.HLCTime && last.UpTo.HLCTime.Time().After(began)
-			if err != nil || isOwn && last.NoStart && last.To != math.MaxInt64 {
-				return err == nil, err
+			hasOnlyEnd := last.NoStart && last.To != math.MaxInt64
+			if isOwn && hasOnlyEnd {
+				return true, nil
 			}
 		}
 	}

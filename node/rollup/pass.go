@@ -143,7 +143,8 @@ func (p *pass) confirmedState(ctx context.Context) (sourceState, error) {
 
 // listTables returns the tables of the source, and gives the target the tags and columns that it lacks.
 func (p *pass) listTables(ctx context.Context) (tables []*catalog.Table, err error) {
-	if p.stable = p.vnode.Stable(p.source.Name); p.stable == nil {
+	p.stable = p.vnode.Stable(p.source.Name)
+	if p.stable == nil {
 		return nil, fault.ErrNoStable
 	}
 	schema := p.stable.Schema()

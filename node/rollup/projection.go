@@ -136,8 +136,9 @@ func (p *projection) addCounts() {
 
 // setWindow makes row the result of a window. It sets a missing count of rows to zero.
 func (p *projection) setWindow(row []sql.Value, window block.Range) {
+	end := p.rowCount - 1 // _end precedes _n
 	row[0] = sql.Value{Type: sql.TypeTimestamp, Int: window.From}
-	row[p.rowCount-1] = sql.Value{Type: sql.TypeTimestamp, Int: window.To}
+	row[end] = sql.Value{Type: sql.TypeTimestamp, Int: window.To}
 	row[p.rowCount] = integer(row[p.rowCount].Int)
 }
 

@@ -127,7 +127,8 @@ func (s *Service) Run(ctx context.Context) error {
 			return !exists
 		})
 
-		if interval = pollInterval; len(view.Rollups()) == 0 {
+		interval = pollInterval
+		if len(view.Rollups()) == 0 {
 			interval = time.Second
 		}
 	}
@@ -198,7 +199,8 @@ func droppedRollups(view *meta.View, database string, v *vnode.Vnode) (dropped [
 	db, _ := view.Database(database)
 	for _, r := range state.Rollups() {
 		// If this host's metadata is older than the record, the rollup may be missing only because it is new.
-		viewIsNewer := view.History.Number > r.History || view.History.Number == r.History && uint64(view.Index) >= r.ID
+		hasSeenCreation := view.History.Number == r.History && uint64(view.Index) >= r.ID
+		viewIsNewer := view.History.Number > r.History || hasSeenCreation
 		isDropped := viewIsNewer && !slices.ContainsFunc(db.Rollups, func(x meta.Rollup) bool { return x.ID == r.ID })
 		lacksSource := r.Wildcard && v.Stable(r.Stable) == nil
 		if isDropped || lacksSource {
@@ -256,12 +258,13 @@ func (s *Service) eachPage(ctx context.Context, session access.Session, q *sql.S
 // firstRow runs a query for one row. Without a row, all values are NULL.
 func (s *Service) firstRow(ctx context.Context, session access.Session, q *sql.Select) ([]sql.Value, error) {
 	row := make([]sql.Value, len(q.Items))
-	return row, s.eachPage(ctx, session, q, func(page *query.Result) error {
+	err := s.eachPage(ctx, session, q, func(page *query.Result) error {
 		for i := range row {
 			row[i] = page.Columns[i].Value(0)
 		}
 		return nil
 	})
+	return row, err
 }
 
 const methodIdentify rpc.JSON[identifyRequest, identity] = "rollup.identify"

@@ -225,7 +225,8 @@ func (s *Service) show(ctx context.Context, session access.Session) *route.Part 
 			p.Err = "the owner may no longer read " + r.Source.String()
 		}
 		if p.Err == "" && p.Omitted > 0 {
-			p.Err = fmt.Sprintf("%d tables are not summarized, because they have no super table: copy the rows of each with tnode export and tnode import --create, and then drop it", p.Omitted)
+			p.Err = fmt.Sprintf("%d tables are not summarized, because they have no super table: "+
+				"copy the rows of each with tnode export and tnode import --create, and then drop it", p.Omitted)
 		}
 
 		list.AddRow(text(r.Name), text(status), lag, pending, integer(p.Rows), timestamp(p.LastPass), text(p.Err),
@@ -290,7 +291,7 @@ func (s *Service) listSummaries(
 	seconds := integer(int64(d.width(s.Now()) / time.Second))
 	for i, c := range columns {
 		f, isCall := c.expr.(*sql.Call)
-		isOfOneValue := isCall && len(f.Args) == 1 || heldCall(c.expr) != nil
+		isOfOneValue := isCall && (len(f.Args) == 1 || heldCall(f) != nil)
 		if !isOfOneValue || len(c.reads) != 1 {
 			continue
 		}
@@ -322,10 +323,12 @@ func (s *Service) Findings() (found []alarm.Finding) {
 		case slices.ContainsFunc(found, func(o alarm.Finding) bool { return o.Object == f.Object }):
 			continue
 		case stats.Err != "":
-			f.Description = "it cannot summarize some rows of database " + source.Name + "; once they have expired, no summary of them remains"
+			f.Description = "it cannot summarize some rows of database " + source.Name +
+				"; once they have expired, no summary of them remains"
 			f.Action = "run SHOW STREAMS, and follow the advice in its column error"
 		case !stats.behindSince.IsZero() && time.Since(stats.behindSince) > limit:
-			f.Description = fmt.Sprintf("it has not caught up for %s; rows that expire from database %s before it does are never summarized", limit, source.Name)
+			f.Description = fmt.Sprintf("it has not caught up for %s; "+
+				"rows that expire from database %s before it does are never summarized", limit, source.Name)
 			f.Action = "watch pending_windows in SHOW STREAMS; if it does not fall, simplify the query or lengthen KEEP"
 		default:
 			continue
