@@ -23,6 +23,34 @@
 // A vgroup without a record of a rollup marks all time. That covers CREATE STREAM, the successors of
 // a split, tnode recover, and a target that was replaced.
 //
+// # An example
+//
+// A stream computes HELD_AVG(*, 10d) for each day. A pump sends flow=10 on Monday at 00:00, 30 at 12:00, and 50 on
+// Wednesday at 06:00. A result has the mean, the last value, and the counts of the rows and the values behind it:
+//
+//	ts         flow  flow__last  _n  _n_flow
+//	Monday     20    30          2   2        10 for 12 hours, and 30 for 12
+//	Tuesday    30    NULL        0   0        30 is held all day
+//	Wednesday  45    50          1   1        30 for 6 hours, and 50 for 18
+//
+// A late row says that the flow was 70 on Monday at 18:00. The vgroup marks only that time, so a pass computes
+// Monday. Its counts have not fallen, so the new result replaces the old one (rule.go). The pass also computes
+// Tuesday, without writing it. That mean differs from the stored one, so the following days become due (checkNext).
+//
+//	Monday     30    70          3   3        10 for 12 hours, 30 for 6, and 70 for 6
+//	Tuesday    70    NULL        0   0
+//	Wednesday  55    50          1   1        70 for 6 hours, and 50 for 18
+//
+// Monday's rows expire, and no result changes (U3). Then another late row says 14 for Wednesday at 12:00. The source
+// now begins at 06:00, so the query returns 26: 50 for 6 hours, and 14 for 12. The pass finds the lost value 70
+// in Monday's flow__last, and adds the first 6 hours with it (continueLostValues).
+//
+//	Monday     30    70          3   3
+//	Tuesday    70    NULL        0   0
+//	Wednesday  37    14          2   2        70 for 6 hours, 50 for 6, and 14 for 12
+//
+// TestExampleOfPackageComment checks these tables.
+//
 // # Invariants
 //
 //   - U1. Once writes stop, each closed window within KEEP equals the result of the query, except under U2.

@@ -16,7 +16,7 @@ import (
 )
 
 // This file has the steps of a pass that only HELD_AVG needs. Its result depends on the previous value,
-// and exists in windows without rows. That has four consequences:
+// and exists in windows without rows. That has four consequences. The example in doc.go shows the second and the third.
 //
 //   - The future stays marked, so each window is computed when it closes (pass.run).
 //   - A change can affect all windows up to the next value. After a range of windows, a pass therefore
@@ -25,12 +25,13 @@ import (
 //     each window beside the mean, and the pass continues from there (continueLostValues).
 //   - A table without rows must not expire while its value is held (Service.WithoutHeld).
 
-// A hold is a call of HELD_AVG in a projection.
+// A hold is a call of HELD_AVG in a projection. The comments name the columns for HELD_AVG(flow, 10d).
 type hold struct {
-	mean, last int // the columns with the call, and with LAST of its argument
-	counts     []measure
-	value      sql.Expr
-	limit      int64
+	mean   int       // the index of flow, which has the result of the call
+	last   int       // the index of flow__last
+	counts []measure // those that protect the mean: _n_flow
+	value  sql.Expr  // the first argument
+	limit  int64     // the second argument, in the database's precision
 }
 
 // measuresOf returns the counts that protect the stored results of h. As in judge, they include that of all rows.
@@ -48,7 +49,7 @@ func (g grid) heldBefore(ts, limit int64) block.Range {
 }
 
 // continueLostValues completes the results in span for the series of which the source has no earlier value.
-// The results must include the window before span.
+// The results must include the window before span. In the example of doc.go, it turns Wednesday's 26 into 37.
 func (c *comparison) continueLostValues(ctx context.Context, span block.Range) error {
 	// The result for the instant before span has a mean if, and only if, the source still has a held value.
 	before := c.window(span.From - 1).From
@@ -94,7 +95,8 @@ func (c *comparison) lastOfEach(tables []string, span block.Range) *sql.Select {
 	}
 }
 
-// continueHold is continueLostValues for one hold.
+// continueHold is continueLostValues for one hold. For each table, it carries the lost value through the windows of span.
+// A window without values gets it as its mean. The first window with values gets it for the time before them.
 func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, span block.Range) error {
 	if len(tables) == 0 {
 		return nil
@@ -146,6 +148,7 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 }
 
 // meanWithLead returns the mean in [from, to), given that in [first, to) and the value before first.
+// For example, 26 for the last 18 hours of a day, and 70 before them, make 37.
 func meanWithLead(mean float64, held expr.Held, first, from, to int64) float64 {
 	leadEnd := min(first, held.Until)
 	if leadEnd <= from {

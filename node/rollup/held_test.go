@@ -2,11 +2,14 @@ package rollup_test
 
 import (
 	"fmt"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/support/testhost"
+	"github.com/tarbitrator/tarbitrator/test/support/vtest"
 )
 
 // A heldPlant has a source with a stream of daily means. Its days are counted from 20 days ago.
@@ -44,6 +47,41 @@ func (p heldPlant) expect(items string, from, to float64, want string) {
 // expire lets the rows before a day expire.
 func (p heldPlant) expire(day float64) {
 	p.Exec(fmt.Sprintf("ALTER DATABASE plant KEEP %dm", (time.Now().UnixMilli()-p.at(day))/60_000))
+}
+
+// The numbers are those of the tables in doc.go.
+func TestExampleOfPackageComment(t *testing.T) {
+	t.Parallel()
+	source, err := os.ReadFile("doc.go")
+	vtest.Must(t, err)
+	var days []string
+	for _, m := range regexp.MustCompile(`(?m)^//\t\w+day((?: +\w+){4})`).FindAllStringSubmatch(string(source), -1) {
+		days = append(days, strings.Join(strings.Fields(m[1]), " "))
+	}
+	if len(days) != 9 {
+		t.Fatalf("found the rows %q, want three tables of three days", days)
+	}
+
+	const monday, tuesday, wednesday, thursday = 0, 1, 2, 3
+	p := startHeldPlant(t)
+	expectTable := func(n int) {
+		t.Helper()
+		p.expect("flow, flow__last, _n, _n_flow", monday, thursday, strings.Join(days[3*n:][:3], " "))
+	}
+	p.write(monday, "m flow=10")
+	p.write(monday+0.5, "m flow=30")
+	p.write(wednesday+0.25, "m flow=50")
+	p.createStream("HELD_AVG(*, 10d)", "")
+	expectTable(0)
+
+	p.write(monday+0.75, "m flow=70")
+	expectTable(1)
+
+	p.expire(tuesday)
+	p.write(wednesday+0.5, "m flow=14")
+	p.AwaitCells(fmt.Sprintf("SELECT HELD_AVG(flow) FROM plant.m WHERE _ts >= %d AND _ts < %d PARTITION BY tbname",
+		p.at(wednesday), p.at(thursday)), "26")
+	expectTable(2)
 }
 
 func TestHeldValueFollowsChanges(t *testing.T) {

@@ -12,6 +12,15 @@ import (
 )
 
 // This file divides a layout among queries, and adds the bookkeeping columns to each. It performs no I/O.
+//
+// One query computes at most maxFields fields, so a super table with 300 fields needs three projections. Each writes
+// its own columns of the same rows. The pump in doc.go needs one:
+//
+//	index    0   1     2           3     4   5
+//	columns  ts  flow  flow__last  _end  _n  _n_flow
+//
+// Here, results is 3 and rowCount is 4. The only hold has the mean 1 and the last value 2. The only measure is column 5,
+// and its dependents are 1 and 2: if a query counts fewer values of flow than _n_flow, those two keep their stored values.
 
 // A projection is the part of a target's row that one query computes.
 type projection struct {
