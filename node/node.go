@@ -326,7 +326,7 @@ func (n *Node) start() error {
 	n.components.start("own disk space", n.withdrawer.Run)
 	n.components.start("prune", n.pruner.Run)
 	n.components.start("disk usage", n.diskUsage.Run)
-	n.components.start("table expiry", expiry.Tables{Host: vnodeHost{n.host}, Approve: n.services.Rollups.WithoutHeld, Log: n.log}.Run)
+	n.components.start("table expiry", expiry.Tables{Host: vnodeHost{n.host}, Approve: n.services.Rollups.Expirable, Log: n.log}.Run)
 	n.components.start("orphans", expiry.Orphans{Host: vnodeHost{n.host}, Log: n.log}.Run)
 	n.components.start("keep", expiry.Rows{Host: vnodeHost{n.host}, Log: n.log}.Run)
 	n.components.start("last holder", n.lagTracker.Run)

@@ -49,7 +49,7 @@
 //     batching.
 //   - P3. Each vgroup of the sink applies entries in order and at most once.
 //   - P4. A checkpoint never skips an entry that affects its vgroup, except for tables that are
-//     recorded as held (hold.go) or skipped. Only committed entries leave a cluster.
+//     recorded as suspended (suspend.go) or skipped. Only committed entries leave a cluster.
 //   - P5. Shipping never sends rows to a cluster that is already on their replication path.
 //   - P6. A pinned log is compacted only if it exceeds its budget or the disk is full. The stream
 //     then resyncs.

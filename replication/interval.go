@@ -35,7 +35,7 @@ func (i Interval) Contact() time.Duration {
 // for each vgroup of the sink that the last batch had no rows for.
 func (i Interval) confirmInterval() time.Duration { return max(i.Contact()/3, minConfirmInterval) }
 
-// probeInterval is the time between two probes of held tables (hold.go).
+// probeInterval is the time between two probes of suspended tables (suspend.go).
 func (i Interval) probeInterval() time.Duration { return max(i.Contact()/3, 2*time.Second) }
 
 // heartbeatInterval is the least time between two empty deliveries to all vgroups of the sink. An

@@ -30,9 +30,9 @@ type Status struct {
 	Failure  Failure       `json:",omitzero"` // zero if the stream is healthy
 	Failing  time.Duration `json:",omitzero"` // duration of the failure as of the last attempt
 	Refusals int           `json:",omitzero"` // attempts that the sink has refused during this failure
-	// Held counts the tables that are held back. If it is set, Failure is the conflict of one of them, and
+	// Suspended counts the suspended tables. If it is set, Failure is the conflict of one of them, and
 	// the other tables are replicated.
-	Held int `json:",omitzero"`
+	Suspended int `json:"Held,omitzero"`
 	// Skip is the range of entries that an operator could exclude from replication to get the stream
 	// past a refusal. It is zero if that would not help.
 	Skip meta.Skip `json:",omitzero"`
@@ -50,7 +50,7 @@ func StatusOf(v *vnode.Vnode, pipe uint64) Status {
 	pin := v.RetentionPin(pipe)
 	progress := progressOf(pin)
 	s := Status{Current: pin.RetainAfter, Joined: progress.Fingerprint != "", Resync: progress.Resync}
-	s.showHolds(&progress)
+	s.showSuspended(&progress)
 	return s.refreshed(v)
 }
 
@@ -72,9 +72,9 @@ func (s Status) refreshed(v *vnode.Vnode) Status {
 func (s *Sender) publishStatus(now time.Duration) {
 	stream, retry := &s.stream, &s.stream.Retry
 	next := Status{Current: stream.ScannedIndex, Joined: true, Resync: stream.Resync}
-	next.showHolds(&stream.Progress)
-	if next.Held > 0 {
-		next.Skip = s.skipFor(next.Failure, stream.Held[next.Held-1].First)
+	next.showSuspended(&stream.Progress)
+	if next.Suspended > 0 {
+		next.Skip = s.skipFor(next.Failure, stream.Suspended[next.Suspended-1].First)
 	}
 
 	if stream.ResyncStart.Index == 0 { // the stream has not loaded its pin yet
@@ -93,7 +93,7 @@ func (s *Sender) publishStatus(now time.Duration) {
 	transient := retry.Cause == Stale || retry.Cause == UnknownTable
 	if retry.Tries > 2 || (retry.Tries > 0 && !transient) {
 		next.Failure, next.Failing, next.Refusals = retry.Failure, now-retry.Since, retry.Refusals
-		next.Held, next.Skip = 0, meta.Skip{}
+		next.Suspended, next.Skip = 0, meta.Skip{}
 	}
 
 	// Suggest entries to exclude only if the sink refused the last batch. In a resync, only a single

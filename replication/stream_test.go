@@ -209,7 +209,7 @@ func TestResyncBase(t *testing.T) {
 		want   id.Index
 	}{
 		"in sync":                     {func(*Stream) {}, 20},
-		"held table":                  {func(s *Stream) { s.Held = []Hold{{Table: "t"}} }, 0},
+		"suspended table":             {func(s *Stream) { s.Suspended = []Suspension{{Table: "t"}} }, 0},
 		"omitted cluster":             {func(s *Stream) { s.Omitted = []id.Cluster{3} }, 0},
 		"skip since the last resync":  {func(s *Stream) { s.lastHandshake.Skips = []meta.Skip{{First: 10, Last: 10}} }, 0},
 		"skip before the last resync": {func(s *Stream) { s.lastHandshake.Skips = []meta.Skip{{First: 5, Last: 9}} }, 20},

@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/support/testsite"
 )
 
-// TestConflictHoldsOnlyItsTable gives a field two types, and a key two roles, while the pipes are stopped.
-func TestConflictHoldsOnlyItsTable(t *testing.T) {
+// TestConflictSuspendsOnlyItsTable gives a field two types, and a key two roles, while the pipes are stopped.
+func TestConflictSuspendsOnlyItsTable(t *testing.T) {
 	t.Parallel()
 	a, b := twoSites(t)
 	a.Create(t, "d", "VGROUPS 2")

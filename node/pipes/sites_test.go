@@ -82,7 +82,7 @@ func TestIncomingDatabases(t *testing.T) {
 		{"refused at its first contact", meta.Database{}, []report{refused(0, false, other)}, 0, "refused, 0 bytes"},
 		{"a second source is refused", site, []report{refused(time.Minute, false, other), second(0, nil)}, 0, "refused, 10 bytes"},
 		{"a corrected password", site, []report{refused(time.Minute, false, login), request(2, 0, nil)}, 0, "connected, 10 bytes"},
-		{"a held table", site, []report{refused(time.Minute, true, conflict), accepted(0)}, 0, "refused, 0 bytes"},
+		{"a suspended table", site, []report{refused(time.Minute, true, conflict), accepted(0)}, 0, "refused, 0 bytes"},
 		{"a resolved conflict", site, []report{refused(time.Minute, true, conflict), resynced}, 0, "connected, 0 bytes"},
 		{"the other host has a newer report", site, []report{reported(0), reported(time.Minute, "HOST_DOWN")}, 0, "connected, 20 bytes, ok"},
 		{"a silent site keeps its report", site, []report{reported(day, "HOST_DOWN")}, 0, "silent, 10 bytes, critical"},

@@ -282,9 +282,9 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 	if p.Sink.Interval == 0 {
 		next += " or wait a minute"
 	}
-	if x.Held > 0 {
+	if x.Suspended > 0 {
 		next = fmt.Sprintf("tables held back: %d; all others are replicated. "+
-			"If a collector writes the column, rename it on the side that does not have the collector's type. The missing rows then follow automatically", x.Held)
+			"If a collector writes the column, rename it on the side that does not have the collector's type. The missing rows then follow automatically", x.Suspended)
 	}
 	if x.Skip.First != 0 {
 		skip := sql.SkipPipe{Name: p.Name, Vgroup: uint64(x.Group), Index: uint64(x.Skip.First)}

@@ -98,7 +98,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 // addFindings calls add for each alarm of the stream: delivery, discarded rows, clock skew and retention.
 func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, add func(code alarm.Code, description, action string)) {
 	switch {
-	case x.Held > 0:
+	case x.Suspended > 0:
 		add(alarm.PipeStopped, fmt.Sprintf("a table of database %s is not replicated: %s", database, x.Failure.Text), x.advice(p, database))
 	case x.Stopped():
 		add(alarm.PipeStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))

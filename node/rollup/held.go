@@ -23,7 +23,7 @@ import (
 //     computes one more without writing it. If the target differs there, later windows are due (checkNext).
 //   - The source may have lost the previous value, usually by expiry. The target stores the last value of
 //     each window beside the mean, and the pass continues from there (continueLostValues).
-//   - A table without rows must not expire while its value is held (Service.WithoutHeld).
+//   - A table without rows must not expire while its value is held (Service.Expirable).
 
 // A hold is a call of HELD_AVG in a projection. The comments name the columns for HELD_AVG(flow, 10d).
 type hold struct {
@@ -266,9 +266,9 @@ func (s sourceTable) checkNext(ctx context.Context, pr *projection, row, stored 
 	return nil
 }
 
-// WithoutHeld removes from tables those whose value a rollup may still hold: its target has summarized a row
-// of the table within the limit of HELD_AVG. The tables belong to v. It is safe for concurrent use.
-func (s *Service) WithoutHeld(ctx context.Context, v *vnode.Vnode, tables []*catalog.Table) ([]*catalog.Table, error) {
+// Expirable returns those of tables that no rollup still needs. A rollup needs a table if its target has summarized
+// a row of it within the limit of HELD_AVG. The tables belong to v. It is safe for concurrent use.
+func (s *Service) Expirable(ctx context.Context, v *vnode.Vnode, tables []*catalog.Table) ([]*catalog.Table, error) {
 	view := s.Host.View()
 	for _, r := range view.Rollups() {
 		if db, _ := view.Database(r.Source.Database); !slices.Contains(db.Groups, v.Group()) {
@@ -286,18 +286,18 @@ func (s *Service) WithoutHeld(ctx context.Context, v *vnode.Vnode, tables []*cat
 		}
 		for stable, children := range names {
 			one := d.forStable(stable.Name)
-			held, err := s.heldChildren(ctx, one, stable.Schema(), children)
+			needed, err := s.neededChildren(ctx, one, stable.Schema(), children)
 			if err != nil {
 				return nil, err
 			}
-			tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return t.Stable == stable && held[one.childName(t.Name)] })
+			tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return t.Stable == stable && needed[one.childName(t.Name)] })
 		}
 	}
 	return tables, nil
 }
 
-// heldChildren returns the names in the target of those tables that WithoutHeld removes.
-func (s *Service) heldChildren(ctx context.Context, d *definition, schema *catalog.Schema, tables []string) (map[string]bool, error) {
+// neededChildren returns the names in the target of those tables that Expirable omits.
+func (s *Service) neededChildren(ctx context.Context, d *definition, schema *catalog.Schema, tables []string) (map[string]bool, error) {
 	limit := d.longestHold(schema.All(), schema.Tags())
 	if limit == 0 {
 		return nil, nil
@@ -305,10 +305,10 @@ func (s *Service) heldChildren(ctx context.Context, d *definition, schema *catal
 	recent := block.Range{From: d.heldBefore(d.precision.Of(s.Now()), limit).From, To: math.MaxInt64}
 	q := d.outermost("last", rowTime, compare(ref(fit.RowCountColumn), sql.OpGt, 0), d.childNames(tables), recent)
 	q.From = &sql.Source{Table: d.Target}
-	held := map[string]bool{}
-	err := s.eachTime(ctx, d.session, q, func(child string, _ int64) { held[child] = true })
+	needed := map[string]bool{}
+	err := s.eachTime(ctx, d.session, q, func(child string, _ int64) { needed[child] = true })
 	if outcome.HasCodeOf(err, fault.ErrNoTable) {
 		return nil, nil
 	}
-	return held, err
+	return needed, err
 }
