@@ -115,7 +115,7 @@ var Grammar = []Topic{{
 		"The target is created if necessary, with the tags of the source. " +
 		"In the example, the summaries of p1 go to the table pumps_1h_p1, unless SUBTABLE gives another name. " +
 		"With db.* on both sides, each present and future super table gets a target of the same name. " +
-		"In AVG(*), HELD_AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) and LAST(*), " +
+		"In AVG(*), HELD_AVG(*, limit), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) and LAST(*), " +
 		"the star stands for each field that the function accepts. " +
 		"The stream runs with the rights of its OWNER, who needs READ on both tables and WRITE on the target's database. " +
 		"TIMEZONE applies to windows of days or longer, and defaults to that of the connection. " +

@@ -95,7 +95,7 @@ func (d *definition) separateStars() error {
 	d.Query.Items = nil
 	for _, item := range items {
 		i := slices.IndexFunc(starFunctions, func(name string) bool { return sql.Equal(item.Expr, call(name, &sql.Star{})) })
-		held := heldCall(item.Expr)
+		held := sql.HeldCall(item.Expr)
 		d.holds = d.holds || held != nil
 		switch {
 		case held != nil && item.Alias == "" && sql.Equal(held.Args[0], &sql.Star{}):
@@ -121,14 +121,6 @@ func (d *definition) separateStars() error {
 	return nil
 }
 
-// heldCall returns e if it is a call of HELD_AVG with arguments, and otherwise nil.
-func heldCall(e sql.Expr) *sql.Call {
-	if c, ok := e.(*sql.Call); ok && c.Name == expr.HeldAvg && len(c.Args) > 0 {
-		return c
-	}
-	return nil
-}
-
 // holdsFields reports whether the means of the fields of a source are HELD_AVG. HELD_AVG(*) stands for AVG(*)
 // in a summary, whose windows weigh the same, and for remote write, whose series end with their last sample.
 func (d *definition) holdsFields(columns, tags []sql.Column) bool {
@@ -143,7 +135,7 @@ func (d *definition) longestHold(columns, tags []sql.Column) (limit int64) {
 		limit = expr.HoldLimit(d.heldStar, d.precision)
 	}
 	for _, item := range d.Query.Items {
-		if c := heldCall(item.Expr); c != nil {
+		if c := sql.HeldCall(item.Expr); c != nil {
 			limit = max(limit, expr.HoldLimit(c, d.precision))
 		}
 	}
@@ -175,7 +167,7 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 	switch e := e.(type) {
 	case *sql.Star:
 		return sql.UnsupportedInStream("this use of *",
-			"write HELD_AVG(*), AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) or LAST(*) "+
+			"write HELD_AVG(*, 1h), AVG(*), MIN(*), MAX(*), SUM(*), SPREAD(*), STDDEV(*), FIRST(*) or LAST(*) "+
 				"as an item without AS, or name each column")
 	case *sql.Ref:
 		if slices.Contains([]string{"_qstart", "_qend", "_qduration"}, e.Name) {
@@ -189,7 +181,7 @@ func (d *definition) inspect(e sql.Expr, item int) error {
 			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "the result of a window must depend only on its rows")
 		case f.MultiRow:
 			return sql.UnsupportedInStream(strings.ToUpper(e.Name), "a window must have one row of results")
-		case f.Name == expr.HeldAvg:
+		case f.Name == sql.HeldAvg:
 			if e != d.Query.Items[item].Expr {
 				return sql.UnsupportedInStream("HELD_AVG within an expression",
 					"select it by itself, and compute the rest when you query the target")

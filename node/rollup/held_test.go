@@ -90,7 +90,7 @@ func TestHeldValueFollowsChanges(t *testing.T) {
 	p.write(0.5, "m v=8,on=true")
 	p.write(1.25, "m v=4,on=false")
 	p.write(15.5, "m v=0")
-	p.createStream("HELD_AVG(*), MAX(*)", "")
+	p.createStream("HELD_AVG(*, 30d), MAX(*)", "")
 	p.expect("v, on__avg, v__max, _n, _n_v", -1, 3, "8 1 8 1 1 5 0.25 4 1 1 4 0 NULL 0 0")
 	p.expect("v, _n_on", 14, 17, "4 0 2 0 0 0")
 	p.expect("COUNT(*), SUM(v)", 0, 20, "20 67")
@@ -123,7 +123,7 @@ func TestHeldValueOutlivesItsRow(t *testing.T) {
 			p.createStream("AVG(*), LAST(*)", "")
 			p.expect("v", 0, 19, "2 8")
 			lose(p)
-			p.createStream("HELD_AVG(*)", "")
+			p.createStream("HELD_AVG(*, 30d)", "")
 			p.expect("COUNT(v), SUM(v), SUM(_n_v)", 6, 20, "14 112 0")
 			p.write(10.25, "m v=4")
 			p.expect("v", 9, 12, "8 5 4")
@@ -140,10 +140,10 @@ func TestHeldValueOutlivesItsRowBesideNull(t *testing.T) {
 	p := startHeldPlant(t)
 	p.Exec("CREATE STABLE plant.m (ts TIMESTAMP, v INT) TAGS (n INT)",
 		fmt.Sprintf("INSERT INTO plant.t USING plant.m TAGS (1) VALUES (%d, 4) (%d, 2) (%d, NULL)", p.at(0), p.at(1), p.at(1.75)))
-	p.createStream("HELD_AVG(*)", "")
+	p.createStream("HELD_AVG(*, 30d)", "")
 	p.expect("v", 0, 3, "4 2 2")
 	p.Exec(fmt.Sprint("DELETE FROM plant.m WHERE ts < ", p.at(1.5)))
-	p.createStream("HELD_AVG(*)", "")
+	p.createStream("HELD_AVG(*, 30d)", "")
 	p.expect("v", 0, 3, "4 2 2")
 }
 
@@ -153,7 +153,7 @@ func TestHeldCondition(t *testing.T) {
 	p.write(0, `m mode="run",good=true`)
 	p.write(1.75, `m mode="fault",good=true`)
 	p.write(3, `m mode="run",good=false`)
-	p.createStream("HELD_AVG(mode = 'fault', 60h) AS fault", "WHERE good")
+	p.createStream("HELD_AVG(mode = 'fault', 60h) AS fault", "WHERE IF(good, mode, NULL) IS NOT NULL")
 	p.expect("fault, _n", 0, 20, "0 1 0.25 1 1 0 1 1 1 0")
 }
 
@@ -162,7 +162,7 @@ func TestHeldValueOfDroppedColumnStays(t *testing.T) {
 	p := startHeldPlant(t)
 	p.write(0, "m,id=1 v=3")
 	p.write(0, "m,id=2 w=1")
-	p.createStream("HELD_AVG(*)", "")
+	p.createStream("HELD_AVG(*, 30d)", "")
 	p.expect("COUNT(v)", 0, 20, "20")
 	p.Exec("ALTER STABLE plant.m DROP COLUMN v")
 	p.expect("COUNT(v)", 0, 20, "20")
@@ -178,7 +178,7 @@ func TestHeldValuesOfManyFields(t *testing.T) {
 	}
 	p.write(14, "m f0=5")
 	p.write(18, "m "+strings.Join(fields, ","))
-	p.createStream("HELD_AVG(*)", "")
+	p.createStream("HELD_AVG(*, 30d)", "")
 	p.expect("SUM(f0), SUM(f149)", 0, 20, "22 2")
 	p.write(16, "m f149=2")
 	p.expect("SUM(f0), SUM(f149)", 0, 20, "22 6")
@@ -188,7 +188,7 @@ func TestHeldValueNeedsNoWrite(t *testing.T) {
 	t.Parallel()
 	c := startWithSource(t)
 	c.Exec("INSERT INTO d.a VALUES (NOW, 7)", "DELETE FROM d.a WHERE ts < NOW - 1m",
-		"CREATE STREAM s INTO d.r AS SELECT _wstart, HELD_AVG(v) AS v FROM d.m PARTITION BY tbname INTERVAL(1s)")
+		"CREATE STREAM s INTO d.r AS SELECT _wstart, HELD_AVG(v, 1h) AS v FROM d.m PARTITION BY tbname INTERVAL(1s)")
 	awaitReady(c)
 	c.AwaitCells(fmt.Sprintf("SELECT FIRST(v) FROM d.r WHERE ts > %d", time.Now().UnixMilli()), "7")
 }
@@ -209,7 +209,7 @@ func TestRemoteWriteIsNotHeld(t *testing.T) {
 	p := startHeldPlant(t)
 	p.Exec("CREATE STABLE plant.metrics (ts TIMESTAMP, v DOUBLE) TAGS (labels JSON)",
 		fmt.Sprintf(`INSERT INTO plant.up USING plant.metrics TAGS ('{"job":"a"}') VALUES (%d, 1) (%d, 3)`, p.at(0), p.at(0.75)))
-	p.createStream("HELD_AVG(*)", "")
+	p.createStream("HELD_AVG(*, 30d)", "")
 	awaitReady(p.Cluster)
 	p.CheckCells("SELECT v FROM history.metrics", "2")
 }

@@ -98,7 +98,7 @@ func (p *projection) add(c column) int {
 // the last value of the argument.
 func (l *layout) addHolds(p *projection) {
 	for mean, c := range p.columns {
-		held := heldCall(c.expr)
+		held := sql.HeldCall(c.expr)
 		if held == nil {
 			continue
 		}

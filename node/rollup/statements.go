@@ -291,7 +291,7 @@ func (s *Service) listSummaries(
 	seconds := integer(int64(d.width(s.Now()) / time.Second))
 	for i, c := range columns {
 		f, isCall := c.expr.(*sql.Call)
-		isOfOneValue := isCall && (len(f.Args) == 1 || heldCall(f) != nil)
+		isOfOneValue := isCall && (len(f.Args) == 1 || sql.HeldCall(f) != nil)
 		if !isOfOneValue || len(c.reads) != 1 {
 			continue
 		}

@@ -135,7 +135,10 @@ func TestReportBeforeAndAfterExpiry(t *testing.T) {
 	end := time.Now().UTC().Truncate(day).Add(-day)
 	r := report{t, startWith(t, "CREATE DATABASE plant PRECISION 'ns' VGROUPS 1"), end.Add(-reportHours * time.Hour), end}
 	truth := r.write()
-	programs.Query(t, r.cluster.Client, regexp.MustCompile(`(?s)CREATE STREAM hourly.*?;`).FindString(docs.Read(t, "guides/data/rollups.md")))
+	guide := docs.Read(t, "guides/data/rollups.md")
+	stream := regexp.MustCompile(`(?s)CREATE STREAM hourly.*?;`).FindString(guide)
+	forChanges := regexp.MustCompile("send only changes.*`(HELD_AVG.*?)`").FindStringSubmatch(guide)[1]
+	programs.Query(t, r.cluster.Client, regexp.MustCompile(`HELD_AVG\(.*?\)`).ReplaceAllString(stream, forChanges))
 	awaitStreams(t, r.cluster)
 	p := open(t, r.cluster.Hosts[0].HTTP).logIn("root", "taosdata")
 	p.expect("main", "Is it serving?")

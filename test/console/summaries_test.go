@@ -38,7 +38,8 @@ func startWithSummaries(t *testing.T, start, cut time.Time) *programs.Cluster {
 			return err == nil && strings.Join(programs.Column(t, rows, "n"), "") == want, fmt.Sprint(rows, err)
 		})
 	}
-	programs.Query(t, c.Client, "CREATE STREAM hourly INTO history.* AS SELECT _wstart, HELD_AVG(*), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)")
+	programs.Query(t, c.Client, "CREATE STREAM hourly INTO history.* AS SELECT _wstart, HELD_AVG(*, 366d), MIN(*), MAX(*), LAST(*) "+
+		"FROM plant.* PARTITION BY tbname INTERVAL(1h)")
 	await("SELECT COUNT(*) AS n FROM history.pumps WHERE _n > 0", fmt.Sprint((365+50)*8))
 	await("SELECT COUNT(*) AS n FROM history.tanks WHERE _n > 0", "5")
 	await("SELECT COUNT(*) AS n FROM history.valves WHERE _n > 0", "3")

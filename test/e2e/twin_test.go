@@ -14,7 +14,7 @@ import (
 
 // createHourly is the stream of the rollups guide.
 const createHourly = "CREATE STREAM hourly INTO history.* AS " +
-	"SELECT _wstart, HELD_AVG(*), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)"
+	"SELECT _wstart, HELD_AVG(*, 1h), MIN(*), MAX(*), LAST(*) FROM plant.* PARTITION BY tbname INTERVAL(1h)"
 
 // startPlant starts a single host with the super table plant.pumps.
 func startPlant(t *testing.T) *testhost.Cluster {

@@ -131,7 +131,7 @@ func (r *heldRun) killHost() {
 
 func (r *heldRun) recreate() {
 	r.exec("DROP STREAM IF EXISTS held")
-	r.exec("CREATE STREAM held INTO h.* AS SELECT _wstart, HELD_AVG(*) FROM d.* PARTITION BY tbname INTERVAL(24h)")
+	r.exec("CREATE STREAM held INTO h.* AS SELECT _wstart, HELD_AVG(*, 366d) FROM d.* PARTITION BY tbname INTERVAL(24h)")
 }
 
 // means returns the mean of each table and day from firstDay on.

@@ -296,12 +296,13 @@ var sections = []struct {
 			aggregate:   bindLeastSquares,
 			Description: "The regression line, as a text. The values lie at start, start + step and so on.",
 			Example:     "SELECT LEASTSQUARES(litres, 0, 1) FROM well"},
-		{Name: HeldAvg, Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit").optional()},
+		{Name: sql.HeldAvg, Interpolates: true, params: params{signalClass.named("x"), durationClass.named("limit").optional()},
 			aggregate: bindHeldAvg,
 			Description: "The mean over time, if each value is held until the next one, until now, or for `limit` (366d). " +
 				"For a condition, that is the share of the time in which it was true. " +
 				"It starts from the last value before the time range, " +
 				"and INTERVAL also yields the windows without rows in which a value is held. " +
+				"WHERE may test the time, tags and IS NOT NULL, but no value. A stream requires `limit`. " +
 				"`*` stands for each number and boolean. A super table needs PARTITION BY tbname. TDengine lacks this function.",
 			Example: "SELECT _wstart, HELD_AVG(mark = 'low') FROM well WHERE ts < '2026-03-01T06:02:00Z' INTERVAL(30s)"},
 		{Name: "twa", Interpolates: true, params: params{numberX}, aggregate: bindTWA,

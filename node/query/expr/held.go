@@ -2,7 +2,6 @@ package expr
 
 import (
 	"math"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -17,19 +16,13 @@ import (
 // The accumulator covers the time from the first to the last value of a window. The executor then adds the
 // lead and the tail (exec/hold.go).
 
-// HeldAvg is the name of the function.
-const HeldAvg = "held_avg"
-
-// defaultHoldLimit ends the series of a retired sensor. A value that is sent once a year has no gap.
-const defaultHoldLimit = 366 * 24 * time.Hour
-
 // HoldLimit returns how long a call of HELD_AVG holds a value, in the unit of p. The result is not positive
 // if the call's second argument is invalid.
 func HoldLimit(c *sql.Call, p sql.Precision) int64 {
-	if len(c.Args) < 2 {
-		return int64(defaultHoldLimit / p.Unit())
+	d := sql.DefaultHoldLimit
+	if len(c.Args) > 1 {
+		d, _ = c.Args[1].(sql.Duration)
 	}
-	d, _ := c.Args[1].(sql.Duration)
 	ticks, _ := d.Ticks(p)
 	return ticks
 }

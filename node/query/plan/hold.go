@@ -49,7 +49,11 @@ func (p *planner) holding(q *query, keys []sql.Expr, bound []*expr.Aggregate) (*
 	case contains(q.src.isTime, where...):
 		return nil, sql.UnsupportedUse("HELD_AVG with a condition on time that is not one range",
 			"select it with INTERVAL, and choose the windows in an outer query")
-	case h.Span.From == math.MinInt64 || q.span.From >= q.span.To:
+	}
+	if err := sql.CheckHeldCondition(and(where), func(r *sql.Ref) bool { return !q.src.perTable(r) }); err != nil {
+		return nil, err
+	}
+	if h.Span.From == math.MinInt64 || q.span.From >= q.span.To {
 		return h, nil
 	}
 

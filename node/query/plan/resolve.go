@@ -143,7 +143,7 @@ func (r *resolver) addItem(item sql.Item) {
 	}
 
 	c, ok := item.Expr.(*sql.Call)
-	if ok && c.Name == expr.HeldAvg && len(c.Args) > 0 {
+	if ok && c.Name == sql.HeldAvg && len(c.Args) > 0 {
 		if star, isStar := c.Args[0].(*sql.Star); isStar {
 			r.addHeldAvgs(c, star)
 			return

@@ -116,6 +116,7 @@ var mirrored = map[sql.Op]sql.Op{
 
 // timeRange returns a range outside which e is never true. exact means that e is true within it.
 func timeRange(env *expr.Env, src *source, e sql.Expr) (span block.Range, exact bool, err error) {
+	e = sql.Unrestated(e)
 	if b, ok := e.(*sql.Between); ok && !b.Not && src.isTime(b.X) {
 		e = and([]sql.Expr{&sql.Binary{Op: sql.OpGe, X: b.X, Y: b.Low}, &sql.Binary{Op: sql.OpLe, X: b.X, Y: b.High}})
 	}

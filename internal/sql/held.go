@@ -1,0 +1,90 @@
+package sql
+
+// This file has the two rules for statements with HELD_AVG, which holds each value until the next one:
+//
+//   - A stream states the limit, after which a series has ended. A wrong guess would invent summaries.
+//   - WHERE tests no value. A row that it removes would not end the previous value, but prolong it.
+//
+// Release 0.4.0 had neither rule. MakeHeldExplicit restates its streams so that they keep both rules and their meaning.
+// Therefore no other code needs to know whether a statement was typed, stored or restored.
+
+// HeldAvg is the name of the function HELD_AVG.
+const HeldAvg = "held_avg"
+
+// DefaultHoldLimit is the limit of a HELD_AVG that states none. A value that is sent once a year has no gap.
+var DefaultHoldLimit = Duration{N: 366, Unit: 'd'}
+
+// HeldCall returns e if it is a call of HELD_AVG with arguments, and otherwise nil.
+func HeldCall(e Expr) *Call {
+	if c, ok := e.(*Call); ok && c.Name == HeldAvg && len(c.Args) > 0 {
+		return c
+	}
+	return nil
+}
+
+// CheckHeldCondition refuses a condition of WHERE that tests a column for which isValue is true, except within
+// IS NOT NULL. That test says that the other rows have no reading, so it is right to hold the previous one.
+func CheckHeldCondition(condition Expr, isValue func(*Ref) bool) (err error) {
+	Walk(condition, func(e Expr) bool {
+		if r, ok := e.(*Ref); ok && isValue(r) {
+			err = UnsupportedUse("HELD_AVG with a condition on the column "+r.Name+" in WHERE",
+				"the previous value would be held through the excluded time. "+
+					"For a mean while running, divide two means: HELD_AVG(IF(kw > 5, kw, 0)) / HELD_AVG(kw > 5). "+
+					"To skip bad readings, and hold the last good one, write WHERE IF(quality = 'good', kw, NULL) IS NOT NULL")
+		}
+		test, isTest := e.(*IsNull)
+		return !isTest || !test.Not
+	})
+	return err
+}
+
+// MakeHeldExplicit gives each HELD_AVG of a stored stream a limit, and restates the conditions of its WHERE
+// with IS NOT NULL. The results and the names of their columns do not change.
+func (s *CreateStream) MakeHeldExplicit() {
+	for i, item := range s.Query.Items {
+		c := HeldCall(item.Expr)
+		if c == nil {
+			continue
+		}
+		s.Query.Where = restated(s.Query.Where)
+		if len(c.Args) > 1 {
+			continue
+		}
+
+		c.Args = append(c.Args, DefaultHoldLimit)
+		if _, isStar := c.Args[0].(*Star); !isStar {
+			s.Query.Items[i].Alias = item.Name() // otherwise the name would follow the new text
+		}
+	}
+}
+
+// restated returns a condition that is true for the same rows as e, and that CheckHeldCondition accepts for every schema.
+func restated(e Expr) Expr {
+	if b, ok := e.(*Binary); ok && b.Op == OpAnd {
+		return &Binary{Op: OpAnd, X: restated(b.X), Y: restated(b.Y)}
+	}
+	if CheckHeldCondition(e, MayBeValue) == nil {
+		return e
+	}
+	return asNullTest(e)
+}
+
+// MayBeValue reports whether r can be a column other than the timestamp, in some table.
+func MayBeValue(r *Ref) bool { return r.Name != "tbname" && r.Name != "_rowts" && r.Name != "_c0" }
+
+// asNullTest returns IF(condition, 1, NULL) IS NOT NULL.
+func asNullTest(condition Expr) Expr {
+	one, null := &Literal{Value: Value{Type: TypeBigInt, Int: 1}}, &Literal{}
+	return &IsNull{X: &Call{Name: "if", Args: []Expr{condition, one, null}}, Not: true}
+}
+
+// Unrestated returns the original of a condition that MakeHeldExplicit has restated, and otherwise e. MakeHeldExplicit
+// does not know the name of the timestamp, so it also restates a time range such as ts > '2026-01-01'.
+func Unrestated(e Expr) Expr {
+	if test, ok := e.(*IsNull); ok {
+		if c, ok := test.X.(*Call); ok && len(c.Args) > 0 && Equal(e, asNullTest(c.Args[0])) {
+			return c.Args[0]
+		}
+	}
+	return e
+}
