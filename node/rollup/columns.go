@@ -38,7 +38,7 @@ type layout struct {
 	*definition
 	named  []column // one for each of Query.Items
 	fields []field
-	exists map[string]bool // the columns of the source, without the timestamp
+	types  map[string]sql.Type // of the columns of the source, without the timestamp
 
 	starCalls []string // definition.functions, and LAST if HELD_AVG(*) needs it
 	holdLimit int64    // the result of longestHold
@@ -46,9 +46,9 @@ type layout struct {
 
 // newLayout returns the layout for the columns and tags of a source. names has the name of each of d.Query.Items.
 func newLayout(d *definition, source, tags []sql.Column, names []string) (*layout, error) {
-	l := &layout{definition: d, exists: map[string]bool{}, starCalls: d.functions, holdLimit: d.longestHold(source, tags)}
+	l := &layout{definition: d, types: map[string]sql.Type{}, starCalls: d.functions, holdLimit: d.longestHold(source, tags)}
 	for _, c := range source[1:] {
-		l.exists[c.Name] = true
+		l.types[c.Name] = c.Type
 	}
 
 	for i, item := range d.Query.Items {
@@ -70,6 +70,9 @@ func newLayout(d *definition, source, tags []sql.Column, names []string) (*layou
 	l.addRawFields(source[1:], l.heldAverageOf)
 	return l, nil
 }
+
+// exists reports whether the source has a column of this name, other than its timestamp.
+func (l *layout) exists(name string) bool { return l.types[name] != sql.TypeNull }
 
 // A fieldKind decides which functions apply to a field, and what their results are called.
 type fieldKind int
@@ -165,7 +168,7 @@ func (l *layout) addSummarizedFields(source []sql.Column) error {
 
 		kind := otherField
 		// Only the mean of a boolean has the suffix __avg; see outputsOf.
-		if l.exists[fit.ResultColumn(name, "avg")] {
+		if l.exists(fit.ResultColumn(name, "avg")) {
 			kind = booleanField
 		} else if kindOf(c.Type) == numberField {
 			kind = numberField
@@ -173,7 +176,7 @@ func (l *layout) addSummarizedFields(source []sql.Column) error {
 
 		f := field{name: c.Name}
 		for _, o := range l.outputsOf(name, kind) {
-			if !l.exists[o.input] || o.function == "spread" || o.function == "stddev" {
+			if !l.exists(o.input) || o.function == "spread" || o.function == "stddev" {
 				return invalid("%s(*) of %s does not follow from the summaries in %s: read the raw rows, name the columns in place of *, "+
 					"or use the same functions in both streams, except SPREAD and STDDEV", strings.ToUpper(o.function), name, l.source)
 			}
@@ -210,7 +213,7 @@ func summarizedField(column string) string {
 func (l *layout) columnsIn(exprs ...sql.Expr) (names []string) {
 	for _, e := range exprs {
 		sql.Walk(e, func(e sql.Expr) bool {
-			if r, ok := e.(*sql.Ref); ok && l.exists[r.Name] && !slices.Contains(names, r.Name) {
+			if r, ok := e.(*sql.Ref); ok && l.exists(r.Name) && !slices.Contains(names, r.Name) {
 				names = append(names, r.Name)
 			}
 			return true

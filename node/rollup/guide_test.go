@@ -151,3 +151,23 @@ func TestAdviceForConditionOnValue(t *testing.T) {
 	const create = "CREATE STREAM x INTO other.* AS SELECT _wstart, HELD_AVG(*, 1h) FROM empty.* WHERE kw > 5 PARTITION BY tbname INTERVAL(1h)"
 	adviceOf(t, p.Client, create, "condition on the column kw")
 }
+
+// An oven is set to 220 in the evening, and to 20 on the next day at 18:00.
+func TestPeakIsNotBelowMean(t *testing.T) {
+	t.Parallel()
+	p := startHeldPlant(t)
+	p.write(0.875, "oven setpoint=220")
+	p.write(1.75, "oven setpoint=20")
+	p.createGuideStream(t, "send only changes")
+
+	peak := "setpoint" + quoted(t, guide, "read `flow(\\w+)` for peaks")
+	day := fmt.Sprintf(" FROM history.oven WHERE _rowts >= %d AND _rowts < %d", p.at(1), p.at(2))
+	p.CheckCells("SELECT AVG(setpoint), MAX("+peak+")"+day, "170 220")
+
+	// Release 0.4.0 stored no maximum for an hour without values.
+	p.Exec("DROP STREAM hourly")
+	child := p.Query("SELECT TAGS tbname FROM history.oven").Text(0, 0)
+	p.Exec(fmt.Sprintf("INSERT INTO history.`%s` (_ts, setpoint, setpoint__max) VALUES (%d, 230, NULL)", child, p.at(1)))
+	older := quoted(t, "../CHANGELOG.md", "`(MAX.GREATEST.*?)`")
+	p.CheckCells("SELECT "+strings.ReplaceAll(older, "flow", "setpoint")+day, "230")
+}

@@ -32,6 +32,8 @@ type hold struct {
 	counts []measure // those that protect the mean: _n_flow
 	value  sql.Expr  // the first argument
 	limit  int64     // the second argument, in the database's precision
+
+	extremes []extreme // flow__min and flow__max, if the stream has them
 }
 
 // measuresOf returns the counts that protect the stored results of h. As in judge, they include that of all rows.
@@ -127,6 +129,7 @@ func (c *comparison) continueHold(ctx context.Context, h hold, tables []string, 
 			if row := c.results[name][w.From]; hasValue(row, h.mean) {
 				if first, ok := firstTimes[name]; ok {
 					row[h.mean].Float = meanWithLead(row[h.mean].Float, held, first, w.From, min(w.To, c.precision.Of(c.service.Now())))
+					h.encloseMean(row, held.Value) // encloseMeans would not find the lost value among the results
 				}
 				break
 			}

@@ -91,7 +91,7 @@ func TestHeldValueFollowsChanges(t *testing.T) {
 	p.write(1.25, "m v=4,on=false")
 	p.write(15.5, "m v=0")
 	p.createStream("HELD_AVG(*, 30d), MAX(*)", "")
-	p.expect("v, on__avg, v__max, _n, _n_v", -1, 3, "8 1 8 1 1 5 0.25 4 1 1 4 0 NULL 0 0")
+	p.expect("v, on__avg, v__max, _n, _n_v", -1, 3, "8 1 8 1 1 5 0.25 8 1 1 4 0 4 0 0")
 	p.expect("v, _n_on", 14, 17, "4 0 2 0 0 0")
 	p.expect("COUNT(*), SUM(v)", 0, 20, "20 67")
 
@@ -212,4 +212,33 @@ func TestRemoteWriteIsNotHeld(t *testing.T) {
 	p.createStream("HELD_AVG(*, 30d)", "")
 	awaitReady(p.Cluster)
 	p.CheckCells("SELECT v FROM history.metrics", "2")
+}
+
+func TestExtremesEncloseHeldMean(t *testing.T) {
+	t.Parallel()
+	p := startHeldPlant(t)
+	p.Exec("CREATE STABLE plant.m (ts TIMESTAMP, i TINYINT, f FLOAT, u BIGINT UNSIGNED) TAGS (n INT)",
+		"CREATE TABLE plant.a USING plant.m TAGS (1)")
+	insert := func(day float64, v int) {
+		p.Exec(fmt.Sprintf("INSERT INTO plant.a VALUES (%d, %d, %[2]d, %[2]d)", p.at(day), v))
+	}
+	expect := func(from, to float64, want string) {
+		t.Helper()
+		for _, field := range []string{"i", "f", "u"} {
+			p.expect(fmt.Sprintf("%s__min, %[1]s, %[1]s__max", field), from, to, want)
+		}
+	}
+	insert(0, 100)
+	insert(2.75, 20)
+	insert(3.5, 40)
+	insert(4, 10) // the previous value ends with its window
+	p.createStream("HELD_AVG(*, 30d), MIN(*), MAX(*)", "")
+	expect(1, 5, "100 100 100 20 80 100 20 30 40 10 10 10")
+
+	insert(0.5, 60)
+	expect(1, 3, "60 60 60 20 50 60")
+
+	p.expire(1.5)
+	insert(2.875, 4)
+	expect(2, 3, "4 48 60")
 }

@@ -108,7 +108,13 @@ func (l *layout) addHolds(p *projection) {
 		if last < 0 {
 			last = p.add(column{fit.ResultColumn(c.name, "last"), lastValue, c.reads})
 		}
-		p.holds = append(p.holds, hold{mean: mean, last: last, value: held.Args[0], limit: expr.HoldLimit(held, l.precision)})
+		p.holds = append(p.holds, hold{
+			mean:     mean,
+			last:     last,
+			value:    held.Args[0],
+			limit:    expr.HoldLimit(held, l.precision),
+			extremes: l.extremesOf(p, held.Args[0]),
+		})
 	}
 }
 

@@ -45,7 +45,7 @@ func startWithSummaries(t *testing.T, start, cut time.Time) *programs.Cluster {
 	await("SELECT COUNT(*) AS n FROM history.valves WHERE _n > 0", "3")
 	awaitStreams(t, c)
 	programs.Query(t, c.Client, "CREATE STREAM daily INTO archive.peaks AS SELECT _wstart, MAX(level__max) AS peak FROM history.tanks PARTITION BY tbname INTERVAL(24h)")
-	await("SELECT COUNT(peak) AS n FROM archive.peaks", "1")
+	await("SELECT COUNT(peak) AS n FROM archive.peaks WHERE peak = 50", "1")
 	awaitStreams(t, c)
 	for _, table := range []string{"pumps", "tanks", "valves"} {
 		programs.Query(t, c.Client, fmt.Sprintf("DELETE FROM plant.%s WHERE _ts < %d", table, cut.UnixMilli()))
@@ -107,7 +107,10 @@ func TestTrendsOfSummaries(t *testing.T) {
 	p.followRange(start, 365*day, "table", "tanks", "field", "level")
 	programs.Query(t, c.Client, "DELETE FROM history.tanks WHERE _ts < NOW - 30d")
 	p.press("10y")
-	p.expect(".panel", "MAX of each 24 h, from archive.peaks", "50 (held")
+	p.expect(".panel", "MAX of each 24 h, from archive.peaks")
+	if got := p.csv("level"); !strings.Contains(got, ",50,") {
+		t.Errorf("the daily peaks lack that of the tank's first day:\n%s", got)
+	}
 
 	expectNoBookkeeping := func(selector string) {
 		t.Helper()

@@ -39,6 +39,9 @@ var NotHeld = Held{Until: math.MinInt64}
 // HeldFrom returns a number or a boolean of the time ts, which is held for at most limit.
 func HeldFrom(v sql.Value, ts, limit int64) Held { return Held{asFloat(v), lapse(ts, limit)} }
 
+// HeldValue returns a number or a boolean as HELD_AVG reads it.
+func HeldValue(v sql.Value) float64 { return asFloat(v) }
+
 func lapse(ts, limit int64) int64 { return min(ts, math.MaxInt64-limit) + limit }
 
 // Holder is implemented by the accumulator of HELD_AVG.
