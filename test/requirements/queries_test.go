@@ -18,8 +18,8 @@ func TestQueryGuide(t *testing.T) {
 	programs.Query(t, c.Client, "CREATE DATABASE sample")
 	section := docs.Read(t, "guides/data/queries.md#values-that-are-sent-on-change")
 	blocks := regexp.MustCompile("(?s)```\\w*\n(.*?)```").FindAllStringSubmatch(section, -1)
-	if len(blocks) < 4 {
-		t.Fatalf("found %d code blocks, want the sample data and three queries", len(blocks))
+	if len(blocks) < 8 {
+		t.Fatalf("found %d code blocks, want the sample data and seven queries", len(blocks))
 	}
 	row := regexp.MustCompile("│.*│")
 	for _, block := range blocks {
@@ -31,4 +31,16 @@ func TestQueryGuide(t *testing.T) {
 			t.Errorf("the guide shows\n%s\nbut the output is\n%s", block[1], out)
 		}
 	}
+}
+
+// The guide's shifts follow the local time. The night of the autumn's clock change has nine hours.
+func TestShiftsAcrossClockChange(t *testing.T) {
+	t.Parallel()
+	c := testhost.Start(t, "timezone Europe/Berlin")
+	c.Exec("CREATE DATABASE sample", "CREATE STABLE sample.machines (_ts TIMESTAMP, running BOOL) TAGS (pump NCHAR(8))",
+		"INSERT INTO sample.m3 USING sample.machines TAGS ('3') VALUES ('2026-10-20 00:00:00', true) ('2026-10-25 07:00:00', false)")
+
+	shifts := regexp.MustCompile(`(?s)SELECT FIRST\(start\).*?STATE_WINDOW\(shift\)`).FindString(docs.Read(t, "guides/data/queries.md"))
+	shifts = strings.NewReplacer("machines", "sample.machines", "03-01", "10-24", "03-02", "10-26").Replace(shifts)
+	c.CheckCells("SELECT hours FROM ("+shifts+")", "8 8 9 1 0 0")
 }
