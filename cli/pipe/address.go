@@ -94,7 +94,7 @@ func (c *cluster) resolve(ctx context.Context) error {
 			c.Config.EndPoints = append(c.Config.EndPoints, endPoint)
 			c.hostArgs[endPoint] = c.Hosts[i]
 		} else {
-			c.skippedHosts = append(c.skippedHosts, a.String())
+			c.skip(a.String(), err)
 		}
 	}
 	if len(c.Config.EndPoints) == 0 {
@@ -176,9 +176,17 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 		if s, err := c.client.Status(ctx, a.String()); err == nil && s.Cluster == known.Cluster {
 			c.pipeURLs = append(c.pipeURLs, c.url(a.String()))
 		} else {
-			c.skippedHosts = union(c.skippedHosts, []string{m.EndPoint})
+			c.skip(m.EndPoint, err)
 		}
 	}
+}
+
+// skip records that a host is left out of c.pipeURLs. cause is nil if it belongs to another cluster.
+func (c *cluster) skip(host string, cause error) {
+	if c.skippedHosts == nil {
+		c.skippedHosts = map[string]error{}
+	}
+	c.skippedHosts[host] = cause
 }
 
 // maxSinkHosts is the number of sink hosts at which discoverHosts stops adding more. A cluster that

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/certs"
 )
 
 // This file connects tnode pipe to a cluster: the source of a pipe, or its sink, which receives
@@ -45,6 +46,8 @@ func (a Access) forPipe(p pipe) (_ Access, err error) {
 // ErrUnreachable is wrapped by the errors for a cluster that does not respond.
 var ErrUnreachable = errors.New("is unreachable")
 
+const outdatedCAAdvice = "its name is newer than your CA file: copy ca.crt from a host of that cluster again"
+
 // cluster is a connection to one cluster. The Tool that opened it owns it, and closes it in Close.
 // It is not safe for concurrent use.
 //
@@ -60,8 +63,8 @@ type cluster struct {
 	id     string // the cluster ID; empty if the account may not read it
 	client *client.Client
 
-	pipeURLs     []string // the addresses to store in a pipe to this cluster
-	skippedHosts []string // hosts left out of pipeURLs because no working HTTP port was found
+	pipeURLs     []string         // the addresses to store in a pipe to this cluster
+	skippedHosts map[string]error // why hosts were left out of pipeURLs
 
 	hostArgs      map[string]string // maps each of Config.EndPoints back to its element of Hosts
 	discoveryDone bool              // discoverHosts has run
@@ -147,6 +150,8 @@ func (c *cluster) wrapError(err error) error {
 		return fmt.Errorf("%s rejected the request: %w", subject, err)
 	case errors.As(err, new(x509.HostnameError)):
 		return fmt.Errorf("%s %w: %w: use a name that the certificate covers", subject, ErrUnreachable, err)
+	case certs.IsOutdated(err):
+		return fmt.Errorf("%s %w: %w: %s", subject, ErrUnreachable, err, outdatedCAAdvice)
 	case errors.Is(err, client.ErrTLS):
 		return fmt.Errorf("%s %w: %w: use %sca FILE for TLS with the trusted certificates in FILE, or http:// for no encryption", subject, ErrUnreachable, err, flag)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/certs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -231,8 +232,12 @@ func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]pipeChange,
 // discoverAndLog adds the cluster's other hosts to c.pipeURLs, and logs those that did not respond.
 func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) {
 	c.discoverHosts(ctx)
-	for _, host := range c.skippedHosts {
-		fmt.Fprintf(t.Log, "%s is unreachable and was skipped: run this command again when it is reachable.\n", host)
+	for _, host := range slices.Sorted(maps.Keys(c.skippedHosts)) {
+		if certs.IsOutdated(c.skippedHosts[host]) {
+			fmt.Fprintf(t.Log, "%s was skipped, because %s, and repeat this command with it.\n", host, outdatedCAAdvice)
+		} else {
+			fmt.Fprintf(t.Log, "%s is unreachable and was skipped: run this command again when it is reachable.\n", host)
+		}
 	}
 }
 
