@@ -68,6 +68,7 @@ type draft struct {
 
 	inheritedNames  certs.Names // those that the inviting or the lost cluster has had
 	addedNames      certs.Names // those that useCA has added to the CA
+	withheldNames   certs.Names // those of addedNames that clients cannot use
 	keepsOutgoingCA bool        // see outgoingCA
 }
 

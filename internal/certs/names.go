@@ -85,6 +85,19 @@ func (ca *CA) With(names Names) (*CA, error) {
 	return &wider, nil
 }
 
+// Withholds reports whether clients cannot use name, one of the cluster's names, although it is added to the CA.
+//
+// That is so for a new private address if the first certificate has a public one. A router may forward the clients
+// of the public address to the new one, and they would reject a certificate that has it.
+func (ca *CA) Withholds(name string, all Names) bool {
+	isOriginal := func(name string) bool { return len(ca.Lacks(Names{name})) == 0 }
+	isOriginalAndPublic := func(name string) bool {
+		ip := net.ParseIP(name)
+		return ip.IsGlobalUnicast() && !ip.IsPrivate() && isOriginal(name)
+	}
+	return net.ParseIP(name).IsPrivate() && !isOriginal(name) && slices.ContainsFunc(all, isOriginalAndPublic)
+}
+
 // Others returns the certificates in a PEM file that do not have the key of ca, and whether the file begins with one.
 func (ca *CA) Others(file []byte) (others []byte, first bool) {
 	for block, rest := pem.Decode(file); block != nil; block, rest = pem.Decode(rest) {
@@ -129,6 +142,10 @@ func (ca *CA) IssueSet(names Names, now time.Time) (*Set, error) {
 	}
 
 	for _, name := range names {
+		if ca.Withholds(name, names) {
+			continue
+		}
+
 		certified := Names{name}
 		if net.ParseIP(name) != nil { // NAT or a tunnel may have forwarded the client from another one
 			certified = original.With(name)

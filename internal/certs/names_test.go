@@ -30,7 +30,7 @@ func (r reached) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(r.ad
 
 func TestEachClientKeepsItsVersion(t *testing.T) {
 	now := inYear(2027)
-	names := Names{}.With("a.example.com", "203.0.113.5")
+	names := Names{}.With("a.example.com", "172.16.0.5")
 	first := newCA(t, names, now)
 	second := with(t, first, "c.example.com", "10.0.0.50")
 	names = names.With("c.example.com", "10.0.0.50", "X.example.com", "10.0.0.51", "2001:DB8:0::1")
@@ -50,8 +50,8 @@ func TestEachClientKeepsItsVersion(t *testing.T) {
 		{"the first name, without asking for it", first, "a.example.com", "", "10.0.0.1", true},
 		{"the host itself", first, "localhost", "localhost", "127.0.0.1", true},
 		{"a tunnel", first, "127.0.0.1", "", "10.0.0.1", true},
-		{"NAT", first, "203.0.113.5", "", "10.0.0.1", true},
-		{"NAT to a later address", second, "203.0.113.5", "", "10.0.0.50", true},
+		{"NAT", first, "172.16.0.5", "", "10.0.0.1", true},
+		{"NAT to a later address", second, "172.16.0.5", "", "10.0.0.50", true},
 		{"a later name", second, "c.example.com", "C.example.com", "10.0.0.1", true},
 		{"a later address", second, "10.0.0.50", "", "10.0.0.50", true},
 		{"the newest name", newest, "x.example.com", "x.example.com", "10.0.0.1", true},
@@ -67,6 +67,22 @@ func TestEachClientKeepsItsVersion(t *testing.T) {
 		if want := c.trusts == second && !c.works; IsOutdated(err) != want {
 			t.Errorf("%s: %v, want an outdated file: %t", c.what, err, want)
 		}
+	}
+}
+
+// Ships dial the public address of a hub, whose router is later pointed at a new service address.
+func TestNewAddressBehindPublicOne(t *testing.T) {
+	now := inYear(2027)
+	names := Names{}.With("a.example.com", "203.0.113.5")
+	first := newCA(t, names, now)
+	set, err := first.IssueSet(names.With("10.0.0.50"), now)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	served, _ := set.For(&tls.ClientHelloInfo{Conn: reached{address: "10.0.0.50"}})
+	if err := verify(first, served.Leaf, "203.0.113.5", now); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -75,6 +75,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 		// Before a joining host has a view, its file has names that it does not know yet.
 		outdated := !slices.Equal(names, current) || k.fileError.Load() != nil
 		if outdated && v.Level != level.None {
+			if !slices.Equal(names, current) {
+				k.Log.Info("serving certificates", "names", names.String())
+			}
 			current = names
 			k.Serve(names)
 			if err := k.updateFile(names); err != nil {
