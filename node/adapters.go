@@ -70,8 +70,10 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 		if !ok || !account.MaySee(g.Database, "", "") || view.InTrash(s.Group) && !account.Super {
 			continue
 		}
+
 		row := api.Vnode{
-			Group: uint32(s.Group), Role: s.Role.String(), Arbitrator: s.Arbitrator.String(), Term: uint64(s.Term), Commit: uint64(s.Commit),
+			Group: uint32(s.Group), Role: s.Role.String(), Arbitrator: s.Arbitrator.String(),
+			Term: uint64(s.Term), Commit: uint64(s.Commit),
 			Applied: uint64(v.Applied()), Database: g.Database,
 		}
 		readable := account.MayRead(g.Database, "", "")
@@ -84,6 +86,7 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 		if s.Faulty != nil {
 			row.Fault = s.Faulty.Error()
 		}
+
 		if digest && readable {
 			d, err := v.Digest(ctx)
 			if err != nil {
@@ -121,7 +124,8 @@ func (src statusSource) Cluster(user string) client.Status {
 	s.Failovers = status.FailoverRows(failovers[:min(len(failovers), maxFailoversShown)])
 	targets, _ := src.alerts.Targets() // ALERT_FAILS reports the error
 	s.Checklist = status.Setup{
-		View: src.host.View(), Config: src.settings(), Targets: targets, Arbitrator: src.alerts.ArbitratorState(), Alarms: src.alarms.Alarms(),
+		View: src.host.View(), Config: src.settings(), Targets: targets,
+		Arbitrator: src.alerts.ArbitratorState(), Alarms: src.alarms.Alarms(),
 	}.Checklist()
 	return status.Restrict(s, src.host.View(), user)
 }

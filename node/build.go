@@ -113,7 +113,14 @@ func (n *Node) build() {
 
 	// Background checks of the replicas.
 	n.lagTracker = &alerts.LagTracker{Groups: n.groups.Statuses}
-	n.history = history.New(history.Config{DataDir: c.DataDir, Gauges: n.historyGauges(), Hosts: n.dataHosts, Call: n.net.Call, Now: n.clock.Now, Log: log})
+	n.history = history.New(history.Config{
+		DataDir: c.DataDir,
+		Gauges:  n.historyGauges(),
+		Hosts:   n.dataHosts,
+		Call:    n.net.Call,
+		Now:     n.clock.Now,
+		Log:     log,
+	})
 	n.alarms.OnChange = n.history.SetAlarms
 	n.net.Handle(history.Method.Serve(n.history.Serve))
 }
@@ -137,6 +144,7 @@ func (n *Node) buildHost() (err error) {
 	if err != nil {
 		return err
 	}
+
 	n.host, err = host.New(host.Config{
 		DataDir:        c.DataDir,
 		EndPoint:       c.EndPoint(),
@@ -164,6 +172,7 @@ func (n *Node) buildHost() (err error) {
 		Labels:         labels,
 		Balance:        plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
+
 	n.net.Handle(hints.MethodInfo, n.gossip.Serve)
 	n.net.Handle(recovery.Method, n.serveRecover)
 	n.net.HandleAll(invite.Method, n.inviter().Serve)
@@ -237,7 +246,13 @@ func (n *Node) buildServices() error {
 		WAL: n.wal, View: n.host.View, Vnodes: cluster.Vnodes, RetainAtMost: n.groups.RetainAtMost,
 		DiskBytes: func() uint64 { return n.disk.Usage().DiskBytes },
 	}
-	n.clusterSettings = &settings.Service{Host: n.host, Resolver: n.resolver, Log: n.log, MaxWait: c.MaxRetryWaitTime, Propagate: n.streams.PropagateChanges}
+	n.clusterSettings = &settings.Service{
+		Host:      n.host,
+		Resolver:  n.resolver,
+		Log:       n.log,
+		MaxWait:   c.MaxRetryWaitTime,
+		Propagate: n.streams.PropagateChanges,
+	}
 	n.buildStatementServices(cluster, query.Config{
 		LocalAdmission: !c.RemoteAdmission,
 
@@ -284,7 +299,12 @@ func (n *Node) newPurger() *disk.Purger {
 	}
 	trash := &disk.Trash{Space: n.space, Host: vnodeHost{n.host}, Groups: n.groups, Recovered: recovered, Started: n.startTime}
 	return &disk.Purger{
-		Now: n.clockGuard.Now, Trash: trash.List, Shortage: n.space.TrashShortage, Purge: n.services.Undo.Purge, Log: n.log, DropGrace: n.config.DropGrace,
+		Now:       n.clockGuard.Now,
+		Trash:     trash.List,
+		Shortage:  n.space.TrashShortage,
+		Purge:     n.services.Undo.Purge,
+		Log:       n.log,
+		DropGrace: n.config.DropGrace,
 	}
 }
 
@@ -308,6 +328,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	if n.server, err = api.New(httpConfig, n.log); err != nil {
 		return err
 	}
+
 	auth := api.NewAuthenticator(users{n.host}, func() []byte {
 		secret, _ := n.host.Secrets()
 		return secret[:]
@@ -318,17 +339,20 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		View: n.host.View, Observe: statements.observeBatch, CatalogBytes: n.disk.Stores().RecordMemory,
 		MemoryBytes: memoryBytes, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
 	}, n.log)
+
 	pipeMetrics := pipeMetrics{n.streams, n.host.View}
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{
 		n.collectHost, n.collectAlarms, statements.collect,
 		n.collectDisk, n.collectDiskUsage, n.collectQuota, n.collectRisk, n.collectScrub, n.collectSelfTests,
 		n.collectBackups, pipeMetrics.collect, pipeMetrics.collectTotals, auth.Collect,
 	})
+
 	rest.New(rest.Config{StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	collectors := api.NewSenders(n.server, auth, n.host, n.senders)
 	influx.Register(n.server, collectors, points, n.services.Engine)
 	remotewrite.Register(n.server, collectors, points)
-	api.RegisterStatus(n.server, auth, n.services.Access, metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
+	api.RegisterStatus(n.server, auth, n.services.Access, metrics, vnodes{n}, statusSource{n},
+		func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.services.Access, statusSource{n})
 	api.RegisterHistory(n.server, auth, n.services.Access, n.queryHistory)
 	api.RegisterAlertTest(n.server, auth, n.alerts.TestAll)
@@ -341,6 +365,7 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 	api.RegisterBackups(n.server, auth, n.services.Backups, rebuilder, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.services.Engine) // after remote write, whose path has the same prefix
+
 	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {
 		stored, err := influx.WriteLines(ctx, points, s, lines, precision)
 		if err != nil && !schemaless.IsRejection(err) {
@@ -348,8 +373,14 @@ func (n *Node) buildHTTPServer(memoryBytes int64) (err error) {
 		}
 		return stored, err
 	}
-	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.services.Engine.TableSchema, DatabaseName: n.services.Engine.DatabaseName, WriteLines: writeLines})
+	ws.Register(n.server, auth, ws.Backend{
+		Run:          statements.Run,
+		Schema:       n.services.Engine.TableSchema,
+		DatabaseName: n.services.Engine.DatabaseName,
+		WriteLines:   writeLines,
+	})
 	api.RegisterChecksums(n.server, auth, n.services.Backups)
+
 	n.server.SetSocketOnly(func() error { return cmp.Or(rebuilder.InProgress(), n.host.CheckNotSucceeded()) })
 	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })

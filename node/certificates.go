@@ -21,7 +21,8 @@ func OpenCertificates(c conf.Config, secrets keyfile.Secrets, log *slog.Logger) 
 
 	// Only an administrator may add a name to the CA, and the machine's name may come from DHCP.
 	if !conf.IsSet(c.FileText, "fqdn") && len(secrets.CA.Lacks(certs.Names{c.FQDN})) > 0 {
-		return nil, fmt.Errorf("the CA does not cover %s, the name of this machine: if it is right, run tnode init --set fqdn=%[1]s", c.FQDN)
+		return nil, fmt.Errorf("the CA does not cover %s, the name of this machine: if it is right, run tnode init --set fqdn=%[1]s",
+			c.FQDN)
 	}
 	v, _ := record.LoadView(c.DataDir) // empty after an error, which package host logs
 	return api.IssueCertificates(secrets.CA, names.Served(v, c), c.TLSClientCA, log)

@@ -52,8 +52,10 @@ func (n *Node) scrubProgress() plan.Scrub {
 
 func (n *Node) collectScrub(t *api.Scrape) {
 	p := n.scrubProgress()
-	t.Gauge("tnode_scrub_bytes", "Approximate total bytes that the running scrub has to read; 0 if none is running.").Sample(float64(p.Bytes))
+	t.Gauge("tnode_scrub_bytes", "Approximate total bytes that the running scrub has to read; 0 if none is running.").
+		Sample(float64(p.Bytes))
 	t.Gauge("tnode_scrub_done_bytes", "Bytes that the running scrub has read.").Sample(float64(p.Done))
-	t.Gauge("tnode_scrub_end_time_seconds", "End time of the last complete scrub; 0 if none has completed.").Sample(float64(max(0, p.Ended.Unix())))
+	t.Gauge("tnode_scrub_end_time_seconds", "End time of the last complete scrub; 0 if none has completed.").
+		Sample(float64(max(0, p.Ended.Unix())))
 	t.Counter("tnode_repaired_files_total", "Damaged files that were rewritten.").Sample(float64(p.Repaired))
 }

@@ -20,22 +20,30 @@ import (
 // collectHost writes the metrics of this host.
 func (n *Node) collectHost(t *api.Scrape) {
 	t.Gauge("tnode_http_connections", "Open client connections.").Sample(float64(n.server.Connections()))
-	t.Gauge("tnode_stale_directory", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.").Sample(oneIf(n.isStale()))
+	t.Gauge("tnode_stale_directory", "1 if the data directory is stale: this host does not serve or vote, and needs operator action.").
+		Sample(oneIf(n.isStale()))
 	gaps := n.groups.HeartbeatStats()
-	t.Histogram("tnode_heartbeat_gap_seconds", "Time between two heartbeats, or responses to them, from another data host.", gaps.Count, gaps.Sum.Seconds(), gaps.Buckets())
-	t.Gauge("tnode_failover_timeout_seconds", "Silence after which this host replaces a master: half of electionTimeout, lengthened by recent gaps.").Sample(gaps.FailoverTimeout.Seconds())
+	t.Histogram("tnode_heartbeat_gap_seconds", "Time between two heartbeats, or responses to them, from another data host.",
+		gaps.Count, gaps.Sum.Seconds(), gaps.Buckets())
+	t.Gauge("tnode_failover_timeout_seconds",
+		"Silence after which this host replaces a master: half of electionTimeout, lengthened by recent gaps.").
+		Sample(gaps.FailoverTimeout.Seconds())
 	statuses := n.groups.Statuses()
 	per := func(metric *api.Scrape, of func(i int) float64) {
 		for i := range statuses {
 			metric.Sample(of(i), "group", groupLabel(statuses[i].Group))
 		}
 	}
-	per(t.Gauge("tnode_group_role", "Role of this host's replica: 0 offline, 1 unsynced, 2 slave, 3 master."), func(i int) float64 { return float64(statuses[i].Role) })
+	per(t.Gauge("tnode_group_role", "Role of this host's replica: 0 offline, 1 unsynced, 2 slave, 3 master."),
+		func(i int) float64 { return float64(statuses[i].Role) })
 	per(t.Gauge("tnode_group_term", "Raft term of the group."), func(i int) float64 { return float64(statuses[i].Term) })
-	per(t.Gauge("tnode_group_commit_index", "Last log entry known to be committed."), func(i int) float64 { return float64(statuses[i].Commit) })
-	per(t.Gauge("tnode_group_applied_index", "Last log entry applied to the replica."), func(i int) float64 { return float64(statuses[i].Applied) })
+	per(t.Gauge("tnode_group_commit_index", "Last log entry known to be committed."),
+		func(i int) float64 { return float64(statuses[i].Commit) })
+	per(t.Gauge("tnode_group_applied_index", "Last log entry applied to the replica."),
+		func(i int) float64 { return float64(statuses[i].Applied) })
 	per(t.Gauge("tnode_group_last_index", "Last log entry of this host's log."), func(i int) float64 { return float64(statuses[i].Last) })
-	per(t.Gauge("tnode_group_faulty", "1 if the replica is stopped and needs operator action."), func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
+	per(t.Gauge("tnode_group_faulty", "1 if the replica is stopped and needs operator action."),
+		func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
 }
 
 // collectAlarms writes the alarms as metrics.
@@ -60,7 +68,8 @@ func (n *Node) collectAlarms(t *api.Scrape) {
 
 // collectQuota writes the use of the limits on tables and replicas.
 func (n *Node) collectQuota(t *api.Scrape) {
-	t.Gauge("tnode_catalog_bytes", "Estimated memory of the tables on this host, including the trash.").Sample(float64(n.quota.CatalogBytes()))
+	t.Gauge("tnode_catalog_bytes", "Estimated memory of the tables on this host, including the trash.").
+		Sample(float64(n.quota.CatalogBytes()))
 	t.Gauge("tnode_catalog_limit_bytes", "Limit of tnode_catalog_bytes (catalogMemory).").Sample(float64(n.quota.Limits().MaxCatalogBytes))
 	t.Gauge("tnode_vnodes", "Vgroup replicas on this host, including the trash.").Sample(float64(n.quota.Vnodes()))
 	t.Gauge("tnode_vnodes_limit", "Limit of tnode_vnodes (supportVnodes).").Sample(float64(n.quota.Limits().MaxVnodes))
@@ -69,8 +78,11 @@ func (n *Node) collectQuota(t *api.Scrape) {
 // collectSelfTests writes when the comparison of replicas and the drill last passed.
 func (n *Node) collectSelfTests(t *api.Scrape) {
 	v := n.host.View()
-	t.Gauge("tnode_comparison_pass_time_seconds", "End time of the last comparison that found all replicas equal; 0 if there was none.").Sample(float64(max(0, v.Comparison.Passed.Unix())))
-	t.Gauge("tnode_drill_pass_time_seconds", "End time of the last successful tnode drill; 0 if there was none.").Sample(float64(max(0, v.DrillPassed.Unix())))
+	t.Gauge("tnode_comparison_pass_time_seconds",
+		"End time of the last comparison that found all replicas equal; 0 if there was none.").
+		Sample(float64(max(0, v.Comparison.Passed.Unix())))
+	t.Gauge("tnode_drill_pass_time_seconds", "End time of the last successful tnode drill; 0 if there was none.").
+		Sample(float64(max(0, v.DrillPassed.Unix())))
 }
 
 // collectBackups writes the time of the least recently saved database. It names no database,
@@ -81,7 +93,9 @@ func (n *Node) collectBackups(t *api.Scrape) {
 		return
 	}
 	oldest := slices.MinFunc(databases, func(a, b meta.Database) int { return a.BackedUp.Compare(b.BackedUp) })
-	t.Gauge("tnode_backup_end_time_seconds", "Time of the last backup of the least recently backed up database; 0 if a database has no backup.").Sample(float64(max(0, oldest.BackedUp.Unix())))
+	t.Gauge("tnode_backup_end_time_seconds",
+		"Time of the last backup of the least recently backed up database; 0 if a database has no backup.").
+		Sample(float64(max(0, oldest.BackedUp.Unix())))
 }
 
 // collectRisk writes the metrics about the effect of the next failure.
@@ -91,14 +105,19 @@ func (n *Node) collectRisk(t *api.Scrape) {
 	}
 	o := n.host.Overview()
 	collectSites(t, o)
-	t.Gauge("tnode_next_failure_stops_service", "1 if the machine is online and its failure may leave a group without a master that can commit.")
+	t.Gauge("tnode_next_failure_stops_service",
+		"1 if the machine is online and its failure may leave a group without a master that can commit.")
 	for _, v := range o.Verdicts() {
 		t.Sample(oneIf(len(v.Stops) > 0), "machine", status.ObjectName(v.Dnode))
 	}
-	t.Gauge("tnode_one_copy_age_seconds", "Age of the oldest acknowledged write that lacks its second copy; 0 if there is none.").Sample(o.OneCopyAge().Seconds())
-	t.Gauge("tnode_catch_up_seconds", "Estimated time until that copy exists; +Inf if the follower is not gaining.").Sample(n.alarms.State().Trend.Seconds())
-	t.Gauge("tnode_arbitrator_sync_seconds", "Duration of the arbitrator's last sync, or of slower ones that recur.").Sample(n.groups.Health().Links[o.View.Arbitrator.UUID].SyncTime.Seconds())
-	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads. For an offline replica, it counts from the last election at the earliest.")
+	t.Gauge("tnode_one_copy_age_seconds", "Age of the oldest acknowledged write that lacks its second copy; 0 if there is none.").
+		Sample(o.OneCopyAge().Seconds())
+	t.Gauge("tnode_catch_up_seconds", "Estimated time until that copy exists; +Inf if the follower is not gaining.").
+		Sample(n.alarms.State().Trend.Seconds())
+	t.Gauge("tnode_arbitrator_sync_seconds", "Duration of the arbitrator's last sync, or of slower ones that recur.").
+		Sample(n.groups.Health().Links[o.View.Arbitrator.UUID].SyncTime.Seconds())
+	t.Gauge("tnode_group_lag_entries",
+		"Committed entries that the most lagging replica lacks, for groups that this host leads. For an offline replica, it counts from the last election at the earliest.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {
 			t.Sample(float64(voterLag(s, o.View)), "group", groupLabel(s.Group))
@@ -112,7 +131,8 @@ func collectSites(t *api.Scrape, o status.Overview) {
 	t.Gauge("tnode_replication_mode", "Mode of the least safe group: 0 unknown, 1 async, 2 sync-recover, 3 sync.").Sample(float64(r.Mode))
 	t.Gauge("tnode_replication_progress", "Share of the groups that are in sync, from 0 to 1.").Sample(r.Progress)
 	t.Gauge("tnode_mnode_is_leader", "1 if this host is the master of the metadata.").Sample(oneIf(o.Self != 0 && o.Master == o.Self))
-	t.Gauge("tnode_masters_outside_primary_site", "Groups that are led outside the primary site; 0 if there is none.").Sample(float64(o.MastersOutside()))
+	t.Gauge("tnode_masters_outside_primary_site", "Groups that are led outside the primary site; 0 if there is none.").
+		Sample(float64(o.MastersOutside()))
 	t.Gauge("tnode_site_masters", "Groups that the site leads, including the metadata.")
 	for _, s := range sites {
 		t.Sample(float64(s.Masters), "site", s.Name)

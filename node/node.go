@@ -172,7 +172,14 @@ func Run(ctx context.Context, config Config, log *slog.Logger) error {
 
 // runNode runs one Node. If it returns recovery.ErrMustPause, the data directory is closed.
 func runNode(ctx context.Context, config Config, log *slog.Logger) error {
-	n := &Node{config: config, log: log, startTime: time.Now(), components: newComponents(log, config.Flush), rejections: make(chan staleRejection, 1), pause: loop.NewWaker()}
+	n := &Node{
+		config:     config,
+		log:        log,
+		startTime:  time.Now(),
+		components: newComponents(log, config.Flush),
+		rejections: make(chan staleRejection, 1),
+		pause:      loop.NewWaker(),
+	}
 	if err := n.open(); err != nil {
 		if !errors.Is(err, recovery.ErrMustPause) {
 			log.Error("startup failed", "err", err)
@@ -180,6 +187,7 @@ func runNode(ctx context.Context, config Config, log *slog.Logger) error {
 		n.close()
 		return err
 	}
+
 	n.loadSettings()
 	n.build()
 	log.Info("starting", "version", version.Build(), "end_point", config.EndPoint(), "http", n.http.Addr(),
@@ -192,6 +200,9 @@ func runNode(ctx context.Context, config Config, log *slog.Logger) error {
 	if err != nil && !pausing {
 		log.Error("stopping after an error", "err", err)
 	}
+
+	// The shutdown has a time limit, so that a component that hangs cannot keep the process alive. A pause then
+	// fails, because the data directory may still be open.
 	timeout := cmp.Or(config.ShutdownTimeout, shutdownTimeout)
 	if !runWithTimeout(timeout, func() { n.shutDown(ctx) }) {
 		log.Error("shutdown timed out; exiting with components still running; no acknowledged write is lost", "waited", timeout)
@@ -208,7 +219,8 @@ func (n *Node) open() error {
 	c := n.config
 	var err error
 	if n.peers, err = net.Listen("tcp", c.Listen(c.ServerPort)); err != nil {
-		return fmt.Errorf("listen for other hosts on %s (serverPort): %w", c.Listen(c.ServerPort), conf.ListenError(err, "serverPort", "bind"))
+		return fmt.Errorf("listen for other hosts on %s (serverPort): %w",
+			c.Listen(c.ServerPort), conf.ListenError(err, "serverPort", "bind"))
 	}
 	if n.http, err = net.Listen("tcp", c.Listen(c.HTTPPort)); err != nil {
 		return fmt.Errorf("listen for clients on %s (httpPort): %w", c.Listen(c.HTTPPort), conf.ListenError(err, "httpPort", "bind"))
@@ -221,6 +233,9 @@ func (n *Node) open() error {
 	if n.gossipPorts, err = gossip.Listen(c.Listen(c.GossipPort)); err != nil {
 		return conf.ListenError(err, "gossipPort", "bind") // the error names the port and its configuration key
 	}
+
+	// Open locks the data directory. The steps below change files in it, and ListenSocket would remove the socket
+	// of a running process.
 	if n.record, err = record.Open(c.DataDir); err != nil {
 		return err
 	}
@@ -230,6 +245,7 @@ func (n *Node) open() error {
 	if err := n.record.CheckRecovered(); err != nil {
 		return err
 	}
+
 	if n.lastExit, err = attempt.WatchCrashes(c.DataDir); err != nil {
 		n.log.Info("crash detection is limited; a job that crashes this host may be parked late or not at all", "err", err)
 	}
@@ -237,6 +253,7 @@ func (n *Node) open() error {
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {
 		n.log.Warn("cannot listen on the local socket; tools on this machine need a password", "err", err)
 	}
+
 	options := wal.OptionsFor(c.DataDir)
 	options.SegmentBytes = cmp.Or(c.WALSegmentBytes, options.SegmentBytes)
 	n.disk = disk.NewMonitor(c.DataDir, uint64(options.SegmentBytes), n.spaceChanged, n.log)
@@ -246,6 +263,7 @@ func (n *Node) open() error {
 	if n.wal, err = host.OpenLog(c.DataDir, options, n.record, n.log); err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(c.DataDir, "wal"), err)
 	}
+
 	n.lineages = record.OpenLineages(c.DataDir, n.log)
 	return n.record.Begin(n.wal.StartSequence())
 }
@@ -267,6 +285,8 @@ func (n *Node) close() {
 	if n.gossipPorts != nil {
 		n.gossipPorts.Close()
 	}
+
+	// The Record closes last: it holds the lock that keeps another process out of the data directory.
 	if n.wal != nil {
 		if err := n.wal.Close(); err != nil {
 			n.log.Error("closing the WAL failed", "err", err)
@@ -293,15 +313,18 @@ func (n *Node) start() error {
 	if n.config.Built != nil {
 		n.config.Built(n.services)
 	}
+
 	if n.config.TrustDirectory {
 		if err := n.record.Trust(); err != nil {
 			return fmt.Errorf("configuration: --trust-directory: %w", err)
 		}
 	}
+
 	if why := n.record.StaleReason(); why != "" {
 		n.startStale(staleRejection{n.record.StaleCause(), why, n.record.DetectedBy(), n.record.DivergedFrom()})
 		return nil
 	}
+
 	n.disk.Refresh() // measure before the first row is accepted
 	tuner := memory.GCTuner{Started: n.host.Started(), CatalogBytes: n.quota.CatalogBytes, PauseCompaction: n.disk.Stores().PauseCompaction}
 	n.components.start("GC tuning", tuner.Run)
@@ -321,6 +344,7 @@ func (n *Node) start() error {
 	if n.config.Secrets.CA != nil {
 		n.components.start("names", n.names.Run)
 	}
+
 	n.components.start("attempts", n.attempts.Run)
 	n.components.start("peer disk space", n.space.Run)
 	n.components.start("own disk space", n.withdrawer.Run)
@@ -336,12 +360,14 @@ func (n *Node) start() error {
 	n.components.start("comparison", n.comparer.Run)
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.retention.Run)
+
 	n.components.start("pipes", n.streams.Run)
 	n.components.start("rollups", n.services.Rollups.Run)
 	n.components.start("alarms on values", n.services.Alarms.Run)
 	n.components.start("purger", n.newPurger().Run)
 	n.components.start("late drops", n.lateDrops.Run)
 	n.components.start("damage", n.repairer.Run)
+
 	n.components.start("gossip", n.runGossip)
 	n.components.start("alarms", n.alarms.Run)
 	n.components.start("notifier", n.alerts.Run)

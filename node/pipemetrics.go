@@ -29,6 +29,7 @@ func (m pipeMetrics) collect(t *api.Scrape) {
 	for _, p := range o.Pipes {
 		t.Sample(float64(p.Skips), "pipe", p.Name)
 	}
+
 	per := func(name, help string, of func(client.PipeStream) *int64) {
 		t.Gauge(name, help)
 		for _, p := range o.Pipes {
@@ -40,10 +41,16 @@ func (m pipeMetrics) collect(t *api.Scrape) {
 			}
 		}
 	}
-	per("tnode_pipe_diff_entries", "Entries of a vgroup's log that the sink lacks.", func(x client.PipeStream) *int64 { return new(int64(x.Diff)) })
-	per("tnode_pipe_refusals", "Consecutive refusals by the sink; at 30 the pipe stops replicating this vgroup.", func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
-	per("tnode_pipe_runway_seconds", "How long the WAL can be retained at the current write rate; for a pipe to a hub, at most until unsent rows expire.", func(x client.PipeStream) *int64 { return x.RunwaySeconds })
-	per("tnode_pipe_resync_percent", "Progress of the current resync pass, while one is running.", func(x client.PipeStream) *int64 { return x.ResyncPercent })
+	per("tnode_pipe_diff_entries", "Entries of a vgroup's log that the sink lacks.",
+		func(x client.PipeStream) *int64 { return new(int64(x.Diff)) })
+	per("tnode_pipe_refusals", "Consecutive refusals by the sink; at 30 the pipe stops replicating this vgroup.",
+		func(x client.PipeStream) *int64 { return new(int64(x.Refusals)) })
+	per("tnode_pipe_runway_seconds",
+		"How long the WAL can be retained at the current write rate; for a pipe to a hub, at most until unsent rows expire.",
+		func(x client.PipeStream) *int64 { return x.RunwaySeconds })
+	per("tnode_pipe_resync_percent", "Progress of the current resync pass, while one is running.",
+		func(x client.PipeStream) *int64 { return x.ResyncPercent })
+
 	connected := 0
 	for _, x := range o.Sources {
 		if x.Connected {
@@ -51,6 +58,7 @@ func (m pipeMetrics) collect(t *api.Scrape) {
 		}
 	}
 	t.Gauge("tnode_pipe_sources", "Vgroups of other clusters that are connected to this one through a pipe.").Sample(float64(connected))
+
 	t.Gauge("tnode_source_last_contact_time_seconds", "When the source of a database last made contact.")
 	for group, x := range m.incomingByGroup(o) {
 		if !x.LastContact.IsZero() {
@@ -92,15 +100,21 @@ func (m pipeMetrics) collectTotals(t *api.Scrape) {
 			t.Sample(of(o.Totals[p.Name]), "pipe", p.Name)
 		}
 	}
-	per("tnode_pipe_tasks_total", "Batches that this host has delivered to the sink.", func(x pipes.Totals) float64 { return float64(x.Tasks) })
+	per("tnode_pipe_tasks_total", "Batches that this host has delivered to the sink.",
+		func(x pipes.Totals) float64 { return float64(x.Tasks) })
 	per("tnode_pipe_task_seconds_total", "Time spent delivering batches to the sink.", func(x pipes.Totals) float64 { return x.Seconds })
-	per("tnode_pipe_bytes_total", "Bytes of delivered batches, before compression.", func(x pipes.Totals) float64 { return float64(x.Bytes) })
-	per("tnode_pipe_shipped_tasks_total", "Batches that came from the WAL, not from a resync.", func(x pipes.Totals) float64 { return float64(x.Shipped) })
-	per("tnode_pipe_lag_seconds_total", "Time from the first write of each batch from the WAL until the sink had it.", func(x pipes.Totals) float64 { return x.LagSeconds })
+	per("tnode_pipe_bytes_total", "Bytes of delivered batches, before compression.",
+		func(x pipes.Totals) float64 { return float64(x.Bytes) })
+	per("tnode_pipe_shipped_tasks_total", "Batches that came from the WAL, not from a resync.",
+		func(x pipes.Totals) float64 { return float64(x.Shipped) })
+	per("tnode_pipe_lag_seconds_total", "Time from the first write of each batch from the WAL until the sink had it.",
+		func(x pipes.Totals) float64 { return x.LagSeconds })
+
 	t.Counter("tnode_source_bytes_total", "Bytes of the deliveries that this host has received for a database, compressed.")
 	for group, x := range m.incomingByGroup(o) {
 		t.Sample(float64(o.Received[x.Database]), "group", group)
 	}
+
 	t.Counter("tnode_pipe_rows_total", "Rows by outcome, as in SHOW REPLICATION METRICS.")
 	for _, p := range o.Pipes {
 		x, add := o.Totals[p.Name], func(outcome string, rows int64) { t.Sample(float64(rows), "pipe", p.Name, "outcome", outcome) }

@@ -49,11 +49,14 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 	s := &Services{Cluster: cluster, Memory: memory.New(c.Memory, c.MaxWait), Router: route.New(cluster, c.Zone, c.Boot)}
 	s.Access = access.New(cluster, s.Router, c.MaxWait, n.log)
 	s.Writer = ingest.New(ingest.Config{
-		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: n.senders, Statements: statements, MaxWait: c.MaxWait,
+		Cluster: cluster, Router: s.Router, Access: s.Access, Memory: s.Memory, Senders: n.senders,
+		Statements: statements, MaxWait: c.MaxWait,
 		Now: func() time.Time { return n.clockGuard.Now().Time() },
 	})
+
 	s.Backups = backup.New(backup.Config{
 		MaxWait: c.MaxWait, Memory: s.Memory, MaxFrameBytes: c.Memory / 2, Throttle: n.groups.ThrottleWork,
+		// The Engine does not exist yet, so a method value would bind nil.
 		Extend: func(ctx context.Context, session access.Session, steps []sql.Statement) error {
 			return s.Engine.ExtendSchemas(ctx, session, steps)
 		},
@@ -61,6 +64,7 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 	s.Engine = query.New(c, cluster, query.Services{
 		Router: s.Router, Access: s.Access, Writer: s.Writer, Senders: n.senders, Memory: s.Memory, Statements: statements,
 	}, n.log)
+
 	s.Rollups = rollup.New(rollup.Config{
 		Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Writer: s.Writer, Attempts: n.attempts, Memory: s.Memory,
 		Now: n.clock.Now, Zone: c.Zone, MaxWait: c.MaxWait, Log: n.log,
@@ -72,6 +76,7 @@ func (n *Node) buildStatementServices(cluster Cluster, config query.Config) {
 		ConsoleURL: n.url(), Now: n.clock.Now, Zone: c.Zone, Log: n.log,
 	})
 	s.Undo = undo.New(undo.Config{Host: cluster, Engine: s.Engine, Router: s.Router, Access: s.Access, Backups: s.Backups})
+
 	for method, h := range s.Handlers() {
 		n.host.Handle(method, h)
 	}

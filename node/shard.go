@@ -21,7 +21,8 @@ import (
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: s.Options.TimeUnit(), Keep: s.Options.FirstKeep(),
-		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted,
+		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk,
+		TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted,
 		MaxFuture:        func() time.Duration { return n.settings().MaxFutureTime },
 		Peers:            func() []vnode.Peer { return n.repairer.Peers(s.Group) },
 		CheckWriteSpace:  func() error { return n.space.AdmitRows(s.Group) },

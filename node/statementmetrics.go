@@ -26,7 +26,8 @@ type timedRunner struct {
 	runner  rest.Runner
 	history *history.Recorder
 	seconds *prometheus.HistogramVec
-	kinds   [len(statementKinds)]struct{ done, failed prometheus.Observer } // the histograms of timedRunner.seconds for each kind, looked up once
+	// kinds has the histograms of timedRunner.seconds for each kind, looked up once.
+	kinds [len(statementKinds)]struct{ done, failed prometheus.Observer }
 
 	rows, bytes, unserved atomic.Uint64 // rows written, statement bytes, and failures not caused by the client
 	lastUnserved          atomic.Int64  // Unix seconds of the last unserved statement; zero if none
@@ -95,6 +96,10 @@ func (t *timedRunner) count(ctx context.Context, rows int64, err error) {
 func (t *timedRunner) collect(text *api.Scrape) {
 	text.Counter("tnode_rows_written_total", "Rows that were acknowledged to clients of this host.").Sample(float64(t.rows.Load()))
 	text.Counter("tnode_statement_bytes_total", "Bytes of the statements that clients sent.").Sample(float64(t.bytes.Load()))
-	text.Counter("tnode_statements_unserved_total", "Statements that failed because of the cluster, not the client: no master, no capacity, or a timeout.").Sample(float64(t.unserved.Load()))
-	text.Gauge("tnode_last_unserved_time_seconds", "When the last unserved statement ended; 0 if there was none since this process started.").Sample(float64(t.lastUnserved.Load()))
+	text.Counter("tnode_statements_unserved_total",
+		"Statements that failed because of the cluster, not the client: no master, no capacity, or a timeout.").
+		Sample(float64(t.unserved.Load()))
+	text.Gauge("tnode_last_unserved_time_seconds",
+		"When the last unserved statement ended; 0 if there was none since this process started.").
+		Sample(float64(t.lastUnserved.Load()))
 }

@@ -35,6 +35,7 @@ func machineZone(link string) *time.Location {
 			return time.Local
 		}
 	}
+
 	if name == "Etc/UTC" {
 		return time.UTC
 	}
@@ -43,6 +44,7 @@ func machineZone(link string) *time.Location {
 			return zone
 		}
 	}
+
 	// If TZ is a path, time.Local is named after it, and other hosts cannot load that name.
 	if data, err := os.ReadFile(strings.TrimPrefix(name, ":")); err == nil {
 		if zone, err := time.LoadLocationFromTZData("Local", data); err == nil {

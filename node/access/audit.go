@@ -122,6 +122,7 @@ func (a *auditLog) logChange(s Session, statement string, objects []string, idem
 	key, digest := keyOfRequest(s, statement), sha256.Sum256([]byte(statement))
 	objects = uniqueNames(objects)
 	object := shorten(cmp.Or(strings.Join(objects, ","), statement), maxAuditedName)
+
 	a.mu.Lock()
 	a.advanceLocked()
 	if !idempotent || a.keys >= maxAuditKeys {
@@ -139,9 +140,12 @@ func (a *auditLog) logChange(s Session, statement string, objects []string, idem
 		a.keys++
 	}
 	a.mu.Unlock()
+
 	if repeated {
 		return
 	}
+
+	// The account pays for the log output, so that one client cannot flood the audit log.
 	a.charge(s.User, auditBytes(statement, objects))
 	log := a.log.With("user", s.User, "from", s.Address, "statement", shorten(statement, maxAuditedText))
 	if len(objects) == 0 {
@@ -149,6 +153,7 @@ func (a *auditLog) logChange(s Session, statement string, objects []string, idem
 	}
 	for chunk := range slices.Chunk(objects, objectsPerLine) {
 		log.Info(msgChanged, "objects", strings.Join(chunk, ","))
+		// The first line has the statement. The following lines repeat only its beginning.
 		log = a.log.With("user", s.User, "from", s.Address, "statement", shorten(statement, 20))
 	}
 }

@@ -88,7 +88,10 @@ func (c *Controller) AdmitChange(ctx context.Context, s Session, q sql.Statement
 // code.
 func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, description string) (leave func(), err error) {
 	if leave, err = g.Enter(ctx, s.Account(), cost); errors.Is(err, outcome.ErrWaitTimeout) {
-		err = &sql.Error{Code: errcode.Busy, Text: "Sync write stall: the host or the account has too many " + description + " in progress: try again"}
+		err = &sql.Error{
+			Code: errcode.Busy,
+			Text: "Sync write stall: the host or the account has too many " + description + " in progress: try again",
+		}
 	}
 	return leave, err
 }
@@ -116,7 +119,10 @@ func (c *Controller) awaitAudit(ctx context.Context, s Session, bytes int) (rele
 		return release, nil
 	case <-ctx.Done():
 		release()
-		return nil, &sql.Error{Code: errcode.Busy, Text: "Sync write stall: the account makes changes faster than the audit log allows: try again later"}
+		return nil, &sql.Error{
+			Code: errcode.Busy,
+			Text: "Sync write stall: the account makes changes faster than the audit log allows: try again later",
+		}
 	}
 }
 

@@ -48,6 +48,7 @@ func (p *Permit) Check(ctx context.Context) error {
 	case u.Retains(was) && !lostSysinfo:
 		return nil
 	}
+
 	// A listing has selected its tables by the grants, so needs does not name them.
 	listsLess := func(n sql.Permission) bool {
 		database := s.DatabaseOf(n.On)
@@ -59,11 +60,14 @@ func (p *Permit) Check(ctx context.Context) error {
 	if slices.ContainsFunc(p.needs, listsLess) {
 		return &denial{reason: "user " + s.User + " has lost a right during the request; send it again"}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.maxWait)
 	defer cancel()
 	if err := c.check(ctx, s, runningRequest, p.needs); err != nil {
 		return err
 	}
+
+	// Later calls compare with this state of the account, and so do not repeat the full check.
 	p.checked.Store(new(u))
 	return nil
 }

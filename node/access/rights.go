@@ -40,7 +40,9 @@ func (c *Controller) Allow(ctx context.Context, s Session, description fmt.Strin
 }
 
 // recheckAfterRefresh repeats a check that has failed with err, if there is newer metadata.
-func (c *Controller) recheckAfterRefresh(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission, err error) error {
+func (c *Controller) recheckAfterRefresh(
+	ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission, err error,
+) error {
 	now, last := time.Now().UnixNano(), c.lastRefresh.Load()
 	if now-last < int64(minRefreshInterval) || !c.lastRefresh.CompareAndSwap(last, now) {
 		return err
@@ -60,6 +62,7 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 	if q, ok := description.(*sql.AlterUser); ok && q.Password != "" && s.Token {
 		return &denial{reason: "a token cannot change a password: send the statement with your user name and current password"}
 	}
+
 	u, known := c.cluster.View().User(s.User)
 	if u.Super {
 		if c.needsRoot(u, description) {
@@ -67,9 +70,11 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 		}
 		return c.checkDatabases(s, description, needs)
 	}
+
 	if q, ok := description.(*sql.AlterUser); ok && q.Name == u.Name && u.IsCollector() {
 		return &denial{reason: "user " + u.Name + " has INSERT without WRITE, so only a super user may change it: one device must not lock out the others"}
 	}
+
 	for _, n := range needs {
 		if !known {
 			return deniedError(s, description, n)
@@ -84,6 +89,7 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 			return deniedError(s, description, n)
 		}
 	}
+
 	return c.checkDatabases(s, description, needs)
 }
 
@@ -127,7 +133,8 @@ func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs [
 		if name := s.DatabaseOf(q.Table); !view.OwnsSchema(name) {
 			return &denial{reason: fmt.Sprintf(
 				"database %s is replicated, and only its schema owner %s may drop or rename columns and tags. "+
-					"Run the statement there, or move the ownership here with: %s", name, view.SchemaOwner(name), &sql.SetSchemaOwner{Database: name})}
+					"Run the statement there, or move the ownership here with: %s",
+				name, view.SchemaOwner(name), &sql.SetSchemaOwner{Database: name})}
 		}
 	}
 	return nil
@@ -159,7 +166,8 @@ func (e *ReadOnlyError) Error() string { return e.Unwrap().Error() }
 // Unwrap returns the error that an SQL client receives.
 func (e *ReadOnlyError) Unwrap() error {
 	return &denial{reason: fmt.Sprintf(
-		"database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", e.Database, sql.AlterOption(e.Database, "readonly", 0))}
+		"database %s is read-only on this cluster. Write to its source, or allow writes here with: %s",
+		e.Database, sql.AlterOption(e.Database, "readonly", 0))}
 }
 
 // AllowsAllTables reports whether the session may insert into all tables of the database.

@@ -311,7 +311,9 @@ func (a *Authenticator) compare(ctx context.Context, user, password, hash string
 	if c == nil {
 		return err
 	}
+
 	if mustHash {
+		// Known clients have their own lock, so that a flood of guesses does not delay their logins.
 		hashMu := &a.unknownMu
 		if c.known {
 			hashMu = &a.knownMu
@@ -328,6 +330,7 @@ func (a *Authenticator) compare(ctx context.Context, user, password, hash string
 		}
 		a.finish(login{id, from}, c, correct)
 	}
+
 	select {
 	case <-c.done:
 	case <-ctx.Done():
@@ -370,6 +373,9 @@ func (a *Authenticator) lookupOrBegin(l login, user string) (c *comparison, must
 	defer a.mu.Unlock()
 	now, known := time.Now(), a.mu.knownClients[l]
 	c = a.mu.comparing[l.id]
+
+	// The limits come before the caches. Otherwise a throttled client could go on guessing, and would recognize a
+	// password that is cached as correct.
 	if !known {
 		if err := a.throttle.throttled(user, l.from); err != nil {
 			return nil, false, err
@@ -378,6 +384,7 @@ func (a *Authenticator) lookupOrBegin(l login, user string) (c *comparison, must
 			return nil, false, ErrOverloaded
 		}
 	}
+
 	switch {
 	case now.Before(a.mu.verified[l.id]):
 		a.rememberLocked(l)
@@ -391,6 +398,7 @@ func (a *Authenticator) lookupOrBegin(l login, user string) (c *comparison, must
 		a.throttle.count(user, l.from)
 		a.mu.unknown++
 	}
+
 	c = &comparison{known: known, done: make(chan struct{})}
 	a.mu.comparing[l.id] = c
 	return c, true, nil

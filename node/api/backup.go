@@ -82,7 +82,9 @@ func (h *backupHandler) listShards(w http.ResponseWriter, r *http.Request, s acc
 }
 
 // withAck serves a request that has a body and no result.
-func (h *backupHandler) withAck(do func(context.Context, access.Session, []byte) error) func(http.ResponseWriter, *http.Request, access.Session) error {
+func (h *backupHandler) withAck(
+	do func(context.Context, access.Session, []byte) error,
+) func(http.ResponseWriter, *http.Request, access.Session) error {
 	return func(w http.ResponseWriter, r *http.Request, s access.Session) error {
 		body, err := h.server.ReadBody(r, s.User)
 		if err != nil {
@@ -118,7 +120,10 @@ func (h *backupHandler) restoreUser(ctx context.Context, s access.Session, body 
 func (h *backupHandler) resumeSite(ctx context.Context, s access.Session, body []byte) error {
 	shard, err := format.Frame{Kind: format.KindShard, Payload: body}.Shard()
 	if err != nil || shard.Site == nil {
-		return &outcome.CodedError{Code: errcode.Unreadable, Text: "restore a site: expected a vgroup of a backup with the field site, as JSON"}
+		return &outcome.CodedError{
+			Code: errcode.Unreadable,
+			Text: "restore a site: expected a vgroup of a backup with the field site, as JSON",
+		}
 	}
 	return h.archiver.ResumeSite(ctx, s, shard.Database, *shard.Site)
 }

@@ -123,7 +123,9 @@ func (f certificateSource) install(config *tls.Config, names certs.Names) (tls.C
 
 	// The group may read the key, as Debian's ssl-cert does. LoadX509KeyPair reports a missing file.
 	if info, err := os.Stat(f.key); err == nil && info.Mode()&0o004 != 0 {
-		return tls.Certificate{}, fmt.Errorf("tlsKey %s is world-readable (mode %04o): run chmod o-rwx %[1]s, and replace the key if it may have been read", f.key, info.Mode().Perm())
+		return tls.Certificate{}, fmt.Errorf(
+			"tlsKey %s is world-readable (mode %04o): run chmod o-rwx %[1]s, and replace the key if it may have been read",
+			f.key, info.Mode().Perm())
 	}
 	pair, err := tls.LoadX509KeyPair(f.cert, f.key)
 	if err != nil {
@@ -226,8 +228,10 @@ func (c *Certificates) Findings(host string) []alarm.Finding {
 	var found []alarm.Finding
 	if reason := c.reloadError.Load(); reason != nil {
 		found = append(found, alarm.Finding{
-			Code: alarm.CertificateBroken, Object: host, Description: "the certificate files cannot be loaded, and the previous certificate is still in use: " + *reason,
-			Action: "install valid files, which are reloaded automatically; the host cannot start with the current ones",
+			Code:        alarm.CertificateBroken,
+			Object:      host,
+			Description: "the certificate files cannot be loaded, and the previous certificate is still in use: " + *reason,
+			Action:      "install valid files, which are reloaded automatically; the host cannot start with the current ones",
 		})
 	}
 	until := c.Leaf().NotAfter

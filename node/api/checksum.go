@@ -36,7 +36,10 @@ func RegisterChecksums(server *Server, auth *Authenticator, source ChecksumSourc
 	server.Handle("/api/v1/summary", auth.guard(http.MethodGet, func(w http.ResponseWriter, r *http.Request, s access.Session) error {
 		request, err := checksumRequest(r.URL.Query())
 		if err != nil {
-			return &outcome.CodedError{Code: errcode.Unreadable, Text: "oldest and before must be numeric timestamps, and from must be the next token of the previous page: " + err.Error()}
+			return &outcome.CodedError{
+				Code: errcode.Unreadable,
+				Text: "oldest and before must be numeric timestamps, and from must be the next token of the previous page: " + err.Error(),
+			}
 		}
 		page, err := source.Checksum(r.Context(), s, request)
 		if err != nil {

@@ -51,7 +51,12 @@ var requestErrors = []struct {
 func Describe(err error) Failure {
 	for _, r := range requestErrors {
 		if errors.Is(err, r.err) {
-			return Failure{Code: r.code, Text: cmp.Or(r.text, err.Error()), Status: cmp.Or(r.status, http.StatusOK), StrictStatus: strictStatus(r.code)}
+			return Failure{
+				Code:         r.code,
+				Text:         cmp.Or(r.text, err.Error()),
+				Status:       cmp.Or(r.status, http.StatusOK),
+				StrictStatus: strictStatus(r.code),
+			}
 		}
 	}
 	code, text := outcome.Describe(err)

@@ -29,7 +29,10 @@ type AuditedRights interface {
 }
 
 // RegisterLeases registers LeasePath on server. Only acquisitions and refusals are audited.
-func RegisterLeases(server *Server, auth *Authenticator, rights AuditedRights, send func(context.Context, lease.Request) (lease.Reply, error)) {
+func RegisterLeases(
+	server *Server, auth *Authenticator, rights AuditedRights,
+	send func(context.Context, lease.Request) (lease.Reply, error),
+) {
 	server.Handle(LeasePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s, err := auth.Authenticate(r)
 		if errors.Is(err, ErrOverloaded) {

@@ -88,14 +88,18 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 	if err == nil || schemaless.IsRejection(err) {
 		return err
 	}
+
+	// The sender's own error would not tell the operator that the database is misnamed or was dropped.
 	missing := errors.Is(err, &meta.Error{Code: errcode.NoDatabase})
 	if missing && !existsOrInTrash(s.metadata.View(), database) {
 		err = fmt.Errorf("%w: %q; create it, or correct the name", errNoDatabase, database)
 	}
 	if statusOf(err) == http.StatusForbidden && hasGrantInTrash(used, session.User, database) {
 		missing = true
-		err = fmt.Errorf("database %s was dropped with the grant of user %s: run UNDROP DATABASE, or stop the sender", database, session.User)
+		err = fmt.Errorf("database %s was dropped with the grant of user %s: run UNDROP DATABASE, or stop the sender",
+			database, session.User)
 	}
+
 	key := session.Sender(database)
 	switch status := statusOf(err); {
 	case session.User == "" && status == http.StatusUnauthorized: // some clients wait for the challenge

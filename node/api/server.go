@@ -118,11 +118,13 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
+
 	s := &Server{config: config, log: log, limiter: connlimit.New(config.MaxConnections)}
 	s.handshakes = connlimit.NewGate(max(1, runtime.GOMAXPROCS(0)/2))
 	s.portBodies, s.socketBodies = rate.NewPool(config.MaxQueuedBytes, bodyRatio), rate.NewPool(socketBodyBytes, bodyRatio)
 	s.requests = rate.NewPool(int64(config.MaxConnections), requestRatio)
 	s.streams.open = map[*Stream]struct{}{}
+
 	s.http = &http.Server{
 		Handler:           s,
 		ReadHeaderTimeout: config.HeaderTimeout,
@@ -232,15 +234,20 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	if s.serveBrowser(w, r) {
 		return
 	}
+
 	if s.socketOnly != nil && !overSocket(r.Context()) {
 		if err := s.socketOnly(); err != nil {
 			writeUnavailable(w, err)
 			return
 		}
 	}
+
+	// A client chooses a host by its health check, so that request fails at once where others wait. Metrics and
+	// profiles never wait: they are needed to examine a host that is not ready.
 	if isHealthCheck(r) {
 		if err := s.Available(); err != nil {
 			writeUnavailable(w, err)
@@ -255,12 +262,14 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	for _, route := range s.routes {
 		if route.matches(r.URL.Path) {
 			route.handler.ServeHTTP(w, r)
 			return
 		}
 	}
+
 	if err := unsupportedPath(r.URL.Path); err != nil {
 		http.Error(w, err.Error(), http.StatusNotImplemented)
 		return

@@ -56,7 +56,10 @@ func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseW
 }
 
 // withRight calls serve only for authenticated users who have the given right.
-func withRight(auth *Authenticator, rights Rights, right sql.Right, serve func(w http.ResponseWriter, r *http.Request, user string)) http.HandlerFunc {
+func withRight(
+	auth *Authenticator, rights Rights, right sql.Right,
+	serve func(w http.ResponseWriter, r *http.Request, user string),
+) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		s, err := auth.Authenticate(r)
 		switch {
@@ -88,18 +91,23 @@ const profilesPath = "/debug/pprof/"
 
 // RegisterStatus registers the endpoints that are served from local state: /-/ping, /metrics,
 // /debug/pprof/, /api/v1/vnodes, /api/v1/status and /api/v1/replication_mode/status.
-func RegisterStatus(server *Server, auth *Authenticator, rights Rights, metrics http.Handler, vnodes Vnodes, source StatusSource, dnode func() uint32) {
+func RegisterStatus(
+	server *Server, auth *Authenticator, rights Rights,
+	metrics http.Handler, vnodes Vnodes, source StatusSource, dnode func() uint32,
+) {
 	server.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 	}))
 	server.Handle("/metrics", metrics)
 	server.Handle(profilesPath, http.HandlerFunc(serveProfile))
+
 	server.Handle(statusPath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
 		writeJSON(w, source.Cluster(user))
 	}))
 	server.Handle(modePath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
 		writeJSON(w, source.ReplicationMode(user))
 	}))
+
 	// Computing digests reads all data, so only two such requests run at a time, one for each account.
 	gate := memory.NewGate(2)
 	server.Handle("/api/v1/vnodes", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
@@ -111,6 +119,7 @@ func RegisterStatus(server *Server, auth *Authenticator, rights Rights, metrics 
 			}
 			defer leave()
 		}
+
 		list, err := vnodes.Vnodes(r.Context(), user, digest)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -149,6 +158,7 @@ func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, che
 				return // the client has gone
 			}
 			defer leave()
+
 			result, err := check(r, user)
 			if err != nil {
 				writeFailure(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
@@ -158,10 +168,12 @@ func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, che
 			writeJSON(w, result)
 		})
 	}
+
 	server.Handle("/api/v1/safe", limited(func(r *http.Request, user string) (any, error) {
 		v, err := checker.Safe(r.Context(), user, r.URL.Query().Get("host"), r.URL.Query().Get("site"))
 		return client.Verdict{
-			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons)+len(v.Blocks) == 0, Reasons: append([]string{}, v.Reasons...),
+			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons)+len(v.Blocks) == 0,
+			Reasons:           append([]string{}, v.Reasons...),
 			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained, Site: v.Site, Blocks: v.Blocks,
 		}, err
 	}))
@@ -171,7 +183,10 @@ func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, che
 }
 
 // RegisterHistory registers /api/v1/history on server.
-func RegisterHistory(server *Server, auth *Authenticator, rights Rights, query func(user string, span time.Duration, end time.Time) client.History) {
+func RegisterHistory(
+	server *Server, auth *Authenticator, rights Rights,
+	query func(user string, span time.Duration, end time.Time) client.History,
+) {
 	server.Handle(historyPath, withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
 		span, end, err := historyRange(r.URL.Query())
 		if err != nil {

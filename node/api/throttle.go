@@ -153,5 +153,6 @@ func (t *loginThrottle) collect(text *Scrape) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	text.Counter("tnode_wrong_passwords_total", "Client passwords that were checked and found wrong.").Sample(float64(t.failures))
-	text.Counter("tnode_rate_limited_logins_total", "Logins refused without a password check after too many wrong passwords.").Sample(float64(t.throttledLogins))
+	text.Counter("tnode_rate_limited_logins_total", "Logins refused without a password check after too many wrong passwords.").
+		Sample(float64(t.throttledLogins))
 }

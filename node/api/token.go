@@ -81,6 +81,7 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.
 		isLogin := hmac.Equal(sum, a.tokenMAC(loginToken, body, hash))
 		isDisplay := !isLogin && hmac.Equal(sum, a.tokenMAC(displayToken, body, hash))
 		if ok && (isLogin || isDisplay) {
+			// The account was read-only when the token was issued, but it may have gained rights since.
 			if isDisplay && !a.users.OnlyReads(user) {
 				a.logRefusedToken(ctx, user, "the account of a display may do more than read")
 				return s, ErrAuthFailed
@@ -92,9 +93,11 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.
 			return access.Session{User: user, Token: true}, a.accept(ctx, user, hash)
 		}
 	}
+
 	if user, password, ok := decodeTDengineToken(token); ok {
 		return access.Session{User: user}, a.Check(ctx, user, password)
 	}
+
 	a.logRefusedToken(ctx, account, "invalid or revoked")
 	if err != nil {
 		return s, ErrAuthTaosd

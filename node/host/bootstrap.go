@@ -126,16 +126,20 @@ func (h *Host) awaitArbitrator(ctx context.Context, addr string) (nextStep, erro
 		if err == nil && (answer.Cluster != registered.Cluster || answer.Dnode != registered.Dnode) {
 			registered, firstSeen = answer, time.Now()
 		}
+
 		switch {
 		case err == nil && !answer.Known:
 			return onceUnknown, nil
 		case h.cfg.NewCluster:
-			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", addr, "known", answer.Known, "err", err)
+			h.log.Warn("skipping the arbitrator check because of the new-cluster flag",
+				"arbitrator", addr, "known", answer.Known, "err", err)
 			return bootstrapNow, nil
 		case err == nil && answer.isOtherMachine(time.Since(firstSeen)):
-			h.log.Info("another running machine has the same endpoint; assuming that it belongs to another site", "end_point", h.cfg.EndPoint, "cluster", answer.Cluster)
+			h.log.Info("another running machine has the same endpoint; assuming that it belongs to another site",
+				"end_point", h.cfg.EndPoint, "cluster", answer.Cluster)
 			return bootstrapNow, nil
 		}
+
 		onceUnknown = askSecondAgain // it may start during the wait
 		state, text := h.explainBootstrapWait(addr, answer, err)
 		h.setWaiting(state, text)
@@ -147,6 +151,7 @@ func (h *Host) awaitArbitrator(ctx context.Context, addr string) (nextStep, erro
 			lastLogKey = logKey
 			log.Warn("waiting for the arbitrator before bootstrapping a cluster", "text", text)
 		}
+
 		if h.secondIsMember(ctx) {
 			return askSecondAgain, nil
 		}
@@ -179,7 +184,8 @@ func (a *lookupResponse) isOtherMachine(elapsed time.Duration) bool {
 // remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
 func (h *Host) explainBootstrapWait(addr string, a lookupResponse, err error) (s ReadyState, text string) {
 	if description, action, rejected := peer.ExplainRejection(err); rejected {
-		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", addr, description, action)
+		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
+			addr, description, action)
 		return Unadmitted, text
 	}
 	if err != nil {
@@ -214,16 +220,20 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 			cmd.Witness, _ = id.ParseUUID(a.Witness) // if zero, it is learned from a later response
 		}
 	}
+
 	for logged := ""; ; {
+		// Take the channel before the attempt, or an election that ends during the attempt would not end the wait.
 		changed := h.groups.Changed()
 		err := mnode.Bootstrap(ctx, h.groups, cmd)
 		if err == nil {
 			return h.record.EndBootstrap()
 		}
+		// NotLeaderError is expected until this host has won the first election.
 		if text := err.Error(); !errors.As(err, new(*consensus.NotLeaderError)) && text != logged {
 			logged = text
 			h.log.Warn("committing the new cluster's first entry failed; retrying", "err", err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil

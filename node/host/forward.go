@@ -69,7 +69,8 @@ func (h *Host) recovering(method string, fn rpc.Handler) rpc.Handler {
 		defer func() {
 			if p := recover(); p != nil {
 				log.Error("forwarded request panicked", "method", method, "panic", p, "stack", string(debug.Stack()))
-				err = fmt.Errorf("%w: call %s failed because of a bug; please report it with the log of tnode", consensus.ErrUnknownOutcome, method)
+				err = fmt.Errorf("%w: call %s failed because of a bug; please report it with the log of tnode",
+					consensus.ErrUnknownOutcome, method)
 			}
 		}()
 		return fn(ctx, from, g, body)
@@ -111,10 +112,12 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 	s := leaderSearch{h: h, group: g, readsTrash: method == rpc.MethodReadTrash}
 	wait := minForwardBackoff
 	for {
+		// Take the channel before the attempts, or an election that ends during them would not end the wait.
 		changed := h.groups.Changed()
 		if s.dropped() {
 			return nil, s.droppedError()
 		}
+
 		for range s.members() { // at most one attempt per member before backing off
 			target, ok := s.next()
 			if !ok {
@@ -125,6 +128,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 				h.inflight.SetLeader(g, target)
 				return reply, nil
 			}
+
 			if errors.Is(err, errProhibited) {
 				return nil, s.abort(err)
 			}
@@ -136,6 +140,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 				return nil, s.finalError(method, err)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil, s.noMasterError(ctx)
@@ -305,7 +310,12 @@ func (s *leaderSearch) finalError(method string, err error) error {
 func (s *leaderSearch) noMasterError(ctx context.Context) error {
 	v, links := s.h.View(), s.h.linkStates()
 	g, _ := v.Group(s.group)
-	e := &outcome.NoMasterError{Group: s.group, CutOff: links.CutOff(v, s.h.Self()), WaitingFor: links.WaitingFor(g, v, s.h.Self()), Err: s.last}
+	e := &outcome.NoMasterError{
+		Group:      s.group,
+		CutOff:     links.CutOff(v, s.h.Self()),
+		WaitingFor: links.WaitingFor(g, v, s.h.Self()),
+		Err:        s.last,
+	}
 	e.Remedy = s.h.staleAdvice(ctx, s.group)
 	switch {
 	case s.mayHaveRun:

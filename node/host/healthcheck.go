@@ -35,12 +35,14 @@ func (h *Host) Safe(ctx context.Context, machine, site string) (status.Verdict, 
 	if err != nil {
 		return status.Verdict{}, err
 	}
+
 	var verdict status.Verdict
 	for range core.SafeRounds {
 		reports := h.checkHealth(ctx, v)
 		if viewConfirmed { // refresh afterwards, as another operator may have drained a machine meanwhile
 			v, viewConfirmed = h.refreshView(ctx)
 		}
+
 		longestStall := verdict.Stall
 		if verdict = status.CheckSafety(v, viewConfirmed, reports, target, slowCallThreshold+maxForwardBackoff); len(verdict.Reasons) > 0 {
 			break

@@ -286,6 +286,7 @@ func (h *Host) serve(ctx context.Context) error {
 	if err := h.attachStored(ctx); err != nil {
 		return err
 	}
+
 	workers := []worker{
 		h.reconcileLoop,
 		h.replaceLoop,
@@ -309,6 +310,7 @@ func (h *Host) serve(ctx context.Context) error {
 	for _, w := range workers {
 		h.startWorker(ctx, w)
 	}
+
 	h.readiness.step(Readiness.replicasStarted)
 	h.serveWith(h.View())
 	close(h.started)

@@ -107,7 +107,8 @@ func (h *Host) ensureMember(ctx context.Context) error {
 	}
 	h.readiness.step(Readiness.admitted)
 	h.net.SetIdentity(self.Peer())
-	h.log.Info("host starting as cluster member", "cluster", self.Cluster, "dnode", self.Dnode, "uuid", self.UUID, "start", h.record.Lineage().Boot)
+	h.log.Info("host starting as cluster member",
+		"cluster", self.Cluster, "dnode", self.Dnode, "uuid", self.UUID, "start", h.record.Lineage().Boot)
 	return nil
 }
 
@@ -179,7 +180,8 @@ func (h *Host) join(ctx context.Context, seeds []string) error {
 			case err == nil:
 				return h.finishJoin(a)
 			case errors.Is(err, peer.ErrSelf) && addr == h.cfg.FirstEP:
-				return fmt.Errorf("firstEp %s is this host, but its endpoint is %s: make firstEp match fqdn and serverPort", addr, h.cfg.EndPoint)
+				return fmt.Errorf("firstEp %s is this host, but its endpoint is %s: make firstEp match fqdn and serverPort",
+					addr, h.cfg.EndPoint)
 			case errors.Is(err, peer.ErrSelf):
 				continue // secondEp is an alias of this host
 			}
@@ -215,7 +217,8 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 		log.Warn("join request refused", "by", addr, "reason", refused.Text)
 	default:
 		if h.Readiness().State != Unadmitted { // otherwise keep the more specific instructions
-			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); start that host, and run tnode status here again", h.cfg.EndPoint, addr, err)
+			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); start that host, and run tnode status here again",
+				h.cfg.EndPoint, addr, err)
 			h.setWaiting(Outside, text)
 		}
 		log.Info("waiting for a host of the cluster", "end_point", addr, "err", err)
@@ -249,7 +252,12 @@ func (h *Host) handleLookup(_ context.Context, from peer.Remote, body []byte) ([
 		h.claims.put(from.Source, from.Source) // unauthenticated, so store none of its content
 	}
 	v := h.View()
-	a := lookupResponse{Cluster: h.record.Identity().Cluster, First: h.cfg.FirstEP, Host: h.Self().String(), Predecessor: v.Setting(conf.Predecessor)}
+	a := lookupResponse{
+		Cluster:     h.record.Identity().Cluster,
+		First:       h.cfg.FirstEP,
+		Host:        h.Self().String(),
+		Predecessor: v.Setting(conf.Predecessor),
+	}
 	if d, ok := v.DnodeAt(q.EndPoint); ok && !d.UUID.IsZero() {
 		a.Known, a.Dnode, a.Taken = true, d.ID, d.UUID == h.Self() || h.linkStates().Connected(d.UUID)
 	}

@@ -104,7 +104,13 @@ func (h *Host) applyPeers(v *meta.View) {
 	rotatingSecret := v.Cluster.Former != peer.Secret{}
 	add := func(u id.UUID, endPoint string) {
 		if !u.IsZero() && endPoint != "" && !slices.ContainsFunc(peers, func(p peer.Peer) bool { return p.UUID == u }) {
-			peers = append(peers, peer.Peer{UUID: u, Addrs: h.arbitratorAddrs(endPoint), Arbitrator: true, AdmissionKey: v.EnrolKey(h.cfg.EnrolKey), ClusterName: v.Cluster.Name})
+			peers = append(peers, peer.Peer{
+				UUID:         u,
+				Addrs:        h.arbitratorAddrs(endPoint),
+				Arbitrator:   true,
+				AdmissionKey: v.EnrolKey(h.cfg.EnrolKey),
+				ClusterName:  v.Cluster.Name,
+			})
 		}
 	}
 	if recovered || v.NeedsArbitrator() || rotatingSecret {

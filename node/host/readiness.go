@@ -249,7 +249,9 @@ func (h *Host) initialReadiness() Readiness {
 	case h.Dnode() != 0:
 		return Readiness{}.admitted()
 	case h.cfg.EndPoint == h.cfg.FirstEP:
-		return Readiness{Description: fmt.Sprintf("this host (%s) is not in a cluster yet: it is starting to bootstrap one", h.cfg.EndPoint)}
+		return Readiness{
+			Description: fmt.Sprintf("this host (%s) is not in a cluster yet: it is starting to bootstrap one", h.cfg.EndPoint),
+		}
 	}
 	return Readiness{Description: fmt.Sprintf("this host (%s) is not in a cluster yet: it is contacting %s", h.cfg.EndPoint, h.cfg.FirstEP)}
 }

@@ -37,6 +37,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 	h.viewMu.Lock()
 	h.groups.Place(placementOf(h.View())) // the cached View; adopt passes on the later ones
 	h.viewMu.Unlock()
+
 	stored, err := h.groups.Stored()
 	if err != nil {
 		return fmt.Errorf("start replicas: %w", err)
@@ -45,6 +46,7 @@ func (h *Host) attachStored(ctx context.Context) error {
 	for _, s := range stored {
 		checkpoints[s.Group] = s.Checkpoint
 	}
+
 	for _, entry := range h.record.Replicas() {
 		checkpointed, inWAL := checkpoints[entry.Group]
 		delete(checkpoints, entry.Group)
@@ -59,9 +61,11 @@ func (h *Host) attachStored(ctx context.Context) error {
 			h.replicas.put(r)
 		}
 	}
+
 	for g := range checkpoints {
 		h.log.Error("WAL contains a group that is not in the host record", "group", g)
 	}
+
 	if h.record.Identity().Bootstrapping {
 		h.reconcile(ctx, h.View()) // a first host must create its mnode replica
 	}
@@ -141,6 +145,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 				continue
 			}
 		}
+
 		v := h.View()
 		if v.After(cached) {
 			// The cache is not needed for safety, so a write error is only logged.
@@ -150,6 +155,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 				cached = v
 			}
 		}
+
 		h.applyPeers(v) // even if v is unchanged: gossip or the arbitrator may know a new address
 		persisted := h.persistSecrets(v) && h.persistLevel(v)
 		// The history must be durable first: it holds the origin that new replicas put in timestamps.
@@ -160,6 +166,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		if !persisted || !reconciled {
 			retry.Reset(reconcileRetryDelay)
 		}
+
 		h.wakeReport.Wake()
 		// A large View is expensive to save, so let a burst of changes accumulate.
 		_ = loop.Pause(ctx, reportDebounce(len(v.Groups))/2) // the next iteration checks ctx
@@ -279,7 +286,10 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 		} else if r.open.shard != nil {
 			r.open.shard.Abandon()
 		}
+
 		stopWorkers := r.open.stopWorkers
+		// The Record notes the removal before anything is deleted. After a crash, the host then resumes the
+		// removal, and does not take the replica for one that has lost its log.
 		r = r.step(eventDropped)
 		if err = h.record.PutReplicas(r.Entry); err == nil {
 			h.replicas.put(r)
@@ -288,6 +298,9 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 			}
 		}
 	}
+
+	// The entry in the Record goes last, because only that entry tells a later attempt that something is left to
+	// remove.
 	if err == nil {
 		err = h.groups.Drop(ctx, r.Group)
 	}
@@ -304,6 +317,7 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 		h.log.Error("removing replica failed", "group", r.Group, "err", err)
 		return false
 	}
+
 	h.replicas.put(r.step(eventGone))
 	h.log.Info("replica removed", "group", r.Group)
 	return true

@@ -153,6 +153,7 @@ func (r replica) next(v *meta.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
 	m, mine := g.MemberByUUID(self)
 	viewIsNewer := uint64(v.Index) > r.Epoch // Epoch is the index of the entry that created the group
+
 	// A group that moved away while this host was down may have been removed without it.
 	groupRemoved := !known && r.Group < v.NextGroup && viewIsNewer
 	dropping := known && g.State == meta.Dropping || groupRemoved
@@ -160,6 +161,7 @@ func (r replica) next(v *meta.View, self id.UUID) action {
 	replaced := known && viewIsNewer && !listed && r.Replica < g.NextReplica
 	stays := mine && !m.Leaving
 	awaited := stays && (g.State == meta.Creating && hasEveryUUID(g) || g.State == meta.Formed && m.Joining)
+
 	switch r.state {
 	case stateRemoving:
 		return doRemove

@@ -180,12 +180,14 @@ func (h *Host) Report() plan.Report {
 	r := plan.Report{
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings().Shared, Secret: self.SecretNumber,
-		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index,
+		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()),
+		Done:    id.Index(h.reconciledIndex.Load()), Seen: h.View().Index,
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL, Labels: h.cfg.Labels, Health: h.groups.Health(),
 	}
 	if h.View().History.Number < h.record.History().Number {
 		r.Seen, r.Done = 0, 0 // these indexes may be in a part of the log that a recovery has lost
 	}
+
 	if h.cfg.FillReport != nil {
 		h.cfg.FillReport(&r)
 	}
@@ -199,18 +201,21 @@ func (h *Host) Report() plan.Report {
 	if since := h.failingSince.Load(); since != nil {
 		r.UnwritableFor = max(r.UnwritableFor, time.Since(*since))
 	}
+
 	if arb := h.View().Arbitrator.UUID; h.linkStates().Connected(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)
 	}
 	if spare := h.View().Spare.UUID; h.linkStates().Connected(spare) {
 		r.Spare, r.SpareSecret = spare, h.secretOf(spare)
 	}
+
 	replicas := h.replicas.list()
 	r.Groups = slices.Grow(r.Groups, len(replicas))
 	for _, x := range replicas {
 		if x.Phase == record.PhaseCreating {
 			continue // not reported until it is sure to survive a restart
 		}
+
 		status, _ := h.groups.Status(x.Group)
 		group := plan.GroupReport{Status: status, Epoch: x.Epoch, Fault: x.fault, Shipped: h.splitProgress(x.Group)}
 		group.Group, group.Self = x.Group, x.Replica // the status is zero if the replica is not running
@@ -223,6 +228,7 @@ func (h *Host) Report() plan.Report {
 		if failed, ok := errors.AsType[*consensus.ApplyError](group.Faulty); ok {
 			group.FailedEntry = failed.Index
 		}
+
 		if x.state == stateRunning && x.open.shard != nil {
 			tables, _ := x.open.shard.Counts()
 			group.Tables = int64(tables)

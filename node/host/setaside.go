@@ -153,7 +153,8 @@ func OpenLog(dataDir string, options wal.Options, rec *record.Record, log *slog.
 	if !isDamaged {
 		return l, err
 	}
-	log.Error("WAL is damaged; all replicas of this host will be replaced", "file", damage.Path, "offset", damage.Offset, "reason", damage.Reason)
+	log.Error("WAL is damaged; all replicas of this host will be replaced",
+		"file", damage.Path, "offset", damage.Offset, "reason", damage.Reason)
 	if err := setAside(dataDir, filepath.Join(dataDir, walName), rec); err != nil {
 		return nil, errors.Join(damage, err)
 	}

@@ -61,6 +61,8 @@ func (h *Host) measureLink(ctx context.Context, target id.UUID, link *client.Sit
 		_, err := h.Ask(ctx, target, 0, methodDiscard, body)
 		return max(time.Since(began), time.Microsecond), err
 	}
+
+	// A busy link or host can only lengthen a round trip, so the shortest sample counts.
 	var samples []time.Duration
 	for range roundTripSamples {
 		took, err := send(0)
@@ -70,6 +72,9 @@ func (h *Host) measureLink(ctx context.Context, target id.UUID, link *client.Sit
 		samples = append(samples, took)
 	}
 	link.RoundTrip = slices.Min(samples)
+
+	// A small message measures mostly the round trip. The size doubles until a message is slow, which spares a
+	// narrow link the large ones.
 	for size := minProbeBytes; size <= maxProbeBytes; size *= 2 {
 		took, err := send(size)
 		if err != nil {

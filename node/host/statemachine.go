@@ -83,7 +83,10 @@ func (h *Host) openMachine(x record.Entry, checkpoint id.Index) (stateMachine, e
 		if err != nil {
 			return stateMachine{}, err
 		}
-		return stateMachine{StateMachine: m, meta: &mnodeReplica{mnode.NewMaster(h.masterConfig(), m, masterExecutor{h, h.groups}, h.log), m}}, nil
+		return stateMachine{
+			StateMachine: m,
+			meta:         &mnodeReplica{mnode.NewMaster(h.masterConfig(), m, masterExecutor{h, h.groups}, h.log), m},
+		}, nil
 	}
 	s, err := h.open(Spec{
 		Dir: h.dirOf(x.Group), Group: x.Group, Cluster: h.record.Identity().Cluster,

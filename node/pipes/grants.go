@@ -47,6 +47,7 @@ func (u *GrantUpdater) Watch(g id.Group) (update func(context.Context)) {
 	if !here || v.LeaderTerm() == 0 {
 		return func(context.Context) {}
 	}
+
 	for _, user := range view.Users {
 		for _, grant := range user.Grants {
 			if grant.Database == group.Database && grant.Table != "" {
@@ -59,7 +60,10 @@ func (u *GrantUpdater) Watch(g id.Group) (update func(context.Context)) {
 	if len(view.SavedGrants) > 0 {
 		trash = v.Trashed()
 	}
+
 	return func(ctx context.Context) {
+		// The delivery may have dropped tables even if its request was cancelled, so the update does not end with
+		// the request.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grantUpdateTimeout)
 		defer cancel()
 		err := u.revokeGrants(ctx, v, group.Database, created)
@@ -69,7 +73,8 @@ func (u *GrantUpdater) Watch(g id.Group) (update func(context.Context)) {
 			}
 		}
 		if err != nil {
-			u.Log.Error("updating grants after a pipe dropped or undropped tables failed; check SHOW GRANTS", "database", group.Database, "err", err)
+			u.Log.Error("updating grants after a pipe dropped or undropped tables failed; check SHOW GRANTS",
+				"database", group.Database, "err", err)
 		}
 	}
 }
@@ -83,7 +88,9 @@ func (u *GrantUpdater) revokeGrants(ctx context.Context, v *vnode.Vnode, databas
 	}
 	for _, t := range v.Trashed() {
 		if t.Created().Equal(created[t.Name]) {
-			err = errors.Join(err, u.Host.Exec(ctx, command.ForgetTables{Database: database, Tables: []string{t.Name}, Grace: meta.Grace(t.Grace)}))
+			err = errors.Join(err, u.Host.Exec(ctx, command.ForgetTables{
+				Database: database, Tables: []string{t.Name}, Grace: meta.Grace(t.Grace),
+			}))
 		}
 	}
 	return errors.Join(err, u.Host.Exec(ctx, command.ForgetTables{Database: database, Tables: slices.Sorted(maps.Keys(created))}))

@@ -99,7 +99,9 @@ func (s *Streams) RecordDelivery(r replication.DeliveryRequest, bytes int) {
 }
 
 // recordContact records a request of a stream. update runs under the lock.
-func (s *Streams) recordContact(stream op.StreamID, database string, lag *time.Duration, health *replication.Health, update func(*contact)) {
+func (s *Streams) recordContact(
+	stream op.StreamID, database string, lag *time.Duration, health *replication.Health, update func(*contact),
+) {
 	key, now := incomingKey{sanitize(database, sql.MaxDatabaseName), stream}, s.host.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,12 +185,14 @@ func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
 			}
 		}
 	}
+
 	for key, hs := range handshakes { // a stream that waits for a dropped database has no checkpoint here
 		retrying := now.Sub(hs.At) < waitingTimeout+replication.Interval(hs.Interval).Contact()
 		if _, exists := s.view.Database(hs.Database); !exists && checkpoints[key].Database == "" && retrying {
 			checkpoints[key] = incomingCheckpoint{Stream: key.stream, Database: hs.Database}
 		}
 	}
+
 	for key, cp := range checkpoints {
 		hs := handshakes[key]
 		db, _ := s.view.Database(cp.Database)

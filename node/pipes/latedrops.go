@@ -71,17 +71,20 @@ func (l *LateDrops) Run(ctx context.Context) error {
 			if !ok || !view.Serves(g) {
 				continue
 			}
+
 			db, _ := view.Database(g.Database)
 			w := watches[g.ID]
 			w.observePipes(v, db.Name, view.PipesOf(db.Name))
 			list := w.checkDrops(v, db.Name, l.Streams.SourceKeep(db))
 			list = append(list, w.checkDeletes(ctx, v, db.Name, host.Origin())...)
 			next[g.ID] = w
+
 			if len(list) > 0 && !reported[db.Name] {
 				found = append(found, list[0])
 				reported[db.Name] = true
 			}
 		}
+
 		watches = next
 		l.found.Store(&found)
 	}
@@ -220,6 +223,7 @@ func deleteFinding(database string, x apply.Deletion) alarm.Finding {
 		Code: alarm.DropHidNewerRows, Object: "database " + database,
 		Description: fmt.Sprintf("a DELETE from %s that another cluster ran at %s removed rows which that cluster probably lacked; they are kept until %s",
 			d.Object, time.UnixMilli(x.ID).UTC().Format(time.RFC3339), time.UnixMilli(x.Until).UTC().Format(time.RFC3339)),
-		Action: fmt.Sprintf("to keep the rows, run %s on this cluster; to accept the loss, run PURGE %s", &sql.Undelete{Table: d.Object, ID: x.ID}, d),
+		Action: fmt.Sprintf("to keep the rows, run %s on this cluster; to accept the loss, run PURGE %s",
+			&sql.Undelete{Table: d.Object, ID: x.ID}, d),
 	}
 }

@@ -54,9 +54,18 @@ func (t *Totals) add(o Totals) {
 
 func (t *Totals) metrics() client.PipeMetrics {
 	return client.PipeMetrics{
-		Tasks: t.Tasks, MeanMs: milliseconds(t.Seconds / float64(max(t.Tasks, 1))), LagMs: milliseconds(t.LagSeconds / float64(max(t.Shipped, 1))),
-		Bytes: t.Bytes, Sent: t.Sent, Stored: t.Stored, Filtered: t.Filtered, Resynced: t.Resynced, TooOld: t.TooOld, Dropped: t.Dropped + t.Partial,
-		Skipped: t.Skipped, Conflicts: t.Conflicts,
+		Tasks:     t.Tasks,
+		MeanMs:    milliseconds(t.Seconds / float64(max(t.Tasks, 1))),
+		LagMs:     milliseconds(t.LagSeconds / float64(max(t.Shipped, 1))),
+		Bytes:     t.Bytes,
+		Sent:      t.Sent,
+		Stored:    t.Stored,
+		Filtered:  t.Filtered,
+		Resynced:  t.Resynced,
+		TooOld:    t.TooOld,
+		Dropped:   t.Dropped + t.Partial,
+		Skipped:   t.Skipped,
+		Conflicts: t.Conflicts,
 	}
 }
 

@@ -105,8 +105,9 @@ func (x *streamReport) applyKeep(p meta.Pipe, db meta.Database, confirmed, now t
 // RetentionBudget says how much further a stream may fall behind before the WAL entries that it
 // needs are discarded, which forces a resync. The zero value means unknown.
 type RetentionBudget struct {
-	LeftBytes, BudgetBytes uint64        // the unused part of the limit, and the whole limit
-	Time                   time.Duration // how long LeftBytes lasts at the current write rate; zero if nothing is written; see also applyKeep
+	LeftBytes, BudgetBytes uint64 // the unused part of the limit, and the whole limit
+	// Time is how long LeftBytes lasts at the current write rate, or zero if nothing is written. See also applyKeep.
+	Time time.Duration
 }
 
 func (r RetentionBudget) low() bool       { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
@@ -136,6 +137,9 @@ func (s *Streams) report(ctx context.Context, q reportRequest) report {
 			return r
 		}
 	}
+
+	// The vgroups share one deadline. They run in parallel, so that one without a quorum does not use up the time
+	// of the others.
 	var parts []*report
 	var all sync.WaitGroup
 	for db, v := range s.ledVgroups(view) {
@@ -151,6 +155,7 @@ func (s *Streams) report(ctx context.Context, q reportRequest) report {
 		})
 	}
 	all.Wait()
+
 	for _, part := range parts {
 		r.Streams, r.Incoming = append(r.Streams, part.Streams...), append(r.Incoming, part.Incoming...)
 	}

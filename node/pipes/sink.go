@@ -39,6 +39,7 @@ func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
 		}
 		return p // the pipe has changed, so its streams are about to stop
 	}
+
 	c := NewClient(view.SinkOf(p))
 	c.known = func() meta.KnownSink { return currentPipe().Known }
 	c.onHandshake = func(ctx context.Context, resp replication.HandshakeResponse) {
@@ -46,11 +47,13 @@ func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
 		if discovered.Equal(c.known()) {
 			return
 		}
+
 		// All streams of the pipe get the same response, so one update at a time is enough.
 		if _, busy := s.savingHosts.LoadOrStore(p.Number, true); busy {
 			return
 		}
 		defer s.savingHosts.Delete(p.Number)
+
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
 		if err := s.host.Exec(ctx, command.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: discovered}); err != nil {
@@ -138,11 +141,13 @@ func discoverHosts(p meta.Pipe, resp replication.HandshakeResponse) meta.KnownSi
 		ports = append(ports, u.Port())
 		local = local || isLoopback(u)
 	}
+
 	var previous map[id.Host]string
 	if p.Known.Cluster == resp.Cluster {
 		previous = p.Known.URLs
 		direct = len(previous) > 0 // an earlier handshake found no proxy
 	}
+
 	for dnode, advertised := range resp.Hosts {
 		u := parseURL(cmp.Or(advertised, previous[dnode]))
 		secureEnough := u.Scheme == "https" || u.Scheme == "http" && !p.Sink.Secure()
@@ -152,6 +157,7 @@ func discoverHosts(p meta.Pipe, resp replication.HandshakeResponse) meta.KnownSi
 			direct = direct || slices.Contains(ports, u.Port())
 		}
 	}
+
 	onlyConfiguredHost := len(resp.Hosts) == 1 && len(previous) == 0
 	if !direct || onlyConfiguredHost {
 		found.URLs = nil

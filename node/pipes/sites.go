@@ -65,11 +65,13 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 		}
 		return x
 	}
+
 	for _, row := range s.previous { // a vgroup reports no checkpoints during an election
 		if db, _ := s.view.Database(row.Database); row.LastContact.After(db.Created) {
 			seen(row.Database, row.LastContact).health = row.Health
 		}
 	}
+
 	for _, r := range s.reports {
 		for _, c := range r.Contacts {
 			x := seen(c.Database, c.At)
@@ -88,6 +90,8 @@ func (s clusterStatus) sourceRecords() map[string]*sourceRecords {
 			}
 		}
 	}
+
+	// A checkpoint also proves contact, and unlike the contacts in memory it survives a restart.
 	for _, r := range s.reports {
 		for _, cp := range r.Incoming {
 			x := seen(cp.Database, cp.At)
@@ -114,11 +118,13 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 		if db.NoReplicate || !hasSource {
 			continue
 		}
+
 		x = cmp.Or(x, &sourceRecords{})
 		row := client.IncomingDatabase{
 			Database: db.Name, Pipe: x.named.Pipe, Cluster: clusterName(x.named.Cluster), From: x.named.From, State: client.SourceLate,
 			LastContact: x.lastContact, Bytes: x.bytes, IntervalSeconds: int64(db.SourceInterval.Seconds()),
 		}
+
 		streams := x.currentStreams(db, s.started)
 		// A request for a resync clears the time in the checkpoints, and a restart then loses it.
 		quietSince := cmp.Or(x.lastContact, s.started)
@@ -134,6 +140,7 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 		case contacted && silence < connectedFor(db):
 			row.State = client.SourceConnected
 		}
+
 		if x.lastContact.Sub(x.health.At) < connectedFor(db) { // otherwise a site that sends no reports has taken over
 			row.Health = x.health
 		}
@@ -142,6 +149,7 @@ func (s clusterStatus) incoming(now time.Time) (list []client.IncomingDatabase) 
 		}
 		list = append(list, row)
 	}
+
 	slices.SortStableFunc(list, func(a, b client.IncomingDatabase) int {
 		return cmp.Or(urgency(b)-urgency(a), cmp.Compare(lagHours(b), lagHours(a)))
 	})

@@ -81,10 +81,17 @@ func (s clusterStatus) replication(now time.Time) client.Replication {
 
 // pipeRow returns the status of one outgoing pipe, with its streams and tasks.
 func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
-	row := client.Pipe{Name: p.Name, Sink: p.Sink.URLs, SinkCluster: clusterName(p.Known.Cluster), Databases: p.Databases, Created: p.Created}
+	row := client.Pipe{
+		Name:        p.Name,
+		Sink:        p.Sink.URLs,
+		SinkCluster: clusterName(p.Known.Cluster),
+		Databases:   p.Databases,
+		Created:     p.Created,
+	}
 	if p.All {
 		row.Databases = append([]string{"*"}, p.Databases...)
 	}
+
 	mostRefusals := 0
 	for database, x := range s.streamsOf(p) {
 		streamRow := x.row(p, database)
@@ -99,16 +106,19 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 			streamRow.Status = client.PipeInterrupted
 			streamRow.Note = "parked after a crash, and resumes automatically: see SHOW TRANSACTIONS"
 		}
+
 		row.Streams = append(row.Streams, streamRow)
 		row.Tasks = append(row.Tasks, x.unfinishedTasks(streamRow)...)
 		mostRefusals = max(mostRefusals, x.Refusals)
 		row.SinkCluster = cmp.Or(row.SinkCluster, clusterName(x.Sink))
 	}
+
 	for _, skip := range s.view.Skips {
 		if skip.Number == p.Number {
 			row.Skips++
 		}
 	}
+
 	stats := s.mergedStats(p)
 	row.PipeHealth = worstHealth(p, row.Streams)
 	row.Metrics = stats.Totals.metrics()
@@ -149,16 +159,30 @@ func (s clusterStatus) mergedStats(p meta.Pipe) (all pipeReport) {
 // severity ranks a stream by the sum of the values for its state and its status; unlisted ones
 // count as zero. From best to worst: paused (0), running (1), resyncing (2), discarding (3), interrupted (4),
 // and stopped and interrupted (5). A pipe is therefore paused only if all its streams are.
-var severity = map[string]int{client.PipeRunning: 1, client.PipeResyncing: 2, client.PipeDiscarding: 3, client.PipeInterrupted: 4, client.PipeStopped: 1}
+var severity = map[string]int{
+	client.PipeRunning:     1,
+	client.PipeResyncing:   2,
+	client.PipeDiscarding:  3,
+	client.PipeInterrupted: 4,
+	client.PipeStopped:     1,
+}
 
 // worstHealth returns the health of a pipe: the state of its worst stream, the total backlog, and
 // the shortest time until a stream exceeds its WAL retention.
 func worstHealth(p meta.Pipe, streams []client.PipeStream) client.PipeHealth {
 	switch {
 	case len(streams) == 0 && p.Stopped:
-		return client.PipeHealth{State: client.PipeDisabled, Status: client.PipePaused, Note: "stopped by an operator: run " + startStatement(p)}
+		return client.PipeHealth{
+			State:  client.PipeDisabled,
+			Status: client.PipePaused,
+			Note:   "stopped by an operator: run " + startStatement(p),
+		}
 	case len(streams) == 0:
-		return client.PipeHealth{State: client.PipeEnabled, Status: client.PipeRunning, Note: "no databases to replicate, so the sink is not contacted"}
+		return client.PipeHealth{
+			State:  client.PipeEnabled,
+			Status: client.PipeRunning,
+			Note:   "no databases to replicate, so the sink is not contacted",
+		}
 	}
 	worst := slices.MaxFunc(streams, func(a, b client.PipeStream) int {
 		return severity[a.State] + severity[a.Status] - severity[b.State] - severity[b.Status]
@@ -242,7 +266,8 @@ func (x *streamReport) classify(p meta.Pipe, database string) (state, status, no
 	case x.Discarding != "":
 		return client.PipeEnabled, client.PipeDiscarding, "the sink keeps discarding rows, because " + x.Discarding + "; " + discardAdvice
 	case x.Resync.Pass > 0:
-		return client.PipeEnabled, client.PipeResyncing, fmt.Sprintf("resyncing, %d %% of pass %d: %s", x.Percent, x.Resync.Pass, x.Resync.Why)
+		return client.PipeEnabled, client.PipeResyncing,
+			fmt.Sprintf("resyncing, %d %% of pass %d: %s", x.Percent, x.Resync.Pass, x.Resync.Why)
 	case !x.Joined: // the sink has not yet responded to any leader
 		return client.PipeEnabled, client.PipeResyncing, "connecting to the sink for the initial sync"
 	case x.Sink == 0: // this leader has had no response from the sink yet
@@ -271,13 +296,15 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 	case x.Failure.Cause == replication.ClockAhead:
 		return clockAdvice
 	case x.Failure.Cause == replication.Blocked:
-		return "bring back the other site or host of this cluster, or accept a single copy with " + sql.AlterOption(database, "degrade", 0).String()
+		return "bring back the other site or host of this cluster, or accept a single copy with " +
+			sql.AlterOption(database, "degrade", 0).String()
 	case x.Failure.Cause != replication.Refused:
 		return "replication resumes automatically when the sink is available. " +
 			"If the sink's address or CA has changed, run " + reconnectCommand(p, true)
 	case x.Failure.Login:
 		return "if the sink was reinstalled, or the account was dropped or changed there, run " + reconnectCommand(p, false)
 	}
+
 	next := "fix the cause, then run " + startStatement(p, database)
 	if p.Sink.Interval == 0 {
 		next += " or wait a minute"
@@ -319,7 +346,13 @@ func reconnectCommand(p meta.Pipe, moved bool) string {
 // unfinishedTasks returns the stream's pending or failed task, if it has one.
 func (x *streamReport) unfinishedTasks(row client.PipeStream) []client.PipeTask {
 	t := client.PipeTask{
-		Task: row.Task, Database: row.Database, Vgroup: row.Vgroup, Kind: replication.Ship.String(), State: "PENDING", Last: row.Latest, Details: row.Note,
+		Task:     row.Task,
+		Database: row.Database,
+		Vgroup:   row.Vgroup,
+		Kind:     replication.Ship.String(),
+		State:    "PENDING",
+		Last:     row.Latest,
+		Details:  row.Note,
 	}
 	resyncing := x.Resync.Pass > 0 || !x.Joined
 	if resyncing {

@@ -10,6 +10,7 @@ import (
 // timeout, which would otherwise hide an outage.
 func setUserTimeout(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadConnTimeout.Milliseconds())) // the request's timeout remains
+		// If this fails, the request's timeout remains.
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadConnTimeout.Milliseconds()))
 	})
 }

@@ -89,7 +89,8 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 			x.addFindings(now, p, database, add)
 		}
 		if why := s.mergedStats(p).Users; why != "" {
-			add(alarm.PipeInterrupted, "users cannot be copied to the sink: "+why, "if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))
+			add(alarm.PipeInterrupted, "users cannot be copied to the sink: "+why,
+				"if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))
 		}
 	}
 	return found
@@ -101,13 +102,18 @@ func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, 
 	case x.Suspended > 0:
 		add(alarm.PipeStopped, fmt.Sprintf("a table of database %s is not replicated: %s", database, x.Failure.Text), x.advice(p, database))
 	case x.Stopped():
-		add(alarm.PipeStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))
+		add(alarm.PipeStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text),
+			x.advice(p, database))
 	case x.Failure.Cause != "":
-		add(alarm.PipeInterrupted, fmt.Sprintf("database %s cannot be replicated to the sink: %s", database, x.Failure.Text), x.advice(p, database))
+		add(alarm.PipeInterrupted, fmt.Sprintf("database %s cannot be replicated to the sink: %s", database, x.Failure.Text),
+			x.advice(p, database))
 	}
+
 	if x.Discarding != "" {
-		add(alarm.SamplesDiscarded, fmt.Sprintf("the sink keeps discarding rows of database %s, because %s", database, x.Discarding), discardAdvice)
+		add(alarm.SamplesDiscarded, fmt.Sprintf("the sink keeps discarding rows of database %s, because %s", database, x.Discarding),
+			discardAdvice)
 	}
+
 	switch {
 	case x.Failure.Cause == replication.ClockAhead:
 		add(alarm.ClockSkew, "the sink is rejecting rows: "+x.Failure.Text, clockAdvice)
@@ -115,6 +121,7 @@ func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, 
 		add(alarm.ClockSkew, fmt.Sprintf("the sink's clock showed %s when this cluster's clock showed %s",
 			now.Add(x.Skew).UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)), clockAdvice)
 	}
+
 	switch {
 	case x.Expiring:
 		add(alarm.RunwayLow, "rows of database "+database+" that the hub may lack have reached 75 % of KEEP: they may expire here before they are sent",

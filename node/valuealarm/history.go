@@ -86,7 +86,8 @@ func (c change) row() ingest.TableRows {
 		TagValues:  []sql.Value{text(c.alarm), text(c.source), text(c.child)},
 		Columns:    []string{"ts", "state", "series", "reading", "trend"},
 		Values: []sql.Value{
-			timestamp(c.since), text(string(c.phase)), clipped(c.series, textBytes), clipped(c.reading, textBytes), clipped(c.trend, trendBytes),
+			timestamp(c.since), text(string(c.phase)),
+			clipped(c.series, textBytes), clipped(c.reading, textBytes), clipped(c.trend, trendBytes),
 		},
 	}
 }

@@ -58,7 +58,15 @@ func (s *Service) Save(manifestSum []byte, newSchedule string) (*backup.Rebuild,
 // ordinary accounts, so that only root can ever appoint one.
 func PlainUsers(all []meta.User) (users []backup.User) {
 	for _, u := range all {
-		saved := backup.User{Name: u.Name, Hash: u.Hash, Default: u.Default, Enabled: u.Enabled, Sysinfo: u.Sysinfo, CreateDB: u.CreateDB, ImportUsers: u.ImportUsers}
+		saved := backup.User{
+			Name:        u.Name,
+			Hash:        u.Hash,
+			Default:     u.Default,
+			Enabled:     u.Enabled,
+			Sysinfo:     u.Sysinfo,
+			CreateDB:    u.CreateDB,
+			ImportUsers: u.ImportUsers,
+		}
 		for _, g := range u.Grants {
 			saved.Grants = append(saved.Grants, backup.Grant(g))
 		}
@@ -85,6 +93,7 @@ func stateOf(v *meta.View, host invite.Offer) State {
 		}
 	}
 	s.Settings[conf.Predecessor] = v.SuccessorToken()
+
 	for _, r := range v.Rollups() {
 		s.Streams = append(s.Streams, r.SQL())
 	}
@@ -95,6 +104,7 @@ func stateOf(v *meta.View, host invite.Offer) State {
 	for _, a := range v.Alarms {
 		s.Alarms = append(s.Alarms, a.SQL())
 	}
+
 	s.Records.Users = v.Users
 	for _, p := range v.Pipes {
 		p.Sink = v.SinkOf(p)

@@ -98,16 +98,21 @@ func (s Server) Serve(ctx context.Context, from peer.Remote, body []byte) ([]byt
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("read %s: %w", Method, err)
 	}
+
 	view, config := s.Cluster.View(), s.Config()
 	stored := view.Setting(conf.Invitation)
 	used, err := redeem(stored, q.Secret, from.UUID, time.Now())
 	if err != nil {
 		return nil, err
 	}
+
 	offer := preview(view, config)
 	if q.Joiner == nil {
 		return json.Marshal(offer)
 	}
+
+	// The checks and the keys come before the token is marked as used, so that a refused request does not spend
+	// the token.
 	admit, err := admission(view, from.UUID, *q.Joiner)
 	if err != nil {
 		return nil, err
@@ -115,6 +120,7 @@ func (s Server) Serve(ctx context.Context, from peer.Remote, body []byte) ([]byt
 	if err := s.addKeys(&offer, view, config, *q.Joiner); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 	// The compare-and-swap comes first, so that only one of two concurrent callers is admitted.
@@ -125,7 +131,9 @@ func (s Server) Serve(ctx context.Context, from peer.Remote, body []byte) ([]byt
 	if err != nil {
 		return nil, fmt.Errorf("admit %s: %w", q.Joiner.EndPoint, err)
 	}
-	s.Log.Info("join token used", "end_point", q.Joiner.EndPoint, "directory", from.UUID, "source", from.Source, "replace", q.Joiner.Replace)
+
+	s.Log.Info("join token used",
+		"end_point", q.Joiner.EndPoint, "directory", from.UUID, "source", from.Source, "replace", q.Joiner.Replace)
 	return json.Marshal(offer)
 }
 
@@ -195,7 +203,8 @@ func admission(view *meta.View, directory id.UUID, g Joiner) (command.Command, e
 	case occupied:
 		return nil, fmt.Errorf("%s is already dnode %d: check that the disk of dataDir is mounted; only if that host's data is permanently lost, add --replace", g.EndPoint, d.ID)
 	case g.Replace && !exists:
-		return nil, fmt.Errorf("the cluster has no host %s to replace: give this machine the name of the dead host, which clients know", g.EndPoint)
+		return nil, fmt.Errorf("the cluster has no host %s to replace: give this machine the name of the dead host, which clients know",
+			g.EndPoint)
 	}
 	return command.CreateDnode{EndPoint: g.EndPoint, Proof: meta.Proof(directory)}, nil
 }

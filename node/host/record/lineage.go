@@ -77,7 +77,8 @@ func OpenLineages(dir string, log *slog.Logger) *Lineages {
 		list, err = decodeLineages(b)
 	}
 	if err != nil {
-		log.Error("reading peer lineages failed; a peer's stale data directory may go undetected until that peer has connected again", "err", err)
+		log.Error("reading peer lineages failed; a peer's stale data directory may go undetected until that peer has connected again",
+			"err", err)
 	}
 	for _, x := range list {
 		s.mu.seen[x.UUID] = x.LastSeen
@@ -92,7 +93,8 @@ func decodeLineages(b []byte) ([]lineageEntry, error) {
 	}
 	for _, x := range list {
 		if x.UUID.IsZero() || x.Boot == 0 || x.Highest < x.Sequence {
-			return nil, fmt.Errorf("read lineages: invalid entry: start %d, directory %s, sequence %d, highest %d", x.Boot, x.UUID.Short(), x.Sequence, x.Highest)
+			return nil, fmt.Errorf("read lineages: invalid entry: start %d, directory %s, sequence %d, highest %d",
+				x.Boot, x.UUID.Short(), x.Sequence, x.Highest)
 		}
 	}
 	return list, nil
@@ -196,6 +198,8 @@ func (ls *Lineages) save() {
 		list = append(list, lineageEntry{u, x})
 	}
 	ls.mu.Unlock()
+
+	// The lock is released by now, so that a slow disk does not block the other users of the lineages.
 	slices.SortFunc(list, func(a, b lineageEntry) int { return slices.Compare(a.UUID[:], b.UUID[:]) })
 	b, err := json.Marshal(list)
 	if err == nil {
@@ -211,6 +215,7 @@ func (ls *Lineages) save() {
 		ls.mu.Unlock()
 		return
 	}
+
 	if ls.saveFailed {
 		ls.log.Info("saving peer lineages succeeded again")
 	}

@@ -149,7 +149,8 @@ func lockDir(dir string) (*os.File, error) {
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("data directory %s is in use by another process: stop it first; two hosts cannot share a dataDir (%w)", dir, err)
+		return nil, fmt.Errorf("data directory %s is in use by another process: stop it first; two hosts cannot share a dataDir (%w)",
+			dir, err)
 	}
 	return f, nil
 }
@@ -201,7 +202,8 @@ func checkEmpty(dir string) error {
 			return fmt.Errorf("data directory %s belongs to a tarbitrator: give this host its own dataDir", dir)
 		}
 		if name == "wal" || name == "mnode" || name == "vnode" {
-			return fmt.Errorf("data directory %s contains %s but not the identity file %q: restore that file; a new host needs its own dataDir", dir, name, recordName)
+			return fmt.Errorf("data directory %s contains %s but not the identity file %q: restore that file; a new host needs its own dataDir",
+				dir, name, recordName)
 		}
 	}
 	return mounts.Check(dir)
