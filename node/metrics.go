@@ -117,7 +117,8 @@ func (n *Node) collectRisk(t *api.Scrape) {
 	t.Gauge("tnode_arbitrator_sync_seconds", "Duration of the arbitrator's last sync, or of slower ones that recur.").
 		Sample(n.groups.Health().Links[o.View.Arbitrator.UUID].SyncTime.Seconds())
 	t.Gauge("tnode_group_lag_entries",
-		"Committed entries that the most lagging replica lacks, for groups that this host leads. For an offline replica, it counts from the last election at the earliest.")
+		"Committed entries that the most lagging replica lacks, for groups that this host leads. "+
+			"For an offline replica, it counts from the last election at the earliest.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {
 			t.Sample(float64(voterLag(s, o.View)), "group", groupLabel(s.Group))

@@ -72,7 +72,8 @@ func (h pipeHost) Throttle(ctx context.Context, n int) error { return h.node.gro
 func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error) {
 	entries, err := h.node.groups.CommittedAnywhere(ctx, g, after, bytes)
 	if errors.Is(err, consensus.ErrLogCompacted) {
-		return nil, fmt.Errorf("%w: the WAL was truncated at its size limit (WAL_RETENTION_SIZE) or to reclaim disk space, or no host that has the entries is reachable", fault.ErrGap)
+		return nil, fmt.Errorf("%w: the WAL was truncated at its size limit (WAL_RETENTION_SIZE) or to reclaim disk space, "+
+			"or no host that has the entries is reachable", fault.ErrGap)
 	}
 	return entries, err
 }

@@ -43,7 +43,8 @@ func (n *Node) onRejected(by peer.Remote, cause peer.StaleCause, why string) {
 		acceptedEarlier := accepted != nil && *accepted == by.UUID
 		if acceptedEarlier && cause != peer.Abandoned {
 			n.ignoredOnce.Do(func() {
-				n.log.Error("ignoring the arbitrator's report of a stale data directory, because it admitted this process earlier; replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
+				n.log.Error("ignoring the arbitrator's report of a stale data directory, because it admitted this process earlier; "+
+					"replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
 			})
 			return
 		}
@@ -114,18 +115,21 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 	}
 	if r.cause == peer.Cloned {
 		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.reason),
-			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, move the contents of dataDir here aside and copy the directory from there", d)
+			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, "+
+				"move the contents of dataDir here aside and copy the directory from there", d)
 	}
 	if r.cause == peer.Abandoned {
 		return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.reason),
-			"the cluster has continued without this host: stop tnode here, keep its data directory, and see tnode help repair/disaster-recovery"
+			"the cluster has continued without this host: " +
+				"stop tnode here, keep its data directory, and see tnode help repair/disaster-recovery"
 	}
 	override := ""
 	if !r.arbitrator.IsZero() { // an operator may override the arbitrator
 		override = "; if you are sure that this directory is current and no newer data exists anywhere: tnode start --trust-directory"
 	}
 	return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.reason),
-		"stop tnode here and restore the current data directory from the disk or machine that has it; only if that is permanently lost, " + alarm.ReplaceHost + override
+		"stop tnode here and restore the current data directory from the disk or machine that has it; " +
+			"only if that is permanently lost, " + alarm.ReplaceHost + override
 }
 
 // receive handles a frame from the network. A stale host passes nothing to Raft.

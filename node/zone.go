@@ -31,7 +31,8 @@ func machineZone(link string) *time.Location {
 	name, set := os.LookupEnv("TZ")
 	if !set {
 		target, _ := os.Readlink(link) // fails if the file is not a symbolic link
-		if _, name, set = strings.Cut(target, "zoneinfo/"); !set {
+		_, name, set = strings.Cut(target, "zoneinfo/")
+		if !set {
 			return time.Local
 		}
 	}

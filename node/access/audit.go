@@ -277,7 +277,8 @@ func objectNames(s Session, needs []sql.Permission) string {
 
 // objectName returns the qualified name of a table, or the database if t names no table.
 func objectName(s Session, t sql.TableName) string {
-	if t.Database = shorten(s.DatabaseOf(t), sql.MaxDatabaseName); t.Name == "" {
+	t.Database = shorten(s.DatabaseOf(t), sql.MaxDatabaseName)
+	if t.Name == "" {
 		return t.Database
 	}
 	return t.String()

@@ -72,7 +72,8 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 	}
 
 	if q, ok := description.(*sql.AlterUser); ok && q.Name == u.Name && u.IsCollector() {
-		return &denial{reason: "user " + u.Name + " has INSERT without WRITE, so only a super user may change it: one device must not lock out the others"}
+		return &denial{reason: "user " + u.Name + " has INSERT without WRITE, so only a super user may change it: " +
+			"one device must not lock out the others"}
 	}
 
 	for _, n := range needs {

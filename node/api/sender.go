@@ -250,7 +250,8 @@ func (a *Authenticator) authenticateSender(r *http.Request) (access.Session, err
 			return a.Authenticate(r)
 		}
 		var ok bool
-		if user, password, ok = strings.Cut(strings.TrimSpace(token), ":"); !ok { // a secret must not be logged as a user name
+		user, password, ok = strings.Cut(strings.TrimSpace(token), ":")
+		if !ok { // a secret must not be logged as a user name
 			return beginSession(r, access.Session{}, errTokenFormat)
 		}
 	}

@@ -184,16 +184,20 @@ func (a *lookupResponse) isOtherMachine(elapsed time.Duration) bool {
 // remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
 func (h *Host) explainBootstrapWait(addr string, a lookupResponse, err error) (s ReadyState, text string) {
 	if description, action, rejected := peer.ExplainRejection(err); rejected {
-		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
+		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. "+
+			"Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
 			addr, description, action)
 		return Unadmitted, text
 	}
 	if err != nil {
-		return Outside, fmt.Sprintf("this host is waiting for the arbitrator at %s, which may have a record of a cluster with this endpoint (%v): start tarbitrator there. If this host was in a cluster, is the disk of its dataDir mounted? Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
+		return Outside, fmt.Sprintf("this host is waiting for the arbitrator at %s, which may have a record of a cluster with this endpoint (%v): "+
+			"start tarbitrator there. If this host was in a cluster, is the disk of its dataDir mounted? "+
+			"Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
 			addr, err)
 	}
 	text = fmt.Sprintf("the arbitrator at %s reports: %s", addr, meta.MissingDirectoryMessage(a.Dnode, a.Cluster))
-	text += fmt.Sprintf(". Only if all data hosts are lost: stop tnode, run tarbitrator forget --force %d on the arbitrator, and then tnode init --from DIR here", uint64(a.Cluster))
+	text += fmt.Sprintf(". Only if all data hosts are lost: "+
+		"stop tnode, run tarbitrator forget --force %d on the arbitrator, and then tnode init --from DIR here", uint64(a.Cluster))
 	text += ". Only if that is another site with the same addresses, or a permanently abandoned cluster: tnode start --new-cluster"
 	return Unadmitted, text
 }
@@ -204,7 +208,8 @@ func (h *Host) bootstrapConflict(a lookupResponse) string {
 	if a.Cluster != 0 || a.First != h.cfg.SecondEP {
 		return ""
 	}
-	return fmt.Sprintf("this host (%s) and %s both have themselves as firstEp, and would bootstrap two clusters: set the same firstEp on both, and restart tnode", h.cfg.EndPoint, h.cfg.SecondEP)
+	return fmt.Sprintf("this host (%s) and %s both have themselves as firstEp, and would bootstrap two clusters: "+
+		"set the same firstEp on both, and restart tnode", h.cfg.EndPoint, h.cfg.SecondEP)
 }
 
 // finishBootstrap proposes the cluster's first command once this host leads the mnode.

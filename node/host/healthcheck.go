@@ -44,7 +44,8 @@ func (h *Host) Safe(ctx context.Context, machine, site string) (status.Verdict, 
 		}
 
 		longestStall := verdict.Stall
-		if verdict = status.CheckSafety(v, viewConfirmed, reports, target, slowCallThreshold+maxForwardBackoff); len(verdict.Reasons) > 0 {
+		verdict = status.CheckSafety(v, viewConfirmed, reports, target, slowCallThreshold+maxForwardBackoff)
+		if len(verdict.Reasons) > 0 {
 			break
 		}
 		verdict.Stall = max(verdict.Stall, longestStall)

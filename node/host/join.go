@@ -203,7 +203,8 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 	logged[addr] = text
 	switch refused, ok := errors.AsType[*peer.CallError](err); {
 	case ok && refused.Code == errcode.NoDnode:
-		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run tnode invite on %s, and the printed tnode join here", h.cfg.EndPoint, addr)
+		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? "+
+			"If it is new, run tnode invite on %s, and the printed tnode join here", h.cfg.EndPoint, addr)
 		h.setWaiting(Unadmitted, text)
 		// The log has TDengine's way, for a configuration that was written by hand.
 		statement := fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, meta.ProofClause(h.cfg.EndPoint, h.Self()))

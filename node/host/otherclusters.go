@@ -121,5 +121,6 @@ func (h *Host) CheckNotSucceeded() error {
 	if addr == nil {
 		return nil
 	}
-	return fmt.Errorf("the cluster of this host was rebuilt from a backup, and now runs at %s: see tnode help repair/restore#an-old-host-returns", *addr)
+	return fmt.Errorf("the cluster of this host was rebuilt from a backup, and now runs at %s: "+
+		"see tnode help repair/restore#an-old-host-returns", *addr)
 }

@@ -24,7 +24,8 @@ func (h *Host) awaitOwnName(ctx context.Context) error {
 		case errors.Is(err, peer.ErrSelf), err != nil && logged == "": // no other machine has ever answered
 			return nil
 		case err == nil:
-			text := fmt.Sprintf("this host's endpoint %s (fqdn and serverPort) leads to another machine, which runs %s: set fqdn here to this machine's own name, and restart tnode",
+			text := fmt.Sprintf("this host's endpoint %s (fqdn and serverPort) leads to another machine, which runs %s: "+
+				"set fqdn here to this machine's own name, and restart tnode",
 				h.cfg.EndPoint, a.describe())
 			if text != logged {
 				logged = text

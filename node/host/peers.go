@@ -139,7 +139,8 @@ func displacedArbitrators(v *meta.View) (list []meta.Arbitrator) {
 	for _, g := range v.Groups {
 		for _, m := range g.Members {
 			is := func(a meta.Arbitrator) bool { return a.UUID == m.UUID }
-			if m.Witness && !m.Joining && !m.Leaving && !is(v.Arbitrator) && !slices.ContainsFunc(v.Former, is) && !slices.ContainsFunc(list, is) {
+			votingWitness := m.Witness && !m.Joining && !m.Leaving
+			if votingWitness && !is(v.Arbitrator) && !slices.ContainsFunc(v.Former, is) && !slices.ContainsFunc(list, is) {
 				list = append(list, meta.Arbitrator{UUID: m.UUID, EndPoint: v.Arbitrator.EndPoint})
 			}
 		}

@@ -178,7 +178,8 @@ func callAny[T any](ctx context.Context, c *Client, path string, request func(to
 		if err != nil {
 			return result, fmt.Errorf("encode %s: %w", path, err)
 		}
-		if result, err = call[T](ctx, c, host, path, body, 2*c.callTimeout); err == nil || replication.FailureOf(err).Cause != replication.Unavailable {
+		result, err = call[T](ctx, c, host, path, body, 2*c.callTimeout)
+		if err == nil || replication.FailureOf(err).Cause != replication.Unavailable {
 			return result, err
 		}
 		reasons = append(reasons, err.Error())

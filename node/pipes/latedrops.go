@@ -213,7 +213,8 @@ func dropFinding(database string, t *catalog.Trashed, loss string) alarm.Finding
 		Code: alarm.DropHidNewerRows, Object: "database " + database,
 		Description: fmt.Sprintf("a DROP of %s that was run at %s %s to the trash; they are kept until %s",
 			d.Object, t.DropTime().Format(time.RFC3339), loss, time.UnixMilli(t.Until).UTC().Format(time.RFC3339)),
-		Action: fmt.Sprintf("to keep the rows, run UNDROP %s on this cluster; if that has merged them into a new table, or to accept the loss, run PURGE %[1]s", d),
+		Action: fmt.Sprintf("to keep the rows, run UNDROP %s on this cluster; "+
+			"if that has merged them into a new table, or to accept the loss, run PURGE %[1]s", d),
 	}
 }
 
@@ -221,7 +222,8 @@ func deleteFinding(database string, x apply.Deletion) alarm.Finding {
 	d := sql.Dropped{Object: sql.TableName{Database: database, Name: x.Table}, ID: x.ID, Delete: true}
 	return alarm.Finding{
 		Code: alarm.DropHidNewerRows, Object: "database " + database,
-		Description: fmt.Sprintf("a DELETE from %s that another cluster ran at %s removed rows which that cluster probably lacked; they are kept until %s",
+		Description: fmt.Sprintf("a DELETE from %s that another cluster ran at %s removed rows which that cluster probably lacked; "+
+			"they are kept until %s",
 			d.Object, time.UnixMilli(x.ID).UTC().Format(time.RFC3339), time.UnixMilli(x.Until).UTC().Format(time.RFC3339)),
 		Action: fmt.Sprintf("to keep the rows, run %s on this cluster; to accept the loss, run PURGE %s",
 			&sql.Undelete{Table: d.Object, ID: x.ID}, d),

@@ -111,7 +111,8 @@ func (s clusterStatus) refusalFindings(now time.Time) (found []alarm.Finding) {
 			found = append(found, alarm.Finding{
 				Code: alarm.SiteRefused, Object: "database " + name,
 				Description: "this cluster refuses requests of its site" + meta.ReasonPrefix + "from " + r.Address + ": " + r.Failure.Text,
-				Action:      "correct the cause, which root can read in this alarm; the site retries by itself. After a restore of this cluster, run tnode restore --users",
+				Action: "correct the cause, which root can read in this alarm; the site retries by itself. " +
+					"After a restore of this cluster, run tnode restore --users",
 			})
 		}
 	}

@@ -311,7 +311,8 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 	}
 	if x.Suspended > 0 {
 		next = fmt.Sprintf("tables held back: %d; all others are replicated. "+
-			"If a collector writes the column, rename it on the side that does not have the collector's type. The missing rows then follow automatically", x.Suspended)
+			"If a collector writes the column, rename it on the side that does not have the collector's type. "+
+			"The missing rows then follow automatically", x.Suspended)
 	}
 	if x.Skip.First != 0 {
 		skip := sql.SkipPipe{Name: p.Name, Vgroup: uint64(x.Group), Index: uint64(x.Skip.First)}
@@ -320,7 +321,8 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 	return next
 }
 
-const discardAdvice = "this cluster still has the rows: run tnode pipe check --fix for the remedy, or correct the timestamps or KEEP if they are too old"
+const discardAdvice = "this cluster still has the rows: run tnode pipe check --fix for the remedy, " +
+	"or correct the timestamps or KEEP if they are too old"
 
 const clockAdvice = "check time synchronization (NTP) on both clusters: if both write the same row, the cluster whose clock is ahead wins"
 

@@ -124,12 +124,15 @@ func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, 
 
 	switch {
 	case x.Expiring:
-		add(alarm.RunwayLow, "rows of database "+database+" that the hub may lack have reached 75 % of KEEP: they may expire here before they are sent",
+		add(alarm.RunwayLow, "rows of database "+database+" that the hub may lack have reached 75 % of KEEP: "+
+			"they may expire here before they are sent",
 			"extend KEEP with ALTER DATABASE until the pipe has caught up; "+x.advice(p, database))
 	case x.Budget.exhausted():
-		add(alarm.RunwayLow, "the WAL of database "+database+" exceeds WAL_RETENTION_SIZE or was truncated: no rows are lost, but a full resync may be needed", x.advice(p, database))
+		add(alarm.RunwayLow, "the WAL of database "+database+" exceeds WAL_RETENTION_SIZE or was truncated: "+
+			"no rows are lost, but a full resync may be needed", x.advice(p, database))
 	case x.Budget.low():
-		add(alarm.RunwayLow, "at most 25 % of the WAL retention limit (WAL_RETENTION_SIZE) of database "+database+" is left: a full resync is needed if it is exceeded",
+		add(alarm.RunwayLow, "at most 25 % of the WAL retention limit (WAL_RETENTION_SIZE) of database "+database+" is left: "+
+			"a full resync is needed if it is exceeded",
 			x.advice(p, database))
 	}
 }

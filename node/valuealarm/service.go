@@ -156,7 +156,8 @@ func (s *Service) Findings() (found []alarm.Finding) {
 				Code:        alarm.ValueAlarmFailing,
 				Object:      "alarm " + a.Name,
 				Description: "it cannot be evaluated, so a wrong value in database " + a.Table.Database + " is not reported",
-				Action:      "run SHOW ALARM RULES; remove the cause in its column error, or replace the alarm with DROP ALARM and CREATE ALARM",
+				Action: "run SHOW ALARM RULES; remove the cause in its column error, " +
+					"or replace the alarm with DROP ALARM and CREATE ALARM",
 			})
 		}
 	}

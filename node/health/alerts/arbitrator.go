@@ -47,7 +47,8 @@ func (s *Sender) ArbitratorFindings() []alarm.Finding {
 		Code:        alarm.AlertFails,
 		Object:      notify.Arbitrator,
 		Description: "it, or its spare, cannot send alerts: the loss of all data hosts may not be reported",
-		Action:      "run tnode alerts test for the cause; to change a password, add the target again with tarbitrator alerts add on the machine that it names",
+		Action: "run tnode alerts test for the cause; " +
+			"to change a password, add the target again with tarbitrator alerts add on the machine that it names",
 	}}
 }
 

@@ -196,12 +196,14 @@ func admission(view *meta.View, directory id.UUID, g Joiner) (command.Command, e
 	case command.AdmitDnode{EndPoint: g.EndPoint, UUID: directory}.Check(view) == nil:
 		return nil, nil //nolint:nilnil // a repeated request
 	case g.Member:
-		return nil, errors.New("this machine's data directory belongs to another cluster, or to a host that was dropped, replaced or renamed: " +
+		return nil, errors.New("this machine's data directory belongs to another cluster, " +
+			"or to a host that was dropped, replaced or renamed: " +
 			"if you do not need its rows, stop tnode, move the contents of dataDir aside, and repeat the command")
 	case occupied && g.Replace:
 		return command.RestoreDnode{Dnode: d.ID, Proof: meta.Proof(directory)}, nil
 	case occupied:
-		return nil, fmt.Errorf("%s is already dnode %d: check that the disk of dataDir is mounted; only if that host's data is permanently lost, add --replace", g.EndPoint, d.ID)
+		return nil, fmt.Errorf("%s is already dnode %d: check that the disk of dataDir is mounted; "+
+			"only if that host's data is permanently lost, add --replace", g.EndPoint, d.ID)
 	case g.Replace && !exists:
 		return nil, fmt.Errorf("the cluster has no host %s to replace: give this machine the name of the dead host, which clients know",
 			g.EndPoint)

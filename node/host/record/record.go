@@ -219,7 +219,8 @@ func decodeRecord(b []byte) (recordData, error) {
 		return c, errors.New("read host record: key is missing")
 	}
 	if !level.Newest.Has(c.Level) {
-		return c, fmt.Errorf("this program is too old for the data directory: it supports feature level %d, and the cluster has level %d; install the version that the other hosts run, and start it again", level.Newest, c.Level)
+		return c, fmt.Errorf("this program is too old for the data directory: it supports feature level %d, and the cluster has level %d; "+
+			"install the version that the other hosts run, and start it again", level.Newest, c.Level)
 	}
 	c.Identity.UUID = c.Identity.Key.UUID()
 	if (c.Identity.Cluster == 0) != (c.Identity.Dnode == 0) {

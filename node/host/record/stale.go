@@ -23,7 +23,8 @@ var ErrStaleWAL = errors.New("part of the data directory is stale")
 // Begin has returned (R42).
 func (r *Record) Begin(sequence uint64) error {
 	if last := r.Lineage(); sequence < last.Sequence {
-		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: %w; restore the complete current directory. Only if it is permanently lost, %s",
+		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: %w; "+
+			"restore the complete current directory. Only if it is permanently lost, %s",
 			sequence, last.Boot, last.Sequence, ErrStaleWAL, alarm.ReplaceHost)
 	}
 	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.nonce, sequence) })
@@ -62,7 +63,8 @@ func (r *Record) Trust() error {
 	case why == "":
 		return nil
 	case detectedBy.IsZero():
-		return fmt.Errorf("a data host found that this data directory is stale (%s): this cannot be overridden; restore the current data directory", why)
+		return fmt.Errorf("a data host found that this data directory is stale (%s): "+
+			"this cannot be overridden; restore the current data directory", why)
 	}
 	return r.update(func(c *recordData) { c.StaleReason, c.DetectedBy, c.IgnoredArbitrator = "", id.UUID{}, detectedBy })
 }
