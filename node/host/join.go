@@ -201,6 +201,7 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 		return
 	}
 	logged[addr] = text
+
 	switch refused, ok := errors.AsType[*peer.CallError](err); {
 	case ok && refused.Code == errcode.NoDnode:
 		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? "+

@@ -100,6 +100,7 @@ func (h *Host) applyPeers(v *meta.View) {
 			peers = append(peers, peer.Peer{UUID: d.UUID, Addrs: h.Addrs(d)})
 		}
 	}
+
 	_, recovered := h.record.Recovery()
 	rotatingSecret := v.Cluster.Former != peer.Secret{}
 	add := func(u id.UUID, endPoint string) {
@@ -113,6 +114,7 @@ func (h *Host) applyPeers(v *meta.View) {
 			})
 		}
 	}
+
 	if recovered || v.NeedsArbitrator() || rotatingSecret {
 		add(v.Arbitrator.UUID, v.Arbitrator.EndPoint)
 		add(v.Spare.UUID, v.Spare.EndPoint)
@@ -120,6 +122,7 @@ func (h *Host) applyPeers(v *meta.View) {
 	for _, arb := range slices.Concat(v.Former, displacedArbitrators(v)) { // until every group uses the new one
 		add(arb.UUID, arb.EndPoint)
 	}
+
 	h.net.SetPeers(peers)
 }
 

@@ -222,6 +222,7 @@ func decodeRecord(b []byte) (recordData, error) {
 		return c, fmt.Errorf("this program is too old for the data directory: it supports feature level %d, and the cluster has level %d; "+
 			"install the version that the other hosts run, and start it again", level.Newest, c.Level)
 	}
+
 	c.Identity.UUID = c.Identity.Key.UUID()
 	if (c.Identity.Cluster == 0) != (c.Identity.Dnode == 0) {
 		return c, errors.New("read host record: cluster ID or dnode ID is missing")
@@ -231,6 +232,7 @@ func decodeRecord(b []byte) (recordData, error) {
 			return c, fmt.Errorf("read host record: %w", err)
 		}
 	}
+
 	for i, r := range c.Replicas {
 		if r.Group == 0 || r.Replica == 0 || r.Phase > PhaseRemoving || i > 0 && r.Group <= c.Replicas[i-1].Group {
 			return c, fmt.Errorf("read host record: replica %d of group %d is invalid or out of order", r.Replica, r.Group)
