@@ -67,7 +67,8 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 	for _, s := range n.groups.Statuses() {
 		v, ok := vnodeHost{n.host}.Vnode(s.Group)
 		g, _ := view.Group(s.Group)
-		if !ok || !account.MaySee(g.Database, "", "") || view.InTrash(s.Group) && !account.Super {
+		hiddenInTrash := view.InTrash(s.Group) && !account.Super
+		if !ok || !account.MaySee(g.Database, "", "") || hiddenInTrash {
 			continue
 		}
 

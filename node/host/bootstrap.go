@@ -190,7 +190,8 @@ func (h *Host) explainBootstrapWait(addr string, a lookupResponse, err error) (s
 		return Unadmitted, text
 	}
 	if err != nil {
-		return Outside, fmt.Sprintf("this host is waiting for the arbitrator at %s, which may have a record of a cluster with this endpoint (%v): "+
+		return Outside, fmt.Sprintf("this host is waiting for the arbitrator at %s, "+
+			"which may have a record of a cluster with this endpoint (%v): "+
 			"start tarbitrator there. If this host was in a cluster, is the disk of its dataDir mounted? "+
 			"Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
 			addr, err)

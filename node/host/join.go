@@ -219,8 +219,8 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 		log.Warn("join request refused", "by", addr, "reason", refused.Text)
 	default:
 		if h.Readiness().State != Unadmitted { // otherwise keep the more specific instructions
-			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); start that host, and run tnode status here again",
-				h.cfg.EndPoint, addr, err)
+			text := fmt.Sprintf("this host (%s) is not in a cluster yet: %s is unreachable (%v); "+
+				"start that host, and run tnode status here again", h.cfg.EndPoint, addr, err)
 			h.setWaiting(Outside, text)
 		}
 		log.Info("waiting for a host of the cluster", "end_point", addr, "err", err)

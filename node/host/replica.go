@@ -156,11 +156,13 @@ func (r replica) next(v *meta.View, self id.UUID) action {
 
 	// A group that moved away while this host was down may have been removed without it.
 	groupRemoved := !known && r.Group < v.NextGroup && viewIsNewer
-	dropping := known && g.State == meta.Dropping || groupRemoved
+	dropping := (known && g.State == meta.Dropping) || groupRemoved
 	listed := mine && m.Replica == r.Replica
 	replaced := known && viewIsNewer && !listed && r.Replica < g.NextReplica
 	stays := mine && !m.Leaving
-	awaited := stays && (g.State == meta.Creating && hasEveryUUID(g) || g.State == meta.Formed && m.Joining)
+	founds := g.State == meta.Creating && hasEveryUUID(g)
+	joins := g.State == meta.Formed && m.Joining
+	awaited := stays && (founds || joins)
 
 	switch r.state {
 	case stateRemoving:

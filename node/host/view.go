@@ -106,7 +106,8 @@ func (h *Host) adoptRemote(v *meta.View) error {
 	if err != nil {
 		return fmt.Errorf("decode view %d: %w", v.Index, err)
 	}
-	stored := slices.ContainsFunc(h.record.Replicas(), func(e record.Entry) bool { return e.Group == id.Mnode && e.Phase == record.PhaseCreated })
+	isCreatedMnode := func(e record.Entry) bool { return e.Group == id.Mnode && e.Phase == record.PhaseCreated }
+	stored := slices.ContainsFunc(h.record.Replicas(), isCreatedMnode)
 	if stored && h.replicas.get(id.Mnode).state == stateAbsent {
 		return fmt.Errorf("compare view %d: the local mnode replica has not started yet", v.Index)
 	}

@@ -150,7 +150,7 @@ func discoverHosts(p meta.Pipe, resp replication.HandshakeResponse) meta.KnownSi
 
 	for dnode, advertised := range resp.Hosts {
 		u := parseURL(cmp.Or(advertised, previous[dnode]))
-		secureEnough := u.Scheme == "https" || u.Scheme == "http" && !p.Sink.Secure()
+		secureEnough := u.Scheme == "https" || (u.Scheme == "http" && !p.Sink.Secure())
 		reachable := local || !isLoopback(u)
 		if secureEnough && reachable {
 			found.URLs[dnode] = u.Scheme + "://" + u.Host

@@ -202,8 +202,8 @@ func checkEmpty(dir string) error {
 			return fmt.Errorf("data directory %s belongs to a tarbitrator: give this host its own dataDir", dir)
 		}
 		if name == "wal" || name == "mnode" || name == "vnode" {
-			return fmt.Errorf("data directory %s contains %s but not the identity file %q: restore that file; a new host needs its own dataDir",
-				dir, name, recordName)
+			return fmt.Errorf("data directory %s contains %s but not the identity file %q: "+
+				"restore that file; a new host needs its own dataDir", dir, name, recordName)
 		}
 	}
 	return mounts.Check(dir)
@@ -234,7 +234,8 @@ func decodeRecord(b []byte) (recordData, error) {
 	}
 
 	for i, r := range c.Replicas {
-		if r.Group == 0 || r.Replica == 0 || r.Phase > PhaseRemoving || i > 0 && r.Group <= c.Replicas[i-1].Group {
+		outOfOrder := i > 0 && r.Group <= c.Replicas[i-1].Group
+		if r.Group == 0 || r.Replica == 0 || r.Phase > PhaseRemoving || outOfOrder {
 			return c, fmt.Errorf("read host record: replica %d of group %d is invalid or out of order", r.Replica, r.Group)
 		}
 	}

@@ -84,7 +84,8 @@ func (r *Record) Superseded(e Entry) bool {
 func (r *Record) BeginRecovery(plan Recovery) error {
 	return r.update(func(c *recordData) {
 		if c.Recovery != nil {
-			earlier := slices.DeleteFunc(slices.Clone(c.Recovery.Abandoned), func(u id.UUID) bool { return slices.Contains(plan.Abandoned, u) })
+			inPlan := func(u id.UUID) bool { return slices.Contains(plan.Abandoned, u) }
+			earlier := slices.DeleteFunc(slices.Clone(c.Recovery.Abandoned), inPlan)
 			plan.Abandoned = slices.Concat(plan.Abandoned, earlier)
 		}
 		plan.Abandoned = plan.Abandoned[:min(len(plan.Abandoned), maxAbandoned)]
