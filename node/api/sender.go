@@ -89,7 +89,7 @@ func (s *Senders) ServeWrite(r *http.Request, database string, statusOf func(err
 		return err
 	}
 
-	// The sender's own error would not tell the operator that the database is misnamed or was dropped.
+	// A dropped database takes its grants with it, so its sender may see a denial. Name the real cause and the remedy.
 	missing := errors.Is(err, &meta.Error{Code: errcode.NoDatabase})
 	if missing && !existsOrInTrash(s.metadata.View(), database) {
 		err = fmt.Errorf("%w: %q; create it, or correct the name", errNoDatabase, database)

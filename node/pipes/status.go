@@ -184,6 +184,7 @@ func worstHealth(p meta.Pipe, streams []client.PipeStream) client.PipeHealth {
 			Note:   "no databases to replicate, so the sink is not contacted",
 		}
 	}
+
 	worst := slices.MaxFunc(streams, func(a, b client.PipeStream) int {
 		return severity[a.State] + severity[a.Status] - severity[b.State] - severity[b.Status]
 	})
@@ -192,6 +193,7 @@ func worstHealth(p meta.Pipe, streams []client.PipeStream) client.PipeHealth {
 	if notesDiffer && h.Note != "" { // say which stream the note is about
 		h.Note = fmt.Sprintf("database %s, vgroup %d: %s", worst.Database, worst.Vgroup, h.Note)
 	}
+
 	h.Diff = 0
 	for _, x := range streams {
 		h.Diff += x.Diff
