@@ -184,7 +184,24 @@ func TestResume(t *testing.T) {
 	}
 }
 
+// The master dies during an export, and the last host sends the rest.
+func TestResumedExportIsCompleteUntilItBegan(t *testing.T) {
+	began := time.Unix(1000, 0)
+	c := checkpoint{Began: began}
+	for _, step := range []struct{ result, want time.Time }{
+		{time.Time{}, time.Time{}},
+		{began.Add(time.Minute), began},
+		{began.Add(-time.Minute), began.Add(-time.Minute)},
+		{time.Time{}, began.Add(-time.Minute)},
+	} {
+		c.noteResult(step.result)
+		if !c.CompleteUntil.Equal(step.want) {
+			t.Errorf("after a result until %v: got %v, want %v", step.result, c.CompleteUntil, step.want)
+		}
+	}
+}
+
 func TestCheckpointFormat(t *testing.T) {
-	b, _ := json.Marshal(checkpoint{identity{"a", "t", "i"}, 1, 2, 3, true, 4, 5, 6, "p1", "2026-03-01T00:00:00.000Z", time.Time{}})
+	b, _ := json.Marshal(checkpoint{identity{"a", "t", "i"}, 1, 2, 3, true, 4, 5, 6, "p1", "2026-03-01T00:00:00.000Z", time.Time{}, time.Time{}})
 	golden.CheckFormat(t, "checkpoint.golden", checkfile.Encode(checkpointMagic, b))
 }

@@ -115,20 +115,22 @@ func (e *exporter) checkColumns(got []client.Column) error {
 func (e *exporter) keyName() string { return quoteName(e.columns[e.key].Name) }
 
 // run queries the remaining rows until one result is complete.
-func (e *exporter) run(ctx context.Context) error {
+func (e *exporter) run(ctx context.Context) (err error) {
 	if e.out.OutputBytes == 0 {
 		e.out.pending = e.Format.AppendRecord(nil, e.fields)
 	}
+	if e.out.Began.IsZero() {
+		if e.out.Began, err = e.fetchNow(ctx); err != nil {
+			return err
+		}
+	}
+
 	for !e.out.Done {
 		rows, err := e.Client.Stream(ctx, e.query()) // retries until it has the first row
 		if err != nil {
 			return err
 		}
-		until := rows.CompleteUntil()
-		isEarliest := e.out.CompleteUntil.IsZero() || until.Before(e.out.CompleteUntil)
-		if isEarliest && !until.IsZero() {
-			e.out.CompleteUntil = until
-		}
+		e.out.noteResult(rows.CompleteUntil())
 
 		before := e.out.Rows
 		if err := e.copyRows(rows); err != nil {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -41,7 +42,16 @@ type checkpoint struct {
 	Offset, Lines, Rejected int64  // import: the bytes and lines consumed, and the records rejected
 	LastTable, LastTime     string // export: the last row written
 
-	CompleteUntil time.Time `json:",omitzero"` // export: the earliest time of the results from a host without a master
+	Began         time.Time `json:",omitzero"` // export: the cluster's time before the first query
+	CompleteUntil time.Time `json:",omitzero"` // export: zero unless a host without a master has sent a part
+}
+
+// noteResult accounts for a part of an export that is complete until the given time, or current if that is zero.
+// Earlier parts are not read again, so the file as a whole is never complete beyond Began.
+func (c *checkpoint) noteResult(completeUntil time.Time) {
+	if !completeUntil.IsZero() {
+		c.CompleteUntil = slices.MinFunc([]time.Time{completeUntil, cmp.Or(c.CompleteUntil, c.Began)}, time.Time.Compare)
+	}
 }
 
 func decodeCheckpoint(b []byte) (c checkpoint, err error) {

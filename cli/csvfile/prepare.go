@@ -42,14 +42,20 @@ func (j *Job) fetchDatabase(ctx context.Context) (db database, err error) {
 	if minutes := create.Options.KeepMinutes[2]; minutes <= maxMinutes {
 		db.keep = time.Duration(minutes) * time.Minute
 	}
-	if rows, err = j.Client.Query(ctx, "SELECT NOW()"); err != nil {
-		return db, err
+	db.now, err = j.fetchNow(ctx)
+	return db, err
+}
+
+// fetchNow returns the cluster's time.
+func (j *Job) fetchNow(ctx context.Context) (time.Time, error) {
+	rows, err := j.Client.Query(ctx, "SELECT NOW()")
+	if err != nil {
+		return time.Time{}, err
 	}
 	if len(rows.Data) != 1 || len(rows.Data[0]) != 1 {
-		return db, errors.New("SELECT NOW() has an unknown result: upgrade tnode")
+		return time.Time{}, errors.New("SELECT NOW() has an unknown result: upgrade tnode")
 	}
-	db.now, err = parseTime(rows.Text(0, 0), time.UTC)
-	return db, err
+	return parseTime(rows.Text(0, 0), time.UTC)
 }
 
 // fetchFirstCreated returns the creation time of the oldest super table, or "" if there is none. It
