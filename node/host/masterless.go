@@ -179,14 +179,37 @@ func (h *Host) AdmitStaleRead(ctx context.Context, g id.Group) bool {
 		return false
 	}
 
-	// A query may reach further vgroups after its response has begun, so the time must hold for all of them.
-	for other := range h.Shards() {
-		status, _ := h.groups.Status(other)
-		if t, err := h.completeUntil(view, other); err == nil && status.Leader.IsZero() && t.Before(until) {
+	return rpc.StaleReadOf(ctx).Admit(h.earliestTime(view, until))
+}
+
+// DateMetadata records the time of this host's metadata in the rpc.StaleRead of ctx, if the request accepts
+// stale reads and the metadata has no master. Statements such as SHOW DATABASES read no vgroup. It does not block.
+func (h *Host) DateMetadata(ctx context.Context) {
+	if !rpc.AcceptsStale(ctx) {
+		return
+	}
+	_, hasReplica := h.groups.Status(id.Mnode)
+	cutOff := !hasReplica && h.noMaster(time.Now())
+	if !cutOff && !h.isMasterless(id.Mnode) {
+		return
+	}
+
+	view := h.View()
+	if until := h.watermarks.CompleteUntil(id.Mnode, view.Index); until != 0 {
+		rpc.StaleReadOf(ctx).Admit(h.earliestTime(view, until.Time()))
+	}
+}
+
+// earliestTime lowers until to the time of each vgroup without a master. A query may reach further vgroups
+// after its response has begun, so its time must hold for all of them.
+func (h *Host) earliestTime(view *meta.View, until time.Time) time.Time {
+	for g := range h.Shards() {
+		status, _ := h.groups.Status(g)
+		if t, err := h.completeUntil(view, g); err == nil && status.Leader.IsZero() && t.Before(until) {
 			until = t
 		}
 	}
-	return rpc.StaleReadOf(ctx).Admit(until)
+	return until
 }
 
 // staleAdvice returns the remedy for a client's read that has found no master of g, or "" for other requests.

@@ -85,6 +85,8 @@ type Config struct {
 	TrustClock func() error
 	// AlterSetting implements ALTER CLUSTER SET. It has no default.
 	AlterSetting func(ctx context.Context, name, value string) error
+	// DateMetadata marks the answer to a request that accepts stale reads, if the metadata has no master. Default: nothing.
+	DateMetadata func(ctx context.Context)
 	// DiskUsage returns the last measurement of this host's disk, or nil. Default: always nil.
 	DiskUsage func() *disk.Usage
 	// Variables returns this host's settings, and ClusterVariables those of the cluster. Default: none.
@@ -100,6 +102,9 @@ func (c Config) WithDefaults() Config {
 	c.PageDuration = cmp.Or(c.PageDuration, maxPageDuration)
 	if c.DatabaseDefaults == nil {
 		c.DatabaseDefaults = func() []sql.Setting { return nil }
+	}
+	if c.DateMetadata == nil {
+		c.DateMetadata = func(context.Context) {}
 	}
 	if c.Variables == nil {
 		c.Variables = func() []conf.Variable { return nil }
@@ -239,6 +244,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		ctx = rpc.WithStaleRead(ctx, nil)
 		waitCtx = rpc.WithWriter(rpc.WithStaleRead(waitCtx, nil), view, s.User)
 	}
+	e.config.DateMetadata(ctx)
 
 	needs, matches, err := e.expandPatterns(waitCtx, s, parsed)
 	if err != nil {

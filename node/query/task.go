@@ -66,6 +66,7 @@ func (e *Engine) runTask(
 	ctx context.Context, s access.Session, text string, run func(context.Context, *Task) error, needs ...sql.Permission,
 ) (*Result, error) {
 	s.Zone = e.config.Zone
+	e.config.DateMetadata(ctx)
 	ctx = e.cpu.Begin(vnode.WithReadScope(ctx), s.Account())
 	waitCtx, cancel := e.WithMaxWait(ctx)
 	defer cancel()

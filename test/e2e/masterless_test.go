@@ -128,6 +128,9 @@ func TestLastHostAnswersMarkedReads(t *testing.T) {
 				t.Errorf("%s has no warning: %s", r.path, body)
 			}
 		}
+		if body, until := staleSQL("SHOW DATABASES").send(t, last); until.IsZero() || until.After(died) {
+			t.Errorf("SHOW DATABASES gets %s, complete until %v", body, until)
+		}
 		checkRefusals(t, last, reads)
 	}
 	check()
