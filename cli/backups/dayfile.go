@@ -96,6 +96,7 @@ func scanFile(path location, visit func(f backup.Frame, p backup.PartSummary, of
 		return err, nil
 	}
 	defer file.Close()
+
 	from := bufio.NewReaderSize(file, 64<<10)
 	for offset := int64(0); ; {
 		p, err := backup.ReadPart(from, func(f backup.Frame, p backup.PartSummary) error {
@@ -105,6 +106,7 @@ func scanFile(path location, visit func(f backup.Frame, p backup.PartSummary, of
 		if visitErr != nil {
 			return damage, visitErr
 		}
+
 		if err == nil {
 			offset += int64(p.Bytes)
 			if _, err := from.Peek(1); errors.Is(err, io.EOF) {
@@ -112,6 +114,9 @@ func scanFile(path location, visit func(f backup.Frame, p backup.PartSummary, of
 			}
 			continue
 		}
+
+		// The damaged part does not reveal its length, so search for the next one. Start one byte later, or the
+		// search could find the same part again.
 		damage = cmp.Or(damage, fmt.Errorf("%s: %w", path, err))
 		if _, err := file.Seek(offset+1, io.SeekStart); err != nil {
 			return damage, nil

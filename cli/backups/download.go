@@ -51,6 +51,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 	if t.noRetry {
 		post = t.client.PostOnce
 	}
+
 	stop := t.reportWait(s)
 	resp, err := post(ctx, fmt.Sprintf("/api/v1/backup/%d", s.Group), known.Append(nil))
 	stop()
@@ -58,6 +59,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 		return backup.PartSummary{}, err
 	}
 	defer resp.Close()
+
 	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known.Digests}
 	d.progress = func(p backup.PartSummary) {
 		p.Rows -= d.unchanged
@@ -70,11 +72,14 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 	if err != nil {
 		return d.group, err
 	}
+
+	// The vgroup's own part comes first in the response, and lists the days to store.
 	for _, days := range splitDays(d.group.Days, maxFileDays) {
 		if err := d.storeFile(ctx, dayFileName(s.Group, days), days, put); err != nil {
 			return d.group, err
 		}
 	}
+
 	if d.unchanged > 0 {
 		t.printf("%s (%s unchanged)", partSummary(d.group), formatRows(d.unchanged))
 	} else {

@@ -122,6 +122,7 @@ func (g *groupReader) salvage() error {
 	if err != nil {
 		g.recordLoss("all rows", err)
 	}
+
 	defined := map[string]bool{"": true} // super tables visited so far; a normal table needs none
 	defineAndVisit := func(f backup.Frame, vgroup backup.PartSummary) error {
 		tables, err := f.Tables(&block.Decoder{})
@@ -140,6 +141,7 @@ func (g *groupReader) salvage() error {
 		}
 		return g.visit(f, vgroup)
 	}
+
 	for _, name := range names {
 		if err := g.visitFile(name, nil, defineAndVisit); err != nil {
 			return err

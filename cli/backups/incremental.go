@@ -157,20 +157,24 @@ func (t *Tool) intactDays(ctx context.Context, dir location, base baseGroup, g i
 	if part, err := readVgroupFile(dir.join(vgroupFileName(g))); err == nil { // of an interrupted attempt
 		x.base = part
 	}
+
 	names, err := dayFiles(dir, g)
 	if err != nil {
 		return x, fmt.Errorf("write backup: %w", err)
 	}
+
 	for _, name := range names {
 		path := dir.join(name)
 		if days, bytes := base.trustedDays(dir, name, t.generation); days != nil {
 			x.files[name] = days
 			for _, d := range days {
 				x.days[d] = storedDay{PartSummary: backup.PartSummary{Day: d, Rows: d.Rows, Bytes: bytes}, path: path, trusted: true}
+				// The size is that of the whole file, so only the first day counts it.
 				bytes = 0
 			}
 			continue
 		}
+
 		damage, err := x.verify(ctx, path)
 		if err != nil {
 			return x, err

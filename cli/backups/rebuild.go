@@ -87,6 +87,7 @@ func (t *Tool) Rebuild(ctx context.Context, o *Origin) error {
 		sel.alarms = &o.State.Alarms
 		maps.Copy(settings, o.State.Settings)
 	}
+
 	gaps := t.Restore(ctx, o.Path, sel)
 	if gaps != nil && !errors.As(gaps, new(GapsError)) {
 		return gaps
@@ -96,10 +97,12 @@ func (t *Tool) Rebuild(ctx context.Context, o *Origin) error {
 			return err
 		}
 	}
+
 	settings[conf.SessionSeed] = fmt.Sprint(uint64(o.SessionSeed))
 	if gaps == nil { // otherwise new backups must not displace those that can fill the gaps
 		settings[conf.BackupSeries] = fmt.Sprint(uint64(o.Series))
 	}
+
 	last := []string{conf.BackupSchedule, conf.Rebuilding} // the first backup needs all other settings
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), func(name string) bool { return slices.Contains(last, name) })
 	for _, name := range append(names, last...) {

@@ -68,9 +68,18 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		return err
 	}
 	defer in.close()
+
 	r := &restoreState{
-		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, lacksDegrade: map[string]*sql.AlterDatabase{}, found: map[string]bool{},
-		precisions: map[string]sql.Precision{}, changes: map[string]bool{}, defined: map[sql.TableName]bool{}, failed: map[string]error{},
+		tool:         t,
+		selection:    sel,
+		ready:        map[string]bool{},
+		stables:      map[string]backup.Stable{},
+		lacksDegrade: map[string]*sql.AlterDatabase{},
+		found:        map[string]bool{},
+		precisions:   map[string]sql.Precision{},
+		changes:      map[string]bool{},
+		defined:      map[sql.TableName]bool{},
+		failed:       map[string]error{},
 	}
 	r.users, r.sites = in.manifest.Users, map[string]*backup.Site{}
 	missingErr := func() error {
@@ -83,22 +92,26 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		}
 		return err
 	}
+
 	if in.stream == nil { // only a directory lists its vgroups in advance
 		if err := r.check(ctx, in.vgroups); err != nil {
 			return errors.Join(err, missingErr())
 		}
 	}
+
 	orderForStreams(in.vgroups)
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
 	if err != nil && sel.rebuilds {
 		return err // the caller has its own advice, and creates the streams when it is repeated
 	}
+
 	complete := err == nil && missingErr() == nil
 	streamsErr := errors.Join(r.createStreams(ctx, complete), r.createAlarms(ctx))
 	r.setDegrade(ctx)
 	for _, statement := range slices.Sorted(maps.Keys(r.changes)) {
 		t.printf("Schema changed: %s", statement)
 	}
+
 	stored := uint64(r.report.Rows)
 	allDatabasesFailed := len(r.failed) > 0 && len(r.ready) == 0
 	if err != nil || allDatabasesFailed {
@@ -111,6 +124,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		}
 		return errors.Join(err, missingErr(), streamsErr)
 	}
+
 	r.resumeSites(ctx)
 	restored := rowsOfTables(stored, r.tables)
 	if len(in.missing) > 0 { // salvaged tables are not counted
@@ -121,8 +135,10 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		t.printf("The count includes rows that already existed; their values were kept.")
 	}
 	if withinKeep := stored + uint64(r.report.Misfits); withinKeep < r.rows {
-		t.printf("Skipped %s older than KEEP: to get all rows, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatRows(r.rows-withinKeep))
+		t.printf("Skipped %s older than KEEP: to get all rows, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.",
+			formatRows(r.rows-withinKeep))
 	}
+
 	err = errors.Join(missingErr(), streamsErr)
 	if err != nil && len(r.failed) == 0 {
 		return GapsError{err}
@@ -166,6 +182,7 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup 
 	if r.skip {
 		return nil
 	}
+
 	switch f.Kind {
 	case backup.KindStable:
 		s, err := f.Stable()
@@ -260,6 +277,7 @@ func (r *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.
 	if len(r.selection.Tables) > 0 {
 		tables = slices.DeleteFunc(tables, func(t backup.Table) bool { return !r.markIfSelected(t.Name) && !r.markIfSelected(t.Stable) })
 	}
+
 	for i := range tables {
 		t := &tables[i]
 		t.Clip(r.selection.span(r.precision))
@@ -269,12 +287,16 @@ func (r *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.
 			}
 		}
 	}
+
 	if r.rescales() {
 		var inexact backup.Report
 		tables, inexact = backup.Rescale(tables, r.precision, r.precisions[r.database], r.database)
+		// The rejected rows are never sent, so count them here. Restore subtracts all misfits from r.rows to find
+		// the rows older than KEEP.
 		r.rows += uint64(inexact.Misfits)
 		r.record(inexact)
 	}
+
 	if len(tables) == 0 {
 		return backup.Frame{}, nil
 	}
@@ -304,11 +326,13 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	if r.skip {
 		return nil
 	}
+
 	// --as allows only one database. In a stream, a second one is not known until it arrives.
 	isSecondDatabase := len(r.failed) > 0 || len(r.vgroups) > 0 && r.vgroups[0].Shard.Database != s.Database
 	if r.selection.As != "" && isSecondDatabase {
 		return errMultipleDatabases
 	}
+
 	q, err := r.selection.target(s)
 	if err == nil && !r.ready[q.Name] {
 		r.noteSite(s, q.Name)
@@ -316,8 +340,10 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	}
 	if err != nil {
 		r.skip, r.failed[s.Database] = true, err
+		// The other databases can still be restored, so only a cancellation ends the restore.
 		return ctx.Err()
 	}
+
 	r.database, r.ready[q.Name], r.precision = q.Name, true, q.Options.Precision
 	r.apiPath = "/api/v1/restore/" + url.PathEscape(r.database) + "?partial"
 	if r.sites[r.database] != nil {

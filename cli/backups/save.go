@@ -51,6 +51,7 @@ func (t *Tool) save(ctx context.Context, shards []backup.Shard, dir location, ba
 	if err := checkUnused(dir); err != nil {
 		return err
 	}
+
 	t.generation = nextGeneration(bases)
 	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.PartSummary, skippable bool, _ error) {
 		p, err := t.saveGroup(ctx, s, dir, bases)
@@ -59,6 +60,8 @@ func (t *Tool) save(ctx context.Context, shards []backup.Shard, dir location, ba
 	if err != nil {
 		return fmt.Errorf("%w; run the same command again to resume", err)
 	}
+
+	// The manifest marks the backup as finished, so it is written after all other changes to the directory.
 	if err := prune(dir, manifest.Parts); err != nil {
 		return err
 	}
@@ -110,7 +113,10 @@ func isServerError(err error) bool {
 
 // saveEach calls save for each vgroup. A vgroup whose error is skippable is recorded as
 // missing. saveEach fails on any other error, and if no vgroup was saved.
-func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.PartSummary, skippable bool, err error)) (backup.Manifest, error) {
+func (t *Tool) saveEach(
+	shards []backup.Shard,
+	save func(backup.Shard) (p backup.PartSummary, skippable bool, err error),
+) (backup.Manifest, error) {
 	manifest := backup.Manifest{Users: t.users, Rebuild: t.rebuild, Generation: t.generation}
 	t.estimate = estimate{began: time.Now()}
 	for _, s := range shards {
@@ -158,7 +164,8 @@ func (t *Tool) reportSaved(ctx context.Context, manifest backup.Manifest) error 
 	if err := t.recordBackup(ctx, manifest); err != nil {
 		t.printf("The backup is saved, but the cluster has not recorded its time: %v", err)
 	}
-	return t.report(manifest.Parts, missingLines(manifest.Missing, Selection{}), "Everything else was saved and can be restored. Check tnode status, then take another backup.")
+	return t.report(manifest.Parts, missingLines(manifest.Missing, Selection{}),
+		"Everything else was saved and can be restored. Check tnode status, then take another backup.")
 }
 
 // report prints the totals of a backup, and returns an error if data is missing.

@@ -186,6 +186,7 @@ func hostSeries(dir location) (list [][]location, _ error) {
 	if err != nil {
 		return nil, fmt.Errorf("list backups: %w", err)
 	}
+
 	clusters := map[string]bool{}
 	var newest []string
 	for _, f := range files {
@@ -203,6 +204,7 @@ func hostSeries(dir location) (list [][]location, _ error) {
 			newest = append(newest, all[len(all)-1].String())
 		}
 	}
+
 	if len(clusters) > 1 {
 		return nil, fmt.Errorf("%s has backups of several clusters: specify one of these, which are the newest of each host; "+
 			"tnode status shows the ID of a running cluster\n  %s", dir, strings.Join(newest, "\n  "))

@@ -74,6 +74,7 @@ func (t *Tool) saveNext(ctx context.Context, databases []string, dir location, c
 	if dir.join(manifestName).exists() {
 		return fmt.Errorf("%s is a single backup; with --keep, specify the directory that contains the series", dir)
 	}
+
 	shards, err := t.fetchPlan(ctx, databases)
 	if err != nil {
 		return err
@@ -82,15 +83,19 @@ func (t *Tool) saveNext(ctx context.Context, databases []string, dir location, c
 	if err != nil {
 		return err
 	}
+
 	next := dir.join(nextName)
 	// A previous run may have crashed after it wrote the manifest, but before the rename.
 	if err := next.join(manifestName).removeAll(); err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
+
+	// An incomplete backup joins the series too, because the vgroups that it has can be restored.
 	result := t.save(ctx, shards, next, older)
 	if result != nil && !errors.Is(result, errIncomplete) {
 		return result
 	}
+
 	number := 1
 	if len(older) > 0 {
 		number += sequence(older[len(older)-1])
@@ -100,6 +105,7 @@ func (t *Tool) saveNext(ctx context.Context, databases []string, dir location, c
 		return fmt.Errorf("rename backup: %w", err)
 	}
 	t.printf("Saved to %s.", path)
+
 	if _, err := t.removeExpired(dir, count, shards[0].Cluster); err != nil {
 		return err
 	}

@@ -53,6 +53,7 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 		s.stream = os.Stdin
 		return s, nil
 	}
+
 	info, err := os.Stat(from)
 	if err != nil {
 		return nil, fmt.Errorf("open backup: %w", err)
@@ -61,6 +62,7 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 		s.stream, err = os.Open(from)
 		return s, err
 	}
+
 	if s.dir, err = openTarget(from); err != nil {
 		return nil, fmt.Errorf("open backup: %w", err)
 	}
@@ -130,7 +132,9 @@ func (s *source) readContents() error {
 		}
 	}
 	s.manifest = manifest
-	s.vgroups = slices.DeleteFunc(slices.Clone(manifest.Parts), func(vgroup backup.PartSummary) bool { return !s.selection.includes(vgroup.Shard.Database) })
+	s.vgroups = slices.DeleteFunc(slices.Clone(manifest.Parts), func(vgroup backup.PartSummary) bool {
+		return !s.selection.includes(vgroup.Shard.Database)
+	})
 	s.missing = append(s.missing, missingLines(manifest.Missing, s.selection)...)
 	return err
 }

@@ -71,6 +71,7 @@ func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) er
 	if q.NoReplicate {
 		return nil
 	}
+
 	pipes, err := r.tool.client.Query(ctx, "SHOW PIPES")
 	if err != nil {
 		return err
@@ -85,6 +86,7 @@ func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) er
 		}
 		return fmt.Errorf(pipedAdvice, q.Name, pipes.Text(row, nameColumn), q)
 	}
+
 	if r.sites[q.Name] != nil { // its rows keep their versions
 		return nil
 	}

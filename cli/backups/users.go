@@ -23,18 +23,21 @@ func (t *Tool) RestoreUsers(ctx context.Context, from, key string, askKey func()
 		return err
 	}
 	defer in.close()
+
 	if in.stream != nil { // the users are at the end of the stream
 		if err := in.walkStream(func(backup.Frame, backup.PartSummary) error { return nil }); err != nil {
 			return err
 		}
 	}
 	if len(in.manifest.Users) == 0 {
-		return errors.Join(errors.New("the backup has no users: they are saved only when a super user backs up all databases"), incompleteError(in.missing, "Try another backup."))
+		return errors.Join(errors.New("the backup has no users: they are saved only when a super user backs up all databases"),
+			incompleteError(in.missing, "Try another backup."))
 	}
 	users, err := t.usersOf(in, key, askKey)
 	if err != nil {
 		return err
 	}
+
 	databases, err := t.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {
 		return err

@@ -83,6 +83,7 @@ func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *c
 	if err != nil {
 		return nil, err
 	}
+
 	chosenByOperator := !isNew && s.user != superUser && !sql.IsPipeAccount(s.user)
 	switch {
 	case !isSuper && (isNew || sink.ExplicitUser):
@@ -91,6 +92,7 @@ func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *c
 	case !isSuper, chosenByOperator && !sink.ExplicitUser:
 		return nil, nil // the tool cannot manage accounts, or the operator chose this one
 	}
+
 	accounts, err := s.accountsAt(ctx, sink)
 	if err != nil {
 		return nil, err
@@ -99,6 +101,9 @@ func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *c
 	if err != nil {
 		return nil, err
 	}
+
+	// A new password comes with a new account, so the pipe's current credentials stay valid until the pipe has the
+	// new ones.
 	name := s.user
 	if renew || sink.ExplicitUser || !slices.Contains(accounts, name) {
 		var suffix [2]byte
@@ -108,6 +113,7 @@ func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *c
 		options = credentials(name, password)
 		s.sinkSetup = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}
 	}
+
 	grants := opts.grantStatements(s.pipe, name, databases)
 	if s.noRemovals {
 		if grants, err = opts.siteStatements(ctx, s.pipe, sink, name, databases); err != nil {
@@ -138,7 +144,10 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 			}
 		}
 	}
-	return append(statements, (&sql.AlterUser{Name: account, Account: sql.Account{CreateDB: &createsDatabases, ImportUsers: &importsUsers}}).String())
+	return append(statements, (&sql.AlterUser{
+		Name:    account,
+		Account: sql.Account{CreateDB: &createsDatabases, ImportUsers: &importsUsers},
+	}).String())
 }
 
 // planAccountRemoval drops the generated accounts of a pipe that is removed, if the command

@@ -74,6 +74,7 @@ func (c *cluster) resolve(ctx context.Context) error {
 		}
 		addresses = append(addresses, a)
 	}
+
 	c.Config.Dial = nil // named hosts are reached over TCP, not through the local socket
 	c.Config.Proxy = http.ProxyFromEnvironment
 	switch scheme {
@@ -82,6 +83,7 @@ func (c *cluster) resolve(ctx context.Context) error {
 	case "https":
 		c.Config.TLS = cmp.Or(c.Config.TLS, &tls.Config{MinVersion: tls.VersionTLS12})
 	}
+
 	pinger, err := client.New(c.Config)
 	if err != nil {
 		return err
@@ -155,6 +157,7 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 		return
 	}
 	c.discoveryDone = true
+
 	var named []string
 	known := &client.Status{}
 	for _, host := range c.Config.EndPoints {
@@ -162,6 +165,7 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 			named, known = append(named, s.EndPoint), s
 		}
 	}
+
 	keepURLs := len(c.Hosts) == 0 || strings.Contains(c.Hosts[0], "://")
 	for _, m := range known.Machines {
 		a, err := parseAddress(m.EndPoint)
@@ -173,6 +177,8 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 		if keepURLs || slices.Contains(named, m.EndPoint) || slices.Contains(c.pipeURLs, c.url(a.String())) || len(c.pipeURLs) >= maxSinkHosts {
 			continue
 		}
+		// The address comes from the cluster's own view. From here, it may be unreachable or lead to another
+		// cluster.
 		if s, err := c.client.Status(ctx, a.String()); err == nil && s.Cluster == known.Cluster {
 			c.pipeURLs = append(c.pipeURLs, c.url(a.String()))
 		} else {

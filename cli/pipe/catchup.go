@@ -43,6 +43,7 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 	lastReport := time.Now()
 	last := "" // the line printed at lastReport
 	waiting := backlog{}
+
 	for loop.Pause(ctx, pollInterval) == nil {
 		replicated, err := readStreams(ctx, pipes, databases)
 		if err != nil && ctx.Err() == nil {
@@ -50,6 +51,7 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 		} else if err != nil {
 			break
 		}
+
 		broken := false
 		for _, f := range replicated {
 			switch r := f.worst(); r["status"] {
@@ -71,6 +73,7 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 		if !broken {
 			lastHealthy = time.Now()
 		}
+
 		line, finished := progress(replicated)
 		if left := waiting.left(replicated); finished && left > 0 {
 			if err := waiting.endLinger(ctx, pipes, replicated); err != nil {
@@ -78,6 +81,7 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 			}
 			line, finished = fmt.Sprintf("Catching up: %d WAL entries are left.", left), false
 		}
+
 		if finished || line != last && time.Since(lastReport) >= reportInterval {
 			if !finished && last == "" {
 				fmt.Fprintln(t.Log, "Ctrl-C stops waiting; replication continues.")
@@ -195,5 +199,6 @@ func progress(replicated []databaseStreams) (line string, finished bool) {
 	case done:
 		return fmt.Sprintf("Running: the last resync copied %s, and new rows are replicated %s.", screen.Count(rows, "row"), when), true
 	}
-	return fmt.Sprintf("Comparing: %d %% of this pass, %s copied, %d of %s done.", percent/streams, screen.Count(rows, "row"), done, screen.Count(streams, "vgroup")), false
+	return fmt.Sprintf("Comparing: %d %% of this pass, %s copied, %d of %s done.",
+		percent/streams, screen.Count(rows, "row"), done, screen.Count(streams, "vgroup")), false
 }

@@ -32,6 +32,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 	if err != nil {
 		return 0, err
 	}
+
 	worst, all := Equal, newTable("source", "sink", "verdict", "subject", "description", "at", "statement", "alternative")
 	for _, p := range pairs {
 		t.flush(ctx, p.pipes, databases)
@@ -47,6 +48,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 		if err != nil {
 			return 0, err
 		}
+
 		for i, f := range findings {
 			worst = max(worst, f.verdict)
 			at := ""
@@ -59,6 +61,7 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 			}
 		}
 	}
+
 	if t.JSON {
 		t.print(all)
 	}
@@ -94,6 +97,7 @@ func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []
 	if len(t.Sink.Hosts) > 0 {
 		chosen = []pipe{{urls: t.Sink.Hosts}}
 	}
+
 	for _, p := range chosen {
 		if slices.ContainsFunc(pairs, func(seen clusterPair) bool { return p.hasSink(seen.sides[1]) }) {
 			continue
@@ -105,6 +109,7 @@ func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []
 		if sink.id == source.id {
 			return nil, fmt.Errorf("%s and %s belong to the same cluster: -t needs a host of another cluster", source.name, sink.name)
 		}
+
 		forward, failed := source.pipesTo(ctx, sink)
 		if failed == nil && slices.ContainsFunc(forward, pipe.leadsToHub) { // its account cannot list the hub's pipes
 			pairs = append(pairs, clusterPair{sides: [2]*cluster{source, sink}, pipes: forward, databases: databases})
@@ -139,6 +144,7 @@ func (p clusterPair) compare(ctx context.Context, done []remedy) ([]finding, err
 	if err != nil {
 		return nil, err
 	}
+
 	// The forward pipes come first, so the first and the last pipe have different sources exactly
 	// if replication runs in both directions.
 	bothDirections := len(p.pipes) > 0 && p.pipes[0].source != p.pipes[len(p.pipes)-1].source
@@ -149,11 +155,13 @@ func (p clusterPair) compare(ctx context.Context, done []remedy) ([]finding, err
 		c.compareSettings()
 		c.compareUsers()
 	}
+
 	for _, db := range names {
 		if err := p.compareDatabase(ctx, c, db); err != nil {
 			return nil, err
 		}
 	}
+
 	for i, f := range c.findings {
 		// A resync would stop at a column with two types, so --fix must not start one.
 		if c.typeConflict && f.resync {
@@ -204,7 +212,8 @@ func (p clusterPair) listSkips(ctx context.Context, c *comparison, databases []s
 		}
 		for _, r := range rows {
 			if r["pipe"] == pipe.name && slices.Contains(databases, r["db_name"]) {
-				c.add(Note, "pipe "+pipe.name, remedy{}, "task %s of %s was SKIPPED at %s: %s", r["task"], r["db_name"], pipe.source.name, r["reason"])
+				c.add(Note, "pipe "+pipe.name, remedy{}, "task %s of %s was SKIPPED at %s: %s",
+					r["task"], r["db_name"], pipe.source.name, r["reason"])
 			}
 		}
 	}
@@ -227,6 +236,7 @@ func (t *Tool) fix(ctx context.Context, p clusterPair, findings []finding) ([]fi
 	if len(done) == 0 {
 		return findings, nil
 	}
+
 	replicated, err := readStreams(ctx, p.pipes, p.databases)
 	for _, f := range replicated {
 		if f.worst()["status"] != paused { // restart it, or it finds a new database only at its next retry

@@ -55,9 +55,11 @@ func (p clusterPair) compareDatabaseWithHub(ctx context.Context, c *comparison, 
 		return err
 	}
 	if hubOptions.keepMinutes < siteOptions.keepMinutes {
-		c.add(Note, "database "+f.database, remedy{}, "%s at the hub, but %s at the site: the hub does not keep older rows, and they are not compared",
+		c.add(Note, "database "+f.database, remedy{},
+			"%s at the hub, but %s at the site: the hub does not keep older rows, and they are not compared",
 			hubOptions.options["keep"], siteOptions.options["keep"])
 	}
+
 	oldest, _ := checksumBounds(time.Now(), siteOptions, hubOptions)
 	t := streamSamples{before: []databaseStreams{f}}
 	siteTables, err := site.readTables(ctx, f.database, oldest)
@@ -68,6 +70,8 @@ func (p clusterPair) compareDatabaseWithHub(ctx context.Context, c *comparison, 
 	if err != nil {
 		return err
 	}
+
+	// A second sample of the streams shows whether writes were in transit while the tables were read.
 	if t.after, err = readStreams(ctx, []pipe{f.pipe}, []string{f.database}); err != nil {
 		return err
 	}
@@ -88,14 +92,17 @@ func (c *comparison) compareWithHub(f databaseStreams, site, hub map[string]tabl
 	if resyncRunning || writesInTransit {
 		verdict = Undecided
 	}
+
 	advice := ""
 	resynced := slices.Contains(c.done, fix)
 	if resynced {
 		advice = ", even after a resync: if it was dropped or deleted at the hub, run UNDROP or UNDELETE there"
 	}
 	if halted || resynced {
+		// A resync cannot help while the pipe is halted, or if one has just failed to remove the difference.
 		fix = remedy{}
 	}
+
 	rows, incomplete := 0, 0
 	for _, name := range slices.Sorted(maps.Keys(site)) {
 		rows += site[name].rows
@@ -104,6 +111,7 @@ func (c *comparison) compareWithHub(f databaseStreams, site, hub map[string]tabl
 			incomplete++
 		}
 	}
+
 	subject := "rows of " + f.database
 	const counted = "the hub has at least as many rows in every table"
 	switch {

@@ -83,6 +83,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 			return nil, err
 		}
 	}
+
 	var err error
 	if c.client, err = client.New(c.Config); err != nil {
 		return nil, fmt.Errorf("the %s %s: %w", role, c.name, err)
@@ -92,6 +93,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 	for _, host := range c.Config.EndPoints {
 		c.pipeURLs = append(c.pipeURLs, c.url(host))
 	}
+
 	rows, err := c.query(ctx, "SHOW CLUSTER")
 	if len(rows) > 0 {
 		c.name = cmp.Or(c.hostArgs[c.client.EndPoint()], c.name)
@@ -145,7 +147,8 @@ func (c *cluster) wrapError(err error) error {
 	case errors.Is(err, client.ErrUnknownOutcome):
 		return fmt.Errorf("%s: %w: run the same command again", subject, err)
 	case isServerErr && refused.Code == client.CodeAuthFailure:
-		return fmt.Errorf("%s rejected the login of %s: %w: use %spassword to be prompted for the password, or %[4]spassword-file FILE", subject, c.Config.User, err, flag)
+		return fmt.Errorf("%s rejected the login of %s: %w: use %spassword to be prompted for the password, or %[4]spassword-file FILE",
+			subject, c.Config.User, err, flag)
 	case isServerErr:
 		return fmt.Errorf("%s rejected the request: %w", subject, err)
 	case errors.As(err, new(x509.HostnameError)):
@@ -153,7 +156,8 @@ func (c *cluster) wrapError(err error) error {
 	case certs.IsOutdated(err):
 		return fmt.Errorf("%s %w: %w: %s", subject, ErrUnreachable, err, outdatedCAAdvice)
 	case errors.Is(err, client.ErrTLS):
-		return fmt.Errorf("%s %w: %w: use %sca FILE for TLS with the trusted certificates in FILE, or http:// for no encryption", subject, ErrUnreachable, err, flag)
+		return fmt.Errorf("%s %w: %w: use %sca FILE for TLS with the trusted certificates in FILE, or http:// for no encryption",
+			subject, ErrUnreachable, err, flag)
 	}
 	return fmt.Errorf("%s %w: %w: start tnode there, or specify another host of that cluster", subject, ErrUnreachable, err)
 }

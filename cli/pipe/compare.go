@@ -113,10 +113,14 @@ func (c *comparison) compareUsers() {
 				"missing at %s; a pipe with --users replicates a new user within seconds, unless it was dropped there", c.sides[side].host)
 			c.addAlternative("DROP USER " + quoted(name))
 		} else if a[name] != b[name] {
-			c.add(c.clientVisible(), "user "+name, remedy{side: 1, statement: "ALTER USER " + quoted(name) + " " + a[name]}, "%s", c.formatBoth(a[name], b[name]))
+			c.add(c.clientVisible(), "user "+name, remedy{
+				side:      1,
+				statement: "ALTER USER " + quoted(name) + " " + a[name],
+			}, "%s", c.formatBoth(a[name], b[name]))
 			c.addAlternative("ALTER USER " + quoted(name) + " " + b[name])
 		}
 	}
+
 	order := func(g, h grant) int { return cmp.Or(cmp.Compare(g.user, h.user), cmp.Compare(g.right(), h.right())) }
 	for side, inv := range c.sides {
 		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
@@ -127,6 +131,7 @@ func (c *comparison) compareUsers() {
 			}
 		}
 	}
+
 	if len(c.findings) == before {
 		c.add(Equal, "users", remedy{}, "the same accounts and privileges; passwords are not compared")
 	}
@@ -144,7 +149,10 @@ func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 		if wanted[1-missingSide] {
 			verdict = Differs
 		}
-		c.add(verdict, subject, remedy{side: missingSide, statement: "UNDROP DATABASE " + quoted(name)}, "dropped at %s only: dropping a database is not replicated", c.sides[missingSide].host)
+		c.add(verdict, subject, remedy{
+			side:      missingSide,
+			statement: "UNDROP DATABASE " + quoted(name),
+		}, "dropped at %s only: dropping a database is not replicated", c.sides[missingSide].host)
 		c.addAlternative(stopReplicating)
 	case missingSide >= 0 && wanted[1-missingSide]:
 		create := c.sides[1-missingSide].databases[name].createStatement(name, c.sides[missingSide].replicas)
@@ -156,7 +164,8 @@ func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 	case !wanted[0] && !wanted[1]:
 		c.add(Note, subject, remedy{}, "on both sides, but not replicated, so not compared")
 	case a.precision != b.precision:
-		c.add(Differs, subject, remedy{}, "%s: databases with different precisions cannot be replicated", c.formatBoth(a.options["precision"], b.options["precision"]))
+		c.add(Differs, subject, remedy{}, "%s: databases with different precisions cannot be replicated",
+			c.formatBoth(a.options["precision"], b.options["precision"]))
 	default:
 		c.compareOptions(name, a, b)
 		return true
@@ -206,11 +215,13 @@ func (c *comparison) compareTables(db string, sides [2]definitions, pending Verd
 	if c.sides[1].notOwned[db] {
 		owner = 0
 	}
+
 	for _, name := range keysOf(sides[0], sides[1]) {
 		a, b, subject := sides[0][name], sides[1][name], "table "+db+"."+name
 		if slices.Equal(a, b) {
 			continue
 		}
+
 		texts := c.formatBoth(describe(a), describe(b))
 		ownerFields := sides[owner][name]
 		conflictAt := slices.IndexFunc(ownerFields, func(f field) bool {
@@ -220,13 +231,17 @@ func (c *comparison) compareTables(db string, sides [2]definitions, pending Verd
 		switch {
 		case conflictAt >= 0:
 			c.typeConflict = true
-			c.add(Differs, subject, remedy{side: owner, statement: renameStatement(db, name, ownerFields[conflictAt])}, "%s: %s has two types", texts, ownerFields[conflictAt].name)
+			c.add(Differs, subject, remedy{
+				side:      owner,
+				statement: renameStatement(db, name, ownerFields[conflictAt]),
+			}, "%s: %s has two types", texts, ownerFields[conflictAt].name)
 		case onlyOrderDiffers:
 			verdict := c.clientVisible()
 			if c.anyOrder {
 				verdict = Note
 			}
-			c.add(verdict, subject, remedy{}, "%s: the order differs, so clients must name their columns; pass --any-order if they do", texts)
+			c.add(verdict, subject, remedy{}, "%s: the order differs, so clients must name their columns; pass --any-order if they do",
+				texts)
 		case listed < maxTables:
 			listed++
 			c.add(pending, subject, remedy{}, "%s", texts)

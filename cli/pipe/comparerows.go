@@ -78,7 +78,9 @@ func (t streamSamples) halted() (databaseStreams, bool) {
 // isIdle reports whether all entries had been shipped and none were written during the comparison.
 // The column "diff" is a stream's lag in log entries, and "latest" is its vgroup's newest entry.
 func (t streamSamples) isIdle() bool {
-	return slices.EqualFunc(t.before, t.after, func(a, b databaseStreams) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
+	return slices.EqualFunc(t.before, t.after, func(a, b databaseStreams) bool {
+		return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest")
+	})
 }
 
 // compareContents compares tables and rows. It reports whether they still differ after a resync by
@@ -95,6 +97,7 @@ func (c *comparison) compareContents(db string, sides [2]contents, t streamSampl
 	if resyncRunning || writesInTransit {
 		verdict = Undecided
 	}
+
 	c.compareTables(db, [2]definitions{a.tables, b.tables}, verdict)
 	sizes := c.describeSizes(a, b)
 	switch {

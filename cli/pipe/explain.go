@@ -37,7 +37,8 @@ func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (map[
 	rows, tags, inDatabase := map[string]int{}, map[string][]string{}, " WHERE db_name = "+literal(db)
 	for name, fields := range defined {
 		all[name] = tableInfo{fields: fields}
-		count := fmt.Sprintf("SELECT tbname, COUNT(*) AS n FROM %s.%s WHERE %s >= %d GROUP BY tbname", quoted(db), quoted(name), quoted(fields[0].name), oldest)
+		count := fmt.Sprintf("SELECT tbname, COUNT(*) AS n FROM %s.%s WHERE %s >= %d GROUP BY tbname",
+			quoted(db), quoted(name), quoted(fields[0].name), oldest)
 		for _, t := range r.queryRows(ctx, count) {
 			rows[t["tbname"]] = t.count("n")
 		}
@@ -100,12 +101,15 @@ func (c *comparison) explainTable(db, name string, sides [2]tableSet, pipeFrom [
 	table := quoted(db) + "." + quoted(name)
 	missingSide := slices.Index([]bool{inSource, inSink}, false) // -1 if both sides have the table
 	schemaTable := cmp.Or(source.stable, name)                   // a child table has the fields of its super table
+
 	// droppedField is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
 	droppedField := slices.IndexFunc(sides[0].tables[schemaTable].fields, func(f field) bool {
-		return pipeFrom[0] != "" && !slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
+		return pipeFrom[0] != "" &&
+			!slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
 	})
 	superTable := cmp.Or(source.stable, sink.stable)
 	lacksRowsDespitePipe := source.rows > sink.rows && pipeFrom[0] != "" || sink.rows > source.rows && pipeFrom[1] != ""
+
 	switch {
 	case missingSide >= 0 && superTable != "" && !sides[missingSide].has(superTable): // its super table is reported
 	case missingSide >= 0:
@@ -115,12 +119,15 @@ func (c *comparison) explainTable(db, name string, sides [2]tableSet, pipeFrom [
 		why = "the sink has a replicated DROP or RENAME of " + source.fields[droppedField].name + " that the source lacks. To clear it, run at the source " +
 			renameStatement(db, name, source.fields[droppedField]) + ", and rename it back"
 	case lacksRowsDespitePipe:
-		why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
+		why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) +
+			": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
 			"Export the missing rows and insert them again"
 	case source.rows != sink.rows:
-		why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the sink has rows that the source lacks; " + sinkOnlyAdvice
+		why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) +
+			": the sink has rows that the source lacks; " + sinkOnlyAdvice
 	case source.tags != sink.tags:
-		why = c.formatBoth("tags ("+source.tags+")", "("+sink.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
+		why = c.formatBoth("tags ("+source.tags+")", "("+sink.tags+")") +
+			": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
 	}
 	return fix, why
 }
@@ -150,7 +157,8 @@ func (c *comparison) explainMissing(table string, side int, inTrash, hasPipe boo
 	case !hasPipe:
 		return remedy{}, "only at " + other + ": " + sinkOnlyAdvice
 	case inTrash:
-		return remedy{side: side, statement: "UNDROP TABLE " + table}, "in the trash at " + here + ", and a resync does not undo a replicated DROP"
+		return remedy{side: side, statement: "UNDROP TABLE " + table},
+			"in the trash at " + here + ", and a resync does not undo a replicated DROP"
 	}
 	return remedy{}, fmt.Sprintf("hidden at %s by a replicated DROP that %s lacks. To clear it, take a backup of %[2]s, "+
 		"make sure that its dropGrace is not 0, and run there: DROP TABLE %s; UNDROP TABLE %[3]s", here, other, table)

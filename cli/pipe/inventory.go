@@ -86,6 +86,7 @@ func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 		host: c.name, databases: map[string]database{}, trash: map[string]bool{}, notOwned: map[string]bool{}, shipped: map[string]bool{},
 		users: map[string]string{}, grants: map[grant]bool{}, settings: map[string]string{},
 	}
+
 	for _, db := range r.queryRows(ctx, "SHOW DROPPED DATABASES") { // fails for an account that would see only part of the inventory
 		inv.trash[db["name"]] = true
 	}
@@ -97,6 +98,7 @@ func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 	for _, db := range r.queryRows(ctx, "SHOW REPLICATION DATABASES") {
 		inv.notOwned[db["db_name"]], inv.shipped[db["db_name"]] = db["schema_owner"] != "local", db["enabled"] == "1"
 	}
+
 	for _, u := range r.queryRows(ctx, "SHOW USERS") {
 		if !sql.IsPipeAccount(u["name"]) {
 			inv.users[u["name"]] = fmt.Sprintf("ENABLE %s SYSINFO %s CREATEDB %s", u["enable"], u["sysinfo"], u["createdb"])
@@ -110,6 +112,7 @@ func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 		inv.grants[grant{g["user_name"], strings.ToUpper(g["privilege"]), on}] = true
 	}
 	maps.DeleteFunc(inv.grants, func(g grant, _ bool) bool { return sql.IsPipeAccount(g.user) })
+
 	for _, v := range r.queryRows(ctx, "SHOW VARIABLES") {
 		inv.settings[v["name"]] = v["value"]
 	}

@@ -63,8 +63,14 @@ func (c *cluster) listPipes(ctx context.Context) ([]pipe, error) {
 	for _, r := range rows {
 		urls := strings.Fields(strings.ReplaceAll(r["sink"], ",", " "))
 		list = append(list, pipe{
-			source: c, name: r["name"], state: r["state"], status: r["status"], urls: urls, sinkCluster: r["sink_cluster"], databases: r["databases"],
-			user: r["sink_user"], copiesUsers: r["copies_users"] == "1", suffix: r["sink_suffix"], noRemovals: r["removals"] == "0",
+			source:      c,
+			name:        r["name"],
+			state:       r["state"],
+			status:      r["status"],
+			urls:        urls,
+			sinkCluster: r["sink_cluster"],
+			databases:   r["databases"],
+			user:        r["sink_user"], copiesUsers: r["copies_users"] == "1", suffix: r["sink_suffix"], noRemovals: r["removals"] == "0",
 			hasInterval: r.count("interval_seconds") > 0,
 		})
 	}
@@ -228,7 +234,8 @@ func (t *Tool) applyChanges(ctx context.Context, changes []pipeChange) (err erro
 			fmt.Fprintf(t.Out, "pipe %s from %s to %s: %s\n", s.name, s.source.name, sink, s.result)
 		}
 		if s.abandonsAccount && sql.IsPipeAccount(s.user) {
-			fmt.Fprintf(t.Log, "The former account of pipe %s remains at %s. Remove it there with: %s\n", s.name, sink, &sql.DropUser{Name: s.user})
+			fmt.Fprintf(t.Log, "The former account of pipe %s remains at %s. Remove it there with: %s\n",
+				s.name, sink, &sql.DropUser{Name: s.user})
 		}
 	}
 	if t.JSON {
@@ -291,7 +298,11 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 		if p.state != "DISABLED" && !force {
 			return fmt.Errorf("pipe %s at %s is not paused: run tnode pipe stop %[1]s first, or add --force. tnode pipe diff shows its backlog", p.name, p.source.name)
 		}
-		changes = append(changes, pipeChange{pipe: p, result: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
+		changes = append(changes, pipeChange{
+			pipe:       p,
+			result:     "removed",
+			statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()},
+		})
 	}
 	for i := range changes {
 		if err := t.planAccountRemoval(ctx, &changes[i]); err != nil {

@@ -33,7 +33,8 @@ func (opts StartOptions) checkSite(p pipe) error {
 		return fmt.Errorf("pipe %s at %s leads to this sink, but not as the site %s, and that cannot be changed: run tnode pipe remove --force %[1]s first",
 			p.name, p.source.name, opts.Site)
 	case p.noRemovals && opts.All:
-		return fmt.Errorf("pipe %s at %s leads to a hub, which admits each database separately: name the databases instead of --all", p.name, p.source.name)
+		return fmt.Errorf("pipe %s at %s leads to a hub, which admits each database separately: name the databases instead of --all",
+			p.name, p.source.name)
 	}
 	return nil
 }
@@ -56,7 +57,9 @@ func (opts StartOptions) checkSecondHub(existing []pipe, hub *cluster) error {
 // siteStatements returns the statements that prepare a hub for p: they create the site's databases, and
 // let account upload into them. existing lists the databases of the hub. A new one gets the hub's default
 // KEEP, because the site's is usually shorter.
-func (opts StartOptions) siteStatements(ctx context.Context, p pipe, hub *cluster, account string, existing []string) (statements []string, _ error) {
+func (opts StartOptions) siteStatements(
+	ctx context.Context, p pipe, hub *cluster, account string, existing []string,
+) (statements []string, _ error) {
 	if err := opts.checkDatabasesExist(ctx, p.source); err != nil {
 		return nil, err
 	}
@@ -71,7 +74,8 @@ func (opts StartOptions) siteStatements(ctx context.Context, p pipe, hub *cluste
 			if err != nil {
 				return nil, err
 			}
-			statements = append(statements, fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s%s VGROUPS 1 PRECISION %s READONLY 1", quoted(atHub), replica, literal(db.precision)))
+			statements = append(statements, fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s%s VGROUPS 1 PRECISION %s READONLY 1",
+				quoted(atHub), replica, literal(db.precision)))
 		}
 		statements = append(statements, (&sql.Grant{Privilege: sql.Uploading, On: sql.Scope{Database: atHub}, User: account}).String())
 	}

@@ -60,6 +60,7 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 	if err != nil {
 		return err
 	}
+
 	var pipes []pipe
 	for _, s := range changes {
 		if opts.Interval != nil {
@@ -69,9 +70,11 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 		addsDatabases := len(opts.Databases) > 0 || opts.All
 		hasFixedList := s.databases != "" && !s.shipsAll() // databases is empty for a new pipe
 		if hasFixedList && !addsDatabases {
-			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.source.name, s.databases)
+			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n",
+				s.name, s.source.name, s.databases)
 		}
 	}
+
 	if err := t.applyChanges(ctx, changes); err != nil || !opts.Wait {
 		return err
 	}
@@ -94,7 +97,8 @@ func (t *Tool) awaitCopiedUsers(ctx context.Context, pipes []pipe, opts StartOpt
 			continue
 		}
 		if !p.awaitUsers(ctx, sink, shipsAll) {
-			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode pipe check lists them.\n", sink.name)
+			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode pipe check lists them.\n",
+				sink.name)
 		}
 	}
 }
@@ -204,8 +208,10 @@ func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]pipeChange,
 		return nil, err
 	}
 	if source.id == sink.id {
-		return nil, fmt.Errorf("%s and %s belong to the same cluster and already share their data: -t needs a host of another cluster", source.name, sink.name)
+		return nil, fmt.Errorf("%s and %s belong to the same cluster and already share their data: -t needs a host of another cluster",
+			source.name, sink.name)
 	}
+
 	var sinkPipes []pipe
 	if t.Both {
 		if sinkPipes, err = sink.listPipes(ctx); err != nil {
@@ -218,9 +224,12 @@ func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]pipeChange,
 	if err != nil {
 		return nil, err
 	}
+
+	// With --both, a database may exist in either cluster. Otherwise the source must have it.
 	if !t.Both {
 		return []pipeChange{forward}, opts.checkDatabasesExist(ctx, source)
 	}
+
 	if !slices.Contains(namesOf(sinkPipes), forward.name) {
 		newName = forward.name // give both directions the same name
 	}
@@ -302,7 +311,8 @@ func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (
 	accountOpts := opts
 	accountOpts.All = len(opts.Databases) == 0
 	options, err := accountOpts.planAccount(ctx, &s, to, true)
-	source := pipeOption("source.databases", cmp.Or(quoted(opts.Databases...), "*")) + ", " + pipeOption("source.users", fmt.Sprint(opts.Users))
+	source := pipeOption("source.databases", cmp.Or(quoted(opts.Databases...), "*")) + ", " + pipeOption("source.users",
+		fmt.Sprint(opts.Users))
 	if opts.Merge {
 		options = append(options, pipeOption("sink.merge", "true"))
 	}
@@ -323,7 +333,11 @@ func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (
 // extendStatements returns the statements that extend and start an existing pipe.
 func (opts StartOptions) extendStatements(name string) (statements []string) {
 	if len(opts.Databases) > 0 || opts.All {
-		statements = append(statements, (&sql.AlterPipe{Name: name, Add: append([]string(nil), opts.Databases...), AddAll: len(opts.Databases) == 0}).String())
+		statements = append(statements, (&sql.AlterPipe{
+			Name:   name,
+			Add:    append([]string(nil), opts.Databases...),
+			AddAll: len(opts.Databases) == 0,
+		}).String())
 	}
 	if opts.Users {
 		statements = append(statements, (&sql.AlterPipe{Name: name, Source: sql.PipeSource{Users: &opts.Users}}).String())
@@ -353,7 +367,8 @@ func (opts StartOptions) checkDatabasesExist(ctx context.Context, in ...*cluster
 		if len(in) == 1 {
 			where = "at the source"
 		}
-		return fmt.Errorf("there is no database %s %s: create it first, or use --all to replicate all databases, including future ones", strings.Join(missing, ", "), where)
+		return fmt.Errorf("there is no database %s %s: create it first, or use --all to replicate all databases, including future ones",
+			strings.Join(missing, ", "), where)
 	}
 	return nil
 }

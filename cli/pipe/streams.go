@@ -70,7 +70,12 @@ func (f databaseStreams) worst() record {
 		return slices.Index([]string{running, discarding, resyncing, paused, interrupted}, r["status"])
 	}
 	return slices.MaxFunc(f.streams, func(a, b record) int {
-		return cmp.Or(rank(a)-rank(b), a.count("refusals")-b.count("refusals"), b.count("resync_percent")-a.count("resync_percent"), a.count("diff")-b.count("diff"))
+		return cmp.Or(
+			rank(a)-rank(b),
+			a.count("refusals")-b.count("refusals"),
+			b.count("resync_percent")-a.count("resync_percent"),
+			a.count("diff")-b.count("diff"),
+		)
 	})
 }
 
@@ -87,6 +92,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 	if err != nil {
 		return err
 	}
+
 	result := newTable(t.idColumn(), "task", "source", "sink", "database", "status", "note")
 	for _, p := range pipes {
 		replicated, err := readStreams(ctx, []pipe{p}, nil)
@@ -109,6 +115,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 			result.add(p.name, r["task"], cmp.Or(r["source"], p.source.name), sink, f.database, status, r["note"])
 		}
 	}
+
 	t.print(result)
 	return nil
 }
@@ -123,18 +130,22 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, db := range databases {
 		if !slices.ContainsFunc(replicated, func(f databaseStreams) bool { return f.database == db }) {
 			return fmt.Errorf("pipe %s does not replicate database %s: tnode pipe status lists its databases", pipes[0].name, db)
 		}
 	}
+
 	result := newTable(t.idColumn(), "database", "source", "sink", "vgroup_id", "current", "latest", "diff")
 	for _, f := range replicated {
 		for _, r := range f.streams {
-			result.add(f.name, f.database, r["source"], strings.Join(f.urls, ","), number(r["vgroup_id"]), number(r["current"]), number(r["latest"]), number(r["diff"]))
+			result.add(f.name, f.database, r["source"], strings.Join(f.urls, ","),
+				number(r["vgroup_id"]), number(r["current"]), number(r["latest"]), number(r["diff"]))
 		}
 	}
 	t.print(result)
+
 	for _, f := range replicated {
 		if f.worst()["status"] != running { // a diff of 0 alone would be misleading
 			fmt.Fprintln(t.Log, f.describe())

@@ -52,6 +52,8 @@ func (c clusterAlerts) Test(ctx context.Context, targets []notify.Target) (resul
 	if err := json.NewDecoder(response).Decode(&results); err != nil {
 		return nil, fmt.Errorf("read the results: %w", err)
 	}
+
+	// A heartbeat alone does not prove that an alert would reach a person.
 	passed := len(results) > 0 && !slices.ContainsFunc(results, notify.Result.Failed)
 	onlyHeartbeat := len(targets) == 1 && targets[0].Heartbeat
 	if !passed || onlyHeartbeat {

@@ -29,7 +29,11 @@ func backupCommand() *cli.Command {
 		Description: "To resume an interrupted backup, run the same command again.",
 		Flags: append(hostFlags(),
 			databaseFlag("back up only this `DATABASE`; can be repeated"),
-			&cli.IntFlag{Name: "keep", DefaultText: "DIR is the backup", Usage: "add an incremental backup to the series in DIR, and remove all but the newest `N`; incomplete backups never displace complete ones"},
+			&cli.IntFlag{
+				Name:        "keep",
+				DefaultText: "DIR is the backup",
+				Usage:       "add an incremental backup to the series in DIR, and remove all but the newest `N`; incomplete backups never displace complete ones",
+			},
 		),
 		Subcommands: []*cli.Command{scheduleCommand(), backupJobCommand(), {
 			Name: "verify", Usage: "read a whole backup and verify its integrity", ArgsUsage: "DIR|FILE|-", OnUsageError: usage,
@@ -62,11 +66,13 @@ func takeBackup(c *cli.Context) error {
 	if err != nil {
 		return usage(c, err, false)
 	}
+
 	cluster, err := dial(c)
 	if err != nil {
 		return err
 	}
 	defer cluster.Close()
+
 	tool, databases := backups.New(cluster, os.Stderr), c.StringSlice("database")
 	switch {
 	case to == "-":
@@ -84,10 +90,19 @@ func restoreCommand() *cli.Command {
 		Description: "An existing database is changed only with --merge or --overwrite." + whichRecovery,
 		Flags: append(hostFlags(),
 			databaseFlag("restore only this `DATABASE`; can be repeated"),
-			&cli.StringSliceFlag{Name: "table", Usage: "restore only this `TABLE`, or all child tables if it is a super table; can be repeated"},
-			&cli.BoolFlag{Name: "users", Usage: "restore missing users with their passwords and grants, instead of rows; existing users are not changed"},
+			&cli.StringSliceFlag{
+				Name:  "table",
+				Usage: "restore only this `TABLE`, or all child tables if it is a super table; can be repeated",
+			},
+			&cli.BoolFlag{
+				Name:  "users",
+				Usage: "restore missing users with their passwords and grants, instead of rows; existing users are not changed",
+			},
 			recoveryKeyFlag("--users"),
-			&cli.StringFlag{Name: "from", Usage: "restore only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
+			&cli.StringFlag{
+				Name:  "from",
+				Usage: "restore only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset",
+			},
 			&cli.StringFlag{Name: "to", Usage: "restore only rows before `TIME`"},
 			&cli.StringFlag{Name: "as", Usage: "restore the database as `NAME`, with REPLICATE 0 so that no pipe replicates it"},
 			&cli.IntFlag{Name: "replica", DefaultText: "as in the backup", Usage: "create databases with `N` replicas"},
@@ -110,11 +125,13 @@ func restoreCommand() *cli.Command {
 			if err != nil {
 				return usage(c, err, false)
 			}
+
 			cluster, err := dial(c)
 			if err != nil {
 				return err
 			}
 			defer cluster.Close()
+
 			tool := backups.New(cluster, os.Stderr)
 			if c.Bool("users") {
 				return withExitCode(restoreUsers(c, tool, from))
@@ -148,6 +165,7 @@ func timeRange(c *cli.Context) (from, to time.Time, err error) {
 			*t = sql.Nanosecond.Time(ts)
 		}
 	}
+
 	if !to.IsZero() && !from.Before(to) {
 		err = errors.New("--from must be earlier than --to")
 	}
@@ -172,6 +190,7 @@ func dial(c *cli.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	first, err := client.New(config)
 	if err != nil {
 		return nil, err
@@ -180,6 +199,8 @@ func dial(c *cli.Context) (*client.Client, error) {
 	if _, err := first.Query(c.Context, "SELECT SERVER_VERSION()"); err != nil {
 		return nil, withExitCode(err)
 	}
+
+	// The host has responded, so the address is right. From now on, wait for a host that is briefly unreachable.
 	config.Unreachable, config.Timeout = retryTimeout, retryTimeout
 	return client.New(config)
 }

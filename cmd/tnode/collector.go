@@ -16,9 +16,21 @@ import (
 
 func collectorCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` that the collector writes to; it is created if necessary"},
-		&cli.StringFlag{Name: "for", Value: "telegraf", Usage: "`PROGRAM` to configure: telegraf, mqtt (Telegraf with an MQTT broker) or prometheus"},
-		&cli.StringFlag{Name: "path", DefaultText: "where the program's service reads it", Usage: "`FILE` as which the configuration will be installed; the program reads the CA from there"},
+		&cli.StringFlag{
+			Name:    "database",
+			Aliases: []string{"d"},
+			Usage:   "`DATABASE` that the collector writes to; it is created if necessary",
+		},
+		&cli.StringFlag{
+			Name:  "for",
+			Value: "telegraf",
+			Usage: "`PROGRAM` to configure: telegraf, mqtt (Telegraf with an MQTT broker) or prometheus",
+		},
+		&cli.StringFlag{
+			Name:        "path",
+			DefaultText: "where the program's service reads it",
+			Usage:       "`FILE` as which the configuration will be installed; the program reads the CA from there",
+		},
 	}
 	add := &cli.Command{
 		Name: "add", Usage: "create a collector's account and database, and print its configuration", ArgsUsage: "NAME",
@@ -29,18 +41,31 @@ func collectorCommand() *cli.Command {
 		OnUsageError: hostUsage, Action: addCollector, HideHelpCommand: true,
 	}
 	hideBoolDefaults(add.Flags)
-	return &cli.Command{Name: "collector", Usage: "connect Telegraf, MQTT or Prometheus", Subcommands: []*cli.Command{add}, HideHelpCommand: true}
+	return &cli.Command{
+		Name:            "collector",
+		Usage:           "connect Telegraf, MQTT or Prometheus",
+		Subcommands:     []*cli.Command{add},
+		HideHelpCommand: true,
+	}
 }
 
 func mqttFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "broker", Value: "mqtt://localhost:1883", Usage: "for mqtt: `URL` of the broker"},
 		&cli.StringFlag{Name: "topic", Value: "#", Usage: "for mqtt: topic `FILTER` of the messages"},
-		&cli.StringFlag{Name: "format", Value: "json", Usage: "for mqtt: `FORMAT` of the messages: json, or value for a bare number or word"},
+		&cli.StringFlag{
+			Name:  "format",
+			Value: "json",
+			Usage: "for mqtt: `FORMAT` of the messages: json, or value for a bare number or word",
+		},
 		&cli.StringFlag{Name: "measurement", Value: "mqtt", Usage: "for mqtt: `NAME` of the super table"},
 		&cli.StringSliceFlag{Name: "tags", Usage: "for mqtt: comma-separated `KEYS` that identify a device; the topic is always a tag"},
 		&cli.StringFlag{Name: "time-key", DefaultText: "use the time of delivery", Usage: "for mqtt: `KEY` of a message's timestamp"},
-		&cli.StringFlag{Name: "time-format", Value: "unix_ms", Usage: "for mqtt: `FORMAT` of that timestamp: unix, unix_ms, unix_us, unix_ns, RFC3339 or a Go layout"},
+		&cli.StringFlag{
+			Name:  "time-format",
+			Value: "unix_ms",
+			Usage: "for mqtt: `FORMAT` of that timestamp: unix, unix_ms, unix_us, unix_ns, RFC3339 or a Go layout",
+		},
 	}
 }
 
@@ -53,6 +78,7 @@ func collectorOptions(c *cli.Context) (collector.Options, error) {
 			Format: c.String("format"), Tags: c.StringSlice("tags"), TimeKey: c.String("time-key"), TimeFormat: c.String("time-format"),
 		},
 	}
+
 	if c.NArg() != 1 {
 		return o, errors.New("expected one NAME for the collector")
 	}
@@ -69,6 +95,7 @@ func addCollector(c *cli.Context) error {
 	if err != nil {
 		return usage(c, err, false)
 	}
+
 	config, err := connectionConfig(c)
 	if err != nil {
 		return err
@@ -78,6 +105,7 @@ func addCollector(c *cli.Context) error {
 		return fmt.Errorf("read CA: %w", err)
 	}
 	o.CA = string(ca)
+
 	cluster, err := client.New(config)
 	if err != nil {
 		return err
@@ -91,6 +119,7 @@ func collectorCA(c *cli.Context) ([]byte, error) {
 	if c.IsSet("ca") {
 		return os.ReadFile(c.String("ca"))
 	}
+
 	host, _, err := readConfig(c.String("config"))
 	isLocal := err == nil && !c.IsSet("host") && !c.IsSet("port")
 	if !isLocal || !host.UsesTLS() || c.Bool("tls") {

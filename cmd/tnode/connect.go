@@ -27,15 +27,29 @@ import (
 // hostFlags returns the flags that select a host and the credentials for it.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: conf.DefaultFile, Usage: "configuration `FILE` of the host on this machine, or the directory that contains " + conf.FileName + "; that host is used unless -h or -P is given, and needs no password from root or the user that runs it"},
-		&cli.StringFlag{Name: "host", Aliases: []string{"h"}, Value: "127.0.0.1", Usage: "`HOST` to connect to, or a comma-separated list; if one is unreachable, the next is tried"},
+		&cli.StringFlag{
+			Name:    "config",
+			Aliases: []string{"c"},
+			Value:   conf.DefaultFile,
+			Usage:   "configuration `FILE` of the host on this machine, or the directory that contains " + conf.FileName + "; that host is used unless -h or -P is given, and needs no password from root or the user that runs it",
+		},
+		&cli.StringFlag{
+			Name:    "host",
+			Aliases: []string{"h"},
+			Value:   "127.0.0.1",
+			Usage:   "`HOST` to connect to, or a comma-separated list; if one is unreachable, the next is tried",
+		},
 		&cli.UintFlag{Name: "port", Aliases: []string{"P"}, Value: conf.DefaultHTTPPort, Usage: "HTTP `PORT` of the host"},
 		&cli.BoolFlag{Name: "tls", Usage: "use TLS with the system CA certificates"},
 		&cli.StringFlag{Name: "ca", Usage: "use TLS and trust the CA certificates, or the host certificate, in `FILE`"},
 		&cli.StringFlag{Name: "cert", Usage: "client certificate `FILE`, for hosts that require one (tlsClientCA)"},
 		&cli.StringFlag{Name: "key", Usage: "private key `FILE` of the client certificate"},
 		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Value: "root", Usage: "`USER` to log in as"},
-		&cli.BoolFlag{Name: "password", Aliases: []string{"p"}, Usage: "prompt for the password; otherwise the initial password of a new cluster is tried"},
+		&cli.BoolFlag{
+			Name:    "password",
+			Aliases: []string{"p"},
+			Usage:   "prompt for the password; otherwise the initial password of a new cluster is tried",
+		},
 		&cli.StringFlag{Name: "password-file", Usage: "`FILE` whose first line is the password"},
 	}
 }
@@ -86,6 +100,7 @@ func connectionConfig(c *cli.Context) (client.Config, error) {
 			return config, &exitError{exitUsage, err}
 		}
 	}
+
 	config.User, config.Stale = c.String("user"), c.Bool("stale")
 	if !c.IsSet("host") && !c.IsSet("port") {
 		if err := useLocalHost(c, &config); err != nil {
@@ -94,6 +109,7 @@ func connectionConfig(c *cli.Context) (client.Config, error) {
 	} else if c.IsSet("config") {
 		return config, usage(c, errors.New("-c selects the host on this machine and cannot be combined with -h or -P"), false)
 	}
+
 	var err error
 	config.Password, err = readPassword(c, "password", c.Bool("password"), "Password: ", config.Password)
 	return config, err
@@ -125,6 +141,7 @@ func useLocalHost(c *cli.Context, config *client.Config) error {
 		}
 		return nil // a machine without a host has no configuration
 	}
+
 	config.EndPoints = []string{net.JoinHostPort(cmp.Or(hostConfig.Bind, c.String("host")), fmt.Sprint(hostConfig.HTTPPort))}
 	if hostConfig.UsesTLS() && config.TLS == nil {
 		trusted, name := hostConfig.CACertFile(), certs.LocalName // a new FQDN is served only after the restart
@@ -136,6 +153,7 @@ func useLocalHost(c *cli.Context, config *client.Config) error {
 		}
 		config.TLS.ServerName = name
 	}
+
 	conn, err := api.DialSocket(c.Context, hostConfig.DataDir)
 	if err != nil {
 		return nil //nolint:nilerr // fall back to the port, which requires a password
@@ -151,7 +169,12 @@ func useLocalHost(c *cli.Context, config *client.Config) error {
 
 // localConfigFlag returns the flag of a command that works only on a data host.
 func localConfigFlag() cli.Flag {
-	return &cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile}
+	return &cli.StringFlag{
+		Name:    "config",
+		Aliases: []string{"c"},
+		Usage:   "configuration `FILE` of this host, or the directory that contains " + conf.FileName,
+		Value:   conf.DefaultFile,
+	}
 }
 
 // runningHost returns the configuration file of this machine's host, if the caller can open its Unix
@@ -161,6 +184,7 @@ func runningHost(c *cli.Context) (conf.Config, error) {
 	if err != nil {
 		return host, &exitError{exitUsage, err}
 	}
+
 	conn, err := api.DialSocket(c.Context, host.DataDir)
 	if errors.Is(err, os.ErrPermission) {
 		return host, fmt.Errorf("%w: only root and the user that runs tnode can run this command; try sudo", err)

@@ -32,20 +32,49 @@ func importCommand() *cli.Command {
 			"To resume an interrupted import, run the same command again.\n" +
 			"The exit code is 4 if some lines were rejected and all others were stored. It is 1 if most lines overwrite each other.",
 		Flags: csvFlags(
-			&cli.BoolFlag{Name: "dry-run", Usage: "read the whole file, show the schema, the first rows and the summary, and store nothing"},
+			&cli.BoolFlag{
+				Name:  "dry-run",
+				Usage: "read the whole file, show the schema, the first rows and the summary, and store nothing",
+			},
 			&cli.BoolFlag{Name: "create", Usage: "create a super table from the columns of the file, or add those that it lacks"},
 			&cli.StringFlag{Name: "tags", Usage: "with --create, the comma-separated `COLUMNS` that identify a device"},
-			&cli.StringFlag{Name: "format", Value: string(csvfile.CSV), Usage: "`FORMAT` of the file: csv, taos (CSV from TDengine's shell), or lp (line protocol, without --table)"},
-			&cli.StringFlag{Name: "encoding", DefaultText: "utf-8", Usage: "`ENCODING` of a file without a byte order mark, such as windows-1252, shift_jis or gbk"},
+			&cli.StringFlag{
+				Name:  "format",
+				Value: string(csvfile.CSV),
+				Usage: "`FORMAT` of the file: csv, taos (CSV from TDengine's shell), or lp (line protocol, without --table)",
+			},
+			&cli.StringFlag{
+				Name:        "encoding",
+				DefaultText: "utf-8",
+				Usage:       "`ENCODING` of a file without a byte order mark, such as windows-1252, shift_jis or gbk",
+			},
 			&cli.StringFlag{Name: "time-column", Usage: "`COLUMN` with the time, or several that are joined by spaces, such as Date,Time"},
-			&cli.StringFlag{Name: "time-format", Usage: "`FORMAT` of times other than ISO 8601: s, ms, us or ns for Unix time, or a pattern such as '%d.%m.%Y %H:%M:%S'"},
-			&cli.BoolFlag{Name: "allow-unlikely-times", Usage: "accept a Unix time that seems to have another unit than --time-format, such as one in January 1970"},
-			&cli.StringFlag{Name: "timezone", Value: "UTC", Usage: "time `ZONE` of times without an offset, such as Europe/Berlin or +01:00"},
-			&cli.GenericFlag{Name: "null", Value: new(textList), Usage: "`TEXT` that means no value, such as NA; repeat the flag for several"},
+			&cli.StringFlag{
+				Name:  "time-format",
+				Usage: "`FORMAT` of times other than ISO 8601: s, ms, us or ns for Unix time, or a pattern such as '%d.%m.%Y %H:%M:%S'",
+			},
+			&cli.BoolFlag{
+				Name:  "allow-unlikely-times",
+				Usage: "accept a Unix time that seems to have another unit than --time-format, such as one in January 1970",
+			},
+			&cli.StringFlag{
+				Name:  "timezone",
+				Value: "UTC",
+				Usage: "time `ZONE` of times without an offset, such as Europe/Berlin or +01:00",
+			},
+			&cli.GenericFlag{
+				Name:  "null",
+				Value: new(textList),
+				Usage: "`TEXT` that means no value, such as NA; repeat the flag for several",
+			},
 			&cli.StringFlag{Name: "skip-columns", Usage: "comma-separated `COLUMNS` to omit"},
 			&cli.IntFlag{Name: "skip-lines", Usage: "ignore the first `N` lines"},
 			&cli.StringFlag{Name: "header", Usage: "comma-separated `NAMES` of the columns, if no line names them"},
-			&cli.StringFlag{Name: "rejects", DefaultText: "FILE.rejected", Usage: "write rejected lines to `PATH`, and keep the checkpoint and temporary files next to it"},
+			&cli.StringFlag{
+				Name:        "rejects",
+				DefaultText: "FILE.rejected",
+				Usage:       "write rejected lines to `PATH`, and keep the checkpoint and temporary files next to it",
+			},
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing file of rejected lines"},
 		),
 		OnUsageError: hostUsage,
@@ -54,14 +83,17 @@ func importCommand() *cli.Command {
 			if err != nil {
 				return usage(c, err, false)
 			}
+
 			job, err := csvJob(c, options.Syntax)
 			if err != nil {
 				return err
 			}
 			defer job.Client.Close()
 			if options.DryRun {
+				// In a dry run, the report is the command's result.
 				job.Log = os.Stdout
 			}
+
 			err = csvfile.Import(c.Context, job, options)
 			if errors.Is(err, csvfile.ErrRejected) {
 				return &exitError{exitRejected, err}
@@ -89,6 +121,7 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 	if name == csvfile.Stdin {
 		name = "stdin"
 	}
+
 	o = csvfile.Options{
 		Syntax:      csvfile.Syntax(c.String("format")),
 		Encoding:    c.String("encoding"),
@@ -105,6 +138,7 @@ func importOptions(c *cli.Context) (o csvfile.Options, err error) {
 
 		AllowUnlikelyTimes: c.Bool("allow-unlikely-times"),
 	}
+
 	if c.IsSet("timezone") {
 		if o.Zone, err = csvfile.ParseZone(c.String("timezone")); err != nil {
 			return o, fmt.Errorf("--timezone: %w", err)
@@ -119,7 +153,10 @@ func exportCommand() *cli.Command {
 		Description: "FILE appears only when it is complete. To resume an interrupted\n" +
 			"export, run the same command again. For a query or standard output, use tnode sql --format csv.",
 		Flags: csvFlags(
-			&cli.StringFlag{Name: "from", Usage: "export only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
+			&cli.StringFlag{
+				Name:  "from",
+				Usage: "export only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset",
+			},
 			&cli.StringFlag{Name: "to", Usage: "export only rows before `TIME`"},
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing FILE"},
 			staleFlag(),
@@ -133,6 +170,7 @@ func exportCommand() *cli.Command {
 			if c.Args().First() == csvfile.Stdin {
 				return usage(c, errors.New("expected the name of a file; for standard output, use tnode sql --format csv"), false)
 			}
+
 			job, err := csvJob(c, csvfile.CSV)
 			if err != nil {
 				return err
@@ -152,6 +190,7 @@ func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, err error) 
 		Format: csvfile.Format{Delimiter: delimiters[c.String("delimiter")], DecimalComma: c.Bool("decimal-comma")},
 		Path:   c.Args().First(), Overwrite: c.Bool("overwrite"), Restart: c.Bool("restart"), Log: os.Stderr,
 	}
+
 	switch {
 	case c.NArg() != 1 || job.Path == "":
 		err = errors.New("expected the name of one file")
@@ -169,6 +208,7 @@ func csvJob(c *cli.Context, syntax csvfile.Syntax) (job csvfile.Job, err error) 
 	if err != nil {
 		return job, usage(c, err, false)
 	}
+
 	job.Client, err = dial(c)
 	return job, err
 }

@@ -30,7 +30,12 @@ func doctorCommand() *cli.Command {
 		Description: "Run it as root or as the user that runs tnode, before the first start and when troubleshooting.\n" +
 			"The exit code follows the monitoring plugin convention: 0 OK, 1 warning, 2 critical.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.StringFlag{
+				Name:    "config",
+				Aliases: []string{"c"},
+				Usage:   "configuration `FILE` of this host, or the directory that contains " + conf.FileName,
+				Value:   conf.DefaultFile,
+			},
 			&cli.BoolFlag{Name: "json", Usage: "print the output as JSON"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
@@ -47,6 +52,8 @@ func doctorCommand() *cli.Command {
 				return err
 			}
 			defer local.Close()
+
+			// A bad identity or setting becomes a finding below. It must not prevent the other checks.
 			identity, identityErr := record.ReadIdentity(config.DataDir)
 			config, _, settingsErr := node.StartConfig(config, identity.UUID)
 			view, _ := record.LoadView(config.DataDir) // empty after an error, which the host logs
@@ -55,13 +62,25 @@ func doctorCommand() *cli.Command {
 				Status:    func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
 				SiteLinks: func(ctx context.Context) ([]client.SiteLink, error) { return local.SiteLinks(ctx, config.EndPoint()) },
 			}.Examine(c.Context)
+
 			if identityErr != nil && !errors.Is(identityErr, fs.ErrNotExist) {
-				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, Description: identityErr.Error(), Action: "run tnode start for instructions"})
+				list = append(list, doctor.Finding{
+					Check:       "disk",
+					Level:       doctor.Critical,
+					Description: identityErr.Error(),
+					Action:      "run tnode start for instructions",
+				})
 			}
 			if settingsErr != nil {
-				list = append(list, doctor.Finding{Check: "settings", Level: doctor.Warning, Description: "a cluster setting is ignored: " + settingsErr.Error(), Action: "change the setting or this host's file"})
+				list = append(list, doctor.Finding{
+					Check:       "settings",
+					Level:       doctor.Warning,
+					Description: "a cluster setting is ignored: " + settingsErr.Error(),
+					Action:      "change the setting or this host's file",
+				})
 			}
 			list = append(list, tlsFindings(config)...)
+
 			if err := doctor.Print(c.App.Writer, list, c.Bool("json")); err != nil {
 				return err
 			}
@@ -92,6 +111,7 @@ func servingPID(ctx context.Context, dataDir string) (pid int, err error) {
 		return 0, nil // any other error means that no host is serving
 	}
 	defer conn.Close()
+
 	socket, ok := conn.(*net.UnixConn)
 	if !ok {
 		return 0, errors.New("the connection to tnode is not a Unix socket")
@@ -100,6 +120,7 @@ func servingPID(ctx context.Context, dataDir string) (pid int, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("get the PID of the running tnode: %w", err)
 	}
+
 	var peer *unix.Ucred
 	var sockoptErr error
 	err = raw.Control(func(fd uintptr) { peer, sockoptErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })

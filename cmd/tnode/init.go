@@ -33,13 +33,28 @@ func initCommand() *cli.Command {
 			"On a terminal, it asks for the hosts, the arbitrator and TLS if you omit them. On a configured host, it changes only what you give.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
-			&cli.StringFlag{Name: "service-address", Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; clients connect to it, and it moves to the other host in a failover"},
-			&cli.BoolFlag{Name: "tls", Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate"},
+			&cli.StringFlag{
+				Name:  "service-address",
+				Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; clients connect to it, and it moves to the other host in a failover",
+			},
+			&cli.BoolFlag{
+				Name:  "tls",
+				Usage: "serve clients with TLS; this creates a certificate authority (CA), from which each host renews its certificate",
+			},
 			&cli.StringFlag{Name: "tls-names", Usage: "add `NAMES` or addresses at which clients reach the hosts, separated by commas"},
 			&cli.StringFlag{Name: "ca-key", Usage: "`FILE` from which --tls copies the CA; it is created if it is missing"},
-			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires, or - for standard input (see tarbitrator key)"},
-			&cli.StringFlag{Name: "name", Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one"},
-			&cli.StringFlag{Name: "from", Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; the hosts and all flags default to the saved ones"},
+			&cli.StringFlag{
+				Name:  "enrol-key",
+				Usage: "`FILE` with the enrolment key that the arbitrator requires, or - for standard input (see tarbitrator key)",
+			},
+			&cli.StringFlag{
+				Name:  "name",
+				Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one",
+			},
+			&cli.StringFlag{
+				Name:  "from",
+				Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; the hosts and all flags default to the saved ones",
+			},
 			recoveryKeyFlag("--from"),
 			&cli.BoolFlag{Name: "without-key", Usage: "with --from, restore only the databases and streams"},
 		}, setupFlags()...),
@@ -55,18 +70,21 @@ func initHost(c *cli.Context) error {
 	if err := d.readEnrolKey(c); err != nil {
 		return err
 	}
+
 	if c.IsSet("from") {
 		return rebuildSite(c, d)
 	}
 	if c.IsSet("recovery-key") || c.IsSet("without-key") {
 		return usage(c, errors.New("--recovery-key and --without-key need --from"), false)
 	}
+
 	if err := applyArguments(c, d); err != nil {
 		return err
 	}
 	if err := completeInit(c, d); err != nil {
 		return &exitError{exitUsage, fmt.Errorf("nothing was written: %w", err)}
 	}
+
 	if !d.isFirst() && !d.isMember() {
 		d.systemd = false // it would only wait for CREATE DNODE
 	}
@@ -108,6 +126,7 @@ func (d *draft) readEnrolKey(c *cli.Context) error {
 	if _, err := conf.ParseKey(input.Text()); err != nil {
 		return usage(c, errors.New("--enrol-key: expected the key that tarbitrator key prints, on standard input"), false)
 	}
+
 	path := filepath.Join(filepath.Dir(d.path), "enrol.key")
 	d.files[path] = []byte(input.Text() + "\n")
 	return c.Set("enrol-key", path)
@@ -134,11 +153,13 @@ func initHosts(c *cli.Context, d *draft) (hosts []string, err error) {
 			return nil, err
 		}
 	}
+
 	switch {
 	case isNew && len(hosts) == 0:
 		return nil, usage(c, errors.New("expected the names of the data hosts"), false)
 	case len(hosts) > 2:
-		return nil, usage(c, fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with tnode invite", strings.Join(hosts[2:], ", ")), false)
+		return nil, usage(c, fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with tnode invite",
+			strings.Join(hosts[2:], ", ")), false)
 	}
 	return hosts, nil
 }
@@ -153,6 +174,7 @@ func initSettings(c *cli.Context, d *draft, hosts []string) ([]conf.Setting, err
 	if len(hosts) == 0 {
 		return given, nil
 	}
+
 	settings := d.unset(conf.Setting{Key: "defaultPassword", Value: "0"}, conf.Setting{Key: "remoteAdmission", Value: "0"})
 	settings = append(settings, conf.Setting{Key: "firstEp", Value: hosts[0]})
 	if len(hosts) == 2 {
@@ -160,6 +182,7 @@ func initSettings(c *cli.Context, d *draft, hosts []string) ([]conf.Setting, err
 		// Applications rarely specify REPLICA, and a pair exists to survive the loss of a host.
 		settings = append(settings, d.unset(conf.Setting{Key: "replica", Value: "2"})...)
 	}
+
 	var own string
 	var err error
 	if i := slices.IndexFunc(given, func(s conf.Setting) bool { return strings.EqualFold(s.Key, "fqdn") }); i >= 0 {
@@ -183,6 +206,7 @@ func completeInit(c *cli.Context, d *draft) error {
 			return fmt.Errorf("--service-address: %w", err)
 		}
 	}
+
 	if d.systemd && !d.isMember() { // the host would wait for its arbitrator
 		key, err := d.enrolKey()
 		if err != nil {
@@ -192,6 +216,7 @@ func completeInit(c *cli.Context, d *draft) error {
 			return err
 		}
 	}
+
 	if c.Bool("tls") {
 		return d.enableTLS(c.String("ca-key"))
 	}
@@ -209,8 +234,10 @@ func completeInit(c *cli.Context, d *draft) error {
 func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 	w, config := c.App.Writer, d.config
 	if c.Bool("tls") {
-		fmt.Fprintf(w, "Clients and browsers must trust %s. The hosts renew their certificates themselves.\n", filepath.Join(filepath.Dir(d.path), caCertName))
+		fmt.Fprintf(w, "Clients and browsers must trust %s. The hosts renew their certificates themselves.\n",
+			filepath.Join(filepath.Dir(d.path), caCertName))
 	}
+
 	if d.isMember() && !serving { // an existing cluster is being reconfigured
 		if d.keepsOutgoingCA {
 			fmt.Fprintln(w, "Until the restart, ca.crt also has the old CA. Give it to all clients first: "+
@@ -221,9 +248,11 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 		fmt.Fprintln(w, "To copy this configuration to another host, run tnode invite here after the restart.")
 		return nil
 	}
+
 	if !config.DefaultPassword {
 		fmt.Fprintln(w, "A new cluster accepts no login over the network until you run tnode password.")
 	}
+
 	if config.SecondEp == "" {
 		return nil
 	}
@@ -262,6 +291,7 @@ func checkServiceAddress(ctx context.Context, address string, machines []string)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	wanted := []net.Addr{&net.IPNet{IP: prefix.Addr().AsSlice()}}
@@ -292,6 +322,7 @@ func askOmitted(c *cli.Context, hosts []string) (_ []string, err error) {
 		}
 		return strings.TrimSpace(line)
 	}
+
 	if len(hosts) == 0 {
 		hosts = strings.Fields(ask("Names of both data hosts, this one first"))
 	}
@@ -303,6 +334,7 @@ func askOmitted(c *cli.Context, hosts []string) (_ []string, err error) {
 		answer := ask("Encrypt client connections with TLS? [Y/n]")
 		useTLS = !strings.HasPrefix(strings.ToLower(answer), "n")
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("nothing was written: read the answer: %w", err)
 	}
@@ -325,6 +357,7 @@ func localHostName(ctx context.Context, hosts []string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read local network addresses: %w", err)
 	}
+
 	var own []string
 	for _, host := range hosts {
 		host = withoutPort(host)
@@ -332,6 +365,7 @@ func localHostName(ctx context.Context, hosts []string) (string, error) {
 			own = append(own, host)
 		}
 	}
+
 	if len(own) != 1 {
 		return "", fmt.Errorf("nothing was written: the name and addresses of this machine (%s) match %s of %s; specify its name with --set fqdn=NAME",
 			machine, map[bool]string{true: "none", false: "more than one"}[len(own) == 0], strings.Join(hosts, " and "))

@@ -51,6 +51,7 @@ func rebuildSite(c *cli.Context, d *draft) error {
 	if err := d.set(flagSettings(c)...); err != nil { // isMember needs dataDir
 		return err
 	}
+
 	if d.isMember() {
 		err = checkResumable(c, d, origin)
 	} else {
@@ -63,7 +64,9 @@ func rebuildSite(c *cli.Context, d *draft) error {
 		fmt.Fprintln(c.App.Writer, "Then repeat this command, which restores the backup.")
 		return nil
 	}
-	fmt.Fprintf(c.App.Writer, "Restoring the state of %s. Clients are refused until that is done.\n", origin.Taken.Local().Format(time.DateTime))
+
+	fmt.Fprintf(c.App.Writer, "Restoring the state of %s. Clients are refused until that is done.\n",
+		origin.Taken.Local().Format(time.DateTime))
 	gaps := restoreOrigin(c, d, origin)
 	if gaps != nil && !errors.As(gaps, new(backups.GapsError)) {
 		return fmt.Errorf("%w\nTo resume the rebuild, repeat this command unchanged", gaps)
@@ -83,11 +86,15 @@ func readOrigin(c *cli.Context) (*backups.Origin, error) {
 	}
 	return nil, fmt.Errorf("%w\nWithout the key, only these databases and their streams can be restored: %s.\n"+
 		"Accounts, settings, alerts, pipes and the CA cannot, so clients must be set up again.\n"+
-		"To accept that, add --without-key, and the hosts and flags of a new cluster", err, printable.Escape(strings.Join(o.Databases, ", ")))
+		"To accept that, add --without-key, and the hosts and flags of a new cluster", err, printable.Escape(strings.Join(o.Databases,
+		", ")))
 }
 
 func recoveryKeyFlag(user string) cli.Flag {
-	return &cli.StringFlag{Name: "recovery-key", Usage: "`FILE` with the key that tnode backup schedule has printed; on a terminal, " + user + " asks for it"}
+	return &cli.StringFlag{
+		Name:  "recovery-key",
+		Usage: "`FILE` with the key that tnode backup schedule has printed; on a terminal, " + user + " asks for it",
+	}
 }
 
 func readRecoveryKey(c *cli.Context) (string, error) {
@@ -105,6 +112,7 @@ func checkResumable(c *cli.Context, d *draft, o *backups.Origin) error {
 	if hasContent(d.markerPath(), []byte(rebuildID(o))) {
 		return nil
 	}
+
 	self, err := record.ReadIdentity(d.config.DataDir)
 	if err != nil {
 		return err
@@ -141,11 +149,14 @@ func startFromOrigin(c *cli.Context, d *draft, o *backups.Origin) (err error) {
 	if !d.isFirst() {
 		return usage(c, errors.New("nothing was written: list this host first"), false)
 	}
+
+	// Check the old addresses and the new ones: a machine of the lost cluster may still run at either.
 	lost.Hosts = union(lost.Hosts, []string{d.config.FirstEp, d.config.SecondEp})
 	lost.Arbitrators = union(lost.Arbitrators, conf.Arbitrators(d.config.Arbitrator))
 	if lost.EnrolKey, err = d.enrolKey(); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(c.App.Writer, "Checking that the old hosts are gone.")
 	if err = lost.Check(c.Context, d.config); err == nil {
 		err = completeInit(c, d)
@@ -156,6 +167,7 @@ func startFromOrigin(c *cli.Context, d *draft, o *backups.Origin) (err error) {
 	if err != nil {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
+
 	d.files[d.markerPath()] = []byte(rebuildID(o))
 	_, err = d.saveAndStart(c)
 	return err
@@ -184,6 +196,7 @@ func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if err := d.set(d.unset(conf.Setting{Key: "labels", Value: s.Host.Hosts[d.config.EndPoint()]})...); err != nil {
 		return err
 	}
@@ -193,6 +206,7 @@ func applyState(c *cli.Context, d *draft, s *rebuild.State) (err error) {
 	if err := keepOldNames(d, s.Host); err != nil {
 		return err
 	}
+
 	files := maps.Clone(s.Host.Files)
 	if c.IsSet("enrol-key") {
 		delete(files, "enrolKey")
@@ -225,6 +239,7 @@ func applySavedHosts(c *cli.Context, d *draft, hosts []string) error {
 	if err := applyHosts(c, d, hosts); err != nil {
 		return err
 	}
+
 	self := d.config.EndPoint()
 	settings := []conf.Setting{{Key: "firstEp", Value: self}}
 	if i := slices.IndexFunc(hosts, func(host string) bool { return host != self }); i >= 0 {
@@ -243,12 +258,15 @@ func restoreOrigin(c *cli.Context, d *draft, o *backups.Origin) error {
 		return err
 	}
 	defer cluster.Close()
+
+	// Store the setting before removing the file, so that one of them identifies the cluster after a crash.
 	if err := cluster.SetSetting(c.Context, conf.Rebuilding, rebuildID(o)); err != nil {
 		return err
 	}
 	if err := d.removeMarker(); err != nil {
 		return err
 	}
+
 	if o.State != nil {
 		for _, given := range flagSettings(c) { // the command line takes precedence
 			key, _ := conf.FindClusterKey(given.Key)
@@ -272,6 +290,7 @@ func adviseAfterRebuild(c *cli.Context, d *draft, o *backups.Origin) error {
 			joinFlags = []string{"--set", "labels=" + labels}
 		}
 	}
+
 	if d.config.SecondEp == "" || !isOnlyHost(c.Context, d.config) {
 		return nil
 	}

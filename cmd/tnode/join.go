@@ -50,6 +50,7 @@ func printInvitation(c *cli.Context, joinFlags ...string) error {
 	if err != nil {
 		return err
 	}
+
 	expires := time.Now().Add(tokenLifetime)
 	token, setting, err := invite.NewToken(self.UUID, expires)
 	if err == nil {
@@ -58,11 +59,13 @@ func printInvitation(c *cli.Context, joinFlags ...string) error {
 	if err != nil {
 		return withExitCode(fmt.Errorf("create a token: %w", err))
 	}
+
 	advice := "Run this on the new host before " + expires.Format("2006-01-02 15:04 MST") + "."
 	if !isOnlyHost(c.Context, config) {
 		advice += " If it replaces a dead host, add --replace."
 	}
 	fmt.Fprintln(c.App.ErrWriter, advice)
+
 	address := config.EndPoint()
 	if config.ServerPort == conf.DefaultPort {
 		address = config.FQDN
@@ -77,7 +80,10 @@ func joinCommand() *cli.Command {
 		Description: "tnode init and tnode invite print this command. It copies the settings, keys and CA of HOST, and starts this host.\n" +
 			"You can repeat it after an interruption. On a member of the cluster, it only updates those files.",
 		Flags: append([]cli.Flag{
-			&cli.BoolFlag{Name: "replace", Usage: "take the place of the dead host with this machine's name; the cluster then refuses its old data directory"},
+			&cli.BoolFlag{
+				Name:  "replace",
+				Usage: "take the place of the dead host with this machine's name; the cluster then refuses its old data directory",
+			},
 		}, setupFlags()...),
 		Action: join,
 	}
@@ -95,6 +101,7 @@ func join(c *cli.Context) error {
 	if err != nil {
 		return usage(c, err, false)
 	}
+
 	d, err := openDraft(c)
 	if err != nil {
 		return err
@@ -119,6 +126,8 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
+	// Preview does not spend the token, so a configuration that does not fit can be corrected and tried again.
 	offer, err := token.Preview(c.Context, address, cmp.Or(self.Key, peer.NewKey()))
 	if err != nil {
 		return err
@@ -126,6 +135,7 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 	if err := inheritSettings(c, d, offer); err != nil {
 		return err
 	}
+
 	joiner := invite.Joiner{EndPoint: d.config.EndPoint(), Replace: c.Bool("replace"), Member: self.Cluster != 0}
 	if !joiner.Member {
 		if err := d.stopUnlessMember(c); err != nil {
@@ -139,6 +149,7 @@ func acceptInvitation(c *cli.Context, d *draft, address string, token invite.Tok
 			return err
 		}
 	}
+
 	if offer, err = token.Accept(c.Context, address, self.Key, joiner); err != nil {
 		return err
 	}
@@ -156,6 +167,7 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 	if offer.OwnCertificate && !d.config.UsesTLS() {
 		return errOwnCertificate
 	}
+
 	hosts := slices.DeleteFunc(slices.Sorted(maps.Keys(offer.Hosts)), func(host string) bool { return host == offer.Inviter })
 	if !conf.IsSet(d.text, "fqdn") {
 		name, err := joinerName(c.Context, hosts, offer.Inviter)
@@ -171,6 +183,7 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 			return err
 		}
 	}
+
 	self := d.config.EndPoint()
 	settings := d.unset(conf.Setting{Key: "labels", Value: offer.Hosts[self]})
 	for _, s := range offer.Settings {
@@ -185,6 +198,7 @@ func inheritSettings(c *cli.Context, d *draft, offer invite.Offer) error {
 			settings = append(settings, s)
 		}
 	}
+
 	// firstEp is never this host, so it cannot bootstrap a second cluster.
 	settings = append(settings, conf.Setting{Key: "firstEp", Value: offer.Inviter}, conf.Setting{Key: "secondEp", Value: self})
 	return d.set(append(settings, flagSettings(c)...)...)
@@ -199,6 +213,7 @@ func joinerName(ctx context.Context, expected []string, inviter string) (string,
 	if address, err := netip.ParseAddrPort(inviter); err == nil {
 		return localAddressFor(address)
 	}
+
 	machine, err := os.Hostname()
 	if err != nil {
 		return "", fmt.Errorf("read host name: %w", err)
@@ -229,6 +244,7 @@ func inheritFiles(d *draft, files map[string][]byte) error {
 			return err
 		}
 	}
+
 	var settings []conf.Setting
 	for key, name := range map[string]string{"enrolKey": "enrol.key", "tlsClientCA": "client-ca.crt"} {
 		if text, ok := files[key]; ok {

@@ -26,11 +26,20 @@ func leaseCommand() *cli.Command {
 		ArgsUsage: "NAME -- COMMAND [ARGUMENT...]",
 		Description: "Start it on each data host. A NAME of the form DATABASE.NAME needs INSERT on that database; others need a super user.\n" +
 			"COMMAND gets the fencing token in TNODE_LEASE_TOKEN, and must stay in its process group. If it ends, its exit code is returned.",
-		Flags:        append(hostFlags(), &cli.DurationFlag{Name: "duration", Value: lease.MinDuration, Usage: "`TIME` for which the lease lasts without a renewal, up to 1m"}),
+		Flags: append(hostFlags(), &cli.DurationFlag{
+			Name:  "duration",
+			Value: lease.MinDuration,
+			Usage: "`TIME` for which the lease lasts without a renewal, up to 1m",
+		}),
 		OnUsageError: hostUsage, Action: runWithLease, HideHelpCommand: true,
 	}
 	hideBoolDefaults(run.Flags)
-	return &cli.Command{Name: "lease", Usage: "run a command on one host at a time", Subcommands: []*cli.Command{run}, HideHelpCommand: true}
+	return &cli.Command{
+		Name:            "lease",
+		Usage:           "run a command on one host at a time",
+		Subcommands:     []*cli.Command{run},
+		HideHelpCommand: true,
+	}
 }
 
 func runWithLease(c *cli.Context) error {
@@ -38,8 +47,12 @@ func runWithLease(c *cli.Context) error {
 	if len(args) < 3 || args[1] != "--" {
 		return usage(c, errors.New("expected NAME -- COMMAND"), false)
 	}
+
 	machine, _ := os.Hostname() // only for display
-	request := lease.Request{Name: args[0], Holder: lease.Holder{Session: 1, Duration: c.Duration("duration"), Process: fmt.Sprintf("%s, pid %d", machine, os.Getpid())}}
+	request := lease.Request{
+		Name:   args[0],
+		Holder: lease.Holder{Session: 1, Duration: c.Duration("duration"), Process: fmt.Sprintf("%s, pid %d", machine, os.Getpid())},
+	}
 	if err := request.Check(); err != nil {
 		return usage(c, err, false)
 	}
@@ -47,11 +60,13 @@ func runWithLease(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	host, err := connectForLease(c)
 	if err != nil {
 		return err
 	}
 	defer host.Close()
+
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	log.Info("waiting for the lease", "lease", request.Name)
 	err = (&holder.Candidate{Request: request, Resource: command, Send: host.send, Fatal: endsLeaseRun, Log: log}).Run(c.Context)

@@ -40,6 +40,7 @@ func run(ctx context.Context, args []string) int {
 	if err == nil {
 		return 0
 	}
+
 	coded, ok := errors.AsType[*exitError](err)
 	if !ok {
 		coded = &exitError{exitFailed, err}
@@ -57,12 +58,14 @@ func runApp(ctx context.Context, a *cli.App, args []string) error {
 	if last < 1 || args[last] != "-h" {
 		return a.RunContext(ctx, cmdline.FlagsFirst(a, args))
 	}
+
 	command := &cli.Command{Subcommands: a.Commands}
 	for _, name := range args[1:last] {
 		if command = command.Command(name); command == nil {
 			return a.RunContext(ctx, cmdline.FlagsFirst(a, args))
 		}
 	}
+
 	if err := a.RunContext(ctx, append(slices.Clone(args[:last]), "--help")); err != nil {
 		return err
 	}
@@ -79,6 +82,7 @@ func app() *cli.App {
 	cli.VersionPrinter = func(c *cli.Context) {
 		fmt.Fprintf(c.App.Writer, "tnode %s %s/%s, server version %s\n", version.Build(), runtime.GOOS, runtime.GOARCH, expr.ServerVersion)
 	}
+
 	groups := commandGroups()
 	app := &cli.App{
 		Name: "tnode", Usage: "a data host of a time-series cluster for two servers",
@@ -93,6 +97,7 @@ func app() *cli.App {
 			return showHelp(c)
 		},
 	}
+
 	for _, g := range groups {
 		app.Commands = append(app.Commands, g.commands...)
 	}

@@ -33,8 +33,13 @@ func safeCommand() *cli.Command {
 func drainCommand() *cli.Command {
 	return &cli.Command{
 		Name: "drain", Usage: "take a machine out of service for maintenance, and wait until it can be shut down",
-		ArgsUsage: "MACHINE", Description: machineHelp + "If the command is interrupted, the machine stays drained; run it again to resume waiting.",
-		Flags:        append(maintenanceFlags(), &cli.DurationFlag{Name: "timeout", DefaultText: "none", Usage: "fail after this `TIME`, such as 10m"}),
+		ArgsUsage:   "MACHINE",
+		Description: machineHelp + "If the command is interrupted, the machine stays drained; run it again to resume waiting.",
+		Flags: append(maintenanceFlags(), &cli.DurationFlag{
+			Name:        "timeout",
+			DefaultText: "none",
+			Usage:       "fail after this `TIME`, such as 10m",
+		}),
 		OnUsageError: hostUsage,
 		Action: onMachine(func(c *cli.Context, t maintenance.Tool) error {
 			if c.Duration("timeout") <= 0 {
@@ -66,6 +71,7 @@ func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 		if site == "" && c.NArg() != 1 {
 			return usage(c, errors.New("expected one machine: a dnode number, a host name, or arbitrator"), false)
 		}
+
 		config, err := connectionConfig(c)
 		if err != nil {
 			return err
@@ -75,6 +81,7 @@ func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 			return err
 		}
 		defer cluster.Close()
+
 		err = act(c, maintenance.Tool{Client: cluster, Hosts: config.EndPoints, Machine: c.Args().First(), Site: site, Out: os.Stdout})
 		var refused *client.Error
 		switch {

@@ -21,11 +21,19 @@ func migrateCommand() *cli.Command {
 			"The exit code is 4 if some points were rejected and all others were stored.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "from", Usage: "`SOURCE` as influxdb://[USER@]HOST[:PORT]/DATABASE, or influxdbs:// for TLS"},
-			&cli.StringFlag{Name: "from-password-file", Usage: "`FILE` whose first line is the password of the source's USER; without it, the command prompts"},
+			&cli.StringFlag{
+				Name:  "from-password-file",
+				Usage: "`FILE` whose first line is the password of the source's USER; without it, the command prompts",
+			},
 			&cli.BoolFlag{Name: "dry-run", Usage: "print the tables, counts and obstacles, and change nothing"},
 			&cli.BoolFlag{Name: "verify", Usage: "compare every value instead of copying; the next copy repairs the differences"},
 			&cli.StringFlag{Name: "since", Usage: "leave out the points before `DATE`, such as 2026-12-01, in UTC"},
-			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, DefaultText: "the source's name", Usage: "`DATABASE` for the default retention policy; others go to DATABASE_POLICY"},
+			&cli.StringFlag{
+				Name:        "database",
+				Aliases:     []string{"d"},
+				DefaultText: "the source's name",
+				Usage:       "`DATABASE` for the default retention policy; others go to DATABASE_POLICY",
+			},
 		}, hostFlags()...),
 		OnUsageError: hostUsage,
 		Action:       runMigrate,
@@ -40,6 +48,7 @@ func runMigrate(c *cli.Context) error {
 	if err != nil {
 		return usage(c, err, false)
 	}
+
 	if job.Source.Password, err = readPassword(c, "from-password", job.Source.User != "", "Password for InfluxDB: ", ""); err != nil {
 		return err
 	}
@@ -47,6 +56,7 @@ func runMigrate(c *cli.Context) error {
 		return err
 	}
 	defer job.Client.Close()
+
 	debug.SetMemoryLimit(migrateHeapBytes)
 	switch {
 	case c.Bool("dry-run"):
@@ -70,6 +80,7 @@ func migrateJob(c *cli.Context) (job migrate.Job, err error) {
 	if c.Bool("dry-run") && c.Bool("verify") {
 		return job, errors.New("--dry-run cannot be combined with --verify")
 	}
+
 	if job.Source, err = migrate.ParseSource(c.String("from")); err != nil {
 		return job, fmt.Errorf("--from: %w", err)
 	}
@@ -78,6 +89,7 @@ func migrateJob(c *cli.Context) (job migrate.Job, err error) {
 			return job, fmt.Errorf("--since: %w", err)
 		}
 	}
+
 	job.Database = cmp.Or(c.String("database"), job.Source.Database)
 	job.Checkpoint = job.Database + ".migration"
 	job.Out, job.Log = os.Stdout, os.Stderr

@@ -35,10 +35,12 @@ func passwordCommand() *cli.Command {
 			if c.Args().Present() { // do not echo the argument: it may be the password
 				return usage(c, errors.New("do not pass the password as an argument, where other users could see it; enter it at the prompt"), false)
 			}
+
 			config, err := runningHost(c)
 			if err != nil {
 				return err
 			}
+
 			name := c.String("user")
 			password, err := newPassword(c.Context, name)
 			if err != nil {
@@ -62,6 +64,7 @@ func newPassword(ctx context.Context, name string) (string, error) {
 		}
 		return strings.TrimRight(line, "\r\n"), nil
 	}
+
 	first, err := cmdline.AskPassword(ctx, "New password for "+name+": ")
 	if err != nil {
 		return "", err
@@ -84,21 +87,25 @@ const passwordTimeout = time.Minute
 func setPassword(ctx context.Context, dataDir, name, password string) error {
 	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)
 	defer cancel()
+
 	quote := strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 	statement := "ALTER USER `" + strings.ReplaceAll(name, "`", "``") + "` PASS '" + quote.Replace(password) + "'"
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/rest/sql", strings.NewReader(statement))
 	if err != nil {
 		return fmt.Errorf("set password: %w", err)
 	}
+
 	host := http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return api.DialSocket(ctx, dataDir) },
 	}}
 	resp, err := host.Do(req)
 	if err != nil {
+		// The host may have executed the statement before the connection failed.
 		return fmt.Errorf("the password may or may not have been changed: run this command again (%w)", err)
 	}
 	defer resp.Body.Close()
+
 	var answer struct {
 		Code uint16
 		Desc string

@@ -43,32 +43,66 @@ func pipeCommand() *cli.Command {
 		},
 		Subcommands: []*cli.Command{
 			pipeSubcommand(startPipe, &cli.Command{
-				Name: "start", Usage: "start replication and wait for the initial sync; running it again only adds to the pipe", ArgsUsage: "[DATABASE...]",
+				Name:        "start",
+				Usage:       "start replication and wait for the initial sync; running it again only adds to the pipe",
+				ArgsUsage:   "[DATABASE...]",
 				Description: "Without DATABASE, a new pipe replicates all current and future databases except log and audit.\nAs root on the sink, the command creates a dedicated account for the pipe; --sink-user root renews it.\nWith any other --sink-user, the pipe stores that account and its password.",
 				Flags: both(toFlag(),
-					&cli.StringFlag{Name: "id", Aliases: []string{"i"}, Usage: "`ID` of the pipe to add to; with -t, it can also name a new pipe"},
+					&cli.StringFlag{
+						Name:    "id",
+						Aliases: []string{"i"},
+						Usage:   "`ID` of the pipe to add to; with -t, it can also name a new pipe",
+					},
 					&cli.BoolFlag{Name: "all", Usage: "switch a pipe from a list of databases to all databases"},
 					&cli.BoolFlag{Name: "users", Usage: "also replicate users and their privileges"},
-					&cli.StringFlag{Name: "as-site", Usage: "send to a hub as the site `NAME`: into DATABASE_NAME, and without DELETE, DROP and RENAME"},
+					&cli.StringFlag{
+						Name:  "as-site",
+						Usage: "send to a hub as the site `NAME`: into DATABASE_NAME, and without DELETE, DROP and RENAME",
+					},
 					&cli.BoolFlag{Name: "merge", Usage: "merge into databases that already have an unrelated source"},
-					&cli.DurationFlag{Name: "interval", DefaultText: "1m with --as-site", Usage: "send rows together every `TIME`, such as 1m, to save bytes on a thin link"},
+					&cli.DurationFlag{
+						Name:        "interval",
+						DefaultText: "1m with --as-site",
+						Usage:       "send rows together every `TIME`, such as 1m, to save bytes on a thin link",
+					},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the initial sync"}),
 			}),
 			pipeSubcommand(func(c *cli.Context, t *pipe.Tool, args []string) error { return t.Status(c.Context, args) },
-				&cli.Command{Name: "status", Usage: "show whether each database is being replicated and, if not, why", ArgsUsage: "[ID...]", Flags: both()}),
+				&cli.Command{
+					Name:      "status",
+					Usage:     "show whether each database is being replicated and, if not, why",
+					ArgsUsage: "[ID...]",
+					Flags:     both(),
+				}),
 			pipeSubcommand(onDatabases((*pipe.Tool).Diff),
-				&cli.Command{Name: "diff", Usage: "show how many entries of each WAL remain to be replicated", ArgsUsage: pipeArgsUsage, Flags: both()}),
+				&cli.Command{
+					Name:      "diff",
+					Usage:     "show how many entries of each WAL remain to be replicated",
+					ArgsUsage: pipeArgsUsage,
+					Flags:     both(),
+				}),
 			pipeSubcommand(onDatabases((*pipe.Tool).Stop),
 				&cli.Command{Name: "stop", Usage: "pause one pipe or all pipes; no data is lost", ArgsUsage: pipeArgsUsage, Flags: both()}),
 			pipeSubcommand(onDatabases((*pipe.Tool).Restart),
-				&cli.Command{Name: "restart", Usage: "resume one pipe or all pipes, and send waiting rows now", ArgsUsage: pipeArgsUsage, Flags: both()}),
+				&cli.Command{
+					Name:      "restart",
+					Usage:     "resume one pipe or all pipes, and send waiting rows now",
+					ArgsUsage: pipeArgsUsage,
+					Flags:     both(),
+				}),
 			pipeSubcommand(checkPipe, &cli.Command{
 				Name: "check", Usage: "compare two clusters: settings, users, databases, tables and rows", ArgsUsage: pipeArgsUsage,
 				Description: "Exit code: 0 equal, 1 different or a request was rejected, 3 a cluster is unreachable, 4 undecided, as when rows are changing.",
 				Flags: append([]cli.Flag{
 					toFlag(),
-					&cli.BoolFlag{Name: "fix", Usage: "create missing databases and resync missing rows; print SQL statements for the other differences"},
-					&cli.BoolFlag{Name: "any-order", Usage: "report a different column order only as a note; use it if clients name their columns"},
+					&cli.BoolFlag{
+						Name:  "fix",
+						Usage: "create missing databases and resync missing rows; print SQL statements for the other differences",
+					},
+					&cli.BoolFlag{
+						Name:  "any-order",
+						Usage: "report a different column order only as a note; use it if clients name their columns",
+					},
 				}, sinkFlags()...),
 			}),
 			pipeSubcommand(skipTask, &cli.Command{Name: "skip", Usage: "skip a task that the sink rejects", ArgsUsage: "ID TASK"}),
@@ -86,13 +120,24 @@ type pipeAction func(c *cli.Context, t *pipe.Tool, args []string) error
 
 // pipeSubcommand adds the flags and setup that all tnode pipe subcommands share to command.
 func pipeSubcommand(act pipeAction, command *cli.Command) *cli.Command {
-	from := &cli.StringFlag{Name: "from", Aliases: []string{"f"}, Usage: "comma-separated `HOSTS` of the source: a:6030, a:6041 or https://a:6041"}
+	from := &cli.StringFlag{
+		Name:    "from",
+		Aliases: []string{"f"},
+		Usage:   "comma-separated `HOSTS` of the source: a:6030, a:6041 or https://a:6041",
+	}
 	asJSON := &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"}
 	command.Flags = slices.Concat([]cli.Flag{from}, command.Flags, []cli.Flag{asJSON}, hostFlags())
 	hideBoolDefaults(command.Flags)
 	command.OnUsageError, command.HideHelpCommand = hostUsage, true
+
 	command.Action = func(c *cli.Context) (err error) {
-		t := &pipe.Tool{Both: c.Bool("both"), AnyOrder: c.Bool("any-order"), JSON: c.Bool("json"), Out: printable.NewWriter(os.Stdout), Log: printable.NewWriter(os.Stderr)}
+		t := &pipe.Tool{
+			Both:     c.Bool("both"),
+			AnyOrder: c.Bool("any-order"),
+			JSON:     c.Bool("json"),
+			Out:      printable.NewWriter(os.Stdout),
+			Log:      printable.NewWriter(os.Stderr),
+		}
 		t.OldColumns = c.Lineage()[2].Args().First() == pipeAlias // the lineage is subcommand, pipe, tnode
 		defer t.Close()
 		if t.Source, err = sourceAccess(c); err != nil {
@@ -101,6 +146,7 @@ func pipeSubcommand(act pipeAction, command *cli.Command) *cli.Command {
 		if t.Sink, err = sinkAccess(c, t.Source.Config); err != nil {
 			return err
 		}
+
 		if err = act(c, t, c.Args().Slice()); errors.Is(err, pipe.ErrUnreachable) {
 			return &exitError{exitUnreachable, err}
 		}
@@ -135,6 +181,7 @@ func startPipe(c *cli.Context, t *pipe.Tool, databases []string) error {
 	case !sql.IsPipeInterval(c.Duration("interval")):
 		return usage(c, errors.New("--interval must be whole seconds up to 30m, or 0 to send rows at once"), false)
 	}
+
 	opts := pipe.StartOptions{
 		ID: c.String("id"), Databases: databases, All: c.Bool("all"), Users: c.Bool("users"), Merge: c.Bool("merge"),
 		Site: c.String("as-site"), Wait: !c.Bool("no-wait"),
@@ -172,14 +219,21 @@ func removePipe(c *cli.Context, t *pipe.Tool, args []string) error {
 }
 
 func toFlag() cli.Flag {
-	return &cli.StringFlag{Name: "to", Aliases: []string{"t"}, Usage: "`HOSTS` of the sink, in the same form as -f; its other hosts are discovered unless these are URLs"}
+	return &cli.StringFlag{
+		Name:    "to",
+		Aliases: []string{"t"},
+		Usage:   "`HOSTS` of the sink, in the same form as -f; its other hosts are discovered unless these are URLs",
+	}
 }
 
 // sinkFlags returns the flags that override the source's credentials and CA for the sink.
 func sinkFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "sink-user", Usage: "`USER` on the sink, if different from the source"},
-		&cli.BoolFlag{Name: "sink-password", Usage: "prompt for the sink password; the source password is sent only to sink hosts given with -t"},
+		&cli.BoolFlag{
+			Name:  "sink-password",
+			Usage: "prompt for the sink password; the source password is sent only to sink hosts given with -t",
+		},
 		&cli.StringFlag{Name: "sink-password-file", Usage: "`FILE` whose first line is the sink password"},
 		&cli.StringFlag{Name: "sink-ca", Usage: "use TLS for the sink, with the CA certificates in `FILE`"},
 	}
@@ -199,6 +253,7 @@ func sourceAccess(c *cli.Context) (a pipe.Access, err error) {
 			return a, err
 		}
 	}
+
 	if a.Config, err = connectionConfig(c); err != nil {
 		return a, err
 	}
@@ -220,6 +275,7 @@ func sinkAccess(c *cli.Context, source client.Config) (a pipe.Access, err error)
 			return a, &exitError{exitUsage, err}
 		}
 	}
+
 	secret := source.Password != client.DefaultConfig().Password
 	if len(a.Hosts) == 0 && !c.IsSet("sink-password-file") && (secret || c.Bool("sink-password")) { // the sink may have a different owner
 		a.Config.Password = ""

@@ -36,11 +36,22 @@ func recoverCommand() *cli.Command {
 		Name: "recover", Usage: "continue with the surviving data hosts when the others are permanently lost",
 		Description: "Run it on one stopped host, while all other surviving hosts are running. Shows which data is kept and which is lost, and asks for confirmation before changing anything." + whichRecovery,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.StringFlag{
+				Name:    "config",
+				Aliases: []string{"c"},
+				Usage:   "configuration `FILE` of this host, or the directory that contains " + conf.FileName,
+				Value:   conf.DefaultFile,
+			},
 			&cli.BoolFlag{Name: "yes-i-accept-the-loss", Usage: "do not ask for confirmation; for scripts"},
-			&cli.BoolFlag{Name: "arbitrator-is-lost", Usage: "the arbitrator's directory is also permanently lost: continue even though it cannot be notified"},
+			&cli.BoolFlag{
+				Name:  "arbitrator-is-lost",
+				Usage: "the arbitrator's directory is also permanently lost: continue even though it cannot be notified",
+			},
 			&cli.UintSliceFlag{Name: "dnode-is-lost", Usage: "dnode `NUMBER` is permanently lost, although its site survives"},
-			&cli.BoolFlag{Name: "other-survivor-is-lost", Usage: "any host that has since continued without this one is also permanently lost, along with the writes that it accepted"},
+			&cli.BoolFlag{
+				Name:  "other-survivor-is-lost",
+				Usage: "any host that has since continued without this one is also permanently lost, along with the writes that it accepted",
+			},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
 			config, _, err := readConfig(c.String("config"))
@@ -54,6 +65,7 @@ func recoverCommand() *cli.Command {
 			if _, err := owner.Become(config.DataDir); err != nil {
 				return err
 			}
+
 			r, err := recovery.Open(config, secrets.Enrol, slog.New(slog.DiscardHandler))
 			if err != nil {
 				return err
@@ -62,14 +74,18 @@ func recoverCommand() *cli.Command {
 			for _, n := range c.UintSlice("dnode-is-lost") {
 				declaredLost = append(declaredLost, id.Host(n))
 			}
+
 			ctx, cancel := context.WithCancel(c.Context)
 			done, err := r.Connect(ctx, declaredLost)
 			if err == nil {
 				err = recoverHost(ctx, r, confirmations{
 					loss: c.Bool("yes-i-accept-the-loss"), in: bufio.NewReader(os.Stdin),
-					overrides: recovery.Overrides{ArbitratorLost: c.Bool("arbitrator-is-lost")}, otherSurvivor: c.Bool("other-survivor-is-lost"),
+					overrides:     recovery.Overrides{ArbitratorLost: c.Bool("arbitrator-is-lost")},
+					otherSurvivor: c.Bool("other-survivor-is-lost"),
 				}, printable.NewWriter(os.Stdout))
 			}
+
+			// The connections must have ended before the host's files are closed.
 			cancel()
 			if done != nil {
 				<-done
@@ -93,6 +109,8 @@ func (c confirmations) confirm(ctx context.Context, phrase string, out io.Writer
 		return nil
 	}
 	fmt.Fprintf(out, "\nType %q to continue: ", phrase)
+
+	// A read of the terminal ignores ctx, so it runs in a goroutine.
 	lines := make(chan string, 1)
 	go func() { // without input, this goroutine runs until the process exits
 		line, _ := c.in.ReadString('\n') // a read error only shortens the line
@@ -120,6 +138,7 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 		return errors.New("this is the only data host, so no recovery is needed; start it")
 	}
 	lostHosts := dnodeNames(lost)
+
 	losses, err := r.Losses(ctx)
 	if errors.Is(err, recovery.ErrNoArbitrator) && !confirmed.overrides.ArbitratorLost {
 		return noArbitrator(err, lostHosts)
@@ -130,18 +149,21 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 	if err != nil {
 		return err
 	}
+
 	fmt.Fprintf(out, "To continue: %s. To be abandoned permanently: %s.\n\n", dnodeNames(r.Survivors()), lostHosts)
 	printLosses(out, losses)
 	printOldFiles(out, oldFiles)
 	if err := confirmed.confirm(ctx, "abandon "+lostHosts, out); err != nil {
 		return err
 	}
+
 	if err := requestPermission(ctx, r, confirmed, lostHosts, out); err != nil {
 		return err
 	}
 	if err := r.Rewrite(ctx, time.Now()); err != nil {
 		return err
 	}
+
 	fmt.Fprintf(out, `
 Done. Next steps:
   1. Start tnode here. The survivors reject the abandoned data directories.
@@ -201,6 +223,7 @@ func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed c
 	} else {
 		fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue. It checks for other hosts for a few seconds.")
 	}
+
 	err := r.Fence(ctx, confirmed.overrides)
 	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
 	case superseded && !confirmed.otherSurvivor:
@@ -213,6 +236,7 @@ func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed c
 		confirmed.overrides.OthersLost = true
 		err = r.Fence(ctx, confirmed.overrides)
 	}
+
 	if errors.Is(err, recovery.ErrNoArbitrator) {
 		return noArbitrator(err, lost)
 	}
@@ -238,6 +262,7 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		} else if l.Dropped {
 			name += " (dropped: run UNDROP to keep it)"
 		}
+
 		lost := "nothing that was acknowledged"
 		switch {
 		case l.Survival == recovery.Unlisted:
@@ -263,6 +288,7 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		default:
 			lost = fmt.Sprintf("%d to %d entries", l.MinLost, l.MaxLost)
 		}
+
 		kept := "-"
 		if l.Dnode != 0 {
 			kept = fmt.Sprint(l.Dnode)
@@ -273,6 +299,7 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\n", l.Group, name, kept, status.FormatHorizon(l.CompleteUntil), lost)
 	}
 	w.Flush() //nolint:errcheck // it writes to a terminal
+
 	if sentence := horizons.Sentence(); sentence != "" {
 		fmt.Fprintf(out, "\n%s.\n", sentence)
 	} else if len(horizons) == 0 {

@@ -24,7 +24,12 @@ func salvageCommand() *cli.Command {
 			"or that has old files of a replaced replica. " +
 			"FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks." + whichRecovery,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.StringFlag{
+				Name:    "config",
+				Aliases: []string{"c"},
+				Usage:   "configuration `FILE` of this host, or the directory that contains " + conf.FileName,
+				Value:   conf.DefaultFile,
+			},
 			&cli.StringSliceFlag{Name: "database", Aliases: []string{"d"}, Usage: "save only this `DATABASE`; may be repeated"},
 		},
 		Action: func(c *cli.Context) error {
@@ -35,12 +40,15 @@ func salvageCommand() *cli.Command {
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
+
 			// Create the file before dropping root privileges. A partial one fails tnode backup verify.
 			file, err := os.OpenFile(c.Args().First(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 			if err != nil {
 				return err
 			}
 			if err := errors.Join(salvage(c, config, file), file.Close()); err != nil {
+				// O_EXCL has made sure that the file is new, so removing it after a failure destroys no earlier
+				// data.
 				return errors.Join(err, os.Remove(file.Name()))
 			}
 			return nil
@@ -52,6 +60,7 @@ func salvage(c *cli.Context, config conf.Config, file *os.File) error {
 	if _, err := owner.Become(config.DataDir); err != nil {
 		return err
 	}
+
 	out := printable.NewWriter(c.App.Writer)
 	lost := func(what string) { fmt.Fprintln(out, "LOST:", what) }
 	manifest, err := recovery.Salvage(c.Context, config, c.StringSlice("database"), file, lost)
@@ -61,6 +70,7 @@ func salvage(c *cli.Context, config conf.Config, file *os.File) error {
 	if err := file.Sync(); err != nil {
 		return err
 	}
+
 	for _, p := range manifest.Parts {
 		saved := "saved no writes"
 		if p.Shard.HLCTime > 0 {

@@ -31,7 +31,11 @@ func scheduleCommand() *cli.Command {
 			&cli.StringFlag{Name: "at", Value: "02:30", Usage: "`TIME` of day, in the cluster's time zone"},
 			&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep the newest `N` complete backups of each host"},
 			&cli.BoolFlag{Name: "local-disk", DisableDefaultText: true, Usage: "permit a DIR on the system disk or the data disk"},
-			&cli.BoolFlag{Name: "new-key", DisableDefaultText: true, Usage: "replace the recovery key; earlier backups still need the old one"},
+			&cli.BoolFlag{
+				Name:               "new-key",
+				DisableDefaultText: true,
+				Usage:              "replace the recovery key; earlier backups still need the old one",
+			},
 			&cli.BoolFlag{Name: "off", DisableDefaultText: true, Usage: "stop taking and removing backups"},
 		},
 		OnUsageError: usage,
@@ -40,6 +44,7 @@ func scheduleCommand() *cli.Command {
 			if changes && (c.NArg() != 1 || c.Bool("off")) {
 				return usage(c, errors.New("expected either one directory with its flags, or --off"), false)
 			}
+
 			cluster, host, err := dialLocal(c)
 			if err != nil {
 				return err
@@ -63,6 +68,9 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	if err := s.Check(); err != nil {
 		return usage(c, err, false)
 	}
+
+	// The scheduled backups will not run as root. As root, this one could succeed in a directory where they would
+	// fail.
 	socket := backupSocket(c.String("config"))
 	if _, err := owner.Become(dataDir); err != nil {
 		return err
@@ -72,16 +80,20 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 		return err
 	}
 	seriesID, _ := strconv.ParseUint(series, 10, 64) // zero if it is unset
+
+	// The key is needed first, because the backup is sealed with it.
 	reminder, err := ensureRecoveryKey(c, cluster)
 	if err != nil {
 		return err
 	}
 	defer fmt.Fprint(c.App.Writer, reminder)
+
 	s.Since = time.Now().Unix()
 	job := schedule.Job{Schedule: s, DataDir: dataDir, Series: id.Cluster(seriesID), KeepOmitted: !c.IsSet("keep")}
 	if err := job.Run(c.Context, socket, c.App.Writer); err != nil {
 		return fmt.Errorf("the schedule was not changed: %w", err)
 	}
+
 	value, err := json.Marshal(s)
 	if err != nil {
 		return err
@@ -93,7 +105,9 @@ func startSchedule(c *cli.Context, cluster *client.Client, dataDir string) error
 	if err != nil {
 		return fmt.Errorf("set backupMaxAge: %w: run this command again", err)
 	}
-	fmt.Fprintf(c.App.Writer, "%s\nThe other hosts start now. If a backup fails or is missed, tnode status shows BACKUP_OVERDUE.\n", describeSchedule(s))
+
+	fmt.Fprintf(c.App.Writer, "%s\nThe other hosts start now. If a backup fails or is missed, tnode status shows BACKUP_OVERDUE.\n",
+		describeSchedule(s))
 	return nil
 }
 
@@ -107,6 +121,7 @@ func ensureRecoveryKey(c *cli.Context, cluster *client.Client) (reminder string,
 	if stored != "" && !c.Bool("new-key") {
 		return "The backups use the recovery key that was printed earlier. If you do not have that key, repeat this command with --new-key.\n", nil
 	}
+
 	private, public, err := rebuild.NewKey()
 	if err != nil {
 		return "", err
@@ -156,10 +171,12 @@ func showOrStopSchedule(c *cli.Context, cluster *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	if !c.Bool("off") {
 		fmt.Fprintln(c.App.Writer, describeSchedule(s))
 		return nil
 	}
+
 	if err := cluster.SetSetting(c.Context, conf.BackupSchedule, ""); err != nil {
 		return err
 	}
@@ -167,7 +184,8 @@ func showOrStopSchedule(c *cli.Context, cluster *client.Client) error {
 	if s.LocalDisk {
 		resume += " --local-disk"
 	}
-	fmt.Fprintf(c.App.Writer, "Scheduled backups are off. To resume: %s\nTo turn BACKUP_OVERDUE off too: tnode settings backupMaxAge 0\n", resume)
+	fmt.Fprintf(c.App.Writer, "Scheduled backups are off. To resume: %s\nTo turn BACKUP_OVERDUE off too: tnode settings backupMaxAge 0\n",
+		resume)
 	return nil
 }
 

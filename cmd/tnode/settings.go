@@ -27,6 +27,7 @@ func settingsCommand() *cli.Command {
 			if c.NArg() != 0 && c.NArg() != 2 {
 				return usage(c, errors.New("expected a name and a value, or no argument"), false)
 			}
+
 			cluster, _, err := dialLocal(c)
 			if err != nil {
 				return err
@@ -45,6 +46,7 @@ func listSettings(c *cli.Context, cluster *client.Client) error {
 	if err != nil {
 		return withExitCode(err)
 	}
+
 	const name, value, source = 0, 1, 4
 	table := tabwriter.NewWriter(printable.NewWriter(c.App.Writer), 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "name\tsource\tvalue")
@@ -84,6 +86,7 @@ func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (
 	case key.Access == conf.Secret:
 		return usage(c, errors.New("other users could see a secret in an argument: pass -, and the value on standard input"), false)
 	}
+
 	if key.Access == conf.SuperUser {
 		_, err = cluster.Exec(c.Context, (&sql.AlterSetting{Name: name, Value: value}).String())
 	} else {
@@ -92,6 +95,7 @@ func changeSetting(c *cli.Context, cluster *client.Client, name, value string) (
 	if err != nil {
 		return withExitCode(err)
 	}
+
 	shown := cmp.Or(key.Display(withUnit(name, value)), "the default")
 	fmt.Fprintf(c.App.Writer, "%s for all hosts: %s\n", key.Name, shown)
 	if key.AtStart {

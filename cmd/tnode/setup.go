@@ -32,8 +32,15 @@ import (
 // setupFlags returns the flags that a draft reads.
 func setupFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.GenericFlag{Name: "set", Value: new(textList), Usage: "set any other configuration key, as `KEY=VALUE`; repeat the flag for several"},
-		&cli.BoolFlag{Name: "no-start", Usage: "only write the files; this is the default without systemd, or with another configuration file"},
+		&cli.GenericFlag{
+			Name:  "set",
+			Value: new(textList),
+			Usage: "set any other configuration key, as `KEY=VALUE`; repeat the flag for several",
+		},
+		&cli.BoolFlag{
+			Name:  "no-start",
+			Usage: "only write the files; this is the default without systemd, or with another configuration file",
+		},
 		localConfigFlag(),
 	}
 }
@@ -50,6 +57,7 @@ func flagSettings(c *cli.Context) (settings []conf.Setting) {
 			settings = append(settings, conf.Setting{Key: f.key, Value: value})
 		}
 	}
+
 	for _, line := range *c.Generic("set").(*textList) {
 		key, value, _ := strings.Cut(line, "=")
 		settings = append(settings, conf.Setting{Key: key, Value: value})
@@ -82,6 +90,7 @@ func openDraft(c *cli.Context) (*draft, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read configuration: %w", err)
 	}
+
 	d := &draft{path: path, text: cmp.Or(string(text), conf.File()), files: map[string][]byte{}}
 	if path == conf.DefaultFile && !c.Bool("no-start") {
 		d.systemd = exists("/run/systemd/system") && systemctl(c.Context, "cat", "tnoded") == nil
@@ -133,6 +142,7 @@ func (d *draft) save() (changed bool, err error) {
 			return false, err
 		}
 	}
+
 	for path, text := range d.files {
 		changed = changed || !hasContent(path, text)
 		if filepath.Ext(path) == ".crt" {
@@ -144,6 +154,8 @@ func (d *draft) save() (changed bool, err error) {
 			return false, err
 		}
 	}
+
+	// The configuration names the other files, so it is written when they exist.
 	changed = changed || !hasContent(d.path, []byte(d.text))
 	return changed, replaceFile(d.path, d.text)
 }
@@ -158,12 +170,14 @@ func (d *draft) saveAndStart(c *cli.Context) (serving bool, err error) {
 	for _, w := range d.warnings {
 		fmt.Fprintf(c.App.ErrWriter, "%s: %s\n", d.path, w)
 	}
+
 	changed, err := d.save()
 	if err != nil {
 		return false, fmt.Errorf("write configuration: %w", err)
 	}
 	fmt.Fprintf(c.App.Writer, "Saved to %s. This host is %s.\n", d.path, d.config.EndPoint())
 	d.adviseOnNames(c.App.Writer)
+
 	if !d.systemd {
 		fmt.Fprintf(c.App.Writer, "Next, start or restart it, with your service manager or with: tnode start -c %s\n", d.path)
 		return false, nil
@@ -171,11 +185,13 @@ func (d *draft) saveAndStart(c *cli.Context) (serving bool, err error) {
 	if err := d.stopUnlessMember(c); err != nil {
 		return false, err
 	}
+
 	wasRunning := systemctl(c.Context, "is-active", "tnoded") == nil
 	// Enabling also runs the generator that grants the capabilities for serviceAddress.
 	if err := systemctl(c.Context, "enable", "--now", "--no-block", "tnoded"); err != nil {
 		return false, err
 	}
+
 	if wasRunning && changed {
 		fmt.Fprintln(c.App.Writer, "Next, when tnode status lists this host under \"may fail\", run: systemctl restart tnoded")
 		return false, nil
@@ -228,6 +244,7 @@ func replaceFile(path, text string) error {
 		return err
 	}
 	defer os.Remove(f.Name())
+
 	mode := fs.FileMode(0o644)
 	if info, err := os.Stat(path); err == nil {
 		mode = info.Mode().Perm()
@@ -237,6 +254,7 @@ func replaceFile(path, text string) error {
 			}
 		}
 	}
+
 	_, err = f.WriteString(text)
 	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
 		return err

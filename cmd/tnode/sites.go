@@ -45,6 +45,7 @@ func switchoverCommand() *cli.Command {
 func placementCommand() *cli.Command {
 	flags := hostFlags()
 	hideBoolDefaults(flags)
+
 	return &cli.Command{
 		Name: "placement", Usage: "show or replace the primary site and the roles of hosts", ArgsUsage: "COMMAND", HideHelpCommand: true,
 		Action: withoutArguments(cli.ShowSubcommandHelp),
@@ -76,12 +77,17 @@ func drillCommand() *cli.Command {
 		Name: "drill", Usage: "switch over to the other site, or the other host of a pair, and back, and measure the effect on writes",
 		Description: "The masters of all databases move. The drill writes only to a database of its own, which it removes afterwards.\n" +
 			"If it fails or is interrupted, it restores the original primary site or ends its drain, and the exit code is 1.",
-		Flags:        append(hostFlags(), &cli.DurationFlag{Name: "max-stall", Value: 2 * time.Second, Usage: "abort if a write waits longer than this `TIME`"}),
+		Flags: append(hostFlags(), &cli.DurationFlag{
+			Name:  "max-stall",
+			Value: 2 * time.Second,
+			Usage: "abort if a write waits longer than this `TIME`",
+		}),
 		OnUsageError: hostUsage,
 		Action: sitesAction(clientConfig, func(c *cli.Context, t *sites.Tool) error {
 			if c.Duration("max-stall") <= 0 {
 				return usage(c, errors.New("--max-stall must be positive"), false)
 			}
+
 			signal.Ignore(syscall.SIGPIPE) // neither a closed pipe nor a lost terminal may prevent the cleanup
 			ctx, stop := signal.NotifyContext(c.Context, syscall.SIGHUP)
 			defer stop()

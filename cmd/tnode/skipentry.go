@@ -23,7 +23,12 @@ func skipEntryCommand() *cli.Command {
 		Description: "Run it on every host listed in the FAULTY alarm, then restart those hosts one at a time.\n" +
 			"The statements in the entry are not executed. The entry is saved to a file.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.StringFlag{
+				Name:    "config",
+				Aliases: []string{"c"},
+				Usage:   "configuration `FILE` of this host, or the directory that contains " + conf.FileName,
+				Value:   conf.DefaultFile,
+			},
 			&cli.Uint64Flag{Name: "vgroup", DefaultText: "none; required", Usage: "`NUMBER` of the vgroup, as in the alarm"},
 			&cli.Uint64Flag{Name: "entry", DefaultText: "none; required", Usage: "`INDEX` of the entry, as in the alarm"},
 		},
@@ -35,6 +40,7 @@ func skipEntryCommand() *cli.Command {
 			if group < uint64(id.Mnode) || group > math.MaxUint32 || index == 0 {
 				return usage(c, errors.New("--vgroup and --entry must be the numbers shown by SHOW ALARMS"), false)
 			}
+
 			config, _, err := readConfig(c.String("config"))
 			if err != nil {
 				return &exitError{exitUsage, err}
@@ -43,6 +49,7 @@ func skipEntryCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
+
 			fmt.Fprintf(c.App.Writer, "Entry %d of vgroup %d is saved in %s.\n"+
 				"This host will skip it after a restart. Run the same command on the other hosts listed in the alarm, then restart them one at a time.\n", index, group, path)
 			return nil

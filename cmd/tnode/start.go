@@ -35,10 +35,25 @@ func startCommand() *cli.Command {
 	return &cli.Command{
 		Name: "start", Usage: "run this data host",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
-			&cli.BoolFlag{Name: "new-cluster", Usage: "bootstrap a new cluster even if the arbitrator is unreachable or already has a cluster with this endpoint"},
-			&cli.BoolFlag{Name: "trust-directory", Usage: "start even if the arbitrator reports dataDir as stale; rows missing from dataDir are lost"},
-			&cli.BoolFlag{Name: "print-config", Aliases: []string{"C"}, Usage: "print the effective configuration, check its key and certificate files, and exit"},
+			&cli.StringFlag{
+				Name:    "config",
+				Aliases: []string{"c"},
+				Usage:   "configuration `FILE`, or the directory that contains " + conf.FileName,
+				Value:   conf.DefaultFile,
+			},
+			&cli.BoolFlag{
+				Name:  "new-cluster",
+				Usage: "bootstrap a new cluster even if the arbitrator is unreachable or already has a cluster with this endpoint",
+			},
+			&cli.BoolFlag{
+				Name:  "trust-directory",
+				Usage: "start even if the arbitrator reports dataDir as stale; rows missing from dataDir are lost",
+			},
+			&cli.BoolFlag{
+				Name:    "print-config",
+				Aliases: []string{"C"},
+				Usage:   "print the effective configuration, check its key and certificate files, and exit",
+			},
 		},
 		Action: withoutArguments(start),
 	}
@@ -54,6 +69,7 @@ func start(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("find configuration directory: %w", err)
 	}
+
 	if c.Bool("print-config") {
 		printConfig(c.App.Writer, config)
 		for _, w := range warnings {
@@ -64,6 +80,8 @@ func start(c *cli.Context) error {
 		}
 		return nil
 	}
+
+	// Read the keys before dropping privileges, because only root may be able to read them.
 	secrets, err := keyfile.ReadSecrets(config)
 	if err != nil {
 		return &exitError{exitUsage, err}
@@ -75,9 +93,11 @@ func start(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	runtime.GOMAXPROCS(chooseMaxProcs(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")))
 	node.LimitHeap()
 	defer runtime.KeepAlive(ballast())
+
 	log, flush, err := openLog(config)
 	if err != nil && ownerName != "" {
 		return fmt.Errorf("%w (started as root, now running as %s, the owner of %s)", err, ownerName, config.DataDir)
@@ -92,12 +112,14 @@ func start(c *cli.Context) error {
 	for _, w := range warnings {
 		log.Warn("configuration warning", "detail", w)
 	}
+
 	notify := func(state string) { // a no-op unless started by systemd
 		if _, err := daemon.SdNotify(false, state); err != nil {
 			log.Warn("systemd notification failed", "state", state, "err", err)
 		}
 	}
 	defer context.AfterFunc(c.Context, func() { notify(daemon.SdNotifyStopping) })()
+
 	return node.Run(c.Context, node.Config{
 		Config: config, Secrets: secrets, NewCluster: c.Bool("new-cluster"), TrustDirectory: c.Bool("trust-directory"),
 		Ready:     func() { notify(daemon.SdNotifyReady) },
@@ -177,6 +199,7 @@ func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	signal.Ignore(syscall.SIGPIPE)
 	file, options := logqueue.Start(f), &slog.HandlerOptions{Level: config.LogLevel()}
 	if service := journal.Open(config.LogLevel()); service != nil {
@@ -187,6 +210,7 @@ func openLog(config conf.Config) (log *slog.Logger, flush func(), err error) {
 		log = slog.New(slog.NewTextHandler(io.MultiWriter(stderr, file), options))
 		flush = func() { logqueue.Close(stderr, file) }
 	}
+
 	if timedOut {
 		log.Warn("logDir disk is unresponsive; starting without the log file", "dir", config.LogDir)
 	}

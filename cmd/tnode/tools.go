@@ -24,12 +24,23 @@ func sqlCommand() *cli.Command {
 	return &cli.Command{
 		Name: "sql", Usage: "run SQL statements from the command line or interactively",
 		Flags: append(hostFlags(),
-			&cli.StringFlag{Name: "statement", Aliases: []string{"s"}, Usage: "run this `SQL` and exit; separate statements with semicolons"},
-			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "run the statements in `FILE` and exit; the first error stops them"},
+			&cli.StringFlag{
+				Name:    "statement",
+				Aliases: []string{"s"},
+				Usage:   "run this `SQL` and exit; separate statements with semicolons",
+			},
+			&cli.StringFlag{
+				Name:    "file",
+				Aliases: []string{"f"},
+				Usage:   "run the statements in `FILE` and exit; the first error stops them",
+			},
 			&cli.StringFlag{Name: "format", Value: string(shell.FormatTable), Usage: "`FORMAT` of results: table, vertical, csv or json"},
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` for unqualified table names"},
 			staleFlag(),
-			&cli.StringFlag{Name: "reconnect", Usage: "`OPTIONS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
+			&cli.StringFlag{
+				Name:  "reconnect",
+				Usage: "`OPTIONS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3",
+			},
 		),
 		OnUsageError: hostUsage,
 		Action: func(c *cli.Context) error {
@@ -44,6 +55,7 @@ func sqlCommand() *cli.Command {
 			if err := readReconnect(c, &config.Reconnect); err != nil {
 				return usage(c, fmt.Errorf("--reconnect: %w", err), false)
 			}
+
 			s, err := shell.New(config, os.Stdin, os.Stdout)
 			if err != nil {
 				return usage(c, err, false)
@@ -76,6 +88,7 @@ func runShell(c *cli.Context, s *shell.Shell) error {
 		}
 		return withExitCode(s.Execute(c.Context, string(script)))
 	}
+
 	if home, err := os.UserHomeDir(); err == nil {
 		s.HistoryFile = filepath.Join(home, historyFile)
 	}
@@ -99,6 +112,7 @@ func statusCommand() *cli.Command {
 			&cli.BoolFlag{Name: "check", Usage: "print a summary line and the alarms, for monitoring"},
 		),
 		OnUsageError: func(c *cli.Context, err error, sub bool) error {
+			// The flags could not be parsed, so c does not know whether --check was given.
 			return withCheckCode(slices.Contains(os.Args, "--check"), hostUsage(c, err, sub))
 		},
 		Action: func(c *cli.Context) error {
@@ -106,6 +120,7 @@ func statusCommand() *cli.Command {
 			if err != nil {
 				return withCheckCode(c.Bool("check"), err)
 			}
+
 			if c.Bool("check") {
 				return &exitError{int(status.Check(c.Context, config, os.Stdout)), nil}
 			}
@@ -140,7 +155,10 @@ func demoCommand() *cli.Command {
 			"  sites   run two hosts in each of two sites, kill the primary site, and then switch over\n" +
 			"  hub     send the rows of three ships to a hub, cut the link of one, and query across all",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, with live data unless the scenario has pipes, and suggest commands to try"},
+			&cli.BoolFlag{
+				Name:  "keep",
+				Usage: "leave the cluster running, with live data unless the scenario has pipes, and suggest commands to try",
+			},
 		},
 		Action: func(c *cli.Context) error {
 			scenario := demo.Scenario(c.Args().First())

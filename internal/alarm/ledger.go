@@ -66,6 +66,7 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 			codes[key.code] = true
 		}
 	}
+
 	var list []Change
 	for _, entry := range l.entries {
 		if !entry.notified && (entry.Code.hasCauseIn(codes) || entry.awaitsCause(now)) {
@@ -80,6 +81,7 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 		}
 		list = append(list, Change{entry.Alarm, !entry.notified})
 	}
+
 	slices.SortFunc(list, func(a, b Change) int {
 		if a.Raised != b.Raised {
 			return map[bool]int{true: -1, false: 1}[a.Raised]
@@ -105,6 +107,7 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 	if l.entries == nil {
 		l.entries = map[alarmKey]*ledgerEntry{}
 	}
+
 	active := map[alarmKey]bool{}
 	for _, a := range raised {
 		if a.Level == Notice {
@@ -125,10 +128,12 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 			entry.Alarm = a
 		}
 	}
+
 	for key, entry := range l.entries {
 		switch {
 		case active[key]:
 		case !entry.notified:
+			// The alarm ended before it was notified, so its end needs no notification either.
 			delete(l.entries, key)
 		case entry.clearedAt.IsZero():
 			entry.clearedAt, entry.due, entry.backoff = now, time.Time{}, 0

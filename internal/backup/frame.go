@@ -120,7 +120,8 @@ func unexpectedEOF(err error) error {
 
 // DecodeFrame decodes b, which must contain exactly one frame. All its errors wrap ErrCorrupt.
 func DecodeFrame(b []byte) (Frame, error) {
-	if len(b) >= headerBytes && int(binary.LittleEndian.Uint32(b[1:])) > len(b)-headerBytes { // check before ReadFrame allocates the payload
+	// Check the length before ReadFrame allocates the payload.
+	if len(b) >= headerBytes && int(binary.LittleEndian.Uint32(b[1:])) > len(b)-headerBytes {
 		return Frame{}, fmt.Errorf("%w: %w", ErrCorrupt, io.ErrUnexpectedEOF)
 	}
 	from := bytes.NewReader(b)

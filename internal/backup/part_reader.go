@@ -110,6 +110,7 @@ func (r *partReader) record(f Frame) (err error) {
 		if p.Shard, err = f.Shard(); err == nil {
 			err = p.Shard.Check()
 		}
+
 	case KindDay:
 		var d Day
 		if d, err = f.day(); r.first == KindDay {
@@ -117,10 +118,12 @@ func (r *partReader) record(f Frame) (err error) {
 		} else {
 			p.Days = append(p.Days, d)
 		}
+
 	case KindTables, KindBlocks:
 		var tables, rows uint64
 		tables, rows, err = f.Counts()
 		p.Tables, p.Rows = p.Tables+tables, p.Rows+rows
+
 	case KindEnd:
 		p.Sum = r.sum.Sum(nil)
 		end := newPayloadReader(f.Payload)

@@ -63,6 +63,7 @@ func (t *Table) SchemaName(database string) sql.TableName {
 func Rescale(tables []Table, from, to sql.Precision, database string) (kept []Table, r Report) {
 	inexact := fmt.Errorf("precision %s cannot hold the saved timestamps, which have precision %s", to, from)
 	for _, t := range tables {
+		// A tag belongs to all rows of its table, so one inexact tag rejects the whole table.
 		tagsFit := true
 		for i := range t.Values {
 			if v := &t.Values[i]; v.Type == sql.TypeTimestamp {
@@ -73,6 +74,7 @@ func Rescale(tables []Table, from, to sql.Precision, database string) (kept []Ta
 			r.Reject(t.SchemaName(database), t.Rows.Len(), inexact)
 			continue
 		}
+
 		var misfits sql.Bitmap
 		convert := func(times []int64, nulls sql.Bitmap) {
 			for row := range times {
@@ -87,6 +89,7 @@ func Rescale(tables []Table, from, to sql.Precision, database string) (kept []Ta
 				convert(c.Ints, c.Nulls)
 			}
 		}
+
 		if n := t.Remove(misfits); n > 0 {
 			r.Reject(t.SchemaName(database), n, inexact)
 		}

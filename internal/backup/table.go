@@ -172,6 +172,7 @@ func (t *Table) append(dst []byte) []byte {
 	} else {
 		dst = binary.AppendUvarint(append(dst, flags|flagTTL), uint64(t.TTLDays))
 	}
+
 	dst = unpack.AppendPrefixed(unpack.AppendPrefixed(dst, t.Name), t.Stable)
 	dst = appendColumns(dst, t.Tags)
 	for i, c := range t.Tags {
@@ -179,10 +180,12 @@ func (t *Table) append(dst []byte) []byte {
 		tag.AppendValue(t.Values[i])
 		dst = appendValues(dst, &tag)
 	}
+
 	dst = appendColumns(dst, t.Columns())
 	if t.Block.Data != nil {
 		return unpack.AppendPrefixed(dst, t.Block.Data)
 	}
+
 	rows := t.Rows.Len()
 	dst = binary.AppendUvarint(dst, uint64(rows))
 	dst = appendDeltas(dst, t.Rows.Timestamps)
@@ -227,6 +230,7 @@ func (r *tableReader) readTable() (t Table) {
 	if flags&flagTTL != 0 {
 		t.TTLDays = uint32(r.UpTo(sql.MaxTTLDays))
 	}
+
 	t.Name, t.Stable, t.Tags = r.Text(maxName), r.Text(maxName), r.readColumns()
 	for _, c := range t.Tags {
 		tag := r.readValues(c, 1)
@@ -235,6 +239,7 @@ func (r *tableReader) readTable() (t Table) {
 		}
 		t.Values = append(t.Values, tag.Value(0))
 	}
+
 	columns := r.readColumns()
 	if len(columns) < 2 || columns[0].Type != sql.TypeTimestamp {
 		r.fail("table needs a timestamp and at least one other column")
@@ -245,6 +250,8 @@ func (r *tableReader) readTable() (t Table) {
 		r.readBlock(&t, columns[1:])
 		return t
 	}
+
+	// Each row takes at least one byte. That bounds the count, so damaged input cannot cause a huge allocation.
 	rows := int(r.UpTo(uint64(len(r.Rest()))))
 	t.Rows = &sql.Rows{Timestamps: readDeltas[int64](r.payloadReader, rows)}
 	t.HLCTimes = readDeltas[hlc.Timestamp](r.payloadReader, rows)

@@ -124,7 +124,9 @@ func (p *frameBuilder) hasRoom(rawBytes int, c counts) bool {
 	if p.rawBytes == 0 {
 		return true
 	}
-	return p.rawBytes+rawBytes <= targetFrameBytes && p.decodedBytes+c.decodedBytes <= targetDecodedBytes && p.tables+c.tables <= maxFrameTables
+	return p.rawBytes+rawBytes <= targetFrameBytes &&
+		p.decodedBytes+c.decodedBytes <= targetDecodedBytes &&
+		p.tables+c.tables <= maxFrameTables
 }
 
 // add adds encoded tables.

@@ -130,6 +130,7 @@ func (c Config) Check() error {
 		}
 	}
 	all = append(all, c.checkWaitReplicaTimeout())
+
 	ports := map[uint16]string{}
 	for _, p := range []struct {
 		port uint16
@@ -143,6 +144,7 @@ func (c Config) Check() error {
 	if c.ServerPort == 65535 && c.GossipPort == 0 {
 		all = append(all, errors.New("serverPort 65535 leaves no port for gossip: set gossipPort"))
 	}
+
 	all = append(all, c.checkTLS())
 	if c.ServiceAddress != "" && c.Bind != "" && !net.ParseIP(c.Bind).IsUnspecified() {
 		all = append(all, errors.New("serviceAddress requires listening on all addresses: remove bind"))

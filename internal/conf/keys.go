@@ -97,7 +97,8 @@ func keysOf(c *Config) []key {
 			doc: "base interval for balancing: it starts after 2 intervals of imbalance, averages writes over 6, and leaves a moved replica in place for 12"},
 		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
 			doc: "how long a replica may be unresponsive before the arbitrator is engaged, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
-		{name: "electionTimeout", field: &c.ElectionTimeout, defaultValue: "500", unit: time.Millisecond, min: 100, max: 60_000, shared: true,
+		{name: "electionTimeout", field: &c.ElectionTimeout, defaultValue: "500",
+			unit: time.Millisecond, min: 100, max: 60_000, shared: true,
 			doc: "how long a master may be unresponsive, or lack a majority, before it is replaced; half of it applies if its whole host is silent"},
 		{name: "walKeepForReplica", field: &c.WALKeepForReplica, defaultValue: "64MiB", min: 64 << 10, max: 1 << 40,
 			doc: "most WAL retained per vgroup for an offline replica, which otherwise receives a snapshot of what it missed; all vgroups together retain at most two WAL files for it, so a value above the default has no effect"},
@@ -250,6 +251,7 @@ func (k *key) limits() string {
 	case *uint64:
 		return formatBytes(uint64(k.min)) + " to " + formatBytes(uint64(k.max))
 	}
+
 	switch k.kind {
 	case kindEndPoint:
 		return fmt.Sprintf("host[:port], default port %d", k.port)

@@ -75,6 +75,7 @@ func (p *parser) read(line string) {
 	if len(fields) == 0 {
 		return
 	}
+
 	folded := strings.ToLower(fields[0])
 	value := strings.Join(fields[1:], " ")
 	if r, ok := restricted[folded]; ok && !slices.Contains(r.values, strings.ToLower(value)) {
@@ -96,6 +97,7 @@ func (p *parser) read(line string) {
 		p.fail("%s is not supported in this version", name)
 		return
 	}
+
 	k := findKey(&p.config, folded)
 	switch {
 	case k == nil && nearestKey(folded) != "":
@@ -116,6 +118,8 @@ func (p *parser) read(line string) {
 			p.fail("%s: %w", k.name, err)
 		}
 	}
+
+	// Record the line even if its value was invalid, so that a second line with this key is reported too.
 	p.lines[folded] = p.line
 }
 

@@ -120,6 +120,7 @@ func (k *key) parseString(value string) (string, error) {
 		}
 		return "", nil
 	}
+
 	switch k.kind {
 	case kindEndPoint:
 		return endPoint(value, k.port)
@@ -317,7 +318,8 @@ func ParseLabels(text string) (site, rack string, err error) {
 	for part := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool { return r == ',' }) {
 		m := labelPattern.FindStringSubmatch(part)
 		if m == nil || values[m[1]] != "" {
-			return "", "", fmt.Errorf("label %.40q: want 'rack=7,dc=b', each key once, with up to 32 letters, digits, dots and dashes", part)
+			return "", "", fmt.Errorf("label %.40q: want 'rack=7,dc=b', each key once, with up to 32 letters, digits, dots and dashes",
+				part)
 		}
 		values[m[1]] = m[2]
 	}
