@@ -67,7 +67,9 @@ func dayRange(days []backup.Day, sep string) string {
 func dayFiles(dir location, g id.Group) (names []string, err error) {
 	files, err := dir.readDir()
 	for _, f := range files {
-		if name := f.Name(); strings.HasPrefix(name, vgroupFileName(g)+".") && backupFileRE.MatchString(name) && !strings.HasSuffix(name, tempSuffix) {
+		name := f.Name()
+		isDayFile := strings.HasPrefix(name, vgroupFileName(g)+".") && backupFileRE.MatchString(name)
+		if isDayFile && !strings.HasSuffix(name, tempSuffix) {
 			names = append(names, name)
 		}
 	}

@@ -84,7 +84,8 @@ type guardedFile struct {
 // Write implements io.Writer.
 func (g *guardedFile) Write(b []byte) (int, error) {
 	var disk syscall.Statfs_t
-	if syscall.Fstatfs(int(g.file.Fd()), &disk) == nil && disk.Blocks > 0 && disk.Bavail*uint64(disk.Bsize) < g.disk.ReserveBytes+uint64(len(b)) {
+	knowsSpace := syscall.Fstatfs(int(g.file.Fd()), &disk) == nil
+	if knowsSpace && disk.Blocks > 0 && disk.Bavail*uint64(disk.Bsize) < g.disk.ReserveBytes+uint64(len(b)) {
 		return 0, fmt.Errorf("the disk also holds the data directory %s, which needs %d MiB free: remove old backups or use another disk",
 			g.disk.DataDir, g.disk.ReserveBytes>>20)
 	}

@@ -115,7 +115,8 @@ type baseGroup struct {
 
 // openBase reads the vgroup's file in the newest of the bases that has one.
 func openBase(bases []location, g id.Group) (b baseGroup, _ error) {
-	if b.dir, b.all = newestWith(bases, g), bases; b.dir.isZero() {
+	b.dir, b.all = newestWith(bases, g), bases
+	if b.dir.isZero() {
 		return b, nil
 	}
 	info, statErr := b.dir.join(manifestName).stat()
@@ -203,7 +204,8 @@ func (x dayIndex) verify(ctx context.Context, path location) (damage, _ error) {
 		}
 		return context.Cause(ctx)
 	})
-	if x.files[name] = days; damage != nil {
+	x.files[name] = days
+	if damage != nil {
 		delete(x.files, name)
 	}
 	return damage, err
@@ -217,7 +219,8 @@ func (x dayIndex) copyDay(ctx context.Context, to io.Writer, day backup.Day) (ba
 		if err != nil {
 			return d.PartSummary, err
 		}
-		if d = x.days[day]; d.trusted {
+		d = x.days[day]
+		if d.trusted {
 			distrust(d.path)
 			return d.PartSummary, fmt.Errorf("%w: %w", errBadBase, cmp.Or(damage, errWrongBackup))
 		}

@@ -85,7 +85,8 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	missingErr := func() error {
 		err := incompleteError(in.missing, in.gapAdvice())
 		if conflicts := r.report.Err(); conflicts != nil {
-			err = errors.Join(err, fmt.Errorf("%w\nRENAME the conflicting column or tag and repeat the restore, or use --as to restore under another name", conflicts))
+			err = errors.Join(err, fmt.Errorf("%w\nRENAME the conflicting column or tag and repeat the restore, "+
+				"or use --as to restore under another name", conflicts))
 		}
 		for _, name := range slices.Sorted(maps.Keys(r.failed)) {
 			err = errors.Join(err, fmt.Errorf("skipped database %s: %w", name, r.failed[name]))
@@ -120,7 +121,8 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 			if sel.Overwrite {
 				flag = "--overwrite"
 			}
-			err = fmt.Errorf("%w\nThe restore stopped after %s. The restored data is kept. Fix the cause, then run it again with %s to restore the remaining rows", err, formatRows(stored), flag)
+			err = fmt.Errorf("%w\nThe restore stopped after %s. The restored data is kept. "+
+				"Fix the cause, then run it again with %s to restore the remaining rows", err, formatRows(stored), flag)
 		}
 		return errors.Join(err, missingErr(), streamsErr)
 	}

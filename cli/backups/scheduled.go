@@ -60,8 +60,10 @@ func checkOnlyWriter(dir location, cluster id.Cluster) error {
 		manifest, _ := readManifest(path) // checkUndamaged reports the error
 		isOther := isOfOtherCluster(manifest, cluster)
 		if isOther && begun {
-			return &schedule.Failure{Public: true, Text: fmt.Sprintf("%s is a backup of cluster %d, which was rebuilt from this series or preceded this cluster: "+
-				"on the cluster that is not in use, run tnode backup schedule --off, and then remove its backups", path, uint64(manifest.Parts[0].Shard.Cluster))}
+			return &schedule.Failure{Public: true, Text: fmt.Sprintf("%s is a backup of cluster %d, "+
+				"which was rebuilt from this series or preceded this cluster: "+
+				"on the cluster that is not in use, run tnode backup schedule --off, "+
+				"and then remove its backups", path, uint64(manifest.Parts[0].Shard.Cluster))}
 		}
 		if len(manifest.Parts) > 0 && !isOther {
 			begun = true
@@ -173,7 +175,8 @@ func checkMounted(j schedule.Job) error {
 	}
 	for _, dir := range []string{"/", j.DataDir} {
 		if syscall.Stat(dir, &local) == nil && local.Dev == target.Dev {
-			return fmt.Errorf("%s is not mounted: it is on the same file system as %s; mount a disk or a share there, or schedule with --local-disk", j.Dir, dir)
+			return fmt.Errorf("%s is not mounted: it is on the same file system as %s; "+
+				"mount a disk or a share there, or schedule with --local-disk", j.Dir, dir)
 		}
 	}
 	return nil

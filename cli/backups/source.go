@@ -175,7 +175,8 @@ func readManifest(dir location) (backup.Manifest, error) {
 		if files, err := dir.readDir(); err == nil && len(files) == 0 {
 			return backup.Manifest{}, fmt.Errorf("%s is empty: if it is a share, mount it", dir)
 		}
-		return backup.Manifest{}, fmt.Errorf("%w: %s lacks the file %q: it is not a backup, the file was lost, or tnode backup was interrupted. "+
+		return backup.Manifest{}, fmt.Errorf("%w: %s lacks the file %q: "+
+			"it is not a backup, the file was lost, or tnode backup was interrupted. "+
 			"Running tnode backup on this directory would replace its contents with current data", backup.ErrTruncated, dir, manifestName)
 	}
 	if err != nil {

@@ -46,8 +46,11 @@ func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (
 		return false, r.checkPipes(ctx, q)
 	}
 	if !r.selection.Merge && !r.selection.Overwrite {
-		return true, fmt.Errorf("database %s exists and was not changed: use --as to restore under another name, --merge to add missing data or resume an interrupted restore, or --overwrite to replace values written since the backup", q.Name)
+		return true, fmt.Errorf("database %s exists and was not changed: "+
+			"use --as to restore under another name, --merge to add missing data or resume an interrupted restore, "+
+			"or --overwrite to replace values written since the backup", q.Name)
 	}
+
 	shown, err := r.tool.client.Query(ctx, (&sql.Show{Kind: sql.ShowCreateDatabase, Database: q.Name}).String())
 	if err != nil {
 		return true, err

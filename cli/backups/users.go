@@ -57,7 +57,8 @@ func (t *Tool) RestoreUsers(ctx context.Context, from, key string, askKey func()
 func (t *Tool) usersOf(in *source, key string, askKey func() (string, error)) (_ []backup.User, err error) {
 	if !in.manifest.IsSealed() {
 		if key != "" {
-			return nil, errors.New("the backup was taken without a recovery key, or was altered: only if no stranger could write to it, omit the key")
+			return nil, errors.New("the backup was taken without a recovery key, or was altered: " +
+				"only if no stranger could write to it, omit the key")
 		}
 		return in.manifest.Users, nil
 	}

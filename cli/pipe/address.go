@@ -174,7 +174,8 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 		}
 		a.port = cmp.Or(probeHTTPPort(ctx, a), fmt.Sprint(conf.DefaultHTTPPort))
 		c.aliases = append(c.aliases, "http://"+a.String(), "https://"+a.String())
-		if keepURLs || slices.Contains(named, m.EndPoint) || slices.Contains(c.pipeURLs, c.url(a.String())) || len(c.pipeURLs) >= maxSinkHosts {
+		listed := slices.Contains(named, m.EndPoint) || slices.Contains(c.pipeURLs, c.url(a.String()))
+		if keepURLs || listed || len(c.pipeURLs) >= maxSinkHosts {
 			continue
 		}
 		// The address comes from the cluster's own view. From here, it may be unreachable or lead to another

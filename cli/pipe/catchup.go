@@ -82,7 +82,8 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 			line, finished = fmt.Sprintf("Catching up: %d WAL entries are left.", left), false
 		}
 
-		if finished || line != last && time.Since(lastReport) >= reportInterval {
+		reportDue := line != last && time.Since(lastReport) >= reportInterval
+		if finished || reportDue {
 			if !finished && last == "" {
 				fmt.Fprintln(t.Log, "Ctrl-C stops waiting; replication continues.")
 			}

@@ -121,7 +121,8 @@ func (c *comparison) compareWithHub(f databaseStreams, site, hub map[string]tabl
 	case !resynced:
 		c.add(Undecided, subject, fix, "%s, but rows that the site has deleted can hide missing ones; only a resync finds those", counted)
 	default:
-		c.add(Equal, subject, remedy{}, "after a resync, %s; the check covered %s of the site. Values that were changed at the hub are not detected", counted, screen.Count(rows, "row"))
+		c.add(Equal, subject, remedy{}, "after a resync, %s; the check covered %s of the site. "+
+			"Values that were changed at the hub are not detected", counted, screen.Count(rows, "row"))
 	}
 }
 

@@ -126,7 +126,8 @@ func (c *comparison) compareUsers() {
 		for _, g := range slices.SortedFunc(maps.Keys(c.sides[1-side].grants), order) {
 			if !inv.hasGrant(g) {
 				c.add(c.clientVisible(), "user "+g.user, remedy{side: side, statement: "GRANT " + g.right() + " TO " + quoted(g.user)},
-					"lacks %s at %s; a pipe with --users replicates a new privilege within seconds, unless it was revoked there or removed by a DROP", g.right(), inv.host)
+					"lacks %s at %s; a pipe with --users replicates a new privilege within seconds, "+
+						"unless it was revoked there or removed by a DROP", g.right(), inv.host)
 				c.addAlternative("REVOKE " + g.right() + " FROM " + quoted(g.user))
 			}
 		}
@@ -142,6 +143,7 @@ func (c *comparison) compareUsers() {
 func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 	a, b, subject := c.sides[0].databases[name], c.sides[1].databases[name], "database "+name
 	stopReplicating := "ALTER DATABASE " + quoted(name) + " REPLICATE 0"
+
 	// Every database has a precision, so an empty one marks the side that lacks the database.
 	switch missingSide := slices.Index([]string{a.precision, b.precision}, ""); {
 	case missingSide >= 0 && c.sides[missingSide].trash[name]:

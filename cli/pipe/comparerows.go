@@ -109,7 +109,8 @@ func (c *comparison) compareContents(db string, sides [2]contents, t streamSampl
 	case halted:
 		c.add(verdict, subject, remedy{}, "%s; %s", sizes, haltedPipe.describe())
 	case verdict == Undecided && a.settled == b.settled:
-		c.add(verdict, subject, remedy{}, "the same %s up to a minute ago; later ones differ, and may be in transit: check again with writers paused", screen.Count(a.settled.Rows, "row"))
+		c.add(verdict, subject, remedy{}, "the same %s up to a minute ago; "+
+			"later ones differ, and may be in transit: check again with writers paused", screen.Count(a.settled.Rows, "row"))
 	case verdict == Undecided:
 		c.add(verdict, subject, remedy{}, "%s, while writes were in progress: check again, with writers paused if necessary", sizes)
 	case t.pipes[0] == "" && t.pipes[1] == "":

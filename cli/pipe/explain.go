@@ -85,7 +85,8 @@ func (c *comparison) explainTables(db string, sides [2]tableSet, pipeFrom [2]str
 		}
 	}
 	if len(c.findings) == earlierFindings {
-		c.add(Differs, "rows of "+db, remedy{}, "all tables have the same tags and numbers of rows, so the sink has newer values or columns of its own, "+
+		c.add(Differs, "rows of "+db, remedy{}, "all tables have the same tags and numbers of rows, "+
+			"so the sink has newer values or columns of its own, "+
 			"or a replicated DROP COLUMN that the source lacks (checksums do not identify the table); %s", sinkOnlyAdvice)
 	}
 }
@@ -108,7 +109,9 @@ func (c *comparison) explainTable(db, name string, sides [2]tableSet, pipeFrom [
 			!slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
 	})
 	superTable := cmp.Or(source.stable, sink.stable)
-	lacksRowsDespitePipe := source.rows > sink.rows && pipeFrom[0] != "" || sink.rows > source.rows && pipeFrom[1] != ""
+	sinkLacksRows := source.rows > sink.rows && pipeFrom[0] != ""
+	sourceLacksRows := sink.rows > source.rows && pipeFrom[1] != ""
+	lacksRowsDespitePipe := sinkLacksRows || sourceLacksRows
 
 	switch {
 	case missingSide >= 0 && superTable != "" && !sides[missingSide].has(superTable): // its super table is reported
@@ -116,7 +119,8 @@ func (c *comparison) explainTable(db, name string, sides [2]tableSet, pipeFrom [
 		fix, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipeFrom[1-missingSide] != "", sinkOnlyAdvice)
 	case droppedField >= 0 && source.stable != "": // its super table is reported
 	case droppedField >= 0:
-		why = "the sink has a replicated DROP or RENAME of " + source.fields[droppedField].name + " that the source lacks. To clear it, run at the source " +
+		why = "the sink has a replicated DROP or RENAME of " + source.fields[droppedField].name + " that the source lacks. " +
+			"To clear it, run at the source " +
 			renameStatement(db, name, source.fields[droppedField]) + ", and rename it back"
 	case lacksRowsDespitePipe:
 		why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) +
@@ -134,7 +138,8 @@ func (c *comparison) explainTable(db, name string, sides [2]tableSet, pipeFrom [
 
 // adviceForSinkOnlyData returns advice for data that only the sink has.
 func (c *comparison) adviceForSinkOnlyData(db string, pipeFrom [2]string) string {
-	const merge = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode pipe start --both. If the source is right, "
+	const merge = "there is no reverse pipe, and --fix removes nothing. " +
+		"If the sink is right, merge both sides with tnode pipe start --both. If the source is right, "
 	switch {
 	case pipeFrom[1] != "":
 		return "check again; if the difference remains, write the right data again"

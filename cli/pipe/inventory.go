@@ -174,7 +174,8 @@ func (c *cluster) readDefinitions(ctx context.Context, db string) (definitions, 
 			all.add(s["stable_name"], f["field"], f["type"], f["length"], f["note"])
 		}
 	}
-	for _, f := range r.queryRows(ctx, "SELECT * FROM information_schema.ins_columns WHERE table_type = 'NORMAL_TABLE' AND db_name = "+literal(db)) {
+	columnsQuery := "SELECT * FROM information_schema.ins_columns WHERE table_type = 'NORMAL_TABLE' AND db_name = " + literal(db)
+	for _, f := range r.queryRows(ctx, columnsQuery) {
 		_, length, _ := strings.Cut(strings.TrimSuffix(f["col_type"], ")"), "(")
 		all.add(f["table_name"], f["col_name"], f["col_type"], cmp.Or(length, f["col_length"]), "")
 	}

@@ -70,7 +70,10 @@ func (c *cluster) listPipes(ctx context.Context) ([]pipe, error) {
 			urls:        urls,
 			sinkCluster: r["sink_cluster"],
 			databases:   r["databases"],
-			user:        r["sink_user"], copiesUsers: r["copies_users"] == "1", suffix: r["sink_suffix"], noRemovals: r["removals"] == "0",
+			user:        r["sink_user"],
+			copiesUsers: r["copies_users"] == "1",
+			suffix:      r["sink_suffix"],
+			noRemovals:  r["removals"] == "0",
 			hasInterval: r.count("interval_seconds") > 0,
 		})
 	}
@@ -93,7 +96,8 @@ func (c *cluster) pipesTo(ctx context.Context, sink *cluster) ([]pipe, error) {
 // pick returns the pipes with the given ids, or all pipes if ids is empty.
 func pick(all []pipe, ids []string) ([]pipe, error) {
 	if len(all) == 0 {
-		return nil, errors.New("replication is not enabled: this cluster has no outgoing pipe. Create one with tnode pipe start -f SOURCE -t SINK")
+		return nil, errors.New("replication is not enabled: this cluster has no outgoing pipe. " +
+			"Create one with tnode pipe start -f SOURCE -t SINK")
 	}
 	known := namesOf(all)
 	for _, id := range ids {
@@ -254,7 +258,8 @@ func (t *Tool) Stop(ctx context.Context, ids, databases []string) error {
 	t.flush(ctx, pipes, databases)
 	err = t.switchPipes(ctx, pipes, sql.SwitchPipe{Stop: true, Databases: databases}, "stopped")
 	if err == nil {
-		fmt.Fprintln(t.Log, "tnode pipe restart resumes from this position. The WAL is retained up to WAL_RETENTION_SIZE; beyond that, a resync will compare the changed days.")
+		fmt.Fprintln(t.Log, "tnode pipe restart resumes from this position. "+
+			"The WAL is retained up to WAL_RETENTION_SIZE; beyond that, a resync will compare the changed days.")
 	}
 	return err
 }
@@ -287,16 +292,19 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	if err != nil {
 		return err
 	}
-	if pipes = slices.DeleteFunc(pipes, func(p pipe) bool { return p.name != id }); len(pipes) == 0 {
+	pipes = slices.DeleteFunc(pipes, func(p pipe) bool { return p.name != id })
+	if len(pipes) == 0 {
 		fmt.Fprintf(t.Log, "No outgoing pipe %s at %s: nothing to remove.\n", id, source.name)
 	}
 	if pipes, err = t.withReverse(ctx, pipes); err != nil {
 		return err
 	}
+
 	var changes []pipeChange
 	for _, p := range slices.Backward(pipes) { // the forward pipe is needed to find the reverse one, so drop it last
 		if p.state != "DISABLED" && !force {
-			return fmt.Errorf("pipe %s at %s is not paused: run tnode pipe stop %[1]s first, or add --force. tnode pipe diff shows its backlog", p.name, p.source.name)
+			return fmt.Errorf("pipe %s at %s is not paused: run tnode pipe stop %[1]s first, or add --force. "+
+				"tnode pipe diff shows its backlog", p.name, p.source.name)
 		}
 		changes = append(changes, pipeChange{
 			pipe:       p,
@@ -320,7 +328,8 @@ func (t *Tool) Skip(ctx context.Context, id, task string) error {
 	}
 	statement := "SKIP PIPE " + quoted(id) + " TASK " + literal(task)
 	if err = t.applyChanges(ctx, []pipeChange{{pipe: pipes[0], result: "skipped " + task, statements: []string{statement}}}); err == nil {
-		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. Once the cause is fixed, tnode pipe check --fix sends them.")
+		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. "+
+			"Once the cause is fixed, tnode pipe check --fix sends them.")
 	}
 	return err
 }

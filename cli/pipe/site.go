@@ -30,7 +30,8 @@ func (opts StartOptions) checkSite(p pipe) error {
 	isSite := p.noRemovals && p.suffix == opts.siteSuffix()
 	switch {
 	case opts.Site != "" && !isSite:
-		return fmt.Errorf("pipe %s at %s leads to this sink, but not as the site %s, and that cannot be changed: run tnode pipe remove --force %[1]s first",
+		return fmt.Errorf("pipe %s at %s leads to this sink, but not as the site %s, and that cannot be changed: "+
+			"run tnode pipe remove --force %[1]s first",
 			p.name, p.source.name, opts.Site)
 	case p.noRemovals && opts.All:
 		return fmt.Errorf("pipe %s at %s leads to a hub, which admits each database separately: name the databases instead of --all",
@@ -47,7 +48,8 @@ func (opts StartOptions) checkSecondHub(existing []pipe, hub *cluster) error {
 	}
 	for _, p := range existing {
 		if p.suffix == opts.siteSuffix() {
-			return fmt.Errorf("pipe %s at %s already sends as the site %s, to %s. If %s is another address of that hub, add -i %[1]s; for a second hub, add -i with a new name",
+			return fmt.Errorf("pipe %s at %s already sends as the site %s, to %s. "+
+				"If %s is another address of that hub, add -i %[1]s; for a second hub, add -i with a new name",
 				p.name, p.source.name, opts.Site, strings.Join(p.urls, ","), hub.name)
 		}
 	}

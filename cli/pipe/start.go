@@ -263,13 +263,16 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 	changesSink := i >= 0 && !existing[i].hasSink(to)
 	replicating := i >= 0 && (existing[i].status == running || existing[i].status == resyncing)
 	if changesSink && replicating && to.id == "" {
-		return pipeChange{}, fmt.Errorf("pipe %s at %s is replicating to %s. If %s is another address of that cluster, run tnode pipe stop %[1]s and repeat this command; otherwise choose another id",
+		return pipeChange{}, fmt.Errorf("pipe %s at %s is replicating to %s. "+
+			"If %s is another address of that cluster, run tnode pipe stop %[1]s and repeat this command; otherwise choose another id",
 			opts.ID, from.name, strings.Join(existing[i].urls, ","), to.name)
 	}
 	if changesSink && (!to.ExplicitUser || replicating) {
-		return pipeChange{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
+		return pipeChange{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. "+
+			"If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
 			opts.ID, from.name, strings.Join(existing[i].urls, ","))
 	}
+
 	if i < 0 {
 		i = slices.IndexFunc(existing, func(p pipe) bool { return p.hasSink(to) })
 	}

@@ -32,7 +32,8 @@ func backupCommand() *cli.Command {
 			&cli.IntFlag{
 				Name:        "keep",
 				DefaultText: "DIR is the backup",
-				Usage:       "add an incremental backup to the series in DIR, and remove all but the newest `N`; incomplete backups never displace complete ones",
+				Usage: "add an incremental backup to the series in DIR, and remove all but the newest `N`; " +
+					"incomplete backups never displace complete ones",
 			},
 		),
 		Subcommands: []*cli.Command{scheduleCommand(), backupJobCommand(), {
@@ -118,8 +119,10 @@ func restoreCommand() *cli.Command {
 			if c.Bool("merge") && c.Bool("overwrite") {
 				return usage(c, errors.New("--merge and --overwrite are mutually exclusive"), false)
 			}
-			if c.Bool("users") && slices.ContainsFunc([]string{"database", "table", "from", "to", "as", "replica", "merge", "overwrite"}, c.IsSet) {
-				return usage(c, errors.New("--users restores no rows: restore the databases first, then run --users without the flags for databases"), false)
+			rowFlags := []string{"database", "table", "from", "to", "as", "replica", "merge", "overwrite"}
+			if c.Bool("users") && slices.ContainsFunc(rowFlags, c.IsSet) {
+				return usage(c, errors.New("--users restores no rows: "+
+					"restore the databases first, then run --users without the flags for databases"), false)
 			}
 			start, end, err := timeRange(c)
 			if err != nil {

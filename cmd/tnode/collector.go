@@ -32,6 +32,7 @@ func collectorCommand() *cli.Command {
 			Usage:       "`FILE` as which the configuration will be installed; the program reads the CA from there",
 		},
 	}
+
 	add := &cli.Command{
 		Name: "add", Usage: "create a collector's account and database, and print its configuration", ArgsUsage: "NAME",
 		Description: "The account NAME can only insert. The configuration contains its password, all data hosts and the CA:\n" +
@@ -41,6 +42,7 @@ func collectorCommand() *cli.Command {
 		OnUsageError: hostUsage, Action: addCollector, HideHelpCommand: true,
 	}
 	hideBoolDefaults(add.Flags)
+
 	return &cli.Command{
 		Name:            "collector",
 		Usage:           "connect Telegraf, MQTT or Prometheus",

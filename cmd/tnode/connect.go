@@ -31,7 +31,8 @@ func hostFlags() []cli.Flag {
 			Name:    "config",
 			Aliases: []string{"c"},
 			Value:   conf.DefaultFile,
-			Usage:   "configuration `FILE` of the host on this machine, or the directory that contains " + conf.FileName + "; that host is used unless -h or -P is given, and needs no password from root or the user that runs it",
+			Usage: "configuration `FILE` of the host on this machine, or the directory that contains " + conf.FileName +
+				"; that host is used unless -h or -P is given, and needs no password from root or the user that runs it",
 		},
 		&cli.StringFlag{
 			Name:    "host",
@@ -224,7 +225,8 @@ func withExitCode(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &refused) && refused.Code == client.CodeAuthFailure:
-		return fmt.Errorf("%w: give the password with -p or --password-file FILE; on a data host, root needs none (sudo); if it is lost or was never set, run tnode password there", err)
+		return fmt.Errorf("%w: give the password with -p or --password-file FILE; "+
+			"on a data host, root needs none (sudo); if it is lost or was never set, run tnode password there", err)
 	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):
 		return err
 	case errors.As(err, new(x509.HostnameError)):
@@ -232,7 +234,9 @@ func withExitCode(err error) error {
 	case certs.IsOutdated(err):
 		return &exitError{exitUnreachable, fmt.Errorf("%w: the name is newer than your CA file: copy ca.crt from a host again", err)}
 	case errors.Is(err, client.ErrTLS):
-		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption; if the host requires a client certificate, add --cert and --key", err)}
+		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, "+
+			"--tls for TLS with the system CAs, or neither for no encryption; "+
+			"if the host requires a client certificate, add --cert and --key", err)}
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(*shell.UnavailableError)):
 		return &exitError{exitUnreachable, err}
 	case errors.As(err, &unreachable):

@@ -30,12 +30,14 @@ func initCommand() *cli.Command {
 	return &cli.Command{
 		Name: "init", Usage: "configure and start the first host of a cluster", ArgsUsage: "[HOST [HOST]]",
 		Description: "List this host, and then the second one. The command prints the line with which the second host joins.\n" +
-			"On a terminal, it asks for the hosts, the arbitrator and TLS if you omit them. On a configured host, it changes only what you give.",
+			"On a terminal, it asks for the hosts, the arbitrator and TLS if you omit them. " +
+			"On a configured host, it changes only what you give.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
 			&cli.StringFlag{
-				Name:  "service-address",
-				Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; clients connect to it, and it moves to the other host in a failover",
+				Name: "service-address",
+				Usage: "unused `ADDRESS` in the subnet of the data hosts, such as 10.0.0.50/24; " +
+					"clients connect to it, and it moves to the other host in a failover",
 			},
 			&cli.BoolFlag{
 				Name:  "tls",
@@ -52,8 +54,9 @@ func initCommand() *cli.Command {
 				Usage: "`NAME` of a new cluster, for the console and alerts; ALTER CLUSTER NAME names an existing one",
 			},
 			&cli.StringFlag{
-				Name:  "from",
-				Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; the hosts and all flags default to the saved ones",
+				Name: "from",
+				Usage: "rebuild a site that has lost all data hosts from the newest backup in `DIR`; " +
+					"the hosts and all flags default to the saved ones",
 			},
 			recoveryKeyFlag("--from"),
 			&cli.BoolFlag{Name: "without-key", Usage: "with --from, restore only the databases and streams"},
@@ -243,7 +246,8 @@ func adviseAfterInit(c *cli.Context, d *draft, serving bool) error {
 			fmt.Fprintln(w, "Until the restart, ca.crt also has the old CA. Give it to all clients first: "+
 				"tnode help operate/tls-and-passwords#replace-the-ca")
 		} else if c.Bool("tls") {
-			fmt.Fprintln(w, "After the restart, this host refuses plain HTTP. Switch such collectors first: tnode help data/collectors#switch-to-tls")
+			fmt.Fprintln(w, "After the restart, this host refuses plain HTTP. "+
+				"Switch such collectors first: tnode help data/collectors#switch-to-tls")
 		}
 		fmt.Fprintln(w, "To copy this configuration to another host, run tnode invite here after the restart.")
 		return nil
@@ -367,7 +371,8 @@ func localHostName(ctx context.Context, hosts []string) (string, error) {
 	}
 
 	if len(own) != 1 {
-		return "", fmt.Errorf("nothing was written: the name and addresses of this machine (%s) match %s of %s; specify its name with --set fqdn=NAME",
+		return "", fmt.Errorf("nothing was written: the name and addresses of this machine (%s) match %s of %s; "+
+			"specify its name with --set fqdn=NAME",
 			machine, map[bool]string{true: "none", false: "more than one"}[len(own) == 0], strings.Join(hosts, " and "))
 	}
 	return own[0], nil

@@ -125,7 +125,8 @@ func checkResumable(c *cli.Context, d *draft, o *backups.Origin) error {
 	if current, err := cluster.Setting(c.Context, conf.Rebuilding); err != nil || current == rebuildID(o) {
 		return err
 	}
-	return fmt.Errorf("nothing was written: this host is already in cluster %d. To add a host, run tnode invite; to get rows back, tnode restore.\n"+
+	return fmt.Errorf("nothing was written: this host is already in cluster %d. "+
+		"To add a host, run tnode invite; to get rows back, tnode restore.\n"+
 		"Only if that cluster has nothing that you need: stop tnode, move the contents of dataDir aside, "+
 		"run tarbitrator forget --force %[1]d on its arbitrator, and repeat this command", uint64(self.Cluster))
 }

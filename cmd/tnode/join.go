@@ -32,7 +32,8 @@ const tokenLifetime = time.Hour
 func inviteCommand() *cli.Command {
 	return &cli.Command{
 		Name: "invite", Usage: "print the command with which another host joins this cluster",
-		Description: "Run it as root on any running data host. The token admits one host within an hour, and revokes the previous token.\n" +
+		Description: "Run it as root on any running data host. " +
+			"The token admits one host within an hour, and revokes the previous token.\n" +
 			"Keep it secret until it is used, because a host has full control of the cluster.",
 		Flags:  []cli.Flag{localConfigFlag()},
 		Action: withoutArguments(func(c *cli.Context) error { return printInvitation(c) }),
@@ -77,7 +78,8 @@ func printInvitation(c *cli.Context, joinFlags ...string) error {
 func joinCommand() *cli.Command {
 	return &cli.Command{
 		Name: "join", Usage: "add this host to a cluster, or replace a dead host", ArgsUsage: "HOST TOKEN",
-		Description: "tnode init and tnode invite print this command. It copies the settings, keys and CA of HOST, and starts this host.\n" +
+		Description: "tnode init and tnode invite print this command. " +
+			"It copies the settings, keys and CA of HOST, and starts this host.\n" +
 			"You can repeat it after an interruption. On a member of the cluster, it only updates those files.",
 		Flags: append([]cli.Flag{
 			&cli.BoolFlag{

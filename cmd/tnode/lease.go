@@ -24,8 +24,10 @@ func leaseCommand() *cli.Command {
 	run := &cli.Command{
 		Name: "run", Usage: "wait for a lease, and run a command while holding it",
 		ArgsUsage: "NAME -- COMMAND [ARGUMENT...]",
-		Description: "Start it on each data host. A NAME of the form DATABASE.NAME needs INSERT on that database; others need a super user.\n" +
-			"COMMAND gets the fencing token in TNODE_LEASE_TOKEN, and must stay in its process group. If it ends, its exit code is returned.",
+		Description: "Start it on each data host. " +
+			"A NAME of the form DATABASE.NAME needs INSERT on that database; others need a super user.\n" +
+			"COMMAND gets the fencing token in TNODE_LEASE_TOKEN, and must stay in its process group. " +
+			"If it ends, its exit code is returned.",
 		Flags: append(hostFlags(), &cli.DurationFlag{
 			Name:  "duration",
 			Value: lease.MinDuration,

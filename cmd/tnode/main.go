@@ -61,7 +61,8 @@ func runApp(ctx context.Context, a *cli.App, args []string) error {
 
 	command := &cli.Command{Subcommands: a.Commands}
 	for _, name := range args[1:last] {
-		if command = command.Command(name); command == nil {
+		command = command.Command(name)
+		if command == nil {
 			return a.RunContext(ctx, cmdline.FlagsFirst(a, args))
 		}
 	}

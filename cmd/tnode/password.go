@@ -26,14 +26,17 @@ import (
 func passwordCommand() *cli.Command {
 	return &cli.Command{
 		Name: "password", Usage: "set or reset the password of root or another user",
-		Description: "Run it on a running data host, as root or as the user that runs tnode. Access to the data directory replaces the old password.\nThe new password is read from a prompt, or from the first line of standard input.",
+		Description: "Run it on a running data host, as root or as the user that runs tnode. " +
+			"Access to the data directory replaces the old password.\n" +
+			"The new password is read from a prompt, or from the first line of standard input.",
 		Flags: []cli.Flag{
 			localConfigFlag(),
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "reset the password of `USER`", Value: "root"},
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() { // do not echo the argument: it may be the password
-				return usage(c, errors.New("do not pass the password as an argument, where other users could see it; enter it at the prompt"), false)
+				return usage(c, errors.New("do not pass the password as an argument, where other users could see it; "+
+					"enter it at the prompt"), false)
 			}
 
 			config, err := runningHost(c)

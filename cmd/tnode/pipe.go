@@ -34,7 +34,8 @@ func pipeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "pipe", Aliases: []string{pipeAlias},
 		Usage: "replicate databases to another cluster, in one direction or both", ArgsUsage: "COMMAND", HideHelpCommand: true,
-		Description: "These commands manage pipes; ID is the name of a pipe. They connect to the pipe's source:\nthe host on this machine, or the one given with -f.",
+		Description: "These commands manage pipes; ID is the name of a pipe. " +
+			"They connect to the pipe's source:\nthe host on this machine, or the one given with -f.",
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return usage(c, errors.New("unknown command: pipe "+c.Args().First()), false)
@@ -43,10 +44,12 @@ func pipeCommand() *cli.Command {
 		},
 		Subcommands: []*cli.Command{
 			pipeSubcommand(startPipe, &cli.Command{
-				Name:        "start",
-				Usage:       "start replication and wait for the initial sync; running it again only adds to the pipe",
-				ArgsUsage:   "[DATABASE...]",
-				Description: "Without DATABASE, a new pipe replicates all current and future databases except log and audit.\nAs root on the sink, the command creates a dedicated account for the pipe; --sink-user root renews it.\nWith any other --sink-user, the pipe stores that account and its password.",
+				Name:      "start",
+				Usage:     "start replication and wait for the initial sync; running it again only adds to the pipe",
+				ArgsUsage: "[DATABASE...]",
+				Description: "Without DATABASE, a new pipe replicates all current and future databases except log and audit.\n" +
+					"As root on the sink, the command creates a dedicated account for the pipe; --sink-user root renews it.\n" +
+					"With any other --sink-user, the pipe stores that account and its password.",
 				Flags: both(toFlag(),
 					&cli.StringFlag{
 						Name:    "id",
@@ -92,7 +95,8 @@ func pipeCommand() *cli.Command {
 				}),
 			pipeSubcommand(checkPipe, &cli.Command{
 				Name: "check", Usage: "compare two clusters: settings, users, databases, tables and rows", ArgsUsage: pipeArgsUsage,
-				Description: "Exit code: 0 equal, 1 different or a request was rejected, 3 a cluster is unreachable, 4 undecided, as when rows are changing.",
+				Description: "Exit code: 0 equal, 1 different or a request was rejected, " +
+					"3 a cluster is unreachable, 4 undecided, as when rows are changing.",
 				Flags: append([]cli.Flag{
 					toFlag(),
 					&cli.BoolFlag{
@@ -245,7 +249,8 @@ func hostList(list string) []string {
 
 // sourceAccess returns the hosts and credentials of the source cluster.
 func sourceAccess(c *cli.Context) (a pipe.Access, err error) {
-	if a.Hosts = hostList(c.String("from")); len(a.Hosts) > 0 {
+	a.Hosts = hostList(c.String("from"))
+	if len(a.Hosts) > 0 {
 		if c.IsSet("host") || c.IsSet("port") || c.IsSet("config") {
 			return a, usage(c, errors.New("-f specifies the source and cannot be combined with -h, -P or -c"), false)
 		}
@@ -277,12 +282,14 @@ func sinkAccess(c *cli.Context, source client.Config) (a pipe.Access, err error)
 	}
 
 	secret := source.Password != client.DefaultConfig().Password
-	if len(a.Hosts) == 0 && !c.IsSet("sink-password-file") && (secret || c.Bool("sink-password")) { // the sink may have a different owner
+	needsPassword := secret || c.Bool("sink-password")
+	if len(a.Hosts) == 0 && !c.IsSet("sink-password-file") && needsPassword { // the sink may have a different owner
 		a.Config.Password = ""
 		a.PromptPassword = func(hosts string) (string, error) {
 			password, err := cmdline.AskPassword(c.Context, "Password at the sink "+hosts+": ")
 			if err != nil {
-				return "", fmt.Errorf("sink %s needs its own password; the source password is not sent to it: %w (scripts use --sink-password-file)", hosts, err)
+				return "", fmt.Errorf("sink %s needs its own password; "+
+					"the source password is not sent to it: %w (scripts use --sink-password-file)", hosts, err)
 			}
 			return password, nil
 		}

@@ -34,7 +34,8 @@ import (
 func recoverCommand() *cli.Command {
 	return &cli.Command{
 		Name: "recover", Usage: "continue with the surviving data hosts when the others are permanently lost",
-		Description: "Run it on one stopped host, while all other surviving hosts are running. Shows which data is kept and which is lost, and asks for confirmation before changing anything." + whichRecovery,
+		Description: "Run it on one stopped host, while all other surviving hosts are running. " +
+			"Shows which data is kept and which is lost, and asks for confirmation before changing anything." + whichRecovery,
 		Flags: []cli.Flag{
 			&cli.StringFlag{
 				Name:    "config",
@@ -49,8 +50,9 @@ func recoverCommand() *cli.Command {
 			},
 			&cli.UintSliceFlag{Name: "dnode-is-lost", Usage: "dnode `NUMBER` is permanently lost, although its site survives"},
 			&cli.BoolFlag{
-				Name:  "other-survivor-is-lost",
-				Usage: "any host that has since continued without this one is also permanently lost, along with the writes that it accepted",
+				Name: "other-survivor-is-lost",
+				Usage: "any host that has since continued without this one is also permanently lost, " +
+					"along with the writes that it accepted",
 			},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
@@ -178,7 +180,8 @@ tnode sql -s "ALTER CLUSTER TRUST ARBITRATOR 'FINGERPRINT'" with the fingerprint
 Add its alert targets again, with tarbitrator alerts add URL.
 `)
 	if site := r.LostPrimarySite(); site != "" {
-		fmt.Fprintf(out, "\nSite %s is no longer the primary site, because none of its hosts survives.\nTo set one again: ALTER CLUSTER PRIMARY SITE 'SITE'\n", site)
+		fmt.Fprintf(out, "\nSite %s is no longer the primary site, because none of its hosts survives.\n"+
+			"To set one again: ALTER CLUSTER PRIMARY SITE 'SITE'\n", site)
 	}
 	printBlocked(out, losses)
 	return nil
@@ -201,7 +204,8 @@ func printOldFiles(out io.Writer, list []host.OldFiles) {
 	for _, old := range list {
 		fmt.Fprintf(out, "  vgroup %d: %s\n", old.Group, old.Dir)
 	}
-	fmt.Fprintln(out, "Before you start tnode, save their rows with tnode salvage. See tnode help reference/rare-failures#rows-in-old-files")
+	fmt.Fprintln(out, "Before you start tnode, save their rows with tnode salvage. "+
+		"See tnode help reference/rare-failures#rows-in-old-files")
 }
 
 // printBlocked explains how to write to the databases that require two copies.
@@ -210,7 +214,8 @@ func printBlocked(out io.Writer, losses []recovery.Loss) {
 	for _, l := range losses {
 		if l.Degrade && !l.Dropped && !printed[l.Database] {
 			printed[l.Database] = true
-			fmt.Fprintf(out, "\nThe DEGRADE option of %s still blocks writes that have no second copy.\nTo accept one copy: ALTER DATABASE %[1]s DEGRADE DEFAULT\n", l.Database)
+			fmt.Fprintf(out, "\nThe DEGRADE option of %s still blocks writes that have no second copy.\n"+
+				"To accept one copy: ALTER DATABASE %[1]s DEGRADE DEFAULT\n", l.Database)
 		}
 	}
 }
@@ -227,9 +232,12 @@ func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed c
 	err := r.Fence(ctx, confirmed.overrides)
 	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
 	case superseded && !confirmed.otherSurvivor:
-		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, and in the surviving cluster %s. Only if there is none, or it is also permanently lost, add --other-survivor-is-lost", err, alarm.ReplaceHost)
+		return fmt.Errorf("nothing was changed on this host: %w. "+
+			"To prevent two masters, this host stays down: move the contents of its dataDir aside, and in the surviving cluster %s. "+
+			"Only if there is none, or it is also permanently lost, add --other-survivor-is-lost", err, alarm.ReplaceHost)
 	case superseded:
-		fmt.Fprintf(out, "\n%v.\nIf this host continues, all data written to that host since then is lost, and that host must never start again.\n", err)
+		fmt.Fprintf(out, "\n%v.\nIf this host continues, all data written to that host since then is lost, "+
+			"and that host must never start again.\n", err)
 		if err := confirmed.confirm(ctx, "the other survivor is lost", out); err != nil {
 			return err
 		}
@@ -247,7 +255,8 @@ func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed c
 }
 
 func noArbitrator(err error, lost string) error {
-	return &exitError{exitUnreachable, fmt.Errorf("%w: it could still vote for %s, or allow it to continue alone. Start the arbitrator; or, if its directory is permanently lost, add --arbitrator-is-lost", err, lost)}
+	return &exitError{exitUnreachable, fmt.Errorf("%w: it could still vote for %s, or allow it to continue alone. "+
+		"Start the arbitrator; or, if its directory is permanently lost, add --arbitrator-is-lost", err, lost)}
 }
 
 func printLosses(out io.Writer, losses []recovery.Loss) {
@@ -307,9 +316,11 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 	}
 	fmt.Fprintln(out, "\nAn entry holds any number of statements. Some, such as those of elections, hold no rows.")
 	if slices.ContainsFunc(losses, func(l recovery.Loss) bool { return l.Group == id.Mnode && l.MayLose() }) {
-		fmt.Fprintln(out, "Databases and hosts that were added in lost metadata entries are lost too, and may not be\nlisted above. Changes to users, passwords, grants, streams and pipes in those entries are undone.")
+		fmt.Fprintln(out, "Databases and hosts that were added in lost metadata entries are lost too, and may not be\n"+
+			"listed above. Changes to users, passwords, grants, streams and pipes in those entries are undone.")
 	}
 	if uncounted {
-		fmt.Fprintln(out, "Where the loss is unknown, all writes up to the last moment in mode sync are kept.\nLater writes, in mode async or sync-recover, may be lost.")
+		fmt.Fprintln(out, "Where the loss is unknown, all writes up to the last moment in mode sync are kept.\n"+
+			"Later writes, in mode async or sync-recover, may be lost.")
 	}
 }

@@ -119,14 +119,16 @@ func ensureRecoveryKey(c *cli.Context, cluster *client.Client) (reminder string,
 		return "", err
 	}
 	if stored != "" && !c.Bool("new-key") {
-		return "The backups use the recovery key that was printed earlier. If you do not have that key, repeat this command with --new-key.\n", nil
+		return "The backups use the recovery key that was printed earlier. " +
+			"If you do not have that key, repeat this command with --new-key.\n", nil
 	}
 
 	private, public, err := rebuild.NewKey()
 	if err != nil {
 		return "", err
 	}
-	if _, err := fmt.Fprintf(c.App.Writer, "The recovery key, with which tnode init --from rebuilds this site:\n\n%s\n\n", private); err != nil {
+	_, err = fmt.Fprintf(c.App.Writer, "The recovery key, with which tnode init --from rebuilds this site:\n\n%s\n\n", private)
+	if err != nil {
 		return "", fmt.Errorf("print the recovery key: %w", err)
 	}
 	if err := cluster.SetSetting(c.Context, conf.RecoveryKey, public); err != nil {

@@ -51,7 +51,8 @@ func skipEntryCommand() *cli.Command {
 			}
 
 			fmt.Fprintf(c.App.Writer, "Entry %d of vgroup %d is saved in %s.\n"+
-				"This host will skip it after a restart. Run the same command on the other hosts listed in the alarm, then restart them one at a time.\n", index, group, path)
+				"This host will skip it after a restart. "+
+				"Run the same command on the other hosts listed in the alarm, then restart them one at a time.\n", index, group, path)
 			return nil
 		}),
 	}

@@ -38,8 +38,9 @@ func sqlCommand() *cli.Command {
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` for unqualified table names"},
 			staleFlag(),
 			&cli.StringFlag{
-				Name:  "reconnect",
-				Usage: "`OPTIONS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3",
+				Name: "reconnect",
+				Usage: "`OPTIONS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, " +
+					"slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3",
 			},
 		),
 		OnUsageError: hostUsage,
@@ -74,7 +75,8 @@ const historyFile = ".tnode_history"
 
 // runShell runs s on the input that the flags select.
 func runShell(c *cli.Context, s *shell.Shell) error {
-	switch s.Format = shell.Format(c.String("format")); {
+	s.Format = shell.Format(c.String("format"))
+	switch {
 	case !s.Format.Valid():
 		return usage(c, errors.New("--format must be table, vertical, csv or json"), false)
 	case c.IsSet("statement") && c.IsSet("file"):
@@ -97,7 +99,8 @@ func runShell(c *cli.Context, s *shell.Shell) error {
 
 // readReconnect parses --reconnect into r. Setting the flag enables reconnection.
 func readReconnect(c *cli.Context, r *client.Reconnect) error {
-	if r.Enabled = c.IsSet("reconnect"); r.Enabled && !c.IsSet("host") {
+	r.Enabled = c.IsSet("reconnect")
+	if r.Enabled && !c.IsSet("host") {
 		return errors.New("specify the hosts of the first cluster with -h")
 	}
 	return r.Set(c.String("reconnect"))
@@ -106,7 +109,8 @@ func readReconnect(c *cli.Context, r *client.Reconnect) error {
 func statusCommand() *cli.Command {
 	return &cli.Command{
 		Name: "status", Usage: "show one host's view of the cluster: members, data redundancy and recommended actions",
-		Description: "With --check, the exit code follows the monitoring plugin convention:\n0 OK, 1 warning, 2 critical, 3 unknown (no reachable host, wrong password or invalid flag).",
+		Description: "With --check, the exit code follows the monitoring plugin convention:\n" +
+			"0 OK, 1 warning, 2 critical, 3 unknown (no reachable host, wrong password or invalid flag).",
 		Flags: append(hostFlags(),
 			&cli.BoolFlag{Name: "json", Usage: "print the output as JSON"},
 			&cli.BoolFlag{Name: "check", Usage: "print a summary line and the alarms, for monitoring"},

@@ -77,7 +77,8 @@ func (r *partReader) next() (Frame, error) {
 	if !r.allows(f.Kind) {
 		return f, fmt.Errorf("%w: unexpected frame of kind %d", ErrCorrupt, f.Kind)
 	}
-	if r.last = f.Kind; r.first == 0 {
+	r.last = f.Kind
+	if r.first == 0 {
 		r.first = f.Kind
 	}
 	err = r.record(f)
@@ -113,7 +114,8 @@ func (r *partReader) record(f Frame) (err error) {
 
 	case KindDay:
 		var d Day
-		if d, err = f.day(); r.first == KindDay {
+		d, err = f.day()
+		if r.first == KindDay {
 			p.Day = d
 		} else {
 			p.Days = append(p.Days, d)

@@ -226,10 +226,12 @@ func (c Config) checkWaitReplicaTimeout() error {
 	timeout, limit := c.waitReplica(), c.ElectionTimeout-c.ElectionTimeout/arbitratorMarginDivisor
 	switch {
 	case timeout < minWaitReplicaTimeout:
-		return fmt.Errorf("waitReplicaTimeout %s: a healthy host would appear unresponsive; the minimum is %s, and 0 derives it from electionTimeout",
+		return fmt.Errorf("waitReplicaTimeout %s: a healthy host would appear unresponsive; "+
+			"the minimum is %s, and 0 derives it from electionTimeout",
 			formatDuration(timeout), formatDuration(minWaitReplicaTimeout))
 	case timeout >= limit:
-		return fmt.Errorf("waitReplicaTimeout %s and electionTimeout %s: a leader would step down before the arbitrator could respond; set waitReplicaTimeout below %s, or omit it",
+		return fmt.Errorf("waitReplicaTimeout %s and electionTimeout %s: a leader would step down before the arbitrator could respond; "+
+			"set waitReplicaTimeout below %s, or omit it",
 			formatDuration(timeout), formatDuration(c.ElectionTimeout), formatDuration(limit))
 	}
 	return nil

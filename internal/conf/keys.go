@@ -54,11 +54,14 @@ func keysOf(c *Config) []key {
 		{name: "httpPort", field: &c.HTTPPort, defaultValue: strconv.Itoa(DefaultHTTPPort), min: 1, max: 65535,
 			doc: "port for clients"},
 		{name: "serviceAddress", field: &c.ServiceAddress, kind: kindPrefix,
-			doc: "virtual IPv4 address for clients, such as 10.0.0.50/24, which one serving host has at a time; run systemctl daemon-reload after setting it"},
+			doc: "virtual IPv4 address for clients, such as 10.0.0.50/24, which one serving host has at a time; " +
+				"run systemctl daemon-reload after setting it"},
 		{name: "serviceAddressLease", field: &c.ServiceAddressLease, defaultValue: "2500", unit: time.Millisecond, min: 2500, max: 60_000,
-			doc: "how long other hosts wait before they take serviceAddress from a failed host; raise it if a round trip to the arbitrator can exceed 300 ms"},
+			doc: "how long other hosts wait before they take serviceAddress from a failed host; " +
+				"raise it if a round trip to the arbitrator can exceed 300 ms"},
 		{name: "tlsCAKey", field: &c.TLSCAKey, kind: kindPath,
-			doc: "file with the cluster's CA (see tnode init --tls); it enables TLS on httpPort, with a certificate that the host issues and renews"},
+			doc: "file with the cluster's CA (see tnode init --tls); " +
+				"it enables TLS on httpPort, with a certificate that the host issues and renews"},
 		{name: "tlsNames", field: &c.TLSNames, kind: kindHosts,
 			doc: "names or addresses at which clients reach the hosts, besides fqdn and serviceAddress; the certificates must cover them"},
 		{name: "tlsCert", field: &c.TLSCert, kind: kindPath,
@@ -70,7 +73,8 @@ func keysOf(c *Config) []key {
 		{name: PlainClients, field: &c.PlainClients, kind: kindSubnets,
 			doc: "clients that may also use plain HTTP and ws:// although httpPort has TLS; it has no effect with tlsClientCA"},
 		{name: "defaultPassword", field: &c.DefaultPassword, defaultValue: "1", max: 1,
-			doc: "0: in a cluster that this host bootstraps, root has no password, and so no login, until tnode password sets one; no effect on an existing cluster"},
+			doc: "0: in a cluster that this host bootstraps, root has no password, and so no login, until tnode password sets one; " +
+				"no effect on an existing cluster"},
 		{name: "arbitrator", field: &c.Arbitrator, kind: kindArbitrators, port: DefaultArbitratorPort, shared: true,
 			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas; a second endpoint names a spare"},
 		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,
@@ -90,26 +94,33 @@ func keysOf(c *Config) []key {
 		{name: "clusterName", field: &c.ClusterName, kind: kindClusterName,
 			doc: "name of a new cluster; read only by the host that bootstraps it; ALTER CLUSTER NAME names an existing cluster"},
 		{name: "labels", field: &c.Labels, kind: kindLabels,
-			doc: "site (dc) and rack of this host; adopted when the host joins and whenever the value changes; ALTER DNODE LABELS overrides it until then"},
+			doc: "site (dc) and rack of this host; adopted when the host joins and whenever the value changes; " +
+				"ALTER DNODE LABELS overrides it until then"},
 		{name: "balance", field: &c.Balance, defaultValue: "1", max: 1,
 			doc: "1: with three or more data hosts, replicas and masters are balanced automatically"},
 		{name: "balanceInterval", field: &c.BalanceInterval, defaultValue: "300", unit: time.Second, min: 1, max: 30_000,
-			doc: "base interval for balancing: it starts after 2 intervals of imbalance, averages writes over 6, and leaves a moved replica in place for 12"},
+			doc: "base interval for balancing: it starts after 2 intervals of imbalance, " +
+				"averages writes over 6, and leaves a moved replica in place for 12"},
 		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
-			doc: "how long a replica may be unresponsive before the arbitrator is engaged, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
+			doc: "how long a replica may be unresponsive before the arbitrator is engaged, from 50 ms to below 9/10 of electionTimeout; " +
+				"0 means 250 ms, or half of electionTimeout if that is less"},
 		{name: "electionTimeout", field: &c.ElectionTimeout, defaultValue: "500",
 			unit: time.Millisecond, min: 100, max: 60_000, shared: true,
-			doc: "how long a master may be unresponsive, or lack a majority, before it is replaced; half of it applies if its whole host is silent"},
+			doc: "how long a master may be unresponsive, or lack a majority, before it is replaced; " +
+				"half of it applies if its whole host is silent"},
 		{name: "walKeepForReplica", field: &c.WALKeepForReplica, defaultValue: "64MiB", min: 64 << 10, max: 1 << 40,
-			doc: "most WAL retained per vgroup for an offline replica, which otherwise receives a snapshot of what it missed; all vgroups together retain at most two WAL files for it, so a value above the default has no effect"},
+			doc: "most WAL retained per vgroup for an offline replica, which otherwise receives a snapshot of what it missed; " +
+				"all vgroups together retain at most two WAL files for it, so a value above the default has no effect"},
 		{name: "snapshotRate", field: &c.SnapshotRate, defaultValue: "1GiB", min: 256 << 10, max: 1 << 40,
-			doc: "most bytes per second that this host sends as snapshots; it sends less while that delays writes; moves, splits, backups and resyncs share this limit"},
+			doc: "most bytes per second that this host sends as snapshots; " +
+				"it sends less while that delays writes; moves, splits, backups and resyncs share this limit"},
 		{name: "dropGrace", field: &c.DropGrace, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
 			doc: "how long DROP, DELETE and a shorter KEEP can be undone, unless disk space is low; 0 disables undo"},
 		{name: "maxFutureTime", field: &c.MaxFutureTime, defaultValue: "0", unit: time.Hour, max: 24 * 365 * 100,
 			doc: "how far ahead of the server's clock the timestamp of an inserted row may be; 0 means no limit"},
 		{name: "conflictFile", field: &c.ConflictFile, kind: kindPath,
-			doc: "file that records, as INSERT statements, rows from a pipe that lose a conflict to a newer write here; if empty, they are only counted"},
+			doc: "file that records, as INSERT statements, rows from a pipe that lose a conflict to a newer write here; " +
+				"if empty, they are only counted"},
 		{name: "scrubInterval", field: &c.ScrubInterval, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
 			doc: "the pause between scrubs, which verify all files at 4 MiB/s, and between comparisons of the replicas; 0 means never"},
 		{name: "maxRetryWaitTime", field: &c.MaxRetryWaitTime, defaultValue: "20000", unit: time.Millisecond, max: oneDay, scope: "both",
@@ -117,19 +128,24 @@ func keysOf(c *Config) []key {
 		{name: "queryTimeout", field: &c.QueryTimeout, defaultValue: "900", unit: time.Second, max: 7 * 24 * 3600,
 			doc: "how long a query may run, not counting the time that its client takes to read the result; 0 means no limit"},
 		{name: "alertCommand", field: &c.AlertCommand, kind: kindPath,
-			doc: "program that sends alert notifications; it runs when an alarm is raised and when it is cleared, without a shell or arguments"},
+			doc: "program that sends alert notifications; " +
+				"it runs when an alarm is raised and when it is cleared, without a shell or arguments"},
 		{name: "backupMaxAge", field: &c.BackupMaxAge, defaultValue: "7d", unit: time.Hour, max: 24 * 365,
 			doc: "raise BACKUP_OVERDUE if a database has had no complete backup for this long; 0 means never"},
 		{name: "statementMemory", field: &c.StatementMemory, defaultValue: "0MiB", max: 1 << 50,
-			doc: "memory limit for all queries on a host, at least 64 MiB; INSERTs and parsing get an additional 50%; 0 means a quarter of the memory available to the process"},
+			doc: "memory limit for all queries on a host, at least 64 MiB; INSERTs and parsing get an additional 50%; " +
+				"0 means a quarter of the memory available to the process"},
 		{name: "catalogMemory", field: &c.CatalogMemory, defaultValue: "0MiB", max: 1 << 50,
-			doc: "memory limit for the tables, columns and tags of a host; at the limit, new ones are rejected; 0 means an eighth of the memory available to the process"},
+			doc: "memory limit for the tables, columns and tags of a host; at the limit, new ones are rejected; " +
+				"0 means an eighth of the memory available to the process"},
 		{name: "supportVnodes", field: &c.SupportVnodes, defaultValue: "0", max: 65536,
-			doc: "maximum vgroup replicas on a host; at the limit, new databases are rejected; 0 means one per 8 MiB of memory available to the process, from 64 to 4096"},
+			doc: "maximum vgroup replicas on a host; at the limit, new databases are rejected; " +
+				"0 means one per 8 MiB of memory available to the process, from 64 to 4096"},
 		{name: "httpCodeServerError", field: &c.HTTPCodeServerError, defaultValue: "0", max: 1,
 			doc: "1: SQL errors return a specific HTTP status code instead of 200"},
 		{name: "timezone", field: &c.Timezone, kind: kindZone, scope: "both", shared: true,
-			doc: "time zone for timestamps that specify none, such as Europe/Berlin; if empty, a new cluster keeps the zone of its first machine"},
+			doc: "time zone for timestamps that specify none, such as Europe/Berlin; " +
+				"if empty, a new cluster keeps the zone of its first machine"},
 		{name: "debugFlag", field: &c.DebugFlag, defaultValue: "131", max: 255, scope: "both",
 			doc: "log level: 131 for normal operation, 135 or 143 for debugging"},
 	}

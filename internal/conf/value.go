@@ -201,7 +201,8 @@ func host(s string) (string, error) {
 	if net.ParseIP(s) != nil {
 		return s, nil
 	}
-	if s == "" || strings.ContainsAny(s[:1], ".-") || len(s) > maxHost || strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-") != "" {
+	const allowed = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"
+	if s == "" || strings.ContainsAny(s[:1], ".-") || len(s) > maxHost || strings.Trim(s, allowed) != "" {
 		return "", fmt.Errorf("%q is not a valid host name or IP address", s)
 	}
 	return strings.ToLower(s), nil

@@ -138,7 +138,8 @@ var Grammar = []Topic{{
   [SINCE 'time']`,
 	Text: "Watches each series of a table, and sends an alert when the condition has held for the duration. " +
 		"A condition reads tags, and the last value of each field. The alarm clears when WHEN no longer holds, and UNTIL does. " +
-		"The result lists the series that had ended before the alarm was created, or before SINCE. They are ignored until their next row. " +
+		"The result lists the series that had ended before the alarm was created, or before SINCE. " +
+		"They are ignored until their next row. " +
 		"It needs READ on the table and WRITE on its database. See tnode help data/alarms.",
 	Examples: []string{"CREATE ALARM runs_dry ON pumps WHEN flow < 1 FOR 30s UNTIL flow > 2"},
 }, {
