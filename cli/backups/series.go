@@ -148,7 +148,8 @@ func expired(paths []location, count int, cluster id.Cluster) (old []location) {
 		if isOfOtherCluster(manifest, cluster) {
 			continue
 		}
-		if newer++; complete {
+		newer++
+		if complete {
 			newerComplete++
 		}
 	}

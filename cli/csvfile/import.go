@@ -230,7 +230,8 @@ func (m *importer) dryRun(ctx context.Context) error {
 	err := m.eachRecord(ctx, func(rec record) (bool, error) {
 		r := m.newRow(rec)
 		if r.fault != nil {
-			if rejected++; rejected == 1 {
+			rejected++
+			if rejected == 1 {
 				firstFault = r.describeFault()
 			}
 			return true, nil
@@ -421,7 +422,8 @@ func (m *importer) commit(batch []*row, read *reader) error {
 			}
 			continue
 		}
-		if o.Rejected++; o.Rejected == 1 {
+		o.Rejected++
+		if o.Rejected == 1 {
 			o.pending = m.Format.AppendRecord(o.pending, []Field{{Text: "line"}, {Text: "reason"}, {Text: "text"}})
 		}
 		o.pending = m.Format.AppendRecord(o.pending, []Field{

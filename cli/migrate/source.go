@@ -242,7 +242,8 @@ func (s Source) measurements(ctx context.Context, p *policy) (list []*measuremen
 // it has hundreds of measurements and shards.
 func (s Source) readFields(ctx context.Context, m *measurement) error {
 	return s.show(ctx, "SHOW FIELD KEYS FROM "+m.identifier(), []string{"fieldKey", "fieldType"}, func(name string, texts []string) error {
-		if m.policy.fieldCount++; m.policy.fieldCount > maxFields {
+		m.policy.fieldCount++
+		if m.policy.fieldCount > maxFields {
 			return errTooManyFields
 		}
 		typ, known := fieldTypes[texts[1]]

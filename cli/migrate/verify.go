@@ -91,7 +91,8 @@ func (v *verifier) finish(b *batch, result comparison) error {
 	if !b.last || v.unit == (comparison{}) {
 		return nil
 	}
-	if v.differingUnits++; v.differingUnits <= maxExamples {
+	v.differingUnits++
+	if v.differingUnits <= maxExamples {
 		fmt.Fprintf(v.Out, "%s %s: %d missing, %d changed, such as %s\n",
 			b.measurement.table(), b.unit.days(), v.unit.missing, v.unit.different, v.unit.example)
 	}

@@ -95,10 +95,14 @@ func (t *Tool) mode(ctx context.Context) (*client.ReplicationMode, error) {
 	m, err := queryAnyHost(ctx, t, t.Client.ReplicationMode)
 	if err != nil || m.State != "unknown" {
 		t.leaderless = 0
-	} else if t.leaderless++; t.leaderless%cutOffPolls == 0 {
+		return m, err
+	}
+
+	t.leaderless++
+	if t.leaderless%cutOffPolls == 0 {
 		t.nextHost()
 	}
-	return m, err
+	return m, nil
 }
 
 // hasCode reports whether err is an error response with this code.

@@ -257,7 +257,8 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 			x.addLiveBytes(r.seg, int64(p.bytes))
 			right = run{seg: r.seg, extents: []extent{p}}
 		}
-		if nextExtent++; nextExtent == len(r.extents) {
+		nextExtent++
+		if nextExtent == len(r.extents) {
 			nextRun, nextExtent = nextRun+1, 0
 		}
 	}

@@ -70,6 +70,7 @@ func (e *Engine) runTask(
 	ctx = e.cpu.Begin(vnode.WithReadScope(ctx), s.Account())
 	waitCtx, cancel := e.WithMaxWait(ctx)
 	defer cancel()
+
 	s.Permit = e.access.NewPermit(s, needs...)
 	if err := e.access.Allow(waitCtx, s, taskRequest, needs...); err != nil {
 		return nil, err
@@ -78,6 +79,7 @@ func (e *Engine) runTask(
 	if err != nil {
 		return nil, err
 	}
+
 	t := &Task{engine: e, session: s, share: w.Share}
 	result := &Result{work: w, query: e.queries.begin(ctx, s, text, w, w.Share)}
 	t.running = result.query

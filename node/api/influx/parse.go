@@ -93,7 +93,8 @@ var newline = []byte{'\n'}
 // next moves to the next line that is neither empty nor a comment, and reports whether there is one.
 func (p *parser) next() bool {
 	for len(p.rest) > 0 {
-		if p.line++; p.line > 1 {
+		p.line++
+		if p.line > 1 {
 			_, p.rest, _ = bytes.Cut(p.rest, newline)
 		}
 		if p.skipBlanks() && p.rest[0] != '#' {

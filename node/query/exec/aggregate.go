@@ -205,7 +205,8 @@ func (t *groupTable) partitionsOf(b *Batch, columns []int, rows []int32) []int32
 // groupOf returns the index of a group of the Grid, and creates the group if necessary.
 func (t *groupTable) groupOf(id groupID) int32 {
 	// The tables of a partition usually visit the same windows in the same order.
-	if t.lastGroup++; int(t.lastGroup) < len(t.groups) && t.groups[t.lastGroup].groupID == id {
+	t.lastGroup++
+	if int(t.lastGroup) < len(t.groups) && t.groups[t.lastGroup].groupID == id {
 		return t.lastGroup
 	}
 	index, ok := t.findGroup(id)

@@ -160,7 +160,8 @@ func (a *pageAggregation) countWindows(times ...int64) error {
 			return err
 		}
 		a.windowEnd = max(a.scanTime(a.groups.pane.start), a.scanTime(a.groups.pane.end-1)) + 1
-		if a.windows++; a.windows == a.Limit {
+		a.windows++
+		if a.windows == a.Limit {
 			a.end = min(a.end, a.windowEnd)
 		}
 	}

@@ -60,7 +60,8 @@ func (c *compiler) compileRegexp(pattern *Expr) (*regexp.Regexp, error) {
 	if !pattern.isConstant {
 		return nil, errors.New("the pattern must be a constant")
 	}
-	if c.regexps++; c.regexps > maxRegexps {
+	c.regexps++
+	if c.regexps > maxRegexps {
 		return nil, fmt.Errorf("more than %d regular expressions", maxRegexps)
 	}
 	tree, err := syntax.Parse(pattern.value.Text, syntax.Perl&^syntax.UnicodeGroups) // each \p{...} takes kilobytes

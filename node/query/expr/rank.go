@@ -115,7 +115,8 @@ func (a *tally) Add(times []int64, args []sql.Values, runs []Run) error {
 			a.groups[group] = alloc.Append(a.memory, a.groups[group], distinctValue{})
 		}
 		d := &a.groups[group][index]
-		if d.count++; !found || times[i] < d.time {
+		d.count++
+		if !found || times[i] < d.time {
 			d.time = times[i]
 			Keep(a.memory, &d.result, args[len(args)-1].Value(i))
 		}

@@ -148,7 +148,8 @@ func startMovingAverage(c *call) (sql.Column, stepFunc) {
 			return v, false, nil
 		}
 		i := seen % k
-		if seen++; i == 0 {
+		seen++
+		if i == 0 {
 			prefix = 0
 			for j := k - 1; j > 0; j-- {
 				ring[j] += ring[j+1]
@@ -180,7 +181,8 @@ func startState(c *call) (sql.Column, stepFunc) {
 		case count == 0:
 			since = ts
 		}
-		if count++; counts {
+		count++
+		if counts {
 			return integer(count), true, nil
 		}
 		return integer((ts - since) / unit), true, nil

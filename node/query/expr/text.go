@@ -38,7 +38,8 @@ func (c *call) length(i int) int64 { return int64(c.args[i].Column.Length) }
 // charOffset returns the number of bytes in the first n characters of s.
 func charOffset(s string, n int) int {
 	for offset := range s {
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			return offset
 		}
 	}

@@ -212,7 +212,8 @@ func Sort[T any](list []T, cancelled func() bool, compare func(a, b T) int) {
 	}
 	comparisons, stopped := 0, false
 	slices.SortFunc(list, func(a, b T) int {
-		if comparisons++; comparisons%comparisonsPerCancelCheck == 0 {
+		comparisons++
+		if comparisons%comparisonsPerCancelCheck == 0 {
 			stopped = cancelled()
 		}
 		if stopped {

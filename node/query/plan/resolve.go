@@ -244,7 +244,8 @@ func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 			return r.name(e, in)
 		case *sql.Binary:
 			if e.Op == sql.OpMatch || e.Op == sql.OpNotMatch {
-				if r.regexps++; r.regexps > maxRegexps {
+				r.regexps++
+				if r.regexps > maxRegexps {
 					return r.fail(invalid("more than %d regular expressions in one statement", maxRegexps))
 				}
 			}
@@ -293,7 +294,8 @@ func copyBytes(e sql.Expr) int64 {
 // distinctRandom returns RAND() + 0 * n for each call of RAND() after the first. The calls must
 // differ, because equal expressions are computed only once.
 func (r *resolver) distinctRandom(call sql.Expr) sql.Expr {
-	if r.randoms++; r.randoms == 1 {
+	r.randoms++
+	if r.randoms == 1 {
 		return call
 	}
 	return &sql.Binary{Op: sql.OpAdd, X: call, Y: &sql.Binary{Op: sql.OpMul, X: integer(0), Y: integer(int64(r.randoms))}}
