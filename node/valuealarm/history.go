@@ -35,7 +35,7 @@ const (
 // declarations has the super tables by name.
 var declarations = map[string]string{
 	"history": fmt.Sprintf("(ts TIMESTAMP, state VARCHAR(16), series VARCHAR(%[2]d), reading VARCHAR(%[2]d), trend VARCHAR(%[3]d)) "+
-		"TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d))", nameBytes, textBytes, trendBytes),
+		"TAGS (alarm VARCHAR(%[1]d), source VARCHAR(%[1]d), child VARCHAR(%[1]d), created TIMESTAMP)", nameBytes, textBytes, trendBytes),
 	"outbox": fmt.Sprintf("(ts TIMESTAMP, sent BOOL, urgent BOOL, alarm VARCHAR(%[1]d), state VARCHAR(16), since TIMESTAMP, "+
 		"series VARCHAR(%[2]d), events VARCHAR(%[4]d), trend VARCHAR(%[3]d)) "+
 		"TAGS (target VARCHAR(%[1]d))", nameBytes, textBytes, trendBytes, linesBytes),
@@ -75,15 +75,23 @@ func (s *Service) createHistory(ctx context.Context) error {
 type change struct {
 	state
 	series, reading, trend string
-	alarm, source, child   string // the tags
+
+	// The tags.
+	alarm, source, child string
+	created              int64 // of the alarm
+}
+
+// isOf reports whether c is an event of a, and not of a dropped alarm that had the same name.
+func (c change) isOf(a meta.Alarm) bool {
+	return c.alarm == a.Name && c.source == a.Table.String() && c.created == a.Created.UnixNano()
 }
 
 func (c change) row() ingest.TableRows {
 	return ingest.TableRows{
-		Table:      childName("history", c.alarm, c.source, c.child),
+		Table:      childName("history", c.alarm, c.source, c.child, fmt.Sprint(c.created)),
 		SuperTable: "history",
-		TagNames:   []string{"alarm", "source", "child"},
-		TagValues:  []sql.Value{text(c.alarm), text(c.source), text(c.child)},
+		TagNames:   []string{"alarm", "source", "child", "created"},
+		TagValues:  []sql.Value{text(c.alarm), text(c.source), text(c.child), timestamp(c.created)},
 		Columns:    []string{"ts", "state", "series", "reading", "trend"},
 		Values: []sql.Value{
 			timestamp(c.since), text(string(c.phase)),
@@ -112,7 +120,7 @@ func (s *Service) changesIn(ctx context.Context, t sql.TableName, p period, visi
 
 func (s *Service) readChanges(ctx context.Context, items, filter, times string, visit func(change)) error {
 	conditions := where(filter, times, "state <> "+text(string(withdrawn)).SQL())
-	statement := fmt.Sprintf("SELECT %s, alarm, source, child FROM %s %s PARTITION BY tbname", items, historyTable, conditions)
+	statement := fmt.Sprintf("SELECT %s, alarm, source, child, created FROM %s %s PARTITION BY tbname", items, historyTable, conditions)
 	return s.query(ctx, statement, func(row []sql.Value) {
 		if row[0].IsNull() {
 			return
@@ -120,7 +128,7 @@ func (s *Service) readChanges(ctx context.Context, items, filter, times string, 
 		visit(change{
 			state:  state{phase(row[1].Text), row[0].Int},
 			series: row[2].Text, reading: row[3].Text, trend: row[4].Text,
-			alarm: row[5].Text, source: row[6].Text, child: row[7].Text,
+			alarm: row[5].Text, source: row[6].Text, child: row[7].Text, created: row[8].Int,
 		})
 	})
 }

@@ -103,7 +103,7 @@ func (p *pass) rewind(ctx context.Context) error {
 
 	return p.changesIn(ctx, p.name, period{p.from, p.now}, func(c change) {
 		u := p.rules[c.alarm]
-		if u == nil {
+		if u == nil || !c.isOf(u.Alarm) {
 			return
 		}
 		t := p.trackOf(c.child, u)

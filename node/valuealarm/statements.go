@@ -101,6 +101,10 @@ func (s *Service) check(ctx context.Context, a meta.Alarm, written *sql.CreateAl
 		if err != nil {
 			return err
 		}
+		if err := checkForTypos(written, t.schema); err != nil {
+			return err
+		}
+
 		all, err := r.seriesBefore(ctx, "", s.now()+int64(time.Millisecond))
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			if last := all[name].last; last != 0 && last <= u.endedBefore() && ended.Rows < maxListed {
@@ -139,6 +143,14 @@ func (s *Service) runClear(ctx context.Context, c query.Call, q *sql.ClearAlarm)
 		return nil, err
 	}
 
+	t, err := s.openTable(ctx, a.Table)
+	if err != nil {
+		return nil, err
+	}
+	if field := firstField(q.Where, t.schema); field != "" { // any old row would match it
+		return nil, invalid("CLEAR ALARM selects series by their tags, but %s is a field: see SHOW VALUE ALARMS", field)
+	}
+
 	matches := map[string]bool{}
 	names := []sql.Item{{Expr: &sql.Ref{Name: "tbname"}}}
 	selection := sql.Select{Tags: true, Items: names, From: &sql.Source{Table: a.Table}, Where: q.Where}
@@ -154,7 +166,7 @@ func (s *Service) end(ctx context.Context, a meta.Alarm, p phase, reason string,
 	n := &news{urgent: true}
 	now := s.now()
 	err := s.eachRaised(ctx, sourceIs(a.Table)+" AND alarm = "+text(a.Name).SQL(), func(c change) {
-		if matches(c.child) {
+		if c.isOf(a) && matches(c.child) {
 			c.state, c.reading = state{p, max(now, c.since+1)}, reason
 			n.ends = append(n.ends, c)
 		}
@@ -275,7 +287,7 @@ func (s *Service) showActive(ctx context.Context, c query.Call, _ *sql.Show) (*q
 		var active []change
 		err = s.eachRaised(ctx, "", func(start change) {
 			a, exists := view.Alarm(start.alarm)
-			isCurrent := exists && start.source == a.Table.String()
+			isCurrent := exists && start.isOf(a)
 			mayRead := readable[a.Name].Name != "" || user.MayRead(a.Table.Database, start.child, "")
 			if isCurrent && mayRead && len(active) < maxListed {
 				active = append(active, start)

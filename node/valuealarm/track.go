@@ -91,6 +91,7 @@ func (t *track) describe(child string, e event) change {
 		alarm:   u.Name,
 		source:  u.Table.String(),
 		child:   child,
+		created: u.Created.UnixNano(),
 		series:  t.label,
 		reading: u.reading(e.cause),
 		trend:   u.trend(child, e.since),

@@ -2,6 +2,7 @@ package valuealarm
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -92,7 +93,7 @@ func (w *watcher) load(ctx context.Context, now int64) (err error) {
 
 	w.tracks = map[string]map[string]*track{}
 	return w.lastChanges(ctx, sourceIs(w.name), w.from, func(c change) {
-		if c.phase != normal {
+		if c.phase != normal && slices.ContainsFunc(w.alarms, c.isOf) {
 			w.addTrack(c.child, c.alarm, c.series, c.state)
 		}
 	})

@@ -227,6 +227,7 @@ func TestValueAlarms(t *testing.T) {
 			"levle > 90": "levle is no field", "level > 90 UNTIL levle < 85": "levle is no field", "AVG(level) > 90": "avg",
 			"tank = 'north'": "reads no field", `"level" > 90`: "double quotes", "level > 'high'": "high", "_ts < NOW": "no field",
 			"level > RAND()": "cannot use", "level > 1 UNTIL tank": "no condition", "SILENT": "no field", "level > 1 FOR 5": "unit",
+			"level > 90 UNTIL level > 85": "same side", "level <> NULL": "never true", "level > 90 UNTIL 1 = 0": "reads no field",
 		} {
 			_, err := s.Client.Query(t.Context(), "CREATE ALARM wrong ON plant.tanks WHEN "+condition)
 			if !strings.Contains(strings.ToLower(fmt.Sprint(err)), words) {
@@ -304,4 +305,27 @@ func TestChatteringSeriesIsLimited(t *testing.T) {
 	s.query("INSERT INTO plant.firm USING plant.motors TAGS (2) VALUES (NOW, true)")
 	s.awaitAlert("raised: tripped firm, hall=2")
 	s.awaitAlert("combines", "loose")
+}
+
+// The guide changes a limit by dropping the alarm and creating it again.
+func TestReplacedAlarmStartsAfresh(t *testing.T) {
+	t.Parallel()
+	s := startAlarmSite(t, 1)
+	s.write(aged("tanks,tank=north level=92", time.Hour))
+	s.query("CREATE ALARM full ON plant.tanks WHEN level > 90 UNTIL level < 85")
+	s.awaitAlert("raised: full tank=north")
+
+	s.query("DROP ALARM full")
+	s.query("CREATE ALARM full ON plant.tanks WHEN level > 95 UNTIL level < 85")
+	s.write("tanks,tank=south level=97")
+	s.awaitAlert("raised: full", "tank=south")
+	expect.Equal(t, fmt.Sprint(programs.Column(t, s.query("SHOW VALUE ALARMS"), "series")), "[tank=south]")
+
+	if _, err := s.Client.Query(t.Context(), "CLEAR ALARM full WHERE level > 50"); err == nil {
+		t.Error("CLEAR ALARM accepts a field")
+	}
+	s.query("CLEAR ALARM full")
+	s.query("DROP ALARM full")
+	s.query("CREATE ALARM full ON plant.tanks WHEN level > 96")
+	s.awaitAlert("raised: full tank=south", " 96")
 }

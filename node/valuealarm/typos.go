@@ -1,0 +1,87 @@
+package valuealarm
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file refuses conditions that are valid SQL, but with which an alarm would never start or never end.
+
+// checkForTypos returns an error for the mistakes in q that its text shows.
+func checkForTypos(q *sql.CreateAlarm, schema route.Schema) error {
+	if comparesWithNull(q.When) || comparesWithNull(q.Until) {
+		return invalid("a comparison with NULL is never true: use IS NULL or IS NOT NULL")
+	}
+	if q.Until == nil {
+		return nil
+	}
+
+	if firstField(q.Until, schema) == "" {
+		return invalid("UNTIL %s reads no field: compare a field, as in level < 85", sql.Brief(q.Until))
+	}
+
+	raising := boundsOf(q.When)
+	for _, b := range boundsOf(q.Until) {
+		isRange := slices.Contains(raising, bound{b.column, !b.above})
+		if slices.Contains(raising, b) && !isRange {
+			return invalid("WHEN and UNTIL test the same side of %s, so the alarm would not clear: "+
+				"write them as in WHEN level > 90 UNTIL level < 85", b.column)
+		}
+	}
+	return nil
+}
+
+// A bound is a comparison that holds if a column is above, or else below, a constant.
+type bound struct {
+	column string
+	above  bool
+}
+
+// boundsOf returns the bounds that must all hold for a condition to be true.
+func boundsOf(condition sql.Expr) []bound {
+	x, ok := condition.(*sql.Binary)
+	if !ok {
+		return nil
+	}
+	if x.Op == sql.OpAnd {
+		return append(boundsOf(x.X), boundsOf(x.Y)...)
+	}
+
+	column, isColumn := x.X.(*sql.Ref)
+	_, isConstant := x.Y.(*sql.Literal)
+	above, below := x.Op == sql.OpGt || x.Op == sql.OpGe, x.Op == sql.OpLt || x.Op == sql.OpLe
+	if isColumn && isConstant && (above || below) {
+		return []bound{{column.Name, above}}
+	}
+	return nil
+}
+
+func comparesWithNull(condition sql.Expr) (found bool) {
+	isNull := func(e sql.Expr) bool {
+		literal, ok := e.(*sql.Literal)
+		return ok && literal.Value.IsNull()
+	}
+	sql.Walk(condition, func(e sql.Expr) bool {
+		if x, ok := e.(*sql.Binary); ok && expr.IsComparison(x.Op) && (isNull(x.X) || isNull(x.Y)) {
+			found = true
+		}
+		return !found
+	})
+	return found
+}
+
+// firstField returns the first name in a condition that is a column of schema, and not a tag, or "". The condition may be nil.
+func firstField(condition sql.Expr, schema route.Schema) (name string) {
+	sql.Walk(condition, func(e sql.Expr) bool {
+		ref, ok := e.(*sql.Ref)
+		isField := ok && slices.ContainsFunc(schema.Columns, func(c sql.Column) bool { return c.Name == ref.Name })
+		if isField && name == "" {
+			name = ref.Name
+		}
+		return name == ""
+	})
+	return name
+}
