@@ -114,21 +114,14 @@ func (f *faultCluster) changeWithFault(s processFault, change func(), what strin
 		time.Sleep(length)
 		victim.Start()
 	}
-	f.awaitSettled(what)
+	await(f.T, what+": all hosts are members", f.Ready)
+	f.AwaitSettled()
 	await(f.T, what, done)
 	f.checkIntact()
 }
 
 func (f *faultCluster) randomDuration(d time.Duration) time.Duration {
 	return time.Duration(f.rng.Int64N(int64(d)))
-}
-
-// busy reports whether a change is in progress. It also returns true if the query fails.
-func (f *faultCluster) busy() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	rows, err := f.Client.Query(ctx, "SHOW TRANSACTIONS")
-	return err != nil || len(rows.Data) > 0
 }
 
 // victim resolves target to a process. "master" is the master of a random vgroup of the database,
@@ -169,15 +162,6 @@ func members(rows *client.Rows, row int, role string) (dnodes []string) {
 			dnodes = append(dnodes, rows.Text(row, dnode))
 		}
 	}
-}
-
-// awaitSettled waits until every host is ready, no change is in progress, and the expected number
-// of hosts store the metadata.
-func (f *faultCluster) awaitSettled(what string) {
-	f.T.Helper()
-	await(f.T, what+": no change is in progress and all hosts are ready", func() bool {
-		return !f.busy() && f.Ready()
-	})
 }
 
 // hasReplicas reports whether both vgroups of the database have n replicas, have a master and are

@@ -49,13 +49,11 @@ func (g *largeCluster) write(replicas int) {
 	g.rows++
 }
 
-// awaitInSync waits until all replicas of all groups are in sync.
+// awaitInSync waits until the cluster is settled and fully available.
 func (g *largeCluster) awaitInSync() {
 	g.T.Helper()
-	await(g.T, "every host ready and every group in sync", func() bool {
-		return columnHasOnly(g.T, g.Client, "SHOW DNODES", "status", "ready") && columnHasOnly(g.T, g.Client, "SHOW VGROUPS", "mode", "sync") &&
-			columnHasOnly(g.T, g.Client, "SHOW CLUSTER ALIVE", "status", "1")
-	})
+	g.AwaitSettled()
+	await(g.T, "the cluster is fully available", func() bool { return columnHasOnly(g.T, g.Client, "SHOW CLUSTER ALIVE", "status", "1") })
 }
 
 // checkIntact compares the stored rows with the acknowledged ones, and the replicas of each group

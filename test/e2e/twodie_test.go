@@ -156,8 +156,9 @@ func (cl *multiDBCluster) awaitMastersShown(h *process, dnode string, dead []str
 // acknowledged ones, and the replicas of each group with each other.
 func (cl *multiDBCluster) checkIntact() {
 	cl.T.Helper()
-	await(cl.T, "every host ready and every group in sync", func() bool {
-		return cl.Ready() && columnHasOnly(cl.T, cl.Client, "SHOW VGROUPS", "mode", "sync") && columnHasOnly(cl.T, cl.Client, "SHOW CLUSTER ALIVE", "status", "1")
+	cl.AwaitSettled()
+	await(cl.T, "the cluster is fully available", func() bool {
+		return cl.Ready() && columnHasOnly(cl.T, cl.Client, "SHOW CLUSTER ALIVE", "status", "1")
 	})
 	for _, db := range cl.all {
 		if n, _ := query(cl.T, cl.Client, "SELECT COUNT(*) FROM "+db.name+".t WHERE ts >= 1700000000000").Int(0, 0); n != int64(db.rows) {

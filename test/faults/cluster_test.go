@@ -13,6 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/settled"
 )
 
 func TestMain(m *testing.M) { os.Exit(rig.Tests(m)) }
@@ -88,12 +89,6 @@ func (cl *cluster) bootstrap() {
 		cl.must(cl.SQL(ctx, rig.A, "CREATE TABLE "+table(i)+" (ts TIMESTAMP, n BIGINT)"))
 	}
 	cl.awaitHealthy()
-	// The metadata must list the configuration files of both hosts. Otherwise a restarted B would count
-	// as a new host, which refuses all clients until a master has checked its settings.
-	cl.await("the join of the second host is complete", func() bool {
-		v, err := cl.SavedView(rig.B)
-		return err == nil && len(v.Files) == 2
-	})
 }
 
 // must fails the test if any of errs is not nil.
@@ -238,13 +233,18 @@ func (cl *cluster) all(c *client.Client, statement, column, value string) bool {
 	return len(cells) > 0 && !slices.ContainsFunc(cells, func(cell string) bool { return cell != value })
 }
 
-// awaitHealthy waits until both hosts are in sync and the arbitrator is idle.
+// awaitHealthy waits until the cluster is settled. A fault that leaves it in sync, such as a full disk, may last.
 func (cl *cluster) awaitHealthy() {
 	cl.t.Helper()
-	c := cl.both()
-	cl.await("all vgroups in sync, the arbitrator idle", func() bool {
-		return cl.all(c, "SHOW VGROUPS", "mode", "sync") && cl.all(c, "SHOW VGROUPS", "arbitrator", "idle") &&
-			cl.all(c, "SHOW VGROUPS", "onlines", "2") && cl.all(c, "SHOW DNODES", "status", "ready") && len(cl.column(c, "SHOW MNODES", "role")) == 2
+	var err error
+	defer func() {
+		if err != nil {
+			cl.t.Log(err)
+		}
+	}()
+	cl.await("the cluster is settled", func() bool {
+		err = settled.Check(cl.t.Context(), cl.both(), cl.Host(rig.A), cl.Host(rig.B))
+		return err == nil
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/support/load"
 	"github.com/tarbitrator/tarbitrator/test/support/rig"
+	"github.com/tarbitrator/tarbitrator/test/support/settled"
 )
 
 var seed = flag.Uint64("seed", rand.Uint64(), "seed for the order in which machines boot after a power cut")
@@ -158,13 +159,6 @@ func (b *machines) clients(trusted *tls.Config) *client.Client {
 // awaitHealthy waits until each host reports full service and that any one machine may fail.
 func (b *machines) awaitHealthy(c *client.Client) {
 	b.t.Helper()
-	for _, name := range []string{rig.A, rig.B} {
-		b.wait("a healthy cluster", func() bool {
-			s, err := c.Status(b.t.Context(), endPoint(name))
-			if err != nil || s.Service != "full" || s.Mode != "sync" || len(s.Machines) != 3 {
-				return false
-			}
-			return !slices.ContainsFunc(s.Machines, func(m client.Machine) bool { return m.State != "ready" || len(m.Stops) > 0 })
-		})
-	}
+	hosts := []settled.Host{{HTTP: endPoint(rig.A)}, {HTTP: endPoint(rig.B)}}
+	b.wait("a healthy cluster", func() bool { return settled.CheckHealthy(b.t.Context(), c, hosts...) == nil })
 }

@@ -100,7 +100,6 @@ func TestRecoverSite(t *testing.T) {
 		programs.TrustArbitrator(t, programs.Dial(t, b2.Process), c.Arbitrator)
 		programs.Await(t, "all hosts store the metadata", c.Ready)
 		b2.awaitVgroupsInSync(t, databases...)
-		b2.Await(t, "SHOW TRANSACTIONS", "no rows", func(l listing) bool { return len(l) == 0 })
 		c.AwaitHealthy()
 	})
 	step(t, "from async with the arbitrator", func(t *testing.T) {

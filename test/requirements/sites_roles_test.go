@@ -49,12 +49,12 @@ func (c roleCluster) awaitMasters(t *testing.T, dnodes ...int) {
 	})
 }
 
-// awaitSettled waits until the mnode has this many voters, and no change is in progress.
-func (c roleCluster) awaitSettled(t *testing.T, mnodes int) {
+// awaitMnodes waits until the mnode has this many voters, and the cluster is healthy.
+func (c roleCluster) awaitMnodes(t *testing.T, mnodes int) {
 	t.Helper()
 	programs.AwaitSeen(t, "the members have changed", func() (bool, string) {
-		voters, tasks := programs.Query(t, c.Client, "SHOW MNODES").Data, programs.Query(t, c.Client, "SHOW TRANSACTIONS").Data
-		return len(voters) == mnodes && len(tasks) == 0, fmt.Sprint(voters, tasks)
+		voters := programs.Query(t, c.Client, "SHOW MNODES").Data
+		return len(voters) == mnodes, fmt.Sprint(voters)
 	})
 	c.AwaitHealthy()
 }
@@ -92,7 +92,7 @@ func TestSiteLossAndRoles(t *testing.T) {
 	})
 	step(t, "voter becomes learner and back", func(t *testing.T) {
 		c.run(t, "ALTER DNODE 1 ROLE LEARNER")
-		c.awaitSettled(t, 2)
+		c.awaitMnodes(t, 2)
 		c.awaitMasters(t, 2)
 		writers.CheckPaused(func() {
 			programs.AwaitSeen(t, "the learner has the data of the master", func() (bool, string) {
@@ -101,14 +101,14 @@ func TestSiteLossAndRoles(t *testing.T) {
 			})
 		})
 		c.run(t, "ALTER DNODE 1 ROLE DEFAULT")
-		c.awaitSettled(t, 4)
+		c.awaitMnodes(t, 4)
 	})
 	step(t, "follower gives up its masters", func(t *testing.T) {
 		c.run(t, "ALTER DATABASE d REPLICA 4", "ALTER DATABASE late REPLICA 4", "ALTER DNODE 2 ROLE FOLLOWER")
 		c.awaitMasters(t, 1)
 	})
 	step(t, "restart needs no change of roles", func(t *testing.T) {
-		c.awaitSettled(t, 4)
+		c.awaitMnodes(t, 4)
 		c.run(t, "ALTER DNODE 1 DRAIN")
 		c.awaitMasters(t, 2)
 		c.Hosts[0].Stop()

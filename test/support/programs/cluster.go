@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/support/settled"
 )
 
 // A Cluster is one or more data hosts, and an arbitrator if there are several. Two hosts store the
@@ -85,7 +87,7 @@ func (c *Cluster) Processes() []*Process {
 	return append([]*Process{c.Arbitrator}, c.Hosts...)
 }
 
-// Start starts all processes, and waits until every host has joined and serves clients. It returns c.
+// Start starts all processes, and waits until every host serves clients and has saved its join. It returns c.
 func (c *Cluster) Start() *Cluster {
 	c.T.Helper()
 	for _, p := range c.Processes() {
@@ -115,17 +117,29 @@ func (c *Cluster) join() {
 	Await(c.T, "all hosts have joined", func() bool {
 		return c.Ready() && !slices.ContainsFunc(c.Hosts, func(h *Process) bool { return !serves(h) })
 	})
+
+	for _, h := range c.settledHosts() {
+		AwaitSeen(c.T, "the join is saved", func() (bool, string) {
+			err := settled.CheckJoined(h.DataDir, len(c.Hosts), c.wantMnodes())
+			return err == nil, fmt.Sprint(err)
+		})
+	}
+}
+
+// wantMnodes returns the number of hosts that should store the metadata.
+func (c *Cluster) wantMnodes() int {
+	configured := 2
+	if slices.Contains(c.config, "numOfMnodes 3") {
+		configured = 3
+	}
+	return cmp.Or(c.mnodes, min(configured, len(c.Hosts)))
 }
 
 // Ready reports whether all hosts are members and ready, and enough of them store the metadata.
 // The arbitrator must be ready too, unless more than two hosts do not use it.
 func (c *Cluster) Ready() bool {
-	want := 2
-	if slices.Contains(c.config, "numOfMnodes 3") {
-		want = 3
-	}
 	mnodes, err := c.Client.Query(context.Background(), "SHOW MNODES")
-	if err != nil || len(mnodes.Data) != cmp.Or(c.mnodes, min(want, len(c.Hosts))) || !ColumnHasOnly(c.T, c.Client, "SHOW MNODES", "role", "master", "slave") {
+	if err != nil || len(mnodes.Data) != c.wantMnodes() || !ColumnHasOnly(c.T, c.Client, "SHOW MNODES", "role", "master", "slave") {
 		return false
 	}
 	dnodes, err := c.Client.Query(context.Background(), "SHOW DNODES")
@@ -149,21 +163,32 @@ func (c *Cluster) Ready() bool {
 // times in a row (rule R18 of docs/internals/quorum.md).
 const maxEngagedTime = 2 * time.Second
 
-// AwaitHealthy waits until every host reports that everything is available and, unless it is a
-// single host, that all replicas are in sync and any one machine may fail.
+// AwaitSettled waits until the cluster has finished its background work; see settled.Check.
+func (c *Cluster) AwaitSettled() {
+	c.T.Helper()
+	c.await("the cluster is settled", settled.Check)
+}
+
+// AwaitHealthy waits until the cluster is settled and any one machine may fail; see settled.CheckHealthy.
 func (c *Cluster) AwaitHealthy() {
 	c.T.Helper()
-	atRisk := func(m client.Machine) bool { return m.State != "ready" || len(m.Stops) > 0 }
+	c.await("the cluster is healthy", settled.CheckHealthy)
+}
+
+func (c *Cluster) await(what string, check func(context.Context, *client.Client, ...settled.Host) error) {
+	c.T.Helper()
+	AwaitAfter(c.T, maxEngagedTime, what, func() (bool, string) {
+		err := check(c.T.Context(), c.Client, c.settledHosts()...)
+		return err == nil, fmt.Sprint(err)
+	})
+}
+
+func (c *Cluster) settledHosts() []settled.Host {
+	var hosts []settled.Host
 	for _, h := range c.Hosts {
-		AwaitAfter(c.T, maxEngagedTime, "the cluster is healthy", func() (bool, string) {
-			s, err := c.Client.Status(c.T.Context(), h.HTTP)
-			if err != nil {
-				return false, err.Error()
-			}
-			redundant := s.Mode == "sync" && len(s.Machines) == len(c.Hosts)+1 && !slices.ContainsFunc(s.Machines, atRisk)
-			return s.Service == "full" && (c.Arbitrator == nil || redundant), fmt.Sprintf("%+v", s)
-		})
+		hosts = append(hosts, settled.Host{HTTP: h.HTTP, DataDir: filepath.Join(h.Dir, "data")})
 	}
+	return hosts
 }
 
 // RestartHosts stops all data hosts cleanly, and then starts them. It does not wait until they serve.

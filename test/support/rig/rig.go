@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/test/support/settled"
 )
 
 // Names of the machines of a rig.
@@ -216,9 +217,9 @@ func (r *Rig) Admit(ctx context.Context, member, name string) error {
 	return r.SQL(ctx, member, statement)
 }
 
-// SavedView returns the copy of the metadata in a host's data directory.
-func (r *Rig) SavedView(name string) (*meta.View, error) {
-	return record.LoadView(filepath.Join(r.data(name), dataName))
+// Host returns a data host for the checks of package settled.
+func (r *Rig) Host(name string) settled.Host {
+	return settled.Host{HTTP: r.EndPoint(name), DataDir: filepath.Join(r.data(name), dataName)}
 }
 
 // AdmissionStatement returns the statement that admits a host. It waits until that host has created its directory.

@@ -80,7 +80,7 @@ func New(t testing.TB, hosts int, config ...string) *Cluster {
 	return c
 }
 
-// Start starts all machines, and waits until every host has joined and serves clients. It returns c.
+// Start starts all machines, and waits as programs.Cluster.Start does. It returns c.
 func (c *Cluster) Start() *Cluster {
 	c.T.Helper()
 	c.Cluster.Start()
