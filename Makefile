@@ -13,22 +13,24 @@ export CGO_ENABLED := 0
 # The compiler needs a sixth less CPU time if it collects no garbage below 1 GiB. Its output is the same.
 COMPILE := -toolexec 'env GOGC=off GOMEMLIMIT=1GiB'
 GOTEST  := $(GO) test $(COMPILE) -vet=off
+# This compiles the tests of packages without linking them. Otherwise the compiler would delay the hosts of the first tests.
+PRECOMPILE := $(GO) list $(COMPILE) -export -test -deps >/dev/null
 
 # Packages are built with the toolchain that go.mod names, so these targets use it whatever Go is installed.
 check check-all lint govulncheck test-release bench-speed bench-cost: export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test test-long e2e race upgrade faults failovers doctors clients life console test-release bench-speed bench-cost
+WITH_PROGRAMS := test test-long e2e race stress upgrade faults failovers doctors clients life console test-release bench-speed bench-cost
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
 # The tests start hundreds of hosts, and each fills its WAL files with zeros. Their files therefore
 # go to memory if 8 GiB are free there. The fault, chaos and power cut tests always use the disk.
 MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
-test test-long e2e race clients life upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+test test-long e2e race stress clients life upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 # "make help" lists the targets in three groups. A target that is in neither of these tests faults.
-DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|race|check|clients|life|console|promqltest
+DAILY   := help|build|demo[a-z-]*|test|test-long|e2e|lint|race|stress|check|clients|life|console|promqltest
 RELEASE := check-all|govulncheck|upgrade|bench[a-z-]*|screenshot|deb rpm image|install|test-packages|release|test-release
 TARGETS  = grep -hE '^[a-z0-9 -]+:.* \#\# ' $(MAKEFILE_LIST)
 FORMAT   = sed 's/^/  /; s/:.*\#\# /\t/' | expand -t 18
@@ -58,14 +60,27 @@ demo-hub: build ## three ships and a hub: one ship loses its link and catches up
 
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases, the tree's checks, one real failover; no root
+	$(PRECOMPILE) $(PRODUCT) ./test/lint
 	$(GOTEST) -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
 	$(GOTEST) ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 test-long: ## the unit tests that "make test" shortens or skips, whole: long loops and much data; no root
+	$(PRECOMPILE) $(SHORTENED)
 	$(GOTEST) -timeout 30m -p 3 -skip PowerCut $(SHORTENED)
 
+# The simulators only compute, so they do not run beside hosts.
 e2e: ## the other tests that need no root, most of them with real processes
-	$(GOTEST) -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/lint$$')
+	$(PRECOMPILE) ./test/...
+	$(GOTEST) -timeout 30m -p 3 -parallel 6 ./test/e2e ./test/requirements ./test/model $$($(GO) list ./test/... | grep -Ev '/test/(lint|sim)(/|$$)')
+	$(GOTEST) -timeout 30m ./test/sim/...
+
+# Each busy loop also ends by itself once this shell is gone, even after kill -9.
+stress: ## repeat a test while two busy loops load each core: PKG= RUN= COUNT=20
+	@[ -n "$(PKG)" ] || { echo "stress: name a package, such as PKG=./node RUN=TestRestoreDnode"; exit 1; }
+	$(PRECOMPILE) $(PKG)
+	@trap 'kill $$loops' EXIT; \
+	for i in $$(seq $$((2 * $$(nproc)))); do while kill -0 $$$$ 2>/dev/null; do :; done & loops="$$loops $$!"; done; \
+	$(GOTEST) -timeout 0 -failfast -count $(or $(COUNT),20) -run '$(value RUN)' $(PKG)
 
 # The dot hides the installed files from the go command and from test/lint.
 clients life install-clients install-telegraf: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
@@ -82,16 +97,12 @@ life: install-telegraf ## the README's site gets new names, burns and is rebuilt
 install-telegraf:
 	test/clients/install telegraf
 
-# Each line runs its targets side by side, so that tests which wait share the cores with work that
-# computes. Beside the tests of faults, that work gets only idle CPU time and delays no failover.
+# Nothing runs beside a test that depends on time. Only lint and sim share the cores, because both only compute.
 check: build ## what CI runs; prints the time of each target
 	$(MAKE) timed-test
-	$(MAKE) -j2 timed-e2e idle-lint
-	$(MAKE) timed-test-long
+	$(MAKE) -j2 timed-lint timed-sim
+	$(MAKE) -j1 timed-e2e timed-test-long
 	$(MAKE) timed-race PACKAGES="$(CORE)"
-	$(MAKE) -j3 check-faults idle-sim idle-install-telegraf
-
-check-faults:
 	$(MAKE) -j1 $(addprefix timed-,demo upgrade chaos console doctors life)
 
 check-all: ## check, and all slower tests; installs their tools; must pass before a release (root, Debian)
@@ -99,15 +110,9 @@ check-all: ## check, and all slower tests; installs their tools; must pass befor
 	CI=1 $(MAKE) -j1 check check-slow
 
 check-slow: build
-	$(MAKE) -j2 timed-powercut timed-test-packages
-	$(MAKE) -j2 check-slow-faults idle-install-clients
-	$(MAKE) -j1 timed-clients timed-promqltest timed-race
-
-check-slow-faults:
+	$(MAKE) -j1 timed-powercut timed-test-packages
 	$(MAKE) -j1 $(addprefix timed-,demo-pair demo-sites demo-hub faults chaos-grow chaos-pair chaos-sites chaos-hub chaos-lasting chaos-space stale)
-
-idle-%:
-	chrt --idle 0 $(MAKE) timed-$*
+	$(MAKE) -j1 timed-clients timed-promqltest timed-race
 
 timed-%:
 	@start=$$(date +%s); $(MAKE) $* && echo "make $*: $$(($$(date +%s) - start)) s"
@@ -127,6 +132,7 @@ SLOWEST = ./node ./node/rollup ./node/pipes ./node/query ./vnode
 CORE = ./node ./vnode ./node/host ./vnode/store ./consensus ./consensus/peer ./internal/wal ./arbitrator ./mnode ./replication
 
 race: ## the unit tests of "make test" under the race detector, for packages with concurrency, or PACKAGES=
+	CGO_ENABLED=1 $(PRECOMPILE) -race $(or $(PACKAGES),$(CONCURRENT))
 	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GOTEST) -race -short -timeout 30m -p 3 -skip PowerCut $(or $(PACKAGES),$(CONCURRENT))
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
@@ -279,4 +285,4 @@ $(LINTER): tools/go.mod go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair demo-sites demo-hub test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-hub chaos-sites chaos-lasting chaos-space stale bench bench-programs bench-speed bench-cost deb rpm install test-packages
-.PHONY: govulncheck image release test-release console screenshot promqltest test-long check-all check-slow check-slow-faults check-faults clients install-clients life install-telegraf
+.PHONY: govulncheck image release test-release console screenshot promqltest test-long check-all check-slow stress clients install-clients life install-telegraf
